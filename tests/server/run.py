@@ -1,6 +1,6 @@
 """Runs the black-box suite, its parts side by side, and adds up their sums:
 
-    run.py [--target etcd] [part...]       parts: see PARTS; CONFMAN_BIN names another binary
+    run.py [--target etcd] [part...]    part X is X_test.py; CONFMAN_BIN names another binary
 """
 import concurrent.futures
 import os
@@ -10,13 +10,7 @@ import sys
 import time
 
 HERE = os.path.dirname(os.path.abspath(__file__))
-PARTS = ("door", "conn", "hostile", "full", "etcdctl", "npm", "rest", "gateway", "python",
-         "stream", "long", "deletion", "tls", "http", "cli", "snapshot", "moving", "maintenance",
-         "lock", "reflection", "grpc", "limits", "ui", "etcd_start", "login", "auth", "rights",
-         "secret", "vault", "marker", "consul", "eureka", "spring", "mcp", "probe", "seal", "flag",
-         "flag_import", "flagd", "schema", "access", "oidc", "issuer", "history", "batch",
-         "retention", "dns", "discovery", "draft", "audit", "timeline", "import", "terminal",
-         "push", "client", "run", "docs")
+PARTS = sorted(f[:-len("_test.py")] for f in os.listdir(HERE) if f.endswith("_test.py"))
 PART_SECONDS = 400
 SUM = re.compile(r"^(\d+) passed, (\d+) failed$", re.M)
 

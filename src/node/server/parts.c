@@ -47,12 +47,27 @@ static const struct part server_part = {
 
 /* ---- the table ---- */
 
+/* clang-format off */
 static const struct part *const parts[] = {
-    &replica_part,  &config_part,      &batches_part,  &large_part,
-    &timeline_part, &figures_part, &discovery_part,   &identity_part, &secrets_part,
-    &streams_part,  &services_part,    &consul_part,   &eureka_part,
-    &calls_part,    &connections_part, &dns_part,      &server_part,
+    &replica_part,
+    &config_part,
+    &batches_part,
+    &large_part,
+    &timeline_part,
+    &figures_part,
+    &discovery_part,
+    &identity_part,
+    &secrets_part,
+    &streams_part,
+    &services_part,
+    &consul_part,
+    &eureka_part,
+    &calls_part,
+    &connections_part,
+    &dns_part,
+    &server_part,
 };
+/* clang-format on */
 
 /* ---- what calls are answered by, above the room that has them ---- */
 
