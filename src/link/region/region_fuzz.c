@@ -34,7 +34,6 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     struct buf out;
     struct feed_frame f;
     alloc_heap(&heap);
-    arena_open(&heap);
     buf_open(&out, &heap);
     if (feed_decode(span_of(data, size), &f) == ERR_OK) {
         feed_encode(&f, &out);

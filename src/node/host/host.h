@@ -69,6 +69,7 @@ struct part {
     bool (*frame)(struct node *n, uint64_t from, const struct peer_frame *f);
     void (*stop)(struct node *n); /* the node stops, each second: what would stand for ever ends */
     void (*measure)(struct node *n, struct gauges *g); /* somebody reads /metrics */
+    void (*series)(struct node *n, struct buf *out);   /* its lines that have labels */
     void (*health)(struct node *n, struct buf *out);   /* lines of /health/ready, or none */
     /* A door with addresses of its own takes whole requests over HTTP there. listens: where the
      * parameter with the addresses stands in struct params; serves: what the log calls the door. */
@@ -110,6 +111,7 @@ void parts_sweep(struct node *n);
 void parts_stop(struct node *n);
 bool parts_frame(struct node *n, uint64_t from, const struct peer_frame *f);
 void parts_measure(struct node *n, struct gauges *g);
+void parts_series(struct node *n, struct buf *out);
 void parts_health(struct node *n, struct buf *out);
 void parts_again(struct node *n); /* there is more to do: the next turn does not wait */
 
@@ -131,6 +133,8 @@ struct states {
     struct larges *larges;
     struct looks *looks;
     struct figures *figures;
+    struct region *region;
+    struct federation *federation;
     struct secrets *secrets;
     struct discovery *discovery;
     bool stopping;

@@ -143,6 +143,13 @@ void parts_measure(struct node *n, struct gauges *g)
             n->parts.table[i]->measure(n, g);
 }
 
+void parts_series(struct node *n, struct buf *out)
+{
+    for (size_t i = 0; i < n->parts.n; i++)
+        if (n->parts.table[i]->series)
+            n->parts.table[i]->series(n, out);
+}
+
 void parts_health(struct node *n, struct buf *out)
 {
     for (size_t i = 0; i < n->parts.n; i++)

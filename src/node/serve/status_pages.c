@@ -52,6 +52,7 @@ static void metrics(struct node *n, struct arena *arena, struct http_answer *out
     parts_measure(n, &g);
     bool extensive = strcmp(n->params.metrics, "extensive") == 0;
     metric_text(&n->metrics, &g, n->header.member_id, extensive, &b);
+    parts_series(n, &b);
     plain(out, 200, "text/plain; version=0.0.4; charset=utf-8", text_of(arena, &b));
 }
 
