@@ -1,8 +1,9 @@
 #include "core/bearer/bearer.h"
+#include <arpa/inet.h>
 #include "base/check.h"
 #include "base/number.h"
 
-enum { TOKEN_FORMAT = 1, ROLE_FORMAT = 1, RENEWABLE = 1 };
+enum { TOKEN_FORMAT = 1, TOKEN_EXTENDED = 2, ROLE_FORMAT = 1, RENEWABLE = 1 };
 
 static enum err take_format(struct span *in, uint8_t known)
 {
@@ -14,9 +15,39 @@ static enum err take_format(struct span *in, uint8_t known)
 
 /* ---- tokens ---- */
 
+static void write_extension(const struct bearer_token *t, struct buf *out)
+{
+    const struct span texts[] = { t->policies, t->networks, t->meta,  t->parent,
+                                  t->role,     t->mount,    t->alias, t->alias_meta };
+    buf_u8(out, (uint8_t)(t->chosen | t->within_user << 1 | t->batch << 2 | t->wrapping << 3));
+    for (size_t i = 0; i < sizeof(texts) / sizeof(texts[0]); i++)
+        buf_sized(out, texts[i]);
+    buf_whole(out, t->period_ms);
+    buf_whole(out, t->explicit_max_ms);
+    buf_whole(out, t->uses);
+}
+
+static bool read_extension(struct span *in, struct bearer_token *t)
+{
+    struct span *texts[] = { &t->policies, &t->networks, &t->meta,  &t->parent,
+                             &t->role,     &t->mount,    &t->alias, &t->alias_meta };
+    uint8_t flags;
+    if (!span_u8(in, &flags) || flags >> 4)
+        return false;
+    t->chosen = flags & 1;
+    t->within_user = flags & 2;
+    t->batch = flags & 4;
+    t->wrapping = flags & 8;
+    for (size_t i = 0; i < sizeof(texts) / sizeof(texts[0]); i++)
+        if (!span_sized(in, SIZE_MAX, texts[i]))
+            return false;
+    return span_whole(in, &t->period_ms) && span_whole(in, &t->explicit_max_ms) &&
+           span_whole(in, &t->uses);
+}
+
 void bearer_token_write(const struct bearer_token *t, struct buf *out)
 {
-    buf_u8(out, TOKEN_FORMAT);
+    buf_u8(out, t->extended ? TOKEN_EXTENDED : TOKEN_FORMAT);
     buf_u8(out, t->renewable ? RENEWABLE : 0);
     buf_sized(out, t->user);
     buf_sized(out, t->accessor);
@@ -26,20 +57,23 @@ void bearer_token_write(const struct bearer_token *t, struct buf *out)
     buf_whole(out, t->expires_ms);
     buf_whole(out, t->ttl_ms);
     buf_whole(out, t->max_ms);
+    if (t->extended)
+        write_extension(t, out);
 }
 
 enum err bearer_token_read(struct span in, struct bearer_token *out)
 {
     uint8_t flags;
-    *out = (struct bearer_token){ 0 };
-    enum err e = take_format(&in, TOKEN_FORMAT);
+    *out = (struct bearer_token){ .extended = in.len && in.data[0] == TOKEN_EXTENDED };
+    enum err e = take_format(&in, TOKEN_EXTENDED);
     if (e != ERR_OK)
         return e;
     bool good = span_u8(&in, &flags) && flags <= RENEWABLE && span_sized(&in, 1024, &out->user) &&
                 span_sized(&in, BEARER_ID_MAX, &out->accessor) &&
                 span_sized(&in, 2048, &out->display) && span_sized(&in, 2048, &out->path) &&
                 span_whole(&in, &out->created_ms) && span_whole(&in, &out->expires_ms) &&
-                span_whole(&in, &out->ttl_ms) && span_whole(&in, &out->max_ms) && !in.len;
+                span_whole(&in, &out->ttl_ms) && span_whole(&in, &out->max_ms) &&
+                (!out->extended || read_extension(&in, out)) && !in.len;
     out->renewable = good && flags & RENEWABLE;
     return good ? ERR_OK : ERR_CORRUPT;
 }
@@ -54,7 +88,7 @@ static struct span joined(struct span a, struct span b, struct arena *arena)
 
 static bool has_parent(const struct bearer_token *t)
 {
-    return span_starts(t->path, SPAN(BEARER_MADE "/")) &&
+    return !t->extended && span_starts(t->path, SPAN(BEARER_MADE "/")) &&
            t->path.len == sizeof(BEARER_MADE) + 2 * BEARER_HASH;
 }
 
@@ -62,7 +96,7 @@ struct span bearer_parent(const struct bearer_token *t, struct arena *arena)
 {
     return has_parent(t)
                ? joined(SPAN(BEARER_TOKENS), span_from(t->path, sizeof(BEARER_MADE)), arena)
-               : SPAN_NONE;
+               : t->parent;
 }
 
 struct span bearer_path(const struct bearer_token *t)
@@ -99,6 +133,56 @@ bool bearer_text(struct span text, struct span *hashed, uint64_t *index)
     *index = (uint64_t)number;
     *hashed = span_of(text.data, dot - 1);
     return true;
+}
+
+struct span bearer_cubbyhole(struct span token_key, struct arena *arena)
+{
+    struct span hash = span_from(token_key, sizeof(BEARER_TOKENS) - 1);
+    return joined(joined(SPAN(BEARER_CUBBYHOLES), hash, arena), SPAN("/"), arena);
+}
+
+/* ---- networks ---- */
+
+struct span bearer_next(struct span *list, char separator)
+{
+    const uint8_t *at = list->len ? memchr(list->data, separator, list->len) : NULL;
+    struct span item = at ? span_of(list->data, (size_t)(at - list->data)) : *list;
+    *list = span_from(*list, item.len + (at != NULL));
+    return item;
+}
+
+struct block {
+    uint8_t bytes[16];
+    int64_t bits, width;
+};
+
+static bool read_block(struct span text, struct block *out)
+{
+    char address[INET6_ADDRSTRLEN] = "";
+    struct span bits = text, host = bearer_next(&bits, '/');
+    if (!host.len || host.len >= sizeof(address))
+        return false;
+    memcpy(address, host.data, host.len);
+    out->bits = out->width = strchr(address, ':') ? 128 : 32;
+    return inet_pton(out->width == 32 ? AF_INET : AF_INET6, address, out->bytes) == 1 &&
+           (host.len == text.len || (number_read(bits, &out->bits) && out->bits <= out->width));
+}
+
+bool bearer_networks_have(struct span networks, struct span inner)
+{
+    struct block in, out;
+    if (!read_block(inner, &in))
+        return false;
+    while (networks.len) {
+        if (!read_block(bearer_next(&networks, ','), &out) || out.width != in.width ||
+            out.bits > in.bits)
+            continue;
+        size_t whole = (size_t)out.bits / 8, rest = (size_t)out.bits % 8;
+        if (memcmp(in.bytes, out.bytes, whole) == 0 &&
+            (!rest || (in.bytes[whole] ^ out.bytes[whole]) >> (8 - rest) == 0))
+            return true;
+    }
+    return false;
 }
 
 /* ---- AppRoles ---- */

@@ -16,6 +16,8 @@
 
 #define BEARER_TOKENS "confman/token/"
 #define BEARER_ROLES "confman/approle/"
+#define BEARER_CUBBYHOLES "confman/cubbyhole/" /* then a token's hash, a slash and a path */
+#define BEARER_MOUNTS "confman/vault/accessor/" /* one key for each enabled auth method */
 #define BEARER_REVOKED "confman/revoked/" /* of tokens that were ended before their time */
 #define BEARER_REVOKED_END "confman/revoked0"
 #define BEARER_MADE "auth/token/create" /* the path of tokens that another one made */
@@ -29,7 +31,7 @@ enum {
     BEARER_NAME_MAX = 128,       /* of an AppRole, a display name */
     BEARER_ROLE_RANDOM = 16,     /* letters of a role id before the dot and the AppRole's name */
     BEARER_ROLE_ID_MAX = BEARER_ROLE_RANDOM + 1 + BEARER_NAME_MAX,
-    BEARER_TOKENS_MAX = 65536,   /* that are kept; more are refused */
+    BEARER_TOKENS_MAX = 1 << 20, /* that are kept; more are refused */
     BEARER_REVOKED_MAX = 65536,  /* tokens that were ended early and might still count otherwise */
     BEARER_SECRET_IDS_MAX = 100, /* of one AppRole */
     BEARER_TTL_DEFAULT_S = 32 * 24 * 3600, /* Vault's: 32 days */
@@ -43,6 +45,20 @@ struct bearer_token {
     int64_t ttl_ms;                      /* what a renewal gives, up to max_ms */
     int64_t max_ms;                      /* since 1970: no renewal goes beyond; 0: none */
     bool renewable;
+
+    bool extended;    /* stored with the members below, which takes level 8 */
+    bool chosen;      /* its rights are its policies, not the roles of its user */
+    bool within_user; /* and those count only while its user has roles of their names */
+    bool batch;
+    bool wrapping; /* good for unwrapping one response, and nothing else */
+    struct span policies, networks; /* separated by commas; no networks: from anywhere */
+    struct span meta;               /* a JSON object, or empty */
+    struct span parent;             /* the key of the token that it ends with, or empty */
+    struct span role;               /* the token role that it was made by */
+    struct span mount;              /* accessor of the auth method that it ends with */
+    struct span alias, alias_meta;  /* who logged in there, and what is known of them (JSON) */
+    int64_t period_ms, explicit_max_ms;
+    int64_t uses; /* left; 0: any number */
 };
 /* A token that ends with the one that made it has that one's hash, in hexadecimal, in its path:
  * BEARER_MADE, a slash, the hash. Its parent's key; SPAN_NONE: it has none. */
@@ -88,3 +104,10 @@ bool bearer_role_prune(struct bearer_role *r, int64_t now_ms);
 struct bearer_secret_id *bearer_find(struct bearer_role *r, const uint8_t hash[BEARER_HASH]);
 /* Until when a renewal now lasts. */
 int64_t bearer_renewed(const struct bearer_token *t, int64_t ttl_ms, int64_t now_ms);
+/* The prefix of the keys that a token keeps for itself. */
+struct span bearer_cubbyhole(struct span token_key, struct arena *arena);
+
+/* Takes the first item off a list; the separator goes too. */
+struct span bearer_next(struct span *list, char separator);
+/* Whether inner, an IP address or a CIDR block, lies in one of the comma-separated blocks. */
+bool bearer_networks_have(struct span networks, struct span inner);

@@ -2,7 +2,7 @@
 #include "base/check.h"
 
 /* Format 1 had neither delete_after_ms nor custom. */
-enum { KEYS_PLAIN = 1, KEYS_DELETABLE }; /* formats of a record of keys */
+enum { KEYS_PLAIN = 1, KEYS_DELETABLE, KEYS_SETTINGS }; /* formats of a record of keys */
 enum { FORMAT = 2, SETTINGS_FORMAT = 1, DESTROYED = 1, CHECK_REQUIRED = 1 };
 enum { SETTINGS_CHECK = 1, SETTINGS_REASON = 2, SETTINGS_ALL = 3 };
 
@@ -132,13 +132,19 @@ enum err secret_settings_read(struct span bytes, struct secret_settings *out)
 void secret_keys_write(const struct secret_keys *k, struct buf *out)
 {
     CHECK(k->n <= SECRET_KEYS_MAX);
-    buf_u8(out, k->deletable ? KEYS_DELETABLE : KEYS_PLAIN);
+    buf_u8(out, k->settings.len ? KEYS_SETTINGS : k->deletable ? KEYS_DELETABLE : KEYS_PLAIN);
+    if (k->settings.len)
+        buf_sized(out, k->settings);
     buf_whole(out, (int64_t)k->n);
     for (size_t i = 0; i < k->n; i++) {
         buf_whole(out, k->items[i].number);
         buf_whole(out, k->items[i].created_ms);
         buf_put(out, k->items[i].by, SECRET_ID_BYTES);
         buf_sized(out, k->items[i].box);
+        if (!k->settings.len)
+            continue;
+        buf_sized(out, k->items[i].material);
+        buf_sized(out, k->items[i].public_key);
     }
 }
 
@@ -159,14 +165,21 @@ enum err secret_keys_read(struct span bytes, struct arena *arena, struct secret_
     *out = (struct secret_keys){ 0 };
     if (!span_u8(&bytes, &format))
         return ERR_CORRUPT;
-    if (format != KEYS_PLAIN && format != KEYS_DELETABLE)
-        return format > KEYS_DELETABLE ? ERR_FORMAT : ERR_CORRUPT;
+    if (!format || format > KEYS_SETTINGS)
+        return format ? ERR_FORMAT : ERR_CORRUPT;
+    if (format == KEYS_SETTINGS &&
+        (!span_sized(&bytes, SIZE_MAX, &out->settings) || !out->settings.len))
+        return ERR_CORRUPT;
     out->deletable = format == KEYS_DELETABLE;
     if (!span_whole(&bytes, &n) || n < 1 || n > SECRET_KEYS_MAX)
         return ERR_CORRUPT;
     out->items = ARENA_ARRAY(arena, struct secret_key, (size_t)n);
     for (; out->n < (size_t)n; out->n++) {
-        if (!read_key(&bytes, before, &out->items[out->n]))
+        struct secret_key *k = &out->items[out->n];
+        if (!read_key(&bytes, before, k))
+            return ERR_CORRUPT;
+        if (out->settings.len && (!span_sized(&bytes, SIZE_MAX, &k->material) ||
+                                  !span_sized(&bytes, SIZE_MAX, &k->public_key)))
             return ERR_CORRUPT;
         before = out->items[out->n].number;
     }

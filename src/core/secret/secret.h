@@ -98,12 +98,16 @@ struct secret_key {
     int64_t created_ms;
     uint8_t by[SECRET_ID_BYTES]; /* of the key that seals it */
     struct span box;             /* SECRET_WRAPPED_BYTES */
+    /* Of transit keys with settings: the key material, sealed by this key, and its public half.
+     * Without material, this key itself encrypts. */
+    struct span material, public_key;
 };
 
 struct secret_keys {
     struct secret_key *items; /* in the arena */
     size_t n;
     bool deletable; /* all together: of transit (MACHINE_LEVEL_KEYS) */
+    struct span settings; /* of a transit key, as JSON (from level 8); "": the defaults */
 };
 void secret_keys_write(const struct secret_keys *k, struct buf *out);
 enum err secret_keys_read(struct span bytes, struct arena *arena,
@@ -138,6 +142,7 @@ enum secret_purpose {
     SECRET_OF_ROOT,
     SECRET_OF_TRANSIT,    /* a key of a ring by that name */
     SECRET_OF_CIPHERTEXT, /* what such a key sealed for others */
+    SECRET_OF_MATERIAL = 16, /* the material of one version of a transit key */
 };
 void secret_bind(enum secret_purpose purpose, struct span name_space, struct span path,
                  int64_t number, struct buf *out);
@@ -176,6 +181,7 @@ struct secret_ask {
     struct span name_space, path; /* LIST: path is a prefix */
     int64_t version;              /* GET: 0 is the newest */
     bool has_check;
+    bool unversioned; /* PUT: earlier versions are dropped, as in Vault's KV version 1 */
     int64_t check; /* PUT: the newest version must be this; 0: there is none */
     int64_t numbers[SECRET_VERSIONS_MAX]; /* DELETE (none: the newest), UNDELETE, DESTROY */
     size_t n_numbers;

@@ -107,6 +107,12 @@ static void set_up(CURL *c, struct fetch *f, char *error)
     curl_easy_setopt(c, CURLOPT_FORBID_REUSE, 1L);
     if (f->ca_file && f->ca_file[0])
         curl_easy_setopt(c, CURLOPT_CAINFO, f->ca_file);
+    if (f->ca_text.len) {
+        struct curl_blob pem = { (void *)(uintptr_t)f->ca_text.data, f->ca_text.len,
+                                 CURL_BLOB_COPY };
+        curl_easy_setopt(c, CURLOPT_CAINFO_BLOB, &pem);
+        curl_easy_setopt(c, CURLOPT_CAPATH, NULL);
+    }
     if (f->form || f->json)
         curl_easy_setopt(c, CURLOPT_POSTFIELDS, f->json ? f->json : f->form);
     curl_easy_setopt(c, CURLOPT_SSL_CTX_FUNCTION, on_tls);

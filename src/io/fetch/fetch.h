@@ -20,6 +20,7 @@ struct fetch {
     size_t n_headers;
     const atomic_bool *stop; /* true: gives up within a second; NULL: never */
     const char *ca_file; /* whom to trust (PEM); "": the system's authorities */
+    struct span ca_text; /* the same as text, instead of the file; empty: not given */
     int64_t timeout_ms;  /* for all of it */
     size_t bytes_max;    /* of the answer */
     int status;          /* of the answer */

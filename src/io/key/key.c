@@ -101,7 +101,7 @@ static EVP_PKEY *decode(BIO *in, int selection)
 static EVP_PKEY *read_public(BIO *in)
 {
     EVP_PKEY *pkey = decode(in, EVP_PKEY_PUBLIC_KEY);
-    if (pkey || BIO_reset(in) != 0)
+    if (pkey || BIO_reset(in) < 0)
         return pkey;
     X509 *cert = PEM_read_bio_X509(in, NULL, no_passphrase, NULL);
     pkey = cert ? X509_get_pubkey(cert) : NULL;
@@ -281,16 +281,9 @@ static EVP_PKEY *pkey_of(const struct method *m, const struct key_numbers *k)
                : NULL;
 }
 
-enum err key_open_numbers(const char *method, const struct key_numbers *numbers, struct key **out)
+/* Takes pkey, which may be NULL. */
+static enum err open_public(const struct method *m, EVP_PKEY *pkey, struct key **out)
 {
-    const char *const *names = key_methods(numbers);
-    const struct method *m = find(method);
-    while (*names && strcmp(*names, method) != 0)
-        names++;
-    if (!*names)
-        return ERR_BAD_REQUEST;
-    CHECK(m && m->kind != HMAC_SECRET);
-    EVP_PKEY *pkey = pkey_of(m, numbers);
     bool ok = pkey && fits(m, pkey) && EVP_PKEY_get_bits(pkey) <= KEY_RSA_BITS_MAX;
     ERR_clear_error();
     if (!ok) {
@@ -303,6 +296,30 @@ enum err key_open_numbers(const char *method, const struct key_numbers *numbers,
     k->digest = m->digest ? EVP_get_digestbyname(m->digest) : NULL;
     *out = k;
     return ERR_OK;
+}
+
+enum err key_open_numbers(const char *method, const struct key_numbers *numbers, struct key **out)
+{
+    const char *const *names = key_methods(numbers);
+    const struct method *m = find(method);
+    while (*names && strcmp(*names, method) != 0)
+        names++;
+    if (!*names)
+        return ERR_BAD_REQUEST;
+    CHECK(m && m->kind != HMAC_SECRET);
+    return open_public(m, pkey_of(m, numbers), out);
+}
+
+enum err key_open_pem(const char *method, struct span pem, struct key **out)
+{
+    const struct method *m = find(method);
+    if (!m || !pem.len || pem.len > SECRET_MAX)
+        return ERR_BAD_REQUEST;
+    BIO *in = BIO_new_mem_buf(pem.data, (int)pem.len);
+    CHECK(in != NULL);
+    EVP_PKEY *pkey = read_public(in);
+    BIO_free(in);
+    return open_public(m, pkey, out);
 }
 
 void key_close(struct key *k)
@@ -344,8 +361,7 @@ static bool padded(const struct key *k, EVP_PKEY_CTX *ctx)
             EVP_PKEY_CTX_set_rsa_mgf1_md(ctx, k->digest) == 1);
 }
 
-/* From OpenSSL's DER to two numbers of fixed size, and back (RFC 7518 3.4). */
-static bool ec_flat(size_t number, const uint8_t *der, size_t len, uint8_t *out)
+bool key_ec_flat(size_t number, const uint8_t *der, size_t len, uint8_t *out)
 {
     ECDSA_SIG *sig = d2i_ECDSA_SIG(NULL, &der, (long)len);
     bool ok = sig && BN_bn2binpad(ECDSA_SIG_get0_r(sig), out, (int)number) == (int)number &&
@@ -354,7 +370,7 @@ static bool ec_flat(size_t number, const uint8_t *der, size_t len, uint8_t *out)
     return ok;
 }
 
-static int ec_der(size_t number, struct span flat, uint8_t **der)
+int key_ec_der(size_t number, struct span flat, uint8_t **der)
 {
     ECDSA_SIG *sig = ECDSA_SIG_new();
     BIGNUM *r = BN_bin2bn(flat.data, (int)number, NULL);
@@ -383,7 +399,7 @@ enum err key_sign(const struct key *k, struct span data, struct buf *out)
     }
     struct span signature = span_of(bytes, len);
     if (ok && k->method->kind == EC) {
-        ok = ec_flat(k->method->number, bytes, len, flat);
+        ok = key_ec_flat(k->method->number, bytes, len, flat);
         signature = span_of(flat, 2 * k->method->number);
     }
     if (ok)
@@ -415,7 +431,7 @@ bool key_verify(const struct key *k, struct span data, struct span signature)
         return verify(k, data, signature);
     if (signature.len != 2 * k->method->number)
         return false;
-    int n = ec_der(k->method->number, signature, &der);
+    int n = key_ec_der(k->method->number, signature, &der);
     bool ok = n > 0 && verify(k, data, span_of(der, (size_t)n));
     OPENSSL_free(der);
     return ok;

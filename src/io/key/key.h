@@ -36,6 +36,14 @@ const char *const *key_methods(const struct key_numbers *k);
 enum err key_open_numbers(const char *method, const struct key_numbers *numbers,
                           struct key **out) MUST_CHECK;
 
+/* The same of a public key or a certificate in PEM. */
+enum err key_open_pem(const char *method, struct span pem, struct key **out) MUST_CHECK;
+
+/* An ECDSA signature from DER to two numbers of so many bytes each, and back (RFC 7518 3.4).
+ * key_ec_der returns the length; *der is for OPENSSL_free. */
+bool key_ec_flat(size_t number, const uint8_t *der, size_t len, uint8_t *out);
+int key_ec_der(size_t number, struct span flat, uint8_t **der);
+
 const char *key_method(const struct key *k); /* "ES256" */
 bool key_can_sign(const struct key *k);
 

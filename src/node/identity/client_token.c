@@ -2,11 +2,20 @@
 #include "core/txn/txn.h"
 #include "node/identity/login_int.h"
 
-enum { SWEEP_KEYS = 1000 /* tokens looked at in one sweep */ };
+enum { SWEEP_KEYS = 2000 /* tokens looked at in one sweep */ };
 
 void login_secret_hash(struct span text, uint8_t hash[BEARER_HASH])
 {
     token_hash(text, hash);
+}
+
+static bool mount_is_gone(struct node *n, struct span accessor)
+{
+    struct span root = SPAN(BEARER_MOUNTS);
+    uint8_t *key = arena_alloc(&n->turn, root.len + accessor.len);
+    memcpy(key, root.data, root.len);
+    memcpy(key + root.len, accessor.data, accessor.len);
+    return !kv_get(n->machine.kv, span_of(key, root.len + accessor.len), 0);
 }
 
 /* Also when its user is gone: the sweep takes it away, so that it is not good again for whoever
@@ -15,6 +24,7 @@ static bool has_ended_alone(struct node *n, const struct bearer_token *t)
 {
     const struct auth *auth = n->machine.auth;
     return (t->expires_ms && t->expires_ms <= loop_wall_ms(n->loop)) ||
+           (t->mount.len && mount_is_gone(n, t->mount)) ||
            (t->user.len && auth_enabled(auth) && !auth_who(auth, t->user));
 }
 
@@ -72,9 +82,19 @@ enum err client_token_prove(struct node *n, struct span text, struct span *user,
     struct bearer_token t;
     struct span key = client_token_key(n, text, index);
     enum err e = key.len ? client_token_at(n, key, &t) : ERR_AUTH_TOKEN;
+    /* Policies, networks and uses are enforced by the Vault API alone. */
+    if (e == ERR_OK && (t.chosen || t.networks.len || t.uses))
+        e = ERR_AUTH_TOKEN;
     if (e == ERR_OK)
         *user = t.user;
     return e == ERR_OK ? ERR_OK : ERR_AUTH_TOKEN;
+}
+
+static void remove_tokens(struct node *n, struct txn *txn)
+{
+    if (txn->n_ops && pump_write(n, txn) == ERR_OK)
+        n->metrics.vault_tokens_ended += txn->n_compares;
+    txn->n_ops = txn->n_compares = 0;
 }
 
 void client_tokens_sweep(struct node *n)
@@ -90,16 +110,18 @@ void client_tokens_sweep(struct node *n)
     if (kv_page(n->machine.kv, from, kv_prefix_end(root, &n->turn), kv_revision(n->machine.kv),
                 SWEEP_KEYS, &n->turn, &page) != ERR_OK)
         return;
-    for (size_t i = 0; i < page.n && txn.n_ops < TXN_MAX; i++) {
-        bool good = bearer_token_read(kv_value(page.items[i]), &t) == ERR_OK;
-        if (good && has_ended(n, &t)) {
-            txn_if(&txn, kv_key(page.items[i]), page.items[i]->mod_revision);
-            txn_delete(&txn, kv_key(page.items[i]), SPAN_NONE);
-        }
+    for (size_t i = 0; i < page.n; i++) {
+        if (bearer_token_read(kv_value(page.items[i]), &t) != ERR_OK || !has_ended(n, &t))
+            continue;
+        struct span key = kv_key(page.items[i]), own = bearer_cubbyhole(key, &n->turn);
+        txn_if(&txn, key, page.items[i]->mod_revision);
+        txn_delete(&txn, key, SPAN_NONE);
+        txn_delete(&txn, own, kv_prefix_end(own, &n->turn));
+        if (txn.n_ops + 2 > TXN_MAX)
+            remove_tokens(n, &txn);
     }
-    if (txn.n_ops && pump_write(n, &txn) == ERR_OK)
-        n->metrics.vault_tokens_ended += txn.n_ops;
+    remove_tokens(n, &txn);
     buf_reset(at);
-    if (!page.over && txn.n_ops < TXN_MAX)
+    if (!page.over)
         buf_span(at, page.next);
 }

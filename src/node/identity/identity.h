@@ -79,6 +79,7 @@ struct caller {
     bool basic;            /* a password was said, else a token */
     bool certificate;      /* counts here */
     bool waits;            /* it is not known yet */
+    bool granted;          /* its door has judged the request: login_as */
     bool lost;             /* of a stream: login_lost */
     struct span said;      /* in the call's arena; kept where it may be looked at again */
     uint64_t index;        /* waits: until this is applied, */
@@ -143,6 +144,14 @@ void login_conn_close(struct origin *from);
 
 /* What is kept of a secret: its SHA-256. */
 void login_secret_hash(struct span secret, uint8_t hash[BEARER_HASH]);
+
+/* The door has proven the caller itself. granted: it has also judged the request, so the roles of
+ * that name are not asked. */
+void login_as(struct call *call, struct span name, bool granted);
+/* As login_basic, for a user that the door keeps itself: hash is bcrypt's, or empty.
+ * Without caller.said nothing is remembered, and caller.err alone tells the result. */
+enum err login_basic_with(struct call *call, struct span user, struct span password,
+                          struct span hash) MUST_CHECK;
 
 /* The password is compared; goes on with ops->known. ERR_LOGINS_FULL. */
 enum err login_basic(struct call *call, struct span user, struct span password) MUST_CHECK;

@@ -265,7 +265,7 @@ void login_basic_done(struct call *call, struct span user, enum err e)
     int64_t until_ms = loop_now_ms(n->loop) + LOGIN_SEEN_MS;
     c->waits = false;
     c->err = e;
-    if (e == ERR_OK) {
+    if (e == ERR_OK && c->said.len) { /* empty: a door's own login, which proves nothing else */
         login_seen_hash(n, c->said, hash);
         tokens_add(&n->state.identity->logins.seen, hash, user, auth_revision(n->machine.auth),
                    until_ms);
@@ -499,8 +499,20 @@ enum err login_of(struct call *call, struct request *r)
     if (!c->who && c->err == ERR_OK)
         r->author = certified(call);
     if (r->author.len)
-        r->auth_revision = auth_revision(n->machine.auth);
+        r->auth_revision = c->granted ? REQUEST_BY_NODE : auth_revision(n->machine.auth);
     return ERR_OK;
+}
+
+void login_as(struct call *call, struct span name, bool granted)
+{
+    struct caller *c = &call->caller;
+    struct principal *before = c->who;
+    name.len = name.len < PRINCIPAL_MAX ? name.len : PRINCIPAL_MAX;
+    c->who = principal_new(&call->node->alloc, name);
+    c->err = ERR_OK;
+    c->revision = 0;
+    c->granted = granted;
+    principal_drop(before);
 }
 
 /* When a token ends by itself; 0: it is of a kind that is not logged out. A signed one without an

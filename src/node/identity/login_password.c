@@ -37,6 +37,7 @@ struct login {
     struct alloc alloc; /* of token: the thread's */
     struct buf token;
     bool nobody; /* there is no such user, or it has no password */
+    bool given;  /* hash is a door's, not that of a user */
     bool right;
     enum err err;
 };
@@ -190,6 +191,8 @@ static void look_up(struct login *l)
     bool no_password;
     l->revision = auth_revision(auth);
     l->nobody = false;
+    if (l->given)
+        return;
     if (!auth_user_secret(auth, user_of(l), &hash, &no_password) || no_password || !hash.len ||
         hash.len > AUTH_HASH_MAX || hash.data[0] != '$') {
         hash_of_nobody(l);
@@ -540,7 +543,13 @@ enum err login_session(struct call *call, struct span user)
 
 enum err login_basic(struct call *call, struct span user, struct span password)
 {
-    if (user.len > AUTH_NAME_MAX)
+    return login_basic_with(call, user, password, SPAN_NONE);
+}
+
+enum err login_basic_with(struct call *call, struct span user, struct span password,
+                          struct span hash)
+{
+    if (user.len > AUTH_NAME_MAX || hash.len > AUTH_HASH_MAX)
         return ERR_AUTH_FAILED;
     struct login *l = login_new(call, LOGIN_BASIC, user, password);
     if (!l)
@@ -550,6 +559,9 @@ enum err login_basic(struct call *call, struct span user, struct span password)
         let_go(l);
         return e;
     }
+    l->given = hash.len > 0;
+    if (l->given)
+        memcpy(l->hash, hash.data, hash.len);
     call->caller.waits = true;
     enqueue(l);
     return ERR_OK;

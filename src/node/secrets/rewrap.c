@@ -11,7 +11,6 @@
 #include "node/secrets/secret_int.h"
 
 enum {
-    REWRAP_RINGS = 1000,    /* looked at in one sweep */
     REWRAP_LOOKS = 10000,   /* records looked at in one sweep */
     REWRAP_BYTES = 4 << 20, /* written in one sweep */
 };
@@ -34,7 +33,8 @@ static bool is_stale(const struct pass *p, const struct secret_keys *keys)
     return false;
 }
 
-/* Calls back for every ring of the store, REWRAP_RINGS of each kind at most. */
+/* Calls back for every ring that may need work. None may be left out: the old root keys are
+ * dropped when no ring was found under them. Transit keys need work only after a root rotation. */
 static void each_ring(struct pass *p, void (*each)(struct pass *p, const struct ring *r,
                                                    const struct secret_keys *keys))
 {
@@ -43,11 +43,11 @@ static void each_ring(struct pass *p, void (*each)(struct pass *p, const struct 
         enum secret_purpose purpose;
     } kinds[] = { { SECRET_SEAL "/", SECRET_OF_NAMESPACE }, { SECRET_TRANSIT, SECRET_OF_TRANSIT } };
     struct node *n = p->n;
-    for (size_t k = 0; k < 2; k++) {
+    struct secret_keys roots;
+    bool rotated = seal_keys_at(n, SPAN(SECRET_SEAL), &roots) == ERR_OK && roots.n > 1;
+    for (size_t k = 0; k < (rotated ? 2u : 1u); k++) {
         struct span root = span_text(kinds[k].root);
-        struct kv_range range = { .key = root,
-                                  .range_end = kv_prefix_end(root, &n->turn),
-                                  .limit = REWRAP_RINGS };
+        struct kv_range range = { .key = root, .range_end = kv_prefix_end(root, &n->turn) };
         struct kv_range_result found;
         enum err e = kv_range(n->machine.kv, &range, &n->turn, &found);
         CHECK(e == ERR_OK);
@@ -176,7 +176,7 @@ static bool renew_secret(struct pass *p, const struct ring *ring, const struct k
 
 static void drop_keys(struct node *n, struct span at, const struct secret_keys *keys)
 {
-    struct secret_keys last = { &keys->items[keys->n - 1], 1, keys->deletable };
+    struct secret_keys last = { &keys->items[keys->n - 1], 1, keys->deletable, keys->settings };
     struct txn t = { .arena = &n->turn };
     struct buf b;
     buf_open(&b, n->turn.alloc);

@@ -158,7 +158,7 @@ static void keys_put(struct node *n, struct txn *t, struct span at, const struct
 static struct secret_keys keys_copy(struct node *n, const struct secret_keys *before, size_t more)
 {
     struct secret_keys out = { ARENA_ARRAY(&n->turn, struct secret_key, before->n + more),
-                               before->n, before->deletable };
+                               before->n, before->deletable, before->settings };
     if (before->n)
         memcpy(out.items, before->items, before->n * sizeof(*out.items));
     return out;

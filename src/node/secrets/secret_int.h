@@ -44,6 +44,7 @@ struct rewrap {
 struct secrets {
     struct seal *seal;
     struct rewrap rewrap;
+    struct vault_state *vault; /* NULL until the first request of a Vault client */
     struct prng prng; /* when to try again */
 };
 
