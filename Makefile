@@ -21,6 +21,8 @@
 # make install     binary, library, systemd unit, man page, completions under DESTDIR and PREFIX (/usr/local)
 # make uninstall   take that away again; data and settings stay
 # make deb         Debian packages of the server and the library, in build/deb
+# make dist        a tarball of HEAD that builds without git, in build/
+# make release     tag HEAD with its version, and make that tarball
 # make docs        what is made from tables: docs/reference, the man page
 # make format      lay out the C code by .clang-format
 # make clean       delete what was built
@@ -60,7 +62,9 @@ PURE  = $(filter-out $O/src/io/% $O/src/node/% $O/src/cli/% $O/src/confman/%,$(O
         $(filter %/confman/decode.o %/confman/cache.o,$(OBJ))
 runner = $(patsubst %.c,$O/%.o,$(wildcard tests/$1/*.c))
 
-all: ; +@$(MAKE) --no-print-directory $(JOBS) confman
+all:
+	@tools/deps.sh --check build
+	+@$(MAKE) --no-print-directory $(JOBS) confman
 confman: build/release/confman ; @cp $< $@.new && mv $@.new $@ # one may be running
 $O/confman: $(OBJ) $O/src/main.o ; $(CC) $(CFLAGS) -o $@ $^ $(LIBS)
 $O/unit: $(OBJ) $(TEST:%.c=$O/%.o) $O/tests/sim/linear.o $O/tests/unit_main.o ; $(CC) $(CFLAGS) -o $@ $^ $(LIBS)
@@ -111,10 +115,11 @@ FALSE = $(addprefix $O/src/,io/file/% io/loop/% io/tcp/% io/udp/% io/thread/% io
 $O/sim_world: $(filter-out $(FALSE),$(OBJ)) $O/tests/sim/linear.o
 	$(CC) $(CFLAGS) -Wl,--wrap=alloc_heap -o $@ $^ $(LIBS)
 $O/sim_world: $(call runner,sim/world)
-# Checks of services while leaders change, in the same world.
-$O/sim_service: $(filter-out $(FALSE),$(OBJ)) $O/tests/sim/linear.o
+# Checks of services while leaders change, and the registry without a quorum, in the same world.
+$O/sim_service $O/sim_partition: $(filter-out $(FALSE),$(OBJ)) $O/tests/sim/linear.o
 	$(CC) $(CFLAGS) -Wl,--wrap=alloc_heap -o $@ $^ $(LIBS)
 $O/sim_service: $(filter-out %/main.o,$(call runner,sim/world)) $(call runner,sim/service)
+$O/sim_partition: $(filter-out %/main.o,$(call runner,sim/world)) $(call runner,sim/partition)
 $O/story: $(call runner,story)
 $O/crash: $(call runner,crash)
 $O/perf: $(call runner,perf)
@@ -124,6 +129,11 @@ $O/%.o: %.c | $(addsuffix .h,$(GEN)) ; @mkdir -p $(@D) ; $(CC) $(CFLAGS) -c -o $
 $O/gen/wire/protobuf/%_pb.o: $O/gen/wire/protobuf/%_pb.c ; $(CC) $(CFLAGS) -c -o $@ $<
 $O/gen/wire/protobuf/%_pb.h $O/gen/wire/protobuf/%_pb.c: proto/%.proto tools/protogen.py
 	@python3 tools/protogen.py $< $(@D)
+# Written only when the commit is another one.
+$O/gen/cli/commit.h: always
+	@mkdir -p $(@D) && echo "#define CONFMAN_COMMIT \"$$(tools/commit.sh)\"" >$@.new
+	@cmp -s $@.new $@ || mv $@.new $@
+$O/src/cli/version.o: $O/gen/cli/commit.h
 # The web page stands in the binary.
 $O/gen/node/serve/page_files.h: tools/embed.py $(wildcard web/*) ; @python3 tools/embed.py web $@
 $O/src/node/serve/page.o: $O/gen/node/serve/page_files.h
@@ -271,6 +281,12 @@ uninstall:
 deb:
 	@tools/deps.sh deb
 	@tools/deb.sh
+dist:
+	@mkdir -p build
+	git archive --prefix=confman-$(VERSION)/ -o build/confman-$(VERSION).tar.gz HEAD
+release:
+	@tools/release.sh $(VERSION)
+	+@$(MAKE) --no-print-directory dist
 DOCS = parameters metrics rest errors peer push cli etcd-flags
 docs: all
 	@mkdir -p docs/reference
@@ -282,7 +298,7 @@ format:
 help: ; @sed -n 's/^# make/make/p' Makefile
 clean: ; rm -rf build confman
 .PHONY: all libconfman objects fuzzers run test tidy lint unit stories server cluster fuzz mutants race page conformance formal soak bench cover install uninstall deb \
-        docs format help clean
+        dist release docs format help clean always
 # What is generated is kept, also when a build stops half-way.
 .SECONDARY:
 -include $(shell find build -name '*.d' 2>/dev/null)

@@ -4,6 +4,8 @@
 set -eu
 cd "$(dirname "$0")/.."
 version=$(sed -n 's/^#define CONFMAN_VERSION "\(.*\)"/\1/p' src/base/version.h)
+CONFMAN_COMMIT=$(tools/commit.sh)
+export CONFMAN_COMMIT
 tree=build/deb/confman-$version
 rm -rf build/deb
 mkdir -p "$tree"

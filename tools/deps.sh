@@ -1,6 +1,7 @@
 #!/bin/sh
 # Installs the Debian packages that are missing, and nothing else:
 # deps.sh [--list] build|test|conformance|bench|soak|cover|format|deb.   --list: only names them
+# --check installs nothing: it names what is missing, and how to get it.
 #   build   what it takes to build and run       test    that, and what the tests use
 #   conformance   test, the clients whose own suites are run, promtool, and Chromium for the page
 #   bench   test, and wrk                        deb     build, and what makes packages
@@ -23,6 +24,8 @@ suites="json-schema-test-suite python3-etcd3gw python3-tooz python3-oslotest pyt
 
 list=
 [ "${1:-}" != --list ] || { list=1 && shift; }
+check=
+[ "${1:-}" != --check ] || { check=1 && shift; }
 case "${1:-}" in
 build) want="$build" ;;
 test) want="$build $test" ;;
@@ -59,6 +62,11 @@ for p in $want; do
     case "$have" in *" installed/$p "*) ;; *) missing="$missing $p" ;; esac
 done
 [ -n "$missing" ] || exit 0
+if [ -n "$check" ]; then
+    echo "deps: these Debian packages are missing:$missing" >&2
+    echo "deps: install them with  tools/deps.sh $1  (make run does it too)" >&2
+    exit 1
+fi
 
 as_root() {
     if [ "$(id -u)" = 0 ]; then

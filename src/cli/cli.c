@@ -351,10 +351,8 @@ int cli_run(int argc, char **argv)
     terminal_guard();
     if (argc == 0 || strcmp(argv[0], "--help") == 0 || strcmp(argv[0], "-h") == 0)
         return cli_help();
-    if (strcmp(argv[0], "version") == 0 || strcmp(argv[0], "--version") == 0) {
-        printf("confman %s\n", CONFMAN_VERSION);
-        return EXIT_DONE;
-    }
+    if (strcmp(argv[0], "version") == 0 || strcmp(argv[0], "--version") == 0)
+        return cli_version();
     if (strcmp(argv[0], "__complete") == 0)
         return cli_complete(argc - 1, argv + 1);
     bool wants_help = strcmp(argv[0], "help") == 0;

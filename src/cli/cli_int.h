@@ -93,6 +93,7 @@ int options_read(const struct command *c, int argc, char **argv, struct options 
 int cli_source_options(int argc, char **argv, struct options *out);
 bool options_common(int i); /* the i-th is one of every command */
 int cli_help(void);
+int cli_version(void);
 /* All of a command; or, with verb, what it does and the options it takes. */
 void help_command(const struct command *c, const char *verb);
 bool help_has(const char *command, const char *verb); /* verb NULL: any */

@@ -1,4 +1,4 @@
-"""Spring Cloud's clients of Eureka and of Consul, unmodified; and Netflix's own server, asked the
+"""Spring Cloud's Config, Eureka and Consul clients, unmodified; and Netflix's own server, asked the
 same as confman. `make conformance` calls it, where there is Maven and Java 17."""
 import os
 import shutil
@@ -7,9 +7,9 @@ import sys
 
 import eureka_differ
 from consul_clients import HERE
-from dns_test import Daemon
+from dns_test import Daemon, connects
 from eureka_clients import START_SECONDS, StoryTest
-from node import free_port, main, wait_until
+from node import confman_bin, free_port, main, wait_until
 from web import curl
 
 FOLDER = os.path.join(HERE, "spring")
@@ -17,7 +17,8 @@ TARGET = os.path.join(FOLDER, "target")
 # Of Netflix's server.
 SERVER = ("spring.cloud.consul.enabled=false", "eureka.client.register-with-eureka=false",
           "eureka.client.fetch-registry=false")
-QUIET = ["--spring.main.banner-mode=off", "--logging.level.root=warn"]
+QUIET = ["--spring.main.banner-mode=off", "--logging.level.root=warn",
+         "--spring.cloud.config.import-check.enabled=false"]
 
 
 def build():
@@ -65,6 +66,25 @@ class SpringTest(StoryTest):
             "spring.cloud.consul.discovery.prefer-ip-address=true",
             "spring.cloud.consul.discovery.ip-address=127.0.0.1",
             "spring.cloud.consul.discovery.health-check-interval=1s"), "java", again=False)
+
+    def test_config(self):
+        def config_set(*words):
+            subprocess.run([confman_bin(), "config", "set", *words, "--endpoint",
+                            self.node.endpoint], check=True, capture_output=True)
+
+        config_set("application/greeting", "hello", "--environment", "prod")
+        config_set("shop/db/host", "db.prod", "--environment", "prod")
+        with Daemon(java("greeter.Greeter", "spring.application.name=shop", "server.port=%(port)d",
+                         "spring.config.import=configserver:%s/spring" % self.node.url,
+                         "spring.profiles.active=prod", "eureka.client.enabled=false",
+                         "management.endpoints.web.exposure.include=refresh",
+                         "spring.cloud.consul.enabled=false"), {}, lambda _: True) as program:
+            url = "http://127.0.0.1:%d" % program.port
+            wait_until(lambda: connects(program.port), START_SECONDS, "it starts")
+            self.assertEqual(curl(url + "/text").body, b"hello, db.prod")
+            config_set("shop/db/host", "db.new", "--environment", "prod")
+            self.assertIn("db.host", curl(url + "/actuator/refresh", "-X", "POST").json)
+            self.assertEqual(curl(url + "/text").body, b"hello, db.new")
 
     def test_answers_of_eureka(self):
         port = free_port()

@@ -1,0 +1,11 @@
+/* `confman version`. It has a file of its own because every commit compiles it again. */
+#include <stdio.h>
+#include "base/version.h"
+#include "cli/cli_int.h"
+#include "cli/commit.h"
+
+int cli_version(void)
+{
+    printf("confman %s (commit %s)\n", CONFMAN_VERSION, CONFMAN_COMMIT);
+    return EXIT_DONE;
+}
