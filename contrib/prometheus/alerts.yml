@@ -112,6 +112,18 @@ groups:
         annotations:
           summary: "{{ $labels.instance }}: {{ $value }} instances of services are silent, and stay in
             because many are at once"
+      - alert: ConfmanProvisionalWrites
+        expr: confman_service_provisional_entries{job="confman"} > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }}: {{ $value }} registry writes are not committed"
+      - alert: ConfmanBackupOverdue
+        expr: confman_backup_overdue{job="confman"} == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }}: the newest backup is too old"
       - alert: ConfmanCheckpointsFail
         expr: increase(confman_checkpoints_failed_total{job="confman"}[15m]) > 0
         labels: {severity: warning}

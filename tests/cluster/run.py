@@ -28,6 +28,8 @@ PARTS = {
     "datacenters": (None, ["", "--near"]),
     "leaderless": ("", [""]),
     "front": ("", [""]),
+    "partition": ("", [""]),
+    "rolling_script": (None, [""]),
     "json_door": (None, [""]),
     "library": (None, ["--rounds 5"]),
     "auth": ("", [""]),

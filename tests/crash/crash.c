@@ -148,6 +148,8 @@ static enum err take_record(void *context, const struct log_record *r)
         seen.hard_term = r->term;
         seen.hard_vote = r->vote;
         return ERR_OK;
+    case LOG_COMMIT:
+        break; /* this test writes none */
     case LOG_TRUNCATE:
         while (seen.last > reading->checkpoint && seen.last >= r->index)
             seen.last--;

@@ -612,7 +612,8 @@ uint64_t consul_index(const struct consul_call *c, const struct catalog *catalog
     int64_t r = service ? catalog_revision(catalog, c->name_space, c->name)
                 : c->op == CONSUL_CATALOG_SERVICES ? catalog_revision_list(catalog, c->name_space)
                                                    : catalog_revision_nodes(catalog, c->name_space);
-    return (uint64_t)r << INDEX_SHIFT;
+    uint64_t own = catalog_own_index(catalog, c->name_space, service ? c->name : SPAN_NONE);
+    return own ? own : (uint64_t)r << INDEX_SHIFT;
 }
 
 void consul_answer(const struct consul_call *c, const struct consul_view *view, struct buf *body,

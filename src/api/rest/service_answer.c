@@ -113,6 +113,10 @@ static void write_instance(struct jsonw *w, const struct catalog_instance *i,
     write_tags(w, r->tags, r->n_tags);
     write_pairs(w, "metadata", r->meta, r->n_meta);
     text(w, "zone", r->zone);
+    if (catalog_is_provisional(i)) {
+        jsonw_name(w, "provisional");
+        jsonw_bool(w, true);
+    }
     if (notice.len)
         text(w, "notice", notice);
     if (r->client.len)
@@ -197,6 +201,8 @@ static struct span why(struct telling *t, const struct catalog_instance *i,
         buf_text(&b, ": ");
         buf_span(&b, reason);
     }
+    if (catalog_is_provisional(i))
+        buf_text(&b, " (provisional: not committed yet, so other members may differ)");
     struct span out = arena_copy(t->arena, buf_all(&b));
     buf_close(&b);
     return out;

@@ -153,16 +153,6 @@ struct look {
     int64_t revision; /* the newest of them */
 };
 
-static const struct kv_version *look_at(struct catalog *c, const struct kv *kv, const char *prefix,
-                                        const struct catalog_place *p, int64_t *revision)
-{
-    struct span key = catalog_key(prefix, p->ns, p->service, p->agent, p->id, &c->spare);
-    const struct kv_version *v = kv_get(kv, key, 0);
-    if (v && v->mod_revision > *revision)
-        *revision = v->mod_revision;
-    return v;
-}
-
 static struct catalog_instance *find(const struct catalog_agent *a, struct span service,
                                      struct span id)
 {
@@ -292,7 +282,7 @@ static void set_instance(struct catalog *c, const struct catalog_place *p, const
     place_instance(c, i, s, fresh, h.hidden);
     if (h.hidden || was_hidden)
         touch_missing(c, ns, h.hidden ? l->revision : 0);
-    if (fresh && a->itself)
+    if (fresh && a->itself && !kv_is_detached(a->itself->record))
         touch_service(c, s, a->itself->record->mod_revision);
 }
 
@@ -350,20 +340,33 @@ static void touch_all(struct catalog *c, const struct catalog_place *p, int64_t 
         touch_service(c, a->instances.items[i]->service, revision);
 }
 
+/* Revisions and tombstones come from the store alone, so they are the same at every member. */
+static const struct kv_version *look_at(struct catalog *c, const struct kv *kv,
+                                        enum catalog_key_kind kind, const struct catalog_place *p,
+                                        int64_t *revision)
+{
+    struct span key =
+        catalog_key(catalog_prefixes[kind], p->ns, p->service, p->agent, p->id, &c->spare);
+    const struct kv_version *v = kv_get(kv, key, 0);
+    if (v && v->mod_revision > *revision)
+        *revision = v->mod_revision;
+    if (v && kind == CATALOG_KEY_RECORD && catalog_gone(kv_value(v)))
+        bury(c, p, v);
+    return c->overlay.shadows.root ? catalog_get(c, kv, key) : v;
+}
+
 /* revision: of a change that the store's newest versions do not tell, as a deletion. */
 static void refresh(struct catalog *c, const struct kv *kv, const struct catalog_place *p,
                     int64_t revision)
 {
     struct look l = { .revision = revision };
     struct catalog_record r;
-    l.record = look_at(c, kv, CATALOG_SERVICES, p, &l.revision);
-    l.health = look_at(c, kv, CATALOG_HEALTH, p, &l.revision);
-    l.maintenance = look_at(c, kv, CATALOG_MAINTENANCES, p, &l.revision);
+    l.record = look_at(c, kv, CATALOG_KEY_RECORD, p, &l.revision);
+    l.health = look_at(c, kv, CATALOG_KEY_HEALTH, p, &l.revision);
+    l.maintenance = look_at(c, kv, CATALOG_KEY_MAINTENANCE, p, &l.revision);
     const struct catalog_ns *ns = ns_find(c, p->ns);
     struct catalog_agent *a = ns ? (struct catalog_agent *)tree_find(&ns->agents, &p->agent) : NULL;
     struct catalog_instance *i = a ? find(a, p->service, p->id) : NULL;
-    if (l.record && catalog_gone(kv_value(l.record)))
-        bury(c, p, l.record);
     if (i && i->record == l.record && i->health == l.health && i->maintenance == l.maintenance)
         return;
     if (l.record && catalog_record_read(kv_value(l.record), &c->spare, &r))
@@ -371,6 +374,20 @@ static void refresh(struct catalog *c, const struct kv *kv, const struct catalog
     else if (i)
         catalog_instance_remove(c, i);
     touch_all(c, p, l.revision);
+}
+
+void catalog_refresh(struct catalog *c, const struct kv *kv, const struct catalog_place *p)
+{
+    refresh(c, kv, p, 0);
+    touch_ns(c, catalog_ns_get(c, p->ns))->lists = true;
+    arena_reset(&c->spare);
+}
+
+void catalog_untouch(struct catalog *c)
+{
+    c->touched.n = 0;
+    c->turn++;
+    arena_reset(&c->told);
 }
 
 static void list_changed(struct catalog *c, struct span name, const struct kv_version *now)
@@ -385,27 +402,23 @@ static void list_changed(struct catalog *c, struct span name, const struct kv_ve
 void catalog_changed(struct catalog *c, const struct kv *kv, const struct kv_change *changes,
                      size_t n)
 {
-    static const char *const prefixes[] = { CATALOG_SERVICES, CATALOG_HEALTH,
-                                            CATALOG_MAINTENANCES };
     struct span lists = SPAN(CATALOG_LISTS);
     struct catalog_place p;
-    c->touched.n = 0;
-    c->turn++;
-    arena_reset(&c->told);
+    catalog_untouch(c);
     for (size_t i = 0; i < n; i++) {
         struct span key = kv_key(changes[i].now);
         if (span_starts(key, lists))
             list_changed(c, span_from(key, lists.len), changes[i].now);
         else if (span_is(key, CATALOG_PROBERS))
             catalog_probers_changed(c, kv);
-        for (int k = 0; k < 3; k++) {
-            if (!catalog_key_read(key, prefixes[k], &p))
-                continue;
-            if (k == 0 && unbury(c, changes[i].replaced) && changes[i].now->tombstone)
-                continue; /* nobody has to hear of that */
-            refresh(c, kv, &p, changes[i].now->mod_revision);
-            arena_reset(&c->spare);
-        }
+        enum catalog_key_kind kind = catalog_key_kind(key, &p);
+        if (kind == CATALOG_KEY_KINDS)
+            continue;
+        if (kind == CATALOG_KEY_RECORD && unbury(c, changes[i].replaced) &&
+            changes[i].now->tombstone)
+            continue; /* nobody has to hear of that */
+        refresh(c, kv, &p, changes[i].now->mod_revision);
+        arena_reset(&c->spare);
     }
 }
 
@@ -423,6 +436,7 @@ struct catalog *catalog_open(struct alloc *alloc)
     c->alloc = alloc;
     c->namespaces.type = &namespaces;
     c->tombstones.type = &tombstones;
+    catalog_overlay_open(c);
     map_open(&c->named, alloc);
     arena_open(&c->told, alloc);
     arena_open(&c->spare, alloc);
@@ -484,6 +498,7 @@ void catalog_close(struct catalog *c)
 {
     clear(c);
     catalog_members_close(c);
+    catalog_overlay_close(c);
     map_close(&c->named);
     VEC_CLOSE(&c->touched, c->alloc);
     VEC_CLOSE(&c->dues[false].v, c->alloc);

@@ -221,6 +221,7 @@ struct catalog_touch {
     bool missing;            /* services that do not exist */
 };
 size_t catalog_touched(const struct catalog *c, const struct catalog_touch **out);
+void catalog_untouch(struct catalog *c); /* begins a new list, for changes by provisional.h */
 
 /* ---- questions; names in any letter case, as clients write them ---- */
 
@@ -232,6 +233,7 @@ struct span catalog_id(const struct catalog_instance *i);
 int64_t catalog_created(const struct catalog_instance *i); /* revisions of its record */
 int64_t catalog_modified(const struct catalog_instance *i);
 enum catalog_status catalog_status_of(const struct catalog_instance *i); /* its agent's too */
+bool catalog_is_provisional(const struct catalog_instance *i); /* some of it is not committed */
 bool catalog_has_tag(const struct catalog_instance *i, struct span tag);
 uint16_t catalog_weight(const struct catalog_instance *i); /* by its status */
 /* All that is known of it. Spans point into the store or the arena. */
@@ -431,6 +433,9 @@ void catalog_gone_since(const struct catalog *c, struct span ns, int64_t revisio
 int64_t catalog_revision(const struct catalog *c, struct span ns, struct span service);
 int64_t catalog_revision_list(const struct catalog *c, struct span ns);
 int64_t catalog_revision_nodes(const struct catalog *c, struct span ns); /* and lists of checks */
+/* 0, or the index of an answer that differs from the committed one: revision << 8 | member.
+ * An empty service stands for the whole namespace. */
+uint64_t catalog_own_index(const struct catalog *c, struct span ns, struct span service);
 
 /* ---- keys ---- */
 
@@ -519,6 +524,45 @@ enum err catalog_move(const struct catalog_scope *x, const struct catalog_instan
                       struct span agent, struct txn *out) MUST_CHECK;
 /* Hides an instance that has been critical for too long. */
 enum err catalog_hide(const struct catalog_scope *x, const struct catalog_instance *i,
+                      struct txn *out) MUST_CHECK;
+
+/* ---- a client's write, whichever door it came through ---- */
+
+/* The numbers stand in journals: append only. */
+enum catalog_op {
+    CATALOG_REGISTER,
+    CATALOG_PUT, /* see catalog_put */
+    CATALOG_DEREGISTER,
+    CATALOG_MAINTAIN,
+    CATALOG_CHECK_ADD,
+    CATALOG_CHECK_REMOVE,
+    CATALOG_FOUND, /* what a client says of its check: a heartbeat, if nothing has changed */
+};
+
+struct catalog_write {
+    enum catalog_op op;
+    struct span ns, agent; /* ns: as clients write it */
+    struct span id;        /* REGISTER to CHECK_ADD: the instance; empty: the agent itself */
+    struct span check_id;  /* CHECK_REMOVE, FOUND */
+    const struct catalog_record *record; /* REGISTER: catalog_record_fault says nothing; PUT */
+    const struct catalog_check *check;   /* CHECK_ADD; PUT: so many */
+    size_t n_checks;
+    struct span service;        /* DEREGISTER: its name, if the client told it */
+    bool strict;                /* it needs a quorum, and is never provisional */
+    bool replace;               /* REGISTER: see catalog_register */
+    bool anew;                  /* REGISTER: catalog_register_anew instead */
+    bool on;                    /* MAINTAIN */
+    enum catalog_status status; /* FOUND */
+    struct span text;           /* MAINTAIN: the reason; FOUND: the output */
+};
+
+/* The instance that it is about, or NULL; *at: the check, for CHECK_REMOVE and FOUND. */
+const struct catalog_instance *catalog_target(const struct catalog *c,
+                                              const struct catalog_write *w, size_t *at,
+                                              struct arena *arena);
+struct catalog_place catalog_write_place(const struct catalog *c, const struct catalog_write *w,
+                                         struct arena *arena);
+enum err catalog_plan(const struct catalog_scope *x, const struct catalog_write *w,
                       struct txn *out) MUST_CHECK;
 
 /* ---- what a leader does now and then ---- */

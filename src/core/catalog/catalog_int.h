@@ -7,6 +7,23 @@
 /* Appends a name as it stands in keys; out has room for three times as many bytes. */
 size_t catalog_escape(struct span name, uint8_t *out);
 
+/* The three keys of an instance. */
+enum catalog_key_kind {
+    CATALOG_KEY_RECORD,
+    CATALOG_KEY_HEALTH,
+    CATALOG_KEY_MAINTENANCE,
+    CATALOG_KEY_KINDS /* none of them */
+};
+extern const char *const catalog_prefixes[CATALOG_KEY_KINDS];
+enum catalog_key_kind catalog_key_kind(struct span key, struct catalog_place *out);
+
+/* A merged value begins with how long before its commit the client said it. */
+#define CATALOG_LATE "{\"late_ms\":"
+#define CATALOG_AGE_MS_MAX (INT64_C(1) << 48)
+/* 0: it was not late. *rest: the other members and the closing brace. */
+int64_t catalog_late_ms(struct span value, struct span *rest);
+bool catalog_says(struct span stored, struct span value); /* equal but for late_ms */
+
 /* What a health record says of the checks of its instance. */
 struct catalog_health {
     int64_t alive; /* revision at the last sign of life; 0: it was not told */
@@ -68,7 +85,23 @@ struct catalog_heap { /* the first is due first */
     VEC(struct catalog_ttl *) v;
 };
 
+struct catalog_shadow {
+    struct tree_node node;
+    struct catalog_shadow *next; /* of the same owner */
+    struct kv_version *version;  /* with an empty value: the key is deleted */
+    int64_t late_ms;
+};
+
+struct catalog_overlay {
+    struct tree shadows;
+    struct map marks;
+    VEC(struct kv_version *) retired; /* the index may still point at them */
+    uint64_t changes;
+    uint8_t place;
+};
+
 struct catalog {
+    struct catalog_overlay overlay;
     struct alloc *alloc;
     struct catalog_probers probers, before; /* before: the assignment before it */
     uint64_t self;                          /* this member */
@@ -92,6 +125,7 @@ struct catalog {
 };
 
 /* catalog.c */
+void catalog_refresh(struct catalog *c, const struct kv *kv, const struct catalog_place *p);
 struct catalog_agent *catalog_agent_get(struct catalog *c, struct catalog_ns *ns, struct span text);
 void catalog_agent_drop(struct catalog *c, struct catalog_agent *a); /* unless it has something */
 struct catalog_ns *catalog_ns_get(struct catalog *c, struct span name);
@@ -99,6 +133,19 @@ struct catalog_service *catalog_service_get(struct catalog *c, struct catalog_ns
                                             struct span key);
 void catalog_service_drop(struct catalog *c, struct catalog_service *s); /* likewise */
 void catalog_instance_remove(struct catalog *c, struct catalog_instance *i);
+
+/* overlay.c */
+void catalog_overlay_open(struct catalog *c);
+void catalog_overlay_close(struct catalog *c);
+const struct kv_version *catalog_get(const struct catalog *c, const struct kv *kv, struct span key);
+/* Adds to the owner's list. The index follows with catalog_shadows_show. */
+struct catalog_shadow *catalog_shadow_set(struct catalog *c, const struct catalog_scope *x,
+                                          struct catalog_shadow **list, struct span key,
+                                          struct span value);
+void catalog_shadows_show(struct catalog *c, const struct kv *kv,
+                          const struct catalog_shadow *list);
+/* kv NULL: the index is empty, or about to be closed. */
+void catalog_shadows_drop(struct catalog *c, const struct kv *kv, struct catalog_shadow **list);
 
 /* nodes.c: what its own record says; NULL: it has none */
 void catalog_agent_told(struct catalog_agent *a, const struct catalog_record *r);

@@ -108,3 +108,14 @@ size_t catalog_address_text(const struct catalog_address *a, char out[CATALOG_AD
     CHECK(n > 0 && n < CATALOG_ADDRESS_TEXT);
     return (size_t)n;
 }
+
+const char *const catalog_prefixes[CATALOG_KEY_KINDS] = { CATALOG_SERVICES, CATALOG_HEALTH,
+                                                          CATALOG_MAINTENANCES };
+
+enum catalog_key_kind catalog_key_kind(struct span key, struct catalog_place *out)
+{
+    enum catalog_key_kind kind = CATALOG_KEY_RECORD;
+    while (kind < CATALOG_KEY_KINDS && !catalog_key_read(key, catalog_prefixes[kind], out))
+        kind++;
+    return kind;
+}

@@ -5,7 +5,7 @@
 
 static void guard(struct txn *t, struct span key, const struct kv_version *now)
 {
-    txn_if(t, key, now ? now->mod_revision : 0);
+    txn_if(t, key, kv_is_detached(now) ? INT64_MAX : now ? now->mod_revision : 0);
 }
 
 static void put(struct txn *t, struct span key, struct span value)
@@ -42,12 +42,10 @@ enum { RECORD, HEALTH, MAINTENANCE };
 static void open_draft(const struct catalog_scope *x, struct span service, struct span id,
                        struct draft *d)
 {
-    static const char *const prefixes[] = { CATALOG_SERVICES, CATALOG_HEALTH,
-                                            CATALOG_MAINTENANCES };
     *d = (struct draft){ .there = false };
     for (int i = 0; i < 3; i++) {
-        d->key[i] = catalog_key(prefixes[i], x->ns, service, x->agent, id, x->arena);
-        d->was[i] = kv_get(x->kv, d->key[i], 0);
+        d->key[i] = catalog_key(catalog_prefixes[i], x->ns, service, x->agent, id, x->arena);
+        d->was[i] = catalog_get(x->catalog, x->kv, d->key[i]);
     }
     d->there = d->was[RECORD] && catalog_record_read(kv_value(d->was[RECORD]), x->arena, &d->r);
     if (d->there && d->was[HEALTH])
@@ -95,7 +93,7 @@ static struct span written(const struct catalog_scope *x, const struct draft *d,
 
 static bool says(const struct kv_version *was, struct span now)
 {
-    return was && span_equal(kv_value(was), now);
+    return was && catalog_says(kv_value(was), now);
 }
 
 /* Writes what has changed. Both keys are guarded: each was planned by what the other said. */

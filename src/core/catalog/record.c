@@ -1,4 +1,5 @@
 #include "core/catalog/catalog_int.h"
+#include "base/number.h"
 #include "base/check.h"
 #include "wire/jdoc/jdoc.h"
 
@@ -176,9 +177,31 @@ static const struct jdoc *object_of(struct span value, struct arena *arena)
     return v->type == JDOC_OBJECT ? v : NULL;
 }
 
+int64_t catalog_late_ms(struct span value, struct span *rest)
+{
+    size_t from = sizeof(CATALOG_LATE) - 1;
+    const uint8_t *comma =
+        span_starts(value, SPAN(CATALOG_LATE)) ? memchr(value.data, ',', value.len) : NULL;
+    size_t end = comma ? (size_t)(comma - value.data) : 0;
+    int64_t ms;
+    *rest = span_from(value, value.len > 0);
+    if (!comma || !number_read(span_of(value.data + from, end - from), &ms) ||
+        ms > CATALOG_AGE_MS_MAX)
+        return 0;
+    *rest = span_from(value, end + 1);
+    return ms;
+}
+
+bool catalog_says(struct span stored, struct span value)
+{
+    struct span rest;
+    return catalog_late_ms(stored, &rest) ? span_equal(rest, span_from(value, 1))
+                                          : span_equal(stored, value);
+}
+
 bool catalog_gone(struct span value)
 {
-    return span_is(value, CATALOG_GONE);
+    return catalog_says(value, SPAN(CATALOG_GONE));
 }
 
 bool catalog_record_read(struct span value, struct arena *arena, struct catalog_record *out)

@@ -79,6 +79,11 @@ int64_t kv_number(const struct kv_version *v);
  * written since kv_births_begin. */
 bool kv_born(const struct kv *kv, const struct kv_version *v, int64_t *at_ms, struct span *author);
 
+/* A version outside any store; the caller fills in revisions and time. */
+struct kv_version *kv_detached_open(struct alloc *alloc, struct span key, struct span value);
+void kv_detached_close(struct alloc *alloc, struct kv_version *v);
+bool kv_is_detached(const struct kv_version *v); /* false for NULL */
+
 struct kv_stats {
     int64_t keys;        /* live */
     int64_t versions;    /* kept, tombstones too */

@@ -115,6 +115,10 @@ void log_batch_record(struct buf *out, const struct log_record *r)
         buf_varint(out, r->term);
         buf_varint(out, r->vote);
         return;
+    case LOG_COMMIT:
+        buf_varint(out, r->index);
+        buf_varint(out, r->term);
+        return;
     case LOG_TRUNCATE:
         buf_varint(out, r->index);
         return;
@@ -208,6 +212,8 @@ enum err log_record_next(struct span *records, struct log_record *out)
         ok = span_varint(records, &out->index) && span_varint(records, &out->term) &&
              span_u8(records, &out->entry_type) && span_varint(records, &len) &&
              len <= records->len && span_take(records, (size_t)len, &out->data);
+    else if (type == LOG_COMMIT)
+        ok = span_varint(records, &out->index) && span_varint(records, &out->term);
     else if (type == LOG_HARD_STATE)
         ok = span_varint(records, &out->term) && span_varint(records, &out->vote);
     else

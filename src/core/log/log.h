@@ -50,11 +50,12 @@ enum log_record_type {
     LOG_ENTRY = 1,      /* one raft entry */
     LOG_HARD_STATE = 2, /* term and vote: the newest one counts */
     LOG_TRUNCATE = 3,   /* entries from index on are void (a new leader overwrote them) */
+    LOG_COMMIT = 4,     /* the entry of this index and term is committed; from level 8 */
 };
 
 struct log_record {
     enum log_record_type type;
-    uint64_t index, term; /* ENTRY: both; HARD_STATE: term; TRUNCATE: index */
+    uint64_t index, term; /* ENTRY, COMMIT: both; HARD_STATE: term; TRUNCATE: index */
     uint64_t vote;        /* HARD_STATE */
     uint8_t entry_type;   /* ENTRY: enum raft_entry_type */
     struct span data;     /* ENTRY */

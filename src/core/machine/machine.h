@@ -34,20 +34,21 @@
 #define MACHINE_LEVEL 8
 #endif
 enum {
-    MACHINE_LEVEL_FIRST = 3, /* of a state that tells none: before there were levels */
-    MACHINE_LEVEL_TOLD = 4,  /* checkpoints tell it from here on */
-    MACHINE_LEVEL_REVOKED = 4, /* who may say which tokens were ended: root alone */
-    MACHINE_LEVEL_TRANSIT = 4, /* another server may seal: older members would stay sealed */
+    MACHINE_LEVEL_FIRST = 3,       /* of a state that tells none: before there were levels */
+    MACHINE_LEVEL_TOLD = 4,        /* checkpoints tell it from here on */
+    MACHINE_LEVEL_REVOKED = 4,     /* who may say which tokens were ended: root alone */
+    MACHINE_LEVEL_TRANSIT = 4,     /* another server may seal: older members would stay sealed */
     MACHINE_LEVEL_RECONFIGURE = 5, /* the leader itself judges changes of the membership */
-    MACHINE_LEVEL_VERBS = 4, /* put, delete, propose and publish are rights of their own */
-    MACHINE_LEVEL_KEYS = 5, /* a key of transit may say that it can be deleted */
-    MACHINE_LEVEL_ENDS = 5, /* of a token it may be said that it ends later, not at once */
-    MACHINE_LEVEL_CHECKS = 7, /* members share the checks of services, and know more kinds */
-    MACHINE_LEVEL_BIRTHS = 7, /* who made a config is known while it lives: kv_births_begin */
-    MACHINE_LEVEL_KEEPS = 5, /* the history of configs outlives compactions: kv_keep_begin */
-    MACHINE_LEVEL_JOURNAL = 8, /* what is changed besides keys leaves a line (core/journal) */
-    MACHINE_LEVEL_BATCHES = 7, /* a leader goes on with changes of any size (core/config) */
-    MACHINE_LEVEL_DIGITS = 8, /* numbers in secrets may have more digits than 64 bits hold */
+    MACHINE_LEVEL_VERBS = 4,       /* put, delete, propose and publish are rights of their own */
+    MACHINE_LEVEL_KEYS = 5,        /* a key of transit may say that it can be deleted */
+    MACHINE_LEVEL_ENDS = 5,        /* of a token it may be said that it ends later, not at once */
+    MACHINE_LEVEL_CHECKS = 7,      /* members share the checks of services, and know more kinds */
+    MACHINE_LEVEL_BIRTHS = 7,      /* who made a config is known while it lives: kv_births_begin */
+    MACHINE_LEVEL_PROVISIONAL = 8, /* the registry takes writes without a quorum */
+    MACHINE_LEVEL_KEEPS = 5,       /* the history of configs outlives compactions: kv_keep_begin */
+    MACHINE_LEVEL_JOURNAL = 8,     /* what is changed besides keys leaves a line (core/journal) */
+    MACHINE_LEVEL_BATCHES = 7,     /* a leader goes on with changes of any size (core/config) */
+    MACHINE_LEVEL_DIGITS = 8,      /* numbers in secrets may have more digits than 64 bits hold */
 };
 _Static_assert(MACHINE_LEVEL_FIRST <= MACHINE_LEVEL && MACHINE_LEVEL <= 255, "a byte");
 

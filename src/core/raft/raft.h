@@ -109,6 +109,7 @@ struct raft_start {
     size_t n_members;
     const struct raft_entry *entries; /* on disk after the snapshot, in order without gaps */
     size_t n_entries;
+    uint64_t commit_index, commit_term; /* an entry known to be committed, if the log has it */
     uint64_t random;     /* seed for election time-outs */
     uint64_t keep_bytes; /* applied entries to keep for followers */
     /* Reads without a round of messages while a quorum was heard from less than this ago; 0: never.

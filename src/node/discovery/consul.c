@@ -3,6 +3,7 @@
 #include "api/gateway/gateway.h"
 #include "base/check.h"
 #include "core/auth/auth.h"
+#include "node/discovery/partition.h"
 
 void consul_give(struct call *call, const struct http_answer *a)
 {
@@ -250,7 +251,7 @@ void consul_ask_leader(struct consul_query *q, int64_t wait_ms)
 {
     struct node *n = q->owner->node;
     q->asked_leader = true;
-    if (pump_may_read(n)) {
+    if (pump_may_read(n) || (q->call.consistency != CONSUL_CONSISTENT && partition_cut_off(n))) {
         consul_again(q);
         return;
     }
@@ -428,6 +429,7 @@ const struct part consul_part = { .name = "consul",
                                   .close = close,
                                   .changed = changed,
                                   .ours_alone = true,
+                                  .catalog = consul_catalog_changed,
                                   .dropped = consul_shares_drop,
                                   .installed = consul_wake_all,
                                   .turn = turn,

@@ -33,11 +33,11 @@ static const struct catalog_agent *agent_of(struct call *call)
     return c ? catalog_agent(c, q->call.name_space, q->entering->agent) : NULL;
 }
 
-static struct discovery_ask ask_for(struct call *call, enum discovery_op op, struct span id)
+static struct catalog_write ask_for(struct call *call, enum catalog_op op, struct span id)
 {
     const struct consul_query *q = call->consul;
-    return (struct discovery_ask){
-        .op = op, .ns = q->call.name_space, .agent = q->entering->agent, .id = id
+    return (struct catalog_write){
+        .op = op, .ns = q->call.name_space, .agent = q->entering->agent, .id = id, .strict = true
     };
 }
 
@@ -48,7 +48,7 @@ static void next_stage(struct call *call, enum err e);
 /* record: NULL: as it stands. */
 static void put(struct call *call, struct span id, const struct catalog_record *record, size_t n)
 {
-    struct discovery_ask ask = ask_for(call, DISCOVERY_PUT, id);
+    struct catalog_write ask = ask_for(call, CATALOG_PUT, id);
     ask.record = record;
     ask.check = call->consul->entering->checks;
     ask.n_checks = n;
@@ -203,7 +203,7 @@ static void remove_next(struct call *call, enum err e)
         removed(call, e);
         return;
     }
-    struct discovery_ask ask = ask_for(call, DISCOVERY_DEREGISTER, id);
+    struct catalog_write ask = ask_for(call, CATALOG_DEREGISTER, id);
     discovery_write(call, &ask, id.len ? remove_next : removed);
 }
 
@@ -211,8 +211,8 @@ static void deregister(struct call *call)
 {
     const struct consul_entry *entry = call->consul->call.entry;
     bool check = entry->check_id.len > 0;
-    struct discovery_ask ask =
-        ask_for(call, check ? DISCOVERY_CHECK_REMOVE : DISCOVERY_DEREGISTER, entry->service_id);
+    struct catalog_write ask =
+        ask_for(call, check ? CATALOG_CHECK_REMOVE : CATALOG_DEREGISTER, entry->service_id);
     ask.check_id = entry->check_id;
     if (check || entry->service_id.len)
         discovery_write(call, &ask, removed);

@@ -86,6 +86,7 @@ void consul_waits_open(struct node *n, struct consul_waits *w);
 void consul_waits_close(struct node *n, struct consul_waits *w);
 void consul_changed(struct node *n, const struct machine_done *d);
 void consul_wake_all(struct node *n); /* all that wait are answered, some in each turn */
+void consul_catalog_changed(struct node *n);
 bool consul_turn(struct node *n);
 
 /* ---- consul_share.c ---- */

@@ -180,7 +180,7 @@ static bool is_coordinate(struct span key)
            span_starts(key, SPAN(CONSUL_EVENTS));
 }
 
-static void touch_catalog(struct node *n)
+void consul_catalog_changed(struct node *n)
 {
     const struct catalog_touch *list; /* the catalog's part has heard before */
     size_t count = catalog_touched(n->state.discovery->catalog, &list);
@@ -206,7 +206,7 @@ void consul_changed(struct node *n, const struct machine_done *d)
             touch_key(n, now);
     }
     if (waits_of(n)->topics.n)
-        touch_catalog(n);
+        consul_catalog_changed(n);
 }
 
 void consul_wake_all(struct node *n)

@@ -4,7 +4,7 @@
 
 static const struct {
     enum consul_op op;
-    enum discovery_op ask;
+    enum catalog_op ask;
     int unknown;                 /* the status when there is no such instance, or check */
     const char *before, *behind; /* its text, around the ID */
 } rows[] = {
@@ -14,16 +14,16 @@ static const struct {
     404, "Unknown check ID \"", "\". Ensure that the check ID is passed, not the check name."
 /* Older Spring registers again only at this status, and others look for this text. */
 #define UNKNOWN_TTL 500, "CheckID \"", "\" does not have associated TTL"
-    { CONSUL_SERVICE_REGISTER, DISCOVERY_REGISTER, UNKNOWN_SERVICE },
-    { CONSUL_SERVICE_DEREGISTER, DISCOVERY_DEREGISTER, UNKNOWN_SERVICE },
-    { CONSUL_SERVICE_MAINTENANCE, DISCOVERY_MAINTAIN, UNKNOWN_SERVICE },
-    { CONSUL_AGENT_MAINTENANCE, DISCOVERY_MAINTAIN, UNKNOWN_SERVICE },
-    { CONSUL_CHECK_REGISTER, DISCOVERY_CHECK_ADD, 404, "ServiceID \"", "\" does not exist" },
-    { CONSUL_CHECK_DEREGISTER, DISCOVERY_CHECK_REMOVE, UNKNOWN_CHECK },
-    { CONSUL_CHECK_PASS, DISCOVERY_FOUND, UNKNOWN_TTL },
-    { CONSUL_CHECK_WARN, DISCOVERY_FOUND, UNKNOWN_TTL },
-    { CONSUL_CHECK_FAIL, DISCOVERY_FOUND, UNKNOWN_TTL },
-    { CONSUL_CHECK_UPDATE, DISCOVERY_FOUND, UNKNOWN_TTL },
+    { CONSUL_SERVICE_REGISTER, CATALOG_REGISTER, UNKNOWN_SERVICE },
+    { CONSUL_SERVICE_DEREGISTER, CATALOG_DEREGISTER, UNKNOWN_SERVICE },
+    { CONSUL_SERVICE_MAINTENANCE, CATALOG_MAINTAIN, UNKNOWN_SERVICE },
+    { CONSUL_AGENT_MAINTENANCE, CATALOG_MAINTAIN, UNKNOWN_SERVICE },
+    { CONSUL_CHECK_REGISTER, CATALOG_CHECK_ADD, 404, "ServiceID \"", "\" does not exist" },
+    { CONSUL_CHECK_DEREGISTER, CATALOG_CHECK_REMOVE, UNKNOWN_CHECK },
+    { CONSUL_CHECK_PASS, CATALOG_FOUND, UNKNOWN_TTL },
+    { CONSUL_CHECK_WARN, CATALOG_FOUND, UNKNOWN_TTL },
+    { CONSUL_CHECK_FAIL, CATALOG_FOUND, UNKNOWN_TTL },
+    { CONSUL_CHECK_UPDATE, CATALOG_FOUND, UNKNOWN_TTL },
 };
 
 static size_t row_of(enum consul_op op)
@@ -60,7 +60,7 @@ void consul_write(struct call *call)
 {
     const struct consul_query *q = call->consul;
     const struct consul_call *c = &q->call;
-    struct discovery_ask ask = { .op = rows[row_of(c->op)].ask,
+    struct catalog_write ask = { .op = rows[row_of(c->op)].ask,
                                  .ns = c->name_space,
                                  .agent = q->agent,
                                  .id = c->name,

@@ -1,4 +1,4 @@
-#include "node/discovery/discovery_int.h"
+#include "node/discovery/partition.h"
 #include <stdio.h>
 #include <stdlib.h>
 #include "base/check.h"
@@ -87,6 +87,8 @@ static bool rebuild(struct node *n)
         if (!loop_left(n->loop))
             return true;
     follow_members(n);
+    provisional_show(partition_change(n), replica_leader(n) != 0);
+    partition_publish(n);
     return false;
 }
 

@@ -146,6 +146,7 @@ struct discovery {
     struct service_feeds feeds;
     struct heartbeats heartbeats;
     struct prng prng; /* how long clients wait */
+    struct partition *partition;
     struct hosts *hosts;
     struct probe *probes; /* under way */
     size_t n_probes;

@@ -134,6 +134,7 @@ static void look_at_list(struct eureka_query *q, const struct catalog *c)
                                          : (int64_t)state_of_lists(n, c)),
                           delta ? (uint64_t)view.since : 0 };
     struct buf question;
+    state[1] ^= catalog_own_index(c, SPAN(CATALOG_NS), SPAN_NONE) << 16;
     buf_open(&question, &n->alloc);
     question_of(q, &question);
     struct share *s = shares_begin(all, &n->alloc, buf_all(&question), state, &old);

@@ -9,10 +9,10 @@ static const struct catalog_instance *target(struct eureka_query *q)
                        &q->owner->arena, &q->record);
 }
 
-static struct discovery_ask ask_about(struct eureka_query *q, const struct catalog_instance *i)
+static struct catalog_write ask_about(struct eureka_query *q, const struct catalog_instance *i)
 {
     struct arena *arena = &q->owner->arena;
-    return (struct discovery_ask){ .ns = SPAN(CATALOG_NS),
+    return (struct catalog_write){ .ns = SPAN(CATALOG_NS),
                                    .agent = arena_copy(arena, i->agent->text),
                                    .id = arena_copy(arena, catalog_id(i)) };
 }
@@ -39,8 +39,8 @@ static void moved(struct call *call, enum err e)
 static void registered(struct call *call, enum err e)
 {
     struct eureka_query *q = call->eureka;
-    struct discovery_ask ask = {
-        .op = DISCOVERY_DEREGISTER, .ns = SPAN(CATALOG_NS), .agent = q->moved, .id = q->id
+    struct catalog_write ask = {
+        .op = CATALOG_DEREGISTER, .ns = SPAN(CATALOG_NS), .agent = q->moved, .id = q->id
     };
     if (e == ERR_OK && q->moved.len)
         discovery_write(call, &ask, moved);
@@ -51,7 +51,7 @@ static void registered(struct call *call, enum err e)
 /* anew: the record has all there is to know of it. */
 static void rewrite(struct eureka_query *q, struct span agent, bool anew)
 {
-    struct discovery_ask ask = { .op = DISCOVERY_REGISTER,
+    struct catalog_write ask = { .op = CATALOG_REGISTER,
                                  .ns = SPAN(CATALOG_NS),
                                  .agent = agent,
                                  .id = q->id,
@@ -90,8 +90,8 @@ static void begin_register(struct eureka_query *q)
 
 static void renew(struct eureka_query *q, const struct catalog_instance *i)
 {
-    struct discovery_ask ask = ask_about(q, i);
-    ask.op = DISCOVERY_FOUND;
+    struct catalog_write ask = ask_about(q, i);
+    ask.op = CATALOG_FOUND;
     ask.status = CATALOG_PASSING;
     if (!eureka_is_as_told(&q->record, q->call.dirty_ms, &q->owner->arena, &ask.check_id))
         eureka_refuse(q, ERR_INSTANCE_NOT_FOUND, "the client has changed it: register it again");
@@ -125,8 +125,8 @@ static void override_up(struct call *call, enum err e)
 
 static void override(struct eureka_query *q, const struct catalog_instance *i)
 {
-    struct discovery_ask ask = ask_about(q, i);
-    ask.op = DISCOVERY_MAINTAIN;
+    struct catalog_write ask = ask_about(q, i);
+    ask.op = CATALOG_MAINTAIN;
     ask.on = q->call.op == EUREKA_OVERRIDE && q->call.status != EUREKA_UP;
     if (ask.on)
         ask.text = span_text(eureka_status_text(q->call.status));
@@ -136,7 +136,7 @@ static void override(struct eureka_query *q, const struct catalog_instance *i)
 static void change_metadata(struct eureka_query *q, const struct catalog_instance *i)
 {
     struct arena *arena = &q->owner->arena;
-    struct discovery_ask about = ask_about(q, i);
+    struct catalog_write about = ask_about(q, i);
     q->id = about.id;
     const char *why = eureka_change(i, &q->call, arena, &q->record);
     if (why)
@@ -159,8 +159,8 @@ void eureka_write(struct eureka_query *q)
     } else if (q->call.op == EUREKA_RENEW) {
         renew(q, i);
     } else if (q->call.op == EUREKA_CANCEL) {
-        struct discovery_ask ask = ask_about(q, i);
-        ask.op = DISCOVERY_DEREGISTER;
+        struct catalog_write ask = ask_about(q, i);
+        ask.op = CATALOG_DEREGISTER;
         discovery_write(q->owner, &ask, finish);
     } else if (q->call.op == EUREKA_METADATA) {
         change_metadata(q, i);

@@ -7,7 +7,7 @@
  * all that it can reach have told. A check that none of them remembers was silent for as long as
  * the one that has been running longest. */
 #include "base/check.h"
-#include "node/discovery/discovery_int.h"
+#include "node/discovery/partition.h"
 
 enum {
     HEARTBEAT_ASK_MS = 3000,   /* a new leader waits no longer for the others */
@@ -97,6 +97,7 @@ void heartbeat_heard(struct node *n, const struct catalog_instance *i, size_t at
     struct heartbeats *h = &d->heartbeats;
     n->metrics.heartbeats++;
     catalog_heard(d->catalog, i, at, 0, VIA_SELF);
+    partition_alive(n, i);
     if (replica_cluster(n)->alone)
         return;
     catalog_heartbeat_write(i, at, 0, &h->heard);
@@ -190,6 +191,8 @@ static void take_heard(struct node *n, uint64_t from, struct span heartbeats)
         const struct catalog_instance *i = catalog_at(d->catalog, &place);
         if (i)
             catalog_heard(d->catalog, i, at, ms_ago, via);
+        if (i && !ms_ago)
+            partition_alive(n, i);
     }
 }
 

@@ -5,7 +5,7 @@
  * on the way is found again soon after, and counts once: the leader compares the assignment, the
  * registration and what was known of the check when it was found. */
 #include "base/check.h"
-#include "node/discovery/discovery_int.h"
+#include "node/discovery/partition.h"
 
 enum {
     PROBERS_US = 2000,         /* of each turn */
@@ -36,6 +36,8 @@ static bool may_judge(const struct node *n)
 static bool is_ours(struct node *n, const struct catalog_ttl *t)
 {
     const struct catalog *c = n->state.discovery->catalog;
+    if (partition_cut_off(n) || kv_is_detached(t->instance->record))
+        return true;
     if (!is_shared(n))
         return may_judge(n);
     if (catalog_prober_of(c, t->instance) == n->header.member_id)
@@ -177,7 +179,7 @@ void probers_found(struct node *n, struct catalog_found *f)
     struct discovery *d = n->state.discovery;
     struct catalog_place place;
     struct catalog_record r;
-    if (f->look) {
+    if (f->look && !partition_cut_off(n)) {
         heartbeat_looked(n, f);
         return;
     }
@@ -188,7 +190,8 @@ void probers_found(struct node *n, struct catalog_found *f)
         t = t->next;
     if (t)
         t->busy = false;
-    if (!i || catalog_modified(i) != f->revision || !catalog_matters(i, f->at, f->status))
+    if (!i || catalog_modified(i) != f->revision || f->at >= i->n_checks ||
+        partition_found(n, i, f) || !catalog_matters(i, f->at, f->status))
         return;
     if (t && t->active && !i->hidden)
         catalog_ask_again(d->catalog, t); /* unless it is written before */

@@ -1,77 +1,38 @@
 /* Writes to the registry: planned from this member's state, and proposed so that they fail when it
- * was not new enough. */
-#include "base/check.h"
-#include "node/discovery/discovery_int.h"
-#include "node/serve/serve.h"
+ * was not new enough. One that finds no quorum in time becomes provisional (partition.h). */
+#include "node/discovery/partition.h"
 
 enum { REGISTRY_TRIES_MAX = 5 };
 
 /* On top of the door while the write is under way; in the call's arena. */
 struct registry_work {
     struct work work;
-    struct discovery_ask ask;
+    struct call *call;
+    struct catalog_write ask;
+    struct catalog_place place; /* of the last plan; not of heartbeats */
     discovery_done *done;
+    struct loop_timer timer;
+    struct journal_wait stored;
+    int64_t accepted_ms, stamp;
     unsigned tries;
-    bool fresh;    /* the state is as new as the leader's was when it was asked */
-    bool proposed; /* what comes back is the write's outcome */
+    bool fresh; /* the state is as new as the leader's was when it was asked */
+    enum { WAITS_NOT, WAITS_FOR_INDEX, WAITS_FOR_LOG } waits;
 };
 
-/* Whom it is about: NULL when there is none (yet). */
-static const struct catalog_instance *target(struct node *n, const struct discovery_ask *a,
-                                             size_t *at)
+static enum err plan(struct registry_work *w, struct txn *out)
 {
-    const struct catalog *c = discovery_catalog(n);
-    const struct catalog_agent *agent = c ? catalog_agent(c, a->ns, a->agent) : NULL;
-    if (!agent)
-        return NULL;
-    if (a->check_id.len)
-        return catalog_check_find(c, agent, a->check_id, at, &n->turn);
-    return a->id.len ? catalog_instance(agent, a->id) : agent->itself;
-}
-
-/* Nearly all heartbeats change nothing, and cost no look at the record. */
-static enum err plan_found(struct node *n, const struct catalog_scope *x,
-                           const struct discovery_ask *a, struct txn *out)
-{
-    size_t at = 0;
-    const struct catalog_instance *i = target(n, a, &at);
-    *out = (struct txn){ .arena = x->arena };
-    if (!i || !(i->ttls >> at & 1))
-        return ERR_CHECK_NOT_FOUND;
-    if (!i->hidden && !i->held && catalog_check_status(i, at) == a->status)
-        return ERR_OK;
-    return catalog_check_found(x, a->check_id, a->status, a->text, true, out);
-}
-
-static enum err plan(struct node *n, const struct discovery_ask *a, struct arena *arena,
-                     struct txn *out)
-{
+    struct node *n = w->call->node;
     struct catalog_scope x = { .catalog = discovery_catalog(n),
                                .kv = n->machine.kv,
-                               .ns = catalog_name_key(a->ns, arena),
-                               .agent = a->agent,
+                               .ns = catalog_name_key(w->ask.ns, &w->call->arena),
+                               .agent = w->ask.agent,
                                .now_ms = loop_wall_ms(n->loop),
-                               .arena = arena };
+                               .arena = &w->call->arena };
     if (!x.catalog)
         return ERR_UNHEALTHY;
-    switch (a->op) {
-    case DISCOVERY_REGISTER:
-        return a->anew ? catalog_register_anew(&x, a->id, a->record, out)
-                       : catalog_register(&x, a->id, a->record, a->replace, out);
-    case DISCOVERY_PUT:
-        return catalog_put(&x, a->id, a->record, a->check, a->n_checks, out);
-    case DISCOVERY_DEREGISTER:
-        return catalog_deregister(&x, a->id, out);
-    case DISCOVERY_MAINTAIN:
-        return catalog_maintain(&x, a->id, a->on, a->text, out);
-    case DISCOVERY_CHECK_ADD:
-        return catalog_check_add(&x, a->id, a->check, out);
-    case DISCOVERY_CHECK_REMOVE:
-        return catalog_check_remove(&x, a->check_id, out);
-    case DISCOVERY_FOUND:
-        return plan_found(n, &x, a, out);
-    }
-    UNREACHABLE("an operation of the registry");
+    if (w->ask.op != CATALOG_FOUND)
+        w->place = catalog_write_place(x.catalog, &w->ask, x.arena);
+    return catalog_plan(&x, &w->ask, out);
 }
 
 static struct registry_work *work_of(struct call *call)
@@ -79,113 +40,220 @@ static struct registry_work *work_of(struct call *call)
     return (struct registry_work *)call->work;
 }
 
-static enum err propose(struct call *call, const struct txn *t)
+static enum err admit(struct call *call, const struct txn *t, struct request *r)
 {
-    struct node *n = call->node;
-    struct request r = txn_request(t, false);
-    enum err e = login_of(call, &r);
+    *r = txn_request(t, false);
+    enum err e = login_of(call, r);
     if (e == ERR_OK)
-        e = request_check(&r, &n->turn);
+        e = request_check(r, &call->node->turn);
     if (e == ERR_OK)
-        e = machine_permits(&n->machine, &r);
-    if (e == ERR_OK)
-        e = admit_request(call, &r);
-    if (e == ERR_OK)
-        e = pump_propose(n, &r, &call->ticket, 0);
-    return e;
+        e = machine_permits(&call->node->machine, r);
+    return e == ERR_OK ? admit_request(call, r) : e;
 }
 
 /* Who asks is also judged when there is nothing to write. */
-static enum err permitted(struct call *call, const struct discovery_ask *a)
+static enum err permitted(struct registry_work *w, struct request *r)
 {
-    struct node *n = call->node;
-    struct request r = { .type = REQUEST_PUT };
-    size_t at;
-    const struct catalog_instance *i = target(n, a, &at);
-    struct span service = i && i->service ? i->service->key : SPAN_NONE;
-    if (a->op == DISCOVERY_REGISTER || (a->op == DISCOVERY_PUT && a->record))
-        service = catalog_name_key(a->record->name, &n->turn);
-    r.put.key = catalog_key(CATALOG_SERVICES, catalog_name_key(a->ns, &n->turn), service, a->agent,
-                            i ? catalog_id(i) : a->id, &n->turn);
-    enum err e = login_of(call, &r);
-    return e == ERR_OK ? machine_permits(&n->machine, &r) : e;
+    struct node *n = w->call->node;
+    struct catalog_place p = catalog_write_place(discovery_catalog(n), &w->ask, &n->turn);
+    *r = (struct request){ .type = REQUEST_PUT };
+    r->put.key = catalog_key(CATALOG_SERVICES, p.ns, p.service, p.agent, p.id, &n->turn);
+    enum err e = login_of(w->call, r);
+    return e == ERR_OK ? machine_permits(&n->machine, r) : e;
 }
 
 /* The write itself, or an unchanged status, is a sign of life. */
-static void hear(struct node *n, const struct discovery_ask *a)
+static void hear(struct node *n, const struct catalog_write *a)
 {
     size_t at = 0;
-    const struct catalog_instance *i = target(n, a, &at);
-    if (!i || a->op == DISCOVERY_DEREGISTER || a->op == DISCOVERY_MAINTAIN)
+    const struct catalog *c = discovery_catalog(n);
+    const struct catalog_instance *i = c ? catalog_target(c, a, &at, &n->turn) : NULL;
+    if (!i || a->op == CATALOG_DEREGISTER || a->op == CATALOG_MAINTAIN)
         return;
     for (const struct catalog_ttl *t = i->ttl; t; t = t->next)
-        if (!a->check_id.len || t->at == at)
+        if (a->op != CATALOG_FOUND || t->at == at)
             heartbeat_heard(n, i, t->at);
 }
 
-static void finish(struct call *call, enum err e)
+static void gone(struct call *call)
 {
-    struct registry_work *w = work_of(call);
-    work_end(call, &w->work);
-    if (e == ERR_OK)
-        hear(call->node, &w->ask);
-    w->done(call, e);
+    loop_timer_clear(call->node->loop, &work_of(call)->timer);
+    registry_journal_leave(&work_of(call)->stored);
 }
 
-static void step(struct call *call)
+static void finish(struct registry_work *w, enum err e)
 {
-    struct registry_work *w = work_of(call);
-    struct node *n = call->node;
+    gone(w->call);
+    work_end(w->call, &w->work);
+    if (e == ERR_OK)
+        hear(w->call->node, &w->ask);
+    w->done(w->call, e);
+}
+
+/* ---- without a quorum ---- */
+
+static void stored(struct journal_wait *wait, enum err e)
+{
+    struct registry_work *w =
+        (struct registry_work *)((char *)wait - offsetof(struct registry_work, stored));
+    struct metrics *m = &w->call->node->metrics;
+    *(e == ERR_OK ? &m->provisional_writes : &m->provisional_refused) += 1;
+    finish(w, e);
+}
+
+static void journal(struct registry_work *w, const struct request *r)
+{
+    static const char *const names[] = { "key" };
+    struct node *n = w->call->node;
+    struct provisional_origin origin = { r->author, w->accepted_ms, w->stamp };
+    enum err e = provisional_add(partition_change(n), &w->ask, &origin);
+    partition_publish(n);
+    audit_read(w->call, "provisional", names, &r->put.key, 1, e);
+    w->stored.stored = stored;
+    if (e == ERR_OK)
+        registry_journal_wait(n, &w->stored);
+    else
+        stored(&w->stored, e);
+}
+
+/* What changes nothing here is entered too: the other side may have changed the instance. */
+static void accept_provisionally(void *context)
+{
+    struct registry_work *w = context;
+    struct request r;
     struct txn t;
-    enum err e = plan(n, &w->ask, &call->arena, &t);
-    bool unsure = e != ERR_OK || (!t.n_ops && w->ask.op != DISCOVERY_FOUND);
-    if (e == ERR_UNHEALTHY) {
-        finish(call, e);
-    } else if (unsure && !w->fresh && !pump_may_read(n)) {
-        forward_gather(n, &call->ticket, 0); /* another member may have been told otherwise */
-    } else if (unsure || !t.n_ops) {
-        finish(call, e == ERR_OK ? permitted(call, &w->ask) : e);
+    loop_timer_clear(w->call->node->loop, &w->timer);
+    w->waits = WAITS_NOT;
+    w->call->provisional = true;
+    enum err e = plan(w, &t);
+    if (e == ERR_INSTANCE_NOT_FOUND && w->ask.op == CATALOG_DEREGISTER && w->ask.service.len)
+        e = ERR_OK;
+    if (e == ERR_OK && t.n_ops)
+        e = admit(w->call, &t, &r);
+    if (e == ERR_OK && t.n_ops)
+        e = machine_would(&w->call->node->machine, &r, &w->call->node->turn);
+    if (e == ERR_OK)
+        e = permitted(w, &r);
+    if (e == ERR_OK && (t.n_ops || w->ask.op != CATALOG_FOUND))
+        journal(w, &r);
+    else
+        finish(w, e);
+}
+
+static bool may_be_provisional(const struct registry_work *w)
+{
+    return !w->ask.strict && partition_possible(w->call->node);
+}
+
+/* A write never overtakes the provisional ones of its instance. */
+static bool must_be_provisional(const struct registry_work *w)
+{
+    struct node *n = w->call->node;
+    return may_be_provisional(w) &&
+           (w->call->provisional || partition_cut_off(n) ||
+            (!partition_is_empty(n) && provisional_has(partition_entries(n), &w->ask)));
+}
+
+static void fail(struct registry_work *w, enum err e)
+{
+    if (may_be_provisional(w) && (e == ERR_NO_LEADER || e == ERR_TIMEOUT ||
+                                  e == ERR_LEADER_FAILED || e == ERR_LEADER_CHANGED))
+        accept_provisionally(w);
+    else
+        finish(w, e);
+}
+
+/* ---- with one ---- */
+
+static void succeed(struct registry_work *w, bool repeat)
+{
+    struct node *n = w->call->node;
+    if (w->ask.op != CATALOG_FOUND && partition_possible(n) && discovery_catalog(n))
+        partition_confirm(n, w->ask.op, &w->place, w->accepted_ms, repeat);
+    finish(w, ERR_OK);
+}
+
+static void propose(struct registry_work *w, const struct txn *t)
+{
+    struct node *n = w->call->node;
+    struct request r;
+    enum err e = admit(w->call, t, &r);
+    if (e == ERR_OK)
+        e = pump_propose(n, &r, &w->call->ticket, 0);
+    w->tries++;
+    w->waits = WAITS_FOR_LOG;
+    w->stamp = loop_wall_ms(n->loop);
+    if (e != ERR_OK)
+        fail(w, e);
+}
+
+static void step(struct registry_work *w)
+{
+    struct node *n = w->call->node;
+    struct request r;
+    struct txn t;
+    enum err e = plan(w, &t);
+    bool writes = e == ERR_OK && t.n_ops;
+    if (e == ERR_UNHEALTHY || (e == ERR_OK && !writes && w->ask.op == CATALOG_FOUND)) {
+        finish(w, e == ERR_OK ? permitted(w, &r) : e);
+        return;
+    }
+    if (!w->accepted_ms && partition_possible(n))
+        w->accepted_ms = loop_lasting_ms();
+    if (!w->timer.place && may_be_provisional(w))
+        loop_timer_set(n->loop, &w->timer, loop_now_ms(n->loop) + PARTITION_WAIT_MS);
+    if (must_be_provisional(w)) {
+        accept_provisionally(w);
+    } else if (writes) {
+        propose(w, &t);
+    } else if (!w->fresh && !pump_may_read(n)) {
+        w->waits = WAITS_FOR_INDEX;
+        forward_gather(n, &w->call->ticket, 0); /* another member may have been told otherwise */
+    } else if (e == ERR_OK && (e = permitted(w, &r)) == ERR_OK) {
+        succeed(w, true);
     } else {
-        w->tries++;
-        w->proposed = true;
-        e = propose(call, &t);
-        if (e != ERR_OK)
-            finish(call, e);
+        finish(w, e);
     }
 }
 
+/* Both may come after the call has stopped waiting for them. */
 static void read(struct call *call, enum err e)
 {
-    work_of(call)->fresh = true;
+    struct registry_work *w = work_of(call);
+    if (w->waits != WAITS_FOR_INDEX)
+        return;
+    w->fresh = true;
     if (e == ERR_OK)
-        step(call);
+        step(w);
     else
-        finish(call, e);
+        fail(w, e);
 }
 
 /* What refused the write is applied here, so the next plan is of a newer state. */
 static void replied(struct call *call, const struct reply *reply)
 {
     struct registry_work *w = work_of(call);
-    CHECK(w->proposed);
-    w->proposed = false;
+    if (w->waits != WAITS_FOR_LOG)
+        return;
     if (reply->err != ERR_OK)
-        finish(call, reply->err);
+        fail(w, reply->err);
     else if (reply->txn.succeeded)
-        finish(call, ERR_OK);
+        succeed(w, false);
     else if (w->tries < REGISTRY_TRIES_MAX)
-        step(call);
+        step(w);
     else
-        finish(call, ERR_CONFLICT);
+        finish(w, ERR_CONFLICT);
 }
 
-static const struct work_ops registry_work = { .read = read, .replied = replied };
+static const struct work_ops registry_work = { .read = read, .replied = replied, .gone = gone };
 
-void discovery_write(struct call *call, const struct discovery_ask *ask, discovery_done *done)
+void discovery_write(struct call *call, const struct catalog_write *ask, discovery_done *done)
 {
     struct registry_work *w = ARENA_NEW(&call->arena, struct registry_work);
+    w->call = call;
     w->ask = *ask;
     w->done = done;
+    w->timer = (struct loop_timer){ .callback = accept_provisionally, .context = w };
     work_begin(call, &w->work, &registry_work);
-    step(call);
+    step(w);
 }

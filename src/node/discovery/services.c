@@ -1,7 +1,7 @@
 /* The registry over REST: what api/rest reads and tells, looked up and written here. */
 #include "api/rest/rest.h"
 #include "base/check.h"
-#include "node/discovery/discovery_int.h"
+#include "node/discovery/partition.h"
 #include "node/serve/serve.h"
 
 enum { SERVICES_CATCH_UP_MS = 250 }; /* how long a read waits for the leader's word */
@@ -115,7 +115,7 @@ static void read_begin(struct call *call, struct services_look *l)
         return;
     }
     a->linearizable = a->linearizable || (call->bounded && !call_fresh(call));
-    if (pump_may_read(n)) {
+    if (pump_may_read(n) || (!a->linearizable && partition_cut_off(n))) {
         look(l);
         return;
     }
@@ -164,7 +164,7 @@ static void registered(struct call *call, enum err e)
 static void settle(struct call *call, enum err e)
 {
     const struct service_ask *s = call->rest->service;
-    struct discovery_ask ask = { .op = s->check.ttl_ms ? DISCOVERY_FOUND : DISCOVERY_CHECK_REMOVE,
+    struct catalog_write ask = { .op = s->check.ttl_ms ? CATALOG_FOUND : CATALOG_CHECK_REMOVE,
                                  .ns = s->ns,
                                  .agent = s->agent,
                                  .check_id = s->check.id,
@@ -210,15 +210,16 @@ static bool is_free(struct call *call)
 
 static void write_begin(struct call *call)
 {
-    static const enum discovery_op ops[] = { [SERVICE_REGISTER] = DISCOVERY_REGISTER,
-                                             [SERVICE_HEARTBEAT] = DISCOVERY_FOUND,
-                                             [SERVICE_DEREGISTER] = DISCOVERY_DEREGISTER,
-                                             [SERVICE_MAINTAIN] = DISCOVERY_MAINTAIN };
+    static const enum catalog_op ops[] = { [SERVICE_REGISTER] = CATALOG_REGISTER,
+                                           [SERVICE_HEARTBEAT] = CATALOG_FOUND,
+                                           [SERVICE_DEREGISTER] = CATALOG_DEREGISTER,
+                                           [SERVICE_MAINTAIN] = CATALOG_MAINTAIN };
     const struct service_ask *s = call->rest->service;
-    struct discovery_ask ask = { .op = ops[s->verb],
+    struct catalog_write ask = { .op = ops[s->verb],
                                  .ns = s->ns,
                                  .agent = s->agent,
                                  .id = s->id,
+                                 .service = s->name,
                                  .record = &s->record,
                                  .on = s->on,
                                  .status = s->status,
@@ -324,6 +325,7 @@ const struct part services_part = { .name = "services",
                                     .close = close,
                                     .changed = changed,
                                     .ours_alone = true,
+                                    .catalog = service_feeds_changed,
                                     .installed = service_feeds_installed,
                                     .turn = service_feeds_turn,
                                     .sweep = sweep,

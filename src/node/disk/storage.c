@@ -441,6 +441,8 @@ void storage_note(struct storage *s, const struct log_record *r)
         s->term = r->term;
         s->vote = r->vote;
         return;
+    case LOG_COMMIT:
+        return;
     case LOG_TRUNCATE:
         s->last = r->index - 1;
         return;

@@ -49,6 +49,8 @@ struct part {
      * call. */
     void (*changed)(struct node *n, const struct machine_done *d);
     bool ours_alone; /* changed: only when keys of our own are among them (keys_ours) */
+    /* The catalog has changed without a command, by a provisional write: see catalog_touched. */
+    void (*catalog)(struct node *n);
     /* Requests of the native door that are this part's alone, by their enum rest_kind. */
     void (*rest)(struct call *call);
     int rest_kind;
@@ -102,6 +104,7 @@ void parts_close(struct node *n);
 const struct part *parts_of_rest(const struct node *n, int kind); /* NULL: it is nobody's */
 void parts_changed(struct node *n, const struct machine_done *d);
 void parts_authorized(struct node *n, const struct reply *reply);
+void parts_catalog(struct node *n);
 void parts_judge(struct node *n);
 void parts_dropped(struct node *n);
 void parts_installed(struct node *n);

@@ -150,6 +150,13 @@ void parts_series(struct node *n, struct buf *out)
             n->parts.table[i]->series(n, out);
 }
 
+void parts_catalog(struct node *n)
+{
+    for (size_t i = 0; i < n->parts.n; i++)
+        if (n->parts.table[i]->catalog)
+            n->parts.table[i]->catalog(n);
+}
+
 void parts_health(struct node *n, struct buf *out)
 {
     for (size_t i = 0; i < n->parts.n; i++)

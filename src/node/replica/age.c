@@ -49,3 +49,8 @@ int64_t replica_age_ms(struct node *n)
         a->age_ms = now > a->known_ms ? now - a->known_ms : 0;
     return a->age_ms;
 }
+
+bool replica_keeps_up(struct node *n)
+{
+    return n->state.replica->age.known_ms && replica_age_ms(n) < n->params.election_timeout_ms / 2;
+}

@@ -183,6 +183,18 @@ static void queue_records(struct node *n, const struct raft_update *u)
     }
 }
 
+void pump_record_commit(struct node *n)
+{
+    struct log_record r = { .type = LOG_COMMIT,
+                            .index = n->machine.applied_index,
+                            .term = n->machine.applied_term };
+    if (n->machine.level < MACHINE_LEVEL_PROVISIONAL || transfer_installing(n) ||
+        !n->state.replica->records_number)
+        return;
+    log_batch_record(&n->state.replica->records, &r);
+    parts_again(n);
+}
+
 void pump_took(struct node *n, const struct raft_update *u)
 {
     CHECK(!n->state.replica->taking); /* what an update says is done before the next step */

@@ -50,6 +50,10 @@ static enum err take_record(void *context, const struct log_record *record)
         r->start.term = record->term;
         r->start.vote = record->vote;
         return ERR_OK;
+    case LOG_COMMIT:
+        r->start.commit_index = record->index;
+        r->start.commit_term = record->term;
+        return ERR_OK;
     case LOG_TRUNCATE:
         while (r->entries.n && r->entries.items[r->entries.n - 1].index >= record->index)
             r->entries.n--;

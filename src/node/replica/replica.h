@@ -47,6 +47,10 @@ bool transfer_loading(const struct node *n); /* there is no state to read */
 
 /* How old the state here may be: it is all that was committed so long ago. */
 int64_t replica_age_ms(struct node *n);
+/* What it applies now was committed moments ago: it neither replays its log nor catches up. */
+bool replica_keeps_up(struct node *n);
+/* Notes in the log what is applied, so that a start without a leader gets as far. */
+void pump_record_commit(struct node *n);
 
 /* ---- asking the leader ---- */
 

@@ -223,6 +223,8 @@ size_t call_headers(struct call *call, const struct http_header *own, size_t n,
     out[n++] = call_date(call->node);
     if (!told) /* a cache has to ask, by the ETag if there is one */
         out[n++] = (struct http_header){ SPAN("cache-control"), SPAN("no-cache") };
+    if (call->provisional)
+        out[n++] = (struct http_header){ SPAN("x-confman-provisional"), SPAN("true") };
     if (call->retry_ms)
         out[n++] = call_retry_header(call);
     if (call->tells_age)

@@ -9,6 +9,7 @@ struct download {
     struct work work;
     struct node *node;
     struct call *call; /* NULL: it went away */
+    download_take *take; /* instead of a call */
     uint64_t asked;    /* applied when it was asked */
     enum { DOWN_OPENING, DOWN_CHECKPOINT, DOWN_SENDING, DOWN_ENDED } phase;
     bool busy, open;
@@ -50,6 +51,10 @@ static void end(struct download *d, enum err e)
     d->call = NULL;
     if (call)
         call_download_end(call, e);
+    if (d->take) {
+        d->take(d->node, d->open ? &d->source : NULL);
+        d->open = false;
+    }
 }
 
 static void submit(struct download *d, void (*run)(struct job *), void (*done)(struct job *))
@@ -84,6 +89,8 @@ static void open_done(struct job *job)
         return;
     if (d->open && index_of(d) >= d->asked) {
         d->phase = DOWN_SENDING;
+        if (d->take)
+            end(d, ERR_OK);
         return;
     }
     close_source(d);
@@ -210,19 +217,32 @@ static void gone(struct call *call)
 
 static const struct work_ops download_work = { .gone = gone };
 
+static struct download *open_download(struct node *n)
+{
+    struct download *d = mem_zero(&n->alloc, sizeof(*d));
+    d->node = n;
+    d->asked = n->machine.applied_index;
+    VEC_PUSH(&n->state.serve->downloads, &n->alloc, d);
+    return d;
+}
+
+void download_borrow(struct node *n, download_take *take)
+{
+    struct download *d = open_download(n);
+    d->take = take;
+    open_source(d);
+}
+
 bool download_begin(struct node *n, struct call *call)
 {
     if (call->method && exports(n) >= EXPORTS_MAX)
         return false;
     if (n->state.serve->downloads.n >= DOWNLOADS_MAX || n->machine.applied_index == 0)
         return false;
-    struct download *d = mem_zero(&n->alloc, sizeof(*d));
-    d->node = n;
+    struct download *d = open_download(n);
     d->call = call;
     work_begin(call, &d->work, &download_work);
     d->etcd = call->method != NULL;
-    d->asked = n->machine.applied_index;
-    VEC_PUSH(&n->state.serve->downloads, &n->alloc, d);
     n->metrics.downloads++;
     audit_read(call, "snapshot", NULL, NULL, 0, ERR_OK);
     open_source(d);

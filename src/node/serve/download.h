@@ -19,5 +19,9 @@ enum {
 
 /* False: too many already, or there is no state yet. */
 bool download_begin(struct node *n, struct call *call);
+/* The same file for a part of the node, which then owns the source. NULL: there is none. */
+struct storage_source;
+typedef void download_take(struct node *n, struct storage_source *source);
+void download_borrow(struct node *n, download_take *take);
 void download_close(struct node *n);
 extern const struct checkpoint_readers downloads; /* for the part */

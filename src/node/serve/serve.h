@@ -29,6 +29,7 @@ struct txn;
 struct watch_batch;
 
 extern const struct part connections_part, calls_part;
+extern const struct part backups_part; /* after connections_part */
 
 enum {
     SLACK_BYTES = 512 << 10, /* etcd: a gRPC message may be this much over the request limit */
@@ -64,6 +65,7 @@ struct call {
     bool input_over;
     bool watches_health;
     bool asked;                 /* a unary call has had its message */
+    bool provisional;           /* its write to the registry is not committed yet */
     bool head_only;             /* HEAD */
     bool tells_age;             /* the answer rests on this member's own state */
     bool bounded;               /* and may be so old at most: */

@@ -65,6 +65,7 @@ struct serve {
     VEC(struct call *) standing; /* keep-alives and watches of health: they end when we stop */
     bool health_told;            /* to the latter: ready or not */
     VEC(struct download *) downloads;
+    struct backups *backups;               /* NULL: backup-dir is not set */
     size_t answer_bytes, answer_bytes_max; /* large answers on their way */
     size_t queue_bytes_max;                /* of alloc */
     bool auth_needed;                      /* a listener asks nobody who it is but by it */

@@ -56,6 +56,7 @@ static const struct part *const parts[] = {
     &timeline_part,
     &figures_part,
     &discovery_part,
+    &partition_part,
     &identity_part,
     &secrets_part,
     &streams_part,
@@ -64,6 +65,7 @@ static const struct part *const parts[] = {
     &eureka_part,
     &calls_part,
     &connections_part,
+    &backups_part,
     &dns_part,
     &server_part,
 };

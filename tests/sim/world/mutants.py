@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Puts each bug of the table `mutants` into a copy of its source file, and runs the simulator until
 it finds it: mutants.py [--service] [--seeds N] [--markdown] [NAME...]. Prints how many seeds that
-took. --service: the simulator of services, and its table."""
+took. --service, --partition: that simulator, and its table."""
 import concurrent.futures
 import os
 import pathlib
@@ -13,9 +13,9 @@ import tempfile
 HERE = pathlib.Path(__file__).resolve().parent
 ROOT = HERE.parents[2]
 OUT = pathlib.Path(os.environ.get('O', 'build/release'))
-SERVICE = '--service' in sys.argv
-SIM = 'sim_service' if SERVICE else 'sim_world'
-TABLE = HERE.parent / 'service' / 'mutants' if SERVICE else HERE / 'mutants'
+WHICH = next((w for w in ('service', 'partition') if '--' + w in sys.argv), 'world')
+SIM = 'sim_' + WHICH
+TABLE = HERE.parent / WHICH / 'mutants'
 
 
 def read_table():

@@ -1,0 +1,143 @@
+/* The overlay: uncommitted values that the index and all plans see in place of the store's.
+ *
+ * A plan that rests on one compares a revision that no key has, so it cannot commit. */
+#include "base/check.h"
+#include "core/catalog/catalog_int.h"
+
+/* A service, or a namespace as a whole, whose answers differ from the committed ones. */
+struct mark {
+    size_t shadows;
+    uint64_t changed;
+};
+
+static int compare(const void *key, const struct tree_node *node)
+{
+    const struct catalog_shadow *s = (const struct catalog_shadow *)node;
+    return span_compare(*(const struct span *)key, kv_key(s->version));
+}
+
+static const struct tree_type shadows = { .compare = compare };
+
+void catalog_overlay_open(struct catalog *c)
+{
+    c->overlay.shadows.type = &shadows;
+    map_open(&c->overlay.marks, c->alloc);
+}
+
+void catalog_overlay_close(struct catalog *c)
+{
+    CHECK(!c->overlay.shadows.root && !c->overlay.retired.n);
+    map_close(&c->overlay.marks);
+    VEC_CLOSE(&c->overlay.retired, c->alloc);
+}
+
+const struct kv_version *catalog_get(const struct catalog *c, const struct kv *kv, struct span key)
+{
+    const struct catalog_shadow *s = (struct catalog_shadow *)tree_find(&c->overlay.shadows, &key);
+    if (!s)
+        return kv_get(kv, key, 0);
+    return s->version->value_size ? s->version : NULL;
+}
+
+bool catalog_is_provisional(const struct catalog_instance *i)
+{
+    return kv_is_detached(i->record) || kv_is_detached(i->health) || kv_is_detached(i->maintenance);
+}
+
+/* ---- which answers differ ---- */
+
+#define WHOLE SPAN("/") /* no service has this key */
+
+static uint64_t mark_key(struct span ns, struct span service)
+{
+    return catalog_hash(service, catalog_hash(ns, ns.len));
+}
+
+static void mark(struct catalog *c, struct span key, int more)
+{
+    struct catalog_place p;
+    CHECK(catalog_key_kind(key, &p) != CATALOG_KEY_KINDS);
+    const uint64_t keys[] = { mark_key(p.ns, p.service), mark_key(p.ns, WHOLE) };
+    c->overlay.changes++;
+    for (int i = 0; i < 2; i++) {
+        struct mark *m = map_get(&c->overlay.marks, keys[i]);
+        if (!m)
+            map_set(&c->overlay.marks, keys[i], m = mem_zero(c->alloc, sizeof(*m)));
+        m->shadows += (size_t)more;
+        m->changed = c->overlay.changes;
+        if (!m->shadows)
+            mem_free(c->alloc, map_remove(&c->overlay.marks, keys[i]), sizeof(*m));
+    }
+}
+
+uint64_t catalog_own_index(const struct catalog *c, struct span ns, struct span service)
+{
+    uint8_t bytes[3 * CATALOG_NAME_MAX];
+    const struct catalog_ns *in = c->overlay.marks.n ? catalog_ns_named(c, ns) : NULL;
+    if (!in || service.len > CATALOG_NAME_MAX)
+        return 0;
+    /* An agent's own check or maintenance may concern any service. */
+    bool whole = !service.len || map_get(&c->overlay.marks, mark_key(in->name, SPAN_NONE));
+    struct span key = whole ? WHOLE : span_of(bytes, catalog_escape(service, bytes));
+    const struct mark *m = map_get(&c->overlay.marks, mark_key(in->name, key));
+    int64_t revision = in->newest > in->list ? in->newest : in->list;
+    return m ? ((uint64_t)revision + 1 + m->changed) << 8 | c->overlay.place : 0;
+}
+
+/* ---- changing it ---- */
+
+struct catalog_shadow *catalog_shadow_set(struct catalog *c, const struct catalog_scope *x,
+                                          struct catalog_shadow **list, struct span key,
+                                          struct span value)
+{
+    struct catalog_shadow *s = (struct catalog_shadow *)tree_find(&c->overlay.shadows, &key);
+    const struct kv_version *stored = kv_get(x->kv, key, 0);
+    struct kv_version *v = kv_detached_open(c->alloc, key, value);
+    v->mod_revision = kv_revision(x->kv) + 1;
+    v->create_revision = stored ? stored->create_revision : v->mod_revision;
+    v->updated_at_ms = x->now_ms;
+    mark(c, key, !s);
+    if (s) {
+        VEC_PUSH(&c->overlay.retired, c->alloc, s->version);
+        s->version = v;
+        return s;
+    }
+    s = mem_zero(c->alloc, sizeof(*s));
+    s->version = v;
+    s->next = *list;
+    *list = s;
+    tree_insert(&c->overlay.shadows, &key, &s->node);
+    return s;
+}
+
+static void refresh(struct catalog *c, const struct kv *kv, const struct kv_version *v)
+{
+    struct catalog_place p;
+    CHECK(catalog_key_kind(kv_key(v), &p) != CATALOG_KEY_KINDS);
+    if (kv)
+        catalog_refresh(c, kv, &p);
+}
+
+void catalog_shadows_show(struct catalog *c, const struct kv *kv, const struct catalog_shadow *list)
+{
+    for (; list; list = list->next)
+        refresh(c, kv, list->version);
+    for (size_t i = 0; i < c->overlay.retired.n; i++)
+        refresh(c, kv, c->overlay.retired.items[i]);
+    while (c->overlay.retired.n)
+        kv_detached_close(c->alloc, c->overlay.retired.items[--c->overlay.retired.n]);
+}
+
+void catalog_shadows_drop(struct catalog *c, const struct kv *kv, struct catalog_shadow **list)
+{
+    while (*list) {
+        struct catalog_shadow *s = *list;
+        struct span key = kv_key(s->version);
+        *list = s->next;
+        tree_remove(&c->overlay.shadows, &key);
+        mark(c, key, -1);
+        VEC_PUSH(&c->overlay.retired, c->alloc, s->version);
+        mem_free(c->alloc, s, sizeof(*s));
+    }
+    catalog_shadows_show(c, kv, NULL);
+}

@@ -1,0 +1,376 @@
+/* The entries of a member, by instance. */
+#include "base/check.h"
+#include "core/catalog/provisional_int.h"
+
+static int compare(const void *key, const struct tree_node *node)
+{
+    const struct provisional_group *g = (const struct provisional_group *)node;
+    return span_compare(*(const struct span *)key, span_of(g->name, g->size));
+}
+
+static const struct tree_type groups = { .compare = compare };
+
+bool provisional_competes(enum catalog_op op)
+{
+    return op == CATALOG_REGISTER || op == CATALOG_DEREGISTER || op == CATALOG_MAINTAIN;
+}
+
+struct span provisional_key(enum catalog_op op, const struct catalog_place *at, struct arena *arena)
+{
+    const char *prefix = op == CATALOG_MAINTAIN ? CATALOG_MAINTENANCES
+                         : op == CATALOG_FOUND  ? CATALOG_HEALTH
+                                                : CATALOG_SERVICES;
+    return catalog_key(prefix, at->ns, at->service, at->agent, at->id, arena);
+}
+
+int64_t provisional_revision(const struct provisional *p, struct span key)
+{
+    const struct kv_version *v = kv_get(p->now.kv, key, 0);
+    return v ? v->mod_revision : 0;
+}
+
+/* ---- groups ---- */
+
+static struct span name_of(struct provisional *p, const struct catalog_place *at)
+{
+    return catalog_key("", at->ns, SPAN_NONE, at->agent, at->id, &p->scratch);
+}
+
+struct provisional_group *provisional_group(struct provisional *p, const struct catalog_place *at)
+{
+    if (!p->groups.root)
+        return NULL;
+    struct span name = name_of(p, at);
+    return (struct provisional_group *)tree_find(&p->groups, &name);
+}
+
+static struct provisional_group *open_group(struct provisional *p, const struct catalog_place *at)
+{
+    struct span name = name_of(p, at);
+    struct provisional_group *g = mem_zero(p->alloc, sizeof(*g) + name.len);
+    memcpy(g->name, name.data, g->size = name.len);
+    g->alive_ms = g->waiting_ms = PROVISIONAL_NEVER;
+    tree_insert(&p->groups, &name, &g->node);
+    p->stats.groups++;
+    return g;
+}
+
+void provisional_show_group(struct provisional *p, struct provisional_group *g)
+{
+    struct span name = span_of(g->name, g->size);
+    if (g->entries.n) {
+        g->stale = !p->now.kv;
+        if (p->now.kv)
+            provisional_replay(p, g, false);
+        return;
+    }
+    catalog_shadows_drop(p->catalog, p->now.kv, &g->shadows);
+    tree_remove(&p->groups, &name);
+    VEC_CLOSE(&g->entries, p->alloc);
+    mem_free(p->alloc, g, sizeof(*g) + g->size);
+    p->stats.groups--;
+}
+
+/* ---- entries ---- */
+
+void provisional_remove(struct provisional *p, struct provisional_group *g, size_t at)
+{
+    struct provisional_entry *e = g->entries.items[at];
+    for (g->entries.n--; at < g->entries.n; at++)
+        g->entries.items[at] = g->entries.items[at + 1];
+    g->stale = true;
+    if (!e->verdict) {
+        if (e->before)
+            e->before->after = e->after;
+        *(e->after ? &e->after->before : &p->last) = e->before;
+        p->stats.entries--;
+        p->stats.bytes -= e->size;
+    }
+    mem_free(p->alloc, e, sizeof(*e) + e->size);
+}
+
+static uint64_t slot_of(const struct catalog_write *w)
+{
+    uint64_t slot = catalog_hash(w->op == CATALOG_CHECK_ADD ? w->check->id : w->check_id,
+                                 ((uint64_t)w->op * 2 + w->replace) << 32);
+    for (size_t i = 0; w->op == CATALOG_REGISTER && i < w->record->n_checks; i++)
+        slot = catalog_hash(w->record->checks[i].id, slot);
+    return slot;
+}
+
+static int64_t period_of(const struct catalog_write *w)
+{
+    int64_t most = 0;
+    for (size_t i = 0; w->op == CATALOG_REGISTER && i < w->record->n_checks; i++) {
+        const struct catalog_check *c = &w->record->checks[i];
+        int64_t period = c->ttl_ms ? c->ttl_ms : c->interval_ms;
+        most = period > most ? period : most;
+    }
+    return most < UINT32_MAX ? most : UINT32_MAX;
+}
+
+/* Removes what the entry at that place makes needless. The first registration stays, since entries
+ * after it need the instance. So does a stamped entry, whose proposal may still commit. */
+static void supersede(struct provisional *p, struct provisional_group *g, size_t at)
+{
+    const struct provisional_entry *e = g->entries.items[at];
+    size_t first = at;
+    for (size_t i = at; i-- > 0 && g->entries.items[i]->op != CATALOG_DEREGISTER;)
+        first = g->entries.items[i]->op == CATALOG_REGISTER ? i : first;
+    while (at-- > 0) {
+        const struct provisional_entry *old = g->entries.items[at];
+        bool needless = e->op == CATALOG_DEREGISTER || (old->slot == e->slot && at != first);
+        if (old->verdict ? needless || e->op == CATALOG_REGISTER
+                         : needless && !old->stamp && !e->verdict)
+            provisional_remove(p, g, at);
+    }
+}
+
+static bool is_full(const struct provisional *p, const struct provisional_group *g, bool verdict)
+{
+    if (g && g->entries.n >= PROVISIONAL_GROUP_MAX)
+        return true;
+    if (verdict)
+        return p->stats.groups >= PROVISIONAL_ENTRIES_MAX;
+    return p->stats.entries >= PROVISIONAL_ENTRIES_MAX || p->stats.bytes >= PROVISIONAL_BYTES_MAX;
+}
+
+/* Whether a copy brings nothing new. Its age may be better than the estimate here. */
+static bool is_known(struct provisional *p, struct provisional_group *g,
+                     const struct provisional_entry *head)
+{
+    for (size_t i = 0; i < g->entries.n; i++) {
+        const struct provisional_entry *e = g->entries.items[i];
+        if (e->id != head->id)
+            continue;
+        if (!e->estimated || head->estimated)
+            return true;
+        provisional_remove(p, g, i);
+        break;
+    }
+    return false;
+}
+
+enum err provisional_insert(struct provisional *p, struct provisional_entry head, struct span body)
+{
+    struct provisional_body b;
+    if (!provisional_body_read(body, &p->scratch, &b))
+        return ERR_CORRUPT;
+    struct provisional_group *g = provisional_group(p, &b.place);
+    if (is_full(p, g, head.verdict))
+        return ERR_JOURNAL_FULL;
+    if (g && is_known(p, g, &head))
+        return ERR_OK;
+    g = g ? g : open_group(p, &b.place);
+    struct provisional_entry *e = mem_alloc(p->alloc, sizeof(*e) + body.len);
+    *e = head;
+    e->op = b.write.op;
+    e->slot = slot_of(&b.write);
+    e->period_ms = period_of(&b.write);
+    memcpy(e->body, body.data, e->size = body.len);
+    if (!e->verdict) {
+        e->number = ++p->stats.newest;
+        e->before = p->last;
+        if (p->last)
+            p->last->after = e;
+        p->last = e;
+        p->stats.entries++;
+        p->stats.bytes += e->size;
+    }
+    size_t at = g->entries.n;
+    VEC_PUSH(&g->entries, p->alloc, e);
+    for (; at > 0 && g->entries.items[at - 1]->accepted_ms > e->accepted_ms; at--)
+        g->entries.items[at] = g->entries.items[at - 1];
+    g->entries.items[at] = e;
+    for (size_t younger = 0; younger < g->entries.n; younger++)
+        supersede(p, g, g->entries.n - 1 - younger);
+    provisional_show_group(p, g);
+    return ERR_OK;
+}
+
+static enum err add(struct provisional *p, struct provisional_entry head,
+                    const struct provisional_body *b)
+{
+    struct buf body;
+    buf_open(&body, p->alloc);
+    provisional_body_write(b, &body);
+    head.id = prng_next(&p->prng);
+    head.seen = provisional_revision(p, provisional_key(b->write.op, &b->place, &p->scratch));
+    enum err e = provisional_insert(p, head, buf_all(&body));
+    buf_close(&body);
+    return e == ERR_CORRUPT ? ERR_BAD_REQUEST : e;
+}
+
+enum err provisional_add(struct provisional *p, const struct catalog_write *w,
+                         const struct provisional_origin *o)
+{
+    struct provisional_body b = { *w, catalog_write_place(p->catalog, w, &p->scratch), o->author };
+    const struct catalog_instance *i = catalog_at(p->catalog, &b.place);
+    if (w->op == CATALOG_REGISTER) /* it can end only a maintenance that it knew of */
+        b.write.on = i && i->own == CATALOG_MAINTENANCE;
+    return add(p, (struct provisional_entry){ .accepted_ms = o->accepted_ms, .stamp = o->stamp },
+               &b);
+}
+
+bool provisional_has(struct provisional *p, const struct catalog_write *w)
+{
+    struct catalog_place at = catalog_write_place(p->catalog, w, &p->scratch);
+    return provisional_group(p, &at) != NULL;
+}
+
+/* ---- signs of life and verdicts ---- */
+
+static struct catalog_place place_of(const struct catalog_instance *i)
+{
+    return (struct catalog_place){ catalog_ns_of(i->agent),
+                                   i->service ? i->service->key : SPAN_NONE, i->agent->text,
+                                   catalog_id(i) };
+}
+
+void provisional_alive(struct provisional *p, const struct catalog_instance *i)
+{
+    struct catalog_place at = place_of(i);
+    struct provisional_group *g = provisional_group(p, &at);
+    if (!g)
+        return;
+    g->alive_ms = p->now.clock_ms;
+    for (size_t k = g->entries.n; k-- > 0;) /* a heartbeat outweighs a look at the port */
+        if (g->entries.items[k]->verdict && provisional_body(p, g->entries.items[k]).write.on)
+            provisional_remove(p, g, k);
+}
+
+static bool is_last(const struct catalog_instance *i)
+{
+    for (uint32_t k = 0; i->service && k < i->service->instances.n; k++) {
+        const struct catalog_instance *other = i->service->instances.items[k];
+        if (other != i && catalog_status_of(other) < CATALOG_CRITICAL)
+            return false;
+    }
+    return true;
+}
+
+static const struct provisional_entry *find_verdict(const struct provisional_group *g,
+                                                    uint64_t slot, size_t *at)
+{
+    for (*at = 0; g && *at < g->entries.n; ++*at)
+        if (g->entries.items[*at]->verdict && g->entries.items[*at]->slot == slot)
+            return g->entries.items[*at];
+    return NULL;
+}
+
+void provisional_verdict(struct provisional *p, const struct catalog_instance *i,
+                         const struct catalog_found *f, bool trusted)
+{
+    struct catalog_record r;
+    size_t at;
+    catalog_read(i, &p->scratch, &r);
+    const struct catalog_check *c = &r.checks[f->at];
+    struct provisional_body b = { .place = place_of(i),
+                                  .write = { .op = CATALOG_FOUND,
+                                             .check_id = c->id,
+                                             .status = f->status,
+                                             .text = f->output,
+                                             .on = f->look } };
+    struct provisional_group *g = provisional_group(p, &b.place);
+    const struct provisional_entry *old = find_verdict(g, slot_of(&b.write), &at);
+    struct provisional_entry head = { .verdict = true, .accepted_ms = p->now.clock_ms };
+    bool open_port = f->look && f->status != CATALOG_CRITICAL; /* no substitute for a heartbeat */
+    if (open_port || f->status == c->status) {
+        if (old && (open_port || old->failures))
+            provisional_remove(p, g, at);
+        return;
+    }
+    if (f->status == CATALOG_CRITICAL) {
+        int failures = old ? old->failures + (old->failures < UINT16_MAX) : 1;
+        bool counts = trusted && failures >= 2 && failures >= c->failures && !is_last(i);
+        head.failures = counts ? 0 : (uint16_t)failures;
+        b.write.status = counts ? f->status : c->status;
+    }
+    enum err full = add(p, head, &b);
+    (void)full; /* then the last known status stays */
+}
+
+/* ---- all groups ---- */
+
+void provisional_show(struct provisional *p, bool has_leader)
+{
+    VEC(struct provisional_group *) stale = { 0 };
+    struct tree_path path;
+    tree_path_open(&p->groups, &path);
+    for (struct provisional_group *g; (g = (struct provisional_group *)tree_path_next(&path));) {
+        for (size_t k = g->entries.n; has_leader && k-- > 0;)
+            if (g->entries.items[k]->verdict)
+                provisional_remove(p, g, k);
+        if (!has_leader)
+            g->waiting_ms = PROVISIONAL_NEVER;
+        if (g->stale)
+            VEC_PUSH(&stale, p->alloc, g);
+    }
+    for (size_t i = 0; i < stale.n; i++) {
+        provisional_show_group(p, stale.items[i]);
+        arena_reset(&p->scratch);
+    }
+    VEC_CLOSE(&stale, p->alloc);
+}
+
+static void unshow(struct tree_node *node, void *context)
+{
+    struct provisional_group *g = (struct provisional_group *)node;
+    catalog_shadows_drop(context, NULL, &g->shadows);
+    g->stale = true;
+}
+
+void provisional_rebuild(struct provisional *p)
+{
+    tree_walk(&p->groups, unshow, p->catalog);
+    map_close(&p->arrivals);
+    map_open(&p->arrivals, p->alloc);
+    p->round_at = p->round.len;
+}
+
+/* ---- life ---- */
+
+struct provisional *provisional_open(struct catalog *c, uint64_t random)
+{
+    struct provisional *p = mem_zero(c->alloc, sizeof(*p));
+    p->catalog = c;
+    p->alloc = c->alloc;
+    p->groups.type = &groups;
+    p->prng.state = random;
+    c->overlay.changes = prng_below(&p->prng, 1 << 20); /* other indexes than before a restart */
+    map_open(&p->arrivals, p->alloc);
+    buf_open(&p->round, p->alloc);
+    arena_open(&p->scratch, p->alloc);
+    return p;
+}
+
+void provisional_close(struct provisional *p)
+{
+    p->now.kv = NULL;
+    while (p->groups.root) {
+        struct provisional_group *g = (struct provisional_group *)p->groups.root;
+        while (g->entries.n)
+            provisional_remove(p, g, g->entries.n - 1);
+        provisional_show_group(p, g);
+    }
+    map_close(&p->arrivals);
+    buf_close(&p->round);
+    arena_close(&p->scratch);
+    mem_free(p->alloc, p, sizeof(*p));
+}
+
+void provisional_at(struct provisional *p, struct provisional_now now)
+{
+    p->now = now;
+    arena_reset(&p->scratch);
+}
+
+void provisional_place(struct provisional *p, uint8_t place)
+{
+    p->catalog->overlay.place = place;
+}
+
+const struct provisional_stats *provisional_stats(const struct provisional *p)
+{
+    return &p->stats;
+}

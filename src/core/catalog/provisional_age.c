@@ -1,0 +1,185 @@
+/* When the client said what a committed version holds.
+ *
+ * A member that applies a fresh command takes that moment, less the version's late_ms. The member
+ * that accepted the write knows better, because a proposal may commit long after it was made; its
+ * word is exact. It also notes writes that changed nothing: they make the version younger. */
+#include "base/take.h"
+#include "core/catalog/provisional_int.h"
+
+#define BIAS (INT64_C(1) << 56) /* a time is stored in place of a pointer, and must not be NULL */
+
+static uint64_t version_id(struct span key, int64_t revision)
+{
+    return catalog_hash(key, (uint64_t)revision * UINT64_C(0x9e3779b97f4a7c15));
+}
+
+static struct provisional_arrival get(const struct provisional *p, uint64_t id)
+{
+    uintptr_t packed = (uintptr_t)map_get(&p->arrivals, id);
+    return (struct provisional_arrival){ packed ? (int64_t)(packed >> 1) - BIAS : PROVISIONAL_NEVER,
+                                         packed & 1 };
+}
+
+static void note(struct provisional *p, uint64_t id, struct provisional_arrival a)
+{
+    struct provisional_arrival old = get(p, id);
+    bool better =
+        old.at_ms == PROVISIONAL_NEVER || (a.exact && (!old.exact || a.at_ms > old.at_ms));
+    if (better && a.at_ms != PROVISIONAL_NEVER)
+        map_set(&p->arrivals, id, (void *)((uintptr_t)(a.at_ms + BIAS) << 1 | a.exact));
+}
+
+struct provisional_arrival provisional_arrival(const struct provisional *p, struct span key,
+                                               int64_t revision)
+{
+    return get(p, version_id(key, revision));
+}
+
+/* ---- what members tell each other ---- */
+
+static void tell(const struct provisional *p, uint64_t id, struct buf *out)
+{
+    struct provisional_arrival a = get(p, id);
+    if (a.at_ms == PROVISIONAL_NEVER)
+        return;
+    buf_u64(out, id);
+    buf_whole(out, p->now.clock_ms - a.at_ms);
+    buf_u8(out, a.exact);
+}
+
+void provisional_confirm(struct provisional *p, enum catalog_op op, const struct catalog_place *at,
+                         int64_t accepted_ms, struct buf *out)
+{
+    if (!provisional_competes(op))
+        return;
+    struct span key = provisional_key(op, at, &p->scratch);
+    uint64_t id = version_id(key, provisional_revision(p, key));
+    note(p, id, (struct provisional_arrival){ accepted_ms, true });
+    if (out)
+        tell(p, id, out);
+}
+
+void provisional_ages_ask(struct provisional *p, struct buf *out)
+{
+    struct tree_path path;
+    buf_reset(&p->round);
+    p->round_at = 0;
+    tree_path_open(&p->groups, &path);
+    for (struct provisional_group *g; (g = (struct provisional_group *)tree_path_next(&path));) {
+        if (!provisional_is_due(p, g))
+            continue;
+        buf_sized(&p->round, span_of(g->name, g->size));
+        for (size_t i = 0; i < g->entries.n; i++) {
+            struct provisional_body b = provisional_body(p, g->entries.items[i]);
+            struct span key = provisional_key(b.write.op, &b.place, &p->scratch);
+            buf_u64(out, version_id(key, provisional_revision(p, key)));
+        }
+        arena_reset(&p->scratch);
+        if (out->len >= PROVISIONAL_ROUND_MAX * sizeof(uint64_t))
+            return;
+    }
+}
+
+void provisional_ages_answer(const struct provisional *p, struct span question, struct buf *out)
+{
+    for (uint64_t id; span_u64(&question, &id);)
+        tell(p, id, out);
+}
+
+void provisional_ages_take(struct provisional *p, struct span answer)
+{
+    struct take t = { .rest = answer };
+    while (t.rest.len) {
+        uint64_t id = take_id(&t), age = take_number(&t);
+        bool exact = take_byte(&t, 1);
+        if (t.bad || age > CATALOG_AGE_MS_MAX)
+            return;
+        note(p, id, (struct provisional_arrival){ p->now.clock_ms - (int64_t)age, exact });
+    }
+}
+
+/* ---- committed changes ---- */
+
+static bool same_but_checks(struct provisional *p, const struct kv_change *c)
+{
+    const struct kv_version *both[] = { c->replaced, c->now };
+    struct buf text[2];
+    bool same = true;
+    for (int i = 0; i < 2; i++) {
+        struct catalog_record r;
+        buf_open(&text[i], p->alloc);
+        same = same && catalog_record_read(kv_value(both[i]), &p->scratch, &r);
+        r.n_checks = 0;
+        if (same)
+            catalog_record_write(&r, &text[i]);
+    }
+    same = same && span_equal(buf_all(&text[0]), buf_all(&text[1]));
+    buf_close(&text[0]);
+    buf_close(&text[1]);
+    return same;
+}
+
+/* If the version is an entry's own first proposal, that entry is done, and the entries after it
+ * have in effect seen this version. */
+static void recognize(struct provisional *p, struct provisional_group *g,
+                      const struct kv_version *v, struct provisional_arrival *a)
+{
+    size_t done = SIZE_MAX;
+    for (size_t i = 0; i < g->entries.n; i++) {
+        struct provisional_entry *e = g->entries.items[i];
+        struct provisional_body b = provisional_body(p, e);
+        if (!provisional_competes(e->op) ||
+            !span_equal(provisional_key(e->op, &b.place, &p->scratch), kv_key(v)))
+            continue;
+        if (done != SIZE_MAX)
+            e->seen = v->mod_revision;
+        else if (e->stamp && e->stamp == v->updated_at_ms)
+            done = i;
+    }
+    if (done == SIZE_MAX)
+        return;
+    *a = (struct provisional_arrival){ g->entries.items[done]->accepted_ms, true };
+    provisional_remove(p, g, done);
+    p->stats.merges++;
+}
+
+static void arrive(struct provisional *p, struct provisional_group *g, const struct kv_change *c,
+                   bool is_record, bool fresh, struct buf *ages)
+{
+    struct span key = kv_key(c->now), rest;
+    uint64_t old = version_id(key, c->replaced ? c->replaced->mod_revision : 0);
+    int64_t late_ms = catalog_late_ms(kv_value(c->now), &rest);
+    struct provisional_arrival a = { fresh ? p->now.clock_ms - late_ms : PROVISIONAL_NEVER, false };
+    if (is_record && c->replaced && !late_ms && same_but_checks(p, c))
+        a = get(p, old);
+    map_remove(&p->arrivals, old);
+    if (c->now->tombstone)
+        return;
+    if (g && late_ms && g->merge_stamp == c->now->updated_at_ms)
+        a = (struct provisional_arrival){ g->merged_ms - late_ms, true };
+    else if (g)
+        recognize(p, g, c->now, &a);
+    note(p, version_id(key, c->now->mod_revision), a);
+    if (g && a.exact)
+        tell(p, version_id(key, c->now->mod_revision), ages);
+}
+
+void provisional_changed(struct provisional *p, const struct kv_change *changes, size_t n,
+                         bool fresh, struct buf *ages)
+{
+    for (size_t i = 0; i < n; i++) {
+        struct catalog_place at;
+        enum catalog_key_kind kind = catalog_key_kind(kv_key(changes[i].now), &at);
+        if (kind == CATALOG_KEY_KINDS)
+            continue;
+        struct provisional_group *g = provisional_group(p, &at);
+        if (kind != CATALOG_KEY_HEALTH)
+            arrive(p, g, &changes[i], kind == CATALOG_KEY_RECORD, fresh, ages);
+        if (kind == CATALOG_KEY_RECORD && changes[i].now->tombstone)
+            map_remove(&p->arrivals,
+                       version_id(provisional_key(CATALOG_MAINTAIN, &at, &p->scratch), 0));
+        if (g)
+            provisional_show_group(p, g);
+        arena_reset(&p->scratch);
+    }
+}

@@ -1,0 +1,130 @@
+/* Entries as bytes: docs/formats/disk.md, "The journal of provisional writes". */
+#include "base/check.h"
+#include "base/take.h"
+#include "core/catalog/provisional_int.h"
+
+enum { REPLACE = 1, ANEW = 2, ON = 4, FLAGS = 7, TEXT_MAX = 4 << 20 };
+
+static void write_record(const struct catalog_write *w, struct buf *out)
+{
+    struct catalog_check check;
+    struct catalog_record r = { .checks = &check, .n_checks = 1 };
+    struct buf json;
+    if (w->op == CATALOG_REGISTER)
+        r = *w->record;
+    else
+        check = *w->check;
+    buf_open(&json, out->alloc);
+    catalog_record_write(&r, &json);
+    buf_sized(out, buf_all(&json));
+    buf_reset(&json);
+    if (w->anew)
+        catalog_health_write(&r, &(struct catalog_health){ .hidden = false }, &json);
+    buf_sized(out, buf_all(&json));
+    buf_close(&json);
+}
+
+void provisional_body_write(const struct provisional_body *b, struct buf *out)
+{
+    const struct catalog_write *w = &b->write;
+    bool of_check = w->op == CATALOG_CHECK_REMOVE || w->op == CATALOG_FOUND;
+    const struct span texts[] = { b->place.ns, b->place.service, b->place.agent,
+                                  b->place.id, b->author,        of_check ? w->check_id : SPAN_NONE,
+                                  w->text };
+    buf_u8(out, (uint8_t)w->op);
+    buf_u8(out, (uint8_t)(w->replace * REPLACE + w->anew * ANEW + w->on * ON));
+    buf_u8(out, (uint8_t)w->status);
+    for (size_t i = 0; i < sizeof(texts) / sizeof(*texts); i++)
+        buf_sized(out, texts[i]);
+    if (w->op == CATALOG_REGISTER || w->op == CATALOG_CHECK_ADD)
+        write_record(w, out);
+}
+
+static bool read_record(struct take *t, struct provisional_body *b)
+{
+    struct catalog_record *r = ARENA_NEW(t->arena, struct catalog_record);
+    struct catalog_health h = { .hidden = false };
+    if (!catalog_record_read(take_bytes(t, CATALOG_RECORD_MAX), t->arena, r))
+        return false;
+    struct span health = take_bytes(t, TEXT_MAX);
+    if (health.len)
+        catalog_health_read(health, t->arena, r, &h);
+    b->write.record = r;
+    b->write.check = r->checks;
+    if (b->write.op == CATALOG_CHECK_ADD)
+        return r->n_checks == 1;
+    return b->place.id.len && span_equal(catalog_name_key(r->name, t->arena), b->place.service);
+}
+
+static bool is_place(const struct catalog_place *at, struct arena *arena)
+{
+    struct catalog_place back;
+    return catalog_key_read(catalog_key("", at->ns, at->service, at->agent, at->id, arena), "",
+                            &back) &&
+           span_equal(back.id, at->id);
+}
+
+bool provisional_body_read(struct span in, struct arena *arena, struct provisional_body *out)
+{
+    struct take t = { .rest = in, .arena = arena };
+    struct catalog_write *w = &out->write;
+    *w = (struct catalog_write){ .op = take_byte(&t, CATALOG_FOUND) };
+    uint8_t flags = take_byte(&t, FLAGS);
+    w->replace = flags & REPLACE;
+    w->anew = flags & ANEW;
+    w->on = flags & ON;
+    w->status = take_byte(&t, CATALOG_CRITICAL);
+    struct span *texts[] = { &out->place.ns, &out->place.service, &out->place.agent, &out->place.id,
+                             &out->author,   &w->check_id,        &w->text };
+    for (size_t i = 0; i < sizeof(texts) / sizeof(*texts); i++)
+        *texts[i] = take_bytes(&t, TEXT_MAX);
+    w->agent = out->place.agent;
+    w->id = out->place.id;
+    if ((w->op == CATALOG_REGISTER || w->op == CATALOG_CHECK_ADD) && !read_record(&t, out))
+        return false;
+    return take_over(&t) && w->op != CATALOG_PUT && is_place(&out->place, arena);
+}
+
+struct provisional_body provisional_body(struct provisional *p, const struct provisional_entry *e)
+{
+    struct provisional_body b;
+    CHECK(provisional_body_read(span_of(e->body, e->size), &p->scratch, &b));
+    return b;
+}
+
+uint64_t provisional_save(const struct provisional *p, uint64_t after, size_t max_bytes,
+                          struct buf *out)
+{
+    const struct provisional_entry *e = NULL;
+    for (const struct provisional_entry *x = p->last; x && x->number > after; x = x->before)
+        e = x;
+    for (; e && out->len < max_bytes; e = e->after) {
+        buf_u64(out, e->id);
+        buf_whole(out, p->now.clock_ms - e->accepted_ms);
+        buf_u8(out, e->estimated);
+        buf_u64(out, (uint64_t)e->seen);
+        buf_u64(out, (uint64_t)e->stamp);
+        buf_sized(out, span_of(e->body, e->size));
+    }
+    return e ? e->number - 1 : p->stats.newest;
+}
+
+enum err provisional_load(struct provisional *p, struct span in, int64_t since_ms, bool estimated)
+{
+    struct take t = { .rest = in };
+    enum err e = ERR_OK;
+    while (t.rest.len && e == ERR_OK) {
+        struct provisional_entry head = { .id = take_id(&t) };
+        uint64_t age = take_number(&t);
+        head.estimated = take_byte(&t, 1) || estimated;
+        head.seen = (int64_t)take_id(&t);
+        head.stamp = (int64_t)take_id(&t);
+        struct span body = take_bytes(&t, TEXT_MAX);
+        if (t.bad || age > CATALOG_AGE_MS_MAX)
+            return ERR_CORRUPT;
+        head.accepted_ms = p->now.clock_ms - since_ms - (int64_t)age;
+        e = provisional_insert(p, head, body);
+        arena_reset(&p->scratch);
+    }
+    return e;
+}

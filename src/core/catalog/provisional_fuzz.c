@@ -1,0 +1,37 @@
+/* Journals and ages from a disk or a member: whatever is taken can be shown, saved and merged. */
+#include "base/check.h"
+#include "core/catalog/provisional.h"
+
+int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
+
+int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
+{
+    struct alloc heap;
+    struct arena arena;
+    struct buf saved;
+    struct provisional_merge m;
+    alloc_heap(&heap);
+    arena_open(&arena, &heap);
+    buf_open(&saved, &heap);
+    struct kv *kv = kv_open(&heap);
+    struct catalog *c = catalog_open(&heap);
+    struct provisional *p = provisional_open(c, 1);
+    provisional_at(p, (struct provisional_now){ kv, 1000, 1000 });
+    enum err e = provisional_load(p, span_of(data, size), 0, false);
+    CHECK(e == ERR_OK || e == ERR_CORRUPT || e == ERR_JOURNAL_FULL);
+    provisional_save(p, 0, SIZE_MAX, &saved);
+    CHECK(provisional_load(p, buf_all(&saved), 0, false) != ERR_CORRUPT);
+    provisional_ages_take(p, span_of(data, size));
+    provisional_ages_answer(p, span_of(data, size), &saved);
+    buf_reset(&saved);
+    provisional_ages_ask(p, &saved);
+    while (provisional_merge_next(p, &arena, &m))
+        provisional_merged(p, m.group, m.newest);
+    provisional_close(p);
+    catalog_close(c);
+    kv_close(kv);
+    buf_close(&saved);
+    arena_close(&arena);
+    CHECK(heap.used == 0);
+    return 0;
+}

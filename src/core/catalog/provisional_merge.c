@@ -1,0 +1,267 @@
+/* Which entries win against the committed state, and what they make of it. */
+#include "base/check.h"
+#include "core/catalog/provisional_int.h"
+
+enum { GRACE_MS = 5000 }; /* beyond two periods, for a sign of life */
+
+/* ---- the rules ---- */
+
+static enum provisional_fate by_sign_of_life(const struct provisional *p,
+                                             const struct provisional_group *g,
+                                             const struct provisional_entry *e)
+{
+    if (g->waiting_ms == PROVISIONAL_NEVER)
+        return PROVISIONAL_WAITS;
+    if (g->alive_ms > g->waiting_ms)
+        return PROVISIONAL_WINS;
+    bool over = p->now.clock_ms - g->waiting_ms > 2 * e->period_ms + GRACE_MS;
+    return over ? PROVISIONAL_LOSES : PROVISIONAL_WAITS;
+}
+
+/* *sure: no age that another member may tell would save a loser. */
+static enum provisional_fate compete(const struct provisional *p, const struct provisional_group *g,
+                                     const struct provisional_entry *e, struct span key, bool *sure)
+{
+    int64_t revision = provisional_revision(p, key);
+    struct provisional_arrival a = provisional_arrival(p, key, revision);
+    bool unchanged = revision == e->seen;
+    bool recent = !e->estimated && p->now.clock_ms - e->accepted_ms < CATALOG_TOMBSTONE_MS;
+    *sure = a.at_ms > e->accepted_ms && (a.exact || !unchanged);
+    if (*sure)
+        return PROVISIONAL_LOSES;
+    if (revision ? unchanged : recent)
+        return PROVISIONAL_WINS;
+    if (revision && !e->estimated && a.at_ms != PROVISIONAL_NEVER)
+        return PROVISIONAL_WINS;
+    if (e->period_ms)
+        return by_sign_of_life(p, g, e);
+    return unchanged ? PROVISIONAL_WINS : PROVISIONAL_LOSES;
+}
+
+/* Until the merge, an entry is shown unless it is known to have lost. True: one waits. */
+static bool decide(struct provisional *p, struct provisional_group *g, bool merging)
+{
+    bool registered = false, waits = false, sure;
+    for (size_t i = 0; i < g->entries.n; i++) {
+        struct provisional_entry *e = g->entries.items[i];
+        struct provisional_body b = provisional_body(p, e);
+        struct span key = provisional_key(e->op, &b.place, &p->scratch);
+        e->fate = PROVISIONAL_WINS;
+        if (e->op == CATALOG_FOUND && merging) {
+            bool current = !e->estimated && provisional_revision(p, key) == e->seen;
+            if (e->verdict || !(registered || current))
+                e->fate = PROVISIONAL_LOSES;
+        }
+        if (!provisional_competes(e->op) || (registered && e->op == CATALOG_DEREGISTER))
+            continue;
+        e->fate = compete(p, g, e, key, &sure);
+        if (e->fate == PROVISIONAL_LOSES && !sure && !merging && !e->period_ms)
+            e->fate = PROVISIONAL_WINS;
+        if (e->op != CATALOG_MAINTAIN)
+            waits = e->fate == PROVISIONAL_WAITS;
+        registered = registered || (e->op == CATALOG_REGISTER && e->fate == PROVISIONAL_WINS);
+    }
+    return waits;
+}
+
+bool provisional_is_due(const struct provisional *p, const struct provisional_group *g)
+{
+    if (g->waiting_ms == PROVISIONAL_NEVER)
+        return true;
+    for (size_t i = g->entries.n; i-- > 0;) {
+        const struct provisional_entry *e = g->entries.items[i];
+        if (e->op == CATALOG_REGISTER || e->op == CATALOG_DEREGISTER)
+            return e->fate != PROVISIONAL_WAITS || by_sign_of_life(p, g, e) != PROVISIONAL_WAITS;
+    }
+    return true;
+}
+
+/* ---- replaying ---- */
+
+static struct catalog_scope scope_of(struct provisional *p, const struct provisional_entry *e,
+                                     const struct catalog_place *at)
+{
+    return (struct catalog_scope){ .catalog = p->catalog,
+                                   .kv = p->now.kv,
+                                   .ns = at->ns,
+                                   .agent = at->agent,
+                                   .now_ms = p->now.wall_ms - (p->now.clock_ms - e->accepted_ms),
+                                   .arena = &p->scratch };
+}
+
+/* A group changes only the keys of its own instance. */
+static void overlay(struct provisional *p, struct provisional_group *g,
+                    const struct catalog_scope *x, const struct catalog_write *w,
+                    const struct txn *t)
+{
+    for (size_t i = 0; i < t->n_ops; i++) {
+        const struct kv_op *op = &t->ops[i];
+        bool puts = op->type == KV_OP_PUT;
+        struct span key = puts ? op->put.key : op->del.key;
+        struct catalog_place at;
+        bool maintenance = catalog_key_kind(key, &at) == CATALOG_KEY_MAINTENANCE;
+        if (span_equal(at.id, w->id) &&
+            !(maintenance && puts && w->op == CATALOG_REGISTER && !w->on))
+            catalog_shadow_set(p->catalog, x, &g->shadows, key, puts ? op->put.value : SPAN_NONE);
+    }
+}
+
+/* A winner is written even if it changes nothing, so that older entries elsewhere lose to it. */
+static void claim(struct provisional *p, struct provisional_group *g, const struct catalog_scope *x,
+                  const struct provisional_entry *e, struct span key)
+{
+    const struct kv_version *v = catalog_get(p->catalog, x->kv, key);
+    struct span value = v                           ? kv_value(v)
+                        : e->op == CATALOG_MAINTAIN ? SPAN(CATALOG_NOT_MAINTAINED)
+                                                    : SPAN(CATALOG_GONE);
+    struct catalog_shadow *s = catalog_shadow_set(p->catalog, x, &g->shadows, key, value);
+    s->late_ms = p->now.clock_ms > e->accepted_ms ? p->now.clock_ms - e->accepted_ms : 1;
+}
+
+static void apply(struct provisional *p, struct provisional_group *g,
+                  const struct provisional_entry *e, const struct provisional_body *b)
+{
+    const struct catalog_write *w = &b->write;
+    struct catalog_scope x = scope_of(p, e, &b->place);
+    struct txn t;
+    enum err err = e->op == CATALOG_FOUND
+                       ? catalog_check_found(&x, w->check_id, w->status, w->text,
+                                             !e->verdict || w->status != CATALOG_CRITICAL, &t)
+                       : catalog_plan(&x, w, &t);
+    if (err == ERR_OK)
+        overlay(p, g, &x, w, &t);
+    if (provisional_competes(e->op) && (err == ERR_OK || e->op == CATALOG_DEREGISTER))
+        claim(p, g, &x, e, provisional_key(e->op, &b->place, x.arena));
+    catalog_shadows_show(p->catalog, x.kv, g->shadows);
+}
+
+/* A registration that waits for a sign of life stays where a heartbeat can find it, but hidden. */
+static void hide(struct provisional *p, struct provisional_group *g,
+                 const struct provisional_entry *e)
+{
+    struct provisional_body b = provisional_body(p, e);
+    struct catalog_scope x = scope_of(p, e, &b.place);
+    const struct catalog_instance *i = catalog_at(p->catalog, &b.place);
+    struct txn t;
+    if (i && i->record && catalog_hide(&x, i, &t) == ERR_OK)
+        overlay(p, g, &x, &b.write, &t);
+    catalog_shadows_show(p->catalog, x.kv, g->shadows);
+}
+
+void provisional_replay(struct provisional *p, struct provisional_group *g, bool merging)
+{
+    const struct provisional_entry *silent = NULL;
+    bool waits = decide(p, g, merging) && g->waiting_ms != PROVISIONAL_NEVER;
+    catalog_shadows_drop(p->catalog, p->now.kv, &g->shadows);
+    for (size_t k = 0; k < g->entries.n; k++) {
+        const struct provisional_entry *e = g->entries.items[k];
+        struct provisional_body b = provisional_body(p, e);
+        const struct catalog_instance *i = catalog_at(p->catalog, &b.place);
+        if (e->fate == PROVISIONAL_LOSES || (merging && e->fate == PROVISIONAL_WAITS))
+            continue;
+        if (waits && e->fate == PROVISIONAL_WAITS && g->alive_ms + e->period_ms < p->now.clock_ms) {
+            if (i && !kv_is_detached(i->record) && i->own < CATALOG_CRITICAL)
+                continue;
+            silent = e;
+        }
+        apply(p, g, e, &b);
+    }
+    if (silent)
+        hide(p, g, silent);
+}
+
+/* ---- merging ---- */
+
+static bool guard(const struct provisional *p, struct span key, struct txn *t)
+{
+    for (size_t i = 0; i < t->n_compares; i++)
+        if (span_equal(t->compares[i].key, key))
+            return true;
+    if (t->n_compares == TXN_MAX)
+        return false;
+    txn_if_same(t, p->now.kv, key);
+    return true;
+}
+
+/* False: it does not fit into one transaction. */
+static bool write_shadow(const struct provisional *p, const struct catalog_shadow *s, struct txn *t)
+{
+    struct span key = arena_copy(t->arena, kv_key(s->version)), rest;
+    struct catalog_place at;
+    struct buf value;
+    CHECK(catalog_key_kind(key, &at) != CATALOG_KEY_KINDS);
+    for (int k = 0; k < CATALOG_KEY_KINDS; k++)
+        if (!guard(p,
+                   catalog_key(catalog_prefixes[k], at.ns, at.service, at.agent, at.id, t->arena),
+                   t))
+            return false;
+    if (!s->version->value_size) {
+        txn_delete(t, key, SPAN_NONE);
+        return true;
+    }
+    catalog_late_ms(kv_value(s->version), &rest);
+    buf_open(&value, t->arena->alloc);
+    if (s->late_ms && rest.len > 1)
+        buf_format(&value, CATALOG_LATE "%lld,", (long long)s->late_ms);
+    else
+        buf_u8(&value, '{');
+    buf_span(&value, rest);
+    txn_put(t, key, &value);
+    return true;
+}
+
+static void plan(struct provisional *p, struct provisional_group *g, struct arena *arena,
+                 struct provisional_merge *out)
+{
+    bool fits = true;
+    *out = (struct provisional_merge){ .group = arena_copy(arena, span_of(g->name, g->size)),
+                                       .newest = p->stats.newest,
+                                       .txn.arena = arena };
+    provisional_replay(p, g, true);
+    g->merge_stamp = p->now.wall_ms;
+    g->merged_ms = p->now.clock_ms;
+    for (const struct catalog_shadow *s = g->shadows; s && fits; s = s->next)
+        fits = write_shadow(p, s, &out->txn);
+    if (!fits)
+        out->txn.n_ops = 0;
+    for (size_t i = 0; i < g->entries.n; i++) {
+        const struct provisional_entry *e = g->entries.items[i];
+        if (fits && e->fate == PROVISIONAL_WINS)
+            out->author = arena_copy(arena, provisional_body(p, e).author);
+        else
+            out->losers += !e->verdict;
+    }
+}
+
+bool provisional_merge_next(struct provisional *p, struct arena *arena,
+                            struct provisional_merge *out)
+{
+    struct span rest = span_from(buf_all(&p->round), p->round_at), name;
+    while (span_sized(&rest, SIZE_MAX, &name)) {
+        struct provisional_group *g = (struct provisional_group *)tree_find(&p->groups, &name);
+        p->round_at = p->round.len - rest.len;
+        arena_reset(&p->scratch);
+        if (g && !decide(p, g, true)) {
+            plan(p, g, arena, out);
+            return true;
+        }
+        if (g && g->waiting_ms == PROVISIONAL_NEVER) {
+            g->waiting_ms = p->now.clock_ms;
+            provisional_show_group(p, g);
+        }
+    }
+    return false;
+}
+
+void provisional_merged(struct provisional *p, struct span group, uint64_t newest)
+{
+    struct provisional_group *g = (struct provisional_group *)tree_find(&p->groups, &group);
+    if (!g)
+        return;
+    for (size_t i = g->entries.n; i-- > 0;)
+        if (g->entries.items[i]->number <= newest)
+            provisional_remove(p, g, i);
+    g->waiting_ms = PROVISIONAL_NEVER;
+    p->stats.merges++;
+    provisional_show_group(p, g);
+}

@@ -1,0 +1,46 @@
+/* The bounds of the journal. Its histories are told in tests/sim/partition. */
+#include <stdio.h>
+#include "base/test.h"
+#include "core/catalog/provisional.h"
+
+/* How many of so many writes are taken. step: 0, or 1 for another instance each time. */
+static size_t fill(size_t writes, size_t step, size_t text_bytes, int64_t stamp)
+{
+    static const uint8_t text[1 << 20];
+    struct alloc heap;
+    char id[24];
+    size_t taken = 0;
+    alloc_heap(&heap);
+    struct kv *kv = kv_open(&heap);
+    struct catalog *c = catalog_open(&heap);
+    struct provisional *p = provisional_open(c, 1);
+    for (; taken < writes; taken++) {
+        snprintf(id, sizeof(id), "%zu", taken * step);
+        struct catalog_write w = { .op = CATALOG_DEREGISTER,
+                                   .ns = SPAN(CATALOG_NS),
+                                   .service = SPAN("web"),
+                                   .agent = SPAN("10.0.0.1"),
+                                   .id = span_text(id),
+                                   .text = span_of(text, text_bytes) };
+        catalog_untouch(c);
+        provisional_at(p, (struct provisional_now){ kv, 1, 1 });
+        if (provisional_add(p, &w, &(struct provisional_origin){ .stamp = stamp }) != ERR_OK)
+            break;
+    }
+    provisional_close(p);
+    catalog_close(c);
+    kv_close(kv);
+    return taken;
+}
+
+TEST(provisional_journal_is_bounded)
+{
+    EXPECT(fill(SIZE_MAX, 1, 0, 0) == PROVISIONAL_ENTRIES_MAX);
+    EXPECT(fill(SIZE_MAX, 1, 1 << 20, 0) == PROVISIONAL_BYTES_MAX >> 20);
+    EXPECT(fill(SIZE_MAX, 0, 0, 1) == PROVISIONAL_GROUP_MAX);
+}
+
+TEST(provisional_repeats_take_no_room)
+{
+    EXPECT(fill(1000, 0, 0, 0) == 1000);
+}

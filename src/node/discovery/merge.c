@@ -1,0 +1,148 @@
+/* Commits this member's provisional writes once it has a leader. A round takes a read index, asks
+ * the members how old the competing versions are, and proposes one transaction for each instance.
+ * Whatever fails stays for the next round. */
+#include "node/discovery/partition.h"
+
+enum { MERGE_ASK_MS = 3000 }; /* the longest wait for a member's answer, or for its return */
+
+struct merge_proposal {
+    struct ticket ticket;
+    struct node *node;
+    uint64_t newest;
+    size_t losers, size;
+    uint8_t group[];
+};
+
+static struct merging *merging_of(struct node *n)
+{
+    return &n->state.discovery->partition->merging;
+}
+
+static void end_group(struct node *n, struct span group, uint64_t newest, size_t losers)
+{
+    n->metrics.provisional_dropped += losers;
+    provisional_merged(partition_change(n), group, newest);
+    partition_publish(n);
+}
+
+static void replied(struct ticket *t, const struct reply *reply)
+{
+    struct merge_proposal *p = (struct merge_proposal *)t;
+    struct node *n = p->node;
+    if (reply->err == ERR_OK && reply->txn.succeeded)
+        end_group(n, span_of(p->group, p->size), p->newest, p->losers);
+    mem_free(&n->alloc, p, sizeof(*p) + p->size);
+    merging_of(n)->proposals--;
+}
+
+static void propose(struct node *n, const struct provisional_merge *m)
+{
+    static const struct ticket_ops ops = { .replied = replied };
+    struct merge_proposal *p = mem_alloc(&n->alloc, sizeof(*p) + m->group.len);
+    struct request r = txn_request(&m->txn, true); /* rights were checked on acceptance */
+    *p = (struct merge_proposal){ { .ops = &ops }, n, m->newest, m->losers, m->group.len };
+    memcpy(p->group, m->group.data, m->group.len);
+    r.author = m->author.len ? m->author : r.author;
+    if (request_check(&r, &n->turn) == ERR_OK && pump_propose(n, &r, &p->ticket, 0) == ERR_OK)
+        merging_of(n)->proposals++;
+    else
+        mem_free(&n->alloc, p, sizeof(*p) + p->size);
+}
+
+static void write_all(struct node *n)
+{
+    struct provisional_merge m;
+    merging_of(n)->phase = MERGE_IDLE;
+    for (bool more = true; more;) {
+        more = provisional_merge_next(partition_change(n), &n->turn, &m);
+        partition_publish(n);
+        if (more && m.txn.n_ops)
+            propose(n, &m);
+        else if (more)
+            end_group(n, m.group, m.newest, m.losers);
+    }
+    parts_again(n);
+}
+
+static bool has_all_ages(struct node *n)
+{
+    int64_t now = loop_lasting_ms(), since = merging_of(n)->since_ms;
+    bool healing = now - n->state.discovery->partition->no_leader_ms < MERGE_ASK_MS;
+    for (size_t i = 0; i < replica_cluster(n)->n && now - since < MERGE_ASK_MS; i++) {
+        const struct partition_peer *p = partition_peer(n, replica_cluster(n)->members[i].id);
+        if (p && p->answered_ms < since && (healing || peers_connected(n, p->id)))
+            return false;
+    }
+    return true;
+}
+
+static void ask(struct node *n)
+{
+    struct peer_frame f = { .type = PEER_ARRIVALS_ASK };
+    f.arrivals_ask.asked_ms = (uint64_t)loop_lasting_ms();
+    f.arrivals_ask.applied = merging_of(n)->applied;
+    f.arrivals_ask.versions = buf_all(&merging_of(n)->question);
+    partition_broadcast(n, &f);
+}
+
+static void caught_up(struct ticket *t, enum err e)
+{
+    struct merging *m = (struct merging *)t;
+    m->phase = MERGE_IDLE;
+    if (e != ERR_OK || !discovery_catalog(m->node))
+        return;
+    buf_reset(&m->question);
+    provisional_ages_ask(partition_entries(m->node), &m->question);
+    m->since_ms = loop_lasting_ms();
+    m->applied = m->node->machine.applied_index;
+    if (!m->question.len)
+        return;
+    m->phase = MERGE_ASKS;
+    ask(m->node);
+}
+
+void merge_tick(struct node *n)
+{
+    static const struct ticket_ops ops = { .read = caught_up };
+    struct merging *m = merging_of(n);
+    if (m->phase == MERGE_ASKS && m->since_ms <= n->state.discovery->partition->no_leader_ms)
+        m->phase = MERGE_IDLE; /* the state may be old by now */
+    if (m->phase == MERGE_ASKS && has_all_ages(n)) {
+        write_all(n);
+    } else if (m->phase == MERGE_ASKS) {
+        ask(n);
+    } else if (m->phase == MERGE_IDLE && !m->proposals && !partition_is_empty(n)) {
+        m->phase = MERGE_READS;
+        m->ticket.ops = &ops;
+        forward_gather(n, &m->ticket, 0);
+    }
+}
+
+static void answer(struct node *n, uint64_t to, const struct peer_arrivals_ask *a)
+{
+    struct peer_frame f = { .type = PEER_ARRIVALS };
+    struct buf ages;
+    f.arrivals.behind = n->machine.applied_index < a->applied; /* then it asks again */
+    buf_open(&ages, &n->alloc);
+    provisional_ages_answer(partition_entries(n), a->versions, &ages);
+    f.arrivals.asked_ms = a->asked_ms;
+    f.arrivals.ages = buf_all(&ages);
+    partition_send(n, to, &f);
+    buf_close(&ages);
+}
+
+bool merge_frame(struct node *n, uint64_t from, const struct peer_frame *f)
+{
+    if (f->type == PEER_ARRIVALS_ASK)
+        answer(n, from, &f->arrivals_ask);
+    if (f->type != PEER_ARRIVALS)
+        return f->type == PEER_ARRIVALS_ASK;
+    struct partition_peer *p = partition_peer(n, from);
+    uint64_t asked_ms = f->arrivals.asked_ms;
+    if (!p || (asked_ms && (uint64_t)loop_lasting_ms() - asked_ms > PARTITION_REPLY_MS))
+        return true;
+    provisional_ages_take(partition_entries(n), f->arrivals.ages);
+    if (asked_ms && !f->arrivals.behind)
+        p->answered_ms = (int64_t)asked_ms;
+    return true;
+}

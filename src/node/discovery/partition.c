@@ -1,0 +1,326 @@
+#include "node/discovery/partition.h"
+
+enum {
+    COPY_BYTES = 128 << 10, /* of entries in one frame */
+    QUEUE_BYTES = 1 << 20,  /* a member with so much unsent is sent nothing more */
+    HALF_LIFE_SWEEPS = 10,  /* of the counts of good and bad signs */
+    LOOKS_MAX = 200,        /* at ports, in one tick */
+};
+
+static struct partition *state(const struct node *n)
+{
+    return n->state.discovery->partition;
+}
+
+bool partition_possible(const struct node *n)
+{
+    return !replica_cluster(n)->alone && n->machine.level >= MACHINE_LEVEL_PROVISIONAL;
+}
+
+bool partition_cut_off(const struct node *n)
+{
+    int64_t since = replica_cluster(n)->leaderless_ms;
+    return since && loop_now_ms(n->loop) - since >= PARTITION_WAIT_MS && partition_possible(n);
+}
+
+bool partition_is_empty(const struct node *n)
+{
+    return provisional_stats(state(n)->entries)->groups == 0;
+}
+
+struct provisional *partition_entries(struct node *n)
+{
+    struct provisional_now now = { discovery_catalog(n) ? n->machine.kv : NULL, loop_lasting_ms(),
+                                   loop_wall_ms(n->loop) };
+    provisional_at(state(n)->entries, now);
+    return state(n)->entries;
+}
+
+static void arm(struct node *n)
+{
+    if (!state(n)->timer.place)
+        loop_timer_set(n->loop, &state(n)->timer, loop_now_ms(n->loop) + PARTITION_TICK_MS);
+}
+
+struct provisional *partition_change(struct node *n)
+{
+    const struct member *self = cluster_member(n, n->header.member_id);
+    if (self)
+        provisional_place(state(n)->entries, (uint8_t)(self - replica_cluster(n)->members + 1));
+    heartbeat_tick(n);
+    catalog_replays(n->state.discovery->catalog, false);
+    catalog_untouch(n->state.discovery->catalog);
+    return partition_entries(n);
+}
+
+void partition_publish(struct node *n)
+{
+    const struct catalog_touch *touched;
+    if (catalog_touched(n->state.discovery->catalog, &touched))
+        parts_catalog(n);
+    if (!partition_is_empty(n))
+        arm(n);
+}
+
+/* ---- other members ---- */
+
+struct partition_peer *partition_peer(struct node *n, uint64_t id)
+{
+    const struct member *m = cluster_member(n, id);
+    if (!m || id == n->header.member_id)
+        return NULL;
+    struct partition_peer *p = &state(n)->peers[m - replica_cluster(n)->members];
+    if (p->id != id)
+        *p = (struct partition_peer){ .id = id };
+    return p;
+}
+
+void partition_send(struct node *n, uint64_t id, const struct peer_frame *f)
+{
+    if (peers_version(n, id) >= peer_since(f->type) && peers_queued(n, id) < QUEUE_BYTES)
+        peers_send(n, id, f);
+    parts_again(n);
+}
+
+void partition_broadcast(struct node *n, const struct peer_frame *f)
+{
+    for (size_t i = 0; i < replica_cluster(n)->n; i++)
+        if (replica_cluster(n)->members[i].id != n->header.member_id)
+            partition_send(n, replica_cluster(n)->members[i].id, f);
+}
+
+static void ask_for_entries(struct node *n, const struct partition_peer *p)
+{
+    struct peer_frame f = { .type = PEER_JOURNAL_ASK };
+    if (!p)
+        return;
+    f.journal_ask.asked_ms = (uint64_t)loop_lasting_ms();
+    f.journal_ask.process = p->process;
+    f.journal_ask.after = p->copied;
+    partition_send(n, p->id, &f);
+}
+
+static void send_entries(struct node *n, uint64_t to, const struct peer_journal_ask *a)
+{
+    struct peer_frame f = { .type = PEER_JOURNAL };
+    struct buf entries;
+    buf_open(&entries, &n->alloc);
+    f.journal.asked_ms = a->asked_ms;
+    f.journal.process = state(n)->process;
+    f.journal.last = provisional_save(
+        partition_entries(n), a->process == state(n)->process ? a->after : 0, COPY_BYTES, &entries);
+    f.journal.entries = buf_all(&entries);
+    if (entries.len && entries.len <= PEER_ANSWER_MAX)
+        partition_send(n, to, &f);
+    buf_close(&entries);
+}
+
+static void take_entries(struct node *n, struct partition_peer *p, const struct peer_journal *j)
+{
+    uint64_t took_ms = (uint64_t)loop_lasting_ms() - j->asked_ms;
+    if (!p || took_ms > PARTITION_REPLY_MS)
+        return;
+    enum err e = provisional_load(partition_change(n), j->entries, (int64_t)took_ms / 2, false);
+    partition_publish(n);
+    if (e != ERR_OK) /* the member that accepted them still has them */
+        slog(SLOG_WARN, "some provisional writes of another member are not shown here",
+             "member=%llx error=%s", (unsigned long long)p->id, slog_quote(err_text(e)));
+    p->process = j->process;
+    p->copied = j->last;
+}
+
+static bool frame(struct node *n, uint64_t from, const struct peer_frame *f)
+{
+    if (f->type == PEER_JOURNAL_ASK)
+        send_entries(n, from, &f->journal_ask);
+    else if (f->type == PEER_JOURNAL)
+        take_entries(n, partition_peer(n, from), &f->journal);
+    else
+        return merge_frame(n, from, f);
+    return true;
+}
+
+static void send_ages(struct node *n)
+{
+    struct peer_frame f = { .type = PEER_ARRIVALS };
+    struct buf *ages = &state(n)->ages;
+    f.arrivals.ages = buf_all(ages);
+    if (ages->len)
+        partition_broadcast(n, &f);
+    buf_reset(ages);
+}
+
+void partition_confirm(struct node *n, enum catalog_op op, const struct catalog_place *at,
+                       int64_t accepted_ms, bool repeat)
+{
+    provisional_confirm(partition_entries(n), op, at, accepted_ms, repeat ? &state(n)->ages : NULL);
+    send_ages(n);
+}
+
+/* ---- health by this member's own probes ---- */
+
+void partition_alive(struct node *n, const struct catalog_instance *i)
+{
+    state(n)->good += !replica_leader(n);
+    if (!partition_is_empty(n))
+        provisional_alive(partition_entries(n), i);
+}
+
+bool partition_found(struct node *n, const struct catalog_instance *i,
+                     const struct catalog_found *f)
+{
+    struct partition *p = state(n);
+    bool good = f->status != CATALOG_CRITICAL, uncommitted = kv_is_detached(i->record);
+    if (good && !f->look && uncommitted)
+        provisional_alive(partition_entries(n), i);
+    if (!partition_cut_off(n))
+        return uncommitted;
+    *(good ? &p->good : &p->bad) += 1;
+    /* When most probes fail, this member's own network is the likelier fault. */
+    provisional_verdict(partition_change(n), i, f, p->bad <= p->good);
+    partition_publish(n);
+    return true;
+}
+
+/* Silence proves nothing here: the client may talk to another member. A closed port does. */
+static void look_at_silent(struct node *n)
+{
+    struct discovery *d = n->state.discovery;
+    struct catalog_ttl *t;
+    for (int k = 0; k < LOOKS_MAX && d->n_probes < PROBES_MAX; k++) {
+        if (!(t = catalog_overdue(d->catalog)))
+            return;
+        catalog_put_off(d->catalog, t, d->heartbeats.clock_ms + t->ttl_ms / 2 + 1);
+        if (t->instance->port && !t->instance->hidden)
+            probe_begin(n, t->instance, t->at, true);
+    }
+}
+
+/* ---- time ---- */
+
+/* Runs only while there are entries, or no leader, or the registry has just changed. */
+static void tick(void *context)
+{
+    struct node *n = context;
+    struct partition *p = state(n);
+    if (!discovery_catalog(n) || n->state.stopping)
+        return;
+    if (p->commit_due)
+        pump_record_commit(n);
+    p->commit_due = false;
+    provisional_show(partition_change(n), replica_leader(n) != 0);
+    partition_publish(n);
+    p->journal.failed = false;
+    registry_journal_write(n);
+    if (replica_leader(n)) {
+        p->good = p->bad = 0;
+        merge_tick(n);
+        return;
+    }
+    p->no_leader_ms = loop_lasting_ms();
+    for (size_t i = 0; i < replica_cluster(n)->n; i++)
+        ask_for_entries(n, partition_peer(n, replica_cluster(n)->members[i].id));
+    if (partition_cut_off(n))
+        look_at_silent(n);
+    arm(n);
+}
+
+static void sweep(struct node *n)
+{
+    struct partition *p = state(n);
+    if (++p->sweeps % HALF_LIFE_SWEEPS == 0) {
+        p->good = (p->good + 1) / 2;
+        p->bad /= 2;
+    }
+    if (!replica_leader(n) || !partition_is_empty(n) || p->journal.failed || p->commit_due)
+        arm(n);
+}
+
+/* ---- the state ---- */
+
+static void note_commit(struct node *n)
+{
+    if (!partition_possible(n) || !catalog_has_records(n->state.discovery->catalog))
+        return;
+    state(n)->commit_due = true;
+    arm(n);
+}
+
+static void changed(struct node *n, const struct machine_done *d)
+{
+    const struct catalog_touch *touched;
+    if (!partition_possible(n) && partition_is_empty(n))
+        return;
+    bool fresh = replica_keeps_up(n);
+    provisional_changed(partition_entries(n), d->own, d->n_own, fresh, &state(n)->ages);
+    send_ages(n);
+    if (catalog_touched(n->state.discovery->catalog, &touched))
+        note_commit(n);
+}
+
+/* A restarted member serves nobody until it has applied the last change of rights in its log. */
+static void authorized(struct node *n, const struct reply *reply)
+{
+    (void)reply;
+    note_commit(n);
+}
+
+static void rebuild(struct node *n)
+{
+    provisional_rebuild(state(n)->entries);
+}
+
+static void measure(struct node *n, struct gauges *g)
+{
+    g->provisional_entries = (double)provisional_stats(state(n)->entries)->entries;
+}
+
+static void health(struct node *n, struct buf *out)
+{
+    size_t entries = provisional_stats(state(n)->entries)->entries;
+    if (entries)
+        buf_format(out, "services: %zu provisional writes wait to be merged\n", entries);
+}
+
+/* ---- life ---- */
+
+static bool open(struct node *n)
+{
+    struct discovery *d = n->state.discovery;
+    struct partition *p = d->partition = mem_zero(&n->alloc, sizeof(*p));
+    p->entries = provisional_open(d->catalog, prng_next(&d->prng));
+    p->process = prng_next(&d->prng) | 1;
+    p->timer = (struct loop_timer){ .callback = tick, .context = n };
+    p->journal.node = p->merging.node = n;
+    p->no_leader_ms = loop_lasting_ms();
+    buf_open(&p->journal.batch, &n->alloc);
+    buf_open(&p->merging.question, &n->alloc);
+    buf_open(&p->ages, &n->alloc);
+    return true;
+}
+
+static void close(struct node *n)
+{
+    struct partition *p = state(n);
+    loop_timer_clear(n->loop, &p->timer);
+    provisional_close(p->entries);
+    buf_close(&p->journal.batch);
+    buf_close(&p->merging.question);
+    buf_close(&p->ages);
+    mem_free(&n->alloc, p, sizeof(*p));
+}
+
+const struct part partition_part = { .name = "partition",
+                                     .open = open,
+                                     .begin = registry_journal_read,
+                                     .end = registry_journal_end,
+                                     .close = close,
+                                     .changed = changed,
+                                     .ours_alone = true,
+                                     .authorized = authorized,
+                                     .dropped = rebuild,
+                                     .installed = rebuild,
+                                     .sweep = sweep,
+                                     .frame = frame,
+                                     .measure = measure,
+                                     .health = health };

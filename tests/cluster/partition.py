@@ -1,0 +1,118 @@
+"""The registry through cuts, with authentication on and python-consul as the client.
+
+Three members are cut into 2 and 1, then all apart; one restarts with its disk, one without. Each
+takes registrations, heartbeats and lookups throughout. Keys stay strict.
+"""
+import concurrent.futures
+import json
+import os
+import subprocess
+import unittest
+
+import consul
+
+from cluster import Cluster, free_port
+from node import confman_bin, main, wait_until
+from web import curl
+
+SECONDS = 60
+
+
+class PartitionTest(unittest.TestCase):
+    def setUp(self):
+        self.cluster = Cluster(3, "confman", proxied=True)
+        for m in self.cluster.members.values():
+            m.consul = free_port()
+            m.args += ["--listen-consul", "127.0.0.1:%d" % m.consul]
+        self.enterContext(self.cluster)
+        self.members = [self.cluster.leader(), *self.cluster.followers()]
+        for words in ("user add root:secret", "user grant-role root root", "user add guest:guest",
+                      "auth enable"):
+            self.cluster.etcdctl(*words.split())
+        self.token = self.post(self.members[0], "/v3/auth/authenticate", name="root",
+                               password="secret").json["token"]
+
+    def post(self, m, path, user="root:secret", **body):
+        return curl(m.url + path, "-u", user, "-H", "content-type: application/json",
+                    body=json.dumps(body).encode())
+
+    def client(self, m):
+        client = consul.Consul(port=m.consul)
+        client.http.session.headers["X-Consul-Token"] = self.token   # some of its calls send none
+        self.addCleanup(client.http.session.close)
+        return client
+
+    def register(self, m, name, port):
+        agent = self.client(m).agent
+        self.assertTrue(agent.service.register("web", name, port=port,
+                                               check=consul.Check.ttl("600s")))
+        self.assertTrue(agent.check.ttl_pass("service:" + name))
+
+    def found(self, m, **more):
+        """{ID: port} of those that pass; None while the member does not serve."""
+        try:
+            entries = self.client(m).health.service("web", passing=True, **more)[1]
+        except (OSError, consul.ConsulException):
+            return None
+        return {e["Service"]["ID"]: e["Service"]["Port"] for e in entries}
+
+    def test_cuts(self):
+        a, b, c = self.members
+        before = {"steady": 1, "leaves": 2, "moves": 3}
+        for name, port in before.items():
+            self.register(a, name, port)
+        wait_until(lambda: self.found(b) == self.found(c) == before, SECONDS, "all have them")
+
+        self.cluster.separate([c.number], [a.number, b.number])
+        index = self.client(c).health.service("web")[0]
+        with concurrent.futures.ThreadPoolExecutor() as pool:
+            blocked = pool.submit(self.found, c, index=index, wait="100s")
+            self.assertTrue(self.client(c).agent.service.deregister("leaves"))
+            self.assertNotIn("leaves", blocked.result(SECONDS))
+        self.register(c, "minority", 4)
+        self.register(b, "majority", 5)
+        self.register(c, "moves", 6)
+        self.assertEqual(self.found(c), {"steady": 1, "minority": 4, "moves": 6})
+        self.assertEqual(self.post(c, "/v1/register", "guest:guest", service="web", port=9).status,
+                         403)
+        answer = self.post(c, "/v1/register", service="web", id="native", port=7, ttl_s=0)
+        self.assertEqual(answer.headers.get("x-confman-provisional"), "true", answer)
+        listed = curl(c.url + "/v1/services/web", "-u", "root:secret").json
+        self.assertEqual(sorted(i["port"] for i in listed if i.get("provisional")), [4, 6, 7])
+        with self.assertRaisesRegex(consul.ConsulException, "No cluster leader"):
+            self.client(c).kv.put("key", "value")
+
+        self.cluster.separate([a.number], [b.number])
+        self.register(a, "moves", 8)
+        self.assertEqual(self.found(b), dict(before, majority=5))
+        seen = self.found(c)
+        for m in (b, c):
+            m.kill()
+        b.wipe()
+        for m in (b, c):
+            m.start()
+        wait_until(lambda: self.found(c) == seen, SECONDS, "a restart alone keeps its answers")
+        self.assertIsNone(self.found(b))        # an error, never an empty service
+        b.kill()
+
+        self.cluster.proxy.tell("heal")
+        after = {"steady": 1, "minority": 4, "majority": 5, "native": 7, "moves": 8}
+
+        def merged():
+            self.client(c).agent.check.ttl_pass("service:minority")
+            self.client(a).agent.check.ttl_pass("service:moves")
+            return not any(os.path.exists(m.data + "/provisional") for m in (a, c))
+        wait_until(merged, SECONDS, "the journals are merged")
+        self.assertEqual([self.found(m) for m in (a, c)], [after, after])
+        subprocess.run([confman_bin(), "auth", "disable", "--endpoint", a.endpoint, "--user",
+                        "root:secret"], check=True, capture_output=True)
+        self.cluster.remove_member(b)
+        b.remove_folder()
+        new = self.cluster.join_member(4)
+        self.cluster.settle()
+        self.assertEqual(sorted(i["port"] for i in curl(new.url + "/v1/services/web").json),
+                         sorted(after.values()))
+
+
+if __name__ == "__main__":
+    main()

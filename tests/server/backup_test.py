@@ -1,0 +1,86 @@
+"""Scheduled backups: written by one member, pruned, restored, and missed loudly."""
+import glob
+import os
+import subprocess
+import sys
+import tempfile
+import unittest
+
+from node import Node, ROOT, confman_bin, confman_only, main, wait_until
+from web import curl
+
+sys.path.append(os.path.join(ROOT, "tests", "cluster"))
+from cluster import Cluster
+
+SECONDS = 60
+
+
+def run(*command):
+    return subprocess.run(command, check=True, capture_output=True, text=True).stdout
+
+
+def metric(node, name):
+    lines = curl(node.url + "/metrics").body.decode().splitlines()
+    return next(float(line.split()[1]) for line in lines if line.startswith(name + " "))
+
+
+def await_backups(node, more):
+    count = metric(node, "confman_backups_total") + more
+    wait_until(lambda: metric(node, "confman_backups_total") >= count, SECONDS, "backups")
+
+
+@confman_only
+class BackupTest(unittest.TestCase):
+    def setUp(self):
+        self.top = self.enterContext(tempfile.TemporaryDirectory())
+        self.folder = os.path.join(self.top, "my backups", "confman")
+
+    def args(self, interval):
+        return ["--backup-dir", self.folder, "--backup-interval-s", interval, "--backup-keep", "2"]
+
+    def files(self):
+        return sorted(glob.glob(self.folder + "/*"))
+
+    def test_prune_and_restore(self):
+        with Node(args=self.args("1")) as node:
+            first = wait_until(lambda: glob.glob(self.folder + "/*.snap"), SECONDS, "a backup")[0]
+            front = first.rsplit("-", 1)[0]
+            others = [self.folder + "/confman-0000000000000001-20200101T000000Z.snap",
+                      front + "-20200101T000000Z.snap.keep", front + "-29990101T000000Z.snap"]
+            for path in others + [front + "-20200101T000000Z.part"]:
+                open(path, "wb").close()
+            run("etcdctl", "--endpoints", node.endpoint, "put", "kept", "yes")
+            await_backups(node, 2)
+        ours = [f for f in self.files() if f not in others]
+        self.assertEqual((len(ours), len(self.files())), (2, 5), self.files())
+        self.assertNotIn(first, ours)
+        self.assertEqual(os.stat(ours[-1]).st_mode & 0o077, 0)
+        restored = Node()
+        run(confman_bin(), "snapshot", "restore", ours[-1], "--data-dir", restored.data)
+        with restored:
+            self.assertEqual(run("etcdctl", "--endpoints", restored.endpoint, "get", "kept"),
+                             "kept\nyes\n")
+
+    def test_next_leader_goes_by_the_folder(self):
+        newest = "confman_backup_newest_timestamp_seconds"
+        with Cluster(3, args=self.args("3600")) as cluster:
+            taken = wait_until(lambda: metric(cluster.leader(), newest), SECONDS, "a backup")
+            cluster.leader().stop()
+            wait_until(lambda: metric(cluster.leader(), newest) == taken, SECONDS, "it has looked")
+        self.assertEqual(len(self.files()), 1)
+
+    def test_alarm_ends_by_itself(self):
+        blocker = os.path.dirname(self.folder)
+        open(blocker, "wb").close()
+        with Node(args=self.args("1")) as node:
+            wait_until(lambda: metric(node, "confman_backup_overdue"), SECONDS, "the alarm")
+            ready = curl(node.url + "/health/ready")
+            self.assertEqual((ready.status, b"backup: overdue" in ready.body), (200, True))
+            self.assertIn("Not a directory", node.log_tail())
+            os.remove(blocker)
+            await_backups(node, 1)
+            self.assertEqual(metric(node, "confman_backup_overdue"), 0)
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,265 @@
+/* Three members and one host with programs, whose client speaks HTTP/1.1. */
+#include <stdio.h>
+#include <stdlib.h>
+#include "partition.h"
+#include "base/check.h"
+#include "io/tcp/tcp.h"
+#include "node/discovery/partition.h"
+
+enum { PORTS = 16, TEXT_BYTES = 2048 };
+
+struct world_setup setup = { .checkpoint_bytes = 64 << 10,
+                             .keep_bytes = 1 << 20,
+                             .watch_queue_bytes = 1 << 20,
+                             .segment_bytes = 1 << 20,
+                             .long_keys = 5000,
+                             .long_step = 500 };
+static struct host *home;
+static int first, listeners[PORTS];
+static char answer[TEXT_BYTES];
+
+struct host *member(int m)
+{
+    return &hosts[(first + m) % MEMBERS];
+}
+
+void pass(int64_t us)
+{
+    world_run(world_us + us);
+}
+
+void program(int port, bool listens)
+{
+    struct tcp_address a;
+    char why[TCP_WHY_MAX];
+    snprintf(a.host, sizeof(a.host), "%s", home->address);
+    snprintf(a.port, sizeof(a.port), "%d", port);
+    host_here = home;
+    if (listeners[port] >= 0)
+        tcp_close(listeners[port]);
+    listeners[port] = -1;
+    CHECK(!listens || tcp_listen(&a, &listeners[port], why) == ERR_OK);
+    host_here = NULL;
+}
+
+/* ---- faults ---- */
+
+void link_members(int a, int b, bool up)
+{
+    trace("link %s %s: %d", member(a)->name, member(b)->name, up);
+    net_block(member(a), member(b), !up);
+    net_block(member(b), member(a), !up);
+}
+
+void reach_programs(int m, bool up)
+{
+    net_block(member(m), home, !up);
+}
+
+void isolate(int m)
+{
+    link_members(m, m + 1, false);
+    link_members(m, m + 2, false);
+}
+
+void all_apart(void)
+{
+    isolate(0);
+    isolate(1);
+}
+
+void restart(int m)
+{
+    if (member(m)->up)
+        host_kill(member(m), true);
+    pass(100 * MS);
+    if (!host_start(member(m)))
+        violated("%s does not start: %s", member(m)->name, member(m)->why);
+    pass(500 * MS);
+}
+
+static void until_all(bool (*holds)(struct node *n), const char *what)
+{
+    for (int step = 0; step < 3000; step++) {
+        bool all = true;
+        pass(50 * MS);
+        for (int m = 0; m < MEMBERS; m++)
+            all = all && (!member(m)->up || holds(member(m)->node));
+        if (all)
+            return;
+    }
+    violated("members do not %s", what);
+}
+
+static bool is_led(struct node *n)
+{
+    return replica_leader(n) && partition_possible(n) && discovery_catalog(n);
+}
+
+static bool is_settled(struct node *n)
+{
+    bool level = true;
+    for (int m = 0; m < MEMBERS; m++)
+        level = level && (!member(m)->up ||
+                          member(m)->node->machine.applied_index == n->machine.applied_index);
+    return level && is_led(n) && partition_is_empty(n);
+}
+
+void heal(void)
+{
+    for (int m = 0; m < MEMBERS; m++)
+        link_members(m, m + 1, true);
+    until_all(is_led, "find a leader");
+}
+
+void settle(void)
+{
+    heal();
+    until_all(is_settled, "merge their provisional writes");
+    pass(SECOND);
+    until_all(is_settled, "come to rest");
+    for (int m = 0; m < MEMBERS; m++)
+        for (int i = 0; i < INSTANCES && member(m)->up && member(m + 1)->up; i++)
+            EXPECT(port_at(m, i) == port_at(m + 1, i) && index_at(m) == index_at(m + 1));
+}
+
+/* ---- the client ---- */
+
+static void ignore(void *context)
+{
+    (void)context;
+}
+
+static int post(int m, const char *path, const char *body)
+{
+    char text[TEXT_BYTES];
+    size_t got = 0;
+    long n = TCP_AGAIN;
+    snprintf(text, sizeof(text),
+             "%s /v1/%s HTTP/1.1\r\nhost: %s\r\nconnection: close\r\n"
+             "content-type: application/json\r\ncontent-length: %zu\r\n\r\n%s",
+             strcmp(path, "maintenance") == 0 ? "PUT" : "POST", path, member(m)->address,
+             strlen(body), body);
+    trace("%s at %s: %s", path, member(m)->name, body);
+    struct span out = span_text(text);
+    int fd = net_dial(home, member(m)->address, 2379, ignore, NULL);
+    for (int step = 0; step < 1000 && (n > 0 || n == TCP_AGAIN); step++) {
+        pass(5 * MS);
+        if (out.len && net_is_open(fd) && (n = tcp_write(fd, out)) > 0)
+            out = span_from(out, (size_t)n);
+        n = tcp_read(fd, (uint8_t *)answer + got, sizeof(answer) - 1 - got);
+        got += n > 0 ? (size_t)n : 0;
+    }
+    tcp_close(fd);
+    answer[got] = 0;
+    int status = got > 12 ? atoi(answer + 9) : 0;
+    trace("answer %d, provisional %d", status, was_provisional());
+    if (status != 200 && status != 204 && status != 404)
+        violated("%s does not take %s: %s", member(m)->name, path, answer);
+    return status;
+}
+
+bool was_provisional(void)
+{
+    return strcasestr(answer, "x-confman-provisional: true") != NULL;
+}
+
+static bool post_about(int m, const char *path, int instance, const char *more)
+{
+    char body[256];
+    snprintf(body, sizeof(body), "{\"instance_id\":\"default/web/%s/%d\"%s}", home->address,
+             instance, more);
+    return post(m, path, body) != 404;
+}
+
+void enter(int m, int instance, int port, int ttl_s)
+{
+    char body[256];
+    snprintf(body, sizeof(body), "{\"service\":\"web\",\"id\":\"%d\",\"port\":%d,\"ttl_s\":%d}",
+             instance, port, ttl_s);
+    EXPECT(post(m, "register", body) == 200);
+}
+
+void leave(int m, int instance)
+{
+    EXPECT(try_leave(m, instance));
+}
+
+bool try_leave(int m, int instance)
+{
+    return post_about(m, "deregister", instance, "");
+}
+
+void maintain(int m, int instance, bool on)
+{
+    EXPECT(post_about(m, "maintenance", instance, on ? ",\"on\":true" : ",\"on\":false"));
+}
+
+bool beat(int m, int instance)
+{
+    return post_about(m, "heartbeat", instance, "");
+}
+
+void beat_for(int m, int instance, int seconds)
+{
+    for (int i = 0; i < seconds; i++) {
+        EXPECT(beat(m, instance));
+        pass(SECOND);
+    }
+}
+
+int port_at(int m, int instance)
+{
+    char id = (char)('0' + instance);
+    struct catalog_place at = { SPAN("default"), SPAN("web"), span_text(home->address),
+                                span_of(&id, 1) };
+    const struct catalog_instance *i = catalog_at(discovery_catalog(member(m)->node), &at);
+    return !i || i->hidden ? ABSENT : catalog_status_of(i) > CATALOG_WARNING ? OUT : i->port;
+}
+
+size_t pending_at(int m)
+{
+    return provisional_stats(member(m)->node->state.discovery->partition->entries)->entries;
+}
+
+uint64_t index_at(int m)
+{
+    const struct catalog *c = discovery_catalog(member(m)->node);
+    uint64_t own = catalog_own_index(c, SPAN("default"), SPAN("web"));
+    return own ? own : (uint64_t)catalog_revision(c, SPAN("default"), SPAN("web")) << 8;
+}
+
+/* ---- a run ---- */
+
+void stage_open(uint64_t seed, bool traces)
+{
+    static const char *const names[] = { "n1", "n2", "n3" };
+    world_open(seed, traces);
+    check_open();
+    for (int m = 0; m < MEMBERS; m++)
+        host_add(true, names[m])->wall_us += world_between(-300, 300) * SECOND;
+    home = host_add(false, "programs");
+    home->up = true;
+    memset(listeners, -1, sizeof(listeners));
+    for (int i = 0; i < n_hosts * n_hosts; i++)
+        net_links[i / n_hosts][i % n_hosts] = (struct net_link){ 200, 200, 100 << 20, 0 };
+    for (int m = 0; m < MEMBERS; m++)
+        CHECK(host_start(&hosts[m]));
+    first = 0;
+    settle();
+    while (!replica_leads(member(0)->node))
+        first++;
+}
+
+void stage_close(void)
+{
+    for (int port = 0; port < PORTS; port++)
+        program(port, false);
+    for (int m = 0; m < MEMBERS; m++)
+        if (member(m)->up)
+            host_stop(member(m));
+    pass(30 * SECOND);
+    home->up = false;
+    check_close();
+    world_close();
+}

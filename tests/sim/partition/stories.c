@@ -1,0 +1,230 @@
+/* Histories of cuts, and what must hold in each. */
+#include "partition.h"
+
+enum { NO_CHECK = 0, TTL = 4 };
+
+/* The majority expires an instance that reaches only the cut-off member. */
+static void heard_by_minority(void)
+{
+    enter(0, 1, 1, 60);
+    EXPECT(!was_provisional());
+    settle();
+    isolate(2);
+    for (int i = 0; i < 30; i++) { /* 20 minutes */
+        EXPECT(beat(2, 1) && port_at(2, 1) == 1);
+        pass(40 * SECOND);
+    }
+    EXPECT(port_at(0, 1) == OUT);
+    settle();
+    beat_for(2, 1, 2);
+    EXPECT(port_at(0, 1) == 1);
+}
+
+/* The first move stands uncommitted in the old leader's log, and may commit last. */
+static void moves_twice(void)
+{
+    int second = 1 + (int)world_below(2);
+    all_apart();
+    enter(0, 1, 1, NO_CHECK);
+    pass(3 * SECOND);
+    enter(second, 1, 2, NO_CHECK);
+    pass(SECOND);
+    enter(3 - second, 1, 3, NO_CHECK);
+    EXPECT(was_provisional() && port_at(0, 1) == 1 && port_at(second, 1) == 2);
+    for (int m = 0; m < MEMBERS; m++)
+        EXPECT((index_at(m) & 255) != (index_at(m + 1) & 255));
+    link_members(0, second, true);
+    pass(15 * SECOND);
+    EXPECT(port_at(0, 1) == 2);
+    settle();
+    EXPECT(port_at(0, 1) == 3);
+}
+
+/* The member that merged the older write is gone, and cannot tell its age. */
+static void late_write_is_old(void)
+{
+    isolate(1);
+    pass(4 * SECOND);
+    enter(1, 1, 1, NO_CHECK);
+    isolate(2);
+    pass(4 * SECOND);
+    enter(2, 1, 2, NO_CHECK);
+    link_members(0, 1, true);
+    pass(20 * SECOND);
+    host_kill(member(1), true);
+    settle();
+    EXPECT(port_at(0, 1) == 2);
+}
+
+/* The registration commits, but its member never hears so and journals it. */
+static void answer_lost(void)
+{
+    net_block(member(0), member(2), true);
+    enter(2, 1, 1, NO_CHECK);
+    EXPECT(was_provisional() && port_at(0, 1) == 1);
+    isolate(2);
+    leave(0, 1);
+    settle();
+    EXPECT(port_at(2, 1) == ABSENT);
+}
+
+static void younger_wins(void)
+{
+    for (int i = 1; i <= 6; i++)
+        enter(0, i, i, NO_CHECK);
+    settle();
+    isolate(2);
+    pass(4 * SECOND);
+    leave(0, 1), enter(2, 2, 12, NO_CHECK), leave(2, 3), maintain(0, 4, true), maintain(2, 5, true);
+    maintain(0, 6, true), enter(0, 7, 7, NO_CHECK);
+    pass(SECOND);
+    enter(2, 1, 1, NO_CHECK); /* changes nothing where it is said */
+    leave(0, 2);
+    enter(1, 3, 3, NO_CHECK); /* likewise, so it is never in the log */
+    maintain(2, 4, false);
+    enter(2, 6, 16, NO_CHECK); /* knows of no maintenance */
+    leave(2, 7);               /* has never heard of it */
+    EXPECT(port_at(2, 2) == 12 && port_at(2, 3) == ABSENT && port_at(2, 5) == OUT);
+    restart(1);
+    settle();
+    EXPECT(port_at(0, 1) == 1 && port_at(0, 2) == ABSENT && port_at(0, 3) == 3);
+    EXPECT(port_at(0, 4) == 4 && port_at(0, 5) == OUT && port_at(0, 6) == OUT);
+    EXPECT(port_at(0, 7) == ABSENT);
+}
+
+static void back_after_days(void)
+{
+    isolate(2);
+    pass(4 * SECOND);
+    for (int i = 1; i <= 4; i++)
+        enter(2, i, i, i == 4 ? NO_CHECK : TTL);
+    host_kill(member(2), true);
+    for (int m = 0; m < MEMBERS; m++)
+        member(m)->wall_us += 3 * 24 * 3600 * SECOND;
+    enter(0, 3, 13, 600); /* it has moved */
+    restart(2);
+    heal();
+    for (int second = 0; second < 20; second++) {
+        beat_for(2, 1, 1);
+        EXPECT(beat(2, 3) && port_at(0, 2) == ABSENT && (second < 6 || port_at(2, 2) == ABSENT));
+    }
+    EXPECT(port_at(0, 1) == 1 && port_at(0, 3) == 13 && port_at(0, 4) == 4);
+    settle();
+}
+
+static void lone_survivor(void)
+{
+    int m = (int)world_below(MEMBERS);
+    enter(0, 1, 1, NO_CHECK), enter(0, 2, 2, NO_CHECK);
+    settle();
+    for (int k = 0; k < MEMBERS; k++)
+        host_kill(member(k), true);
+    restart(m);
+    EXPECT(port_at(m, 1) == 1);
+    enter(m, 3, 3, NO_CHECK);
+    restart(m);
+    leave(m, 2);
+    restart(m);
+    EXPECT(port_at(m, 1) == 1 && port_at(m, 2) == ABSENT && port_at(m, 3) == 3);
+    restart(m + 1), restart(m + 2);
+    settle();
+    EXPECT(port_at(0, 1) == 1 && port_at(0, 2) == ABSENT && port_at(0, 3) == 3);
+    isolate(m);
+    restart(m);
+    EXPECT(pending_at(m) == 0);
+}
+
+/* Two members without a leader exchange their entries. */
+static void copied_before_disk_is_lost(void)
+{
+    all_apart();
+    pass(4 * SECOND);
+    enter(2, 1, 1, NO_CHECK);
+    member(1)->disk_slow_us = 20 * SECOND; /* no vote gets to its disk, so nobody is elected */
+    link_members(1, 2, true);
+    for (int step = 0; step < 2000 && port_at(1, 1) != 1; step++)
+        pass(10 * MS);
+    EXPECT(pending_at(1) == 1);
+    host_kill(member(2), true);
+    member(1)->disk_slow_us = 0;
+    settle();
+    EXPECT(port_at(0, 1) == 1);
+}
+
+static void hear_all(int seconds)
+{
+    for (int second = 0; second < seconds; second++) {
+        for (int i = 1; i <= 5; i++)
+            EXPECT(beat(0, i));
+        pass(SECOND);
+    }
+}
+
+/* All talk to the majority, so the cut-off member has only its probes. */
+static void own_probes(void)
+{
+    for (int i = 1; i <= 5; i++) {
+        program(i, true);
+        enter(0, i, i, TTL);
+    }
+    hear_all(1);
+    isolate(2);
+    reach_programs(2, false);
+    hear_all(15);
+    for (int i = 1; i <= 5; i++)
+        EXPECT(port_at(2, i) == i);
+    reach_programs(2, true);
+    program(1, false);
+    hear_all(25);
+    EXPECT(port_at(2, 1) == OUT && port_at(2, 2) == 2 && port_at(0, 1) == 1);
+    for (int m = 0; m < MEMBERS; m++)
+        link_members(m, m + 1, true);
+    hear_all(12);
+    EXPECT(port_at(2, 1) == 1 && index_at(2) == index_at(0));
+}
+
+/* Whatever is cut when, the last acknowledged write of each instance holds. A restart forgets ages:
+ * after one, that is promised only for instances with a single write. */
+static void at_random(void)
+{
+    int last[INSTANCES] = { 0 }, port = 100;
+    for (int round = 0; round < 4; round++) {
+        int writes[INSTANCES] = { 0 };
+        bool restarts = round % 2;
+        for (int step = 0; step < (restarts ? 14 : 40); step++) {
+            int m = (int)world_below(MEMBERS), i = (int)world_below(INSTANCES);
+            if (world_chance(40))
+                link_members(m, m + 1, world_chance(35));
+            if (restarts && world_chance(20))
+                restart((int)world_below(MEMBERS));
+            if (!world_chance(35))
+                enter(m, i, last[i] = last[i] && world_chance(30) ? last[i] : port++, NO_CHECK);
+            else if (try_leave(m, i))
+                last[i] = ABSENT;
+            writes[i]++;
+            pass(world_between(600 * MS, 2 * SECOND));
+        }
+        settle();
+        for (int i = 0; i < INSTANCES; i++) {
+            if (port_at(0, i) != last[i] && (!restarts || writes[i] < 2))
+                violated("instance %d has port %d, not %d", i, port_at(0, i), last[i]);
+            last[i] = port_at(0, i);
+        }
+    }
+}
+
+/* clang-format off */
+#define STORY(name) { #name, name }
+const struct story stories[] = {
+    STORY(moves_twice),
+    STORY(late_write_is_old),
+    STORY(answer_lost),
+    STORY(younger_wins),
+    STORY(back_after_days),
+    STORY(lone_survivor),
+    STORY(copied_before_disk_is_lost),
+    STORY(own_probes),
+    STORY(at_random),
+    STORY(heard_by_minority),
+    { NULL, NULL }
+};
