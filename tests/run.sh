@@ -1,79 +1,92 @@
 #!/bin/sh
-# Everything of a normal check, step by step; `make test` calls it. Each step's last line of the
-# form "N passed, N failed" is added up; a step that ends badly without one counts as a failure.
+# Everything of a normal check; `make test` calls it. Each step's last line of the form
+# "N passed, N failed" is added up; a step that ends badly without one counts as a failure.
+#
+# Two lanes run side by side. Tests of real servers mostly wait. Sanitizer builds, simulators and
+# linters only compute, so they run at the lowest priority and take what the servers leave.
 set -u
 cd "$(dirname "$0")/.." || exit 1
 logs=build/test
+rm -rf "$logs"
 mkdir -p "$logs"
-jobs=-j$(nproc)
-passed=0
-failed=0
 started=$(date +%s)
 unset MAKEFLAGS MFLAGS MAKELEVEL
+make="make -j$(nproc) --no-print-directory"
+python=/usr/bin/python3
+priority=0
 
-# step NAME COMMAND...: runs it, shows only what failed, adds up its sum.
+# step NAME COMMAND...: runs it, shows only what failed, notes its sum.
 step() {
     name=$1
     shift
     log=$logs/$name.log
     before=$(date +%s)
-    "$@" >"$log" 2>&1
+    nice -n "$priority" "$@" >"$log" 2>&1
     status=$?
     sum=$(grep -E '^[0-9]+ passed, [0-9]+ failed$' "$log" | tail -n 1)
     good=$(echo "${sum:-0}" | awk '{ print $1 + 0 }')
     bad=$(echo "${sum:-0}" | awk '{ print $3 + 0 }')
     [ "$status" = 0 ] || [ "$bad" != 0 ] || bad=1
     [ "$status" != 0 ] || [ -n "$sum" ] || good=1
-    passed=$((passed + good))
-    failed=$((failed + bad))
+    echo "$good $bad" >>"$logs/sums"
     printf '%-18s %4d s   %d passed, %d failed.\n' \
         "$name" $(($(date +%s) - before)) "$good" "$bad"
     if [ "$bad" != 0 ]; then
-        grep -vE '^[0-9]+ passed, [0-9]+ failed$' "$log" | tail -n 40 | sed 's/^/    /'
+        grep -vE '^[0-9]+ passed, [0-9]+ failed$| 0 failed in ' "$log" | tail -n 60 |
+            sed 's/^/    /'
         echo "    ($log has all of it)"
     fi
     return "$status"
 }
-has() { ls $1 >/dev/null 2>&1; }
 
-tools="build/release/linear build/release/subscribers"
-step build make $jobs --no-print-directory confman objects $tools libconfman
-step tidy tools/tidy.sh
-step lint tools/lint.sh --quick
-step docs tests/docs_fresh.sh
-step deps /usr/bin/python3 tools/deps_check.py
-step tidy_test tests/tidy_test.sh
-asan="build/asan/unit build/asan/confman build/asan/driver"
-if step build_asan make $jobs --no-print-directory MODE=asan $asan; then
+# sanitized NAME ARGUMENT...: builds that program with sanitizers, and runs it.
+sanitized() {
+    program=$1
+    shift
+    step "build_$program" $make MODE=asan "build/asan/$program" &&
+        step "$program" "build/asan/$program" "$@"
+}
+
+computing() {
+    step build_replay $make MODE=asan build/asan/replay/run && step replay tests/replay.sh
+    sanitized story
+    sanitized crash
+    sanitized sim_raft --seeds 60
+    sanitized sim_world --seeds 10
+    sanitized sim_service --seeds 10
+    sanitized sim_partition --seeds 1
+    step tidy tools/tidy.sh
+    step tidy_test tests/tidy_test.sh
+    step lint tools/lint.sh --quick
+    step docs tests/docs_fresh.sh
+    step deps $python tools/deps_check.py
+}
+
+servers() {
+    step server $python tests/server/run.py
+    step cluster $python tests/cluster/run.py
+    step differ $python tests/server/differ.py --ops 3000
+    step auth_differ $python tests/server/auth_differ.py --ops 1000
+    step kill $python tests/server/kill.py --rounds 3
+    read -r built <&3
+    [ "$built" = 0 ] || return
     step unit build/asan/unit
     step server_asan env CONFMAN_BIN=build/asan/confman \
-        /usr/bin/python3 tests/server/run.py hostile python rest stream http door gateway
-    step library_asan env CONFMAN_DRIVER=build/asan/driver \
-        /usr/bin/python3 tests/server/run.py client
-fi
-for kind in story crash; do
-    has "tests/$kind/*.c" || continue
-    if step "build_$kind" make $jobs --no-print-directory MODE=asan "build/asan/$kind"; then
-        step "$kind" "build/asan/$kind"
-    fi
-done
-sims="build/asan/sim_raft build/asan/sim_world build/asan/sim_service"
-if step build_sim make $jobs --no-print-directory MODE=asan $sims; then
-    step sim_raft build/asan/sim_raft --seeds 60
-    step sim_world build/asan/sim_world --seeds 10
-    step sim_service build/asan/sim_service --seeds 10
-fi
-if step build_replay make $jobs --no-print-directory MODE=asan build/asan/replay/run; then
-    step replay tests/replay.sh
-fi
-if [ -x confman ]; then
-    step server /usr/bin/python3 tests/server/run.py
-    step differ /usr/bin/python3 tests/server/differ.py --ops 3000
-    step auth_differ /usr/bin/python3 tests/server/auth_differ.py --ops 1000
-    step kill /usr/bin/python3 tests/server/kill.py --rounds 3
-    step cluster /usr/bin/python3 tests/cluster/run.py
+        $python tests/server/run.py hostile python rest stream http door gateway
+    step library_asan env CONFMAN_DRIVER=build/asan/driver $python tests/server/run.py client
+}
+
+# The pipe tells the servers' lane when the sanitized programs are built.
+exec 4>&1
+if step build $make confman objects build/release/linear build/release/subscribers libconfman; then
+    {
+        priority=19
+        step build_asan $make MODE=asan build/asan/unit build/asan/confman build/asan/driver >&4
+        echo "$?"
+        computing >&4
+    } | servers 3<&0 </dev/null
 fi
 
 echo "it took $(($(date +%s) - started)) s"
-echo "$passed passed, $failed failed"
-[ "$failed" = 0 ]
+awk '{ good += $1; bad += $2 } END { print good " passed, " bad " failed"; exit bad > 0 }' \
+    "$logs/sums"
