@@ -59,7 +59,8 @@ void provisional_verdict(struct provisional *p, const struct catalog_instance *i
 
 /* ---- following the state ---- */
 
-/* After catalog_changed. fresh: the command was committed just now, not replayed. Appends the ages that only this member knows, for the others. */
+/* After catalog_changed. fresh: the command was committed just now, not replayed. Appends the
+ * ages that only this member knows, for the others. */
 void provisional_changed(struct provisional *p, const struct kv_change *changes, size_t n,
                          bool fresh, struct buf *ages);
 void provisional_rebuild(struct provisional *p); /* after catalog_rebuild */

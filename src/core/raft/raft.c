@@ -132,6 +132,14 @@ static void found(struct raft *r, struct span members)
     CHECK(e == ERR_OK);
 }
 
+/* Equal index and term mean equal logs up to there (Raft 5.3). */
+static void resume_commit(struct raft *r, const struct raft_start *s)
+{
+    if (s->commit_index > r->commit && s->commit_index <= r->persisted &&
+        entries_term(&r->entries, s->commit_index) == s->commit_term)
+        set_commit(r, s->commit_index);
+}
+
 static enum err start(struct raft *r, const struct raft_event *event)
 {
     const struct raft_start *s = event->start;
@@ -167,9 +175,7 @@ static enum err start(struct raft *r, const struct raft_event *event)
     if (!new)
         r->persisted = last_index(r);
     r->role = RAFT_FOLLOWER;
-    if (s->commit_index > r->commit && s->commit_index <= r->persisted &&
-        entries_term(&r->entries, s->commit_index) == s->commit_term)
-        set_commit(r, s->commit_index);
+    resume_commit(r, s);
     /* Before the crash we may have promised a leader not to vote for others in its lease. */
     r->loyal_until = r->lease_ms ? r->now_ms + r->election_ms : r->now_ms;
     election_timer(r);
