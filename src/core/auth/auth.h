@@ -158,6 +158,16 @@ struct auth_change {
 /* What is to be changed first, as things are: what is taken comes before what is given. */
 void auth_goal_next(const struct auth *a, const struct auth_goal *goal, struct auth_change *out);
 
+/* ---- copies between regions ---- */
+
+/* Appends the whole user or role, as a checkpoint has it; nothing if there is none. */
+void auth_user_export(const struct auth *a, struct span user, struct buf *out);
+void auth_role_export(const struct auth *a, struct span role, struct buf *out);
+/* Replaces it by what was exported, as far as limits allow. Roles that do not exist are not
+ * granted, and root keeps its rights while auth is enabled. True: its logins must end. */
+bool auth_user_import(struct auth *a, struct span user, struct span all);
+bool auth_role_import(struct auth *a, struct span role, struct span all); /* true: it is new */
+
 /* ---- checkpoint: docs/formats/disk.md ---- */
 
 void auth_save(const struct auth *a, struct buf *out);

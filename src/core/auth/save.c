@@ -114,3 +114,67 @@ enum err auth_load(struct auth *a, struct span *records)
     a->revision = revision;
     return enabled && auth_enable(a) != ERR_OK ? ERR_CORRUPT : ERR_OK;
 }
+
+/* ---- copies between regions ---- */
+
+void auth_user_export(const struct auth *a, struct span user, struct buf *out)
+{
+    struct user *u = auth_find_user(a, user);
+    if (u)
+        save_user(&u->node, out);
+}
+
+void auth_role_export(const struct auth *a, struct span role, struct buf *out)
+{
+    struct role *r = auth_find_role(a, role);
+    if (r)
+        save_role(&r->node, out);
+}
+
+bool auth_user_import(struct auth *a, struct span user, struct span all)
+{
+    struct span name, hash = SPAN_NONE, role;
+    bool no_password = false, enabled = a->enabled, root = enabled && span_equal(user, AUTH_ROOT);
+    uint64_t n;
+    bool there = span_sized(&all, AUTH_NAME_MAX, &name) && span_sized(&all, AUTH_HASH_MAX, &hash) &&
+                 take_flag(&all, &no_password) && span_varint(&all, &n);
+    const struct user *was = auth_find_user(a, user);
+    bool ends = was && (!there || !span_equal(was->hash, hash));
+    if (root && (!there || a->size_bytes > AUTH_BYTES_MAX - AUTH_HASH_MAX))
+        return false;
+    a->enabled = false;
+    (void)!auth_user_delete(a, user);
+    a->enabled = enabled;
+    if (!there || auth_user_add(a, user, hash, no_password) != ERR_OK)
+        return ends;
+    if (root)
+        (void)!auth_user_grant(a, user, AUTH_ROOT);
+    while (span_sized(&all, AUTH_NAME_MAX, &role))
+        (void)!auth_user_grant(a, user, role);
+    return ends;
+}
+
+bool auth_role_import(struct auth *a, struct span role, struct span all)
+{
+    struct auth_permission p;
+    struct span name;
+    uint64_t n;
+    uint8_t right;
+    if (!span_sized(&all, AUTH_NAME_MAX, &name) || !span_varint(&all, &n)) {
+        (void)!auth_role_delete(a, role);
+        return false;
+    }
+    bool fresh = auth_role_add(a, role) == ERR_OK;
+    const struct role *r = auth_find_role(a, role);
+    while (r && r->permissions.n) {
+        p = r->permissions.items[r->permissions.n - 1];
+        enum err err = auth_role_revoke(a, role, p.key, p.range_end);
+        CHECK(err == ERR_OK);
+    }
+    while (span_u8(&all, &right) && span_sized(&all, AUTH_KEY_MAX, &p.key) &&
+           span_sized(&all, AUTH_KEY_MAX, &p.range_end)) {
+        p.right = right;
+        (void)!auth_role_grant(a, role, &p);
+    }
+    return fresh;
+}

@@ -54,13 +54,17 @@ void kv_births_close(struct kv *kv)
 /* The first version of the life that v belongs to; NULL: it is gone. */
 static const struct kv_version *first_of(const struct kv_key *key, const struct kv_version *v)
 {
+    if (v->stamped) {
+        const struct kv_version *first = key_last(key, v->create_revision);
+        return first && first->mod_revision == v->create_revision ? first : NULL;
+    }
     size_t at = key_before(key, v->mod_revision, v->sub);
     return (uint64_t)v->version <= at + 1 ? key_at(key, at + 1 - (size_t)v->version) : NULL;
 }
 
 static struct birth birth_of(const struct kv *kv, const struct kv_version *v)
 {
-    const struct birth *note = v->version > 1 ? find(kv, v->key) : NULL;
+    const struct birth *note = version_begins(v) ? NULL : find(kv, v->key);
     if (note && note->create_revision == v->create_revision)
         return *note;
     const struct kv_version *first = first_of(v->key, v);
@@ -90,7 +94,7 @@ void kv_birth_goes(struct kv *kv, const struct kv_key *key, const struct kv_vers
     int64_t life = next->tombstone ? next->mod_revision : next->create_revision;
     if (note && note->create_revision < life)
         drop(kv, key);
-    else if (!note && !gone->tombstone && gone->version == 1 && gone->create_revision == life)
+    else if (!note && !gone->tombstone && version_begins(gone) && gone->create_revision == life)
         put(kv, key,
             (struct birth){ gone->create_revision, gone->updated_at_ms, gone->author, true });
 }
@@ -123,7 +127,7 @@ bool kv_has_births(const struct kv *kv)
 void kv_birth_save(const struct kv *kv, const struct kv_version *v, struct buf *out)
 {
     struct birth b = birth_of(kv, v);
-    if (v->version == 1 || !b.known)
+    if (version_begins(v) || !b.known)
         return;
     buf_u8(out, 'C');
     buf_varint(out, (uint64_t)b.at_ms);

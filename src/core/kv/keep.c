@@ -263,7 +263,7 @@ bool kv_known(const struct kv *kv, const struct kv_key *key, int64_t revision)
     if (first == key_count(key) || key_before(key, revision + 1, 0) > first)
         return true;
     const struct kv_version *v = key_at(key, first);
-    return !v->tombstone && v->version == 1;
+    return !v->tombstone && version_begins(v);
 }
 
 enum err kv_check_kept(const struct kv *kv, struct span key, struct span range_end,

@@ -8,9 +8,10 @@ static size_t older_size(uint32_t cap)
 }
 
 /* Never smaller than the shape: a value of a byte fits into what would be its padding. */
-static size_t version_size(size_t value_size, bool based)
+static size_t version_size(size_t value_size, bool based, bool stamped)
 {
     size_t size = offsetof(struct kv_version, value) + value_size + (based ? sizeof(int64_t) : 0);
+    size += stamped ? sizeof(struct kv_stamp) : 0;
     return size < sizeof(struct kv_version) ? sizeof(struct kv_version) : size;
 }
 
@@ -19,11 +20,15 @@ static size_t key_size(size_t size)
     return offsetof(struct kv_key, bytes) + size;
 }
 
-struct kv_version *version_new(struct alloc *alloc, size_t value_size, int64_t base)
+struct kv_version *version_new(struct alloc *alloc, size_t value_size, int64_t base,
+                               const struct kv_stamp *stamp)
 {
     CHECK(value_size <= UINT32_MAX && base >= 0);
-    struct kv_version *v = mem_alloc(alloc, version_size(value_size, base > 0));
+    struct kv_version *v = mem_alloc(alloc, version_size(value_size, base > 0, stamp != NULL));
     *v = (struct kv_version){ .value_size = (uint32_t)value_size, .based = base > 0 };
+    v->stamped = stamp != NULL;
+    if (stamp)
+        memcpy(v->value + value_size + (base ? sizeof(base) : 0), stamp, sizeof(*stamp));
     if (base)
         memcpy(v->value + value_size, &base, sizeof(base));
     return v;
@@ -31,7 +36,14 @@ struct kv_version *version_new(struct alloc *alloc, size_t value_size, int64_t b
 
 void version_free(struct alloc *alloc, struct kv_version *v)
 {
-    mem_free(alloc, v, version_size(v->value_size, v->based));
+    mem_free(alloc, v, version_size(v->value_size, v->based, v->stamped));
+}
+
+bool kv_stamp_of(const struct kv_version *v, struct kv_stamp *out)
+{
+    if (v->stamped)
+        memcpy(out, v->value + v->value_size + (v->based ? sizeof(int64_t) : 0), sizeof(*out));
+    return v->stamped;
 }
 
 struct kv_key *key_new(struct alloc *alloc, struct span bytes)

@@ -58,6 +58,7 @@ struct kv_version {
     uint8_t type;    /* enum kv_type */
     bool tombstone : 1;
     bool based : 1; /* more than 0 is added to version for kv_number; it stands behind the value */
+    bool stamped : 1; /* regions share it: a struct kv_stamp stands last */
     uint8_t value[];
 };
 
@@ -329,6 +330,30 @@ enum err kv_check_delete(const struct kv_delete *d) MUST_CHECK;
 enum err kv_check_txn(const struct kv_txn *t, struct arena *arena) MUST_CHECK;
 bool kv_txn_writes(const struct kv_txn *t); /* more than ranges: nested ones too, as in etcd */
 
+/* ---- keys that regions share ----
+ *
+ * A stamped version may be a copy, with the version numbers of its writer: those need not count
+ * 1, 2, 3. What a stamp means is up to core/region. */
+struct kv_stamp {
+    uint64_t hlc, dot;
+};
+bool kv_stamp_of(const struct kv_version *v, struct kv_stamp *out); /* false: it has none */
+/* Until kv_end, each put asks for the stamp of its key; NULL: it gets none. */
+typedef const struct kv_stamp *kv_stamper(void *context, struct span key);
+void kv_stamp_with(struct kv *kv, kv_stamper *stamper, void *context);
+/* A put with the given kv_number, version and stamp. */
+void kv_put_copy(struct kv *kv, const struct kv_put *put, int64_t number, int64_t version,
+                 const struct kv_stamp *stamp);
+
+/* Compaction frees nothing in between, so the present revision stays readable by kv_scan. */
+void kv_pin(struct kv *kv);
+void kv_unpin(struct kv *kv);
+/* Visits keys in order from `from` on, until visit answers false. v: the key's live version at the
+ * pinned revision, or NULL. Revision 0: only the keys that are live now. */
+typedef bool kv_scan_visit(void *context, struct span key, const struct kv_version *v);
+void kv_scan(const struct kv *kv, struct span from, int64_t revision, kv_scan_visit *visit,
+             void *context);
+
 /* ---- compaction ---- */
 
 /* ERR_COMPACTED when revision <= what is compacted, ERR_REVISION_FUTURE when beyond the newest. */
@@ -438,6 +463,8 @@ struct kv_record {
     int64_t lease, updated_at_ms;                   /* C: the time and author alone */
     uint32_t sub, author;
     uint8_t type;
+    bool stamped; /* a record S is read as a V with a stamp */
+    struct kv_stamp stamp;
 };
 /* Takes it off the front; spans point into the bytes. That it can be is looked at for each field,
  * not for one beside another. ERR_CORRUPT, ERR_FORMAT. */

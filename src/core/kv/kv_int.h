@@ -44,6 +44,12 @@ static inline struct kv_version *key_at(const struct kv_key *key, size_t i)
     return i < older ? key->older->items[key->older->head + i] : key->newest;
 }
 
+/* Whether a put is the first version of its key's life in this store. */
+static inline bool version_begins(const struct kv_version *v)
+{
+    return v->stamped ? v->create_revision == v->mod_revision : v->version == 1;
+}
+
 /* How many versions of the key come before (revision, sub). */
 size_t key_before(const struct kv_key *key, int64_t revision, uint32_t sub);
 
@@ -60,7 +66,8 @@ struct kv_version *key_take_oldest(struct alloc *alloc, struct kv_key *key);
 struct kv_key *key_new(struct alloc *alloc, struct span bytes);
 void key_free(struct alloc *alloc, struct kv_key *key); /* with its versions */
 /* base: what kv_number adds to the version; 0 takes no room. */
-struct kv_version *version_new(struct alloc *alloc, size_t value_size, int64_t base);
+struct kv_version *version_new(struct alloc *alloc, size_t value_size, int64_t base,
+                               const struct kv_stamp *stamp);
 void version_free(struct alloc *alloc, struct kv_version *v);
 
 /* ---- index.c: keys by hash ---- */
@@ -306,6 +313,8 @@ struct kv {
     } before; /* the long transaction */
     int64_t now_ms;
     uint32_t author;
+    kv_stamper *stamper;
+    void *stamper_context;
     VEC(struct kv_change) changes;
     struct kv_loading loading;
 };

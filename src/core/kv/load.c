@@ -66,6 +66,18 @@ static bool in_order(const struct kv *kv, const struct kv_version *prev, const s
            (prev->mod_revision == v->mod_revision && prev->sub < v->sub);
 }
 
+/* A copy from another region has its writer's version, whatever came before it here. */
+static bool continues(const struct kv_version *prev, const struct kv_record *v)
+{
+    return v->create_revision == prev->create_revision &&
+           (v->stamped || v->version == prev->version + 1);
+}
+
+static bool begins(const struct kv_record *v)
+{
+    return v->stamped ? v->create_revision == v->mod_revision : v->version == 1;
+}
+
 bool kv_record_follows(const struct kv *kv, const struct kv_version *prev,
                        const struct kv_record *v, bool kept)
 {
@@ -78,13 +90,12 @@ bool kv_record_follows(const struct kv *kv, const struct kv_version *prev,
     if (prev && !in_order(kv, prev, v, kept))
         return false;
     if (prev && !prev->tombstone)
-        return tombstone ||
-               (v->create_revision == prev->create_revision && v->version == prev->version + 1);
+        return tombstone || continues(prev, v);
     /* Begins a life; or stands first, and what came before is compacted away. */
     bool before_gone = !prev && v->mod_revision <= kv->compact;
     if (tombstone)
         return before_gone && (kept || v->mod_revision == kv->compact);
-    if (v->version == 1)
+    if (begins(v))
         return v->create_revision == v->mod_revision;
     return before_gone;
 }
@@ -92,7 +103,8 @@ bool kv_record_follows(const struct kv *kv, const struct kv_version *prev,
 struct kv_version *kv_record_version(struct kv *kv, const struct kv_record *r, int64_t number)
 {
     bool tombstone = r->letter == 'T';
-    struct kv_version *v = version_new(kv->alloc, r->bytes.len, tombstone ? 0 : number);
+    struct kv_version *v =
+        version_new(kv->alloc, r->bytes.len, tombstone ? 0 : number, r->stamped ? &r->stamp : NULL);
     v->mod_revision = r->mod_revision;
     v->create_revision = r->create_revision;
     v->version = r->version;
@@ -121,7 +133,7 @@ static enum err load_version(struct kv *kv, const struct kv_record *r)
     l->has_number = false;
     if (r->version + number > KV_COUNT_MAX)
         return ERR_CORRUPT;
-    if (l->has_birth && (r->letter == 'T' || r->version < 2))
+    if (l->has_birth && (r->letter == 'T' || begins(r)))
         return ERR_CORRUPT;
     key_push(kv->alloc, key, kv_record_version(kv, r, number));
     if (l->has_birth)

@@ -73,6 +73,11 @@ enum err kv_record_read(struct span *in, struct kv_record *out)
     case 'V':
         ok = read_put(in, out);
         break;
+    case 'S':
+        out->letter = 'V';
+        out->stamped = true;
+        ok = read_put(in, out) && span_u64(in, &out->stamp.hlc) && span_varint(in, &out->stamp.dot);
+        break;
     case 'T':
         ok = span_whole(in, &out->mod_revision) && take_u32(in, &out->sub) &&
              take_signed(in, &out->updated_at_ms) && take_u32(in, &out->author);

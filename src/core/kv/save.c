@@ -16,6 +16,7 @@
  *                                       format 3 on
  *   V  mod revision, sub, mod - create revision, version, lease, updated at in ms, author, type,
  *      value                            a put of the key before; its versions stand oldest first
+ *   S  as V, then u64 hlc and the dot   a put of a key that regions share
  *   T  mod revision, sub, updated at in ms, author                        a deletion of that key
  *   E  number of keys, number of versions                                 once, last
  *
@@ -102,8 +103,9 @@ static void save_number(const struct kv_save *s, const struct kv_version *v, str
 
 static void save_version(struct kv_save *s, const struct kv_version *v, struct buf *out)
 {
+    struct kv_stamp stamp;
     s->n_versions++;
-    buf_u8(out, v->tombstone ? 'T' : 'V');
+    buf_u8(out, v->tombstone ? 'T' : v->stamped ? 'S' : 'V');
     buf_varint(out, (uint64_t)v->mod_revision);
     buf_varint(out, v->sub);
     if (!v->tombstone) {
@@ -116,6 +118,10 @@ static void save_version(struct kv_save *s, const struct kv_version *v, struct b
     if (!v->tombstone) {
         buf_u8(out, v->type);
         put_bytes(out, kv_value(v));
+    }
+    if (kv_stamp_of(v, &stamp)) {
+        buf_u64(out, stamp.hlc);
+        buf_varint(out, stamp.dot);
     }
 }
 

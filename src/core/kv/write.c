@@ -55,6 +55,7 @@ void kv_end(struct kv *kv, const struct kv_change **changes, size_t *n)
     if (kv->open)
         kv_keys_settle(&kv->keys);
     kv->open = false;
+    kv->stamper = NULL;
     if (kv->changes.n)
         kv_keep_written(kv);
     *changes = kv->changes.items;
@@ -96,23 +97,12 @@ static bool add_version(struct kv *kv, struct kv_key *key, struct kv_version *v)
     return was_live;
 }
 
-void kv_put_checked(struct kv *kv, const struct kv_put *put, struct kv_put_result *out)
+static inline void add_put(struct kv *kv, struct kv_key *key, struct span name,
+                           struct kv_version *v)
 {
-    struct kv_key *key = kv_index_get(&kv->index, put->key);
-    const struct kv_version *prev = key ? live_or_null(key->newest) : NULL;
-    struct span value = put->value;
-    if (put->ignore_value)
-        value = prev ? kv_value(prev) : SPAN_NONE;
-    struct kv_version *v = version_new(kv->alloc, value.len, kv_next_base(kv, key, put->key));
-    if (value.len)
-        memcpy(v->value, value.data, value.len);
-    v->type = put->ignore_value && prev ? prev->type : put->type;
-    v->lease = put->ignore_lease && prev ? prev->lease : put->lease;
-    v->create_revision = prev ? prev->create_revision : kv->revision + 1;
-    v->version = prev ? prev->version + 1 : 1;
     bool fresh = !key;
     if (fresh)
-        key = key_new(kv->alloc, put->key);
+        key = key_new(kv->alloc, name);
     bool was_live = add_version(kv, key, v);
     if (fresh) {
         kv_index_add(&kv->index, key);
@@ -120,6 +110,48 @@ void kv_put_checked(struct kv *kv, const struct kv_put *put, struct kv_put_resul
     } else if (!was_live) {
         kv_keys_set_live(&kv->keys, key, true);
     }
+}
+
+void kv_stamp_with(struct kv *kv, kv_stamper *stamper, void *context)
+{
+    CHECK(kv->writing);
+    kv->stamper = stamper;
+    kv->stamper_context = context;
+}
+
+void kv_put_copy(struct kv *kv, const struct kv_put *put, int64_t number, int64_t version,
+                 const struct kv_stamp *stamp)
+{
+    CHECK(version > 0 && number >= version && stamp);
+    struct kv_key *key = kv_index_get(&kv->index, put->key);
+    bool kept = kv->keeping.rules.on && keys_keep_history(put->key);
+    struct kv_version *v =
+        version_new(kv->alloc, put->value.len, kept ? number - version : 0, stamp);
+    if (put->value.len)
+        memcpy(v->value, put->value.data, put->value.len);
+    v->type = put->type;
+    v->create_revision = key && key_live(key) ? key->newest->create_revision : kv->revision + 1;
+    v->version = version;
+    add_put(kv, key, put->key, v);
+}
+
+void kv_put_checked(struct kv *kv, const struct kv_put *put, struct kv_put_result *out)
+{
+    struct kv_key *key = kv_index_get(&kv->index, put->key);
+    const struct kv_version *prev = key ? live_or_null(key->newest) : NULL;
+    struct span value = put->value;
+    if (put->ignore_value)
+        value = prev ? kv_value(prev) : SPAN_NONE;
+    const struct kv_stamp *stamp = kv->stamper ? kv->stamper(kv->stamper_context, put->key) : NULL;
+    struct kv_version *v =
+        version_new(kv->alloc, value.len, kv_next_base(kv, key, put->key), stamp);
+    if (value.len)
+        memcpy(v->value, value.data, value.len);
+    v->type = put->ignore_value && prev ? prev->type : put->type;
+    v->lease = put->ignore_lease && prev ? prev->lease : put->lease;
+    v->create_revision = prev ? prev->create_revision : kv->revision + 1;
+    v->version = prev ? prev->version + 1 : 1;
+    add_put(kv, key, put->key, v);
     out->prev = put->prev_kv ? prev : NULL;
 }
 
@@ -137,7 +169,7 @@ enum err kv_put(struct kv *kv, const struct kv_put *put, struct kv_put_result *o
 
 static void bury(struct kv *kv, struct kv_key *key)
 {
-    struct kv_version *v = version_new(kv->alloc, 0, 0);
+    struct kv_version *v = version_new(kv->alloc, 0, 0, NULL);
     v->tombstone = true;
     kv_keep_ended(kv, key, v);
     bool was_live = add_version(kv, key, v);

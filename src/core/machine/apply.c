@@ -1,6 +1,7 @@
 #include "base/check.h"
 #include "base/crc.h"
 #include "core/machine/long.h"
+#include "core/machine/shared.h"
 #include "core/machine/tell.h"
 
 /* One command at work. */
@@ -13,6 +14,7 @@ struct apply {
     struct reply *reply;
     const struct kv_change *changes;
     size_t n_changes;
+    uint32_t group; /* of the shared keys that it may write; 0: none */
 };
 
 static bool known(void *context, int64_t lease)
@@ -23,6 +25,8 @@ static bool known(void *context, int64_t lease)
 static void begin(struct apply *a)
 {
     kv_begin(a->machine->kv, a->command->now_ms, a->request->author);
+    if (a->group)
+        region_write_begin(a->machine->region, a->group);
 }
 
 int64_t apply_size(const struct kv_version *v)
@@ -348,6 +352,17 @@ static enum err apply_tell(struct apply *a)
     return ERR_OK;
 }
 
+static enum err apply_region(struct apply *a)
+{
+    shared_open(a->machine);
+    struct region_done done =
+        region_execute(a->machine->region, &a->request->region, a->command->now_ms, a->arena);
+    if (done.began)
+        end(a);
+    a->reply->outcome = done.outcome;
+    return done.err;
+}
+
 static enum err (*const handlers[])(struct apply *a) = {
 #define COMMAND(number, NAME, name, since, text) [number] = apply_##name,
 #include "core/machine/command.def"
@@ -385,18 +400,22 @@ enum err machine_apply(struct machine *m, uint64_t index, uint64_t term, struct 
     if (err)
         return err;
     *reply = (struct reply){ .type = c.request.type };
-    struct apply a = { m, &c, &c.request, now_ms, arena, reply, NULL, 0 };
+    struct apply a = { m, &c, &c.request, now_ms, arena, reply, NULL, 0, 0 };
     int64_t revision = kv_revision(m->kv);
     reply->err = machine_permits(m, &c.request);
     if (reply->err == ERR_OK)
         reply->err = request_barred(&m->alarms, &c.request);
+    if (m->region)
+        reply->err = shared_admit(m, &c.request, reply->err, &a.group);
     *changes = NULL;
     *n_changes = 0;
-    if (reply->err == ERR_OK && long_begin(m, index, term, command, &c.request))
+    if (reply->err == ERR_OK && !a.group && long_begin(m, index, term, command, &c.request))
         return ERR_OK;
     struct tell_before before = tell_before(m);
     if (reply->err == ERR_OK) {
         reply->err = handlers[c.number](&a);
+        if (reply->err == ERR_OK && a.group)
+            shared_applied(m, &c, a.changes, a.n_changes, arena);
         if (reply->err == ERR_OK && c.number > COMMAND_TXN)
             tell_applied(m, &c, before, arena);
     }

@@ -1,5 +1,6 @@
 #include "core/machine/command.h"
 #include "base/check.h"
+#include "core/region/region.h"
 
 enum put_flag { PUT_PREV_KV = 1, PUT_IGNORE_VALUE = 2, PUT_IGNORE_LEASE = 4, PUT_FLAGS = 7 };
 enum { KEEP_DAYS_MAX = 1000000 }; /* beyond it the sums would not do */
@@ -176,6 +177,11 @@ static void encode_tell(struct buf *out, const struct request *r)
     buf_u64(out, r->tell.cluster);
     encode_bytes(out, r->tell.name);
     encode_bytes(out, r->tell.more);
+}
+
+static void encode_region(struct buf *out, const struct request *r)
+{
+    region_command_encode(&r->region, out);
 }
 
 static void encode_nothing(struct buf *out, const struct request *r)
@@ -483,6 +489,11 @@ static void decode_tell(struct reader *r, struct request *out)
     out->tell.more = take_bytes(r);
 }
 
+static void decode_region(struct reader *r, struct request *out)
+{
+    r->bad = r->bad || !region_command_decode(&r->rest, &out->region);
+}
+
 static void decode_nothing(struct reader *r, struct request *out)
 {
     (void)r, (void)out;
@@ -590,6 +601,10 @@ void machine_command(const struct request *r, int64_t now_ms, int64_t lease_id, 
     while (number < CODECS && codecs[number].type != type)
         number++;
     CHECK(number < CODECS);
+    if (r->id) {
+        buf_u8(out, COMMAND_WITH_ID);
+        buf_put(out, r->id, REGION_REQUEST_BYTES);
+    }
     if (r->auth_revision) {
         buf_u8(out, COMMAND_PROVEN);
         buf_varint(out, r->auth_revision);
@@ -604,10 +619,15 @@ void machine_command(const struct request *r, int64_t now_ms, int64_t lease_id, 
 }
 
 /* The number, and behind it what it is a number of; PROVEN is looked through. */
-static enum err read_number(struct reader *r, uint8_t *number, uint64_t *proven)
+static enum err read_number(struct reader *r, uint8_t *number, uint64_t *proven, struct span *id)
 {
     *proven = 0;
     *number = take_byte(r, UINT8_MAX);
+    *id = SPAN_NONE;
+    if (*number == COMMAND_WITH_ID) {
+        r->bad = !span_take(&r->rest, REGION_REQUEST_BYTES, id);
+        *number = take_byte(r, UINT8_MAX);
+    }
     if (*number == COMMAND_PROVEN) {
         *proven = take_varint(r, UINT64_MAX);
         *number = take_byte(r, UINT8_MAX);
@@ -624,7 +644,8 @@ bool machine_command_of_auth(struct span command)
     struct reader r = { command, NULL, false };
     uint8_t number;
     uint64_t proven;
-    return read_number(&r, &number, &proven) == ERR_OK && request_of_auth(codecs[number].type);
+    struct span id;
+    return read_number(&r, &number, &proven, &id) == ERR_OK && request_of_auth(codecs[number].type);
 }
 
 enum err machine_command_read(struct span command, struct arena *arena, struct request *out)
@@ -641,7 +662,8 @@ enum err command_decode(struct span bytes, struct arena *arena, struct command *
     struct reader r = { bytes, arena, false };
     uint8_t number;
     uint64_t proven;
-    enum err e = read_number(&r, &number, &proven);
+    struct span id;
+    enum err e = read_number(&r, &number, &proven, &id);
     if (e != ERR_OK)
         return e;
     out->number = (enum command_number)number;
@@ -649,6 +671,7 @@ enum err command_decode(struct span bytes, struct arena *arena, struct command *
     out->request.type = codecs[number].type;
     out->request.author = take_bytes(&r);
     out->request.auth_revision = proven;
+    out->request.id = id.data;
     codecs[number].decode(&r, &out->request);
     if (r.bad || r.rest.len)
         return ERR_CORRUPT;

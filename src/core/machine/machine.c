@@ -1,4 +1,5 @@
 #include "core/machine/long.h"
+#include "core/region/state.h"
 
 void machine_open(struct machine *m, struct alloc *alloc)
 {
@@ -15,6 +16,7 @@ void machine_open(struct machine *m, struct alloc *alloc)
 void machine_close(struct machine *m)
 {
     long_close(m);
+    region_close(m->region);
     kv_close(m->kv);
     lease_close(m->lease);
     auth_close(m->auth);

@@ -23,6 +23,7 @@
 #include "core/kv/kv.h"
 #include "core/lease/lease.h"
 #include "core/limit/limit.h"
+#include "core/region/command.h"
 
 /* The level is what may stand in the log and in checkpoints: which commands, rules and formats. A
  * build knows all up to MACHINE_LEVEL; in force is what every member of the cluster knows, and it
@@ -59,6 +60,8 @@ struct machine {
     struct alarms alarms;
     struct limit_table *limit;
     struct journal *journal;
+    struct region_state *region; /* NULL until the first command of regions */
+    struct regions *regions;     /* its table */
     uint64_t applied_index, applied_term;
     uint8_t level;   /* in force */
     uint32_t digest; /* rolling over all commands applied and what they answered, and members */
@@ -116,8 +119,9 @@ enum request_type {
     REQUEST_ALARM,
     REQUEST_LIMIT_SET,
     REQUEST_LIMIT_DELETE,
-    REQUEST_LEVEL, /* the leader's own */
-    REQUEST_TELL,  /* the node's own: a line of the journal that no other command writes */
+    REQUEST_LEVEL,  /* the leader's own */
+    REQUEST_TELL,   /* the node's own: a line of the journal that no other command writes */
+    REQUEST_REGION, /* the node's own: core/region/command.h */
     /* answered by the node itself */
     REQUEST_LEASE_RENEW,
     REQUEST_WATCH_ADD,
@@ -174,11 +178,14 @@ enum { AUTH_TOKEN_HASH_BYTES = 32 };
 struct request {
     enum request_type type;
     bool serializable; /* reads: the node's own state will do, no read index */
+    /* A client wrote it as it is, no door made it: see machine_trusts_door. */
+    bool plain;
     struct span author; /* who asks; "" unknown */
     /* author was proven to be, as of this revision of auth; 0: it was not; REQUEST_BY_NODE */
     uint64_t auth_revision;
-    /* A client wrote it as it is, no door made it: see machine_trusts_door. */
-    bool plain;
+    /* 16 bytes, or NULL. A write to shared keys whose id is remembered is not done again:
+     * ERR_REGION_REPEATED. Only for machines that have a region table. */
+    const uint8_t *id;
     union {
         struct kv_range range;
         struct kv_put put;
@@ -211,6 +218,7 @@ struct request {
             struct span name, more;
         } tell; /* TELL; author is who asked for it */
         struct limit_rule limit; /* LIMIT_SET; LIMIT_DELETE: kind and name alone */
+        struct region_command region;
         int64_t hash_revision;
         struct {
             struct alarm which; /* LIST: only the type counts, NONE is all */
@@ -260,6 +268,12 @@ enum err machine_permits(const struct machine *m, const struct request *r) MUST_
 /* Whether the quotas leave room for a transaction as the state is now: ERR_QUOTA_EXCEEDED. */
 enum err machine_would(const struct machine *m, const struct request *r,
                        struct arena *arena) MUST_CHECK;
+
+/* Whether this region may do the request, and which group it writes (core/region/region.h). A read
+ * is refused only where the region has no copy. machine_apply and machine_read ask again. */
+struct region_verdict;
+enum err machine_region_verdict(const struct machine *m, const struct request *r,
+                                struct region_verdict *out);
 
 /* Whether it is of the form that publishes a draft: guarded by the draft's record, it puts its
  * state. Only the door knows that it writes what the draft says, so what the verb publish lends is
@@ -341,6 +355,7 @@ struct reply {
             int64_t made_ms; /* AUTHENTICATE: when it was proposed */
             struct span token; /* the node's to fill in: the command does not have it */
         } login;
+        uint8_t outcome;    /* REGION, of a record: enum region_outcome */
         enum health health; /* err NOT_FOUND: unknown service */
     };
 };

@@ -324,6 +324,7 @@ enum err machine_permits(const struct machine *m, const struct request *r)
         [REQUEST_LEASE_NOTE] = anybody, /* no door makes them, nor does a leader take them */
         [REQUEST_LEASE_EXPIRE] = anybody,
         [REQUEST_TELL] = anybody,
+        [REQUEST_REGION] = anybody,
         [REQUEST_AUTHENTICATE] = anybody,
         [REQUEST_LEASE_RENEW] = permit_lease_write,
         [REQUEST_WATCH_ADD] = permit_watch,

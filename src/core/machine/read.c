@@ -1,5 +1,6 @@
 #include "base/check.h"
 #include "core/machine/long.h"
+#include "core/region/region.h"
 
 /* It writes nothing, so it asks for no lease, and leaves no author. */
 static enum err read_txn(const struct machine *m, const struct request *r, struct arena *arena,
@@ -93,6 +94,8 @@ void machine_read(const struct machine *m, const struct request *r, int64_t now_
     reply->err = machine_permits(m, r);
     if (reply->err == ERR_OK)
         reply->err = request_barred(&m->alarms, r);
+    if (reply->err == ERR_OK && m->region)
+        reply->err = machine_region_verdict(m, r, &(struct region_verdict){ 0 });
     if (reply->err == ERR_OK)
         reply->err = answer(m, r, now_ms, arena, reply);
     CHECK(kv_revision(m->kv) == reply->revision);

@@ -55,7 +55,7 @@ unsigned request_since(const struct request *r)
     CHECK(r->type > REQUEST_NONE && r->type < REQUEST_TYPE_COUNT);
     if (r->type == REQUEST_COMPACT && r->compact.keep_versions)
         return levels[REQUEST_COMPACT_KEEP];
-    return levels[r->type];
+    return levels[r->id ? REQUEST_REGION : r->type];
 }
 
 const char *request_name(enum request_type type)

@@ -8,6 +8,8 @@
  *   7 ALARMS   as alarm_save; not before format 5                                      the fifth
  *   8 LIMITS   as limit_save; not before format 6                                      the sixth
  *   9 JOURNAL  as journal_save; not before format 10                                   the seventh
+ *  10 REGION   as region_save; from format 10 on, and only of a region                 the eighth
+ *  11 ENTRIES  as region_save_entries: tombstones, users and roles; behind REGION      any number
  *   3 STORE    as kv_save_step                                                         any number
  *   4 END      u64 pieces before it, u64 bytes in them, u32 CRC-32C over those         the last
  *
@@ -15,7 +17,7 @@
  * and looked at where they are used. */
 #include "base/check.h"
 #include "base/crc.h"
-#include "core/machine/command.h"
+#include "core/machine/shared.h"
 
 enum {
     FORMAT = 10, /* there is a journal */
@@ -39,16 +41,19 @@ enum piece_kind {
     PIECE_ALARMS,
     PIECE_LIMITS,
     PIECE_JOURNAL,
+    PIECE_REGION,
+    PIECE_ENTRIES,
     PIECE_KINDS
 };
 
 /* The pieces before the store, in their order: made at once, so that what comes later is not in
  * them. */
-enum { PIECES_FIRST = 7 };
+enum { PIECES_FIRST = 8 };
 
 struct machine_save {
     struct alloc *alloc;
     struct kv_save *kv;
+    struct region_pin *entries; /* NULL: none are left */
     struct buf first[PIECES_FIRST];
     size_t n_first;
     size_t next; /* of first; then the store; then the end */
@@ -94,6 +99,8 @@ struct machine_save *machine_save_open(struct machine *m, struct alloc *alloc)
     limit_save(m->limit, begin_piece(s, PIECE_LIMITS));
     if (m->level >= MACHINE_LEVEL_JOURNAL)
         journal_save(m->journal, begin_piece(s, PIECE_JOURNAL));
+    if (m->region)
+        s->entries = region_save(m->region, begin_piece(s, PIECE_REGION));
     s->kv = kv_save_open(m->kv);
     return s;
 }
@@ -103,6 +110,12 @@ static void write_piece(struct machine_save *s, size_t budget_bytes, struct buf 
     CHECK(!s->ended);
     if (s->next < s->n_first) {
         buf_span(out, buf_all(&s->first[s->next++]));
+    } else if (s->entries) {
+        buf_u8(out, PIECE_ENTRIES);
+        if (!region_save_entries(s->entries, budget_bytes, out)) {
+            region_pin_close(s->entries);
+            s->entries = NULL;
+        }
     } else if (!s->stored) {
         buf_u8(out, PIECE_STORE);
         s->stored = !kv_save_step(s->kv, budget_bytes, out);
@@ -127,6 +140,7 @@ bool machine_save_step(struct machine_save *s, size_t budget_bytes, struct buf *
 
 void machine_save_close(struct machine_save *s)
 {
+    region_pin_close(s->entries);
     kv_save_close(s->kv);
     for (size_t i = 0; i < s->n_first; i++)
         buf_close(&s->first[i]);
@@ -205,6 +219,17 @@ static enum err load_journal(struct machine *m, struct span *s)
     return m->loading.format > FORMAT_WITHOUT_JOURNAL ? journal_load(m->journal, s) : ERR_CORRUPT;
 }
 
+static enum err load_region(struct machine *m, struct span *s)
+{
+    shared_open(m);
+    return region_load(m->region, s);
+}
+
+static enum err load_entries(struct machine *m, struct span *s)
+{
+    return region_load_entries(m->region, s);
+}
+
 static enum err load_store(struct machine *m, struct span *s)
 {
     struct span records = *s;
@@ -235,9 +260,11 @@ static const struct piece {
     [PIECE_ALARMS] = { load_alarms, 1 << PIECE_AUTH },
     [PIECE_LIMITS] = { load_limits, 1 << PIECE_ALARMS },
     [PIECE_JOURNAL] = { load_journal, 1 << PIECE_LIMITS },
+    [PIECE_REGION] = { load_region, 1 << PIECE_JOURNAL },
+    [PIECE_ENTRIES] = { load_entries, 1 << PIECE_REGION | 1 << PIECE_ENTRIES },
     [PIECE_STORE] = { load_store, 1 << PIECE_LEASES | 1 << PIECE_MEMBERS | 1 << PIECE_AUTH |
                                       1 << PIECE_ALARMS | 1 << PIECE_LIMITS | 1 << PIECE_JOURNAL |
-                                      1 << PIECE_STORE },
+                                      1 << PIECE_ENTRIES | 1 << PIECE_STORE },
     [PIECE_END] = { load_last, 1 << PIECE_STORE },
 };
 

@@ -2,7 +2,8 @@
  *
  * A region is one cluster with a log of its own. What it writes to the keys of a group becomes a
  * stream of records, numbered without gaps under the region's origin. Every other region applies
- * each record once, in order, and after all that its writer had seen. Equal vectors mean equal data.
+ * each record once, in order, and after all that its writer had seen. Equal vectors mean equal
+ * data.
  *
  * The bytes are for ever: docs/formats/region.md. Pure and deterministic. */
 #pragma once
@@ -95,7 +96,7 @@ struct region_op {
         } auth;              /* USER, ROLE */
         struct {
             struct span region;          /* the writer's name */
-            uint64_t old, common, chain; /* chain: of the record behind the common one; 0: none */
+            uint64_t old, common, chain; /* chain: after the common record */
             const struct region_held *homes;
             size_t n_homes;
         } origin;         /* ORIGIN */
@@ -129,7 +130,7 @@ uint64_t region_chain(uint64_t before, struct span record);
 
 /* ---- the state of a machine whose region shares keys ---- */
 
-struct kv;
+struct kv_version;
 struct regions; /* table.h */
 struct region_state;
 
@@ -166,8 +167,40 @@ enum region_outcome {
     REGION_CHAIN, /* it follows on another record than the one that is applied here */
     REGION_ENDED, /* its origin writes no more, or is none of the group's */
     REGION_OWN,   /* it is of this region, which does not have it: its disk was set back */
+    REGION_BUSY,  /* this region is comparing itself or taking a new origin */
     REGION_OUTCOMES
 };
+
+/* What applying the record would answer now. */
+enum region_outcome region_judge(const struct region_state *s, uint32_t group, uint64_t origin,
+                                 uint64_t chain, const struct region_record *r);
+/* A dependency as it counts: numbers beyond the end of an origin count as its end. */
+uint64_t region_needed(const struct region_state *s, uint32_t group, struct region_dot dep);
+/* How many records that the vector names are lost for good. */
+uint64_t region_lost(const struct region_state *s, uint32_t group, const struct region_vector *v);
+
+/* How long a record with this stamp must stay out of the log; 0: it may go in. */
+enum { REGION_AHEAD_MS = 2000 };
+int64_t region_hold_ms(const struct region_state *s, uint64_t hlc, int64_t wall_ms);
+
+/* Rises when a vector moves other than by a record: a comparison has ended, or a branch was given
+ * up. Outboxes and subscriptions must then be set to region_applied and region_chain_at. */
+uint64_t region_jumps(const struct region_state *s);
+/* Whether the group's keys differ from what its vector says, because it is catching up. */
+bool region_comparing(const struct region_state *s, uint32_t group);
+/* Users that the last command deleted or gave another password, on another region's behalf. */
+const struct span *region_logged_out(const struct region_state *s, size_t *n);
+
+struct region_counts { /* since this state was opened or loaded */
+    uint64_t conflicts, repaired;
+};
+struct region_counts region_counts(const struct region_state *s);
+
+/* The revision that a write with this request id took here; 0: none is remembered. */
+enum { REGION_REQUEST_MS = 600000, REGION_REQUESTS_MAX = 100000 };
+int64_t region_request_revision(const struct region_state *s, const uint8_t *id);
+
+/* ---- entries ---- */
 
 /* The entry that a key has: two entries of one key are ordered by turn, hlc, origin, number. */
 struct region_entry {
@@ -176,110 +209,40 @@ struct region_entry {
     const struct kv_version *version; /* NULL: a tombstone, or none */
 };
 struct region_entry region_entry(const struct region_state *s, struct span key);
+struct region_entry region_entry_of(const struct region_state *s, const struct kv_version *v);
 
-/* ---- for the leader: how far all regions have come ---- */
+/* What the name of an entry is the name of. Stored: append, never renumber. */
+enum region_space { REGION_KEY, REGION_USER, REGION_ROLE, REGION_SPACES };
 
-/* What others tell with each heartbeat. A leader begins anew, and knows nothing. */
-struct region_heard;
-struct region_heard *region_heard_open(struct alloc *alloc);
-void region_heard_close(struct region_heard *h);
-/* The region that writes under this origin has applied that much, its own records included. */
-void region_heard_from(struct region_heard *h, uint32_t group, uint64_t origin,
-                       const struct region_vector *has);
-/* What all regions of the group have: to be proposed as STABLE if it answers true, for then it is
- * more than the state has. out is the caller's, made by h's allocator. */
-bool region_heard_stable(struct region_heard *h, const struct region_state *s,
-                         const struct regions *table, uint32_t group, struct region_vector *out);
+/* ---- conflicts: local keys below confman/conflict/, oldest first ---- */
 
-/* ---- comparing: what one region has at one moment ---- */
-
-/* An entry as another region is told of it, or that there is none. */
-enum region_there { REGION_NOTHING, REGION_VALUE, REGION_DELETED };
-struct region_found {
+struct region_writer {
+    uint64_t hlc, origin, number; /* all 0 for a winner: the key has no entry */
+    int64_t time_ms;
+    struct span region, author;
+    bool deleted; /* the write was a deletion */
+};
+struct region_conflict {
     struct span key;
-    uint8_t there;                /* enum region_there */
-    uint64_t hlc, origin, number; /* its stamp; 0 when nothing is there */
-    /* of a VALUE */
-    uint8_t type;
-    int64_t count, version; /* as kv_number, and as etcd counts */
-    int64_t time_ms;
-    struct span author, value;
+    uint8_t space; /* enum region_space; users and roles come without a value */
+    uint32_t group;
+    struct span why; /* "concurrent", "moved", "expelled", "repair" */
+    struct region_writer lost, won;
+    uint8_t type;      /* enum kv_type */
+    struct span value; /* that lost */
 };
-void region_found_encode(const struct region_found *f, struct buf *out);
-enum err region_found_decode(struct span bytes, struct region_found *out) MUST_CHECK;
+/* Reads the value of such a key. Spans point into it or into the arena. ERR_CORRUPT. */
+enum err region_conflict_decode(struct span bytes, struct arena *arena,
+                                struct region_conflict *out) MUST_CHECK;
 
-/* All that a group has now, however much is written meanwhile. The store frees nothing until it is
- * closed. */
-struct region_pin;
-struct region_pin *region_pin_open(struct region_state *s, uint32_t group);
-void region_pin_close(struct region_pin *p);
-const struct region_vector *region_pin_vector(const struct region_pin *p);
-/* The vector with what belongs to it, as the command COMPARE wants it. */
-struct span region_pin_heads(const struct region_pin *p);
-/* Visits all entries of the group, values first, in steps that look at so many; true: there is more. */
-typedef void region_visit(void *context, const struct region_found *f);
-bool region_pin_step(struct region_pin *p, size_t budget, region_visit *visit, void *context);
-void region_pin_find(const struct region_pin *p, struct span key, struct region_found *out);
+/* ---- where a request may write: machine_region_verdict ---- */
 
-/* ---- for core/machine: commands, in the order of the log ---- */
-
-struct region_state *region_open(struct alloc *alloc, struct kv *kv, struct regions *table);
-void region_close(struct region_state *s);   /* NULL will do */
-void region_command(struct region_state *s); /* one begins: what the last one gave out is gone */
-
-/* The leader's clock, for the records that follow. */
-void region_clock(struct region_state *s, int64_t ms);
-
-struct kv_change;
-bool region_shares(const struct region_state *s, const struct kv_change *c); /* its key is shared */
-
-/* What a transaction of this region has changed, once it is in the store: makes its records. */
-struct region_about {
-    int64_t time_ms;
-    struct span author, request;
+struct region_verdict {
+    /* ERR_REGION_ELSEWHERE: every key has the same other home, so it can be forwarded. Else
+     * ERR_REGION_MIXED, _MOVING, _ABSENT, _JOINING, _DRAINED, _LEASE, _MANY. */
+    enum err err;
+    uint32_t group;                    /* that it writes; 0: local keys only */
+    struct span key, home;             /* the first shared key; home "": it is replicated */
+    struct span other_key, other_home; /* MIXED: a key that does not go with it */
+    size_t deletions;                  /* of shared keys, at most */
 };
-void region_wrote(struct region_state *s, const struct kv_change *changes, size_t n,
-                  const struct region_about *about);
-/* A record of this region that changes no key: HAND, HOME, ORIGIN. */
-void region_write(struct region_state *s, uint32_t group, const struct region_op *op,
-                  const struct region_about *about);
-
-/* A record from elsewhere. The store must be between kv_begin, with the record's time and author,
- * and kv_end. */
-enum region_outcome region_judge(const struct region_state *s, uint32_t group, uint64_t origin,
-                                 uint64_t chain, const struct region_record *r);
-void region_apply(struct region_state *s, uint32_t group, uint64_t origin,
-                  const struct region_record *r, struct span bytes, struct arena *arena);
-
-/* Another region's entry, of the moment that region_compare told of, judged against what is here now.
- * In a transaction as region_apply, with the entry's time and author. */
-void region_take(struct region_state *s, uint32_t group, const struct region_found *f,
-                 struct arena *arena);
-/* This region has begun to compare itself with another one: deletions are not forgotten until it has
- * joined. heads: of the other one's moment, once they are known. ERR_CORRUPT. */
-enum err region_compare(struct region_state *s, uint32_t group, struct span heads) MUST_CHECK;
-/* All that the other one had is here: streams go on behind it. Or, with give_up, the comparison ends
- * without that: what it has brought stays, and the vector as it is. */
-void region_joined(struct region_state *s, uint32_t group, bool give_up);
-bool region_comparing(const struct region_state *s, uint32_t group);
-
-/* Writes the newest version of a key again, under this region's origin: it was there before regions
- * shared it. False: that is not needed, and nothing has changed. In a transaction as region_apply. */
-bool region_reissue(struct region_state *s, struct span key);
-
-/* All regions have the vector; it counts as long as the same ones are asked. */
-void region_settle(struct region_state *s, uint32_t group, const struct region_vector *stable);
-/* Frees deletions that nobody needs any more, looking at so many; true: there is more to do. */
-bool region_tidy(struct region_state *s, size_t budget);
-
-/* ---- checkpoint: save.c has the formats ---- */
-
-void region_save(const struct region_state *s, struct buf *out);
-enum err region_load(struct region_state *s, struct span *in) MUST_CHECK; /* into a new one */
-/* The deletions that are kept, in steps: those that stand now, whatever is written meanwhile. */
-struct region_saving;
-struct region_saving *region_saving_open(struct region_state *s);
-bool region_saving_step(struct region_saving *x, size_t budget_bytes, struct buf *out);
-void region_saving_close(struct region_saving *x);
-enum err region_load_deletions(struct region_state *s, struct span in) MUST_CHECK;
-size_t region_rows(const struct region_state *s); /* stamps name rows below */

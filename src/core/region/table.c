@@ -1,6 +1,4 @@
-/* A table in bytes (docs/formats/disk.md): u8 format, u64 federation, epoch; a count and regions
- * (name, u64 origin, a count and addresses); a count and groups (id, u32 regions); a count and
- * rules (prefix, u8 kind, group, founder); a count and ended origins (u64 origin, group, last). */
+/* A table in bytes (docs/formats/region.md), and look-ups in it. */
 #include "core/region/table_int.h"
 #include "base/crc.h"
 
@@ -36,7 +34,15 @@ void region_table_encode(const struct region_table *t, struct buf *out)
         buf_u64(out, t->ended[i].origin);
         buf_varint(out, t->ended[i].group);
         buf_varint(out, t->ended[i].last);
+        buf_u64(out, t->ended[i].chain);
+        buf_sized(out, t->ended[i].name);
+        buf_u8(out, t->ended[i].why);
+        buf_varint(out, t->ended[i].epoch);
+        buf_u32(out, t->ended[i].rewinds);
+        buf_varint(out, t->ended[i].common);
+        buf_u64(out, t->ended[i].common_chain);
     }
+    buf_whole(out, t->accepted_ms);
 }
 
 /* ---- reading ---- */
@@ -53,7 +59,7 @@ bool region_count(struct span *s, size_t max, size_t *out)
 static bool read_id(struct span *s, uint32_t *out)
 {
     uint64_t id;
-    if (!span_varint(s, &id) || id == 0 || id > UINT32_MAX)
+    if (!span_varint(s, &id) || id == 0 || id > REGION_GROUPS_MAX)
         return false;
     *out = (uint32_t)id;
     return true;
@@ -155,10 +161,15 @@ static bool read_ended(struct span *s, struct arena *arena, struct region_table 
     struct region_ended *items = ARENA_ARRAY(arena, struct region_ended, n);
     out->ended = items;
     out->n_ended = n;
-    for (size_t i = 0; i < n; i++)
-        if (!span_u64(s, &items[i].origin) || !read_id(s, &items[i].group) ||
-            !span_varint(s, &items[i].last))
+    for (struct region_ended *e = items; e < items + n; e++) {
+        if (!span_u64(s, &e->origin) || !read_id(s, &e->group) || !span_varint(s, &e->last) ||
+            !span_u64(s, &e->chain) || !span_sized(s, REGION_NAME_MAX, &e->name) ||
+            !span_u8(s, &e->why) || !e->why || e->why >= REGION_ENDS ||
+            !span_varint(s, &e->epoch) || !span_u32(s, &e->rewinds) ||
+            !span_varint(s, &e->common) || !span_u64(s, &e->common_chain))
             return false;
+        e->name = arena_copy(arena, e->name);
+    }
     return true;
 }
 
@@ -172,7 +183,8 @@ enum err region_table_decode(struct span bytes, struct arena *arena, struct regi
         return ERR_FORMAT;
     bool good = span_u64(&bytes, &out->federation) && span_varint(&bytes, &out->epoch) &&
                 read_regions(&bytes, arena, out) && read_groups(&bytes, arena, out) &&
-                read_rules(&bytes, arena, out) && read_ended(&bytes, arena, out);
+                read_rules(&bytes, arena, out) && read_ended(&bytes, arena, out) &&
+                span_whole(&bytes, &out->accepted_ms);
     return good && !bytes.len && out->federation && out->epoch ? ERR_OK : ERR_CORRUPT;
 }
 
@@ -200,4 +212,27 @@ const struct region_group *region_group_find(const struct region_table *t, uint3
         if (t->groups[i].id == id)
             return &t->groups[i];
     return NULL;
+}
+
+bool region_in_group(const struct region_table *t, struct span name, uint32_t group)
+{
+    int at = region_find(t, name);
+    const struct region_group *g = region_group_find(t, group);
+    return at >= 0 && g && g->regions >> at & 1;
+}
+
+const struct region_ended *region_ended_find(const struct region_table *t, uint32_t group,
+                                             uint64_t origin)
+{
+    for (size_t i = 0; i < t->n_ended; i++)
+        if (t->ended[i].origin == origin && (!group || t->ended[i].group == group))
+            return &t->ended[i];
+    return NULL;
+}
+
+struct span region_origin_name(const struct region_table *t, uint64_t origin)
+{
+    int at = region_find_origin(t, origin);
+    const struct region_ended *e = at < 0 ? region_ended_find(t, 0, origin) : NULL;
+    return at >= 0 ? t->regions[at].name : e ? e->name : SPAN_NONE;
 }

@@ -68,11 +68,30 @@ struct region_rule {
     struct span founder; /* name of the region that may have had keys there before */
 };
 
+/* Why an origin has ended. Stored: append, never renumber. */
+enum region_end {
+    REGION_END_NONE,
+    REGION_END_LEFT,      /* its region removed itself */
+    REGION_END_REMOVED,   /* by an operator elsewhere: it rejoins only when told to */
+    REGION_END_EXPELLED,  /* automatically: it rejoins by itself */
+    REGION_END_RESTORED,  /* from a backup; from here on, the region goes on under a new origin */
+    REGION_END_FORKED,    /* its disk was set back */
+    REGION_END_RESTAMPED, /* its clock was wrong */
+    REGION_ENDS
+};
+
 /* An origin under which nobody writes any more. */
 struct region_ended {
     uint64_t origin;
     uint32_t group;
-    uint64_t last; /* F: records up to here are taken, later ones never */
+    uint64_t last;    /* F: records up to here are taken, later ones never */
+    uint64_t chain;   /* after that record */
+    struct span name; /* of its region */
+    uint8_t why;      /* enum region_end */
+    uint64_t epoch;   /* that ended it */
+    /* The regions in `rewinds` (places in that epoch) gave up their records beyond `common`. */
+    uint32_t rewinds;
+    uint64_t common, common_chain;
 };
 #define REGION_LAST_OPEN UINT64_MAX /* of a proposal: the confirmations tell */
 
@@ -83,6 +102,7 @@ struct region_table {
     const struct region_rule *rules;   /* in order of their prefixes */
     const struct region_ended *ended;
     size_t n_regions, n_groups, n_rules, n_ended;
+    int64_t accepted_ms; /* stamps up to this time are not held, whatever the clocks say */
 };
 
 void region_table_encode(const struct region_table *t, struct buf *out);
@@ -93,6 +113,11 @@ enum err region_table_decode(struct span bytes, struct arena *arena,
 int region_find(const struct region_table *t, struct span name);       /* its place; -1 */
 int region_find_origin(const struct region_table *t, uint64_t origin); /* that has it now; -1 */
 const struct region_group *region_group_find(const struct region_table *t, uint32_t id); /* NULL */
+bool region_in_group(const struct region_table *t, struct span name, uint32_t group);
+/* Group 0: in any group. NULL: it has not ended. */
+const struct region_ended *region_ended_find(const struct region_table *t, uint32_t group,
+                                             uint64_t origin);
+struct span region_origin_name(const struct region_table *t, uint64_t origin); /* ended ones too */
 bool region_name_good(struct span name);
 
 /* ---- what a region's state has of it ---- */
@@ -104,8 +129,13 @@ void regions_close(struct regions *r);             /* NULL will do */
 
 const struct region_table *regions_table(const struct regions *r);    /* in force; NULL: none */
 const struct region_table *regions_proposed(const struct regions *r); /* logged here; NULL: none */
-struct span regions_self(const struct regions *r); /* this region's name; "": it has none */
-uint64_t regions_origin(const struct regions *r);  /* this region writes under it; 0 */
+struct span regions_self(const struct regions *r);         /* this region's name; "": it has none */
+uint64_t regions_origin(const struct regions *r);          /* this region writes under it; 0 */
+enum region_end regions_out(const struct regions *r);      /* why it is not in the table */
+enum region_end regions_renewing(const struct regions *r); /* why it is taking a new origin */
+bool regions_drained(const struct regions *r);
+/* Places in this region's own proposal of those that have yet to confirm it. */
+uint32_t regions_awaited(const struct regions *r);
 /* All whose vectors count before a tombstone may go: the group's regions of the table in force and
  * of the one proposed. Origins into out, at most 2 * REGIONS_MAX; one that has yet to tell its
  * origin is 0, and has nothing. */
@@ -122,6 +152,7 @@ enum region_may {
     REGION_MOVING,    /* home has been handed it and has yet to take it */
     REGION_ABSENT,    /* this region is not in the list of the group: it neither has nor reads it */
     REGION_JOINING,   /* this region has yet to catch up */
+    REGION_DRAINED,   /* an operator has stopped this region's writes */
 };
 
 struct region_place {
@@ -192,16 +223,25 @@ struct regions_around {
     /* The last record of an origin that is applied here. */
     uint64_t (*last)(void *context, uint32_t group, uint64_t origin);
     uint64_t cluster_id; /* the origin of a region that has none yet; as it stands in the command */
+    /* The chain hash after that last record. */
+    uint64_t (*chain)(void *context, uint32_t group, uint64_t origin);
+    int64_t now_ms; /* of the command */
+    bool yields;    /* the operator has said that the other part's table counts */
 };
 
 /* Of an operator; in the log: for ever. */
 enum region_change_kind {
     REGION_CHANGE_FOUND = 1, /* a federation of this region alone; id: the federation's, drawn */
     REGION_CHANGE_ADD,
-    REGION_CHANGE_REMOVE, /* it has left, or is expelled */
+    REGION_CHANGE_REMOVE, /* name, and names if there are more; its own name: it leaves */
     REGION_CHANGE_RULE,
     REGION_CHANGE_URLS,     /* of a region */
     REGION_CHANGE_WITHDRAW, /* this region's own proposal */
+    REGION_CHANGE_ACCEPT,   /* id: a time in ms, up to which stamps are no longer held */
+    REGION_CHANGE_REJOIN,   /* this region, which was removed, asks to come back */
+    REGION_CHANGE_EXPEL,    /* as REMOVE, by sync.h */
+    REGION_CHANGE_RENEW,    /* this region's new origin, by sync.h */
+    REGION_CHANGE_RECOUNT,  /* nobody has the last records of an ended origin, by sync.h */
     REGION_CHANGE_KINDS
 };
 
@@ -211,7 +251,7 @@ struct region_change {
     struct span name;
     const struct span *urls;
     size_t n_urls;
-    bool force;         /* REMOVE: also one that is home of something */
+    bool force;         /* REMOVE: also a home, and when the smaller part remains */
     struct span prefix; /* RULE: names are those of regions that share it, all if there are none */
     uint8_t rule_kind;
     const struct span *names;

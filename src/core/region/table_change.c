@@ -80,7 +80,7 @@ static struct draft draft_of(const struct region_table *t, struct arena *arena)
     d.table.groups = d.groups = copy(arena, t->groups, t->n_groups, sizeof(*d.groups), 1);
     d.table.rules = d.rules = copy(arena, t->rules, t->n_rules, sizeof(*d.rules), 1);
     d.table.ended = d.ended =
-        copy(arena, t->ended, t->n_ended, sizeof(*d.ended), REGION_GROUPS_MAX);
+        copy(arena, t->ended, t->n_ended, sizeof(*d.ended), REGION_ENDED_MAX - t->n_ended);
     return d;
 }
 
@@ -94,6 +94,8 @@ static enum err found(struct regions *r, const struct region_change *c, struct d
 {
     if (!region_name_good(c->name))
         return ERR_REGION_NAME;
+    if (!c->id || !around->cluster_id)
+        return ERR_BAD_REQUEST;
     r->origin = r->origin ? r->origin : around->cluster_id;
     table_name(&r->self, c->name);
     d->table.federation = c->id;
@@ -105,11 +107,10 @@ static enum err found(struct regions *r, const struct region_change *c, struct d
     return ERR_OK;
 }
 
-/* A new region comes to the groups that all others are in. */
+/* A new region comes to the first group only: the others are lists that an operator named. */
 static enum err add(const struct region_change *c, struct draft *d)
 {
     struct region_table *t = &d->table;
-    uint32_t all = all_of(t), bit = UINT32_C(1) << t->n_regions;
     if (!region_name_good(c->name))
         return ERR_REGION_NAME;
     if (region_find(t, c->name) >= 0)
@@ -118,9 +119,29 @@ static enum err add(const struct region_change *c, struct draft *d)
         return ERR_REGION_URLS;
     if (t->n_regions == REGIONS_MAX)
         return ERR_REGION_LIMIT;
+    d->groups[0].regions |= UINT32_C(1) << t->n_regions;
     d->regions[t->n_regions++] = (struct region_info){ c->name, 0, c->urls, c->n_urls };
-    for (size_t i = 0; i < t->n_groups; i++)
-        d->groups[i].regions |= d->groups[i].regions == all ? bit : 0;
+    return ERR_OK;
+}
+
+/* A region that was removed returns to the groups that it had. */
+static enum err rejoin(const struct regions *r, struct draft *d)
+{
+    struct region_table *t = &d->table;
+    struct span self = name_of(&r->self);
+    int was = region_find(&r->former.table, self);
+    if (!regions_out(r) || was < 0)
+        return ERR_REGION_THERE;
+    if (t->n_regions == REGIONS_MAX)
+        return ERR_REGION_LIMIT;
+    for (size_t i = 0; i < t->n_ended; i++)
+        for (size_t j = 0; j < t->n_groups; j++)
+            if (t->ended[i].group == t->groups[j].id &&
+                table_same_lineage(t->ended[i].origin, r->origin))
+                d->groups[j].regions |= UINT32_C(1) << t->n_regions;
+    d->groups[0].regions |= UINT32_C(1) << t->n_regions;
+    d->regions[t->n_regions] = r->former.table.regions[was];
+    d->regions[t->n_regions++].origin = r->origin;
     return ERR_OK;
 }
 
@@ -131,33 +152,96 @@ static uint32_t without(uint32_t regions, int at)
     return (regions & below) | (regions >> 1 & ~below);
 }
 
-static enum err take_out(const struct regions *r, const struct region_change *c, struct draft *d)
+static enum err end_origin(struct draft *d, int at, enum region_end why)
 {
     struct region_table *t = &d->table;
-    int at = region_find(t, c->name);
+    for (size_t i = 0; i < t->n_groups; i++) {
+        if (!(d->groups[i].regions >> at & 1))
+            continue;
+        if (t->n_ended == REGION_ENDED_MAX)
+            return ERR_REGION_LIMIT;
+        d->ended[t->n_ended++] = (struct region_ended){ .origin = t->regions[at].origin,
+                                                        .group = d->groups[i].id,
+                                                        .last = REGION_LAST_OPEN,
+                                                        .name = t->regions[at].name,
+                                                        .why = (uint8_t)why,
+                                                        .epoch = t->epoch };
+    }
+    return ERR_OK;
+}
+
+static enum err take_one(const struct regions *r, const struct region_change *c, struct span name,
+                         struct draft *d)
+{
+    struct region_table *t = &d->table;
+    int at = region_find(t, name);
+    bool self = span_equal(name, name_of(&r->self)), expel = c->kind == REGION_CHANGE_EXPEL;
     if (at < 0)
         return ERR_REGION_UNKNOWN;
-    if (span_equal(c->name, name_of(&r->self)))
+    if (self && (!r->drained || c->n_names || t->n_regions == 1))
         return ERR_REGION_SELF;
-    for (size_t i = 0; i < t->n_rules && !c->force; i++) {
+    for (size_t i = 0; i < t->n_rules && !c->force && !expel; i++) {
         struct region_home home = regions_home_of(r, &t->rules[i]);
         if (t->rules[i].kind == REGION_HOME &&
-            (span_equal(home.region, c->name) || span_equal(home.handed, c->name)))
+            (span_equal(home.region, name) || span_equal(home.handed, name)))
             return ERR_REGION_HOME;
     }
-    uint64_t origin = t->regions[at].origin;
-    for (size_t i = 0; i < t->n_groups; i++) {
-        if (d->groups[i].regions >> at & 1) {
-            if (t->n_ended == REGION_ENDED_MAX)
-                return ERR_REGION_LIMIT;
-            d->ended[t->n_ended++] =
-                (struct region_ended){ origin, d->groups[i].id, REGION_LAST_OPEN };
-        }
+    enum err err = end_origin(d, at,
+                              self    ? REGION_END_LEFT
+                              : expel ? REGION_END_EXPELLED
+                                      : REGION_END_REMOVED);
+    for (size_t i = 0; i < t->n_groups; i++)
         d->groups[i].regions = without(d->groups[i].regions, at);
-    }
     t->n_regions--;
     memmove(d->regions + at, d->regions + at + 1,
             (t->n_regions - (size_t)at) * sizeof(*d->regions));
+    return err;
+}
+
+/* More than half must remain, or half with the first region: so only one side of a cut can. */
+static enum err take_out(const struct regions *r, const struct region_change *c, struct draft *d)
+{
+    const struct region_table *was = &r->now.table;
+    enum err err = take_one(r, c, c->name, d);
+    for (size_t i = 0; i < c->n_names && !err; i++)
+        err = take_one(r, c, c->names[i], d);
+    if (err || c->force || span_equal(c->name, name_of(&r->self)))
+        return err;
+    size_t weight = 2 * d->table.n_regions + (region_find(&d->table, was->regions[0].name) >= 0);
+    return weight > was->n_regions ? ERR_OK : ERR_REGION_MINORITY;
+}
+
+static enum err renew(const struct regions *r, struct draft *d, int64_t now_ms)
+{
+    int at = region_find(&d->table, name_of(&r->self));
+    if (!r->renewing || r->reissuing)
+        return ERR_REGION_THERE;
+    enum err err = end_origin(d, at, r->renewing);
+    d->regions[at].origin = table_next_origin(r, now_ms);
+    return err;
+}
+
+/* The only region that had the last records of an ended origin has lost them, or is gone. */
+static enum err recount(const struct regions *r, struct draft *d,
+                        const struct regions_around *around)
+{
+    enum err err = ERR_REGION_THERE;
+    for (struct region_ended *e = d->ended; e < d->ended + d->table.n_ended; e++)
+        if (region_in_group(&d->table, name_of(&r->self), e->group) &&
+            around->last(around->context, e->group, e->origin) < e->last) {
+            e->last = REGION_LAST_OPEN;
+            err = ERR_OK;
+        }
+    return err;
+}
+
+static enum err accept_clock(const struct region_change *c, struct draft *d)
+{
+    if (c->id >> 47)
+        return ERR_BAD_REQUEST;
+    if ((int64_t)c->id <= d->table.accepted_ms)
+        return ERR_REGION_THERE;
+    d->table.accepted_ms = (int64_t)c->id;
     return ERR_OK;
 }
 
@@ -177,10 +261,10 @@ static enum err group_of(const struct regions *r, const struct region_change *c,
         return ERR_REGION_ABSENT;
     for (size_t i = 0; i < t->n_groups; i++) {
         *id = last = d->groups[i].id;
-        if (d->groups[i].regions == regions && (c->n_names || last == 1))
+        if (d->groups[i].regions == regions && (c->n_names == 0) == (last == 1))
             return ERR_OK;
     }
-    if (t->n_groups == REGION_GROUPS_MAX)
+    if (last == REGION_GROUPS_MAX)
         return ERR_REGION_LIMIT;
     *id = last + 1;
     d->groups[t->n_groups++] = (struct region_group){ *id, regions };
@@ -232,6 +316,15 @@ static enum err draft(struct regions *r, const struct region_change *c, struct d
         return found(r, c, d, around);
     case REGION_CHANGE_ADD:
         return add(c, d);
+    case REGION_CHANGE_ACCEPT:
+        return accept_clock(c, d);
+    case REGION_CHANGE_REJOIN:
+        return rejoin(r, d);
+    case REGION_CHANGE_RENEW:
+        return renew(r, d, around->now_ms);
+    case REGION_CHANGE_RECOUNT:
+        return recount(r, d, around);
+    case REGION_CHANGE_EXPEL:
     case REGION_CHANGE_REMOVE:
         return take_out(r, c, d);
     case REGION_CHANGE_RULE:
@@ -245,6 +338,15 @@ static enum err draft(struct regions *r, const struct region_change *c, struct d
     }
 }
 
+/* A removal replaces this region's own proposal, which may be waiting for the region that is gone,
+ * and a proposal of the region that is removed. */
+static bool replaces(const struct regions *r, const struct region_table *t)
+{
+    return t->n_regions < r->now.table.n_regions &&
+           (r->proposer == r->origin || (region_find_origin(&r->now.table, r->proposer) >= 0 &&
+                                         region_find_origin(t, r->proposer) < 0));
+}
+
 enum err regions_change(struct regions *r, const struct region_change *c, struct arena *arena,
                         const struct regions_around *around)
 {
@@ -255,12 +357,14 @@ enum err regions_change(struct regions *r, const struct region_change *c, struct
         return ERR_REGION_NONE;
     if (r->now.table.epoch && founds)
         return ERR_REGION_THERE;
-    if (r->now.table.epoch && region_find(&r->now.table, name_of(&r->self)) < 0)
+    if (regions_out(r) && c->kind != REGION_CHANGE_REJOIN)
         return ERR_REGION_ABSENT;
-    if (r->next.table.epoch)
+    if (r->next.table.epoch && c->kind != REGION_CHANGE_REMOVE && c->kind != REGION_CHANGE_EXPEL)
         return ERR_REGION_PENDING;
     struct draft d = draft_of(&r->now.table, arena);
     enum err err = draft(r, c, &d, around);
+    if (err == ERR_OK && r->next.table.epoch && !replaces(r, &d.table))
+        return ERR_REGION_PENDING;
     if (err == ERR_OK)
         table_propose(r, &d.table, arena, around);
     return err;

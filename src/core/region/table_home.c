@@ -4,9 +4,9 @@
 #include "base/check.h"
 #include "core/keys/keys.h"
 
-const struct region_rule *table_rule(const struct regions *r, struct span key)
+/* No rule stands inside another one, so only the last one before the key can match. */
+static const struct region_rule *rule_in(const struct region_table *t, struct span key)
 {
-    const struct region_table *t = regions_table(r);
     size_t low = 0, high = t ? t->n_rules : 0;
     while (low < high) { /* how many prefixes stand at or before the key */
         size_t middle = (low + high) / 2;
@@ -15,9 +15,12 @@ const struct region_rule *table_rule(const struct regions *r, struct span key)
         else
             high = middle;
     }
-    while (low > 0 && !span_starts(key, t->rules[low - 1].prefix))
-        low--;
-    return low ? &t->rules[low - 1] : NULL;
+    return low && span_starts(key, t->rules[low - 1].prefix) ? &t->rules[low - 1] : NULL;
+}
+
+const struct region_rule *table_rule(const struct regions *r, struct span key)
+{
+    return rule_in(regions_table(r), key);
 }
 
 struct home *table_home(const struct regions *r, struct span prefix)
@@ -28,10 +31,46 @@ struct home *table_home(const struct regions *r, struct span prefix)
     return NULL;
 }
 
+/* The highest turn that an origin had taken by that record. */
+static uint64_t turn_at(const struct regions *r, const struct home *h, uint64_t origin,
+                        uint64_t number)
+{
+    uint64_t turn = 0;
+    for (size_t i = 0; i < r->turns.n; i++) {
+        const struct turn *t = &r->turns.items[i];
+        if (&r->homes.items[t->home] == h && t->origin == origin && t->number <= number &&
+            t->turn > turn)
+            turn = t->turn;
+    }
+    return turn;
+}
+
+bool table_founded(const struct regions *r, const struct region_rule *rule)
+{
+    const struct home *h = table_home(r, rule->prefix);
+    for (size_t i = 0; h && i < r->turns.n; i++)
+        if (&r->homes.items[r->turns.items[i].home] == h && r->turns.items[i].turn == 0)
+            return true;
+    return !region_in_group(&r->now.table, rule->founder, rule->group);
+}
+
+bool table_founding(const struct regions *r, const struct region_rule *rule)
+{
+    return span_equal(rule->founder, name_of(&r->self)) && !table_founded(r, rule);
+}
+
+/* This region is named as home, and has yet to say so under its present origin. */
+static bool must_take(const struct regions *r, const struct region_rule *rule)
+{
+    const struct home *h = table_home(r, rule->prefix);
+    return h && h->turn && span_equal(name_of(&h->region), name_of(&r->self)) &&
+           (h->handed || turn_at(r, h, r->origin, UINT64_MAX) < h->turn);
+}
+
 struct region_home regions_home_of(const struct regions *r, const struct region_rule *rule)
 {
     const struct home *h = table_home(r, rule->prefix);
-    if (!h)
+    if (!h || !h->region.len)
         return (struct region_home){ .region = rule->founder };
     return (struct region_home){ .region = name_of(h->handed ? &h->from : &h->region),
                                  .handed = h->handed ? name_of(&h->region) : SPAN_NONE,
@@ -58,11 +97,20 @@ static uint8_t kind_of(const struct region_rule *rule, struct span key, struct s
     return REGION_HOME;
 }
 
+uint32_t table_group(const struct regions *r, struct span key)
+{
+    const struct region_rule *rule = table_rule(r, key);
+    struct span own;
+    return rule && kind_of(rule, key, &own) != REGION_LOCAL ? rule->group : 0;
+}
+
 static uint8_t may_home(const struct regions *r, const struct region_rule *rule, struct span own,
                         struct region_place *out)
 {
     struct region_home home = regions_home_of(r, rule);
     out->home = own.len ? own : home.region;
+    if (!own.len && must_take(r, rule))
+        home.handed = name_of(&r->self);
     if (own.len || !home.handed.len)
         return span_equal(out->home, name_of(&r->self)) ? REGION_MAY : REGION_ELSEWHERE;
     out->home = home.handed;
@@ -85,11 +133,21 @@ struct region_place region_place(const struct regions *r, struct span key)
     else if (out.kind == REGION_HOME)
         out.may = may_home(r, rule, own, &out);
     /* Of others' new prefixes nothing is written before the founder's keys are here. */
-    else if (!span_equal(rule->founder, name_of(&r->self)) && !table_home(r, rule->prefix))
+    else if (!span_equal(rule->founder, name_of(&r->self)) && !table_founded(r, rule))
         out.may = REGION_JOINING;
-    if (out.may == REGION_MAY && regions_joining(r, rule->group))
+    if (out.may == REGION_MAY && (r->renewing || regions_joining(r, rule->group)))
         out.may = REGION_JOINING;
+    if (out.may == REGION_MAY && r->drained)
+        out.may = REGION_DRAINED;
     return out;
+}
+
+bool table_will_share(const struct regions *r, struct span key, bool *ours)
+{
+    const struct region_rule *rule = rule_in(regions_proposed(r), key);
+    struct span own;
+    *ours = rule && span_equal(rule->founder, name_of(&r->self));
+    return rule && kind_of(rule, key, &own) != REGION_LOCAL;
 }
 
 uint64_t regions_turn(const struct regions *r, struct span key, uint64_t origin, uint64_t number)
@@ -97,16 +155,9 @@ uint64_t regions_turn(const struct regions *r, struct span key, uint64_t origin,
     const struct region_rule *rule = r && r->turns.n ? table_rule(r, key) : NULL;
     const struct home *h = rule ? table_home(r, rule->prefix) : NULL;
     struct span own = SPAN_NONE;
-    uint64_t turn = 0;
     if (!h || kind_of(rule, key, &own) != REGION_HOME || own.len)
         return 0;
-    for (size_t i = 0; i < r->turns.n; i++) {
-        const struct turn *t = &r->turns.items[i];
-        if (&r->homes.items[t->home] == h && t->origin == origin && t->number <= number &&
-            t->turn > turn)
-            turn = t->turn;
-    }
-    return turn;
+    return turn_at(r, h, origin, number);
 }
 
 /* ---- entries ---- */
@@ -138,34 +189,63 @@ struct home *table_home_add(struct regions *r, struct span prefix)
     return &r->homes.items[r->homes.n - 1];
 }
 
+void table_turn_add(struct regions *r, struct span prefix, struct turn t)
+{
+    const struct home *h = table_home_add(r, prefix);
+    t.home = (size_t)(h - r->homes.items);
+    for (size_t i = 0; i < r->turns.n; i++) {
+        const struct turn *was = &r->turns.items[i];
+        if (was->home == t.home && was->turn == t.turn && was->origin == t.origin)
+            return;
+    }
+    VEC_PUSH(&r->turns, r->alloc, t);
+}
+
+void table_home_enter(struct regions *r, struct span prefix, const struct home *entry)
+{
+    struct home *h = table_home_add(r, prefix), next = *entry;
+    if (next.turn < h->turn || (next.turn == h->turn && mark_compare(&next.mark, &h->mark) <= 0))
+        return;
+    next.prefix = h->prefix;
+    next.prefix_len = h->prefix_len;
+    *h = next;
+    r->version++;
+}
+
+bool table_home_in(const struct regions *r, const struct home *h, uint32_t group)
+{
+    const struct region_rule *rule = table_rule(r, home_prefix(h));
+    return !group || (rule && rule->group == group);
+}
+
+void table_homes_rewind(struct regions *r, uint32_t group, uint64_t origin, uint64_t number)
+{
+    size_t kept = 0;
+    for (size_t i = 0; i < r->homes.n; i++) {
+        struct home *h = &r->homes.items[i];
+        if (h->mark.origin == origin && h->mark.number > number && table_home_in(r, h, group))
+            *h = (struct home){ .prefix = h->prefix, .prefix_len = h->prefix_len };
+    }
+    for (size_t i = 0; i < r->turns.n; i++) {
+        struct turn t = r->turns.items[i];
+        if (t.origin != origin || t.number <= number ||
+            !table_home_in(r, &r->homes.items[t.home], group))
+            r->turns.items[kept++] = t;
+    }
+    r->turns.n = kept;
+}
+
 static enum err enter(struct regions *r, struct span body, struct region_mark mark, bool handed)
 {
-    struct home new = { .mark = mark, .handed = handed };
+    struct home entry = { .mark = mark, .handed = handed };
     struct span prefix, region;
-    if (!read_body(body, &new, &prefix, &region))
+    if (!read_body(body, &entry, &prefix, &region))
         return ERR_CORRUPT;
-    struct home *h = table_home(r, prefix);
-    const struct region_rule *rule = table_rule(r, prefix);
-    struct span from = h      ? name_of(h->handed ? &h->from : &h->region)
-                       : rule ? rule->founder
-                              : SPAN_NONE;
-    table_name(&new.from, handed ? from : SPAN_NONE);
-    table_name(&new.region, region);
-    bool fresh = !h;
-    h = table_home_add(r, prefix);
+    table_name(&entry.from, handed ? region_origin_name(&r->now.table, mark.origin) : SPAN_NONE);
+    table_name(&entry.region, region);
     if (!handed)
-        VEC_PUSH(&r->turns, r->alloc,
-                 ((struct turn){ .home = (size_t)(h - r->homes.items),
-                                 .turn = new.turn,
-                                 .origin = mark.origin,
-                                 .number = mark.number }));
-    if (!fresh &&
-        (new.turn < h->turn || (new.turn == h->turn &&mark_compare(&mark, &h->mark) <= 0)))
-        return ERR_OK;
-    new.prefix = h->prefix;
-    new.prefix_len = h->prefix_len;
-    *h = new;
-    r->version++;
+        table_turn_add(r, prefix, (struct turn){ 0, entry.turn, mark.origin, mark.number });
+    table_home_enter(r, prefix, &entry);
     return ERR_OK;
 }
 
@@ -196,7 +276,7 @@ static enum err may_hand(const struct regions *r, const struct region_rule *rule
         return ERR_REGION_UNKNOWN;
     if (!(region_group_find(t, rule->group)->regions >> at & 1))
         return ERR_REGION_ABSENT;
-    if (home.handed.len)
+    if (home.handed.len || table_founding(r, rule))
         return ERR_REGION_MOVING;
     if (!span_equal(home.region, name_of(&r->self)))
         return ERR_REGION_ELSEWHERE;
@@ -208,7 +288,7 @@ static enum err may_move(const struct regions *r, const struct region_rule *rule
 {
     struct region_home home = regions_home_of(r, rule);
     struct span self = name_of(&r->self);
-    if (!span_equal(home.region, self) && regions_joining(r, rule->group))
+    if (r->renewing || regions_joining(r, rule->group))
         return ERR_REGION_JOINING;
     switch ((enum region_move_kind)m->kind) {
     case REGION_MOVE_HAND:
@@ -216,9 +296,9 @@ static enum err may_move(const struct regions *r, const struct region_rule *rule
     case REGION_MOVE_FORCE:
         return span_equal(home.region, self) && !home.handed.len ? ERR_REGION_THERE : ERR_OK;
     case REGION_MOVE_TAKE:
-        return span_equal(home.handed, self) ? ERR_OK : ERR_REGION_ELSEWHERE;
+        return must_take(r, rule) ? ERR_OK : ERR_REGION_ELSEWHERE;
     case REGION_MOVE_OPEN:
-        return home.open || !span_equal(home.region, self) ? ERR_REGION_THERE : ERR_OK;
+        return table_founding(r, rule) ? ERR_OK : ERR_REGION_THERE;
     case REGION_MOVE_KINDS:
     default:
         return ERR_BAD_REQUEST;
@@ -245,7 +325,7 @@ enum err regions_move(const struct regions *r, const struct region_move *m, bool
     *home = m->kind != REGION_MOVE_HAND;
     buf_sized(body, rule->prefix);
     buf_sized(body, *home ? name_of(&r->self) : m->to);
-    buf_varint(body, now.turn + rises);
+    buf_varint(body, m->kind == REGION_MOVE_OPEN ? 0 : now.turn + rises);
     return ERR_OK;
 }
 
@@ -254,11 +334,11 @@ bool regions_due(const struct regions *r, struct region_move *out)
     const struct region_table *t = regions_table(r);
     for (size_t i = 0; t && i < t->n_rules; i++) {
         const struct region_rule *rule = &t->rules[i];
-        struct region_home home = regions_home_of(r, rule);
-        struct span self = name_of(&r->self);
+        if (!region_in_group(t, name_of(&r->self), rule->group) || regions_joining(r, rule->group))
+            continue;
         *out = (struct region_move){ .prefix = rule->prefix };
-        out->kind = span_equal(home.handed, self) ? REGION_MOVE_TAKE : REGION_MOVE_OPEN;
-        if (out->kind == REGION_MOVE_TAKE || (!home.open && span_equal(home.region, self)))
+        out->kind = must_take(r, rule) ? REGION_MOVE_TAKE : REGION_MOVE_OPEN;
+        if (out->kind == REGION_MOVE_TAKE || table_founding(r, rule))
             return true;
     }
     return false;

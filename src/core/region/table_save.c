@@ -1,10 +1,8 @@
-/* The state of the table in a checkpoint: version; u64 origin, name; the table in force and the
- * one that is logged, in bytes or nothing; of that one u64 proposer, serial, seen, u32 confirmed
- * and the last records told; what was refused here; groups to catch up with; homes; turns. */
+/* The state of the table in a checkpoint (docs/formats/disk.md), and homes in a comparison. */
 #include "core/region/table_int.h"
 #include "base/check.h"
 
-enum { SAVE_FORMAT = 1, HOMES_MAX = REGION_RULES_MAX, TURNS_MAX = 1 << 20 };
+enum { SAVE_FORMAT = 1 };
 
 static void save_table(struct buf *out, const struct table_copy *c)
 {
@@ -16,11 +14,14 @@ static void save_table(struct buf *out, const struct table_copy *c)
     buf_close(&bytes);
 }
 
-static void save_homes(struct buf *out, const struct regions *r)
+/* Each home and each turn stands behind a byte 1, and a byte 0 ends either list. */
+void table_homes_write(const struct regions *r, uint32_t group, struct buf *out)
 {
-    buf_varint(out, r->homes.n);
     for (size_t i = 0; i < r->homes.n; i++) {
         const struct home *h = &r->homes.items[i];
+        if (!table_home_in(r, h, group))
+            continue;
+        buf_u8(out, 1);
         buf_sized(out, home_prefix(h));
         buf_varint(out, h->turn);
         buf_u64(out, h->mark.hlc);
@@ -30,14 +31,35 @@ static void save_homes(struct buf *out, const struct regions *r)
         buf_u8(out, h->handed);
         buf_sized(out, name_of(&h->from));
     }
-    buf_varint(out, r->turns.n);
+    buf_u8(out, 0);
     for (size_t i = 0; i < r->turns.n; i++) {
         const struct turn *t = &r->turns.items[i];
-        buf_varint(out, t->home);
+        if (!table_home_in(r, &r->homes.items[t->home], group))
+            continue;
+        buf_u8(out, 1);
+        buf_sized(out, home_prefix(&r->homes.items[t->home]));
         buf_varint(out, t->turn);
         buf_u64(out, t->origin);
         buf_varint(out, t->number);
     }
+    buf_u8(out, 0);
+}
+
+static void save_standing(const struct regions *r, struct buf *out)
+{
+    buf_u8(out, r->renewing);
+    buf_u8(out, r->reissuing);
+    buf_u8(out, r->drained);
+    buf_u8(out, r->auth);
+    buf_u64(out, r->proof);
+    buf_varint(out, r->reports.n);
+    for (size_t i = 0; i < r->reports.n; i++) {
+        buf_u8(out, (uint8_t)r->reports.items[i].place);
+        buf_u8(out, (uint8_t)r->reports.items[i].group);
+        buf_varint(out, r->reports.items[i].tail.number);
+        buf_u64(out, r->reports.items[i].tail.chain);
+    }
+    table_homes_write(r, 0, out);
 }
 
 void regions_save(const struct regions *r, struct buf *out)
@@ -48,15 +70,18 @@ void regions_save(const struct regions *r, struct buf *out)
     buf_sized(out, name_of(&r->self));
     save_table(out, &r->now);
     save_table(out, &r->next);
+    save_table(out, &r->former);
     buf_u64(out, r->proposer);
     buf_varint(out, r->serial);
     buf_varint(out, r->seen);
     buf_u32(out, r->confirmed);
     for (size_t i = 0; i < r->next.table.n_regions; i++)
-        buf_u64(out, r->origins[i]);
+        buf_u64(out, r->confirmed >> i & 1 ? r->origins[i] : 0);
     buf_varint(out, r->lasts.n);
-    for (size_t i = 0; i < r->lasts.n; i++)
-        buf_varint(out, r->lasts.items[i]);
+    for (size_t i = 0; i < r->lasts.n; i++) {
+        buf_varint(out, r->lasts.items[i].number);
+        buf_u64(out, r->lasts.items[i].chain);
+    }
     buf_u64(out, r->refused);
     buf_varint(out, r->refused_serial);
     buf_sized(out, span_text(err_code(r->refused_why)));
@@ -66,7 +91,7 @@ void regions_save(const struct regions *r, struct buf *out)
     buf_varint(out, r->joining.n);
     for (size_t i = 0; i < r->joining.n; i++)
         buf_varint(out, r->joining.items[i]);
-    save_homes(out, r);
+    save_standing(r, out);
 }
 
 /* ---- loading ---- */
@@ -109,14 +134,14 @@ static enum err load_table(struct regions *r, struct span *s, struct table_copy 
 static bool load_numbers(struct regions *r, struct span *s)
 {
     size_t n;
-    uint64_t v;
+    struct tail v;
     for (size_t i = 0; i < r->next.table.n_regions; i++)
         if (!span_u64(s, &r->origins[i]))
             return false;
     if (!region_count(s, REGION_ENDED_MAX, &n) || n != r->next.table.n_ended)
         return false;
     for (size_t i = 0; i < n; i++) {
-        if (!span_varint(s, &v))
+        if (!span_varint(s, &v.number) || !span_u64(s, &v.chain))
             return false;
         VEC_PUSH(&r->lasts, r->alloc, v);
     }
@@ -132,48 +157,60 @@ static bool load_joining(struct regions *r, struct span *s)
     if (!region_count(s, REGION_GROUPS_MAX, &n))
         return false;
     for (size_t i = 0; i < n; i++) {
-        if (!span_varint(s, &id) || !id || id > UINT32_MAX)
+        if (!span_varint(s, &id) || !id || id > REGION_GROUPS_MAX)
             return false;
         VEC_PUSH(&r->joining, r->alloc, (uint32_t)id);
     }
     return true;
 }
 
-static bool load_home(struct regions *r, struct span *s)
+void table_homes_merge(struct regions *r, struct take *in)
 {
-    struct home h = { .turn = 0 };
-    struct span prefix;
-    uint8_t handed;
-    if (!span_sized(s, REGION_PREFIX_MAX, &prefix) || !prefix.len || !span_varint(s, &h.turn) ||
-        !span_u64(s, &h.mark.hlc) || !span_u64(s, &h.mark.origin) ||
-        !span_varint(s, &h.mark.number) || !load_name(s, &h.region) || !span_u8(s, &handed) ||
-        handed > 1 || !load_name(s, &h.from) || table_home(r, prefix))
-        return false;
-    struct home *to = table_home_add(r, prefix);
-    h.handed = handed;
-    h.prefix = to->prefix;
-    h.prefix_len = to->prefix_len;
-    *to = h;
-    return true;
+    while (take_byte(in, 1)) {
+        struct span prefix = take_bytes(in, REGION_PREFIX_MAX);
+        struct home h = { .turn = take_number(in) };
+        h.mark.hlc = take_id(in);
+        h.mark.origin = take_id(in);
+        h.mark.number = take_number(in);
+        table_name(&h.region, take_bytes(in, REGION_NAME_MAX));
+        h.handed = take_byte(in, 1);
+        table_name(&h.from, take_bytes(in, REGION_NAME_MAX));
+        in->bad = in->bad || !prefix.len;
+        if (r && !in->bad)
+            table_home_enter(r, prefix, &h);
+    }
+    while (take_byte(in, 1)) {
+        struct span prefix = take_bytes(in, REGION_PREFIX_MAX);
+        struct turn t = { .turn = take_number(in) };
+        t.origin = take_id(in);
+        t.number = take_number(in);
+        in->bad = in->bad || !prefix.len;
+        if (r && !in->bad)
+            table_turn_add(r, prefix, t);
+    }
 }
 
-static bool load_homes(struct regions *r, struct span *s)
+static bool load_standing(struct regions *r, struct span *s)
 {
-    size_t n;
-    uint64_t home;
-    bool good = region_count(s, HOMES_MAX, &n);
-    for (size_t i = 0; good && i < n; i++)
-        good = load_home(r, s);
-    good = good && region_count(s, TURNS_MAX, &n);
-    for (size_t i = 0; good && i < n; i++) {
-        struct turn t;
-        good = span_varint(s, &home) && home < r->homes.n && span_varint(s, &t.turn) &&
-               span_u64(s, &t.origin) && span_varint(s, &t.number);
-        t.home = (size_t)home;
-        if (good)
-            VEC_PUSH(&r->turns, r->alloc, t);
+    struct take in = { .rest = *s };
+    uint64_t version = r->version;
+    r->renewing = take_byte(&in, REGION_ENDS - 1);
+    r->reissuing = take_byte(&in, 1);
+    r->drained = take_byte(&in, 1);
+    r->auth = take_byte(&in, 1);
+    r->proof = take_id(&in);
+    for (size_t n = take_count(&in, (size_t)REGIONS_MAX * REGION_GROUPS_MAX, 11); n > 0; n--) {
+        struct report report = { .place = take_byte(&in, REGIONS_MAX - 1) };
+        report.group = take_byte(&in, REGION_GROUPS_MAX);
+        report.tail.number = take_number(&in);
+        report.tail.chain = take_id(&in);
+        in.bad = in.bad || report.place >= r->next.table.n_regions;
+        VEC_PUSH(&r->reports, r->alloc, report);
     }
-    return good;
+    table_homes_merge(r, &in);
+    r->version = version;
+    *s = in.rest;
+    return !in.bad;
 }
 
 enum err regions_load(struct regions *r, struct span *s)
@@ -188,11 +225,13 @@ enum err regions_load(struct regions *r, struct span *s)
     enum err err = load_table(r, s, &r->now);
     if (err == ERR_OK)
         err = load_table(r, s, &r->next);
+    if (err == ERR_OK)
+        err = load_table(r, s, &r->former);
     if (err)
         return err;
     return span_u64(s, &r->proposer) && span_varint(s, &r->serial) && span_varint(s, &r->seen) &&
                    span_u32(s, &r->confirmed) && load_numbers(r, s) && load_joining(r, s) &&
-                   load_homes(r, s)
+                   load_standing(r, s)
                ? ERR_OK
                : ERR_CORRUPT;
 }

@@ -1,6 +1,7 @@
 /* What a region's state has of the table: memory, looking, checkpoint. */
 #include "core/region/table_int.h"
 #include "base/check.h"
+#include "base/prng.h"
 
 /* ---- copies ---- */
 
@@ -47,6 +48,8 @@ void regions_close(struct regions *r)
         return;
     table_drop(&r->now);
     table_drop(&r->next);
+    table_drop(&r->former);
+    VEC_CLOSE(&r->reports, r->alloc);
     for (size_t i = 0; i < r->homes.n; i++)
         mem_free(r->alloc, r->homes.items[i].prefix, r->homes.items[i].prefix_len);
     VEC_CLOSE(&r->homes, r->alloc);
@@ -83,6 +86,38 @@ uint64_t regions_version(const struct regions *r)
     return r ? r->version : 0;
 }
 
+enum region_end regions_out(const struct regions *r)
+{
+    const struct region_table *t = regions_table(r);
+    if (!t || region_find(t, name_of(&r->self)) >= 0)
+        return REGION_END_NONE;
+    for (size_t i = t->n_ended; i-- > 0;)
+        if (span_equal(t->ended[i].name, name_of(&r->self)))
+            return t->ended[i].why;
+    return REGION_END_REMOVED;
+}
+
+enum region_end regions_renewing(const struct regions *r)
+{
+    return r ? r->renewing : REGION_END_NONE;
+}
+
+bool regions_drained(const struct regions *r)
+{
+    return r && r->drained;
+}
+
+uint32_t regions_awaited(const struct regions *r)
+{
+    uint32_t needed = 0;
+    if (!regions_proposed(r) || r->proposer != r->origin)
+        return 0;
+    for (size_t i = 0; i < r->next.table.n_regions; i++)
+        if (!span_equal(r->next.table.regions[i].name, name_of(&r->self)))
+            needed |= UINT32_C(1) << i;
+    return needed & ~r->confirmed;
+}
+
 static size_t add_group(const struct region_table *t, uint32_t group, uint64_t *out, size_t n)
 {
     const struct region_group *g = region_group_find(t, group);
@@ -102,23 +137,14 @@ size_t regions_counted(const struct regions *r, uint32_t group, uint64_t *out)
     return r ? add_group(&r->next.table, group, out, n) : 0;
 }
 
-static const struct region_ended *ended_find(const struct region_table *t, uint32_t group,
-                                             uint64_t origin)
-{
-    for (size_t i = 0; i < t->n_ended; i++)
-        if (t->ended[i].origin == origin && t->ended[i].group == group)
-            return &t->ended[i];
-    return NULL;
-}
-
 bool regions_takes(const struct regions *r, uint32_t group, uint64_t origin, uint64_t number)
 {
     if (!r)
         return false;
-    const struct region_ended *ended = ended_find(&r->next.table, group, origin);
+    const struct region_ended *ended = region_ended_find(&r->next.table, group, origin);
     if (ended && ended->last == REGION_LAST_OPEN)
         return false;
-    ended = ended_find(&r->now.table, group, origin);
+    ended = region_ended_find(&r->now.table, group, origin);
     if (ended)
         return number <= ended->last;
     const struct region_group *g = region_group_find(&r->now.table, group);
@@ -152,28 +178,70 @@ void regions_joined(struct regions *r, uint32_t group)
         }
 }
 
-static bool shares(const struct region_table *t, struct span name, uint32_t group)
+void table_must_join(struct regions *r, uint32_t group)
 {
-    int at = region_find(t, name);
-    const struct region_group *g = region_group_find(t, group);
-    return at >= 0 && g && g->regions >> at & 1;
+    if (!regions_joining(r, group))
+        VEC_PUSH(&r->joining, r->alloc, group);
+    r->version++;
+}
+
+/* ---- origins ---- */
+
+/* A new origin is a little above the old one. So an entry that is written again wins the same ties
+ * as before, and a region can tell its own later origins from those of a namesake. */
+enum { ORIGIN_STEP_BITS = 32, LINEAGE_BITS = 44 };
+
+uint64_t table_next_origin(const struct regions *r, int64_t now_ms)
+{
+    struct prng mix = { r->origin ^ (uint64_t)now_ms << 20 ^ r->version };
+    return r->origin + 1 + (prng_next(&mix) >> (64 - ORIGIN_STEP_BITS));
+}
+
+bool table_same_lineage(uint64_t a, uint64_t b)
+{
+    return (a > b ? a - b : b - a) >> LINEAGE_BITS == 0;
+}
+
+/* The version jumps to the time, because others may remember higher ones than this disk does. */
+void table_freeze(struct regions *r, enum region_end why, int64_t now_ms)
+{
+    r->renewing = (uint8_t)why;
+    r->reissuing = false;
+    r->version = r->version < (uint64_t)now_ms ? (uint64_t)now_ms : r->version + 1;
+}
+
+static void follow_origin(struct regions *r, const struct region_table *t, int64_t now_ms)
+{
+    int at = region_find(t, name_of(&r->self));
+    bool was_in = region_find(&r->now.table, name_of(&r->self)) >= 0;
+    if (at < 0 && was_in)
+        table_take(&r->former, r->alloc, &r->now.table);
+    if (at < 0 && (was_in || region_ended_find(t, 0, r->origin))) {
+        r->origin = table_next_origin(r, now_ms);
+        r->drained = false;
+        table_freeze(r, REGION_END_NONE, now_ms);
+    } else if (at >= 0 && t->regions[at].origin != r->origin) {
+        /* This disk is from before the region took that origin. */
+        r->origin = t->regions[at].origin;
+        table_freeze(r, REGION_END_FORKED, now_ms);
+    }
 }
 
 /* A region catches up with each group that it comes to, unless that has just begun. */
-void table_in_force(struct regions *r, const struct region_table *t)
+void table_in_force(struct regions *r, const struct region_table *t, int64_t now_ms)
 {
     const struct region_table *was = &r->now.table;
     struct span self = name_of(&r->self);
     for (size_t i = 0; i < t->n_groups; i++) {
         uint32_t id = t->groups[i].id;
         bool begins = t->epoch == 1 || (was->epoch && !region_group_find(was, id));
-        if (!begins && shares(t, self, id) && !shares(was, self, id) && !regions_joining(r, id))
-            VEC_PUSH(&r->joining, r->alloc, id);
+        if (!begins && region_in_group(t, self, id) && !region_in_group(was, self, id))
+            table_must_join(r, id);
     }
+    follow_origin(r, t, now_ms);
     table_take(&r->now, r->alloc, t);
-    if (r->next.table.epoch <= r->now.table.epoch)
-        table_drop(&r->next);
-    r->lasts.n = 0;
+    table_drop(&r->next);
+    r->lasts.n = r->reports.n = 0;
     r->confirmed = 0;
     r->version++;
 }

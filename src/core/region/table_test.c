@@ -31,7 +31,7 @@ static uint64_t last(void *context, uint32_t group, uint64_t origin)
 
 static struct regions_around around(struct cluster *c)
 {
-    return (struct regions_around){ c, has_keys, last, c->id };
+    return (struct regions_around){ c, has_keys, last, c->id, last, 0, false };
 }
 
 static void begin(void)

@@ -1,0 +1,23 @@
+/* Walks over a pinned revision, which may be compacted meanwhile. */
+#include "core/kv/kv_int.h"
+
+void kv_pin(struct kv *kv)
+{
+    kv->pins++;
+}
+
+void kv_unpin(struct kv *kv)
+{
+    CHECK(kv->pins > 0);
+    kv->pins--;
+}
+
+void kv_scan(const struct kv *kv, struct span from, int64_t revision, kv_scan_visit *visit,
+             void *context)
+{
+    const struct kv_key *key;
+    for (struct kv_walk w = kv_keys_from(&kv->keys, from, !revision);
+         (key = kv_walk_key(&w)) != NULL; kv_walk_next(&w))
+        if (!visit(context, key_span(key), revision ? kv_visible(key, revision) : kv_now(kv, key)))
+            return;
+}

@@ -1,0 +1,72 @@
+#include "core/machine/shared.h"
+
+void shared_open(struct machine *m)
+{
+    if (!m->region)
+        m->region = region_open(m->alloc, m->kv, m->auth, &m->regions);
+}
+
+static bool changes_user(const struct request *r)
+{
+    return r->type >= REQUEST_USER_ADD && r->type <= REQUEST_USER_REVOKE;
+}
+
+static bool changes_role(const struct request *r)
+{
+    return r->type >= REQUEST_ROLE_ADD && r->type <= REQUEST_ROLE_REVOKE;
+}
+
+enum err machine_region_verdict(const struct machine *m, const struct request *r,
+                                struct region_verdict *out)
+{
+    struct kv_op op;
+    *out = (struct region_verdict){ 0 };
+    if (!m->region)
+        return ERR_OK;
+    if (r->type == REQUEST_PUT)
+        op = (struct kv_op){ .type = KV_OP_PUT, .put = r->put };
+    else if (r->type == REQUEST_DELETE)
+        op = (struct kv_op){ .type = KV_OP_DELETE, .del = r->del };
+    else if (r->type == REQUEST_RANGE)
+        op = (struct kv_op){ .type = KV_OP_RANGE, .range = r->range };
+    else if (r->type == REQUEST_TXN)
+        op = (struct kv_op){ .type = KV_OP_TXN, .txn = &r->txn };
+    else if (changes_user(r) || changes_role(r))
+        op = (struct kv_op){ .type = KV_OP_PUT, .put.key = REGION_OWN_RULE };
+    else
+        return ERR_OK;
+    region_verdict(m->region, &op, out);
+    return out->err;
+}
+
+enum err shared_admit(struct machine *m, const struct request *r, enum err err, uint32_t *group)
+{
+    struct region_verdict v;
+    region_command_begin(m->region);
+    if (err)
+        return err;
+    if (r->id && region_request_revision(m->region, r->id))
+        return ERR_REGION_REPEATED;
+    err = machine_region_verdict(m, r, &v);
+    *group = v.group;
+    return err;
+}
+
+void shared_applied(struct machine *m, const struct command *c, const struct kv_change *changes,
+                    size_t n, struct arena *arena)
+{
+    const struct request *r = &c->request;
+    struct region_about about = { c->now_ms, r->author,
+                                  span_of(r->id, r->id ? REGION_REQUEST_BYTES : 0) };
+    struct auth_names users = { 0 };
+    if (r->type == REQUEST_ROLE_DELETE) /* its users have lost it */
+        auth_users(m->auth, arena, &users);
+    for (size_t i = 0; i < users.n; i++)
+        region_wrote_auth(m->region, REGION_USER, users.items[i], &about);
+    if (changes_user(r))
+        region_wrote_auth(m->region, REGION_USER, r->auth.user, &about);
+    else if (changes_role(r))
+        region_wrote_auth(m->region, REGION_ROLE, r->auth.role, &about);
+    else
+        region_wrote(m->region, changes, n, &about, arena);
+}

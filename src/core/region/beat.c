@@ -1,0 +1,302 @@
+/* Beats: where each region stands, and what follows from that for streams and tombstones. */
+#include "core/region/sync_int.h"
+
+enum { BEAT_FORMAT = 1 };
+
+bool sync_is_source(const struct region_state *s, uint32_t group)
+{
+    const struct region_table *t = state_table(s);
+    const struct group *g = &s->groups[group];
+    if (g->voids || s->table->renewing)
+        return false;
+    if (regions_joining(s->table, group))
+        return g->applied.n > 0;
+    for (size_t i = 0; i < t->n_rules; i++) /* older versions travel only behind a stamped one */
+        if (t->rules[i].group == group && table_founding(s->table, &t->rules[i]))
+            return false;
+    return true;
+}
+
+void region_beat(const struct region_state *s, struct span to, struct buf *out)
+{
+    struct buf heads;
+    buf_u8(out, BEAT_FORMAT);
+    buf_u64(out, s ? s->table->origin : 0);
+    buf_u64(out, s ? s->table->proof : 0);
+    buf_u8(out, s && auth_enabled(s->auth));
+    buf_u8(out, s && s->table->drained);
+    buf_open(&heads, out->alloc);
+    for (size_t i = 0; s && i < state_table(s)->n_groups; i++) {
+        uint32_t group = state_table(s)->groups[i].id;
+        if (!state_member(s, group) || !region_in_group(state_table(s), to, group))
+            continue;
+        buf_u8(out, (uint8_t)group);
+        buf_u8(out, sync_is_source(s, group));
+        buf_u8(out, region_comparing(s, group));
+        buf_reset(&heads);
+        heads_write(s, group, false, &heads);
+        buf_sized(out, buf_all(&heads));
+    }
+    buf_close(&heads);
+}
+
+/* ---- peers ---- */
+
+struct peer *sync_peer_find(const struct region_sync *y, struct span name)
+{
+    for (size_t i = 0; i < y->peers.n; i++)
+        if (span_equal(name_of(&y->peers.items[i]->name), name))
+            return y->peers.items[i];
+    return NULL;
+}
+
+/* Peers stay when they leave the table: what they had written is still asked for. */
+void sync_peers_follow_table(struct region_sync *y)
+{
+    const struct region_state *s = *y->state;
+    for (size_t i = 0; s && i < state_table(s)->n_regions; i++) {
+        struct span name = state_table(s)->regions[i].name;
+        if (sync_peer_find(y, name) || span_equal(name, regions_self(s->table)))
+            continue;
+        struct peer *p = mem_zero(y->alloc, sizeof(*p));
+        table_name(&p->name, name);
+        arena_open_small(&p->arena, y->alloc);
+        p->heard_ms = y->now_ms;
+        for (size_t group = 0; group <= REGION_GROUPS_MAX; group++)
+            buf_open(&p->groups[group].waiting, y->alloc);
+        VEC_PUSH(&y->peers, y->alloc, p);
+    }
+}
+
+void sync_peers_close(struct region_sync *y)
+{
+    for (size_t i = 0; i < y->peers.n; i++) {
+        struct peer *p = y->peers.items[i];
+        for (struct peer_group *g = p->groups; g <= p->groups + REGION_GROUPS_MAX; g++) {
+            buf_close(&g->waiting);
+            region_vector_close(&g->counted, y->alloc);
+            region_vector_close(&g->wrote, y->alloc);
+        }
+        arena_close(&p->arena);
+        mem_free(y->alloc, p, sizeof(*p));
+    }
+    VEC_CLOSE(&y->peers, y->alloc);
+}
+
+static bool shares(const struct region_sync *y, const struct peer *p, uint32_t group)
+{
+    const struct region_state *s = *y->state;
+    return p && group <= REGION_GROUPS_MAX && p->groups[group].told && state_member(s, group) &&
+           region_in_group(state_table(s), name_of(&p->name), group);
+}
+
+bool sync_peer_current(const struct region_sync *y, const struct peer *p, uint32_t group)
+{
+    return shares(y, p, group) && y->now_ms - p->heard_ms <= SYNC_SILENT_MS &&
+           p->groups[group].heads.epoch == state_table(*y->state)->epoch;
+}
+
+/* ---- chains ---- */
+
+bool sync_chain(const struct region_sync *y, uint32_t group, uint64_t origin, uint64_t number,
+                uint64_t *out)
+{
+    const struct row *row = state_row(*y->state, group, origin);
+    uint64_t applied = region_vector_at(region_applied(*y->state, group), origin);
+    *out = 0;
+    if (!row || !number)
+        return false;
+    if (number == applied)
+        *out = row->chain;
+    else if (number > applied)
+        *out = number == row->ahead.number ? row->ahead.chain : 0;
+    else if (!y->io.chain(y->io.context, group, origin, number, out))
+        *out = 0;
+    return *out != 0;
+}
+
+bool sync_differs(const struct region_sync *y, uint32_t group, uint64_t origin, struct tail tail)
+{
+    uint64_t chain;
+    return tail.chain && sync_chain(y, group, origin, tail.number, &chain) && chain != tail.chain;
+}
+
+uint64_t sync_fork(const struct region_sync *y, uint32_t group, const struct heads *heads)
+{
+    uint64_t origin = 0, own = (*y->state)->table->origin;
+    for (const struct head *h = heads->items; h < heads->items + heads->n && origin != own; h++)
+        if (sync_differs(y, group, h->origin, h->applied) ||
+            (h->ahead.number > h->applied.number && sync_differs(y, group, h->origin, h->ahead)))
+            origin = h->origin;
+    return origin;
+}
+
+/* ---- hearing ---- */
+
+static void hear_group(struct region_sync *y, struct peer *p, struct take *in)
+{
+    uint32_t group = take_byte(in, REGION_GROUPS_MAX);
+    struct peer_group *g = &p->groups[group];
+    g->source = take_byte(in, 1);
+    g->comparing = take_byte(in, 1);
+    struct span bytes = take_bytes(in, INT32_MAX);
+    in->bad = in->bad || !group || g->told || !heads_read(bytes, &p->arena, &g->heads);
+    g->told = !in->bad;
+    if (!shares(y, p, group))
+        return;
+    uint64_t fork = sync_fork(y, group, &g->heads);
+    uint64_t wrote = region_vector_at(&g->heads.applied, p->origin);
+    g->forked = fork != 0;
+    g->forked_own = fork && fork == (*y->state)->table->origin;
+    if (region_find_origin(state_table(*y->state), p->origin) >= 0 &&
+        wrote > region_vector_at(&g->wrote, p->origin))
+        region_vector_set(&g->wrote, y->alloc, p->origin, wrote);
+    /* The region may have been set back: what it told before no longer holds. */
+    if (g->comparing || g->forked || !region_vector_covers(&g->heads.applied, &g->counted)) {
+        g->counted_epoch = g->counted.n = 0;
+        buf_reset(&g->waiting);
+    } else if (!g->waiting.len || state_covers(*y->state, group, &g->heads.applied)) {
+        buf_reset(&g->waiting);
+        buf_span(&g->waiting, bytes);
+    }
+}
+
+enum err region_sync_heard(struct region_sync *y, struct span from, struct span beat,
+                           int64_t now_ms)
+{
+    y->now_ms = now_ms;
+    sync_peers_follow_table(y);
+    struct peer *p = sync_peer_find(y, from);
+    if (!p)
+        return ERR_OK;
+    arena_reset(&p->arena);
+    for (size_t group = 0; group <= REGION_GROUPS_MAX; group++)
+        p->groups[group].told = p->groups[group].forked = p->groups[group].forked_own = false;
+    struct take in = { .rest = arena_copy(&p->arena, beat) };
+    if (take_byte(&in, BEAT_FORMAT) != BEAT_FORMAT)
+        return ERR_CORRUPT;
+    p->origin = take_id(&in);
+    p->proof = take_id(&in);
+    p->auth = take_byte(&in, 1);
+    p->drained = take_byte(&in, 1);
+    while (in.rest.len && !in.bad)
+        hear_group(y, p, &in);
+    p->heard_ms = now_ms;
+    return in.bad ? ERR_CORRUPT : ERR_OK;
+}
+
+/* ---- streams ---- */
+
+bool region_sync_serves(const struct region_sync *y, struct span region, uint32_t group)
+{
+    const struct peer *p = sync_peer_find(y, region);
+    return shares(y, p, group) && !p->groups[group].forked;
+}
+
+/* Whoever lacks what the other calls stable was set back, and may lack forgotten deletions. */
+bool region_sync_takes(const struct region_sync *y, struct span region, uint32_t group)
+{
+    const struct region_state *s = *y->state;
+    if (!region_sync_serves(y, region, group) || state_busy(s, group))
+        return false;
+    const struct heads *h = &sync_peer_find(y, region)->groups[group].heads;
+    uint64_t own = s->table->origin;
+    return state_covers(s, group, &h->stable) &&
+           region_vector_at(&h->applied, own) <= region_vector_at(&s->groups[group].applied, own);
+}
+
+void region_sync_gone(struct region_sync *y, struct span region, uint32_t group)
+{
+    struct peer *p = sync_peer_find(y, region);
+    if (shares(y, p, group))
+        p->groups[group].gone = true;
+}
+
+void region_sync_rtt(struct region_sync *y, struct span region, int64_t rtt_ms)
+{
+    struct peer *p = sync_peer_find(y, region);
+    if (p)
+        p->rtt_ms = rtt_ms;
+}
+
+struct region_peer_status region_sync_peer(const struct region_sync *y, struct span region)
+{
+    const struct region_state *s = *y->state;
+    const struct peer *p = sync_peer_find(y, region);
+    if (!p || !s)
+        return (struct region_peer_status){ 0 };
+    struct region_peer_status out = { .clock_ahead = p->clock_ahead,
+                                      .auth = p->auth,
+                                      .drained = p->drained,
+                                      .other_seal = p->proof && s->table->proof &&
+                                                    p->proof != s->table->proof };
+    for (size_t group = 1; group <= REGION_GROUPS_MAX; group++)
+        out.forked = out.forked || p->groups[group].forked;
+    for (size_t i = 0; i < state_table(s)->n_ended; i++) {
+        const struct region_ended *e = &state_table(s)->ended[i];
+        uint64_t wrote = region_vector_at(&p->groups[e->group].wrote, e->origin);
+        if (!e->rewinds && wrote > e->last) /* else they were written again */
+            out.lost += wrote - e->last;
+    }
+    return out;
+}
+
+/* ---- what every region has ---- */
+
+/* A beat may overtake records. It counts only once they are applied here: one of them could be an
+ * older write of a key whose tombstone the beat would let go. */
+static void count_waiting(struct region_sync *y, struct peer_group *g, uint32_t group)
+{
+    const struct region_state *s = *y->state;
+    struct arena arena;
+    struct heads h;
+    arena_open_small(&arena, y->alloc);
+    bool good = heads_read(buf_all(&g->waiting), &arena, &h) && h.epoch == state_table(s)->epoch;
+    bool arrived = good && state_covers(s, group, &h.applied);
+    if (arrived && !sync_fork(y, group, &h)) {
+        vector_copy(&g->counted, y->alloc, &h.applied);
+        g->counted_epoch = h.epoch;
+    }
+    if (!good || arrived || !region_vector_covers(&g->heads.applied, &h.applied))
+        buf_reset(&g->waiting);
+    arena_close(&arena);
+}
+
+/* Lowers v to what all others have; false: one of them has not told. */
+static bool lower_to_all(struct region_sync *y, uint32_t group, struct region_vector *v)
+{
+    const struct region_table *t = state_table(*y->state);
+    bool all = true;
+    for (size_t i = 0; i < y->peers.n; i++) {
+        struct peer_group *g = &y->peers.items[i]->groups[group];
+        if (!region_in_group(t, name_of(&y->peers.items[i]->name), group))
+            continue;
+        if (g->told && g->waiting.len)
+            count_waiting(y, g, group);
+        all = all && g->counted_epoch == t->epoch;
+        for (size_t j = v->n; j-- > 0;) {
+            uint64_t has = region_vector_at(&g->counted, v->items[j].origin);
+            if (has < v->items[j].number)
+                region_vector_set(v, y->alloc, v->items[j].origin, has);
+        }
+    }
+    return all;
+}
+
+void sync_stable_step(struct region_sync *y, uint32_t group)
+{
+    const struct region_state *s = *y->state;
+    const struct group *g = &s->groups[group];
+    struct region_vector v = { 0 };
+    if (!state_member(s, group) || region_comparing(s, group) || compare_repairs(y) == group)
+        return;
+    vector_copy(&v, y->alloc, &g->applied);
+    if (lower_to_all(y, group, &v) && (g->unswept || !region_vector_covers(&g->stable, &v))) {
+        region_vector_encode(&v, sync_bytes(y));
+        sync_propose(y, (struct region_command){ .kind = REGION_DO_STABLE,
+                                                 .group = group,
+                                                 .number = s->table->version,
+                                                 .bytes = buf_all(&y->bytes) });
+    }
+    region_vector_close(&v, y->alloc);
+}

@@ -1,0 +1,259 @@
+/* The command of regions: its bytes, and what each kind does. */
+#include "core/region/state_int.h"
+
+void region_command_encode(const struct region_command *c, struct buf *out)
+{
+    const uint64_t numbers[] = { c->origin, c->number, c->chain, c->cluster, c->proof };
+    CHECK(c->kind && c->kind < REGION_DO_KINDS && c->group <= REGION_GROUPS_MAX);
+    buf_u8(out, c->kind);
+    buf_u8(out, c->flag);
+    buf_u8(out, (uint8_t)c->group);
+    for (size_t i = 0; i < sizeof(numbers) / sizeof(*numbers); i++)
+        buf_varint(out, numbers[i]);
+    buf_sized(out, c->bytes);
+}
+
+bool region_command_decode(struct span *bytes, struct region_command *out)
+{
+    struct take in = { .rest = *bytes };
+    out->kind = take_byte(&in, REGION_DO_KINDS - 1);
+    out->flag = take_byte(&in, 1);
+    out->group = take_byte(&in, REGION_GROUPS_MAX);
+    out->origin = take_number(&in);
+    out->number = take_number(&in);
+    out->chain = take_number(&in);
+    out->cluster = take_number(&in);
+    out->proof = take_number(&in);
+    out->bytes = take_bytes(&in, INT32_MAX);
+    *bytes = in.rest;
+    return !in.bad && out->kind;
+}
+
+/* One command at work. */
+struct execution {
+    struct region_state *s;
+    const struct region_command *c;
+    int64_t now_ms;
+    struct arena *arena;
+    uint8_t outcome;
+};
+
+/* ---- the table ---- */
+
+static uint64_t last_of(void *state, uint32_t group, uint64_t origin)
+{
+    return region_vector_at(region_applied(state, group), origin);
+}
+
+static uint64_t chain_of(void *state, uint32_t group, uint64_t origin)
+{
+    return region_chain_at(state, group, origin);
+}
+
+/* A restored cluster has a new id, and must not write one more record under its old origin. */
+static void note_cluster(struct execution *x)
+{
+    struct region_state *s = x->s;
+    s->table->auth = auth_enabled(s->auth);
+    if (x->c->proof)
+        s->table->proof = x->c->proof;
+    if (!x->c->cluster)
+        return;
+    if (s->cluster != x->c->cluster && s->cluster && state_member(s, AUTH_GROUP))
+        table_freeze(s->table, REGION_END_RESTORED, x->now_ms);
+    s->cluster = x->c->cluster;
+}
+
+static bool all_delivered(const struct region_state *s)
+{
+    uint64_t origin = s->table->origin;
+    for (const struct group *g = s->groups; g <= s->groups + REGION_GROUPS_MAX; g++)
+        if (region_vector_at(&g->stable, origin) < region_vector_at(&g->applied, origin))
+            return false;
+    return !s->table->renewing;
+}
+
+static enum err change(struct execution *x, const struct regions_around *around)
+{
+    struct region_change c;
+    if (region_change_decode(x->c->bytes, x->arena, &c) != ERR_OK)
+        return ERR_BAD_REQUEST;
+    if (c.kind == REGION_CHANGE_FOUND)
+        c.prefix = REGION_OWN_RULE;
+    if (c.prefix.len && verdict_has_leases(x->s, c.prefix))
+        return ERR_REGION_LEASE;
+    if (c.kind == REGION_CHANGE_REMOVE && span_equal(c.name, regions_self(x->s->table)) &&
+        !all_delivered(x->s))
+        return ERR_REGION_SELF;
+    return regions_change(x->s->table, &c, x->arena, around);
+}
+
+static enum err do_table(struct execution *x)
+{
+    struct region_state *s = x->s;
+    uint64_t epoch = state_table(s)->epoch, origin = s->table->origin;
+    note_cluster(x);
+    struct regions_around around = { s,        verdict_has_keys, last_of,   s->cluster,
+                                     chain_of, x->now_ms,        x->c->flag };
+    enum err err = x->c->kind == REGION_DO_CHANGE
+                       ? change(x, &around)
+                       : regions_hear(s->table, x->c->bytes, x->arena, &around);
+    if (epoch != state_table(s)->epoch || origin != s->table->origin)
+        origin_table_changed(s);
+    return err;
+}
+
+static enum err do_move(struct execution *x)
+{
+    struct region_state *s = x->s;
+    struct region_move m;
+    uint32_t group;
+    bool home;
+    if (region_move_decode(x->c->bytes, &m) != ERR_OK)
+        return ERR_BAD_REQUEST;
+    buf_reset(&s->scratch);
+    enum err err = regions_move(s->table, &m, &home, &group, &s->scratch);
+    if (err)
+        return err;
+    /* A comparison tells of a HAND before the old home's last writes are here. */
+    if (m.kind == REGION_MOVE_TAKE && region_comparing(s, group))
+        return ERR_REGION_JOINING;
+    struct region_op op = { .kind = home ? REGION_OP_HOME : REGION_OP_HAND,
+                            .body = arena_copy(x->arena, buf_all(&s->scratch)) };
+    struct region_about about = { .time_ms = x->now_ms };
+    receive_home_op(s, &op, write_record(s, group, write_hlc(s), &op, 1, &about));
+    return ERR_OK;
+}
+
+static enum err do_drain(struct execution *x)
+{
+    x->s->table->drained = x->c->flag;
+    x->s->table->version++;
+    return ERR_OK;
+}
+
+/* ---- streams ---- */
+
+static enum err do_clock(struct execution *x)
+{
+    note_cluster(x);
+    x->s->clock_ms = x->now_ms;
+    state_forget_requests(x->s, x->now_ms - REGION_REQUEST_MS);
+    return ERR_OK;
+}
+
+static enum err do_record(struct execution *x)
+{
+    return receive_record(x->s, x->c, x->arena, &x->outcome);
+}
+
+/* The vector was counted for one set of regions: any change of the table makes it worthless. */
+static enum err do_stable(struct execution *x)
+{
+    struct region_state *s = x->s;
+    struct group *g = &s->groups[x->c->group];
+    struct take in = { x->c->bytes, x->arena, false };
+    struct region_vector v;
+    vector_take(&in, &v);
+    if (!take_over(&in) || x->c->number != s->table->version || region_comparing(s, x->c->group) ||
+        !region_vector_covers(&g->applied, &v))
+        return ERR_REGION_PENDING;
+    state_raise_stable(s, x->c->group, &v);
+    extras_sweep(s, x->c->group);
+    state_forget_requests(s, x->now_ms - REGION_REQUEST_MS);
+    return ERR_OK;
+}
+
+static enum err do_reissue(struct execution *x)
+{
+    if (x->c->number >= REGION_SPACES || !x->c->bytes.len)
+        return ERR_BAD_REQUEST;
+    write_again(x->s, (uint8_t)x->c->number, x->c->bytes, x->now_ms);
+    return ERR_OK;
+}
+
+static enum err do_merge(struct execution *x)
+{
+    switch (x->c->kind) {
+    case REGION_DO_COMPARE:
+        return merge_begin(x->s, x->c, x->arena);
+    case REGION_DO_ENTRY:
+        return merge_entry(x->s, x->c);
+    case REGION_DO_JOINED:
+        return merge_end(x->s, x->c, x->arena);
+    default:
+        return merge_repair(x->s, x->c);
+    }
+}
+
+/* ---- origins ---- */
+
+static enum err do_restamp(struct execution *x)
+{
+    if (x->s->table->renewing)
+        return ERR_REGION_PENDING;
+    table_freeze(x->s->table, REGION_END_RESTAMPED, x->now_ms);
+    return ERR_OK;
+}
+
+static enum err do_forked(struct execution *x)
+{
+    origin_forked(x->s, x->c, x->now_ms);
+    return ERR_OK;
+}
+
+static enum err do_origin(struct execution *x)
+{
+    return origin_renew(x->s, x->c, x->now_ms, x->arena);
+}
+
+static enum err do_resume(struct execution *x)
+{
+    if (!x->s->table->reissuing || x->c->origin != x->s->table->origin)
+        return ERR_REGION_PENDING;
+    origin_resume(x->s);
+    return ERR_OK;
+}
+
+static enum err do_purge(struct execution *x)
+{
+    if (regions_out(x->s->table) != REGION_END_LEFT)
+        return ERR_REGION_PENDING;
+    origin_purge(x->s, x->now_ms, x->arena);
+    return ERR_OK;
+}
+
+struct region_done region_execute(struct region_state *s, const struct region_command *c,
+                                  int64_t now_ms, struct arena *arena)
+{
+    enum { ANYWHERE, IN_TABLE, IN_GROUP };
+    static const struct {
+        enum err (*run)(struct execution *x);
+        uint8_t needs;
+    } kinds[REGION_DO_KINDS] = {
+        [REGION_DO_CHANGE] = { do_table, ANYWHERE },
+        [REGION_DO_WORD] = { do_table, ANYWHERE },
+        [REGION_DO_CLOCK] = { do_clock, ANYWHERE },
+        [REGION_DO_RECORD] = { do_record, ANYWHERE },
+        [REGION_DO_MOVE] = { do_move, IN_TABLE },
+        [REGION_DO_DRAIN] = { do_drain, IN_TABLE },
+        [REGION_DO_RESTAMP] = { do_restamp, IN_TABLE },
+        [REGION_DO_STABLE] = { do_stable, IN_GROUP },
+        [REGION_DO_REISSUE] = { do_reissue, IN_TABLE },
+        [REGION_DO_COMPARE] = { do_merge, IN_GROUP },
+        [REGION_DO_ENTRY] = { do_merge, IN_GROUP },
+        [REGION_DO_JOINED] = { do_merge, IN_GROUP },
+        [REGION_DO_REPAIR] = { do_merge, IN_GROUP },
+        [REGION_DO_FORKED] = { do_forked, IN_GROUP },
+        [REGION_DO_ORIGIN] = { do_origin, IN_TABLE },
+        [REGION_DO_RESUME] = { do_resume, IN_TABLE },
+        [REGION_DO_PURGE] = { do_purge, ANYWHERE },
+    };
+    struct execution x = { s, c, now_ms, arena, REGION_APPLIED };
+    uint8_t needs = kinds[c->kind].needs;
+    if (needs != ANYWHERE && !state_member(s, needs == IN_GROUP ? c->group : AUTH_GROUP))
+        return (struct region_done){ .err = regions_table(s->table) ? ERR_REGION_ABSENT
+                                                                    : ERR_REGION_NONE };
+    enum err err = kinds[c->kind].run(&x);
+    return (struct region_done){ err, x.outcome, s->began };
+}

@@ -1,0 +1,370 @@
+/* The asking side of a comparison or a repair; source.c answers.
+ *
+ *   OPEN     the source pins one moment and tells its heads; then this region pins itself
+ *   DIGESTS  one for each bucket of our entries; the source tells which differ
+ *   HASHES   of our entries in those buckets
+ *   ENTRIES  what the source has besides, all its tombstones, and conflicts
+ *   LACKS    which of our hashes it does not have
+ *
+ * A repair begins with one bucket, never deletes for lack of an entry, and leaves the vector. */
+#include "base/crc.h"
+#include "base/siphash.h"
+#include "core/region/sync_int.h"
+
+enum phase {
+    OPENED,
+    BEGUN,
+    HASHING,
+    DIGESTED,
+    SENDING,
+    TAKING,
+    LACKING,
+    SWEEPING,
+    JOINING,
+    PHASES
+};
+enum progress { WAITS, GOES_ON, FAILED, DONE };
+
+struct comparison {
+    enum phase phase;
+    uint32_t group;
+    bool repair;
+    int64_t began_ms;
+    uint64_t jumps, entries;
+    struct arena arena;
+    struct region_vector theirs;
+    struct region_pin *pin;
+    VEC(uint64_t) hashes;
+    size_t sent; /* of hashes */
+    unsigned bits;
+    struct span differs; /* a byte for each bucket */
+    struct map received; /* hashes of the keys that the source has sent */
+    struct map lacked;
+};
+
+uint64_t compare_hash(uint64_t id, const struct entry *e)
+{
+    enum { KEY_BITS = BUCKET_BITS_MAX };
+    const uint64_t fields[] = { e->hlc, e->origin, e->number, (uint64_t)e->version,
+                                (uint64_t)e->type << 32 | crc32c(0, e->value.data, e->value.len) };
+    uint8_t bytes[sizeof(fields)];
+    for (size_t i = 0; i < sizeof(bytes); i++)
+        bytes[i] = (uint8_t)(fields[i / 8] >> i % 8 * 8);
+    uint64_t hash =
+        siphash((struct siphash_key){ id, e->space }, span_of(bytes, sizeof(bytes)), e->key);
+    return (uint64_t)crc32c(0, e->key.data, e->key.len) << (64 - KEY_BITS) | hash >> KEY_BITS;
+}
+
+static uint64_t key_hash(const struct region_sync *y, const struct entry *e)
+{
+    return siphash((struct siphash_key){ y->exchange.id, e->space }, e->key, SPAN_NONE);
+}
+
+static void propose(struct region_sync *y, uint8_t kind, uint64_t number, struct span bytes)
+{
+    sync_propose(y, (struct region_command){ .kind = kind,
+                                             .group = y->comparison->group,
+                                             .number = number,
+                                             .chain = y->exchange.id,
+                                             .bytes = bytes });
+}
+
+static bool window_open(const struct region_sync *y)
+{
+    return y->pending < REGION_SYNC_WINDOW - REGION_GROUPS_MAX - 1;
+}
+
+static enum progress ask(struct region_sync *y, enum message_kind kind, enum phase next)
+{
+    sync_question(y, kind);
+    sync_send(y);
+    y->comparison->phase = next;
+    return WAITS;
+}
+
+/* ---- life ---- */
+
+void compare_open(struct region_sync *y, struct peer *p, uint32_t group, bool repair)
+{
+    compare_close(y);
+    struct comparison *c = y->comparison = mem_zero(y->alloc, sizeof(*c));
+    c->group = group;
+    c->repair = repair;
+    c->began_ms = y->now_ms;
+    arena_open(&c->arena, y->alloc);
+    map_open(&c->received, y->alloc);
+    map_open(&c->lacked, y->alloc);
+    sync_exchange(y, p);
+    heads_write(*y->state, group, !p, sync_bytes(y));
+    if (!p) { /* nobody else is in the group: only void entries have to go */
+        propose(y, REGION_DO_COMPARE, 0, buf_all(&y->bytes));
+        c->phase = BEGUN;
+        return;
+    }
+    struct buf *q = sync_question(y, MESSAGE_OPEN);
+    buf_u8(q, (uint8_t)group);
+    buf_u8(q, repair);
+    buf_u8(q, p->trusted);
+    buf_span(q, buf_all(&y->bytes));
+    sync_send(y);
+}
+
+void compare_close(struct region_sync *y)
+{
+    struct comparison *c = y->comparison;
+    if (!c)
+        return;
+    if (y->exchange.peer)
+        ask(y, MESSAGE_CLOSE, c->phase);
+    sync_exchange(y, NULL);
+    region_pin_close(c->pin);
+    VEC_CLOSE(&c->hashes, y->alloc);
+    map_close(&c->received);
+    map_close(&c->lacked);
+    arena_close(&c->arena);
+    mem_free(y->alloc, c, sizeof(*c));
+    y->comparison = NULL;
+}
+
+uint32_t compare_repairs(const struct region_sync *y)
+{
+    return y->comparison && y->comparison->repair ? y->comparison->group : 0;
+}
+
+/* ---- phases ---- */
+
+static enum progress opened(struct region_sync *y, struct comparison *c)
+{
+    const struct region_state *s = *y->state;
+    struct peer *p = y->exchange.peer;
+    struct heads h;
+    if (!heads_read(y->exchange.in.rest, &c->arena, &h) || h.epoch != state_table(s)->epoch ||
+        sync_fork(y, c->group, &h))
+        return FAILED;
+    c->theirs = h.applied;
+    c->phase = BEGUN;
+    if (c->repair) /* else it could bring back a key whose deletion is forgotten here */
+        return region_vector_covers(&h.applied, &s->groups[c->group].stable) ? GOES_ON : FAILED;
+    p->clock_ahead = region_hold_ms(s, h.last_hlc, y->wall_ms) > 0;
+    if (p->clock_ahead)
+        return FAILED;
+    propose(y, REGION_DO_COMPARE, 0, y->exchange.in.rest);
+    return WAITS;
+}
+
+static enum progress begun(struct region_sync *y, struct comparison *c)
+{
+    c->pin = pin_open(*y->state, c->group);
+    c->jumps = (*y->state)->jumps;
+    c->phase = y->exchange.peer ? HASHING : SWEEPING;
+    return GOES_ON;
+}
+
+static bool visit_hash(void *context, const struct entry *e)
+{
+    struct region_sync *y = context;
+    if (compare_hashed(e))
+        VEC_PUSH(&y->comparison->hashes, y->alloc, compare_hash(y->exchange.id, e));
+    return true;
+}
+
+static enum progress send_digests(struct region_sync *y, struct comparison *c, bool one)
+{
+    while (!one && c->bits < BUCKET_BITS_MAX && (!c->bits || c->hashes.n >> c->bits > BUCKET_KEYS))
+        c->bits++;
+    size_t n = (size_t)1 << c->bits;
+    uint64_t *digests = ARENA_ARRAY(&c->arena, uint64_t, n);
+    for (size_t i = 0; i < c->hashes.n; i++)
+        digests[compare_bucket(c->hashes.items[i], c->bits)] ^= c->hashes.items[i];
+    struct buf *q = sync_question(y, MESSAGE_DIGESTS);
+    buf_u8(q, (uint8_t)c->bits);
+    for (size_t i = 0; i < n; i++)
+        buf_u64(q, digests[i]);
+    sync_send(y);
+    c->phase = DIGESTED;
+    return WAITS;
+}
+
+static enum progress hashing(struct region_sync *y, struct comparison *c)
+{
+    return pin_step(c->pin, visit_hash, y) ? GOES_ON : send_digests(y, c, c->repair);
+}
+
+static enum progress digested(struct region_sync *y, struct comparison *c)
+{
+    c->differs = arena_copy(&c->arena, y->exchange.in.rest);
+    if (c->differs.len != (size_t)1 << c->bits)
+        return FAILED;
+    if (!c->bits)
+        return c->differs.data[0] ? send_digests(y, c, false) : DONE;
+    c->phase = SENDING;
+    return GOES_ON;
+}
+
+static enum progress sending(struct region_sync *y, struct comparison *c)
+{
+    /* Records that are on their way are no fault. */
+    if (c->repair && !state_covers(*y->state, c->group, &c->theirs))
+        return y->now_ms - y->exchange.asked_ms > SYNC_SILENT_MS ? FAILED : WAITS;
+    if (c->sent == c->hashes.n)
+        return ask(y, MESSAGE_ENTRIES, TAKING);
+    struct buf *q = sync_question(y, MESSAGE_HASHES);
+    for (size_t end = q->len + y->set.answer_bytes; c->sent < c->hashes.n && q->len < end;
+         c->sent++)
+        if (c->differs.data[compare_bucket(c->hashes.items[c->sent], c->bits)])
+            buf_u64(q, c->hashes.items[c->sent]);
+    sync_send(y);
+    return WAITS;
+}
+
+/* Most tombstones are here already, or were. */
+static bool worth_a_command(const struct region_state *s, const struct comparison *c,
+                            const struct entry *e)
+{
+    if (c->repair)
+        return merge_mends(s, e);
+    if (e->there != THERE_DELETED || e->past || s->groups[c->group].voids)
+        return true;
+    struct entry here = entry_find(s, e->space, e->key);
+    return here.there ? here.fate || entry_compare(s, e, &here) != 0
+                      : !entry_covered(e, &s->groups[c->group].applied);
+}
+
+/* The last byte of an answer tells whether more follow. */
+static enum progress taking(struct region_sync *y, struct comparison *c)
+{
+    struct take *in = &y->exchange.in;
+    while (in->rest.len > 1) {
+        struct span bytes = in->rest;
+        struct entry e;
+        if (!window_open(y))
+            return WAITS;
+        entry_take(in, &e);
+        if (in->bad || !e.there)
+            return FAILED;
+        bytes.len -= in->rest.len;
+        if (c->hashes.n && !c->repair)
+            map_set(&c->received, key_hash(y, &e), c);
+        if (!worth_a_command(*y->state, c, &e))
+            continue;
+        c->entries++;
+        propose(y, c->repair ? REGION_DO_REPAIR : REGION_DO_ENTRY, c->repair ? c->pin->epoch : 0,
+                bytes);
+    }
+    if (take_byte(in, 1))
+        return ask(y, MESSAGE_ENTRIES, TAKING);
+    if (in->bad)
+        return FAILED;
+    c->phase = JOINING;
+    return c->repair ? GOES_ON : ask(y, MESSAGE_LACKS, LACKING);
+}
+
+static enum progress lacking(struct region_sync *y, struct comparison *c)
+{
+    struct take *in = &y->exchange.in;
+    while (in->rest.len > sizeof(uint64_t))
+        map_set(&c->lacked, take_id(in), c);
+    bool more = take_byte(in, 1);
+    if (!take_over(in) || c->lacked.n > c->hashes.n)
+        return FAILED;
+    if (more)
+        return ask(y, MESSAGE_LACKS, LACKING);
+    pin_restart(c->pin);
+    c->phase = SWEEPING;
+    return GOES_ON;
+}
+
+static bool visit_sweep(void *context, const struct entry *e)
+{
+    struct region_sync *y = context;
+    const struct region_state *s = *y->state;
+    struct comparison *c = y->comparison;
+    bool goes = compare_hashed(e) && c->lacked.n &&
+                map_get(&c->lacked, compare_hash(y->exchange.id, e)) &&
+                !map_get(&c->received, key_hash(y, e));
+    if (e->fate && merge_stray(s, c->group, e))
+        goes = entry_find(s, e->space, e->key).fate != FATE_VALID;
+    if (goes) {
+        entry_encode(&(struct entry){ .key = e->key, .space = e->space, .time_ms = y->wall_ms },
+                     sync_bytes(y));
+        c->entries++;
+        propose(y, REGION_DO_ENTRY, 0, buf_all(&y->bytes));
+    }
+    return window_open(y);
+}
+
+static enum progress sweeping(struct region_sync *y, struct comparison *c)
+{
+    if (pin_step(c->pin, visit_sweep, y))
+        return GOES_ON;
+    propose(y, REGION_DO_JOINED, c->entries, SPAN_NONE);
+    c->phase = JOINING;
+    return WAITS;
+}
+
+static enum progress joining(struct region_sync *y, struct comparison *c)
+{
+    return c->repair || (*y->state)->jumps != c->jumps ? DONE : FAILED;
+}
+
+/* ---- the step ---- */
+
+/* The source has the whole of an ended origin, and this region has another branch of it. */
+static void give_up_branch(struct region_sync *y, uint32_t group)
+{
+    const struct region_state *s = *y->state;
+    uint64_t origin = take_id(&y->exchange.in), theirs = take_id(&y->exchange.in);
+    const struct region_ended *e = region_ended_find(state_table(s), group, origin);
+    if (e && theirs == e->chain)
+        sync_propose(y, (struct region_command){ .kind = REGION_DO_FORKED,
+                                                 .group = group,
+                                                 .origin = origin,
+                                                 .chain = region_chain_at(s, group, origin) });
+}
+
+static bool still_valid(const struct region_sync *y, const struct comparison *c)
+{
+    const struct exchange *x = &y->exchange;
+    bool logged = !c->repair && c->phase != OPENED && c->phase != JOINING;
+    return (x->waits || x->answered == x->asked) && (!c->pin || pin_valid(c->pin)) &&
+           (!logged || (*y->state)->groups[c->group].comparison == x->id) &&
+           y->now_ms - c->began_ms < REGION_PIN_MS;
+}
+
+static void finish(struct region_sync *y, const struct comparison *c)
+{
+    y->status.entries += c->entries;
+    if (c->repair) {
+        y->status.repairs++;
+        y->exchange.peer->groups[c->group].repair = false;
+        return;
+    }
+    y->status.comparisons++;
+    y->needy_ms[c->group] = 0;
+    for (size_t i = 0; i < y->peers.n; i++) {
+        struct peer *p = y->peers.items[i];
+        p->groups[c->group].gone = p->clock_ahead = false;
+        p->trusted = p->trusted && (*y->state)->table->joining.n;
+    }
+}
+
+bool compare_step(struct region_sync *y)
+{
+    static enum progress (*const phases[PHASES])(struct region_sync *, struct comparison *) = {
+        opened, begun, hashing, digested, sending, taking, lacking, sweeping, joining,
+    };
+    struct comparison *c = y->comparison;
+    struct exchange *x = &y->exchange;
+    if (x->answered == MESSAGE_FORKED)
+        give_up_branch(y, c->group);
+    enum progress progress = !still_valid(y, c) ? FAILED
+                             : x->waits         ? WAITS
+                                                : phases[c->phase](y, c);
+    if (progress == DONE)
+        finish(y, c);
+    if (progress == FAILED && x->peer)
+        x->peer->ask_from_ms = y->now_ms + SYNC_RETRY_MS;
+    if (progress >= FAILED)
+        compare_close(y);
+    return progress == GOES_ON || progress == DONE;
+}

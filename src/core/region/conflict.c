@@ -1,0 +1,161 @@
+/* Conflicts: a write that lost is kept as a local key, a line of JSON and then its value. */
+#include <inttypes.h>
+#include <stdio.h>
+#include "base/siphash.h"
+#include "core/region/state_int.h"
+#include "wire/json/json.h"
+
+static void write_hex(struct jsonw *w, const char *name, uint64_t v)
+{
+    char text[17];
+    snprintf(text, sizeof(text), "%016" PRIx64, v);
+    jsonw_name(w, name);
+    jsonw_text(w, span_text(text));
+}
+
+static void write_number(struct jsonw *w, const char *name, int64_t v)
+{
+    jsonw_name(w, name);
+    jsonw_number(w, v);
+}
+
+static void write_text(struct jsonw *w, const char *name, struct span text)
+{
+    jsonw_name(w, name);
+    jsonw_text(w, text);
+}
+
+static void write_writer(const struct region_state *s, struct jsonw *w, const char *name,
+                         const struct entry *e)
+{
+    jsonw_name(w, name);
+    jsonw_object(w);
+    write_hex(w, "hlc", e->hlc);
+    write_hex(w, "origin", e->origin);
+    write_number(w, "number", (int64_t)e->number);
+    write_number(w, "time_ms", e->time_ms);
+    write_text(w, "region", region_origin_name(state_table(s), e->origin));
+    write_text(w, "author", e->author);
+    jsonw_name(w, "deleted");
+    jsonw_bool(w, e->there != THERE_VALUE);
+    jsonw_object_end(w);
+}
+
+void conflict_copy(struct region_state *s, const struct entry *e)
+{
+    struct kv_put_result result;
+    if (kv_get(s->kv, e->key, 0))
+        return;
+    state_begin(s, e->time_ms, e->author);
+    enum err err = kv_put(s->kv, &(struct kv_put){ .key = e->key, .value = e->value }, &result);
+    CHECK(err == ERR_OK);
+    s->counts.conflicts++;
+}
+
+/* Two deletions agree, and so do a write and its own second issue. */
+static bool nothing_lost(const struct entry *lost, const struct entry *won)
+{
+    if (lost->there != THERE_VALUE)
+        return won->there != THERE_VALUE;
+    return won->there == THERE_VALUE && lost->hlc == won->hlc &&
+           span_equal(lost->value, won->value);
+}
+
+void conflict_add(struct region_state *s, uint32_t group, const struct entry *lost,
+                  const struct entry *won, const char *why)
+{
+    struct buf name, body;
+    struct jsonw w;
+    if (nothing_lost(lost, won))
+        return;
+    if (!why)
+        why = lost->fate                                 ? "expelled"
+              : entry_turn(s, lost) < entry_turn(s, won) ? "moved"
+                                                         : "concurrent";
+    buf_open(&name, s->alloc);
+    buf_open(&body, s->alloc);
+    jsonw_open(&w, &body);
+    jsonw_object(&w);
+    write_text(&w, "key", lost->key);
+    jsonw_base64(lost->key, false, &name);
+    write_text(&w, "key_base64", buf_all(&name));
+    write_number(&w, "space", lost->space);
+    write_number(&w, "group", group);
+    write_text(&w, "why", span_text(why));
+    write_number(&w, "type", lost->type);
+    write_writer(s, &w, "lost", lost);
+    write_writer(s, &w, "won", won);
+    jsonw_object_end(&w);
+    buf_u8(&body, '\n');
+    if (lost->space == REGION_KEY) /* a user's value has its password hash */
+        buf_span(&body, lost->value);
+    buf_reset(&name);
+    buf_span(&name, keys_prefix(KEYS_CONFLICT));
+    buf_format(&name, "%016" PRIx64 "-%016" PRIx64 "-%" PRIx64 "-%016" PRIx64, lost->hlc,
+               lost->origin, lost->number,
+               siphash((struct siphash_key){ lost->space, 0 }, lost->key, SPAN_NONE));
+    conflict_copy(s, &(struct entry){ .key = buf_all(&name),
+                                      .value = buf_all(&body),
+                                      .time_ms = won->time_ms,
+                                      .author = won->author });
+    buf_close(&name);
+    buf_close(&body);
+}
+
+/* ---- reading ---- */
+
+static struct span text_of(const json_t *object, const char *name, struct arena *arena)
+{
+    const json_t *v = json_object_get(object, name);
+    return arena_copy(arena, span_of(json_string_value(v), json_string_length(v)));
+}
+
+static int64_t number_of(const json_t *object, const char *name)
+{
+    return json_integer_value(json_object_get(object, name));
+}
+
+static bool hex_of(const json_t *object, const char *name, uint64_t *out)
+{
+    const char *text = json_string_value(json_object_get(object, name));
+    if (!text || strlen(text) != 16 || strspn(text, "0123456789abcdef") != 16)
+        return false;
+    *out = strtoull(text, NULL, 16);
+    return true;
+}
+
+static bool read_writer(const json_t *object, struct arena *arena, struct region_writer *out)
+{
+    out->number = (uint64_t)number_of(object, "number");
+    out->time_ms = number_of(object, "time_ms");
+    out->region = text_of(object, "region", arena);
+    out->author = text_of(object, "author", arena);
+    out->deleted = json_is_true(json_object_get(object, "deleted"));
+    return hex_of(object, "hlc", &out->hlc) && hex_of(object, "origin", &out->origin);
+}
+
+enum err region_conflict_decode(struct span bytes, struct arena *arena, struct region_conflict *out)
+{
+    const uint8_t *end = bytes.len ? memchr(bytes.data, '\n', bytes.len) : NULL;
+    size_t len = end ? (size_t)(end - bytes.data) : 0;
+    char why[JSONR_WHY_MAX];
+    struct buf key;
+    json_t *line;
+    *out = (struct region_conflict){ 0 };
+    if (!len || jsonr_read(span_of(bytes.data, len), &line, why) != ERR_OK)
+        return ERR_CORRUPT;
+    buf_open(&key, arena->alloc);
+    out->space = (uint8_t)number_of(line, "space");
+    out->group = (uint32_t)number_of(line, "group");
+    out->type = (uint8_t)number_of(line, "type");
+    out->why = text_of(line, "why", arena);
+    out->value = span_from(bytes, len + 1);
+    bool good = jsonr_base64(text_of(line, "key_base64", arena), false, &key) && key.len &&
+                read_writer(json_object_get(line, "lost"), arena, &out->lost) &&
+                read_writer(json_object_get(line, "won"), arena, &out->won) &&
+                out->space < REGION_SPACES && out->type < KV_TYPE_COUNT;
+    out->key = arena_copy(arena, buf_all(&key));
+    buf_close(&key);
+    json_decref(line);
+    return good ? ERR_OK : ERR_CORRUPT;
+}

@@ -1,0 +1,187 @@
+/* Entries: what a key, a user or a role has, wherever it is stored; their order and their bytes. */
+#include "core/region/state_int.h"
+
+void entry_encode(const struct entry *e, struct buf *out)
+{
+    buf_u8(out, e->space);
+    buf_u8(out, e->there);
+    buf_u8(out, e->past);
+    buf_sized(out, e->key);
+    buf_u64(out, e->hlc);
+    buf_u64(out, e->origin);
+    buf_varint(out, e->number);
+    buf_varint(out, (uint64_t)e->time_ms);
+    buf_sized(out, e->author);
+    if (e->there != THERE_VALUE)
+        return;
+    buf_u8(out, e->type);
+    buf_whole(out, e->count);
+    buf_whole(out, e->version);
+    buf_sized(out, e->value);
+}
+
+void entry_take(struct take *in, struct entry *out)
+{
+    *out = (struct entry){ .space = take_byte(in, REGION_SPACES - 1) };
+    out->there = take_byte(in, THERE_DELETED);
+    out->past = take_byte(in, 1);
+    out->key = take_bytes(in, INT32_MAX);
+    out->hlc = take_id(in);
+    out->origin = take_id(in);
+    out->number = take_number(in);
+    out->time_ms = (int64_t)take_number(in);
+    out->author = take_bytes(in, INT32_MAX);
+    in->bad = in->bad || !out->key.len || out->number >> NUMBER_BITS;
+    if (out->there != THERE_VALUE)
+        return;
+    out->type = take_byte(in, KV_TYPE_COUNT - 1);
+    out->count = (int64_t)take_number(in);
+    out->version = (int64_t)take_number(in);
+    out->value = take_bytes(in, INT32_MAX);
+    in->bad =
+        in->bad || out->version < 1 || out->count < out->version || out->count > INT64_MAX / 4;
+}
+
+/* ---- reading ---- */
+
+static void read_stamp(const struct region_state *s, struct kv_stamp stamp, struct entry *e)
+{
+    size_t index = stamp.dot % ROWS_MAX;
+    if (index >= s->rows.n)
+        return;
+    const struct row *row = &s->rows.items[index];
+    e->hlc = stamp.hlc;
+    e->origin = row->origin;
+    e->number = stamp.dot >> ROW_BITS;
+    e->fate = e->number > row->cut ? row->fate : FATE_VALID;
+}
+
+struct kv_stamp entry_stamp(struct region_state *s, uint32_t group, const struct entry *e)
+{
+    return (struct kv_stamp){ e->hlc, e->number << ROW_BITS | state_row_add(s, group, e->origin) };
+}
+
+struct entry entry_of_version(const struct region_state *s, const struct kv_version *v)
+{
+    struct kv_stamp stamp;
+    struct entry e = { .key = kv_key(v),
+                       .there = v->tombstone ? THERE_DELETED : THERE_VALUE,
+                       .fate = FATE_UNSTAMPED,
+                       .time_ms = v->updated_at_ms,
+                       .author = kv_author(s->kv, v),
+                       .type = v->type,
+                       .count = kv_number(v),
+                       .version = v->version,
+                       .value = kv_value(v) };
+    if (kv_stamp_of(v, &stamp))
+        read_stamp(s, stamp, &e);
+    return e;
+}
+
+struct entry entry_of_extra(const struct region_state *s, const struct extra *x)
+{
+    struct entry e = { .key = span_of(x->bytes, x->key_len),
+                       .space = x->space,
+                       .there = x->value_len ? THERE_VALUE : THERE_DELETED,
+                       .time_ms = x->time_ms,
+                       .author = span_of(x->bytes + x->key_len, x->author_len),
+                       .count = 1,
+                       .version = 1,
+                       .value = span_of(x->bytes + x->key_len + x->author_len, x->value_len) };
+    read_stamp(s, x->stamp, &e);
+    return e;
+}
+
+struct entry entry_find(const struct region_state *s, uint8_t space, struct span key)
+{
+    const struct kv_version *v = space == REGION_KEY ? kv_get(s->kv, key, 0) : NULL;
+    if (v)
+        return entry_of_version(s, v);
+    const struct extra *x = extra_find(s, space, key);
+    return x ? entry_of_extra(s, x) : (struct entry){ .key = key, .space = space };
+}
+
+struct region_entry region_entry_of(const struct region_state *s, const struct kv_version *v)
+{
+    struct entry e = s && v ? entry_of_version(s, v) : (struct entry){ 0 };
+    return (struct region_entry){ e.hlc, e.origin, e.number, false, v };
+}
+
+struct region_entry region_entry(const struct region_state *s, struct span key)
+{
+    struct entry e = s ? entry_find(s, REGION_KEY, key) : (struct entry){ 0 };
+    return (struct region_entry){ e.hlc, e.origin, e.number, e.there == THERE_DELETED,
+                                  e.there == THERE_VALUE ? kv_get(s->kv, key, 0) : NULL };
+}
+
+/* ---- order ---- */
+
+uint32_t entry_group(const struct region_state *s, const struct entry *e)
+{
+    return e->space == REGION_KEY ? table_group(s->table, e->key) : AUTH_GROUP;
+}
+
+uint64_t entry_turn(const struct region_state *s, const struct entry *e)
+{
+    return regions_turn(s->table, e->space == REGION_KEY ? e->key : REGION_OWN_RULE, e->origin,
+                        e->number);
+}
+
+int entry_compare(const struct region_state *s, const struct entry *a, const struct entry *b)
+{
+    const uint64_t x[] = { entry_turn(s, a), a->hlc, a->origin, a->number };
+    const uint64_t y[] = { entry_turn(s, b), b->hlc, b->origin, b->number };
+    for (size_t i = 0; i < 4; i++)
+        if (x[i] != y[i])
+            return x[i] < y[i] ? -1 : 1;
+    return 0;
+}
+
+/* ---- writing ---- */
+
+/* A user may have arrived before one of its roles. */
+static void grant_again(struct region_state *s, struct span role)
+{
+    for (const struct extra *x = s->groups[AUTH_LIST].first; x; x = x->next) {
+        struct entry user = entry_of_extra(s, x);
+        if (!x->until && x->space == REGION_USER &&
+            memmem(user.value.data, user.value.len, role.data, role.len))
+            auth_user_import(s->auth, user.key, user.value);
+    }
+}
+
+static void store_auth(struct region_state *s, const struct entry *e)
+{
+    if (e->space == REGION_ROLE && auth_role_import(s->auth, e->key, e->value))
+        grant_again(s, e->key);
+    if (e->space == REGION_USER && auth_user_import(s->auth, e->key, e->value))
+        VEC_PUSH(&s->logged_out, s->alloc, arena_copy(&s->out, e->key));
+}
+
+static void store_key(struct region_state *s, uint32_t group, const struct entry *e)
+{
+    struct kv_delete_result gone;
+    state_begin(s, e->time_ms, e->author);
+    if (e->there == THERE_VALUE) {
+        struct kv_stamp stamp = entry_stamp(s, group, e);
+        struct kv_put put = { .key = e->key, .value = e->value, .type = e->type };
+        kv_put_copy(s->kv, &put, e->count, e->version, &stamp);
+        return;
+    }
+    enum err err = kv_delete(s->kv, &(struct kv_delete){ .key = e->key }, &s->out, &gone);
+    CHECK(err == ERR_OK);
+}
+
+void entry_store(struct region_state *s, uint32_t group, const struct entry *e)
+{
+    if (e->space == REGION_KEY)
+        store_key(s, group, e);
+    else
+        store_auth(s, e);
+    if (e->there == THERE_NOTHING || (e->there == THERE_VALUE && e->space == REGION_KEY))
+        extra_end(s, extra_find(s, e->space, e->key));
+    else
+        extra_add(s, group, e, entry_stamp(s, group, e));
+    if (e->there == THERE_DELETED && entry_covered(e, &s->groups[group].stable))
+        s->groups[group].unswept = true;
+}

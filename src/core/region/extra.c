@@ -1,0 +1,115 @@
+/* Tombstones, users and roles. The store forgets deletions when it is compacted, so they are kept
+ * here until every region has them. An entry that has ended stays in its list while a pin may
+ * still visit it. */
+#include "core/region/state_int.h"
+
+enum { SWEEP_MAX = 20000 }; /* tombstones that one command forgets */
+
+struct extra_name {
+    uint8_t space;
+    struct span key;
+};
+
+static int compare(const void *key, const struct tree_node *node)
+{
+    const struct extra_name *name = key;
+    const struct extra *x = (const struct extra *)(const void *)node;
+    return name->space != x->space ? name->space - x->space
+                                   : span_compare(name->key, span_of(x->bytes, x->key_len));
+}
+
+void extras_open(struct region_state *s)
+{
+    static const struct tree_type type = { compare, NULL };
+    s->extras.type = &type;
+}
+
+static void release(struct region_state *s, struct extra *x)
+{
+    struct group *g = &s->groups[x->list];
+    *(x->prev ? &x->prev->next : &g->first) = x->next;
+    *(x->next ? &x->next->prev : &g->last) = x->prev;
+    mem_free(s->alloc, x, sizeof(*x) + x->key_len + x->author_len + x->value_len);
+}
+
+void extras_close(struct region_state *s)
+{
+    for (size_t i = 0; i <= REGION_GROUPS_MAX; i++)
+        while (s->groups[i].first)
+            release(s, s->groups[i].first);
+    VEC_CLOSE(&s->ended, s->alloc);
+}
+
+void extras_free_ended(struct region_state *s)
+{
+    if (s->pins.n)
+        return;
+    for (size_t i = 0; i < s->ended.n; i++)
+        release(s, s->ended.items[i]);
+    VEC_CLOSE(&s->ended, s->alloc);
+}
+
+struct extra *extra_find(const struct region_state *s, uint8_t space, struct span key)
+{
+    return (struct extra *)(void *)tree_find(&s->extras, &(struct extra_name){ space, key });
+}
+
+/* Its bytes stay valid until the next command. */
+void extra_end(struct region_state *s, struct extra *x)
+{
+    if (!x)
+        return;
+    tree_remove(&s->extras, &(struct extra_name){ x->space, span_of(x->bytes, x->key_len) });
+    s->tombstones -= !x->value_len;
+    x->until = ++s->tick;
+    VEC_PUSH(&s->ended, s->alloc, x);
+}
+
+void extra_add(struct region_state *s, uint32_t group, const struct entry *e, struct kv_stamp stamp)
+{
+    const struct span parts[] = { e->key, e->author, e->value };
+    uint8_t list = e->space == REGION_KEY ? (uint8_t)group : AUTH_LIST;
+    struct group *g = &s->groups[list];
+    extra_end(s, extra_find(s, e->space, e->key));
+    struct extra *x = mem_alloc(s->alloc, sizeof(*x) + e->key.len + e->author.len + e->value.len);
+    *x = (struct extra){ .prev = g->last,
+                         .stamp = stamp,
+                         .since = ++s->tick,
+                         .time_ms = e->time_ms,
+                         .key_len = (uint32_t)e->key.len,
+                         .author_len = (uint32_t)e->author.len,
+                         .value_len = (uint32_t)e->value.len,
+                         .space = e->space,
+                         .list = list };
+    for (size_t i = 0, at = 0; i < 3; at += parts[i++].len)
+        if (parts[i].len)
+            memcpy(x->bytes + at, parts[i].data, parts[i].len);
+    *(g->last ? &g->last->next : &g->first) = x;
+    g->last = x;
+    tree_insert(&s->extras, &(struct extra_name){ e->space, e->key }, &x->node);
+    s->tombstones += !x->value_len;
+}
+
+static void sweep_list(struct region_state *s, struct extra *x, const struct region_vector *stable,
+                       size_t *budget)
+{
+    for (; x && *budget; x = x->next) {
+        if (x->until || x->value_len)
+            continue;
+        struct entry e = entry_of_extra(s, x);
+        if (!e.fate && entry_covered(&e, stable)) {
+            extra_end(s, x);
+            --*budget;
+        }
+    }
+}
+
+void extras_sweep(struct region_state *s, uint32_t group)
+{
+    struct group *g = &s->groups[group];
+    size_t budget = SWEEP_MAX;
+    sweep_list(s, g->first, &g->stable, &budget);
+    if (group == AUTH_GROUP)
+        sweep_list(s, s->groups[AUTH_LIST].first, &g->stable, &budget);
+    g->unswept = budget == 0;
+}

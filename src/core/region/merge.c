@@ -1,0 +1,230 @@
+/* The commands of a comparison: another region's entries are merged into this one's.
+ *
+ * Records of the group wait meanwhile. Otherwise one could bring a key back whose deletion the
+ * comparison then skips. */
+#include "core/region/state_int.h"
+
+/* ---- heads ---- */
+
+/* Without `whole` they are short enough for every beat. */
+void heads_write(const struct region_state *s, uint32_t group, bool whole, struct buf *out)
+{
+    const struct group *g = &s->groups[group];
+    buf_varint(out, state_table(s)->epoch);
+    buf_u64(out, s->last_hlc);
+    region_vector_encode(&g->applied, out);
+    region_vector_encode(&g->stable, out);
+    buf_varint(out, g->rows.n);
+    for (size_t i = 0; i < g->rows.n; i++) {
+        const struct row *row = &s->rows.items[g->rows.items[i]];
+        bool ahead = row->ahead.number > region_vector_at(&g->applied, row->origin);
+        buf_u64(out, row->origin);
+        buf_u64(out, row->chain);
+        buf_varint(out, ahead ? row->ahead.number : 0);
+        if (ahead)
+            buf_u64(out, row->ahead.chain);
+        region_vector_encode(whole ? &row->seen : &(struct region_vector){ 0 }, out);
+    }
+    table_homes_write(s->table, whole ? group : UINT32_MAX, out);
+}
+
+bool heads_read(struct span bytes, struct arena *arena, struct heads *out)
+{
+    enum { HEAD_MIN = 18 };
+    struct take in = { bytes, arena, false };
+    *out = (struct heads){ .epoch = take_number(&in) };
+    out->last_hlc = take_id(&in);
+    vector_take(&in, &out->applied);
+    vector_take(&in, &out->stable);
+    out->n = take_count(&in, REGION_VECTOR_MAX, HEAD_MIN);
+    out->items = ARENA_ARRAY(arena, struct head, out->n);
+    for (struct head *h = out->items; h < out->items + out->n; h++) {
+        h->origin = take_id(&in);
+        h->applied = (struct tail){ region_vector_at(&out->applied, h->origin), take_id(&in) };
+        h->ahead.number = take_number(&in);
+        if (h->ahead.number)
+            h->ahead.chain = take_id(&in);
+        else
+            h->ahead = h->applied;
+        vector_take(&in, &h->seen);
+        in.bad =
+            in.bad || h->ahead.number < h->applied.number || h->ahead.number >> (NUMBER_BITS - 1);
+    }
+    out->homes = in.rest;
+    table_homes_merge(NULL, &in);
+    return take_over(&in);
+}
+
+/* Whether this region may take everything that they name. */
+static bool heads_fit(const struct region_state *s, uint32_t group, const struct heads *heads)
+{
+    if (heads->epoch != state_table(s)->epoch || s->table->renewing)
+        return false;
+    for (const struct head *h = heads->items; h < heads->items + heads->n; h++)
+        if (h->ahead.number > region_vector_at(&s->groups[group].applied, h->origin) &&
+            (h->origin == s->table->origin ||
+             !regions_takes(s->table, group, h->origin, h->ahead.number)))
+            return false;
+    return true;
+}
+
+/* ---- beginning and end ---- */
+
+void merge_abandon(struct region_state *s, uint32_t group)
+{
+    struct group *g = &s->groups[group];
+    g->comparison = g->entries = 0;
+    g->theirs.n = 0;
+    buf_shrink(&g->heads, 0);
+}
+
+enum err merge_begin(struct region_state *s, const struct region_command *c, struct arena *arena)
+{
+    struct group *g = &s->groups[c->group];
+    struct heads heads;
+    if (c->chain && (!heads_read(c->bytes, arena, &heads) || !heads_fit(s, c->group, &heads)))
+        return ERR_REGION_PENDING;
+    merge_abandon(s, c->group);
+    if (!c->chain)
+        return ERR_OK;
+    g->comparison = c->chain;
+    buf_span(&g->heads, c->bytes);
+    vector_copy(&g->theirs, s->alloc, &heads.applied);
+    for (const struct head *h = heads.items; h < heads.items + heads.n; h++) {
+        if (!h->ahead.number)
+            continue;
+        uint32_t index = state_row_add(s, c->group, h->origin);
+        if (h->ahead.number > s->rows.items[index].ahead.number)
+            s->rows.items[index].ahead = h->ahead;
+    }
+    if (heads.last_hlc > s->last_hlc)
+        s->last_hlc = heads.last_hlc;
+    table_homes_merge(s->table, &(struct take){ .rest = heads.homes });
+    return ERR_OK;
+}
+
+enum err merge_end(struct region_state *s, const struct region_command *c, struct arena *arena)
+{
+    struct group *g = &s->groups[c->group];
+    struct heads heads;
+    if (!c->chain || c->chain != g->comparison || c->number != g->entries ||
+        !heads_read(buf_all(&g->heads), arena, &heads) || !heads_fit(s, c->group, &heads))
+        return ERR_REGION_PENDING;
+    for (const struct head *h = heads.items; h < heads.items + heads.n; h++) {
+        struct row *row = state_row(s, c->group, h->origin);
+        if (!row || h->applied.number < region_vector_at(&g->applied, h->origin))
+            continue;
+        region_vector_set(&g->applied, s->alloc, h->origin, h->applied.number);
+        row->chain = h->applied.chain;
+        vector_copy(&row->seen, s->alloc, &h->seen);
+    }
+    state_raise_stable(s, c->group, &heads.stable); /* those deletions are forgotten here, too */
+    merge_abandon(s, c->group);
+    regions_joined(s->table, c->group);
+    g->voids = false;
+    s->jumps++;
+    return ERR_OK;
+}
+
+/* ---- entries ---- */
+
+/* A key that a region wrote as a local one while it did not know of the rule is stray, too. */
+bool merge_stray(const struct region_state *s, uint32_t group, const struct entry *here)
+{
+    if (here->fate != FATE_UNSTAMPED)
+        return here->fate != FATE_VALID;
+    return !keys_ours(here->key) && regions_joining(s->table, group) &&
+           table_founded(s->table, table_rule(s->table, here->key));
+}
+
+static void replace(struct region_state *s, uint32_t group, const struct entry *here,
+                    const struct entry *theirs, bool conflict)
+{
+    entry_store(s, group, theirs);
+    if (conflict || (here->fate > FATE_DROP && merge_stray(s, group, here)))
+        conflict_add(s, group, here, theirs, NULL);
+}
+
+static void merge(struct region_state *s, uint32_t group, const struct entry *theirs)
+{
+    const struct group *g = &s->groups[group];
+    struct entry here = entry_find(s, theirs->space, theirs->key);
+    bool known_here = entry_covered(theirs, &g->applied);
+    bool known_there = entry_covered(&here, &g->theirs);
+    if (!theirs->there) {
+        if (here.fate ? merge_stray(s, group, &here) : here.there == THERE_VALUE && known_there)
+            replace(s, group, &here, theirs, false);
+    } else if (here.fate) {
+        replace(s, group, &here, theirs, false);
+    } else if (!here.there) {
+        /* It was deleted here, unless that deletion is among what this region gave up. */
+        bool gave_up = g->voids && !theirs->past && region_vector_covers(&g->theirs, &g->applied);
+        if (!known_here || gave_up)
+            entry_store(s, group, theirs);
+    } else {
+        int order = entry_compare(s, theirs, &here);
+        if (order > 0)
+            replace(s, group, &here, theirs, !known_there);
+        else if (order < 0 && !known_here && !theirs->past)
+            conflict_add(s, group, theirs, &here, NULL);
+    }
+}
+
+static bool read_entry(const struct region_state *s, const struct region_command *c,
+                       struct entry *e)
+{
+    struct take in = { .rest = c->bytes };
+    entry_take(&in, e);
+    return take_over(&in) &&
+           (entry_is_conflict(e) ||
+            (entry_group(s, e) == c->group && (!e->there || state_row(s, c->group, e->origin))));
+}
+
+enum err merge_entry(struct region_state *s, const struct region_command *c)
+{
+    struct group *g = &s->groups[c->group];
+    struct entry e;
+    if (!c->chain || c->chain != g->comparison || s->table->renewing)
+        return ERR_REGION_PENDING;
+    if (!read_entry(s, c, &e))
+        return ERR_CORRUPT;
+    g->entries++;
+    if (entry_is_conflict(&e))
+        conflict_copy(s, &e);
+    else
+        merge(s, c->group, &e);
+    return ERR_OK;
+}
+
+/* ---- repair ---- */
+
+/* This region has applied the entry's record, and has forgotten no deletion since the source pinned
+ * it. So anything smaller here is a fault. Of two values with one stamp nobody knows the right one:
+ * all regions keep the greater, and the other becomes a conflict. */
+bool merge_mends(const struct region_state *s, const struct entry *theirs)
+{
+    struct entry here = entry_find(s, theirs->space, theirs->key);
+    if (!theirs->there || !entry_covered(theirs, region_applied(s, entry_group(s, theirs))))
+        return false;
+    if (!entry_counts(&here))
+        return theirs->there == THERE_VALUE;
+    int order = entry_compare(s, theirs, &here);
+    return order ? order > 0 : span_compare(theirs->value, here.value) > 0;
+}
+
+enum err merge_repair(struct region_state *s, const struct region_command *c)
+{
+    struct entry theirs;
+    if (c->number != state_table(s)->epoch || region_comparing(s, c->group))
+        return ERR_REGION_PENDING;
+    if (!read_entry(s, c, &theirs) || entry_is_conflict(&theirs))
+        return ERR_CORRUPT;
+    if (!merge_mends(s, &theirs))
+        return ERR_OK;
+    struct entry here = entry_find(s, theirs.space, theirs.key);
+    entry_store(s, c->group, &theirs);
+    if (here.there)
+        conflict_add(s, c->group, &here, &theirs, "repair");
+    s->counts.repaired++;
+    return ERR_OK;
+}

@@ -1,0 +1,245 @@
+/* Origins end: branches are given up, a new origin begins, a region that has left drops its copies.
+ *
+ * A dot must never mean two things. A region whose disk was set back stops writing and proposes a
+ * table with a new origin. Each confirmation tells how far that region has the old one, and freezes
+ * it there. The proposer then decides which branch stays, and the table tells who must rewind. */
+#include "core/region/state_int.h"
+
+/* Makes everything of an origin beyond a record void. The region must then compare itself. */
+static void rewind_to(struct region_state *s, uint32_t group, uint64_t origin, struct tail to,
+                      enum fate fate)
+{
+    struct group *g = &s->groups[group];
+    uint32_t old = state_row_add(s, group, origin);
+    size_t kept = 0;
+    for (struct row *row = s->rows.items; row < s->rows.items + s->rows.n; row++)
+        if (row->group == group && row->origin == origin && (!row->fate || row->cut > to.number)) {
+            row->cut = to.number;
+            row->fate = (uint8_t)fate;
+        }
+    for (size_t i = 0; i < g->rows.n; i++)
+        if (g->rows.items[i] != old)
+            g->rows.items[kept++] = g->rows.items[i];
+    g->rows.n = kept;
+    uint32_t index = state_row_add(s, group, origin);
+    s->rows.items[index].chain = to.chain;
+    region_vector_close(&s->rows.items[old].seen, s->alloc);
+    region_vector_set(&g->applied, s->alloc, origin, to.number);
+    if (region_vector_at(&g->stable, origin) > to.number)
+        region_vector_set(&g->stable, s->alloc, origin, to.number);
+    table_homes_rewind(s->table, group, origin, to.number);
+    table_must_join(s->table, group);
+    merge_abandon(s, group);
+    g->voids = g->voids || fate != FATE_REISSUE;
+    s->jumps++;
+    s->rewinds++;
+}
+
+static void settle_row(struct region_state *s, struct row row)
+{
+    const struct region_table *t = state_table(s);
+    const struct region_ended *e = region_ended_find(t, row.group, row.origin);
+    struct tail at = { region_vector_at(&s->groups[row.group].applied, row.origin), row.chain };
+    int self = region_find(t, regions_self(s->table));
+    bool ahead = row.ahead.number > at.number;
+    if (!e) { /* after a split, the table that counts may never have had this origin */
+        if (region_find_origin(t, row.origin) < 0 && (at.number || ahead))
+            rewind_to(s, row.group, row.origin, (struct tail){ 0 }, FATE_REVIEW);
+        return;
+    }
+    bool forked = e->epoch == t->epoch && e->rewinds && self >= 0;
+    enum fate fate = !span_equal(e->name, regions_self(s->table)) ? FATE_DROP
+                     : s->table->reissuing                        ? FATE_REISSUE
+                                                                  : FATE_REVIEW;
+    if (forked && e->rewinds >> self & 1 && at.number > e->common)
+        rewind_to(s, row.group, row.origin, (struct tail){ e->common, e->common_chain }, fate);
+    else if (at.number > e->last)
+        rewind_to(s, row.group, row.origin, (struct tail){ e->last, e->chain }, FATE_REVIEW);
+    else if (ahead && (forked || row.ahead.number > e->last))
+        rewind_to(s, row.group, row.origin, at, FATE_REVIEW);
+}
+
+void origin_table_changed(struct region_state *s)
+{
+    for (uint32_t group = 1; group <= REGION_GROUPS_MAX; group++)
+        merge_abandon(s, group);
+    for (size_t i = 0, n = s->rows.n; i < n; i++)
+        if (!s->rows.items[i].fate)
+            settle_row(s, s->rows.items[i]);
+    /* What this region could not write again before it lost its origin goes to review. */
+    for (struct row *row = s->rows.items; row < s->rows.items + s->rows.n; row++)
+        if (row->fate == FATE_REISSUE && !s->table->reissuing) {
+            row->fate = FATE_REVIEW;
+            s->groups[row->group].voids = true;
+        }
+}
+
+void origin_forked(struct region_state *s, const struct region_command *c, int64_t now_ms)
+{
+    const struct group *g = &s->groups[c->group];
+    uint64_t applied = region_vector_at(&g->applied, c->origin);
+    if (c->origin == s->table->origin) {
+        /* A leader may only have been behind the member that served the peer. */
+        if (!s->table->renewing && (c->flag || c->number > applied))
+            table_freeze(s->table, REGION_END_FORKED, now_ms);
+        return;
+    }
+    /* This region has a branch of an ended origin that its proposer did not know of. */
+    if (region_ended_find(state_table(s), c->group, c->origin) && applied &&
+        c->chain == region_chain_at(s, c->group, c->origin) && s->rows.n < ROWS_MAX / 2)
+        rewind_to(s, c->group, c->origin, (struct tail){ 0 }, FATE_REVIEW);
+}
+
+/* ---- the new origin ---- */
+
+void origin_endings_write(const struct ending *endings, struct buf *out)
+{
+    for (const struct ending *e = endings + 1; e <= endings + REGION_GROUPS_MAX; e++) {
+        buf_varint(out, e->last.number);
+        buf_u64(out, e->last.chain);
+        buf_varint(out, e->common.number);
+        buf_u64(out, e->common.chain);
+        buf_varint(out, e->rewinds);
+    }
+}
+
+static bool endings_read(struct span bytes, struct ending *endings)
+{
+    struct take in = { .rest = bytes };
+    for (struct ending *e = endings + 1; e <= endings + REGION_GROUPS_MAX; e++) {
+        e->last.number = take_number(&in);
+        e->last.chain = take_id(&in);
+        e->common.number = take_number(&in);
+        e->common.chain = take_id(&in);
+        e->rewinds = (uint32_t)take_number(&in);
+    }
+    return take_over(&in);
+}
+
+struct first_record {
+    struct region_op *ops;
+    size_t n;
+};
+
+/* ORIGIN with the turns of the old origin, and the moves of homes on the branch given up. */
+static struct first_record first_record(struct region_state *s, uint32_t group,
+                                        const struct ending *end, struct arena *arena)
+{
+    const struct regions *r = s->table;
+    struct first_record out = { ARENA_ARRAY(arena, struct region_op, r->homes.n + 1), 1 };
+    struct region_held *held = ARENA_ARRAY(arena, struct region_held, r->turns.n);
+    size_t n = 0;
+    for (size_t i = 0; i < r->turns.n; i++) {
+        const struct turn *t = &r->turns.items[i];
+        if (t->origin == r->origin && table_home_in(r, &r->homes.items[t->home], group))
+            held[n++] = (struct region_held){ home_prefix(&r->homes.items[t->home]), t->turn };
+    }
+    out.ops[0] = (struct region_op){ .kind = REGION_OP_ORIGIN,
+                                     .origin = { regions_self(r), r->origin, end->common.number,
+                                                 end->common.chain, held, n } };
+    for (size_t i = 0; i < r->homes.n && out.n < REGION_OPS_MAX; i++) {
+        const struct home *h = &r->homes.items[i];
+        if (h->mark.origin != r->origin || h->mark.number <= end->common.number ||
+            !table_home_in(r, h, group))
+            continue;
+        buf_reset(&s->scratch);
+        buf_sized(&s->scratch, home_prefix(h));
+        buf_sized(&s->scratch, name_of(&h->region));
+        buf_varint(&s->scratch, h->turn);
+        out.ops[out.n++] = (struct region_op){ .kind = h->handed ? REGION_OP_HAND : REGION_OP_HOME,
+                                               .body = arena_copy(arena, buf_all(&s->scratch)) };
+    }
+    return out;
+}
+
+enum err origin_renew(struct region_state *s, const struct region_command *c, int64_t now_ms,
+                      struct arena *arena)
+{
+    struct ending endings[REGION_GROUPS_MAX + 1];
+    struct first_record first[REGION_GROUPS_MAX + 1] = { 0 };
+    if (c->number != s->table->version || !table_renewal_confirmed(s->table))
+        return ERR_REGION_PENDING;
+    if (!endings_read(c->bytes, endings))
+        return ERR_CORRUPT;
+    for (uint32_t group = 1; group <= REGION_GROUPS_MAX; group++)
+        if (state_member(s, group))
+            first[group] = first_record(s, group, &endings[group], arena);
+    table_renew(s->table, endings, arena);
+    origin_table_changed(s);
+    s->clock_ms = now_ms;
+    if (s->table->renewing == REGION_END_RESTAMPED) {
+        int64_t accepted_ms = state_table(s)->accepted_ms;
+        s->last_hlc = region_hlc((now_ms > accepted_ms ? now_ms : accepted_ms) + REGION_AHEAD_MS);
+    }
+    for (uint32_t group = 1; group <= REGION_GROUPS_MAX; group++) {
+        if (!first[group].n)
+            continue;
+        struct region_mark mark =
+            write_record(s, group, write_hlc(s), first[group].ops, first[group].n,
+                         &(struct region_about){ .time_ms = now_ms });
+        for (size_t i = 0; i < first[group].n; i++)
+            receive_home_op(s, &first[group].ops[i], mark);
+        table_must_join(s->table, group); /* it may have missed deletions that are forgotten */
+    }
+    return ERR_OK;
+}
+
+void origin_resume(struct region_state *s)
+{
+    for (size_t i = 0; i < s->rows.n; i++)
+        if (s->rows.items[i].fate == FATE_REISSUE)
+            s->rows.items[i].fate = FATE_REVIEW;
+    s->table->renewing = REGION_END_NONE;
+    s->table->reissuing = false;
+    s->table->version++;
+}
+
+/* ---- leaving ---- */
+
+enum { PURGE_MAX = 1000 };
+
+struct purge {
+    struct span prefix, *keys;
+    size_t n;
+};
+
+static bool list_copy(void *context, struct span key, const struct kv_version *v)
+{
+    struct purge *p = context;
+    if (!span_starts(key, p->prefix) || p->n == PURGE_MAX)
+        return false;
+    if (v->stamped || span_starts(key, keys_prefix(KEYS_CONFLICT)))
+        p->keys[p->n++] = key;
+    return true;
+}
+
+bool origin_has_copies(const struct region_state *s)
+{
+    for (uint32_t group = 1; group <= REGION_GROUPS_MAX; group++)
+        if (s->groups[group].applied.n)
+            return true;
+    return false;
+}
+
+/* Deletes locally, without records. Users and roles stay, so that operators can still log in. */
+void origin_purge(struct region_state *s, int64_t now_ms, struct arena *arena)
+{
+    const struct region_table *t = state_table(s);
+    struct purge p = { .keys = ARENA_ARRAY(arena, struct span, PURGE_MAX) };
+    for (size_t i = 0; i < t->n_rules; i++) {
+        p.prefix = t->rules[i].prefix;
+        kv_scan(s->kv, p.prefix, 0, list_copy, &p);
+        s->groups[t->rules[i].group].voids = true;
+    }
+    for (size_t i = 0; i < p.n; i++)
+        entry_store(s, 0, &(struct entry){ .key = p.keys[i], .time_ms = now_ms });
+    if (p.n == PURGE_MAX)
+        return;
+    for (uint32_t group = 1; group <= REGION_GROUPS_MAX; group++) {
+        struct group *g = &s->groups[group];
+        for (struct extra *x = g->first; x; x = x->next)
+            extra_end(s, x->until ? NULL : x);
+        while (g->applied.n)
+            rewind_to(s, group, g->applied.items[0].origin, (struct tail){ 0 }, FATE_DROP);
+    }
+}

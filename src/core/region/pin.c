@@ -1,0 +1,114 @@
+/* A walk over all entries of a group as they were at one moment. */
+#include "core/region/state_int.h"
+
+enum { PIN_STEP = 4096 }; /* entries that one step looks at */
+
+struct region_pin *pin_open(struct region_state *s, uint32_t group)
+{
+    struct region_pin *p = mem_alloc(s->alloc, sizeof(*p));
+    *p = (struct region_pin){ .alloc = s->alloc,
+                              .state = s,
+                              .group = group,
+                              .revision = kv_revision(s->kv),
+                              .tick = s->tick,
+                              .epoch = state_table(s)->epoch,
+                              .rewinds = s->rewinds };
+    buf_open(&p->at, s->alloc);
+    kv_pin(s->kv);
+    VEC_PUSH(&s->pins, s->alloc, p);
+    return p;
+}
+
+void region_pin_close(struct region_pin *p)
+{
+    if (!p)
+        return;
+    struct region_state *s = p->state;
+    for (size_t i = 0; s && i < s->pins.n; i++)
+        if (s->pins.items[i] == p) {
+            s->pins.items[i] = s->pins.items[--s->pins.n];
+            kv_unpin(s->kv);
+        }
+    buf_close(&p->at);
+    mem_free(p->alloc, p, sizeof(*p));
+}
+
+bool pin_valid(const struct region_pin *p)
+{
+    return p->state && p->epoch == state_table(p->state)->epoch && p->rewinds == p->state->rewinds;
+}
+
+void pin_restart(struct region_pin *p)
+{
+    p->rule = p->list = 0;
+    p->extra = NULL;
+    buf_reset(&p->at);
+}
+
+const struct extra *pin_next_extra(struct region_pin *p)
+{
+    for (; p->list <= REGION_GROUPS_MAX; p->list++, p->extra = NULL) {
+        if (p->group && p->group != (p->list == AUTH_LIST ? AUTH_GROUP : p->list))
+            continue;
+        const struct extra *x = p->extra ? p->extra->next : p->state->groups[p->list].first;
+        for (; x && x->since <= p->tick; x = x->next)
+            if (!x->until || x->until > p->tick)
+                return p->extra = x;
+    }
+    return NULL;
+}
+
+struct pin_walk {
+    struct region_pin *pin;
+    pin_visit *visit;
+    void *context;
+    struct span prefix;
+    size_t budget;
+    bool conflicts, paused;
+};
+
+static bool visit_key(void *context, struct span key, const struct kv_version *v)
+{
+    struct pin_walk *w = context;
+    const struct region_state *s = w->pin->state;
+    if (!span_starts(key, w->prefix))
+        return false;
+    if (!w->budget) {
+        buf_reset(&w->pin->at);
+        buf_span(&w->pin->at, key);
+        w->paused = true;
+        return false;
+    }
+    w->budget--;
+    if (!v || !(w->conflicts || v->stamped || table_group(s->table, key)))
+        return true;
+    struct entry e = entry_of_version(s, v);
+    if (!w->visit(w->context, &e))
+        w->budget = 0;
+    return true;
+}
+
+bool pin_step(struct region_pin *p, pin_visit *visit, void *context)
+{
+    CHECK(pin_valid(p));
+    const struct region_table *t = state_table(p->state);
+    struct pin_walk w = { .pin = p, .visit = visit, .context = context, .budget = PIN_STEP };
+    for (; p->rule <= t->n_rules; p->rule++, buf_reset(&p->at)) {
+        w.conflicts = p->rule == t->n_rules;
+        if (!w.conflicts && t->rules[p->rule].group != p->group)
+            continue;
+        w.prefix = w.conflicts ? keys_prefix(KEYS_CONFLICT) : t->rules[p->rule].prefix;
+        kv_scan(p->state->kv, p->at.len ? buf_all(&p->at) : w.prefix, p->revision, visit_key, &w);
+        if (w.paused)
+            return true;
+    }
+    for (; w.budget; w.budget--) {
+        const struct extra *x = pin_next_extra(p);
+        if (!x)
+            return false;
+        struct entry e = entry_of_extra(p->state, x);
+        if (!visit(context, &e))
+            break;
+    }
+    return true;
+}

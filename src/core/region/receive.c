@@ -1,0 +1,119 @@
+/* A record of another region is applied: once, in order, and after all that its writer had seen.
+ * No rights, quotas or schemas are asked, so applying cannot fail. */
+#include "core/region/state_int.h"
+
+enum region_outcome region_judge(const struct region_state *s, uint32_t group, uint64_t origin,
+                                 uint64_t chain, const struct region_record *r)
+{
+    uint64_t applied = region_vector_at(region_applied(s, group), origin);
+    if (r->number <= applied)
+        return REGION_KNOWN;
+    if (!s || r->epoch > state_table(s)->epoch)
+        return REGION_EPOCH;
+    if (origin == s->table->origin)
+        return REGION_OWN;
+    if (!state_member(s, group) || !regions_takes(s->table, group, origin, r->number))
+        return REGION_ENDED;
+    if (state_busy(s, group))
+        return REGION_BUSY;
+    if (r->number > applied + 1)
+        return REGION_GAP;
+    if (chain != region_chain_at(s, group, origin))
+        return REGION_CHAIN;
+    if (r->unknown)
+        return REGION_KIND;
+    return state_covers(s, group, &r->deps) ? REGION_APPLIED : REGION_DEPS;
+}
+
+/* A record from before the end of a forked origin may mean the branch that was given up. */
+static bool had_seen(const struct region_state *s, uint32_t group, const struct entry *op,
+                     uint64_t epoch, const struct entry *here)
+{
+    if (here->origin == op->origin)
+        return true;
+    const struct region_ended *e = region_ended_find(state_table(s), group, here->origin);
+    if (e && e->rewinds && epoch < e->epoch && here->number > e->common)
+        return false;
+    return entry_covered(here, region_seen(s, group, op->origin));
+}
+
+static void receive_entry(struct region_state *s, uint32_t group, const struct entry *op,
+                          uint64_t epoch)
+{
+    if (entry_group(s, op) != group)
+        return;
+    struct entry here = entry_find(s, op->space, op->key);
+    int order = entry_counts(&here) ? entry_compare(s, op, &here) : 1;
+    if (order > 0) {
+        entry_store(s, group, op);
+        if (entry_counts(&here) && !had_seen(s, group, op, epoch, &here))
+            conflict_add(s, group, &here, op, NULL);
+        return;
+    }
+    /* An entry that came ahead, by a comparison, may have been written after this op. */
+    bool came_ahead = !entry_covered(&here, &s->groups[group].applied) &&
+                      op->number <= state_row(s, group, op->origin)->ahead.number;
+    if (order < 0 && !came_ahead)
+        conflict_add(s, group, op, &here, NULL);
+}
+
+void receive_home_op(struct region_state *s, const struct region_op *op, struct region_mark mark)
+{
+    if (op->kind == REGION_OP_HAND)
+        (void)!regions_hand(s->table, op->body, mark);
+    if (op->kind == REGION_OP_HOME)
+        (void)!regions_home(s->table, op->body, mark);
+    for (size_t i = 0; op->kind == REGION_OP_ORIGIN && i < op->origin.n_homes; i++) {
+        const struct region_held *held = &op->origin.homes[i];
+        if (held->prefix.len && held->prefix.len <= REGION_PREFIX_MAX)
+            table_turn_add(s->table, held->prefix,
+                           (struct turn){ 0, held->turn, mark.origin, mark.number });
+    }
+}
+
+static void receive_op(struct region_state *s, const struct region_command *c,
+                       const struct region_record *r, const struct region_op *op)
+{
+    struct entry e = { .there = THERE_DELETED,
+                       .hlc = r->hlc,
+                       .origin = c->origin,
+                       .number = r->number,
+                       .time_ms = r->time_ms,
+                       .author = r->author };
+    if (op->kind == REGION_OP_PUT) {
+        e.key = op->put.key;
+        e.there = THERE_VALUE;
+        e.type = op->put.type;
+        e.count = op->put.number;
+        e.version = op->put.version;
+        e.value = op->put.value;
+    } else if (op->kind == REGION_OP_DELETE) {
+        e.key = op->put.key;
+    } else if (op->kind == REGION_OP_USER || op->kind == REGION_OP_ROLE) {
+        e.space = op->kind == REGION_OP_USER ? REGION_USER : REGION_ROLE;
+        e.key = op->auth.name;
+        e.value = op->auth.all;
+        e.there = e.value.len ? THERE_VALUE : THERE_DELETED;
+    } else {
+        receive_home_op(s, op, (struct region_mark){ e.hlc, e.origin, e.number });
+        return;
+    }
+    receive_entry(s, c->group, &e, r->epoch);
+}
+
+enum err receive_record(struct region_state *s, const struct region_command *c, struct arena *arena,
+                        uint8_t *outcome)
+{
+    struct region_record r;
+    if (region_record_decode(c->bytes, arena, &r) != ERR_OK)
+        return ERR_CORRUPT;
+    *outcome = (uint8_t)region_judge(s, c->group, c->origin, c->chain, &r);
+    if (*outcome != REGION_APPLIED)
+        return ERR_OK;
+    state_remember(s, r.request, kv_revision(s->kv) + 1, r.time_ms);
+    state_begin(s, r.time_ms, r.author);
+    write_advance(s, c->group, c->origin, &r, c->bytes);
+    for (size_t i = 0; i < r.n_ops; i++)
+        receive_op(s, c, &r, &r.ops[i]);
+    return ERR_OK;
+}

@@ -1,0 +1,90 @@
+/* The leader writes entries again, one record each: those that are older than their rule, and those
+ * of a branch that was given up. It walks the group until a whole pass finds none. */
+#include "core/region/sync_int.h"
+
+void reissue_stop(struct region_sync *y)
+{
+    region_pin_close(y->reissuing);
+    y->reissuing = NULL;
+    y->reissue_group = 1;
+}
+
+static void reissue(struct region_sync *y, uint8_t space, struct span key)
+{
+    y->reissued++;
+    sync_propose(
+        y, (struct region_command){ .kind = REGION_DO_REISSUE, .number = space, .bytes = key });
+}
+
+static bool visit(void *context, const struct entry *e)
+{
+    struct region_sync *y = context;
+    const struct regions *t = (*y->state)->table;
+    if (t->reissuing ? e->fate == FATE_REISSUE
+                     : e->fate == FATE_UNSTAMPED && !entry_is_conflict(e) &&
+                           table_founding(t, table_rule(t, e->key)))
+        reissue(y, e->space, e->key);
+    return y->pending < REGION_SYNC_WINDOW - REGION_GROUPS_MAX - 1;
+}
+
+/* True: the group has nothing left to write again. */
+static bool pass(struct region_sync *y, uint32_t group)
+{
+    if (!y->reissuing) {
+        y->reissuing = pin_open(*y->state, group);
+        y->reissued = 0;
+    }
+    if (pin_step(y->reissuing, visit, y))
+        return false;
+    region_pin_close(y->reissuing);
+    y->reissuing = NULL;
+    return y->reissued == 0;
+}
+
+static void found_auth(struct region_sync *y)
+{
+    const struct region_state *s = *y->state;
+    struct auth_names names;
+    struct arena arena;
+    arena_open(&arena, y->alloc);
+    for (uint8_t space = REGION_ROLE; space >= REGION_USER; space--) {
+        (space == REGION_ROLE ? auth_roles : auth_users)(s->auth, &arena, &names);
+        for (size_t i = 0; i < names.n && y->pending < REGION_SYNC_WINDOW / 2; i++)
+            if (!extra_find(s, space, names.items[i]))
+                reissue(y, space, names.items[i]);
+    }
+    arena_close(&arena);
+}
+
+static bool after_renewal(struct region_sync *y, const struct region_state *s)
+{
+    for (; y->reissue_group <= REGION_GROUPS_MAX; y->reissue_group++)
+        if (state_member(s, y->reissue_group) && !pass(y, y->reissue_group))
+            return true;
+    sync_propose(y,
+                 (struct region_command){ .kind = REGION_DO_RESUME, .origin = s->table->origin });
+    return false;
+}
+
+bool reissue_step(struct region_sync *y)
+{
+    const struct region_state *s = *y->state;
+    struct region_move move;
+    if (y->reissue_version != s->table->version || (y->reissuing && !pin_valid(y->reissuing)))
+        reissue_stop(y);
+    y->reissue_version = s->table->version;
+    if (s->table->reissuing)
+        return after_renewal(y, s);
+    if (!regions_due(s->table, &move))
+        return false;
+    uint32_t group = table_rule(s->table, move.prefix)->group;
+    if (move.kind == REGION_MOVE_TAKE && region_comparing(s, group))
+        return false;
+    if (move.kind == REGION_MOVE_OPEN && !y->reissuing && span_equal(move.prefix, REGION_OWN_RULE))
+        found_auth(y);
+    if (y->pending || (move.kind == REGION_MOVE_OPEN && !pass(y, group)))
+        return true;
+    region_move_encode(&move, sync_bytes(y));
+    sync_propose(y, (struct region_command){ .kind = REGION_DO_MOVE, .bytes = buf_all(&y->bytes) });
+    return false;
+}

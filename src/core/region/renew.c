@@ -1,0 +1,181 @@
+/* The leader's part in taking a new origin: noticing that it is needed, and deciding where the old
+ * one ends. origin.c has the commands. */
+#include "core/region/sync_int.h"
+
+static bool detect_own(struct region_sync *y, struct peer_group *g, uint32_t group)
+{
+    const struct region_state *s = *y->state;
+    uint64_t own = s->table->origin, has = 0;
+    for (size_t i = 0; i < g->heads.n; i++)
+        if (g->heads.items[i].origin == own)
+            has = g->heads.items[i].ahead.number;
+    g->forked_own = g->forked_own && sync_fork(y, group, &g->heads) == own;
+    if (!g->forked_own && has <= region_vector_at(&s->groups[group].applied, own))
+        return false;
+    sync_propose(y, (struct region_command){ .kind = REGION_DO_FORKED,
+                                             .flag = g->forked_own,
+                                             .group = group,
+                                             .origin = own,
+                                             .number = has });
+    return true;
+}
+
+bool renew_detect(struct region_sync *y)
+{
+    const struct region_state *s = *y->state;
+    const struct region_table *t = state_table(s);
+    if (s->table->renewing)
+        return false;
+    for (size_t i = 0; i < y->peers.n; i++)
+        for (size_t j = 0; j < t->n_groups; j++) {
+            struct peer *p = y->peers.items[i];
+            uint32_t group = t->groups[j].id;
+            if (p->groups[group].told && state_member(s, group) &&
+                detect_own(y, &p->groups[group], group))
+                return true;
+        }
+    for (const struct region_ended *e = t->ended; e < t->ended + t->n_ended; e++) {
+        uint64_t chain = region_chain_at(s, e->group, e->origin);
+        if (chain && e->chain && chain != e->chain && state_member(s, e->group) &&
+            region_vector_at(region_applied(s, e->group), e->origin) == e->last) {
+            sync_propose(y, (struct region_command){ .kind = REGION_DO_FORKED,
+                                                     .group = e->group,
+                                                     .origin = e->origin,
+                                                     .chain = chain });
+            return true;
+        }
+    }
+    return false;
+}
+
+/* ---- which branch stays ---- */
+
+static struct tail own_tail(const struct region_sync *y, uint32_t group)
+{
+    const struct region_state *s = *y->state;
+    return (struct tail){ region_vector_at(&s->groups[group].applied, s->table->origin),
+                          region_chain_at(s, group, s->table->origin) };
+}
+
+static bool on_our_branch(const struct region_sync *y, const struct report *r)
+{
+    return r->tail.number <= own_tail(y, r->group).number &&
+           !sync_differs(y, r->group, (*y->state)->table->origin, r->tail);
+}
+
+static const struct report *furthest(const struct region_sync *y, uint32_t group, bool ours)
+{
+    const struct regions *t = (*y->state)->table;
+    const struct report *best = NULL;
+    for (size_t i = 0; i < t->reports.n; i++) {
+        const struct report *r = &t->reports.items[i];
+        if (r->group == group && on_our_branch(y, r) == ours &&
+            (!best || r->tail.number > best->tail.number))
+            best = r;
+    }
+    return best;
+}
+
+/* The other branch stays, because only this region can write its own again. */
+static void begin_group(struct region_sync *y, struct bisection *b)
+{
+    const struct regions *t = (*y->state)->table;
+    const struct report *other = furthest(y, b->group, false);
+    struct tail mine = own_tail(y, b->group), *last = &b->endings[b->group].last;
+    *last = other ? other->tail : mine;
+    if (!other && t->renewing == REGION_END_RESTAMPED) {
+        const struct report *taken = furthest(y, b->group, true);
+        *last = taken ? taken->tail : (struct tail){ 0 };
+    }
+    b->high = last->number < mine.number ? last->number : mine.number;
+    b->low = other ? 0 : b->high;
+    b->begun = true;
+    sync_exchange(y, other ? sync_peer_find(y, t->next.table.regions[other->place].name) : NULL);
+}
+
+static void end_group(struct region_sync *y, struct bisection *b)
+{
+    const struct regions *t = (*y->state)->table;
+    struct ending *e = &b->endings[b->group];
+    e->common = (struct tail){ b->low, e->last.chain };
+    if (b->low != e->last.number)
+        sync_chain(y, b->group, t->origin, b->low, &e->common.chain);
+    if (own_tail(y, b->group).number > b->low)
+        e->rewinds = UINT32_C(1) << region_find(&t->next.table, regions_self(t));
+    for (size_t i = 0; i < t->reports.n; i++) {
+        const struct report *r = &t->reports.items[i];
+        if (r->group == b->group && r->tail.number > b->low && on_our_branch(y, r))
+            e->rewinds |= UINT32_C(1) << r->place;
+    }
+    b->group++;
+    b->begun = false;
+}
+
+/* The first probe is the highest number, since a region that wrote nothing new agrees there. */
+static uint64_t probe(const struct bisection *b, uint64_t serial)
+{
+    return serial == 1 ? b->high : b->low + (b->high - b->low + 1) / 2;
+}
+
+/* Where a chain is no longer kept, writing too much again is the smaller harm. */
+static void narrow(struct region_sync *y, struct bisection *b)
+{
+    const struct region_state *s = *y->state;
+    uint64_t number = probe(b, y->exchange.serial), theirs = take_id(&y->exchange.in), ours;
+    bool same = s->table->renewing == REGION_END_RESTORED ||
+                number <= region_vector_at(&s->groups[b->group].stable, s->table->origin);
+    if (sync_chain(y, b->group, s->table->origin, number, &ours) && theirs)
+        same = ours == theirs;
+    if (same)
+        b->low = number;
+    else
+        b->high = number - 1;
+}
+
+static void bisect(struct region_sync *y, struct bisection *b)
+{
+    struct exchange *x = &y->exchange;
+    while (b->group <= REGION_GROUPS_MAX) {
+        if (!b->begun)
+            begin_group(y, b);
+        if (x->answered == MESSAGE_CHAIN)
+            narrow(y, b);
+        if (b->low == b->high) {
+            end_group(y, b);
+            continue;
+        }
+        if (!x->peer || (x->answered && x->answered != MESSAGE_CHAIN))
+            break;
+        struct buf *q = sync_question(y, MESSAGE_CHAIN);
+        buf_u8(q, (uint8_t)b->group);
+        buf_u64(q, (*y->state)->table->origin);
+        buf_varint(q, probe(b, x->serial));
+        sync_send(y);
+        return;
+    }
+    origin_endings_write(b->endings, sync_bytes(y));
+    if (b->group > REGION_GROUPS_MAX)
+        sync_propose(y, (struct region_command){ .kind = REGION_DO_ORIGIN,
+                                                 .number = b->version,
+                                                 .bytes = buf_all(&y->bytes) });
+    b->version = 0;
+    y->duty_ms = y->now_ms + SYNC_RETRY_MS;
+}
+
+bool renew_step(struct region_sync *y)
+{
+    const struct regions *t = (*y->state)->table;
+    struct bisection *b = &y->bisection;
+    compare_close(y);
+    if (t->reissuing)
+        return reissue_step(y);
+    reissue_stop(y);
+    if (!regions_proposed(t))
+        sync_change(y, (struct region_change){ .kind = REGION_CHANGE_RENEW });
+    if (!table_renewal_confirmed(t) || y->exchange.waits || y->now_ms < y->duty_ms)
+        return false;
+    if (b->version != t->version)
+        *b = (struct bisection){ .version = t->version, .group = 1 };
+    bisect(y, b);
+    return false;
+}

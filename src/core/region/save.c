@@ -1,0 +1,127 @@
+/* A region's state in a checkpoint: docs/formats/disk.md. */
+#include "core/region/state_int.h"
+
+struct region_pin *region_save(struct region_state *s, struct buf *out)
+{
+    regions_save(s->table, out);
+    buf_u64(out, s->last_hlc);
+    buf_u64(out, s->cluster);
+    buf_u64(out, (uint64_t)s->clock_ms);
+    buf_varint(out, s->jumps);
+    buf_varint(out, s->rows.n);
+    for (size_t i = 0; i < s->rows.n; i++) {
+        const struct row *row = &s->rows.items[i];
+        buf_u8(out, (uint8_t)row->group);
+        buf_u8(out, row->fate);
+        buf_u64(out, row->origin);
+        buf_u64(out, row->chain);
+        buf_varint(out, row->cut);
+        buf_varint(out, row->ahead.number);
+        buf_u64(out, row->ahead.chain);
+        region_vector_encode(&row->seen, out);
+    }
+    for (const struct group *g = s->groups + 1; g <= s->groups + REGION_GROUPS_MAX; g++) {
+        region_vector_encode(&g->applied, out);
+        region_vector_encode(&g->stable, out);
+        region_vector_encode(&g->theirs, out);
+        buf_u8(out, g->unswept);
+        buf_u8(out, g->voids);
+        buf_varint(out, g->comparison);
+        buf_varint(out, g->entries);
+        buf_sized(out, buf_all(&g->heads));
+    }
+    buf_varint(out, s->memos.n);
+    for (const struct request_memo *m = s->memo_first; m; m = m->next) {
+        buf_sized(out, span_of(m->id, sizeof(m->id)));
+        buf_varint(out, (uint64_t)m->revision);
+        buf_varint(out, (uint64_t)m->at_ms);
+    }
+    return pin_open(s, 0);
+}
+
+bool region_save_entries(struct region_pin *p, size_t budget_bytes, struct buf *out)
+{
+    for (size_t start = out->len; out->len - start < budget_bytes;) {
+        const struct extra *x = pin_next_extra(p);
+        if (!x)
+            return false;
+        struct entry e = entry_of_extra(p->state, x);
+        buf_varint(out, x->stamp.dot % ROWS_MAX);
+        entry_encode(&e, out);
+    }
+    return true;
+}
+
+/* ---- loading ---- */
+
+static void load_vector(struct region_state *s, struct take *in, struct region_vector *out)
+{
+    struct region_vector v;
+    vector_take(in, &v);
+    vector_copy(out, s->alloc, &v);
+}
+
+static void load_row(struct region_state *s, struct take *in)
+{
+    struct row row = { .group = take_byte(in, REGION_GROUPS_MAX) };
+    row.fate = take_byte(in, FATE_REISSUE);
+    row.origin = take_id(in);
+    row.chain = take_id(in);
+    row.cut = take_number(in);
+    row.ahead.number = take_number(in);
+    row.ahead.chain = take_id(in);
+    load_vector(s, in, &row.seen);
+    in->bad = in->bad || !row.group || state_row(s, row.group, row.origin);
+    if (!row.fate)
+        VEC_PUSH(&s->groups[row.group].rows, s->alloc, (uint32_t)s->rows.n);
+    VEC_PUSH(&s->rows, s->alloc, row);
+}
+
+enum err region_load(struct region_state *s, struct span *bytes)
+{
+    enum err err = regions_load(s->table, bytes);
+    if (err)
+        return err;
+    struct take in = { *bytes, &s->out, false };
+    s->last_hlc = take_id(&in);
+    s->cluster = take_id(&in);
+    s->clock_ms = (int64_t)take_id(&in);
+    s->jumps = take_number(&in);
+    for (size_t n = take_count(&in, ROWS_MAX, 1); n > 0 && !in.bad; n--)
+        load_row(s, &in);
+    for (struct group *g = s->groups + 1; g <= s->groups + REGION_GROUPS_MAX; g++) {
+        load_vector(s, &in, &g->applied);
+        load_vector(s, &in, &g->stable);
+        load_vector(s, &in, &g->theirs);
+        g->unswept = take_byte(&in, 1);
+        g->voids = take_byte(&in, 1);
+        g->comparison = take_number(&in);
+        g->entries = take_number(&in);
+        buf_span(&g->heads, take_bytes(&in, INT32_MAX));
+    }
+    for (size_t n = take_count(&in, REGION_REQUESTS_MAX, REGION_REQUEST_BYTES); n > 0; n--) {
+        struct span id = take_bytes(&in, REGION_REQUEST_BYTES);
+        int64_t revision = (int64_t)take_number(&in);
+        state_remember(s, id, revision, (int64_t)take_number(&in));
+    }
+    arena_reset(&s->out);
+    *bytes = in.rest;
+    return in.bad ? ERR_CORRUPT : ERR_OK;
+}
+
+enum err region_load_entries(struct region_state *s, struct span *bytes)
+{
+    struct take in = { .rest = *bytes };
+    while (in.rest.len) {
+        struct entry e;
+        uint64_t row = take_number(&in);
+        entry_take(&in, &e);
+        if (in.bad || row >= s->rows.n || s->rows.items[row].origin != e.origin ||
+            (e.space == REGION_KEY && e.there != THERE_DELETED) || extra_find(s, e.space, e.key))
+            return ERR_CORRUPT;
+        extra_add(s, s->rows.items[row].group, &e,
+                  (struct kv_stamp){ e.hlc, e.number << ROW_BITS | row });
+    }
+    *bytes = in.rest;
+    return ERR_OK;
+}

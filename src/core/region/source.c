@@ -1,0 +1,285 @@
+/* The answering side of a comparison (compare.c). All that it sends is of one pinned moment. */
+#include "core/region/sync_int.h"
+
+enum {
+    IDLE_MS = 60000, /* without a question, before the pin is given up */
+    PAST_MAX = 1000, /* kept versions of one key that travel with it */
+    PAST_BYTES_MAX = 16 << 20,
+};
+
+struct region_source {
+    struct region_sync *sync;
+    struct region_name region;
+    uint64_t id, serial; /* of the question at hand */
+    uint8_t kind;        /* of its answer; 0: there is none */
+    struct buf body;
+
+    struct region_pin *pin; /* NULL: no comparison is open */
+    struct arena arena;
+    struct region_vector theirs;
+    bool repair;
+    int64_t opened_ms, asked_ms;
+    unsigned bits;
+    uint64_t *digests; /* theirs XOR ours: 0 where a bucket is equal */
+    struct map hashes; /* theirs that were not found here so far */
+    size_t lacks_at;   /* slot of hashes */
+    const struct kv_version **past;
+};
+
+struct region_source *region_source_open(struct region_sync *y, struct span region)
+{
+    struct region_source *x = mem_zero(y->alloc, sizeof(*x));
+    x->sync = y;
+    table_name(&x->region, region);
+    buf_open(&x->body, y->alloc);
+    return x;
+}
+
+static void unpin(struct region_source *x)
+{
+    if (!x->pin)
+        return;
+    region_pin_close(x->pin);
+    arena_close(&x->arena);
+    map_close(&x->hashes);
+    x->pin = NULL;
+    x->digests = NULL;
+    x->past = NULL;
+    x->lacks_at = 0;
+}
+
+void region_source_close(struct region_source *x)
+{
+    if (!x)
+        return;
+    unpin(x);
+    buf_close(&x->body);
+    mem_free(x->sync->alloc, x, sizeof(*x));
+}
+
+/* ---- questions: each function answers whether it could be taken ---- */
+
+/* Data stays within the list of its group. */
+static bool may_ask(const struct region_source *x, uint32_t group)
+{
+    const struct region_state *s = *x->sync->state;
+    return state_member(s, group) && region_in_group(state_table(s), name_of(&x->region), group);
+}
+
+static bool ask_chain(struct region_source *x, struct take *in)
+{
+    uint32_t group = take_byte(in, REGION_GROUPS_MAX);
+    uint64_t origin = take_id(in), number = take_number(in), chain;
+    if (!take_over(in) || !may_ask(x, group))
+        return false;
+    sync_chain(x->sync, group, origin, number, &chain);
+    buf_u64(&x->body, chain);
+    return true;
+}
+
+static bool ask_open(struct region_source *x, struct take *in)
+{
+    struct region_state *s = *x->sync->state;
+    uint32_t group = take_byte(in, REGION_GROUPS_MAX);
+    struct heads theirs;
+    x->repair = take_byte(in, 1);
+    bool trusted = take_byte(in, 1);
+    if (in->bad || !may_ask(x, group) ||
+        !(sync_is_source(s, group) || (trusted && !s->table->renewing)))
+        return false;
+    x->pin = pin_open(s, group);
+    x->opened_ms = x->asked_ms;
+    arena_open(&x->arena, s->alloc);
+    map_open(&x->hashes, s->alloc);
+    if (!heads_read(in->rest, &x->arena, &theirs) || theirs.epoch != x->pin->epoch)
+        return false;
+    x->theirs = theirs.applied;
+    uint64_t fork = sync_fork(x->sync, group, &theirs);
+    if (fork) {
+        x->kind = MESSAGE_FORKED;
+        buf_u64(&x->body, fork);
+        buf_u64(&x->body, region_chain_at(s, group, fork));
+    } else {
+        heads_write(s, group, true, &x->body);
+    }
+    return true;
+}
+
+static bool ask_digests(struct region_source *x, struct take *in)
+{
+    if (x->digests && (x->bits || x->serial > 3))
+        return false;
+    x->bits = take_byte(in, BUCKET_BITS_MAX);
+    size_t n = (size_t)1 << x->bits;
+    if (in->bad || in->rest.len != n * sizeof(uint64_t))
+        return false;
+    x->digests = ARENA_ARRAY(&x->arena, uint64_t, n);
+    for (size_t i = 0; i < n; i++)
+        x->digests[i] = take_id(in);
+    return true;
+}
+
+static bool ask_hashes(struct region_source *x, struct take *in)
+{
+    while (in->rest.len >= sizeof(uint64_t) && x->hashes.n < HASHES_MAX)
+        map_set(&x->hashes, take_id(in), x);
+    return take_over(in);
+}
+
+static bool ask_lacks(struct region_source *x)
+{
+    for (; x->lacks_at < x->hashes.cap && x->body.len < x->sync->set.answer_bytes; x->lacks_at++)
+        if (x->hashes.slots[x->lacks_at].value)
+            buf_u64(&x->body, x->hashes.slots[x->lacks_at].key);
+    buf_u8(&x->body, x->lacks_at < x->hashes.cap);
+    return true;
+}
+
+static bool take_question(struct region_source *x, struct take *in)
+{
+    switch (x->kind) {
+    case MESSAGE_CHAIN:
+        return ask_chain(x, in);
+    case MESSAGE_OPEN:
+        return ask_open(x, in);
+    case MESSAGE_DIGESTS:
+        return x->pin && ask_digests(x, in);
+    case MESSAGE_HASHES:
+        return x->digests && ask_hashes(x, in);
+    case MESSAGE_ENTRIES:
+        return x->digests != NULL;
+    case MESSAGE_LACKS:
+        return x->digests && ask_lacks(x);
+    default:
+        return false;
+    }
+}
+
+static void refuse(struct region_source *x)
+{
+    unpin(x);
+    buf_reset(&x->body);
+    x->kind = x->kind && x->kind != MESSAGE_CLOSE ? MESSAGE_REFUSED : 0;
+}
+
+void region_source_ask(struct region_source *x, struct span question, int64_t now_ms)
+{
+    struct take in = { .rest = question };
+    uint8_t kind = take_byte(&in, UINT8_MAX);
+    uint64_t id = take_id(&in), serial = take_number(&in);
+    if (id != x->id || serial != x->serial + 1 || kind == MESSAGE_OPEN || x->kind)
+        unpin(x);
+    x->id = id;
+    x->serial = serial;
+    x->kind = kind;
+    x->asked_ms = now_ms;
+    buf_reset(&x->body);
+    if (in.bad || !take_question(x, &in))
+        refuse(x);
+}
+
+/* ---- walks ---- */
+
+static bool visit_digest(void *context, const struct entry *e)
+{
+    struct region_source *x = context;
+    if (compare_hashed(e)) {
+        uint64_t hash = compare_hash(x->id, e);
+        x->digests[compare_bucket(hash, x->bits)] ^= hash;
+    }
+    return true;
+}
+
+/* A rollback must work after the home has moved, so kept versions travel first. Deletions and
+ * versions older than the rule have no stamp: they get one just below that of the next version. */
+static void send_past(struct region_source *x, const struct entry *newest)
+{
+    const struct region_state *s = x->pin->state;
+    VEC(struct entry) past = { 0 };
+    struct entry next = *newest;
+    if (!x->past)
+        x->past = ARENA_ARRAY(&x->arena, const struct kv_version *, PAST_MAX);
+    size_t n = kv_versions(s->kv, newest->key, x->pin->revision, x->past, PAST_MAX), bytes = 0;
+    for (size_t i = 1; i < n && bytes < PAST_BYTES_MAX && next.hlc; i++) {
+        struct entry e = entry_of_version(s, x->past[i]);
+        if (e.fate == FATE_UNSTAMPED) {
+            e.hlc = next.hlc - 1;
+            e.origin = next.origin;
+            e.number = next.number;
+        } else if (e.fate) {
+            continue;
+        }
+        if (entry_covered(&e, &x->theirs))
+            break;
+        if (entry_compare(s, &e, &next) >= 0 || (e.there == next.there && e.count == next.count))
+            continue;
+        e.past = true;
+        next = e;
+        bytes += e.key.len + e.value.len;
+        VEC_PUSH(&past, s->alloc, e);
+    }
+    while (past.n)
+        entry_encode(&past.items[--past.n], &x->body);
+    VEC_CLOSE(&past, s->alloc);
+}
+
+/* A region that has both writes has found the conflict itself, and may have resolved it. */
+static bool conflict_missing(struct region_source *x, const struct entry *e)
+{
+    struct region_conflict c;
+    struct arena arena;
+    arena_open_small(&arena, x->sync->alloc);
+    bool missing = region_conflict_decode(e->value, &arena, &c) == ERR_OK &&
+                   c.group == x->pin->group &&
+                   (c.lost.number > region_vector_at(&x->theirs, c.lost.origin) ||
+                    c.won.number > region_vector_at(&x->theirs, c.won.origin));
+    arena_close(&arena);
+    return missing;
+}
+
+static bool missing_there(struct region_source *x, const struct entry *e)
+{
+    if (entry_is_conflict(e))
+        return !x->repair && conflict_missing(x, e);
+    if (!compare_hashed(e))
+        return !e->fate; /* older writes may still come from third regions */
+    uint64_t hash = compare_hash(x->id, e);
+    return x->digests[compare_bucket(hash, x->bits)] && !map_remove(&x->hashes, hash);
+}
+
+static bool visit_entry(void *context, const struct entry *e)
+{
+    struct region_source *x = context;
+    if (!missing_there(x, e))
+        return true;
+    if (!x->repair && e->space == REGION_KEY && keys_keep_history(e->key))
+        send_past(x, e);
+    entry_encode(e, &x->body);
+    return x->body.len < x->sync->set.answer_bytes;
+}
+
+bool region_source_step(struct region_source *x, int64_t now_ms, struct buf *answer)
+{
+    if (x->pin && (!pin_valid(x->pin) || now_ms - x->opened_ms > REGION_PIN_MS ||
+                   now_ms - x->asked_ms > IDLE_MS))
+        refuse(x);
+    if (x->kind == MESSAGE_DIGESTS) {
+        if (pin_step(x->pin, visit_digest, x))
+            return true;
+        for (size_t i = 0; i < (size_t)1 << x->bits; i++)
+            buf_u8(&x->body, x->digests[i] != 0);
+        pin_restart(x->pin);
+    } else if (x->kind == MESSAGE_ENTRIES) {
+        bool more = pin_step(x->pin, visit_entry, x);
+        if (more && x->body.len < x->sync->set.answer_bytes)
+            return true;
+        buf_u8(&x->body, more);
+    }
+    if (x->kind) {
+        sync_message_head(answer, x->kind, x->id, x->serial);
+        buf_span(answer, buf_all(&x->body));
+        buf_shrink(&x->body, 0);
+    }
+    x->kind = 0;
+    return false;
+}

@@ -1,0 +1,266 @@
+/* A region's state: its life, its rows, request ids, and what others may ask of it. */
+#include "base/hash.h"
+#include "core/region/state_int.h"
+
+struct region_state *region_open(struct alloc *alloc, struct kv *kv, struct auth *auth,
+                                 struct regions **table)
+{
+    struct region_state *s = mem_zero(alloc, sizeof(*s));
+    s->alloc = alloc;
+    s->kv = kv;
+    s->auth = auth;
+    *table = s->table = regions_open(alloc);
+    for (size_t i = 0; i <= REGION_GROUPS_MAX; i++)
+        buf_open(&s->groups[i].heads, alloc);
+    extras_open(s);
+    map_open(&s->memos, alloc);
+    arena_open(&s->out, alloc);
+    buf_open(&s->scratch, alloc);
+    return s;
+}
+
+void region_close(struct region_state *s)
+{
+    if (!s)
+        return;
+    for (size_t i = 0; i < s->pins.n; i++)
+        s->pins.items[i]->state = NULL;
+    extras_close(s);
+    for (size_t i = 0; i < s->rows.n; i++)
+        region_vector_close(&s->rows.items[i].seen, s->alloc);
+    for (struct group *g = s->groups; g <= s->groups + REGION_GROUPS_MAX; g++) {
+        region_vector_close(&g->applied, s->alloc);
+        region_vector_close(&g->stable, s->alloc);
+        region_vector_close(&g->theirs, s->alloc);
+        VEC_CLOSE(&g->rows, s->alloc);
+        buf_close(&g->heads);
+    }
+    state_forget_requests(s, INT64_MAX);
+    map_close(&s->memos);
+    VEC_CLOSE(&s->rows, s->alloc);
+    VEC_CLOSE(&s->pins, s->alloc);
+    VEC_CLOSE(&s->written, s->alloc);
+    VEC_CLOSE(&s->logged_out, s->alloc);
+    arena_close(&s->out);
+    buf_close(&s->scratch);
+    regions_close(s->table);
+    mem_free(s->alloc, s, sizeof(*s));
+}
+
+void region_command_begin(struct region_state *s)
+{
+    enum { SCRATCH_KEEP = 64 << 10 };
+    if (s->written.n || s->logged_out.n) {
+        arena_reset(&s->out);
+        buf_shrink(&s->scratch, SCRATCH_KEEP);
+    }
+    s->written.n = s->logged_out.n = 0;
+    s->began = false;
+    if (s->ended.n)
+        extras_free_ended(s);
+}
+
+void state_begin(struct region_state *s, int64_t time_ms, struct span author)
+{
+    if (!s->began)
+        kv_begin(s->kv, time_ms > 0 ? time_ms : 0, author);
+    s->began = true;
+}
+
+/* ---- rows and vectors ---- */
+
+struct row *state_row(const struct region_state *s, uint32_t group, uint64_t origin)
+{
+    if (!s || group > REGION_GROUPS_MAX)
+        return NULL;
+    const struct group *g = &s->groups[group];
+    for (size_t i = 0; i < g->rows.n; i++)
+        if (s->rows.items[g->rows.items[i]].origin == origin)
+            return &s->rows.items[g->rows.items[i]];
+    return NULL;
+}
+
+uint32_t state_row_add(struct region_state *s, uint32_t group, uint64_t origin)
+{
+    const struct row *row = state_row(s, group, origin);
+    if (row)
+        return (uint32_t)(row - s->rows.items);
+    CHECK(s->rows.n < ROWS_MAX); /* the table bounds origins, and origin_forked the branches */
+    VEC_PUSH(&s->groups[group].rows, s->alloc, (uint32_t)s->rows.n);
+    VEC_PUSH(&s->rows, s->alloc, ((struct row){ .origin = origin, .group = group }));
+    return (uint32_t)s->rows.n - 1;
+}
+
+bool state_member(const struct region_state *s, uint32_t group)
+{
+    return s && region_in_group(state_table(s), regions_self(s->table), group);
+}
+
+bool state_covers(const struct region_state *s, uint32_t group, const struct region_vector *v)
+{
+    for (size_t i = 0; i < v->n; i++)
+        if (region_vector_at(&s->groups[group].applied, v->items[i].origin) <
+            region_needed(s, group, v->items[i]))
+            return false;
+    return true;
+}
+
+bool state_busy(const struct region_state *s, uint32_t group)
+{
+    return s->groups[group].comparison || s->table->renewing || regions_joining(s->table, group);
+}
+
+void state_raise_stable(struct region_state *s, uint32_t group, const struct region_vector *v)
+{
+    struct group *g = &s->groups[group];
+    for (size_t i = 0; i < v->n; i++)
+        if (v->items[i].number > region_vector_at(&g->stable, v->items[i].origin))
+            region_vector_set(&g->stable, s->alloc, v->items[i].origin, v->items[i].number);
+    g->unswept = true;
+}
+
+static bool state_ahead(const struct region_state *s, uint32_t group)
+{
+    const struct group *g = &s->groups[group];
+    for (size_t i = 0; i < g->rows.n; i++) {
+        const struct row *row = &s->rows.items[g->rows.items[i]];
+        if (row->ahead.number > region_vector_at(&g->applied, row->origin))
+            return true;
+    }
+    return false;
+}
+
+void vector_copy(struct region_vector *to, struct alloc *alloc, const struct region_vector *from)
+{
+    to->n = 0;
+    for (size_t i = 0; i < from->n; i++)
+        region_vector_set(to, alloc, from->items[i].origin, from->items[i].number);
+}
+
+void vector_take(struct take *in, struct region_vector *out)
+{
+    in->bad = in->bad || !region_vector_decode(&in->rest, in->arena, out);
+    if (in->bad)
+        *out = (struct region_vector){ 0 };
+}
+
+/* ---- request ids ---- */
+
+static uint64_t memo_key(const uint8_t *id)
+{
+    return hash_bytes(span_of(id, REGION_REQUEST_BYTES), 0);
+}
+
+void state_forget_requests(struct region_state *s, int64_t before_ms)
+{
+    struct request_memo *m;
+    while ((m = s->memo_first) && (m->at_ms <= before_ms || s->memos.n > REGION_REQUESTS_MAX)) {
+        s->memo_first = m->next;
+        map_remove(&s->memos, memo_key(m->id));
+        mem_free(s->alloc, m, sizeof(*m));
+    }
+}
+
+void state_remember(struct region_state *s, struct span id, int64_t revision, int64_t at_ms)
+{
+    if (id.len != REGION_REQUEST_BYTES || map_get(&s->memos, memo_key(id.data)))
+        return;
+    struct request_memo *m = mem_zero(s->alloc, sizeof(*m));
+    memcpy(m->id, id.data, id.len);
+    m->revision = revision;
+    m->at_ms = at_ms;
+    *(s->memo_first ? &s->memo_last->next : &s->memo_first) = m;
+    s->memo_last = m;
+    map_set(&s->memos, memo_key(m->id), m);
+    state_forget_requests(s, INT64_MIN);
+}
+
+int64_t region_request_revision(const struct region_state *s, const uint8_t *id)
+{
+    const struct request_memo *m = s ? map_get(&s->memos, memo_key(id)) : NULL;
+    return m && !memcmp(m->id, id, REGION_REQUEST_BYTES) ? m->revision : 0;
+}
+
+/* ---- questions ---- */
+
+static const struct region_vector empty;
+
+const struct region_vector *region_applied(const struct region_state *s, uint32_t group)
+{
+    return s && group <= REGION_GROUPS_MAX ? &s->groups[group].applied : &empty;
+}
+
+const struct region_vector *region_stable(const struct region_state *s, uint32_t group)
+{
+    return s && group <= REGION_GROUPS_MAX ? &s->groups[group].stable : &empty;
+}
+
+uint64_t region_chain_at(const struct region_state *s, uint32_t group, uint64_t origin)
+{
+    const struct row *row = state_row(s, group, origin);
+    return row ? row->chain : 0;
+}
+
+const struct region_vector *region_seen(const struct region_state *s, uint32_t group,
+                                        uint64_t origin)
+{
+    const struct row *row = state_row(s, group, origin);
+    return row ? &row->seen : &empty;
+}
+
+uint64_t region_last_hlc(const struct region_state *s)
+{
+    return s ? s->last_hlc : 0;
+}
+
+size_t region_tombstones(const struct region_state *s)
+{
+    return s ? s->tombstones : 0;
+}
+
+uint64_t region_jumps(const struct region_state *s)
+{
+    return s ? s->jumps : 0;
+}
+
+struct region_counts region_counts(const struct region_state *s)
+{
+    return s ? s->counts : (struct region_counts){ 0 };
+}
+
+const struct region_written *region_records(const struct region_state *s, size_t *n)
+{
+    *n = s ? s->written.n : 0;
+    return s ? s->written.items : NULL;
+}
+
+const struct span *region_logged_out(const struct region_state *s, size_t *n)
+{
+    *n = s ? s->logged_out.n : 0;
+    return s ? s->logged_out.items : NULL;
+}
+
+bool region_comparing(const struct region_state *s, uint32_t group)
+{
+    return s && group <= REGION_GROUPS_MAX && (state_busy(s, group) || state_ahead(s, group));
+}
+
+uint64_t region_needed(const struct region_state *s, uint32_t group, struct region_dot dep)
+{
+    const struct region_ended *e = s ? region_ended_find(state_table(s), group, dep.origin) : NULL;
+    return e && e->last < dep.number ? e->last : dep.number;
+}
+
+uint64_t region_lost(const struct region_state *s, uint32_t group, const struct region_vector *v)
+{
+    uint64_t lost = 0;
+    for (size_t i = 0; i < v->n; i++)
+        lost += v->items[i].number - region_needed(s, group, v->items[i]);
+    return lost;
+}
+
+int64_t region_hold_ms(const struct region_state *s, uint64_t hlc, int64_t wall_ms)
+{
+    int64_t due = region_hlc_ms(hlc) - REGION_AHEAD_MS;
+    return due <= wall_ms || (s && due <= state_table(s)->accepted_ms) ? 0 : due - wall_ms;
+}

@@ -1,0 +1,244 @@
+/* The leader's loop. It decides only while none of its commands is in flight, so each decision is
+ * made on a state that has all earlier ones. */
+#include "core/region/sync_int.h"
+
+struct region_sync *region_sync_open(struct alloc *alloc, struct region_state *const *state,
+                                     const struct region_io *io, const struct region_settings *set)
+{
+    struct region_sync *y = mem_zero(alloc, sizeof(*y));
+    y->alloc = alloc;
+    y->state = state;
+    y->io = *io;
+    y->set = *set;
+    y->random.state = set->seed;
+    if (!set->answer_bytes)
+        y->set.answer_bytes = REGION_ANSWER_BYTES;
+    buf_open(&y->bytes, alloc);
+    buf_open(&y->exchange.question, alloc);
+    buf_open(&y->exchange.answer, alloc);
+    return y;
+}
+
+void region_sync_lead(struct region_sync *y, bool leads)
+{
+    if (y->leads == leads)
+        return;
+    y->leads = leads;
+    y->exchange.peer = NULL;
+    y->exchange.waits = false;
+    compare_close(y);
+    reissue_stop(y);
+    y->bisection.version = 0;
+    y->pending = 0;
+    y->status.no_source = false;
+}
+
+void region_sync_close(struct region_sync *y)
+{
+    if (!y)
+        return;
+    region_sync_lead(y, false);
+    sync_peers_close(y);
+    buf_close(&y->bytes);
+    buf_close(&y->exchange.question);
+    buf_close(&y->exchange.answer);
+    mem_free(y->alloc, y, sizeof(*y));
+}
+
+/* ---- commands ---- */
+
+void sync_propose(struct region_sync *y, struct region_command c)
+{
+    y->pending++;
+    y->io.propose(y->io.context, &c);
+}
+
+void region_sync_applied(struct region_sync *y)
+{
+    y->pending -= y->pending > 0;
+}
+
+struct buf *sync_bytes(struct region_sync *y)
+{
+    buf_reset(&y->bytes);
+    return &y->bytes;
+}
+
+void sync_change(struct region_sync *y, struct region_change c)
+{
+    if (y->now_ms < y->duty_ms)
+        return;
+    y->duty_ms = y->now_ms + SYNC_RETRY_MS;
+    region_change_encode(&c, sync_bytes(y));
+    sync_propose(y,
+                 (struct region_command){ .kind = REGION_DO_CHANGE, .bytes = buf_all(&y->bytes) });
+}
+
+/* ---- questions ---- */
+
+void sync_message_head(struct buf *out, uint8_t kind, uint64_t id, uint64_t serial)
+{
+    buf_u8(out, kind);
+    buf_u64(out, id);
+    buf_varint(out, serial);
+}
+
+void sync_exchange(struct region_sync *y, struct peer *p)
+{
+    struct exchange *x = &y->exchange;
+    x->peer = p;
+    x->id = prng_next(&y->random) | 1;
+    x->serial = 0;
+    x->waits = false;
+    x->asked = x->answered = 0;
+    x->in = (struct take){ 0 };
+    buf_shrink(&x->question, 0);
+    buf_shrink(&x->answer, 0);
+}
+
+struct buf *sync_question(struct region_sync *y, enum message_kind kind)
+{
+    struct exchange *x = &y->exchange;
+    x->asked = (uint8_t)kind;
+    buf_reset(&x->question);
+    sync_message_head(&x->question, x->asked, x->id, ++x->serial);
+    return &x->question;
+}
+
+void sync_send(struct region_sync *y)
+{
+    struct exchange *x = &y->exchange;
+    x->waits = true;
+    x->answered = 0;
+    x->asked_ms = y->now_ms;
+    y->io.ask(y->io.context, name_of(&x->peer->name), buf_all(&x->question));
+}
+
+void region_sync_answer(struct region_sync *y, struct span from, struct span answer)
+{
+    struct exchange *x = &y->exchange;
+    struct take in = { .rest = answer };
+    uint8_t kind = take_byte(&in, MESSAGE_KINDS - 1);
+    if (!x->waits || x->peer != sync_peer_find(y, from) || take_id(&in) != x->id ||
+        take_number(&in) != x->serial || !kind)
+        return;
+    buf_reset(&x->answer);
+    buf_span(&x->answer, in.rest);
+    x->in = (struct take){ .rest = buf_all(&x->answer) };
+    x->answered = kind;
+    x->waits = false;
+}
+
+void region_sync_lost(struct region_sync *y, struct span region)
+{
+    struct exchange *x = &y->exchange;
+    if (x->waits && x->peer == sync_peer_find(y, region)) {
+        x->waits = false;
+        x->answered = MESSAGE_REFUSED;
+    }
+}
+
+/* ---- duties to the table ---- */
+
+static void expel_silent(struct region_sync *y, const struct region_state *s)
+{
+    const struct region_table *t = state_table(s), *next = regions_proposed(s->table);
+    struct span names[REGIONS_MAX];
+    size_t n = 0;
+    bool news = false, first = true;
+    if (!y->set.tombstones_max || s->tombstones < y->set.tombstones_max)
+        return;
+    for (size_t i = 0; i < t->n_regions; i++) {
+        const struct peer *p = sync_peer_find(y, t->regions[i].name);
+        if (!p || y->now_ms - p->heard_ms < y->set.expel_after_ms)
+            continue;
+        names[n++] = t->regions[i].name;
+        news = news || !next || region_find(next, t->regions[i].name) >= 0;
+        first = first && i > 0;
+    }
+    if (news && 2 * (t->n_regions - n) + first > t->n_regions)
+        sync_change(y, (struct region_change){ .kind = REGION_CHANGE_EXPEL,
+                                               .name = names[0],
+                                               .names = names + 1,
+                                               .n_names = n - 1 });
+}
+
+static bool nobody_has_end(const struct region_sync *y, const struct region_state *s,
+                           const struct region_ended *e)
+{
+    if (!state_member(s, e->group) ||
+        region_vector_at(region_applied(s, e->group), e->origin) >= e->last)
+        return false;
+    for (size_t i = 0; i < y->peers.n; i++) {
+        const struct peer *p = y->peers.items[i];
+        if (region_in_group(state_table(s), name_of(&p->name), e->group) &&
+            (!sync_peer_current(y, p, e->group) ||
+             region_vector_at(&p->groups[e->group].heads.applied, e->origin) >= e->last))
+            return false;
+    }
+    return true;
+}
+
+static void each_second(struct region_sync *y, const struct region_state *s)
+{
+    const struct region_table *t = state_table(s);
+    y->stable_ms = y->now_ms + SYNC_RETRY_MS;
+    expel_silent(y, s);
+    if (regions_proposed(s->table) || s->table->renewing)
+        return;
+    for (size_t i = 0; i < t->n_ended; i++)
+        if (nobody_has_end(y, s, &t->ended[i]))
+            sync_change(y, (struct region_change){ .kind = REGION_CHANGE_RECOUNT });
+    for (size_t i = 0; i < t->n_groups; i++)
+        sync_stable_step(y, t->groups[i].id);
+}
+
+static void outside(struct region_sync *y, const struct region_state *s)
+{
+    compare_close(y);
+    reissue_stop(y);
+    if (regions_out(s->table) == REGION_END_LEFT && origin_has_copies(s))
+        sync_propose(y, (struct region_command){ .kind = REGION_DO_PURGE });
+    if (regions_out(s->table) == REGION_END_EXPELLED && !regions_proposed(s->table))
+        sync_change(y, (struct region_change){ .kind = REGION_CHANGE_REJOIN });
+}
+
+bool region_sync_step(struct region_sync *y, int64_t now_ms, int64_t wall_ms)
+{
+    const struct region_state *s = *y->state;
+    const struct exchange *x = &y->exchange;
+    y->now_ms = now_ms;
+    y->wall_ms = wall_ms;
+    if (!y->leads || y->pending || !s || !regions_table(s->table))
+        return false;
+    sync_peers_follow_table(y);
+    if (x->waits &&
+        (now_ms - x->asked_ms > SYNC_ANSWER_MS || now_ms - x->peer->heard_ms > SYNC_SILENT_MS))
+        region_sync_lost(y, name_of(&x->peer->name));
+    if (regions_out(s->table)) {
+        outside(y, s);
+        return false;
+    }
+    if (renew_detect(y))
+        return false;
+    bool more = s->table->renewing ? renew_step(y) : reissue_step(y);
+    if (!s->table->renewing && !y->pending)
+        catch_up_step(y);
+    if (y->comparison && !y->pending)
+        more = compare_step(y) || more;
+    if (now_ms >= y->stable_ms)
+        each_second(y, s);
+    return more;
+}
+
+struct region_sync_status region_sync_status(const struct region_sync *y)
+{
+    struct region_sync_status out = y->status;
+    if (y->comparison && y->exchange.peer)
+        out.source = name_of(&y->exchange.peer->name);
+    for (size_t i = 0; i < y->peers.n; i++)
+        for (uint32_t group = 1; group <= REGION_GROUPS_MAX; group++)
+            out.repairing = out.repairing || (y->peers.items[i]->groups[group].repair &&
+                                              sync_peer_current(y, y->peers.items[i], group));
+    return out;
+}

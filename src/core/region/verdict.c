@@ -1,0 +1,210 @@
+/* Where a transaction may write. Its shared keys must be writable here and of one group. Local keys
+ * may take part, but then it cannot be forwarded: the home would write its own. */
+#include "core/region/state_int.h"
+
+struct judging {
+    const struct region_state *state;
+    struct region_verdict *out;
+    struct region_place first;
+    struct span local, prefix, end; /* end: of the range at hand; "": it has none */
+    size_t ops;
+};
+
+static void refuse(struct judging *j, enum err err, struct span key)
+{
+    if (j->out->err)
+        return;
+    j->out->err = err;
+    j->out->key = key;
+}
+
+/* True: the key is shared. */
+static bool judge_key(struct judging *j, struct span key, bool lease)
+{
+    struct region_verdict *out = j->out;
+    struct region_place place = region_place(j->state->table, key);
+    bool ours;
+    if (place.kind == REGION_LOCAL) {
+        /* This region has confirmed that it has no keys there, or none with a lease. */
+        if (table_will_share(j->state->table, key, &ours) && (lease || !ours))
+            refuse(j, lease ? ERR_REGION_LEASE : ERR_REGION_JOINING, key);
+        j->local = key;
+        return false;
+    }
+    if (!out->group) {
+        j->first = place;
+        out->group = place.group;
+        out->key = key;
+        out->home = place.home;
+    } else if (place.group != out->group || place.may != j->first.may ||
+               (place.may == REGION_ELSEWHERE && !span_equal(place.home, out->home))) {
+        refuse(j, ERR_REGION_MIXED, out->key);
+        out->other_key = key;
+        out->other_home = place.home;
+    }
+    if (lease)
+        refuse(j, ERR_REGION_LEASE, key);
+    if (++j->ops > REGION_OPS_MAX)
+        refuse(j, ERR_REGION_MANY, out->key);
+    return true;
+}
+
+/* ---- ranges ---- */
+
+static bool open_ended(struct span end)
+{
+    return end.len == 1 && end.data[0] == 0;
+}
+
+/* Whether a range that begins with the prefix ends inside it, or right behind it. */
+static bool ends_within(struct span end, struct span prefix)
+{
+    size_t n = prefix.len;
+    return !end.len || span_starts(end, prefix) ||
+           (end.len == n && !memcmp(end.data, prefix.data, n - 1) &&
+            end.data[n - 1] == prefix.data[n - 1] + 1);
+}
+
+static bool in_range(const struct judging *j, struct span key)
+{
+    return !j->end.len || span_compare(key, j->end) < 0;
+}
+
+static bool visit_shared(void *context, struct span key, const struct kv_version *v)
+{
+    struct judging *j = context;
+    (void)v;
+    if (!span_starts(key, j->prefix) || !in_range(j, key))
+        return false;
+    j->out->deletions += judge_key(j, key, false);
+    return !j->out->err;
+}
+
+static bool visit_local(void *context, struct span key, const struct kv_version *v)
+{
+    struct judging *j = context;
+    (void)v;
+    if (in_range(j, key) && !table_group(j->state->table, key))
+        j->local = key;
+    return in_range(j, key) && !j->local.len;
+}
+
+static void judge_delete(struct judging *j, const struct kv_delete *d)
+{
+    const struct region_table *t = state_table(j->state);
+    const struct region_rule *rule = table_rule(j->state->table, d->key);
+    size_t before = j->ops;
+    if (!d->range_end.len) {
+        j->out->deletions += judge_key(j, d->key, false);
+        return;
+    }
+    j->end = open_ended(d->range_end) ? SPAN_NONE : d->range_end;
+    for (size_t i = 0; i < t->n_rules && !j->out->err && in_range(j, t->rules[i].prefix); i++) {
+        j->prefix = t->rules[i].prefix;
+        if (rule == &t->rules[i] || span_compare(j->prefix, d->key) > 0)
+            kv_scan(j->state->kv, rule == &t->rules[i] ? d->key : j->prefix, 0, visit_shared, j);
+    }
+    bool within = rule && ends_within(d->range_end, rule->prefix);
+    if (j->ops == before && within) /* the home may have keys that have not arrived */
+        judge_key(j, d->key, false);
+    else if (j->ops == before)
+        j->local = d->key;
+    else if (!j->out->err && !within)
+        kv_scan(j->state->kv, d->key, 0, visit_local, j);
+}
+
+/* A region that was removed goes on serving what it has. */
+static void judge_read(struct judging *j, const struct kv_range *r)
+{
+    struct region_place place = region_place(j->state->table, r->key);
+    if (place.may == REGION_ABSENT && !regions_out(j->state->table) &&
+        ends_within(r->range_end, place.rule))
+        refuse(j, ERR_REGION_ABSENT, r->key);
+}
+
+static void judge_op(struct judging *j, const struct kv_op *op)
+{
+    if (op->type == KV_OP_PUT)
+        judge_key(j, op->put.key, op->put.lease != 0);
+    else if (op->type == KV_OP_DELETE)
+        judge_delete(j, &op->del);
+    else if (op->type == KV_OP_RANGE)
+        judge_read(j, &op->range);
+    if (op->type != KV_OP_TXN)
+        return;
+    for (size_t i = 0; i < op->txn->n_success && !j->out->err; i++)
+        judge_op(j, &op->txn->success[i]);
+    for (size_t i = 0; i < op->txn->n_failure && !j->out->err; i++)
+        judge_op(j, &op->txn->failure[i]);
+}
+
+void region_verdict(const struct region_state *s, const struct kv_op *op,
+                    struct region_verdict *out)
+{
+    static const enum err errs[] = {
+        [REGION_MAY] = ERR_OK,
+        [REGION_ELSEWHERE] = ERR_REGION_ELSEWHERE,
+        [REGION_MOVING] = ERR_REGION_MOVING,
+        [REGION_ABSENT] = ERR_REGION_ABSENT,
+        [REGION_JOINING] = ERR_REGION_JOINING,
+        [REGION_DRAINED] = ERR_REGION_DRAINED,
+    };
+    struct judging j = { .state = s, .out = out };
+    judge_op(&j, op);
+    if (out->err || !out->group)
+        return;
+    out->err = errs[j.first.may];
+    if (out->err == ERR_REGION_ELSEWHERE && j.local.len) {
+        out->err = ERR_REGION_MIXED;
+        out->other_key = j.local;
+        out->other_home = regions_self(s->table);
+    }
+}
+
+/* ---- before a prefix is shared ---- */
+
+struct search {
+    struct span prefix;
+    bool leases, found;
+};
+
+/* A cluster makes its root keys when it is unsealed; those of the home replace them. */
+static bool search_key(void *context, struct span key, const struct kv_version *v)
+{
+    struct search *x = context;
+    if (!span_starts(key, x->prefix))
+        return false;
+    int row = keys_find(key);
+    if (row < 0 || (keys_rows[row].region != KEYS_REGION_LOCAL && row != KEYS_SEAL))
+        x->found = !x->leases || v->lease;
+    return !x->found;
+}
+
+static bool only_root(const struct auth_names *names)
+{
+    return names->n == 0 || (names->n == 1 && span_equal(names->items[0], AUTH_ROOT));
+}
+
+bool verdict_has_keys(void *state, struct span prefix)
+{
+    const struct region_state *s = state;
+    struct search x = { .prefix = prefix };
+    struct auth_names users, roles;
+    struct arena arena;
+    kv_scan(s->kv, prefix, 0, search_key, &x);
+    if (x.found || !span_equal(prefix, REGION_OWN_RULE))
+        return x.found;
+    arena_open(&arena, s->alloc);
+    auth_users(s->auth, &arena, &users);
+    auth_roles(s->auth, &arena, &roles);
+    x.found = !only_root(&users) || !only_root(&roles);
+    arena_close(&arena);
+    return x.found;
+}
+
+bool verdict_has_leases(const struct region_state *s, struct span prefix)
+{
+    struct search x = { .prefix = prefix, .leases = true };
+    kv_scan(s->kv, prefix, 0, search_key, &x);
+    return x.found;
+}

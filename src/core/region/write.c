@@ -1,0 +1,165 @@
+/* A write of this region becomes a record. */
+#include "core/region/state_int.h"
+
+uint64_t write_hlc(const struct region_state *s)
+{
+    uint64_t clock = region_hlc(s->clock_ms);
+    return clock > s->last_hlc ? clock : s->last_hlc + 1;
+}
+
+static void stamp_next(const struct region_state *s, uint32_t group, uint64_t hlc, struct entry *e)
+{
+    e->hlc = hlc;
+    e->origin = s->table->origin;
+    e->number = region_vector_at(&s->groups[group].applied, e->origin) + 1;
+}
+
+void write_advance(struct region_state *s, uint32_t group, uint64_t origin,
+                   const struct region_record *r, struct span bytes)
+{
+    uint32_t index = state_row_add(s, group, origin);
+    struct row *row = &s->rows.items[index];
+    struct region_written written = { group, origin, r->number, row->chain,
+                                      arena_copy(&s->out, bytes) };
+    VEC_PUSH(&s->written, s->alloc, written);
+    row->chain = region_chain(row->chain, bytes);
+    for (size_t i = 0; i < r->deps.n; i++)
+        region_vector_set(&row->seen, s->alloc, r->deps.items[i].origin, r->deps.items[i].number);
+    region_vector_set(&s->groups[group].applied, s->alloc, origin, r->number);
+    if (r->hlc > s->last_hlc)
+        s->last_hlc = r->hlc;
+}
+
+/* Clients may have read what a comparison has brought ahead of the vector, so that counts too. */
+static void find_deps(struct region_state *s, uint32_t group, struct region_vector *deps)
+{
+    const struct group *g = &s->groups[group];
+    const struct region_vector *seen = region_seen(s, group, s->table->origin);
+    for (size_t i = 0; i < g->rows.n; i++) {
+        const struct row *row = &s->rows.items[g->rows.items[i]];
+        uint64_t number = region_vector_at(&g->applied, row->origin);
+        if (row->ahead.number > number)
+            number = row->ahead.number;
+        if (row->origin != s->table->origin && number != region_vector_at(seen, row->origin))
+            region_vector_set(deps, s->alloc, row->origin, number);
+    }
+}
+
+struct region_mark write_record(struct region_state *s, uint32_t group, uint64_t hlc,
+                                const struct region_op *ops, size_t n,
+                                const struct region_about *about)
+{
+    struct entry dot;
+    stamp_next(s, group, hlc, &dot);
+    struct region_record r = { .number = dot.number,
+                               .epoch = state_table(s)->epoch,
+                               .hlc = hlc,
+                               .time_ms = about->time_ms,
+                               .author = about->author,
+                               .request = about->request,
+                               .ops = ops,
+                               .n_ops = n };
+    find_deps(s, group, &r.deps);
+    buf_reset(&s->scratch);
+    region_record_encode(&r, &s->scratch);
+    write_advance(s, group, dot.origin, &r, buf_all(&s->scratch));
+    region_vector_close(&r.deps, s->alloc);
+    state_remember(s, about->request, kv_revision(s->kv), about->time_ms);
+    return (struct region_mark){ hlc, dot.origin, dot.number };
+}
+
+static struct region_op op_of(const struct entry *e)
+{
+    if (e->space != REGION_KEY)
+        return (struct region_op){ .kind =
+                                       e->space == REGION_USER ? REGION_OP_USER : REGION_OP_ROLE,
+                                   .auth = { e->key, e->value } };
+    return (struct region_op){ .kind = e->there == THERE_VALUE ? REGION_OP_PUT : REGION_OP_DELETE,
+                               .put = { e->key, e->type, e->count, e->version, e->value } };
+}
+
+/* ---- transactions ---- */
+
+static const struct kv_stamp *stamp_key(void *context, struct span key)
+{
+    const struct region_state *s = context;
+    return table_group(s->table, key) ? &s->stamp : NULL;
+}
+
+void region_write_begin(struct region_state *s, uint32_t group)
+{
+    struct entry dot;
+    stamp_next(s, group, write_hlc(s), &dot);
+    s->writing = group;
+    s->stamp = entry_stamp(s, group, &dot);
+    kv_stamp_with(s->kv, stamp_key, s);
+}
+
+void region_wrote(struct region_state *s, const struct kv_change *changes, size_t n,
+                  const struct region_about *about, struct arena *arena)
+{
+    struct region_op *ops =
+        ARENA_ARRAY(arena, struct region_op, n < REGION_OPS_MAX ? n : REGION_OPS_MAX);
+    size_t n_ops = 0;
+    for (size_t i = 0; i < n; i++) {
+        const struct kv_version *v = changes[i].now;
+        bool last = i + 1 == n || kv_get(s->kv, kv_key(v), 0) == (v->tombstone ? NULL : v);
+        if (!last || !table_group(s->table, kv_key(v)))
+            continue;
+        struct entry e = entry_of_version(s, v);
+        CHECK(n_ops < REGION_OPS_MAX); /* the verdict has counted them */
+        ops[n_ops++] = op_of(&e);
+        if (v->tombstone)
+            extra_add(s, s->writing, &e, s->stamp);
+        else if (!changes[i].prev)
+            extra_end(s, extra_find(s, REGION_KEY, e.key));
+    }
+    if (n_ops)
+        write_record(s, s->writing, s->stamp.hlc, ops, n_ops, about);
+}
+
+void region_wrote_auth(struct region_state *s, enum region_space space, struct span name,
+                       const struct region_about *about)
+{
+    struct entry e = entry_find(s, (uint8_t)space, name);
+    struct buf all;
+    buf_open(&all, s->alloc);
+    (space == REGION_USER ? auth_user_export : auth_role_export)(s->auth, name, &all);
+    if (!span_equal(buf_all(&all), e.value)) {
+        e.value = buf_all(&all);
+        e.time_ms = about->time_ms;
+        e.author = about->author;
+        stamp_next(s, AUTH_GROUP, write_hlc(s), &e);
+        struct region_op op = op_of(&e);
+        extra_add(s, AUTH_GROUP, &e, entry_stamp(s, AUTH_GROUP, &e));
+        write_record(s, AUTH_GROUP, e.hlc, &op, 1, about);
+    }
+    buf_close(&all);
+}
+
+/* ---- writing again: keys older than their rule, and those of a branch that was given up ---- */
+
+void write_again(struct region_state *s, uint8_t space, struct span key, int64_t now_ms)
+{
+    const struct regions *r = s->table;
+    struct entry e = entry_find(s, space, key);
+    uint32_t group = entry_group(s, &e);
+    const struct region_rule *rule = table_rule(r, space == REGION_KEY ? key : REGION_OWN_RULE);
+    if (!rule || !state_member(s, group))
+        return;
+    bool founds = table_founding(r, rule) && !r->renewing && !regions_joining(r, group);
+    if (founds && space != REGION_KEY && !e.there) {
+        region_wrote_auth(s, space, key, &(struct region_about){ .time_ms = now_ms });
+        return;
+    }
+    if (founds && e.fate == FATE_UNSTAMPED)
+        e.hlc = region_hlc(e.time_ms > 0 && e.time_ms < now_ms ? e.time_ms : now_ms);
+    else if (!r->reissuing || e.fate != FATE_REISSUE)
+        return;
+    else if (r->renewing == REGION_END_RESTAMPED)
+        e.hlc = write_hlc(s);
+    stamp_next(s, group, e.hlc, &e);
+    struct region_op op = op_of(&e);
+    entry_store(s, group, &e);
+    write_record(s, group, e.hlc, &op, 1, &(struct region_about){ e.time_ms, e.author, SPAN_NONE });
+}
