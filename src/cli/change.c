@@ -97,6 +97,7 @@ int run_diff(const struct options *o, struct arena *arena)
     path_query(&path, o->prefix ? "prefix" : "key", o->n_args ? o->args[0] : "");
     path_query(&path, "environment", o->environment);
     path_query(&path, "to_environment", o->to_environment);
+    path_query(&path, "own", o->inherited ? "false" : NULL);
     path_number(&path, "from", o->from);
     path_number(&path, "to", o->to);
     int status = door_ask(o, "GET", &path, SPAN_NONE, &a);

@@ -89,11 +89,13 @@ static const struct command commands[] = {
       "answers until that is off",
       "confman service register web 10.0.0.5:8080 --tags v2", 1, 3, run_service },
     { "secret",
-      "get PATH|put PATH NAME=VALUE...|list [PATH]|versions PATH|delete PATH|undelete PATH|"
+      "get PATH|put PATH NAME=VALUE...|patch PATH NAME=VALUE...|list [PATH]|versions PATH|"
+      "delete PATH|undelete PATH|"
       "destroy PATH|remove PATH|configure [PATH] NAME=VALUE...|rotate",
       "namespace version versions reason force " COMMON,
       "secrets, sealed before they are stored; put takes NAME=VALUE, NAME=- (standard input is the "
-      "value) or - (it is a JSON object); delete can be undone, destroy and remove (all versions) "
+      "value) or - (it is a JSON object); patch takes the same and keeps the other fields (null "
+      "in the object removes one); delete can be undone, destroy and remove (all versions) "
       "cannot; rotate makes a new key for the namespace, and what is in it is sealed by it anew; "
       "configure sets max_versions, delete_after_s, check_required, and for a namespace "
       "reason_required",
@@ -127,7 +129,7 @@ static const struct command commands[] = {
     { "approle", "list|put NAME|get NAME|role-id NAME|secret-id NAME|delete NAME", "ttl " COMMON,
       "what programs log in with at the door for Vault's clients, as the user of that name",
       "confman approle secret-id billing", 1, 2, run_approle },
-    { "diff", "[KEY]", "prefix from to environment to-environment " COMMON,
+    { "diff", "[KEY]", "prefix from to environment to-environment inherited " COMMON,
       "what differs between two revisions of a config, or of all below a prefix, or between two "
       "environments",
       "confman diff app/ --prefix --environment staging --to-environment prod", 0, 1, run_diff },

@@ -24,9 +24,9 @@ static int object_of_input(json_t **out)
     buf_open(&b, &cli_heap);
     int status = read_input(&b);
     if (status == EXIT_DONE && jsonr_read_exact(buf_all(&b), out, why) != ERR_OK)
-        status = cli_complain(EXIT_USAGE, "secret put: standard input is not JSON");
+        status = cli_complain(EXIT_USAGE, "secret: standard input is not JSON");
     else if (status == EXIT_DONE && !json_is_object(*out))
-        status = cli_complain(EXIT_USAGE, "secret put: standard input is no JSON object");
+        status = cli_complain(EXIT_USAGE, "secret: standard input is no JSON object");
     explicit_bzero(b.data, b.len);
     buf_close(&b);
     return status;
@@ -38,7 +38,7 @@ static int add_word(json_t *data, const char *word)
     const char *equals = strchr(word, '=');
     struct buf b;
     if (!equals || equals == word)
-        return cli_complain(EXIT_USAGE, "secret put: wants NAME=VALUE, NAME=- or -");
+        return cli_complain(EXIT_USAGE, "secret: wants NAME=VALUE, NAME=- or -");
     buf_open(&b, &cli_heap);
     int status = EXIT_DONE;
     if (strcmp(equals + 1, "-") == 0)
@@ -47,7 +47,7 @@ static int add_word(json_t *data, const char *word)
         buf_text(&b, equals + 1);
     json_t *value = jsonr_string(buf_all(&b));
     if (status == EXIT_DONE && !value)
-        status = cli_complain(EXIT_USAGE, "secret put: a value is not UTF-8");
+        status = cli_complain(EXIT_USAGE, "secret: a value is not UTF-8");
     else if (status == EXIT_DONE)
         json_object_setn_new(data, word, (size_t)(equals - word), value);
     else
@@ -56,12 +56,17 @@ static int add_word(json_t *data, const char *word)
     return status;
 }
 
+static bool takes_data(const char *verb)
+{
+    return strcmp(verb, "put") == 0 || strcmp(verb, "patch") == 0;
+}
+
 static int put_body(const struct options *o, struct buf *body)
 {
     json_t *data = NULL;
     int status = EXIT_DONE;
     if (o->n_args < 3)
-        return cli_complain(EXIT_USAGE, "secret put: wants NAME=VALUE, NAME=- or -");
+        return cli_complain(EXIT_USAGE, "secret: wants NAME=VALUE, NAME=- or -");
     if (o->n_args == 3 && strcmp(o->args[2], "-") == 0)
         status = object_of_input(&data);
     else
@@ -146,7 +151,7 @@ static void print_answer(const char *verb, const json_t *answer)
         {
             puts(terminal_cell(json_string_value(name)));
         }
-    } else if (strcmp(verb, "put") == 0) {
+    } else if (takes_data(verb)) {
         printf("version %lld\n", (long long)json_integer_value(json_object_get(answer, "version")));
     } else {
         puts("OK");
@@ -160,6 +165,7 @@ static const struct verb {
 } verbs[] = {
     { "get", "GET", "", true, false, 2 },
     { "put", "PUT", "", true, false, INT_MAX },
+    { "patch", "POST", "?action=patch", true, false, INT_MAX },
     { "list", "GET", "", false, false, 2 },
     { "versions", "GET", "?metadata=true", true, false, 2 },
     { "delete", "DELETE", "", true, false, 2 },
@@ -173,7 +179,7 @@ static const struct verb {
 static int run_verb(const struct options *o, const struct verb *v, struct buf *path,
                     struct buf *body)
 {
-    bool put = strcmp(v->name, "put") == 0;
+    bool put = takes_data(v->name);
     json_t *answer;
     buf_text(path, "/v1/secrets");
     bool named = v->wants_path ||

@@ -104,6 +104,14 @@ static enum err read_yes(struct asking *a, struct span value, bool *out)
     return *out || span_is(value, "false") ? ERR_OK : ERR_BAD_REQUEST;
 }
 
+enum err change_dry_run_read(struct rest_call *call, struct span value, const char **detail)
+{
+    call->consent.as_draft = span_is(value, "draft");
+    call->change->dry_run = call->consent.as_draft || span_is(value, "true");
+    *detail = "dry_run must be true or false, or draft";
+    return call->change->dry_run || span_is(value, "false") ? ERR_OK : ERR_BAD_REQUEST;
+}
+
 static enum err take_of_list(struct asking *a, struct span name, struct span value)
 {
     struct draft_ask *d = a->c->draft;
@@ -129,7 +137,8 @@ static enum err take_pair(void *context, struct span name, struct span value)
         return environment_name(value) ? ERR_OK : ERR_BAD_REQUEST;
     }
     if (span_is(name, "dry_run"))
-        return read_yes(a, value, &a->c->dry_run);
+        return a->c->draft ? read_yes(a, value, &a->c->dry_run)
+                           : change_dry_run_read(a->call, value, a->detail);
     if (span_is(name, "confirm"))
         return read_yes(a, value, &a->call->consent.confirmed);
     if (span_is(name, "force"))

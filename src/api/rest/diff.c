@@ -1,5 +1,5 @@
 /* Comparing: a config, or all below a prefix, between two revisions or two environments. What an
- * environment inherits is not looked at. */
+ * environment inherits counts only with own=false. */
 #include "api/rest/change.h"
 #include "base/check.h"
 
@@ -8,12 +8,13 @@ enum { DIFF_ITEMS_MAX = 1000 };
 struct diff_side {
     struct span environment;
     int64_t revision; /* 0: newest */
+    struct change_walk walk;
 };
 
 struct diff_call {
     struct diff_side from, to;
     struct span name; /* a key, or a prefix */
-    bool prefix, key, has_to_environment, linearizable;
+    bool prefix, key, has_to_environment, linearizable, inherited;
 };
 
 /* ---- what is asked ---- */
@@ -56,21 +57,26 @@ static enum err take_pair(void *context, struct span name, struct span value)
         d->key = d->key || span_is(name, "key");
         return ERR_OK;
     }
+    if (span_is(name, "own")) {
+        d->inherited = span_is(value, "false");
+        *a->detail = "own must be true or false";
+        return d->inherited || span_is(value, "true") ? ERR_OK : ERR_BAD_REQUEST;
+    }
     if (span_is(name, "consistency")) {
         d->linearizable = span_is(value, "linearizable");
         *a->detail = "consistency must be linearizable or serializable";
         return d->linearizable || span_is(value, "serializable") ? ERR_OK : ERR_BAD_REQUEST;
     }
     *a->detail = "unknown query parameter; known are: key prefix environment to_environment from "
-                 "to consistency";
+                 "to own consistency";
     return ERR_BAD_REQUEST;
 }
 
-static struct kv_op look_at(const struct diff_call *d, const struct diff_side *s,
+static struct kv_op look_at(const struct diff_call *d, const struct diff_side *s, size_t level,
                             struct arena *arena)
 {
     struct kv_op op = { .type = KV_OP_RANGE };
-    op.range = (struct kv_range){ .key = config_key(arena, s->environment, d->name),
+    op.range = (struct kv_range){ .key = s->walk.prefixes[level],
                                   .revision = s->revision,
                                   .limit = 1,
                                   .keys_only = true,
@@ -99,12 +105,33 @@ enum err rest_read_diff(const struct http_request *http, struct arena *arena, st
     *detail = d->key ? config_key_fault(d->name) : NULL;
     if (*detail)
         return ERR_BAD_REQUEST;
-    struct kv_op *ops = ARENA_ARRAY(arena, struct kv_op, 2); /* whether both may be read */
-    ops[0] = look_at(d, &d->from, arena);
-    ops[1] = look_at(d, &d->to, arena);
     c->request.type = REQUEST_TXN;
     c->request.serializable = !d->linearizable;
-    c->request.txn = (struct kv_txn){ .success = ops, .n_success = 2 };
+    return ERR_OK;
+}
+
+/* The request reads from every environment that takes part, which proves the right to them. */
+enum err rest_plan_diff(struct rest_call *c, const struct kv *kv, struct arena *arena,
+                        const char **detail)
+{
+    struct diff_call *d = c->diff;
+    struct kv_op *ops = ARENA_ARRAY(arena, struct kv_op, (size_t)2 * ENVIRONMENT_LEVELS_MAX);
+    size_t n = 0;
+    *detail = NULL;
+    for (int k = 0; k < 2; k++) {
+        struct diff_side *s = k ? &d->to : &d->from;
+        struct span chain[ENVIRONMENT_LEVELS_MAX] = { s->environment };
+        s->walk.revision = s->revision;
+        s->walk.n =
+            d->inherited ? environment_chain(kv, s->environment, s->revision, arena, chain) : 1;
+        if (d->inherited && !environment_chain_known(kv, s->revision, arena, chain, s->walk.n))
+            return ERR_COMPACTED;
+        for (size_t i = 0; i < s->walk.n; i++) {
+            s->walk.prefixes[i] = config_key(arena, chain[i], d->name);
+            ops[n++] = look_at(d, s, i, arena);
+        }
+    }
+    c->request.txn = (struct kv_txn){ .success = ops, .n_success = n };
     return ERR_OK;
 }
 
@@ -189,22 +216,28 @@ static void side_write(struct jsonw *w, const char *name, const struct diff_side
     jsonw_object_end(w);
 }
 
+static enum err nearest(const struct kv *kv, const struct change_walk *w,
+                        const struct kv_version **out)
+{
+    enum err e = ERR_OK;
+    *out = NULL;
+    for (size_t i = 0; i < w->n && e == ERR_OK && !*out; i++)
+        e = kv_get_kept(kv, w->prefixes[i], w->revision, out);
+    return e;
+}
+
 static enum err items_write(struct writing *g)
 {
     const struct diff_call *d = g->d;
-    struct span from = config_key(g->arena, d->from.environment, d->name);
-    struct span to = config_key(g->arena, d->to.environment, d->name);
-    if (d->key) {
-        const struct kv_version *x, *y;
-        enum err e = kv_get_kept(g->kv, from, d->from.revision, &x);
-        if (e == ERR_OK)
-            e = kv_get_kept(g->kv, to, d->to.revision, &y);
-        if (e == ERR_OK)
-            item(g, SPAN_NONE, x, y);
-        return e;
-    }
-    struct change_walk a = { from, d->from.revision }, b = { to, d->to.revision };
-    return change_walk_both(g->kv, &a, &b, g->arena, item, g);
+    const struct kv_version *x, *y;
+    if (!d->key)
+        return change_walk_both(g->kv, &d->from.walk, &d->to.walk, g->arena, item, g);
+    enum err e = nearest(g->kv, &d->from.walk, &x);
+    if (e == ERR_OK)
+        e = nearest(g->kv, &d->to.walk, &y);
+    if (e == ERR_OK)
+        item(g, SPAN_NONE, x, y);
+    return e;
 }
 
 void rest_answer_diff(const struct rest_call *call, const struct kv *kv, const struct reply *reply,

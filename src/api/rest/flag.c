@@ -21,6 +21,8 @@ enum {
     FLAG_NAME_MAX = 100,
     FLAG_ENVIRONMENT_MAX = 50,
     FLAG_LIST_MAX = 1000, /* definitions of a page */
+    FLAG_HISTORY_MAX = 100, /* versions of an answer */
+    FLAG_HISTORY_BYTES = 4 << 20,
 };
 
 enum { OFREP_NAME_MAX = 1000 }; /* of a flag that there cannot be */
@@ -29,6 +31,8 @@ struct flag_call {
     enum flag_ask ask;
     struct span environment, name, if_version, tag, after;
     bool create_only, own; /* own: without what is inherited */
+    bool usage, history;
+    struct span definition; /* to explain instead of the stored one */
     struct fval context;
     struct span levels[ENVIRONMENT_LEVELS_MAX]; /* environments looked through, own one first */
     size_t n_levels;
@@ -54,12 +58,16 @@ static enum err take_pair(void *context, struct span name, struct span value)
         a->flag->after = value;
     else if (span_is(name, "own") && (a->flag->ask == FLAG_LIST || a->flag->ask == FLAG_GET))
         a->flag->own = span_is(value, "true");
+    else if (span_is(name, "usage") && a->flag->ask == FLAG_LIST)
+        a->flag->usage = span_is(value, "true");
+    else if (span_is(name, "history") && a->flag->ask == FLAG_GET)
+        a->flag->history = span_is(value, "true");
     else if (span_is(name, "force") && a->flag->ask == FLAG_DELETE)
         a->call->consent.forced = span_is(value, "true");
     else if (!ofrep) /* OFREP: what a later version adds is passed over */
         return http_refuse(a->detail, ERR_BAD_REQUEST,
-                           "unknown query parameter; known are environment, own to read, after for "
-                           "lists, and force to delete");
+                           "unknown query parameter; known are environment, own and history to "
+                           "read, after and usage for lists, and force to delete");
     return ERR_OK;
 }
 
@@ -106,6 +114,9 @@ static enum err read_context(struct asking *a)
         return http_refuse(a->detail, ERR_BAD_REQUEST, "/context: must be an object");
     if (context && context->type == FVAL_OBJECT)
         a->flag->context = *context;
+    for (uint32_t i = 0; i < body->n && a->flag->ask == FLAG_EXPLAIN; i++)
+        if (span_is(body->members[i].name, "definition"))
+            a->flag->definition = body->members[i].raw;
     return ERR_OK;
 }
 
@@ -219,7 +230,7 @@ static struct kv_range level_range(const struct flag_call *f, size_t level, stru
 {
     struct span key = flagset_key(arena, f->levels[level], SPAN_NONE);
     struct kv_range r = { .key = key, .range_end = kv_prefix_end(key, arena) };
-    r.count_only = f->ask == OFREP_ALL; /* whether they may be read; the rest is kept */
+    r.count_only = f->ask != FLAG_LIST; /* whether they may be read; the rest is kept */
     r.limit = r.count_only ? 0 : FLAG_LIST_MAX + 1;
     if (!f->after.len)
         return r;
@@ -283,9 +294,10 @@ enum err rest_plan_flag(struct rest_call *c, const struct kv *kv, struct arena *
     if (f->ask == FLAG_PUT || f->ask == FLAG_DELETE)
         return ERR_OK;
     f->levels[0] = f->environment;
-    f->n_levels = f->own ? 1 : environment_chain(kv, f->environment, 0, arena, f->levels);
+    f->n_levels = f->own || f->history ? 1 : environment_chain(kv, f->environment, 0, arena, f->levels);
     c->n_also = 0;
-    if (f->ask == FLAG_LIST || f->ask == OFREP_ALL)
+    /* A definition can name any flag as a prerequisite, so trying one takes the right to all. */
+    if (f->ask == FLAG_LIST || f->ask == OFREP_ALL || f->definition.len)
         plan_all(c, arena);
     else if (f->ask == OFREP_EVENTS)
         plan_events(c, arena);
@@ -517,6 +529,23 @@ static void one_answer(struct answering *a, const struct kv_range_result *r,
     http_answer_body(out, failed ? 400 : 200, "application/json", &b, a->arena);
 }
 
+static void unsaved_answer(struct answering *a, struct http_answer *out)
+{
+    struct flag_result result;
+    struct buf b, trace;
+    struct jsonw w;
+    buf_open(&trace, a->arena->alloc);
+    a->context.explain = &trace;
+    open_answering(a);
+    flagset_try(a->set, a->flag->name, a->flag->definition, &a->context, &result);
+    open_body(&b, &w, a->arena);
+    result_write(&w, a->flag->name, &result);
+    trace_write(&w, buf_all(&trace));
+    jsonw_object_end(&w);
+    buf_close(&trace);
+    http_answer_body(out, 200, "application/json", &b, a->arena);
+}
+
 void rest_values_head(struct buf *out)
 {
     buf_text(out, "{\"flags\":[");
@@ -665,6 +694,57 @@ static void item(struct answering *a, const struct kv_version *v, int status,
     http_answer_header(out, "etag", version_tag(kv_number(v), from_of(a, v), a->arena));
 }
 
+/* The versions that the environment itself has had, newest first. */
+static void history_answer(struct answering *a, struct http_answer *out)
+{
+    const struct kv_version *items[FLAG_HISTORY_MAX];
+    struct span key = flagset_key(a->arena, a->flag->environment, a->flag->name);
+    size_t n = kv_versions(a->kv, key, 0, items, FLAG_HISTORY_MAX);
+    struct buf b;
+    struct jsonw w;
+    open_body(&b, &w, a->arena);
+    jsonw_name(&w, "items");
+    jsonw_array(&w);
+    for (size_t i = 0; i < n && b.len < FLAG_HISTORY_BYTES; i++) {
+        struct span why = change_log_of(a->kv, items[i]);
+        jsonw_object(&w);
+        flag_definition_write(&w, a->kv, items[i]);
+        jsonw_name(&w, "deleted");
+        jsonw_bool(&w, items[i]->tombstone);
+        if (why.len) {
+            jsonw_name(&w, "change_log");
+            jsonw_text(&w, why);
+        }
+        jsonw_object_end(&w);
+    }
+    jsonw_array_end(&w);
+    jsonw_object_end(&w);
+    http_answer_body(out, 200, "application/json", &b, a->arena);
+}
+
+static void usage_write(struct answering *a, struct jsonw *w, struct span name)
+{
+    struct flagset_usage u;
+    if (!a->set)
+        open_answering(a);
+    if (!flagset_usage(a->set, name, a->call->now_ms, &u))
+        return;
+    jsonw_name(w, "usage");
+    jsonw_object(w);
+    jsonw_name(w, "since");
+    jsonw_time(w, u.since_ms);
+    if (u.last_ms) {
+        jsonw_name(w, "last");
+        jsonw_time(w, u.last_ms);
+        jsonw_name(w, "hours");
+        jsonw_array(w);
+        for (size_t i = 0; i < FLAGSET_USAGE_HOURS; i++)
+            jsonw_number(w, u.hours[i]);
+        jsonw_array_end(w);
+    }
+    jsonw_object_end(w);
+}
+
 static void written(struct answering *a, const struct kv_txn_result *t, int64_t revision,
                     struct http_answer *out)
 {
@@ -727,6 +807,8 @@ static void list(struct answering *a, const struct reply *reply, struct http_ans
     while ((v = next_flag(levels, at, n)) != NULL && told++ < FLAG_LIST_MAX) {
         jsonw_object(&w);
         definition_write(a, &w, v);
+        if (a->flag->usage)
+            usage_write(a, &w, name_of(v));
         jsonw_object_end(&w);
         last = v;
     }
@@ -756,6 +838,10 @@ void rest_answer_flag(const struct rest_call *call, const struct kv *kv, const s
         list(&a, reply, out);
     else if (a.flag->ask == OFREP_ALL)
         all_answer(&a, out);
+    else if (a.flag->definition.len)
+        unsaved_answer(&a, out);
+    else if (a.flag->history)
+        history_answer(&a, out);
     else if (a.flag->ask != FLAG_GET)
         one_answer(&a, &reply->range, out);
     else if (reply->range.n)

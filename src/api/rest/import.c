@@ -34,17 +34,18 @@ static enum err take_yes(struct asking *a, struct span name, struct span value)
     const struct {
         const char *name;
         bool *out;
-    } all[] = { { "dry_run", &c->dry_run },
-                { "partial", &c->partial },
+    } all[] = { { "partial", &c->partial },
                 { "nested", &a->import->nested },
                 { "replace", &a->import->replace },
                 { "confirm", &a->call->consent.confirmed },
                 { "force", &a->call->consent.forced } };
+    if (span_is(name, "dry_run"))
+        return change_dry_run_read(a->call, value, a->detail);
     for (size_t i = 0; i < sizeof(all) / sizeof(all[0]); i++) {
         if (!span_is(name, all[i].name))
             continue;
         *all[i].out = span_is(value, "true");
-        *a->detail = "dry_run, partial, nested, replace, confirm and force must be true or false";
+        *a->detail = "partial, nested, replace, confirm and force must be true or false";
         return *all[i].out || span_is(value, "false") ? ERR_OK : ERR_BAD_REQUEST;
     }
     *a->detail = "unknown query parameter; known are: format environment prefix change_log dry_run "

@@ -246,7 +246,7 @@ static void guard_one(struct checking *c, const struct config *config, bool dele
     if (!deletes && g.value_bytes_max >= 0 && (int64_t)config->value.len > g.value_bytes_max)
         add_fault(c, ERR_GUARD_SIZE, &f);
     f.message = span_text(err_text(ERR_GUARD_APPROVALS));
-    if (g.approvals > c->consent->approvals)
+    if (g.approvals > c->consent->approvals && !c->consent->as_draft)
         add_fault(c, ERR_GUARD_APPROVALS, &f);
     if (deletes && g.deleted_percent_max >= 0 && !c->consent->confirmed)
         guard_deletes(&c->deleted, &g, config->environment, f.name, c->arena);
@@ -441,6 +441,8 @@ void config_judge(const struct config_world *world, const struct config_consent 
     enum err may = world->permits ? world->permits(world->context, r) : ERR_OK;
     if (may == ERR_OK && e == ERR_OK && world->would)
         may = world->would(world->context, r);
+    if (may == ERR_PERMISSION_DENIED && consent->as_draft && set)
+        may = draft_may_propose(set, SPAN_NONE);
     out->kind = may != ERR_OK ? OUTCOME_REFUSED /* then nothing is told about schemas */
                 : e != ERR_OK ? OUTCOME_BROKEN
                               : OUTCOME_PLANNED;

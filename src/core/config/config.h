@@ -111,6 +111,7 @@ struct config_consent {
     bool judged;       /* as a part of a batch: references may lead to what is yet to come */
     bool confirmed;    /* deleting so much is meant */
     bool forced;       /* so is deleting what others refer to */
+    bool as_draft;     /* nothing is written: no approvals, and the right to propose is enough */
     int64_t approvals; /* of the draft that this is */
 };
 
@@ -348,7 +349,8 @@ struct kv_op change_log_put(struct span key, struct span why, struct arena *aren
  * key that is in one of them, by what stands behind the prefixes. ERR_HISTORY_WIDE: more than
  * CHANGE_KEYS_LOOK_MAX keys; also as kv_page. */
 struct change_walk {
-    struct span prefix;
+    struct span prefixes[ENVIRONMENT_LEVELS_MAX]; /* of equal names, the first one's counts */
+    size_t n;
     int64_t revision; /* 0: newest */
 };
 enum err change_walk_both(const struct kv *kv, const struct change_walk *a,

@@ -316,7 +316,7 @@ static bool would_pass(const struct change_set *c, const struct kv *kv, struct a
     *tried = *c;
     tried->items = ARENA_ARRAY(arena, struct change, c->n + 1);
     memcpy(tried->items, c->items, c->n * sizeof(*c->items));
-    consent.approvals = INT64_MAX;
+    consent.as_draft = true;
     change_settle(tried, kv, arena);
     change_decide(tried, arena, out);
     if (out->kind == OUTCOME_PLANNED && !tried->n)

@@ -222,7 +222,7 @@ enum err import_plan(struct change_set *c, const struct kv *kv, struct arena *ar
         import_keep(m, kv, &c->items[i], arena);
     if (!m->replace || c->n_faults)
         return ERR_OK;
-    struct change_walk all = { .prefix = import_scope(c, arena) };
+    struct change_walk all = { .prefixes = { import_scope(c, arena) }, .n = 1 };
     struct removing r = { .c = c, .arena = arena, .n = c->n };
     return change_walk_both(kv, &all, &all, arena, remove_missing, &r);
 }

@@ -18,14 +18,14 @@ struct side {
 };
 
 static void side_open(struct side *s, const struct kv *kv, const struct change_walk *w,
-                      struct arena *arena)
+                      size_t level, struct arena *arena)
 {
     int64_t revision = w->revision > 0 ? w->revision : kv_revision(kv);
     *s = (struct side){ .kv = kv,
                         .arena = arena,
-                        .from = w->prefix,
-                        .end = kv_prefix_end(w->prefix, arena),
-                        .skip = w->prefix.len,
+                        .from = w->prefixes[level],
+                        .end = kv_prefix_end(w->prefixes[level], arena),
+                        .skip = w->prefixes[level].len,
                         .revision = revision };
 }
 
@@ -47,28 +47,46 @@ static enum err side_now(struct side *s, const struct kv_version **out)
     return ERR_OK;
 }
 
+static struct span rest_of(const struct side *s)
+{
+    return span_from(kv_key(s->page.items[s->at]), s->skip);
+}
+
+/* Steps over that name in all levels, and returns the nearest version of it, or NULL. */
+static const struct kv_version *levels_take(struct side *levels, size_t n, struct span rest)
+{
+    const struct kv_version *nearest = NULL;
+    while (n--)
+        if (levels[n].at < levels[n].page.n && span_equal(rest_of(&levels[n]), rest))
+            nearest = levels[n].page.items[levels[n].at++];
+    return nearest;
+}
+
 enum err change_walk_both(const struct kv *kv, const struct change_walk *a,
                           const struct change_walk *b, struct arena *arena,
                           void (*each)(void *context, struct span rest, const struct kv_version *x,
                                        const struct kv_version *y),
                           void *context)
 {
-    struct side one, two;
-    side_open(&one, kv, a, arena);
-    side_open(&two, kv, b, arena);
+    struct side *sides = ARENA_ARRAY(arena, struct side, a->n + b->n);
+    for (size_t i = 0; i < a->n; i++)
+        side_open(&sides[i], kv, a, i, arena);
+    for (size_t i = 0; i < b->n; i++)
+        side_open(&sides[a->n + i], kv, b, i, arena);
     for (;;) {
-        const struct kv_version *x, *y;
-        enum err e = side_now(&one, &x);
-        if (e == ERR_OK)
-            e = side_now(&two, &y);
-        if (e != ERR_OK || (!x && !y))
-            return e;
-        struct span rx = x ? span_from(kv_key(x), one.skip) : SPAN_NONE;
-        struct span ry = y ? span_from(kv_key(y), two.skip) : SPAN_NONE;
-        int c = !x ? 1 : !y ? -1 : span_compare(rx, ry);
-        each(context, c > 0 ? ry : rx, c > 0 ? NULL : x, c < 0 ? NULL : y);
-        one.at += c <= 0;
-        two.at += c >= 0;
+        const struct side *first = NULL;
+        for (size_t i = 0; i < a->n + b->n; i++) {
+            const struct kv_version *v;
+            enum err e = side_now(&sides[i], &v);
+            if (e != ERR_OK)
+                return e;
+            if (v && (!first || span_compare(rest_of(&sides[i]), rest_of(first)) < 0))
+                first = &sides[i];
+        }
+        if (!first)
+            return ERR_OK;
+        struct span rest = rest_of(first);
+        each(context, rest, levels_take(sides, a->n, rest), levels_take(sides + a->n, b->n, rest));
     }
 }
 
@@ -143,7 +161,8 @@ enum err rollback_plan(struct change_set *c, const struct kv *kv, struct arena *
     if (e == ERR_OK && c->n_keys)
         e = undo_keys(&u, kv);
     for (size_t i = 0; i < c->n_scopes && e == ERR_OK; i++) {
-        struct change_walk then = { c->scopes[i], c->revision }, now = { c->scopes[i], 0 };
+        struct change_walk then = { { c->scopes[i] }, 1, c->revision };
+        struct change_walk now = { { c->scopes[i] }, 1, 0 };
         e = change_walk_both(kv, &then, &now, arena, undo_each, &u);
     }
     return e;

@@ -450,12 +450,48 @@ int64_t flagset_revision(const struct flagset *s, size_t i)
     return s->entries.items[i]->revision;
 }
 
+enum { HOUR_MS = 3600 * 1000 };
+
+/* Moves the hours on to that of now_ms. A clock that went back moves nothing. */
+static void usage_advance(struct flagset_usage *u, int64_t now_ms)
+{
+    int64_t passed = now_ms / HOUR_MS - u->last_ms / HOUR_MS;
+    for (int64_t i = 0; passed > 0 && i < FLAGSET_USAGE_HOURS; i++)
+        u->hours[i] = i + passed < FLAGSET_USAGE_HOURS ? u->hours[i + passed] : 0;
+}
+
+static const struct flag *use(struct flagset *s, struct entry *e)
+{
+    if (s->counting_ms) {
+        uint32_t *hour = &e->usage.hours[FLAGSET_USAGE_HOURS - 1];
+        usage_advance(&e->usage, s->counting_ms);
+        *hour += *hour < UINT32_MAX;
+        e->usage.last_ms = s->counting_ms;
+        if (!s->counted_since_ms)
+            s->counted_since_ms = s->counting_ms;
+    }
+    return flag_of(s, e);
+}
+
+bool flagset_usage(struct flagset *s, struct span name, int64_t now_ms, struct flagset_usage *out)
+{
+    size_t i;
+    if (!place_of(s, name, &i))
+        return false;
+    if (!s->counted_since_ms)
+        s->counted_since_ms = now_ms;
+    *out = s->entries.items[i]->usage;
+    out->since_ms = s->counted_since_ms;
+    usage_advance(out, now_ms);
+    return true;
+}
+
 static const struct flag *find(void *user, struct span name)
 {
     struct flagset *s = user;
     char *why;
     size_t i;
-    return place_of(s, name, &i) ? flag_of(s, s->entries.items[i]) : flag_behind(s, name, &why);
+    return place_of(s, name, &i) ? use(s, s->entries.items[i]) : flag_behind(s, name, &why);
 }
 
 static void answer(struct flagset *s, const struct flag *flag, const char *why,
@@ -476,8 +512,18 @@ void flagset_evaluate(struct flagset *s, size_t i, struct flag_context *c, struc
 {
     struct entry *e = s->entries.items[i];
     CHECK(i < s->entries.n);
-    const struct flag *flag = flag_of(s, e);
+    s->counting_ms = c->explain ? 0 : c->now_ms;
+    const struct flag *flag = use(s, e);
     answer(s, flag, e->why, c, out);
+    s->counting_ms = 0;
+}
+
+void flagset_try(struct flagset *s, struct span name, struct span definition,
+                 struct flag_context *c, struct flag_result *out)
+{
+    char *why;
+    const struct flag *flag = compile(s, name, definition, &s->all->spare, &why);
+    answer(s, flag, why, c, out);
 }
 
 bool flagset_evaluate_named(struct flagset *s, struct span name, struct flag_context *c,

@@ -84,6 +84,20 @@ void flagset_evaluate(struct flagset *s, size_t i, struct flag_context *c, struc
 bool flagset_evaluate_named(struct flagset *s, struct span name, struct flag_context *c,
                             struct flag_result *out);
 
+/* Evaluates a definition that is not stored, with the shared rules and prerequisites of the set. */
+void flagset_try(struct flagset *s, struct span name, struct span definition,
+                 struct flag_context *c, struct flag_result *out);
+
+/* How often this member has evaluated a flag, also as a prerequisite. Explanations do not count.
+ * The counts live as long as the set. */
+enum { FLAGSET_USAGE_HOURS = 24 };
+struct flagset_usage {
+    int64_t since_ms, last_ms;           /* last_ms 0: never */
+    uint32_t hours[FLAGSET_USAGE_HOURS]; /* oldest first; the last is the current hour */
+};
+/* False: the flag is not counted. */
+bool flagset_usage(struct flagset *s, struct span name, int64_t now_ms, struct flagset_usage *out);
+
 /* By which hash a client that evaluates by itself deals out users: flagd's core before 0.19, and
  * from then on. */
 enum flagset_hash { FLAGSET_FLAGD2, FLAGSET_FLAGD3, FLAGSET_HASHES };

@@ -11,6 +11,7 @@ struct entry {
     struct arena arena; /* of what it was compiled to */
     const struct flag *flag;
     char *why;
+    struct flagset_usage usage; /* its hours end with that of last_ms */
 };
 
 struct flagset {
@@ -25,6 +26,8 @@ struct flagset {
     VEC(struct entry *) entries;
     bool over; /* there are more than are here */
     uint64_t generation;
+    int64_t counted_since_ms;
+    int64_t counting_ms; /* the time of the running evaluation; 0: it does not count */
     struct buf document[FLAGSET_HASHES];
     bool documented[FLAGSET_HASHES];
 };

@@ -316,6 +316,8 @@ static void check_bound(struct asking *a, struct frame *f, const struct rule *ru
     if (f->value->type != JDOC_NUMBER)
         return;
     enum keyword k = rule->keyword;
+    static const char *const bounds[2][2] = { { "at most", "at least" },
+                                              { "less than", "more than" } };
     bool low = k == KEYWORD_MINIMUM || k == KEYWORD_EXCLUSIVE_MINIMUM;
     bool strict = k == KEYWORD_EXCLUSIVE_MINIMUM || k == KEYWORD_EXCLUSIVE_MAXIMUM ||
                   (k == KEYWORD_MINIMUM && flag_is_set(f->node, KEYWORD_OVER_MINIMUM)) ||
@@ -323,8 +325,7 @@ static void check_bound(struct asking *a, struct frame *f, const struct rule *ru
     int c = jdoc_decimal_compare(jdoc_decimal(f->value->text), rule->number);
     if (c == 0 ? !strict : low ? c > 0 : c < 0)
         return;
-    wrong(a, f, f->value, rule->value, "it must be %s%s %.*s", low ? "more than" : "less than",
-          strict ? "" : ", or just,", SHOWN(rule->value->text));
+    wrong(a, f, f->value, rule->value, "it must be %s %.*s", bounds[strict][low], SHOWN(rule->value->text));
 }
 
 /* ---- strings ---- */

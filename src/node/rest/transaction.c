@@ -45,6 +45,9 @@ void transaction_plan(struct call *call)
             call_propose(call, &rest->request);
         return;
     }
+    /* For a dry run as a draft, the check asks for the right to propose instead. */
+    if (e == ERR_PERMISSION_DENIED && rest->consent.as_draft && !call_check(call))
+        return;
     audit_refused(call, &r, e);
     call_end(call, e);
 }
