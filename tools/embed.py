@@ -11,18 +11,35 @@ TYPES = {
     ".js": "text/javascript; charset=utf-8",
     ".svg": "image/svg+xml",
 }
+# From Debian's libjs-codemirror and libjs-chart.js. JAVASCRIPT_DIR names another place.
+LIBRARIES = {
+    "lib-codemirror.js": ["codemirror/lib/codemirror.js",
+                          "codemirror/mode/javascript/javascript.js"],
+    "lib-codemirror.css": ["codemirror/lib/codemirror.css"],
+    "lib-chart.js": ["chart.js/chart.min.js"],
+}
 
 
 def array(name, data):
-    lines = ["static const uint8_t %s[] = {" % name]
-    for i in range(0, len(data), 24):
-        lines.append("    " + ",".join(str(b) for b in data[i:i + 24]) + ",")
-    return lines + ["};"]
+    """As a string, which compiles many times faster than a list of numbers."""
+    escapes = ["\\%o" % b for b in range(256)]
+    lines = ["__extension__ static const uint8_t %s[] =" % name]
+    for i in range(0, len(data), 1000):
+        lines.append('"%s"' % "".join(map(escapes.__getitem__, data[i:i + 1000])))
+    return lines + ['"";']
+
+
+def read_library(part: str) -> bytes:
+    path = os.path.join(os.environ.get("JAVASCRIPT_DIR", "/usr/share/javascript"), part)
+    if not os.path.exists(path):
+        sys.exit("%s is missing: run tools/deps.sh build" % path)
+    with open(path, "rb") as f:
+        return f.read()
 
 
 def read_all(folder):
     """(names and contents, their version): index.html names the others below the version."""
-    files = {}
+    files = {name: b"\n".join(map(read_library, parts)) for name, parts in LIBRARIES.items()}
     for name in sorted(os.listdir(folder)):
         with open(os.path.join(folder, name), "rb") as f:
             files[name] = f.read()
@@ -44,8 +61,8 @@ def main():
         lines += array("plain_%d" % i, plain)
         lines += array("gzip_%d" % i, gzip.compress(plain, 9, mtime=0))
         tag = hashlib.sha256(plain).hexdigest()[:16]
-        rows.append('    { "%s", "%s", "W/\\"%s\\"", plain_%d, gzip_%d, sizeof(plain_%d), '
-                    "sizeof(gzip_%d) }," % (name, kind, tag, i, i, i, i))
+        rows.append('    { "%s", "%s", "W/\\"%s\\"", plain_%d, gzip_%d, sizeof(plain_%d) - 1, '
+                    "sizeof(gzip_%d) - 1 }," % (name, kind, tag, i, i, i, i))
     lines += ["static const struct page_file files[] = {"] + rows + ["};", ""]
     os.makedirs(os.path.dirname(out), exist_ok=True)
     with open(out + ".new", "w", encoding="ascii") as f:

@@ -1,6 +1,21 @@
-// Service accounts: programs that come with a key of ours, which is told once.
-import { h, button, copyButton, dialog, field, note, since } from "./dom.js";
-import { call, get } from "./http.js";
+// Service accounts: programs that sign in with a key.
+import { h, complain, copyButton, dialog, field, note } from "./dom.js";
+import { call, find, get } from "./http.js";
+import {
+  addButton,
+  card,
+  checkbox,
+  chip,
+  hint,
+  iconButton,
+  input,
+  line,
+  padded,
+  redraw,
+  rowButton,
+  select,
+  table,
+} from "./parts.js";
 import { mayAll } from "./rights.js";
 
 const DAY_S = 86400;
@@ -8,10 +23,10 @@ const LASTS = [
   [30 * DAY_S, "30 days"],
   [90 * DAY_S, "90 days"],
   [365 * DAY_S, "a year"],
-  [0, "until it is taken"],
+  [0, "until it is revoked"],
 ];
 const GRACE = [
-  ["", "when they would have"],
+  ["", "as planned"],
   [0, "at once"],
   [3600, "in an hour"],
   [DAY_S, "in a day"],
@@ -20,25 +35,28 @@ const GRACE = [
 
 const pathOf = (name, query = "") =>
   `/v1/service-accounts/${encodeURIComponent(name)}${query && `?${query}`}`;
-async function exists(name) {
-  try {
-    return await get(pathOf(name));
-  } catch (e) {
-    if (e.status === 404) return null;
-    throw e;
-  }
-}
-const select = (all, value) =>
-  h(
-    "select",
-    {},
-    all.map(([v, t]) => h("option", { value: v, selected: v === value }, t)),
+
+/** Checkboxes of roles; chosen() gives the names. */
+export function roleChooser(roles, has) {
+  const chosen = new Set(has);
+  const boxes = [...new Set([...roles.map((r) => r.name), ...has])].map((x) =>
+    checkbox(x, chosen.has(x), (on) => (on ? chosen.add(x) : chosen.delete(x))),
   );
+  const node = h(
+    "fieldset",
+    {},
+    h("legend", {}, "Roles"),
+    boxes.length ? boxes : hint("There are no roles yet."),
+  );
+  return Object.assign(node, { chosen: () => [...chosen] });
+}
+
 const iso = (ms) => new Date(ms).toISOString();
 function ends(ms) {
-  if (!ms) return "does not end";
+  if (!ms) return "never expires";
   const days = Math.ceil((ms - Date.now()) / (DAY_S * 1000));
-  const words = days <= 0 ? "has ended" : days === 1 ? "ends within a day" : `ends in ${days} days`;
+  const words =
+    days <= 0 ? "has expired" : days === 1 ? "expires within a day" : `expires in ${days} days`;
   return h("time", { datetime: iso(ms), title: new Date(ms).toLocaleString() }, words);
 }
 
@@ -46,74 +64,57 @@ const told = (name, key) =>
   dialog({
     title: `The new key of ${name}`,
     wide: true,
-    cancel: "It is kept",
+    cancel: "I have saved it",
     body: [
-      h("p", {}, "It is shown this once: only a hash of it is stored."),
+      h("p", {}, "It is shown only now. The server stores just a hash of it."),
       h(
-        "p",
-        { class: "line shown-once" },
-        h("code", { class: "mono" }, key),
+        "div",
+        { class: "with shown-once" },
+        h("pre", { class: "grow" }, key),
         copyButton(key, "The key"),
       ),
-      h("p", { class: "hint" }, "It goes wherever a token goes:"),
+      h("p", { class: "hint" }, "Use it like a token:"),
       h("pre", {}, `curl -H "Authorization: Bearer $KEY" ${location.origin}/v1/me`),
     ],
   });
 
 // The card; changed() is told after each change.
 export function accountsCard(changed) {
-  const node = h("section", { class: "card wide-card", "aria-label": "Service accounts" });
+  const node = h("div");
 
   async function make(roles) {
-    const name = h("input", { autofocus: true, spellcheck: "false", autocomplete: "off" });
-    const boxes = h("div", { class: "checks" }, roleBoxes(roles, []));
+    const name = input(),
+      nameField = field("Name", name, "It acts as the user service:NAME."),
+      boxes = roleChooser(roles, []);
     const done = await dialog({
       title: "New service account",
       action: "Create",
-      body: [
-        field("Name", name, "It is the user service:NAME."),
-        h("fieldset", {}, h("legend", {}, "Roles"), boxes),
-      ],
+      body: [nameField, boxes],
       submit: async () => {
-        if (!name.value) throw new Error("A service account needs a name.");
-        if (await exists(name.value)) throw new Error("There is a service account of this name.");
-        await call("PUT", pathOf(name.value), { roles: chosen(boxes) });
+        if (!name.value) nameField.refuse("A service account needs a name.");
+        if (await find(pathOf(name.value))) nameField.refuse(`${name.value} exists already.`);
+        await call("PUT", pathOf(name.value), { roles: boxes.chosen() });
       },
     });
-    if (!done) return;
-    note(`${name.value} is made; it has no key yet.`);
-    changed();
+    if (done) (note(`${name.value} is created. Give it a key next.`), changed());
   }
-  const roleBoxes = (roles, has) =>
-    roles.length
-      ? roles.map((r) =>
-          h(
-            "label",
-            {},
-            h("input", { type: "checkbox", value: r.name, checked: has.includes(r.name) }),
-            r.name,
-          ),
-        )
-      : h("p", { class: "hint" }, "There are no roles yet; without one it may do nothing.");
-  const chosen = (boxes) => [...boxes.querySelectorAll("input:checked")].map((x) => x.value);
-
   async function setRoles(a, roles) {
-    const boxes = h("div", { class: "checks" }, roleBoxes(roles, a.roles));
+    const boxes = roleChooser(roles, a.roles);
     const done = await dialog({
       title: `Roles of ${a.name}`,
       action: "Save",
       body: boxes,
-      submit: () => call("PUT", pathOf(a.name), { roles: chosen(boxes), disabled: a.disabled }),
+      submit: () => call("PUT", pathOf(a.name), { roles: boxes.chosen(), disabled: a.disabled }),
     });
-    if (done) (note(`${a.name} has these roles.`), changed());
+    if (done) (note(`The roles of ${a.name} are saved.`), changed());
   }
   async function key(a) {
-    const ttl = select(LASTS, 90 * DAY_S),
-      grace = select(GRACE, "");
+    const ttl = select("", LASTS, 90 * DAY_S),
+      grace = select("", GRACE, "");
     const made = await dialog({
       title: `A new key for ${a.name}`,
-      action: "Make it",
-      body: [field("It lasts", ttl), a.keys.length ? field("Keys from before end", grace) : null],
+      action: "Create key",
+      body: [field("Valid for", ttl), a.keys.length ? field("Older keys expire", grace) : null],
       submit: () => {
         const rotates = a.keys.length > 0 && grace.value !== "";
         return call("POST", pathOf(a.name, `action=${rotates ? "rotate" : "key"}`), {
@@ -132,19 +133,19 @@ export function accountsCard(changed) {
   const revoke = (a, id) =>
     ask(
       {
-        title: `Take key ${id} of ${a.name}?`,
-        action: "Take it",
-        body: h("p", {}, "Whoever comes with it is refused, within a second."),
+        title: `Revoke key ${id} of ${a.name}?`,
+        action: "Revoke",
+        body: h("p", {}, "Programs that use it are refused within a second."),
         submit: () => call("DELETE", pathOf(a.name, `key=${id}`)),
       },
-      `Key ${id} counts no more.`,
+      `Key ${id} is revoked.`,
     );
   const remove = (a) =>
     ask(
       {
         title: `Delete ${a.name}?`,
         action: "Delete",
-        body: h("p", {}, "Its keys count no more, and its user goes with it."),
+        body: h("p", {}, "Its keys stop working, and its user is deleted."),
         submit: () => call("DELETE", pathOf(a.name)),
       },
       `${a.name} is deleted.`,
@@ -152,88 +153,51 @@ export function accountsCard(changed) {
   async function turn(a) {
     try {
       await call("PUT", pathOf(a.name), { roles: a.roles, disabled: !a.disabled });
-      note(a.disabled ? `${a.name} may come again.` : `${a.name} is kept out.`);
+      note(a.disabled ? `${a.name} is enabled.` : `${a.name} is disabled.`);
     } catch (e) {
-      note(e.message, true);
+      complain(e);
     }
     changed();
   }
-  const keyRow = (a, k) =>
-    h(
-      "span",
-      { class: "chip" },
-      h("span", { class: "mono" }, k.id),
-      h("i", {}, "made ", since(iso(k.created_at_ms)), ", ", ends(k.expires_at_ms)),
-      mayAll()
-        ? button("✕", () => revoke(a, k.id), {
-            class: "plain",
-            "aria-label": `Take key ${k.id} of ${a.name}`,
-          })
-        : null,
-    );
-  const row = (a, roles) =>
-    h(
-      "li",
-      {},
-      h(
-        "div",
-        { class: "thing" },
-        h(
-          "span",
-          { class: "line" },
-          h("strong", {}, a.name),
-          a.disabled ? h("span", { class: "tag warn" }, "kept out") : null,
-          a.roles.length
-            ? a.roles.map((r) => h("span", { class: "tag accent" }, r))
-            : h("span", { class: "hint" }, "no role"),
-        ),
-        h(
+  const keyChip = (a, k) =>
+    chip([
+      h("code", {}, k.id),
+      ends(k.expires_at_ms),
+      mayAll() && iconButton("close", `Revoke key ${k.id} of ${a.name}`, () => revoke(a, k.id)),
+    ]);
+  const row = (a, roles) => [
+    line(h("b", {}, a.name), a.disabled && chip("disabled", "warn")),
+    a.roles.join(", ") || hint("No role"),
+    a.keys.length
+      ? h(
           "span",
           { class: "chips" },
-          a.keys.length
-            ? a.keys.map((k) => keyRow(a, k))
-            : h("span", { class: "hint" }, "no key: it cannot come"),
-        ),
-      ),
-      mayAll()
-        ? h(
-            "div",
-            { class: "doing" },
-            button("New key", () => key(a), { "aria-label": `New key for ${a.name}` }),
-            button("Roles", () => setRoles(a, roles), {
-              class: "quiet",
-              "aria-label": `Roles of ${a.name}`,
-            }),
-            button(a.disabled ? "Let in" : "Keep out", () => turn(a), { class: "quiet" }),
-            button("Delete", () => remove(a), {
-              class: "quiet danger-text",
-              "aria-label": `Delete service account ${a.name}`,
-            }),
-          )
-        : null,
-    );
+          a.keys.map((k) => keyChip(a, k)),
+        )
+      : hint("No key"),
+    mayAll() && [
+      rowButton("New key…", () => key(a), `New key for ${a.name}`),
+      rowButton("Roles…", () => setRoles(a, roles), `Roles of ${a.name}`),
+      rowButton(a.disabled ? "Enable" : "Disable", () => turn(a)),
+      rowButton("Delete…", () => remove(a), `Delete service account ${a.name}`),
+    ],
+  ];
 
-  // roles: all there are.
   node.read = async (roles) => {
     const { service_accounts: all } = await get("/v1/service-accounts");
-    node.replaceChildren(
-      h(
-        "header",
-        {},
-        h("h2", {}, "Service accounts"),
-        mayAll() ? button("New service account", () => make(roles)) : "",
+    redraw(
+      node,
+      card(
+        "Service accounts",
+        all.length
+          ? table(
+              "Service accounts",
+              ["Name", "Roles", "Keys", ">"],
+              all.map((a) => row(a, roles)),
+            )
+          : padded(hint("No service accounts yet. A program signs in with the key of one.")),
+        mayAll() && addButton("New service account", () => make(roles), "small"),
       ),
-      all.length
-        ? h(
-            "ul",
-            { class: "things" },
-            all.map((a) => row(a, roles)),
-          )
-        : h(
-            "p",
-            { class: "empty" },
-            "No service accounts yet: programs get one, with a key of their own.",
-          ),
     );
   };
   return node;

@@ -1,109 +1,88 @@
-// A small chart of the last minutes: one or two lines, the newest value in figures, values under
-// the pointer.
-import { h, svg } from "./dom.js";
+// Charts of the last hour, drawn by Chart.js, and sparklines for rows.
+import { h, svg, clock } from "./dom.js";
 
-const W = 300,
-  H = 84,
-  SPAN_MS = 300000,
-  SPAN_LEAST_MS = 60000;
+const HOUR_MS = 3600e3,
+  SPAN_LEAST_MS = 60e3;
 
-// A round number at or above what is shown, so that the scale does not tremble.
-function top(peak, least, binary) {
-  const p = Math.max(peak, least);
-  if (binary) return 2 ** Math.ceil(Math.log2(p));
-  const unit = 10 ** Math.floor(Math.log10(p));
-  return unit * [1, 2, 5, 10].find((m) => m * unit >= p * 0.999);
+export function sparkline(values) {
+  const top = Math.max(1, ...values),
+    points = values.map((y, i) => `${(i * 48) / (values.length - 1)},${15 - (y / top) * 14}`);
+  return svg(
+    "svg",
+    { class: "spark", viewBox: "0 0 48 16", "aria-hidden": "true" },
+    svg("polyline", { points: points.join(" ") }),
+  );
 }
 
-export function chart({ title, format, series, least = 1, binary = false }) {
-  const figures = series.map((s, i) =>
-    h(
-      "span",
-      { class: `figure line-${i}` },
-      series.length > 1 ? h("i", {}, s.name) : null,
-      h("b", {}, "–"),
-    ),
-  );
-  const lines = series.map((s, i) =>
-    svg("path", { class: `line line-${i}`, "vector-effect": "non-scaling-stroke" }),
-  );
-  const area = svg("path", { class: "area" });
-  const cursor = svg("path", { class: "cursor", "vector-effect": "non-scaling-stroke" });
-  const scale = h("span", { class: "scale" });
-  const picture = svg(
-    "svg",
-    { viewBox: `0 0 ${W} ${H}`, preserveAspectRatio: "none", "aria-hidden": "true" },
-    svg("path", {
-      class: "grid",
-      d: `M0 ${H - 1}H${W}M0 ${H / 2}H${W}M0 1H${W}`,
-      "vector-effect": "non-scaling-stroke",
-    }),
-    area,
-    lines,
-    cursor,
-  );
-  const time = h("span", { class: "scale time" });
+// A round number at or above the peak, so that the scale does not tremble.
+function roundUp(peak) {
+  const unit = 10 ** Math.floor(Math.log10(peak));
+  return unit * [1, 2, 5, 10].find((m) => m * unit >= peak * 0.999);
+}
+
+/** show(points, marks) draws [{x: ms, y}], and a dashed line for each [{x: ms, name}]. */
+export function chart(view, title, format, least) {
+  const figure = h("b", {}, "–"),
+    canvas = h("canvas", { role: "img", "aria-label": title });
+  const [scale, from] = [h("span", { class: "label" }), h("span")];
   const node = h(
-    "section",
-    { class: "card chart", "aria-label": title },
-    h("header", {}, h("h3", {}, title), h("div", { class: "figures" }, figures)),
-    h("div", { class: "plot" }, scale, time, picture),
+    "div",
+    { class: "chart" },
+    h("p", { class: "with" }, h("span", { class: "hint grow cut" }, title), figure),
+    scale,
+    h("div", { class: "plot" }, canvas),
+    h("p", { class: "with label" }, from, h("span", { class: "end" }, "now")),
   );
-  let data = [],
-    pointer = null,
-    span = SPAN_MS;
-
-  function path(points, now, high) {
-    let d = "",
-      pen = "M";
-    for (const p of points) {
-      if (p.y === null || p.at < now - span) {
-        pen = "M";
-        continue;
-      }
-      const x = W - ((now - p.at) / span) * W,
-        y = H - 2 - (p.y / high) * (H - 6);
-      d += `${pen}${x.toFixed(1)} ${y.toFixed(1)}`;
-      pen = "L";
-    }
-    return d;
-  }
-
-  function draw() {
-    const now = Date.now();
-    // a young one fills its room
-    span = Math.min(SPAN_MS, Math.max(SPAN_LEAST_MS, now - data[0][0].at));
-    const high = top(Math.max(0, ...data.flat().map((p) => p.y ?? 0)), least, binary);
-    data.forEach((points, i) => lines[i].setAttribute("d", path(points, now, high)));
-    const whole = data[0].every((p) => p.y !== null) && data[0].length > 1;
-    const x0 = whole ? Math.max(0, W - ((now - data[0][0].at) / span) * W) : 0;
-    const x1 = whole ? W - ((now - data[0][data[0].length - 1].at) / span) * W : 0;
-    area.setAttribute("d", whole ? `${path(data[0], now, high)}L${x1} ${H}L${x0} ${H}Z` : "");
-    scale.textContent = format(high);
-    const at = pointer === null ? null : now - (1 - pointer) * span;
-    data.forEach((points, i) => {
-      const known = points.filter((p) => p.y !== null);
-      const p =
-        at === null
-          ? known[known.length - 1]
-          : known.reduce(
-              (best, p) => (!best || Math.abs(p.at - at) < Math.abs(best.at - at) ? p : best),
-              null,
-            );
-      figures[i].lastChild.textContent = p ? format(p.y) : "–";
+  const callbacks = {
+    title: ([p]) => clock(p.raw.x, true),
+    label: (p) => p.raw.name || format(p.raw.y),
+  };
+  let drawn = null;
+  view.onClose(() => drawn?.destroy());
+  node.show = (points, marks = []) => {
+    drawn ||= new window.Chart(canvas, {
+      type: "line",
+      options: {
+        animation: false,
+        maintainAspectRatio: false,
+        elements: { point: { radius: 0 } },
+        interaction: { mode: "nearest", axis: "x", intersect: false },
+        plugins: { legend: { display: false }, tooltip: { displayColors: false, callbacks } },
+      },
     });
-    cursor.setAttribute("d", at === null ? "" : `M${pointer * W} 0V${H}`);
-    time.textContent = at === null ? "" : new Date(at).toLocaleTimeString();
-  }
-  picture.addEventListener("pointermove", (e) => {
-    const box = picture.getBoundingClientRect();
-    pointer = (e.clientX - box.left) / box.width;
-    draw();
-  });
-  picture.addEventListener("pointerleave", () => ((pointer = null), draw()));
-  node.update = () => {
-    data = series.map((s) => s.points());
-    if (data[0].length) draw();
+    const known = points.filter((p) => p.y !== null),
+      top = roundUp(Math.max(least, ...known.map((p) => p.y)));
+    const max = points.at(-1)?.x ?? Date.now(),
+      min = Math.max(max - HOUR_MS, Math.min(points[0]?.x ?? max, max - SPAN_LEAST_MS));
+    const [accent, soft] = [canvas, scale].map((x) => getComputedStyle(x).color);
+    figure.textContent = known.length ? format(known.at(-1).y) : "–";
+    scale.textContent = format(top);
+    from.textContent = clock(min);
+    drawn.options.scales = {
+      x: { type: "linear", display: false, min, max },
+      y: { display: false, min: 0, max: top },
+    };
+    drawn.data.datasets = [
+      {
+        data: known,
+        borderWidth: 1.5,
+        borderColor: accent,
+        backgroundColor: accent.replace("rgb(", "rgba(").replace(")", ", 0.12)"),
+        fill: true,
+      },
+      ...marks
+        .filter((m) => m.x >= min)
+        .map((m) => ({
+          data: [
+            { ...m, y: 0 },
+            { ...m, x: m.x + 1, y: top },
+          ],
+          borderWidth: 1,
+          borderColor: soft,
+          borderDash: [3, 3],
+        })),
+    ];
+    drawn.update();
   };
   return node;
 }

@@ -1,210 +1,312 @@
-// Who runs what: clients that subscribe, and the revision that each says it runs.
-import { h, button, field, ago, count } from "./dom.js";
-import { get, queryOf } from "./http.js";
-import { subscribe } from "./stream.js";
-import { environmentPicker, chosenEnvironment } from "./environments.js";
+// Who runs what: subscribed clients, and the revision that each says it runs.
+import { h, button, count, debounced, plural, since } from "./dom.js";
+import { environments } from "./environments.js";
+import { find, get, peek, queryOf } from "./http.js";
+import {
+  banner,
+  bar,
+  card,
+  chip,
+  cut,
+  empty,
+  failure,
+  group,
+  head,
+  hint,
+  input,
+  line,
+  link,
+  search,
+  segments,
+  select,
+  state,
+  stated,
+  table,
+  update,
+} from "./parts.js";
+import { grantedPrefixes, mayAll } from "./rights.js";
+import { urlOf } from "./store.js";
+import { previewOf } from "./value.js";
+import { address } from "./view.js";
 
-const PAGE = 200;
-const KINDS = {
-  "": "everything",
-  key: "the config",
-  prefix: "configs that begin with",
-  flags: "flags that begin with",
-};
+const PAGE = 200,
+  PAUSE_MS = 250,
+  NAMED_MAX = 3;
 const STATES = {
-  running: ["good", "run the newest"],
-  behind: ["warn", "are behind"],
-  failed: ["bad", "could not use it"],
-  silent: ["", "have said nothing"],
+  failed: ["bad", "Failed"],
+  behind: ["warn", "Behind"],
+  silent: ["idle", "No report"],
+  running: ["good", "Up to date"],
 };
+const KINDS = [
+  ["", "Configs by prefix"],
+  ["key", "One config"],
+  ["flags", "Flags by prefix"],
+];
 
-const labels = (c) =>
-  Object.entries(c.labels || {}).map(([k, v]) => h("span", { class: "tag" }, `${k} ${v}`));
-const what = (s) =>
-  s.key !== undefined ? s.key : s.prefix !== undefined ? `${s.prefix}…` : `flags ${s.flags}…`;
+const total = (counts) => Object.keys(STATES).reduce((n, x) => n + counts[x], 0);
+const unanswered = (page) =>
+  page.members
+    .filter((m) => !m.answered)
+    .map((m) => m.name)
+    .join(", ");
+const scopeOf = (s) =>
+  s.key ??
+  (s.prefix !== undefined
+    ? s.prefix
+      ? `${s.prefix}…`
+      : "all configs"
+    : s.flags
+      ? `flags ${s.flags}…`
+      : "all flags");
 
-function row(c, s, first, members) {
-  const [kind] = STATES[s.state] || [""];
+// A client that is behind with other keys may well run the newest value of this one.
+function forOneConfig(page, config) {
+  for (const c of page.clients) {
+    const isLate = (s) => s.state === "behind" || s.state === "failed";
+    const worst = () => Object.keys(STATES).find((x) => c.subscriptions.some((s) => s.state === x));
+    if (!c.connected || !config || config.from || !worst()) continue;
+    page.counts[worst()]--;
+    for (const s of c.subscriptions)
+      if (isLate(s) && s.environment === config.environment && s.revision >= config.revision)
+        Object.assign(s, { state: "running", error: undefined });
+    page.counts[worst()]++;
+  }
+}
+
+/** "Read by" in a drawer, kept up to date until stop. about: {key or flags, environment}. */
+export function readBy(view, about) {
+  const node = h("div", { class: "group" });
+  const stop = view.listen({ topic: "deliveries", ...about }, async () => {
+    const page = await peek(`/v1/deliveries?${queryOf({ ...about, limit: PAGE })}`);
+    if (!page) return;
+    if (about.key && total(page.counts))
+      forOneConfig(page, await peek(urlOf("config", about.key, about.environment)));
+    const { behind, failed, silent } = page.counts,
+      n = total(page.counts),
+      old = behind + failed;
+    const names = [...new Set(page.clients.filter((c) => c.connected).map((c) => c.client))];
+    const href = address("deliveries", {
+      kind: about.key ? "key" : "flags",
+      find: about.key || about.flags,
+      environment: about.environment,
+    });
+    update(
+      node,
+      group(
+        "Read by",
+        n
+          ? [
+              h(
+                "p",
+                {},
+                `${names.slice(0, NAMED_MAX).join(", ")}` +
+                  `${names.length > NAMED_MAX ? " and others" : ""}: ${plural(n, "instance")}. `,
+                link("See which", href),
+              ),
+              old
+                ? stated("warn", `${plural(old, "still runs", "still run")} an old value.`)
+                : silent
+                  ? stated("idle", `${plural(silent, "has", "have")} not reported a version.`)
+                  : stated("good", "All run the newest version."),
+            ]
+          : hint("No named client subscribes to it."),
+        !page.complete && hint(`${unanswered(page)} did not answer; its clients are not counted.`),
+      ),
+    );
+  });
+  return { node, stop };
+}
+
+// What a subscription runs: the value of one config, or the values that it has not taken yet.
+function runs(s, found) {
+  const shown = (v) => (v ? previewOf(v) : "nothing");
+  if (found?.type)
+    return h(
+      "span",
+      { class: "with runs" },
+      cut(shown(found), "mono"),
+      chip(`version ${found.version}`),
+    );
+  if (!found?.items.length) return s.revision ? hint(`revision ${count(s.revision)}`) : "–";
   return h(
-    "tr",
-    {},
-    h(
-      "td",
-      {},
-      first
-        ? [h("strong", {}, c.client), " ", h("span", { class: "hint" }, c.instance), labels(c)]
-        : null,
-    ),
-    h(
-      "td",
-      {},
-      h("span", { class: "mono" }, what(s)),
-      " ",
-      h("span", { class: "hint" }, s.environment),
-    ),
-    h(
-      "td",
-      {},
-      h("span", { class: `dot ${c.connected ? kind : ""}` }),
-      c.connected ? s.state : "gone",
-    ),
-    h("td", { class: "number" }, s.revision === undefined ? "–" : count(s.revision)),
-    h("td", { class: "number" }, s.state === "running" ? "–" : count(s.wanted_revision)),
-    h(
-      "td",
-      { class: "hint" },
-      s.error
-        ? h("span", { class: "bad hint" }, s.error)
-        : s.revision_since
-          ? `for ${ago(s.revision_since)}`
-          : c.connected
-            ? `here for ${ago(c.connected_at)}`
-            : `gone ${ago(c.gone_at)} ago`,
-    ),
-    h("td", { class: "hint wide-only" }, members.get(c.member) || c.member),
+    "div",
+    { class: "group runs" },
+    found.items
+      .slice(0, NAMED_MAX)
+      .map((x) =>
+        h(
+          "span",
+          {},
+          link(x.key, address("configs", { key: x.key, environment: s.environment })),
+          ` is still ${shown(x.from)}`,
+          hint(`, not ${shown(x.to)}`),
+        ),
+      ),
+    found.items.length > NAMED_MAX && hint(`and ${count(found.items.length - NAMED_MAX)} more`),
+  );
+}
+function runsUrl({ revision, environment, prefix, own = false, ...s }, key = s.key) {
+  if (key) return urlOf("config", key, environment, { revision, own });
+  return (
+    prefix !== undefined &&
+    s.state !== "running" &&
+    `/v1/diff?${new URLSearchParams({ prefix, environment, own, from: revision })}`
   );
 }
 
-export function deliveries(root, parameters) {
-  const kind = h(
-    "select",
-    {},
-    Object.entries(KINDS).map(([v, t]) => h("option", { value: v }, t)),
-  );
-  const text = h("input", { spellcheck: "false", class: "mono" }),
-    client = h("input", { spellcheck: "false", value: parameters.get("client") });
-  const which = h(
-    "select",
-    {},
-    ["", ...Object.keys(STATES)].map((s) => h("option", { value: s }, s || "any")),
-  );
-  which.value = parameters.get("state") || "";
-  const textField = field("Key or prefix", text);
-  kind.value = parameters.get("key") ? "key" : "";
-  text.value = parameters.get("key") || "";
-  const stats = h("div", { class: "stats" }),
-    body = h("tbody"),
-    state = h("span", { class: "hint", role: "status" }),
-    away = h("span", { class: "hint" });
-  const empty = h(
-    "p",
-    { class: "empty" },
-    "Nobody subscribes to that. A client says who it is on /v1/subscribe, " +
-      "and acknowledges what it runs.",
-  );
-  let environment = chosenEnvironment(parameters, (x) => x !== "*"),
-    stopped = false,
-    asked = "",
-    off = () => {},
-    more = PAGE;
-  const picker = environmentPicker(environment, {
-    changed: (name) => ((environment = name), read()),
+function row(c, s, found) {
+  const [tone, text] = (c.connected && STATES[s.state]) || ["idle", "Gone"],
+    time = c.connected ? s.revision_since || c.connected_at : c.gone_at;
+  return [
+    line(
+      h("b", {}, c.client),
+      hint(c.instance),
+      Object.entries(c.labels || {}).map(([k, v]) => chip(`${k} ${v}`)),
+    ),
+    stated(tone, s.error ? `${text}: ${s.error}` : text),
+    h("span", {}, scopeOf(s), hint(` in ${s.environment}`)),
+    runs(s, found),
+    hint(since(time, "")),
+  ];
+}
+
+/** @param {import("./view.js").View} view */
+export async function deliveries(view) {
+  const names = (await environments()).map((x) => x.name);
+  if (view.closed) return;
+  if (view.get("key")) view.set({ kind: "key", find: view.get("key"), key: "" });
+  const own =
+    !mayAll() && !view.get("environment") && names.findLast((x) => grantedPrefixes(x).length);
+  if (own) view.set({ environment: own, find: grantedPrefixes(own)[0] });
+  const body = h("div", { class: "stack" }),
+    filters = bar();
+  const client = input("", {
+    placeholder: "Any client",
+    "aria-label": "Client",
+    size: 12,
+    oninput: () => view.set({ client: client.value }),
   });
-  const older = button("More", () => ((more += PAGE), read()), { class: "quiet" });
-  root.append(
-    h("header", { class: "head" }, h("h1", {}, "Who runs what"), picker, state, away),
-    h(
-      "div",
-      { class: "fields" },
-      field("About", kind),
-      textField,
-      field("Client", client, "Left empty, all of them."),
-      field("State", which),
-    ),
-    stats,
-    h(
-      "section",
-      { class: "card" },
-      h(
-        "div",
-        { class: "scroll", tabindex: "0", role: "group", "aria-label": "Clients" },
-        h(
-          "table",
-          {},
-          h(
-            "thead",
-            {},
-            h(
-              "tr",
-              {},
-              ["Client", "Subscribes to", "State"].map((t) => h("th", { scope: "col" }, t)),
-              ["Runs", "Should run"].map((t) => h("th", { scope: "col", class: "number" }, t)),
-              h("th", { scope: "col" }, "Since"),
-              h("th", { scope: "col", class: "wide-only" }, "Member"),
-            ),
-          ),
-          body,
-        ),
-      ),
-      empty,
-      older,
-    ),
+  const kinds = select("About", KINDS, "", (kind) => view.set({ kind }));
+  const where = select("Environment", [["", "All environments"], ...names], "", (environment) =>
+    view.set({ environment }),
+  );
+  let limit = PAGE,
+    asked = 0,
+    stop = null;
+  view.root.append(
+    head("Who runs what", "Programs that subscribe, and what each reports"),
+    bar(search(view, "Key or prefix"), kinds, where, client),
+    filters,
+    body,
   );
 
-  function where() {
-    const about = kind.value && (text.value || kind.value !== "key");
-    return about ? { [kind.value]: text.value, environment } : {};
+  function about() {
+    const text = view.get("find"),
+      kind = view.get("kind") === "key" && !text ? "" : view.get("kind"),
+      environment = view.get("environment");
+    return {
+      ...((text || kind || environment) && { [kind || "prefix"]: text }),
+      ...(environment && { environment }),
+    };
   }
-  // Told of each change of what is shown.
-  function listen() {
-    const of = client.value ? { client: client.value } : {},
-      what = { topic: "deliveries", ...where(), ...of };
-    if (stopped || asked === JSON.stringify(what)) return;
-    asked = JSON.stringify(what);
-    off();
-    off = subscribe(what, undefined, {
-      changes: read,
-      again: read,
-      state: (s) => (away.textContent = s === "away" ? "away: what you see may be old" : ""),
-    });
+  async function readPages(state) {
+    const next = (page_token) =>
+      get(
+        `/v1/deliveries?` +
+          `${queryOf({ limit: PAGE, client: view.get("client"), state, page_token })}&` +
+          `${new URLSearchParams(about())}`,
+      );
+    const page = await next();
+    while (page.next_page_token && page.clients.length < limit) {
+      const more = await next(page.next_page_token);
+      page.clients.push(...more.clients);
+      page.next_page_token = more.next_page_token;
+    }
+    return page;
   }
-  async function page(token) {
-    const rest = queryOf({
-      limit: PAGE,
-      client: client.value,
-      state: which.value,
-      page_token: token,
-    });
-    return get(`/v1/deliveries?${rest}&${new URLSearchParams(where())}`);
+  async function rowsOf(page, wanted) {
+    const { key } = about(),
+      values = new Map(),
+      rank = ([c, s]) => (c.connected ? Object.keys(STATES).indexOf(s.state) : 9);
+    const pairs = page.clients
+      .flatMap((c) => c.subscriptions.map((s) => [c, s]))
+      .filter(([, s]) => !wanted || s.state === wanted);
+    return Promise.all(
+      pairs
+        .sort((a, b) => rank(a) - rank(b))
+        .map(async ([c, s]) => {
+          const url = s.revision && runsUrl(s, key);
+          if (url && !values.has(url)) values.set(url, peek(url));
+          return row(c, s, await values.get(url));
+        }),
+    );
+  }
+  function nobody(complete) {
+    if (!complete) return empty("No clients on the members that answered", "");
+    return ["find", "client", "state", "environment"].some((x) => view.get(x))
+      ? empty(
+          "No client matches",
+          "Only programs that subscribe under a name are listed.",
+          button("Clear the filters", () =>
+            view.set({ find: "", client: "", state: "", environment: "", kind: "" }),
+          ),
+        )
+      : empty(
+          "No program subscribes yet",
+          "Start one like this, and it reports which values it runs.",
+          h("pre", {}, "confman run --prefix shop/ -- ./your-program"),
+        );
   }
   async function read() {
-    textField.hidden = kind.value === "";
-    listen();
+    const mine = ++asked,
+      wanted = view.get("state"),
+      { key, environment } = about();
     try {
-      const first = await page("");
-      let clients = first.clients,
-        token = first.next_page_token;
-      while (token && clients.length < more) {
-        const p = await page(token);
-        clients = [...clients, ...p.clients];
-        token = p.next_page_token;
-      }
-      if (stopped) return;
-      const away = first.members.filter((m) => !m.answered),
-        names = new Map(first.members.map((m) => [m.id, m.name]));
-      state.textContent = away.length ? `${away.map((m) => m.name).join(", ")} did not answer` : "";
-      stats.replaceChildren(
-        ...Object.entries(STATES).map(([s, [dot, words]]) =>
-          h(
-            "div",
-            { class: "card stat" },
-            h("span", { class: "label" }, h("span", { class: `dot ${dot}` }), s),
-            h("b", {}, count(first.counts[s])),
-            h("span", { class: "more" }, words),
-          ),
+      const whole = await readPages(""),
+        page = wanted && whole.next_page_token ? await readPages(wanted) : whole;
+      if (key && environment) forOneConfig(whole, await find(urlOf("config", key, environment)));
+      const rows = await rowsOf(page, wanted),
+        { counts } = whole;
+      if (mine !== asked) return;
+      const choices = Object.entries(STATES)
+        .filter(([x]) => counts[x] || x === wanted)
+        .map(([x, [tone, text]]) => [x, [state(tone), text], counts[x]]);
+      update(
+        filters,
+        segments("State", [["", "All", total(counts)], ...choices], wanted, (to) =>
+          view.set({ state: to }),
         ),
       );
-      body.replaceChildren(
-        ...clients.flatMap((c) => c.subscriptions.map((s, i) => row(c, s, i === 0, names))),
+      update(
+        body,
+        !page.complete &&
+          banner(
+            "warn",
+            `${unanswered(page)} did not answer; its clients are not counted.`,
+            button("Try again", read, { class: "small" }),
+          ),
+        card(
+          "",
+          rows.length
+            ? table("Clients", ["Client", "State", "Subscribes to", "Runs", ">For"], rows)
+            : nobody(page.complete),
+        ),
+        page.next_page_token && button("More clients", () => ((limit += PAGE), read())),
       );
-      empty.hidden = clients.length > 0;
-      older.hidden = !token;
     } catch (e) {
-      if (e instanceof TypeError) throw e; // a bug of the page
-      state.textContent = e.message;
+      update(body, card("", failure(e, "who runs these configs", read)));
     }
   }
-  for (const x of [kind, text, client, which]) x.addEventListener("change", read);
-  textField.hidden = kind.value === "";
-  return () => ((stopped = true), off());
+  const follow = () => (
+    stop?.(),
+    (stop = view.listen({ topic: "deliveries", ...(view.get("environment") && about()) }, read))
+  );
+  const soon = debounced(PAUSE_MS, follow);
+  view.watch(["find", "kind", "environment", "client", "state"], () => {
+    [client.value, kinds.value, where.value] = ["client", "kind", "environment"].map((x) =>
+      view.get(x),
+    );
+    (stop ? soon : follow)();
+  });
 }

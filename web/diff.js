@@ -112,16 +112,8 @@ export function diffView(before, after, { json = false } = {}) {
     return h("p", { class: "hint" }, "The values are the same.");
   const rows = [];
   all.forEach(([kind, line], i) => {
-    if (near[i])
-      rows.push(
-        h("div", { class: KINDS[kind] }, h("span", { "aria-hidden": "true" }, kind), `${line}\n`),
-      );
+    if (near[i]) rows.push(h("div", { class: KINDS[kind] }, h("span", {}, kind), `${line}\n`));
     else if (i === 0 || near[i - 1]) rows.push(h("div", { class: "skip" }, "⋯"));
   });
-  return h(
-    "div",
-    { class: "compare" },
-    above,
-    h("pre", { class: "diff", tabindex: "0", "aria-label": "Difference" }, rows),
-  );
+  return h("div", { class: "group" }, above, h("pre", { class: "diff" }, rows));
 }

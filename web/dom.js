@@ -1,4 +1,5 @@
 // Elements, dialogs and notes. Text goes in as text only, so nothing that is stored becomes markup.
+import { ICONS } from "./icons.js";
 
 const SVG = "http://www.w3.org/2000/svg";
 
@@ -9,10 +10,16 @@ function fill(node, props, children) {
     else if (name === "value") node.value = value;
     else node.setAttribute(name, value === true ? "" : value);
   }
-  node.append(...children.flat(9).filter((c) => c !== null && c !== undefined && c !== false));
+  node.append(
+    ...children.flat(9).filter((c) => c !== null && c !== undefined && c !== false && c !== ""),
+  );
   return node;
 }
 
+/**
+ * @type {<K extends keyof HTMLElementTagNameMap>(tag: K, props?: Record<string, any>,
+ *   ...children: any[]) => HTMLElementTagNameMap[K]}
+ */
 export const h = (tag, props, ...children) => fill(document.createElement(tag), props, children);
 export const svg = (tag, props, ...children) =>
   fill(document.createElementNS(SVG, tag), props, children);
@@ -27,22 +34,6 @@ export function button(text, onclick, props = {}) {
   return h("button", { type: "button", onclick, ...props }, text);
 }
 
-const ICONS = {
-  overview: "M3 12h4l3 8 4-16 3 8h4",
-  configs: "M4 6h16M4 12h16M4 18h10",
-  flags: "M5 21V4M5 4h12l-2 4 2 4H5",
-  secrets: "M7 11V8a5 5 0 0 1 10 0v3M5 11h14v9H5ZM12 15v2",
-  drafts: "M4 20h4L19 9l-4-4L4 16ZM13 7l4 4",
-  deliveries: "M4 12h6M14 6h6M14 12h6M14 18h6M10 12V6h4M10 12v6h4",
-  services: "M4 5h16v6H4ZM4 13h16v6H4ZM7.5 8h.01M7.5 16h.01",
-  rules: "M12 3l8 3v6c0 4.5-3.4 7.6-8 9-4.6-1.4-8-4.5-8-9V6ZM8.5 12l2.5 2.5 4.5-5",
-  quotas: "M4 18a8 8 0 1 1 16 0M12 18l4-6",
-  audit: "M5 4h14v16H5ZM8.5 9h7M8.5 13h7M8.5 17h4",
-  access: "M12 12a4 4 0 1 0 0-8 4 4 0 0 0 0 8ZM4 21c0-4 4-6 8-6s8 2 8 6",
-  theme: "M21 13A9 9 0 1 1 11 3a7 7 0 0 0 10 10Z",
-  search: "M11 18a7 7 0 1 0 0-14 7 7 0 0 0 0 14ZM20 20l-4-4",
-  door: "M14 4h5v16h-5M4 12h11M11 8l4 4-4 4",
-};
 export const icon = (name) =>
   svg(
     "svg",
@@ -50,42 +41,68 @@ export const icon = (name) =>
     svg("path", { d: ICONS[name] }),
   );
 
-// A labelled field; its error stands below it and is read out with it.
 let fields = 0;
-export function field(label, input, hint) {
+/**
+ * A labelled control. error(text) puts a reason below it; refuse(text) also stops a dialog's
+ * submit.
+ * @type {(label: string, input: HTMLElement, hint?: string) => HTMLElement &
+ *   {error: (text: string) => void, refuse: (text: string) => never}}
+ */
+export const field = (label, input, hint = "") => {
   const id = `field-${++fields}`;
-  const note = h("p", { id: `${id}-note`, class: "hint" }, hint || "");
+  const below = h("p", { id: `${id}-note`, class: "hint", "aria-live": "polite" }, hint);
   input.id = id;
-  input.setAttribute("aria-describedby", note.id);
-  const box = h("div", { class: "field" }, h("label", { for: id }, label), input, note);
+  input.setAttribute("aria-describedby", below.id);
+  const box = h("div", { class: "field" }, h("label", { for: id }, label), input, below);
   box.error = (text) => {
-    note.textContent = text || hint || "";
-    note.className = text ? "hint bad" : "hint";
+    below.textContent = text || hint;
+    below.className = text ? "hint bad" : "hint";
     input.setAttribute("aria-invalid", text ? "true" : "false");
   };
+  box.refuse = (text) => {
+    box.error(text);
+    input.focus();
+    input.addEventListener("input", () => box.error(""), { once: true });
+    throw Object.assign(new Error(text), { shown: true });
+  };
   return box;
-}
+};
 
-// A modal dialog. submit may throw: its words are shown and the dialog stays. Resolves with what
-// submit gave, or undefined when it was left. other: {action, submit}, another way to end it.
-// begun(go, second): told of the two buttons.
+/**
+ * A message of the server as a sentence.
+ * @param {string} text
+ */
+export const sentence = (text) =>
+  text.replace(/^[a-z](?=[a-z]* )/, (c) => c.toUpperCase()).replace(/[^.?!…]$/, "$&.");
+
+/**
+ * A modal dialog. If submit throws, the dialog shows the message and stays open. Resolves with
+ * submit's result, or undefined if it was cancelled. other is a second way to end it; begun gets
+ * both buttons; a sheet stands where the drawer does.
+ * @param {{title: string, body: any, action?: string, submit?: () => any, cancel?: string,
+ *   other?: {action: string, submit: () => any}, danger?: boolean, wide?: boolean,
+ *   sheet?: boolean, begun?: (go: HTMLButtonElement, second: HTMLButtonElement) => void}} of
+ * @returns {Promise<any>}
+ */
 export function dialog(of) {
-  const { title, body, action, submit, other, danger, wide, cancel = "Cancel", begun } = of;
+  const { title, body, action, submit, other, danger, cancel = "Cancel", begun } = of;
   return new Promise((resolve) => {
     let result,
       busy = false;
     const problem = h("div", { class: "problem", role: "alert", hidden: true });
     const go =
       action && h("button", { type: "submit", class: danger ? "danger" : "primary" }, action);
-    const second = other && button(other.action, () => send(other.submit));
+    const second = other && button(other.action, () => send(second, other.submit));
+    const onsubmit = (e) => (e.preventDefault(), go && send(go, submit));
+    const onkeydown = (e) => e.key === "Enter" && (e.ctrlKey || e.metaKey) && onsubmit(e);
     const node = h(
       "dialog",
-      { class: wide ? "wide" : "", "aria-label": title },
+      { class: of.sheet ? "sheet" : of.wide && "wide", "aria-label": title },
       h(
         "form",
-        { onsubmit: (e) => (e.preventDefault(), go && send(submit)) },
+        { onsubmit, onkeydown, novalidate: true },
         h("h2", {}, title),
-        body,
+        h("div", { class: "stack" }, body),
         problem,
         h(
           "footer",
@@ -96,51 +113,50 @@ export function dialog(of) {
         ),
       ),
     );
-    async function send(how) {
-      const pressed = how === submit ? go : second;
+    async function send(pressed, how) {
       if (busy || pressed.disabled) return;
-      busy = pressed.disabled = true;
-      problem.hidden = true;
+      busy = problem.hidden = true;
+      pressed.ariaBusy = "true";
       try {
         result = (await how()) ?? true;
         node.close();
       } catch (e) {
         const faults = (e.faults || []).map((x) => h("li", {}, x));
-        problem.replaceChildren(e.message, ...(faults.length ? [h("ul", {}, faults)] : []));
-        problem.hidden = false;
+        refill(problem, e.message, faults.length > 0 && h("ul", {}, faults));
+        problem.hidden = Boolean(e.shown);
       } finally {
-        busy = pressed.disabled = false;
+        busy = false;
+        pressed.ariaBusy = null;
       }
     }
-    node.addEventListener("close", () => {
-      node.remove();
-      resolve(result);
-    });
+    node.addEventListener("close", () => (node.remove(), resolve(result)));
     document.body.append(node);
     node.showModal();
+    dispatchEvent(new Event("dialogopen"));
     if (begun) begun(go, second);
-    const first = node.querySelector("[autofocus], input, textarea") || go;
-    if (first) first.focus();
+    (node.querySelector("[autofocus]") || node.querySelector("input, textarea") || go)?.focus();
   });
 }
 
 // A button that opens a list of further ones: [[text, what it does]...]; false stands for none.
 export function menu(label, items) {
-  const node = h("details", { class: "menu" }, h("summary", {}, label));
+  const node = h("details", { class: "menu" }, h("summary", {}, label, icon("down")));
+  const shut = () => ((node.open = false), node.firstChild.focus());
   node.append(
     h(
       "div",
       { class: "card" },
       items
         .filter(Boolean)
-        .map(([text, act]) => button(text, () => ((node.open = false), act()), { class: "plain" })),
+        .map((x) =>
+          x instanceof Node ? x : button(x[0], () => (shut(), x[1]()), { class: "quiet" }),
+        ),
     ),
   );
   node.addEventListener("keydown", (e) => {
     if (e.key !== "Escape" || !node.open) return;
     e.stopPropagation();
-    node.open = false;
-    node.firstChild.focus();
+    shut();
   });
   return node;
 }
@@ -149,16 +165,20 @@ document.addEventListener("pointerdown", (e) => {
     if (!open.contains(e.target)) open.open = false;
 });
 
+export async function copy(text, done) {
+  try {
+    await navigator.clipboard.writeText(text);
+    note(done);
+  } catch {
+    // Browsers give no clipboard to pages without TLS.
+    dialog({ title: "Select and copy this text", cancel: "Close", body: h("pre", {}, text) });
+  }
+}
 export const copyButton = (text, name) =>
-  button(
-    "Copy",
-    () =>
-      navigator.clipboard.writeText(text).then(
-        () => note(`${name} is copied.`),
-        (e) => note(e.message, true),
-      ),
-    { class: "quiet small", "aria-label": `Copy ${name}` },
-  );
+  button("Copy", () => copy(text, `${name} is copied.`), {
+    class: "quiet small",
+    "aria-label": `Copy ${name}`,
+  });
 
 // How long ago that was; when exactly, under the pointer.
 export const since = (iso, words = "ago") =>
@@ -168,16 +188,78 @@ export const since = (iso, words = "ago") =>
     `${ago(iso)}${words && ` ${words}`}`,
   );
 
-let notes;
-export function note(text, bad) {
-  if (!notes) document.body.append((notes = h("div", { class: "notes", role: "status" })));
-  const line = h("p", { class: bad ? "note bad" : "note" }, text);
+const NOTE_MS = 6000,
+  NOTES_MAX = 2;
+const notes = document.body.appendChild(h("div", { class: "notes", role: "status" }));
+/**
+ * A toast that says what was done. It stays while the pointer or the focus is on it.
+ * @param {string} text
+ * @param {[string, () => any]} [action] such as Undo
+ */
+export function note(text, action) {
+  const act = async () => (line.remove(), action[1]());
+  const line = h(
+    "p",
+    { class: "note" },
+    h("span", {}, text),
+    action && button(action[0], () => act().catch(complain)),
+  );
+  const expire = () =>
+    line.matches(":hover, :focus-within") ? setTimeout(expire, 1000) : line.remove();
   notes.append(line);
-  setTimeout(() => line.remove(), bad ? 9000 : 4000);
+  if (notes.childElementCount > NOTES_MAX) notes.firstChild.remove();
+  setTimeout(expire, NOTE_MS);
 }
 
-export function ago(iso) {
-  const s = Math.max(0, (Date.now() - Date.parse(iso)) / 1000);
+/** Shows a failure at the top of the open dialog, drawer or view, until it is dismissed. */
+export function complain(e) {
+  if (e instanceof TypeError) throw e; // a bug of the page
+  const place = ["dialog[open] .stack", ".drawer > .stack", "main"]
+    .map((x) => document.querySelector(x))
+    .find(Boolean);
+  const details = (e.body?.errors || []).map((x) => sentence(x.detail));
+  const line = h(
+    "div",
+    { class: "problem alert with", role: "alert" },
+    h("span", { class: "grow" }, [...new Set([e.message, ...details])].join("\n")),
+    button("Dismiss", () => line.remove(), { class: "small" }),
+  );
+  place.querySelector(".alert")?.remove();
+  place.prepend(line);
+  line.scrollIntoView({ block: "nearest" });
+}
+
+/** Calls f once, ms after the last of a burst of calls. */
+export function debounced(ms, f) {
+  let timer = 0;
+  return () => {
+    clearTimeout(timer);
+    timer = setTimeout(f, ms);
+  };
+}
+
+export const plural = (n, one, many = `${one}s`) => `${count(n)} ${n === 1 ? one : many}`;
+/** "14:05" for today, "3 Dec, 14:05" for another day. */
+export function clock(time, exactly = false) {
+  const t = new Date(time),
+    now = new Date();
+  return t.toLocaleString("en-GB", {
+    ...(t.toDateString() !== now.toDateString() && { day: "numeric", month: "short" }),
+    ...(t.getFullYear() !== now.getFullYear() && { year: "numeric" }),
+    hour: "2-digit",
+    minute: "2-digit",
+    second: exactly ? "2-digit" : undefined,
+  });
+}
+/** A time as the value of an input of type datetime-local; "" if it is none. */
+export function localTime(time) {
+  const t = new Date(time);
+  if (!time || Number.isNaN(t.getTime())) return "";
+  return new Date(t - t.getTimezoneOffset() * 60000).toISOString().slice(0, 16);
+}
+
+export function ago(iso, now = Date.now()) {
+  const s = Math.max(0, (now - Date.parse(iso)) / 1000);
   if (s < 1) return "1 s";
   for (const [unit, length] of [
     ["d", 86400],
@@ -210,3 +292,7 @@ export function seconds(s) {
       ? `${(s * 1000).toFixed(s < 0.1 ? 1 : 0)} ms`
       : `${s.toFixed(1)} s`;
 }
+
+/** For a submit that opens a second dialog: if that is cancelled, the first stays open. */
+export const orStay = async (second) =>
+  (await second) ?? Promise.reject(Object.assign(new Error("Cancelled."), { shown: true }));

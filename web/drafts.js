@@ -1,315 +1,345 @@
-// Drafts: what is proposed, what is said about it, and its publishing, now or at a time.
-import { h, button, field, dialog, note, ago, count, refill } from "./dom.js";
-import { call, get, queryOf } from "./http.js";
-import { faultsOf } from "./publish.js";
-import { canConfig, canFlag } from "./rights.js";
-import { plannedChange } from "./rollback.js";
-import { list, marked } from "./list.js";
-import { subscribe } from "./stream.js";
+// Drafts: proposed changes, their reviews, and their publishing.
+import { h, button, clock, complain, dialog, field, note, plural, since } from "./dom.js";
+import { withInherited } from "./environments.js";
+import { recheck } from "./health.js";
+import { call, get, peek, queryOf, who } from "./http.js";
+import { List } from "./list.js";
+import {
+  banner,
+  bar,
+  chip,
+  cut,
+  empty,
+  failure,
+  group,
+  head,
+  hint,
+  input,
+  line,
+  link,
+  segments,
+  update,
+} from "./parts.js";
+import { consentFor, plannedChange, withFaults } from "./publish.js";
+import { can } from "./rights.js";
+import { keepUnsaved, unsaved } from "./unsaved.js";
 
-const SETTLE_MS = 150, // changes that come together are read at once
-  PAGE = 100;
-const TAGS = { open: "tag accent", scheduled: "tag accent", failed: "tag warn" };
+const PAGE = 100;
+const TONES = { open: "accent", scheduled: "hold", failed: "bad", published: "good" };
+const VERBS = { comment: "commented", approve: "approved", reject: "rejected" };
+const FILTERS = [
+  ["", "All"],
+  ["open", "Open"],
+  ["scheduled", "Scheduled"],
+  ["published", "Published"],
+  ["failed", "Failed"],
+];
 
-const pathOf = (id, verb = "") => `/v1/drafts/${id}${verb && `:${verb}`}`;
-const told = { comment: "says", approve: "approves", reject: "rejects" };
-const when = (iso) => new Date(iso).toLocaleString();
+const inState = async (state) => (await peek(`/v1/drafts?state=${state}&limit=1000`))?.items || [];
+export const draftsWaiting = async () => (await inState("open")).length;
 
-function pane(close, changed) {
-  const node = h("section", { class: "card editor", "aria-label": "Draft" });
-  const said = h("textarea", {
-    rows: "2",
-    "aria-label": "Comment",
-    placeholder: "Say something about it",
+let changesSeen = new Map(); // by the revision of a draft's text
+/**
+ * Open and scheduled drafts by "environment/key".
+ * @returns {Promise<Map<string, any[]>>}
+ */
+export async function openDrafts(kind) {
+  const all = (await Promise.all(["open", "scheduled"].map(inState))).flat();
+  const changes = await Promise.all(
+    all.map(
+      async (d) => changesSeen.get(d.revision) || (await peek(`/v1/drafts/${d.id}`))?.changes,
+    ),
+  );
+  const found = new Map();
+  changesSeen = new Map(all.map((d, i) => [d.revision, changes[i]]));
+  all.forEach((d, i) => {
+    for (const x of changes[i] || []) {
+      const id = `${x.environment || d.environment}/${x.key}`;
+      if ((x.kind === "flag") === (kind === "flag")) found.set(id, [...(found.get(id) || []), d]);
+    }
   });
-  let id = null,
-    seen = "",
-    revision = 0; // of the text that is shown: nothing is agreed to that was not seen
-  const shownOf = (verb) => `${pathOf(id, verb)}?revision=${revision}`;
+  return found;
+}
+export const draftBanners = (all) =>
+  all.map((d) =>
+    banner(
+      "hold",
+      `${d.author} proposed “${d.title}”` +
+        `${d.publish_at ? `, scheduled for ${clock(d.publish_at)}` : ""}.`,
+      link(`Open draft ${d.id}`, `#/drafts?id=${d.id}`, "button small"),
+    ),
+  );
 
-  async function act(verb, body, words) {
-    try {
-      await call("POST", shownOf(verb), body);
-      said.value = "";
-      note(words);
-    } catch (e) {
-      note([e.message, ...faultsOf(e)].join("\n"), true);
-    }
-    changed();
-    await open(id);
-  }
-  const say = (verb, words) =>
-    act(verb, said.value.trim() ? { text: said.value.trim() } : {}, words);
-  async function schedule() {
-    const at = h("input", { type: "datetime-local", autofocus: true });
-    const done = await dialog({
-      title: "Publish at a time",
-      action: "Schedule",
-      body: field("When", at, "By this browser’s clock and zone."),
-      submit: () => {
-        if (!at.value) throw new Error("When?");
-        return call("POST", shownOf("schedule"), { at: new Date(at.value).toISOString() });
-      },
-    });
-    if (done) (note(`Draft ${id} is published ${when(done.publish_at)}.`), changed(), open(id));
-  }
-  async function remove() {
-    if (
-      !(await dialog({
-        title: `Delete draft ${id}?`,
-        danger: true,
-        action: "Delete",
-        body: h("p", {}, "With all that was said about it."),
-        submit: () => call("DELETE", pathOf(id)),
-      }))
-    )
-      return;
-    note(`Draft ${id} is deleted.`);
-    close();
-    changed();
-  }
-  function doing(d) {
-    const live = d.state === "open" || d.state === "failed",
-      waits = d.state === "scheduled";
-    const able = (verb) =>
-      (d.items || []).every((x) =>
-        (x.kind === "flag" ? canFlag : canConfig)(verb, x.environment, x.key),
-      );
-    const approves = able("approve"),
-      publishes = able("publish");
-    return h(
-      "footer",
-      {},
-      button("Delete", remove, { class: "quiet danger-text" }),
-      d.state === "published"
-        ? null
-        : button("Comment", () =>
-            said.value.trim() ? say("comment", "It is said.") : said.focus(),
-          ),
-      approves && (live || waits)
-        ? button("Reject", () => say("reject", `Draft ${id} is rejected.`))
-        : null,
-      approves && (live || waits)
-        ? button("Approve", () => say("approve", `Draft ${id} is approved.`))
-        : null,
-      publishes && waits
-        ? button("Do not publish then", () =>
-            act("cancel", {}, `Draft ${id} is not published at that time.`),
-          )
-        : null,
-      publishes && live ? button("Schedule", schedule) : null,
-      publishes && live
-        ? button("Publish", () => act("publish", {}, `Draft ${id} is published.`), {
-            class: "primary",
-          })
-        : null,
-    );
-  }
-  function draw(d) {
-    const conflicts = d.conflicts || [],
-      a = d.approvals;
-    const facts = [
-      ["Proposed by", `${d.author}, ${ago(d.updated_at)} ago`],
-      ["Edit", count(d.edit)],
-      [
-        "Approvals",
-        [
-          count(a.given.length),
-          a.needed ? ` of ${count(a.needed)} needed` : "",
-          a.given.length ? `: ${a.given.join(", ")}` : "",
-        ],
-      ],
-      ["State", h("span", { class: TAGS[d.state] || "tag" }, d.state)],
-      ...(d.publish_at ? [["Published", when(d.publish_at)]] : []),
-      ...(d.published_revision ? [["At revision", count(d.published_revision)]] : []),
-    ];
-    refill(
-      node,
-      h(
-        "header",
-        {},
-        h("h2", {}, `${d.id}  ${d.title}`),
-        button("✕", close, { class: "plain", "aria-label": "Close" }),
-      ),
-      h(
-        "dl",
-        {},
-        facts.map(([name, value]) => h("div", {}, h("dt", {}, name), h("dd", {}, value))),
-      ),
-      d.change_log ? h("p", { class: "hint" }, `“${d.change_log}”`) : null,
-      d.why ? h("p", { class: "problem" }, d.why) : null,
-      conflicts.length
-        ? h(
-            "p",
-            { class: "problem", role: "status" },
-            conflicts.map((c) => c.key).join(", "),
-            " was changed since this was proposed. Propose it anew.",
-          )
-        : null,
-      (d.items || []).map(plannedChange),
-      h(
-        "ul",
-        { class: "said" },
-        d.reviews.map((r) =>
-          h(
-            "li",
-            {},
-            h("strong", {}, r.by),
-            ` ${told[r.type] || r.type} `,
-            h(
-              "span",
-              { class: "hint" },
-              `${ago(r.at)} ago${r.edit === d.edit ? "" : `, of edit ${r.edit}`}`,
-            ),
-            r.text ? h("p", {}, r.text) : null,
-          ),
-        ),
-      ),
-      d.state === "published" ? null : said,
-      doing(d),
-    );
-  }
-  async function open(which) {
-    if (which !== id) ((said.value = ""), (seen = ""));
-    id = which;
-    try {
-      const d = await get(pathOf(id)),
-        text = JSON.stringify(d);
-      if (text === seen) return;
-      const typing = document.activeElement === said;
-      seen = text;
-      revision = d.revision;
-      draw(d);
-      if (typing) said.focus();
-    } catch (e) {
-      if (e instanceof TypeError) throw e; // a bug of the page
-      node.replaceChildren(
-        h(
-          "header",
-          {},
-          h("h2", {}, `Draft ${id}`),
-          button("✕", close, { class: "plain", "aria-label": "Close" }),
-        ),
-        h("p", { class: "problem" }, e.message),
-      );
-    }
-  }
-  return Object.assign(node, { open });
+// Why an approval does not count; "" if it does.
+function discounted(d, r) {
+  if (r.type !== "approve" || d.state === "published") return "";
+  if (r.edit !== d.edit) return "the draft was edited afterwards";
+  if (d.approvals.given.includes(r.by)) return "";
+  return r.by === d.author
+    ? "authors cannot approve their own draft"
+    : `${r.by} can no longer approve this`;
 }
 
-export function drafts(root, parameters) {
-  const filter = h(
-    "select",
-    { class: "inline", "aria-label": "State" },
-    [
-      ["", "all of them"],
-      ...["open", "scheduled", "published", "rejected", "failed"].map((s) => [s, s]),
-    ].map(([v, t]) => h("option", { value: v }, t)),
+function standing(d, renew) {
+  const { needed, given } = d.approvals,
+    missing = needed - given.length;
+  if (d.state === "published")
+    return banner("good", `Published by ${d.state_by} at ${clock(d.state_at)}.`);
+  if (d.state === "rejected") return banner("idle", `Rejected by ${d.state_by}.`, renew);
+  if (d.conflicts?.length)
+    return banner(
+      "bad",
+      `${d.conflicts.map((c) => c.key).join(", ")} changed after this was proposed. ` +
+        `Proposing it again resets its approvals.`,
+      renew,
+    );
+  if (d.state === "failed") return banner("bad", `Publishing failed: ${d.why}`, renew);
+  if (missing > 0)
+    return banner(
+      "warn",
+      `It needs ${plural(missing, given.length ? "more approval" : "approval")}` +
+        (d.approvals.author_may_approve ? "." : ` from someone other than ${d.author}.`) +
+        (who().authentication ? "" : " Without sign-in, everyone is anonymous."),
+    );
+  if (d.state === "scheduled")
+    return banner("hold", `It will be published at ${clock(d.publish_at)}.`);
+  return banner(
+    "good",
+    given.length
+      ? `Approved by ${given.join(", ")}. It can be published.`
+      : "It needs no approval and can be published.",
   );
-  const empty = h("div", { class: "empty", hidden: true }),
-    split = h("div", { class: "workbench" }),
-    total = h("span", { class: "hint", role: "status" }),
-    state = h("span", { class: "hint" });
-  let all = new Map(),
-    chosen = null,
-    timer = 0,
-    stopped = false,
-    limit = PAGE;
-  const rows = list({
-    label: "Drafts",
-    pick: opened,
-    cells: (id) => {
-      const d = all.get(id);
-      return [
-        h("span", { class: "key" }, marked(d.title, "")),
-        h(
-          "span",
-          { class: "value" },
-          `${d.author}, ${count(d.change_count)} change${d.change_count === 1 ? "" : "s"}`,
-        ),
-        h("span", { class: TAGS[d.state] || "tag" }, d.state),
-        h("span", { class: "when" }, ago(d.updated_at)),
-      ];
-    },
-  });
-  const side = pane(shut, read);
-  side.hidden = true;
-  const older = button("Older", () => ((limit += PAGE), read()), { class: "quiet", hidden: true });
-  root.append(
-    h(
-      "header",
-      { class: "head" },
-      h("h1", {}, "Drafts"),
-      filter,
-      total,
-      state,
-      h("div", { class: "actions" }, older),
-    ),
-    split,
-  );
-  split.append(h("div", { class: "card browser" }, rows, empty), side);
+}
 
-  const show = () => rows.show({ ids: [...all.keys()], chosen });
+function drawDraft(view, d, changed) {
+  const id = ["comment", String(d.id)],
+    close = () => view.set({ id: "" });
+  const text = h("textarea", {
+      rows: "2",
+      value: unsaved(id) || "",
+      oninput: () => keepUnsaved(id, text.value),
+    }),
+    textField = field("Comment", text);
+  // The revision makes sure that nobody agrees to a text they have not seen.
+  const post = (verb, body = {}, query = {}) =>
+    call("POST", `/v1/drafts/${d.id}:${verb}?${queryOf({ revision: d.revision, ...query })}`, body);
+  const action = (label, act, said, classes) =>
+    button(
+      label,
+      async () => {
+        const [result] = await Promise.allSettled([act()]);
+        if (result.value) note(`Draft ${d.id} ${said}.`);
+        await changed();
+        if (result.reason && !result.reason.shown) complain(result.reason);
+      },
+      { class: classes },
+    );
+  async function say(verb) {
+    if (verb === "comment" && !text.value.trim()) textField.refuse("Write a comment first.");
+    await post(verb, { text: text.value.trim() || undefined });
+    keepUnsaved(id, null);
+    return true;
+  }
+  const publish = () =>
+    post("publish").catch((e) =>
+      consentFor(e)
+        ? dialog({
+            title: "Publish anyway?",
+            body: h("p", {}, e.message),
+            action: "Publish",
+            danger: true,
+            submit: () => post("publish", {}, { [consentFor(e)]: true }).catch(withFaults),
+          })
+        : Promise.reject(e),
+    );
+  function schedule() {
+    const at = input("", { type: "datetime-local" }),
+      atField = field("Time", at, "In this browser's time zone");
+    return dialog({
+      title: "Publish at a set time",
+      action: "Schedule",
+      body: atField,
+      submit: () =>
+        post("schedule", {
+          at: Date.parse(at.value) || atField.refuse("Choose a date and a time."),
+        }),
+    });
+  }
+  const remove = () =>
+    dialog({
+      title: `Delete draft ${d.id}?`,
+      body: h("p", {}, "Its comments and approvals are deleted too."),
+      danger: true,
+      action: "Delete",
+      submit: () => call("DELETE", `/v1/drafts/${d.id}`).then(close),
+    });
+  const renew = () =>
+    call(
+      "PUT",
+      `/v1/drafts/${d.id}?${queryOf({ revision: d.revision, environment: d.environment })}`,
+      {
+        title: d.title,
+        change_log: d.change_log || undefined,
+        changes: d.changes.map((x) => ({ ...x, if_version: undefined })),
+      },
+    );
+
+  const able = (verb) => d.changes.every((x) => can(verb, { environment: d.environment, ...x }));
+  const me = who().user || "anonymous",
+    { needed, given, author_may_approve } = d.approvals;
+  const live = ["open", "failed", "scheduled"].includes(d.state),
+    owns = me === d.author || able("approve");
+  const ready = given.length >= needed && !d.conflicts?.length;
+  const approves =
+    live && able("approve") && !given.includes(me) && (me !== d.author || author_may_approve);
+  view.drawer({
+    title: d.title || `Draft ${d.id}`,
+    close,
+    summary: [`Draft ${d.id} by ${d.author}, `, since(d.updated_at)],
+    body: [
+      standing(d, owns && action("Propose again", renew, "is proposed again", "small")),
+      d.change_log && d.change_log !== d.title ? h("p", {}, `“${d.change_log}”`) : null,
+      d.items?.length && d.state !== "published"
+        ? d.items.map(plannedChange)
+        : d.changes.map((x) =>
+            group(
+              `${x.key} in ${x.environment || d.environment}`,
+              h("pre", {}, JSON.stringify(x.value, null, 2) ?? x.op ?? x.path),
+            ),
+          ),
+      d.reviews.length > 0 &&
+        h(
+          "ul",
+          { class: "card rows" },
+          d.reviews.map((r) =>
+            h(
+              "li",
+              { class: "version" },
+              line(
+                h("span", {}, h("b", {}, r.by), ` ${VERBS[r.type] || r.type}`),
+                hint(since(r.at)),
+              ),
+              discounted(d, r) &&
+                h("p", { class: "toned warn" }, `This does not count: ${discounted(d, r)}.`),
+              r.text && h("p", {}, r.text),
+            ),
+          ),
+        ),
+      d.state !== "published" &&
+        h(
+          "div",
+          { class: "group" },
+          textField,
+          action("Add comment", () => say("comment"), "has your comment", "small"),
+        ),
+    ],
+    footer: [
+      owns && action("Delete…", remove, "is deleted", "quiet"),
+      live && able("approve") && action("Reject", () => say("reject"), "is rejected"),
+      approves && action("Approve", () => say("approve"), "has your approval", !ready && "primary"),
+      live &&
+        able("publish") &&
+        (d.state === "scheduled"
+          ? action("Cancel schedule", () => post("cancel"), "is no longer scheduled")
+          : ready && [
+              action("Schedule…", schedule, "is scheduled"),
+              action("Publish", publish, "is published", "primary"),
+            ]),
+    ],
+  });
+}
+
+/** @param {import("./view.js").View} view */
+export function drafts(view) {
+  let all = new Map(),
+    limit = PAGE,
+    seen = "";
+  const list = new List(
+    view,
+    "Drafts",
+    () => [
+      { title: "Draft", width: "3fr", cell: (id) => [hint(id), cut(all.get(id).title, "name")] },
+      {
+        title: "State",
+        width: "6.5rem",
+        cell: (id) => chip(all.get(id).state, TONES[all.get(id).state]),
+      },
+      { title: "By", minor: true, cell: (id) => cut(all.get(id).author) },
+      {
+        title: "Changes",
+        width: "6rem",
+        right: true,
+        minor: true,
+        cell: (id) => all.get(id).change_count,
+      },
+      {
+        title: "Age",
+        width: "6rem",
+        right: true,
+        minor: true,
+        cell: (id) => hint(since(all.get(id).updated_at, "")),
+      },
+    ],
+    (id) => view.go({ id }),
+  );
+  const older = button("Older drafts", () => ((limit += PAGE), read()), { hidden: true }),
+    filters = bar();
+  view.root.append(
+    head("Drafts", "Changes that wait for approval or for their time", older),
+    filters,
+    list.node,
+  );
+
   async function read() {
+    const state = view.get("state"),
+      found = [];
+    update(
+      filters,
+      segments("State", FILTERS, state, (to) => view.set({ state: to })),
+    );
     try {
-      const found = new Map();
       let before = "";
       do {
-        const query = { limit: PAGE, state: filter.value, before };
-        const page = await get(`/v1/drafts?${queryOf(query)}`);
-        for (const d of page.items) found.set(String(d.id), d);
+        const page = await get(`/v1/drafts?${queryOf({ limit: PAGE, state, before })}`);
+        found.push(...page.items);
         before = page.next_before || "";
-      } while (before && found.size < limit);
-      if (stopped) return;
-      all = found;
+      } while (before && found.length < limit);
+      if (state !== view.get("state")) return;
+      found.sort((a, b) => (b.state === "open") - (a.state === "open"));
+      all = new Map(found.map((d) => [String(d.id), d]));
       older.hidden = !before;
-      total.textContent = `${count(all.size)}${before ? " and older ones" : ""}`;
-      empty.hidden = all.size > 0;
-      empty.replaceChildren(
-        h("h2", {}, "No drafts here"),
-        h("p", {}, "Propose one where a config or flag is changed: Review change, then Propose."),
+      list.show([...all.keys()], () =>
+        empty(
+          `No ${state} drafts`,
+          "A draft is a change that others review first. " +
+            "Edit a config or flag, and save it as a draft.",
+          link("Go to configs", "#/configs", "button"),
+        ),
       );
-      show();
     } catch (e) {
-      if (e instanceof TypeError) throw e; // a bug of the page
-      empty.hidden = false;
-      empty.replaceChildren(h("h2", {}, "The drafts cannot be read"), h("p", {}, e.message));
+      list.show([], () => failure(e, "the drafts", read));
     }
   }
-  // Somebody proposed, said or published something.
-  function again() {
-    clearTimeout(timer);
-    timer = setTimeout(() => {
-      if (chosen) side.open(chosen);
-      read();
-    }, SETTLE_MS);
+  async function open() {
+    const id = view.get("id");
+    if (!id) return view.closeDrawer();
+    try {
+      const d = await get(`/v1/drafts/${encodeURIComponent(id)}`);
+      await withInherited(d.items || []);
+      if (id !== view.get("id") || seen === JSON.stringify(d)) return;
+      seen = JSON.stringify(d);
+      drawDraft(view, d, () => (recheck(), open()));
+    } catch (e) {
+      seen = "";
+      if (id === view.get("id"))
+        view.drawer({
+          title: `Draft ${id}`,
+          body: failure(e, `draft ${id}`),
+          close: () => view.set({ id: "" }),
+        });
+    }
   }
-  function opened(id) {
-    chosen = id;
-    side.hidden = false;
-    split.classList.add("open");
-    side.open(id);
-    show();
-    window.history.replaceState(null, "", `#/drafts?id=${id}`);
-  }
-  function shut() {
-    chosen = null;
-    side.hidden = true;
-    split.classList.remove("open");
-    show();
-    window.history.replaceState(null, "", "#/drafts");
-  }
-  filter.addEventListener("change", read);
-  read().then(() => parameters.get("id") && opened(parameters.get("id")));
-  const away = subscribe({ topic: "drafts" }, undefined, {
-    changes: again,
-    again,
-    state(s) {
-      state.textContent = s === "away" ? "away: what you see may be old" : "";
-      if (s === "live") again(); // what was missed meanwhile
-    },
-  });
-  const end = () => ((stopped = true), clearTimeout(timer), away());
-  end.keys = { Escape: () => side.hidden || shut() };
-  return end;
+  view.watch(["state"], read);
+  view.watch(["id"], () => ((seen = ""), list.choose(view.get("id")), open()));
+  view.listen({ topic: "drafts" }, () => (read(), open()));
 }

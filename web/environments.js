@@ -1,141 +1,174 @@
-// Environments: which there are, which one is looked at, and what each inherits from.
-import { h, button, dialog, field, note } from "./dom.js";
-import { call, get } from "./http.js";
-import { mine } from "./access.js";
+// Environments: which there are, which are shown, and what each inherits from.
+import { h, complain, dialog, field, menu, note, plural } from "./dom.js";
+import { call, get, peek, who } from "./http.js";
+import { checkbox, input, phone, redraw, rowButton, segments, select, table } from "./parts.js";
+import { mayBelow } from "./rights.js";
+import { chainOf, normalized, urlOf } from "./store.js";
 
-export const ALL = "*";
-const KEPT = "confman.environment"; // the one that was looked at last
+const KEPT = "confman.environment"; // the one that was used last
 const DEFAULT = "default";
+const COLUMNS = 4,
+  SEGMENTS_MAX = 5,
+  LOOKED_UP_MAX = 20;
+const stage = (name) => (name === DEFAULT ? 0 : /^(prod|live)/i.test(name) ? 2 : 1);
 
-// [{name, parent}...] in order of name; whoever may not read them all sees those of their own.
+/**
+ * Parents first and production last.
+ * @returns {Promise<{name: string, parent?: string}[]>}
+ */
 export async function environments() {
-  let items = [];
-  try {
-    items = (await get("/v1/environments")).items;
-  } catch (e) {
-    if (e.status !== 403) throw e;
-    items = [...(await mine()).keys()].map((name) => ({ name, parent: null }));
-  }
-  if (!items.some((x) => x.name === DEFAULT)) items.push({ name: DEFAULT, parent: null });
-  return items.sort((a, b) => (a.name < b.name ? -1 : 1));
+  const { items } = await get("/v1/environments").catch((e) =>
+    e.status === 403 ? { items: [] } : Promise.reject(e),
+  );
+  const granted = who()
+    .roles.flatMap((r) => r.grants)
+    .map((g) => g.environment);
+  for (const name of [DEFAULT, ...granted])
+    if (name && !items.some((x) => x.name === name)) items.push({ name });
+  const rank = new Map(items.map((x) => [x, stage(x.name) * 10 + chainOf(items, x.name).length]));
+  return items.sort((a, b) => rank.get(a) - rank.get(b) || a.name.localeCompare(b.name));
 }
 
-// The environment and those it inherits from, nearest first.
-export function chainOf(all, name) {
-  const chain = [name];
-  for (;;) {
-    const at = all.find((x) => x.name === chain[chain.length - 1]);
-    if (!at || !at.parent || chain.includes(at.parent)) return chain;
-    chain.push(at.parent);
-  }
+/**
+ * The names of those that this user can read something of.
+ * @returns {string[]}
+ */
+export function readable(known, kind) {
+  const names = known.map((x) => x.name),
+    mine = names.filter((x) => mayBelow("read", `confman/${kind}/${x}/`));
+  return mine.length ? mine : names;
 }
 
-export const chosenEnvironment = (parameters, allowed = () => true) =>
-  [parameters.get("environment"), localStorage.getItem(KEPT)].find((x) => x && allowed(x)) ||
-  DEFAULT;
-
-export const inEnvironment = (name) => `environment=${encodeURIComponent(name)}`;
-
-const options = (all, value, extra = []) =>
-  [...extra, ...all.map((x) => [x.name, x.name])].map(([v, t]) =>
-    h("option", { value: v, selected: v === value }, t),
-  );
-
-// A select of environments, and the way to change them. changed(name, all) is told at first too.
-export function environmentPicker(current, { all = false, changed }) {
-  const select = h(
-    "select",
-    { class: "inline", "aria-label": "Environment" },
-    h("option", {}, current === ALL ? "All environments" : current),
-  );
-  const chain = h("span", { class: "hint" });
-  const node = h(
-    "div",
-    { class: "picker" },
-    select,
-    chain,
-    button("Environments", () => manage().then(read), { class: "quiet small" }),
-  );
-  let known = [];
-  function told() {
-    localStorage.setItem(KEPT, select.value);
-    const [, ...above] = select.value === ALL ? [] : chainOf(known, select.value);
-    chain.textContent = above.length ? `inherits from ${above.join(", then ")}` : "";
-    changed(select.value, known);
-  }
-  async function read() {
-    known = await environments();
-    const value = known.some((x) => x.name === current) || current === ALL ? current : DEFAULT;
-    if (value === current && current !== ALL && !known.some((x) => x.name === current))
-      known.push({ name: current, parent: null });
-    select.replaceChildren(...options(known, value, all ? [[ALL, "All environments"]] : []));
-    told();
-  }
-  select.addEventListener("change", () => ((current = select.value), told()));
-  node.ready = read();
-  return node;
+/**
+ * The one in the address, else the one used last, else the last of names.
+ * @returns {string}
+ */
+export function currentEnvironment(view, names) {
+  const asked = view.get("environment"),
+    kept = localStorage.getItem(KEPT);
+  if (!names.includes(asked)) return names.includes(kept) ? kept : names.at(-1);
+  localStorage.setItem(KEPT, asked);
+  return asked;
 }
 
-const path = (name) => `/v1/environments/${encodeURIComponent(name)}`;
+/**
+ * Those that are columns. A phone shows one.
+ * @returns {string[]}
+ */
+export function shownEnvironments(view, names) {
+  if (phone.matches) return [currentEnvironment(view, names)];
+  const asked = view
+    .get("show")
+    .split("/")
+    .filter((x) => names.includes(x));
+  const chosen = asked.length ? asked : [names[0], ...names.slice(1 - COLUMNS)];
+  return names.filter((x) => chosen.includes(x) || x === view.get("environment"));
+}
+
+export const environmentSwitch = (names, current, changed) =>
+  names.length > SEGMENTS_MAX
+    ? select("Environment", names, current, changed)
+    : segments(
+        "Environment",
+        names.map((x) => [x, x]),
+        current,
+        changed,
+      );
+
+/** Chooses the columns. */
+export function environmentPicker(view, names) {
+  const shown = () => shownEnvironments(view, names);
+  if (phone.matches)
+    return (
+      names.length > 1 &&
+      environmentSwitch(names, shown()[0], (environment) => view.set({ environment }))
+    );
+  const label = h("span");
+  const turn = (name, on) =>
+    view.set({
+      show: names.filter((x) => (x === name ? on : shown().includes(x))).join("/"),
+      environment: "",
+      key: "",
+    });
+  const boxes = names.map((name) => checkbox(name, false, (on) => turn(name, on)));
+  view.watch(["show", "environment"], () => {
+    const n = shown().length;
+    label.textContent =
+      `${n < names.length ? `${n} of ` : ""}` + `${plural(names.length, "environment")}`;
+    boxes.forEach(({ firstChild: box }, i) => {
+      box.checked = shown().includes(names[i]);
+      box.disabled = box.checked && n === 1;
+    });
+  });
+  return menu(label, [...boxes, manageEntry()]);
+}
+
+/** Adds to the items of a short plan what each inherits where it has no value of its own. */
+export async function withInherited(items) {
+  const open = items.filter((x) => !(x.from && x.to) && /^(config|flag)$/.test(x.kind));
+  const known = open.length ? await environments() : [];
+  await Promise.all(
+    open.slice(0, LOOKED_UP_MAX).map(async (x) => {
+      const parent = chainOf(known, x.environment)[1],
+        found = parent && (await peek(urlOf(x.kind, x.key, parent)));
+      if (found) x.inherited = normalized(x.kind, found, parent);
+    }),
+  );
+  return items;
+}
+
+export const manageEntry = () =>
+  mayBelow("write", "confman/env/") && ["Manage environments…", () => manage().catch(complain)];
 
 async function manage() {
-  const rows = h("tbody");
-  const name = h("input", { autofocus: true, spellcheck: "false", placeholder: "prod" });
-  const parent = h("select", {});
-  const problem = h("p", { class: "problem", role: "alert", hidden: true });
-  const act = async (what, told) => {
-    problem.hidden = true;
-    try {
-      await what();
-      note(told);
-    } catch (e) {
-      problem.textContent = e.message;
-      problem.hidden = false;
-    }
-    await draw();
-  };
-  const none = [["", "nothing"]];
-  async function draw() {
-    const all = await environments();
-    parent.replaceChildren(...options(all, "", none));
-    rows.replaceChildren(
-      ...all.map((x) => {
-        const from = h(
-          "select",
-          { "aria-label": `${x.name} inherits from` },
-          options(
-            all.filter((y) => y !== x),
-            x.parent || "",
-            none,
-          ),
-        );
-        from.addEventListener("change", () =>
-          act(
-            () => call("PUT", path(x.name), from.value ? { parent: from.value } : {}),
-            `${x.name} inherits from ${from.value || "nothing"}.`,
-          ),
-        );
-        return h(
-          "tr",
-          {},
-          h("td", {}, h("strong", {}, x.name)),
-          h("td", {}, from),
-          h(
-            "td",
-            {},
-            x.revision === undefined
-              ? null
-              : button(
-                  "Forget",
-                  () => act(() => call("DELETE", path(x.name)), `${x.name} inherits from nothing.`),
-                  { class: "quiet", "aria-label": `Forget what ${x.name} inherits from` },
-                ),
-          ),
-        );
-      }),
-    );
+  const path = (name) => `/v1/environments/${encodeURIComponent(name)}`;
+  const save = (name, parent) => call("PUT", path(name), parent ? { parent } : {});
+  let all = await environments(),
+    changed = false;
+  const parents = (but) => [["", "Nothing"], ...all.map((x) => x.name).filter((x) => x !== but)];
+  const rows = h("div", { class: "card" }),
+    name = input("", { autofocus: true }),
+    nameField = field("New environment", name),
+    parent = select("", parents(), DEFAULT);
+  async function confirm(title, text, action, submit) {
+    changed =
+      (await dialog({ title, body: h("p", {}, text), action, submit, danger: true })) || changed;
+    all = await environments();
+    draw();
   }
-  const opened = dialog({
+  const draw = () =>
+    redraw(
+      rows,
+      table(
+        "Environments",
+        ["Name", "Inherits from", ">"],
+        all.map((x) => [
+          x.name,
+          select(`Parent of ${x.name}`, parents(x.name), x.parent || "", (to) =>
+            confirm(
+              `Let ${x.name} inherit from ${to || "nothing"}?`,
+              "Its clients get the values that result at once.",
+              "Change",
+              () => save(x.name, to),
+            ),
+          ),
+          x.revision &&
+            rowButton(
+              "Remove…",
+              () =>
+                confirm(
+                  `Remove ${x.name}?`,
+                  "It stops inheriting. Its own configs and flags stay until you delete them.",
+                  "Remove",
+                  () => call("DELETE", path(x.name)),
+                ),
+              `Remove ${x.name}`,
+            ),
+        ]),
+      ),
+    );
+  draw();
+  const added = await dialog({
     title: "Environments",
     cancel: "Close",
     action: "Add",
@@ -143,35 +176,17 @@ async function manage() {
       h(
         "p",
         { class: "hint" },
-        "A config that an environment does not have is the one of what it inherits from.",
+        "An environment inherits every config and flag that it does not set itself.",
       ),
-      h(
-        "div",
-        { class: "scroll" },
-        h(
-          "table",
-          {},
-          h(
-            "thead",
-            {},
-            h(
-              "tr",
-              {},
-              ["Name", "Inherits from", ""].map((t) => h("th", { scope: "col" }, t)),
-            ),
-          ),
-          rows,
-        ),
-      ),
-      problem,
-      h("div", { class: "fields" }, field("New environment", name), field("Inherits from", parent)),
+      rows,
+      h("div", { class: "fields" }, nameField, field("Inherits from", parent)),
     ],
-    submit: async () => {
-      if (!name.value) throw new Error("An environment needs a name.");
-      await call("PUT", path(name.value), parent.value ? { parent: parent.value } : {}, {});
-      note(`${name.value} is there.`);
+    async submit() {
+      if (!name.value) nameField.refuse("An environment needs a name.");
+      if (all.some((x) => x.name === name.value)) nameField.refuse(`${name.value} exists already.`);
+      await save(name.value, parent.value).catch((e) => nameField.refuse(e.message));
+      note(`${name.value} is added.`);
     },
   });
-  await draw();
-  return opened;
+  if (added || changed) dispatchEvent(new Event("viewstale"));
 }

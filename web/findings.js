@@ -1,158 +1,182 @@
-// What is not well, worst first, each with what can be done about it: read off /v1/cluster,
-// /metrics and who runs what. An operator reads this first.
-import { bytes, count, seconds } from "./dom.js";
+// Problems of the cluster, of this member and of clients, each with what to do about it.
+import { bytes, count, plural, seconds } from "./dom.js";
 import * as m from "./metrics.js";
 
-const LAG = 1000, // entries: more is told
+const LAG = 1000, // entries
+  SILENT_MS = 3000,
   SLOW_SYNC_S = 0.25,
-  SYNCS = 15, // samples looked at: half of them slow is slow, one is not
+  SYNCS = 15, // samples looked at: the disk is slow if half of them are
   SYNCS_LEAST = 5,
-  FILLED = 0.8, // of what may be used
-  FREE_LEAST_BYTES = 2 << 30,
+  FILLED = 0.8,
+  FREE_LEAST_BYTES = 2 * 2 ** 30,
   CERTIFICATE_DAYS = 14,
-  DAY_S = 86400,
-  ELECTIONS = 2; // in what is kept of samples, five minutes
+  ELECTIONS = 2; // within the samples that are kept
 
-const bad = (title, more, href) => ({ kind: "bad", title, more, href });
-const warn = (title, more, href) => ({ kind: "warn", title, more, href });
-const names = (members) => members.map((x) => x.name || x.id).join(", ");
+const bad = (title, more, rest) => ({ tone: "bad", title, more, ...rest });
+const warn = (title, more, rest) => ({ tone: "warn", title, more, ...rest });
 
-function ofCluster(c) {
-  const votes = c.members.filter((x) => x.role !== "learner");
-  const away = c.members.filter((x) => !x.connected);
-  const here = votes.filter((x) => x.connected).length;
-  const late = c.members.filter((x) => x.connected && x.lag > LAG);
+// A frozen process keeps its connections, so being connected is not enough.
+export const isAway = (x, clients) =>
+  !x.self &&
+  (!x.connected ||
+    (x.heard_ms_ago === undefined
+      ? clients?.members.some((y) => y.id === x.id && !y.answered)
+      : x.heard_ms_ago > SILENT_MS));
+export const isBehind = (x) => x.lag > LAG;
+
+function ofCluster(c, clients) {
+  const voters = c.members.filter((x) => x.role !== "learner"),
+    needed = (voters.length >> 1) + 1;
+  const up = voters.filter((x) => !isAway(x, clients)).length;
   return [
     !c.leader &&
       bad(
-        "No leader",
-        `Writes wait. ${here} of ${votes.length} voters are here, it takes ` +
-          `${Math.floor(votes.length / 2) + 1}: bring back those that are away.`,
+        `Writes wait: ${up} of ${voters.length} members ${up === 1 ? "is" : "are"} up`,
+        `Electing a leader takes ${needed}. Reads that accept old values still work.`,
       ),
-    away.length > 0 &&
-      warn(
-        `${names(away)} cannot be reached`,
-        `${here} of ${votes.length} voters are here. Look whether the process runs, ` +
-          "and whether its peer address can be reached from here.",
-      ),
-    late.length > 0 &&
-      warn(
-        `${names(late)} ${late.length === 1 ? "is" : "are"} behind`,
-        late.map((x) => `${x.name} lacks ${count(x.lag)} entries`).join(", ") +
-          ": it reads old values until it is level. Look at its disk and network.",
-      ),
+    ...c.members.map((x) =>
+      isAway(x, clients)
+        ? warn(
+            `${x.name || x.id} does not answer`,
+            `${up === needed ? "If one more member fails, writes stop. " : ""}Check ` +
+              `that it runs and that ${x.peer} can be reached.`,
+            {
+              since:
+                x.heard_ms_ago > SILENT_MS
+                  ? new Date(Date.now() - x.heard_ms_ago).toISOString()
+                  : undefined,
+            },
+          )
+        : isBehind(x) &&
+          warn(
+            `${x.name} is ${count(x.lag)} entries behind`,
+            "It serves old values until it catches up. Check its disk and network.",
+          ),
+    ),
   ];
 }
 
-const grown = (name) => {
-  const all = m.all();
-  const first = all.length ? m.value(all[0], name) : undefined,
-    last = m.value(m.last(), name);
-  return first === undefined || last === undefined ? 0 : last - first;
-};
-
-// What the slowest hundredth of syncs took, in half of the newest samples or more.
 function usualSync() {
   const all = m.quantiles("confman_log_sync_seconds", 0.99).slice(-SYNCS);
   const known = all.filter((p) => p.y !== null).map((p) => p.y);
   return known.length < SYNCS_LEAST ? 0 : known.sort((a, b) => a - b)[known.length >> 1];
 }
 
-function ofNode() {
-  const v = (name) => m.value(m.last(), name) || 0;
-  const slow = usualSync();
-  const store = v("etcd_mvcc_db_total_size_in_bytes") / v("etcd_server_quota_backend_bytes");
-  const end = v("confman_certificate_end_seconds"),
-    days = (end - Date.now() / 1000) / DAY_S;
-  const free = v("confman_disk_free_bytes"),
-    files = v("process_open_fds") / v("process_max_fds");
-  const elections = grown("etcd_server_leader_changes_seen_total"),
-    lost = grown("confman_audit_dropped_total"),
-    refused = grown("confman_requests_overloaded_total");
+function ofMember() {
+  const size = m.now("etcd_mvcc_db_total_size_in_bytes"),
+    filled = size / m.now("etcd_server_quota_backend_bytes");
+  const end = m.now("confman_certificate_end_seconds"),
+    days = (end - Date.now() / 1000) / 86400;
+  const free = m.now("confman_disk_free_bytes"),
+    files = m.now("process_open_fds"),
+    slow = usualSync();
+  const elections = m.grown("etcd_server_leader_changes_seen_total"),
+    lost = m.grown("confman_audit_dropped_total"),
+    refused = m.grown("confman_requests_overloaded_total");
   return [
-    v("confman_corrupt") > 0 &&
+    m.now("confman_corrupt") &&
       bad(
-        "Members have different states",
-        "The alarm CORRUPT is raised. Find the one that differs with etcdctl endpoint hashkv, " +
-          "and replace it.",
+        "Members hold different data",
+        "Find the one that differs with etcdctl endpoint hashkv, and replace it.",
+        { about: "store" },
       ),
-    v("confman_nospace") > 0 &&
-      bad(
-        "Writes are refused: no room",
-        `${bytes(free)} are free on the disk, the store has ` +
-          `${bytes(v("etcd_mvcc_db_total_size_in_bytes"))}. Delete keys, compact, or make room.`,
-      ),
-    !v("confman_nospace") &&
-      free > 0 &&
+    m.now("confman_nospace")
+      ? bad(
+          "Writes are refused: no space",
+          `The store holds ${bytes(size)} and ${bytes(free)} are free. ` +
+            `Delete keys, compact, or add space.`,
+          { about: "store" },
+        )
+      : filled >= FILLED &&
+        warn(
+          `The store is ${Math.round(filled * 100)}% full`,
+          "Compact, delete keys, or raise its quota.",
+          { about: "store" },
+        ),
+    free > 0 &&
       free < FREE_LEAST_BYTES &&
-      warn("The disk is filling", `${bytes(free)} are free where the data is.`),
-    store >= FILLED &&
-      warn(
-        "The store is filling",
-        `${Math.round(store * 100)} % of what it may have. Compact, delete keys, or raise it.`,
-      ),
+      warn("The disk is nearly full", `${bytes(free)} are free in the data directory.`, {
+        about: "disk",
+      }),
     end > 0 &&
       days < CERTIFICATE_DAYS &&
       (days < 0 ? bad : warn)(
-        days < 0 ? "The certificate has ended" : `The certificate ends in ${Math.ceil(days)} days`,
-        "Put a new one in place of the file: it is read without a restart.",
+        days < 0
+          ? "The certificate has expired"
+          : `The certificate expires in ${plural(Math.ceil(days), "day")}`,
+        "Replace the file. It is read without a restart.",
+        { about: "certificate" },
       ),
+    m.now("confman_backup_overdue") &&
+      warn("The backup is overdue", "The log of this member says why it failed."),
     slow > SLOW_SYNC_S &&
-      warn(
-        "The disk is slow",
-        `Writing the log takes up to ${seconds(slow)}; every write waits for that.`,
-      ),
+      warn("The disk is slow", `Each write waits up to ${seconds(slow)} for it.`, {
+        about: "disk",
+      }),
     elections >= ELECTIONS &&
       warn(
         `The leader changed ${count(elections)} times in the last minutes`,
-        "Look at the network between members, and at their disks.",
+        "Check the network between the members, and their disks.",
       ),
     refused > 0 &&
       warn(
-        `${count(refused)} requests were refused: too much is in progress`,
-        "See which user or prefix asks so much, and bound it.",
-        "#/quotas",
+        `${plural(refused, "request")} refused under overload`,
+        "Limit the user or prefix that sends too many.",
+        { href: "#/quotas", action: "See quotas" },
       ),
-    files > FILLED &&
+    files / m.now("process_max_fds") > FILLED &&
       warn(
-        "Few descriptors are left",
-        `${count(v("process_open_fds"))} files and connections are open.`,
+        "File descriptors are running out",
+        `${count(files)} files and connections are open. Raise the limit.`,
       ),
     lost > 0 &&
-      warn(`${count(lost)} lines of the audit log are lost`, "The disk did not take them."),
+      warn(
+        `${plural(lost, "line")} of the audit log lost`,
+        "Check the disk that it is written to.",
+      ),
   ];
 }
 
-function ofClients(d) {
-  if (!d) return [];
-  const { failed = 0, behind = 0 } = d.counts;
-  const clients = (n) => `${count(n)} client${n === 1 ? "" : "s"}`;
+function ofClients({ failed, behind }) {
+  const to = (state) => ({
+    href: `#/deliveries?state=${state}`,
+    action: "See clients",
+    about: "clients",
+    view: "deliveries",
+  });
   return [
     failed > 0 &&
       bad(
-        `${clients(failed)} could not use what was published`,
-        "See which, since when, and what each says.",
-        "#/deliveries?state=failed",
+        `${plural(failed, "client")} could not use what was published`,
+        "The previous values stay in use there.",
+        to("failed"),
       ),
     behind > 0 &&
       warn(
-        `${clients(behind)} ${behind === 1 ? "is" : "are"} behind`,
-        "They run an older revision than they should.",
-        "#/deliveries?state=behind",
+        `${plural(behind, "client is", "clients are")} behind`,
+        "Old values are still in use there.",
+        to("behind"),
       ),
   ];
 }
 
-const ofSeal = (seal) => [
-  seal &&
-    seal.sealed &&
-    seal.initialized &&
-    warn("This node is sealed", "It cannot open secrets until shares come.", "#/secrets"),
-];
-
-// c: /v1/cluster; d: /v1/deliveries; seal: /v1/seal; d and seal may be null: not to be known.
-export function findings(c, d, seal) {
-  const all = [...ofCluster(c), ...(m.last() ? ofNode() : []), ...ofClients(d), ...ofSeal(seal)];
-  const found = all.filter(Boolean);
-  return [...found.filter((f) => f.kind === "bad"), ...found.filter((f) => f.kind !== "bad")];
+/** cluster and clients are the answers of /v1/cluster and /v1/deliveries, or null. */
+export function findings(cluster, clients, reachable) {
+  if (!cluster)
+    return [
+      reachable
+        ? warn(
+            "The state of the cluster is unknown",
+            "This member did not tell it. You may have to sign in again.",
+          )
+        : bad(
+            "This member does not answer",
+            "Check that it runs, or open the page of another member.",
+          ),
+    ];
+  return [
+    ...ofCluster(cluster, clients),
+    ...ofMember(),
+    ...ofClients(clients?.counts || {}),
+  ].filter(Boolean);
 }

@@ -1,484 +1,227 @@
-// Flags: the list, the switch, the editor, and why a flag is what it is for somebody.
-import { h, button, field, dialog, note, count, since } from "./dom.js";
-import { call, get } from "./http.js";
-import { subscribe } from "./stream.js";
-import { list, marked, searchBox } from "./list.js";
+// All flags, with a switch for each environment.
+import { sparkline } from "./chart.js";
+import { Comparison } from "./compare.js";
+import {
+  h,
+  ago,
+  button,
+  complain,
+  count,
+  dialog,
+  field,
+  icon,
+  menu,
+  orStay,
+  since,
+} from "./dom.js";
+import { currentEnvironment, environments, manageEntry } from "./environments.js";
+import { audienceOf, isFlag, isOn, planOf, splitOf, switched, toneOf } from "./flag_model.js";
+import { manageSegments } from "./flag_segments.js";
+import { find, peek, queryOf } from "./http.js";
+import { marked } from "./list.js";
+import { addButton, chip, cut, empty, head, hint, input, meter, select, toggle } from "./parts.js";
+import { publishNow } from "./publish.js";
 import { canFlag, canFlags } from "./rights.js";
-import { chosenEnvironment, environmentPicker, inEnvironment } from "./environments.js";
-import { changeOf, faultsOf, mayLeave, meanwhile, review, wrong } from "./publish.js";
+import { rollback } from "./rollback.js";
+import { urlOf } from "./store.js";
+import { importFile } from "./transfer.js";
+import { address } from "./view.js";
 
-const SETTLE_MS = 150; // changes that come together are read at once
-const LIST_MAX = 10000;
-const SHARED = "$evaluators";
-const KEPT = "confman.context"; // what was tried last, of this tab
-
-const urlOf = (name, environment, verb = "") =>
-  `/v1/flags/${encodeURIComponent(name)}${verb}?${inEnvironment(environment)}`;
-const textOf = (flag) => JSON.stringify(flag.definition, null, 2);
-// With what is searched in it.
-const prepared = (flag) => ({
-  ...flag,
-  text: `${flag.name}\n${JSON.stringify(flag.definition)}`.toLowerCase(),
-});
-const off = (d) => !d || d.state === "DISABLED" || d.kill === true;
-
-const NEW = {
-  state: "ENABLED",
-  variants: { on: true, off: false },
-  defaultVariant: "off",
-  targeting: {
-    fractional: [
-      ["on", 10],
-      ["off", 90],
-    ],
-  },
+const USAGE_MS = 60000,
+  UNUSED_MS = 86400e3;
+const KINDS = {
+  "On or off": { on: true, off: false },
+  Text: { b: "b", a: "a" },
+  Number: { b: 1, a: 0 },
+  JSON: { b: {}, a: {} },
 };
 
-function summary(d) {
-  if (!d) return "not a flag";
-  const rules =
-    d.targeting && Object.keys(d.targeting).length
-      ? "rules"
-      : d.percentage !== undefined
-        ? `${d.percentage} %`
-        : "";
-  return [
-    d.defaultVariant === undefined ? "" : `else ${d.defaultVariant}`,
-    rules,
-    d.schedule ? "schedule" : "",
-  ]
-    .filter(Boolean)
-    .join(", ");
+export function switchFlag(store, name, environment) {
+  const value = switched(store.at(name, environment).value);
+  const said = `${name} is ${isOn(value) ? "on" : "off"} in ${environment}.`;
+  return publishNow([store.item(name, environment, { type: "json", value })], said).catch(complain);
 }
 
-async function readAll(environment) {
-  const all = new Map();
-  let after = "",
-    revision = 0;
-  do {
-    const page = await get(
-      `/v1/flags?${inEnvironment(environment)}&own=true${
-        after && `&after=${encodeURIComponent(after)}`
-      }`,
-    );
-    for (const flag of page.flags) all.set(flag.name, prepared(flag));
-    revision = revision || page.revision;
-    after = page.next || "";
-  } while (after && all.size < LIST_MAX);
-  return { all, revision };
-}
-
-async function one(name, environment) {
-  try {
-    return await get(`${urlOf(name, environment)}&own=true`);
-  } catch (e) {
-    if (e.status === 404) return null;
-    throw e;
-  }
-}
-
-const put = (name, environment, text, conditions) =>
-  call("PUT", urlOf(name, environment), text, conditions);
-
-const publish = (flag, environment, text) =>
-  review({
-    title: `Publish ${flag.name} in ${environment}`,
-    base: flag,
-    after: text,
-    json: true,
-    before: (now) => textOf(now || flag),
-    change: (version) =>
-      changeOf({ kind: "flag", environment, key: flag.name }, undefined, text, version),
-    read: () => one(flag.name, environment),
-    audience: { flags: flag.name, environment },
-    puts: canFlag("put", environment, flag.name),
-  });
-
-async function create(environment, done) {
-  const name = h("input", { autofocus: true, spellcheck: "false", placeholder: "new-checkout" });
-  const text = h("textarea", {
-    class: "mono",
-    rows: "12",
-    spellcheck: "false",
-    value: JSON.stringify(NEW, null, 2),
-  });
-  const nameField = field("Name", name),
-    textField = field("Definition", text, "In flagd's form: variants, targeting, defaultVariant.");
-  const made = await dialog({
-    title: `New flag in ${environment}`,
+async function create(store, names) {
+  const name = input("", { autofocus: true }),
+    nameField = field("Name", name, "As your code asks for it, such as new-checkout");
+  const where = select("", names, names[0]),
+    kind = select("", Object.keys(KINDS), "");
+  const done = await dialog({
+    title: "New flag",
     action: "Create",
-    body: [nameField, textField],
-    submit: async () => {
-      const bad = wrong("json", text.value);
-      nameField.error(name.value ? "" : "A flag needs a name.");
-      textField.error(bad);
-      if (bad || !name.value) throw new Error("Some of it is not right yet.");
-      try {
-        return await put(name.value, environment, text.value, { "if-none-match": "*" });
-      } catch (e) {
-        if (e.status === 412) throw new Error("There is a flag of this name already.");
-        throw Object.assign(e, { faults: faultsOf(e) });
+    body: [
+      nameField,
+      h("div", { class: "fields" }, field("Environment", where), field("Variants", kind)),
+      hint("At first nobody gets it. You choose who does in the next step."),
+    ],
+    async submit() {
+      if (!name.value) nameField.refuse("A flag needs a name.");
+      if (/[\s/]/.test(name.value)) nameField.refuse("A name cannot contain a space or a slash.");
+      const exists = await find(urlOf("flag", name.value, where.value)).catch((e) =>
+        nameField.refuse(e.message),
+      );
+      if (exists) nameField.refuse(`${name.value} exists in ${where.value} already.`);
+      const variants = KINDS[kind.value],
+        value = { state: "ENABLED", variants, defaultVariant: Object.keys(variants)[1] };
+      return orStay(
+        publishNow(
+          [store.item(name.value, where.value, { type: "json", value })],
+          `${name.value} is created in ${where.value}.`,
+        ),
+      );
+    },
+  });
+  if (done) location.hash = address("flag", { name: name.value, environment: where.value });
+}
+
+// By flag, over all environments: evaluations an hour, and since when there has been none.
+async function readUsage(names) {
+  const all = new Map();
+  for (const environment of names)
+    for (let after = ""; after !== undefined;) {
+      const page = await peek(`/v1/flags?${queryOf({ environment, after, usage: true })}`);
+      for (const { name, usage, updated_at } of page?.flags.filter((x) => x.usage) || []) {
+        const { hours = [], quiet = "" } = all.get(name) || {};
+        all.set(name, {
+          hours: usage.hours?.map((n, i) => n + (hours[i] || 0)) || hours,
+          quiet: [quiet, usage.last || usage.since, updated_at].sort().pop(),
+        });
       }
-    },
-  });
-  if (!made) return;
-  note(`${made.name} is created in ${environment}.`);
-  done(made);
-}
-
-// Who gets what, and why, as the flag is published.
-function playground() {
-  const context = h("textarea", {
-    class: "mono",
-    rows: "3",
-    spellcheck: "false",
-    value: sessionStorage.getItem(KEPT) || '{\n  "targetingKey": "user-7"\n}',
-  });
-  const box = field("Context", context, "Who asks: targetingKey is what splits go by.");
-  const answer = h("div", { class: "answer", role: "status" });
-  let which = null;
-  const run = button("Evaluate", evaluate);
-  async function evaluate() {
-    box.error(wrong("json", context.value));
-    if (wrong("json", context.value) || !which) return;
-    sessionStorage.setItem(KEPT, context.value);
-    run.disabled = true;
-    try {
-      const a = await call(
-        "POST",
-        urlOf(which.name, which.environment, ":explain"),
-        `{"context":${context.value}}`,
-      );
-      const value = a.value === undefined ? "the caller's own default" : JSON.stringify(a.value);
-      answer.replaceChildren(
-        h(
-          "p",
-          {},
-          h("strong", { class: "mono" }, a.errorCode ? a.errorDetails || a.errorCode : value),
-          " ",
-          h("span", { class: "tag accent" }, a.errorCode || a.reason),
-          a.variant === undefined ? null : h("span", { class: "tag" }, a.variant),
-        ),
-        h(
-          "ol",
-          { class: "trace mono" },
-          (a.trace || []).map((line) => h("li", {}, line)),
-        ),
-      );
-    } catch (e) {
-      answer.replaceChildren(h("p", { class: "problem" }, e.message));
+      after = page?.next;
     }
-    run.disabled = false;
-    answer.scrollIntoView({ block: "nearest" });
-  }
-  context.addEventListener("keydown", (e) => {
-    if (e.key === "Enter" && (e.ctrlKey || e.metaKey)) (e.preventDefault(), evaluate());
-  });
-  return Object.assign(
-    h(
-      "section",
-      { class: "playground", "aria-label": "Try it" },
-      h("h3", {}, "Try it: what is published, for somebody"),
-      box,
-      h("div", { class: "line" }, run, h("span", { class: "hint" }, "Ctrl+Enter")),
-      answer,
-    ),
-    {
-      about(name, environment) {
-        if (which && which.name === name && which.environment === environment)
-          return which.asked && evaluate();
-        which = { name, environment };
-        answer.replaceChildren();
-      },
-    },
-  );
+  return all;
 }
 
-function editor(environment, close) {
-  const node = h("section", { class: "card editor", "aria-label": "Editor" });
-  const trial = playground();
-  let base = null,
-    text = null,
-    state = null,
-    dirty = false;
-  function set(flag) {
-    base = flag;
-    dirty = false;
-    const on = !off(flag.definition);
-    text = h("textarea", { class: "mono", spellcheck: "false", rows: "10", value: textOf(flag) });
-    state = h("div", {});
-    const able = (verb) => canFlag(verb, environment(), flag.name),
-      writes = able("propose");
-    text.readOnly = !writes;
-    const box = field(
-      "Definition",
-      text,
-      writes ? "Ctrl+S shows what a change would do." : "You may read it, not change it.",
+/** @param {import("./view.js").View} view */
+export async function flags(view) {
+  if (view.get("flag"))
+    return location.replace(
+      address("flag", { name: view.get("flag"), environment: view.get("environment") }),
     );
-    const go = button("Review change", () => submit(text.value), {
-      class: "primary",
-      disabled: true,
-      hidden: !writes,
-    });
-    const edited = () => {
-      dirty = text.value !== textOf(base);
-      box.error(wrong("json", text.value));
-      go.disabled = !dirty || Boolean(wrong("json", text.value));
-    };
-    text.addEventListener("input", edited);
-    text.addEventListener("keydown", (e) => {
-      if (e.key === "s" && (e.ctrlKey || e.metaKey))
-        (e.preventDefault(), go.disabled || submit(text.value));
-    });
-    const turn = h(
-      "button",
+  const known = await environments();
+  if (view.closed) return;
+  let usage = new Map();
+  const current = () => currentEnvironment(view, grid.shown);
+  const across = (name) => grid.shown.map((x) => store.at(name, x)).filter(Boolean);
+  const anywhere = (test) => (name) => across(name).some((x) => isFlag(x.value) && test(x.value));
+  const unused = (name) => Date.now() - Date.parse(usage.get(name)?.quiet) > UNUSED_MS;
+  const footnote = h(
+    "p",
+    { class: "hint wide-only" },
+    "Evaluations are those of this member. " +
+      "Other members, and SDKs that evaluate flags themselves, are not counted.",
+  );
+  const grid = new Comparison(view, known, {
+    kind: "flag",
+    filters: [
+      [
+        "some",
+        "For some",
+        anywhere((d) => isOn(d) && (planOf(d).steps.length || splitOf(planOf(d).rest))),
+      ],
+      ["scheduled", "Scheduled", anywhere((d) => d.schedule)],
+      ["unused", "Unused", unused],
+    ],
+    columns: () => [
+      { title: "Flag", width: "1.1fr", cell: (name) => marked(name, grid.find()) },
+      ...grid.shown.map((x) => ({
+        title: cut(x),
+        name: x,
+        width: x === grid.shown.at(-1) ? "1.4fr" : "",
+        cell: (name) => standing(name, x),
+      })),
+      { title: "Evaluations, 24 h", width: "8.5rem", minor: true, cell: evaluations },
       {
-        type: "button",
-        role: "switch",
-        "aria-checked": String(on),
-        class: "switch",
-        "aria-label": `${flag.name} is on`,
-        disabled: !flag.definition || !writes,
-        onclick: () => submit(JSON.stringify(turned(on), null, 2)),
+        title: "Changed",
+        width: "5rem",
+        right: true,
+        minor: true,
+        cell: (name) =>
+          across(name)
+            .map((x) => x.updated_at)
+            .sort()
+            .slice(-1)
+            .map((x) => hint(since(x, ""))),
       },
-      h("span", {}),
-      on ? "On" : "Off",
-    );
-    node.replaceChildren(
-      h(
-        "header",
-        {},
-        h("h2", { class: "key" }, flag.name),
-        turn,
-        button("✕", close, { class: "plain", "aria-label": "Close the editor" }),
-      ),
-      h(
-        "p",
-        { class: "hint" },
-        `Version ${count(flag.version)}, revision ${count(flag.revision)}`,
-        flag.updated_by ? [", changed ", since(flag.updated_at), ` by ${flag.updated_by}`] : "",
-        on ? "" : ": callers get their own default, or the default variant",
-      ),
-      state,
-      box,
-      h(
-        "footer",
-        {},
-        button("Delete", remove, { class: "quiet danger-text", hidden: !able("delete") }),
-        go,
-      ),
-      trial,
-    );
-    trial.about(flag.name, environment());
-  }
-  function turned(on) {
-    const d = { ...base.definition, state: on ? "DISABLED" : "ENABLED" };
-    if (!on) delete d.kill;
-    return d;
-  }
-  async function submit(after) {
-    const done = await publish(base, environment(), after);
-    if (done && done.draft) set(base);
-    else if (done) {
-      note(`${done.name} is published as version ${done.version}.`);
-      set(done);
-    }
-  }
-  async function remove() {
-    const done = await dialog({
-      title: `Delete ${base.name}?`,
-      danger: true,
-      action: "Delete",
-      body: h("p", {}, "Whoever asks for it gets their own default from then on."),
-      submit: async () => {
-        try {
-          await call("DELETE", urlOf(base.name, environment()), undefined, {
-            "if-match": `"${base.version}"`,
-          });
-        } catch (e) {
-          throw e.status === 412
-            ? new Error("It was changed meanwhile; look at it again first.")
-            : e;
-        }
-      },
-    });
-    if (!done) return;
-    note(`${base.name} is deleted.`);
-    dirty = false;
-    close();
-  }
-  return Object.assign(node, {
-    open: set,
-    which: () => base && base.name,
-    dirty: () => dirty,
-    heard(flag) {
-      if (flag && flag.revision === base.revision) return;
-      if (flag && !dirty) return set(flag);
-      state.replaceChildren(meanwhile(flag, () => set(flag), close));
+    ],
+    open(name, environment) {
+      view.set({ row: name });
+      location.hash = address("flag", {
+        name,
+        environment: environment || grid.environmentFor(name, current()),
+      });
     },
-  });
-}
-
-export function flags(root, parameters) {
-  const total = h("span", { class: "hint", role: "status" }),
-    state = h("span", { class: "hint" });
-  const empty = h("div", { class: "empty", hidden: true });
-  const split = h("div", { class: "workbench" });
-  let environment = chosenEnvironment(parameters, (x) => x !== "*"),
-    all = new Map(),
-    ids = [];
-  let chosen = null,
-    stop = () => {},
-    want = parameters.get("flag");
-
-  const rows = list({ label: "Flags", pick, cells });
-  const search = searchBox("Search flags", rows, show);
-  const edit = editor(
-    () => environment,
-    () => pick(null),
-  );
-  const picker = environmentPicker(environment, { changed: follow });
-  picker.ready.catch(failed);
-  const writes = () => canFlags("put", environment);
-  const maker = button("New flag", make, { class: "primary", title: "n", hidden: !writes() });
-  root.append(
-    h(
-      "header",
-      { class: "head" },
-      h("h1", {}, "Flags"),
-      picker,
-      total,
-      state,
-      h("div", { class: "actions" }, search, maker),
-    ),
-    split,
-  );
-  split.append(h("div", { class: "card browser" }, rows, empty), edit);
-  edit.hidden = true;
-
-  function cells(name, find) {
-    const { definition: d, version } = all.get(name);
-    return [
-      h(
-        "span",
-        { class: "key" },
-        h("span", { class: off(d) ? "dot" : "dot good" }),
-        marked(name, find),
+    none: () =>
+      empty(
+        "No flags yet",
+        "A flag turns a feature on for some users or for all.",
+        writes && [addButton("Create a flag", make, ""), button("Import a file…", bring)],
       ),
-      h("span", { class: "value" }, summary(d)),
-      h("span", { class: "tag" }, off(d) ? "off" : "on"),
-      h("span", { class: "when" }, `v${version}`),
+    drawn: (found) => (footnote.hidden = !found.length),
+  });
+  const { store, list, names } = grid;
+  const writable = names.filter((x) => canFlags("propose", x)),
+    writes = writable.length > 0;
+
+  function standing(name, environment) {
+    const item = store.at(name, environment),
+      d = item?.value;
+    if (!isFlag(d)) return item ? chip("invalid", "bad") : hint("–");
+    const split = isOn(d) && splitOf(planOf(d).rest),
+      words = audienceOf(d);
+    return [
+      toggle(
+        `${name} in ${environment}`,
+        isOn(d),
+        canFlag("propose", environment, name) ? () => switchFlag(store, name, environment) : null,
+        item.environment !== environment,
+      ),
+      isOn(d) && d.schedule
+        ? icon("clock")
+        : split &&
+          !words.includes(",") &&
+          meter(
+            split.parts
+              .map(([v, weight]) => [weight / split.total, toneOf(d, v)])
+              .filter((x) => x[1] !== "v0"),
+          ),
+      cut(words, /^(Off|Everyone|Nobody)$/.test(words) ? "hint" : ""),
+      grid.marks(name, environment),
     ];
   }
-  function show() {
-    const find = search.value.trim().toLowerCase();
-    const shown = find ? ids.filter((x) => all.get(x).text.includes(find)) : ids;
-    total.textContent = find ? `${count(shown.length)} of ${count(ids.length)}` : count(ids.length);
-    rows.show({ ids: shown, chosen, find });
-    empty.hidden = shown.length > 0;
-    if (!shown.length)
-      empty.replaceChildren(
-        ...(find
-          ? ["No flag has that in its name or definition."]
-          : [
-              h("h2", {}, "No flags here yet"),
-              h("p", {}, "Make the first one here, or from a shell:"),
-              h(
-                "pre",
-                {},
-                `confman flag set new-checkout --environment ${environment} < new-checkout.json`,
-              ),
-            ]),
-      );
+  function evaluations(name) {
+    if (!usage.has(name)) return null;
+    const { hours, quiet } = usage.get(name),
+      sum = hours.reduce((a, b) => a + b, 0);
+    return unused(name)
+      ? chip(`Unused for ${ago(quiet)}`, "warn")
+      : sum
+        ? [sparkline(hours), count(sum)]
+        : h("span", { class: "hint", title: `None in the last ${ago(quiet)}` }, "None yet");
   }
-  function changed(items) {
-    for (const item of items) {
-      const flag = { ...item, name: item.flag };
-      if (flag.name === SHARED) continue; // rules that flags share: none of them has changed itself
-      if (flag.deleted) all.delete(flag.name);
-      else all.set(flag.name, prepared(flag));
-      rows.touch(flag.name);
-      if (edit.which() === flag.name && !edit.hidden) edit.heard(all.get(flag.name) || null);
-    }
-    ids = [...all.keys()].sort();
-    show();
-  }
-  async function read() {
-    const of = environment;
-    let revision;
-    try {
-      const found = await readAll(of);
-      if (of !== environment) return;
-      ({ all, revision } = found);
-    } catch (e) {
-      return failed(e);
-    }
-    stop = subscribe({ flags: "", environment: of }, revision, {
-      changes: changed,
-      again: () => (stop(), read()),
-      state: (s) => (state.textContent = s === "live" ? "" : "away: what you see may be old"),
-    });
-    changed([]);
-    if (edit.which() && !edit.hidden) edit.heard(all.get(edit.which()) || null);
-    if (want && all.has(want)) opened(all.get(want));
-    want = null;
-  }
-  function follow(name) {
-    stop();
-    environment = name;
-    maker.hidden = !writes();
-    [all, ids] = [new Map(), []];
-    if (!edit.hidden) shut();
-    show();
-    empty.hidden = true;
-    read();
-  }
-  const made = (flag) => (all.set(flag.name, prepared(flag)), opened(flag));
-  function make() {
-    create(environment, made);
-  }
-  function opened(flag) {
-    chosen = flag.name;
-    edit.open(flag);
-    edit.hidden = false;
-    split.classList.add("open");
-    show();
-    rows.reveal(chosen);
-    place();
-  }
-  const place = () =>
-    window.history.replaceState(
-      null,
+  const make = () => create(store, writable),
+    bring = () => importFile("flag", writable, current());
+  view.root.append(
+    head(
+      "Flags",
       "",
-      `#/flags?${new URLSearchParams({ environment, ...(chosen ? { flag: chosen } : {}) })}`,
-    );
-  function shut() {
-    chosen = null;
-    edit.hidden = true;
-    split.classList.remove("open");
-    show();
-    place();
-  }
-  async function pick(name) {
-    if (name !== null && name === chosen) return;
-    if (edit.dirty() && !(await mayLeave(edit.which()))) return;
-    if (name !== null && all.has(name)) return opened(all.get(name));
-    shut();
-    rows.focus();
-  }
-  function failed(e) {
-    if (e instanceof TypeError) throw e; // a bug of the page
-    empty.hidden = false;
-    empty.replaceChildren(
-      h("h2", {}, e.status === 403 ? "You may not read these flags" : "The flags cannot be read"),
-      h("p", {}, e.message),
-    );
-  }
-  const end = () => stop();
-  end.keys = {
-    "/": () => search.focus(),
-    n: () => writes() && make(),
-    Escape: () => edit.hidden || pick(null),
-  };
-  return end;
+      menu("More", [
+        ["Segments…", () => manageSegments(names, current())],
+        writes && ["Import…", bring],
+        writes && ["Roll back…", () => rollback("flag", writable, current())],
+        manageEntry(),
+      ]),
+      writes && addButton("New flag", make),
+    ),
+    grid.bar,
+    grid.notice,
+    list.node,
+    footnote,
+  );
+  if (writes) view.keys.n = make;
+  list.choose(view.get("row"));
+  grid.start();
+  view.every(USAGE_MS, async () => ((usage = await readUsage(names)), grid.draw()));
+  if (view.get("do")) (view.set({ do: "" }), make());
 }

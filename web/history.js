@@ -1,120 +1,122 @@
-// What a config was before: its versions, what differs between any two, and the way back to one.
-import { h, button, dialog, note, ago, refill } from "./dom.js";
-import { call, get } from "./http.js";
+// The versions of a config or flag, what differs between any two, and the way back to one.
 import { diffView } from "./diff.js";
-import { bodyOf, textOf } from "./publish.js";
-import { urlOf } from "./store.js";
+import { h, button, complain, refill, since } from "./dom.js";
+import { describeChange } from "./flag_model.js";
+import { get } from "./http.js";
+import { chip, empty, failure, hint, line, select } from "./parts.js";
+import { review } from "./publish.js";
+import { can } from "./rights.js";
+import { normalized, urlOf } from "./store.js";
+import { previewOf, textOf } from "./value.js";
 
 const PAGE = 30;
-
 const named = (v) => (v.deleted ? "Deleted" : `Version ${v.version}`);
-const textBefore = (v) => (!v || v.deleted ? null : textOf(v));
+const alive = (v) => (v && !v.deleted ? v : null);
 
-export async function history(key, environment) {
-  const list = h("div", { class: "versions" }, h("p", { class: "hint" }, "Reading…"));
-  const right = h("div", { class: "compare" });
-  const against = h("select", { class: "inline", "aria-label": "Compare with" });
-  let all = [],
-    next = 0,
-    chosen = null,
-    end = "";
+/** A page of versions, newest first, from a revision back. */
+export async function versions(kind, key, environment, revision = 0, limit = PAGE) {
+  const page = await get(
+    kind === "flag"
+      ? urlOf(kind, key, environment, { history: true })
+      : urlOf(kind, key, environment, { limit, revision: revision || "" }).replace(
+          "/config/",
+          "/history/",
+        ),
+  );
+  const items = page.items.filter((x) => !revision || x.revision <= revision);
+  return { ...page, items: items.map((x) => normalized(kind, x, environment)) };
+}
 
-  const opened = dialog({
-    title: `History of ${key} in ${environment}`,
-    wide: true,
-    cancel: "Close",
-    action: "Roll back to this version",
-    body: h("div", { class: "split" }, list, right),
-    submit: async () => {
-      const now = all[0];
-      if (!chosen || chosen === now) throw new Error("Choose an older version first.");
-      if (chosen.deleted) throw new Error("That is where it was deleted; choose a version.");
-      try {
-        return await call(
-          "PUT",
-          urlOf(key, environment),
-          bodyOf(chosen.type, textOf(chosen)),
-          now.deleted ? { "if-none-match": "*" } : { "if-match": `"${now.version}"` },
-        );
-      } catch (e) {
-        throw e.status === 412
-          ? new Error("It was changed meanwhile; close this and look again.")
-          : e;
-      }
-    },
+/** A change in a few words, such as "20 → 5". */
+export function shortChange(kind, before, after) {
+  if (!alive(after)) return "deleted";
+  if (kind === "flag")
+    return alive(before)
+      ? describeChange(before.value, after.value).join(", ")
+      : after.version === 1
+        ? "created"
+        : "changed";
+  if (!alive(before)) return `set to ${previewOf(after)}`;
+  const [a, b] = [before.value, after.value],
+    json = (x) => JSON.stringify(x) ?? "none";
+  if (![a, b].every((x) => x?.constructor === Object))
+    return `${previewOf(before)} → ${previewOf(after)}`;
+  return Object.keys({ ...a, ...b })
+    .filter((k) => json(a[k]) !== json(b[k]))
+    .map((k) => `${k} ${json(a[k])} → ${json(b[k])}`)
+    .join(", ")
+    .slice(0, 200);
+}
+
+export function difference(before, after) {
+  const sides = [alive(before), alive(after)];
+  return diffView(...sides.map((v) => v && textOf(v)), {
+    json: sides.every((v) => !v || v.type === "json"),
   });
+}
 
-  async function more() {
-    const path = urlOf(key, environment, `&limit=${PAGE}${next ? `&revision=${next}` : ""}`);
-    const page = await get(path.replace("/v1/config/", "/v1/history/"));
-    all = [...all, ...page.items];
-    next = page.next_revision || 0;
-    const oldest = all[all.length - 1];
-    end = next || !oldest || oldest.version === 1 ? "" : "Older versions are no longer kept.";
-  }
-  function compare() {
-    const i = all.indexOf(chosen);
-    const other = against.value === "before" ? all[i + 1] : all[Number(against.value)];
-    const [old, new_] = all.indexOf(other) > i || !other ? [other, chosen] : [chosen, other];
-    refill(
-      right,
-      h(
-        "div",
-        { class: "line" },
-        h("span", { class: "hint" }, `${named(chosen)} compared with`),
-        against,
+export function history(kind, key, environment) {
+  const node = h("div", { class: "group" });
+  let all = [];
+  function version(v, i) {
+    const compared = h("div"),
+      body = h("div", { class: "group" });
+    const compare = (k) => refill(compared, difference(all[Math.max(i, k)], all[Math.min(i, k)]));
+    const item = { kind, key, environment, from: alive(all[0]), to: v };
+    const back = () =>
+      review({
+        items: [item],
+        verb: "Roll back",
+        said: `${key} is rolled back to version ${v.version}.`,
+      });
+    function unfold() {
+      const others = [...all.map(named), "Nothing"]
+        .map((x, k) => [String(k), x])
+        .filter((_, k) => k !== i);
+      refill(
+        body,
+        line(hint("Compared with"), select("Compare with", others, String(i + 1), compare)),
+        compared,
+      );
+      compare(i + 1);
+    }
+    return h(
+      "li",
+      { class: "version" },
+      line(
+        h("b", {}, named(v)),
+        hint(`${v.updated_by}, `, since(v.updated_at)),
+        i === 0
+          ? chip("current", "idle end")
+          : !v.deleted &&
+              can("propose", item) &&
+              button("Roll back…", back, {
+                class: "small end",
+                "aria-label": `Roll back to version ${v.version}`,
+              }),
       ),
-      chosen.change_log ? h("p", {}, `“${chosen.change_log}”`) : null,
-      diffView(textBefore(old), textBefore(new_), {
-        json: [old, new_].every((v) => !v || v.deleted || v.type === "json"),
-      }),
+      v.change_log && h("p", {}, `“${v.change_log}”`),
+      h(
+        "details",
+        { ontoggle: unfold },
+        h("summary", { class: "cut" }, shortChange(kind, all[i + 1], v) || "no difference"),
+        body,
+      ),
     );
   }
-  function pick(v, node) {
-    chosen = v;
-    for (const x of list.querySelectorAll("button"))
-      if (x.ariaPressed) x.ariaPressed = String(x === node);
-    const i = all.indexOf(v);
-    against.replaceChildren(
-      h("option", { value: "before" }, "the one before"),
-      ...all
-        .map((x, k) =>
-          k === i
-            ? null
-            : h("option", { value: k }, k === 0 ? `the newest: ${named(x)}` : named(x)),
-        )
-        .filter(Boolean),
+  async function read(revision) {
+    const page = await versions(kind, key, environment, revision);
+    all = [...all, ...page.items];
+    if (!all.length)
+      return refill(node, empty("No history", `${environment} has no version of ${key}.`));
+    refill(
+      node,
+      h("ul", { class: "card rows" }, all.map(version)),
+      page.next_revision
+        ? button("Older versions", () => read(page.next_revision).catch(complain))
+        : all.at(-1).version > 1 && hint("Older versions are not available."),
     );
-    compare();
   }
-  against.addEventListener("change", compare);
-  function draw() {
-    list.replaceChildren(
-      ...all.map((v) => {
-        const b = h(
-          "button",
-          { type: "button", "aria-pressed": "false", onclick: () => pick(v, b) },
-          h("strong", {}, named(v)),
-          h("span", {}, `${v.updated_by}, ${ago(v.updated_at)} ago`),
-        );
-        return b;
-      }),
-      next
-        ? button("Older", () => more().then(draw), { class: "quiet" })
-        : h("p", { class: "hint" }, end),
-    );
-    const at = all.indexOf(chosen);
-    list.querySelectorAll("button")[at < 0 ? 0 : at].click();
-  }
-  try {
-    await more();
-    if (all.length) draw();
-    else list.replaceChildren(h("p", { class: "hint" }, "There is no history of it here."));
-  } catch (e) {
-    list.replaceChildren(h("p", { class: "problem" }, e.message));
-  }
-  const done = await opened;
-  if (done)
-    note(`${key} is back to what version ${chosen.version} was, as version ${done.version}.`);
-  return done;
+  read(0).catch((e) => refill(node, failure(e, `the history of ${key}`)));
+  return node;
 }

@@ -1,9 +1,11 @@
 // Requests as whoever has signed in. The session is a cookie that scripts cannot read.
-import { h, button, field, dialog } from "./dom.js";
+import { h, button, field, dialog, sentence } from "./dom.js";
 
+/** @type {{user: string | null, authentication: boolean, admin: boolean, roles: any[]}} */
 let me = { user: null, authentication: false, admin: true, roles: [] };
 let asking = null;
 const ROOT = "root";
+const forbidden = new Set(); // paths that peek was refused in this session
 const listeners = new Set();
 
 // As /v1/me tells: {user, authentication, admin, roles}.
@@ -13,12 +15,13 @@ export const onSession = (f) => listeners.add(f);
 function remember(next) {
   const before = me;
   me = next;
+  forbidden.clear();
   for (const f of listeners) f(me, before);
 }
 
 export class Refused extends Error {
   constructor(status, body) {
-    super((body && (body.detail || body.message)) || `the server answered ${status}`);
+    super(sentence(body?.detail || body?.message || `the server answered ${status}`));
     this.status = status;
     this.code = body && body.code;
     this.body = body;
@@ -41,21 +44,22 @@ function hearAge(answer) {
   return answer;
 }
 
-async function send(method, path, body, headers) {
+async function send(method, path, body, headers, signal) {
   const all = { ...headers };
-  if (body !== undefined) all["content-type"] = "application/json";
+  if (body !== undefined) all["content-type"] ??= "application/json";
   try {
     return hearAge(
       await fetch(path, {
         method,
         body,
+        signal,
         headers: all,
         credentials: "same-origin",
         cache: "no-store",
       }),
     );
   } catch {
-    throw new Error("the server cannot be reached");
+    throw new Error("The server cannot be reached.");
   }
 }
 
@@ -69,9 +73,12 @@ async function refusal(answer) {
   return new Refused(answer.status, body);
 }
 
-async function once(method, path, body, headers) {
-  const text = body === undefined || typeof body === "string" ? body : JSON.stringify(body);
-  const answer = await send(method, path, text, headers);
+async function once(method, path, body, headers, signal) {
+  const text =
+    body === undefined || typeof body === "string" || body instanceof Uint8Array
+      ? body
+      : JSON.stringify(body);
+  const answer = await send(method, path, text, headers, signal);
   if (!answer.ok) throw await refusal(answer);
   return JSON.parse((await answer.text()) || "null", exact);
 }
@@ -95,9 +102,25 @@ export const queryOf = (values) =>
   );
 export const get = (path) => call("GET", path);
 
+// The same, with null for what does not exist.
+export const find = (path) => get(path).catch((e) => (e.status === 404 ? null : Promise.reject(e)));
+
+const PEEK_MS = 10000;
+// For reads in the background: null on any failure, and nobody is asked to sign in. A path that
+// was forbidden is not tried again, so the audit log does not fill with refusals.
+export async function peek(path) {
+  if (forbidden.has(path) || asking) return null;
+  try {
+    return await once("GET", path, undefined, {}, AbortSignal.timeout(PEEK_MS));
+  } catch (e) {
+    if (e.status === 403) forbidden.add(path);
+    return null;
+  }
+}
+
 // As it is: files, metrics.
-export async function textFrom(path) {
-  const answer = await send("GET", path);
+export async function textFrom(path, signal) {
+  const answer = await send("GET", path, undefined, {}, signal);
   if (!answer.ok) throw await refusal(answer);
   return answer.text();
 }
@@ -127,10 +150,10 @@ export function comeBack() {
 async function bring(token) {
   const found = await once("GET", "/v1/me", undefined, { authorization: `Bearer ${token}` }).catch(
     (e) => {
-      throw e.status === 401 ? new Error("this token proves nobody") : e;
+      throw e.status === 401 ? new Error("This token is not valid.") : e;
     },
   );
-  if (/[^\w.~+/=-]/.test(token)) throw new Error("this is not a token");
+  if (/[^\w.~+/=-]/.test(token)) throw new Error("This is not a token.");
   await once("POST", "/v1/logout", {});
   const secure = location.protocol === "https:" ? "; Secure" : "";
   document.cookie = `confman_session=${token}; Path=/; SameSite=Strict${secure}`;
@@ -165,9 +188,7 @@ async function ask(why) {
         methods
           .filter((m) => m.type === "oidc")
           .map((m) =>
-            button(`Sign in at ${host(m.issuer)}`, () => leaveFor(m.url), {
-              class: "primary",
-            }),
+            button(`Sign in at ${host(m.issuer)}`, () => leaveFor(m.url), { class: "primary" }),
           ),
         field("User", name),
         field("Password", password),
@@ -182,7 +203,9 @@ async function ask(why) {
         try {
           await enter(name.value, password.value);
         } catch (e) {
-          throw e.status === 401 || e.status === 403 ? new Error("user or password is wrong") : e;
+          throw e.status === 401 || e.status === 403
+            ? new Error("The user or password is wrong.")
+            : e;
         }
       },
     }),
@@ -215,3 +238,6 @@ export async function disableAuthentication(password) {
   await once("POST", "/v3/auth/disable", {}, { authorization: `Bearer ${token}` });
   await refresh();
 }
+
+// Any request restarts the idle time of a session.
+export const renew = () => peek("/v1/me");

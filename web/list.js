@@ -1,126 +1,197 @@
-// A list of which only what can be seen is in the document, so ten thousand rows cost what twenty
-// do. Arrows, j and k, Page, Home and End move in it.
-import { h } from "./dom.js";
+// A grid that keeps only its visible rows in the document, so 50,000 rows cost what 20 do.
+// Arrows or h j k l move, Enter opens, Space turns the switch under the cursor.
+import { h, refill } from "./dom.js";
+import { phone } from "./parts.js";
 
-const ROW = 44,
-  SPARE = 8; // height of a row; rows drawn above and below what is seen
+const SPARE = 8; // rows drawn above and below the visible ones
+const TINT_MS = 2000;
 
-// A text with what is looked for marked in it; else what stands before the last slash is dim.
-export function marked(text, find) {
-  const at = find ? text.toLowerCase().indexOf(find) : -1;
-  const cut = text.lastIndexOf("/", text.length - 2) + 1;
-  if (at < 0) return [h("span", { class: "dim" }, text.slice(0, cut)), text.slice(cut)];
-  return [
-    text.slice(0, at),
-    h("mark", {}, text.slice(at, at + find.length)),
-    text.slice(at + find.length),
-  ];
+/**
+ * @typedef {object} Column
+ * @property {any} title
+ * @property {(id: string) => any} cell
+ * @property {string} [width] a grid track; by default an equal share
+ * @property {string} [name] the cursor stops in named columns, and open gets the name
+ * @property {boolean} [right]
+ * @property {boolean} [minor] left out on a phone and beside a drawer
+ */
+
+/** A name with the search text marked in it, or else with its folders in grey. */
+export function marked(text, find = "") {
+  const at = find ? text.toLowerCase().indexOf(find) : -1,
+    end = at + find.length;
+  const slash = text.lastIndexOf("/", text.length - 2) + 1;
+  return h(
+    "span",
+    { class: at < 0 ? "cut name path" : "cut name", title: text },
+    at < 0
+      ? [
+          h("span", { class: "cut hint" }, text.slice(0, slash)),
+          h("span", { class: "cut" }, text.slice(slash)),
+        ]
+      : [text.slice(0, at), h("mark", {}, text.slice(at, end)), text.slice(end)],
+  );
 }
 
-// cells(id, find) gives what stands in a row, pick(id) is told of a choice.
-export function list({ label, cells, pick }) {
-  const inner = h("div", { class: "rows", role: "presentation" });
-  const node = h(
-    "div",
-    { class: "list", role: "listbox", tabindex: "0", "aria-label": label },
-    inner,
-  );
-  let ids = [],
-    chosen = null,
-    find = "",
-    fresh = new Map();
-
-  function row(i) {
-    const id = ids[i],
-      is = id === chosen;
-    const changed = Date.now() - (fresh.get(id) || 0) < 2000;
-    return h(
+export class List {
+  /**
+   * @param {import("./view.js").View} view
+   * @param {string} label
+   * @param {() => Column[]} columns
+   * @param {(id: string, column: string) => any} open
+   */
+  constructor(view, label, columns, open) {
+    Object.assign(this, { view, columnsOf: columns, open, ids: [], columns: [], column: "" });
+    this.drawn = new Map();
+    this.touched = new Map();
+    this.heads = h("div", { role: "row", "aria-rowindex": 1 });
+    this.body = h("div", { role: "rowgroup" });
+    this.grid = h(
       "div",
-      {
-        role: "option",
-        id: `row-${i}`,
-        "aria-selected": String(is),
-        "aria-setsize": ids.length,
-        "aria-posinset": i + 1,
-        class: `row${is ? " chosen" : ""}${changed ? " changed" : ""}`,
-        onclick: () => pick(id),
-      },
-      cells(id, find),
+      { class: "grid", role: "grid", tabindex: "0", "aria-label": label, hidden: true },
+      this.heads,
+      this.body,
     );
+    this.instead = h("div");
+    this.node = h("div", { class: "card list" }, this.grid, this.instead);
+    this.grid.addEventListener("scroll", () => this.draw(), { passive: true });
+    this.grid.addEventListener("keydown", (e) => this.key(e));
+    this.grid.addEventListener("focus", () => this.grid.matches(":focus-visible") && this.move(0));
+    const sizes = new ResizeObserver(() =>
+      this.narrow === this.isNarrow() ? this.draw() : this.rebuild(),
+    );
+    sizes.observe(view.root);
+    view.onClose(() => sizes.disconnect());
+    view.keys.j = view.keys.k = () => this.grid.focus();
   }
-  function draw() {
-    const from = Math.max(0, Math.floor(node.scrollTop / ROW) - SPARE);
-    const to = Math.min(ids.length, Math.ceil((node.scrollTop + node.clientHeight) / ROW) + SPARE);
-    inner.style.height = `${ids.length * ROW}px`;
-    const rows = [];
+  /**
+   * @param {string[]} ids
+   * @param {() => any} instead what to show if there are none
+   */
+  show(ids, instead) {
+    this.ids = ids;
+    this.grid.hidden = !ids.length;
+    this.grid.ariaRowCount = ids.length + 1;
+    refill(this.instead, !ids.length && instead());
+    this.rebuild();
+    if (this.unrevealed && ids.includes(this.cursor)) this.move(0);
+  }
+  /** Marks the row that is open; "" for none. */
+  choose(id, column = "") {
+    this.chosen = id;
+    if (id) Object.assign(this, { cursor: id, column, unrevealed: true });
+    if (this.ids.includes(id)) this.move(0);
+    else this.draw();
+  }
+  /** Tints a row that has just changed. */
+  touch(id) {
+    if (this.touched.size > 1000) this.touched.clear();
+    this.touched.set(id, Date.now());
+  }
+  isNarrow() {
+    return phone.matches || Boolean(this.view.aside);
+  }
+  rowHeight() {
+    const style = getComputedStyle(document.documentElement);
+    return parseFloat(style.getPropertyValue("--height-row")) * parseFloat(style.fontSize);
+  }
+  rebuild() {
+    this.narrow = this.isNarrow();
+    this.columns = this.columnsOf().filter((c) => !(c.minor && this.narrow));
+    this.grid.style.setProperty("--columns", this.columns.map((c) => c.width || "1fr").join(" "));
+    this.grid.style.setProperty("--least", `${this.columns.length * 6}rem`);
+    refill(
+      this.heads,
+      this.columns.map((c) =>
+        h("div", { role: "columnheader", class: c.right && "number" }, c.title),
+      ),
+    );
+    this.draw(true);
+  }
+  row(i) {
+    const id = this.ids[i];
+    const cells = this.columns.map(({ cell, right, name = "" }, k) => {
+      const onclick = (e) => {
+        Object.assign(this, { cursor: id, column: name });
+        if (!e.target.closest("button, a")) this.open(id, name);
+      };
+      return h(
+        "div",
+        { role: "gridcell", id: `cell-${i}-${k}`, class: right && "number", onclick },
+        cell(id),
+      );
+    });
+    const fresh = Date.now() - (this.touched.get(id) || 0) < TINT_MS;
+    const row = h(
+      "div",
+      { role: "row", class: fresh ? "row changed" : "row", "aria-rowindex": i + 2, "data-id": id },
+      cells,
+    );
+    for (const control of row.querySelectorAll("button, a")) control.tabIndex = -1;
+    row.style.top = `calc(${i} * var(--height-row))`;
+    return row;
+  }
+  // A row that looks the same is kept, so that a click on it is not lost.
+  draw(changed = false) {
+    const height = this.rowHeight();
+    this.body.style.height = `${this.ids.length * height}px`;
+    const from = Math.max(0, Math.floor(this.grid.scrollTop / height) - SPARE);
+    const to = Math.min(this.ids.length, from + Math.ceil(innerHeight / height) + 2 * SPARE);
+    const next = new Map();
+    this.grid.removeAttribute("aria-activedescendant");
     for (let i = from; i < to; i++) {
-      const r = row(i);
-      r.style.transform = `translateY(${i * ROW}px)`;
-      rows.push(r);
+      const old = this.drawn.has(i) ? this.mark(this.drawn.get(i), i) : null;
+      const row = old && !changed ? old : this.mark(this.row(i), i);
+      next.set(i, row.isEqualNode(old) ? old : row);
     }
-    inner.replaceChildren(...rows);
-    const at = ids.indexOf(chosen);
-    if (at >= from && at < to) node.setAttribute("aria-activedescendant", `row-${at}`);
-    else node.removeAttribute("aria-activedescendant");
+    for (const [i, row] of this.drawn) if (next.get(i) !== row) row.remove();
+    [...next.values()].forEach(
+      (row, k) => row.parentNode || this.body.insertBefore(row, this.body.children[k] || null),
+    );
+    this.drawn = next;
   }
-  let waits = false;
-  const soon = () => {
-    if (waits) return;
-    waits = true;
-    requestAnimationFrame(() => ((waits = false), draw()));
-  };
-  node.addEventListener("scroll", soon, { passive: true });
-  new ResizeObserver(soon).observe(node);
-  node.addEventListener("keydown", (e) => {
-    const page = Math.max(1, Math.floor(node.clientHeight / ROW) - 1);
-    const step = {
+  mark(row, i) {
+    const at = Math.max(
+      0,
+      this.columns.findIndex((c) => c.name === this.column),
+    );
+    const here = this.ids[i] === this.cursor;
+    row.ariaSelected = String(this.ids[i] === this.chosen);
+    [...row.children].forEach((x, k) => x.classList.toggle("cursor", here && k === at));
+    if (here) this.grid.setAttribute("aria-activedescendant", `cell-${i}-${at}`);
+    return row;
+  }
+  move(step) {
+    const { grid, ids } = this,
+      height = this.rowHeight();
+    const at = Math.min(ids.length - 1, Math.max(0, ids.indexOf(this.cursor) + step));
+    const least = (at + 1) * height + this.heads.offsetHeight - grid.clientHeight;
+    Object.assign(this, { cursor: ids[at], unrevealed: false });
+    grid.scrollTop = Math.min(at * height, Math.max(least, grid.scrollTop));
+    this.draw();
+  }
+  key(e) {
+    if (e.ctrlKey || e.metaKey || e.altKey || e.defaultPrevented) return;
+    const page = Math.floor(this.grid.clientHeight / this.rowHeight()) - 1;
+    const down = {
       ArrowDown: 1,
       j: 1,
       ArrowUp: -1,
       k: -1,
       PageDown: page,
       PageUp: -page,
-      Home: -ids.length,
-      End: ids.length,
+      Home: -Infinity,
+      End: Infinity,
     }[e.key];
-    if (step === undefined || e.ctrlKey || e.metaKey || !ids.length) return;
+    const right = { ArrowRight: 1, l: 1, ArrowLeft: -1, h: -1 }[e.key];
+    if (!down && !right && e.key !== "Enter" && e.key !== " ") return;
     e.preventDefault();
-    const at = ids.indexOf(chosen);
-    pick(ids[Math.min(ids.length - 1, Math.max(0, at < 0 ? 0 : at + step))]);
-  });
-  return Object.assign(node, {
-    show(next) {
-      ({ ids, chosen, find = "" } = next);
-      soon();
-    },
-    // It has changed just now.
-    touch(id) {
-      if (fresh.size > 1000) fresh = new Map();
-      fresh.set(id, Date.now());
-    },
-    reveal(id) {
-      const at = ids.indexOf(id);
-      if (at < 0) return;
-      if (at * ROW < node.scrollTop) node.scrollTop = at * ROW;
-      if ((at + 1) * ROW > node.scrollTop + node.clientHeight)
-        node.scrollTop = (at + 1) * ROW - node.clientHeight;
-    },
-  });
-}
-
-// What narrows a list down: changed() on every key; down goes into the list, Esc takes it away.
-export function searchBox(label, rows, changed, value) {
-  const node = h("input", {
-    type: "search",
-    placeholder: "Search   /",
-    "aria-label": label,
-    spellcheck: "false",
-    value,
-  });
-  node.addEventListener("input", () => ((rows.scrollTop = 0), changed()));
-  node.addEventListener("keydown", (e) => {
-    if (e.key === "ArrowDown") (e.preventDefault(), rows.focus());
-    if (e.key === "Escape") ((node.value = ""), changed());
-  });
-  return node;
+    const names = ["", ...this.columns.map((c) => c.name).filter(Boolean)];
+    if (right) this.column = names[names.indexOf(this.column) + right] ?? this.column;
+    this.move(down || 0);
+    const cell = this.body.querySelector(".cursor");
+    if (right) cell?.scrollIntoView({ block: "nearest", inline: "nearest" });
+    if (e.key === "Enter") this.open(this.cursor, this.column);
+    if (e.key === " ") cell?.querySelector("button")?.click();
+  }
 }

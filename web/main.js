@@ -1,202 +1,162 @@
-// The frame: where one is, who one is, light or dark, and the keys.
-import { h, icon, button, dialog, note } from "./dom.js";
-import { comeBack, login, logout, onAge, onSession, refresh, who } from "./http.js";
+// The frame: opens the view that the address names, and handles Back, the session and the keyboard.
+import { h, ago, clock, complain, dialog } from "./dom.js";
+import { health, onHealth, recheck, watchHealth } from "./health.js";
+import { comeBack, login, logout, onAge, onSession, refresh, renew, who } from "./http.js";
+import { drawNavigation, side, tabbar } from "./navigation.js";
+import { empty, facts, phone } from "./parts.js";
 import { reconnect } from "./stream.js";
-import * as metrics from "./metrics.js";
-import { overview } from "./overview.js";
-import { configs } from "./configs.js";
-import { flags } from "./flags.js";
-import { secrets } from "./secrets.js";
-import { drafts } from "./drafts.js";
-import { deliveries } from "./deliveries.js";
-import { services } from "./services.js";
-import { rules } from "./rules.js";
-import { quotas } from "./quotas.js";
-import { audit } from "./audit.js";
-import { access } from "./access.js";
-import { mayAll, mayBelow } from "./rights.js";
+import { View } from "./view.js";
+import { VIEWS } from "./views.js";
 
-// may: whether somebody who is not root has any business there.
-const SCREENS = {
-  overview: { title: "Overview", open: overview },
-  configs: { title: "Configs", open: configs },
-  flags: { title: "Flags", open: flags },
-  secrets: { title: "Secrets", open: secrets },
-  drafts: { title: "Drafts", open: drafts },
-  deliveries: { title: "Who runs what", open: deliveries },
-  services: { title: "Services", open: services, key: "s" },
-  rules: {
-    title: "Schemas and guards",
-    open: rules,
-    may: () => mayBelow("read", "confman/schema/") || mayBelow("read", "confman/guard/"),
-  },
-  quotas: { title: "Quotas and rates", open: quotas, may: mayAll },
-  audit: { title: "Audit", open: audit, may: () => mayBelow("read", "confman/audit/") },
-  access: {
-    title: "Users and roles",
-    open: access,
-    may: () => mayBelow("read", "confman/account/"),
-  },
-};
-const NAMES = Object.keys(SCREENS);
-const NUMBERED = NAMES.filter((name) => !SCREENS[name].key);
-const keyOf = (name) => SCREENS[name].key || String((NUMBERED.indexOf(name) + 1) % 10); // 10: 0
+const OLD_MS = 5000;
+const RENEW_MS = 30000,
+  IDLE_MS = 3600e3; // a session is renewed until an hour after the last key or click
+const DIGITS = "access overview configs flags secrets drafts deliveries rules quotas audit";
 
 const main = h("main", { id: "main", tabindex: "0" });
-const links = Object.entries(SCREENS).map(([name, s]) =>
-  h(
-    "a",
-    {
-      href: `#/${name}`,
-      "data-screen": name,
-      "aria-label": s.title,
-      title: `${s.title}: ${keyOf(name)}`,
-    },
-    icon(name),
-    h("span", {}, s.title),
-  ),
-);
-const session = h("button", { type: "button", onclick: () => (who().user ? leave() : enter()) });
-const theme = button([icon("theme"), h("span", {}, "Light or dark")], turn, {
-  "aria-label": "Light or dark",
-});
-document.body.append(
-  h(
-    "a",
-    { class: "skip-link", href: "#main", onclick: (e) => (e.preventDefault(), main.focus()) },
-    "To the content",
-  ),
-  h(
-    "nav",
-    { "aria-label": "Screens" },
-    h(
-      "a",
-      { class: "brand", href: "#/overview", "aria-label": "confman" },
-      h("img", { src: "icon.svg", alt: "", width: "26", height: "26" }),
-      h("span", {}, "confman"),
-    ),
-    links,
-    h("div", { class: "grow" }),
-    theme,
-    session,
-  ),
+const old = h("p", { class: "old banner warn", role: "status", hidden: true });
+const skip = (e) => (e.preventDefault(), main.focus());
+document.body.prepend(
+  h("a", { class: "skip-link", href: "#main", onclick: skip }, "Skip to the content"),
+  side,
   main,
+  tabbar,
 );
 
-// Numbers that a double would change need it; what lacks it would publish others than were shown.
-const able = Boolean(JSON.rawJSON);
+let view = null;
+const navigation = () =>
+  view && drawNavigation(VIEWS[view.name].under || view.name, { session, help });
 
-let close = () => {};
-let keys = {};
-
-function show() {
-  const [name, query] = location.hash.replace(/^#\/?/, "").split("?");
-  const at = SCREENS[name] ? name : "overview";
-  close();
-  main.replaceChildren();
-  for (const a of links)
-    if (a.dataset.screen === at) a.setAttribute("aria-current", "page");
-    else a.removeAttribute("aria-current");
-  links
-    .find((a) => a.dataset.screen === at)
-    .scrollIntoView({ inline: "nearest", block: "nearest" });
-  document.title = `${SCREENS[at].title} · confman`;
-  close = SCREENS[at].open(main, new URLSearchParams(query || ""));
-  keys = close.keys || {};
+function show(anew = false) {
+  const [, asked, query] = location.hash.match(/^#?\/?([^?]*)\??(.*)/);
+  const name = Object.hasOwn(VIEWS, asked) ? asked : "overview";
+  if (!history.state) history.replaceState({ first: !view }, "");
+  if (!anew && view?.name === name && view.watchers.length && !VIEWS[name].under)
+    return view.moved(query);
+  view?.close();
+  view = new View(name, main, query);
+  document.title = `${VIEWS[name].title} · confman`;
+  main.append(old);
+  navigation();
+  const opened = view;
+  Promise.resolve(VIEWS[name].open(view)).catch((e) => opened.closed || complain(e));
 }
 
-// Which theme was chosen; without a choice it is the system's.
-const KEPT = "confman.theme";
-const dark = () =>
-  (document.documentElement.dataset.theme ||
-    (matchMedia("(prefers-color-scheme: dark)").matches ? "dark" : "light")) === "dark";
-function turn() {
-  document.documentElement.dataset.theme = dark() ? "light" : "dark";
-  localStorage.setItem(KEPT, document.documentElement.dataset.theme);
+// Back closes the top dialog and stays in the view. Only entries that were visited have a state;
+// a new address closes all dialogs.
+function navigated(e) {
+  const open = [...document.querySelectorAll("dialog[open]")];
+  if (e.state && open.length) {
+    open.at(-1).close();
+    history.pushState({ first: false }, "", view.address());
+    return;
+  }
+  for (const x of open) x.close();
+  show();
 }
-const kept = localStorage.getItem(KEPT);
-if (kept === "light" || kept === "dark") document.documentElement.dataset.theme = kept;
+// From the first entry Back would leave the page.
+addEventListener(
+  "dialogopen",
+  () => history.state?.first && history.pushState({ first: false }, ""),
+);
 
-function named() {
-  const { user, authentication } = who();
-  for (const a of links) a.hidden = SCREENS[a.dataset.screen].may?.() === false;
-  session.hidden = !authentication && !user;
-  session.setAttribute("aria-label", user ? `${user}: sign out` : "Sign in");
-  session.replaceChildren(icon("door"), h("span", {}, user ? `${user}: sign out` : "Sign in"));
+async function session() {
+  if (who().user) await logout().then(refresh).catch(complain);
+  else if (who().authentication) await login("");
+  else location.hash = "#/access";
 }
-const leave = () => logout().then(show, (e) => note(e.message, true));
-const enter = async () => (await login("")) && show();
 onSession((now, before) => {
-  named();
-  if (now.user !== before.user) reconnect();
+  navigation();
+  recheck();
+  if (now.user === before.user || !view) return;
+  reconnect();
+  show(true);
 });
-named();
 
-// A member that is cut off goes on answering from what it has.
-const OLD_MS = 5000;
-const old = h("p", { class: "old", role: "status", hidden: true });
-document.body.append(old);
-onAge((ms) => {
-  old.hidden = ms < OLD_MS;
-  old.textContent = old.hidden
-    ? ""
-    : `This server is cut off from its cluster: what it shows may be ${duration(ms)} old.`;
-});
-function duration(ms) {
-  const units = [
-    [86400e3, "days"],
-    [3600e3, "hours"],
-    [60e3, "minutes"],
-    [1e3, "seconds"],
-  ];
-  const [size, name] = units.find(([u]) => ms >= 2 * u) || units.at(-1);
-  return `${Math.floor(ms / size)} ${name}`;
+let usedAt = Date.now();
+for (const name of ["keydown", "pointerdown"]) addEventListener(name, () => (usedAt = Date.now()));
+setInterval(() => who().user && Date.now() - usedAt < IDLE_MS && renew(), RENEW_MS);
+
+// A member that is cut off keeps answering from what it has.
+let answeredAt = Date.now();
+function warnOld(text) {
+  old.hidden = !text;
+  if (old.textContent !== text) old.textContent = text;
 }
+onAge((ms) => {
+  answeredAt = Date.now();
+  const age = ago(new Date(answeredAt - ms).toISOString());
+  warnOld(
+    ms < OLD_MS ? "" : `This member is cut off from its cluster. What it shows may be ${age} old.`,
+  );
+});
+onHealth(() => {
+  navigation();
+  if (!health.cluster && Date.now() - answeredAt > OLD_MS)
+    warnOld(`Not connected. What you see is from ${clock(answeredAt, true)}.`);
+});
 
 const HELP = [
-  ["1 … 9, 0, s", "go to a screen"],
-  ["/", "search"],
-  ["n", "new: a config, a flag, a secret, a schema, a quota"],
-  ["↑ ↓ or k j", "move in the list"],
-  ["Ctrl+S", "review a change"],
-  ["Ctrl+Enter", "try it: evaluate a flag, judge a value"],
-  ["Esc", "close"],
-  ["?", "this"],
+  ["g, then a letter", "Go to a view; the side bar shows the letters"],
+  ["/", "Search in this view"],
+  ["n", "New config, flag, secret, schema or quota"],
+  ["j k or ↓ ↑", "Next and previous row"],
+  ["h l or ← →", "Previous and next environment"],
+  ["Enter", "Open the row"],
+  ["Space", "Turn the switch"],
+  ["Ctrl+S", "Review the change"],
+  ["Ctrl+Enter", "Publish or propose in a review; elsewhere, try it"],
+  ["Esc", "Close"],
 ];
-const help = () =>
+function help() {
   dialog({
-    title: "Keys",
+    title: "Keyboard shortcuts",
     cancel: "Close",
-    body: h(
-      "dl",
-      { class: "keys" },
-      HELP.map(([k, t]) => h("div", {}, h("dt", {}, h("kbd", {}, k)), h("dd", {}, t))),
-    ),
+    body: facts(HELP.map(([key, text]) => [h("kbd", {}, key), text])),
   });
+}
 
-document.addEventListener("keydown", (e) => {
-  if (e.ctrlKey || e.metaKey || e.altKey || document.querySelector("dialog[open]")) return;
-  const typing = /^(INPUT|TEXTAREA|SELECT)$/.test(e.target.tagName);
-  if (typing && e.key !== "Escape") return;
-  const screen = NAMES.find((name) => keyOf(name) === e.key);
-  const act = screen ? () => (location.hash = `#/${screen}`) : e.key === "?" ? help : keys[e.key];
-  if (!act || (typing && e.target.type === "search")) return;
+function afterG(e) {
+  if (!side.classList.contains("letters")) return;
+  side.classList.remove("letters");
+  const name = Object.keys(VIEWS).find((x) => VIEWS[x].letter === e.key);
+  if (!name) return;
   e.preventDefault();
-  act();
+  location.hash = `#/${name}`;
+}
+function shortcut(e) {
+  if (e.ctrlKey || e.metaKey) return view.keys[`Ctrl+${e.key}`];
+  if (e.target.matches("input, textarea, select, [contenteditable]") && e.key !== "Escape")
+    return null;
+  if (e.key === "g") return () => side.classList.add("letters");
+  if (/^\d$/.test(e.key)) return () => (location.hash = `#/${DIGITS.split(" ")[e.key]}`);
+  return e.key === "?" ? help : view.keys[e.key];
+}
+addEventListener("keydown", afterG, true);
+addEventListener("pointerdown", () => side.classList.remove("letters"));
+addEventListener("keydown", (e) => {
+  if (!view || e.altKey || e.defaultPrevented || document.querySelector("dialog[open]")) return;
+  const act = shortcut(e);
+  if (act) (e.preventDefault(), act());
 });
 
-if (able) {
-  addEventListener("hashchange", show);
-  metrics.start();
+async function start() {
   comeBack();
-  refresh().then(show, (e) => (show(), note(e.message, true)));
-} else {
+  const failed = await refresh().catch((e) => e);
+  show();
+  if (failed) complain(failed);
+  addEventListener("popstate", navigated);
+  phone.addEventListener("change", () => show(true));
+  addEventListener("viewstale", () => show(true));
+  watchHealth(VIEWS);
+}
+
+// Without JSON.rawJSON, long numbers would be published with other digits than were shown.
+if (JSON.rawJSON) start();
+else
   main.append(
-    h("h1", {}, "This browser is too old"),
-    h(
-      "p",
-      {},
-      "The page needs JSON.rawJSON: Chrome or Edge 123, Firefox 135, Safari 18.4, or newer.",
+    empty(
+      "This browser is too old",
+      "The page needs Chrome or Edge 123, Firefox 135, Safari 18.4, or newer.",
     ),
   );
-}

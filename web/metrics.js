@@ -1,14 +1,14 @@
 // What /metrics said over the last minutes: samples, rates and quantiles between two of them.
-import { textFrom } from "./http.js";
+import { onSession, textFrom } from "./http.js";
 
-const EVERY_MS = 2000,
-  KEEP = 150; // five minutes
+const KEEP = 75,
+  APART_MS = 1000,
+  TIMEOUT_MS = 10000;
 
 const samples = [];
-const listeners = new Set();
-export const onSample = (f) => (listeners.add(f), () => listeners.delete(f));
-export const all = () => samples;
-export const last = () => samples[samples.length - 1];
+const last = () => samples.at(-1);
+let refused = false;
+onSession(() => (refused = false));
 
 function parse(text) {
   const values = new Map();
@@ -20,7 +20,8 @@ function parse(text) {
   return values;
 }
 
-export const value = (s, name) => (s ? s.values.get(name) : undefined);
+export const now = (name) => last()?.values.get(name);
+export const grown = (name) => now(name) - samples[0]?.values.get(name);
 
 // Of each pair of neighbours: how much it grew in a second. A restart begins anew.
 export function rates(...names) {
@@ -30,8 +31,6 @@ export function rates(...names) {
     return { at: s.at, y: s.missing || grown < 0 ? null : (grown * 1000) / (s.at - samples[i].at) };
   });
 }
-export const gauges = (name) =>
-  samples.slice(1).map((s) => ({ at: s.at, y: s.values.get(name) ?? null }));
 
 // A quantile of what a histogram counted between neighbours, linear within a bucket; null: nothing.
 export function quantiles(name, q) {
@@ -70,22 +69,17 @@ function quantile(before, now, name, q) {
   return low;
 }
 
-async function sample() {
+export async function sample() {
+  if (refused || Date.now() - last()?.at < APART_MS) return;
   let values = new Map(),
     missing = false;
   try {
-    values = parse(await textFrom("/metrics"));
-  } catch {
+    values = parse(await textFrom("/metrics", AbortSignal.timeout(TIMEOUT_MS)));
+  } catch (e) {
+    refused = e.status === 401 || e.status === 403;
     missing = true;
     values = samples.length ? last().values : values;
   }
   samples.push({ at: Date.now(), values, missing });
   if (samples.length > KEEP) samples.shift();
-  for (const f of listeners) f();
-}
-
-export function start() {
-  sample();
-  setInterval(() => document.hidden || sample(), EVERY_MS);
-  document.addEventListener("visibilitychange", () => document.hidden || sample());
 }

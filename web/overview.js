@@ -1,247 +1,236 @@
-// Who leads, who is behind, and how busy this node is.
-import { h, count, rate, bytes, seconds } from "./dom.js";
+// The verdict first: problems with their cause and way out, then the last hour.
 import { chart } from "./chart.js";
-import { get } from "./http.js";
+import { h, button, bytes, clock, complain, count, plural, rate, seconds, since } from "./dom.js";
+import { isAway, isBehind } from "./findings.js";
+import { firstSteps } from "./first_steps.js";
+import { health, onHealth, recheck } from "./health.js";
+import { peek } from "./http.js";
 import * as m from "./metrics.js";
-import { findings } from "./findings.js";
-import { subscribe } from "./stream.js";
+import { card, cut, facts, group, hint, link, rowButton, state, update } from "./parts.js";
+import { undo } from "./rollback.js";
+import { addValues, eventAddress, eventLine, subjectOf } from "./timeline.js";
 
-const EVERY_MS = 2000;
+const EVERY_MS = 5000,
+  RECENT = 6;
+const CHARTS = [
+  [
+    "Writes/s",
+    "writes",
+    rate,
+    1,
+    () => m.rates("etcd_mvcc_put_total", "etcd_mvcc_delete_total", "etcd_mvcc_txn_total"),
+  ],
+  ["Reads/s", "reads", rate, 1, () => m.rates("etcd_mvcc_range_total")],
+  [
+    "Log sync, p99",
+    "log_sync_p99_s",
+    seconds,
+    0.001,
+    () => m.quantiles("confman_log_sync_seconds", 0.99),
+  ],
+  ["Events/s", "events", rate, 1, () => m.rates("etcd_debugging_mvcc_events_total")],
+];
 
-function stat(label) {
-  const figure = h("b", {}, "–"),
-    more = h("span", { class: "more" }, "\u00a0");
-  const node = h("div", { class: "card stat" }, h("span", { class: "label" }, label), figure, more);
-  node.set = (text, under) => {
-    figure.textContent = text;
-    more.textContent = under || "\u00a0";
-  };
-  return node;
-}
-
-const SYNC = "confman_log_sync_seconds";
-
-function charts() {
-  return [
-    chart({
-      title: "Writes a second",
-      format: rate,
-      series: [
-        {
-          points: () =>
-            m.rates("etcd_mvcc_put_total", "etcd_mvcc_delete_total", "etcd_mvcc_txn_total"),
-        },
-      ],
-    }),
-    chart({
-      title: "Reads a second",
-      format: rate,
-      series: [{ points: () => m.rates("etcd_mvcc_range_total") }],
-    }),
-    chart({
-      title: "Log sync",
-      format: seconds,
-      least: 0.0005,
-      series: [
-        { name: "p99", points: () => m.quantiles(SYNC, 0.99) },
-        { name: "p50", points: () => m.quantiles(SYNC, 0.5) },
-      ],
-    }),
-    chart({
-      title: "Events to watchers a second",
-      format: rate,
-      series: [{ points: () => m.rates("etcd_debugging_mvcc_events_total") }],
-    }),
-    chart({
-      title: "Entries the slowest member lacks",
-      format: count,
-      least: 10,
-      series: [{ points: () => m.gauges("confman_raft_lag_max") }],
-    }),
-    chart({
-      title: "Resident memory",
-      format: bytes,
-      least: 1 << 24,
-      binary: true,
-      series: [{ points: () => m.gauges("process_resident_memory_bytes") }],
-    }),
-  ];
-}
-
-function leads(c) {
-  const leader = c.members.find((x) => x.id === c.leader);
-  const n = c.members.length;
-  return [
-    leader ? `${leader.name} leads in term ${count(c.term)}` : `Term ${count(c.term)}`,
-    n === 1 ? "one member" : `${count(n)} members`,
-  ].join("; ");
-}
-
-const finding = (f) =>
+const problemRow = (p) =>
   h(
     "li",
-    { class: f.kind },
-    h("span", { class: "dot" }),
-    h("div", {}, h("strong", {}, f.title), h("span", {}, f.more)),
-    f.href ? h("a", { href: f.href }, "Show") : null,
-  );
-
-// What not everybody may know, and is not worth asking anybody to sign in for.
-const once = (path) => get(path).catch(() => null);
-
-function certificate(end) {
-  if (!end) return "no certificate of its own";
-  const days = Math.floor((end - Date.now() / 1000) / 86400);
-  return days < 0 ? "certificate has ended" : `certificate ends in ${count(days)} days`;
-}
-
-function memberRow(c, x) {
-  const lag = x.lag === undefined ? null : x.lag;
-  return h(
-    "tr",
     {},
+    state(p.tone, { bad: "Error", warn: "Warning", hold: "On hold" }[p.tone]),
+    h("div", { class: "grow" }, h("b", {}, p.title), h("p", { class: "hint" }, p.more)),
     h(
-      "td",
-      {},
-      h("span", { class: x.connected ? "dot good" : "dot bad" }),
-      h("strong", {}, x.name || "unnamed"),
-      x.self ? h("span", { class: "tag" }, "this node") : null,
+      "div",
+      { class: "line" },
+      p.href && link(p.action || "Show", p.href, "button"),
+      p.cause?.undo &&
+        button("Roll back…", () => undo(p.cause).catch(complain), {
+          "data-revision": p.cause.revision,
+        }),
+      h("span", { class: "hint age" }, p.since && since(p.since, "")),
     ),
-    h("td", {}, h("span", { class: x.role === "leader" ? "tag accent" : "tag" }, x.role)),
-    h("td", { class: "mono wide-only" }, x.id),
-    h("td", { class: "mono wide-only" }, x.client || "–"),
-    h("td", { class: "number" }, lag === null ? "–" : lag === 0 ? "none" : count(lag)),
-    h(
-      "td",
-      { class: "number" },
-      x.self ? "–" : x.heard_ms_ago === undefined ? "–" : `${count(x.heard_ms_ago)} ms`,
+  );
+
+function memberState(x) {
+  if (isAway(x, health.clients)) return ["warn", "does not answer"];
+  if (isBehind(x)) return ["warn", `${count(x.lag)} entries behind`];
+  return ["good", x.role !== "voter" ? x.role : x.lag === undefined ? "up" : "in sync"];
+}
+
+function checked() {
+  const row = (name, tone, text, more) =>
+    h("li", {}, state(tone), cut(name, "environment"), cut(text, "grow"), hint(more));
+  const toneOf = (about) => health.problems.find((p) => p.about === about)?.tone || "good";
+  const end = m.now("confman_certificate_end_seconds"),
+    counts = health.clients?.counts;
+  return h(
+    "ul",
+    { class: "rows" },
+    health.cluster?.members.map((x) =>
+      row(x.name || x.id, ...memberState(x), x.self && "this member"),
     ),
-    h("td", {}, x.connected ? "connected" : "away"),
+    counts &&
+      row(
+        "Clients",
+        toneOf("clients"),
+        `${count(counts.running)} up to date`,
+        counts.behind + counts.failed > 0 &&
+          `${count(counts.behind + counts.failed)} on old values`,
+      ),
+    m.now("confman_disk_free_bytes") !== undefined && [
+      row(
+        "Store",
+        toneOf("store"),
+        plural(m.now("etcd_debugging_mvcc_keys_total"), "key"),
+        bytes(m.now("etcd_mvcc_db_total_size_in_bytes")),
+      ),
+      row("Disk", toneOf("disk"), `${bytes(m.now("confman_disk_free_bytes"))} free`),
+      row(
+        "Certificate",
+        end ? toneOf("certificate") : "idle",
+        end ? `valid until ${clock(end * 1000)}` : "none: no TLS",
+      ),
+    ],
   );
 }
 
-export function overview(root) {
-  const title = h("strong", {}, "Asking…"),
-    under = h("span", {}),
-    banner = h(
-      "div",
-      { class: "banner", role: "status" },
-      h("span", { class: "dot" }),
-      h("div", {}, title, under),
-    );
-  const wrong = h("ul", { class: "card findings", "aria-label": "What is not well", hidden: true });
-  const revision = stat("Revision"),
-    keys = stat("Keys"),
-    store = stat("Store"),
-    disk = stat("Disk free"),
-    people = stat("Connections");
-  const pictures = charts();
-  const body = h("tbody");
-  root.append(
-    h("header", { class: "head" }, h("h1", {}, "Overview")),
-    banner,
-    wrong,
-    h("div", { class: "stats" }, revision, keys, store, disk, people),
-    h("div", { class: "charts" }, pictures),
+const details = (c) => [
+  group(
+    "This member",
+    facts([
+      ["Revision", count(m.now("etcd_debugging_mvcc_current_revision"))],
+      ["History from", count(Math.max(1, m.now("etcd_debugging_mvcc_compact_revision")))],
+      [
+        "Store",
+        `${bytes(m.now("etcd_mvcc_db_total_size_in_bytes"))} ` +
+          `of ${bytes(m.now("etcd_server_quota_backend_bytes"))}`,
+      ],
+      ["Memory", bytes(m.now("process_resident_memory_bytes"))],
+      ["Connections", count(m.now("confman_connections"))],
+      ["Watchers", count(m.now("etcd_debugging_mvcc_watcher_total"))],
+      ["Term", count(c.term)],
+    ]),
+  ),
+  c.members.map((x) =>
+    group(
+      x.name || "Not started",
+      facts([
+        ["State", memberState(x)[1]],
+        ["ID", h("code", {}, x.id)],
+        ["Client address", x.client || "–"],
+        ["Peer address", x.peer || "–"],
+      ]),
+    ),
+  ),
+];
+
+/** @param {import("./view.js").View} view */
+export function overview(view) {
+  const title = h("div", { class: "head", role: "status" }, h("h1", {}, "Overview"));
+  const problems = h("ul", { class: "card rows problems", "aria-label": "Problems", hidden: true });
+  const [recent, cluster, members] = [h("div"), h("div"), h("div", { class: "stack" })];
+  const charts = CHARTS.map(([name, , format, least]) => chart(view, name, format, least));
+  const steps = firstSteps(view, draw);
+  let figures = null,
+    events = [];
+  view.root.append(
+    title,
+    problems,
+    steps,
+    h("section", { class: "card charts", "aria-label": "The last hour" }, charts),
     h(
-      "section",
-      { class: "card" },
-      h("header", {}, h("h2", {}, "Members")),
-      h(
-        "div",
-        { class: "scroll", tabindex: "0", role: "group", "aria-label": "Members" },
-        h(
-          "table",
-          {},
-          h(
-            "thead",
-            {},
-            h(
-              "tr",
-              {},
-              ["Name", "Role"].map((t) => h("th", { scope: "col" }, t)),
-              ["Id", "For clients"].map((t) => h("th", { scope: "col", class: "wide-only" }, t)),
-              ["Behind", "Heard of"].map((t) => h("th", { scope: "col", class: "number" }, t)),
-              h("th", { scope: "col" }, "State"),
-            ),
-          ),
-          body,
-        ),
+      "div",
+      { class: "pair" },
+      card("Recent changes", recent, link("All changes", "#/timeline")),
+      card(
+        "Cluster",
+        cluster,
+        rowButton("Details", () => view.go({ members: 1 })),
       ),
     ),
   );
 
-  function show() {
-    const v = (name) => m.value(m.last(), name);
-    for (const p of pictures) p.update();
-    if (!m.last()) return;
-    revision.set(
-      count(v("etcd_debugging_mvcc_current_revision")),
-      v("etcd_debugging_mvcc_compact_revision") > 0
-        ? `kept from ${count(v("etcd_debugging_mvcc_compact_revision"))} on`
-        : "all of the history is kept",
-    );
-    keys.set(
-      count(v("etcd_debugging_mvcc_keys_total")),
-      `${count(v("confman_store_versions"))} versions`,
-    );
-    store.set(
-      bytes(v("etcd_mvcc_db_total_size_in_bytes")),
-      v("confman_nospace")
-        ? "full: writes are refused"
-        : `may have ${bytes(v("etcd_server_quota_backend_bytes"))}`,
-    );
-    disk.set(
-      bytes(v("confman_disk_free_bytes")),
-      certificate(v("confman_certificate_end_seconds")),
-    );
-    people.set(
-      count(v("confman_connections")),
-      `${count(v("etcd_debugging_mvcc_watcher_total"))} watchers`,
-    );
+  // The server's hour, continued by what the page has sampled since.
+  function drawCharts() {
+    const until = figures ? Date.parse(figures.until) : 0;
+    const marks = events.map((e) => ({ x: Date.parse(e.time), name: subjectOf(e) }));
+    CHARTS.forEach(([, name, , , sampled], i) => {
+      const past = (figures?.series[name] || []).map((y, k, all) => ({
+        x: until - (all.length - 1 - k) * figures.step_ms,
+        y,
+      }));
+      charts[i].show(
+        [
+          ...past,
+          ...sampled()
+            .filter((p) => p.at > until)
+            .map((p) => ({ x: p.at, y: p.y })),
+        ],
+        i ? [] : marks,
+      );
+    });
   }
-  let stopped = false,
-    told = "",
-    clients = null; // how many run what, as the server counts them
-  const deaf = subscribe({ topic: "deliveries" }, undefined, {
-    changes: (m) => (clients = m),
-    again() {},
-    state: (s) => s === "live" || (clients = null),
+  function draw() {
+    if (!health.known || view.closed) return;
+    const n = health.problems.length,
+      c = health.cluster,
+      leader = c?.members.find((x) => x.id === c.leader);
+    update(
+      title,
+      h("h1", {}, n ? plural(n, "problem") : steps.hidden ? "All is well" : "confman is running"),
+      hint(
+        leader &&
+          !m.now("confman_nospace") &&
+          !m.now("confman_corrupt") &&
+          !isAway(leader, health.clients) &&
+          `Reads and writes work.${c.members.length > 1 ? ` ${leader.name} leads.` : ""}`,
+      ),
+    );
+    problems.hidden = !n;
+    update(problems, health.problems.map(problemRow));
+    update(cluster, c && checked());
+    update(members, c && details(c));
+    drawCharts();
+  }
+  view.onClose(onHealth(draw));
+  view.watch(["members"], () =>
+    view.get("members")
+      ? view.drawer({
+          title: "Cluster details",
+          body: members,
+          close: () => view.set({ members: "" }),
+        })
+      : view.closeDrawer(),
+  );
+  view.every(EVERY_MS, async () => {
+    const [hour, page] = await Promise.all([
+      peek("/v1/figures"),
+      peek(`/v1/timeline?limit=${RECENT}`),
+    ]);
+    figures = hour || figures;
+    events = page ? await addValues(page.items) : events;
+    update(
+      recent,
+      h(
+        "ul",
+        { class: "rows" },
+        events.map((e) =>
+          h(
+            "li",
+            {},
+            link(eventLine(e), eventAddress(e), "with grow plain"),
+            h("span", { class: "hint wide-only" }, e.by),
+            h("time", { class: "hint" }, clock(e.time)),
+          ),
+        ),
+        !events.length &&
+          h(
+            "li",
+            { class: "hint" },
+            page ? "Nothing has been changed yet." : "The timeline cannot be read.",
+          ),
+      ),
+    );
+    draw();
   });
-  function tell(c, found) {
-    const n = found.length,
-      text =
-        n === 0
-          ? "Everything is well"
-          : n === 1
-            ? "One thing is not well"
-            : `${n} things are not well`;
-    const all = JSON.stringify([text, leads(c), found]);
-    banner.className = `banner ${n ? found[0].kind : "good"}`;
-    if (all === told) return; // what is read out is not read out again
-    told = all;
-    title.textContent = text;
-    under.textContent = leads(c);
-    wrong.hidden = !n;
-    wrong.replaceChildren(...found.map(finding));
-  }
-  async function members() {
-    try {
-      const [c, seal] = await Promise.all([get("/v1/cluster"), once("/v1/seal")]);
-      tell(c, findings(c, clients, seal));
-      body.replaceChildren(...c.members.map((x) => memberRow(c, x)));
-    } catch (e) {
-      if (e instanceof TypeError) throw e; // a bug of the page
-      told = "";
-      banner.className = "banner bad";
-      title.textContent = "This node does not answer";
-      under.textContent = `${e.message}: see whether its process runs, or ask another member`;
-      wrong.hidden = true;
-    }
-    if (!stopped) setTimeout(members, EVERY_MS);
-  }
-  const off = m.onSample(show);
-  show();
-  members();
-  return () => ((stopped = true), off(), deaf());
+  draw();
+  recheck();
 }

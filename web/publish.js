@@ -1,259 +1,394 @@
-// Values as texts, and the dialog that shows what a change does before it is done.
-import { h, button, count, dialog, field, note, since } from "./dom.js";
-import { call, get, queryOf } from "./http.js";
+// The review: what a change does, whom it reaches and what it needs; then publish or propose.
+// Edits, deletions, copies, imports and rollbacks all pass through it.
+import { kindsOf, whole } from "./batch.js";
 import { diffView } from "./diff.js";
+import { h, clock, count, dialog, field, note, plural, refill, sentence } from "./dom.js";
+import { recheck } from "./health.js";
+import { call, find, peek, queryOf } from "./http.js";
+import { checkbox, hint, input, select, verdict } from "./parts.js";
+import { can } from "./rights.js";
+import { urlOf } from "./store.js";
+import { textOf } from "./value.js";
 
-export const TYPES = ["string", "number", "boolean", "json", "bytes"];
+export const DRAFT_MAX = 60; // changes of one transaction or draft that has a reason
+const SHOWN_MAX = 200;
 
-const isText = (type) => type === "string" || type === "bytes";
+/**
+ * One change, in the form of a dry run's items.
+ * @typedef {object} Item
+ * @property {string} kind config, flag or flagset
+ * @property {string} environment
+ * @property {string} [key]
+ * @property {any} [from] the environment's own {value, type, version}
+ * @property {any} [to] {value, type}; none deletes it
+ * @property {any} [inherited] what counts while the environment has none of its own
+ */
 
-export function textOf(item) {
-  if (isText(item.type)) return String(item.value);
-  return JSON.stringify(item.value, null, item.type === "json" ? 2 : 0);
-}
+/**
+ * Other ways to publish than at once.
+ * @type {{label: string, submit: (changes: any[], reason: string) => Promise<any>}[]}
+ */
+export const WAYS = [];
 
-const raw = (type, text) => (isText(type) ? JSON.stringify(text) : text);
+const changeOf = ({ kind, environment, key, from, to }) => ({
+  kind,
+  environment,
+  key: kind === "flagset" ? undefined : key,
+  if_version: from?.version ?? 0,
+  ...(to ? { value: to.value, type: kind === "config" ? to.type : undefined } : { op: "delete" }),
+});
+const transact = (items, query, reason) =>
+  call("POST", `/v1/txn?${queryOf(query)}`, {
+    changes: items.map(changeOf),
+    change_log: reason || undefined,
+  });
 
-// Numbers go as they were typed: a double would change long ones.
-export const bodyOf = (type, text) => `{"type":${JSON.stringify(type)},"value":${raw(type, text)}}`;
-
-// What is wrong with a text as a value of that type; "" for nothing.
-export function wrong(type, text) {
-  if (type === "string") return "";
-  if (type === "bytes")
-    return /^[A-Za-z0-9+/]*={0,2}$/.test(text) && text.length % 4 === 0
-      ? ""
-      : "This is not base64.";
-  try {
-    const kind = typeof JSON.parse(text);
-    if (type === "number" && kind !== "number") return "This is not a number.";
-    if (type === "boolean" && kind !== "boolean") return "This is neither true nor false.";
-    return "";
-  } catch (e) {
-    if (type === "number") return "This is not a number.";
-    if (type === "boolean") return "This is neither true nor false.";
-    return `This is not JSON: ${e.message}`;
-  }
-}
-
-// What a refusal says, with the places when it names them; of several configs, which one.
-export function faultsOf(e) {
-  const all = (e.body && e.body.errors) || [];
+/** The faults that a refusal names, each as a sentence with its place. */
+export function placedFaults(e) {
+  const all = e.body?.errors || [];
   const several = new Set(all.map((x) => `${x.environment}/${x.key}`)).size > 1;
-  const place = (x) =>
-    x.pointer || (x.guard === undefined ? "the value" : `guard ${x.guard || "of all"}`);
-  return all.map(
-    (x) =>
-      `${several && x.key !== undefined ? `${x.key} in ${x.environment}, ` : ""}${place(x)}: ` +
-      (x.message || x.detail),
+  return all.map((x) => {
+    const detail = x.message || x.detail;
+    const inner =
+      x.pointer?.startsWith("/changes/") &&
+      !x.key &&
+      (detail.match(/^(\/\S*): (.*)/s) || [0, "", detail]);
+    const [, pointer = "", why] = inner || [0, x.pointer, detail];
+    const name = pointer.slice(1);
+    const text = !name
+      ? sentence(why)
+      : /^(it|must) /.test(why)
+        ? `${name} ${why.replace(/^it /, "")}.`
+        : `${name}: ${why}.`;
+    return { pointer, text: several && x.key ? `${x.key} in ${x.environment}: ${text}` : text };
+  });
+}
+export const faultsOf = (e) => placedFaults(e).map((x) => x.text);
+export const withFaults = (e) => Promise.reject(Object.assign(e, { faults: faultsOf(e) }));
+
+/**
+ * What the server objects to in a value that is being typed.
+ * @param {Item} item
+ */
+export const objections = (item) =>
+  transact([item], { dry_run: "draft" }).then(
+    () => [],
+    (e) => ([400, 413, 422].includes(e.status) ? placedFaults(e) : []),
+  );
+
+/** @param {Item} item */
+export function plannedChange({ kind, key, environment, from, to, inherited }) {
+  const sides = [from || inherited, to || inherited];
+  const [before, after] = sides.map((v) => (v?.value === undefined ? null : textOf(v)));
+  const parent = inherited && (inherited.from || inherited.environment);
+  const what = !to
+    ? parent
+      ? `inherits from ${parent} again`
+      : "deleted"
+    : from
+      ? `version ${from.version} → ${from.version + 1}`
+      : parent
+        ? `no longer inherits from ${parent}`
+        : "new";
+  return h(
+    "div",
+    { class: "group change" },
+    h(
+      "p",
+      {},
+      h("b", {}, kind === "flagset" ? "Segments" : key),
+      hint(
+        ` in ${environment}, ${what}`,
+        from && to && from.type !== to.type && `, ${from.type} → ${to.type}`,
+      ),
+    ),
+    diffView(before, after, { json: sides.every((v) => !v || v.type === "json") }),
   );
 }
 
-// One change as /v1/txn and /v1/drafts take it. of: {kind, environment, key}; text: of the value;
-// version: what it must have, 0: none.
-export const changeOf = (of, type, text, version) =>
-  JSON.stringify({ ...of, type, if_version: version }).replace(
-    /}$/,
-    () => `,"value":${raw(type, text)}}`,
+// Who gets a single change: subscribed clients, and environments that inherit it.
+async function audience({ kind, key, environment }) {
+  if (kind === "flagset") return [];
+  const [clients, all] = await Promise.all([
+    peek(
+      `/v1/deliveries?` +
+        `${queryOf({ [kind === "flag" ? "flags" : "key"]: key, environment, limit: 1 })}`,
+    ),
+    peek("/v1/environments"),
+  ]);
+  const reached = [environment];
+  for (const name of reached) {
+    const children = (all?.items || []).filter(
+      (x) => x.parent === name && !reached.includes(x.name),
+    );
+    const own = await Promise.all(children.map((x) => peek(urlOf(kind, key, x.name))));
+    reached.push(...children.filter((_, i) => !own[i] || own[i].from).map((x) => x.name));
+  }
+  const n =
+    clients &&
+    ["running", "behind", "failed", "silent"].reduce((sum, x) => sum + (clients.counts[x] || 0), 0);
+  return [
+    reached.length > 1 &&
+      verdict("warn", `It also applies to ${reached.slice(1).join(", ")} by inheritance.`),
+    clients &&
+      verdict(
+        n ? "good" : "idle",
+        n ? `${plural(n, "client")} will get it.` : "No named client subscribes to it.",
+        !clients.complete && " Not all members have answered.",
+      ),
+  ];
+}
+
+async function approvalsNeeded(e) {
+  const faults = e.body.errors || [],
+    guards = (await peek("/v1/guards"))?.items || [];
+  const n = Math.max(
+    0,
+    ...guards
+      .filter((g) => faults.some((x) => x.guard === g.key))
+      .map((g) => g.guard.approvals || 0),
   );
-const bodyWith = (changes, more) => {
-  const rest = Object.entries(more).map(([k, v]) => `,${JSON.stringify(k)}:${JSON.stringify(v)}`);
-  return `{"changes":[${changes}]${rest.join("")}}`;
-};
+  const where = faults[0]
+    ? `: changes of ${faults[0].guard || "configs"} in ${faults[0].environment} are guarded`
+    : "";
+  return `It needs ${n ? plural(n, "approval") : "approval"}${where}.`;
+}
 
-// Who would see it: clients that subscribe to it now.
-async function hearers(audience) {
-  try {
-    const { counts, complete } = await get(`/v1/deliveries?${queryOf({ ...audience, limit: 1 })}`);
-    const n = Object.values(counts).reduce((sum, x) => sum + x, 0);
-    if (!n && complete) return "No named client subscribes to it now.";
-    const who = n === 1 ? "One named client hears" : `${count(n)} named clients hear`;
-    return `${who} of it at once${complete ? "" : "; not all members have answered"}.`;
-  } catch {
-    return ""; // who may publish may not be allowed to know
+// Replaces what each item was based on by what is there now, and says who changed it.
+async function rebase(items) {
+  let said = "Somebody changed this meanwhile.";
+  for (const item of items.filter((x) => x.kind !== "flagset")) {
+    const now = await find(urlOf(item.kind, item.key, item.environment, { own: true }));
+    if (now?.version === item.from?.version) continue;
+    item.from =
+      now && (item.kind === "flag" ? { ...now, type: "json", value: now.definition } : now);
+    said = now
+      ? `${now.updated_by} published version ${now.version} at ${clock(now.updated_at)}.`
+      : `${item.key} was deleted meanwhile.`;
   }
+  return `${said} The difference now shows what you would replace.`;
 }
 
-// How many have to agree, by the guards that ask for it; 0: whoever may not read guards is told
-// only that there is one.
-async function approvalsOf(faults) {
-  const names = new Set(faults.filter((x) => x.guard !== undefined).map((x) => x.guard));
+// The items that take a published transaction back, as long as nobody changes them.
+const reversed = (items, done) =>
+  done.items.map((x) => {
+    const item = items.find(
+      (y) => y.environment === x.environment && (y.key || "") === (x.key || ""),
+    );
+    return { ...item, from: item.to && { ...item.to, version: x.version }, to: item.from };
+  });
+const undoing = (items, done) =>
+  done.changed
+    ? ["Undo", () => publishNow(reversed(items, done), "The change is undone.", false)]
+    : undefined;
+
+/**
+ * Publishes without a review, as a switch does. If the server refuses, the review opens.
+ * @param {Item[]} items @param {string} said
+ */
+export async function publishNow(items, said, undoable = true) {
   try {
-    const { items } = await get("/v1/guards");
-    const asked = items.filter((x) => names.has(x.key)).map((x) => x.guard.approvals || 0);
-    return Math.max(0, ...asked);
-  } catch {
-    return 0;
-  }
-}
-
-const verdict = (kind, ...words) =>
-  h("li", { class: kind }, h("span", { class: "dot" }), h("span", {}, words));
-
-async function refusedBefore(e) {
-  const faults = (e.body && e.body.errors) || [];
-  const others = faults.filter((x) => x.guard === undefined || !/approvals/.test(x.detail));
-  const waits = faults.length > others.length;
-  const lines = faultsOf({ body: { errors: others } }).map((x) => verdict("bad", x));
-  if (!faults.length) lines.push(verdict("bad", e.message));
-  if (!waits) return { lines, publish: false, propose: false };
-  const n = await approvalsOf(faults);
-  const who = n > 1 ? `${count(n)} others have` : "somebody else has";
-  lines.push(verdict("warn", `A guard asks that ${who} to agree first: propose it.`));
-  return { lines, publish: false, propose: !others.length };
-}
-
-// What schemas and guards say of a change before it is made. Gives {lines, publish, propose}:
-// whether either would pass.
-async function judged(dry) {
-  try {
-    const heirs = (await dry()).inherited_by || [];
-    const lines = [verdict("good", "Schemas and guards let it pass.")];
-    const one = heirs.length === 1;
-    if (heirs.length)
-      lines.push(
-        verdict(
-          "",
-          `${heirs.join(", ")} ${one ? "inherits it, and gets" : "inherit it, and get"} it.`,
-        ),
-      );
-    return { lines, publish: true, propose: true };
+    const done = await transact(items, {});
+    note(said, undoable ? undoing(items, done) : undefined);
+    return done;
   } catch (e) {
-    // that somebody was faster is told when it is done
-    if (e.status === 412) return { lines: [], publish: true, propose: true };
-    return refusedBefore(e);
+    if (!e.status) throw e;
+    return review({ items, said });
   }
 }
 
-// Shows what a change does and what schemas and guards say of it, and does it, now or at a time, if
-// it is still about what was looked at, or proposes it. base: {version, updated_by?, updated_at?},
-// or null for something new; before(base) and after are texts; change(version) is the change; dry()
-// asks the server what it would say; read() gives what is there now, or null; puts: this user may
-// publish it, and else propose it. Gives what stands there then, {draft: id}, or undefined.
-export function review(of) {
-  const { title, base, before, after, json, say, change, dry, read, audience, puts } = of;
-  let now = base,
-    buttons = [];
-  const view = h("div", { class: "compare" }),
-    why = h("input", { autocomplete: "off", autofocus: true }),
-    at = h("input", { type: "datetime-local" }),
+/** The query parameter that would get past a refusal, if there is one. */
+export const consentFor = (e) => ({ guard_deletes: "confirm", referred: "force" })[e.code];
+
+/**
+ * Resolves with the server's answer, {draft: id}, or undefined if it was cancelled.
+ * @param {object} of
+ * @param {Item[]} of.items
+ * @param {string} [of.verb]
+ * @param {string} [of.what] is named in the title
+ * @param {string} [of.said] the toast afterwards
+ * @param {string} [of.summary]
+ * @param {any} [of.plan] the dry run that the items come from
+ * @param {(query: object, reason?: string) => Promise<any>} [of.bulk] sends a plan that does not
+ *   fit one transaction
+ */
+export function review({ items, verb = "Publish", what, said, summary, plan, bulk }) {
+  const total = plan?.changed ?? items.length;
+  const large =
+    total > DRAFT_MAX || plan?.truncated || items.some((x) => !/^(config|flag)/.test(x.kind));
+  const send = large ? bulk : (query, reason) => transact(items, query, reason);
+  const subject = what || (total === 1 ? items[0].key : plural(total, "change"));
+  const changes = h("div", { class: "stack" }),
     verdicts = h(
       "ul",
       { class: "verdicts", "aria-live": "polite" },
-      verdict("", "Asking the guards…"),
+      verdict("idle", "Checking it…"),
     );
-  const hear = hearers(audience);
-  const changes = () => change(now ? now.version : 0);
+  const why = input("", {
+    autofocus: true,
+    maxlength: 200,
+    placeholder: "Optional; kept in the history",
+  });
+  const at = input("", { type: "datetime-local" }),
+    atField = field("Time", at, "In this browser's time zone");
+  const when = select(
+    "",
+    [
+      ["", "Now"],
+      ["later", "At a set time"],
+    ],
+    "",
+    () => label(),
+  );
+  const how = select("", [["", "All at once"], ...WAYS.map((x) => x.label)], "", () => label());
+  const whenField = field("When", when),
+    options = h("div", { class: "fields" }, whenField, WAYS.length > 0 && field("How", how));
+  const consent = {},
+    reach = total === 1 && !large ? audience(items[0]) : [];
+  const tone = verb === "Publish" || verb === "Import" ? "primary" : "danger";
+  let go,
+    second,
+    direct = true,
+    judging;
+
+  function label() {
+    options.hidden = second.hidden = !direct || Boolean(large);
+    whenField.hidden = Boolean(how.value);
+    atField.hidden = options.hidden || whenField.hidden || !when.value;
+    go.textContent = !direct ? "Propose" : atField.hidden ? verb : "Schedule";
+    go.className = direct ? tone : "primary";
+  }
+  const draw = () =>
+    refill(
+      changes,
+      items.slice(0, SHOWN_MAX).map(plannedChange),
+      total > SHOWN_MAX && hint(`and ${count(total - SHOWN_MAX)} more`),
+    );
+  const refusal = (dry_run) =>
+    send({ ...consent, dry_run }).then(
+      () => null,
+      (e) => e,
+    );
   async function judge() {
-    const plan = bodyWith(changes(), {});
-    const ask = dry || (() => call("POST", "/v1/txn?dry_run=true", plan));
-    const [said, heard] = await Promise.all([judged(ask), hear]);
-    const [go, second] = buttons;
-    verdicts.replaceChildren(...said.lines, ...(heard ? [verdict("", heard)] : []));
-    go.disabled = !(puts ? said.publish : said.propose);
-    if (!second) return;
-    second.disabled = !said.propose;
-    second.classList.toggle("primary", said.propose && !said.publish);
-  }
-  const show = () =>
-    view.replaceChildren(
-      h(
-        "p",
-        { class: "hint" },
-        now ? `Version ${now.version} → ${now.version + 1}` : "Version 1",
-        say ? say(now) : "",
-        now && now.updated_by
-          ? ["; last changed by ", now.updated_by, " ", since(now.updated_at)]
-          : "",
-      ),
-      diffView(before(now), after, { json }),
-    );
-  show();
-  const reason = () => (why.value.trim() ? { change_log: why.value.trim() } : {});
-  async function refused(e) {
-    if (e.status !== 412) throw Object.assign(e, { faults: faultsOf(e) });
-    const found = await read();
-    if (!found && now) throw new Error("It was deleted meanwhile.");
-    now = found;
-    show();
-    throw new Error(
-      `Somebody published version ${now ? now.version : 0} meanwhile. ` +
-        "Above is what yours would change now.",
-    );
-  }
-  const draft = () =>
-    call(
-      "POST",
-      "/v1/drafts",
-      bodyWith(changes(), {
-        title: why.value.trim() || title.replace("Publish", "Change"),
-        ...reason(),
-      }),
-    ).catch(refused);
-  async function later() {
-    const when = new Date(at.value),
-      { id } = await draft();
-    try {
-      await call("POST", `/v1/drafts/${id}:schedule`, { at: when.toISOString() });
-    } catch (e) {
-      throw new Error(`Draft ${id} is proposed, but not for a time: ${e.message}`);
+    const lines = [];
+    let e = await refusal("true");
+    if (e?.status === 412) {
+      lines.push(verdict("warn", await rebase(items)));
+      draw();
+      e = await refusal("true");
     }
-    note(`Draft ${id} is published ${when.toLocaleString()}.`);
+    direct = e?.status !== 403 && e?.code !== "guard_approvals";
+    if (!direct) {
+      const proposes = items.every((x) => can("propose", x));
+      lines.push(
+        verdict(
+          "warn",
+          e.status !== 403
+            ? await approvalsNeeded(e)
+            : `You can read ${items[0].environment} but not change ` +
+                `it.${proposes ? " Propose the change instead." : ""}`,
+        ),
+      );
+      e = large
+        ? new Error(`A draft holds up to ${DRAFT_MAX} configs or flags. Choose a narrower prefix.`)
+        : await refusal("draft");
+    }
+    const faults = e && (faultsOf(e).length ? faultsOf(e) : [e.message]),
+      waiver = e && consentFor(e);
+    refill(
+      verdicts,
+      e ? faults.map((x) => verdict("bad", x)) : verdict("good", "It passes all checks."),
+      lines,
+      waiver &&
+        h(
+          "li",
+          {},
+          checkbox(
+            "Delete it anyway",
+            false,
+            () => ((consent[waiver] = true), (judging = judge())),
+          ),
+        ),
+    );
+    go.disabled = second.disabled = e ? e.status < 500 || !direct : false;
+    label();
+    Promise.resolve(reach).then((more) => verdicts.append(...more.filter(Boolean)));
+  }
+  async function refused(e) {
+    if (e.status !== 412) return withFaults(e);
+    const text = await rebase(items);
+    draw();
+    throw new Error(text);
+  }
+  async function propose(time) {
+    const reason = why.value.trim();
+    const title = reason || `${verb === "Publish" ? "Change" : verb} ${subject}`;
+    const { id } = await call("POST", `/v1/drafts?${queryOf(consent)}`, {
+      title: title.slice(0, 100),
+      change_log: reason || undefined,
+      changes: items.map(changeOf),
+    }).catch(refused);
+    recheck();
+    if (time)
+      await call("POST", `/v1/drafts/${id}:schedule`, { at: time.toISOString() }).catch((e) => {
+        throw new Error(`Draft ${id} is proposed, but not scheduled. ${e.message}`);
+      });
+    note(time ? `Draft ${id} is scheduled for ${clock(time)}.` : `Draft ${id} is proposed.`, [
+      "Open",
+      () => (location.hash = `#/drafts?id=${id}`),
+    ]);
     return { draft: id };
   }
-  const publish = {
-    action: "Publish",
-    submit: async () => {
-      if (at.value) return later();
-      await call("POST", "/v1/txn", bodyWith(changes(), reason())).catch(refused);
-      return read();
-    },
-  };
-  const propose = {
-    action: "Propose",
-    submit: async () => {
-      const { id } = await draft();
-      note(`Draft ${id} is proposed.`);
-      return { draft: id };
-    },
-  };
-  at.addEventListener("input", () => {
-    buttons[0].textContent = at.value ? "Schedule" : "Publish";
-  });
+  async function submit() {
+    const seen = changes.textContent + go.textContent;
+    await judging;
+    if (go.disabled || seen !== changes.textContent + go.textContent)
+      throw new Error("Read the results of the checks first.");
+    const reason = why.value.trim(),
+      time = new Date(at.value);
+    if (!direct) return propose();
+    if (how.value)
+      return WAYS.find((x) => x.label === how.value)
+        .submit(items.map(changeOf), reason)
+        .catch(refused);
+    if (when.value)
+      return time > Date.now() ? propose(time) : atField.refuse("Choose a time in the future.");
+    const answer = await send({ ...consent, wait: large ? "false" : "" }, reason).catch(refused);
+    const done = await whole(answer, (text) => refill(verdicts, verdict("idle", text)));
+    const version = total === 1 && done.items?.[0]?.version;
+    note(
+      said ||
+        (version
+          ? `${subject} is published as version ${version}.`
+          : `${plural(done.changed, "change")} published.`),
+      large ? undefined : undoing(items, done),
+    );
+    return done;
+  }
+  draw();
+  const form = [verdicts, field("Reason", why), options, atField];
   return dialog({
-    title: puts ? title : title.replace("Publish", "Propose"),
+    title: `${verb} ${subject}?`,
+    sheet: true,
+    action: verb,
+    submit,
     body: [
-      view,
-      verdicts,
-      h(
-        "div",
-        { class: "fields" },
-        field("Why", why, "It is kept with the change."),
-        puts ? field("When", at, "Left empty: now. By this browser’s clock.") : null,
-      ),
+      summary && h("p", {}, summary),
+      plan &&
+        total > 1 &&
+        h(
+          "p",
+          {},
+          `${plural(total, "change")}: ${kindsOf(plan)}.`,
+          large && " They are written in several transactions, even if you leave this page.",
+        ),
+      total > 3 ? [form, changes] : [changes, form],
     ],
-    wide: true,
-    begun: (...both) => ((buttons = both), judge()),
-    ...(puts ? { ...publish, other: propose } : propose),
+    other: { action: "Save as draft", submit: () => propose() },
+    begun(...buttons) {
+      [go, second] = buttons;
+      label();
+      judging = judge();
+    },
   });
 }
-
-// What somebody is changing was changed elsewhere. newer: null, it was deleted.
-export const meanwhile = (newer, take, close) =>
-  h(
-    "p",
-    { class: "problem", role: "status" },
-    newer
-      ? `${newer.updated_by || "Somebody"} has published version ${newer.version} meanwhile. `
-      : "It was deleted meanwhile. ",
-    newer ? button("Take it", take) : button("Close", close),
-  );
-
-export const mayLeave = (name) =>
-  dialog({
-    title: "Leave your change?",
-    action: "Leave it",
-    danger: true,
-    body: h("p", {}, `What you typed for ${name} was not published.`),
-    submit: () => true,
-  });

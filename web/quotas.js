@@ -1,6 +1,19 @@
 // Quotas: how many keys and bytes prefixes may have, how many requests a second they and users get.
-import { h, button, bytes, count, dialog, field, note, refill } from "./dom.js";
+import { h, bytes, count, dialog, field, note } from "./dom.js";
 import { call, get } from "./http.js";
+import {
+  addButton,
+  card,
+  chip,
+  empty,
+  failure,
+  head,
+  hint,
+  meter,
+  redraw,
+  rowButton,
+  table,
+} from "./parts.js";
 import { faultsOf } from "./publish.js";
 import { mayAll } from "./rights.js";
 
@@ -8,38 +21,30 @@ const textOf = (x) => (typeof x === "string" ? x : `base64 ${x.base64}`);
 const isUser = (q) => q.user !== undefined;
 const nameOf = (q) => textOf(isUser(q) ? q.user : q.prefix);
 const saying = (q) =>
-  isUser(q) ? nameOf(q) || "whoever is not known" : nameOf(q) ? `${nameOf(q)}…` : "all keys";
+  isUser(q) ? nameOf(q) || "anonymous callers" : nameOf(q) ? `${nameOf(q)}…` : "all keys";
 const pathOf = (user, name) => `/v1/quotas/${user ? "user" : "prefix"}/${encodeURIComponent(name)}`;
 
-function used(now, most, format, what) {
-  if (!most)
-    return h("td", { class: "hint" }, now === undefined ? "–" : `${format(now)}, unbounded`);
+function used(now, most, format) {
+  if (!most) return hint(now === undefined ? "–" : `${format(now)}, no limit`);
   const part = now / most;
   return h(
-    "td",
-    {},
-    h("meter", {
-      min: 0,
-      max: most,
-      high: most * 0.8,
-      optimum: 0,
-      value: now,
-      "aria-label": `${what}: ${Math.round(part * 100)} %`,
-    }),
-    h("span", { class: part >= 1 ? "bad hint" : "hint" }, `${format(now)} of ${format(most)}`),
+    "span",
+    { class: "with share" },
+    meter([[part, part >= 1 ? "bad" : part >= 0.8 ? "warn" : "accent"]]),
+    `${format(now)} of ${format(most)}`,
   );
 }
 
 const ratio = (q) =>
-  q.rate ? `${count(q.rate)} a second${q.burst ? `, ${count(q.burst)} at once` : ""}` : "unbounded";
+  q.rate ? `${count(q.rate)}/s${q.burst ? `, burst ${count(q.burst)}` : ""}` : "no limit";
 
 async function ask(q) {
   const kind = h(
     "select",
     {},
     [
-      ["prefix", "keys that begin with"],
-      ["user", "a user"],
+      ["prefix", "A prefix"],
+      ["user", "A user"],
     ].map(([v, t]) =>
       h("option", { value: v, selected: q ? isUser(q) === (v === "user") : false }, t),
     ),
@@ -59,13 +64,13 @@ async function ask(q) {
   const store = h(
     "div",
     { class: "fields" },
-    field("Keys", keys, "At most; left empty: any."),
-    field("Bytes", size, "Of keys and newest values."),
+    field("Keys", keys, "Empty: no limit"),
+    field("Bytes", size, "Keys and their current values"),
   );
   const nameField = field("Name", name);
   const turn = () => {
     store.hidden = kind.value === "user";
-    name.placeholder = kind.value === "user" ? "ann" : "confman/config/prod/";
+    name.placeholder = kind.value === "user" ? "service:ci" : "confman/config/prod/";
   };
   kind.addEventListener("change", turn);
   turn();
@@ -74,13 +79,13 @@ async function ask(q) {
     title: q ? `Quota of ${saying(q)}` : "New quota",
     action: "Save",
     body: [
-      q ? null : [field("Of", kind), nameField],
+      q ? null : [field("Applies to", kind), nameField],
       store,
       h(
         "div",
         { class: "fields" },
-        field("Requests a second", rate, "At each member; left empty: any."),
-        field("At once", burst, "How many may come together; left empty: as many as a second has."),
+        field("Requests a second", rate, "For each member. Empty: no limit"),
+        field("Burst", burst, "Empty: the same as the rate"),
       ),
     ],
     submit: async () => {
@@ -100,114 +105,50 @@ async function ask(q) {
   });
 }
 
-export function quotas(root) {
-  const total = h("span", { class: "hint", role: "status" }),
-    place = h("section", { class: "card" });
-  let stopped = false;
-  const make = () => ask(null).then((done) => done && read());
-  root.append(
-    h(
-      "header",
-      { class: "head" },
-      h("h1", {}, "Quotas and rates"),
-      total,
-      h(
-        "div",
-        { class: "actions" },
-        mayAll() ? button("New quota", make, { class: "primary", title: "n" }) : null,
-      ),
-    ),
-    place,
-  );
+/** @param {import("./view.js").View} view */
+export function quotas(view) {
+  const place = card("", null),
+    edit = (q) => ask(q).then((done) => done && read());
+  view.root.append(head("Quotas and rates", "", mayAll() && addButton("New quota", edit)), place);
   async function remove(q) {
     const done = await dialog({
       title: `Delete the quota of ${saying(q)}?`,
       action: "Delete",
       danger: true,
-      body: h("p", {}, "From then on nothing but the bounds of the whole node holds."),
+      body: h("p", {}, "Only the limits of the whole server then apply."),
       submit: () => call("DELETE", pathOf(isUser(q), nameOf(q))),
     });
     if (done) (note("The quota is deleted."), read());
   }
-  const row = (q) =>
-    h(
-      "tr",
-      {},
-      h("td", {}, h("span", { class: "mono" }, saying(q))),
-      h("td", {}, h("span", { class: "tag" }, isUser(q) ? "user" : "prefix")),
-      isUser(q)
-        ? [h("td", { class: "hint" }, "–"), h("td", { class: "hint" }, "–")]
-        : [used(q.keys, q.max_keys, count, "Keys"), used(q.bytes, q.max_bytes, bytes, "Bytes")],
-      h("td", {}, ratio(q)),
-      h(
-        "td",
-        { class: "doing" },
-        mayAll() && typeof (q.user ?? q.prefix) === "string"
-          ? [
-              button("Change", () => ask(q).then((done) => done && read()), {
-                class: "quiet",
-                "aria-label": `Change the quota of ${saying(q)}`,
-              }),
-              button("Delete", () => remove(q), {
-                class: "quiet danger-text",
-                "aria-label": `Delete the quota of ${saying(q)}`,
-              }),
-            ]
-          : null,
-      ),
-    );
+  const row = (q) => [
+    h("b", {}, saying(q)),
+    chip(isUser(q) ? "user" : "prefix"),
+    !isUser(q) && used(q.keys, q.max_keys, count),
+    !isUser(q) && used(q.bytes, q.max_bytes, bytes),
+    ratio(q),
+    mayAll() &&
+      typeof (q.user ?? q.prefix) === "string" && [
+        rowButton("Change…", () => edit(q), `Change the quota of ${saying(q)}`),
+        rowButton("Delete…", () => remove(q), `Delete the quota of ${saying(q)}`),
+      ],
+  ];
   async function read() {
     try {
       const { quotas: all } = await get("/v1/quotas");
-      if (stopped) return;
-      total.textContent = count(all.length);
-      refill(
+      redraw(
         place,
         all.length
-          ? h(
-              "div",
-              { class: "scroll", tabindex: "0", role: "group", "aria-label": "Quotas" },
-              h(
-                "table",
-                {},
-                h(
-                  "thead",
-                  {},
-                  h(
-                    "tr",
-                    {},
-                    ["Of", "Kind", "Keys", "Bytes", "Requests"].map((t) =>
-                      h("th", { scope: "col" }, t),
-                    ),
-                    h("td", {}),
-                  ),
-                ),
-                h("tbody", {}, all.map(row)),
-              ),
-            )
-          : h(
-              "div",
-              { class: "empty" },
-              h("h2", {}, "No quotas yet"),
-              h("p", {}, "Only the bounds of the whole node hold. One for a team:"),
-              h(
-                "pre",
-                {},
-                "confman quota set prefix confman/config/prod/ --max-keys 10000 --rate 500",
-              ),
+          ? table("Quotas", ["Applies to", "Kind", "Keys", "Bytes", "Requests", ">"], all.map(row))
+          : empty(
+              "No quotas yet",
+              "A quota limits what a prefix may store, or how many requests a user may send.",
+              addButton("Create a quota", edit, ""),
             ),
       );
     } catch (e) {
-      if (e instanceof TypeError) throw e; // a bug of the page
-      total.textContent = "";
-      refill(
-        place,
-        h("p", { class: "empty" }, e.status === 403 ? "You may not read the quotas." : e.message),
-      );
+      redraw(place, failure(e, "the quotas", read));
     }
   }
+  view.keys.n = () => mayAll() && edit();
   read();
-  const end = () => (stopped = true);
-  end.keys = { n: () => mayAll() && make() };
-  return end;
 }

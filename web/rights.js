@@ -39,17 +39,33 @@ const LENT = {
   approve: [["approve"], ["put", "delete"]],
   publish: [["publish"], ["put", "delete"]],
 };
-const can = (test, root, verb, environment, key) =>
+const lent = (test, root, verb, environment, key) =>
   test("write", `${root}${environment}/${key}`) ||
   LENT[verb].some((verbs) =>
     verbs.every((v) => test("write", `confman/${v}/${environment}/${key}`)),
   );
 const CONFIGS = "confman/config/",
   FLAGS = "confman/flag/";
-export const canConfig = (verb, environment, key) => can(may, CONFIGS, verb, environment, key);
-export const canFlag = (verb, environment, name) => can(may, FLAGS, verb, environment, name);
+export const canConfig = (verb, environment, key) => lent(may, CONFIGS, verb, environment, key);
+export const canFlag = (verb, environment, name) => lent(may, FLAGS, verb, environment, name);
 // Whether there is any config, or flag, in the environment for which that holds.
-export const canConfigs = (verb, environment) => can(mayBelow, CONFIGS, verb, environment, "");
-export const canFlags = (verb, environment) => can(mayBelow, FLAGS, verb, environment, "");
+export const canConfigs = (verb, environment) => lent(mayBelow, CONFIGS, verb, environment, "");
+export const canFlags = (verb, environment) => lent(mayBelow, FLAGS, verb, environment, "");
 
 export const secretKey = (namespace, path) => `confman/secret/${namespace}/${path}`;
+
+/** The same for an item of a change. */
+export const can = (verb, { kind, environment, key }) =>
+  kind === "flagset"
+    ? may("write", `confman/flagset/${environment}`)
+    : (kind === "flag" ? canFlag : canConfig)(verb, environment, key);
+
+/** The prefixes that this user's grants cover in an environment. */
+export const grantedPrefixes = (environment) => [
+  ...new Set(
+    who()
+      .roles.flatMap((r) => r.grants)
+      .filter((g) => g.environment === environment)
+      .map((g) => g.prefix),
+  ),
+];

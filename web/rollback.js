@@ -1,111 +1,105 @@
-// Back to how configs were at a revision: shown first, then written anew.
-import { kindsOf, whole } from "./batch.js";
-import { h, dialog, field, note, count } from "./dom.js";
-import { call } from "./http.js";
-import { diffView } from "./diff.js";
-import { faultsOf, textOf } from "./publish.js";
+// Rolling back to a time or a revision, and undoing an event of the timeline.
+import { h, clock, dialog, field, localTime, note, orStay } from "./dom.js";
+import { call, queryOf } from "./http.js";
+import { input, select } from "./parts.js";
+import { review, withFaults } from "./publish.js";
+import { withInherited } from "./environments.js";
 
-const WHAT = {
-  configs: "configs of this environment",
-  flags: "flags of this environment",
-  everything: "all environments, with flags",
-};
+const HOUR_MS = 3600e3;
+const TARGETS = [
+  ["1", "An hour ago"],
+  ["24", "Yesterday at this time"],
+  ["168", "A week ago"],
+  ["time", "Another time"],
+  ["revision", "A revision"],
+];
 
-const side = (v) => (!v || v.value === undefined ? null : textOf(v));
+const sender = (body) => (query, reason) =>
+  call("POST", `/v1/rollback?${queryOf(query)}`, { ...body, change_log: reason || undefined });
+/** What a rollback would change, also where it needs approval. */
+export const planOf = (body) =>
+  sender(body)({ dry_run: "draft", confirm: true, force: true }).catch(withFaults);
 
-// One change of a plan, as /v1/txn and drafts tell it.
-export function plannedChange(item) {
-  const json = [item.from, item.to].every((v) => !v || v.type === "json");
-  return h(
-    "section",
-    { class: "change" },
-    h(
-      "h3",
-      {},
-      item.kind === "config" ? "" : `${item.kind} `,
-      h("span", { class: "mono" }, item.key),
-      ` in ${item.environment}`,
-    ),
-    diffView(side(item.from), side(item.to), { json }),
-  );
+/** @param {any} event of /v1/timeline */
+export async function undo(event) {
+  // If a key has changed since the event, the review says so.
+  const { keys, environment } = event.undo,
+    plan = await planOf(event.undo);
+  if (!plan.changed) return note("This change is already undone.");
+  const newer = plan.items.some((x) => x.from?.revision > event.revision);
+  return review({
+    items: await withInherited(plan.items),
+    plan,
+    bulk: sender(event.undo),
+    verb: "Roll back",
+    summary:
+      `This undoes what ${event.by || "anonymous"} changed at ` +
+      `${clock(event.time)}${newer ? ", and newer changes too" : ""}.`,
+    said: `${keys.length === 1 ? keys[0] : "The change"} is rolled back in ${environment}.`,
+  });
 }
 
-const SHOWN_MAX = 200; // changes that are drawn; all are counted, and done
-
-const ask = async (body, tell) => {
-  try {
-    const query = tell ? "?confirm=true&wait=false" : "?dry_run=true";
-    const answer = await call("POST", `/v1/rollback${query}`, body);
-    return tell ? await whole(answer, tell) : answer;
-  } catch (e) {
-    throw Object.assign(e, { faults: faultsOf(e) });
+export async function rollback(kind, names, environment, below = "") {
+  const where = select("", [...names, ["", "All, with configs and flags"]], environment, arrange);
+  const target = select("", TARGETS, "24", arrange);
+  const prefix = input(below),
+    time = input(localTime(Date.now() - HOUR_MS), { type: "datetime-local", step: 1 }),
+    revision = input("", { inputmode: "numeric" });
+  const prefixField = field("Prefix", prefix, `Leave it empty for all ${kind}s.`),
+    targetField = field("Back to", target);
+  const timeField = field("Time", time),
+    revisionField = field("Revision", revision);
+  function arrange() {
+    prefixField.hidden = !where.value;
+    timeField.hidden = target.value !== "time";
+    revisionField.hidden = target.value !== "revision";
   }
-};
-
-// environment: null, all of them.
-export async function rollback(environment) {
-  const revision = h("input", { autofocus: true, inputmode: "numeric", spellcheck: "false" });
-  const prefix = h("input", { spellcheck: "false", class: "mono", placeholder: "shop/" });
-  const what = h(
-    "select",
-    {},
-    Object.entries(WHAT)
-      .filter(([v]) => environment || v === "everything")
-      .map(([v, t]) => h("option", { value: v }, t)),
-  );
-  const prefixField = field("That begin with", prefix, "Left empty, it is all of them.");
-  what.addEventListener("change", () => (prefixField.hidden = what.value === "everything"));
-  prefixField.hidden = !environment;
-  let body = null;
-  const plan = await dialog({
-    title: `Roll back ${environment || "everything"}`,
-    action: "Show what that changes",
+  function moment() {
+    if (target.value === "revision")
+      return /^\d+$/.test(revision.value)
+        ? { revision: Number(revision.value) }
+        : revisionField.refuse("A revision is a whole number.");
+    if (target.value !== "time") return { time: Date.now() - target.value * HOUR_MS };
+    return { time: Date.parse(time.value) || timeField.refuse("Choose a date and a time.") };
+  }
+  arrange();
+  await dialog({
+    title: `Roll back ${kind}s`,
+    action: "Review",
     body: [
-      field("To revision", revision, "Each version in a history tells its revision."),
-      field("What", what),
+      h("div", { class: "fields" }, field("Environment", where), targetField),
+      timeField,
+      revisionField,
       prefixField,
     ],
-    submit: () => {
-      if (!/^\d+$/.test(revision.value)) throw new Error("To which revision?");
-      const scope =
-        what.value === "everything"
-          ? { everything: true }
-          : { prefix: prefix.value, environment, kind: what.value === "flags" ? "flag" : "config" };
-      body = { revision: Number(revision.value), ...scope };
-      return ask(body);
+    async submit() {
+      const body = {
+        ...moment(),
+        ...(where.value
+          ? { kind, environment: where.value, prefix: prefix.value }
+          : { everything: true }),
+      };
+      const plan = await planOf(body),
+        then = body.time ? clock(body.time) : `revision ${body.revision}`;
+      if (!plan.changed)
+        targetField.refuse(
+          `Nothing has changed here since ${then}. ` +
+            `Inherited values are rolled back where they are set.`,
+        );
+      const what = where.value ? `${prefix.value || `${kind}s`} in ${where.value}` : "everything";
+      const summary =
+        `Back to ${then}.` + `${plan.removed ? " What was created since then is deleted." : ""}`;
+      return orStay(
+        review({
+          items: await withInherited(plan.items),
+          plan,
+          bulk: sender(body),
+          verb: "Roll back",
+          what,
+          summary,
+          said: `Rolled back to ${then}.`,
+        }),
+      );
     },
   });
-  if (!plan) return;
-  if (!plan.changed) return note(`Nothing is different from revision ${body.revision}.`);
-  const why = h("input", { autocomplete: "off" }),
-    state = h("p", { class: "hint", role: "status" });
-  const done = await dialog({
-    title: `Back to revision ${count(body.revision)}`,
-    wide: true,
-    danger: true,
-    action: "Roll back",
-    body: [
-      h(
-        "p",
-        { class: "hint" },
-        `${count(plan.changed)} change${plan.changed === 1 ? "" : "s"}: ${kindsOf(plan)}.`,
-      ),
-      h(
-        "div",
-        { class: "planned" },
-        plan.items.slice(0, SHOWN_MAX).map(plannedChange),
-        plan.changed > SHOWN_MAX
-          ? h("p", { class: "hint" }, `and ${count(plan.changed - SHOWN_MAX)} more`)
-          : null,
-      ),
-      state,
-      field("Why", why, "It is kept with the changes."),
-    ],
-    submit: () =>
-      ask(
-        { ...body, ...(why.value.trim() ? { change_log: why.value.trim() } : {}) },
-        (words) => (state.textContent = words),
-      ),
-  });
-  if (done) note(`Rolled back, as revision ${done.revision}.`);
 }

@@ -1,516 +1,363 @@
-// Schemas and guards: what configs must be, and how much of them may be changed at once by whom.
-import { h, button, count, dialog, field, note, refill, since } from "./dom.js";
-import { call, get } from "./http.js";
+// Schemas say what configs must look like; guards say how they may be changed.
 import { diffView } from "./diff.js";
+import {
+  h,
+  button,
+  complain,
+  count,
+  debounced,
+  dialog,
+  field,
+  note,
+  plural,
+  refill,
+  since,
+} from "./dom.js";
 import { environments } from "./environments.js";
-import { list, marked, searchBox } from "./list.js";
-import { bodyOf, faultsOf, mayLeave, TYPES, wrong } from "./publish.js";
+import { call, get } from "./http.js";
+import { List, marked } from "./list.js";
+import {
+  addButton,
+  bar,
+  checkbox,
+  chip,
+  cut,
+  empty,
+  failure,
+  head,
+  hint,
+  input,
+  line,
+  search,
+  select,
+  verdict,
+} from "./parts.js";
+import { faultsOf, placedFaults, withFaults } from "./publish.js";
 import { may, mayBelow } from "./rights.js";
+import { escapePath } from "./store.js";
+import { keepUnsaved, unsaved } from "./unsaved.js";
+import { TYPES, codeEditor, parse, pretty, syntaxFaults, valueOf } from "./value.js";
 
-const SETTLE_MS = 400; // after the last key, what was typed is looked at
-const KINDS = {
-  schema: { path: "/v1/schemas", root: "confman/schema/", title: "Schema" },
-  guard: { path: "/v1/guards", root: "confman/guard/", title: "Guard" },
+const CHECK_MS = 300;
+const NEW = {
+  schema: { type: "object", required: ["host"], properties: { host: { type: "string" } } },
+  guard: { max_deleted_percent: 20, approvals: 1 },
 };
-const NEW_SCHEMA = `{
-  "type": "object",
-  "required": ["host"],
-  "properties": {
-    "host": { "type": "string" },
-    "port": { "type": "integer", "minimum": 1, "maximum": 65535 }
-  }
-}`;
+const LIMITS = [
+  ["approvals", "Approvals needed", "People who must approve a draft before it is published"],
+  ["max_value_bytes", "Largest value, in bytes", "Empty: no limit"],
+  [
+    "max_deleted_percent",
+    "Most deleted at once, in percent",
+    "Deleting more must be confirmed. Empty: no limit",
+  ],
+];
 
 const named = (key) => key || "all configs";
-const pathOf = (kind, key) =>
-  `${KINDS[kind].path}/${key.split("/").map(encodeURIComponent).join("/")}`;
-const idOf = (r) => `${r.kind}\n${r.key}`;
-const textOf = (r) => JSON.stringify(r[r.kind], null, 2);
+const pathOf = (kind, key) => `/v1/${kind}s/${escapePath(key)}`;
+const verdicts = (...lines) => h("ul", { class: "verdicts" }, lines);
 
-function summary(r) {
-  if (r.kind === "schema") return "what they must be";
-  const g = r.guard;
-  return [
-    g.approvals ? `${count(g.approvals)} approval${g.approvals === 1 ? "" : "s"}` : "",
-    g.max_value_bytes === undefined ? "" : `at most ${count(g.max_value_bytes)} bytes each`,
-    g.max_deleted_percent === undefined ? "" : `at most ${g.max_deleted_percent} % deleted at once`,
-    g.environments ? `in ${g.environments.join(", ")}` : "everywhere",
-  ]
-    .filter(Boolean)
-    .join(", ");
-}
+const summary = ({ guard: g }) =>
+  !g
+    ? "Values must match a JSON Schema"
+    : [
+        g.approvals && plural(g.approvals, "approval"),
+        g.max_value_bytes !== undefined && `up to ${count(g.max_value_bytes)} bytes`,
+        g.max_deleted_percent !== undefined && `up to ${g.max_deleted_percent}% deleted at once`,
+        `in ${g.environments?.join(", ") || "all environments"}`,
+      ]
+        .filter(Boolean)
+        .join(", ");
 
-// What a schema says of the values that stand.
-function told(values) {
-  const rest = values.complete ? "" : " Not all of them were looked at.";
-  if (!values.broken)
-    return h(
-      "p",
-      { class: "hint" },
-      values.checked
-        ? `All of the ${count(values.checked)} values that stand are so.`
-        : "No value of that name stands yet.",
-      rest,
-    );
-  return h(
-    "div",
-    { class: "problem" },
-    `${count(values.broken)} of the ${count(values.checked)} values that stand are not so` +
-      `; they stay, and whoever changes them next has to set them right.${rest}`,
-    h(
-      "ul",
-      {},
-      values.errors.map((x) =>
-        h("li", {}, `${x.key} in ${x.environment}, ${x.pointer || "the value"}: ${x.detail}`),
-      ),
+const existing = ({ broken, checked, complete, errors }) =>
+  verdicts(
+    broken
+      ? verdict(
+          "warn",
+          `${count(broken)} of ${plural(checked, "existing value")} ` +
+            `${broken === 1 ? "does" : "do"} not match. The next change of each must fix it.`,
+        )
+      : verdict(
+          "good",
+          checked
+            ? `${plural(checked, "existing value matches", "existing values match")}.`
+            : "No config has this name yet.",
+        ),
+    errors?.map((x) =>
+      verdict("bad", `${x.key} in ${x.environment}, ${x.pointer || "the value"}: ${x.detail}`),
     ),
+    !complete && verdict("idle", "Not all values were checked."),
   );
-}
 
-// A schema as text. key(): of which configs; changed() is told of every change of what could be
-// saved.
-function schemaForm(r, key, changed) {
+function trial(key, schema) {
+  const type = select("Type", TYPES, "json"),
+    answer = h("div", { role: "status" });
   const text = h("textarea", {
     class: "mono",
-    rows: "14",
+    rows: "2",
     spellcheck: "false",
-    value: r.schema === undefined ? NEW_SCHEMA : textOf(r),
+    onkeydown: (e) => e.key === "Enter" && (e.ctrlKey || e.metaKey) && run(),
   });
-  const box = field("JSON Schema", text, "Draft 2020-12, or the one that $schema names.");
-  const state = h("div", { role: "status" });
-  let timer = 0,
-    asked = 0;
-  async function look() {
-    const mine = ++asked;
-    const show = (...what) => mine === asked && refill(state, ...what);
-    try {
-      const plan = await call("PUT", `${pathOf("schema", key())}?dry_run=true`, text.value);
-      if (mine === asked) box.error("");
-      show(told(plan.values));
-    } catch (e) {
-      if (mine === asked) box.error([...faultsOf(e)].join("\n") || e.message);
-      show();
-    }
-  }
-  const settle = () => {
-    clearTimeout(timer);
-    const bad = wrong("json", text.value);
-    box.error(bad);
-    refill(state);
-    if (!bad) timer = setTimeout(look, SETTLE_MS);
-    changed();
-  };
-  text.addEventListener("input", settle);
-  timer = setTimeout(look, 0);
-  return {
-    nodes: [box, state, trial(key, text)],
-    renamed: settle,
-    text: () => text.value,
-    wrong: () => wrong("json", text.value),
-    end: () => (clearTimeout(timer), asked++),
-  };
-}
-
-// Would this value be taken? What is asked is the schema as it stands in the editor.
-function trial(key, schema) {
-  const type = h(
-    "select",
-    { class: "inline" },
-    TYPES.map((t) => h("option", { value: t, selected: t === "json" }, t)),
-  );
-  const text = h("textarea", { class: "mono", rows: "3", spellcheck: "false", value: "{}" });
-  const box = field("Value", text),
-    answer = h("div", { role: "status" });
+  const box = field("Try a value", text);
   async function run() {
-    const bad = wrong(type.value, text.value);
-    box.error(bad);
-    if (bad) return;
+    const [fault] = syntaxFaults(type.value, text.value);
+    box.error(fault?.text);
+    if (fault) return;
     try {
-      await call(
-        "POST",
-        pathOf("schema", key()),
-        `{"schema":${schema.value},${bodyOf(type.value, text.value).slice(1)}`,
-      );
-      refill(answer, h("p", { class: "good-words" }, "It would be taken."));
+      await call("POST", pathOf("schema", key()), {
+        schema: parse(schema.text()),
+        ...valueOf(type.value, text.value),
+      });
+      refill(answer, verdicts(verdict("good", "It matches.")));
     } catch (e) {
-      const faults = faultsOf(e);
       refill(
         answer,
-        h(
-          "div",
-          { class: "problem" },
-          faults.length ? "It would be refused." : e.message,
-          faults.length
-            ? h(
-                "ul",
-                {},
-                faults.map((x) => h("li", {}, x)),
-              )
-            : null,
-        ),
+        verdicts((faultsOf(e).length ? faultsOf(e) : [e.message]).map((x) => verdict("bad", x))),
       );
     }
   }
-  text.addEventListener("keydown", (e) => {
-    if (e.key === "Enter" && (e.ctrlKey || e.metaKey)) (e.preventDefault(), run());
+  return h("div", { class: "group" }, box, line(type, button("Try", run)), answer);
+}
+
+function schemaForm(text, key, edited) {
+  const report = h("div", { role: "status" });
+  const check = debounced(CHECK_MS, async () => {
+    const asked = editor.text(),
+      faults = syntaxFaults("json", asked);
+    const plan =
+      edited &&
+      !faults.length &&
+      (await call("PUT", `${pathOf("schema", key())}?dry_run=true`, asked).catch(
+        (e) => void faults.push(...placedFaults(e)),
+      ));
+    if (asked !== editor.text()) return;
+    editor.faults(faults);
+    refill(report, plan && existing(plan.values));
   });
-  return h(
-    "section",
-    { class: "playground", "aria-label": "Try it" },
-    h("h3", {}, "Try a value against it, as it stands above"),
-    box,
-    h(
-      "div",
-      { class: "line" },
-      button("Try", run),
-      h("label", { class: "picker" }, h("span", { class: "hint" }, "as a"), type),
-      h("span", { class: "hint" }, "Ctrl+Enter"),
-    ),
-    answer,
-  );
+  const editor = codeEditor("JSON Schema", text, edited && (() => (edited(), check())));
+  check();
+  return { ...editor, check, node: [editor.node, report, trial(key, editor)] };
 }
 
-const whole = (input) => (input.value.trim() === "" ? undefined : Number(input.value));
-
-// A guard as a form.
-function guardForm(r, _, changed) {
-  const g = r.guard || { max_deleted_percent: 20, approvals: 1 };
-  const number = (value, max) =>
-    h("input", { type: "number", min: "0", max, step: "1", value: value ?? "" });
-  const bytes = number(g.max_value_bytes, 2147483647),
-    deleted = number(g.max_deleted_percent, 100),
-    approvals = number(g.approvals, 10);
-  const author = h("input", { type: "checkbox", checked: g.author_may_approve });
-  const places = h("div", { class: "checks" });
-  const fields = {
-    max_value_bytes: field("Largest value, in bytes", bytes, "Left empty: any."),
-    max_deleted_percent: field(
-      "Deleted at once, in percent",
-      deleted,
-      "Of the configs below the name, by one transaction in one environment; left empty: any.",
+function guardForm(text, names, edited) {
+  const guard = parse(text),
+    set = (name, value) => ((guard[name] = value), edited());
+  const fields = LIMITS.map(([name, label, help]) =>
+    field(
+      label,
+      input(guard[name], {
+        type: "number",
+        min: 0,
+        oninput: ({ target }) => set(name, target.value === "" ? undefined : Number(target.value)),
+      }),
+      help,
     ),
-    approvals: field(
-      "Approvals needed",
-      approvals,
-      "Others who agree to a draft before it counts.",
-    ),
-  };
-  const box = (name, checked) =>
-    h("label", {}, h("input", { type: "checkbox", value: name, checked }), name);
-  environments()
-    .then((all) => {
-      const names = [...new Set([...all.map((x) => x.name), ...(g.environments || [])])];
-      places.replaceChildren(...names.map((n) => box(n, (g.environments || []).includes(n))));
-    })
-    .catch((e) => refill(places, h("p", { class: "hint" }, e.message)));
-  function text() {
-    const chosen = [...places.querySelectorAll("input:checked")].map((x) => x.value);
-    const held = {
-      max_value_bytes: whole(bytes),
-      max_deleted_percent: whole(deleted),
-      approvals: whole(approvals),
-      author_may_approve: author.checked || undefined,
-      environments: chosen.length ? chosen : places.childElementCount ? undefined : g.environments,
-    };
-    return JSON.stringify(held, null, 2);
+  );
+  function place(name, on) {
+    const chosen = [...(guard.environments || []).filter((x) => x !== name), ...(on ? [name] : [])];
+    set("environments", chosen.length ? chosen : undefined);
   }
-  const form = h(
-    "div",
-    { class: "guard" },
-    Object.values(fields),
-    h("div", { class: "checks" }, h("label", {}, author, "who proposes it counts as one of them")),
-    h(
-      "fieldset",
-      {},
-      h("legend", {}, "In these environments"),
-      places,
-      h("p", { class: "hint" }, "None chosen: in all of them."),
-    ),
-  );
-  form.addEventListener("input", changed);
   return {
-    nodes: [form],
-    text,
-    renamed() {},
-    wrong: () => "",
-    end: () => {},
-    refused(e) {
-      for (const [name, node] of Object.entries(fields)) {
-        const fault = ((e.body && e.body.errors) || []).find((x) => x.pointer === `/${name}`);
-        node.error(fault ? fault.detail : "");
-      }
-    },
+    text: () => pretty(guard),
+    faults: (all) =>
+      LIMITS.forEach(([name], i) =>
+        fields[i].error(all.find((x) => x.pointer === `/${name}`)?.text.replace(name, "It")),
+      ),
+    node: h(
+      "fieldset",
+      { class: "stack", disabled: !edited },
+      fields[0],
+      checkbox("The author's own approval counts", guard.author_may_approve, (on) =>
+        set("author_may_approve", on || undefined),
+      ),
+      fields.slice(1),
+      h(
+        "fieldset",
+        {},
+        h("legend", {}, "Environments; none means all"),
+        h(
+          "div",
+          { class: "checks" },
+          [...new Set([...names, ...(guard.environments || [])])].map((x) =>
+            checkbox(x, guard.environments?.includes(x), (on) => place(x, on)),
+          ),
+        ),
+      ),
+    ),
   };
 }
 
-function editor(close, saved) {
-  const node = h("section", { class: "card editor", "aria-label": "Editor" });
-  let r = null,
-    form = null,
-    before = "",
-    name = null;
-  const fresh = () => r.version === undefined;
-  const dirty = () => Boolean(form) && (fresh() || form.text() !== before);
-
+// rule is null for a new one.
+function drawRule(view, kind, rule, names, changed) {
+  const id = [kind, rule ? rule.key : "\nnew"],
+    before = rule && pretty(rule[kind]);
+  const kept = unsaved(id) || { key: rule?.key, text: before || pretty(NEW[kind]) };
+  const writes = !rule || may("write", `confman/${kind}/${rule.key}`),
+    close = () => view.set({ kind: "", key: "", new: "" });
+  const name = input(kept.key, { oninput: () => (edited(), form.check?.()) }),
+    key = () => (rule ? rule.key : name.value.trim());
+  const form =
+    kind === "schema"
+      ? schemaForm(kept.text, key, writes ? edited : null)
+      : guardForm(kept.text, names, writes ? edited : null);
+  const discard = () => (keepUnsaved(id, null), changed());
+  const go = button("Review", save, { class: "primary", disabled: rule && !unsaved(id) }),
+    discarder = button("Discard", discard, { class: "quiet", hidden: !unsaved(id) });
+  const conditions = rule ? { "if-match": `"${rule.version}"` } : { "if-none-match": "*" };
+  function edited() {
+    keepUnsaved(id, form.text() !== before && { key: key(), text: form.text() });
+    go.disabled = discarder.hidden = !unsaved(id);
+  }
   async function save() {
-    const key = fresh() ? name.value.trim() : r.key;
-    const conditions = fresh() ? { "if-none-match": "*" } : { "if-match": `"${r.version}"` };
-    const at = pathOf(r.kind, key),
+    const path = pathOf(kind, key()),
       text = form.text();
-    let plan = null;
-    try {
-      plan = await call("PUT", `${at}?dry_run=true`, text);
-    } catch (e) {
-      if (form.refused) form.refused(e);
-      note([e.message, ...faultsOf(e)].join("\n"), true);
-      return;
-    }
-    const done = await dialog({
-      title: `${KINDS[r.kind].title} of ${named(key)}`,
-      wide: true,
-      action: "Save",
-      body: [
-        diffView(fresh() ? null : before, text, { json: true }),
-        plan.values ? told(plan.values) : null,
-      ],
-      submit: async () => {
-        try {
-          return await call("PUT", at, text, conditions);
-        } catch (e) {
-          if (e.status !== 412) throw Object.assign(e, { faults: faultsOf(e) });
-          throw new Error(
-            fresh()
-              ? "There is one of this name already."
-              : "Somebody saved another one meanwhile: close this and look at it first.",
-          );
-        }
-      },
-    });
+    const plan = await call("PUT", `${path}?dry_run=true`, text).catch((e) =>
+      placedFaults(e).some((x) => x.pointer) ? form.faults(placedFaults(e)) : complain(e),
+    );
+    const done =
+      plan &&
+      (await dialog({
+        title: `Save the ${kind} of ${named(key())}?`,
+        sheet: true,
+        action: "Save",
+        body: [diffView(before, text, { json: true }), plan.values && existing(plan.values)],
+        submit: () =>
+          call("PUT", path, text, conditions).catch((e) => {
+            if (e.status !== 412) return withFaults(e);
+            changed();
+            throw new Error(
+              rule
+                ? "Somebody saved another version meanwhile. " +
+                    "Cancel and review again; your text is kept."
+                : `There is a ${kind} of this name already.`,
+            );
+          }),
+      }));
     if (!done) return;
-    note(`The ${r.kind} of ${named(key)} is saved.`);
-    form = null;
-    saved({ ...done, kind: r.kind });
+    note(`The ${kind} of ${named(key())} is saved.`);
+    view.set({ key: key(), new: "" });
+    discard();
   }
   async function remove() {
     const done = await dialog({
-      title: `Delete the ${r.kind} of ${named(r.key)}?`,
+      title: `Delete the ${kind} of ${named(key())}?`,
       danger: true,
       action: "Delete",
-      body: h(
-        "p",
-        {},
-        r.kind === "schema"
-          ? "From then on any value is taken, unless another schema holds."
-          : "From then on they may be changed without it, unless another guard holds.",
-      ),
-      submit: () =>
-        call("DELETE", pathOf(r.kind, r.key), undefined, { "if-match": `"${r.version}"` }),
+      body: h("p", {}, "Changes are no longer checked against it."),
+      submit: () => call("DELETE", pathOf(kind, key()), undefined, conditions),
     });
-    if (!done) return;
-    note(`The ${r.kind} of ${named(r.key)} is deleted.`);
-    form = null;
-    close();
-    saved(null);
+    if (done) (note(`The ${kind} of ${named(key())} is deleted.`), close(), discard());
   }
-  function open(rule) {
-    if (form) form.end();
-    r = rule;
-    const writes = may("write", KINDS[r.kind].root + r.key);
-    const go = button("Save", save, { class: "primary", disabled: true });
-    const edited = () => (go.disabled = !dirty() || Boolean(form.wrong()));
-    form = (r.kind === "schema" ? schemaForm : guardForm)(r, () => r.key, edited);
-    before = r.version === undefined ? "" : form.text();
-    name = h("input", { spellcheck: "false", class: "mono", placeholder: "shop/", value: r.key });
-    name.addEventListener("input", () => {
-      r = { ...r, key: name.value.trim() };
-      form.renamed();
-    });
-    refill(
-      node,
-      h(
-        "header",
-        {},
-        h("h2", { class: "key" }, fresh() ? `New ${r.kind}` : named(r.key)),
-        h("span", { class: "tag" }, r.kind),
-        button("✕", close, { class: "plain", "aria-label": "Close the editor" }),
-      ),
-      fresh()
-        ? field(
-            "Configs",
-            name,
-            "A key, or what keys begin with, up to a slash; left empty: all configs.",
-          )
-        : h(
-            "p",
-            { class: "hint" },
-            `Version ${count(r.version)}, by ${r.updated_by} `,
-            since(r.updated_at),
-            writes ? "" : ". You may read it, not change it.",
-          ),
-      form.nodes,
-      h(
-        "footer",
-        {},
-        fresh() || !writes ? null : button("Delete", remove, { class: "quiet danger-text" }),
-        writes || fresh() ? go : null,
-      ),
-    );
-    edited();
-    if (fresh()) name.focus();
-  }
-  return Object.assign(node, {
-    open,
-    dirty: () => Boolean(form) && r && (fresh() ? name.value.trim() !== "" : dirty()),
-    name: () => named(r.key),
-    end: () => form && form.end(),
+  view.drawer({
+    title: rule ? named(rule.key) : `New ${kind}`,
+    close,
+    summary: rule && [
+      `${kind}, version ${rule.version} by ${rule.updated_by}, `,
+      since(rule.updated_at),
+    ],
+    body: [
+      !rule &&
+        field("Applies to", name, "A key, or a prefix that ends with a slash. Empty: all configs"),
+      form.node,
+    ],
+    footer: writes && [rule && button("Delete…", remove, { class: "quiet" }), discarder, go],
   });
+  view.keys["Ctrl+s"] = () => writes && go.click();
 }
 
-export function rules(root, parameters) {
-  const total = h("span", { class: "hint", role: "status" });
-  const empty = h("div", { class: "empty", hidden: true });
-  const split = h("div", { class: "workbench" });
-  let all = new Map(),
-    chosen = null,
-    stopped = false;
-  const rows = list({
-    label: "Schemas and guards",
-    pick,
-    cells: (id, find) => {
-      const r = all.get(id);
-      return [
-        h("span", { class: "key" }, r.key ? marked(r.key, find) : h("em", {}, named(""))),
-        h("span", { class: "value" }, summary(r)),
-        h("span", { class: r.kind === "guard" ? "tag accent" : "tag" }, r.kind),
-        h("span", { class: "when" }, since(r.updated_at, "")),
-      ];
-    },
-  });
-  const search = searchBox("Search schemas and guards", rows, show);
-  const side = editor(() => pick(null), changed);
-  side.hidden = true;
-  const make = (kind) => () => pick(null).then((left) => left && opened({ kind, key: "" }));
-  const makers = Object.keys(KINDS).filter((kind) => mayBelow("write", KINDS[kind].root));
-  root.append(
-    h(
-      "header",
-      { class: "head" },
-      h("h1", {}, "Schemas and guards"),
-      total,
-      h(
-        "div",
-        { class: "actions" },
-        search,
-        makers.map((kind) =>
-          button(`New ${kind}`, make(kind), {
-            class: kind === "schema" ? "primary" : "",
-            title: kind === "schema" ? "n" : undefined,
-          }),
-        ),
+/** @param {import("./view.js").View} view */
+export function rules(view) {
+  let all = null,
+    opening = 0;
+  const find = () => view.get("find").trim().toLowerCase();
+  const list = new List(
+    view,
+    "Schemas and guards",
+    () => [
+      { title: "Applies to", cell: (id) => marked(named(all.get(id).key), find()) },
+      { title: "Kind", width: "6rem", cell: (id) => chip(all.get(id).kind) },
+      { title: "Rule", width: "2fr", minor: true, cell: (id) => cut(summary(all.get(id))) },
+      {
+        title: "Changed",
+        width: "6rem",
+        right: true,
+        minor: true,
+        cell: (id) => hint(since(all.get(id).updated_at, "")),
+      },
+    ],
+    (id) => view.go({ kind: all.get(id).kind, key: all.get(id).key, new: "" }),
+  );
+  const kinds = (right) =>
+    ["guard", "schema"].filter((kind) => mayBelow(right, `confman/${kind}/`));
+  const make = (kind) => view.go({ kind, key: "", new: 1 });
+  view.root.append(
+    head(
+      "Schemas and guards",
+      "",
+      kinds("write").map((x) =>
+        addButton(`New ${x}`, () => make(x), x === "schema" ? "primary" : ""),
       ),
     ),
-    split,
+    bar(search(view, "Search names")),
+    list.node,
   );
-  split.append(h("div", { class: "card browser" }, rows, empty), side);
 
-  function show() {
-    const find = search.value.trim().toLowerCase();
-    const ids = [...all.keys()].filter((id) => id.toLowerCase().includes(find));
-    total.textContent = find ? `${count(ids.length)} of ${count(all.size)}` : count(all.size);
-    rows.show({ ids, chosen, find });
-    empty.hidden = ids.length > 0;
-    if (!ids.length)
-      refill(
-        empty,
-        find
-          ? h("p", {}, "No schema or guard has that in its name.")
-          : [
-              h("h2", {}, "No schemas and no guards yet"),
-              h("p", {}, "A schema says what configs must be, a guard how they may be changed:"),
-              h(
-                "pre",
-                {},
-                "confman schema set shop/ shop.schema.json\nconfman guard set shop/ guard.json",
-              ),
-            ],
-      );
-  }
+  const draw = () =>
+    all &&
+    list.show(
+      [...all.keys()].filter((id) => id.toLowerCase().includes(find())),
+      () =>
+        find()
+          ? empty(
+              `No name contains “${find()}”`,
+              "",
+              button("Clear the search", () => view.set({ find: "" })),
+            )
+          : empty(
+              `No ${kinds("read").join("s or ")}s yet`,
+              "A schema refuses wrong values. A guard asks for approval before a change.",
+              kinds("write").map((x) => addButton(`Create a ${x}`, () => make(x), "")),
+            ),
+    );
   async function read() {
     try {
-      const [schemas, guards] = await Promise.all(
-        Object.values(KINDS).map((k) => get(k.path).then((page) => page.items)),
+      const found = await Promise.all(
+        kinds("read").map(async (kind) =>
+          (await get(`/v1/${kind}s`)).items.map((x) => ({ ...x, kind })),
+        ),
       );
-      if (stopped) return;
-      const found = [
-        ...schemas.map((x) => ({ ...x, kind: "schema" })),
-        ...guards.map((x) => ({ ...x, kind: "guard" })),
-      ].sort((a, b) => (a.key < b.key ? -1 : a.key > b.key ? 1 : a.kind < b.kind ? 1 : -1));
-      all = new Map(found.map((x) => [idOf(x), x]));
-      show();
+      all = new Map(
+        found
+          .flat()
+          .sort((a, b) => a.key.localeCompare(b.key))
+          .map((x) => [`${x.kind} ${x.key}`, x]),
+      );
+      draw();
     } catch (e) {
-      if (e instanceof TypeError) throw e; // a bug of the page
-      empty.hidden = false;
-      refill(
-        empty,
-        h("h2", {}, e.status === 403 ? "You may not read these" : "They cannot be read"),
-        h("p", {}, e.message),
+      list.show([], () => failure(e, "the schemas and guards", read));
+    }
+  }
+  async function open() {
+    const kind = view.get("kind"),
+      key = view.get("key"),
+      mine = ++opening;
+    list.choose(kind && !view.get("new") ? `${kind} ${key}` : "");
+    if (!Object.hasOwn(NEW, kind)) return view.closeDrawer();
+    const [rule, known] = await Promise.all([
+      view.get("new") ? null : get(pathOf(kind, key)),
+      environments(),
+    ]);
+    if (mine === opening)
+      drawRule(
+        view,
+        kind,
+        rule,
+        known.map((x) => x.name),
+        () => (read(), open().catch(complain)),
       );
-    }
   }
-  async function changed(r) {
-    await read();
-    if (r) opened(r);
-  }
-  async function opened(r) {
-    try {
-      side.open(
-        r.version === undefined ? r : { kind: r.kind, ...(await get(pathOf(r.kind, r.key))) },
-      );
-    } catch (e) {
-      note(e.message, true);
-      return;
-    }
-    chosen = r.version === undefined ? null : idOf(r);
-    side.hidden = false;
-    split.classList.add("open");
-    show();
-    rows.reveal(chosen);
-    place();
-  }
-  const place = () =>
-    window.history.replaceState(
-      null,
-      "",
-      chosen
-        ? `#/rules?${new URLSearchParams({ kind: all.get(chosen).kind, key: all.get(chosen).key })}`
-        : "#/rules",
-    );
-  // Gives whether what was open could be left.
-  async function pick(id) {
-    if (id !== null && id === chosen) return true;
-    if (!side.hidden && side.dirty() && !(await mayLeave(side.name()))) return false;
-    if (id !== null && all.has(id)) {
-      opened(all.get(id));
-      return true;
-    }
-    side.end();
-    chosen = null;
-    side.hidden = true;
-    split.classList.remove("open");
-    show();
-    place();
-    rows.focus();
-    return true;
-  }
-  read().then(() => {
-    const want = all.get(`${parameters.get("kind")}\n${parameters.get("key")}`);
-    if (want) opened(want);
-  });
-  const end = () => ((stopped = true), side.end());
-  end.keys = {
-    "/": () => search.focus(),
-    n: () => makers.length && make(makers[0])(),
-    Escape: () => side.hidden || pick(null),
-  };
-  return end;
+  if (kinds("write").length) view.keys.n = () => make(kinds("write").pop());
+  view.watch(["find"], draw);
+  view.watch(["kind", "key", "new"], () => open().catch(complain));
+  read();
 }

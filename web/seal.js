@@ -1,5 +1,6 @@
-// The seal: whether this node can open secrets, its making in shares, and its opening by them.
-import { h, button, copyButton, dialog, field, note, count } from "./dom.js";
+// The seal: whether this member can open secrets, its making in shares, and its opening by them.
+import { h, button, complain, copyButton, dialog, field, note, count } from "./dom.js";
+import { banner, facts } from "./parts.js";
 import { may } from "./rights.js";
 import { call, get } from "./http.js";
 
@@ -8,16 +9,16 @@ async function init() {
   const shares = h("input", { inputmode: "numeric", value: "5", autofocus: true });
   const threshold = h("input", { inputmode: "numeric", value: "3" });
   const made = await dialog({
-    title: "A seal in shares",
-    action: "Make them",
+    title: "Set up the seal",
+    action: "Create shares",
     body: [
       h(
         "p",
         { class: "hint" },
-        "The key that opens secrets is cut into shares, for as many people. " +
-          "Each node forgets it when it stops, and needs some of them to open again.",
+        "The key that encrypts secrets is split into shares, one for each keyholder. " +
+          "After a restart, a member needs several of them to be unsealed.",
       ),
-      h("div", { class: "fields" }, field("Shares", shares), field("Needed to open", threshold)),
+      h("div", { class: "fields" }, field("Shares", shares), field("Needed to unseal", threshold)),
     ],
     submit: () =>
       call("POST", "/v1/seal/init", {
@@ -29,12 +30,12 @@ async function init() {
   await dialog({
     title: "The shares",
     wide: true,
-    cancel: "They are kept",
+    cancel: "I have saved them",
     body: [
       h(
         "p",
         {},
-        `They are shown this once. With fewer than ${made.threshold} of them all secrets are lost.`,
+        `They are shown only now. With fewer than ${made.threshold} of them all secrets are lost.`,
       ),
       h(
         "ol",
@@ -54,16 +55,16 @@ async function unseal() {
     class: "mono",
   });
   const now = await dialog({
-    title: "Unseal this node",
-    action: "Give",
-    body: field("A share", share, "They may come from several people, one after the other."),
+    title: "Unseal this member",
+    action: "Unseal",
+    body: field("Share", share, "They may come from several people, one after the other."),
     submit: () => call("POST", "/v1/seal/unseal", { share: share.value.trim() }),
   });
   if (now)
     note(
       now.sealed
-        ? `${count(now.progress)} of ${count(now.threshold)} shares have come.`
-        : "This node opens secrets.",
+        ? `${count(now.progress)} of ${count(now.threshold)} shares are entered.`
+        : "This member is unsealed.",
     );
   return now;
 }
@@ -78,15 +79,15 @@ const words = (s) => (KINDS[s.type] ? KINDS[s.type](s) : s.type);
 // How secrets are sealed, and what may be done about it. changed: it may have been closed.
 export async function sealStatus(changed) {
   const seal = await get("/v1/seal");
-  const facts = [
+  const about = [
     ["Seal", words(seal)],
-    ["This node", seal.sealed ? "is sealed: it opens no secrets" : "opens secrets"],
+    ["This member", seal.sealed ? "sealed" : "unsealed"],
     ["Root keys", count(seal.root_keys)],
     [
       "Rotation",
       seal.rewrap_waiting
-        ? `${count(seal.rewrapped)} records are sealed anew, ${count(seal.rewrap_waiting)} wait`
-        : "nothing is left to do",
+        ? `${count(seal.rewrapped)} records are encrypted again, ${count(seal.rewrap_waiting)} wait`
+        : "complete",
     ],
   ];
   const writes = may("write", "confman/seal") && !seal.sealed;
@@ -101,7 +102,7 @@ export async function sealStatus(changed) {
           e.target.closest("dialog").close();
           changed();
         } catch (x) {
-          note(x.message, true);
+          complain(x);
           e.target.disabled = false;
         }
       },
@@ -111,20 +112,14 @@ export async function sealStatus(changed) {
     title: "The seal",
     cancel: "Close",
     body: [
-      h(
-        "dl",
-        { class: "facts" },
-        facts.map(([name, value]) => h("div", {}, h("dt", {}, name), h("dd", {}, value))),
-      ),
+      facts(about),
       writes
         ? h(
             "div",
             { class: "line" },
-            act("New root key", "What is sealed is sealed anew, in the background.", "rotate"),
+            act("New root key", "Secrets are encrypted again in the background.", "rotate"),
             seal.type === "shamir"
-              ? act("Seal this node", "This node opens no secrets any more.", "seal", {
-                  class: "danger-text",
-                })
+              ? act("Seal this member", "This member is sealed.", "seal", { class: "danger-text" })
               : null,
           )
         : null,
@@ -135,13 +130,9 @@ export async function sealStatus(changed) {
 
 // A banner that is there while the node is sealed. changed: it may have been opened.
 export function sealBanner(changed) {
-  const node = h("div", { class: "banner warn", hidden: true });
-  const say = (title, more, what) =>
-    node.replaceChildren(
-      h("span", { class: "dot" }),
-      h("div", {}, h("strong", {}, title), h("span", {}, more)),
-      ...what,
-    );
+  const node = h("div", { hidden: true });
+  const say = (title, more, actions) =>
+    node.replaceChildren(banner("warn", [h("b", {}, `${title}. `), more], actions));
   node.read = async () => {
     const seal = await get("/v1/seal");
     node.hidden = !seal.sealed;
@@ -149,18 +140,18 @@ export function sealBanner(changed) {
     if (!seal.initialized && seal.type === "none")
       say(
         "There is no seal yet",
-        "Without one no secret can be stored: here in shares, or with --seal-key-file.",
-        [button("Set up", then(init), { class: "primary" })],
+        "Secrets need one. Set it up here, or start the server with --seal-key-file.",
+        [button("Set up…", then(init), { class: "primary" })],
       );
     else if (seal.type === "shamir")
       say(
-        "This node is sealed",
-        `${seal.progress} of ${seal.threshold} shares have come; everything else works.`,
-        [button("Unseal", then(unseal), { class: "primary" })],
+        "This member is sealed",
+        `${seal.progress} of ${seal.threshold} shares are entered. Everything but secrets works.`,
+        [button("Unseal…", then(unseal), { class: "primary" })],
       );
     else
       say(
-        "This node is sealed",
+        "This member is sealed",
         "It has no key that opens secrets; everything else works. See confman seal status.",
         [],
       );

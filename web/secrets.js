@@ -1,445 +1,426 @@
-// Secrets: their names, their versions, and one of them in the open for as long as it takes to read
-// it.
-import { h, button, copyButton, field, dialog, note, ago, count } from "./dom.js";
-import { call, get, queryOf } from "./http.js";
-import { list, marked } from "./list.js";
+// Secrets: their names and versions. A value is shown only on request, and only for a while.
+import {
+  h,
+  button,
+  complain,
+  copyButton,
+  dialog,
+  field,
+  icon,
+  menu,
+  note,
+  plural,
+  refill,
+  since,
+} from "./dom.js";
+import { call, get, peek, queryOf, who } from "./http.js";
+import { List, marked } from "./list.js";
+import {
+  addButton,
+  bar,
+  card,
+  chip,
+  empty,
+  facts,
+  failure,
+  group,
+  head,
+  hint,
+  iconButton,
+  input,
+  link,
+  padded,
+  rowButton,
+  search,
+  update,
+} from "./parts.js";
 import { may, mayBelow, secretKey } from "./rights.js";
 import { sealBanner, sealStatus } from "./seal.js";
+import { escapePath } from "./store.js";
 
-const SHOWN_MS = 30000; // then what was revealed is hidden again
-const UP = "..";
+const SHOWN_MS = 30000;
+const FOLDERS_MAX = 100; // that are opened by themselves; the others stay rows
+const RANDOM_BYTES = 24;
 
-const urlOf = (path, values) =>
-  `/v1/secrets/${path.split("/").map(encodeURIComponent).join("/")}?${queryOf(values)}`;
-const since = (ms) => `${ago(new Date(ms).toISOString())} ago`;
+const urlOf = (path, query) => `/v1/secrets/${escapePath(path)}?${queryOf(query)}`;
+const isDeleted = (v) => v.deleted_at_ms && v.deleted_at_ms <= Date.now();
+const isReadable = (v) => !v.destroyed && !isDeleted(v);
+const randomText = () =>
+  btoa(String.fromCharCode(...crypto.getRandomValues(new Uint8Array(RANDOM_BYTES))))
+    .replace(/\+/g, "-")
+    .replace(/\//g, "_");
 
-// The members of a secret as rows of name and value.
-function members() {
-  const rows = h("div", { class: "members" });
-  const add = (first) => {
-    const name = h("input", {
-      "aria-label": "Name",
-      placeholder: "password",
-      spellcheck: "false",
-      autocomplete: "off",
-    });
-    const value = h("textarea", {
-      "aria-label": "Value",
-      rows: "1",
-      class: "mono",
-      spellcheck: "false",
-      autocomplete: "off",
-    });
-    const row = h(
-      "div",
-      {},
-      name,
-      value,
-      button("✕", () => row.remove(), { class: "plain", "aria-label": "Take this row away" }),
-    );
-    rows.append(row);
-    if (!first) name.focus();
-  };
-  add(true);
-  return Object.assign(
-    h(
-      "div",
-      {},
-      rows,
-      button("One more", () => add(false), { class: "quiet small" }),
-    ),
-    {
-      data() {
-        const all = [...rows.children]
-          .map((r) => [r.querySelector("input").value, r.querySelector("textarea").value])
-          .filter(([n, v]) => n || v);
-        if (!all.length || all.some(([n]) => !n)) throw new Error("Every value needs a name.");
-        if (new Set(all.map(([n]) => n)).size < all.length)
-          throw new Error("A name is there twice.");
-        return Object.fromEntries(all);
-      },
-    },
-  );
+export async function sealProblems() {
+  const seal = await peek("/v1/seal");
+  return seal?.sealed && seal.initialized
+    ? [
+        {
+          tone: "warn",
+          title: "This member is sealed",
+          more: "It cannot read or write secrets until it is unsealed.",
+          href: "#/secrets",
+          action: "Unseal",
+        },
+      ]
+    : [];
 }
 
-async function write(namespace, prefix, path, version) {
-  const name = h("input", {
-    autofocus: !path,
+// Old values are never put into the document. A field that is left empty keeps its own.
+function fieldRow(oldName, oldValue) {
+  const name = input(oldName),
+    old = oldName !== undefined;
+  const value = h("textarea", {
+    rows: "1",
+    class: "mono",
     spellcheck: "false",
-    value: path || prefix,
-    placeholder: "db/password",
+    autocomplete: "off",
+    placeholder: old && "unchanged",
+    "aria-label": old && `Value of ${oldName}`,
   });
-  const body = members();
+  const nameField = field("Name", name);
+  const node = h(
+    "div",
+    { class: "secret-field" },
+    nameField,
+    field("Value", value),
+    h(
+      "span",
+      { class: "with" },
+      rowButton("Generate", () => (value.value = randomText()), `Generate ${oldName ?? "a value"}`),
+      iconButton("close", `Remove ${oldName ?? "this field"}`, () => node.remove()),
+    ),
+  );
+  return Object.assign(node, {
+    nameField,
+    entry: () => [name.value, old && !value.value ? oldValue : value.value],
+  });
+}
+
+async function write(namespace, path, version, old = {}) {
+  const name = input(path, { autofocus: true }),
+    nameField = field("Path", name, "Slashes group secrets, as in db/main.");
+  const rows = h(
+    "div",
+    { class: "group" },
+    Object.entries(old).map((x) => fieldRow(...x)),
+  );
+  const add = () => rows.appendChild(fieldRow()).querySelector("input").focus();
+  const warn = (e) =>
+    [...rows.querySelectorAll("textarea")].some((x) => x.value) && e.preventDefault();
+  if (!rows.firstChild) add();
+  addEventListener("beforeunload", warn);
   const done = await dialog({
-    title: path ? `New version of ${path}` : "New secret",
+    title: version ? `New version of ${path}` : "New secret",
     action: "Store",
+    wide: true,
     body: [
-      path ? null : field("Path", name, "Slashes make groups."),
-      h(
-        "p",
-        { class: "hint" },
-        "It is sealed before it leaves this server’s memory, and all earlier versions stay.",
-      ),
-      body,
+      version ? hint("Fields that you leave empty keep their value.") : nameField,
+      rows,
+      addButton("Field", add, "small"),
     ],
-    submit: async () => {
-      const data = body.data(),
-        at = path || name.value;
-      try {
-        return await call("PUT", urlOf(at, { namespace, version }), { data });
-      } catch (e) {
+    submit() {
+      const data = new Map();
+      if (!name.value || name.value.endsWith("/")) nameField.refuse("A secret needs a path.");
+      for (const row of rows.children) {
+        const [key, value] = row.entry();
+        if (!key && value) row.nameField.refuse("This value needs a name.");
+        if (data.has(key)) row.nameField.refuse(`${key} is there twice.`);
+        if (key) data.set(key, value);
+      }
+      if (!data.size) throw new Error("A secret needs at least one field.");
+      return call("PUT", urlOf(name.value, { namespace, version }), {
+        data: Object.fromEntries(data),
+      }).catch((e) => {
+        if (e.status === 412 && !version) nameField.refuse(`${name.value} exists already.`);
         throw e.status === 412
           ? new Error(
-              path ? "There is a newer version by now." : "There is a secret of this path already.",
+              "Somebody stored a newer version meanwhile. " +
+                "Copy what you typed, and start again from theirs.",
             )
           : e;
-      }
+      });
     },
   });
+  removeEventListener("beforeunload", warn);
   if (done) note(`${done.path} is stored as version ${done.version}.`);
   return done;
 }
 
-// What one version holds, for a while. Why is asked before.
 async function reveal(namespace, path, version, place) {
-  const why = h("input", {
-    autofocus: true,
-    spellcheck: "false",
-    placeholder: "rotation of March",
-  });
+  const why = input(),
+    whyField = field("Reason", why, "It goes to the audit log with your name.");
   const found = await dialog({
-    title: `Reveal ${path}, version ${version}`,
+    title: `Reveal ${path}, version ${version}?`,
     action: "Reveal",
-    body: field("Reason", why, "It goes to the audit log with your name."),
-    submit: () => {
-      if (!why.value.trim()) throw new Error("Say why.");
-      return get(urlOf(path, { namespace, version, reason: why.value }));
-    },
+    body: whyField,
+    submit: () =>
+      get(
+        urlOf(path, {
+          namespace,
+          version,
+          reason: why.value.trim() || whyField.refuse("Enter a reason."),
+        }),
+      ),
   });
   if (!found) return;
-  const hide = () => place.replaceChildren();
-  place.replaceChildren(
-    h(
-      "div",
-      { class: "revealed" },
-      h(
-        "div",
-        { class: "line" },
-        h("strong", {}, `Version ${version}`),
-        h("span", { class: "hint grow" }, "hidden again in half a minute"),
-        button("Hide", hide, { class: "quiet small" }),
-      ),
-      h(
-        "dl",
-        {},
-        Object.entries(found.data).map(([name, value]) => {
-          const text = typeof value === "string" ? value : JSON.stringify(value);
-          return h(
-            "div",
-            {},
-            h("dt", {}, name),
-            h("dd", { class: "mono" }, text, copyButton(text, name)),
-          );
-        }),
-      ),
-    ),
+  const values = Object.entries(found.data).map(([name, value]) => {
+    const text = typeof value === "string" ? value : JSON.stringify(value);
+    return [
+      name,
+      h("span", { class: "with" }, h("code", { class: "grow" }, text), copyButton(text, name)),
+    ];
+  });
+  const shown = card(
+    `Version ${version}`,
+    padded(facts(values)),
+    hint("shown for 30 s"),
+    rowButton("Hide", () => shown.remove()),
   );
-  setTimeout(hide, SHOWN_MS);
+  refill(place, shown);
+  setTimeout(() => shown.remove(), SHOWN_MS);
 }
 
-function pane(close, changed) {
-  const node = h("section", { class: "card editor", "aria-label": "Secret" });
-  const shown = h("div", {});
-  let namespace = "",
-    path = null;
-
-  async function act(title, words, action, change, told, danger) {
-    const done = await dialog({ title, action, danger, body: h("p", {}, words), submit: change });
-    if (!done) return;
-    note(told);
-    changed();
-    open(namespace, path);
-  }
-  const post = (action, versions) => call("POST", urlOf(path, { namespace, action, versions }), {});
+function drawSecret(view, namespace, path, secret, changed) {
+  const shown = h("div", { class: "group" }),
+    writes = may("write", secretKey(namespace, path));
+  const versions = secret.versions.toSorted((a, b) => b.version - a.version),
+    close = () => view.set({ path: "" });
+  const send = (method, query) =>
+    call(method, urlOf(path, { namespace, ...query }), method === "POST" ? {} : undefined);
+  const confirm = async (action, what, text, submit, said) =>
+    (await dialog({
+      title: `${action} ${what}?`,
+      action,
+      danger: true,
+      body: h("p", {}, text),
+      submit,
+    })) && (note(said), changed());
   function row(v) {
-    const writes = may("write", secretKey(namespace, path));
     const n = v.version,
-      gone = v.destroyed,
-      deleted = Boolean(v.deleted_at_ms);
+      act = (text, f) =>
+        rowButton(text, () => f().catch(complain), `${text.replace("…", "")} version ${n}`);
     return h(
       "li",
-      {},
+      { class: "line" },
       h(
-        "div",
-        { class: "thing" },
-        h("strong", {}, `Version ${n}`),
-        h(
-          "span",
-          { class: "hint" },
-          since(v.created_at_ms),
-          gone ? ", destroyed" : deleted ? `, deleted ${since(v.deleted_at_ms)}` : "",
-          `, key ${v.key_version}`,
-        ),
+        "span",
+        { class: "grow" },
+        h("b", {}, `Version ${n} `),
+        isReadable(v)
+          ? hint(since(new Date(v.created_at_ms).toISOString(), ""))
+          : chip(v.destroyed ? "destroyed" : "deleted"),
       ),
       h(
-        "div",
-        { class: "doing" },
-        gone || deleted
-          ? null
-          : button("Reveal", () => reveal(namespace, path, n, shown), {
-              "aria-label": `Reveal version ${n}`,
-            }),
-        gone || deleted || !writes
-          ? null
-          : button(
-              "Delete",
-              () =>
-                act(
-                  `Delete version ${n} of ${path}?`,
-                  "It can be brought back.",
-                  "Delete",
-                  () => call("DELETE", urlOf(path, { namespace, versions: n })),
-                  `Version ${n} is deleted.`,
-                  true,
-                ),
-              { class: "quiet", "aria-label": `Delete version ${n}` },
-            ),
-        deleted && !gone && writes
-          ? button(
-              "Bring back",
-              () =>
-                post("undelete", n).then(
-                  () => (note(`Version ${n} is back.`), open(namespace, path)),
-                  (e) => note(e.message, true),
-                ),
-              { class: "quiet" },
-            )
-          : null,
-        gone || !writes
-          ? null
-          : button(
-              "Destroy",
-              () =>
-                act(
-                  `Destroy version ${n} of ${path}?`,
-                  "Its data is thrown away, and nobody can bring it back.",
-                  "Destroy",
-                  () => post("destroy", n),
-                  `Version ${n} is destroyed.`,
-                  true,
-                ),
-              { class: "quiet danger-text", "aria-label": `Destroy version ${n}` },
-            ),
-      ),
-    );
-  }
-  async function open(space, at) {
-    if (at !== path || space !== namespace) shown.replaceChildren();
-    [namespace, path] = [space, at];
-    let s;
-    try {
-      s = await get(urlOf(path, { namespace, metadata: "true" }));
-    } catch (e) {
-      node.replaceChildren(
-        h(
-          "header",
-          {},
-          h("h2", {}, path),
-          button("✕", close, { class: "plain", "aria-label": "Close" }),
-        ),
-        h("p", { class: "problem" }, e.message),
-      );
-      return;
-    }
-    const versions = [...s.versions].sort((a, b) => b.version - a.version);
-    node.replaceChildren(
-      h(
-        "header",
+        "span",
         {},
-        h("h2", { class: "key" }, path),
-        button("✕", close, { class: "plain", "aria-label": "Close" }),
-      ),
-      h(
-        "p",
-        { class: "hint" },
-        `${count(s.versions.length)} of at most ${count(s.max_versions)} versions are kept`,
-        s.check_required ? "; writers must say which they saw." : ".",
-      ),
-      shown,
-      h("ul", { class: "things" }, versions.map(row)),
-      h(
-        "footer",
-        { hidden: !may("write", secretKey(namespace, path)) },
-        button(
-          "Remove",
-          () =>
-            act(
-              `Remove ${path}?`,
-              "The secret and all of its versions are thrown away.",
-              "Remove",
-              async () => (
-                await call("DELETE", urlOf(path, { namespace, all: "true" })),
-                close(),
-                true
+        isReadable(v) && act("Reveal…", () => reveal(namespace, path, n, shown)),
+        writes &&
+          !v.destroyed && [
+            isDeleted(v)
+              ? act("Restore", () =>
+                  send("POST", { action: "undelete", versions: n }).then(
+                    () => (note(`Version ${n} is restored.`), changed()),
+                  ),
+                )
+              : act("Delete…", () =>
+                  confirm(
+                    "Delete",
+                    `version ${n}`,
+                    "Programs can no longer read it. You can restore it.",
+                    () => send("DELETE", { versions: n }),
+                    `Version ${n} is deleted.`,
+                  ),
+                ),
+            act("Destroy…", () =>
+              confirm(
+                "Destroy",
+                `version ${n}`,
+                "Its data is erased. This cannot be undone.",
+                () => send("POST", { action: "destroy", versions: n }),
+                `Version ${n} is destroyed.`,
               ),
-              `${path} is removed.`,
-              true,
             ),
-          { class: "quiet danger-text" },
-        ),
-        button(
-          "New version",
-          async () =>
-            (await write(namespace, "", path, s.current_version)) && open(namespace, path),
-          { class: "primary" },
-        ),
+          ],
       ),
     );
-  }
-  return Object.assign(node, { open, hide: () => shown.replaceChildren() });
-}
-
-export function secrets(root, parameters) {
-  const banner = sealBanner(read);
-  const space = h("input", {
-    class: "inline",
-    "aria-label": "Namespace",
-    spellcheck: "false",
-    value: parameters.get("namespace") || "secret",
-  });
-  const crumbs = h("span", { class: "line crumbs" }),
-    total = h("span", { class: "hint", role: "status" });
-  const empty = h("div", { class: "empty", hidden: true });
-  const split = h("div", { class: "workbench" });
-  let prefix = parameters.get("prefix") || "",
-    names = [],
-    chosen = null,
-    more = false;
-  const rows = list({
-    label: "Secrets",
-    pick,
-    cells: (name, find) => [
-      h("span", { class: "key" }, marked(name, find)),
-      h("span", { class: "value" }, name === UP ? "" : name.endsWith("/") ? "group" : "secret"),
-    ],
-  });
-  const side = pane(shut, read);
-  side.hidden = true;
-  const make = () =>
-    write(space.value, prefix, null, 0).then((done) => done && read().then(() => show(done.path)));
-  const rotates = button("Rotate key", rotate, { class: "quiet" }),
-    maker = button("New secret", make, { class: "primary", title: "n" });
-  const writes = () => mayBelow("write", secretKey(space.value, prefix));
-  root.append(
-    h(
-      "header",
-      { class: "head" },
-      h("h1", {}, "Secrets"),
-      h("label", { class: "picker" }, h("span", { class: "hint" }, "Namespace"), space),
-      crumbs,
-      total,
-      h(
-        "div",
-        { class: "actions" },
-        button("Seal", () => sealStatus(read).catch((e) => note(e.message, true)), {
-          class: "quiet",
-        }),
-        rotates,
-        maker,
-      ),
-    ),
-    banner,
-    split,
-  );
-  split.append(h("div", { class: "card browser" }, rows, empty), side);
-
-  const place = () =>
-    window.history.replaceState(
-      null,
-      "",
-      `#/secrets?${queryOf({ namespace: space.value, prefix })}`,
-    );
-  function draw() {
-    maker.hidden = !writes();
-    rotates.hidden = !may("write", `confman/seal/${space.value}`);
-    const parts = prefix.split("/").filter(Boolean);
-    crumbs.replaceChildren(
-      ...parts.flatMap((part, i) => [
-        h("span", { class: "hint" }, "/"),
-        button(part, () => go(`${parts.slice(0, i + 1).join("/")}/`), { class: "plain" }),
-      ]),
-    );
-    rows.show({ ids: [...(prefix ? [UP] : []), ...names], chosen });
-    total.textContent = `${count(names.length)}${more ? " and more" : ""}`;
-    empty.hidden = names.length > 0 || Boolean(prefix);
-    if (!names.length)
-      empty.replaceChildren(
-        h("h2", {}, "No secrets here yet"),
-        h("p", {}, "They are kept in versions, and sealed wherever they are written:"),
-        h("pre", {}, "confman secret put db/main user=app password=-"),
-      );
-  }
-  async function read() {
-    try {
-      await banner.read();
-      const page = await get(`/v1/secrets?${queryOf({ namespace: space.value, prefix })}`);
-      names = page.names;
-      more = page.more;
-      draw();
-    } catch (e) {
-      if (e instanceof TypeError) throw e; // a bug of the page
-      [names, more] = [[], false];
-      draw();
-      empty.hidden = false;
-      empty.replaceChildren(
-        h(
-          "h2",
-          {},
-          e.status === 403 ? "You may not list these secrets" : "The secrets cannot be listed",
-        ),
-        h("p", {}, e.message),
-      );
-    }
-  }
-  function go(to) {
-    prefix = to;
-    shut();
-    return read();
-  }
-  function show(path) {
-    chosen = path.slice(prefix.length);
-    split.classList.add("open");
-    side.hidden = false;
-    side.open(space.value, path);
-    draw();
-    rows.reveal(chosen);
-  }
-  function shut() {
-    chosen = null;
-    side.hide();
-    side.hidden = true;
-    split.classList.remove("open");
-    draw();
-    place();
-  }
-  function pick(name) {
-    if (name === UP) return go(prefix.replace(/[^/]*\/$/, ""));
-    if (name.endsWith("/")) return go(prefix + name);
-    show(prefix + name);
   }
   async function rotate() {
-    const done = await dialog({
-      title: `A new key for ${space.value}?`,
-      action: "Rotate",
-      body: h("p", {}, "What is stored from now on is sealed with it."),
-      submit: () =>
-        call("POST", `/v1/secrets?${queryOf({ namespace: space.value, action: "rotate" })}`, {}),
-    });
-    if (done) note(`Key ${done.key_version} seals from now on.`);
+    const now = await get(urlOf(path, { namespace, metadata: true }));
+    const version = Math.max(0, ...now.versions.filter(isReadable).map((v) => v.version));
+    const old = version
+      ? await get(urlOf(path, { namespace, version, reason: "to write a new version" }))
+      : {};
+    if (await write(namespace, path, now.current_version, old.data)) changed();
   }
-  space.addEventListener("change", () => go(""));
-  go(prefix);
-  const end = () => side.hide();
-  end.keys = { n: () => writes() && make(), Escape: () => side.hidden || shut() };
-  return end;
+  view.drawer({
+    title: path,
+    close,
+    summary: `in ${namespace}, version ${secret.current_version}`,
+    body: [
+      shown,
+      group("Versions", h("ul", { class: "card rows" }, versions.map(row))),
+      secret.max_versions > 0 && hint(`It keeps up to ${plural(secret.max_versions, "version")}.`),
+      group("Use it in a config", h("pre", {}, `\${secret:${namespace}/${path}#FIELD}`)),
+    ],
+    footer: writes && [
+      button(
+        "Remove…",
+        () =>
+          confirm(
+            "Remove",
+            path,
+            "All its versions are erased. This cannot be undone.",
+            () => send("DELETE", { all: true }).then(close),
+            `${path} is removed.`,
+          ),
+        { class: "quiet" },
+      ),
+      button("New version…", () => rotate().catch(complain), { class: "primary" }),
+    ],
+  });
+}
+
+// The paths below a prefix. Folders beyond the bound are returned as they are.
+async function pathsBelow(namespace, prefix) {
+  let paths = [],
+    folders = [prefix],
+    left = FOLDERS_MAX,
+    partial = false;
+  while (folders.length && folders.length <= left) {
+    left -= folders.length;
+    const pages = await Promise.all(
+      folders.map((x) => get(`/v1/secrets?${queryOf({ namespace, prefix: x })}`)),
+    );
+    const found = pages.flatMap((page, i) => page.names.map((name) => folders[i] + name));
+    partial ||= pages.some((page) => page.more);
+    paths = paths.concat(found.filter((x) => !x.endsWith("/")));
+    folders = found.filter((x) => x.endsWith("/"));
+  }
+  return { paths: paths.concat(folders).sort(), partial: partial || folders.length > 0 };
+}
+
+/** @param {import("./view.js").View} view */
+export function secrets(view) {
+  const granted = who()
+    .roles.flatMap((r) => r.grants)
+    .find((g) => g.namespace);
+  if (granted && !view.get("namespace"))
+    view.set({ namespace: granted.namespace, prefix: granted.prefix.replace(/[^/]*$/, "") });
+  const namespace = () => view.get("namespace") || "secret",
+    find = () => view.get("find").trim().toLowerCase();
+  const seal = sealBanner(read),
+    summary = h("span"),
+    maker = addButton("New secret", create);
+  const space = input("", {
+    size: 12,
+    onchange: () => view.set({ namespace: space.value, prefix: "", path: "" }),
+  });
+  const list = new List(
+    view,
+    "Secrets",
+    () => [
+      {
+        title: "Path",
+        cell: (x) => [icon(x.endsWith("/") ? "right" : "secrets"), marked(x, find())],
+      },
+    ],
+    (x) => view.go(x.endsWith("/") ? { prefix: x } : { path: x }),
+  );
+  let found = null;
+  view.root.append(
+    head(
+      "Secrets",
+      summary,
+      menu("More", [
+        ["Seal…", () => sealStatus(read).catch(complain)],
+        mayBelow("write", "confman/seal/") && ["New encryption key…", rekey],
+      ]),
+      maker,
+    ),
+    seal,
+    bar(search(view, "Search paths"), h("label", { class: "with end" }, hint("Namespace"), space)),
+    list.node,
+  );
+
+  async function create() {
+    const done = !maker.hidden && (await write(namespace(), view.get("prefix"), 0));
+    if (done) (view.go({ path: done.path }), read());
+  }
+  async function rekey() {
+    const done = await dialog({
+      title: `New encryption key for ${namespace()}?`,
+      action: "Create key",
+      body: h(
+        "p",
+        {},
+        "The secrets of this namespace are encrypted again with it. Their values do not change.",
+      ),
+      submit: () =>
+        call("POST", `/v1/secrets?${queryOf({ namespace: namespace(), action: "rotate" })}`, {}),
+    });
+    if (done) note(`Key ${done.key_version} is in use.`);
+  }
+  function draw() {
+    if (!found) return;
+    const prefix = view.get("prefix");
+    update(
+      summary,
+      found.partial ? "Not all are listed" : plural(found.paths.length, "secret"),
+      prefix && [
+        ` below ${prefix} `,
+        link("Show all", view.address({ prefix: "" }), "button small"),
+      ],
+    );
+    list.show(
+      found.paths.filter((x) => x.toLowerCase().includes(find())),
+      () =>
+        find()
+          ? empty(
+              `No ${found.partial ? "listed " : ""}path contains “${find()}”`,
+              found.partial
+                ? "There are too many to list at once. Open a folder and search there."
+                : `Looked in ${namespace()}/${prefix}.`,
+              button("Clear the search", () => view.set({ find: "" })),
+            )
+          : empty(
+              "No secrets here yet",
+              "A secret holds passwords or keys, encrypted and in versions.",
+              !maker.hidden && addButton("Create a secret", create, ""),
+            ),
+    );
+  }
+  async function read() {
+    space.value = namespace();
+    try {
+      await seal.read();
+      maker.hidden = !seal.hidden || !mayBelow("write", secretKey(namespace(), view.get("prefix")));
+      found = await pathsBelow(namespace(), view.get("prefix"));
+      draw();
+    } catch (e) {
+      found = null;
+      list.show([], () =>
+        failure(e, `the secrets below ${namespace()}/${view.get("prefix")}`, read),
+      );
+    }
+  }
+  async function open() {
+    const path = view.get("path");
+    list.choose(path);
+    if (!path) return view.closeDrawer();
+    try {
+      const secret = await get(urlOf(path, { namespace: namespace(), metadata: true }));
+      if (path === view.get("path"))
+        drawSecret(view, namespace(), path, secret, () => (read(), open()));
+    } catch (e) {
+      view.drawer({
+        title: path,
+        body: failure(e, `the secret ${path}`),
+        close: () => view.set({ path: "" }),
+      });
+    }
+  }
+  view.keys.n = create;
+  view.watch(["namespace", "prefix"], read);
+  view.watch(["find"], draw);
+  view.watch(["path"], open);
 }

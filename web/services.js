@@ -1,9 +1,49 @@
-// Services: which there are, how their instances are, why one is out, and maintenance.
-import { h, button, field, dialog, note, count, since } from "./dom.js";
-import { call, get } from "./http.js";
-import { subscribe } from "./stream.js";
-import { list, marked, searchBox } from "./list.js";
-import { may } from "./rights.js";
+// Services: those that are not up with the reason, all by name, and the instances of one.
+import {
+  h,
+  ago,
+  button,
+  clock,
+  complain,
+  count,
+  dialog,
+  field,
+  note,
+  plural,
+  sentence,
+  since,
+} from "./dom.js";
+import { isAway } from "./findings.js";
+import { health, onHealth, recheck } from "./health.js";
+import { call, get, peek, queryOf } from "./http.js";
+import {
+  addButton,
+  banner,
+  bar,
+  card,
+  chip,
+  cut,
+  empty,
+  failure,
+  group,
+  head,
+  hint,
+  input,
+  line,
+  link,
+  meter,
+  rowButton,
+  search,
+  segments,
+  state,
+  stated,
+  table,
+  update,
+} from "./parts.js";
+import { may, mayBelow } from "./rights.js";
+import { undo } from "./rollback.js";
+import { addValues, eventAddress, eventLine, subjectOf } from "./timeline.js";
+import { address } from "./view.js";
 
 /**
  * @typedef {"passing" | "warning" | "critical" | "maintenance"} Health
@@ -11,46 +51,160 @@ import { may } from "./rights.js";
  * @typedef {{id: string, name: string, status: Health, output?: string, since?: string,
  *   of_host?: boolean}} Check
  * @typedef {{id: string, host: string, port: number, health: Health, zone: string, tags: string[],
- *   why: string, notice?: string, checks: Check[], changes: Change[]}} Instance
+ *   why: string, notice?: string, provisional?: boolean, checks: Check[],
+ *   changes: Change[]}} Instance
  * @typedef {{check: string, status: Health, output: string, since: string}} Change
  */
 
 /** @type {Record<Health, string>} */
-const DOTS = { passing: "good", warning: "warn", critical: "bad", maintenance: "" };
-const SETTLE_MS = 150; // changes that come together are read at once
-/** @param {Service} s */
-const callable = (s) => s.passing + s.warning;
+const TONES = { passing: "good", warning: "warn", critical: "bad", maintenance: "hold" };
+/**
+ * Worst first.
+ * @type {Record<string, string>}
+ */
+const WORDS = { bad: "Down", warn: "Degraded", hold: "Maintenance", good: "Up" };
+const PROBLEMS_MAX = 4,
+  EXPLAINED_MAX = 20,
+  NAMES_MAX = 400,
+  INSTANCES_MAX = 200;
+const CAUSE_MS = 15 * 60e3; // how long before a failure a change is a suspect
+
+/** @type {(s: Service) => number} */
+const up = (s) => s.passing + s.warning;
+/** @type {(s: Service) => string} */
+const toneOf = (s) =>
+  s.critical && !up(s) ? "bad" : s.critical || s.warning ? "warn" : s.maintenance ? "hold" : "good";
+/** @type {(tone: string) => number} */
+const rank = (tone) => Object.keys(WORDS).indexOf(tone);
+/** @type {(all: Service[]) => Service[]} */
+const troubled = (all) =>
+  all.filter((s) => toneOf(s) !== "good").sort((a, b) => rank(toneOf(a)) - rank(toneOf(b)));
+/** @type {(name: string) => string} */
+const explainPath = (name) => `/v1/services/${encodeURIComponent(name)}:explain`;
+/** @type {(all: Instance[]) => Instance[]} */
+const worstFirst = (all) => all.sort((a, b) => rank(TONES[a.health]) - rank(TONES[b.health]));
+
+/** @type {(x: Instance) => string} */
+const reasonOf = (x) => x.why.replace(/^(in|out): (the check \S+ is \w+: )?/, "");
+
+/** @type {(instances: Instance[] | null) => {why: string, since?: string}} */
+const diagnose = (instances) => {
+  const [worst] = worstFirst(instances || []);
+  const failing = worst && worst.checks.find((c) => c.status !== "passing");
+  return {
+    why: worst ? sentence(((failing && failing.output) || reasonOf(worst)).slice(0, 160)) : "",
+    since: failing && failing.since,
+  };
+};
 
 /**
- * good: all can be called; warn: some cannot, or warn; bad: none can.
- * @param {Service} s
+ * Changes of what is named after the service, shortly before it failed.
+ * @type {(name: string, time?: string) => Promise<any[]>}
  */
-const stateOf = (s) => (!callable(s) ? "bad" : s.passing < s.instances ? "warn" : "good");
+const suspects = async (name, time) => {
+  const until = Date.parse(time || "");
+  const page =
+    until &&
+    (await peek(
+      `/v1/timeline?${queryOf({ prefix: `${name}/`, since: until - CAUSE_MS, until, limit: 3 })}`,
+    ));
+  return page ? addValues(page.items) : [];
+};
 
-/**
- * @param {Instance} instance
- * @param {boolean} on
- */
+/** @returns {Promise<import("./health.js").Problem[]>} */
+export async function serviceProblems() {
+  const all = troubled((await peek("/v1/services?counts=true")) || []).filter(
+    (s) => toneOf(s) !== "hold",
+  );
+  const named = await Promise.all(
+    all.slice(0, PROBLEMS_MAX).map(async (s) => {
+      const found = diagnose(await peek(explainPath(s.name))),
+        [cause] = await suspects(s.name, found.since);
+      const gap = cause && ago(cause.time, Date.parse(found.since || ""));
+      return {
+        tone: toneOf(s),
+        since: found.since,
+        cause,
+        href: address("services", { service: s.name }),
+        action: "See instances",
+        title:
+          `${s.name} ` +
+          (!up(s)
+            ? "is down"
+            : s.critical
+              ? `has ${count(s.critical)} of ${count(s.instances)} instances down`
+              : "is degraded"),
+        more:
+          found.why +
+          (cause
+            ? ` It began ${gap} after ${subjectOf(cause)} ` +
+              `changed${cause.words ? ` (${cause.words})` : ""}.`
+            : ""),
+      };
+    }),
+  );
+  const rest = all.slice(PROBLEMS_MAX);
+  return rest.length
+    ? [
+        ...named,
+        {
+          tone: toneOf(rest[0]),
+          title: `${plural(rest.length, "more service is", "more services are")} down or degraded`,
+          more: "",
+          href: "#/services",
+          action: "See services",
+        },
+      ]
+    : named;
+}
+
+/** @param {Instance} instance @param {boolean} on */
 async function maintain(instance, on) {
-  const reason = h("input", { autofocus: true, placeholder: "new kernel" });
+  const reason = input();
   const done = await dialog({
     title: on ? `Take ${instance.host} out?` : `Put ${instance.host} back in?`,
     action: on ? "Take out" : "Put back",
     body: on
       ? [
-          h("p", {}, "Nobody who looks up the service is sent there until you put it back."),
+          h("p", {}, "It gets no callers until you put it back."),
           field("Reason", reason, "Others see it."),
         ]
-      : h("p", {}, "It is sent callers again as soon as its checks pass."),
+      : h("p", {}, "It gets callers again as soon as its checks pass."),
     submit: () =>
-      call(
-        "PUT",
-        "/v1/maintenance",
-        JSON.stringify({ instance_id: instance.id, on, reason: reason.value }),
-      ),
+      call("PUT", "/v1/maintenance", { instance_id: instance.id, on, reason: reason.value }),
   });
   if (done) note(`${instance.host} is ${on ? "in maintenance" : "back"}.`);
-  return done;
+  recheck();
+}
+
+function register() {
+  const [service, host, port] = [input(), input(), input("", { inputmode: "numeric" })];
+  const fields = [field("Service", service), field("Host", host), field("Port", port)];
+  dialog({
+    title: "Register a service",
+    action: "Register",
+    body: [
+      fields[0],
+      h("div", { class: "fields" }, fields.slice(1)),
+      hint(
+        "This instance has no health check and counts as up. " +
+          "For checks and heartbeats, use confman service register.",
+      ),
+    ],
+    async submit() {
+      if (!service.value) fields[0].refuse("A service needs a name.");
+      if (!host.value) fields[1].refuse("Enter an address or a host name.");
+      if (!/^[1-9]\d*$/.test(port.value) || Number(port.value) > 65535)
+        fields[2].refuse("A port is a number from 1 to 65535.");
+      await call("POST", "/v1/register", {
+        service: service.value,
+        host: host.value,
+        port: Number(port.value),
+        ttl_s: 0,
+      });
+      note(`${service.value} is registered.`);
+    },
+  });
 }
 
 /**
@@ -68,10 +222,14 @@ function life(c, changes) {
   const all = Date.now() - from[0];
   return h(
     "span",
-    { class: "life", role: "img", "aria-label": `${parts.length} states since ${parts[0].since}` },
+    {
+      class: "meter life",
+      role: "img",
+      "aria-label": `${parts.length} states since ${parts[0].since}`,
+    },
     parts.map((p, i) => {
       const part = h("span", {
-        class: DOTS[p.status],
+        class: TONES[p.status],
         title: `${p.status} since ${new Date(from[i]).toLocaleString()}${
           p.output ? `: ${p.output}` : ""
         }`,
@@ -82,212 +240,222 @@ function life(c, changes) {
   );
 }
 
-/**
- * @param {Check} c
- * @param {Change[]} changes
- */
-const check = (c, changes) =>
-  h(
-    "li",
-    {},
-    h("span", { class: `dot ${DOTS[c.status]}` }),
-    ` ${c.name || c.id}: ${c.status}`,
-    c.since ? [" ", h("span", { class: "hint" }, since(c.since))] : null,
-    c.of_host ? h("span", { class: "tag" }, "host") : null,
-    life(c, changes),
-    c.output ? h("pre", {}, c.output) : null,
-  );
-
-/**
- * @param {Instance} instance
- * @param {() => void} changed
- */
-function one(instance, changed) {
-  const out = instance.health === "maintenance";
+/** @param {Instance} x */
+function instanceRow(x) {
+  const out = x.health === "maintenance",
+    tone = TONES[x.health];
   return h(
-    "section",
-    { class: "instance", "aria-label": instance.host },
-    h(
-      "header",
-      { class: "line" },
-      h("span", { class: `dot ${DOTS[instance.health]}` }),
-      h(
-        "strong",
-        { class: "mono" },
-        instance.port ? `${instance.host}:${instance.port}` : instance.host,
+    "li",
+    { class: "version", "aria-label": x.host },
+    line(
+      state(tone, WORDS[tone]),
+      h("b", {}, x.port ? `${x.host}:${x.port}` : x.host),
+      [x.zone, ...x.tags].filter(Boolean).map((t) => chip(t)),
+      x.provisional && chip("provisional", "warn"),
+      may("write", `confman/maintenance/${x.id}`) &&
+        button(out ? "Put back…" : "Take out…", () => maintain(x, !out), {
+          class: "quiet small end",
+          "data-id": x.id,
+        }),
+    ),
+    x.provisional && hint("This member accepted it without a quorum. It is not committed yet."),
+    tone !== "good" && h("p", {}, sentence(reasonOf(x))),
+    x.notice && !x.why.includes(x.notice) ? hint(x.notice) : null,
+    x.checks.map((c) => [
+      hint(
+        `${c.name || c.id}${c.of_host ? " (host)" : ""}: ${c.status}`,
+        c.since && ` since ${clock(c.since)}`,
       ),
-      instance.zone ? h("span", { class: "tag" }, instance.zone) : null,
-      instance.tags.map((t) => h("span", { class: "tag" }, t)),
-      may("write", `confman/maintenance/${instance.id}`)
-        ? button(
-            out ? "Put back…" : "Take out…",
-            async () => (await maintain(instance, !out)) && changed(),
-            { class: "quiet small" },
-          )
-        : null,
-    ),
-    h("p", { class: "hint" }, instance.why),
-    instance.notice && !instance.why.includes(instance.notice)
-      ? h("p", { class: "hint" }, instance.notice)
-      : null,
-    h(
-      "ul",
-      { class: "checks" },
-      instance.checks.map((c) => check(c, instance.changes)),
-    ),
+      life(c, x.changes),
+      c.output && !x.why.includes(c.output) ? h("pre", {}, c.output) : null,
+    ]),
   );
 }
 
-/** @param {() => void} close */
-function details(close) {
-  const node = h("section", { class: "card editor", "aria-label": "Instances" });
-  /** @type {string | null} */
-  let name = null;
-  async function read() {
-    const of = name;
-    if (of === null) return;
-    let instances;
-    try {
-      instances = /** @type {Instance[]} */ (
-        await get(`/v1/services/${encodeURIComponent(of)}:explain`)
-      );
-    } catch (e) {
-      if (!(e instanceof Error) || e instanceof TypeError) throw e; // a bug of the page
-      return node.append(h("p", { class: "problem" }, e.message));
-    }
-    if (of !== name) return;
-    node.replaceChildren(
-      h(
-        "header",
-        {},
-        h("h2", { class: "key" }, of),
-        button("✕", close, { class: "plain", "aria-label": "Close the instances" }),
-      ),
-      ...(instances.length
-        ? instances.map((i) => one(i, read))
-        : [h("p", { class: "hint" }, "It has no instance any more.")]),
+function partition() {
+  const { cluster, clients } = health;
+  if (!cluster) return null;
+  if (!cluster.leader)
+    return banner(
+      "warn",
+      "This member is cut off from its cluster and shows its own view. " +
+        "What registers here now is provisional.",
     );
-  }
-  return Object.assign(node, {
-    /** @param {string | null} of */
-    open(of) {
-      name = of;
-      node.replaceChildren();
-      if (of !== null) read();
-    },
-    read,
-  });
+  const away = /** @type {any[]} */ (cluster.members).filter((x) => isAway(x, clients));
+  return (
+    away.length > 0 &&
+    banner(
+      "warn",
+      `${away.map((x) => x.name).join(", ")} does not ` +
+        `answer and may know instances that are not listed here.`,
+    )
+  );
 }
 
-/**
- * @param {HTMLElement} root
- * @param {URLSearchParams} parameters
- */
-export function services(root, parameters) {
-  const total = h("span", { class: "hint", role: "status" }),
-    state = h("span", { class: "hint" }),
-    empty = h("div", { class: "empty", hidden: true }),
-    split = h("div", { class: "workbench" });
-  /** @type {Map<string, Service>} */
-  let all = new Map();
-  let chosen = parameters.get("service");
-  const rows = list({ label: "Services", pick, cells });
-  const search = searchBox("Search services", rows, show);
-  const side = details(() => pick(null));
-  root.append(
-    h(
-      "header",
-      { class: "head" },
-      h("h1", {}, "Services"),
-      total,
-      state,
-      h("div", { class: "actions" }, search),
-    ),
-    split,
+/** @param {import("./view.js").View} view */
+export function services(view) {
+  const summary = h("span"),
+    filters = h("div", { class: "contents" });
+  const [notice, body, details] = [0, 1, 2].map(() => h("div", { class: "stack" }));
+  const writes = mayBelow("write", "confman/service/"),
+    reasons = new Map();
+  /** @type {Service[] | undefined} */
+  let all;
+  view.root.append(
+    head("Services", summary, writes && addButton("Register", register)),
+    notice,
+    bar(search(view, "Search services"), filters),
+    body,
   );
-  split.append(h("div", { class: "card browser" }, rows, empty), side);
-
-  /**
-   * @param {string} name
-   * @param {string} find
-   */
-  function cells(name, find) {
-    const s = /** @type {Service} */ (all.get(name));
+  /** @type {(s: Service) => HTMLElement} */
+  const named = (s) =>
+    link(
+      [state(toneOf(s), WORDS[toneOf(s)]), cut(s.name)],
+      view.address({ service: s.name }),
+      `with plain ${toneOf(s)}`,
+    );
+  /** @param {Service} s */
+  function row(s) {
+    const found = reasons.get(s.name) || {};
+    const parts = /** @type {Health[]} */ (Object.keys(TONES)).filter((x) => s[x]);
     return [
+      named(s),
       h(
         "span",
-        { class: "key" },
-        h("span", { class: `dot ${stateOf(s)}` }),
-        marked(name, find),
+        { class: "with share" },
+        meter(parts.map((x) => [s[x] / s.instances, TONES[x]])),
+        `${count(up(s))} of ${count(s.instances)}`,
       ),
-      h("span", { class: "value" }, `${count(callable(s))} of ${count(s.instances)} can be called`),
-      h(
-        "span",
-        { class: "tag" },
-        { good: "up", warn: "degraded", bad: "down" }[stateOf(s)],
-      ),
-      h("span", { class: "when" }, s.maintenance ? `${count(s.maintenance)} in maintenance` : ""),
+      found.why,
+      found.since && hint(since(found.since, "")),
     ];
   }
-  function show() {
-    const find = search.value.trim().toLowerCase();
-    const ids = [...all.keys()].filter((x) => x.toLowerCase().includes(find));
-    total.textContent = find ? `${count(ids.length)} of ${count(all.size)}` : count(all.size);
-    rows.show({ ids, chosen, find });
-    empty.hidden = ids.length > 0;
-    if (!ids.length)
-      empty.replaceChildren(
-        ...(find
-          ? [`No service contains “${find}”.`]
-          : [
-              h("h2", {}, "No services yet"),
-              h("p", {}, "A program registers where it can be reached. From a shell:"),
-              h("pre", {}, "confman service register web --port 8080"),
-            ]),
+  function draw() {
+    if (!all) return;
+    const find = view.get("find").trim().toLowerCase(),
+      wanted = view.get("state");
+    const found = all.filter((s) => s.name.toLowerCase().includes(find)),
+      shown = found.filter((s) => !wanted || toneOf(s) === wanted);
+    /** @type {import("./parts.js").Choice[]} */
+    const choices = ["bad", "warn", "hold"].map((x) => [
+      x,
+      stated(x, WORDS[x]),
+      found.filter((s) => toneOf(s) === x).length,
+    ]);
+    const sick = troubled(shown).slice(0, NAMES_MAX);
+    summary.textContent = all.length
+      ? `${count(all.reduce((n, s) => n + up(s), 0))} of ` +
+        `${count(all.reduce((n, s) => n + s.instances, 0))} instances are up`
+      : "";
+    update(
+      filters,
+      segments(
+        "State",
+        [["", "All", found.length], ...choices.filter((x) => x[2] || x[0] === wanted)],
+        wanted,
+        (to) => view.set({ state: to }),
+      ),
+    );
+    if (!shown.length)
+      return update(
+        body,
+        card(
+          "",
+          all.length
+            ? empty(
+                "No service matches",
+                "",
+                button("Show all", () => view.set({ find: "", state: "" })),
+              )
+            : empty(
+                "No services yet",
+                "A program registers its address, and others find its healthy instances.",
+                writes && addButton("Register a service", register, ""),
+              ),
+        ),
       );
+    update(
+      body,
+      sick.length > 0 &&
+        card(
+          "",
+          table(
+            "Services that are not up",
+            ["Service", "Instances up", "Why", ">For"],
+            sick.map(row),
+          ),
+        ),
+      h(
+        "ul",
+        { class: "card names", "aria-label": "All services" },
+        shown.slice(0, NAMES_MAX).map((s) => h("li", {}, named(s))),
+      ),
+      shown.length > NAMES_MAX && hint(`${count(shown.length - NAMES_MAX)} more: use the search.`),
+    );
   }
   async function read() {
     try {
-      const found = /** @type {Service[]} */ (await get("/v1/services?counts=true"));
-      all = new Map(found.map((s) => [s.name, s]));
-      show();
+      const found = await get("/v1/services?counts=true");
+      await Promise.all(
+        troubled(found)
+          .slice(0, EXPLAINED_MAX)
+          .map(async (s) => reasons.set(s.name, diagnose(await peek(explainPath(s.name))))),
+      );
+      all = found;
+      draw();
     } catch (e) {
-      if (!(e instanceof Error) || e instanceof TypeError) throw e; // a bug of the page
-      empty.hidden = false;
-      empty.replaceChildren(h("h2", {}, "The services cannot be read"), h("p", {}, e.message));
+      update(body, card("", failure(e, "the services", read)));
     }
   }
-  /** @param {string | null} name */
-  function pick(name) {
-    chosen = name;
-    side.hidden = name === null;
-    split.classList.toggle("open", name !== null);
-    side.open(name);
-    show();
-    const of = name === null ? "" : `?${new URLSearchParams({ service: name })}`;
-    window.history.replaceState(null, "", `#/services${of}`);
-    if (name === null) rows.focus();
+  async function readOne() {
+    const name = view.get("service");
+    if (!name) return;
+    try {
+      const instances = worstFirst(await get(explainPath(name))),
+        before = await suspects(name, diagnose(instances).since);
+      if (name !== view.get("service")) return;
+      update(
+        details,
+        before.length > 0 &&
+          group(
+            "Changed shortly before",
+            h(
+              "ul",
+              { class: "card rows" },
+              before.map((e) =>
+                h(
+                  "li",
+                  {},
+                  link(eventLine(e), eventAddress(e), "with grow plain"),
+                  e.undo && rowButton("Roll back…", () => undo(e).catch(complain)),
+                ),
+              ),
+            ),
+          ),
+        group(
+          plural(instances.length, "instance"),
+          instances.length > 0 &&
+            h("ul", { class: "card rows" }, instances.slice(0, INSTANCES_MAX).map(instanceRow)),
+        ),
+        instances.length > INSTANCES_MAX && hint(`The ${INSTANCES_MAX} least healthy are shown.`),
+      );
+    } catch (e) {
+      update(details, failure(e, `the service ${name}`, readOne));
+    }
   }
-  let soon = 0;
-  const changed = () => {
-    soon =
-      soon ||
-      setTimeout(() => {
-        soon = 0;
-        read();
-        side.read();
-      }, SETTLE_MS);
-  };
-  const stop = subscribe({ topic: "services" }, undefined, {
-    changes: changed,
-    again: changed,
-    state: (/** @type {string} */ s) =>
-      (state.textContent = s === "away" ? "away: what you see may be old" : ""),
+  if (writes) view.keys.n = register;
+  view.onClose(onHealth(() => update(notice, partition())));
+  view.watch(["find", "state"], draw);
+  view.watch(["service"], () => {
+    update(details);
+    if (!view.get("service")) return view.closeDrawer();
+    view.drawer({
+      title: view.get("service"),
+      body: details,
+      close: () => view.set({ service: "" }),
+    });
+    readOne();
   });
-  read();
-  if (chosen === null) side.hidden = true;
-  else pick(chosen);
-  return Object.assign(() => (clearTimeout(soon), stop()), {
-    keys: { "/": () => search.focus(), Escape: () => side.hidden || pick(null) },
-  });
+  view.listen({ topic: "services" }, () => (read(), readOne()));
+  if (view.get("do")) (view.set({ do: "" }), register());
 }

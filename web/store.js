@@ -1,150 +1,154 @@
-// The configs of one environment, with what it inherits, or of all environments; kept as the server
-// has them.
-import { count } from "./dom.js";
-import { get } from "./http.js";
+// A live copy of the configs or flags of some environments. Each environment's own are read once;
+// inheritance is worked out here.
+import { get, queryOf } from "./http.js";
+import { grantedPrefixes } from "./rights.js";
 import { subscribe } from "./stream.js";
-import { ALL, chainOf, inEnvironment } from "./environments.js";
-import { mine } from "./access.js";
 
-const LIST_MAX = 50000,
-  PAGE = 1000; // more are to be narrowed down by a prefix
-const STREAMS_MAX = 200; // subscriptions of one connection
-const PREVIEW = 160;
+const PAGE = 1000;
+export const LIST_MAX = 50000; // of one environment, until the user asks for all
 
-export const previewOf = (item) =>
-  (typeof item.value === "string" ? item.value : JSON.stringify(item.value)).slice(0, PREVIEW);
+// Browsers would resolve "." and ".." between slashes.
+export const escapePath = (key) =>
+  /(^|\/)\.\.?(\/|$)/.test(key)
+    ? encodeURIComponent(key)
+    : key.split("/").map(encodeURIComponent).join("/");
+export const urlOf = (kind, key, environment, more = {}) =>
+  `/v1/${kind === "flag" ? "flags" : "config"}/` +
+  `${escapePath(key)}?${queryOf({ environment, ...more })}`;
 
-// Browsers would take "." and ".." between slashes for steps of their own.
-export const pathOf = (key) =>
-  `/v1/config/${
-    /(^|\/)\.\.?(\/|$)/.test(key)
-      ? encodeURIComponent(key)
-      : key.split("/").map(encodeURIComponent).join("/")
-  }`;
-export const urlOf = (key, environment, more = "") =>
-  `${pathOf(key)}?${inEnvironment(environment)}${more}`;
-export const idOf = (item) => `${item.key}\n${item.environment}`;
+/** A flag in the shape of a config. */
+export const normalized = (kind, x, environment) =>
+  kind === "flag"
+    ? { ...x, key: x.name ?? x.flag, environment, type: "json", value: x.definition }
+    : x;
+
+/** The environment and those it inherits from, nearest first. */
+export function chainOf(known, name) {
+  const chain = [name];
+  for (const at of chain) {
+    const parent = known.find((x) => x.name === at)?.parent;
+    if (parent && !chain.includes(parent)) chain.push(parent);
+  }
+  return chain;
+}
 
 export class Store {
-  constructor(environment, known, changed, state) {
-    this.environment = environment;
-    this.known = known;
-    this.chain = environment === ALL ? [] : chainOf(known, environment);
-    this.sources = environment === ALL ? known.map((x) => x.name) : [environment];
-    this.items = new Map();
-    this.ids = [];
-    this.changed = changed;
-    this.state = state;
-    this.stopped = false;
-    this.more = false;
-    this.prefixes = null; // of what may be read, when that is not all; by environment
+  /** changed(keys) is called after changes; the keys are those that others have just changed. */
+  constructor(view, kind, known, changed) {
+    Object.assign(this, { view, kind, known, changed, touched: [] });
+    this.limit = LIST_MAX;
+    this.chains = new Map();
+    this.sources = new Map(); // by environment: {items, loading, more, error, ends}
+    view.onClose(() => this.sources.forEach((x) => x.ends.forEach((end) => end())));
   }
-  all() {
-    return this.environment === ALL;
+  chain(environment) {
+    if (!this.chains.has(environment))
+      this.chains.set(environment, chainOf(this.known, environment));
+    return this.chains.get(environment);
   }
-  async read(environment, prefix, items) {
-    let token = "",
-      first = null;
+  /** Starts to follow these environments and their ancestors, and returns their sources. */
+  follow(names) {
+    const all = [...new Set(names.flatMap((x) => this.chain(x)))];
+    for (const name of all) if (!this.sources.has(name)) this.load(name);
+    return all.map((x) => this.sources.get(x));
+  }
+  /** Reads again what was cut off or has failed, without a limit. */
+  loadAll() {
+    this.limit = Infinity;
+    for (const [name, x] of this.sources) if (x.more || x.error) this.load(name);
+    this.notify();
+  }
+  own(key, environment) {
+    return this.sources.get(environment)?.items.get(key);
+  }
+  /** What counts in an environment; its member "environment" says where it is set. */
+  at(key, environment) {
+    for (const name of this.chain(environment)) if (this.own(key, name)) return this.own(key, name);
+  }
+  /** The change that gives a key this value, for the review. */
+  item(key, environment, to) {
+    const parent = this.chain(environment)[1];
+    return {
+      kind: this.kind,
+      key,
+      environment,
+      to,
+      from: this.own(key, environment),
+      inherited: parent && this.at(key, parent),
+    };
+  }
+  keys(names) {
+    if (this.sorted?.of !== String(names))
+      this.sorted = {
+        of: String(names),
+        keys: [...new Set(this.follow(names).flatMap((x) => [...x.items.keys()]))].sort(),
+      };
+    return this.sorted.keys;
+  }
+  notify() {
+    this.timer ||= setTimeout(() => {
+      this.timer = 0;
+      if (!this.view.closed) this.changed(this.touched.splice(0));
+    }, 50);
+  }
+  async read(source, prefix, items) {
+    const { kind } = this,
+      environment = source.name;
+    let next = "",
+      revision;
     do {
       const page = await get(
-        `/v1/config?limit=${PAGE}&${inEnvironment(environment)}${this.all() ? "&own=true" : ""}` +
-          `&prefix=${encodeURIComponent(prefix)}${token && `&page_token=${token}`}`,
+        kind === "flag"
+          ? `/v1/flags?${queryOf({ environment, own: true, after: next })}`
+          : `/v1/config?` +
+              `${queryOf({ environment, own: true, prefix, limit: PAGE, page_token: next })}`,
       );
-      for (const item of page.items) items.set(idOf(item), this.prepared(item));
-      first = first ?? page.revision;
-      token = page.next_page_token || "";
-      this.state(token ? `reading, ${count(items.size)} so far` : "");
-    } while (token && items.size < LIST_MAX && !this.stopped);
-    this.more = this.more || Boolean(token);
-    return first;
+      for (const x of page.items || page.flags)
+        items.set(x.key ?? x.name, normalized(kind, x, environment));
+      revision ??= page.revision;
+      next = page.next_page_token || page.next || "";
+    } while (next && items.size < this.limit && !this.view.closed);
+    source.more ||= Boolean(next);
+    if (this.view.closed || this.sources.get(environment) !== source) return;
+    source.ends.push(
+      subscribe(
+        { [kind === "flag" ? "flags" : "prefix"]: prefix, environment, own: true },
+        revision,
+        {
+          changes: (all) => all.forEach((x) => this.apply(items, normalized(kind, x, environment))),
+          again: () => this.load(environment),
+          state() {},
+        },
+      ),
+    );
   }
-  async load() {
-    const items = new Map();
-    let first = Infinity;
-    this.more = false;
-    for (const environment of this.sources)
-      for (const prefix of this.prefixes ? this.prefixes.get(environment) || [] : [""])
-        if (items.size < LIST_MAX)
-          first = Math.min(first, await this.read(environment, prefix, items));
-    this.items = items;
-    this.ids = [...items.keys()].sort();
-    this.changed(null);
-    return first;
-  }
-  // All of them, or what this user may read.
-  async loadMine() {
+  async load(name) {
+    const before = this.sources.get(name),
+      items = new Map();
+    const source = { name, items: before?.items || new Map(), loading: true, ends: [] };
+    before?.ends.forEach((end) => end());
+    this.sources.set(name, source);
     try {
-      return await this.load();
+      await this.read(source, "", items).catch(async (e) => {
+        source.prefixes = grantedPrefixes(name);
+        if (e.status !== 403 || !source.prefixes.length) throw e;
+        for (const prefix of source.prefixes) await this.read(source, prefix, items);
+      });
     } catch (e) {
-      if (e.status !== 403 || this.prefixes) throw e;
-      this.prefixes = await mine();
-      if (!this.sources.some((x) => this.prefixes.has(x))) throw e;
-      return this.load();
+      source.error = e;
     }
+    Object.assign(source, { items, loading: false });
+    this.sorted = null;
+    this.notify();
   }
-  prepared(item) {
-    item.line = previewOf(item);
-    item.text = `${item.key}\n${item.line}`.toLowerCase();
-    return item;
-  }
-  // Until all is to be read anew.
-  listen(revision) {
-    return new Promise((again) => {
-      const places = this.sources.flatMap((environment) =>
-        (this.prefixes ? this.prefixes.get(environment) || [] : [""]).map((prefix) => ({
-          environment,
-          prefix,
-        })),
-      );
-      const ends = places.slice(0, STREAMS_MAX).map((where) =>
-        subscribe({ ...where, own: this.all() }, revision, {
-          again,
-          changes: (items) => items.forEach((x) => this.tell(x)),
-          state: (s) => this.state(s === "live" ? "" : "away: what you see may be old"),
-        }),
-      );
-      this.end = () => (ends.forEach((end) => end()), again());
-      if (this.stopped) this.end();
-    });
-  }
-  async follow() {
-    while (!this.stopped) {
-      await this.listen(await this.loadMine());
-      this.end();
-      await new Promise((done) => setTimeout(done, 200)); // never in a circle
-    }
-  }
-  stop() {
-    this.stopped = true;
-    if (this.end) this.end();
-  }
-  // What a change means for the list.
-  tell(item) {
-    const known = this.items.get(idOf(item));
-    const read = known && known.from === item.from && known.revision > item.revision;
-    if (read) return; // it is newer
-    if (item.deleted) this.drop(item);
-    else this.set(item);
-  }
-  place(id) {
-    let low = 0,
-      high = this.ids.length;
-    while (low < high) {
-      const mid = (low + high) >> 1;
-      if (this.ids[mid] < id) low = mid + 1;
-      else high = mid;
-    }
-    return low;
-  }
-  set(item) {
-    const id = idOf(item);
-    if (!this.items.has(id)) this.ids.splice(this.place(id), 0, id);
-    this.items.set(id, this.prepared(item));
-    this.changed(id);
-  }
-  drop(item) {
-    const id = idOf(item);
-    if (this.items.delete(id)) this.ids.splice(this.place(id), 1);
-    this.changed(id);
+  apply(items, item) {
+    const known = items.get(item.key);
+    if (known?.revision > item.revision || (this.kind === "flag" && item.key === "$evaluators"))
+      return;
+    if (item.deleted || !known) this.sorted = null;
+    if (item.deleted) items.delete(item.key);
+    else items.set(item.key, item);
+    this.touched.push(item.key);
+    this.notify();
   }
 }

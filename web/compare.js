@@ -1,0 +1,220 @@
+// What the grids of configs and flags share: environments as columns, filters, and a search that
+// says where it has not looked.
+import { h, button, count, icon } from "./dom.js";
+import { openDrafts } from "./drafts.js";
+import { environmentPicker, readable, shownEnvironments } from "./environments.js";
+import { List } from "./list.js";
+import { banner, bar, chip, empty, failure, hint, search, segments, update } from "./parts.js";
+import { LIST_MAX, Store } from "./store.js";
+import { unsaved } from "./unsaved.js";
+import { flatText } from "./value.js";
+
+/**
+ * @typedef {object} Options
+ * @property {string} kind config or flag
+ * @property {() => import("./list.js").Column[]} columns
+ * @property {(key: string, environment: string) => any} open
+ * @property {[string, string, (key: string) => any][]} filters value, label, test
+ * @property {() => any} none what to show if there is nothing at all
+ * @property {(text: string) => any} [unfound] another offer after a search without result
+ * @property {(keys: string[]) => any} drawn gets the keys that match, below any prefix
+ */
+
+export class Comparison {
+  /** @param {import("./view.js").View} view @param {any[]} known @param {Options} options */
+  constructor(view, known, options) {
+    const { kind } = options;
+    this.view = view;
+    this.options = options;
+    this.names = readable(known, kind);
+    this.shown = shownEnvironments(view, this.names);
+    /**
+     * Open drafts, by environment and key.
+     * @type {Map<string, any[]>}
+     */
+    this.drafts = new Map();
+    this.list = new List(
+      view,
+      kind === "flag" ? "Flags" : "Configs",
+      options.columns,
+      options.open,
+    );
+    this.store = new Store(view, kind, known, (/** @type {string[]} */ keys) => {
+      keys.forEach((key) => this.list.touch(key));
+      this.draw();
+    });
+    this.filters = h("div", { class: "contents" });
+    this.notice = h("div", { class: "group" });
+    this.bar = bar(
+      search(view, kind === "flag" ? "Search flags" : "Search keys and values"),
+      this.filters,
+      h(
+        "span",
+        { class: "end hint wide-only legend" },
+        known.some((x) => x.parent) && `${kind === "flag" ? "Hollow" : "Grey"}: inherited`,
+      ),
+      environmentPicker(view, this.names),
+    );
+  }
+  start() {
+    this.view.watch(["find", "filter", "prefix", "show", "environment", "everywhere"], () =>
+      this.draw(),
+    );
+    this.view.listen({ topic: "drafts" }, async () => {
+      this.drafts = await openDrafts(this.options.kind);
+      this.draw();
+    });
+  }
+  find() {
+    return this.view.get("find").trim().toLowerCase();
+  }
+  /** @param {string} key @param {string} environment */
+  draftsOf(key, environment) {
+    return this.drafts.get(`${environment}/${key}`) || [];
+  }
+  /**
+   * Signs for an open draft and unsaved text.
+   * @param {string} key @param {string} environment
+   */
+  marks(key, environment) {
+    if (unsaved([this.options.kind, environment, key])) return chip("edited", "warn end");
+    return (
+      this.draftsOf(key, environment).length > 0 &&
+      h(
+        "span",
+        { class: "chip accent end", title: "Open draft", role: "img", "aria-label": "Open draft" },
+        icon("drafts"),
+      )
+    );
+  }
+  /** @param {string} key */
+  differs(key) {
+    const values = this.shown.map((x) => this.store.at(key, x));
+    return values.some(
+      (x) =>
+        x !== values[0] &&
+        (!x || !values[0] || x.type !== values[0].type || flatText(x) !== flatText(values[0])),
+    );
+  }
+  /** @param {any[]} sources */
+  nothing(sources) {
+    const { view, options } = this,
+      text = view.get("find").trim();
+    if (sources.some((x) => x.loading)) return h("p", { class: "empty hint" }, "Reading…");
+    if (sources.every((x) => x.error))
+      return failure(sources[0].error, `the ${options.kind}s of ${this.shown.join(", ")}`, () =>
+        this.store.loadAll(),
+      );
+    const elsewhere = this.names.some((name) => !sources.some((x) => x.name === name));
+    const narrowed = view.get("prefix") || view.get("filter");
+    if (!text && !narrowed && !elsewhere) return options.none();
+    const partly = sources.some((x) => x.more || x.error || x.prefixes);
+    const where = [
+      view.get("prefix") && `below ${view.get("prefix")}`,
+      elsewhere ? `in ${this.shown.join(", ")}` : "in all environments",
+      view.get("filter") && "with the chosen filter",
+    ]
+      .filter(Boolean)
+      .join(" ");
+    return empty(
+      text
+        ? `No ${options.kind}${partly ? " that was read" : ""} contains “${text}”`
+        : `No ${options.kind}s here`,
+      `Looked ${where}.`,
+      text && button("Clear the search", () => view.set({ find: "" })),
+      (elsewhere || narrowed) &&
+        button("Look everywhere", () => view.set({ everywhere: "1", prefix: "", filter: "" })),
+      text && options.unfound && options.unfound(text),
+    );
+  }
+  /** @param {any[]} sources */
+  notices(sources) {
+    /** @type {(test: (source: any) => any) => string} */
+    const named = (test) =>
+      sources
+        .filter(test)
+        .map((x) => x.name)
+        .join(", ");
+    const cutOff = named((x) => x.more),
+      failed = named((x) => x.error && x.error.status !== 403),
+      denied = named((x) => x.error && x.error.status === 403);
+    const load = (/** @type {string} */ text) =>
+      button(text, () => this.store.loadAll(), { class: "small" });
+    update(
+      this.notice,
+      cutOff
+        ? banner(
+            "warn",
+            `Only the first ${count(LIST_MAX)} of ${cutOff} are listed.`,
+            load("Read all"),
+          )
+        : null,
+      failed ? banner("bad", `${failed} could not be read.`, load("Try again")) : null,
+      denied
+        ? hint(`You cannot read ${denied}. What is set there or inherited from there is not shown.`)
+        : null,
+    );
+  }
+  draw() {
+    const { view, store, options } = this,
+      find = this.find();
+    if (view.closed) return;
+    this.shown = shownEnvironments(view, this.names);
+    const searched = view.get("everywhere") ? this.names : this.shown;
+    if (find && store.limit < Infinity) store.loadAll(); // a search looks at everything
+    /** @type {any[]} */
+    const sources = store.follow(searched);
+    /** @type {(item: any) => boolean} */
+    const contains = (item) =>
+      item && (item.text = item.text || flatText(item).toLowerCase()).includes(find);
+    /** @type {string[]} */
+    const all = sources.some((x) => x.loading) ? [] : store.keys(searched);
+    const found = all.filter(
+      (key) =>
+        !find ||
+        key.toLowerCase().includes(find) ||
+        searched.some((x) => contains(store.at(key, x))),
+    );
+    const prefix = view.get("prefix"),
+      below = found.filter((key) => key.startsWith(prefix));
+    /** @type {Options["filters"]} */
+    const filters = [
+      ["", "All", () => true],
+      ["different", "Different", (key) => this.differs(key)],
+      ...options.filters,
+      [
+        "drafts",
+        "Drafts",
+        (key) => this.drafts.size && this.shown.some((x) => this.draftsOf(key, x).length),
+      ],
+    ];
+    const results = filters.map(([value, label, test]) => ({
+      value,
+      label,
+      keys: below.filter(test),
+    }));
+    const chosen = results.find((x) => x.value === view.get("filter")) || results[0];
+    const offered = results.filter((x) => x.keys.length || !x.value || x === chosen);
+    update(
+      this.filters,
+      segments(
+        "Filter",
+        offered.map((x) => [x.value, x.label, x.keys.length]),
+        chosen.value,
+        (filter) => view.set({ filter }),
+      ),
+    );
+    this.notices(sources);
+    this.list.show(chosen.keys, () => this.nothing(sources));
+    options.drawn(found);
+    const idle = !all.length && !sources.some((x) => x.loading);
+    if (idle && searched.length < this.names.length) view.set({ everywhere: "1" });
+  }
+  /**
+   * Where to open a key whose name was clicked.
+   * @param {string} key @param {string} usual
+   */
+  environmentFor(key, usual) {
+    return [usual, ...this.shown, ...this.names].find((x) => this.store.at(key, x)) || usual;
+  }
+}

@@ -1,0 +1,306 @@
+// One flag in one environment: the form, its JSON and its history, with "Try it" beside them.
+import { overtaken } from "./config_editor.js";
+import { h, button, complain, debounced, menu, plural, refill, sentence, since } from "./dom.js";
+import { draftBanners, openDrafts } from "./drafts.js";
+import { currentEnvironment, environmentSwitch, environments, readable } from "./environments.js";
+import { validate } from "./flag_conditions.js";
+import { FlagForm } from "./flag_form.js";
+import { defaultOf, describeChange, isFlag, isOn, switched } from "./flag_model.js";
+import { trial } from "./flag_trial.js";
+import { switchFlag } from "./flags.js";
+import { history, shortChange, versions } from "./history.js";
+import { peek, queryOf } from "./http.js";
+import {
+  banner,
+  card,
+  cut,
+  empty,
+  failure,
+  hint,
+  link,
+  redraw,
+  segments,
+  toggle,
+  update,
+} from "./parts.js";
+import { objections, review } from "./publish.js";
+import { canFlag } from "./rights.js";
+import { Store } from "./store.js";
+import { keepUnsaved, unsaved } from "./unsaved.js";
+import { codeEditor, parse, pretty, same, syntaxFaults } from "./value.js";
+
+const CHECK_MS = 300;
+const RECENT = 4;
+/** @type {import("./parts.js").Choice[]} */
+const TABS = [
+  ["", "Who gets it"],
+  ["json", "JSON"],
+  ["history", "History"],
+];
+
+/**
+ * Whether the form can show it; else it opens as JSON.
+ * @type {(d: any) => boolean}
+ */
+const isFormable = (d) =>
+  isFlag(d) &&
+  (!d.prerequisites || (Array.isArray(d.prerequisites) && d.prerequisites.every(isFlag)));
+
+/** @param {import("./view.js").View} view */
+export async function flag(view) {
+  const known = await environments(),
+    names = readable(known, "flag");
+  const name = view.get("name"),
+    environment = currentEnvironment(view, names),
+    id = ["flag", environment, name];
+  const shared = ((await peek(`/v1/flags?${queryOf({ environment })}`)) || {}).$evaluators || {};
+  if (view.closed) return;
+  const store = new Store(view, "flag", known, changed),
+    writes = canFlag("propose", environment, name);
+  const now = () => store.at(name, environment);
+  const top = h("header", { class: "head" }),
+    [tabs, notices, drafts, body, recent] = [0, 1, 2, 3, 4].map(() => h("div", { class: "group" }));
+  const tried = trial(
+    name,
+    environment,
+    (x) => (x.$ref ? shared[x.$ref] : (store.at(x.flag, environment) || {}).value),
+    (step) =>
+      body
+        .querySelectorAll(".step")
+        .forEach((x) => x.classList.toggle("chosen", x.getAttribute("data-step") === step)),
+  );
+  /**
+   * What the edit started from.
+   * @type {any}
+   */
+  let base;
+  let text = "",
+    drawn = false;
+  const definition = () => (syntaxFaults("json", text).length ? null : parse(text));
+  /** @type {(value: any, where?: string) => any} */
+  const item = (value, where = environment) =>
+    store.item(name, where, value && { type: "json", value });
+  const stale = () => (base && base.revision) !== (now() && now().revision);
+
+  /** @param {string} next */
+  function edited(next) {
+    text = next;
+    keepUnsaved(id, !(base && same(definition(), base.value)) && { text, base });
+    drawHead();
+  }
+  function discard() {
+    keepUnsaved(id, null);
+    draw();
+  }
+  async function submit() {
+    if (!validate(body) || !unsaved(id) || !definition()) return;
+    const words = now() ? describeChange(now().value, definition()).join(", ") : "";
+    if (await review({ items: [item(definition())], summary: words && sentence(words) })) discard();
+  }
+  // While there is an edit, the switch is part of it.
+  function turn() {
+    if (!unsaved(id)) return switchFlag(store, name, environment);
+    edited(pretty(switched(definition())));
+    draw();
+  }
+  /** @param {string} from @param {string} to */
+  const copy = (from, to) =>
+    review({
+      items: [item(store.at(name, from).value, to)],
+      summary: `This copies the flag as it is published in ${from}.`,
+      said: `${name} is copied to ${to}.`,
+    });
+  function actions() {
+    const { from, inherited } = item(null),
+      n = base ? describeChange(base.value, definition()).length || 1 : 1;
+    if (unsaved(id))
+      return [
+        button("Discard", discard, { class: "quiet" }),
+        button(`Review ${plural(n, "change")}`, submit, {
+          class: "primary",
+          disabled: !definition(),
+        }),
+      ];
+    const targets = names.filter((x) => x !== environment && canFlag("propose", x, name));
+    const remove = () =>
+      review({
+        items: [item(null)],
+        verb: inherited ? "Reset" : "Delete",
+        said: `${name} is ${inherited ? "inherited again" : "deleted"} in ${environment}.`,
+      });
+    return [
+      from &&
+        writes &&
+        button(inherited ? `Reset to ${inherited.environment}…` : "Delete…", remove, {
+          class: "quiet",
+        }),
+      now() &&
+        targets.length > 0 &&
+        menu(
+          "Copy to",
+          targets.map((x) => [`${x}…`, () => copy(environment, x)]),
+        ),
+    ];
+  }
+  function drawHead() {
+    const d = definition(),
+      inherited = now() && now().environment !== environment;
+    update(
+      top,
+      link("Flags /", "#/flags", "crumb"),
+      h("h1", {}, name),
+      names.length > 1 &&
+        environmentSwitch(
+          names,
+          environment,
+          (/** @type {string} */ to) => (location.hash = view.address({ environment: to })),
+        ),
+      isFlag(d) &&
+        h(
+          "span",
+          { class: "with" },
+          toggle(`${name} in ${environment}`, isOn(d), writes ? turn : null, inherited),
+          isOn(d) ? "On" : "Off",
+        ),
+      h("div", { class: unsaved(id) ? "actions pending" : "actions" }, actions()),
+    );
+    update(
+      notices,
+      stale() && overtaken(base, now(), discard),
+      !writes &&
+        banner(
+          "idle",
+          `You can read this flag in ${environment}, but not change it or propose a change.`,
+        ),
+      inherited &&
+        hint(
+          `Inherited from ${now().environment}. ` +
+            `A change here gives ${environment} its own version.`,
+        ),
+      isFlag(d) &&
+        !isOn(d) &&
+        banner(
+          "hold",
+          `Switched off: everyone gets ` +
+            `${(d.state !== "DISABLED" && defaultOf(d)) || "the default in their code"}. ` +
+            `The steps apply once it is on.`,
+          writes && button("Switch on", turn, { class: "small" }),
+        ),
+    );
+    tried.node.hidden = !text;
+    if (d) tried.show(d, Boolean(unsaved(id)));
+  }
+  function jsonTab() {
+    const check = debounced(CHECK_MS, async () => {
+      const asked = text,
+        faults =
+          definition() && writes
+            ? await objections(item(definition()))
+            : syntaxFaults("json", text);
+      if (asked === text) editor.faults(faults);
+    });
+    const editor = codeEditor(
+      "Definition",
+      text,
+      writes ? () => (edited(editor.text()), check()) : null,
+    );
+    check();
+    return editor.node;
+  }
+  function formTab() {
+    /** @type {string[]} */
+    const all = store.keys([environment]);
+    const flags = new Map(
+      all.filter((x) => x !== name).map((x) => [x, store.at(x, environment).value]),
+    );
+    const form = new FlagForm(
+      definition(),
+      { segments: Object.keys(shared), flags, published: base && isFlag(base.value) && base.value },
+      (d) => edited(pretty(d)),
+    );
+    form.node.disabled = !writes;
+    return form.node;
+  }
+  function missing() {
+    const [{ error }] = store.follow([environment]);
+    return card(
+      "",
+      error
+        ? failure(error, `the flags of ${environment}`)
+        : empty(
+            `${name} is not in ${environment}`,
+            "Programs that ask for it get the default in their code.",
+            writes &&
+              names
+                .filter((x) => store.own(name, x))
+                .map((x) => button(`Copy from ${x}…`, () => copy(x, environment))),
+          ),
+    );
+  }
+  async function drawRecent() {
+    /** @type {any[]} */
+    const items = now() ? (await versions("flag", name, now().environment)).items : [];
+    refill(
+      recent,
+      items.length > 0 &&
+        card(
+          "Last changes",
+          h(
+            "ul",
+            { class: "rows" },
+            items
+              .slice(0, RECENT)
+              .map((v, i) =>
+                h(
+                  "li",
+                  {},
+                  cut(shortChange("flag", items[i + 1], v), "grow"),
+                  hint(since(v.updated_at, "")),
+                ),
+              ),
+          ),
+        ),
+    );
+  }
+  function draw() {
+    const kept = unsaved(id);
+    base = kept ? kept.base : now();
+    text = kept ? kept.text : base ? pretty(base.value) : "";
+    drawn = true;
+    const tab = view.get("tab") || (text && !isFormable(definition()) ? "json" : "");
+    redraw(
+      tabs,
+      segments("Part", TABS, tab, (to) => (view.set({ tab: to }), draw()), "tabs"),
+    );
+    redraw(
+      body,
+      tab === "history"
+        ? history("flag", name, now() ? now().environment : environment)
+        : !text && !kept
+          ? missing()
+          : tab
+            ? jsonTab()
+            : formTab(),
+    );
+    drawHead();
+    drawRecent().catch(complain);
+  }
+  function changed() {
+    if (store.follow(names).some((x) => x.loading)) return;
+    if (!drawn || (stale() && !unsaved(id))) draw();
+    else drawHead();
+  }
+  document.title = `${name} · confman`;
+  view.root.append(
+    top,
+    tabs,
+    drafts,
+    notices,
+    h("div", { class: "railed" }, body, h("div", { class: "stack" }, tried.node, recent)),
+  );
+  Object.assign(view.keys, { "Ctrl+s": submit, "Ctrl+Enter": tried.run });
+  view.listen({ topic: "drafts" }, async () =>
+    update(drafts, draftBanners((await openDrafts("flag")).get(`${environment}/${name}`) || [])),
+  );
+  changed();
+}

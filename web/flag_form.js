@@ -1,0 +1,407 @@
+// "Who gets it": a flag's variants, schedule, prerequisites and steps as a form.
+import { h, button, dialog, field, icon, localTime } from "./dom.js";
+import { conditions, jsonInput, newCondition, valuesInput } from "./flag_conditions.js";
+import {
+  defaultOf,
+  people,
+  peopleOf,
+  percentOf,
+  planOf,
+  resplit,
+  splitOf,
+  toneOf,
+  variantsOf,
+  withPlan,
+} from "./flag_model.js";
+import { addButton, chip, cut, hint, iconButton, input, line, redraw, select } from "./parts.js";
+import { parse, same, syntaxFaults } from "./value.js";
+
+const SPLIT = "\nsplit"; // in a select of variants
+
+/** @type {(sign: any, ...body: any[]) => HTMLElement} */
+const section = (sign, ...body) =>
+  h(
+    "div",
+    { class: "step" },
+    h("span", { class: "sign" }, sign),
+    h("div", { class: "group" }, body),
+  );
+/** @type {(label: string, value: number) => HTMLInputElement} */
+const percentInput = (label, value) =>
+  input(String(value), {
+    type: "number",
+    min: 0,
+    max: 100,
+    step: "any",
+    required: true,
+    class: "percent",
+    "aria-label": label,
+  });
+
+export class FlagForm {
+  /**
+   * @param {any} definition
+   * @param {{segments: string[], flags: Map<string, any>, published: any}} around
+   * @param {(definition: any) => any} changed
+   */
+  constructor(definition, around, changed) {
+    this.d = definition;
+    this.around = around;
+    this.changed = changed;
+    this.plan = planOf(definition);
+    this.scheduled = Boolean(definition.schedule);
+    this.node = h("fieldset", { class: "card steps", "aria-label": "Who gets it" });
+    this.draw();
+  }
+  variants() {
+    return Object.keys(variantsOf(this.d));
+  }
+  /** The variant that new steps give. */
+  feature() {
+    const names = this.variants();
+    return (
+      names.find((x) => variantsOf(this.d)[x] === true) ||
+      names.find((x) => x !== defaultOf(this.d)) ||
+      names[0]
+    );
+  }
+  /**
+   * Sets members of the definition; undefined removes one.
+   * @param {object} members
+   */
+  set(members) {
+    this.changed((this.d = parse(JSON.stringify({ ...this.d, ...members }))));
+  }
+  planned() {
+    this.changed((this.d = withPlan(this.d, this.plan)));
+  }
+  /**
+   * Adds a variant, or changes or removes one.
+   * @param {string} [old]
+   */
+  async editVariant(old) {
+    const all = variantsOf(this.d),
+      texts = typeof Object.values(all)[0] === "string";
+    const name = input(old, { readonly: Boolean(old) }),
+      value = input(!old ? "" : texts ? all[old] : JSON.stringify(all[old]), { class: "mono" });
+    const nameField = field("Name", name),
+      valueField = field("Value", value, texts ? "" : "As JSON. All variants have the same type.");
+    const remove = () => {
+      if (
+        JSON.stringify([
+          defaultOf(this.d),
+          this.plan.rest,
+          this.plan.steps.map((x) => x.then),
+        ]).includes(JSON.stringify(old))
+      )
+        nameField.refuse(`${old} is still in use.`);
+      this.set({ variants: { ...all, [name.value]: undefined } });
+    };
+    await dialog({
+      title: old ? `Variant ${old}` : "New variant",
+      action: old ? "Change" : "Add",
+      body: [nameField, valueField],
+      other: old ? { action: "Remove", submit: remove } : undefined,
+      submit: () => {
+        if (!old && (!name.value || this.variants().includes(name.value)))
+          nameField.refuse("A variant needs a name of its own.");
+        for (const fault of texts ? [] : syntaxFaults("json", value.value))
+          valueField.refuse(fault.text);
+        this.set({ variants: { ...all, [name.value]: texts ? value.value : parse(value.value) } });
+      },
+    });
+    if (!same(all, variantsOf(this.d))) this.planned();
+    this.draw();
+  }
+  variantSection() {
+    const { d } = this;
+    const choose = (/** @type {string} */ to) => (
+      this.set({ defaultVariant: to || null }),
+      (this.plan = planOf(this.d)),
+      this.draw()
+    );
+    return section(
+      icon("flags"),
+      line(
+        "Variants",
+        Object.entries(variantsOf(d)).map(([name, value]) =>
+          button(
+            [
+              h("span", { class: `dot ${toneOf(d, name)}` }),
+              name,
+              cut(JSON.stringify(value), "mono hint"),
+            ],
+            () => this.editVariant(name),
+            { class: "small variant" },
+          ),
+        ),
+        iconButton("plus", "Add a variant", () => this.editVariant()),
+        h(
+          "span",
+          { class: "with end" },
+          hint("Default"),
+          select(
+            "Default variant",
+            [...this.variants(), ["", "the caller's"]],
+            defaultOf(d) || "",
+            choose,
+          ),
+        ),
+      ),
+    );
+  }
+  scheduleSection() {
+    const [from, until] = ["From", "Until"].map((label) => {
+      const name = label.toLowerCase();
+      const box = input(localTime((this.d.schedule || {})[name]), {
+        type: "datetime-local",
+        "aria-label": label,
+      });
+      box.oninput = () => {
+        const time = Date.parse(box.value);
+        const schedule = {
+          ...this.d.schedule,
+          [name]: time ? new Date(time).toISOString().replace(".000", "") : undefined,
+        };
+        until.setCustomValidity(
+          schedule.until <= schedule.from ? "The end must be after the start." : "",
+        );
+        this.set({ schedule: schedule.from || schedule.until ? schedule : undefined });
+      };
+      return box;
+    });
+    const remove = () => ((this.scheduled = false), this.set({ schedule: undefined }), this.draw());
+    return section(
+      icon("clock"),
+      line(
+        h("span", { class: "with" }, "From", from),
+        h("span", { class: "with" }, "until", until),
+        h("span", { class: "end with" }, iconButton("close", "Remove the schedule", remove)),
+      ),
+    );
+  }
+  /**
+   * Replaces prerequisite i; without a flag, removes it.
+   * @param {number} i
+   */
+  require(i, flag = "", variant = "") {
+    const all = [...(this.d.prerequisites || [])];
+    all.splice(
+      i,
+      1,
+      ...(flag ? [{ flag, variant: variant || this.variantsOfOther(flag)[0] }] : []),
+    );
+    this.set({ prerequisites: all.length ? all : undefined });
+    this.draw();
+  }
+  /** @param {string} flag */
+  variantsOfOther(flag) {
+    return Object.keys(variantsOf(this.around.flags.get(flag) || {}));
+  }
+  /** @param {{flag: string, variant: string}} need @param {number} i */
+  prerequisiteSection({ flag, variant }, i) {
+    return section(
+      icon("link"),
+      line(
+        "Only while",
+        select("Required flag", [...new Set([...this.around.flags.keys(), flag])], flag, (to) =>
+          this.require(i, to),
+        ),
+        "gives",
+        select(
+          "Required variant",
+          [...new Set([...this.variantsOfOther(flag), variant])],
+          variant,
+          (to) => this.require(i, flag, to),
+        ),
+        h(
+          "span",
+          { class: "end with" },
+          iconButton("close", "Remove this prerequisite", () => this.require(i)),
+        ),
+      ),
+    );
+  }
+  /**
+   * The select of a result, and below it the shares of a split.
+   * @param {any} result @param {(result: any) => any} assign
+   */
+  outcome(result, assign) {
+    const set = (/** @type {any} */ to) => (assign(to), this.planned());
+    const split = splitOf(result),
+      names = this.variants();
+    if (!split && result !== null && !names.includes(result))
+      return [null, line(hint("gets"), jsonInput("Result as JSON", result, set))];
+    const share = Math.floor(100 / names.length);
+    const even = {
+      fractional: names.map((x, i) => [x, i ? share : 100 - share * (names.length - 1)]),
+    };
+    const chooser = select(
+      "Variant",
+      [...names, [SPLIT, "a split"], ["", "default"]],
+      split ? SPLIT : result || "",
+      (to) => (set(to === SPLIT ? even : to || null), this.draw()),
+    );
+    if (!split) return [chooser, null];
+    for (const name of names)
+      if (!split.parts.some((x) => x[0] === name)) split.parts.push([name, 0]);
+    const boxes = split.parts.map(([name, weight]) =>
+      percentInput(`Share of ${name}`, Math.round((weight / split.total) * 1e6) / 1e4),
+    );
+    const oninput = () => {
+      const percents = boxes.map((x) => Number(x.value)),
+        sum = Number(percents.reduce((a, b) => a + b).toFixed(2));
+      boxes[0].setCustomValidity(sum === 100 ? "" : `The shares add up to ${sum}%, not 100%.`);
+      set(resplit(this.d, split, percents));
+    };
+    return [
+      chooser,
+      h(
+        "div",
+        { class: "line", oninput },
+        split.parts.map(([name], i) =>
+          h(
+            "span",
+            { class: "with" },
+            h("span", { class: `dot ${toneOf(this.d, name)}` }),
+            name,
+            boxes[i],
+            "%",
+          ),
+        ),
+      ),
+    ];
+  }
+  /** @param {import("./flag_model.js").Step} step @param {number} i */
+  stepSection(step, i) {
+    const { steps } = this.plan,
+      users = peopleOf(step.when);
+    const setWhen = (/** @type {any} */ when) => ((step.when = when), this.planned());
+    const [chooser, shares] = this.outcome(step.then, (to) => (step.then = to));
+    const moved = () => (this.planned(), this.draw());
+    const node = section(
+      chip(i + 1),
+      h(
+        "div",
+        { class: users ? "rule" : "rule tall" },
+        users
+          ? line(
+              "People",
+              valuesInput("People", users, (all) => setWhen(people(all))),
+            )
+          : conditions(step.when, this.around.segments, setWhen),
+        h(
+          "div",
+          { class: "with outcome" },
+          chooser && [hint("get"), chooser],
+          i > 0 &&
+            iconButton(
+              "up",
+              `Move step ${i + 1} up`,
+              () => (steps.splice(i - 1, 2, step, steps[i - 1]), moved()),
+            ),
+          iconButton("close", `Remove step ${i + 1}`, () => (steps.splice(i, 1), moved())),
+        ),
+      ),
+      shares,
+    );
+    node.dataset.step = String(i);
+    return node;
+  }
+  /**
+   * The rest as a split between the two variants, if it is one.
+   * @param {any} d
+   */
+  twoWays(d) {
+    const on = this.feature(),
+      names = [on, ...this.variants().filter((x) => x !== on)];
+    const rest = planOf(d).rest ?? defaultOf(d);
+    const split = splitOf(
+      typeof rest === "string" ? { fractional: names.map((x) => [x, x === rest ? 100 : 0]) } : rest,
+    );
+    return split && names.length === 2 && same(split.parts.map((x) => x[0]).sort(), names.sort())
+      ? split
+      : null;
+  }
+  /** @param {import("./flag_model.js").Split} split @param {string} who */
+  slider(split, who) {
+    const on = this.feature(),
+      { published } = this.around,
+      before = published && this.twoWays(published);
+    const box = percentInput("Percentage", percentOf(split, on)),
+      range = input(box.value, { type: "range", "aria-label": "Percentage slider" });
+    const was = before ? percentOf(before, on) : null,
+      mark = chip(`was ${was}%`, "warn");
+    const compare = () => (mark.hidden = was === null || was === Number(box.value));
+    box.oninput = range.oninput = (e) => {
+      if (e.target === range) box.value = range.value;
+      else range.value = box.value;
+      const percents = split.parts.map(([name]) =>
+        name === on ? Number(box.value) : 100 - Number(box.value),
+      );
+      // A plain variant also reaches callers without a user ID.
+      const plain = !split.by.length && !this.d.bucketing && split.parts[percents.indexOf(100)];
+      this.plan.rest = !plain
+        ? resplit(this.d, split, percents)
+        : plain[0] === defaultOf(this.d)
+          ? null
+          : plain[0];
+      compare();
+      if (box.validity.valid) this.planned();
+      else this.changed(this.d);
+    };
+    compare();
+    return [
+      line(`Of ${who}`, box, h("span", {}, "% get ", h("b", {}, on)), mark),
+      range,
+      hint(
+        `Split by ${split.by.length ? split.by[0].var || "a custom rule" : "user ID"}. ` +
+          `Those who have it keep it as the share grows.`,
+      ),
+    ];
+  }
+  restSection() {
+    const split = this.twoWays(this.d),
+      others = this.plan.steps.length > 0;
+    const [chooser, shares] = this.outcome(this.plan.rest, (to) => (this.plan.rest = to));
+    const node = section(
+      icon("access"),
+      split
+        ? this.slider(split, others ? "all others" : "all users")
+        : [line(others ? "All others get" : "All users get", chooser), shares],
+    );
+    node.dataset.step = "rest";
+    return node;
+  }
+  /** @param {number} at @param {any} when */
+  addStep(at, when) {
+    this.plan.steps.splice(at, 0, { when, then: this.feature() });
+    this.planned();
+    this.draw();
+    /** @type {HTMLElement} */ (this.node.querySelector(`[data-step="${at}"] input`)).focus();
+  }
+  draw() {
+    /** @type {any[]} */
+    const needs = this.d.prerequisites || [];
+    const { steps } = this.plan,
+      [otherFlag] = this.around.flags.keys();
+    redraw(
+      this.node,
+      this.variantSection(),
+      this.scheduled && this.scheduleSection(),
+      needs.map((x, i) => this.prerequisiteSection(x, i)),
+      steps.map((x, i) => this.stepSection(x, i)),
+      this.restSection(),
+      section(
+        "",
+        line(
+          addButton("People", () => this.addStep(0, people([])), ""),
+          addButton("Rule", () => this.addStep(steps.length, newCondition()), ""),
+          !this.scheduled &&
+            addButton("Schedule", () => ((this.scheduled = true), this.draw()), ""),
+          otherFlag && addButton("Prerequisite", () => this.require(needs.length, otherFlag), ""),
+        ),
+      ),
+    );
+  }
+}

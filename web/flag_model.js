@@ -1,0 +1,328 @@
+// A flag's definition as steps, of which the first that fits decides, and back. Whatever is not
+// understood here is carried along unchanged.
+import { clock, plural } from "./dom.js";
+import { same } from "./value.js";
+
+/**
+ * @typedef {{when: any, then: any}} Step a JSONLogic condition, and a variant or a split
+ * @typedef {{steps: Step[], rest: any}} Plan rest: for all others; null is the default variant
+ * @typedef {{attribute: string, operator: string, value: any}} Row
+ * @typedef {{by: any[], parts: [string, number][], total: number}} Split
+ */
+
+export const USER = "targetingKey";
+const WHOLE = 10000; // the buckets of the shorthand "percentage"
+
+/**
+ * Also of a number that is kept as written.
+ * @type {(x: any) => number}
+ */
+const numberOf = (x) => Number(JSON.stringify(x));
+/**
+ * The arguments of a rule with this operation.
+ * @type {(rule: any, name: string) => any[] | null}
+ */
+const argumentsOf = (rule, name) =>
+  rule && Array.isArray(rule[name]) && Object.keys(rule).length === 1 ? rule[name] : null;
+/** @type {(d: any) => boolean} */
+const isBare = (d) =>
+  "enabled" in d && !d.variants && !d.targeting && !("percentage" in d) && !d.target_users;
+/** @type {(d: any) => boolean} */
+const isShort = (d) => "percentage" in d || "target_users" in d || isBare(d);
+/** @type {(d: any) => Record<string, any>} */
+export const variantsOf = (d) => d.variants || { on: true, off: false };
+/** @type {(d: any) => string | null} */
+export const defaultOf = (d) =>
+  "defaultVariant" in d ? d.defaultVariant : isShort(d) && "off" in variantsOf(d) ? "off" : null;
+/** @type {(d: any) => boolean} */
+export const isOn = (d) => Boolean(d) && d.state !== "DISABLED" && !d.kill && d.enabled !== false;
+/** @type {(d: any) => boolean} */
+export const isFlag = (d) => Boolean(d) && d.constructor === Object;
+/** @type {(d: any, variant: string) => string} */
+export const toneOf = (d, variant) => {
+  const all = variantsOf(d),
+    at = Object.keys(all)
+      .filter((x) => all[x] !== false)
+      .indexOf(variant);
+  return `v${at < 0 ? 0 : (at % 5) + 1}`;
+};
+
+/**
+ * The flag switched over. Off means the default variant, unless that would leave the feature on.
+ * @type {(d: any) => any}
+ */
+export const switched = (d) => {
+  const next = { ...d },
+    value = variantsOf(d)[defaultOf(d) ?? ""];
+  if (isOn(d))
+    return value === false || (value !== true && d.targeting)
+      ? { ...d, kill: true }
+      : { ...d, state: "DISABLED" };
+  delete next.kill;
+  if (next.state) next.state = "ENABLED";
+  if ("enabled" in next) next.enabled = true;
+  return next;
+};
+
+/** @type {(rule: any) => Split | null} */
+export const splitOf = (rule) => {
+  const all = argumentsOf(rule, "fractional") || [];
+  const by = Array.isArray(all[0]) ? [] : all.slice(0, 1),
+    entries = all.slice(by.length);
+  if (!entries.every((x) => Array.isArray(x) && typeof x[0] === "string" && numberOf(x[1]) >= 0))
+    return null;
+  /** @type {[string, number][]} */
+  const parts = entries.map((x) => [x[0], numberOf(x[1])]);
+  const total = parts.reduce((sum, x) => sum + x[1], 0);
+  return total ? { by, parts, total } : null;
+};
+/** @type {(split: Split, variant: string) => number} */
+export const percentOf = ({ parts, total }, variant) =>
+  Math.round(
+    (parts.reduce((sum, [name, weight]) => sum + (name === variant ? weight : 0), 0) / total) * 1e6,
+  ) / 1e4;
+
+/**
+ * A split with other percentages. Order and total stay, so users keep their side. Only flagd's
+ * hashes want whole weights, and with them a larger total moves nobody.
+ * @type {(d: any, split: Split, percents: number[]) => any}
+ */
+export const resplit = (d, { by, parts, total }, percents) => {
+  /** @type {(sum: number) => number[]} */
+  const weights = (sum) => percents.map((x) => Math.round(x * sum * 1e4) / 1e6);
+  const flagd = /^flagd/.test(d.bucketing ? d.bucketing.algorithm || d.bucketing : "flagd");
+  const fitting = flagd
+    ? [total, 100, WHOLE].map(weights).find((x) => x.every(Number.isInteger)) ||
+      weights(1e6).map(Math.round)
+    : weights(total);
+  return { fractional: [...by, ...parts.map(([name], i) => [name, fitting[i]])] };
+};
+
+/** @type {(users: string[]) => any} */
+export const people = (users) => ({ in: [{ var: USER }, users] });
+/** @type {(when: any) => string[] | null} */
+export const peopleOf = (when) => {
+  const row = rowOf(when);
+  return row && row.attribute === USER && row.operator === "is one of" ? row.value : null;
+};
+
+/** @type {(d: any) => Plan} */
+export const planOf = (d) => {
+  if (isShort(d)) {
+    const weight = isBare(d) ? WHOLE : Math.ceil(numberOf(d.percentage ?? 0) * 100);
+    return {
+      steps: d.target_users ? [{ when: people(d.target_users), then: "on" }] : [],
+      rest: weight
+        ? {
+            fractional: [
+              ["on", weight],
+              [defaultOf(d), WHOLE - weight],
+            ],
+          }
+        : null,
+    };
+  }
+  const steps = [];
+  let rest = d.targeting && !same(d.targeting, {}) ? d.targeting : null;
+  for (let all; (all = argumentsOf(rest, "if"));) {
+    if (all.length === 2 && all[0] === true) return { steps, rest: all[1] };
+    for (let i = 0; i + 1 < all.length; i += 2) steps.push({ when: all[i], then: all[i + 1] });
+    rest = all.length % 2 ? all[all.length - 1] : null;
+  }
+  return { steps, rest };
+};
+
+/**
+ * The definition with this plan.
+ * @type {(d: any, plan: Plan) => any}
+ */
+export const withPlan = (d, { steps, rest }) => {
+  const next = { ...d },
+    split = splitOf(rest);
+  for (const name of ["targeting", "percentage", "target_users"]) delete next[name];
+  const users = steps.length === 1 && steps[0].then === "on" && peopleOf(steps[0].when);
+  const share =
+    rest === null ||
+    (split &&
+      !split.by.length &&
+      same(
+        split.parts.map((x) => x[0]),
+        ["on", defaultOf(d)],
+      ));
+  if (isShort(d) && share && (users || !steps.length))
+    return {
+      ...next,
+      percentage: split ? percentOf(split, "on") : 0,
+      ...(users && { target_users: users }),
+    };
+  if (isShort(d)) Object.assign(next, { variants: variantsOf(d), defaultVariant: defaultOf(d) });
+  if (steps.length)
+    next.targeting = {
+      if: [...steps.flatMap((x) => [x.when, x.then]), ...(rest === null ? [] : [rest])],
+    };
+  else if (rest !== null) next.targeting = typeof rest === "object" ? rest : { if: [true, rest] };
+  return next;
+};
+
+/**
+ * The type of each operator's value, and its rule for an attribute and a value.
+ * @type {Record<string, [string, (a: any, v: any) => any]>}
+ */
+export const OPERATORS = {
+  is: ["string", (a, v) => ({ "==": [a, v] })],
+  "is not": ["string", (a, v) => ({ "!=": [a, v] })],
+  "is one of": ["list", (a, v) => ({ in: [a, v] })],
+  "is none of": ["list", (a, v) => ({ "!": { in: [a, v] } })],
+  contains: ["string", (a, v) => ({ in: [v, a] })],
+  "starts with": ["string", (a, v) => ({ starts_with: [a, v] })],
+  "ends with": ["string", (a, v) => ({ ends_with: [a, v] })],
+  "is true": ["none", (a) => ({ "==": [a, true] })],
+  "is false": ["none", (a) => ({ "==": [a, false] })],
+  "in segment": ["segment", (_, v) => ({ $ref: v })],
+  "not in segment": ["segment", (_, v) => ({ "!": { $ref: v } })],
+};
+for (const [sign, name] of [
+  ["=", "=="],
+  ["≥", ">="],
+  [">", ">"],
+  ["≤", "<="],
+  ["<", "<"],
+])
+  OPERATORS[`number ${sign}`] = ["number", (a, v) => ({ [name]: [a, v] })];
+for (const [sign, name] of [
+  ["=", "="],
+  ["≥", ">="],
+  ["<", "<"],
+])
+  OPERATORS[`version ${sign}`] = ["string", (a, v) => ({ sem_ver: [a, name, v] })];
+
+/** @type {(row: Row) => any} */
+const ruleOf = (row) => OPERATORS[row.operator][1]({ var: row.attribute }, row.value);
+/** @type {(type: string, v: any) => boolean} */
+const fits = (type, v) =>
+  type === "list"
+    ? Array.isArray(v) && v.every((x) => typeof x === "string")
+    : type === "none" || typeof v === (type === "segment" ? "string" : type);
+
+/**
+ * A rule is a row only if the row gives exactly that rule again.
+ * @type {(rule: any) => Row | null}
+ */
+const rowOf = (rule) => {
+  if (!rule) return null;
+  /** @type {any[]} */
+  const operands = Object.values(rule["!"] || rule)
+    .slice(0, 1)
+    .flat()
+    .slice(0, 3);
+  const attribute = operands.map((x) => x && x.var).find((x) => typeof x === "string") || "";
+  for (const [operator, [type]] of Object.entries(OPERATORS))
+    for (const value of operands)
+      if (fits(type, value) && same(ruleOf({ attribute, operator, value }), rule))
+        return { attribute, operator, value };
+  return null;
+};
+/**
+ * All groups must hold, and one row of each.
+ * @type {(when: any) => Row[][] | null}
+ */
+export const groupsOf = (when) => {
+  const groups = (argumentsOf(when, "and") || [when]).map((x) =>
+    (argumentsOf(x, "or") || [x]).map(rowOf),
+  );
+  return groups.length && groups.every((x) => x.length && x.every(Boolean))
+    ? /** @type {Row[][]} */ (groups)
+    : null;
+};
+/** @type {(groups: Row[][]) => any} */
+export const conditionOf = (groups) => {
+  const all = groups.map((rows) =>
+    rows.length === 1 ? ruleOf(rows[0]) : { or: rows.map(ruleOf) },
+  );
+  return all.length === 1 ? all[0] : { and: all };
+};
+
+/** @type {(when: any) => string} */
+export const describeCondition = (when) => {
+  const groups = groupsOf(when);
+  if (peopleOf(when)) return "the listed people";
+  if (!groups) return "the JSON condition";
+  return groups
+    .map((rows) => {
+      const text = rows
+        .map((x) =>
+          [
+            x.attribute,
+            x.operator.replace(/^(number|version) /, ""),
+            OPERATORS[x.operator][0] === "none" ? "" : [x.value].flat().join(", "),
+          ]
+            .join(" ")
+            .trim(),
+        )
+        .join(" or ");
+      return rows.length > 1 && groups.length > 1 ? `(${text})` : text;
+    })
+    .join(" and ");
+};
+
+/**
+ * What those get whom no step fits.
+ * @type {(d: any) => string}
+ */
+const describeRest = (d) => {
+  const rest = planOf(d).rest ?? defaultOf(d),
+    split = splitOf(rest),
+    variants = variantsOf(d);
+  const on = Object.keys(variants).find((x) => variants[x] === true);
+  if (split) return on ? `${percentOf(split, on)}%` : plural(split.parts.length, "variant");
+  if (typeof rest !== "string") return rest === null ? "No value" : "Custom rule";
+  return !on ? rest : variants[rest] ? "Everyone" : "Nobody";
+};
+
+/**
+ * Who gets a flag, in a few words.
+ * @type {(d: any) => string}
+ */
+export const audienceOf = (d) => {
+  if (!isFlag(d)) return "Invalid";
+  if (!isOn(d)) return "Off";
+  const { from, until } = d.schedule || {},
+    { steps } = planOf(d);
+  if (Date.parse(from) > Date.now()) return `From ${clock(from)}`;
+  if (Date.parse(until) < Date.now()) return "Ended";
+  const users = steps.flatMap((x) => peopleOf(x.when) || []).length;
+  const rules = steps.filter((x) => !peopleOf(x.when)).length + (d.prerequisites || []).length;
+  const rest = describeRest(d);
+  return [
+    !(steps.length && rest === "Nobody") && rest,
+    users && plural(users, "person", "people"),
+    rules && plural(rules, "rule"),
+  ]
+    .filter(Boolean)
+    .join(", ");
+};
+
+/**
+ * What differs between two definitions.
+ * @type {(a: any, b: any) => string[]}
+ */
+export const describeChange = (a, b) => {
+  if (!isFlag(a) || !isFlag(b)) return ["replaced"];
+  const [x, y] = [a, b].map(planOf),
+    added = y.steps.length - x.steps.length;
+  const said = [
+    isOn(a) !== isOn(b) && (isOn(b) ? "switched on" : "switched off"),
+    describeRest(a) !== describeRest(b)
+      ? `${describeRest(a)} → ${describeRest(b)}`
+      : !same(x.rest, y.rest) && "split changed",
+    added
+      ? `${plural(Math.abs(added), "step")} ${added > 0 ? "added" : "removed"}`
+      : !same(x.steps, y.steps) && "rules changed",
+    !same(variantsOf(a), variantsOf(b)) && "variants changed",
+    defaultOf(a) !== defaultOf(b) && "default changed",
+    ...["schedule", "prerequisites", "bucketing", "metadata", "description"].map(
+      (name) => !same(a[name], b[name]) && `${name} changed`,
+    ),
+  ];
+  return said.filter(Boolean).map(String);
+};

@@ -1,0 +1,98 @@
+// Segments: named conditions that the flags of an environment share.
+import { h, complain, dialog, field, orStay } from "./dom.js";
+import { conditions, newCondition, validate } from "./flag_conditions.js";
+import { describeCondition } from "./flag_model.js";
+import { call, get, queryOf } from "./http.js";
+import { addButton, cut, hint, input, redraw, rowButton, select } from "./parts.js";
+import { review, withFaults } from "./publish.js";
+import { may } from "./rights.js";
+
+/**
+ * Sets one segment, or deletes it if there is no rule.
+ * @type {(environment: string, name: string, rule?: any) => Promise<any>}
+ */
+const change = async (environment, name, rule) => {
+  // Lists include inherited segments. A dry run tells the environment's own, and their version.
+  const changes = [{ kind: "flagset", environment, op: "delete" }];
+  const plan = await call("POST", "/v1/txn?dry_run=draft&force=true", { changes }).catch(
+    withFaults,
+  );
+  const { from } = plan.items[0] || { from: null },
+    own = from ? from.value : {};
+  if (!rule && !(name in (own.$evaluators || {})))
+    throw new Error(`${name} is inherited. Delete it where it is set.`);
+  const to = { type: "json", value: { ...own, $evaluators: { ...own.$evaluators, [name]: rule } } };
+  return orStay(
+    review({
+      items: [{ kind: "flagset", environment, from, to }],
+      what: `segment ${name}`,
+      verb: rule ? "Publish" : "Delete",
+      said: `Segment ${name} is ${rule ? "published" : "deleted"}.`,
+    }),
+  );
+};
+
+/** @type {(environment: string, all: Record<string, any>, old: string) => Promise<any>} */
+const edit = (environment, all, old) => {
+  let rule = old ? all[old] : newCondition();
+  const name = input(old, { readonly: Boolean(old) }),
+    nameField = field("Name", name);
+  const rows = h(
+    "div",
+    {},
+    conditions(rule, [], (to) => (rule = to)),
+  );
+  return dialog({
+    title: `${old ? "Segment" : "New segment"} in ${environment}`,
+    wide: true,
+    action: "Review",
+    body: [nameField, rows],
+    other: old ? { action: "Delete…", submit: () => change(environment, old) } : undefined,
+    submit() {
+      if (!old && (!name.value || name.value in all))
+        nameField.refuse("A segment needs a name of its own.");
+      return validate(rows) ? change(environment, name.value, rule) : orStay(null);
+    },
+  });
+};
+
+/** @param {string[]} names @param {string} first */
+export function manageSegments(names, first) {
+  const list = h("div", { class: "group" });
+  /** @param {string} environment */
+  async function draw(environment) {
+    const all = (await get(`/v1/flags?${queryOf({ environment })}`)).$evaluators;
+    const writes = may("write", `confman/flagset/${environment}`);
+    const open = (name = "") =>
+      edit(environment, all, name)
+        .then(() => draw(environment))
+        .catch(complain);
+    const rows = Object.keys(all).map((name) =>
+      h(
+        "li",
+        {},
+        h("b", {}, name),
+        cut(describeCondition(all[name]), "hint grow"),
+        writes && rowButton("Edit…", () => open(name), `Edit ${name}`),
+      ),
+    );
+    redraw(
+      list,
+      rows.length > 0 && h("ul", { class: "card rows" }, rows),
+      writes && addButton("New segment", open, ""),
+    );
+  }
+  dialog({
+    title: "Segments",
+    cancel: "Close",
+    body: [
+      hint("A segment is a group of users that the rules of any flag can name."),
+      field(
+        "Environment",
+        select("", names, first, (to) => draw(to).catch(complain)),
+      ),
+      list,
+    ],
+  });
+  draw(first).catch(complain);
+}

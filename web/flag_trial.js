@@ -1,0 +1,193 @@
+// "Try it": what a user would get from the flag as it stands in the editor, and why.
+import { h, debounced, field, icon, refill, sentence } from "./dom.js";
+import {
+  USER,
+  describeCondition,
+  isFlag,
+  isOn,
+  percentOf,
+  planOf,
+  splitOf,
+  toneOf,
+} from "./flag_model.js";
+import { call } from "./http.js";
+import { card, hint, input, padded, redraw } from "./parts.js";
+import { urlOf } from "./store.js";
+import { parse, same, syntaxFaults } from "./value.js";
+
+const KEPT = "confman.trial";
+const PAUSE_MS = 300;
+
+/**
+ * The attributes that a rule reads, also through segments and prerequisites. The value says
+ * whether the attribute is compared with text.
+ * @type {(rule: any, lookUp: (rule: any) => any) => Map<string, boolean>}
+ */
+const attributesOf = (rule, lookUp) => {
+  const found = new Map([[USER, true]]),
+    seen = new Set();
+  /** @type {(x: any, text: boolean) => void} */
+  const walk = (x, text) => {
+    if (!x || typeof x !== "object" || seen.has(x)) return;
+    seen.add(x);
+    const [name] = [x.var].flat();
+    if (name && typeof name === "string" && !name.startsWith("$") && !found.has(name))
+      found.set(name, text);
+    const texts = Array.isArray(x) && x.flat().some((y) => typeof y === "string");
+    for (const inner of [...Object.values(x), lookUp(x)]) walk(inner, texts);
+  };
+  walk(rule, false);
+  return found;
+};
+
+/**
+ * The same flag with a variant for each step, so that the server says which step decides.
+ * @type {(d: any) => any}
+ */
+const probeOf = (d) => {
+  const { steps } = planOf(d),
+    { schedule, prerequisites, bucketing } = d;
+  const names = ["none", "rest", ...steps.map((_, i) => String(i))];
+  return {
+    schedule,
+    prerequisites,
+    bucketing,
+    kill: !isOn(d),
+    defaultVariant: "none",
+    variants: Object.fromEntries(names.map((x) => [x, x])),
+    targeting: { if: [...steps.flatMap((x, i) => [x.when, String(i)]), true, "rest"] },
+  };
+};
+
+/** @type {(d: any, answer: any, step: string, user: string) => any} */
+const explanation = (d, answer, step, user) => {
+  if (answer.errorCode === "TARGETING_KEY_MISSING")
+    return hint("Enter a user ID: the percentage depends on it.");
+  if (answer.errorCode) return h("p", { class: "problem" }, sentence(answer.errorDetails));
+  /** @type {(fits: boolean, text: string) => HTMLElement} */
+  const reason = (fits, text) =>
+    h("li", { class: !fits && "hint" }, icon(fits ? "check" : "close"), h("span", {}, text));
+  const { steps, rest } = planOf(d),
+    at = step === "rest" ? steps.length : Number(step);
+  const split = splitOf(steps[at] ? steps[at].then : rest);
+  const lines =
+    step === "none"
+      ? [
+          reason(
+            false,
+            isOn(d) ? sentence(answer.trace[answer.trace.length - 1]) : "The flag is switched off.",
+          ),
+        ]
+      : [
+          d.schedule && reason(true, "Within the schedule"),
+          (d.prerequisites || []).map((/** @type {any} */ x) =>
+            reason(true, `${x.flag} gives ${x.variant}`),
+          ),
+          steps
+            .slice(0, at + 1)
+            .map((x, i) =>
+              reason(
+                i === at,
+                `Step ${i + 1} ${i === at ? "fits" : "does not fit"}: ${describeCondition(x.when)}`,
+              ),
+            ),
+          split
+            ? answer.reason === "DEFAULT"
+              ? reason(false, "The split needs a user ID, so the default applies")
+              : reason(
+                  true,
+                  `${user || "The user"} is among the ` +
+                    `${percentOf(split, answer.variant)}% who get ${answer.variant}`,
+                )
+            : step === "rest" &&
+              reason(true, steps.length ? "All others get this" : "All users get this"),
+        ];
+  return [
+    h(
+      "p",
+      { class: "with result" },
+      h("span", { class: `dot ${toneOf(d, answer.variant)}` }),
+      `Gets ${answer.variant ?? "the caller's default"}${steps[at] ? `, by step ${at + 1}` : ""}`,
+    ),
+    h("ul", { class: "verdicts" }, lines),
+  ];
+};
+
+/**
+ * @param {string} name @param {string} environment
+ * @param {(rule: any) => any} lookUp the segment or flag that a rule names
+ * @param {(step: string) => any} mark
+ */
+export function trial(name, environment, lookUp, mark) {
+  /** @type {Record<string, string>} */
+  const typed = Object.assign(
+    Object.create(null),
+    JSON.parse(sessionStorage.getItem(KEPT) || "{}"),
+  );
+  const fields = h("div", { class: "group context" }),
+    result = h("div", { class: "group answer", role: "status" }),
+    scope = hint();
+  /** @type {any} */
+  let definition;
+  /** @type {Map<string, boolean>} */
+  let attributes = new Map();
+  let asked = 0;
+
+  function context() {
+    const all = Object.create(null);
+    for (const [path, isText] of attributes) {
+      const text = typed[path],
+        names = path.split("."),
+        last = String(names.pop());
+      if (!text) continue;
+      const parent = names.reduce(
+        (at, x) => (at[x] = Object.assign(Object.create(null), at[x])),
+        all,
+      );
+      parent[last] =
+        (isText && text[0] !== "[") || syntaxFaults("json", text).length ? text : parse(text);
+    }
+    return all;
+  }
+  async function run() {
+    if (!isFlag(definition)) return;
+    const mine = ++asked,
+      d = definition,
+      url = urlOf("flag", name, environment).replace("?", ":explain?");
+    try {
+      const [answer, probe] = await Promise.all(
+        [d, probeOf(d)].map((x) => call("POST", url, { context: context(), definition: x })),
+      );
+      if (mine !== asked) return;
+      refill(result, explanation(d, answer, probe.variant, typed[USER]));
+      mark(Object.keys(context()).length ? probe.variant : "none");
+    } catch (e) {
+      refill(result, h("p", { class: "problem" }, /** @type {Error} */ (e).message));
+    }
+  }
+  const soon = debounced(PAUSE_MS, run);
+  /** @param {string} attribute */
+  function attributeField(attribute) {
+    const box = input(typed[attribute], { placeholder: attribute === USER && USER });
+    box.oninput = () => {
+      typed[attribute] = box.value;
+      sessionStorage.setItem(KEPT, JSON.stringify(typed));
+      soon();
+    };
+    return field(attribute === USER ? "User ID" : attribute, box);
+  }
+  return {
+    node: card("Try it", padded(fields, result), scope),
+    run,
+    /** @param {any} d @param {boolean} edited */
+    show(d, edited) {
+      const before = [...attributes.keys()];
+      definition = d;
+      attributes = attributesOf(d, lookUp);
+      scope.textContent = edited ? "includes your change" : "as published";
+      if (!same(before, [...attributes.keys()]))
+        redraw(fields, [...attributes.keys()].map(attributeField));
+      soon();
+    },
+  };
+}

@@ -1,0 +1,137 @@
+// Giving a user or a role rights to a prefix, in one form.
+import { h, dialog, field, note, refill } from "./dom.js";
+import { environments } from "./environments.js";
+import { call } from "./http.js";
+import { checkbox, hint, input, select } from "./parts.js";
+import { chainOf } from "./store.js";
+
+/** @type {import("./parts.js").Choice[]} */
+const KINDS = [
+  ["environment", "Configs and flags"],
+  ["namespace", "Secrets"],
+  ["services", "Services"],
+];
+/** @type {Record<string, import("./parts.js").Choice[]>} */
+const VERBS = {
+  environment: [
+    ["read", "Read"],
+    ["propose", "Read and propose"],
+    ["approve", "Read, propose and approve"],
+    ["publish", "Read, propose and publish drafts"],
+    ["write", "Read and change"],
+    ["put", "Read and set, but not delete"],
+    ["delete", "Read and delete"],
+    ["admin", "Manage schemas, segments and the parent"],
+  ],
+  namespace: [
+    ["reveal", "Read"],
+    ["write", "Read and change"],
+    ["admin", "Replace the encryption key"],
+  ],
+  services: [
+    ["read", "Look up"],
+    ["write", "Look up and register"],
+  ],
+};
+
+/** @type {(name: string) => string} */
+export const userPath = (name) => `/v1/users/${encodeURIComponent(name)}`;
+/** @type {(name: string) => string} */
+export const rolePath = (name) => `/v1/roles/${encodeURIComponent(name)}`;
+
+/** @type {(name: string, password: string, users: any[], nameField: any) => Promise<any>} */
+export const createUser = async (name, password, users, nameField) => {
+  if (!name) nameField.refuse("A user needs a name.");
+  if (users.some((u) => u.name === name)) nameField.refuse(`${name} exists already.`);
+  await call("PUT", userPath(name), { roles: [] });
+  if (password) await call("POST", `${userPath(name)}?action=password`, { password });
+  return { name, roles: [] };
+};
+export const passwordInput = () => input("", { type: "password", autocomplete: "new-password" });
+
+/**
+ * Without a role it asks for a user, whose rights go into a role of their own.
+ * @param {any[]} users @param {any[]} roles @param {string} [role]
+ */
+export async function giveAccess(users, roles, role) {
+  const known = await environments(),
+    names = known.map((x) => x.name);
+  const name = input(),
+    password = passwordInput(),
+    nameField = field("Name", name);
+  const fresh = h("div", { class: "fields" }, nameField, field("Password", password));
+  const user = select(
+    "",
+    [["", "A new user"], ...users.map((u) => u.name).filter((x) => x !== "root")],
+    "",
+    (to) => (fresh.hidden = Boolean(to)),
+  );
+  const kind = select("", KINDS, "", arrange),
+    environment = select("", names, names[names.length - 1], inheritance);
+  const namespace = input(),
+    prefix = input(),
+    [place, verbs, inherits] = [0, 1, 2].map(() => h("div", { class: "group" }));
+  let verb = select("", [], ""),
+    withParents = true;
+  const parents = () =>
+    kind.value === "environment" ? chainOf(known, environment.value).slice(1) : [];
+  function inheritance() {
+    refill(
+      inherits,
+      parents().length > 0 &&
+        checkbox(
+          `Also read what it inherits from ${parents().join(", ")}`,
+          withParents,
+          (on) => (withParents = on),
+        ),
+    );
+  }
+  function arrange() {
+    namespace.value = kind.value === "namespace" ? "secret" : "default";
+    refill(
+      place,
+      kind.value === "environment"
+        ? field("Environment", environment)
+        : field("Namespace", namespace),
+    );
+    refill(verbs, field("Rights", (verb = select("", VERBS[kind.value], ""))));
+    inheritance();
+  }
+  arrange();
+  return dialog({
+    title: role ? `Add rights to ${role}` : "Give access",
+    action: role ? "Add" : "Give access",
+    body: [
+      !role && [field("User", user), fresh],
+      h("div", { class: "fields" }, field("To", kind), place),
+      field("Prefix", prefix, "Such as checkout/. Leave it empty for everything."),
+      verbs,
+      inherits,
+      !role && hint("The rights go into a role that is named after the user."),
+    ],
+    async submit() {
+      const target = role || `user-${user.value || name.value}`,
+        where = kind.value === "environment" ? environment.value : namespace.value;
+      const person =
+        !role &&
+        (users.find((u) => u.name === user.value) ||
+          (await createUser(name.value, password.value, users, nameField)));
+      if (!roles.some((r) => r.name === target))
+        await call("PUT", rolePath(target), { grants: [], permissions: [] });
+      for (const [at, right] of [
+        [where, verb.value],
+        ...(withParents ? parents() : []).map((x) => [x, "read"]),
+      ])
+        await call("POST", `${rolePath(target)}?action=grant`, {
+          [kind.value]: at,
+          prefix: prefix.value,
+          verbs: [right],
+        });
+      if (person)
+        await call("PUT", userPath(person.name), {
+          roles: [...new Set([...person.roles, target])],
+        });
+      note(`${role || person.name} has access to ${prefix.value || "everything"} in ${where}.`);
+    },
+  });
+}

@@ -1,0 +1,329 @@
+// Everything that changed around a moment: who did it, who runs it, and the way back.
+import { readBy } from "./deliveries.js";
+import { h, button, clock, complain, debounced, icon, localTime, plural } from "./dom.js";
+import { environments } from "./environments.js";
+import { difference, shortChange, versions } from "./history.js";
+import { get, queryOf } from "./http.js";
+import { List } from "./list.js";
+import {
+  bar,
+  cut,
+  empty,
+  failure,
+  head,
+  hint,
+  input,
+  line,
+  link,
+  phone,
+  rowButton,
+  search,
+  select,
+} from "./parts.js";
+import { can } from "./rights.js";
+import { undo } from "./rollback.js";
+import { address } from "./view.js";
+
+const PAGE = 50,
+  EVERY_MS = 5000,
+  PAUSE_MS = 250,
+  VALUES_KEPT = 2000;
+/**
+ * The view, and so the icon, of each kind.
+ * @type {Record<string, string>}
+ */
+const HOMES = {
+  config: "configs",
+  environment: "configs",
+  flag: "flags",
+  flagset: "flags",
+  schema: "rules",
+  guard: "rules",
+  secret: "secrets",
+  namespace: "secrets",
+  "transit key": "secrets",
+  maintenance: "services",
+  user: "access",
+  role: "access",
+  authentication: "access",
+  "service account": "access",
+  quota: "quotas",
+  rollout: "rollouts",
+};
+/** @type {import("./parts.js").Choice[]} */
+const WINDOWS = [
+  ["5", "± 5 min"],
+  ["", "± 30 min"],
+  ["180", "± 3 h"],
+  ["1440", "± 1 day"],
+];
+
+/** @type {(change: any) => boolean} */
+const hasValue = (c) => c.kind === "config" || c.kind === "flag";
+/** @type {(event: any) => string} */
+const idOf = ({ time, revision, changes: [c] }) =>
+  [Date.parse(time), revision, ...(hasValue(c) ? [] : [c.kind, c.action, c.name, c.about])].join(
+    "-",
+  );
+/** @type {(event: any) => string} */
+export const eventAddress = (e) => address("timeline", { around: e.time, event: idOf(e) });
+/** @type {(change: any) => string} */
+const nameOf = ({ kind, name = "" }) => {
+  if (kind === "maintenance") return `maintenance of ${name.split("/").pop()}`;
+  return hasValue({ kind }) ? name : kind === "flagset" ? "segments" : `${kind} ${name}`.trim();
+};
+/** @type {(event: any) => string} */
+export const subjectOf = (e) =>
+  nameOf(e.changes[0]) +
+  (e.changes.length > 1 ? ` and ${e.changes.length - 1 + (e.more || 0)} more` : "");
+
+/** @type {Map<string, Promise<any[]>>} */
+const known = new Map();
+/**
+ * The version that a change made, and the one before.
+ * @type {(e: any, c: any) => Promise<any[]>}
+ */
+const valuesOf = async (e, c) => {
+  const id = `${e.time}/${e.revision}/${c.kind}/${c.environment}/${c.name}`;
+  if (known.size > VALUES_KEPT) known.clear();
+  if (hasValue(c) && !known.has(id))
+    known.set(
+      id,
+      versions(c.kind, c.name, c.environment, e.revision, 2).then(
+        (page) => page.items.slice(0, 2),
+        () => (known.delete(id), []),
+      ),
+    );
+  return known.get(id) || [];
+};
+/**
+ * Gives each event of one change "words", such as "20 → 5".
+ * @param {any[]} events
+ */
+export async function addValues(events) {
+  await Promise.all(
+    events
+      .filter((e) => e.changes.length === 1)
+      .map(async (e) => {
+        const [after, before] = await valuesOf(e, e.changes[0]);
+        if (after) e.words = shortChange(e.changes[0].kind, before, after);
+      }),
+  );
+  return events;
+}
+/** @type {(change: any) => string} */
+const actionOf = (c) => {
+  if (c.kind === "maintenance") return c.action === "deleted" ? "ended" : "began";
+  return c.about ? `${c.action}: ${c.about}` : c.action;
+};
+/** @param {any} e */
+export function eventLine(e) {
+  const [c] = e.changes,
+    where = [...new Set(e.changes.map((/** @type {any} */ x) => x.environment))]
+      .filter(Boolean)
+      .join(", ");
+  const text =
+    `${where && ` in ${where}:`} ` +
+    `${e.words || (e.changes.length > 1 ? "changed" : actionOf(c))}`;
+  return [
+    icon(HOMES[c.kind] || "overview"),
+    h(
+      "span",
+      { class: "cut", title: subjectOf(e) + text },
+      h("span", { class: "name" }, subjectOf(e)),
+      hint(text),
+    ),
+  ];
+}
+
+/** @type {(change: any) => string} */
+const homeOf = ({ kind, name, environment, namespace }) => {
+  if (kind === "config") return address("configs", { key: name, environment, tab: "history" });
+  if (kind === "flag") return address("flag", { name, environment, tab: "history" });
+  return address(HOMES[kind] || "overview", kind === "secret" ? { namespace, path: name } : {});
+};
+/** @type {(event: any) => boolean} */
+const undoable = (e) =>
+  Boolean(e.undo) &&
+  e.undo.keys.every((/** @type {string} */ key) => can("propose", { ...e.undo, key }));
+
+/** @param {import("./view.js").View} view */
+export async function timeline(view) {
+  const names = (await environments()).map((x) => x.name);
+  if (view.closed) return;
+  /** @type {Map<string, any>} */
+  let all = new Map();
+  let limit = PAGE,
+    asked = 0,
+    opened = "",
+    stopClients = () => {};
+  const close = () => view.set({ event: "" });
+  const back = (/** @type {string} */ id) =>
+    undo(all.get(id)).then((done) => done && (close(), read()), complain);
+  const list = new List(
+    view,
+    "Changes",
+    () => [
+      {
+        title: "When",
+        width: phone.matches ? "4.25rem" : "9.5rem",
+        cell: (id) =>
+          h(
+            "time",
+            { class: "hint" },
+            phone.matches ? clock(all.get(id).time).split(",")[0] : clock(all.get(id).time, true),
+          ),
+      },
+      { title: "What", width: "2fr", cell: (id) => eventLine(all.get(id)) },
+      {
+        title: "Who",
+        width: "7rem",
+        minor: phone.matches,
+        cell: (id) => cut(all.get(id).by || "anonymous"),
+      },
+      { title: "Reason", minor: true, cell: (id) => cut(all.get(id).change_log || "", "hint") },
+      {
+        title: h("span", { class: "unseen" }, "Undo"),
+        name: "undo",
+        width: "5.5rem",
+        right: true,
+        minor: true,
+        cell: (id) => undoable(all.get(id)) && rowButton("Undo…", () => back(id)),
+      },
+    ],
+    (event) => view.go({ event }),
+  );
+  const around = input("", { type: "datetime-local" }),
+    by = input("", { placeholder: "Any user", "aria-label": "User", size: 10 });
+  const span = select("Window", WINDOWS, "", (minutes) => view.set({ minutes }));
+  const where = select("Environment", [["", "All environments"], ...names], "", (environment) =>
+    view.set({ environment }),
+  );
+  const older = button("Older changes", () => ((limit += PAGE), read()), { hidden: true });
+  const clear = () => view.set({ find: "", around: "", by: "", environment: "" });
+  const latest = button("Latest", () => view.set({ around: "" }), { class: "quiet" });
+  around.onfocus = () => around.value || (around.value = localTime(Date.now()));
+  around.onblur = () => (around.value = localTime(view.get("around")));
+  around.oninput = () =>
+    Date.parse(around.value) > 0 && view.set({ around: new Date(around.value).toISOString() });
+  by.oninput = () => view.set({ by: by.value });
+  view.root.append(
+    head("Timeline", "Every change, newest first"),
+    bar(
+      search(view, "Name starts with"),
+      where,
+      by,
+      h("label", { class: "with" }, hint("Around"), around),
+      span,
+      latest,
+    ),
+    list.node,
+    line(older),
+  );
+
+  async function read() {
+    const mine = ++asked,
+      events = [];
+    const query = {
+      prefix: view.get("find"),
+      ...Object.fromEntries(
+        ["around", "minutes", "by", "environment"].map((x) => [x, view.get(x)]),
+      ),
+    };
+    const nothing = () =>
+      queryOf(query)
+        ? empty(
+            "No change matches",
+            "The timeline has what you may read, as far back as histories are kept.",
+            button("Clear the filters", clear),
+          )
+        : empty(
+            "No changes yet",
+            "Changes of configs, flags, secrets, rights and members appear here.",
+            link("Create a config", "#/configs?do=new", "button"),
+          );
+    try {
+      let before = "";
+      do {
+        const page = await get(`/v1/timeline?${queryOf({ ...query, before, limit: PAGE })}`);
+        events.push(...(await addValues(page.items)));
+        before = page.next_before || "";
+      } while (before && events.length < limit);
+      if (mine !== asked) return;
+      all = new Map(events.map((e) => [idOf(e), e]));
+      older.hidden = !before;
+      list.show([...all.keys()], nothing);
+      open();
+    } catch (e) {
+      list.show([], () => failure(e, "the timeline", read));
+    }
+  }
+  async function open() {
+    const id = view.get("event"),
+      e = all.get(id);
+    if (opened === id || (id && !e)) return;
+    opened = id;
+    stopClients();
+    list.choose(id);
+    if (!id) return view.closeDrawer();
+    /** @type {any[]} */
+    const changes = e.changes;
+    const values = await Promise.all(changes.map((c) => valuesOf(e, c))),
+      [first] = changes;
+    if (opened !== id) return;
+    const clients =
+      changes.length === 1 &&
+      hasValue(first) &&
+      readBy(view, {
+        [first.kind === "flag" ? "flags" : "key"]: first.name,
+        environment: first.environment,
+      });
+    if (clients) stopClients = clients.stop;
+    view.drawer({
+      title: subjectOf(e),
+      close,
+      summary:
+        `${e.by || "anonymous"}, ${clock(e.time, true)}` +
+        `${e.revision ? `, revision ${e.revision}` : ""}`,
+      body: [
+        e.change_log && h("p", {}, `“${e.change_log}”`),
+        changes.map((c, i) =>
+          h(
+            "div",
+            { class: "group" },
+            h(
+              "p",
+              {},
+              link(nameOf(c), homeOf(c)),
+              ` ${actionOf(c)}${c.environment ? ` in ${c.environment}` : ""}`,
+            ),
+            values[i].length > 0 && difference(values[i][1], values[i][0]),
+          ),
+        ),
+        e.more && hint(`and ${plural(e.more, "more change")}`),
+        clients && clients.node,
+        !e.undo &&
+          hasValue(first) &&
+          hint(
+            changes.length > 1
+              ? "This cannot be undone in one step."
+              : "It has been changed again since.",
+            " Choose a version to roll back to in the history.",
+          ),
+      ],
+      footer: undoable(e)
+        ? button("Undo…", () => back(id), { class: "danger-text" })
+        : link(hasValue(first) ? "Open history" : "Open", homeOf(first), "button"),
+    });
+  }
+  const soon = debounced(PAUSE_MS, read);
+  view.watch(["find", "around", "minutes", "by", "environment"], () => {
+    if (document.activeElement !== around) around.value = localTime(view.get("around"));
+    [by.value, span.value, where.value] = ["by", "minutes", "environment"].map((x) => view.get(x));
+    span.hidden = latest.hidden = !view.get("around");
+    limit = PAGE;
+    if (asked) soon();
+  });
+  view.watch(["event"], open);
+  view.every(EVERY_MS, read);
+}

@@ -1,0 +1,154 @@
+// What the frame hands to a view: its element, its address, its drawer, and timers and
+// subscriptions that end with it.
+import { h, refill } from "./dom.js";
+import { queryOf } from "./http.js";
+import { iconButton, redraw } from "./parts.js";
+import { subscribe } from "./stream.js";
+
+const SETTLE_MS = 150; // changes that arrive together cause one read
+
+/** @type {(name: string, parameters?: Record<string, any>) => string} */
+export const address = (name, parameters = {}) =>
+  `#/${name}?${queryOf(parameters)}`.replace(/\?$/, "");
+
+export class View {
+  /** @param {string} name @param {HTMLElement} root @param {string} query */
+  constructor(name, root, query) {
+    this.name = name;
+    this.root = root;
+    this.parameters = new URLSearchParams(query);
+    this.closed = false;
+    /**
+     * Shortcuts, such as "n" or "Ctrl+s".
+     * @type {Record<string, () => any>}
+     */
+    this.keys = {};
+    /** @type {(() => any)[]} */
+    this.cleanups = [];
+    /** @type {{names: string[], changed: () => any}[]} */
+    this.watchers = [];
+    /** @type {HTMLElement | null} */
+    this.aside = null;
+  }
+  /**
+   * A parameter of the address, or "".
+   * @param {string} name
+   */
+  get(name) {
+    return this.parameters.get(name) || "";
+  }
+  /** The address with some parameters changed; "" removes one. */
+  address(changes = {}) {
+    return address(this.name, { ...Object.fromEntries(this.parameters), ...changes });
+  }
+  /**
+   * Changes parameters in place.
+   * @param {Record<string, any>} changes
+   */
+  set(changes) {
+    if (this.closed) return;
+    history.replaceState(history.state, "", this.address(changes));
+    this.moved(location.hash.split("?")[1] || "");
+  }
+  /**
+   * The same as a step that Back undoes.
+   * @param {Record<string, any>} changes
+   */
+  go(changes) {
+    if (!this.aside && !this.closed) history.pushState({ first: false }, "");
+    this.set(changes);
+  }
+  /** @param {string} query */
+  moved(query) {
+    const before = this.parameters,
+      now = new URLSearchParams(query);
+    this.parameters = now;
+    for (const { names, changed } of this.watchers)
+      if (names.some((x) => before.get(x) !== now.get(x))) changed();
+  }
+  /**
+   * Calls changed now, and whenever one of these parameters changes.
+   * @param {string[]} names @param {() => any} changed
+   */
+  watch(names, changed) {
+    this.watchers.push({ names, changed });
+    changed();
+  }
+  /** @param {() => any} cleanup */
+  onClose(cleanup) {
+    if (this.closed) cleanup();
+    else this.cleanups.push(cleanup);
+  }
+  /**
+   * Calls read now, and ms after each call has ended, while the tab is visible.
+   * @param {number} ms @param {() => any} read
+   */
+  async every(ms, read) {
+    for (let first = true; !this.closed; first = false) {
+      if (first || !document.hidden) await read();
+      await new Promise((done) => setTimeout(done, ms));
+    }
+  }
+  /**
+   * Calls read now, and when the server pushes a change of what. Returns a function that stops it.
+   * @param {object} what see stream.js @param {() => any} read
+   */
+  listen(what, read) {
+    let timer = 0;
+    const soon = () => (timer = timer || setTimeout(() => ((timer = 0), read()), SETTLE_MS));
+    const state = (/** @type {string} */ s) => s === "live" && soon();
+    const off = subscribe(what, undefined, { changes: soon, again: soon, state });
+    const stop = () => (clearTimeout(timer), off());
+    this.onClose(stop);
+    read();
+    return stop;
+  }
+  /**
+   * Opens or redraws the drawer. close is called by its button and by Esc; it should change the
+   * address.
+   * @param {{title: string, summary?: any, tools?: any, body: any, footer?: any,
+   *   close: () => any}} of
+   */
+  drawer({ title, summary, tools, body, footer, close }) {
+    if (this.closed) return;
+    const opens = !this.aside;
+    this.aside = this.aside || h("aside", { class: "drawer", tabindex: "-1" });
+    const same = this.aside.getAttribute("aria-label") === title;
+    const scrolled = same ? this.aside.children[1].scrollTop : 0;
+    this.aside.setAttribute("aria-label", title);
+    redraw(
+      this.aside,
+      h(
+        "header",
+        {},
+        h("div", { class: "grow" }, h("h2", {}, title), h("p", { class: "hint" }, summary)),
+        tools,
+        iconButton("close", "Close", close),
+      ),
+      h("div", { class: "stack" }, body),
+      h("footer", {}, footer),
+    );
+    this.aside.children[1].scrollTop = scrolled;
+    this.keys.Escape = close;
+    if (opens) this.root.after(this.aside);
+    if (!same) this.aside.focus();
+  }
+  closeDrawer() {
+    if (!this.aside) return;
+    this.aside.remove();
+    this.aside = null;
+    delete this.keys.Escape;
+    delete this.keys["Ctrl+s"];
+    if (document.activeElement === document.body) this.focusList();
+  }
+  focusList() {
+    const grid = this.root.querySelector(".grid:not([hidden])");
+    (grid instanceof HTMLElement ? grid : this.root).focus();
+  }
+  close() {
+    this.closed = true;
+    for (const cleanup of this.cleanups) cleanup();
+    refill(this.root);
+    this.closeDrawer();
+  }
+}

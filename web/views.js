@@ -1,0 +1,85 @@
+// The table of views, in the order of the side bar.
+import { mayAll, mayBelow } from "./rights.js";
+import { overview } from "./overview.js";
+import { timeline } from "./timeline.js";
+import { configs } from "./configs.js";
+import { flags } from "./flags.js";
+import { flag } from "./flag.js";
+import { secrets, sealProblems } from "./secrets.js";
+import { drafts, draftsWaiting } from "./drafts.js";
+import { services, serviceProblems } from "./services.js";
+import { deliveries } from "./deliveries.js";
+import { keys } from "./keys.js";
+import { rules } from "./rules.js";
+import { quotas } from "./quotas.js";
+import { audit } from "./audit.js";
+import { access } from "./access.js";
+
+/**
+ * @typedef {object} Entry
+ * @property {string} title
+ * @property {(view: import("./view.js").View) => any} open
+ * @property {string} [group] its heading in the side bar
+ * @property {string} [letter] g and this letter go there
+ * @property {string} [under] it has no link of its own and belongs to this view
+ * @property {() => boolean} [may] false hides the link
+ * @property {() => Promise<import("./health.js").Problem[]>} [problems] for the overview
+ * @property {() => Promise<number>} [waiting] a number beside the link
+ */
+
+/**
+ * The key names the address and the icon.
+ * @type {Record<string, Entry>}
+ */
+export const VIEWS = {
+  overview: { title: "Overview", letter: "o", open: overview },
+  timeline: { title: "Timeline", letter: "t", open: timeline },
+  configs: { title: "Configs", group: "Configure", letter: "c", open: configs },
+  flags: { title: "Flags", group: "Configure", letter: "f", open: flags },
+  flag: { title: "Flag", under: "flags", open: flag },
+  secrets: {
+    title: "Secrets",
+    group: "Configure",
+    letter: "x",
+    open: secrets,
+    problems: sealProblems,
+  },
+  drafts: {
+    title: "Drafts",
+    group: "Configure",
+    letter: "d",
+    open: drafts,
+    waiting: draftsWaiting,
+  },
+  services: {
+    title: "Services",
+    group: "Operate",
+    letter: "s",
+    open: services,
+    problems: serviceProblems,
+  },
+  deliveries: { title: "Who runs what", group: "Operate", letter: "w", open: deliveries },
+  keys: { title: "Keys", group: "Operate", letter: "k", open: keys },
+  rules: {
+    title: "Schemas and guards",
+    group: "Govern",
+    letter: "h",
+    open: rules,
+    may: () => mayBelow("read", "confman/schema/") || mayBelow("read", "confman/guard/"),
+  },
+  quotas: { title: "Quotas and rates", group: "Govern", letter: "q", open: quotas, may: mayAll },
+  audit: {
+    title: "Audit",
+    group: "Govern",
+    letter: "a",
+    open: audit,
+    may: () => mayBelow("read", "confman/audit/"),
+  },
+  access: {
+    title: "Users and roles",
+    group: "Govern",
+    letter: "u",
+    open: access,
+    may: () => mayBelow("read", "confman/account/"),
+  },
+};
