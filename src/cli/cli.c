@@ -100,8 +100,7 @@ static const struct command commands[] = {
       "configure sets max_versions, delete_after_s, check_required, and for a namespace "
       "reason_required",
       "confman secret put db/password value=hunter2", 1, 34, run_secret },
-    { "schema",
-      "get NAME|set NAME [FILE|-]|list|delete NAME|check NAME [FILE|-]", COMMON,
+    { "schema", "get NAME|set NAME [FILE|-]|list|delete NAME|check NAME [FILE|-]", COMMON,
       "JSON Schemas that configs must hold, in every environment; NAME is a config's key, or a "
       "prefix of keys that ends with a slash; set and check tell how many of the values that stand "
       "already are not so, and check writes nothing",
@@ -160,8 +159,7 @@ static const struct command commands[] = {
     { "audit", "[PREFIX]", "by since until limit all-members " COMMON,
       "who changed which keys, newest first, as the audit log of the server has it: lines of JSON; "
       "keys of configs begin with confman/config/",
-      "confman audit confman/config/prod/ --by ann --since 2026-11-20T00:00:00Z", 0, 1,
-      run_audit },
+      "confman audit confman/config/prod/ --by ann --since 2026-11-20T00:00:00Z", 0, 1, run_audit },
     { "timeline", "[PREFIX]", "around minutes prefix environment by since until limit " COMMON,
       "everything that was changed, newest first: configs, flags, versions of secrets, schemas, "
       "guards, and without a PREFIX of their names also users, roles, members, alarms and quotas; "
@@ -199,7 +197,8 @@ static const struct command commands[] = {
       "programs that prove who they are by a key, which key add and key rotate print this once; "
       "set makes the account, or says anew which roles it has: the user service:NAME",
       "confman service-account set ci --roles dev && confman service-account key add ci "
-      "--key-ttl 7776000", 1, 4, run_account },
+      "--key-ttl 7776000",
+      1, 4, run_account },
     { "login", "", "device " COMMON,
       "log in, and keep the session for the commands that follow: by a page of the issuer that the "
       "server names, or, with --user, by a password",

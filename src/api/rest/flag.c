@@ -20,7 +20,7 @@ enum flag_ask {
 enum {
     FLAG_NAME_MAX = 100,
     FLAG_ENVIRONMENT_MAX = 50,
-    FLAG_LIST_MAX = 1000, /* definitions of a page */
+    FLAG_LIST_MAX = 1000,   /* definitions of a page */
     FLAG_HISTORY_MAX = 100, /* versions of an answer */
     FLAG_HISTORY_BYTES = 4 << 20,
 };
@@ -294,7 +294,8 @@ enum err rest_plan_flag(struct rest_call *c, const struct kv *kv, struct arena *
     if (f->ask == FLAG_PUT || f->ask == FLAG_DELETE)
         return ERR_OK;
     f->levels[0] = f->environment;
-    f->n_levels = f->own || f->history ? 1 : environment_chain(kv, f->environment, 0, arena, f->levels);
+    f->n_levels =
+        f->own || f->history ? 1 : environment_chain(kv, f->environment, 0, arena, f->levels);
     c->n_also = 0;
     /* A definition can name any flag as a prerequisite, so trying one takes the right to all. */
     if (f->ask == FLAG_LIST || f->ask == OFREP_ALL || f->definition.len)

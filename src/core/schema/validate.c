@@ -325,7 +325,8 @@ static void check_bound(struct asking *a, struct frame *f, const struct rule *ru
     int c = jdoc_decimal_compare(jdoc_decimal(f->value->text), rule->number);
     if (c == 0 ? !strict : low ? c > 0 : c < 0)
         return;
-    wrong(a, f, f->value, rule->value, "it must be %s %.*s", bounds[strict][low], SHOWN(rule->value->text));
+    wrong(a, f, f->value, rule->value, "it must be %s %.*s", bounds[strict][low],
+          SHOWN(rule->value->text));
 }
 
 /* ---- strings ---- */

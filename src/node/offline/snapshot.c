@@ -123,6 +123,10 @@ enum err snapshot_restore(struct machine *m, const struct snapshot_restore *o, c
     if (e != ERR_OK)
         return e;
     buf_reset(&m->members); /* the old members know nothing of this cluster */
+    /* The timeline notes a restore when the journal knows another cluster's id. A backup from a
+     * cluster's first second knows none yet. */
+    if (m->level >= MACHINE_LEVEL_JOURNAL && !journal_cluster(m->journal))
+        journal_set_cluster(m->journal, ~o->cluster);
     buf_span(&m->members, o->members);
     e = in_storage(m, o, place.part, write_state, why);
     if (e == ERR_OK)
