@@ -124,6 +124,25 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }}: the newest backup is too old"
+      - alert: ConfmanRegionCannotWrite
+        expr: confman_region_alarm{job="confman", kind=~"home_away|clock_skew|removed|no_source"} > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }}: shared keys cannot be written ({{ $labels.kind }},
+            region {{ $labels.peer }})"
+      - alert: ConfmanRegionAlarm
+        expr: confman_region_alarm{job="confman", kind!~"home_away|clock_skew|removed|no_source"} > 0
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }}: alarm {{ $labels.kind }} about region {{ $labels.peer }}"
+      - alert: ConfmanRegionLags
+        expr: confman_region_lag_seconds{job="confman"} > 10 and confman_region_up{job="confman"} == 1
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} is {{ $value }} s behind region {{ $labels.peer }}"
       - alert: ConfmanCheckpointsFail
         expr: increase(confman_checkpoints_failed_total{job="confman"}[15m]) > 0
         labels: {severity: warning}

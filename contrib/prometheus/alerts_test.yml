@@ -3,6 +3,30 @@ evaluation_interval: 30s
 tests:
   - interval: 30s
     input_series:
+      - {series: 'confman_region_alarm{job="confman", instance="a", kind="home_away", peer="eu"}', values: '1x10'}
+      - {series: 'confman_region_alarm{job="confman", instance="a", kind="away", peer="eu"}', values: '1x10'}
+      - {series: 'confman_region_lag_seconds{job="confman", instance="a", peer="eu"}', values: '99x10'}
+      - {series: 'confman_region_up{job="confman", instance="a", peer="eu"}', values: '0x10'}
+      - {series: 'confman_region_lag_seconds{job="confman", instance="a", peer="ap"}', values: '30x10'}
+      - {series: 'confman_region_up{job="confman", instance="a", peer="ap"}', values: '1x10'}
+    alert_rule_test:
+      - eval_time: 4m
+        alertname: ConfmanRegionCannotWrite
+        exp_alerts:
+          - exp_labels: {severity: critical, job: confman, instance: a, kind: home_away, peer: eu}
+            exp_annotations: {summary: "a: shared keys cannot be written (home_away, region eu)"}
+      - eval_time: 4m
+        alertname: ConfmanRegionAlarm
+        exp_alerts:
+          - exp_labels: {severity: warning, job: confman, instance: a, kind: away, peer: eu}
+            exp_annotations: {summary: "a: alarm away about region eu"}
+      - eval_time: 4m
+        alertname: ConfmanRegionLags
+        exp_alerts:
+          - exp_labels: {severity: warning, job: confman, instance: a, peer: ap}
+            exp_annotations: {summary: "a is 30 s behind region ap"}
+  - interval: 30s
+    input_series:
       - {series: 'up{job="confman", instance="a"}', values: '1x20'}
       - {series: 'up{job="confman", instance="b"}', values: '1x5 0x15'}
       - {series: 'up{job="confman", instance="c"}', values: '1x10 0x10'}

@@ -1,4 +1,4 @@
-/* region: what members of two regions say to each other, as bytes: docs/formats/region.md. Pure.
+/* region: what members of two regions say to each other: docs/formats/region-link.md. Pure.
  *
  * The frames go inside those of link/peer, one in each REGION; so length and checksum are theirs.
  * Who calls subscribes, and gets records; both hear each other's heartbeats. */
@@ -41,6 +41,9 @@ enum feed_refusal {
 #undef FRAME
     FEED_REFUSALS
 };
+
+/* What a region says of itself in a HEARTBEAT. Append, never renumber. */
+enum feed_state { FEED_UP, FEED_JOINING, FEED_RECOVERING, FEED_DRAINED, FEED_OUT, FEED_STATES };
 
 #define U8(x) uint8_t x;
 #define FLAG(x) bool x;

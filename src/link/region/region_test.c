@@ -149,7 +149,7 @@ TEST(feed_bytes_are_for_ever)
 
 static void expect_records(struct bench *b, struct span one, size_t count, bool packed)
 {
-    struct feed_batch batch = { .group = 1 };
+    struct feed_batch batch = { .id = 1 };
     struct span rest, record;
     size_t seen = 0;
     buf_reset(&b->bytes);
@@ -179,7 +179,7 @@ TEST(feed_records_packed_and_not)
 TEST(feed_records_that_were_changed)
 {
     struct bench b;
-    struct feed_batch batch = { .group = 1 };
+    struct feed_batch batch = { .id = 1 };
     struct span records, record;
     bench_open(&b);
     for (int i = 0; i < 100; i++)

@@ -152,6 +152,11 @@ void metric_markdown(void)
            "| `confman_peer_refused_total` | counter by reason | callers refused |\n"
            "| `confman_oidc_faults_total` | counter by reason | tokens and logins of the issuer "
            "refused |\n");
+    printf("| `confman_region_up`, `confman_region_lag_seconds`, `confman_region_behind_records`, "
+           "`confman_region_unconfirmed_records`, `confman_region_round_trip_seconds`, "
+           "`confman_region_clock_offset_seconds` | gauge by peer | each other region, as in "
+           "`confman region status` |\n"
+           "| `confman_region_alarm` | gauge by kind and peer | 1 for each alarm there |\n");
     metric_peer_markdown();
     metric_grpc_markdown();
 }

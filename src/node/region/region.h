@@ -21,7 +21,8 @@ extern const struct part region_part;
 
 /* ---- the other regions, as any member sees them ---- */
 
-enum { REGION_AWAY_MS = 3000 }; /* a region that is silent for longer counts as away */
+enum { REGION_AWAY_MS = 3000 };       /* a region that is silent for longer counts as away */
+enum { REGION_NEVER_MS = INT32_MAX }; /* the staleness until this member has once caught up */
 
 /* Since its last heartbeat, or since this member began to call it. 0 for this region. */
 int64_t region_silent_ms(const struct node *n, struct span name);
@@ -62,12 +63,12 @@ void region_answer(struct node *n, struct region_caller caller, const struct fee
 
 enum region_task_kind {
     REGION_TASK_CHANGE,       /* change: done when the new table is in force */
-    REGION_TASK_DRAIN,        /* this region stops writing, hands over all it has, and leaves */
+    REGION_TASK_DRAIN,        /* this region stops writing: done when the others have it all */
     REGION_TASK_HOME,         /* prefix, region, force: done when that region is the home */
     REGION_TASK_REPAIR,       /* compare with region, or with all if it is empty */
     REGION_TASK_ACCEPT_CLOCK, /* all regions take the records that are held for their time */
     REGION_TASK_RESTAMP,      /* this region writes its held records again, under a new origin */
-    REGION_TASK_REJOIN,       /* this region returns after an expulsion or a split, from region */
+    REGION_TASK_REJOIN,       /* this region returns after a drain, removal or split; region */
 };
 
 struct region_task {
@@ -102,7 +103,7 @@ struct region_alarm {
     int64_t since_ms;   /* wall clock */
 };
 
-struct region_peer_status {
+struct region_overview {
     struct span name;
     bool self, connected;
     const char *state; /* up, away, joining, recovering, draining, expelled, proposed */
@@ -116,7 +117,7 @@ struct region_peer_status {
 };
 
 struct region_status {
-    const struct region_peer_status *regions; /* of the table in force, then proposed ones */
+    const struct region_overview *regions; /* of the table in force, then proposed ones */
     const struct region_alarm *alarms;
     size_t n_regions, n_alarms;
     uint64_t outbox_bytes, tombstones;
@@ -134,9 +135,9 @@ struct region_exposed { /* one op of a record that only this region has */
 };
 
 struct region_exposure {
-    enum err err;     /* ERR_REGION_NONE, ERR_REGION_UNKNOWN */
-    uint64_t records; /* transactions that no other region is known to have */
-    int64_t age_ms;   /* of another region's count: since its last heartbeat */
+    enum err err;                        /* ERR_REGION_NONE, ERR_REGION_UNKNOWN */
+    uint64_t records;                    /* transactions that no other region is known to have */
+    int64_t age_ms;                      /* of another region's count: since its last heartbeat */
     const struct region_exposed *writes; /* oldest first; only the region itself names them */
     size_t n_writes;
     bool complete; /* writes lists all of them */

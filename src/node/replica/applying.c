@@ -56,6 +56,8 @@ static void applied(struct node *n, const struct proposal *p, const struct machi
 {
     const struct reply *reply = d->reply;
     count_applied(&n->metrics, reply);
+    if (region_hooks_of(n))
+        region_hooks_of(n)->applied(n, reply);
     if (request_of_auth(reply->type) && reply->err == ERR_OK)
         parts_authorized(n, reply);
     count_changes(&n->metrics, d->puts, d->n_puts);

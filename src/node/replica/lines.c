@@ -70,6 +70,13 @@ size_t line_queued(const struct line *l)
     return link_queued(l->link);
 }
 
+bool line_receiving(const struct line *l)
+{
+    const struct link *k = l->link;
+    return k->n && k->reader.part.len && !k->reader.taken &&
+           loop_now_ms(k->n->loop) - k->read_ms < PEER_SILENCE_MS;
+}
+
 void line_break(struct line *l, const char *why)
 {
     if (l->link->n)

@@ -41,5 +41,6 @@ void line_send(struct line *l,
                struct span frame); /* goes at the next line_flush, or with it full */
 void line_flush(struct line *l);
 size_t line_queued(const struct line *l);
+bool line_receiving(const struct line *l); /* a long frame is arriving, and holds up the others */
 void line_break(struct line *l, const char *why); /* why must stay */
 int64_t line_round_trip_us(const struct line *l); /* -1: not known */

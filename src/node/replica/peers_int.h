@@ -37,6 +37,7 @@ struct link {
     struct peer_reader reader;
     struct metric_peer *metrics; /* of who is at the other end; NULL: not known yet */
     size_t frame_max;
+    int64_t read_ms; /* when bytes last arrived */
     struct queue plain, wire; /* plain: with TLS, still to be encrypted */
     void (*on_frame)(void *owner, const struct peer_frame *f);
     void *owner;

@@ -193,6 +193,7 @@ static void on_ready(void *context, int fd, int events)
         link_break(l, got == 0 ? "it was ended" : "it broke");
         return;
     }
+    l->read_ms = loop_now_ms(l->n->loop);
     l->n->metrics.peer_received_bytes += (uint64_t)got;
     if (l->metrics)
         l->metrics->received_bytes += (uint64_t)got;

@@ -26,9 +26,17 @@ static enum err check_level(const struct node *n, const struct request *r)
     return replica_is_current(n) ? ERR_LEVEL : ERR_NO_LEADER;
 }
 
+static enum err check_regions(struct node *n, const struct request *r)
+{
+    const struct replica_regions *hooks = region_hooks_of(n);
+    return hooks ? hooks->admit(n, r, &n->state.replica->stamped) : ERR_OK;
+}
+
 static enum err may_propose(struct node *n, const struct request *r, bool asked)
 {
     enum err e = check_level(n, r);
+    if (e == ERR_OK)
+        e = check_regions(n, r);
     if (e != ERR_OK)
         return e;
     if (n->state.replica->nospace && request_cost(r) > 0) /* what frees space goes on */
@@ -50,6 +58,8 @@ static int64_t draw_lease_id(struct node *n)
 /* What only the one who leads may propose. */
 static bool leaders_own(const struct request *r)
 {
+    if (r->type == REQUEST_REGION)
+        return r->region.kind != REGION_DO_CHANGE && r->region.kind != REGION_DO_WORD;
     return r->type == REQUEST_LEASE_EXPIRE || r->type == REQUEST_LEASE_NOTE ||
            r->type == REQUEST_LEVEL;
 }
@@ -104,6 +114,8 @@ static enum err check_foreign(struct node *n, struct span command, struct reques
         e = check_level(n, r);
     if (e == ERR_OK)
         e = request_check(r, &n->turn);
+    if (e == ERR_OK)
+        e = check_regions(n, r);
     return e == ERR_OK && n->state.replica->nospace && request_cost(r) > 0 ? ERR_NOSPACE : e;
 }
 
@@ -291,23 +303,41 @@ void pump_give_up(struct node *n)
     reconfigure_close(n);
 }
 
+/* The leader's clock orders writes that regions share. Empty if no command of the turn needs it. */
+static struct span clock_command(struct node *n)
+{
+    struct replica *r = n->state.replica;
+    struct request clock;
+    size_t start = r->commands.len;
+    if (!r->stamped || !region_hooks_of(n))
+        return SPAN_NONE;
+    r->stamped = false;
+    r->regions->clock(n, &clock);
+    machine_command(&clock, loop_wall_ms(n->loop), 0, &r->commands);
+    struct span bytes = arena_copy(&n->turn, span_from(buf_all(&r->commands), start));
+    r->commands.len = start;
+    return bytes;
+}
+
 /* All commands of the turn become entries with indexes that follow one another. Members that
  * forwarded some hear where they are before they get the entries. */
 static void submit_here(struct node *n)
 {
     size_t count = n->state.replica->submitted.n;
     struct raft_update u;
-    struct span *data = ARENA_ARRAY(&n->turn, struct span, count);
+    struct span *data = ARENA_ARRAY(&n->turn, struct span, count + 1);
+    data[0] = clock_command(n);
+    size_t clocks = data[0].len != 0;
     for (size_t i = 0; i < count; i++)
-        data[i] = command_at(n, i);
-    struct raft_event event = { .type = RAFT_SUBMIT, .submit = { data, count } };
+        data[clocks + i] = command_at(n, i);
+    struct raft_event event = { .type = RAFT_SUBMIT, .submit = { data, clocks + count } };
     enum err e = pump_step(n, &event, &u);
     if (e != ERR_OK) {
         pump_took(n, &u);
         submitted_fail(n, count, e == ERR_OVERLOADED ? ERR_TOO_MANY_REQUESTS : e);
         return;
     }
-    uint64_t first = u.entries[0].index;
+    uint64_t first = u.entries[0].index + clocks;
     for (size_t i = 0; i < count; i++) {
         struct proposal p = n->state.replica->submitted.items[i];
         if (p.peer)

@@ -78,6 +78,16 @@ struct worker *replica_writer(const struct node *n)
     return n->state.replica->writer;
 }
 
+void replica_use_regions(struct node *n, const struct replica_regions *hooks)
+{
+    n->state.replica->regions = hooks;
+}
+
+const char *replica_peer_url(const struct node *n)
+{
+    return n->state.replica->peer_url;
+}
+
 const char *replica_client_url(const struct node *n)
 {
     return n->state.replica->client_url;

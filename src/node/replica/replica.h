@@ -100,6 +100,19 @@ uint64_t replica_ready_index(const struct node *n); /* applied up to here, all o
 uint64_t replica_auth_index(const struct node *n);
 bool replica_auth_asked(const struct node *n); /* auth is enabled, as far as the disk tells */
 
+/* ---- for node/region: called only while the state has regions ---- */
+
+struct replica_regions {
+    /* Whether a command may be proposed. Sets *stamped if it needs the leader's clock. */
+    enum err (*admit)(struct node *n, const struct request *r, bool *stamped);
+    /* The command that goes before a turn's commands if one of them is stamped. */
+    void (*clock)(struct node *n, struct request *out);
+    void (*applied)(struct node *n, const struct reply *reply); /* before anybody else hears */
+    void (*checkpoint)(struct node *n); /* one begins: the writer does earlier jobs first */
+};
+void replica_use_regions(struct node *n, const struct replica_regions *hooks); /* NULL: no more */
+const char *replica_peer_url(const struct node *n); /* where other members call this one */
+
 /* ---- room ---- */
 
 bool replica_nospace(const struct node *n); /* writes are refused for want of disk or memory */

@@ -83,6 +83,8 @@ struct replica {
     struct transfer *transfer; /* snapshots, sent and received */
     struct peers *peers;       /* NULL: a cluster of one */
     const struct lines_events *lines; /* who hears of other regions; NULL: nobody */
+    const struct replica_regions *regions;
+    bool stamped; /* a command of this turn needs the leader's clock */
     struct storage *storage;
     struct buf records; /* log records waiting for the disk */
     uint64_t records_last, records_number;
@@ -116,6 +118,11 @@ struct replica {
     void (*banned)(struct node *n);    /* see replica_use */
     struct loop_timer lease_timer, space_timer, raft_timer;
 };
+
+static inline const struct replica_regions *region_hooks_of(const struct node *n)
+{
+    return n->machine.region ? n->state.replica->regions : NULL;
+}
 
 /* ---- recovery.c ---- */
 

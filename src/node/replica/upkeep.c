@@ -222,6 +222,8 @@ static void begin_checkpoint(struct node *n, bool aside)
     u->all_made = false;
     u->begun_ms = loop_now_ms(n->loop);
     u->made_bytes = 0;
+    if (region_hooks_of(n))
+        region_hooks_of(n)->checkpoint(n);
     submit(n, aside ? BEGIN_ASIDE : BEGIN);
 }
 

@@ -23,6 +23,9 @@ struct work_ops;
 
 extern const struct part secrets_part;
 
+/* Shows other regions that this one has the same seal key, without telling it; 0: there is none. */
+uint64_t secrets_seal_proof(struct node *n, uint64_t federation);
+
 /* The newest version for a reference in a config, in memory of the turn, which the caller wipes; as
  * the call may read it, and with a line in the audit log. ERR_SECRET_NOT_FOUND, ERR_SEALED, and
  * what the caller is refused with. */

@@ -58,7 +58,7 @@ static void peer(void)
 static void region(void)
 {
     printf("# What regions say to each other\n\nMade from `src/link/region/region.def` by `make "
-           "docs`; how they say it: [formats/region.md](../formats/region.md).\n\n"
+           "docs`; how they say it: [formats/region-link.md](../formats/region-link.md).\n\n"
            "| type | name | what | fields |\n|---|---|---|---|\n");
 #define REFUSAL(number, NAME, name, text)
 #define FRAME(number, NAME, name, text, fields)                                                    \

@@ -14,6 +14,7 @@
 #include "node/config/config.h"
 #include "node/host/host.h"
 #include "node/identity/identity.h"
+#include "node/region/region.h"
 #include "node/replica/replica.h"
 #include "node/secrets/secrets.h"
 #include "node/serve/serve.h"
@@ -59,6 +60,7 @@ static const struct part *const parts[] = {
     &partition_part,
     &identity_part,
     &secrets_part,
+    &region_part,
     &streams_part,
     &services_part,
     &consul_part,

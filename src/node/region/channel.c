@@ -1,0 +1,236 @@
+/* Connections with other regions: the greeting, and which file gets which frame. */
+#include "node/region/region_int.h"
+
+void channel_add(struct region *r, struct channel *c, struct span name)
+{
+    snprintf(c->name, sizeof(c->name), "%.*s", SPAN_ARGS(name));
+    buf_open(&c->word, &r->n->alloc);
+    VEC_PUSH(&r->channels, &r->n->alloc, c);
+}
+
+static void channel_down(struct region *r, struct channel *c)
+{
+    c->up = c->current = false;
+    c->sent_ms = c->word_sent = 0;
+    c->word_err = ERR_OK;
+    buf_shrink(&c->word, 0);
+    supply_close(r, c);
+    if (!c->remote)
+        return;
+    intakes_lost(r, c->remote);
+    requests_lost(r, c);
+    if (!c->member)
+        region_sync_lost(r->sync, c->remote->name);
+}
+
+void channel_remove(struct region *r, struct channel *c)
+{
+    channel_down(r, c);
+    if (c->line)
+        line_close(c->line);
+    buf_close(&c->word);
+    for (size_t i = 0; i < r->channels.n; i++)
+        if (r->channels.items[i] == c)
+            r->channels.items[i] = r->channels.items[--r->channels.n];
+    if (!c->remote)
+        mem_free(&r->n->alloc, c, sizeof(*c));
+}
+
+static void send_on(struct region *r, struct line *l, const struct feed_frame *f)
+{
+    feed_encode(f, &r->frame);
+    r->n->metrics.region_sent_bytes += r->frame.len;
+    line_send(l, buf_all(&r->frame));
+    buf_shrink(&r->frame, KEEP_BYTES);
+}
+
+void channel_post(struct region *r, struct channel *c, const struct feed_frame *f)
+{
+    if (line_queued(c->line) > PEER_FRAME_MAX + PEER_QUEUE_BYTES_MAX)
+        line_break(c->line, "it does not read what it is sent");
+    send_on(r, c->line, f);
+}
+
+bool channel_trusted(const struct region *r, const struct channel *c)
+{
+    const struct region_table *t = room_table(r);
+    return c->member ||
+           (t && t->federation == c->federation && region_find(t, span_text(c->name)) >= 0 &&
+            c->origin && !region_ended_find(t, 0, c->origin));
+}
+
+/* ---- the greeting ---- */
+
+static void channel_up(struct region *r, struct channel *c)
+{
+    line_accept(c->line);
+    c->up = true;
+    c->id = ++r->last_id;
+    c->heard_ms = c->fresh_ms = room_now(r);
+    heartbeat_send(r, c);
+    r->tick_ms = 0;
+}
+
+static void on_up(struct node *n, struct line *l)
+{
+    struct region *r = n->state.region;
+    struct channel *c = l->owner;
+    if (!c)
+        return;
+    c->federation = room_federation(r);
+    struct feed_hello h = { .version_min = FEED_VERSION_MIN,
+                            .version_max = FEED_VERSION,
+                            .federation = c->federation,
+                            .region = room_self(r),
+                            .wanted = span_text(c->name),
+                            .cluster = n->header.cluster_id,
+                            .member = n->header.member_id };
+    send_on(r, l, &(struct feed_frame){ FEED_HELLO, .hello = h });
+}
+
+static enum feed_refusal judge(const struct region *r, const struct feed_hello *h)
+{
+    const struct node *n = r->n;
+    if (h->version_min > FEED_VERSION || h->version_max < FEED_VERSION_MIN)
+        return FEED_REFUSED_VERSION;
+    if (transfer_loading(n) || n->state.stopping)
+        return FEED_REFUSED_NOT_READY;
+    if (n->machine.level < request_since(&(struct request){ .type = REQUEST_REGION }))
+        return FEED_REFUSED_LEVEL;
+    if (!h->federation || (room_federation(r) && h->federation != room_federation(r)))
+        return FEED_REFUSED_FEDERATION;
+    if (!region_name_good(h->region) || (room_self(r).len && !span_equal(h->wanted, room_self(r))))
+        return FEED_REFUSED_REGION;
+    bool ours = h->cluster == n->header.cluster_id && cluster_member(n, h->member);
+    return span_equal(h->region, h->wanted) && !ours ? FEED_REFUSED_REGION : 0;
+}
+
+static void on_hello(struct region *r, struct line *l, const struct feed_hello *h)
+{
+    enum feed_refusal reason = judge(r, h);
+    if (reason) {
+        struct feed_refuse no = { (uint8_t)reason, span_text(feed_refusal_text(reason)) };
+        send_on(r, l, &(struct feed_frame){ FEED_REFUSE, .refuse = no });
+        line_flush(l);
+        line_break(l, "it was refused");
+        return;
+    }
+    struct channel *c = l->owner = mem_zero(&r->n->alloc, sizeof(*c));
+    c->line = l;
+    c->federation = h->federation;
+    c->member = span_equal(h->region, h->wanted) ? h->member : 0;
+    channel_add(r, c, h->region);
+    uint8_t version = h->version_max < FEED_VERSION ? h->version_max : FEED_VERSION;
+    send_on(r, l, &(struct feed_frame){ FEED_WELCOME, .welcome = { version } });
+    channel_up(r, c);
+}
+
+static bool on_greeting(struct region *r, struct remote *x, const struct feed_frame *f)
+{
+    if (f->type == FEED_REFUSE) {
+        x->refusal = f->refuse.reason;
+        line_break(x->channel.line, feed_refusal_text(x->refusal));
+        return true;
+    }
+    if (f->type != FEED_WELCOME || f->welcome.version < FEED_VERSION_MIN ||
+        f->welcome.version > FEED_VERSION)
+        return false;
+    if (!x->channel.member)
+        slog(SLOG_INFO, "connected to a region", "region=%s url=%s", x->channel.name,
+             slog_quote(x->url));
+    x->refusal = 0;
+    x->error[0] = 0;
+    channel_up(r, &x->channel);
+    return true;
+}
+
+/* ---- frames ---- */
+
+static bool from_called(struct region *r, struct remote *x, const struct feed_frame *f)
+{
+    switch ((int)f->type) {
+    case FEED_BATCH:
+        intake_batch(r, x, &f->batch);
+        return true;
+    case FEED_GONE:
+        intake_gone(r, x, f->gone.id);
+        return true;
+    case FEED_ANSWER:
+        request_answered(r, &x->channel, &f->answer);
+        return true;
+    case FEED_REPLY:
+        region_sync_answer(r->sync, x->name, f->reply.bytes);
+        r->sync_due = true;
+        return true;
+    default:
+        return false;
+    }
+}
+
+static bool from_caller(struct region *r, struct channel *c, const struct feed_frame *f)
+{
+    switch ((int)f->type) {
+    case FEED_SUBSCRIBE:
+    case FEED_CREDIT:
+    case FEED_QUESTION:
+        supply_frame(r, c, f);
+        return true;
+    case FEED_REQUEST:
+        request_take(r, c, &f->request);
+        return true;
+    default:
+        return false;
+    }
+}
+
+static bool dispatch(struct region *r, struct channel *c, const struct feed_frame *f)
+{
+    if (!c->up)
+        return on_greeting(r, c->remote, f);
+    if (room_federation(r) && c->federation != room_federation(r))
+        return false; /* it was greeted before this cluster joined another federation */
+    switch ((int)f->type) {
+    case FEED_HEARTBEAT:
+        heartbeat_take(r, c, &f->heartbeat);
+        return true;
+    case FEED_VECTOR:
+        heartbeat_take_vector(r, c, &f->vector);
+        return true;
+    case FEED_TABLE:
+        buf_reset(&c->word);
+        buf_span(&c->word, f->table.word);
+        c->word_due = true;
+        return true;
+    default:
+        return c->remote ? from_called(r, c->remote, f) : from_caller(r, c, f);
+    }
+}
+
+static void on_frame(struct node *n, struct line *l, struct span bytes)
+{
+    struct region *r = n->state.region;
+    struct feed_frame f;
+    n->metrics.region_received_bytes += bytes.len;
+    if (feed_decode(bytes, &f) != ERR_OK)
+        line_break(l, "it sent a frame that cannot be read");
+    else if (!l->owner && f.type == FEED_HELLO)
+        on_hello(r, l, &f.hello);
+    else if (!l->owner || !dispatch(r, l->owner, &f))
+        line_break(l, "it sent a frame out of place");
+    room_wake(r, 0);
+}
+
+static void on_down(struct node *n, struct line *l, const char *why)
+{
+    struct region *r = n->state.region;
+    struct channel *c = l->owner;
+    if (c && c->remote) {
+        channel_down(r, c);
+        remote_down(r, c->remote, why);
+    } else if (c) {
+        c->line = NULL;
+        channel_remove(r, c);
+    }
+}
+
+const struct lines_events channel_events = { on_up, on_frame, on_down };

@@ -1,0 +1,241 @@
+/* What both ends of a connection keep telling each other: clock, state, vectors and region table.
+ *
+ * A member that has lost touch with its leader says so, and does not speak for its region. */
+#include "node/region/region_int.h"
+
+enum {
+    CLOCK_ROUND_TRIP_MS_MAX = 1000, /* a slower heartbeat tells too little of the sender's clock */
+    PREFERRED_MS = 3 * HEARTBEAT_MS,
+};
+
+/* ---- sending ---- */
+
+static uint64_t age_ms(struct node *n)
+{
+    bool replaying = n->machine.applied_index < replica_ready_index(n);
+    return (uint64_t)(replaying ? REGION_NEVER_MS : replica_age_ms(n));
+}
+
+static enum feed_state own_state(const struct region *r)
+{
+    const struct machine *m = &r->n->machine;
+    const struct region_table *t = room_table(r);
+    if (!t)
+        return FEED_JOINING;
+    if (regions_out(m->regions))
+        return FEED_OUT;
+    if (regions_renewing(m->regions))
+        return FEED_RECOVERING;
+    if (regions_drained(m->regions))
+        return FEED_DRAINED;
+    for (size_t i = 0; i < t->n_rules; i++) {
+        const struct region_rule *rule = &t->rules[i];
+        if (!region_in_group(t, room_self(r), rule->group))
+            continue;
+        if (regions_joining(m->regions, rule->group) || !regions_home_of(m->regions, rule).open)
+            return FEED_JOINING;
+        if (region_comparing(m->region, rule->group))
+            return FEED_RECOVERING;
+    }
+    return FEED_UP;
+}
+
+static void send_vectors(struct region *r, struct channel *c)
+{
+    const struct region_table *t = room_table(r);
+    for (size_t i = 0; t && i < t->n_groups; i++) {
+        uint32_t group = t->groups[i].id;
+        if (!region_in_group(t, span_text(c->name), group) ||
+            !region_in_group(t, room_self(r), group))
+            continue;
+        buf_reset(&r->scratch);
+        region_vector_encode(region_applied(r->n->machine.region, group), &r->scratch);
+        struct feed_vector v = { group, age_ms(r->n), buf_all(&r->scratch) };
+        channel_post(r, c, &(struct feed_frame){ FEED_VECTOR, .vector = v });
+    }
+}
+
+static void send_word(struct region *r, struct channel *c)
+{
+    const struct regions *table = r->n->machine.regions;
+    if (!regions_origin(table) || c->word_sent == regions_version(table) + 1)
+        return;
+    c->word_sent = regions_version(table) + 1;
+    buf_reset(&r->scratch);
+    regions_word(table, span_text(c->name), &r->scratch);
+    channel_post(r, c, &(struct feed_frame){ FEED_TABLE, .table = { buf_all(&r->scratch) } });
+}
+
+void heartbeat_send(struct region *r, struct channel *c)
+{
+    struct node *n = r->n;
+    const struct region_table *t = room_table(r);
+    struct feed_heartbeat h = {
+        .clock_ms = loop_wall_ms(n->loop),
+        .sent_ms = (uint64_t)room_now(r),
+        .echo_ms = c->sent_ms ? c->sent_ms + (uint64_t)(room_now(r) - c->heard_ms) : 0,
+        .age_ms = age_ms(n),
+        .epoch = t ? t->epoch : 0,
+        .origin = regions_origin(n->machine.regions),
+        .state = r->state,
+        .takes_homes = n->params.region_failover_seconds != 0,
+    };
+    bool speaks = !c->member && h.age_ms <= REGION_AWAY_MS;
+    if (speaks)
+        send_word(r, c);
+    buf_reset(&r->scratch);
+    for (size_t i = 0; t && i < t->n_regions; i++)
+        buf_whole(&r->scratch, region_silent_ms(n, t->regions[i].name) / 1000);
+    size_t silences = r->scratch.len;
+    if (speaks && t)
+        region_beat(n->machine.region, span_text(c->name), &r->scratch);
+    h.silences = span_of(r->scratch.data, silences);
+    h.beat = span_from(buf_all(&r->scratch), silences);
+    channel_post(r, c, &(struct feed_frame){ FEED_HEARTBEAT, .heartbeat = h });
+    if (speaks)
+        send_vectors(r, c);
+}
+
+/* ---- receiving ---- */
+
+/* The region for which the channel speaks. The member that we have called is preferred, so that a
+ * region does not seem to go back and forth between the states of its members. */
+static struct remote *speaker(const struct region *r, const struct channel *c)
+{
+    struct remote *x = c->member ? NULL : remote_find(r, span_text(c->name));
+    if (x && !c->remote && x->channel.current && room_now(r) - x->channel.heard_ms < PREFERRED_MS)
+        return NULL;
+    return x;
+}
+
+static void take_clock(struct region *r, struct channel *c, const struct feed_heartbeat *h)
+{
+    int64_t now = loop_clock_us() / 1000;
+    uint64_t round_trip = (uint64_t)now + 1 - h->echo_ms; /* both ends round to milliseconds */
+    c->sent_ms = h->sent_ms;
+    c->heard_ms = room_now(r);
+    if (!h->echo_ms || round_trip > CLOCK_ROUND_TRIP_MS_MAX || h->clock_ms < 0 ||
+        h->clock_ms > region_hlc_ms(UINT64_MAX))
+        return;
+    c->clock_base_ms = h->clock_ms + (int64_t)round_trip / 2 - now;
+    c->clock_ms = now;
+}
+
+void heartbeat_take(struct region *r, struct channel *c, const struct feed_heartbeat *h)
+{
+    const struct region_table *t = room_table(r);
+    struct span silences = h->silences;
+    uint64_t delay = h->echo_ms ? (uint64_t)room_now(r) - h->echo_ms : 0;
+    take_clock(r, c, h);
+    c->origin = h->origin;
+    c->delay_ms = delay < REGION_NEVER_MS ? (int64_t)delay : 0;
+    c->current = h->age_ms <= REGION_AWAY_MS && !(t && region_ended_find(t, 0, h->origin));
+    if (h->age_ms > REGION_AWAY_MS)
+        return;
+    c->fresh_ms = room_now(r);
+    struct remote *x = speaker(r, c);
+    if (!x)
+        return;
+    if (x->state != h->state || x->epoch != h->epoch || !remote_heard(r, x))
+        r->tick_ms = 0;
+    x->state = h->state;
+    x->epoch = h->epoch;
+    if (h->beat.len && region_sync_heard(r->sync, x->name, h->beat, room_now(r)) != ERR_OK)
+        line_break(c->line, "it sent a heartbeat that cannot be read");
+    if (!c->current)
+        return;
+    x->ever_heard = true;
+    x->heard_ms = room_now(r);
+    x->origin = h->origin;
+    x->takes_homes = h->takes_homes;
+    for (size_t i = 0; i < REGIONS_MAX; i++)
+        if (!span_varint(&silences, &x->silences_s[i]))
+            x->silences_s[i] = 0;
+    int64_t round_trip_us = line_round_trip_us(c->line);
+    if (round_trip_us >= 0)
+        region_sync_rtt(r->sync, x->name, round_trip_us / 1000);
+}
+
+static void catch_up(const struct region *r, const struct remote *x, struct progress *p)
+{
+    const struct region_state *s = r->n->machine.region;
+    struct region_dot last = { x->origin, region_vector_at(&p->has, x->origin) };
+    if (room_applied(r, p->group, last.origin) >= last.number)
+        p->complete_ms = p->told_ms;
+    else if (room_applied(r, p->group, p->awaited.origin) >= region_needed(s, p->group, p->awaited))
+        p->complete_ms = p->awaited_ms;
+    else
+        return;
+    p->awaited = last;
+    p->awaited_ms = p->told_ms;
+}
+
+void heartbeat_take_vector(struct region *r, struct channel *c, const struct feed_vector *v)
+{
+    const struct region_table *t = room_table(r);
+    struct remote *x = c->current ? speaker(r, c) : NULL;
+    struct span in = v->vector;
+    struct region_vector has;
+    if (!x || !t || v->group > UINT32_MAX || !region_in_group(t, x->name, (uint32_t)v->group) ||
+        v->age_ms > REGION_AWAY_MS)
+        return;
+    if (!region_vector_decode(&in, &r->n->turn, &has) || in.len) {
+        line_break(c->line, "it sent a vector that cannot be read");
+        return;
+    }
+    struct progress *p = remote_progress(x, (uint32_t)v->group);
+    if (!p) {
+        VEC_PUSH(&x->groups, &r->n->alloc, ((struct progress){ .group = (uint32_t)v->group }));
+        p = &x->groups.items[x->groups.n - 1];
+    }
+    p->has.n = 0;
+    for (size_t i = 0; i < has.n; i++)
+        region_vector_set(&p->has, &r->n->alloc, has.items[i].origin, has.items[i].number);
+    p->told_ms = room_now(r) - (int64_t)v->age_ms - c->delay_ms;
+    catch_up(r, x, p);
+}
+
+/* The leader hears every region of the table itself. A follower acts for it only when the caller
+ * is new here, was removed, or cannot be called back. */
+static void judge_word(struct region *r, struct channel *c)
+{
+    const struct remote *x = remote_find(r, span_text(c->name));
+    bool news = false;
+    c->word_due = false;
+    if (!c->word.len)
+        return;
+    c->word_err = regions_word_news(r->n->machine.regions, buf_all(&c->word), &r->n->turn, &news);
+    if (c->word_err != ERR_OK || !news || !replica_leader(r->n))
+        return;
+    struct region_command word = { .kind = REGION_DO_WORD, .bytes = buf_all(&c->word) };
+    if (replica_leads(r->n) || !x || !x->channel.current)
+        room_propose_signed(r, word, c->federation, NULL); /* judged again each second */
+}
+
+void heartbeats_work(struct region *r)
+{
+    int64_t now = room_now(r);
+    bool beats = now >= r->heartbeat_ms, vectors = r->vectors_due && now >= r->vectors_ms;
+    if (beats) {
+        r->state = (uint8_t)own_state(r);
+        r->heartbeat_ms = now + (r->state == FEED_JOINING ? TICK_MS : HEARTBEAT_MS);
+    }
+    if (vectors) {
+        r->vectors_due = false;
+        r->vectors_ms = now + BATCH_MS;
+    } else if (r->vectors_due) {
+        room_wake(r, r->vectors_ms - now);
+    }
+    for (size_t i = 0; i < r->channels.n; i++) {
+        struct channel *c = r->channels.items[i];
+        if (c->word_due)
+            judge_word(r, c);
+        if (c->up && beats)
+            heartbeat_send(r, c);
+        else if (vectors && !c->remote && !c->member)
+            send_vectors(r, c);
+    }
+    for (size_t i = 0; r->advanced && i < r->remotes.n; i++)
+        for (size_t k = 0; k < r->remotes.items[i]->groups.n; k++)
+            catch_up(r, r->remotes.items[i], &r->remotes.items[i]->groups.items[k]);
+}

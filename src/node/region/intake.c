@@ -1,0 +1,424 @@
+/* The leader's subscriptions: one for each stream of another origin.
+ *
+ * Records wait here, within the credit, until all that their writer had seen is in the log before
+ * them. The state machine judges each again; if it refuses one, all streams begin again at the
+ * vectors. A stream comes from its own region or a hub, else from whoever has more of it. */
+#include "node/region/region_int.h"
+
+enum {
+    CREDIT_BYTES = 4 << 20, /* of one stream; less if there are many */
+    CREDIT_BYTES_MIN = 128 << 10,
+    CREDIT_BYTES_ALL = 64 << 20,
+    LOGGED_MAX = 4096, /* records between proposal and apply, so that clients keep their room */
+    LOGGED_BYTES_MAX = 8 << 20,
+    RELAY_AFTER_MS = 1000, /* of waiting for records that a third region has */
+    RELAY_MS = 3000,       /* then the stream stays there at least so long */
+    AGAIN_MS = 1000,       /* after a source could not continue */
+};
+
+struct intake {
+    uint32_t group;
+    uint64_t origin, last; /* last: where an ended origin stops */
+    struct remote *source;
+    uint64_t id;
+    struct buf queue; /* from head on: for each record the chain before it, its length, its bytes */
+    size_t head;
+    uint64_t logged, received, chain; /* chain: after the last one received */
+    int64_t credit, granted;          /* in all; what the source may still send */
+    int64_t wanting_ms, stay_ms;
+    enum alarm_kind trouble;
+    uint64_t trouble_number; /* the kind, epoch or stamp that it waits for */
+};
+
+static struct intake *intake_of(const struct region *r, uint32_t group, uint64_t origin)
+{
+    for (size_t i = 0; i < r->intakes.all.n; i++)
+        if (r->intakes.all.items[i]->origin == origin && r->intakes.all.items[i]->group == group)
+            return r->intakes.all.items[i];
+    return NULL;
+}
+
+static struct span queued(const struct intake *in)
+{
+    return span_from(buf_all(&in->queue), in->head);
+}
+
+/* ---- sources ---- */
+
+static void send_subscribe(struct region *r, const struct intake *in, int64_t credit)
+{
+    struct feed_subscribe s = { in->group, in->origin, in->received, in->id, (uint64_t)credit };
+    if (in->source)
+        channel_post(r, &in->source->channel,
+                     &(struct feed_frame){ FEED_SUBSCRIBE, .subscribe = s });
+}
+
+static void take_from(struct region *r, struct intake *in, struct remote *x)
+{
+    if (x == in->source)
+        return;
+    send_subscribe(r, in, 0);
+    in->granted = in->credit - (int64_t)queued(in).len;
+    in->source = in->granted > 0 ? x : NULL;
+    in->id = ++r->last_id;
+    in->wanting_ms = 0;
+    send_subscribe(r, in, in->granted);
+}
+
+static bool usable(const struct region *r, const struct intake *in, const struct remote *x)
+{
+    return x && x->channel.current && region_sync_takes(r->sync, x->name, in->group);
+}
+
+static struct remote *preferred(const struct region *r, const struct intake *in)
+{
+    const struct region_table *t = room_table(r);
+    for (const char *at = r->n->params.region_hubs; *at; at += strspn(at, ", ")) {
+        struct span name = span_of(at, strcspn(at, ", "));
+        struct remote *hub = remote_find(r, name);
+        if (span_equal(name, room_self(r)))
+            break;
+        if (usable(r, in, hub) && remote_heard(r, hub))
+            return hub;
+        at += name.len;
+    }
+    int place = region_find_origin(t, in->origin);
+    struct remote *x = place < 0 ? NULL : remote_find(r, t->regions[place].name);
+    return usable(r, in, x) ? x : NULL;
+}
+
+/* Apart from the present source, the region that has most of what has not arrived. */
+static struct remote *furthest(const struct region *r, const struct intake *in)
+{
+    struct remote *best = NULL;
+    uint64_t most = in->received;
+    for (size_t i = 0; i < r->remotes.n; i++) {
+        struct remote *x = r->remotes.items[i];
+        uint64_t has = remote_has(x, in->group, in->origin);
+        if (has > most && x != in->source && usable(r, in, x) && remote_heard(r, x)) {
+            best = x;
+            most = has;
+        }
+    }
+    return best;
+}
+
+static void choose_source(struct region *r, struct intake *in)
+{
+    int64_t now = room_now(r);
+    if (!usable(r, in, in->source) || in->received >= in->last)
+        take_from(r, in, NULL);
+    if (now < in->stay_ms || in->received >= in->last)
+        return;
+    struct remote *first = preferred(r, in), *other = furthest(r, in);
+    if (!other || queued(in).len || (in->source && line_receiving(in->source->channel.line)))
+        in->wanting_ms = 0;
+    else if (!in->wanting_ms)
+        in->wanting_ms = now;
+    if (in->wanting_ms && now - in->wanting_ms >= RELAY_AFTER_MS) {
+        take_from(r, in, other);
+        in->stay_ms = now + RELAY_MS;
+    } else if (first || !in->source) {
+        take_from(r, in, first ? first : other);
+    }
+}
+
+void intakes_lost(struct region *r, const struct remote *x)
+{
+    for (size_t i = 0; i < r->intakes.all.n; i++)
+        if (r->intakes.all.items[i]->source == x)
+            r->intakes.all.items[i]->source = NULL;
+}
+
+/* ---- which streams there are ---- */
+
+static void add(struct region *r, uint32_t group, uint64_t origin, uint64_t last)
+{
+    const struct machine *m = &r->n->machine;
+    uint64_t applied = room_applied(r, group, origin);
+    if (!origin || origin == regions_origin(m->regions) || applied >= last ||
+        !region_in_group(room_table(r), room_self(r), group))
+        return;
+    struct intake *in = mem_alloc(&r->n->alloc, sizeof(*in));
+    *in = (struct intake){ .group = group,
+                           .origin = origin,
+                           .last = last,
+                           .logged = applied,
+                           .received = applied,
+                           .chain = region_chain_at(m->region, group, origin) };
+    buf_open(&in->queue, &r->n->alloc);
+    VEC_PUSH(&r->intakes.all, &r->n->alloc, in);
+}
+
+void intakes_clear(struct region *r)
+{
+    for (size_t i = 0; i < r->intakes.all.n; i++) {
+        struct intake *in = r->intakes.all.items[i];
+        take_from(r, in, NULL);
+        buf_close(&in->queue);
+        mem_free(&r->n->alloc, in, sizeof(*in));
+    }
+    VEC_CLOSE(&r->intakes.all, &r->n->alloc);
+}
+
+static void begin_again(struct region *r, const struct region_table *t)
+{
+    intakes_clear(r);
+    r->intakes.stale = false;
+    for (size_t g = 0; g < t->n_groups; g++)
+        for (size_t i = 0; i < t->n_regions; i++)
+            if (t->groups[g].regions >> i & 1)
+                add(r, t->groups[g].id, t->regions[i].origin, UINT64_MAX);
+    for (size_t i = 0; i < t->n_ended; i++)
+        add(r, t->ended[i].group, t->ended[i].origin, t->ended[i].last);
+    for (size_t i = 0; i < r->intakes.all.n; i++) {
+        int64_t share = CREDIT_BYTES_MIN + CREDIT_BYTES_ALL / (int64_t)r->intakes.all.n;
+        r->intakes.all.items[i]->credit = share < CREDIT_BYTES ? share : CREDIT_BYTES;
+    }
+}
+
+void intakes_tick(struct region *r)
+{
+    struct intakes *all = &r->intakes;
+    if (!r->term || !room_table(r))
+        return;
+    if (all->stale && !all->proposer.ticket.waiting && room_now(r) >= all->not_before_ms)
+        begin_again(r, room_table(r));
+    for (size_t i = 0; !all->stale && i < all->all.n; i++)
+        choose_source(r, all->all.items[i]);
+}
+
+/* ---- what arrives ---- */
+
+static struct intake *subscribed(const struct region *r, const struct remote *x, uint64_t id)
+{
+    for (size_t i = 0; !r->intakes.stale && i < r->intakes.all.n; i++)
+        if (r->intakes.all.items[i]->id == id && r->intakes.all.items[i]->source == x)
+            return r->intakes.all.items[i];
+    return NULL;
+}
+
+void intake_gone(struct region *r, struct remote *x, uint64_t id)
+{
+    struct intake *in = subscribed(r, x, id);
+    if (!in)
+        return;
+    take_from(r, in, NULL);
+    in->stay_ms = room_now(r) + AGAIN_MS;
+    region_sync_gone(r->sync, x->name, in->group);
+    r->sync_due = true;
+}
+
+void intake_batch(struct region *r, struct remote *x, const struct feed_batch *b)
+{
+    struct intake *in = subscribed(r, x, b->id);
+    struct span records, record;
+    if (!in)
+        return;
+    if (in->granted <= 0 || b->first != in->received + 1 ||
+        feed_unpack(b, &r->scratch, &records) != ERR_OK) {
+        line_break(x->channel.line, "it sent a batch that is damaged or was not asked for");
+        return;
+    }
+    if (b->chain != in->chain) {
+        intake_gone(r, x, b->id);
+        return;
+    }
+    in->granted -= (int64_t)records.len;
+    in->wanting_ms = 0;
+    for (; feed_record_take(&records, &record); in->received++) {
+        buf_u64(&in->queue, in->chain);
+        feed_record_put(record, &in->queue);
+        in->chain = region_chain(in->chain, record);
+    }
+}
+
+/* ---- into the log ---- */
+
+static void start_over(struct region *r)
+{
+    r->intakes.stale = true;
+    r->intakes.not_before_ms = room_now(r) + TICK_MS;
+}
+
+static void replied(struct ticket *t, const struct reply *reply)
+{
+    struct region *r = ((struct proposer *)t)->room;
+    r->intakes.logged_bytes -= r->intakes.logged_bytes / (t->waiting + 1); /* the mean will do */
+    if (reply->err != ERR_OK ||
+        (reply->outcome != REGION_APPLIED && reply->outcome != REGION_KNOWN))
+        start_over(r);
+}
+
+void intakes_open(struct region *r)
+{
+    static const struct ticket_ops ops = { .replied = replied };
+    r->intakes.proposer = (struct proposer){ { .ops = &ops }, r };
+}
+
+static bool deps_logged(const struct region *r, uint32_t group, const struct region_vector *deps)
+{
+    for (size_t i = 0; i < deps->n; i++) {
+        uint64_t origin = deps->items[i].origin;
+        uint64_t needed = region_needed(r->n->machine.region, group, deps->items[i]);
+        const struct intake *other = intake_of(r, group, origin);
+        if (needed > (other ? other->logged : room_applied(r, group, origin)))
+            return false;
+    }
+    return true;
+}
+
+static bool pause_for(struct intake *in, enum alarm_kind trouble, uint64_t number)
+{
+    in->trouble = trouble;
+    in->trouble_number = number;
+    return false;
+}
+
+static bool may_log(struct region *r, struct intake *in, uint64_t chain,
+                    const struct region_record *rec)
+{
+    const struct machine *m = &r->n->machine;
+    if (rec->unknown)
+        return pause_for(in, TROUBLE_RELEASE, rec->unknown);
+    if (rec->epoch > room_table(r)->epoch)
+        return pause_for(in, TROUBLE_EPOCH, rec->epoch);
+    if (!regions_takes(m->regions, in->group, in->origin, rec->number))
+        return false;
+    if (region_hold_ms(m->region, rec->hlc, loop_wall_ms(r->n->loop)))
+        return pause_for(in, TROUBLE_CLOCK_AHEAD, rec->hlc);
+    if (replica_nospace(r->n))
+        return pause_for(in, TROUBLE_NO_SPACE, 0);
+    if (!deps_logged(r, in->group, &rec->deps))
+        return false;
+    if (r->intakes.proposer.ticket.waiting)
+        return true;
+    enum region_outcome outcome = region_judge(m->region, in->group, in->origin, chain, rec);
+    if (outcome == REGION_KNOWN || outcome == REGION_GAP || outcome == REGION_CHAIN)
+        start_over(r);
+    return outcome == REGION_APPLIED;
+}
+
+static bool take_record(struct region *r, struct span *rest, struct region_command *c,
+                        struct region_record *rec)
+{
+    arena_reset(&r->arena);
+    return span_u64(rest, &c->chain) && feed_record_take(rest, &c->bytes) &&
+           region_record_decode(c->bytes, &r->arena, rec) == ERR_OK;
+}
+
+static bool log_next(struct region *r, struct intake *in)
+{
+    struct region_command c = { .kind = REGION_DO_RECORD,
+                                .group = in->group,
+                                .origin = in->origin };
+    struct span rest = queued(in);
+    struct region_record rec;
+    in->trouble = TROUBLE_NONE;
+    if (!take_record(r, &rest, &c, &rec) || rec.number != in->logged + 1)
+        return pause_for(in, TROUBLE_DAMAGED, 0);
+    if (!may_log(r, in, c.chain, &rec) ||
+        room_propose(r, &c, &r->intakes.proposer.ticket) != ERR_OK)
+        return false;
+    int64_t delay_ms = loop_wall_ms(r->n->loop) - region_hlc_ms(rec.hlc);
+    histogram_add(&r->n->metrics.region_delay_seconds, delay_ms > 0 ? delay_ms * 1000 : 0);
+    r->intakes.logged_bytes += c.bytes.len;
+    in->head = in->queue.len - rest.len;
+    in->logged++;
+    return true;
+}
+
+static bool log_has_room(const struct region *r)
+{
+    unsigned logged = r->intakes.proposer.ticket.waiting;
+    return !r->intakes.stale && logged < LOGGED_MAX && logged <= r->n->params.pending_max / 4 &&
+           r->intakes.logged_bytes < LOGGED_BYTES_MAX;
+}
+
+static void give_credit(struct region *r, struct intake *in)
+{
+    if (in->head > in->queue.len / 2) {
+        buf_consume(&in->queue, in->head);
+        in->head = 0;
+    }
+    if (!in->queue.len)
+        buf_shrink(&in->queue, SPOOL_BLOCK_BYTES);
+    int64_t more = in->credit - (int64_t)queued(in).len - in->granted;
+    if (!in->source || more < in->credit / 4)
+        return;
+    in->granted += more;
+    channel_post(r, &in->source->channel,
+                 &(struct feed_frame){ FEED_CREDIT, .credit = { in->id, (uint64_t)more } });
+}
+
+static bool log_some(struct region *r, struct intake *in)
+{
+    uint64_t before = in->logged;
+    if (!queued(in).len || region_comparing(r->n->machine.region, in->group))
+        return false;
+    while (queued(in).len && log_has_room(r) && log_next(r, in))
+        continue;
+    if (in->logged > before)
+        give_credit(r, in);
+    return in->logged > before;
+}
+
+/* A record of one stream may be what another one waits for, so it goes round until none moves. */
+void intakes_work(struct region *r)
+{
+    struct intakes *all = &r->intakes;
+    for (bool moved = true; moved && log_has_room(r); all->first++) {
+        moved = false;
+        for (size_t i = 0; i < all->all.n; i++)
+            moved |= log_some(r, all->all.items[(all->first + i) % all->all.n]);
+    }
+}
+
+/* ---- for operators ---- */
+
+static void raise_for(struct region *r, const struct intake *in)
+{
+    struct span name = region_origin_name(room_table(r), in->origin);
+    unsigned long long number = in->trouble_number;
+    char what[DETAIL_BYTES] = "cannot be read";
+    if (in->trouble == TROUBLE_RELEASE)
+        snprintf(what, sizeof(what), "has a change of kind %llu, which is not known here", number);
+    else if (in->trouble == TROUBLE_EPOCH)
+        snprintf(what, sizeof(what), "needs epoch %llu of the region table", number);
+    else if (in->trouble == TROUBLE_NO_SPACE)
+        snprintf(what, sizeof(what), "finds no space");
+    else if (in->trouble == TROUBLE_CLOCK_AHEAD)
+        snprintf(what, sizeof(what), "is stamped %lld s ahead of the clock here",
+                 (long long)(region_hlc_ms(number) - loop_wall_ms(r->n->loop)) / 1000);
+    alarms_raise(r, in->trouble, name, "The stream of %.*s is paused: record %llu %s",
+                 SPAN_ARGS(name), (unsigned long long)in->logged + 1, what);
+}
+
+void intakes_raise(struct region *r)
+{
+    for (size_t i = 0; i < r->intakes.all.n; i++)
+        if (r->intakes.all.items[i]->trouble)
+            raise_for(r, r->intakes.all.items[i]);
+}
+
+size_t intakes_bytes(const struct region *r)
+{
+    size_t bytes = r->intakes.logged_bytes;
+    for (size_t i = 0; i < r->intakes.all.n; i++)
+        bytes += queued(r->intakes.all.items[i]).len;
+    return bytes;
+}
+
+int64_t intakes_newest_held_ms(struct region *r)
+{
+    uint64_t newest = 0;
+    for (size_t i = 0; i < r->intakes.all.n; i++) {
+        const struct intake *in = r->intakes.all.items[i];
+        struct span rest = queued(in);
+        struct region_command c;
+        struct region_record rec;
+        while (in->trouble == TROUBLE_CLOCK_AHEAD && take_record(r, &rest, &c, &rec))
+            newest = rec.hlc > newest ? rec.hlc : newest;
+    }
+    return region_hlc_ms(newest);
+}

@@ -1,0 +1,374 @@
+/* The part: follows what is applied, runs core/region's sync, and gives each file its turn. */
+#include "node/region/region_int.h"
+#include "node/secrets/secrets.h"
+
+enum { SYNC_US = 3000 }; /* of one turn, for comparisons and other long work */
+
+void room_wake(struct region *r, int64_t in_ms)
+{
+    int64_t at_ms = room_now(r) + (r->working && !in_ms ? 1 : in_ms); /* once a turn at most */
+    if (r->running && (!r->timer.place || at_ms < r->timer.at_ms))
+        loop_timer_set(r->n->loop, &r->timer, at_ms);
+}
+
+uint64_t room_federation(const struct region *r)
+{
+    const struct region_table *t = room_table(r);
+    if (!t)
+        t = regions_proposed(r->n->machine.regions);
+    return t ? t->federation : 0;
+}
+
+enum err room_propose(struct region *r, const struct region_command *c, struct ticket *t)
+{
+    return pump_propose(r->n, &(struct request){ .type = REQUEST_REGION, .region = *c }, t, 0);
+}
+
+enum err room_propose_signed(struct region *r, struct region_command c, uint64_t federation,
+                             struct ticket *t)
+{
+    c.cluster = r->n->header.cluster_id;
+    c.proof = secrets_seal_proof(r->n, federation);
+    return room_propose(r, &c, t);
+}
+
+void region_use(struct node *n, const struct region_hooks *hooks)
+{
+    n->state.region->hooks = hooks;
+}
+
+/* ---- what sync needs ---- */
+
+static void sync_replied(struct ticket *t, const struct reply *reply)
+{
+    struct region *r = ((struct proposer *)t)->room;
+    if (!r->term)
+        return;
+    region_sync_applied(r->sync);
+    r->sync_due |= reply->err == ERR_OK; /* what failed is tried again at the next tick */
+    room_wake(r, 0);
+}
+
+static void sync_propose(void *context, const struct region_command *c)
+{
+    struct region *r = context;
+    r->sync_refused += room_propose(r, c, &r->sync_proposer.ticket) != ERR_OK;
+}
+
+static void sync_ask(void *context, struct span region, struct span question)
+{
+    struct region *r = context;
+    struct remote *x = remote_find(r, region);
+    if (x && x->channel.up)
+        channel_post(r, &x->channel,
+                     &(struct feed_frame){ FEED_QUESTION, .question = { question } });
+}
+
+static bool sync_chain(void *context, uint32_t group, uint64_t origin, uint64_t number,
+                       uint64_t *out)
+{
+    struct region *r = context;
+    return outbox_chain(&r->outbox, r->n->machine.region, group,
+                        (struct region_dot){ origin, number }, out);
+}
+
+static void sync_count(struct region *r)
+{
+    struct region_sync_status s = region_sync_status(r->sync);
+    uint64_t more = s.comparisons + s.repairs - r->synced.comparisons - r->synced.repairs;
+    struct remote *x = more ? remote_find(r, span_text(r->sync_source)) : NULL;
+    r->n->metrics.region_comparisons += more;
+    if (x)
+        x->compared_ms = loop_wall_ms(r->n->loop);
+    if (s.comparisons > r->synced.comparisons)
+        slog(SLOG_INFO, "caught up by comparison", "region=%s", r->sync_source);
+    if (s.source.len)
+        snprintf(r->sync_source, sizeof(r->sync_source), "%.*s", SPAN_ARGS(s.source));
+    r->synced = s;
+}
+
+static void sync_work(struct region *r)
+{
+    loop_spend(r->n->loop, SYNC_US);
+    do {
+        r->sync_due = region_sync_step(r->sync, room_now(r), loop_wall_ms(r->n->loop));
+        sync_count(r);
+    } while (r->sync_due && loop_left(r->n->loop));
+    if (r->sync_due)
+        room_wake(r, 0);
+}
+
+/* ---- leading ---- */
+
+static void step_down(struct region *r)
+{
+    if (!r->term)
+        return;
+    r->term = 0;
+    r->sync_refused = 0;
+    region_sync_lead(r->sync, false);
+    intakes_clear(r);
+}
+
+/* A term begins with CLOCK, whose cluster id tells the state whether it was restored. */
+static void follow_leadership(struct region *r)
+{
+    struct node *n = r->n;
+    bool leads = replica_counts(n) && !n->state.stopping && room_federation(r);
+    if (!leads || r->term != n->header.term)
+        step_down(r);
+    if (!leads || r->term || r->sync_proposer.ticket.waiting)
+        return;
+    struct region_command clock = { .kind = REGION_DO_CLOCK };
+    if (room_propose_signed(r, clock, room_federation(r), NULL) != ERR_OK)
+        return;
+    r->term = n->header.term;
+    r->intakes.stale = true;
+    region_sync_lead(r->sync, true);
+}
+
+/* ---- the timer ---- */
+
+static void tick(struct region *r)
+{
+    r->tick_ms = room_now(r) + TICK_MS;
+    r->sync_due = true;
+    for (; r->sync_refused; r->sync_refused--)
+        region_sync_applied(r->sync);
+    remotes_tick(r);
+    requests_tick(r);
+    fence_tick(r);
+    intakes_tick(r);
+    if (room_now(r) >= r->second_ms) {
+        r->second_ms = room_now(r) + SWEEP_MS;
+        room_upkeep(r);
+    }
+}
+
+static void work(void *context)
+{
+    struct region *r = context;
+    if (transfer_loading(r->n)) {
+        requests_tick(r);
+        room_wake(r, TICK_MS);
+        return;
+    }
+    r->working = true;
+    follow_leadership(r);
+    if (room_now(r) >= r->tick_ms)
+        tick(r);
+    if (r->sync_due)
+        sync_work(r);
+    intakes_work(r);
+    for (size_t i = 0; i < r->channels.n; i++)
+        supply_work(r, r->channels.items[i]);
+    heartbeats_work(r);
+    tasks_work(r);
+    inquiries_work(r);
+    if (r->advanced && r->hooks && r->hooks->advanced)
+        r->hooks->advanced(r->n);
+    r->advanced = false;
+    if (r->n->machine.region || r->channels.n || r->tasks.n || r->forwardings.n)
+        room_wake(r, r->tick_ms > room_now(r) ? r->tick_ms - room_now(r) : 0);
+    r->working = false;
+}
+
+/* ---- what the replica tells ---- */
+
+static enum err admit(struct node *n, const struct request *q, bool *stamped)
+{
+    struct region_verdict v;
+    if (q->type == REQUEST_REGION) {
+        uint8_t kind = q->region.kind;
+        *stamped |= kind != REGION_DO_RECORD && kind != REGION_DO_ENTRY &&
+                    kind != REGION_DO_STABLE && kind != REGION_DO_CLOCK;
+        return ERR_OK;
+    }
+    if (transfer_loading(n))
+        return ERR_OK;
+    enum err e = machine_region_verdict(&n->machine, q, &v);
+    if (e == ERR_OK && !v.group)
+        return ERR_OK;
+    if (fence_closed(n->state.region))
+        return e == ERR_OK ? ERR_REGION_CLOCK_SKEW : e;
+    *stamped = true; /* also if it is refused now: the verdict that counts is made when applying */
+    return ERR_OK;
+}
+
+static void clock_request(struct node *n, struct request *out)
+{
+    *out = (struct request){ .type = REQUEST_REGION,
+                             .region = { .kind = REGION_DO_CLOCK,
+                                         .cluster = n->header.cluster_id,
+                                         .proof = n->state.region->proof } };
+}
+
+/* Users and roles that another region changed end logins here as a local change would. */
+static void follow_users(struct region *r)
+{
+    size_t count;
+    const struct span *users = region_logged_out(r->n->machine.region, &count);
+    for (size_t i = 0; i < count; i++)
+        parts_authorized(r->n,
+                         &(struct reply){ .type = REQUEST_USER_PASSWORD, .login.user = users[i] });
+    if (!count && r->auth_revision != auth_revision(r->n->machine.auth))
+        parts_authorized(r->n, &(struct reply){ .type = REQUEST_ROLE_ADD });
+    r->auth_revision = auth_revision(r->n->machine.auth);
+}
+
+static void follow_state(struct region *r)
+{
+    const struct machine *m = &r->n->machine;
+    if (r->jumps == region_jumps(m->region) && r->version == regions_version(m->regions))
+        return;
+    outbox_rewind(&r->outbox, m->region);
+    r->jumps = region_jumps(m->region);
+    r->version = regions_version(m->regions);
+    r->intakes.stale = true;
+    r->tick_ms = r->heartbeat_ms = 0;
+    for (size_t i = 0; i < r->channels.n; i++)
+        r->channels.items[i]->word_due = true;
+}
+
+static void applied(struct node *n, const struct reply *reply)
+{
+    struct region *r = n->state.region;
+    size_t count;
+    const struct region_written *records = region_records(n->machine.region, &count);
+    if (reply->type == REQUEST_REGION) {
+        follow_state(r);
+        follow_users(r);
+    } else if (!count) {
+        return;
+    }
+    for (size_t i = 0; i < count; i++) {
+        outbox_append(&r->outbox, &records[i], loop_wall_ms(n->loop));
+        n->metrics.region_records_applied +=
+            records[i].origin != regions_origin(n->machine.regions);
+        r->vectors_due = true;
+    }
+    r->advanced = true;
+    room_wake(r, 0);
+}
+
+static void checkpoint(struct node *n)
+{
+    outbox_sync(&n->state.region->outbox);
+}
+
+/* ---- the part ---- */
+
+static void on_loaded(void *context)
+{
+    room_wake(context, 0);
+}
+
+static void on_outbox_failed(void *context, const char *why)
+{
+    struct region *r = context;
+    r->n->metrics.region_outbox_errors++;
+    r->alarms.outbox_ms = room_now(r);
+    snprintf(r->alarms.outbox_why, sizeof(r->alarms.outbox_why), "%s", why);
+}
+
+static bool open_part(struct node *n)
+{
+    static const struct ticket_ops ops = { .replied = sync_replied };
+    struct region *r = n->state.region = mem_zero(&n->alloc, sizeof(*r));
+    r->n = n;
+    r->timer = (struct loop_timer){ .callback = work, .context = r };
+    r->sync_proposer = (struct proposer){ { .ops = &ops }, r };
+    buf_open(&r->frame, &n->alloc);
+    buf_open(&r->scratch, &n->alloc);
+    arena_open(&r->arena, &n->alloc);
+    intakes_open(r);
+    struct region_io io = { r, sync_propose, sync_ask, sync_chain };
+    struct region_settings settings = { .seed = loop_random(),
+                                        .tombstones_max = (size_t)n->params.region_tombstones_max,
+                                        .expel_after_ms = n->params.region_expel_seconds * 1000,
+                                        .repair_ms = n->params.region_repair_seconds * 1000 };
+    r->sync = region_sync_open(&n->alloc, &n->machine.region, &io, &settings);
+    return true;
+}
+
+static void installed(struct node *n)
+{
+    struct region *r = n->state.region;
+    r->repaired = 0;
+    r->advanced = true;
+    if (!n->machine.region)
+        return;
+    follow_state(r);
+    room_wake(r, 0);
+}
+
+static bool begin(struct node *n)
+{
+    static const struct replica_regions hooks = { admit, clock_request, applied, checkpoint };
+    struct region *r = n->state.region;
+    struct spool_dir *d = &r->outbox.dir;
+    *d = (struct spool_dir){ .alloc = &n->alloc,
+                             .worker = replica_writer(n),
+                             .context = r,
+                             .loaded = on_loaded,
+                             .failed = on_outbox_failed };
+    snprintf(d->path, sizeof(d->path), "%.*s/outbox", SPOOL_DIR_MAX - 8, n->params.data_dir);
+    outbox_recover(&r->outbox, n->machine.region);
+    replica_use_regions(n, &hooks);
+    lines_use(n, &channel_events);
+    r->running = true;
+    installed(n);
+    return true;
+}
+
+static void hang_up(struct region *r)
+{
+    step_down(r);
+    remotes_close(r);
+    while (r->channels.n)
+        channel_remove(r, r->channels.items[0]);
+}
+
+/* The checkpoint that replaces the state may be of another branch than the outbox. */
+static void dropped(struct node *n)
+{
+    hang_up(n->state.region);
+    outbox_rewind(&n->state.region->outbox, NULL);
+}
+
+static void end(struct node *n)
+{
+    struct region *r = n->state.region;
+    r->running = false;
+    loop_timer_clear(n->loop, &r->timer);
+    requests_close(r);
+    hang_up(r);
+    lines_use(n, NULL);
+    replica_use_regions(n, NULL);
+    outbox_close(&r->outbox);
+}
+
+static void close_part(struct node *n)
+{
+    struct region *r = n->state.region;
+    tasks_close(r);
+    inquiries_close(r);
+    alarms_forget(r);
+    region_sync_close(r->sync);
+    VEC_CLOSE(&r->channels, &n->alloc);
+    buf_close(&r->frame);
+    buf_close(&r->scratch);
+    arena_close(&r->arena);
+    mem_free(&n->alloc, r, sizeof(*r));
+    n->state.region = NULL;
+}
+
+const struct part region_part = { .name = "region",
+                                  .open = open_part,
+                                  .begin = begin,
+                                  .end = end,
+                                  .close = close_part,
+                                  .dropped = dropped,
+                                  .installed = installed,
+                                  .measure = status_measure,
+                                  .series = status_series };

@@ -1,0 +1,256 @@
+/* region_int: what the files of this room share. All work is started by frames and by one timer,
+ * so a server without regions spends nothing on it. */
+#pragma once
+#include <stdio.h>
+#include "base/check.h"
+#include "core/region/sync.h"
+#include "node/host/host.h"
+#include "node/params/slog.h"
+#include "node/region/outbox.h"
+#include "node/region/region.h"
+#include "node/replica/replica.h"
+
+enum {
+    TICK_MS = 100,
+    HEARTBEAT_MS = 500,
+    BATCH_MS = 10, /* between two batches of a stream, unless BATCH_RECORDS wait */
+    BATCH_RECORDS = 100,
+    DETAIL_BYTES = 600,
+};
+
+#define SPAN_ARGS(s) (int)(s).len, (s).len ? (const char *)(s).data : ""
+
+enum alarm_kind {
+    TROUBLE_NONE,
+#define ALARM(NAME, name, advice) TROUBLE_##NAME,
+#include "node/region/alarm.def"
+#undef ALARM
+    TROUBLES
+};
+
+/* A stream that another region's leader has asked this member for. */
+struct supply {
+    uint64_t id, origin, sent;
+    uint32_t group;
+    int64_t credit, sent_ms;
+};
+
+/* A connection with a member of another region, or between a follower and its own leader. */
+struct channel {
+    struct line *line;
+    struct remote *remote; /* whom we have called; NULL: it has called us */
+    uint64_t id;           /* another one after each reconnection */
+    uint64_t federation;
+    uint64_t member; /* not 0: the other end belongs to this cluster */
+    char name[REGION_NAME_MAX + 1];
+    bool up;
+    /* Its last heartbeat. current: its state was new, and its origin had not ended. */
+    bool current;
+    uint64_t origin, sent_ms;
+    int64_t heard_ms, fresh_ms;
+    int64_t delay_ms;                /* the longest that it can have been on its way */
+    int64_t clock_base_ms, clock_ms; /* its wall clock minus our monotonic one; when measured */
+    struct buf word;                 /* the last one it sent */
+    enum err word_err;
+    bool word_due;      /* to be judged */
+    uint64_t word_sent; /* regions_version + 1 when we last sent ours */
+    VEC(struct supply) supplies;
+    struct region_source *source;
+    bool source_due;
+};
+
+/* How far another region has come in one group. */
+struct progress {
+    uint32_t group;
+    struct region_vector has;
+    int64_t told_ms;
+    struct region_dot awaited; /* its own last record at awaited_ms, not yet applied here */
+    int64_t awaited_ms;
+    int64_t complete_ms; /* all that it had written by then is applied here */
+};
+
+struct remote {
+    struct span name;
+    struct channel channel;
+    char url[REGION_URL_MAX + 1];
+    size_t next_url;
+    int64_t heard_ms;  /* at first: when we began to call it */
+    int64_t listed_ms; /* when a table last named it */
+    int64_t compared_ms, lost_ms;
+    uint64_t lost; /* its records that nobody has */
+    bool ever_heard, takes_homes;
+    uint8_t state; /* enum feed_state */
+    unsigned refusal;
+    uint64_t epoch, origin;
+    uint64_t silences_s[REGIONS_MAX]; /* what it says of the places in its table */
+    VEC(struct progress) groups;
+    char error[FEED_TEXT_MAX + 1];
+};
+
+/* The commands of one sender that are on their way through the log. */
+struct proposer {
+    struct ticket ticket;
+    struct region *room;
+};
+
+struct intakes {
+    struct proposer proposer;
+    VEC(struct intake *) all;
+    size_t logged_bytes; /* proposed, and not yet applied */
+    size_t first;        /* which one proposes first: they take turns */
+    bool stale;          /* all begin again at the vectors, once nothing is in flight */
+    int64_t not_before_ms;
+};
+
+struct fence {
+    bool known;              /* enough clocks are heard to outvote ours */
+    int64_t low_ms, high_ms; /* bounds of our wall clock minus the monotonic one */
+    int64_t handed_ms;
+};
+
+struct alarms_raised {
+    VEC(struct raised *) all;
+    char outbox_why[DETAIL_BYTES];
+    int64_t outbox_ms, repaired_ms, proposed_ms, sourced_ms;
+};
+
+struct region {
+    struct node *n;
+    const struct region_hooks *hooks;
+    struct outbox outbox;
+    struct region_sync *sync;
+    struct proposer sync_proposer;
+    size_t sync_refused; /* commands that did not reach the log; sync is yet to be told */
+    struct region_sync_status synced;
+    char sync_source[REGION_NAME_MAX + 1];
+    VEC(struct remote *) remotes;
+    struct remote *leader;          /* of this cluster, while this member follows */
+    VEC(struct channel *) channels; /* of both directions */
+    struct intakes intakes;
+    struct fence fence;
+    struct alarms_raised alarms;
+    VEC(struct region_forwarding *) forwardings; /* by id */
+    VEC(struct region_running *) tasks;
+    VEC(struct region_inquiry *) inquiries;
+    struct loop_timer timer;
+    int64_t tick_ms, heartbeat_ms, second_ms, vectors_ms; /* when each is due */
+    uint64_t last_id;
+    uint64_t term; /* in which this member leads; 0: it does not */
+    uint64_t proof;
+    uint64_t version, jumps, auth_revision, repaired; /* of the state, as last seen */
+    uint8_t state;                                    /* enum feed_state */
+    bool running, working, sync_due, advanced, vectors_due;
+    struct buf frame, scratch;
+    struct arena arena; /* for one record at a time */
+};
+
+static inline int64_t room_now(const struct region *r)
+{
+    return loop_now_ms(r->n->loop);
+}
+
+static inline const struct region_table *room_table(const struct region *r)
+{
+    return regions_table(r->n->machine.regions);
+}
+
+static inline struct span room_self(const struct region *r)
+{
+    return regions_self(r->n->machine.regions);
+}
+
+static inline uint64_t room_applied(const struct region *r, uint32_t group, uint64_t origin)
+{
+    return region_vector_at(region_applied(r->n->machine.region, group), origin);
+}
+
+/* ---- region.c ---- */
+
+void room_wake(struct region *r, int64_t in_ms);
+uint64_t room_federation(const struct region *r); /* 0: none yet */
+enum err room_propose(struct region *r, const struct region_command *c, struct ticket *t);
+/* The same with this cluster's id and the proof of its seal key. */
+enum err room_propose_signed(struct region *r, struct region_command c, uint64_t federation,
+                             struct ticket *t);
+
+/* ---- channel.c: greeting, and which file gets which frame ---- */
+
+extern const struct lines_events channel_events;
+void channel_add(struct region *r, struct channel *c, struct span name);
+void channel_remove(struct region *r, struct channel *c); /* frees one that has called us */
+void channel_post(struct region *r, struct channel *c, const struct feed_frame *f);
+/* Whether the other end is in the table with a live origin, or is of this cluster. */
+bool channel_trusted(const struct region *r, const struct channel *c);
+
+/* ---- remote.c: whom this member calls ---- */
+
+void remotes_tick(struct region *r);
+void remotes_close(struct region *r);
+struct remote *remote_find(const struct region *r, struct span name);
+bool remote_heard(const struct region *r, const struct remote *x); /* x may be NULL */
+void remote_down(struct region *r, struct remote *x, const char *why);
+struct progress *remote_progress(const struct remote *x, uint32_t group); /* NULL: none told */
+uint64_t remote_has(const struct remote *x, uint32_t group, uint64_t origin);
+uint64_t remote_unconfirmed(const struct region *r, struct span name); /* own records it lacks */
+
+/* ---- heartbeat.c: heartbeats, vectors and tables, both ways ---- */
+
+void heartbeat_send(struct region *r, struct channel *c);
+void heartbeat_take(struct region *r, struct channel *c, const struct feed_heartbeat *h);
+void heartbeat_take_vector(struct region *r, struct channel *c, const struct feed_vector *v);
+void heartbeats_work(struct region *r);
+
+/* ---- supply.c: serving streams and comparisons ---- */
+
+void supply_frame(struct region *r, struct channel *c, const struct feed_frame *f);
+void supply_work(struct region *r, struct channel *c);
+void supply_close(struct region *r, struct channel *c);
+
+/* ---- intake.c: the leader's subscriptions ---- */
+
+void intakes_open(struct region *r);
+void intakes_clear(struct region *r);
+void intakes_tick(struct region *r);
+void intakes_work(struct region *r);
+void intakes_lost(struct region *r, const struct remote *x);
+void intake_batch(struct region *r, struct remote *x, const struct feed_batch *b);
+void intake_gone(struct region *r, struct remote *x, uint64_t id);
+void intakes_raise(struct region *r);
+size_t intakes_bytes(const struct region *r);
+int64_t intakes_newest_held_ms(struct region *r); /* 0: no stream waits for the clock */
+
+/* ---- fence.c ---- */
+
+void fence_tick(struct region *r);
+bool fence_closed(const struct region *r);
+int64_t fence_offset_ms(const struct region *r, const struct channel *c); /* its clock - ours */
+
+/* ---- request.c, task.c, exposure.c ---- */
+
+void requests_tick(struct region *r);
+void requests_lost(struct region *r, const struct channel *c);
+void requests_close(struct region *r);
+void request_take(struct region *r, struct channel *c, const struct feed_request *q);
+void request_answered(struct region *r, struct channel *c, const struct feed_answer *a);
+void tasks_work(struct region *r);
+void tasks_close(struct region *r);
+void inquiries_work(struct region *r);
+void inquiries_close(struct region *r);
+
+/* ---- upkeep.c: each second ---- */
+
+void room_upkeep(struct region *r);
+int64_t room_conflicts(const struct region *r);
+struct span room_writer(const struct region *r, const struct region_rule *rule); /* or the next */
+enum err room_move(struct region *r, const struct region_move *m, struct ticket *t);
+
+/* ---- alarm.c, status.c ---- */
+
+void alarms_check(struct region *r);
+/* During alarms_check: an alarm stands for as long as each check raises it. */
+__attribute__((format(printf, 4, 5))) void
+alarms_raise(struct region *r, enum alarm_kind kind, struct span region, const char *format, ...);
+const struct region_alarm *alarms_list(const struct region *r, struct arena *arena, size_t *n);
+void alarms_forget(struct region *r);
+void status_measure(struct node *n, struct gauges *g);
+void status_series(struct node *n, struct buf *out);

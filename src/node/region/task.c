@@ -1,0 +1,500 @@
+/* What operators ask for. A task is a chain of steps; the present one is called whenever something
+ * may have changed, until it names the next one or ends the task. */
+#include "node/region/region_int.h"
+#include "io/tcp/tcp.h"
+
+enum {
+    RETRY_MS = 3000,  /* how long a change waits for its turn behind another one */
+    SETTLE_MS = 3000, /* how long a finished change waits until the others have taken it up */
+};
+
+typedef void task_step(struct region *r, struct region_running *t);
+
+struct region_running {
+    struct proposer proposer;
+    struct arena arena;
+    struct region_task task;
+    task_step *step;   /* NULL: it has ended */
+    enum err proposed; /* what became of its last command */
+    int64_t step_ms, not_before_ms, begun_ms;
+    uint64_t epoch, origin, repairs, repaired; /* as they were at the beginning */
+    struct region_result result;
+    char detail[DETAIL_BYTES];
+    region_finished *done; /* NULL: called, or cancelled */
+    void *context;
+};
+
+#define EXPLAIN(t, ...) snprintf((t)->detail, sizeof((t)->detail), __VA_ARGS__)
+
+static void end(struct region_running *t, enum err e)
+{
+    t->result.err = e;
+    t->step = NULL;
+}
+
+static void go_on(struct region *r, struct region_running *t, task_step *step)
+{
+    t->step = step;
+    t->step_ms = room_now(r);
+    room_wake(r, 0);
+}
+
+static uint64_t epoch_of(const struct region *r)
+{
+    return room_table(r) ? room_table(r)->epoch : 0;
+}
+
+static void replied(struct ticket *ticket, const struct reply *reply)
+{
+    struct region_running *t = (struct region_running *)ticket;
+    t->proposed = reply->err;
+    room_wake(t->proposer.room, 0);
+}
+
+static void propose(struct region *r, struct region_running *t, enum region_command_kind kind,
+                    bool flag, task_step *next)
+{
+    struct region_command c = { .kind = (uint8_t)kind, .flag = flag };
+    t->proposed = room_propose(r, &c, &t->proposer.ticket);
+    go_on(r, t, next);
+}
+
+/* So that the operator's next command, in whichever region, finds the change there. */
+static void settle(struct region *r, struct region_running *t)
+{
+    bool settled = r->state != FEED_JOINING;
+    for (size_t i = 0; room_table(r) && i < room_table(r)->n_regions; i++) {
+        const struct remote *x = remote_find(r, room_table(r)->regions[i].name);
+        if (remote_heard(r, x) && (x->epoch < epoch_of(r) || x->state == FEED_JOINING)) {
+            EXPLAIN(t, "%s is still catching up", x->channel.name);
+            settled = false;
+        }
+    }
+    if (settled || room_now(r) - t->step_ms > SETTLE_MS)
+        end(t, ERR_OK);
+}
+
+/* ---- changes of the table ---- */
+
+static task_step change_begin;
+
+static enum err propose_change(struct region *r, const struct region_change *c, struct ticket *t)
+{
+    buf_reset(&r->scratch);
+    region_change_encode(c, &r->scratch);
+    struct region_command command = { .kind = REGION_DO_CHANGE, .bytes = buf_all(&r->scratch) };
+    return room_propose_signed(r, command, room_table(r) ? room_federation(r) : c->id, t);
+}
+
+static const struct region_rule *rule_of(const struct region_table *table, struct span prefix)
+{
+    for (size_t i = 0; i < table->n_rules; i++)
+        if (span_equal(table->rules[i].prefix, prefix))
+            return &table->rules[i];
+    return NULL;
+}
+
+static bool has_urls(const struct region_info *info, const struct region_change *c)
+{
+    bool same = info->n_urls == c->n_urls;
+    for (size_t i = 0; same && i < c->n_urls; i++)
+        same = span_equal(info->urls[i], c->urls[i]);
+    return same;
+}
+
+static bool in_force(const struct region *r, const struct region_change *c)
+{
+    const struct region_table *table = room_table(r);
+    const struct region_rule *rule = rule_of(table, c->prefix);
+    int place = region_find(table, c->name);
+    switch (c->kind) {
+    case REGION_CHANGE_ADD:
+    case REGION_CHANGE_URLS:
+        return place >= 0 && has_urls(&table->regions[place], c);
+    case REGION_CHANGE_REMOVE:
+        return place < 0;
+    case REGION_CHANGE_RULE:
+        return rule && rule->kind == c->rule_kind;
+    case REGION_CHANGE_ACCEPT:
+        return table->accepted_ms >= (int64_t)c->id;
+    case REGION_CHANGE_REJOIN:
+        return !regions_out(r->n->machine.regions);
+    default:
+        return true;
+    }
+}
+
+static void change_withdrawn(struct region *r, struct region_running *t)
+{
+    (void)r;
+    end(t, ERR_REGION_FOREIGN);
+}
+
+/* A new region that belongs elsewhere will never confirm, so its proposal is taken back. */
+static void name_awaited(struct region *r, struct region_running *t)
+{
+    const struct region_table *next = regions_proposed(r->n->machine.regions);
+    uint32_t awaited = regions_awaited(r->n->machine.regions);
+    for (size_t i = 0; next && i < next->n_regions; i++) {
+        const struct remote *x = awaited >> i & 1 ? remote_find(r, next->regions[i].name) : NULL;
+        if (!x)
+            continue;
+        EXPLAIN(t, "%s has not confirmed%s%s", x->channel.name, x->error[0] ? ": " : "", x->error);
+        if (span_equal(x->name, t->task.change.name) && !x->listed_ms &&
+            (x->refusal == FEED_REFUSED_FEDERATION || x->refusal == FEED_REFUSED_REGION)) {
+            struct region_change withdraw = { .kind = REGION_CHANGE_WITHDRAW };
+            t->proposed = propose_change(r, &withdraw, &t->proposer.ticket);
+            go_on(r, t, change_withdrawn);
+        }
+    }
+}
+
+static void change_confirm(struct region *r, struct region_running *t)
+{
+    const struct regions *table = r->n->machine.regions;
+    struct span by = SPAN_NONE;
+    enum err refused = regions_refused(table, &by);
+    if (epoch_of(r) > t->epoch && in_force(r, &t->task.change)) {
+        go_on(r, t, settle);
+    } else if (regions_proposed(table) || t->task.change.kind == REGION_CHANGE_REJOIN) {
+        name_awaited(r, t);
+    } else if (refused != ERR_OK) {
+        EXPLAIN(t, "%.*s has refused the change", SPAN_ARGS(by));
+        end(t, refused);
+    } else if (epoch_of(r) > t->epoch) { /* another region's change came first */
+        go_on(r, t, change_begin);
+    } else {
+        EXPLAIN(t, "the change was withdrawn");
+        end(t, ERR_REGION_NOTHING);
+    }
+}
+
+static bool is_a_home(const struct region *r)
+{
+    const struct region_table *table = room_table(r);
+    for (size_t i = 0; i < table->n_rules; i++)
+        if (table->rules[i].kind == REGION_HOME &&
+            span_equal(room_writer(r, &table->rules[i]), room_self(r)))
+            return true;
+    return false;
+}
+
+static void change_logged(struct region *r, struct region_running *t)
+{
+    enum err e = t->proposed;
+    bool early = room_now(r) - t->begun_ms < RETRY_MS;
+    t->proposed = ERR_OK;
+    if (e == ERR_OK && t->task.change.kind != REGION_CHANGE_WITHDRAW) {
+        go_on(r, t, change_confirm);
+    } else if (e == ERR_REGION_SELF && is_a_home(r) && !t->task.change.force) {
+        end(t, ERR_REGION_HOME);
+    } else if (e == ERR_REGION_SELF && !regions_drained(r->n->machine.regions)) {
+        propose(r, t, REGION_DO_DRAIN, true, change_begin);
+    } else if (e == ERR_REGION_SELF || (early && (e == ERR_REGION_PENDING || e == ERR_LEVEL))) {
+        EXPLAIN(t, "%s; run the command again", err_text(e));
+        t->not_before_ms = room_now(r) + 2 * TICK_MS;
+        go_on(r, t, change_begin);
+    } else {
+        end(t, e);
+    }
+}
+
+static void change_begin(struct region *r, struct region_running *t)
+{
+    t->epoch = epoch_of(r);
+    t->proposed = propose_change(r, &t->task.change, &t->proposer.ticket);
+    go_on(r, t, change_logged);
+}
+
+static void own_urls(struct region *r, struct region_running *t)
+{
+    const struct cluster *cluster = replica_cluster(r->n);
+    struct span *urls = ARENA_ARRAY(&t->arena, struct span, REGION_URLS_MAX);
+    size_t count = 0;
+    for (size_t i = 0; i < cluster->n && count < REGION_URLS_MAX; i++) {
+        const struct member *m = &cluster->members[i];
+        bool self = m->id == r->n->header.member_id;
+        urls[count++] =
+            arena_copy(&t->arena, self ? span_text(replica_peer_url(r->n)) : m->info.peer_url);
+    }
+    t->task.change.urls = urls;
+    t->task.change.n_urls = count;
+}
+
+static void change_check(struct region *r, struct region_running *t)
+{
+    struct region_change *c = &t->task.change;
+    struct tcp_address a;
+    if (c->kind == REGION_CHANGE_FOUND && !lines_possible(r->n)) {
+        end(t, ERR_REGION_NO_ADDRESS);
+        return;
+    }
+    if (c->kind == REGION_CHANGE_FOUND)
+        c->id = loop_random() | 1;
+    if (!c->n_urls && (c->kind == REGION_CHANGE_FOUND ||
+                       (c->kind == REGION_CHANGE_URLS && span_equal(c->name, room_self(r)))))
+        own_urls(r, t);
+    go_on(r, t, change_begin);
+    for (size_t i = 0; i < c->n_urls; i++)
+        if (tcp_parse(arena_text(&t->arena, c->urls[i]), &a, NULL) != ERR_OK || !a.host[0] ||
+            strcmp(a.host, "0.0.0.0") == 0 || strcmp(a.host, "::") == 0) {
+            EXPLAIN(t, "other regions cannot call \"%.*s\": give host:port", SPAN_ARGS(c->urls[i]));
+            end(t, ERR_REGION_URLS);
+        }
+}
+
+/* ---- draining, returning, clocks ---- */
+
+static void drain_wait(struct region *r, struct region_running *t)
+{
+    for (size_t i = 0; i < r->remotes.n; i++) {
+        uint64_t missing = remote_unconfirmed(r, r->remotes.items[i]->name);
+        if (missing) {
+            EXPLAIN(t, "%s has yet to confirm %llu records", r->remotes.items[i]->channel.name,
+                    (unsigned long long)missing);
+            return;
+        }
+    }
+    if (is_a_home(r))
+        EXPLAIN(t, "this region is still a home: move it with confman region home PREFIX REGION");
+    end(t, ERR_OK);
+}
+
+static void drain_begin(struct region *r, struct region_running *t)
+{
+    propose(r, t, REGION_DO_DRAIN, true, drain_wait);
+}
+
+static const struct channel *split_from(const struct region *r, struct span region)
+{
+    for (size_t i = 0; i < r->channels.n; i++) {
+        const struct channel *c = r->channels.items[i];
+        if (c->word_err == ERR_REGION_SPLIT && (!region.len || span_is(region, c->name)))
+            return c;
+    }
+    return NULL;
+}
+
+static void rejoin_ask(struct region *r, struct region_running *t)
+{
+    t->task.change = (struct region_change){ .kind = REGION_CHANGE_REJOIN };
+    if (regions_out(r->n->machine.regions))
+        go_on(r, t, change_begin);
+    else if (regions_drained(r->n->machine.regions))
+        propose(r, t, REGION_DO_DRAIN, false, settle);
+    else
+        go_on(r, t, settle);
+}
+
+static void rejoin_begin(struct region *r, struct region_running *t)
+{
+    const struct channel *c = split_from(r, t->task.region);
+    if (t->task.region.len && !c && !remote_find(r, t->task.region)) {
+        end(t, ERR_REGION_UNKNOWN);
+        return;
+    }
+    if (t->task.region.len)
+        region_sync_trust(r->sync, t->task.region);
+    if (c) {
+        struct region_command word = { .kind = REGION_DO_WORD,
+                                       .flag = true,
+                                       .bytes = buf_all(&c->word) };
+        t->proposed = room_propose_signed(r, word, c->federation, &t->proposer.ticket);
+    }
+    go_on(r, t, rejoin_ask);
+}
+
+static void accept_begin(struct region *r, struct region_running *t)
+{
+    int64_t held_ms = intakes_newest_held_ms(r);
+    int64_t own_ms = region_hlc_ms(region_last_hlc(r->n->machine.region));
+    int64_t ms = held_ms > own_ms ? held_ms : own_ms;
+    if (!region_hold_ms(r->n->machine.region, region_hlc(ms), loop_wall_ms(r->n->loop))) {
+        EXPLAIN(t, "no record here is ahead of the clock; if an alarm says so, run this in the "
+                   "region that it names");
+        end(t, ERR_REGION_THERE);
+        return;
+    }
+    t->task.change = (struct region_change){ .kind = REGION_CHANGE_ACCEPT,
+                                             .id = (uint64_t)ms + REGION_AHEAD_MS };
+    go_on(r, t, change_begin);
+}
+
+static void restamp_wait(struct region *r, struct region_running *t)
+{
+    const struct regions *table = r->n->machine.regions;
+    if (regions_origin(table) != t->origin && !regions_renewing(table))
+        go_on(r, t, settle);
+    else
+        name_awaited(r, t);
+}
+
+static void restamp_begin(struct region *r, struct region_running *t)
+{
+    t->origin = regions_origin(r->n->machine.regions);
+    if (fence_closed(r))
+        end(t, ERR_REGION_CLOCK_SKEW);
+    else
+        propose(r, t, REGION_DO_RESTAMP, false, restamp_wait);
+}
+
+/* ---- homes ---- */
+
+static void home_wait(struct region *r, struct region_running *t)
+{
+    const struct region_rule *rule = rule_of(room_table(r), t->task.prefix);
+    if (!rule) {
+        end(t, ERR_REGION_RULE);
+        return;
+    }
+    struct region_home home = regions_home_of(r->n->machine.regions, rule);
+    if (span_equal(home.region, t->task.region) && !home.handed.len)
+        end(t, ERR_OK);
+    else
+        EXPLAIN(t, "%.*s has not taken the home yet", SPAN_ARGS(t->task.region));
+}
+
+static void home_begin(struct region *r, struct region_running *t)
+{
+    bool here = span_equal(t->task.region, room_self(r));
+    struct region_move m = { REGION_MOVE_HAND, t->task.prefix, t->task.region };
+    const struct remote *x = remote_find(r, t->task.region);
+    if (!rule_of(room_table(r), t->task.prefix) || region_find(room_table(r), t->task.region) < 0) {
+        end(t, x || here ? ERR_REGION_RULE : ERR_REGION_UNKNOWN);
+        return;
+    }
+    if (!here && (!remote_heard(r, x) || x->state == FEED_DRAINED)) { /* nobody could write */
+        end(t, remote_heard(r, x) ? ERR_REGION_DRAINED : ERR_REGION_UNREACHABLE);
+        return;
+    }
+    if (here && t->task.force)
+        m = (struct region_move){ .kind = REGION_MOVE_FORCE, .prefix = t->task.prefix };
+    t->proposed = room_move(r, &m, &t->proposer.ticket);
+    go_on(r, t, home_wait);
+}
+
+/* ---- repairs ---- */
+
+static void repair_wait(struct region *r, struct region_running *t)
+{
+    struct region_sync_status s = region_sync_status(r->sync);
+    t->result.compared = s.repairs - t->repairs;
+    t->result.mended = region_counts(r->n->machine.region).repaired - t->repaired;
+    if (!r->term)
+        end(t, ERR_LEADER_CHANGED);
+    else if (s.repairing)
+        EXPLAIN(t, "the comparison goes on");
+    else
+        end(t, t->result.compared || !r->remotes.n ? ERR_OK : ERR_REGION_UNREACHABLE);
+}
+
+static void repair_begin(struct region *r, struct region_running *t)
+{
+    const struct remote *x = remote_find(r, t->task.region);
+    if (t->task.region.len && !remote_heard(r, x)) {
+        end(t, x ? ERR_REGION_UNREACHABLE : ERR_REGION_UNKNOWN);
+        return;
+    }
+    t->repairs = region_sync_status(r->sync).repairs;
+    t->repaired = region_counts(r->n->machine.region).repaired;
+    region_sync_repair(r->sync, t->task.region);
+    r->sync_due = true;
+    go_on(r, t, repair_wait);
+}
+
+/* ---- running them ---- */
+
+static void begin(struct region *r, struct region_running *t)
+{
+    static task_step *const first[] = {
+        [REGION_TASK_CHANGE] = change_check,       [REGION_TASK_DRAIN] = drain_begin,
+        [REGION_TASK_HOME] = home_begin,           [REGION_TASK_REPAIR] = repair_begin,
+        [REGION_TASK_ACCEPT_CLOCK] = accept_begin, [REGION_TASK_RESTAMP] = restamp_begin,
+        [REGION_TASK_REJOIN] = rejoin_begin,
+    };
+    bool founds = t->task.kind == REGION_TASK_CHANGE && t->task.change.kind == REGION_CHANGE_FOUND;
+    if (founds || (r->term && room_table(r)))
+        go_on(r, t, first[t->task.kind]);
+    else if (!room_table(r))
+        end(t, ERR_REGION_NONE);
+    else if (!replica_leads(r->n))
+        end(t, ERR_NO_LEADER);
+}
+
+struct region_running *region_run(struct node *n, const struct region_task *task,
+                                  region_finished *done, void *context)
+{
+    static const struct ticket_ops ops = { .replied = replied };
+    struct region *r = n->state.region;
+    struct region_running *t = mem_alloc(&n->alloc, sizeof(*t));
+    *t = (struct region_running){ .proposer = { { .ops = &ops }, r },
+                                  .task = *task,
+                                  .begun_ms = room_now(r),
+                                  .done = done,
+                                  .context = context };
+    arena_open(&t->arena, &n->alloc);
+    t->task.prefix = arena_copy(&t->arena, task->prefix);
+    t->task.region = arena_copy(&t->arena, task->region);
+    t->task.change = (struct region_change){ 0 };
+    go_on(r, t, begin);
+    if (task->kind == REGION_TASK_CHANGE) {
+        buf_reset(&r->scratch);
+        region_change_encode(&task->change, &r->scratch);
+        struct span copy = arena_copy(&t->arena, buf_all(&r->scratch));
+        if (region_change_decode(copy, &t->arena, &t->task.change) != ERR_OK)
+            end(t, ERR_BAD_REQUEST);
+    }
+    VEC_PUSH(&r->tasks, &n->alloc, t);
+    return t;
+}
+
+void region_run_cancel(struct node *n, struct region_running *t)
+{
+    t->done = NULL;
+    room_wake(n->state.region, 0);
+}
+
+static void advance(struct region *r, struct region_running *t)
+{
+    task_step *step = t->step;
+    bool late = room_now(r) - t->begun_ms >= t->task.timeout_ms || r->n->state.stopping;
+    if (t->proposed != ERR_OK && step != change_logged) {
+        end(t, t->proposed);
+    } else if (room_now(r) >= t->not_before_ms) {
+        t->detail[0] = 0;
+        step(r, t);
+    }
+    if (late && t->step == step) /* only a step that waits runs out of time */
+        end(t, step == settle ? ERR_OK : ERR_REGION_WAITING);
+}
+
+static void task_free(struct region *r, struct region_running *t)
+{
+    arena_close(&t->arena);
+    mem_free(&r->n->alloc, t, sizeof(*t));
+}
+
+void tasks_work(struct region *r)
+{
+    for (size_t i = r->tasks.n; i-- > 0;) {
+        struct region_running *t = r->tasks.items[i];
+        if (t->step && !t->proposer.ticket.waiting)
+            advance(r, t);
+        if (t->step)
+            continue;
+        CHECK(!t->proposer.ticket.waiting);
+        r->tasks.items[i] = r->tasks.items[--r->tasks.n];
+        t->result.detail = t->detail;
+        t->result.epoch = epoch_of(r);
+        if (t->done)
+            t->done(t->context, &t->result);
+        task_free(r, t);
+    }
+}
+
+void tasks_close(struct region *r)
+{
+    for (size_t i = 0; i < r->tasks.n; i++)
+        task_free(r, r->tasks.items[i]);
+    VEC_CLOSE(&r->tasks, &r->n->alloc);
+}

@@ -1,0 +1,24 @@
+/* The proof that two regions have the same seal key: HMAC-SHA256(key, federation id), cut short. */
+#include <openssl/evp.h>
+#include <openssl/hmac.h>
+#include "node/secrets/secret_int.h"
+
+uint64_t secrets_seal_proof(struct node *n, uint64_t federation)
+{
+    const struct seal *s = seal_of(n);
+    struct secret_keys roots;
+    uint8_t id[sizeof(federation)], mac[EVP_MAX_MD_SIZE];
+    unsigned len = 0;
+    uint64_t proof = 0;
+    size_t key = 0; /* the one that opens the root keys, else the newest */
+    if (!s->n_keys || seal_keys_at(n, SPAN(SECRET_SEAL), &roots) != ERR_OK)
+        return 0;
+    for (size_t i = 0; roots.n && i < s->n_keys; i++)
+        if (memcmp(roots.items[roots.n - 1].by, s->ids[i], CIPHER_ID) == 0)
+            key = i;
+    for (size_t i = 0; i < sizeof(id); i++)
+        id[i] = (uint8_t)(federation >> 8 * i);
+    CHECK(HMAC(EVP_sha256(), s->keys[key], CIPHER_KEY, id, sizeof(id), mac, &len));
+    CHECK(span_u64(&(struct span){ mac, len }, &proof));
+    return proof;
+}
