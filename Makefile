@@ -85,6 +85,10 @@ $O/subscribers: $(filter $O/src/base/%,$(OBJ)) $(call runner,push) ; $(CC) $(CFL
 # Raft alone, with nothing else that could go wrong.
 $O/sim_raft: $(filter $O/src/base/% $O/src/core/raft/%,$(OBJ)) ; $(CC) $(CFLAGS) -o $@ $^
 $O/sim_raft: $(call runner,sim/raft)
+# Whole regions: the state machine over a list in Raft's place.
+REGION_OF = base wire/json $(addprefix core/,alarm auth journal keys kv lease limit machine region)
+$O/sim_region: $(filter $(REGION_OF:%=$O/src/%/%),$(OBJ)) ; $(CC) $(CFLAGS) -o $@ $^ $(LIBS)
+$O/sim_region: $(call runner,sim/region)
 # libconfman. Position-independent objects of its own mode; nothing leaves it but confman_*. The
 # static one is one object, so that its insides cannot meet anybody else's names.
 FLAGS_lib = -O2 -g -D_FORTIFY_SOURCE=2 -fstack-protector-strong -fPIC -fvisibility=hidden \

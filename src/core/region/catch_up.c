@@ -36,46 +36,69 @@ static bool askable(const struct region_sync *y, const struct peer *p, uint32_t 
     return sync_peer_current(y, p, group) && (g->source || p->trusted) && !g->forked;
 }
 
-static bool worth_comparing(struct region_sync *y, struct peer *p, uint32_t group)
+/* How good a source it is for what this region lacks; 0: there is no reason to ask it. */
+static int merit(const struct region_sync *y, const struct peer_group *g, uint32_t group)
 {
     const struct region_state *s = *y->state;
-    struct peer_group *g = &p->groups[group];
     bool waited = y->needy_ms[group] && y->now_ms - y->needy_ms[group] > PATIENCE_MS;
-    /* A void entry may have replaced any other that is here, so the source should have them all. */
-    if (regions_joining(s->table, group))
-        return waited || (!lacks_end(s, group, NULL) && !s->groups[group].voids) ||
-               (!g->comparing &&
-                (!s->groups[group].voids ||
-                 region_vector_covers(&g->heads.applied, &s->groups[group].applied)));
+    if (regions_joining(s->table, group)) {
+        /* A void entry may have replaced any other, so the source should have all that is here. */
+        bool covers = region_vector_covers(&g->heads.applied, &s->groups[group].applied);
+        return covers || waited || !s->groups[group].voids ? 1 + 2 * covers + !g->comparing : 0;
+    }
     if (state_covers(s, group, &g->heads.applied))
-        return false;
+        return 0;
     return g->gone || !state_covers(s, group, &g->heads.stable) ||
            (waited && lacks_end(s, group, &g->heads.applied));
+}
+
+/* No region can serve. If all are heard and all have to catch up, waiting will not help. */
+static void without_source(struct region_sync *y, uint32_t group)
+{
+    const struct region_state *s = *y->state;
+    struct peer *chosen = NULL;
+    bool alone = true, all = true, waited = y->now_ms - y->needy_ms[group] > SYNC_SILENT_MS;
+    for (size_t i = 0; i < y->peers.n; i++) {
+        struct peer *p = y->peers.items[i];
+        if (!region_in_group(state_table(s), name_of(&p->name), group))
+            continue;
+        alone = false;
+        all = all && sync_peer_current(y, p, group) && p->groups[group].comparing;
+        if (all && y->now_ms >= p->ask_from_ms &&
+            (p->groups[group].heads.applied.n || !s->groups[group].applied.n))
+            chosen = p;
+    }
+    if (alone || (all && waited && chosen))
+        compare_open(y, chosen, group, false);
+    else if (waited)
+        y->status.no_source = true;
 }
 
 static void compare_if_needed(struct region_sync *y, uint32_t group)
 {
     const struct region_state *s = *y->state;
-    bool joining = regions_joining(s->table, group), alone = true, source = false;
+    bool joining = regions_joining(s->table, group), source = false;
     struct peer *best = NULL;
+    int most = 0;
     if (!joining && !lacks_end(s, group, NULL))
         y->needy_ms[group] = 0;
     else if (!y->needy_ms[group])
         y->needy_ms[group] = y->now_ms;
     for (size_t i = 0; i < y->peers.n; i++) {
         struct peer *p = y->peers.items[i];
-        alone = alone && !region_in_group(state_table(s), name_of(&p->name), group);
         if (!askable(y, p, group))
             continue;
+        int points = y->now_ms < p->ask_from_ms ? 0 : merit(y, &p->groups[group], group);
         source = true;
-        if (y->now_ms >= p->ask_from_ms && worth_comparing(y, p, group) &&
-            (!best || p->rtt_ms < best->rtt_ms))
+        if (points > most || (best && points == most && p->rtt_ms < best->rtt_ms)) {
             best = p;
+            most = points;
+        }
     }
-    if (best || (alone && joining))
+    if (best)
         compare_open(y, best, group, false);
-    else if (joining && !source && y->now_ms - y->needy_ms[group] > SYNC_SILENT_MS)
-        y->status.no_source = true;
+    else if (joining && !source)
+        without_source(y, group);
 }
 
 static void repair_if_due(struct region_sync *y, uint32_t group)

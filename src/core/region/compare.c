@@ -28,7 +28,7 @@ enum progress { WAITS, GOES_ON, FAILED, DONE };
 struct comparison {
     enum phase phase;
     uint32_t group;
-    bool repair;
+    bool repair, voids;
     int64_t began_ms;
     uint64_t jumps, entries;
     struct arena arena;
@@ -90,6 +90,7 @@ void compare_open(struct region_sync *y, struct peer *p, uint32_t group, bool re
     struct comparison *c = y->comparison = mem_zero(y->alloc, sizeof(*c));
     c->group = group;
     c->repair = repair;
+    c->voids = (*y->state)->groups[group].voids;
     c->began_ms = y->now_ms;
     arena_open(&c->arena, y->alloc);
     map_open(&c->received, y->alloc);
@@ -104,7 +105,7 @@ void compare_open(struct region_sync *y, struct peer *p, uint32_t group, bool re
     struct buf *q = sync_question(y, MESSAGE_OPEN);
     buf_u8(q, (uint8_t)group);
     buf_u8(q, repair);
-    buf_u8(q, p->trusted);
+    buf_u8(q, !p->groups[group].source);
     buf_span(q, buf_all(&y->bytes));
     sync_send(y);
 }
@@ -117,6 +118,7 @@ void compare_close(struct region_sync *y)
     if (y->exchange.peer)
         ask(y, MESSAGE_CLOSE, c->phase);
     sync_exchange(y, NULL);
+    y->stable_ms = 0; /* tombstones have waited for this one, and the next may follow at once */
     region_pin_close(c->pin);
     VEC_CLOSE(&c->hashes, y->alloc);
     map_close(&c->received);
@@ -240,12 +242,12 @@ static enum progress taking(struct region_sync *y, struct comparison *c)
         if (!window_open(y))
             return WAITS;
         entry_take(in, &e);
-        if (in->bad || !e.there)
+        if (in->bad)
             return FAILED;
         bytes.len -= in->rest.len;
         if (c->hashes.n && !c->repair)
             map_set(&c->received, key_hash(y, &e), c);
-        if (!worth_a_command(*y->state, c, &e))
+        if (!e.there || !worth_a_command(*y->state, c, &e))
             continue;
         c->entries++;
         propose(y, c->repair ? REGION_DO_REPAIR : REGION_DO_ENTRY, c->repair ? c->pin->epoch : 0,
@@ -340,6 +342,8 @@ static void finish(struct region_sync *y, const struct comparison *c)
         return;
     }
     y->status.comparisons++;
+    if (c->voids) /* the source may have lacked an entry that a void one had replaced */
+        region_sync_repair(y, SPAN_NONE);
     y->needy_ms[c->group] = 0;
     for (size_t i = 0; i < y->peers.n; i++) {
         struct peer *p = y->peers.items[i];

@@ -22,23 +22,26 @@ enum region_outcome region_judge(const struct region_state *s, uint32_t group, u
         return REGION_CHAIN;
     if (r->unknown)
         return REGION_KIND;
-    return state_covers(s, group, &r->deps) ? REGION_APPLIED : REGION_DEPS;
+    /* The records before it may have come by a comparison, without all that they depend on. */
+    return state_covers(s, group, &r->deps) && state_covers(s, group, region_seen(s, group, origin))
+               ? REGION_APPLIED
+               : REGION_DEPS;
 }
 
 /* A record from before the end of a forked origin may mean the branch that was given up. */
 static bool had_seen(const struct region_state *s, uint32_t group, const struct entry *op,
-                     uint64_t epoch, const struct entry *here)
+                     const struct region_record *r, const struct entry *here)
 {
     if (here->origin == op->origin)
         return true;
     const struct region_ended *e = region_ended_find(state_table(s), group, here->origin);
-    if (e && e->rewinds && epoch < e->epoch && here->number > e->common)
+    if (e && e->rewinds && r->epoch < e->epoch && here->number > e->common)
         return false;
-    return entry_covered(here, region_seen(s, group, op->origin));
+    return entry_covered(here, r->ahead ? &r->applied : region_seen(s, group, op->origin));
 }
 
 static void receive_entry(struct region_state *s, uint32_t group, const struct entry *op,
-                          uint64_t epoch)
+                          const struct region_record *r)
 {
     if (entry_group(s, op) != group)
         return;
@@ -46,7 +49,7 @@ static void receive_entry(struct region_state *s, uint32_t group, const struct e
     int order = entry_counts(&here) ? entry_compare(s, op, &here) : 1;
     if (order > 0) {
         entry_store(s, group, op);
-        if (entry_counts(&here) && !had_seen(s, group, op, epoch, &here))
+        if (entry_counts(&here) && !had_seen(s, group, op, r, &here))
             conflict_add(s, group, &here, op, NULL);
         return;
     }
@@ -98,7 +101,7 @@ static void receive_op(struct region_state *s, const struct region_command *c,
         receive_home_op(s, op, (struct region_mark){ e.hlc, e.origin, e.number });
         return;
     }
-    receive_entry(s, c->group, &e, r->epoch);
+    receive_entry(s, c->group, &e, r);
 }
 
 enum err receive_record(struct region_state *s, const struct region_command *c, struct arena *arena,

@@ -4,6 +4,8 @@
 
 enum { TYPES = 5, NAME_MAX = 63 }; /* of values (enum kv_type); of a region */
 
+enum { MARK_AHEAD = 1 };
+
 /* ---- writing ---- */
 
 static void write_origin(const struct region_op *op, struct buf *out)
@@ -79,6 +81,10 @@ void region_record_encode(const struct region_record *r, struct buf *out)
     buf_varint(out, r->n_ops);
     for (size_t i = 0; i < r->n_ops; i++)
         write_op(&r->ops[i], out);
+    if (r->ahead) {
+        buf_u8(out, MARK_AHEAD);
+        region_vector_encode(&r->applied, out);
+    }
 }
 
 uint64_t region_chain(uint64_t before, struct span record)
@@ -200,6 +206,11 @@ enum err region_record_decode(struct span in, struct arena *arena, struct region
               region_take_sized(&in, &out->author) && region_take_sized(&in, &out->request) &&
               (!out->request.len || out->request.len == REGION_REQUEST_BYTES) &&
               read_ops(&in, arena, out);
+    out->ahead = ok && in.len && in.data[0] == MARK_AHEAD;
+    if (out->ahead) {
+        in = span_from(in, 1);
+        ok = region_vector_decode(&in, arena, &out->applied);
+    }
     out->time_ms = ok ? (int64_t)time : 0;
     return ok && !in.len ? ERR_OK : ERR_CORRUPT;
 }

@@ -110,7 +110,11 @@ struct region_record {
     uint64_t epoch;  /* of the region table that the writer had */
     uint64_t hlc;
     struct region_vector deps; /* what the writer has seen since its record before */
-    int64_t time_ms;           /* as people see it */
+    /* Written during a comparison: deps name all that its writer may have read, and this is what
+     * it had certainly seen. */
+    bool ahead;
+    struct region_vector applied;
+    int64_t time_ms; /* as people see it */
     struct span author;
     struct span request; /* the client's id of it, 16 bytes, or nothing */
     const struct region_op *ops;

@@ -242,7 +242,7 @@ static bool missing_there(struct region_source *x, const struct entry *e)
     if (entry_is_conflict(e))
         return !x->repair && conflict_missing(x, e);
     if (!compare_hashed(e))
-        return !e->fate; /* older writes may still come from third regions */
+        return true; /* a tombstone: older writes may still come from third regions */
     uint64_t hash = compare_hash(x->id, e);
     return x->digests[compare_bucket(hash, x->bits)] && !map_remove(&x->hashes, hash);
 }
@@ -250,6 +250,11 @@ static bool missing_there(struct region_source *x, const struct entry *e)
 static bool visit_entry(void *context, const struct entry *e)
 {
     struct region_source *x = context;
+    /* What a void entry has replaced is unknown here, so the other region must keep what it has. */
+    if (e->fate && !entry_is_conflict(e)) {
+        entry_encode(&(struct entry){ .key = e->key, .space = e->space }, &x->body);
+        return x->body.len < x->sync->set.answer_bytes;
+    }
     if (!missing_there(x, e))
         return true;
     if (!x->repair && e->space == REGION_KEY && keys_keep_history(e->key))

@@ -23,8 +23,10 @@ void region_close(struct region_state *s)
 {
     if (!s)
         return;
-    for (size_t i = 0; i < s->pins.n; i++)
+    for (size_t i = 0; i < s->pins.n; i++) {
         s->pins.items[i]->state = NULL;
+        kv_unpin(s->kv);
+    }
     extras_close(s);
     for (size_t i = 0; i < s->rows.n; i++)
         region_vector_close(&s->rows.items[i].seen, s->alloc);
@@ -119,7 +121,7 @@ void state_raise_stable(struct region_state *s, uint32_t group, const struct reg
     g->unswept = true;
 }
 
-static bool state_ahead(const struct region_state *s, uint32_t group)
+bool state_ahead(const struct region_state *s, uint32_t group)
 {
     const struct group *g = &s->groups[group];
     for (size_t i = 0; i < g->rows.n; i++) {

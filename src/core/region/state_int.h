@@ -103,7 +103,8 @@ uint32_t state_row_add(struct region_state *s, uint32_t group, uint64_t origin);
 bool state_member(const struct region_state *s, uint32_t group);
 /* Whether all of it is applied here, as far as it can ever be. */
 bool state_covers(const struct region_state *s, uint32_t group, const struct region_vector *v);
-bool state_busy(const struct region_state *s, uint32_t group); /* records have to wait */
+bool state_busy(const struct region_state *s, uint32_t group);  /* records have to wait */
+bool state_ahead(const struct region_state *s, uint32_t group); /* of its own vector */
 void state_raise_stable(struct region_state *s, uint32_t group, const struct region_vector *v);
 void state_begin(struct region_state *s, int64_t time_ms, struct span author); /* once a command */
 void state_remember(struct region_state *s, struct span id, int64_t revision, int64_t at_ms);

@@ -224,6 +224,8 @@ static enum step judge_own(const struct regions *r, const struct word *w)
 static enum step judge_held(const struct regions *r, const struct word *w)
 {
     bool stands = w->next.epoch && w->proposer == r->proposer && w->serial == r->serial;
+    if (!r->now.table.epoch && w->now.epoch >= r->next.table.epoch)
+        return STEP_WITHDRAWN; /* the others have gone on without this cluster */
     if (w->origin == r->proposer)
         return stands || w->version <= r->seen ? STEP_NOTHING
                : proposes(r, w)                ? STEP_CONFIRM

@@ -60,6 +60,8 @@ struct region_mark write_record(struct region_state *s, uint32_t group, uint64_t
                                .ops = ops,
                                .n_ops = n };
     find_deps(s, group, &r.deps);
+    r.ahead = state_ahead(s, group);
+    r.applied = s->groups[group].applied;
     buf_reset(&s->scratch);
     region_record_encode(&r, &s->scratch);
     write_advance(s, group, dot.origin, &r, buf_all(&s->scratch));

@@ -1,0 +1,169 @@
+/* sim: whole regions, each the real state machine and leader loop over a list in Raft's place.
+ * The properties P1 to P18 are those of docs/invariants.md. */
+#pragma once
+#include "base/check.h"
+#include "base/prng.h"
+#include "base/vec.h"
+#include "core/machine/machine.h"
+#include "core/region/sync.h"
+#include "core/region/table.h"
+
+enum { A, B, C, D, E, SITES };
+enum { TICK_MS = 100, WRITES_MAX = 512, KEYS_MAX = 64, GROUPS = 2, OPS_MAX = 3 };
+
+struct write_set {
+    uint64_t bits[WRITES_MAX / 64];
+};
+
+/* An acknowledged transaction. Its author and its values are "w" and its index. */
+struct write {
+    int n, keys[OPS_MAX];
+    bool deletes[OPS_MAX], lost; /* lost: with a disk, and so excused */
+    uint32_t group;
+    uint64_t turn, hlc, origin, number;
+    struct write_set saw;
+};
+
+/* A record in an outbox, which is a list back from the newest. Backups share its tail. */
+struct stored {
+    const struct stored *before;
+    struct region_written record;
+    uint64_t after;
+};
+
+struct stream {
+    uint32_t group;
+    uint64_t origin, emptied; /* records up to this number are gone; their chains stay */
+    const struct stored *newest;
+};
+
+struct disk {
+    struct stream streams[64];
+    size_t n_streams;
+    struct write_set known;
+    int mirror[KEYS_MAX]; /* what its watch has told: index of the write + 1; 0: absent */
+};
+
+struct message {
+    enum { WORD, BEAT, QUESTION, ANSWER, COMMAND, SYNC_COMMAND } kind;
+    int64_t due_ms;
+    struct span bytes;
+};
+
+struct queue {
+    VEC(struct message) list;
+    size_t at;
+};
+
+struct site {
+    struct machine machine, twin; /* twin: a member that came by a checkpoint */
+    struct region_sync *sync;
+    struct region_source *sources[SITES];
+    struct write_set pinned[SITES]; /* what each source knew when it pinned itself */
+    struct queue log;
+    struct disk disk, backup_disk;
+    struct span backup;
+    uint64_t cluster, jumps;
+    int64_t skew_ms, member_skew_ms;
+    int source;
+    bool alive;
+};
+
+struct link {
+    struct queue queue;
+    bool cut, slow, greeted; /* slow: records wait, all else passes */
+    int64_t delay_ms;
+    uint64_t version; /* of the last word */
+};
+
+struct world {
+    struct alloc heap;
+    struct arena arena, scratch;
+    struct prng random;
+    struct region_settings settings;
+    struct site sites[SITES];
+    struct link links[SITES][SITES]; /* from, to */
+    struct write writes[WRITES_MAX];
+    const char *keys[KEYS_MAX];
+    int n_writes, n_keys;
+    int64_t now_ms;
+    bool jitter;   /* logs and streams move at a random pace */
+    bool branched; /* records were lost or given up: the step-by-step oracle no longer applies */
+};
+extern struct world world;
+extern bool tracing;
+
+#define MUST(x, property) ((x) ? (void)0 : check_failed(__FILE__, __LINE__, property ": " #x))
+
+__attribute__((format(printf, 1, 2))) void trace(const char *format, ...);
+int pick(int n);
+
+/* ---- site.c ---- */
+
+struct span site_name(int i);
+int site_of(struct span name);
+int64_t site_wall_ms(int i);
+struct region_state *site_state(int i);
+struct regions *site_table(int i);
+bool site_in(int i, uint32_t group); /* alive, and in the group by its own table */
+void site_open(int i);
+void site_close(int i);
+void site_tick(int i);
+void site_flush(int i);
+void site_queue(int i, struct region_command c);
+struct reply site_request(int i, struct request r); /* behind all that its log has */
+enum err site_command(int i, struct region_command c);
+void site_elect(int i); /* another member leads; a part of the log is lost */
+void site_checkpoint(int i);
+void site_backup(int i);
+void site_set_back(int i, bool restored);
+void site_kill(int i);
+void site_empty_outbox(int i);
+const struct stored *site_stored(int i, uint32_t group, uint64_t origin, uint64_t number,
+                                 bool whole);
+
+/* ---- world.c ---- */
+
+void world_open(uint64_t seed, struct region_settings settings);
+void world_close(void);
+/* So many regions, which share r/ (replicated) and h/ (home A). A and B share p/, too. */
+void federate(int n);
+void queue_push(struct queue *q, struct message m);
+void send_message(int from, int to, struct message m);
+void run(int64_t ms);
+void cut_one_way(int from, int to);
+void cut(int a, int b);
+void isolate(int i);
+void mend(int a, int b);
+void heal(void);
+enum err change(int i, struct region_change c);
+enum err add_region(int at, int i);
+enum err remove_region(int at, int i, bool force);
+enum err share(int i, const char *prefix, enum region_kind kind);
+enum err move_home(int at, const char *prefix, int to); /* at == to: by force */
+
+/* ---- oracle.c ---- */
+
+/* A transaction over these keys; "-key" deletes. The write's index; -1: refused, or no change. */
+int transact(int i, const char *const *keys, int n);
+int put(int i, const char *key);
+int shown(int i, const char *key);                    /* the write whose value it has; -1 */
+bool has_conflict(int i, int write, const char *why); /* why NULL: any */
+void oracle_applied(int i, const struct kv_change *changes, size_t n);
+void oracle_record(int i, const struct region_written *w);
+void oracle_joined(int i, uint32_t group);
+void oracle_disk_lost(int i, const struct write_set *left);
+void oracle_step(void);
+bool at_rest(void);
+bool data_equal(void);
+void settle(void); /* heals, and runs until all are at rest */
+void check_end(void);
+
+/* ---- cases.c, random.c ---- */
+
+struct directed {
+    const char *name;
+    void (*run)(void);
+};
+extern const struct directed directed[]; /* ends with a NULL name */
+bool random_run(uint64_t seed);          /* true: it took a repair to end equal */
