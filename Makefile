@@ -115,7 +115,7 @@ build/lib/libconfman.a: $(LIB_SRC)
 # Whole nodes; the outside world is false, and so is the clock of log lines. Of io only TLS is left,
 # which nobody uses there.
 FALSE = $(addprefix $O/src/,io/file/% io/loop/% io/tcp/% io/udp/% io/thread/% io/monitor/% \
-        node/params/slog.o cli/% confman/%)
+        io/slab/% node/params/slog.o cli/% confman/%)
 $O/sim_world: $(filter-out $(FALSE),$(OBJ)) $O/tests/sim/linear.o
 	$(CC) $(CFLAGS) -Wl,--wrap=alloc_heap -o $@ $^ $(LIBS)
 $O/sim_world: $(call runner,sim/world)

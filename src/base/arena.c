@@ -16,10 +16,16 @@ void arena_open(struct arena *a, struct alloc *alloc)
     *a = (struct arena){ .alloc = alloc };
 }
 
-/* As if a block of 64 bytes were full: the first one has 128, or what is asked for. */
+/* As if a block of half the size were full. */
+void arena_open_sized(struct arena *a, struct alloc *alloc, size_t first_bytes)
+{
+    size_t half = (first_bytes / 2 + ALIGN - 1) & ~(size_t)(ALIGN - 1);
+    *a = (struct arena){ .alloc = alloc, .used = half, .size = half };
+}
+
 void arena_open_small(struct arena *a, struct alloc *alloc)
 {
-    *a = (struct arena){ .alloc = alloc, .used = 64, .size = 64 };
+    arena_open_sized(a, alloc, 128);
 }
 
 static void free_from(struct arena *a, struct arena_block *b)

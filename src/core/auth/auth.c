@@ -251,6 +251,7 @@ enum err auth_user_grant(struct auth *a, struct span user, struct span role)
     VEC_PUSH(&u->roles, a->alloc, SPAN_NONE);
     memmove(u->roles.items + at + 1, u->roles.items + at, (u->roles.n - 1 - at) * sizeof(role));
     u->roles.items[at] = keep(a, role);
+    u->ranges_revision = 0;
     a->size_bytes += AUTH_COST_BYTES + role.len;
     a->revision++;
     return ERR_OK;
@@ -265,6 +266,7 @@ static bool take_role(struct auth *a, struct user *u, struct span role)
     a->size_bytes -= AUTH_COST_BYTES + role.len;
     drop(a, u->roles.items[at]);
     u->roles.n--;
+    u->ranges_revision = 0;
     memmove(u->roles.items + at, u->roles.items + at + 1, (u->roles.n - at) * sizeof(role));
     return true;
 }
@@ -368,7 +370,7 @@ enum err auth_role_grant(struct auth *a, struct span role, const struct auth_per
         return ERR_ROLE_NOT_FOUND;
     if (permission_at(r, p, &at)) {
         r->permissions.items[at].right = p->right;
-        a->revision++;
+        r->revision = ++a->revision;
         return ERR_OK;
     }
     if (p->key.len > AUTH_KEY_MAX || p->range_end.len > AUTH_KEY_MAX ||
@@ -379,7 +381,7 @@ enum err auth_role_grant(struct auth *a, struct span role, const struct auth_per
     memmove(place + 1, place, (r->permissions.n - 1 - at) * sizeof(*p));
     *place = (struct auth_permission){ p->right, keep(a, p->key), keep(a, p->range_end) };
     a->size_bytes += permission_size(p);
-    a->revision++;
+    r->revision = ++a->revision;
     return ERR_OK;
 }
 
@@ -398,7 +400,7 @@ enum err auth_role_revoke(struct auth *a, struct span role, struct span key, str
     drop(a, place->range_end);
     r->permissions.n--;
     memmove(place, place + 1, (r->permissions.n - at) * sizeof(p));
-    a->revision++;
+    r->revision = ++a->revision;
     return ERR_OK;
 }
 

@@ -29,6 +29,7 @@ struct role {
     struct tree_node node;
     struct span name;
     VEC(struct auth_permission) permissions;
+    uint64_t revision; /* of the last change of its permissions */
 };
 
 struct auth {

@@ -105,6 +105,18 @@ static void make(const struct auth *a, struct user *u)
         sort(r->list.items, r->list.n);
         r->list.n = join(r->list.items, r->list.n);
     }
+}
+
+/* A change of other users and roles leaves a user's ranges as they are. */
+static void refresh(const struct auth *a, struct user *u)
+{
+    bool stale = u->ranges_revision == 0;
+    for (size_t i = 0; i < u->roles.n && !stale; i++) {
+        const struct role *role = auth_find_role(a, u->roles.items[i]);
+        stale = role && role->revision > u->ranges_revision;
+    }
+    if (stale)
+        make(a, u);
     u->ranges_revision = a->revision;
 }
 
@@ -121,7 +133,7 @@ bool auth_ranges_allow(const struct auth *a, struct user *u, enum auth_right rig
 {
     CHECK(right == AUTH_READ || right == AUTH_WRITE);
     if (u->ranges_revision != a->revision)
-        make(a, u);
+        refresh(a, u);
     const struct range *list = u->may[right].list.items;
     size_t low = 0, high = u->may[right].list.n;
     while (low < high) { /* behind the last one that begins at or before key */

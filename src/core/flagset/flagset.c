@@ -112,14 +112,13 @@ static const struct flag *compile(struct flagset *s, struct span name, struct sp
                                   struct arena *arena, char **why)
 {
     const struct flag *flag;
-    *why = arena_alloc(arena, FLAG_WHY_MAX);
-    **why = 0;
+    char fault[FLAG_WHY_MAX] = "";
+    *why = NULL;
     ++*s->all->counts.compiled;
-    enum err e = flag_compile(name, arena_copy(arena, definition), &s->shared, arena, &flag, *why);
+    enum err e = flag_compile(name, arena_copy(arena, definition), &s->shared, arena, &flag, fault);
     if (e == ERR_OK)
         return flag;
-    if (!**why)
-        memcpy(*why, "the definition is too large", sizeof("the definition is too large"));
+    *why = arena_text(arena, span_text(fault[0] ? fault : "the definition is too large"));
     return NULL;
 }
 
@@ -128,6 +127,7 @@ static const struct flag *flag_of(struct flagset *s, struct entry *e)
     if (!e->compiled) {
         struct span definition = flagset_definition(s, e->name);
         CHECK(definition.data); /* what is deleted is told */
+        arena_open_sized(&e->arena, s->all->alloc, 256 + 8 * definition.len); /* most fit */
         e->flag = compile(s, e->name, definition, &e->arena, &e->why);
         e->compiled = true;
     }

@@ -188,6 +188,33 @@ void kv_index_add(struct kv_index *x, struct kv_key *key)
     x->n++;
 }
 
+/* All segments are made first, so no key is moved twice. Their number is a power of two, which
+ * gives each the same share. */
+void kv_index_fill(struct kv_index *x, const struct kv_keys *keys)
+{
+    struct kv_key *ahead[AHEAD];
+    size_t count = 1;
+    CHECK(x->n == 0);
+    while (count * SEGMENT_KEYS < keys->n)
+        count *= 2;
+    kv_index_close(x);
+    x->segments = mem_zero(x->alloc, count * sizeof(*x->segments));
+    x->n_segments = x->cap_segments = count;
+    for (size_t i = 0; i < count; i++)
+        slots_new(x, &x->segments[i], (uint32_t)(keys->n / count));
+    struct kv_walk w = kv_keys_from(keys, SPAN_NONE, false);
+    for (size_t i = 0; i < keys->n + AHEAD; i++) {
+        if (i >= AHEAD)
+            kv_index_add(x, ahead[i % AHEAD]);
+        if (i >= keys->n)
+            continue;
+        uint64_t hash = hash_of(x, key_span(ahead[i % AHEAD] = kv_walk_key(&w)));
+        const struct kv_segment *s = segment_of(x, hash);
+        __builtin_prefetch(&s->slots[home(s, hash)]);
+        kv_walk_next(&w);
+    }
+}
+
 static void close_hole(const struct kv_index *x, struct kv_segment *s, size_t hole)
 {
     size_t mask = s->cap - 1;

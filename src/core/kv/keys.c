@@ -264,12 +264,27 @@ static void count(struct kv_keys *t, const struct kv_walk *w, size_t change)
         ((struct inner *)w->path[level].node)->apart |= (uint32_t)1 << w->path[level].i;
 }
 
-void kv_keys_add(struct kv_keys *t, struct kv_key *key, bool live)
+static void descend_to_end(const struct kv_keys *t, struct kv_walk *w)
+{
+    w->keys = t;
+    w->path[0].node = t->root;
+    for (uint32_t level = 0; level < t->depth; level++) {
+        const struct inner *p = w->path[level].node;
+        w->path[level].i = p->n - 1;
+        w->path[level + 1].node = p->child[p->n - 1];
+    }
+    w->path[t->depth].i = ((const struct leaf *)w->path[t->depth].node)->n;
+}
+
+static void add_key(struct kv_keys *t, struct kv_key *key, bool live, bool at_end)
 {
     if (!t->root)
         t->root = leaf_new(t);
     struct kv_walk w;
-    descend(t, key_span(key), &w);
+    if (at_end)
+        descend_to_end(t, &w);
+    else
+        descend(t, key_span(key), &w);
     t->n++;
     if (live)
         count(t, &w, 1);
@@ -295,6 +310,16 @@ void kv_keys_add(struct kv_keys *t, struct kv_key *key, bool live)
     else
         leaf_put(t, right, at - half, key, live);
     add_node(t, &w, t->depth, right, last);
+}
+
+void kv_keys_add(struct kv_keys *t, struct kv_key *key, bool live)
+{
+    add_key(t, key, live, false);
+}
+
+void kv_keys_append(struct kv_keys *t, struct kv_key *key, bool live)
+{
+    add_key(t, key, live, true);
 }
 
 /* ---- removing ---- */

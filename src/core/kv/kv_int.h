@@ -120,6 +120,8 @@ struct kv_walk {
 void kv_keys_open(struct kv_keys *t, struct alloc *alloc);
 void kv_keys_close(struct kv_keys *t); /* the nodes; the keys are the caller's */
 void kv_keys_add(struct kv_keys *t, struct kv_key *key, bool live);
+void kv_keys_append(struct kv_keys *t, struct kv_key *key, bool live); /* after all others */
+void kv_index_fill(struct kv_index *x, const struct kv_keys *keys);    /* x is empty */
 void kv_keys_remove(struct kv_keys *t, const struct kv_key *key);
 void kv_keys_set_live(struct kv_keys *t, const struct kv_key *key, bool live);
 size_t kv_keys_rank(const struct kv_keys *t, struct span key); /* live keys before it */

@@ -34,8 +34,7 @@ static enum err finish_key(struct kv *kv)
         return ERR_CORRUPT;
     if (key_live(key))
         kv->live_bytes += (size_t)key->size + key->newest->value_size;
-    kv_index_add(&kv->index, key);
-    kv_keys_add(&kv->keys, key, key_live(key));
+    kv_keys_append(&kv->keys, key, key_live(key));
     kv->loading.key = NULL;
     return ERR_OK;
 }
@@ -171,6 +170,7 @@ static enum err load_end(struct kv *kv, const struct kv_record *r)
     if (kv->authors.list.n != kv->loading.n_authors || r->n_keys != kv->keys.n ||
         r->n_versions != kv->n_versions)
         return ERR_CORRUPT;
+    kv_index_fill(&kv->index, &kv->keys);
     kv->loading.ended = true;
     return ERR_OK;
 }

@@ -148,7 +148,7 @@ struct states {
 /* alloc is for most. Those of storage are used on its threads. */
 struct memory {
     struct alloc own;   /* struct node */
-    struct alloc store; /* the machine and the log's tail */
+    struct alloc *store; /* the machine and the log's tail */
     struct alloc storage;
     struct alloc json;
     struct pool pool; /* calls and HTTP/2: what lives for one request */

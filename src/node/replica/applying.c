@@ -229,7 +229,7 @@ void applying_turn(struct node *n)
         return;
     if (!machine_at_work(&n->machine) || !work_on(n))
         apply_committed(n);
-    raft_state_bytes(n->state.replica->raft, n->mem.store.used);
+    raft_state_bytes(n->state.replica->raft, n->mem.store->used);
     if (n->machine.applied_index > before)
         raft_applied(n->state.replica->raft, n->machine.applied_index);
     int64_t took_us = loop_clock_us() - start_us;

@@ -172,10 +172,10 @@ static bool open_part(struct node *n)
     buf_open(&r->disk_job.records, &n->alloc);
     forward_open(n);
     transfer_open(n);
-    machine_open(&n->machine, &n->mem.store);
+    machine_open(&n->machine, n->mem.store);
     n->machine.long_keys = LONG_KEYS;
     r->long_step = LONG_STEP;
-    r->raft = raft_open(&n->mem.store);
+    r->raft = raft_open(n->mem.store);
     r->store_bytes_max = n->params.store_bytes_max;
     if (!r->store_bytes_max)
         r->store_bytes_max = sysconf(_SC_PHYS_PAGES) / 4 * 3 * sysconf(_SC_PAGESIZE);

@@ -113,10 +113,10 @@ static bool may_go_aside(const struct node *n)
     if (u->job.err != ERR_DISK_FULL || u->aside || n->state.stopping || !wanted(n))
         return false;
     int64_t left = process_memory_left();
-    if (left < 0 || (int64_t)n->mem.store.used <= left)
+    if (left < 0 || (int64_t)n->mem.store->used <= left)
         return true;
     slog(SLOG_WARN, "the disk is full, and there is no memory for a copy of the state",
-         "store_bytes=%zu memory_left=%lld", n->mem.store.used, (long long)left);
+         "store_bytes=%zu memory_left=%lld", n->mem.store->used, (long long)left);
     return false;
 }
 
@@ -233,7 +233,7 @@ static bool checkpoint_due(const struct node *n)
     const struct upkeep *u = n->state.replica->upkeep;
     uint64_t log = n->metrics.log_bytes - u->log_bytes_at;
     bool much = log >= (uint64_t)n->params.checkpoint_log_bytes &&
-                log >= n->mem.store.used / 100 * (uint64_t)n->params.checkpoint_log_percent;
+                log >= n->mem.store->used / 100 * (uint64_t)n->params.checkpoint_log_percent;
     return (much || wanted(n)) && loop_now_ms(n->loop) >= u->retry_ms &&
            n->machine.applied_index > 0;
 }
@@ -315,7 +315,7 @@ static bool is_full(const struct node *n)
     int64_t bound = n->state.replica->store_bytes_max -
                     (n->state.replica->nospace ? n->state.replica->store_bytes_max / 20 : 0);
     uint64_t reserve = DISK_RESERVE_BYTES * (n->state.replica->nospace ? 2 : 1);
-    return (int64_t)n->mem.store.used > bound || u->spare_failed ||
+    return (int64_t)n->mem.store->used > bound || u->spare_failed ||
            storage_free_bytes(n->state.replica->storage) < reserve;
 }
 
@@ -332,12 +332,12 @@ static void on_space(void *context)
         slog(SLOG_ERROR,
              "no space: writes are refused until there is room; free disk or delete "
              "keys and compact",
-             "store_bytes=%zu store_bytes_max=%lld disk_free_bytes=%llu", n->mem.store.used,
+             "store_bytes=%zu store_bytes_max=%lld disk_free_bytes=%llu", n->mem.store->used,
              (long long)n->state.replica->store_bytes_max,
              (unsigned long long)storage_free_bytes(n->state.replica->storage));
     if (!full && n->state.replica->nospace)
         slog(SLOG_INFO, "there is space again: writes are taken", "store_bytes=%zu",
-             n->mem.store.used);
+             n->mem.store->used);
     n->state.replica->nospace = full;
     pump_turn(n); /* a batch may be waiting for room */
     loop_timer_set(n->loop, &n->state.replica->space_timer, loop_now_ms(n->loop) + SPACE_CHECK_MS);

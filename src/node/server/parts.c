@@ -42,8 +42,26 @@ static void server_measure(struct node *n, struct gauges *g)
     g->virtual_memory_bytes = (double)usage.virtual_bytes;
 }
 
+/* Freed pages go back to the system, a few at a time. */
+static void release_memory(void *context)
+{
+    struct node *n = context;
+    struct server *s = n->state.server;
+    if (!slabs_release(&s->slabs, RELEASE_SLABS))
+        return;
+    s->release_timer.callback = release_memory;
+    s->release_timer.context = n;
+    loop_timer_set(n->loop, &s->release_timer, loop_now_ms(n->loop) + RELEASE_MS);
+}
+
+static void server_sweep(struct node *n)
+{
+    release_memory(n);
+    server_stop_sweep(n);
+}
+
 static const struct part server_part = {
-    .name = "server", .turn = server_turn, .sweep = server_stop_sweep, .measure = server_measure
+    .name = "server", .turn = server_turn, .sweep = server_sweep, .measure = server_measure
 };
 
 /* ---- the table ---- */

@@ -145,6 +145,7 @@ static void close_parts(struct node *n)
     arena_close(&n->turn);
     arena_close(&n->apply);
     loop_close(n->loop);
+    slabs_close(&n->state.server->slabs);
     mem_free(&n->alloc, n->state.server, sizeof(*n->state.server));
     pool_close(&n->mem.pool);
     CHECK(n->alloc.used == 0); /* nothing is leaked */
@@ -154,9 +155,17 @@ static void open_allocators(struct node *n)
 {
     alloc_heap(&n->alloc);
     pool_open(&n->mem.pool, &n->alloc);
-    alloc_heap(&n->mem.store);
     alloc_heap(&n->mem.storage);
     alloc_heap(&n->mem.json);
+}
+
+static void open_store(struct node *n)
+{
+    slabs_open(&n->state.server->slabs);
+    n->mem.store = &n->state.server->slabs.alloc;
+#ifdef __SANITIZE_ADDRESS__ /* it sees nothing inside a slab */
+    alloc_heap(n->mem.store);
+#endif
 }
 
 static void on_signal(void *context, int number)
@@ -208,6 +217,7 @@ struct node *node_open(const struct params *p, uint32_t segment_bytes)
     n->params = *p;
     open_allocators(n);
     open_parts(n);
+    open_store(n);
     server_use_parts(n);
     if (!parts_open(n))
         return NULL;

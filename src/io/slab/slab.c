@@ -1,0 +1,137 @@
+#include "io/slab/slab.h"
+#include <stdint.h>
+#include <string.h>
+#include <sys/mman.h>
+#include "base/check.h"
+
+enum { MAPPING_SLABS = 512, MAPPING_BYTES = (MAPPING_SLABS + 1) * SLAB_BYTES };
+
+struct slab {
+    struct slab *next, **back; /* back NULL: it is full */
+    void *freed;               /* each holds the address of the next */
+    uint32_t live, unused;     /* unused: the offset from which nothing was handed out yet */
+};
+
+_Static_assert(sizeof(struct slab) % 16 == 0, "objects begin aligned");
+
+static void link_slab(struct slab **list, struct slab *b)
+{
+    b->next = *list;
+    b->back = list;
+    if (b->next)
+        b->next->back = &b->next;
+    *list = b;
+}
+
+static void unlink_slab(struct slab *b)
+{
+    *b->back = b->next;
+    if (b->next)
+        b->next->back = b->back;
+    b->back = NULL;
+}
+
+static void map_more(struct slabs *s)
+{
+    char *at =
+        mmap(NULL, MAPPING_BYTES, PROT_READ | PROT_WRITE, MAP_PRIVATE | MAP_ANONYMOUS, -1, 0);
+    CHECK(at != MAP_FAILED); /* out of memory */
+    VEC_PUSH(&s->mappings, &s->heap, at);
+    at += -(uintptr_t)at % SLAB_BYTES;
+    for (size_t i = MAPPING_SLABS; i-- > 0;)
+        VEC_PUSH(&s->released, &s->heap, at + i * SLAB_BYTES);
+}
+
+static struct slab *empty_slab(struct slabs *s)
+{
+    if (s->empty.n)
+        return s->empty.items[--s->empty.n];
+    if (!s->released.n)
+        map_more(s);
+    void *b = s->released.items[--s->released.n];
+    /* One call instead of 16 page faults. Kernels before 5.14 refuse it, and take the faults. */
+    (void)madvise(b, SLAB_BYTES, MADV_POPULATE_WRITE);
+    return b;
+}
+
+static void *take(struct slabs *s, size_t size)
+{
+    if (size > SLAB_OBJECT_MAX)
+        return mem_alloc(&s->heap, size);
+    uint32_t words = (uint32_t)(size + 7) / 8;
+    struct slab *b = s->partial[words];
+    if (!b) {
+        b = empty_slab(s);
+        *b = (struct slab){ .unused = sizeof(*b) };
+        link_slab(&s->partial[words], b);
+    }
+    void *p = b->freed;
+    if (p) {
+        memcpy(&b->freed, p, sizeof(p));
+    } else {
+        p = (char *)b + b->unused;
+        b->unused += words * 8;
+    }
+    b->live++;
+    if (!b->freed && b->unused + words * 8 > SLAB_BYTES)
+        unlink_slab(b);
+    return p;
+}
+
+static void give(struct slabs *s, void *p, size_t size)
+{
+    if (size > SLAB_OBJECT_MAX) {
+        mem_free(&s->heap, p, size);
+        return;
+    }
+    struct slab *b = (struct slab *)((char *)p - (uintptr_t)p % SLAB_BYTES);
+    CHECK(b->live > 0);
+    memcpy(p, &b->freed, sizeof(p));
+    b->freed = p;
+    if (!b->back)
+        link_slab(&s->partial[(size + 7) / 8], b);
+    if (--b->live)
+        return;
+    unlink_slab(b);
+    VEC_PUSH(&s->empty, &s->heap, b);
+}
+
+static void *resize(struct alloc *self, void *old, size_t size_old, size_t size_new)
+{
+    struct slabs *s = (struct slabs *)self;
+    CHECK(self->used >= size_old && !self->wipes);
+    self->used += size_new - size_old;
+    if (size_old > SLAB_OBJECT_MAX && size_new > SLAB_OBJECT_MAX)
+        return mem_resize(&s->heap, old, size_old, size_new);
+    void *p = size_new ? take(s, size_new) : NULL;
+    if (p && old)
+        memcpy(p, old, size_old < size_new ? size_old : size_new);
+    if (old)
+        give(s, old, size_old);
+    return p;
+}
+
+void slabs_open(struct slabs *s)
+{
+    *s = (struct slabs){ .alloc.resize = resize };
+    alloc_heap(&s->heap);
+}
+
+bool slabs_release(struct slabs *s, size_t most)
+{
+    for (; most && s->empty.n > SLAB_SPARE; most--) {
+        void *b = s->empty.items[--s->empty.n];
+        (void)madvise(b, SLAB_BYTES, MADV_DONTNEED); /* locked pages stay */
+        VEC_PUSH(&s->released, &s->heap, b);
+    }
+    return s->empty.n > SLAB_SPARE;
+}
+
+void slabs_close(struct slabs *s)
+{
+    for (size_t i = 0; i < s->mappings.n; i++)
+        CHECK(munmap(s->mappings.items[i], MAPPING_BYTES) == 0);
+    VEC_CLOSE(&s->empty, &s->heap);
+    VEC_CLOSE(&s->released, &s->heap);
+    VEC_CLOSE(&s->mappings, &s->heap);
+}

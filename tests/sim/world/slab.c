@@ -1,0 +1,18 @@
+/* The store's memory comes from its host's heap, which goes with a process that is killed. */
+#include "io/slab/slab.h"
+
+void slabs_open(struct slabs *s)
+{
+    alloc_heap(&s->alloc);
+}
+
+void slabs_close(struct slabs *s)
+{
+    (void)s;
+}
+
+bool slabs_release(struct slabs *s, size_t most)
+{
+    (void)s, (void)most;
+    return false;
+}
