@@ -55,6 +55,7 @@ computing() {
     sanitized sim_world --seeds 10
     sanitized sim_service --seeds 10
     sanitized sim_partition --seeds 1
+    sanitized sim_region --seeds 80
     step tidy tools/tidy.sh
     step tidy_test tests/tidy_test.sh
     step lint tools/lint.sh --quick

@@ -173,7 +173,7 @@ TEST(log_records_come_back)
 TEST(log_records_that_nobody_wrote)
 {
     static const struct span bad[] = {
-        SPAN(""), SPAN("\x00\x01\x01"), SPAN("\x04\x01\x01"), SPAN("\xff"),
+        SPAN(""), SPAN("\x00\x01\x01"), SPAN("\x05\x01\x01"), SPAN("\xff"),
         SPAN("\x01\x01\x01\x02\xff\xff\xff\xff\xff\xff\xff\xff\xff\x01z"), /* longer than memory */
         SPAN("\x03\xff\xff\xff\xff\xff\xff\xff\xff\xff\xff\x01"),          /* more than 64 bits */
     };
