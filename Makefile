@@ -94,7 +94,7 @@ $O/sim_region: $(call runner,sim/region)
 FLAGS_lib = -O2 -g -D_FORTIFY_SOURCE=2 -fstack-protector-strong -fPIC -fvisibility=hidden \
             -ffunction-sections -fdata-sections
 LIB      = $(patsubst %.c,$O/%.o,$(foreach d,$(LIB_OF),$(wildcard src/$d/*.c)))
-LIB_OF   = base confman core/balance core/flag io/file io/loop io/monitor io/tcp io/tls wire/grpc wire/http \
+LIB_OF   = base confman core/balance core/flag core/mesh io/file io/loop io/monitor io/tcp io/tls wire/grpc wire/http \
            wire/http2 wire/jdoc wire/protobuf
 LIB_SRC  = $(filter-out %_test.o %_fuzz.o,$(LIB)) $(addsuffix .o,$(GEN))
 LIB_USES = -lnghttp2 -lssl -lcrypto -lz -lpthread -lm
@@ -212,6 +212,7 @@ conformance: all
 	@/usr/bin/python3 tests/cluster/kubernetes.py
 	@tools/clients.sh
 	@/usr/bin/python3 tests/server/consul_clients.py
+	@/usr/bin/python3 tests/mesh/run.py
 	@/usr/bin/python3 tests/server/nomad.py
 	@/usr/bin/python3 tests/server/eureka_clients.py
 	@/usr/bin/python3 tests/server/spring.py
@@ -250,6 +251,7 @@ bench: all
 	$(if $(AGAINST),,@/usr/bin/python3 tests/cluster/push.py --measure)
 	$(if $(AGAINST),,@/usr/bin/python3 tests/perf/lookups.py)
 	$(if $(AGAINST),,@/usr/bin/python3 tests/perf/services.py)
+	$(if $(AGAINST),,@/usr/bin/python3 tests/perf/xds.py)
 	$(if $(AGAINST),,@/usr/bin/python3 tests/perf/eureka.py)
 cover:
 	@tools/deps.sh cover

@@ -82,12 +82,22 @@ static const struct command commands[] = {
       run_run },
     { "service",
       "register NAME [HOST:]PORT|list [NAME]|watch NAME|explain NAME|maintenance ID on|"
-      "maintenance ID off|heartbeat ID|deregister ID",
-      "ns id zone tags metadata any service-ttl service-reason " COMMON,
+      "maintenance ID off|heartbeat ID|deregister ID|sidecar [-- COMMAND...]|certificate",
+      "ns id zone tags metadata any service-ttl service-reason mesh-service mesh-app-port "
+      "mesh-host upstream mesh-port only-mesh health mesh-status envoy otlp access-log mesh-dir "
+      "join-file mesh-exec mesh-once " COMMON,
       "instances of services: register tells the ID of one, list NAME those that can be called, "
       "watch who comes and goes, explain why each is in or out; one in maintenance is out of all "
       "answers until that is off",
       "confman service register web 10.0.0.5:8080 --tags v2", 1, 3, run_service },
+    { "mesh",
+      "init|status|admit SERVICE|remove SERVICE|explain FROM TO [METHOD [PATH]]|callers SERVICE|"
+      "revoke SERIAL|rotate|renew",
+      "ns domain mesh-ttl root-key-out root-key mesh-force mesh-uses mesh-environment "
+      "mesh-configs mesh-secrets " COMMON,
+      "the service mesh: its certificate authority, which services belong to it, and who may call "
+      "whom; confman service sidecar puts a program into it",
+      "confman mesh admit web --environment prod", 1, 5, run_mesh },
     { "secret",
       "get PATH|put PATH NAME=VALUE...|patch PATH NAME=VALUE...|list [PATH]|versions PATH|"
       "delete PATH|undelete PATH|"

@@ -66,6 +66,11 @@ struct options {
     const char *ns, *service_id, *zone, *tags; /* of services */
     const char *services;                      /* role grant: of which namespace */
     const char *service, *host;                /* run */
+    const char *dir, *join_file, *envoy, *health, *status, *otlp, *access_log, *exec; /* sidecar */
+    const char *domain, *root_key, *root_key_out, *configs, *secrets;                 /* mesh */
+    struct option_list upstream;
+    int64_t mesh_port, uses;
+    bool only_mesh;
     struct option_list metadata;
     int64_t port;
     bool any;
@@ -276,6 +281,9 @@ int run_run(const struct options *o, struct arena *arena);
 void service_print(const json_t *instance); /* one, as a line */
 int service_watch(const struct options *o, struct arena *arena);
 int run_service(const struct options *o, struct arena *arena);
+int run_sidecar(const struct options *o, struct arena *arena);
+int run_certificate(const struct options *o, struct arena *arena);
+int run_mesh(const struct options *o, struct arena *arena);
 int run_secret(const struct options *o, struct arena *arena);
 int run_seal(const struct options *o, struct arena *arena);
 int run_schema(const struct options *o, struct arena *arena);

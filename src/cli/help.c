@@ -35,6 +35,7 @@ static const struct {
     { "flag", "turn features on, for everybody or for some" },
     { "secret", "keep passwords and keys" },
     { "service", "register and find instances of services" },
+    { "mesh", "mutual TLS between services, and who may call whom" },
     { "Keys, as in etcd", NULL },
     { "put", "write a key" },
     { "get", "read a key or a range" },

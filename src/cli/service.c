@@ -210,6 +210,18 @@ static void path_of(const struct options *o, const struct verb *v, struct buf *p
     }
 }
 
+/* The verbs that are not one request. */
+static int run_lasting(const struct options *o, struct arena *arena)
+{
+    if (strcmp(o->args[0], "watch") == 0 && o->n_args == 2)
+        return service_watch(o, arena);
+    if (strcmp(o->args[0], "sidecar") == 0 && o->n_args == 1)
+        return run_sidecar(o, arena);
+    if (strcmp(o->args[0], "certificate") == 0 && o->n_args == 1)
+        return run_certificate(o, arena);
+    return cli_usage(o);
+}
+
 int run_service(const struct options *o, struct arena *arena)
 {
     const struct verb *v = verbs, *end = verbs + sizeof(verbs) / sizeof(verbs[0]);
@@ -218,10 +230,8 @@ int run_service(const struct options *o, struct arena *arena)
     json_t *answer = NULL;
     while (v < end && (strcmp(v->name, o->args[0]) != 0 || o->n_args != v->words))
         v++;
-    if (strcmp(o->args[0], "watch") == 0 && o->n_args == 2)
-        return service_watch(o, arena);
     if (v == end)
-        return cli_usage(o);
+        return run_lasting(o, arena);
     buf_open(&path, arena->alloc);
     buf_open(&body, arena->alloc);
     path_of(o, v, &path);

@@ -180,6 +180,11 @@ static void connected(struct channel *k)
         ready(k);
         return;
     }
+    /* A certificate may have been renewed. Files that are half written leave the old one in use. */
+    char unusable[TLS_WHY_MAX];
+    bool renewed;
+    enum err ignored = tls_context_refresh(k->client->tls, &renewed, unusable);
+    (void)ignored;
     k->state = CHANNEL_SHAKING;
     k->tls = tls_open(k->client->tls, named ? a.host : "localhost");
     if (tls_start(k->tls, &k->wire) != ERR_OK)

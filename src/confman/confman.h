@@ -497,7 +497,7 @@ CONFMAN_API enum confman_code confman_instance_health(struct confman_instance *i
 struct confman_service;
 
 enum confman_way {
-    CONFMAN_LEAST = 0,   /* the less loaded of two */
+    CONFMAN_LEAST = 0,   /* the less loaded of two, unless mesh/traffic says "round" */
     CONFMAN_ROUND = 1,   /* one after the other */
     CONFMAN_FASTEST = 2, /* of two the one that answers sooner, with the calls that it has */
     CONFMAN_HASH = 3     /* the same one for the same hash, unless it has more than its share */
@@ -512,11 +512,12 @@ struct confman_service_options {
                              * too few of them can be called; NULL: all are alike */
     enum confman_way way;
     const char *cache_file; /* the last known good, as of confman_copy_options; NULL: none */
-    int calls_max;          /* under way at once: 1024 */
+    int calls_max;          /* under way at once: as mesh/traffic says, or 1024 */
+    int64_t mesh;           /* not 0: the program speaks mutual TLS to targets that have identity */
 };
 #define CONFMAN_SERVICE_OPTIONS                                                                    \
     {                                                                                              \
-        sizeof(struct confman_service_options), NULL, NULL, NULL, NULL, CONFMAN_LEAST, NULL, 0     \
+        sizeof(struct confman_service_options), NULL, NULL, NULL, NULL, CONFMAN_LEAST, NULL, 0, 0  \
     }
 
 enum confman_outcome {
@@ -556,6 +557,12 @@ CONFMAN_API enum confman_code confman_pick(struct confman_service *s, uint64_t h
  * reported; without CONFMAN_OK there is nothing in it. */
 CONFMAN_API enum confman_code confman_pick_again(struct confman_service *s,
                                                  struct confman_target *t);
+/* For a server in the mesh, with s open on its own service: whether mesh/callers lets a peer make
+ * this request. peer: the URI in a certificate that was verified against the mesh's roots. method,
+ * path: NULL for plain TCP. Asks no server. CONFMAN_OK, CONFMAN_DENIED; CONFMAN_UNAVAILABLE: the
+ * rules are not known: not yet, or there is no mesh, or this client may not read them. */
+CONFMAN_API enum confman_code confman_may_call(struct confman_service *s, const char *peer,
+                                               const char *method, const char *path);
 /* us: how long the call took; for CONFMAN_FASTEST. */
 CONFMAN_FREE void confman_done(struct confman_service *s, const struct confman_target *t,
                                enum confman_outcome outcome, int64_t us);

@@ -106,7 +106,7 @@ bool decode_change(const struct jdoc *v, struct arena *arena, struct told_change
 /* An instance of a service, as /v1/services/NAME gives it. */
 struct told_instance {
     struct span id, host, zone, json;
-    int port;
+    int port, mesh_port; /* mesh_port 0: none */
     uint32_t weight;
     const struct jdoc *tags; /* an array of strings */
 };

@@ -2,7 +2,9 @@
 #include <math.h>
 #include <stdio.h>
 #include <stdlib.h>
+#include "base/number.h"
 #include "confman/confman_int.h"
+#include "core/mesh/mesh.h"
 
 static bool text_of(const struct jdoc *object, const char *name, struct span *out)
 {
@@ -244,6 +246,11 @@ bool decode_instance(const struct jdoc *v, struct arena *arena, struct told_inst
         ok = jdoc_is(&out->tags->items[i], JDOC_STRING);
     (void)text_of(v, "zone", &out->zone);
     out->port = (int)port;
+    const struct jdoc *metadata = jdoc_member(v, SPAN("metadata"));
+    struct span text;
+    if (jdoc_is(metadata, JDOC_OBJECT) && text_of(metadata, MESH_PORT_META, &text) &&
+        number_read(text, &port) && port <= UINT16_MAX)
+        out->mesh_port = (int)port;
     out->weight = (uint32_t)weight;
     out->json = json_of(v, arena);
     return ok;

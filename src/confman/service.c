@@ -235,8 +235,9 @@ static bool take_options(struct confman_service *s, const struct confman_service
     s->tag = copy_of(o->tag && o->tag[0] ? o->tag : NULL, &ok);
     s->zone = copy_of(o->zone && o->zone[0] ? o->zone : NULL, &ok);
     s->cache_file = copy_of(o->cache_file, &ok);
-    s->way = (enum balance_way)o->way;
-    s->calls_max = o->calls_max ? o->calls_max : BALANCE_CALLS_MAX;
+    s->own_way = (enum balance_way)o->way;
+    s->own_calls_max = o->calls_max;
+    s->mesh = HAS(o, mesh) && o->mesh;
     return ok;
 }
 
@@ -255,6 +256,8 @@ static void do_open(void *context)
         return;
     }
     s->client = c;
+    arena_open_small(&s->identities, &s->alloc);
+    service_policy(s, NULL);
     s->look_ms = INT64_MAX;
     for (int i = 0; i < STRIPES; i++) {
         s->stripes[i].random = loop_random() | 1;
@@ -275,6 +278,9 @@ static void free_service(struct confman_service *s)
     char *texts[] = { s->service, s->ns, s->tag, s->zone, s->cache_file };
     service_forget(s);
     service_clear_all(s);
+    service_policy_close(s->policy);
+    if (s->client)
+        arena_close(&s->identities);
     VEC_CLOSE(&s->seats, &s->alloc);
     map_close(&s->by_id);
     for (size_t i = 0; i < sizeof(texts) / sizeof(texts[0]); i++)

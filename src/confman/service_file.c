@@ -8,6 +8,8 @@ static void write_body(const struct confman_service *s, struct buf *b)
     jdoc_write_text(span_text(s->service), b);
     buf_text(b, ",\"ns\":");
     jdoc_write_text(span_text(s->ns), b);
+    if (s->policy->json.len)
+        buf_format(b, ",\"mesh\":%.*s", MESH_ARG(s->policy->json));
     buf_text(b, ",\"full\":true,\"down\":[],\"changed\":[],\"up\":[");
     for (size_t i = 0; i < s->seats.n; i++) {
         buf_text(b, i ? ",\n" : "\n");

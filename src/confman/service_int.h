@@ -3,6 +3,7 @@
 #include "base/map.h"
 #include "confman/confman_int.h"
 #include "core/balance/balance.h"
+#include "core/mesh/mesh.h"
 
 enum {
     STRIPES = 64, /* that threads spread over: a bit each in struct retired */
@@ -15,6 +16,7 @@ enum {
 struct target {
     struct balance_target load; /* first: what a table gives */
     struct target *next;        /* of those that are gone */
+    const char *identity;       /* NULL: plain */
     int port;
     char address[ADDRESS_BYTES];
 };
@@ -25,6 +27,8 @@ struct seat {
     struct span id, host, json;
     int port;
     uint32_t weight;
+    uint32_t subsets; /* of the policy that it belongs to: a bit each */
+    const char *identity;
     bool home, seen;
     struct target *target; /* NULL: its name has no address yet */
     int64_t resolve_ms;    /* when its name is to be looked up again; 0: it is an address */
@@ -44,6 +48,16 @@ struct retired {
     uint64_t left; /* stripes that were never seen empty since */
 };
 
+/* The service's settings in the mesh. Replaced under the lock. */
+struct policy {
+    struct arena memory;
+    struct span json, domain; /* json: as it was told; empty: there are none */
+    struct mesh_name name;
+    struct mesh_traffic traffic;
+    struct mesh_callers callers;
+    bool has_traffic, has_callers;
+};
+
 struct confman_service {
     struct stripe stripes[STRIPES];
     struct balance_table *_Atomic table; /* NULL: nothing is known yet */
@@ -51,8 +65,15 @@ struct confman_service {
     _Atomic bool alarm;                  /* calls to a target fail */
     struct confman *client;
     struct confman_service *next;
-    enum balance_way way;
-    int32_t calls_max;
+    _Atomic enum balance_way way; /* these five: of the options and the policy */
+    _Atomic int32_t calls_max, again_percent;
+    _Atomic uint32_t eject_failures, tries_max;
+    enum balance_way own_way; /* of the options */
+    int32_t own_calls_max;
+    bool mesh;
+    struct policy *policy;
+    struct arena identities; /* targets point into it */
+    const char *identity;    /* NULL: calls are plain */
     char *service, *ns, *tag, *zone, *cache_file;
     /* under the lock: */
     bool closing, closed, live;
@@ -75,6 +96,10 @@ bool service_news(struct confman_service *s, const struct jdoc *told, struct are
 void service_forget(struct confman_service *s); /* all seats */
 /* At most one name a turn. When there is more to do: ms, or less. */
 int64_t service_resolve(struct confman_service *s, int64_t ms);
+
+/* service_policy.c. told: the member "mesh" of a full message, or NULL. */
+void service_policy(struct confman_service *s, const struct jdoc *told);
+void service_policy_close(struct policy *p);
 
 /* service_table.c: from seats to the table that calls see. */
 void service_table(struct confman_service *s);

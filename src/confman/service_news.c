@@ -32,12 +32,13 @@ static void leave(struct confman_service *s, struct seat *seat)
 static void settle(struct confman_service *s, struct seat *seat, const char *address)
 {
     struct target *t = seat->target;
-    if (t && t->port == seat->port && strcmp(t->address, address) == 0)
+    if (t && t->port == seat->port && t->identity == seat->identity &&
+        strcmp(t->address, address) == 0)
         return;
     leave(s, seat);
     t = aligned_alloc(BALANCE_LINE, sizeof(*t));
     CHECK(t != NULL);
-    *t = (struct target){ .port = seat->port };
+    *t = (struct target){ .port = seat->port, .identity = seat->identity };
     t->load.name = hash_bytes(seat->id, 0);
     t->load.turn_ms = clock_ms();
     snprintf(t->address, sizeof(t->address), "%s", address);
@@ -127,19 +128,32 @@ static void remove_seat(struct confman_service *s, uint64_t key)
         free_seat(s, seat);
 }
 
-static bool has_tag(const struct jdoc *tags, const char *tag)
+static bool has_tag(const struct jdoc *tags, struct span tag)
 {
     for (uint32_t i = 0; i < tags->n; i++)
-        if (tags->items[i].text.len == strlen(tag) &&
-            strncasecmp((const char *)tags->items[i].text.data, tag, strlen(tag)) == 0)
+        if (tags->items[i].text.len == tag.len &&
+            strncasecmp((const char *)tags->items[i].text.data, (const char *)tag.data,
+                        tag.len) == 0)
             return true;
     return false;
+}
+
+static void take_subsets(struct confman_service *s, struct seat *seat, const struct jdoc *tags)
+{
+    const struct mesh_traffic *t = &s->policy->traffic;
+    uint32_t subsets = 0;
+    for (size_t i = 0; i < t->n_subsets; i++)
+        subsets |= (uint32_t)has_tag(tags, t->subsets[i].value) << i;
+    s->changed = s->changed || seat->subsets != subsets;
+    seat->subsets = subsets;
 }
 
 static void take(struct confman_service *s, const struct told_instance *told)
 {
     uint64_t key = hash_bytes(told->id, 0);
-    if (s->tag && !has_tag(told->tags, s->tag)) {
+    const char *identity = told->mesh_port ? s->identity : NULL;
+    int port = identity ? told->mesh_port : told->port;
+    if ((s->tag && !has_tag(told->tags, span_text(s->tag))) || (told->mesh_port && !port)) {
         remove_seat(s, key);
         return;
     }
@@ -152,11 +166,14 @@ static void take(struct confman_service *s, const struct told_instance *told)
         VEC_PUSH(&s->seats, &s->alloc, seat);
     }
     bool home = s->zone && span_is(told->zone, s->zone);
-    bool moved = !span_equal(seat->host, told->host) || seat->port != told->port;
+    bool moved =
+        !span_equal(seat->host, told->host) || seat->port != port || seat->identity != identity;
     s->changed = s->changed || seat->weight != told->weight || seat->home != home || moved;
     seat->weight = told->weight;
     seat->home = home;
-    seat->port = told->port;
+    seat->port = port;
+    seat->identity = identity;
+    take_subsets(s, seat, told->tags);
     seat->seen = true;
     change(s, &seat->host, told->host);
     change(s, &seat->json, told->json);
@@ -224,6 +241,8 @@ bool service_news(struct confman_service *s, const struct jdoc *told, struct are
     bool all = jdoc_is(full, JDOC_BOOL) && full->truth;
     if (!jdoc_is(down, JDOC_ARRAY))
         return false;
+    if (all)
+        service_policy(s, jdoc_member(told, SPAN("mesh")));
     for (size_t i = 0; all && i < s->seats.n; i++)
         s->seats.items[i]->seen = false;
     for (uint32_t i = 0; i < down->n; i++)

@@ -8,7 +8,7 @@
 
 enum {
     STRIPE_MOST = 4, /* that one keeps to itself of a count */
-    AGAIN = 1,       /* in the lowest bit of confman_target.inside: it is a second try */
+    AGAIN = 15,      /* the lowest bits of confman_target.inside: tries before this one */
 };
 
 static struct stripe *stripe_of(struct confman_service *s)
@@ -80,6 +80,7 @@ static enum confman_code pick(struct confman_service *s, struct stripe *me,
     count(s, me, 1);
     out->address = t->address;
     out->port = t->port;
+    out->identity = t->identity;
     out->inside = (void *)((uintptr_t)t | mark);
     return CONFMAN_OK;
 }
@@ -98,14 +99,14 @@ enum confman_code confman_pick(struct confman_service *s, uint64_t hash, struct 
 static void failed(struct confman_service *s, struct target *t)
 {
     uint32_t failures = atomic_fetch_add_explicit(&t->load.failures, 1, memory_order_relaxed) + 1;
-    if (failures >= BALANCE_EJECT_FAILURES && !atomic_exchange(&s->alarm, true))
+    if (failures >= s->eject_failures && !atomic_exchange(&s->alarm, true))
         loop_wake(s->client->loop);
 }
 
-static void went_well(struct target *t)
+static void went_well(const struct confman_service *s, struct target *t)
 {
     uint32_t failures = atomic_load_explicit(&t->load.failures, memory_order_relaxed);
-    if (failures && failures < BALANCE_EJECT_FAILURES) /* else it is being judged */
+    if (failures && failures < s->eject_failures) /* else it is being judged */
         atomic_store_explicit(&t->load.failures, 0, memory_order_relaxed);
 }
 
@@ -121,7 +122,7 @@ void confman_done(struct confman_service *s, const struct confman_target *t,
     if (outcome == CONFMAN_FAILED)
         failed(s, target);
     else if (outcome == CONFMAN_WELL)
-        went_well(target);
+        went_well(s, target);
     if (s->way == BALANCE_FASTEST && outcome != CONFMAN_QUIT && us >= 0)
         balance_heard(&target->load, us, monitor_clock_ms(), outcome == CONFMAN_FAILED);
     if (inside & AGAIN)
@@ -137,16 +138,17 @@ enum confman_code confman_pick_again(struct confman_service *s, struct confman_t
     if (!s || !t || !t->inside)
         return CONFMAN_MISUSE;
     struct stripe *me = stripe_of(s);
+    uintptr_t tries = (uintptr_t)t->inside & AGAIN;
     /* Only compared, so it may be gone already. */
     draw.avoid = (struct balance_target *)((uintptr_t)t->inside & ~(uintptr_t)AGAIN);
     draw.hash = next_random(me);
     confman_done(s, t, CONFMAN_FAILED, -1);
     *t = (struct confman_target){ .address = NULL };
-    int32_t most = count_all(s, &again) * BALANCE_AGAIN_PERCENT / 100;
-    if (again >= (most > BALANCE_AGAIN_MIN ? most : BALANCE_AGAIN_MIN))
+    int32_t most = count_all(s, &again) * s->again_percent / 100;
+    if (tries >= s->tries_max || again >= (most > BALANCE_AGAIN_MIN ? most : BALANCE_AGAIN_MIN))
         return CONFMAN_BUSY;
     atomic_fetch_add_explicit(&me->again, 1, memory_order_relaxed);
-    enum confman_code code = pick(s, me, &draw, AGAIN, t);
+    enum confman_code code = pick(s, me, &draw, tries + (tries < AGAIN), t);
     if (code != CONFMAN_OK)
         atomic_fetch_sub_explicit(&me->again, 1, memory_order_relaxed);
     return code;

@@ -66,18 +66,50 @@ void service_clear_all(struct confman_service *s)
 
 /* ---- what is ---- */
 
-static size_t targets_of(struct confman_service *s, struct balance_target **out)
+/* subset: its bit; 0: all. */
+static size_t targets_of(struct confman_service *s, uint32_t subset, struct balance_target **out)
 {
     size_t n = 0;
     for (size_t i = 0; i < s->seats.n; i++) {
         struct seat *seat = s->seats.items[i];
-        if (!seat->target || !seat->weight)
+        if (!seat->target || !seat->weight || (seat->subsets & subset) != subset ||
+            (s->zone && !seat->home && s->policy->traffic.zones == MESH_ZONES_ONLY))
             continue;
         seat->target->load.weight = seat->weight;
         seat->target->load.home = seat->home;
         out[n++] = &seat->target->load;
     }
     return n;
+}
+
+static struct balance_table *table_of(struct confman_service *s, uint32_t subset,
+                                      struct balance_target **targets)
+{
+    size_t n = targets_of(s, subset, targets), home = subset ? 0 : s->home_out;
+    bool zoned = s->zone && s->policy->traffic.zones != MESH_ZONES_IGNORE;
+    for (size_t i = 0; i < n; i++)
+        home += targets[i]->home;
+    return balance_build(targets, n, zoned ? home : 0, s->way, &s->alloc);
+}
+
+/* A pick knows no path or headers, so the last route counts. The shares of empty subsets and of
+ * other services go to the rest. */
+static struct balance_table *build(struct confman_service *s, struct balance_target **targets)
+{
+    const struct mesh_traffic *t = &s->policy->traffic;
+    const struct mesh_route *route = &t->routes[t->n_routes - 1];
+    struct balance_table *parts[MESH_SUBSETS_MAX] = { 0 };
+    uint32_t shares[MESH_SUBSETS_MAX] = { 0 };
+    size_t n = 0;
+    for (size_t i = 0; t->n_subsets && i < route->n_shares; i++) {
+        const struct mesh_share *share = &route->shares[i];
+        if (!mesh_name_equal(share->to, s->policy->name))
+            continue;
+        parts[n] = table_of(s, share->subset < 0 ? 0 : 1U << share->subset, targets);
+        shares[n++] = share->percent;
+    }
+    struct balance_table *split = balance_split(parts, shares, n, &s->alloc);
+    return split ? split : table_of(s, 0, targets);
 }
 
 static void replace(struct confman_service *s, struct balance_table *table)
@@ -93,14 +125,16 @@ static void replace(struct confman_service *s, struct balance_table *table)
 void service_table(struct confman_service *s)
 {
     int64_t now_ms = loop_clock_us() / 1000;
-    size_t size = (s->seats.n + 1) * sizeof(struct balance_target *), home = s->home_out;
+    size_t size = (s->seats.n + 1) * sizeof(struct balance_target *);
+    const struct mesh_traffic *t = &s->policy->traffic;
+    struct balance_ejection rules = { t->eject_failures, t->eject_ms, t->eject_percent };
     bool alarm = atomic_exchange(&s->alarm, false);
     bool forgets = s->way == BALANCE_FASTEST && s->forget_ms <= now_ms;
     if (!s->known || (!alarm && !forgets && !s->changed && s->look_ms > now_ms))
         return;
     struct balance_target **targets = mem_alloc(&s->alloc, size);
-    size_t n = targets_of(s, targets);
-    s->changed = balance_eject(targets, n, now_ms, &s->look_ms) || s->changed;
+    size_t n = targets_of(s, 0, targets);
+    s->changed = balance_eject(targets, n, &rules, now_ms, &s->look_ms) || s->changed;
     if (forgets) {
         balance_forget(targets, n, now_ms);
         s->forget_ms = now_ms + BALANCE_DECAY_MS / 10;
@@ -109,9 +143,7 @@ void service_table(struct confman_service *s)
     for (const struct retired *r = s->retired; r; r = r->next)
         waiting++;
     if (s->changed && waiting < RETIRED_MAX) {
-        for (size_t i = 0; i < n; i++)
-            home += targets[i]->home;
-        replace(s, balance_build(targets, n, s->zone ? home : 0, s->way, &s->alloc));
+        replace(s, build(s, targets));
         s->changed = false;
     }
     mem_free(&s->alloc, targets, size);

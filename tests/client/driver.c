@@ -7,6 +7,7 @@
  *   token TEXT | report REVISION [PROBLEM]
  *   serve SERVICE PORT TTL_MS [HOST] | health 0|1|2 [OUTPUT] | unserve
  *   service NAME WAY [ZONE] [FILE] | swait MS | pick [HASH] | again | done OUTCOME US | unservice
+ *   may PEER METHOD PATH
  *   calls THREADS MS   (picks and reports all the time, and how long one takes)
  *   echo PORT | connect THREADS MS   (a server, and calls to such: how many, failed, lost)
  *   txn KEY VERSION VALUE   (if the key has that version, it is written, else read)
@@ -235,6 +236,7 @@ static void do_service(char **w)
     o.zone = w[3] && strcmp(w[3], "-") ? w[3] : NULL;
     o.cache_file = w[3] ? w[4] : NULL;
     o.tag = getenv("DRIVER_TAG");
+    o.mesh = getenv("DRIVER_MESH") != NULL;
     o.calls_max = getenv("DRIVER_CALLS_MAX") ? atoi(getenv("DRIVER_CALLS_MAX")) : 0;
     enum confman_code code = confman_service_open(client, &o, &service, &e);
     printf("%s %s%s%s\n", confman_code_name(code), confman_code_name(e.code), e.code ? " " : "",
@@ -250,7 +252,8 @@ static void do_swait(char **w)
 static void show_target(enum confman_code code, const struct confman_target *t)
 {
     if (code == CONFMAN_OK)
-        printf("CONFMAN_OK %s:%d\n", t->address, t->port);
+        printf("CONFMAN_OK %s:%d%s%s\n", t->address, t->port, t->identity ? "," : "",
+               t->identity ? t->identity : "");
     else
         answer(code, NULL);
 }
@@ -277,6 +280,11 @@ static void do_done(char **w)
 {
     confman_done(service, &targets[--n_targets], (enum confman_outcome)atoi(w[1]), atoll(w[2]));
     answer(CONFMAN_OK, NULL);
+}
+
+static void do_may(char **w)
+{
+    answer(confman_may_call(service, w[1], w[2], w[3]), NULL);
 }
 
 static void do_unservice(char **w)
@@ -708,6 +716,7 @@ static void run(char **w, int n)
                      { "unserve", 1, do_unserve },
                      { "service", 3, do_service },  { "swait", 2, do_swait },
                      { "pick", 1, do_pick },        { "again", 1, do_again },
+                     { "may", 4, do_may },
                      { "done", 3, do_done },        { "unservice", 1, do_unservice },
                      { "echo", 2, do_echo },        { "connect", 3, do_connect },
                      { "calls", 3, do_calls },      { "txn", 4, do_txn },

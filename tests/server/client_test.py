@@ -13,6 +13,7 @@ import threading
 import time
 import unittest
 
+from mesh_kit import Api, seal_options
 from node import ROOT, Node, ServerTest, free_port, main, target, wait_until
 from web import curl
 
@@ -630,6 +631,72 @@ class CallTest(ServerTest):
 
 
 @unittest.skipIf(target() != "confman", "a library for confman servers")
+class MeshTest(unittest.TestCase):
+    """Picks and callers follow the configs of the mesh."""
+
+    def setUp(self):
+        self.node = Node()
+        self.node.args = seal_options(self.node.folder)
+        self.api = Api(self.node.start())
+        self.addCleanup(self.node.close)
+        self.api.register("pay", 1, tags=["v1"])
+        self.api.register("pay", 2, tags=["v2"], metadata=dict(mesh_port="22"))
+
+    def open(self, **env):
+        d = Driver(self.node.endpoint, **env)
+        self.addCleanup(d.close)
+        d.ask("service", "pay", 0, "-", self.node.folder + "/kept")
+        return d
+
+    def picks(self, d, n=50):
+        got = []
+        for _ in range(n):
+            got.append(d.ask("pick").partition(":")[2])
+            if got[-1]:
+                d.ask("done", 0, 1)
+        return got
+
+    def reach(self, d, *wanted):
+        wait_until(lambda: set(self.picks(d)) == set(wanted), 30, "picks are %s" % (wanted,))
+
+    def split(self, percent, **more):
+        self.api.configure("traffic", "pay", subsets=dict(a=dict(tag="v1"), b=dict(tag="v2")),
+                           routes=[dict(to=dict(a=100 - percent, b=percent))], **more)
+
+    def test_traffic(self):
+        d = self.open()
+        self.split(100)
+        self.reach(d, "2")
+        self.split(10, breaker=dict(requests=1), retries=dict(max=1))
+        self.reach(d, "1", "2")
+        self.assertAlmostEqual(self.picks(d, 2000).count("2"), 200, delta=80)
+        self.assertEqual([d.ask(word).split()[0] for word in ("pick", "pick", "again", "again")],
+                         ["CONFMAN_OK", "CONFMAN_BUSY"] * 2)
+        self.split(100, eject=dict(failures=2, for_ms=3600000))
+        self.reach(d, "2")
+        for _ in range(2):
+            d.ask("pick")
+            d.ask("done", 1, 1)
+        self.reach(d, "1")
+
+    def test_identity_and_callers(self):
+        d, web = self.open(DRIVER_MESH="1"), "spiffe://a.test/ns/default/svc/web"
+        self.reach(d, "1", "2")
+        self.assertEqual(d.ask("may", web, "GET", "/"), "CONFMAN_UNAVAILABLE")
+        self.api.post("/v1/mesh/init", domain="a.test")
+        self.reach(d, "1", "22,spiffe://a.test/ns/default/svc/pay")
+        self.assertEqual(d.ask("may", web, "GET", "/"), "CONFMAN_OK")
+        self.api.configure("callers", "*", allow=[{"from": ["web"], "paths": ["/v1/*"]}])
+        d.until("CONFMAN_DENIED", "may", web, "GET", "/")
+        d.ask("unservice")
+        self.node.stop()
+        d = self.open()         # from its file
+        self.assertEqual(d.ask("may", web, "GET", "/v1/a?b"), "CONFMAN_OK")
+        for peer, path in ((web + "2", "/v1/a"), (web.replace("a.", "b."), "/v1/a"),
+                           (web, "/v1/../admin")):
+            self.assertEqual(d.ask("may", peer, "GET", path), "CONFMAN_DENIED")
+
+
 class OwnNodeTest(unittest.TestCase):
     def start(self, **how):
         node = Node(**how).start()

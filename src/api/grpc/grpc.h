@@ -6,7 +6,7 @@
 #include <stdbool.h>
 #include "base/span.h"
 
-enum grpc_door { GRPC_ETCD, GRPC_CONFMAN, GRPC_FLAGD };
+enum grpc_door { GRPC_ETCD, GRPC_CONFMAN, GRPC_FLAGD, GRPC_XDS };
 
 enum grpc_kind {
     GRPC_UNARY,        /* one message in, one out */
@@ -19,6 +19,7 @@ enum grpc_kind {
     GRPC_REFLECTION,   /* grpc.reflection: what there is; one answer a message */
     GRPC_OWN_UNARY,    /* of api/own: one message in, one out */
     GRPC_OWN_WATCH,    /* of api/own: one request, then what changes */
+    GRPC_DISCOVERY,    /* of api/xds: subscriptions in, resources out */
     GRPC_FLAGD_UNARY,  /* of api/flagd: one message in, one out */
     GRPC_FLAGD_STREAM, /* of api/flagd: one request, then what changes */
 };

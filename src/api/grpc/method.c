@@ -10,6 +10,10 @@ static struct grpc_method table[] = {
     { path, service, name, GRPC_CONFMAN, outs ? GRPC_OWN_WATCH : GRPC_OWN_UNARY, 0 },
 #include "wire/protobuf/confman_methods.def"
 #undef PB_METHOD
+#define ADS "envoy.service.discovery.v3.AggregatedDiscoveryService"
+#define ADS_METHOD(name) { "/" ADS "/" name, ADS, name, GRPC_XDS, GRPC_DISCOVERY, 0 }
+    ADS_METHOD("StreamAggregatedResources"),
+    ADS_METHOD("DeltaAggregatedResources"),
 #define PB_METHOD(path, service, name, request, response, ins, outs)                               \
     { path, service, name, GRPC_FLAGD, outs ? GRPC_FLAGD_STREAM : GRPC_FLAGD_UNARY, 0 },
 #include "wire/protobuf/flagd_methods.def"

@@ -45,6 +45,7 @@ enum rest_kind {
     REST_DELIVERIES, /* the node gathers the answer */
     REST_WATCH, /* server-sent events, or WebSocket when the request asks to upgrade */
     REST_SERVICES, /* the registry of services: see struct service_ask */
+    REST_MESH,     /* see api/rest/mesh.h */
     REST_BATCHES,  /* see struct batch_ask */
     REST_FIGURES,  /* the node keeps them */
     REST_TIMELINE, /* the node looks through the state: see core/timeline */
@@ -196,6 +197,7 @@ struct rest_call {
     struct spring_ask *spring;  /* of Spring's endpoint; else NULL */
     struct audit_ask *audit;    /* of the audit log, which the node looks into; else NULL */
     struct service_ask *service; /* of REST_SERVICES. Else NULL */
+    struct mesh_ask *mesh;       /* of REST_MESH. Else NULL */
     struct batch_ask *batch;     /* of REST_BATCHES. Else NULL */
     struct timeline_ask *timeline; /* of REST_TIMELINE. Else NULL */
     bool returns;                /* a change of many steps is answered when it is stored */

@@ -23,9 +23,7 @@ enum {
     BALANCE_EJECT_MAX_MS = 300000,
     BALANCE_FORGET_MS = 10000,  /* in for so long: it was out once less */
     BALANCE_DECAY_MS = 10000,   /* over which a mean time forgets */
-    BALANCE_AGAIN_PERCENT = 20, /* of the calls under way may be second tries */
-    BALANCE_AGAIN_MIN = 3,
-    BALANCE_CALLS_MAX = 1024, /* under way to one service */
+    BALANCE_AGAIN_MIN = 3, /* second tries that may be under way, whatever the budget */
 };
 
 struct balance_target {
@@ -43,10 +41,16 @@ struct balance_target {
     int64_t turn_ms;    /* out: until then; in: since then */
 };
 
-/* Takes targets out that have failed, and back in when their time has come: never more than half.
+struct balance_ejection {
+    uint32_t failures; /* in a row */
+    uint32_t ms;       /* times how often it was out lately */
+    uint32_t percent;  /* of the targets may be out; below 100 */
+};
+
+/* Takes targets out that have failed, and back in when their time has come.
  * True: somebody went or came, so a new table is due. *next_ms: when to look again. */
-bool balance_eject(struct balance_target *const *targets, size_t n, int64_t now_ms,
-                   int64_t *next_ms);
+bool balance_eject(struct balance_target *const *targets, size_t n,
+                   const struct balance_ejection *rules, int64_t now_ms, int64_t *next_ms);
 
 /* Mean times of targets that were not called lately fall, so that they are tried again. */
 void balance_forget(struct balance_target *const *targets, size_t n, int64_t now_ms);
@@ -58,6 +62,10 @@ struct balance_table;
  * that are known (0) all are alike. Targets are not owned, and live longer. */
 struct balance_table *balance_build(struct balance_target *const *targets, size_t n,
                                     size_t home_known, enum balance_way way, struct alloc *alloc);
+/* A table that first picks one of several others by their shares. It takes them over. Those that
+ * have no target are left out; NULL: none has. */
+struct balance_table *balance_split(struct balance_table *const *parts, const uint32_t *shares,
+                                    size_t n, struct alloc *alloc);
 void balance_close(struct balance_table *t);
 
 struct balance_draw {

@@ -21,6 +21,8 @@ struct balance_table {
     struct balance_point *points; /* of BALANCE_HASH and BALANCE_ROUND, sorted */
     uint32_t *first; /* of BALANCE_HASH: the first point at or behind each part of the ring */
     int part_bits;   /* of a place on the ring: which part */
+    struct balance_table *parts, *next_part; /* of a split, which has no slots itself */
+    uint32_t part_share;
     uint64_t shares;              /* all of them */
 };
 

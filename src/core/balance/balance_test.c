@@ -199,24 +199,28 @@ static void fail(struct balance_target *t, int times)
     t->failures += (uint32_t)times;
 }
 
+static const struct balance_ejection usual = { BALANCE_EJECT_FAILURES, BALANCE_EJECT_MS, 50 };
+
 TEST(balance_ejects)
 {
     int64_t next_ms;
     begin(3);
     fail(&targets[1], 4);
-    EXPECT(!balance_eject(all, 3, 1000, &next_ms) && next_ms == INT64_MAX);
+    EXPECT(!balance_eject(all, 3, &usual, 1000, &next_ms) && next_ms == INT64_MAX);
     fail(&targets[1], 1);
-    EXPECT(balance_eject(all, 3, 1000, &next_ms) && next_ms == 31000);
+    EXPECT(balance_eject(all, 3, &usual, 1000, &next_ms) && next_ms == 31000);
     EXPECT(targets[1].out);
     fail(&targets[0], 9); /* two of three are too many */
-    EXPECT(!balance_eject(all, 3, 2000, &next_ms) && !targets[0].out && !targets[0].failures);
-    EXPECT(balance_eject(all, 3, 31000, &next_ms) && !targets[1].out);
+    EXPECT(!balance_eject(all, 3, &usual, 2000, &next_ms) && !targets[0].out &&
+           !targets[0].failures);
+    EXPECT(balance_eject(all, 3, &usual, 31000, &next_ms) && !targets[1].out);
     fail(&targets[1], 5); /* again: twice as long */
-    EXPECT(balance_eject(all, 3, 32000, &next_ms) && next_ms == 32000 + 60000);
-    EXPECT(balance_eject(all, 3, 92000, &next_ms));
+    EXPECT(balance_eject(all, 3, &usual, 32000, &next_ms) && next_ms == 32000 + 60000);
+    EXPECT(balance_eject(all, 3, &usual, 92000, &next_ms));
     fail(&targets[1], 5); /* it went well for 20 s */
-    EXPECT(balance_eject(all, 3, 112000, &next_ms) && next_ms == 112000 + 30000);
-    EXPECT(balance_eject(&all[1], 1, 113000, &next_ms) && !targets[1].out); /* the only one left */
+    EXPECT(balance_eject(all, 3, &usual, 112000, &next_ms) && next_ms == 112000 + 30000);
+    EXPECT(balance_eject(&all[1], 1, &usual, 113000, &next_ms) &&
+           !targets[1].out); /* the only one left */
     fail(&targets[1], 50);
-    EXPECT(!balance_eject(&all[1], 1, 113000, &next_ms));
+    EXPECT(!balance_eject(&all[1], 1, &usual, 113000, &next_ms));
 }

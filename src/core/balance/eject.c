@@ -8,12 +8,13 @@ static int64_t min64(int64_t a, int64_t b)
     return a < b ? a : b;
 }
 
-static void leave(struct balance_target *t, int64_t now_ms)
+static void leave(struct balance_target *t, int64_t ms, int64_t now_ms)
 {
     int64_t forgotten = (now_ms - t->turn_ms) / BALANCE_FORGET_MS;
     t->ejections = (uint32_t)(t->ejections - min64(forgotten, t->ejections) + 1);
     t->out = true;
-    t->turn_ms = now_ms + min64((int64_t)BALANCE_EJECT_MS * t->ejections, BALANCE_EJECT_MAX_MS);
+    int64_t longest = ms > BALANCE_EJECT_MAX_MS ? ms : BALANCE_EJECT_MAX_MS;
+    t->turn_ms = now_ms + min64(ms * t->ejections, longest);
 }
 
 static void come_back(struct balance_target *t, int64_t now_ms)
@@ -23,10 +24,10 @@ static void come_back(struct balance_target *t, int64_t now_ms)
     t->failures = 0;
 }
 
-bool balance_eject(struct balance_target *const *targets, size_t n, int64_t now_ms,
-                   int64_t *next_ms)
+bool balance_eject(struct balance_target *const *targets, size_t n,
+                   const struct balance_ejection *rules, int64_t now_ms, int64_t *next_ms)
 {
-    size_t out = 0;
+    size_t out = 0, most = n * rules->percent / 100;
     bool changed = false;
     *next_ms = INT64_MAX;
     for (size_t i = 0; i < n; i++) {
@@ -36,7 +37,7 @@ bool balance_eject(struct balance_target *const *targets, size_t n, int64_t now_
         }
         out += targets[i]->out;
     }
-    for (; out > n / 2; changed = true) { /* others have left the service */
+    for (; out > most; changed = true) { /* others have left the service */
         struct balance_target *first = NULL;
         for (size_t i = 0; i < n; i++)
             if (targets[i]->out && (!first || targets[i]->turn_ms < first->turn_ms))
@@ -47,11 +48,11 @@ bool balance_eject(struct balance_target *const *targets, size_t n, int64_t now_
     }
     for (size_t i = 0; i < n; i++) {
         struct balance_target *t = targets[i];
-        if (!t->out && t->failures >= BALANCE_EJECT_FAILURES) {
-            bool may = out + 1 <= n / 2;
+        if (!t->out && t->failures >= rules->failures) {
+            bool may = out + 1 <= most;
             t->failures = 0; /* counted anew, whether it goes or not */
             if (may)
-                leave(t, now_ms);
+                leave(t, rules->ms, now_ms);
             out += may;
             changed = changed || may;
         }

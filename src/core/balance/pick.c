@@ -73,8 +73,23 @@ static uint32_t on_ring(const struct balance_table *t, const struct balance_draw
     return t->points[low % t->n_points].slot;
 }
 
+/* The same hash stays in the same part. A second try leaves a part whose only target failed. */
+static const struct balance_table *part_of(const struct balance_table *t,
+                                           const struct balance_draw *d)
+{
+    uint64_t lot = (uint32_t)balance_mix(t->way == BALANCE_HASH ? d->hash : d->random);
+    const struct balance_table *part = t->parts;
+    for (lot = lot * t->shares >> 32; lot >= part->part_share; part = part->next_part)
+        lot -= part->part_share;
+    if (part->n == 1 && part->slots[0].target == d->avoid)
+        return part->next_part ? part->next_part : t->parts;
+    return part;
+}
+
 struct balance_target *balance_pick(const struct balance_table *t, const struct balance_draw *d)
 {
+    if (t->parts)
+        t = part_of(t, d);
     if (!t->n)
         return NULL;
     uint32_t slot = t->way == BALANCE_HASH    ? on_ring(t, d)

@@ -176,11 +176,30 @@ struct balance_table *balance_build(struct balance_target *const *targets, size_
     return t;
 }
 
+struct balance_table *balance_split(struct balance_table *const *parts, const uint32_t *shares,
+                                    size_t n, struct alloc *alloc)
+{
+    struct balance_table *t = NULL;
+    for (size_t i = 0; i < n; i++) {
+        if (!parts[i]->n || !shares[i]) {
+            balance_close(parts[i]);
+            continue;
+        }
+        t = t ? t : balance_build(NULL, 0, 0, parts[i]->way, alloc);
+        parts[i]->part_share = shares[i];
+        parts[i]->next_part = t->parts;
+        t->parts = parts[i];
+        t->shares += shares[i];
+    }
+    return t;
+}
+
 void balance_close(struct balance_table *t)
 {
-    if (!t)
-        return;
-    struct alloc *alloc = t->arena.alloc;
-    arena_close(&t->arena);
-    mem_free(alloc, t, sizeof(*t));
+    for (struct balance_table *next; t; t = next) {
+        struct alloc *alloc = t->arena.alloc;
+        next = t->parts ? t->parts : t->next_part;
+        arena_close(&t->arena);
+        mem_free(alloc, t, sizeof(*t));
+    }
 }

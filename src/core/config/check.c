@@ -170,6 +170,9 @@ static void check_taken(struct checking *c, struct span key, struct span after)
 static bool check_config(struct checking *c, struct config *config)
 {
     struct rule_walk walk = { .key = config->key };
+    enum err e = config_check_mesh(&c->resolving, c->consent->forced || c->consent->judged,
+                                   config->full, config->value, c->faults, c->arena);
+    c->err = c->err == ERR_OK ? e : c->err;
     if (c->consent->judged && resolve_wanted(config->value))
         return true;
     if (!check_references(c, config))

@@ -20,6 +20,8 @@
 #include "wire/jdoc/jdoc.h"
 #include "wire/json/json.h"
 
+struct mesh_name;
+
 enum {
     /* Bytes. The columns of a relational copy of it all: key, environment, updated_by. */
     CONFIG_KEY_MAX = 256,
@@ -102,6 +104,8 @@ struct config_world {
     /* The newest version of a secret, in memory of the turn, to be wiped by who has used it. NULL:
      * there are none here. Also what permits says; ERR_SECRET_NOT_FOUND, ERR_SEALED. */
     enum err (*secret)(void *context, struct span name_space, struct span path, struct span *data);
+    /* Whether the service has an instance; with that tag, unless it is empty. NULL: assume so. */
+    bool (*registered)(void *context, const struct mesh_name *name, struct span tag);
     /* How many watch this key of the store on this node; NULL: nobody. */
     int64_t (*watchers)(void *context, struct span key);
     void *context;

@@ -231,3 +231,8 @@ struct review *review_open(const struct config_world *world, const struct config
 /* *more: there are others to look at. What a call looks at is bounded as one request is. */
 enum err review_step(struct review *r, const struct kv *kv, size_t budget, bool *more) MUST_CHECK;
 void review_close(struct review *r);
+
+/* mesh.c: judges a config that steers the mesh; any other passes. ERR_SCHEMA_VIOLATED,
+ * ERR_ROUTE_NOWHERE. */
+enum err config_check_mesh(const struct resolving *scope, bool forced, struct span key,
+                           struct span value, struct config_faults *faults, struct arena *arena);

@@ -22,6 +22,7 @@
 #define SECRET_SEAL "confman/seal"
 #define SECRET_SEAL_CONFIG "confman/seal-config"
 #define SECRET_SETTINGS "confman/namespace/"
+#define SECRET_MESH "confman/mesh/ring/"
 #define SECRET_TRANSIT "confman/transit/"
 #define SECRET_DELETE_AFTER_MAX_S 3153600000LL /* 100 years */
 #define SECRET_NAMESPACE "secret"              /* that of requests which name none */
@@ -143,6 +144,7 @@ enum secret_purpose {
     SECRET_OF_TRANSIT,    /* a key of a ring by that name */
     SECRET_OF_CIPHERTEXT, /* what such a key sealed for others */
     SECRET_OF_MATERIAL = 16, /* the material of one version of a transit key */
+    SECRET_OF_MESH = 40,  /* the key that seals the mesh's private keys, and what it sealed */
 };
 void secret_bind(enum secret_purpose purpose, struct span name_space, struct span path,
                  int64_t number, struct buf *out);

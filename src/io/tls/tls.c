@@ -11,6 +11,7 @@ struct tls {
     SSL *ssl;
     BIO *in, *out; /* owned by ssl */
     enum tls_name named_by;
+    bool nameless; /* no authority vouches for the names in the peer's certificate */
     char why[256];
 };
 
@@ -25,6 +26,9 @@ struct tls *tls_open(struct tls_context *c, const char *host)
     CHECK(t->ssl && t->in && t->out);
     SSL_set_bio(t->ssl, t->in, t->out);
     if (!c->o.client) {
+        t->nameless = !c->o.ca_file && !c->o.ask;
+        if (c->mesh_roots)
+            tls_mesh_ask(c, t->ssl);
         SSL_set_accept_state(t->ssl);
         return t;
     }
@@ -202,12 +206,17 @@ static void alternative_name(X509 *cert, int kind, struct buf *out)
     GENERAL_NAMES_free(names);
 }
 
+bool tls_peer_mesh(const struct tls *t, struct buf *out)
+{
+    return tls_mesh_pem(SSL_get0_peer_certificate(t->ssl), out);
+}
+
 void tls_peer_name(const struct tls *t, struct buf *out)
 {
     static const int kinds[TLS_NAMES] = { [TLS_NAME_URI] = GEN_URI,
                                           [TLS_NAME_DNS] = GEN_DNS,
                                           [TLS_NAME_EMAIL] = GEN_EMAIL };
-    X509 *cert = SSL_get0_peer_certificate(t->ssl);
+    X509 *cert = t->nameless ? NULL : SSL_get0_peer_certificate(t->ssl);
     if (cert && t->named_by == TLS_NAME_CN)
         common_name(cert, out);
     else if (cert)

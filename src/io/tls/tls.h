@@ -43,6 +43,14 @@ void tls_context_close(struct tls_context *c);
  * used, all stays as it was, and the next change is tried. */
 enum err tls_context_refresh(struct tls_context *c, bool *again, char *why) MUST_CHECK;
 
+/* Server: also asks for certificates of the mesh's roots (PEM), without demanding one. Those whose
+ * issuer has this organization are judged by accepts alone, which gets them as PEM. */
+#define TLS_MESH_ORGANIZATION "confman mesh"
+void tls_context_mesh(struct tls_context *c, struct span roots,
+                      bool (*accepts)(void *context, struct span certificate), void *context);
+/* Appends the peer's certificate as PEM if it claims to be of the mesh. */
+bool tls_peer_mesh(const struct tls *t, struct buf *out);
+
 /* When the certificate that is shown ends, in seconds since 1970; 0: there is none. */
 int64_t tls_context_ends_s(const struct tls_context *c);
 

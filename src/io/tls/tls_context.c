@@ -395,6 +395,7 @@ static void drop(const char *text)
 void tls_context_close(struct tls_context *c)
 {
     SSL_CTX_free(c->ctx);
+    sk_X509_NAME_pop_free(c->mesh_roots, X509_NAME_free);
     drop(c->o.cert_file);
     drop(c->o.key_file);
     drop(c->o.ca_file);

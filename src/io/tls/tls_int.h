@@ -9,6 +9,9 @@ enum { TLS_FILES = 4 };
 struct tls_context {
     SSL_CTX *ctx;         /* connections hold on to the one that they began with */
     struct tls_options o; /* our own copies */
+    STACK_OF(X509_NAME) * mesh_roots; /* NULL: there is no mesh */
+    bool (*mesh_accepts)(void *context, struct span certificate);
+    void *mesh_context;
     /* When the files were read; zeros: there is none. */
     struct stamp {
         struct timespec changed;
@@ -17,6 +20,8 @@ struct tls_context {
     } stamps[TLS_FILES];
 };
 
+void tls_mesh_ask(struct tls_context *c, SSL *ssl); /* of a server's new connection */
+bool tls_mesh_pem(X509 *cert, struct buf *out);     /* false: it is not of the mesh */
 void tls_resume_open(SSL_CTX *ctx); /* a server's: which sessions may be taken up again */
 
 /* A text of OpenSSL's last error; ERR_BAD_REQUEST. */

@@ -18,6 +18,9 @@ struct part;
 /* NULL: there is no state, or its index is being made: 503, SERVFAIL. */
 const struct catalog *discovery_catalog(const struct node *n);
 
+/* Subscribers get these services in full again, with their settings in the mesh; "*": any. */
+void discovery_retell(struct node *n, struct span ns, struct span service);
+
 /* ---- writing ---- */
 
 /* done is called once: maybe at once, else when the write is applied here. e: as core/catalog's

@@ -6,6 +6,7 @@
  * hears of the whole service again when he has some. */
 #include "base/check.h"
 #include "base/hash.h"
+#include "core/mesh/mesh.h"
 #include "node/discovery/discovery_int.h"
 #include "node/streams/subscription_int.h"
 
@@ -28,7 +29,7 @@ struct feed {
     struct service_told told;
     struct push_feed *first;
     size_t n;
-    bool due;
+    bool due, retell;
 };
 
 static struct service_feeds *feeds_of(struct node *n)
@@ -49,12 +50,22 @@ static void tell(struct push_feed *u, struct span tail)
     push_send(s, PUSH_SERVICES, 0, buf_all(b), tail);
 }
 
+static void tell_mesh(struct node *n, struct push_feed *u, struct buf *out)
+{
+    struct mesh_name name = { u->of->ns, u->of->service };
+    if (!mesh_word(name.ns) || !mesh_word(name.service))
+        return;
+    struct push_range rules = { .key = mesh_name_text(MESH_CONFIGS MESH_CALLERS, name, &n->turn) };
+    n->parts.doors->mesh_describe(n, &name, push_permits(u->stream, &rules, 1) == ERR_OK, out);
+}
+
 /* All of it; what the feed has told stays as it is, for the others. */
 static void tell_all(struct node *n, struct push_feed *u)
 {
     struct service_told now;
     struct buf b;
     buf_open(&b, &n->alloc);
+    tell_mesh(n, u, &b);
     rest_push_service(discovery_catalog(n), &u->of->topic, kv_revision(n->machine.kv), NULL,
                       &n->turn, &n->turn, &now, &b);
     tell(u, buf_all(&b));
@@ -73,6 +84,9 @@ static void look(struct node *n, struct feed *f)
         for (struct push_feed *u = f->first; u; u = u->next)
             if (!u->behind)
                 tell(u, buf_all(&b));
+    for (struct push_feed *u = f->retell ? f->first : NULL; u; u = u->next)
+        tell_all(n, u);
+    f->retell = false;
     arena_close(&f->memory);
     f->memory = memory;
     f->told = now;
@@ -142,6 +156,18 @@ void service_feeds_installed(struct node *n)
     for (size_t i = 0; i < m->cap; i++)
         for (struct feed *f = m->slots[i].value; f; f = f->alike)
             set_due(feeds_of(n), f);
+}
+
+void discovery_retell(struct node *n, struct span ns, struct span service)
+{
+    const struct map *m = &feeds_of(n)->by_name;
+    for (size_t i = 0; i < m->cap; i++)
+        for (struct feed *f = m->slots[i].value; f; f = f->alike) {
+            if (!f->service.len || !mesh_matches(ns, f->ns) || !mesh_matches(service, f->service))
+                continue;
+            f->retell = true;
+            set_due(feeds_of(n), f);
+        }
 }
 
 /* Who was behind and has room again. */

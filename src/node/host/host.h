@@ -140,6 +140,7 @@ struct states {
     struct federation *federation;
     struct secrets *secrets;
     struct discovery *discovery;
+    struct mesh *mesh;
     bool stopping;
     bool again; /* see parts_again */
     bool room;  /* something was sent: who waits for room in a connection may have some */

@@ -453,7 +453,8 @@ static void prove_again(struct call *call)
 
 static struct span certified(const struct call *call)
 {
-    bool counts = call->caller.certificate && call->node->params.client_cert_auth;
+    bool counts = call->caller.certificate &&
+                  (call->node->params.client_cert_auth || call->from->mesh);
     return counts ? buf_all(&call->from->author) : SPAN_NONE;
 }
 

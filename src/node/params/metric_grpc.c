@@ -21,7 +21,8 @@ static const int64_t handling_ms[METRIC_HANDLING] = { 5,   10,   25,   50,   100
 
 static const char *type_of(const struct grpc_method *m)
 {
-    bool both = m->kind == GRPC_WATCH || m->kind == GRPC_KEEP_ALIVE || m->kind == GRPC_REFLECTION;
+    bool both = m->kind == GRPC_WATCH || m->kind == GRPC_KEEP_ALIVE || m->kind == GRPC_REFLECTION ||
+                m->kind == GRPC_DISCOVERY;
     return both ? "bidi_stream" : grpc_method_unary(m) ? "unary" : "server_stream";
 }
 

@@ -41,11 +41,13 @@ static void each_ring(struct pass *p, void (*each)(struct pass *p, const struct 
     static const struct {
         const char *root;
         enum secret_purpose purpose;
-    } kinds[] = { { SECRET_SEAL "/", SECRET_OF_NAMESPACE }, { SECRET_TRANSIT, SECRET_OF_TRANSIT } };
+    } kinds[] = { { SECRET_SEAL "/", SECRET_OF_NAMESPACE },
+                  { SECRET_TRANSIT, SECRET_OF_TRANSIT },
+                  { SECRET_MESH, SECRET_OF_MESH } };
     struct node *n = p->n;
     struct secret_keys roots;
     bool rotated = seal_keys_at(n, SPAN(SECRET_SEAL), &roots) == ERR_OK && roots.n > 1;
-    for (size_t k = 0; k < (rotated ? 2u : 1u); k++) {
+    for (size_t k = 0; k < (rotated ? 3u : 1u); k++) {
         struct span root = span_text(kinds[k].root);
         struct kv_range range = { .key = root, .range_end = kv_prefix_end(root, &n->turn) };
         struct kv_range_result found;

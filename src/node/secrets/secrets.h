@@ -33,6 +33,17 @@ enum err secrets_lend(struct call *call, const struct secret_ask *ask,
                       struct span *data) MUST_CHECK;
 extern const struct work_ops secrets_door; /* of calls with call->rest->secret */
 
+/* ---- lockbox.c: seals the private keys of the mesh's authority ---- */
+
+/* Makes the sealing key if there is none. True: a write is on its way; ask again when the call has
+ * heard of it. Else *e: ERR_OK or ERR_SEALED. */
+bool lockbox_prepare(struct call *call, enum err *e);
+/* Both append to out. bound: what must be the same to open the box. ERR_SEALED, ERR_CORRUPT. */
+enum err lockbox_seal(struct node *n, struct span bound, struct span plain,
+                      struct buf *out) MUST_CHECK;
+enum err lockbox_open(struct node *n, struct span bound, struct span box,
+                      struct buf *out) MUST_CHECK;
+
 /* ---- Vault's clients ---- */
 
 /* A whole request that came in at such an address. */

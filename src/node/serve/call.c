@@ -837,6 +837,10 @@ void call_message(struct call *call, struct span message)
     enum grpc_kind kind = call->method->kind;
     bool one = kind != GRPC_WATCH && kind != GRPC_KEEP_ALIVE && kind != GRPC_REFLECTION;
     n->metrics.methods[call->method->number].received++;
+    if (kind == GRPC_DISCOVERY) {
+        n->parts.doors->xds(call, message);
+        return;
+    }
     if (one && call->asked) {
         call_finish(call, 13, "this call has one message");
         return;

@@ -41,6 +41,12 @@ static int64_t watchers(void *context, struct span key)
     return call->node->parts.doors->watchers(call->node, key);
 }
 
+static bool registered(void *context, const struct mesh_name *name, struct span tag)
+{
+    const struct call *call = context;
+    return call->node->parts.doors->registered(call->node, name, tag);
+}
+
 void call_lend(struct call *call)
 {
     struct config_world *world = ARENA_NEW(&call->arena, struct config_world);
@@ -48,6 +54,7 @@ void call_lend(struct call *call)
                                     .would = would,
                                     .permits_user = permits_user,
                                     .secret = secret,
+                                    .registered = registered,
                                     .watchers = watchers,
                                     .context = call };
     config_lend(call->node, world);

@@ -55,7 +55,7 @@ static void end_of_messages(struct call *call)
     if (call->method->kind == GRPC_KEEP_ALIVE) {
         if (!call->ticket.waiting)
             call_end(call, ERR_OK); /* watches go on when the peer has said all it wants (etcd) */
-    } else if (call->method->kind == GRPC_REFLECTION) {
+    } else if (call->method->kind == GRPC_REFLECTION || call->method->kind == GRPC_DISCOVERY) {
         call_end(call, ERR_OK);
     } else if (call->method->kind != GRPC_WATCH && !call->asked) {
         call_finish(call, 13, "the call has no message");

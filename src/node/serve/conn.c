@@ -298,7 +298,7 @@ static void know_author(struct conn *c)
 {
     if (c->tls && tls_ready(c->tls) && !c->tls_seen) {
         c->tls_seen = true;
-        tls_peer_name(c->tls, &c->from.author);
+        c->gone |= !conn_certify(c);
     }
 }
 
@@ -325,7 +325,7 @@ static void feed_tls(struct conn *c, struct span in)
     enum err e = tls_feed(c->tls, in, &clear, &c->out, &ended);
     conn_touch(c);
     know_author(c);
-    if (clear.len)
+    if (clear.len && !c->gone)
         feed(c, buf_all(&clear));
     buf_close(&clear);
     if (e != ERR_OK && !c->tls_seen) {
@@ -652,9 +652,14 @@ void conn_sweep(struct node *n)
     pause_accept(n, false);
     linger_sweep(n);
     int64_t now = loop_now_ms(n->loop);
-    for (struct conn *c = n->state.serve->conns; c; c = c->next)
+    for (struct conn *c = n->state.serve->conns; c; c = c->next) {
+        if (c->from.mesh && loop_wall_ms(n->loop) >= c->mesh_until_ms && !conn_certify(c)) {
+            c->gone = true;
+            conn_touch(c);
+        }
         if (!c->gone)
             sweep(c, now);
+    }
 }
 
 void conn_stop_all(struct node *n)

@@ -8,8 +8,10 @@
 #include "base/err.h"
 #include "base/span.h"
 
+struct buf;
 struct call;
 struct http_request;
+struct mesh_name;
 struct node;
 struct request;
 struct secret_ask;
@@ -32,6 +34,11 @@ struct doors {
 
     void (*lock)(struct call *call, const struct request *r);      /* LOCK to RESIGN */
     void (*lock_read)(struct call *call, const struct request *r); /* LEADER and OBSERVE */
+
+    void (*xds)(struct call *call, struct span message);
+    int64_t (*mesh_login)(struct node *n, struct span certificate, struct buf *user);
+    void (*mesh_describe)(struct node *n, const struct mesh_name *of, bool rules, struct buf *out);
+    bool (*registered)(struct node *n, const struct mesh_name *name, struct span tag);
 
     enum err (*stream_admit)(struct call *call);
     void (*subscribe)(struct call *call);

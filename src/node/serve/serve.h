@@ -108,6 +108,7 @@ bool call_fresh(struct call *call);
 void call_answer(struct call *call, const struct reply *reply);
 void call_fail(struct call *call, enum err e);
 void call_end(struct call *call, enum err e); /* status and end */
+void call_finish(struct call *call, int code, const char *text); /* its gRPC status, once */
 void call_answer_http(struct call *call, const struct http_answer *a);
 void call_refuse_http(struct call *call, enum err e, const char *detail);
 /* gRPC: one message, written where begin says, then sent by end. */
@@ -138,4 +139,7 @@ int64_t conn_count(const struct node *n);
 bool conn_sent(const struct node *n);                      /* something, in this turn */
 void conn_close_all(struct node *n);                       /* at once */
 void listen_close(struct node *n);                         /* no more come in */
+/* The mesh's authority has changed: TLS listeners ask for certificates of these roots (PEM), and
+ * connections that showed one are judged again. */
+void listen_trust_mesh(struct node *n, struct span roots);
 bool listen_has_port(const struct node *n, uint16_t port); /* some address of clients has it */

@@ -105,6 +105,8 @@ struct listener {
     const struct part *own; /* that has the address to itself; else NULL */
 };
 
+/* Names the caller by its certificate. False: it is one of the mesh that is no longer valid. */
+bool conn_certify(struct conn *c);
 bool listen_open_tls(struct node *n); /* false: it is logged why not; so below */
 bool listen_open(struct node *n);
 void listen_sweep(struct node *n); /* reads certificates that have changed */
@@ -134,6 +136,7 @@ struct conn {
     int events;             /* that the loop watches for */
     /* Accepted, last request ended; HTTP/2, WebSocket: last heard, pinged, told to end. */
     int64_t since_ms;
+    int64_t mesh_until_ms; /* from.mesh: when its certificate is judged again; since 1970 */
     struct tls *tls; /* NULL: plain */
     struct h2 *h2;
     struct http1 *http1;
@@ -208,7 +211,6 @@ const char *call_body_limit(struct node *n); /* how long one may be, in words */
  * is refused with is for the caller to tell. */
 enum err call_begin(struct call *call, const struct http_request *head) MUST_CHECK;
 void call_message(struct call *call, struct span message);       /* one request message of it */
-void call_finish(struct call *call, int code, const char *text); /* its gRPC status, once */
 /* An answer's own headers and those that every one over HTTP has, in room for CALL_HEADERS_MAX. */
 enum { CALL_HEADERS_MAX = 24 };
 size_t call_headers(struct call *call, const struct http_header *own, size_t n,

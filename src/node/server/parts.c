@@ -15,6 +15,7 @@
 #include "node/host/host.h"
 #include "node/identity/identity.h"
 #include "node/region/region.h"
+#include "node/mesh/mesh.h"
 #include "node/replica/replica.h"
 #include "node/secrets/secrets.h"
 #include "node/serve/serve.h"
@@ -81,6 +82,7 @@ static const struct part *const parts[] = {
     &region_part,
     &streams_part,
     &services_part,
+    &mesh_part,
     &consul_part,
     &eureka_part,
     &calls_part,
@@ -108,6 +110,10 @@ static const struct doors doors = {
     .watchers = streams_watchers,
     .lock = locks_begin,
     .lock_read = locks_read,
+    .xds = mesh_xds_message,
+    .mesh_login = mesh_login,
+    .mesh_describe = mesh_describe,
+    .registered = mesh_registered,
     .stream_admit = subscription_admit,
     .subscribe = subscription_begin,
     .subscribe_stands = subscription_stands,

@@ -1,0 +1,155 @@
+/* Cluster: how a client connects to a service, picks an instance, and protects itself. */
+#include "api/xds/xds_int.h"
+
+enum { TYPE_EDS = 3 };
+enum { ROUND_ROBIN = 0, LEAST_REQUEST = 1, RING_HASH = 2, CLUSTER_PROVIDED = 6 };
+enum { CONNECT_MS = 2000, EJECT_INTERVAL_MS = 1000, DNS_V4_PREFERRED = 3 };
+/* Below the 2 s after which some servers close an idle connection: a request that meets such a
+ * close fails and is not safe to retry. */
+enum { APP_IDLE_MS = 1000 };
+#define HTTP_OPTIONS "extensions.upstreams.http.v3.HttpProtocolOptions"
+
+bool xds_target_read(struct span text, struct xds_target *out)
+{
+    out->subset = mesh_cut(&text, '@');
+    out->name.service = mesh_cut(&out->subset, '#');
+    out->name.ns = mesh_cut(&out->name.service, '/');
+    out->tls = span_is(text, "tls");
+    return mesh_word(out->name.ns) && mesh_word(out->name.service) && (out->tls || !text.len) &&
+           (!out->subset.len || mesh_word(out->subset));
+}
+
+/* gRPC cannot mix TLS and plain endpoints in a cluster, so it moves between two clusters. */
+struct span xds_cluster_name(struct xds_maker *m, const struct xds_service *v,
+                             const struct mesh_share *share)
+{
+    struct span subset = WHEN(share->subset >= 0, v->traffic.subsets[share->subset].name);
+    bool tls = m->client->grpc && m->client->identity && xds_lookup(m, share->to, true)->meshed;
+    return mesh_format(m->arena, "%.*s/%.*s%s%.*s%s", MESH_ARG(share->to.ns),
+                       MESH_ARG(share->to.service), subset.len ? "#" : "", MESH_ARG(subset),
+                       tls ? "@tls" : "");
+}
+
+void xds_cluster_names(struct xds_maker *m, struct xds_list *out)
+{
+    if (m->client->inbound.len)
+        xds_append(m->arena, out, SPAN(XDS_APP));
+    if (m->client->proxy.len)
+        xds_append(m->arena, out, SPAN(XDS_OUTSIDE));
+    for (size_t i = 0; i < m->client->n_upstreams; i++) {
+        const struct xds_service *v = xds_lookup(m, m->client->upstreams[i].name, true);
+        /* The whole service's cluster always stays, and with it its requests under way. */
+        xds_append(m->arena, out, mesh_name_text("", v->name, m->arena));
+        for (size_t r = 0; r < v->traffic.n_routes; r++) {
+            const struct mesh_route *route = &v->traffic.routes[r];
+            for (size_t k = 0; k < route->n_shares; k++)
+                xds_append(m->arena, out, xds_cluster_name(m, v, &route->shares[k]));
+            for (size_t k = 0; k < route->n_mirrors; k++)
+                xds_append(m->arena, out, xds_cluster_name(m, v, &route->mirrors[k]));
+        }
+    }
+}
+
+struct span xds_plain_mark(struct arena *a)
+{
+    return MSG(fields, 1, TEXT(key, 1, "plain"), MSG(value, 2, INT(bool_value, 4, true)));
+}
+
+struct span xds_dns_cache(struct arena *a)
+{
+    return MSG(dns_cache_config, 1, TEXT(name, 1, XDS_OUTSIDE),
+               INT(dns_lookup_family, 2, DNS_V4_PREFERRED));
+}
+
+static struct span http_options(struct arena *a, enum mesh_protocol protocol, bool app)
+{
+    struct span version =
+        protocol == MESH_HTTP ? EMPTY(http_protocol_options, 1) : EMPTY(http2_protocol_options, 2);
+    struct span idle = MSG(common_http_protocol_options, 1, DURATION(idle_timeout, 1, APP_IDLE_MS));
+    if (protocol == MESH_TCP)
+        return SPAN_NONE;
+    return MSG(typed_extension_protocol_options, 36, TEXT(key, 1, "envoy." HTTP_OPTIONS),
+               ANY(value, 2, HTTP_OPTIONS, WHEN(app && protocol == MESH_HTTP, idle),
+                   MSG(explicit_http_config, 3, version)));
+}
+
+static struct span breaker(struct arena *a, const struct mesh_traffic *t)
+{
+    return MSG(circuit_breakers, 10,
+               MSG(thresholds, 1, WRAPPED(max_connections, 2, t->connections),
+                   WRAPPED(max_pending_requests, 3, t->pending),
+                   WRAPPED(max_requests, 4, t->requests),
+                   MSG(retry_budget, 8, PERCENT(budget_percent, 1, t->budget_percent))));
+}
+
+/* gRPC does not count failures in a row; it ejects by the share of failures in an interval. */
+static struct span ejection(struct arena *a, const struct mesh_traffic *t, bool grpc)
+{
+    struct span when = WRAPPED(consecutive_5xx, 1, t->eject_failures);
+    if (!t->eject_percent)
+        return SPAN_NONE;
+    if (grpc)
+        when = ALL(WRAPPED(enforcing_failure_percentage, 17, 100),
+                   WRAPPED(failure_percentage_minimum_hosts, 19, 2),
+                   WRAPPED(failure_percentage_request_volume, 20, t->eject_failures));
+    return MSG(outlier_detection, 19, when, DURATION(interval, 2, EJECT_INTERVAL_MS),
+               DURATION(base_ejection_time, 3, t->eject_ms),
+               WRAPPED(max_ejection_percent, 4, t->eject_percent),
+               WRAPPED(enforcing_success_rate, 6, 0));
+}
+
+static struct span app_cluster(struct xds_maker *m)
+{
+    struct arena *a = m->arena;
+    const struct mesh_traffic *t = &xds_lookup(m, m->client->name, false)->traffic;
+    struct span endpoint = MSG(endpoint, 1, MSG(address, 1, xds_address(a, m->client->app)));
+    return ALL(TEXT(name, 1, XDS_APP), DURATION(connect_timeout, 4, CONNECT_MS), breaker(a, t),
+               MSG(load_assignment, 33, TEXT(cluster_name, 1, XDS_APP),
+                   MSG(endpoints, 2, MSG(lb_endpoints, 2, endpoint))),
+               http_options(a, t->protocol, true));
+}
+
+/* With http_proxy set, a program's calls to hosts outside the mesh pass through Envoy too. */
+static struct span outside_cluster(struct arena *a)
+{
+    return ALL(
+        TEXT(name, 1, XDS_OUTSIDE), INT(lb_policy, 6, CLUSTER_PROVIDED),
+        MSG(cluster_type, 38, TEXT(name, 1, "envoy.clusters.dynamic_forward_proxy"),
+            ANY(typed_config, 2, "extensions.clusters.dynamic_forward_proxy.v3.ClusterConfig",
+                xds_dns_cache(a))));
+}
+
+static struct span envoy_settings(struct xds_maker *m, const struct mesh_traffic *t)
+{
+    struct arena *a = m->arena;
+    struct span raw = MSG(
+        transport_socket, 3, TEXT(name, 1, "envoy.transport_sockets.raw_buffer"),
+        ANY(typed_config, 3, "extensions.transport_sockets.raw_buffer.v3.RawBuffer", SPAN_NONE));
+    return ALL(
+        DURATION(connect_timeout, 4, CONNECT_MS), http_options(a, t->protocol, false),
+        MSG(common_lb_config, 27, EMPTY(healthy_panic_threshold, 1), EMPTY(update_merge_window, 4)),
+        WHEN(m->client->identity, MSG(transport_socket_matches, 43, TEXT(name, 1, "plain"),
+                                      MSG(match, 2, xds_plain_mark(a)), raw)));
+}
+
+struct span xds_cluster(struct xds_maker *m, struct span name)
+{
+    struct arena *a = m->arena;
+    struct xds_target target;
+    bool grpc = m->client->grpc;
+    if (span_is(name, XDS_APP) && m->client->inbound.len)
+        return app_cluster(m);
+    if (span_is(name, XDS_OUTSIDE))
+        return outside_cluster(a);
+    if (!xds_target_read(name, &target))
+        return SPAN_NONE;
+    const struct mesh_traffic *t = &xds_lookup(m, target.name, true)->traffic;
+    unsigned policy = t->pick == MESH_PICK_HASH ? RING_HASH : ROUND_ROBIN;
+    if (t->pick == MESH_PICK_LEAST && !grpc)
+        policy = LEAST_REQUEST;
+    return ALL(BYTES(name, 1, name), INT(type, 2, TYPE_EDS),
+               MSG(eds_cluster_config, 3, BY_ADS(eds_config, 1)), INT(lb_policy, 6, policy),
+               breaker(a, t), ejection(a, t, grpc), WHEN(!grpc, envoy_settings(m, t)),
+               WHEN(grpc ? target.tls : m->client->identity,
+                    MSG(transport_socket, 24, xds_client_tls(m, target.name, t->protocol))));
+}

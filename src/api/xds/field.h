@@ -1,0 +1,31 @@
+/* field: protobuf messages written as nested expressions.
+ *
+ * Each macro gives the bytes of one field, in the arena named `a`. Its first argument is the
+ * field's name in the .proto file and is there for the reader; the second is its number. */
+#pragma once
+#include "api/xds/message.h"
+
+/* Joins n parts, or those before one of length SIZE_MAX. number 0: without a tag in front. */
+struct span xds_join(struct arena *a, uint32_t number, const struct span *parts, size_t n);
+struct span xds_varint(struct arena *a, uint32_t number, uint64_t value);
+struct span xds_double(struct arena *a, uint32_t number, double value);
+struct span xds_duration(struct arena *a, uint32_t number, uint64_t ms);
+struct span xds_field(struct span message, uint32_t number); /* the last one; empty: none */
+const char *xds_type_url(enum xds_type type);
+
+#define MSG(name, number, ...)                                                                     \
+    xds_join(a, number, (const struct span[]){ __VA_ARGS__, { NULL, SIZE_MAX } }, SIZE_MAX)
+#define ALL(...) MSG(, 0, __VA_ARGS__)
+#define LIST(list) xds_join(a, 0, (list).items, (list).n)
+#define EMPTY(name, number) MSG(name, number, SPAN_NONE)
+#define BYTES(name, number, span) MSG(name, number, span)
+#define TEXT(name, number, text) MSG(name, number, span_text(text))
+#define INT(name, number, value) xds_varint(a, number, value)
+#define WRAPPED(name, number, value) MSG(name, number, xds_varint(a, 1, value))
+#define PERCENT(name, number, value) MSG(name, number, xds_double(a, 1, value))
+#define DURATION(name, number, ms) xds_duration(a, number, ms)
+#define ANY(name, number, type, ...)                                                               \
+    MSG(name, number, TEXT(type_url, 1, "type.googleapis.com/envoy." type),                        \
+        MSG(value, 2, __VA_ARGS__))
+#define WHEN(condition, field) ((condition) ? (field) : SPAN_NONE)
+#define BY_ADS(name, number) MSG(name, number, EMPTY(ads, 3), INT(resource_api_version, 6, 2))

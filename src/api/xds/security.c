@@ -1,0 +1,132 @@
+/* Mutual TLS and the rules for callers. Envoy gets its certificates as secrets from its sidecar,
+ * gRPC from the provider "confman" of its bootstrap. */
+#include "api/xds/xds_int.h"
+
+enum { TLS_1_3 = 4, SAN_URI = 3 };
+
+struct span xds_matcher(struct arena *a, struct span pattern)
+{
+    struct span text;
+    return mesh_pattern(pattern, &text) ? BYTES(prefix, 2, text) : BYTES(exact, 1, text);
+}
+
+/* peer: a StringMatcher for the other side's URI; empty: any of the mesh. gRPC silently ignores
+ * typed names and would then trust every service, so it gets the older field. */
+static struct span common_tls(struct xds_maker *m, struct span peer, struct span protocols)
+{
+    struct arena *a = m->arena;
+    struct span provider = TEXT(instance_name, 1, "confman");
+    if (m->client->grpc)
+        return MSG(common_tls_context, 1, MSG(tls_certificate_provider_instance, 14, provider),
+                   MSG(validation_context, 3, MSG(ca_certificate_provider_instance, 13, provider),
+                       WHEN(peer.len, MSG(match_subject_alt_names, 9, peer))));
+    struct span names =
+        MSG(match_typed_subject_alt_names, 15, INT(san_type, 1, SAN_URI), MSG(matcher, 2, peer));
+    return MSG(common_tls_context, 1,
+               MSG(tls_params, 1, INT(tls_minimum_protocol_version, 1, TLS_1_3),
+                   INT(tls_maximum_protocol_version, 2, TLS_1_3)),
+               protocols,
+               MSG(tls_certificate_sds_secret_configs, 6, TEXT(name, 1, "identity"),
+                   BY_ADS(sds_config, 2)),
+               MSG(combined_validation_context, 8,
+                   MSG(default_validation_context, 1, WHEN(peer.len, names)),
+                   MSG(validation_context_sds_secret_config, 2, TEXT(name, 1, "roots"),
+                       BY_ADS(sds_config, 2))));
+}
+
+/* Sessions are not resumed: that would skip the check of expiry and revocation. */
+struct span xds_client_tls(struct xds_maker *m, struct mesh_name server,
+                           enum mesh_protocol protocol)
+{
+    struct arena *a = m->arena;
+    struct span peer = xds_matcher(a, mesh_uri(m->world->domain, server, a));
+    struct span alpn = TEXT(alpn_protocols, 4, protocol == MESH_HTTP ? "http/1.1" : "h2");
+    return ALL(TEXT(name, 1, "envoy.transport_sockets.tls"),
+               ANY(typed_config, 3, "extensions.transport_sockets.tls.v3.UpstreamTlsContext",
+                   common_tls(m, peer, WHEN(protocol != MESH_TCP, alpn)),
+                   WRAPPED(max_session_keys, 4, 0)));
+}
+
+struct span xds_server_tls(struct xds_maker *m, bool tcp)
+{
+    struct arena *a = m->arena;
+    struct span alpn = ALL(TEXT(alpn_protocols, 4, "h2"), TEXT(alpn_protocols, 4, "http/1.1"));
+    return ALL(TEXT(name, 1, "envoy.transport_sockets.tls"),
+               ANY(typed_config, 3, "extensions.transport_sockets.tls.v3.DownstreamTlsContext",
+                   common_tls(m, SPAN_NONE, WHEN(!tcp, alpn)),
+                   WRAPPED(require_client_certificate, 2, true),
+                   INT(disable_stateless_session_resumption, 7, true)));
+}
+
+/* ---- rules ---- */
+
+static struct span principal(struct xds_maker *m, struct mesh_name from)
+{
+    struct arena *a = m->arena;
+    struct span domain = m->world->domain;
+    struct span pattern = span_is(from.ns, "*")
+                              ? mesh_format(a, "spiffe://%.*s/*", MESH_ARG(domain))
+                              : mesh_uri(domain, from, a);
+    return MSG(principals, 2,
+               MSG(authenticated, 4, MSG(principal_name, 2, xds_matcher(a, pattern))));
+}
+
+/* Envoy's normalization leaves "/..;/" alone, which servlet containers read as "/../". */
+static struct span no_hidden_dots(struct arena *a)
+{
+    struct span regex = MSG(safe_regex, 5, TEXT(regex, 2, ".*/(\\.|%2[eE]){1,2};.*"));
+    return MSG(rules, 1, MSG(not_rule, 8, MSG(url_path, 10, MSG(path, 1, regex))));
+}
+
+static struct span policy(struct xds_maker *m, const struct mesh_rule *rule)
+{
+    struct arena *a = m->arena;
+    struct xds_list methods = { 0 }, paths = { 0 }, principals = { 0 };
+    for (size_t i = 0; i < rule->n_methods; i++)
+        xds_append(a, &methods,
+                   MSG(rules, 1,
+                       MSG(header, 4, TEXT(name, 1, ":method"),
+                           MSG(string_match, 13, xds_matcher(a, rule->methods[i])))));
+    for (size_t i = 0; i < rule->n_paths; i++)
+        xds_append(a, &paths,
+                   MSG(rules, 1, MSG(url_path, 10, MSG(path, 1, xds_matcher(a, rule->paths[i])))));
+    for (size_t i = 0; i < rule->n_from; i++)
+        xds_append(a, &principals, principal(m, rule->from[i]));
+    struct span all = ALL(MSG(rules, 1, INT(any, 3, true)),
+                          WHEN(methods.n, MSG(rules, 1, MSG(or_rules, 2, LIST(methods)))),
+                          WHEN(paths.n, MSG(rules, 1, MSG(or_rules, 2, LIST(paths)))),
+                          WHEN(paths.n && !m->client->grpc, no_hidden_dots(a)));
+    return ALL(MSG(permissions, 1, MSG(and_rules, 1, all)), LIST(principals));
+}
+
+/* Over plain TCP a rule with methods or paths lets nobody in. */
+static struct span policies(struct xds_maker *m, const struct mesh_rules *rules, bool tcp)
+{
+    struct arena *a = m->arena;
+    struct xds_list all = { 0 };
+    for (size_t i = 0; i < rules->n; i++)
+        if (!tcp || (!rules->items[i].n_methods && !rules->items[i].n_paths))
+            xds_append(a, &all,
+                       MSG(policies, 2, BYTES(key, 1, mesh_format(a, "rule-%zu", i)),
+                           MSG(value, 2, policy(m, &rules->items[i]))));
+    return LIST(all);
+}
+
+struct span xds_rbac(struct xds_maker *m, bool tcp)
+{
+    struct arena *a = m->arena;
+    struct mesh_name anybody = { SPAN("*"), SPAN("*") };
+    struct mesh_rule open = { .from = &anybody, .n_from = 1 };
+    struct mesh_callers callers;
+    struct xds_source sources[MESH_LISTS];
+    xds_lookup(m, m->client->name, false);
+    if (!m->use || !m->use->permitted_rules)
+        return EMPTY(rules, 1); /* refuses everybody */
+    xds_callers(m->world->kv, m->client->name, a, &callers, sources);
+    m->config_version = sources[MESH_ALLOW].version;
+    if (!callers.lists[MESH_ALLOW].given)
+        callers.lists[MESH_ALLOW] = (struct mesh_rules){ true, &open, 1 };
+    return ALL(MSG(rules, 1, policies(m, &callers.lists[MESH_ALLOW], tcp)),
+               WHEN(callers.lists[MESH_TRY].given,
+                    MSG(shadow_rules, 2, policies(m, &callers.lists[MESH_TRY], tcp))));
+}

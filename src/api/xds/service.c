@@ -1,0 +1,209 @@
+/* The services that clients use: their traffic settings and instances, read once for all. */
+#include "api/xds/xds_int.h"
+#include "base/check.h"
+#include "base/hash.h"
+#include "base/number.h"
+
+static int compare_name(const void *key, const struct tree_node *node)
+{
+    return span_compare(*(const struct span *)key, ((const struct xds_named *)node)->name);
+}
+
+const struct tree_type xds_by_name = { .compare = compare_name };
+
+void *xds_named_add(struct tree *t, struct span name, size_t size, struct alloc *alloc)
+{
+    struct xds_named *n = mem_zero(alloc, size + name.len);
+    if (name.len)
+        memcpy((char *)n + size, name.data, name.len);
+    n->name = span_of((char *)n + size, name.len);
+    tree_insert(t, &n->name, &n->node);
+    return n;
+}
+
+void xds_named_remove(struct tree *t, struct xds_named *n, size_t size, struct alloc *alloc)
+{
+    tree_remove(t, &n->name);
+    mem_free(alloc, n, size + n->name.len);
+}
+
+struct xds *xds_open(struct alloc *alloc)
+{
+    struct xds *x = mem_zero(alloc, sizeof(*x));
+    x->alloc = alloc;
+    x->services.type = &xds_by_name;
+    arena_open(&x->scratch, alloc);
+    return x;
+}
+
+void xds_close(struct xds *x)
+{
+    CHECK(!x->services.root);
+    arena_close(&x->scratch);
+    mem_free(x->alloc, x, sizeof(*x));
+}
+
+uint64_t xds_facts_version(const struct xds *x)
+{
+    return x->facts;
+}
+
+bool xds_touch(struct xds *x, struct mesh_name name, bool config)
+{
+    struct span text = mesh_name_text("", name, &x->scratch);
+    struct xds_service *v = (void *)tree_find(&x->services, &text);
+    arena_reset(&x->scratch);
+    if (!v)
+        return false;
+    v->stale = true;
+    v->config_stale |= config;
+    x->touches++;
+    return true;
+}
+
+void xds_touch_all(struct xds *x)
+{
+    struct tree_path path;
+    tree_path_open(&x->services, &path);
+    for (struct xds_service *v; (v = (void *)tree_path_next(&path)) != NULL;)
+        v->stale = v->config_stale = true;
+    xds_touch_rights(x);
+}
+
+void xds_touch_rights(struct xds *x)
+{
+    x->touches++;
+    x->epoch++;
+}
+
+struct xds_service *xds_service_hold(struct xds *x, struct span name)
+{
+    struct xds_service *v = (void *)tree_find(&x->services, &name);
+    if (!v) {
+        v = xds_named_add(&x->services, name, sizeof(*v), x->alloc);
+        v->name.service = v->named.name;
+        v->name.ns = mesh_cut(&v->name.service, '/');
+        v->stale = v->config_stale = true;
+        arena_open_small(&v->config_memory, x->alloc);
+        arena_open_small(&v->memory, x->alloc);
+    }
+    v->users++;
+    return v;
+}
+
+void xds_service_drop(struct xds *x, struct xds_service *v)
+{
+    if (--v->users)
+        return;
+    arena_close(&v->config_memory);
+    arena_close(&v->memory);
+    xds_named_remove(&x->services, &v->named, sizeof(*v), x->alloc);
+}
+
+/* ---- instances ---- */
+
+struct sorted {
+    struct tree_node node;
+    struct xds_instance instance;
+};
+
+/* Never 0: equal ones stay in the catalog's order. */
+static int compare_locality(const void *key, const struct tree_node *node)
+{
+    const struct xds_instance *i = key, *k = &((const struct sorted *)node)->instance;
+    int by_zone = span_compare(i->zone, k->zone);
+    return by_zone ? by_zone : i->weight < k->weight ? -1 : 1;
+}
+
+static void read_record(const struct catalog_instance *i, const struct map *before,
+                        struct arena *scratch, struct xds_instance *out)
+{
+    struct catalog_record record;
+    int64_t port;
+    out->record = hash_bytes(kv_value(i->record), 0);
+    const struct xds_instance *same = map_get(before, out->record);
+    if (same) {
+        out->zone = same->zone;
+        out->mesh_port = same->mesh_port;
+        return;
+    }
+    catalog_read(i, scratch, &record);
+    out->zone = record.zone;
+    for (size_t k = 0; k < record.n_meta; k++)
+        if (span_is(record.meta[k].name, MESH_PORT_META) &&
+            number_read(record.meta[k].value, &port) && port <= UINT16_MAX)
+            out->mesh_port = (uint16_t)port;
+}
+
+/* A host name would make clients reject all endpoints of the service, so it is left out. */
+static void gather(struct xds *x, struct xds_service *v, const struct catalog_list *list,
+                   struct tree *out)
+{
+    struct map before;
+    map_open(&before, x->alloc);
+    for (size_t k = 0; k < v->n; k++)
+        map_set(&before, v->instances[k].record, &v->instances[k]);
+    for (size_t k = 0; k < list->n; k++) {
+        const struct catalog_instance *i = list->items[k];
+        enum catalog_status status = catalog_status_of(i);
+        if (!i->record || status == CATALOG_MAINTENANCE || i->address.host == CATALOG_HOST_NAME)
+            continue;
+        struct sorted *one = ARENA_NEW(&x->scratch, struct sorted);
+        bool healthy = status <= CATALOG_WARNING && catalog_weight(i);
+        one->instance = (struct xds_instance){ .address = i->address,
+                                               .port = i->port,
+                                               .healthy = healthy,
+                                               .weight = healthy ? catalog_weight(i) : 1,
+                                               .modified = catalog_modified(i) };
+        read_record(i, &before, &x->scratch, &one->instance);
+        for (size_t s = 0; s < v->traffic.n_subsets; s++)
+            if (catalog_has_tag(i, v->traffic.subsets[s].value))
+                one->instance.subsets |= (uint16_t)(1U << s);
+        if (i->port || one->instance.mesh_port)
+            tree_insert(out, &one->instance, &one->node);
+    }
+    map_close(&before);
+}
+
+static void read_instances(struct xds *x, struct xds_service *v, const struct catalog *catalog)
+{
+    static const struct tree_type by_locality = { .compare = compare_locality };
+    const struct catalog_service *found = catalog_service(catalog, v->name.ns, v->name.service);
+    struct tree sorted = { .type = &by_locality };
+    struct tree_path path;
+    struct arena old = v->memory;
+    size_t meshed = 0;
+    if (found)
+        gather(x, v, &found->instances, &sorted);
+    arena_open_small(&v->memory, x->alloc);
+    v->instances = ARENA_ARRAY(&v->memory, struct xds_instance, found ? found->instances.n : 1);
+    v->n = v->live = 0;
+    v->assignments = NULL;
+    tree_path_open(&sorted, &path);
+    for (struct sorted *one; (one = (void *)tree_path_next(&path)) != NULL;) {
+        struct xds_instance *i = &v->instances[v->n++];
+        *i = one->instance;
+        i->zone = arena_copy(&v->memory, i->zone);
+        if (i->healthy)
+            v->live |= i->subsets;
+        meshed += i->mesh_port != 0;
+    }
+    v->meshed = 2 * meshed >= v->n;
+    arena_close(&old);
+}
+
+void xds_service_refresh(struct xds *x, struct xds_service *v, const struct xds_world *world)
+{
+    uint16_t live = v->live;
+    bool meshed = v->meshed;
+    if (!v->stale)
+        return;
+    if (v->config_stale) {
+        arena_reset(&v->config_memory);
+        xds_traffic(world->kv, v->name, &v->config_memory, &v->traffic, &v->source);
+    }
+    read_instances(x, v, world->catalog);
+    v->version++;
+    v->shape += v->config_stale || live != v->live || meshed != v->meshed;
+    v->stale = v->config_stale = false;
+}

@@ -1,0 +1,266 @@
+/* One stream's subscriptions: what its requests ask for, acknowledge and reject. */
+#include "api/xds/xds_int.h"
+#include "base/number.h"
+
+struct xds_session *xds_session_open(struct xds *x, bool delta, uint64_t seed,
+                                     const struct xds_session_ops *ops, void *context)
+{
+    struct xds_session *s = mem_zero(x->alloc, sizeof(*s));
+    *s = (struct xds_session){
+        .xds = x, .ops = ops, .context = context, .delta = delta, .nonce = seed
+    };
+    arena_open_small(&s->memory, x->alloc);
+    map_open(&s->use_of, x->alloc);
+    buf_open(&s->callers, x->alloc);
+    for (int type = 0; type < XDS_SERVED; type++) {
+        s->watches[type].entries.type = &xds_by_name;
+        buf_open(&s->watches[type].reason, x->alloc);
+    }
+    return s;
+}
+
+void xds_use_free(struct xds_session *s, struct xds_use *u)
+{
+    map_remove(&s->use_of, (uintptr_t)u->service);
+    xds_service_drop(s->xds, u->service);
+    mem_free(s->xds->alloc, u, sizeof(*u));
+    s->xds->facts++;
+}
+
+void xds_session_close(struct xds_session *s)
+{
+    struct alloc *alloc = s->xds->alloc;
+    for (struct xds_watch *w = s->watches; w < s->watches + XDS_SERVED; w++) {
+        while (w->entries.root)
+            xds_named_remove(&w->entries, (void *)w->entries.root, sizeof(struct xds_entry), alloc);
+        buf_close(&w->reason);
+    }
+    for (size_t i = 0; i < s->uses.n; i++)
+        xds_use_free(s, s->uses.items[i]);
+    VEC_CLOSE(&s->uses, alloc);
+    map_close(&s->use_of);
+    buf_close(&s->callers);
+    arena_close(&s->memory);
+    mem_free(alloc, s, sizeof(*s));
+}
+
+struct xds_entry *xds_entry_of(struct xds_session *s, enum xds_type type, struct span name)
+{
+    struct xds_watch *w = &s->watches[type];
+    struct xds_entry *e = (void *)tree_find(&w->entries, &name);
+    w->n += !e;
+    return e ? e : xds_named_add(&w->entries, name, sizeof(*e), s->xds->alloc);
+}
+
+/* Forgets what the client neither wants nor has. */
+void xds_entries_prune(struct xds_session *s, enum xds_type type)
+{
+    struct xds_watch *w = &s->watches[type];
+    struct xds_list gone = { 0 };
+    struct xds_entry *e;
+    struct tree_path path;
+    XDS_EACH (e, path, w) {
+        if (!e->subscribed && !e->implied && !e->hash && !e->owed)
+            xds_append(&s->xds->scratch, &gone, e->named.name);
+    }
+    for (size_t i = 0; i < gone.n; i++)
+        xds_named_remove(&w->entries, (void *)tree_find(&w->entries, &gone.items[i]), sizeof(*e),
+                         s->xds->alloc);
+    w->n -= gone.n;
+}
+
+/* ---- requests ---- */
+
+static void subscribe(struct xds_watch *w, struct xds_entry *e, bool wanted)
+{
+    e->subscribed = wanted;
+    e->owed = wanted || w->wildcard; /* the client cannot know whether the wildcard covers it */
+    if (!e->owed)
+        e->hash = 0;
+    w->dirty = true;
+}
+
+/* State of the world: each request lists all names. */
+static void take_names(struct xds_session *s, const struct xds_request *r)
+{
+    struct xds_watch *w = &s->watches[r->type];
+    struct xds_entry *e;
+    struct tree_path path;
+    w->named |= r->names.n > 0;
+    bool wildcard = !w->named;
+    for (size_t i = 0; i < r->names.n; i++)
+        if (span_is(r->names.items[i], "*"))
+            wildcard = true;
+        else
+            xds_entry_of(s, r->type, r->names.items[i])->listed = true;
+    wildcard &= xds_lists_all(r->type);
+    w->dirty |= wildcard != w->wildcard;
+    w->wildcard = wildcard;
+    XDS_EACH (e, path, w) {
+        if (e->listed != e->subscribed)
+            subscribe(w, e, e->listed);
+        e->listed = false;
+    }
+}
+
+static void take_list(struct xds_session *s, enum xds_type type, const struct xds_list *names,
+                      bool wanted)
+{
+    struct xds_watch *w = &s->watches[type];
+    for (size_t i = 0; i < names->n; i++) {
+        w->dirty = true;
+        if (span_is(names->items[i], "*"))
+            w->wildcard = wanted && xds_lists_all(type);
+        else
+            subscribe(w, xds_entry_of(s, type, names->items[i]), wanted);
+    }
+}
+
+/* Versions are hashes of the bytes, so a client that comes from another member gets only news. */
+static void take_changes(struct xds_session *s, const struct xds_request *r)
+{
+    struct xds_watch *w = &s->watches[r->type];
+    if (!w->asked && !r->names.n)
+        w->wildcard = xds_lists_all(r->type);
+    take_list(s, r->type, &r->dropped, false);
+    take_list(s, r->type, &r->names, true);
+    for (size_t i = 0; i < r->initial.n && !w->asked; i++) {
+        struct xds_entry *e = xds_entry_of(s, r->type, xds_field(r->initial.items[i], 1));
+        if (!number_digits(xds_field(r->initial.items[i], 2), &e->hash) || !e->hash)
+            e->hash = 1;
+        /* A cluster may have been warming when the last stream broke, and waits for endpoints. */
+        e->owed = r->type == XDS_ENDPOINTS;
+    }
+}
+
+static bool names_entry(struct span reason, const struct xds_entry *e)
+{
+    struct span name = e->named.name;
+    return reason.len && name.len > strlen(XDS_APP) &&
+           memmem(reason.data, reason.len, name.data, name.len);
+}
+
+/* A rejection is of a whole response. It is laid on the resources that its reason names, or else
+ * on all that the response changed. */
+static void take_answer(struct xds_session *s, const struct xds_request *r)
+{
+    struct xds_watch *w = &s->watches[r->type];
+    struct span reason =
+        span_of(r->reason.data, r->reason.len < XDS_REASON_MAX ? r->reason.len : XDS_REASON_MAX);
+    struct xds_entry *e;
+    struct tree_path path;
+    bool named = false, all = !s->delta && xds_lists_all(r->type);
+    w->in_flight = false;
+    if (r->rejects) {
+        buf_reset(&w->reason);
+        buf_span(&w->reason, reason);
+        XDS_EACH (e, path, w) {
+            named |= (e->in_flight || all) && names_entry(reason, e);
+        }
+    }
+    XDS_EACH (e, path, w) {
+        bool was = e->rejected;
+        if (e->in_flight || all)
+            e->rejected = r->rejects && (named ? names_entry(reason, e) : e->in_flight || was);
+        if (e->in_flight && r->rejects && !e->rejected && !all)
+            e->owed = w->dirty = true; /* it may have been dropped together with the faulty one */
+        s->xds->facts += was || e->rejected;
+        e->in_flight = false;
+    }
+}
+
+static void take_callers(struct xds_session *s, const struct xds_list *lines)
+{
+    buf_reset(&s->callers);
+    for (size_t i = 0; i < lines->n && i < XDS_CALLERS_MAX; i++)
+        buf_sized(&s->callers, lines->items[i]);
+    s->xds->facts++;
+}
+
+static const char *take(struct xds_session *s, const struct xds_request *r, enum xds_type *rejected)
+{
+    const char *why = s->known ? NULL : xds_client_read(r->node, &s->memory, &s->client);
+    s->known = true;
+    if (r->type == XDS_CALLERS)
+        take_callers(s, &r->names);
+    if (why || r->type >= XDS_SECRET) /* the protocol's way to say "not served" is silence */
+        return why;
+    struct xds_watch *w = &s->watches[r->type];
+    bool current = span_is(r->nonce, w->nonce);
+    if (current && w->in_flight) {
+        take_answer(s, r);
+        *rejected = r->rejects ? r->type : XDS_TYPES;
+    }
+    if (!r->nonce.len && !s->delta)
+        w->in_flight = false; /* the client has dropped its state of this type and begins anew */
+    if (s->delta)
+        take_changes(s, r);
+    else
+        take_names(s, r);
+    w->dirty |= !w->asked;
+    w->asked = true;
+    if (w->dirty)
+        xds_entries_prune(s, r->type);
+    return w->n > XDS_NAMES_MAX ? "a stream subscribes to at most 8192 resources of a type" : NULL;
+}
+
+const char *xds_session_take(struct xds_session *s, struct span message, enum xds_type *rejected)
+{
+    struct xds_request r;
+    *rejected = XDS_TYPES;
+    const char *why =
+        xds_request_read(message, s->delta, &s->xds->scratch, &r)
+            ? take(s, &r, rejected)
+            : "the request is malformed, or has over 8192 names or a name over 512 bytes";
+    arena_reset(&s->xds->scratch);
+    return why;
+}
+
+/* ---- facts ---- */
+
+const struct xds_client *xds_session_client(const struct xds_session *s)
+{
+    return &s->client;
+}
+
+struct span xds_session_reason(const struct xds_session *s, enum xds_type type)
+{
+    return buf_all(&s->watches[type].reason);
+}
+
+static void visit_rejected(const struct xds_session *s, const struct xds_watch *w, xds_visit *visit,
+                           void *context)
+{
+    struct xds_entry *e;
+    struct tree_path path;
+    XDS_EACH (e, path, w) {
+        if (!e->rejected || !e->use || !e->use->permitted)
+            continue;
+        bool rules = w == &s->watches[XDS_ROUTES] && span_is(e->named.name, XDS_INBOUND);
+        struct xds_fact f = { .kind = XDS_REJECTED,
+                              .service = e->use->service->name,
+                              .text = buf_all(&w->reason) };
+        f.source.key =
+            mesh_name_text(rules ? MESH_CALLERS : MESH_TRAFFIC, f.service, &s->xds->scratch);
+        f.source.version = e->config_version;
+        visit(context, &s->client, &f);
+    }
+}
+
+void xds_session_facts(const struct xds_session *s, xds_visit *visit, void *context)
+{
+    for (size_t i = 0; i < s->uses.n; i++) {
+        const struct xds_use *u = s->uses.items[i];
+        struct xds_fact f = { .kind = u->permitted ? XDS_USES : XDS_DENIED,
+                              .service = u->service->name };
+        if (u->calls)
+            visit(context, &s->client, &f);
+        f.kind = XDS_CALLED;
+        for (struct span rest = buf_all(&s->callers);
+             u->permitted_rules && span_sized(&rest, XDS_NAME_MAX, &f.text);)
+            visit(context, &s->client, &f);
+    }
+    for (int type = 0; type < XDS_SERVED; type++)
+        visit_rejected(s, &s->watches[type], visit, context);
+    arena_reset(&s->xds->scratch);
+}

@@ -1,0 +1,58 @@
+/* Finds the mesh configs in force. Writes through etcd's API are not checked, so they are judged
+ * again here. Falling back on history, not on memory, gives the same answer at every member. */
+#include "api/xds/xds_int.h"
+
+/* *exists: there is such a config, valid or not. */
+static const struct kv_version *last_valid(const struct kv *kv, struct span key,
+                                           struct alloc *alloc, bool *exists)
+{
+    struct arena scratch;
+    arena_open(&scratch, alloc);
+    struct span full = mesh_format(&scratch, MESH_CONFIGS "%.*s", MESH_ARG(key));
+    const struct kv_version *v = kv_get(kv, full, 0);
+    *exists = v != NULL;
+    for (int tries = 1; v; tries++) {
+        struct mesh_reader r = { .arena = &scratch };
+        if (mesh_check(&r, key, kv_value(v), false))
+            break;
+        if (tries == XDS_HISTORY_MAX || kv_get_kept(kv, full, v->mod_revision - 1, &v) != ERR_OK)
+            v = NULL;
+    }
+    arena_close(&scratch);
+    return v;
+}
+
+void xds_traffic(const struct kv *kv, struct mesh_name of, struct arena *arena,
+                 struct mesh_traffic *out, struct xds_source *source)
+{
+    struct mesh_reader r = { .arena = arena };
+    struct span key = mesh_name_text(MESH_TRAFFIC, of, arena);
+    bool exists;
+    const struct kv_version *v = last_valid(kv, key, arena->alloc, &exists);
+    *source = (struct xds_source){ 0 };
+    if (v && mesh_traffic_read(&r, arena_copy(arena, kv_value(v)), of, out))
+        *source = (struct xds_source){ key, kv_number(v), kv_value(v) };
+    else
+        mesh_traffic_default(of, arena, out);
+}
+
+void xds_callers(const struct kv *kv, struct mesh_name of, struct arena *arena,
+                 struct mesh_callers *out, struct xds_source sources[MESH_LISTS])
+{
+    memset(out, 0, sizeof(*out));
+    memset(sources, 0, MESH_LISTS * sizeof(*sources));
+    for (int level = 0; level < MESH_LEVELS; level++) {
+        struct mesh_reader r = { .arena = arena };
+        struct mesh_callers one;
+        struct span key = mesh_callers_key(of, level, arena);
+        bool exists;
+        const struct kv_version *v = last_valid(kv, key, arena->alloc, &exists);
+        if (!v || !mesh_callers_read(&r, kv_value(v), of.ns, false, &one))
+            one = (struct mesh_callers){ .lists[MESH_ALLOW].given = exists };
+        for (int k = 0; k < MESH_LISTS; k++)
+            if (one.lists[k].given && !out->lists[k].given) {
+                out->lists[k] = one.lists[k];
+                sources[k] = (struct xds_source){ key, v ? kv_number(v) : 0, WHEN(v, kv_value(v)) };
+            }
+    }
+}

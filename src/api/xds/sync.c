@@ -1,0 +1,262 @@
+/* Brings a client up to date, in the order of make before break: new clusters, their endpoints,
+ * listeners, routes, and only then the removal of clusters that no route leads to any more. */
+#include <stdio.h>
+#include "api/xds/xds_int.h"
+#include "base/hash.h"
+
+/* ---- the services that a session uses ---- */
+
+/* True: the verdict has changed. */
+static bool judge(struct xds_session *s, struct xds_use *u)
+{
+    struct mesh_name name = u->service->name;
+    struct xds_use was = *u;
+    u->permitted = s->ops->may(s->context, name, false);
+    u->permitted_rules =
+        mesh_name_equal(name, s->client.name) && s->ops->may(s->context, name, true);
+    return was.permitted != u->permitted || was.permitted_rules != u->permitted_rules;
+}
+
+static struct xds_use *use_of(struct xds_maker *m, struct mesh_name name)
+{
+    struct xds_session *s = m->session;
+    struct xds_service *v = xds_service_hold(s->xds, mesh_name_text("", name, m->arena));
+    struct xds_use *u = map_get(&s->use_of, (uintptr_t)v);
+    if (u || s->uses.n == XDS_SERVICES_MAX) {
+        xds_service_drop(s->xds, v);
+        return u;
+    }
+    xds_service_refresh(s->xds, v, m->world);
+    u = mem_alloc(s->xds->alloc, sizeof(*u));
+    *u = (struct xds_use){ .service = v, .version = v->version, .shape = v->shape };
+    judge(s, u);
+    map_set(&s->use_of, (uintptr_t)v, u);
+    VEC_PUSH(&s->uses, s->xds->alloc, u);
+    return u;
+}
+
+struct xds_service *xds_lookup(struct xds_maker *m, struct mesh_name name, bool calls)
+{
+    struct xds_use *u = use_of(m, name);
+    if (u) {
+        u->types |= (uint8_t)(1U << m->type);
+        m->session->xds->facts += calls && !u->calls;
+        u->calls |= calls;
+    }
+    if (u && !m->use) {
+        m->use = u;
+        m->config_version = u->service->source.version;
+    }
+    if (u && u->permitted)
+        return u->service;
+    struct xds_service *none = ARENA_NEW(m->arena, struct xds_service);
+    none->name = name;
+    mesh_traffic_default(name, m->arena, &none->traffic);
+    return none;
+}
+
+static void notice_changes(struct xds_session *s, const struct xds_world *world)
+{
+    bool reshaped = false;
+    for (size_t i = 0; i < s->uses.n; i++) {
+        struct xds_use *u = s->uses.items[i];
+        xds_service_refresh(s->xds, u->service, world);
+        if (s->epoch != s->xds->epoch && judge(s, u)) {
+            reshaped = true;
+            u->service->version++; /* its endpoints are looked at again */
+            s->xds->facts++;
+        }
+        s->watches[XDS_ENDPOINTS].dirty |= u->version != u->service->version;
+        reshaped |= u->shape != u->service->shape;
+        u->version = u->service->version;
+        u->shape = u->service->shape;
+    }
+    for (int type = 0; type < XDS_SERVED; type++)
+        s->watches[type].dirty |= reshaped;
+    s->touches = s->xds->touches;
+    s->epoch = s->xds->epoch;
+}
+
+static void drop_unused(struct xds_session *s)
+{
+    size_t kept = 0;
+    for (size_t i = 0; i < s->uses.n; i++)
+        if (s->uses.items[i]->types)
+            s->uses.items[kept++] = s->uses.items[i];
+        else
+            xds_use_free(s, s->uses.items[i]);
+    s->uses.n = kept;
+}
+
+/* ---- one response ---- */
+
+struct response {
+    struct xds_list fields;
+    bool news;
+};
+
+/* keep: routes may still lead to the clusters that the client has. After a reconnect without
+ * delta, only its subscriptions to endpoints tell which those are. */
+static void expand_wildcard(struct xds_maker *m, bool keep)
+{
+    struct xds_session *s = m->session;
+    struct xds_watch *w = &s->watches[m->type];
+    struct xds_list names = { 0 };
+    struct xds_entry *e;
+    struct tree_path path;
+    if (w->wildcard)
+        (m->type == XDS_CLUSTER ? xds_cluster_names : xds_listener_names)(m, &names);
+    keep &= w->wildcard;
+    if (keep && !w->answered && !s->delta) {
+        XDS_EACH (e, path, &s->watches[XDS_ENDPOINTS]) {
+            xds_entry_of(s, XDS_CLUSTER, e->named.name)->hash = 1;
+        }
+    }
+    for (size_t i = 0; i < names.n; i++)
+        xds_entry_of(s, m->type, names.items[i])->listed = true;
+    XDS_EACH (e, path, w) {
+        e->implied = e->listed || (keep && e->hash);
+        s->lingering |= e->implied && !e->listed;
+        e->listed = false;
+    }
+}
+
+/* Envoy warms a changed cluster until its endpoints come again, changed or not. */
+static void owe_endpoints(struct xds_session *s, struct span name)
+{
+    struct xds_watch *w = &s->watches[XDS_ENDPOINTS];
+    struct xds_entry *e = (void *)tree_find(&w->entries, &name);
+    if (e && !s->client.grpc)
+        e->owed = w->dirty = true;
+}
+
+static struct span make(struct xds_maker *m, struct xds_entry *e)
+{
+    static struct span (*const makers[XDS_SERVED])(
+        struct xds_maker *, struct span) = { xds_cluster, xds_endpoints, xds_listener, xds_routes };
+    m->use = NULL;
+    m->hash = 0;
+    struct span bytes = WHEN(e->subscribed || e->implied, makers[m->type](m, e->named.name));
+    if (bytes.len && !m->hash)
+        m->hash = hash_bytes(bytes, 0) | 2;
+    e->use = m->use;
+    e->version = m->use ? m->use->version : 0;
+    return bytes;
+}
+
+static void add_entry(struct xds_maker *m, struct xds_entry *e, struct response *r)
+{
+    struct arena *a = m->arena;
+    bool delta = m->session->delta, all = !delta && xds_lists_all(m->type);
+    struct span bytes = make(m, e), name = e->named.name;
+    bool news = e->owed || e->hash != m->hash;
+    e->owed = false;
+    e->hash = m->hash;
+    if (news) {
+        e->in_flight = true;
+        e->config_version = m->config_version;
+        r->news |= delta || all || bytes.len;
+    }
+    if (news && delta && !bytes.len)
+        xds_append(a, &r->fields, BYTES(removed_resources, 6, name));
+    if (!bytes.len || !(news || all))
+        return;
+    if (news && m->type == XDS_CLUSTER)
+        owe_endpoints(m->session, name);
+    bytes = MSG(resource, 2, TEXT(type_url, 1, xds_type_url(m->type)), BYTES(value, 2, bytes));
+    if (delta)
+        bytes = MSG(resources, 2,
+                    BYTES(version, 1, mesh_format(a, "%llu", (unsigned long long)e->hash)), bytes,
+                    BYTES(name, 3, name));
+    xds_append(a, &r->fields, bytes);
+}
+
+static void send(struct xds_maker *m, struct response *r)
+{
+    struct arena *a = m->arena;
+    struct xds_session *s = m->session;
+    struct xds_watch *w = &s->watches[m->type];
+    snprintf(w->nonce, sizeof(w->nonce), "%llx", (unsigned long long)++s->nonce);
+    xds_append(
+        a, &r->fields,
+        ALL(BYTES(version_info, 1, mesh_format(a, "%lld", (long long)kv_revision(m->world->kv))),
+            TEXT(type_url, 4, xds_type_url(m->type)), TEXT(nonce, 5, w->nonce)));
+    w->in_flight = w->answered = true;
+    s->ops->send(s->context, LIST(r->fields));
+}
+
+static void respond(struct xds_maker *m, enum xds_type type, bool keep)
+{
+    struct xds_session *s = m->session;
+    struct xds_watch *w = &s->watches[type];
+    struct response r = { .news = !w->answered && w->wildcard };
+    struct xds_entry *e;
+    struct tree_path path;
+    uint8_t bit = (uint8_t)(1U << type);
+    bool unwanted = false;
+    if (!w->asked || !w->dirty || w->in_flight)
+        return;
+    w->dirty = false;
+    m->type = type;
+    for (size_t i = 0; i < s->uses.n; i++)
+        s->uses.items[i]->types &= (uint8_t)~bit;
+    if (xds_lists_all(type))
+        expand_wildcard(m, keep);
+    XDS_EACH (e, path, w) {
+        if (type == XDS_ENDPOINTS && e->use && !e->owed && e->version == e->use->version)
+            e->use->types |= bit;
+        else
+            add_entry(m, e, &r);
+        unwanted |= !e->hash;
+    }
+    if (r.news)
+        send(m, &r);
+    if (unwanted)
+        xds_entries_prune(s, type);
+    drop_unused(s);
+    arena_reset(m->arena);
+}
+
+/* ---- the order ---- */
+
+static bool settled(const struct xds_watch *w)
+{
+    return !w->asked || (!w->dirty && !w->in_flight);
+}
+
+/* A client that rejected a listener or a route goes on with the one before. */
+static bool has_rejected(const struct xds_watch *w)
+{
+    struct xds_entry *e;
+    struct tree_path path;
+    XDS_EACH (e, path, w) {
+        if (e->rejected)
+            return true;
+    }
+    return false;
+}
+
+void xds_session_sync(struct xds_session *s, const struct xds_world *world)
+{
+    struct xds_maker m = {
+        .session = s, .client = &s->client, .world = world, .arena = &s->xds->scratch
+    };
+    struct xds_watch *clusters = &s->watches[XDS_CLUSTER], *listeners = &s->watches[XDS_LISTENER],
+                     *routes = &s->watches[XDS_ROUTES];
+    if (s->touches != s->xds->touches)
+        notice_changes(s, world);
+    respond(&m, XDS_CLUSTER, true);
+    respond(&m, XDS_ENDPOINTS, false);
+    /* Envoy acknowledges clusters when they are warm. gRPC asks for them after it has the route. */
+    if (!clusters->wildcard || settled(clusters)) {
+        respond(&m, XDS_LISTENER, false);
+        respond(&m, XDS_ROUTES, false);
+    }
+    if (s->lingering && settled(clusters) && settled(listeners) && settled(routes) &&
+        !has_rejected(listeners) && !has_rejected(routes)) {
+        s->lingering = false;
+        clusters->dirty = true;
+        respond(&m, XDS_CLUSTER, false);
+    }
+    arena_reset(m.arena);
+}

@@ -1,0 +1,74 @@
+/* Any bytes as a stream's requests and as the configs of a service, with changes in between. The
+ * input is a mode byte, then pieces: a kind, and bytes behind their length. */
+#include "api/xds/xds.h"
+#include "base/check.h"
+
+int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
+
+static void send(void *context, struct span message)
+{
+    struct xds_response r;
+    CHECK(xds_response_read(message, context, &r) && r.nonce.len);
+}
+
+static bool may(void *context, struct mesh_name name, bool rules)
+{
+    (void)context, (void)rules;
+    return name.service.data[0] != 'x';
+}
+
+static void visit(void *context, const struct xds_client *client, const struct xds_fact *fact)
+{
+    (void)context;
+    CHECK(mesh_word(client->name.service) && mesh_word(fact->service.service));
+}
+
+static void store(struct kv *kv, struct catalog *catalog, unsigned kind, struct span value)
+{
+    static const char *const keys[] = { MESH_CONFIGS MESH_TRAFFIC "default/a",
+                                        MESH_CONFIGS MESH_CALLERS "default/a",
+                                        CATALOG_SERVICES "default/a/10.0.0.1/1",
+                                        CATALOG_SERVICES "default/a/10.0.0.2/2" };
+    const struct kv_change *changes;
+    size_t n;
+    kv_begin(kv, 1, SPAN_NONE);
+    CHECK(kv_put(kv, &(struct kv_put){ .key = span_text(keys[kind % 4]), .value = value },
+                 &(struct kv_put_result){ 0 }) == ERR_OK);
+    kv_end(kv, &changes, &n);
+    catalog_changed(catalog, kv, changes, n);
+}
+
+int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
+{
+    static const struct xds_session_ops ops = { send, may };
+    struct span in = span_of(data, size), piece;
+    struct alloc heap;
+    struct arena arena;
+    enum xds_type rejected;
+    uint8_t kind = 0;
+    alloc_heap(&heap);
+    arena_open(&arena, &heap);
+    struct kv *kv = kv_open(&heap);
+    struct catalog *catalog = catalog_open(&heap);
+    struct xds *x = xds_open(&heap);
+    bool delta = span_u8(&in, &kind) && (kind & 1);
+    struct xds_session *s = xds_session_open(x, delta, 0, &ops, &arena);
+    while (span_u8(&in, &kind) && span_sized(&in, size, &piece)) {
+        xds_response_read(piece, &arena, &(struct xds_response){ 0 });
+        if (kind & 4) {
+            store(kv, catalog, kind, piece);
+            xds_touch_all(x);
+        } else if (xds_session_take(s, piece, &rejected)) {
+            break;
+        }
+        xds_session_facts(s, visit, NULL);
+        xds_session_sync(s, &(struct xds_world){ kv, catalog, SPAN("test") });
+    }
+    xds_session_close(s);
+    xds_close(x);
+    catalog_close(catalog);
+    kv_close(kv);
+    arena_close(&arena);
+    CHECK(heap.used == 0);
+    return 0;
+}

@@ -1,0 +1,288 @@
+/* What Envoy, gRPC and the program are started with: ports, bootstraps and variables. */
+#include <arpa/inet.h>
+#include <ctype.h>
+#include <limits.h>
+#include <stdlib.h>
+#include <unistd.h>
+#include "base/hash.h"
+#include "base/number.h"
+#include "cli/sidecar.h"
+#include "io/tcp/tcp.h"
+
+enum {
+    PORT_FIRST = 20000,
+    PORTS = 10000,
+    PORT_TRIES = 100
+}; /* below those of outgoing connections */
+#define HTTP_OPTIONS "envoy.extensions.upstreams.http.v3.HttpProtocolOptions"
+
+static const char *absolute(const char *path, struct arena *arena)
+{
+    char here[PATH_MAX];
+    return !path || path[0] == '/' || !getcwd(here, sizeof(here))
+               ? path
+               : SIDECAR_TEXT(arena, "%s/%s", here, path);
+}
+
+static const char *address_text(const struct tcp_address *a, struct arena *arena)
+{
+    return SIDECAR_TEXT(arena, strchr(a->host, ':') ? "[%s]:%s" : "%s:%s", a->host, a->port);
+}
+
+static bool is_ip(const char *host)
+{
+    struct in6_addr ip;
+    return inet_pton(AF_INET, host, &ip) == 1 || inet_pton(AF_INET6, host, &ip) == 1;
+}
+
+static json_t *node_of(const struct keeper *k, const char *id, json_t *settings,
+                       struct arena *arena)
+{
+    char host[HOST_NAME_MAX + 1] = "";
+    gethostname(host, sizeof(host) - 1);
+    return json_pack("{s:s,s:s,s:{s:s*},s:{s:o}}", "id", SIDECAR_TEXT(arena, "%s@%s", id, host),
+                     "cluster", mesh_name_text("", k->name, arena).data, "locality", "zone",
+                     k->options->zone, "metadata", "confman", settings);
+}
+
+static int write_json(const char *dir, const char *name, json_t *value, uint64_t *hash)
+{
+    struct buf compact, text;
+    if (!value)
+        return cli_complain(EXIT_USAGE, "names and paths must be UTF-8");
+    buf_open(&compact, &cli_heap);
+    buf_open(&text, &cli_heap);
+    jsonr_write(value, &compact);
+    jsonw_indent(buf_all(&compact), 2, &text);
+    *hash = hash_bytes(buf_all(&text), 0);
+    bool good = sidecar_write(dir, name, buf_all(&text));
+    buf_close(&compact);
+    buf_close(&text);
+    json_decref(value);
+    return good ? EXIT_DONE : EXIT_REFUSED;
+}
+
+/* ---- gRPC (proposals A29, A36, A65, A71) ---- */
+
+static json_t *watched_files(const struct keeper *k, const char *authorities)
+{
+    return json_pack("{s:s,s:s,s:s*,s:s}", "certificate_file", k->chain_file, "private_key_file",
+                     k->key_file, "ca_certificate_file", authorities, "refresh_interval", "2s");
+}
+
+int sidecar_grpc_bootstrap(const struct keeper *k, struct arena *arena)
+{
+    json_t *servers = json_array();
+    uint64_t hash;
+    for (size_t i = 0; i < k->n_members; i++) {
+        const char *member = k->members[(k->member + i) % k->n_members];
+        struct tcp_address a;
+        if (tcp_parse(member, &a, NULL) != ERR_OK)
+            continue;
+        const char *uri = a.port[0] ? address_text(&a, arena)
+                                    : SIDECAR_TEXT(arena, "unix:%s", absolute(a.host, arena));
+        json_t *login = keeper_uses_tls(k, member)
+                            ? json_pack("{s:s,s:o}", "type", "tls", "config",
+                                        watched_files(k, absolute(k->options->cacert, arena)))
+                            : json_pack("{s:s}", "type", "insecure");
+        json_array_append_new(servers,
+                              json_pack("{s:s,s:[o],s:[s]}", "server_uri", uri, "channel_creds",
+                                        login, "server_features", "xds_v3"));
+    }
+    json_t *node =
+        node_of(k, arena_text(arena, k->name.service), json_pack("{s:b}", "identity", 1), arena);
+    json_t *provider = json_pack("{s:s,s:o}", "plugin_name", "file_watcher", "config",
+                                 watched_files(k, SIDECAR_TEXT(arena, "%s/now/roots.pem", k->dir)));
+    return write_json(k->dir, "grpc.json",
+                      json_pack("{s:o,s:o,s:{s:o},s:s}", "xds_servers", servers, "node", node,
+                                "certificate_providers", "confman", provider,
+                                "server_listener_resource_name_template", XDS_SERVER_LISTENER "%s"),
+                      &hash);
+}
+
+/* ---- ports ---- */
+
+struct ports { /* held until all are chosen */
+    int fds[OPTIONS_LIST_MAX + 2];
+    size_t n;
+};
+
+/* Without a port in *a: the one of the last start if it is free, else any. NULL: told why not. */
+static const char *reserve(struct sidecar *s, struct ports *held, const char *purpose,
+                           struct tcp_address *a)
+{
+    const char *file = SIDECAR_TEXT(s->arena, "port.%s", purpose);
+    char why[TCP_WHY_MAX];
+    bool fixed = atoi(a->port) > 0;
+    int64_t port = 0;
+    bool remembered = number_read(sidecar_read(s->keeper.dir, file, s->arena), &port);
+    for (int tries = 0; tries < (fixed ? 1 : PORT_TRIES); tries++) {
+        if (tries || !remembered)
+            port = PORT_FIRST + (int64_t)(loop_random() % PORTS);
+        if (!fixed)
+            snprintf(a->port, sizeof(a->port), "%u", (uint16_t)port);
+        if (tcp_listen(a, &held->fds[held->n], why) != ERR_OK)
+            continue;
+        held->n++;
+        return fixed || sidecar_write(s->keeper.dir, file, span_text(a->port))
+                   ? address_text(a, s->arena)
+                   : NULL;
+    }
+    cli_complain(EXIT_USAGE, "cannot listen for %s: %s", purpose, why);
+    return NULL;
+}
+
+static void export(struct sidecar *s, const char *name, const char *value)
+{
+    buf_format(&s->variables.variables, "%s=%s%c", name, value, 0);
+    s->variables.n_variables++;
+}
+
+/* "shop/pay-v2" as SHOP_PAY_V2; without the namespace if it is the program's own. */
+static const char *variable_of(struct sidecar *s, struct mesh_name name)
+{
+    char *text = arena_text(s->arena, span_equal(name.ns, s->keeper.name.ns)
+                                          ? name.service
+                                          : mesh_name_text("", name, s->arena));
+    for (char *c = text; *c; c++)
+        *c = isalnum((unsigned char)*c) ? (char)toupper(*c) : '_';
+    return text;
+}
+
+static int add_upstream(struct sidecar *s, struct ports *held, const char *option, json_t *all)
+{
+    struct span at = span_text(option), service = mesh_cut(&at, '=');
+    struct tcp_address a = { .host = "127.0.0.1" };
+    struct mesh_name name;
+    if (!mesh_name_read(service, s->keeper.name.ns, s->arena, &name) ||
+        (at.len && (tcp_parse((const char *)at.data, &a, NULL) != ERR_OK || !is_ip(a.host))))
+        return cli_complain(EXIT_USAGE, "--upstream %s: must be [NAMESPACE/]SERVICE[=IP:PORT]",
+                            option);
+    if (!tcp_is_loopback(&a))
+        SIDECAR_SAY("--upstream %s: whoever reaches this address calls as this service", option);
+    const char *word = variable_of(s, name),
+               *variable = SIDECAR_TEXT(s->arena, "CONFMAN_UPSTREAM_%s", word);
+    struct span set = mesh_format(s->arena, "%s=", variable);
+    if (memmem(s->variables.variables.data, s->variables.variables.len, set.data, set.len))
+        return cli_complain(EXIT_USAGE, "--upstream %s: another upstream is %s already", option,
+                            variable);
+    const char *address = reserve(s, held, word, &a);
+    if (!address)
+        return EXIT_USAGE;
+    json_object_set_new(all, (const char *)mesh_name_text("", name, s->arena).data,
+                        json_string(address));
+    export(s, variable, address);
+    SIDECAR_SAY("%.*s is at %s", MESH_ARG(service), address);
+    return EXIT_DONE;
+}
+
+static int choose_ports(struct sidecar *s, struct ports *held, json_t *upstreams)
+{
+    const struct options *o = s->options;
+    struct tcp_address inbound, proxy = { .host = "127.0.0.1" };
+    int status = EXIT_DONE;
+    if (o->host && !is_ip(o->host))
+        return cli_complain(
+            EXIT_USAGE,
+            "--host must be an IP address: Envoy and gRPC take no host names as endpoints");
+    snprintf(inbound.host, sizeof(inbound.host), "%s", o->host ? o->host : "0.0.0.0");
+    snprintf(inbound.port, sizeof(inbound.port), "%u", (uint16_t)o->mesh_port);
+    if (o->port) {
+        s->app = SIDECAR_TEXT(s->arena, "127.0.0.1:%lld", (long long)o->port);
+        s->inbound = reserve(s, held, "mesh", &inbound);
+        s->mesh_port = atoi(inbound.port);
+        status = s->inbound ? EXIT_DONE : EXIT_USAGE;
+    }
+    for (int i = 0; i < o->upstream.n && status == EXIT_DONE; i++)
+        status = add_upstream(s, held, o->upstream.items[i], upstreams);
+    if (status != EXIT_DONE || !o->upstream.n)
+        return status;
+    s->proxy = reserve(s, held, "proxy", &proxy);
+    return s->proxy ? EXIT_DONE : EXIT_USAGE;
+}
+
+static void export_proxy(struct sidecar *s)
+{
+    const char *before = getenv("no_proxy") ? getenv("no_proxy") : getenv("NO_PROXY");
+    const char *url = SIDECAR_TEXT(s->arena, "http://%s", s->proxy);
+    const char *direct = SIDECAR_TEXT(s->arena, "localhost,127.0.0.1,::1%s%s", before ? "," : "",
+                                      before ? before : "");
+    SIDECAR_SAY("http_proxy=%s%s", url,
+                getenv("http_proxy") ? ", in place of the one that was set" : "");
+    export(s, "http_proxy", url);
+    export(s, "HTTP_PROXY", url);
+    export(s, "no_proxy", direct);
+    export(s, "NO_PROXY", direct);
+}
+
+/* ---- Envoy; it runs in DIR, which keeps the paths of sockets short ---- */
+
+static json_t *grpc_cluster(const char *name, const char *type, json_t *address)
+{
+    json_t *where = json_pack("{s:s,s:[{s:[{s:{s:o}}]}]}", "cluster_name", name, "endpoints",
+                              "lb_endpoints", "endpoint", "address", address);
+    json_t *http2 =
+        json_pack("{s:{s:s,s:{s:{}}}}", HTTP_OPTIONS, "@type", "type.googleapis.com/" HTTP_OPTIONS,
+                  "explicit_http_config", "http2_protocol_options");
+    return json_pack("{s:s,s:s,s:s,s:o,s:o}", "name", name, "type", type, "dns_lookup_family",
+                     "V4_PREFERRED", "load_assignment", where, "typed_extension_protocol_options",
+                     http2);
+}
+
+static json_t *envoy_bootstrap(struct sidecar *s, json_t *upstreams, const struct tcp_address *otlp)
+{
+    const struct options *o = s->options;
+    json_t *settings = json_pack("{s:b,s:b,s:s*,s:s*,s:s*,s:s*,s:s,s:O}", "identity", 1, "tracing",
+                                 o->otlp != NULL, "app", s->app, "inbound", s->inbound, "proxy",
+                                 s->proxy, "access_log", absolute(o->access_log, s->arena),
+                                 "callers_log", "callers.fifo", "upstreams", upstreams);
+    json_t *clusters =
+        json_pack("[o]", grpc_cluster("confman", "STATIC",
+                                      json_pack("{s:{s:s}}", "pipe", "path", "xds.sock")));
+    if (o->otlp)
+        json_array_append_new(clusters,
+                              grpc_cluster("otlp", "STRICT_DNS",
+                                           json_pack("{s:{s:s,s:i}}", "socket_address", "address",
+                                                     otlp->host, "port_value", atoi(otlp->port))));
+    json_t *retry =
+        json_pack("{s:{s:s,s:s}}", "retry_back_off", "base_interval", "0.1s", "max_interval", "1s");
+    json_t *ads =
+        json_pack("{s:s,s:s,s:b,s:[{s:{s:s,s:o}}]}", "api_type", "GRPC", "transport_api_version",
+                  "V3", "set_node_on_first_message_only", 1, "grpc_services", "envoy_grpc",
+                  "cluster_name", "confman", "retry_policy", retry);
+    json_t *source = json_pack("{s:{},s:s,s:s}", "ads", "resource_api_version", "V3",
+                               "initial_fetch_timeout", "0s");
+    json_t *dynamic =
+        json_pack("{s:o,s:O,s:o}", "ads_config", ads, "lds_config", source, "cds_config", source);
+    json_t *admin =
+        json_pack("{s:{s:{s:s,s:i}}}", "address", "pipe", "path", "admin.sock", "mode", 0600);
+    return json_pack("{s:o,s:o,s:o,s:{s:o}}", "node",
+                     node_of(&s->keeper, s->id, settings, s->arena), "admin", admin,
+                     "dynamic_resources", dynamic, "static_resources", "clusters", clusters);
+}
+
+int sidecar_prepare(struct sidecar *s)
+{
+    const struct options *o = s->options;
+    struct ports held = { .n = 0 };
+    struct tcp_address otlp = { .host = "" };
+    bool tls = false;
+    if (o->otlp && (tcp_parse(o->otlp, &otlp, &tls) != ERR_OK || tls || !otlp.port[0]))
+        return cli_complain(EXIT_USAGE, "--otlp must be the HOST:PORT of a collector without TLS");
+    json_t *upstreams = json_object();
+    export(s, "CONFMAN_MESH_DIR", s->keeper.dir);
+    export(s, "CONFMAN_MESH_JOIN", ""); /* the program has no use for the token */
+    int status = choose_ports(s, &held, upstreams);
+    while (held.n)
+        tcp_unlisten(held.fds[--held.n]);
+    if (s->proxy)
+        export_proxy(s);
+    s->id = o->service_id ? o->service_id
+                          : SIDECAR_TEXT(s->arena, "%.*s-%lld", MESH_ARG(s->keeper.name.service),
+                                         (long long)o->port);
+    if (status == EXIT_DONE)
+        status = write_json(s->keeper.dir, "envoy.json", envoy_bootstrap(s, upstreams, &otlp),
+                            &s->bootstrap_hash);
+    json_decref(upstreams);
+    return status;
+}

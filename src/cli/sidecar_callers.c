@@ -1,0 +1,71 @@
+/* Counts who calls the program, from a log that Envoy writes into a pipe. Each line is
+ * "URI TRY METHOD PATH DETAILS" (api/xds/listener.c). */
+#include <unistd.h>
+#include "cli/sidecar.h"
+
+enum { NEWS_MS = 1000, COUNTS_MS = 10000, READ_BYTES = 65536 };
+
+static const char allowed[] = "allowed", refused[] = "refused", would_refuse[] = "would_refuse";
+
+/* When the table is full, the entry that was seen longest ago makes room. */
+static void count(struct relay *r, const char *result, const char *what)
+{
+    struct caller_count *c = r->callers, *oldest = c, *end = c + r->n_callers;
+    int64_t now = loop_now_ms(r->loop), due = now + COUNTS_MS;
+    for (; c < end && (c->result != result || strcmp(c->what, what) != 0); c++)
+        oldest = c->seen_ms < oldest->seen_ms ? c : oldest;
+    bool known = c < end;
+    if (!known) {
+        bool full = r->n_callers == XDS_CALLERS_MAX;
+        c = full ? oldest : &r->callers[r->n_callers++];
+        *c = (struct caller_count){ .result = result };
+        memcpy(c->what, what, strlen(what) + 1);
+        due = full ? due : now + NEWS_MS;
+    }
+    c->seen_ms = now;
+    c->count += result != allowed; /* steady traffic must not cause steady writes */
+    if ((!known || result != allowed) && (!r->report_ms || due < r->report_ms))
+        r->report_ms = due;
+}
+
+static void take_line(struct relay *r, struct span line)
+{
+    char what[sizeof(r->callers->what)];
+    struct span uri = mesh_cut(&line, ' '), trial = mesh_cut(&line, ' ');
+    struct span method = mesh_cut(&line, ' '), path = mesh_cut(&line, ' '), domain;
+    struct mesh_name from;
+    const char *result = span_is(trial, "denied") ? would_refuse : allowed;
+    if (span_starts(line, SPAN("rbac_access_denied")))
+        result = refused;
+    else if (!span_is(method, "-") && !span_is(line, "via_upstream") && result == allowed)
+        return; /* it ended before the rules were asked, or the program did not answer */
+    if (!mesh_uri_read(uri, &domain, &from))
+        return;
+    if (result == allowed)
+        method = path = SPAN_NONE;
+    snprintf(what, sizeof(what), "%.*s/%.*s %.*s %.*s", MESH_ARG(from.ns), MESH_ARG(from.service),
+             MESH_ARG(method), MESH_ARG(path));
+    count(r, result, what);
+}
+
+void relay_callers_read(void *relay, int fd, int events)
+{
+    struct relay *r = relay;
+    ssize_t n = read(fd, buf_room(&r->log, READ_BYTES), READ_BYTES);
+    (void)events;
+    r->log.len += n > 0 ? (size_t)n : 0;
+    struct span rest = buf_all(&r->log);
+    while (memchr(rest.data, '\n', rest.len) || rest.len > READ_BYTES)
+        take_line(r, mesh_cut(&rest, '\n'));
+    buf_consume(&r->log, r->log.len - rest.len);
+}
+
+struct span relay_callers_report(struct relay *r)
+{
+    struct xds_request report = { .type = XDS_CALLERS };
+    r->report_ms = 0;
+    for (const struct caller_count *c = r->callers; c < r->callers + r->n_callers; c++)
+        xds_append(&r->turn, &report.names,
+                   mesh_format(&r->turn, "%s %lld %s", c->result, (long long)c->count, c->what));
+    return xds_request_write(&report, &r->turn);
+}

@@ -1,0 +1,63 @@
+/* `confman service certificate`: the mesh's identity as files, for programs without Envoy. */
+#include <poll.h>
+#include <unistd.h>
+#include "cli/sidecar.h"
+#include "io/process/process.h"
+
+enum { STEP_MS = 500 };
+
+/* Returns the process, or 0. */
+static int notify(struct keeper *k)
+{
+    char shell[] = "/bin/sh", option[] = "-c";
+    int id;
+    if (!k->options->exec)
+        return 0;
+    char *argv[] = { shell, option, arena_text(&k->scratch, span_text(k->options->exec)), NULL };
+    return process_spawn(argv, environ, &id) == ERR_OK ? id : 0;
+}
+
+static int follow(struct keeper *k)
+{
+    struct pollfd signals = { .fd = process_signals(), .events = POLLIN };
+    int64_t told = 0;
+    int running = 0, id, status, number;
+    for (bool typed, ended;;) {
+        status = keeper_step(k);
+        if (!k->held.chain.len && status != EXIT_DONE && status != EXIT_UNREACHABLE)
+            return status;
+        if (keeper_valid(k) && told != k->held.generation && !running) {
+            told = k->held.generation;
+            running = notify(k);
+            process_notify("READY=1");
+        }
+        poll(&signals, 1, STEP_MS);
+        while (process_signal_next(signals.fd, &number, &typed, &ended))
+            if (!ended)
+                return EXIT_DONE;
+        while (process_reap(&id, &status)) {
+            if (id == running && status)
+                SIDECAR_SAY("--exec ended with status %d", status);
+            running = id == running ? 0 : running;
+        }
+    }
+}
+
+int run_certificate(const struct options *o, struct arena *arena)
+{
+    struct keeper k;
+    if (o->upstream.n || o->port || o->mesh_port)
+        return cli_complain(EXIT_USAGE,
+                            "--upstream and ports are options of confman service sidecar");
+    int status = keeper_open(&k, o, arena);
+    if (status == EXIT_DONE)
+        status = sidecar_grpc_bootstrap(&k, arena);
+    if (status == EXIT_DONE && !o->dir)
+        SIDECAR_SAY("the files are in %s", k.dir);
+    if (status == EXIT_DONE)
+        status = o->once ? keeper_renew(&k) : follow(&k);
+    if (status == EXIT_DONE && o->once && notify(&k))
+        process_wait(&status);
+    keeper_close(&k);
+    return status;
+}

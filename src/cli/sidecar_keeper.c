@@ -1,0 +1,328 @@
+/* Gets a service's certificate, renews it, and follows the roots and revocation lists. */
+#include <limits.h>
+#include <stdlib.h>
+#include <sys/stat.h>
+#include <unistd.h>
+#include "cli/sidecar.h"
+#include "core/authority/authority.h"
+#include "io/file/file.h"
+#include "io/tcp/tcp.h"
+#include "io/x509/x509.h"
+
+enum { POLL_MS = 3000, RETRY_MS = 1000, REFUSED_MS = 10000, WARN_MS = 60000, SKEW_WARN_S = 60 };
+
+static struct span text_of(const json_t *object, const char *name)
+{
+    const json_t *v = json_object_get(object, name);
+    return span_of(json_string_value(v), json_string_length(v));
+}
+
+static int64_t number_of(const json_t *object, const char *name)
+{
+    return json_integer_value(json_object_get(object, name));
+}
+
+/* ---- asking ---- */
+
+bool keeper_valid(const struct keeper *k)
+{
+    return k->held.until_s > loop_wall_now_ms() / 1000;
+}
+
+bool keeper_uses_tls(const struct keeper *k, const char *member)
+{
+    struct tcp_address a;
+    bool https = false;
+    return tcp_parse(member, &a, &https) == ERR_OK &&
+           (https || k->options->cacert || k->options->insecure_skip_verify);
+}
+
+void keeper_disconnect(struct keeper *k)
+{
+    if (k->client)
+        client_close(k->client);
+    k->client = NULL;
+}
+
+/* as_service: over TLS the certificate is the login; otherwise it is what the options say. */
+static int ask_member(struct keeper *k, bool as_service, const char *path, struct span body,
+                      json_t **answer)
+{
+    char why[JSONR_WHY_MAX];
+    struct span text = SPAN_NONE;
+    if (k->as_service != as_service)
+        keeper_disconnect(k);
+    k->as_service = as_service;
+    k->asking = *k->options;
+    k->asking.endpoint = k->members[k->member];
+    k->asking.quiet = true;
+    if (as_service && keeper_uses_tls(k, k->asking.endpoint)) {
+        k->asking.cert = k->chain_file;
+        k->asking.key = k->key_file;
+        k->asking.token = "";
+    }
+    cli_hush(k->away || k->client); /* said already; or a connection that has only grown old */
+    if (!k->client)
+        k->client = client_open(&k->asking);
+    int status = k->client ? client_http(k->client, body.len ? "POST" : "GET", path, body, &text)
+                           : EXIT_UNREACHABLE;
+    cli_hush(false);
+    if (!text.len || jsonr_read(text, answer, why) != ERR_OK)
+        *answer = NULL;
+    if (status == EXIT_DONE)
+        return status;
+    struct span detail = text_of(*answer, "detail");
+    if (detail.len)
+        snprintf(k->why, sizeof(k->why), "%.*s", MESH_ARG(detail));
+    if (number_of(*answer, "status") >= 500)
+        status = EXIT_UNREACHABLE;
+    json_decref(*answer);
+    *answer = NULL;
+    keeper_disconnect(k);
+    return status;
+}
+
+static int ask(struct keeper *k, bool as_service, const char *path, json_t *body, json_t **answer)
+{
+    struct buf text;
+    int status = EXIT_UNREACHABLE;
+    *answer = NULL;
+    buf_open(&text, &k->wiping);
+    if (body)
+        jsonr_write(body, &text);
+    json_decref(body);
+    snprintf(k->why, sizeof(k->why), "no member answers");
+    for (size_t tries = k->n_members + (k->client != NULL); tries && status == EXIT_UNREACHABLE;
+         tries--) {
+        status = ask_member(k, as_service, path, buf_all(&text), answer);
+        if (status == EXIT_UNREACHABLE)
+            k->member = (k->member + 1) % k->n_members;
+    }
+    k->away = status == EXIT_UNREACHABLE;
+    buf_close(&text);
+    return status;
+}
+
+int keeper_ask(struct keeper *k, const char *path, json_t *body, json_t **answer)
+{
+    return ask(k, keeper_valid(k), path, body, answer);
+}
+
+/* ---- certificates ---- */
+
+static void check_clock(const json_t *answer)
+{
+    long long ahead_s = loop_wall_now_ms() / 1000 - number_of(answer, "now_s");
+    if (llabs(ahead_s) > SKEW_WARN_S)
+        SIDECAR_SAY("this host's clock is %lld minutes %s the server's%s",
+                    (llabs(ahead_s) + 30) / 60, ahead_s > 0 ? "ahead of" : "behind",
+                    -ahead_s > AUTHORITY_SKEW_S
+                        ? ": it will refuse new certificates as not yet valid"
+                        : "");
+}
+
+/* An answer from a member that is behind must not bring an older revocation list back. */
+static bool keep(struct keeper *k, const json_t *answer)
+{
+    struct credentials next = k->held;
+    next.generation++;
+    if (json_object_get(answer, "chain")) {
+        next.chain = text_of(answer, "chain");
+        next.key = k->next_key;
+        next.epoch = number_of(answer, "epoch");
+    }
+    if (number_of(answer, "version") >= next.version || next.epoch != k->held.epoch ||
+        !span_equal(next.roots, text_of(answer, "roots"))) {
+        next.version = number_of(answer, "version");
+        next.roots = text_of(answer, "roots");
+        next.crl = text_of(answer, "crl");
+    }
+    snprintf(k->why, sizeof(k->why), "it cannot be stored");
+    if (!next.roots.len || !credentials_store(k->dir, &next, &k->scratch))
+        return false;
+    keeper_disconnect(k);
+    arena_reset(&k->memory);
+    k->next_key = k->request = SPAN_NONE;
+    return credentials_load(k->dir, &k->memory, &k->held);
+}
+
+static int ask_certificate(struct keeper *k, bool as_service, const char *proof, json_t *value,
+                           json_t **answer)
+{
+    json_t *body = json_pack("{s:s,s:s%}", "service", mesh_name_text("", k->name, &k->scratch).data,
+                             "csr", k->request.data, k->request.len);
+    if (value)
+        json_object_set(body, proof, value);
+    return ask(k, as_service, "/v1/mesh/certificate", body, answer);
+}
+
+/* A listener may demand a certificate, or refuse ours as revoked: both ways are tried. */
+static int by_old_certificate(struct keeper *k, json_t **answer)
+{
+    struct buf signature;
+    buf_open(&signature, &cli_heap);
+    jsonw_base64(x509_sign(k->held.key, k->request, &k->scratch), false, &signature);
+    json_t *old = json_pack("{s:s%,s:s%}", "chain", k->held.chain.data, k->held.chain.len,
+                            "signature", signature.data, signature.len);
+    int status = ask_certificate(k, keeper_valid(k), "old", old, answer);
+    if (status == EXIT_UNREACHABLE && keeper_valid(k))
+        status = ask_certificate(k, false, "old", old, answer);
+    json_decref(old);
+    buf_close(&signature);
+    return status;
+}
+
+static int by_joining(struct keeper *k, json_t **answer)
+{
+    const char *variable = getenv("CONFMAN_MESH_JOIN");
+    struct span text = span_text(variable ? variable : "");
+    snprintf(k->why, sizeof(k->why), "there is no join token");
+    if (k->options->join_file &&
+        sidecar_read_text(k->options->join_file, &k->scratch, &text) != EXIT_DONE)
+        return EXIT_USAGE;
+    json_t *token = text.len ? json_stringn((const char *)text.data, text.len) : NULL;
+    int status = ask_certificate(k, false, "token", token, answer);
+    json_decref(token);
+    return status;
+}
+
+static void complain(struct keeper *k, const char *before)
+{
+    int64_t left_s = k->held.until_s - loop_wall_now_ms() / 1000;
+    if (k->away && loop_lasting_ms() < k->warn_ms)
+        return;
+    k->warn_ms = loop_lasting_ms() + WARN_MS;
+    if (left_s > 0)
+        SIDECAR_SAY("cannot renew the certificate, which expires in %lld s: %s%s",
+                    (long long)left_s, before, k->why);
+    else
+        SIDECAR_SAY("cannot get a certificate: %s%s", before, k->why);
+}
+
+int keeper_renew(struct keeper *k)
+{
+    json_t *answer = NULL;
+    const char *before = "";
+    if (!k->next_key.len) {
+        k->next_key = x509_key(&k->memory);
+        k->request = x509_request(k->next_key, &k->memory);
+    }
+    int status = k->held.chain.len ? by_old_certificate(k, &answer) : EXIT_REFUSED;
+    if (status == EXIT_REFUSED && k->held.chain.len)
+        before = SIDECAR_TEXT(&k->scratch, "%s; and ", k->why);
+    if (status == EXIT_REFUSED)
+        status = by_joining(k, &answer);
+    if (status == EXIT_DONE && !keep(k, answer))
+        status = EXIT_REFUSED;
+    if (status == EXIT_DONE) {
+        check_clock(answer);
+        k->renew_ms = loop_lasting_ms() + 1000 * number_of(answer, "renew_after_s");
+    } else {
+        complain(k, before);
+        k->renew_ms = loop_lasting_ms() + (k->away ? RETRY_MS : REFUSED_MS) +
+                      (int64_t)(loop_random() % RETRY_MS);
+    }
+    json_decref(answer);
+    return status;
+}
+
+/* Each step of a rotation brings a new certificate. */
+static void poll_trust(struct keeper *k)
+{
+    json_t *answer;
+    const char *path =
+        SIDECAR_TEXT(&k->scratch, "/v1/mesh/trust?after=%lld", (long long)k->held.version);
+    if (keeper_ask(k, path, NULL, &answer) == EXIT_DONE && json_object_get(answer, "roots")) {
+        if (number_of(answer, "epoch") > k->held.epoch)
+            k->renew_ms = 0;
+        keep(k, answer);
+    }
+    json_decref(answer);
+    k->poll_ms = loop_lasting_ms() + POLL_MS;
+}
+
+int keeper_step(struct keeper *k)
+{
+    arena_reset(&k->scratch);
+    if (k->held.chain.len && loop_lasting_ms() >= k->poll_ms)
+        poll_trust(k);
+    return loop_lasting_ms() >= k->renew_ms ? keeper_renew(k) : EXIT_DONE;
+}
+
+/* ---- opening ---- */
+
+static const char *default_dir(const struct keeper *k, struct arena *arena)
+{
+    const char *state = getenv("XDG_STATE_HOME"), *home = getenv("HOME");
+    if (!state || !state[0])
+        state = SIDECAR_TEXT(arena, "%s/.local/state", home ? home : ".");
+    return SIDECAR_TEXT(arena, "%s/confman/mesh/%s.%lld", state,
+                        mesh_name_text("", k->name, arena).data, (long long)k->options->port);
+}
+
+static int open_dir(struct keeper *k, struct arena *arena)
+{
+    const char *dir = k->options->dir ? k->options->dir : default_dir(k, arena);
+    char *absolute = arena_alloc(arena, PATH_MAX);
+    struct stat s;
+    if (file_make_dir(dir) != ERR_OK || !realpath(dir, absolute))
+        return cli_complain(EXIT_USAGE, "--dir: %s", file_why());
+    /* Whoever reaches the relay's socket gets the key. */
+    if (stat(absolute, &s) != 0 || s.st_uid != geteuid() || (s.st_mode & (S_IWGRP | S_IWOTH)))
+        return cli_complain(
+            EXIT_USAGE,
+            "--dir: %s must be yours, and not writable by others; name a new folder inside it",
+            dir);
+    k->dir = absolute;
+    k->chain_file = SIDECAR_TEXT(arena, "%s/now/identity.pem", absolute);
+    k->key_file = SIDECAR_TEXT(arena, "%s/now/identity.key", absolute);
+    enum err e = file_open(SIDECAR_TEXT(arena, "%s/lock", absolute), FILE_LOCK, &k->lock);
+    if (e == ERR_OK)
+        return EXIT_DONE;
+    k->lock = NULL;
+    return cli_complain(EXIT_USAGE, "--dir %s: %s", dir,
+                        e == ERR_LOCKED ? "another process uses it" : file_why());
+}
+
+int keeper_open(struct keeper *k, const struct options *o, struct arena *arena)
+{
+    struct mesh_name held;
+    struct span domain;
+    *k = (struct keeper){ .options = o, .poll_ms = loop_lasting_ms() + POLL_MS };
+    alloc_heap(&k->wiping);
+    k->wiping.wipes = true;
+    arena_open(&k->memory, &k->wiping);
+    arena_open(&k->scratch, &k->wiping);
+    if (!o->service ||
+        !mesh_name_read(span_text(o->service), span_text(o->ns ? o->ns : ""), arena, &k->name))
+        return cli_complain(EXIT_USAGE,
+                            "--service must name the service, in letters, digits and . _ -");
+    struct span rest = span_text(o->endpoint);
+    do {
+        struct tcp_address a;
+        const char *one = arena_text(arena, mesh_cut(&rest, ','));
+        if (k->n_members == KEEPER_MEMBERS_MAX || tcp_parse(one, &a, NULL) != ERR_OK)
+            return cli_complain(EXIT_USAGE, "--endpoint takes up to %d of HOST:PORT or unix:PATH",
+                                KEEPER_MEMBERS_MAX);
+        k->members[k->n_members++] = one;
+    } while (rest.len);
+    k->member = loop_random() % k->n_members;
+    int status = open_dir(k, arena);
+    if (status != EXIT_DONE || !credentials_load(k->dir, &k->memory, &k->held))
+        return status;
+    if (!mesh_uri_read(k->held.uri, &domain, &held) || !mesh_name_equal(held, k->name))
+        return cli_complain(EXIT_USAGE, "--dir %s holds the certificate of %.*s", k->dir,
+                            MESH_ARG(k->held.uri));
+    /* A start with a valid certificate does not wait for the members, but soon renews it. */
+    k->renew_ms = keeper_valid(k) ? k->poll_ms : 0;
+    return EXIT_DONE;
+}
+
+void keeper_close(struct keeper *k)
+{
+    keeper_disconnect(k);
+    if (k->lock)
+        file_close(k->lock);
+    arena_close(&k->memory);
+    arena_close(&k->scratch);
+}

@@ -1,0 +1,494 @@
+/* Relays Envoy's ADS stream to a member, and to the next one when that fails, without Envoy
+ * noticing. Secrets are answered here; so is everything else while no member answers. */
+#include "base/hash.h"
+#include "cli/sidecar.h"
+#include "io/dial/dial.h"
+#include "wire/grpc/grpc.h"
+
+enum {
+    TICK_MS = 200,
+    CONNECT_MS = 3000, /* until the first response */
+    PING_MS = 10000,
+    SILENCE_MS = 15000,
+    RETRY_MS = 1000,       /* when all members have failed; and up to as much again */
+    PATIENCE_MS = 3000,    /* then a starting Envoy gets the cached configuration */
+    LEADERLESS_MS = 30000, /* then a member with a leader is looked for again */
+    MESSAGE_MAX = 64 << 20,
+    READ_BYTES = 16384,
+};
+
+struct side {
+    struct h2 *h2;
+    struct h2_stream *stream;
+    struct grpc_reader reader;
+    struct buf out;
+    bool broken;
+};
+
+struct subscription {
+    struct buf request;  /* Envoy's last one */
+    struct buf response; /* the member's last one, until Envoy answers it */
+    uint64_t names;      /* a hash of them */
+    bool owed;           /* Envoy waits for a response */
+};
+
+/* One Envoy; there are two during a hot restart. */
+struct link {
+    struct link *next;
+    struct relay *relay;
+    int fd;
+    struct side envoy, member;
+    struct buf node;
+    struct subscription subscriptions[XDS_SECRET + 1];
+    struct dial *dial;
+    struct tls_context *tls;
+    size_t at, failures; /* which member; how many have failed in a row */
+    bool live;           /* it has responded */
+    int64_t began_ms, dial_ms, heard_ms, ping_ms, leave_ms;
+    char why[TCP_WHY_MAX];
+};
+
+static void put(struct side *to, struct span message)
+{
+    if (!to->stream)
+        return;
+    struct buf *out = h2_write_begin(to->stream);
+    grpc_message_head(out, message.len);
+    buf_span(out, message);
+    h2_write_end(to->stream, false);
+}
+
+static void replace(struct buf *b, struct span with)
+{
+    buf_reset(b);
+    buf_span(b, with);
+}
+
+static void side_open(struct link *l, struct side *s, enum h2_role role,
+                      const struct h2_events *events)
+{
+    struct h2_limits limits;
+    h2_limits_default(&limits);
+    *s = (struct side){ .h2 = h2_open(&cli_heap, role, &limits, events, l) };
+    grpc_reader_open(&s->reader, &cli_heap);
+    buf_open(&s->out, &cli_heap);
+}
+
+static void side_close(struct side *s)
+{
+    if (s->h2) {
+        h2_close(s->h2);
+        grpc_reader_close(&s->reader);
+        buf_close(&s->out);
+    }
+    *s = (struct side){ 0 };
+}
+
+/* ---- messages ---- */
+
+static struct span secrets_nonce(struct relay *r)
+{
+    return mesh_format(&r->turn, "%lld", (long long)r->credentials.generation);
+}
+
+static void note_answer(struct link *l, const struct xds_request *q)
+{
+    struct relay *r = l->relay;
+    struct buf *sent = &l->subscriptions[q->type].response;
+    struct xds_response response;
+    if (q->rejects) {
+        r->rejected++;
+        buf_reset(sent);
+    } else if (q->type == XDS_SECRET && span_equal(q->nonce, secrets_nonce(r))) {
+        r->sidecar->shared->epoch = r->credentials.epoch;
+        r->sidecar->shared->until_s = r->credentials.until_s;
+    } else if (xds_response_read(buf_all(sent), &r->turn, &response) &&
+               span_equal(response.nonce, q->nonce)) {
+        relay_cache_keep(r, &response, &q->names);
+        buf_reset(sent);
+    }
+}
+
+static void from_envoy(struct link *l, struct span message)
+{
+    struct xds_request q;
+    uint64_t names = 1;
+    if (!xds_request_read(message, false, &l->relay->turn, &q) || q.type > XDS_SECRET)
+        return;
+    struct subscription *s = &l->subscriptions[q.type];
+    if (q.node.len)
+        replace(&l->node, q.node);
+    for (size_t i = 0; i < q.names.n; i++)
+        names += hash_bytes(q.names.items[i], 0);
+    s->owed |= names != s->names;
+    s->names = names;
+    note_answer(l, &q);
+    replace(&s->request, message);
+    if (q.type != XDS_SECRET)
+        put(&l->member, message);
+}
+
+static void from_member(struct link *l, struct span message)
+{
+    struct xds_response response;
+    if (!xds_response_read(message, &l->relay->turn, &response) || response.type >= XDS_SECRET)
+        return;
+    if (l->failures >= 2 * l->relay->sidecar->keeper.n_members)
+        SIDECAR_SAY("a member sends Envoy's configuration again");
+    l->live = true;
+    l->failures = 0;
+    l->subscriptions[response.type].owed = false;
+    replace(&l->subscriptions[response.type].response, message);
+    put(&l->envoy, message);
+}
+
+static struct span secrets(struct relay *r, const struct xds_request *q)
+{
+    const struct credentials *c = &r->credentials;
+    struct xds_response response = { .type = XDS_SECRET,
+                                     .version = secrets_nonce(r),
+                                     .nonce = secrets_nonce(r) };
+    for (size_t i = 0; i < q->names.n && c->chain.len; i++)
+        xds_append(&r->turn, &response.resources,
+                   span_is(q->names.items[i], "identity")
+                       ? xds_identity_secret(c->chain, c->key, &r->turn)
+                       : xds_roots_secret(c->roots, c->crl, &r->turn));
+    return response.resources.n ? xds_response_write(&response, &r->turn) : SPAN_NONE;
+}
+
+static void answer_here(struct link *l)
+{
+    struct relay *r = l->relay;
+    bool alone = !l->live && (l->failures >= r->sidecar->keeper.n_members ||
+                              loop_now_ms(r->loop) - l->began_ms > PATIENCE_MS);
+    for (int type = alone ? 0 : XDS_SECRET; type <= XDS_SECRET; type++) {
+        struct subscription *s = &l->subscriptions[type];
+        struct xds_request q;
+        if (!s->owed || !xds_request_read(buf_all(&s->request), false, &r->turn, &q))
+            continue;
+        struct span message = type == XDS_SECRET ? secrets(r, &q) : relay_cache_answer(r, &q);
+        s->owed = false;
+        if (message.len)
+            put(&l->envoy, message);
+    }
+}
+
+/* ---- events of both sides ---- */
+
+static struct side *side_of(struct link *l, const struct h2_stream *s)
+{
+    return h2_stream_user(s) == &l->member ? &l->member : &l->envoy;
+}
+
+static void on_request(void *context, struct h2_stream *s, const struct http_request *head)
+{
+    struct link *l = context;
+    l->envoy.broken |= l->envoy.stream || !grpc_is(head);
+    l->envoy.stream = s;
+    grpc_respond(s);
+}
+
+static void on_data(void *context, struct h2_stream *s, struct span data)
+{
+    struct link *l = context;
+    struct side *side = side_of(l, s);
+    struct span message;
+    for (bool got = true; got && !side->broken;) {
+        side->broken =
+            grpc_reader_next(&side->reader, &data, MESSAGE_MAX, &message, &got) != ERR_OK;
+        if (got && !side->broken)
+            (side == &l->envoy ? from_envoy : from_member)(l, message);
+    }
+}
+
+static void on_trailers(void *context, struct h2_stream *s, const struct http_header *headers,
+                        size_t n)
+{
+    struct link *l = context;
+    struct buf text;
+    (void)s;
+    buf_open(&text, &cli_heap);
+    if (grpc_status(headers, n, &text) > 0)
+        snprintf(l->why, sizeof(l->why), "%.*s", MESH_ARG(text));
+    buf_close(&text);
+}
+
+static void on_response(void *context, struct h2_stream *s, int status,
+                        const struct http_header *headers, size_t n)
+{
+    side_of(context, s)->broken |= status != 200;
+    on_trailers(context, s, headers, n);
+}
+
+static void on_end(void *context, struct h2_stream *s)
+{
+    struct side *side = side_of(context, s);
+    side->stream = NULL;
+    side->broken = true;
+}
+
+static void on_close(void *context, struct h2_stream *s, uint32_t code)
+{
+    (void)code;
+    on_end(context, s);
+}
+
+static const struct h2_events events = { on_request,  on_response, on_data,
+                                         on_trailers, on_end,      on_close };
+
+/* ---- the member ---- */
+
+/* A member with a leader is preferred, since one that is cut off hears of no changes. */
+static void subscribe(struct link *l)
+{
+    struct relay *r = l->relay;
+    bool choosy = l->failures < r->sidecar->keeper.n_members;
+    const struct http_header headers[] = {
+        { SPAN(":method"), SPAN("POST") },
+        { SPAN(":scheme"), span_text(l->tls ? "https" : "http") },
+        { SPAN(":authority"), SPAN("localhost") },
+        { SPAN(":path"), SPAN("/" XDS_SERVICE "/StreamAggregatedResources") },
+        { SPAN("content-type"), SPAN("application/grpc") },
+        { SPAN("te"), SPAN("trailers") },
+        { SPAN("hasleader"), span_text(choosy ? "true" : "false") },
+        { SPAN("token"), buf_all(&r->token) },
+    };
+    struct span node = buf_all(&l->node);
+    l->leave_ms = choosy ? INT64_MAX : loop_now_ms(r->loop) + LEADERLESS_MS;
+    side_open(l, &l->member, H2_CLIENT, &events);
+    l->member.stream =
+        h2_request(l->member.h2, headers,
+                   sizeof(headers) / sizeof(*headers) - (l->tls || !r->token.len), false);
+    h2_stream_set_user(l->member.stream, &l->member);
+    for (int type = 0; type < XDS_SERVED; type++) {
+        struct xds_request q;
+        struct span last = buf_all(&l->subscriptions[type].request);
+        if (!last.len || !xds_request_read(last, false, &r->turn, &q))
+            continue;
+        put(&l->member,
+            xds_request_write(
+                &(struct xds_request){ .type = q.type, .node = node, .names = q.names }, &r->turn));
+        node = SPAN_NONE;
+    }
+    if (r->n_callers)
+        r->report_ms = loop_now_ms(r->loop);
+}
+
+static void hear_member(void *context, const struct dial_news *news)
+{
+    struct link *l = context;
+    l->heard_ms = loop_now_ms(l->relay->loop);
+    if (news->state == DIAL_OPEN)
+        subscribe(l);
+    if (news->in.len && l->member.h2 && !l->member.broken &&
+        h2_feed(l->member.h2, news->in) != ERR_OK)
+        l->member.broken = true;
+    if (news->state == DIAL_REFUSED || news->state == DIAL_FAILED)
+        snprintf(l->why, sizeof(l->why), "%s", news->why);
+    l->member.broken |= news->state > DIAL_DATA;
+}
+
+static bool dial_member(struct link *l)
+{
+    const struct keeper *k = &l->relay->sidecar->keeper;
+    const char *member = k->members[l->at % k->n_members];
+    struct tls_options tls = { .cert_file = k->chain_file,
+                               .key_file = k->key_file,
+                               .ca_file = k->options->cacert,
+                               .client = true,
+                               .skip_verify = k->options->insecure_skip_verify };
+    struct tcp_address named, found[8];
+    bool refused;
+    snprintf(l->why, sizeof(l->why), "it does not answer");
+    if (tcp_parse(member, &named, NULL) != ERR_OK ||
+        (keeper_uses_tls(k, member) && tls_context_open(&tls, &l->tls, l->why) != ERR_OK))
+        return false;
+    if (!named.host[0])
+        snprintf(named.host, sizeof(named.host), "127.0.0.1");
+    found[0] = named;
+    size_t n =
+        named.port[0] ? tcp_resolve(&named, found, sizeof(found) / sizeof(*found), l->why) : 1;
+    if (!n)
+        return false;
+    struct dial_options o = { .address = &found[l->at / k->n_members % n],
+                              .tls = l->tls,
+                              .name = named.port[0] ? named.host : "localhost" };
+    l->heard_ms = l->ping_ms = loop_now_ms(l->relay->loop);
+    l->dial = dial_open(&cli_heap, l->relay->loop, &o, hear_member, l, &refused, l->why);
+    return l->dial != NULL;
+}
+
+static void hang_up(struct link *l)
+{
+    side_close(&l->member);
+    if (l->dial)
+        dial_close(l->dial);
+    if (l->tls)
+        tls_context_close(l->tls);
+    l->dial = NULL;
+    l->tls = NULL;
+    l->live = false;
+}
+
+static void next_member(struct link *l)
+{
+    size_t rounds = 2 * l->relay->sidecar->keeper.n_members;
+    l->failures += !l->live;
+    hang_up(l);
+    l->at++;
+    if (l->failures == rounds)
+        SIDECAR_SAY("no member sends Envoy's configuration, so the last one stays: %s", l->why);
+    l->dial_ms = loop_now_ms(l->relay->loop) +
+                 (l->failures >= rounds ? RETRY_MS + (int64_t)(loop_random() % RETRY_MS) : 1);
+}
+
+static void tend_member(struct link *l)
+{
+    int64_t now = loop_now_ms(l->relay->loop);
+    struct side *m = &l->member;
+    if (!l->dial && l->node.len && now >= l->dial_ms)
+        m->broken = !dial_member(l);
+    if (m->broken || (l->live && now > l->leave_ms) ||
+        (l->dial && now - l->heard_ms > (l->live ? SILENCE_MS : CONNECT_MS)))
+        next_member(l);
+    if (!m->h2)
+        return;
+    if (l->live)
+        l->relay->current_s = loop_wall_ms(l->relay->loop) / 1000;
+    if (now - l->ping_ms >= PING_MS) {
+        l->ping_ms = now;
+        h2_ping(m->h2);
+    }
+    h2_output(m->h2, &m->out, SIZE_MAX);
+    if (m->out.len)
+        dial_send(l->dial, buf_all(&m->out));
+    buf_reset(&m->out);
+}
+
+/* ---- Envoy ---- */
+
+static void hear_envoy(void *context, int fd, int ready)
+{
+    struct link *l = context;
+    uint8_t bytes[READ_BYTES];
+    long n = (ready & LOOP_READ) ? tcp_read(fd, bytes, sizeof(bytes)) : TCP_AGAIN;
+    if (n != TCP_AGAIN && (n <= 0 || h2_feed(l->envoy.h2, span_of(bytes, (size_t)n)) != ERR_OK))
+        l->envoy.broken = true;
+}
+
+static void tend_envoy(struct link *l)
+{
+    struct buf *out = &l->envoy.out;
+    answer_here(l);
+    h2_output(l->envoy.h2, out, SIZE_MAX);
+    long n = out->len ? tcp_write(l->fd, buf_all(out)) : 0;
+    if (n > 0)
+        buf_consume(out, (size_t)n);
+    l->envoy.broken |= n == TCP_GONE;
+    loop_change(l->relay->loop, l->fd, LOOP_READ | (out->len ? LOOP_WRITE : 0));
+}
+
+static void link_open(void *context, int listener, int ready)
+{
+    struct relay *r = context;
+    int fd = tcp_accept(listener);
+    (void)ready;
+    if (fd < 0)
+        return;
+    struct link *l = mem_zero(&cli_heap, sizeof(*l));
+    *l = (struct link){ .next = r->links,
+                        .relay = r,
+                        .fd = fd,
+                        .at = r->sidecar->keeper.member,
+                        .began_ms = loop_now_ms(r->loop) };
+    r->links = l;
+    side_open(l, &l->envoy, H2_SERVER, &events);
+    buf_open(&l->node, &cli_heap);
+    for (int type = 0; type <= XDS_SECRET; type++) {
+        buf_open(&l->subscriptions[type].request, &cli_heap);
+        buf_open(&l->subscriptions[type].response, &cli_heap);
+    }
+    loop_watch(r->loop, fd, LOOP_READ, hear_envoy, l);
+}
+
+static void link_close(struct link *l)
+{
+    hang_up(l);
+    side_close(&l->envoy);
+    loop_unwatch(l->relay->loop, l->fd);
+    tcp_close(l->fd);
+    buf_close(&l->node);
+    for (int type = 0; type <= XDS_SECRET; type++) {
+        buf_close(&l->subscriptions[type].request);
+        buf_close(&l->subscriptions[type].response);
+    }
+    mem_free(&cli_heap, l, sizeof(*l));
+}
+
+/* ---- the process ---- */
+
+static bool turn(void *context)
+{
+    struct relay *r = context;
+    for (struct link **at = &r->links, *l; (l = *at) != NULL;) {
+        if (l->envoy.broken) {
+            *at = l->next;
+            link_close(l);
+            continue;
+        }
+        tend_member(l);
+        tend_envoy(l);
+        at = &l->next;
+    }
+    arena_reset(&r->turn);
+    return false;
+}
+
+static void tick(void *context)
+{
+    struct relay *r = context;
+    int64_t now = loop_now_ms(r->loop);
+    if (r->credentials.generation < r->sidecar->shared->generation || !r->credentials.chain.len) {
+        arena_reset(&r->memory);
+        credentials_load(r->sidecar->keeper.dir, &r->memory, &r->credentials);
+        for (struct link *l = r->links; l; l = l->next)
+            l->subscriptions[XDS_SECRET].owed = true;
+    }
+    if (r->save_ms && now >= r->save_ms)
+        relay_cache_save(r);
+    if (r->report_ms && now >= r->report_ms && r->links && r->links->live)
+        put(&r->links->member, relay_callers_report(r));
+    loop_timer_set(r->loop, &r->tick, now + TICK_MS);
+}
+
+static void on_signal(void *context, int number)
+{
+    (void)number;
+    loop_stop(context);
+}
+
+int relay_run(void *sidecar)
+{
+    struct sidecar *s = sidecar;
+    struct relay r = { .sidecar = s,
+                       .loop = loop_open(&cli_heap),
+                       .tick = { .callback = tick, .context = &r } };
+    arena_open(&r.turn, &cli_heap);
+    arena_open(&r.memory, &s->keeper.wiping);
+    buf_open(&r.token, &cli_heap);
+    buf_open(&r.log, &cli_heap);
+    if (s->options->token)
+        buf_text(&r.token, s->options->token);
+    else
+        session_token(s->options, &r.token);
+    relay_cache_load(&r);
+    loop_on_signal(r.loop, on_signal, r.loop);
+    loop_watch(r.loop, s->xds_fd, LOOP_READ, link_open, &r);
+    loop_watch(r.loop, s->callers_fd, LOOP_READ, relay_callers_read, &r);
+    if (s->options->status)
+        loop_watch(r.loop, s->status_fd, LOOP_READ, relay_status_accept, &r);
+    tick(&r);
+    loop_run(r.loop, turn, &r, 0);
+    relay_cache_save(&r);
+    return EXIT_DONE;
+}

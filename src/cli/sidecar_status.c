@@ -1,0 +1,110 @@
+/* --status: /ready and /metrics. Envoy's admin interface itself stays on its unix socket. */
+#include "cli/sidecar.h"
+#include "io/tcp/tcp.h"
+
+enum { VISITORS_MAX = 64, VISIT_MS = 10000, HEAD_MAX = 8192 };
+
+struct visitor {
+    struct relay *relay;
+    int fd;
+    struct buf bytes; /* the request; then the answer */
+    bool answered;
+    struct loop_timer deadline;
+};
+
+static void metric(struct buf *out, const char *name, const char *help, int64_t value)
+{
+    buf_format(
+        out,
+        "# HELP confman_sidecar_%s %s\n# TYPE confman_sidecar_%s %s\nconfman_sidecar_%s %lld\n",
+        name, help, name, strstr(name, "_total") ? "counter" : "gauge", name, (long long)value);
+}
+
+static const char *page(struct relay *r, struct span request, struct buf *out)
+{
+    const struct sidecar_shared *shared = r->sidecar->shared;
+    int64_t now_s = loop_wall_ms(r->loop) / 1000;
+    bool get = span_is(mesh_cut(&request, ' '), "GET"), ready = shared->ready;
+    struct span target = mesh_cut(&request, ' '), path = mesh_cut(&target, '?');
+    if (get && span_is(path, "/ready")) {
+        buf_text(out, ready ? "ready\n" : "not ready\n");
+        return ready ? "200 OK" : "503 Service Unavailable";
+    }
+    if (!get || !span_is(path, "/metrics")) {
+        buf_text(out, "this address answers GET /ready and GET /metrics\n");
+        return "404 Not Found";
+    }
+    metric(out, "certificate_seconds", "Until the certificate that Envoy has acknowledged expires.",
+           shared->until_s ? shared->until_s - now_s : 0);
+    metric(out, "configuration_age_seconds", "Since a member was last connected.",
+           now_s - r->current_s);
+    metric(out, "rejected_total", "Responses that Envoy has rejected.", r->rejected);
+    metric(out, "envoy_restarts_total", "How often Envoy has ended by itself.", shared->restarts);
+    sidecar_http(r->sidecar->admin, "GET", "/stats/prometheus?usedonly", out);
+    return "200 OK";
+}
+
+static void leave(void *context)
+{
+    struct visitor *v = context;
+    loop_timer_clear(v->relay->loop, &v->deadline);
+    loop_unwatch(v->relay->loop, v->fd);
+    tcp_close(v->fd);
+    buf_close(&v->bytes);
+    v->relay->n_visitors--;
+    mem_free(&cli_heap, v, sizeof(*v));
+}
+
+static void answer(struct visitor *v)
+{
+    struct buf body;
+    buf_open(&body, &cli_heap);
+    const char *status = page(v->relay, buf_all(&v->bytes), &body);
+    buf_reset(&v->bytes);
+    buf_format(&v->bytes,
+               "HTTP/1.1 %s\r\ncontent-type: text/plain; version=0.0.4\r\ncontent-length: "
+               "%zu\r\nconnection: close\r\n\r\n",
+               status, body.len);
+    buf_span(&v->bytes, buf_all(&body));
+    buf_close(&body);
+    v->answered = true;
+    loop_change(v->relay->loop, v->fd, LOOP_WRITE);
+}
+
+static void serve(void *context, int fd, int events)
+{
+    struct visitor *v = context;
+    struct buf *b = &v->bytes;
+    long n =
+        v->answered ? tcp_write(fd, buf_all(b)) : tcp_read(fd, buf_room(b, HEAD_MAX), HEAD_MAX);
+    (void)events;
+    if (n == TCP_AGAIN)
+        return;
+    if (n <= 0 || (v->answered ? (size_t)n == b->len : b->len > HEAD_MAX)) {
+        leave(v);
+    } else if (v->answered) {
+        buf_consume(b, (size_t)n);
+    } else {
+        b->len += (size_t)n;
+        if (memmem(b->data, b->len, "\r\n\r\n", 4))
+            answer(v);
+    }
+}
+
+void relay_status_accept(void *relay, int fd, int events)
+{
+    struct relay *r = relay;
+    int accepted = tcp_accept(fd);
+    (void)events;
+    if (accepted < 0)
+        return;
+    struct visitor *v = mem_zero(&cli_heap, sizeof(*v));
+    *v = (struct visitor){ .relay = r,
+                           .fd = accepted,
+                           .deadline = { .callback = leave, .context = v } };
+    buf_open(&v->bytes, &cli_heap);
+    loop_watch(r->loop, accepted, LOOP_READ, serve, v);
+    loop_timer_set(r->loop, &v->deadline, loop_now_ms(r->loop) + VISIT_MS);
+    if (++r->n_visitors > VISITORS_MAX)
+        leave(v);
+}

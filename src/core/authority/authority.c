@@ -1,0 +1,182 @@
+/* The authority's record: a format byte, then varints and texts behind their lengths. */
+#include "core/authority/authority.h"
+
+enum { FORMAT = 1, TEXT_MAX = 1 << 20 };
+
+/* One description of the layout serves both directions. */
+struct codec {
+    struct span in;
+    struct buf *out; /* NULL: reading */
+    bool bad;
+};
+
+static void text(struct codec *c, struct span *v)
+{
+    if (c->out)
+        buf_sized(c->out, *v);
+    else
+        c->bad |= !span_sized(&c->in, TEXT_MAX, v);
+}
+
+static void number(struct codec *c, int64_t *v)
+{
+    if (c->out)
+        buf_whole(c->out, *v);
+    else
+        c->bad |= !span_whole(&c->in, v) || *v > INT64_MAX / 4096;
+}
+
+static void format(struct codec *c)
+{
+    int64_t v = FORMAT;
+    number(c, &v);
+    c->bad |= v != FORMAT;
+}
+
+static void layout(struct codec *c, struct authority *a)
+{
+    int64_t n = (int64_t)a->n_revoked;
+    format(c);
+    text(c, &a->domain);
+    number(c, &a->ttl_s);
+    number(c, &a->version);
+    number(c, &a->epoch);
+    number(c, &a->step);
+    number(c, &a->step_until_s);
+    for (struct authority_signer *s = a->signers; s < a->signers + authority_signers(a); s++) {
+        text(c, &s->root);
+        text(c, &s->root_key);
+        text(c, &s->issuer);
+        text(c, &s->issuer_key);
+        text(c, &s->revocations);
+        number(c, &s->root_until_s);
+        number(c, &s->issuer_until_s);
+        c->bad |= !s->issuer.len;
+    }
+    text(c, &a->retired);
+    number(c, &n);
+    c->bad |= n > AUTHORITY_REVOKED_MAX || a->step > AUTHORITY_SWITCHED;
+    for (a->n_revoked = 0; !c->bad && a->n_revoked < (size_t)n; a->n_revoked++) {
+        text(c, &a->revoked[a->n_revoked]);
+        number(c, &a->revoked_until_s[a->n_revoked]);
+    }
+}
+
+bool authority_read(struct span value, struct arena *arena, struct authority *out)
+{
+    struct codec c = { .in = value };
+    *out =
+        (struct authority){ .revoked = ARENA_ARRAY(arena, struct span, AUTHORITY_REVOKED_MAX),
+                            .revoked_until_s = ARENA_ARRAY(arena, int64_t, AUTHORITY_REVOKED_MAX) };
+    layout(&c, out);
+    return !c.bad && !c.in.len;
+}
+
+void authority_write(const struct authority *a, struct buf *out)
+{
+    struct authority copy = *a;
+    layout(&(struct codec){ .out = out }, &copy);
+}
+
+static void join_layout(struct codec *c, struct authority_join *j)
+{
+    format(c);
+    text(c, &j->service);
+    number(c, &j->uses);
+    number(c, &j->until_s);
+    text(c, &j->last);
+}
+
+bool authority_join_read(struct span value, struct authority_join *out)
+{
+    struct codec c = { .in = value };
+    join_layout(&c, out);
+    return !c.bad && !c.in.len;
+}
+
+void authority_join_write(const struct authority_join *j, struct buf *out)
+{
+    struct authority_join copy = *j;
+    join_layout(&(struct codec){ .out = out }, &copy);
+}
+
+/* ---- steps ---- */
+
+size_t authority_signers(const struct authority *a)
+{
+    return a->step == AUTHORITY_STEADY ? 1 : 2;
+}
+
+const struct authority_signer *authority_active(const struct authority *a)
+{
+    return &a->signers[a->step == AUTHORITY_SWITCHED];
+}
+
+static struct span both(struct span first, struct span second, struct arena *arena)
+{
+    if (!first.len || !second.len || span_equal(first, second))
+        return first;
+    uint8_t *out = arena_alloc(arena, first.len + second.len);
+    memcpy(mempcpy(out, first.data, first.len), second.data, second.len);
+    return span_of(out, first.len + second.len);
+}
+
+void authority_trust(const struct authority *a, struct arena *arena, struct authority_trust *out)
+{
+    const struct authority_signer *old = a->signers, *new = old + authority_signers(a) - 1;
+    out->roots = both(old->root, new->root, arena);
+    out->revocations = both(old->revocations, new->revocations, arena);
+    out->issuers = both(old->issuer, new->issuer, arena);
+    out->renewers = both(out->issuers, a->retired, arena);
+}
+
+enum authority_task authority_due(const struct authority *a, int64_t now_s)
+{
+    const struct authority_signer *s = &a->signers[0];
+    if (a->step != AUTHORITY_STEADY) /* no certificate outlasts its issuer */
+        return now_s >= a->step_until_s || now_s >= s->issuer_until_s ? AUTHORITY_ADVANCE
+                                                                      : AUTHORITY_WAIT;
+    if (!s->root_key.len)
+        return AUTHORITY_WAIT;
+    if (s->root_until_s - now_s < AUTHORITY_ROOT_LEFT_S)
+        return AUTHORITY_NEW_ROOT;
+    return s->issuer_until_s - now_s < AUTHORITY_ISSUER_S / 2 ? AUTHORITY_NEW_ISSUER
+                                                              : AUTHORITY_WAIT;
+}
+
+void authority_advance(struct authority *a, int64_t now_s, bool forced)
+{
+    a->epoch++;
+    if (a->step_until_s < now_s + a->ttl_s) /* else older certificates had a longer life */
+        a->step_until_s = now_s + a->ttl_s;
+    if (a->step++ < AUTHORITY_SWITCHED)
+        return;
+    a->step = AUTHORITY_STEADY;
+    a->step_until_s = 0;
+    a->retired = forced ? SPAN_NONE : a->signers[0].issuer;
+    a->signers[0] = a->signers[1];
+}
+
+bool authority_is_revoked(const struct authority *a, struct span serial)
+{
+    for (size_t i = 0; i < a->n_revoked; i++)
+        if (span_equal(a->revoked[i], serial))
+            return true;
+    return false;
+}
+
+bool authority_revoke(struct authority *a, struct span serial, int64_t now_s)
+{
+    size_t kept = 0;
+    for (size_t i = 0; i < a->n_revoked; i++)
+        if (a->revoked_until_s[i] > now_s && !span_equal(a->revoked[i], serial)) {
+            a->revoked[kept] = a->revoked[i];
+            a->revoked_until_s[kept++] = a->revoked_until_s[i];
+        }
+    a->n_revoked = kept;
+    if (kept == AUTHORITY_REVOKED_MAX)
+        return false;
+    a->revoked[kept] = serial;
+    a->revoked_until_s[a->n_revoked++] = now_s + AUTHORITY_TTL_MAX_S + AUTHORITY_GRACE_S;
+    return true;
+}

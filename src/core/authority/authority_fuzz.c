@@ -1,0 +1,29 @@
+/* Any bytes as the authority's record, which must stay readable through its next step. */
+#include "base/check.h"
+#include "core/authority/authority.h"
+
+int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
+
+int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
+{
+    struct alloc heap;
+    struct arena arena;
+    struct authority a;
+    struct buf b;
+    alloc_heap(&heap);
+    arena_open(&arena, &heap);
+    buf_open(&b, &heap);
+    authority_join_read(span_of(data, size), &(struct authority_join){ 0 });
+    if (authority_read(span_of(data, size), &arena, &a) && a.epoch < INT32_MAX) {
+        authority_trust(&a, &arena, &(struct authority_trust){ 0 });
+        bool revoked = authority_revoke(&a, SPAN("01"), 0);
+        if (a.step != AUTHORITY_STEADY)
+            authority_advance(&a, 0, false);
+        authority_write(&a, &b);
+        CHECK(authority_read(buf_all(&b), &arena, &a) &&
+              authority_is_revoked(&a, SPAN("01")) == revoked);
+    }
+    buf_close(&b);
+    arena_close(&arena);
+    return 0;
+}

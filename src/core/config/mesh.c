@@ -1,0 +1,67 @@
+/* The built-in schema of the configs that steer the mesh (core/mesh). */
+#include "core/mesh/mesh.h"
+#include "core/config/config_int.h"
+
+struct judging {
+    const struct config_world *world;
+    struct config_faults *faults;
+    struct arena *arena;
+    struct span key;
+    enum err err;
+};
+
+static void add_fault(void *context, struct span pointer, struct span message, bool nowhere)
+{
+    struct judging *j = context;
+    struct config_fault f = { .environment = SPAN(MESH_ENVIRONMENT), .key = j->key };
+    if (j->faults->n < CONFIG_FAULTS_MAX) {
+        f.pointer = arena_copy(j->arena, pointer);
+        f.message = arena_copy(j->arena, message);
+    }
+    config_fault_add(j->faults, &f, j->arena);
+    if (j->err != ERR_SCHEMA_VIOLATED)
+        j->err = nowhere ? ERR_ROUTE_NOWHERE : ERR_SCHEMA_VIOLATED;
+}
+
+static bool registered(void *context, struct mesh_name name, struct span tag)
+{
+    const struct judging *j = context;
+    return j->world->registered(j->world->context, &name, tag);
+}
+
+/* By the service's traffic config as it will be after the transaction. */
+static bool speaks_tcp(const struct resolving *scope, struct mesh_name name, struct arena *arena)
+{
+    struct span key = mesh_name_text(MESH_CONFIGS MESH_TRAFFIC, name, arena);
+    const struct kv_version *v = kv_get(scope->kv, key, 0);
+    struct span text = v ? kv_value(v) : SPAN("{}");
+    struct mesh_reader r = { .arena = arena };
+    struct mesh_traffic t;
+    for (size_t i = 0; i < scope->txn->n_success; i++) {
+        const struct kv_op *op = &scope->txn->success[i];
+        if (op->type == KV_OP_PUT && span_equal(op->put.key, key))
+            text = op->put.value;
+        if (op->type == KV_OP_DELETE && span_equal(op->del.key, key))
+            return false;
+    }
+    return mesh_traffic_read(&r, text, name, &t) && t.protocol == MESH_TCP;
+}
+
+enum err config_check_mesh(const struct resolving *scope, bool forced, struct span key,
+                           struct span value, struct config_faults *faults, struct arena *arena)
+{
+    struct arena scratch;
+    struct mesh_name name;
+    if (!span_starts(key, SPAN(MESH_CONFIGS)))
+        return ERR_OK;
+    struct judging j = { scope->world, faults, arena, span_from(key, strlen(MESH_CONFIGS)),
+                         ERR_OK };
+    struct mesh_reader r = { .arena = &scratch, .fault = add_fault, .context = &j };
+    if (!forced && scope->world->registered)
+        r.registered = registered;
+    arena_open(&scratch, arena->alloc);
+    bool tcp = mesh_key_read(j.key, &name) == MESH_IS_CALLERS && speaks_tcp(scope, name, &scratch);
+    mesh_check(&r, j.key, value, tcp);
+    arena_close(&scratch);
+    return j.err;
+}

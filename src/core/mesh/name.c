@@ -1,0 +1,129 @@
+/* Names of services, their identities, and patterns. */
+#include "base/buf.h"
+#include "core/mesh/mesh_int.h"
+
+struct span mesh_format(struct arena *arena, const char *format, ...)
+{
+    struct buf b;
+    va_list args;
+    buf_open(&b, arena->alloc);
+    va_start(args, format);
+    buf_vformat(&b, format, args);
+    va_end(args);
+    struct span out = span_of(arena_text(arena, buf_all(&b)), b.len);
+    buf_close(&b);
+    return out;
+}
+
+struct span mesh_cut(struct span *text, char separator)
+{
+    const uint8_t *at = text->len ? memchr(text->data, separator, text->len) : NULL;
+    struct span first = span_of(text->data, at ? (size_t)(at - text->data) : text->len);
+    *text = span_from(*text, first.len + (at != NULL));
+    return first;
+}
+
+struct span mesh_lower(struct span text, struct arena *arena)
+{
+    char *out = arena_text(arena, text);
+    for (size_t i = 0; i < text.len; i++)
+        if (out[i] >= 'A' && out[i] <= 'Z')
+            out[i] |= 0x20;
+    return span_of(out, text.len);
+}
+
+bool mesh_word(struct span text)
+{
+    for (size_t i = 0; i < text.len; i++) {
+        uint8_t c = text.data[i];
+        if (!(c >= 'a' && c <= 'z') && !(c >= '0' && c <= '9') && c != '.' && c != '_' && c != '-')
+            return false;
+    }
+    return text.len && text.len <= MESH_NAME_MAX && !span_is(text, ".") && !span_is(text, "..");
+}
+
+bool mesh_is_host(struct span word)
+{
+    return word.data[0] != '.' && word.data[word.len - 1] != '.' &&
+           !memmem(word.data, word.len, "..", 2);
+}
+
+bool mesh_name_read(struct span text, struct span ns, struct arena *arena, struct mesh_name *out)
+{
+    out->service = mesh_lower(text, arena);
+    out->ns = ns.len ? mesh_lower(ns, arena) : SPAN("default");
+    if (memchr(out->service.data, '/', text.len))
+        out->ns = mesh_cut(&out->service, '/');
+    return mesh_word(out->ns) && mesh_word(out->service);
+}
+
+bool mesh_name_equal(struct mesh_name a, struct mesh_name b)
+{
+    return span_equal(a.ns, b.ns) && span_equal(a.service, b.service);
+}
+
+struct span mesh_name_text(const char *prefix, struct mesh_name name, struct arena *arena)
+{
+    return mesh_format(arena, "%s%.*s/%.*s", prefix, MESH_ARG(name.ns), MESH_ARG(name.service));
+}
+
+struct span mesh_uri(struct span domain, struct mesh_name name, struct arena *arena)
+{
+    return mesh_format(arena, "spiffe://%.*s/ns/%.*s/svc/%.*s", MESH_ARG(domain), MESH_ARG(name.ns),
+                       MESH_ARG(name.service));
+}
+
+bool mesh_uri_read(struct span uri, struct span *domain, struct mesh_name *out)
+{
+    if (!span_starts(uri, SPAN("spiffe://")))
+        return false;
+    uri = span_from(uri, strlen("spiffe://"));
+    *domain = mesh_cut(&uri, '/');
+    bool good = span_is(mesh_cut(&uri, '/'), "ns");
+    out->ns = mesh_cut(&uri, '/');
+    good = span_is(mesh_cut(&uri, '/'), "svc") && good;
+    out->service = uri;
+    return good && mesh_word(*domain) && mesh_word(out->ns) && mesh_word(uri);
+}
+
+bool mesh_pattern(struct span pattern, struct span *text)
+{
+    bool prefix = pattern.len && pattern.data[pattern.len - 1] == '*';
+    *text = span_of(pattern.data, pattern.len - prefix);
+    return prefix;
+}
+
+bool mesh_matches(struct span pattern, struct span text)
+{
+    return mesh_pattern(pattern, &pattern) ? span_starts(text, pattern) : span_equal(text, pattern);
+}
+
+bool mesh_path_is_normal(struct span path)
+{
+    static const char *const tricks[] = { "//", "\\", "%2e", "%2E", "%2f", "%2F", "%5c", "%5C" };
+    for (size_t i = 0; path.len && i < sizeof(tricks) / sizeof(*tricks); i++)
+        if (memmem(path.data, path.len, tricks[i], strlen(tricks[i])))
+            return false;
+    while (path.len) {
+        struct span segment = mesh_cut(&path, '/');
+        segment = mesh_cut(&segment, ';'); /* servlet containers read "..;x" as ".." */
+        if (span_is(segment, ".") || span_is(segment, ".."))
+            return false;
+    }
+    return true;
+}
+
+enum mesh_kind mesh_key_read(struct span key, struct mesh_name *out)
+{
+    bool traffic = span_starts(key, SPAN(MESH_TRAFFIC));
+    if (!traffic && !span_starts(key, SPAN(MESH_CALLERS)))
+        return MESH_IS_OTHER;
+    out->ns = out->service = span_from(key, strlen(traffic ? MESH_TRAFFIC : MESH_CALLERS));
+    if (!traffic && span_is(out->ns, "*"))
+        return MESH_IS_CALLERS;
+    out->ns = mesh_cut(&out->service, '/');
+    if (!mesh_word(out->ns) ||
+        !(mesh_word(out->service) || (!traffic && span_is(out->service, "*"))))
+        return MESH_IS_MISNAMED;
+    return traffic ? MESH_IS_TRAFFIC : MESH_IS_CALLERS;
+}

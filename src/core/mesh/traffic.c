@@ -1,0 +1,173 @@
+/* The config mesh/traffic/NS/SERVICE: subsets, routes, retries, breaker and ejection. */
+#include "base/check.h"
+#include "core/mesh/mesh_int.h"
+
+enum { DAY_MS = 86400000, RETRIES_MAX = 10, COUNT_MAX = 1000000 };
+
+int mesh_subset(const struct mesh_traffic *t, struct span name)
+{
+    for (size_t i = 0; i < t->n_subsets; i++)
+        if (span_equal(t->subsets[i].name, name))
+            return (int)i;
+    return -1;
+}
+
+static void read_subsets(struct mesh_reader *r, const struct jdoc *v, struct mesh_traffic *t)
+{
+    t->n_subsets = mesh_children(r, v, JDOC_OBJECT, 0, MESH_SUBSETS_MAX);
+    t->subsets = ARENA_ARRAY(r->arena, struct mesh_pair, t->n_subsets + 1);
+    for (size_t i = 0; i < t->n_subsets; i++) {
+        const struct jdoc *one = &v->items[i], *tag = mesh_member(one, "tag");
+        mesh_object(r, one, MESH_WORDS("tag"));
+        if (!mesh_word(one->name))
+            MESH_FAULT(r, one, "a subset's name consists of a-z 0-9 . _ -");
+        if (!tag)
+            MESH_FAULT(r, one, "needs the tag of its instances: {\"tag\": \"v2\"}");
+        t->subsets[i] = (struct mesh_pair){ one->name, mesh_string(r, tag) };
+    }
+}
+
+static void check_target(struct mesh_reader *r, const struct jdoc *at, const struct mesh_traffic *t,
+                         const struct mesh_share *s)
+{
+    struct span tag = s->subset < 0 ? SPAN_NONE : t->subsets[s->subset].value;
+    if (!s->percent || !r->registered || r->registered(r->context, s->to, tag))
+        return;
+    struct span name = mesh_name_text("", s->to, r->arena);
+    mesh_report(
+        r, at,
+        tag.len
+            ? mesh_format(r->arena, "no instance of %s has the tag %.*s", name.data, MESH_ARG(tag))
+            : mesh_format(r->arena, "is not a subset, and no service %s is registered", name.data),
+        true);
+}
+
+static size_t read_shares(struct mesh_reader *r, const struct jdoc *v, struct mesh_name of,
+                          const struct mesh_traffic *t, struct mesh_share **out)
+{
+    size_t n = mesh_children(r, v, JDOC_OBJECT, 1, MESH_SUBSETS_MAX);
+    struct mesh_share *all = *out = ARENA_ARRAY(r->arena, struct mesh_share, n + 1);
+    for (size_t i = 0; i < n; i++) {
+        const struct jdoc *one = &v->items[i];
+        all[i] =
+            (struct mesh_share){ of, mesh_subset(t, one->name), mesh_number(r, one, 0, 100, 0) };
+        if (all[i].subset < 0 && !mesh_name_read(one->name, of.ns, r->arena, &all[i].to))
+            MESH_FAULT(r, one, "must name a subset, SERVICE or NAMESPACE/SERVICE");
+        else
+            check_target(r, one, t, &all[i]);
+        for (size_t k = 0; k < i; k++)
+            if (all[k].subset == all[i].subset && mesh_name_equal(all[k].to, all[i].to))
+                MESH_FAULT(r, one, "names the same service twice");
+    }
+    return n;
+}
+
+static struct span header_name(struct mesh_reader *r, const struct jdoc *at, struct span name)
+{
+    name = mesh_lower(name, r->arena);
+    if (!mesh_word(name))
+        MESH_FAULT(r, at, "a header's name consists of letters, digits and . _ -");
+    return span_is(name, "host") ? SPAN(":authority") : name;
+}
+
+static void read_route(struct mesh_reader *r, const struct jdoc *v, struct mesh_name of,
+                       const struct mesh_traffic *t, struct mesh_route *out)
+{
+    const struct jdoc *headers = mesh_member(v, "headers"), *to = mesh_member(v, "to");
+    uint32_t sum = 0;
+    mesh_object(r, v, MESH_WORDS("path", "headers", "to", "timeout_ms", "mirror"));
+    out->path = mesh_path(r, mesh_member(v, "path"));
+    out->timeout_ms = mesh_number(r, mesh_member(v, "timeout_ms"), 1, DAY_MS, 0);
+    out->n_headers = mesh_children(r, headers, JDOC_OBJECT, 0, MESH_SUBSETS_MAX);
+    out->headers = ARENA_ARRAY(r->arena, struct mesh_pair, out->n_headers + 1);
+    for (size_t i = 0; i < out->n_headers; i++) {
+        out->headers[i].name = header_name(r, &headers->items[i], headers->items[i].name);
+        out->headers[i].value = mesh_string(r, &headers->items[i]);
+    }
+    out->n_mirrors = read_shares(r, mesh_member(v, "mirror"), of, t, &out->mirrors);
+    out->n_shares = read_shares(r, to, of, t, &out->shares);
+    if (!out->n_shares)
+        out->shares[out->n_shares++] = (struct mesh_share){ of, -1, 100 };
+    for (size_t i = 0; i < out->n_shares; i++)
+        sum += out->shares[i].percent;
+    if (sum != 100)
+        MESH_FAULT(r, to, "the shares add up to %u, not to 100", sum);
+    if (t->protocol == MESH_TCP && v && v->n > (to != NULL))
+        MESH_FAULT(r, v, "with protocol tcp a route can only have \"to\"");
+}
+
+static void read_routes(struct mesh_reader *r, const struct jdoc *v, struct mesh_name of,
+                        struct mesh_traffic *t)
+{
+    bool complete = false;
+    t->n_routes = mesh_children(r, v, JDOC_ARRAY, 0, MESH_ROUTES_MAX);
+    t->routes = ARENA_ARRAY(r->arena, struct mesh_route, t->n_routes + 1);
+    for (size_t i = 0; i < t->n_routes; i++) {
+        read_route(r, &v->items[i], of, t, &t->routes[i]);
+        for (size_t k = 0; k < i; k++)
+            if (!t->routes[k].n_headers && mesh_matches(t->routes[k].path, t->routes[i].path)) {
+                MESH_FAULT(r, &v->items[i], "is never reached: route %zu takes all its requests",
+                           k);
+                break;
+            }
+        complete = !t->routes[i].n_headers && span_is(t->routes[i].path, "/*");
+    }
+    if (!complete)
+        read_route(r, NULL, of, t, &t->routes[t->n_routes++]);
+}
+
+static void read_resilience(struct mesh_reader *r, const struct jdoc *root, struct mesh_traffic *t)
+{
+    const struct jdoc *v = mesh_member(root, "retries"), *on = mesh_member(v, "on");
+    mesh_object(r, v, MESH_WORDS("on", "max", "budget_percent"));
+    size_t n = mesh_children(r, on, JDOC_ARRAY, 0, MESH_RETRIES);
+    t->retry_on = on ? 0 : 1U << MESH_ON_CONNECT | 1U << MESH_ON_REFUSED | 1U << MESH_ON_RESET;
+    for (size_t i = 0; i < n; i++)
+        t->retry_on |=
+            1U << mesh_choice(r, &on->items[i], MESH_WORDS("connect", "refused", "reset", "5xx"));
+    t->retries = mesh_number(r, mesh_member(v, "max"), 0, RETRIES_MAX, 2);
+    if (!t->retry_on)
+        t->retries = 0;
+    t->budget_percent = mesh_number(r, mesh_member(v, "budget_percent"), 0, 100, 20);
+
+    v = mesh_member(root, "breaker");
+    mesh_object(r, v, MESH_WORDS("connections", "requests", "pending"));
+    t->connections = mesh_number(r, mesh_member(v, "connections"), 1, COUNT_MAX, 1024);
+    t->requests = mesh_number(r, mesh_member(v, "requests"), 1, COUNT_MAX, 1024);
+    t->pending = mesh_number(r, mesh_member(v, "pending"), 1, COUNT_MAX, 256);
+
+    v = mesh_member(root, "eject");
+    mesh_object(r, v, MESH_WORDS("failures", "for_ms", "max_percent"));
+    t->eject_failures = mesh_number(r, mesh_member(v, "failures"), 1, COUNT_MAX, 5);
+    t->eject_ms = mesh_number(r, mesh_member(v, "for_ms"), 1, DAY_MS, 30000);
+    t->eject_percent = mesh_number(r, mesh_member(v, "max_percent"), 0, 99, 50);
+}
+
+bool mesh_traffic_read(struct mesh_reader *r, struct span text, struct mesh_name of,
+                       struct mesh_traffic *out)
+{
+    const struct jdoc *v = mesh_document(r, text), *hash = mesh_member(v, "hash_header");
+    mesh_object(r, v,
+                MESH_WORDS("protocol", "subsets", "routes", "retries", "breaker", "eject", "zones",
+                           "pick", "hash_header"));
+    out->protocol =
+        mesh_choice(r, mesh_member(v, "protocol"), MESH_WORDS("http", "http2", "grpc", "tcp"));
+    out->zones = mesh_choice(r, mesh_member(v, "zones"), MESH_WORDS("prefer", "only", "ignore"));
+    out->pick = mesh_choice(r, mesh_member(v, "pick"), MESH_WORDS("least", "round", "hash"));
+    out->hash_header = hash ? header_name(r, hash, mesh_string(r, hash)) : SPAN("x-hash-key");
+    if (hash && out->pick != MESH_PICK_HASH)
+        MESH_FAULT(r, hash, "needs \"pick\": \"hash\"");
+    if (out->protocol == MESH_TCP && out->pick == MESH_PICK_HASH)
+        MESH_FAULT(r, mesh_member(v, "pick"), "protocol tcp has no header to hash");
+    read_subsets(r, mesh_member(v, "subsets"), out);
+    read_routes(r, mesh_member(v, "routes"), of, out);
+    read_resilience(r, v, out);
+    return !r->first.len;
+}
+
+void mesh_traffic_default(struct mesh_name of, struct arena *arena, struct mesh_traffic *out)
+{
+    struct mesh_reader r = { .arena = arena };
+    bool good = mesh_traffic_read(&r, SPAN("{}"), of, out);
+    CHECK(good);
+}

@@ -1,0 +1,71 @@
+/* Client certificates of the mesh, beside those of the configured authorities. The two are never
+ * in one trust store: neither side can vouch for the other's names. */
+#include <openssl/err.h>
+#include <openssl/pem.h>
+#include "base/check.h"
+#include "io/tls/tls_int.h"
+
+bool tls_mesh_pem(X509 *cert, struct buf *out)
+{
+    char organization[sizeof(TLS_MESH_ORGANIZATION) + 1] = "", *text;
+    if (cert)
+        X509_NAME_get_text_by_NID(X509_get_issuer_name(cert), NID_organizationName, organization,
+                                  sizeof(organization));
+    if (strcmp(organization, TLS_MESH_ORGANIZATION) != 0)
+        return false;
+    BIO *pem = BIO_new(BIO_s_mem());
+    CHECK(pem != NULL);
+    PEM_write_bio_X509(pem, cert);
+    long len = BIO_get_mem_data(pem, &text);
+    buf_put(out, text, (size_t)len);
+    BIO_free(pem);
+    return true;
+}
+
+static int verify(X509_STORE_CTX *store, void *context)
+{
+    const struct tls_context *c = context;
+    struct alloc heap;
+    struct buf pem;
+    alloc_heap(&heap);
+    buf_open(&pem, &heap);
+    if (!tls_mesh_pem(X509_STORE_CTX_get0_cert(store), &pem))
+        return c->o.ca_file || c->o.ask ? X509_verify_cert(store) : 1; /* 1: it names nobody */
+    bool good = c->mesh_accepts(c->mesh_context, buf_all(&pem));
+    buf_close(&pem);
+    X509_STORE_CTX_set_error(store, good ? X509_V_OK : X509_V_ERR_CERT_REJECTED);
+    return good;
+}
+
+/* Naming the roots keeps browsers from offering their users' certificates. */
+void tls_mesh_ask(struct tls_context *c, SSL *ssl)
+{
+    SSL_CTX_set_cert_verify_callback(c->ctx, verify, c);
+    if (c->o.ask && !c->o.ca_file)
+        return; /* it asks for any certificate already */
+    STACK_OF(X509_NAME) *names = SSL_dup_CA_list(c->mesh_roots);
+    const STACK_OF(X509_NAME) *own = SSL_CTX_get_client_CA_list(c->ctx);
+    for (int i = 0; i < sk_X509_NAME_num(own); i++)
+        CHECK(sk_X509_NAME_push(names, X509_NAME_dup(sk_X509_NAME_value(own, i))) > 0);
+    SSL_set_client_CA_list(ssl, names);
+    if (!c->o.ca_file)
+        SSL_set_verify(ssl, SSL_VERIFY_PEER, NULL);
+}
+
+void tls_context_mesh(struct tls_context *c, struct span roots,
+                      bool (*accepts)(void *context, struct span certificate), void *context)
+{
+    sk_X509_NAME_pop_free(c->mesh_roots, X509_NAME_free);
+    c->mesh_roots = NULL;
+    c->mesh_accepts = accepts;
+    c->mesh_context = context;
+    if (!roots.len)
+        return;
+    BIO *pem = BIO_new_mem_buf(roots.data, (int)roots.len);
+    c->mesh_roots = sk_X509_NAME_new_null();
+    CHECK(pem && c->mesh_roots);
+    for (X509 *root; (root = PEM_read_bio_X509(pem, NULL, NULL, NULL)) != NULL; X509_free(root))
+        CHECK(sk_X509_NAME_push(c->mesh_roots, X509_NAME_dup(X509_get_subject_name(root))) > 0);
+    ERR_clear_error(); /* the end of the text is reported as an error */
+    BIO_free(pem);
+}

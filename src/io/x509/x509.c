@@ -1,0 +1,296 @@
+/* The mesh's certificates, made and read with OpenSSL. */
+#include "io/x509/x509.h"
+#include <openssl/err.h>
+#include <openssl/pem.h>
+#include <openssl/rand.h>
+#include <openssl/x509v3.h>
+#include <time.h>
+#include "base/check.h"
+#include "io/tls/tls.h"
+
+enum { TEXT_MAX = 768, SIGNATURE_MAX = 128 };
+
+/* ---- PEM ---- */
+
+static BIO *reader(struct span pem)
+{
+    BIO *in = BIO_new_mem_buf(pem.len ? (const void *)pem.data : "", (int)pem.len);
+    CHECK(in != NULL);
+    return in;
+}
+
+/* Without it OpenSSL would ask the terminal for the password of an encrypted PEM text. */
+static int no_password(char *out, int size, int writes, void *context)
+{
+    (void)writes, (void)context;
+    if (size > 0)
+        out[0] = 0;
+    return -1;
+}
+
+static X509 *read_certificate(struct span pem)
+{
+    BIO *in = reader(pem);
+    X509 *cert = PEM_read_bio_X509(in, NULL, no_password, NULL);
+    BIO_free(in);
+    return cert;
+}
+
+static EVP_PKEY *read_key(struct span pem)
+{
+    BIO *in = reader(pem);
+    EVP_PKEY *key = PEM_read_bio_PrivateKey(in, NULL, no_password, NULL);
+    BIO_free(in);
+    return key;
+}
+
+static struct span finish(BIO *out, bool good, struct arena *arena)
+{
+    char *text = NULL;
+    long len = good ? BIO_get_mem_data(out, &text) : 0;
+    struct span pem = arena_copy(arena, span_of(text, (size_t)len));
+    BIO_free(out);
+    ERR_clear_error();
+    return pem;
+}
+
+/* ---- keys and requests ---- */
+
+struct span x509_key(struct arena *arena)
+{
+    char curve[] = "P-256";
+    EVP_PKEY *key = EVP_PKEY_Q_keygen(NULL, NULL, "EC", curve);
+    BIO *out = BIO_new(BIO_s_mem());
+    CHECK(key && out && PEM_write_bio_PrivateKey(out, key, NULL, NULL, 0, NULL, NULL));
+    EVP_PKEY_free(key);
+    return finish(out, true, arena);
+}
+
+struct span x509_request(struct span key, struct arena *arena)
+{
+    EVP_PKEY *own = read_key(key);
+    X509_REQ *request = X509_REQ_new();
+    BIO *out = BIO_new(BIO_s_mem());
+    CHECK(request && out);
+    bool good = own && X509_REQ_set_pubkey(request, own) &&
+                X509_REQ_sign(request, own, EVP_sha256()) > 0 &&
+                PEM_write_bio_X509_REQ(out, request);
+    X509_REQ_free(request);
+    EVP_PKEY_free(own);
+    return finish(out, good, arena);
+}
+
+static bool take_public_key(X509 *cert, struct span pem)
+{
+    char curve[32];
+    BIO *in = reader(pem);
+    X509_REQ *request = PEM_read_bio_X509_REQ(in, NULL, no_password, NULL);
+    EVP_PKEY *key = request ? X509_REQ_get0_pubkey(request) : NULL;
+    bool good = key && EVP_PKEY_get_group_name(key, curve, sizeof(curve), NULL) &&
+                strcmp(curve, SN_X9_62_prime256v1) == 0 && X509_REQ_verify(request, key) == 1 &&
+                X509_set_pubkey(cert, key);
+    X509_REQ_free(request);
+    BIO_free(in);
+    return good;
+}
+
+/* ---- certificates ---- */
+
+static bool extend(X509 *cert, X509 *signer, int nid, const char *value)
+{
+    X509V3_CTX context = { 0 };
+    X509V3_set_ctx(&context, signer, cert, NULL, NULL, 0);
+    X509_EXTENSION *extension = X509V3_EXT_conf_nid(NULL, &context, nid, value);
+    bool good = extension && X509_add_ext(cert, extension, -1);
+    X509_EXTENSION_free(extension);
+    return good;
+}
+
+static bool name_part(X509 *cert, int nid, const char *text)
+{
+    return X509_NAME_add_entry_by_NID(X509_get_subject_name(cert), nid, MBSTRING_ASC,
+                                      (const unsigned char *)text, -1, -1, 0);
+}
+
+/* An issuer can only name the mesh's own services, whoever else comes to trust the root. */
+static bool describe_authority(X509 *cert, X509 *signer, const struct x509_order *o)
+{
+    char name[TEXT_MAX], constraints[TEXT_MAX];
+    bool root = o->kind == X509_KIND_ROOT;
+    const uint8_t *serial = ASN1_STRING_get0_data(X509_get0_serialNumber(cert));
+    snprintf(name, sizeof(name), "%s %02x%02x%02x%02x", root ? "root" : "issuer", serial[0],
+             serial[1], serial[2], serial[3]);
+    snprintf(constraints, sizeof(constraints), "critical,permitted;URI:%s,permitted;DNS:svc",
+             o->domain);
+    return name_part(cert, NID_organizationName, TLS_MESH_ORGANIZATION) &&
+           name_part(cert, NID_commonName, name) &&
+           extend(cert, signer, NID_basic_constraints,
+                  root ? "critical,CA:TRUE,pathlen:1" : "critical,CA:TRUE,pathlen:0") &&
+           extend(cert, signer, NID_key_usage, "critical,keyCertSign,cRLSign") &&
+           (root || extend(cert, signer, NID_name_constraints, constraints));
+}
+
+static bool describe_service(X509 *cert, X509 *signer, const struct x509_order *o)
+{
+    char names[TEXT_MAX];
+    snprintf(names, sizeof(names), "critical,URI:%s%s%s", o->uri, o->dns ? ",DNS:" : "",
+             o->dns ? o->dns : "");
+    return extend(cert, signer, NID_basic_constraints, "critical,CA:FALSE") &&
+           extend(cert, signer, NID_key_usage, "critical,digitalSignature") &&
+           extend(cert, signer, NID_ext_key_usage, "serverAuth,clientAuth") &&
+           extend(cert, signer, NID_subject_alt_name, names);
+}
+
+static bool describe(X509 *cert, X509 *signer, const struct x509_order *o)
+{
+    uint8_t serial[X509_SERIAL_DIGITS / 2];
+    CHECK(RAND_bytes(serial, sizeof(serial)) == 1);
+    serial[0] = (serial[0] & 0x3f) | 0x40; /* positive, and without a leading zero */
+    return X509_set_version(cert, X509_VERSION_3) &&
+           ASN1_STRING_set(X509_get_serialNumber(cert), serial, sizeof(serial)) &&
+           ASN1_TIME_set(X509_getm_notBefore(cert), o->from_s) &&
+           ASN1_TIME_set(X509_getm_notAfter(cert), o->until_s) &&
+           take_public_key(cert, o->request) &&
+           (o->kind == X509_KIND_SERVICE ? describe_service : describe_authority)(cert, signer,
+                                                                                  o) &&
+           X509_set_issuer_name(cert, X509_get_subject_name(signer)) &&
+           extend(cert, signer, NID_subject_key_identifier, "hash") &&
+           (signer == cert || extend(cert, signer, NID_authority_key_identifier, "keyid:always"));
+}
+
+struct span x509_issue(const struct x509_order *order, struct arena *arena)
+{
+    X509 *cert = X509_new(), *other = read_certificate(order->signer);
+    X509 *signer = order->kind == X509_KIND_ROOT ? cert : other;
+    EVP_PKEY *key = read_key(order->signer_key);
+    BIO *out = BIO_new(BIO_s_mem());
+    CHECK(cert && out);
+    bool good = signer && key && describe(cert, signer, order) &&
+                X509_check_private_key(signer, key) == 1 &&
+                X509_sign(cert, key, EVP_sha256()) > 0 && PEM_write_bio_X509(out, cert);
+    X509_free(cert);
+    X509_free(other);
+    EVP_PKEY_free(key);
+    return finish(out, good, arena);
+}
+
+static int64_t seconds(const ASN1_TIME *time)
+{
+    struct tm t;
+    return ASN1_TIME_to_tm(time, &t) == 1 ? timegm(&t) : 0;
+}
+
+static bool signed_by_any(X509 *cert, struct span signers)
+{
+    BIO *in = reader(signers);
+    bool good = false;
+    for (X509 *one; !good && (one = PEM_read_bio_X509(in, NULL, no_password, NULL)) != NULL;
+         X509_free(one))
+        good = X509_check_issued(one, cert) == X509_V_OK &&
+               X509_verify(cert, X509_get0_pubkey(one)) == 1;
+    BIO_free(in);
+    return good;
+}
+
+static struct span string_bytes(const ASN1_STRING *s)
+{
+    return span_of(ASN1_STRING_get0_data(s), (size_t)ASN1_STRING_length(s));
+}
+
+bool x509_read(struct span chain, struct span signers, struct arena *arena, struct x509_facts *out)
+{
+    X509 *cert = read_certificate(chain);
+    bool good = cert && (!signers.len || signed_by_any(cert, signers));
+    *out = (struct x509_facts){ 0 };
+    if (good) {
+        GENERAL_NAMES *names = X509_get_ext_d2i(cert, NID_subject_alt_name, NULL, NULL);
+        const GENERAL_NAME *first = sk_GENERAL_NAME_value(names, 0);
+        struct span serial = string_bytes(X509_get0_serialNumber(cert));
+        char *digits = arena_alloc(arena, 2 * serial.len + 1);
+        for (size_t i = 0; i < serial.len; i++)
+            snprintf(digits + 2 * i, 3, "%02x", serial.data[i]);
+        out->serial = span_of(digits, 2 * serial.len);
+        if (first && first->type == GEN_URI)
+            out->uri = arena_copy(arena, string_bytes(first->d.uniformResourceIdentifier));
+        out->from_s = seconds(X509_get0_notBefore(cert));
+        out->until_s = seconds(X509_get0_notAfter(cert));
+        GENERAL_NAMES_free(names);
+    }
+    X509_free(cert);
+    ERR_clear_error();
+    return good;
+}
+
+/* ---- revocation lists ---- */
+
+static bool add_revoked(X509_CRL *list, X509 *issuer, const char *digits)
+{
+    BIGNUM *number = NULL;
+    ASN1_INTEGER *serial = BN_hex2bn(&number, digits) ? BN_to_ASN1_INTEGER(number, NULL) : NULL;
+    X509_REVOKED *entry = X509_REVOKED_new();
+    bool good = serial && entry && X509_REVOKED_set_serialNumber(entry, serial) &&
+                X509_REVOKED_set_revocationDate(entry, X509_getm_notBefore(issuer)) &&
+                X509_CRL_add0_revoked(list, entry);
+    if (!good)
+        X509_REVOKED_free(entry);
+    ASN1_INTEGER_free(serial);
+    BN_free(number);
+    return good;
+}
+
+/* Its dates are the issuer's, so that no host with a slow clock takes a new list for invalid. */
+struct span x509_revocations(struct span issuer, struct span key, const struct span *serials,
+                             size_t n, int64_t number, struct arena *arena)
+{
+    X509 *signer = read_certificate(issuer);
+    EVP_PKEY *own = read_key(key);
+    X509_CRL *list = X509_CRL_new();
+    ASN1_INTEGER *count = ASN1_INTEGER_new();
+    BIO *out = BIO_new(BIO_s_mem());
+    CHECK(list && count && out);
+    bool good = signer && own && X509_CRL_set_version(list, X509_CRL_VERSION_2) &&
+                X509_CRL_set_issuer_name(list, X509_get_subject_name(signer)) &&
+                X509_CRL_set1_lastUpdate(list, X509_get0_notBefore(signer)) &&
+                X509_CRL_set1_nextUpdate(list, X509_get0_notAfter(signer)) &&
+                ASN1_INTEGER_set_int64(count, number) &&
+                X509_CRL_add1_ext_i2d(list, NID_crl_number, count, 0, 0) == 1;
+    for (size_t i = 0; good && i < n; i++)
+        good = add_revoked(list, signer, arena_text(arena, serials[i]));
+    good = good && X509_CRL_sort(list) && X509_CRL_sign(list, own, EVP_sha256()) > 0 &&
+           PEM_write_bio_X509_CRL(out, list);
+    ASN1_INTEGER_free(count);
+    X509_CRL_free(list);
+    X509_free(signer);
+    EVP_PKEY_free(own);
+    return finish(out, good, arena);
+}
+
+/* ---- signatures ---- */
+
+struct span x509_sign(struct span key, struct span data, struct arena *arena)
+{
+    EVP_PKEY *own = read_key(key);
+    EVP_MD_CTX *context = EVP_MD_CTX_new();
+    size_t len = SIGNATURE_MAX;
+    uint8_t *out = arena_alloc(arena, len);
+    bool good = own && context && EVP_DigestSignInit(context, NULL, EVP_sha256(), NULL, own) == 1 &&
+                EVP_DigestSign(context, out, &len, data.data, data.len) == 1;
+    EVP_MD_CTX_free(context);
+    EVP_PKEY_free(own);
+    ERR_clear_error();
+    return span_of(out, good ? len : 0);
+}
+
+bool x509_signed(struct span chain, struct span data, struct span signature)
+{
+    X509 *cert = read_certificate(chain);
+    EVP_MD_CTX *context = EVP_MD_CTX_new();
+    bool good =
+        cert && context && signature.len &&
+        EVP_DigestVerifyInit(context, NULL, EVP_sha256(), NULL, X509_get0_pubkey(cert)) == 1 &&
+        EVP_DigestVerify(context, signature.data, signature.len, data.data, data.len) == 1;
+    EVP_MD_CTX_free(context);
+    X509_free(cert);
+    ERR_clear_error();
+    return good;
+}

@@ -1,0 +1,201 @@
+/* Lets a service into the mesh: its user and role, join tokens, and tokens of Kubernetes pods. */
+#include "io/cipher/cipher.h"
+#include "io/key/key.h"
+#include "node/mesh/mesh_int.h"
+#include "wire/jwt/jwt.h"
+
+#define JOIN_PREFIX "cmj_"
+enum { JOIN_BYTES = 32, TOKENS_SWEEP_MS = 10000 };
+
+static struct span encoded(struct span prefix, struct span bytes, struct arena *arena)
+{
+    struct buf b;
+    buf_open(&b, arena->alloc);
+    buf_span(&b, prefix);
+    jsonw_base64(bytes, true, &b);
+    struct span out = arena_copy(arena, buf_all(&b));
+    buf_close(&b);
+    return out;
+}
+
+static struct span hashed(struct span prefix, struct span text, struct arena *arena)
+{
+    uint8_t hash[BEARER_HASH];
+    login_secret_hash(text, hash);
+    return encoded(prefix, span_of(hash, sizeof(hash)), arena);
+}
+
+static void put_token(struct node *n, struct txn *t, struct span key,
+                      const struct authority_join *join)
+{
+    struct buf b;
+    buf_open(&b, &n->alloc);
+    authority_join_write(join, &b);
+    txn_if_same(t, n->machine.kv, key);
+    txn_put(t, key, &b);
+}
+
+/* A service that is admitted already keeps its role as an administrator may have edited it, unless
+ * the request names more rights. */
+static enum err make_user(struct mesh_call *c)
+{
+    const struct mesh_ask *a = c->ask;
+    struct auth_goal *user = ARENA_NEW(&c->call->arena, struct auth_goal);
+    const struct auth_goal *goals[] = { &a->role, user };
+    enum err e = ERR_OK;
+    *user = (struct auth_goal){ .user = a->role.role, .roles = &a->role.role, .n_roles = 1 };
+    if (!c->stage && auth_who(c->node->machine.auth, user->user) && !a->environment.len &&
+        !a->configs.len && !a->secrets.len)
+        c->stage++;
+    while (c->stage < 2 && !c->waits && e == ERR_OK)
+        c->waits = !reach_begin(c->call, goals[c->stage++], false, mesh_resume, &e);
+    return e;
+}
+
+enum err mesh_admit(struct mesh_call *c)
+{
+    struct node *n = c->node;
+    const struct mesh_ask *a = c->ask;
+    struct txn t = { .arena = &n->turn };
+    if (kv_count(n->machine.kv, keys_prefix(KEYS_MESH_JOIN), keys_end(KEYS_MESH_JOIN)) >=
+        AUTHORITY_JOINS_MAX)
+        return http_refuse(
+            &c->detail, ERR_MESH_STATE,
+            "there are 10000 join tokens: let some expire, and give one several uses");
+    enum err e = make_user(c);
+    if (c->waits || e != ERR_OK)
+        return e;
+    uint8_t *secret = arena_alloc(&c->arena, JOIN_BYTES);
+    cipher_random(secret, JOIN_BYTES);
+    struct span token = encoded(SPAN(JOIN_PREFIX), span_of(secret, JOIN_BYTES), &c->arena);
+    struct authority_join join = { .service = mesh_name_text("", a->name, &c->arena),
+                                   .uses = a->uses ? a->uses : 1,
+                                   .until_s =
+                                       mesh_now_s(n) + (a->ttl_s ? a->ttl_s : AUTHORITY_JOIN_S) };
+    put_token(n, &t, hashed(keys_prefix(KEYS_MESH_JOIN), token, &n->turn), &join);
+    mesh_say(&c->w, "token", token);
+    mesh_say(&c->w, "user", a->role.role);
+    mesh_say_number(&c->w, "uses", join.uses);
+    mesh_say_time(&c->w, "expires_at", join.until_s);
+    mesh_commit(c, &t);
+    return ERR_OK;
+}
+
+enum err mesh_remove(struct mesh_call *c)
+{
+    struct request r = { .type = REQUEST_USER_DELETE,
+                         .author = c->who.author,
+                         .auth_revision = c->who.auth_revision };
+    r.auth.user = mesh_name_text(MESH_USER, c->ask->name, &c->call->arena);
+    if (c->stage++)
+        return ERR_OK;
+    if (!auth_who(c->node->machine.auth, r.auth.user))
+        return http_refuse(&c->detail, ERR_NOT_FOUND, "the service is not admitted to the mesh");
+    c->waits = true;
+    call_propose(c->call, &r);
+    return ERR_OK;
+}
+
+/* ---- join tokens ---- */
+
+bool mesh_is_join_token(struct span token)
+{
+    return span_starts(token, SPAN(JOIN_PREFIX));
+}
+
+const char *mesh_check_join_token(struct mesh_call *c, struct txn *t)
+{
+    struct node *n = c->node;
+    struct span key = hashed(keys_prefix(KEYS_MESH_JOIN), c->ask->token, &n->turn);
+    struct span request = hashed(SPAN_NONE, c->ask->csr, &n->turn);
+    const struct kv_version *v = kv_get(n->machine.kv, key, 0);
+    struct authority_join join;
+    if (!v || !authority_join_read(kv_value(v), &join))
+        return "the join token is unknown, or expired over an hour ago";
+    if (!span_equal(join.service, mesh_name_text("", c->ask->name, &c->arena)))
+        return "the join token is for another service";
+    if (mesh_now_s(n) >= join.until_s)
+        return "the join token has expired";
+    if (span_equal(join.last, request))
+        return NULL; /* the answer was lost, and the same holder of the key asks again */
+    if (!join.uses)
+        return "the join token is used up";
+    join.uses--;
+    join.last = request;
+    put_token(n, t, key, &join);
+    return NULL;
+}
+
+void mesh_tokens_sweep(struct node *n)
+{
+    struct txn t = { .arena = &n->turn };
+    struct kv_range_result found;
+    struct authority_join join;
+    if (loop_now_ms(n->loop) < n->state.mesh->tokens_ms)
+        return;
+    mesh_list(n, keys_prefix(KEYS_MESH_JOIN), &found);
+    for (size_t i = 0; i < found.n && t.n_ops < TXN_MAX; i++)
+        if (authority_join_read(kv_value(found.items[i]), &join) &&
+            mesh_now_s(n) > join.until_s + AUTHORITY_JOIN_KEPT_S)
+            txn_delete(&t, kv_key(found.items[i]), SPAN_NONE);
+    if (!t.n_ops || pump_write(n, &t) != ERR_OK)
+        n->state.mesh->tokens_ms = loop_now_ms(n->loop) + TOKENS_SWEEP_MS;
+}
+
+/* ---- projected service account tokens of Kubernetes ---- */
+
+/* The files are read each time, so that a new key needs no restart. */
+static bool signed_by_kubernetes(struct mesh_call *c, const struct jwt_parts *parts)
+{
+    struct span files = span_text(c->node->params.mesh_kubernetes_keys);
+    bool good = false;
+    if (!span_is(parts->alg, "RS256") && !span_starts(parts->alg, SPAN("ES")))
+        return false; /* above all no HMAC, whose secret would be the public key */
+    while (files.len && !good) {
+        char why[KEY_WHY_MAX];
+        struct key *key;
+        if (key_open(arena_text(&c->arena, parts->alg),
+                     arena_text(&c->arena, mesh_cut(&files, ',')), "", &key, why) != ERR_OK) {
+            if (!c->node->state.mesh->logged++)
+                slog(SLOG_WARN, "mesh-kubernetes-keys: a key cannot check this token", "error=%s",
+                     slog_quote(why));
+            continue;
+        }
+        good = key_verify(key, parts->content, parts->signature);
+        key_close(key);
+    }
+    return good;
+}
+
+static bool is_text(const struct jdoc *v, struct span text)
+{
+    return v && v->type == JDOC_STRING && span_equal(v->text, text);
+}
+
+const char *mesh_check_pod_token(struct mesh_call *c)
+{
+    struct span domain = c->node->state.mesh->authority.domain;
+    struct mesh_name name = c->ask->name;
+    struct jwt_parts parts;
+    struct jdoc *claims;
+    struct jdoc_fault fault;
+    if (jwt_split(c->ask->token, &c->arena, &parts) != ERR_OK ||
+        jdoc_read(parts.claims, &c->arena, &claims, &fault) != ERR_OK ||
+        claims->type != JDOC_OBJECT)
+        return "the token is neither a join token (cmj_...) nor one of Kubernetes";
+    if (!signed_by_kubernetes(c, &parts))
+        return "no key of the server's mesh-kubernetes-keys has signed the token";
+    if (jwt_expires_s(parts.claims) <= mesh_now_s(c->node))
+        return "the token has expired, or has no expiry";
+    const struct jdoc *audience = jdoc_member(claims, SPAN("aud"));
+    bool ours = is_text(audience, domain);
+    for (uint32_t i = 0; audience && audience->type == JDOC_ARRAY && i < audience->n; i++)
+        ours |= is_text(&audience->items[i], domain);
+    if (!ours)
+        return "the token's audience must be the mesh's domain";
+    struct span subject = mesh_format(&c->arena, "system:serviceaccount:%.*s:%.*s",
+                                      MESH_ARG(name.ns), MESH_ARG(name.service));
+    return is_text(jdoc_member(claims, SPAN("sub")), subject)
+               ? NULL
+               : "the token is for another namespace or service account";
+}

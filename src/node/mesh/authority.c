@@ -1,0 +1,328 @@
+/* Creates the certificate authority, replaces its root and issuer, and revokes certificates. */
+#include "base/check.h"
+#include "base/number.h"
+#include "node/mesh/mesh_int.h"
+
+enum { UPKEEP_MS = 3000, WARN_MS = 3600000 };
+
+void mesh_authority_load(struct node *n)
+{
+    struct mesh *m = n->state.mesh;
+    const struct kv_version *v = kv_get(n->machine.kv, keys_prefix(KEYS_MESH_ROOT), 0);
+    if (v && !m->has_authority)
+        discovery_retell(n, SPAN("*"), SPAN("*"));
+    arena_reset(&m->memory);
+    m->has_authority =
+        v && n->machine.level >= MESH_LEVEL &&
+        authority_read(arena_copy(&m->memory, kv_value(v)), &m->memory, &m->authority);
+    if (!m->has_authority)
+        m->authority = (struct authority){ 0 };
+    authority_trust(&m->authority, &m->memory, &m->trust);
+    listen_trust_mesh(n, m->trust.roots);
+    xds_touch_all(m->xds);
+    mesh_push_soon(n);
+}
+
+/* ---- changing it ---- */
+
+struct amendment {
+    struct node *node;
+    struct arena *arena; /* wipes */
+    struct authority authority;
+    struct txn txn;
+};
+
+static void change_begin(struct amendment *x, struct node *n, struct arena *arena)
+{
+    const struct kv_version *v = kv_get(n->machine.kv, keys_prefix(KEYS_MESH_ROOT), 0);
+    *x = (struct amendment){ .node = n, .arena = arena, .txn.arena = &n->turn };
+    bool good = !n->state.mesh->has_authority || authority_read(kv_value(v), arena, &x->authority);
+    CHECK(good);
+}
+
+static const struct txn *change_end(struct amendment *x)
+{
+    struct buf b;
+    buf_open(&b, &x->node->alloc);
+    x->authority.version++;
+    authority_write(&x->authority, &b);
+    txn_if_same(&x->txn, x->node->machine.kv, keys_prefix(KEYS_MESH_ROOT));
+    txn_put(&x->txn, keys_prefix(KEYS_MESH_ROOT), &b);
+    return &x->txn;
+}
+
+/* A key's box is bound to its certificate. */
+static enum err box(struct node *n, bool seals, struct span certificate, struct span in,
+                    struct arena *arena, struct span *out)
+{
+    struct buf b;
+    buf_open(&b, arena->alloc);
+    enum err e = (seals ? lockbox_seal : lockbox_open)(n, certificate, in, &b);
+    *out = arena_copy(arena, buf_all(&b));
+    buf_close(&b);
+    return e;
+}
+
+enum err mesh_unseal(struct node *n, struct span certificate, struct span sealed,
+                     struct arena *arena, struct span *key)
+{
+    return box(n, false, certificate, sealed, arena, key);
+}
+
+static enum err sign_revocations(struct amendment *x, struct authority_signer *s)
+{
+    const struct authority *a = &x->authority;
+    struct span key;
+    enum err e = mesh_unseal(x->node, s->issuer, s->issuer_key, x->arena, &key);
+    if (e == ERR_OK)
+        s->revocations =
+            x509_revocations(s->issuer, key, a->revoked, a->n_revoked, a->version + 1, x->arena);
+    return e == ERR_OK && !s->revocations.len ? ERR_INTERNAL : e;
+}
+
+static struct span certify(struct amendment *x, const struct authority_signer *s, struct span key,
+                           struct span root_key, int64_t until_s)
+{
+    struct x509_order order = { .kind = s->root.len ? X509_KIND_ISSUER : X509_KIND_ROOT,
+                                .request = x509_request(key, x->arena),
+                                .domain = arena_text(x->arena, x->authority.domain),
+                                .signer = s->root,
+                                .signer_key = root_key,
+                                .from_s = mesh_now_s(x->node) - AUTHORITY_DAY_S,
+                                .until_s = until_s };
+    return x509_issue(&order, x->arena);
+}
+
+/* root_key empty: the stored one. ERR_BAD_REQUEST: it is not the root's. */
+static enum err new_issuer(struct amendment *x, struct authority_signer *s, struct span root_key)
+{
+    enum err e =
+        root_key.len ? ERR_OK : mesh_unseal(x->node, s->root, s->root_key, x->arena, &root_key);
+    if (e != ERR_OK)
+        return e;
+    struct span key = x509_key(x->arena);
+    int64_t until_s = mesh_now_s(x->node) + AUTHORITY_ISSUER_S;
+    s->issuer_until_s = until_s < s->root_until_s ? until_s : s->root_until_s;
+    s->issuer = certify(x, s, key, root_key, s->issuer_until_s);
+    e = s->issuer.len ? box(x->node, true, s->issuer, key, x->arena, &s->issuer_key)
+                      : ERR_BAD_REQUEST;
+    return e == ERR_OK ? sign_revocations(x, s) : e;
+}
+
+/* export: the answer that gets the root's key instead of the store; or NULL. */
+static enum err new_root(struct amendment *x, struct authority_signer *s, struct jsonw *export)
+{
+    struct span key = x509_key(x->arena);
+    *s = (struct authority_signer){ .root_until_s = mesh_now_s(x->node) + AUTHORITY_ROOT_S };
+    s->root = certify(x, s, key, key, s->root_until_s);
+    enum err e = s->root.len ? new_issuer(x, s, key) : ERR_INTERNAL;
+    if (export)
+        mesh_say(export, "root_key", key);
+    return e != ERR_OK || export ? e : box(x->node, true, s->root, key, x->arena, &s->root_key);
+}
+
+static const char *const steps[] = { "steady", "announced", "switched" };
+
+static enum err commit(struct mesh_call *c, struct amendment *x, enum err e)
+{
+    if (e != ERR_OK)
+        return e;
+    mesh_say(&c->w, "domain", x->authority.domain);
+    mesh_say(&c->w, "step", span_text(steps[x->authority.step]));
+    mesh_commit(c, change_end(x));
+    return ERR_OK;
+}
+
+enum err mesh_init(struct mesh_call *c)
+{
+    struct node *n = c->node;
+    struct amendment x;
+    enum err e;
+    if (n->machine.level < MESH_LEVEL)
+        return ERR_LEVEL;
+    if (n->state.mesh->has_authority)
+        return http_refuse(
+            &c->detail, ERR_MESH_STATE,
+            "the mesh has an authority already; `confman mesh rotate` replaces its root");
+    c->waits = lockbox_prepare(c->call, &e);
+    if (c->waits || e != ERR_OK)
+        return e;
+    change_begin(&x, n, &c->arena);
+    x.authority.domain = c->ask->domain.len
+                             ? c->ask->domain
+                             : mesh_format(&c->arena, "%012llx.confman",
+                                           (unsigned long long)n->header.cluster_id >> 16);
+    x.authority.ttl_s = c->ask->ttl_s ? c->ask->ttl_s : AUTHORITY_DAY_S;
+    return commit(c, &x, new_root(&x, x.authority.signers, c->ask->export_root ? &c->w : NULL));
+}
+
+static const char *cannot_rotate(const struct authority *a, const struct mesh_ask *ask)
+{
+    if (ask->force)
+        return a->step == AUTHORITY_STEADY ? "no rotation is under way: begin one without force"
+                                           : NULL;
+    if (a->step != AUTHORITY_STEADY)
+        return "a rotation is under way: see `confman mesh status`";
+    if (!a->signers[0].root_key.len && !ask->root_key.len && !ask->export_root)
+        return "the root's key is kept outside: renew needs --root-key, rotate --root-key-out";
+    return NULL;
+}
+
+enum err mesh_rotate(struct mesh_call *c)
+{
+    const struct mesh_ask *ask = c->ask;
+    struct amendment x;
+    struct authority *a = &x.authority;
+    enum err e = ERR_OK;
+    change_begin(&x, c->node, &c->arena);
+    c->detail = cannot_rotate(a, ask);
+    if (c->detail)
+        return ERR_MESH_STATE;
+    if (ask->verb == MESH_RENEW) {
+        a->signers[1] = a->signers[0];
+        e = new_issuer(&x, &a->signers[1], ask->root_key);
+    } else if (!ask->force) {
+        e = new_root(&x, &a->signers[1], ask->export_root ? &c->w : NULL);
+    }
+    if (e == ERR_BAD_REQUEST)
+        c->detail = "this is not the private key of the mesh's root, as unencrypted PEM";
+    authority_advance(a, mesh_now_s(c->node), ask->force);
+    a->ttl_s = ask->ttl_s ? ask->ttl_s : a->ttl_s;
+    return commit(c, &x, e);
+}
+
+enum err mesh_revoke(struct mesh_call *c)
+{
+    struct amendment x;
+    enum err e = ERR_OK;
+    change_begin(&x, c->node, &c->arena);
+    if (!authority_revoke(&x.authority, c->ask->serial, mesh_now_s(c->node)))
+        return http_refuse(
+            &c->detail, ERR_MESH_STATE,
+            "1000 certificates are revoked already: remove the service, or replace the issuer");
+    for (size_t i = 0; e == ERR_OK && i < authority_signers(&x.authority); i++)
+        e = sign_revocations(&x, &x.authority.signers[i]);
+    return commit(c, &x, e);
+}
+
+/* ---- sidecars that a rotation waits for ---- */
+
+struct laggards {
+    struct node *node;
+    struct arena scratch;
+    const struct catalog_instance *items[MESH_WAITING_MAX];
+    size_t n;
+};
+
+static void look_at(void *context, const struct catalog_instance *i)
+{
+    struct laggards *l = context;
+    struct catalog_record record;
+    int64_t epoch;
+    if (!i->service || !i->record || i->hidden || catalog_status_of(i) > CATALOG_WARNING ||
+        l->n == MESH_WAITING_MAX ||
+        !memmem(i->record->value, i->record->value_size, MESH_TRUST_META, strlen(MESH_TRUST_META)))
+        return;
+    catalog_read(i, &l->scratch, &record);
+    for (size_t k = 0; k < record.n_meta; k++)
+        if (span_is(record.meta[k].name, MESH_TRUST_META) &&
+            number_read(record.meta[k].value, &epoch) &&
+            epoch < l->node->state.mesh->authority.epoch) {
+            l->items[l->n++] = i;
+            break;
+        }
+    arena_reset(&l->scratch);
+}
+
+static size_t find_laggards(struct node *n, struct laggards *l)
+{
+    const struct authority *a = &n->state.mesh->authority;
+    const struct catalog *catalog = discovery_catalog(n);
+    struct buf cursor;
+    *l = (struct laggards){ .node = n };
+    /* Nobody can hold a rotation up until the old issuer expires. */
+    if (!catalog || a->step == AUTHORITY_STEADY ||
+        a->signers[0].issuer_until_s - mesh_now_s(n) < AUTHORITY_TTL_MAX_S)
+        return 0;
+    arena_open(&l->scratch, &n->alloc);
+    buf_open(&cursor, &n->alloc);
+    for (bool more = true; more && l->n < MESH_WAITING_MAX;)
+        more = catalog_each(catalog, &cursor, 1000, look_at, l);
+    buf_close(&cursor);
+    arena_close(&l->scratch);
+    return l->n;
+}
+
+void mesh_authority_write(struct mesh_call *c)
+{
+    const struct authority *a = &c->node->state.mesh->authority;
+    const struct authority_signer *s = authority_active(a);
+    struct jsonw *w = &c->w;
+    struct laggards l;
+    jsonw_name(w, "authority");
+    jsonw_object(w);
+    mesh_say(w, "domain", a->domain);
+    mesh_say_number(w, "ttl_s", a->ttl_s);
+    mesh_say_time(w, "root_expires_at", s->root_until_s);
+    mesh_say_time(w, "issuer_expires_at", s->issuer_until_s);
+    mesh_say(w, "root_key", span_text(s->root_key.len ? "sealed" : "outside"));
+    mesh_say_number(w, "revoked", (int64_t)a->n_revoked);
+    mesh_say(w, "step", span_text(steps[a->step]));
+    if (a->step != AUTHORITY_STEADY)
+        mesh_say_time(w, "next_step_at", a->step_until_s);
+    jsonw_name(w, "waiting_for");
+    jsonw_array(w);
+    find_laggards(c->node, &l);
+    for (size_t k = 0; k < l.n; k++) {
+        const struct catalog_instance *i = l.items[k];
+        if (mesh_may_see(c->node, &c->who,
+                         (struct mesh_name){ catalog_ns_of(i->agent), i->service->key }))
+            jsonw_text(w, span_from(kv_key(i->record), strlen(CATALOG_SERVICES)));
+    }
+    jsonw_array_end(w);
+    jsonw_object_end(w);
+}
+
+/* ---- what the leader does by itself ---- */
+
+static void carry_out(struct node *n, enum authority_task task)
+{
+    struct alloc wiping;
+    struct arena arena;
+    struct amendment x;
+    struct authority *a = &x.authority;
+    enum err e = ERR_OK;
+    alloc_heap(&wiping);
+    wiping.wipes = true;
+    arena_open(&arena, &wiping);
+    change_begin(&x, n, &arena);
+    if (task != AUTHORITY_ADVANCE) {
+        a->signers[1] = a->signers[0];
+        e = task == AUTHORITY_NEW_ROOT ? new_root(&x, &a->signers[1], NULL)
+                                       : new_issuer(&x, &a->signers[1], SPAN_NONE);
+    }
+    authority_advance(a, mesh_now_s(n), false);
+    if (e == ERR_OK && pump_write(n, change_end(&x)) == ERR_OK)
+        slog(SLOG_INFO, "the mesh's authority takes the next step of a rotation", "step=%s",
+             steps[a->step]);
+    arena_close(&arena);
+}
+
+void mesh_authority_sweep(struct node *n)
+{
+    struct mesh *m = n->state.mesh;
+    struct laggards l;
+    int64_t now = loop_now_ms(n->loop);
+    int64_t left_s = authority_active(&m->authority)->issuer_until_s - mesh_now_s(n);
+    enum authority_task task = authority_due(&m->authority, mesh_now_s(n));
+    if (left_s < AUTHORITY_WARN_S && now >= m->warn_ms) {
+        m->warn_ms = now + WARN_MS;
+        slog(SLOG_ERROR, "the mesh's issuing certificate expires soon: run `confman mesh renew`",
+             "days=%lld", (long long)left_s / AUTHORITY_DAY_S);
+    }
+    if (task == AUTHORITY_WAIT || now < m->upkeep_ms)
+        return;
+    m->upkeep_ms = now + UPKEEP_MS;
+    if (!find_laggards(n, &l))
+        carry_out(n, task);
+}

@@ -1,0 +1,138 @@
+/* Issues certificates to services, and judges them as logins. Only a join token needs the log. */
+#include "node/mesh/mesh_int.h"
+
+/* Returns why the certificate does not count, or NULL. */
+static const char *judge(struct node *n, struct span chain, bool renewal, struct x509_facts *facts,
+                         struct mesh_name *name)
+{
+    const struct mesh *m = n->state.mesh;
+    struct span domain;
+    if (!m->has_authority ||
+        !x509_read(chain, renewal ? m->trust.renewers : m->trust.issuers, &n->turn, facts) ||
+        !mesh_uri_read(facts->uri, &domain, name) || !span_equal(domain, m->authority.domain))
+        return "the old certificate is not from this mesh's authority: join again";
+    if (authority_is_revoked(&m->authority, facts->serial))
+        return "the old certificate was revoked: join again";
+    if (mesh_now_s(n) >= facts->until_s + (renewal ? AUTHORITY_GRACE_S : 0))
+        return "the old certificate expired more than 7 days ago: join again";
+    return !renewal && mesh_now_s(n) < facts->from_s ? "the certificate is not valid yet" : NULL;
+}
+
+int64_t mesh_login(struct node *n, struct span certificate, struct buf *user)
+{
+    struct x509_facts facts;
+    struct mesh_name name;
+    if (judge(n, certificate, false, &facts, &name))
+        return 0;
+    if (user)
+        buf_span(user, mesh_name_text(MESH_USER, name, &n->turn));
+    return facts.until_s * 1000;
+}
+
+static const char *check_renewal(struct mesh_call *c)
+{
+    const struct mesh_ask *a = c->ask;
+    struct x509_facts facts;
+    struct mesh_name name;
+    const char *why = judge(c->node, a->chain, true, &facts, &name);
+    if (!why && !mesh_name_equal(name, a->name))
+        why = "the old certificate is for another service";
+    if (!why && !x509_signed(a->chain, a->csr, a->signature))
+        why = "csr is not signed with the old certificate's key";
+    return why;
+}
+
+static const char *check_right(struct mesh_call *c)
+{
+    const struct auth *auth = c->node->machine.auth;
+    struct span key =
+        mesh_name_text(arena_text(&c->arena, keys_prefix(KEYS_IDENTITY)), c->ask->name, &c->arena);
+    if (!auth_enabled(auth) ||
+        auth_may(auth, c->who.author, c->who.auth_revision, AUTH_WRITE, key, SPAN_NONE) == ERR_OK)
+        return NULL;
+    return (const char *)mesh_format(
+               &c->arena, "this certificate needs a join token, or the right to write the key %s",
+               key.data)
+        .data;
+}
+
+static enum err prove(struct mesh_call *c, struct txn *t)
+{
+    const struct mesh_ask *a = c->ask;
+    if (a->chain.len)
+        c->detail = check_renewal(c);
+    else if (a->token.len)
+        c->detail =
+            mesh_is_join_token(a->token) ? mesh_check_join_token(c, t) : mesh_check_pod_token(c);
+    else if (c->who_err != ERR_OK)
+        return http_refuse(
+            &c->detail, c->who_err,
+            "a first certificate needs a join token from `confman mesh admit`, or a login");
+    else
+        c->detail = check_right(c);
+    if (!c->detail &&
+        !auth_who(c->node->machine.auth, mesh_name_text(MESH_USER, a->name, &c->arena)))
+        c->detail = "the service is not admitted to the mesh: run `confman mesh admit`";
+    return c->detail ? ERR_MESH_PROOF : ERR_OK;
+}
+
+enum err mesh_trust(struct mesh_call *c)
+{
+    const struct mesh *m = c->node->state.mesh;
+    mesh_say(&c->w, "domain", m->authority.domain);
+    mesh_say_number(&c->w, "version", m->authority.version);
+    mesh_say_number(&c->w, "epoch", m->authority.epoch);
+    mesh_say_number(&c->w, "now_s", mesh_now_s(c->node));
+    if (m->authority.version > c->ask->version) {
+        mesh_say(&c->w, "roots", m->trust.roots);
+        mesh_say(&c->w, "crl", m->trust.revocations);
+    }
+    return ERR_OK;
+}
+
+static enum err issue(struct mesh_call *c)
+{
+    const struct authority *a = &c->node->state.mesh->authority;
+    const struct authority_signer *s = authority_active(a);
+    struct mesh_name name = c->ask->name;
+    struct x509_facts facts;
+    int64_t now_s = mesh_now_s(c->node), left_s = s->issuer_until_s - now_s;
+    int64_t ttl_s = a->ttl_s < left_s ? a->ttl_s : left_s;
+    struct x509_order order = { .kind = X509_KIND_SERVICE,
+                                .request = c->ask->csr,
+                                .uri = (const char *)mesh_uri(a->domain, name, &c->arena).data,
+                                .signer = s->issuer,
+                                .from_s = now_s - AUTHORITY_SKEW_S,
+                                .until_s = now_s + ttl_s };
+    if (ttl_s < AUTHORITY_TTL_MIN_S)
+        return http_refuse(&c->detail, ERR_MESH_STATE,
+                           "the issuing certificate has expired: run `confman mesh renew`");
+    if (span_is(name.ns, "default") && mesh_is_host(name.service))
+        order.dns = (const char *)mesh_format(&c->arena, "%.*s.svc", MESH_ARG(name.service)).data;
+    enum err e = mesh_unseal(c->node, s->issuer, s->issuer_key, &c->arena, &order.signer_key);
+    if (e != ERR_OK)
+        return e;
+    struct span leaf = x509_issue(&order, &c->arena);
+    if (!x509_read(leaf, SPAN_NONE, &c->arena, &facts))
+        return http_refuse(&c->detail, ERR_BAD_REQUEST,
+                           "csr must be a signed certificate request in PEM, for a P-256 key");
+    c->serial = facts.serial;
+    mesh_say(&c->w, "chain",
+             mesh_format(&c->arena, "%.*s%.*s", MESH_ARG(leaf), MESH_ARG(s->issuer)));
+    mesh_say(&c->w, "serial", facts.serial);
+    mesh_say_number(&c->w, "ttl_s", ttl_s);
+    /* Around half of its life, so that instances that started together drift apart. */
+    mesh_say_number(&c->w, "renew_after_s", ttl_s * (450 + (int64_t)(loop_random() % 100)) / 1000);
+    return mesh_trust(c);
+}
+
+enum err mesh_certificate(struct mesh_call *c)
+{
+    struct txn t = { .arena = &c->node->turn };
+    enum err e = prove(c, &t);
+    if (e == ERR_OK)
+        e = issue(c);
+    if (e == ERR_OK && t.n_ops)
+        mesh_commit(c, &t);
+    return e;
+}

@@ -1,0 +1,196 @@
+/* The part: passes changes of instances, configs and the authority on to xDS. */
+#include "base/check.h"
+#include "base/hash.h"
+#include "node/mesh/mesh_int.h"
+
+void mesh_list(struct node *n, struct span prefix, struct kv_range_result *out)
+{
+    struct kv_range range = { .key = prefix, .range_end = kv_prefix_end(prefix, &n->turn) };
+    enum err e = kv_range(n->machine.kv, &range, &n->turn, out);
+    CHECK(e == ERR_OK);
+}
+
+static bool may_read(struct node *n, const struct request *who, struct span key, struct span end)
+{
+    struct request r = { .type = REQUEST_RANGE,
+                         .author = who->author,
+                         .auth_revision = who->auth_revision,
+                         .range = { .key = key, .range_end = end } };
+    return machine_permits(&n->machine, &r) == ERR_OK;
+}
+
+bool mesh_may_see(struct node *n, const struct request *who, struct mesh_name name)
+{
+    struct span key = mesh_format(&n->turn, CATALOG_SERVICES "%.*s/%.*s/", MESH_ARG(name.ns),
+                                  MESH_ARG(name.service));
+    return may_read(n, who, key, kv_prefix_end(key, &n->turn));
+}
+
+bool mesh_may_read(struct node *n, const struct request *who, struct span config)
+{
+    return may_read(n, who, mesh_format(&n->turn, MESH_CONFIGS "%.*s", MESH_ARG(config)),
+                    SPAN_NONE);
+}
+
+size_t mesh_instances(struct node *n, struct mesh_name name, struct span tag, bool healthy)
+{
+    const struct catalog *catalog = discovery_catalog(n);
+    const struct catalog_service *s =
+        catalog ? catalog_service(catalog, name.ns, name.service) : NULL;
+    size_t count = 0;
+    for (size_t k = 0; s && k < s->instances.n; k++) {
+        const struct catalog_instance *i = s->instances.items[k];
+        count += (!tag.len || catalog_has_tag(i, tag)) &&
+                 (!healthy || catalog_status_of(i) <= CATALOG_WARNING);
+    }
+    return count;
+}
+
+bool mesh_registered(struct node *n, const struct mesh_name *name, struct span tag)
+{
+    return !discovery_catalog(n) || mesh_instances(n, *name, tag, false);
+}
+
+/* ---- changes ---- */
+
+struct span mesh_config_fault(const struct kv_version *v, struct arena *arena)
+{
+    struct arena scratch;
+    struct mesh_reader r = { .arena = &scratch };
+    arena_open(&scratch, arena->alloc);
+    mesh_check(&r, span_from(kv_key(v), strlen(MESH_CONFIGS)), kv_value(v), false);
+    struct span fault = arena_copy(arena, r.first);
+    arena_close(&scratch);
+    return fault;
+}
+
+static void config_changed(struct node *n, const struct kv_version *v)
+{
+    struct mesh *m = n->state.mesh;
+    struct span key = span_from(kv_key(v), strlen(MESH_CONFIGS));
+    struct span fault = v->tombstone ? SPAN_NONE : mesh_config_fault(v, &n->turn);
+    struct mesh_name name;
+    enum mesh_kind kind = mesh_key_read(key, &name);
+    map_remove(&m->invalid, hash_bytes(key, 0));
+    if (fault.len) {
+        map_set(&m->invalid, hash_bytes(key, 0), m);
+        slog(SLOG_ERROR, "a mesh config is invalid and not in force", "key=%s error=%s",
+             slog_quote(arena_text(&n->turn, key)), slog_quote(arena_text(&n->turn, fault)));
+    }
+    if (kind != MESH_IS_TRAFFIC && kind != MESH_IS_CALLERS)
+        return;
+    discovery_retell(n, name.ns, name.service);
+    if (span_is(name.service, "*"))
+        xds_touch_all(m->xds);
+    else
+        xds_touch(m->xds, name, true);
+    mesh_push_soon(n);
+}
+
+static void instances_changed(struct node *n)
+{
+    const struct catalog *catalog = discovery_catalog(n);
+    const struct catalog_touch *t;
+    size_t count = catalog && n->state.mesh->streams ? catalog_touched(catalog, &t) : 0;
+    for (size_t i = 0; i < count; i++)
+        if (xds_touch(n->state.mesh->xds, (struct mesh_name){ t[i].ns, t[i].service }, false))
+            mesh_push_soon(n);
+}
+
+static void changed(struct node *n, const struct machine_done *d)
+{
+    instances_changed(n);
+    for (size_t i = 0; i < d->n_own; i++) {
+        struct span key = kv_key(d->own[i].now);
+        if (span_starts(key, SPAN(MESH_CONFIGS)))
+            config_changed(n, d->own[i].now);
+        else if (span_equal(key, keys_prefix(KEYS_MESH_ROOT)))
+            mesh_authority_load(n);
+    }
+}
+
+static void installed(struct node *n)
+{
+    struct mesh *m = n->state.mesh;
+    struct kv_range_result found;
+    map_close(&m->invalid);
+    map_open(&m->invalid, &n->alloc);
+    mesh_list(n, SPAN(MESH_CONFIGS), &found);
+    for (size_t i = 0; i < found.n; i++)
+        config_changed(n, found.items[i]);
+    mesh_authority_load(n);
+    discovery_retell(n, SPAN("*"), SPAN("*")); /* configs may be gone */
+    m->seen_version = UINT64_MAX;
+}
+
+/* ---- the part ---- */
+
+static bool begin(struct node *n)
+{
+    if (!transfer_loading(n))
+        installed(n);
+    return true;
+}
+
+static void sweep(struct node *n)
+{
+    n->state.mesh->logged = 0;
+    mesh_push_soon(n); /* for streams that had no room */
+    if (!cluster_has_state(n) || !discovery_catalog(n) || n->machine.level < MESH_LEVEL)
+        return;
+    mesh_seen_sweep(n);
+    if (n->state.mesh->has_authority && replica_leads(n)) {
+        mesh_authority_sweep(n);
+        mesh_tokens_sweep(n);
+    }
+}
+
+static void measure(struct node *n, struct gauges *g)
+{
+    const struct mesh *m = n->state.mesh;
+    g->xds_streams = (double)m->n_streams;
+    g->mesh_invalid = (double)m->invalid.n;
+    g->mesh_issuer_end =
+        m->has_authority ? (double)authority_active(&m->authority)->issuer_until_s : 0;
+}
+
+static bool open(struct node *n)
+{
+    struct mesh *m = n->state.mesh = mem_zero(&n->alloc, sizeof(*m));
+    m->xds = xds_open(&n->alloc);
+    arena_open_small(&m->memory, &n->alloc);
+    map_open(&m->invalid, &n->alloc);
+    return true;
+}
+
+static void end(struct node *n)
+{
+    if (n->state.mesh && n->state.mesh->push.place)
+        loop_timer_clear(n->loop, &n->state.mesh->push);
+}
+
+static void close(struct node *n)
+{
+    struct mesh *m = n->state.mesh;
+    if (!m)
+        return;
+    xds_close(m->xds);
+    arena_close(&m->memory);
+    map_close(&m->invalid);
+    mem_free(&n->alloc, m, sizeof(*m));
+}
+
+const struct part mesh_part = { .name = "mesh",
+                                .open = open,
+                                .begin = begin,
+                                .end = end,
+                                .close = close,
+                                .changed = changed,
+                                .catalog = instances_changed,
+                                .ours_alone = true,
+                                .installed = installed,
+                                .judge = mesh_streams_judge,
+                                .sweep = sweep,
+                                .measure = measure,
+                                .rest = mesh_rest,
+                                .rest_kind = REST_MESH };

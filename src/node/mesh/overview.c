@@ -1,0 +1,133 @@
+/* GET /v1/mesh and /v1/mesh/explain; and what subscribers to a service hear of the mesh. */
+#include "node/mesh/mesh_int.h"
+
+static void write_route(struct mesh_call *c, const struct mesh_traffic *t,
+                        const struct mesh_route *route)
+{
+    struct jsonw *w = &c->w;
+    jsonw_object(w);
+    mesh_say(w, "path", route->path);
+    jsonw_name(w, "headers");
+    jsonw_object(w);
+    for (size_t i = 0; i < route->n_headers; i++)
+        mesh_say(w, arena_text(&c->arena, route->headers[i].name), route->headers[i].value);
+    jsonw_object_end(w);
+    jsonw_name(w, "to");
+    jsonw_array(w);
+    for (const struct mesh_share *s = route->shares; s < route->shares + route->n_shares; s++) {
+        struct mesh_pair subset = s->subset < 0 ? (struct mesh_pair){ 0 } : t->subsets[s->subset];
+        jsonw_object(w);
+        mesh_say(w, "service", mesh_name_text("", s->to, &c->arena));
+        mesh_say(w, "subset", subset.name);
+        mesh_say_number(w, "percent", s->percent);
+        if (mesh_may_see(c->node, &c->who, s->to))
+            mesh_say_number(w, "healthy",
+                            (int64_t)mesh_instances(c->node, s->to, subset.value, true));
+        jsonw_object_end(w);
+    }
+    jsonw_array_end(w);
+    jsonw_object_end(w);
+}
+
+static void write_config(struct mesh_call *c, const struct kv_version *v)
+{
+    struct span key = span_from(kv_key(v), strlen(MESH_CONFIGS));
+    struct mesh_name name;
+    struct mesh_traffic t;
+    struct xds_source source;
+    enum mesh_kind kind = mesh_key_read(key, &name);
+    if (kind == MESH_IS_OTHER || !mesh_may_read(c->node, &c->who, key))
+        return;
+    struct span fault = mesh_config_fault(v, &c->arena);
+    jsonw_object(&c->w);
+    mesh_say(&c->w, "config", key);
+    mesh_say(&c->w, "service", mesh_name_text("", name, &c->arena));
+    mesh_say_number(&c->w, "version", kv_number(v));
+    if (fault.len)
+        mesh_say(&c->w, "invalid", fault);
+    if (kind == MESH_IS_TRAFFIC) {
+        xds_traffic(c->node->machine.kv, name, &c->arena, &t, &source);
+        mesh_say_number(&c->w, "version_in_force", source.version);
+        jsonw_name(&c->w, "routes");
+        jsonw_array(&c->w);
+        for (size_t i = 0; i < t.n_routes; i++)
+            write_route(c, &t, &t.routes[i]);
+        jsonw_array_end(&c->w);
+    }
+    jsonw_object_end(&c->w);
+    arena_reset(&c->arena);
+}
+
+enum err mesh_overview(struct mesh_call *c)
+{
+    struct kv_range_result found;
+    if (c->node->state.mesh->has_authority)
+        mesh_authority_write(c);
+    mesh_list(c->node, SPAN(MESH_CONFIGS), &found);
+    jsonw_name(&c->w, "configs");
+    jsonw_array(&c->w);
+    for (size_t i = 0; i < found.n; i++)
+        write_config(c, found.items[i]);
+    jsonw_array_end(&c->w);
+    mesh_seen_write(c->node, &c->who, &c->w);
+    return ERR_OK;
+}
+
+enum err mesh_explain(struct mesh_call *c)
+{
+    const struct mesh_ask *a = c->ask;
+    const struct kv *kv = c->node->machine.kv;
+    struct mesh_callers callers;
+    struct mesh_traffic traffic;
+    struct xds_source sources[MESH_LISTS];
+    struct span method = a->method.len ? a->method : SPAN("GET"),
+                path = a->path.len ? a->path : SPAN("/");
+    if (!mesh_may_read(c->node, &c->who, mesh_callers_key(a->name, 0, &c->arena)))
+        return ERR_PERMISSION_DENIED;
+    xds_traffic(kv, a->name, &c->arena, &traffic, sources);
+    if (traffic.protocol == MESH_TCP)
+        method = path = SPAN_NONE;
+    xds_callers(kv, a->name, &c->arena, &callers, sources);
+    for (int k = 0; k < MESH_LISTS; k++) {
+        int rule;
+        jsonw_name(&c->w, k == MESH_ALLOW ? "allow" : "try");
+        jsonw_object(&c->w);
+        jsonw_name(&c->w, "allowed");
+        jsonw_bool(&c->w, mesh_may_call(&callers.lists[k], a->caller, method, path, &rule));
+        if (sources[k].key.len) {
+            mesh_say(&c->w, "config", sources[k].key);
+            mesh_say_number(&c->w, "version", sources[k].version);
+        }
+        if (rule >= 0)
+            mesh_say_number(&c->w, "rule", rule);
+        jsonw_object_end(&c->w);
+    }
+    return ERR_OK;
+}
+
+/* The configs go as strings: they may contain line ends, and a message is one line. */
+void mesh_describe(struct node *n, const struct mesh_name *of, bool rules, struct buf *out)
+{
+    const struct mesh *m = n->state.mesh;
+    struct mesh_traffic traffic;
+    struct mesh_callers callers;
+    struct xds_source source, sources[MESH_LISTS];
+    struct jsonw w;
+    xds_traffic(n->machine.kv, *of, &n->turn, &traffic, &source);
+    if (!source.text.len && !m->has_authority)
+        return;
+    buf_text(out, "\"mesh\":");
+    jsonw_open(&w, out);
+    jsonw_object(&w);
+    mesh_say(&w, "domain", m->authority.domain);
+    mesh_say(&w, "traffic", source.text);
+    if (rules) {
+        xds_callers(n->machine.kv, *of, &n->turn, &callers, sources);
+        source = sources[MESH_ALLOW];
+        mesh_say(&w, "callers",
+                 source.text.len ? source.text
+                                 : span_text(source.key.len ? "{\"allow\":[]}" : "{}"));
+    }
+    jsonw_object_end(&w);
+    buf_text(out, ",");
+}

@@ -1,0 +1,199 @@
+/* Dependencies, rejections and callers, cluster-wide. Each member sums up what its own xDS clients
+ * show in one key, as lines of JSON, and writes it only when the sum changes. */
+#include "base/hash.h"
+#include "base/number.h"
+#include "node/mesh/mesh_int.h"
+
+enum {
+    SEEN_BYTES_MAX = 256 << 10,
+    SEEN_BYTES_PER_MS = 4, /* that keeping the key up to date may add to the log */
+};
+
+static const char *const lists[] = { [XDS_USES] = "dependencies",
+                                     [XDS_DENIED] = "denied",
+                                     [XDS_REJECTED] = "rejections",
+                                     [XDS_CALLED] = "callers" };
+
+/* Stored as "KIND COUNT NS/SERVICE JSON\n". */
+struct seen_line {
+    struct tree_node node;
+    int64_t kind, count;
+    struct span text; /* from NS on */
+};
+
+struct sum {
+    struct arena *arena;
+    struct tree lines;
+    struct map known; /* hashes of facts: many clients show the same */
+    struct buf text;
+};
+
+/* Rejections come before dependencies, which are the first to go when there is no room. */
+static int compare(const void *key, const struct tree_node *node)
+{
+    const struct seen_line *a = key, *b = (const struct seen_line *)node;
+    return a->kind != b->kind ? (a->kind < b->kind ? 1 : -1) : span_compare(a->text, b->text);
+}
+
+static const struct tree_type by_text = { .compare = compare };
+
+static void add(struct sum *s, struct seen_line line)
+{
+    struct seen_line *same = (void *)tree_find(&s->lines, &line);
+    if (same) {
+        same->count += same->count < INT32_MAX ? line.count : 0;
+        return;
+    }
+    same = ARENA_NEW(s->arena, struct seen_line);
+    *same = line;
+    same->text = arena_copy(s->arena, line.text);
+    tree_insert(&s->lines, same, &same->node);
+}
+
+static bool is_known(struct sum *s, const struct xds_client *client, const struct xds_fact *f)
+{
+    const struct span parts[] = { client->name.ns, client->name.service, f->service.ns,
+                                  f->service.service, f->text };
+    uint64_t hash = f->kind;
+    for (size_t i = 0; i < sizeof(parts) / sizeof(*parts); i++)
+        hash = hash_bytes(parts[i], hash);
+    bool known = map_get(&s->known, hash) != NULL;
+    map_set(&s->known, hash, s);
+    return known;
+}
+
+static void add_fact(void *context, const struct xds_client *client, const struct xds_fact *f)
+{
+    struct sum *s = context;
+    struct seen_line line = { .kind = f->kind };
+    struct span rest = f->text;
+    struct jsonw w;
+    if (f->kind != XDS_CALLED && is_known(s, client, f))
+        return;
+    buf_reset(&s->text);
+    buf_format(&s->text, "%.*s/%.*s ", MESH_ARG(f->service.ns), MESH_ARG(f->service.service));
+    jsonw_open(&w, &s->text);
+    jsonw_object(&w);
+    if (f->kind == XDS_CALLED) {
+        mesh_say(&w, "result", mesh_cut(&rest, ' '));
+        if (!number_read(mesh_cut(&rest, ' '), &line.count))
+            return;
+        mesh_say(&w, "from", mesh_cut(&rest, ' '));
+        mesh_say(&w, "method", mesh_cut(&rest, ' '));
+        mesh_say(&w, "path", rest);
+    } else {
+        mesh_say(&w, "from", mesh_name_text("", client->name, s->arena));
+    }
+    if (f->kind == XDS_REJECTED) {
+        mesh_say(&w, "client", client->id);
+        mesh_say(&w, "agent", client->agent);
+        mesh_say(&w, "config", f->source.key);
+        mesh_say_number(&w, "version", f->source.version);
+        mesh_say(&w, "reason", f->text);
+    }
+    jsonw_object_end(&w);
+    line.text = buf_all(&s->text);
+    add(s, line);
+}
+
+static void sum_own(struct node *n, struct sum *s)
+{
+    *s = (struct sum){ .arena = &n->turn, .lines.type = &by_text };
+    map_open(&s->known, &n->alloc);
+    buf_open(&s->text, &n->alloc);
+    mesh_streams_facts(n, add_fact, s);
+    buf_close(&s->text);
+    map_close(&s->known);
+}
+
+static struct span key_of(struct node *n, uint64_t member)
+{
+    struct span prefix = keys_prefix(KEYS_MESH_SEEN);
+    return mesh_format(&n->turn, "%.*s%016llx", MESH_ARG(prefix), (unsigned long long)member);
+}
+
+/* Repeats until the stored value is the sum, since a write can be lost with its leader. */
+void mesh_seen_sweep(struct node *n)
+{
+    struct mesh *m = n->state.mesh;
+    struct txn t = { .arena = &n->turn };
+    struct tree_path path;
+    struct sum s;
+    struct buf b;
+    if (m->seen_version == xds_facts_version(m->xds) || loop_now_ms(n->loop) < m->seen_ms ||
+        replica_cluster(n)->alone || !(replica_leads(n) || forward_possible(n)))
+        return;
+    struct span key = key_of(n, n->header.member_id);
+    const struct kv_version *v = kv_get(n->machine.kv, key, 0);
+    sum_own(n, &s);
+    buf_open(&b, &n->alloc);
+    tree_path_open(&s.lines, &path);
+    for (struct seen_line *l;
+         b.len < SEEN_BYTES_MAX && (l = (void *)tree_path_next(&path)) != NULL;)
+        buf_format(&b, "%lld %lld %.*s\n", (long long)l->kind, (long long)l->count,
+                   MESH_ARG(l->text));
+    bool same = span_equal(buf_all(&b), v ? kv_value(v) : SPAN_NONE);
+    int64_t pause_ms = (int64_t)b.len / SEEN_BYTES_PER_MS;
+    txn_put(&t, key, &b);
+    if (same)
+        m->seen_version = xds_facts_version(m->xds);
+    else if (pump_write(n, &t) == ERR_OK)
+        m->seen_ms = loop_now_ms(n->loop) + pause_ms;
+}
+
+/* ---- reading ---- */
+
+static void add_stored(struct sum *s, struct span value)
+{
+    while (value.len) {
+        struct seen_line line = { .text = mesh_cut(&value, '\n') };
+        if (number_read(mesh_cut(&line.text, ' '), &line.kind) &&
+            number_read(mesh_cut(&line.text, ' '), &line.count))
+            add(s, line);
+    }
+}
+
+static void write_line(struct node *n, const struct request *who, const struct seen_line *l,
+                       struct jsonw *w)
+{
+    struct span json = l->text, service = mesh_cut(&json, ' ');
+    struct mesh_name name;
+    struct jdoc *object;
+    struct jdoc_fault fault;
+    if (!mesh_name_read(service, SPAN_NONE, &n->turn, &name) || !mesh_may_see(n, who, name) ||
+        jdoc_read(json, &n->turn, &object, &fault) != ERR_OK || object->type != JDOC_OBJECT)
+        return;
+    if (l->kind == XDS_CALLED && !mesh_may_read(n, who, mesh_callers_key(name, 0, &n->turn)))
+        return;
+    jsonw_object(w);
+    mesh_say(w, "service", service);
+    for (uint32_t i = 0; i < object->n; i++) {
+        jsonw_key(w, object->items[i].name);
+        config_json(w, &object->items[i]);
+    }
+    if (l->count)
+        mesh_say_number(w, "count", l->count);
+    jsonw_object_end(w);
+}
+
+void mesh_seen_write(struct node *n, const struct request *who, struct jsonw *w)
+{
+    const struct cluster *cluster = replica_cluster(n);
+    struct tree_path path;
+    struct sum s;
+    sum_own(n, &s);
+    for (size_t i = 0; i < cluster->n; i++) {
+        const struct kv_version *v = kv_get(n->machine.kv, key_of(n, cluster->members[i].id), 0);
+        if (v && cluster->members[i].id != n->header.member_id)
+            add_stored(&s, kv_value(v));
+    }
+    for (size_t kind = 0; kind < sizeof(lists) / sizeof(*lists); kind++) {
+        jsonw_name(w, lists[kind]);
+        jsonw_array(w);
+        tree_path_open(&s.lines, &path);
+        for (struct seen_line *l; (l = (void *)tree_path_next(&path)) != NULL;)
+            if (l->kind == (int64_t)kind)
+                write_line(n, who, l, w);
+        jsonw_array_end(w);
+    }
+}

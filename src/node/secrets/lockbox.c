@@ -1,0 +1,45 @@
+/* Seals the mesh's private keys with a ring of their own, which no API can name. */
+#include "node/secrets/secret_int.h"
+
+static struct ring mesh_ring(void)
+{
+    return (struct ring){ .at = SPAN(SECRET_MESH "authority"),
+                          .purpose = SECRET_OF_MESH,
+                          .name = SPAN("authority") };
+}
+
+bool lockbox_prepare(struct call *call, enum err *e)
+{
+    struct ring ring = mesh_ring();
+    if (seal_make_root(call, e))
+        return true;
+    if (*e != ERR_OK || seal_stored(call->node, ring.at))
+        return false;
+    *e = ring_add(call, &ring, true);
+    return *e == ERR_OK;
+}
+
+static enum err use_key(struct node *n, bool seals, struct span bound, struct span in,
+                        struct buf *out)
+{
+    struct ring ring = mesh_ring();
+    uint8_t key[CIPHER_KEY];
+    int64_t number = 1;
+    enum err e = ring_key(n, &ring, &number, key);
+    if (e == ERR_OK && seals)
+        cipher_seal(key, bound, in, out);
+    else if (e == ERR_NOT_FOUND || (e == ERR_OK && !cipher_open(key, bound, in, out)))
+        e = ERR_CORRUPT;
+    cipher_wipe(key, sizeof(key));
+    return e;
+}
+
+enum err lockbox_seal(struct node *n, struct span bound, struct span plain, struct buf *out)
+{
+    return use_key(n, true, bound, plain, out);
+}
+
+enum err lockbox_open(struct node *n, struct span bound, struct span box, struct buf *out)
+{
+    return use_key(n, false, bound, box, out);
+}

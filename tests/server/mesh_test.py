@@ -1,0 +1,368 @@
+"""The mesh without Envoy: xDS with gRPC's own client and on the wire, its configs, its authority.
+tests/mesh/run.py has the stories with Envoy."""
+import base64
+import json
+import os
+import pathlib
+import subprocess
+import sys
+import time
+import unittest
+
+import grpc
+import jwt
+from cryptography import x509
+from cryptography.hazmat.primitives import hashes, serialization
+from cryptography.hazmat.primitives.asymmetric import ec
+
+from mesh_kit import (CLUSTERS, ENDPOINTS, LISTENERS, PATIENCE, ROUTES, Api, Stream, field,
+                      seal_options, values)
+from node import ROOT, Node, ServerTest, confman_only, free_port, main, wait_until
+
+PEM = serialization.Encoding.PEM
+SUBSETS = dict(v1=dict(tag="v1"), v2=dict(tag="v2"))
+
+
+def ports(assignment):
+    return sorted(values(assignment, 2, 2, 1, 1, 1, 3))
+
+
+def split(table):
+    return {values(c, 1)[0].decode().partition("#")[2]: values(c, 2, 1)[0]
+            for c in values(table, 2, 3, 2, 3, 1)}
+
+
+@confman_only
+class Xds(ServerTest):
+    def setUp(self):
+        self.api = Api(self.node)
+
+    def stream(self, *upstreams, **more):
+        stream = Stream(grpc.insecure_channel(self.node.endpoint), upstreams, **more)
+        self.addCleanup(stream.close)
+        return stream
+
+    def test_grpc_finds_a_service(self):
+        port, app = free_port(), [sys.executable, ROOT + "/tests/mesh/rpc.py"]
+        self.api.register("found", port)
+        bootstrap = dict(node=dict(id="a"), xds_servers=[dict(
+            server_uri=self.node.endpoint, channel_creds=[dict(type="insecure")],
+            server_features=["xds_v3"])])
+        with subprocess.Popen(app + ["plain", "here", str(port)]) as server, subprocess.Popen(
+                app + ["call", "found"], stdout=subprocess.PIPE, text=True,
+                env=dict(GRPC_XDS_BOOTSTRAP_CONFIG=json.dumps(bootstrap))) as client:
+            try:
+                wait_until(lambda: client.stdout.readline() == "here\n", PATIENCE, "an answer")
+            finally:
+                server.kill()
+                client.kill()
+
+    def test_make_before_break(self):
+        for delta in (False, True):
+            name = f"order{delta:d}"
+            full = "default/" + name
+            self.api.register(name, 1, tags=["v1"])
+            self.api.register(name, 2, tags=["v2"])
+            self.api.configure("traffic", name, subsets=SUBSETS, routes=[dict(to=dict(v1=100))])
+            s = self.stream(name, delta=delta)
+            self.assertEqual(set(s.fetch(CLUSTERS)), {full, full + "#v1"})
+            self.assertEqual(set(s.fetch(LISTENERS)), {full})
+            s.fetch(ROUTES, full)
+            self.api.configure("traffic", name, subsets=SUBSETS, routes=[dict(to=dict(v2=100))])
+            self.assertEqual(set(s.take(CLUSTERS, acknowledge=False)),
+                             {full + "#v2"} if delta else {full, full + "#v1", full + "#v2"})
+            self.assertEqual(ports(s.fetch(ENDPOINTS, full + "#v2")[full + "#v2"]), [2])
+            s.send(CLUSTERS)
+            self.assertIn(b"#v2", s.take(ROUTES)[full])
+            self.assertEqual(set(s.take(CLUSTERS)), set() if delta else {full, full + "#v2"})
+            self.assertEqual(values(s.last, 6), [full.encode() + b"#v1"] if delta else [])
+
+    def test_only_news_travels(self):
+        s = self.stream("one", "two", delta=True)
+        s.fetch(CLUSTERS)
+        has = b"".join(field(5, field(1, *values(r, 3)), field(2, *values(r, 1)))
+                       for r in values(s.last, 2))
+        self.assertEqual(len(s.fetch(ENDPOINTS, "default/one", "default/two", "no name")), 2)
+        self.assertEqual(values(s.last, 6), [b"no name"])
+        self.api.register("Two", 7)
+        self.assertEqual(list(s.take(ENDPOINTS)), ["default/two"])
+        again = self.stream("one", "two", "three", delta=True)
+        again.send(CLUSTERS, more=has)
+        self.assertEqual(list(again.take(CLUSTERS)), ["default/three"])
+
+    def test_zones(self):
+        ids = [self.api.register("zoned", port, zone=zone, ttl_s=3600)
+               for port, zone in ((1, "a"), (2, "a"), (3, "b"))]
+        self.api.register("zoned", 3, zone="b", id="twin")
+        self.api.register("zoned", 4, zone="b", host="localhost")
+        s = self.stream(zone="a")
+        got = s.fetch(ENDPOINTS, "default/zoned")["default/zoned"]
+        self.assertEqual((ports(got), values(got, 2, 5)), ([1, 2, 3], [0, 1]))
+        self.api.post("/v1/heartbeat", instance_id=ids[0], status="critical")
+        got = s.take(ENDPOINTS)["default/zoned"]
+        home, away = values(got, 2, 3, 1)
+        self.assertEqual((round(100 * home / (home + away)), values(got, 2, 5)), (70, [0, 0]))
+        self.api.configure("traffic", "zoned", zones="only")
+        self.assertEqual(ports(s.take(ENDPOINTS)["default/zoned"]), [2])
+
+    def test_bad_configs_are_refused(self):
+        def put(key, value, query=""):
+            return self.api.ask("PUT", f"/v1/config/mesh/{key}?environment=mesh{query}",
+                                dict(value=value))
+        self.api.register("strict", 1, tags=["v1"])
+        key = "traffic/default/strict"
+        status, answer = put(key, dict(subsets=SUBSETS, pik=1,
+                                       routes=[dict(to=dict(v1=90), timeout_ms=0), {}]))
+        self.assertEqual((status, [e["pointer"] for e in answer["errors"]]),
+                         (422, ["/pik", "/routes/0/timeout_ms", "/routes/0/to", "/routes/1"]))
+        for to in ("v2", "nobody"):
+            nowhere = dict(subsets=SUBSETS, routes=[dict(to={"v1": 90, to: 10})])
+            self.assertEqual(put(key, nowhere)[1]["code"], "route_nowhere")
+            self.assertLess(put(key, nowhere, "&force=true")[0], 300)
+        self.assertEqual(put("traffic/strict", {})[0], 422)
+        put(key, dict(protocol="tcp"))
+        status, answer = put("callers/default/strict",
+                             dict(allow=[{"from": ["web"], "paths": ["/a"]}]))
+        self.assertIn("tcp", str(answer["errors"]))
+
+    def test_a_bad_config_past_the_checks(self):
+        self.api.register("past", 1, tags=["v1"])
+        v2 = self.api.register("past", 2, tags=["v2"])
+        self.api.configure("traffic", "past", subsets=SUBSETS, routes=[dict(to=dict(v1=90, v2=10))])
+        for kind in ("traffic", "callers"):
+            self.api.cli("put", f"confman/config/mesh/mesh/{kind}/default/past", "{", check=True)
+        s = self.stream()
+        self.assertEqual(split(s.fetch(ROUTES, "default/past")["default/past"]), dict(v1=90, v2=10))
+        self.assertIn("INVALID   mesh/traffic/default/past version 2",
+                      self.api.cli("mesh", "status").stdout)
+        self.assertEqual(self.api.cli("mesh", "explain", "web", "past").returncode, 1)
+        self.api.post("/v1/deregister", instance_id=v2)
+        self.assertEqual(list(split(s.take(ROUTES)["default/past"])), ["v1"])
+
+    def test_a_rejection_is_shown_with_its_config(self):
+        s = self.stream("picky", "other")
+        s.fetch(CLUSTERS)
+        self.api.configure("traffic", "picky", pick="hash")
+        s.take(CLUSTERS, acknowledge=False)
+        s.send(CLUSTERS, error="no rings here")
+        shown, = wait_until(lambda: self.api.overview()["rejections"], PATIENCE, "it is shown")
+        self.assertEqual([shown[k] for k in ("config", "version", "client", "reason")],
+                         ["mesh/traffic/default/picky", 1, "test-1", "no rings here"])
+        self.assertIn("default/tester -> default/other", self.api.cli("mesh", "status").stdout)
+        self.api.configure("traffic", "picky")
+        s.take(CLUSTERS)
+        wait_until(lambda: not self.api.overview()["rejections"], PATIENCE, "it is gone")
+
+    def test_bad_requests_end_the_stream(self):
+        for upstreams, names, why in ((["a b"], [], "upstreams must"), ([], ["x" * 513], "512"),
+                                      (map(str, range(1025)), [], "1024"),
+                                      ([], map(str, range(8193)), "8192")):
+            with self.assertRaisesRegex(grpc.RpcError, why):
+                self.stream(*upstreams).fetch(ENDPOINTS, *names)
+
+    def test_explain(self):
+        for key, value in (("shop/*", dict(allow=[{"from": ["web"], "paths": ["/v1/*"]}])),
+                           ("shop/pay", {"try": []})):
+            self.api.must("PUT", f"/v1/config/mesh/callers/{key}?environment=mesh",
+                          dict(value=value))
+        self.assertEqual(self.api.cli("mesh", "explain", "web", "shop/pay", "GET", "/v1/x").stdout,
+                         "allowed by rule 0 of mesh/callers/shop/*, version 1\n"
+                         "try: refused: no rule of mesh/callers/shop/pay, version 1, matches\n")
+
+
+def new_request(curve=ec.SECP256R1):
+    key = ec.generate_private_key(curve())
+    wish = x509.SubjectAlternativeName([x509.DNSName("wished.svc")])
+    request = x509.CertificateSigningRequestBuilder().subject_name(x509.Name([]))
+    request = request.add_extension(wish, False).sign(key, hashes.SHA256())
+    return key, request.public_bytes(PEM).decode()
+
+
+@confman_only
+class Authority(unittest.TestCase):
+    @classmethod
+    def setUpClass(cls):
+        cls.node = Node(tls=True)
+        cls.folder = pathlib.Path(cls.node.folder)
+        cls.kubernetes = ec.generate_private_key(ec.SECP256R1())
+        (cls.folder / "sa.pub").write_bytes(cls.kubernetes.public_key().public_bytes(
+            PEM, serialization.PublicFormat.SubjectPublicKeyInfo))
+        cls.node.args = seal_options(cls.folder) + ["--mesh-kubernetes-keys", cls.folder / "sa.pub"]
+        cls.addClassCleanup(cls.node.close)
+        cls.root, cls.nobody = Api(cls.node.start()), Api(cls.node)
+        cls.root.enable_auth()
+        cls.root.post("/v1/mesh/init", domain="test.confman")
+
+    def admit(self, service, **more):
+        return self.root.post("/v1/mesh/admit", service=service, **more)["token"]
+
+    def certify(self, service, *more):
+        return self.nobody.cli("service", "certificate", "--service", service, "--once",
+                               "--dir", self.folder / service, *more)
+
+    def join(self, service, **more):
+        (self.folder / "token").write_text(self.admit(service, **more) + "\r\n", "utf-16")
+        done = self.certify(service, "--join-file", self.folder / "token")
+        self.assertEqual(done.returncode, 0, done.stderr)
+        now = self.folder / service / "now"
+        return Api(self.node, identity=(now / "identity.pem", now / "identity.key"))
+
+    def refused(self, why, api=None, **body):
+        status, answer = (api or self.nobody).ask("POST", "/v1/mesh/certificate",
+                                                  dict(dict(csr=new_request()[1]), **body))
+        self.assertIn(why, answer.get("detail", ""))
+        return status
+
+    def verify(self, chain, trust):
+        """What OpenSSL says of it."""
+        (self.folder / "trust.pem").write_text(trust["roots"] + trust["crl"])
+        return subprocess.run(["openssl", "verify", "-crl_check", "-x509_strict", "-CAfile",
+                               self.folder / "trust.pem", "-untrusted", chain, chain], text=True,
+                              stdout=subprocess.PIPE, stderr=subprocess.STDOUT).stdout
+
+    def trust(self):
+        return self.nobody.must("GET", "/v1/mesh/trust")
+
+    def test_proofs(self):
+        late = self.admit("payments", ttl_s=1, uses=1000)
+        token, (key, csr) = self.admit("web"), new_request()
+        self.assertEqual(self.refused("another service", service="payments", token=token), 403)
+        self.refused("P-256", service="web", token=token, csr=new_request(ec.SECP384R1)[1])
+        self.refused("unknown", service="web", token="cmj_x")
+        self.refused("join token", service="web")
+        self.refused("not admitted", self.root, service="stranger")
+        for _ in "the answer may be lost", "and asked for again":
+            got = self.nobody.post("/v1/mesh/certificate", service="web", token=token, csr=csr)
+        self.refused("used up", service="web", token=token)
+        names = x509.load_pem_x509_certificate(got["chain"].encode()).extensions
+        self.assertEqual(
+            [n.value for n in names.get_extension_for_class(x509.SubjectAlternativeName).value],
+            ["spiffe://test.confman/ns/default/svc/web", "web.svc"])
+        signature = key.sign(csr.encode(), ec.ECDSA(hashes.SHA256()))
+        old = dict(chain=got["chain"], signature=base64.b64encode(signature).decode())
+        self.nobody.post("/v1/mesh/certificate", service="web", old=old, csr=csr)
+        self.refused("not signed", service="web", old=old)
+        self.refused("another service", service="payments", old=old, csr=csr)
+        self.root.cli("mesh", "remove", "web", check=True)
+        self.refused("not admitted", service="web", old=old, csr=csr)
+        body = dict(service="payments", token=late, csr=csr)
+        wait_until(lambda: "expired" in str(self.nobody.ask("POST", "/v1/mesh/certificate", body)),
+                   PATIENCE, "the token expires")
+
+    def test_tokens_of_pods(self):
+        def token(key=self.kubernetes, **claims):
+            usual = dict(sub="system:serviceaccount:shop:cart", aud=["test.confman"],
+                         exp=int(time.time()) + 600)
+            return dict(service="shop/cart", token=jwt.encode({**usual, **claims}, key, "ES256"))
+        self.admit("shop/cart")
+        self.nobody.post("/v1/mesh/certificate", csr=new_request()[1], **token())
+        self.refused("signed", **token(new_request()[0]))
+        self.refused("audience", **token(aud="other"))
+        self.refused("expired", **token(exp=1000))
+        self.refused("another", **token(sub="system:serviceaccount:default:cart"))
+
+    def test_the_certificate_is_a_login(self):
+        mine = self.join("mine", environment="prod")
+        for owner, status in (("mine", 200), ("mine2", 403)):
+            path = f"/v1/config/{owner}/a?environment=prod"
+            self.root.must("PUT", path, dict(value=1))
+            self.root.cli("secret", "put", owner + "/db", "a=b", check=True)
+            self.assertEqual(mine.ask("GET", path)[0], status)
+            self.assertEqual(mine.ask("GET", f"/v1/secrets/{owner}/db")[0], status)
+            self.assertEqual(mine.ask("POST", "/v1/register", dict(service=owner, port=1))[0] < 300,
+                             status == 200)
+        self.assertEqual(self.refused("right to write", mine, service="payments"), 403)
+
+    def foreign(self, subject):
+        files = self.folder / "foreign.pem", self.folder / "foreign.key"
+        subprocess.run(["openssl", "req", "-x509", "-newkey", "ed25519", "-nodes", "-subj", subject,
+                        "-addext", "subjectAltName=URI:spiffe://test.confman/ns/default/svc/copied",
+                        "-out", files[0], "-keyout", files[1]], check=True, capture_output=True)
+        return Api(self.node, identity=files)
+
+    def test_other_authorities_name_no_service(self):
+        own = self.join("copied")
+        with self.assertRaises(OSError):
+            self.foreign("/O=confman mesh/CN=root").overview()
+        self.assertEqual(self.foreign("/CN=root").ask("GET", "/v1/mesh")[0], 401)
+        other, before = self.foreign("/CN=mesh:default\\/copied"), self.node.args
+        self.node.stop()
+        try:
+            self.node.args = before + ["--client-cert-auth", "--trusted-ca-file", other.identity[0]]
+            self.node.ready = lambda: self.certify("copied").returncode == 0
+            self.node.start()
+            self.assertEqual([a.ask("GET", "/v1/mesh")[0] for a in (own, other)], [200, 401])
+        finally:
+            self.node.stop()
+            self.node.args = before
+            del self.node.ready
+            self.node.start()
+
+    def stream(self, identity=(), **more):
+        files = [pathlib.Path(self.node.cert), *reversed(identity)]
+        login = grpc.ssl_channel_credentials(*[f.read_bytes() for f in files])
+        stream = Stream(grpc.secure_channel(self.node.endpoint, login), **more)
+        self.addCleanup(stream.close)
+        return stream
+
+    def test_streams_follow_rights(self):
+        with self.assertRaisesRegex(grpc.RpcError, "user name is empty"):
+            self.stream().fetch(CLUSTERS)
+        self.root.register("seen", 5)
+        s, name = self.stream(self.join("viewer").identity), "mesh:default/viewer"
+        self.assertEqual(ports(s.fetch(ENDPOINTS, "default/seen")["default/seen"]), [5])
+        self.root.post("/v3/auth/user/revoke", name=name, role=name)
+        self.assertEqual(ports(s.take(ENDPOINTS)["default/seen"]), [])
+        self.assertEqual(self.root.overview()["denied"][0]["service"], "default/seen")
+        self.root.post("/v1/mesh/remove", service="viewer")
+        with self.assertRaisesRegex(grpc.RpcError, "permission denied"):
+            s.take(ENDPOINTS)
+
+    def test_revoking(self):
+        api = self.join("stolen")
+        s = self.stream(api.identity)
+        s.fetch(CLUSTERS)
+        self.assertIn("OK", self.verify(api.identity[0], self.trust()))
+        serial = x509.load_pem_x509_certificate(api.identity[0].read_bytes()).serial_number
+        self.root.cli("mesh", "revoke", f"{serial:X}", check=True)
+        self.assertIn("revoked", self.verify(api.identity[0], self.trust()))
+        self.assertRaises(OSError, api.overview)
+        self.assertIn("was revoked", self.certify("stolen").stderr)
+        with self.assertRaisesRegex(grpc.RpcError, "UNAVAILABLE"):
+            s.take(CLUSTERS)
+
+    def test_rotation_to_a_root_key_outside(self):
+        chain, left = self.join("turning").identity[0], self.join("left")
+        key = self.folder / "root.key"
+        for begin in (["rotate", "--root-key-out", key], ["renew", "--root-key", key]):
+            for step in (begin, ["rotate", "--force"], ["rotate", "--force"]):
+                before = self.trust()
+                self.root.cli("mesh", *step, check=True)
+                self.assertIn("OK", self.verify(chain, self.trust()))
+                self.certify("turning").check_returncode()
+                self.assertIn("OK", self.verify(chain, before))
+        self.assertEqual(self.trust()["roots"].count("BEGIN"), 1)
+        self.assertRaises(OSError, left.overview)
+        self.assertIn("kept outside", self.root.cli("mesh", "renew").stderr)
+        self.assertIn("not the private key",
+                      self.root.cli("mesh", "renew", "--root-key", self.node.key).stderr)
+
+    def test_keys_outlive_a_rotation_of_the_seal(self):
+        def seal():
+            key = base64.b64encode(b"confman/seal").decode()
+            return int(self.root.post("/v3/kv/range", key=key)["kvs"][0]["version"])
+        before = seal()
+        self.root.cli("seal", "rotate", check=True)
+        wait_until(lambda: seal() == before + 2, PATIENCE, "the old key of the seal is gone")
+        self.join("resealed")
+
+    def test_a_sidecar_without_envoy(self):
+        done = self.nobody.cli("service", "sidecar", "--service", "a", "--upstream", "b",
+                               "--envoy", self.folder / "none",
+                               env=dict(os.environ, XDG_STATE_HOME=self.folder))
+        self.assertEqual(done.returncode, 127)
+        self.assertIn("envoyproxy.io", done.stderr)
+
+
+if __name__ == "__main__":
+    main()
