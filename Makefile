@@ -40,7 +40,7 @@ FLAGS_cov     = -O0 -g --coverage -fprofile-update=atomic
 FLAGS_fuzz    = -O1 -g -fsanitize=fuzzer-no-link,address,undefined -fno-sanitize-recover=all
 O      = build/$(MODE)
 CFLAGS = $(WARN) $(FLAGS_$(MODE)) $(DEFINES) -Isrc -I$O/gen -MMD -MP
-LIBS   = $(LDFLAGS) -lnghttp2 -lssl -lcrypto -ljansson -lwslay -lyaml -lexpat -lz -lzstd -lcrypt -lpcre2-8 -lcurl -lpthread
+LIBS   = $(LDFLAGS) -lnghttp2 -lssl -lcrypto -ljansson -lwslay -lyaml -lexpat -lz -lzstd -lcrypt -lpcre2-8 -lcurl -lmaxminddb -lpthread
 PREFIX ?= /usr/local
 LIBDIR ?= $(PREFIX)/lib
 UNITDIR ?= $(PREFIX)/lib/systemd/system
@@ -210,6 +210,7 @@ conformance: all
 	@/usr/bin/python3 tests/server/patroni.py
 	@/usr/bin/python3 tests/server/failover_postgres.py
 	@/usr/bin/python3 tests/cluster/kubernetes.py
+	@/usr/bin/python3 tests/cluster/geodns.py
 	@tools/clients.sh
 	@/usr/bin/python3 tests/server/consul_clients.py
 	@/usr/bin/python3 tests/mesh/run.py

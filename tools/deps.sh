@@ -12,7 +12,7 @@ set -eu
 
 build="gcc make python3 libc6-dev libnghttp2-dev libssl-dev libjansson-dev libwslay-dev libyaml-dev
        libexpat1-dev zlib1g-dev libzstd-dev libxxhash-dev libcrypt-dev libpcre2-dev
-       libcurl4-openssl-dev libjs-codemirror libjs-chart.js"
+       libcurl4-openssl-dev libmaxminddb-dev libjs-codemirror libjs-chart.js"
 test="g++ pkg-config clang-14 libclang-rt-14-dev pmccabe protobuf-compiler curl openssl
       ca-certificates iproute2 etcd-server etcd-client python3-etcd3 python3-grpcio python3-protobuf
       python3-websockets python3-aiohttp python3-cryptography python3-jwt
@@ -21,7 +21,7 @@ test="g++ pkg-config clang-14 libclang-rt-14-dev pmccabe protobuf-compiler curl 
       shellcheck flake8 mypy clang-tidy-14 eslint node-typescript"
 suites="json-schema-test-suite python3-etcd3gw python3-tooz python3-oslotest python3-testtools
         python3-fixtures python3-ddt patroni postgresql-15 prometheus chromium fonts-dejavu-core
-        fonts-inter libfaketime pngquant"
+        fonts-inter libfaketime pngquant gdnsd bird2 libmaxmind-db-writer-perl"
 
 list=
 [ "${1:-}" != --list ] || { list=1 && shift; }

@@ -8,6 +8,7 @@ import { flag } from "./flag.js";
 import { secrets, sealProblems } from "./secrets.js";
 import { drafts, draftsWaiting } from "./drafts.js";
 import { services, serviceProblems } from "./services.js";
+import { regions, regionProblems } from "./regions.js";
 import { deliveries } from "./deliveries.js";
 import { keys } from "./keys.js";
 import { rules } from "./rules.js";
@@ -57,6 +58,13 @@ export const VIEWS = {
     letter: "s",
     open: services,
     problems: serviceProblems,
+  },
+  regions: {
+    title: "Regions",
+    group: "Operate",
+    letter: "e",
+    open: regions,
+    problems: regionProblems,
   },
   deliveries: { title: "Who runs what", group: "Operate", letter: "w", open: deliveries },
   keys: { title: "Keys", group: "Operate", letter: "k", open: keys },

@@ -10,7 +10,7 @@ struct alloc cli_heap;
 
 #define COMMON                                                                                     \
     "endpoint output timeout cacert cert key insecure-skip-tls-verify user password-file token "   \
-    "help"
+    "session consistency confirm-deletions help"
 #define SOURCE                                                                                     \
     "source-cacert source-cert source-key source-insecure-skip-tls-verify source-user "            \
     "source-password-file source-token"
@@ -41,7 +41,15 @@ static const struct command commands[] = {
       "the cluster's members: IDs in hexadecimal, as list prints them; lead hands leadership over; "
       "cancel takes a change back that cannot go through, since too few members are up",
       "confman member add n4 --peer 10.0.0.4:2380 --learner", 1, 2, run_member },
-    { "cluster", "up", "nodes data-dir base-port help",
+    { "region",
+      "status|add NAME|remove NAME|drain NAME|share PREFIX POLICY [REGION...]|home PREFIX REGION|"
+      "what-if-lost NAME|conflicts [PREFIX]|restore ID|discard ID|repair [NAME]|withdraw|"
+      "accept-clock|restamp|rejoin|explain IP [SERVICE]",
+      "region-peer region-force region-from preview limit " COMMON,
+      "join clusters as regions that share keys asynchronously; a POLICY is home (written in one "
+      "region) or replicated (written in all)",
+      "confman region add us --peer 10.1.0.1:2380,10.1.0.2:2380", 1, 34, run_region },
+    { "cluster", "up", "nodes regions data-dir base-port help",
       "start a cluster on this machine for trying out, until interrupted: clients on base-port, "
       "+2, +4..., members on the ports between",
       "confman cluster up --nodes 3 --data-dir /tmp/cluster --base-port 2379", 1, 1, run_cluster },
@@ -85,7 +93,7 @@ static const struct command commands[] = {
       "maintenance ID off|heartbeat ID|deregister ID|sidecar [-- COMMAND...]|certificate",
       "ns id zone tags metadata any service-ttl service-reason mesh-service mesh-app-port "
       "mesh-host upstream mesh-port only-mesh health mesh-status envoy otlp access-log mesh-dir "
-      "join-file mesh-exec mesh-once " COMMON,
+      "join-file mesh-exec mesh-once region " COMMON,
       "instances of services: register tells the ID of one, list NAME those that can be called, "
       "watch who comes and goes, explain why each is in or out; one in maintenance is out of all "
       "answers until that is off",

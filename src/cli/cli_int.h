@@ -31,6 +31,8 @@ struct options {
     const char *endpoint, *output, *cacert, *cert, *key;
     const char *range_end, *sort_by, *order;
     const char *peer, *data_dir;
+    const char *session, *consistency, *region, *preview;
+    int64_t regions, confirm_deletions;
     const char *user, *password_file, *token, *new_password_file;
     int64_t max_keys, max_bytes, rate, burst;
     const char *from_endpoint, *from_snapshot, *from_data_dir;
@@ -180,6 +182,20 @@ int change_request(const struct options *o, struct buf *path, struct span body, 
 
 struct span client_token(const struct client *c); /* what the login was answered with, or "" */
 
+/* From now on a gRPC refusal with this error is not printed; ERR_OK: all are. Returns whether the
+ * one that was expected before has come. */
+bool client_expect(struct client *c, enum err e);
+
+/* ---- shared.c: keys that regions share ---- */
+
+struct http_header;
+const char *region_session(const struct options *o); /* the token to send; "": none */
+void region_session_hear(const struct options *o, const struct http_header *headers, size_t n);
+/* In steps, if the range has too many shared keys for one transaction. */
+int delete_range(const struct options *o, const struct pb_delete_range_request *m,
+                 struct arena *arena, struct pb_delete_range_response *out);
+bool cli_replace_file(const char *path, struct span text); /* atomically, for its owner alone */
+
 /* ---- who we are ---- */
 
 /* The token that `confman login` has kept for the endpoint, appended; false: there is none. */
@@ -270,6 +286,7 @@ int run_watch(const struct options *o, struct arena *arena);
 int run_txn(const struct options *o, struct arena *arena);
 int run_lease(const struct options *o, struct arena *arena);
 int run_member(const struct options *o, struct arena *arena);
+int run_region(const struct options *o, struct arena *arena);
 int run_cluster(const struct options *o, struct arena *arena);
 int run_snapshot(const struct options *o, struct arena *arena);
 int run_config(const struct options *o, struct arena *arena);

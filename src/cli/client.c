@@ -28,6 +28,8 @@ struct client {
     int code;         /* grpc-status; -1: none yet */
     bool over;        /* the call has ended */
     bool whole;       /* and the server said so */
+    enum err expected; /* see client_expect */
+    bool came;
     int http;         /* status; 0: none yet */
 };
 
@@ -39,6 +41,7 @@ static void on_response(void *context, struct h2_stream *s, int status,
     struct client *c = context;
     (void)s;
     c->http = status;
+    region_session_hear(c->options, headers, n);
     c->code = grpc_status(headers, n, &c->text);
     if (status != 200 && c->code < 0) {
         c->code = 14;
@@ -59,6 +62,7 @@ static void on_trailers(void *context, struct h2_stream *s, const struct http_he
 {
     struct client *c = context;
     (void)s;
+    region_session_hear(c->options, headers, n);
     c->code = grpc_status(headers, n, &c->text);
 }
 
@@ -283,6 +287,9 @@ static int ended(struct client *c, struct span *message)
     if (c->code < 0)
         return cli_complain(EXIT_UNREACHABLE, "%s: the call was cut off", c->endpoint);
     int status = c->code == 14 || c->code == 4 ? EXIT_UNREACHABLE : EXIT_REFUSED;
+    c->came = c->expected && span_starts(buf_all(&c->text), span_text(err_text(c->expected)));
+    if (c->came)
+        return status;
     buf_u8(&c->text, 0);
     cli_complain(status, "%s", (const char *)c->text.data);
     cli_hint((const char *)c->text.data);
@@ -343,14 +350,46 @@ static int prove(struct client *c)
     return status == EXIT_DONE ? take_token(c) : status;
 }
 
+bool client_expect(struct client *c, enum err e)
+{
+    c->expected = e;
+    return c->came;
+}
+
+/* Appends a header unless its value is empty; returns how many there are. */
+static size_t add_header(struct http_header *headers, size_t n, const char *name, struct span value)
+{
+    if (value.len)
+        headers[n++] = (struct http_header){ span_text(name), value };
+    return n;
+}
+
+/* The etcd API forwards to another region only when asked to, as put, del, user and role do. */
+static struct h2_stream *begin_grpc(struct client *c, const char *path)
+{
+    const struct options *o = c->options;
+    bool writes = (o->of && (o->of->run == run_put || o->of->run == run_del)) ||
+                  (strstr(path, ".Auth/") && !strstr(path, "Get") && !strstr(path, "List"));
+    const char *level = o->consistency ? o->consistency : writes ? "home" : "";
+    struct http_header more[GRPC_METADATA_MAX];
+    char deletions[24] = "";
+    if (o->confirm_deletions)
+        snprintf(deletions, sizeof(deletions), "%lld", (long long)o->confirm_deletions);
+    size_t n = add_header(more, 0, "token", buf_all(&c->token));
+    n = add_header(more, n, "x-confman-session", span_text(region_session(o)));
+    n = add_header(more, n, "consistency", span_text(level));
+    n = add_header(more, n, "confirm_deletions", span_text(deletions));
+    return grpc_request_with(c->h2, span_text(c->authority), span_text(path), c->tls != NULL, more,
+                             n);
+}
+
 int client_begin(struct client *c, const char *path)
 {
     int status = prove(c);
     if (status != EXIT_DONE)
         return status;
     clear(c);
-    c->stream = grpc_request(c->h2, span_text(c->authority), span_text(path), c->tls != NULL,
-                             buf_all(&c->token));
+    c->stream = begin_grpc(c, path);
     return c->stream ? EXIT_DONE
                      : cli_complain(EXIT_UNREACHABLE, "%s: takes no more calls", c->endpoint);
 }
@@ -446,23 +485,28 @@ static int download(struct client *c, time_t quiet_s, int (*take)(void *, struct
 
 static int begin_http(struct client *c, const char *method, const char *path, bool over)
 {
-    struct buf bearer;
+    struct buf bearer, target;
     int status = prove(c);
     if (status != EXIT_DONE)
         return status;
     buf_open(&bearer, &cli_heap);
     buf_text(&bearer, "Bearer ");
     buf_span(&bearer, buf_all(&c->token));
-    const struct http_header headers[] = {
+    buf_open(&target, &cli_heap);
+    buf_text(&target, path);
+    path_query(&target, "consistency", c->options->consistency);
+    path_number(&target, "confirm_deletions", c->options->confirm_deletions);
+    struct http_header headers[6] = {
         { SPAN(":method"), span_text(method) },
         { SPAN(":scheme"), span_text(c->tls ? "https" : "http") },
         { SPAN(":authority"), span_text(c->authority) },
-        { SPAN(":path"), span_text(path) },
-        { SPAN("authorization"), buf_all(&bearer) },
+        { SPAN(":path"), buf_all(&target) },
     };
+    size_t n = add_header(headers, 4, "authorization", c->token.len ? buf_all(&bearer) : SPAN_NONE);
+    n = add_header(headers, n, "x-confman-session", span_text(region_session(c->options)));
     clear(c);
-    c->stream =
-        h2_request(c->h2, headers, sizeof(headers) / sizeof(headers[0]) - !c->token.len, over);
+    c->stream = h2_request(c->h2, headers, n, over);
+    buf_close(&target);
     buf_close(&bearer);
     return c->stream ? EXIT_DONE
                      : cli_complain(EXIT_UNREACHABLE, "%s: takes no more calls", c->endpoint);

@@ -1,16 +1,21 @@
 /* `confman cluster up`: several servers on this machine, for trying out. */
 #include <string.h>
+#include <time.h>
+#include <unistd.h>
 #include "cli/cli_int.h"
 #include "io/cipher/cipher.h"
 #include "io/file/file.h"
 #include "io/process/process.h"
 
-enum { NODES_MAX = 9, PORT_MAX = 65535 };
+enum { NODES_MAX = 9, REGIONS_MAX = 5, PORT_MAX = 65535, JOIN_TRIES = 600, JOIN_PAUSE_MS = 100 };
+
+static const char *const region_names[REGIONS_MAX] = { "eu", "us", "ap", "sa", "af" };
 
 struct up {
     const char *dir;
-    int64_t n, port;
-    int ids[NODES_MAX + 1];
+    int64_t n, port;          /* n: servers in all */
+    int64_t members, regions; /* of each cluster; 0: one cluster that is no region */
+    int ids[REGIONS_MAX * NODES_MAX + 1];
     int64_t running;
 };
 
@@ -19,14 +24,22 @@ static void seal_key(const struct up *u, char *out, size_t size)
     snprintf(out, size, "%.900s/seal.key", u->dir);
 }
 
+static const char *name_of(const struct up *u, int64_t i, char out[16])
+{
+    snprintf(out, 16, "%.2s%d", u->regions ? region_names[(i - 1) / u->members] : "n",
+             (int)((i - 1) % u->members + 1));
+    return out;
+}
+
 static int start(struct up *u, int64_t i)
 {
-    char name[8], dir[1024], log[1100], key[1024], client[32], peer[32], consul[32], dns[32];
+    char name[16], dir[1024], log[1100], key[1024], client[32], peer[32], consul[32], dns[32];
     char all[NODES_MAX * 32] = "";
-    for (int64_t k = 1; k <= u->n; k++)
-        snprintf(all + strlen(all), sizeof(all) - strlen(all), "%sn%d=127.0.0.1:%d",
-                 k > 1 ? "," : "", (int)k, (int)(u->port + 2 * k - 1));
-    snprintf(name, sizeof(name), "n%d", (int)i);
+    int64_t first = i - (i - 1) % u->members;
+    for (int64_t k = first; k < first + u->members; k++)
+        snprintf(all + strlen(all), sizeof(all) - strlen(all), "%s%s=127.0.0.1:%d",
+                 k > first ? "," : "", name_of(u, k, name), (int)(u->port + 2 * k - 1));
+    name_of(u, i, name);
     snprintf(dir, sizeof(dir), "%.900s/%s", u->dir, name);
     snprintf(log, sizeof(log), "%s.log", dir);
     seal_key(u, key, sizeof(key));
@@ -61,6 +74,47 @@ static int start(struct up *u, int64_t i)
     return EXIT_DONE;
 }
 
+static int add_region(const struct options *o, const char *name, struct span body)
+{
+    struct buf path;
+    json_t *a;
+    buf_open(&path, &cli_heap);
+    buf_format(&path, "/v1/regions/%s", name);
+    int status = door_read(o, "PUT", &path, body, &a);
+    json_decref(a);
+    buf_close(&path);
+    return status;
+}
+
+/* Adds the r-th cluster as a region, as soon as the servers are ready. A file remembers that it is
+ * done, for the next start may need a login. */
+static int join(const struct up *u, const struct options *o, int64_t r)
+{
+    const struct timespec pause = { .tv_nsec = JOIN_PAUSE_MS * 1000000L };
+    char endpoint[32], joined[1024];
+    struct options first = { .of = o->of, .endpoint = endpoint, .timeout = 5, .patient = true };
+    int status = EXIT_UNREACHABLE;
+    struct buf body;
+    snprintf(joined, sizeof(joined), "%.900s/%s.joined", u->dir, region_names[r]);
+    if (access(joined, F_OK) == 0)
+        return EXIT_DONE;
+    snprintf(endpoint, sizeof(endpoint), "127.0.0.1:%d", (int)u->port);
+    buf_open(&body, &cli_heap);
+    for (int64_t k = 0; k < u->members; k++)
+        buf_format(&body, "%s\"127.0.0.1:%d\"", k ? "," : "{\"peers\":[",
+                   (int)(u->port + 2 * (r * u->members + k) + 1));
+    buf_text(&body, "]}");
+    for (int i = 1; i <= JOIN_TRIES && status != EXIT_DONE && nanosleep(&pause, NULL) == 0; i++) {
+        cli_hush(i < JOIN_TRIES);
+        status = add_region(&first, region_names[r], buf_all(&body));
+    }
+    cli_hush(false);
+    buf_close(&body);
+    if (status == EXIT_DONE && !cli_replace_file(joined, SPAN("")))
+        return cli_complain(EXIT_REFUSED, "cluster up: %s cannot be written", joined);
+    return status;
+}
+
 static void end_all(const struct up *u)
 {
     for (int64_t i = 1; i <= u->n; i++)
@@ -69,9 +123,9 @@ static void end_all(const struct up *u)
 }
 
 /* Until interrupted, or all have ended by themselves. */
-static int watch(struct up *u)
+static int watch(struct up *u, bool stopping)
 {
-    bool stopping = false;
+    char name[16];
     int status = EXIT_DONE, how, id;
     while (u->running > 0 && (id = process_wait(&how)) >= 0) {
         if (id == 0) {
@@ -86,26 +140,41 @@ static int watch(struct up *u)
             u->ids[i] = 0;
             u->running--;
             if (!stopping)
-                status = cli_complain(EXIT_REFUSED, "n%d ended with status %d; see %s/n%d.log",
-                                      (int)i, how, u->dir, (int)i);
+                status = cli_complain(EXIT_REFUSED, "%s ended with status %d; see %s/%s.log",
+                                      name_of(u, i, name), how, u->dir, name);
         }
         fflush(stdout);
     }
     return status;
 }
 
+static void suggest(const struct up *u)
+{
+    printf("try: confman %s --endpoint 127.0.0.1:%d\n"
+           "     confman %s greeting hello --endpoint 127.0.0.1:%d\n"
+           "     confman %s greeting --endpoint 127.0.0.1:%d\n"
+           "interrupt to stop\n",
+           u->regions ? "region status" : "member list", (int)u->port,
+           u->regions ? "config set" : "put", (int)u->port, u->regions ? "config get" : "get",
+           (int)(u->port + 2 * (u->n - 1)));
+}
+
 int run_cluster(const struct options *o, struct arena *arena)
 {
     struct up u = { .dir = o->data_dir ? o->data_dir : "data",
-                    .n = o->nodes ? o->nodes : 3,
+                    .regions = o->regions,
+                    .members = o->nodes ? o->nodes : 3,
                     .port = o->base_port ? o->base_port : 2379 };
     int status = EXIT_DONE;
     char key[1024], why[CIPHER_WHY_MAX];
     (void)arena;
     if (strcmp(o->args[0], "up") != 0)
         return cli_complain(EXIT_USAGE, "cluster: \"%s\" is not up", o->args[0]);
-    if (u.n < 1 || u.n > NODES_MAX)
+    if (u.regions < 0 || u.regions > REGIONS_MAX)
+        return cli_complain(EXIT_USAGE, "cluster up: --regions from 1 to %d", REGIONS_MAX);
+    if (u.members < 1 || u.members > NODES_MAX)
         return cli_complain(EXIT_USAGE, "cluster up: --nodes from 1 to %d", NODES_MAX);
+    u.n = u.members * (u.regions ? u.regions : 1);
     if (u.port + 4 * u.n - 1 > PORT_MAX)
         return cli_complain(EXIT_USAGE, "cluster up: --base-port is too high");
     if (strlen(u.dir) > 900 || file_make_dir(u.dir) != ERR_OK)
@@ -115,15 +184,14 @@ int run_cluster(const struct options *o, struct arena *arena)
         return cli_complain(EXIT_REFUSED, "cluster up: %s", why);
     for (int64_t i = 1; i <= u.n && status == EXIT_DONE; i++)
         status = start(&u, i);
+    fflush(stdout);
+    for (int64_t r = 0; r < u.regions && status == EXIT_DONE; r++)
+        status = join(&u, o, r);
     if (status != EXIT_DONE)
         end_all(&u);
     else
-        printf("try: confman member list --endpoint 127.0.0.1:%d\n"
-               "     confman put greeting hello --endpoint 127.0.0.1:%d\n"
-               "     confman get greeting --endpoint 127.0.0.1:%d\n"
-               "interrupt to stop\n",
-               (int)u.port, (int)u.port, (int)(u.port + 2 * (u.n - 1)));
+        suggest(&u);
     fflush(stdout);
-    int ended = watch(&u);
+    int ended = watch(&u, status != EXIT_DONE);
     return status != EXIT_DONE ? status : ended;
 }

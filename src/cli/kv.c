@@ -212,19 +212,14 @@ int run_get(const struct options *o, struct arena *arena)
 
 int run_del(const struct options *o, struct arena *arena)
 {
-    struct span key = span_text(o->args[0]), end = range_end_of(o, &key, arena), answer;
+    struct span key = span_text(o->args[0]), end = range_end_of(o, &key, arena);
     struct pb_delete_range_request m = { .key = key, .range_end = end, .prev_kv = o->prev_kv };
     struct pb_delete_range_response r;
-    struct buf request, b;
+    struct buf b;
     struct jsonw w;
-    buf_open(&request, &cli_heap);
-    pb_delete_range_request_encode(&m, &request);
-    int status = call_once(o, "/etcdserverpb.KV/DeleteRange", &request, arena, &answer);
-    buf_close(&request);
+    int status = delete_range(o, &m, arena, &r);
     if (status != EXIT_DONE)
         return status;
-    if (pb_delete_range_response_decode(answer, arena, &r) != ERR_OK)
-        return bad_answer();
     if (!o->json) {
         printf("%lld\n", (long long)r.deleted);
         for (size_t i = 0; i < r.n_prev_kvs; i++)

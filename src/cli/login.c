@@ -82,7 +82,7 @@ bool session_token(const struct options *o, struct buf *out)
     return found;
 }
 
-static bool replace_file(const char *path, struct span text)
+bool cli_replace_file(const char *path, struct span text)
 {
     char fresh[PATH_BYTES + 8];
     snprintf(fresh, sizeof(fresh), "%s.new", path);
@@ -118,7 +118,7 @@ static int keep_session(const struct options *o, struct span token)
         buf_span(&next, token);
         buf_u8(&next, '\n');
     }
-    bool ok = replace_file(path, buf_all(&next));
+    bool ok = cli_replace_file(path, buf_all(&next));
     if (next.data)
         explicit_bzero(next.data, next.cap);
     buf_close(&all);

@@ -31,6 +31,12 @@ static const struct option {
     OPTION("password-file", password_file, TEXT, "FILE",
            "the password of --user is its first line; - is standard input"),
     OPTION("token", token, TEXT, "TOKEN", "what a login was answered with (CONFMAN_TOKEN)"),
+    OPTION("session", session, TEXT, "FILE",
+           "keeps a token to read your own writes in any region (CONFMAN_SESSION)"),
+    OPTION("consistency", consistency, TEXT, "LEVEL",
+           "linearizable, serializable, session or home"),
+    OPTION("confirm-deletions", confirm_deletions, NUMBER, "N",
+           "allow deleting up to N keys that regions share"),
     OPTION("help", help, FLAG, "", "this text"),
     OPTION("prefix", prefix, FLAG, "", "all keys that begin with KEY"),
     OPTION_OF("run-prefix", "prefix", below, TEXT, "PREFIX", "only configs that begin so"),
@@ -127,6 +133,15 @@ static const struct option {
     OPTION("once", once, FLAG, "", "keep-alive: one renewal"),
     OPTION("peer", peer, TEXT, "HOST:PORT", "add, update: where the other members call it"),
     OPTION("learner", learner, FLAG, "", "add: without a vote, until it is promoted"),
+    OPTION_OF("region-peer", "peer", peer, TEXT, "HOST:PORT,...",
+              "add: the peer addresses of the region's members"),
+    OPTION_OF("region-force", "force", force, FLAG, "",
+              "remove, home: although the region is away; restore: over a newer value"),
+    OPTION_OF("region-from", "from", region, TEXT, "NAME", "rejoin: the region whose state counts"),
+    OPTION("preview", preview, TEXT, "first-writer|siblings|home:REGION",
+           "conflicts: show what that policy would have kept"),
+    OPTION("region", region, TEXT, "NAME", "list, explain: of that region; * for all regions"),
+    OPTION("regions", regions, NUMBER, "N", "start N clusters and join them as regions"),
     OPTION("nodes", nodes, NUMBER, "N", "how many (3)"),
     OPTION("data-dir", data_dir, TEXT, "DIR", "a directory for each below this one (data)"),
     OPTION("base-port", base_port, NUMBER, "PORT", "of the first one's clients (2379)"),
@@ -138,8 +153,7 @@ static const struct option {
     OPTION("disabled", disabled, FLAG, "", "set: none of its keys counts"),
     OPTION("device", device, FLAG, "",
            "login: by a code that is entered on another device, which has a browser"),
-    OPTION("key-ttl", key_ttl, NUMBER, "SECONDS",
-           "key: it ends after so long (not by itself)"),
+    OPTION("key-ttl", key_ttl, NUMBER, "SECONDS", "key: it ends after so long (not by itself)"),
     OPTION("grace", grace, NUMBER, "SECONDS", "key rotate: how long those before still count (0)"),
     OPTION("namespace", name_space, TEXT, "NAME", "of secrets, with keys of its own (secret)"),
     OPTION("version", version, TEXT, "N",
@@ -202,7 +216,7 @@ static const struct option {
            "nothing: an import is whole, whatever its size; for scripts that say it"),
     OPTION("inherited", inherited, FLAG, "", "what the environment inherits, too"),
     OPTION_OF("draft-state", "state", state, TEXT, "NAME",
-           "list: only open, scheduled, published, rejected or failed ones"),
+              "list: only open, scheduled, published, rejected or failed ones"),
     OPTION_OF("draft-revision", "revision", revision, NUMBER, "N",
               "only if the draft's text is still that of this revision, as show tells it"),
     OPTION("by", by, TEXT, "USER", "only what this user did"),
@@ -355,6 +369,7 @@ int options_read(const struct command *c, int argc, char **argv, struct options 
     out->endpoint = endpoint ? endpoint : "127.0.0.1:2379";
     out->user = variable("CONFMAN_USER");
     out->token = variable("CONFMAN_TOKEN");
+    out->session = variable("CONFMAN_SESSION");
     bool only_words = false;
     for (int i = 0; i < argc; i++) {
         const char *word = argv[i];

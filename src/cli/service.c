@@ -201,6 +201,7 @@ static void path_of(const struct options *o, const struct verb *v, struct buf *p
     if (v->print == print_instances && o->any)
         path_query(path, "health", "any");
     path_query(path, "ns", o->ns);
+    path_query(path, "region", o->region);
     for (const char *tag = o->tags; tag && *tag;) {
         char one[256];
         size_t n = strcspn(tag, ",");

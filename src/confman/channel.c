@@ -11,12 +11,12 @@ static void on_response(void *context, struct h2_stream *s, int status,
                         const struct http_header *headers, size_t n)
 {
     struct rpc *call = h2_stream_user(s);
-    (void)context;
     if (!call)
         return;
     call->http = status;
     call->status = grpc_status(headers, n, &call->text);
     for (size_t i = 0; i < n; i++) {
+        session_hear(context, call, &headers[i]);
         if (span_is(headers[i].name, "cache-control"))
             call->no_store = http_lists(headers[i].value, "no-store");
         if (span_is(headers[i].name, "retry-after") && headers[i].value.len < 8) {
@@ -292,6 +292,10 @@ static struct h2_stream *ask_http(struct channel *k, struct rpc *call)
         { SPAN(":path"), buf_all(&call->path) },
     };
     size_t n = 4;
+    char room[CONFMAN_SESSION_MAX];
+    struct span session = session_for(c, call, room);
+    if (session.len)
+        headers[n++] = (struct http_header){ SPAN("x-confman-session"), session };
     if (c->token.len)
         headers[n++] = (struct http_header){ SPAN("authorization"), buf_all(&bearer) };
     if (call->body.len)

@@ -117,6 +117,17 @@ CONFMAN_API enum confman_code confman_step(struct confman *c, struct confman_err
 CONFMAN_API enum confman_code confman_token(struct confman *c, const char *token,
                                             struct confman_error *error);
 
+/* With regions, a client carries a session token: whichever region its endpoints lead to, it reads
+ * its own writes, and no read is older than the one before. A region that is behind gives
+ * CONFMAN_UNAVAILABLE (reason "session_not_ready"). get copies the token, "" if there is none. set
+ * replaces it with another client's; NULL or "" starts a new session, which any region can serve.
+ * CONFMAN_INVALID: it is not a token. CONFMAN_MISUSE. */
+#define CONFMAN_SESSION_MAX 8192
+CONFMAN_API enum confman_code confman_session_get(struct confman *c, char out[CONFMAN_SESSION_MAX],
+                                                  struct confman_error *error);
+CONFMAN_API enum confman_code confman_session_set(struct confman *c, const char *token,
+                                                  struct confman_error *error);
+
 /* ---- configs ---- */
 
 enum confman_type {

@@ -154,6 +154,7 @@ struct rpc {
     int tries;
     int http, status;           /* status: gRPC's; -1 none */
     int64_t retry_after_ms;
+    uint64_t session_end;       /* the tokens that it carried end here: see session.c */
     bool no_store;              /* there is a secret in it */
     struct channel *channel;
     struct h2_stream *h2;
@@ -240,6 +241,8 @@ struct confman {
     struct loop_timer timer; /* for the next turn */
     bool inside;             /* without a thread: a turn is being done */
     uint64_t random;
+    char region[64]; /* that home belongs to; "": none */
+    bool moved;      /* it was another one: live copies have to be read again */
     char why[TCP_WHY_MAX]; /* the last thing that went wrong with a connection */
     /* under the lock: */
     struct rpc *incoming, **incoming_end;
@@ -247,6 +250,8 @@ struct confman {
     struct confman_instance *joining;
     struct confman_service *serving;
     struct tenure *taking_part;
+    char session[CONFMAN_SESSION_MAX];
+    uint64_t session_start; /* bytes of tokens that were dropped before these */
     char *next_token; /* NULL: none */
     bool closing, broken;
     char bug[200];
@@ -280,6 +285,11 @@ bool error_refuses(enum confman_code code);
 enum confman_code error_set(struct confman_error *error, enum confman_code code,
                             const char *format, ...)
     __attribute__((format(printf, 3, 4)));
+
+/* ---- session.c ---- */
+
+struct span session_for(struct confman *c, struct rpc *call, char out[CONFMAN_SESSION_MAX]);
+void session_hear(struct channel *k, const struct rpc *call, const struct http_header *h);
 
 /* ---- live copies ---- */
 
@@ -399,6 +409,7 @@ bool kept_write(const char *path, struct span text, char *why);
 bool kept_read(const char *path, struct arena *arena, struct span *text, char *why);
 /* copy_follow.c */
 void follow_begin(struct confman *c);
+void follow_move(struct confman *c); /* the client talks to another region now */
 void follow_create(struct confman_copy *copy);
 void follow_cancel(struct confman_copy *copy);
 void follow_leave(struct confman *c); /* says what was cancelled */

@@ -248,6 +248,8 @@ void copy_turn(struct confman *c)
             at = &copy->next;
         }
     }
+    if (c->moved)
+        follow_move(c);
     struct channel *home = c->copies || c->services ? client_home(c) : NULL;
     if (home && !c->watch && c->watch_not_before_ms <= client_now(c))
         follow_begin(c);

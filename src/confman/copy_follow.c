@@ -176,6 +176,18 @@ static void reload(struct confman_copy *copy)
     copy->phase = COPY_LOAD;
 }
 
+/* Revisions of the former region mean nothing in this one. */
+void follow_move(struct confman *c)
+{
+    c->moved = false;
+    for (struct confman_copy *copy = c->copies; copy; copy = copy->next) {
+        reload(copy);
+        monitor_enter(c->monitor);
+        copy->runs = copy->failed = 0;
+        monitor_leave(c->monitor);
+    }
+}
+
 static bool take_changes(struct confman_copy *copy, int kind, const struct told *t,
                          struct arena *arena)
 {

@@ -338,7 +338,9 @@ void decode_problem(int http, struct span body, struct arena *arena, struct conf
         (void)text_of(v, "detail", &detail);
         (void)count_of(v, "version", &out->version);
     }
-    out->code = code_of(http, reason);
+    bool later = span_is(reason, "session_not_ready") ||
+                 (http == 503 && span_starts(reason, SPAN("region_")));
+    out->code = later ? CONFMAN_UNAVAILABLE : code_of(http, reason);
     take_text(out->reason, sizeof(out->reason), reason);
     take_text(out->text, sizeof(out->text), detail);
     if (!detail.len)

@@ -4,7 +4,7 @@
  *   request METHOD PATH REPEAT [BODY]
  *   copy ENV PREFIX FLAGS [FILE] | wait STATE MS | state | cget KEY | clist PREFIX | uncopy
  *   flag boolean|number|string|json NAME [ATTRIBUTE=VALUE...] | fork | misuse
- *   token TEXT | report REVISION [PROBLEM]
+ *   token TEXT | session [TOKEN|new] | report REVISION [PROBLEM]
  *   serve SERVICE PORT TTL_MS [HOST] | health 0|1|2 [OUTPUT] | unserve
  *   service NAME WAY [ZONE] [FILE] | swait MS | pick [HASH] | again | done OUTCOME US | unservice
  *   may PEER METHOD PATH
@@ -188,6 +188,16 @@ static void do_token(char **w)
 {
     struct confman_error e;
     answer(confman_token(client, w[1], &e), &e);
+}
+
+static void do_session(char **w)
+{
+    char token[CONFMAN_SESSION_MAX];
+    struct confman_error e;
+    if (w[1])
+        answer(confman_session_set(client, strcmp(w[1], "new") ? w[1] : NULL, &e), &e);
+    else
+        puts(confman_session_get(client, token, &e) == CONFMAN_OK ? token : e.text);
 }
 
 static void do_report(char **w)
@@ -709,14 +719,14 @@ static void run(char **w, int n)
                      { "request", 4, do_request }, { "copy", 4, do_copy },
                      { "wait", 3, do_wait },       { "state", 1, do_state },
                      { "cget", 2, do_cget },       { "clist", 2, do_clist },
-                     { "token", 2, do_token },      { "report", 2, do_report },
+                     { "token", 2, do_token },     { "report", 2, do_report },
                      { "uncopy", 1, do_uncopy },   { "flag", 3, do_flag },
                      { "fork", 1, do_fork },       { "misuse", 1, do_misuse },
                      { "serve", 4, do_serve },     { "health", 2, do_health },
                      { "unserve", 1, do_unserve },
                      { "service", 3, do_service },  { "swait", 2, do_swait },
                      { "pick", 1, do_pick },        { "again", 1, do_again },
-                     { "may", 4, do_may },
+                     { "may", 4, do_may },          { "session", 1, do_session },
                      { "done", 3, do_done },        { "unservice", 1, do_unservice },
                      { "echo", 2, do_echo },        { "connect", 3, do_connect },
                      { "calls", 3, do_calls },      { "txn", 4, do_txn },

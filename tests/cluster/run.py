@@ -26,6 +26,7 @@ PARTS = {
     "wiped": ("--early", ["", "--early"]),
     "grow": ("", ["--rounds 20"]),
     "datacenters": (None, ["", "--near"]),
+    "region_clients": (None, [""]),
     "leaderless": ("", [""]),
     "front": ("", [""]),
     "partition": ("", [""]),

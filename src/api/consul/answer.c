@@ -515,6 +515,8 @@ static void answer_datacenters(struct telling *t)
 {
     jsonw_array(&t->w);
     jsonw_text(&t->w, t->view->datacenter);
+    for (size_t i = 0; t->view->regions && i < t->view->regions->n; i++)
+        jsonw_text(&t->w, t->view->regions->items[i].name);
     jsonw_array_end(&t->w);
 }
 

@@ -12,7 +12,7 @@
 #include "base/arena.h"
 #include "base/err.h"
 #include "base/span.h"
-#include "core/catalog/catalog.h"
+#include "core/catalog/regions.h"
 #include "core/coordinate/coordinate.h"
 #include "wire/http/http.h"
 
@@ -117,6 +117,7 @@ struct consul_view {
     const struct catalog *catalog;
     struct span agent; /* the caller's: its address */
     struct span datacenter;
+    const struct catalog_regions *regions; /* the other datacenters; may be NULL */
     const struct consul_member *members;
     size_t n_members, self;
     /* Whether who asks may read a service (as in keys; "": the agents' own checks). NULL: all. */

@@ -2,6 +2,7 @@
  *
  *     [TAG.]NAME.service[.DC].DOMAIN   A, AAAA: addresses; SRV: ports, weights; TXT: data
  *     _NAME._tcp[.service][.DC].DOMAIN the same (RFC 2782); _NAME._TAG likewise
+ *     [TAG.]NAME.geo.DOMAIN            as a service, in the best region for the client's address
  *     NODE.node[.DC].DOMAIN            a node's address
  *     0a000005.addr[.DC].DOMAIN        the address that the name is, in hexadecimal
  *     DOMAIN                           SOA, NS
@@ -11,6 +12,9 @@
  * that pass or warn, in random order. A name that exists but has nothing of what is asked gets an
  * empty answer, also one that only has others below it: resolvers ask for those first (RFC 9156).
  *
+ * DC may name any region. Without it, a service that has no healthy instance here is answered from
+ * the nearest region that has one.
+ *
  * Pure. Takes no memory but for TXT, in the arena given. */
 #pragma once
 #include <stdbool.h>
@@ -19,12 +23,15 @@
 #include "base/alloc.h"
 #include "base/arena.h"
 #include "base/span.h"
-#include "core/catalog/catalog.h"
+#include "core/catalog/regions.h"
+#include "core/geo/geo.h"
 #include "wire/dns/dns.h"
 
 enum {
     ZONE_DOMAINS_MAX = 16,
     ZONE_DOMAIN_BYTES = 121, /* of one on the wire: two labels of 63 bytes fit below it */
+    ZONE_GEO_TTL_S = 30,
+    ZONE_GEO_SHORT_TTL_S = 5, /* while regions come and go */
     ZONE_SERVERS_MAX = 3,    /* NS records */
     ZONE_TEXTS_MAX = 32,     /* instances whose metadata a TXT answer has */
     ZONE_CNAMES_MAX = 3,     /* followed in one answer */
@@ -41,6 +48,9 @@ void zone_close(struct zone *z);
 
 struct zone_view {
     const struct catalog *catalog; /* NULL: there is no state: SERVFAIL */
+    const struct catalog_regions *regions; /* NULL: this is no region */
+    const struct geo *geo;                 /* NULL: there is no GeoDNS */
+    const uint8_t *from;                   /* with it: the sender's address, 16 bytes */
     int64_t revision;              /* the SOA's serial */
     struct arena *arena;           /* scratch: nobody else's, and empty after each answer */
     /* Whether the service may be shown; NULL: all may. */

@@ -41,6 +41,8 @@ struct lookup {
     struct dns_name name;
     const struct domain *domain; /* that it is in */
     size_t n;                    /* its labels before that */
+    const struct catalog *catalog; /* of the region that it names, else ours */
+    bool pinned;                   /* it names one */
     unsigned cnames;             /* that led here */
 };
 
@@ -53,6 +55,7 @@ struct span zone_text(const struct lookup *l, size_t n, char out[DNS_NAME_MAX]);
 
 /* service.c: labels [0, n) are "tag.name", or "_name._tag". */
 enum dns_code zone_service(struct lookup *l, size_t n);
+enum dns_code zone_geo(struct lookup *l, size_t n); /* the same, in the client's region */
 
 /* record.c */
 bool zone_put_address(const struct lookup *l, struct dns_ref owner,

@@ -11,6 +11,7 @@ struct walk {
     const struct catalog_list *list;
     struct span tag; /* "": any */
     uint32_t at, step, left;
+    enum catalog_status worst; /* that is still given */
 };
 
 static void begin(struct lookup *l, const struct catalog_service *s, struct span tag,
@@ -22,8 +23,12 @@ static void begin(struct lookup *l, const struct catalog_service *s, struct span
     uint64_t random = prng_next(&l->zone->prng);
     if (n > 2 && n % primes[random % 12] != 0)
         step = primes[random % 12] % n;
-    *out = (struct walk){ &s->instances, tag, (uint32_t)((random >> 32) * n >> 32), step,
-                          n < ZONE_LOOKED_MAX ? n : ZONE_LOOKED_MAX };
+    *out = (struct walk){ &s->instances,
+                          tag,
+                          (uint32_t)((random >> 32) * n >> 32),
+                          step,
+                          n < ZONE_LOOKED_MAX ? n : ZONE_LOOKED_MAX,
+                          CATALOG_WARNING };
 }
 
 static const struct catalog_instance *next(struct walk *w)
@@ -33,7 +38,7 @@ static const struct catalog_instance *next(struct walk *w)
         w->left--;
         w->at += w->step;
         w->at -= w->at >= w->list->n ? w->list->n : 0;
-        if (catalog_status_of(i) <= CATALOG_WARNING && (!w->tag.len || catalog_has_tag(i, w->tag)))
+        if (catalog_status_of(i) <= w->worst && (!w->tag.len || catalog_has_tag(i, w->tag)))
             return i;
     }
     return NULL;
@@ -250,11 +255,13 @@ static void split(const struct lookup *l, size_t n, struct span *name, struct sp
     *tag = zone_text(l, n - 1, out);
 }
 
-static void put_records(struct lookup *l, const struct catalog_service *s, struct span tag)
+static void put_records(struct lookup *l, const struct catalog_service *s, struct span tag,
+                        enum catalog_status worst)
 {
     const struct catalog_instance *other = NULL;
     struct walk w;
     begin(l, s, tag, &w);
+    w.worst = worst;
     if (l->type == DNS_SRV) {
         ports(l, &w);
     } else if (l->type == DNS_TXT) {
@@ -273,11 +280,48 @@ enum dns_code zone_service(struct lookup *l, size_t n)
     if (n == 1 && dns_label(&l->name, 0).data[0] == '_')
         return DNS_OK; /* "_tcp.service": others are below it */
     split(l, n, &name, &tag, room);
-    const struct catalog_service *s = catalog_service(l->view->catalog, SPAN(CATALOG_NS), name);
+    const struct catalog_region *other = catalog_failover(
+        l->catalog, l->pinned ? NULL : l->view->regions, SPAN(CATALOG_NS), name, &tag, tag.len > 0);
+    const struct catalog_service *s =
+        catalog_service(other ? other->catalog : l->catalog, SPAN(CATALOG_NS), name);
     if (!s || (l->view->may && !l->view->may(l->view->context, s)))
         return DNS_NXDOMAIN;
-    put_records(l, s, tag);
+    put_records(l, s, tag, CATALOG_WARNING);
     if (l->answer->counts[DNS_ANSWERS] || !tag.len || has_tag(s, tag) || leads_to_tag(s, tag))
         return DNS_OK;
     return DNS_NXDOMAIN;
+}
+
+/* The regions for the client's subnet if it sent one, else for the sender (RFC 7871 7.2.1). */
+static struct geo_answer locate(struct lookup *l)
+{
+    uint8_t address[16];
+    unsigned front;
+    if (!dns_subnet(l->answer->question, address, &front))
+        return geo_find(l->view->geo, l->view->from);
+    struct geo_answer found = geo_find(l->view->geo, address);
+    l->answer->scope = (uint8_t)(found.bits - front);
+    return found;
+}
+
+enum dns_code zone_geo(struct lookup *l, size_t n)
+{
+    char room[DNS_NAME_MAX];
+    struct catalog_wish wish = { .here = l->view->catalog, .regions = l->view->regions };
+    if (!wish.regions)
+        return DNS_SERVFAIL;
+    if (n == 1 && dns_label(&l->name, 0).data[0] == '_')
+        return DNS_OK;
+    split(l, n, &wish.service, &wish.tag, room);
+    struct geo_answer found = locate(l);
+    struct catalog_choice c = catalog_choose(&wish, found.regions, found.n);
+    if (!c.service || (l->view->may && !l->view->may(l->view->context, c.service)))
+        return DNS_NXDOMAIN;
+    bool calm = !wish.regions->unsettled && c.fit == CATALOG_FIT;
+    l->answer->ttl_s = calm ? ZONE_GEO_TTL_S : ZONE_GEO_SHORT_TTL_S;
+    /* A failing instance is a better answer than none: the checks may be what fails. */
+    put_records(l, c.service, wish.tag,
+                c.fit == CATALOG_FIT_FAILING ? CATALOG_MAINTENANCE : CATALOG_WARNING);
+    l->answer->ttl_s = 0;
+    return DNS_OK;
 }

@@ -110,7 +110,7 @@ static enum dns_code node(struct lookup *l, size_t n)
 {
     char text[DNS_NAME_MAX];
     const struct catalog_agent *a =
-        catalog_node(l->view->catalog, SPAN(CATALOG_NS), zone_text(l, n, text));
+        catalog_node(l->catalog, SPAN(CATALOG_NS), zone_text(l, n, text));
     if (!a)
         return DNS_NXDOMAIN;
     if (a->address.host != CATALOG_HOST_NAME)
@@ -147,6 +147,9 @@ static const struct kind {
 
 static const struct kind *kind_of(const struct lookup *l, size_t i)
 {
+    static const struct kind geo = { "geo", zone_geo };
+    if (l->view->geo && !l->pinned && is(l, i, geo.label))
+        return &geo;
     for (size_t k = 0; k < sizeof(kinds) / sizeof(kinds[0]); k++)
         if (is(l, i, kinds[k].label))
             return &kinds[k];
@@ -161,7 +164,13 @@ static bool is_srv_name(const struct lookup *l, size_t n)
 static enum dns_code below(struct lookup *l)
 {
     size_t n = l->n;
-    if (span_equal(dns_label(&l->name, n - 1), l->zone->datacenter) && --n == 0)
+    const struct catalog_regions *regions = l->view->regions;
+    struct span last = dns_label(&l->name, n - 1);
+    const struct catalog_region *other = catalog_region_named(regions, last);
+    l->catalog = other ? other->catalog : l->view->catalog;
+    l->pinned = other || span_equal(last, l->zone->datacenter) ||
+                (regions && span_equal(last, regions->self));
+    if (l->pinned && --n == 0)
         return DNS_OK; /* others are below it */
     const struct kind *kind = kind_of(l, n - 1);
     if (kind && n > 1)

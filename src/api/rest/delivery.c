@@ -76,7 +76,7 @@ static enum err take_subscribe(void *context, struct span name, struct span valu
     }
     if (span_is(name, "revision")) {
         m->has_revision = true;
-        return number_read(value, &m->revision)
+        return watch_token_read(value, &m->region, &m->revision)
                    ? ERR_OK
                    : http_refuse(a->detail, ERR_BAD_REQUEST,
                                  "revision must be a whole number, 0 or more");
@@ -112,7 +112,7 @@ static enum err subscribe_call(struct asking *a)
         return e;
     if (http_header_find(a->http, "last-event-id", &seen)) {
         a->push->has_revision = true;
-        if (!number_read(seen, &a->push->revision))
+        if (!watch_token_read(seen, &a->push->region, &a->push->revision))
             return http_refuse(a->detail, ERR_BAD_REQUEST, "last-event-id must be a revision");
     }
     bool asks = a->wants || a->push->topic != PUSH_OF_CONFIGS;

@@ -184,7 +184,8 @@ static enum err events(struct asking *a)
     struct watch_request *w = &a->call->request.watch;
     struct span seen;
     int64_t revision = -1;
-    if (http_header_find(a->http, "last-event-id", &seen) && !number_read(seen, &revision))
+    if (http_header_find(a->http, "last-event-id", &seen) &&
+        !watch_token_read(seen, &a->call->token_region, &revision))
         return http_refuse(a->detail, ERR_BAD_REQUEST, "last-event-id must be a revision");
     a->call->kind = REST_WATCH;
     a->call->form = REST_REFETCH;

@@ -71,6 +71,17 @@ static enum err take_number(struct reading *r, const char *name, const json_t *v
     return good ? ERR_OK : wrong_member(r, name, "must be a whole number, 0 or more");
 }
 
+/* A subscription may also resume from "REGION:REVISION". */
+static enum err take_revision(struct reading *r, struct push_message *m, const json_t *value)
+{
+    struct span text = span_of(json_string_value(value), json_string_length(value));
+    m->has_revision = m->ask == PUSH_SUBSCRIBE && text.len &&
+                      watch_token_read(arena_copy(r->arena, text), &m->region, &m->revision) &&
+                      m->region.len;
+    return m->has_revision ? ERR_OK
+                           : take_number(r, "revision", value, &m->has_revision, &m->revision);
+}
+
 static enum err take_labels(struct reading *r, const json_t *value)
 {
     const char *name;
@@ -149,7 +160,7 @@ static enum err take_member(struct reading *r, const char *name, const json_t *v
     if (strcmp(name, "id") == 0)
         return take_number(r, name, value, &m->has_id, &m->id);
     if (strcmp(name, "revision") == 0)
-        return take_number(r, name, value, &m->has_revision, &m->revision);
+        return take_revision(r, m, value);
     if (strcmp(name, "runs") == 0)
         return take_number(r, name, value, &m->has_runs, &m->runs);
     if (strcmp(name, "labels") == 0)

@@ -48,6 +48,17 @@ static enum err take_number(struct reading *r, struct span value, int64_t low, i
                : http_refuse(r->detail, ERR_BAD_REQUEST, detail);
 }
 
+static enum err take_revision(struct reading *r, struct span value)
+{
+    struct query *q = r->query;
+    q->has_revision = true;
+    if (r->call->route == ROUTE_WATCH &&
+        watch_token_read(value, &r->call->token_region, &q->revision))
+        return ERR_OK;
+    return take_number(r, value, 0, INT64_MAX - 1, &q->revision,
+                       "revision must be a whole number, 0 or more");
+}
+
 static enum err take_pair(void *context, struct span name, struct span value)
 {
     struct reading *r = context;
@@ -82,9 +93,7 @@ static enum err take_pair(void *context, struct span name, struct span value)
     } else if (span_is(name, "page_token")) {
         q->page_token = value;
     } else if (span_is(name, "revision")) {
-        q->has_revision = true;
-        return take_number(r, value, 0, INT64_MAX - 1, &q->revision,
-                           "revision must be a whole number, 0 or more");
+        return take_revision(r, value);
     } else if (span_is(name, "limit")) {
         return take_number(r, value, 1, REST_PAGE_MAX, &q->limit,
                            "limit must be a number from 1 to 1000");

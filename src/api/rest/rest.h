@@ -47,6 +47,7 @@ enum rest_kind {
     REST_SERVICES, /* the registry of services: see struct service_ask */
     REST_MESH,     /* see api/rest/mesh.h */
     REST_BATCHES,  /* see struct batch_ask */
+    REST_REGIONS,  /* see api/rest/region.h */
     REST_FIGURES,  /* the node keeps them */
     REST_TIMELINE, /* the node looks through the state: see core/timeline */
 };
@@ -150,6 +151,7 @@ struct service_ask {
     struct span text;             /* HEARTBEAT: the output; MAINTAIN: the reason */
     bool on;                      /* MAINTAIN */
     /* Of what is looked for: */
+    struct span region; /* "": this one, or the nearest where some pass; "*": all */
     bool any, counts;  /* whatever its health; NAMES: with counts */
     bool linearizable; /* not without the leader's word */
     struct span tags[SERVICE_TAGS_MAX];
@@ -172,11 +174,14 @@ struct service_changes {
     size_t n_faults;
 };
 
+struct catalog_regions;
+
 /* What may be told. Names are as in keys; may_read NULL: all. */
 struct service_view {
     const struct catalog *catalog;
     bool (*may_read)(void *context, struct span ns, struct span service);
     void *context;
+    const struct catalog_regions *regions; /* NULL: there are no others */
 };
 
 /* One call: what was asked, and what rest_reply needs to know to answer. Lives in the call's
@@ -200,6 +205,10 @@ struct rest_call {
     struct mesh_ask *mesh;       /* of REST_MESH. Else NULL */
     struct batch_ask *batch;     /* of REST_BATCHES. Else NULL */
     struct timeline_ask *timeline; /* of REST_TIMELINE. Else NULL */
+    struct region_ask *regions;  /* of REST_REGIONS. Else NULL */
+    struct span token_region;    /* that a watch token names; "": none */
+    int64_t confirm_deletions;   /* the caller allows so many deletions of shared keys */
+    uint8_t consistency;         /* enum consistency (api/rest/region.h) */
     bool returns;                /* a change of many steps is answered when it is stored */
     int64_t now_ms;         /* filled in by the node: since 1970 */
     struct span ticket;     /* likewise: lets a browser hear of the flags that are answered */
@@ -393,10 +402,12 @@ struct service_line {
 struct service_told {
     struct service_line *items;
     size_t n;
+    uint64_t region; /* a hash of the name of the region whose instances they are */
     uint64_t out; /* a hash of how many cannot be called, by zone */
 };
 struct service_topic {
     struct span ns, service; /* as clients write them */
+    const struct catalog_regions *regions; /* to fail over to; may be NULL */
 };
 /* Appends what has changed since `before` (NULL: all there is), behind rest_push_head; *now, in
  * arena, is for the next time. False: nothing. */
@@ -481,6 +492,7 @@ struct push_message {
     struct span environment, text;       /* of SUBSCRIBE */
     struct span client, instance, labels; /* of HELLO; labels: JSON */
     struct span error;                   /* of ACK */
+    struct span region;                  /* that revision belongs to; "": not said */
     struct span service, ns;             /* of PUSH_OF_SERVICES */
 };
 

@@ -2,6 +2,7 @@
 #pragma once
 #include "api/rest/rest.h"
 #include "base/number.h"
+#include "core/catalog/regions.h"
 #include "core/schema/schema.h"
 #include "wire/json/json.h"
 
@@ -37,6 +38,8 @@ enum err query_read(const struct http_request *http, struct arena *arena, struct
 /* The same of a route whose bodies are JSON: also ERR_MEDIA_TYPE. */
 enum err json_query_read(const struct http_request *http, struct arena *arena,
                          struct rest_call *call, struct query *out, const char **detail) MUST_CHECK;
+/* Reads "REVISION" or "REGION:REVISION". */
+bool watch_token_read(struct span text, struct span *region, int64_t *revision);
 /* The variable part of the path, decoded. ERR_BAD_REQUEST. */
 enum err part_read(const struct rest_call *call, struct arena *arena, struct span *out,
                    const char **detail) MUST_CHECK;
@@ -138,7 +141,9 @@ void account_request(const struct access_ask *a, struct arena *arena, struct req
 
 /* The members of an instance, as GET /v1/services/NAME has them; the object is the caller's. */
 void service_instance_write(struct jsonw *w, const struct catalog_instance *i,
-                            struct arena *arena);
+                            struct span region, struct arena *arena); /* region "": this one */
+/* What the IDs of a region's instances begin with: "eu:", or nothing for this region. */
+const char *service_id_prefix(struct span region, struct arena *arena);
 
 /* ---- grant.c: rights as people say them ---- */
 

@@ -1,5 +1,6 @@
 /* The routes of the native door: which one a request is for, and what its row in route.def says. */
 #include "api/rest/rest_int.h"
+#include "api/rest/region.h"
 #include "base/check.h"
 
 enum { NO, YES }; /* of route.def */
@@ -69,32 +70,58 @@ static enum err check_guards(const struct http_request *http, const char **detai
     return http_header_find(http, "if-none-match", &value) ? ERR_BAD_REQUEST : ERR_OK;
 }
 
-/* ?max_staleness_ms= is for all that reads, so no route needs to know it: it is taken out of the
- * query. */
-static enum err take_staleness(struct http_request *http, struct arena *arena,
-                               struct rest_call *out, const char **detail)
+bool query_take(struct span *query, const char *name, struct arena *arena, struct span *value)
 {
-    static const struct span name = { (const uint8_t *)"max_staleness_ms=", 17 };
-    struct span q = http->query;
-    size_t at = 0;
-    while (at < q.len && !span_starts(span_from(q, at), name)) {
+    struct span q = *query, key = span_text(name);
+    for (size_t at = 0, end; at < q.len; at = end + 1) {
         const uint8_t *next = memchr(q.data + at, '&', q.len - at);
-        at = next ? (size_t)(next - q.data) + 1 : q.len;
-    }
-    if (at == q.len)
-        return ERR_OK;
-    struct span value = span_from(q, at + name.len);
-    const uint8_t *end = value.len ? memchr(value.data, '&', value.len) : NULL;
-    struct span rest = end ? span_from(value, (size_t)(end - value.data) + 1) : SPAN_NONE;
-    value.len -= end ? rest.len + 1 : 0;
-    uint8_t *left = arena_alloc(arena, q.len + 1);
-    memcpy(left, q.data, at);
-    if (rest.len)
+        end = next ? (size_t)(next - q.data) : q.len;
+        struct span pair = span_of(q.data + at, end - at);
+        if (pair.len <= key.len || pair.data[key.len] != '=' || !span_starts(pair, key))
+            continue;
+        struct span rest = span_from(q, next ? end + 1 : end);
+        uint8_t *left = arena_alloc(arena, q.len);
+        memcpy(left, q.data, at);
         memcpy(left + at, rest.data, rest.len);
-    http->query = span_of(left, at + rest.len);
+        *query = span_of(left, at + rest.len);
+        *value = span_from(pair, key.len + 1);
+        return true;
+    }
+    return false;
+}
+
+/* Some parameters mean the same for all routes, so they are taken out of the query here. The two
+ * levels of consistency within a cluster stay in it: routes differ in what they offer. */
+static enum err take_common(struct http_request *http, struct arena *arena, struct rest_call *out,
+                            const char **detail)
+{
+    struct span value;
+    out->bounded = query_take(&http->query, "max_staleness_ms", arena, &value);
     *detail = "max_staleness_ms must be a whole number, 0 or more";
-    out->bounded = true;
-    return number_read(value, &out->staleness_ms) ? ERR_OK : ERR_BAD_REQUEST;
+    if (out->bounded && !number_read(value, &out->staleness_ms))
+        return ERR_BAD_REQUEST;
+    *detail = "confirm_deletions must be the number of keys that may be deleted";
+    if (query_take(&http->query, "confirm_deletions", arena, &value) &&
+        !number_read(value, &out->confirm_deletions))
+        return ERR_BAD_REQUEST;
+    struct span rest = http->query;
+    if (!query_take(&rest, "consistency", arena, &value))
+        return ERR_OK;
+    if (!span_is(value, "linearizable") && !span_is(value, "serializable"))
+        http->query = rest;
+    enum err e = consistency_read(value, out->bounded, &out->consistency);
+    *detail = err_text(e);
+    return e == ERR_CONSISTENCY ? ERR_BAD_REQUEST : e;
+}
+
+/* These levels are linearizable within the region that answers. */
+static void apply_consistency(struct rest_call *c)
+{
+    if (c->consistency < CONSISTENCY_LINEARIZABLE || c->consistency == CONSISTENCY_BOUNDED)
+        return;
+    c->request.serializable = false;
+    if (c->service)
+        c->service->linearizable = true;
 }
 
 /* A read of one's own state may be bounded; what always has the leader's word is fresh. */
@@ -128,11 +155,12 @@ enum err rest_call(const struct http_request *http, struct arena *arena, struct 
     if (e != ERR_OK)
         return e;
     struct http_request asked = *http;
-    e = asked.query.len ? take_staleness(&asked, arena, out, detail) : ERR_OK;
+    e = asked.query.len ? take_common(&asked, arena, out, detail) : ERR_OK;
     if (e != ERR_OK)
         return e;
     *detail = NULL;
     e = r->read(&asked, arena, out, detail);
+    apply_consistency(out);
     bool evaluates = out->flag && !out->writes && !out->deletes;
     return e == ERR_OK && out->bounded ? check_staleness(out, reads || evaluates, detail) : e;
 }

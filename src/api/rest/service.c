@@ -342,12 +342,18 @@ enum err rest_read_maintenance(const struct http_request *http, struct arena *ar
 
 /* ---- queries ---- */
 
+static struct span *text_of(struct service_ask *a, struct span name)
+{
+    return span_is(name, "ns") ? &a->ns : span_is(name, "region") ? &a->region : NULL;
+}
+
 static enum err take_pair(void *context, struct span name, struct span value)
 {
     struct reading *r = context;
     struct service_ask *a = r->ask;
-    if (span_is(name, "ns") && value.len) {
-        a->ns = value;
+    struct span *text = text_of(a, name);
+    if (text && value.len) {
+        *text = value;
     } else if (span_is(name, "tag")) {
         *r->detail = "a query names at most 16 tags";
         if (a->n_tags == SERVICE_TAGS_MAX)
@@ -369,12 +375,12 @@ static enum err take_pair(void *context, struct span name, struct span value)
         return a->linearizable || span_is(value, "serializable") ? ERR_OK : ERR_BAD_REQUEST;
     } else {
         *r->detail = a->verb == SERVICE_INSTANCES
-                         ? "unknown query parameter; known are: ns tag health consistency"
+                         ? "unknown query parameter; known are: ns tag health consistency region"
                      : a->verb == SERVICE_NAMES
-                         ? "unknown query parameter; known are: ns tag counts consistency"
+                         ? "unknown query parameter; known are: ns tag counts consistency region"
                      : a->verb == SERVICE_TARGETS
-                         ? "unknown query parameter; known are: ns tag service consistency"
-                         : "unknown query parameter; known are: ns tag consistency";
+                         ? "unknown query parameter; known are: ns tag service consistency region"
+                         : "unknown query parameter; known are: ns tag consistency region";
         return ERR_BAD_REQUEST;
     }
     return ERR_OK;

@@ -6,6 +6,7 @@ struct telling {
     const struct service_ask *ask;
     const struct service_view *view;
     struct arena *arena;
+    struct catalog_region from; /* whose instances are told; without a name: ours */
     struct jsonw w;
 };
 
@@ -41,10 +42,19 @@ static bool may_read(const struct telling *t, const struct catalog_service *s)
 
 /* ---- instances ---- */
 
-static struct span id_of(const struct catalog_instance *i, struct arena *arena)
+const char *service_id_prefix(struct span region, struct arena *arena)
 {
-    return catalog_key("", catalog_ns_of(i->agent), i->service->key, i->agent->text, catalog_id(i),
-                       arena);
+    if (!region.len)
+        return "";
+    char *text = memcpy(arena_zero(arena, region.len + 2), region.data, region.len);
+    text[region.len] = ':';
+    return text;
+}
+
+static struct span id_of(const struct catalog_instance *i, struct span region, struct arena *arena)
+{
+    return catalog_key(service_id_prefix(region, arena), catalog_ns_of(i->agent), i->service->key,
+                       i->agent->text, catalog_id(i), arena);
 }
 
 /* As it was told; where nothing was, the host that registered it. */
@@ -102,10 +112,15 @@ static struct span notice_of(const struct catalog_instance *i, const struct cata
 }
 
 static void write_instance(struct jsonw *w, const struct catalog_instance *i,
-                           const struct catalog_record *r, struct arena *arena)
+                           const struct catalog_record *r, const struct catalog_region *from,
+                           struct arena *arena)
 {
     struct span notice = notice_of(i, r, arena);
-    text(w, "id", id_of(i, arena));
+    text(w, "id", id_of(i, from->name, arena));
+    if (from->name.len)
+        text(w, "region", from->name);
+    if (from->age_ms > CATALOG_AWAY_MS)
+        number(w, "age_ms", from->age_ms);
     text(w, "host", host_of(i, r));
     number(w, "port", i->port);
     text(w, "health", span_text(catalog_status_text(catalog_status_of(i))));
@@ -125,11 +140,12 @@ static void write_instance(struct jsonw *w, const struct catalog_instance *i,
         text(w, "instance", r->instance);
 }
 
-void service_instance_write(struct jsonw *w, const struct catalog_instance *i, struct arena *arena)
+void service_instance_write(struct jsonw *w, const struct catalog_instance *i, struct span region,
+                            struct arena *arena)
 {
     struct catalog_record r;
     catalog_read(i, arena, &r);
-    write_instance(w, i, &r, arena);
+    write_instance(w, i, &r, &(struct catalog_region){ .name = region }, arena);
 }
 
 /* ---- why ---- */
@@ -237,7 +253,7 @@ static void explain(struct telling *t, const struct catalog_instance *i)
     if (itself)
         catalog_read(itself, t->arena, &host);
     jsonw_object(w);
-    write_instance(w, i, &r, t->arena);
+    write_instance(w, i, &r, &t->from, t->arena);
     text(w, "why", why(t, i, &r, &host));
     jsonw_name(w, "hidden");
     jsonw_bool(w, i->hidden);
@@ -258,7 +274,6 @@ static void explain(struct telling *t, const struct catalog_instance *i)
 static void tell_instances(struct telling *t, const struct catalog_service *s)
 {
     bool explains = t->ask->verb == SERVICE_EXPLAIN;
-    jsonw_array(&t->w);
     for (uint32_t i = 0; s && i < s->instances.n; i++) {
         const struct catalog_instance *one = s->instances.items[i];
         struct catalog_record r;
@@ -270,13 +285,33 @@ static void tell_instances(struct telling *t, const struct catalog_service *s)
         }
         catalog_read(one, t->arena, &r);
         jsonw_object(&t->w);
-        write_instance(&t->w, one, &r, t->arena);
+        write_instance(&t->w, one, &r, &t->from, t->arena);
         jsonw_object_end(&t->w);
     }
     for (uint32_t i = 0; s && explains && i < s->hidden.n; i++)
         if (is_asked(t->ask, s->hidden.items[i]))
             explain(t, s->hidden.items[i]);
-    jsonw_array_end(&t->w);
+}
+
+static bool has_asked(const struct telling *t, const struct catalog *c, struct span name)
+{
+    const struct catalog_service *s = catalog_service(c, t->ask->ns, name);
+    for (uint32_t i = 0; s && i < s->instances.n; i++)
+        if (is_asked(t->ask, s->instances.items[i]))
+            return true;
+    return false;
+}
+
+/* In the list of all regions' names, each comes once. */
+static bool listed_before(const struct telling *t, struct span name)
+{
+    const struct catalog *c = t->view->catalog;
+    for (size_t i = 0; span_is(t->ask->region, "*") && c != t->from.catalog; i++) {
+        if (has_asked(t, c, name))
+            return true;
+        c = t->view->regions->items[i].catalog;
+    }
+    return false;
 }
 
 static void tell_name(struct telling *t, const struct catalog_service *s)
@@ -292,11 +327,14 @@ static void tell_name(struct telling *t, const struct catalog_service *s)
         return;
     struct span name = catalog_service_name(s, t->arena);
     if (!t->ask->counts) {
-        jsonw_text(&t->w, name);
+        if (!listed_before(t, name))
+            jsonw_text(&t->w, name);
         return;
     }
     jsonw_object(&t->w);
     text(&t->w, "name", name);
+    if (t->from.name.len)
+        text(&t->w, "region", t->from.name);
     number(&t->w, "instances", (int64_t)n);
     for (int i = 0; i < CATALOG_STATUSES; i++)
         number(&t->w, catalog_status_text((enum catalog_status)i), (int64_t)by_health[i]);
@@ -363,9 +401,10 @@ static void tell_target(struct telling *t, const struct catalog_instance *i)
     jsonw_object(w);
     text(w, "__meta_confman_service", r.name);
     text(w, "__meta_confman_ns", catalog_ns_of(i->agent));
-    text(w, "__meta_confman_id", id_of(i, t->arena));
+    text(w, "__meta_confman_id", id_of(i, t->from.name, t->arena));
     text(w, "__meta_confman_health", span_text(catalog_status_text(catalog_status_of(i))));
     label(w, "__meta_confman_zone", r.zone);
+    label(w, "__meta_confman_region", t->from.name);
     tags_label(t, &r);
     for (size_t k = 0; k < r.n_meta; k++)
         pair_label(t, &r.meta[k]);
@@ -387,17 +426,27 @@ static void tell_all(struct telling *t,
 {
     const struct catalog_service *s;
     struct catalog_walk walk;
-    jsonw_array(&t->w);
     if (t->ask->name.len) {
-        tell(t, catalog_service(t->view->catalog, t->ask->ns, t->ask->name));
-        jsonw_array_end(&t->w);
+        tell(t, catalog_service(t->from.catalog, t->ask->ns, t->ask->name));
         return;
     }
-    catalog_services(t->view->catalog, t->ask->ns, &walk);
+    catalog_services(t->from.catalog, t->ask->ns, &walk);
     while ((s = catalog_next_service(&walk)) != NULL)
         if (may_read(t, s))
             tell(t, s);
-    jsonw_array_end(&t->w);
+}
+
+/* False: no region has the name that is asked for. */
+static bool choose_region(struct telling *t)
+{
+    const struct service_ask *a = t->ask;
+    const struct catalog_regions *all = t->view->regions;
+    const struct catalog_region *other = catalog_region_named(all, a->region);
+    if (!a->region.len && a->verb == SERVICE_INSTANCES && !a->any)
+        other = catalog_failover(t->view->catalog, all, a->ns, a->name, a->tags, a->n_tags);
+    t->from = other ? *other : (struct catalog_region){ .catalog = t->view->catalog };
+    return other || !a->region.len || span_is(a->region, "*") ||
+           (all && span_equal(a->region, all->self));
 }
 
 void rest_services(const struct service_ask *ask, const struct service_view *view,
@@ -405,14 +454,22 @@ void rest_services(const struct service_ask *ask, const struct service_view *vie
 {
     struct telling t = { .ask = ask, .view = view, .arena = arena };
     struct buf b;
+    size_t others = view->regions && span_is(ask->region, "*") ? view->regions->n : 0;
+    if (!choose_region(&t)) {
+        http_problem(ERR_REGION_UNKNOWN, NULL, arena, out);
+        return;
+    }
     buf_open(&b, arena->alloc);
     jsonw_open(&t.w, &b);
-    if (ask->verb == SERVICE_NAMES)
-        tell_all(&t, tell_name);
-    else if (ask->verb == SERVICE_TARGETS)
-        tell_all(&t, tell_targets);
-    else
-        tell_instances(&t, catalog_service(view->catalog, ask->ns, ask->name));
+    jsonw_array(&t.w);
+    for (size_t i = 0; i <= others; i++) {
+        if (i)
+            t.from = view->regions->items[i - 1];
+        tell_all(&t, ask->verb == SERVICE_NAMES     ? tell_name
+                     : ask->verb == SERVICE_TARGETS ? tell_targets
+                                                    : tell_instances);
+    }
+    jsonw_array_end(&t.w);
     http_answer_body(out, 200, "application/json", &b, arena);
 }
 

@@ -18,10 +18,11 @@ static int compare(const struct service_line *a, const struct service_line *b)
     return c ? c : span_compare(a->id, b->id);
 }
 
-static void write_one(const struct catalog_instance *i, struct arena *arena, struct jsonw *w)
+static void write_one(const struct catalog_instance *i, struct span region, struct arena *arena,
+                      struct jsonw *w)
 {
     jsonw_object(w);
-    service_instance_write(w, i, arena);
+    service_instance_write(w, i, region, arena);
     jsonw_object_end(w);
 }
 
@@ -31,7 +32,7 @@ static uint64_t hash_of(const struct catalog_instance *i, struct arena *scratch)
     struct buf b;
     buf_open(&b, scratch->alloc);
     jsonw_open(&w, &b);
-    write_one(i, scratch, &w);
+    write_one(i, SPAN_NONE, scratch, &w);
     uint64_t hash = hash_bytes(buf_all(&b), 1);
     buf_close(&b);
     return hash;
@@ -112,18 +113,18 @@ static void write_out(struct jsonw *w, const struct out_zone *zones, size_t n)
 }
 
 static void write_news(struct jsonw *w, const char *name, enum news news, const struct line *lines,
-                       size_t n, struct arena *scratch)
+                       size_t n, struct span region, struct arena *scratch)
 {
     jsonw_name(w, name);
     jsonw_array(w);
     for (size_t i = 0; i < n; i++)
         if (lines[i].news == news)
-            write_one(lines[i].instance, scratch, w);
+            write_one(lines[i].instance, region, scratch, w);
     jsonw_array_end(w);
 }
 
 /* Those that were told and are not there any more; how many. */
-static size_t write_gone(struct jsonw *w, struct span ns, struct span service,
+static size_t write_gone(struct jsonw *w, const char *prefix, struct span ns, struct span service,
                          const struct service_told *before, const struct service_told *now,
                          struct arena *scratch)
 {
@@ -136,7 +137,7 @@ static size_t write_gone(struct jsonw *w, struct span ns, struct span service,
             continue;
         gone++;
         if (w)
-            jsonw_text(w, catalog_key("", ns, service, l->agent, l->id, scratch));
+            jsonw_text(w, catalog_key(prefix, ns, service, l->agent, l->id, scratch));
     }
     return gone;
 }
@@ -145,7 +146,14 @@ bool rest_push_service(const struct catalog *c, const struct service_topic *t, i
                        const struct service_told *before, struct arena *scratch,
                        struct arena *arena, struct service_told *now, struct buf *out)
 {
-    const struct catalog_service *s = catalog_service(c, t->ns, t->service);
+    const struct catalog_region *other =
+        catalog_failover(c, t->regions, t->ns, t->service, NULL, 0);
+    struct span region = other ? other->name : SPAN_NONE;
+    now->region = other ? hash_bytes(region, 1) : 0;
+    if (before && before->region != now->region)
+        before = NULL; /* another region's instances replace all that were told */
+    const struct catalog_service *s =
+        catalog_service(other ? other->catalog : c, t->ns, t->service);
     struct line *lines = ARENA_ARRAY(scratch, struct line, (s ? s->instances.n : 0) + 1);
     struct span ns = catalog_name_key(t->ns, scratch), key = catalog_name_key(t->service, scratch);
     struct out_zone out_zones[ZONES_TOLD_MAX];
@@ -153,7 +161,7 @@ bool rest_push_service(const struct catalog *c, const struct service_topic *t, i
     size_t n_out = count_out(s, scratch, out_zones);
     size_t news = look(s, before, scratch, arena, now, lines);
     now->out = hash_out(out_zones, n_out);
-    news += write_gone(NULL, ns, key, before, now, scratch);
+    news += write_gone(NULL, "", ns, key, before, now, scratch);
     news += before && before->out != now->out;
     if (before && !news && t->service.len) /* of all services only that something has changed */
         return false;
@@ -162,12 +170,12 @@ bool rest_push_service(const struct catalog *c, const struct service_topic *t, i
     jsonw_text(&w, t->service);
     jsonw_name(&w, "full");
     jsonw_bool(&w, !before);
-    write_news(&w, "up", NEWS_UP, lines, now->n, scratch);
+    write_news(&w, "up", NEWS_UP, lines, now->n, region, scratch);
     jsonw_name(&w, "down");
     jsonw_array(&w);
-    write_gone(&w, ns, key, before, now, scratch);
+    write_gone(&w, service_id_prefix(region, scratch), ns, key, before, now, scratch);
     jsonw_array_end(&w);
-    write_news(&w, "changed", NEWS_CHANGED, lines, now->n, scratch);
+    write_news(&w, "changed", NEWS_CHANGED, lines, now->n, region, scratch);
     write_out(&w, out_zones, n_out);
     buf_text(out, "}");
     return true;

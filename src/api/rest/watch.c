@@ -19,7 +19,7 @@ enum err rest_read_watch(const struct http_request *http, struct arena *arena, s
     *detail = "last-event-id must be a revision";
     if (http_header_find(http, "last-event-id", &seen)) {
         q.has_revision = true;
-        if (!number_read(seen, &q.revision))
+        if (!watch_token_read(seen, &c->token_region, &q.revision))
             return ERR_BAD_REQUEST;
     }
     *w = (struct watch_request){ .progress = true };

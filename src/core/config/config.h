@@ -532,6 +532,7 @@ struct draft {
     int64_t id;
     const struct kv_version *record, *state_key; /* state_key: NULL, it is open */
     struct span title, log, environment, why;
+    const struct jdoc *marks; /* like base, for keys that regions share; may be missing */
     const struct jdoc *changes, *base;
     enum draft_state state;
     int64_t at_ms;              /* scheduled for */
@@ -539,6 +540,7 @@ struct draft {
     size_t n_events;
 };
 
+bool draft_is_later(const struct kv_version *a, const struct kv_version *b); /* a was written */
 struct span draft_key(struct arena *arena, int64_t id, const char *below);
 bool draft_find(const struct kv *kv, int64_t id, struct arena *arena, struct draft *out);
 /* The draft that is asked for; false: out says why it is not told. */

@@ -1,5 +1,6 @@
 /* Drafts: what stands there, and what is done to them. */
 #include "base/check.h"
+#include "base/number.h"
 #include "core/config/config_int.h"
 
 /* ---- keys ---- */
@@ -36,6 +37,8 @@ static struct span due_key(struct arena *arena, int64_t at_ms, int64_t id)
     buf_close(&b);
     return out;
 }
+
+#define NUMBER_END INT64_C(9000000000000000) /* ids have 16 digits */
 
 /* ---- what stands there ---- */
 
@@ -84,6 +87,7 @@ bool draft_find(const struct kv *kv, int64_t id, struct arena *arena, struct dra
     out->environment = text_in(record, "environment");
     out->changes = jdoc_member(record, SPAN("changes"));
     out->base = jdoc_member(record, SPAN("base"));
+    out->marks = jdoc_member(record, SPAN("marks"));
     out->state_key = kv_get(kv, draft_key(arena, id, "/state"), 0);
     state = tree(out->state_key, arena);
     for (enum draft_state s = DRAFT_OPEN; state && s <= DRAFT_FAILED; s++)
@@ -155,12 +159,49 @@ void draft_items(struct change_set *c, const struct draft *d, struct arena *aren
     change_items_read(c, arena);
 }
 
-/* The record has the revision that each key had when the draft was proposed. */
+/* Identifies a version in every region, also after it was written again to be shared. */
+static struct span mark_of(const struct kv_version *v, char out[2 * NUMBER_TEXT_MAX])
+{
+    size_t n = number_text(v ? (double)kv_number(v) : 0, out);
+    out[n++] = '@';
+    return span_of(out, n + number_text(v ? (double)v->updated_at_ms : 0, out + n));
+}
+
+/* Copies of shared keys may arrive in any order, so their stamps tell. */
+bool draft_is_later(const struct kv_version *a, const struct kv_version *b)
+{
+    struct kv_stamp of_a, of_b;
+    if (kv_stamp_of(a, &of_a) && kv_stamp_of(b, &of_b))
+        return of_a.hlc > of_b.hlc;
+    return a->mod_revision > b->mod_revision;
+}
+
+/* The next revision; or, after the home has moved to a region with lower revisions, the number
+ * behind the highest id of a draft (draft 0), or of that draft's events. */
+static int64_t next_number(const struct kv *kv, int64_t draft, struct arena *arena)
+{
+    struct span end = draft ? draft_key(arena, draft, "/:") : draft_key(arena, NUMBER_END, "");
+    int64_t low = kv_revision(kv) + 1, high = NUMBER_END;
+    for (int64_t at = low; low < high; at = low + (high - low) / 2) {
+        if (kv_count(kv, draft ? event_key(arena, draft, at) : draft_key(arena, at, ""), end))
+            low = at + 1;
+        else
+            high = at;
+    }
+    return low;
+}
+
+/* The record has the revision and the mark that each key had when the draft was proposed. */
 bool draft_moved(const struct draft *d, size_t i, const struct kv *kv, const struct change *x)
 {
     const struct kv_version *now = kv_get(kv, x->key, 0);
     const struct jdoc *base = &d->base->items[i];
     int64_t then = -1;
+    char mark[2 * NUMBER_TEXT_MAX];
+    if (now && now->stamped)
+        return !jdoc_is(d->marks, JDOC_ARRAY) || i >= d->marks->n ||
+               !jdoc_is(&d->marks->items[i], JDOC_STRING) ||
+               !span_equal(d->marks->items[i].text, mark_of(now, mark));
     bool known = base->type == JDOC_NUMBER && jdoc_decimal_count(jdoc_decimal(base->text), &then);
     return !known || then != (now ? now->mod_revision : 0);
 }
@@ -228,7 +269,7 @@ static void put_state(struct change_set *c, const struct draft *d, enum draft_st
 static void put_event(struct change_set *c, const struct draft *d, const struct kv *kv,
                       const char *type, struct span text, struct arena *arena)
 {
-    struct span key = event_key(arena, d->id, kv_revision(kv) + 1);
+    struct span key = event_key(arena, d->id, next_number(kv, d->id, arena));
     struct buf b;
     struct jsonw w;
     buf_open(&b, arena->alloc);
@@ -261,6 +302,13 @@ static void put_record(struct change_set *c, int64_t id, const struct kv *kv, st
     jsonw_text(&w, c->environment);
     jsonw_name(&w, "changes");
     config_json(&w, c->list);
+    jsonw_name(&w, "marks");
+    jsonw_array(&w);
+    for (size_t i = 0; i < c->n; i++) {
+        char mark[2 * NUMBER_TEXT_MAX];
+        jsonw_text(&w, mark_of(kv_get(kv, c->items[i].key, 0), mark));
+    }
+    jsonw_array_end(&w);
     jsonw_name(&w, "base");
     jsonw_array(&w);
     for (size_t i = 0; i < c->n; i++) {
@@ -333,7 +381,7 @@ static void propose(struct change_set *c, const struct draft *old, const struct 
 {
     struct kv_range all = { .key = keys_prefix(KEYS_DRAFT), .count_only = true };
     struct kv_range_result r;
-    int64_t id = old ? old->id : kv_revision(kv) + 1;
+    int64_t id = old ? old->id : next_number(kv, 0, arena);
     all.range_end = kv_prefix_end(all.key, arena);
     change_items_read(c, arena);
     must(c, draft_may_propose(c, SPAN_NONE));
@@ -566,7 +614,7 @@ const char *draft_due(struct change_set *c, const struct kv *kv, const struct kv
         return "there is no draft that is scheduled for this time";
     /* Edits through this API reset the state. A record that is newer than its state was written
      * through another door, and whoever scheduled the draft has not seen it. */
-    if (d.record->mod_revision > d.state_key->mod_revision)
+    if (draft_is_later(d.record, d.state_key))
         return "it was edited after it was scheduled";
     *author = kv_author(kv, d.state_key);
     publish(c, &d, kv, arena);

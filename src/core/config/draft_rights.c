@@ -115,7 +115,7 @@ enum err draft_may_alter(const struct change_set *c, const struct kv *kv, const 
  * be newer than the record. */
 static bool is_of(const struct draft_event *v, const struct draft *d)
 {
-    return v->edit == d->record->version && v->stands->mod_revision > d->record->mod_revision;
+    return v->edit == d->record->version && draft_is_later(v->stands, d->record);
 }
 
 size_t draft_approvals(const struct change_set *c, const struct kv *kv, const struct draft *d,

@@ -131,7 +131,9 @@ static struct audit_note *note_open(struct node *n, const char *door, const char
 static struct audit_note *note_begin(struct call *call, const struct request *r)
 {
     char from[TCP_ADDRESS_MAX] = "";
-    if (call->conn && call->node->state.config->audit)
+    if (call->conn && call->from->relayed)
+        memcpy(from, call->from->peer, sizeof(call->from->peer));
+    else if (call->conn && call->node->state.config->audit)
         tcp_peer(call->from->fd, from);
     const char *door = call->mcp      ? "mcp"
                        : call->gate   ? "gateway"

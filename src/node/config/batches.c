@@ -257,7 +257,7 @@ static bool step(struct node *n)
 {
     struct batches *b = n->state.config->batches;
     bool any = false;
-    if (!replica_leads(n) || !cluster_has_state(n) || loop_now_ms(n->loop) < b->again_ms)
+    if (!replica_leads_home(n) || !cluster_has_state(n) || loop_now_ms(n->loop) < b->again_ms)
         return false;
     if (!b->looked)
         look(n, b);
@@ -276,7 +276,7 @@ static void sweep(struct node *n)
 {
     struct batches *b = n->state.config->batches;
     int64_t now = loop_now_ms(n->loop);
-    if (!replica_leads(n) || transfer_loading(n) || !cluster_has_state(n) || now < b->tidy_ms)
+    if (!replica_leads_home(n) || transfer_loading(n) || !cluster_has_state(n) || now < b->tidy_ms)
         return;
     b->tidy_ms = now + TIDY_MS;
     struct batch *all = ARENA_ARRAY(&n->turn, struct batch, 2 * BATCHES_KEPT);

@@ -84,7 +84,7 @@ void schedule_sweep(struct node *n)
     struct kv_range all = { .key = keys_prefix(KEYS_DRAFT_DUE), .limit = DUE_MAX };
     struct kv_range_result found;
     int64_t now = loop_now_ms(n->loop);
-    if (!replica_leads(n) || transfer_loading(n) || now < n->state.config->schedule_ms ||
+    if (!replica_leads_home(n) || transfer_loading(n) || now < n->state.config->schedule_ms ||
         !cluster_has_state(n))
         return;
     all.range_end = kv_prefix_end(all.key, &n->turn);
@@ -104,7 +104,7 @@ void schedule_tidy(struct node *n)
 {
     int64_t now = loop_now_ms(n->loop), revision = kv_revision(n->machine.kv);
     int64_t days = n->params.drafts_keep_days;
-    if (!replica_leads(n) || transfer_loading(n) || !cluster_has_state(n) ||
+    if (!replica_leads_home(n) || transfer_loading(n) || !cluster_has_state(n) ||
         now < n->state.config->tidied_ms +
                   (revision == n->state.config->tidied ? OLD_QUIET_MS : OLD_AGAIN_MS))
         return;

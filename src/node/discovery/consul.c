@@ -4,6 +4,7 @@
 #include "base/check.h"
 #include "core/auth/auth.h"
 #include "node/discovery/partition.h"
+#include "core/region/table.h"
 
 void consul_give(struct call *call, const struct http_answer *a)
 {
@@ -58,6 +59,47 @@ static enum err may_ask(const struct consul_query *q)
     return server && !q->open ? auth_login(auth, q->who.author, q->who.auth_revision) : ERR_OK;
 }
 
+/* ---- datacenters: a region's name is its datacenter ---- */
+
+static struct span datacenter_of(const struct consul_query *q)
+{
+    const struct node *n = q->owner->node;
+    struct span self = regions_self(n->machine.regions);
+    return q->call.datacenter.len ? q->call.datacenter
+           : self.len             ? self
+                                  : span_text(n->params.datacenter);
+}
+
+static bool is_remote(const struct consul_query *q)
+{
+    const struct regions *r = q->owner->node->machine.regions;
+    return regions_table(r) && region_find(regions_table(r), q->call.datacenter) >= 0 &&
+           !span_equal(q->call.datacenter, regions_self(r));
+}
+
+/* Of other regions only the catalog can be read. */
+static bool has_path(const struct consul_query *q)
+{
+    const struct node *n = q->owner->node;
+    struct span name = datacenter_of(q);
+    if (is_remote(q))
+        return q->call.kind == CONSUL_STATE && !q->call.entry;
+    return span_is(name, n->params.datacenter) ||
+           span_equal(name, regions_self(n->machine.regions));
+}
+
+static const struct catalog_region *region_of(const struct consul_query *q)
+{
+    return catalog_region_named(discovery_regions(q->owner->node), q->call.datacenter);
+}
+
+const struct catalog *consul_catalog(const struct consul_query *q)
+{
+    if (!is_remote(q))
+        return discovery_catalog(q->owner->node);
+    return region_of(q) ? region_of(q)->catalog : NULL;
+}
+
 /* ---- answers ---- */
 
 static size_t members_of(struct node *n, struct consul_member *out, size_t *self)
@@ -84,7 +126,8 @@ void consul_look(struct consul_query *q, const struct catalog *c, struct buf *bo
     struct consul_member members[RAFT_MEMBERS_MAX];
     struct consul_view view = { .catalog = c,
                                 .agent = q->agent,
-                                .datacenter = span_text(n->params.datacenter),
+                                .datacenter = datacenter_of(q),
+                                .regions = discovery_regions(n),
                                 .members = members,
                                 .may_read = q->open ? NULL : may_read,
                                 .context = q };
@@ -103,9 +146,10 @@ void consul_add_state(struct consul_query *q, uint64_t index, struct http_answer
 {
     static const char *const words[] = { "leader", "stale", "consistent" };
     struct node *n = q->owner->node;
+    int64_t age_ms = region_of(q) ? region_of(q)->age_ms : replica_age_ms(n);
     http_answer_header(a, "x-consul-index", decimal(q->owner, index));
     http_answer_header(a, "x-consul-knownleader", replica_leader(n) ? SPAN("true") : SPAN("false"));
-    http_answer_header(a, "x-consul-lastcontact", decimal(q->owner, (uint64_t)replica_age_ms(n)));
+    http_answer_header(a, "x-consul-lastcontact", decimal(q->owner, (uint64_t)age_ms));
     if (q->call.kind == CONSUL_STATE)
         http_answer_header(a, "x-consul-effective-consistency",
                            span_text(words[q->call.consistency]));
@@ -199,7 +243,7 @@ static void wait_for_index(struct consul_query *q)
 
 void consul_again(struct consul_query *q)
 {
-    const struct catalog *c = discovery_catalog(q->owner->node);
+    const struct catalog *c = consul_catalog(q);
     if (c && q->unready_ms) { /* that was no wait of the client's */
         q->unready_ms = 0;
         q->late = false;
@@ -315,7 +359,7 @@ static void known(struct call *call)
         consul_give(call, &a);
         return;
     }
-    if (q->call.datacenter.len && !span_is(q->call.datacenter, n->params.datacenter)) {
+    if (!has_path(q)) {
         consul_text(500, SPAN("No path to datacenter"), &a);
         http_answer_header(&a, "x-consul-index", SPAN("1"));
         http_answer_header(&a, "x-consul-knownleader", SPAN("false"));

@@ -85,6 +85,9 @@ void consul_again(struct consul_query *q);
 void consul_waits_open(struct node *n, struct consul_waits *w);
 void consul_waits_close(struct node *n, struct consul_waits *w);
 void consul_changed(struct node *n, const struct machine_done *d);
+void consul_touch(struct node *n, const struct catalog *c); /* ours, or a mirror */
+/* That of the datacenter which it asks about; NULL: it is not ready. */
+const struct catalog *consul_catalog(const struct consul_query *q);
 void consul_wake_all(struct node *n); /* all that wait are answered, some in each turn */
 void consul_catalog_changed(struct node *n);
 bool consul_turn(struct node *n);

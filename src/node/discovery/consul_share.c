@@ -10,6 +10,7 @@ void consul_shares_drop(struct node *n)
 static void question_of(const struct consul_query *q, struct buf *out)
 {
     consul_question(&q->call, out);
+    buf_sized(out, q->call.datacenter);
     if (q->open)
         return;
     buf_u64(out, q->who.auth_revision);

@@ -182,8 +182,13 @@ static bool is_coordinate(struct span key)
 
 void consul_catalog_changed(struct node *n)
 {
+    consul_touch(n, n->state.discovery->catalog);
+}
+
+void consul_touch(struct node *n, const struct catalog *c)
+{
     const struct catalog_touch *list; /* the catalog's part has heard before */
-    size_t count = catalog_touched(n->state.discovery->catalog, &list);
+    size_t count = catalog_touched(c, &list);
     for (size_t i = 0; i < count; i++) {
         if (list[i].service.len)
             touch(n, CONSUL_OF_SERVICE, list[i].ns, list[i].service);
@@ -224,13 +229,13 @@ void consul_wake_all(struct node *n)
 }
 
 /* One of those who wait for it; false: that was all. */
-static bool wake_one(struct node *n, struct consul_topic *t)
+static bool wake_one(struct consul_topic *t)
 {
     struct consul_query *q = t->at;
     if (!q)
         return false;
     t->at = q->next;
-    if (q->late || consul_is_new(q, discovery_catalog(n)))
+    if (q->late || consul_is_new(q, consul_catalog(q)))
         go_on(q);
     return true;
 }
@@ -243,7 +248,7 @@ bool consul_turn(struct node *n)
     loop_spend(n->loop, CONSUL_WAKE_US);
     while (w->due) {
         struct consul_topic *t = w->due;
-        if (wake_one(n, t)) {
+        if (wake_one(t)) {
             if (!loop_left(n->loop))
                 return true;
             continue;

@@ -129,6 +129,7 @@ struct service_feeds {
 };
 void service_feeds_open(struct node *n);
 void service_feeds_close(struct node *n);
+void service_feeds_touch(struct node *n, const struct catalog *c); /* ours, or a mirror */
 void service_feeds_changed(struct node *n);
 void service_feeds_installed(struct node *n);
 bool service_feeds_turn(struct node *n);
@@ -155,6 +156,8 @@ struct discovery {
     struct tls_context *probe_tls[2][2]; /* any protocol, skip_verify; NULL: not needed yet */
     struct networks probed;              /* probe-allow */
     struct catalog *catalog;
+    struct remote *remote; /* regions.c; NULL: this is no region */
+    struct geo_files *geo; /* NULL: there is no geo-map */
     struct consul_door *consul;
     struct eureka_door *eureka;
     bool state;     /* there is one */

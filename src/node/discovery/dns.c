@@ -28,14 +28,17 @@ static bool may_show(void *context, const struct catalog_service *s)
                     span_of(from, (size_t)len), span_of(to, (size_t)len)) == ERR_OK;
 }
 
-size_t dns_door_answer(struct dns_door *d, struct span message, bool udp, uint8_t *room,
-                       size_t most)
+size_t dns_door_answer(struct dns_door *d, const uint8_t from[16], struct span message, bool udp,
+                       uint8_t *room, size_t most)
 {
     struct node *n = d->node;
     struct metrics *m = &n->metrics;
     struct zone_asked asked;
     bool asks = auth_enabled(n->machine.auth);
     struct zone_view view = { .catalog = discovery_catalog(n),
+                              .regions = discovery_regions(n),
+                              .geo = discovery_geo(n),
+                              .from = from,
                               .revision = kv_revision(n->machine.kv),
                               .arena = &d->arena,
                               .may = asks ? may_show : NULL,
@@ -73,7 +76,8 @@ static void on_datagrams(void *context, int fd, int events)
     size_t n = udp_receive(d->udp[i], &items);
     for (size_t k = 0; k < n; k++)
         if (dns_door_allows(d, items[k].from))
-            items[k].out_len = dns_door_answer(d, items[k].in, true, items[k].out, UDP_OUT_BYTES);
+            items[k].out_len =
+                dns_door_answer(d, items[k].from, items[k].in, true, items[k].out, UDP_OUT_BYTES);
     d->node->metrics.dns_unsent += udp_answer(d->udp[i]);
 }
 

@@ -17,6 +17,7 @@ struct dns_stream {
     struct dns_door *door;
     struct dns_stream *next, **place;
     int fd;
+    uint8_t from[16];
     int64_t since_ms; /* it was last heard, or took something */
     bool over;        /* ends when all is sent */
     size_t came;
@@ -42,8 +43,8 @@ struct dns_door {
 };
 
 /* dns.c: the answer's length; 0: none. */
-size_t dns_door_answer(struct dns_door *d, struct span message, bool udp, uint8_t *room,
-                       size_t most);
+size_t dns_door_answer(struct dns_door *d, const uint8_t from[16], struct span message, bool udp,
+                       uint8_t *room, size_t most);
 /* Whether the client may ask; if not, it is counted. */
 bool dns_door_allows(struct dns_door *d, const uint8_t address[16]);
 

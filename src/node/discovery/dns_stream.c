@@ -45,8 +45,8 @@ static bool answer(struct dns_stream *s)
             return false;
         if (s->came - at - 2 < len)
             break;
-        size_t n =
-            dns_door_answer(s->door, span_of(s->in + at + 2, len), false, room + 2, DNS_TCP_BYTES);
+        size_t n = dns_door_answer(s->door, s->from, span_of(s->in + at + 2, len), false, room + 2,
+                                   DNS_TCP_BYTES);
         if (!n)
             return false;
         room[0] = (uint8_t)(n >> 8);
@@ -98,11 +98,10 @@ static void drop_idlest(struct dns_door *d)
     drop(idlest);
 }
 
-static bool allowed(struct dns_door *d, int fd)
+static bool allowed(struct dns_door *d, int fd, uint8_t address[16])
 {
     char from[TCP_ADDRESS_MAX];
     struct tcp_address a;
-    uint8_t address[16] = { 0 };
     tcp_peer(fd, from);
     if (tcp_parse(from, &a, NULL) != ERR_OK || !networks_address(a.host, address))
         return false;
@@ -116,7 +115,8 @@ void dns_stream_accept(void *context, int listener, int events)
     int fd = -1;
     CHECK(events != 0);
     for (int i = 0; i < ACCEPT_AT_ONCE && (fd = tcp_accept(listener)) >= 0; i++) {
-        if (!allowed(d, fd)) {
+        uint8_t from[16] = { 0 };
+        if (!allowed(d, fd, from)) {
             tcp_close(fd);
             continue;
         }
@@ -130,6 +130,7 @@ void dns_stream_accept(void *context, int listener, int events)
                                   .since_ms = loop_now_ms(n->loop) };
         if (s->next)
             s->next->place = &s->next;
+        memcpy(s->from, from, sizeof(from));
         d->streams = s;
         d->n_streams++;
         buf_open(&s->out, &n->alloc);

@@ -37,6 +37,12 @@ static struct service_feeds *feeds_of(struct node *n)
     return &n->state.discovery->feeds;
 }
 
+static const struct service_topic *topic_of(struct node *n, struct feed *f)
+{
+    f->topic.regions = discovery_regions(n);
+    return &f->topic;
+}
+
 /* ---- telling ---- */
 
 static void tell(struct push_feed *u, struct span tail)
@@ -66,7 +72,7 @@ static void tell_all(struct node *n, struct push_feed *u)
     struct buf b;
     buf_open(&b, &n->alloc);
     tell_mesh(n, u, &b);
-    rest_push_service(discovery_catalog(n), &u->of->topic, kv_revision(n->machine.kv), NULL,
+    rest_push_service(discovery_catalog(n), topic_of(n, u->of), kv_revision(n->machine.kv), NULL,
                       &n->turn, &n->turn, &now, &b);
     tell(u, buf_all(&b));
     buf_close(&b);
@@ -79,8 +85,8 @@ static void look(struct node *n, struct feed *f)
     struct buf b;
     buf_open(&b, &n->alloc);
     arena_open_small(&memory, &n->alloc);
-    if (rest_push_service(discovery_catalog(n), &f->topic, kv_revision(n->machine.kv), &f->told,
-                          &n->turn, &memory, &now, &b))
+    if (rest_push_service(discovery_catalog(n), topic_of(n, f), kv_revision(n->machine.kv),
+                          &f->told, &n->turn, &memory, &now, &b))
         for (struct push_feed *u = f->first; u; u = u->next)
             if (!u->behind)
                 tell(u, buf_all(&b));
@@ -134,8 +140,12 @@ static struct feed *find_feed(struct node *n, struct span ns, struct span servic
 
 void service_feeds_changed(struct node *n)
 {
+    service_feeds_touch(n, discovery_catalog(n));
+}
+
+void service_feeds_touch(struct node *n, const struct catalog *c)
+{
     const struct catalog_touch *touched;
-    const struct catalog *c = discovery_catalog(n);
     if (!feeds_of(n)->by_name.n || !c)
         return;
     size_t count = catalog_touched(c, &touched);
@@ -199,11 +209,11 @@ static struct feed *feed_of(struct node *n, const struct push_message *m)
     f->ns = arena_copy(&f->names, ns);
     f->service = arena_copy(&f->names, service);
     f->topic = (struct service_topic){ arena_copy(&f->names, m->ns),
-                                       arena_copy(&f->names, m->service) };
+                                       arena_copy(&f->names, m->service), NULL };
     f->alike = map_get(all, f->hash);
     map_set(all, f->hash, f);
     buf_open(&b, &n->alloc); /* what is there now is what its first subscriber is told */
-    rest_push_service(discovery_catalog(n), &f->topic, 0, NULL, &n->turn, &f->memory, &f->told,
+    rest_push_service(discovery_catalog(n), topic_of(n, f), 0, NULL, &n->turn, &f->memory, &f->told,
                       &b);
     buf_close(&b);
     return f;

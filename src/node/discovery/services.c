@@ -53,6 +53,7 @@ static void look(struct services_look *l)
     struct call *call = l->call;
     struct service_view view = { .catalog = discovery_catalog(call->node),
                                  .may_read = may_read,
+                                 .regions = discovery_regions(call->node),
                                  .context = l };
     struct http_answer a;
     if (!view.catalog) {

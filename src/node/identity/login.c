@@ -455,7 +455,7 @@ static struct span certified(const struct call *call)
 {
     bool counts = call->caller.certificate &&
                   (call->node->params.client_cert_auth || call->from->mesh);
-    return counts ? buf_all(&call->from->author) : SPAN_NONE;
+    return counts || call->from->relayed ? buf_all(&call->from->author) : SPAN_NONE;
 }
 
 enum err login_may_send(const struct call *call, size_t bytes)
@@ -475,6 +475,14 @@ static bool stands(const struct call *call)
     const struct caller *c = &call->caller;
     return !c->revision || user_ages_stands(&call->node->state.identity->logins.ages,
                                             principal_name(c->who), c->revision);
+}
+
+/* Rights may have been taken away at the home of users without this region hearing of it. */
+static bool is_distrusted(const struct node *n, const struct request *r)
+{
+    return r->author.len && r->type != REQUEST_AUTHENTICATE && r->type != REQUEST_HEALTH &&
+           n->parts.doors->regions->distrusts(n) &&
+           auth_admin(n->machine.auth, r->author, auth_revision(n->machine.auth)) != ERR_OK;
 }
 
 enum err login_of(struct call *call, struct request *r)
@@ -501,7 +509,7 @@ enum err login_of(struct call *call, struct request *r)
         r->author = certified(call);
     if (r->author.len)
         r->auth_revision = c->granted ? REQUEST_BY_NODE : auth_revision(n->machine.auth);
-    return ERR_OK;
+    return n->machine.regions && is_distrusted(n, r) ? ERR_REGION_DISTRUST : ERR_OK;
 }
 
 void login_as(struct call *call, struct span name, bool granted)

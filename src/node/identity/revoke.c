@@ -223,7 +223,7 @@ void revoke_sweep(struct node *n)
     struct kv_page page;
     struct txn t = { .arena = &n->turn };
     struct buf *at = &n->state.identity->revoked_swept;
-    if (!replica_leads(n) || !cluster_has_state(n) || !revoke_count(n) ||
+    if (!replica_leads_home(n) || !cluster_has_state(n) || !revoke_count(n) ||
         kv_page(n->machine.kv, at->len ? buf_all(at) : root, root_end, kv_revision(n->machine.kv),
                 SWEEP_KEYS, &n->turn, &page) != ERR_OK)
         return;

@@ -3,10 +3,23 @@
 #include <string.h>
 #include <unistd.h>
 #include "base/check.h"
+#include "core/keys/keys.h"
+#include "core/region/table.h"
 #include "node/replica/peers.h"
 #include "node/replica/reconfigure.h"
 
 /* ---- what others ask ---- */
+
+bool replica_is_home(const struct node *n)
+{
+    const struct regions *r = n->machine.regions;
+    return !r || region_place(r, keys_prefix(KEYS_CONFIG)).may == REGION_MAY;
+}
+
+bool replica_leads_home(const struct node *n)
+{
+    return replica_leads(n) && replica_is_home(n);
+}
 
 bool replica_leads(const struct node *n)
 {

@@ -66,6 +66,10 @@ void leasing_renew(struct node *n, struct ticket *t, int64_t lease);
 /* ---- what is known of the cluster ---- */
 
 bool replica_leads(const struct node *n);
+/* Whether configs, drafts, secrets and the like are written here: always, without regions. What a
+ * leader does to them by itself, it does only at their home. */
+bool replica_is_home(const struct node *n);
+bool replica_leads_home(const struct node *n);
 uint64_t replica_leader(const struct node *n); /* 0: none is known */
 /* It leads and counts the deadlines of leases: all of former terms is applied. */
 bool replica_counts(const struct node *n);

@@ -218,6 +218,24 @@ static void look(struct large *x)
 
 static void begin_store(struct large *x);
 
+/* True: the guard against mass deletion has refused the call, and x is gone with it. */
+static bool deletes_too_much(struct large *x)
+{
+    const struct change_set *c = x->call->rest->change;
+    size_t count = 0;
+    for (size_t i = 0; x->node->machine.regions && i < c->n; i++)
+        count += c->items[i].deletes;
+    if (!count)
+        return false;
+    work_end(x->call, &x->work); /* a refusal would end it sooner or later, by the protocol */
+    bool refused = x->node->parts.doors->regions->deletes(x->call, count);
+    if (refused)
+        close_large(x);
+    else
+        work_begin(x->call, &x->work, x->work.ops);
+    return refused;
+}
+
 static void judge(struct large *x)
 {
     const struct change_set *c = x->call->rest->change;
@@ -230,7 +248,7 @@ static void judge(struct large *x)
         refuse(x, e, NULL);
     } else if (!more && c->dry_run) {
         tell(x, &(struct outcome){ .kind = OUTCOME_PLANNED });
-    } else if (!more) {
+    } else if (!more && !deletes_too_much(x)) {
         begin_store(x);
     }
 }

@@ -88,7 +88,7 @@ void rewrap_state(struct node *n, struct secret_answer *out)
     begin(&p, n);
     each_ring(&p, count_ring);
     out->n_waiting = p.waiting;
-    out->working_on = replica_leads(n) ? p.first : SPAN_NONE;
+    out->working_on = replica_leads_home(n) ? p.first : SPAN_NONE;
     out->rewrapped = n->metrics.secrets_rewrapped;
 }
 
@@ -230,7 +230,7 @@ void rewrap_sweep(struct node *n)
 {
     struct pass p;
     struct secret_keys roots;
-    if (!replica_leads(n) || !cluster_has_state(n)) {
+    if (!replica_leads_home(n) || !cluster_has_state(n)) {
         n->state.secrets->rewrap.waiting = 0;
         buf_reset(&n->state.secrets->rewrap.name);
         return;

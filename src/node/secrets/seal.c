@@ -231,6 +231,8 @@ bool seal_make_root(struct call *call, enum err *e)
     bool missing = *e == ERR_NOT_FOUND;
     if (missing || *e == ERR_OK)
         *e = seal_keys_at(n, roots.at, &keys);
+    if (!missing && !replica_is_home(n))
+        return false;
     if (*e != ERR_OK || (!missing && seal_stored(n, SPAN(SECRET_SEAL_CONFIG))) ||
         (!missing && memcmp(keys.items[keys.n - 1].by, s->ids[0], CIPHER_ID) == 0))
         return false;

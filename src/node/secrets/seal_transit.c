@@ -348,7 +348,7 @@ static bool wants(struct node *n, enum seal_task *task)
     }
     *task = SEAL_MAKE;
     if (e == ERR_NOT_FOUND && !seal_stored(n, SPAN(SECRET_SEAL)) && !n->params.seal_key_file[0] &&
-        replica_leads(n) && cluster_has_state(n)) {
+        replica_leads_home(n) && cluster_has_state(n)) {
         cipher_random(t->own.key, CIPHER_KEY);
         return true;
     }

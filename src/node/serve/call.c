@@ -127,6 +127,8 @@ struct buf *call_message_begin(struct call *call)
     CHECK(call->method && !call->ended);
     if (call->gate)
         return call_gate_begin(call);
+    if (!call->stream)
+        return &call->conn->out; /* of a relay */
     if (!call->begun)
         grpc_respond(call->stream);
     call->begun = true;
@@ -142,6 +144,8 @@ void call_message_end(struct call *call)
         call_gate_end(call);
         return;
     }
+    if (!call->stream)
+        return;
     grpc_message_end(h2_write_begin(call->stream), call->message_start);
     h2_write_end(call->stream, false);
     conn_touch(call->conn);
@@ -161,9 +165,14 @@ void call_finish(struct call *call, int code, const char *text)
         call_gate_finish(call, code, text);
         return;
     }
+    if (!call->stream) {
+        relay_finish(call, code, text);
+        return;
+    }
+    struct http_header more[REGIONAL_HEADERS_MAX];
     call->ended = true;
-    grpc_finish_later(call->stream, call->begun, code, text, call->retry_ms,
-                      call->tells_age ? call_age(n) : SPAN_NONE);
+    grpc_finish_later(call->stream, call->begun, code, text, call->retry_ms, more,
+                      call_state_headers(call, more));
     if (!call->input_over)
         h2_hear_no_more(call->stream);
     conn_touch(call->conn);
@@ -212,7 +221,7 @@ static bool says_caching(const struct http_header *own, size_t n)
 size_t call_headers(struct call *call, const struct http_header *own, size_t n,
                     struct http_header *out)
 {
-    CHECK(n + 5 + call->n_cors < CALL_HEADERS_MAX);
+    CHECK(n + 4 + REGIONAL_HEADERS_MAX + call->n_cors < CALL_HEADERS_MAX);
     bool told = says_caching(own, n);
     memcpy(out, own, n * sizeof(*out));
     memcpy(out + n, for_browsers, sizeof(for_browsers));
@@ -227,9 +236,7 @@ size_t call_headers(struct call *call, const struct http_header *own, size_t n,
         out[n++] = (struct http_header){ SPAN("x-confman-provisional"), SPAN("true") };
     if (call->retry_ms)
         out[n++] = call_retry_header(call);
-    if (call->tells_age)
-        out[n++] = (struct http_header){ SPAN("x-confman-age-ms"), call_age(call->node) };
-    return n;
+    return n + call_state_headers(call, out + n);
 }
 
 static void tell_problem(struct call *call, enum err e, const char *detail, struct http_answer *out)
@@ -261,6 +268,10 @@ void call_answer_http(struct call *call, const struct http_answer *a)
     a = no_room(call, a, &refusal) ? &refusal : a;
     if (call_is_own(call)) {
         call_own_answer(call, a);
+        return;
+    }
+    if (c->relay) {
+        relay_answer(call, a);
         return;
     }
     struct http_header headers[1 + CALL_HEADERS_MAX] = { { SPAN(":status"), SPAN_NONE } };
@@ -312,6 +323,8 @@ void call_text(struct call *call, struct span text)
         call_own_text(call, text);
         return;
     }
+    if (call->node->machine.regions && !c->ws)
+        text = call_event_id(call, text);
     if (c->ws)
         ws_send(c->ws, text, conn_output(c));
     else if (call->stream)
@@ -519,6 +532,13 @@ static bool over_quota(struct call *call, const struct request *r)
 void call_propose(struct call *call, const struct request *r)
 {
     struct node *n = call->node;
+    struct request shared;
+    if (n->machine.regions) {
+        shared = *r;
+        r = &shared;
+        if (n->parts.doors->regions->propose(call, &shared))
+            return;
+    }
     if (over_quota(call, r))
         return;
     if (r->type == REQUEST_COMPACT && r->compact.physical)
@@ -649,6 +669,8 @@ static void replied(struct ticket *t, const struct reply *reply)
         return;
     if (call->reach)
         reach_replied(call, reply);
+    else if (call->regional && call->node->parts.doors->regions->moved(call, reply->err))
+        return;
     else if (login_replied(call, reply, &filled))
         hear(call, &filled);
 }
@@ -832,7 +854,6 @@ static void reflect(struct call *call, struct span message)
 
 void call_message(struct call *call, struct span message)
 {
-    struct request r;
     struct node *n = call->node;
     enum grpc_kind kind = call->method->kind;
     bool one = kind != GRPC_WATCH && kind != GRPC_KEEP_ALIVE && kind != GRPC_REFLECTION;
@@ -858,12 +879,19 @@ void call_message(struct call *call, struct span message)
         call_own_message(call, message);
         return;
     }
+    call_decode(call, message);
+}
+
+void call_decode(struct call *call, struct span message)
+{
+    struct request r;
+    struct node *n = call->node;
     enum err e = etcd_decode(call->method, message, &n->turn, &r);
     if (e == ERR_OK && message.len > (size_t)n->params.request_bytes_max && request_writes(&r))
         e = ERR_REQUEST_TOO_LARGE;
     if (e != ERR_OK)
         call_end(call, e);
-    else
+    else if (!n->machine.regions || !n->parts.doors->regions->message(call, &r, message))
         call_take(call, &r, message);
 }
 
@@ -883,6 +911,8 @@ enum err call_begin(struct call *call, const struct http_request *head)
     call->ticket.needs_leader = e == ERR_OK && g.has_leader;
     call->bounded = e == ERR_OK && g.bounded;
     call->staleness_ms = g.staleness_ms;
+    if (e == ERR_OK)
+        e = call_consistency(call, head);
     if (call->method->door == GRPC_FLAGD) {
         call->flagd = ARENA_NEW(&call->arena, struct flagd_call);
         flagd_head(head, &call->arena, call->flagd);

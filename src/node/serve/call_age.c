@@ -1,5 +1,6 @@
 /* How old an answer may be that rests on this member's own state, and how old a caller takes it. */
 #include <stdio.h>
+#include "api/rest/region.h"
 #include "node/serve/serve_int.h"
 
 struct span call_age(struct node *n)
@@ -13,6 +14,46 @@ struct span call_age(struct node *n)
     return span_of(s->age, s->age_len);
 }
 
+size_t call_state_headers(struct call *call, struct http_header *out)
+{
+    if (call->regional)
+        return call->node->parts.doors->regions->headers(call, out);
+    if (call->tells_age)
+        *out = (struct http_header){ SPAN("x-confman-age-ms"), call_age(call->node) };
+    return call->tells_age;
+}
+
+enum err call_consistency(struct call *call, const struct http_request *head)
+{
+    struct span word;
+    enum err e = http_header_find(head, "consistency", &word)
+                     ? consistency_read(word, call->bounded, &call->consistency)
+                     : ERR_OK;
+    return e == ERR_OK && call->node->machine.regions
+               ? call->node->parts.doors->regions->head(call, head)
+               : e;
+}
+
+bool call_is_foreign(const struct call *call, struct span region)
+{
+    return region.len && !span_equal(region, regions_self(call->node->machine.regions));
+}
+
+struct span call_event_id(struct call *call, struct span event)
+{
+    struct span id = SPAN("id: "), self = regions_self(call->node->machine.regions);
+    bool events = call->rest && (call->rest->kind == REST_WATCH || call->rest->kind == REST_PUSH);
+    char head[sizeof("id: :") + REGION_NAME_MAX];
+    if (!events || !self.len || !span_starts(event, id))
+        return event;
+    snprintf(head, sizeof(head), "id: %.*s:", (int)self.len, (const char *)self.data);
+    if (call->stream)
+        h2_write(call->stream, span_text(head), false);
+    else
+        http1_chunk(span_text(head), conn_output(call->conn));
+    return span_from(event, id.len);
+}
+
 bool call_fresh(struct call *call)
 {
     return replica_age_ms(call->node) <= call->staleness_ms;
@@ -21,6 +62,8 @@ bool call_fresh(struct call *call)
 enum err call_judge_age(struct call *call, struct request *r)
 {
     bool reads = !request_writes(r);
+    if (call->consistency && reads)
+        r->serializable = call->consistency == CONSISTENCY_SERIALIZABLE;
     if (call->bounded && reads) {
         r->serializable = call_fresh(call);
         call->ticket.needs_leader = true;

@@ -277,8 +277,17 @@ void call_open_rest(struct call *call, const struct http_request *r)
         call_rest_known(call);
 }
 
-static void watch_also(struct call *call)
+static void open_watch(struct call *call)
 {
+    struct node *n = call->node;
+    if (call_is_foreign(call, call->rest->token_region)) { /* the client has to read again */
+        enum rest_watch_form form = call_is_websocket(call) ? REST_WEBSOCKET : call->rest->form;
+        call_text(call, rest_watch_compacted(kv_revision(n->machine.kv), form, &n->turn));
+        call_end(call, ERR_OK);
+        return;
+    }
+    call->watch = n->parts.doors->watch_open(call);
+    call_take(call, &call->rest->request, SPAN_NONE);
     for (size_t i = 0; i < call->rest->n_also; i++) {
         struct request *r = &call->rest->also[i];
         if (login_of(call, r) == ERR_OK && machine_permits(&call->node->machine, r) == ERR_OK)
@@ -343,6 +352,8 @@ static const struct work_ops *door_of(const struct doors *doors, const struct re
                        : &call_http_door;
 }
 
+static void rest_parsed(struct call *call);
+
 void call_rest_known(struct call *call)
 {
     const struct http_request *r = &call->http;
@@ -366,9 +377,19 @@ void call_rest_known(struct call *call)
     if (e == ERR_OK && rest_values_asked(call->rest, &environment, &unused))
         call->rest->ticket = ticket_make(call, environment);
     call_lend(call);
+    if (e != ERR_OK)
+        refuse_rest(call, e, detail);
+    else if (!call->node->machine.regions || !doors->regions->rest(call, rest_parsed))
+        rest_parsed(call);
+}
+
+static void rest_parsed(struct call *call)
+{
+    const struct http_request *r = &call->http;
+    const struct doors *doors = call->node->parts.doors;
     const struct part *own = parts_of_rest(call->node, call->rest->kind);
-    if (e == ERR_OK)
-        e = rest_plan(call->rest, call->node->machine.kv, &call->arena, &detail);
+    const char *detail;
+    enum err e = rest_plan(call->rest, call->node->machine.kv, &call->arena, &detail);
     if (e == ERR_OK && !own)
         e = may_stream(call);
     if (e != ERR_OK) {
@@ -378,11 +399,8 @@ void call_rest_known(struct call *call)
     } else if (call->rest->access && call->rest->request.type == REQUEST_NONE) {
         doors->access_now(call);
     } else if (call->rest->kind == REST_WATCH) {
-        if (begin_watch(call, r)) {
-            call->watch = doors->watch_open(call);
-            call_take(call, &call->rest->request, SPAN_NONE);
-            watch_also(call);
-        }
+        if (begin_watch(call, r))
+            open_watch(call);
     } else if (call->rest->kind == REST_PUSH) {
         if (begin_watch(call, r))
             begin_push(call);

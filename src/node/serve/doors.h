@@ -19,6 +19,7 @@ struct watch_stream;
 struct work_ops;
 
 struct doors {
+    const struct regional_hooks *regions;
     /* Who answers a request of the native door, by the member of its struct rest_call that is set:
      * access, change, audit, secret. */
     const struct work_ops *access, *transaction, *audit, *secret;

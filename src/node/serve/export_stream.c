@@ -25,6 +25,10 @@ bool export_stream_begin(struct call *call, const struct reply *reply)
     struct node *n = call->node;
     if (!call->rest || !rest_export_long(call->rest, reply, &call->arena))
         return false;
+    if (call->conn->relay) {
+        call_refuse_http(call, ERR_ANSWER_TOO_LARGE, "ask the home itself for so large an export");
+        return true;
+    }
     if (!call->head_only && !call->stream && !http1_can_stream(call->conn->http1)) {
         call_refuse_protocol(call);
     } else if (call->head_only) {

@@ -81,7 +81,7 @@ bool long_range_takes(const struct call *call, const struct request *r)
     const struct kv *kv = n->machine.kv;
     size_t count, keys = 0;
     bool succeeded;
-    if (!call->method || call->flagd || call->method->kind != GRPC_UNARY)
+    if (!call->method || call->flagd || call->conn->relay || call->method->kind != GRPC_UNARY)
         return false;
     if (r->type == REQUEST_RANGE)
         return r->range.range_end.len && is_large(n, kv_range_cost(kv, &r->range));
@@ -97,8 +97,8 @@ bool long_range_takes(const struct call *call, const struct request *r)
 
 bool long_range_takes_answer(const struct call *call, const struct reply *reply)
 {
-    return call->method && !call->flagd && !call->rest && reply->err == ERR_OK &&
-           reply->type == REQUEST_RANGE && reply->range.n > 1 &&
+    return call->method && !call->flagd && !call->rest && !call->conn->relay &&
+           reply->err == ERR_OK && reply->type == REQUEST_RANGE && reply->range.n > 1 &&
            admit_size(reply) > READING_BYTES;
 }
 

@@ -11,6 +11,7 @@
 #include "node/replica/replica.h"
 #include "node/serve/admit.h"
 #include "node/serve/doors.h"
+#include "node/serve/regional.h"
 #include "node/serve/work.h"
 #include "wire/grpc/grpc.h"
 #include "wire/http/http.h"
@@ -56,6 +57,7 @@ struct call {
     struct eureka_query *eureka; /* likewise */
     struct secret_work *secret;  /* in the arena; NULL: not of secrets, or not begun */
     struct reach *reach;         /* in the arena; NULL: it waits for no user or role */
+    struct regional *regional;   /* in the arena; NULL: regions do not concern it */
     struct http_request http;    /* REST over HTTP/2: in the arena, body while it comes */
     struct buf body;             /* REST: of the request; gRPC: a message that waits for its turn */
     struct watch_stream *watch;
@@ -68,6 +70,7 @@ struct call {
     bool provisional;           /* its write to the registry is not committed yet */
     bool head_only;             /* HEAD */
     bool tells_age;             /* the answer rests on this member's own state */
+    uint8_t consistency;        /* gRPC: enum consistency */
     bool bounded;               /* and may be so old at most: */
     int64_t staleness_ms;
     size_t standing_place;      /* in the node's list of them, from 1; 0: not there */

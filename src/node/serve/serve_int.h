@@ -138,6 +138,7 @@ struct conn {
     int64_t since_ms;
     int64_t mesh_until_ms; /* from.mesh: when its certificate is judged again; since 1970 */
     struct tls *tls; /* NULL: plain */
+    struct relay *relay; /* it has no socket: relay.c. Else NULL */
     struct h2 *h2;
     struct http1 *http1;
     struct ws *ws;
@@ -212,7 +213,7 @@ const char *call_body_limit(struct node *n); /* how long one may be, in words */
 enum err call_begin(struct call *call, const struct http_request *head) MUST_CHECK;
 void call_message(struct call *call, struct span message);       /* one request message of it */
 /* An answer's own headers and those that every one over HTTP has, in room for CALL_HEADERS_MAX. */
-enum { CALL_HEADERS_MAX = 24 };
+enum { CALL_HEADERS_MAX = 24 + REGIONAL_HEADERS_MAX };
 size_t call_headers(struct call *call, const struct http_header *own, size_t n,
                     struct http_header *out);
 /* The head of an answer that comes in pieces; over HTTP/1.1, http1_can_stream was asked. */
@@ -223,8 +224,20 @@ bool call_begin_websocket(struct call *call, const struct http_request *r,
                           void (*on_message)(void *context, struct span text));
 void call_refuse_protocol(struct call *call); /* 426: a stream needs HTTP/1.1 */
 
+/* ---- relay.c ---- */
+
+void relay_answer(struct call *call, const struct http_answer *a);
+void relay_finish(struct call *call, int code, const char *text);
+
 /* ---- call_age.c ---- */
 
+/* The age, region and session of an answer: at most REGIONAL_HEADERS_MAX; how many. */
+size_t call_state_headers(struct call *call, struct http_header *out);
+/* In a region, the id of a server-sent event names the region. Sends that beginning, and returns
+ * the rest of the event. */
+struct span call_event_id(struct call *call, struct span event);
+/* Takes the level and the session from a gRPC call's metadata. */
+enum err call_consistency(struct call *call, const struct http_request *head) MUST_CHECK;
 struct span call_age(struct node *n); /* in ms, as text; good until the next turn */
 /* By whose state a read is answered, when the caller bounds its age; and whether the answer tells
  * it. ERR_NO_LEADER: ours is older, and there is nobody to ask. */

@@ -12,6 +12,7 @@
 #include "node/discovery/discovery.h"
 #include "node/discovery/eureka.h"
 #include "node/config/config.h"
+#include "node/federation/federation.h"
 #include "node/host/host.h"
 #include "node/identity/identity.h"
 #include "node/region/region.h"
@@ -84,10 +85,13 @@ static const struct part *const parts[] = {
     &services_part,
     &mesh_part,
     &consul_part,
+    &remote_catalogs_part,
     &eureka_part,
     &calls_part,
     &connections_part,
     &backups_part,
+    &federation_part,
+    &geo_part,
     &dns_part,
     &server_part,
 };
@@ -96,6 +100,7 @@ static const struct part *const parts[] = {
 /* ---- what calls are answered by, above the room that has them ---- */
 
 static const struct doors doors = {
+    .regions = &federation_hooks,
     .access = &access_door,
     .transaction = &transaction_door,
     .audit = &audit_door,

@@ -474,6 +474,11 @@ static void subscribe(struct push_stream *s, const struct push_message *m)
     p->n_subscriptions++;
     if (s->client && m->topic == PUSH_OF_CONFIGS)
         u->known = delivery_subscribe(p->table, s->client, u->view->scope);
+    if (call_is_foreign(s->call, m->region)) { /* its revisions mean nothing here */
+        push_tell_plain(s, PUSH_SUBSCRIBED, &u->id, kv_revision(n->machine.kv));
+        push_tell_plain(s, PUSH_COMPACTED, &u->id, kv_revision(n->machine.kv));
+        return;
+    }
     int64_t runs = m->has_runs ? m->runs : m->has_revision ? m->revision : 0;
     if (u->known && runs)
         delivery_acknowledge(p->table, u->known, runs, SPAN_NONE, loop_wall_ms(n->loop));

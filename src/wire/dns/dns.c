@@ -212,6 +212,17 @@ static size_t end_bytes(const struct dns_question *q)
     return OPT_BYTES + (q->subnet.len ? OPTION_BYTES + q->subnet.len : 0);
 }
 
+bool dns_subnet(const struct dns_question *q, uint8_t address[16], unsigned *front)
+{
+    if (q->subnet.len <= SUBNET_BYTES)
+        return false;
+    *front = get16(q->subnet.data) == 1 ? 96 : 0;
+    memset(address, 0, 16);
+    address[10] = address[11] = *front ? 0xff : 0;
+    memcpy(address + *front / 8, q->subnet.data + SUBNET_BYTES, q->subnet.len - SUBNET_BYTES);
+    return true;
+}
+
 void dns_begin(struct dns_answer *a, const struct dns_question *q, uint8_t *room, size_t most)
 {
     size_t name = q->name.len;
@@ -267,7 +278,7 @@ static uint8_t *put_record(struct dns_answer *a, struct dns_ref owner, enum dns_
     uint8_t *p = put_ref(a->data + a->len, owner);
     put16(p, (uint16_t)type);
     put16(p + 2, DNS_IN);
-    put32(p + 4, 0); /* the next question may have another answer */
+    put32(p + 4, a->ttl_s);
     put16(p + 8, (uint16_t)len);
     a->len += need;
     a->counts[a->section]++;
@@ -358,11 +369,12 @@ static void put_opt(struct dns_answer *a, enum dns_code code)
     put16(p + 3, TAKES_BYTES);
     p[5] = (uint8_t)(code >> 4);
     p[7] = q->dnssec ? 0x80 : 0;
-    if (q->subnet.len) { /* with scope 0: the answer is right for everybody (RFC 7871 7.2.1) */
+    if (q->subnet.len) { /* with scope 0 the answer is right for everybody (RFC 7871 7.2.1) */
         put16(p + 9, (uint16_t)(OPTION_BYTES + q->subnet.len));
         put16(p + 11, OPTION_SUBNET);
         put16(p + 13, (uint16_t)q->subnet.len);
         memcpy(p + 15, q->subnet.data, q->subnet.len);
+        p[15 + SUBNET_BYTES - 1] = a->scope;
     }
     a->len += end_bytes(q);
     a->counts[DNS_ADDITIONALS]++;

@@ -64,6 +64,10 @@ struct dns_question {
 /* Reads a message; what out refers to is the message's. False: nothing is to be answered. */
 bool dns_read(struct span message, struct dns_question *out);
 
+/* The client's subnet, IPv4 as ::ffff:a.b.c.d; *front: the bits that this form adds. False: there
+ * is none, or it has no bits. */
+bool dns_subnet(const struct dns_question *q, uint8_t address[16], unsigned *front);
+
 /* A name in labels, in lower case. */
 struct dns_name {
     size_t n, len;              /* labels; bytes, with the root */
@@ -93,6 +97,8 @@ struct dns_answer {
     uint16_t counts[DNS_SECTIONS];
     bool cut; /* something that was asked for had no room */
     bool authoritative;
+    uint8_t scope;  /* bits of the client's subnet that the answer depends on */
+    uint32_t ttl_s; /* of the records that follow */
 };
 
 /* A name in an answer: labels, then what stands at rest in the message (RFC 1035 4.1.4); 0: the

@@ -93,11 +93,11 @@ static struct span digits_of(int64_t v, uint8_t out[20])
 }
 
 void grpc_finish_later(struct h2_stream *s, bool begun, int code, const char *text,
-                       int64_t retry_ms, struct span age)
+                       int64_t retry_ms, const struct http_header *more, size_t n_more)
 {
-    CHECK(code >= 0 && code <= 16 && retry_ms >= 0);
+    CHECK(code >= 0 && code <= 16 && retry_ms >= 0 && n_more <= GRPC_METADATA_MAX);
     uint8_t digits[20], later[20], escaped[GRPC_STATUS_TEXT_MAX];
-    struct http_header headers[7] = { head_status, head_type, head_accept };
+    struct http_header headers[6 + GRPC_METADATA_MAX] = { head_status, head_type, head_accept };
     size_t n = 3;
     headers[n++] = (struct http_header){ SPAN("grpc-status"), digits_of(code, digits) };
     if (*text)
@@ -105,8 +105,8 @@ void grpc_finish_later(struct h2_stream *s, bool begun, int code, const char *te
     if (retry_ms)
         headers[n++] =
             (struct http_header){ SPAN("grpc-retry-pushback-ms"), digits_of(retry_ms, later) };
-    if (age.len)
-        headers[n++] = (struct http_header){ SPAN("x-confman-age-ms"), age };
+    for (size_t i = 0; i < n_more; i++)
+        headers[n++] = more[i];
     if (begun)
         h2_trailers(s, headers + 3, n - 3);
     else
@@ -115,13 +115,21 @@ void grpc_finish_later(struct h2_stream *s, bool begun, int code, const char *te
 
 void grpc_finish(struct h2_stream *s, bool begun, int code, const char *text)
 {
-    grpc_finish_later(s, begun, code, text, 0, SPAN_NONE);
+    grpc_finish_later(s, begun, code, text, 0, NULL, 0);
 }
 
 struct h2_stream *grpc_request(struct h2 *h, struct span authority, struct span path, bool secure,
                                struct span token)
 {
-    struct http_header headers[] = {
+    return grpc_request_with(h, authority, path, secure,
+                             &(struct http_header){ SPAN("token"), token }, token.len > 0);
+}
+
+struct h2_stream *grpc_request_with(struct h2 *h, struct span authority, struct span path,
+                                    bool secure, const struct http_header *more, size_t n_more)
+{
+    enum { FIXED = 7 };
+    struct http_header headers[FIXED + GRPC_METADATA_MAX] = {
         { SPAN(":method"), SPAN("POST") },
         { SPAN(":scheme"), secure ? SPAN("https") : SPAN("http") },
         { SPAN(":path"), path },
@@ -129,9 +137,10 @@ struct h2_stream *grpc_request(struct h2 *h, struct span authority, struct span 
         head_type,
         { SPAN("te"), SPAN("trailers") },
         { SPAN("user-agent"), SPAN("confman") },
-        { SPAN("token"), token },
     };
-    return h2_request(h, headers, sizeof(headers) / sizeof(headers[0]) - !token.len, false);
+    CHECK(n_more <= GRPC_METADATA_MAX);
+    memcpy(headers + FIXED, more, n_more * sizeof(*more));
+    return h2_request(h, headers, FIXED + n_more, false);
 }
 
 static int hex(uint8_t c)

@@ -26,10 +26,11 @@ enum err grpc_head(const struct http_request *head, struct grpc_head *out) MUST_
 void grpc_respond(struct h2_stream *s); /* the head of an answer that has messages */
 /* Ends the stream with a status; begun: grpc_respond was called before. */
 void grpc_finish(struct h2_stream *s, bool begun, int code, const char *text);
-/* And when to try again (gRPC A6, "pushback"); 0: nothing is said of that. age: how old the state
- * may be that was answered from, in ms; "": nothing is said. */
+/* And when to try again (gRPC A6, "pushback"); 0: nothing is said of that. more: further
+ * trailers. */
 void grpc_finish_later(struct h2_stream *s, bool begun, int code, const char *text,
-                       int64_t retry_ms, struct span age);
+                       int64_t retry_ms, const struct http_header *more, size_t n_more);
+enum { GRPC_METADATA_MAX = 5 }; /* further headers of a request, or trailers of an answer */
 
 /* ---- client ---- */
 
@@ -37,6 +38,8 @@ void grpc_finish_later(struct h2_stream *s, bool begun, int code, const char *te
  * name, who asks; "" nobody. */
 struct h2_stream *grpc_request(struct h2 *h, struct span authority, struct span path, bool secure,
                                struct span token);
+struct h2_stream *grpc_request_with(struct h2 *h, struct span authority, struct span path,
+                                    bool secure, const struct http_header *more, size_t n_more);
 
 /* The status in trailers or in a head without body: -1 when there is none; text is decoded into
  * out. */

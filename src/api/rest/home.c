@@ -1,0 +1,92 @@
+/* Which requests belong to the home region of configs, and how they are put to it. */
+#include "api/rest/change.h"
+#include "api/rest/region.h"
+
+bool rest_uses_home(const struct rest_call *c)
+{
+    static const enum rest_route routes[] = {
+        ROUTE_CONFIG_LIST, ROUTE_CONFIG, ROUTE_ENVIRONMENTS, ROUTE_ENVIRONMENT, ROUTE_HISTORY,
+        ROUTE_SCHEMAS,     ROUTE_SCHEMA, ROUTE_DIFF,         ROUTE_GUARDS,      ROUTE_GUARD,
+        ROUTE_BATCHES,     ROUTE_BATCH,  ROUTE_EXPORT,       ROUTE_WATCH,       ROUTE_ACCOUNTS,
+        ROUTE_ACCOUNT,     ROUTE_USERS,  ROUTE_USER,         ROUTE_ROLES,       ROUTE_ROLE,
+        ROUTE_SPRING,
+    };
+    if (c->secret) /* each region seals and unseals itself */
+        return c->secret->verb == SECRET_ROTATE_ROOT ||
+               (c->secret->verb != SECRET_STATUS && c->secret->verb < SECRET_INIT);
+    if (c->change) /* the registry of services is local */
+        return !c->change->services;
+    for (size_t i = 0; i < sizeof(routes) / sizeof(*routes); i++)
+        if (c->route == (int)routes[i])
+            return true;
+    return c->flag != NULL;
+}
+
+bool rest_uses_keys(const struct rest_call *c)
+{
+    return c->route == ROUTE_KEY || c->route == ROUTE_KEYS;
+}
+
+bool rest_modifies(const struct rest_call *c, const struct http_request *http)
+{
+    if (c->flag || c->trial)
+        return c->writes || c->deletes;
+    return !http_method_is("GET, HEAD, LIST", http->method);
+}
+
+/* ?revision= of a draft becomes If-Match with the number of its edit. */
+static enum err draft_by_edit(const struct draft_ask *d, const struct kv *kv, struct arena *arena,
+                              struct http_request *http, const char **detail)
+{
+    const struct kv_version *v = kv_get(kv, draft_key(arena, d->id, ""), 0);
+    struct http_header *headers = ARENA_ARRAY(arena, struct http_header, http->header_count + 1);
+    struct span unused;
+    if (!v || v->mod_revision != d->revision || (d->edit && d->edit != v->version))
+        return http_refuse(detail, ERR_PRECONDITION,
+                           "the draft does not have that revision in this region: read it again");
+    query_take(&http->query, "revision", arena, &unused);
+    headers[0].name = SPAN("if-match");
+    headers[0].value = version_tag(v->version, SPAN_NONE, arena);
+    for (size_t i = 0; i < http->header_count; i++)
+        headers[i + 1] = http->headers[i];
+    http->headers = headers;
+    http->header_count++;
+    return ERR_OK;
+}
+
+/* A rollback of one key to a revision becomes a rollback to the version that it had then. */
+static enum err rollback_by_version(const struct change_set *c, const struct kv *kv,
+                                    struct arena *arena, struct http_request *http,
+                                    const char **detail)
+{
+    const struct kv_version *v = NULL;
+    struct jdoc *body;
+    struct buf patch, merged;
+    enum err e = change_body(http->body, arena, &body, detail);
+    if (e == ERR_OK && jdoc_member(body, SPAN("key")) && c->revision <= kv_revision(kv))
+        e = kv_get_kept(kv, c->keys[0], c->revision, &v);
+    *detail = "each region counts its own revisions, and this rollback runs at the home: give a "
+              "time, or a revision of the home together with consistency=home";
+    if (e != ERR_OK || !v)
+        return ERR_REGION_ELSEWHERE;
+    buf_open(&patch, arena->alloc);
+    buf_open(&merged, arena->alloc);
+    buf_format(&patch, "{\"revision\":null,\"version\":%lld}", (long long)kv_number(v));
+    e = jsonr_merge(http->body, buf_all(&patch), &merged);
+    http->body = arena_copy(arena, buf_all(&merged));
+    buf_close(&patch);
+    buf_close(&merged);
+    return e;
+}
+
+enum err rest_for_home(const struct rest_call *c, const struct kv *kv, struct arena *arena,
+                       struct http_request *http, const char **detail)
+{
+    if (!c->change || c->consistency == CONSISTENCY_HOME)
+        return ERR_OK;
+    if (c->change->draft && c->change->draft->revision)
+        return draft_by_edit(c->change->draft, kv, arena, http, detail);
+    if (c->route == ROUTE_ROLLBACK && c->change->revision)
+        return rollback_by_version(c->change, kv, arena, http, detail);
+    return ERR_OK;
+}

@@ -1,0 +1,38 @@
+/* Any bytes as session tokens: refused, or written again in a form that reads back the same. The
+ * bytes are also tried behind a correct checksum, which a fuzzer would not find. */
+#include "api/rest/region.h"
+#include "base/check.h"
+#include "base/crc.h"
+
+int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
+
+static void round_trip(struct span text, struct arena *arena)
+{
+    struct session first = { 0 }, second = { 0 };
+    if (session_read(text, arena, &first) != ERR_OK)
+        return;
+    text = session_text(&first, arena);
+    CHECK(session_read(text, arena, &second) == ERR_OK);
+    CHECK(span_equal(text, session_text(&second, arena)));
+}
+
+int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
+{
+    struct alloc heap;
+    struct arena arena;
+    struct buf bytes, text;
+    alloc_heap(&heap);
+    arena_open(&arena, &heap);
+    buf_open(&bytes, &heap);
+    buf_open(&text, &heap);
+    round_trip(span_of(data, size), &arena);
+    buf_put(&bytes, data, size);
+    buf_u32(&bytes, crc32c(0, data, size));
+    jsonw_base64(buf_all(&bytes), true, &text);
+    round_trip(buf_all(&text), &arena);
+    buf_close(&bytes);
+    buf_close(&text);
+    arena_close(&arena);
+    CHECK(heap.used == 0);
+    return 0;
+}

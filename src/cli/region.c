@@ -1,0 +1,256 @@
+/* `confman region`: changes the regions of a federation and shows their state and conflicts. */
+#include <string.h>
+#include "cli/cli_int.h"
+
+static const char *cell(const json_t *o, const char *name)
+{
+    const char *s = json_string_value(json_object_get(o, name));
+    return terminal_cell(s ? s : "");
+}
+
+static long long count(const json_t *o, const char *name)
+{
+    return (long long)json_integer_value(json_object_get(o, name));
+}
+
+static void print_each(const json_t *a, const char *list, void (*print)(const json_t *item))
+{
+    const json_t *items = json_object_get(a, list);
+    for (size_t i = 0; i < json_array_size(items); i++)
+        print(json_array_get(items, i));
+}
+
+/* ---- answers ---- */
+
+static void print_region(const json_t *r)
+{
+    printf("%-12s ", cell(r, "name"));
+    printf("%-11s", cell(r, "state"));
+    if (json_is_true(json_object_get(r, "self")))
+        puts(" (this region)");
+    else
+        printf(" %7lld ms %7lld ms %8lld %11lld  %s\n", count(r, "round_trip_ms"),
+               count(r, "lag_ms"), count(r, "behind"), count(r, "unconfirmed"), cell(r, "error"));
+}
+
+static void print_word(const json_t *word)
+{
+    printf(" %s", terminal_cell(json_is_string(word) ? json_string_value(word) : ""));
+}
+
+static void print_prefix(const json_t *p)
+{
+    printf("%-24s ", cell(p, "prefix"));
+    printf("%-11s ", cell(p, "policy"));
+    printf("%-12s", cell(p, "home"));
+    print_each(p, "regions", print_word);
+    if (json_object_get(p, "moving_to"))
+        printf(" (moving to %s)", cell(p, "moving_to"));
+    putchar('\n');
+}
+
+static void print_alarm(const json_t *a)
+{
+    printf("\nALARM %s: ", cell(a, "kind"));
+    puts(cell(a, "text"));
+}
+
+static void print_status(const json_t *a)
+{
+    const json_t *pending = json_object_get(a, "pending");
+    if (!count(a, "epoch")) {
+        puts("This cluster is not a region. Name it with: confman region add NAME");
+        return;
+    }
+    puts("REGION       STATE       ROUND TRIP        LAG   BEHIND UNCONFIRMED");
+    print_each(a, "regions", print_region);
+    puts("\nPREFIX                   POLICY      HOME         REGIONS");
+    print_each(a, "prefixes", print_prefix);
+    printf("\nepoch %lld%s, conflicts: %lld\n", count(a, "epoch"),
+           json_is_true(pending) ? " (a change waits for other regions)" : "",
+           count(a, "conflicts"));
+    print_each(a, "alarms", print_alarm);
+}
+
+static void print_done(const json_t *a)
+{
+    if (json_object_get(a, "compared"))
+        printf("comparisons: %lld, entries repaired: %lld\n", count(a, "compared"),
+               count(a, "mended"));
+    else
+        puts(cell(a, "detail")[0] ? cell(a, "detail") : "OK");
+}
+
+static void print_write(const json_t *w)
+{
+    printf("%s  ", cell(w, "time"));
+    printf("%-6s  ", cell(w, "kind"));
+    printf("%s  ", cell(w, "key"));
+    printf("by %s\n", cell(w, "author"));
+}
+
+static void print_exposure(const json_t *a)
+{
+    print_each(a, "writes", print_write);
+    printf("transactions that only %s has: %lld", cell(a, "region"), count(a, "records"));
+    if (count(a, "age_ms"))
+        printf(", as of %lld ms ago; ask that region for the keys", count(a, "age_ms"));
+    else if (!json_is_true(json_object_get(a, "complete")))
+        printf("; the list is incomplete, see --limit");
+    putchar('\n');
+}
+
+static void print_side(const char *label, const json_t *side)
+{
+    printf("  %-5s %s", label, cell(side, "time"));
+    printf(" in %s", cell(side, "region"));
+    printf(" by %s", cell(side, "author"));
+}
+
+static void print_conflict(const json_t *c)
+{
+    printf("%s  ", cell(c, "id"));
+    printf("%s  ", cell(c, "key"));
+    printf("(%s)\n", cell(c, "why"));
+    print_side("lost", json_object_get(c, "lost"));
+    fputs(json_is_true(json_object_get(c, "deleted")) ? ": a deletion" : ": ", stdout);
+    door_print(json_object_get(c, "value"), false);
+    putchar('\n');
+    if (json_object_get(c, "won")) {
+        print_side("won", json_object_get(c, "won"));
+        putchar('\n');
+    }
+    if (json_object_get(c, "would_keep"))
+        printf("  the other policy would keep: %s\n", cell(c, "would_keep"));
+}
+
+static void print_conflicts(const json_t *a)
+{
+    print_each(a, "items", print_conflict);
+}
+
+static void print_candidate(const json_t *c)
+{
+    printf("  %-12s ", cell(c, "region"));
+    puts(cell(c, "why"));
+}
+
+static void print_route(const json_t *a)
+{
+    printf("goes to %s, by line %lld of the map, like all of its /%lld\n",
+           cell(a, "region")[0] ? cell(a, "region") : "no region", count(a, "line"),
+           count(a, "scope"));
+    print_each(a, "candidates", print_candidate);
+}
+
+/* ---- requests ---- */
+
+static const struct verb {
+    const char *name, *method;
+    const char *path, *behind; /* behind the first argument; NULL: it is not in the path */
+    int args_min, args_max;
+    const char *members[2]; /* of the body or the query, for the arguments */
+    void (*print)(const json_t *answer);
+} verbs[] = {
+    { "status", "GET", "/v1/regions", NULL, 0, 0, { NULL }, print_status },
+    { "add", "PUT", "/v1/regions/", "", 1, 1, { NULL }, print_done },
+    { "remove", "DELETE", "/v1/regions/", "", 1, 1, { NULL }, print_done },
+    { "drain", "POST", "/v1/regions/", ":drain", 1, 1, { NULL }, print_done },
+    { "what-if-lost", "GET", "/v1/regions/", ":what-if-lost", 1, 1, { NULL }, print_exposure },
+    { "explain", "GET", "/v1/regions:explain", NULL, 1, 2, { "address", "service" }, print_route },
+    { "share", "POST", "/v1/regions:share", NULL, 2, 33, { "prefix", "policy" }, print_done },
+    { "home", "POST", "/v1/regions:home", NULL, 2, 2, { "prefix", "region" }, print_done },
+    { "repair", "POST", "/v1/regions:repair", NULL, 0, 1, { "region" }, print_done },
+    { "compare", "POST", "/v1/regions:repair", NULL, 0, 1, { "region" }, print_done },
+    { "rejoin", "POST", "/v1/regions:rejoin", NULL, 0, 0, { NULL }, print_done },
+    { "withdraw", "POST", "/v1/regions:withdraw", NULL, 0, 0, { NULL }, print_done },
+    { "accept-clock", "POST", "/v1/regions:accept-clock", NULL, 0, 0, { NULL }, print_done },
+    { "restamp", "POST", "/v1/regions:restamp", NULL, 0, 0, { NULL }, print_done },
+    { "conflicts", "GET", "/v1/conflicts", NULL, 0, 1, { "prefix" }, print_conflicts },
+    { "restore", "POST", "/v1/conflicts/", ":restore", 1, 1, { NULL }, print_done },
+    { "discard", "DELETE", "/v1/conflicts/", "", 1, 1, { NULL }, print_done },
+};
+
+/* Options that do not go with the verb are sent too, and the server refuses them. */
+static void write_body(const struct options *o, const struct verb *v, struct buf *out)
+{
+    struct jsonw w;
+    jsonw_open(&w, out);
+    jsonw_object(&w);
+    for (int i = 0; i < 2 && v->members[i] && i + 1 < o->n_args; i++) {
+        jsonw_name(&w, v->members[i]);
+        jsonw_text(&w, span_text(o->args[i + 1]));
+    }
+    if (o->n_args > 3) {
+        jsonw_name(&w, "regions");
+        jsonw_array(&w);
+        for (int i = 3; i < o->n_args; i++)
+            jsonw_text(&w, span_text(o->args[i]));
+        jsonw_array_end(&w);
+    }
+    if (o->peer) {
+        jsonw_name(&w, "peers");
+        cli_words(&w, o->peer);
+    }
+    if (o->region) {
+        jsonw_name(&w, "region");
+        jsonw_text(&w, span_text(o->region));
+    }
+    jsonw_object_end(&w);
+    if (span_is(buf_all(out), "{}"))
+        buf_reset(out);
+}
+
+/* *page: the token of the page to ask for, and then of the next; NULL: the first, none. */
+static int ask(const struct options *o, const struct verb *v, struct arena *arena,
+               const char **page)
+{
+    struct options patient = *o;
+    struct buf path, body;
+    json_t *a;
+    patient.patient = strcmp(v->method, "GET") != 0;
+    buf_open(&path, &cli_heap);
+    buf_open(&body, &cli_heap);
+    buf_text(&path, v->path);
+    if (v->behind) {
+        path_add(&path, o->args[1], "");
+        buf_text(&path, v->behind);
+    }
+    for (int i = 0; !patient.patient && i < 2 && v->members[i] && i + 1 < o->n_args; i++)
+        path_query(&path, v->members[i], o->args[i + 1]);
+    path_query(&path, "force", o->force ? "true" : NULL);
+    path_query(&path, "preview", o->preview);
+    path_query(&path, "page_token", *page);
+    path_number(&path, "limit", o->limit);
+    if (patient.patient)
+        write_body(o, v, &body);
+    int status = door_read(&patient, v->method, &path, buf_all(&body), &a);
+    if (a && o->json) {
+        door_print(a, false);
+        putchar('\n');
+    } else if (a) {
+        v->print(a);
+    }
+    const char *next = json_string_value(json_object_get(a, "next_page_token"));
+    *page = next && !o->limit ? arena_text(arena, span_text(next)) : NULL;
+    json_decref(a);
+    buf_close(&path);
+    buf_close(&body);
+    return status;
+}
+
+int run_region(const struct options *o, struct arena *arena)
+{
+    for (const struct verb *v = verbs; v < verbs + sizeof(verbs) / sizeof(*verbs); v++) {
+        const char *page = NULL;
+        int status;
+        if (strcmp(v->name, o->args[0]) != 0 || o->n_args <= v->args_min ||
+            o->n_args > v->args_max + 1)
+            continue;
+        do
+            status = ask(o, v, arena, &page);
+        while (page);
+        return status;
+    }
+    return cli_usage(o);
+}

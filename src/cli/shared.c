@@ -1,0 +1,108 @@
+/* What commands need for keys that regions share: the session token, and deleting in steps. */
+#include <string.h>
+#include "cli/cli_int.h"
+#include "wire/http/http.h"
+
+enum {
+    SESSION_BYTES_MAX = 16 << 10,
+    DELETE_STEP_KEYS = 5000, /* half of what one transaction may write, as others add keys */
+};
+
+/* ---- the session: from request to request, and through --session from command to command ---- */
+
+static char session[SESSION_BYTES_MAX + 1];
+
+const char *region_session(const struct options *o)
+{
+    FILE *f = o->session && !session[0] ? fopen(o->session, "r") : NULL;
+    if (f) {
+        session[fread(session, 1, SESSION_BYTES_MAX, f)] = 0;
+        session[strcspn(session, "\r\n")] = 0;
+        fclose(f);
+    }
+    return session;
+}
+
+void region_session_hear(const struct options *o, const struct http_header *headers, size_t n)
+{
+    struct http_request answer = { .headers = headers, .header_count = n };
+    struct span token;
+    if (!http_header_find(&answer, "x-confman-session", &token) || token.len > SESSION_BYTES_MAX ||
+        span_is(token, session))
+        return;
+    snprintf(session, sizeof(session), "%.*s", (int)token.len, (const char *)token.data);
+    if (o->session && !cli_replace_file(o->session, token))
+        cli_complain(EXIT_DONE, "the session token cannot be written to %s", o->session);
+}
+
+/* ---- deleting ---- */
+
+static int delete_once(struct client *c, const struct pb_delete_range_request *m,
+                       struct arena *arena, struct pb_delete_range_response *out)
+{
+    struct buf request;
+    struct span answer;
+    buf_open(&request, &cli_heap);
+    pb_delete_range_request_encode(m, &request);
+    int status = client_call(c, "/etcdserverpb.KV/DeleteRange", &request, &answer);
+    buf_close(&request);
+    if (status == EXIT_DONE &&
+        pb_delete_range_response_decode(arena_copy(arena, answer), arena, out) != ERR_OK)
+        return cli_complain(EXIT_UNREACHABLE, "the answer makes no sense");
+    return status;
+}
+
+/* Shortens the range to one step; *more: something is left behind it. */
+static int cut_step(struct client *c, struct pb_delete_range_request *m, struct arena *arena,
+                    bool *more)
+{
+    struct pb_range_request range = {
+        .key = m->key, .range_end = m->range_end, .limit = DELETE_STEP_KEYS, .keys_only = true
+    };
+    struct pb_range_response r;
+    struct arena scratch;
+    struct buf request;
+    struct span answer;
+    buf_open(&request, &cli_heap);
+    arena_open(&scratch, &cli_heap);
+    pb_range_request_encode(&range, &request);
+    int status = client_call(c, "/etcdserverpb.KV/Range", &request, &answer);
+    *more = status == EXIT_DONE && pb_range_response_decode(answer, &scratch, &r) == ERR_OK &&
+            r.more && r.n_kvs > 1;
+    if (*more)
+        m->range_end = arena_copy(arena, r.kvs[r.n_kvs - 1].key);
+    arena_close(&scratch);
+    buf_close(&request);
+    return status;
+}
+
+static int delete_in_steps(struct client *c, struct pb_delete_range_request rest,
+                           struct arena *arena, struct pb_delete_range_response *out)
+{
+    int64_t deleted = 0;
+    for (bool more = true; more;) {
+        struct pb_delete_range_request step = rest;
+        int status = cut_step(c, &step, arena, &more);
+        if (status == EXIT_DONE)
+            status = delete_once(c, &step, arena, out);
+        if (status != EXIT_DONE)
+            return cli_complain(status, "%lld keys were deleted before that", (long long)deleted);
+        out->deleted = deleted += out->deleted;
+        rest.key = step.range_end;
+    }
+    return EXIT_DONE;
+}
+
+int delete_range(const struct options *o, const struct pb_delete_range_request *m,
+                 struct arena *arena, struct pb_delete_range_response *out)
+{
+    struct client *c = client_open(o);
+    if (!c)
+        return EXIT_UNREACHABLE;
+    client_expect(c, m->prev_kv ? ERR_OK : ERR_REGION_MANY);
+    int status = delete_once(c, m, arena, out);
+    if (client_expect(c, ERR_OK))
+        status = delete_in_steps(c, *m, arena, out);
+    client_close(c);
+    return status;
+}

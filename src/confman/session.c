@@ -1,0 +1,90 @@
+/* The client's session across regions, and which region it talks to.
+ *
+ * Tokens are opaque. An answer's token covers all that its request carried, so it replaces those.
+ * Tokens of requests that ran at the same time are sent side by side until an answer covers
+ * them. */
+#include <stdio.h>
+#include "confman/confman_int.h"
+
+/* Inside the lock. Drops the tokens that came before a position in the sequence of all bytes. */
+static void forget(struct confman *c, uint64_t position)
+{
+    if (position <= c->session_start)
+        return;
+    size_t n = (size_t)(position - c->session_start);
+    memmove(c->session, c->session + n, strlen(c->session + n) + 1);
+    c->session_start = position;
+}
+
+/* Inside the lock. Each token ends with a comma. When there is no room the oldest ones go. */
+static void remember(struct confman *c, struct span token)
+{
+    while (strlen(c->session) + token.len + 2 > sizeof(c->session))
+        forget(c, c->session_start + strcspn(c->session, ",") + 1);
+    size_t used = strlen(c->session);
+    snprintf(c->session + used, sizeof(c->session) - used, "%.*s,", (int)token.len,
+             (const char *)token.data);
+}
+
+static bool is_token(struct span s)
+{
+    for (size_t i = 0; i < s.len; i++)
+        if (s.data[i] <= ' ' || s.data[i] > '~')
+            return false;
+    return s.len + 2 <= CONFMAN_SESSION_MAX;
+}
+
+struct span session_for(struct confman *c, struct rpc *call, char out[CONFMAN_SESSION_MAX])
+{
+    monitor_enter(c->monitor);
+    size_t len = strlen(c->session);
+    memcpy(out, c->session, len);
+    call->session_end = c->session_start + len;
+    monitor_leave(c->monitor);
+    return span_of(out, len);
+}
+
+void session_hear(struct channel *k, const struct rpc *call, const struct http_header *h)
+{
+    struct confman *c = k->client;
+    if (span_is(h->name, "x-confman-session") && h->value.len && is_token(h->value)) {
+        monitor_enter(c->monitor);
+        forget(c, call->session_end);
+        remember(c, h->value);
+        monitor_leave(c->monitor);
+    } else if (span_is(h->name, "x-confman-region") && k == c->home && !call->writes &&
+               h->value.len < sizeof(c->region) && !span_is(h->value, c->region)) {
+        c->moved = c->region[0] != 0;
+        snprintf(c->region, sizeof(c->region), "%.*s", (int)h->value.len,
+                 (const char *)h->value.data);
+    }
+}
+
+enum confman_code confman_session_get(struct confman *c, char out[CONFMAN_SESSION_MAX],
+                                      struct confman_error *error)
+{
+    struct rpc unused;
+    if (!client_enter(c, error))
+        return CONFMAN_MISUSE;
+    if (!out)
+        return error_set(error, CONFMAN_MISUSE, "there is no room for the session token");
+    size_t len = session_for(c, &unused, out).len;
+    out[len ? len - 1 : 0] = 0;
+    return CONFMAN_OK;
+}
+
+enum confman_code confman_session_set(struct confman *c, const char *token,
+                                      struct confman_error *error)
+{
+    struct span text = span_text(token ? token : "");
+    if (!client_enter(c, error))
+        return CONFMAN_MISUSE;
+    if (!is_token(text))
+        return error_set(error, CONFMAN_INVALID, "this is not a session token");
+    monitor_enter(c->monitor);
+    forget(c, c->session_start + strlen(c->session));
+    if (text.len)
+        remember(c, text);
+    monitor_leave(c->monitor);
+    return CONFMAN_OK;
+}

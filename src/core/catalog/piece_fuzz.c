@@ -1,0 +1,26 @@
+/* Any bytes as a piece of another region's catalog: its instances appear, and go with it. */
+#include "base/check.h"
+#include "core/catalog/regions.h"
+
+int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
+
+int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
+{
+    struct span piece = span_of(data, size);
+    struct catalog_mirror m;
+    struct catalog_piece p;
+    struct alloc heap;
+    struct arena arena;
+    alloc_heap(&heap);
+    catalog_mirror_open(&m, &heap);
+    arena_open(&arena, &heap);
+    CHECK(catalog_piece_key_read(SPAN(CATALOG_PIECES "eu/default/web/0"), &p));
+    catalog_mirror_take(&m, &p, SPAN_NONE, piece, 5, &arena);
+    catalog_mirror_take(&m, &p, piece, piece, 6, &arena);
+    catalog_mirror_take(&m, &p, piece, SPAN_NONE, 9, &arena);
+    CHECK(!catalog_service(m.catalog, p.ns, p.service));
+    catalog_mirror_close(&m);
+    arena_close(&arena);
+    CHECK(heap.used == 0);
+    return 0;
+}

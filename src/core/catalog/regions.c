@@ -1,0 +1,274 @@
+#include "core/catalog/regions.h"
+#include "base/check.h"
+#include "base/crc.h"
+#include "base/number.h"
+#include "base/take.h"
+#include "core/catalog/catalog_int.h"
+
+enum { PIECE_VERSION = 1 };
+
+/* ---- keys ---- */
+
+static bool take_part(struct span *key, struct span *out)
+{
+    const uint8_t *slash = key->len ? memchr(key->data, '/', key->len) : NULL;
+    if (!slash)
+        return false;
+    *out = span_of(key->data, (size_t)(slash - key->data));
+    *key = span_from(*key, out->len + 1);
+    return out->len > 0 && out->len <= 3 * CATALOG_NAME_MAX;
+}
+
+bool catalog_piece_key_read(struct span key, struct catalog_piece *out)
+{
+    int64_t number;
+    if (!span_starts(key, SPAN(CATALOG_PIECES)))
+        return false;
+    key = span_from(key, sizeof(CATALOG_PIECES) - 1);
+    if (!take_part(&key, &out->region) || !take_part(&key, &out->ns) ||
+        !take_part(&key, &out->service) || !number_read(key, &number))
+        return false;
+    out->number = (uint32_t)number;
+    return number < CATALOG_PIECES_MAX;
+}
+
+static struct span piece_key(const struct catalog_piece *p, uint32_t number, struct arena *arena)
+{
+    char text[NUMBER_TEXT_MAX];
+    struct span digits = span_of(text, number_text(number, text));
+    return catalog_key(CATALOG_PIECES, p->region, p->ns, p->service, digits, arena);
+}
+
+/* ---- publishing ---- */
+
+static void write_instance(const struct catalog_instance *i, struct arena *scratch, struct buf *out)
+{
+    struct catalog_record r, host;
+    struct buf record;
+    catalog_read(i, scratch, &r);
+    r.n_checks = 0;
+    if (!r.address.len && i->agent->named) { /* other regions do not know the node's address */
+        catalog_agent_read(i->agent, scratch, &host);
+        r.address = host.address;
+    }
+    buf_open(&record, out->alloc);
+    catalog_record_write(&r, &record);
+    buf_sized(out, i->agent->text);
+    buf_sized(out, catalog_id(i));
+    buf_u8(out, (uint8_t)catalog_status_of(i));
+    buf_sized(out, buf_all(&record));
+    buf_close(&record);
+}
+
+/* A power of two that does not shrink while the service lives; 0: it has no instance. So instances
+ * only move to higher pieces, which are written first, and none is ever missing in between. */
+static uint32_t count_pieces(const struct catalog_service *s, const struct kv *kv,
+                             const struct catalog_piece *of, struct arena *arena)
+{
+    size_t instances = 0, bytes = 0;
+    uint32_t n = CATALOG_PIECES_MAX;
+    for (uint32_t i = 0; s && i < s->instances.n; i++) {
+        const struct kv_version *record = s->instances.items[i]->record;
+        instances += record != NULL;
+        bytes += record ? record->value_size : 0;
+    }
+    while (n > 1 && instances <= (size_t)n / 2 * CATALOG_PIECE_INSTANCES &&
+           bytes <= (size_t)n / 2 * CATALOG_PIECE_BYTES &&
+           !kv_get(kv, piece_key(of, n - 1, arena), 0))
+        n /= 2;
+    return instances ? n : 0;
+}
+
+static void fill_pieces(const struct catalog_service *s, struct buf *pieces, uint32_t n,
+                        struct alloc *alloc)
+{
+    struct arena scratch;
+    arena_open(&scratch, alloc);
+    for (uint32_t k = 0; k < n; k++) {
+        buf_open(&pieces[k], alloc);
+        buf_u8(&pieces[k], PIECE_VERSION);
+    }
+    for (uint32_t k = 0; k < s->instances.n; k++) {
+        const struct catalog_instance *i = s->instances.items[k];
+        struct span id = catalog_id(i), agent = i->agent->text;
+        uint32_t hash = crc32c(crc32c(0, agent.data, agent.len), id.data, id.len);
+        if (i->record)
+            write_instance(i, &scratch, &pieces[hash & (n - 1)]);
+        arena_reset(&scratch);
+    }
+    arena_close(&scratch);
+}
+
+size_t catalog_publish(const struct catalog *c, const struct kv *kv, const struct catalog_piece *of,
+                       struct arena *arena, struct kv_op **out)
+{
+    const struct catalog_ns *ns = (const struct catalog_ns *)tree_find(&c->namespaces, &of->ns);
+    const struct catalog_service *s =
+        ns ? (const struct catalog_service *)tree_find(&ns->services, &of->service) : NULL;
+    uint32_t n = count_pieces(s, kv, of, arena);
+    struct kv_op *ops = *out = ARENA_ARRAY(arena, struct kv_op, n + 1);
+    size_t count = 0;
+    if (!n) {
+        ops->type = KV_OP_DELETE;
+        ops->del.key =
+            catalog_key(CATALOG_PIECES, of->region, of->ns, of->service, SPAN(""), arena);
+        ops->del.range_end = kv_prefix_end(ops->del.key, arena);
+        return kv_count(kv, ops->del.key, ops->del.range_end) > 0;
+    }
+    struct buf *pieces = ARENA_ARRAY(arena, struct buf, n);
+    fill_pieces(s, pieces, n, arena->alloc);
+    while (n-- > 0) {
+        struct span key = piece_key(of, n, arena), value = buf_all(&pieces[n]);
+        const struct kv_version *old = kv_get(kv, key, 0);
+        if (!old || !span_equal(kv_value(old), value))
+            ops[count++] =
+                (struct kv_op){ .type = KV_OP_PUT,
+                                .put = { .key = key, .value = arena_copy(arena, value) } };
+        buf_close(&pieces[n]);
+    }
+    return count;
+}
+
+/* ---- mirrors ---- */
+
+void catalog_mirror_open(struct catalog_mirror *m, struct alloc *alloc)
+{
+    *m = (struct catalog_mirror){ kv_open(alloc), catalog_open(alloc) };
+}
+
+void catalog_mirror_close(struct catalog_mirror *m)
+{
+    catalog_close(m->catalog);
+    kv_close(m->kv);
+}
+
+struct entry {
+    struct span key, record; /* key: in the mirror's store */
+    uint8_t status;
+};
+
+static struct take entries_of(struct span piece, struct arena *arena)
+{
+    bool known = piece.len && piece.data[0] == PIECE_VERSION;
+    return (struct take){ .rest = known ? span_from(piece, 1) : SPAN_NONE, .arena = arena };
+}
+
+static bool next_entry(struct take *f, const struct catalog_piece *p, struct entry *out)
+{
+    struct span agent = take_bytes(f, CATALOG_ID_MAX), id = take_bytes(f, CATALOG_ID_MAX);
+    out->status = take_byte(f, CATALOG_STATUSES - 1);
+    out->record = take_bytes(f, 2 * CATALOG_RECORD_MAX);
+    out->key = catalog_key(CATALOG_SERVICES, p->ns, p->service, agent, id, f->arena);
+    return !f->bad && id.len;
+}
+
+/* One check stands for the verdict of the instance's own region. The lease field remembers which
+ * piece brought the instance. */
+static void put_entry(struct kv *kv, const struct entry *e, int64_t piece, struct arena *arena)
+{
+    struct catalog_check check = { .id = SPAN("region"), .name = SPAN("Health in its region") };
+    struct catalog_record r;
+    struct kv_put_result result;
+    struct buf value;
+    if (!catalog_record_read(e->record, arena, &r))
+        return;
+    check.initial = e->status < CATALOG_CRITICAL ? e->status : CATALOG_CRITICAL;
+    r.checks = &check;
+    r.n_checks = 1;
+    buf_open(&value, arena->alloc);
+    catalog_record_write(&r, &value);
+    struct kv_put put = { .key = e->key, .value = buf_all(&value), .lease = piece };
+    CHECK(kv_put(kv, &put, &result) == ERR_OK);
+    buf_close(&value);
+}
+
+void catalog_mirror_take(struct catalog_mirror *m, const struct catalog_piece *p,
+                         struct span before, struct span now, int64_t revision, struct arena *arena)
+{
+    struct kv_put list = { .key = catalog_key(CATALOG_LISTS, p->ns, SPAN(""), SPAN(""), SPAN(""),
+                                              arena) };
+    int64_t piece = (int64_t)p->number + 1, behind = revision - 1 - kv_revision(m->kv);
+    struct kv_delete_result deleted;
+    struct kv_put_result listed;
+    const struct kv_change *changes;
+    struct entry e;
+    size_t n;
+    /* Revisions follow those of the real store, so that members agree on Consul's indexes. */
+    CHECK(behind <= 0 || kv_skip(m->kv, behind) == ERR_OK);
+    int64_t old = kv_revision(m->kv);
+    kv_begin(m->kv, 0, SPAN(""));
+    for (struct take f = entries_of(now, arena); next_entry(&f, p, &e);)
+        put_entry(m->kv, &e, piece, arena);
+    for (struct take f = entries_of(before, arena); next_entry(&f, p, &e);) {
+        const struct kv_version *v = kv_get(m->kv, e.key, old + 1);
+        if (v && v->mod_revision <= old && v->lease == piece)
+            CHECK(kv_delete(m->kv, &(struct kv_delete){ .key = e.key }, arena, &deleted) == ERR_OK);
+    }
+    list.key.len = sizeof(CATALOG_LISTS) - 1 + p->ns.len;
+    CHECK(kv_put(m->kv, &list, &listed) == ERR_OK);
+    kv_end(m->kv, &changes, &n);
+    catalog_changed(m->catalog, m->kv, changes, n);
+    CHECK(kv_compact(m->kv, old + 1) == ERR_OK);
+    while (kv_compact_step(m->kv, KV_PAGE_LOOK_MAX))
+        continue;
+}
+
+/* ---- choosing a region ---- */
+
+const struct catalog_region *catalog_region_named(const struct catalog_regions *r, struct span name)
+{
+    for (size_t i = 0; r && i < r->n; i++)
+        if (span_equal(r->items[i].name, name))
+            return &r->items[i];
+    return NULL;
+}
+
+static bool can_call(const struct catalog_service *s, const struct span *tags, size_t n_tags)
+{
+    for (uint32_t i = 0; s && i < s->instances.n; i++) {
+        bool fits = catalog_status_of(s->instances.items[i]) <= CATALOG_WARNING;
+        for (size_t k = 0; fits && k < n_tags; k++)
+            fits = catalog_has_tag(s->instances.items[i], tags[k]);
+        if (fits)
+            return true;
+    }
+    return false;
+}
+
+const struct catalog_region *catalog_failover(const struct catalog *here,
+                                              const struct catalog_regions *r, struct span ns,
+                                              struct span name, const struct span *tags,
+                                              size_t n_tags)
+{
+    if (!r || can_call(catalog_service(here, ns, name), tags, n_tags))
+        return NULL;
+    for (size_t i = 0; i < r->n; i++)
+        if (can_call(catalog_service(r->items[i].catalog, ns, name), tags, n_tags))
+            return &r->items[i];
+    return NULL;
+}
+
+static struct catalog_choice fit_of(const struct catalog_wish *w, struct span name)
+{
+    const struct catalog_region *other = catalog_region_named(w->regions, name);
+    struct catalog_choice c = { CATALOG_FIT_UNKNOWN, name, NULL };
+    if (!other && !span_equal(name, w->regions->self))
+        return c;
+    c.service = catalog_service(other ? other->catalog : w->here, SPAN(CATALOG_NS), w->service);
+    if (!w->service.len || can_call(c.service, &w->tag, w->tag.len > 0))
+        c.fit = (other ? other->avoided : w->regions->avoided) ? CATALOG_FIT_AVOIDED : CATALOG_FIT;
+    else
+        c.fit = c.service ? CATALOG_FIT_FAILING : CATALOG_FIT_EMPTY;
+    return c;
+}
+
+struct catalog_choice catalog_choose(const struct catalog_wish *w, const struct span *names,
+                                     size_t n)
+{
+    struct catalog_choice best = { .fit = CATALOG_FIT_UNKNOWN };
+    for (size_t i = 0; i < n && best.fit != CATALOG_FIT; i++) {
+        struct catalog_choice c = fit_of(w, names[i]);
+        best = c.fit < best.fit ? c : best;
+    }
+    return best;
+}

@@ -1,0 +1,357 @@
+#include "core/geo/geo.h"
+#include <stdio.h>
+#include "base/hash.h"
+#include "base/map.h"
+#include "base/number.h"
+#include "base/vec.h"
+#include "core/catalog/catalog.h"
+#include "core/region/table.h"
+
+#define LEAF (UINT32_C(1) << 31) /* a link with this bit has the place of a rule, else of a node */
+enum { CODES = 26 * 26 };
+
+struct list {
+    struct list *alike; /* of the same hash */
+    uint32_t rule;      /* the first that has it */
+    size_t n;
+    struct span regions[];
+};
+
+struct rule {
+    uint32_t line;
+    const struct list *list;
+};
+
+struct fork {
+    uint32_t link[2];
+};
+struct trie {
+    VEC(struct fork) forks;
+    uint32_t root;
+};
+
+struct listed {
+    struct geo_network network;
+    uint32_t rule;
+};
+
+struct geo {
+    struct alloc *alloc;
+    struct arena arena;
+    struct map lists;
+    VEC(struct rule) rules;           /* the first is the default */
+    VEC(struct listed) networks[129]; /* by their bits, until geo_finish */
+    uint32_t countries[CODES], continents[CODES];
+    bool needs_database;
+    struct trie by_rule, by_list;
+    uint32_t ipv4; /* the link in by_list where IPv4 begins */
+};
+
+bool geo_is_ipv4(const uint8_t address[16])
+{
+    return memcmp(address, "\0\0\0\0\0\0\0\0\0\0\xff\xff", GEO_IPV4_BITS / 8) == 0;
+}
+
+bool geo_address_read(struct span text, uint8_t out[16])
+{
+    struct catalog_address a;
+    if (!catalog_address_read(text, &a))
+        return false;
+    memset(out, 0, 10);
+    out[10] = out[11] = 0xff;
+    if (a.host == CATALOG_IPV4)
+        memcpy(out + GEO_IPV4_BITS / 8, a.bytes, 4);
+    else
+        memcpy(out, a.bytes, 16);
+    return true;
+}
+
+/* ---- tries ---- */
+
+static unsigned bit_at(const uint8_t *bytes, unsigned i)
+{
+    return bytes[i / 8] >> (7 - i % 8) & 1;
+}
+
+/* The link of a network, made if needed; NULL: the trie is full. */
+static uint32_t *link_of(struct geo *g, struct trie *t, const struct geo_network *n)
+{
+    uint32_t *link = &t->root;
+    if (t->forks.n + n->bits > GEO_NODES_MAX)
+        return NULL;
+    VEC_RESERVE(&t->forks, g->alloc, t->forks.n + n->bits);
+    for (unsigned i = 0; i < n->bits; i++) {
+        if (*link & LEAF) {
+            t->forks.items[t->forks.n] = (struct fork){ { *link, *link } };
+            *link = (uint32_t)t->forks.n++;
+        }
+        link = &t->forks.items[*link].link[bit_at(n->bytes, i)];
+    }
+    return link;
+}
+
+static bool assign(struct geo *g, const struct geo_network *n, uint32_t rule)
+{
+    uint32_t *link = link_of(g, &g->by_rule, n);
+    if (link)
+        *link = LEAF | rule;
+    return link != NULL;
+}
+
+/* Copies a part of by_rule, with equal neighbours merged. */
+static uint32_t merge(struct geo *g, uint32_t link, bool by_list, struct trie *to)
+{
+    if (link & LEAF)
+        return by_list ? LEAF | g->rules.items[link & ~LEAF].list->rule : link;
+    struct fork f = g->by_rule.forks.items[link];
+    for (int i = 0; i < 2; i++)
+        f.link[i] = merge(g, f.link[i], by_list, to);
+    if (f.link[0] == f.link[1])
+        return f.link[0];
+    VEC_PUSH(&to->forks, g->alloc, f);
+    return (uint32_t)to->forks.n - 1;
+}
+
+static uint32_t descend(const struct trie *t, uint32_t link, const uint8_t address[16],
+                        unsigned *bits, unsigned most)
+{
+    for (; !(link & LEAF) && *bits < most; ++*bits)
+        link = t->forks.items[link].link[bit_at(address, *bits)];
+    return link;
+}
+
+struct geo_answer geo_find(const struct geo *g, const uint8_t address[16])
+{
+    unsigned bits = geo_is_ipv4(address) ? GEO_IPV4_BITS : 0;
+    uint32_t leaf = descend(&g->by_list, bits ? g->ipv4 : g->by_list.root, address, &bits, 128);
+    const struct list *l = g->rules.items[leaf & ~LEAF].list;
+    return (struct geo_answer){ l->regions, l->n, (uint8_t)bits };
+}
+
+uint32_t geo_line_of(const struct geo *g, const uint8_t address[16])
+{
+    unsigned bits = 0;
+    return g->rules.items[descend(&g->by_rule, g->by_rule.root, address, &bits, 128) & ~LEAF].line;
+}
+
+/* ---- reading ---- */
+
+static struct span next_line(struct span *text)
+{
+    const uint8_t *end = memchr(text->data, '\n', text->len);
+    struct span line = span_of(text->data, end ? (size_t)(end - text->data) : text->len);
+    const uint8_t *comment = memchr(line.data, '#', line.len);
+    *text = span_from(*text, line.len + (end != NULL));
+    return span_of(line.data, comment ? (size_t)(comment - line.data) : line.len);
+}
+
+/* Separators and quotes of CSV count as blanks. */
+static struct span next_word(struct span *line)
+{
+    static const char blanks[] = " \t\r,;\"";
+    size_t len = 0;
+    while (line->len && memchr(blanks, line->data[0], sizeof(blanks) - 1))
+        *line = span_from(*line, 1);
+    while (len < line->len && !memchr(blanks, line->data[len], sizeof(blanks) - 1))
+        len++;
+    struct span word = span_of(line->data, len);
+    *line = span_from(*line, len);
+    return word;
+}
+
+static bool add_name(struct span names[GEO_REGIONS_MAX], size_t *n, struct span name)
+{
+    for (size_t i = 0; i < *n; i++)
+        if (span_equal(names[i], name))
+            return true;
+    if (*n == GEO_REGIONS_MAX || !region_name_good(name))
+        return false;
+    names[(*n)++] = name;
+    return true;
+}
+
+static const struct list *intern(struct geo *g, const struct span *names, size_t n)
+{
+    uint64_t hash = 1;
+    for (size_t i = 0; i < n; i++)
+        hash = hash_bytes(names[i], hash);
+    for (const struct list *l = map_get(&g->lists, hash); l; l = l->alike) {
+        bool same = l->n == n;
+        for (size_t i = 0; same && i < n; i++)
+            same = span_equal(l->regions[i], names[i]);
+        if (same)
+            return l;
+    }
+    struct list *l = arena_alloc(&g->arena, sizeof(*l) + n * sizeof(*names));
+    *l = (struct list){ map_get(&g->lists, hash), (uint32_t)g->rules.n, n };
+    for (size_t i = 0; i < n; i++)
+        l->regions[i] = arena_copy(&g->arena, names[i]);
+    map_set(&g->lists, hash, l);
+    return l;
+}
+
+/* The regions of the default that a line leaves out follow its own. */
+static bool add_rule(struct geo *g, struct span words, uint32_t line)
+{
+    const struct list *rest = g->rules.n ? g->rules.items[0].list : NULL;
+    struct span names[GEO_REGIONS_MAX], word;
+    size_t n = 0;
+    while ((word = next_word(&words)).len)
+        if (!add_name(names, &n, word))
+            return false;
+    if (!n)
+        return false;
+    for (size_t i = 0; rest && i < rest->n; i++)
+        add_name(names, &n, rest->regions[i]);
+    struct rule r = { line, intern(g, names, n) };
+    VEC_PUSH(&g->rules, g->alloc, r);
+    return true;
+}
+
+static uint32_t *code_in(uint32_t table[CODES], struct span code)
+{
+    unsigned first = code.len == 2 ? (code.data[0] | 0x20u) - 'a' : 26;
+    unsigned second = code.len == 2 ? (code.data[1] | 0x20u) - 'a' : 26;
+    return first < 26 && second < 26 ? &table[first * 26 + second] : NULL;
+}
+
+static bool network_read(struct span text, struct geo_network *out)
+{
+    const uint8_t *slash = memchr(text.data, '/', text.len);
+    size_t len = slash ? (size_t)(slash - text.data) : text.len;
+    int64_t front = memchr(text.data, ':', len) ? 0 : GEO_IPV4_BITS, bits = 128 - front;
+    if (!geo_address_read(span_of(text.data, len), out->bytes) ||
+        (slash && !number_read(span_from(text, len + 1), &bits)) || front + bits > 128)
+        return false;
+    out->bits = (uint8_t)(front + bits);
+    for (unsigned i = out->bits; i < 128; i++)
+        if (bit_at(out->bytes, i))
+            return false;
+    return true;
+}
+
+/* Gives the newest rule to what a line begins with; *before: the rule that it had, or the same. */
+static bool take_subject(struct geo *g, struct span word, struct map *seen, uint32_t *before)
+{
+    struct listed l = { .rule = (uint32_t)g->rules.n - 1 };
+    uint32_t *slot = NULL;
+    *before = 0;
+    if (span_is(word, "default"))
+        return true;
+    if (span_starts(word, SPAN("country:")))
+        slot = code_in(g->countries, span_from(word, sizeof("country:") - 1));
+    else if (span_starts(word, SPAN("continent:")))
+        slot = code_in(g->continents, span_from(word, sizeof("continent:") - 1));
+    if (slot) {
+        g->needs_database = true;
+        *before = *slot ? *slot : l.rule;
+        *slot = l.rule;
+        return true;
+    }
+    if (!network_read(word, &l.network))
+        return false;
+    uint64_t hash = hash_bytes(span_of(&l.network, sizeof(l.network)), 1);
+    *before = map_get(seen, hash) ? (uint32_t)(uintptr_t)map_get(seen, hash) : l.rule;
+    map_set(seen, hash, (void *)(uintptr_t)l.rule);
+    VEC_PUSH(&g->networks[l.network.bits], g->alloc, l);
+    return true;
+}
+
+static bool read_line(struct geo *g, struct span word, struct span rest, uint32_t line,
+                      struct map *seen, char *why)
+{
+    uint32_t before;
+    if (line > GEO_LINES_MAX)
+        snprintf(why, GEO_WHY_MAX, "there are more than %d lines", GEO_LINES_MAX);
+    else if (!add_rule(g, rest, line))
+        snprintf(why, GEO_WHY_MAX, "line %u: expected 1 to 32 region names", line);
+    else if (!take_subject(g, word, seen, &before))
+        snprintf(
+            why, GEO_WHY_MAX,
+            "line %u: expected a network without host bits, country:XX, continent:XX or default",
+            line);
+    else if (g->rules.items[before].list != g->rules.items[g->rules.n - 1].list)
+        snprintf(why, GEO_WHY_MAX, "line %u: line %u has other regions for the same addresses",
+                 line, g->rules.items[before].line);
+    else
+        return true;
+    return false;
+}
+
+static bool read_lines(struct geo *g, struct span text, bool defaults, char *why)
+{
+    struct map seen;
+    bool good = true;
+    map_open(&seen, g->alloc);
+    for (uint32_t line = 1; text.len && good; line++) {
+        struct span rest = next_line(&text), word = next_word(&rest);
+        if (word.len && span_is(word, "default") == defaults)
+            good = read_line(g, word, rest, line, &seen, why);
+    }
+    map_close(&seen);
+    return good;
+}
+
+struct geo *geo_open(struct alloc *alloc, struct span text, char why[GEO_WHY_MAX])
+{
+    struct geo *g = mem_zero(alloc, sizeof(*g));
+    uint8_t *lower = mem_alloc(alloc, text.len + 1);
+    g->alloc = alloc;
+    g->by_rule.root = LEAF;
+    arena_open(&g->arena, alloc);
+    map_open(&g->lists, alloc);
+    for (size_t i = 0; i < text.len; i++)
+        lower[i] = text.data[i] >= 'A' && text.data[i] <= 'Z' ? text.data[i] | 0x20 : text.data[i];
+    text.data = lower;
+    snprintf(why, GEO_WHY_MAX, "a line \"default REGION...\" is missing");
+    bool good = read_lines(g, text, true, why) && g->rules.n && read_lines(g, text, false, why);
+    mem_free(alloc, lower, text.len + 1);
+    if (!good)
+        geo_close(g);
+    return good ? g : NULL;
+}
+
+bool geo_needs_database(const struct geo *g)
+{
+    return g->needs_database;
+}
+
+bool geo_place(struct geo *g, const struct geo_network *n, const char *country,
+               const char *continent)
+{
+    const uint32_t *rule = code_in(g->countries, span_text(country));
+    if (!rule || !*rule)
+        rule = code_in(g->continents, span_text(continent));
+    return !rule || !*rule || assign(g, n, *rule);
+}
+
+bool geo_finish(struct geo *g)
+{
+    static const uint8_t ipv4[16] = { [10] = 0xff, [11] = 0xff };
+    struct trie merged = { 0 };
+    unsigned depth = 0;
+    for (size_t bits = 0; bits <= 128; bits++) { /* the longest prefix is written last */
+        for (size_t i = 0; i < g->networks[bits].n; i++)
+            if (!assign(g, &g->networks[bits].items[i].network, g->networks[bits].items[i].rule))
+                return false;
+        VEC_CLOSE(&g->networks[bits], g->alloc);
+    }
+    merged.root = merge(g, g->by_rule.root, false, &merged);
+    VEC_CLOSE(&g->by_rule.forks, g->alloc);
+    g->by_rule = merged;
+    g->by_list.root = merge(g, merged.root, true, &g->by_list);
+    g->ipv4 = descend(&g->by_list, g->by_list.root, ipv4, &depth, GEO_IPV4_BITS);
+    return true;
+}
+
+void geo_close(struct geo *g)
+{
+    for (size_t bits = 0; bits <= 128; bits++)
+        VEC_CLOSE(&g->networks[bits], g->alloc);
+    VEC_CLOSE(&g->rules, g->alloc);
+    VEC_CLOSE(&g->by_rule.forks, g->alloc);
+    VEC_CLOSE(&g->by_list.forks, g->alloc);
+    map_close(&g->lists);
+    arena_close(&g->arena);
+    mem_free(g->alloc, g, sizeof(*g));
+}

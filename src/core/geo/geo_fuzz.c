@@ -1,0 +1,21 @@
+/* Any bytes as a map: refused, or every address gets a list of regions from some line. */
+#include "base/check.h"
+#include "core/geo/geo.h"
+
+int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
+
+int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
+{
+    const struct geo_network n = { { [10] = 0xff, 0xff, 10, 1 }, GEO_IPV4_BITS + 16 };
+    char why[GEO_WHY_MAX];
+    struct alloc heap;
+    alloc_heap(&heap);
+    struct geo *g = geo_open(&heap, span_of(data, size), why);
+    if (g) {
+        CHECK(geo_place(g, &n, "DE", "EU") && geo_finish(g));
+        CHECK(geo_find(g, n.bytes).n > 0 && geo_line_of(g, n.bytes) > 0);
+        geo_close(g);
+    }
+    CHECK(heap.used == 0);
+    return 0;
+}

@@ -1,0 +1,178 @@
+/* Loads --geo-map and --geo-database, and loads them again on a thread when one has changed. A map
+ * that is refused leaves the previous one in force. */
+#include "core/geo/geo.h"
+#include <stdio.h>
+#include "io/file/file.h"
+#include "io/geoip/geoip.h"
+#include "node/discovery/discovery_int.h"
+#include "wire/text/text.h"
+
+enum { GEO_FILE_BYTES_MAX = 512 << 20 };
+
+struct loaded {
+    struct alloc heap;
+    struct geo *map;
+};
+
+struct geo_files {
+    struct job job;
+    struct node *node;
+    struct worker *worker;
+    struct loaded slots[2], *now, *next; /* next is the thread's while it is busy */
+    uint64_t seen, tried;                /* versions of the two files */
+    bool busy;
+    const char *file; /* that why is about */
+    char why[GEO_WHY_MAX];
+};
+
+const struct geo *discovery_geo(const struct node *n)
+{
+    const struct geo_files *g = n->state.discovery->geo;
+    return g ? g->now->map : NULL;
+}
+
+static bool fail(struct geo_files *g, const char *why)
+{
+    snprintf(g->why, sizeof(g->why), "%s", why);
+    return false;
+}
+
+static bool read_file(struct geo_files *g, const char *path, struct buf *out)
+{
+    struct file *f;
+    uint64_t size = 0;
+    g->file = path;
+    buf_reset(out);
+    if (file_open(path, FILE_READ, &f) != ERR_OK)
+        return fail(g, file_why());
+    bool good = file_size(f, &size) == ERR_OK && size <= GEO_FILE_BYTES_MAX &&
+                file_read(f, 0, buf_room(out, size), size) == ERR_OK;
+    file_close(f);
+    out->len = good ? size : 0;
+    return good || fail(g, size > GEO_FILE_BYTES_MAX ? "it is larger than 512 MiB" : file_why());
+}
+
+static bool place(void *map, const uint8_t address[16], unsigned bits, const char *country,
+                  const char *continent)
+{
+    struct geo_network n = { .bits = (uint8_t)bits };
+    memcpy(n.bytes, address, sizeof(n.bytes));
+    return geo_place(map, &n, country, continent);
+}
+
+static bool compile(struct geo_files *g, struct buf *bytes, struct buf *room)
+{
+    const struct params *p = &g->node->params;
+    struct span text;
+    const char *why;
+    size_t line;
+    if (!read_file(g, p->geo_map, bytes))
+        return false;
+    if (text_read(buf_all(bytes), room, &text, &why, &line) != ERR_OK) {
+        snprintf(g->why, sizeof(g->why), "line %zu: %s", line, why);
+        return false;
+    }
+    struct geo *map = g->next->map = geo_open(&g->next->heap, text, g->why);
+    if (!map || (p->geo_database[0] && !read_file(g, p->geo_database, bytes)))
+        return false;
+    if (!p->geo_database[0] && geo_needs_database(map))
+        return fail(g, "countries and continents need geo-database");
+    if (p->geo_database[0] && (why = geoip_walk(buf_all(bytes), place, map)) != NULL)
+        return fail(g, why);
+    return geo_finish(map) || fail(g, "there are too many networks");
+}
+
+static void unload(struct loaded *l)
+{
+    if (l->map)
+        geo_close(l->map);
+    l->map = NULL;
+}
+
+static void load(struct job *job)
+{
+    struct geo_files *g = (struct geo_files *)job;
+    struct buf bytes, room;
+    buf_open(&bytes, &g->next->heap);
+    buf_open(&room, &g->next->heap);
+    if (!compile(g, &bytes, &room))
+        unload(g->next);
+    buf_close(&bytes);
+    buf_close(&room);
+}
+
+static void loaded(struct job *job)
+{
+    struct geo_files *g = (struct geo_files *)job;
+    struct loaded *old = g->now;
+    g->busy = false;
+    if (!g->next->map) {
+        g->node->metrics.geo_refused++;
+        slog(SLOG_ERROR, "the map for GeoDNS is refused", "file=%s error=%s", slog_quote(g->file),
+             slog_quote(g->why));
+        return;
+    }
+    g->now = g->next;
+    g->next = old;
+    unload(old);
+    slog(SLOG_INFO, "the map for GeoDNS is loaded", "bytes=%zu", g->now->heap.used);
+}
+
+static uint64_t version_of(const struct params *p)
+{
+    return geoip_file_version(p->geo_map) ^ geoip_file_version(p->geo_database);
+}
+
+/* A file is read once it has stayed the same for a second, so not in the middle of a copy. */
+static void sweep(struct node *n)
+{
+    struct geo_files *g = n->state.discovery->geo;
+    if (!g || g->busy)
+        return;
+    uint64_t before = g->seen;
+    g->seen = version_of(&n->params);
+    if (g->seen != before || g->seen == g->tried)
+        return;
+    g->tried = g->seen;
+    g->busy = true;
+    if (!g->worker)
+        g->worker = thread_open(&n->alloc, n->loop, "geo", THREAD_BACKGROUND);
+    thread_submit(g->worker, &g->job);
+}
+
+static bool open(struct node *n)
+{
+    if (!n->params.geo_map[0] && n->params.geo_database[0])
+        slog(SLOG_ERROR, "geo-database needs geo-map", "file=%s",
+             slog_quote(n->params.geo_database));
+    if (!n->params.geo_map[0])
+        return !n->params.geo_database[0];
+    struct geo_files *g = n->state.discovery->geo = mem_zero(&n->alloc, sizeof(*g));
+    *g = (struct geo_files){ .job = { .run = load, .done = loaded },
+                             .node = n,
+                             .now = &g->slots[0],
+                             .next = &g->slots[1],
+                             .tried = version_of(&n->params) };
+    alloc_heap(&g->now->heap);
+    alloc_heap(&g->next->heap);
+    load(&g->job);
+    loaded(&g->job);
+    return g->now->map != NULL;
+}
+
+static void end(struct node *n)
+{
+    struct geo_files *g = n->state.discovery->geo;
+    if (!g)
+        return;
+    if (g->worker)
+        thread_close(g->worker);
+    unload(g->now);
+    unload(g->next);
+    mem_free(&n->alloc, g, sizeof(*g));
+    n->state.discovery->geo = NULL;
+}
+
+const struct part geo_part = {
+    .name = "geo", .open = open, .end = end, .close = end, .sweep = sweep
+};

@@ -1,0 +1,150 @@
+/* Logins that write at the home: the first request of an issuer's user creates that user, and an
+ * AppRole login counts a use of its secret ID. The login itself stays in its region, since its
+ * token is local. So the node sends only that command to the home, waits until the result has been
+ * replicated back, and then writes the local part.
+ *
+ * The answer's body is the code of an error, which is "precondition" if the compares failed. */
+#include "node/federation/federation_int.h"
+
+static struct span command_of(struct call *call, const struct request *r)
+{
+    struct buf b;
+    buf_open(&b, &call->node->alloc);
+    machine_command(r, loop_wall_ms(call->node->loop), 1, &b);
+    struct span bytes = arena_copy(&call->arena, buf_all(&b));
+    buf_close(&b);
+    return bytes;
+}
+
+static bool is_of_users(const struct request *r)
+{
+    return r->type >= REQUEST_USER_ADD && r->type <= REQUEST_ROLE_REVOKE;
+}
+
+/* ---- where the login happens ---- */
+
+/* Revisions differ between regions, so the home compares the value that was read here. */
+static struct kv_compare by_value(const struct kv *kv, struct kv_compare c)
+{
+    const struct kv_version *v = kv_get(kv, c.key, 0);
+    if (c.target != KV_IF_MOD || !c.number)
+        return c;
+    if (!v || v->mod_revision != c.number)
+        c.number = -1; /* it fails here already */
+    else
+        c = (struct kv_compare){ .key = c.key, .target = KV_IF_VALUE, .value = kv_value(v) };
+    return c;
+}
+
+/* The compares and writes that belong to another region, or the others. */
+static struct request part_of(struct call *call, struct request r, bool remote)
+{
+    const struct machine *m = &call->node->machine;
+    const struct kv_txn all = r.txn;
+    struct kv_compare *compares = ARENA_ARRAY(&call->arena, struct kv_compare, all.n_compares);
+    struct kv_op *ops = ARENA_ARRAY(&call->arena, struct kv_op, all.n_success);
+    r.txn = (struct kv_txn){ .compares = compares, .success = ops };
+    for (size_t i = 0; i < all.n_compares; i++) {
+        struct kv_compare c = all.compares[i];
+        if ((region_place(m->regions, c.key).may == REGION_ELSEWHERE) == remote)
+            compares[r.txn.n_compares++] = remote ? by_value(m->kv, c) : c;
+    }
+    for (size_t i = 0; i < all.n_success; i++) {
+        const struct kv_op *op = &all.success[i];
+        struct span key = op->type == KV_OP_PUT      ? op->put.key
+                          : op->type == KV_OP_DELETE ? op->del.key
+                                                     : SPAN_NONE;
+        if ((region_place(m->regions, key).may == REGION_ELSEWHERE) == remote)
+            ops[r.txn.n_success++] = *op;
+    }
+    return r;
+}
+
+static enum err outcome_of(const struct regional *x)
+{
+    for (int e = 0; x->answer && e < ERR_COUNT; e++)
+        if (span_is(x->answer->body, err_code((enum err)e)))
+            return (enum err)e;
+    return x->answer ? ERR_HOME_SILENT : x->err;
+}
+
+static void replicated(struct regional *x)
+{
+    struct call *call = x->call;
+    struct reply reply = { .type = REQUEST_TXN, .err = outcome_of(x) };
+    struct request local;
+    x->answerer = SPAN_NONE;
+    if (x->answer && !session_covered(x))
+        reply.err = ERR_HOME_SILENT;
+    if (reply.err == ERR_OK && x->rest_of_command.len) {
+        CHECK(machine_command_read(x->rest_of_command, &call->arena, &local) == ERR_OK);
+        call_propose(call, &local);
+        return;
+    }
+    reply.txn.succeeded = reply.err == ERR_OK;
+    reply.err = reply.err == ERR_PRECONDITION ? ERR_OK : reply.err;
+    reply.revision = kv_revision(call->node->machine.kv);
+    call_hold(call);
+    ticket_replied(&call->ticket, &reply);
+}
+
+static void answered(struct regional *x)
+{
+    regional_wait(x, session_covered, x->answer ? FORWARD_MS : 0, replicated);
+}
+
+bool delegate_begin(struct call *call, const struct request *r)
+{
+    struct region_place place = region_place(call->node->machine.regions, HOME_KEY);
+    bool login = r->type == REQUEST_TXN && call->vault && !call->rest->secret;
+    if (r->auth_revision != REQUEST_BY_NODE || place.may != REGION_ELSEWHERE ||
+        !(login || is_of_users(r)) || call->from->relayed)
+        return false;
+    struct regional *x = regional_of(call);
+    struct request remote = login ? part_of(call, *r, true) : *r;
+    struct request local = login ? part_of(call, *r, false) : *r;
+    if (login && !remote.txn.n_success)
+        return false;
+    struct http_request request = { .method = SPAN(METHOD_COMMAND),
+                                    .body = command_of(call, &remote) };
+    x->rest_of_command = login && local.txn.n_success ? command_of(call, &local) : SPAN_NONE;
+    x->target = arena_copy(&call->arena, place.home);
+    x->answered = answered;
+    session_touch(x, HOME_KEY, SPAN_NONE);
+    x->key = SPAN_NONE; /* the request that follows the login has its own */
+    forward_request(x, &request, SPAN_NONE, FORWARD_MS);
+    return true;
+}
+
+/* ---- at the home ---- */
+
+static void tell_code(enum err e, const char *detail, struct arena *arena, struct http_answer *out)
+{
+    (void)detail, (void)arena;
+    *out = (struct http_answer){ .status = err_http(e), .body = span_text(err_code(e)) };
+}
+
+static void applied(struct call *call, const struct reply *reply)
+{
+    bool failed = reply->err == ERR_OK && reply->type == REQUEST_TXN && !reply->txn.succeeded;
+    struct http_answer a;
+    tell_code(failed ? ERR_PRECONDITION : reply->err, NULL, NULL, &a);
+    call_answer_http(call, &a);
+}
+
+static const struct work_ops command_door = { .replied = applied, .problem = tell_code };
+
+void delegate_run(struct call *call, enum err refusal)
+{
+    struct request r;
+    enum err e = refusal ? refusal : machine_command_read(call->http.body, &call->arena, &r);
+    call->door.ops = &command_door;
+    if (e == ERR_OK)
+        e = federation_hooks.head(call, &call->http);
+    if (e == ERR_OK && r.type != REQUEST_TXN && !is_of_users(&r))
+        e = ERR_BAD_REQUEST;
+    if (e == ERR_OK)
+        call_propose(call, &r);
+    else
+        call_end(call, e);
+}

@@ -1,0 +1,9 @@
+/* federation: what clients see of regions. It routes writes to their home, waits for session
+ * tokens, guards against mass deletion, and answers /v1/regions and /v1/conflicts. node/region
+ * carries the data; node/serve calls the hooks. */
+#pragma once
+#include "node/host/host.h"
+#include "node/serve/serve.h"
+
+extern const struct part federation_part;
+extern const struct regional_hooks federation_hooks;

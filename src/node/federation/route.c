@@ -1,0 +1,255 @@
+/* Decides where a call runs: here, here after a wait, at the home of its keys, or nowhere. */
+#include "base/number.h"
+#include "node/federation/federation_int.h"
+
+static struct region_place place_of(const struct regional *x)
+{
+    return region_place(x->call->node->machine.regions, x->key);
+}
+
+/* ---- refusals that name regions ---- */
+
+static void refuse_absent(struct call *call, struct span key)
+{
+    const struct regions *regions = call->node->machine.regions;
+    const struct region_table *t = regions_table(regions);
+    struct region_place place = region_place(regions, key.len ? key : HOME_KEY);
+    struct buf names;
+    buf_open(&names, &call->node->alloc);
+    for (size_t i = 0; i < t->n_regions; i++)
+        if (region_in_group(t, t->regions[i].name, place.group))
+            buf_format(&names, "%s%.*s", names.len ? ", " : "", TEXT(t->regions[i].name));
+    regional_refuse(call, ERR_REGION_ABSENT, "%.*s is kept in: %s", TEXT(place.rule),
+                    arena_text(&call->arena, buf_all(&names)));
+    buf_close(&names);
+}
+
+static const char *kind_text(const struct call *call, struct span key)
+{
+    static const char *const texts[] = { [REGION_LOCAL] = "is local",
+                                         [REGION_HOME] = "has its home in ",
+                                         [REGION_REPLICATED] = "is replicated" };
+    return texts[region_place(call->node->machine.regions, key).kind];
+}
+
+static void refuse(struct call *call, const struct region_verdict *v)
+{
+    if (v->err == ERR_REGION_ABSENT)
+        refuse_absent(call, v->key);
+    else if (v->err == ERR_REGION_MIXED)
+        regional_refuse(call, v->err, "%.*s %s%.*s, %.*s %s%.*s", TEXT(v->key),
+                        kind_text(call, v->key), TEXT(v->home), TEXT(v->other_key),
+                        kind_text(call, v->other_key), TEXT(v->other_home));
+    else if (v->err == ERR_REGION_ELSEWHERE || v->err == ERR_REGION_MOVING)
+        regional_refuse(call, v->err, "the home is %.*s", TEXT(v->home));
+    else
+        call_end(call, v->err);
+}
+
+/* ---- running it ---- */
+
+static void run_here(struct regional *x)
+{
+    const struct region_state *s = x->call->node->machine.region;
+    int64_t revision = x->has_id && !x->reads ? region_request_revision(s, x->id) : 0;
+    if (revision)
+        regional_refuse(x->call, ERR_REGION_REPEATED, "revision %lld", (long long)revision);
+    else if (session_admits(x))
+        x->go_on(x->call);
+}
+
+/* The client gets its answer when the copy here has the write too, so it can read it back. */
+static void home_answered(struct regional *x)
+{
+    regional_wait(x, session_covered, x->answer && !x->reads ? SESSION_WAIT_MS : 0, forward_finish);
+}
+
+static bool home_settled(struct regional *x)
+{
+    uint8_t may = place_of(x).may;
+    return !x->forwardable || (may != REGION_MOVING && may != REGION_JOINING);
+}
+
+static void route(struct regional *x)
+{
+    struct call *call = x->call;
+    struct region_place place = place_of(x);
+    bool is_long = call->rest && call->rest->change &&
+                   (call->rest->change->import || call->rest->change->gathers);
+    if (place.may == REGION_ABSENT)
+        refuse_absent(call, x->key);
+    else if (!home_settled(x))
+        call_end(call, place.may == REGION_MOVING ? ERR_REGION_MOVING : ERR_REGION_JOINING);
+    else if (!x->go_on || (x->forwardable && place.may == REGION_ELSEWHERE))
+        forward_call(x, place.home, is_long ? FORWARD_LONG_MS : FORWARD_MS, home_answered);
+    else
+        regional_wait(x, session_covered, SESSION_WAIT_MS, run_here);
+}
+
+/* Callers who are not logged in learn nothing about regions; the door refuses them. */
+static bool is_known(struct call *call)
+{
+    struct request who = { .type = REQUEST_TXN };
+    return login_of(call, &who) == ERR_OK && machine_permits(&call->node->machine, &who) == ERR_OK;
+}
+
+/* ---- the hooks ---- */
+
+/* An idempotency key belongs to its user and its request line. */
+static void take_id(struct regional *x, const struct http_request *r, struct span key)
+{
+    struct request who = { .type = REQUEST_TXN };
+    uint8_t hash[BEARER_HASH];
+    struct buf b;
+    x->has_id = login_of(x->call, &who) == ERR_OK;
+    buf_open(&b, &x->call->node->alloc);
+    buf_sized(&b, who.author);
+    buf_sized(&b, r->method);
+    buf_sized(&b, r->path);
+    buf_sized(&b, r->query);
+    buf_sized(&b, key);
+    login_secret_hash(buf_all(&b), hash);
+    memcpy(x->id, hash, sizeof(x->id));
+    buf_close(&b);
+}
+
+static enum err head(struct call *call, const struct http_request *r)
+{
+    enum err e = ERR_OK;
+    for (size_t i = 0; i < r->header_count && e == ERR_OK; i++) {
+        const struct http_header *h = &r->headers[i];
+        if (span_equal(h->name, SPAN(SESSION_HEADER)))
+            e = session_read(h->value, &call->arena, &regional_of(call)->session);
+        else if (span_equal(h->name, SPAN("confirm_deletions")) &&
+                 !number_read(h->value, &regional_of(call)->confirm_deletions))
+            e = ERR_BAD_REQUEST;
+    }
+    return e;
+}
+
+static bool rest(struct call *call, void (*go_on)(struct call *call))
+{
+    const struct rest_call *c = call->rest;
+    struct regional *x = regional_of(call);
+    bool streams = c->kind == REST_WATCH || c->kind == REST_PUSH || c->kind == REST_SNAPSHOT;
+    bool at_home = c->consistency == CONSISTENCY_HOME || call->consistency == CONSISTENCY_HOME;
+    struct span key;
+    enum err e = head(call, &call->http);
+    if (e != ERR_OK || (streams && (at_home || call->from->relayed))) {
+        call_refuse_http(call, e ? e : ERR_BAD_REQUEST, e ? NULL : "streams are not forwarded");
+        return true;
+    }
+    x->reads = !rest_modifies(c, &call->http);
+    x->forwardable = !x->reads || at_home;
+    x->confirm_deletions = c->confirm_deletions ? c->confirm_deletions : x->confirm_deletions;
+    if (!x->has_id && http_header_find(&call->http, "idempotency-key", &key))
+        take_id(x, &call->http, key);
+    if (rest_uses_home(c))
+        session_touch(x, HOME_KEY, SPAN_NONE);
+    else if (rest_uses_keys(c))
+        session_touch_request(x, &c->request);
+    if ((!x->groups && !x->key.len) || !is_known(call))
+        return false;
+    x->go_on = go_on;
+    regional_wait(x, home_settled, MOVE_WAIT_MS, route);
+    return true;
+}
+
+static void decode_again(struct call *call)
+{
+    call_decode(call, call->regional->message);
+}
+
+static bool message(struct call *call, struct request *r, struct span bytes)
+{
+    struct regional probe = { .call = call };
+    struct region_verdict v;
+    if (call->regional && call->regional->go_on)
+        return false; /* it has been here */
+    session_touch_request(&probe, r);
+    if ((!probe.groups && !probe.key.len) || !is_known(call))
+        return false;
+    struct regional *x = regional_of(call);
+    x->groups = probe.groups;
+    x->key = probe.key;
+    x->reads = !request_writes(r);
+    x->forwardable = call->consistency == CONSISTENCY_HOME;
+    if (x->forwardable && !x->reads) { /* the keys that it writes decide, and must agree */
+        enum err e = machine_region_verdict(&call->node->machine, r, &v);
+        x->forwardable = e != ERR_REGION_MIXED && v.home.len;
+        if (x->forwardable && !request_of_auth(r->type))
+            x->key = arena_copy(&call->arena, v.key);
+    }
+    if (!x->forwardable && !x->session.n && !call->bounded && x->groups)
+        return false;
+    x->message = arena_copy(&call->arena, bytes);
+    x->go_on = decode_again;
+    regional_wait(x, home_settled, MOVE_WAIT_MS, route);
+    return true;
+}
+
+/* The call was planned here, but its home is elsewhere or moves: it starts over at the home. */
+static bool moved(struct call *call, enum err e)
+{
+    struct regional *x = call->regional;
+    if (!x->forwardable || !x->key.len || (e != ERR_REGION_ELSEWHERE && e != ERR_REGION_MOVING))
+        return false;
+    x->go_on = NULL;
+    regional_wait(x, home_settled, MOVE_WAIT_MS, route);
+    return true;
+}
+
+static size_t count_range(struct call *call, const struct kv_delete *d)
+{
+    struct kv_range r = { .key = d->key, .range_end = d->range_end, .count_only = true };
+    struct kv_range_result found;
+    CHECK(kv_range(call->node->machine.kv, &r, &call->arena, &found) == ERR_OK);
+    return (size_t)found.count;
+}
+
+static bool propose(struct call *call, struct request *r)
+{
+    const struct machine *m = &call->node->machine;
+    struct region_verdict v;
+    enum err e = machine_region_verdict(m, r, &v);
+    if (e == ERR_OK && !v.group)
+        return false;
+    struct regional *x = regional_of(call);
+    session_touch(x, request_of_auth(r->type) ? HOME_KEY : v.key, SPAN_NONE);
+    if ((e != ERR_OK || v.deletions) && machine_permits(m, r) != ERR_OK)
+        return false; /* the log refuses it, and does not tell how many keys there are */
+    /* A range that will be deleted in steps is confirmed as a whole. */
+    bool steps = e == ERR_REGION_MANY && r->type == REQUEST_DELETE;
+    v.deletions = steps ? count_range(call, &r->del) : v.deletions;
+    if ((e == ERR_OK || steps) && !deletions_admit(x, r->author, &v))
+        return true;
+    if (e != ERR_OK) {
+        if (!delegate_begin(call, r) && !moved(call, e))
+            refuse(call, &v);
+        return true;
+    }
+    /* Only the first write of a call carries its id. */
+    if (x->has_id && !(x->proposed && region_request_revision(m->region, x->id)))
+        r->id = x->id;
+    x->proposed = true;
+    return false;
+}
+
+static bool deletes(struct call *call, size_t count)
+{
+    struct region_verdict v = { .group = region_place(call->node->machine.regions, HOME_KEY).group,
+                                .deletions = count };
+    struct request who = { .type = REQUEST_TXN };
+    return v.group && login_of(call, &who) == ERR_OK &&
+           !deletions_admit(regional_of(call), who.author, &v);
+}
+
+const struct regional_hooks federation_hooks = { .head = head,
+                                                 .rest = rest,
+                                                 .message = message,
+                                                 .propose = propose,
+                                                 .moved = moved,
+                                                 .deletes = deletes,
+                                                 .delegate = delegate_begin,
+                                                 .distrusts = region_distrusts,
+                                                 .headers = session_headers };

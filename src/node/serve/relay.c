@@ -1,0 +1,68 @@
+/* Calls that another region has forwarded. Each has a connection of its own without a socket, so
+ * the doors answer it like any other call. */
+#include "api/vault/vault.h"
+#include "node/serve/serve_int.h"
+
+struct call *relay_open(struct node *n, struct relay *r, struct span user)
+{
+    struct call *call = call_new(&(struct conn){ .node = n }, NULL);
+    struct conn *c = call->conn = ARENA_NEW(&call->arena, struct conn);
+    /* It counts as dirty for ever, so it is never queued to be flushed. */
+    *c = (struct conn){ .node = n, .relay = r, .call = call, .dirty = true };
+    c->from = (struct origin){ .fd = -1, .local = true, .relayed = true };
+    call->from = &c->from;
+    buf_open(&c->out, &n->alloc);
+    buf_open(&c->from.author, &n->alloc);
+    buf_span(&c->from.author, user);
+    return call;
+}
+
+static void run_method(struct call *call)
+{
+    const struct grpc_method *m = grpc_method_find(call->http.path);
+    if (!m || m->kind != GRPC_UNARY) {
+        relay_finish(call, 12, "only unary calls are forwarded");
+        return;
+    }
+    call->method = m;
+    call->door.ops = &call_grpc_door;
+    call->http.method = SPAN("POST");
+    enum err e = call_begin(call, &call->http);
+    if (e == ERR_OK)
+        call_message(call, call->http.body);
+    else
+        call_end(call, e);
+}
+
+void relay_begin(struct call *call, enum err refusal)
+{
+    bool grpc = span_is(call->http.method, RELAY_GRPC);
+    if (refusal && grpc)
+        relay_finish(call, err_grpc(refusal), err_text(refusal));
+    else if (refusal)
+        call_end(call, refusal);
+    else if (grpc)
+        run_method(call);
+    else if (vault_takes(call->http.path))
+        call->node->parts.doors->vault(call, &call->http);
+    else
+        call_rest_known(call);
+}
+
+void relay_answer(struct call *call, const struct http_answer *a)
+{
+    struct conn *c = call->conn;
+    call->ended = true;
+    c->relay->answered(c->relay, a);
+    call_gone(call);
+    admit_conn_sent(c);
+    login_conn_close(&c->from);
+    buf_close(&c->from.author);
+    buf_close(&c->out);
+}
+
+void relay_finish(struct call *call, int code, const char *text)
+{
+    struct span body = code ? span_text(text) : buf_all(&call->conn->out);
+    relay_answer(call, &(struct http_answer){ .status = RELAY_GRPC_OK + code, .body = body });
+}

@@ -1,0 +1,119 @@
+"""Clusters on this machine that are joined as regions, with a proxy between them that can cut."""
+import contextlib
+import http.client
+import json
+import os
+import subprocess
+import sys
+import tempfile
+
+from node import ROOT, confman_bin, wait_until
+from web import Answer
+
+sys.path.append(os.path.join(ROOT, "tests/cluster"))
+from cluster import Member, free_port
+from proxy import Proxy
+
+PATIENCE = 90   # seconds
+
+
+def eventually(condition, what="the condition holds"):
+    return wait_until(condition, PATIENCE, what)
+
+
+def request(port, method, path, body=None, headers=None):
+    if isinstance(body, dict):
+        body = json.dumps(body)
+    with contextlib.closing(http.client.HTTPConnection("127.0.0.1", port, timeout=PATIENCE)) as c:
+        c.request(method, path, body, headers or {})
+        a = c.getresponse()
+        return Answer(a.status, "1.1", {k.lower(): v for k, v in a.getheaders()}, a.read())
+
+
+class Region:
+    """One cluster. Requests go to its member `door`."""
+
+    def __init__(self, name, numbers, proxy, args):
+        self.name, self.headers = name, {}
+        self.consul, self.dns = free_port(), free_port()
+        self.members = [Member("confman", n, proxied=True, args=args) for n in numbers]
+        self.door = self.members[0]
+        self.door.args += ["--listen-consul", "127.0.0.1:%d" % self.consul,
+                           "--listen-dns", "127.0.0.1:%d" % self.dns]
+        self.peers = [m.peer for m in self.members]
+        for m in self.members:
+            m.first_members, m.proxy = [(x.name, x.peer) for x in self.members], proxy
+            proxy.tell("route", m.number, m.known_port, m.peer_port)
+
+    def ask(self, method, path, body=None, **headers):
+        headers = {k.replace("_", "-"): v for k, v in {**self.headers, **headers}.items() if v}
+        return request(self.door.port, method, "/v1/" + path, body, headers)
+
+    def do(self, method, path, body=None, **headers):
+        a = self.ask(method, path, body, **headers)
+        assert a.status < 300, (self.name, method, path, a)
+        return a
+
+    def get(self, path, **headers):
+        return self.do("GET", path, **headers).json
+
+    def sees(self, key, value):
+        eventually(lambda: self.ask("GET", "keys/" + key).body == value.encode(),
+                   "%s has %s = %s" % (self.name, key, value))
+
+    def cli(self, *words, status=0):
+        done = subprocess.run([confman_bin(), *words, "--endpoint", self.door.endpoint,
+                               "--timeout", str(PATIENCE)], capture_output=True, text=True)
+        assert done.returncode == status, (words, done.returncode, done.stdout, done.stderr)
+        return done.stdout + done.stderr
+
+
+class Federation(contextlib.ExitStack):
+    """Federation(eu=1, us=3) starts clusters of so many members; join() makes regions of them."""
+
+    def __init__(self, args=(), sealed=False, **sizes):
+        super().__init__()
+        self.folder = self.enter_context(tempfile.TemporaryDirectory())
+        self.proxy = self.enter_context(contextlib.closing(Proxy()))
+        key = os.path.join(self.folder, "seal.key")
+        with open(os.open(key, os.O_CREAT | os.O_WRONLY, 0o600), "w") as f:
+            f.write(os.urandom(32).hex())
+        args = ["--bcrypt-cost", "4", *args] + ([] if sealed else ["--seal-key-file", key])
+        self.regions = [Region(name, range(10 * i + 1, 10 * i + 1 + n), self.proxy, args)
+                        for i, (name, n) in enumerate(sizes.items())]
+        self.members = [m for r in self.regions for m in r.members]
+        for m in self.members:
+            self.callback(m.start().close)
+
+    def ready(self):
+        for m in self.members:
+            m.wait_ready(PATIENCE)
+        return self.regions
+
+    def join(self):
+        for r in self.ready():
+            self.regions[0].cli("region", "add", r.name, "--peer", ",".join(r.peers))
+        self.settle()
+        return self.regions
+
+    def settle(self):
+        """Until all regions are up and have applied the same."""
+        def same():
+            views = [r.get("regions") for r in self.regions]
+            return all(v["epoch"] == views[0]["epoch"] and v["groups"][0] == views[0]["groups"][0]
+                       and all(r["state"] == "up" and (r["self"] or r["connected"])
+                               for r in v["regions"]) for v in views)
+        eventually(same, "the regions agree")
+
+    @contextlib.contextmanager
+    def without(self, region):
+        """The region and the others do not hear each other meanwhile."""
+        for a in region.members:
+            for b in set(self.members) - set(region.members):
+                self.proxy.tell("cut", a.number, b.number)
+                self.proxy.tell("cut", b.number, a.number)
+        try:
+            yield
+        finally:
+            self.proxy.tell("heal")
+        self.settle()

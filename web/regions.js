@@ -1,0 +1,469 @@
+// Regions: lag in both directions, what a failure would lose, homes, and conflicts.
+import { h, svg, button, dialog, field, note, sentence, clock, count, plural } from "./dom.js";
+import { get, call, peek, queryOf } from "./http.js";
+import {
+  head,
+  card,
+  table,
+  stated,
+  banner,
+  empty,
+  failure,
+  update,
+  padded,
+  hint,
+  cut,
+  line,
+  input,
+  select,
+  checkbox,
+  addButton,
+  rowButton,
+} from "./parts.js";
+
+/** @typedef {import("./view.js").View} View */
+
+const SLOW_MS = 2000;
+const WRITES_SHOWN = 200;
+const MAP = { width: 460, height: 270, boxWidth: 104, boxHeight: 34, regions: 5 };
+
+/** @type {(ms: number) => string} */
+const duration = (ms) =>
+  ms < 1000
+    ? `${ms} ms`
+    : ms < 120000
+      ? `${(ms / 1000).toFixed(1)} s`
+      : `${Math.round(ms / 60000)} min`;
+/** @type {(r: any) => string} */
+const toneOf = (r) =>
+  r.state === "away" || r.state === "expelled"
+    ? "bad"
+    : r.state !== "up"
+      ? "hold"
+      : r.lag_ms > SLOW_MS
+        ? "warn"
+        : "good";
+/**
+ * An idle link has no backlog, but a write still needs half a round trip.
+ * @type {(r: any) => number}
+ */
+const lagOf = (r) => Math.max(r.lag_ms, Math.round(r.round_trip_ms / 2));
+
+// ---- the map ----
+
+/**
+ * A curved arrow between two boxes.
+ * @type {(from: number[], to: number[], seen: any) => Element}
+ */
+const arrow = (from, to, seen) => {
+  const length = Math.hypot(to[0] - from[0], to[1] - from[1]);
+  const [dx, dy] = [(to[0] - from[0]) / length, (to[1] - from[1]) / length];
+  const gap = Math.min(MAP.boxWidth / 2 / Math.abs(dx), MAP.boxHeight / 2 / Math.abs(dy)) + 10;
+  /** @type {(along: number, aside: number) => number[]} */
+  const at = (along, aside) => [
+    from[0] + dx * along + dy * aside,
+    from[1] + dy * along - dx * aside,
+  ];
+  const [end, [x, y]] = [length - gap, at(length / 2, 21)];
+  const curve = `M${at(gap, 8)}Q${at(length / 2, 34)} ${at(end, 8)}`;
+  const tip = `M${at(end - 6, 14)}L${at(end, 8)}L${at(end - 8, 6)}`;
+  return svg(
+    "g",
+    { class: !seen ? "link unknown" : lagOf(seen) > SLOW_MS ? "link slow" : "link" },
+    svg("path", { d: curve + tip }),
+    svg("text", { x, y }, seen ? duration(lagOf(seen)) : "unknown"),
+  );
+};
+
+/** @type {(all: any[], views: Map<string, any>) => Element} */
+const lagMap = (all, views) => {
+  /** @type {(from: any, to: any) => any} */
+  const seen = (from, to) =>
+    views.get(to.name)?.regions.find((/** @type {any} */ r) => r.name === from.name);
+  const rows = all.map((a) => [
+    a.name,
+    ...all.map((b) => (a === b ? "" : seen(a, b) ? duration(lagOf(seen(a, b))) : "unknown")),
+  ]);
+  if (all.length > MAP.regions)
+    return table("Lag", ["From", ...all.map((r) => `>To ${r.name}`)], rows);
+  const turn = all.length === 2 ? -Math.PI / 2 : 0;
+  const tall = all.length === 3 ? 135 : 105;
+  const places = all.map((_, i) => {
+    const angle = turn + (2 * Math.PI * i) / all.length;
+    return [MAP.width / 2 + 170 * Math.sin(angle), 28 + tall * (1 - Math.cos(angle))];
+  });
+  const pairs = all.flatMap((_, i) => all.map((__, k) => [i, k])).filter(([i, k]) => i !== k);
+  const words = pairs
+    .map(([i, k]) => `${all[i].name} to ${all[k].name}: ${rows[i][k + 1]}`)
+    .join(", ");
+  return svg(
+    "svg",
+    {
+      class: "region-map",
+      viewBox: `0 0 ${MAP.width} ${MAP.height}`,
+      role: "img",
+      "aria-label": words || "One region",
+    },
+    pairs.map(([i, k]) => arrow(places[i], places[k], seen(all[i], all[k]))),
+    places.map(([x, y], i) => [
+      svg("rect", {
+        x: x - MAP.boxWidth / 2,
+        y: y - MAP.boxHeight / 2,
+        width: MAP.boxWidth,
+        height: MAP.boxHeight,
+        rx: 6,
+      }),
+      svg("text", { x, y, class: "name" }, all[i].name),
+    ]),
+  );
+};
+
+// ---- dialogs ----
+
+/** @param {boolean} first this cluster is no region yet */
+function addRegion(first) {
+  const [name, peers] = [input("", { required: true }), input("", { required: true })];
+  return dialog({
+    title: first ? "Name this region" : "Add a region",
+    body: [
+      field("Name", name, "Lower-case letters, digits and hyphens, such as eu-west."),
+      first
+        ? null
+        : field(
+            "Peer addresses",
+            peers,
+            "HOST:PORT of its members, separated by commas. The cluster must be empty.",
+          ),
+    ],
+    action: first ? "Name it" : "Add",
+    submit: () =>
+      call(
+        "PUT",
+        `/v1/regions/${encodeURIComponent(name.value.trim())}`,
+        first ? {} : { peers: peers.value.split(/[\s,]+/).filter(Boolean) },
+      ),
+  });
+}
+
+/** @param {string[]} names */
+function sharePrefix(names) {
+  const prefix = input("", { required: true });
+  const policy = select(
+    "",
+    [
+      ["home", "Written here, read everywhere"],
+      ["replicated", "Written everywhere, the last write wins"],
+    ],
+    "home",
+  );
+  const chosen = new Set(names);
+  return dialog({
+    title: "Share a prefix",
+    body: [
+      field("Prefix", prefix),
+      field("Policy", policy, "It cannot be changed later."),
+      line(names.map((x) => checkbox(x, true, (on) => (on ? chosen.add(x) : chosen.delete(x))))),
+    ],
+    action: "Share",
+    submit: () =>
+      call("POST", "/v1/regions:share", {
+        prefix: prefix.value,
+        policy: policy.value,
+        regions: chosen.size < names.length ? [...chosen] : undefined,
+      }),
+  });
+}
+
+/** @type {(p: any, self: string) => Promise<any>} */
+const moveHome = (p, self) => {
+  const to = select(
+    "",
+    p.regions.filter((/** @type {string} */ x) => x !== p.home),
+    self,
+  );
+  let force = false;
+  return dialog({
+    title: `Move the home of ${p.prefix}`,
+    body: [
+      field("New home", to),
+      checkbox(
+        `Do not wait for ${p.home}. Its last writes may become conflicts.`,
+        false,
+        (on) => (force = on),
+      ),
+    ],
+    action: "Move",
+    submit: async () => {
+      await call("POST", "/v1/regions:home", { prefix: p.prefix, region: to.value, force });
+      note(`${to.value} is the home of ${p.prefix} now.`);
+    },
+  });
+};
+
+/** @type {(side: any) => string} */
+const valueOf = (side) =>
+  side?.value === undefined
+    ? "(none)"
+    : typeof side.value === "string"
+      ? side.value
+      : JSON.stringify(side.value);
+
+/** @type {(c: any) => Promise<any>} */
+const review = (c) =>
+  dialog({
+    title: `Conflict on ${c.key}`,
+    wide: true,
+    body: [
+      c.superseded
+        ? banner(
+            "warn",
+            "The key was written again after the conflict. Restoring overwrites that too.",
+          )
+        : null,
+      h("h3", {}, "Now"),
+      h("pre", {}, valueOf(c.current)),
+      h("h3", {}, `Replaced: by ${c.lost.author} in ${c.lost.region}`),
+      h("pre", {}, valueOf(c)),
+    ],
+    action: "Restore",
+    submit: async () => {
+      await call("POST", `/v1/conflicts/${c.id}:restore?force=${c.superseded}`, {});
+      note(`${c.key} is restored.`);
+    },
+    other: { action: "Discard", submit: () => call("DELETE", `/v1/conflicts/${c.id}`) },
+  });
+
+/** @param {View} view */
+async function showExposure(view) {
+  const name = view.get("lost");
+  if (!name) return view.closeDrawer();
+  const body = h("div", { class: "stack" });
+  view.drawer({ title: `If ${name} failed now`, body, close: () => view.set({ lost: "" }) });
+  try {
+    const x = await get(
+      `/v1/regions/${encodeURIComponent(name)}:what-if-lost?limit=${WRITES_SHOWN}`,
+    );
+    const rows = x.writes.map((/** @type {any} */ w) => [
+      cut(w.key, "mono"),
+      w.kind,
+      w.author,
+      clock(w.time, true),
+    ]);
+    update(
+      body,
+      banner(
+        x.records || x.age_ms ? "warn" : "good",
+        `${plural(x.records, "acknowledged write")} would be lost.`,
+      ),
+      x.age_ms
+        ? hint(`${name} was last heard ${duration(x.age_ms)} ago and may have written more.`)
+        : null,
+      rows.length ? table("Writes", ["Key", "Change", "By", "Time"], rows) : null,
+      rows.length && !x.complete ? hint(`confman region what-if-lost ${name} lists more.`) : null,
+    );
+  } catch (e) {
+    update(body, failure(e, "the writes at risk"));
+  }
+}
+
+// ---- cards ----
+
+/** @type {(view: View, all: any[], exposures: Map<string, any>) => HTMLElement} */
+const regionTable = (view, all, exposures) =>
+  table(
+    "Regions",
+    ["Region", "State", ">Not here yet", ">Lost if it failed now"],
+    all.map((r) => {
+      const x = exposures.get(r.name);
+      return [
+        stated(toneOf(r), r.name),
+        r.self ? `${r.state}, this one` : r.state,
+        r.self ? "" : count(r.behind),
+        x
+          ? rowButton(`${x.age_ms ? "at least " : ""}${plural(x.records, "write")}`, () =>
+              view.go({ lost: r.name }),
+            )
+          : hint("unknown"),
+      ];
+    }),
+  );
+
+/** @type {(status: any, read: () => any) => HTMLElement} */
+const prefixTable = (status, read) =>
+  table(
+    "Prefixes",
+    ["Prefix", "Written in", "Kept in", ">"],
+    status.prefixes.map((/** @type {any} */ p) => [
+      line(
+        cut(p.prefix, "mono"),
+        p.prefix === "confman/" ? hint("configs, flags, secrets, users") : null,
+      ),
+      p.moving_to
+        ? stated("hold", `moving from ${p.home} to ${p.moving_to}`)
+        : p.home || (p.policy === "home" ? "one region" : "every region"),
+      p.regions.join(", "),
+      p.home && p.regions.length > 1
+        ? rowButton(
+            "Move home",
+            () => moveHome(p, status.self).then(read),
+            `Move home of ${p.prefix}`,
+          )
+        : null,
+    ]),
+  );
+
+/** @type {Record<string, string>} */
+const WOULD_KEEP = { won: "the same", lost: "the replaced one", both: "both", neither: "neither" };
+
+/** @type {(view: View, names: string[], page: any, read: () => any) => HTMLElement} */
+const conflictCard = (view, names, page, read) => {
+  const preview = view.get("preview");
+  /** @type {[string, string][]} */
+  const policies = [
+    ["", "Preview a policy"],
+    ["first-writer", "First write wins"],
+    ["siblings", "Keep both"],
+  ];
+  for (const x of names) policies.push([`home:${x}`, `Home in ${x}`]);
+  const rows = page.items.map((/** @type {any} */ c) => [
+    cut(c.key, "mono"),
+    line(
+      cut(valueOf(c.current).slice(0, 40)),
+      hint(c.superseded ? "changed since" : c.won?.region),
+    ),
+    line(cut(valueOf(c).slice(0, 40)), hint(c.lost.region)),
+    clock(c.lost.time, true),
+    ...(preview ? [WOULD_KEEP[c.would_keep]] : []),
+    rowButton("Review", () => review(c).then(read), `Review ${c.key}`),
+  ]);
+  return card(
+    "Conflicts",
+    rows.length
+      ? table(
+          "Replaced writes",
+          ["Key", "Kept", "Replaced", "Time", ...(preview ? ["It would keep"] : []), ">"],
+          rows,
+        )
+      : padded(
+          hint(
+            "None. When two regions write a key at the same time, the replaced value is kept here.",
+          ),
+        ),
+    view.get("from") ? rowButton("Oldest", () => view.go({ from: "" })) : null,
+    page.next_page_token ? rowButton("Newer", () => view.go({ from: page.next_page_token })) : null,
+    rows.length
+      ? select("Preview a policy", policies, preview, (x) => view.set({ preview: x }))
+      : null,
+  );
+};
+
+/** @param {View} view */
+export function regions(view) {
+  const [top, alarms, map, list, prefixes, conflicts] = Array.from({ length: 6 }, () =>
+    h("div", { class: "contents" }),
+  );
+  const [views, exposures, asking] = [new Map(), new Map(), new Set()];
+  /** @type {any} */
+  let status;
+  view.root.append(
+    top,
+    h(
+      "div",
+      { class: "stack regions" },
+      alarms,
+      h("div", { class: "pair" }, map, list),
+      prefixes,
+      conflicts,
+    ),
+  );
+  const drawLag = () => {
+    update(map, card("Lag between regions", lagMap(status.regions, views)));
+    update(list, card("State", regionTable(view, status.regions, exposures)));
+  };
+  // A region that is away takes seconds to answer, so the rest of the view does not wait for it.
+  const askRegion = async (/** @type {any} */ r) => {
+    if (asking.has(r.name)) return;
+    asking.add(r.name);
+    views.set(
+      r.name,
+      r.self ? status : r.state === "up" ? await peek(`/v1/regions/${r.name}`) : null,
+    );
+    if (exposures.get(r.name) !== null)
+      exposures.set(r.name, await peek(`/v1/regions/${r.name}:what-if-lost?limit=1`));
+    asking.delete(r.name);
+    drawLag();
+  };
+  const read = async () => {
+    try {
+      status = await get("/v1/regions");
+      const add = () => addRegion(!status.epoch).then(read);
+      update(
+        top,
+        head(
+          "Regions",
+          status.self && `You are in ${status.self}`,
+          status.epoch ? addButton("Add region", add) : null,
+        ),
+      );
+      if (!status.epoch)
+        return update(
+          alarms,
+          card(
+            "",
+            empty(
+              "This cluster stands alone",
+              "Regions are clusters that share configs, flags, secrets and services, " +
+                "and keep serving when they are cut off.",
+              button("Name this region", add, { class: "primary" }),
+            ),
+          ),
+        );
+      const names = status.regions.map((/** @type {any} */ r) => r.name);
+      update(
+        alarms,
+        status.alarms.map((/** @type {any} */ a) => banner("bad", sentence(a.text))),
+      );
+      status.regions.forEach(askRegion);
+      drawLag();
+      update(
+        prefixes,
+        card(
+          "Shared prefixes",
+          prefixTable(status, read),
+          rowButton("Share a prefix", () => sharePrefix(names).then(read)),
+        ),
+      );
+      const page = await get(
+        `/v1/conflicts?${queryOf({ preview: view.get("preview"), page_token: view.get("from") })}`,
+      );
+      update(conflicts, conflictCard(view, names, page, read));
+    } catch (e) {
+      update(alarms, card("", failure(e, "the regions")));
+    }
+  };
+  update(top, head("Regions"));
+  view.every(2000, read);
+  view.watch(["preview", "from"], read);
+  view.watch(["lost"], () => showExposure(view));
+}
+
+/** For the overview and the badge. */
+export async function regionProblems() {
+  const status = await peek("/v1/regions");
+  const where = { href: "#/regions", action: "See regions" };
+  const problems = (status?.alarms || []).map((/** @type {any} */ a) => ({
+    ...where,
+    tone: "bad",
+    title: `Region ${a.region || status.self} needs attention`,
+    more: sentence(a.text),
+    since: a.since,
+  }));
+  if (status?.conflicts)
+    problems.push({
+      ...where,
+      tone: "warn",
+      title: `${plural(status.conflicts, "conflict")} between regions`,
+      more: "The replaced values can be restored.",
+    });
+  return problems;
+}
