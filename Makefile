@@ -214,6 +214,8 @@ conformance: all
 	@tools/clients.sh
 	@/usr/bin/python3 tests/server/consul_clients.py
 	@/usr/bin/python3 tests/mesh/run.py
+	@/usr/bin/python3 tests/server/vault_clients.py
+	@/usr/bin/python3 tests/server/vault_hvac.py
 	@/usr/bin/python3 tests/server/nomad.py
 	@/usr/bin/python3 tests/server/eureka_clients.py
 	@/usr/bin/python3 tests/server/spring.py
@@ -253,6 +255,7 @@ bench: all
 	$(if $(AGAINST),,@/usr/bin/python3 tests/perf/lookups.py)
 	$(if $(AGAINST),,@/usr/bin/python3 tests/perf/services.py)
 	$(if $(AGAINST),,@/usr/bin/python3 tests/perf/xds.py)
+	$(if $(AGAINST),,@/usr/bin/python3 tests/perf/vault.py)
 	$(if $(AGAINST),,@/usr/bin/python3 tests/perf/eureka.py)
 cover:
 	@tools/deps.sh cover

@@ -38,3 +38,12 @@ if [ ! -d "$to/python/py_eureka_client" ]; then
         echo "clients: no py-eureka-client"
     fi
 fi
+if [ ! -d "$to/hvac-2.4.0/needs" ]; then
+    echo "clients: fetching hvac's source, for its tests"
+    if ! { pip download -q --no-deps --no-binary hvac -d "$to" hvac==2.4.0 &&
+        tar -xzf "$to/hvac-2.4.0.tar.gz" -C "$to" &&
+        pip install -q --target "$to/hvac-2.4.0/needs" parameterized pyhcl packaging pytest
+    } >"$to/log" 2>&1; then
+        echo "clients: no hvac source"
+    fi
+fi

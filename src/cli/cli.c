@@ -109,8 +109,8 @@ static const struct command commands[] = {
     { "secret",
       "get PATH|put PATH NAME=VALUE...|patch PATH NAME=VALUE...|list [PATH]|versions PATH|"
       "delete PATH|undelete PATH|"
-      "destroy PATH|remove PATH|configure [PATH] NAME=VALUE...|rotate",
-      "namespace version versions reason force " COMMON,
+      "destroy PATH|remove PATH|configure [PATH] NAME=VALUE...|rotate|import",
+      "namespace version versions reason force from-vault vault-dry-run vault-overwrite " COMMON,
       "secrets, sealed before they are stored; put takes NAME=VALUE, NAME=- (standard input is the "
       "value) or - (it is a JSON object); patch takes the same and keeps the other fields (null "
       "in the object removes one); delete can be undone, destroy and remove (all versions) "

@@ -49,6 +49,7 @@ struct options {
     bool help, json;
     const char *name_space, *version, *versions, *reason, *share_file;
     int64_t shares, threshold;
+    const char *from_vault;
     bool renew;
     const char *to_environment, *change_log, *format, *by, *since, *until, *around;
     int64_t minutes;
@@ -302,6 +303,7 @@ int run_sidecar(const struct options *o, struct arena *arena);
 int run_certificate(const struct options *o, struct arena *arena);
 int run_mesh(const struct options *o, struct arena *arena);
 int run_secret(const struct options *o, struct arena *arena);
+int secret_import(const struct options *o, struct arena *arena);
 int run_seal(const struct options *o, struct arena *arena);
 int run_schema(const struct options *o, struct arena *arena);
 int run_guard(const struct options *o, struct arena *arena);

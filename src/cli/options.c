@@ -159,6 +159,11 @@ static const struct option {
     OPTION("version", version, TEXT, "N",
            "get: this one; put: only if this is the newest, 0 if there is none"),
     OPTION("versions", versions, TEXT, "N,...", "delete, undelete, destroy: these (the newest)"),
+    OPTION("from-vault", from_vault, TEXT, "URL",
+           "import: the Vault to copy from (with VAULT_TOKEN, VAULT_CACERT, VAULT_NAMESPACE)"),
+    OPTION_OF("vault-dry-run", "dry-run", dry_run, FLAG, "", "import: only report what would come"),
+    OPTION_OF("vault-overwrite", "overwrite", overwrite, FLAG, "",
+              "import: also replace what was written in confman"),
     OPTION("reason", reason, TEXT, "TEXT", "get: for the audit log"),
     OPTION("format", format, TEXT, "NAME",
            "of the file: json, yaml or env (as its name ends); of flags: flagd (when it is not "

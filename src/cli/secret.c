@@ -212,6 +212,8 @@ int run_secret(const struct options *o, struct arena *arena)
 {
     const struct verb *v = NULL;
     struct buf path, body;
+    if (strcmp(o->args[0], "import") == 0)
+        return secret_import(o, arena);
     for (size_t i = 0; i < sizeof(verbs) / sizeof(verbs[0]); i++)
         if (strcmp(verbs[i].name, o->args[0]) == 0)
             v = &verbs[i];

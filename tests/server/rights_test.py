@@ -300,12 +300,93 @@ TRANSIT = ("POST", "/v1/transit/keys/app", {})
 ROLE = ("POST", "/v1/auth/approle/role/r", dict(token_ttl=60))
 TOKEN = ("POST", "/v1/auth/token/create", {})
 ACCESSOR = dict(secret_id_accessor="none")
+# Route, methods, path, and who may besides root. The body is empty: the verdict comes before it.
+MORE_OF_VAULT = """
+UI_MOUNTS GET sys/internal/ui/mounts any
+REPLICATION GET sys/replication/status any
+HA_STATUS GET sys/ha-status known
+KEY_STATUS GET sys/key-status
+AUDIT GET,POST,DELETE sys/audit/file
+AUDIT_HASH POST sys/audit-hash/file
+REKEY GET,POST,DELETE sys/rekey/init
+LEASE POST sys/leases/revoke known
+PLUGINS GET sys/plugins/catalog
+RANDOM POST sys/tools/random known
+HASH POST sys/tools/hash known
+MOUNT_TUNE GET,POST sys/mounts/team/tune
+AUTHS GET sys/auth
+AUTH GET,POST,DELETE sys/auth/other
+AUTH_TUNE GET,POST sys/auth/jwt/tune
+REMOUNT POST sys/remount
+REMOUNT_STATUS GET sys/remount/status/1
+POLICIES LIST sys/policies/acl
+POLICY GET,POST,DELETE sys/policies/acl/p
+OLD_POLICIES GET,LIST sys/policy
+OLD_POLICY GET,POST,DELETE sys/policy/p
+PASSWORD_POLICIES LIST sys/policies/password
+PASSWORD_POLICY GET,POST,DELETE sys/policies/password/p
+PASSWORD GET sys/policies/password/p/generate
+CAPABILITIES_SELF POST sys/capabilities-self known
+CAPABILITIES POST sys/capabilities
+WRAP POST sys/wrapping/wrap known
+UNWRAP POST sys/wrapping/unwrap any
+WRAP_LOOKUP GET,POST sys/wrapping/lookup any
+REWRAP POST sys/wrapping/rewrap known
+IMPORT POST sys/import/team
+CUBBYHOLE GET,POST,DELETE,LIST cubbyhole/a known
+KV1 GET,POST,DELETE,LIST kv/a
+TOKEN_LOOKUP GET auth/token/lookup known
+ACCESSOR_LOOKUP POST auth/token/lookup-accessor
+ACCESSOR_RENEW POST auth/token/renew-accessor
+ACCESSOR_REVOKE POST auth/token/revoke-accessor
+REVOKE_ORPHAN POST auth/token/revoke-orphan
+CREATE_ORPHAN POST auth/token/create-orphan
+CREATE_BY_ROLE POST auth/token/create/r
+ACCESSORS LIST auth/token/accessors
+TOKEN_ROLE GET,POST,DELETE,LIST auth/token/roles/r
+TOKEN_TIDY POST auth/token/tidy
+APPROLE_ROLE_ID POST auth/approle/role/r/role-id
+APPROLE_CUSTOM_ID POST auth/approle/role/r/custom-secret-id
+APPROLE_FIELD GET,POST,DELETE auth/approle/role/r/token-ttl
+APPROLE_TIDY POST auth/approle/tidy/secret-id
+USERPASS_USER GET,POST,DELETE,LIST auth/userpass/users/u
+USERPASS_PASSWORD POST auth/userpass/users/u/password
+USERPASS_POLICIES POST auth/userpass/users/u/policies
+JWT_LOGIN POST auth/jwt/login any
+JWT_CONFIG GET,POST auth/jwt/config
+JWT_ROLE GET,POST,DELETE,LIST auth/jwt/role/r
+KUBERNETES_LOGIN POST auth/kubernetes/login any
+KUBERNETES_CONFIG GET,POST auth/kubernetes/config
+KUBERNETES_ROLE GET,POST,DELETE,LIST auth/kubernetes/role/r
+TRANSIT_DATAKEY POST transit/datakey/wrapped/app
+TRANSIT_HMAC POST transit/hmac/app
+TRANSIT_SIGN POST transit/sign/app
+TRANSIT_VERIFY POST transit/verify/app
+TRANSIT_TRIM POST transit/keys/app/trim
+TRANSIT_USAGE GET transit/keys/app/usage
+TRANSIT_EXPORT GET transit/export/hmac-key/app
+TRANSIT_BACKUP GET transit/backup/none
+TRANSIT_RESTORE POST transit/restore
+TRANSIT_RANDOM POST transit/random known
+TRANSIT_HASH POST transit/hash known
+TRANSIT_CACHE GET transit/cache-config
+"""
+
+
+def more_of_vault():
+    for line in MORE_OF_VAULT.strip().splitlines():
+        op, methods, path, *who = line.split()
+        for method in methods.split(","):
+            yield of_vault(op, method, path, None,
+                           dict(any=ANY, known=KNOWN)[who[0]] if who else ROOT_ONLY)
+
+
 VAULT = [
     of_vault("HEALTH", "GET", "sys/health", None, ANY),
     of_vault("HEALTH", "HEAD", "sys/health", None, ANY),
     of_vault("SEAL_STATUS", "GET", "sys/seal-status", None, ANY),
     of_vault("LEADER", "GET", "sys/leader", None, ANY),
-    of_vault("INIT", "GET", "sys/init", None, ANY),
+    of_vault("INIT_STATUS", "GET", "sys/init", None, ANY),
     of_vault("INIT", "POST", "sys/init", dict(secret_shares=1, secret_threshold=1), ROOT_ONLY),
     of_vault("UNSEAL", "POST", "sys/unseal", dict(key="AAAA"), ANY),
     of_vault("MOUNTS", "GET", "sys/mounts", None, ROOT_ONLY),
@@ -334,9 +415,9 @@ VAULT = [
     of_vault("APPROLE_ROLE_ID", "GET", "auth/approle/role/r/role-id", None, ROOT_ONLY, ROLE),
     of_vault("APPROLE_SECRET_ID", "POST", "auth/approle/role/r/secret-id", {}, ROOT_ONLY, ROLE),
     of_vault("APPROLE_SECRET_ID", "LIST", "auth/approle/role/r/secret-id", None, ROOT_ONLY, ROLE),
-    of_vault("APPROLE_SECRET_ID_DESTROY", "POST", "auth/approle/role/r/secret-id/destroy",
+    of_vault("APPROLE_BY_SECRET_ID", "POST", "auth/approle/role/r/secret-id/destroy",
              dict(secret_id="x"), ROOT_ONLY, ROLE),
-    of_vault("APPROLE_ACCESSOR_DESTROY", "POST",
+    of_vault("APPROLE_BY_ACCESSOR", "POST",
              "auth/approle/role/r/secret-id-accessor/destroy", ACCESSOR, ROOT_ONLY, ROLE),
     of_vault("USERPASS_LOGIN", "POST", "auth/userpass/login/none", dict(password="pw"), ANY),
     of_vault("TRANSIT_KEYS", "LIST", "transit/keys", None, ROOT_ONLY, TRANSIT),
@@ -369,7 +450,9 @@ VAULT = [
     of_vault("UNDELETE", "POST", "team/undelete/{t}", dict(versions=[1]), WRITE, KV),
     of_vault("DESTROY", "POST", "team/destroy/{t}", dict(versions=[1]), WRITE, KV),
     of_vault("SUBKEYS", "GET", "team/subkeys/{t}", None, SHOW, KV),
+    *more_of_vault(),
     of_vault("SEAL", "POST", "sys/seal", None, ROOT_ONLY),
+    of_vault("ROTATE", "POST", "sys/rotate", None, ROOT_ONLY),    # sealed, so no rewrap follows
 ]
 
 
@@ -775,6 +858,8 @@ class RightsTest(unittest.TestCase):
         self.check(GATEWAY)
 
     def test_vault(self):
+        for path in ("mounts/kv", "auth/jwt", "auth/kubernetes"):
+            self.root("POST", "/v1/sys/" + path, dict(type=path.split("/")[1]), self.ports["vault"])
         self.check(VAULT)
 
     def test_consul(self):

@@ -200,8 +200,9 @@ class KvTest(unittest.TestCase):
             self.assertIsInstance(a.json["errors"], list)
         for body in (b"{", b"[]", b'{"data": 5}', b'{"data": {}, "options": {"cas": "x"}}'):
             self.assertEqual(curl(self.node.vault + "/v1/secret/data/r", body=body).status, 400)
-        for header in ("X-Vault-Wrap-TTL: 60", "X-Vault-Namespace: team"):
-            a = curl(self.node.vault + "/v1/secret/data/r", "-H", header)
+        for header in ("X-Vault-Wrap-Format: jwt", "X-Vault-Namespace: team"):
+            a = curl(self.node.vault + "/v1/secret/data/r", "-H", header,
+                     "-H", "X-Vault-Wrap-TTL: 60")
             self.assertEqual((a.status, "not offered" in a.json["errors"][0]), (400, True), a)
 
     def test_reason_may_be_asked_for(self):
@@ -259,38 +260,38 @@ class KvTest(unittest.TestCase):
         self.assertEqual(transit("decrypt", ciphertext=made["ciphertext"],
                                  associated_data=red)["plaintext"], clear)
         for other in ({}, {"associated_data": blue}):
-            self.assertIn("unable to decrypt",
+            self.assertIn("message authentication failed",
                           transit("decrypt", ciphertext=made["ciphertext"], **other))
         self.assertEqual(self.vault("transit/keys/bound/rotate", b"null").status, 204)
         old = transit("encrypt", batch_input=[
             {"plaintext": clear, "key_version": 1, "reference": "r1"}, {"plaintext": clear}])
         self.assertEqual([(r["key_version"], r.get("reference")) for r in old["batch_results"]],
-                         [(1, "r1"), (2, None)])
+                         [(1, "r1"), (2, "")])
         self.assertEqual(transit("encrypt", plaintext=clear, key_version=3),
-                         "the key has no such version")
+                         "requested version for encryption is higher than the latest key version")
         self.assertEqual(transit("encrypt"), "missing plaintext to encrypt")
         self.assertIn("ciphertext", transit("encrypt", plaintext=clear, batch_input=None))
-        self.assertIn("batch_input", transit("encrypt", plaintext=clear, batch_input=[]))
+        self.assertIn("batch input", transit("encrypt", plaintext=clear, batch_input=[]))
 
     def test_what_is_not_offered_is_refused_by_name(self):
         for path, body, named in (
-                ("transit/keys/odd", {"type": "ed25519"}, "type"),
-                ("transit/keys/odd", {"derived": True}, "derived"),
-                ("transit/encrypt/odd", {"plaintext": "", "context": "YQ=="}, "context"),
+                ("transit/keys/odd", {"type": "ml-dsa"}, "type"),
+                ("transit/keys/odd", {"managed_key_id": "1"}, "managed_key_id"),
+                ("transit/encrypt/odd", {"plaintext": "", "nonce": "YQ=="}, "nonce"),
                 ("transit/encrypt/odd", {"batch_input": [{"plaintext": "", "nonce": "YQ=="}]},
                  "batch_input.nonce"),
-                ("sys/mounts/odd", {"type": "pki"}, "type"),
-                ("sys/mounts/odd", {"type": "kv"}, "KV version 1"),
-                ("sys/mounts/odd", {"type": "kv", "options": {"version": "1"}}, "options.version"),
-                ("sys/mounts/odd", {"type": "kv-v2", "config": {"max_lease_ttl": "2h"}},
-                 "config.max_lease_ttl"),
+                ("sys/mounts/odd", {"type": "pki"}, "pki"),
+                ("sys/mounts/odd", {"type": "kv", "local": True}, "local"),
+                ("sys/mounts/odd", {"type": "kv", "options": {"version": "3"}}, "version"),
+                ("sys/mounts/odd", {"type": "kv-v2", "config": {"plugin_name": "x"}},
+                 "plugin_name"),
                 ("sys/init", {"secret_shares": 1, "secret_threshold": 1, "pgp_keys": ["x"]},
                  "pgp_keys"),
-                ("auth/token/create", {"period": "1h"}, "period"),
-                ("auth/token/create", {"policies": ["a"]}, "policies cannot be chosen"),
-                ("auth/approle/role/odd", {"token_bound_cidrs": ["10.0.0.0/8"]},
+                ("auth/token/create", {"entity_alias": "a"}, "entity_alias"),
+                ("auth/token/create", {"policies": ["a,b"]}, "policies"),
+                ("auth/approle/role/odd", {"token_bound_cidrs": ["10.0.0.0/33"]},
                  "token_bound_cidrs"),
-                ("auth/approle/role/odd", {"bind_secret_id": False, "local_secret_ids": True},
+                ("auth/approle/role/odd", {"bind_secret_id": True, "local_secret_ids": True},
                  "local_secret_ids"),
                 ("secret/data/odd", {"data": {}, "options": {"later": 1}}, "options.later"),
                 ("secret/metadata/odd", {"later" * 50: 1}, "a member that is not offered")):

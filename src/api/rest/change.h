@@ -99,9 +99,6 @@ enum {
 };
 bool format_read(struct span name, enum rest_format *out);
 
-/* RFC 3339, or milliseconds since 1970. */
-bool moment_read(struct span s, int64_t *ms);
-
 /* ?dry_run= of a transaction, rollback or import: true, false, or draft, which judges the change
  * as if it were proposed. */
 enum err change_dry_run_read(struct rest_call *call, struct span value,

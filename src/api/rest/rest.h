@@ -560,3 +560,6 @@ void rest_push_deliveries(const struct delivery_page *page,
 struct push_range rest_push_delivered(const struct delivery_query *q, struct arena *arena);
 /* The query of a subscription to them. */
 void rest_push_query(const struct push_message *m, struct delivery_query *out);
+
+/* RFC 3339, or milliseconds since 1970. */
+bool moment_read(struct span s, int64_t *ms);

@@ -1,129 +1,175 @@
-/* vault: the words of HashiCorp Vault's HTTP API for what confman has of it, as pure translation:
- * the key-value engine version 2, tokens, AppRole and userpass logins, transit, the seal.
+/* vault: HashiCorp Vault's HTTP API as pure translation: requests, routes, fields and answers.
  *
- * A mount of key-value secrets is a namespace of confman's; "secret" is always there. Policies are
- * the roles of the user that a token stands for. Paths, members and texts of errors are those of
- * Vault's API documentation (developer.hashicorp.com/vault/api-docs); what is not offered is
- * refused, not passed over. Answers are JSON: {"data": ...} or {"errors": [...]}.
- *
- * Secrets are asked for as over REST (struct secret_ask); all else is the node's to do. */
+ * Which engine a path belongs to depends on the mounts, so the node asks in steps: the request,
+ * then the route below the mount, then the fields of that route. Statuses and the error texts that
+ * clients match on are those of Vault 2.0.1. What is not offered is refused, never ignored. */
 #pragma once
-#include <stdbool.h>
-#include <stdint.h>
-#include "api/rest/rest.h"
-#include "base/arena.h"
-#include "base/err.h"
-#include "base/span.h"
-#include "core/bearer/bearer.h"
+#include "api/http/http.h"
 #include "core/secret/secret.h"
-#include "wire/http/http.h"
+
+enum vault_engine {
+    VAULT_ENGINE_NONE,
+    VAULT_ENGINE_SYS,
+    VAULT_ENGINE_CUBBYHOLE,
+    VAULT_ENGINE_KV1,
+    VAULT_ENGINE_KV2,
+    VAULT_ENGINE_TRANSIT,
+    VAULT_ENGINE_TOKEN, /* auth methods, from here on */
+    VAULT_ENGINE_APPROLE,
+    VAULT_ENGINE_USERPASS,
+    VAULT_ENGINE_JWT,
+    VAULT_ENGINE_KUBERNETES,
+};
+
+/* Root may ask every route, and so may whoever a policy allows it. Who else may: */
+enum vault_access {
+    VAULT_OPEN = 1 << 0,  /* anybody, without a token */
+    VAULT_TOKEN = 1 << 1, /* any valid token */
+    VAULT_USER = 1 << 2,  /* any user of confman */
+    /* whoever has a role with rights to the key of */
+    VAULT_SECRET = 1 << 3,
+    VAULT_NAMESPACE = 1 << 4,
+    VAULT_SEAL_KEY = 1 << 5,
+    VAULT_KEY = 1 << 6,     /* a transit key */
+    VAULT_KEY_USE = 1 << 7, /* the same; the right to read it is enough */
+    VAULT_ROLE = 1 << 8,    /* a role or user of an auth method; for reading only */
+    /* and besides: */
+    VAULT_SUDO = 1 << 9,     /* a policy has to grant "sudo" too */
+    VAULT_CREATES = 1 << 10, /* POST takes "create" while that key is absent */
+    VAULT_WRITES = 1 << 11,  /* a role needs the right to write, even for GET */
+    VAULT_LOCAL = 1 << 12,   /* this member answers without asking the leader */
+    VAULT_FOLDS = 1 << 13,   /* the name is taken in lower case */
+};
+
+#define VAULT_TOKEN_FIELDS                                                                         \
+    "token_ttl:d token_max_ttl:d token_explicit_max_ttl:d token_period:d token_num_uses:i "        \
+    "token_policies:p token_no_default_policy:b token_bound_cidrs:c alias_metadata:m "             \
+    "token_type:s=default|service|batch|default-service|default-batch policies>token_policies "    \
+    "period>token_period ttl>token_ttl max_ttl>token_max_ttl num_uses>token_num_uses "             \
+    "bound_cidrs>token_bound_cidrs"
+#define VAULT_APPROLE_FIELDS                                                                       \
+    VAULT_TOKEN_FIELDS " bind_secret_id:b=true local_secret_ids:b secret_id_num_uses:i "           \
+                       "secret_id_ttl:d secret_id_bound_cidrs:c=null"
+#define VAULT_TUNE_FIELDS                                                                          \
+    "description:s default_lease_ttl:d max_lease_ttl:d options:m force_no_cache:b "                \
+    "listing_visibility:s=hidden|unauth token_type:s=default-service|default-batch|service|batch"
 
 enum vault_op {
-#define VAULT(NAME, methods, path) VAULT_##NAME,
+#define VAULT(NAME, methods, engine, path, access, handler, fields) VAULT_##NAME,
 #include "api/vault/path.def"
 #undef VAULT
     VAULT_OPS,
 };
 
-enum { VAULT_BATCH_MAX = 1000 }; /* texts of one transit request */
-
-/* One of them; all but key_version as it came. */
-struct vault_text {
-    struct span text;       /* plaintext in base64; or ciphertext, "vault:vN:..." */
-    struct span associated; /* associated_data: base64 of what the ciphertext is bound to */
-    struct span reference;  /* is told with the result */
-    int64_t key_version;    /* to seal with; -1 or 0: the newest */
+enum {
+    VAULT_PATH_MAX = 2048,
+    VAULT_BATCH_MAX = 1000, /* items of one transit request, or of any list in a field */
 };
 
-/* What stands in a body, of any request but those of secrets; texts in the arena. */
-struct vault_body {
-    struct span role_id, secret_id, password, token, accessor; /* of logins and tokens */
-    struct span display_name, type;
-    int64_t ttl_ms, max_ttl_ms, secret_id_ttl_ms, secret_id_uses; /* -1: nothing is said */
-    int64_t uses;
-    int renewable, orphan, deletion_allowed; /* -1: nothing is said */
-    const struct vault_text *texts; /* of transit: one, or those of batch_input */
-    size_t n_texts;
-    bool batched;
+/* ---- requests ---- */
+
+enum vault_method {
+    VAULT_GET,
+    VAULT_LIST,
+    VAULT_HEAD,
+    VAULT_POST,
+    VAULT_PATCH,
+    VAULT_DEL,
+    VAULT_OTHER
 };
 
-struct vault_call {
-    enum vault_op op;
-    struct span method;    /* as path.def has them */
-    struct rest_call rest; /* what the core is asked, which says who may; rest.secret: of secrets */
-    struct span name, more; /* of the path */
-    bool head, standby_ok;  /* HEALTH */
-    int64_t code[4]; /* HEALTH: of sealed, uninitialized, standby, active; 0: as usual */
-    struct vault_body body;
+struct vault_request {
+    enum vault_method method;
+    char *path;  /* below /v1/, decoded, without a final slash */
+    bool native; /* it came to the native address */
+    bool help;
+    int64_t wrap_ttl_s; /* 0: the answer is not wrapped */
+    struct span reason; /* for the audit log */
 };
 
-/* Whether the path is one that the native door answers in Vault's words, too: of AppRoles. */
+/* Whether the native address hands the path to this door. */
 bool vault_takes(struct span path);
+/* ERR_NOT_FOUND, ERR_BAD_REQUEST, ERR_MEDIA_TYPE, with *detail. */
+enum err vault_request_read(const struct http_request *http, bool native, struct arena *arena,
+                            struct vault_request *out, const char **detail) MUST_CHECK;
 
-/* ERR_NOT_FOUND, ERR_METHOD_NOT_ALLOWED, ERR_BAD_REQUEST, ERR_BODY_NOT_JSON, ERR_BODY_TOO_LARGE,
- * ERR_MEDIA_TYPE; *detail (may be NULL) says what, for people. */
-enum err vault_call(const struct http_request *http, struct arena *arena, struct vault_call *out,
-                    const char **detail) MUST_CHECK;
+struct vault_route {
+    enum vault_op op;
+    enum vault_engine engine;
+    unsigned access;
+    const char *methods, *path, *fields;
+};
+extern const struct vault_route vault_routes[VAULT_OPS];
 
-/* {"errors": [...]}, with Vault's status and words where it has some. */
+struct vault_names {
+    const char *name, *more; /* the first and second variable of the path, or "" */
+    const char *word;        /* which of a|b */
+};
+/* ERR_NOT_FOUND, ERR_METHOD_NOT_ALLOWED. path: below the mount. */
+enum err vault_route_find(enum vault_engine engine, enum vault_method method, const char *path,
+                          struct arena *arena, const struct vault_route **out,
+                          struct vault_names *names) MUST_CHECK;
+
+/* ---- fields; every json_t that is returned is the caller's ---- */
+
+/* The body as an object; of requests without one, the query parameters that the route knows.
+ * Secrets are read with jsonr_read_exact. NULL: *why. */
+json_t *vault_parameters(const struct http_request *http, enum vault_method method,
+                         const struct vault_route *route, struct arena *arena, const char **why);
+
+/* Checks parameters against a list of "name:type", "name:type=default" and "old>name", and returns
+ * them in one canonical form, since clients send numbers, lists and truth values as text too.
+ *   s string ("=a|b": one of these)   i whole number    b truth value    d duration, as seconds
+ *   w duration, or -1                 l list of strings p policy names   c CIDR blocks
+ *   m map of strings                  o object          a anything
+ * Nulls are left out. An unknown field is refused unless its value asks for nothing. NULL: *why. */
+json_t *vault_fields(const char *fields, json_t *parameters, struct arena *arena, const char **why);
+/* Those fields of a record, with defaults for what it lacks. */
+json_t *vault_fields_show(const char *fields, json_t *record);
+bool vault_asks_nothing(json_t *value); /* null, false, 0, "", [], {} */
+
+const char *vault_string(json_t *object, const char *name); /* "": absent */
+int64_t vault_number(json_t *object, const char *name);
+bool vault_flag(json_t *object, const char *name);
+bool vault_has(json_t *object, const char *name);
+bool vault_is(json_t *object, const char *name, const char *text);
+const char *vault_item(json_t *list, size_t i); /* "": no string */
+json_t *vault_json(struct span text);
+void vault_set(json_t *object, const char *name, const char *text);
+void vault_set_number(json_t *object, const char *name, int64_t number);
+bool vault_lists(json_t *list, const char *text);
+void vault_insert(json_t *list, struct span text); /* keeps a list sorted and without repeats */
+char *vault_lower(char *text);                     /* in place */
+__attribute__((format(printf, 2, 3))) char *vault_format(struct arena *arena, const char *format,
+                                                         ...);
+/* A copy of the bytes with a NUL behind them; wipes and closes b. */
+struct span vault_keep(struct arena *arena, struct buf *b);
+/* "1h0m0s"; brief: "1h". */
+const char *vault_duration_text(int64_t seconds, bool brief, struct arena *arena);
+
+/* ---- key-value secrets ---- */
+
+/* Fills in verb and arguments. Returns NULL, or what is wrong. */
+const char *vault_kv_ask(enum vault_op op, enum vault_method method, json_t *in,
+                         struct arena *arena, struct secret_ask *out);
+/* The "data" of the answer as JSON text; nothing when it has none. */
+void vault_kv_data(const struct secret_answer *a, struct arena *arena, struct buf *out);
+
+/* ---- answers ---- */
+
+struct vault_answer {
+    int status; /* 0: 200, or 204 when there is nothing to tell */
+    json_t *data, *wrap_info, *warnings;
+    struct span data_text; /* instead of data */
+    struct span auth;      /* JSON text, or empty */
+    const char *request_id, *mount_type;
+    int64_t lease_s;
+    bool repeated; /* the members of data stand beside it too, as old routes of sys/ have them */
+    bool bare;     /* data is the whole body */
+};
+void vault_answer_write(const struct vault_answer *a, struct arena *arena, struct http_answer *out);
+void vault_error(int status, const char *text, struct arena *arena, struct http_answer *out);
 void vault_problem(enum err e, const char *detail, struct arena *arena, struct http_answer *out);
 
-/* The answer to one of secrets. What it wrote the data to is wiped, but the body. */
-void vault_secret(const struct secret_answer *a, enum vault_op op, struct arena *arena,
-                  struct http_answer *out);
-
-/* ---- what the node tells ---- */
-
-struct vault_seal {
-    bool initialized, sealed;
-    const char *type;
-    int64_t shares, threshold, progress;
-    struct span cluster_name, cluster_id; /* "": not told while it is sealed */
-    bool leads;
-    struct span leader_url;
-    int64_t now_ms;
-};
-void vault_health(const struct vault_call *c, const struct vault_seal *s, struct arena *arena,
-                  struct http_answer *out);
-void vault_seal_status(const struct vault_seal *s, struct arena *arena, struct http_answer *out);
-void vault_leader(const struct vault_seal *s, struct arena *arena, struct http_answer *out);
-
-/* A token; text: empty but when it is given out. */
-struct vault_token {
-    const struct bearer_token *token;
-    struct span text;
-    const struct span *policies;
-    size_t n_policies;
-    int64_t now_ms;
-    bool auth; /* a login's, renewal's or creation's answer; else a lookup's */
-};
-void vault_token(const struct vault_token *t, struct arena *arena, struct http_answer *out);
-
-/* A mount, for those who ask where a path belongs before they read there. */
-void vault_mount(struct span name, struct arena *arena, struct http_answer *out);
-
-void vault_role(const struct bearer_role *r, struct arena *arena, struct http_answer *out);
-/* One of {"name": text, ...}; values "": left out. */
-struct vault_pair {
-    const char *name;
-    struct span text;
-    int64_t number; /* text.data NULL: this */
-};
-void vault_data(const struct vault_pair *pairs, size_t n, struct arena *arena,
-                struct http_answer *out);
-void vault_keys(const struct span *names, size_t n, struct arena *arena, struct http_answer *out);
-void vault_nothing(struct http_answer *out); /* 204 */
-/* transit: each text, or why there is none; batched: as batch_results. */
-struct vault_result {
-    const char *name; /* "ciphertext", "plaintext" */
-    struct span text;
-    int64_t key_version;
-    struct span reference;
-    enum err err;
-    const char *why; /* NULL: the error's own text */
-};
-void vault_results(const struct vault_result *r, size_t n, bool batched, struct arena *arena,
-                   struct http_answer *out);
-/* transit: a key and its versions. */
-void vault_key(struct span name, const struct secret_keys *keys, struct arena *arena,
-               struct http_answer *out);
+/* Vault's form of an error that its core reports. */
+#define VAULT_ONE_ERROR(text) "1 error occurred:\n\t* " text "\n\n"

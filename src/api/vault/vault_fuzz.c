@@ -33,27 +33,34 @@ static void refused(enum err e, const char *detail, struct arena *arena)
     is_json(&a);
 }
 
-static void asked(const struct vault_call *c, struct arena *arena)
+/* The first letter of the path picks the engine, in place of a mount. */
+static void asked(const struct http_request *http, const struct vault_request *r,
+                  struct arena *arena)
 {
-    const struct secret_ask *a = c->rest.secret;
-    const struct request *r = &c->rest.request;
-    CHECK(c->op < VAULT_OPS && c->method.len);
-    CHECK(c->op <= VAULT_LEADER || r->type != REQUEST_NONE);
-    if (r->type == REQUEST_RANGE)
-        CHECK(span_starts(r->range.key, SPAN("confman/")));
-    if (!a)
+    const struct vault_route *route;
+    struct vault_names names;
+    struct secret_ask a = { 0 };
+    struct http_answer out;
+    const char *why = NULL, *below = strchr(r->path, '/');
+    enum vault_engine engine = (uint8_t)r->path[0] % (VAULT_ENGINE_KUBERNETES + 1);
+    if (!below || vault_route_find(engine, r->method, below + 1, arena, &route, &names) != ERR_OK)
         return;
-    CHECK(a->data.len <= SECRET_DATA_MAX || a->verb == SECRET_UNSEAL);
-    CHECK(a->n_numbers <= SECRET_VERSIONS_MAX && a->custom.len <= SECRET_CUSTOM_MAX);
-    if (a->verb == SECRET_GET) {
-        struct secret s = { .current = 1, .n = 1 };
-        struct secret_answer answer = {
-            .ask = a, .secret = &s, .version = &s.versions[0], .data = SPAN("{\"a\":{\"b\":1}}")
-        };
-        struct http_answer out;
-        vault_secret(&answer, c->op, arena, &out);
-        is_json(&out);
-    }
+    json_t *given = vault_parameters(http, r->method, route, arena, &why);
+    json_t *in = given ? vault_fields(route->fields, given, arena, &why) : NULL;
+    CHECK(in || why);
+    if (in && (engine == VAULT_ENGINE_KV1 || engine == VAULT_ENGINE_KV2))
+        why = vault_kv_ask(route->op, r->method, in, arena, &a);
+    CHECK(why || (a.n_numbers <= SECRET_VERSIONS_MAX && a.custom.len <= SECRET_CUSTOM_MAX));
+    refused(ERR_BAD_REQUEST, why, arena);
+    struct vault_answer answer = { .data = vault_fields_show(route->fields, NULL),
+                                   .request_id = "",
+                                   .mount_type = names.name,
+                                   .repeated = true };
+    vault_answer_write(&answer, arena, &out);
+    is_json(&out);
+    json_decref(answer.data);
+    json_decref(given);
+    json_decref(in);
 }
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
@@ -63,7 +70,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     struct span s = span_of(data, size), line = cut(&s, '\n');
     struct alloc heap;
     struct arena arena;
-    struct vault_call call;
+    struct vault_request call;
     const char *detail;
     alloc_heap(&heap);
     jsonr_use(&heap);
@@ -75,9 +82,9 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
         headers[r.header_count++] = (struct http_header){ name, http_trim(line) };
     }
     r.body = s;
-    enum err e = vault_call(&r, &arena, &call, &detail);
+    enum err e = vault_request_read(&r, false, &arena, &call, &detail);
     if (e == ERR_OK)
-        asked(&call, &arena);
+        asked(&r, &call, &arena);
     else
         refused(e, detail, &arena);
     arena_close(&arena);

@@ -104,7 +104,7 @@ static void set_up(CURL *c, struct fetch *f, char *error)
     curl_easy_setopt(c, CURLOPT_WRITEFUNCTION, take);
     curl_easy_setopt(c, CURLOPT_WRITEDATA, f);
     curl_easy_setopt(c, CURLOPT_ERRORBUFFER, error);
-    curl_easy_setopt(c, CURLOPT_FORBID_REUSE, 1L);
+    curl_easy_setopt(c, CURLOPT_FORBID_REUSE, (long)!f->keeps);
     if (f->ca_file && f->ca_file[0])
         curl_easy_setopt(c, CURLOPT_CAINFO, f->ca_file);
     if (f->ca_text.len) {
@@ -125,6 +125,12 @@ static void set_up(CURL *c, struct fetch *f, char *error)
     }
 }
 
+void fetch_close(struct fetch *f)
+{
+    curl_easy_cleanup(f->connection);
+    f->connection = NULL;
+}
+
 enum err fetch_do(struct fetch *f)
 {
     char error[CURL_ERROR_SIZE] = "";
@@ -134,13 +140,16 @@ enum err fetch_do(struct fetch *f)
         snprintf(f->why, FETCH_WHY_MAX, "%.200s: only https: is asked", f->url);
         return ERR_BAD_REQUEST;
     }
-    CURL *c = curl_easy_init();
+    CURL *c = f->connection = f->connection ? f->connection : curl_easy_init();
     CHECK(c != NULL);
     set_up(c, f, error);
     struct curl_slist *headers = set_headers(c, f);
     CURLcode e = curl_easy_perform(c);
     curl_easy_getinfo(c, CURLINFO_RESPONSE_CODE, &status);
-    curl_easy_cleanup(c);
+    if (f->keeps)
+        curl_easy_reset(c);
+    else
+        fetch_close(f);
     curl_slist_free_all(headers);
     f->status = (int)status;
     if (e == CURLE_OK)

@@ -26,6 +26,8 @@ struct fetch {
     int status;          /* of the answer */
     struct buf *body;    /* open; gets the answer, of any status */
     char why[FETCH_WHY_MAX];
+    bool keeps;       /* the connection, for the next fetch_do of this struct, until fetch_close */
+    void *connection; /* NULL at first */
 };
 
 /* Before any other thread is there. What libcurl gives back of memory is wiped from then on. */
@@ -35,6 +37,7 @@ bool fetch_allows(const char *url);
 /* ERR_BAD_REQUEST: no such URL is asked; ERR_BODY_TOO_LARGE; ERR_STOPPED; ERR_IO: no answer, and
  * why; nothing of form, json or headers is in it. */
 enum err fetch_do(struct fetch *f) MUST_CHECK;
+void fetch_close(struct fetch *f);
 
 /* Appends what may stand in a URL or a form as it is, the rest escaped (RFC 3986 2.1). */
 void fetch_escape(struct span text, struct buf *out);

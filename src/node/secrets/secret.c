@@ -24,7 +24,9 @@ void secrets_refuse(struct call *call, enum err e, const char *detail)
     cipher_wipe((void *)(uintptr_t)a->data.data, a->data.len);
     if (e == ERR_CORRUPT || e == ERR_FORMAT)
         slog(SLOG_ERROR, "a secret cannot be opened", "error=%s", slog_quote(err_text(e)));
-    if (detail)
+    if (call->vault)
+        vault_secret_refused(call, e, detail);
+    else if (detail)
         call_refuse_http(call, e, detail);
     else
         call_end(call, e);
@@ -37,14 +39,16 @@ static void refuse(struct call *call, enum err e)
 
 static void answer(struct call *call, struct secret_answer *a)
 {
-    struct http_answer out;
+    struct http_answer out = { 0 };
     a->ask = call->rest->secret;
     a->now_ms = loop_wall_ms(call->node->loop);
-    if (call->rest->door == REST_VAULT)
-        vault_secret(a, call->vault->call.op, &call->node->turn, &out);
+    if (call->vault)
+        vault_secret_answered(call, a);
     else
         rest_secret(a, &call->node->turn, &out);
     cipher_wipe((void *)(uintptr_t)a->data.data, a->data.len);
+    if (call->vault)
+        return;
     call_answer_http(call, &out);
     cipher_wipe((void *)(uintptr_t)out.body.data, out.body.len); /* of the turn, not the call */
 }
@@ -125,8 +129,8 @@ static enum err settings_of(struct node *n, struct span name_space, struct secre
     return v ? secret_settings_read(kv_value(v), out) : ERR_OK;
 }
 
-static enum err open_data(struct node *n, const struct secret_ask *a,
-                          const struct secret_version *v, struct span *data)
+enum err secrets_open_version(struct node *n, const struct secret_ask *a,
+                              const struct secret_version *v, struct span *data)
 {
     uint8_t outer[CIPHER_KEY], inner[CIPHER_KEY];
     struct ring ring = ring_of_namespace(n, a->name_space);
@@ -166,7 +170,7 @@ static void get(struct call *call, struct secret_work *w)
     struct secret_answer a = { .secret = &w->secret, .version = v };
     enum err e = w->settings.reason_required && !ask->reason.len ? ERR_REASON_REQUIRED
                  : !is_readable(n, v)                            ? ERR_SECRET_NOT_FOUND
-                                                                 : open_data(n, ask, v, &a.data);
+                                      : secrets_open_version(n, ask, v, &a.data);
     audit_secret(call, ask, v ? v->number : ask->version, e);
     if (e == ERR_SECRET_NOT_FOUND && v && call->rest->door == REST_VAULT) {
         answer(call, &a); /* what is known of it, without data */
@@ -199,7 +203,8 @@ enum err secrets_lend(struct call *call, const struct secret_ask *ask, struct sp
         e = v ? secret_read(kv_value(v), s) : ERR_SECRET_NOT_FOUND;
     struct secret_version *newest = e == ERR_OK ? secret_find(s, 0) : NULL;
     if (e == ERR_OK)
-        e = is_readable(n, newest) ? open_data(n, ask, newest, data) : ERR_SECRET_NOT_FOUND;
+        e = is_readable(n, newest) ? secrets_open_version(n, ask, newest, data)
+                                   : ERR_SECRET_NOT_FOUND;
     audit_secret(call, ask, newest ? newest->number : 0, e);
     n->metrics.secrets_read += e == ERR_OK;
     n->metrics.secrets_refused += e != ERR_OK;
@@ -209,27 +214,38 @@ enum err secrets_lend(struct call *call, const struct secret_ask *ask, struct sp
 /* ---- writing ---- */
 
 /* A data key of its own, sealed by the namespace's newest. */
+enum err secrets_seal_version(struct node *n, const struct secret_ask *a, struct span data,
+                              struct secret_version *v)
+{
+    uint8_t outer[CIPHER_KEY], inner[CIPHER_KEY];
+    struct ring ring = ring_of_namespace(n, a->name_space);
+    enum err e = ring_key(n, &ring, &v->key, outer);
+    if (e != ERR_OK)
+        return e;
+    cipher_random(inner, sizeof(inner));
+    v->wrapped =
+        seal_box(n, outer, seal_bound(n, SECRET_OF_DATA_KEY, a->name_space, a->path, v->number),
+                 span_of(inner, sizeof(inner)));
+    v->sealed =
+        seal_box(n, inner, seal_bound(n, SECRET_OF_DATA, a->name_space, a->path, v->number), data);
+    cipher_wipe(outer, sizeof(outer));
+    cipher_wipe(inner, sizeof(inner));
+    return ERR_OK;
+}
+
 static enum err add_version(struct node *n, const struct secret_ask *a, struct span data,
                             struct secret_work *w)
 {
-    uint8_t outer[CIPHER_KEY], inner[CIPHER_KEY];
     int64_t now_ms = loop_wall_ms(n->loop);
-    struct ring ring = ring_of_namespace(n, a->name_space);
+    if (a->unversioned)
+        w->secret.n = 0;
     struct secret_version v = { .number = w->secret.current + 1,
                                 .created_ms = now_ms,
                                 .deleted_ms =
                                     secret_deleted_then(&w->secret, &w->settings, now_ms) };
-    enum err e = ring_key(n, &ring, &v.key, outer);
+    enum err e = secrets_seal_version(n, a, data, &v);
     if (e != ERR_OK)
         return e;
-    cipher_random(inner, sizeof(inner));
-    v.wrapped =
-        seal_box(n, outer, seal_bound(n, SECRET_OF_DATA_KEY, a->name_space, a->path, v.number),
-                 span_of(inner, sizeof(inner)));
-    v.sealed =
-        seal_box(n, inner, seal_bound(n, SECRET_OF_DATA, a->name_space, a->path, v.number), data);
-    cipher_wipe(outer, sizeof(outer));
-    cipher_wipe(inner, sizeof(inner));
     w->added = v;
     return secret_add(&w->secret, &w->settings, &v);
 }
@@ -244,6 +260,8 @@ static void write_record(struct call *call, struct secret_work *w)
     w->step = STEP_WRITE;
     buf_open(&b, n->turn.alloc);
     secret_write(&w->secret, &b);
+    /* For the answer; the store's own bytes may be gone by then. */
+    w->secret.custom = call->vault ? arena_copy(&call->arena, w->secret.custom) : SPAN_NONE;
     txn_if(&t, call->rest->request.range.key, w->mod_revision);
     if (w->added.number)
         txn_if_same(&t, n->machine.kv, secret_seal_key(call->rest->secret->name_space, &n->turn));
@@ -258,7 +276,7 @@ static enum err patched(struct node *n, const struct secret_ask *a, struct secre
     struct secret_version *v = secret_find(&w->secret, 0);
     struct span before;
     struct buf b;
-    enum err e = is_readable(n, v) ? open_data(n, a, v, &before) : ERR_SECRET_NOT_FOUND;
+    enum err e = is_readable(n, v) ? secrets_open_version(n, a, v, &before) : ERR_SECRET_NOT_FOUND;
     if (e != ERR_OK)
         return e;
     buf_open(&b, n->turn.alloc);
@@ -487,12 +505,13 @@ static void begin_one(struct call *call, struct secret_work *w)
 {
     const struct secret_ask *a = call->rest->secret;
     bool gets = a->verb == SECRET_GET || a->verb == SECRET_SUBKEYS;
-    struct secret_answer known = { .secret = &w->secret };
+    struct secret_answer known = { .secret = &w->secret, .version = secret_find(&w->secret, 0) };
+    bool deleted = known.version && !is_readable(call->node, known.version);
     if (!w->mod_revision && (gets || a->verb == SECRET_VERSIONS || a->verb == SECRET_PATCH))
         refuse(call, ERR_SECRET_NOT_FOUND);
     else if (gets)
         get(call, w);
-    else if (a->verb == SECRET_VERSIONS)
+    else if (a->verb == SECRET_VERSIONS || (a->verb == SECRET_PATCH && call->vault && deleted))
         answer(call, &known);
     else if (a->verb == SECRET_PUT || a->verb == SECRET_PATCH)
         put(call, w);
@@ -546,7 +565,6 @@ static void written(struct call *call, struct secret_work *w)
                                .settings = &w->settings };
     n->metrics.secrets_written++;
     cipher_wipe((void *)(uintptr_t)ask->data.data, ask->data.len);
-    w->secret.custom = SPAN_NONE; /* the store's, of before */
     if (ask->verb == SECRET_ROTATE &&
         seal_keys_at(n, call->rest->request.range.key, &keys) == ERR_OK && keys.n)
         a.key = keys.items[keys.n - 1].number;
@@ -567,7 +585,6 @@ void secrets_replied(struct call *call, const struct reply *reply)
 {
     const struct secret_ask *a = call->rest->secret;
     struct secret_work *w = call->secret;
-    bool vault = call->rest->door == REST_VAULT;
     conn_secret(call->conn); /* it goes in another turn than it came */
     if (!w)
         w = call->secret = ARENA_NEW(&call->arena, struct secret_work);
@@ -575,7 +592,7 @@ void secrets_replied(struct call *call, const struct reply *reply)
         answer_status(call);
     else if (a->verb == SECRET_UNSEAL)
         unseal(call);
-    else if (a->verb != SECRET_INIT && (a->verb != SECRET_LIST || vault) && w->step == STEP_READ &&
+    else if (a->verb != SECRET_INIT && a->verb != SECRET_LIST && w->step == STEP_READ &&
              !seal_is_open(call->node))
         refuse(call, ERR_SEALED); /* whatever is asked of secrets, but REST's names */
     else if (a->verb == SECRET_LIST)

@@ -179,6 +179,11 @@ int64_t seal_token_s(const struct node *n);    /* how long the token lasts yet; 
 /* Seals key for the call, which hears of it by seal_asked. ERR_TOO_MANY_REQUESTS: another waits. */
 enum err transit_ask(struct call *call, const uint8_t key[CIPHER_KEY]) MUST_CHECK;
 
+/* The data of one version of the secret that a names, in the turn's arena; and its boxes. */
+enum err secrets_open_version(struct node *n, const struct secret_ask *a,
+                              const struct secret_version *v, struct span *data) MUST_CHECK;
+enum err secrets_seal_version(struct node *n, const struct secret_ask *a, struct span data,
+                              struct secret_version *v) MUST_CHECK;
 /* What the call waited for has come: of a call with call->rest->secret. */
 void secrets_replied(struct call *call, const struct reply *reply);
 

@@ -48,3 +48,5 @@ enum err lockbox_open(struct node *n, struct span bound, struct span box,
 
 /* A whole request that came in at such an address. */
 void vault_open(struct call *call, const struct http_request *r);
+/* The same at the native address, where every route needs a caller who is logged in. */
+void vault_open_native(struct call *call, const struct http_request *r);

@@ -152,6 +152,7 @@ static void sweep(struct node *n)
     if (seal_of(n)->transit && !n->state.stopping)
         transit_sweep(n);
     rewrap_sweep(n);
+    vault_secret_ids_sweep(n);
 }
 
 /* ---- state ---- */
@@ -425,6 +426,7 @@ static void end(struct node *n)
     if (!s)
         return;
     transit_close(n);
+    vault_close(n);
     rewrap_close(n);
     cipher_pages_close(s->seal, sizeof(*s->seal));
     mem_free(&n->alloc, s, sizeof(*s));

@@ -1,173 +1,260 @@
+/* The course of a request of a Vault client: see vault_int.h. */
 #include "node/secrets/vault_int.h"
-#include "wire/json/json.h"
 
-void vault_answer(struct call *call, const struct http_answer *a)
+static bool (*const handlers[VAULT_OPS])(struct vault_work *w) = {
+#define VAULT(NAME, methods, engine, path, access, handler, fields) vault_on_##handler,
+#include "api/vault/path.def"
+#undef VAULT
+};
+
+/* ---- for handlers ---- */
+
+void vault_fail(struct vault_work *w, int status, const char *text)
 {
-    call_answer_http(call, a); /* its arena, and the turn's, are wiped by whoever gives them back */
+    if (w->err != ERR_OK)
+        return;
+    w->err = ERR_BAD_REQUEST;
+    w->err_status = status;
+    w->detail = text;
 }
 
-void vault_refuse(struct call *call, enum err e, const char *detail)
+bool vault_check(struct vault_work *w, enum err e)
 {
-    call_refuse_http(call, e, detail);
+    w->err = w->err == ERR_OK ? e : w->err;
+    return e == ERR_OK;
 }
 
-void vault_write(struct call *call, const struct txn *t, bool by_node)
+bool vault_absent(struct vault_work *w)
 {
-    call->vault->wrote = true;
-    call_write(call, t, by_node);
+    return vault_check(w, ERR_SECRET_NOT_FOUND);
 }
 
-/* ---- the server ---- */
+bool vault_level(struct vault_work *w)
+{
+    return vault_is_current(w) || vault_check(w, ERR_LEVEL);
+}
 
-static struct span id_text(struct node *n, uint64_t id)
+json_t *vault_own(struct vault_work *w, json_t *value)
+{
+    json_array_append_new(w->pool, value);
+    return value;
+}
+
+void vault_warn(struct vault_work *w, const char *text)
+{
+    if (!w->out.warnings)
+        w->out.warnings = vault_own(w, json_array());
+    json_array_append_new(w->out.warnings, json_string_nocheck(text));
+}
+
+bool vault_data(struct vault_work *w, json_t *data)
+{
+    w->out.data = vault_own(w, data);
+    return data || VAULT_BAD(w, "a name in the request is not UTF-8");
+}
+
+bool vault_keys(struct vault_work *w, json_t *names)
+{
+    return json_array_size(names) ? vault_data(w, json_pack("{sO}", "keys", names))
+                                  : vault_absent(w);
+}
+
+bool vault_step(struct vault_work *w, bool *done)
+{
+    w->stepped = done ? done : &w->step_done;
+    return false;
+}
+
+bool vault_root_ready(struct vault_work *w)
+{
+    enum err e;
+    if (!seal_make_root(w->call, &e))
+        return vault_check(w, e);
+    w->waits = w->writing = true;
+    return vault_step(w, NULL);
+}
+
+/* ---- routing ---- */
+
+static bool tell_help(struct vault_work *w)
 {
     struct buf b;
-    buf_open(&b, n->turn.alloc);
-    buf_format(&b, "%llx", (unsigned long long)id);
-    struct span out = arena_copy(&n->turn, buf_all(&b));
-    buf_close(&b);
-    return out;
-}
-
-static void seal_facts(struct node *n, struct vault_seal *out)
-{
-    struct secret_answer s;
-    const struct member *leader = cluster_member(n, replica_leader(n));
-    seal_state(n, &s);
-    *out = (struct vault_seal){ .initialized = s.initialized,
-                                .sealed = s.sealed,
-                                .type = s.seal_type,
-                                .shares = s.shares,
-                                .threshold = s.threshold,
-                                .progress = s.progress,
-                                .cluster_name = SPAN("confman"),
-                                .cluster_id = id_text(n, n->header.cluster_id),
-                                .leads = replica_leads(n),
-                                .leader_url = leader ? leader->info.client_url : SPAN_NONE,
-                                .now_ms = loop_wall_ms(n->loop) };
-}
-
-static void of_server(struct call *call)
-{
-    struct node *n = call->node;
-    const struct vault_call *c = &call->vault->call;
-    struct vault_seal s;
-    struct http_answer a;
-    seal_facts(n, &s);
-    if (c->op == VAULT_HEALTH)
-        vault_health(c, &s, &n->turn, &a);
-    else if (c->op == VAULT_SEAL_STATUS)
-        vault_seal_status(&s, &n->turn, &a);
-    else
-        vault_leader(&s, &n->turn, &a);
-    call_answer_http(call, &a);
-}
-
-/* ---- who asks, by a password (auth/userpass) ---- */
-
-/* What stands for the password from now on: not the password. */
-static struct span said_of(struct call *call, struct span user, struct span password)
-{
-    struct buf b, text;
-    uint8_t hash[BEARER_HASH];
-    buf_open(&b, &call->node->alloc);
-    buf_open(&text, &call->node->alloc);
-    buf_span(&b, user);
-    buf_u8(&b, 0);
-    buf_span(&b, password);
-    login_secret_hash(buf_all(&b), hash);
-    buf_text(&text, "userpass ");
-    jsonw_base64(span_of(hash, sizeof(hash)), false, &text);
-    struct span out = arena_copy(&call->arena, buf_all(&text));
-    cipher_wipe(b.data, b.len);
-    buf_close(&b);
-    buf_close(&text);
-    return out;
-}
-
-/* True: the password is being compared, or was refused. */
-static bool compares(struct call *call)
-{
-    struct vault_work *w = call->vault;
-    struct caller *c = &call->caller;
-    struct span password = w->call.body.password;
-    if (w->call.op != VAULT_USERPASS_LOGIN || c->basic)
-        return false;
-    enum err e = ERR_AUTH_NOT_ENABLED;
-    if (auth_enabled(call->node->machine.auth)) {
-        principal_drop(c->who);
-        c->who = NULL;
-        c->basic = true;
-        c->said = said_of(call, w->call.name, password);
-        e = login_basic(call, w->call.name, password);
+    buf_open(&b, w->arena->alloc);
+    buf_format(&b, "## DESCRIPTION\n\n%s/ is a mount of type %s.\n\n## PATHS\n", w->mount.path,
+               w->mount.type);
+    for (const struct vault_route *r = vault_routes; r < vault_routes + VAULT_OPS; r++) {
+        json_t *fields = vault_own(w, vault_fields_show(r->fields, NULL)), *value;
+        const char *name;
+        if (r->engine != w->mount.engine)
+            continue;
+        buf_format(&b, "\n    %s/%s (%s)\n", w->mount.path, r->path, r->methods);
+        json_object_foreach (fields, name, value) {
+            buf_format(&b, "        %s\n", name);
+        }
     }
-    cipher_wipe((void *)(uintptr_t)password.data, password.len);
-    if (e != ERR_OK)
-        vault_refuse(call, e, NULL);
+    w->out.bare = true;
+    return vault_data(
+        w, json_pack("{sosn}", "help", vault_json(vault_keep(w->arena, &b)), "see_also"));
+}
+
+static bool refuse_route(struct vault_work *w, enum err e)
+{
+    enum vault_method method = w->request.method;
+    bool lists = method == VAULT_LIST, kv = w->mount.engine == VAULT_ENGINE_KV2;
+    if (!w->mount.engine || (kv && !vault_mount_exists(w, &w->mount)))
+        return VAULT_FAIL(w, 404, "no handler for route \"%s%s\". route entry not found.",
+                          w->request.path, lists ? "/" : "");
+    if (w->request.help)
+        return tell_help(w);
+    if (strcmp(w->request.path, "sys/health") == 0)
+        w->detail = "";
+    if (e == ERR_METHOD_NOT_ALLOWED && !(kv && lists))
+        return vault_check(w, e);
+    if (!kv)
+        return VAULT_FAIL(w, 404, VAULT_ONE_ERROR("unsupported path"));
+    /* The templates of Vault's agent look for the start of this warning. */
+    w->out.status = 404;
+    vault_warn(
+        w,
+        VAULT_TEXT(
+            w,
+            "Invalid path for a versioned K/V secrets engine. See the API docs "
+            "for the appropriate API endpoints to use. If using the Vault CLI, use 'vault kv %s' "
+            "for this operation.",
+            lists                 ? "list"
+            : method == VAULT_GET ? "get"
+            : method == VAULT_DEL ? "delete"
+                                  : "put"));
     return true;
 }
 
-/* ---- where a path belongs ---- */
-
-/* Whether what the permission covers and what begins with the prefix have a key in common. */
-static bool reaches(const struct auth_permission *p, struct span prefix, struct arena *arena)
+static enum err find_route(struct vault_work *w)
 {
-    struct span end = kv_prefix_end(prefix, arena);
-    if (!p->range_end.len)
-        return span_starts(p->key, prefix);
-    return span_compare(p->key, end) < 0 &&
-           (span_equal(p->range_end, SPAN("\0")) || span_compare(p->range_end, prefix) > 0);
+    const char *below = vault_mount_find(w, w->request.path, &w->mount);
+    enum err e =
+        vault_route_find(w->mount.engine, w->request.method, below, w->arena, &w->route, &w->names);
+    if (e != ERR_OK)
+        return e;
+    if (w->route->access & VAULT_FOLDS)
+        vault_lower(w->request.path + (below - w->request.path));
+    w->key = vault_subject(w, &w->mount, w->route, w->names.name);
+    return ERR_OK;
 }
 
-static enum err may_some(struct node *n, const struct request *r, struct span prefix)
+static bool serve(struct vault_work *w)
 {
-    const struct auth *auth = n->machine.auth;
-    struct auth_names roles;
-    if (!auth_enabled(auth) || auth_admin(auth, r->author, r->auth_revision) == ERR_OK)
-        return ERR_OK;
-    enum err e = auth_login(auth, r->author, r->auth_revision);
-    if (e == ERR_OK)
-        e = auth_user_roles(auth, r->author, &n->turn, &roles);
-    for (size_t i = 0; e == ERR_OK && i < roles.n; i++) {
-        struct auth_permissions held;
-        if (auth_role_permissions(auth, roles.items[i], &n->turn, &held) != ERR_OK)
-            continue;
-        for (size_t k = 0; k < held.n; k++)
-            if (reaches(&held.items[k], prefix, &n->turn))
-                return ERR_OK;
-    }
-    return e == ERR_OK ? ERR_PERMISSION_DENIED : e;
+    const struct vault_route *judged = w->route;
+    const char *store = w->mount.store, *why = NULL;
+    enum err e = find_route(w);
+    if (w->judged && (w->route != judged || strcmp(store, w->mount.store) != 0))
+        return VAULT_FAIL(w, 503, "the mount was changed during the request");
+    if (!w->judged && !vault_admit(w))
+        return false;
+    if (e != ERR_OK || w->request.help)
+        return refuse_route(w, e);
+    json_t *given =
+        vault_own(w, vault_parameters(&w->call->http, w->request.method, w->route, w->arena, &why));
+    w->in = given ? vault_own(w, vault_fields(w->route->fields, given, w->arena, &why)) : NULL;
+    if (!w->judged && !vault_judge(w, given))
+        return false;
+    if (!w->in)
+        return VAULT_BAD(w, "%s", why);
+    w->judged = true;
+    return w->err == ERR_OK && handlers[w->route->op](w);
 }
 
-/* `vault kv` asks this before each command. Whoever may do something in a mount is told of it; to
- * others it is the same whether it is there or not. */
-static void tell_mount(struct call *call)
+/* ---- passes ---- */
+
+static void send_answer(struct vault_work *w)
 {
-    struct node *n = call->node;
-    struct vault_work *w = call->vault;
-    struct request r = { .type = REQUEST_STATUS };
-    enum err e = login_of(call, &r);
-    if (e == ERR_OK)
-        e = may_some(n, &r, secret_store_key(w->call.name, SPAN_NONE, &n->turn));
-    if (e != ERR_OK) {
-        vault_refuse(call, e, NULL);
+    if (w->request.wrap_ttl_s && w->answer.status == 200)
+        vault_pass(w, vault_wrap_answer);
+    else
+        call_answer_http(w->call, &w->answer);
+}
+
+static void send_error(struct vault_work *w)
+{
+    if (!w->err_status) {
+        call_refuse_http(w->call, w->err, w->detail);
         return;
     }
-    vault_mount(w->call.name, &n->turn, &w->answer);
-    vault_answer(call, &w->answer);
+    w->node->metrics.requests_refused++;
+    vault_error(w->err_status, w->detail, w->arena, &w->answer);
+    call_answer_http(w->call, &w->answer);
 }
 
-static void dispatch(struct call *call)
+/* The request was judged here, so the node writes, in the caller's name. */
+static void propose(struct vault_work *w, const struct txn *t)
 {
-    enum vault_op op = call->vault->call.op;
-    if (op == VAULT_UI_MOUNT)
-        tell_mount(call);
-    else if (op <= VAULT_TOKEN_CREATE || op == VAULT_USERPASS_LOGIN)
-        vault_tokens(call);
-    else if (op <= VAULT_APPROLE_ACCESSOR_DESTROY)
-        vault_roles(call);
+    struct request r = txn_request(t, true);
+    r.author = w->call->caller.who ? principal_name(w->call->caller.who) : SPAN("vault");
+    w->writing = true;
+    enum err e = request_check(&r, &w->node->turn);
+    if (e == ERR_OK)
+        call_propose(w->call, &r);
     else
-        vault_transit(call);
+        call_end(w->call, e);
+}
+
+static void write_answer(struct vault_work *w)
+{
+    struct prng *prng = &w->node->state.secrets->prng;
+    uint64_t id[2] = { prng_next(prng), prng_next(prng) };
+    w->out.request_id =
+        w->out.wrap_info ? "" : vault_uuid(w, vault_hex(w, span_of(id, sizeof(id))));
+    if (!w->out.mount_type)
+        w->out.mount_type = w->out.wrap_info ? "" : w->mount.type;
+    /* Strangers must not be able to make the server store wrapping tokens. */
+    if (!w->out.auth.len && (!w->route || w->route->access & VAULT_OPEN))
+        w->request.wrap_ttl_s = 0;
+    vault_answer_write(&w->out, w->arena, &w->answer);
+}
+
+void vault_pass(struct vault_work *w, bool (*handler)(struct vault_work *w))
+{
+    struct txn t;
+    t.arena = &w->node->turn;
+    t.n_compares = t.n_ops = 0;
+    w->txn = &t;
+    w->pool = json_array();
+    w->out = (struct vault_answer){ 0 };
+    w->waits = w->writing = w->delegated = false;
+    w->stepped = NULL;
+    w->new_token = NULL;
+    conn_secret(w->call->conn);
+    handler(w);
+    if (w->err == ERR_OK && !w->waits && !w->stepped && !w->delegated)
+        write_answer(w);
+    json_decref(w->pool);
+    w->pool = w->in = w->mount.record = NULL;
+    w->txn = NULL;
+    if (w->waits)
+        return;
+    if (w->err != ERR_OK)
+        send_error(w);
+    else if (w->delegated)
+        secrets_replied(w->call, &(struct reply){ .type = REQUEST_RANGE });
+    else if (t.n_ops)
+        propose(w, &t);
+    else
+        send_answer(w);
+}
+
+void vault_continue(struct vault_work *w)
+{
+    vault_pass(w, serve);
+}
+
+/* A token ends with its place in the log, so that other members know what to wait for. */
+static void complete_token(struct vault_work *w)
+{
+    const char *body = (const char *)w->answer.body.data, *at = strstr(body, w->new_token);
+    CHECK(at != NULL);
+    at += strlen(w->new_token);
+    w->answer.body = span_text(VAULT_TEXT(w, "%.*s%llu%s", (int)(at - 1 - body), body,
+                                          (unsigned long long)w->node->machine.applied_index, at));
+    w->node->metrics.vault_tokens_given++;
 }
 
 static void replied(struct call *call, const struct reply *reply)
@@ -175,61 +262,94 @@ static void replied(struct call *call, const struct reply *reply)
     struct vault_work *w = call->vault;
     if (reply->err != ERR_OK) {
         call_end(call, reply->err);
-        return;
-    }
-    conn_secret(call->conn);
-    if (call->rest->secret) {
+    } else if (w->delegated) {
         secrets_replied(call, reply);
-    } else if (!w->wrote) {
-        dispatch(call);
-    } else if (!reply->txn.succeeded || w->steps) { /* another was quicker; or that was a step */
-        w->wrote = w->gives_token = w->steps = false;
-        if (++w->tries > SECRET_TRIES_MAX)
-            vault_refuse(call, ERR_TOO_MANY_REQUESTS, NULL);
+    } else if (!w->writing || !reply->txn.succeeded) {
+        if (++w->tries > VAULT_TRIES_MAX)
+            call_end(call, ERR_TOO_MANY_REQUESTS);
         else
-            dispatch(call);
-    } else if (w->gives_token) {
-        vault_token_given(call);
+            vault_continue(w);
+    } else if (w->stepped) {
+        *w->stepped = true;
+        vault_continue(w);
     } else {
-        vault_answer(call, &w->answer);
+        if (w->new_token)
+            complete_token(w);
+        conn_secret(call->conn);
+        send_answer(w);
     }
 }
 
 /* ---- calls ---- */
 
+static bool is_local(struct vault_work *w)
+{
+    return !w->request.native && strncmp(w->request.path, "sys/", 4) == 0 &&
+           vault_route_find(VAULT_ENGINE_SYS, w->request.method, w->request.path + 4, w->arena,
+                            &w->route, &w->names) == ERR_OK &&
+           w->route->access & VAULT_LOCAL;
+}
+
+/* First the state is brought up to date, so that a token revoked elsewhere counts no more. */
 static void known(struct call *call)
 {
     struct vault_work *w = call->vault;
-    const char *detail = NULL;
-    enum err e = login_may_send(call, call->http.body.len);
-    call->rest = &w->call.rest;
-    if (e == ERR_OK && !w->known)
-        e = vault_call(&call->http, &call->arena, &w->call, &detail);
-    w->known = true;
-    call_lend(call);
-    if (e != ERR_OK)
-        vault_refuse(call, e, detail);
-    else if (w->call.op <= VAULT_LEADER)
-        of_server(call);
-    else if (!compares(call))
-        call_take(call, &call->rest->request, SPAN_NONE);
+    struct caller *c = &call->caller;
+    if (w->started) { /* a password was compared */
+        vault_continue(w);
+        return;
+    }
+    w->started = true;
+    w->unproven = c->err;
+    if (c->said.len && !c->basic)
+        w->caller.text = c->said;
+    c->err = ERR_OK; /* open routes do not mind a bad token */
+    c->said = SPAN_NONE;
+    w->rest.request.type = REQUEST_AUTH_STATUS;
+    w->rest.request.serializable = is_local(w);
+    if (w->rest.request.serializable && w->route->op != VAULT_UNSEAL)
+        vault_continue(w);
+    else
+        call_take(call, &w->rest.request, SPAN_NONE);
 }
 
 static const struct work_ops vault_door = {
     .known = known, .read = call_read, .replied = replied, .problem = vault_problem
 };
 
-void vault_open(struct call *call, const struct http_request *r)
+static void begin(struct call *call, const struct http_request *r, bool native)
 {
-    if (r->body.len > (size_t)call->node->params.request_bytes_max + SLACK_BYTES) {
-        call_refuse_http(call, ERR_BODY_TOO_LARGE, NULL);
-        return;
-    }
-    conn_secret(call->conn);
-    call->vault = ARENA_NEW(&call->arena, struct vault_work);
+    struct vault_work *w = call->vault = ARENA_NEW(&call->arena, struct vault_work);
+    const char *detail = NULL;
+    w->call = call;
+    w->node = call->node;
+    w->arena = &call->arena;
+    w->rest.door = REST_VAULT;
+    w->rest.route = -1;
+    call->rest = &w->rest;
     call->door.ops = &vault_door;
     call->http = *r; /* its spans live as long as the call */
-    login_head(call, r);
+    conn_secret(call->conn);
+    enum err e = r->body.len > (size_t)call->node->params.request_bytes_max + SLACK_BYTES
+                     ? ERR_BODY_TOO_LARGE
+                     : vault_request_read(r, native, w->arena, &w->request, &detail);
+    if (e != ERR_OK) {
+        call_refuse_http(call, e, detail);
+        return;
+    }
+    if (!http_header_find(r, "x-vault-token", &w->caller.text) ||
+        !span_starts(w->caller.text, SPAN(BEARER_PREFIX)))
+        login_head(call, r);
     if (!login_waits(call))
         known(call);
+}
+
+void vault_open(struct call *call, const struct http_request *r)
+{
+    begin(call, r, false);
+}
+
+void vault_open_native(struct call *call, const struct http_request *r)
+{
+    begin(call, r, true);
 }

@@ -1,293 +1,406 @@
-/* Vault's transit: texts are sealed and opened with keys that never leave. */
-#include <stdio.h>
-#include <stdlib.h>
-#include "node/secrets/vault_int.h"
+/* What transit keys do for their users: encrypt, decrypt, sign, verify and authenticate.
+ *
+ * Each item of a request is prepared here with the key material that it needs. The computing uses
+ * nothing else, so with key pairs it runs on a thread. */
 #include "base/number.h"
-#include "wire/json/json.h"
+#include "node/secrets/vault_key.h"
 
-static struct ring ring_of_key(struct node *n, struct span name)
+/* One version of the key, ready for one item. */
+struct use {
+    int64_t version;
+    struct span key, associated;
+    struct span nonce_key; /* of convergent encryption */
+};
+
+struct item {
+    const char *error, *reference;
+    struct use reads, writes; /* for what the caller brings, and for what they get */
+    struct span input;        /* the plaintext or message */
+    struct span proof;        /* the ciphertext, signature or HMAC that they bring */
+    bool by_hmac;
+};
+
+struct operation {
+    enum vault_op op;
+    const struct crypto_type *type;
+    struct crypto_options options;
+    struct item *items;
+    size_t n;
+};
+
+static bool is_cipher(enum vault_op op)
 {
-    struct span root = SPAN(SECRET_TRANSIT);
-    uint8_t *p = arena_alloc(&n->turn, root.len + name.len);
-    memcpy(p, root.data, root.len);
-    memcpy(p + root.len, name.data, name.len);
-    return (struct ring){ span_of(p, root.len + name.len), SECRET_OF_TRANSIT, name };
+    return op <= VAULT_TRANSIT_DATAKEY;
 }
 
-static struct span bound_to(struct node *n, const struct ring *r, struct span associated,
-                            int64_t number)
+/* ---- computing ---- */
+
+static const char *seal_item(const struct operation *b, const struct use *u, struct span plain,
+                             struct buf *out)
 {
-    return seal_bound(n, SECRET_OF_CIPHERTEXT, r->name, associated, number);
+    struct buf nonce;
+    if (b->type->family == CRYPTO_RSA)
+        return crypto_rsa(b->type, u->key, true, plain, out) ? NULL
+                                                             : "message too long for RSA key size";
+    buf_open(&nonce, out->alloc);
+    if (u->nonce_key.len)
+        crypto_hmac("SHA256", u->nonce_key, plain, &nonce);
+    /* GCM must not see one nonce with different associated data, so that goes into it too. */
+    if (nonce.len && u->associated.len) {
+        crypto_digest("SHA256", u->associated, &nonce);
+        crypto_derive(u->nonce_key, buf_all(&nonce), nonce.data, CRYPTO_NONCE);
+    }
+    crypto_seal(b->type, u->key.data, nonce.data, u->associated, plain, out);
+    buf_close(&nonce);
+    return NULL;
 }
 
-/* What the caller binds a text to, as bytes in the turn's arena. */
-static enum err associated_of(struct node *n, const struct vault_text *t, struct span *out)
+static const char *open_item(const struct operation *b, const struct item *it, struct buf *out)
 {
-    struct buf b;
-    buf_open(&b, &n->alloc);
-    bool good = jsonr_base64(t->associated, false, &b);
-    *out = arena_copy(&n->turn, buf_all(&b));
-    buf_close(&b);
-    return good ? ERR_OK : ERR_PLAINTEXT;
+    if (b->type->family == CRYPTO_RSA)
+        return crypto_rsa(b->type, it->reads.key, false, it->proof, out)
+                   ? NULL
+                   : "failed to RSA decrypt the ciphertext";
+    if (it->proof.len < CRYPTO_NONCE)
+        return "invalid ciphertext length";
+    return crypto_open(b->type, it->reads.key.data, it->reads.associated, it->proof, out)
+               ? NULL
+               : "cipher: message authentication failed";
+}
+
+static const char *compute_item(const struct operation *b, const struct item *it,
+                                struct buf *scratch, struct buf *out)
+{
+    const char *error = NULL;
+    if (b->op == VAULT_TRANSIT_DECRYPT)
+        return open_item(b, it, out);
+    if (b->op == VAULT_TRANSIT_REWRAP && (error = open_item(b, it, scratch)))
+        return error;
+    if (is_cipher(b->op))
+        return seal_item(b, &it->writes, it->reads.version ? buf_all(scratch) : it->input, out);
+    if (b->op == VAULT_TRANSIT_SIGN)
+        return crypto_sign(b->type, it->writes.key, &b->options, it->input, out)
+                   ? NULL
+                   : "the input or the salt length does not fit the hash algorithm and the key";
+    if (b->op == VAULT_TRANSIT_HMAC) {
+        crypto_hmac(b->options.digest, it->writes.key, it->input, out);
+    } else if (it->by_hmac) {
+        crypto_hmac(b->options.digest, it->reads.key, it->input, scratch);
+        buf_u8(out, crypto_same(buf_all(scratch), it->proof));
+    } else {
+        buf_u8(out, crypto_verify(b->type, it->reads.key, &b->options, it->input, it->proof));
+    }
+    return NULL;
+}
+
+/* Appends each item's result behind its length. */
+static void compute(void *arguments, struct buf *out)
+{
+    struct operation *b = arguments;
+    struct buf one, scratch;
+    buf_open(&one, out->alloc);
+    buf_open(&scratch, out->alloc);
+    for (struct item *it = b->items; it < b->items + b->n; it++) {
+        buf_reset(&one);
+        buf_reset(&scratch);
+        it->error = it->error ? it->error : compute_item(b, it, &scratch, &one);
+        buf_sized(out, buf_all(&one));
+    }
+    buf_close(&one);
+    buf_close(&scratch);
+}
+
+/* ---- preparing: each returns NULL, or the item's error ---- */
+
+static const char *derive(struct vault_work *w, const struct vault_key *k, struct span context,
+                          struct use *u)
+{
+    size_t bytes = k->type->family == CRYPTO_AEAD ? k->type->bytes : CRYPTO_SEED;
+    if (!vault_flag(k->settings, "derived")) {
+        if (context.len && !w->out.warnings)
+            vault_warn(w, "The context has no effect, because this key is not a derived one.");
+        return NULL;
+    }
+    if (!context.len)
+        return "missing 'context' for key derivation; the key was created using a derived key, "
+               "which "
+               "means additional, per-request information must be included in order to perform "
+               "operations with the key";
+    if (context.len > CRYPTO_CONTEXT_MAX)
+        return "a context has at most 1024 bytes";
+    uint8_t *derived = arena_alloc(w->arena, bytes + VAULT_HMAC_KEY);
+    crypto_derive(u->key, context, derived, bytes + VAULT_HMAC_KEY);
+    u->key = span_of(derived, bytes);
+    if (vault_flag(k->settings, "convergent_encryption"))
+        u->nonce_key = span_of(derived + bytes, VAULT_HMAC_KEY);
+    return NULL;
+}
+
+static const char *prepare_use(struct vault_work *w, const struct vault_key *k, json_t *in,
+                               bool by_hmac, struct use *u)
+{
+    struct vault_material m;
+    struct span context;
+    const char *why = vault_key_material(w, k, u->version, &m);
+    if (why || (why = vault_unbase64(w, vault_string(in, "context"), &context)) ||
+        (why = vault_unbase64(w, vault_string(in, "associated_data"), &u->associated)))
+        return why;
+    if (u->associated.len && k->type->family != CRYPTO_AEAD)
+        return "associated_data needs an AES or ChaCha20 key";
+    u->key = by_hmac ? m.hmac : m.key;
+    if (m.bound)
+        u->associated = arena_copy(w->arena, seal_bound(w->node, SECRET_OF_CIPHERTEXT, k->ring.name,
+                                                        u->associated, u->version));
+    return by_hmac ? NULL : derive(w, k, context, u);
 }
 
 /* "vault:v3:base64" */
-static enum err read_ciphertext(struct span text, int64_t *number, struct buf *box)
+static const char *prepare_proof(struct vault_work *w, const struct vault_key *k, json_t *in,
+                                 struct item *it)
 {
-    uint64_t v;
+    const char *field = is_cipher(w->route->op) ? "ciphertext" : it->by_hmac ? "hmac" : "signature";
+    struct span text = span_text(vault_string(in, field));
+    struct buf b;
+    if (!text.len)
+        return is_cipher(w->route->op) ? "missing ciphertext to decrypt"
+                                       : "missing 'signature' or 'hmac' to verify";
     if (!span_starts(text, SPAN("vault:v")))
-        return ERR_CIPHERTEXT;
-    text = span_from(text, sizeof("vault:v") - 1);
-    size_t digits = number_digits(text, &v);
-    if (!v || digits > 9 || digits == text.len || text.data[digits] != ':' ||
-        !jsonr_base64(span_from(text, digits + 1), false, box))
-        return ERR_CIPHERTEXT;
-    *number = (int64_t)v;
-    return ERR_OK;
+        return VAULT_TEXT(w, "invalid %s: no prefix", field);
+    text = span_from(text, strlen("vault:v"));
+    if (!number_read(bearer_next(&text, ':'), &it->reads.version))
+        return VAULT_TEXT(w, "invalid %s: version number could not be decoded", field);
+    if (it->reads.version > k->latest)
+        return VAULT_TEXT(w, "invalid %s: version is too new", field);
+    if (it->reads.version < k->oldest)
+        return "ciphertext or signature version is disallowed by policy (too old)";
+    while (text.len && memchr("\r\n", text.data[text.len - 1], 2)) /* as it comes from a file */
+        text.len--;
+    buf_open(&b, w->arena->alloc);
+    bool good = jsonr_base64_any(text, &b);
+    it->proof = vault_keep(w->arena, &b);
+    return good ? prepare_use(w, k, in, it->by_hmac, &it->reads)
+                : VAULT_TEXT(w, "invalid %s: could not decode base64", field);
 }
 
-/* Appends the clear bytes. */
-static enum err open_text(struct node *n, const struct ring *r, const struct vault_text *t,
-                          struct buf *out)
+static const char *prepare_input(struct vault_work *w, json_t *in, struct item *it)
 {
-    uint8_t key[CIPHER_KEY];
-    struct buf box;
-    struct span bound;
-    int64_t number;
-    buf_open(&box, &n->alloc);
-    enum err e = associated_of(n, t, &bound);
-    if (e == ERR_OK)
-        e = read_ciphertext(t->text, &number, &box);
-    if (e == ERR_OK) {
-        e = ring_key(n, r, &number, key);
-        if (e == ERR_NOT_FOUND ||
-            (e == ERR_OK && !cipher_open(key, bound_to(n, r, bound, number), buf_all(&box), out)))
-            e = ERR_CIPHERTEXT;
-        cipher_wipe(key, sizeof(key));
+    enum vault_op op = w->route->op;
+    const char *field = is_cipher(op) ? "plaintext" : "input";
+    int64_t bits = vault_has(in, "bits") ? vault_number(in, "bits") : 256;
+    if (op == VAULT_TRANSIT_DECRYPT || op == VAULT_TRANSIT_REWRAP)
+        return NULL;
+    if (op != VAULT_TRANSIT_DATAKEY)
+        return vault_has(in, field) ? vault_unbase64(w, vault_string(in, field), &it->input)
+               : is_cipher(op)      ? "missing plaintext to encrypt"
+                                    : "missing input";
+    if (bits != 128 && bits != 256 && bits != 512)
+        return "invalid bit length";
+    it->input = vault_random(w, (size_t)bits / 8);
+    return NULL;
+}
+
+static const char *unsupported(struct vault_work *w, const struct operation *b, json_t *in,
+                               bool by_hmac)
+{
+    enum crypto_family family = b->type->family;
+    if (is_cipher(b->op))
+        return family == CRYPTO_AEAD || family == CRYPTO_RSA
+                   ? NULL
+                   : VAULT_TEXT(w, "message encryption not supported for key type %s",
+                                b->type->name);
+    if (by_hmac && vault_string(in, "signature")[0])
+        return "provide one of 'signature' or 'hmac'";
+    if (!b->options.digest && (by_hmac || !b->options.prehashed || !b->options.pkcs1))
+        return "hash_algorithm=none requires both prehashed=true and signature_algorithm=pkcs1v15";
+    if (!by_hmac && family == CRYPTO_ED25519 && b->options.prehashed)
+        return "prehashed is not offered here for ed25519";
+    return by_hmac || family >= CRYPTO_ED25519
+               ? NULL
+               : VAULT_TEXT(w, "key type %s does not support signing", b->type->name);
+}
+
+static const char *prepare(struct vault_work *w, const struct vault_key *k,
+                           const struct operation *b, json_t *in, struct item *it)
+{
+    bool only_reads = b->op == VAULT_TRANSIT_DECRYPT || b->op == VAULT_TRANSIT_VERIFY;
+    int64_t version = vault_number(in, "key_version");
+    it->reference = VAULT_TEXT(w, "%s", vault_string(in, "reference"));
+    it->by_hmac = b->op == VAULT_TRANSIT_HMAC || vault_string(in, "hmac")[0];
+    const char *why = unsupported(w, b, in, it->by_hmac);
+    why = why ? why : prepare_input(w, in, it);
+    if (!why && (only_reads || b->op == VAULT_TRANSIT_REWRAP))
+        why = prepare_proof(w, k, in, it);
+    if (why || only_reads)
+        return why;
+    if (version > k->latest)
+        return "requested version for encryption is higher than the latest key version";
+    if (version &&
+        (version < k->oldest || version < vault_number(k->settings, "min_encryption_version")))
+        return "requested version for encryption is less than the minimum encryption key version";
+    it->writes.version = version ? version : k->latest;
+    return prepare_use(w, k, in, it->by_hmac, &it->writes);
+}
+
+/* ---- requests ---- */
+
+static bool read_options(struct vault_work *w, struct crypto_options *o)
+{
+    const char *hash = w->names.more[0] ? w->names.more : vault_string(w->in, "hash_algorithm");
+    const char *salt = vault_lower(VAULT_TEXT(w, "%s", vault_string(w->in, "salt_length")));
+    int64_t bytes =
+        !strcmp(salt, "hash") || !strcmp(salt, "-1") ? CRYPTO_SALT_HASH : CRYPTO_SALT_AUTO;
+    if (!bytes && salt[0] && strcmp(salt, "auto") != 0 &&
+        (!number_read(span_text(salt), &bytes) || bytes > 512))
+        return VAULT_BAD(w, "salt_length is auto, hash or a number of bytes");
+    *o = (struct crypto_options){ crypto_digest_name(hash[0] ? hash : "sha2-256"),
+                                  vault_flag(w->in, "prehashed"),
+                                  vault_is(w->in, "signature_algorithm", "pkcs1v15"),
+                                  vault_is(w->in, "marshaling_algorithm", "jws"), (int)bytes };
+    return o->digest || !strcmp(hash, "none") || VAULT_BAD(w, "unsupported algorithm %.100s", hash);
+}
+
+/* The request itself, or the items of batch_input. */
+static json_t *read_items(struct vault_work *w)
+{
+    json_t *given = json_object_get(w->in, "batch_input"), *items = vault_own(w, json_array());
+    const char
+        *why = NULL,
+        *fields =
+            is_cipher(w->route->op)
+                ? "plaintext:s ciphertext:s context:s associated_data:s key_version:i reference:s"
+                : "input:s context:s signature:s hmac:s key_version:i reference:s";
+    if (!given)
+        json_array_append(items, w->in);
+    else if (!json_array_size(given) || json_array_size(given) > VAULT_BATCH_MAX)
+        vault_fail(w, 400,
+                   json_array_size(given) ? "batch_input has at most 1000 items"
+                                          : "missing batch input to process");
+    else if (vault_string(w->in, "associated_data")[0])
+        vault_fail(w, 400, "with batch_input, associated_data belongs into each item");
+    for (size_t i = 0; w->err == ERR_OK && i < json_array_size(given); i++) {
+        json_t *item = vault_fields(fields, json_array_get(given, i), w->arena, &why);
+        if (!vault_has(item, "key_version"))
+            json_object_set(item, "key_version", json_object_get(w->in, "key_version"));
+        if (json_array_append_new(items, item) != 0)
+            vault_fail(w, 400, VAULT_TEXT(w, "batch_input.%s", why));
     }
-    buf_close(&box);
-    return e;
+    return w->err == ERR_OK ? items : NULL;
 }
 
-static enum err seal_text(struct node *n, const struct ring *r, const struct vault_text *t,
-                          struct span plain, struct vault_result *out)
+/* To encrypt with a key that does not exist creates it; a context makes it a derived one. */
+static bool ready_key(struct vault_work *w, json_t *first, struct vault_key *k)
 {
-    uint8_t key[CIPHER_KEY];
-    struct buf text;
-    struct span bound;
-    int64_t number = t->key_version > 0 ? t->key_version : 0;
-    enum err e = associated_of(n, t, &bound);
-    if (e == ERR_OK)
-        e = ring_key(n, r, &number, key);
-    if (e == ERR_NOT_FOUND) {
-        out->why = "the key has no such version";
-        return ERR_BAD_REQUEST;
-    }
-    if (e != ERR_OK)
-        return e;
-    buf_open(&text, &n->alloc);
-    buf_format(&text, "vault:v%lld:", (long long)number);
-    jsonw_base64(seal_box(n, key, bound_to(n, r, bound, number), plain), false, &text);
-    cipher_wipe(key, sizeof(key));
-    out->name = "ciphertext";
-    out->text = arena_copy(&n->turn, buf_all(&text));
-    out->key_version = number;
-    buf_close(&text);
-    return ERR_OK;
+    enum vault_op op = w->route->op;
+    if (!vault_key_load(w, w->key, k))
+        return false;
+    if (k->latest)
+        return op == VAULT_TRANSIT_DECRYPT || op == VAULT_TRANSIT_VERIFY || vault_key_refresh(w, k);
+    if (op != VAULT_TRANSIT_ENCRYPT)
+        return VAULT_FAIL(w, w->mount.record ? 400 : 404, "%s key not found",
+                          is_cipher(op) ? "encryption" : "signing");
+    json_object_set_new(w->in, "derived", json_boolean(vault_string(first, "context")[0]));
+    return vault_key_define(w, k, w->in) &&
+           (k->type->family == CRYPTO_AEAD ||
+            VAULT_BAD(w, "key type %s not supported for this operation", k->type->name)) &&
+           vault_key_rotate(w, k) && vault_step(w, NULL);
 }
 
-static enum err encrypt(struct node *n, const struct ring *r, const struct vault_text *t,
-                        struct vault_result *out)
+/* First every allowance is made sure of, which may take further passes; then they are drawn on. */
+static bool count_encryptions(struct vault_work *w, const struct vault_key *k,
+                              const struct operation *b)
 {
-    struct buf plain;
-    buf_open(&plain, &n->alloc);
-    enum err e = jsonr_base64(t->text, false, &plain) ? seal_text(n, r, t, buf_all(&plain), out)
-                                                      : ERR_PLAINTEXT;
-    cipher_wipe(plain.data, plain.len);
-    buf_close(&plain);
-    return e;
+    for (int takes = 0; takes < 2 && is_cipher(b->op); takes++)
+        for (const struct item *it = b->items; it < b->items + b->n; it++)
+            if (!it->error && it->writes.version &&
+                !vault_key_allow(w, k, it->writes.version, takes ? 1 : (int64_t)b->n, takes))
+                return false;
+    return true;
 }
 
-static enum err decrypt(struct node *n, const struct ring *r, const struct vault_text *t,
-                        struct vault_result *out)
+static json_t *tell_item(struct vault_work *w, const struct operation *b, const struct item *it,
+                         struct span result)
 {
-    struct buf plain, base64;
-    buf_open(&plain, &n->alloc);
-    buf_open(&base64, &n->alloc);
-    enum err e = open_text(n, r, t, &plain);
-    if (e == ERR_OK) {
-        jsonw_base64(buf_all(&plain), false, &base64);
-        out->name = "plaintext";
-        out->text = arena_copy(&n->turn, buf_all(&base64));
-    }
-    cipher_wipe(plain.data, plain.len);
-    cipher_wipe(base64.data, base64.len);
-    buf_close(&plain);
-    buf_close(&base64);
-    return e;
+    json_t *out = json_object();
+    if (it->error)
+        vault_set(out, "error", it->error);
+    if (b->op == VAULT_TRANSIT_VERIFY)
+        json_object_set_new(out, "valid", json_boolean(result.len && result.data[0]));
+    if (b->op == VAULT_TRANSIT_DECRYPT || strcmp(w->names.word, "plaintext") == 0)
+        vault_set(out, "plaintext",
+                  vault_base64(w, b->op == VAULT_TRANSIT_DECRYPT ? result : it->input, false));
+    if (it->error || !it->writes.version)
+        return out;
+    vault_set(out,
+              is_cipher(b->op) ? "ciphertext"
+              : it->by_hmac    ? "hmac"
+                               : "signature",
+              VAULT_TEXT(w, "vault:v%lld:%s", (long long)it->writes.version,
+                         vault_base64(w, result, b->options.flat)));
+    if (!it->by_hmac)
+        vault_set_number(out, "key_version", it->writes.version);
+    return out;
 }
 
-static enum err rewrap(struct node *n, const struct ring *r, const struct vault_text *t,
-                       struct vault_result *out)
-{
-    struct buf plain;
-    buf_open(&plain, &n->alloc);
-    enum err e = open_text(n, r, t, &plain);
-    if (e == ERR_OK)
-        e = seal_text(n, r, t, buf_all(&plain), out);
-    cipher_wipe(plain.data, plain.len);
-    buf_close(&plain);
-    return e;
-}
-
-static void wipe(struct span s)
-{
-    cipher_wipe((void *)(uintptr_t)s.data, s.len);
-}
-
-/* Of several texts one line: how many, and whether one could not be opened. */
-static void tell(struct call *call, const struct ring *r, const struct vault_result *results,
-                 size_t count)
+static void audit(struct vault_work *w, const struct operation *b, size_t failed)
 {
     static const char *const names[] = { "key", "texts" };
-    enum err e = ERR_OK;
-    char number[24];
-    for (size_t i = 0; i < count && e == ERR_OK; i++)
-        e = results[i].err;
-    snprintf(number, sizeof(number), "%zu", count);
-    audit_read(call, "transit_decrypt", names, (struct span[]){ r->name, span_text(number) }, 2, e);
+    struct span values[] = { span_text(w->key + strlen(SECRET_TRANSIT)),
+                             span_text(VAULT_TEXT(w, "%zu", b->n)) };
+    w->node->metrics.vault_transit += b->n - failed;
+    if (b->op == VAULT_TRANSIT_DECRYPT)
+        audit_read(w->call, "transit_decrypt", names, values, 2, failed ? ERR_CIPHERTEXT : ERR_OK);
+    if (b->op == VAULT_TRANSIT_SIGN)
+        audit_read(w->call, "transit_sign", names, values, 2, failed ? ERR_BAD_REQUEST : ERR_OK);
 }
 
-static void work(struct call *call, const struct ring *r)
+static bool tell(struct vault_work *w, const struct operation *b, struct span results)
 {
-    struct node *n = call->node;
-    struct vault_call *v = &call->vault->call;
-    bool opens = v->op != VAULT_TRANSIT_ENCRYPT;
-    const struct vault_text *texts = v->body.texts;
-    size_t count = v->body.n_texts;
-    struct vault_result *results = ARENA_ARRAY(&n->turn, struct vault_result, count);
-    struct http_answer a;
-    for (size_t i = 0; i < count; i++) {
-        struct vault_result *out = &results[i];
-        out->reference = texts[i].reference;
-        out->err = v->op == VAULT_TRANSIT_ENCRYPT   ? encrypt(n, r, &texts[i], out)
-                   : v->op == VAULT_TRANSIT_DECRYPT ? decrypt(n, r, &texts[i], out)
-                                                    : rewrap(n, r, &texts[i], out);
-        if (!opens)
-            wipe(texts[i].text);
-        n->metrics.vault_transit += out->err == ERR_OK;
+    int64_t partial = vault_number(w->in, "partial_failure_response_code");
+    bool batched = vault_has(w->in, "batch_input");
+    json_t *all = vault_own(w, json_array());
+    size_t failed = 0;
+    for (const struct item *it = b->items; it < b->items + b->n; it++) {
+        struct span result;
+        CHECK(span_sized(&results, SIZE_MAX, &result));
+        json_t *one = tell_item(w, b, it, result);
+        if (batched)
+            vault_set(one, "reference", it->reference);
+        json_array_append_new(all, one);
+        failed += it->error != NULL;
     }
-    if (v->op == VAULT_TRANSIT_DECRYPT)
-        tell(call, r, results, count);
-    if (!v->body.batched && results[0].err != ERR_OK) {
-        vault_refuse(call, results[0].err, results[0].why);
-    } else {
-        vault_results(results, count, v->body.batched, &n->turn, &a);
-        vault_answer(call, &a);
-    }
-    for (size_t i = 0; i < count; i++)
-        wipe(results[i].text);
+    audit(w, b, failed);
+    if (!batched)
+        return failed ? VAULT_BAD(w, "%s", b->items->error)
+                      : vault_data(w, json_incref(json_array_get(all, 0)));
+    if (partial && (partial < 200 || partial > 599 || partial == 204 || partial == 304))
+        return VAULT_BAD(
+            w, "partial_failure_response_code is a status from 200 to 599 that has a body");
+    if (failed && is_cipher(b->op))
+        w->out.status = partial && failed < b->n ? (int)partial : 400;
+    return vault_data(w, json_pack("{sO}", "batch_results", all));
 }
 
-/* As Vault: to seal with a key that is not there makes it, for whoever may. */
-static void make_key(struct call *call, const struct ring *r)
+bool vault_on_transit(struct vault_work *w)
 {
-    enum err e;
-    call->vault->wrote = call->vault->steps = true;
-    if (seal_make_root(call, &e))
-        return;
-    if (e == ERR_OK)
-        e = ring_add(call, r, false);
-    if (e != ERR_OK)
-        vault_refuse(call, e, NULL);
-}
-
-static void list(struct call *call)
-{
-    struct node *n = call->node;
-    struct kv_range all = call->rest->request.range;
-    struct kv_range_result found;
-    struct http_answer a;
-    all.limit = SECRET_LIST_MAX;
-    enum err e = kv_range(n->machine.kv, &all, &n->turn, &found);
-    CHECK(e == ERR_OK);
-    struct span *names = ARENA_ARRAY(&n->turn, struct span, found.n + 1);
-    for (size_t i = 0; i < found.n; i++)
-        names[i] = span_from(kv_key(found.items[i]), all.key.len);
-    vault_keys(names, found.n, &n->turn, &a);
-    vault_answer(call, &a);
-}
-
-static void configure(struct call *call, const struct ring *r, const struct secret_keys *keys)
-{
-    struct node *n = call->node;
-    struct secret_keys now = *keys;
-    struct txn t = { .arena = &n->turn };
-    struct buf b;
-    if (n->machine.level < MACHINE_LEVEL_KEYS) {
-        vault_refuse(call, ERR_LEVEL, NULL);
-        return;
-    }
-    if (call->vault->call.body.deletion_allowed >= 0)
-        now.deletable = call->vault->call.body.deletion_allowed;
-    buf_open(&b, n->turn.alloc);
-    secret_keys_write(&now, &b);
-    txn_if_same(&t, n->machine.kv, r->at);
-    txn_put(&t, r->at, &b);
-    vault_key(r->name, &now, &call->arena, &call->vault->answer);
-    vault_write(call, &t, false);
-}
-
-/* As in Vault, what a key has sealed is lost with it: so it has to be allowed first. */
-static void delete_key(struct call *call, const struct ring *r, const struct secret_keys *keys)
-{
-    struct node *n = call->node;
-    struct txn t = { .arena = &n->turn };
-    if (!keys->deletable && n->machine.level >= MACHINE_LEVEL_KEYS) {
-        vault_refuse(call, ERR_BAD_REQUEST,
-                     "deletion is not allowed for this key: set deletion_allowed in its config");
-        return;
-    }
-    vault_nothing(&call->vault->answer);
-    txn_if_same(&t, n->machine.kv, r->at);
-    txn_delete(&t, r->at, SPAN_NONE);
-    vault_write(call, &t, false);
-}
-
-void vault_transit(struct call *call)
-{
-    struct node *n = call->node;
-    struct vault_work *w = call->vault;
-    struct secret_keys keys;
-    if (w->call.op == VAULT_TRANSIT_KEYS) {
-        list(call);
-        return;
-    }
-    struct ring r = ring_of_key(n, w->call.name);
-    enum err e = seal_keys_at(n, r.at, &keys);
-    bool deletes = span_is(w->call.method, "DELETE"), gets = span_is(w->call.method, "GET");
-    bool makes = w->call.op == VAULT_TRANSIT_ENCRYPT ||
-                 (w->call.op == VAULT_TRANSIT_KEY && !deletes && !gets);
-    if (e == ERR_OK && !keys.n && !makes)
-        e = ERR_NOT_FOUND;
-    if (e != ERR_OK) {
-        vault_refuse(call, e, e == ERR_NOT_FOUND ? "encryption key not found" : NULL);
-    } else if (!keys.n) {
-        make_key(call, &r);
-    } else if (w->call.op == VAULT_TRANSIT_ROTATE) {
-        vault_nothing(&w->answer);
-        w->wrote = true;
-        e = ring_add(call, &r, false);
-        if (e != ERR_OK)
-            vault_refuse(call, e, NULL);
-    } else if (deletes) {
-        delete_key(call, &r, &keys);
-    } else if (w->call.op == VAULT_TRANSIT_CONFIG) {
-        configure(call, &r, &keys);
-    } else if (w->call.op == VAULT_TRANSIT_KEY) {
-        vault_key(r.name, &keys, &call->arena, &w->answer);
-        vault_answer(call, &w->answer);
-    } else {
-        work(call, &r);
-    }
+    struct vault_key k;
+    struct buf results;
+    if (w->state)
+        return tell(w, w->state, w->job_result);
+    struct operation *b = ARENA_NEW(w->arena, struct operation);
+    json_t *items = read_items(w);
+    if (!items || !read_options(w, &b->options) || !ready_key(w, json_array_get(items, 0), &k))
+        return false;
+    b->op = w->route->op;
+    b->type = k.type;
+    b->n = json_array_size(items);
+    b->items = ARENA_ARRAY(w->arena, struct item, b->n);
+    for (size_t i = 0; i < b->n; i++)
+        b->items[i].error = prepare(w, &k, b, json_array_get(items, i), &b->items[i]);
+    if (w->err != ERR_OK || !count_encryptions(w, &k, b))
+        return false;
+    if (k.type->family >= CRYPTO_ED25519)
+        return vault_job(w, VAULT_LANE_CRYPTO, compute, w->state = b);
+    buf_open(&results, w->arena->alloc);
+    compute(b, &results);
+    return tell(w, b, vault_keep(w->arena, &results));
 }

@@ -253,7 +253,7 @@ void call_open_rest(struct call *call, const struct http_request *r)
         call_too_large(call);
         return;
     }
-    if (vault_takes(r->path)) { /* AppRoles are managed here, too */
+    if (vault_takes(r->path)) { /* mounts, policies and AppRoles are managed here, too */
         n->parts.doors->vault(call, r);
         return;
     }

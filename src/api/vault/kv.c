@@ -1,0 +1,252 @@
+/* Requests and answers of the key-value engine. */
+#include "api/vault/vault.h"
+#include "base/check.h"
+#include "base/number.h"
+
+/* ---- requests ---- */
+
+static const char *take_versions(json_t *list, struct secret_ask *a)
+{
+    if (!json_array_size(list))
+        return a->verb == SECRET_DESTROY ? "no version number provided"
+                                         : "No version number provided";
+    for (; a->n_numbers < json_array_size(list); a->n_numbers++)
+        if (a->n_numbers == SECRET_VERSIONS_MAX ||
+            !number_read(span_text(vault_item(list, a->n_numbers)), &a->numbers[a->n_numbers]) ||
+            !a->numbers[a->n_numbers])
+            return "versions are at most 100 numbers, from 1";
+    return NULL;
+}
+
+static const char *take_options(json_t *given, struct arena *arena, struct secret_ask *a)
+{
+    const char *why = NULL;
+    json_t *options = vault_fields("cas:s", given, arena, &why);
+    const char *cas = vault_string(options, "cas");
+    if (!options)
+        return vault_format(arena, "options.%s", why);
+    a->has_check = vault_has(options, "cas");
+    if (a->has_check && !number_read(span_text(cas + (cas[0] == '-')), &a->check))
+        why = "error parsing check-and-set parameter";
+    a->check = cas[0] == '-' ? -a->check : a->check;
+    json_decref(options);
+    return why;
+}
+
+static const char *take_data(json_t *data, struct arena *arena, struct secret_ask *a)
+{
+    struct buf b;
+    if (!data)
+        return "no data provided";
+    buf_open(&b, arena->alloc);
+    jsonr_write_exact(data, &b);
+    a->data = vault_keep(arena, &b);
+    return NULL;
+}
+
+/* In a patch, null removes a key. */
+static const char *take_custom(json_t *custom, struct arena *arena, struct secret_ask *a)
+{
+    const char *why = NULL, *name;
+    json_t *given = json_pack("{sO}", "custom_metadata", custom), *value;
+    json_t *read = vault_fields("custom_metadata:m", given, arena, &why);
+    json_t *map = json_object_get(read, "custom_metadata");
+    struct buf b;
+    json_object_foreach (custom, name, value) {
+        if (json_is_null(value) && a->custom_merges)
+            json_object_set(map, name, value);
+    }
+    buf_open(&b, arena->alloc);
+    if (map)
+        jsonr_write(map, &b);
+    a->custom = vault_keep(arena, &b);
+    json_decref(given);
+    json_decref(read);
+    return a->custom.len > SECRET_CUSTOM_MAX ? "custom_metadata has at most 16384 bytes" : why;
+}
+
+static const char *take_settings(json_t *in, struct arena *arena, struct secret_ask *a)
+{
+    json_t *custom = json_object_get(in, "custom_metadata");
+    if (vault_has(in, "max_versions"))
+        a->versions_max = vault_number(in, "max_versions");
+    if (vault_has(in, "delete_version_after"))
+        a->delete_after_ms = vault_number(in, "delete_version_after") * 1000;
+    if (vault_has(in, "cas_required"))
+        a->check_required = vault_flag(in, "cas_required");
+    if (a->versions_max > SECRET_VERSIONS_MAX)
+        return "max_versions is at most 100 here";
+    return custom ? take_custom(custom, arena, a) : NULL;
+}
+
+const char *vault_kv_ask(enum vault_op op, enum vault_method method, json_t *in,
+                         struct arena *arena, struct secret_ask *a)
+{
+    static const struct {
+        enum vault_op op;
+        enum secret_verb get, post, patch, del;
+    } verbs[] = {
+        { VAULT_DATA, SECRET_GET, SECRET_PUT, SECRET_PATCH, SECRET_DELETE },
+        { VAULT_KV1, SECRET_GET, SECRET_PUT, .del = SECRET_REMOVE },
+        { VAULT_METADATA, SECRET_VERSIONS, SECRET_CONFIGURE, SECRET_CONFIGURE, SECRET_REMOVE },
+        { VAULT_CONFIG, .get = SECRET_SETTINGS_GET, .post = SECRET_SETTINGS_PUT },
+        { VAULT_DELETE, .post = SECRET_DELETE },
+        { VAULT_UNDELETE, .post = SECRET_UNDELETE },
+        { VAULT_DESTROY, .post = SECRET_DESTROY },
+        { VAULT_SUBKEYS, .get = SECRET_SUBKEYS },
+    };
+    for (size_t i = 0; i < sizeof(verbs) / sizeof(verbs[0]); i++)
+        if (verbs[i].op == op)
+            a->verb = method == VAULT_POST    ? verbs[i].post
+                      : method == VAULT_PATCH ? verbs[i].patch
+                      : method == VAULT_DEL   ? verbs[i].del
+                                              : verbs[i].get;
+    a->versions_max = a->delete_after_ms = a->check_required = a->reason_required = -1;
+    a->must_exist = a->custom_merges = method == VAULT_PATCH;
+    a->unversioned = op == VAULT_KV1;
+    a->version = vault_number(in, "version");
+    a->depth = vault_number(in, "depth");
+    if (method != VAULT_POST && method != VAULT_PATCH)
+        return NULL;
+    if (op == VAULT_KV1)
+        return json_object_size(in) ? take_data(in, arena, a) : "missing data fields";
+    if (op == VAULT_METADATA || op == VAULT_CONFIG)
+        return take_settings(in, arena, a);
+    if (op != VAULT_DATA)
+        return take_versions(json_object_get(in, "versions"), a);
+    const char *why = take_data(json_object_get(in, "data"), arena, a);
+    return why ? why : take_options(json_object_get(in, "options"), arena, a);
+}
+
+/* ---- answers ---- */
+
+static void number(struct jsonw *w, const char *name, int64_t v)
+{
+    jsonw_name(w, name);
+    jsonw_number(w, v);
+}
+
+static void whether(struct jsonw *w, const char *name, bool v)
+{
+    jsonw_name(w, name);
+    jsonw_bool(w, v);
+}
+
+static void time_or_none(struct jsonw *w, const char *name, int64_t ms)
+{
+    jsonw_name(w, name);
+    if (ms)
+        jsonw_time(w, ms);
+    else
+        jsonw_text(w, SPAN_NONE);
+}
+
+static void write_custom(struct jsonw *w, struct span custom)
+{
+    jsonw_name(w, "custom_metadata");
+    jsonw_raw(w, custom.len ? custom : SPAN("null"));
+}
+
+static void write_version(struct jsonw *w, const struct secret_version *v)
+{
+    time_or_none(w, "created_time", v->created_ms);
+    time_or_none(w, "deletion_time", v->deleted_ms);
+    whether(w, "destroyed", v->destroyed);
+}
+
+static void write_metadata(struct jsonw *w, const struct secret_answer *a)
+{
+    jsonw_object(w);
+    write_version(w, a->version);
+    number(w, "version", a->version->number);
+    write_custom(w, a->secret->custom);
+    jsonw_object_end(w);
+}
+
+static void write_settings(struct jsonw *w, const struct secret_settings *s, struct arena *arena)
+{
+    whether(w, "cas_required", s->check_required);
+    jsonw_name(w, "delete_version_after");
+    jsonw_text(w, span_text(vault_duration_text(s->delete_after_ms / 1000, false, arena)));
+    number(w, "max_versions", s->versions_max);
+}
+
+static void write_versions(struct jsonw *w, const struct secret *s, struct arena *arena)
+{
+    struct secret_settings own = { s->versions_max, s->delete_after_ms, s->check_required, false };
+    write_settings(w, &own, arena);
+    time_or_none(w, "created_time", s->created_ms);
+    number(w, "current_version", s->current);
+    write_custom(w, s->custom);
+    number(w, "oldest_version", s->n && s->versions[0].number > 1 ? s->versions[0].number : 0);
+    time_or_none(w, "updated_time", s->updated_ms);
+    jsonw_name(w, "versions");
+    jsonw_object(w);
+    for (size_t i = 0; i < s->n; i++) {
+        jsonw_name(w, vault_format(arena, "%lld", (long long)s->versions[i].number));
+        jsonw_object(w);
+        write_version(w, &s->versions[i]);
+        jsonw_object_end(w);
+    }
+    jsonw_object_end(w);
+}
+
+/* Names alone, objects as deep as they are asked for; what is deeper is told by nothing. */
+static json_t *keys_of(json_t *value, int64_t depth)
+{
+    const char *name;
+    json_t *inner, *out;
+    if (!json_is_object(value) || !depth)
+        return json_null();
+    out = json_object();
+    json_object_foreach (value, name, inner)
+        json_object_set_new(out, name, keys_of(inner, depth - 1));
+    return out;
+}
+
+static void write_subkeys(struct jsonw *w, const struct secret_answer *a)
+{
+    char why[JSONR_WHY_MAX];
+    json_t *data;
+    struct buf b;
+    buf_open(&b, w->out->alloc);
+    enum err e = jsonr_read_exact(a->data.len ? a->data : SPAN("{}"), &data, why);
+    CHECK(e == ERR_OK); /* it was JSON when it was sealed */
+    json_t *keys = keys_of(data, a->ask->depth ? a->ask->depth : JSONR_DEPTH_MAX);
+    jsonr_write_exact(keys, &b);
+    jsonw_name(w, "subkeys");
+    jsonw_raw(w, a->data.len ? buf_all(&b) : SPAN("null"));
+    json_decref(keys);
+    json_decref(data);
+    buf_close(&b);
+}
+
+void vault_kv_data(const struct secret_answer *a, struct arena *arena, struct buf *out)
+{
+    enum secret_verb verb = a->ask->verb;
+    struct jsonw w;
+    jsonw_open(&w, out);
+    if (a->ask->unversioned) {
+        buf_span(out, a->data);
+    } else if (verb == SECRET_PUT || verb == SECRET_PATCH) {
+        write_metadata(&w, a);
+    } else if (verb == SECRET_GET || verb == SECRET_SUBKEYS) {
+        jsonw_object(&w);
+        if (verb == SECRET_SUBKEYS) {
+            write_subkeys(&w, a);
+        } else {
+            jsonw_name(&w, "data");
+            jsonw_raw(&w, a->data.len ? a->data : SPAN("null"));
+        }
+        jsonw_name(&w, "metadata");
+        write_metadata(&w, a);
+        jsonw_object_end(&w);
+    } else if (verb == SECRET_VERSIONS || verb == SECRET_SETTINGS_GET) {
+        jsonw_object(&w);
+        if (verb == SECRET_VERSIONS)
+            write_versions(&w, a->secret, arena);
+        else
+            write_settings(&w, a->settings, arena);
+        jsonw_object_end(&w);
+    }
+}

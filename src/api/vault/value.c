@@ -1,0 +1,113 @@
+/* Small tools for JSON values and texts. */
+#include "api/vault/vault.h"
+
+const char *vault_string(json_t *object, const char *name)
+{
+    const char *text = json_string_value(json_object_get(object, name));
+    return text ? text : "";
+}
+
+const char *vault_item(json_t *list, size_t i)
+{
+    const char *text = json_string_value(json_array_get(list, i));
+    return text ? text : "";
+}
+
+int64_t vault_number(json_t *object, const char *name)
+{
+    return json_integer_value(json_object_get(object, name));
+}
+
+bool vault_flag(json_t *object, const char *name)
+{
+    return json_object_get(object, name) == json_true();
+}
+
+bool vault_has(json_t *object, const char *name)
+{
+    return json_object_get(object, name) != NULL;
+}
+
+bool vault_is(json_t *object, const char *name, const char *text)
+{
+    return strcmp(vault_string(object, name), text) == 0;
+}
+
+json_t *vault_json(struct span text)
+{
+    return json_stringn_nocheck(text.len ? (const char *)text.data : "", text.len);
+}
+
+void vault_set(json_t *object, const char *name, const char *text)
+{
+    json_object_set_new_nocheck(object, name, json_string_nocheck(text));
+}
+
+void vault_set_number(json_t *object, const char *name, int64_t number)
+{
+    json_object_set_new_nocheck(object, name, json_integer(number));
+}
+
+bool vault_lists(json_t *list, const char *text)
+{
+    for (size_t i = 0; i < json_array_size(list); i++)
+        if (strcmp(vault_item(list, i), text) == 0)
+            return true;
+    return false;
+}
+
+void vault_insert(json_t *list, struct span text)
+{
+    size_t at = json_array_size(list);
+    int order = 1;
+    while (at && (order = span_compare(text, span_text(vault_item(list, at - 1)))) < 0)
+        at--;
+    if (order)
+        json_array_insert_new(list, at, vault_json(text));
+}
+
+char *vault_lower(char *text)
+{
+    for (char *c = text; *c; c++)
+        *c = (char)http_lower((uint8_t)*c);
+    return text;
+}
+
+struct span vault_keep(struct arena *arena, struct buf *b)
+{
+    struct span out = span_of(arena_text(arena, buf_all(b)), b->len);
+    if (b->len)
+        mem_wipe(b->data, b->len);
+    buf_close(b);
+    return out;
+}
+
+char *vault_format(struct arena *arena, const char *format, ...)
+{
+    char room[256];
+    va_list args;
+    va_start(args, format);
+    size_t len = (size_t)vsnprintf(room, sizeof(room), format, args);
+    va_end(args);
+    char *text = arena_alloc(arena, len + 1);
+    va_start(args, format);
+    if (len < sizeof(room))
+        memcpy(text, room, len + 1);
+    else
+        vsnprintf(text, len + 1, format, args);
+    va_end(args);
+    mem_wipe(room, sizeof(room));
+    return text;
+}
+
+const char *vault_duration_text(int64_t seconds, bool brief, struct arena *arena)
+{
+    long long h = seconds / 3600, m = seconds / 60 % 60, s = seconds % 60;
+    if (brief && !s && h)
+        return m ? vault_format(arena, "%lldh%lldm", h, m) : vault_format(arena, "%lldh", h);
+    if (brief && !s)
+        return vault_format(arena, "%lldm", m);
+    return h   ? vault_format(arena, "%lldh%lldm%llds", h, m, s)
+           : m ? vault_format(arena, "%lldm%llds", m, s)
+               : vault_format(arena, "%llds", s);
+}

@@ -1,0 +1,556 @@
+/* `confman secret import --from-vault URL`: copies what a running Vault gives out over its API.
+ *
+ * Whatever cannot come is reported with its reason, and the import goes on. It can be repeated:
+ * what is the same is left alone. */
+#include <stdlib.h>
+#include <unistd.h>
+#include "cli/cli_int.h"
+#include "core/policy/policy.h"
+#include "io/fetch/fetch.h"
+
+enum {
+    BATCH_SECRETS = 15,            /* that sys/import takes at once */
+    BATCH_BYTES = 256 << 10,       /* a batch is sent when it has grown so large */
+    SECRET_BYTES_MAX = 1100 << 10, /* of one secret with its versions, as JSON */
+    FETCH_TRIES = 5,
+    PATH_BYTES_MAX = 1200,
+};
+
+struct import {
+    struct options options; /* quiet: refusals go into the report */
+    struct arena *arena;
+    struct client *client;
+    struct fetch source;
+    struct buf answer;
+    const char *why; /* of the last request that returned NULL; "": there is nothing at that path */
+    int status;      /* not EXIT_DONE: a server is gone */
+    json_t *counts, *left;
+    const char *mount; /* under way, with its final slash */
+    json_t *batch;
+    size_t batch_bytes;
+};
+
+__attribute__((format(printf, 2, 3))) static const char *text(struct import *im, const char *format,
+                                                              ...)
+{
+    struct buf b;
+    va_list args;
+    buf_open(&b, &cli_heap);
+    va_start(args, format);
+    buf_vformat(&b, format, args);
+    va_end(args);
+    const char *out = arena_text(im->arena, buf_all(&b));
+    buf_close(&b);
+    return out;
+}
+
+static const char *member(const json_t *object, const char *name)
+{
+    const char *value = json_string_value(json_object_get(object, name));
+    return value ? value : "";
+}
+
+/* ---- the two servers ---- */
+
+/* The "data" of an answer, for json_decref; NULL: im->why. */
+static json_t *data_of(struct import *im, bool good, struct span body)
+{
+    char why[JSONR_WHY_MAX];
+    json_t *all = NULL;
+    bool read = !body.len || jsonr_read_file(body, true, &all, why) == ERR_OK;
+    json_t *data = json_object_get(all, "data");
+    const char *error = json_string_value(json_array_get(json_object_get(all, "errors"), 0));
+    const char *last = error ? strrchr(error, '\t') : NULL; /* "1 error occurred:\n\t* why\n\n" */
+    error = last ? last + strspn(last, "\t* ") : error ? error : member(all, "detail");
+    im->why = read ? text(im, "%.*s", (int)strcspn(error, "\n"), error) : "the answer is not JSON";
+    data = !good || !read ? NULL : json_is_object(data) ? json_incref(data) : json_object();
+    json_decref(all);
+    return data;
+}
+
+static const char *escaped(struct import *im, const char *before, const char *path,
+                           const char *query)
+{
+    struct buf b;
+    buf_open(&b, &cli_heap);
+    path_add(&b, path, "/");
+    const char *out = text(im, "%s%.*s%s", before, (int)b.len, (const char *)b.data, query);
+    buf_close(&b);
+    return out;
+}
+
+static json_t *from_vault(struct import *im, const char *path, const char *query)
+{
+    struct fetch *f = &im->source;
+    enum err e = ERR_IO;
+    if (im->status != EXIT_DONE)
+        return NULL;
+    f->url = escaped(im, im->options.from_vault, path, query);
+    for (unsigned i = 0; i < FETCH_TRIES && (e == ERR_IO || f->status == 429 || f->status > 500);
+         i++) {
+        usleep(i * i * 100000);
+        e = fetch_do(f);
+    }
+    if (e != ERR_OK) {
+        im->status =
+            cli_complain(EXIT_UNREACHABLE, "Vault at %s: %s", im->options.from_vault, f->why);
+        return NULL;
+    }
+    json_t *data = data_of(im, f->status == 200, buf_all(f->body));
+    if (!data && (im->why[0] || f->status != 404))
+        im->why = text(im, "Vault answers %d: %s", f->status,
+                       f->status == 307 ? "name the active node" : im->why);
+    return data;
+}
+
+/* body NULL: a GET. */
+static json_t *ask_confman(struct import *im, const char *path, const json_t *body)
+{
+    struct span answer = SPAN_NONE;
+    struct buf b;
+    if (im->status != EXIT_DONE)
+        return NULL;
+    buf_open(&b, &cli_heap);
+    if (body)
+        jsonr_write_exact(body, &b);
+    int status = client_http(im->client, body ? "PUT" : "GET", escaped(im, "/v1/vault/", path, ""),
+                             buf_all(&b), &answer);
+    buf_close(&b);
+    if (status != EXIT_DONE && !answer.len)
+        im->status = status;
+    return data_of(im, status == EXIT_DONE, answer);
+}
+
+/* ---- the report ---- */
+
+static void leave(struct import *im, const char *what, const char *why)
+{
+    if (im->status == EXIT_DONE)
+        json_object_set_new_nocheck(im->left, what,
+                                    json_string_nocheck(why[0] ? why : "it has vanished"));
+}
+
+static void count(struct import *im, const char *kind, const char *outcome)
+{
+    if (!json_object_get(im->counts, kind))
+        json_object_set_new(im->counts, kind,
+                            json_pack("{sisisi}", "created", 0, "updated", 0, "unchanged", 0));
+    json_t *n = json_object_get(json_object_get(im->counts, kind), outcome);
+    json_integer_set(n, json_integer_value(n) + 1);
+}
+
+static void report(struct import *im)
+{
+    const char *name;
+    json_t *value;
+    if (im->options.json) {
+        value = json_pack("{sbsOsO}", "dry_run", im->options.dry_run, "imported", im->counts,
+                          "left_behind", im->left);
+        door_print(value, false);
+        json_decref(value);
+        return;
+    }
+    json_object_foreach (im->counts, name, value) {
+        printf("%s: %lld created, %lld updated, %lld unchanged\n", name,
+               json_integer_value(json_object_get(value, "created")),
+               json_integer_value(json_object_get(value, "updated")),
+               json_integer_value(json_object_get(value, "unchanged")));
+    }
+    if (json_object_size(im->left))
+        printf("Left behind (%zu):\n", json_object_size(im->left));
+    json_object_foreach (im->left, name, value) {
+        print_name(span_text(text(im, "  %s: %s", name, json_string_value(value))));
+    }
+    if (im->options.dry_run)
+        puts("This was a dry run: nothing was written.");
+}
+
+/* ---- settings, policies and roles ---- */
+
+/* Takes body. False: it was refused, and that is reported. */
+static bool store(struct import *im, const char *kind, const char *path, json_t *body, bool is_new)
+{
+    json_t *answer = im->options.dry_run ? json_object() : ask_confman(im, path, body);
+    bool done = answer != NULL;
+    if (done)
+        count(im, kind, is_new ? "created" : "updated");
+    else
+        leave(im, path, im->why);
+    json_decref(answer);
+    json_decref(body);
+    return done;
+}
+
+static bool is_unset(const json_t *v)
+{
+    const char *s = json_string_value(v);
+    return s ? !s[0] || !strcmp(s, "0s") || !strcmp(s, policy_default)
+             : !json_is_true(v) && !json_integer_value(v) && !json_array_size(v) &&
+                   !json_object_size(v);
+}
+
+/* Takes there. What was set differently in confman stays, unless it is to be overwritten. */
+static void settle(struct import *im, const char *kind, const char *path, json_t *there)
+{
+    json_t *here = ask_confman(im, path, NULL), *value;
+    bool is_new = !here, differs = false, untouched = true;
+    const char *name;
+    json_object_foreach (here, name, value) {
+        const json_t *other = json_object_get(there, name);
+        bool both_unset = is_unset(value) && is_unset(other);
+        differs = differs || (other && !both_unset && !json_equal(value, other) &&
+                              strcmp(name, "period") != 0 && strcmp(name, "explicit_max_ttl") != 0);
+        untouched = untouched && (is_unset(value) || !strcmp(name, "name"));
+    }
+    json_object_del(there, "name");
+    if (!is_new && !differs)
+        count(im, kind, "unchanged");
+    else if (untouched || im->options.overwrite)
+        store(im, kind, path, json_incref(there), is_new);
+    else
+        leave(im, path, "it differs in confman; --overwrite replaces it");
+    json_decref(here);
+    json_decref(there);
+}
+
+static json_t *read_or_leave(struct import *im, const char *path)
+{
+    json_t *data = from_vault(im, path, "");
+    if (!data)
+        leave(im, path, im->why);
+    return data;
+}
+
+/* Calls back with the path of each name in a folder. */
+static void each_in(struct import *im, const char *folder,
+                    void (*each)(struct import *im, const char *path))
+{
+    json_t *listed = from_vault(im, folder, "?list=true"), *names = json_object_get(listed, "keys");
+    if (!listed && im->why[0])
+        leave(im, folder, im->why);
+    for (size_t i = 0; i < json_array_size(names) && im->status == EXIT_DONE; i++) {
+        struct arena scratch, *outer = im->arena;
+        const char *name = json_string_value(json_array_get(names, i));
+        arena_open(im->arena = &scratch, &cli_heap);
+        if (name && name[0])
+            each(im, text(im, "%s%s", folder, name));
+        arena_close(&scratch);
+        im->arena = outer;
+        im->why = "";
+    }
+    json_decref(listed);
+}
+
+static void copy_policy(struct import *im, const char *path)
+{
+    char why[POLICY_WHY_MAX];
+    bool acl = strncmp(path, "sys/policies/acl/", strlen("sys/policies/acl/")) == 0;
+    json_t *there = strcmp(path, "sys/policies/acl/root") ? read_or_leave(im, path) : NULL;
+    json_t *rules =
+        (acl ? policy_read : policy_password_read)(span_text(member(there, "policy")), why);
+    if (there && rules)
+        settle(im, "policies", path, json_pack("{ss}", "policy", member(there, "policy")));
+    else if (there)
+        leave(im, path, why);
+    json_decref(rules);
+    json_decref(there);
+}
+
+static void copy_role(struct import *im, const char *path)
+{
+    json_t *there = read_or_leave(im, path);
+    if (!strcmp(member(there, "role_type"), "oidc") || member(there, "groups_claim")[0] ||
+        member(there, "bound_service_account_namespace_selector")[0])
+        leave(im, path, "browser logins, groups and namespace selectors are not offered");
+    else if (there)
+        settle(im, "roles", path, json_incref(there));
+    json_decref(there);
+}
+
+static void copy_approle(struct import *im, const char *path)
+{
+    json_t *there = read_or_leave(im, path), *id = read_or_leave(im, text(im, "%s/role-id", path));
+    json_t *secret_ids = from_vault(im, text(im, "%s/secret-id", path), "?list=true");
+    if (json_object_update(there, id) == 0)
+        settle(im, "roles", path, json_incref(there));
+    if (secret_ids)
+        leave(im, text(im, "%s/secret-id", path),
+              "Vault does not give out secret IDs; register "
+              "those in use at custom-secret-id, or make new ones");
+    json_decref(secret_ids);
+    json_decref(there);
+    json_decref(id);
+}
+
+static void leave_user(struct import *im, const char *path)
+{
+    leave(im, path, "Vault does not give out passwords");
+}
+
+static void copy_key(struct import *im, const char *path)
+{
+    const char *name = strrchr(path, '/') + 1;
+    json_t *there = read_or_leave(im, path), *here = ask_confman(im, path, NULL);
+    if (there && here && !im->options.overwrite) {
+        leave(im, path, "confman has a key of this name; --overwrite replaces it");
+    } else if (json_is_true(json_object_get(there, "exportable")) &&
+               json_is_true(json_object_get(there, "allow_plaintext_backup"))) {
+        json_t *backup = im->options.dry_run
+                             ? json_object()
+                             : read_or_leave(im, text(im, "%sbackup/%s", im->mount, name));
+        if (json_object_set_new(backup, "force", json_boolean(here)) == 0)
+            store(im, "transit keys", text(im, "%srestore/%s", im->mount, name), backup, !here);
+    } else if (there) {
+        leave(im, path,
+              "Vault gives out a key only if it has exportable and allow_plaintext_backup");
+    }
+    json_decref(there);
+    json_decref(here);
+}
+
+/* ---- secrets ---- */
+
+static void send_batch(struct import *im)
+{
+    const char *path;
+    json_t *value;
+    if (!json_object_size(im->batch))
+        return;
+    json_t *body = json_pack("{sOsbsb}", "secrets", im->batch, "dry_run", im->options.dry_run,
+                             "overwrite", im->options.overwrite);
+    json_t *outcomes = ask_confman(im, text(im, "sys/import/%s", im->mount), body);
+    if (!outcomes && im->status == EXIT_DONE)
+        im->status =
+            cli_complain(EXIT_REFUSED, "confman takes no secrets for %s: %s", im->mount, im->why);
+    json_object_foreach (outcomes, path, value) {
+        if (strchr(member(outcomes, path), ' '))
+            leave(im, text(im, "%s%s", im->mount, path), member(outcomes, path));
+        else
+            count(im, "secrets", member(outcomes, path));
+    }
+    json_decref(outcomes);
+    json_decref(body);
+    json_object_clear(im->batch);
+    im->batch_bytes = 0;
+}
+
+static void add_secret(struct import *im, const char *name, json_t *secret)
+{
+    size_t bytes = json_dumpb(secret, NULL, 0, JSON_COMPACT);
+    if (bytes > SECRET_BYTES_MAX) {
+        leave(im, text(im, "%s%s", im->mount, name), "its versions have more than 1 MiB together");
+        return;
+    }
+    json_object_set(im->batch, name, secret);
+    im->batch_bytes += bytes;
+    if (json_object_size(im->batch) == BATCH_SECRETS || im->batch_bytes > BATCH_BYTES)
+        send_batch(im);
+}
+
+static bool descend(struct import *im, const char *path,
+                    void (*each)(struct import *im, const char *path))
+{
+    size_t len = strlen(path);
+    if (path[len - 1] == '/' && len > PATH_BYTES_MAX)
+        leave(im, path, "the path is too long");
+    else if (path[len - 1] == '/')
+        each_in(im, path, each);
+    return path[len - 1] == '/';
+}
+
+static void copy_unversioned(struct import *im, const char *path)
+{
+    json_t *data = descend(im, path, copy_unversioned) ? NULL : read_or_leave(im, path);
+    json_t *secret =
+        data ? json_pack("{sis{s{so}}}", "current_version", 1, "versions", "1", "data", data)
+             : NULL;
+    if (secret)
+        add_secret(im, path + strlen(im->mount), secret);
+    json_decref(secret);
+}
+
+static void copy_versioned(struct import *im, const char *path)
+{
+    const char *name = path + strlen(im->mount) + strlen("metadata/"), *number;
+    json_t *secret = descend(im, path, copy_versioned) ? NULL : read_or_leave(im, path), *version;
+    bool whole = secret != NULL;
+    json_object_foreach (json_object_get(secret, "versions"), number, version) {
+        if (!whole || json_is_true(json_object_get(version, "destroyed")))
+            continue;
+        json_t *read = from_vault(im, text(im, "%sdata/%s", im->mount, name),
+                                  escaped(im, "?version=", number, ""));
+        whole = read || !im->why[0];
+        if (!whole)
+            leave(im, text(im, "%s%s", im->mount, name), im->why);
+        else if (!read)
+            leave(im, text(im, "%s%s, version %s", im->mount, name, number),
+                  "it is deleted, so Vault does not give out its data; it arrives as destroyed");
+        json_object_set(version, "data", json_object_get(read, "data"));
+        json_decref(read);
+    }
+    if (whole)
+        add_secret(im, name, secret);
+    json_decref(secret);
+}
+
+/* ---- mounts ---- */
+
+static const char *kind_of(const json_t *mount)
+{
+    const char *type = member(mount, "type");
+    if (strcmp(type, "kv") != 0 && strcmp(type, "generic") != 0)
+        return type + (strncmp(type, "ns_", 3) == 0 ? 3 : 0);
+    return strcmp(member(json_object_get(mount, "options"), "version"), "2") ? "kv-v1" : "kv-v2";
+}
+
+/* The built-in secret/ gives way to another kind of mount while it is empty. */
+static bool copy_mount(struct import *im, const char *path, const json_t *there, const json_t *here)
+{
+    json_t *config = json_pack("{snsnsnsn}", "default_lease_ttl", "max_lease_ttl", "token_type",
+                               "listing_visibility");
+    json_t *body = json_pack("{ssssso}", "type", kind_of(there), "description",
+                             member(there, "description"), "config", config);
+    bool same = !strcmp(kind_of(here), kind_of(there));
+    json_object_update_existing(config, json_object_get(there, "config"));
+    if (!here || (!same && !strcmp(path, "sys/mounts/secret/")))
+        return store(im, "mounts", path, body, true);
+    json_decref(body);
+    if (same)
+        count(im, "mounts", "unchanged");
+    else
+        leave(im, im->mount, text(im, "confman has a mount of type %s there", kind_of(here)));
+    return same;
+}
+
+static void copy_config(struct import *im, bool is_auth)
+{
+    const char *path = text(im, "%sconfig", im->mount);
+    json_t *there = is_auth ? NULL : read_or_leave(im, path);
+    if (there)
+        settle(im, "settings", path, there);
+    if (is_auth)
+        leave(im, path, "write it again: it may hold credentials that Vault does not give out");
+}
+
+static const struct engine {
+    const char *kind, *folder; /* folder NULL: every Vault has it, and it holds nothing to copy */
+    void (*each)(struct import *im, const char *path);
+    bool auth, config;
+} engines[] = {
+    { "kv-v2", "metadata/", copy_versioned, false, true },
+    { "kv-v1", "", copy_unversioned, false, false },
+    { "transit", "keys/", copy_key, false, false },
+    { "token", "roles/", copy_role, true, false },
+    { "approle", "role/", copy_approle, true, false },
+    { "userpass", "users/", leave_user, true, false },
+    { "jwt", "role/", copy_role, true, true },
+    { "oidc", "role/", copy_role, true, true },
+    { "kubernetes", "role/", copy_role, true, true },
+    { .kind = "system" },
+    { .kind = "cubbyhole" },
+    { .kind = "identity" },
+    { .kind = "agent_registry" },
+    { .kind = NULL },
+};
+
+static void copy_engine(struct import *im, bool auth, const char *name, const json_t *there,
+                        const json_t *here)
+{
+    const struct engine *e = engines;
+    while (e->kind && (strcmp(e->kind, kind_of(there)) != 0 || e->auth != auth))
+        e++;
+    im->mount = text(im, "%s%s", auth ? "auth/" : "", name);
+    if (!e->kind)
+        leave(im, im->mount,
+              text(im, "confman has no %s of type %s", auth ? "auth method" : "secrets engine",
+                   kind_of(there)));
+    if (!e->folder ||
+        !copy_mount(im, text(im, "sys/%s/%s", auth ? "auth" : "mounts", name), there, here))
+        return;
+    if (e->config)
+        copy_config(im, auth);
+    each_in(im, text(im, "%s%s", im->mount, e->folder), e->each);
+    send_batch(im);
+}
+
+static void copy_engines(struct import *im, bool auth)
+{
+    const char *table = auth ? "sys/auth" : "sys/mounts", *name;
+    json_t *here = ask_confman(im, table, NULL), *there = here ? from_vault(im, table, "") : NULL,
+           *mount;
+    if (!there && auth)
+        leave(im, table, im->why);
+    else if (!there && im->status == EXIT_DONE)
+        im->status = cli_complain(EXIT_REFUSED, "cannot list the mounts of %s: %s",
+                                  here ? "Vault" : "confman", im->why);
+    json_object_foreach (there, name, mount) {
+        copy_engine(im, auth, name, mount, json_object_get(here, name));
+    }
+    json_decref(here);
+    json_decref(there);
+}
+
+/* ---- the command ---- */
+
+static bool add_header(struct import *im, const char *name, const char *value)
+{
+    if (value && value[0])
+        im->source.headers[im->source.n_headers++] =
+            text(im, "%s: %.*s", name, (int)strcspn(value, "\r\n"), value);
+    return value && value[0];
+}
+
+static int open_source(struct import *im)
+{
+    struct options *o = &im->options;
+    size_t len = strlen(o->from_vault);
+    fetch_prepare();
+    if (!fetch_allows(o->from_vault))
+        return cli_complain(EXIT_USAGE,
+                            "--from-vault wants https://HOST:PORT, or http:// on this machine");
+    if (!add_header(im, "X-Vault-Token", getenv("VAULT_TOKEN")))
+        return cli_complain(EXIT_USAGE,
+                            "set VAULT_TOKEN to a token that may read all of that Vault");
+    add_header(im, "X-Vault-Namespace", getenv("VAULT_NAMESPACE"));
+    o->from_vault =
+        text(im, "%.*s/v1/", (int)(len - (o->from_vault[len - 1] == '/')), o->from_vault);
+    im->source.ca_file = getenv("VAULT_CACERT");
+    im->source.timeout_ms = 60000;
+    im->source.bytes_max = JSONR_FILE_BYTES_MAX;
+    im->source.keeps = true;
+    im->source.body = &im->answer;
+    return EXIT_DONE;
+}
+
+int secret_import(const struct options *o, struct arena *arena)
+{
+    struct import im = { .options = *o, .arena = arena, .why = "" };
+    if (!o->from_vault || o->n_args > 1)
+        return cli_complain(EXIT_USAGE, "secret import: wants --from-vault URL");
+    im.options.quiet = im.options.patient = true;
+    int status = open_source(&im);
+    if (status != EXIT_DONE || !(im.client = client_open(&im.options)))
+        return status != EXIT_DONE ? status : EXIT_UNREACHABLE;
+    cli_heap.wipes = true;
+    buf_open(&im.answer, &cli_heap);
+    json_t *all = json_pack("[ooo]", im.counts = json_object(), im.left = json_object(),
+                            im.batch = json_object());
+    copy_engines(&im, false);
+    each_in(&im, "sys/policies/acl/", copy_policy);
+    each_in(&im, "sys/policies/password/", copy_policy);
+    copy_engines(&im, true);
+    json_t *groups = from_vault(&im, "identity/group/name", "?list=true");
+    if (groups)
+        leave(&im, "identity/group",
+              "confman has no identity groups; give their policies to roles");
+    report(&im);
+    status = im.status != EXIT_DONE      ? im.status
+             : json_object_size(im.left) ? EXIT_REFUSED
+                                         : EXIT_DONE;
+    json_decref(groups);
+    json_decref(all);
+    fetch_close(&im.source);
+    buf_close(&im.answer);
+    client_close(im.client);
+    return status;
+}

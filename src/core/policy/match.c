@@ -1,0 +1,230 @@
+/* Finds the rules that decide about a path, and applies their constraints. */
+#include <strings.h>
+#include "core/policy/policy.h"
+
+struct policy_rule {
+    json_t *body;
+    struct policy_rule *next;
+};
+
+bool policy_glob(const char *pattern, const char *text)
+{
+    const char *star = NULL, *retry = NULL;
+    while (*text) {
+        if (*pattern == '*')
+            star = ++pattern, retry = text;
+        else if (*pattern == *text)
+            pattern++, text++;
+        else if (star)
+            pattern = star, text = ++retry;
+        else
+            return false;
+    }
+    return !pattern[strspn(pattern, "*")];
+}
+
+/* ---- patterns ---- */
+
+static bool is_plus(struct span p, size_t i)
+{
+    return p.data[i] == '+' && (!i || p.data[i - 1] == '/') &&
+           (i + 1 == p.len || p.data[i + 1] == '/');
+}
+
+static bool is_prefix(struct span p)
+{
+    return p.len && p.data[p.len - 1] == '*';
+}
+
+enum fit { FIT_NONE, FIT_BELOW, FIT_WHOLE };
+
+static enum fit fit(struct span pattern, struct span path)
+{
+    size_t at = 0;
+    for (size_t i = 0; i < pattern.len - is_prefix(pattern); i++) {
+        if (is_plus(pattern, i)) {
+            while (at < path.len && path.data[at] != '/')
+                at++;
+        } else if (at == path.len) {
+            return FIT_BELOW;
+        } else if (pattern.data[i] != path.data[at++]) {
+            return FIT_NONE;
+        }
+    }
+    return is_prefix(pattern) || at == path.len ? FIT_WHOLE : FIT_NONE;
+}
+
+enum { RANKS = 4 };
+
+/* In order of weight: a later first wildcard, no final "*", fewer "+", more bytes. */
+static void rank(struct span p, int64_t out[RANKS])
+{
+    out[0] = is_prefix(p) ? (int64_t)p.len - 1 : INT64_MAX;
+    out[1] = !is_prefix(p);
+    out[2] = 0;
+    out[3] = (int64_t)p.len;
+    for (size_t i = p.len; i-- > 0;)
+        if (is_plus(p, i))
+            out[0] = (int64_t)i, out[2]--;
+}
+
+static int compare(struct span a, struct span b)
+{
+    int64_t of_a[RANKS], of_b[RANKS];
+    rank(a, of_a);
+    rank(b, of_b);
+    for (size_t i = 0; i < RANKS; i++)
+        if (of_a[i] != of_b[i])
+            return of_a[i] > of_b[i] ? 1 : -1;
+    return span_compare(a, b);
+}
+
+/* A value with a wildcard in it would widen the rule, so the rule does not apply then. */
+static bool fill_in(const struct policy_match *m, const char *text, struct span *out)
+{
+    struct buf b;
+    bool good = true;
+    buf_open(&b, m->arena->alloc);
+    for (const char *open; good && (open = strstr(text, "{{")); text = strstr(open, "}}") + 2) {
+        const char *name = open + strspn(open, "{ ");
+        const char *value = m->variable(m->context, span_of(name, strcspn(name, " }")));
+        good = value && value[0] && !strpbrk(value, "*+");
+        buf_put(&b, text, (size_t)(open - text));
+        buf_text(&b, good ? value : "");
+    }
+    buf_text(&b, text);
+    *out = arena_copy(m->arena, buf_all(&b));
+    buf_close(&b);
+    return good;
+}
+
+void policy_match(struct policy_match *m, json_t *policy)
+{
+    for (size_t i = 0; i < json_array_size(policy); i++) {
+        json_t *rule = json_array_get(policy, i);
+        const char *text = json_string_value(json_array_get(rule, 0));
+        text += text[0] == '/';
+        struct span pattern = span_text(text);
+        if (strstr(text, "{{") && !fill_in(m, text, &pattern))
+            continue;
+        enum fit how = fit(pattern, m->path);
+        if (how == FIT_NONE)
+            continue;
+        unsigned capabilities = (unsigned)json_integer_value(json_array_get(rule, 2));
+        m->below = m->below || (capabilities && !(capabilities & POLICY_DENY));
+        int order = how == FIT_BELOW ? -1 : m->rules ? compare(pattern, m->pattern) : 1;
+        if (order < 0)
+            continue;
+        struct policy_rule *found = ARENA_NEW(m->arena, struct policy_rule);
+        *found = (struct policy_rule){ json_array_get(rule, 1), order ? NULL : m->rules };
+        capabilities |= order ? 0 : m->capabilities;
+        m->capabilities = capabilities & POLICY_DENY ? POLICY_DENY : capabilities;
+        m->pattern = pattern;
+        m->rules = found;
+    }
+}
+
+bool policy_is_exact(const struct policy_match *m)
+{
+    return m->rules && span_equal(m->pattern, m->path) && !is_prefix(m->pattern);
+}
+
+/* ---- constraints ---- */
+
+static const char *as_text(struct arena *arena, json_t *value)
+{
+    struct buf b;
+    if (json_is_string(value))
+        return json_string_value(value);
+    buf_open(&b, arena->alloc);
+    jsonr_write(value, &b);
+    const char *text = arena_text(arena, buf_all(&b));
+    buf_close(&b);
+    return text;
+}
+
+/* No values stand for any. Of a list, one denied item denies it, and all have to be allowed. */
+static bool is_listed(struct arena *arena, json_t *values, json_t *value, bool denying)
+{
+    size_t listed = 0, n = json_array_size(value);
+    const char *text = as_text(arena, value);
+    for (size_t i = 0; i < json_array_size(values); i++)
+        if (policy_glob(as_text(arena, json_array_get(values, i)), text))
+            return denying || !n || json_is_array(json_array_get(values, i)) ||
+                   span_is(SPAN("*"), as_text(arena, json_array_get(values, i)));
+    for (size_t i = 0; i < n; i++) {
+        json_t *one = json_array_get(value, i);
+        listed += !json_is_array(one) && is_listed(arena, values, one, denying);
+    }
+    return !json_array_size(values) || (listed && (denying || listed == n));
+}
+
+struct mention {
+    bool any, star, named, listed;
+};
+
+static struct mention mention(const struct policy_match *m, bool denying, const char *name,
+                              json_t *value)
+{
+    struct mention out = { 0 };
+    const char *key;
+    json_t *values;
+    for (const struct policy_rule *r = m->rules; r; r = r->next) {
+        json_t *all =
+            json_object_get(r->body, denying ? "denied_parameters" : "allowed_parameters");
+        json_object_foreach (all, key, values) {
+            bool named = strcasecmp(key, name) == 0;
+            out.any = true;
+            out.star = out.star || strcmp(key, "*") == 0;
+            out.named = out.named || named;
+            out.listed = out.listed || (named && is_listed(m->arena, values, value, denying));
+        }
+    }
+    return out;
+}
+
+bool policy_denies_parameters(const struct policy_match *m, json_t *parameters)
+{
+    const char *name;
+    json_t *value;
+    json_object_foreach (parameters, name, value) {
+        struct mention denied = mention(m, true, name, value);
+        if (denied.star || denied.listed)
+            return true;
+    }
+    return false;
+}
+
+bool policy_allows_parameters(const struct policy_match *m, json_t *parameters)
+{
+    const char *name;
+    json_t *value;
+    for (const struct policy_rule *r = m->rules; r; r = r->next) {
+        json_t *required = json_object_get(r->body, "required_parameters");
+        for (size_t i = 0; i < json_array_size(required); i++)
+            if (!json_object_get(parameters, json_string_value(json_array_get(required, i))))
+                return false;
+    }
+    json_object_foreach (parameters, name, value) {
+        struct mention allowed = mention(m, false, name, value);
+        if (allowed.any && !(allowed.named ? allowed.listed : allowed.star))
+            return false;
+    }
+    return !policy_denies_parameters(m, parameters);
+}
+
+static int64_t lowest(const struct policy_match *m, const char *key)
+{
+    int64_t low = 0;
+    for (const struct policy_rule *r = m->rules; r; r = r->next) {
+        int64_t one = json_integer_value(json_object_get(r->body, key));
+        low = one && (!low || one < low) ? one : low;
+    }
+    return low;
+}
+
+bool policy_allows_wrapping(const struct policy_match *m, int64_t ttl_s)
+{
+    int64_t max = lowest(m, "max_wrapping_ttl");
+    return ttl_s >= lowest(m, "min_wrapping_ttl") && (!max || (ttl_s && ttl_s <= max));
+}

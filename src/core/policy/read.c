@@ -1,0 +1,227 @@
+/* Reads ACL policies. The result is a list of rules, each [pattern, body, capabilities]. */
+#include <stdio.h>
+#include "base/number.h"
+#include "core/bearer/bearer.h"
+#include "core/policy/policy_int.h"
+#include "wire/hcl/hcl.h"
+
+const char *const policy_capabilities[] = { "create", "delete", "deny",    "list",
+                                            "patch",  "read",   "recover", "subscribe",
+                                            "sudo",   "update", NULL };
+
+const char policy_default[] =
+    "# What every token may do, unless it is created without the default policy.\n"
+    "path \"auth/token/lookup-self\" { capabilities = [\"read\"] }\n"
+    "path \"auth/token/renew-self\" { capabilities = [\"update\"] }\n"
+    "path \"auth/token/revoke-self\" { capabilities = [\"update\"] }\n"
+    "path \"cubbyhole/*\" { capabilities = [\"create\", \"read\", \"update\", \"delete\", "
+    "\"list\"] }\n"
+    "path \"sys/capabilities-self\" { capabilities = [\"update\"] }\n"
+    "path \"sys/leases/lookup\" { capabilities = [\"update\"] }\n"
+    "path \"sys/leases/renew\" { capabilities = [\"update\"] }\n"
+    "path \"sys/tools/hash*\" { capabilities = [\"update\"] }\n"
+    "path \"sys/wrapping/wrap\" { capabilities = [\"update\"] }\n";
+
+bool policy_refuse(char *why, const char *format, ...)
+{
+    va_list args;
+    va_start(args, format);
+    vsnprintf(why, POLICY_WHY_MAX, format, args);
+    va_end(args);
+    return false;
+}
+
+static struct span take_run(struct span *text, char low, char high)
+{
+    size_t n = 0;
+    while (n < text->len && text->data[n] >= low && text->data[n] <= high)
+        n++;
+    struct span run = span_of(text->data, n);
+    *text = span_from(*text, n);
+    return run;
+}
+
+bool policy_duration(struct span text, int64_t *seconds)
+{
+    static const struct {
+        const char *name;
+        int64_t ms;
+    } units[] = { { "ms", 1 },      { "s", 1000 },     { "m", 60000 },
+                  { "h", 3600000 }, { "d", 86400000 }, { "", 1000 } };
+    const size_t n_units = sizeof(units) / sizeof(units[0]);
+    int64_t ms = 0, whole;
+    while (text.len) {
+        struct span digits = take_run(&text, '0', '9'), dot = take_run(&text, '.', '.');
+        struct span fraction = take_run(&text, '0', '9'), unit = take_run(&text, 'a', 'z');
+        size_t u = 0;
+        while (u < n_units && !span_is(unit, units[u].name))
+            u++;
+        if (u == n_units || dot.len > 1 || digits.len > 10 || !number_read(digits, &whole))
+            return false;
+        int64_t scale = units[u].ms;
+        ms += whole * scale;
+        for (size_t i = 0; i < fraction.len; i++)
+            ms += (fraction.data[i] - '0') * (scale /= 10);
+        if (ms > 100LL * 365 * 86400000)
+            return false;
+    }
+    *seconds = (ms + 999) / 1000;
+    return true;
+}
+
+bool policy_keys_known(json_t *object, const char *keys, char *why)
+{
+    const char *name;
+    json_t *value;
+    json_object_foreach (object, name, value) {
+        bool known = false;
+        for (struct span rest = span_text(keys); rest.len && !known;)
+            known = span_is(bearer_next(&rest, ' '), name);
+        if (!known)
+            return policy_refuse(why, "invalid key \"%.100s\"", name);
+    }
+    return true;
+}
+
+json_t *policy_parse(struct span text, const char *keys, char *why)
+{
+    if (text.len > POLICY_BYTES_MAX) {
+        policy_refuse(why, "a policy has at most %d bytes", POLICY_BYTES_MAX);
+        return NULL;
+    }
+    json_t *root = hcl_read(text, why);
+    if (root && policy_keys_known(root, keys, why))
+        return root;
+    json_decref(root);
+    return NULL;
+}
+
+/* A list's items, or the value itself. */
+static json_t *item(json_t *value, size_t i)
+{
+    return json_is_array(value) ? json_array_get(value, i) : i ? NULL : value;
+}
+
+bool policy_blocks(json_t *blocks, json_t *out, char *why)
+{
+    const char *label;
+    json_t *block, *bodies, *body;
+    for (size_t i = 0; (block = item(blocks, i)); i++) {
+        if (!json_is_object(block))
+            return policy_refuse(why, "expected a block with a label");
+        json_object_foreach (block, label, bodies) {
+            for (size_t k = 0; (body = item(bodies, k)); k++) {
+                if (!json_is_object(body))
+                    return policy_refuse(why, "\"%.100s\" is not a block", label);
+                json_array_append_new(out, json_pack("[sO]", label, body));
+            }
+        }
+    }
+    return true;
+}
+
+static bool read_capabilities(json_t *body, unsigned *out, char *why)
+{
+    enum { READS = POLICY_READ | POLICY_LIST };
+    enum { WRITES = READS | POLICY_CREATE | POLICY_UPDATE | POLICY_DELETE };
+    static const char *const levels[] = { "deny", "read", "write", "sudo" };
+    static const unsigned granted[] = { POLICY_DENY, READS, WRITES, WRITES | POLICY_SUDO };
+    json_t *level = json_object_get(body, "policy"), *one;
+    for (size_t i = 0; i < 4 && json_is_string(level); i++)
+        *out |= strcmp(json_string_value(level), levels[i]) == 0 ? granted[i] : 0;
+    if (level && !*out)
+        return policy_refuse(why, "policy must be deny, read, write or sudo");
+    for (size_t i = 0; (one = item(json_object_get(body, "capabilities"), i)); i++) {
+        const char *name = json_is_string(one) ? json_string_value(one) : "";
+        unsigned bit = 0;
+        while (policy_capabilities[bit] && strcmp(policy_capabilities[bit], name) != 0)
+            bit++;
+        if (!policy_capabilities[bit])
+            return policy_refuse(why, "invalid capability \"%.100s\"", name);
+        *out |= 1u << bit;
+    }
+    return true;
+}
+
+/* Leaves one object of lists, also where it was written as blocks. */
+static bool read_parameters(json_t *body, const char *key, char *why)
+{
+    json_t *all = json_object(), *one, *values;
+    const char *name;
+    bool good = true;
+    for (size_t i = 0; (one = item(json_object_get(body, key), i)); i++)
+        good = good && json_object_update(all, one) == 0;
+    json_object_foreach (all, name, values) {
+        good = good && json_is_array(values);
+    }
+    json_object_set_new(body, key, all);
+    return good || policy_refuse(why, "%s must map names to lists of values", key);
+}
+
+static bool read_required(json_t *body, char *why)
+{
+    json_t *list = json_object_get(body, "required_parameters");
+    bool good = !list || json_is_array(list);
+    for (size_t i = 0; i < json_array_size(list); i++)
+        good = good && json_is_string(json_array_get(list, i));
+    return good || policy_refuse(why, "required_parameters must be a list of names");
+}
+
+static bool read_ttl(json_t *body, const char *key, char *why)
+{
+    json_t *value = json_object_get(body, key);
+    int64_t seconds;
+    if (!value || (json_is_integer(value) && json_integer_value(value) >= 0))
+        return true;
+    if (!json_is_string(value) || !policy_duration(span_text(json_string_value(value)), &seconds))
+        return policy_refuse(why, "%s is not a duration", key);
+    return json_object_set_new(body, key, json_integer(seconds)) == 0;
+}
+
+/* A template that nothing here could fill in would switch its rule off, also a "deny". */
+static bool check_pattern(const char *pattern, char *why)
+{
+    char name[200];
+    if (strstr(pattern, "+*"))
+        return policy_refuse(why, "invalid use of wildcards ('+*' is forbidden)");
+    for (const char *at = pattern; (at = strstr(at, "{{")); at += 2) {
+        int end = 0;
+        if (sscanf(at, "{{ %199[^{} ] }}%n", name, &end) != 1 || !end)
+            return policy_refuse(why, "unbalanced templating characters");
+        if (strcmp(name, "identity.entity.id") != 0 && strcmp(name, "identity.entity.name") != 0 &&
+            !policy_glob("identity.entity.aliases.*.name", name) &&
+            !policy_glob("identity.entity.aliases.*.metadata.*", name))
+            return policy_refuse(why, "the template {{%s}} is not supported", name);
+    }
+    return true;
+}
+
+static bool read_rule(json_t *rule, char *why)
+{
+    static const char keys[] = "comment policy capabilities allowed_parameters denied_parameters "
+                               "required_parameters min_wrapping_ttl max_wrapping_ttl "
+                               "subscribe_event_types";
+    const char *pattern = json_string_value(json_array_get(rule, 0));
+    json_t *body = json_array_get(rule, 1);
+    char inner[POLICY_WHY_MAX];
+    unsigned capabilities = 0;
+    if (check_pattern(pattern, inner) && policy_keys_known(body, keys, inner) &&
+        read_capabilities(body, &capabilities, inner) && read_required(body, inner) &&
+        read_parameters(body, "allowed_parameters", inner) &&
+        read_parameters(body, "denied_parameters", inner) &&
+        read_ttl(body, "min_wrapping_ttl", inner) && read_ttl(body, "max_wrapping_ttl", inner))
+        return json_array_append_new(rule, json_integer(capabilities)) == 0;
+    return policy_refuse(why, "path \"%.100s\": %s", pattern, inner);
+}
+
+json_t *policy_read(struct span text, char *why)
+{
+    json_t *root = policy_parse(text, "name path", why), *rules = json_array();
+    bool good = root && policy_blocks(json_object_get(root, "path"), rules, why);
+    for (size_t i = 0; good && i < json_array_size(rules); i++)
+        good = read_rule(json_array_get(rules, i), why);
+    json_decref(root);
+    if (!good)
+        json_decref(rules);
+    return good ? rules : NULL;
+}

@@ -1,0 +1,371 @@
+/* Who asks, and the one judge of what they may do.
+ *
+ * A token carries names: the policies that it was given, or the roles of its user. A name brings
+ * the ACL policy of that name and the key rights of the role of that name. A "deny" in the deciding
+ * rule refuses; otherwise a policy or a role may allow. */
+#include "node/secrets/vault_int.h"
+
+static const struct auth *auth_of(const struct vault_work *w)
+{
+    return w->node->machine.auth;
+}
+
+bool vault_is_root(struct vault_work *w, const struct bearer_token *t)
+{
+    return !t->chosen &&
+           (!auth_enabled(auth_of(w)) || auth_has_role(auth_of(w), t->user, AUTH_ROOT));
+}
+
+json_t *vault_policies_of(struct vault_work *w, const struct bearer_token *t)
+{
+    struct auth_names roles;
+    if (!t->chosen && !auth_enabled(auth_of(w)))
+        return vault_split(w, AUTH_ROOT);
+    json_t *names = vault_own(w, json_array());
+    if (!t->chosen && auth_user_roles(auth_of(w), t->user, w->arena, &roles) == ERR_OK)
+        for (size_t i = 0; i < roles.n; i++)
+            vault_insert(names, roles.items[i]);
+    for (struct span rest = t->policies; rest.len;) {
+        struct span name = bearer_next(&rest, ',');
+        if (!t->within_user || span_is(name, "default") || auth_has_role(auth_of(w), t->user, name))
+            vault_insert(names, name);
+    }
+    return names;
+}
+
+const char *vault_address(struct vault_work *w)
+{
+    struct origin *from = w->call->from;
+    if (!from->peer[0])
+        tcp_peer(from->fd, from->peer);
+    const char *host = from->peer + (from->peer[0] == '[');
+    return arena_text(w->arena, span_of(host, strcspn(host, host == from->peer ? ":" : "%]")));
+}
+
+/* There is no identity store: each alias of an auth method is an entity of its own. */
+const char *vault_entity(struct vault_work *w, const struct bearer_token *t)
+{
+    if (!t->alias.len)
+        return "";
+    return vault_uuid(w, vault_hash(w, VAULT_TEXT(w, "%s/%s", arena_text(w->arena, t->mount),
+                                                  arena_text(w->arena, t->alias))));
+}
+
+/* ---- who asks ---- */
+
+static enum err identify(struct vault_work *w)
+{
+    struct request r = { .type = REQUEST_STATUS };
+    struct bearer_token *t = &w->caller.token;
+    struct span text = w->caller.text;
+    bool enabled = auth_enabled(auth_of(w));
+    enum err e = login_of(w->call, &r);
+    if (e != ERR_OK)
+        return e;
+    if (text.len && vault_token_find(w, text, &w->caller)) {
+        if (t->networks.len && !bearer_networks_have(t->networks, span_text(vault_address(w))))
+            return ERR_USER_EMPTY;
+        return enabled && !t->chosen && !t->user.len ? ERR_AUTH_TOKEN : ERR_OK;
+    }
+    /* While auth is disabled any text will do, except to ask about that very token. */
+    if (span_starts(text, SPAN(BEARER_PREFIX)) &&
+        (enabled || w->mount.engine == VAULT_ENGINE_TOKEN))
+        return ERR_AUTH_TOKEN;
+    if (w->caller.key.len) /* another request took its last use */
+        return ERR_AUTH_TOKEN;
+    if (enabled && w->unproven != ERR_OK)
+        return w->unproven;
+    *t = (struct bearer_token){ .user = arena_copy(w->arena, r.author),
+                                .path = SPAN("auth/confman") };
+    t->display = t->user.len ? t->user : SPAN("anonymous");
+    return enabled ? auth_login(auth_of(w), r.author, r.auth_revision) : ERR_OK;
+}
+
+void vault_name_caller(struct vault_work *w, const struct bearer_token *t)
+{
+    struct span name = t->user;
+    if (!auth_enabled(auth_of(w)))
+        return;
+    if (t->chosen)
+        name =
+            span_text(VAULT_TEXT(w, "vault:%s:%s", arena_text(w->arena, t->display),
+                                 basename(arena_text(w->arena, t->role.len ? t->role : t->user))));
+    login_as(w->call, name, false);
+}
+
+/* A refused read of a secret gets its line in the audit log. */
+static bool deny(struct vault_work *w, enum err e)
+{
+    if (w->route && w->request.method == VAULT_GET &&
+        (w->route->op == VAULT_DATA || w->route->op == VAULT_KV1)) {
+        struct secret_ask *a = w->rest.secret = ARENA_NEW(w->arena, struct secret_ask);
+        a->verb = SECRET_GET;
+        a->name_space = span_text(w->mount.store);
+        a->path = span_text(w->names.name);
+        a->reason = w->request.reason;
+    }
+    w->node->metrics.vault_denied += e == ERR_PERMISSION_DENIED;
+    w->node->metrics.tokens_refused += e == ERR_AUTH_TOKEN;
+    return vault_check(w, e);
+}
+
+bool vault_admit(struct vault_work *w)
+{
+    unsigned access = w->route && !w->request.native ? w->route->access : 0;
+    struct bearer_token *t = &w->caller.token;
+    if (w->used)
+        return true;
+    if (!(access & VAULT_LOCAL))
+        w->unproven = identify(w);
+    if (access & VAULT_OPEN)
+        return w->call->http.body.len <= LOGIN_UNPROVEN_BYTES_MAX ||
+               vault_check(w, ERR_BODY_TOO_LARGE);
+    if (w->unproven != ERR_OK)
+        return deny(w, w->unproven);
+    vault_name_caller(w, t);
+    if (!t->uses)
+        return true;
+    /* The use is written first, so that two requests cannot share the last one. */
+    struct bearer_token left = *t;
+    left.expires_ms = --left.uses ? left.expires_ms : 1;
+    t->uses = left.uses ? left.uses : -1;
+    vault_token_put(w, w->caller.key, &left);
+    return vault_step(w, &w->used);
+}
+
+/* ---- policies ---- */
+
+struct templating {
+    struct vault_work *w;
+    const struct bearer_token *token;
+};
+
+static const char *variable(void *context, struct span name)
+{
+    struct vault_work *w = ((struct templating *)context)->w;
+    const struct bearer_token *t = ((struct templating *)context)->token;
+    struct span own =
+        span_text(VAULT_TEXT(w, "identity.entity.aliases.%s.", arena_text(w->arena, t->mount)));
+    if (!t->alias.len)
+        return NULL;
+    if (span_is(name, "identity.entity.id"))
+        return vault_entity(w, t);
+    if (span_is(name, "identity.entity.name"))
+        return VAULT_TEXT(w, "entity_%s", vault_entity(w, t));
+    if (!span_starts(name, own))
+        return NULL;
+    name = span_from(name, own.len);
+    if (span_is(bearer_next(&name, '.'), "name"))
+        return arena_text(w->arena, t->alias);
+    return vault_string(vault_parse(w, t->alias_meta), arena_text(w->arena, name));
+}
+
+static struct policy_match match(struct vault_work *w, const struct bearer_token *t,
+                                 const char *path)
+{
+    struct templating context = { w, t };
+    struct policy_match m = { w->arena, span_text(path), variable, .context = &context };
+    json_t *names = vault_policies_of(w, t);
+    for (size_t i = 0; i < json_array_size(names); i++)
+        policy_match(&m, vault_policy(w, vault_item(names, i)));
+    m.context = NULL;
+    return m;
+}
+
+/* A folder is judged with its final slash, but a rule may also name it without one. */
+static struct policy_match match_folder(struct vault_work *w, const struct bearer_token *t,
+                                        const char *path)
+{
+    struct policy_match with = match(w, t, VAULT_TEXT(w, "%s/", path)), without = match(w, t, path);
+    if (policy_is_exact(&with))
+        return with;
+    bool named = without.rules && without.pattern.len &&
+                 without.pattern.data[without.pattern.len - 1] != '*';
+    return policy_is_exact(&without) || (named && !with.rules) ? without : with;
+}
+
+/* ---- roles ---- */
+
+const char *vault_subject(struct vault_work *w, const struct vault_mount *m,
+                          const struct vault_route *r, const char *name)
+{
+    if (r->access & (VAULT_SECRET | VAULT_KEY | VAULT_KEY_USE | VAULT_ROLE))
+        return VAULT_TEXT(w, "%s%s", vault_mount_prefix(w, m), name);
+    if (r->access & VAULT_NAMESPACE)
+        return VAULT_TEXT(w, SECRET_SETTINGS "%s", r->op == VAULT_CONFIG ? m->store : name);
+    return r->access & VAULT_SEAL_KEY ? SECRET_SEAL : NULL;
+}
+
+/* Whether the permission covers [key, end), or with partly, any of it. */
+static bool covers(const struct auth_permission *p, struct span key, struct span end, bool partly)
+{
+    bool endless = span_equal(p->range_end, SPAN("\0"));
+    if (!p->range_end.len)
+        return partly ? span_starts(p->key, key) : !end.len && span_equal(p->key, key);
+    if (!endless && span_compare(p->range_end, key) <= 0)
+        return false;
+    return partly ? span_compare(p->key, end) < 0
+                  : span_compare(p->key, key) <= 0 &&
+                        (endless || span_compare(p->range_end, end) >= 0);
+}
+
+/* A name that a token was given means a role only where no policy has that name. */
+static bool some_role_covers(struct vault_work *w, const struct bearer_token *t, struct span key,
+                             struct span end, enum auth_right right, bool partly)
+{
+    json_t *names = vault_policies_of(w, t);
+    for (size_t i = 0; i < json_array_size(names); i++) {
+        struct auth_permissions held;
+        const char *name = vault_item(names, i);
+        if ((t->chosen && vault_policy(w, name)) ||
+            auth_role_permissions(auth_of(w), span_text(name), w->arena, &held) != ERR_OK)
+            continue;
+        for (const struct auth_permission *p = held.items; held.n--; p++)
+            if ((partly || p->right == AUTH_READ_WRITE || p->right == (int32_t)right) &&
+                covers(p, key, end, partly))
+                return true;
+    }
+    return false;
+}
+
+bool vault_roles_allow(struct vault_work *w, const struct bearer_token *t, const char *key,
+                       bool writes)
+{
+    const struct auth *auth = auth_of(w);
+    struct span from = span_text(key);
+    struct span end = key[from.len - 1] == '/' ? kv_prefix_end(from, w->arena) : SPAN_NONE;
+    for (enum auth_right right = AUTH_READ; right <= (writes ? AUTH_WRITE : AUTH_READ); right++)
+        if (t->chosen ? !some_role_covers(w, t, from, end, right, false)
+                      : auth_enabled(auth) && auth_may(auth, t->user, auth_revision(auth), right,
+                                                       from, end) != ERR_OK)
+            return false;
+    return true;
+}
+
+static bool roles_allow_route(struct vault_work *w, const struct bearer_token *t, unsigned access,
+                              const char *key, enum vault_method method)
+{
+    if (access & VAULT_USER)
+        return !t->chosen;
+    if (!key)
+        return false;
+    bool writes = access & VAULT_KEY_USE ? access & VAULT_CREATES && !vault_stored(w, key)
+                                         : method >= VAULT_POST || access & VAULT_WRITES;
+    if (method == VAULT_LIST && access & VAULT_SECRET && key[strlen(key) - 1] != '/')
+        key = VAULT_TEXT(w, "%s/", key);
+    return !(writes && access & VAULT_ROLE) && vault_roles_allow(w, t, key, writes);
+}
+
+bool vault_may_see(struct vault_work *w, const struct vault_mount *m)
+{
+    const struct bearer_token *t = &w->caller.token;
+    struct span prefix = span_text(vault_mount_prefix(w, m));
+    if (w->unproven != ERR_OK)
+        return false;
+    return vault_is_root(w, t) || match(w, t, VAULT_TEXT(w, "%s/", m->path)).below ||
+           (m->engine == VAULT_ENGINE_CUBBYHOLE && !t->chosen) ||
+           some_role_covers(w, t, prefix, kv_prefix_end(prefix, w->arena), AUTH_READ, true);
+}
+
+/* ---- the verdict ---- */
+
+static const unsigned capability_of[VAULT_OTHER] = {
+    [VAULT_GET] = POLICY_READ,    [VAULT_LIST] = POLICY_LIST,   [VAULT_HEAD] = POLICY_READ,
+    [VAULT_POST] = POLICY_UPDATE, [VAULT_PATCH] = POLICY_PATCH, [VAULT_DEL] = POLICY_DELETE,
+};
+
+static bool is_allowed(struct vault_work *w, json_t *given)
+{
+    const struct bearer_token *t = &w->caller.token;
+    enum vault_method method = w->request.method;
+    unsigned access = w->route->access, needed = capability_of[method];
+    struct policy_match m = (method == VAULT_LIST ? match_folder : match)(w, t, w->request.path);
+    if (method == VAULT_POST && access & VAULT_CREATES && !vault_stored(w, w->key))
+        needed = POLICY_CREATE;
+    needed |= access & VAULT_SUDO ? POLICY_SUDO : 0;
+    /* A denied value is looked for in the canonical form too, which has no other spellings. */
+    w->by_policy = (m.capabilities & needed) == needed &&
+                   policy_allows_wrapping(&m, w->request.wrap_ttl_s) &&
+                   (method == VAULT_LIST || method == VAULT_DEL ||
+                    (policy_allows_parameters(&m, given) && !policy_denies_parameters(&m, w->in)));
+    w->sudo = m.capabilities & POLICY_SUDO;
+    if (w->by_policy || t->chosen)
+        w->call->caller.granted = true;
+    return w->by_policy ||
+           (m.capabilities != POLICY_DENY && roles_allow_route(w, t, access, w->key, method));
+}
+
+bool vault_judge(struct vault_work *w, json_t *given)
+{
+    if (w->route->access & (VAULT_OPEN | VAULT_TOKEN))
+        return true;
+    if (vault_is_root(w, &w->caller.token))
+        w->by_policy = w->sudo = true;
+    else if (!is_allowed(w, given))
+        return deny(w, ERR_PERMISSION_DENIED);
+    if (!w->key)
+        return true;
+    struct request r = { .type = REQUEST_RANGE, .range = { .key = span_text(w->key) } };
+    return vault_check(w, login_of(w->call, &r)) && vault_check(w, admit_request(w->call, &r));
+}
+
+/* ---- sys/capabilities ---- */
+
+static unsigned capabilities_of_roles(struct vault_work *w, const struct bearer_token *t,
+                                      const char *path)
+{
+    struct vault_mount mount;
+    const char *below = vault_mount_find(w, path, &mount);
+    unsigned found = 0;
+    for (enum vault_method method = VAULT_GET; method < VAULT_OTHER; method++) {
+        const struct vault_route *r;
+        struct vault_names names;
+        if (vault_route_find(mount.engine, method, below, w->arena, &r, &names) == ERR_OK &&
+            roles_allow_route(w, t, r->access, vault_subject(w, &mount, r, names.name), method))
+            found |= capability_of[method] |
+                     (method == VAULT_POST && r->access & VAULT_CREATES ? POLICY_CREATE : 0);
+    }
+    return found;
+}
+
+static json_t *capabilities(struct vault_work *w, const struct bearer_token *t, const char *path)
+{
+    path += path[0] == '/';
+    size_t len = strlen(path);
+    bool folder = len && path[len - 1] == '/';
+    if (vault_is_root(w, t))
+        return vault_split(w, AUTH_ROOT);
+    path = arena_text(w->arena, span_of(path, len - folder));
+    unsigned found = (folder ? match_folder : match)(w, t, path).capabilities;
+    json_t *names = vault_own(w, json_array());
+    if (found != POLICY_DENY)
+        found |= capabilities_of_roles(w, t, path);
+    for (unsigned bit = 0; policy_capabilities[bit]; bit++)
+        if ((found ? found : POLICY_DENY) >> bit & 1)
+            vault_insert(names, span_text(policy_capabilities[bit]));
+    return names;
+}
+
+bool vault_on_capabilities(struct vault_work *w)
+{
+    struct vault_holder h = w->caller;
+    json_t *paths = json_object_get(w->in, "paths");
+    if (strcmp(w->names.word, "capabilities-accessor") == 0 &&
+        !vault_accessor_find(w, vault_string(w->in, "accessor"), &h))
+        return VAULT_BAD(w, VAULT_ONE_ERROR("invalid accessor"));
+    if (strcmp(w->names.word, "capabilities") == 0 &&
+        !vault_token_find(w, span_text(vault_string(w->in, "token")), &h))
+        return VAULT_BAD(w, VAULT_ONE_ERROR("invalid token"));
+    if (!json_array_size(paths))
+        return VAULT_BAD(w, "paths must be supplied");
+    w->out.repeated = vault_data(w, json_object());
+    for (size_t i = 0; i < json_array_size(paths); i++) {
+        if (strlen(vault_item(paths, i)) > VAULT_PATH_MAX)
+            return VAULT_BAD(w, "a path has at most %d bytes", VAULT_PATH_MAX);
+        json_t *found = capabilities(w, &h.token, vault_item(paths, i));
+        json_object_set(w->out.data, vault_item(paths, i), found);
+        if (json_array_size(paths) == 1)
+            json_object_set(w->out.data, "capabilities", found);
+    }
+    return true;
+}

@@ -1,0 +1,464 @@
+/* AppRole: roles, their secret IDs, and the login.
+ *
+ * A role is a JSON record, and each secret ID a key of its own, named by its hash. Below level 8 a
+ * role is written as struct bearer_role with its secret IDs inside. Those stay inside ("secret_ids")
+ * when the role becomes JSON. */
+#include "node/secrets/vault_int.h"
+
+#define NO_ACCESSOR "failed to find accessor entry for secret_id_accessor: \"%.100s\""
+
+enum { ROLE_ID_MAX = 1024, SWEEP_KEYS = 200 };
+
+struct role {
+    const char *name, *key;
+    json_t *record; /* NULL: there is none */
+};
+
+/* ---- roles in the store ---- */
+
+static json_t *from_binary(struct vault_work *w, struct span bytes)
+{
+    struct bearer_role r;
+    if (!vault_check(w, bearer_role_read(bytes, &r)))
+        return NULL;
+    json_t *ids = json_object();
+    json_t *out =
+        json_pack("{sososb}", "role_id", vault_json(r.role_id), "secret_ids", ids, "as_user", 1);
+    vault_set_number(out, "token_ttl", (r.token_ttl_ms + 999) / 1000);
+    vault_set_number(out, "token_max_ttl", (r.token_max_ttl_ms + 999) / 1000);
+    vault_set_number(out, "secret_id_ttl", (r.secret_id_ttl_ms + 999) / 1000);
+    vault_set_number(out, "secret_id_num_uses", r.secret_id_uses);
+    bearer_role_prune(&r, vault_now_ms(w));
+    for (const struct bearer_secret_id *id = r.ids; id < r.ids + r.n; id++)
+        json_object_set_new(ids, vault_hex(w, span_of(id->hash, BEARER_HASH)),
+                            json_pack("{sosIsIsI}", "secret_id_accessor", vault_json(id->accessor),
+                                      "created_ms", (json_int_t)id->created_ms, "expires_ms",
+                                      (json_int_t)id->expires_ms, "secret_id_num_uses",
+                                      (json_int_t)id->uses));
+    return vault_own(w, out);
+}
+
+/* The role ID names its role, so that a login needs no index. */
+static bool id_names_role(const char *id, const char *name)
+{
+    return strcspn(id, ".") == BEARER_ROLE_RANDOM && id[BEARER_ROLE_RANDOM] &&
+           strcmp(id + BEARER_ROLE_RANDOM + 1, name) == 0;
+}
+
+static bool has_only(struct vault_work *w, json_t *record, const char *fields)
+{
+    const char *why;
+    return vault_own(w, vault_fields(fields, record, w->arena, &why)) != NULL;
+}
+
+static bool save_binary(struct vault_work *w, const struct role *role)
+{
+    json_t *from = role->record, *ids = json_object_get(from, "secret_ids"), *id;
+    struct bearer_role r = { span_text(vault_string(from, "role_id")),
+                             vault_now_ms(w),
+                             vault_number(from, "token_ttl") * 1000,
+                             vault_number(from, "token_max_ttl") * 1000,
+                             vault_number(from, "secret_id_ttl") * 1000,
+                             .secret_id_uses = vault_number(from, "secret_id_num_uses") };
+    const char *hash;
+    struct buf b;
+    if (!id_names_role(vault_string(from, "role_id"), role->name) ||
+        !has_only(w, from,
+                  "role_id:a secret_ids:a as_user:a token_ttl:a token_max_ttl:a "
+                  "secret_id_ttl:a secret_id_num_uses:a bind_secret_id:s=true "
+                  "token_type:s=default|service|default-service"))
+        return vault_level(w);
+    json_object_foreach (ids, hash, id) {
+        if (r.n == BEARER_SECRET_IDS_MAX ||
+            !has_only(w, id, "secret_id_accessor:a created_ms:a expires_ms:a secret_id_num_uses:a"))
+            return vault_level(w);
+        r.ids[r.n] = (struct bearer_secret_id){ { 0 },
+                                                span_text(vault_string(id, "secret_id_accessor")),
+                                                vault_number(id, "created_ms"),
+                                                vault_number(id, "expires_ms"),
+                                                vault_number(id, "secret_id_num_uses") };
+        memcpy(r.ids[r.n++].hash, vault_unhex(w, span_text(hash)).data, BEARER_HASH);
+    }
+    buf_open(&b, w->arena->alloc);
+    bearer_role_write(&r, &b);
+    vault_put(w, role->key, vault_keep(w->arena, &b));
+    return true;
+}
+
+static struct role load(struct vault_work *w, const char *name)
+{
+    struct role r = { name, VAULT_TEXT(w, "%s%s", vault_mount_prefix(w, &w->mount), name), NULL };
+    const struct kv_version *v = vault_stored(w, r.key);
+    if (v)
+        r.record = span_starts(kv_value(v), SPAN("{")) ? vault_record(w, r.key)
+                                                       : from_binary(w, kv_value(v));
+    return r;
+}
+
+static bool load_named(struct vault_work *w, struct role *out)
+{
+    *out = load(w, w->names.name);
+    return out->record || VAULT_FAIL(w, 404, "role \"%s\" does not exist", w->names.name);
+}
+
+static bool save(struct vault_work *w, const struct role *r)
+{
+    return vault_is_current(w) ? vault_save(w, r->key, r->record) : save_binary(w, r);
+}
+
+static struct role find_by_id(struct vault_work *w, const char *id)
+{
+    const struct kv_version *v = vault_stored(w, vault_key_of(w, "role-id", id));
+    const char *dot = strchr(id, '.');
+    struct role r = load(w, v ? arena_text(w->arena, kv_value(v)) : dot ? dot + 1 : "");
+    if (!crypto_same(span_text(vault_string(r.record, "role_id")), span_text(id)))
+        r.record = NULL;
+    return r;
+}
+
+/* ---- secret IDs in the store ---- */
+
+static const char *id_key(struct vault_work *w, const struct role *r, const char *hash)
+{
+    return VAULT_TEXT(w, VAULT_SECRET_IDS "%s/%s/%s", w->mount.store, r->name, hash);
+}
+
+static bool has_expired(json_t *id, int64_t now_ms)
+{
+    return vault_number(id, "expires_ms") && vault_number(id, "expires_ms") <= now_ms;
+}
+
+static json_t *id_get(struct vault_work *w, const struct role *r, const char *hash)
+{
+    json_t *id = json_object_get(json_object_get(r->record, "secret_ids"), hash);
+    id = id ? id : vault_record(w, id_key(w, r, hash));
+    return has_expired(id, vault_now_ms(w)) ? NULL : id;
+}
+
+/* id NULL removes it. */
+static bool id_put(struct vault_work *w, const struct role *r, const char *hash, json_t *id)
+{
+    if (vault_is_current(w) && !vault_has(json_object_get(r->record, "secret_ids"), hash)) {
+        vault_guard(w, r->key);
+        if (!id)
+            vault_remove(w, id_key(w, r, hash));
+        return !id || vault_save(w, id_key(w, r, hash), id);
+    }
+    struct role changed = { r->name, r->key, vault_copy(w, r->record) };
+    json_t *ids = json_object_get(changed.record, "secret_ids");
+    json_object_del(ids, hash);
+    json_object_set(ids, hash, id);
+    return save(w, &changed);
+}
+
+/* The hashes of the role's secret IDs, by their accessors. */
+static json_t *id_list(struct vault_work *w, const struct role *r)
+{
+    json_t *hashes = vault_names(w, id_key(w, r, ""), true), *out = vault_copy(w, NULL), *id;
+    const char *hash;
+    json_object_foreach (json_object_get(r->record, "secret_ids"), hash, id) {
+        json_array_append_new(hashes, json_string(hash));
+    }
+    for (size_t i = 0; i < json_array_size(hashes); i++)
+        if ((id = id_get(w, r, vault_item(hashes, i))))
+            vault_set(out, vault_string(id, "secret_id_accessor"), vault_item(hashes, i));
+    return out;
+}
+
+void vault_secret_ids_sweep(struct node *n)
+{
+    struct span root = SPAN(VAULT_SECRET_IDS), end = kv_prefix_end(root, &n->turn);
+    const struct kv *kv = n->machine.kv;
+    struct kv_page page;
+    if (!replica_leads(n) || !cluster_has_state(n) || !kv_count(kv, root, end))
+        return;
+    struct buf *at = &vault_state(n)->swept;
+    if (kv_page(kv, at->len ? buf_all(at) : root, end, kv_revision(kv), SWEEP_KEYS, &n->turn,
+                &page) != ERR_OK)
+        return;
+    for (size_t i = 0; i < page.n; i++) {
+        char why[JSONR_WHY_MAX];
+        json_t *id = NULL;
+        bool expired = jsonr_read(kv_value(page.items[i]), &id, why) == ERR_OK &&
+                       has_expired(id, loop_wall_ms(n->loop));
+        json_decref(id);
+        if (!expired)
+            continue;
+        struct txn t = { .arena = &n->turn };
+        txn_if(&t, kv_key(page.items[i]), page.items[i]->mod_revision);
+        txn_delete(&t, kv_key(page.items[i]), SPAN_NONE);
+        if (pump_write(n, &t) != ERR_OK)
+            return;
+    }
+    buf_reset(at);
+    if (!page.over)
+        buf_span(at, page.next);
+}
+
+/* ---- roles ---- */
+
+static bool needs_secret_id(json_t *role)
+{
+    return json_object_get(role, "bind_secret_id") != json_false();
+}
+
+static bool change_id(struct vault_work *w, const struct role *r, const char *before)
+{
+    const char *id = vault_string(r->record, "role_id");
+    if (!id[0] || strlen(id) > ROLE_ID_MAX)
+        return VAULT_BAD(w, "a role_id has 1 to %d bytes", ROLE_ID_MAX);
+    if (strcmp(id, before) == 0)
+        return true;
+    if (find_by_id(w, id).record)
+        return VAULT_BAD(w, "role_id already in use");
+    if (before[0])
+        vault_remove(w, vault_key_of(w, "role-id", before));
+    if (!id_names_role(id, r->name))
+        vault_put(w, vault_key_of(w, "role-id", id), span_text(r->name));
+    return true;
+}
+
+/* At the built-in mount, a role that root makes without policies logs in as the user of its name. */
+static bool change(struct vault_work *w, struct role r, json_t *fields)
+{
+    const char *before = vault_string(r.record, "role_id");
+    bool built_in = !w->mount.record || w->request.native;
+    r.record = vault_copy(w, r.record);
+    if (!before[0]) {
+        vault_set(
+            r.record, "role_id",
+            w->mount.record
+                ? vault_uuid(w, NULL)
+                : VAULT_TEXT(w, "%s.%s",
+                             vault_base64(w, vault_random(w, BEARER_ROLE_RANDOM / 4 * 3), true),
+                             r.name));
+        json_object_set_new(
+            r.record, "as_user",
+            json_boolean(built_in && vault_is_root(w, &w->caller.token) &&
+                         !(w->mount.record && vault_has(fields, "token_policies"))));
+    }
+    json_object_update(r.record, fields);
+    if (json_array_size(json_object_get(r.record, "token_policies")))
+        json_object_del(r.record, "as_user");
+    if (!needs_secret_id(r.record) &&
+        !json_array_size(json_object_get(r.record, "token_bound_cidrs")) &&
+        !json_array_size(json_object_get(r.record, "secret_id_bound_cidrs")))
+        return VAULT_BAD(w, "at least one constraint should be enabled on the role");
+    if (vault_flag(fields, "local_secret_ids"))
+        return VAULT_BAD(w, "local_secret_ids is not offered here: secret IDs go to all regions");
+    return vault_role_good(w, r.record) && change_id(w, &r, before) && save(w, &r);
+}
+
+bool vault_on_approle(struct vault_work *w)
+{
+    struct role r = load(w, w->names.name);
+    bool whole = w->route->op == VAULT_APPROLE;
+    if (!vault_name_good(w, r.name))
+        return false;
+    if (w->request.method == VAULT_DEL) {
+        vault_remove(w, r.key);
+        vault_remove(w, vault_key_of(w, "role-id", vault_string(r.record, "role_id")));
+        vault_remove_all(w, id_key(w, &r, ""));
+        return true;
+    }
+    if (w->request.method == VAULT_POST)
+        return (whole || load_named(w, &r)) && change(w, r, w->in);
+    if (!r.record)
+        return w->request.native ? VAULT_FAIL(w, 404, "there is no AppRole of this name")
+                                 : vault_absent(w);
+    return vault_data(w, vault_fields_show(whole ? VAULT_APPROLE_FIELDS : "role_id:s", r.record));
+}
+
+/* role/NAME/token-ttl and the like: one field, which DELETE sets back to its default. */
+bool vault_on_approle_field(struct vault_work *w)
+{
+    char *field = VAULT_TEXT(w, "%s%s", strchr(w->names.word, '-') ? "" : "token_", w->names.word);
+    struct role r;
+    for (char *dash = field; (dash = strchr(dash, '-'));)
+        *dash = '_';
+    if (!load_named(w, &r))
+        return false;
+    if (w->request.method == VAULT_POST)
+        return json_object_size(w->in) == 1 && vault_has(w->in, field)
+                   ? change(w, r, w->in)
+                   : VAULT_BAD(w, "this path takes %s and nothing else", field);
+    bool reads = w->request.method == VAULT_GET;
+    json_t *all = vault_own(w, vault_fields_show(VAULT_APPROLE_FIELDS, reads ? r.record : NULL));
+    json_t *one = json_pack("{sO}", field, json_object_get(all, field));
+    return reads ? vault_data(w, one) : change(w, r, vault_own(w, one));
+}
+
+/* ---- secret IDs ---- */
+
+/* A secret ID may be more restricted than its role, and not less. */
+static bool narrow_number(struct vault_work *w, json_t *role, const char *own, const char *of_role,
+                          int64_t *out)
+{
+    int64_t limit = vault_number(role, of_role);
+    *out = vault_number(w->in, own) ? vault_number(w->in, own) : limit;
+    return !limit || *out <= limit ||
+           VAULT_BAD(w, "%s cannot be higher than the role's %s", own, of_role);
+}
+
+static bool narrow_networks(struct vault_work *w, json_t *role, const char *own,
+                            const char *of_role)
+{
+    struct span limit = vault_join(w, json_object_get(role, of_role));
+    json_t *blocks = json_object_get(w->in, own);
+    for (size_t i = 0; limit.len && i < json_array_size(blocks); i++)
+        if (!bearer_networks_have(limit, span_text(vault_item(blocks, i))))
+            return VAULT_BAD(w, "%s must be a subset of the role's %s", own, of_role);
+    return true;
+}
+
+static bool list_accessors(struct vault_work *w, const struct role *r)
+{
+    json_t *all = id_list(w, r), *names = vault_own(w, json_array()), *hash;
+    const char *accessor;
+    json_object_foreach (all, accessor, hash) {
+        json_array_append_new(names, json_string(accessor));
+    }
+    return vault_keys(w, names);
+}
+
+bool vault_on_secret_id_create(struct vault_work *w)
+{
+    bool custom = w->route->op == VAULT_APPROLE_CUSTOM_ID;
+    const char *secret = custom ? vault_string(w->in, "secret_id") : vault_uuid(w, NULL);
+    const char *hash = vault_hash(w, secret);
+    int64_t ttl_s, uses, now_ms = vault_now_ms(w);
+    struct role r;
+    if (!load_named(w, &r))
+        return false;
+    if (w->request.method == VAULT_LIST)
+        return list_accessors(w, &r);
+    if (!needs_secret_id(r.record))
+        return VAULT_BAD(w, "bind_secret_id is not set on the role");
+    if (!secret[0] || id_get(w, &r, hash))
+        return VAULT_BAD(w, "%s",
+                         secret[0] ? "SecretID is already registered" : "missing secret_id");
+    if (vault_count(w, id_key(w, &r, "")) >= VAULT_SECRET_IDS_MAX)
+        return VAULT_BAD(w, "an AppRole has at most %d secret IDs", VAULT_SECRET_IDS_MAX);
+    if (!narrow_number(w, r.record, "ttl", "secret_id_ttl", &ttl_s) ||
+        !narrow_number(w, r.record, "num_uses", "secret_id_num_uses", &uses) ||
+        !narrow_networks(w, r.record, "cidr_list", "secret_id_bound_cidrs") ||
+        !narrow_networks(w, r.record, "token_bound_cidrs", "token_bound_cidrs"))
+        return false;
+    json_t *id =
+        vault_own(w, vault_fields_show("metadata:m cidr_list:c token_bound_cidrs:c", w->in));
+    w->wrapped_accessor = vault_uuid(w, NULL);
+    vault_set(id, "secret_id_accessor", w->wrapped_accessor);
+    vault_set_number(id, "secret_id_num_uses", uses);
+    vault_set_number(id, "created_ms", now_ms);
+    vault_set_number(id, "expires_ms", ttl_s ? now_ms + ttl_s * 1000 : 0);
+    vault_data(w, vault_fields_show("secret_id_accessor:s secret_id_num_uses:i", id));
+    vault_set(w->out.data, "secret_id", secret);
+    vault_set_number(w->out.data, "secret_id_ttl", ttl_s);
+    return id_put(w, &r, hash, id);
+}
+
+static bool tell_id(struct vault_work *w, json_t *id)
+{
+    int64_t created = vault_number(id, "created_ms"), expires = vault_number(id, "expires_ms");
+    json_t *out =
+        vault_fields_show("metadata:m cidr_list:c token_bound_cidrs:c secret_id_accessor:s "
+                          "secret_id_num_uses:i",
+                          id);
+    vault_set(out, "creation_time", vault_time(w, created));
+    vault_set(out, "last_updated_time",
+              vault_time(w, vault_has(id, "used_ms") ? vault_number(id, "used_ms") : created));
+    vault_set(out, "expiration_time", expires ? vault_time(w, expires) : "0001-01-01T00:00:00Z");
+    vault_set_number(out, "secret_id_ttl", expires ? (expires - created) / 1000 : 0);
+    return vault_data(w, out);
+}
+
+bool vault_on_secret_id(struct vault_work *w)
+{
+    bool by_accessor = w->route->op == VAULT_APPROLE_BY_ACCESSOR;
+    bool destroys = strcmp(w->names.word, "destroy") == 0;
+    const char *field = by_accessor ? "secret_id_accessor" : "secret_id";
+    const char *given = vault_string(w->in, field);
+    struct role r;
+    if (!load_named(w, &r) || !given[0])
+        return VAULT_BAD(w, "missing %s", field);
+    const char *hash = by_accessor ? vault_string(id_list(w, &r), given) : vault_hash(w, given);
+    json_t *id = id_get(w, &r, hash);
+    if (!id && by_accessor && destroys && w->mount.record)
+        return VAULT_FAIL(w, 500, VAULT_ONE_ERROR(NO_ACCESSOR), given);
+    if (!id)
+        return !by_accessor || destroys || VAULT_FAIL(w, 404, NO_ACCESSOR, given);
+    return destroys ? id_put(w, &r, hash, NULL) : tell_id(w, id);
+}
+
+/* ---- the login ---- */
+
+static bool refuse_login(struct vault_work *w, const char *why)
+{
+    w->node->metrics.logins_failed++;
+    return VAULT_BAD(w, "%s", why);
+}
+
+static bool comes_from(struct vault_work *w, json_t *blocks, const char *whose)
+{
+    return !json_array_size(blocks) ||
+           bearer_networks_have(vault_join(w, blocks), span_text(vault_address(w))) ||
+           refuse_login(
+               w, VAULT_TEXT(w, "source address \"%s\" unauthorized %s", vault_address(w), whose));
+}
+
+struct spent {
+    struct span id; /* as it was before this use */
+    bool written;
+};
+
+/* A step of its own: secret IDs are shared by regions, and tokens are not. */
+static bool spend(struct vault_work *w, const struct role *r, const char *hash, json_t *id)
+{
+    struct spent *s = w->state = ARENA_NEW(w->arena, struct spent);
+    int64_t left = vault_number(id, "secret_id_num_uses") - 1;
+    s->id = vault_dump(w, id);
+    id = vault_copy(w, id);
+    vault_set_number(id, "secret_id_num_uses", left);
+    if (vault_is_current(w))
+        vault_set_number(id, "used_ms", vault_now_ms(w));
+    return id_put(w, r, hash, left ? id : NULL) && vault_step(w, &s->written);
+}
+
+static bool log_in(struct vault_work *w, const struct role *r, json_t *id)
+{
+    struct vault_login l = { .role = r->record,
+                             .role_key = r->key,
+                             .meta = vault_copy(w, json_object_get(id, "metadata")),
+                             .alias = vault_string(r->record, "role_id"),
+                             .user = vault_flag(r->record, "as_user") ? r->name : NULL,
+                             .networks = json_object_get(id, "token_bound_cidrs") };
+    vault_set(l.meta, "role_name", r->name);
+    if (l.user)
+        vault_set(l.meta, "username", l.user);
+    return vault_login(w, &l);
+}
+
+bool vault_on_approle_login(struct vault_work *w)
+{
+    const struct auth *auth = w->node->machine.auth;
+    const char *role_id = vault_string(w->in, "role_id"),
+               *secret = vault_string(w->in, "secret_id");
+    const char *hash = vault_hash(w, secret);
+    const struct spent *spent = w->state;
+    struct role r = find_by_id(w, role_id);
+    if (!r.record)
+        return refuse_login(w, role_id[0] ? "invalid role or secret ID" : "missing role_id");
+    if (spent && spent->written)
+        return log_in(w, &r, vault_parse(w, spent->id));
+    json_t *id = needs_secret_id(r.record) ? id_get(w, &r, hash) : NULL;
+    if (needs_secret_id(r.record) && !id)
+        return refuse_login(w, secret[0] ? "invalid role or secret ID" : "missing secret_id");
+    if (!comes_from(w, json_object_get(id, "cidr_list"),
+                    "through CIDR restrictions on the secret ID") ||
+        !comes_from(w, json_object_get(r.record, "secret_id_bound_cidrs"),
+                    "by CIDR restrictions on the role"))
+        return false;
+    if (vault_flag(r.record, "as_user") && auth_enabled(auth) && !auth_who(auth, span_text(r.name)))
+        return refuse_login(w, "there is no user of the role's name");
+    return vault_number(id, "secret_id_num_uses") ? spend(w, &r, hash, id) : log_in(w, &r, id);
+}

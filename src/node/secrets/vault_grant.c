@@ -1,0 +1,283 @@
+/* New tokens: those of logins, those that other tokens create, and token roles. */
+#include "node/secrets/vault_int.h"
+
+/* The lower of two limits, of which 0 is none. */
+static int64_t lower(int64_t a, int64_t b)
+{
+    return a && (!b || a < b) ? a : b;
+}
+
+/* A token with the roles of a user can be renewed without end, unless the mount is tuned. */
+static bool issue(struct vault_work *w, struct vault_holder *h, int64_t ttl_s, int64_t max_s)
+{
+    struct bearer_token *t = &h->token;
+    int64_t max_ms =
+        1000 * lower(max_s, t->chosen ? vault_mount_ttl_s(&w->mount, true)
+                                      : vault_number(w->mount.record, "max_lease_ttl"));
+    if (t->batch && (t->uses || t->period_ms))
+        return VAULT_BAD(w, "batch tokens cannot have a period or a limited number of uses");
+    if (t->batch && vault_is_root(w, t))
+        return VAULT_BAD(w, "batch tokens cannot be root tokens");
+    t->created_ms = vault_now_ms(w);
+    t->period_ms = t->period_ms ? lower(t->period_ms, max_ms) : 0;
+    max_ms = lower(t->period_ms ? 0 : max_ms, t->explicit_max_ms);
+    t->max_ms = max_ms ? t->created_ms + max_ms : 0;
+    t->ttl_ms = t->period_ms ? t->period_ms : ttl_s * 1000;
+    /* A child of root that asks for no TTL lasts as long as its parent. */
+    if (t->ttl_ms || max_ms || !t->parent.len || !vault_is_root(w, t) || !vault_is_current(w)) {
+        t->ttl_ms =
+            t->ttl_ms ? t->ttl_ms : lower(vault_mount_ttl_s(&w->mount, false) * 1000, max_ms);
+        vault_token_extend(w, t, 0);
+        t->ttl_ms = t->expires_ms - t->created_ms;
+    }
+    t->renewable = t->renewable && t->expires_ms && !t->batch;
+    if (!vault_token_store(w, h))
+        return false;
+    vault_token_tell(w, h);
+    return true;
+}
+
+/* "service" or "batch" in the outer setting overrides the inner one; "default-..." yields to it. */
+static bool is_batch(const char *outer, const char *inner)
+{
+    bool fixed = !strcmp(outer, "service") || !strcmp(outer, "batch");
+    return strstr(fixed || !inner[0] || !strcmp(inner, "default") ? outer : inner, "batch");
+}
+
+/* ---- logins ---- */
+
+bool vault_role_good(struct vault_work *w, json_t *role)
+{
+    int64_t max = vault_number(role, "token_max_ttl");
+    if (max && vault_number(role, "token_ttl") > max && !vault_flag(role, "as_user"))
+        return VAULT_BAD(w, "'token_ttl' cannot be greater than 'token_max_ttl'");
+    if (vault_is(role, "token_type", "batch") &&
+        (vault_number(role, "token_period") || vault_number(role, "token_num_uses")))
+        return VAULT_BAD(w, "'token_type' cannot be 'batch' for tokens with a period or a limited "
+                            "number of uses");
+    return !vault_lists(json_object_get(role, "token_policies"), "root") ||
+           VAULT_BAD(w, "auth methods cannot create root tokens");
+}
+
+static void give_policies(struct vault_work *w, const struct vault_login *l, struct bearer_token *t)
+{
+    json_t *policies = vault_own(w, json_array()),
+           *more = json_object_get(l->role, "alias_metadata");
+    const char *mount = w->mount.path + strlen("auth/");
+    json_array_extend(policies, json_object_get(l->role, "token_policies"));
+    if (!vault_flag(l->role, "token_no_default_policy"))
+        vault_insert(policies, SPAN("default"));
+    t->chosen = true;
+    t->policies = vault_join(w, policies);
+    t->display = span_text(l->display ? VAULT_TEXT(w, "%s-%.256s", mount, l->display) : mount);
+    t->path = span_text(w->request.path);
+    t->role = span_text(l->role_key);
+    t->alias = span_text(l->alias);
+    t->alias_meta = t->meta;
+    if (w->mount.record)
+        t->mount = span_text(vault_mount_accessor(w, &w->mount));
+    if (json_object_update_missing(l->meta, more) == 0)
+        t->alias_meta = vault_dump(w, l->meta);
+}
+
+bool vault_login(struct vault_work *w, const struct vault_login *l)
+{
+    json_t *role = l->role;
+    json_t *networks =
+        json_array_size(l->networks) ? l->networks : json_object_get(role, "token_bound_cidrs");
+    struct vault_holder h = {
+        .token = { .renewable = true,
+                   .batch = is_batch(vault_string(w->mount.record, "token_type"),
+                                     vault_string(role, "token_type")),
+                   .networks = vault_join(w, networks),
+                   .meta = vault_dump(w, l->meta),
+                   .period_ms = vault_number(role, "token_period") * 1000,
+                   .explicit_max_ms = vault_number(role, "token_explicit_max_ttl") * 1000,
+                   .uses = vault_number(role, "token_num_uses") }
+    };
+    struct bearer_token *t = &h.token;
+    /* With AppRole, one program may log in for another. */
+    if (t->networks.len && w->mount.engine != VAULT_ENGINE_APPROLE &&
+        !bearer_networks_have(t->networks, span_text(vault_address(w))))
+        return vault_check(w, ERR_USER_EMPTY);
+    if (l->user) {
+        t->user = span_text(l->user);
+        t->display = span_text(l->display ? l->display : w->mount.type);
+        t->path = span_text(VAULT_TEXT(w, "%s/login", w->mount.path));
+    } else {
+        give_policies(w, l, t);
+    }
+    vault_name_caller(w, t);
+    w->node->metrics.logins += w->mount.engine != VAULT_ENGINE_USERPASS; /* counted by identity */
+    return issue(w, &h, vault_number(role, "token_ttl"), vault_number(role, "token_max_ttl"));
+}
+
+/* ---- tokens that tokens create ---- */
+
+bool vault_globs(json_t *patterns, const char *text)
+{
+    for (size_t i = 0; i < json_array_size(patterns); i++)
+        if (policy_glob(vault_item(patterns, i), text))
+            return true;
+    return false;
+}
+
+static bool role_names(json_t *role, bool allowed, const char *policy)
+{
+    return vault_lists(json_object_get(role, allowed ? "allowed_policies" : "disallowed_policies"),
+                       policy) ||
+           vault_globs(json_object_get(role, allowed ? "allowed_policies_glob"
+                                                     : "disallowed_policies_glob"),
+                       policy);
+}
+
+static bool role_chooses(json_t *role)
+{
+    return json_array_size(json_object_get(role, "allowed_policies")) ||
+           json_array_size(json_object_get(role, "allowed_policies_glob"));
+}
+
+/* Returns NULL, or why the caller cannot hand out this policy. held: the caller's own. */
+static const char *may_give(struct vault_work *w, json_t *role, json_t *held, const char *name)
+{
+    bool is_default = strcmp(name, "default") == 0;
+    if (role_names(role, false, name))
+        return VAULT_TEXT(w, "token policy \"%s\" is disallowed by this role", name);
+    if (strcmp(name, "root") == 0 && !vault_is_root(w, &w->caller.token))
+        return "root tokens may not be created without parent token being root";
+    if (role_chooses(role))
+        return is_default || role_names(role, true, name)
+                   ? NULL
+                   : "token policies must be subset of the role's allowed policies";
+    return w->sudo || vault_lists(held, name) || (is_default && !w->caller.token.chosen)
+               ? NULL
+               : "child policies must be subset of parent";
+}
+
+static void warn_if_unknown(struct vault_work *w, const char *name)
+{
+    struct auth_permissions unused;
+    if (!vault_policy(w, name) &&
+        auth_role_permissions(w->node->machine.auth, span_text(name), w->arena, &unused) != ERR_OK)
+        vault_warn(w, VAULT_TEXT(w, "Policy \"%s\" does not exist", name));
+}
+
+static bool choose_policies(struct vault_work *w, json_t *role, struct bearer_token *t)
+{
+    const struct bearer_token *parent = &w->caller.token;
+    json_t *held = vault_policies_of(w, parent), *wanted = json_object_get(w->in, "policies");
+    json_t *names = vault_own(w, json_array());
+    bool no_default =
+        vault_flag(w->in, "no_default_policy") || vault_flag(role, "token_no_default_policy");
+    if (!json_array_size(wanted))
+        wanted = role_chooses(role) ? json_object_get(role, "allowed_policies") : held;
+    for (size_t i = 0; i < json_array_size(wanted); i++) {
+        const char *name = vault_item(wanted, i), *why = may_give(w, role, held, name);
+        if (why)
+            return VAULT_BAD(w, "%s", why);
+        warn_if_unknown(w, name);
+        if (!no_default || strcmp(name, "default") != 0)
+            vault_insert(names, span_text(name));
+    }
+    if (!parent->chosen && (wanted == held || vault_lists(names, "root")))
+        return true; /* it has the roles of its user, whatever they will be */
+    if (!no_default && !may_give(w, role, held, "default"))
+        vault_insert(names, SPAN("default"));
+    t->chosen = true;
+    t->within_user = !w->sudo && !role_chooses(role) && (!parent->chosen || parent->within_user);
+    t->policies = vault_join(w, names);
+    return true;
+}
+
+static bool may_create(struct vault_work *w)
+{
+    const struct bearer_token *parent = &w->caller.token;
+    const char *id = vault_string(w->in, "id"), *role = vault_string(w->in, "role_name");
+    if (parent->batch)
+        return VAULT_BAD(w, "batch tokens cannot create more tokens");
+    if (parent->uses)
+        return VAULT_BAD(w, "restricted use token cannot generate child tokens");
+    if (!w->sudo && w->route->op == VAULT_TOKEN_CREATE && vault_flag(w->in, "no_parent"))
+        return VAULT_FAIL(w, parent->chosen ? 400 : 403,
+                          "root or sudo privileges required to create orphan token");
+    if (!w->sudo && (id[0] || vault_number(w->in, "period")))
+        return VAULT_BAD(w, "root or sudo privileges required to %s",
+                         id[0] ? "specify token id" : "create periodic token");
+    if (strchr(id, '.') || strlen(id) > BEARER_TEXT_MAX)
+        return VAULT_BAD(w, "a custom token ID has at most %d bytes and no '.'", BEARER_TEXT_MAX);
+    if (role[0] && strcmp(role, w->names.name) != 0)
+        return VAULT_BAD(w, "a token role is named in the path: auth/token/create/ROLE");
+    if (strlen(vault_string(w->in, "display_name")) > BEARER_NAME_MAX ||
+        vault_number(w->in, "ttl") > BEARER_TTL_MAX_S)
+        return VAULT_BAD(w, "the name or the time to live is too long");
+    return !json_object_size(json_object_get(w->in, "meta")) || vault_level(w);
+}
+
+/* A child is bound to what its parent is bound to. */
+static void inherit(struct vault_work *w, json_t *role, struct bearer_token *t)
+{
+    const struct bearer_token *parent = &w->caller.token;
+    t->user = parent->user;
+    t->networks = vault_join(w, json_object_get(role, "token_bound_cidrs"));
+    if (w->route->op == VAULT_CREATE_ORPHAN ||
+        (role ? vault_flag(role, "orphan") : vault_flag(w->in, "no_parent")))
+        return;
+    t->parent = w->caller.key;
+    t->networks = role ? t->networks : parent->networks;
+    t->mount = parent->mount;
+    t->alias = parent->alias;
+    t->alias_meta = parent->alias_meta;
+}
+
+bool vault_on_token_create(struct vault_work *w)
+{
+    const char *role_key = vault_key_of(w, "role", w->names.name);
+    json_t *role = w->names.name[0] ? vault_record(w, role_key) : NULL, *in = w->in;
+    const char *name = vault_string(in, "display_name"),
+               *suffix = vault_string(role, "path_suffix");
+    struct vault_holder h = { .text = span_text(vault_string(in, "id")) };
+    if (w->names.name[0] && !role)
+        return VAULT_BAD(w, "unknown role %s", w->names.name);
+    h.token = (struct bearer_token){
+        .display = name[0] && strcmp(name, "token") ? span_text(VAULT_TEXT(w, "token-%s", name))
+                                                    : SPAN("token"),
+        .path = span_text(VAULT_TEXT(w, "%s%s%s", w->request.path, suffix[0] ? "/" : "", suffix)),
+        .role = role ? span_text(role_key) : SPAN_NONE,
+        .renewable = json_object_get(in, "renewable") != json_false() &&
+                     json_object_get(role, "renewable") != json_false(),
+        .batch = is_batch(vault_string(role ? role : w->mount.record, "token_type"),
+                          vault_string(in, "type")),
+        .meta = vault_dump(w, json_object_get(in, "meta")),
+        .period_ms = 1000 * lower(vault_number(in, "period"), vault_number(role, "token_period")),
+        .explicit_max_ms = 1000 * lower(vault_number(in, "explicit_max_ttl"),
+                                        vault_number(role, "token_explicit_max_ttl")),
+        .uses = lower(vault_number(in, "num_uses"), vault_number(role, "token_num_uses")),
+    };
+    inherit(w, role, &h.token);
+    if (client_token_generations(w->node, &h.token) > CLIENT_TOKEN_GENERATIONS_MAX)
+        return VAULT_BAD(w, "too many tokens that made one another");
+    if (h.text.len)
+        vault_warn(w,
+                   "A token with a custom ID is only as strong as that ID, and works at the Vault "
+                   "API alone.");
+    return may_create(w) && choose_policies(w, role, &h.token) &&
+           issue(w, &h, vault_number(in, "ttl"), 0);
+}
+
+bool vault_on_token_role(struct vault_work *w)
+{
+    static const char *const only_if_set[] = { "token_bound_cidrs", "token_num_uses" };
+    json_t *role = vault_edit(w, VAULT_TEXT(w,
+                                            "%s name:s period:d explicit_max_ttl:d "
+                                            "allowed_entity_aliases:l=null",
+                                            w->route->fields));
+    for (size_t i = 0; i < 2; i++)
+        if (vault_asks_nothing(json_object_get(w->out.data, only_if_set[i])))
+            json_object_del(w->out.data, only_if_set[i]);
+    if (!role)
+        return false;
+    const char *suffix = vault_string(role, "path_suffix");
+    vault_set(role, "name", w->names.name);
+    return (!suffix[0] || vault_name_good(w, suffix)) && vault_role_good(w, role) &&
+           vault_save(w, w->key, role);
+}

@@ -1,0 +1,286 @@
+/* The door's records in the key space, and the texts that go into them. */
+#include "node/secrets/vault_int.h"
+
+int64_t vault_now_ms(const struct vault_work *w)
+{
+    return loop_wall_ms(w->node->loop);
+}
+
+bool vault_is_current(const struct vault_work *w)
+{
+    return w->node->machine.level >= VAULT_LEVEL;
+}
+
+/* ---- reading ---- */
+
+const struct kv_version *vault_stored(struct vault_work *w, const char *key)
+{
+    return seal_stored(w->node, span_text(key));
+}
+
+/* The keys of other transit mounts lie behind those of the first, and begin with a tilde. */
+static struct span end_of(struct vault_work *w, const char *prefix)
+{
+    return strcmp(prefix, SECRET_TRANSIT) == 0 ? SPAN(SECRET_TRANSIT "~")
+                                               : kv_prefix_end(span_text(prefix), w->arena);
+}
+
+int64_t vault_count(struct vault_work *w, const char *prefix)
+{
+    return kv_count(w->node->machine.kv, span_text(prefix), end_of(w, prefix));
+}
+
+static json_t *read_json(struct span text, char *why)
+{
+    json_t *value;
+    return text.len && jsonr_read(text, &value, why) == ERR_OK ? value : NULL;
+}
+
+json_t *vault_parse(struct vault_work *w, struct span text)
+{
+    char why[JSONR_WHY_MAX];
+    return vault_own(w, read_json(text, why));
+}
+
+json_t *vault_cached(struct vault_work *w, json_t *cache, struct span text,
+                     json_t *(*read)(struct span text, char *why))
+{
+    struct vault_state *s = vault_state(w->node);
+    char why[POLICY_WHY_MAX];
+    json_t *value = json_incref(json_object_getn(cache, (const char *)text.data, text.len));
+    if (value || !(value = read(text, why)))
+        return vault_own(w, value);
+    s->cached_bytes += text.len;
+    if (s->cached_bytes > VAULT_CACHE_BYTES_MAX) {
+        json_object_clear(s->records);
+        json_object_clear(s->policies);
+        s->cached_bytes = text.len;
+    }
+    json_object_setn_nocheck(cache, (const char *)text.data, text.len, value);
+    return vault_own(w, value);
+}
+
+json_t *vault_record(struct vault_work *w, const char *key)
+{
+    const struct kv_version *v = vault_is_current(w) ? vault_stored(w, key) : NULL;
+    if (!v)
+        return NULL;
+    json_t *record = vault_cached(w, vault_state(w->node)->records, kv_value(v), read_json);
+    if (json_is_object(record))
+        return record;
+    vault_fail(w, 500, VAULT_TEXT(w, "the key %s does not hold a JSON object", key));
+    return NULL;
+}
+
+json_t *vault_copy(struct vault_work *w, json_t *record)
+{
+    return vault_own(w, record ? json_deep_copy(record) : json_object());
+}
+
+json_t *vault_names(struct vault_work *w, const char *prefix, bool deep)
+{
+    struct kv_range range = {
+        .key = span_text(prefix), .range_end = end_of(w, prefix), .limit = 32, .keys_only = true
+    };
+    struct kv_range_result found = { .more = true };
+    json_t *names = vault_own(w, json_array());
+    size_t skip = strlen(prefix);
+    while (found.more && json_array_size(names) <= VAULT_LIST_MAX &&
+           vault_check(w, kv_range(w->node->machine.kv, &range, w->arena, &found))) {
+        struct span key = SPAN_NONE;
+        const uint8_t *slash = NULL;
+        for (size_t i = 0; i < found.n; i++) {
+            key = kv_key(found.items[i]);
+            slash = deep ? NULL : memchr(key.data + skip, '/', key.len - skip);
+            key.len = slash ? (size_t)(slash - key.data) + 1 : key.len;
+            vault_insert(names, span_from(key, skip));
+        }
+        /* Goes on behind the last key, or behind its whole folder. */
+        range.key =
+            slash ? kv_prefix_end(key, w->arena) : span_of(arena_text(w->arena, key), key.len + 1);
+    }
+    if (json_array_size(names) > VAULT_LIST_MAX)
+        vault_fail(w, 400, "there are more than 100000 names to list");
+    return names;
+}
+
+bool vault_on_list(struct vault_work *w)
+{
+    return vault_keys(w, vault_names(w, w->key, false));
+}
+
+/* ---- writing ---- */
+
+struct span vault_dump(struct vault_work *w, json_t *value)
+{
+    struct buf b;
+    buf_open(&b, w->arena->alloc);
+    if (value)
+        jsonr_write(value, &b);
+    return vault_keep(w->arena, &b);
+}
+
+void vault_guard(struct vault_work *w, const char *key)
+{
+    txn_if_same(w->txn, w->node->machine.kv, span_text(key));
+}
+
+void vault_put(struct vault_work *w, const char *key, struct span value)
+{
+    struct buf b;
+    buf_open(&b, w->arena->alloc);
+    buf_span(&b, value);
+    vault_guard(w, key);
+    txn_put(w->txn, span_text(key), &b);
+}
+
+bool vault_save(struct vault_work *w, const char *key, json_t *record)
+{
+    struct span text = vault_dump(w, record);
+    if (text.len > VAULT_RECORD_MAX)
+        return VAULT_BAD(w, "these settings take more than %d bytes", VAULT_RECORD_MAX);
+    vault_mount_guard(w, &w->mount);
+    vault_put(w, key, text);
+    return vault_level(w);
+}
+
+void vault_remove(struct vault_work *w, const char *key)
+{
+    vault_guard(w, key);
+    txn_delete(w->txn, span_text(key), SPAN_NONE);
+}
+
+void vault_remove_all(struct vault_work *w, const char *prefix)
+{
+    txn_delete(w->txn, span_text(prefix), end_of(w, prefix));
+}
+
+const char *vault_key_of(struct vault_work *w, const char *kind, const char *name)
+{
+    return VAULT_TEXT(w, VAULT_RECORDS "data/%s/%s/%s", w->mount.store, kind, name);
+}
+
+bool vault_name_good(struct vault_work *w, const char *name)
+{
+    return bearer_name_good(span_text(name)) ||
+           VAULT_BAD(w, "a name has 1 to 128 letters, digits, dots, hyphens and underscores");
+}
+
+json_t *vault_edit(struct vault_work *w, const char *shown_fields)
+{
+    json_t *record = vault_record(w, w->key);
+    if (w->request.method == VAULT_LIST)
+        vault_on_list(w);
+    else if (!vault_name_good(w, w->names.name))
+        return NULL;
+    else if (w->request.method == VAULT_DEL)
+        vault_remove(w, w->key);
+    else if (w->request.method == VAULT_GET && record)
+        vault_data(w, vault_fields_show(shown_fields, record));
+    else if (w->request.method == VAULT_GET)
+        vault_absent(w);
+    if (w->request.method != VAULT_POST)
+        return NULL;
+    record = vault_copy(w, record);
+    json_object_update(record, w->in);
+    return record;
+}
+
+/* ---- texts ---- */
+
+const char *vault_hex(struct vault_work *w, struct span bytes)
+{
+    char *text = arena_zero(w->arena, 2 * bytes.len + 1);
+    for (size_t i = 0; i < 2 * bytes.len; i++)
+        text[i] = "0123456789abcdef"[bytes.data[i / 2] >> (i % 2 ? 0 : 4) & 15];
+    return text;
+}
+
+const char *vault_hash(struct vault_work *w, const char *text)
+{
+    uint8_t hash[BEARER_HASH];
+    login_secret_hash(span_text(text), hash);
+    return vault_hex(w, span_of(hash, sizeof(hash)));
+}
+
+struct span vault_unhex(struct vault_work *w, struct span hex)
+{
+    uint8_t *bytes = arena_zero(w->arena, hex.len / 2 + 1);
+    for (size_t i = 0; i < hex.len; i++)
+        bytes[i / 2] =
+            (uint8_t)(bytes[i / 2] << 4 | ((hex.data[i] & 15) + (hex.data[i] > '9') * 9));
+    return span_of(bytes, hex.len / 2);
+}
+
+const char *vault_base64(struct vault_work *w, struct span bytes, bool url)
+{
+    struct buf b;
+    buf_open(&b, w->arena->alloc);
+    jsonw_base64(bytes, url, &b);
+    return (const char *)vault_keep(w->arena, &b).data;
+}
+
+/* The base64 program breaks its lines. */
+const char *vault_unbase64(struct vault_work *w, const char *text, struct span *out)
+{
+    static const char alphabet[] =
+        "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/=\r\n";
+    uint8_t *joined = arena_alloc(w->arena, strlen(text) + 1);
+    size_t len = 0;
+    struct buf b;
+    for (const char *c = text; *c; c++)
+        if (*c != '\r' && *c != '\n')
+            joined[len++] = (uint8_t)*c;
+    buf_open(&b, w->arena->alloc);
+    bool good = jsonr_base64(span_of(joined, len), false, &b);
+    *out = vault_keep(w->arena, &b);
+    return good ? NULL
+                : VAULT_TEXT(w, "illegal base64 data at input byte %zu", strspn(text, alphabet));
+}
+
+struct span vault_random(struct vault_work *w, size_t bytes)
+{
+    uint8_t *random = arena_alloc(w->arena, bytes);
+    cipher_random(random, bytes);
+    return span_of(random, bytes);
+}
+
+const char *vault_uuid(struct vault_work *w, const char *hex)
+{
+    char *text = arena_text(w->arena, SPAN("xxxxxxxx-xxxx-xxxx-xxxx-xxxxxxxxxxxx"));
+    hex = hex ? hex : vault_hex(w, vault_random(w, 16));
+    for (char *c = text; *c; c++)
+        if (*c == 'x')
+            *c = *hex++;
+    return text;
+}
+
+const char *vault_time(struct vault_work *w, int64_t ms)
+{
+    struct buf b;
+    struct jsonw quoted;
+    buf_open(&b, w->arena->alloc);
+    jsonw_open(&quoted, &b);
+    jsonw_time(&quoted, ms);
+    b.len--;
+    return (const char *)vault_keep(w->arena, &b).data + 1;
+}
+
+struct span vault_join(struct vault_work *w, json_t *list)
+{
+    struct buf b;
+    buf_open(&b, w->arena->alloc);
+    for (size_t i = 0; i < json_array_size(list); i++) {
+        buf_text(&b, i ? "," : "");
+        buf_text(&b, vault_item(list, i));
+    }
+    return vault_keep(w->arena, &b);
+}
+
+json_t *vault_split(struct vault_work *w, struct span list)
+{
+    json_t *items = vault_own(w, json_array());
+    while (list.len)
+        json_array_append_new(items, vault_json(bearer_next(&list, ',')));
+    return items;
+}

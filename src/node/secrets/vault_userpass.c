@@ -1,0 +1,80 @@
+/* Logins by password: users of a userpass mount, and at auth/userpass/ those of confman too. */
+#include "io/password/password.h"
+#include "node/secrets/vault_int.h"
+
+struct hashing {
+    struct span password, salt;
+    int cost;
+};
+
+static void hash_password(void *arguments, struct buf *out)
+{
+    const struct hashing *h = arguments;
+    char hash[PASSWORD_HASH_MAX];
+    password_hash(h->password, h->cost, h->salt.data, hash);
+    buf_text(out, hash);
+}
+
+static bool serves_confman_users(const struct vault_work *w)
+{
+    return strcmp(w->mount.store, "auth:userpass") == 0 ||
+           strcmp(w->mount.path, "auth/userpass") == 0;
+}
+
+bool vault_on_user(struct vault_work *w)
+{
+    json_t *user = vault_edit(w, VAULT_TOKEN_FIELDS);
+    struct span password = span_text(vault_string(w->in, "password"));
+    bool is_new = !vault_has(user, "hash");
+    if (!user || !vault_role_good(w, user))
+        return false;
+    if (is_new && w->route->op != VAULT_USERPASS_USER)
+        return VAULT_BAD(w, "username does not exist");
+    if (!password.len && (is_new || w->route->op == VAULT_USERPASS_PASSWORD))
+        return VAULT_BAD(w, "missing password");
+    /* It would take that user's place at this login. */
+    if (is_new && serves_confman_users(w) &&
+        auth_who(w->node->machine.auth, span_text(w->names.name)) &&
+        (!vault_is_root(w, &w->caller.token) || strcmp(w->names.name, "root") == 0))
+        return VAULT_BAD(w, "confman has a user of this name");
+    if (password.len && !w->job_result.data) {
+        struct hashing *h = ARENA_NEW(w->arena, struct hashing);
+        *h = (struct hashing){ arena_copy(w->arena, password), vault_random(w, PASSWORD_SALT),
+                               (int)w->node->params.bcrypt_cost };
+        return vault_check(w, password_fits(password)) &&
+               vault_job(w, VAULT_LANE_SLOW, hash_password, h);
+    }
+    if (password.len)
+        json_object_set_new(user, "hash", vault_json(w->job_result));
+    json_object_del(user, "password");
+    return vault_save(w, w->key, user);
+}
+
+bool vault_on_userpass_login(struct vault_work *w)
+{
+    const char *folded = vault_lower(VAULT_TEXT(w, "%s", w->names.name));
+    struct vault_login l = { .role_key = vault_key_of(w, "role", folded), .alias = folded };
+    struct span password = span_text(vault_string(w->in, "password"));
+    l.role = vault_record(w, l.role_key);
+    l.user = !l.role && serves_confman_users(w) ? w->names.name : NULL;
+    l.display = l.user ? l.user : folded;
+    char *hash = VAULT_TEXT(w, "%s", vault_string(l.role, "hash"));
+    if (!password.len)
+        return VAULT_BAD(w, "invalid credentials");
+    if (l.user && !auth_enabled(w->node->machine.auth))
+        return vault_check(w, ERR_AUTH_NOT_ENABLED);
+    if (!w->state) { /* the comparison is throttled and logged as that of any password */
+        const char *name = l.user ? l.user : VAULT_TEXT(w, "%s/%s", w->mount.path, folded);
+        w->state = hash;
+        w->waits =
+            vault_check(w, login_basic_with(w->call, span_text(name), password, span_text(hash)));
+        return false;
+    }
+    if (!vault_check(w, w->call->caller.err))
+        return false;
+    if (strcmp(w->state, hash) != 0 || (!l.user && !hash[0]))
+        return vault_check(w, ERR_AUTH_FAILED);
+    l.meta = vault_copy(w, NULL);
+    vault_set(l.meta, "username", l.display);
+    return vault_login(w, &l);
+}

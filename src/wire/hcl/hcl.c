@@ -1,0 +1,195 @@
+#include "wire/hcl/hcl.h"
+#include <stdio.h>
+
+struct reader {
+    struct span text;
+    size_t at;
+    const char *why;
+};
+
+static json_t *read_value(struct reader *r, int depth);
+static json_t *read_body(struct reader *r, int depth);
+
+/* Releases what was half read. */
+static json_t *fail(struct reader *r, json_t *partial, const char *why)
+{
+    json_decref(partial);
+    r->why = r->why ? r->why : why;
+    return NULL;
+}
+
+static bool next_is(const struct reader *r, const char *text)
+{
+    return span_starts(span_from(r->text, r->at), span_text(text));
+}
+
+static bool skip_past(struct reader *r, const char *end)
+{
+    while (r->at < r->text.len && !next_is(r, end))
+        r->at++;
+    bool found = r->at < r->text.len;
+    r->at += found ? strlen(end) : 0;
+    return found;
+}
+
+/* The next character that is neither white space nor a comment; -1 at the end. */
+static int peek(struct reader *r)
+{
+    while (r->at < r->text.len) {
+        if (memchr(" \t\r\n", r->text.data[r->at], 4)) {
+            r->at++;
+        } else if (next_is(r, "#") || next_is(r, "//")) {
+            while (r->at < r->text.len && !memchr("\r\n", r->text.data[r->at], 2))
+                r->at++;
+        } else if (next_is(r, "/*")) {
+            r->at += 2;
+            if (!skip_past(r, "*/"))
+                fail(r, NULL, "a comment is not closed");
+        } else {
+            return r->text.data[r->at];
+        }
+    }
+    return -1;
+}
+
+static bool take(struct reader *r, int c)
+{
+    bool found = peek(r) == c;
+    r->at += found;
+    return found;
+}
+
+static struct span read_word(struct reader *r)
+{
+    size_t start = r->at;
+    for (; r->at < r->text.len; r->at++) {
+        uint8_t c = r->text.data[r->at];
+        if (((c | 32) < 'a' || (c | 32) > 'z') && !memchr("0123456789_-.", c, 13))
+            break;
+    }
+    return span_of(r->text.data + start, r->at - start);
+}
+
+/* Strings, numbers and truth values are spelled as in JSON. */
+static json_t *read_literal(struct reader *r, struct span text, const char *why)
+{
+    char unused[JSONR_WHY_MAX];
+    json_t *value;
+    if (!text.len || jsonr_read(text, &value, unused) != ERR_OK)
+        return fail(r, NULL, why);
+    if (json_is_string(value) && strlen(json_string_value(value)) != json_string_length(value))
+        return fail(r, value, "a string contains a NUL character");
+    return value;
+}
+
+static json_t *read_string(struct reader *r)
+{
+    size_t start = r->at++;
+    while (r->at < r->text.len && !memchr("\"\n", r->text.data[r->at], 2))
+        r->at += next_is(r, "\\") && r->at + 1 < r->text.len ? 2 : 1;
+    r->at += next_is(r, "\"");
+    return read_literal(r, span_of(r->text.data + start, r->at - start),
+                        "a string is not closed, is not UTF-8, or has a bad escape");
+}
+
+static json_t *read_heredoc(struct reader *r)
+{
+    r->at += next_is(r, "<<-") ? 3 : 2;
+    struct span mark = read_word(r);
+    bool more = mark.len && skip_past(r, "\n");
+    for (size_t start = r->at; more; more = skip_past(r, "\n")) {
+        size_t end = r->at;
+        while (next_is(r, " ") || next_is(r, "\t"))
+            r->at++;
+        if (span_equal(read_word(r), mark))
+            return json_stringn_nocheck((const char *)r->text.data + start, end - start);
+    }
+    return fail(r, NULL, "a heredoc is not closed");
+}
+
+static json_t *read_name(struct reader *r)
+{
+    if (peek(r) == '"')
+        return read_string(r);
+    struct span word = read_word(r);
+    return word.len ? json_stringn((const char *)word.data, word.len)
+                    : fail(r, NULL, "expected a name, '=' or '{'");
+}
+
+static json_t *read_list(struct reader *r, int depth)
+{
+    json_t *list = json_array();
+    while (!take(r, ']')) {
+        if (json_array_append_new(list, read_value(r, depth)) != 0 ||
+            (!take(r, ',') && peek(r) != ']'))
+            return fail(r, list, "expected ',' or ']'");
+    }
+    return list;
+}
+
+static json_t *read_value(struct reader *r, int depth)
+{
+    if (depth >= HCL_DEPTH_MAX)
+        return fail(r, NULL, "nested too deeply");
+    if (take(r, '['))
+        return read_list(r, depth + 1);
+    if (take(r, '{'))
+        return read_body(r, depth + 1);
+    if (next_is(r, "<<"))
+        return read_heredoc(r);
+    return peek(r) == '"' ? read_string(r) : read_literal(r, read_word(r), "expected a value");
+}
+
+/* What follows the name of a block: its labels and its body. */
+static json_t *read_block(struct reader *r, int depth)
+{
+    if (peek(r) == '{' || depth >= HCL_DEPTH_MAX)
+        return read_value(r, depth);
+    json_t *label = read_name(r), *inner = label ? read_block(r, depth + 1) : NULL;
+    json_t *block = inner ? json_pack("{so}", json_string_value(label), inner) : NULL;
+    json_decref(label);
+    return block;
+}
+
+static void read_item(struct reader *r, json_t *body, const char *name, int depth)
+{
+    bool attribute = take(r, '=');
+    json_t *value = attribute ? read_value(r, depth) : read_block(r, depth);
+    json_t *before = json_object_get(body, name);
+    if (!value || (before && (attribute || !json_is_array(before))))
+        fail(r, value, "a name is set twice");
+    else if (before)
+        json_array_append_new(before, value);
+    else
+        json_object_set_new(body, name, attribute ? value : json_pack("[o]", value));
+}
+
+static json_t *read_body(struct reader *r, int depth)
+{
+    json_t *body = json_object();
+    while (!r->why && !(depth ? take(r, '}') : peek(r) < 0)) {
+        json_t *name = peek(r) < 0 ? fail(r, NULL, "expected '}'") : read_name(r);
+        if (name)
+            read_item(r, body, json_string_value(name), depth);
+        json_decref(name);
+        if (!r->why)
+            take(r, ',');
+    }
+    return r->why ? fail(r, body, NULL) : body;
+}
+
+json_t *hcl_read(struct span text, char *why)
+{
+    struct reader r = { .text = span_from(text, span_starts(text, SPAN("\xef\xbb\xbf")) ? 3 : 0) };
+    json_t *root;
+    size_t line = 1;
+    snprintf(why, HCL_WHY_MAX, "too large");
+    if (peek(&r) == '{')
+        return jsonr_read(r.text, &root, why) == ERR_OK ? root : NULL;
+    root = read_body(&r, 0);
+    for (size_t i = 0; !root && i < r.at; i++)
+        line += r.text.data[i] == '\n';
+    if (!root)
+        snprintf(why, HCL_WHY_MAX, "line %zu: %s", line, r.why);
+    return root;
+}

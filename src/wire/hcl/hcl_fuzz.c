@@ -1,0 +1,18 @@
+/* Any text is an object or is refused with a reason, and no memory is lost. */
+#include "wire/hcl/hcl.h"
+#include "base/check.h"
+
+int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
+
+int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
+{
+    struct alloc heap;
+    char why[HCL_WHY_MAX];
+    alloc_heap(&heap);
+    jsonr_use(&heap);
+    json_t *root = hcl_read(span_of(data, size), why);
+    CHECK(root ? json_is_object(root) : why[0] != 0);
+    json_decref(root);
+    CHECK(heap.used == 0);
+    return 0;
+}

@@ -1,0 +1,346 @@
+"""Policies, tokens, logins, wrapping, mounts and transit keys at the door for Vault's clients.
+
+vault_clients.py holds the same against a real Vault."""
+import base64
+import json
+import ssl
+import subprocess
+import threading
+import time
+import unittest
+from concurrent.futures import ThreadPoolExecutor
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+
+import hvac
+from cryptography.hazmat.primitives import hashes, serialization
+from cryptography.hazmat.primitives.asymmetric import ec, ed25519, padding
+from cryptography.hazmat.primitives.ciphers.aead import AESGCM, ChaCha20Poly1305
+
+from issuer import Issuer
+from node import confman_bin, confman_only, main, make_certificate, wait_until
+from vault_servers import Client, Confman
+
+SELF = "auth/token/lookup-self"
+
+
+def b64(data):
+    return base64.b64encode(data).decode()
+
+
+def rule(path, *capabilities):
+    return 'path "%s" { capabilities = %s }\n' % (path, json.dumps(capabilities))
+
+
+@confman_only
+class Case(unittest.TestCase):
+    @classmethod
+    def setUpClass(cls):
+        cls.root = Confman()
+        cls.addClassCleanup(cls.root.close)
+        cls.nobody = Client(cls.root.port)
+        for path in ("app/a", "app/hidden", "other"):
+            cls.root.write("secret/data/" + path, data=dict(k="v"))
+        cls.root.write("sys/policy/app", policy=rule("secret/data/app/*", "read"))
+
+    def holder(self, policy):
+        self.root.write("sys/policy/" + self._testMethodName, policy=policy)
+        return self.root.login("token/create", policies=[self._testMethodName])
+
+    def refused(self, client, path, text, /, **body):
+        status, answer = client.ask("PUT", path, body)
+        self.assertGreaterEqual(status, 400, answer)
+        self.assertIn(text, answer["errors"][0])
+
+    def successes(self, client, *request):
+        with ThreadPoolExecutor(12) as pool:
+            return sum(pool.map(lambda _: client.ask(*request)[0] == 200, range(12)))
+
+    def stored(self, prefix):
+        return self.root.native("POST", "/v3/kv/range", key=b64(prefix),
+                                range_end=b64(prefix + b"\xff")).get("kvs", [])
+
+
+class PolicyTest(Case):
+    def test_the_most_specific_rule_decides(self):
+        client = self.holder(rule("secret/*", "list") + rule("secret/+/app/*", "deny") +
+                             rule("secret/data/app/*", "read", "create") +
+                             rule("secret/data/app/hidden", "deny"))
+        self.assertEqual([client.status("secret/" + path) for path in (
+            "data/app/a", "data/app/hidden", "data/app/hidden/", "data/app/%68idden", "data/other",
+            "metadata?list=true", "metadata/app/a")], [200, 403, 403, 403, 403, 200, 403])
+        client.write("secret/data/app/new", data={})
+        self.refused(client, "secret/data/app/new", "permission denied", data={})
+        self.assertEqual(client.write("sys/capabilities-self", path="secret/data/app/a")[
+            "capabilities"], ["create", "read"])
+        self.holder("# nothing")
+        self.assertEqual(client.status("secret/data/app/a"), 403)
+
+    def test_kept_as_written(self):
+        text = '\ufeff// é\r\n/* x */ path "secret/data/other" {\r\n policy = "read",\r\n}\r\n'
+        self.assertEqual(self.holder(text).status("secret/data/other"), 200)
+        self.assertEqual(self.stored(b"confman/policy/test_kept")[0]["value"], b64(text.encode()))
+        for bad, why in (('\npath "a" {', "line 2"), (rule("a", "reed"), "reed"),
+                         ('path "a" { control_group = {} }', "control_group"),
+                         (rule("{{identity.groups.ids.x.name}}", "deny"), "not supported"),
+                         ("a = " + "[" * 99, "deeply"), ("#" * 300000, "at most")):
+            self.refused(self.root, "sys/policy/bad", why, policy=bad)
+
+    def test_roles_and_policies_have_one_judge(self):
+        self.root.native("PUT", "roles/dev",
+                         grants=[dict(namespace="secret", prefix="app/", verbs=["reveal"])])
+        self.root.native("PUT", "users/ann", roles=["dev"])
+        self.root.native("POST", "users/ann?action=password", password="pw")
+        ann = self.nobody.login("userpass/login/ann", password="pw")
+        child = ann.login("token/create", policies=["dev"])
+        paths = ["secret/data/" + path for path in ("app/a", "app/hidden", "other")]
+        self.assertEqual([child.status(path) for path in paths], [200, 200, 403])
+        self.refused(ann, "auth/token/create", "subset", policies=["app"])
+        self.root.write("sys/policy/dev", policy=rule(paths[1], "deny") + rule(paths[2], "read"))
+        self.assertEqual([ann.status(path) for path in paths], [200, 403, 200])
+        self.root.native("PUT", "users/ann", roles=[])
+        self.assertEqual([child.status(path) for path in paths], [403] * 3)
+
+    def test_no_policy_leads_to_root(self):
+        admin = self.holder(rule("*", "create", "read", "update", "sudo"))
+        self.refused(admin, "auth/token/create", "root", policies=["ROOT"])
+        self.refused(admin, "auth/approle/role/r", "root", policies="root")
+        self.refused(admin, "auth/userpass/users/root", "user of this name", password="x")
+        self.refused(admin, "sys/policy/root", "cannot update", policy="#")
+        for client in (self.nobody.login("approle/login", **admin.approle("root")),
+                       admin.login("token/create"), self.root.login("token/create", num_uses=9)):
+            status, _ = Client(self.root.node.port).ask(
+                "GET", "users", None, {"Authorization": "Bearer " + client.token})
+            self.assertEqual(status, 401)
+
+    def test_passwords(self):
+        self.root.write("sys/policies/password/p", policy='length = 8\nrule "charset" {\n'
+                        'charset = "ab"\n}\nrule "charset" {\ncharset = "é"\nmin-chars = 6\n}')
+        made = self.root.read("sys/policies/password/p/generate")["password"]
+        self.assertRegex(made, "^[abé]{8}$")
+        self.assertGreaterEqual(made.count("é"), 6)
+
+
+class TokenTest(Case):
+    def test_uses_are_counted_once(self):
+        limited = self.root.login("token/create", num_uses=3)
+        self.assertEqual(self.successes(limited, "GET", SELF), 3)
+        role = self.root.approle("few", policies="app", secret_id_num_uses=4)
+        self.assertEqual(self.successes(self.nobody, "PUT", "auth/approle/login", role), 4)
+
+    def test_a_response_is_unwrapped_once(self):
+        self.root.write("secret/data/w", data=dict(k="in clear"))
+        wrapped = self.root.ask("GET", "secret/data/w", None, {"X-Vault-Wrap-TTL": "1h"})[1]
+        self.assertIsNone(wrapped["data"])
+        self.assertEqual({b"in clear" in base64.b64decode(kv["value"])
+                          for kv in self.stored(b"confman/cubbyhole/")}, {False})
+        holder = Client(self.root.port, wrapped["wrap_info"]["token"])
+        self.assertEqual(holder.status("secret/data/w"), 403)
+        self.assertEqual(self.successes(holder, "PUT", "sys/wrapping/unwrap"), 1)
+
+    def test_cubbyholes_end_with_their_tokens(self):
+        parent = self.root.login("token/create")
+        child = parent.login("token/create", policies="app")
+        for i in range(100):
+            child.write("cubbyhole/%d" % i, k=i)
+        self.refused(child, "cubbyhole/more", "at most 100", k=1)
+        self.assertEqual((child.read("cubbyhole/7"), parent.status("cubbyhole/7")), ({"k": 7}, 404))
+        parent.write("auth/token/revoke-self")
+        wait_until(lambda: not self.stored(b"confman/cubbyhole/"), 30, "it is swept")
+
+    def test_orphans(self):
+        parent = self.root.login("token/create")
+        children = [parent.login("token/create", policies="app") for _ in range(40)]
+        self.root.write("auth/token/revoke-orphan", token=parent.token)
+        self.assertEqual(parent.status(SELF), 403)
+        self.assertEqual({child.read(SELF)["orphan"] for child in children}, {True})
+
+    def test_bounds_of_a_role(self):
+        self.root.write("sys/auth/apps", type="approle")
+        near, far = (self.nobody.login("apps/login", **self.root.approle(
+            name, "apps", token_bound_cidrs=block, period="1h"))
+            for name, block in (("near", "127.0.0.0/9"), ("far", "127.128.0.0/9")))
+        self.assertEqual((near.status(SELF), far.status(SELF)), (200, 403))
+        self.assertEqual(near.write("auth/token/renew-self", increment=5)["lease_duration"], 3600)
+        self.root.must("DELETE", "auth/apps/role/near")
+        self.refused(near, "auth/token/renew-self", "no longer exists")
+        self.root.must("DELETE", "sys/auth/apps")
+        self.root.write("sys/auth/apps", type="approle")
+        self.assertEqual((near.status(SELF), self.root.status("auth/apps/role/far")), (403, 404))
+
+    def test_users_of_a_mount(self):
+        self.root.write("sys/auth/people", type="userpass")
+        self.root.write("auth/people/users/Bob", password="one", policies="app")
+        bob = self.nobody.login("people/login/BOB", password="one")
+        self.assertEqual(bob.status("secret/data/app/a"), 200)
+        self.refused(self.nobody, "auth/people/login/bob", "invalid username", password="two")
+        self.refused(self.nobody, "auth/people/login/root", "invalid username", password="pw")
+
+
+class LoginTest(Case):
+    def issuer(self):
+        issuer = Issuer()
+        self.addCleanup(lambda: threading.Thread(target=issuer.close).start())
+        return issuer
+
+    def test_jwt_of_several_issuers(self):
+        one, two = self.issuer(), self.issuer()
+        pem = two.keys["one"].public_key().public_bytes(
+            serialization.Encoding.PEM, serialization.PublicFormat.SubjectPublicKeyInfo).decode()
+        for mount, issuer, other, config in (("a", one, two, dict(oidc_discovery_url=one.url)),
+                                             ("b", two, one, dict(jwks_url=two.url + "/keys")),
+                                             ("c", two, one, dict(jwt_validation_pubkeys=pem))):
+            self.root.write("sys/auth/" + mount, type="jwt")
+            self.root.write("auth/%s/config" % mount, default_role="ci", **config)
+            self.root.write("sys/policy/own", policy=rule(
+                "secret/data/{{identity.entity.aliases.%s.metadata.team}}/*"
+                % self.root.read("sys/auth/" + mount)["accessor"], "read"))
+            self.root.write("auth/%s/role/ci" % mount, role_type="jwt", user_claim="sub",
+                            bound_audiences="confman", bound_claims=dict(sub=["a*"]),
+                            bound_claims_type="glob", claim_mappings={"/of/team": "team"},
+                            token_policies="own")
+            for team, status in (("app", 200), ("web", 403), ("+", 403)):
+                client = self.nobody.login(mount + "/login", jwt=issuer.token(of=dict(team=team)))
+                self.assertEqual(client.status("secret/data/app/a"), status)
+            for token, why in ((other.token(), "signature"), (issuer.token(aud="x"), "audience"),
+                               (issuer.token(sub="bob"), "sub"), (issuer.token(exp=5), "expired"),
+                               (issuer.token(nbf=time.time() + 9999), "not yet"),
+                               (issuer.logout_token(), "proves nobody"), ("x", "not a JWT"),
+                               (issuer.by_hand(dict(alg="none"), lambda _: b"x"), "signature")):
+                self.refused(self.nobody, "auth/%s/login" % mount, why, jwt=token)
+        self.refused(self.nobody, "auth/a/login", "issuer", jwt=one.token(iss="other"))
+        one.rotate("two")
+        wait_until(lambda: self.nobody.ask("PUT", "auth/a/login", dict(jwt=one.token()))[0] == 200,
+                   30, "the new key is fetched")
+
+    def api_server(self, valid):
+        class Handler(BaseHTTPRequestHandler):
+            def log_message(self, *unused):
+                pass
+
+            def do_POST(self):
+                spec = json.loads(self.rfile.read(int(self.headers["content-length"])))["spec"]
+                user = dict(username=valid.get(spec["token"]), uid="1")
+                allowed = self.headers["authorization"] == "Bearer the-reviewer"
+                verdict = dict(status=dict(authenticated=spec["token"] in valid, user=user))
+                Issuer.send(self, 201 if allowed else 403, {}, json.dumps(verdict).encode())
+        cert, key = make_certificate(self.root.folder)
+        context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+        context.load_cert_chain(cert, key)
+        server = ThreadingHTTPServer(("127.0.0.1", 0), Handler)
+        server.socket = context.wrap_socket(server.socket, server_side=True)
+        threading.Thread(target=server.serve_forever, args=(0.02,), daemon=True).start()
+        self.addCleanup(server.server_close)
+        self.addCleanup(server.shutdown)
+        with open(cert, encoding="ascii") as f:
+            return dict(kubernetes_host="https://127.0.0.1:%d" % server.server_port,
+                        kubernetes_ca_cert=f.read(), disable_local_ca_jwt=True)
+
+    def test_kubernetes(self):
+        issuer, login = self.issuer(), "auth/kubernetes/login"
+        valid = {issuer.token(sub=name): name
+                 for name in ("system:serviceaccount:shop:web", "system:serviceaccount:lab:web")}
+        shop, lab = valid
+        self.root.write("sys/auth/kubernetes", type="kubernetes")
+        self.root.write("auth/kubernetes/config", token_reviewer_jwt="the-reviewer\n",
+                        **self.api_server(valid))
+        self.root.write("auth/kubernetes/role/web", bound_service_account_names="w*",
+                        bound_service_account_namespaces="shop", policies="app")
+        client = hvac.Client(url=self.root.url)
+        self.addCleanup(client.adapter.close)
+        client.auth.kubernetes.login("web", shop)
+        self.assertEqual(client.read("secret/data/app/a")["data"]["data"], dict(k="v"))
+        self.refused(self.nobody, login, "namespace not authorized", role="web", jwt=lab)
+        valid.clear()
+        self.refused(self.nobody, login, "permission denied", role="web", jwt=shop)
+        for kv in self.stored(b"confman/"):
+            self.assertNotIn(b"the-reviewer", base64.b64decode(kv.get("value", "")))
+
+
+class EngineTest(Case):
+    def test_mounts(self):
+        self.root.write("sys/mounts/team/old", type="kv")
+        self.root.write("team/old/a", k=1)
+        self.refused(self.root, "sys/mounts/team", "in use", type="kv")
+        self.refused(self.root, "sys/mounts/secret", "in use", type="transit")
+        self.root.write("sys/remount", **{"from": "team/old", "to": "new"})
+        self.root.write("sys/mounts/team/old", type="kv")
+        self.assertEqual([self.root.status(path) for path in (
+            "new/a", "team/old/a", "team:old/data/a")], [200, 404, 404])
+        self.root.write("sys/mounts/new/tune", options=dict(version="2"))
+        self.assertEqual(self.root.read("new/data/a")["data"], dict(k=1))
+
+    def test_others_can_decrypt_and_verify(self):
+        for kind, cipher in (("aes128-gcm96", AESGCM), ("chacha20-poly1305", ChaCha20Poly1305)):
+            self.root.write("transit/keys/" + kind, type=kind, exportable=True)
+            key = self.root.read("transit/export/encryption-key/" + kind)["keys"]["1"]
+            box = base64.b64decode(self.root.write(
+                "transit/encrypt/" + kind, plaintext=b64(b"m"),
+                associated_data=b64(b"a"))["ciphertext"][9:])
+            self.assertEqual(cipher(base64.b64decode(key)).decrypt(box[:12], box[12:], b"a"), b"m")
+        sha = hashes.SHA256()
+        for kind, how in (("ed25519", ()), ("ecdsa-p384", (ec.ECDSA(sha),)), ("rsa-2048", (
+                padding.PSS(padding.MGF1(sha), padding.PSS.MAX_LENGTH), sha))):
+            text = self.root.write("transit/keys/" + kind, type=kind)["keys"]["1"]["public_key"]
+            key = (serialization.load_pem_public_key(text.encode()) if how else
+                   ed25519.Ed25519PublicKey.from_public_bytes(base64.b64decode(text)))
+            signed = self.root.write("transit/sign/" + kind, input=b64(b"m"))["signature"]
+            key.verify(base64.b64decode(signed[9:]), b"m", *how)
+            self.assertEqual([self.root.write("transit/verify/" + kind, signature=signed,
+                                              input=b64(m))["valid"] for m in (b"m", b"x")],
+                             [True, False])
+
+    def test_keys_rotate_by_count_and_by_age(self):
+        def encrypt(name):
+            return self.root.write("transit/encrypt/" + name, plaintext="")["key_version"]
+        self.root.write("transit/keys/busy", exportable=True, allow_plaintext_backup=True,
+                        auto_rotate_period="1h")
+        self.assertEqual([encrypt("busy") for _ in range(3)], [1] * 3)
+        usage = self.root.read("transit/keys/busy/usage")
+        self.assertEqual(usage["encryptions"], {"1": 3})
+        backup = json.loads(base64.b64decode(self.root.read("transit/backup/busy")["backup"]))
+        backup["policy"]["keys"]["1"]["creation_time"] -= 3600
+        self.root.write("transit/restore/aged", backup=b64(json.dumps(backup).encode()))
+        self.root.native("POST", "/v3/kv/put", value=b64(b"%d" % usage["rotates_at"]),
+                         key=self.stored(b"confman/transit-count/busy/")[0]["key"])
+        self.assertEqual([encrypt(name) for name in ("busy", "aged") * 2], [2] * 4)
+
+    def test_many_keys_outlive_a_root_rotation(self):
+        root = Confman(args=["--rewrap-rate", "10000"])
+        self.addCleanup(root.close)
+        sealed = root.write("transit/encrypt/z", plaintext=b64(b"m"))["ciphertext"]
+        with ThreadPoolExecutor(16) as pool:
+            list(pool.map(root.write, ("transit/keys/%d" % i for i in range(1000))))
+        self.assertEqual(len(root.must("LIST", "transit/keys")["keys"]), 1001)
+        root.write("sys/rotate")
+        wait_until(lambda: root.native("GET", "seal")["root_keys"] == 1, 60, "the old one is gone")
+        self.assertEqual(root.write("transit/decrypt/z", ciphertext=sealed)["plaintext"], b64(b"m"))
+
+
+class ImportTest(Case):
+    def test_repeated_import(self):
+        """From another confman, which speaks Vault's API."""
+        target = Confman()
+        self.addCleanup(target.close)
+
+        def run(*more):
+            return subprocess.run(
+                [confman_bin(), "secret", "import", "--from-vault", self.root.url, "--endpoint",
+                 target.node.endpoint, "--user", "root:pw", *more], check=False, text=True,
+                env=dict(VAULT_TOKEN=self.root.token), capture_output=True)
+        for more in (["--dry-run"], []):
+            self.assertEqual(target.status("secret/data/other"), 404)
+            done = run(*more)
+            self.assertIn("secrets: 3 created", done.stdout, done)
+            self.assertEqual(done.returncode, 0, done)
+        self.root.write("secret/data/other", data=dict(k="there"))
+        target.write("secret/data/app/a", data=dict(k="here"))
+        done = run()
+        self.assertIn("secrets: 0 created, 1 updated, 1 unchanged", done.stdout)
+        self.assertIn("secret/app/a: it was written or removed in confman", done.stdout)
+        self.assertEqual((done.returncode, run("--overwrite").returncode), (1, 0))
+        for path in ("secret/data/app/a", "secret/metadata/other", "sys/policy/app"):
+            self.assertEqual(target.read(path), self.root.read(path))
+
+
+if __name__ == "__main__":
+    main()

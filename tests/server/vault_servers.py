@@ -1,0 +1,134 @@
+"""A confman and a real Vault behind one small client, for the tests that use either."""
+import http.client
+import json
+import os
+import shutil
+import subprocess
+import tempfile
+
+from node import ROOT, free_port, wait_until
+from vault_test import vault_node
+
+VAULT = os.environ.get("VAULT_BIN", os.path.join(ROOT, "build", "clients", "bin", "vault"))
+RAFT = """
+storage "raft" { path = "%(folder)s" }
+listener "tcp" {
+  address = "127.0.0.1:%(port)d"
+  cluster_address = "127.0.0.1:%(cluster)d"
+  tls_disable = true
+}
+api_addr = "http://127.0.0.1:%(port)d"
+cluster_addr = "http://127.0.0.1:%(cluster)d"
+disable_mlock = true
+"""
+
+
+class Client:
+    def __init__(self, port, token=""):
+        self.port, self.token = port, token
+        self.url = "http://127.0.0.1:%d" % port
+
+    def ask(self, method, path, body=None, headers=None):
+        """The status and the JSON of the answer."""
+        connection = http.client.HTTPConnection("127.0.0.1", self.port, timeout=120)
+        try:
+            connection.request(method, path if path[0] == "/" else "/v1/" + path,
+                               None if body is None else json.dumps(body).encode(),
+                               {"Content-Type": "application/json", **(headers or {}),
+                                **({"X-Vault-Token": self.token} if self.token else {})})
+            answer = connection.getresponse()
+            return answer.status, json.loads(answer.read() or "{}")
+        finally:
+            connection.close()
+
+    def must(self, method, path, body=None):
+        status, answer = self.ask(method, path, body)
+        assert status < 300, (method, path, status, answer)
+        return answer.get("auth") or answer.get("data") or answer
+
+    def read(self, path):
+        return self.must("GET", path)
+
+    def write(self, path, /, **body):
+        return self.must("PUT", path, body)
+
+    def status(self, path):
+        try:
+            return self.ask("GET", path)[0]
+        except OSError:
+            return 0
+
+    def login(self, path, /, **body):
+        """A client with the token that this request returns."""
+        return Client(self.port, self.write("auth/" + path, **body)["client_token"])
+
+    def approle(self, name, mount="approle", **fields):
+        """Makes the role; returns what logs in with it."""
+        path = "auth/%s/role/%s" % (mount, name)
+        self.write(path, **fields)
+        return dict(self.read(path + "/role-id"),
+                    secret_id=self.write(path + "/secret-id")["secret_id"])
+
+
+class Confman(Client):
+    """With auth enabled, logged in as root, whose password is "pw"."""
+
+    def __init__(self, seal=True, args=()):
+        self.node = vault_node(seal, args=["--bcrypt-cost", "4", *args]).start()
+        super().__init__(self.node.vault_port)
+        self.folder, self.close = self.node.folder, self.node.close
+        try:
+            self.native("PUT", "users/root", roles=["root"])
+            self.native("POST", "users/root?action=password", password="pw")
+            self.native("POST", "/v3/auth/enable")
+            self.token = self.login("userpass/login/root", password="pw").token
+        except BaseException:
+            self.close()
+            raise
+
+    @property
+    def process(self):
+        return self.node.process
+
+    def native(self, method, path, /, **body):
+        status, answer = Client(self.node.port).ask(
+            method, path, None if method == "GET" else body,
+            {"Authorization": "Bearer " + self.token} if self.token else {})
+        assert status < 300, (path, status, answer)
+        return answer
+
+
+class Vault(Client):
+    """In development mode, or with integrated storage."""
+
+    def __init__(self, raft=False):
+        super().__init__(free_port(), "root")
+        self.folder = tempfile.mkdtemp(prefix="confman-test-")
+        config = os.path.join(self.folder, "vault.hcl")
+        with open(config, "w", encoding="utf-8") as f:
+            f.write(RAFT % dict(folder=self.folder, port=self.port, cluster=free_port()))
+        args = ["-config", config] if raft else [
+            "-dev", "-dev-no-store-token", "-dev-root-token-id=root",
+            "-dev-listen-address=127.0.0.1:%d" % self.port]
+        self.process = subprocess.Popen([VAULT, "server", *args], env=dict(HOME=self.folder),
+                                        stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
+        try:
+            if raft:
+                self.initialize()
+            wait_until(lambda: self.status("secret/config") == 200, 120, "Vault is ready")
+        except BaseException:
+            self.close()
+            raise
+
+    def initialize(self):
+        wait_until(lambda: self.status("sys/health"), 120, "Vault listens")
+        made = self.write("sys/init", secret_shares=1, secret_threshold=1)
+        self.token = made["root_token"]
+        self.write("sys/unseal", key=made["keys"][0])
+        wait_until(lambda: self.status("sys/mounts") == 200, 120, "Vault leads")
+        self.write("sys/mounts/secret", type="kv-v2")
+
+    def close(self):
+        self.process.kill()
+        self.process.wait()
+        shutil.rmtree(self.folder, ignore_errors=True)
