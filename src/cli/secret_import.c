@@ -150,7 +150,8 @@ static void report(struct import *im)
         json_decref(value);
         return;
     }
-    json_object_foreach (im->counts, name, value) {
+    json_object_foreach(im->counts, name, value)
+    {
         printf("%s: %lld created, %lld updated, %lld unchanged\n", name,
                json_integer_value(json_object_get(value, "created")),
                json_integer_value(json_object_get(value, "updated")),
@@ -158,7 +159,8 @@ static void report(struct import *im)
     }
     if (json_object_size(im->left))
         printf("Left behind (%zu):\n", json_object_size(im->left));
-    json_object_foreach (im->left, name, value) {
+    json_object_foreach(im->left, name, value)
+    {
         print_name(span_text(text(im, "  %s: %s", name, json_string_value(value))));
     }
     if (im->options.dry_run)
@@ -195,7 +197,8 @@ static void settle(struct import *im, const char *kind, const char *path, json_t
     json_t *here = ask_confman(im, path, NULL), *value;
     bool is_new = !here, differs = false, untouched = true;
     const char *name;
-    json_object_foreach (here, name, value) {
+    json_object_foreach(here, name, value)
+    {
         const json_t *other = json_object_get(there, name);
         bool both_unset = is_unset(value) && is_unset(other);
         differs = differs || (other && !both_unset && !json_equal(value, other) &&
@@ -322,7 +325,8 @@ static void send_batch(struct import *im)
     if (!outcomes && im->status == EXIT_DONE)
         im->status =
             cli_complain(EXIT_REFUSED, "confman takes no secrets for %s: %s", im->mount, im->why);
-    json_object_foreach (outcomes, path, value) {
+    json_object_foreach(outcomes, path, value)
+    {
         if (strchr(member(outcomes, path), ' '))
             leave(im, text(im, "%s%s", im->mount, path), member(outcomes, path));
         else
@@ -374,7 +378,8 @@ static void copy_versioned(struct import *im, const char *path)
     const char *name = path + strlen(im->mount) + strlen("metadata/"), *number;
     json_t *secret = descend(im, path, copy_versioned) ? NULL : read_or_leave(im, path), *version;
     bool whole = secret != NULL;
-    json_object_foreach (json_object_get(secret, "versions"), number, version) {
+    json_object_foreach(json_object_get(secret, "versions"), number, version)
+    {
         if (!whole || json_is_true(json_object_get(version, "destroyed")))
             continue;
         json_t *read = from_vault(im, text(im, "%sdata/%s", im->mount, name),
@@ -483,7 +488,8 @@ static void copy_engines(struct import *im, bool auth)
     else if (!there && im->status == EXIT_DONE)
         im->status = cli_complain(EXIT_REFUSED, "cannot list the mounts of %s: %s",
                                   here ? "Vault" : "confman", im->why);
-    json_object_foreach (there, name, mount) {
+    json_object_foreach(there, name, mount)
+    {
         copy_engine(im, auth, name, mount, json_object_get(here, name));
     }
     json_decref(here);

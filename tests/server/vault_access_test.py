@@ -212,6 +212,20 @@ class LoginTest(Case):
         wait_until(lambda: self.nobody.ask("PUT", "auth/a/login", dict(jwt=one.token()))[0] == 200,
                    30, "the new key is fetched")
 
+    def test_bearer_tokens_of_several_issuers(self):
+        own, ci, stranger = self.issuer(), self.issuer(), self.issuer()
+        path = self.root.folder + "/issuers.json"
+        with open(path, "w", encoding="utf-16") as f:
+            json.dump(dict(ci=dict(issuer=ci.url, audience="confman", map="sub=ann:root")), f)
+        for more in ([], ["--oidc-issuer", own.url, "--oidc-audience", "confman"]):
+            server = Confman(args=["--oidc-issuers-file", path, *more])
+            self.addCleanup(server.close)
+            seen = [Client(server.port, token).ask("GET", SELF)[1].get("data") for token in (
+                ci.token(), own.token(), own.token(iss=ci.url), ci.token(iss=own.url),
+                ci.token(aud="other"), stranger.token())]
+            self.assertEqual([one and (one["display_name"], one["policies"]) for one in seen], [
+                ("oidc-ci:ann", ["root"]), ("oidc:ann", []) if more else None, *[None] * 4])
+
     def api_server(self, valid):
         class Handler(BaseHTTPRequestHandler):
             def log_message(self, *unused):

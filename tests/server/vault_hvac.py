@@ -3,6 +3,7 @@
 Only their server manager is replaced: each class gets a new confman with auth enabled. A test may
 fail only if it is listed in EXPECTED. tools/clients.sh fetches hvac's source.
 """
+import logging
 import os
 import re
 import sys
@@ -21,14 +22,13 @@ SUITES = (("api/secrets_engines", "test_kv_v[12].py"), ("api/secrets_engines", "
           ("api/auth_methods", "test_approle.py"), ("api/auth_methods", "test_token.py"),
           ("api/system_backend", "test_*.py"), ("v1", "test_*.py"))
 EXPECTED = {
-    "test_rekey_|root_with_completion|test_illegal_token": "fails on Vault 2.0.1 too",
+    "test_rekey_|root_with_completion": "fails on Vault 2.0.1 too",
     "TestLease|test_read_lease": "needs the PKI engine",
     "test_audit_backend|hash_returned": "enables an audit device",
     "test_auth_backend_manipulation|test_auth_gcp": "enables the GitHub or GCP auth method",
     "generate_root_then_cancel": "generates a root token",
     "test_generic_secret_backend|test_list_directory|test_write_data|test_gh51":
         "expects secret/ to be absent, and makes it version 1",
-    "test_broken_token": "expects Go's words for a control character in a header",
 }
 
 
@@ -62,6 +62,7 @@ def main():
     get_vault_version_string.cache = "2.0.1"    # decides which tests are skipped
     hvac_integration_test_case.shutil = mock.Mock(which=lambda name: None)    # no HA by Consul
     hvac_integration_test_case.ServerManager = Manager
+    logging.disable()
     result = unittest.TestResult()
     for folder, pattern in SUITES:
         unittest.TestLoader().discover(os.path.join(SOURCE, "tests/integration_tests", folder),

@@ -39,7 +39,8 @@ static void write_envelope(const struct vault_answer *a, struct buf *b)
     jsonw_number(&w, a->lease_s);
     jsonw_name(&w, "mount_type");
     jsonw_text(&w, span_text(a->mount_type));
-    json_object_foreach (repeated, name, value) {
+    json_object_foreach(repeated, name, value)
+    {
         if (http_method_is(own, span_text(name)))
             continue;
         w.comma = true;

@@ -41,7 +41,8 @@ bool vault_asks_nothing(json_t *value)
     json_t *inner;
     if (text)
         return !text[0] || !strcmp(text, "0") || !strcmp(text, "0s") || !strcmp(text, "false");
-    json_object_foreach (value, name, inner) {
+    json_object_foreach(value, name, inner)
+    {
         if (!vault_asks_nothing(inner))
             return false;
     }
@@ -167,7 +168,8 @@ static json_t *read_map(struct reading *r, json_t *value)
         from = read_list(r, 'l', value);
     else if (jsonr_read(span_text(text), &from, unused) != ERR_OK)
         return wrong(r, map, "expected a JSON object");
-    json_object_foreach (from, key, one) {
+    json_object_foreach(from, key, one)
+    {
         add_pair(r, map, key, json_is_null(one) ? "" : scalar(r, one));
     }
     for (size_t i = 0; i < json_array_size(from); i++) {
@@ -202,7 +204,8 @@ json_t *vault_fields(const char *fields, json_t *parameters, struct arena *arena
     if (fields[0] == '*')
         return json_incref(parameters);
     json_t *out = json_object();
-    json_object_foreach (parameters, name, given) {
+    json_object_foreach(parameters, name, given)
+    {
         struct field f;
         bool known = find_field(fields, span_text(name), &f);
         if (!known && vault_asks_nothing(given))

@@ -52,7 +52,8 @@ static const char *take_custom(json_t *custom, struct arena *arena, struct secre
     json_t *read = vault_fields("custom_metadata:m", given, arena, &why);
     json_t *map = json_object_get(read, "custom_metadata");
     struct buf b;
-    json_object_foreach (custom, name, value) {
+    json_object_foreach(custom, name, value)
+    {
         if (json_is_null(value) && a->custom_merges)
             json_object_set(map, name, value);
     }
@@ -199,7 +200,7 @@ static json_t *keys_of(json_t *value, int64_t depth)
     if (!json_is_object(value) || !depth)
         return json_null();
     out = json_object();
-    json_object_foreach (value, name, inner)
+    json_object_foreach(value, name, inner)
         json_object_set_new(out, name, keys_of(inner, depth - 1));
     return out;
 }

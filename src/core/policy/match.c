@@ -172,7 +172,8 @@ static struct mention mention(const struct policy_match *m, bool denying, const 
     for (const struct policy_rule *r = m->rules; r; r = r->next) {
         json_t *all =
             json_object_get(r->body, denying ? "denied_parameters" : "allowed_parameters");
-        json_object_foreach (all, key, values) {
+        json_object_foreach(all, key, values)
+        {
             bool named = strcasecmp(key, name) == 0;
             out.any = true;
             out.star = out.star || strcmp(key, "*") == 0;
@@ -187,7 +188,8 @@ bool policy_denies_parameters(const struct policy_match *m, json_t *parameters)
 {
     const char *name;
     json_t *value;
-    json_object_foreach (parameters, name, value) {
+    json_object_foreach(parameters, name, value)
+    {
         struct mention denied = mention(m, true, name, value);
         if (denied.star || denied.listed)
             return true;
@@ -205,7 +207,8 @@ bool policy_allows_parameters(const struct policy_match *m, json_t *parameters)
             if (!json_object_get(parameters, json_string_value(json_array_get(required, i))))
                 return false;
     }
-    json_object_foreach (parameters, name, value) {
+    json_object_foreach(parameters, name, value)
+    {
         struct mention allowed = mention(m, false, name, value);
         if (allowed.any && !(allowed.named ? allowed.listed : allowed.star))
             return false;

@@ -73,7 +73,8 @@ bool policy_keys_known(json_t *object, const char *keys, char *why)
 {
     const char *name;
     json_t *value;
-    json_object_foreach (object, name, value) {
+    json_object_foreach(object, name, value)
+    {
         bool known = false;
         for (struct span rest = span_text(keys); rest.len && !known;)
             known = span_is(bearer_next(&rest, ' '), name);
@@ -109,7 +110,8 @@ bool policy_blocks(json_t *blocks, json_t *out, char *why)
     for (size_t i = 0; (block = item(blocks, i)); i++) {
         if (!json_is_object(block))
             return policy_refuse(why, "expected a block with a label");
-        json_object_foreach (block, label, bodies) {
+        json_object_foreach(block, label, bodies)
+        {
             for (size_t k = 0; (body = item(bodies, k)); k++) {
                 if (!json_is_object(body))
                     return policy_refuse(why, "\"%.100s\" is not a block", label);
@@ -151,7 +153,8 @@ static bool read_parameters(json_t *body, const char *key, char *why)
     bool good = true;
     for (size_t i = 0; (one = item(json_object_get(body, key), i)); i++)
         good = good && json_object_update(all, one) == 0;
-    json_object_foreach (all, name, values) {
+    json_object_foreach(all, name, values)
+    {
         good = good && json_is_array(values);
     }
     json_object_set_new(body, key, all);

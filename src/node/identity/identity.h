@@ -88,6 +88,7 @@ struct caller {
     int64_t until_ms;      /* but no longer; 0: for a password */
     struct login *login;   /* waits for it */
     bool for_keys;         /* waits for the issuer's keys (node/oidc) */
+    uint8_t issuer;        /* whose token it shows: 0 is oidc-issuer, others are of the file */
     bool has_waited;       /* for them, once */
     bool exchanged;        /* who is not proven by the head, but by a login's code */
     bool by_login;         /* the issuer's token came by a login, not with the request */

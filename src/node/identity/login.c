@@ -589,7 +589,7 @@ static bool still_waits(const struct call *call)
 {
     const struct caller *c = &call->caller;
     struct node *n = call->node;
-    bool there = c->for_keys ? !oidc_fetching(n) : c->index <= n->machine.applied_index;
+    bool there = c->for_keys ? !oidc_fetching(call) : c->index <= n->machine.applied_index;
     return !there && c->until_ms > loop_now_ms(n->loop);
 }
 

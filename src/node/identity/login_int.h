@@ -41,6 +41,7 @@ struct logins {
 struct identity {
     struct logins logins;
     struct oidc *oidc; /* NULL: no issuer is named */
+    struct oidc *issuers[OIDC_ISSUERS_MAX]; /* that one, then those of oidc-issuers-file */
     /* Where the sweeps of tokens go on. */
     struct buf revoked_swept, clients_swept;
 };

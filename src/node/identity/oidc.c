@@ -1,110 +1,19 @@
 #include "node/identity/oidc.h"
-#include <stdio.h>
-#include <unistd.h>
-#include "base/check.h"
-#include "io/password/password.h"
 #include "node/identity/oidc_int.h"
 #include "node/identity/revoke.h"
 
-/* ---- parameters ---- */
-
-enum { SECRET_MAX = 4096, REFUSALS_MS = 1000, REFUSALS_TOLD = 3, VOUCH_MORE_MS = 300 * 1000 };
-
-/* The first line of the file, which only its owner should read. */
-static bool read_secret(struct oidc *o, const char *path)
-{
-    FILE *f = fopen(path, "r");
-    int c;
-    while (f && (c = getc(f)) != EOF && c != '\n' && o->secret.len <= SECRET_MAX)
-        buf_u8(&o->secret, (uint8_t)c);
-    if (f)
-        fclose(f);
-    return o->secret.len > 0 && o->secret.len <= SECRET_MAX;
-}
-
-static const char *fault_of(struct oidc *o)
-{
-    const struct params *p = &o->node->params;
-    if (!fetch_allows(p->oidc_issuer))
-        return "oidc-issuer must be an https: address";
-    if (!p->oidc_audience[0] && !p->oidc_client_id[0])
-        return "oidc-issuer wants oidc-client-id, oidc-audience or both: who tokens are for";
-    if (!p->oidc_user_claim[0] || strlen(p->oidc_user_claim) > 100)
-        return "oidc-user-claim must name a claim";
-    if (!oidc_rules_read(span_text(p->oidc_map), o->rules, &o->n_rules))
-        return "oidc-map must be claim=value:role with commas between, 128 at most";
-    if (p->oidc_ca_file[0] && access(p->oidc_ca_file, R_OK) != 0)
-        return "oidc-ca-file cannot be read";
-    if (p->oidc_client_secret_file[0] && !read_secret(o, p->oidc_client_secret_file))
-        return "oidc-client-secret-file cannot be read, is empty or too long";
-    return NULL;
-}
-
-bool oidc_open(struct node *n, char *why)
-{
-    const struct params *p = &n->params;
-    if (!p->oidc_issuer[0])
-        return true;
-    struct oidc *o = n->state.identity->oidc = mem_zero(&n->alloc, sizeof(*o));
-    o->node = n;
-    fetch_prepare();
-    buf_open(&o->secret, &n->alloc);
-    arena_open(&o->found, &n->alloc);
-    arena_open(&o->ids, &n->alloc);
-    oidc_job_open(&o->job, p->oidc_ca_file);
-    snprintf(o->audiences, sizeof(o->audiences), "%s,%s", p->oidc_audience, p->oidc_client_id);
-    const char *fault = fault_of(o);
-    if (fault)
-        snprintf(why, KEY_WHY_MAX, "%s", fault);
-    return !fault;
-}
-
-void oidc_close(struct node *n)
-{
-    struct oidc *o = n->state.identity->oidc;
-    if (!o)
-        return;
-    CHECK(o->waiting == 0);
-    o->ending = true;
-    if (o->worker)
-        thread_close(o->worker);
-    for (size_t i = 0; i < OIDC_CODE_THREADS && o->threads[i]; i++) {
-        thread_drain(o->threads[i]);
-        thread_close(o->threads[i]);
-    }
-    oidc_sessions_close(o);
-    oidc_job_close(&o->job);
-    oidc_keys_forget(o);
-    VEC_CLOSE(&o->keys, &n->alloc);
-    arena_close(&o->found);
-    arena_close(&o->ids);
-    if (o->secret.data)
-        password_wipe(o->secret.data, o->secret.cap);
-    buf_close(&o->secret);
-    mem_free(&n->alloc, o, sizeof(*o));
-    n->state.identity->oidc = NULL;
-}
-
-void oidc_sweep(struct node *n)
-{
-    struct oidc *o = n->state.identity->oidc;
-    if (!o)
-        return;
-    oidc_sessions_sweep(o);
-    oidc_keys_sweep(o);
-}
-
-/* ---- tokens ---- */
+enum { REFUSALS_MS = 1000, REFUSALS_TOLD = 3, VOUCH_MORE_MS = 300 * 1000 };
 
 bool oidc_takes(const struct node *n, struct span token)
 {
-    return n->state.identity->oidc && token.len > 2 && memcmp(token.data, "ey", 2) == 0;
+    return (n->state.identity->oidc || n->state.identity->issuers[1]) && token.len > 2 &&
+           memcmp(token.data, "ey", 2) == 0;
 }
 
 /* A few are told a second, for anybody may bring such tokens. */
 void oidc_refused(struct node *n, struct call *call, enum oidc_fault f, const char *why)
 {
-    struct oidc *o = n->state.identity->oidc;
+    struct oidc *o = call ? oidc_of(call) : n->state.identity->oidc;
     int64_t now = loop_now_ms(n->loop);
     if (!o->told_ms || now - o->told_ms >= REFUSALS_MS) {
         o->told_ms = now;
@@ -121,23 +30,25 @@ void oidc_refused(struct node *n, struct call *call, enum oidc_fault f, const ch
         call->caller.why = arena_text(&call->arena, span_text(why));
 }
 
-struct oidc_wanted oidc_wanted(const struct node *n, bool of_login)
+struct oidc_wanted oidc_wanted(const struct oidc *o, bool of_login)
 {
-    const struct oidc *o = n->state.identity->oidc;
     return (struct oidc_wanted){
         .issuer = o->discovery.issuer,
-        .tenants = span_text(n->params.oidc_tenants),
-        .audiences = span_text(of_login ? n->params.oidc_client_id : o->audiences),
-        .now_s = loop_wall_ms(n->loop) / 1000,
+        .tenants = span_text(o->is.tenants),
+        .audiences = span_text(of_login ? o->is.client_id : o->audiences),
+        .now_s = loop_wall_ms(o->node->loop) / 1000,
     };
 }
 
-struct span oidc_user(const struct node *n, const struct oidc_claims *c, struct arena *arena)
+struct span oidc_user(const struct oidc *o, const struct oidc_claims *c, struct arena *arena)
 {
-    bool many = strchr(n->params.oidc_tenants, ',') != NULL;
+    bool many = strchr(o->is.tenants, ',') != NULL;
     struct buf b;
     buf_open(&b, arena->alloc);
-    buf_text(&b, OIDC_USER_PREFIX);
+    if (o->is.name[0])
+        buf_format(&b, "oidc-%s:", o->is.name);
+    else
+        buf_text(&b, OIDC_USER_PREFIX);
     buf_span(&b, c->user);
     if (many)
         buf_u8(&b, '@'), buf_span(&b, c->tenant);
@@ -163,12 +74,12 @@ static void make_goal(struct call *call, const struct oidc_claims *c, struct aut
 {
     struct node *n = call->node;
     struct arena *arena = &call->arena;
-    const struct oidc *o = n->state.identity->oidc;
+    const struct oidc *o = oidc_of(call);
     struct span *roles = ARENA_ARRAY(arena, struct span, o->n_rules + 1);
     struct span *taken = ARENA_ARRAY(arena, struct span, o->n_rules + 1);
     struct auth_permissions unused;
     *out =
-        (struct auth_goal){ .user = oidc_user(n, c, arena), .roles = roles, .roles_taken = taken };
+        (struct auth_goal){ .user = oidc_user(o, c, arena), .roles = roles, .roles_taken = taken };
     int64_t now = loop_wall_ms(n->loop), until = revoke_vouched(n, out->user);
     bool vouched = !call->caller.by_login && until > now, any = false;
     for (size_t i = 0; i < o->n_rules; i++) {
@@ -236,14 +147,14 @@ static enum err take_claims(struct call *call, struct span claims, struct span s
                             struct span token, bool may_wait)
 {
     struct node *n = call->node;
-    struct oidc *o = n->state.identity->oidc;
+    struct oidc *o = oidc_of(call);
     const struct caller *caller = &call->caller;
     struct oidc_claims c;
-    struct oidc_wanted wanted = oidc_wanted(n, caller->by_login);
+    struct oidc_wanted wanted = oidc_wanted(o, caller->by_login);
     wanted.nonce = caller->nonce;
     wanted.signer = signer;
-    if (oidc_claims_read(claims, caller->info, span_text(n->params.oidc_user_claim), o->rules,
-                         o->n_rules, &n->turn, &c) != ERR_OK) {
+    if (oidc_claims_read(claims, caller->info, span_text(o->is.user_claim), o->rules, o->n_rules,
+                         &n->turn, &c) != ERR_OK) {
         oidc_refused(n, call, OIDC_FORM, "its claims cannot be read");
         return ERR_AUTH_TOKEN;
     }
@@ -264,14 +175,14 @@ bool oidc_stands(struct node *n, struct span token, struct span info, struct spa
     struct oidc *o = n->state.identity->oidc;
     struct jwt_parts parts;
     struct oidc_claims c;
-    struct oidc_wanted wanted = oidc_wanted(n, true);
+    struct oidc_wanted wanted = oidc_wanted(o, true);
     const char *why;
     bool again;
-    if (oidc_signed(n, token, &parts, &wanted.signer, &again, &why) != OIDC_FINE ||
+    if (oidc_signed(o, token, &parts, &wanted.signer, &again, &why) != OIDC_FINE ||
         !oidc_is_proof(parts.type) ||
-        oidc_claims_read(parts.claims, info, span_text(n->params.oidc_user_claim), o->rules,
-                         o->n_rules, &n->turn, &c) != ERR_OK ||
-        oidc_check(&c, &wanted) != OIDC_FINE || !span_equal(oidc_user(n, &c, &n->turn), user))
+        oidc_claims_read(parts.claims, info, span_text(o->is.user_claim), o->rules, o->n_rules,
+                         &n->turn, &c) != ERR_OK ||
+        oidc_check(&c, &wanted) != OIDC_FINE || !span_equal(oidc_user(o, &c, &n->turn), user))
         return false;
     for (size_t i = 0; i < o->n_rules; i++) {
         bool given = false;
@@ -299,7 +210,8 @@ enum err oidc_prove(struct call *call, struct span token, bool may_wait)
         login_remember(call, token, p->until_ms);
         return ERR_OK;
     }
-    enum oidc_fault fault = oidc_signed(n, token, &parts, &signer, &again, &why);
+    oidc_choose(call, token);
+    enum oidc_fault fault = oidc_signed(oidc_of(call), token, &parts, &signer, &again, &why);
     if (fault == OIDC_FINE && oidc_is_proof(parts.type))
         return take_claims(call, parts.claims, signer, token, may_wait);
     if (fault == OIDC_FINE) {

@@ -7,7 +7,9 @@
  *
  * Whoever proves to be NAME is the user "oidc:NAME" of core/auth: it is made when it first comes,
  * and before each request that shows a token anew it gets the roles that the token's claims map to
- * and loses the others that claims could give. Roles that were given by hand stay. */
+ * and loses the others that claims could give. Roles that were given by hand stay.
+ *
+ * Further issuers (oidc-issuers-file) vouch by bearer tokens only, for users "oidc-ISSUER:NAME". */
 #pragma once
 #include <stdbool.h>
 #include "base/err.h"
@@ -21,6 +23,7 @@ struct oidc_code;
 #define OIDC_USER_PREFIX "oidc:"
 
 enum {
+    OIDC_ISSUERS_MAX = 16,
     OIDC_BYTES_MAX = 256 << 10,           /* of one document of the issuer's */
     OIDC_FETCH_MS = 5000,                 /* for one request to the issuer */
     OIDC_KEYS_AGE_MS = 3600 * 1000,       /* older keys are asked for again */
@@ -41,7 +44,7 @@ bool oidc_takes(const struct node *n, struct span token);
 /* As prove of login.c: fills in call->caller, or says ERR_AUTH_TOKEN. may_wait: it may also begin
  * to wait (caller.waits) for keys, or for its user's roles. */
 enum err oidc_prove(struct call *call, struct span token, bool may_wait) MUST_CHECK;
-bool oidc_fetching(const struct node *n); /* keys are on their way */
+bool oidc_fetching(const struct call *call); /* its issuer's keys are on their way */
 void oidc_waits_no_more(struct call *call);
 
 void oidc_code_gone(struct oidc_code *c); /* its call is gone */

@@ -273,7 +273,8 @@ bool oidc_ask_more(struct call *call, struct span token)
     struct oidc *o = n->state.identity->oidc;
     uint8_t hash[TOKEN_HASH];
     int64_t now = loop_now_ms(n->loop);
-    if (call->caller.informed || !o->discovery.info_url.len || now < o->quiet_ms)
+    if (call->caller.informed || call->caller.issuer || !o->discovery.info_url.len ||
+        now < o->quiet_ms)
         return false;
     call->caller.informed = true;
     no_more_hash(call, token, hash);

@@ -24,8 +24,16 @@ struct oidc_job {
     enum err err;
 };
 
+/* From the parameters, or from an entry of oidc-issuers-file. */
+struct oidc_settings {
+    const char *name; /* "": it is oidc-issuer */
+    const char *issuer, *audience, *client_id, *user_claim, *map, *tenants, *ca_file;
+};
+
 struct oidc {
     struct node *node;
+    struct oidc_settings is;
+    struct arena texts; /* of the settings */
     struct oidc_rule rules[OIDC_RULES_MAX];
     size_t n_rules;
     char audiences[2 * PARAM_TEXT_MAX]; /* of bearer tokens: oidc-audience, oidc-client-id */
@@ -54,10 +62,16 @@ struct oidc {
     size_t n_codes, next_thread;
 };
 
+/* ---- oidc_issuers.c ---- */
+
+struct oidc *oidc_of(const struct call *call); /* the issuer that has to vouch for the caller */
+/* Picks it by what the token says; nothing is proven yet. */
+void oidc_choose(struct call *call, struct span token);
+
 /* ---- oidc_keys.c: what the issuer tells of itself ---- */
 
 /* Begins to ask, if that may be now. */
-void oidc_refresh(struct node *n);
+void oidc_refresh(struct oidc *o);
 /* What the call needs of the issuer's documents is not here: it waits for them, once, and is taken
  * up anew (call_known). False: it does not. */
 bool oidc_wait(struct call *call);
@@ -70,16 +84,16 @@ void oidc_job_run(struct job *job);
 
 /* FINE: signed by the issuer; *signer: whose tokens alone that key signs. *again: it may be, by a
  * key that is not here yet. Else *why says it. */
-enum oidc_fault oidc_signed(struct node *n, struct span token, struct jwt_parts *parts,
+enum oidc_fault oidc_signed(struct oidc *o, struct span token, struct jwt_parts *parts,
                             struct span *signer, bool *again, const char **why) MUST_CHECK;
 
 /* ---- oidc.c: tokens ---- */
 
 /* Counted, and told in the log. call: who hears of it, when it is a login's; or NULL. */
 void oidc_refused(struct node *n, struct call *call, enum oidc_fault f, const char *why);
-struct oidc_wanted oidc_wanted(const struct node *n, bool of_login);
+struct oidc_wanted oidc_wanted(const struct oidc *o, bool of_login);
 /* "oidc:NAME"; with more than one tenant "oidc:NAME@TENANT", for a name is one tenant's. */
-struct span oidc_user(const struct node *n, const struct oidc_claims *c, struct arena *arena);
+struct span oidc_user(const struct oidc *o, const struct oidc_claims *c, struct arena *arena);
 /* Whether the issuer's token still speaks for the user, and takes no role that he has; then until
  * when a session may last by it. */
 bool oidc_stands(struct node *n, struct span token, struct span info, struct span user,

@@ -54,7 +54,7 @@ static void tell_fault(struct oidc *o, const char *fault)
     bool tell = !o->fault_ms || o->tried_ms - o->fault_ms >= FAULT_MS;
     n->metrics.oidc_fetch_errors++;
     slog(tell ? SLOG_WARN : SLOG_DEBUG, "the issuer's keys could not be had", "issuer=%s error=%s",
-         slog_quote(n->params.oidc_issuer), slog_quote(fault));
+         slog_quote(o->is.issuer), slog_quote(fault));
     if (tell)
         o->fault_ms = o->tried_ms;
     if (fault != o->why) /* for who wants to log in */
@@ -77,9 +77,8 @@ static void over(struct oidc *o, const char *fault)
 
 static const char *take_discovery(struct oidc *o)
 {
-    const struct params *p = &o->node->params;
     struct oidc_discovery d;
-    struct span issuer = span_text(p->oidc_issuer);
+    struct span issuer = span_text(o->is.issuer);
     if (oidc_discovery_read(buf_all(&o->job.body), &o->node->turn, &d) != ERR_OK)
         return "its configuration is not one of OpenID Connect";
     bool tenants = memmem(d.issuer.data, d.issuer.len, "{tenantid}", 10) != NULL;
@@ -88,7 +87,7 @@ static const char *take_discovery(struct oidc *o)
                  (int)(d.issuer.len < 300 ? d.issuer.len : 300), (const char *)d.issuer.data);
         return o->why;
     }
-    if (tenants && !p->oidc_tenants[0])
+    if (tenants && !o->is.tenants[0])
         return "it speaks for many tenants: say with oidc-tenants which ones";
     if (!o->discovery.issuer.len)
         o->in_head = d.secret_in_head;
@@ -164,9 +163,9 @@ static void ask(struct oidc *o, enum oidc_stage stage, struct span url, const ch
     thread_submit(o->worker, &o->job.job);
 }
 
-void oidc_refresh(struct node *n)
+void oidc_refresh(struct oidc *o)
 {
-    struct oidc *o = n->state.identity->oidc;
+    struct node *n = o->node;
     int64_t now = loop_now_ms(n->loop);
     o->due = o->due && !n->state.stopping;
     if (o->stage != OIDC_IDLE || n->state.stopping ||
@@ -174,7 +173,7 @@ void oidc_refresh(struct node *n)
         return;
     o->tried_ms = now;
     o->due = false;
-    ask(o, OIDC_DISCOVERY, span_text(n->params.oidc_issuer), "/.well-known/openid-configuration");
+    ask(o, OIDC_DISCOVERY, span_text(o->is.issuer), "/.well-known/openid-configuration");
 }
 
 void oidc_keys_sweep(struct oidc *o)
@@ -183,12 +182,12 @@ void oidc_keys_sweep(struct oidc *o)
     if (age > OIDC_KEYS_LAST_MS)
         oidc_keys_forget(o);
     if (age > OIDC_KEYS_AGE_MS || o->due)
-        oidc_refresh(o->node);
+        oidc_refresh(o);
 }
 
-bool oidc_fetching(const struct node *n)
+bool oidc_fetching(const struct call *call)
 {
-    const struct oidc *o = n->state.identity->oidc;
+    const struct oidc *o = oidc_of(call);
     return o && (o->stage != OIDC_IDLE || o->due);
 }
 
@@ -205,11 +204,11 @@ static bool wait_for_keys(struct call *call)
 {
     struct node *n = call->node;
     struct caller *c = &call->caller;
-    if (n->state.identity->oidc->waiting >= OIDC_WAIT_MAX) {
+    if (oidc_of(call)->waiting >= OIDC_WAIT_MAX) {
         n->metrics.oidc_waits_full++;
         return false;
     }
-    n->state.identity->oidc->waiting++;
+    oidc_of(call)->waiting++;
     c->waits = c->for_keys = c->has_waited = true;
     c->until_ms = INT64_MAX; /* what fetches them has an end */
     VEC_PUSH(&n->state.identity->logins.waiting, &n->alloc, call);
@@ -221,18 +220,18 @@ bool oidc_wait(struct call *call)
     struct node *n = call->node;
     if (call->caller.has_waited)
         return false;
-    oidc_refresh(n);
+    oidc_refresh(oidc_of(call));
     /* Somebody who logs in waits until they may be asked for. */
-    if (!oidc_fetching(n) && call->caller.by_login && !n->state.stopping)
-        n->state.identity->oidc->due = true;
-    return oidc_fetching(n) && wait_for_keys(call);
+    if (!oidc_fetching(call) && call->caller.by_login && !n->state.stopping)
+        oidc_of(call)->due = true;
+    return oidc_fetching(call) && wait_for_keys(call);
 }
 
 void oidc_waits_no_more(struct call *call)
 {
     struct caller *c = &call->caller;
     if (c->for_keys)
-        call->node->state.identity->oidc->waiting--;
+        oidc_of(call)->waiting--;
     c->for_keys = false;
 }
 
@@ -264,15 +263,15 @@ static const struct oidc_checker *find_signer(const struct oidc *o, const struct
 }
 
 /* Keys change, and may keep their names: then a signature is wrong until they are asked for. */
-enum oidc_fault oidc_signed(struct node *n, struct span token, struct jwt_parts *parts,
+enum oidc_fault oidc_signed(struct oidc *o, struct span token, struct jwt_parts *parts,
                             struct span *signer, bool *again, const char **why)
 {
     bool tried;
     *again = false;
     *why = "it cannot be read, or is longer than 16384 bytes";
-    if (jwt_split(token, &n->turn, parts) != ERR_OK)
+    if (jwt_split(token, &o->node->turn, parts) != ERR_OK)
         return OIDC_FORM;
-    const struct oidc_checker *c = find_signer(n->state.identity->oidc, parts, &tried);
+    const struct oidc_checker *c = find_signer(o, parts, &tried);
     *signer = c ? c->issuer : SPAN_NONE;
     if (c)
         return OIDC_FINE;

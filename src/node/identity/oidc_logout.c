@@ -32,7 +32,7 @@ void oidc_session_name(struct call *call, const struct oidc_claims *c)
 {
     struct buf b;
     call->caller.session = SPAN_NONE;
-    if (!call->node->state.identity->oidc->discovery.tells_of_logouts || !c->subject.len)
+    if (call->caller.issuer || !oidc_of(call)->discovery.tells_of_logouts || !c->subject.len)
         return;
     buf_open(&b, call->arena.alloc);
     add_name(&b, c->issuer, c->subject);
@@ -49,8 +49,9 @@ static enum oidc_fault read_logout(struct call *call, struct span token, struct 
 {
     struct node *n = call->node;
     struct jwt_parts parts;
-    struct oidc_wanted wanted = oidc_wanted(n, true);
-    enum oidc_fault f = oidc_signed(n, token, &parts, &wanted.signer, again, why);
+    struct oidc_wanted wanted = oidc_wanted(n->state.identity->oidc, true);
+    enum oidc_fault f =
+        oidc_signed(n->state.identity->oidc, token, &parts, &wanted.signer, again, why);
     if (f != OIDC_FINE)
         return f;
     if (oidc_claims_read(parts.claims, SPAN_NONE, SPAN("sub"), NULL, 0, &n->turn, c) != ERR_OK) {

@@ -88,7 +88,8 @@ static bool tell_help(struct vault_work *w)
         if (r->engine != w->mount.engine)
             continue;
         buf_format(&b, "\n    %s/%s (%s)\n", w->mount.path, r->path, r->methods);
-        json_object_foreach (fields, name, value) {
+        json_object_foreach(fields, name, value)
+        {
             buf_format(&b, "        %s\n", name);
         }
     }

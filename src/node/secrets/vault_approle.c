@@ -1,7 +1,7 @@
 /* AppRole: roles, their secret IDs, and the login.
  *
  * A role is a JSON record, and each secret ID a key of its own, named by its hash. Below level 8 a
- * role is written as struct bearer_role with its secret IDs inside. Those stay inside ("secret_ids")
+ * role is written as struct bearer_role with its secret IDs inside. They stay in "secret_ids"
  * when the role becomes JSON. */
 #include "node/secrets/vault_int.h"
 
@@ -68,7 +68,8 @@ static bool save_binary(struct vault_work *w, const struct role *role)
                   "secret_id_ttl:a secret_id_num_uses:a bind_secret_id:s=true "
                   "token_type:s=default|service|default-service"))
         return vault_level(w);
-    json_object_foreach (ids, hash, id) {
+    json_object_foreach(ids, hash, id)
+    {
         if (r.n == BEARER_SECRET_IDS_MAX ||
             !has_only(w, id, "secret_id_accessor:a created_ms:a expires_ms:a secret_id_num_uses:a"))
             return vault_level(w);
@@ -156,7 +157,8 @@ static json_t *id_list(struct vault_work *w, const struct role *r)
 {
     json_t *hashes = vault_names(w, id_key(w, r, ""), true), *out = vault_copy(w, NULL), *id;
     const char *hash;
-    json_object_foreach (json_object_get(r->record, "secret_ids"), hash, id) {
+    json_object_foreach(json_object_get(r->record, "secret_ids"), hash, id)
+    {
         json_array_append_new(hashes, json_string(hash));
     }
     for (size_t i = 0; i < json_array_size(hashes); i++)
@@ -218,7 +220,7 @@ static bool change_id(struct vault_work *w, const struct role *r, const char *be
     return true;
 }
 
-/* At the built-in mount, a role that root makes without policies logs in as the user of its name. */
+/* At the built-in mount, root's roles without policies log in as the users of their names. */
 static bool change(struct vault_work *w, struct role r, json_t *fields)
 {
     const char *before = vault_string(r.record, "role_id");
@@ -315,7 +317,8 @@ static bool list_accessors(struct vault_work *w, const struct role *r)
 {
     json_t *all = id_list(w, r), *names = vault_own(w, json_array()), *hash;
     const char *accessor;
-    json_object_foreach (all, accessor, hash) {
+    json_object_foreach(all, accessor, hash)
+    {
         json_array_append_new(names, json_string(accessor));
     }
     return vault_keys(w, names);

@@ -1,8 +1,8 @@
 /* sys/import/MOUNT: secrets from another Vault, with their version numbers and times.
  *
  * The body is {"secrets": {PATH: metadata as Vault reads it, with "data" in each version}}. Each
- * secret is written whole, so readers see it as it was or as it will be. One that exists is replaced
- * only if it came by an import and nobody has changed it here since, or with "overwrite". */
+ * secret is written whole, so readers see it as it was or as it will be. One that exists is
+ * replaced only if it was imported and not changed here since, or with "overwrite". */
 #include "base/number.h"
 #include "node/secrets/vault_int.h"
 
@@ -173,7 +173,8 @@ bool vault_on_import(struct vault_work *w)
     if (!vault_level(w) || (!dry && !ready_namespace(w, &m)))
         return false;
     vault_data(w, json_object());
-    json_object_foreach (secrets, path, given) {
+    json_object_foreach(secrets, path, given)
+    {
         vault_set(w->out.data, path, import_one(w, &m, path, given));
     }
     return true;

@@ -8,7 +8,6 @@
  * Functions that return bool return false when the pass has to end: it has failed, or it waits. */
 #pragma once
 #include "api/vault/vault.h"
-#include "core/keys/keys.h"
 #include "core/policy/policy.h"
 #include "io/crypto/crypto.h"
 #include "node/secrets/secret_int.h"

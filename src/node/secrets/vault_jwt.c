@@ -251,7 +251,8 @@ bool vault_on_jwt_role(struct vault_work *w)
                    "bound_audiences:l bound_subject:s bound_claims:o token_bound_cidrs:c", role))))
         return VAULT_BAD(w,
                          "must have at least one bound constraint when creating/updating a role");
-    json_object_foreach (json_object_get(role, "claim_mappings"), claim, target) {
+    json_object_foreach(json_object_get(role, "claim_mappings"), claim, target)
+    {
         if (strcmp(json_string_value(target), "role") == 0)
             return VAULT_BAD(
                 w, "metadata key \"role\" is reserved and may not be a mapping destination");
@@ -351,7 +352,8 @@ static const char *check_bounds(struct vault_work *w, json_t *config, json_t *ro
     if ((audience || json_array_size(audiences)) &&
         !vault_claim_matches(w, audiences, audience, false))
         return "invalid audience (aud) claim: audience claim does not match any expected audience";
-    json_object_foreach (json_object_get(role, "bound_claims"), name, wanted) {
+    json_object_foreach(json_object_get(role, "bound_claims"), name, wanted)
+    {
         if (!vault_claim_matches(w, wanted, claim_of(w, claims, name),
                                  vault_is(role, "bound_claims_type", "glob")))
             return VAULT_TEXT(w, "claim \"%s\" does not match any associated bound claim values",
@@ -369,7 +371,8 @@ static const char *name_caller(struct vault_work *w, json_t *claims, struct vaul
                                               : json_object_get(claims, claim));
     if (!l->alias || !l->alias[0])
         return VAULT_TEXT(w, "claim \"%s\" not found in token", claim);
-    json_object_foreach (json_object_get(l->role, "claim_mappings"), claim, target) {
+    json_object_foreach(json_object_get(l->role, "claim_mappings"), claim, target)
+    {
         json_t *value = claim_of(w, claims, claim);
         if (value && !claim_text(w, value))
             return VAULT_TEXT(w, "error converting claim '%s' to string", claim);

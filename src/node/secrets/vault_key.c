@@ -371,7 +371,8 @@ bool vault_on_key(struct vault_work *w)
         return k.latest ? vault_key_refresh(w, &k) && describe(w, &k) : vault_absent(w);
     if (!k.latest)
         return vault_key_define(w, &k, w->in) && vault_key_rotate(w, &k) && describe(w, &k);
-    json_object_foreach (w->in, name, value) {
+    json_object_foreach(w->in, name, value)
+    {
         if (!vault_asks_nothing(value) && !json_equal(value, json_object_get(k.settings, name)))
             vault_warn(w,
                        VAULT_TEXT(w, "key %s already existed: %s was not changed", k.name, name));

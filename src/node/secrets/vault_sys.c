@@ -31,7 +31,8 @@ bool vault_on_health(struct vault_work *w)
     struct secret_answer s;
     const char *name;
     json_t *code;
-    json_object_foreach (w->in, name, code) {
+    json_object_foreach(w->in, name, code)
+    {
         if (json_integer_value(code) < 200 || json_integer_value(code) > 599)
             return VAULT_BAD(w, "%s is a status from 200 to 599", name);
     }

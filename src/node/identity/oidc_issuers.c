@@ -1,0 +1,199 @@
+/* Which issuers there are: their settings, their life, and whose a token is. */
+#include <stdio.h>
+#include <unistd.h>
+#include "base/check.h"
+#include "io/password/password.h"
+#include "node/identity/oidc_int.h"
+#include "wire/json/json.h"
+#include "wire/text/text.h"
+
+enum { SECRET_MAX = 4096, FILE_BYTES_MAX = 256 << 10, ISSUER_NAME_MAX = 32 };
+
+/* The first line of the file, which only its owner should read. */
+static bool read_secret(struct oidc *o, const char *path)
+{
+    FILE *f = fopen(path, "r");
+    int c;
+    while (f && (c = getc(f)) != EOF && c != '\n' && o->secret.len <= SECRET_MAX)
+        buf_u8(&o->secret, (uint8_t)c);
+    if (f)
+        fclose(f);
+    return o->secret.len > 0 && o->secret.len <= SECRET_MAX;
+}
+
+static const char *fault_of(struct oidc *o)
+{
+    const struct params *p = &o->node->params;
+    if (!fetch_allows(o->is.issuer))
+        return "oidc-issuer must be an https: address";
+    if (!o->is.audience[0] && !o->is.client_id[0])
+        return "oidc-issuer wants oidc-client-id, oidc-audience or both: who tokens are for";
+    if (!o->is.user_claim[0] || strlen(o->is.user_claim) > 100)
+        return "oidc-user-claim must name a claim";
+    if (!oidc_rules_read(span_text(o->is.map), o->rules, &o->n_rules))
+        return "oidc-map must be claim=value:role with commas between, 128 at most";
+    if (o->is.ca_file[0] && access(o->is.ca_file, R_OK) != 0)
+        return "oidc-ca-file cannot be read";
+    if (!o->is.name[0] && p->oidc_client_secret_file[0] &&
+        !read_secret(o, p->oidc_client_secret_file))
+        return "oidc-client-secret-file cannot be read, is empty or too long";
+    return NULL;
+}
+
+/* Returns NULL, or what is wrong with the settings. */
+static const char *add_issuer(struct node *n, size_t place, struct oidc_settings is)
+{
+    struct oidc *o = n->state.identity->issuers[place] = mem_zero(&n->alloc, sizeof(*o));
+    const char **texts[] = { &is.name,       &is.issuer, &is.audience,
+                             &is.user_claim, &is.map,    &is.ca_file };
+    arena_open(&o->texts, &n->alloc);
+    for (size_t i = 0; i < sizeof(texts) / sizeof(texts[0]); i++)
+        *texts[i] = arena_text(&o->texts, span_text(*texts[i]));
+    o->node = n;
+    o->is = is;
+    fetch_prepare();
+    buf_open(&o->secret, &n->alloc);
+    arena_open(&o->found, &n->alloc);
+    arena_open(&o->ids, &n->alloc);
+    oidc_job_open(&o->job, is.ca_file);
+    snprintf(o->audiences, sizeof(o->audiences), "%s,%s", is.audience, is.client_id);
+    return fault_of(o);
+}
+
+/* 0: none of the file has this address. */
+static uint8_t place_of(const struct node *n, struct span issuer)
+{
+    for (uint8_t i = 1; i < OIDC_ISSUERS_MAX && n->state.identity->issuers[i]; i++)
+        if (span_is(issuer, n->state.identity->issuers[i]->is.issuer))
+            return i;
+    return 0;
+}
+
+static const char *add_entry(struct node *n, size_t place, const char *name, json_t *entry)
+{
+    struct oidc_settings is = { name, "", "", "", "sub", "", "", "" };
+    if (place == OIDC_ISSUERS_MAX)
+        return "the file has at most 15 issuers";
+    if (!bearer_name_good(span_text(name)) || strlen(name) > ISSUER_NAME_MAX)
+        return "a name has 1 to 32 letters, digits, dots, hyphens and underscores";
+    if (json_unpack(entry, "{sssss?ss?ss?s!}", "issuer", &is.issuer, "audience", &is.audience,
+                    "user-claim", &is.user_claim, "map", &is.map, "ca-file", &is.ca_file) != 0 ||
+        strlen(is.audience) >= PARAM_TEXT_MAX)
+        return "it needs the strings issuer and audience, and may have user-claim, map and ca-file";
+    if (place_of(n, span_text(is.issuer)) || strcmp(is.issuer, n->params.oidc_issuer) == 0)
+        return "its issuer is named twice";
+    return add_issuer(n, place, is);
+}
+
+static json_t *read_file(struct node *n, char *why)
+{
+    char syntax[JSONR_WHY_MAX] = "it must hold one JSON object";
+    const char *fault = "it cannot be read, or has more than 256 KiB";
+    uint8_t *bytes = mem_alloc(&n->alloc, FILE_BYTES_MAX);
+    FILE *f = fopen(n->params.oidc_issuers_file, "re");
+    struct span text = span_of(bytes, f ? fread(bytes, 1, FILE_BYTES_MAX, f) : 0);
+    json_t *all = NULL;
+    struct buf room;
+    size_t line;
+    buf_open(&room, &n->alloc);
+    if (f && feof(f) && text_read(text, &room, &text, &fault, &line) == ERR_OK)
+        fault = jsonr_read(text, &all, syntax) == ERR_OK && json_is_object(all) ? NULL : syntax;
+    if (f)
+        fclose(f);
+    buf_close(&room);
+    mem_free(&n->alloc, bytes, FILE_BYTES_MAX);
+    if (!fault)
+        return all;
+    snprintf(why, KEY_WHY_MAX, "oidc-issuers-file: %s", fault);
+    json_decref(all);
+    return NULL;
+}
+
+bool oidc_open(struct node *n, char *why)
+{
+    const struct params *p = &n->params;
+    struct oidc_settings own = {
+        "",          p->oidc_issuer,  p->oidc_audience, p->oidc_client_id, p->oidc_user_claim,
+        p->oidc_map, p->oidc_tenants, p->oidc_ca_file
+    };
+    const char *fault = p->oidc_issuer[0] ? add_issuer(n, 0, own) : NULL, *name;
+    size_t place = 1;
+    n->state.identity->oidc = n->state.identity->issuers[0];
+    if (fault)
+        snprintf(why, KEY_WHY_MAX, "%s", fault);
+    if (fault || !p->oidc_issuers_file[0])
+        return !fault;
+    json_t *all = read_file(n, why), *entry;
+    if (!all)
+        return false;
+    json_object_foreach(all, name, entry)
+    {
+        if (!fault && (fault = add_entry(n, place++, name, entry)))
+            snprintf(why, KEY_WHY_MAX, "oidc-issuers-file: \"%.100s\": %s", name, fault);
+    }
+    json_decref(all);
+    return !fault;
+}
+
+static void close_issuer(struct node *n, struct oidc *o)
+{
+    CHECK(o->waiting == 0);
+    o->ending = true;
+    if (o->worker)
+        thread_close(o->worker);
+    for (size_t i = 0; i < OIDC_CODE_THREADS && o->threads[i]; i++) {
+        thread_drain(o->threads[i]);
+        thread_close(o->threads[i]);
+    }
+    oidc_sessions_close(o);
+    oidc_job_close(&o->job);
+    oidc_keys_forget(o);
+    VEC_CLOSE(&o->keys, &n->alloc);
+    arena_close(&o->found);
+    arena_close(&o->ids);
+    arena_close(&o->texts);
+    if (o->secret.data)
+        password_wipe(o->secret.data, o->secret.cap);
+    buf_close(&o->secret);
+    mem_free(&n->alloc, o, sizeof(*o));
+}
+
+void oidc_close(struct node *n)
+{
+    struct identity *all = n->state.identity;
+    for (size_t i = 0; i < OIDC_ISSUERS_MAX; i++) {
+        if (all->issuers[i])
+            close_issuer(n, all->issuers[i]);
+        all->issuers[i] = NULL;
+    }
+    all->oidc = NULL;
+}
+
+void oidc_sweep(struct node *n)
+{
+    struct identity *all = n->state.identity;
+    if (all->oidc)
+        oidc_sessions_sweep(all->oidc);
+    for (size_t i = 0; i < OIDC_ISSUERS_MAX; i++)
+        if (all->issuers[i])
+            oidc_keys_sweep(all->issuers[i]);
+}
+
+struct oidc *oidc_of(const struct call *call)
+{
+    return call->node->state.identity->issuers[call->caller.issuer];
+}
+
+/* The token of an unknown issuer goes to the first one, which refuses it. */
+void oidc_choose(struct call *call, struct span token)
+{
+    struct node *n = call->node;
+    struct jwt_parts parts;
+    struct oidc_claims c;
+    uint8_t place = 0;
+    if (n->state.identity->issuers[1] && !call->caller.by_login &&
+        jwt_split(token, &n->turn, &parts) == ERR_OK &&
+        oidc_claims_read(parts.claims, SPAN_NONE, SPAN("sub"), NULL, 0, &n->turn, &c) == ERR_OK)
+        place = place_of(n, c.issuer);
+    call->caller.issuer = place ? place : !n->state.identity->oidc;
+}
