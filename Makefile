@@ -8,7 +8,7 @@
 # make cluster     clusters of processes: faults, restarts, lost disks; T=chaos runs one part
 # make fuzz        fuzz every decoder for SECONDS=60 each; T=http1 runs one
 # make sim         whole clusters in a false world for SECONDS=60; SEED=7 replays one, step by step
-# make mutants     puts known bugs into Raft, one at a time: its simulator has to find each
+# make mutants     puts known bugs into Raft and regions, one at a time: a simulator has to find each
 # make race        unit tests and a server run under ThreadSanitizer
 # make page        the page at /ui/ in Chromium: main paths, accessibility; PICTURES=docs/ui makes new ones
 # make conformance the black-box suite, and those of packaged clients, on Debian's etcd and ./confman
@@ -190,6 +190,7 @@ sim:
 mutants:
 	@tools/deps.sh build
 	@tests/sim/raft/mutants.py $(T)
+	@tests/sim/world/mutants.py --region $(T)
 race:
 	@tools/deps.sh test
 	+@$(MAKE) --no-print-directory $(JOBS) MODE=tsan build/tsan/unit build/tsan/confman \
@@ -233,6 +234,8 @@ soak: all
 	@tools/deps.sh soak
 	@tests/formal/run
 	+@$(MAKE) --no-print-directory $(JOBS) MODE=asan build/asan/sim_raft build/asan/sim_world
+	+@$(MAKE) --no-print-directory $(JOBS) build/release/sim_region
+	@build/release/sim_region --seeds 10000
 	@tests/sim/soak.sh $(or $(SECONDS),600)
 	+@$(MAKE) --no-print-directory mutants
 	+@$(MAKE) --no-print-directory $(JOBS) build/release/linear build/release/perf build/release/subscribers \

@@ -4,6 +4,7 @@
  * needs to hear, and all that tells others of a proposal that was taken back. */
 #include "core/region/table_int.h"
 #include "base/check.h"
+#include "base/prng.h"
 
 enum { WORD_FORMAT = 1, FORGOTTEN_VERSIONS = 1 << 20 };
 
@@ -325,19 +326,20 @@ static enum err why_not(const struct regions *r, const struct word *w,
     int named = region_find(&w->next, w->to);
     if (!r->now.table.epoch && w->next.regions[named].origin)
         return ERR_REGION_FOREIGN; /* an empty cluster at the address of a region */
-    int at = region_find_origin(&w->next, r->origin ? r->origin : around->cluster_id);
-    if (!r->now.table.epoch && region_ended_find(&w->next, 0, around->cluster_id))
-        return ERR_REGION_COPY;
+    int at = region_find_origin(&w->next, r->origin);
     return at >= 0 && !span_equal(w->next.regions[at].name, w->to) ? ERR_REGION_COPY : ERR_OK;
 }
 
 static void confirm(struct regions *r, const struct word *w, const struct regions_around *around)
 {
     drop_next(r);
-    enum err why = why_not(r, w, around);
     r->version++;
     if (!r->origin)
         r->origin = around->cluster_id;
+    /* A cluster that is rebuilt from empty disks with the same flags has the same id again. */
+    while (!r->now.table.epoch && region_ended_find(&w->next, 0, r->origin))
+        r->origin = prng_next(&(struct prng){ r->origin });
+    enum err why = why_not(r, w, around);
     if (why) {
         table_name(&r->refused_as, w->to);
         r->refused = w->proposer;

@@ -255,6 +255,24 @@ static void leaving(void)
     HOLDS(shown(C, "r/c") == last);
 }
 
+static void rebuilt_with_the_same_id(void)
+{
+    all_have_k(3);
+    uint64_t cluster = world.sites[C].cluster;
+    int before = put(C, "r/c");
+    settle();
+    site_close(C);
+    world.sites[C] = (struct site){ 0 };
+    site_open(C);
+    world.sites[C].cluster = cluster;
+    HOLDS(!remove_region(A, C, true));
+    settle();
+    HOLDS(!add_region(A, C));
+    settle();
+    HOLDS(origin(C) != cluster && shown(C, "r/c") == before);
+    put(C, "r/c");
+}
+
 static void split(void)
 {
     struct buf word;
@@ -423,6 +441,99 @@ static void leader_lost_in_a_batch(void)
     HOLDS(kv_revision(store(A)) == before + 100 && !region_counts(site_state(A)).conflicts);
 }
 
+static struct region_verdict verdict_of(int i, const struct kv_op *ops, size_t n)
+{
+    struct request r = { .type = REQUEST_TXN, .txn = { .success = ops, .n_success = n } };
+    struct region_verdict v;
+    enum err before = machine_region_verdict(&world.sites[i].machine, &r, &v);
+    HOLDS(!request_writes(&r) || site_request(i, r).err == before);
+    return v;
+}
+
+static void refusals(void)
+{
+    const struct kv_op ops[] = {
+        { .type = KV_OP_PUT, .put.key = SPAN("l/x") },
+        { .type = KV_OP_PUT, .put.key = SPAN("h/x") },
+        { .type = KV_OP_PUT, .put.key = SPAN("confman/x") },
+        { .type = KV_OP_PUT, .put.key = SPAN("p/x") },
+        { .type = KV_OP_PUT, .put = { .key = SPAN("r/x"), .lease = 1 } },
+        { .type = KV_OP_DELETE, .del = { SPAN("h/"), SPAN("h0"), false } },
+        { .type = KV_OP_RANGE, .range = { .key = SPAN("p/"), .range_end = SPAN("p0") } },
+    };
+    federate(3);
+    HOLDS(verdict_of(C, ops + 1, 2).err == ERR_REGION_ELSEWHERE &&
+          verdict_of(C, ops, 2).err == ERR_REGION_MIXED);
+    HOLDS(verdict_of(A, ops + 2, 2).err == ERR_REGION_MIXED &&
+          verdict_of(C, ops + 3, 1).err == ERR_REGION_ABSENT);
+    HOLDS(verdict_of(A, ops + 4, 1).err == ERR_REGION_LEASE &&
+          verdict_of(B, ops + 5, 1).err == ERR_REGION_ELSEWHERE);
+    HOLDS(verdict_of(C, ops + 6, 1).err == ERR_REGION_ABSENT && !verdict_of(B, ops + 6, 1).err);
+    HOLDS(!move_home(A, "h/", B));
+    settle();
+    struct region_verdict v = verdict_of(C, ops + 1, 2);
+    HOLDS(v.err == ERR_REGION_MIXED && span_is(v.home, "b") && span_is(v.other_home, "a"));
+    HOLDS(span_is(v.key, "h/x") && span_is(v.other_key, "confman/x"));
+}
+
+static void too_many_deletions(void)
+{
+    struct kv_op all = { .type = KV_OP_DELETE, .del = { SPAN("\0"), SPAN("\0"), false } };
+    char key[16];
+    federate(1);
+    for (int i = 0; i <= REGION_OPS_MAX; i++) {
+        snprintf(key, sizeof(key), "r/%05d", i);
+        HOLDS(!try_put(A, key));
+    }
+    world.sites[A].machine.long_keys = 100;
+    HOLDS(verdict_of(A, &all, 1).err == ERR_REGION_MANY);
+    all.del.key = SPAN("r/00001");
+    HOLDS(verdict_of(A, &all, 1).deletions == REGION_OPS_MAX &&
+          region_tombstones(site_state(A)) == REGION_OPS_MAX);
+}
+
+static void repeated_request(void)
+{
+    static const uint8_t id[REGION_REQUEST_BYTES] = { 1 };
+    struct request r = { .type = REQUEST_PUT, .id = id, .put.key = SPAN("h/x") };
+    federate(2);
+    int64_t revision = site_request(A, r).revision;
+    site_checkpoint(A);
+    HOLDS(site_request(A, r).err == ERR_REGION_REPEATED &&
+          region_request_revision(site_state(A), id) == revision);
+    HOLDS(!move_home(A, "h/", B));
+    settle();
+    HOLDS(site_request(B, r).err == ERR_REGION_REPEATED);
+    world.now_ms += REGION_REQUEST_MS;
+    HOLDS(!site_request(B, r).err);
+}
+
+static void enable_auth(int i)
+{
+    const enum request_type steps[] = { REQUEST_USER_ADD, REQUEST_USER_GRANT, REQUEST_AUTH_ENABLE };
+    struct auth_request root = { .user = AUTH_ROOT, .role = AUTH_ROOT, .hash = site_name(i) };
+    for (size_t j = 0; j < 3; j++)
+        HOLDS(!site_request(i, (struct request){ .type = steps[j], .auth = root }).err);
+}
+
+static void joins_with_auth_and_seal(void)
+{
+    const enum err answers[] = { ERR_REGION_AUTH, ERR_REGION_SEAL, ERR_OK };
+    struct span by;
+    enable_auth(A);
+    federate(1);
+    site_command(A, (struct region_command){ .kind = REGION_DO_CLOCK, .proof = 2 });
+    for (uint64_t i = 0; i < 3; i++) {
+        site_command(B, (struct region_command){ .kind = REGION_DO_CLOCK, .proof = i });
+        HOLDS(!add_region(A, B));
+        settle();
+        HOLDS(regions_refused(site_table(A), &by) == answers[i]);
+        if (i == 0)
+            enable_auth(B);
+    }
+    HOLDS(site_in(B, 1));
+}
+
 /* ---- homes ---- */
 
 static void turn_counts(void)
@@ -571,6 +682,7 @@ const struct directed directed[] = {
     CASE(tombstones_full),
     CASE(leaving),
     CASE(split),
+    CASE(rebuilt_with_the_same_id),
     CASE(disk_set_back_5),
     CASE(disk_set_back_20),
     CASE(branch_given_up),
@@ -590,5 +702,9 @@ const struct directed directed[] = {
     CASE(clock_ahead),
     CASE(clock_accepted),
     CASE(clock_restamped),
+    CASE(refusals),
+    CASE(too_many_deletions),
+    CASE(repeated_request),
+    CASE(joins_with_auth_and_seal),
     { NULL, NULL },
 };

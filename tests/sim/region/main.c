@@ -5,7 +5,7 @@
 #include <unistd.h>
 #include "sim.h"
 
-enum { FAILURES_MAX = 30 };
+enum { FAILURES_MAX = 8 };
 static int passed, failed;
 
 static void run_case(void *index)
@@ -62,6 +62,8 @@ int main(int argc, char **argv)
     for (uint64_t i = 0; directed[i].name; i++)
         if (!only || !strcmp(only, directed[i].name))
             attempt(run_case, i);
+    if (failed) /* a directed case is the better place to start */
+        seeds = 0;
     for (uint64_t seed = first; seed < first + seeds && failed < FAILURES_MAX; seed++)
         attempt(run_seed, seed);
     printf("%d passed, %d failed\n", passed, failed);

@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Puts each bug of the table `mutants` into a copy of its source file, and runs the simulator until
 it finds it: mutants.py [--service] [--seeds N] [--markdown] [NAME...]. Prints how many seeds that
-took. --service, --partition: that simulator, and its table."""
+took. --service, --partition, --region: that simulator, and its table."""
 import concurrent.futures
 import os
 import pathlib
@@ -13,7 +13,7 @@ import tempfile
 HERE = pathlib.Path(__file__).resolve().parent
 ROOT = HERE.parents[2]
 OUT = pathlib.Path(os.environ.get('O', 'build/release'))
-WHICH = next((w for w in ('service', 'partition') if '--' + w in sys.argv), 'world')
+WHICH = next((w for w in ('service', 'partition', 'region') if '--' + w in sys.argv), 'world')
 SIM = 'sim_' + WHICH
 TABLE = HERE.parent / WHICH / 'mutants'
 
@@ -61,7 +61,7 @@ def break_it(texts, places):
 
 
 def try_one(work, link, mutant, seeds):
-    """(seeds that it took, what was seen), 0: not found; or a text: why it could not be tried."""
+    """(the run that found it, what was seen), 0: not found; or a text: why it was not tried."""
     name, _, places = mutant
     texts, words = {}, list(link)
     wrong = break_it(texts, places)
@@ -84,11 +84,14 @@ def try_one(work, link, mutant, seeds):
     done = run('timeout', '900', binary, '--seeds', str(seeds))
     if done.returncode == 0:
         return 0
+    if WHICH == 'region':
+        failures = re.findall(r'^(case \w+|seed \d+):', done.stdout, re.M)
+        return (failures[0], ', '.join(failures[1:5])) if failures else done.stdout[-500:]
     found = re.search(r'of seed (\d+):', done.stdout)
     reason = re.search(r'bug: expected (.*)|VIOLATED: (.*)', done.stdout)
     if not found:
         return f'ended with {done.returncode}: {done.stdout[-500:]}'
-    return int(found[1]), (reason[1] or reason[2] if reason else '')[:100]
+    return f'seed {found[1]}', (reason[1] or reason[2] if reason else '')[:100]
 
 
 def main():
@@ -111,7 +114,7 @@ def main():
                 if isinstance(result, tuple):
                     good += 1
                     print(f'| {name} | {what} | {result[0]} |' if markdown else
-                          f'{name:22} found by seed {result[0]}: {result[1]}')
+                          f'{name:22} found by {result[0]}: {result[1]}')
                 else:
                     bad += 1
                     print(f'{name:22} NOT FOUND in {seeds} seeds' if result == 0 else
