@@ -334,6 +334,10 @@ export function secrets(view) {
       menu("More", [
         ["Seal…", () => sealStatus(read).catch(complain)],
         mayBelow("write", "confman/seal/") && ["New encryption key…", rekey],
+        mayBelow("read", "confman/policy/") && [
+          "Vault policies and mounts",
+          () => location.assign("#/vault"),
+        ],
       ]),
       maker,
     ),

@@ -6,6 +6,7 @@ import { configs } from "./configs.js";
 import { flags } from "./flags.js";
 import { flag } from "./flag.js";
 import { secrets, sealProblems } from "./secrets.js";
+import { vault } from "./vault.js";
 import { drafts, draftsWaiting } from "./drafts.js";
 import { services, serviceProblems } from "./services.js";
 import { regions, regionProblems } from "./regions.js";
@@ -45,6 +46,7 @@ export const VIEWS = {
     open: secrets,
     problems: sealProblems,
   },
+  vault: { title: "Vault policies and mounts", under: "secrets", open: vault },
   drafts: {
     title: "Drafts",
     group: "Configure",

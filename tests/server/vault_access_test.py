@@ -112,6 +112,18 @@ class PolicyTest(Case):
                 "GET", "users", None, {"Authorization": "Bearer " + client.token})
             self.assertEqual(status, 401)
 
+    def test_the_native_address_gives_no_tokens(self):
+        native = Client(self.root.node.port, self.root.token)
+        self.assertEqual(native.read("vault/sys/policy/app")["name"], "app")
+        self.refused(native, "vault/auth/token/create", "--vault-listen")
+        self.assertEqual(Client(native.port).status("vault/sys/policy/app"), 403)
+
+    def test_quotas_hold_for_policies(self):
+        self.root.native("PUT", "quotas/prefix/confman/secret/small/", max_keys=1)
+        client = self.holder(rule("small/*", "create"))
+        client.write("small/data/a", data={})
+        self.refused(client, "small/data/b", "quota", data={})
+
     def test_passwords(self):
         self.root.write("sys/policies/password/p", policy='length = 8\nrule "charset" {\n'
                         'charset = "ab"\n}\nrule "charset" {\ncharset = "é"\nmin-chars = 6\n}')

@@ -33,7 +33,19 @@ static void refused(enum err e, const char *detail, struct arena *arena)
     is_json(&a);
 }
 
-/* The first letter of the path picks the engine, in place of a mount. */
+/* One mount for each engine, in the order of enum vault_engine. */
+static const char *const mounts[] = { "",
+                                      "sys/",
+                                      "cubbyhole/",
+                                      "kv/",
+                                      "secret/",
+                                      "transit/",
+                                      "auth/token/",
+                                      "auth/approle/",
+                                      "auth/userpass/",
+                                      "auth/jwt/",
+                                      "auth/kubernetes/" };
+
 static void asked(const struct http_request *http, const struct vault_request *r,
                   struct arena *arena)
 {
@@ -41,9 +53,12 @@ static void asked(const struct http_request *http, const struct vault_request *r
     struct vault_names names;
     struct secret_ask a = { 0 };
     struct http_answer out;
-    const char *why = NULL, *below = strchr(r->path, '/');
-    enum vault_engine engine = (uint8_t)r->path[0] % (VAULT_ENGINE_KUBERNETES + 1);
-    if (!below || vault_route_find(engine, r->method, below + 1, arena, &route, &names) != ERR_OK)
+    const char *why = NULL;
+    enum vault_engine engine = VAULT_ENGINE_KUBERNETES;
+    while (!span_starts(span_text(r->path), span_text(mounts[engine])))
+        engine--;
+    const char *below = r->path + strlen(mounts[engine]);
+    if (vault_route_find(engine, r->method, below, arena, &route, &names) != ERR_OK)
         return;
     json_t *given = vault_parameters(http, r->method, route, arena, &why);
     json_t *in = given ? vault_fields(route->fields, given, arena, &why) : NULL;

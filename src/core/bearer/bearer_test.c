@@ -22,7 +22,7 @@ TEST(bearer_token_round)
     EXPECT(span_is(again.user, "ann") && again.expires_ms == 110 && again.max_ms == 150);
     for (size_t i = 0; i < b.len; i++)
         EXPECT(bearer_token_read(span_of(b.data, i), &again) == ERR_CORRUPT);
-    b.data[0]++;
+    b.data[0] = 3;
     EXPECT(bearer_token_read(buf_all(&b), &again) == ERR_FORMAT);
     EXPECT(bearer_renewed(&t, 0, 20) == 120 && bearer_renewed(&t, 30, 20) == 50);
     EXPECT(bearer_renewed(&t, 500, 20) == 150 && bearer_renewed(&t, 0, 20) == 120);
@@ -101,4 +101,37 @@ TEST(bearer_ends_with_its_parent)
     EXPECT(!bearer_parent(&t, &arena).len && span_is(bearer_path(&t), "auth/token/create"));
     arena_close(&arena);
     EXPECT(heap.used == 0);
+}
+
+TEST(bearer_extended_token_round)
+{
+    struct bearer_token again, t = { .extended = true,
+                                     .chosen = true,
+                                     .batch = true,
+                                     .policies = SPAN("a,b"),
+                                     .parent = SPAN("p"),
+                                     .uses = 3 };
+    struct alloc heap;
+    struct buf b;
+    alloc_heap(&heap);
+    buf_open(&b, &heap);
+    bearer_token_write(&t, &b);
+    for (size_t i = 0; i < b.len; i++)
+        EXPECT(bearer_token_read(span_of(b.data, i), &again) == ERR_CORRUPT);
+    EXPECT(bearer_token_read(buf_all(&b), &again) == ERR_OK && again.uses == 3);
+    EXPECT(again.chosen && again.batch && !again.wrapping && !again.within_user);
+    EXPECT(span_is(again.policies, "a,b") && span_is(bearer_parent(&again, NULL), "p"));
+    buf_close(&b);
+}
+
+TEST(bearer_networks)
+{
+    static const char *const in[] = { "10.127.0.1", "10.0.0.0/9", "192.0.2.7", "2001:db8::1" };
+    static const char *const out[] = { "10.128.0.1", "10.0.0.0/8", "192.0.2.6", "a00::",
+                                       "unix",       "",           "10.0.0.1/", "10.0.0.1/33" };
+    struct span networks = SPAN("10.0.0.0/9,192.0.2.7,2001:db8::/32");
+    for (size_t i = 0; i < sizeof(in) / sizeof(in[0]); i++)
+        EXPECT(bearer_networks_have(networks, span_text(in[i])));
+    for (size_t i = 0; i < sizeof(out) / sizeof(out[0]); i++)
+        EXPECT(!bearer_networks_have(networks, span_text(out[i])));
 }

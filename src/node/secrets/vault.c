@@ -151,6 +151,9 @@ static bool serve(struct vault_work *w)
         return VAULT_FAIL(w, 503, "the mount was changed during the request");
     if (!w->judged && !vault_admit(w))
         return false;
+    /* Else a short session could get itself a long token, on a server without vault-listen too. */
+    if (e == ERR_OK && w->request.native && w->route->access & (VAULT_OPEN | VAULT_USER))
+        return VAULT_FAIL(w, 404, "this route is served at the address of --vault-listen only");
     if (e != ERR_OK || w->request.help)
         return refuse_route(w, e);
     json_t *given =

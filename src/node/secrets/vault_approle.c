@@ -172,7 +172,7 @@ void vault_secret_ids_sweep(struct node *n)
     struct span root = SPAN(VAULT_SECRET_IDS), end = kv_prefix_end(root, &n->turn);
     const struct kv *kv = n->machine.kv;
     struct kv_page page;
-    if (!replica_leads(n) || !cluster_has_state(n) || !kv_count(kv, root, end))
+    if (!replica_leads_home(n) || !cluster_has_state(n) || !kv_count(kv, root, end))
         return;
     struct buf *at = &vault_state(n)->swept;
     if (kv_page(kv, at->len ? buf_all(at) : root, end, kv_revision(kv), SWEEP_KEYS, &n->turn,

@@ -90,7 +90,7 @@ static void find_built_in(struct vault_work *w, const char *path, struct vault_m
     while (k->engine && !(first.len && span_is(first, k->path)))
         k++;
     if (!k->engine && secret_namespace_good(first) && !span_is(first, "auth") &&
-        !span_is(first, "identity"))
+        !span_is(first, "identity") && !span_starts(first, SPAN("auth:")))
         k = kind_of("kv");
     *m = (struct vault_mount){ k->engine, arena_text(w->arena, first), .type = k->type };
     m->store = store_of(w, m->path);
@@ -226,8 +226,10 @@ static json_t *describe(struct vault_work *w, const struct vault_mount *m, bool 
 static json_t *describe_all(struct vault_work *w, bool auth, bool visible)
 {
     json_t *paths = vault_names(w, MOUNTS, true), *out = json_object();
-    json_array_extend(paths, vault_names(w, SECRET_SETTINGS, true));
-    json_array_extend(paths, vault_names(w, SECRET_SEAL "/", true));
+    if (!auth && w->unproven == ERR_OK) {
+        json_array_extend(paths, vault_names(w, SECRET_SETTINGS, true));
+        json_array_extend(paths, vault_names(w, SECRET_SEAL "/", true));
+    }
     for (const struct kind *k = kinds; k->path[0]; k++)
         json_array_append_new(paths, json_string(k->path));
     for (size_t i = 0; i < json_array_size(paths); i++) {

@@ -1,0 +1,131 @@
+// What Vault's clients have set up: ACL policies, which can be edited here, and the mounts.
+import { h, dialog, field, note, complain, plural, sentence } from "./dom.js";
+import { call } from "./http.js";
+import {
+  head,
+  card,
+  table,
+  failure,
+  update,
+  input,
+  addButton,
+  rowButton,
+  link,
+  cut,
+} from "./parts.js";
+import { address } from "./view.js";
+
+const EXAMPLE = 'path "secret/data/shop/*" {\n  capabilities = ["read"]\n}\n';
+
+/**
+ * The data of an answer in Vault's form.
+ * @type {(method: string, path: string, body?: any) => Promise<any>}
+ */
+const ask = (method, path, body) =>
+  call(method, `/v1/vault/sys/${path}`, body).then(
+    (answer) => answer?.data,
+    (e) => {
+      if (e.body?.errors?.[0]) e.message = sentence(e.body.errors[0].trim());
+      throw e;
+    },
+  );
+
+/** @type {(name: string) => string} */
+const policyPath = (name) => `policies/acl/${encodeURIComponent(name)}`;
+
+/** @type {(name: string, taken: string[]) => Promise<any>} */
+const edit = async (name, taken) => {
+  const called = input(name, { autofocus: true }),
+    text = h("textarea", { rows: 14, class: "mono", spellcheck: "false" });
+  const nameField = field("Name", called, "It also applies to users who have a role of this name.");
+  text.value = name ? (await ask("GET", policyPath(name))).policy : EXAMPLE;
+  return dialog({
+    title: name ? `Policy ${name}` : "New policy",
+    wide: true,
+    body: [name ? null : nameField, field("Rules", text, "In HCL or JSON. They apply at once.")],
+    action: "Save",
+    submit: async () => {
+      const chosen = name || called.value.trim().toLowerCase();
+      if (!chosen) nameField.refuse("Give the policy a name.");
+      if (!name && taken.includes(chosen)) nameField.refuse("There is a policy of this name.");
+      await ask("PUT", policyPath(chosen), { policy: text.value });
+      note(`The policy ${chosen} is saved.`);
+    },
+  });
+};
+
+/** @type {(name: string) => Promise<any>} */
+const remove = (name) =>
+  dialog({
+    title: `Delete the policy ${name}?`,
+    body: h("p", {}, "Its rules stop applying at once. This cannot be undone."),
+    action: "Delete",
+    danger: true,
+    submit: () => ask("DELETE", policyPath(name)),
+  });
+
+/** @type {(title: string, all: Record<string, any>) => HTMLElement} */
+const mounts = (title, all) => {
+  const rows = Object.keys(all)
+    .sort()
+    .map((path) => {
+      const { type, options, description, confman_namespace: moved } = all[path];
+      if (type !== "kv") return [cut(path, "mono"), type, description];
+      const secrets = address("secrets", { namespace: moved ?? path.slice(0, -1) });
+      return [link(path, secrets, "mono"), `kv, version ${options?.version ?? 1}`, description];
+    });
+  return card(title, table(title, ["Path", "Type", "Description"], rows));
+};
+
+/** @param {import("./view.js").View} view */
+export function vault(view) {
+  const body = h("div", { class: "stack" }),
+    summary = h("span", {});
+  /** @type {string[]} */
+  let names = [];
+  /** @type {(name: string) => Promise<any>} */
+  const change = (name) => edit(name, names).then(read, complain);
+  /** @type {(name: string) => any[]} */
+  const row = (name) => [
+    cut(name, "mono"),
+    [
+      name === "default"
+        ? null
+        : rowButton("Delete", () => remove(name).then(read), `Delete ${name}`),
+      rowButton("Edit", () => change(name), `Edit ${name}`),
+    ],
+  ];
+
+  async function read() {
+    try {
+      const [policies, engines, methods] = await Promise.all(
+        ["policy", "mounts", "auth"].map((path) => ask("GET", path)),
+      );
+      names = policies.keys;
+      const rows = names.filter((name) => name !== "root").map(row);
+      summary.textContent = plural(rows.length, "policy", "policies");
+      update(
+        body,
+        card("Policies", table("Policies", ["Name", ">"], rows)),
+        h(
+          "div",
+          { class: "pair" },
+          mounts("Secrets engines", engines),
+          mounts("Auth methods", methods),
+        ),
+      );
+    } catch (e) {
+      update(body, card("", failure(e, "Vault's policies and mounts")));
+    }
+  }
+
+  view.root.append(
+    head(
+      "Vault policies and mounts",
+      summary,
+      addButton("New policy", () => change("")),
+    ),
+    body,
+  );
+  view.every(5000, read);
+}
