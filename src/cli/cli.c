@@ -60,7 +60,7 @@ static const struct command commands[] = {
       "--initial-cluster, --initial-cluster-token, once for each member",
       "confman snapshot save backup.snap", 2, 2, run_snapshot },
     { "config", "get KEY|set KEY VALUE|list [PREFIX]|delete KEY|history KEY",
-      "environment own revision type change-log force " COMMON,
+      "environment own revision type change-log force now " COMMON,
       "configs of an environment, with what they inherit; history has the versions that the store "
       "still keeps, newest first",
       "confman config set app/timeout 30 --environment prod --change-log 'the gateway is slow'", 1,
@@ -82,7 +82,7 @@ static const struct command commands[] = {
       run_quota },
     { "run", "-- COMMAND...",
       "environment run-prefix map file secret namespace on-change cache-file run-client service "
-      "port run-check drain host ns tags zone " COMMON,
+      "label port run-check drain host ns tags zone " COMMON,
       "start a program with the configs of an environment as variables (key app/db-host below "
       "--prefix app/ is DB_HOST) or files, and start it again, or tell it, when they have changed; "
       "signals are passed on, and the exit status is the program's",
@@ -130,7 +130,7 @@ static const struct command commands[] = {
     { "flag",
       "list|get NAME|set NAME [DEFINITION|-]|delete NAME|eval NAME [MEMBER=VALUE...]|"
       "explain NAME [MEMBER=VALUE...]|enable NAME|disable NAME|import [FILE|-]",
-      "environment own format dry-run force " COMMON,
+      "environment own format dry-run force now " COMMON,
       "feature flags of an environment; eval and explain tell what somebody gets who is known by "
       "members such as targetingKey=ann (a value that is JSON is taken so); import takes a file of "
       "flagd's, or another system's export, so that nobody changes sides",
@@ -150,12 +150,12 @@ static const struct command commands[] = {
       "what differs between two revisions of a config, or of all below a prefix, or between two "
       "environments",
       "confman diff app/ --prefix --environment staging --to-environment prod", 0, 1, run_diff },
-    { "apply", "FILE|-", "environment change-log dry-run confirm force " COMMON,
+    { "apply", "FILE|-", "environment change-log dry-run confirm force now " COMMON,
       "what a file of JSON changes together: configs, flags, references to secrets, and services "
       "that are registered, deregistered or in maintenance; all of it or nothing, as POST /v1/txn",
       "confman apply release-7.json --change-log 'release 7' --dry-run", 1, 1, run_apply },
     { "rollback", "REVISION|TIME|vVERSION [KEY...]",
-      "prefix everything environment change-log dry-run confirm force " COMMON,
+      "prefix everything environment change-log dry-run confirm force now " COMMON,
       "configs as they were at a revision or a time, written anew: these keys, "
       "all below a prefix, or everything; or one key as version 3 of it was: v3",
       "confman rollback 120 app/ --prefix --environment prod --dry-run", 1, 34, run_rollback },
@@ -163,17 +163,26 @@ static const struct command commands[] = {
       "configs as a file of YAML (or JSON, or NAME=\"value\" lines), on standard output; names "
       "are told behind the prefix",
       "confman export app/ --environment prod > app.yaml", 0, 1, run_export },
-    { "batch", "list|show ID|resume ID|undo ID", "change-log dry-run confirm force " COMMON,
+    { "batch", "list|show ID|resume ID|undo ID", "change-log dry-run confirm force now " COMMON,
       "imports and rollbacks that take more than one transaction: how far they are; goes on with "
       "one that was stopped, or takes back what it has changed",
       "confman batch undo 3 --dry-run", 1, 2, run_batch },
     { "draft",
       "list|propose FILE|show ID|edit ID FILE|comment ID TEXT|approve ID [TEXT]|"
       "reject ID [TEXT]|publish ID|schedule ID TIME|cancel ID|delete ID",
-      "draft-state draft-revision environment confirm force " COMMON,
+      "draft-state draft-revision environment confirm force now " COMMON,
       "changes that are proposed, reviewed, and published as one transaction, now or at a time; "
       "FILE is {\"title\", \"change_log\", \"changes\"} as JSON, - is standard input",
       "confman draft schedule 17 2026-12-01T04:00:00Z", 1, 3, run_draft },
+    { "rollout",
+      "start [KEY VALUE]|list|status [ID]|clients ID|pause ID [WHY]|resume ID|approve ID [WHY]|"
+      "next ID [WHY]|abort ID [WHY]",
+      "environment rollout-type rollout-flag draft waves bake query min max hook approvals "
+      "rollout-by hours beside errors-max restarts-percent away unhealthy wait rollout-state "
+      "limit change-log dry-run confirm force " COMMON,
+      "change a config or flag in waves: first one program, then more, while gates watch; a gate "
+      "that breaks rolls it back",
+      "confman rollout start app/timeout 60 --environment prod --wait", 1, 3, run_rollout },
     { "audit", "[PREFIX]", "by since until limit all-members " COMMON,
       "who changed which keys, newest first, as the audit log of the server has it: lines of JSON; "
       "keys of configs begin with confman/config/",
@@ -184,7 +193,7 @@ static const struct command commands[] = {
       "who did it, why, and the command that undoes it. How long that is kept: docs/history.md",
       "confman timeline --around 03:12 --prefix payments/", 0, 1, run_timeline },
     { "import", "FILE|etcd",
-      "format below environment nested replace partial change-log dry-run confirm force "
+      "format below environment nested replace partial change-log dry-run confirm force now "
       "from-endpoint from-snapshot from-data-dir " SOURCE " " COMMON,
       "bring in configs of a YAML, JSON or .env file, whole or not at all; or (import etcd) "
       "make a data directory of all that an etcd has, with its revisions: from a live one, its "

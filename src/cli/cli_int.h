@@ -21,6 +21,13 @@ struct option_list { /* of an option that may be given many times */
 
 struct command;
 
+struct rollout_options {
+    const char *waves, *bake, *away, *unhealthy, *hours, *query, *min, *max;
+    struct option_list hook;
+    int64_t draft, approvals, errors_max, restarts_percent;
+    bool beside, wait;
+};
+
 struct options {
     bool quiet; /* of a request that may be refused: nothing is said */
     bool patient; /* of one that takes long: it waits for minutes */
@@ -64,6 +71,9 @@ struct options {
     const char *client, *state;
     bool flags;
     int64_t ttl;
+    struct rollout_options rollout;
+    struct option_list label; /* run */
+    bool now;
     struct option_list map, file, secret;
     const char *below, *on_change, *cache_file, *run_client, *run_check;
     const char *ns, *service_id, *zone, *tags; /* of services */
@@ -246,6 +256,8 @@ struct served;
 /* NULL: no service is asked for; the others then do nothing. */
 struct served *served_open(const struct options *o, struct confman *client, struct loop *loop);
 void served_begin(struct served *s); /* the program has started */
+/* Called once, when its check passes for the next time. */
+void served_when_ready(struct served *s, void (*ready)(void *context), void *context);
 void served_reaped(struct served *s, int id, int status); /* some other process has ended */
 /* Before it is stopped, or after its end: deregisters it. True: it was registered. */
 bool served_end(struct served *s);
@@ -279,6 +291,10 @@ int run_apply(const struct options *o, struct arena *arena);
 int run_batch(const struct options *o, struct arena *arena);
 int run_export(const struct options *o, struct arena *arena);
 int run_draft(const struct options *o, struct arena *arena);
+int run_rollout(const struct options *o, struct arena *arena);
+/* The member "value" of the words KEY VALUE behind the verb, and "type" if typed. EXIT_USAGE, told.
+ */
+int cli_value_put(const struct options *o, struct jsonw *w, bool typed, struct arena *arena);
 int run_audit(const struct options *o, struct arena *arena);
 int run_timeline(const struct options *o, struct arena *arena);
 int run_get(const struct options *o, struct arena *arena);

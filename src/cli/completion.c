@@ -117,6 +117,7 @@ static const struct source {
     { "role", "/v1/roles", "roles", "name" },
     { "service-account", "/v1/service-accounts", "service_accounts", "name" },
     { "draft", "/v1/drafts", "items", "id" },
+    { "rollout", "/v1/rollouts", "items", "id" },
     { "environment", "/v1/environments", "items", "name" },
     { "parent", "/v1/environments", "items", "name" },
     { "to-environment", "/v1/environments", "items", "name" },

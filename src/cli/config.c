@@ -69,6 +69,10 @@ static void put_line(const struct jdoc *item, bool history)
         put_value(item, true);
     if (from.len)
         printf("\t(from %.*s)", (int)from.len, (const char *)from.data);
+    if (text_of(item, "rollout").len) {
+        fputs("\t(rollout ", stdout);
+        put_text(item, "rollout", ")");
+    }
     putchar('\n');
 }
 
@@ -149,12 +153,10 @@ static int read_value(const char *word, struct arena *arena, const char **text)
     return status;
 }
 
-static int set(const struct options *o, struct arena *arena)
+int cli_value_put(const struct options *o, struct jsonw *w, bool typed, struct arena *arena)
 {
     struct jdoc_fault fault;
     struct jdoc *value;
-    struct buf b;
-    struct jsonw w;
     const char *text;
     int read = read_value(o->args[2], arena, &text);
     if (read == EXIT_DONE)
@@ -164,20 +166,31 @@ static int set(const struct options *o, struct arena *arena)
     const char *type = o->type ? o->type : type_of(o, text, arena);
     bool quoted = strcmp(type, "string") == 0 || strcmp(type, "bytes") == 0;
     if (!quoted && jdoc_read(span_text(text), arena, &value, &fault) != ERR_OK)
-        return cli_complain(EXIT_USAGE, "config set: the value is not JSON: %s, at byte %zu",
-                            fault.why, fault.place);
+        return cli_complain(EXIT_USAGE, "%s %s: the value is not JSON: %s, at byte %zu",
+                            o->of->name, o->args[0], fault.why, fault.place);
+    jsonw_name(w, "value");
+    if (quoted)
+        jsonw_text(w, span_text(text));
+    else
+        jsonw_raw(w, span_text(text));
+    if (typed) {
+        jsonw_name(w, "type");
+        jsonw_text(w, span_text(type));
+    }
+    return EXIT_DONE;
+}
+
+static int set(const struct options *o, struct arena *arena)
+{
+    struct buf b;
+    struct jsonw w;
     buf_open(&b, &cli_heap);
     jsonw_open(&w, &b);
     jsonw_object(&w);
-    jsonw_name(&w, "value");
-    if (quoted)
-        jsonw_text(&w, span_text(text));
-    else
-        jsonw_raw(&w, span_text(text));
-    jsonw_name(&w, "type");
-    jsonw_text(&w, span_text(type));
+    int status = cli_value_put(o, &w, true, arena);
     jsonw_object_end(&w);
-    int status = one(o, "PUT", buf_all(&b), arena);
+    if (status == EXIT_DONE)
+        status = one(o, "PUT", buf_all(&b), arena);
     buf_close(&b);
     return status;
 }

@@ -30,6 +30,7 @@ void path_number(struct buf *b, const char *name, int64_t value)
 static int request(const struct options *o, const char *method, struct buf *path, struct span body,
                    struct client **c, struct span *answer)
 {
+    path_query(path, "now", o->now && strcmp(method, "GET") != 0 ? "true" : NULL);
     buf_u8(path, 0);
     *c = client_open(o);
     return *c ? client_http(*c, method, (const char *)path->data, body, answer) : EXIT_UNREACHABLE;

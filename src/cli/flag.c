@@ -59,6 +59,26 @@ static int run_list(const struct options *o, struct arena *arena)
     return status;
 }
 
+/* For editing: the stored definition, not the mix that a rollout serves. Older servers do not know
+ * "stable", so it is asked for only when it is needed. */
+static int read_stored(const struct options *o, struct arena *arena, json_t **out)
+{
+    int status = EXIT_DONE;
+    *out = NULL;
+    for (int again = 0; !again || (again == 1 && json_is_true(json_object_get(*out, "staged")));
+         again++) {
+        struct buf path;
+        json_decref(*out);
+        buf_open(&path, arena->alloc);
+        path_of(&path, o, o->args[1], "");
+        path_query(&path, "own", o->own ? "true" : NULL);
+        path_query(&path, "stable", again ? "true" : NULL);
+        status = door_read(o, "GET", &path, SPAN_NONE, out);
+        buf_close(&path);
+    }
+    return status;
+}
+
 static int run_get_one(const struct options *o, struct arena *arena)
 {
     struct buf path;
@@ -66,7 +86,7 @@ static int run_get_one(const struct options *o, struct arena *arena)
     buf_open(&path, arena->alloc);
     path_of(&path, o, o->args[1], "");
     path_query(&path, "own", o->own ? "true" : NULL);
-    int status = door_ask(o, "GET", &path, SPAN_NONE, &f);
+    int status = o->json ? door_ask(o, "GET", &path, SPAN_NONE, &f) : read_stored(o, arena, &f);
     buf_close(&path);
     if (status == EXIT_DONE && f) {
         door_print(json_object_get(f, "definition"), true);
@@ -218,12 +238,8 @@ static int send_changes(const struct options *o, struct arena *arena, json_t *ch
 
 static int set_state(const struct options *o, struct arena *arena, const char *state)
 {
-    struct buf path;
     json_t *f, *answer = NULL;
-    buf_open(&path, arena->alloc);
-    path_of(&path, o, o->args[1], "");
-    int status = door_read(o, "GET", &path, SPAN_NONE, &f);
-    buf_close(&path);
+    int status = read_stored(o, arena, &f);
     json_t *definition = json_object_get(f, "definition");
     if (status == EXIT_DONE && !json_is_object(definition))
         status = cli_complain(EXIT_REFUSED, "flag: its definition is damaged; set it anew");

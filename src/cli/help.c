@@ -26,6 +26,7 @@ static const struct {
     { "apply", "change configs, flags and services together" },
     { "rollback", "restore configs as they were" },
     { "draft", "propose, review and publish changes" },
+    { "rollout", "change configs and flags in waves, behind gates" },
     { "import", "read configs from a file, or move in from etcd" },
     { "export", "write configs to a file" },
     { "batch", "see how far a large import is, or undo it" },

@@ -29,6 +29,7 @@ struct running {
     const char *command;
     int signals, child, status;
     int64_t changes, revision, started_ms, gap_ms; /* revision: of what was read last */
+    bool starting; /* started again as a service, and not yet ready */
     bool stopping; /* asked to end so that it can be started again */
     bool ending;   /* asked to end for good */
     struct rendered now;
@@ -57,8 +58,18 @@ static int render(struct running *r, struct rendered *out)
 /* Who asks who runs what hears of it. */
 static void tell(struct running *r, const char *problem)
 {
+    if (r->starting && !problem)
+        return;
     enum confman_code code = confman_report(r->copy, r->revision, problem);
     CHECK(code == CONFMAN_OK || r->revision == 0);
+}
+
+/* A rollout restarts the next instances only when this one serves again. */
+static void on_ready(void *context)
+{
+    struct running *r = context;
+    r->starting = false;
+    tell(r, NULL);
 }
 
 static int start(struct running *r)
@@ -70,6 +81,9 @@ static int start(struct running *r)
     arena_open(&arena, &cli_heap);
     enum err e = process_spawn(r->o->command, rendered_environment(&r->now, &arena), &r->child);
     arena_close(&arena);
+    r->starting = r->served && r->started_ms;
+    if (r->starting)
+        served_when_ready(r->served, on_ready, r);
     r->started_ms = loop_clock_us() / 1000;
     if (e == ERR_OK)
         served_begin(r->served);
@@ -195,9 +209,15 @@ static void ended(struct running *r, int status)
     if (r->stopping && !r->ending) {
         r->stopping = false;
         r->status = start(r);
-        if (r->status == EXIT_DONE)
+        if (r->status == EXIT_DONE) {
+            on_copy(r, 0, 0); /* what has changed while it stopped */
             return;
+        }
     } else {
+        char problem[64];
+        snprintf(problem, sizeof(problem), "the program has ended with status %d", status);
+        if (status && !r->ending)
+            tell(r, problem);
         r->status = status;
     }
     r->child = 0;
@@ -326,6 +346,23 @@ static const char *name_of(char *const *command)
     return slash ? slash + 1 : command ? command[0] : NULL;
 }
 
+/* Rollouts restart only some instances of a program at a time, and wait for no passive one. */
+static const char *labels_of(const struct running *r, struct arena *arena)
+{
+    struct buf b;
+    buf_open(&b, &cli_heap);
+    for (int i = 0; i < r->o->label.n; i++)
+        buf_format(&b, "%s,", r->o->label.items[i]);
+    if (r->o->zone && !strpbrk(r->o->zone, ",\r\n"))
+        buf_format(&b, "zone=%s,", r->o->zone);
+    buf_text(&b, r->action == ACTION_RESTART ? "restarts=true"
+                 : r->action == ACTION_NONE  ? "passive=true"
+                                             : "");
+    const char *out = arena_text(arena, buf_all(&b));
+    buf_close(&b);
+    return out;
+}
+
 int run_run(const struct options *o, struct arena *arena)
 {
     struct running r = { .o = o };
@@ -346,6 +383,7 @@ int run_run(const struct options *o, struct arena *arena)
     options.key_file = o->key;
     options.insecure_skip_verify = o->insecure_skip_verify;
     options.client = o->run_client ? o->run_client : name_of(o->command);
+    options.labels = labels_of(&r, arena);
     options.token = o->token;
     if (!o->token && user.len) {
         options.user = arena_text(arena, user);

@@ -17,6 +17,8 @@ struct served {
     struct look look;
     struct loop_timer timer;
     int failures;
+    void (*ready)(void *context); /* NULL: nobody waits for it */
+    void *context;
 };
 
 int served_check(const struct options *o)
@@ -68,6 +70,9 @@ static void looked(void *context, enum confman_health health, const char *why)
         join(s);
     if (s->instance && (!bad || s->failures >= SERVED_FAILURES))
         tell(s, health, why);
+    if (!bad && s->ready)
+        s->ready(s->context);
+    s->ready = bad ? s->ready : NULL;
     loop_timer_set(s->loop, &s->timer,
                    loop_clock_us() / 1000 + (bad ? SERVED_SOON_MS : SERVED_AGAIN_MS));
 }
@@ -91,6 +96,12 @@ void served_begin(struct served *s)
 {
     if (s)
         loop_timer_set(s->loop, &s->timer, loop_clock_us() / 1000 + SERVED_SOON_MS / 4);
+}
+
+void served_when_ready(struct served *s, void (*ready)(void *context), void *context)
+{
+    s->ready = ready;
+    s->context = context;
 }
 
 void served_reaped(struct served *s, int id, int status)

@@ -285,7 +285,7 @@ static struct h2_stream *ask_http(struct channel *k, struct rpc *call)
     buf_open(&bearer, &c->alloc);
     buf_text(&bearer, "Bearer ");
     buf_span(&bearer, buf_all(&c->token));
-    struct http_header headers[8] = {
+    struct http_header headers[12] = {
         { SPAN(":method"), buf_all(&call->method) },
         { SPAN(":scheme"), k->tls ? SPAN("https") : SPAN("http") },
         { SPAN(":authority"), span_text(k->authority) },
@@ -300,6 +300,7 @@ static struct h2_stream *ask_http(struct channel *k, struct rpc *call)
         headers[n++] = (struct http_header){ SPAN("authorization"), buf_all(&bearer) };
     if (call->body.len)
         headers[n++] = (struct http_header){ SPAN("content-type"), SPAN("application/json") };
+    headers[n++] = (struct http_header){ SPAN("x-confman-client"), buf_all(&c->labels) };
     if (call->present)
         headers[n++] = (struct http_header){ SPAN("if-match"), SPAN("*") };
     struct h2_stream *s = h2_request(k->h2, headers, n, !call->body.len);

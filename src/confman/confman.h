@@ -82,11 +82,14 @@ struct confman_options {
      * its processes; up to 128 bytes each. NULL: the program's name; "host/process/number". */
     const char *client, *instance;
     int own_loop; /* not 0: no thread; see confman_step */
+    /* For the waves of rollouts: "zone=a,tier=canary". Those of the variable CONFMAN_LABELS and
+     * the name of the host are added. NULL: only those. */
+    const char *labels;
 };
 #define CONFMAN_OPTIONS                                                                            \
     {                                                                                              \
         sizeof(struct confman_options), NULL, NULL, NULL, NULL, NULL, NULL, NULL, 0, 0, 0, NULL,  \
-            NULL, 0                                                                                \
+            NULL, 0, NULL                                                                          \
     }
 
 struct confman;

@@ -25,19 +25,22 @@ enum {
     ENDPOINTS_MAX = 16,
     ANSWER_BYTES_MAX = 64 << 20, /* of one answer; beyond it the answer is broken off */
     TIMEOUT_MS = 5000,
-    CONNECT_MS = 1000,  /* then the next endpoint is tried */
-    SILENCE_MS = 1000,  /* then a server that owes an answer is asked whether it lives */
-    DEAD_MS = 2000,     /* and after so much more it does not */
-    LOOK_MS = 250,      /* how often connections are looked at */
-    PROBE_MS = 5000,    /* how often one is asked who leads */
-    BACKOFF_MS = 50, BACKOFF_MAX_MS = 2000,
+    CONNECT_MS = 1000, /* then the next endpoint is tried */
+    SILENCE_MS = 1000, /* then a server that owes an answer is asked whether it lives */
+    DEAD_MS = 2000,    /* and after so much more it does not */
+    LOOK_MS = 250,     /* how often connections are looked at */
+    PROBE_MS = 5000,   /* how often one is asked who leads */
+    BACKOFF_MS = 50,
+    BACKOFF_MAX_MS = 2000,
     RECONNECT_MAX_MS = 60000, /* that a server may have us wait with the next stream */
     NAME_MAX_BYTES = 128,     /* of a client, an instance */
-    PROBLEM_MAX = 512,        /* bytes that are told of one */
+    LABELS_MAX = 32,          /* of X-Confman-Client, as the server takes it */
+    LABELS_BYTES_MAX = 2048,
+    PROBLEM_MAX = 512,     /* bytes that are told of one */
     CONFIGS_MAX = 1 << 20, /* in one live copy, or list */
     FLAGS_MAX = 1 << 16,
     PAGE = 1000,
-    GRACE_MS = 500,     /* that a caller waits longer than the client's thread should need */
+    GRACE_MS = 500, /* that a caller waits longer than the client's thread should need */
 };
 
 /* ---- what a server sends (decode.c); pure ---- */
@@ -233,6 +236,9 @@ struct confman {
     int64_t stream_at;   /* the revision that the server was at then */
     int64_t reconnect_ms; /* that it has us wait before the next one */
     char name[NAME_MAX_BYTES + 1], instance[NAME_MAX_BYTES + 1];
+    struct buf labels; /* X-Confman-Client */
+    bool waves;        /* the server of the stream has rollouts */
+    bool stream_stale; /* the next copy needs another stream */
     struct confman_copy *copies;
     struct confman_instance *instances;
     struct confman_service *services;
@@ -361,6 +367,13 @@ struct confman_copy {
     int failures;
 };
 
+/* ---- labels.c ---- */
+
+/* NULL, or what is wrong with them. */
+const char *labels_make(struct confman *c, const char *given, const char *host);
+/* Adds what a server knows from its registry. True: the labels have changed. */
+bool labels_adopt(struct confman *c, struct span more);
+
 /* ---- instance.c: this program in the registry of services ---- */
 
 void instance_join(struct confman *c, struct confman_instance *list); /* from callers */
@@ -408,6 +421,7 @@ bool kept_write(const char *path, struct span text, char *why);
 /* *text without data: there is none yet. */
 bool kept_read(const char *path, struct arena *arena, struct span *text, char *why);
 /* copy_follow.c */
+void follow_end(struct confman *c); /* of the stream, which is then begun anew */
 void follow_begin(struct confman *c);
 void follow_move(struct confman *c); /* the client talks to another region now */
 void follow_create(struct confman_copy *copy);

@@ -149,7 +149,13 @@ void copy_loaded(struct confman_copy *copy, struct part *configs)
 static void end(struct confman_copy *copy)
 {
     struct confman *c = copy->client;
-    follow_cancel(copy);
+    /* A program may end because of its configs. Its error has to stay with the server, which would
+     * forget it with the subscription. */
+    follow_report(copy);
+    if (copy->failed && !c->copies)
+        c->stream_stale = true;
+    else
+        follow_cancel(copy);
     copy_ask_end(copy);
     if (copy->save_ms)
         copy_save(copy);
@@ -251,6 +257,8 @@ void copy_turn(struct confman *c)
     if (c->moved)
         follow_move(c);
     struct channel *home = c->copies || c->services ? client_home(c) : NULL;
+    if (c->copies && c->watch && c->stream_stale)
+        follow_end(c);
     if (home && !c->watch && c->watch_not_before_ms <= client_now(c))
         follow_begin(c);
     follow_leave(c);

@@ -70,6 +70,12 @@ static bool say_subscribe(struct confman_copy *copy, int kind)
     jdoc_write_text(span_text(copy->environment), &b);
     buf_text(&b, kind == OF_FLAGS ? ",\"flags\":" : ",\"prefix\":");
     jdoc_write_text(kind == OF_FLAGS || copy->resolves ? SPAN("") : span_text(copy->prefix), &b);
+    if (copy->client->waves)
+        buf_text(&b, ",\"fresh\":true");
+    if (copy->client->waves && kind == OF_CONFIGS && copy->resolves) {
+        buf_text(&b, ",\"reads\":");
+        jdoc_write_text(span_text(copy->prefix), &b);
+    }
     buf_format(&b, ",\"revision\":%lld,\"runs\":%lld}", (long long)revision,
                (long long)(copy->runs < revision ? copy->runs : revision));
     bool sent = follow_say(copy->client, id_of(copy, kind), buf_all(&b));
@@ -260,6 +266,13 @@ static void welcomed(struct confman *c, const struct told *t)
     buf_reset(&c->stream);
     buf_span(&c->stream, t->stream);
     c->stream_at = t->revision;
+    c->waves = jdoc_member(t->root, SPAN("waves")) != NULL;
+    const struct jdoc *labels = jdoc_member(t->root, SPAN("labels"));
+    if (!jdoc_is(labels, JDOC_STRING) || !labels_adopt(c, labels->text))
+        return;
+    c->stream_stale = true; /* with other labels it may be in other waves */
+    for (struct confman_copy *copy = c->copies; copy; copy = copy->next)
+        reload(copy);
 }
 
 static bool take_line(struct confman *c, struct span line, struct arena *arena)
@@ -352,6 +365,13 @@ static void ended(struct confman *c, struct rpc *call)
     rpc_free(call);
 }
 
+void follow_end(struct confman *c)
+{
+    rpc_drop(c->watch);
+    c->reconnect_ms = 0;
+    ended(c, c->watch);
+}
+
 void follow_begin(struct confman *c)
 {
     struct rpc *call = rpc_new("GET");
@@ -364,6 +384,7 @@ void follow_begin(struct confman *c)
     call->on_data = on_data;
     call->on_done = ended;
     c->watch = call;
+    c->stream_stale = false;
     c->looked_at = 0;
     c->reconnect_ms = 0;
     if (!channel_send(c->home, call))

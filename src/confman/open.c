@@ -111,6 +111,9 @@ static bool take_names(struct opening *p)
                  (!instance || strlen(instance) <= NAME_MAX_BYTES);
     if (!whole || !pb_utf8(span_text(c->name)) || !pb_utf8(span_text(c->instance)))
         error_set(p->error, CONFMAN_INVALID, "client and instance have at most 128 bytes of UTF-8");
+    const char *why = labels_make(c, HAS(o, labels) ? o->labels : NULL, host);
+    if (why)
+        error_set(p->error, CONFMAN_INVALID, "%s", why);
     return p->error->code == CONFMAN_OK;
 }
 
@@ -121,6 +124,7 @@ static void do_open(void *context)
     const struct confman_options *o = p->o;
     alloc_heap(&c->alloc);
     buf_open(&c->stream, &c->alloc);
+    buf_open(&c->labels, &c->alloc);
     buf_open(&c->user, &c->alloc);
     buf_open(&c->password, &c->alloc);
     buf_open(&c->token, &c->alloc);
@@ -161,7 +165,7 @@ static void do_open(void *context)
 /* Nobody else has it any more. */
 static void free_all(struct confman *c)
 {
-    struct buf *secrets[] = { &c->token, &c->password, &c->user, &c->stream };
+    struct buf *secrets[] = { &c->token, &c->password, &c->user, &c->labels, &c->stream };
     for (size_t i = 0; i < sizeof(secrets) / sizeof(secrets[0]); i++) {
         if (secrets[i]->cap)
             explicit_bzero(secrets[i]->data, secrets[i]->cap);

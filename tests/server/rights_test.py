@@ -58,6 +58,9 @@ SECRET = ("PUT", "/v1/secrets/{t}?namespace=team", dict(data=dict(a="v{n}")))
 CHANGE = dict(key="{t}", environment="prod", value="w{n}")
 PROPOSE = ("POST", "/v1/drafts", dict(changes=[CHANGE]))
 ONE = "/v1/drafts/{id}"
+ROLL = ("POST", "/v1/rollouts?" + E, dict(changes=[
+    dict(kind="flag", key="{t}", value=dict(FLAG, defaultVariant="off"))]))
+ROLLED = (FLAG_PUT, ROLL, ("POST", "/v1/rollouts/{id}:abort", {}))    # the leader writes no more
 REGISTER = ("POST", "/v1/register", dict(service="{t}", port=80, id="i", ttl_s=86400))
 JOINT = dict(service="{t}", port=80, id="of-{t}", ttl_s=86400)
 INSTANCE = dict(instance_id="default/{t}/127.0.0.1/i")
@@ -122,6 +125,13 @@ REST = [
     *of_rest("DRAFT", "POST", ONE + ":cancel", {}, REVIEW, PROPOSE,
              ("POST", ONE + ":schedule", dict(at="2099-01-01T00:00:00Z"))),
     *of_rest("DRAFT", "DELETE", ONE, None, REVIEW, PROPOSE),
+    *of_rest("ROLLOUTS", "GET HEAD", "/v1/rollouts", None, KNOWN),
+    *of_rest("ROLLOUTS", "POST", ROLL[1] + "&dry_run=true", ROLL[2], WRITE, FLAG_PUT),
+    *of_rest("ROLLOUT", "GET HEAD", "/v1/rollouts/{id}", None, READ, *ROLLED),
+    *of_rest("ROLLOUT_CLIENTS", "GET HEAD", "/v1/rollouts/{id}/clients", None, READ, *ROLLED),
+    *(row("rest", "ROLLOUT", "POST", "/v1/rollouts/{id}:" + verb, {}, may, *ROLLED)
+      for verb, may in dict(pause=REVIEW, abort=REVIEW, approve=REVIEW, resume=WRITE,
+                            next=WRITE).items()),
     *of_rest("AUDIT", "GET HEAD", "/v1/audit", None, ROOT_ONLY),
     *of_rest("REGIONS", "GET HEAD", "/v1/regions", None, KNOWN),
     *of_rest("REGIONS_ACTION", "GET HEAD", "/v1/regions:explain?address=10.0.0.1", None, KNOWN),

@@ -57,7 +57,7 @@ enum err rest_read_config(const struct http_request *http, struct arena *arena, 
         return read_delete(http, arena, c, key, detail);
     c->revision = q.revision;
     c->has_tag = http_header_find(http, "if-none-match", &c->tag);
-    return ERR_OK;
+    return labels_read(http, arena, c, detail);
 }
 
 /* ---- where it is ---- */
@@ -80,12 +80,15 @@ enum err rest_plan_config(struct rest_call *c, const struct kv *kv, struct arena
     struct span own = config_key(arena, c->environment, c->key), key = own;
     const struct kv_version *v;
     enum err e = kv_get_kept(kv, own, c->revision, &v);
+    const struct rollout_view *view = view_of_call(c, kv, arena);
+    v = rollout_serve(view, own, v);
     size_t levels = e != ERR_OK || v ? 1 : config_levels(c, kv, arena);
     if (levels > 1 && !environment_chain_known(kv, c->revision, arena, c->chain, levels))
         return ERR_COMPACTED;
     for (size_t i = 1; i < levels && e == ERR_OK && !v; i++) {
         key = config_key(arena, c->chain[i], c->key);
         e = kv_get_kept(kv, key, c->revision, &v);
+        v = rollout_serve(view, key, v);
     }
     c->request.type = REQUEST_RANGE;
     c->request.range = (struct kv_range){ .key = e == ERR_OK && !v ? own : key,
@@ -96,14 +99,15 @@ enum err rest_plan_config(struct rest_call *c, const struct kv *kv, struct arena
 
 /* ---- answers ---- */
 
-static void item_answer(const struct kv *kv, const struct kv_version *v, struct span environment,
-                        struct span tag, int status, struct arena *arena, struct http_answer *out)
+static void item_answer(const struct kv *kv, const struct rollout_view *view,
+                        const struct kv_version *v, struct span environment, struct span tag,
+                        int status, struct arena *arena, struct http_answer *out)
 {
     struct buf b;
     struct jsonw w;
     buf_open(&b, arena->alloc);
     jsonw_open(&w, &b);
-    item_write(&w, kv, v, environment);
+    item_write_as(&w, kv, view, v, environment, kv_value(v), NULL);
     http_answer_body(out, status, "application/json", &b, arena);
     http_answer_header(out, "etag", tag);
 }
@@ -111,16 +115,20 @@ static void item_answer(const struct kv *kv, const struct kv_version *v, struct 
 /* The value depends on other configs, so the ETag is a hash of the answer, not a version. An answer
  * with a secret in it has none. */
 static void resolved_answer(const struct rest_call *call, const struct kv *kv,
-                            const struct kv_version *v, struct arena *arena,
-                            struct http_answer *out)
+                            const struct rollout_view *view, const struct kv_version *v,
+                            struct arena *arena, struct http_answer *out)
 {
-    struct resolving r = {
-        .world = call->world, .kv = kv, .arena = arena, .revision = call->revision, .secrets = true
-    };
+    struct resolving r = { .world = call->world,
+                           .kv = kv,
+                           .arena = arena,
+                           .revision = call->revision,
+                           .view = view,
+                           .secrets = true };
     struct buf b, tag;
     struct jsonw w;
     struct span value;
-    enum err e = resolve(&r, kv_key(v), call->environment, kv_value(v), v->type, &value);
+    enum err e =
+        resolve(&r, rollout_mark(view, v).key, call->environment, kv_value(v), v->type, &value);
     if (e != ERR_OK) {
         http_problem(e, r.detail, arena, out);
         return;
@@ -128,7 +136,7 @@ static void resolved_answer(const struct rest_call *call, const struct kv *kv,
     buf_open(&b, arena->alloc);
     buf_open(&tag, arena->alloc);
     jsonw_open(&w, &b);
-    item_write_as(&w, kv, v, call->environment, value, NULL);
+    item_write_as(&w, kv, view, v, call->environment, value, NULL);
     buf_format(&tag, "\"%016llx\"", (unsigned long long)hash_bytes(buf_all(&b), 0));
     struct span etag = arena_copy(arena, buf_all(&tag));
     buf_close(&tag);
@@ -148,24 +156,28 @@ static void read_answer(const struct rest_call *call, const struct kv *kv,
                         const struct kv_range_result *r, struct arena *arena,
                         struct http_answer *out)
 {
-    if (!r->n) {
+    const struct rollout_view *view = view_of_call(call, kv, arena);
+    const struct kv_version *v =
+        rollout_serve(view, call->request.range.key, r->n ? r->items[0] : NULL);
+    if (!v) {
         http_problem(ERR_CONFIG_NOT_FOUND, NULL, arena, out);
         return;
     }
     struct span from, key;
     if (call->resolve) {
-        resolved_answer(call, kv, r->items[0], arena, out);
+        resolved_answer(call, kv, view, v, arena, out);
         return;
     }
-    config_split(kv_key(r->items[0]), &from, &key);
+    struct rollout_mark mark = rollout_mark(view, v);
+    config_split(mark.key, &from, &key);
     from = span_equal(from, call->environment) ? SPAN_NONE : from;
-    struct span tag = version_tag(kv_number(r->items[0]), from, arena);
+    struct span tag = served_tag(mark, from, arena);
     if (call->has_tag && (span_equal(call->tag, tag) || span_is(call->tag, "*"))) {
         *out = (struct http_answer){ .status = 304 };
         http_answer_header(out, "etag", tag);
         return;
     }
-    item_answer(kv, r->items[0], call->environment, tag, 200, arena, out);
+    item_answer(kv, view, v, call->environment, tag, 200, arena, out);
 }
 
 /* A condition did not hold; the key as it is now tells which one. */
@@ -193,7 +205,7 @@ static void written_answer(const struct rest_call *call, const struct kv *kv,
     if (call->writes) {
         CHECK(t->n_ops >= 2 && t->ops[1].range.n == 1);
         const struct kv_version *v = t->ops[1].range.items[0];
-        item_answer(kv, v, SPAN_NONE, version_tag(kv_number(v), SPAN_NONE, arena),
+        item_answer(kv, NULL, v, SPAN_NONE, version_tag(kv_number(v), SPAN_NONE, arena),
                     v->version == 1 ? 201 : 200, arena, out);
         return;
     }

@@ -7,6 +7,8 @@ enum err rest_read_configs(const struct http_request *http, struct arena *arena,
 {
     struct query q;
     enum err e = query_read(http, arena, c, &q, detail);
+    if (e == ERR_OK)
+        e = labels_read(http, arena, c, detail);
     if (e != ERR_OK)
         return e;
     c->prefix = q.prefix;
@@ -47,13 +49,16 @@ enum err rest_plan_configs(struct rest_call *c, const struct kv *kv, struct aren
     c->levels = config_levels(c, kv, arena);
     if (c->levels > 1 && !environment_chain_known(kv, c->revision, arena, c->chain, c->levels))
         return ERR_COMPACTED;
+    const struct rollout_view *view = view_of_call(c, kv, arena);
+    bool merges = c->levels > 1 || view;
     struct kv_op *ops = ARENA_ARRAY(arena, struct kv_op, c->levels);
     for (size_t i = 0; i < c->levels; i++) {
         ops[i].type = KV_OP_RANGE;
         ops[i].range = list_of(c, c->chain[i], arena);
-        ops[i].range.limit += c->levels > 1; /* whether there is more is seen by one more */
+        ops[i].range.limit += merges; /* whether there is more is seen by one more */
+        ops[i].range.limit += (int64_t)rollout_deletions(view);
     }
-    if (c->levels == 1) {
+    if (!merges) {
         c->request.type = REQUEST_RANGE;
         c->request.range = ops[0].range;
         return ERR_OK;
@@ -68,7 +73,7 @@ enum err rest_plan_configs(struct rest_call *c, const struct kv *kv, struct aren
 static struct span own_key(const struct kv_version *v)
 {
     struct span environment, key;
-    config_split(kv_key(v), &environment, &key);
+    rollout_split(kv_key(v), &environment, &key);
     return key;
 }
 
@@ -98,6 +103,20 @@ void configs_merge(const struct kv_txn_result *t, size_t limit, struct arena *ar
     }
 }
 
+struct kv_txn_result configs_served(const struct rest_call *call, const struct rollout_view *view,
+                                    const struct kv_txn_result *found, struct arena *arena)
+{
+    struct kv_txn_result out = *found;
+    if (!view)
+        return out;
+    out.ops = ARENA_ARRAY(arena, struct kv_op_result, found->n_ops);
+    for (size_t i = 0; i < found->n_ops; i++) {
+        out.ops[i] = found->ops[i];
+        rollout_serve_range(view, &call->request.txn.success[i].range, arena, &out.ops[i].range);
+    }
+    return out;
+}
+
 /* The configs that a list's reply has, those of several environments merged. */
 const struct kv_range_result *configs_found(const struct rest_call *call, const struct reply *reply,
                                             struct arena *arena)
@@ -112,20 +131,25 @@ const struct kv_range_result *configs_found(const struct rest_call *call, const 
 /* A config whose references cannot be resolved is listed as it is stored. True: the list has a
  * secret in it. */
 static bool items_write(const struct rest_call *call, const struct kv *kv,
-                        const struct kv_range_result *range, struct arena *arena, struct jsonw *w)
+                        const struct rollout_view *view, const struct kv_range_result *range,
+                        struct arena *arena, struct jsonw *w)
 {
-    struct resolving r = {
-        .world = call->world, .kv = kv, .arena = arena, .revision = call->revision, .secrets = true
-    };
+    struct resolving r = { .world = call->world,
+                           .kv = kv,
+                           .arena = arena,
+                           .revision = call->revision,
+                           .view = view,
+                           .secrets = true };
     for (size_t i = 0; i < range->n; i++) {
         const struct kv_version *v = range->items[i];
         struct span value = kv_value(v);
         enum err e = ERR_OK;
         if (call->resolve)
-            e = resolve(&r, kv_key(v), call->environment, kv_value(v), v->type, &value);
+            e = resolve(&r, rollout_mark(view, v).key, call->environment, kv_value(v), v->type,
+                        &value);
         if (e != ERR_OK)
             value = kv_value(v);
-        item_write_as(w, kv, v, call->environment, value, e == ERR_OK ? NULL : r.detail);
+        item_write_as(w, kv, view, v, call->environment, value, e == ERR_OK ? NULL : r.detail);
     }
     return r.revealed;
 }
@@ -134,7 +158,11 @@ void rest_answer_configs(const struct rest_call *call, const struct kv *kv,
                          const struct reply *reply, struct arena *arena, struct http_answer *out)
 {
     int64_t revision = call->revision > 0 ? call->revision : reply->revision;
-    const struct kv_range_result *r = configs_found(call, reply, arena);
+    const struct rollout_view *view = view_of_call(call, kv, arena);
+    struct reply served = *reply;
+    if (reply->type == REQUEST_TXN)
+        served.txn = configs_served(call, view, &reply->txn, arena);
+    const struct kv_range_result *r = configs_found(call, &served, arena);
     struct buf b;
     struct jsonw w;
     buf_open(&b, arena->alloc);
@@ -142,13 +170,12 @@ void rest_answer_configs(const struct rest_call *call, const struct kv *kv,
     jsonw_object(&w);
     jsonw_name(&w, "items");
     jsonw_array(&w);
-    bool revealed = items_write(call, kv, r, arena, &w);
+    bool revealed = items_write(call, kv, view, r, arena, &w);
     jsonw_array_end(&w);
     jsonw_name(&w, "revision");
     jsonw_number(&w, revision);
     if (r->more) {
-        struct span own, last;
-        config_split(kv_key(r->items[r->n - 1]), &own, &last);
+        struct span last = own_key(r->items[r->n - 1]);
         jsonw_name(&w, "next_page_token");
         jsonw_text(&w, page_token(revision, last, arena));
     }

@@ -108,6 +108,8 @@ static enum err subscribe_call(struct asking *a)
     enum err e = take_query(a, take_subscribe);
     if (e == ERR_OK)
         e = check_common(a);
+    if (e == ERR_OK)
+        e = labels_read(a->http, a->arena, a->call, a->detail);
     if (e != ERR_OK)
         return e;
     if (http_header_find(a->http, "last-event-id", &seen)) {

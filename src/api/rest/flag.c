@@ -62,12 +62,14 @@ static enum err take_pair(void *context, struct span name, struct span value)
         a->flag->usage = span_is(value, "true");
     else if (span_is(name, "history") && a->flag->ask == FLAG_GET)
         a->flag->history = span_is(value, "true");
+    else if (span_is(name, "stable") && a->flag->ask <= FLAG_GET)
+        a->call->stable = span_is(value, "true");
     else if (span_is(name, "force") && a->flag->ask == FLAG_DELETE)
         a->call->consent.forced = span_is(value, "true");
     else if (!ofrep) /* OFREP: what a later version adds is passed over */
         return http_refuse(a->detail, ERR_BAD_REQUEST,
-                           "unknown query parameter; known are environment, own and history to "
-                           "read, after and usage for lists, and force to delete");
+                           "unknown query parameter; known are environment, own, stable and "
+                           "history to read, after and usage for lists, and force to delete");
     return ERR_OK;
 }
 
@@ -141,6 +143,11 @@ static enum err write_txn(struct asking *a, struct kv_op write, struct span key)
     if (http_header_find(a->http, "if-match", &match)) {
         bool quoted = match.len >= 2 && match.data[0] == '"';
         struct span number = quoted ? span_of(match.data + 1, match.len - 2) : match;
+        const uint8_t *slash = quoted ? memchr(number.data, '/', number.len) : NULL;
+        if (slash && !(write.type == KV_OP_PUT && flagset_kills(write.put.value, a->arena)))
+            return http_refuse(a->detail, ERR_ROLLOUT_UNDER_WAY, STAGED_TAG);
+        if (slash) /* a kill switch works also for who has read what a rollout serves */
+            number.len = (size_t)(slash - number.data);
         if (span_is(match, "*"))
             n = add_compare(compares, n, key, KV_IF_GREATER, 0);
         else if (number_read(number, &version))
@@ -385,6 +392,7 @@ struct answering {
     const struct flag_call *flag;
     const struct kv *kv;
     struct arena *arena;
+    const struct rollout_view *view; /* of definitions that are read */
     struct flagset *set;
     struct flag_context context;
 };
@@ -644,14 +652,14 @@ static void all_answer(struct answering *a, struct http_answer *out)
     buf_close(&b);
 }
 
-void flag_definition_write(struct jsonw *w, const struct kv *kv, const struct kv_version *v)
+void flag_definition_write(struct jsonw *w, const struct kv *kv, const struct rollout_view *view,
+                           const struct kv_version *v)
 {
     struct span by = kv_author(kv, v);
     char why[FLAG_WHY_MAX];
     struct arena arena;
     struct fval any;
-    jsonw_name(w, "version");
-    jsonw_number(w, kv_number(v));
+    mark_write(w, rollout_mark(view, v));
     jsonw_name(w, "revision");
     jsonw_number(w, v->mod_revision);
     jsonw_name(w, "updated_at");
@@ -681,7 +689,7 @@ static void definition_write(const struct answering *a, struct jsonw *w, const s
     jsonw_name(w, "name");
     jsonw_text(w, name_of(v));
     from_write(w, from_of(a, v));
-    flag_definition_write(w, a->kv, v);
+    flag_definition_write(w, a->kv, a->view, rollout_serve(a->view, kv_key(v), v));
 }
 
 static void item(struct answering *a, const struct kv_version *v, int status,
@@ -693,7 +701,8 @@ static void item(struct answering *a, const struct kv_version *v, int status,
     definition_write(a, &w, v);
     jsonw_object_end(&w);
     http_answer_body(out, status, "application/json", &b, a->arena);
-    http_answer_header(out, "etag", version_tag(kv_number(v), from_of(a, v), a->arena));
+    struct rollout_mark mark = rollout_mark(a->view, rollout_serve(a->view, kv_key(v), v));
+    http_answer_header(out, "etag", served_tag(mark, from_of(a, v), a->arena));
 }
 
 /* The versions that the environment itself has had, newest first. */
@@ -710,7 +719,7 @@ static void history_answer(struct answering *a, struct http_answer *out)
     for (size_t i = 0; i < n && b.len < FLAG_HISTORY_BYTES; i++) {
         struct span why = change_log_of(a->kv, items[i]);
         jsonw_object(&w);
-        flag_definition_write(&w, a->kv, items[i]);
+        flag_definition_write(&w, a->kv, NULL, items[i]);
         jsonw_name(&w, "deleted");
         jsonw_bool(&w, items[i]->tombstone);
         if (why.len) {
@@ -834,6 +843,8 @@ void rest_answer_flag(const struct rest_call *call, const struct kv *kv, const s
                       struct arena *arena, struct http_answer *out)
 {
     struct answering a = { .call = call, .flag = call->flag, .kv = kv, .arena = arena };
+    if (a.flag->ask <= FLAG_GET)
+        a.view = view_of_call(call, kv, arena);
     if (a.flag->ask == FLAG_PUT || a.flag->ask == FLAG_DELETE)
         written(&a, &reply->txn, reply->revision, out);
     else if (a.flag->ask == FLAG_LIST)

@@ -1,7 +1,9 @@
 /* /v1/subscribe: what is asked on a connection of subscriptions, and told there, as JSON.
  * push.def has all messages. */
 #include "api/rest/change.h"
+#include "api/rest/rollout.h"
 #include "base/check.h"
+#include "base/hash.h"
 
 /* ---- what a client says ---- */
 
@@ -119,6 +121,7 @@ static enum err take_text(struct reading *r, const char *name, struct span text)
         return take_want(r, DELIVERY_PREFIX, text);
     if (strcmp(name, "flags") == 0)
         return take_want(r, DELIVERY_FLAGS, text);
+    m->has_reads = m->has_reads || strcmp(name, "reads") == 0;
     if (strcmp(name, "environment") == 0)
         m->environment = text;
     else if (strcmp(name, "client") == 0)
@@ -129,6 +132,8 @@ static enum err take_text(struct reading *r, const char *name, struct span text)
         m->service = text;
     else if (strcmp(name, "ns") == 0)
         m->ns = text;
+    else if (strcmp(name, "reads") == 0)
+        m->reads = text;
     else if (strcmp(name, "error") == 0)
         m->error = text;
     else if (strcmp(name, "topic") == 0)
@@ -165,8 +170,12 @@ static enum err take_member(struct reading *r, const char *name, const json_t *v
         return take_number(r, name, value, &m->has_runs, &m->runs);
     if (strcmp(name, "labels") == 0)
         return take_labels(r, value);
-    if (strcmp(name, "own") == 0) {
-        m->own = json_is_true(value);
+    bool *yes = strcmp(name, "own") == 0     ? &m->own
+                : strcmp(name, "waves") == 0 ? &m->waves
+                : strcmp(name, "fresh") == 0 ? &m->fresh
+                                             : NULL;
+    if (yes) {
+        *yes = json_is_true(value);
         return json_is_boolean(value) ? ERR_OK : wrong_member(r, name, "must be true or false");
     }
     if (!json_is_string(value))
@@ -186,6 +195,9 @@ static enum err check(struct reading *r)
         return http_refuse(
             r->detail, ERR_BAD_REQUEST,
             "/client: belongs to topic deliveries; a client names itself with hello");
+    if (m->has_reads && (m->kind != DELIVERY_PREFIX || m->reads.len > CONFIG_KEY_MAX ||
+                         !span_starts(m->reads, m->text)))
+        return http_refuse(r->detail, ERR_BAD_REQUEST, "/reads: must be a prefix within prefix");
     const char *why = m->ask == PUSH_SUBSCRIBE ? push_wants(m, r->wants) : NULL;
     return why ? http_refuse(r->detail, ERR_BAD_REQUEST, why) : ERR_OK;
 }
@@ -418,6 +430,23 @@ static bool config_change(struct jsonw *w, const struct kv *kv, const struct del
     return true;
 }
 
+static void flag_write(struct jsonw *w, const struct kv *kv, const struct rollout_view *view,
+                       const struct delivery_scope *s, struct span name, size_t from,
+                       const struct kv_version *v)
+{
+    jsonw_object(w);
+    jsonw_name(w, "flag");
+    jsonw_text(w, name);
+    jsonw_name(w, "environment");
+    jsonw_text(w, s->environment);
+    if (from) {
+        jsonw_name(w, "from");
+        jsonw_text(w, s->levels[from]);
+    }
+    flag_definition_write(w, kv, view, v);
+    jsonw_object_end(w);
+}
+
 /* What flags share is told of wherever it stands: rules of all levels come together. */
 static bool flag_change(struct jsonw *w, const struct kv *kv, const struct delivery_scope *s,
                         const struct kv_version *now, struct arena *arena)
@@ -433,17 +462,7 @@ static bool flag_change(struct jsonw *w, const struct kv *kv, const struct deliv
         gone_write(w, "flag", name, s->environment);
         return true;
     }
-    jsonw_object(w);
-    jsonw_name(w, "flag");
-    jsonw_text(w, name);
-    jsonw_name(w, "environment");
-    jsonw_text(w, s->environment);
-    if (from) {
-        jsonw_name(w, "from");
-        jsonw_text(w, s->levels[from]);
-    }
-    flag_definition_write(w, kv, v);
-    jsonw_object_end(w);
+    flag_write(w, kv, NULL, s, name, from, v);
     return true;
 }
 
@@ -489,6 +508,111 @@ bool rest_push_changes(const struct kv *kv, const struct delivery_scope *s,
     jsonw_array_end(&w);
     buf_u8(out, '}');
     return any;
+}
+
+/* ---- the same for one subscriber, while rollouts are under way ---- */
+
+static enum keys_name keys_of(const struct delivery_scope *s)
+{
+    return s->kind == DELIVERY_FLAGS ? KEYS_FLAG : KEYS_CONFIG;
+}
+
+/* Whether the scope looks at this key of the store, and under which name. */
+static bool looks_at(const struct delivery_scope *s, struct span key, struct span *name)
+{
+    struct span environment;
+    if (s->kind == DELIVERY_DRAFTS || !span_starts(key, keys_prefix(keys_of(s))))
+        return false;
+    rollout_split(key, &environment, name);
+    return wants(s, *name) && level_of(s, environment) < s->n_levels;
+}
+
+bool rest_push_rolled(const struct delivery_scope *s, const struct rollout_set *set)
+{
+    struct span name;
+    for (size_t i = 0; i < set->n; i++)
+        for (size_t k = 0; k < set->items[i]->plan.n_changes; k++)
+            if (looks_at(s, set->items[i]->plan.changes[k].key, &name))
+                return true;
+    return false;
+}
+
+struct stepping {
+    const struct delivery_scope *scope;
+    const struct push_step *step;
+    struct arena *arena;
+    struct jsonw w;
+    struct map seen; /* names, by their hash */
+    bool any;
+};
+
+static const struct kv_version *served(struct stepping *x, const struct rollout_view *view,
+                                       struct span name, size_t *level)
+{
+    for (*level = 0; *level < x->scope->n_levels; ++*level) {
+        struct span key = join(x->arena, keys_of(x->scope), x->scope->levels[*level], "/", name);
+        const struct kv_version *v =
+            rollout_serve(view, key, kv_get(view->kv, key, view->revision));
+        if (v)
+            return v;
+    }
+    return NULL;
+}
+
+static void step_key(struct stepping *x, struct span key)
+{
+    const struct delivery_scope *s = x->scope;
+    const struct rollout_view *after = &x->step->after;
+    struct span *name = ARENA_NEW(x->arena, struct span);
+    size_t level;
+    if (!looks_at(s, key, name))
+        return;
+    const struct span *seen = map_get(&x->seen, hash_bytes(*name, 0));
+    if (seen && span_equal(*seen, *name))
+        return;
+    map_set(&x->seen, hash_bytes(*name, 0), name);
+    const struct kv_version *old = served(x, &x->step->before, *name, &level);
+    const struct kv_version *v = served(x, after, *name, &level);
+    if (v == old && !x->step->anew)
+        return;
+    x->any = true;
+    if (!v)
+        gone_write(&x->w, s->kind == DELIVERY_FLAGS ? "flag" : "key", *name, s->environment);
+    else if (s->kind == DELIVERY_FLAGS)
+        flag_write(&x->w, after->kv, after, s, *name, level, v);
+    else
+        item_write_as(&x->w, after->kv, after, v, s->environment, kv_value(v), NULL);
+}
+
+static void step_set(struct stepping *x, const struct rollout_set *set)
+{
+    for (size_t i = 0; i < set->n; i++)
+        for (size_t k = 0; set->items[i]->state.n_waves && k < set->items[i]->plan.n_changes; k++)
+            step_key(x, set->items[i]->plan.changes[k].key);
+}
+
+bool rest_push_step(const struct delivery_scope *s, const struct push_step *step,
+                    struct arena *arena, struct buf *out)
+{
+    struct stepping x = { .scope = s, .step = step, .arena = arena, .w = { out, false } };
+    map_open(&x.seen, arena->alloc);
+    buf_format(out, "\"revision\":%lld,\"changes\":", (long long)step->after.revision);
+    jsonw_array(&x.w);
+    for (size_t i = 0; i < step->n; i++) {
+        const struct kv_version *now = step->changes[i]->now;
+        if (s->kind == DELIVERY_FLAGS && span_starts(kv_key(now), keys_prefix(KEYS_FLAGSET)))
+            x.any = flag_change(&x.w, step->after.kv, s, now, arena) || x.any;
+        else
+            step_key(&x, kv_key(now));
+    }
+    if (step->before.set != step->after.set || step->anew) {
+        step_set(&x, step->after.set);
+        step_set(&x, step->before.set);
+    }
+    jsonw_array_end(&x.w);
+    buf_u8(out, '}');
+    map_close(&x.seen);
+    return x.any;
 }
 
 void rest_push_head(enum push_tell tell, int64_t id, struct buf *out)
@@ -553,7 +677,7 @@ static void places_write(struct jsonw *w, const struct push_place *p)
 }
 
 void rest_push_welcome(int64_t revision, uint64_t member, const char *stream, int64_t ping_ms,
-                       const struct push_place *p, struct buf *out)
+                       struct span labels, const struct push_place *p, struct buf *out)
 {
     struct jsonw w;
     open_tell(&w, PUSH_WELCOME, NULL, out);
@@ -566,6 +690,12 @@ void rest_push_welcome(int64_t revision, uint64_t member, const char *stream, in
     }
     jsonw_name(&w, "ping_ms");
     jsonw_number(&w, ping_ms);
+    jsonw_name(&w, "waves");
+    jsonw_bool(&w, true);
+    if (labels.len) {
+        jsonw_name(&w, "labels");
+        jsonw_text(&w, labels);
+    }
     places_write(&w, p);
     jsonw_object_end(&w);
 }

@@ -12,16 +12,18 @@ struct reading {
 
 /* ---- the query ---- */
 
-static const char *const known[] = { "prefix",      "key",      "environment", "own",
-                                     "consistency", "revision", "limit",       "version",
-                                     "page_token",  "confirm",  "resolve",     "dry_run",
-                                     "force",       "change_log", "lease" };
+static const char *const known[] = { "prefix",      "key",        "environment", "own",
+                                     "consistency", "revision",   "limit",       "version",
+                                     "page_token",  "confirm",    "resolve",     "dry_run",
+                                     "force",       "change_log", "lease",       "stable",
+                                     "now" };
 
 /* The switch of that name; NULL: it is another parameter. */
 static bool *yes_of(struct rest_call *c, struct span name)
 {
     return span_is(name, "own")       ? &c->own
            : span_is(name, "resolve") ? &c->resolve
+           : span_is(name, "stable")  ? &c->stable
            : span_is(name, "dry_run") ? &c->dry_run
            : span_is(name, "confirm") ? &c->consent.confirmed
            : span_is(name, "force")   ? &c->consent.forced
@@ -69,7 +71,8 @@ static enum err take_pair(void *context, struct span name, struct span value)
         return *yes || span_is(value, "false")
                    ? ERR_OK
                    : http_refuse(r->detail, ERR_BAD_REQUEST,
-                                 "own, resolve, dry_run, confirm and force must be true or false");
+                                 "own, resolve, stable, dry_run, confirm and force must be true or "
+                                 "false");
     }
     if (span_is(name, "prefix")) {
         q->prefix = value;
@@ -153,6 +156,8 @@ enum err conditions_read(const struct http_request *http, struct rest_call *c, c
     if (http_header_find(http, "if-match", &match)) {
         bool quoted = match.len >= 2 && match.data[0] == '"' && match.data[match.len - 1] == '"';
         struct span number = quoted ? span_of(match.data + 1, match.len - 2) : match;
+        if (quoted && memchr(number.data, '/', number.len))
+            return http_refuse(detail, ERR_ROLLOUT_UNDER_WAY, STAGED_TAG);
         *detail = "if-match takes one version, as \"3\", or *";
         c->must_exist = span_is(match, "*");
         if (!c->must_exist && !number_read(number, &c->version))

@@ -48,6 +48,7 @@ enum rest_kind {
     REST_MESH,     /* see api/rest/mesh.h */
     REST_BATCHES,  /* see struct batch_ask */
     REST_REGIONS,  /* see api/rest/region.h */
+    REST_ROLLOUTS, /* see api/rest/rollout.h */
     REST_FIGURES,  /* the node keeps them */
     REST_TIMELINE, /* the node looks through the state: see core/timeline */
 };
@@ -204,6 +205,8 @@ struct rest_call {
     struct service_ask *service; /* of REST_SERVICES. Else NULL */
     struct mesh_ask *mesh;       /* of REST_MESH. Else NULL */
     struct batch_ask *batch;     /* of REST_BATCHES. Else NULL */
+    struct rollout_ask *rollout; /* of REST_ROLLOUTS. Else NULL */
+    struct span labels;          /* of X-Confman-Client (core/rollout); empty: there is none */
     struct timeline_ask *timeline; /* of REST_TIMELINE. Else NULL */
     struct region_ask *regions;  /* of REST_REGIONS. Else NULL */
     struct span token_region;    /* that a watch token names; "": none */
@@ -236,6 +239,7 @@ struct rest_call {
     struct span chain[ENVIRONMENT_LEVELS_MAX]; /* of a list: what is looked through */
     size_t levels;
     bool own;              /* without what is inherited */
+    bool stable;           /* stored values, whatever a rollout serves */
     bool resolve;          /* references are */
     bool dry_run;          /* of a write: what it would do */
     bool bounded;          /* a read takes a state that is so old at most: */
@@ -491,6 +495,8 @@ struct push_message {
     int64_t id, revision, runs;
     struct span environment, text;       /* of SUBSCRIBE */
     struct span client, instance, labels; /* of HELLO; labels: JSON */
+    bool waves, fresh, has_reads;        /* of HELLO; of SUBSCRIBE: see push.def */
+    struct span reads;
     struct span error;                   /* of ACK */
     struct span region;                  /* that revision belongs to; "": not said */
     struct span service, ns;             /* of PUSH_OF_SERVICES */
@@ -539,9 +545,9 @@ void rest_push_tell(enum push_tell tell, const int64_t *id, const int64_t *revis
 /* ERROR, DENIED. */
 void rest_push_refused(enum push_tell tell, const int64_t *id, enum err e, const char *detail,
                        struct buf *out);
-/* stream: of server-sent events; NULL of a WebSocket. */
+/* stream: of server-sent events; NULL of a WebSocket. labels: that the registry adds. */
 void rest_push_welcome(int64_t revision, uint64_t member, const char *stream, int64_t ping_ms,
-                       const struct push_place *p, struct buf *out);
+                       struct span labels, const struct push_place *p, struct buf *out);
 void rest_push_goodbye(const struct push_place *p, struct buf *out);
 
 /* The answer of /v1/deliveries, from what members said; those that did not are named. */

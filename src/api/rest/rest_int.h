@@ -3,6 +3,7 @@
 #include "api/rest/rest.h"
 #include "base/number.h"
 #include "core/catalog/regions.h"
+#include "core/rollout/rollout.h"
 #include "core/schema/schema.h"
 #include "wire/json/json.h"
 
@@ -50,6 +51,15 @@ enum err conditions_read(const struct http_request *http, struct rest_call *call
 void conditions_txn(struct rest_call *call, struct span key, struct kv_op write,
                     struct arena *arena);
 
+/* ---- rollout_read.c ---- */
+
+/* X-Confman-Client, into call->labels. ERR_BAD_REQUEST. */
+enum err labels_read(const struct http_request *http, struct arena *arena, struct rest_call *call,
+                     const char **detail) MUST_CHECK;
+/* What rollouts give this caller, until the next change; NULL: none is under way. */
+const struct rollout_view *view_of_call(const struct rest_call *call, const struct kv *kv,
+                                        struct arena *arena);
+
 /* ---- config.c, configs.c ---- */
 
 /* The config that the path names. ERR_BAD_REQUEST. */
@@ -60,6 +70,9 @@ size_t config_levels(struct rest_call *call, const struct kv *kv, struct arena *
 /* Merges sorted lists, the nearest environment first: its configs hide those of its parents. */
 void configs_merge(const struct kv_txn_result *t, size_t limit, struct arena *arena,
                    struct kv_range_result *out);
+/* What was found by the ranges of the call's transaction, as the view has it. */
+struct kv_txn_result configs_served(const struct rest_call *call, const struct rollout_view *view,
+                                    const struct kv_txn_result *found, struct arena *arena);
 /* The configs that a list's reply has, those of several environments merged. */
 const struct kv_range_result *configs_found(const struct rest_call *call, const struct reply *reply,
                                             struct arena *arena);
@@ -105,9 +118,11 @@ void faults_answer(enum err e, const char *detail, const struct config_faults *f
 /* One config as a JSON object; environment: the one that was asked for, or none. */
 void item_write(struct jsonw *w, const struct kv *kv, const struct kv_version *v,
                 struct span environment);
-/* The same with another value of that type, and why it is not resolved (NULL: it is). */
-void item_write_as(struct jsonw *w, const struct kv *kv, const struct kv_version *v,
-                   struct span environment, struct span value, const char *unresolved);
+/* The same with another value of that type, and why it is not resolved (NULL: it is). view: that
+ * has served v, or NULL. */
+void item_write_as(struct jsonw *w, const struct kv *kv, const struct rollout_view *view,
+                   const struct kv_version *v, struct span environment, struct span value,
+                   const char *unresolved);
 
 /* What OFREP's providers look for in a refusal; false: that is not what it is. */
 bool flag_refusal(const struct flag_call *f, enum err e, const char *detail, struct arena *arena,
@@ -118,6 +133,11 @@ struct span flag_refetch(int64_t revision, struct arena *arena);
 #define VERSION_NOW "the member version is what it has now; 0: there is none"
 /* An ETag; from: the environment that it is inherited from, or none. */
 struct span version_tag(int64_t version, struct span from, struct arena *arena);
+/* The same of what a view has served: "3/212" for the new value of a rollout. */
+struct span served_tag(struct rollout_mark mark, struct span from, struct arena *arena);
+#define STAGED_TAG "if-match has the ETag of a rollout's new value; read it with stable=true"
+/* The members version, rollout and staged. */
+void mark_write(struct jsonw *w, struct rollout_mark mark);
 /* That something is deleted now. */
 void deletion_answer(struct span key, int64_t revision, struct arena *arena,
                      struct http_answer *out);
@@ -128,7 +148,8 @@ bool push_topic(struct span word, struct push_message *out); /* false: there is 
 /* Of a subscription with so many of key, prefix and flags: NULL, or what is wrong with it. */
 const char *push_wants(struct push_message *m, size_t wants);
 /* The members version, revision, updated_at, updated_by and definition. */
-void flag_definition_write(struct jsonw *w, const struct kv *kv, const struct kv_version *v);
+void flag_definition_write(struct jsonw *w, const struct kv *kv, const struct rollout_view *view,
+                           const struct kv_version *v);
 void write_id(struct jsonw *w, const char *name, uint64_t id); /* hexadecimal; 0: null */
 
 /* ---- account.c ---- */

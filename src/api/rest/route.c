@@ -104,6 +104,11 @@ static enum err take_common(struct http_request *http, struct arena *arena, stru
     if (query_take(&http->query, "confirm_deletions", arena, &value) &&
         !number_read(value, &out->confirm_deletions))
         return ERR_BAD_REQUEST;
+    if (query_take(&http->query, "now", arena, &value)) {
+        out->consent.now = span_is(value, "true");
+        if (!out->consent.now && !span_is(value, "false"))
+            return http_refuse(detail, ERR_BAD_REQUEST, "now must be true or false");
+    }
     struct span rest = http->query;
     if (!query_take(&rest, "consistency", arena, &value))
         return ERR_OK;

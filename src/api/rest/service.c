@@ -319,7 +319,13 @@ struct service_ask *service_change_read(const struct jdoc *item, enum service_ve
 enum err rest_read_register(const struct http_request *http, struct arena *arena,
                             struct rest_call *c, const char **detail)
 {
-    return read_body(http, arena, c, SERVICE_REGISTER, detail);
+    enum err e = read_body(http, arena, c, SERVICE_REGISTER, detail);
+    if (e != ERR_OK || c->service->record.client.len || c->service->record.instance.len)
+        return e;
+    e = labels_read(http, arena, c, detail); /* it tells rollouts whose health this is */
+    c->service->record.client = rollout_label(c->labels, SPAN("client"));
+    c->service->record.instance = rollout_label(c->labels, SPAN("instance"));
+    return e;
 }
 
 enum err rest_read_heartbeat(const struct http_request *http, struct arena *arena,

@@ -95,7 +95,7 @@ enum err rest_read_spring(const struct http_request *http, struct arena *arena, 
     c->spring = a;
     c->resolve = true;
     c->request.serializable = true;
-    return ERR_OK;
+    return labels_read(http, arena, c, detail);
 }
 
 /* ---- ranges ---- */
@@ -151,6 +151,7 @@ enum err rest_plan_spring(struct rest_call *c, const struct kv *kv, struct arena
 struct writing {
     struct jsonw *w;
     struct arena *arena;
+    const struct rollout_view *view;
     struct buf name; /* of the property */
 };
 
@@ -242,16 +243,20 @@ static bool source_write(const struct rest_call *c, const struct spring_source *
                          struct writing *x, struct arena *arena)
 {
     struct kv_txn_result own = { .ops = all->ops + s->first, .n_ops = s->levels };
-    struct resolving r = {
-        .world = c->world, .kv = kv, .arena = arena, .revision = c->revision, .secrets = true
-    };
+    struct resolving r = { .world = c->world,
+                           .kv = kv,
+                           .arena = arena,
+                           .revision = c->revision,
+                           .view = x->view,
+                           .secrets = true };
     struct kv_range_result found;
     configs_merge(&own, KEYS_MAX, arena, &found);
     for (size_t i = 0; i < found.n; i++) {
         const struct kv_version *v = found.items[i];
         struct span environment, key, value = kv_value(v), resolved = SPAN_NONE;
-        config_split(kv_key(v), &environment, &key);
-        if (resolve(&r, kv_key(v), s->environment, value, v->type, &resolved) == ERR_OK)
+        struct span full = rollout_mark(x->view, v).key;
+        config_split(full, &environment, &key);
+        if (resolve(&r, full, s->environment, value, v->type, &resolved) == ERR_OK)
             value = resolved;
         property(x, span_from(key, s->application.len + 1), value, v->type);
     }
@@ -288,7 +293,8 @@ void rest_answer_spring(const struct rest_call *c, const struct kv *kv, const st
     }
     buf_open(&b, arena->alloc);
     buf_open(&name, arena->alloc);
-    struct writing x = { .w = &w, .arena = arena };
+    struct writing x = { .w = &w, .arena = arena, .view = view_of_call(c, kv, arena) };
+    struct kv_txn_result found = configs_served(c, x.view, &reply->txn, arena);
     buf_open(&x.name, arena->alloc);
     jsonw_open(&w, &b);
     jsonw_object(&w);
@@ -314,7 +320,7 @@ void rest_answer_spring(const struct rest_call *c, const struct kv *kv, const st
         jsonw_text(&w, buf_all(&name));
         jsonw_name(&w, "source");
         jsonw_object(&w);
-        revealed = source_write(c, &a->sources[i], kv, &reply->txn, &x, arena) || revealed;
+        revealed = source_write(c, &a->sources[i], kv, &found, &x, arena) || revealed;
         jsonw_object_end(&w);
         jsonw_object_end(&w);
     }

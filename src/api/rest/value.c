@@ -79,13 +79,27 @@ static void origin_write(struct jsonw *w, const struct kv *kv, const struct kv_v
     }
 }
 
-void item_write_as(struct jsonw *w, const struct kv *kv, const struct kv_version *v,
-                   struct span environment, struct span value, const char *unresolved)
+void mark_write(struct jsonw *w, struct rollout_mark mark)
+{
+    jsonw_name(w, "version");
+    jsonw_number(w, mark.number);
+    if (mark.id) {
+        jsonw_name(w, "rollout");
+        jsonw_number(w, mark.id);
+        jsonw_name(w, "staged");
+        jsonw_bool(w, mark.staged);
+    }
+}
+
+void item_write_as(struct jsonw *w, const struct kv *kv, const struct rollout_view *view,
+                   const struct kv_version *v, struct span environment, struct span value,
+                   const char *unresolved)
 {
     struct span own, key;
     CHECK(v->type < KV_TYPE_COUNT && !v->tombstone);
     struct span by = kv_author(kv, v);
-    config_split(kv_key(v), &own, &key);
+    struct rollout_mark mark = rollout_mark(view, v);
+    config_split(mark.key, &own, &key);
     jsonw_object(w);
     jsonw_name(w, "key");
     jsonw_text(w, key);
@@ -100,22 +114,22 @@ void item_write_as(struct jsonw *w, const struct kv *kv, const struct kv_version
         jsonw_name(w, "unresolved");
         jsonw_text(w, span_text(unresolved));
     }
-    jsonw_name(w, "version");
-    jsonw_number(w, kv_number(v));
+    mark_write(w, mark);
     jsonw_name(w, "revision");
     jsonw_number(w, v->mod_revision);
     jsonw_name(w, "updated_at");
     jsonw_time(w, v->updated_at_ms);
     jsonw_name(w, "updated_by");
     jsonw_text(w, by.len ? by : SPAN("anonymous"));
-    origin_write(w, kv, v);
+    if (!mark.staged)
+        origin_write(w, kv, v);
     jsonw_object_end(w);
 }
 
 void item_write(struct jsonw *w, const struct kv *kv, const struct kv_version *v,
                 struct span environment)
 {
-    item_write_as(w, kv, v, environment, kv_value(v), NULL);
+    item_write_as(w, kv, NULL, v, environment, kv_value(v), NULL);
 }
 
 /* A version counts within one environment: what is inherited says which. */
@@ -129,6 +143,15 @@ struct span version_tag(int64_t version, struct span from, struct arena *arena)
     struct span out = arena_copy(arena, buf_all(&b));
     buf_close(&b);
     return out;
+}
+
+struct span served_tag(struct rollout_mark mark, struct span from, struct arena *arena)
+{
+    struct span tag = version_tag(mark.number, from, arena);
+    if (!mark.staged)
+        return tag;
+    tag.len--; /* its closing quote */
+    return span_text(rollout_format(arena, "%.*s/%lld\"", ROLLOUT_TEXT(tag), (long long)mark.id));
 }
 
 void deletion_answer(struct span key, int64_t revision, struct arena *arena,

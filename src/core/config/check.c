@@ -2,6 +2,8 @@
  * new schemas and guards for being valid. It looks at the operations, whichever route made them. */
 #include "base/check.h"
 #include "core/config/config_int.h"
+#include "core/flagset/flagset.h"
+#include "core/rollout/rollout.h"
 #include "wire/protobuf/protobuf.h"
 
 struct checking {
@@ -221,6 +223,9 @@ static void check_guard(struct checking *c, const struct kv_put *put)
     check_count(c, KEYS_GUARD, put->key);
     if (!guard_read(put->value, c->arena, &any, tell_guard, c))
         CHECK(c->err != ERR_OK);
+    else if (!c->world->rollouts && any.names_rollout)
+        add_fault(c, ERR_LEVEL,
+                  &(struct config_fault){ .message = span_text(err_text(ERR_LEVEL)) });
 }
 
 /* ---- configs by their guards ---- */
@@ -228,6 +233,17 @@ static void check_guard(struct checking *c, const struct kv_put *put)
 static void not_a_guard(void *context, struct span pointer, const char *why)
 {
     (void)context, (void)pointer, (void)why;
+}
+
+static void require_rollout(struct checking *c, struct span key, struct config_fault f)
+{
+    if (c->consent->rollout || c->consent->as_draft || c->consent->judged ||
+        (c->consent->now && draft_may_approve_key(c->world, key)))
+        return;
+    f.message = c->consent->now
+                    ? SPAN("a guard requires a rollout; now=true needs the verb approve")
+                    : span_text(err_text(ERR_GUARD_ROLLOUT));
+    add_fault(c, ERR_GUARD_ROLLOUT, &f);
 }
 
 static void guard_one(struct checking *c, const struct config *config, bool deletes,
@@ -251,6 +267,8 @@ static void guard_one(struct checking *c, const struct config *config, bool dele
     f.message = span_text(err_text(ERR_GUARD_APPROVALS));
     if (g.approvals > c->consent->approvals && !c->consent->as_draft)
         add_fault(c, ERR_GUARD_APPROVALS, &f);
+    if (g.rollout)
+        require_rollout(c, config->full, f);
     if (deletes && g.deleted_percent_max >= 0 && !c->consent->confirmed)
         guard_deletes(&c->deleted, &g, config->environment, f.name, c->arena);
 }
@@ -328,6 +346,23 @@ static bool check_change(struct checking *c, struct span key, struct span value,
     return deletes || check_config(c, &config);
 }
 
+/* A write of a key under way ends its rollout, so it must be meant. A kill switch always is. */
+static void check_under_way(struct checking *c, const struct kv_op *op, struct span key)
+{
+    const struct config_consent *meant = c->consent;
+    struct config_fault f = { .by = NULL };
+    if (!c->world->rollouts || meant->now || meant->rollout || meant->as_draft || meant->judged)
+        return;
+    const struct rollout *r = rollout_of_key(rollout_now(c->world->rollouts), key);
+    if (!r || (op->type == KV_OP_PUT && span_starts(key, keys_prefix(KEYS_FLAG)) &&
+               flagset_kills(op->put.value, c->scratch)))
+        return;
+    rollout_split(key, &f.environment, &f.key);
+    f.message =
+        span_text(rollout_format(c->arena, "rollout %lld is changing it", (long long)r->id));
+    add_fault(c, ERR_ROLLOUT_UNDER_WAY, &f);
+}
+
 /* *configs is set when the operation changes a config. */
 static bool check_op(struct checking *c, const struct kv_op *op, bool *configs)
 {
@@ -335,6 +370,7 @@ static bool check_op(struct checking *c, const struct kv_op *op, bool *configs)
     struct span key = deletes ? op->del.key : op->put.key;
     if (op->type != KV_OP_PUT && !deletes)
         return true;
+    check_under_way(c, op, key);
     if (deletes || span_starts(key, keys_prefix(KEYS_FLAGSET)))
         check_taken(c, key, deletes ? SPAN_NONE : op->put.value);
     if (span_starts(key, keys_prefix(KEYS_SCHEMA)) && !deletes)

@@ -92,9 +92,12 @@ enum err environment_delete(const struct kv *kv, struct span name, bool forced, 
 
 struct schemas;
 struct links;
+struct rollout_index;
+struct rollout_view;
 struct config_world {
     struct schemas *schemas;
     const struct links *links; /* NULL: nobody refers to anything */
+    const struct rollout_index *rollouts; /* NULL: the level of the cluster has none yet */
     /* Whether who asks may do this; NULL: everybody may do all. */
     enum err (*permits)(void *context, struct request *r);
     /* The same of another user, by the rights that he has now; there when permits is. */
@@ -116,6 +119,8 @@ struct config_consent {
     bool confirmed;    /* deleting so much is meant */
     bool forced;       /* so is deleting what others refer to */
     bool as_draft;     /* nothing is written: no approvals, and the right to propose is enough */
+    bool now;          /* so is writing past a rollout, or past a guard that requires one */
+    bool rollout;      /* it is written by a rollout */
     int64_t approvals; /* of the draft that this is */
 };
 
@@ -187,6 +192,7 @@ struct resolving {
     int64_t revision;         /* of configs; secrets are read as they are now */
     const struct kv_txn *txn; /* judged before it is written: what it puts counts; or NULL */
     struct read_set *seen;    /* told of what was looked at; or NULL */
+    const struct rollout_view *view; /* what rollouts give this reader; or NULL */
     bool secrets;             /* they are opened; else their references stay as they are */
     /* so far, and what came of it */
     size_t n, bytes;
@@ -511,7 +517,14 @@ enum draft_verb {
     DRAFT_SCHEDULE,
     DRAFT_CANCEL,
 };
-enum draft_state { DRAFT_OPEN, DRAFT_SCHEDULED, DRAFT_PUBLISHED, DRAFT_REJECTED, DRAFT_FAILED };
+enum draft_state {
+    DRAFT_OPEN,
+    DRAFT_SCHEDULED,
+    DRAFT_ROLLING,
+    DRAFT_PUBLISHED,
+    DRAFT_REJECTED,
+    DRAFT_FAILED
+};
 
 struct draft_ask {
     enum draft_verb verb;

@@ -38,6 +38,8 @@ struct guard {
     int64_t value_bytes_max, deleted_percent_max; /* -1: not bounded */
     int64_t approvals;                            /* that a change needs; 0: none */
     bool author_may_approve;                      /* who proposed it counts too */
+    const struct jdoc *rollout;                   /* true, or its plan; NULL: none is required */
+    bool names_rollout;                           /* older releases do not know the member */
     const struct jdoc *environments;              /* an array of names; NULL: all */
 };
 extern const struct guard guard_none;
@@ -49,6 +51,10 @@ bool guard_is_of(const struct guard *g, struct span environment);
 /* What all guards of a config ask for in approvals together; the rest of out is guard_none's. */
 void guard_find(const struct kv *kv, struct span environment, struct span key, struct arena *arena,
                 struct guard *out);
+
+/* The nearest plan that a guard sets for this key of the store; else true, if one requires a
+ * rollout; else NULL. In the arena. */
+const struct jdoc *guard_rollout(const struct kv *kv, struct span full, struct arena *arena);
 
 /* How many configs below a guard's name a transaction deletes, by environment. */
 struct guard_counts {
@@ -180,6 +186,15 @@ void outcome_refuse(struct outcome *out, enum err e, const char *detail);
 /* All that is asked of a draft, but to be told. */
 void draft_make(struct change_set *c, const struct kv *kv, struct arena *arena,
                 struct outcome *out);
+
+/* Judges a draft as for publishing, and adds what marks it as rolling. */
+void draft_roll(struct change_set *c, struct draft *d, const struct kv *kv, int64_t rollout,
+                struct arena *arena);
+/* Adds what marks it as published, or failed, if it is rolling. */
+void draft_rolled(struct change_set *c, const struct kv *kv, int64_t id, bool done, struct span why,
+                  struct arena *arena);
+/* Whether who asks has the verb approve itself, not only the right to write. */
+bool draft_may_approve_key(const struct config_world *world, struct span key);
 
 /* Whether that user (empty: who asks) might read all that c changes. */
 enum err draft_may_read(const struct change_set *c, struct span as, struct arena *arena) MUST_CHECK;

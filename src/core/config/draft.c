@@ -2,6 +2,7 @@
 #include "base/check.h"
 #include "base/number.h"
 #include "core/config/config_int.h"
+#include "core/rollout/rollout.h"
 
 /* ---- keys ---- */
 
@@ -42,11 +43,10 @@ static struct span due_key(struct arena *arena, int64_t at_ms, int64_t id)
 
 /* ---- what stands there ---- */
 
-static const char *const state_names[] = { [DRAFT_OPEN] = "open",
-                                           [DRAFT_SCHEDULED] = "scheduled",
-                                           [DRAFT_PUBLISHED] = "published",
-                                           [DRAFT_REJECTED] = "rejected",
-                                           [DRAFT_FAILED] = "failed" };
+static const char *const state_names[] = {
+    [DRAFT_OPEN] = "open",           [DRAFT_SCHEDULED] = "scheduled", [DRAFT_ROLLING] = "rolling",
+    [DRAFT_PUBLISHED] = "published", [DRAFT_REJECTED] = "rejected",   [DRAFT_FAILED] = "failed"
+};
 
 struct span draft_state_name(enum draft_state s)
 {
@@ -467,6 +467,25 @@ static void publish(struct change_set *c, struct draft *d, const struct kv *kv, 
     put_state(c, d, DRAFT_PUBLISHED, 0, SPAN_NONE, arena);
 }
 
+void draft_roll(struct change_set *c, struct draft *d, const struct kv *kv, int64_t rollout,
+                struct arena *arena)
+{
+    look_at(c, d, kv, arena);
+    if (d->state == DRAFT_ROLLING)
+        fault(c, ERR_DRAFT_STATE, "it is being rolled out already");
+    guard_draft(c, d, arena);
+    put_state(c, d, DRAFT_ROLLING, 0,
+              span_text(rollout_format(arena, "rollout %lld", (long long)rollout)), arena);
+}
+
+void draft_rolled(struct change_set *c, const struct kv *kv, int64_t id, bool done, struct span why,
+                  struct arena *arena)
+{
+    struct draft d;
+    if (id && draft_find(kv, id, arena, &d) && d.state == DRAFT_ROLLING)
+        put_state(c, &d, done ? DRAFT_PUBLISHED : DRAFT_FAILED, 0, why, arena);
+}
+
 static void schedule(struct change_set *c, struct draft *d, const struct kv *kv,
                      struct arena *arena)
 {
@@ -573,6 +592,16 @@ static void change_draft(struct change_set *c, struct draft *d, const struct kv 
     change_decide(c, arena, out);
 }
 
+static void refuse_rolling(const struct change_set *c, const struct draft *d, struct arena *arena,
+                           struct outcome *out)
+{
+    enum err e = draft_may_see(c, d, arena);
+    if (e == ERR_OK)
+        outcome_refuse(out, ERR_DRAFT_STATE, "it is being rolled out: abort the rollout first");
+    else
+        outcome_refuse(out, e, NULL);
+}
+
 void draft_make(struct change_set *c, const struct kv *kv, struct arena *arena, struct outcome *out)
 {
     struct draft d;
@@ -581,6 +610,8 @@ void draft_make(struct change_set *c, const struct kv *kv, struct arena *arena, 
         propose(c, NULL, kv, arena, out);
     else if (!draft_look(c, kv, arena, &d, out))
         return;
+    else if (d.state == DRAFT_ROLLING && c->draft->verb != DRAFT_COMMENT)
+        refuse_rolling(c, &d, arena, out);
     else if (c->draft->verb == DRAFT_EDIT)
         propose(c, &d, kv, arena, out);
     else

@@ -39,6 +39,11 @@ static bool has_right(const struct change_set *c, struct span as, struct span ke
     return keys_right(right, key, SPAN_NONE, UINT32_MAX, &from, &to) && may_put(c, as, from.key);
 }
 
+bool draft_may_approve_key(const struct config_world *world, struct span key)
+{
+    return has_right(&(struct change_set){ .world = world }, SPAN_NONE, key, KEYS_APPROVE);
+}
+
 static enum err may_all(const struct change_set *c, struct span as, enum keys_name right)
 {
     bool may = true;

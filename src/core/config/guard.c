@@ -2,6 +2,7 @@
  * agree before any is changed. */
 #include "base/check.h"
 #include "core/config/config_int.h"
+#include "core/rollout/rollout.h"
 
 struct reading {
     struct arena *arena;
@@ -63,14 +64,27 @@ static void take_environments(struct reading *r, const struct jdoc *v, struct gu
             wrong(r, &v->items[i], ENVIRONMENT_RULE);
 }
 
+static void take_rollout(struct reading *r, const struct jdoc *v, struct guard *out)
+{
+    struct rollout_plan plan;
+    rollout_plan_defaults(&plan);
+    out->names_rollout = true;
+    out->rollout = v->type == JDOC_OBJECT || v->truth ? v : NULL;
+    if (v->type != JDOC_OBJECT && v->type != JDOC_BOOL)
+        wrong(r, v, "must be true, false or the plan of a rollout");
+    for (uint32_t i = 0; v->type == JDOC_OBJECT && i < v->n; i++) {
+        const char *why = rollout_plan_take(&plan, &v->items[i], r->arena);
+        if (why)
+            wrong(r, &v->items[i], why);
+    }
+}
+
 static const struct {
     const char *name;
     void (*take)(struct reading *r, const struct jdoc *v, struct guard *out);
-} members[] = { { "max_value_bytes", take_bytes },
-                { "max_deleted_percent", take_percent },
-                { "approvals", take_approvals },
-                { "author_may_approve", take_author },
-                { "environments", take_environments } };
+} members[] = { { "max_value_bytes", take_bytes }, { "max_deleted_percent", take_percent },
+                { "approvals", take_approvals },   { "author_may_approve", take_author },
+                { "rollout", take_rollout },       { "environments", take_environments } };
 
 static void take_member(struct reading *r, const struct jdoc *v, struct guard *out)
 {
@@ -81,7 +95,7 @@ static void take_member(struct reading *r, const struct jdoc *v, struct guard *o
         }
     wrong(r, v,
           "is not known; known are max_value_bytes, max_deleted_percent, approvals, "
-          "author_may_approve and environments");
+          "author_may_approve, rollout and environments");
 }
 
 bool guard_read(struct span text, struct arena *arena, struct guard *out,
@@ -134,6 +148,22 @@ void guard_find(const struct kv *kv, struct span environment, struct span key, s
             out->approvals ? out->author_may_approve && g.author_may_approve : g.author_may_approve;
         out->approvals = g.approvals > out->approvals ? g.approvals : out->approvals;
     }
+}
+
+const struct jdoc *guard_rollout(const struct kv *kv, struct span full, struct arena *arena)
+{
+    const struct jdoc *found = NULL;
+    struct rule_walk walk = { .begun = false };
+    struct span environment;
+    config_split(full, &environment, &walk.key);
+    while (!jdoc_is(found, JDOC_OBJECT) && rule_next(&walk)) {
+        struct guard g;
+        const struct kv_version *v = rule_at(kv, KEYS_GUARD, walk.name, arena);
+        if (v && guard_read(arena_copy(arena, kv_value(v)), arena, &g, nobody, NULL) &&
+            guard_is_of(&g, environment) && g.rollout)
+            found = g.rollout;
+    }
+    return found;
 }
 
 /* ---- what one transaction deletes ---- */

@@ -6,6 +6,7 @@
  * reference and nothing else becomes the value, of whatever type; else everything becomes text. */
 #include "base/check.h"
 #include "core/config/config_int.h"
+#include "core/rollout/rollout.h"
 #include "wire/protobuf/protobuf.h"
 
 /* The config that is being expanded, and the environment that it is seen from. */
@@ -152,6 +153,9 @@ static bool take_config(struct resolving *r, const struct place *at, struct span
         full = config_key(r->arena, chain[i], key);
         known = kv_get_kept(r->kv, full, r->revision, &v) != ERR_COMPACTED;
         there = config_found(r->kv, r->txn, r->seen, full, r->revision, &fresh, &found);
+        const struct kv_version *served = rollout_serve(r->view, full, v);
+        if (served != v && (there = served != NULL))
+            found = (struct found){ kv_value(served), served->type };
     }
     if (!known)
         return refuse(r, ERR_COMPACTED, "is not known any more as it was at that revision",

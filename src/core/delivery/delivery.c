@@ -151,12 +151,15 @@ void delivery_scope_drop(struct delivery_table *t, struct delivery_scope *s)
 static void drop_sub(struct delivery_table *t, struct delivery_sub *sub)
 {
     delivery_scope_drop(t, sub->scope);
+    if (sub->reads)
+        delivery_scope_drop(t, sub->reads);
     forget(t->alloc, &sub->memory);
     mem_free(t->alloc, sub, sizeof(*sub));
 }
 
 static void drop_subs(struct delivery_table *t, struct delivery_client *c)
 {
+    forget(t->alloc, &c->waves);
     while (c->subs) {
         struct delivery_sub *sub = c->subs;
         c->subs = sub->next;
@@ -304,4 +307,54 @@ void delivery_acknowledge(struct delivery_table *t, struct delivery_sub *sub, in
     if (revision > sub->revision || !sub->revision_ms)
         sub->revision_ms = now_ms;
     sub->revision = revision;
+}
+
+/* ---- for rollouts ---- */
+
+void delivery_waves(struct delivery_table *t, struct delivery_client *c, struct span labels)
+{
+    CHECK(!c->waves.size && labels.len);
+    c->waves = get(t->alloc, labels.len);
+    memcpy(c->waves.data, labels.data, labels.len);
+}
+
+void delivery_reads(struct delivery_table *t, struct delivery_sub *sub, struct span prefix)
+{
+    CHECK(!sub->reads);
+    sub->reads =
+        delivery_scope(t, DELIVERY_PREFIX, sub->scope->own, sub->scope->environment, prefix);
+}
+
+void delivery_due(struct delivery_sub *sub, int64_t revision)
+{
+    sub->due = revision;
+}
+
+bool delivery_rows(const struct delivery_table *t, struct delivery_cursor *cursor, size_t max,
+                   void (*visit)(void *context, const struct delivery_row *row), void *context)
+{
+    struct delivery_client after = { .client = cursor->client, .instance = cursor->instance };
+    struct tree_path path = { .n = 0 };
+    for (struct tree_node *node = t->clients.root; node;) {
+        bool behind = compare_names(&after, node) < 0;
+        if (behind)
+            path.node[path.n++] = node;
+        node = node->child[!behind];
+    }
+    for (; max && path.n; max--) {
+        const struct delivery_client *c = client_of(tree_path_next(&path));
+        *cursor = (struct delivery_cursor){ c->client, c->instance };
+        for (const struct delivery_sub *s = c->subs; s; s = s->next)
+            visit(context, &(struct delivery_row){ .client = c->client,
+                                                   .instance = c->instance,
+                                                   .waves = span_of(c->waves.data, c->waves.size),
+                                                   .error = span_of(s->memory.data, s->memory.size),
+                                                   .first = s == c->subs,
+                                                   .connected = c->owner != NULL,
+                                                   .scope = s->scope,
+                                                   .reads = s->reads,
+                                                   .revision = s->revision,
+                                                   .failed = s->failed });
+    }
+    return path.n > 0;
 }

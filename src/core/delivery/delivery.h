@@ -115,6 +115,30 @@ void delivery_unsubscribe(struct delivery_table *t, struct delivery_client *c,
 void delivery_acknowledge(struct delivery_table *t, struct delivery_sub *sub, int64_t revision,
                           struct span error, int64_t now_ms);
 
+/* ---- for rollouts ---- */
+
+/* The labels by which the client takes part in waves (core/rollout). They are copied. */
+void delivery_waves(struct delivery_table *t, struct delivery_client *c, struct span labels);
+/* The program uses only the keys below this prefix, and what they refer to. */
+void delivery_reads(struct delivery_table *t, struct delivery_sub *sub, struct span prefix);
+/* This revision changed the values of one subscription, maybe not those of its whole scope. */
+void delivery_due(struct delivery_sub *sub, int64_t revision);
+
+struct delivery_row { /* one subscription */
+    struct span client, instance, waves, error;
+    bool first; /* of its client */
+    bool connected;
+    const struct delivery_scope *scope, *reads; /* reads: NULL, all of the scope */
+    int64_t revision, failed;                   /* as acknowledged; 0: none */
+};
+struct delivery_cursor {
+    struct span client, instance; /* the last one visited; empty: none yet */
+};
+/* Visits the subscriptions of up to max clients behind the cursor and moves it; its spans are then
+ * the table's. True: there are more clients. */
+bool delivery_rows(const struct delivery_table *t, struct delivery_cursor *cursor, size_t max,
+                   void (*visit)(void *context, const struct delivery_row *row), void *context);
+
 /* ---- pages ---- */
 
 struct delivery_query {

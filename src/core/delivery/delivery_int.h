@@ -8,6 +8,8 @@ struct delivery_sub {
     struct delivery_sub *next;
     struct delivery_scope *scope;  /* held */
     int64_t revision, revision_ms; /* acknowledged, and when first; 0: none */
+    struct delivery_scope *reads;  /* held; NULL: all of the scope */
+    int64_t due;                   /* as the scope's, of changes that were its own */
     int64_t failed;                /* revision of the error */
     struct delivery_memory memory; /* the error */
 };
@@ -15,7 +17,7 @@ struct delivery_sub {
 struct delivery_client {
     struct tree_node node; /* first */
     struct span client, instance, labels;
-    struct delivery_memory memory;
+    struct delivery_memory memory, waves;
     void *owner; /* NULL: gone */
     int64_t since_ms;
     struct delivery_sub *subs;
@@ -35,4 +37,9 @@ struct delivery_table {
 static inline struct delivery_client *client_of(struct tree_node *node)
 {
     return (struct delivery_client *)(void *)node;
+}
+
+static inline int64_t due_of(const struct delivery_sub *s)
+{
+    return s->due > s->scope->due ? s->due : s->scope->due;
 }

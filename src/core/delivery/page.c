@@ -104,7 +104,7 @@ static enum delivery_state state_of(const struct delivery_client *c, const struc
         return DELIVERY_FAILED;
     if (!s->revision)
         return DELIVERY_SILENT;
-    return s->revision < s->scope->due ? DELIVERY_BEHIND : DELIVERY_RUNNING;
+    return s->revision < due_of(s) ? DELIVERY_BEHIND : DELIVERY_RUNNING;
 }
 
 /* The worst of those that match: failed before behind before silent before running. False: none
@@ -143,7 +143,7 @@ static void write_item(const struct delivery_client *c, const struct delivery_su
     buf_u8(out, scope->own);
     buf_sized(out, scope->environment);
     buf_sized(out, scope->text);
-    buf_varint(out, (uint64_t)scope->due);
+    buf_varint(out, (uint64_t)due_of(s));
     buf_varint(out, (uint64_t)s->revision);
     buf_varint(out, (uint64_t)s->revision_ms);
     buf_varint(out, (uint64_t)s->failed);
@@ -182,7 +182,7 @@ static uint64_t mark_of(const struct delivery_client *c, const struct delivery_q
     mark = hash_bytes(c->instance, hash_bytes(c->client, mark ^ (uint64_t)c->since_ms));
     mark = hash_bytes(c->labels, mark ^ (c->owner != NULL));
     for (const struct delivery_sub *s = c->subs; s; s = s->next) {
-        const int64_t numbers[] = { s->revision, s->failed, s->scope->due, state_of(c, s) };
+        const int64_t numbers[] = { s->revision, s->failed, due_of(s), state_of(c, s) };
         if (!hears(s->scope, q))
             continue;
         mark = hash_bytes(span_of(numbers, sizeof(numbers)), mark);

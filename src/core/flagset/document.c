@@ -19,7 +19,7 @@ static void name_write(struct writing *w, struct span name)
     w->comma = true;
 }
 
-static const struct fval_member *member_of(const struct fval *def, const char *name)
+const struct fval_member *flagset_member(const struct fval *def, const char *name)
 {
     for (uint32_t i = def->n; i-- > 0;)
         if (span_is(def->members[i].name, name))
@@ -28,14 +28,14 @@ static const struct fval_member *member_of(const struct fval *def, const char *n
 }
 
 /* Whether a rule may split by a hash; what a shared one does is not looked at. */
-static bool may_split(const struct fval *v)
+bool flagset_may_split(const struct fval *v)
 {
     for (uint32_t i = 0; v->type == FVAL_LIST && i < v->n; i++)
-        if (may_split(&v->items[i]))
+        if (flagset_may_split(&v->items[i]))
             return true;
     for (uint32_t i = 0; v->type == FVAL_OBJECT && i < v->n; i++)
         if (span_is(v->members[i].name, "fractional") || span_is(v->members[i].name, "$ref") ||
-            may_split(&v->members[i].value))
+            flagset_may_split(&v->members[i].value))
             return true;
     return false;
 }
@@ -73,7 +73,7 @@ static bool is_own_hash(const struct fval *bucketing, enum flagset_hash hash)
 
 static bool has(const struct fval *def, const char *name)
 {
-    return member_of(def, name) != NULL;
+    return flagset_member(def, name) != NULL;
 }
 
 /* Only "enabled" stands there. */
@@ -88,7 +88,7 @@ static bool is_short(const struct fval *def)
     return has(def, "percentage") || has(def, "target_users") || for_all(def);
 }
 
-static bool is_killed(const struct fval *def)
+bool flagset_is_killed(const struct fval *def)
 {
     const struct fval *kill = fval_find(def, SPAN("kill"));
     const struct fval *enabled = fval_find(def, SPAN("enabled"));
@@ -115,7 +115,7 @@ static bool can_be_said(const struct fval *def, const struct fval *shared, enum 
     if (share && first && first->type == FVAL_NULL)
         return false; /* a split has no name for nothing */
     return is_own_hash(fval_find(def, SPAN("bucketing")), hash) ||
-           !(share || (targeting && may_split(targeting)));
+           !(share || (targeting && flagset_may_split(targeting)));
 }
 
 /* ---- targeting ---- */
@@ -137,7 +137,7 @@ static void share_write(const struct fval *def, struct buf *out)
 
 static void shorthand_write(const struct fval *def, struct buf *out)
 {
-    const struct fval_member *users = member_of(def, "target_users");
+    const struct fval_member *users = flagset_member(def, "target_users");
     if (!users) {
         share_write(def, out);
         return;
@@ -164,10 +164,10 @@ static void bound_write(const struct fval *schedule, const char *name, const cha
 static void targeting_write(const struct fval *def, struct writing *w)
 {
     const struct fval *schedule = fval_find(def, SPAN("schedule"));
-    const struct fval_member *rule = member_of(def, "targeting");
+    const struct fval_member *rule = flagset_member(def, "targeting");
     bool shorthand = is_short(def);
     bool ruled = rule && rule->value.type == FVAL_OBJECT && rule->value.n;
-    if (is_killed(def) || !(ruled || shorthand))
+    if (flagset_is_killed(def) || !(ruled || shorthand))
         return;
     name_write(w, SPAN("targeting"));
     if (schedule) {
@@ -186,7 +186,7 @@ static void targeting_write(const struct fval *def, struct writing *w)
 
 /* ---- flags ---- */
 
-static void flag_write(const struct fval *def, struct buf *out)
+void flagset_plain_write(const struct fval *def, struct buf *out)
 {
     static const char *const same[] = { "state", "variants", "defaultVariant", "metadata" };
     static const char *const otherwise[] = { "\"ENABLED\"", "{\"on\":true,\"off\":false}",
@@ -195,7 +195,7 @@ static void flag_write(const struct fval *def, struct buf *out)
     struct writing w = { out, false };
     buf_u8(out, '{');
     for (int i = 0; i < 4; i++) {
-        const struct fval_member *m = member_of(def, same[i]);
+        const struct fval_member *m = flagset_member(def, same[i]);
         if (!m && (!otherwise[i] || (i > 0 && !shorthand)))
             continue;
         name_write(&w, span_text(same[i]));
@@ -208,16 +208,24 @@ static void flag_write(const struct fval *def, struct buf *out)
     buf_u8(out, '}');
 }
 
+static bool read_sayable(struct flagset *s, struct span text, enum flagset_hash hash,
+                         struct fval *def)
+{
+    char why[FLAG_WHY_MAX];
+    return fval_read(text, &s->all->spare, def, why) == ERR_OK && def->type == FVAL_OBJECT &&
+           can_be_said(def, &s->shared, hash);
+}
+
+/* Clients that cannot evaluate what a rollout serves keep the stored definition. */
 static void entry_write(struct flagset *s, const struct entry *e, enum flagset_hash hash,
                         struct writing *w)
 {
     struct fval def;
-    char why[FLAG_WHY_MAX];
-    if (fval_read(flagset_definition(s, e->name), &s->all->spare, &def, why) != ERR_OK ||
-        !can_be_said(&def, &s->shared, hash))
+    if (!read_sayable(s, flagset_definition(s, e->name), hash, &def) &&
+        !read_sayable(s, kv_value(flagset_find(s, e->name, NULL)), hash, &def))
         return;
     name_write(w, e->name);
-    flag_write(&def, w->out);
+    flagset_plain_write(&def, w->out);
 }
 
 enum err flagset_document(struct flagset *s, enum flagset_hash hash, struct span *out)

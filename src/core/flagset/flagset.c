@@ -105,6 +105,8 @@ struct span flagset_definition(const struct flagset *s, struct span name)
 {
     size_t level;
     const struct kv_version *v = find_version(s, name, &level);
+    if (v && s->all->serve)
+        v = s->all->serve(s->all->serve_context, s->kv, v);
     return v ? kv_value(v) : SPAN_NONE;
 }
 
@@ -311,6 +313,13 @@ struct flagsets *flagsets_open(struct alloc *alloc, size_t bytes_max, struct fla
     arena_open(&f->spare, alloc);
     f->scratch = mem_alloc(alloc, FLAG_SCRATCH_BYTES);
     return f;
+}
+
+void flagsets_serve(struct flagsets *f, flagset_serve *serve, const void *context)
+{
+    CHECK(!f->first);
+    f->serve = serve;
+    f->serve_context = context;
 }
 
 void flagsets_forget(struct flagsets *f)

@@ -54,6 +54,11 @@ typedef size_t flagset_chain(const struct kv *kv, struct span environment, struc
 /* bytes_max: of the allocator, which should be nobody else's. */
 struct flagsets *flagsets_open(struct alloc *alloc, size_t bytes_max, struct flagset_counts counts,
                                flagset_chain *chain);
+/* From now on the definition of a flag is the one that serve gives in place of the stored one. When
+ * its answer changes, flagsets_changed has to be told of the flag. */
+typedef const struct kv_version *flagset_serve(const void *context, const struct kv *kv,
+                                               const struct kv_version *stored);
+void flagsets_serve(struct flagsets *f, flagset_serve *serve, const void *context);
 void flagsets_close(struct flagsets *f);
 void flagsets_changed(struct flagsets *f, const struct kv_change *changes, size_t n);
 void flagsets_forget(struct flagsets *f); /* the store has become another one */
@@ -110,6 +115,13 @@ enum flagset_hash { FLAGSET_FLAGD2, FLAGSET_FLAGD3, FLAGSET_HASHES };
  * valid as long as the set. ERR_ANSWER_TOO_LARGE: more flags, or more bytes, than are told. */
 enum err flagset_document(struct flagset *s, enum flagset_hash hash,
                           struct span *out) MUST_CHECK;
+
+/* Appends one definition that evaluates as `after` where the rule `condition` holds, and as
+ * `before` elsewhere. NULL, or why there is no such definition. */
+const char *flagset_blend(struct span before, struct span after, struct span condition,
+                          struct arena *arena, struct buf *out);
+/* Whether the definition switches its flag off for everybody. */
+bool flagset_kills(struct span definition, struct arena *arena);
 
 /* Where the key of a flag has its environment and name; false: it is none of a flag, or the name is
  * not UTF-8 (such flags are passed over). */

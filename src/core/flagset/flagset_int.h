@@ -37,6 +37,8 @@ struct flagsets {
     size_t bytes_max;
     struct flagset_counts counts;
     flagset_chain *chain;
+    flagset_serve *serve; /* NULL: flags are as they are stored */
+    const void *serve_context;
     struct flagset *first; /* the one asked for last */
     size_t n;
     uint64_t generation; /* of the set that was made or changed last */
@@ -44,7 +46,14 @@ struct flagsets {
     void *scratch;
 };
 
-/* The definition as the store has it; .data NULL: there is none. In the spare arena for as long as
+/* The definition as it is served; .data NULL: there is none. In the spare arena for as long as
  * the question. */
 struct span flagset_definition(const struct flagset *s, struct span name);
 bool flagset_sound(struct flagset *s, size_t i); /* its definition makes a flag */
+
+/* ---- document.c ---- */
+
+const struct fval_member *flagset_member(const struct fval *def, const char *name);
+bool flagset_may_split(const struct fval *v);
+bool flagset_is_killed(const struct fval *def);
+void flagset_plain_write(const struct fval *def, struct buf *out); /* in flagd's form */

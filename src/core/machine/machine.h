@@ -48,6 +48,7 @@ enum {
     MACHINE_LEVEL_PROVISIONAL = 8, /* the registry takes writes without a quorum */
     MACHINE_LEVEL_KEEPS = 5,       /* the history of configs outlives compactions: kv_keep_begin */
     MACHINE_LEVEL_JOURNAL = 8,     /* what is changed besides keys leaves a line (core/journal) */
+    MACHINE_LEVEL_ROLLOUTS = 8, /* values are served in waves (core/rollout) */
     MACHINE_LEVEL_BATCHES = 7,     /* a leader goes on with changes of any size (core/config) */
     MACHINE_LEVEL_DIGITS = 8,      /* numbers in secrets may have more digits than 64 bits hold */
 };

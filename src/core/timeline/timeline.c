@@ -1,5 +1,6 @@
 #include "core/timeline/timeline.h"
 #include "base/check.h"
+#include "core/rollout/rollout.h"
 #include "core/secret/secret.h"
 
 /* Which records are told of, and whether the first part of their name is a scope. */
@@ -11,6 +12,7 @@ static const struct source {
     { KEYS_CONFIG, true, "config" },
     { KEYS_FLAG, true, "flag" },
     { KEYS_FLAGSET, true, "flagset" },
+    { KEYS_ROLLOUT_STATE, true, "rollout" },
     { KEYS_ENV, false, "environment" },
     { KEYS_SCHEMA, false, "schema" },
     { KEYS_GUARD, false, "guard" },
@@ -21,6 +23,14 @@ static const struct source {
     { KEYS_MAINTENANCE, false, "maintenance" },
 };
 enum { SOURCES = sizeof(sources) / sizeof(*sources) };
+
+static const struct {
+    const char *what, *action;
+} rollout_actions[] = { { "started", "started" }, { "wave", "advanced" },
+                        { "held", "held" },       { "paused", "paused" },
+                        { "resumed", "resumed" }, { "approved", "approved" },
+                        { "skipped", "skipped" }, { "undone", "undone" } };
+enum { ROLLOUT_ACTIONS = sizeof(rollout_actions) / sizeof(*rollout_actions), ROLLOUTS_A_STEP = 16 };
 
 struct timeline {
     struct alloc *alloc;
@@ -203,6 +213,61 @@ static void take_secret(struct timeline *t, const struct kv *kv, const struct kv
     }
 }
 
+/* Its first key that is looked for. False: there is none, or the caller may not see them all. */
+static bool name_rollout(const struct timeline_ask *ask, const struct rollout *r,
+                         const struct timeline_sight *sight, struct timeline_change *c)
+{
+    bool found = false;
+    for (size_t i = 0; i < r->plan.n_changes; i++) {
+        if (!sight->may(sight->context, r->plan.changes[i].key))
+            return false;
+        if (found)
+            continue;
+        rollout_split(r->plan.changes[i].key, &c->scope, &c->name);
+        found = span_starts(c->name, ask->prefix) &&
+                (!ask->has_scope || span_equal(c->scope, ask->scope));
+    }
+    return found;
+}
+
+/* Its state has a log, which outlives compactions. The end is told as the change of its keys. */
+static void take_rollout(struct timeline *t, const struct rollout *r,
+                         const struct timeline_sight *sight, struct arena *arena)
+{
+    struct timeline_change c = { .row = KEYS_ROLLOUT_STATE };
+    if (!r || !name_rollout(t->ask, r, sight, &c))
+        return;
+    for (; c.sub < r->state.n_log; c.sub++) {
+        const struct rollout_event *e = &r->state.log[c.sub];
+        c.place.at_ms = e->at_ms;
+        c.by = e->by.len ? e->by : SPAN("rollout");
+        c.why = c.sub ? e->why : r->plan.change_log;
+        c.more = span_text(rollout_format(arena, "rollout %lld, wave %lld of %zu", (long long)r->id,
+                                          (long long)e->wave, r->plan.n_waves));
+        for (c.action = 0; c.action < ROLLOUT_ACTIONS; c.action++)
+            if (span_is(e->what, rollout_actions[c.action].what) && in_time(t->ask, c.place) &&
+                (!t->ask->has_by || span_equal(c.by, t->ask->by)))
+                keep(t, c);
+    }
+}
+
+static void step_rollouts(struct timeline *t, const struct kv *kv,
+                          const struct timeline_sight *sight, struct arena *arena)
+{
+    struct span from =
+        t->from.len ? arena_copy(arena, buf_all(&t->from)) : keys_prefix(KEYS_ROLLOUT_STATE);
+    struct kv_page page;
+    enum err e = kv_page(kv, from, keys_end(KEYS_ROLLOUT_STATE), kv_revision(kv), ROLLOUTS_A_STEP,
+                         arena, &page);
+    CHECK(e == ERR_OK);
+    for (size_t i = 0; i < page.n; i++)
+        if (page.items[i]->updated_at_ms >= t->ask->since_ms)
+            take_rollout(t, rollout_load(kv, rollout_id_of(page.items[i]), 0, arena), sight, arena);
+    buf_reset(&t->from);
+    buf_span(&t->from, page.over ? SPAN_NONE : page.next);
+    t->source += page.over;
+}
+
 /* From where on, until where the keys of a source stand. */
 static struct span range_of(const struct timeline *t, const struct source *s, struct arena *arena,
                             struct span *end)
@@ -229,6 +294,10 @@ bool timeline_step(struct timeline *t, const struct kv *kv, const struct timelin
     const struct source *s = &sources[t->source];
     const struct timeline_ask *ask = t->ask;
     struct kv_written page;
+    if (s->row == KEYS_ROLLOUT_STATE) {
+        step_rollouts(t, kv, sight, arena);
+        return t->source < SOURCES;
+    }
     struct span end, from = range_of(t, s, arena, &end);
     bool secrets = s->row == KEYS_SECRET;
     struct secret *record = secrets ? ARENA_NEW(arena, struct secret) : NULL;
@@ -297,5 +366,7 @@ const char *timeline_kind(const struct timeline_change *c)
 const char *timeline_action(const struct timeline_change *c)
 {
     static const char *const actions[] = { "created", "changed", "deleted" };
+    if (!c->line && c->row == KEYS_ROLLOUT_STATE)
+        return rollout_actions[c->action].action;
     return c->line ? journal_action(c->line) : actions[c->action];
 }

@@ -136,7 +136,7 @@ enum err fetch_do(struct fetch *f)
     char error[CURL_ERROR_SIZE] = "";
     long status = 0;
     buf_reset(f->body);
-    if (!fetch_allows(f->url)) {
+    if (!fetch_allows(f->url) && !(f->plain_anywhere && strncmp(f->url, "http://", 7) == 0)) {
         snprintf(f->why, FETCH_WHY_MAX, "%.200s: only https: is asked", f->url);
         return ERR_BAD_REQUEST;
     }

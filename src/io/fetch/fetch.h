@@ -18,6 +18,7 @@ struct fetch {
     const char *json;    /* ... posted as application/json */
     const char *headers[FETCH_HEADERS_MAX]; /* "Name: value", more than the usual */
     size_t n_headers;
+    bool plain_anywhere;     /* plain HTTP is allowed to other machines, too */
     const atomic_bool *stop; /* true: gives up within a second; NULL: never */
     const char *ca_file; /* whom to trust (PEM); "": the system's authorities */
     struct span ca_text; /* the same as text, instead of the file; empty: not given */

@@ -14,3 +14,15 @@ enum err asker_permits(void *context, struct request *r)
     const struct asker *a = context;
     return asker_permits_user(context, a->author, r);
 }
+
+const struct config_world *config_world_as(struct node *n, struct span user, struct arena *arena)
+{
+    struct asker *a = ARENA_NEW(arena, struct asker);
+    struct config_world *world = ARENA_NEW(arena, struct config_world);
+    *a = (struct asker){ .node = n, .author = user };
+    world->permits = asker_permits;
+    world->permits_user = asker_permits_user;
+    world->context = a;
+    config_lend(n, world);
+    return world;
+}

@@ -369,6 +369,8 @@ struct note *audit_begin(struct call *call, const struct request *r)
     struct audit_note *note = begin(call, r);
     if (!note)
         return NULL;
+    if (call->rest && call->rest->consent.now)
+        buf_text(&note->text, ",\"now\":true");
     note->note.end = end;
     return &note->note;
 }

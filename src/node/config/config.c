@@ -1,6 +1,14 @@
 /* The part of a node that this room is. */
 #include "base/check.h"
+#include "core/rollout/rollout.h"
 #include "node/config/config_int.h"
+
+static const struct kv_version *serve_flag(const void *index, const struct kv *kv,
+                                           const struct kv_version *stored)
+{
+    struct rollout_view view = { .set = rollout_now(index), .kv = kv };
+    return rollout_serve(&view, kv_key(stored), stored);
+}
 
 static bool open(struct node *n)
 {
@@ -12,12 +20,15 @@ static bool open(struct node *n)
                              environment_levels);
     c->schemas = schemas_open(&n->alloc);
     c->links = links_open(&n->alloc);
+    c->rollouts = rollout_index_open(&n->alloc);
+    flagsets_serve(c->flags, serve_flag, c->rollouts);
     return true;
 }
 
 static bool begin(struct node *n)
 {
     links_begin(n->state.config->links, n->machine.kv);
+    rollout_index_reset(n->state.config->rollouts, n->machine.kv, SPAN_NONE);
     return audit_open(n);
 }
 
@@ -29,19 +40,31 @@ static void close(struct node *n)
     CHECK(c->flag_alloc.used == 0);
     schemas_close(c->schemas);
     links_close(c->links);
+    rollout_index_close(c->rollouts);
     mem_free(&n->alloc, c, sizeof(*c));
 }
 
 static void changed(struct node *n, const struct machine_done *d)
 {
+    struct rollout_index *rollouts = n->state.config->rollouts;
+    struct kv_change *served;
+    rollout_index_changed(rollouts, n->machine.kv, d->own, d->n_own);
+    size_t count = rollout_flag_changes(rollouts, n->machine.kv, &n->apply, &served);
+    flagsets_changed(n->state.config->flags, served, count);
     flagsets_changed(n->state.config->flags, d->own, d->n_own);
     links_changed(n->state.config->links, d->own, d->n_own);
+}
+
+static void dropped(struct node *n)
+{
+    rollout_index_reset(n->state.config->rollouts, NULL, SPAN_NONE);
 }
 
 static void installed(struct node *n)
 {
     flagsets_forget(n->state.config->flags);
     links_begin(n->state.config->links, n->machine.kv);
+    rollout_index_reset(n->state.config->rollouts, n->machine.kv, SPAN_NONE);
 }
 
 static bool turn(struct node *n)
@@ -76,6 +99,7 @@ const struct part config_part = { .name = "config",
                                   .close = close,
                                   .changed = changed,
                                   .ours_alone = true,
+                                  .dropped = dropped,
                                   .installed = installed,
                                   .turn = turn,
                                   .sweep = sweep,
@@ -86,8 +110,14 @@ struct flagsets *config_flags(const struct node *n)
     return n->state.config->flags;
 }
 
+struct rollout_index *config_rollouts(const struct node *n)
+{
+    return n->state.config->rollouts;
+}
+
 void config_lend(const struct node *n, struct config_world *world)
 {
     world->schemas = n->state.config->schemas;
     world->links = n->state.config->links;
+    world->rollouts = n->machine.level >= MACHINE_LEVEL_ROLLOUTS ? config_rollouts(n) : NULL;
 }

@@ -18,9 +18,12 @@ struct part;
 extern const struct part config_part, batches_part;
 
 struct flagsets *config_flags(const struct node *n);
+struct rollout_index *config_rollouts(const struct node *n);
 /* Lends what a request about configs is judged by; the rest of the world is the caller's. */
 struct config_world;
 void config_lend(const struct node *n, struct config_world *world);
+/* The same with the rights that a user has now, for what the leader does in that name. */
+const struct config_world *config_world_as(struct node *n, struct span user, struct arena *arena);
 
 /* ---- the audit log ---- */
 

@@ -49,6 +49,7 @@ struct config {
     struct alloc flag_alloc;
     struct flagsets *flags;
     struct schemas *schemas;
+    struct rollout_index *rollouts;
     struct links *links;
     int64_t tidied_ms, tidied; /* when, and at which revision, old drafts were looked for */
     int64_t schedule_ms;       /* drafts that are due are not looked for before this */

@@ -33,7 +33,9 @@ static const char *judge(struct node *n, struct change_set *c, const struct kv_v
         return err_text(e);
     config_judge(c->world, c->consent, c, false, kv, r, &n->turn, &guards, &out);
     if (out.kind != OUTCOME_WRITES)
-        return "what it would write is refused by a schema or a guard";
+        return out.err == ERR_ROLLOUT_UNDER_WAY
+                   ? "one of its keys is being rolled out"
+                   : "what it would write is refused by a schema or a guard";
     e = asker_permits(asker, r);
     return e == ERR_OK ? NULL : err_text(e);
 }
@@ -55,8 +57,6 @@ static bool put_on_its_way(struct node *n, const struct kv_version *due)
 {
     struct asker asker = { .node = n };
     struct config_world world = {
-        .schemas = n->state.config->schemas,
-        .links = n->state.config->links,
         .permits = asker_permits,
         .permits_user = asker_permits_user,
         .context = &asker,
@@ -64,6 +64,7 @@ static bool put_on_its_way(struct node *n, const struct kv_version *due)
     struct config_consent consent = { 0 };
     struct change_set c = { .world = &world, .consent = &consent, .now_ms = loop_wall_ms(n->loop) };
     struct request r;
+    config_lend(n, &world);
     change_open(&c, &n->turn);
     const char *why = judge(n, &c, due, &asker, &r);
     if (why)

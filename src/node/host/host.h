@@ -135,6 +135,7 @@ struct states {
     struct config *config;
     struct larges *larges;
     struct looks *looks;
+    struct rollouts *rollouts;
     struct figures *figures;
     struct region *region;
     struct federation *federation;

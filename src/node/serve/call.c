@@ -917,6 +917,8 @@ enum err call_begin(struct call *call, const struct http_request *head)
         call->flagd = ARENA_NEW(&call->arena, struct flagd_call);
         flagd_head(head, &call->arena, call->flagd);
     }
+    if (call->method->door == GRPC_CONFMAN)
+        call_own_head(call, head);
     if (call_lacks_leader(call))
         e = ERR_NO_LEADER;
     if (e != ERR_OK)

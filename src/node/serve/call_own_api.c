@@ -2,10 +2,28 @@
 #include "api/own/own.h"
 #include "node/serve/serve_int.h"
 
+/* Who the client is counts for rollouts: it is kept until the message comes. */
+void call_own_head(struct call *call, const struct http_request *head)
+{
+    struct span client;
+    if (!http_header_find(head, "x-confman-client", &client))
+        return;
+    struct http_header *kept = ARENA_ARRAY(&call->arena, struct http_header, 2);
+    kept[0] = (struct http_header){ SPAN("content-type"), SPAN("application/json") };
+    kept[1] = (struct http_header){ SPAN("x-confman-client"), arena_copy(&call->arena, client) };
+    call->http.headers = kept;
+    call->http.header_count = 2;
+}
+
 void call_own_message(struct call *call, struct span message)
 {
     const char *detail;
+    struct http_request head = call->http;
     enum err e = own_request(call->method, message, &call->arena, &call->http, &detail);
+    if (head.header_count) {
+        call->http.headers = head.headers;
+        call->http.header_count = head.header_count;
+    }
     if (e == ERR_OK)
         call_rest_known(call);
     else

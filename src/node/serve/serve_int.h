@@ -264,6 +264,7 @@ void call_gate_free(struct call *call);
 /* ---- call_own_api.c ---- */
 
 bool call_is_own(const struct call *call); /* of confman's own gRPC services */
+void call_own_head(struct call *call, const struct http_request *head);
 void call_own_message(struct call *call, struct span message); /* the one of a call */
 void call_own_answer(struct call *call, const struct http_answer *a);
 void call_own_text(struct call *call, struct span json); /* a message of a stream */

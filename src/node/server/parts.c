@@ -18,6 +18,7 @@
 #include "node/region/region.h"
 #include "node/mesh/mesh.h"
 #include "node/replica/replica.h"
+#include "node/rollout/rollout.h"
 #include "node/secrets/secrets.h"
 #include "node/serve/serve.h"
 #include "node/streams/streams.h"
@@ -82,6 +83,7 @@ static const struct part *const parts[] = {
     &secrets_part,
     &region_part,
     &streams_part,
+    &rollouts_part,
     &services_part,
     &mesh_part,
     &consul_part,

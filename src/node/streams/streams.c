@@ -48,6 +48,7 @@ static void changed(struct node *n, const struct machine_done *d)
     }
     if (d->n_own) {
         watch_stream_environments(n, d->own, d->n_own);
+        watch_stream_rollouts(n);
         subscription_deliver(n, d->own, d->n_own);
     }
 }

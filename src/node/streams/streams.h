@@ -52,5 +52,6 @@ void deliveries_begin(struct call *call);
 
 /* ---- what others ask ---- */
 
+struct delivery_table *subscription_table(const struct node *n); /* this member's clients */
 int64_t streams_watchers(const struct node *n, struct span key); /* of watch streams */
 bool streams_wait_for_room(const struct node *n); /* some are behind, and their connections full */

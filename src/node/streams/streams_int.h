@@ -43,6 +43,7 @@ void watch_stream_judge(struct node *n); /* auth has changed: ends what is not p
 void watch_stream_deliver(struct node *n, const struct machine_done *d);
 /* Ends streams of flags that looked through an environment whose parent has changed. */
 void watch_stream_environments(struct node *n, const struct kv_change *changes, size_t count);
+void watch_stream_rollouts(struct node *n);  /* tells streams of flags what a rollout has changed */
 bool watch_stream_catch_up(struct node *n);  /* true: more to do at once */
 void watch_stream_progress(struct node *n);  /* the interval has passed */
 void watch_stream_no_leader(struct node *n); /* ends those that need one */
@@ -77,7 +78,6 @@ void subscription_progress(struct node *n); /* the interval has passed */
 void subscription_stop_all(struct node *n); /* all are sent elsewhere */
 void subscription_sweep(struct node *n);    /* every second */
 void subscription_measure(const struct node *n, struct gauges *g);
-struct delivery_table *subscription_table(const struct node *n);
 
 /* ---- deliveries.c ---- */
 

@@ -1,57 +1,14 @@
+/* Streams of /v1/subscribe and their subscriptions: how they begin and end, what clients say. */
 #include "base/check.h"
 #include "node/serve/serve.h"
-#include "node/streams/subscription_int.h"
-
-/* The owner of a scope as long as somebody subscribes to it. */
-struct view {
-    struct delivery_scope *scope; /* held */
-    struct watcher *watchers[PUSH_RANGES_MAX + 1];
-    size_t n_watchers;
-    struct subscription *first;
-    struct view_past
-        *past; /* what was told last of history; there as long as p->step is past_step */
-    uint64_t past_step;
-};
-
-/* Changes of the past, as all of a view hear them. */
-struct view_past {
-    const struct kv_change **changes;
-    size_t n;
-    struct span *texts; /* by the first change of each revision; .data NULL: nothing is told */
-};
-
-struct subscription {
-    struct push_stream *stream;
-    struct view *view;
-    struct subscription *next, *prev; /* of the view */
-    struct subscription *sibling;     /* of the stream */
-    int64_t id;
-    int64_t seen;               /* nothing up to there is told */
-    int64_t ahead_ms;           /* since when that is newer than the state; 0: it is not */
-    struct watcher *behind;     /* NULL: it hears with the view */
-    struct delivery_sub *known; /* NULL: its client has no name */
-};
-
-enum { OF_VIEW, OF_SUBSCRIPTION }; /* a watcher's id */
-
-/* Of those that are behind: see the end. */
-static bool has_room_again(const struct watcher *w);
-static void tell_past(struct node *n, const struct watch_batch *batch);
-static void is_level(struct node *n, struct watcher *w);
-static void lost(struct node *n, struct watcher *w);
-static void told_past(struct node *n);
+#include "node/streams/subscription_view.h"
 
 void subscription_open(struct node *n)
 {
     struct subscriptions *p = mem_zero(&n->alloc, sizeof(*p));
     n->state.streams->subscriptions = p;
     p->hub = watch_open(&n->alloc);
-    p->catching = (struct catch_up){ .hub = p->hub,
-                                     .has_room = has_room_again,
-                                     .tell = tell_past,
-                                     .level = is_level,
-                                     .lost = lost,
-                                     .told = told_past };
+    subscription_past_open(p);
     p->table =
         delivery_open(&n->alloc, (size_t)n->params.deliveries_max, n->params.deliveries_keep_ms);
     p->rest.kind = REST_PUSH;
@@ -95,29 +52,9 @@ void subscription_measure(const struct node *n, struct gauges *g)
     g->deliveries_refused = (double)delivered.refused;
 }
 
-/* A client that has seen what this state does not have, though the state was the newest meanwhile:
- * it is one from before, out of a backup. */
-static void look_ahead(struct node *n)
-{
-    struct subscriptions *p = n->state.streams->subscriptions;
-    int64_t revision = kv_revision(n->machine.kv);
-    bool some = false;
-    for (struct push_stream *s = p->ahead ? p->streams : NULL; s; s = s->next)
-        for (struct subscription *u = s->first; u; u = u->sibling) {
-            if (u->ahead_ms && u->seen > revision && stream_is_older(n, u->ahead_ms)) {
-                n->metrics.push_compacted++;
-                u->seen = revision;
-                push_tell_plain(s, PUSH_COMPACTED, &u->id, revision);
-            }
-            u->ahead_ms = u->seen > revision ? u->ahead_ms : 0;
-            some = some || u->ahead_ms;
-        }
-    p->ahead = some;
-}
-
 void subscription_sweep(struct node *n)
 {
-    look_ahead(n);
+    subscription_look_ahead(n);
     delivery_sweep(n->state.streams->subscriptions->table, loop_wall_ms(n->loop));
     summary_second(n);
 }
@@ -234,15 +171,6 @@ void push_refuse(struct push_stream *s, enum push_tell what, const int64_t *id, 
     push_send(s, what, 0, buf_all(b), SPAN_NONE);
 }
 
-static void tell_changes(struct subscription *u, int64_t revision, struct span tail)
-{
-    struct buf *b = push_text(u->stream);
-    rest_push_head(PUSH_CHANGES, u->id, b);
-    push_send(u->stream, PUSH_CHANGES, moving(&u->id, revision), buf_all(b), tail);
-    u->seen = revision;
-    u->stream->call->node->metrics.push_changes++;
-}
-
 /* ---- views ---- */
 
 static void watch_more(struct node *n, struct view *v, struct push_range r)
@@ -253,7 +181,7 @@ static void watch_more(struct node *n, struct view *v, struct push_range r)
 }
 
 /* One after the other, so that what they hear of one revision stands together. */
-static void view_watch(struct node *n, struct view *v)
+void subscription_watch(struct node *n, struct view *v)
 {
     struct push_range ranges[PUSH_RANGES_MAX];
     struct arena scratch;
@@ -266,7 +194,7 @@ static void view_watch(struct node *n, struct view *v)
     arena_close(&scratch);
 }
 
-static void view_watch_no_more(struct node *n, struct view *v)
+void subscription_unwatch(struct node *n, struct view *v)
 {
     while (v->n_watchers)
         watch_remove(n->state.streams->subscriptions->hub, v->watchers[--v->n_watchers]);
@@ -293,14 +221,14 @@ static struct view *view_of(struct node *n, struct delivery_scope *scope)
     v->scope = scope;
     scope->owner = v;
     n->state.streams->subscriptions->n_views++;
-    view_watch(n, v);
+    subscription_watch(n, v);
     return v;
 }
 
 static void view_close(struct node *n, struct view *v)
 {
     CHECK(!v->first);
-    view_watch_no_more(n, v);
+    subscription_unwatch(n, v);
     v->scope->owner = NULL;
     delivery_scope_drop(n->state.streams->subscriptions->table, v->scope);
     n->state.streams->subscriptions->n_views--;
@@ -310,35 +238,14 @@ static void view_close(struct node *n, struct view *v)
 /* ---- subscriptions ---- */
 
 /* It hears with the view from now on. */
-static void catch_up_no_more(struct subscription *u)
+void subscription_level(struct subscription *u)
 {
     if (u->behind)
         watch_remove(u->stream->call->node->state.streams->subscriptions->hub, u->behind);
     u->behind = NULL;
 }
 
-/* What it missed is read from history: of its one range, or of one that has all of several. */
-static void fall_behind(struct subscription *u, int64_t revision)
-{
-    struct node *n = u->stream->call->node;
-    struct push_range ranges[PUSH_RANGES_MAX];
-    struct arena scratch;
-    arena_open(&scratch, &n->alloc);
-    size_t count = rest_push_ranges(u->view->scope, &scratch, ranges);
-    if (count > 1)
-        ranges[0] = rest_push_whole(u->view->scope);
-    struct watch_spec spec = { .key = ranges[0].key,
-                               .range_end = ranges[0].end,
-                               .start_revision = revision,
-                               .id = OF_SUBSCRIPTION,
-                               .owner = u };
-    CHECK(!u->behind && revision > 0 && revision <= kv_revision(n->machine.kv));
-    u->behind = watch_add(n->state.streams->subscriptions->hub, &spec, kv_revision(n->machine.kv));
-    arena_close(&scratch);
-    parts_again(n);
-}
-
-static void drop(struct subscription *u)
+void subscription_drop(struct subscription *u)
 {
     struct push_stream *s = u->stream;
     struct node *n = s->call->node;
@@ -353,7 +260,7 @@ static void drop(struct subscription *u)
         u->view->first = u->next;
     if (u->next)
         u->next->prev = u->prev;
-    catch_up_no_more(u);
+    subscription_level(u);
     if (u->known)
         delivery_unsubscribe(n->state.streams->subscriptions->table, s->client, u->known);
     if (!u->view->first)
@@ -370,36 +277,6 @@ static struct subscription *find(struct push_stream *s, int64_t id)
     return u;
 }
 
-/* What came after a revision is told first. */
-static void resume(struct subscription *u, int64_t revision)
-{
-    struct node *n = u->stream->call->node;
-    const struct kv *kv = n->machine.kv;
-    struct span levels[DELIVERY_LEVELS_MAX];
-    const struct delivery_scope *s = u->view->scope;
-    int64_t now = kv_revision(kv);
-    u->seen = revision; /* what another member told may be news here */
-    if (revision > now) {
-        u->ahead_ms = loop_now_ms(n->loop);
-        n->state.streams->subscriptions->ahead = true;
-    }
-    if (revision >= now)
-        return;
-    if (revision + 1 < kv_compact_revision(kv)) {
-        n->metrics.push_compacted++;
-        push_tell_plain(u->stream, PUSH_COMPACTED, &u->id, now);
-        return;
-    }
-    size_t count = rest_push_levels(kv, s, revision, &n->turn, levels);
-    bool same = count == s->n_levels;
-    for (size_t i = 0; i < count && same; i++)
-        same = span_equal(levels[i], s->levels[i]);
-    if (same)
-        fall_behind(u, revision + 1);
-    else
-        push_tell_plain(u->stream, PUSH_ENVIRONMENT, &u->id, now);
-}
-
 enum err push_permits(struct push_stream *s, const struct push_range *ranges, size_t count)
 {
     struct request r;
@@ -413,7 +290,7 @@ enum err push_permits(struct push_stream *s, const struct push_range *ranges, si
     return e;
 }
 
-static enum err permitted(struct push_stream *s, const struct delivery_scope *scope)
+enum err subscription_permitted(struct push_stream *s, const struct delivery_scope *scope)
 {
     struct push_range ranges[PUSH_RANGES_MAX];
     struct arena scratch;
@@ -435,6 +312,19 @@ static bool is_new(struct push_stream *s, int64_t id)
     return false;
 }
 
+static void hello(struct push_stream *s, const struct push_message *m);
+
+/* A client with X-Confman-Client need not say hello. */
+static void hello_by_labels(struct push_stream *s)
+{
+    struct push_message m = { .client = rollout_label(s->labels, SPAN("client")),
+                              .instance = rollout_label(s->labels, SPAN("instance")) };
+    if (!m.instance.len)
+        m.instance = rollout_label(s->labels, SPAN("host"));
+    if (s->labels.len && !s->named)
+        hello(s, &m);
+}
+
 static void subscribe(struct push_stream *s, const struct push_message *m)
 {
     struct node *n = s->call->node;
@@ -449,11 +339,12 @@ static void subscribe(struct push_stream *s, const struct push_message *m)
         p->services->subscribe(s, m);
         return;
     }
+    hello_by_labels(s);
     struct delivery_scope *scope =
         delivery_scope(p->table, (enum delivery_kind)m->kind, m->own, m->environment, m->text);
     if (!scope->owner)
         find_levels(n, scope);
-    enum err e = permitted(s, scope);
+    enum err e = subscription_permitted(s, scope);
     if (e != ERR_OK) {
         n->metrics.watch_denied++;
         delivery_scope_drop(p->table, scope);
@@ -474,6 +365,8 @@ static void subscribe(struct push_stream *s, const struct push_message *m)
     p->n_subscriptions++;
     if (s->client && m->topic == PUSH_OF_CONFIGS)
         u->known = delivery_subscribe(p->table, s->client, u->view->scope);
+    if (u->known && m->has_reads)
+        delivery_reads(p->table, u->known, m->reads);
     if (call_is_foreign(s->call, m->region)) { /* its revisions mean nothing here */
         push_tell_plain(s, PUSH_SUBSCRIBED, &u->id, kv_revision(n->machine.kv));
         push_tell_plain(s, PUSH_COMPACTED, &u->id, kv_revision(n->machine.kv));
@@ -485,7 +378,7 @@ static void subscribe(struct push_stream *s, const struct push_message *m)
     push_tell_plain(s, PUSH_SUBSCRIBED, &u->id,
                     m->has_revision ? m->revision : kv_revision(n->machine.kv));
     if (m->has_revision)
-        resume(u, m->revision);
+        subscription_resume(u, m);
 }
 
 /* ---- what a client says ---- */
@@ -509,8 +402,18 @@ static void hello(struct push_stream *s, const struct push_message *m)
                     "hello is said once, before the first subscription");
         return;
     }
-    s->client = delivery_hello(n->state.streams->subscriptions->table, m->client, m->instance,
-                               m->labels, s, loop_wall_ms(n->loop), &before);
+    struct delivery_table *table = n->state.streams->subscriptions->table;
+    if (m->waves && !s->labels.len)
+        s->labels = arena_copy(&s->call->arena,
+                               rollout_labels_make(m->client, m->instance, m->labels, &n->turn));
+    struct span shown =
+        m->labels.len || !s->labels.len ? m->labels : rollout_labels_json(s->labels, &n->turn);
+    s->named = true;
+    s->client = delivery_hello(table, m->client, m->instance,
+                               shown.len <= DELIVERY_LABELS_MAX ? shown : SPAN_NONE, s,
+                               loop_wall_ms(n->loop), &before);
+    if (s->client && s->labels.len)
+        delivery_waves(table, s->client, s->labels);
     if (before)
         lose_name(before);
     if (!s->client)
@@ -546,7 +449,7 @@ static void unsubscribe(struct push_stream *s, const struct push_message *m)
         return;
     }
     if (u)
-        drop(u);
+        subscription_drop(u);
     push_tell_plain(s, PUSH_UNSUBSCRIBED, &m->id, 0);
 }
 
@@ -613,6 +516,7 @@ void subscription_begin(struct call *call)
     struct push_stream *s = mem_zero(&n->alloc, sizeof(*s));
     const struct push_message *asked = call->rest->push;
     s->call = call;
+    s->labels = call->rest->labels;
     work_begin(call, &s->work, &subscription_work);
     s->next = p->streams;
     if (s->next)
@@ -628,8 +532,11 @@ void subscription_begin(struct call *call)
         call_text(call, buf_all(b));
         b = push_text(s);
     }
+    struct span missing = s->labels.len ? rollout_labels_missing(config_rollouts(n), n->machine.kv,
+                                                                 s->labels, &n->turn)
+                                        : SPAN_NONE;
     rest_push_welcome(kv_revision(n->machine.kv), n->header.member_id, s->number ? name : NULL,
-                      n->params.websocket_ping_interval_ms, &place, b);
+                      n->params.websocket_ping_interval_ms, missing, &place, b);
     push_send(s, PUSH_WELCOME, 0, buf_all(b), SPAN_NONE);
     if (asked->client.len && asked->topic != PUSH_OF_DELIVERIES) /* else whom it is about */
         hello(s, asked);
@@ -646,6 +553,8 @@ void subscription_stands(struct call *call)
     struct push_stream *s = (struct push_stream *)call->work;
     if (s->user.len)
         s->user = arena_copy(&small, s->user);
+    if (s->labels.len)
+        s->labels = arena_copy(&small, s->labels);
     arena_close(&call->arena);
     call->arena = small;
     call->n_cors = 0; /* the answer's head is sent */
@@ -662,7 +571,7 @@ static void gone(struct call *call)
     for (struct subscription *u = s->first; u; u = u->sibling)
         u->known = NULL;
     while (s->first)
-        drop(s->first);
+        subscription_drop(s->first);
     summary_drop_all(s);
     p->services->drop_all(s);
     say_end(s);
@@ -722,209 +631,12 @@ void subscription_judge(struct node *n)
         for (struct subscription *u = s->first, *next; u; u = next) {
             next = u->sibling;
             int64_t id = u->id;
-            enum err e = permitted(s, u->view->scope);
+            enum err e = subscription_permitted(s, u->view->scope);
             if (e == ERR_OK)
                 continue;
             n->metrics.watch_denied++;
-            drop(u);
+            subscription_drop(u);
             push_refuse(s, PUSH_DENIED, &id, e, NULL);
         }
     }
-}
-
-/* ---- changes ---- */
-
-struct heard {
-    const struct kv_change **changes;
-    size_t n;
-    bool environments; /* what some inherit has changed */
-};
-
-/* What a view's watchers heard of one revision, in order, without what is about environments. */
-static struct heard hear(const struct watch_batch *batches, size_t n, struct arena *arena)
-{
-    struct heard h = { .n = 0 };
-    size_t total = 0;
-    for (size_t i = 0; i < n; i++)
-        total += batches[i].n;
-    h.changes = ARENA_ARRAY(arena, const struct kv_change *, total);
-    for (size_t i = 0; i < n; i++)
-        for (size_t k = 0; k < batches[i].n; k++) {
-            const struct kv_change *c = batches[i].changes[k];
-            size_t at = h.n;
-            if (rest_push_of_environments(kv_key(c->now))) {
-                h.environments = true;
-                continue;
-            }
-            for (; at > 0 && h.changes[at - 1]->now->sub > c->now->sub; at--)
-                h.changes[at] = h.changes[at - 1];
-            h.changes[at] = c;
-            h.n++;
-        }
-    return h;
-}
-
-/* True: it looks through other environments than before, and all were told so. */
-static bool moved(struct node *n, struct view *v, int64_t revision)
-{
-    struct span levels[DELIVERY_LEVELS_MAX];
-    struct delivery_scope *s = v->scope;
-    size_t count = rest_push_levels(n->machine.kv, s, 0, &n->apply, levels);
-    bool same = count == s->n_levels;
-    for (size_t i = 0; i < count && same; i++)
-        same = span_equal(levels[i], s->levels[i]);
-    if (same)
-        return false;
-    delivery_scope_levels(n->state.streams->subscriptions->table, s, levels, count);
-    view_watch_no_more(n, v);
-    view_watch(n, v);
-    s->due = revision;
-    for (struct subscription *u = v->first, *next; u; u = next) {
-        next = u->next;
-        catch_up_no_more(u);
-        if (permitted(u->stream, s) == ERR_OK) {
-            push_tell_plain(u->stream, PUSH_ENVIRONMENT, &u->id, revision);
-            continue;
-        }
-        int64_t id = u->id;
-        struct push_stream *stream = u->stream;
-        bool last = !u->next && v->first == u;
-        drop(u);
-        push_refuse(stream, PUSH_DENIED, &id, ERR_PERMISSION_DENIED, NULL);
-        if (last)
-            break; /* the view has gone with it */
-    }
-    return true;
-}
-
-static void tell_view(struct node *n, struct view *v, const struct watch_batch *batches,
-                      size_t count)
-{
-    struct buf *tail = &n->state.streams->subscriptions->tail;
-    struct heard h = hear(batches, count, &n->apply);
-    int64_t revision = batches[0].changes[0]->now->mod_revision;
-    if ((h.environments && moved(n, v, revision)) || !h.n)
-        return;
-    buf_shrink(tail, KEEP_BYTES);
-    if (!rest_push_changes(n->machine.kv, v->scope, h.changes, h.n, &n->apply, tail))
-        return;
-    v->scope->due = revision;
-    for (struct subscription *u = v->first; u; u = u->next) {
-        if (u->behind || u->seen >= revision)
-            continue;
-        if (push_has_room(u->stream)) {
-            tell_changes(u, revision, buf_all(tail));
-        } else {
-            fall_behind(u, revision);
-            n->metrics.push_fell_behind++;
-        }
-    }
-}
-
-void subscription_deliver(struct node *n, const struct kv_change *changes, size_t count)
-{
-    struct watch_batch *batches;
-    size_t total;
-    watch_match(n->state.streams->subscriptions->hub, changes, count, &n->apply, &batches, &total);
-    for (size_t i = 0, end; i < total; i = end) {
-        struct view *v = batches[i].watcher->owner;
-        CHECK(batches[i].watcher->id == OF_VIEW);
-        for (end = i + 1; end < total && batches[end].watcher->owner == v; end++)
-            ;
-        tell_view(n, v, &batches[i], end - i);
-    }
-}
-
-/* ---- catching up ---- */
-
-/* Where the revision ends that begins there. */
-static size_t revision_end(const struct watch_batch *b, size_t from)
-{
-    size_t end = from + 1;
-    while (end < b->n && b->changes[end]->now->mod_revision == b->changes[from]->now->mod_revision)
-        end++;
-    return end;
-}
-
-/* Made into text once for all of a view who hear the same in a step. */
-static const struct view_past *past_of(struct node *n, struct view *v, const struct watch_batch *b)
-{
-    struct subscriptions *p = n->state.streams->subscriptions;
-    struct buf *tail = &p->tail;
-    struct view_past *past = v->past;
-    if (past && v->past_step == p->step && past->changes == b->changes && past->n == b->n)
-        return past;
-    past = ARENA_NEW(&n->apply, struct view_past);
-    *past = (struct view_past){ b->changes, b->n, ARENA_ARRAY(&n->apply, struct span, b->n) };
-    for (size_t i = 0, end; i < b->n; i = end) {
-        end = revision_end(b, i);
-        buf_shrink(tail, KEEP_BYTES);
-        past->texts[i] = SPAN_NONE;
-        if (rest_push_changes(n->machine.kv, v->scope, b->changes + i, end - i, &n->apply, tail))
-            past->texts[i] = arena_copy(&n->apply, buf_all(tail));
-    }
-    v->past = past;
-    v->past_step = p->step;
-    return past;
-}
-
-static void tell_past(struct node *n, const struct watch_batch *batch)
-{
-    struct subscription *u = batch->watcher->owner;
-    struct delivery_scope *s = u->view->scope;
-    const struct view_past *past = past_of(n, u->view, batch);
-    for (size_t i = 0, end; i < batch->n; i = end) {
-        int64_t revision = batch->changes[i]->now->mod_revision;
-        end = revision_end(batch, i);
-        if (!past->texts[i].len)
-            continue;
-        if (!push_has_room(u->stream)) {
-            watch_fall_behind(n->state.streams->subscriptions->hub, batch->watcher, revision);
-            return;
-        }
-        if (s->due < revision)
-            s->due = revision;
-        tell_changes(u, revision, past->texts[i]);
-    }
-}
-
-static void caught_up(struct node *n, struct subscription *u, enum push_tell what)
-{
-    catch_up_no_more(u);
-    push_tell_plain(u->stream, what, &u->id, kv_revision(n->machine.kv));
-}
-
-static void is_level(struct node *n, struct watcher *w)
-{
-    caught_up(n, w->owner, PUSH_PROGRESS);
-}
-
-static void lost(struct node *n, struct watcher *w)
-{
-    n->metrics.push_compacted++;
-    caught_up(n, w->owner, PUSH_COMPACTED);
-}
-
-static void told_past(struct node *n)
-{
-    n->state.streams->subscriptions->step++;
-}
-
-static bool has_room_again(const struct watcher *w)
-{
-    const struct subscription *u = w->owner;
-    const struct call *call = u->stream->call;
-    return call_queued(call) <= admit_stream_bytes(call->node) / 2;
-}
-
-bool subscription_waiting(const struct node *n)
-{
-    struct watch_stats stats;
-    watch_stats(n->state.streams->subscriptions->hub, &stats);
-    return stats.waiting;
-}
-
-bool subscription_catch_up(struct node *n)
-{
-    return catch_up_turn(n, &n->state.streams->subscriptions->catching);
 }

@@ -18,6 +18,8 @@ struct push_stream {
     size_t n;                       /* of all kinds */
     struct delivery_client *client; /* NULL: it has no name, or another has taken it */
     struct span user;               /* proven to ask, of the call's arena; "": nobody */
+    struct span labels;             /* for rollouts, of the call's arena; "": it has told none */
+    bool named;                     /* it has said hello, or its labels were taken for that */
     uint64_t number;                /* of server-sent events, else 0 */
     bool spoke;                     /* of who runs what, since the last interval of progress */
 };

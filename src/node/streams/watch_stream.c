@@ -6,6 +6,7 @@
 #include "node/streams/streams_int.h"
 #include "base/check.h"
 #include "base/map.h"
+#include "core/rollout/rollout.h"
 
 struct watch_stream {
     struct work work;
@@ -212,6 +213,36 @@ void watch_stream_deliver(struct node *n, const struct machine_done *d)
     end_over(n);
 }
 
+static bool is_ofrep(const struct watch_stream *s)
+{
+    return !s->etcd && !s->call->flagd && form_of(s) == REST_REFETCH;
+}
+
+/* History does not have these changes, so they are sent even when the queue is full; there is one
+ * for each wave. Other watches see stored values alone. */
+void watch_stream_rollouts(struct node *n)
+{
+    struct kv_change *changes;
+    size_t count = rollout_flag_changes(config_rollouts(n), n->machine.kv, &n->apply, &changes);
+    if (!count)
+        return;
+    struct watch_batch b = { .changes = ARENA_ARRAY(&n->apply, const struct kv_change *, count) };
+    for (struct watch_stream *s = n->state.streams->watches; s; s = s->next) {
+        b.watcher = s->call->flagd || is_ofrep(s) ? s->first : NULL;
+        for (; b.watcher && !s->ends; b.watcher = b.watcher->link[1]) {
+            struct span prefix, end;
+            watch_range(b.watcher, &prefix, &end);
+            b.n = 0;
+            for (size_t i = 0; i < count; i++)
+                if (span_starts(kv_key(changes[i].now), prefix))
+                    b.changes[b.n++] = &changes[i];
+            if (b.n)
+                send_message(s, &b, NULL);
+        }
+    }
+    end_over(n);
+}
+
 /* ---- catching up ---- */
 
 static void end_compacted(struct node *n, struct watcher *w)
@@ -339,6 +370,10 @@ static void add(struct watch_stream *s, const struct request *request, enum err 
     struct watch_spec spec = { r->key,    r->range_end, r->start_revision, id,          r->prev_kv,
                                r->no_put, r->no_delete, r->progress,       r->fragment, s };
     created(s, id);
+    if (is_ofrep(s) && !s->first && r->start_revision > 0 &&
+        r->start_revision <= rollout_since(config_rollouts(n))) /* it may have missed a wave */
+        call_text(s->call,
+                  rest_watch_compacted(kv_revision(n->machine.kv), REST_REFETCH, &n->turn));
     if (!s->etcd && r->start_revision > kv_revision(n->machine.kv) + 1) {
         s->ahead = r->start_revision - 1;
         s->ahead_ms = loop_now_ms(n->loop);

@@ -1,0 +1,294 @@
+/* /v1/rollouts: the answers. */
+#include "api/rest/change.h"
+#include "api/rest/rollout.h"
+
+enum { ZONES_TOLD_MAX = 64 };
+
+struct writing {
+    struct buf b;
+    struct jsonw w;
+    struct arena *arena;
+};
+
+static void begin(struct writing *x, struct arena *arena)
+{
+    x->arena = arena;
+    buf_open(&x->b, arena->alloc);
+    jsonw_open(&x->w, &x->b);
+    jsonw_object(&x->w);
+}
+
+static void end(struct writing *x, int status, struct http_answer *out)
+{
+    jsonw_object_end(&x->w);
+    http_answer_body(out, status, "application/json", &x->b, x->arena);
+}
+
+static struct jsonw *named(struct writing *x, const char *name)
+{
+    jsonw_name(&x->w, name);
+    return &x->w;
+}
+
+static void text(struct writing *x, const char *name, struct span s)
+{
+    if (s.len)
+        jsonw_text(named(x, name), s);
+}
+
+/* ---- one rollout ---- */
+
+static void head_write(struct writing *x, const struct rollout *r, int64_t now_ms)
+{
+    const struct rollout_state *s = &r->state;
+    jsonw_number(named(x, "id"), r->id);
+    text(x, "state", span_text(rollout_phase_name(s->phase)));
+    text(x, "why", s->why);
+    jsonw_time(named(x, "since"), s->since_ms);
+    if (rollout_standing_ms(s, now_ms) >= ROLLOUT_OVERDUE_MS)
+        jsonw_bool(named(x, "overdue"), true);
+    jsonw_number(named(x, "wave"), (int64_t)s->n_waves);
+    jsonw_number(named(x, "wave_count"), (int64_t)r->plan.n_waves);
+    jsonw_time(named(x, "started_at"), r->started_ms);
+    text(x, "started_by", r->author.len ? r->author : SPAN("anonymous"));
+    rollout_settings_write(&x->w, &r->plan);
+}
+
+static void value_write(struct writing *x, const char *name, struct span value, uint8_t type)
+{
+    if (x->b.len + value.len <= CHANGE_ANSWER_BYTES_MAX)
+        config_plain_write(named(x, name), value, type);
+}
+
+/* The old value is told for as long as the key's history has it. unstored: of a dry run. */
+static void values_write(struct writing *x, const struct rollout *r, const struct rollout_change *c,
+                         const struct change *unstored, const struct kv *kv)
+{
+    struct keys_room room;
+    const struct kv_version *v = NULL;
+    int64_t revision = c->version ? kv_revision_of(kv, c->key, c->version) : 0;
+    if (revision && kv_versions(kv, c->key, revision, &v, 1) && rollout_crc(v) == c->crc)
+        value_write(x, "from", kv_value(v), v->type);
+    v = kv_get(kv, rollout_staged_key(r->id, false, c->key, &room), 0);
+    if (unstored && !c->deletes)
+        value_write(x, "to", unstored->value, unstored->type);
+    else if (v && !unstored)
+        value_write(x, "to", kv_value(v), v->type);
+}
+
+/* kv: NULL, without values. */
+static void changes_write(struct writing *x, const struct rollout *r, const struct change *unstored,
+                          const struct kv *kv)
+{
+    jsonw_array(named(x, "changes"));
+    for (size_t i = 0; i < r->plan.n_changes; i++) {
+        const struct rollout_change *c = &r->plan.changes[i];
+        jsonw_object(&x->w);
+        change_name_write(&x->w, c->key);
+        text(x, "op", c->deletes ? SPAN("delete") : SPAN("set"));
+        jsonw_number(named(x, "version"), c->version);
+        if (kv)
+            values_write(x, r, c, unstored ? &unstored[i] : NULL, kv);
+        jsonw_object_end(&x->w);
+    }
+    jsonw_array_end(&x->w);
+}
+
+static void tally_write(struct writing *x, const struct rollout_tally *t)
+{
+    jsonw_number(named(x, "units"), t->units);
+    jsonw_number(named(x, "in"), t->in);
+    jsonw_number(named(x, "running"), t->running);
+    jsonw_number(named(x, "failed"), t->failed);
+}
+
+static void waves_write(struct writing *x, const struct rollout *r, const struct rollout_census *c)
+{
+    struct rollout_tally tallies[ROLLOUT_ALL_WAVES_MAX];
+    if (c)
+        rollout_forecast(&r->plan, &r->state, c, tallies);
+    jsonw_array(named(x, "waves"));
+    for (size_t i = 0; i < r->plan.n_waves; i++) {
+        jsonw_object(&x->w);
+        text(x, "name", span_text(rollout_wave_name(&r->plan.waves[i], x->arena)));
+        rollout_wave_write(&x->w, &r->plan.waves[i]);
+        if (c && !r->plan.waves[i].flags)
+            tally_write(x, &tallies[i]);
+        jsonw_object_end(&x->w);
+    }
+    jsonw_array_end(&x->w);
+}
+
+static void clients_write(struct writing *x, const struct rollout *r,
+                          const struct rollout_census *c)
+{
+    struct rollout_counts k = rollout_count(&r->state, c);
+    struct rollout_tally zones[ZONES_TOLD_MAX];
+    size_t n = rollout_zones(&r->state, c, zones, ZONES_TOLD_MAX);
+    jsonw_object(named(x, "clients"));
+    tally_write(x, &(struct rollout_tally){ SPAN_NONE, k.units, k.in, k.running, k.failed });
+    jsonw_number(named(x, "silent"), k.silent);
+    jsonw_number(named(x, "away"), k.away);
+    jsonw_number(named(x, "others"), k.unnamed);
+    text(x, "silent_member", c->silent);
+    jsonw_object_end(&x->w);
+    jsonw_array(named(x, "zones"));
+    for (size_t i = 0; i < n && n <= ZONES_TOLD_MAX; i++) {
+        jsonw_object(&x->w);
+        text(x, "name", zones[i].name);
+        tally_write(x, &zones[i]);
+        jsonw_object_end(&x->w);
+    }
+    jsonw_array_end(&x->w);
+}
+
+static void copy_member(struct writing *x, const struct jdoc *o, const char *name)
+{
+    const struct jdoc *v = jdoc_is(o, JDOC_OBJECT) ? jdoc_member(o, span_text(name)) : NULL;
+    if (v)
+        config_json(named(x, name), v);
+}
+
+static void gates_write(struct writing *x, const struct rollout *r, struct span report)
+{
+    struct jdoc *doc;
+    struct jdoc_fault fault;
+    const struct jdoc *answers = NULL;
+    if (jdoc_read(report, x->arena, &doc, &fault) == ERR_OK && doc->type == JDOC_OBJECT) {
+        copy_member(x, doc, "bake_left_ms");
+        answers = jdoc_member(doc, SPAN("gates"));
+    }
+    jsonw_array(named(x, "gates"));
+    for (size_t i = 0; i < ROLLOUT_OWN_GATES + r->plan.n_gates; i++) {
+        struct rollout_gate g = { .kind = (enum rollout_gate_kind)i };
+        if (i >= ROLLOUT_OWN_GATES)
+            g = r->plan.gates[i - ROLLOUT_OWN_GATES];
+        jsonw_object(&x->w);
+        text(x, "gate", span_text(rollout_gate_name(g.kind)));
+        rollout_gate_write(&x->w, &g);
+        if (jdoc_is(answers, JDOC_ARRAY) && i < answers->n) {
+            copy_member(x, &answers->items[i], "verdict");
+            copy_member(x, &answers->items[i], "why");
+        }
+        jsonw_object_end(&x->w);
+    }
+    jsonw_array_end(&x->w);
+}
+
+static void log_write(struct writing *x, const struct rollout_state *s)
+{
+    jsonw_array(named(x, "log"));
+    for (const struct rollout_event *e = s->log; e < s->log + s->n_log; e++) {
+        jsonw_object(&x->w);
+        jsonw_time(named(x, "time"), e->at_ms);
+        jsonw_number(named(x, "wave"), e->wave);
+        text(x, "what", e->what);
+        text(x, "by", e->by);
+        text(x, "why", e->why);
+        jsonw_object_end(&x->w);
+    }
+    jsonw_array_end(&x->w);
+}
+
+/* Who may stop a rollout, but not read all its keys, is told only its state. */
+void rest_rollout(const struct rest_call *call, const struct rollout *r,
+                  const struct rollout_told *told, const struct kv *kv, struct arena *arena,
+                  struct http_answer *out)
+{
+    struct writing x;
+    begin(&x, arena);
+    if (rollout_may_see(r, call->world, arena) != ERR_OK) {
+        jsonw_number(named(&x, "id"), r->id);
+        text(&x, "state", span_text(rollout_phase_name(r->state.phase)));
+        end(&x, told->status, out);
+        return;
+    }
+    head_write(&x, r, call->now_ms);
+    if (call->dry_run)
+        jsonw_bool(named(&x, "dry_run"), true);
+    changes_write(&x, r, call->dry_run ? call->rollout->start.set->items : NULL, kv);
+    waves_write(&x, r, told->census);
+    if (told->census)
+        clients_write(&x, r, told->census);
+    gates_write(&x, r, told->report);
+    log_write(&x, &r->state);
+    end(&x, told->status, out);
+}
+
+/* ---- lists ---- */
+
+void rest_rollouts(const struct rest_call *call, const struct kv *kv, struct arena *arena,
+                   struct http_answer *out)
+{
+    const struct rollout_ask *ask = call->rollout;
+    struct kv_range_result all = rollout_states(kv, 0, arena);
+    struct arena scratch;
+    struct writing x;
+    int64_t told = 0, id = 0;
+    size_t bytes = 0;
+    begin(&x, arena);
+    arena_open(&scratch, arena->alloc);
+    jsonw_array(named(&x, "items"));
+    while (all.n && told < ask->limit && bytes < DRAFT_PAGE_BYTES) {
+        const struct kv_version *state = all.items[--all.n];
+        id = rollout_id_of(state);
+        if (id >= ask->before ||
+            (!(ask->phases >> ROLLOUT_DONE) && rollout_text_ended(kv_value(state))))
+            continue;
+        arena_reset(&scratch);
+        const struct rollout *r = rollout_load(kv, id, 0, &scratch);
+        bytes += r ? r->text.len + state->value_size : 0;
+        if (!r || !(ask->phases >> r->state.phase & 1) ||
+            rollout_may_see(r, call->world, &scratch) != ERR_OK)
+            continue;
+        jsonw_object(&x.w);
+        head_write(&x, r, call->now_ms);
+        changes_write(&x, r, NULL, NULL);
+        jsonw_object_end(&x.w);
+        told++;
+    }
+    jsonw_array_end(&x.w);
+    if (all.n)
+        jsonw_number(named(&x, "next_before"), id);
+    arena_close(&scratch);
+    end(&x, 200, out);
+}
+
+static const char *client_state(uint32_t flags)
+{
+    return flags & ROLLOUT_FAILED      ? "failed"
+           : flags & ROLLOUT_CRITICAL  ? "critical"
+           : !(flags & ROLLOUT_HAS)    ? "waiting"
+           : flags & ROLLOUT_IS_SILENT ? "silent"
+           : flags & ROLLOUT_RUNS      ? "running"
+                                       : "behind";
+}
+
+void rest_rollout_clients(const struct rollout_ask *ask, const struct rollout *r,
+                          const struct rollout_census *census, struct arena *arena,
+                          struct http_answer *out)
+{
+    struct writing x;
+    begin(&x, arena);
+    jsonw_array(named(&x, "items"));
+    for (int64_t i = ask->offset; i < (int64_t)census->n && i < ask->offset + ask->limit; i++) {
+        const struct rollout_client *c = &census->clients[i];
+        size_t wave = rollout_reached(&r->state, c->place);
+        jsonw_object(&x.w);
+        text(&x, "client", c->client);
+        text(&x, "instance", c->instance);
+        text(&x, "host", c->host);
+        text(&x, "zone", c->zone);
+        text(&x, "has", c->flags & ROLLOUT_HAS ? SPAN("new") : SPAN("old"));
+        text(&x, "state", span_text(client_state(c->flags)));
+        text(&x, "error", c->error);
+        if (wave)
+            jsonw_number(named(&x, "wave"), (int64_t)wave);
+        jsonw_bool(named(&x, "connected"), !(c->flags & ROLLOUT_IS_GONE));
+        jsonw_object_end(&x.w);
+    }
+    jsonw_array_end(&x.w);
+    jsonw_number(named(&x, "total"), (int64_t)census->n);
+    text(&x, "silent_member", census->silent);
+    end(&x, 200, out);
+}

@@ -1,0 +1,184 @@
+/* `confman rollout start`: from its words and options to the request. */
+#include <string.h>
+#include "base/number.h"
+#include "cli/rollout.h"
+#include "wire/http/http.h"
+#include "wire/jdoc/jdoc.h"
+
+static bool is_json(const char *text, enum jdoc_type type, struct arena *arena)
+{
+    struct jdoc *v;
+    struct jdoc_fault fault;
+    return jdoc_read(span_text(text), arena, &v, &fault) == ERR_OK && v->type == type;
+}
+
+static void text_put(struct jsonw *w, const char *name, const char *text)
+{
+    if (text) {
+        jsonw_name(w, name);
+        jsonw_text(w, span_text(text));
+    }
+}
+
+/* False: the text is not a number. */
+static bool number_put(struct jsonw *w, const char *name, const char *text, struct arena *arena)
+{
+    if (text) {
+        jsonw_name(w, name);
+        jsonw_raw(w, span_text(text));
+    }
+    return !text || is_json(text, JDOC_NUMBER, arena);
+}
+
+static void whole_put(struct jsonw *w, const char *name, int64_t number)
+{
+    if (number) {
+        jsonw_name(w, name);
+        jsonw_number(w, number);
+    }
+}
+
+/* ---- waves: "1,10%,zone=a,50%@zone=b,zone,all" ---- */
+
+static bool wave_put(struct jsonw *w, char *word, struct arena *arena)
+{
+    if (*word >= '0' && *word <= '9') {
+        char *size = strsep(&word, "@"), *last = size + strlen(size) - 1;
+        bool percent = *last == '%';
+        if (percent)
+            *last = 0;
+        if (!number_put(w, percent ? "percent" : "count", size, arena))
+            return false;
+    }
+    if (!word || http_is_word(span_text(word), "all"))
+        return true;
+    const char *label = strsep(&word, "=");
+    if (word) {
+        jsonw_name(w, "where");
+        jsonw_object(w);
+        jsonw_key(w, span_text(label));
+        jsonw_text(w, span_text(word));
+        jsonw_object_end(w);
+    } else {
+        text_put(w, "each", label);
+    }
+    return *label != 0;
+}
+
+static int waves_put(struct jsonw *w, const char *list, struct arena *arena)
+{
+    jsonw_name(w, "waves");
+    jsonw_array(w);
+    for (char *rest = arena_text(arena, span_text(list)); rest;) {
+        const char *word = strsep(&rest, ",");
+        jsonw_object(w);
+        if (!wave_put(w, arena_text(arena, http_trim(span_text(word))), arena))
+            return cli_complain(EXIT_USAGE,
+                                "rollout start: \"%s\" is not a wave; write 1, 10%%, zone=a, "
+                                "50%%@zone=a, zone (one wave for each) or all",
+                                word);
+        jsonw_object_end(w);
+    }
+    jsonw_array_end(w);
+    return EXIT_DONE;
+}
+
+/* ---- the rest of the plan ---- */
+
+static int gates_put(struct jsonw *w, const struct rollout_options *r, struct arena *arena)
+{
+    bool good = !r->query == (!r->min && !r->max);
+    jsonw_name(w, "gates");
+    jsonw_array(w);
+    if (r->query) {
+        jsonw_object(w);
+        text_put(w, "query", r->query);
+        good = good && number_put(w, "min", r->min, arena) && number_put(w, "max", r->max, arena);
+        jsonw_object_end(w);
+    }
+    for (int i = 0; i < r->hook.n; i++) {
+        jsonw_object(w);
+        text_put(w, "hook", r->hook.items[i]);
+        jsonw_object_end(w);
+    }
+    if (r->approvals) {
+        jsonw_object(w);
+        whole_put(w, "person", r->approvals);
+        jsonw_object_end(w);
+    }
+    jsonw_array_end(w);
+    return good ? EXIT_DONE
+                : cli_complain(EXIT_USAGE, "rollout start: --query goes with --max or --min, which "
+                                           "are numbers such as 0.01");
+}
+
+/* "90", "90s", "5m", "2h", "1d". */
+static int seconds_put(struct jsonw *w, const char *name, const char *text)
+{
+    static const struct {
+        const char *unit;
+        int64_t seconds;
+    } units[] = { { "", 1 }, { "s", 1 }, { "m", 60 }, { "h", 3600 }, { "d", 86400 } };
+    uint64_t number;
+    if (!text)
+        return EXIT_DONE;
+    size_t digits = number_digits(span_text(text), &number);
+    for (size_t i = 0; digits && number < INT32_MAX && i < sizeof(units) / sizeof(*units); i++)
+        if (http_is_word(span_text(text + digits), units[i].unit)) {
+            jsonw_name(w, name);
+            jsonw_number(w, (int64_t)number * units[i].seconds);
+            return EXIT_DONE;
+        }
+    return cli_complain(EXIT_USAGE, "rollout start: \"%s\" is not a time such as 30s, 5m or 2h",
+                        text);
+}
+
+static int change_put(struct jsonw *w, const struct options *o, struct arena *arena)
+{
+    struct options typed = *o;
+    typed.type = o->flags ? "json" : o->type;
+    jsonw_name(w, "changes");
+    jsonw_array(w);
+    jsonw_object(w);
+    text_put(w, "kind", o->flags ? "flag" : "config");
+    text_put(w, "key", o->args[1]);
+    int status = cli_value_put(&typed, w, !o->flags, arena);
+    jsonw_object_end(w);
+    jsonw_array_end(w);
+    return status;
+}
+
+int rollout_body(const struct options *o, struct arena *arena, struct buf *out)
+{
+    const struct rollout_options *r = &o->rollout;
+    struct jsonw w = { out, false };
+    if (o->n_args != (r->draft ? 1 : 3))
+        return cli_complain(EXIT_USAGE, "rollout start: wants KEY VALUE, or --draft ID");
+    jsonw_object(&w);
+    whole_put(&w, "draft", r->draft);
+    whole_put(&w, "errors_max", r->errors_max);
+    whole_put(&w, "restarts_percent", r->restarts_percent);
+    text_put(&w, "change_log", o->change_log);
+    text_put(&w, "hours", r->hours);
+    if (r->beside) {
+        jsonw_name(&w, "beside");
+        jsonw_bool(&w, true);
+    }
+    if (o->by) {
+        jsonw_name(&w, "by");
+        cli_words(&w, o->by);
+    }
+    int status = gates_put(&w, r, arena);
+    if (status == EXIT_DONE && r->waves)
+        status = waves_put(&w, r->waves, arena);
+    if (status == EXIT_DONE)
+        status = seconds_put(&w, "bake_s", r->bake);
+    if (status == EXIT_DONE)
+        status = seconds_put(&w, "away_s", r->away);
+    if (status == EXIT_DONE)
+        status = seconds_put(&w, "unhealthy_s", r->unhealthy);
+    if (status == EXIT_DONE && !r->draft)
+        status = change_put(&w, o, arena);
+    jsonw_object_end(&w);
+    return status;
+}

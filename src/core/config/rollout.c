@@ -1,0 +1,447 @@
+#include "core/config/rollout.h"
+#include "base/check.h"
+#include "core/config/config_int.h"
+
+_Static_assert((int)ROLLOUT_CHANGES_MAX == (int)CHANGES_MAX, "a rollout ends as one transaction");
+enum { TIDY_MAX = 32, REFERRERS_LOOK_MAX = 10000 };
+
+static struct kv_op put_op(struct span key, struct span value, uint8_t type)
+{
+    return (struct kv_op){ .type = KV_OP_PUT, .put = { .key = key, .value = value, .type = type } };
+}
+
+static struct kv_op delete_op(int64_t id, const char *from, const char *to, struct arena *arena)
+{
+    return (struct kv_op){ .type = KV_OP_DELETE,
+                           .del = { .key = rollout_key(KEYS_ROLLOUT, id, from, arena),
+                                    .range_end = rollout_key(KEYS_ROLLOUT, id, to, arena) } };
+}
+
+static struct kv_op state_op(int64_t id, const struct rollout_state *s, struct arena *arena)
+{
+    return put_op(rollout_key(KEYS_ROLLOUT_STATE, id, "", arena), rollout_state_text(s, arena),
+                  KV_JSON);
+}
+
+static struct span staged_key(int64_t id, bool mix, struct span key, struct arena *arena)
+{
+    return rollout_staged_key(id, mix, key, ARENA_NEW(arena, struct keys_room));
+}
+
+static const char *about(struct span key, const char *why, struct arena *arena)
+{
+    struct span environment, name;
+    rollout_split(key, &environment, &name);
+    return rollout_format(arena, "%.*s: %s", ROLLOUT_TEXT(name), why);
+}
+
+/* ---- rights ---- */
+
+/* Its changes as items, without values. */
+static struct change_set *items_of(const struct rollout *r, const struct config_world *world,
+                                   struct arena *arena)
+{
+    struct change_set *c = ARENA_NEW(arena, struct change_set);
+    change_open(c, arena);
+    c->world = world;
+    for (size_t i = 0; i < r->plan.n_changes; i++)
+        *change_add(c, arena) =
+            (struct change){ .key = r->plan.changes[i].key, .deletes = r->plan.changes[i].deletes };
+    return c;
+}
+
+static enum err may_write(const struct change_set *c, bool draft, struct arena *arena)
+{
+    struct kv_op *ops = ARENA_ARRAY(arena, struct kv_op, 2 * c->n + 1);
+    struct request r = { .type = REQUEST_TXN, .txn = { .success = ops } };
+    if (draft)
+        return draft_may_publish(c);
+    for (size_t i = 0; i < c->n; i++)
+        r.txn.n_success += change_ops(c, &c->items[i], arena, ops + r.txn.n_success);
+    return c->world->permits ? c->world->permits(c->world->context, &r) : ERR_OK;
+}
+
+enum err rollout_may_see(const struct rollout *r, const struct config_world *world,
+                         struct arena *arena)
+{
+    return draft_may_read(items_of(r, world, arena), SPAN_NONE, arena);
+}
+
+/* Stopping is for whoever may write or approve any one of the keys. */
+static enum err may_stop(const struct change_set *all, bool draft, struct arena *arena)
+{
+    struct change_set one = *all;
+    for (one.n = 1; one.items < all->items + all->n; one.items++)
+        if (may_write(&one, false, arena) == ERR_OK ||
+            draft_may_review(&one, SPAN_NONE) == ERR_OK ||
+            (draft && draft_may_publish(&one) == ERR_OK))
+            return ERR_OK;
+    return ERR_PERMISSION_DENIED;
+}
+
+enum err rollout_may(const struct rollout *r, enum rollout_verb verb,
+                     const struct config_world *world, struct arena *arena)
+{
+    const struct change_set *c = items_of(r, world, arena);
+    if (verb == ROLLOUT_PAUSE || verb == ROLLOUT_ABORT)
+        return may_stop(c, r->plan.draft > 0, arena);
+    if (verb == ROLLOUT_APPROVE)
+        return draft_may_review(c, SPAN_NONE);
+    for (size_t i = 0; verb == ROLLOUT_NEXT && r->plan.guarded && i < c->n; i++)
+        if (!draft_may_approve_key(world, c->items[i].key))
+            return ERR_PERMISSION_DENIED;
+    return may_write(c, r->plan.draft > 0, arena);
+}
+
+/* ---- the start ---- */
+
+static bool refuse(struct outcome *out, enum err e, const char *why)
+{
+    outcome_refuse(out, e, why);
+    return false;
+}
+
+static bool read_items(struct rollout_start *s, const struct kv *kv, struct arena *arena,
+                       struct outcome *out)
+{
+    struct change_set *c = s->set;
+    struct draft d;
+    c->items = NULL;
+    c->n = c->cap = c->n_ops = c->n_guards = c->n_faults = 0;
+    if (s->draft) {
+        c->draft = ARENA_NEW(arena, struct draft_ask);
+        c->draft->id = s->draft;
+        if (!draft_look(c, kv, arena, &d, out))
+            return false;
+        draft_roll(c, &d, kv, s->rollout.id, arena);
+    } else {
+        change_items_read(c, arena);
+    }
+    enum err e = c->n_faults && !s->draft ? ERR_OK : draft_may_read(c, SPAN_NONE, arena);
+    if (e == ERR_OK && !c->n_faults)
+        e = may_write(c, s->draft > 0, arena);
+    if (e != ERR_OK)
+        return refuse(out, e, NULL);
+    change_settle(c, kv, arena);
+    if (!c->n && !c->n_faults)
+        return refuse(out, ERR_ROLLOUT_INVALID, "it would change nothing");
+    change_decide(c, arena, out);
+    return out->kind == OUTCOME_WRITES;
+}
+
+static bool plan_changes(struct rollout_start *s, struct arena *arena, struct outcome *out)
+{
+    const struct change_set *c = s->set;
+    struct rollout_plan *p = &s->rollout.plan;
+    p->changes = ARENA_ARRAY(arena, struct rollout_change, c->n);
+    for (const struct change *x = c->items; x < c->items + c->n; x++) {
+        const struct rollout *other = rollout_of_key(rollout_now(c->world->rollouts), x->key);
+        bool flag = span_starts(x->key, keys_prefix(KEYS_FLAG));
+        if (!flag && !span_starts(x->key, keys_prefix(KEYS_CONFIG)))
+            return refuse(out, ERR_ROLLOUT_INVALID, "rules that flags share cannot be rolled out");
+        if (flag && (x->deletes || !x->before))
+            return refuse(out, ERR_ROLLOUT_INVALID,
+                          about(x->key,
+                                "a rollout cannot create or delete a flag; create it switched off "
+                                "in this environment first",
+                                arena));
+        if (other)
+            return refuse(
+                out, ERR_ROLLOUT_OVERLAPS,
+                about(x->key,
+                      rollout_format(arena, "rollout %lld is changing it", (long long)other->id),
+                      arena));
+        p->changes[p->n_changes++] =
+            (struct rollout_change){ x->key, x->deletes, flag, x->before ? kv_number(x->before) : 0,
+                                     rollout_crc(x->before) };
+    }
+    p->seed = span_from(p->changes[0].key, SPAN("confman/").len);
+    p->change_log = arena_copy(arena, c->log);
+    p->draft = s->draft;
+    p->approvals = c->consent->approvals;
+    p->confirmed = c->consent->confirmed;
+    p->forced = c->consent->forced;
+    return true;
+}
+
+/* The plan that guards set for these keys, or NULL. False: they set different ones. */
+static bool guards_plan(struct rollout_plan *p, const struct kv *kv, struct arena *arena,
+                        const struct jdoc **out)
+{
+    *out = NULL;
+    for (size_t i = 0; i < p->n_changes && !p->changes[i].flag; i++) {
+        const struct jdoc *plan = guard_rollout(kv, p->changes[i].key, arena);
+        uint64_t steps = 0;
+        p->guarded = p->guarded || plan;
+        if (!jdoc_is(plan, JDOC_OBJECT))
+            continue;
+        if (*out && jdoc_compare(*out, plan, &steps, UINT64_MAX) != 0)
+            return false;
+        *out = plan;
+    }
+    return true;
+}
+
+static bool plan_settings(struct rollout_start *s, const struct kv *kv, struct arena *arena,
+                          struct outcome *out)
+{
+    struct rollout_plan *p = &s->rollout.plan;
+    const struct jdoc *fixed;
+    const char *why = NULL;
+    if (!guards_plan(p, kv, arena, &fixed))
+        return refuse(out, ERR_GUARD_ROLLOUT, "the guards of these keys set different plans");
+    for (uint32_t i = 0; fixed && i < fixed->n && !why; i++)
+        why = rollout_plan_take(p, &fixed->items[i], arena);
+    for (uint32_t i = 0; i < s->body->n && !why; i++) {
+        struct span name = s->body->items[i].name;
+        if (span_is(name, "changes") || span_is(name, "change_log") || span_is(name, "draft"))
+            continue;
+        why = rollout_plan_take(p, &s->body->items[i], arena);
+        if (!why && fixed && !span_is(name, "gates"))
+            return refuse(out, ERR_GUARD_ROLLOUT,
+                          "a guard sets the plan for these keys: only gates can be added");
+    }
+    return !why || refuse(out, ERR_BAD_REQUEST, why);
+}
+
+void rollout_start_judge(struct rollout_start *s, const struct kv *kv, struct arena *arena,
+                         struct outcome *out)
+{
+    struct change_set *c = s->set;
+    struct kv_range_result all = rollout_states(kv, 0, arena);
+    int64_t last = all.n ? rollout_id_of(all.items[all.n - 1]) : 0;
+    struct kv_txn guards;
+    s->rollout = (struct rollout){ .id = (last > kv_revision(kv) ? last : kv_revision(kv)) + 1 };
+    rollout_plan_defaults(&s->rollout.plan);
+    c->consent->rollout = true;
+    if (!read_items(s, kv, arena, out) || !plan_changes(s, arena, out) ||
+        !plan_settings(s, kv, arena, out))
+        return;
+    out->err = config_check(c->world, c->consent, kv, &c->txn, arena, &guards, &out->faults);
+    if (out->err != ERR_OK)
+        out->kind = OUTCOME_BROKEN;
+    else if (rollout_now(c->world->rollouts)->n == ROLLOUTS_MAX)
+        outcome_refuse(out, ERR_ROLLOUTS, NULL);
+}
+
+/* The mixed definitions are largest in the last wave but one. */
+static const char *try_mixes(const struct rollout_start *s, struct arena *arena)
+{
+    const struct rollout_plan *p = &s->rollout.plan;
+    struct rollout_state largest = { .n_waves = p->n_waves - 1 };
+    size_t bytes = 0;
+    for (size_t i = 0; i < p->n_changes && rollout_flags_begun(p, &largest); i++) {
+        const struct change *x = &s->set->items[i];
+        struct span mix;
+        if (!p->changes[i].flag)
+            continue;
+        const char *why = rollout_mix(p, &largest, kv_value(x->before), x->value, arena, &mix);
+        if (why)
+            return about(x->key, why, arena);
+        bytes += mix.len;
+        if (bytes > ROLLOUT_MIX_BYTES_MAX)
+            return "the old and new definitions of its flags have more than 1 MiB together";
+    }
+    return NULL;
+}
+
+/* The keys themselves are not compared: one that is written meanwhile overtakes the rollout. */
+const char *rollout_start_txn(struct rollout_start *s, const struct kv *kv, struct arena *arena,
+                              struct kv_txn *out)
+{
+    struct change_set *c = s->set;
+    struct rollout *r = &s->rollout;
+    struct kv_op *ops = ARENA_ARRAY(arena, struct kv_op, c->n + c->n_ops + 2);
+    size_t n = c->n_ops;
+    r->text = rollout_plan_text(&r->plan, arena);
+    if (r->text.len > ROLLOUT_PLAN_BYTES_MAX)
+        return "the plan has more than 64 KiB";
+    memcpy(ops, c->ops, n * sizeof(*ops));
+    ops[n++] = put_op(rollout_key(KEYS_ROLLOUT, r->id, "", arena), r->text, KV_JSON);
+    ops[n++] = state_op(r->id, &r->state, arena);
+    for (const struct change *x = c->items; x < c->items + c->n; x++)
+        if (!x->deletes)
+            ops[n++] = put_op(staged_key(r->id, false, x->key, arena), x->value, x->type);
+    CHECK(c->n_guards < CHANGE_GUARDS_MAX);
+    c->guards[c->n_guards] = (struct kv_compare){ .key = keys_prefix(KEYS_ROLLOUT_STATE),
+                                                  .range_end = keys_end(KEYS_ROLLOUT_STATE),
+                                                  .target = KV_IF_CREATE,
+                                                  .result = KV_IF_LESS,
+                                                  .number = kv_revision(kv) + 1 };
+    *out = (struct kv_txn){ c->guards, ops, NULL, c->n_guards + 1, n, 0 };
+    return try_mixes(s, arena);
+}
+
+/* ---- steps ---- */
+
+static const struct kv_version *new_value(const struct rollout *r, struct span key,
+                                          const struct kv *kv, struct arena *arena)
+{
+    const struct kv_version *v = kv_get(kv, staged_key(r->id, false, key, arena), 0);
+    CHECK(v); /* else it would be overtaken */
+    return v;
+}
+
+/* Writes the keys. Schemas and guards may have changed since the start. */
+static const char *finish(const struct rollout *r, struct change_set *c, const struct kv *kv,
+                          struct arena *arena, struct kv_txn *txn)
+{
+    struct config_consent consent = { .confirmed = r->plan.confirmed,
+                                      .forced = r->plan.forced,
+                                      .approvals = r->plan.approvals,
+                                      .rollout = true };
+    struct outcome out;
+    struct kv_txn guards;
+    c->log = r->plan.change_log;
+    for (struct change *x = c->items; x < c->items + c->n; x++)
+        if (!x->deletes) {
+            const struct kv_version *v = new_value(r, x->key, kv, arena);
+            x->value = kv_value(v);
+            x->type = v->type;
+        }
+    change_settle(c, kv, arena);
+    change_decide(c, arena, &out);
+    if (out.kind != OUTCOME_WRITES)
+        return "it cannot be written as one transaction";
+    *txn = c->txn;
+    enum err e = config_check(c->world, &consent, kv, txn, arena, &guards, &out.faults);
+    if (e == ERR_OK || !out.faults.n)
+        return e == ERR_OK ? NULL : err_text(e);
+    return rollout_format(arena, "%.*s cannot be written: %.*s",
+                          ROLLOUT_TEXT(out.faults.items->key),
+                          ROLLOUT_TEXT(out.faults.items->message));
+}
+
+static const char *add_mixes(const struct rollout *r, const struct rollout_state *next,
+                             const struct kv *kv, struct arena *arena, struct kv_txn *txn)
+{
+    struct kv_op *ops = ARENA_ARRAY(arena, struct kv_op, txn->n_success + r->plan.n_changes);
+    txn->success = memcpy(ops, txn->success, txn->n_success * sizeof(*ops));
+    for (size_t i = 0; i < r->plan.n_changes; i++) {
+        struct span key = r->plan.changes[i].key, mix;
+        if (!r->plan.changes[i].flag)
+            continue;
+        const char *why = rollout_mix(&r->plan, next, kv_value(kv_get(kv, key, 0)),
+                                      kv_value(new_value(r, key, kv, arena)), arena, &mix);
+        if (why)
+            return about(key, why, arena);
+        ops[txn->n_success++] = put_op(staged_key(r->id, true, key, arena), mix, KV_JSON);
+    }
+    return NULL;
+}
+
+const char *rollout_step_txn(const struct rollout *r, const struct rollout_state *next,
+                             const struct config_world *world, const struct kv *kv,
+                             struct arena *arena, struct kv_txn *out)
+{
+    struct change_set *c = items_of(r, world, arena);
+    bool done = next->phase == ROLLOUT_DONE, opens = next->n_waves > r->state.n_waves;
+    bool forward =
+        done || opens || memcmp(next->bounds, r->state.bounds, sizeof(next->bounds)) != 0;
+    if (forward && may_write(c, r->plan.draft > 0, arena) != ERR_OK)
+        return "the user who started it may no longer write its keys";
+    c->ops[c->n_ops++] = state_op(r->id, next, arena);
+    c->guards[c->n_guards++] = (struct kv_compare){ .key = c->ops[0].put.key,
+                                                    .target = KV_IF_MOD,
+                                                    .result = KV_IF_EQUAL,
+                                                    .number = r->state_revision };
+    if (next->phase >= ROLLOUT_DONE) {
+        c->ops[c->n_ops++] = delete_op(r->id, "/mix/", "/mix0", arena);
+        draft_rolled(c, kv, r->plan.draft, done, next->why, arena);
+    }
+    if (done)
+        return finish(r, c, kv, arena, out);
+    *out = (struct kv_txn){ c->guards, c->ops, NULL, c->n_guards, c->n_ops, 0 };
+    return opens && rollout_flags_begun(&r->plan, next) ? add_mixes(r, next, kv, arena, out) : NULL;
+}
+
+void rollout_drop_txn(const struct rollout *r, struct arena *arena, struct kv_txn *txn)
+{
+    struct kv_op *op = ARENA_NEW(arena, struct kv_op);
+    *op = delete_op(r->id, "/", "0", arena);
+    txn->success = op;
+    txn->n_success = 1;
+}
+
+bool rollout_tidy_txn(const struct kv *kv, size_t keep, struct arena *arena, struct kv_txn *out)
+{
+    struct kv_range_result all = rollout_states(kv, 0, arena);
+    struct kv_op *ops = ARENA_ARRAY(arena, struct kv_op, 2 * TIDY_MAX);
+    size_t n = 0, ended = 0;
+    for (size_t i = all.n; i-- > 0 && n < 2 * TIDY_MAX;) {
+        if (!rollout_text_ended(kv_value(all.items[i])) || ++ended <= keep)
+            continue;
+        ops[n++] = (struct kv_op){ .type = KV_OP_DELETE, .del = { .key = kv_key(all.items[i]) } };
+        ops[n++] = delete_op(rollout_id_of(all.items[i]), "", "0", arena);
+    }
+    *out = (struct kv_txn){ .success = ops, .n_success = n };
+    return n > 0;
+}
+
+/* ---- whom it concerns ---- */
+
+static bool reads_itself(const struct rollout_change *c, const struct rollout_reader *reader,
+                         const struct kv *kv, struct arena *arena)
+{
+    struct span environment, name;
+    rollout_split(c->key, &environment, &name);
+    if (c->flag != reader->flags ||
+        !(reader->exact ? span_equal(name, reader->text) : span_starts(name, reader->text)))
+        return false;
+    for (size_t i = 0; i < reader->n_levels; i++) {
+        if (span_equal(reader->levels[i], environment))
+            return true;
+        if (kv_get(kv, flag_key(c->flag ? KEYS_FLAG : KEYS_CONFIG, reader->levels[i], name, arena),
+                   0))
+            return false;
+    }
+    return false;
+}
+
+/* Whether resolving the config looks at a key of the plan. */
+static bool refers(const struct rollout_plan *p, const struct kv_version *v,
+                   struct span environment, const struct kv *kv, struct arena *arena)
+{
+    static const struct config_world anybody;
+    struct read_set seen = { .arena = arena };
+    struct resolving r = { .world = &anybody, .kv = kv, .arena = arena, .seen = &seen };
+    struct span value;
+    bool does =
+        resolve(&r, kv_key(v), environment, kv_value(v), v->type, &value) == ERR_REFERENCE_LIMIT;
+    for (size_t i = 0; i < seen.n && !does; i++)
+        does = rollout_change_of(p, seen.items[i].key) != NULL;
+    return does;
+}
+
+static bool level_refers(const struct rollout_plan *p, const struct rollout_reader *reader,
+                         size_t level, const struct kv *kv, struct arena *arena)
+{
+    struct kv_range range = { .key = config_key(arena, reader->levels[level], reader->text),
+                              .limit = REFERRERS_LOOK_MAX };
+    struct kv_range_result found;
+    struct arena scratch;
+    bool does = false;
+    range.range_end = kv_prefix_end(range.key, arena);
+    CHECK(kv_range(kv, &range, arena, &found) == ERR_OK);
+    arena_open(&scratch, arena->alloc);
+    for (size_t i = 0; i < found.n && !does; i++) {
+        struct rollout_change own = { .key = kv_key(found.items[i]) };
+        does = resolve_wanted(kv_value(found.items[i])) &&
+               reads_itself(&own, reader, kv, &scratch) &&
+               refers(p, found.items[i], reader->levels[0], kv, &scratch);
+        arena_reset(&scratch);
+    }
+    arena_close(&scratch);
+    return does;
+}
+
+bool rollout_concerns(const struct rollout_plan *p, const struct rollout_reader *reader,
+                      const struct kv *kv, struct arena *arena)
+{
+    bool does = false;
+    for (size_t i = 0; i < p->n_changes && !does; i++)
+        does = reads_itself(&p->changes[i], reader, kv, arena);
+    for (size_t i = 0; i < reader->n_levels && reader->resolves && !does; i++)
+        does = level_refers(p, reader, i, kv, arena);
+    return does;
+}

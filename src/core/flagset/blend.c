@@ -1,0 +1,146 @@
+/* Two definitions of a flag as one, in flagd's form: so every evaluator, ours or another, gives a
+ * user the same side. */
+#include "core/flagset/flagset_int.h"
+
+struct side {
+    struct fval stored, plain; /* plain: without shorthands, schedule and kill switch */
+    struct span rule, first;   /* JSON: the targeting, or empty; the default variant, or null */
+    const struct fval *variants;
+};
+
+static struct span raw_of(const struct fval *def, const char *name)
+{
+    const struct fval_member *m = flagset_member(def, name);
+    return m ? m->raw : SPAN_NONE;
+}
+
+static bool is_disabled(const struct fval *def)
+{
+    const struct fval *state = fval_find(def, SPAN("state"));
+    return state && span_is(fval_span(state), "DISABLED");
+}
+
+bool flagset_kills(struct span definition, struct arena *arena)
+{
+    struct fval def;
+    char why[FLAG_WHY_MAX];
+    return fval_read(definition, arena, &def, why) == ERR_OK && def.type == FVAL_OBJECT &&
+           (flagset_is_killed(&def) || is_disabled(&def));
+}
+
+static bool read_side(struct span text, struct arena *arena, struct side *s)
+{
+    const struct flag *flag;
+    char why[FLAG_WHY_MAX];
+    struct buf b;
+    if (flag_compile(SPAN("flag"), text, NULL, arena, &flag, why) != ERR_OK ||
+        fval_read(text, arena, &s->stored, why) != ERR_OK)
+        return false;
+    buf_open(&b, arena->alloc);
+    flagset_plain_write(&s->stored, &b);
+    enum err e = fval_read(arena_copy(arena, buf_all(&b)), arena, &s->plain, why);
+    buf_close(&b);
+    if (e != ERR_OK)
+        return false;
+    const struct fval *first = fval_find(&s->plain, SPAN("defaultVariant"));
+    bool off = is_disabled(&s->plain);
+    s->variants = fval_find(&s->plain, SPAN("variants"));
+    s->rule = off ? SPAN_NONE : raw_of(&s->plain, "targeting");
+    s->first = !off && first && fval_find(s->variants, fval_span(first))
+                   ? raw_of(&s->plain, "defaultVariant")
+                   : SPAN("null");
+    return s->variants != NULL;
+}
+
+static bool agree(const struct side *a, const struct side *b, const char *name)
+{
+    const struct fval *x = fval_find(&a->stored, span_text(name));
+    const struct fval *y = fval_find(&b->stored, span_text(name));
+    return x && y ? fval_same(x, y) : x == y;
+}
+
+/* Those of both sides. False: a name has two values. */
+static bool variants_write(const struct side *sides, struct buf *out)
+{
+    const char *separator = "{";
+    for (int k = 0; k < 2; k++)
+        for (uint32_t i = 0; i < sides[k].variants->n; i++) {
+            const struct fval_member *m = &sides[k].variants->members[i];
+            const struct fval *old = k ? fval_find(sides[0].variants, m->name) : NULL;
+            struct fval name = { .type = FVAL_TEXT,
+                                 .n = (uint32_t)m->name.len,
+                                 .text = m->name.data };
+            if (old && !fval_same(old, &m->value))
+                return false;
+            if (old)
+                continue;
+            buf_text(out, separator);
+            fval_write(&name, out);
+            buf_u8(out, ':');
+            buf_span(out, m->raw);
+            separator = ",";
+        }
+    buf_u8(out, '}');
+    return true;
+}
+
+/* The rule of a side, which ends with its own default variant where that is not the common one. A
+ * rule may choose the variant "false" by that boolean, which "or" would pass over. */
+static void side_write(const struct side *s, struct span common, struct buf *out)
+{
+    int rule_len = (int)s->rule.len, first_len = (int)s->first.len;
+    const char *rule = (const char *)s->rule.data, *first = (const char *)s->first.data;
+    buf_u8(out, ',');
+    if (span_equal(s->first, common))
+        buf_span(out, rule_len ? s->rule : SPAN("null"));
+    else if (!rule_len)
+        buf_span(out, s->first);
+    else if (!fval_find(s->variants, SPAN("false")))
+        buf_format(out, "{\"or\":[%.*s,%.*s]}", rule_len, rule, first_len, first);
+    else
+        buf_format(out, "{\"if\":[{\"===\":[%.*s,null]},%.*s,%.*s]}", rule_len, rule, first_len,
+                   first, rule_len, rule);
+}
+
+static void copy_member(const struct side *s, const char *name, struct buf *out)
+{
+    struct span raw = raw_of(&s->stored, name);
+    if (raw.len) {
+        buf_format(out, ",\"%s\":", name);
+        buf_span(out, raw);
+    }
+}
+
+const char *flagset_blend(struct span before, struct span after, struct span condition,
+                          struct arena *arena, struct buf *out)
+{
+    struct side sides[2], *old = &sides[0], *new = &sides[1];
+    const struct flag *flag;
+    size_t start = out->len;
+    if (!read_side(before, arena, old) || !read_side(after, arena, new))
+        return "its stored definition is not valid";
+    bool new_splits = flagset_may_split(&new->plain);
+    if (!agree(old, new, "prerequisites"))
+        return "prerequisites cannot change in a rollout";
+    if (!agree(old, new, "bucketing") && flagset_may_split(&old->plain) && new_splits)
+        return "bucketing cannot change in a rollout";
+    struct span common = span_is(new->first, "null") ? new->first : old->first;
+    buf_text(out, "{\"state\":\"ENABLED\",\"variants\":");
+    if (!variants_write(sides, out))
+        return "a variant gets another value: give the new value a new name";
+    buf_text(out, ",\"defaultVariant\":");
+    buf_span(out, common);
+    copy_member(old, "metadata", out);
+    copy_member(old, "description", out);
+    copy_member(old, "prerequisites", out);
+    copy_member(new_splits ? new : old, "bucketing", out);
+    buf_text(out, ",\"targeting\":{\"if\":[");
+    buf_span(out, condition);
+    side_write(new, common, out);
+    side_write(old, common, out);
+    buf_text(out, "]}}");
+    char *why = arena_zero(arena, FLAG_WHY_MAX);
+    enum err e =
+        flag_compile(SPAN("flag"), span_from(buf_all(out), start), NULL, arena, &flag, why);
+    return e == ERR_OK ? NULL : *why ? why : "the two definitions together are too large";
+}

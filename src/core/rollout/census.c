@@ -1,0 +1,193 @@
+/* The census: clients as members tell them to one another, and how they add up to units. */
+#include "base/take.h"
+#include "core/rollout/rollout_int.h"
+
+enum { ERROR_MAX = 512 };
+
+void rollout_client_write(const struct rollout_client *c, struct buf *out)
+{
+    put_bytes(out, c->client, ROLLOUT_LABEL_MAX);
+    put_bytes(out, c->instance, ROLLOUT_LABEL_MAX);
+    put_bytes(out, c->host, ROLLOUT_LABEL_MAX);
+    put_bytes(out, c->zone, ROLLOUT_LABEL_MAX);
+    put_bytes(out, c->error, ERROR_MAX);
+    buf_varint(out, c->place.bucket);
+    buf_varint(out, c->place.waves);
+    buf_varint(out, c->flags);
+    buf_whole(out, c->critical_ms);
+}
+
+bool rollout_census_add(struct rollout_census *c, struct span bytes, struct arena *arena)
+{
+    struct take t = { .rest = arena_copy(arena, bytes) };
+    while (t.rest.len && !t.bad) {
+        if (c->n == c->cap) {
+            c->cap = c->cap ? 2 * c->cap : 16;
+            struct rollout_client *more = arena_alloc(arena, c->cap * sizeof(*more));
+            c->clients = c->n ? memcpy(more, c->clients, c->n * sizeof(*more)) : more;
+        }
+        struct rollout_client *x = &c->clients[c->n];
+        x->client = take_bytes(&t, ROLLOUT_LABEL_MAX);
+        x->instance = take_bytes(&t, ROLLOUT_LABEL_MAX);
+        x->host = take_bytes(&t, ROLLOUT_LABEL_MAX);
+        x->zone = take_bytes(&t, ROLLOUT_LABEL_MAX);
+        x->error = take_bytes(&t, ERROR_MAX);
+        x->place.bucket = (uint32_t)take_number(&t);
+        x->place.waves = take_number(&t);
+        x->flags = (uint32_t)take_number(&t);
+        x->critical_ms = (int64_t)(take_number(&t) & INT64_MAX);
+        c->n += !t.bad;
+    }
+    return !t.bad;
+}
+
+/* A radix sort, a byte of the bucket at a time. */
+void rollout_census_sort(struct rollout_census *c, struct arena *arena)
+{
+    struct rollout_client *other = arena_alloc(arena, (c->n + 1) * sizeof(*other));
+    for (int shift = 0; shift < 32; shift += 8) {
+        size_t starts[257] = { 0 };
+        struct rollout_client *from = c->clients;
+        for (size_t i = 0; i < c->n; i++)
+            starts[(from[i].place.bucket >> shift & 255) + 1]++;
+        for (size_t i = 1; i < 256; i++)
+            starts[i] += starts[i - 1];
+        for (size_t i = 0; i < c->n; i++)
+            other[starts[from[i].place.bucket >> shift & 255]++] = from[i];
+        c->clients = other;
+        other = from;
+    }
+}
+
+/* ---- units ---- */
+
+bool rollout_takes_part(const struct rollout_client *c)
+{
+    return (c->flags & (ROLLOUT_IS_UNIT | ROLLOUT_IS_GONE)) == ROLLOUT_IS_UNIT;
+}
+
+bool rollout_unit_next(const struct rollout_state *s, const struct rollout_census *c, size_t *at,
+                       struct rollout_unit *out)
+{
+    *out = (struct rollout_unit){ .first = NULL };
+    for (; *at < c->n; ++*at) {
+        const struct rollout_client *x = &c->clients[*at];
+        if (out->first && x->place.bucket != out->place.bucket)
+            break;
+        if (!rollout_takes_part(x))
+            continue;
+        bool in = rollout_reached(s, x->place) > 0;
+        out->first = out->first ? out->first : x;
+        out->place = (struct rollout_place){ x->place.bucket, out->place.waves | x->place.waves };
+        out->in = out->in || in;
+        out->speaks = out->speaks || !(x->flags & ROLLOUT_IS_SILENT);
+        if (x->flags & ROLLOUT_FAILED)
+            out->failed = x;
+        else if (in && !(x->flags & (ROLLOUT_RUNS | ROLLOUT_IS_SILENT)))
+            out->pending = x;
+    }
+    return out->first != NULL;
+}
+
+static bool runs(const struct rollout_unit *u)
+{
+    return u->in && u->speaks && !u->pending && !u->failed;
+}
+
+/* Errors and health count for every client that has the new values, in whichever wave. */
+static void count_client(const struct rollout_client *x, struct rollout_counts *k)
+{
+    bool unit = x->flags & ROLLOUT_IS_UNIT;
+    if (x->flags & ROLLOUT_FAILED) {
+        k->failed += !unit || !k->a_failed || k->a_failed->place.bucket != x->place.bucket;
+        k->a_failed = x;
+    }
+    k->unnamed += !unit && !(x->flags & ROLLOUT_IS_GONE);
+    k->registered += (x->flags & ROLLOUT_REGISTERED) != 0;
+    k->health_unknown += (x->flags & ROLLOUT_HEALTH_UNKNOWN) != 0;
+    if (x->flags & ROLLOUT_CRITICAL &&
+        (!k->a_critical || x->critical_ms > k->a_critical->critical_ms))
+        k->a_critical = x;
+}
+
+struct rollout_counts rollout_count(const struct rollout_state *s, const struct rollout_census *c)
+{
+    struct rollout_counts k = { 0 };
+    struct rollout_unit u;
+    int64_t newest = 0, speaking = 0;
+    for (size_t i = 0; i < c->n; i++)
+        count_client(&c->clients[i], &k);
+    for (size_t at = 0; rollout_unit_next(s, c, &at, &u);) {
+        bool of_newest = u.in && u.place.waves >> (s->n_waves - 1) & 1;
+        k.units++;
+        k.in += u.in;
+        k.running += runs(&u);
+        k.silent += u.in && !u.speaks;
+        k.pending += u.pending != NULL;
+        k.a_pending = u.pending ? u.pending : k.a_pending;
+        newest += of_newest;
+        speaking += of_newest && u.speaks;
+    }
+    k.wave_silent = newest && !speaking;
+    k.away = s->units > k.in ? s->units - k.in : 0;
+    k.others_away = s->others > k.units - k.in ? s->others - (k.units - k.in) : 0;
+    return k;
+}
+
+static void tally(struct rollout_tally *t, const struct rollout_unit *u)
+{
+    t->units++;
+    t->in += u->in;
+    t->running += runs(u);
+    t->failed += u->failed != NULL;
+}
+
+void rollout_forecast(const struct rollout_plan *p, const struct rollout_state *s,
+                      const struct rollout_census *c,
+                      struct rollout_tally out[ROLLOUT_ALL_WAVES_MAX])
+{
+    struct rollout_state end = *s;
+    struct rollout_unit u;
+    memset(out, 0, ROLLOUT_ALL_WAVES_MAX * sizeof(*out));
+    if (end.n_waves)
+        end.bounds[end.n_waves - 1] = end.goal;
+    for (; end.n_waves < p->n_waves; end.n_waves++)
+        end.bounds[end.n_waves] = rollout_goal(p, &end, c);
+    for (size_t at = 0; rollout_unit_next(s, c, &at, &u);) {
+        size_t wave = rollout_reached(&end, u.place);
+        if (wave)
+            tally(&out[wave - 1], &u);
+    }
+}
+
+static bool is_smaller(const struct rollout_tally *a, const struct rollout_tally *b)
+{
+    return a->units != b->units ? a->units < b->units : span_compare(a->name, b->name) < 0;
+}
+
+size_t rollout_zones(const struct rollout_state *s, const struct rollout_census *c,
+                     struct rollout_tally *out, size_t max)
+{
+    struct rollout_unit u;
+    size_t n = 0;
+    for (size_t at = 0; rollout_unit_next(s, c, &at, &u);) {
+        size_t i = 0;
+        if (!u.first->zone.len)
+            continue;
+        while (i < n && !span_equal(out[i].name, u.first->zone))
+            i++;
+        if (i == max)
+            return max + 1;
+        if (i == n)
+            out[n++] = (struct rollout_tally){ .name = u.first->zone };
+        tally(&out[i], &u);
+    }
+    for (size_t i = 1; i < n; i++) {
+        struct rollout_tally t = out[i];
+        size_t k = i;
+        for (; k && is_smaller(&t, &out[k - 1]); k--)
+            out[k] = out[k - 1];
+        out[k] = t;
+    }
+    return n;
+}

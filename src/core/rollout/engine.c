@@ -1,0 +1,255 @@
+/* The engine: from plan, state, census, answers and time to the next state.
+ *
+ * A wave opens, fills (in steps, when units restart), is acknowledged, bakes, and is followed by
+ * the next when all gates are good. A gate that breaks undoes the rollout at any of these moments.
+ */
+#include "core/rollout/rollout_int.h"
+
+struct stepping {
+    const struct rollout *r;
+    struct rollout_memory *m;
+    const struct rollout_facts *f;
+    struct arena *arena;
+    struct rollout_state *s; /* the next one */
+};
+
+static int64_t newest_bound(const struct rollout_state *s)
+{
+    return s->n_waves ? s->bounds[s->n_waves - 1] : 0;
+}
+
+static enum rollout_gate_kind kind_at(const struct rollout *r, size_t i)
+{
+    return i < ROLLOUT_OWN_GATES ? (enum rollout_gate_kind)i
+                                 : r->plan.gates[i - ROLLOUT_OWN_GATES].kind;
+}
+
+static bool asks_server(enum rollout_gate_kind kind)
+{
+    return kind == ROLLOUT_QUERY || kind == ROLLOUT_HOOK;
+}
+
+/* INT64_MAX: it has not begun to bake. Before the first wave there is nothing to bake. */
+static int64_t baked_ms(const struct rollout *r, const struct rollout_memory *m)
+{
+    if (!m->baking_ms)
+        return INT64_MAX;
+    return m->baking_ms + (r->state.n_waves ? r->plan.bake_s * 1000 : 0);
+}
+
+/* ---- answers of other servers ---- */
+
+/* An answer lets the next wave begin only if it was asked for after the bake. */
+static int64_t fresh_from_ms(const struct rollout *r, const struct rollout_memory *m,
+                             int64_t now_ms)
+{
+    return now_ms >= baked_ms(r, m) ? baked_ms(r, m) : m->seen_ms;
+}
+
+bool rollout_gate_due(const struct rollout *r, const struct rollout_memory *m, size_t gate,
+                      int64_t now_ms, int64_t interval_ms)
+{
+    return asks_server(r->plan.gates[gate].kind) &&
+           (m->asked_ms[gate] < fresh_from_ms(r, m, now_ms) ||
+            now_ms - m->asked_ms[gate] >= interval_ms);
+}
+
+void rollout_gate_heard(const struct rollout *r, struct rollout_memory *m, size_t gate,
+                        int64_t asked_ms, struct rollout_answer answer)
+{
+    bool bad = answer.verdict == ROLLOUT_BREAKS;
+    bool once = r->plan.gates[gate].kind == ROLLOUT_QUERY && !m->outside[gate];
+    struct rollout_answer *kept = &m->gates[ROLLOUT_OWN_GATES + gate];
+    if (kept->verdict == ROLLOUT_BREAKS)
+        return; /* a later answer does not take it back */
+    if (bad && (once || !r->state.n_waves))
+        answer.verdict = ROLLOUT_HOLDS;
+    m->outside[gate] = bad;
+    m->asked_ms[gate] = asked_ms;
+    *kept = answer;
+}
+
+/* ---- steps ---- */
+
+static bool enter(struct stepping *x, enum rollout_phase phase, const char *what, const char *why)
+{
+    struct rollout_event e = { x->f->wall_ms, 0, SPAN_NONE, span_text(what), span_text(why) };
+    rollout_enter(x->s, phase, e);
+    return true;
+}
+
+static const char *reason(const struct stepping *x, size_t i)
+{
+    enum rollout_gate_kind kind = kind_at(x->r, i);
+    struct span name =
+        kind == ROLLOUT_HOOK ? x->r->plan.gates[i - ROLLOUT_OWN_GATES].text : SPAN_NONE;
+    const char *why = x->m->gates[i].why;
+    return rollout_format(x->arena, "%s%s%.*s: %s", rollout_gate_name(kind), name.len ? " " : "",
+                          ROLLOUT_TEXT(name), why[0] ? why : "no answer yet");
+}
+
+/* NULL, or why it has to be undone. */
+static const char *broken(const struct stepping *x)
+{
+    struct span environment, name;
+    if (x->r->overtaken.len) {
+        rollout_split(x->r->overtaken, &environment, &name);
+        return rollout_format(x->arena, "%.*s was written for everybody", ROLLOUT_TEXT(name));
+    }
+    for (size_t i = 0; i < ROLLOUT_OWN_GATES + x->r->plan.n_gates; i++)
+        if (x->m->gates[i].verdict == ROLLOUT_BREAKS)
+            return reason(x, i);
+    if (rollout_standing_ms(x->s, x->f->wall_ms) >= ROLLOUT_ABANDONED_MS)
+        return rollout_format(x->arena, "it was %s for a week", rollout_phase_name(x->s->phase));
+    return NULL;
+}
+
+/* Persons are waited for only when the wave has baked, and cannot be skipped. */
+static enum rollout_verdict verdict_at(const struct stepping *x, size_t i, bool baked)
+{
+    enum rollout_verdict v = x->m->gates[i].verdict;
+    enum rollout_gate_kind kind = kind_at(x->r, i);
+    if (kind == ROLLOUT_PERSON ? !baked : x->s->skip)
+        return ROLLOUT_GOOD;
+    if (v != ROLLOUT_HOLDS && asks_server(kind) &&
+        x->m->asked_ms[i - ROLLOUT_OWN_GATES] < fresh_from_ms(x->r, x->m, x->f->now_ms))
+        return ROLLOUT_PENDING;
+    return v;
+}
+
+/* Whether a gate is in the way; *writes: the state has changed for it. */
+static bool is_blocked(struct stepping *x, bool baked, bool *writes)
+{
+    size_t n = ROLLOUT_OWN_GATES + x->r->plan.n_gates, holds = n, pending = n;
+    for (size_t i = n; i-- > 0;) {
+        enum rollout_verdict v = verdict_at(x, i, baked);
+        holds = v == ROLLOUT_HOLDS ? i : holds;
+        pending = v == ROLLOUT_PENDING ? i : pending;
+    }
+    if (pending == n || !x->m->pending_ms)
+        x->m->pending_ms = pending == n ? 0 : x->f->now_ms;
+    if (holds == n && x->f->now_ms - x->m->pending_ms >= ROLLOUT_PATIENCE_MS)
+        holds = pending;
+    *writes = holds < n && rollout_hold(x->s, rollout_gate_name(kind_at(x->r, holds)),
+                                        span_text(reason(x, holds)), x->f->wall_ms);
+    return holds < n || pending < n;
+}
+
+static bool wait_for(struct stepping *x, const char *why)
+{
+    bool same = x->s->phase == ROLLOUT_WAITING && span_is(x->s->why, why);
+    return !same && enter(x, ROLLOUT_WAITING, "waiting", why);
+}
+
+static bool go_on(struct stepping *x)
+{
+    return x->s->phase != ROLLOUT_GOING && enter(x, ROLLOUT_GOING, "continued", "");
+}
+
+/* Raises the newest bound as far as it may go now. */
+static bool fill(struct stepping *x)
+{
+    struct rollout_state *s = x->s;
+    int64_t bound = rollout_pace(&x->r->plan, s, x->f->census, x->arena);
+    bool writes = bound > newest_bound(s) || s->skip;
+    if (!writes)
+        return go_on(x);
+    s->bounds[s->n_waves - 1] = bound > newest_bound(s) ? bound : newest_bound(s);
+    struct rollout_counts k = rollout_count(s, x->f->census);
+    s->units = k.in;
+    s->others = k.units - k.in;
+    s->skip = false;
+    go_on(x);
+    return true;
+}
+
+static bool open_wave(struct stepping *x)
+{
+    const struct rollout_plan *p = &x->r->plan;
+    struct rollout_state *s = x->s;
+    const struct rollout_wave *w = &p->waves[s->n_waves];
+    int64_t goal = rollout_goal(p, s, x->f->census);
+    if (!goal && !s->skip && !x->f->regions)
+        return rollout_hold(s, "wave", SPAN("no connected client matches the next wave"),
+                            x->f->wall_ms);
+    s->goal = goal ? goal : ROLLOUT_FULL * rollout_wave_share(w) / ROLLOUT_WHOLE;
+    s->bounds[s->n_waves++] = 0;
+    s->n_approvals = 0;
+    enter(x, ROLLOUT_GOING, "wave", rollout_wave_name(w, x->arena));
+    fill(x);
+    return true;
+}
+
+/* What was known of an earlier wave, or of a part of this one, says nothing about the rest. */
+static void follow(const struct rollout *r, struct rollout_memory *m, int64_t now_ms)
+{
+    if (m->seen_ms && m->n_waves == r->state.n_waves && m->bound == newest_bound(&r->state))
+        return;
+    m->n_waves = r->state.n_waves;
+    m->bound = newest_bound(&r->state);
+    m->seen_ms = now_ms;
+    m->baking_ms = m->pending_ms = 0;
+    memset(m->asked_ms, 0, sizeof(m->asked_ms));
+}
+
+static bool advance(struct stepping *x)
+{
+    const struct rollout_plan *p = &x->r->plan;
+    struct rollout_state *s = x->s;
+    bool full = !s->n_waves || newest_bound(s) >= s->goal, writes;
+    if (x->f->ahead && !s->skip)
+        return wait_for(x, rollout_format(x->arena, "for rollout %lld", (long long)x->f->ahead));
+    if (full && !x->m->baking_ms && x->m->gates[ROLLOUT_CLIENTS].verdict == ROLLOUT_GOOD)
+        x->m->baking_ms = x->f->now_ms;
+    bool baked = full && (s->skip || x->f->now_ms >= baked_ms(x->r, x->m));
+    if (is_blocked(x, baked, &writes))
+        return writes;
+    if (!full)
+        return fill(x);
+    if (!baked)
+        return go_on(x);
+    if (s->n_waves == p->n_waves)
+        return enter(x, ROLLOUT_DONE, "done", "");
+    if (!s->skip && !rollout_in_hours(p->hours, x->f->wall_ms))
+        return wait_for(x, rollout_format(x->arena, "for %.*s UTC", ROLLOUT_TEXT(p->hours)));
+    return open_wave(x);
+}
+
+bool rollout_step(const struct rollout *r, struct rollout_memory *m, const struct rollout_facts *f,
+                  struct arena *arena, struct rollout_state *next)
+{
+    struct stepping x = { r, m, f, arena, next };
+    struct rollout_counts k = rollout_count(&r->state, f->census);
+    CHECK(r->state.phase < ROLLOUT_DONE && f->now_ms > 0);
+    *next = r->state;
+    follow(r, m, f->now_ms);
+    rollout_judge(r, m, f, &k);
+    const char *why = broken(&x);
+    if (why)
+        return enter(&x, ROLLOUT_UNDONE, "undone", why);
+    return next->phase != ROLLOUT_PAUSED && advance(&x);
+}
+
+struct span rollout_report(const struct rollout *r, const struct rollout_memory *m, int64_t now_ms,
+                           struct arena *arena)
+{
+    struct buf b;
+    struct jsonw w = { &b, false };
+    buf_open(&b, arena->alloc);
+    jsonw_object(&w);
+    if (m->baking_ms && m->n_waves == r->state.n_waves && m->n_waves) {
+        jsonw_name(&w, "bake_left_ms");
+        jsonw_number(&w, baked_ms(r, m) > now_ms ? baked_ms(r, m) - now_ms : 0);
+    }
+    jsonw_name(&w, "gates");
+    jsonw_array(&w);
+    for (size_t i = 0; i < ROLLOUT_OWN_GATES + r->plan.n_gates; i++) {
+        jsonw_object(&w);
+        rollout_text_put(&w, "verdict", span_text(rollout_verdict_name(m->gates[i].verdict)));
+        rollout_text_put(&w, "why", span_text(m->gates[i].why));
+        jsonw_object_end(&w);
+    }
+    jsonw_array_end(&w);
+    jsonw_object_end(&w);
+    return rollout_keep(&b, arena);
+}

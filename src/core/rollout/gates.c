@@ -1,0 +1,257 @@
+/* Gates. What is not known never passes and never breaks: it holds. */
+#include <math.h>
+#include <stdio.h>
+#include "core/rollout/rollout_int.h"
+
+const char *rollout_verdict_name(enum rollout_verdict v)
+{
+    static const char *const names[] = { "pending", "good", "holds", "breaks", "unused" };
+    return names[v];
+}
+
+/* Reasons quote clients and other servers, and end up on terminals. */
+struct rollout_answer rollout_answer(enum rollout_verdict verdict, const char *format, ...)
+{
+    struct rollout_answer a = { .verdict = verdict };
+    va_list args;
+    va_start(args, format);
+    vsnprintf(a.why, sizeof(a.why), format, args);
+    va_end(args);
+    for (char *c = a.why; *c; c++)
+        if ((uint8_t)*c < ' ' || *c == 0x7f)
+            *c = ' ';
+    return a;
+}
+
+/* ---- clients, health, persons ---- */
+
+#define WHO "%.*s (%.*s)"
+#define WHO_OF(c) ROLLOUT_TEXT((c)->client), ROLLOUT_TEXT((c)->instance)
+
+/* For how long a condition has held without a break; -1: it does not hold. */
+static int64_t lasted(int64_t *since_ms, bool holds, int64_t now_ms)
+{
+    *since_ms = !holds ? 0 : *since_ms ? *since_ms : now_ms;
+    return holds ? now_ms - *since_ms : -1;
+}
+
+/* Whether units with the new values disconnect more than the others do. */
+static bool is_losing(const struct rollout_state *s, const struct rollout_counts *k)
+{
+    return s->others ? k->away * s->others > k->others_away * s->units : k->away * 10 > s->units;
+}
+
+static struct rollout_answer judge_clients(const struct rollout *r, struct rollout_memory *m,
+                                           const struct rollout_facts *f,
+                                           const struct rollout_counts *k)
+{
+    struct span silent = f->census->silent;
+    int64_t limit_ms = r->plan.away_s * 1000;
+    int64_t away = lasted(&m->away_ms, !silent.len && k->away, f->now_ms);
+    int64_t losing = lasted(&m->losing_ms, !silent.len && is_losing(&r->state, k), f->now_ms);
+    if (silent.len || !m->unsettled_ms)
+        m->unsettled_ms = f->now_ms;
+    if (k->failed > r->plan.errors_max)
+        return rollout_answer(ROLLOUT_BREAKS, WHO " reports: %.*s", WHO_OF(k->a_failed),
+                              ROLLOUT_TEXT(k->a_failed->error));
+    if (silent.len)
+        return rollout_answer(ROLLOUT_HOLDS, "member %.*s does not report its clients",
+                              ROLLOUT_TEXT(silent));
+    if (losing >= 0 || (away >= 0 && (away < limit_ms || !k->in)))
+        return rollout_answer(losing >= limit_ms ? ROLLOUT_BREAKS : ROLLOUT_PENDING,
+                              "%lld of %lld units with the new values have disconnected",
+                              (long long)k->away, (long long)r->state.units);
+    if (k->others_away && f->now_ms - m->unsettled_ms < ROLLOUT_RETURN_MS)
+        return rollout_answer(ROLLOUT_PENDING, "waiting for %lld units to reconnect",
+                              (long long)k->others_away);
+    if (k->pending)
+        return rollout_answer(ROLLOUT_PENDING, "%lld of %lld have not acknowledged, such as " WHO,
+                              (long long)k->pending, (long long)k->in, WHO_OF(k->a_pending));
+    if (k->wave_silent)
+        return rollout_answer(ROLLOUT_HOLDS, "no client of this wave sends acknowledgements");
+    if (!k->in)
+        return rollout_answer(ROLLOUT_GOOD, "no errors are reported");
+    return rollout_answer(ROLLOUT_GOOD, "%lld of %lld run it", (long long)k->running,
+                          (long long)k->in);
+}
+
+static struct rollout_answer judge_health(const struct rollout *r, const struct rollout_counts *k)
+{
+    const struct rollout_client *worst = k->a_critical;
+    if (worst)
+        return rollout_answer(worst->critical_ms >= r->plan.unhealthy_s * 1000 ? ROLLOUT_BREAKS
+                                                                               : ROLLOUT_PENDING,
+                              WHO " turned critical after its change", WHO_OF(worst));
+    if (k->health_unknown)
+        return rollout_answer(ROLLOUT_HOLDS, "the health of %lld instances is not known",
+                              (long long)k->health_unknown);
+    if (!k->registered)
+        return rollout_answer(ROLLOUT_UNUSED, "no client with the new values is registered");
+    return rollout_answer(ROLLOUT_GOOD, "none of %lld instances has turned critical",
+                          (long long)k->registered);
+}
+
+static struct rollout_answer judge_persons(const struct rollout *r, int64_t persons)
+{
+    const struct rollout_state *s = &r->state;
+    if (s->n_waves == r->plan.n_waves)
+        return rollout_answer(ROLLOUT_UNUSED, "no wave is left to approve");
+    return rollout_answer((int64_t)s->n_approvals < persons ? ROLLOUT_HOLDS : ROLLOUT_GOOD,
+                          "wave %zu has %zu of %lld approvals", s->n_waves + 1, s->n_approvals,
+                          (long long)persons);
+}
+
+void rollout_judge(const struct rollout *r, struct rollout_memory *m, const struct rollout_facts *f,
+                   const struct rollout_counts *k)
+{
+    struct rollout_answer *clients = &m->gates[ROLLOUT_CLIENTS];
+    *clients = judge_clients(r, m, f, k);
+    if (f->regions && f->regions->verdict != ROLLOUT_GOOD &&
+        (clients->verdict == ROLLOUT_GOOD || f->regions->verdict > clients->verdict))
+        *clients = *f->regions;
+    m->gates[ROLLOUT_HEALTH] = judge_health(r, k);
+    for (size_t i = 0; i < r->plan.n_gates; i++)
+        if (r->plan.gates[i].kind == ROLLOUT_PERSON)
+            m->gates[ROLLOUT_OWN_GATES + i] = judge_persons(r, r->plan.gates[i].persons);
+}
+
+/* ---- queries: https://prometheus.io/docs/prometheus/latest/querying/api/ ---- */
+
+static bool is_word(uint8_t c)
+{
+    return c == '_' || (c >= '0' && c <= '9') || ((c | 32) >= 'a' && (c | 32) <= 'z');
+}
+
+/* The length of $in or $out at the front; 0: neither stands there. */
+static size_t variable_at(struct span s)
+{
+    size_t len = span_starts(s, SPAN("$in")) ? 3 : span_starts(s, SPAN("$out")) ? 4 : 0;
+    return len < s.len && is_word(s.data[len]) ? 0 : len;
+}
+
+bool rollout_query_has_hosts(struct span query)
+{
+    while (query.len && !variable_at(query))
+        query = span_from(query, 1);
+    return query.len > 0;
+}
+
+/* Clients choose their host's name. The pattern has no quote and no backslash, so it stays inside
+ * any kind of string of PromQL; an unusual character matches any. */
+static void host_pattern(struct span host, struct buf *out)
+{
+    for (size_t i = 0; i < host.len; i++) {
+        uint8_t c = host.data[i];
+        if (c == '.')
+            buf_text(out, "[.]");
+        else if ((c & 0xc0) != 0x80)
+            buf_u8(out, is_word(c) || c == '-' || c == ':' ? c : '.');
+    }
+}
+
+static bool hosts_pattern(const struct rollout_census *c, bool in, struct buf *out)
+{
+    struct span told[ROLLOUT_HOSTS_MAX];
+    size_t n = 0;
+    buf_u8(out, '(');
+    for (size_t i = 0; i < c->n && n < ROLLOUT_HOSTS_MAX; i++) {
+        const struct rollout_client *x = &c->clients[i];
+        bool skips = !rollout_takes_part(x) || !x->host.len || in != !!(x->flags & ROLLOUT_HAS);
+        for (size_t k = 0; k < n && !skips; k++)
+            skips = span_equal(told[k], x->host);
+        if (skips)
+            continue;
+        buf_text(out, n ? "|" : "");
+        host_pattern(told[n++] = x->host, out);
+    }
+    buf_text(out, n ? ")" : "no-host)");
+    return n > 0;
+}
+
+bool rollout_query_fill(struct span query, const struct rollout_census *c, struct buf *out)
+{
+    bool all = true;
+    while (query.len) {
+        size_t len = variable_at(query);
+        if (len)
+            all = hosts_pattern(c, query.data[1] == 'i', out) && all;
+        else
+            buf_u8(out, query.data[0]);
+        query = span_from(query, len ? len : 1);
+    }
+    return all;
+}
+
+/* A sample is [time, "value"]. */
+static double sample_of(const struct jdoc *pair)
+{
+    bool good = pair->n == 2 && pair->items[1].type == JDOC_STRING;
+    return good ? rollout_double(pair->items[1].text) : NAN;
+}
+
+static struct rollout_answer judge_samples(const struct rollout_gate *g, const struct jdoc *result,
+                                           bool scalar)
+{
+    double min = rollout_double(g->min), max = rollout_double(g->max), nearest = NAN;
+    bool unknown = false;
+    for (uint32_t i = 0; i < (scalar ? 1 : result->n); i++) {
+        double v = sample_of(scalar ? result : rollout_list_in(&result->items[i], "value"));
+        if (v > max)
+            return rollout_answer(ROLLOUT_BREAKS, "%g is above %g", v, max);
+        if (v < min)
+            return rollout_answer(ROLLOUT_BREAKS, "%g is below %g", v, min);
+        unknown = unknown || isnan(v);
+        if (!i || (g->max.len ? v > nearest : v < nearest))
+            nearest = v;
+    }
+    if (!result->n)
+        return rollout_answer(ROLLOUT_HOLDS, "the query has no samples");
+    if (unknown)
+        return rollout_answer(ROLLOUT_HOLDS, "a sample is not a number");
+    return g->max.len ? rollout_answer(ROLLOUT_GOOD, "%g (max %g)", nearest, max)
+                      : rollout_answer(ROLLOUT_GOOD, "%g (min %g)", nearest, min);
+}
+
+static struct rollout_answer read_query(const struct rollout_gate *g, int status,
+                                        const struct jdoc *o)
+{
+    const struct jdoc *data = o ? jdoc_member(o, SPAN("data")) : NULL;
+    struct span type = rollout_text_in(data, "resultType"), error = rollout_text_in(o, "error");
+    if (status != 200 || !span_is(rollout_text_in(o, "status"), "success"))
+        return rollout_answer(ROLLOUT_HOLDS, "the metrics server answers %d: %.*s", status,
+                              ROLLOUT_TEXT(error.len ? error : SPAN("not the result of a query")));
+    if (!span_is(type, "vector") && !span_is(type, "scalar"))
+        return rollout_answer(ROLLOUT_HOLDS, "the query gives a %.*s, not a vector or a scalar",
+                              ROLLOUT_TEXT(type));
+    struct rollout_answer a =
+        judge_samples(g, rollout_list_in(data, "result"), span_is(type, "scalar"));
+    a.understood = true;
+    return a;
+}
+
+/* ---- hooks ---- */
+
+static struct rollout_answer read_hook(int status, const struct jdoc *o)
+{
+    const struct jdoc *go = o ? jdoc_member(o, SPAN("go")) : NULL;
+    struct span why = rollout_text_in(o, "why");
+    if (status / 100 != 2)
+        return rollout_answer(ROLLOUT_HOLDS, "the hook answers with status %d", status);
+    struct rollout_answer a = !jdoc_is(go, JDOC_BOOL)
+                                  ? rollout_answer(ROLLOUT_HOLDS, "the hook has not decided")
+                              : go->truth ? rollout_answer(ROLLOUT_GOOD, "the hook says go")
+                                          : rollout_answer(ROLLOUT_BREAKS, "the hook says no");
+    if (why.len)
+        a = rollout_answer(a.verdict, "%.*s", ROLLOUT_TEXT(why));
+    a.understood = o != NULL;
+    return a;
+}
+
+struct rollout_answer rollout_gate_read(const struct rollout_gate *g, int status, struct span body,
+                                        struct arena *arena)
+{
+    if (span_starts(body, SPAN("\xef\xbb\xbf")))
+        body = span_from(body, 3);
+    const struct jdoc *o = rollout_object(body, arena);
+    return g->kind == ROLLOUT_QUERY ? read_query(g, status, o) : read_hook(status, o);
+}

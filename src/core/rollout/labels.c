@@ -1,0 +1,145 @@
+/* Labels: what a client says of itself. Packed, they are sized names and values by turns. */
+#include "core/rollout/rollout_int.h"
+#include "wire/http/http.h"
+#include "wire/protobuf/protobuf.h"
+
+static bool is_plain(uint8_t c)
+{
+    uint8_t lower = http_lower(c);
+    return (lower >= 'a' && lower <= 'z') || (c >= '0' && c <= '9') || (c && strchr("._~/-", c));
+}
+
+bool rollout_label_name(struct span name)
+{
+    for (size_t i = 0; i < name.len; i++)
+        if (!is_plain(name.data[i]))
+            return false;
+    return name.len > 0 && name.len <= ROLLOUT_LABEL_MAX;
+}
+
+static bool next(struct span *labels, struct span *name, struct span *value)
+{
+    return span_sized(labels, ROLLOUT_LABEL_MAX, name) &&
+           span_sized(labels, ROLLOUT_LABEL_MAX, value);
+}
+
+static bool same_name(struct span a, struct span b)
+{
+    bool same = a.len == b.len;
+    for (size_t i = 0; i < a.len && same; i++)
+        same = http_lower(a.data[i]) == http_lower(b.data[i]);
+    return same;
+}
+
+struct span rollout_label(struct span labels, struct span name)
+{
+    struct span has, value;
+    while (next(&labels, &has, &value))
+        if (same_name(has, name))
+            return value;
+    return SPAN_NONE;
+}
+
+size_t rollout_labels_count(struct span labels)
+{
+    struct span name, value;
+    size_t n = 0;
+    while (next(&labels, &name, &value))
+        n++;
+    return n;
+}
+
+/* Of two labels of one name the first counts. An empty value is none. */
+static void add(struct buf *b, struct span name, struct span value)
+{
+    if (!value.len || rollout_label(buf_all(b), name).len)
+        return;
+    buf_sized(b, name);
+    buf_sized(b, value);
+}
+
+static const char *read_pair(struct span name, struct span raw, struct arena *arena, struct buf *b)
+{
+    struct span value;
+    if (!rollout_label_name(name))
+        return "X-Confman-Client: the name of a label has 1 to 128 letters, digits and ._~/-";
+    if (http_decode(raw, false, arena, &value) != ERR_OK)
+        return "X-Confman-Client: a percent escape is not valid";
+    if (value.len > ROLLOUT_LABEL_MAX || !pb_utf8(value))
+        return "X-Confman-Client: a value has at most 128 bytes of UTF-8";
+    add(b, name, value);
+    return NULL;
+}
+
+const char *rollout_labels_read(struct span header, struct arena *arena, struct span *out)
+{
+    struct buf b;
+    if (header.len > ROLLOUT_HEADER_MAX)
+        return "X-Confman-Client has at most 2048 bytes";
+    struct span client = http_trim(rollout_cut(&header, ';'));
+    if (!client.len || memchr(client.data, '=', client.len))
+        return "X-Confman-Client begins with the name of the program: billing; host=n3; zone=a";
+    buf_open(&b, arena->alloc);
+    const char *why = read_pair(SPAN("client"), client, arena, &b);
+    for (size_t n = 1; header.len && !why; n++) {
+        struct span pair = http_trim(rollout_cut(&header, ';')), value = pair;
+        struct span name = rollout_cut(&value, '=');
+        if (n == ROLLOUT_LABELS_MAX)
+            why = "X-Confman-Client has at most 32 labels";
+        else if (pair.len)
+            why = read_pair(http_trim(name), name.len == pair.len ? SPAN("true") : http_trim(value),
+                            arena, &b);
+    }
+    *out = rollout_keep(&b, arena);
+    return why;
+}
+
+struct span rollout_labels_make(struct span client, struct span instance, struct span json,
+                                struct arena *arena)
+{
+    const struct jdoc *o = rollout_object(json, arena);
+    struct buf b;
+    CHECK(client.len <= ROLLOUT_LABEL_MAX && instance.len <= ROLLOUT_LABEL_MAX);
+    buf_open(&b, arena->alloc);
+    add(&b, SPAN("client"), client);
+    add(&b, SPAN("instance"), instance);
+    for (uint32_t i = 0; o && i < o->n; i++) {
+        const struct jdoc *v = &o->items[i];
+        if (v->type == JDOC_STRING && rollout_label_name(v->name) &&
+            v->text.len <= ROLLOUT_LABEL_MAX)
+            add(&b, v->name, v->text);
+    }
+    return rollout_keep(&b, arena);
+}
+
+struct span rollout_labels_json(struct span labels, struct arena *arena)
+{
+    struct span name, value;
+    struct buf b;
+    struct jsonw w;
+    buf_open(&b, arena->alloc);
+    jsonw_open(&w, &b);
+    jsonw_object(&w);
+    while (next(&labels, &name, &value)) {
+        if (span_is(name, "client") || span_is(name, "instance"))
+            continue;
+        jsonw_key(&w, name);
+        jsonw_text(&w, value);
+    }
+    jsonw_object_end(&w);
+    return rollout_keep(&b, arena);
+}
+
+void rollout_label_offer(struct span labels, struct span name, struct span value, size_t *count,
+                         struct buf *out)
+{
+    size_t longest = 3 * (labels.len + value.len + 1) + out->len + name.len; /* all escaped */
+    if (!value.len || value.len > ROLLOUT_LABEL_MAX || !rollout_label_name(name) ||
+        rollout_label(labels, name).len || *count >= ROLLOUT_LABELS_MAX ||
+        longest > ROLLOUT_HEADER_MAX)
+        return;
+    ++*count;
+    buf_format(out, "; %.*s=", ROLLOUT_TEXT(name));
+    for (size_t i = 0; i < value.len; i++)
+        buf_format(out, is_plain(value.data[i]) ? "%c" : "%%%02X", value.data[i]);
+}

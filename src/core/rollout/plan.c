@@ -1,0 +1,453 @@
+/* The plan of a rollout: as it is asked for, and as it is stored. */
+#include <stddef.h>
+#include "base/crc.h"
+#include "base/number.h"
+#include "core/rollout/rollout_int.h"
+
+enum { DAY_S = 86400, UNITS_MAX = 1000000, KEY_MAX = 512 };
+
+static const struct setting {
+    const char *name;
+    size_t offset;
+    int64_t otherwise, min, max;
+} settings[] = {
+    { "bake_s", offsetof(struct rollout_plan, bake_s), 300, 0, 7 * DAY_S },
+    { "away_s", offsetof(struct rollout_plan, away_s), 60, 0, DAY_S },
+    { "unhealthy_s", offsetof(struct rollout_plan, unhealthy_s), 10, 0, DAY_S },
+    { "restarts_percent", offsetof(struct rollout_plan, restarts_percent), 25, 1, 100 },
+    { "errors_max", offsetof(struct rollout_plan, errors_max), 0, 0, UNITS_MAX },
+};
+enum { SETTINGS = sizeof(settings) / sizeof(*settings) };
+
+static int64_t *setting_in(struct rollout_plan *p, const struct setting *s)
+{
+    return (int64_t *)(void *)((char *)p + s->offset);
+}
+
+void rollout_plan_defaults(struct rollout_plan *p)
+{
+    *p = (struct rollout_plan){ .by = { SPAN("client"), SPAN("host") }, .n_by = 2 };
+    for (size_t i = 0; i < SETTINGS; i++)
+        *setting_in(p, &settings[i]) = settings[i].otherwise;
+}
+
+/* ---- reading ---- */
+
+struct reading {
+    struct rollout_plan *plan;
+    struct arena *arena;
+    bool stored;
+    const char *why; /* the first fault */
+};
+
+static bool must(struct reading *r, bool good, const struct jdoc *at, const char *why)
+{
+    struct buf b;
+    if (good || r->why)
+        return good;
+    buf_open(&b, r->arena->alloc);
+    jdoc_pointer(at, &b);
+    r->why = rollout_format(r->arena, "%.*s: %s", ROLLOUT_TEXT(buf_all(&b)), why);
+    buf_close(&b);
+    return false;
+}
+
+static struct span take_label(struct reading *r, const struct jdoc *v)
+{
+    bool good = v->type == JDOC_STRING && rollout_label_name(v->text);
+    return must(r, good, v, "must be a name of 1 to 128 letters, digits and ._~/-") ? v->text
+                                                                                    : SPAN_NONE;
+}
+
+static const struct jdoc *take_where(struct reading *r, const struct jdoc *where)
+{
+    if (!must(r, where->type == JDOC_OBJECT, where, "must be an object, such as {\"zone\": \"a\"}"))
+        return NULL;
+    for (uint32_t i = 0; i < where->n; i++) {
+        const struct jdoc *v = &where->items[i];
+        bool texts = v->type == JDOC_ARRAY && v->n;
+        for (uint32_t k = 0; texts && k < v->n; k++)
+            texts = v->items[k].type == JDOC_STRING;
+        must(r, rollout_label_name(v->name), v, "is not the name of a label");
+        must(r, texts || v->type == JDOC_STRING, v, "must be a string or a list of strings");
+    }
+    return where->n ? where : NULL;
+}
+
+static int64_t take_percent(struct reading *r, const struct jdoc *v)
+{
+    double percent = v->type == JDOC_NUMBER ? rollout_double(v->text) : 0;
+    bool good = must(r, percent >= 0.01 && percent <= 100, v, "must be from 0.01 to 100");
+    return good ? (int64_t)(percent * 100 + 0.5) % ROLLOUT_WHOLE : 0;
+}
+
+static void take_wave(struct reading *r, const struct jdoc *o, struct rollout_wave *w)
+{
+    *w = (struct rollout_wave){ .where = NULL };
+    if (!must(r, o->type == JDOC_OBJECT, o, "must be an object, such as {\"percent\": 10}"))
+        return;
+    for (const struct jdoc *v = o->items; o->n && v < o->items + o->n; v++)
+        if (span_is(v->name, "count"))
+            must(r, rollout_whole(v, 1, UNITS_MAX, &w->count), v, "must be from 1 to 1000000");
+        else if (span_is(v->name, "percent"))
+            w->share = take_percent(r, v);
+        else if (span_is(v->name, "where"))
+            w->where = take_where(r, v);
+        else if (span_is(v->name, "each"))
+            w->each = take_label(r, v);
+        else
+            w->flags = must(r, r->stored && span_is(v->name, "flags"), v,
+                            "unknown member; a wave has count or percent, and where or each");
+    must(r, !w->count || !jdoc_member(o, SPAN("percent")), o, "has both count and percent");
+    must(r, !w->where || !w->each.len, o, "has both where and each");
+}
+
+static void take_waves(struct reading *r, const struct jdoc *list)
+{
+    struct rollout_plan *p = r->plan;
+    size_t max = r->stored ? ROLLOUT_ALL_WAVES_MAX : ROLLOUT_WAVES_MAX;
+    if (!must(r, list->type == JDOC_ARRAY && (list->n || r->stored) && list->n <= max, list,
+              "must be a list of 1 to 20 waves"))
+        return;
+    for (p->n_waves = 0; p->n_waves < list->n;) {
+        const struct jdoc *o = &list->items[p->n_waves];
+        struct rollout_wave *w = &p->waves[p->n_waves++];
+        take_wave(r, o, w);
+        must(r, r->stored || p->n_waves == list->n || !rollout_wave_is_all(w), o,
+             "reaches everybody, so it must be the last wave");
+        must(r, !w->each.len || span_equal(w->each, rollout_zone_label(p)), o,
+             "all waves with each must name the same label");
+    }
+}
+
+static struct span take_bound(struct reading *r, const struct jdoc *o, const char *name)
+{
+    const struct jdoc *v = jdoc_member(o, span_text(name));
+    bool good = v && must(r, v->type == JDOC_NUMBER && v->text.len < NUMBER_TEXT_MAX, v,
+                          "must be a number");
+    return good ? v->text : SPAN_NONE;
+}
+
+static void take_query(struct reading *r, const struct jdoc *o, struct rollout_gate *g)
+{
+    *g = (struct rollout_gate){ .kind = ROLLOUT_QUERY, .text = rollout_text_in(o, "query") };
+    g->min = take_bound(r, o, "min");
+    g->max = take_bound(r, o, "max");
+    must(r, g->text.len && g->text.len <= ROLLOUT_QUERY_MAX, o, "a query has 1 to 2000 bytes");
+    must(r, g->min.len || g->max.len, o, "a query needs min or max");
+    must(r, o->n == 1U + (g->min.len > 0) + (g->max.len > 0), o,
+         "takes only query, min and max; the address is the server's rollout-metrics");
+    must(r, !(rollout_double(g->min) > rollout_double(g->max)), o, "min is above max");
+}
+
+static void take_gate(struct reading *r, const struct jdoc *o, struct rollout_gate *g)
+{
+    const struct jdoc *only = o->type == JDOC_OBJECT && o->n == 1 ? o->items : NULL;
+    *g = (struct rollout_gate){ .kind = ROLLOUT_PERSON };
+    if (o->type == JDOC_OBJECT && jdoc_member(o, SPAN("query"))) {
+        take_query(r, o, g);
+    } else if (only && span_is(only->name, "hook")) {
+        *g = (struct rollout_gate){ .kind = ROLLOUT_HOOK, .text = rollout_text_in(o, "hook") };
+        must(r, rollout_label_name(g->text), only,
+             "must be a name from the server's rollout-hooks, not an address");
+    } else if (only && span_is(only->name, "person")) {
+        must(r, rollout_whole(only, 1, ROLLOUT_APPROVALS_MAX, &g->persons), only,
+             "must be from 1 to 10");
+    } else {
+        must(r, false, o,
+             "must be {\"query\": Q, \"max\": N}, {\"hook\": NAME} or {\"person\": 1}");
+    }
+}
+
+static void take_gates(struct reading *r, const struct jdoc *list)
+{
+    struct rollout_plan *p = r->plan;
+    if (must(r, list->type == JDOC_ARRAY && p->n_gates + list->n <= ROLLOUT_GATES_MAX, list,
+             "must be a list; a rollout has at most 8 gates"))
+        for (uint32_t i = 0; i < list->n; i++)
+            take_gate(r, &list->items[i], &p->gates[p->n_gates++]);
+}
+
+static void take_by(struct reading *r, const struct jdoc *list)
+{
+    struct rollout_plan *p = r->plan;
+    if (must(r, list->type == JDOC_ARRAY && list->n && list->n <= ROLLOUT_BY_MAX, list,
+             "must be a list of 1 to 8 labels"))
+        for (p->n_by = 0; p->n_by < list->n; p->n_by++)
+            p->by[p->n_by] = take_label(r, &list->items[p->n_by]);
+}
+
+static void take_hours(struct reading *r, const struct jdoc *v)
+{
+    if (must(r, v->type == JDOC_STRING && rollout_hours_valid(v->text), v,
+             "must be days and times in UTC, such as \"mon-fri 08:00-15:00\""))
+        r->plan->hours = v->text;
+}
+
+static void take_beside(struct reading *r, const struct jdoc *v)
+{
+    r->plan->beside = must(r, v->type == JDOC_BOOL, v, "must be true or false") && v->truth;
+}
+
+/* False: there is no member of that name. */
+static bool take(struct reading *r, const struct jdoc *v)
+{
+    static const struct {
+        const char *name;
+        void (*take)(struct reading *r, const struct jdoc *v);
+    } members[] = { { "waves", take_waves },
+                    { "gates", take_gates },
+                    { "by", take_by },
+                    { "hours", take_hours },
+                    { "beside", take_beside } };
+    for (size_t i = 0; i < sizeof(members) / sizeof(*members); i++)
+        if (span_is(v->name, members[i].name)) {
+            members[i].take(r, v);
+            return true;
+        }
+    for (const struct setting *s = settings; s < settings + SETTINGS; s++) {
+        if (!span_is(v->name, s->name))
+            continue;
+        if (!rollout_whole(v, s->min, s->max, setting_in(r->plan, s)))
+            must(r, false, v,
+                 rollout_format(r->arena, "must be a whole number from %lld to %lld",
+                                (long long)s->min, (long long)s->max));
+        return true;
+    }
+    return false;
+}
+
+const char *rollout_plan_take(struct rollout_plan *p, const struct jdoc *member,
+                              struct arena *arena)
+{
+    struct reading r = { .plan = p, .arena = arena };
+    must(&r, take(&r, member), member,
+         "unknown member; a plan has waves, gates, by, bake_s, hours, beside, errors_max, "
+         "restarts_percent, away_s and unhealthy_s");
+    return r.why;
+}
+
+static bool read_changes(const struct jdoc *list, struct arena *arena, struct rollout_plan *p)
+{
+    if (!list->n || list->n > ROLLOUT_CHANGES_MAX)
+        return false;
+    p->changes = ARENA_ARRAY(arena, struct rollout_change, list->n);
+    for (; p->n_changes < list->n; p->n_changes++) {
+        const struct jdoc *o = &list->items[p->n_changes];
+        struct rollout_change *c = &p->changes[p->n_changes];
+        struct span key = rollout_text_in(o, "key");
+        c->key = span_text(rollout_format(arena, ROLLOUT_ROOT "%.*s", ROLLOUT_TEXT(key)));
+        c->flag = span_starts(c->key, keys_prefix(KEYS_FLAG));
+        c->deletes = span_is(rollout_text_in(o, "op"), "delete");
+        c->version = rollout_number_in(o, "version");
+        c->crc = rollout_number_in(o, "crc");
+        bool known =
+            c->flag ? c->version && !c->deletes : span_starts(c->key, keys_prefix(KEYS_CONFIG));
+        if (!known || key.len > KEY_MAX || (p->n_changes && span_compare(c[-1].key, c->key) >= 0))
+            return false;
+    }
+    return true;
+}
+
+bool rollout_plan_read(struct span text, struct arena *arena, struct rollout_plan *out)
+{
+    const struct jdoc *o = text.len <= ROLLOUT_PLAN_BYTES_MAX ? rollout_object(text, arena) : NULL;
+    struct reading r = { .plan = out, .arena = arena, .stored = true };
+    rollout_plan_defaults(out);
+    for (uint32_t i = 0; o && i < o->n; i++)
+        take(&r, &o->items[i]);
+    out->seed = rollout_text_in(o, "seed");
+    out->change_log = rollout_text_in(o, "change_log");
+    out->draft = rollout_number_in(o, "draft");
+    out->approvals = rollout_number_in(o, "approvals");
+    out->guarded = rollout_true_in(o, "guarded");
+    out->confirmed = rollout_true_in(o, "confirmed");
+    out->forced = rollout_true_in(o, "forced");
+    return !r.why && out->seed.len <= KEY_MAX &&
+           read_changes(rollout_list_in(o, "changes"), arena, out);
+}
+
+/* ---- writing ---- */
+
+static void raw_put(struct jsonw *w, const char *name, struct span json)
+{
+    if (json.len) {
+        jsonw_name(w, name);
+        jsonw_raw(w, json);
+    }
+}
+
+void rollout_wave_write(struct jsonw *w, const struct rollout_wave *wave)
+{
+    char percent[NUMBER_TEXT_MAX];
+    struct buf where;
+    buf_open(&where, w->out->alloc);
+    if (wave->where)
+        jdoc_write(wave->where, &where);
+    rollout_number_put(w, "count", wave->count);
+    if (wave->share)
+        raw_put(w, "percent", span_of(percent, number_text((double)wave->share / 100, percent)));
+    raw_put(w, "where", buf_all(&where));
+    rollout_text_put(w, "each", wave->each);
+    rollout_true_put(w, "flags", wave->flags);
+    buf_close(&where);
+}
+
+void rollout_gate_write(struct jsonw *w, const struct rollout_gate *g)
+{
+    rollout_text_put(w, rollout_gate_name(g->kind), g->text);
+    raw_put(w, "min", g->min);
+    raw_put(w, "max", g->max);
+    rollout_number_put(w, "person", g->persons);
+}
+
+void rollout_settings_write(struct jsonw *w, const struct rollout_plan *p)
+{
+    rollout_number_put(w, "draft", p->draft);
+    rollout_text_put(w, "change_log", p->change_log);
+    jsonw_name(w, "by");
+    jsonw_array(w);
+    for (size_t i = 0; i < p->n_by; i++)
+        jsonw_text(w, p->by[i]);
+    jsonw_array_end(w);
+    for (const struct setting *s = settings; s < settings + SETTINGS; s++) {
+        jsonw_name(w, s->name);
+        jsonw_number(w, *(const int64_t *)(const void *)((const char *)p + s->offset));
+    }
+    rollout_text_put(w, "hours", p->hours);
+    rollout_true_put(w, "beside", p->beside);
+    rollout_true_put(w, "guarded", p->guarded);
+}
+
+struct span rollout_plan_text(const struct rollout_plan *p, struct arena *arena)
+{
+    struct buf b;
+    struct jsonw w = { &b, false };
+    buf_open(&b, arena->alloc);
+    jsonw_object(&w);
+    rollout_text_put(&w, "seed", p->seed);
+    rollout_settings_write(&w, p);
+    rollout_number_put(&w, "approvals", p->approvals);
+    rollout_true_put(&w, "confirmed", p->confirmed);
+    rollout_true_put(&w, "forced", p->forced);
+    jsonw_name(&w, "changes");
+    jsonw_array(&w);
+    for (const struct rollout_change *c = p->changes; c < p->changes + p->n_changes; c++) {
+        jsonw_object(&w);
+        rollout_text_put(&w, "key", span_from(c->key, SPAN(ROLLOUT_ROOT).len));
+        rollout_text_put(&w, "op", c->deletes ? SPAN("delete") : SPAN("set"));
+        rollout_number_put(&w, "version", c->version);
+        rollout_number_put(&w, "crc", c->crc);
+        jsonw_object_end(&w);
+    }
+    jsonw_array_end(&w);
+    jsonw_name(&w, "waves");
+    jsonw_array(&w);
+    for (size_t i = 0; i < p->n_waves; i++) {
+        jsonw_object(&w);
+        rollout_wave_write(&w, &p->waves[i]);
+        jsonw_object_end(&w);
+    }
+    jsonw_array_end(&w);
+    jsonw_name(&w, "gates");
+    jsonw_array(&w);
+    for (size_t i = 0; i < p->n_gates; i++) {
+        jsonw_object(&w);
+        rollout_gate_write(&w, &p->gates[i]);
+        jsonw_object_end(&w);
+    }
+    jsonw_array_end(&w);
+    jsonw_object_end(&w);
+    return rollout_keep(&b, arena);
+}
+
+/* ---- questions ---- */
+
+const char *rollout_gate_name(enum rollout_gate_kind kind)
+{
+    static const char *const names[] = { "clients", "health", "query", "hook", "person" };
+    return names[kind];
+}
+
+bool rollout_wave_is_all(const struct rollout_wave *w)
+{
+    return !w->where && !w->count && !w->share && !w->each.len;
+}
+
+/* Users cannot be counted, so a count stands for 1%. */
+int64_t rollout_wave_share(const struct rollout_wave *w)
+{
+    return w->count ? ROLLOUT_WHOLE / 100 : w->share ? w->share : ROLLOUT_WHOLE;
+}
+
+static void where_name(const struct jdoc *where, struct buf *out)
+{
+    for (uint32_t i = 0; i < where->n; i++) {
+        const struct jdoc *v = &where->items[i], *values = v->type == JDOC_ARRAY ? v->items : v;
+        buf_format(out, "%s%.*s", i ? ", " : "", ROLLOUT_TEXT(v->name));
+        for (uint32_t k = 0; k < (values == v ? 1 : v->n); k++)
+            buf_format(out, "%s %.*s", k ? " or" : "", ROLLOUT_TEXT(values[k].text));
+    }
+}
+
+const char *rollout_wave_name(const struct rollout_wave *w, struct arena *arena)
+{
+    struct buf b;
+    if (rollout_wave_is_all(w))
+        return w->flags ? "all users" : "everybody";
+    buf_open(&b, arena->alloc);
+    if (w->count && !w->flags)
+        buf_format(&b, "%lld unit%s", (long long)w->count, w->count > 1 ? "s" : "");
+    else if (w->count || w->share)
+        buf_format(&b, "%g%%", (double)rollout_wave_share(w) / 100);
+    if (b.len && (w->flags || w->where))
+        buf_text(&b, " of ");
+    if (w->flags)
+        buf_text(&b, w->where ? "users with " : "users");
+    if (w->where)
+        where_name(w->where, &b);
+    buf_u8(&b, 0);
+    return (const char *)rollout_keep(&b, arena).data;
+}
+
+struct span rollout_zone_label(const struct rollout_plan *p)
+{
+    for (size_t i = 0; i < p->n_waves; i++)
+        if (p->waves[i].each.len)
+            return p->waves[i].each;
+    return SPAN("zone");
+}
+
+/* The keys of configs sort before those of flags. */
+bool rollout_has_kind(const struct rollout_plan *p, bool flags)
+{
+    return p->changes[flags ? p->n_changes - 1 : 0].flag == flags;
+}
+
+int64_t rollout_persons(const struct rollout_plan *p)
+{
+    int64_t most = 0;
+    for (size_t i = 0; i < p->n_gates; i++)
+        most = p->gates[i].persons > most ? p->gates[i].persons : most;
+    return most;
+}
+
+int64_t rollout_crc(const struct kv_version *v)
+{
+    return v ? crc32c(crc32c(0, &v->type, 1), v->value, v->value_size) : 0;
+}
+
+const struct rollout_change *rollout_change_of(const struct rollout_plan *p, struct span key)
+{
+    for (size_t low = 0, high = p->n_changes; low < high;) {
+        size_t middle = (low + high) / 2;
+        int order = span_compare(p->changes[middle].key, key);
+        if (!order)
+            return &p->changes[middle];
+        if (order < 0)
+            low = middle + 1;
+        else
+            high = middle;
+    }
+    return NULL;
+}

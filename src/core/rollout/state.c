@@ -1,0 +1,202 @@
+/* The state of a rollout: its stored form, and what people do to it. */
+#include "core/rollout/rollout_int.h"
+
+const char *rollout_phase_name(enum rollout_phase phase)
+{
+    static const char *const names[ROLLOUT_PHASES] = { "waiting", "going", "held",
+                                                       "paused",  "done",  "undone" };
+    return names[phase];
+}
+
+static bool read_lists(const struct jdoc *o, struct rollout_state *s)
+{
+    const struct jdoc *bounds = rollout_list_in(o, "bounds"), *log = rollout_list_in(o, "log");
+    const struct jdoc *approvals = rollout_list_in(o, "approvals");
+    if (bounds->n > ROLLOUT_ALL_WAVES_MAX || log->n > ROLLOUT_LOG_MAX ||
+        approvals->n > ROLLOUT_APPROVALS_MAX)
+        return false;
+    for (; s->n_waves < bounds->n; s->n_waves++)
+        if (!rollout_whole(&bounds->items[s->n_waves], 0, ROLLOUT_FULL, &s->bounds[s->n_waves]))
+            return false;
+    for (; s->n_approvals < approvals->n; s->n_approvals++) {
+        if (approvals->items[s->n_approvals].type != JDOC_STRING)
+            return false;
+        s->approvals[s->n_approvals] = approvals->items[s->n_approvals].text;
+    }
+    for (; s->n_log < log->n; s->n_log++) {
+        const struct jdoc *e = &log->items[s->n_log];
+        s->log[s->n_log] = (struct rollout_event){ .at_ms = rollout_number_in(e, "at_ms"),
+                                                   .wave = rollout_number_in(e, "wave"),
+                                                   .by = rollout_text_in(e, "by"),
+                                                   .what = rollout_text_in(e, "what"),
+                                                   .why = rollout_text_in(e, "why") };
+    }
+    return true;
+}
+
+bool rollout_state_read(struct span text, struct arena *arena, struct rollout_state *out)
+{
+    const struct jdoc *o = rollout_object(text, arena);
+    *out = (struct rollout_state){ .goal = rollout_number_in(o, "goal"),
+                                   .units = rollout_number_in(o, "units"),
+                                   .others = rollout_number_in(o, "others"),
+                                   .since_ms = rollout_number_in(o, "since_ms"),
+                                   .why = rollout_text_in(o, "why"),
+                                   .gate = rollout_text_in(o, "gate"),
+                                   .skip = rollout_true_in(o, "skip") };
+    while (out->phase < ROLLOUT_PHASES &&
+           !span_is(rollout_text_in(o, "state"), rollout_phase_name(out->phase)))
+        out->phase++;
+    return out->phase < ROLLOUT_PHASES && out->goal <= ROLLOUT_FULL && out->units <= INT32_MAX &&
+           out->others <= INT32_MAX && read_lists(o, out);
+}
+
+struct span rollout_state_text(const struct rollout_state *s, struct arena *arena)
+{
+    struct buf b;
+    struct jsonw w = { &b, false };
+    buf_open(&b, arena->alloc);
+    jsonw_object(&w);
+    rollout_text_put(&w, "state", span_text(rollout_phase_name(s->phase))); /* it stands first */
+    jsonw_name(&w, "bounds");
+    jsonw_array(&w);
+    for (size_t i = 0; i < s->n_waves; i++)
+        jsonw_number(&w, s->bounds[i]);
+    jsonw_array_end(&w);
+    rollout_number_put(&w, "goal", s->goal);
+    rollout_number_put(&w, "units", s->units);
+    rollout_number_put(&w, "others", s->others);
+    rollout_number_put(&w, "since_ms", s->since_ms);
+    rollout_text_put(&w, "why", s->why);
+    rollout_text_put(&w, "gate", s->gate);
+    rollout_true_put(&w, "skip", s->skip);
+    jsonw_name(&w, "approvals");
+    jsonw_array(&w);
+    for (size_t i = 0; i < s->n_approvals; i++)
+        jsonw_text(&w, s->approvals[i]);
+    jsonw_array_end(&w);
+    jsonw_name(&w, "log");
+    jsonw_array(&w);
+    for (const struct rollout_event *e = s->log; e < s->log + s->n_log; e++) {
+        jsonw_object(&w);
+        rollout_number_put(&w, "at_ms", e->at_ms);
+        rollout_number_put(&w, "wave", e->wave);
+        rollout_text_put(&w, "by", e->by);
+        rollout_text_put(&w, "what", e->what);
+        rollout_text_put(&w, "why", e->why);
+        jsonw_object_end(&w);
+    }
+    jsonw_array_end(&w);
+    jsonw_object_end(&w);
+    return rollout_keep(&b, arena);
+}
+
+bool rollout_text_ended(struct span state)
+{
+    return span_starts(state, SPAN("{\"state\":\"done\"")) ||
+           span_starts(state, SPAN("{\"state\":\"undone\""));
+}
+
+int64_t rollout_standing_ms(const struct rollout_state *s, int64_t wall_ms)
+{
+    if (s->phase != ROLLOUT_HELD && s->phase != ROLLOUT_PAUSED)
+        return -1;
+    return wall_ms > s->since_ms ? wall_ms - s->since_ms : 0;
+}
+
+/* A full log loses the oldest event of a gate that comes and goes, else the oldest but the start.
+ */
+static void log_event(struct rollout_state *s, struct rollout_event event)
+{
+    if (s->n_log == ROLLOUT_LOG_MAX) {
+        size_t at = 1;
+        while (at < s->n_log && !span_is(s->log[at].what, "held") &&
+               !span_is(s->log[at].what, "continued"))
+            at++;
+        at = at < s->n_log ? at : 1;
+        memmove(s->log + at, s->log + at + 1, (--s->n_log - at) * sizeof(*s->log));
+    }
+    event.wave = (int64_t)s->n_waves;
+    event.why.len = event.why.len < ROLLOUT_WHY_MAX ? event.why.len : ROLLOUT_WHY_MAX;
+    s->log[s->n_log++] = event;
+}
+
+void rollout_enter(struct rollout_state *s, enum rollout_phase phase, struct rollout_event event)
+{
+    if (phase != s->phase || !s->since_ms)
+        s->since_ms = event.at_ms;
+    s->phase = phase;
+    s->why = phase == ROLLOUT_GOING ? SPAN_NONE : event.why;
+    s->gate = SPAN_NONE;
+    log_event(s, event);
+}
+
+bool rollout_hold(struct rollout_state *s, const char *gate, struct span why, int64_t wall_ms)
+{
+    if (s->phase == ROLLOUT_HELD && span_is(s->gate, gate))
+        return false;
+    rollout_enter(s, ROLLOUT_HELD,
+                  (struct rollout_event){ .at_ms = wall_ms, .what = SPAN("held"), .why = why });
+    s->gate = span_text(gate);
+    return true;
+}
+
+/* ---- what people ask for ---- */
+
+static bool lacks_approval(const struct rollout *r)
+{
+    return r->state.n_waves < r->plan.n_waves &&
+           (int64_t)r->state.n_approvals < rollout_persons(&r->plan);
+}
+
+/* Without authentication nobody has a name, and every approval counts. */
+static const char *approve(const struct rollout *r, struct span by, struct rollout_state *s)
+{
+    if (!lacks_approval(r))
+        return "it needs no approval now";
+    if (by.len && span_equal(by, r->author))
+        return "the person who started a rollout cannot approve it";
+    for (size_t i = 0; i < s->n_approvals && by.len; i++)
+        if (span_equal(s->approvals[i], by))
+            return "you have approved this wave already";
+    s->approvals[s->n_approvals++] = by;
+    return NULL;
+}
+
+const char *rollout_command(const struct rollout *r, enum rollout_verb verb,
+                            struct rollout_event event, struct rollout_state *next)
+{
+    static const char *const words[] = { "paused", "resumed", "approved", "skipped", "undone" };
+    struct span by = event.by;
+    bool paused = r->state.phase == ROLLOUT_PAUSED;
+    *next = r->state;
+    event.what = span_text(words[verb]);
+    event.by = by.len ? by : SPAN("anonymous");
+    if (next->phase >= ROLLOUT_DONE)
+        return next->phase == ROLLOUT_DONE ? "it is done: use confman rollback to go back"
+                                           : "it is rolled back already";
+    switch (verb) {
+    case ROLLOUT_PAUSE:
+        next->skip = false;
+        rollout_enter(next, ROLLOUT_PAUSED, event);
+        return paused ? "it is paused already" : NULL;
+    case ROLLOUT_RESUME:
+        rollout_enter(next, ROLLOUT_GOING, event);
+        return paused ? NULL : "it is not paused";
+    case ROLLOUT_APPROVE:
+        log_event(next, event);
+        return approve(r, by, next);
+    case ROLLOUT_NEXT:
+        next->skip = true;
+        log_event(next, event);
+        if (paused)
+            return "it is paused: resume it first";
+        return lacks_approval(r) ? "the next wave needs an approval, which cannot be skipped"
+                                 : NULL;
+    case ROLLOUT_ABORT:
+        event.why = event.why.len ? event.why : SPAN("aborted");
+        rollout_enter(next, ROLLOUT_UNDONE, event);
+        return NULL;
+    }
+    UNREACHABLE("a verb");
+}

@@ -1,0 +1,294 @@
+/* Rollouts in the store: their keys, the set of those under way, and the index that keeps it. */
+#include <stdio.h>
+#include "base/number.h"
+#include "core/rollout/rollout_int.h"
+
+/* ---- keys ---- */
+
+struct span rollout_key(enum keys_name row, int64_t id, const char *below, struct arena *arena)
+{
+    return span_text(rollout_format(arena, "%.*s%016lld%s", ROLLOUT_TEXT(keys_prefix(row)),
+                                    (long long)id, below));
+}
+
+struct span rollout_staged_key(int64_t id, bool mix, struct span key, struct keys_room *room)
+{
+    struct span rest = span_from(key, SPAN(ROLLOUT_ROOT).len);
+    int len = snprintf((char *)room->bytes, KEYS_ROOM, "%.*s%016lld/%s/%.*s",
+                       ROLLOUT_TEXT(keys_prefix(KEYS_ROLLOUT)), (long long)id, mix ? "mix" : "new",
+                       ROLLOUT_TEXT(rest));
+    CHECK(len > 0 && len < KEYS_ROOM);
+    return room->key = span_of(room->bytes, (size_t)len);
+}
+
+int64_t rollout_id_of(const struct kv_version *state)
+{
+    struct span digits = span_from(kv_key(state), keys_prefix(KEYS_ROLLOUT_STATE).len);
+    int64_t id;
+    return digits.len == 16 && number_read(digits, &id) ? id : 0;
+}
+
+/* ---- loading ---- */
+
+struct kv_range_result rollout_states(const struct kv *kv, int64_t revision, struct arena *arena)
+{
+    struct kv_range all = { .key = keys_prefix(KEYS_ROLLOUT_STATE),
+                            .range_end = keys_end(KEYS_ROLLOUT_STATE),
+                            .revision = revision };
+    struct kv_range_result found;
+    return kv_range(kv, &all, arena, &found) == ERR_OK ? found : (struct kv_range_result){ 0 };
+}
+
+/* A key that was not there is also changed when it has been made and deleted since the start. */
+static bool is_unchanged(const struct kv *kv, const struct rollout_change *c, int64_t started,
+                         int64_t revision)
+{
+    const struct kv_version *v = kv_get(kv, c->key, revision);
+    if (v)
+        return kv_number(v) == c->version && rollout_crc(v) == c->crc;
+    return !c->version && (!kv_versions(kv, c->key, revision, &v, 1) || v->mod_revision < started);
+}
+
+static struct span overtaken_key(const struct kv *kv, const struct rollout *r, int64_t started,
+                                 int64_t revision)
+{
+    for (size_t i = 0; i < r->plan.n_changes; i++) {
+        const struct rollout_change *c = &r->plan.changes[i];
+        struct keys_room room;
+        bool staged =
+            c->deletes || kv_get(kv, rollout_staged_key(r->id, false, c->key, &room), revision);
+        if (!staged || !is_unchanged(kv, c, started, revision))
+            return c->key;
+    }
+    return SPAN_NONE;
+}
+
+struct rollout *rollout_load(const struct kv *kv, int64_t id, int64_t revision, struct arena *arena)
+{
+    const struct kv_version *plan = kv_get(kv, rollout_key(KEYS_ROLLOUT, id, "", arena), revision);
+    const struct kv_version *state =
+        kv_get(kv, rollout_key(KEYS_ROLLOUT_STATE, id, "", arena), revision);
+    if (!id || !plan || !state)
+        return NULL;
+    struct rollout *r = ARENA_NEW(arena, struct rollout);
+    r->id = id;
+    r->state_revision = state->mod_revision;
+    r->started_ms = plan->updated_at_ms;
+    r->author = arena_copy(arena, kv_author(kv, plan));
+    r->text = arena_copy(arena, kv_value(plan));
+    if (!rollout_plan_read(r->text, arena, &r->plan) ||
+        !rollout_state_read(arena_copy(arena, kv_value(state)), arena, &r->state) ||
+        !r->plan.n_waves || r->state.n_waves > r->plan.n_waves)
+        return NULL;
+    if (r->state.phase < ROLLOUT_DONE)
+        r->overtaken = overtaken_key(kv, r, plan->mod_revision, revision);
+    return r;
+}
+
+static const struct rollout_set *set_load(const struct kv *kv, int64_t revision, struct span region,
+                                          struct arena *arena)
+{
+    struct rollout_set *s = ARENA_NEW(arena, struct rollout_set);
+    struct kv_range_result states = { 0 };
+    s->region = arena_copy(arena, region);
+    if (kv)
+        states = rollout_states(kv, revision, arena);
+    for (size_t i = 0; i < states.n && s->n < ROLLOUTS_MAX; i++) {
+        if (rollout_text_ended(kv_value(states.items[i])))
+            continue;
+        struct rollout *r = rollout_load(kv, rollout_id_of(states.items[i]), revision, arena);
+        if (r && r->state.phase < ROLLOUT_DONE)
+            s->items[s->n++] = r;
+    }
+    return s;
+}
+
+/* ---- sets ---- */
+
+const struct rollout *rollout_set_find(const struct rollout_set *s, int64_t id)
+{
+    for (size_t i = 0; i < s->n; i++)
+        if (s->items[i]->id == id)
+            return s->items[i];
+    return NULL;
+}
+
+const struct rollout *rollout_of_key(const struct rollout_set *s, struct span key)
+{
+    for (size_t i = 0; i < s->n; i++)
+        if (!s->items[i]->overtaken.len && rollout_change_of(&s->items[i]->plan, key))
+            return s->items[i];
+    return NULL;
+}
+
+bool rollout_set_touched(const struct rollout_set *s, struct span key)
+{
+    bool touched = span_starts(key, SPAN(ROLLOUT_ROOT "rollout"));
+    for (size_t i = 0; i < s->n && !touched; i++)
+        touched = rollout_change_of(&s->items[i]->plan, key) != NULL;
+    return touched;
+}
+
+/* The environment and the first part of the key: "prod/app". */
+static struct span area_of(const struct rollout_change *c)
+{
+    struct span environment, name;
+    rollout_split(c->key, &environment, &name);
+    struct span first = rollout_cut(&name, '/');
+    return span_of(environment.data, (size_t)(first.data - environment.data) + first.len);
+}
+
+static bool share_area(const struct rollout_plan *a, const struct rollout_plan *b)
+{
+    struct span last = SPAN_NONE;
+    for (size_t i = 0; i < a->n_changes; i++) {
+        struct span area = area_of(&a->changes[i]);
+        for (size_t k = 0; k < b->n_changes && !span_equal(area, last); k++)
+            if (span_equal(area, area_of(&b->changes[k])))
+                return true;
+        last = area;
+    }
+    return false;
+}
+
+int64_t rollout_ahead(const struct rollout_set *s, const struct rollout *r)
+{
+    if (r->plan.beside || r->state.n_waves)
+        return 0;
+    for (size_t i = 0; i < s->n && s->items[i]->id < r->id; i++)
+        if (share_area(&r->plan, &s->items[i]->plan))
+            return s->items[i]->id;
+    return 0;
+}
+
+/* ---- the index ---- */
+
+struct rollout_index {
+    struct alloc *alloc;
+    struct arena arenas[2]; /* of now and before, by turns */
+    size_t turn;
+    const struct rollout_set *now, *before;
+    int64_t since;
+    struct rollout_registry registry;
+};
+
+static void reload(struct rollout_index *x, const struct kv *kv, struct span region)
+{
+    x->turn = !x->turn;
+    arena_reset(&x->arenas[x->turn]);
+    x->now = set_load(kv, 0, region, &x->arenas[x->turn]);
+}
+
+struct rollout_index *rollout_index_open(struct alloc *alloc)
+{
+    struct rollout_index *x = mem_zero(alloc, sizeof(*x));
+    x->alloc = alloc;
+    arena_open(&x->arenas[0], alloc);
+    arena_open(&x->arenas[1], alloc);
+    map_open(&x->registry.records, alloc);
+    rollout_index_reset(x, NULL, SPAN_NONE);
+    return x;
+}
+
+void rollout_index_close(struct rollout_index *x)
+{
+    arena_close(&x->arenas[0]);
+    arena_close(&x->arenas[1]);
+    map_close(&x->registry.records);
+    mem_free(x->alloc, x, sizeof(*x));
+}
+
+/* The revision at which the last rollout has ended; 0: there was none. */
+static int64_t last_end(const struct kv *kv, struct arena *arena)
+{
+    struct kv_range_result all = rollout_states(kv, 0, arena);
+    int64_t last = 0;
+    for (size_t i = 0; i < all.n; i++)
+        last = all.items[i]->mod_revision > last ? all.items[i]->mod_revision : last;
+    return last;
+}
+
+void rollout_index_reset(struct rollout_index *x, const struct kv *kv, struct span region)
+{
+    reload(x, kv, region);
+    x->before = x->now;
+    x->since = !kv ? 0 : x->now->n ? kv_revision(kv) : last_end(kv, &x->arenas[x->turn]);
+    map_close(&x->registry.records);
+    map_open(&x->registry.records, x->alloc);
+    x->registry.built = false;
+}
+
+void rollout_index_changed(struct rollout_index *x, const struct kv *kv,
+                           const struct kv_change *changes, size_t n)
+{
+    bool touched = false;
+    x->before = x->now;
+    for (size_t i = 0; i < n; i++) {
+        touched = touched || rollout_set_touched(x->now, kv_key(changes[i].now));
+        if (x->registry.built)
+            rollout_registry_changed(&x->registry, &changes[i]);
+    }
+    if (touched) {
+        reload(x, kv, x->now->region);
+        x->since = kv_revision(kv);
+    }
+}
+
+const struct rollout_set *rollout_now(const struct rollout_index *x)
+{
+    return x->now;
+}
+
+const struct rollout_set *rollout_before(const struct rollout_index *x)
+{
+    return x->before;
+}
+
+int64_t rollout_since(const struct rollout_index *x)
+{
+    return x->since;
+}
+
+struct rollout_registry *rollout_registry_of(struct rollout_index *x)
+{
+    return &x->registry;
+}
+
+const struct rollout_set *rollout_at(const struct rollout_index *x, const struct kv *kv,
+                                     int64_t revision, struct arena *arena)
+{
+    if (!revision || (revision >= x->since && revision >= kv_compact_revision(kv)))
+        return x->now;
+    return set_load(kv, revision, x->now->region, arena);
+}
+
+size_t rollout_flag_changes(const struct rollout_index *x, const struct kv *kv, struct arena *arena,
+                            struct kv_change **out)
+{
+    int64_t revision = kv_revision(kv);
+    size_t n = 0, total = x->before->n + x->now->n;
+    *out = NULL;
+    if (x->before == x->now)
+        return 0;
+    struct rollout_view before = rollout_view(x->before, kv, revision - 1, SPAN_NONE);
+    struct rollout_view now = rollout_view(x->now, kv, revision, SPAN_NONE);
+    *out = ARENA_ARRAY(arena, struct kv_change, total * ROLLOUT_CHANGES_MAX + 1);
+    for (size_t i = 0; i < total; i++) {
+        const struct rollout *r =
+            i < x->now->n ? x->now->items[i] : x->before->items[i - x->now->n];
+        if (i >= x->now->n && rollout_set_find(x->now, r->id))
+            continue;
+        for (size_t k = 0; k < r->plan.n_changes; k++) {
+            struct span key = r->plan.changes[k].key;
+            const struct kv_version *v = r->plan.changes[k].flag ? kv_get(kv, key, 0) : NULL;
+            if (!v || v->mod_revision == revision ||
+                rollout_serve(&before, key, v) == rollout_serve(&now, key, v))
+                continue;
+            struct kv_version *as_if = ARENA_NEW(arena, struct kv_version);
+            as_if->key = v->key;
+            as_if->mod_revision = revision;
+            (*out)[n++].now = as_if;
+        }
+    }
+    return n;
+}

@@ -1,0 +1,251 @@
+/* Which values a caller gets. The hash and its input are for ever. */
+#include "base/number.h"
+#include "core/flagset/flagset.h"
+#include "core/rollout/rollout_int.h"
+
+/* ---- who is in ---- */
+
+/* The region is that of the cluster which answers. Without a host, an instance stands alone. */
+static struct span value_of(struct span labels, struct span region, struct span name)
+{
+    if (span_is(name, "region"))
+        return region;
+    struct span value = rollout_label(labels, name);
+    return value.len || !span_is(name, "host") ? value : rollout_label(labels, SPAN("instance"));
+}
+
+static bool matches(const struct jdoc *where, struct span labels, struct span region)
+{
+    for (uint32_t i = 0; where && i < where->n; i++) {
+        const struct jdoc *want = &where->items[i];
+        struct span value = value_of(labels, region, want->name);
+        bool found = want->type == JDOC_STRING && span_equal(want->text, value);
+        for (uint32_t k = 0; want->type == JDOC_ARRAY && k < want->n && !found; k++)
+            found = span_equal(want->items[k].text, value);
+        if (!found)
+            return false;
+    }
+    return true;
+}
+
+static uint32_t bucket_of(const struct rollout_plan *p, struct span labels, struct span region)
+{
+    uint8_t text[KEYS_ROOM + ROLLOUT_BY_MAX * (ROLLOUT_LABEL_MAX + 1)];
+    size_t len = 0;
+    for (size_t i = 0; i <= p->n_by; i++) {
+        struct span part = i ? value_of(labels, region, p->by[i - 1]) : p->seed;
+        CHECK(len + part.len < sizeof(text));
+        if (i > 1)
+            text[len++] = '/';
+        if (part.len)
+            memcpy(text + len, part.data, part.len);
+        len += part.len;
+    }
+    return flag_murmur3(span_of(text, len), 0);
+}
+
+struct rollout_place rollout_place(const struct rollout_plan *p, struct span labels,
+                                   struct span region)
+{
+    struct rollout_place out = { labels.len ? bucket_of(p, labels, region) : UINT32_MAX, 0 };
+    for (size_t i = 0; i < p->n_waves && !p->waves[i].flags; i++)
+        if (labels.len ? matches(p->waves[i].where, labels, region)
+                       : rollout_wave_is_all(&p->waves[i]))
+            out.waves |= UINT64_C(1) << i;
+    return out;
+}
+
+size_t rollout_reached(const struct rollout_state *s, struct rollout_place place)
+{
+    for (size_t i = 0; i < s->n_waves; i++)
+        if (place.waves >> i & 1 && place.bucket < s->bounds[i])
+            return i + 1;
+    return 0;
+}
+
+bool rollout_flags_begun(const struct rollout_plan *p, const struct rollout_state *s)
+{
+    return s->n_waves && p->waves[s->n_waves - 1].flags;
+}
+
+struct rollout_view rollout_view(const struct rollout_set *s, const struct kv *kv, int64_t revision,
+                                 struct span labels)
+{
+    struct rollout_view v = { .set = s, .kv = kv, .revision = revision };
+    for (size_t i = 0; i < s->n; i++) {
+        const struct rollout *r = s->items[i];
+        if (r->state.n_waves && !r->overtaken.len && !r->stopped &&
+            rollout_reached(&r->state, rollout_place(&r->plan, labels, s->region)))
+            v.in |= UINT64_C(1) << i;
+    }
+    return v;
+}
+
+/* ---- what they get ---- */
+
+static const struct kv_version *staged(const struct rollout_view *v, const struct rollout *r,
+                                       const struct rollout_change *c)
+{
+    struct keys_room room;
+    return kv_get(v->kv, rollout_staged_key(r->id, c->flag, c->key, &room), v->revision);
+}
+
+const struct kv_version *rollout_serve(const struct rollout_view *v, struct span key,
+                                       const struct kv_version *stored)
+{
+    for (size_t i = 0; v && !v->stable && i < v->set->n; i++) {
+        const struct rollout *r = v->set->items[i];
+        const struct rollout_change *c = rollout_change_of(&r->plan, key);
+        if (!c || r->overtaken.len || r->stopped)
+            continue;
+        if (!c->flag)
+            return v->in >> i & 1 ? staged(v, r, c) : stored;
+        const struct kv_version *mix = staged(v, r, c);
+        return mix ? mix : stored;
+    }
+    return stored;
+}
+
+size_t rollout_deletions(const struct rollout_view *v)
+{
+    size_t n = 0;
+    for (size_t i = 0; v && i < v->set->n; i++)
+        for (size_t k = 0; v->in >> i & 1 && k < v->set->items[i]->plan.n_changes; k++)
+            n += v->set->items[i]->plan.changes[k].deletes;
+    return n;
+}
+
+/* "config/prod/app/timeout", of a key or of its new value; *id: of the rollout, or 0. */
+static struct span path_of(struct span key, int64_t *id)
+{
+    *id = 0;
+    if (!span_starts(key, keys_prefix(KEYS_ROLLOUT)))
+        return span_from(key, SPAN(ROLLOUT_ROOT).len);
+    struct span rest = span_from(key, keys_prefix(KEYS_ROLLOUT).len);
+    CHECK(number_read(rollout_cut(&rest, '/'), id));
+    rollout_cut(&rest, '/');
+    return rest;
+}
+
+/* Merges the configs that one rollout creates into a sorted list. */
+static void add_created(const struct rollout_view *v, const struct rollout *r,
+                        const struct kv_range *range, struct arena *arena,
+                        struct kv_range_result *found)
+{
+    const struct kv_version **all = NULL;
+    size_t n = 0, at = 0;
+    int64_t id;
+    for (size_t i = 0; i < r->plan.n_changes; i++) {
+        const struct rollout_change *c = &r->plan.changes[i];
+        bool within =
+            span_compare(c->key, range->key) >= 0 && span_compare(c->key, range->range_end) < 0;
+        const struct kv_version *made = within && !c->version ? staged(v, r, c) : NULL;
+        if (!made)
+            continue;
+        if (!all)
+            all = ARENA_ARRAY(arena, const struct kv_version *, found->n + r->plan.n_changes);
+        struct span path = path_of(c->key, &id);
+        while (at < found->n && span_compare(path_of(kv_key(found->items[at]), &id), path) < 0)
+            all[n++] = found->items[at++];
+        all[n++] = made;
+    }
+    if (!all)
+        return;
+    while (at < found->n)
+        all[n++] = found->items[at++];
+    found->items = all;
+    found->n = n;
+}
+
+void rollout_serve_range(const struct rollout_view *v, const struct kv_range *range,
+                         struct arena *arena, struct kv_range_result *found)
+{
+    if (!v || !v->in || v->stable)
+        return;
+    const struct kv_version **items = ARENA_ARRAY(arena, const struct kv_version *, found->n + 1);
+    size_t n = 0;
+    for (size_t i = 0; i < found->n; i++) {
+        items[n] = rollout_serve(v, kv_key(found->items[i]), found->items[i]);
+        n += items[n] != NULL;
+    }
+    found->items = items;
+    found->n = n;
+    for (size_t i = 0; i < v->set->n; i++)
+        if (v->in >> i & 1)
+            add_created(v, v->set->items[i], range, arena, found);
+}
+
+struct rollout_mark rollout_mark(const struct rollout_view *v, const struct kv_version *served)
+{
+    struct rollout_mark m = { .key = kv_key(served), .number = kv_number(served) };
+    if (!v)
+        return m;
+    struct span path = path_of(m.key, &m.id);
+    if (!m.id) {
+        const struct rollout *r = rollout_of_key(v->set, m.key);
+        m.id = r ? r->id : 0;
+        return m;
+    }
+    const struct rollout *r = rollout_set_find(v->set, m.id);
+    for (size_t i = 0; r && i < r->plan.n_changes; i++) {
+        const struct rollout_change *c = &r->plan.changes[i];
+        if (span_equal(span_from(c->key, SPAN(ROLLOUT_ROOT).len), path))
+            return (struct rollout_mark){ c->key, m.id, c->version ? c->version : 1, true };
+    }
+    UNREACHABLE("this view has served it");
+}
+
+void rollout_split(struct span key, struct span *environment, struct span *name)
+{
+    int64_t id;
+    *name = path_of(key, &id);
+    rollout_cut(name, '/');
+    *environment = rollout_cut(name, '/');
+}
+
+/* ---- flags: one definition for all, in which a rule tells who is in ---- */
+
+/* A user without a targeting key has no bucket, and waits for a wave without a share. */
+static void wave_rule(const struct rollout_plan *p, const struct rollout_wave *w, struct buf *out)
+{
+    long long share = rollout_wave_share(w);
+    buf_text(out, "{\"and\":[true");
+    for (uint32_t i = 0; w->where && i < w->where->n; i++) {
+        const struct jdoc *want = &w->where->items[i];
+        buf_format(out, ",{\"%s\":[{\"var\":", want->type == JDOC_ARRAY ? "in" : "===");
+        jdoc_write_text(want->name, out);
+        buf_text(out, "},");
+        jdoc_write(want, out);
+        buf_text(out, "]}");
+    }
+    if (share < ROLLOUT_WHOLE) {
+        buf_text(out,
+                 ",{\"!!\":[{\"var\":\"targetingKey\"}]},{\"==\":[{\"fractional\":[{\"cat\":[");
+        jdoc_write_text(p->seed, out);
+        buf_format(out, ",{\"var\":\"targetingKey\"}]},[\"new\",%lld],[\"old\",%lld]]},\"new\"]}",
+                   share, ROLLOUT_WHOLE - share);
+    }
+    buf_text(out, "]}");
+}
+
+const char *rollout_mix(const struct rollout_plan *p, const struct rollout_state *s,
+                        struct span before, struct span after, struct arena *arena,
+                        struct span *out)
+{
+    struct buf rule, mix;
+    *out = after;
+    if (s->n_waves == p->n_waves)
+        return NULL;
+    buf_open(&rule, arena->alloc);
+    buf_open(&mix, arena->alloc);
+    buf_text(&rule, "{\"or\":[");
+    for (size_t i = 0; i < s->n_waves; i++)
+        if (p->waves[i].flags) {
+            wave_rule(p, &p->waves[i], &rule);
+            buf_u8(&rule, ',');
+        }
+    buf_text(&rule, "false]}");
+    const char *why = flagset_blend(before, after, rollout_keep(&rule, arena), arena, &mix);
+    *out = rollout_keep(&mix, arena);
+    return why;
+}

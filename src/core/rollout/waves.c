@@ -1,0 +1,219 @@
+/* Waves: which ones a rollout has, and where their bounds lie.
+ *
+ * Percentages are counted, not left to the hash: by chance alone, 10% of ten units would be nobody
+ * in a third of all cases. */
+#include "base/hash.h"
+#include "core/rollout/rollout_int.h"
+
+static const struct rollout_state not_begun;
+
+static int64_t matching(const struct rollout_census *c, size_t wave)
+{
+    struct rollout_unit u;
+    int64_t n = 0;
+    for (size_t at = 0; rollout_unit_next(&not_begun, c, &at, &u);)
+        n += (int64_t)(u.place.waves >> wave & 1);
+    return n;
+}
+
+/* The wave grows until it has a unit that acknowledges: silent ones alone would prove nothing. */
+int64_t rollout_goal(const struct rollout_plan *p, const struct rollout_state *s,
+                     const struct rollout_census *c)
+{
+    const struct rollout_wave *w = &p->waves[s->n_waves];
+    if (w->flags || (!w->count && !w->share))
+        return ROLLOUT_FULL;
+    int64_t all = matching(c, s->n_waves), goal = 0;
+    int64_t want = w->count ? w->count : (all * w->share + ROLLOUT_WHOLE - 1) / ROLLOUT_WHOLE;
+    struct rollout_unit u;
+    bool speaks = false;
+    for (size_t at = 0; (want > 0 || !speaks) && rollout_unit_next(s, c, &at, &u);) {
+        if (!(u.place.waves >> s->n_waves & 1))
+            continue;
+        speaks = speaks || u.speaks;
+        if (want-- > 0 || speaks)
+            goal = (int64_t)u.place.bucket + 1;
+    }
+    return goal;
+}
+
+/* ---- units that restart ---- */
+
+struct program {
+    int64_t units, down;
+    int64_t last, last_down; /* the bounds of the units counted last; a unit counts once */
+};
+
+static struct program *program_of(struct map *all, const struct rollout_client *x,
+                                  struct arena *arena)
+{
+    if (!rollout_takes_part(x) || !(x->flags & ROLLOUT_RESTARTS))
+        return NULL;
+    uint64_t hash = hash_bytes(x->client, 0);
+    if (!map_get(all, hash))
+        map_set(all, hash, ARENA_NEW(arena, struct program));
+    return map_get(all, hash);
+}
+
+static void count_once(int64_t *count, int64_t *last, const struct rollout_client *x)
+{
+    *count += *last != (int64_t)x->place.bucket + 1;
+    *last = (int64_t)x->place.bucket + 1;
+}
+
+int64_t rollout_pace(const struct rollout_plan *p, const struct rollout_state *s,
+                     const struct rollout_census *c, struct arena *arena)
+{
+    int64_t bound = s->goal;
+    struct map programs;
+    map_open(&programs, arena->alloc);
+    for (size_t i = 0; i < c->n; i++) {
+        const struct rollout_client *x = &c->clients[i];
+        struct program *g = program_of(&programs, x, arena);
+        if (!g)
+            continue;
+        count_once(&g->units, &g->last, x);
+        if (rollout_reached(s, x->place) && !(x->flags & (ROLLOUT_RUNS | ROLLOUT_FAILED)) &&
+            !s->skip)
+            count_once(&g->down, &g->last_down, x);
+    }
+    for (size_t i = 0; i < c->n && c->clients[i].place.bucket < bound; i++) {
+        const struct rollout_client *x = &c->clients[i];
+        struct program *g = program_of(&programs, x, arena);
+        if (!g || !(x->place.waves >> (s->n_waves - 1) & 1) || rollout_reached(s, x->place))
+            continue;
+        count_once(&g->down, &g->last_down, x);
+        if (g->down > 1 && g->down * 100 > g->units * p->restarts_percent)
+            bound = x->place.bucket;
+    }
+    map_close(&programs);
+    return bound;
+}
+
+/* ---- at the start ---- */
+
+struct settling {
+    const struct rollout_plan *asked;
+    const struct rollout_census *census;
+    struct arena *arena;
+    struct rollout_tally zones[ROLLOUT_WAVES_MAX];
+    struct rollout_wave waves[ROLLOUT_ALL_WAVES_MAX];
+    size_t n_zones, n, end; /* end: of the room for this kind of waves */
+    bool over;
+};
+
+static void add(struct settling *x, struct rollout_wave w)
+{
+    x->over = x->over || x->n == x->end;
+    if (!x->over)
+        x->waves[x->n++] = w;
+}
+
+static void add_zones(struct settling *x, struct rollout_wave w)
+{
+    x->over = x->over || x->n_zones > ROLLOUT_WAVES_MAX;
+    w.each = SPAN_NONE;
+    for (size_t i = 0; i < x->n_zones && !x->over; i++) {
+        struct buf b;
+        struct jsonw json = { &b, false };
+        buf_open(&b, x->arena->alloc);
+        jsonw_object(&json);
+        jsonw_key(&json, rollout_zone_label(x->asked));
+        jsonw_text(&json, x->zones[i].name);
+        jsonw_object_end(&json);
+        w.where = rollout_object(rollout_keep(&b, x->arena), x->arena);
+        CHECK(w.where);
+        add(x, w);
+    }
+}
+
+/* Waves that would add nobody are left out. */
+static void add_defaults(struct settling *x, int64_t units)
+{
+    add(x, (struct rollout_wave){ .count = 1 });
+    if (units > 10)
+        add(x, (struct rollout_wave){ .share = ROLLOUT_WHOLE / 10 });
+    if (x->n_zones > 1 && x->n + x->n_zones < ROLLOUT_WAVES_MAX)
+        add_zones(x, (struct rollout_wave){ .where = NULL });
+    else if (units > 2)
+        add(x, (struct rollout_wave){ .share = ROLLOUT_WHOLE / 2 });
+}
+
+static const char *nobody(const struct settling *x, int64_t unnamed)
+{
+    if (x->census->silent.len)
+        return rollout_format(x->arena, "no client is known, and member %.*s does not answer",
+                              ROLLOUT_TEXT(x->census->silent));
+    if (!unnamed)
+        return "no connected client subscribes to these keys";
+    return rollout_format(x->arena,
+                          "none of the %lld clients that subscribe to these keys sends "
+                          "X-Confman-Client, so all would change at once",
+                          (long long)unnamed);
+}
+
+/* NULL, or which wave reaches nobody. */
+static const char *add_for_configs(struct settling *x, bool federated)
+{
+    struct rollout_counts k = rollout_count(&not_begun, x->census);
+    if (!k.units && !federated)
+        return nobody(x, k.unnamed);
+    x->n_zones = rollout_zones(&not_begun, x->census, x->zones, ROLLOUT_WAVES_MAX);
+    if (!x->asked->n_waves)
+        add_defaults(x, federated ? INT64_MAX : k.units);
+    for (size_t i = 0; i < x->asked->n_waves; i++) {
+        const struct rollout_wave *w = &x->asked->waves[i];
+        if (w->each.len && !x->n_zones)
+            return rollout_format(x->arena, "wave %zu: no connected client has the label %.*s",
+                                  i + 1, ROLLOUT_TEXT(w->each));
+        if (!federated && !matching(x->census, i))
+            return rollout_format(x->arena, "wave %zu (%s) matches no connected client", i + 1,
+                                  rollout_wave_name(w, x->arena));
+        if (w->each.len)
+            add_zones(x, *w);
+        else if (!rollout_wave_is_all(w))
+            add(x, *w);
+    }
+    add(x, (struct rollout_wave){ .where = NULL });
+    return NULL;
+}
+
+/* Beside configs, where and each speak of programs, and are not for users. */
+static const char *add_for_flags(struct settling *x)
+{
+    static const int64_t percents[] = { 1, 10, 50 };
+    size_t first = x->n;
+    x->end = first + ROLLOUT_WAVES_MAX;
+    for (size_t i = 0; i < x->asked->n_waves; i++) {
+        const struct rollout_wave *w = &x->asked->waves[i];
+        if (w->each.len && !first)
+            return "the users of a flag cannot be listed: use where instead of each";
+        if (!rollout_wave_is_all(w) && !w->each.len && !(first && w->where))
+            add(x, *w);
+    }
+    bool at_once = x->asked->n_waves && rollout_wave_is_all(x->asked->waves);
+    if (x->n == first && !at_once)
+        for (size_t i = 0; i < sizeof(percents) / sizeof(*percents); i++)
+            add(x, (struct rollout_wave){ .share = percents[i] * 100 });
+    add(x, (struct rollout_wave){ .where = NULL });
+    for (size_t i = first; i < x->n; i++)
+        x->waves[i].flags = true;
+    return NULL;
+}
+
+enum err rollout_waves_settle(struct rollout_plan *p, const struct rollout_census *c,
+                              bool federated, struct arena *arena, const char **why)
+{
+    struct settling x = { .asked = p, .census = c, .arena = arena, .end = ROLLOUT_WAVES_MAX };
+    *why = rollout_has_kind(p, false) ? add_for_configs(&x, federated) : NULL;
+    if (*why)
+        return ERR_ROLLOUT_REACHES_NOBODY;
+    *why = rollout_has_kind(p, true) ? add_for_flags(&x) : NULL;
+    if (x.over)
+        *why = "these come to more than 20 waves, with the last one for everybody";
+    if (*why)
+        return ERR_ROLLOUT_INVALID;
+    memcpy(p->waves, x.waves, sizeof(p->waves));
+    p->n_waves = x.n;
+    return ERR_OK;
+}

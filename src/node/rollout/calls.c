@@ -1,0 +1,334 @@
+/* Calls of /v1/rollouts.
+ *
+ * A start takes several turns: judge the changes; count the clients and settle the waves; count
+ * them again, by those waves; try the gates; judge once more, and write. */
+#include "node/rollout/rollout_int.h"
+
+enum { TRIES_MAX = 20 }; /* of a write that finds another state */
+
+struct asking {
+    struct work work;
+    struct call *call;
+    struct rollout_ask *ask;
+    struct span author;
+    struct census *census;
+    unsigned tries;
+    /* Of a start: */
+    struct span asked;           /* the plan before its waves were settled */
+    struct rollout_plan settled; /* and after */
+    struct gate_ask gates[ROLLOUT_GATES_MAX];
+    size_t gates_left;
+};
+
+static void release(struct asking *a)
+{
+    a->call->node->state.rollouts->calls--;
+    census_close(&a->census);
+    for (size_t i = 0; i < ROLLOUT_GATES_MAX; i++)
+        gate_forget(&a->gates[i]);
+}
+
+static void gone(struct call *call)
+{
+    release((struct asking *)call->work);
+}
+
+static void answer(struct asking *a, const struct http_answer *out)
+{
+    a->call->node->metrics.requests_refused += out->status >= 400;
+    release(a);
+    work_end(a->call, &a->work);
+    call_answer_http(a->call, out);
+}
+
+static void audit_refusal(struct asking *a, enum err e)
+{
+    if (e == ERR_PERMISSION_DENIED && a->ask->what >= ROLLOUTS_START)
+        audit_refused(a->call, &(struct request){ .type = REQUEST_TXN, .author = a->author }, e);
+}
+
+static bool refuse(struct asking *a, enum err e, const char *detail)
+{
+    struct http_answer out;
+    audit_refusal(a, e);
+    http_problem(e, detail, &a->call->arena, &out);
+    answer(a, &out);
+    return false;
+}
+
+/* The state may have been dropped while the call waited. False: the call is answered. */
+static bool has_state(struct asking *a)
+{
+    struct node *n = a->call->node;
+    return (cluster_has_state(n) && !transfer_loading(n)) || refuse(a, ERR_UNHEALTHY, NULL);
+}
+
+/* NULL: the call is answered. */
+static const struct rollout *load(struct asking *a)
+{
+    struct call *call = a->call;
+    if (!has_state(a))
+        return NULL;
+    const struct rollout *r = rollout_load(call->node->machine.kv, a->ask->id, 0, &call->arena);
+    if (!r)
+        refuse(a, ERR_ROLLOUT_NOT_FOUND, NULL);
+    return r;
+}
+
+static void tell(struct asking *a, const struct rollout *r, int status)
+{
+    static const struct rollout_census nobody;
+    struct call *call = a->call;
+    struct rollout_told told = { .status = status };
+    struct http_answer out;
+    if (a->census && r->state.phase < ROLLOUT_DONE) {
+        told.census = census_clients(a->census);
+        told.report = census_report(a->census);
+    }
+    if (a->ask->what == ROLLOUTS_CLIENTS)
+        rest_rollout_clients(a->ask, r, told.census ? told.census : &nobody, &call->arena, &out);
+    else
+        rest_rollout(call->rest, r, &told, call->node->machine.kv, &call->arena, &out);
+    answer(a, &out);
+}
+
+/* ---- the start ---- */
+
+/* False: the call is answered. */
+static bool judge(struct asking *a)
+{
+    struct call *call = a->call;
+    struct rollout_start *s = &a->ask->start;
+    struct http_answer out;
+    struct outcome o;
+    if (!has_state(a))
+        return false;
+    s->set->world = call->rest->world;
+    rollout_start_judge(s, call->node->machine.kv, &call->arena, &o);
+    if (o.kind != OUTCOME_WRITES) {
+        audit_refusal(a, o.err);
+        rest_outcome(&o, call->node->machine.kv, &call->arena, &out);
+        answer(a, &out);
+        return false;
+    }
+    struct span text = rollout_plan_text(&s->rollout.plan, &call->arena);
+    if (a->asked.len && !span_equal(a->asked, text))
+        return refuse(a, ERR_CONFLICT, "a key or its guard was changed meanwhile: try again");
+    if (!a->asked.len && !rollout_plan_read(text, &call->arena, &a->settled))
+        return refuse(a, ERR_ROLLOUT_INVALID, "the plan has more than 64 KiB");
+    a->asked = text;
+    return true;
+}
+
+static void write_start(struct asking *a)
+{
+    struct call *call = a->call;
+    struct node *n = call->node;
+    struct rollout *r = &a->ask->start.rollout;
+    struct request request = { .type = REQUEST_TXN, .author = a->author };
+    if (!judge(a))
+        return;
+    r->plan = a->settled;
+    r->author = a->author;
+    r->started_ms = loop_wall_ms(n->loop);
+    rollout_enter(&r->state, ROLLOUT_WAITING,
+                  (struct rollout_event){ .at_ms = r->started_ms,
+                                          .by = a->author.len ? a->author : SPAN("anonymous"),
+                                          .what = SPAN("started") });
+    const char *why = rollout_start_txn(&a->ask->start, n->machine.kv, &call->arena, &request.txn);
+    enum err e = why ? ERR_ROLLOUT_INVALID : request_check(&request, &n->turn);
+    if (e == ERR_OK)
+        e = admit_request(call, &request);
+    request.auth_revision = REQUEST_BY_NODE;
+    a->ask->id = r->id;
+    if (e != ERR_OK)
+        refuse(a, e, why);
+    else if (call->rest->dry_run)
+        tell(a, r, 200);
+    else
+        call_propose(call, &request);
+}
+
+/* A hook has to speak the protocol. A query has to be within its bounds already, unless it is about
+ * hosts that nobody knows yet. */
+static void tried(struct gate_ask *g, struct rollout_answer said)
+{
+    struct asking *a = g->context;
+    const struct rollout_gate *gate = &a->settled.gates[g - a->gates];
+    bool lenient = gate->kind == ROLLOUT_HOOK || rollout_query_has_hosts(gate->text);
+    if (!said.understood || (!lenient && said.verdict != ROLLOUT_GOOD))
+        refuse(a, ERR_ROLLOUT_GATE,
+               rollout_format(&a->call->arena, "%s %.*s: %s", rollout_gate_name(gate->kind),
+                              ROLLOUT_TEXT(gate->text), said.why));
+    else if (--a->gates_left == 0)
+        write_start(a);
+}
+
+static void try_gates(void *context)
+{
+    struct asking *a = context;
+    const struct rollout *r = &a->ask->start.rollout;
+    for (size_t i = 0; i < r->plan.n_gates; i++) {
+        struct gate_ask *g = &a->gates[i];
+        if (r->plan.gates[i].kind == ROLLOUT_PERSON)
+            continue;
+        *g = (struct gate_ask){ .heard = tried, .context = a };
+        struct rollout_answer said =
+            !rollout_has_kind(&r->plan, false) && rollout_query_has_hosts(r->plan.gates[i].text)
+                ? rollout_answer(ROLLOUT_HOLDS, "flags go by users, so $in and $out have no hosts")
+                : gate_ask(a->call->node, g, r, i, census_clients(a->census), true);
+        if (!g->job) {
+            tried(g, said);
+            return;
+        }
+        a->gates_left++;
+    }
+    if (!a->gates_left)
+        write_start(a);
+}
+
+static void settle(void *context)
+{
+    struct asking *a = context;
+    struct call *call = a->call;
+    const char *why;
+    enum err e =
+        rollout_waves_settle(&a->settled, census_clients(a->census), false, &call->arena, &why);
+    if (e != ERR_OK) {
+        refuse(a, e, why);
+        return;
+    }
+    census_close(&a->census);
+    a->census =
+        census_open(call->node, 0, rollout_plan_text(&a->settled, &call->arena), try_gates, a);
+}
+
+static void start(struct asking *a)
+{
+    call_lend(a->call); /* the level may have risen */
+    if (!a->call->rest->world->rollouts)
+        refuse(a, ERR_LEVEL, NULL);
+    else if (a->author.len > CONFIG_AUTHOR_MAX)
+        refuse(a, ERR_AUTHOR_LONG, NULL);
+    else if (judge(a))
+        a->census = census_open(a->call->node, 0, a->asked, settle, a);
+}
+
+/* ---- one that has started ---- */
+
+/* An approval or a skip is for the wave that the caller has seen, also when it is tried again. */
+static void command(struct asking *a)
+{
+    struct call *call = a->call;
+    struct rollout_ask *ask = a->ask;
+    const struct rollout *r = load(a);
+    struct rollout_event event = { .at_ms = loop_wall_ms(call->node->loop),
+                                   .by = a->author,
+                                   .why = ask->why };
+    struct rollout_state next;
+    struct request request;
+    if (!r)
+        return;
+    enum err e = rollout_may(r, ask->verb, call->rest->world, &call->arena);
+    const char *why = e == ERR_OK ? rollout_command(r, ask->verb, event, &next) : NULL;
+    if (e == ERR_OK && !why && ask->wave >= 0 && ask->wave != (int64_t)r->state.n_waves)
+        why = rollout_format(&call->arena, "it is in wave %zu now", r->state.n_waves);
+    if (ask->verb == ROLLOUT_APPROVE || ask->verb == ROLLOUT_NEXT)
+        ask->wave = (int64_t)r->state.n_waves;
+    if (e == ERR_OK && !why)
+        why = rollout_request(call->node, r, &next, a->author, &call->arena, &request);
+    if (e != ERR_OK || why)
+        refuse(a, why ? ERR_ROLLOUT_STATE : e, why);
+    else
+        call_propose(call, &request);
+}
+
+static void look(void *context)
+{
+    struct asking *a = context;
+    const struct rollout *r = load(a);
+    if (!r)
+        return;
+    enum err e = rollout_may_see(r, a->call->rest->world, &a->call->arena);
+    if (e != ERR_OK)
+        refuse(a, e, NULL);
+    else if (!a->census && r->state.phase < ROLLOUT_DONE)
+        a->census = census_open(a->call->node, r->id, r->text, look, a);
+    else
+        tell(a, r, 200);
+}
+
+/* ---- the call ---- */
+
+static void replied(struct call *call, const struct reply *reply)
+{
+    struct asking *a = (struct asking *)call->work;
+    bool starts = a->ask->what == ROLLOUTS_START;
+    if (reply->err != ERR_OK) {
+        refuse(a, reply->err, NULL);
+    } else if (reply->txn.succeeded) {
+        const struct rollout *r = load(a);
+        if (r)
+            tell(a, r, starts ? 201 : 200);
+    } else if (++a->tries == TRIES_MAX) {
+        refuse(a, ERR_CONFLICT, NULL);
+    } else if (starts) {
+        write_start(a);
+    } else {
+        command(a);
+    }
+}
+
+static void go_on(struct call *call, enum err e)
+{
+    struct asking *a = (struct asking *)call->work;
+    struct http_answer out;
+    if (e != ERR_OK) {
+        refuse(a, e, NULL);
+    } else if (a->ask->what == ROLLOUTS_START) {
+        start(a);
+    } else if (a->ask->what == ROLLOUTS_COMMAND) {
+        command(a);
+    } else if (a->ask->what != ROLLOUTS_LIST) {
+        look(a);
+    } else if (has_state(a)) {
+        rest_rollouts(call->rest, call->node->machine.kv, &call->arena, &out);
+        answer(a, &out);
+    }
+}
+
+static const struct work_ops asking_work = { .read = go_on, .replied = replied, .gone = gone };
+
+/* Reads work without a quorum. The leader is asked only about a rollout that is not known here. */
+static bool needs_leader(struct node *n, const struct rollout_ask *ask)
+{
+    return ask->what >= ROLLOUTS_START ||
+           (ask->id && !kv_get(n->machine.kv, rollout_key(KEYS_ROLLOUT, ask->id, "", &n->turn), 0));
+}
+
+void rollout_call_begin(struct call *call)
+{
+    struct node *n = call->node;
+    struct rollout_ask *ask = call->rest->rollout;
+    struct request who = { .type = REQUEST_TXN }; /* of nothing: every known user may */
+    enum err e = cluster_has_state(n) ? login_of(call, &who) : ERR_UNHEALTHY;
+    if (e == ERR_OK)
+        e = machine_permits(&n->machine, &who);
+    if (e == ERR_OK && ask->what != ROLLOUTS_COMMAND &&
+        n->state.rollouts->calls >= ROLLOUT_CALLS_MAX)
+        e = ERR_OVERLOADED;
+    if (e != ERR_OK) {
+        call_refuse_http(call, e, NULL);
+        return;
+    }
+    struct asking *a = ARENA_NEW(&call->arena, struct asking);
+    a->call = call;
+    a->ask = ask;
+    a->author = arena_copy(&call->arena, who.author);
+    n->state.rollouts->calls++;
+    work_begin(call, &a->work, &asking_work);
+    if (needs_leader(n, ask) && !pump_may_read(n))
+        forward_gather(n, &call->ticket, 0);
+    else
+        go_on(call, ERR_OK);
+}

@@ -1,0 +1,189 @@
+/* A census: the clients of all members that a rollout concerns, gathered page by page. */
+#include "node/rollout/rollout_int.h"
+
+struct census {
+    struct census *next;
+    struct node *node;
+    struct arena arena;
+    uint64_t id;
+    int64_t rollout, heard_ms;
+    struct span plan, report;
+    struct asked {
+        uint64_t id;
+        struct span name;
+        bool awaited, complete;
+    } members[RAFT_MEMBERS_MAX];
+    size_t n_members;
+    struct buf cursor; /* among this member's own clients */
+    bool own_done;
+    struct rollout_census clients;
+    struct loop_timer timer;
+    void (*done)(void *context);
+    void *context;
+};
+
+static bool has_state(struct node *n)
+{
+    return cluster_has_state(n) && !transfer_loading(n);
+}
+
+static void ask(struct census *c, struct asked *m, struct span after)
+{
+    struct peer_frame f = { .type = PEER_CENSUS };
+    f.census.id = c->id;
+    f.census.rollout = (uint64_t)c->rollout;
+    f.census.plan = c->plan;
+    f.census.after = after;
+    m->awaited =
+        peers_version(c->node, m->id) >= peer_since(PEER_CENSUS) && peers_send(c->node, m->id, &f);
+}
+
+static void count_own(struct census *c)
+{
+    struct node *n = c->node;
+    struct buf page;
+    if (!has_state(n)) {
+        c->clients.silent = span_text(n->params.name);
+        c->own_done = true;
+        return;
+    }
+    buf_open(&page, &n->alloc);
+    rollout_clients_page(n, c->rollout, c->plan, &c->cursor, &page);
+    CHECK(rollout_census_add(&c->clients, buf_all(&page), &c->arena));
+    buf_close(&page);
+    c->own_done = !c->cursor.len;
+}
+
+static void finish(struct census *c)
+{
+    for (struct asked *m = c->members; m < c->members + c->n_members; m++) {
+        m->awaited = false;
+        if (!m->complete)
+            c->clients.silent = m->name;
+    }
+    if (replica_leads(c->node))
+        c->report = drivers_report(c->node, c->rollout, &c->arena);
+    rollout_census_sort(&c->clients, &c->arena);
+    c->done(c->context);
+}
+
+static void on_timer(void *context)
+{
+    struct census *c = context;
+    struct loop *loop = c->node->loop;
+    int64_t now = loop_now_ms(loop);
+    bool awaits = false;
+    if (!c->own_done)
+        count_own(c);
+    for (size_t i = 0; i < c->n_members; i++)
+        awaits = awaits || c->members[i].awaited;
+    if (!c->own_done)
+        loop_timer_set(loop, &c->timer, now + 1);
+    else if (awaits && now < c->heard_ms + CENSUS_WAIT_MS)
+        loop_timer_set(loop, &c->timer, c->heard_ms + CENSUS_WAIT_MS);
+    else
+        finish(c);
+}
+
+struct census *census_open(struct node *n, int64_t id, struct span plan,
+                           void (*done)(void *context), void *context)
+{
+    struct rollouts *all = n->state.rollouts;
+    const struct cluster *cluster = replica_cluster(n);
+    struct census *c = mem_alloc(&n->alloc, sizeof(*c));
+    *c = (struct census){ .next = all->censuses,
+                          .node = n,
+                          .id = ++all->census_id,
+                          .rollout = id,
+                          .heard_ms = loop_now_ms(n->loop),
+                          .timer = { .callback = on_timer, .context = c },
+                          .done = done,
+                          .context = context };
+    all->censuses = c;
+    arena_open(&c->arena, &n->alloc);
+    buf_open(&c->cursor, &n->alloc);
+    c->plan = arena_copy(&c->arena, plan);
+    for (const struct member *m = cluster->members; m < cluster->members + cluster->n; m++) {
+        if (m->id == n->header.member_id)
+            continue;
+        struct asked *a = &c->members[c->n_members++];
+        a->id = m->id;
+        a->name = m->info.name.len
+                      ? arena_copy(&c->arena, m->info.name)
+                      : span_text(rollout_format(&c->arena, "%llx", (unsigned long long)m->id));
+        ask(c, a, SPAN_NONE);
+    }
+    loop_timer_set(n->loop, &c->timer, c->heard_ms + 1);
+    return c;
+}
+
+void census_close(struct census **owner)
+{
+    struct census *c = *owner;
+    if (!c)
+        return;
+    struct census **at = &c->node->state.rollouts->censuses;
+    while (*at != c)
+        at = &(*at)->next;
+    *at = c->next;
+    *owner = NULL;
+    loop_timer_clear(c->node->loop, &c->timer);
+    buf_close(&c->cursor);
+    arena_close(&c->arena);
+    mem_free(&c->node->alloc, c, sizeof(*c));
+}
+
+const struct rollout_census *census_clients(const struct census *c)
+{
+    return &c->clients;
+}
+
+struct span census_report(const struct census *c)
+{
+    return c->report;
+}
+
+/* ---- frames ---- */
+
+static void answer(struct node *n, uint64_t to, const struct peer_census *q)
+{
+    struct peer_frame f = { .type = PEER_COUNTED };
+    struct buf cursor, page;
+    buf_open(&cursor, &n->alloc);
+    buf_open(&page, &n->alloc);
+    buf_span(&cursor, q->after);
+    rollout_clients_page(n, (int64_t)q->rollout, q->plan, &cursor, &page);
+    f.counted.id = q->id;
+    f.counted.next = buf_all(&cursor);
+    f.counted.clients = buf_all(&page);
+    f.counted.report = drivers_report(n, (int64_t)q->rollout, &n->turn);
+    peers_send(n, to, &f);
+    buf_close(&page);
+    buf_close(&cursor);
+}
+
+static void take_page(struct census *c, struct asked *m, const struct peer_counted *page)
+{
+    bool good = rollout_census_add(&c->clients, page->clients, &c->arena);
+    m->awaited = false;
+    m->complete = good && !page->next.len;
+    if (page->report.len)
+        c->report = arena_copy(&c->arena, page->report);
+    if (good && page->next.len)
+        ask(c, m, page->next);
+    c->heard_ms = loop_now_ms(c->node->loop);
+    loop_timer_set(c->node->loop, &c->timer, c->heard_ms);
+}
+
+bool census_frame(struct node *n, uint64_t from, const struct peer_frame *f)
+{
+    if (f->type == PEER_CENSUS && has_state(n))
+        answer(n, from, &f->census);
+    if (f->type != PEER_COUNTED)
+        return f->type == PEER_CENSUS;
+    for (struct census *c = n->state.rollouts->censuses; c; c = c->next)
+        for (size_t i = 0; i < c->n_members && c->id == f->counted.id; i++)
+            if (c->members[i].id == from && c->members[i].awaited)
+                take_page(c, &c->members[i], &f->counted);
+    return true;
+}

@@ -1,0 +1,192 @@
+/* This member's clients, as a rollout sees them.
+ *
+ * Nothing is kept for a client. Whether an acknowledgement or an error is about the new values
+ * follows from its revision: the state of that revision tells whether the client had them. */
+#include "node/discovery/discovery.h"
+#include "node/rollout/rollout_int.h"
+#include "node/streams/streams.h"
+
+struct counting {
+    struct node *node;
+    const struct kv *kv;
+    struct arena arena;
+    struct rollout_plan plan;
+    const struct rollout *rollout; /* NULL: it has not started, as far as this member knows */
+    struct span state_key, region;
+    struct map states, scopes; /* what was found before, by version and by scope */
+    struct buf *out;
+    /* The client whose subscriptions are being visited: */
+    struct rollout_client client;
+    bool concerned, speaks, behind, of_flags;
+};
+
+/* For a compacted revision the oldest state that is left has to do. */
+static const struct rollout_state *state_at(struct counting *x, int64_t revision)
+{
+    int64_t oldest = kv_compact_revision(x->kv);
+    if (revision >= x->rollout->state_revision)
+        return &x->rollout->state;
+    const struct kv_version *v = kv_get(x->kv, x->state_key, revision > oldest ? revision : oldest);
+    struct rollout_state *s = v ? map_get(&x->states, (uint64_t)v->mod_revision) : NULL;
+    if (s || !v)
+        return s;
+    s = ARENA_NEW(&x->arena, struct rollout_state);
+    if (!rollout_state_read(kv_value(v), &x->arena, s) || s->n_waves > x->plan.n_waves)
+        s->n_waves = 0;
+    map_set(&x->states, (uint64_t)v->mod_revision, s);
+    return s;
+}
+
+static bool had_it(struct counting *x, bool flags, int64_t revision)
+{
+    const struct rollout_state *s = x->rollout && revision ? state_at(x, revision) : NULL;
+    return s &&
+           (flags ? rollout_flags_begun(&x->plan, s) : rollout_reached(s, x->client.place) > 0);
+}
+
+static bool concerns(struct counting *x, const struct delivery_row *row)
+{
+    static bool answers[] = { false, true };
+    const struct delivery_scope *s = row->reads ? row->reads : row->scope;
+    uint64_t key = (uintptr_t)s + (row->reads != NULL);
+    bool *known = map_get(&x->scopes, key);
+    if (!known) {
+        struct rollout_reader reader = { .levels = row->scope->levels,
+                                         .n_levels = row->scope->n_levels,
+                                         .text = s->text,
+                                         .exact = s->kind == DELIVERY_KEY,
+                                         .flags = s->kind == DELIVERY_FLAGS,
+                                         .resolves = row->reads != NULL };
+        known = &answers[rollout_concerns(&x->plan, &reader, x->kv, &x->arena)];
+        map_set(&x->scopes, key, known);
+    }
+    return *known;
+}
+
+/* Since when it has been critical, by the wall clock. */
+static int64_t critical_since_ms(const struct catalog_instance *i, struct arena *arena)
+{
+    struct catalog_record record;
+    int64_t first = INT64_MAX;
+    catalog_read(i, arena, &record);
+    for (size_t k = 0; k < record.n_checks; k++) {
+        const struct catalog_check *c = &record.checks[k];
+        int64_t since = c->since_ms ? c->since_ms : i->record->updated_at_ms;
+        if (c->status == CATALOG_CRITICAL && since < first)
+            first = since;
+    }
+    return first;
+}
+
+/* An instance that was critical before its change is not the rollout's doing. */
+static void judge_health(struct counting *x)
+{
+    struct node *n = x->node;
+    struct rollout_client *c = &x->client;
+    const struct catalog *catalog = discovery_catalog(n);
+    const struct kv_version *v =
+        rollout_registered(config_rollouts(n), x->kv, c->client, c->instance);
+    struct catalog_place place;
+    if (!v || !catalog_key_read(kv_key(v), CATALOG_SERVICES, &place))
+        return;
+    const struct catalog_instance *i = catalog ? catalog_at(catalog, &place) : NULL;
+    if (!catalog || (i && i->held == CATALOG_UNCONFIRMED))
+        c->flags |= ROLLOUT_HEALTH_UNKNOWN;
+    if (!i || !i->n_checks)
+        return;
+    c->flags |= ROLLOUT_REGISTERED;
+    if (i->own != CATALOG_CRITICAL ||
+        !had_it(x, x->of_flags, (i->health ? i->health : i->record)->mod_revision))
+        return;
+    int64_t since_ms = critical_since_ms(i, &x->arena), now_ms = loop_wall_ms(n->loop);
+    if (since_ms >= x->rollout->started_ms) {
+        c->flags |= ROLLOUT_CRITICAL;
+        c->critical_ms = now_ms > since_ms ? now_ms - since_ms : 0;
+    }
+}
+
+/* Of a client that is gone only bad news counts. */
+static void finish_client(struct counting *x)
+{
+    struct rollout_client *c = &x->client;
+    if (!x->concerned)
+        return;
+    x->concerned = false;
+    if (!x->speaks)
+        c->flags |= ROLLOUT_IS_SILENT;
+    else if (c->flags & ROLLOUT_HAS && !x->behind)
+        c->flags |= ROLLOUT_RUNS;
+    bool gone = c->flags & ROLLOUT_IS_GONE;
+    if (c->flags & (gone ? ROLLOUT_RUNS : ROLLOUT_HAS))
+        judge_health(x);
+    if (!gone || c->flags & (ROLLOUT_FAILED | ROLLOUT_CRITICAL))
+        rollout_client_write(c, x->out);
+}
+
+static void begin_client(struct counting *x, const struct delivery_row *row)
+{
+    bool restarts = span_is(rollout_label(row->waves, SPAN("restarts")), "true");
+    x->client = (struct rollout_client){
+        .client = row->client,
+        .instance = row->instance,
+        .host = rollout_label(row->waves, SPAN("host")),
+        .zone = rollout_label(row->waves, rollout_zone_label(&x->plan)),
+        .place = rollout_place(&x->plan, row->waves, x->region),
+        .flags = (row->connected ? 0U : ROLLOUT_IS_GONE) | (restarts ? ROLLOUT_RESTARTS : 0U),
+    };
+    x->concerned = x->of_flags = true;
+    x->speaks = x->behind = false;
+}
+
+static void visit(void *context, const struct delivery_row *row)
+{
+    struct counting *x = context;
+    struct rollout_client *c = &x->client;
+    bool flags = row->scope->kind == DELIVERY_FLAGS;
+    if (row->first)
+        finish_client(x);
+    if (!concerns(x, row))
+        return;
+    if (!x->concerned)
+        begin_client(x, row);
+    bool speaks = (row->revision || row->failed) &&
+                  !span_is(rollout_label(row->waves, SPAN("passive")), "true");
+    x->of_flags = x->of_flags && flags;
+    x->speaks = x->speaks || speaks;
+    if (!flags && row->waves.len)
+        c->flags |= ROLLOUT_IS_UNIT;
+    if (!had_it(x, flags, INT64_MAX))
+        return;
+    c->flags |= ROLLOUT_HAS;
+    x->behind = x->behind || (speaks && !had_it(x, flags, row->revision));
+    if (row->error.len && had_it(x, flags, row->failed)) {
+        c->flags |= ROLLOUT_FAILED;
+        c->error = row->error;
+    }
+}
+
+void rollout_clients_page(struct node *n, int64_t id, struct span plan, struct buf *cursor,
+                          struct buf *out)
+{
+    const struct rollout_set *set = rollout_now(config_rollouts(n));
+    struct counting x = { .node = n, .kv = n->machine.kv, .region = set->region, .out = out };
+    struct delivery_cursor at = { .instance = buf_all(cursor) };
+    if (!span_sized(&at.instance, DELIVERY_NAME_MAX, &at.client))
+        at = (struct delivery_cursor){ SPAN_NONE, SPAN_NONE };
+    arena_open(&x.arena, &n->alloc);
+    map_open(&x.states, &n->alloc);
+    map_open(&x.scopes, &n->alloc);
+    x.rollout = rollout_set_find(set, id);
+    x.state_key = rollout_key(KEYS_ROLLOUT_STATE, id, "", &x.arena);
+    bool more = rollout_plan_read(x.rollout ? x.rollout->text : plan, &x.arena, &x.plan) &&
+                delivery_rows(subscription_table(n), &at, CENSUS_PAGE, visit, &x);
+    finish_client(&x);
+    buf_reset(cursor);
+    if (more) {
+        buf_sized(cursor, at.client);
+        buf_span(cursor, at.instance);
+    }
+    map_close(&x.scopes);
+    map_close(&x.states);
+    arena_close(&x.arena);
+}

@@ -1,0 +1,214 @@
+/* The leader's loop for each rollout: count the clients, ask the engine, propose its step, ask the
+ * gates that are due. A driver lasts for one term, so a new leader bakes the wave anew. */
+#include "node/rollout/rollout_int.h"
+
+enum {
+    PROPOSE_AGAIN_MS = 2000, /* by then a step has been applied, or is lost */
+    CLIENTS_PER_MS = 10,     /* a large census is taken less often */
+};
+
+struct driver {
+    struct driver *next;
+    struct node *node;
+    int64_t id;
+    uint64_t term;
+    struct rollout_memory memory;
+    struct census *census; /* under way; else the timer is set */
+    struct loop_timer timer;
+    struct gate_ask asks[ROLLOUT_GATES_MAX];
+    int64_t proposed_on, proposed_ms; /* the revision of the state that the last step began from */
+    bool overdue;                     /* it was logged */
+};
+
+static bool leads(struct node *n)
+{
+    return replica_leads(n) && replica_counts(n) && !transfer_loading(n) && cluster_has_state(n) &&
+           !n->state.rollouts->ended;
+}
+
+/* NULL: it has ended, or this member does not drive it any more. */
+static const struct rollout *rollout_of(const struct driver *d)
+{
+    struct node *n = d->node;
+    bool drives = leads(n) && d->term == n->header.term;
+    return drives ? rollout_set_find(rollout_now(config_rollouts(n)), d->id) : NULL;
+}
+
+/* ---- steps ---- */
+
+const char *rollout_request(struct node *n, const struct rollout *r,
+                            const struct rollout_state *next, struct span author,
+                            struct arena *arena, struct request *out)
+{
+    const struct config_world *world = config_world_as(n, r->author, arena);
+    *out =
+        (struct request){ .type = REQUEST_TXN, .author = author, .auth_revision = REQUEST_BY_NODE };
+    const char *why = rollout_step_txn(r, next, world, n->machine.kv, arena, &out->txn);
+    enum err e = why ? ERR_OK : request_check(out, arena);
+    if (!why && e == ERR_OK)
+        e = pump_would(n, out);
+    if (next->phase != ROLLOUT_UNDONE)
+        return e == ERR_OK ? why : err_text(e);
+    if (e == ERR_NOSPACE || e == ERR_QUOTA_EXCEEDED)
+        rollout_drop_txn(r, arena, &out->txn);
+    return NULL;
+}
+
+static void log_step(struct node *n, const struct rollout *r, const struct rollout_state *next)
+{
+    bool bad = next->phase == ROLLOUT_UNDONE || next->phase == ROLLOUT_HELD;
+    n->metrics.rollouts_done += next->phase == ROLLOUT_DONE;
+    n->metrics.rollouts_undone += next->phase == ROLLOUT_UNDONE;
+    slog(bad ? SLOG_WARN : SLOG_INFO, "a rollout takes a step", "id=%lld state=%s wave=%zu why=%s",
+         (long long)r->id, rollout_phase_name(next->phase), next->n_waves,
+         slog_quote(arena_text(&n->turn, next->why)));
+}
+
+static void propose(struct driver *d, const struct rollout *r, struct rollout_state *next)
+{
+    struct node *n = d->node;
+    struct request request;
+    int64_t now = loop_now_ms(n->loop);
+    bool again = d->proposed_on == r->state_revision;
+    if (again && now < d->proposed_ms + PROPOSE_AGAIN_MS)
+        return;
+    struct span author = next->phase == ROLLOUT_DONE ? r->author : SPAN("rollout");
+    const char *why = rollout_request(n, r, next, author, &n->turn, &request);
+    if (why) {
+        *next = r->state;
+        if (!rollout_hold(next, "write", span_text(why), loop_wall_ms(n->loop)) ||
+            rollout_request(n, r, next, SPAN("rollout"), &n->turn, &request))
+            return;
+    }
+    if (pump_propose(n, &request, NULL, 0) != ERR_OK)
+        return;
+    audit_own(n, &request, "rollout");
+    d->proposed_on = r->state_revision;
+    d->proposed_ms = now;
+    if (!again)
+        log_step(n, r, next);
+}
+
+static void warn_overdue(struct driver *d, const struct rollout *r)
+{
+    bool overdue =
+        rollout_standing_ms(&r->state, loop_wall_ms(d->node->loop)) >= ROLLOUT_OVERDUE_MS;
+    if (overdue && !d->overdue)
+        slog(SLOG_WARN, "a rollout has been standing for a day; after a week it is rolled back",
+             "id=%lld", (long long)r->id);
+    d->overdue = overdue;
+}
+
+/* ---- the loop ---- */
+
+static void heard(struct gate_ask *a, struct rollout_answer answer)
+{
+    struct driver *d = a->context;
+    const struct rollout *r = rollout_of(d);
+    if (r)
+        rollout_gate_heard(r, &d->memory, (size_t)(a - d->asks), a->asked_ms, answer);
+    if (answer.verdict == ROLLOUT_BREAKS && !d->census)
+        loop_timer_set(d->node->loop, &d->timer, loop_now_ms(d->node->loop));
+}
+
+static void ask_gates(struct driver *d, const struct rollout *r, const struct rollout_facts *f)
+{
+    for (size_t i = 0; i < r->plan.n_gates && !f->ahead; i++) {
+        struct gate_ask *a = &d->asks[i];
+        if (a->job || !rollout_gate_due(r, &d->memory, i, f->now_ms,
+                                        d->node->params.rollout_gate_interval_ms))
+            continue;
+        *a = (struct gate_ask){ .heard = heard, .context = d };
+        struct rollout_answer answer = gate_ask(d->node, a, r, i, f->census, false);
+        if (!a->job)
+            heard(a, answer);
+    }
+}
+
+static void counted(void *context)
+{
+    struct driver *d = context;
+    struct node *n = d->node;
+    const struct rollout *r = rollout_of(d);
+    struct rollout_facts f = { .census = census_clients(d->census),
+                               .now_ms = loop_now_ms(n->loop),
+                               .wall_ms = loop_wall_ms(n->loop) };
+    if (r) {
+        struct rollout_state next;
+        f.ahead = rollout_ahead(rollout_now(config_rollouts(n)), r);
+        if (rollout_step(r, &d->memory, &f, &n->turn, &next))
+            propose(d, r, &next);
+        ask_gates(d, r, &f);
+        warn_overdue(d, r);
+    }
+    loop_timer_set(n->loop, &d->timer,
+                   f.now_ms + n->params.rollout_step_ms + (int64_t)f.census->n / CLIENTS_PER_MS);
+    census_close(&d->census);
+}
+
+static void on_timer(void *context)
+{
+    struct driver *d = context;
+    const struct rollout *r = rollout_of(d);
+    if (r)
+        d->census = census_open(d->node, d->id, r->text, counted, d);
+    else
+        drivers_sync(d->node);
+}
+
+/* ---- which there are ---- */
+
+static struct driver *find(struct node *n, int64_t id)
+{
+    struct driver *d = n->state.rollouts->drivers;
+    while (d && d->id != id)
+        d = d->next;
+    return d;
+}
+
+static void drop(struct driver **at)
+{
+    struct driver *d = *at;
+    *at = d->next;
+    census_close(&d->census);
+    for (size_t i = 0; i < ROLLOUT_GATES_MAX; i++)
+        gate_forget(&d->asks[i]);
+    loop_timer_clear(d->node->loop, &d->timer);
+    mem_free(&d->node->alloc, d, sizeof(*d));
+}
+
+void drivers_sync(struct node *n)
+{
+    struct rollouts *all = n->state.rollouts;
+    const struct rollout_set *set = rollout_now(config_rollouts(n));
+    for (struct driver **at = &all->drivers; *at;)
+        if (rollout_of(*at))
+            at = &(*at)->next;
+        else
+            drop(at);
+    for (size_t i = 0; i < set->n && leads(n); i++) {
+        if (find(n, set->items[i]->id))
+            continue;
+        struct driver *d = mem_zero(&n->alloc, sizeof(*d));
+        d->next = all->drivers;
+        d->node = n;
+        d->id = set->items[i]->id;
+        d->term = n->header.term;
+        d->timer = (struct loop_timer){ .callback = on_timer, .context = d };
+        all->drivers = d;
+        loop_timer_set(n->loop, &d->timer, loop_now_ms(n->loop) + 1);
+    }
+}
+
+void drivers_close(struct node *n)
+{
+    while (n->state.rollouts->drivers)
+        drop(&n->state.rollouts->drivers);
+}
+
+struct span drivers_report(struct node *n, int64_t id, struct arena *arena)
+{
+    const struct driver *d = find(n, id);
+    const struct rollout *r = d ? rollout_of(d) : NULL;
+    return r ? rollout_report(r, &d->memory, loop_now_ms(n->loop), arena) : SPAN_NONE;
+}

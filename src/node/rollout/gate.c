@@ -1,0 +1,214 @@
+/* Asks Prometheus and webhooks, on worker threads.
+ *
+ * Addresses come from the server's parameters and never from a plan: otherwise whoever writes
+ * configs could make the members call anything. They may hold passwords, and are never told. */
+#include "io/fetch/fetch.h"
+#include "node/rollout/rollout_int.h"
+
+struct gate_pool {
+    struct worker *workers[GATE_WORKERS]; /* each is started when it is first needed */
+    size_t jobs[GATE_WORKERS];
+};
+
+struct gate_job {
+    struct job job;
+    struct node *node;
+    struct gate_ask *ask; /* NULL: nobody waits for it any more */
+    size_t worker;
+    atomic_bool stop;
+    /* The worker's, while it runs: */
+    struct alloc alloc;
+    struct arena arena;
+    struct rollout_gate gate;
+    struct fetch fetch;
+    struct rollout_answer answer;
+};
+
+/* ---- addresses ---- */
+
+/* The next "name=url" of the list. */
+static bool next_hook(const char **list, struct span *name, struct span *url)
+{
+    const char *at = *list;
+    size_t len = strcspn(at, ","), equals = strcspn(at, "=,");
+    *name = http_trim(span_of(at, equals));
+    *url = equals < len ? http_trim(span_of(at + equals + 1, len - equals - 1)) : SPAN_NONE;
+    *list += len + (at[len] != 0);
+    return *at != 0;
+}
+
+static struct span address_of(const struct node *n, const struct rollout_gate *g)
+{
+    struct span name, url = span_text(n->params.rollout_metrics);
+    while (url.len && url.data[url.len - 1] == '/')
+        url.len--;
+    if (g->kind == ROLLOUT_QUERY)
+        return url;
+    for (const char *list = n->params.rollout_hooks; next_hook(&list, &name, &url);)
+        if (span_equal(name, g->text))
+            return url;
+    return SPAN_NONE;
+}
+
+static bool is_allowed(struct node *n, struct span url)
+{
+    return fetch_allows(arena_text(&n->turn, url)) ||
+           (n->params.rollout_metrics_insecure && span_starts(url, SPAN("http://")));
+}
+
+bool gate_params_check(struct node *n)
+{
+    struct span name, url = span_text(n->params.rollout_metrics);
+    if (!url.len && !n->params.rollout_hooks[0])
+        return true;
+    fetch_prepare();
+    const char *wrong = url.len && !is_allowed(n, url) ? "rollout-metrics" : NULL;
+    for (const char *list = n->params.rollout_hooks; next_hook(&list, &name, &url);)
+        wrong = name.len && is_allowed(n, url) ? wrong : "rollout-hooks";
+    if (wrong)
+        slog(SLOG_ERROR,
+             "a gate's address must be an https URL, or http to this machine (to others with "
+             "rollout-metrics-insecure); hooks are written as name=url",
+             "parameter=%s", wrong);
+    return !wrong;
+}
+
+/* ---- jobs ---- */
+
+static void run(struct job *job)
+{
+    struct gate_job *j = (struct gate_job *)job;
+    struct buf body;
+    if (atomic_load(&j->stop))
+        return;
+    buf_open(&body, &j->alloc);
+    j->fetch.body = &body;
+    j->answer = fetch_do(&j->fetch) == ERR_OK
+                    ? rollout_gate_read(&j->gate, j->fetch.status, buf_all(&body), &j->arena)
+                    : rollout_answer(ROLLOUT_HOLDS, "no answer: %s", j->fetch.why);
+    j->fetch.body = NULL;
+    buf_close(&body);
+}
+
+static void job_free(struct gate_job *j)
+{
+    arena_close(&j->arena);
+    mem_free(&j->node->alloc, j, sizeof(*j));
+}
+
+static void done(struct job *job)
+{
+    struct gate_job *j = (struct gate_job *)job;
+    j->node->state.rollouts->pool->jobs[j->worker]--;
+    if (j->ask) {
+        j->node->metrics.rollout_gates_unanswered += !j->answer.understood;
+        j->ask->job = NULL;
+        j->ask->heard(j->ask, j->answer);
+    }
+    job_free(j);
+}
+
+static void submit(struct node *n, struct gate_job *j)
+{
+    struct rollouts *all = n->state.rollouts;
+    if (!all->pool)
+        all->pool = mem_zero(&n->alloc, sizeof(*all->pool));
+    struct gate_pool *p = all->pool;
+    for (size_t i = 1; i < GATE_WORKERS; i++)
+        j->worker = p->jobs[i] < p->jobs[j->worker] ? i : j->worker;
+    if (!p->workers[j->worker])
+        p->workers[j->worker] = thread_open(&n->alloc, n->loop, "gate", THREAD_NORMAL);
+    p->jobs[j->worker]++;
+    n->metrics.rollout_gates_asked++;
+    thread_submit(p->workers[j->worker], &j->job);
+}
+
+/* False: $in or $out has no host. */
+static bool make_query(struct gate_job *j, struct span url, const struct rollout_gate *g,
+                       const struct rollout_census *clients)
+{
+    struct buf query, form;
+    buf_open(&query, &j->alloc);
+    buf_open(&form, &j->alloc);
+    bool hosts = rollout_query_fill(g->text, clients, &query);
+    buf_text(&form, "query=");
+    fetch_escape(buf_all(&query), &form);
+    j->fetch.url = rollout_format(&j->arena, "%.*s/api/v1/query", ROLLOUT_TEXT(url));
+    j->fetch.form = arena_text(&j->arena, buf_all(&form));
+    j->gate.min = arena_copy(&j->arena, g->min);
+    j->gate.max = arena_copy(&j->arena, g->max);
+    buf_close(&form);
+    buf_close(&query);
+    return hosts;
+}
+
+/* $in has no hosts before the first wave, nor $out in the last. Otherwise there should be some. */
+static struct rollout_answer without_hosts(const struct rollout *r,
+                                           const struct rollout_census *clients)
+{
+    struct rollout_counts k = rollout_count(&r->state, clients);
+    bool named = !k.units;
+    for (size_t i = 0; i < clients->n && !named; i++)
+        named = clients->clients[i].host.len > 0;
+    if (named && (!k.in || k.in == k.units))
+        return rollout_answer(ROLLOUT_UNUSED, "%s has no hosts now", k.in ? "$out" : "$in");
+    return rollout_answer(ROLLOUT_HOLDS, "no client has told a host for $in or $out");
+}
+
+struct rollout_answer gate_ask(struct node *n, struct gate_ask *a, const struct rollout *r,
+                               size_t gate, const struct rollout_census *clients, bool trial)
+{
+    const struct rollout_gate *g = &r->plan.gates[gate];
+    struct span url = address_of(n, g);
+    CHECK(!a->job);
+    a->asked_ms = loop_now_ms(n->loop);
+    if (!url.len)
+        return rollout_answer(ROLLOUT_HOLDS, "member %s has %s", n->params.name,
+                              g->kind == ROLLOUT_QUERY ? "no parameter rollout-metrics"
+                                                       : "no such name in its rollout-hooks");
+    struct gate_job *j = mem_zero(&n->alloc, sizeof(*j));
+    j->job = (struct job){ .run = run, .done = done };
+    j->node = n;
+    j->gate.kind = g->kind;
+    j->fetch = (struct fetch){ .plain_anywhere = n->params.rollout_metrics_insecure,
+                               .stop = &j->stop,
+                               .ca_file = n->params.rollout_ca_file,
+                               .timeout_ms = GATE_TIMEOUT_MS,
+                               .bytes_max = GATE_BYTES_MAX };
+    alloc_heap(&j->alloc);
+    arena_open(&j->arena, &j->alloc);
+    if (g->kind == ROLLOUT_HOOK) {
+        j->fetch.url = arena_text(&j->arena, url);
+        j->fetch.json = rollout_format(&j->arena, "{\"rollout\":%lld,\"wave\":%zu}",
+                                       trial ? 0 : (long long)r->id, r->state.n_waves);
+    } else if (!make_query(j, url, g, clients) && !trial) {
+        job_free(j);
+        return without_hosts(r, clients);
+    }
+    a->job = j;
+    j->ask = a;
+    submit(n, j);
+    return (struct rollout_answer){ .verdict = ROLLOUT_PENDING };
+}
+
+void gate_forget(struct gate_ask *a)
+{
+    if (a->job) {
+        a->job->ask = NULL;
+        atomic_store(&a->job->stop, true);
+    }
+    a->job = NULL;
+}
+
+void gate_pool_close(struct node *n)
+{
+    struct gate_pool *p = n->state.rollouts->pool;
+    if (!p)
+        return;
+    for (size_t i = 0; i < GATE_WORKERS && p->workers[i]; i++) {
+        thread_drain(p->workers[i]);
+        thread_close(p->workers[i]);
+    }
+    mem_free(&n->alloc, p, sizeof(*p));
+    n->state.rollouts->pool = NULL;
+}

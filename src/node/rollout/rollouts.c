@@ -1,0 +1,76 @@
+/* The part of a node that this room is. */
+#include "node/rollout/rollout_int.h"
+
+static bool open(struct node *n)
+{
+    n->state.rollouts = mem_zero(&n->alloc, sizeof(*n->state.rollouts));
+    return true;
+}
+
+static void end(struct node *n)
+{
+    n->state.rollouts->ended = true;
+    drivers_close(n);
+    gate_pool_close(n);
+}
+
+static void close(struct node *n)
+{
+    CHECK(!n->state.rollouts->censuses && !n->state.rollouts->calls);
+    mem_free(&n->alloc, n->state.rollouts, sizeof(*n->state.rollouts));
+}
+
+static void changed(struct node *n, const struct machine_done *d)
+{
+    (void)d;
+    if (rollout_before(config_rollouts(n)) != rollout_now(config_rollouts(n)))
+        drivers_sync(n);
+}
+
+static void remove_old(struct node *n)
+{
+    const struct kv *kv = n->machine.kv;
+    struct request r = { .type = REQUEST_TXN,
+                         .author = SPAN("retention"),
+                         .auth_revision = REQUEST_BY_NODE };
+    int64_t ended = kv_count(kv, keys_prefix(KEYS_ROLLOUT_STATE), keys_end(KEYS_ROLLOUT_STATE)) -
+                    (int64_t)rollout_now(config_rollouts(n))->n;
+    if (ended > n->params.rollouts_keep &&
+        rollout_tidy_txn(kv, (size_t)n->params.rollouts_keep, &n->turn, &r.txn) &&
+        pump_propose(n, &r, NULL, 0) == ERR_OK)
+        audit_own(n, &r, "retention");
+}
+
+static void sweep(struct node *n)
+{
+    if (!rollout_since(config_rollouts(n)))
+        return; /* there has never been one */
+    drivers_sync(n);
+    if (replica_counts(n) && !transfer_loading(n))
+        remove_old(n);
+}
+
+static void measure(struct node *n, struct gauges *g)
+{
+    const struct rollout_set *set = rollout_now(config_rollouts(n));
+    g->rollouts = (double)set->n;
+    for (size_t i = 0; i < set->n; i++) {
+        int64_t ms = rollout_standing_ms(&set->items[i]->state, loop_wall_ms(n->loop));
+        g->rollouts_held += ms >= 0;
+        g->rollouts_overdue += ms >= ROLLOUT_OVERDUE_MS;
+    }
+}
+
+const struct part rollouts_part = { .name = "rollouts",
+                                    .open = open,
+                                    .begin = gate_params_check,
+                                    .end = end,
+                                    .close = close,
+                                    .changed = changed,
+                                    .ours_alone = true,
+                                    .dropped = drivers_close,
+                                    .sweep = sweep,
+                                    .frame = census_frame,
+                                    .measure = measure,
+                                    .rest = rollout_call_begin,
+                                    .rest_kind = REST_ROLLOUTS };

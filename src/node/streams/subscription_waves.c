@@ -1,0 +1,75 @@
+/* Subscriptions while rollouts are under way: the subscribers of one scope hear different things.
+ *
+ * For each revision a subscriber is told what differs between its view before and after it, live
+ * and from history alike. Subscribers that are in the same rollouts share the text. */
+#include "node/streams/subscription_waves.h"
+#include "base/check.h"
+
+struct waves_text {
+    struct waves_text *next;
+    uint64_t before, after;
+    struct span text;
+};
+
+bool waves_matter(const struct waves_step *w, const struct delivery_scope *scope)
+{
+    return rest_push_rolled(scope, w->after) ||
+           (w->before != w->after && rest_push_rolled(scope, w->before));
+}
+
+struct span waves_text(struct node *n, struct waves_step *w, const struct delivery_scope *scope,
+                       struct span labels, struct arena *arena)
+{
+    const struct kv *kv = n->machine.kv;
+    struct buf *tail = &n->state.streams->subscriptions->tail;
+    struct push_step step = { rollout_view(w->before, kv, w->from, labels),
+                              rollout_view(w->after, kv, w->revision, labels), w->changes, w->n,
+                              w->anew };
+    struct waves_text *t = w->texts;
+    while (t && (t->before != step.before.in || t->after != step.after.in))
+        t = t->next;
+    if (t)
+        return t->text;
+    t = ARENA_NEW(arena, struct waves_text);
+    *t = (struct waves_text){ w->texts, step.before.in, step.after.in, SPAN_NONE };
+    w->texts = t;
+    buf_shrink(tail, KEEP_BYTES);
+    if (rest_push_step(scope, &step, arena, tail))
+        t->text = arena_copy(arena, buf_all(tail));
+    return t->text;
+}
+
+bool waves_since(const struct node *n, const struct delivery_scope *scope, int64_t revision)
+{
+    const struct rollout_index *x = config_rollouts(n);
+    return scope->kind != DELIVERY_DRAFTS &&
+           (rollout_since(x) > revision || rest_push_rolled(scope, rollout_now(x)));
+}
+
+struct waves_step waves_between(const struct node *n, int64_t from, int64_t revision,
+                                struct arena *arena)
+{
+    const struct rollout_index *x = config_rollouts(n);
+    struct waves_step w = { .from = from > 1 ? from : 1, .revision = revision > 1 ? revision : 1 };
+    w.before = rollout_at(x, n->machine.kv, w.from, arena);
+    w.after = from == revision ? w.before : rollout_at(x, n->machine.kv, w.revision, arena);
+    return w;
+}
+
+void waves_advance(const struct node *n, struct waves_step *w, const struct kv_change **changes,
+                   size_t count, struct arena *arena)
+{
+    int64_t revision = changes[0]->now->mod_revision;
+    bool touched = false;
+    CHECK(revision > w->revision);
+    *w = (struct waves_step){ .before = w->after,
+                              .after = w->after,
+                              .from = revision - 1,
+                              .revision = revision,
+                              .changes = changes,
+                              .n = count };
+    for (size_t i = 0; i < count && !touched; i++)
+        touched = rollout_set_touched(w->before, kv_key(changes[i]->now));
+    if (touched)
+        w->after = rollout_at(config_rollouts(n), n->machine.kv, revision, arena);
+}
