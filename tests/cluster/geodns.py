@@ -42,7 +42,8 @@ plugins => { geoip => {
   resources => { web => { map => m, service_types => up, dcmap => { %s } } } } }
 """
 UPSTREAM = """router id 192.0.2.1; protocol device {}
-protocol bgp { local 192.0.2.1 as 64513; neighbor 192.0.2.10 as 64512; ipv4 { import all; }; }
+protocol bgp { local 192.0.2.1 as 64513; neighbor 192.0.2.10 as 64512;
+               ipv4 { import all; export none; }; }
 """
 
 

@@ -11,6 +11,8 @@ import threading
 import unittest
 from concurrent.futures import ThreadPoolExecutor
 
+import hvac
+
 from cluster import free_port
 from client_test import OK, Driver
 from federation_test import SESSION
@@ -212,7 +214,7 @@ class Logins(unittest.TestCase):
 
     @staticmethod
     def login(region, user):
-        return "Bearer " + region.do("POST", "login", dict(name=user, password=user)).json["token"]
+        return "Bearer " + region.do("POST", "login", dict(user=user, password=user)).json["token"]
 
     def test_the_home_judges_the_caller(self):
         dev = self.login(self.us, "dev")
@@ -245,6 +247,26 @@ class Logins(unittest.TestCase):
         self.us.do("POST", "logout", authorization=token)
         eventually(lambda: self.eu.ask("GET", "config/app/o", authorization=token).status == 401)
 
+    def test_a_vault_client_outside_the_home(self):
+        def client(token):
+            c = hvac.Client("http://127.0.0.1:%d" % self.us.vault, token=token)
+            self.addCleanup(c.adapter.close)
+            return c
+        root = client(self.us.headers["authorization"].split()[1])
+        root.sys.create_or_update_policy(
+            "app", 'path "secret/data/app" { capabilities = ["create", "update", "read"] }')
+        kv = client(root.auth.token.create(policies=["app"])["auth"]["client_token"]).secrets.kv.v2
+        for version in range(2):
+            kv.create_or_update_secret("app", dict(n=version), cas=version)
+        self.assertEqual(kv.read_secret_version("app")["data"]["data"], dict(n=1))
+        self.assertEqual(self.eu.get("secrets/app?namespace=secret")["data"], dict(n=1))
+        self.assertRaises(hvac.exceptions.Forbidden, kv.create_or_update_secret, "other", dict(n=1))
+        root.secrets.transit.create_key("k")
+        box = root.secrets.transit.encrypt_data("k", "aGk=")["data"]["ciphertext"]
+        with self.all.without(self.eu):
+            self.assertEqual(root.secrets.transit.decrypt_data("k", box)["data"]["plaintext"],
+                             "aGk=")
+
     def test_uses_of_a_secret_id_count_in_all_regions(self):
         role = "auth/approle/role/dev"
         self.us.do("POST", role, dict(secret_id_num_uses=2))
@@ -253,9 +275,10 @@ class Logins(unittest.TestCase):
                      .json["data"]["secret_id"])
         self.all.settle()
         for r in (self.us, self.eu):
-            token = r.do("POST", "auth/approle/login", login, authorization="").json["auth"]
-            r.get("auth/token/lookup-self", authorization="", x_vault_token=token["client_token"])
-        self.assertEqual(self.us.ask("POST", "auth/approle/login", login).status, 400)
+            token = request(r.vault, "POST", "/v1/auth/approle/login", login).json["auth"]
+            r.get("me", authorization="Bearer " + token["client_token"])
+        spent = request(self.us.vault, "POST", "/v1/auth/approle/login", login)
+        self.assertEqual(spent.status, 400)
 
 
 def free_ports(n):

@@ -14,7 +14,7 @@ sys.path.append(os.path.join(ROOT, "tests/cluster"))
 from cluster import Member, free_port
 from proxy import Proxy
 
-PATIENCE = 90   # seconds
+PATIENCE = 25   # seconds
 
 
 def eventually(condition, what="the condition holds"):
@@ -35,10 +35,11 @@ class Region:
 
     def __init__(self, name, numbers, proxy, args):
         self.name, self.headers = name, {}
-        self.consul, self.dns = free_port(), free_port()
+        self.consul, self.dns, self.vault = free_port(), free_port(), free_port()
         self.members = [Member("confman", n, proxied=True, args=args) for n in numbers]
         self.door = self.members[0]
         self.door.args += ["--listen-consul", "127.0.0.1:%d" % self.consul,
+                           "--vault-listen", "127.0.0.1:%d" % self.vault,
                            "--listen-dns", "127.0.0.1:%d" % self.dns]
         self.peers = [m.peer for m in self.members]
         for m in self.members:

@@ -1,7 +1,7 @@
-/* Logins that write at the home: the first request of an issuer's user creates that user, and an
- * AppRole login counts a use of its secret ID. The login itself stays in its region, since its
- * token is local. So the node sends only that command to the home, waits until the result has been
- * replicated back, and then writes the local part.
+/* Calls that run here but write at the home. The first request of an issuer's user creates that
+ * user. Vault's API judges by tokens, which are local, and one of its transactions may write both a
+ * token and a key of the home. So the node sends only the home's part of the command, waits until
+ * the result has been replicated back, and then writes the local part.
  *
  * The answer's body is the code of an error, which is "precondition" if the compares failed. */
 #include "node/federation/federation_int.h"
@@ -21,7 +21,7 @@ static bool is_of_users(const struct request *r)
     return r->type >= REQUEST_USER_ADD && r->type <= REQUEST_ROLE_REVOKE;
 }
 
-/* ---- where the login happens ---- */
+/* ---- where the call runs ---- */
 
 /* Revisions differ between regions, so the home compares the value that was read here. */
 static struct kv_compare by_value(const struct kv *kv, struct kv_compare c)
@@ -29,8 +29,8 @@ static struct kv_compare by_value(const struct kv *kv, struct kv_compare c)
     const struct kv_version *v = kv_get(kv, c.key, 0);
     if (c.target != KV_IF_MOD || !c.number)
         return c;
-    if (!v || v->mod_revision != c.number)
-        c.number = -1; /* it fails here already */
+    if (c.range_end.len || c.result != KV_IF_EQUAL || !v || v->mod_revision != c.number)
+        c = (struct kv_compare){ .key = c.key, .target = KV_IF_MOD, .number = -1 }; /* fails */
     else
         c = (struct kv_compare){ .key = c.key, .target = KV_IF_VALUE, .value = kv_value(v) };
     return c;
@@ -96,23 +96,24 @@ static void answered(struct regional *x)
 bool delegate_begin(struct call *call, const struct request *r)
 {
     struct region_place place = region_place(call->node->machine.regions, HOME_KEY);
-    bool login = r->type == REQUEST_TXN && call->vault && !call->rest->secret;
-    if (r->auth_revision != REQUEST_BY_NODE || place.may != REGION_ELSEWHERE ||
-        !(login || is_of_users(r)) || call->from->relayed)
+    bool splits = r->type == REQUEST_TXN && call->vault &&
+                  (!call->rest->secret || rest_uses_home(call->rest));
+    bool makes_user = is_of_users(r) && r->auth_revision == REQUEST_BY_NODE;
+    if (place.may != REGION_ELSEWHERE || !(splits || makes_user) || call->from->relayed)
         return false;
     struct regional *x = regional_of(call);
-    struct request remote = login ? part_of(call, *r, true) : *r;
-    struct request local = login ? part_of(call, *r, false) : *r;
-    if (login && !remote.txn.n_success)
+    struct request remote = splits ? part_of(call, *r, true) : *r;
+    struct request local = splits ? part_of(call, *r, false) : *r;
+    if (splits && !remote.txn.n_success)
         return false;
     struct http_request request = { .method = SPAN(METHOD_COMMAND),
                                     .body = command_of(call, &remote) };
-    x->rest_of_command = login && local.txn.n_success ? command_of(call, &local) : SPAN_NONE;
+    x->rest_of_command = splits && local.txn.n_success ? command_of(call, &local) : SPAN_NONE;
     x->target = arena_copy(&call->arena, place.home);
     x->answered = answered;
     session_touch(x, HOME_KEY, SPAN_NONE);
     x->key = SPAN_NONE; /* the request that follows the login has its own */
-    forward_request(x, &request, SPAN_NONE, FORWARD_MS);
+    forward_request(x, &request, r->author, FORWARD_MS);
     return true;
 }
 
@@ -143,6 +144,8 @@ void delegate_run(struct call *call, enum err refusal)
         e = federation_hooks.head(call, &call->http);
     if (e == ERR_OK && r.type != REQUEST_TXN && !is_of_users(&r))
         e = ERR_BAD_REQUEST;
+    if (e == ERR_OK && r.auth_revision && r.auth_revision != REQUEST_BY_NODE)
+        r.auth_revision = auth_revision(call->node->machine.auth);
     if (e == ERR_OK)
         call_propose(call, &r);
     else

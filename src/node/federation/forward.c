@@ -159,7 +159,7 @@ void forward_finish(struct regional *x)
     } else if (call->rest ? a->status < 200 || a->status > 599 : code < 0 || code > GRPC_CODE_MAX) {
         call_end(call, ERR_HOME_SILENT);
     } else if (call->rest) {
-        if (call->rest->secret || call->vault)
+        if (call->rest->secret)
             conn_secret(call->conn);
         call_answer_http(call, a);
     } else if (code) {

@@ -215,6 +215,8 @@ static bool propose(struct call *call, struct request *r)
     if (e == ERR_OK && !v.group)
         return false;
     struct regional *x = regional_of(call);
+    if (call->vault) /* its clients can confirm deletions only by a header */
+        head(call, &call->http);
     session_touch(x, request_of_auth(r->type) ? HOME_KEY : v.key, SPAN_NONE);
     if ((e != ERR_OK || v.deletions) && machine_permits(m, r) != ERR_OK)
         return false; /* the log refuses it, and does not tell how many keys there are */

@@ -1,6 +1,5 @@
 /* Calls that another region has forwarded. Each has a connection of its own without a socket, so
  * the doors answer it like any other call. */
-#include "api/vault/vault.h"
 #include "node/serve/serve_int.h"
 
 struct call *relay_open(struct node *n, struct relay *r, struct span user)
@@ -43,8 +42,6 @@ void relay_begin(struct call *call, enum err refusal)
         call_end(call, refusal);
     else if (grpc)
         run_method(call);
-    else if (vault_takes(call->http.path))
-        call->node->parts.doors->vault(call, &call->http);
     else
         call_rest_known(call);
 }

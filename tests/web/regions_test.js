@@ -1,0 +1,32 @@
+// Regions on the page, in "us" of three regions that have had two conflicts (run.py).
+const assert = require("assert");
+const { accessible, close, open, picture } = require("./browser.js");
+
+const BASE = process.env.PAGE_REGIONS;
+
+module.exports = {
+  async regions_lag_homes_and_conflicts() {
+    const page = await open("#/regions", { base: BASE });
+    const press = (name) => page.getByRole("button", { name, exact: true }).first().click();
+    await page.getByRole("img", { name: /eu to ap: \d.*ap to eu: \d/ }).waitFor();
+    await page.getByRole("button", { name: "0 writes" }).nth(2).waitFor();
+    await accessible(page);
+    await picture(page, "regions");
+    await page.getByLabel("Preview a policy").selectOption("first-writer");
+    await page.getByText("the replaced one").first().waitFor();
+    await press("Review carts/c-88121");
+    await press("Restore");
+    await page.getByText("carts/c-88121 is restored").waitFor();
+    assert.equal(await (await fetch(`${BASE}/v1/keys/carts/c-88121`)).text(), "2 items");
+    await press("Share a prefix");
+    await page.getByLabel("Prefix", { exact: true }).fill("orders/");
+    await press("Share");
+    await press("Move home of orders/");
+    await page.getByLabel("New home").selectOption("ap");
+    await press("Move");
+    await page.getByText("ap is the home of orders/ now").waitFor();
+    await press("0 writes");
+    await page.getByText("0 acknowledged writes would be lost").waitFor();
+    await close(page);
+  },
+};
