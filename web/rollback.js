@@ -15,7 +15,10 @@ const TARGETS = [
 ];
 
 const sender = (body) => (query, reason) =>
-  call("POST", `/v1/rollback?${queryOf(query)}`, { ...body, change_log: reason || undefined });
+  call("POST", `/v1/rollback?${queryOf({ ...query, consistency: "local" })}`, {
+    ...body,
+    change_log: reason || undefined,
+  });
 /** What a rollback would change, also where it needs approval. */
 export const planOf = (body) =>
   sender(body)({ dry_run: "draft", confirm: true, force: true }).catch(withFaults);

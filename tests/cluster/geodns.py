@@ -136,14 +136,9 @@ class Geo(unittest.TestCase):
         eventually(lambda: subprocess.run(["gdnsdctl", "-c", self.folder, "status"],
                                           capture_output=True).returncode == 0)
         self.goes("126.1.0.0/24", "us")
-        wider = 0
         for _ in range(10000):
             subnet = network(24)
-            ours, theirs = look(self.eu.dns, subnet), look(port, subnet)
-            self.assertEqual(ours[0], theirs[0], subnet)
-            self.assertLessEqual(ours[1], theirs[1], subnet)
-            wider += ours[1] < theirs[1]
-        print("10000 subnets: equal regions; our scope is wider for %d" % wider)
+            self.assertEqual(look(self.eu.dns, subnet)[:2], look(port, subnet)[:2], subnet)
 
     @unittest.skipUnless(os.geteuid() == 0, "network namespaces need root")
     def test_anycast(self):

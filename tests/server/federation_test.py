@@ -158,9 +158,12 @@ class Doors(ThreeRegions):
         token = self.us.do("PUT", "config/back", dict(value="old")).headers[SESSION]
         then = self.us.get("config/back", x_confman_session=token)["revision"]
         self.us.do("PUT", "config/back", dict(value="new"))
-        self.refused(self.us.ask("POST", "rollback", dict(revision=then, prefix="back")),
+        self.refused(self.us.ask("POST", "rollback", dict(revision=then, key="back")),
                      421, "region_elsewhere", "give a time")
-        self.us.do("POST", "rollback", dict(revision=then, key="back"))
+        self.us.do("PUT", "config/born", dict(value="since"))
+        self.all.settle()
+        self.us.do("POST", "rollback?consistency=local", dict(revision=then, keys=["back", "born"]))
+        self.assertEqual(self.eu.ask("GET", "config/born").status, 404)
         self.assertEqual(self.eu.get("config/back")["value"], "old")
 
     def test_watch_tokens(self):

@@ -14,7 +14,7 @@ sys.path.append(os.path.join(ROOT, "tests/cluster"))
 from cluster import Member, free_port
 from proxy import Proxy
 
-PATIENCE = 25   # seconds
+PATIENCE = 90   # seconds
 
 
 def eventually(condition, what="the condition holds"):

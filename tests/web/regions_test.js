@@ -6,7 +6,7 @@ const BASE = process.env.PAGE_REGIONS;
 
 module.exports = {
   async regions_lag_homes_and_conflicts() {
-    const page = await open("#/regions", { base: BASE });
+    const page = await open("#/regions", {}, BASE);
     const press = (name) => page.getByRole("button", { name, exact: true }).first().click();
     await page.getByRole("img", { name: /eu to ap: \d.*ap to eu: \d/ }).waitFor();
     await page.getByRole("button", { name: "0 writes" }).nth(2).waitFor();

@@ -54,25 +54,46 @@ static enum err draft_by_edit(const struct draft_ask *d, const struct kv *kv, st
     return ERR_OK;
 }
 
-/* A rollback of one key to a revision becomes a rollback to the version that it had then. */
-static enum err rollback_by_version(const struct change_set *c, const struct kv *kv,
-                                    struct arena *arena, struct http_request *http,
-                                    const char **detail)
+/* A time at which the named keys were as at the revision, which holds in every region; 0: their
+ * history does not give one. */
+static int64_t time_of_revision(const struct change_set *c, const struct kv *kv)
 {
-    const struct kv_version *v = NULL;
-    struct jdoc *body;
+    enum { VERSIONS_MAX = 100 }; /* of a key, since that revision */
+    const struct kv_version *v[VERSIONS_MAX];
+    int64_t before = 0, after = INT64_MAX;
+    for (size_t i = 0; i < c->n_keys; i++) {
+        size_t n = kv_versions(kv, c->keys[i], 0, v, VERSIONS_MAX), k = 0;
+        for (; k < n && v[k]->mod_revision > c->revision; k++)
+            after = v[k]->updated_at_ms < after ? v[k]->updated_at_ms : after;
+        if (k < n)
+            before = v[k]->updated_at_ms > before ? v[k]->updated_at_ms : before;
+        else if (n && (n == VERSIONS_MAX || v[n - 1]->version != 1))
+            return 0;
+    }
+    if (before >= after || c->revision > kv_revision(kv))
+        return 0;
+    return after == INT64_MAX ? before : after - 1;
+}
+
+/* Answers to forwarded writes have the home's revisions and reads have ours, so the caller has to
+ * say which it means. */
+static enum err rollback_by_time(const struct rest_call *c, const struct kv *kv,
+                                 struct arena *arena, struct http_request *http,
+                                 const char **detail)
+{
     struct buf patch, merged;
-    enum err e = change_body(http->body, arena, &body, detail);
-    if (e == ERR_OK && jdoc_member(body, SPAN("key")) && c->revision <= kv_revision(kv))
-        e = kv_get_kept(kv, c->keys[0], c->revision, &v);
-    *detail = "each region counts its own revisions, and this rollback runs at the home: give a "
-              "time, or a revision of the home together with consistency=home";
-    if (e != ERR_OK || !v)
+    *detail = "each region counts its own revisions: give a time or a version, or say whose "
+              "revision it is with consistency=home or consistency=local";
+    if (c->consistency != CONSISTENCY_LINEARIZABLE)
+        return ERR_REGION_ELSEWHERE;
+    int64_t at_ms = time_of_revision(c->change, kv);
+    *detail = "this revision cannot be translated for the home region: give a time or a version";
+    if (!at_ms)
         return ERR_REGION_ELSEWHERE;
     buf_open(&patch, arena->alloc);
     buf_open(&merged, arena->alloc);
-    buf_format(&patch, "{\"revision\":null,\"version\":%lld}", (long long)kv_number(v));
-    e = jsonr_merge(http->body, buf_all(&patch), &merged);
+    buf_format(&patch, "{\"revision\":null,\"time\":%lld}", (long long)at_ms);
+    enum err e = jsonr_merge(http->body, buf_all(&patch), &merged);
     http->body = arena_copy(arena, buf_all(&merged));
     buf_close(&patch);
     buf_close(&merged);
@@ -87,6 +108,6 @@ enum err rest_for_home(const struct rest_call *c, const struct kv *kv, struct ar
     if (c->change->draft && c->change->draft->revision)
         return draft_by_edit(c->change->draft, kv, arena, http, detail);
     if (c->route == ROUTE_ROLLBACK && c->change->revision)
-        return rollback_by_version(c->change, kv, arena, http, detail);
+        return rollback_by_time(c, kv, arena, http, detail);
     return ERR_OK;
 }

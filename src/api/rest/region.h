@@ -102,7 +102,7 @@ bool rest_uses_home(const struct rest_call *c);
 bool rest_uses_keys(const struct rest_call *c); /* plain keys, which its request names */
 /* Whether the request changes something, unlike the POSTs that only evaluate or validate. */
 bool rest_modifies(const struct rest_call *c, const struct http_request *http);
-/* Rewrites revisions of this region in a request as versions, which are the same at the home.
+/* Rewrites revisions of this region in a request as versions or times, which the home shares.
  * ERR_PRECONDITION, ERR_REGION_ELSEWHERE: that is not possible, and *detail says why. */
 enum err rest_for_home(const struct rest_call *c, const struct kv *kv, struct arena *arena,
                        struct http_request *http, const char **detail) MUST_CHECK;
