@@ -11,12 +11,14 @@
 set -eu
 
 build="gcc make python3 libc6-dev libnghttp2-dev libssl-dev libjansson-dev libwslay-dev libyaml-dev
+       libpq-dev librdkafka-dev libp11-kit-dev
        libexpat1-dev zlib1g-dev libzstd-dev libxxhash-dev libcrypt-dev libpcre2-dev
        libcurl4-openssl-dev libmaxminddb-dev libjs-codemirror libjs-chart.js"
 test="g++ pkg-config clang-14 libclang-rt-14-dev pmccabe protobuf-compiler curl openssl
       ca-certificates iproute2 etcd-server etcd-client python3-etcd3 python3-grpcio python3-protobuf
       python3-websockets python3-aiohttp python3-cryptography python3-jwt
       python3-hvac python3-yaml python3-consul
+      postgresql-15 redis-server python3-psycopg2 python3-redis python3-confluent-kafka softhsm2
       python3-dnspython unbound dnsmasq-base haproxy nginx-light dnsperf
       shellcheck flake8 mypy clang-tidy-14 eslint node-typescript"
 suites="json-schema-test-suite python3-etcd3gw python3-tooz python3-oslotest python3-testtools
@@ -87,7 +89,8 @@ services=""
 for p in $missing; do
     case "$p" in
     etcd-server) services="$services etcd" ;;
-    unbound | haproxy) services="$services $p" ;;
+    postgresql-15) services="$services postgresql" ;;
+    unbound | haproxy | redis-server) services="$services $p" ;;
     nginx-light) services="$services nginx" ;;
     esac
 done

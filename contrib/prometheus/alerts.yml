@@ -148,6 +148,12 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }}: a checkpoint could not be written"
+      - alert: ConfmanSinkDown
+        expr: max by (job) (confman_sinks_down{job="confman"}) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "a sink is failing or stopped; confman sink list says why"
       - alert: ConfmanErrors
         expr: >
           sum by (job, instance) (rate(grpc_server_handled_total{job="confman",

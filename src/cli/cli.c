@@ -141,7 +141,7 @@ static const struct command commands[] = {
       "whether this server has the key that opens secrets; init cuts a new one into shares, unseal "
       "takes one of them, seal forgets the key, rotate makes a new root key, rewrap has the seal's "
       "key sealed by the transit's newest key, migrate goes over to another kind of seal: transit, "
-      "static (a key file) or shamir (shares)",
+      "kms, static (a key file) or shamir (shares)",
       "confman seal init --shares 5 --threshold 3", 1, 2, run_seal },
     { "approle", "list|put NAME|get NAME|role-id NAME|secret-id NAME|delete NAME", "ttl " COMMON,
       "what programs log in with at the door for Vault's clients, as the user of that name",
@@ -236,6 +236,12 @@ static const struct command commands[] = {
       "confman passwd --user ann", 0, 0, run_passwd },
     { "whoami", "", COMMON, "whom the server takes you for, and your roles",
       "confman whoami --output json", 0, 0, run_whoami },
+    { "sink", "run NAME|list|delete NAME",
+      "sink-to sink-file sink-set sink-overwrite resync sink-until runner " COMMON,
+      "copy configs and flags to PostgreSQL, Redis, Kafka or a webhook as they change, in order "
+      "and exactly once; secrets are never copied. Settings: docs/sinks.md",
+      "confman sink run cache --to redis://127.0.0.1:6379 --set environments=prod", 1, 2,
+      run_sink },
     { "mirror", "SOURCE",
       "source-prefix target-prefix mark overwrite until-caught-up " SOURCE " " COMMON,
       "keep keys of another etcd v3 server (HOST:PORT) the same here, each of its revisions in one "
@@ -383,6 +389,8 @@ int cli_run(int argc, char **argv)
         return cli_version();
     if (strcmp(argv[0], "__complete") == 0)
         return cli_complete(argc - 1, argv + 1);
+    if (strcmp(argv[0], "__pkcs11") == 0)
+        return cli_pkcs11(argc - 1, argv + 1);
     bool wants_help = strcmp(argv[0], "help") == 0;
     if (wants_help && argc == 1)
         return cli_help();

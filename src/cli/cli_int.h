@@ -47,6 +47,9 @@ struct options {
     const char *source_user, *source_password_file, *source_token;
     const char *source_prefix, *target_prefix, *mark;
     bool overwrite, until_caught_up;
+    const char *sink_to, *sink_file;
+    const char *source_query;
+    bool follow;
     int64_t drain; /* seconds */
     int64_t timeout, limit, revision, lease, nodes, base_port;
     bool insecure_skip_verify, prefix, from_key, keys_only, count_only, serializable;
@@ -99,6 +102,7 @@ struct command {
 
 const struct command *cli_command(int i); /* the table's i-th; NULL: there are no more */
 const struct command *cli_find(const char *name); /* NULL: there is none */
+int cli_pkcs11(int argc, char **argv);
 int cli_complete(int argc, char **argv);
 const char *help_summary(const char *command); /* what it does, in some words */
 size_t cli_alternative(const char *arguments); /* how long the first of "get KEY|list [KEY|-]" is */
@@ -134,6 +138,9 @@ struct client;
 /* Tries the endpoints in turn. NULL: none answers; then it was told on standard error. */
 struct client *client_open(const struct options *o);
 void client_close(struct client *c);
+/* The endpoint of a process that a member started: its standard input is the connection. */
+#define CLIENT_PARENT "parent:"
+bool client_answered(const struct client *c); /* the server ended the last call */
 
 /* The exit status; response (in c's memory until the next call) is the answer's message. */
 int client_call(struct client *c, const char *path, const struct buf *request,
@@ -333,6 +340,8 @@ int flag_import(const struct options *o, struct arena *arena);
 int run_deliveries(const struct options *o, struct arena *arena);
 int run_approle(const struct options *o, struct arena *arena);
 int run_quota(const struct options *o, struct arena *arena);
+int run_sink(const struct options *o, struct arena *arena);
+int import_system(const struct options *o, struct arena *arena); /* import KIND SOURCE */
 int run_mirror(const struct options *o, struct arena *arena);
 int run_import(const struct options *o, struct arena *arena);
 int run_auth(const struct options *o, struct arena *arena);

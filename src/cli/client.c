@@ -184,6 +184,12 @@ static bool open_one(struct client *c, const struct options *o, const char *endp
     struct tcp_address a;
     bool https;
     snprintf(c->endpoint, sizeof(c->endpoint), "%s", endpoint);
+    if (strcmp(endpoint, CLIENT_PARENT) == 0) {
+        snprintf(c->authority, sizeof(c->authority), "localhost");
+        c->fd = 0;
+        c->proven = true;
+        return true;
+    }
     if (tcp_parse(endpoint, &a, &https) != ERR_OK) {
         snprintf(why, TCP_WHY_MAX, "is not HOST:PORT or unix:PATH");
         return false;
@@ -316,6 +322,11 @@ static int take_token(struct client *c)
     arena_close(&arena);
     return ok ? EXIT_DONE
               : cli_complain(EXIT_UNREACHABLE, "%s: an answer that makes no sense", c->endpoint);
+}
+
+bool client_answered(const struct client *c)
+{
+    return c->over;
 }
 
 struct span client_token(const struct client *c)

@@ -71,6 +71,7 @@ static const struct {
     { "alarm", "list and end alarms" },
     { "hash", "compare the state of servers" },
     { "defrag", "free space of an etcd server; confman frees its own" },
+    { "sink", "copy changes to PostgreSQL, Redis, Kafka or a webhook" },
     { "mirror", "copy another etcd server's keys, and follow it" },
     { "Others", NULL },
     { "etcd", "run a server that takes etcd's flags" },

@@ -106,7 +106,7 @@ int run_seal(const struct options *o, struct arena *arena)
 {
     static const char *const verbs[] = { "status", "init",   "unseal", "seal",
                                          "rotate", "rewrap", "migrate" };
-    static const char *const types[] = { "transit", "static", "shamir" };
+    static const char *const types[] = { "kms", "transit", "static", "shamir" };
     struct buf path, body;
     size_t i = 0, type = 0;
     while (i < 7 && strcmp(verbs[i], o->args[0]) != 0)
@@ -116,11 +116,11 @@ int run_seal(const struct options *o, struct arena *arena)
                             "seal: \"%s\" is not one of status, init, unseal, seal, "
                             "rotate, migrate, rewrap",
                             o->args[0]);
-    while (o->n_args == 2 && type < 3 && strcmp(types[type], o->args[1]) != 0)
+    while (o->n_args == 2 && type < 4 && strcmp(types[type], o->args[1]) != 0)
         type++;
-    if (type == 3 || (i == 6) != (o->n_args == 2))
+    if (type == 4 || (i == 6) != (o->n_args == 2))
         return cli_complain(EXIT_USAGE, "seal %s: wants %s", verbs[i],
-                            i == 6 ? "transit, static or shamir" : "nothing more");
+                            i == 6 ? "kms, transit, static or shamir" : "nothing more");
     buf_open(&path, arena->alloc);
     buf_open(&body, arena->alloc);
     int status = seal_verb(o, verbs[i], &path, &body);

@@ -129,10 +129,10 @@ const struct kv_range_result *configs_found(const struct rest_call *call, const 
 }
 
 /* A config whose references cannot be resolved is listed as it is stored. True: the list has a
- * secret in it. */
+ * secret in it. *outage: an outside Vault has failed, and programs must keep what they have. */
 static bool items_write(const struct rest_call *call, const struct kv *kv,
                         const struct rollout_view *view, const struct kv_range_result *range,
-                        struct arena *arena, struct jsonw *w)
+                        struct arena *arena, struct jsonw *w, const char **outage)
 {
     struct resolving r = { .world = call->world,
                            .kv = kv,
@@ -149,6 +149,8 @@ static bool items_write(const struct rest_call *call, const struct kv *kv,
                         &value);
         if (e != ERR_OK)
             value = kv_value(v);
+        if (e == ERR_PROVIDER)
+            *outage = r.detail;
         item_write_as(w, kv, view, v, call->environment, value, e == ERR_OK ? NULL : r.detail);
     }
     return r.revealed;
@@ -170,7 +172,8 @@ void rest_answer_configs(const struct rest_call *call, const struct kv *kv,
     jsonw_object(&w);
     jsonw_name(&w, "items");
     jsonw_array(&w);
-    bool revealed = items_write(call, kv, view, r, arena, &w);
+    const char *outage = NULL;
+    bool revealed = items_write(call, kv, view, r, arena, &w, &outage);
     jsonw_array_end(&w);
     jsonw_name(&w, "revision");
     jsonw_number(&w, revision);
@@ -181,6 +184,8 @@ void rest_answer_configs(const struct rest_call *call, const struct kv *kv,
     }
     jsonw_object_end(&w);
     http_answer_body(out, 200, "application/json", &b, arena);
+    if (outage)
+        http_problem(ERR_PROVIDER, outage, arena, out);
     if (revealed)
         http_answer_header(out, "cache-control", SPAN("no-store"));
 }

@@ -201,6 +201,7 @@ struct rest_call {
     struct diff_call *diff;     /* of a comparison; else NULL */
     struct trial *trial;        /* of a schema and a value that come with it; else NULL */
     struct spring_ask *spring;  /* of Spring's endpoint; else NULL */
+    struct sink_query *changes; /* of /v1/changes; else NULL */
     struct audit_ask *audit;    /* of the audit log, which the node looks into; else NULL */
     struct service_ask *service; /* of REST_SERVICES. Else NULL */
     struct mesh_ask *mesh;       /* of REST_MESH. Else NULL */

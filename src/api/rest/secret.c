@@ -143,10 +143,11 @@ static enum err take_kind(struct reading *r, const json_t *body)
 {
     struct secret_ask *a = r->ask;
     const char *type = json_string_value(json_object_get(body, "type"));
+    a->to_kms = type && strcmp(type, "kms") == 0;
     if (type && strcmp(type, "shamir") == 0)
         a->verb = SECRET_INIT;
-    else if (!type || (strcmp(type, "transit") != 0 && strcmp(type, "static") != 0))
-        return http_refuse(r->detail, ERR_BAD_REQUEST, "type is transit, static or shamir");
+    else if (!type || (!a->to_kms && strcmp(type, "transit") != 0 && strcmp(type, "static") != 0))
+        return http_refuse(r->detail, ERR_BAD_REQUEST, "type is kms, transit, static or shamir");
     a->renew = a->verb == SECRET_INIT;
     a->to_file = !a->renew && strcmp(type, "static") == 0;
     return ERR_OK;

@@ -152,7 +152,8 @@ struct writing {
     struct jsonw *w;
     struct arena *arena;
     const struct rollout_view *view;
-    struct buf name; /* of the property */
+    struct buf name;    /* of the property */
+    const char *outage; /* why an outside Vault has failed; then the whole answer does */
 };
 
 static void text(struct writing *x, struct span value)
@@ -258,6 +259,8 @@ static bool source_write(const struct rest_call *c, const struct spring_source *
         config_split(full, &environment, &key);
         if (resolve(&r, full, s->environment, value, v->type, &resolved) == ERR_OK)
             value = resolved;
+        else if (r.err == ERR_PROVIDER)
+            x->outage = r.detail;
         property(x, span_from(key, s->application.len + 1), value, v->type);
     }
     return r.revealed;
@@ -329,6 +332,8 @@ void rest_answer_spring(const struct rest_call *c, const struct kv *kv, const st
     buf_close(&x.name);
     buf_close(&name);
     http_answer_body(out, 200, "application/json", &b, arena);
+    if (x.outage)
+        http_problem(ERR_PROVIDER, x.outage, arena, out);
     if (revealed)
         http_answer_header(out, "cache-control", SPAN("no-store"));
 }

@@ -109,6 +109,11 @@ struct config_world {
     enum err (*secret)(void *context, struct span name_space, struct span path, struct span *data);
     /* Whether the service has an instance; with that tag, unless it is empty. NULL: assume so. */
     bool (*registered)(void *context, const struct mesh_name *name, struct span tag);
+    /* References to outside providers. provides: whether "${name:...}" is one on this member; NULL:
+     * none is. provided: as secret; it is an object of "vault", and a JSON string of "env". */
+    bool (*provides)(void *context, struct span name);
+    enum err (*provided)(void *context, struct span name, struct span path, struct span *data,
+                         const char **why);
     /* How many watch this key of the store on this node; NULL: nobody. */
     int64_t (*watchers)(void *context, struct span key);
     void *context;

@@ -140,6 +140,15 @@ static bool may_read(struct resolving *r, struct span key)
     return !r->world->permits || r->world->permits(r->world->context, &q) == ERR_OK;
 }
 
+static const char *why_missing(struct span environment)
+{
+    if (span_is(environment, "vault"))
+        return "is no config here, and this member has no --reference-vault-address";
+    if (span_is(environment, "env"))
+        return "is no config here, and this member has no --reference-env";
+    return "is no config here; $${ stands for ${ itself";
+}
+
 static bool take_config(struct resolving *r, const struct place *at, struct span environment,
                         struct span key, struct span reference, struct found *out)
 {
@@ -167,8 +176,7 @@ static bool take_config(struct resolving *r, const struct place *at, struct span
     if (!fresh && !may_read(r, full))
         return refuse(r, ERR_PERMISSION_DENIED, "may not be read by who asks", reference);
     if (!there)
-        return refuse(r, ERR_REFERENCE_UNKNOWN, "is no config here; $${ stands for ${ itself",
-                      reference);
+        return refuse(r, ERR_REFERENCE_UNKNOWN, why_missing(environment), reference);
     if (is_cycle(r, at, full, environment))
         return false;
     struct place place = { full, environment, at, at->depth + 1 };
@@ -219,15 +227,34 @@ static bool take_secret(struct resolving *r, const struct reference *ref, struct
         buf_close(&b);
         return true;
     }
-    enum err e = r->world->secret
-                     ? r->world->secret(r->world->context, ref->name_space, ref->key, &data)
-                     : ERR_SEALED;
+    const char *why = NULL;
+    enum err e = ERR_SEALED;
+    if (!ref->secret)
+        e = r->world->provided(r->world->context, ref->environment, ref->key, &data, &why);
+    else if (r->world->secret)
+        e = r->world->secret(r->world->context, ref->name_space, ref->key, &data);
     if (e != ERR_OK)
-        return refuse(r, e, err_text(e), reference);
+        return refuse(r, e, why ? why : err_text(e), reference);
     r->revealed = true;
     bool good = take_member(r, data, ref->member, reference, out);
     memset((void *)(uintptr_t)data.data, 0, data.len);
     return good;
+}
+
+/* "${vault:path#field}" and "${env:NAME}" count as secrets. On a member that has no such provider
+ * they name an environment, like any other word. */
+static bool take_provided(struct resolving *r, struct reference *ref, struct found *out)
+{
+    const uint8_t *hash = memrchr(ref->key.data, '#', ref->key.len);
+    if (hash) {
+        ref->member = span_from(ref->key, (size_t)(hash - ref->key.data) + 1);
+        ref->key.len -= ref->member.len + 1;
+    }
+    if (config_key_fault(ref->key) || (hash && !ref->member.len) ||
+        (hash && span_is(ref->environment, "env")))
+        return refuse(r, ERR_REFERENCE_INVALID, "is neither ${vault:path#field} nor ${env:NAME}",
+                      ref->text);
+    return take_secret(r, ref, out);
 }
 
 /* ---- texts ---- */
@@ -247,6 +274,8 @@ static bool take(struct resolving *r, const struct place *at, struct span text, 
                       text);
     if (ref.secret)
         return take_secret(r, &ref, out);
+    if (r->world->provides && r->world->provides(r->world->context, ref.environment))
+        return take_provided(r, &ref, out);
     return take_config(r, at, ref.environment.len ? ref.environment : at->environment, ref.key,
                        text, out);
 }

@@ -39,6 +39,7 @@ enum {
     MACHINE_LEVEL_TOLD = 4,        /* checkpoints tell it from here on */
     MACHINE_LEVEL_REVOKED = 4,     /* who may say which tokens were ended: root alone */
     MACHINE_LEVEL_TRANSIT = 4,     /* another server may seal: older members would stay sealed */
+    MACHINE_LEVEL_KMS = 8,         /* a KMS may seal */
     MACHINE_LEVEL_RECONFIGURE = 5, /* the leader itself judges changes of the membership */
     MACHINE_LEVEL_VERBS = 4,       /* put, delete, propose and publish are rights of their own */
     MACHINE_LEVEL_KEYS = 5,        /* a key of transit may say that it can be deleted */

@@ -26,7 +26,7 @@ enum err secret_seal_read(struct span in, struct secret_seal *out)
         return ERR_FORMAT;
     if (!span_u8(&in, &type) || !span_u8(&in, &shares) || !span_u8(&in, &threshold) ||
         !span_take(&in, SECRET_ID_BYTES, &id) || type < SECRET_SEAL_SHAMIR ||
-        type > SECRET_SEAL_TRANSIT || shares > SECRET_SHARES_MAX || threshold > shares ||
+        type > SECRET_SEAL_KMS || shares > SECRET_SHARES_MAX || threshold > shares ||
         in.len > SECRET_SEALED_MAX)
         return ERR_CORRUPT;
     if (type == SECRET_SEAL_SHAMIR ? !threshold || in.len : !in.len)

@@ -116,7 +116,7 @@ enum err secret_keys_read(struct span bytes, struct arena *arena,
 
 /* ---- where the seal's key comes from: "confman/seal-config"; not there: from a file ---- */
 
-enum secret_seal_type { SECRET_SEAL_SHAMIR = 1, SECRET_SEAL_TRANSIT };
+enum secret_seal_type { SECRET_SEAL_SHAMIR = 1, SECRET_SEAL_TRANSIT, SECRET_SEAL_KMS };
 struct secret_seal {
     enum secret_seal_type type;
     int64_t shares, threshold;   /* SHAMIR: so many of so many open it */
@@ -198,7 +198,7 @@ struct secret_ask {
     bool must_exist;           /* CONFIGURE: there must be a secret */
     int64_t shares, threshold; /* INIT */
     bool renew;                /* INIT */
-    bool to_file;              /* MIGRATE; else to the transit */
+    bool to_file, to_kms;      /* MIGRATE; else to the transit */
     bool reset; /* UNSEAL: forget shares that came before. data: the share, as text */
 };
 

@@ -9,12 +9,12 @@
 #include <sys/wait.h>
 #include <unistd.h>
 #include "base/check.h"
-#include "io/process/process.h"
+#include "io/process/process_int.h"
 
 /* Signals as any program finds them, and no word of ours but the outputs. */
-static int start(const char *path, char *const environment[], int out, int *id)
+int process_spawn_with(const char *path, const char *const argv[], char *const environment[],
+                       const int fds[3], int *id)
 {
-    char *const argv[] = { (char *)(uintptr_t)path, NULL };
     posix_spawn_file_actions_t files;
     posix_spawnattr_t how;
     sigset_t none, all;
@@ -26,10 +26,14 @@ static int start(const char *path, char *const environment[], int out, int *id)
     CHECK(posix_spawnattr_setpgroup(&how, 0) == 0);
     CHECK(posix_spawnattr_setflags(&how, POSIX_SPAWN_SETSIGMASK | POSIX_SPAWN_SETSIGDEF |
                                              POSIX_SPAWN_SETPGROUP) == 0);
-    CHECK(posix_spawn_file_actions_addopen(&files, 0, "/dev/null", O_RDONLY, 0) == 0);
-    CHECK(posix_spawn_file_actions_adddup2(&files, out, 1) == 0);
-    CHECK(posix_spawn_file_actions_adddup2(&files, out, 2) == 0);
-    int error = posix_spawn(id, path, &files, &how, argv, environment);
+    for (int i = 0; i < 3; i++) {
+        if (fds[i] < 0)
+            CHECK(posix_spawn_file_actions_addopen(&files, i, "/dev/null", O_RDWR, 0) == 0);
+        else
+            CHECK(posix_spawn_file_actions_adddup2(&files, fds[i], i) == 0);
+    }
+    CHECK(posix_spawn_file_actions_addclosefrom_np(&files, 3) == 0);
+    int error = posix_spawn(id, path, &files, &how, (char *const *)(uintptr_t)argv, environment);
     posix_spawn_file_actions_destroy(&files);
     posix_spawnattr_destroy(&how);
     return error;
@@ -43,7 +47,8 @@ enum err process_ask(const char *path, char *const environment[], int *id, int *
         snprintf(why, PROCESS_WHY_MAX, "%s", strerror(errno));
         return ERR_IO;
     }
-    int error = start(path, environment, ends[1], id);
+    int error = process_spawn_with(path, (const char *[]){ path, NULL }, environment,
+                                   (int[]){ -1, ends[1], ends[1] }, id);
     close(ends[1]);
     *output = ends[0];
     if (!error) {

@@ -1,8 +1,10 @@
 /* process: other processes: started, ended, waited for; and what this one uses. */
 #pragma once
+#include <stdatomic.h>
 #include <stdbool.h>
 #include <stddef.h>
 #include <stdint.h>
+#include "base/buf.h"
 #include "base/err.h"
 
 /* Starts this very program with other words (ended by NULL), its output going to the file. It is
@@ -51,6 +53,29 @@ enum err process_ask(const char *path, char *const environment[], int *id, int *
 long process_ask_read(int output, void *data, size_t len);
 /* Ends what is left of the group, and waits for it. Its exit status as of process_wait. */
 int process_ask_over(int id);
+
+#define PROCESS_SELF "/proc/self/exe"
+
+/* Starts a copy of this program. Its standard input is a socket whose other end is *talk; both its
+ * outputs come by *output. Neither blocks, and both are the caller's to close. process_ask_over
+ * ends it. ERR_IO: why, PROCESS_WHY_MAX bytes. */
+enum err process_child(const char *const argv[], int *id, int *talk, int *output,
+                       char *why) MUST_CHECK;
+
+/* A program that turns a short input into an output. */
+struct process_filter {
+    const char *path;
+    const char *const *argv;
+    struct span input; /* at most PROCESS_INPUT_MAX bytes */
+    struct buf *output;
+    size_t output_max;
+    int64_t timeout_ms;
+    const atomic_bool *stop;       /* true: give up; may be NULL */
+    char why[2 * PROCESS_WHY_MAX]; /* with the beginning of its standard error */
+};
+enum { PROCESS_INPUT_MAX = 16 << 10 };
+/* Waits for it. ERR_IO: it did not start, failed, wrote too much or took too long. */
+enum err process_filter(struct process_filter *f) MUST_CHECK;
 
 /* Whether the file system that path is to be on keeps its files in memory alone. */
 bool process_in_memory(const char *path);

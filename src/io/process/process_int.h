@@ -5,3 +5,8 @@
 /* In a child whose exec has failed: says why, and ends it, as a shell does, with 127 when there is
  * no such program, else 126. */
 _Noreturn void process_missing(const char *name);
+
+/* Starts a program in a group of its own, with these as descriptors 0 to 2 (-1: /dev/null) and no
+ * others. 0, or an errno. */
+int process_spawn_with(const char *path, const char *const argv[], char *const environment[],
+                       const int fds[3], int *id);

@@ -140,6 +140,8 @@ struct states {
     struct region *region;
     struct federation *federation;
     struct secrets *secrets;
+    struct providers *providers;
+    struct sinks *sinks;
     struct discovery *discovery;
     struct mesh *mesh;
     bool stopping;

@@ -55,6 +55,7 @@ struct origin {
     bool tls;
     bool local;                 /* by a unix socket */
     bool relayed;               /* from another region, which has proven author */
+    bool child;                 /* a process that this member started: it acts as root */
     bool asks;                  /* by an address where nobody is served while auth is disabled */
     bool mesh;                  /* author is a service, proven by a certificate of the mesh */
     struct buf author;          /* common name of the client certificate */

@@ -455,6 +455,8 @@ static struct span certified(const struct call *call)
 {
     bool counts = call->caller.certificate &&
                   (call->node->params.client_cert_auth || call->from->mesh);
+    if (call->from->child)
+        return AUTH_ROOT;
     return counts || call->from->relayed ? buf_all(&call->from->author) : SPAN_NONE;
 }
 

@@ -6,6 +6,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include "base/check.h"
+#include "core/sink/sink.h"
 #include "node/offline/offline.h"
 #include "node/replica/replica_int.h"
 
@@ -98,6 +99,16 @@ const struct request *compactor_command(const struct node *n, const struct reque
     return out;
 }
 
+/* Lowers the revision to the position of the slowest sink that is within the bounds. */
+static int64_t held_by_sinks(struct node *n, int64_t revision)
+{
+    const struct sink_bounds bounds = { n->params.sink_hold_revisions,
+                                        n->params.sink_hold_s * 1000 };
+    int64_t held = sink_hold(n->machine.kv, &bounds, loop_wall_ms(n->loop), &n->turn);
+    n->metrics.sink_holds += held < revision;
+    return held < revision ? held : revision;
+}
+
 void compactor_sweep(struct node *n)
 {
     struct compactor *c = &n->state.replica->compactor;
@@ -108,6 +119,9 @@ void compactor_sweep(struct node *n)
         c->asked = done;
     int64_t revision = wanted(c, now, kv_revision(n->machine.kv));
     if (revision <= c->asked || n->state.replica->update.role != RAFT_LEADER)
+        return;
+    revision = held_by_sinks(n, revision);
+    if (revision <= c->asked)
         return;
     struct request r = { .type = REQUEST_COMPACT,
                          .author = SPAN("compactor"),

@@ -41,18 +41,21 @@ enum err seal_migrate(struct call *call, const struct secret_ask *a, uint8_t mad
 {
     if (a->to_file)
         return to_file(call, detail);
-    if (!seal_of(call->node)->transit) {
-        *detail = "start the members with seal-transit-address, seal-transit-key and "
-                  "seal-transit-token-file first";
+    enum secret_seal_type type = a->to_kms ? SECRET_SEAL_KMS : SECRET_SEAL_TRANSIT;
+    unsigned level = a->to_kms ? MACHINE_LEVEL_KMS : MACHINE_LEVEL_TRANSIT;
+    if (!seal_configured(&call->node->params, type)) {
+        *detail = a->to_kms ? "start the members with seal-command or seal-pkcs11-module first"
+                            : "start the members with seal-transit-address, seal-transit-key and "
+                              "seal-transit-token-file first";
         return ERR_SEAL_KIND;
     }
     enum err e = may_change(call);
-    if (e == ERR_OK && call->node->machine.level < MACHINE_LEVEL_TRANSIT)
+    if (e == ERR_OK && call->node->machine.level < level)
         e = ERR_LEVEL;
     if (e != ERR_OK)
         return e;
     cipher_random(made, CIPHER_KEY);
-    return transit_ask(call, made);
+    return transit_ask(call, type, made);
 }
 
 enum err seal_rewrap(struct call *call, const char **detail)
@@ -61,25 +64,27 @@ enum err seal_rewrap(struct call *call, const char **detail)
     const struct seal *s = seal_of(n);
     struct secret_seal config;
     enum err e = seal_config(n, &config);
-    if (e == ERR_NOT_FOUND || (e == ERR_OK && config.type != SECRET_SEAL_TRANSIT)) {
+    if (e == ERR_NOT_FOUND || (e == ERR_OK && config.type == SECRET_SEAL_SHAMIR)) {
         *detail = "the seal is not a transit's: confman seal migrate transit makes it one";
         return ERR_SEAL_KIND;
     }
-    if (e == ERR_OK && !s->transit) {
-        *detail = "start this member with seal-transit-address";
+    if (e == ERR_OK && !seal_configured(&n->params, config.type)) {
+        *detail = config.type == SECRET_SEAL_KMS
+                      ? "start this member with seal-command or seal-pkcs11-module"
+                      : "start this member with seal-transit-address";
         return ERR_SEAL_KIND;
     }
     if (e == ERR_OK)
         e = may_change(call);
     for (size_t i = 0; e == ERR_OK && i < s->n_keys; i++)
         if (memcmp(s->ids[i], config.id, CIPHER_ID) == 0)
-            return transit_ask(call, s->keys[i]);
+            return transit_ask(call, config.type, s->keys[i]);
     return e != ERR_OK ? e : ERR_SEALED;
 }
 
 static void put_config(struct node *n, struct txn *t, const struct seal_job *j)
 {
-    struct secret_seal config = { .type = SECRET_SEAL_TRANSIT, .sealed = span_text(j->sealed) };
+    struct secret_seal config = { .type = j->type, .sealed = span_text(j->sealed) };
     struct buf b;
     cipher_id(j->key, config.id);
     buf_open(&b, &n->alloc);
@@ -101,7 +106,7 @@ static enum err put_seal(struct call *call, const struct seal_job *j)
             return e;
     } else {
         cipher_id(j->key, id);
-        if (seal_config(n, &config) != ERR_OK || config.type != SECRET_SEAL_TRANSIT ||
+        if (seal_config(n, &config) != ERR_OK || config.type != j->type ||
             memcmp(config.id, id, CIPHER_ID) != 0)
             return ERR_SEAL_MOVED;
     }
@@ -140,6 +145,8 @@ void seal_begin(struct node *n, const struct seal_job *j)
         put_config(n, &t, j);
         e = pump_write(n, &t);
     }
-    slog(e == ERR_OK ? SLOG_INFO : SLOG_WARN, "a seal is made, by the transit", "error=%s",
-         slog_quote(err_text(e)));
+    slog(e == ERR_OK ? SLOG_INFO : SLOG_WARN,
+         j->type == SECRET_SEAL_KMS ? "a seal is made, by the KMS"
+                                    : "a seal is made, by the transit",
+         "error=%s", slog_quote(err_text(e)));
 }

@@ -219,7 +219,7 @@ static void run(struct job *job)
 
 static bool keeps_token(const struct params *p)
 {
-    return !is_approle(p) && !p->seal_transit_disable_renewal;
+    return p->seal_transit_address[0] && !is_approle(p) && !p->seal_transit_disable_renewal;
 }
 
 static void on_timer(void *context)
@@ -249,12 +249,17 @@ static void failed(struct node *n, const struct seal_job *j)
     t->delay_ms = t->delay_ms * 2 < SEAL_RETRY_MAX_MS ? t->delay_ms * 2 : SEAL_RETRY_MAX_MS;
     bool same = strcmp(t->why, j->why) == 0;
     memcpy(t->why, j->why, sizeof(t->why));
-    slog(same ? SLOG_DEBUG : SLOG_WARN, "the transit that seals has not done what it was asked",
+    if (kms_refused_pin(j)) /* a few more tries would lock the token */
+        t->next_ms = INT64_MAX;
+    slog(same ? SLOG_DEBUG : SLOG_WARN,
+         j->type == SECRET_SEAL_KMS ? "the KMS that seals has failed"
+                                    : "the transit that seals has not done what it was asked",
          "task=%s error=%s again_ms=%lld",
          j->task == SEAL_TOKEN  ? "token"
          : j->task == SEAL_MAKE ? "seal"
                                 : "unseal",
-         slog_quote(j->why), (long long)(t->next_ms - loop_now_ms(n->loop)));
+         slog_quote(j->why),
+         t->next_ms == INT64_MAX ? -1 : (long long)(t->next_ms - loop_now_ms(n->loop)));
 }
 
 static void took_token(struct node *n, const struct seal_job *j)
@@ -313,15 +318,21 @@ static void ended(struct job *job)
     wait_until_next(n);
 }
 
+static const char *credentials_file(const struct params *p)
+{
+    if (!p->seal_transit_address[0])
+        return p->seal_pkcs11_pin_file;
+    return is_approle(p) ? p->seal_transit_secret_id_file : p->seal_transit_token_file;
+}
+
 static void begin(struct node *n, struct seal_job *j, enum seal_task task)
 {
     struct transit *t = seal_of(n)->transit;
     CHECK(!j->busy);
     if (!t->worker)
         t->worker = thread_open(&n->alloc, n->loop, "confman-seal", THREAD_NORMAL);
-    t->stamp = cipher_file_stamp(is_approle(&n->params) ? n->params.seal_transit_secret_id_file
-                                                        : n->params.seal_transit_token_file);
-    j->job = (struct job){ .run = run, .done = ended };
+    t->stamp = cipher_file_stamp(credentials_file(&n->params));
+    j->job = (struct job){ .run = j->type == SECRET_SEAL_KMS ? kms_run : run, .done = ended };
     j->node = n;
     j->task = task;
     j->busy = true;
@@ -341,14 +352,17 @@ static bool wants(struct node *n, enum seal_task *task)
     if (seal_of(n)->by_hand)
         return false;
     *task = SEAL_OPEN;
-    if (e == ERR_OK && config.type == SECRET_SEAL_TRANSIT && !seal_is_open(n)) {
+    t->own.type = config.type;
+    if (e == ERR_OK && seal_configured(&n->params, config.type) && !seal_is_open(n)) {
         snprintf(t->own.sealed, sizeof(t->own.sealed), "%.*s", (int)config.sealed.len,
                  (const char *)config.sealed.data);
         return true;
     }
     *task = SEAL_MAKE;
+    t->own.type = n->params.seal_transit_address[0] ? SECRET_SEAL_TRANSIT : SECRET_SEAL_KMS;
     if (e == ERR_NOT_FOUND && !seal_stored(n, SPAN(SECRET_SEAL)) && !n->params.seal_key_file[0] &&
-        replica_leads_home(n) && cluster_has_state(n)) {
+        replica_leads_home(n) && cluster_has_state(n) &&
+        (t->own.type != SECRET_SEAL_KMS || n->machine.level >= MACHINE_LEVEL_KMS)) {
         cipher_random(t->own.key, CIPHER_KEY);
         return true;
     }
@@ -370,7 +384,7 @@ void transit_sweep(struct node *n)
 {
     struct transit *t = seal_of(n)->transit;
     const struct params *p = &n->params;
-    const char *file = is_approle(p) ? p->seal_transit_secret_id_file : p->seal_transit_token_file;
+    const char *file = credentials_file(p);
     seal_of(n)->look = true;
     if (file[0] && !t->own.busy && t->worker && cipher_file_stamp(file) != t->stamp) {
         t->next_ms = 0;
@@ -385,7 +399,7 @@ static void gone(struct call *call)
 
 static const struct work_ops seal_work = { .gone = gone };
 
-enum err transit_ask(struct call *call, const uint8_t key[CIPHER_KEY])
+enum err transit_ask(struct call *call, enum secret_seal_type type, const uint8_t key[CIPHER_KEY])
 {
     struct node *n = call->node;
     struct seal_job *j = &seal_of(n)->transit->asked;
@@ -393,6 +407,7 @@ enum err transit_ask(struct call *call, const uint8_t key[CIPHER_KEY])
         return ERR_TOO_MANY_REQUESTS;
     memcpy(j->key, key, CIPHER_KEY);
     j->call = call;
+    j->type = type;
     work_begin(call, &j->work, &seal_work);
     begin(n, j, SEAL_MAKE);
     return ERR_OK;
@@ -465,20 +480,27 @@ static bool take_variable(struct transit *t)
 bool transit_open(struct node *n)
 {
     const struct params *p = &n->params;
-    const char *fault = NULL;
-    if (!p->seal_transit_address[0]) {
+    const char *fault = kms_fault(p);
+    struct transit *t = NULL;
+    if (fault) {
+        slog(SLOG_ERROR, "the KMS that seals", "error=%s", slog_quote(fault));
+        return false;
+    }
+    if (p->seal_transit_address[0] || seal_configured(p, SECRET_SEAL_KMS)) {
+        t = seal_of(n)->transit = cipher_pages(sizeof(*t));
+        t->timer = (struct loop_timer){ .callback = on_timer, .context = n };
+        t->delay_ms = SEAL_RETRY_MIN_MS;
+        t->token_ms = keeps_token(p) ? 0 : INT64_MAX;
+    }
+    if (!t || !p->seal_transit_address[0]) {
         if (p->seal_transit_key[0] || p->seal_transit_token_file[0] || p->seal_transit_role_id[0])
             fault = "seal-transit-address is not set, but others of seal-transit are";
     } else {
-        struct transit *t = seal_of(n)->transit = cipher_pages(sizeof(*t));
         fetch_prepare();
-        t->timer = (struct loop_timer){ .callback = on_timer, .context = n };
-        t->delay_ms = SEAL_RETRY_MIN_MS;
         if (!take_variable(t))
             fault = "the variable " TOKEN_VARIABLE " cannot be a token";
         else
             fault = fault_of(p, t->token[0]);
-        t->token_ms = keeps_token(p) ? 0 : INT64_MAX;
     }
     if (fault)
         slog(SLOG_ERROR, "the transit that seals", "error=%s", slog_quote(fault));

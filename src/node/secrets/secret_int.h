@@ -142,6 +142,7 @@ struct seal_job {
     struct call *call; /* that waits for it; NULL: the node's own, or its call is gone */
     struct work work;  /* of that call */
     enum seal_task task;
+    enum secret_seal_type type; /* who is asked: the transit, or the KMS */
     bool busy;
     int64_t seen; /* the seal's revision when it began */
     uint8_t key[CIPHER_KEY];
@@ -177,7 +178,14 @@ void transit_turn(struct node *n);
 int seal_transit_status(const struct node *n); /* of its last answer; 0: none */
 int64_t seal_token_s(const struct node *n);    /* how long the token lasts yet; -1: not known */
 /* Seals key for the call, which hears of it by seal_asked. ERR_TOO_MANY_REQUESTS: another waits. */
-enum err transit_ask(struct call *call, const uint8_t key[CIPHER_KEY]) MUST_CHECK;
+enum err transit_ask(struct call *call, enum secret_seal_type type,
+                     const uint8_t key[CIPHER_KEY]) MUST_CHECK;
+
+/* seal_kms.c. struct transit serves a KMS, too. */
+bool seal_configured(const struct params *p, enum secret_seal_type type);
+const char *kms_fault(const struct params *p); /* of the parameters; NULL: none */
+void kms_run(struct job *job);
+bool kms_refused_pin(const struct seal_job *j);
 
 /* The data of one version of the secret that a names, in the turn's arena; and its boxes. */
 enum err secrets_open_version(struct node *n, const struct secret_ask *a,

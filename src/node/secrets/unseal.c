@@ -5,7 +5,7 @@
 #include "wire/json/json.h"
 
 static const char *const type_names[] = {
-    [SECRET_SEAL_SHAMIR] = "shamir", [SECRET_SEAL_TRANSIT] = "transit"
+    [SECRET_SEAL_SHAMIR] = "shamir", [SECRET_SEAL_TRANSIT] = "transit", [SECRET_SEAL_KMS] = "kms"
 };
 
 enum err seal_config(struct node *n, struct secret_seal *out)
@@ -110,11 +110,15 @@ static void changed(struct node *n)
     if (!s->by_hand)
         seal_look(n);
     if (seal_is_open(n)) {
-        if (s->transit && !of_transit)
+        const char *type = e == ERR_OK ? type_names[config.type] : "static";
+        if (seal_configured(&n->params, SECRET_SEAL_KMS) && config.type != SECRET_SEAL_KMS)
+            slog(SLOG_INFO, "a KMS is set, and the seal is another one: confman seal migrate kms",
+                 "type=%s", type);
+        if (n->params.seal_transit_address[0] && !of_transit)
             slog(SLOG_INFO,
                  "seal-transit-address is set, and the seal is another one: "
                  "confman seal migrate transit",
-                 "type=%s", of_file ? "static" : "shamir");
+                 "type=%s", type);
         return;
     }
     buf_open(&why, &n->alloc);
@@ -160,8 +164,12 @@ static void sweep(struct node *n)
 static void file_waits(struct node *n, struct buf *out)
 {
     if (!seal_stored(n, SPAN(SECRET_SEAL))) {
-        if (seal_of(n)->transit)
+        const struct transit *t = seal_of(n)->transit;
+        if (n->params.seal_transit_address[0])
             buf_text(out, "whoever leads, who makes a seal with the transit");
+        else if (t)
+            buf_format(out, "the leader, which makes a seal with the KMS%s%s",
+                       t->why[0] ? ": " : "", t->why);
         else if (!n->params.seal_key_file[0])
             buf_text(out, "a seal: start the members with seal-key-file or seal-transit-address, "
                           "or confman seal init");
@@ -189,7 +197,11 @@ void seal_waits(struct node *n, struct buf *out)
     else if (config.type == SECRET_SEAL_SHAMIR)
         buf_format(out, "%lld of %lld shares: confman seal unseal",
                    (long long)config.threshold - (long long)s->n_shares, (long long)config.shares);
-    else if (!s->transit)
+    else if (config.type == SECRET_SEAL_KMS && !seal_configured(&n->params, config.type))
+        buf_text(out, "the KMS: start this member with seal-command or seal-pkcs11-module");
+    else if (config.type == SECRET_SEAL_KMS)
+        buf_format(out, "the KMS: %s", s->transit->why[0] ? s->transit->why : "it is being asked");
+    else if (!n->params.seal_transit_address[0])
         buf_text(out, "the transit that seals: start this member with seal-transit-address, "
                       "seal-transit-key and seal-transit-token-file");
     else if (s->transit->why[0])
@@ -219,7 +231,7 @@ static void health(struct node *n, struct buf *out)
                e == ERR_NOT_FOUND ? "a key file"
                : e == ERR_OK      ? type_names[config.type]
                                   : "?");
-    if (seal_of(n)->transit && !seal_of(n)->by_hand)
+    if (n->params.seal_transit_address[0] && !seal_of(n)->by_hand)
         buf_format(out, "transit: %s, status %d\n",
                    seal_of(n)->transit->why[0] ? "tried again" : "asked",
                    seal_of(n)->transit->status);
@@ -338,7 +350,7 @@ enum err seal_unseal(struct node *n, const struct secret_ask *a)
     }
     if (e != ERR_OK || !now.sealed || (a->reset && !a->data.len))
         return e == ERR_NOT_FOUND ? ERR_SEAL_NONE : e;
-    if (config.type == SECRET_SEAL_TRANSIT) {
+    if (config.type != SECRET_SEAL_SHAMIR) {
         seal_look(n);
         return ERR_OK;
     }
@@ -415,7 +427,8 @@ static bool open(struct node *n)
     s->seal = cipher_pages(sizeof(*s->seal));
     rewrap_open(n);
     s->prng.state = loop_random();
-    if (n->params.vault_listen[0] || n->params.seal_transit_address[0])
+    if (n->params.vault_listen[0] || n->params.seal_transit_address[0] ||
+        seal_configured(&n->params, SECRET_SEAL_KMS))
         guard_memory(n);
     return read_files(n) && transit_open(n);
 }

@@ -35,6 +35,19 @@ static enum err secret(void *context, struct span name_space, struct span path, 
     return call->node->parts.doors->secret_lend(call, &ask, data);
 }
 
+static bool provides(void *context, struct span name)
+{
+    const struct call *call = context;
+    return call->node->parts.doors->provides(call->node, name);
+}
+
+static enum err provided(void *context, struct span name, struct span path, struct span *data,
+                         const char **why)
+{
+    struct call *call = context;
+    return call->node->parts.doors->provided(call, name, path, data, why);
+}
+
 static int64_t watchers(void *context, struct span key)
 {
     const struct call *call = context;
@@ -55,6 +68,8 @@ void call_lend(struct call *call)
                                     .permits_user = permits_user,
                                     .secret = secret,
                                     .registered = registered,
+                                    .provides = provides,
+                                    .provided = provided,
                                     .watchers = watchers,
                                     .context = call };
     config_lend(call->node, world);

@@ -334,7 +334,10 @@ void call_answer_rest(struct call *call, const struct reply *reply)
     n->metrics.requests_refused += reply->err != ERR_OK;
     call_count_refusal(n, reply->err);
     audit_denied(call, reply->err);
+    const struct work *before = call->work;
     rest_answer(call->rest, n->machine.kv, reply, &call->arena, &a);
+    if (call->work != before)
+        return; /* a reference waits for an outside Vault; then the request is made again */
     audit_export(call, reply->err);
     call_answer_http(call, &a);
 }

@@ -50,6 +50,14 @@ static struct conn *conn_open(const struct listener *l, int fd)
     return c;
 }
 
+void conn_adopt(struct node *n, int fd)
+{
+    const struct listener l = { .node = n,
+                                .local = true,
+                                .serves = SERVES_GRPC | SERVES_HTTP | SERVES_SMALL };
+    conn_open(&l, fd)->from.child = true;
+}
+
 static void conn_free(struct conn *c)
 {
     struct node *n = c->node;

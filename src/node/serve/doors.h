@@ -27,6 +27,9 @@ struct doors {
     void (*vault)(struct call *call, const struct http_request *r);
     void (*eureka)(struct call *call, const struct http_request *r);
     enum err (*secret_lend)(struct call *call, const struct secret_ask *ask, struct span *data);
+    bool (*provides)(const struct node *n, struct span name);
+    enum err (*provided)(struct call *call, struct span name, struct span path, struct span *data,
+                         const char **why);
 
     struct watch_stream *(*watch_open)(struct call *call);
     void (*watch_request)(struct watch_stream *s, const struct request *r, enum err e);

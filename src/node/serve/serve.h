@@ -138,6 +138,8 @@ void call_flagd_events(struct call *call, const struct watch_batch *batch);
 /* ---- the node's ---- */
 
 void ready_turn(struct node *n); /* tells, once, that we serve */
+/* Serves the socket of a child process, which acts as root; takes over the descriptor. */
+void conn_adopt(struct node *n, int fd);
 int64_t conn_count(const struct node *n);
 bool conn_sent(const struct node *n);                      /* something, in this turn */
 void conn_close_all(struct node *n);                       /* at once */

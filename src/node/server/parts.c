@@ -17,10 +17,12 @@
 #include "node/identity/identity.h"
 #include "node/region/region.h"
 #include "node/mesh/mesh.h"
+#include "node/provider/provider.h"
 #include "node/replica/replica.h"
 #include "node/rollout/rollout.h"
 #include "node/secrets/secrets.h"
 #include "node/serve/serve.h"
+#include "node/sink/sink.h"
 #include "node/streams/streams.h"
 #include "node/rest/rest.h"
 
@@ -82,6 +84,8 @@ static const struct part *const parts[] = {
     &identity_part,
     &secrets_part,
     &region_part,
+    &providers_part,
+    &sinks_part,
     &streams_part,
     &rollouts_part,
     &services_part,
@@ -111,6 +115,8 @@ static const struct doors doors = {
     .vault = vault_open_native,
     .eureka = eureka_open,
     .secret_lend = secrets_lend,
+    .provides = provider_exists,
+    .provided = provider_lend,
     .watch_open = watch_stream_open,
     .watch_request = watch_stream_request,
     .watch_asked = watch_stream_asked,

@@ -1,0 +1,178 @@
+/* Sinks: /v1/sinks, and the changes that they read at /v1/changes. */
+#include "core/sink/sink.h"
+#include "api/rest/rest_int.h"
+
+/* ---- changes ---- */
+
+struct reading {
+    struct sink_query *query;
+    struct span environments[FEED_ENVIRONMENTS_MAX];
+    size_t n_environments;
+    bool flags;
+    const char **detail;
+};
+
+static enum err take_parameter(void *context, struct span name, struct span value)
+{
+    struct reading *r = context;
+    bool good = false;
+    *r->detail = "known parameters are after, at, from, environment, prefix and flags";
+    if (span_is(name, "after") || span_is(name, "at")) {
+        *r->detail = "after and at take the cursor of a page";
+        r->query->snapshot = span_is(name, "at");
+        good = feed_cursor_read(value, &r->query->cursor);
+    } else if (span_is(name, "from")) {
+        r->query->from = value;
+        good = true;
+    } else if (span_is(name, "prefix")) {
+        *r->detail = "the prefix is longer than 256 bytes";
+        r->query->prefix = value;
+        good = value.len <= CONFIG_KEY_MAX;
+    } else if (span_is(name, "flags")) {
+        *r->detail = "flags must be true or false";
+        r->flags = span_is(value, "true");
+        good = r->flags || span_is(value, "false");
+    } else if (span_is(name, "environment")) {
+        *r->detail = ENVIRONMENT_RULE ", and at most 16 can be named";
+        good = environment_name(value) && r->n_environments < FEED_ENVIRONMENTS_MAX;
+        if (good)
+            r->environments[r->n_environments++] = value;
+    }
+    return good ? ERR_OK : ERR_BAD_REQUEST;
+}
+
+static struct kv_range count_below(struct span prefix, struct arena *arena)
+{
+    return (struct kv_range){ .key = prefix,
+                              .range_end = kv_prefix_end(prefix, arena),
+                              .count_only = true };
+}
+
+/* The request counts each scope: that checks the caller's rights, and waits for a read index. */
+enum err rest_read_feed(const struct http_request *http, struct arena *arena, struct rest_call *c,
+                        const char **detail)
+{
+    struct sink_query *q = c->changes = ARENA_NEW(arena, struct sink_query);
+    struct reading r = { .query = q, .flags = true, .detail = detail };
+    q->snapshot = true;
+    enum err e = http_query_each(http->query, arena, take_parameter, &r);
+    if (e != ERR_OK)
+        return e;
+    for (size_t i = 0; i == 0 || i < r.n_environments; i++)
+        sink_query_add(q, r.environments[i], r.flags, arena);
+    struct kv_op *ops = ARENA_ARRAY(arena, struct kv_op, q->n_scopes);
+    for (size_t i = 0; i < q->n_scopes; i++)
+        ops[i] = (struct kv_op){ .type = KV_OP_RANGE, .range = count_below(q->scopes[i], arena) };
+    c->request.type = REQUEST_TXN;
+    c->request.txn = (struct kv_txn){ .success = ops, .n_success = q->n_scopes };
+    return ERR_OK;
+}
+
+void rest_answer_feed(const struct rest_call *c, const struct kv *kv, const struct reply *reply,
+                      struct arena *arena, struct http_answer *out)
+{
+    struct buf b;
+    (void)reply;
+    buf_open(&b, arena->alloc);
+    enum err e = sink_page(kv, c->changes, arena, &b);
+    if (e == ERR_OK) {
+        http_answer_body(out, 200, "application/octet-stream", &b, arena);
+        return;
+    }
+    buf_close(&b);
+    http_problem(e, "the cursor was compacted, or the store was restored; read a snapshot", arena,
+                 out);
+}
+
+/* ---- the list ---- */
+
+enum err rest_read_sinks(const struct http_request *http, struct arena *arena, struct rest_call *c,
+                         const char **detail)
+{
+    c->request.type = REQUEST_RANGE;
+    c->request.range = count_below(keys_prefix(KEYS_SINK), arena);
+    *detail = "this route has no parameters";
+    return http->query.len ? ERR_BAD_REQUEST : ERR_OK;
+}
+
+static void write_status(struct jsonw *w, const struct sink_status *s)
+{
+    static const char *const reported[] = { "type",    "target",  "revision",  "error",
+                                            "changes", "retries", "snapshots", "skipped" };
+    jsonw_object(w);
+    jsonw_name(w, "name");
+    jsonw_text(w, s->name);
+    jsonw_name(w, "state");
+    jsonw_text(w, s->state);
+    jsonw_name(w, "runner");
+    jsonw_text(w, s->runner);
+    for (size_t i = 0; i < sizeof(reported) / sizeof(*reported); i++) {
+        const struct jdoc *v = jdoc_member(s->report, span_text(reported[i]));
+        if (v) {
+            jsonw_name(w, reported[i]);
+            config_json(w, v);
+        }
+    }
+    jsonw_name(w, "lag_revisions");
+    jsonw_number(w, s->lag_revisions);
+    jsonw_name(w, "lag_ms");
+    jsonw_number(w, s->lag_ms);
+    jsonw_name(w, "needs_snapshot");
+    jsonw_bool(w, s->lost);
+    jsonw_name(w, "reported_at");
+    jsonw_time(w, s->reported_ms);
+    jsonw_object_end(w);
+}
+
+void rest_answer_sinks(const struct rest_call *c, const struct kv *kv, const struct reply *reply,
+                       struct arena *arena, struct http_answer *out)
+{
+    struct sink_status all[SINKS_MAX];
+    size_t n = sink_list(kv, c->now_ms, arena, all);
+    struct buf b;
+    struct jsonw w;
+    buf_open(&b, arena->alloc);
+    jsonw_open(&w, &b);
+    jsonw_object(&w);
+    jsonw_name(&w, "revision");
+    jsonw_number(&w, reply->revision);
+    jsonw_name(&w, "items");
+    jsonw_array(&w);
+    for (size_t i = 0; i < n; i++)
+        write_status(&w, &all[i]);
+    jsonw_array_end(&w);
+    jsonw_object_end(&w);
+    http_answer_body(out, 200, "application/json", &b, arena);
+}
+
+/* ---- forgetting one ---- */
+
+enum err rest_read_sink(const struct http_request *http, struct arena *arena, struct rest_call *c,
+                        const char **detail)
+{
+    if (http->query.len)
+        return http_refuse(detail, ERR_BAD_REQUEST, "this route has no parameters");
+    if (!feed_name_good(c->part))
+        return http_refuse(detail, ERR_BAD_REQUEST, FEED_NAME_RULE);
+    struct kv_compare *idle = ARENA_NEW(arena, struct kv_compare);
+    struct kv_op *op = ARENA_NEW(arena, struct kv_op);
+    c->key = arena_copy(arena, c->part);
+    *idle = (struct kv_compare){ .key = sink_key(c->key, FEED_RUNNER, arena), .target = KV_IF_MOD };
+    *op = (struct kv_op){ .type = KV_OP_DELETE, .del.key = sink_key(c->key, FEED_STATUS, arena) };
+    c->request.type = REQUEST_TXN;
+    c->request.txn =
+        (struct kv_txn){ .compares = idle, .n_compares = 1, .success = op, .n_success = 1 };
+    return ERR_OK;
+}
+
+void rest_answer_sink(const struct rest_call *c, const struct kv *kv, const struct reply *reply,
+                      struct arena *arena, struct http_answer *out)
+{
+    (void)kv;
+    if (!reply->txn.succeeded)
+        http_problem(ERR_CONFLICT, "the sink is running; stop it, or remove its file", arena, out);
+    else if (!reply->txn.ops[0].del.deleted)
+        http_problem(ERR_NOT_FOUND, "there is no such sink", arena, out);
+    else
+        deletion_answer(c->key, reply->revision, arena, out);
+}

@@ -1,0 +1,55 @@
+/* `confman __pkcs11 wrap|unwrap MODULE TOKEN KEY PIN_FILE`: the seal command that a server starts
+ * for a hardware module. A wrapped key names the label of the key that wrapped it, so the server
+ * can be given a new label before `confman seal rewrap`. */
+#include "cli/cli_int.h"
+#include "io/cipher/cipher.h"
+#include "io/pkcs11/pkcs11.h"
+
+enum { PIN_MAX = 256, LABEL_MAX = 1024 };
+
+/* The wrapped form is the base64 of: the label behind its length, then the module's output. */
+static const char *convert(struct pkcs11 *p, bool unwraps, struct span in, struct buf *out,
+                           struct arena *arena)
+{
+    struct span label = span_text(p->key);
+    if (!unwraps)
+        buf_sized(out, label);
+    else if (!span_sized(&in, LABEL_MAX, &label))
+        return "the seal key was not wrapped by PKCS#11";
+    p->key = arena_text(arena, label);
+    return pkcs11_crypt(p, unwraps, in, out) ? NULL : p->why;
+}
+
+int cli_pkcs11(int argc, char **argv)
+{
+    char pin[PIN_MAX], why[CIPHER_WHY_MAX];
+    struct buf text, in, out;
+    struct arena arena;
+    if (argc != 5)
+        return cli_complain(EXIT_USAGE, "__pkcs11 is started by the server");
+    struct pkcs11 p = { .module = argv[1], .token = argv[2], .key = argv[3], .pin = pin };
+    cipher_no_dump();
+    cli_heap.wipes = true;
+    arena_open(&arena, &cli_heap);
+    buf_open(&text, &cli_heap);
+    buf_open(&in, &cli_heap);
+    buf_open(&out, &cli_heap);
+    const char *fault = cipher_text_file(argv[4], pin, sizeof(pin), why) == ERR_OK ? NULL : why;
+    if (!fault && (door_file("-", &text) != EXIT_DONE || !text.len ||
+                   !jsonr_base64(span_of(text.data, text.len - 1), false, &in)))
+        fault = "the input is not a line of base64";
+    if (!fault)
+        fault = convert(&p, strcmp(argv[0], "unwrap") == 0, buf_all(&in), &out, &arena);
+    buf_reset(&text);
+    jsonw_base64(buf_all(&out), false, &text);
+    if (fault)
+        fprintf(stderr, "%s\n", fault);
+    else
+        print_bytes(buf_all(&text));
+    cipher_wipe(pin, sizeof(pin));
+    buf_close(&text);
+    buf_close(&in);
+    buf_close(&out);
+    arena_close(&arena);
+    return fault ? EXIT_REFUSED : EXIT_DONE;
+}

@@ -1,0 +1,557 @@
+/* `confman sink run`: reads pages of changes and writes each to the target, with its position.
+ *
+ * The target's position is the only truth: after any failure it is read again. A write needs
+ * the position that it expects, so a second runner does no harm; the lease only saves work.
+ *
+ * A position is "CLUSTER:SCOPE:CURSOR". Without a usable cursor the runner takes a snapshot: it
+ * lists what the target has, writes what differs, and deletes the rest. Meanwhile the cursor is
+ * "snapshot-RANDOM", so a snapshot that was interrupted is taken again, and repeats nothing.
+ *
+ * The target is called on a second thread, so that the lease is renewed while it blocks. */
+#include <inttypes.h>
+#include <unistd.h>
+#include "base/crc.h"
+#include "cli/sink_int.h"
+#include "io/cipher/cipher.h"
+#include "io/fetch/fetch.h"
+#include "io/process/process.h"
+#include "io/thread/thread.h"
+
+enum {
+    TICK_MS = 250,
+    REPORT_MS = 1000,
+    CHECK_MS = 1000,      /* an idle target is asked for its position */
+    CHECKPOINT_MS = 5000, /* a position that moved without changes is written */
+    RETRY_MIN_MS = 100,
+    RETRY_MAX_MS = 5000,
+    YIELD_MS = 60000, /* of failing, before another runner gets its chance */
+    STOP_MS = 3000,   /* for the target to finish, after a signal */
+    CLUSTER_DIGITS = 16,
+    /* Outcomes of a step, besides exit statuses and SESSION_COMPACTED: */
+    TARGET_FAILED = SESSION_COMPACTED + 1,
+    CAUGHT_UP,
+};
+
+enum stage { CLOSED, SNAPSHOT_BEGINS, SNAPSHOT_COPIES, SNAPSHOT_DELETES, FOLLOWS };
+
+struct runner {
+    struct job job;
+    target_op *op;
+    bool busy, good; /* of the job */
+    struct loop *loop;
+    struct worker *worker;
+    const struct target_ops *ops;
+    struct target target;
+    struct session session;
+    enum stage stage;
+    struct arena arena; /* of the page */
+    struct feed_cursor cursor;
+    struct buf from;           /* where a snapshot or a refresh goes on */
+    struct sink_entry *orphan; /* the next that a snapshot may have to delete */
+    bool permitted, started;   /* it has read changes; it has written to the target */
+    bool resync, waiting, unsaved, unreported;
+    int64_t stop_ms, saved_ms, checked_ms, reported_ms, refresh_ms, failing_ms, delay_ms;
+};
+
+void position_set(char position[POSITION_MAX], struct span text)
+{
+    snprintf(position, POSITION_MAX, "%.*s", (int)text.len,
+             text.len ? (const char *)text.data : "");
+}
+
+bool target_moved(struct target *t)
+{
+    return sink_fail(&t->fault, false,
+                     "the target's position has changed: it lost writes, or another runner wrote");
+}
+
+/* ---- waiting ---- */
+
+static bool no_turn(void *context)
+{
+    (void)context;
+    return false;
+}
+
+static void on_signal(void *context, int number)
+{
+    struct runner *r = context;
+    (void)number;
+    if (!r->stop_ms)
+        r->stop_ms = loop_lasting_ms();
+}
+
+static void tick(struct runner *r, int64_t ms)
+{
+    loop_turn(r->loop, no_turn, r, ms < TICK_MS ? ms : TICK_MS);
+    if (session_renew(&r->session) != EXIT_DONE)
+        cli_hush(true);
+}
+
+static void rest(struct runner *r, int64_t ms)
+{
+    for (int64_t end = loop_lasting_ms() + ms; ms > 0 && !r->stop_ms; ms = end - loop_lasting_ms())
+        tick(r, ms);
+}
+
+static void run_job(struct job *job)
+{
+    struct runner *r = (struct runner *)job;
+    r->good = r->op(&r->target);
+    arena_reset(&r->target.scratch);
+}
+
+static void job_done(struct job *job)
+{
+    ((struct runner *)job)->busy = false;
+}
+
+static int perform(struct runner *r, target_op *op)
+{
+    if (!op)
+        return EXIT_DONE;
+    r->op = op;
+    r->busy = true;
+    thread_submit(r->worker, &r->job);
+    while (r->busy) {
+        tick(r, TICK_MS);
+        if (r->busy && r->stop_ms && loop_lasting_ms() - r->stop_ms > STOP_MS) {
+            session_release(&r->session);
+            _exit(EXIT_DONE);
+        }
+    }
+    r->checked_ms = loop_lasting_ms();
+    return r->good ? EXIT_DONE : TARGET_FAILED;
+}
+
+/* ---- positions and reports ---- */
+
+/* A sink whose scope was changed needs a snapshot, so the scope's checksum is in the position. */
+static void position_begin(const struct runner *r, struct buf *out)
+{
+    const struct sink_settings *s = r->target.settings;
+    uint32_t scope = crc32c(s->flags, s->prefix, strlen(s->prefix));
+    for (size_t i = 0; i < s->n_environments; i++)
+        scope += crc32c(2, s->environments[i], strlen(s->environments[i]));
+    buf_open(out, &cli_heap);
+    buf_format(out, "%016" PRIx64 ":%08" PRIx32 ":", r->session.cluster, scope);
+}
+
+static void set_state(struct runner *r, const char *state, const char *error)
+{
+    struct sink_report *report = &r->session.report;
+    if (strcmp(report->state, state) == 0 && strcmp(report->error, error) == 0)
+        return;
+    report->state = state;
+    snprintf(report->error, sizeof(report->error), "%s", error);
+    r->unreported = true;
+    r->reported_ms = 0;
+    if (error[0])
+        fprintf(stderr, "confman: sink %s: %s\n", r->target.name, error);
+    else
+        printf("%s at revision %" PRId64 "\n", state, report->revision);
+    fflush(stdout);
+}
+
+/* The server may refuse writes when it is full. The sink goes on: catching up frees history. */
+static void report(struct runner *r, bool now)
+{
+    if (!r->session.holds || !r->unreported ||
+        (!now && loop_lasting_ms() - r->reported_ms < REPORT_MS))
+        return;
+    r->reported_ms = loop_lasting_ms();
+    r->unreported = session_report(&r->session) != EXIT_DONE;
+}
+
+static void note_position(struct runner *r, bool at_cursor)
+{
+    memcpy(r->session.report.position, r->target.position, POSITION_MAX);
+    if (at_cursor)
+        r->session.report.revision = r->cursor.revision - (r->cursor.part > 0);
+    r->unreported = true;
+}
+
+static int write_batch(struct runner *r, enum sink_phase phase, const struct feed_change *changes,
+                       size_t n)
+{
+    struct target *t = &r->target;
+    struct buf position;
+    bool at_cursor = phase == PHASE_CHANGES || phase == PHASE_SNAPSHOT_END;
+    position_begin(r, &position);
+    if (at_cursor)
+        feed_cursor_write(&r->cursor, &position);
+    else
+        buf_format(&position, "snapshot-%016" PRIx64, loop_random());
+    t->batch = (struct sink_batch){ .phase = phase, .changes = changes, .n = n };
+    position_set(t->batch.position, buf_all(&position));
+    buf_close(&position);
+    if (perform(r, r->ops->write) != EXIT_DONE)
+        return TARGET_FAILED;
+    memcpy(t->position, t->batch.position, POSITION_MAX);
+    note_position(r, at_cursor);
+    r->session.report.changes += (int64_t)n;
+    r->saved_ms = loop_lasting_ms();
+    r->started = true;
+    r->unsaved = false;
+    if (t->forgets && at_cursor)
+        report(r, true);
+    return EXIT_DONE;
+}
+
+/* ---- opening ---- */
+
+static void forget_content(struct runner *r)
+{
+    sink_set_close(&r->target.content);
+    sink_set_open(&r->target.content, &r->target.heap);
+}
+
+static void close_target(struct runner *r)
+{
+    if (r->target.connection)
+        (void)perform(r, r->ops->close);
+    r->target.connection = NULL;
+    arena_reset(&r->target.arena);
+    forget_content(r);
+    r->stage = CLOSED;
+}
+
+static int refuse(struct runner *r, const char *why)
+{
+    sink_fail(&r->target.fault, true, "%s", why);
+    return TARGET_FAILED;
+}
+
+static int open_target(struct runner *r)
+{
+    struct target *t = &r->target;
+    const struct sink_settings *s = t->settings;
+    const char *file = s->secret_file ? s->secret_file : s->password_file;
+    char why[CIPHER_WHY_MAX];
+    struct buf ours;
+    if (file && cipher_text_file(file, t->password, sizeof(t->password), why) != ERR_OK)
+        return refuse(r, why);
+    t->position[0] = 0;
+    if (perform(r, r->ops->open) != EXIT_DONE)
+        return TARGET_FAILED;
+    if (t->forgets)
+        memcpy(t->position, r->session.report.position, POSITION_MAX);
+    struct span position = span_text(t->position);
+    position_begin(r, &ours);
+    bool foreign = position.len && !span_starts(position, span_of(ours.data, CLUSTER_DIGITS));
+    bool follows = !r->resync && span_starts(position, buf_all(&ours)) &&
+                   feed_cursor_read(span_from(position, ours.len), &r->cursor);
+    buf_close(&ours);
+    if (foreign && !s->overwrite && !t->forgets)
+        return refuse(r, "the target is filled by another cluster; overwrite takes it over");
+    if (follows)
+        note_position(r, true);
+    r->stage = follows ? FOLLOWS : SNAPSHOT_BEGINS;
+    r->refresh_ms = 0;
+    buf_reset(&r->from);
+    return EXIT_DONE;
+}
+
+/* ---- a snapshot ---- */
+
+static struct feed_change deletion_of(const struct runner *r, const struct sink_entry *e)
+{
+    return (struct feed_change){ .flag = e->flag,
+                                 .deleted = true,
+                                 .environment = e->environment,
+                                 .key = e->key,
+                                 .version = e->version,
+                                 .revision = r->cursor.revision,
+                                 .updated_ms = loop_wall_ms(r->loop) };
+}
+
+/* The first from e on that the target has within the sink's scope. */
+static struct sink_entry *next_covered(const struct runner *r, struct sink_entry *e)
+{
+    for (; e; e = e->next) {
+        struct feed_change c = deletion_of(r, e);
+        if (e->present && sink_covers(r->target.settings, &c))
+            break;
+    }
+    return e;
+}
+
+/* The write that follows the listing fails if another runner has written in between. */
+static int begin_snapshot(struct runner *r)
+{
+    struct target *t = &r->target;
+    forget_content(r);
+    if (perform(r, r->ops->list) != EXIT_DONE)
+        return TARGET_FAILED;
+    bool filled = next_covered(r, t->content.first) != NULL;
+    if (filled && !t->position[0] && !r->session.report.position[0] && !t->settings->overwrite)
+        return refuse(r, "the target has configs or flags that this sink did not write; "
+                         "overwrite replaces them, and confman import reads them");
+    r->cursor = (struct feed_cursor){ 0 };
+    r->refresh_ms = filled ? 0 : loop_lasting_ms() + t->settings->ttl_s * 1000 / 3;
+    r->stage = SNAPSHOT_COPIES;
+    buf_reset(&r->from);
+    return write_batch(r, PHASE_SNAPSHOT_BEGIN, NULL, 0);
+}
+
+static int snapshot_page(struct runner *r, struct feed_page *page)
+{
+    struct span from = buf_all(&r->from);
+    int status = session_page(&r->session, &r->cursor, &from, &r->arena, page);
+    if (status == EXIT_DONE) {
+        buf_reset(&r->from);
+        buf_span(&r->from, page->next);
+    }
+    return status;
+}
+
+static int copy_page(struct runner *r)
+{
+    struct feed_page page;
+    size_t n = 0;
+    int status = snapshot_page(r, &page);
+    if (status != EXIT_DONE)
+        return status;
+    if (!r->cursor.revision) {
+        r->cursor = page.cursor;
+        note_position(r, true);
+        if (!r->failing_ms)
+            set_state(r, "snapshot", "");
+        report(r, true);
+    }
+    for (size_t i = 0; i < page.n; i++) {
+        const struct feed_change *c = &page.changes[i];
+        struct sink_entry *e = sink_set_find(&r->target.content, c);
+        if (r->resync || !e || !e->present || e->version != c->version ||
+            e->updated_ms != c->updated_ms)
+            page.changes[n++] = *c;
+        if (e)
+            e->present = false; /* what is still present at the end is deleted */
+    }
+    if (!page.more) {
+        r->stage = SNAPSHOT_DELETES;
+        r->orphan = r->target.content.first;
+    }
+    r->session.report.skipped += page.skipped;
+    status = n ? write_batch(r, PHASE_SNAPSHOT, page.changes, n) : EXIT_DONE;
+    if (status == EXIT_DONE && n)
+        set_state(r, "snapshot", "");
+    return status;
+}
+
+static int delete_orphans(struct runner *r)
+{
+    size_t n = 0;
+    arena_reset(&r->arena);
+    struct feed_change *changes = ARENA_ARRAY(&r->arena, struct feed_change, FEED_CHANGES_MAX);
+    for (; n < FEED_CHANGES_MAX && (r->orphan = next_covered(r, r->orphan)) != NULL; n++) {
+        changes[n] = deletion_of(r, r->orphan);
+        r->orphan = r->orphan->next;
+    }
+    int status = write_batch(r, r->orphan ? PHASE_SNAPSHOT : PHASE_SNAPSHOT_END, changes, n);
+    if (status == EXIT_DONE && !r->orphan) {
+        forget_content(r);
+        r->session.report.snapshots++;
+        r->resync = false;
+        r->stage = FOLLOWS;
+    }
+    return status;
+}
+
+/* ---- following ---- */
+
+static bool refresh_due(const struct runner *r)
+{
+    return r->ops->refresh && r->target.settings->ttl_s && !r->cursor.part &&
+           (r->from.len || loop_lasting_ms() >= r->refresh_ms);
+}
+
+/* Each page is read at the cursor, so it is exactly what the target ought to have. */
+static int refresh_page(struct runner *r)
+{
+    struct feed_page page;
+    bool first = !r->from.len;
+    int status = snapshot_page(r, &page);
+    if (status != EXIT_DONE)
+        return status;
+    if (first)
+        r->refresh_ms = loop_lasting_ms() + r->target.settings->ttl_s * 1000 / 3;
+    r->target.batch = (struct sink_batch){ .changes = page.changes, .n = page.n };
+    return page.n ? perform(r, r->ops->refresh) : EXIT_DONE;
+}
+
+static int follow(struct runner *r)
+{
+    struct feed_page page;
+    bool once = r->session.options.until_caught_up;
+    int64_t now_ms = loop_lasting_ms();
+    int status = session_page(&r->session, &r->cursor, NULL, &r->arena, &page);
+    if (status != EXIT_DONE)
+        return status;
+    r->cursor = page.cursor;
+    r->unsaved = r->unsaved || page.moved || page.compacted > r->session.report.revision;
+    if (page.n || (r->unsaved && (once || now_ms - r->saved_ms >= CHECKPOINT_MS)))
+        status = write_batch(r, PHASE_CHANGES, page.changes, page.n);
+    else if (now_ms - r->checked_ms >= CHECK_MS)
+        status = perform(r, r->ops->check);
+    if (status == EXIT_DONE && refresh_due(r))
+        status = refresh_page(r);
+    if (status != EXIT_DONE)
+        return status;
+    r->session.report.skipped += page.skipped;
+    r->failing_ms = r->delay_ms = 0;
+    r->started = true;
+    set_state(r, "running", "");
+    if (page.more || r->from.len)
+        return EXIT_DONE;
+    if (once)
+        return CAUGHT_UP;
+    report(r, false);
+    rest(r, now_ms + r->target.settings->interval_ms - loop_lasting_ms());
+    return EXIT_DONE;
+}
+
+/* ---- the runner ---- */
+
+/* A sink that may not read its scope is refused before it touches the target. */
+static int acquire(struct runner *r)
+{
+    struct feed_page page;
+    close_target(r);
+    r->unreported = false;
+    int status = r->permitted
+                     ? EXIT_DONE
+                     : session_page(&r->session, &r->cursor, &SPAN("\xff"), &r->arena, &page);
+    r->permitted = status == EXIT_DONE;
+    if (r->permitted)
+        status = session_acquire(&r->session);
+    if (status != EXIT_DONE)
+        return status;
+    if (!r->session.holds && !r->waiting)
+        puts("standing by: another runner has the lease");
+    fflush(stdout);
+    r->waiting = !r->session.holds;
+    rest(r, r->waiting ? TICK_MS : 0);
+    return EXIT_DONE;
+}
+
+static int step(struct runner *r)
+{
+    static int (*const stages[])(struct runner *) = { open_target, begin_snapshot, copy_page,
+                                                      delete_orphans, follow };
+    loop_turn(r->loop, no_turn, r, 0);
+    int status = session_renew(&r->session);
+    if (status == EXIT_DONE)
+        status = r->session.holds ? stages[r->stage](r) : acquire(r);
+    if (status == SESSION_COMPACTED) {
+        puts("the position is no longer in the server's history; taking a snapshot");
+        r->stage = SNAPSHOT_BEGINS;
+        return EXIT_DONE;
+    }
+    return status;
+}
+
+static void back_off(struct runner *r)
+{
+    r->delay_ms = r->delay_ms ? 2 * r->delay_ms : RETRY_MIN_MS;
+    r->delay_ms = r->delay_ms < RETRY_MAX_MS ? r->delay_ms : RETRY_MAX_MS;
+    rest(r, r->delay_ms / 2 + (int64_t)(loop_random() % (uint64_t)(r->delay_ms / 2)));
+}
+
+static void target_failed(struct runner *r)
+{
+    r->session.report.retries++;
+    set_state(r, "failing", r->target.fault.why);
+    if (!r->reported_ms)
+        report(r, true);
+    close_target(r);
+    if (!r->failing_ms) {
+        r->failing_ms = loop_lasting_ms();
+    } else if (loop_lasting_ms() - r->failing_ms > YIELD_MS) {
+        session_release(&r->session);
+        r->failing_ms = 0;
+    }
+}
+
+/* Whoever typed the command is told at once what cannot work. A member's child keeps trying, and
+ * has the reason in its status. */
+static int run(struct runner *r)
+{
+    bool typed = strcmp(r->session.endpoints, CLIENT_PARENT) != 0;
+    bool once = r->session.options.until_caught_up;
+    while (!r->stop_ms) {
+        int status = step(r);
+        bool gives_up = typed && (!r->started || once);
+        if (status == CAUGHT_UP) {
+            printf("caught up at revision %" PRId64 "\n", r->cursor.revision);
+            break;
+        }
+        if (status == TARGET_FAILED && gives_up && (r->target.fault.refused || once)) {
+            cli_hush(false);
+            return cli_complain(r->target.fault.refused ? EXIT_REFUSED : EXIT_UNREACHABLE,
+                                "sink %s: %s", r->target.name, r->target.fault.why);
+        }
+        if (status == TARGET_FAILED)
+            target_failed(r);
+        else if (status != EXIT_DONE && gives_up && !r->waiting &&
+                 (status != EXIT_UNREACHABLE || !r->permitted))
+            return status;
+        cli_hush(status != EXIT_DONE && status != TARGET_FAILED); /* one line for an outage */
+        if (status != EXIT_DONE)
+            back_off(r);
+    }
+    return EXIT_DONE;
+}
+
+int sink_run(const struct options *o, const struct sink_settings *settings, struct arena *arena)
+{
+    static const struct target_ops *const targets[] = { &postgres_target, &redis_target,
+                                                        &kafka_target, &webhook_target };
+    struct runner *r = ARENA_NEW(arena, struct runner);
+    struct target *t = &r->target;
+    char host[64] = "";
+    (void)gethostname(host, sizeof(host) - 1);
+    r->job = (struct job){ .run = run_job, .done = job_done };
+    r->ops = targets[settings->type];
+    r->resync = o->renew;
+    r->session = (struct session){
+        .options = *o,
+        .settings = settings,
+        .name = o->args[1],
+        .runner = o->run_client ? o->run_client : arena_format(arena, "%s:%d", host, getpid()),
+        .shown = sink_url_shown(&settings->url, arena),
+        .endpoints = arena_text(arena, span_text(o->endpoint)),
+    };
+    r->session.options.quiet = true;
+    *t = (struct target){ .settings = settings, .name = o->args[1] };
+    alloc_heap(&t->heap);
+    arena_open(&t->arena, &t->heap);
+    arena_open(&t->scratch, &t->heap);
+    sink_set_open(&t->content, &t->heap);
+    arena_open(&r->session.arena, &cli_heap);
+    arena_open(&r->arena, &cli_heap);
+    buf_open(&r->from, &cli_heap);
+    process_keep_memory();
+    fetch_prepare();
+    r->loop = loop_open(&cli_heap);
+    loop_on_signal(r->loop, on_signal, r);
+    r->worker = thread_open(&cli_heap, r->loop, "confman-sink", THREAD_NORMAL);
+
+    int status = run(r);
+
+    if (r->started)
+        report(r, true);
+    session_release(&r->session);
+    close_target(r);
+    thread_close(r->worker);
+    loop_close(r->loop);
+    if (r->session.client)
+        client_close(r->session.client);
+    buf_close(&r->from);
+    arena_close(&r->arena);
+    arena_close(&r->session.arena);
+    sink_set_close(&t->content);
+    arena_close(&t->scratch);
+    arena_close(&t->arena);
+    return status;
+}

@@ -1,0 +1,196 @@
+/* Pages for sinks: of the history behind a cursor, or of a snapshot. */
+#include "base/check.h"
+#include "core/config/config.h"
+#include "core/sink/sink.h"
+#include "wire/protobuf/protobuf.h"
+
+enum { CHUNK = 256, FLAG_NAME_BYTES = 100 };
+_Static_assert((int)FEED_JSON == KV_JSON && (int)FEED_TYPES == KV_TYPE_COUNT, "the same numbers");
+
+struct filling {
+    const struct kv *kv;
+    const struct sink_query *query;
+    struct feed_page page;
+    struct buf *out;
+    size_t looked;
+};
+
+static void add_scope(struct sink_query *q, enum keys_name kind, struct span environment,
+                      struct arena *arena)
+{
+    struct buf b;
+    size_t at = 0;
+    buf_open(&b, arena->alloc);
+    buf_span(&b, keys_prefix(kind));
+    if (environment.len) {
+        buf_span(&b, environment);
+        buf_u8(&b, '/');
+        buf_span(&b, kind == KEYS_CONFIG ? q->prefix : SPAN_NONE);
+    }
+    struct span scope = arena_copy(arena, buf_all(&b));
+    buf_close(&b);
+    while (at < q->n_scopes && span_compare(q->scopes[at], scope) < 0)
+        at++;
+    if (at < q->n_scopes && span_equal(q->scopes[at], scope))
+        return;
+    CHECK(q->n_scopes < sizeof(q->scopes) / sizeof(*q->scopes));
+    memmove(q->scopes + at + 1, q->scopes + at, (q->n_scopes++ - at) * sizeof(scope));
+    q->scopes[at] = scope;
+}
+
+void sink_query_add(struct sink_query *q, struct span environment, bool flags, struct arena *arena)
+{
+    add_scope(q, KEYS_CONFIG, environment, arena);
+    if (flags)
+        add_scope(q, KEYS_FLAG, environment, arena);
+}
+
+/* False: an etcd client wrote a key that the other doors would have refused. */
+static bool split_key(struct span key, struct feed_change *c)
+{
+    c->flag = !span_starts(key, keys_prefix(KEYS_CONFIG));
+    CHECK(!c->flag || span_starts(key, keys_prefix(KEYS_FLAG)));
+    struct span rest = span_from(key, keys_prefix(c->flag ? KEYS_FLAG : KEYS_CONFIG).len);
+    const uint8_t *slash = memchr(rest.data, '/', rest.len);
+    if (!slash)
+        return false;
+    c->environment = span_of(rest.data, (size_t)(slash - rest.data));
+    c->key = span_from(rest, c->environment.len + 1);
+    return environment_name(c->environment) && !config_key_fault(c->key) && pb_utf8(c->key) &&
+           (!c->flag || c->key.len <= FLAG_NAME_BYTES);
+}
+
+static int64_t time_of(const struct kv_version *v)
+{
+    return v->updated_at_ms > 0 ? v->updated_at_ms : 0;
+}
+
+/* alone: nothing else was written in its revision, so no reason was. */
+static void add(struct filling *f, const struct kv_version *v, bool alone)
+{
+    struct feed_change c = { .deleted = v->tombstone,
+                             .type = v->type,
+                             .value = kv_value(v),
+                             .author = kv_author(f->kv, v),
+                             .revision = v->mod_revision,
+                             .version = kv_number(v),
+                             .updated_ms = time_of(v) };
+    struct span creator;
+    if (!split_key(kv_key(v), &c)) {
+        f->page.skipped++;
+        return;
+    }
+    if (!c.flag && !span_starts(c.key, f->query->prefix))
+        return;
+    if (v->version <= 1 || !kv_born(f->kv, v, &c.created_ms, &creator) || c.created_ms < 0)
+        c.created_ms = c.updated_ms;
+    if (!alone)
+        c.reason = change_log_of(f->kv, v);
+    feed_write_change(&c, f->out);
+    f->page.n++;
+}
+
+static int64_t stamp_of(const struct kv *kv, int64_t revision)
+{
+    struct kv_cursor at = { .revision = revision };
+    const struct kv_version *v;
+    bool known = revision > kv_compact_revision(kv) && kv_past(kv, &at, &v, 1) &&
+                 v->mod_revision == revision;
+    return known ? time_of(v) : 0;
+}
+
+static bool is_full(const struct filling *f, bool within_revision)
+{
+    size_t times = within_revision ? SINK_SPLIT : 1;
+    return f->page.n >= (within_revision ? (size_t)FEED_CHANGES_MAX : (size_t)SINK_PAGE_CHANGES) ||
+           f->out->len >= times * SINK_PAGE_BYTES || f->looked >= times * SINK_PAGE_WRITES;
+}
+
+static bool in_scope(const struct sink_query *q, struct span key)
+{
+    for (size_t i = 0; i < q->n_scopes; i++)
+        if (span_starts(key, q->scopes[i]))
+            return true;
+    return false;
+}
+
+/* False: the page is full. */
+static bool add_writes(struct filling *f, const struct kv_version **writes, size_t n)
+{
+    for (size_t i = 0; i < n; i++) {
+        const struct kv_version *v = writes[i];
+        bool within = v->mod_revision == f->page.cursor.revision;
+        if (is_full(f, within)) {
+            f->page.cursor.part = within ? v->sub : 0;
+            return false;
+        }
+        struct span key = kv_key(v);
+        f->looked++;
+        f->page.cursor.revision = v->mod_revision;
+        f->page.moved = f->page.moved || !span_starts(key, keys_prefix(KEYS_SINK));
+        if (keys_ours(key) && in_scope(f->query, key))
+            add(f, v, !v->sub && i + 1 < n && writes[i + 1]->mod_revision != v->mod_revision);
+    }
+    return true;
+}
+
+static enum err fill_history(struct filling *f)
+{
+    const struct feed_cursor *from = &f->query->cursor;
+    struct kv_cursor at = { from->revision + !from->part, (uint32_t)from->part };
+    const struct kv_version *writes[CHUNK];
+    if (at.revision <= kv_compact_revision(f->kv))
+        return ERR_COMPACTED;
+    for (size_t n; !f->page.more && (n = kv_past(f->kv, &at, writes, CHUNK)) > 0;)
+        f->page.more = !add_writes(f, writes, n);
+    if (!f->page.more)
+        f->page.cursor = (struct feed_cursor){ .revision = kv_revision(f->kv) };
+    return ERR_OK;
+}
+
+/* A page has keys of one scope. */
+static enum err fill_snapshot(struct filling *f, struct arena *arena)
+{
+    const struct sink_query *q = f->query;
+    struct kv_page found;
+    size_t s = 0, i = 0;
+    if (!f->page.cursor.revision)
+        f->page.cursor.revision = kv_revision(f->kv);
+    while (s < q->n_scopes && span_compare(q->from, kv_prefix_end(q->scopes[s], arena)) >= 0)
+        s++;
+    if (s == q->n_scopes)
+        return ERR_OK;
+    struct span from = span_starts(q->from, q->scopes[s]) ? q->from : q->scopes[s];
+    enum err e = kv_page_kept(f->kv, from, kv_prefix_end(q->scopes[s], arena),
+                              f->page.cursor.revision, SINK_PAGE_CHANGES, arena, &found);
+    if (e != ERR_OK)
+        return e;
+    for (; i < found.n && !is_full(f, false); i++)
+        add(f, found.items[i], false);
+    if (i < found.n)
+        f->page.next = kv_key(found.items[i]);
+    else if (!found.over)
+        f->page.next = found.next;
+    else if (s + 1 < q->n_scopes)
+        f->page.next = q->scopes[s + 1];
+    f->page.more = f->page.next.len > 0;
+    return ERR_OK;
+}
+
+enum err sink_page(const struct kv *kv, const struct sink_query *q, struct arena *arena,
+                   struct buf *out)
+{
+    struct filling f = { .kv = kv, .query = q, .page.cursor = q->cursor, .out = out };
+    if (q->cursor.revision > kv_revision(kv))
+        return ERR_COMPACTED;
+    int64_t stamp = q->cursor.stamp ? stamp_of(kv, q->cursor.revision) : 0;
+    if (stamp && stamp != q->cursor.stamp)
+        return ERR_COMPACTED;
+    enum err e = q->snapshot ? fill_snapshot(&f, arena) : fill_history(&f);
+    if (e != ERR_OK)
+        return e;
+    f.page.cursor.stamp = stamp_of(kv, f.page.cursor.revision);
+    f.page.compacted = kv_compact_revision(kv) > 0 ? kv_compact_revision(kv) : 0;
+    feed_write_end(&f.page, out);
+    return ERR_OK;
+}

@@ -1,0 +1,88 @@
+/* What the status keys of sinks say, and what follows from them for compaction. */
+#include "base/check.h"
+#include "base/format.h"
+#include "base/number.h"
+#include "core/keys/keys.h"
+#include "core/sink/sink.h"
+
+enum { LAG_LOOK_MAX = 1024 };
+
+struct span sink_key(struct span name, const char *suffix, struct arena *arena)
+{
+    return span_text(arena_format(arena, FEED_SINKS "%s%s", arena_text(arena, name), suffix));
+}
+
+/* Status writes take revisions too. They are not lag, or an idle sink would never catch up. */
+static void measure_lag(const struct kv *kv, int64_t now_ms, struct sink_status *s)
+{
+    struct kv_cursor at = { .revision = s->revision + 1 };
+    const struct kv_version *writes[LAG_LOOK_MAX];
+    int64_t since_ms = s->reported_ms;
+    s->lost = !s->revision || s->revision < kv_compact_revision(kv);
+    if (!s->lost) {
+        size_t n = kv_past(kv, &at, writes, LAG_LOOK_MAX), i = 0;
+        while (i < n && i + 1 < LAG_LOOK_MAX &&
+               span_starts(kv_key(writes[i]), keys_prefix(KEYS_SINK)))
+            i++;
+        if (i == n)
+            return;
+        since_ms = writes[i]->updated_at_ms;
+    }
+    s->lag_revisions = kv_revision(kv) - s->revision;
+    s->lag_ms = now_ms > since_ms ? now_ms - since_ms : 0;
+}
+
+static bool read_status(const struct kv *kv, const struct kv_version *v, struct arena *arena,
+                        struct sink_status *out)
+{
+    struct span name = span_from(kv_key(v), keys_prefix(KEYS_SINK).len), end = SPAN(FEED_STATUS);
+    struct jdoc *report;
+    struct jdoc_fault fault;
+    if (name.len <= end.len || !span_equal(span_from(name, name.len - end.len), end))
+        return false;
+    name.len -= end.len;
+    if (!feed_name_good(name) || v->value_size > SINK_STATUS_BYTES_MAX ||
+        jdoc_read(kv_value(v), arena, &report, &fault) != ERR_OK || report->type != JDOC_OBJECT)
+        return false;
+    const struct jdoc *revision = jdoc_member(report, SPAN("revision"));
+    const struct jdoc *state = jdoc_member(report, SPAN("state"));
+    const struct kv_version *runner = kv_get(kv, sink_key(name, FEED_RUNNER, arena), 0);
+    if (!jdoc_is(revision, JDOC_NUMBER) || !jdoc_is(state, JDOC_STRING))
+        return false;
+    *out = (struct sink_status){ .name = name,
+                                 .state = runner ? state->text : SPAN("stopped"),
+                                 .runner = runner ? kv_value(runner) : SPAN_NONE,
+                                 .report = report,
+                                 .reported_ms = v->updated_at_ms };
+    return number_read(revision->text, &out->revision);
+}
+
+size_t sink_list(const struct kv *kv, int64_t now_ms, struct arena *arena,
+                 struct sink_status out[SINKS_MAX])
+{
+    const struct kv_range all = { .key = keys_prefix(KEYS_SINK),
+                                  .range_end = keys_end(KEYS_SINK),
+                                  .limit = 2 * (int64_t)SINKS_MAX };
+    struct kv_range_result found;
+    size_t n = 0;
+    enum err e = kv_range(kv, &all, arena, &found);
+    CHECK(e == ERR_OK);
+    for (size_t i = 0; i < found.n && n < SINKS_MAX; i++)
+        if (read_status(kv, found.items[i], arena, &out[n]))
+            measure_lag(kv, now_ms, &out[n++]);
+    return n;
+}
+
+int64_t sink_hold(const struct kv *kv, const struct sink_bounds *bounds, int64_t now_ms,
+                  struct arena *arena)
+{
+    struct sink_status all[SINKS_MAX];
+    int64_t held = INT64_MAX;
+    for (size_t i = sink_list(kv, now_ms, arena, all); i-- > 0;) {
+        const struct sink_status *s = &all[i];
+        if (!s->lost && s->lag_revisions <= bounds->revisions && s->lag_ms <= bounds->ms &&
+            s->revision < held)
+            held = s->revision;
+    }
+    return held;
+}

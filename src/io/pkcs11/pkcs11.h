@@ -1,0 +1,15 @@
+/* pkcs11: AES-GCM by a key inside a hardware module (PKCS #11 2.40). It loads the vendor's library,
+ * so it is for a short-lived process and not for the server. */
+#pragma once
+#include "base/buf.h"
+
+enum { PKCS11_WHY_MAX = 300, PKCS11_INPUT_MAX = 256 };
+#define PKCS11_WRONG_PIN "the PIN is wrong"
+
+struct pkcs11 {
+    const char *module, *token, *key, *pin; /* token and key are labels */
+    char why[PKCS11_WHY_MAX];
+};
+
+/* Appends nonce, ciphertext and tag of the input; or, to decrypt, the reverse. */
+bool pkcs11_crypt(struct pkcs11 *p, bool decrypt, struct span in, struct buf *out);

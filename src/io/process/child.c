@@ -1,0 +1,111 @@
+/* Child processes that are given input: a copy of this program on a socket, and filters. */
+#include <errno.h>
+#include <fcntl.h>
+#include <poll.h>
+#include <stdio.h>
+#include <sys/socket.h>
+#include <sys/syscall.h>
+#include <unistd.h>
+#include "base/check.h"
+#include "io/process/process_int.h"
+
+enum { POLL_MS = 100, READ_BYTES = 4096, CHILD_TIMEOUT_S = 10 };
+
+static void close_all(const int *fds, size_t n)
+{
+    for (size_t i = 0; i < n; i++)
+        if (fds[i] >= 0)
+            close(fds[i]);
+}
+
+enum err process_child(const char *const argv[], int *id, int *talk, int *output, char *why)
+{
+    const struct timeval timeout = { .tv_sec = CHILD_TIMEOUT_S };
+    int pair[2] = { -1, -1 }, out[2] = { -1, -1 };
+    bool made = socketpair(AF_UNIX, SOCK_STREAM | SOCK_CLOEXEC, 0, pair) == 0 &&
+                pipe2(out, O_CLOEXEC) == 0 && fcntl(pair[0], F_SETFL, O_NONBLOCK) == 0 &&
+                fcntl(out[0], F_SETFL, O_NONBLOCK) == 0 &&
+                setsockopt(pair[1], SOL_SOCKET, SO_RCVTIMEO, &timeout, sizeof(timeout)) == 0;
+    const int theirs[3] = { pair[1], out[1], out[1] };
+    int error = made ? process_spawn_with(PROCESS_SELF, argv, environ, theirs, id) : errno;
+    close_all(theirs, 2);
+    *talk = pair[0];
+    *output = out[0];
+    if (!error)
+        return ERR_OK;
+    close_all((int[]){ pair[0], out[0] }, 2);
+    snprintf(why, PROCESS_WHY_MAX, "%s", strerrordesc_np(error));
+    return ERR_IO;
+}
+
+/* Reads the output and the errors until the process has ended. NULL, or why it was given up. */
+static const char *collect(struct process_filter *f, struct pollfd fds[3], struct buf *errors)
+{
+    struct buf *into[2] = { f->output, errors };
+    for (int64_t waited_ms = 0; waited_ms < f->timeout_ms;) {
+        if (f->stop && atomic_load(f->stop))
+            return "it was stopped";
+        if (poll(fds, 3, POLL_MS) <= 0) {
+            waited_ms += POLL_MS;
+            continue;
+        }
+        if (!fds[0].revents && !fds[1].revents)
+            return NULL;
+        waited_ms++; /* a program that keeps writing runs out of time, too */
+        for (int i = 0; i < 2; i++) {
+            if (!fds[i].revents)
+                continue;
+            long n = process_ask_read(fds[i].fd, buf_room(into[i], READ_BYTES), READ_BYTES);
+            if (n <= 0)
+                fds[i].fd = -1;
+            else
+                into[i]->len += (size_t)n;
+        }
+        errors->len = errors->len < PROCESS_WHY_MAX ? errors->len : PROCESS_WHY_MAX;
+        if (f->output->len > f->output_max)
+            return "its output is too long";
+    }
+    return "it did not end in time";
+}
+
+static enum err finish(struct process_filter *f, int id, int out, int err)
+{
+    struct buf errors;
+    int ended = (int)syscall(SYS_pidfd_open, id, 0);
+    struct pollfd fds[3] = { { out, POLLIN, 0 }, { err, POLLIN, 0 }, { ended, POLLIN, 0 } };
+    buf_open(&errors, f->output->alloc);
+    const char *fault = ended < 0 ? strerrordesc_np(errno) : collect(f, fds, &errors);
+    int status = process_ask_over(id);
+    while (errors.len && errors.data[errors.len - 1] <= ' ')
+        errors.len--;
+    for (size_t i = 0; i < errors.len; i++)
+        errors.data[i] = errors.data[i] < ' ' ? ' ' : errors.data[i];
+    buf_u8(&errors, 0);
+    if (fault)
+        snprintf(f->why, sizeof(f->why), "%s", fault);
+    else
+        snprintf(f->why, sizeof(f->why), "exit status %d: %.200s", status, (char *)errors.data);
+    buf_close(&errors);
+    close_all(&ended, 1);
+    return fault || status ? ERR_IO : ERR_OK;
+}
+
+enum err process_filter(struct process_filter *f)
+{
+    int in[2] = { -1, -1 }, out[2] = { -1, -1 }, err[2] = { -1, -1 }, id = 0;
+    CHECK(f->input.len <= PROCESS_INPUT_MAX);
+    /* The input fits the pipe, so it is written before the program starts. */
+    errno = ENOBUFS;
+    bool made = pipe2(in, O_CLOEXEC | O_NONBLOCK) == 0 && pipe2(out, O_CLOEXEC) == 0 &&
+                pipe2(err, O_CLOEXEC) == 0 &&
+                write(in[1], f->input.data, f->input.len) == (ssize_t)f->input.len &&
+                fcntl(in[0], F_SETFL, 0) == 0;
+    const int theirs[4] = { in[0], out[1], err[1], in[1] };
+    int error = made ? process_spawn_with(f->path, f->argv, environ, theirs, &id) : errno;
+    close_all(theirs, 4);
+    if (error)
+        snprintf(f->why, sizeof(f->why), "it cannot be started: %s", strerrordesc_np(error));
+    enum err e = error ? ERR_IO : finish(f, id, out[0], err[0]);
+    close_all((int[]){ out[0], err[0] }, 2);
+    return e;
+}

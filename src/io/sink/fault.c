@@ -1,0 +1,22 @@
+/* Why a connection failed, as one line. */
+#include <stdio.h>
+#include "io/sink/sink.h"
+
+bool sink_fail(struct sink_fault *f, bool refused, const char *format, ...)
+{
+    char text[SINK_WHY_MAX]; /* an argument may be f->why */
+    size_t n = 0;
+    va_list args;
+    va_start(args, format);
+    vsnprintf(text, sizeof(text), format, args);
+    va_end(args);
+    for (const char *at = text; *at; at++) {
+        if ((unsigned char)*at > ' ')
+            f->why[n++] = *at;
+        else if ((unsigned char)at[1] > ' ')
+            f->why[n++] = ' ';
+    }
+    f->why[n] = 0;
+    f->refused = refused;
+    return false;
+}

@@ -1,0 +1,61 @@
+#include "link/provider/provider.h"
+#include "wire/jdoc/jdoc.h"
+
+/* Rights are given by prefix, so a path must not leave its prefix. auth/token/lookup-self would
+ * answer with our own token, also behind the name of a namespace. */
+const char *provider_path_fault(struct span path)
+{
+    for (size_t from = 0, i = 0; i <= path.len; i++) {
+        if (i < path.len && path.data[i] != '/')
+            continue;
+        struct span rest = span_from(path, from), part = span_of(rest.data, i - from);
+        if (!part.len || span_is(part, ".") || span_is(part, ".."))
+            return "has a path with an empty part, \".\" or \"..\"";
+        if (span_starts(rest, SPAN("auth/token/")) ||
+            (!from && (span_is(part, "auth") || span_is(part, "sys"))))
+            return "names auth/ or sys/, which references may not read";
+        from = i + 1;
+    }
+    return NULL;
+}
+
+static const struct jdoc *member(const struct jdoc *object, const char *name, enum jdoc_type type)
+{
+    const struct jdoc *v = object ? jdoc_member(object, span_text(name)) : NULL;
+    return jdoc_is(v, type) ? v : NULL;
+}
+
+static struct span data_of(const struct jdoc *answer, struct arena *arena)
+{
+    const struct jdoc *data = member(answer, "data", JDOC_OBJECT);
+    struct buf b;
+    if (member(member(data, "metadata", JDOC_OBJECT), "version", JDOC_NUMBER) && data->n == 2)
+        data = member(data, "data", JDOC_OBJECT);
+    if (!data)
+        return SPAN_NONE;
+    buf_open(&b, arena->alloc);
+    jdoc_write(data, &b);
+    struct span text = arena_copy(arena, buf_all(&b));
+    buf_close(&b);
+    return text;
+}
+
+bool provider_read(struct span body, struct arena *arena, struct provider_answer *out)
+{
+    struct jdoc *answer;
+    struct jdoc_fault fault;
+    if (jdoc_read(body, arena, &answer, &fault) != ERR_OK || answer->type != JDOC_OBJECT)
+        return false;
+    const struct jdoc *auth = member(answer, "auth", JDOC_OBJECT), *lease = auth ? auth : answer;
+    const struct jdoc *id = member(lease, "lease_id", JDOC_STRING);
+    const struct jdoc *seconds = member(lease, "lease_duration", JDOC_NUMBER);
+    const struct jdoc *renewable = member(lease, "renewable", JDOC_BOOL);
+    *out = (struct provider_answer){ .data = data_of(answer, arena),
+                                     .lease_id = id ? id->text : SPAN_NONE,
+                                     .renewable = renewable && renewable->truth };
+    if (seconds && !jdoc_decimal_count(jdoc_decimal(seconds->text), &out->lease_s))
+        return false;
+    if (out->lease_s > PROVIDER_LEASE_MAX_S)
+        out->lease_s = PROVIDER_LEASE_MAX_S;
+    return out->lease_id.len <= PROVIDER_LEASE_ID_MAX;
+}

@@ -1,0 +1,21 @@
+/* Any bytes as a path and as Vault's answer: no crash, no leak, and a lease within its bounds. */
+#include "base/check.h"
+#include "link/provider/provider.h"
+
+int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
+
+int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
+{
+    struct provider_answer a;
+    struct alloc heap;
+    struct arena arena;
+    alloc_heap(&heap);
+    arena_open(&arena, &heap);
+    CHECK(provider_path_fault(span_of(data, size)) || !memmem(data, size, "/../", 4));
+    if (provider_read(span_of(data, size), &arena, &a))
+        CHECK(a.lease_s >= 0 && a.lease_s <= PROVIDER_LEASE_MAX_S &&
+              (!a.data.len || a.data.data[0] == '{'));
+    arena_close(&arena);
+    CHECK(heap.used == 0);
+    return 0;
+}

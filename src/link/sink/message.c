@@ -1,0 +1,109 @@
+/* A change as JSON: the same for Redis, Kafka and webhooks. */
+#include "base/number.h"
+#include "link/sink/sink.h"
+#include "wire/json/json.h"
+#include "wire/protobuf/protobuf.h"
+
+void sink_settle_type(struct feed_change *c, struct arena *arena)
+{
+    struct jdoc *doc;
+    struct jdoc_fault fault;
+    if (c->type != FEED_BYTES || !pb_utf8(c->value))
+        return;
+    bool json = c->flag && jdoc_read(c->value, arena, &doc, &fault) == ERR_OK;
+    c->type = json ? FEED_JSON : FEED_STRING;
+}
+
+const char *sink_value_type(uint8_t type)
+{
+    static const char *const names[FEED_TYPES] = { "bytes", "string", "number", "boolean", "json" };
+    return names[type];
+}
+
+/* Names are constants that need no escaping, so they are appended with their punctuation. */
+static void add_text(struct buf *out, struct span name, struct span text)
+{
+    buf_span(out, name);
+    jsonw_text(&(struct jsonw){ .out = out }, text);
+}
+
+static void add_number(struct buf *out, struct span name, int64_t number)
+{
+    buf_span(out, name);
+    jsonw_number(&(struct jsonw){ .out = out }, number);
+}
+
+static void add_value(const struct feed_change *c, struct buf *out)
+{
+    buf_span(out, SPAN(",\"value\":"));
+    if (c->type == FEED_STRING) {
+        add_text(out, SPAN_NONE, c->value);
+    } else if (c->type == FEED_BYTES) {
+        buf_u8(out, '"');
+        jsonw_base64(c->value, false, out);
+        buf_u8(out, '"');
+    } else {
+        buf_span(out, c->value);
+    }
+    add_text(out, SPAN(",\"type\":"), span_text(sink_value_type(c->type)));
+}
+
+void sink_message(const struct feed_change *c, struct buf *out)
+{
+    buf_span(out, c->flag ? SPAN("{\"kind\":\"flag\"") : SPAN("{\"kind\":\"config\""));
+    add_text(out, SPAN(",\"key\":"), c->key);
+    add_text(out, SPAN(",\"environment\":"), c->environment);
+    if (c->deleted)
+        buf_span(out, SPAN(",\"deleted\":true"));
+    else
+        add_value(c, out);
+    add_number(out, SPAN(",\"version\":"), c->version);
+    add_number(out, SPAN(",\"revision\":"), c->revision);
+    add_number(out, SPAN(",\"timestamp\":"), c->updated_ms);
+    if (c->author.len)
+        add_text(out, SPAN(",\"updated_by\":"), c->author);
+    if (c->reason.len)
+        add_text(out, SPAN(",\"change_log\":"), c->reason);
+    buf_u8(out, '}');
+}
+
+/* The numbers follow the value, and only texts follow them, in which every quote is escaped. So the
+ * last occurrence of a name is the message's own, and the value need not be parsed. */
+static int64_t last_number(struct span text, struct span name)
+{
+    uint64_t number = 0;
+    for (size_t at = text.len; at-- > 0;)
+        if (text.data[at] == ',' && span_starts(span_from(text, at), name)) {
+            (void)number_digits(span_from(text, at + name.len), &number);
+            break;
+        }
+    return number <= INT64_MAX ? (int64_t)number : 0;
+}
+
+void sink_message_read(struct span text, struct feed_change *out)
+{
+    out->version = last_number(text, SPAN(",\"version\":"));
+    out->updated_ms = last_number(text, SPAN(",\"timestamp\":"));
+}
+
+void sink_id(const struct feed_change *c, struct buf *out)
+{
+    buf_span(out, c->flag ? SPAN("flag/") : SPAN("config/"));
+    buf_span(out, c->environment);
+    buf_u8(out, '/');
+    buf_span(out, c->key);
+}
+
+bool sink_id_read(struct span id, struct feed_change *out)
+{
+    *out = (struct feed_change){ .flag = span_starts(id, SPAN("flag/")) };
+    if (!out->flag && !span_starts(id, SPAN("config/")))
+        return false;
+    id = span_from(id, strlen(out->flag ? "flag/" : "config/"));
+    const uint8_t *slash = memchr(id.data, '/', id.len);
+    if (!slash)
+        return false;
+    out->environment = span_of(id.data, (size_t)(slash - id.data));
+    out->key = span_from(id, out->environment.len + 1);
+    return true;
+}

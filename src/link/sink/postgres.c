@@ -1,0 +1,246 @@
+/* Changes as statements of PostgreSQL. The SQL is constant; each column of a batch is one
+ * parameter, an array in the binary form (array_recv in PostgreSQL's arrayfuncs.c). */
+#include "base/check.h"
+#include "base/number.h"
+#include "link/sink/sink.h"
+#include "wire/json/json.h"
+#include "wire/protobuf/protobuf.h"
+
+enum { OID_BIGINT = 20, OID_TEXT = 25, OID_TIMESTAMPTZ = 1184, AUTHOR_BYTES = 100 };
+enum { KEY, ENVIRONMENT, VERSION, UPDATED, AUTHOR };          /* columns of all tables, */
+enum { VALUE = AUTHOR + 1, TYPE, REASON, CREATED };           /* then of configs, */
+enum { ENABLED = AUTHOR + 1, PERCENTAGE, USERS, DEFINITION }; /* or of flags */
+#define YEAR_2000_MS 946684800000u
+
+#define ARRAYS                                                                                     \
+    "unnest($1::text[], $2::text[], $3::bigint[], $4::timestamptz[], $5::text[], $6::text[], "     \
+    "$7::text[], $8::text[]"
+#define CONFIG_COLUMNS                                                                             \
+    "key, environment, version, updated_at, updated_by, value, value_type, change_log"
+#define INSERT_FLAGS                                                                               \
+    "INSERT INTO feature_flags (flag_name, environment, version, updated_at, updated_by, "         \
+    "enabled, percentage, target_users"
+#define FLAG_VALUES ") SELECT n, e, v, t, b, o::boolean, p::integer, u::text[]"
+#define FLAG_ROWS " FROM " ARRAYS ", $9::text[]) AS r(n, e, v, t, b, o, p, u, d)"
+#define DELETE(table, name)                                                                        \
+    "DELETE FROM " table " t USING unnest($1::text[], $2::text[]) AS r(n, e) WHERE t." name        \
+    " = r.n AND t.environment = r.e"
+
+static const struct plan {
+    bool flags, newest_only, deletions;
+    size_t columns;
+    const char *sql;
+} plans[SINK_STATEMENTS] = {
+    /* A version number comes again only when the store was restored, or has forgotten the key. */
+    { false, false, false, 8,
+      "INSERT INTO configuration_history (" CONFIG_COLUMNS ") SELECT * FROM " ARRAYS ") "
+      "ON CONFLICT (key, environment, version) DO UPDATE SET value = excluded.value, "
+      "value_type = excluded.value_type, updated_at = excluded.updated_at, "
+      "updated_by = excluded.updated_by, change_log = excluded.change_log" },
+    { false, true, true, 2, DELETE("configurations", "key") },
+    { false, true, false, 9,
+      "INSERT INTO configurations (" CONFIG_COLUMNS ", created_at) SELECT * FROM " ARRAYS
+      ", $9::timestamptz[])" },
+    { true, true, true, 2, DELETE("feature_flags", "flag_name") },
+    { true, true, false, 9, INSERT_FLAGS FLAG_VALUES FLAG_ROWS },
+};
+
+static void put_big_endian(struct buf *b, uint64_t v, size_t bytes)
+{
+    uint8_t *to = buf_room(b, bytes);
+    for (size_t i = 0; i < bytes; i++)
+        to[i] = (uint8_t)(v >> (8 * (bytes - 1 - i)));
+    b->len += bytes;
+}
+
+static void put_number(struct buf *b, uint64_t v)
+{
+    put_big_endian(b, 8, 4);
+    put_big_endian(b, v, 8);
+}
+
+static void put_time(struct buf *b, int64_t ms)
+{
+    put_number(b, ((uint64_t)ms - YEAR_2000_MS) * 1000);
+}
+
+static void put_text(struct buf *b, struct span s)
+{
+    put_big_endian(b, s.len, 4);
+    buf_span(b, s);
+}
+
+/* NULL when it is empty. Bytes that a text column cannot hold become question marks. */
+static void put_note(struct buf *b, struct span s)
+{
+    if (!s.len) {
+        put_big_endian(b, UINT32_MAX, 4);
+        return;
+    }
+    bool utf8 = pb_utf8(s);
+    put_text(b, s);
+    for (uint8_t *at = b->data + b->len - s.len; at < b->data + b->len; at++)
+        if (!*at || (!utf8 && *at >= 0x80))
+            *at = '?';
+}
+
+static void put_config(struct buf *columns, const struct feed_change *c, struct buf *scratch)
+{
+    bool bytes = c->type == FEED_BYTES || (c->value.len && memchr(c->value.data, 0, c->value.len));
+    if (bytes)
+        jsonw_base64(c->value, false, scratch);
+    put_text(&columns[VALUE], bytes ? buf_all(scratch) : c->value);
+    put_text(&columns[TYPE], span_text(sink_value_type(bytes ? FEED_BYTES : c->type)));
+    put_note(&columns[REASON], c->reason);
+    put_time(&columns[CREATED], c->created_ms);
+}
+
+static const struct jdoc *member(const struct jdoc *flag, const char *name, enum jdoc_type type)
+{
+    const struct jdoc *v = jdoc_is(flag, JDOC_OBJECT) ? jdoc_member(flag, span_text(name)) : NULL;
+    return jdoc_is(v, type) ? v : NULL;
+}
+
+static void write_users(const struct jdoc *users, struct buf *out)
+{
+    buf_u8(out, '{');
+    for (uint32_t i = 0; i < users->n; i++) {
+        if (users->items[i].type != JDOC_STRING)
+            continue;
+        struct span name = users->items[i].text;
+        buf_text(out, out->len > 1 ? ",\"" : "\"");
+        for (size_t k = 0; k < name.len; k++) {
+            if (name.data[k] == '"' || name.data[k] == '\\')
+                buf_u8(out, '\\');
+            buf_u8(out, name.data[k]);
+        }
+        buf_u8(out, '"');
+    }
+    buf_u8(out, '}');
+}
+
+/* Rounded down. A flag that is just switched on has 100. One that has rules has none. */
+static void write_percentage(const struct jdoc *flag, struct buf *out)
+{
+    const struct jdoc *given = member(flag, "percentage", JDOC_NUMBER);
+    if (given) {
+        struct jdoc_decimal d = jdoc_decimal(given->text);
+        int whole = 0;
+        for (size_t i = 0, at = 0; (int64_t)i < d.exponent && whole <= 100 && d.count; i++, at++) {
+            at += at < d.digits.len && d.digits.data[at] == '.';
+            whole = 10 * whole + (at < d.digits.len ? d.digits.data[at] - '0' : 0);
+        }
+        buf_format(out, "%d", d.negative ? 0 : whole < 100 ? whole : 100);
+    } else if (member(flag, "target_users", JDOC_ARRAY)) {
+        buf_text(out, "0");
+    } else if (member(flag, "enabled", JDOC_BOOL) && !member(flag, "targeting", JDOC_OBJECT)) {
+        buf_text(out, "100");
+    }
+}
+
+static void put_flag(struct buf *columns, const struct feed_change *c, struct buf *scratch,
+                     struct arena *arena)
+{
+    struct jdoc *flag;
+    struct jdoc_fault fault;
+    if (jdoc_read(c->value, arena, &flag, &fault) != ERR_OK)
+        flag = NULL;
+    const struct jdoc *state = member(flag, "state", JDOC_STRING);
+    const struct jdoc *enabled = member(flag, "enabled", JDOC_BOOL);
+    const struct jdoc *kill = member(flag, "kill", JDOC_BOOL);
+    const struct jdoc *users = member(flag, "target_users", JDOC_ARRAY);
+    bool off = !flag || (state && span_is(state->text, "DISABLED")) ||
+               (enabled && !enabled->truth) || (kill && kill->truth);
+    put_text(&columns[ENABLED], off ? SPAN("f") : SPAN("t"));
+    write_percentage(flag, scratch);
+    put_note(&columns[PERCENTAGE], buf_all(scratch));
+    buf_reset(scratch);
+    if (users)
+        write_users(users, scratch);
+    put_note(&columns[USERS], buf_all(scratch));
+    put_note(&columns[DEFINITION], flag ? c->value : SPAN_NONE);
+}
+
+static void put_row(const struct plan *p, struct buf *columns, const struct feed_change *c,
+                    struct arena *arena)
+{
+    struct buf scratch;
+    struct span author = c->author;
+    put_text(&columns[KEY], c->key);
+    put_text(&columns[ENVIRONMENT], c->environment);
+    if (p->deletions)
+        return;
+    while (author.len > AUTHOR_BYTES ||
+           (author.len && author.len < c->author.len && (author.data[author.len] & 0xc0) == 0x80))
+        author.len--;
+    put_number(&columns[VERSION], (uint64_t)c->version);
+    put_time(&columns[UPDATED], c->updated_ms);
+    put_note(&columns[AUTHOR], author);
+    buf_open(&scratch, arena->alloc);
+    if (c->flag)
+        put_flag(columns, c, &scratch, arena);
+    else
+        put_config(columns, c, &scratch);
+    buf_close(&scratch);
+}
+
+static void fill(const struct plan *p, const struct feed_change **rows, size_t n,
+                 struct arena *arena, struct sink_statement *out)
+{
+    struct buf columns[SINK_COLUMNS_MAX];
+    *out = (struct sink_statement){ .sql = p->sql, .n = p->columns };
+    for (size_t k = 0; k < SINK_COLUMNS_MAX; k++) {
+        bool time = k == UPDATED || (k == CREATED && !p->flags);
+        uint64_t oid = time ? OID_TIMESTAMPTZ : k == VERSION ? OID_BIGINT : OID_TEXT;
+        const uint64_t head[] = { 1, 1, oid, n, 1 }; /* dimensions, NULLs, type, length, first */
+        buf_open(&columns[k], arena->alloc);
+        for (size_t i = 0; i < sizeof(head) / sizeof(*head); i++)
+            put_big_endian(&columns[k], head[i], 4);
+    }
+    for (size_t i = 0; i < n; i++)
+        put_row(p, columns, rows[i], arena);
+    for (size_t k = 0; k < SINK_COLUMNS_MAX; k++) {
+        out->parameters[k] = arena_copy(arena, buf_all(&columns[k]));
+        buf_close(&columns[k]);
+    }
+}
+
+/* newest: no later change of the batch has its name. reused: a later one has its version, too,
+ * which one INSERT ... ON CONFLICT cannot take. */
+static void mark(const struct feed_change *changes, size_t n, bool *newest, bool *reused,
+                 struct alloc *alloc)
+{
+    struct sink_set later;
+    sink_set_open(&later, alloc);
+    for (size_t i = n; i-- > 0;) {
+        const struct sink_entry *e = sink_set_find(&later, &changes[i]);
+        newest[i] = !e;
+        reused[i] = e && e->present && e->version <= changes[i].version;
+        if (!e || (!reused[i] && !changes[i].deleted))
+            (void)sink_set_note(&later, &changes[i]);
+    }
+    sink_set_close(&later);
+}
+
+size_t sink_statements(const struct feed_change *changes, size_t n, bool definitions,
+                       struct arena *arena, struct sink_statement out[SINK_STATEMENTS])
+{
+    const struct feed_change **rows = ARENA_ARRAY(arena, const struct feed_change *, n + 1);
+    bool *newest = ARENA_ARRAY(arena, bool, n + 1), *reused = ARENA_ARRAY(arena, bool, n + 1);
+    size_t count = 0;
+    mark(changes, n, newest, reused, arena->alloc);
+    for (const struct plan *p = plans; p < plans + SINK_STATEMENTS; p++) {
+        size_t n_rows = 0;
+        for (size_t i = 0; i < n; i++)
+            if (changes[i].flag == p->flags && (p->newest_only ? newest[i] : !reused[i]) &&
+                (p->deletions || !changes[i].deleted))
+                rows[n_rows++] = &changes[i];
+        if (!n_rows)
+            continue;
+        fill(p, rows, n_rows, arena, &out[count]);
+        if (definitions && p->flags && !p->deletions)
+            out[count].sql = INSERT_FLAGS ", definition" FLAG_VALUES ", d::json" FLAG_ROWS;
+        count++;
+    }
+    return count;
+}

@@ -1,0 +1,42 @@
+/* Any bytes as a page of the feed, as settings, and as what a target has: no crash and no leak. */
+#include "base/check.h"
+#include "link/sink/sink.h"
+
+int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
+
+int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
+{
+    struct span in = span_of(data, size);
+    struct sink_statement statements[SINK_STATEMENTS];
+    struct sink_settings settings;
+    struct feed_change c;
+    struct feed_page page;
+    struct alloc heap;
+    struct arena arena;
+    struct buf out;
+    alloc_heap(&heap);
+    arena_open(&arena, &heap);
+    buf_open(&out, &heap);
+    sink_settings_begin(&settings);
+    if (feed_read(in, &arena, &page)) {
+        for (size_t i = 0; i < page.n; i++) {
+            sink_settle_type(&page.changes[i], &arena);
+            sink_message(&page.changes[i], &out);
+            sink_message_read(buf_all(&out), &c);
+            CHECK(c.version == page.changes[i].version);
+        }
+        (void)sink_statements(page.changes, page.n, true, &arena, statements);
+        (void)sink_redis_commands(&settings, page.changes, page.n, true, &out);
+    }
+    if (!sink_settings_read(&settings, in, &arena))
+        (void)sink_settings_end(&settings, &arena);
+    (void)sink_url_read(arena_text(&arena, in), &arena, &settings.url);
+    (void)feed_cursor_read(in, &page.cursor);
+    (void)sink_id_read(in, &c);
+    (void)sink_redis_key_read(in, &arena, &c);
+    sink_message_read(in, &c);
+    buf_close(&out);
+    arena_close(&arena);
+    CHECK(heap.used == 0);
+    return 0;
+}

@@ -1,0 +1,132 @@
+/* Who may read an outside reference; the environment; the part. */
+#include <stdlib.h>
+#include "base/format.h"
+#include "core/keys/keys.h"
+#include "io/cipher/cipher.h"
+#include "link/transit/transit.h"
+#include "node/config/config.h"
+#include "node/params/slog.h"
+#include "node/provider/provider_int.h"
+#include "node/serve/serve.h"
+#include "wire/jdoc/jdoc.h"
+
+bool provider_exists(const struct node *n, struct span name)
+{
+    return (n->params.reference_vault_address[0] && span_is(name, "vault")) ||
+           (n->params.reference_env[0] && span_is(name, "env"));
+}
+
+/* The server's own variables may have its credentials: no pattern covers them. */
+static bool is_listed(const char *list, struct span name)
+{
+    if (span_starts(name, SPAN("CONFMAN_")) || memchr(name.data, '=', name.len) ||
+        memchr(name.data, 0, name.len))
+        return false;
+    while (*(list += strspn(list, ", "))) {
+        size_t n = strcspn(list, ", ");
+        if (list[n - 1] == '*' ? span_starts(name, span_of(list, n - 1))
+                               : span_equal(name, span_of(list, n)))
+            return true;
+        list += n;
+    }
+    return false;
+}
+
+static enum err lend_variable(struct node *n, struct span name, struct span *data, const char **why)
+{
+    struct buf b;
+    *why = "is not among the variables of --reference-env";
+    if (!is_listed(n->params.reference_env, name))
+        return ERR_REFERENCE_UNKNOWN;
+    const char *value = getenv(arena_text(&n->turn, name));
+    *why = "is not set on this member";
+    if (!value)
+        return ERR_REFERENCE_UNKNOWN;
+    buf_open(&b, &n->alloc);
+    jdoc_write_text(span_text(value), &b);
+    *data = arena_copy(&n->turn, buf_all(&b));
+    buf_close(&b);
+    return ERR_OK;
+}
+
+enum err provider_lend(struct call *call, struct span name, struct span path, struct span *data,
+                       const char **why)
+{
+    static const char *const fields[] = { "provider", "path" };
+    struct node *n = call->node;
+    const char *key =
+        arena_format(&n->turn, "%s%s/%s", (const char *)keys_prefix(KEYS_OUTSIDE).data,
+                     arena_text(&n->turn, name), arena_text(&n->turn, path));
+    struct request r = { .type = REQUEST_RANGE, .range.key = span_text(key) };
+    bool waits = false;
+    enum err e = login_of(call, &r);
+    if (e == ERR_OK)
+        e = machine_permits(&n->machine, &r);
+    if (e != ERR_OK)
+        *why = arena_format(&n->turn, "needs the right to read %s", key);
+    else if (span_is(name, "env"))
+        e = lend_variable(n, path, data, why);
+    else if ((*why = provider_path_fault(path)) != NULL)
+        e = ERR_REFERENCE_INVALID;
+    else
+        e = vault_cache_lend(call, path, data, why, &waits);
+    if (!waits)
+        audit_read(call, "reference_read", fields, (const struct span[]){ name, path }, 2, e);
+    if (e == ERR_OK && call->conn)
+        conn_secret(call->conn);
+    return e;
+}
+
+static const char *fault_of(const struct params *p)
+{
+    const char *address = p->reference_vault_address, *name_space = p->reference_vault_namespace;
+    if (!address[0])
+        return p->reference_vault_token_file[0] || name_space[0] || p->reference_vault_ca_file[0]
+                   ? "reference-vault-address is not set, but others of reference-vault are"
+                   : NULL;
+    fetch_prepare();
+    if (!fetch_allows(address) || strpbrk(address, "?#@, "))
+        return "reference-vault-address must be https://host:port, or http: to this machine";
+    if (name_space[0] && !transit_token_good(span_text(name_space)))
+        return "reference-vault-namespace has a blank or a control character";
+    return p->reference_vault_token_file[0] ? NULL : "reference-vault-token-file is missing";
+}
+
+static bool open(struct node *n)
+{
+    const char *fault = fault_of(&n->params);
+    if (fault) {
+        slog(SLOG_ERROR, "the Vault of references", "error=%s", slog_quote(fault));
+        return false;
+    }
+    if (n->params.reference_vault_address[0])
+        n->state.providers = vault_cache_open(n);
+    if (n->state.providers || n->params.reference_env[0]) {
+        n->alloc.wipes = n->mem.pool.alloc.wipes = true;
+        cipher_no_dump();
+    }
+    return true;
+}
+
+static void end(struct node *n)
+{
+    if (n->state.providers)
+        vault_cache_close(n->state.providers);
+    n->state.providers = NULL;
+}
+
+static void sweep(struct node *n)
+{
+    if (n->state.providers)
+        vault_cache_sweep(n->state.providers);
+}
+
+static void measure(struct node *n, struct gauges *g)
+{
+    if (n->state.providers)
+        g->reference_vault_cached = (double)vault_cache_count(n->state.providers);
+}
+
+const struct part providers_part = {
+    .name = "providers", .open = open, .end = end, .sweep = sweep, .measure = measure
+};

@@ -1,0 +1,321 @@
+/* What was read of the outside Vault, by path, and the calls that wait for it.
+ *
+ * A secret without a lease is kept for reference-vault-cache-s. One with a lease is handed out for
+ * two thirds of it, so its reader has time to use it, and renewed after a third. Failures are kept
+ * for a moment too. Times are those of loop_lasting_ms, which goes on while the machine sleeps. */
+#include <stdio.h>
+#include "api/rest/rest.h"
+#include "base/format.h"
+#include "io/cipher/cipher.h"
+#include "node/params/slog.h"
+#include "node/provider/provider_int.h"
+#include "node/serve/serve.h"
+
+enum { KEEP_MIN_MS = 1000, RETRY_MS = 1000, TOKEN_RETRY_MS = 5000, TOKEN_REFUSED_MS = 3600000 };
+#define NEVER INT64_MAX
+
+struct entry {
+    struct providers *cache;
+    struct buf path, lease_id;
+    uint8_t *data; /* in locked pages; of no use unless err is ERR_OK */
+    size_t size;
+    enum err err;
+    char why[FETCH_WHY_MAX];
+    int64_t lease_s;                     /* as it was first given */
+    int64_t until_ms, renew_ms, ends_ms; /* it is handed out; is renewed; its lease ends */
+    struct vault_request *request;       /* that is under way */
+};
+
+struct waiter {
+    struct work work;
+    struct call *call;
+    const struct entry *entry; /* NULL: it has come */
+    size_t place;
+};
+
+struct providers {
+    struct node *node;
+    struct worker *worker;
+    atomic_bool stop;
+    VEC(struct entry *) entries; /* by path */
+    VEC(struct waiter *) waiters;
+    struct vault_request *token_request;
+    int64_t token_ms, token_stamp; /* when it is renewed next; of its file */
+};
+
+/* ---- calls that wait ---- */
+
+static void unlist(struct providers *p, struct waiter *w)
+{
+    struct waiter *last = p->waiters.items[--p->waiters.n];
+    p->waiters.items[w->place] = last;
+    last->place = w->place;
+}
+
+static void gone(struct call *call)
+{
+    unlist(call->node->state.providers, (struct waiter *)call->work);
+}
+
+static const struct work_ops waiting = { .gone = gone };
+
+static bool is_late(const struct call *call)
+{
+    return llabs(loop_wall_ms(call->node->loop) - call->rest->now_ms) > PROVIDER_WAIT_MS;
+}
+
+/* Requests run in order, so a call that misses several paths waits for the last one. */
+static bool wait_for(struct providers *p, struct call *call, const struct entry *e)
+{
+    if (call->work->ops != &waiting) {
+        if (is_late(call) || p->waiters.n == PROVIDER_WAITING_MAX)
+            return false;
+        struct waiter *w = ARENA_NEW(&call->arena, struct waiter);
+        *w = (struct waiter){ .call = call, .place = p->waiters.n };
+        VEC_PUSH(&p->waiters, &p->node->alloc, w);
+        work_begin(call, &w->work, &waiting);
+    }
+    ((struct waiter *)call->work)->entry = e;
+    return true;
+}
+
+/* Makes the requests again of those who wait for the entry, or have waited too long. They may
+ * begin to wait again, or end others. */
+static void wake(struct providers *p, const struct entry *e)
+{
+    for (size_t i = 0; i < p->waiters.n; i++)
+        if (p->waiters.items[i]->entry == e || is_late(p->waiters.items[i]->call))
+            p->waiters.items[i]->entry = NULL;
+    for (size_t i = p->waiters.n; i-- > 0;) {
+        if (i >= p->waiters.n || p->waiters.items[i]->entry)
+            continue;
+        struct waiter *w = p->waiters.items[i];
+        unlist(p, w);
+        work_end(w->call, &w->work);
+        if (!w->call->ended)
+            call_take(w->call, &w->call->rest->request, SPAN_NONE);
+    }
+}
+
+/* ---- entries ---- */
+
+static void forget(struct entry *e)
+{
+    if (e->data)
+        cipher_pages_close(e->data, e->size);
+    e->data = NULL;
+    e->until_ms = e->ends_ms = 0;
+    e->renew_ms = NEVER;
+    buf_reset(&e->lease_id);
+}
+
+static void close_entry(struct entry *e)
+{
+    struct node *n = e->cache->node;
+    forget(e);
+    vault_request_close(n, e->request);
+    buf_close(&e->path);
+    buf_close(&e->lease_id);
+    mem_free(&n->alloc, e, sizeof(*e));
+}
+
+/* NULL: there is no room for another. */
+static struct entry *entry_of(struct providers *p, struct span path)
+{
+    struct alloc *alloc = &p->node->alloc;
+    size_t low = 0, high = p->entries.n;
+    while (low < high) {
+        size_t mid = (low + high) / 2;
+        int order = span_compare(buf_all(&p->entries.items[mid]->path), path);
+        if (order == 0)
+            return p->entries.items[mid];
+        low = order < 0 ? mid + 1 : low;
+        high = order < 0 ? high : mid;
+    }
+    if (p->entries.n == PROVIDER_PATHS_MAX)
+        return NULL;
+    struct entry *e = mem_zero(alloc, sizeof(*e));
+    e->cache = p;
+    buf_open(&e->path, alloc);
+    buf_open(&e->lease_id, alloc);
+    buf_span(&e->path, path);
+    VEC_PUSH(&p->entries, alloc, e);
+    for (size_t i = p->entries.n - 1; i > low; i--)
+        p->entries.items[i] = p->entries.items[i - 1];
+    return p->entries.items[low] = e;
+}
+
+/* A lease that comes back shorter has reached its maximum. */
+static void take_lease(struct entry *e, const struct vault_request *r)
+{
+    int64_t third_ms = e->lease_s * 1000 / 3;
+    bool renews = r->answer.renewable && r->answer.lease_s >= e->lease_s;
+    e->ends_ms = r->asked_ms + r->answer.lease_s * 1000;
+    e->until_ms = e->ends_ms - third_ms;
+    e->renew_ms = renews ? r->asked_ms + third_ms : NEVER;
+}
+
+static void take_read(struct entry *e, const struct vault_request *r)
+{
+    int64_t now_ms = loop_lasting_ms();
+    if (r->why) {
+        e->err = r->status == 404 ? ERR_REFERENCE_UNKNOWN : ERR_PROVIDER;
+        snprintf(e->why, sizeof(e->why), "%s", r->why);
+        e->until_ms = now_ms + KEEP_MIN_MS;
+        return;
+    }
+    forget(e);
+    e->err = ERR_OK;
+    e->size = r->answer.data.len;
+    e->data = memcpy(cipher_pages(e->size), r->answer.data.data, e->size);
+    e->lease_s = r->answer.lease_s;
+    e->until_ms = now_ms + r->params->reference_vault_cache_s * 1000;
+    buf_span(&e->lease_id, r->answer.lease_id);
+    if (e->lease_id.len && e->lease_s)
+        take_lease(e, r);
+    if (e->until_ms < now_ms + KEEP_MIN_MS)
+        e->until_ms = now_ms + KEEP_MIN_MS;
+}
+
+static bool is_refused(const struct vault_request *r)
+{
+    return r->status >= 400 && r->status < 429;
+}
+
+static void answered(struct job *job)
+{
+    struct vault_request *r = (struct vault_request *)job;
+    struct entry *e = r->owner;
+    struct node *n = e->cache->node;
+    n->metrics.reference_vault_failures += r->why != NULL;
+    if (!r->body) {
+        take_read(e, r);
+    } else if (!r->why) {
+        e->err = ERR_OK;
+        take_lease(e, r);
+    } else if (is_refused(r)) {
+        slog(SLOG_WARN, "Vault refused to renew the lease of a reference", "path=%s status=%d",
+             slog_quote(arena_text(&n->turn, buf_all(&e->path))), r->status);
+        forget(e);
+    } else {
+        e->renew_ms = loop_lasting_ms() + RETRY_MS + e->lease_s * 10;
+    }
+    e->request = NULL;
+    vault_request_close(n, r);
+    wake(e->cache, e);
+}
+
+static struct vault_request *submit(struct providers *p, struct span path, struct span body,
+                                    void (*done)(struct job *), void *owner)
+{
+    struct vault_request *r = vault_request_open(p->node, path, body);
+    if (!p->worker)
+        p->worker = thread_open(&p->node->alloc, p->node->loop, "confman-vault", THREAD_NORMAL);
+    r->job.done = done;
+    r->owner = owner;
+    r->stop = &p->stop;
+    p->node->metrics.reference_vault_requests++;
+    thread_submit(p->worker, &r->job);
+    return r;
+}
+
+enum err vault_cache_lend(struct call *call, struct span path, struct span *data, const char **why,
+                          bool *waits)
+{
+    struct node *n = call->node;
+    struct providers *p = n->state.providers;
+    struct entry *e = entry_of(p, path);
+    *why = "cannot be read: this member already caches 1,000 paths of Vault";
+    if (!e)
+        return ERR_REFERENCE_LIMIT;
+    /* What was good when the call began will do: its other paths may have taken a while. */
+    int64_t waited_ms =
+        is_late(call) ? PROVIDER_WAIT_MS : loop_wall_ms(n->loop) - call->rest->now_ms;
+    if (e->until_ms && loop_lasting_ms() - waited_ms < e->until_ms) {
+        if (e->err == ERR_OK)
+            *data = arena_copy(&n->turn, span_of(e->data, e->size));
+        else
+            *why = arena_format(&n->turn, "cannot be read from Vault: %s", e->why);
+        return e->err;
+    }
+    if (!e->request)
+        e->request = submit(p, path, SPAN_NONE, answered, e);
+    *waits = wait_for(p, call, e);
+    *why = "cannot be read from Vault: it does not answer in time";
+    return ERR_PROVIDER;
+}
+
+/* ---- each second ---- */
+
+static void renew(struct providers *p, struct entry *e)
+{
+    struct buf body;
+    buf_open(&body, &p->node->alloc);
+    buf_format(&body, "{\"increment\":%lld,\"lease_id\":", (long long)e->lease_s);
+    jdoc_write_text(buf_all(&e->lease_id), &body);
+    buf_u8(&body, '}');
+    e->request = submit(p, SPAN("sys/leases/renew"), buf_all(&body), answered, e);
+    buf_close(&body);
+}
+
+/* Vault refuses to renew a token that never expires; that is no failure. */
+static void token_renewed(struct job *job)
+{
+    struct vault_request *r = (struct vault_request *)job;
+    struct providers *p = r->owner;
+    if (r->why && !is_refused(r))
+        p->token_ms = loop_lasting_ms() + TOKEN_RETRY_MS;
+    else
+        p->token_ms =
+            r->asked_ms + (r->answer.lease_s ? r->answer.lease_s * 333 : TOKEN_REFUSED_MS);
+    p->token_request = NULL;
+    vault_request_close(p->node, r);
+}
+
+void vault_cache_sweep(struct providers *p)
+{
+    int64_t now_ms = loop_lasting_ms();
+    int64_t stamp = cipher_file_stamp(p->node->params.reference_vault_token_file);
+    size_t kept = 0;
+    wake(p, NULL);
+    for (size_t i = 0; i < p->entries.n; i++) {
+        struct entry *e = p->entries.items[i];
+        if (!e->request && now_ms < e->ends_ms && now_ms >= e->renew_ms)
+            renew(p, e);
+        if (e->request || now_ms < e->ends_ms || now_ms < e->until_ms + PROVIDER_WAIT_MS)
+            p->entries.items[kept++] = e;
+        else
+            close_entry(e);
+    }
+    p->entries.n = kept;
+    if (!p->token_request && (now_ms >= p->token_ms || stamp != p->token_stamp)) {
+        p->token_stamp = stamp;
+        p->token_request = submit(p, SPAN("auth/token/renew-self"), SPAN("{}"), token_renewed, p);
+    }
+}
+
+size_t vault_cache_count(const struct providers *p)
+{
+    return p->entries.n;
+}
+
+struct providers *vault_cache_open(struct node *n)
+{
+    struct providers *p = mem_zero(&n->alloc, sizeof(*p));
+    p->node = n;
+    return p;
+}
+
+void vault_cache_close(struct providers *p)
+{
+    struct alloc *alloc = &p->node->alloc;
+    atomic_store(&p->stop, true);
+    if (p->worker)
+        thread_close(p->worker);
+    for (size_t i = 0; i < p->entries.n; i++)
+        close_entry(p->entries.items[i]);
+    vault_request_close(p->node, p->token_request);
+    VEC_CLOSE(&p->entries, alloc);
+    VEC_CLOSE(&p->waiters, alloc);
+    mem_free(alloc, p, sizeof(*p));
+}

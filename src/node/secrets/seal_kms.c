@@ -1,0 +1,125 @@
+/* The seal key, wrapped by a KMS: by the operator's command, or by our own for PKCS#11. These are
+ * jobs of seal_transit.c, which decides when they run and tries them again. */
+#include <stdio.h>
+#include "io/pkcs11/pkcs11.h"
+#include "io/process/process.h"
+#include "node/secrets/secret_int.h"
+#include "wire/json/json.h"
+
+enum { KMS_TIMEOUT_MS = 30000 };
+
+bool seal_configured(const struct params *p, enum secret_seal_type type)
+{
+    if (type == SECRET_SEAL_KMS)
+        return p->seal_command[0] || p->seal_pkcs11_module[0];
+    return type == SECRET_SEAL_TRANSIT && p->seal_transit_address[0];
+}
+
+const char *kms_fault(const struct params *p)
+{
+    int given = !!p->seal_pkcs11_module[0] + !!p->seal_pkcs11_token[0] + !!p->seal_pkcs11_key[0] +
+                !!p->seal_pkcs11_pin_file[0];
+    if (given && p->seal_command[0])
+        return "give either seal-command or seal-pkcs11-module";
+    return given % 4 ? "seal-pkcs11-module, -token, -key and -pin-file go together" : NULL;
+}
+
+bool kms_refused_pin(const struct seal_job *j)
+{
+    return j->type == SECRET_SEAL_KMS && j->node->params.seal_pkcs11_module[0] &&
+           strstr(j->why, PKCS11_WRONG_PIN);
+}
+
+static enum err fail(struct seal_job *j, const char *verb, const char *why)
+{
+    snprintf(j->why, sizeof(j->why), "%s: %.400s", verb, why);
+    return ERR_TRANSIT;
+}
+
+/* Replaces text by what the command prints for it, without white space at its end. */
+static enum err run_command(struct seal_job *j, const char *verb, struct buf *text)
+{
+    const struct params *p = &j->node->params;
+    const char *const theirs[] = { p->seal_command, verb, NULL };
+    const char *const ours[] = { "confman",
+                                 "__pkcs11",
+                                 verb,
+                                 p->seal_pkcs11_module,
+                                 p->seal_pkcs11_token,
+                                 p->seal_pkcs11_key,
+                                 p->seal_pkcs11_pin_file,
+                                 NULL };
+    struct buf out;
+    buf_open(&out, text->alloc);
+    buf_u8(text, '\n');
+    struct process_filter f = { .path = p->seal_command[0] ? p->seal_command : PROCESS_SELF,
+                                .argv = p->seal_command[0] ? theirs : ours,
+                                .input = buf_all(text),
+                                .output = &out,
+                                .output_max = SECRET_SEALED_MAX,
+                                .timeout_ms = KMS_TIMEOUT_MS,
+                                .stop = &seal_of(j->node)->transit->stop };
+    enum err e = process_filter(&f);
+    while (out.len && strchr(" \r\n", out.data[out.len - 1]))
+        out.len--;
+    buf_close(text);
+    *text = out;
+    /* A traced script prints the key. Any word that is long enough to be a part of it is hidden. */
+    for (char *at = f.why; *at;) {
+        size_t n = strspn(at, "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789+/");
+        if (n >= 43 || (!at[n] && strlen(f.why) > PROCESS_WHY_MAX))
+            memset(at, '*', n);
+        at += n ? n : 1;
+    }
+    return e == ERR_OK ? e : fail(j, verb, f.why);
+}
+
+static enum err unwrap(struct seal_job *j, struct buf *text, struct buf *key)
+{
+    buf_reset(text);
+    buf_text(text, j->sealed);
+    enum err e = run_command(j, "unwrap", text);
+    if (e == ERR_OK && (!jsonr_base64_any(buf_all(text), key) || key->len != CIPHER_KEY))
+        return fail(j, "unwrap", "it must print the 32 bytes of the key in base64");
+    return e;
+}
+
+static enum err wrap(struct seal_job *j, struct buf *text, struct buf *scratch)
+{
+    jsonw_base64(span_of(j->key, CIPHER_KEY), false, scratch);
+    buf_span(text, buf_all(scratch));
+    enum err e = run_command(j, "wrap", text);
+    if (e != ERR_OK)
+        return e;
+    bool is_text = text->len > 0;
+    for (size_t i = 0; i < text->len; i++)
+        is_text = is_text && text->data[i] >= '\t' && text->data[i] < 0x7f;
+    if (!is_text)
+        return fail(j, "wrap", "it must print ASCII text, such as base64");
+    if (memmem(text->data, text->len, scratch->data, scratch->len))
+        return fail(j, "wrap", "it printed the key without encrypting it");
+    snprintf(j->sealed, sizeof(j->sealed), "%.*s", (int)text->len, (const char *)text->data);
+    buf_reset(scratch);
+    return ERR_OK;
+}
+
+/* A new wrapping is relied on only after it was unwrapped once. */
+void kms_run(struct job *job)
+{
+    struct seal_job *j = (struct seal_job *)job;
+    struct alloc heap;
+    struct buf text, key;
+    alloc_heap(&heap);
+    heap.wipes = true;
+    buf_open(&text, &heap);
+    buf_open(&key, &heap);
+    j->err = j->task == SEAL_MAKE ? wrap(j, &text, &key) : ERR_OK;
+    if (j->err == ERR_OK)
+        j->err = unwrap(j, &text, &key);
+    if (j->err == ERR_OK && j->task == SEAL_OPEN)
+        memcpy(j->key, key.data, CIPHER_KEY);
+    else if (j->err == ERR_OK && memcmp(j->key, key.data, CIPHER_KEY) != 0)
+        j->err = fail(j, "unwrap", "it printed another key than the one that was wrapped");
+    buf_close(&text);
+    buf_close(&key);
+}

@@ -1,0 +1,207 @@
+/* Keeps one child process for each file of the folder, and logs what the children print. */
+#include <stdio.h>
+#include "core/sink/sink.h"
+#include "io/cipher/cipher.h"
+#include "io/file/file.h"
+#include "io/process/process.h"
+#include "node/params/slog.h"
+#include "node/serve/serve.h"
+#include "node/sink/sink.h"
+
+enum { LINE_BYTES = 1000, RESTART_MIN_MS = 1000, RESTART_MAX_MS = 30000, END_SWEEPS = 10 };
+
+struct child {
+    struct node *node;
+    char name[FEED_NAME_MAX + 1]; /* "": a free place */
+    char path[PARAM_TEXT_MAX + FEED_NAME_MAX + 8];
+    bool listed;    /* in the folder at the last look */
+    int64_t stamp;  /* of the file that it was started with */
+    int id, output; /* id 0: it does not run */
+    int ending;     /* sweeps since it was asked to end */
+    int64_t started_ms, delay_ms;
+    char line[LINE_BYTES];
+    size_t line_len;
+};
+
+struct sinks {
+    struct child children[SINKS_MAX];
+    size_t ignored, ignored_before; /* files that cannot be run */
+};
+
+static void reap(struct child *c)
+{
+    struct node *n = c->node;
+    int status = process_ask_over(c->id);
+    loop_unwatch(n->loop, c->output);
+    tcp_close(c->output);
+    c->id = 0;
+    if (c->ending || n->state.stopping)
+        return;
+    n->metrics.sink_exits++;
+    slog(SLOG_WARN, "a sink's process ended and will be restarted", "sink=%s status=%d", c->name,
+         status);
+    if (!c->delay_ms || loop_now_ms(n->loop) - c->started_ms > RESTART_MAX_MS)
+        c->delay_ms = RESTART_MIN_MS;
+    else
+        c->delay_ms = 2 * c->delay_ms < RESTART_MAX_MS ? 2 * c->delay_ms : RESTART_MAX_MS;
+}
+
+/* The command line begins its errors with the program's name. */
+static void log_line(struct child *c)
+{
+    const struct span error = SPAN("confman: ");
+    bool failed = span_starts(span_of(c->line, c->line_len), error);
+    c->line[c->line_len] = 0;
+    c->line_len = 0;
+    slog(failed ? SLOG_WARN : SLOG_INFO, "sink", "sink=%s says=%s", c->name,
+         slog_quote(c->line + (failed ? error.len : 0)));
+}
+
+static void on_output(void *context, int fd, int events)
+{
+    struct child *c = context;
+    char bytes[LINE_BYTES];
+    long got = process_ask_read(fd, bytes, sizeof(bytes));
+    (void)events;
+    for (long i = 0; i < got; i++) {
+        if (bytes[i] == '\n')
+            log_line(c);
+        else if (c->line_len + 1 < sizeof(c->line))
+            c->line[c->line_len++] = bytes[i];
+    }
+    if (got == 0)
+        reap(c);
+}
+
+static void start(struct child *c)
+{
+    struct node *n = c->node;
+    const char *const argv[] = { "confman",  "sink",         "run",        c->name,
+                                 "--file",   c->path,        "--endpoint", "parent:",
+                                 "--runner", n->params.name, NULL };
+    char why[PROCESS_WHY_MAX];
+    int talk;
+    c->started_ms = loop_now_ms(n->loop);
+    c->ending = 0;
+    if (process_child(argv, &c->id, &talk, &c->output, why) != ERR_OK) {
+        slog(SLOG_ERROR, "a sink cannot be started", "sink=%s error=%s", c->name, slog_quote(why));
+        c->id = 0;
+        c->delay_ms = RESTART_MAX_MS;
+        return;
+    }
+    conn_adopt(n, talk);
+    loop_watch_patient(n->loop, c->output, LOOP_READ, on_output, c);
+}
+
+static void ask_to_end(struct child *c)
+{
+    if (c->ending++ < END_SWEEPS)
+        process_end(c->id);
+    else
+        process_kill(c->id);
+}
+
+static void on_file(void *context, const char *file)
+{
+    struct node *n = context;
+    struct sinks *s = n->state.sinks;
+    struct child *c = NULL;
+    const char *dot = strrchr(file, '.');
+    if (file[0] == '.' || !dot || (strcasecmp(dot, ".yaml") != 0 && strcasecmp(dot, ".yml") != 0))
+        return;
+    struct span name = span_of(file, (size_t)(dot - file));
+    for (size_t i = 0; i < SINKS_MAX; i++)
+        if (span_is(name, s->children[i].name) || (!c && !s->children[i].name[0]))
+            c = &s->children[i];
+    if (!c || c->listed || !feed_name_good(name)) {
+        s->ignored++;
+        return;
+    }
+    c->node = n;
+    c->listed = true;
+    snprintf(c->name, sizeof(c->name), "%.*s", (int)name.len, file);
+    snprintf(c->path, sizeof(c->path), "%s/%.70s", n->params.sinks, file);
+}
+
+static bool read_folder(struct node *n)
+{
+    struct sinks *s = n->state.sinks;
+    s->ignored = 0;
+    for (size_t i = 0; i < SINKS_MAX; i++)
+        s->children[i].listed = false;
+    if (file_list(n->params.sinks, on_file, n) != ERR_OK)
+        return false;
+    if (s->ignored > s->ignored_before)
+        slog(SLOG_ERROR, "files of sinks are ignored", "files=%zu error=%s", s->ignored,
+             slog_quote(FEED_NAME_RULE "; at most 64 sinks run, and each has one file"));
+    s->ignored_before = s->ignored;
+    return true;
+}
+
+static void tend(struct child *c)
+{
+    int64_t stamp = c->listed ? cipher_file_stamp(c->path) : 0;
+    bool changed = stamp != c->stamp;
+    if (c->id) {
+        if (changed || c->ending)
+            ask_to_end(c);
+    } else if (!c->listed) {
+        *c = (struct child){ 0 };
+    } else if (changed || loop_now_ms(c->node->loop) >= c->started_ms + c->delay_ms) {
+        c->stamp = stamp;
+        start(c);
+    }
+}
+
+static void sweep(struct node *n)
+{
+    struct sinks *s = n->state.sinks;
+    if (!s || n->state.stopping || !cluster_has_state(n) || !read_folder(n))
+        return;
+    for (size_t i = 0; i < SINKS_MAX; i++)
+        if (s->children[i].name[0])
+            tend(&s->children[i]);
+}
+
+static bool open(struct node *n)
+{
+    if (!n->params.sinks[0])
+        return true;
+    n->state.sinks = mem_zero(&n->alloc, sizeof(*n->state.sinks));
+    if (read_folder(n))
+        return true;
+    slog(SLOG_ERROR, "the folder of sinks cannot be read", "error=%s", slog_quote(file_why()));
+    return false;
+}
+
+/* A sink may be killed at any moment: its target has the position. */
+static void end(struct node *n)
+{
+    struct sinks *s = n->state.sinks;
+    for (size_t i = 0; s && i < SINKS_MAX; i++)
+        if (s->children[i].id)
+            reap(&s->children[i]);
+    if (s)
+        mem_free(&n->alloc, s, sizeof(*s));
+    n->state.sinks = NULL;
+}
+
+static void measure(struct node *n, struct gauges *g)
+{
+    struct sink_status all[SINKS_MAX];
+    if (!cluster_has_state(n))
+        return;
+    for (size_t i = sink_list(n->machine.kv, loop_wall_ms(n->loop), &n->turn, all); i-- > 0;) {
+        double revisions = (double)all[i].lag_revisions, seconds = (double)all[i].lag_ms / 1000;
+        g->sinks++;
+        g->sinks_down += span_is(all[i].state, "stopped") || span_is(all[i].state, "failing");
+        if (revisions > g->sink_lag_revisions)
+            g->sink_lag_revisions = revisions;
+        if (seconds > g->sink_lag_seconds)
+            g->sink_lag_seconds = seconds;
+    }
+}
+
+const struct part sinks_part = {
+    .name = "sinks", .open = open, .end = end, .sweep = sweep, .measure = measure
+};

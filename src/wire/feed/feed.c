@@ -1,0 +1,90 @@
+#include "wire/feed/feed.h"
+#include "base/number.h"
+
+enum { TAG_END = 0, TAG_CHANGE = 1, TAG_FLAG = 2, TAG_DELETED = 4, TAG_ALL = 7 };
+enum { END_MORE = 1, END_MOVED = 2, CHANGE_BYTES_MIN = 11 };
+
+bool feed_name_good(struct span name)
+{
+    for (size_t i = 0; i < name.len; i++) {
+        int c = name.data[i], lower = c | 0x20;
+        if ((lower < 'a' || lower > 'z') && (c < '0' || c > '9') && c != '_' && (c != '-' || !i))
+            return false;
+    }
+    return name.len && name.len <= FEED_NAME_MAX;
+}
+
+void feed_cursor_write(const struct feed_cursor *c, struct buf *out)
+{
+    buf_format(out, "%lld.%lld.%lld", (long long)c->revision, (long long)c->part,
+               (long long)c->stamp);
+}
+
+bool feed_cursor_read(struct span text, struct feed_cursor *out)
+{
+    int64_t *first[] = { &out->revision, &out->part };
+    for (size_t i = 0; i < 2; i++) {
+        const uint8_t *dot = text.len ? memchr(text.data, '.', text.len) : NULL;
+        if (!dot || !number_read(span_of(text.data, (size_t)(dot - text.data)), first[i]))
+            return false;
+        text = span_from(text, (size_t)(dot - text.data) + 1);
+    }
+    return number_read(text, &out->stamp) && out->revision > 0 && out->part <= UINT32_MAX;
+}
+
+void feed_write_change(const struct feed_change *c, struct buf *out)
+{
+    buf_u8(out, (uint8_t)(TAG_CHANGE | (c->flag ? TAG_FLAG : 0) | (c->deleted ? TAG_DELETED : 0)));
+    buf_u8(out, c->type);
+    buf_sized(out, c->environment);
+    buf_sized(out, c->key);
+    buf_sized(out, c->value);
+    buf_sized(out, c->author);
+    buf_sized(out, c->reason);
+    buf_whole(out, c->revision);
+    buf_whole(out, c->version);
+    buf_whole(out, c->updated_ms);
+    buf_whole(out, c->created_ms);
+}
+
+void feed_write_end(const struct feed_page *p, struct buf *out)
+{
+    buf_u8(out, TAG_END);
+    buf_u8(out, (uint8_t)((p->more ? END_MORE : 0) | (p->moved ? END_MOVED : 0)));
+    buf_whole(out, p->cursor.revision);
+    buf_whole(out, p->cursor.part);
+    buf_whole(out, p->cursor.stamp);
+    buf_whole(out, p->compacted);
+    buf_whole(out, p->skipped);
+    buf_sized(out, p->next);
+}
+
+static bool read_change(struct span *in, uint8_t tag, struct feed_change *c)
+{
+    c->flag = tag & TAG_FLAG;
+    c->deleted = tag & TAG_DELETED;
+    return (tag & TAG_CHANGE) && tag <= TAG_ALL && span_u8(in, &c->type) && c->type < FEED_TYPES &&
+           span_sized(in, SIZE_MAX, &c->environment) && span_sized(in, SIZE_MAX, &c->key) &&
+           span_sized(in, SIZE_MAX, &c->value) && span_sized(in, SIZE_MAX, &c->author) &&
+           span_sized(in, SIZE_MAX, &c->reason) && span_whole(in, &c->revision) &&
+           span_whole(in, &c->version) && span_whole(in, &c->updated_ms) &&
+           span_whole(in, &c->created_ms);
+}
+
+bool feed_read(struct span in, struct arena *arena, struct feed_page *out)
+{
+    size_t room = in.len / CHANGE_BYTES_MIN + 1;
+    uint8_t tag, bits;
+    room = room < FEED_CHANGES_MAX ? room : FEED_CHANGES_MAX;
+    *out = (struct feed_page){ .changes = arena_alloc(arena, room * sizeof(*out->changes)) };
+    while (span_u8(&in, &tag) && tag != TAG_END)
+        if (out->n == room || !read_change(&in, tag, &out->changes[out->n++]))
+            return false;
+    if (!span_u8(&in, &bits))
+        return false;
+    out->more = bits & END_MORE;
+    out->moved = bits & END_MOVED;
+    return span_whole(&in, &out->cursor.revision) && span_whole(&in, &out->cursor.part) &&
+           span_whole(&in, &out->cursor.stamp) && span_whole(&in, &out->compacted) &&
+           span_whole(&in, &out->skipped) && span_sized(&in, SIZE_MAX, &out->next);
+}

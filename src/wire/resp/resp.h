@@ -1,0 +1,21 @@
+/* resp: commands and replies of Redis, protocol version 2. */
+#pragma once
+#include "base/buf.h"
+
+enum { RESP_LINE_MAX = 64 << 10, RESP_BULK_MAX = 512 << 20 };
+
+/* Appends a command. */
+void resp_command(struct buf *out, const struct span *words, size_t n);
+#define RESP_COMMAND(out, ...)                                                                     \
+    resp_command(out, (const struct span[]){ __VA_ARGS__ },                                        \
+                 sizeof((const struct span[]){ __VA_ARGS__ }) / sizeof(struct span))
+
+/* A reply is a sequence of items: an array's head, then its elements. Integers are TEXT. */
+struct resp_item {
+    enum { RESP_NIL, RESP_TEXT, RESP_ERROR, RESP_ARRAY } type;
+    struct span text; /* into the input */
+    int64_t n;        /* of an array */
+};
+enum resp_result { RESP_TAKEN, RESP_SHORT, RESP_MALFORMED };
+/* Takes one item off the front. The input is left as it is unless the result is RESP_TAKEN. */
+enum resp_result resp_next(struct span *in, struct resp_item *out);

@@ -1,0 +1,15 @@
+/* Any bytes as replies: each item takes some input, and a refusal takes none. */
+#include "base/check.h"
+#include "wire/resp/resp.h"
+
+int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
+
+int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
+{
+    struct span in = span_of(data, size);
+    struct resp_item item;
+    for (; resp_next(&in, &item) == RESP_TAKEN; size = in.len)
+        CHECK(item.text.len + in.len < size && item.n >= 0);
+    CHECK(in.len == size);
+    return 0;
+}

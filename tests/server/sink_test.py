@@ -1,0 +1,270 @@
+"""Sinks to PostgreSQL, Redis, Kafka's mock and a webhook. tests/sink/chaos.py kills them."""
+import base64
+import json
+import os
+import shutil
+import unittest
+
+from node import Node, confman_only, free_port, main, make_certificate, wait_until
+from sink_targets import (SECONDS, MockKafka, Postgres, Receiver, Redis, Runner, ask, cli,
+                          files_with, private_file, put, status_of)
+from vault_test import vault_node
+from web import curl
+
+MARKER = "marker-7f3a9c51"
+ODD = "a:b/ü '\"\\{x},*"
+FLAG = dict(percentage=12.5, target_users=["ann", 'b"\\,}'])
+
+
+def raw_put(node, key, value):
+    ask(node, "/v3/kv/put", dict(key=base64.b64encode(key).decode(),
+                                 value=base64.b64encode(value).decode()))
+
+
+def values(target):
+    return {name[2]: value for name, (_, value) in target.content().items()}
+
+
+class SinkCase(unittest.TestCase):
+    def setUp(self):
+        self.node = self.enterContext(vault_node())
+
+    def sync(self, *more, status=0, node=None, name="one"):
+        return cli(node or self.node, "sink", "run", name, "--to", self.target.url,
+                   *self.target.options, "--until-caught-up", *more, status=status)
+
+    def arrives(self, key, value):
+        wait_until(lambda: values(self.target).get(key) == value, SECONDS, key + " arrives")
+
+    def story(self):
+        """A snapshot, changes, and a second snapshot after a compaction."""
+        node = self.node
+        wanted = {ODD: "'); --\n", "n": 1.5, "j": {"version": [None]}, "version:n": True, "e": "",
+                  "r": "${secret:secret/db#password}"}
+        cli(node, "secret", "put", "db", "password=" + MARKER)
+        raw_put(node, b"plain", MARKER.encode())
+        raw_put(node, b"confman/config/default/" + b"k" * 300, b"no config has that name")
+        raw_put(node, b"confman/config/default/raw", b"\xff\x00")
+        for key, value in wanted.items():
+            put(node, key, value)
+        ask(node, "/v1/flags/f", FLAG, "PUT")
+        self.sync()
+        wanted.update(raw="/wA=", f=FLAG)
+        self.assertEqual(values(self.target), wanted)
+
+        if isinstance(self.target, Postgres):
+            self.target.keep_journal()
+        before = len(self.target.journal())
+        put(node, "n", 2)
+        cli(node, "config", "delete", "n")
+        put(node, "n", 3, change_log="why")
+        cli(node, "config", "delete", "e")
+        cli(node, "secret", "put", "db", "password=" + MARKER)
+        self.sync()
+        self.assertEqual([v for _, key, v in self.target.journal() if key == "n"][-2:], [2, 3])
+
+        cli(node, "config", "delete", "version:n")
+        cli(node, "compact", str(put(node, "late", 1)["revision"]))
+        self.assertTrue(status_of(node, "one")["needs_snapshot"])
+        self.assertIn("taking a snapshot", self.sync())
+        del wanted["e"], wanted["version:n"]
+        self.assertEqual(values(self.target), dict(wanted, n=3, late=1))
+        if not isinstance(self.target, Receiver):   # which cannot be asked what it has
+            self.assertEqual(len(self.target.journal()), before + 3)
+        self.assertEqual(files_with(self.target.folder, MARKER), [])
+        status = status_of(node, "one")
+        self.assertEqual([status[x] for x in ("state", "snapshots", "skipped", "lag_revisions")],
+                         ["stopped", 2, 2, 0])
+
+
+@confman_only
+class PostgresTest(SinkCase):
+    @classmethod
+    def setUpClass(cls):
+        cls.target = cls.enterClassContext(Postgres("-F"))
+
+    def tearDown(self):
+        self.target.sql("DROP SCHEMA public CASCADE; CREATE SCHEMA public")
+
+    def test_story(self):
+        self.story()
+        sql = self.target.sql
+        self.assertEqual(sql("SELECT enabled, percentage, target_users FROM feature_flags"),
+                         [(True, 12, FLAG["target_users"])])
+        self.assertEqual(sql("SELECT version, value, change_log FROM configuration_history "
+                             "WHERE key = 'n' ORDER BY id"),
+                         [(1, "1.5", None), (2, "2", None), (3, "3", "why")])
+        put(self.node, "nul", "a\0b")
+        sql("UPDATE configurations SET value = '0'; ALTER TABLE feature_flags DROP definition")
+        self.sync("--resync")
+        self.assertEqual(sql("SELECT value, value_type FROM configurations "
+                             "WHERE key IN ('n', 'nul') ORDER BY key"),
+                         [("3", "number"), ("YQBi", "bytes")])
+
+    def test_tables_that_cannot_hold_the_data(self):
+        self.sync()
+        for change, back, said in (
+                ("ALTER key TYPE varchar(255)", "ALTER key TYPE text", "must hold 256 characters"),
+                ("ALTER version TYPE int2", "ALTER version TYPE int8", "version is smallint"),
+                ("ADD team text NOT NULL", "DROP team", '"team"'),
+                ("DROP change_log", "ADD change_log text", '"change_log"')):
+            self.target.sql("ALTER TABLE configurations " + change)
+            self.assertIn(said, self.sync(status=1))
+            self.target.sql("ALTER TABLE configurations " + back)
+        self.sync()
+        self.assertEqual(self.target.content(), {})
+
+
+@confman_only
+class KafkaTest(SinkCase):
+    def test_story(self):
+        self.target = self.enterContext(MockKafka())
+        self.story()
+        self.assertIn("no.such", self.sync("--set", "kafka.no.such=1", status=1))
+
+
+@confman_only
+class WebhookTest(SinkCase):
+    def test_story(self):
+        self.target = self.enterContext(Receiver())
+        self.story()
+        with Runner(self.node, "one", self.target) as runner:
+            self.target.lose_answers = 1
+            for value in (1, 2):
+                put(self.node, "once", value)
+                self.arrives("once", value)
+            runner.stop()
+        self.assertEqual([v for _, key, v in self.target.journal() if key == "once"], [1, 2])
+        self.target.secret = "whsec_AAAA"
+        self.assertIn("HTTP 401", self.sync(status=1))
+
+    def test_receiver_without_a_position(self):
+        self.target = self.enterContext(Receiver(keeps_position=False))
+        self.story()
+
+
+@confman_only
+class RedisTest(SinkCase):
+    def setUp(self):
+        super().setUp()
+        self.target = self.enterContext(Redis())
+
+    def test_story(self):
+        self.target.options = ("--set", "ttl_s=0")
+        self.story()
+        self.assertEqual(self.target.client.get("config:version:n:default"), "3")
+
+    def test_channels_renewal_and_standby(self):
+        client = self.target.client
+        listener = client.pubsub()
+        listener.subscribe("config:updates:a")
+        listener.get_message(timeout=SECONDS)
+        with Runner(self.node, "one", self.target, "--set", "ttl_s=1") as first:
+            put(self.node, "a", 1, "prod")
+            self.assertEqual(json.loads(listener.get_message(timeout=SECONDS)["data"])["value"], 1)
+            client.persist("config:a:prod")
+            wait_until(lambda: client.pttl("config:a:prod") > 0, SECONDS, "it is renewed")
+            with Runner(self.node, "one", self.target) as second:
+                wait_until(lambda: "standing by" in second.output(), SECONDS, "it stands by")
+                self.assertIn("running", cli(self.node, "sink", "delete", "one", status=1))
+                first.stop()
+                put(self.node, "a", 2, "prod")
+                message = json.loads(listener.get_message(timeout=SECONDS)["data"])
+                self.assertEqual(message["version"], 2)
+                client.flushall()
+                put(self.node, "b", 1)
+                self.arrives("a", 2)
+                second.stop()
+        cli(self.node, "sink", "delete", "one")
+        self.assertEqual(ask(self.node, "/v1/sinks")["items"], [])
+
+    def test_scope_and_data_of_others(self):
+        for environment in ("prod", "dev"):
+            for key in ("app/a", "other"):
+                put(self.node, key, 1, environment)
+        self.target.client.mset({"config:app/old:prod": "x", "config:theirs:prod": "x"})
+        scope = ("--set", "environments=prod", "--set", "prefix=app/")
+        self.assertIn("did not write", self.sync(*scope, status=1))
+        self.sync(*scope, "--overwrite")
+        self.assertEqual(sorted(self.target.client.keys("config:*")),
+                         ["config:app/a:prod", "config:theirs:prod", "config:version:app/a:prod"])
+        self.sync("--set", "prefix=app/")
+        self.assertEqual(len(self.target.content()), 2)
+        with Node() as other:
+            self.assertIn("another cluster", self.sync(node=other, status=1))
+
+    def test_many_pages_and_a_revision_that_is_split(self):
+        ask(self.node, "/v1/import?format=json", {"k%d" % i: i for i in range(4500)})
+        self.sync()
+        self.assertEqual(len(self.target.content()), 4500)
+        cli(self.node, "del", "--prefix", "confman/config/")
+        self.sync()
+        self.assertEqual(self.target.client.keys(), ["confman:sink:one"])
+
+    def test_restored_store(self):
+        """The same revisions are written a second time, with other contents."""
+        node, copy = self.node, self.node.folder + "/copy"
+        node.stop()
+        shutil.copytree(node.data, copy)
+        put(node.start(), "lost", 1)
+        self.sync()
+        node.stop()
+        node.data = copy
+        node.start()
+        for i in range(8):
+            put(node, "k%d" % i, i)
+        self.sync()
+        self.assertEqual(values(self.target), {"k%d" % i: i for i in range(8)})
+
+    def test_tls_and_password(self):
+        cert, key = make_certificate(self.node.folder)
+        port = free_port()
+        self.target.client.execute_command(
+            "CONFIG", "SET", "tls-cert-file", cert, "tls-key-file", key, "tls-auth-clients", "no",
+            "tls-port", port, "requirepass", MARKER)
+        to = ("--to", "rediss://:%s@127.0.0.1:%d" % (MARKER, port))
+        put(self.node, "a", 1)
+        self.assertIn("NOAUTH", self.sync(status=1))
+        self.assertIn("certificate", self.sync(*to, status=1))
+        self.sync(*to, "--set", "ca_file=" + cert)
+        self.assertEqual(values(self.target), dict(a=1))
+        self.assertEqual(files_with(self.node.data, MARKER), [])
+
+    def test_bad_settings(self):
+        for setting, said in (("prefx=a", "did you mean prefix"), ("ttl_s=1h", "whole number"),
+                              ("partitions=3", "no setting of a redis"), ("to=x", "must be a URL")):
+            self.assertIn(said, self.sync("--set", setting, status=2))
+        self.assertIn("environment's name", self.sync("--set", "environments=a/b", status=1))
+        self.assertEqual(self.target.client.keys(), [])
+
+    def test_in_a_member_that_compacts(self):
+        folder = self.target.folder
+        with open(folder + "/cache.yaml", "w", encoding="utf-16", newline="\r\n") as f:
+            f.write("to: %s\nenvironments: [default]\n" % self.target.url)
+        node = self.enterContext(Node(args=[
+            "--sinks", folder, "--auto-compaction-mode", "revision",
+            "--auto-compaction-retention", "1", "--sink-hold-revisions", "40"]))
+        put(node, "a", 0)
+        self.arrives("a", 0)
+        self.target.kill()
+        for i in range(5):
+            put(node, "a", i)
+        wait_until(lambda: status_of(node, "cache")["state"] == "failing", SECONDS, "it fails")
+        wait_until(lambda: b"held_total 0" not in curl(node.url + "/metrics").body, SECONDS, "held")
+        self.assertIn(b"confman_sinks_down 1", curl(node.url + "/metrics").body)
+        self.assertFalse(status_of(node, "cache")["needs_snapshot"])
+        for i in range(41):
+            put(node, "a", i)
+        wait_until(lambda: status_of(node, "cache")["needs_snapshot"], SECONDS, "it is given up")
+        root = ("--user", "root", "--password-file", private_file(folder, "password", "p"))
+        for words in ("user add root:p", "role add root", "user grant-role root root",
+                      "auth enable"):
+            cli(node, *words.split())
+        self.target.start()
+        self.arrives("a", 40)
+        os.remove(folder + "/cache.yaml")
+        wait_until(lambda: "stopped" in cli(node, "sink", "list", *root), SECONDS, "it stops")
+
+
+if __name__ == "__main__":
+    main()
