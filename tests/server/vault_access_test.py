@@ -112,6 +112,15 @@ class PolicyTest(Case):
                 "GET", "users", None, {"Authorization": "Bearer " + client.token})
             self.assertEqual(status, 401)
 
+    def test_parameters_have_no_other_spelling(self):
+        client = self.holder('path "auth/approle/role/*" {\npolicy = "write"\n'
+                             'allowed_parameters = { token_policies = ["app*"], token_ttl = [] }\n'
+                             'denied_parameters = { token_policies = ["app-admin"] }\n}')
+        client.write("auth/approle/role/p", token_policies="app,app2", token_ttl=5)
+        for body in (dict(token_policies="app,admin"), dict(token_policies=["app", "app-Admin"]),
+                     dict(policies="app")):
+            self.refused(client, "auth/approle/role/p", "permission denied", **body)
+
     def test_the_native_address_gives_no_tokens(self):
         native = Client(self.root.node.port, self.root.token)
         self.assertEqual(native.read("vault/sys/policy/app")["name"], "app")

@@ -1,5 +1,6 @@
 /* Finds the rules that decide about a path, and applies their constraints. */
 #include <strings.h>
+#include "core/bearer/bearer.h"
 #include "core/policy/policy.h"
 
 struct policy_rule {
@@ -143,15 +144,28 @@ static const char *as_text(struct arena *arena, json_t *value)
     return text;
 }
 
+/* In a parameter's value, "*" is a wildcard only at either end of a longer text. */
+static bool value_fits(struct arena *arena, json_t *wanted, json_t *value)
+{
+    if (json_is_array(value) || json_is_object(value))
+        return json_equal(wanted, value);
+    struct span part = span_text(as_text(arena, wanted)), text = span_text(as_text(arena, value));
+    bool any_start = part.len > 1 && part.data[0] == '*', any_end = part.len > 1 && is_prefix(part);
+    part = span_of(part.data + any_start, part.len - any_start - any_end);
+    if (any_start && any_end)
+        return memmem(text.data, text.len, part.data, part.len) != NULL;
+    if (any_start && text.len > part.len)
+        text = span_from(text, text.len - part.len);
+    return any_end ? span_starts(text, part) : span_equal(text, part);
+}
+
 /* No values stand for any. Of a list, one denied item denies it, and all have to be allowed. */
 static bool is_listed(struct arena *arena, json_t *values, json_t *value, bool denying)
 {
     size_t listed = 0, n = json_array_size(value);
-    const char *text = as_text(arena, value);
     for (size_t i = 0; i < json_array_size(values); i++)
-        if (policy_glob(as_text(arena, json_array_get(values, i)), text))
-            return denying || !n || json_is_array(json_array_get(values, i)) ||
-                   span_is(SPAN("*"), as_text(arena, json_array_get(values, i)));
+        if (value_fits(arena, json_array_get(values, i), value))
+            return true;
     for (size_t i = 0; i < n; i++) {
         json_t *one = json_array_get(value, i);
         listed += !json_is_array(one) && is_listed(arena, values, one, denying);
@@ -184,6 +198,31 @@ static struct mention mention(const struct policy_match *m, bool denying, const 
     return out;
 }
 
+static bool has_item(const char *items, const char *item)
+{
+    for (struct span rest = span_text(items); rest.len;)
+        if (span_is(bearer_next(&rest, ','), item))
+            return true;
+    return false;
+}
+
+/* Whether one allowed value, such as "a,b", names all items of the list. */
+static bool is_listed_whole(const struct policy_match *m, const char *name, json_t *list)
+{
+    for (const struct policy_rule *r = m->rules; r; r = r->next) {
+        json_t *values = json_object_get(json_object_get(r->body, "allowed_parameters"), name);
+        for (size_t i = 0; i < json_array_size(values); i++) {
+            size_t found = 0;
+            for (size_t k = 0; k < json_array_size(list); k++)
+                found += has_item(as_text(m->arena, json_array_get(values, i)),
+                                  as_text(m->arena, json_array_get(list, k)));
+            if (found == json_array_size(list))
+                return true;
+        }
+    }
+    return false;
+}
+
 bool policy_denies_parameters(const struct policy_match *m, json_t *parameters)
 {
     const char *name;
@@ -191,7 +230,11 @@ bool policy_denies_parameters(const struct policy_match *m, json_t *parameters)
     json_object_foreach(parameters, name, value)
     {
         struct mention denied = mention(m, true, name, value);
-        if (denied.star || denied.listed)
+        struct mention allowed = mention(m, false, name, value);
+        /* "app-*" must not let "app-a,admin" pass, which is a list of two. */
+        if (denied.star || denied.listed ||
+            (json_array_size(value) > 1 && allowed.named && !allowed.listed &&
+             !is_listed_whole(m, name, value)))
             return true;
     }
     return false;

@@ -13,6 +13,30 @@
 #include <unistd.h>
 #include "base/check.h"
 
+/* OpenSSL takes longer to look an algorithm up than to open a key's box, so it is asked once. */
+static struct algorithms {
+    EVP_CIPHER *aes;
+    EVP_MD *sha;
+} fetched;
+
+static void fetch_algorithms(void)
+{
+    fetched.aes = EVP_CIPHER_fetch(NULL, "AES-256-GCM", NULL);
+    fetched.sha = EVP_MD_fetch(NULL, "SHA256", NULL);
+}
+
+static const struct algorithms *algorithms(void)
+{
+    static CRYPTO_ONCE once = CRYPTO_ONCE_STATIC_INIT;
+    CHECK(CRYPTO_THREAD_run_once(&once, fetch_algorithms) == 1 && fetched.aes && fetched.sha);
+    return &fetched;
+}
+
+void cipher_hash(struct span data, uint8_t out[CIPHER_HASH])
+{
+    CHECK(EVP_Digest(data.data, data.len, out, NULL, algorithms()->sha, NULL) == 1);
+}
+
 void cipher_wipe(void *data, size_t len)
 {
     if (len)
@@ -33,7 +57,7 @@ void cipher_seal(const uint8_t key[CIPHER_KEY], struct span bound, struct span p
     int n = 0;
     CHECK(ctx != NULL && plain.len <= INT32_MAX);
     cipher_random(box, CIPHER_NONCE);
-    CHECK(EVP_EncryptInit_ex(ctx, EVP_aes_256_gcm(), NULL, key, box) == 1);
+    CHECK(EVP_EncryptInit_ex(ctx, algorithms()->aes, NULL, key, box) == 1);
     CHECK(EVP_EncryptUpdate(ctx, NULL, &n, bound.data, (int)bound.len) == 1);
     if (plain.len)
         CHECK(EVP_EncryptUpdate(ctx, sealed, &n, plain.data, (int)plain.len) == 1);
@@ -55,7 +79,7 @@ bool cipher_open(const uint8_t key[CIPHER_KEY], struct span bound, struct span b
     EVP_CIPHER_CTX *ctx = EVP_CIPHER_CTX_new();
     CHECK(ctx != NULL);
     memcpy(tag, box.data + CIPHER_NONCE + len, CIPHER_TAG);
-    CHECK(EVP_DecryptInit_ex(ctx, EVP_aes_256_gcm(), NULL, key, box.data) == 1);
+    CHECK(EVP_DecryptInit_ex(ctx, algorithms()->aes, NULL, key, box.data) == 1);
     CHECK(EVP_DecryptUpdate(ctx, NULL, &n, bound.data, (int)bound.len) == 1);
     if (len)
         CHECK(EVP_DecryptUpdate(ctx, plain, &n, box.data + CIPHER_NONCE, (int)len) == 1);
@@ -71,9 +95,8 @@ bool cipher_open(const uint8_t key[CIPHER_KEY], struct span bound, struct span b
 
 void cipher_id(const uint8_t key[CIPHER_KEY], uint8_t id[CIPHER_ID])
 {
-    uint8_t digest[EVP_MAX_MD_SIZE];
-    unsigned len = 0;
-    CHECK(EVP_Digest(key, CIPHER_KEY, digest, &len, EVP_sha256(), NULL) == 1 && len >= CIPHER_ID);
+    uint8_t digest[CIPHER_HASH];
+    cipher_hash(span_of(key, CIPHER_KEY), digest);
     memcpy(id, digest, CIPHER_ID);
     cipher_wipe(digest, sizeof(digest));
 }

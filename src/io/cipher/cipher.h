@@ -20,6 +20,8 @@ bool cipher_open(const uint8_t key[CIPHER_KEY], struct span bound, struct span b
                  struct buf *out) MUST_CHECK;
 
 void cipher_random(void *out, size_t len); /* from the system's generator; never fails */
+enum { CIPHER_HASH = 32 };
+void cipher_hash(struct span data, uint8_t out[CIPHER_HASH]); /* SHA-256 */
 /* What tells keys apart, and tells nothing of them. */
 void cipher_id(const uint8_t key[CIPHER_KEY], uint8_t id[CIPHER_ID]);
 void cipher_wipe(void *data, size_t len); /* the compiler does not leave it out */

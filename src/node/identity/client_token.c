@@ -1,12 +1,13 @@
 /* Tokens of Vault's clients (core/bearer): which of them count. */
 #include "core/txn/txn.h"
+#include "io/cipher/cipher.h"
 #include "node/identity/login_int.h"
 
 enum { SWEEP_KEYS = 2000 /* tokens looked at in one sweep */ };
 
 void login_secret_hash(struct span text, uint8_t hash[BEARER_HASH])
 {
-    token_hash(text, hash);
+    cipher_hash(text, hash);
 }
 
 static bool mount_is_gone(struct node *n, struct span accessor)

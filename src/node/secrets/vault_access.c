@@ -172,16 +172,12 @@ static struct policy_match match(struct vault_work *w, const struct bearer_token
     return m;
 }
 
-/* A folder is judged with its final slash, but a rule may also name it without one. */
+/* As in Vault: a rule for exactly "a/" decides, else one that matches "a", else "a/". */
 static struct policy_match match_folder(struct vault_work *w, const struct bearer_token *t,
                                         const char *path)
 {
     struct policy_match with = match(w, t, VAULT_TEXT(w, "%s/", path)), without = match(w, t, path);
-    if (policy_is_exact(&with))
-        return with;
-    bool named = without.rules && without.pattern.len &&
-                 without.pattern.data[without.pattern.len - 1] != '*';
-    return policy_is_exact(&without) || (named && !with.rules) ? without : with;
+    return policy_is_exact(&with) || !without.rules ? with : without;
 }
 
 /* ---- roles ---- */

@@ -317,7 +317,7 @@ static bool save(struct vault_work *w, const char *path, json_t *record)
     if (is_auth(path))
         vault_put(w, VAULT_TEXT(w, BEARER_MOUNTS "%s", vault_mount_accessor(w, &m)), SPAN_NONE);
     vault_put(w, VAULT_TEXT(w, STORES "%s", m.store), span_text(path));
-    vault_put(w, TABLE_VERSION, SPAN_NONE);
+    vault_put(w, TABLE_VERSION, span_text(vault_uuid(w, NULL)));
     return vault_save(w, record_key(w, path), record);
 }
 

@@ -9,6 +9,7 @@
 struct use {
     int64_t version;
     struct span key, associated;
+    struct span unbound;   /* what a member from before level 8 used in place of associated */
     struct span nonce_key; /* of convergent encryption */
 };
 
@@ -63,7 +64,9 @@ static const char *open_item(const struct operation *b, const struct item *it, s
                    : "failed to RSA decrypt the ciphertext";
     if (it->proof.len < CRYPTO_NONCE)
         return "invalid ciphertext length";
-    return crypto_open(b->type, it->reads.key.data, it->reads.associated, it->proof, out)
+    return crypto_open(b->type, it->reads.key.data, it->reads.associated, it->proof, out) ||
+                   (it->reads.unbound.len &&
+                    crypto_open(b->type, it->reads.key.data, it->reads.unbound, it->proof, out))
                ? NULL
                : "cipher: message authentication failed";
 }
@@ -136,6 +139,19 @@ static const char *derive(struct vault_work *w, const struct vault_key *k, struc
     return NULL;
 }
 
+/* Releases before level 8 ignore associated data. Their ciphertexts must still open, and while one
+ * of them is a member, it must be able to open ours. */
+static void bind_old_version(struct vault_work *w, const struct vault_key *k, struct use *u)
+{
+    if (u->associated.len && !w->out.warnings)
+        vault_warn(w, "Ciphertexts from before cluster level 8 are not bound to associated_data. "
+                      "Rotate this key after the upgrade.");
+    u->unbound = seal_bound(w->node, SECRET_OF_CIPHERTEXT, k->ring.name, SPAN_NONE, u->version);
+    u->associated = vault_is_current(w) ? seal_bound(w->node, SECRET_OF_CIPHERTEXT, k->ring.name,
+                                                     u->associated, u->version)
+                                        : u->unbound;
+}
+
 static const char *prepare_use(struct vault_work *w, const struct vault_key *k, json_t *in,
                                bool by_hmac, struct use *u)
 {
@@ -148,9 +164,8 @@ static const char *prepare_use(struct vault_work *w, const struct vault_key *k, 
     if (u->associated.len && k->type->family != CRYPTO_AEAD)
         return "associated_data needs an AES or ChaCha20 key";
     u->key = by_hmac ? m.hmac : m.key;
-    if (m.bound)
-        u->associated = arena_copy(w->arena, seal_bound(w->node, SECRET_OF_CIPHERTEXT, k->ring.name,
-                                                        u->associated, u->version));
+    if (m.bound && k->type->family == CRYPTO_AEAD)
+        bind_old_version(w, k, u);
     return by_hmac ? NULL : derive(w, k, context, u);
 }
 
