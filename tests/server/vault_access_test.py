@@ -351,6 +351,29 @@ class EngineTest(Case):
         self.assertEqual(root.write("transit/decrypt/z", ciphertext=sealed)["plaintext"], b64(b"m"))
 
 
+@confman_only
+class LevelTest(unittest.TestCase):
+    def test_the_level_rises_with_auth_enabled(self):
+        """And what was stored in the formats of before stays good."""
+        root = Confman(args=["--hold-level", "4"])
+        self.addCleanup(root.close)
+        role = root.approle("root", secret_id_num_uses=2)
+        child = root.login("approle/login", **role).login("token/create")
+        bound = dict(associated_data=b64(b"a"))
+        sealed = root.write("transit/encrypt/k", plaintext=b64(b"m"), **bound)["ciphertext"]
+        policy = ("PUT", "sys/policy/p", dict(policy="#"))
+        self.assertEqual(root.ask(*policy)[0], 503)
+        root.node.stop()
+        root.node.args[root.node.args.index("--hold-level") + 1] = "0"
+        root.node.start()
+        wait_until(lambda: root.ask(*policy)[0] == 204, 30, "the level rises")
+        self.assertEqual([root.ask("PUT", "auth/approle/login", role)[0] for _ in range(2)],
+                         [200, 400])
+        child.write("transit/keys/k/rotate")
+        self.assertEqual(child.write("transit/decrypt/k", ciphertext=sealed, **bound),
+                         dict(plaintext=b64(b"m")))
+
+
 class ImportTest(Case):
     def test_repeated_import(self):
         """From another confman, which speaks Vault's API."""

@@ -49,7 +49,9 @@ void level_turn(struct node *n)
         !n->state.replica->counting)
         return;
     n->state.replica->level_news = false;
-    struct request r = { .type = REQUEST_LEVEL, .author = SPAN("level") };
+    struct request r = { .type = REQUEST_LEVEL,
+                         .author = SPAN("level"),
+                         .auth_revision = REQUEST_BY_NODE };
     r.level = (uint8_t)known_by_all(n);
     if (r.level <= n->machine.level)
         return;
