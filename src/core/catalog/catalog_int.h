@@ -157,6 +157,9 @@ struct span catalog_output(const struct catalog_scope *x, struct span output);
 void catalog_named_add(struct catalog *c, struct catalog_instance *i,
                        const struct catalog_record *r);
 void catalog_named_remove(struct catalog *c, struct catalog_instance *i);
+/* Whether another instance was created at its address and port after that revision. */
+bool catalog_has_successor(const struct catalog *c, const struct catalog_instance *i,
+                           int64_t revision);
 void catalog_named_close(struct catalog *c);
 void catalog_address_set(struct catalog *c, struct catalog_instance *i,
                          const struct catalog_address *address);

@@ -123,6 +123,31 @@ const struct catalog_instance *catalog_at_address(const struct catalog *c, struc
     return n ? n->instance : NULL;
 }
 
+static bool succeeds(const struct catalog_instance *other, const struct catalog_instance *i,
+                     int64_t revision)
+{
+    return other != i && other->agent->ns == i->agent->ns && other->port == i->port &&
+           same_address(&other->address, &i->address) && catalog_created(other) > revision;
+}
+
+bool catalog_has_successor(const struct catalog *c, const struct catalog_instance *i,
+                           int64_t revision)
+{
+    char text[CATALOG_ADDRESS_TEXT];
+    struct span ns = i->agent->ns->name;
+    if (i->address.host == CATALOG_HOST_NAME || !i->port)
+        return false;
+    const struct catalog_agent *a =
+        catalog_agent_in(c, ns, span_of(text, catalog_address_text(&i->address, text)));
+    for (uint32_t k = 0; a && k < a->instances.n; k++)
+        if (succeeds(a->instances.items[k], i, revision))
+            return true;
+    const struct catalog_named *n = map_get(&c->named, hash_of_address(ns, &i->address));
+    while (n && !succeeds(n->instance, i, revision))
+        n = n->next;
+    return n != NULL;
+}
+
 /* As its record was when it was added: that is still there. */
 void catalog_named_remove(struct catalog *c, struct catalog_instance *i)
 {

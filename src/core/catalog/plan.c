@@ -506,8 +506,16 @@ enum err catalog_check_probed(const struct catalog_scope *x, const struct catalo
     if (!open_check(x, r->check, &d, &i, &c))
         return ERR_CHECK_NOT_FOUND;
     found.output = catalog_output(x, r->output);
+    bool fails = r->status == CATALOG_CRITICAL, was_out = c->status == CATALOG_CRITICAL;
+    int64_t alive = d.h.alive ? d.h.alive : catalog_modified(i);
+    if (d.h.hidden && was_out && !fails && catalog_has_successor(x->catalog, i, alive)) {
+        bury(out, &d); /* what answered is the new owner of its address */
+        return ERR_OK;
+    }
     catalog_judge(c, &d.h, &found, x->now_ms, x->arena);
-    d.h.hidden = d.h.hidden && r->status == CATALOG_CRITICAL;
+    if (!was_out && c->status == CATALOG_CRITICAL)
+        d.h.alive = kv_revision(x->kv);
+    d.h.hidden = d.h.hidden && fails;
     enum err e = save(x, &d, out);
     if (e == ERR_OK && out->n_ops && r->assignment.len)
         txn_if(out, r->assignment, r->assigned);

@@ -186,6 +186,24 @@ TEST(catalog_hides_until_a_sign_of_life)
     EXPECT(end(&w));
 }
 
+TEST(catalog_hidden_instance_goes_when_its_address_has_a_new_owner)
+{
+    struct catalog_result good = { .check = SPAN("a"), .status = CATALOG_PASSING };
+    struct catalog_result bad = { .check = SPAN("a"), .status = CATALOG_CRITICAL };
+    for (int taken_over = 0; taken_over < 2; taken_over++) {
+        struct world w;
+        begin(&w);
+        EXPECT(add(&w, "web", "1", "a") && add(&w, "same-process", "2", ""));
+        EXPECT(done(&w, catalog_check_probed(&w.x, &good, &w.plan)));
+        EXPECT(done(&w, catalog_check_probed(&w.x, &bad, &w.plan)));
+        EXPECT(done(&w, catalog_hide(&w.x, get(&w, "1"), &w.plan)));
+        EXPECT(!taken_over || add(&w, "shop", "3", ""));
+        EXPECT(done(&w, catalog_check_probed(&w.x, &good, &w.plan)));
+        EXPECT(taken_over ? !get(&w, "1") : !get(&w, "1")->hidden);
+        EXPECT(end(&w));
+    }
+}
+
 TEST(catalog_refuses_what_is_too_much)
 {
     struct world w;
