@@ -210,6 +210,7 @@ conformance: all
 	@/usr/bin/python3 tests/server/node_issuer.py
 	@/usr/bin/python3 tests/server/patroni.py
 	@/usr/bin/python3 tests/server/failover_postgres.py
+	@tests/sink/peers.sh && /usr/bin/python3 tests/sink/real_peers.py
 	@/usr/bin/python3 tests/cluster/kubernetes.py
 	@/usr/bin/python3 tests/cluster/geodns.py
 	@tools/clients.sh
@@ -245,6 +246,7 @@ soak: all
 	@CONFMAN_BIN=build/asan/confman /usr/bin/python3 tests/cluster/chaos.py \
 		--seconds $(or $(SECONDS),600)
 	@/usr/bin/python3 tests/server/kill.py --rounds 50
+	@tests/sink/peers.sh && /usr/bin/python3 tests/sink/chaos.py
 	@/usr/bin/python3 tests/server/differ.py --ops 100000
 	@/usr/bin/python3 tests/server/auth_differ.py --ops 100000
 	+@$(MAKE) --no-print-directory fuzz SECONDS=60
@@ -256,6 +258,7 @@ bench: all
 	@tests/perf/run $(if $(NODES),--nodes $(NODES)) $(if $(AGAINST),--against $(AGAINST))
 	$(if $(AGAINST),,@/usr/bin/python3 tests/cluster/push.py --measure)
 	$(if $(AGAINST),,@/usr/bin/python3 tests/perf/lookups.py)
+	$(if $(AGAINST),,@tests/sink/peers.sh && /usr/bin/python3 tests/perf/sinks.py)
 	$(if $(AGAINST),,@/usr/bin/python3 tests/perf/services.py)
 	$(if $(AGAINST),,@/usr/bin/python3 tests/perf/xds.py)
 	$(if $(AGAINST),,@/usr/bin/python3 tests/perf/vault.py)

@@ -11,6 +11,7 @@ import { drafts, draftsWaiting } from "./drafts.js";
 import { services, serviceProblems } from "./services.js";
 import { regions, regionProblems } from "./regions.js";
 import { deliveries } from "./deliveries.js";
+import { sinks, sinkProblems, maySeeSinks } from "./sinks.js";
 import { keys } from "./keys.js";
 import { rules } from "./rules.js";
 import { quotas } from "./quotas.js";
@@ -70,6 +71,14 @@ export const VIEWS = {
   },
   deliveries: { title: "Who runs what", group: "Operate", letter: "w", open: deliveries },
   keys: { title: "Keys", group: "Operate", letter: "k", open: keys },
+  sinks: {
+    title: "Sinks",
+    group: "Operate",
+    letter: "i",
+    open: sinks,
+    problems: sinkProblems,
+    may: maySeeSinks,
+  },
   rules: {
     title: "Schemas and guards",
     group: "Govern",

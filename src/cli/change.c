@@ -226,6 +226,8 @@ int run_import(const struct options *o, struct arena *arena)
 {
     const char *format = o->format ? o->format : format_of(o->args[0]);
     struct buf file;
+    if (import_is_system(o))
+        return import_system(o, arena);
     if (strcmp(o->args[0], "etcd") == 0)
         return cli_complain(EXIT_USAGE, "import etcd: wants --from-endpoint, --from-snapshot or "
                                         "--from-data-dir; a file of that name is ./etcd");

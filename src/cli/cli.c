@@ -192,15 +192,18 @@ static const struct command commands[] = {
       "guards, and without a PREFIX of their names also users, roles, members, alarms and quotas; "
       "who did it, why, and the command that undoes it. How long that is kept: docs/history.md",
       "confman timeline --around 03:12 --prefix payments/", 0, 1, run_timeline },
-    { "import", "FILE|etcd",
+    { "import", "FILE|etcd|postgres URL|redis URL|consul URL|apollo URL|nacos URL|spring DIR",
+      "follow until-caught-up overwrite source-prefix source-query source-namespace "
+      "source-profiles "
       "format below environment nested replace partial change-log dry-run confirm force now "
       "from-endpoint from-snapshot from-data-dir " SOURCE " " COMMON,
-      "bring in configs of a YAML, JSON or .env file, whole or not at all; or (import etcd) "
+      "bring in configs of a YAML, JSON or .env file, whole or not at all; or those of another "
+      "system (docs/import.md); or (import etcd) "
       "make a data directory of all that an etcd has, with its revisions: from a live one, its "
       "snapshot, or its data directory; with the server's --data-dir, --name, "
       "--initial-cluster, --initial-cluster-token. For a cluster take a snapshot once, and import "
       "it once for each member",
-      "confman import app.yaml --below app/ --environment prod --dry-run", 1, 1, run_import },
+      "confman import app.yaml --below app/ --environment prod --dry-run", 1, 2, run_import },
     { "auth", "enable|disable|status", COMMON,
       "whether requests are asked who makes them; enable wants a user root that has the role root",
       "confman auth enable", 1, 1, run_auth },

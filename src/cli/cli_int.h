@@ -341,6 +341,7 @@ int run_deliveries(const struct options *o, struct arena *arena);
 int run_approle(const struct options *o, struct arena *arena);
 int run_quota(const struct options *o, struct arena *arena);
 int run_sink(const struct options *o, struct arena *arena);
+bool import_is_system(const struct options *o);
 int import_system(const struct options *o, struct arena *arena); /* import KIND SOURCE */
 int run_mirror(const struct options *o, struct arena *arena);
 int run_import(const struct options *o, struct arena *arena);

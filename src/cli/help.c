@@ -27,7 +27,7 @@ static const struct {
     { "rollback", "restore configs as they were" },
     { "draft", "propose, review and publish changes" },
     { "rollout", "change configs and flags in waves, behind gates" },
-    { "import", "read configs from a file, or move in from etcd" },
+    { "import", "read configs from a file or another system" },
     { "export", "write configs to a file" },
     { "batch", "see how far a large import is, or undo it" },
     { "schema", "say which values configs may have" },

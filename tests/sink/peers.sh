@@ -1,6 +1,7 @@
 #!/bin/sh
 # Installs what the long tests of sinks, references and imports need and Debian does not have:
-# Kafka by Maven, Vault and Consul from conda-forge, and a verifier of Standard Webhooks by pip.
+# Kafka and Spring Cloud Config by Maven, Vault and Consul from conda-forge,
+# and a verifier of Standard Webhooks by pip.
 # They go into CONFMAN_PEERS, by default build/peers. Quick when everything is there.
 set -eu
 cd "$(dirname "$0")/../.."
@@ -8,6 +9,8 @@ to="${CONFMAN_PEERS:-$PWD/build/peers}"
 mkdir -p "$to"
 [ -f "$to/kafka/kafka_2.13-4.4.0.jar" ] ||
     mvn -q -B -f tests/sink/pom.xml dependency:copy-dependencies -DoutputDirectory="$to/kafka"
+[ -d "$to/config" ] || mvn -q -B -f tests/sink/spring/pom.xml dependency:copy-dependencies \
+    -DoutputDirectory="$to/config"
 for one in vault=2.0.1 consul=1.7.3; do
     name="${one%=*}"
     [ -x "$to/$name/bin/$name" ] || micromamba create -y -q -p "$to/$name" -c conda-forge "$one"

@@ -1,0 +1,169 @@
+/* Collects what a reader finds, as the bodies of import requests. */
+#include <ctype.h>
+#include "cli/import_int.h"
+#include "wire/protobuf/protobuf.h"
+
+bool harvest_refuse(struct harvest *h, struct span name, const char *why)
+{
+    if (!h->fault.why[0])
+        sink_fail(&h->fault, true, "%.200s: %s", arena_text(&h->arena, name), why);
+    return false;
+}
+
+void harvest_note(struct harvest *h, struct span name, const char *text)
+{
+    if (!h->quiet)
+        fprintf(stderr, "%s: %s\n", terminal_cell(arena_text(&h->arena, name)), text);
+}
+
+static struct span prefix_of(const struct harvest *h)
+{
+    return span_text(h->o->source_prefix ? h->o->source_prefix : "");
+}
+
+static bool is_wanted(const struct harvest *h, struct span *environment, struct span name)
+{
+    const char *chosen = h->o->environment;
+    if (!environment->data)
+        *environment = span_text(chosen ? chosen : "default");
+    return !h->fault.why[0] && span_starts(name, prefix_of(h)) &&
+           (!chosen || span_is(*environment, chosen));
+}
+
+/* Closes the value. Redis may tell of a key twice, so the same value may come again. */
+static void add(struct harvest *h, const char *format, struct span environment, struct span name,
+                struct buf *value)
+{
+    if (is_wanted(h, &environment, name)) {
+        const char *id =
+            arena_format(&h->scratch, "%s/%s", format, arena_text(&h->scratch, environment));
+        const char *key = arena_text(&h->scratch, span_from(name, prefix_of(h).len));
+        json_t *text = json_stringn_nocheck((const char *)value->data, value->len);
+        if (!json_object_get(h->units, id))
+            json_object_set_new_nocheck(h->units, id, json_object());
+        json_t *unit = json_object_get(h->units, id), *before = json_object_get(unit, key);
+        h->bytes += name.len + value->len;
+        if (before && !json_equal(before, text))
+            harvest_refuse(h, name, "the source has two values for this name");
+        else if (strlen(key) + prefix_of(h).len != name.len || json_object_set(unit, key, text))
+            harvest_refuse(h, name, "a name must be UTF-8 without zero bytes");
+        else if (h->bytes > IMPORT_BYTES_MAX)
+            harvest_refuse(h, SPAN("the source"), "it has more than 256 MiB; see --source-prefix");
+        json_decref(text);
+    }
+    buf_close(value);
+    arena_reset(&h->scratch);
+}
+
+static void write_value(const struct jdoc *v, struct buf *out)
+{
+    if (v->type == JDOC_STRING) {
+        struct buf escaped;
+        buf_open(&escaped, &cli_heap);
+        for (size_t i = 0; i < v->text.len; i++) {
+            if (span_starts(span_from(v->text, i), SPAN("${")))
+                buf_u8(&escaped, '$');
+            buf_u8(&escaped, v->text.data[i]);
+        }
+        jdoc_write_text(buf_all(&escaped), out);
+        buf_close(&escaped);
+    } else if (v->type == JDOC_ARRAY || v->type == JDOC_OBJECT) {
+        buf_u8(out, v->type == JDOC_ARRAY ? '[' : '{');
+        for (uint32_t i = 0; i < v->n; i++) {
+            buf_text(out, i ? "," : "");
+            if (v->type == JDOC_OBJECT) {
+                jdoc_write_text(v->items[i].name, out);
+                buf_u8(out, ':');
+            }
+            write_value(&v->items[i], out);
+        }
+        buf_u8(out, v->type == JDOC_ARRAY ? ']' : '}');
+    } else {
+        jdoc_write(v, out);
+    }
+}
+
+void harvest_tree(struct harvest *h, struct span environment, struct span name,
+                  const struct jdoc *value)
+{
+    struct buf b;
+    buf_open(&b, &cli_heap);
+    write_value(value, &b);
+    add(h, "json", environment, name, &b);
+}
+
+void harvest_json(struct harvest *h, struct span environment, struct span name, struct span json)
+{
+    struct jdoc *value;
+    struct jdoc_fault fault;
+    if (!is_wanted(h, &environment, name))
+        return;
+    if (jdoc_read(json, &h->scratch, &value, &fault) == ERR_OK)
+        harvest_tree(h, environment, name, value);
+    else
+        harvest_refuse(h, name, "its value is not JSON, though its type says so");
+}
+
+void harvest_bytes(struct harvest *h, struct span environment, struct span name, struct span base64)
+{
+    struct buf b;
+    buf_open(&b, &cli_heap);
+    buf_text(&b, "{\"$bytes\":");
+    jdoc_write_text(base64, &b);
+    buf_u8(&b, '}');
+    add(h, "json", environment, name, &b);
+}
+
+void harvest_text(struct harvest *h, struct span environment, struct span name, struct span value)
+{
+    struct buf base64;
+    if (pb_utf8(value)) {
+        harvest_tree(h, environment, name, &(struct jdoc){ .type = JDOC_STRING, .text = value });
+        return;
+    }
+    buf_open(&base64, &cli_heap);
+    jsonw_base64(value, false, &base64);
+    harvest_bytes(h, environment, name, buf_all(&base64));
+    buf_close(&base64);
+}
+
+void harvest_secret(struct harvest *h, struct span environment, struct span name)
+{
+    struct buf b;
+    if (!is_wanted(h, &environment, name))
+        return;
+    char *path = arena_format(&h->scratch, "%s/%s", arena_text(&h->scratch, environment),
+                              arena_text(&h->scratch, name));
+    for (char *at = path; *at; at++)
+        if (!isalnum((unsigned char)*at) && !strchr("./-", *at))
+            *at = '_';
+    harvest_note(h, name,
+                 arena_format(&h->scratch,
+                              "is encrypted; give it with: confman secret put %s value=-", path));
+    buf_open(&b, &cli_heap);
+    buf_format(&b, "\"${secret:secret/%s#value}\"", path);
+    add(h, "json", environment, name, &b);
+}
+
+void harvest_flag(struct harvest *h, struct span environment, struct span name, struct span json)
+{
+    struct buf b;
+    buf_open(&b, &cli_heap);
+    buf_span(&b, json);
+    add(h, "flags", environment, name, &b);
+}
+
+void harvest_write(json_t *unit, struct buf *out)
+{
+    const char *name;
+    json_t *value;
+    struct jsonw w;
+    jsonw_open(&w, out);
+    jsonw_object(&w);
+    json_object_foreach(unit, name, value)
+    {
+        jsonw_key(&w, span_text(name));
+        jsonw_raw(&w, span_of(json_string_value(value), json_string_length(value)));
+    }
+    jsonw_object_end(&w);
+}

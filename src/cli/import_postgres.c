@@ -1,0 +1,66 @@
+/* Reads the tables that docs/sinks.md describes, or the rows of a query, in one snapshot. */
+#include "cli/import_int.h"
+#include "wire/http/http.h"
+
+static const char newest_configs[] =
+    "SELECT DISTINCT ON (key, environment) key, value, environment, value_type "
+    "FROM configurations ORDER BY key, environment, version DESC";
+
+/* to_json reads the column "definition" only if there is one. */
+static const char newest_flags[] =
+    "SELECT DISTINCT ON (flag_name, environment) flag_name, "
+    "coalesce((to_json(f) ->> 'definition')::json, json_strip_nulls(json_build_object("
+    "  'enabled', enabled IS TRUE, 'percentage', percentage, "
+    "  'target_users', nullif(target_users, '{}')))), environment "
+    "FROM feature_flags f ORDER BY flag_name, environment, version DESC";
+
+static void take_config(void *context, const struct span *columns, size_t n)
+{
+    struct harvest *h = context;
+    if (n < 2 || n > 4) {
+        harvest_refuse(h, SPAN("--source-query"), "it must give key, value[, environment[, type]]");
+        return;
+    }
+    struct span name = columns[0], value = columns[1];
+    struct span environment = n > 2 ? columns[2] : SPAN_NONE, type = n > 3 ? columns[3] : SPAN_NONE;
+    if (!value.data)
+        harvest_json(h, environment, name, SPAN("null"));
+    else if (!type.len || http_is_word(type, "string"))
+        harvest_text(h, environment, name, value);
+    else if (http_is_word(type, "bytes"))
+        harvest_bytes(h, environment, name, value);
+    else if (http_is_word(type, "json") || http_is_word(type, "number") ||
+             http_is_word(type, "boolean"))
+        harvest_json(h, environment, name, value);
+    else
+        harvest_refuse(h, name, "its type is none of string, number, boolean, json and bytes");
+}
+
+static void take_flag(void *context, const struct span *columns, size_t n)
+{
+    (void)n;
+    harvest_flag(context, columns[2], columns[0], columns[1]);
+}
+
+void read_postgres(struct harvest *h)
+{
+    const struct options *o = h->o;
+    const struct postgres_options options = { h->address, h->password, IMPORT_TIMEOUT_S, false };
+    struct postgres *p = postgres_open(&options, &cli_heap, &h->fault);
+    struct postgres_query begin = { .sql =
+                                        "BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY; "
+                                        "SELECT WHERE to_regclass('feature_flags') IS NOT NULL" };
+    struct postgres_query q = { .sql = o->source_query ? o->source_query : newest_configs,
+                                .row = take_config,
+                                .context = h };
+    if (!p)
+        return;
+    if (postgres_run(p, &begin) && postgres_run(p, &q) && begin.rows && !o->source_query) {
+        q = (struct postgres_query){ .sql = newest_flags, .row = take_flag, .context = h };
+        if (o->source_prefix || o->below)
+            harvest_note(h, SPAN("feature_flags"), "is left out, because flags have no prefix");
+        else
+            (void)postgres_run(p, &q);
+    }
+    postgres_close(p);
+}

@@ -1,0 +1,92 @@
+/* Reads the strings and hashes of a Redis; with --format cache, the keys of docs/sinks.md. */
+#include "base/vec.h"
+#include "cli/import_int.h"
+
+struct scan {
+    struct harvest *h;
+    struct redis *redis;
+    VEC(struct span) others; /* keys that are no strings */
+};
+
+static void take_plain(void *context, struct span key, struct span value)
+{
+    struct scan *s = context;
+    if (value.data)
+        harvest_text(s->h, SPAN_NONE, key, value);
+    else
+        VEC_PUSH(&s->others, &cli_heap, arena_copy(&s->h->arena, key));
+}
+
+static void take_cached(void *context, struct span key, struct span text)
+{
+    struct harvest *h = context;
+    struct feed_change c;
+    struct jdoc *doc;
+    struct jdoc_fault fault;
+    const struct jdoc *value = NULL, *type = NULL;
+    if (!text.data || !sink_redis_key_read(key, &h->arena, &c))
+        return;
+    if (jdoc_read(text, &h->scratch, &doc, &fault) == ERR_OK && doc->type == JDOC_OBJECT) {
+        value = jdoc_member(doc, SPAN("value"));
+        type = jdoc_member(doc, SPAN("type"));
+    }
+    if (!value)
+        harvest_refuse(h, key, "it is not a JSON object with the member \"value\"");
+    else if (type && type->type == JDOC_STRING && span_is(type->text, "bytes") &&
+             value->type == JDOC_STRING)
+        harvest_bytes(h, c.environment, c.key, value->text);
+    else
+        harvest_tree(h, c.environment, c.key, value);
+}
+
+/* Each field becomes the config KEY/FIELD. A key that was deleted meanwhile has none. */
+static bool take_hash(struct scan *s, struct span key)
+{
+    struct harvest *h = s->h;
+    struct resp_item head = { 0 }, item;
+    struct buf name;
+    RESP_COMMAND(redis_output(s->redis), SPAN("HGETALL"), key);
+    bool good = redis_next(s->redis, &head);
+    if (head.type == RESP_ERROR && span_starts(head.text, SPAN("WRONGTYPE"))) {
+        h->fault.why[0] = 0;
+        return harvest_refuse(h, key, "only strings and hashes are imported; see --source-prefix");
+    }
+    buf_open(&name, &cli_heap);
+    buf_span(&name, key);
+    buf_u8(&name, '/');
+    for (int64_t i = 0; good && i < head.n && (good = redis_next(s->redis, &item)); i++) {
+        if (i % 2) {
+            harvest_text(h, SPAN_NONE, buf_all(&name), item.text);
+            name.len = key.len + 1;
+        } else {
+            buf_span(&name, item.text);
+        }
+    }
+    buf_close(&name);
+    return good;
+}
+
+void read_redis(struct harvest *h)
+{
+    const struct options *o = h->o;
+    struct scan s = { .h = h };
+    if (o->format && strcmp(o->format, "cache") != 0)
+        harvest_refuse(h, SPAN("--format"), "the only one for Redis is cache");
+    else
+        s.redis = redis_open_url(&h->url, h->password, o->source_cacert, IMPORT_TIMEOUT_S,
+                                 &cli_heap, &h->fault);
+    if (!s.redis)
+        return;
+    h->fault.why[0] = 0; /* of a host that was tried before */
+    if (redis_is_cluster(s.redis))
+        harvest_refuse(h, SPAN("the source"), "importing from Redis Cluster is not supported");
+    else if (o->format)
+        (void)redis_scan(s.redis, SPAN("config:"), take_cached, h);
+    else
+        (void)redis_scan(s.redis, span_text(o->source_prefix ? o->source_prefix : ""), take_plain,
+                         &s);
+    for (size_t i = 0; i < s.others.n && !h->fault.why[0]; i++)
+        (void)take_hash(&s, s.others.items[i]);
+    VEC_CLOSE(&s.others, &cli_heap);
+    redis_close(s.redis);
+}

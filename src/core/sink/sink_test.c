@@ -1,0 +1,100 @@
+#include "core/sink/sink.h"
+#include "base/check.h"
+#include "base/format.h"
+#include "base/test.h"
+
+static struct alloc heap;
+static struct arena arena;
+static struct kv *kv;
+
+static void open_store(void)
+{
+    alloc_heap(&heap);
+    arena_open(&arena, &heap);
+    kv = kv_open(&heap);
+}
+
+static void close_store(void)
+{
+    kv_close(kv);
+    arena_close(&arena);
+}
+
+/* One revision that writes the key, or so many keys that begin with it. */
+static void write(int64_t now_ms, const char *key, int count, const char *value)
+{
+    const struct kv_change *changes;
+    struct kv_put_result result;
+    size_t n;
+    kv_begin(kv, now_ms, SPAN_NONE);
+    for (int i = 0; i < count; i++) {
+        struct kv_put put = { .key = span_text(i ? arena_format(&arena, "%s%d", key, i) : key),
+                              .value = span_text(value) };
+        CHECK(kv_put(kv, &put, &result) == ERR_OK);
+    }
+    kv_end(kv, &changes, &n);
+}
+
+static struct feed_page next_page(struct sink_query *q)
+{
+    struct feed_page page;
+    struct buf b;
+    buf_open(&b, &heap);
+    CHECK(sink_page(kv, q, &arena, &b) == ERR_OK);
+    CHECK(!feed_read(span_of(b.data, b.len - 1), &arena, &page));
+    CHECK(feed_read(arena_copy(&arena, buf_all(&b)), &arena, &page));
+    buf_close(&b);
+    q->cursor = page.cursor;
+    q->from = page.next;
+    return page;
+}
+
+TEST(sink_pages_keep_transactions_whole)
+{
+    struct sink_query q = { .cursor.revision = 1 };
+    open_store();
+    sink_query_add(&q, SPAN_NONE, true, &arena);
+    write(1, "confman/config/e/a", SINK_PAGE_CHANGES - 1, "v");
+    write(2, "confman/config/e/b", 256, "v");
+    write(3, "confman/config/e/c", FEED_CHANGES_MAX + 1, "v");
+    EXPECT(next_page(&q).n == SINK_PAGE_CHANGES + 255 && q.cursor.revision == 3 && !q.cursor.part);
+    EXPECT(next_page(&q).more && q.cursor.part == FEED_CHANGES_MAX);
+    EXPECT(next_page(&q).n == 1 && q.cursor.revision == 4 && q.cursor.stamp == 3);
+    write(4, FEED_SINKS "s" FEED_STATUS, 1, "{}");
+    EXPECT(!next_page(&q).moved);
+    write(5, "confman/secret/s/a", SINK_PAGE_WRITES, "v");
+    write(6, "confman/flagset/e", 1, "v");
+    struct feed_page page = next_page(&q);
+    EXPECT(page.moved && page.more && !page.n && !next_page(&q).n);
+    close_store();
+}
+
+TEST(sink_snapshot_stays_in_its_scope_and_revision)
+{
+    struct sink_query q = { .snapshot = true, .prefix = SPAN("app/"), .from = SPAN("confman/") };
+    open_store();
+    sink_query_add(&q, SPAN("e"), false, &arena);
+    write(1, "confman/config/e/aaa", 1, "v");
+    write(1, "confman/config/e2/app/", 1, "v");
+    write(1, "confman/config/e/app/", 3, arena_format(&arena, "%*s", SINK_PAGE_BYTES / 2, ""));
+    EXPECT(next_page(&q).n == 2);
+    write(2, "confman/config/e/app/z", 1, "v");
+    EXPECT(next_page(&q).n == 1 && !q.from.len && q.cursor.revision == 4);
+    q.from = SPAN("confman/config/e2/");
+    EXPECT(next_page(&q).n == 0);
+    close_store();
+}
+
+TEST(sink_holds_compaction_within_its_bounds)
+{
+    const struct sink_bounds bounds = { .revisions = 2, .ms = 100 };
+    open_store();
+    EXPECT(sink_hold(kv, &bounds, 0, &arena) == INT64_MAX);
+    write(0, FEED_SINKS "s" FEED_STATUS, 1, "{\"state\":\"running\",\"revision\":1}");
+    write(5000, "a", 1, "v");
+    EXPECT(sink_hold(kv, &bounds, 5100, &arena) == 1);
+    EXPECT(sink_hold(kv, &bounds, 5101, &arena) == INT64_MAX);
+    write(5000, "a", 1, "v");
+    EXPECT(sink_hold(kv, &bounds, 5000, &arena) == INT64_MAX);
+    close_store();
+}

@@ -1,0 +1,89 @@
+#include "wire/properties/properties.h"
+
+#define BLANKS " \t\f"
+
+static bool begins_with(struct span text, const char *any)
+{
+    return text.len && text.data[0] && strchr(any, text.data[0]);
+}
+
+static void skip(struct span *text, const char *any)
+{
+    while (begins_with(*text, any))
+        *text = span_from(*text, 1);
+}
+
+/* A backslash at the end of a line joins the next one, without its indentation. */
+static void join_lines(struct span *text)
+{
+    while (begins_with(*text, "\\") && begins_with(span_from(*text, 1), "\r\n")) {
+        *text = span_from(*text, span_starts(*text, SPAN("\\\r\n")) ? 3 : 2);
+        skip(text, BLANKS);
+    }
+}
+
+static bool take_hex(struct span *text, uint32_t *out)
+{
+    *out = 0;
+    for (int i = 0; i < 4; i++) {
+        uint8_t c;
+        if (!begins_with(*text, "0123456789abcdefABCDEF") || !span_u8(text, &c))
+            return false;
+        *out = *out << 4 | ((c & 15u) + (c > '9' ? 9 : 0));
+    }
+    return true;
+}
+
+static bool take_unicode(struct span *text, struct buf *out)
+{
+    static const uint8_t first[] = { 0, 0xc0, 0xe0, 0xf0 };
+    struct span mark;
+    uint32_t code, low;
+    if (!take_hex(text, &code))
+        return false;
+    if (code >= 0xd800 && code < 0xe000) {
+        if (code >= 0xdc00 || !span_take(text, 2, &mark) || !span_is(mark, "\\u") ||
+            !take_hex(text, &low) || low < 0xdc00 || low >= 0xe000)
+            return false;
+        code = 0x10000 + ((code & 0x3ff) << 10 | (low & 0x3ff));
+    }
+    int more = (code >= 0x80) + (code >= 0x800) + (code >= 0x10000);
+    buf_u8(out, (uint8_t)(first[more] | code >> (6 * more)));
+    while (more-- > 0)
+        buf_u8(out, (uint8_t)(0x80 | (code >> (6 * more) & 0x3f)));
+    return true;
+}
+
+static bool take_until(struct span *text, const char *ends, struct buf *out)
+{
+    static const uint8_t escapes[256] = { ['t'] = '\t', ['n'] = '\n', ['r'] = '\r', ['f'] = '\f' };
+    uint8_t c;
+    buf_reset(out);
+    for (join_lines(text); !begins_with(*text, ends) && span_u8(text, &c); join_lines(text)) {
+        if (c != '\\')
+            buf_u8(out, c);
+        else if (!span_u8(text, &c))
+            break;
+        else if (c != 'u')
+            buf_u8(out, escapes[c] ? escapes[c] : c);
+        else if (!take_unicode(text, out))
+            return false;
+    }
+    return true;
+}
+
+enum properties_result properties_next(struct span *text, struct buf *name, struct buf *value)
+{
+    for (skip(text, BLANKS "\r\n"); begins_with(*text, "#!"); skip(text, BLANKS "\r\n"))
+        while (text->len && !begins_with(*text, "\r\n"))
+            *text = span_from(*text, 1);
+    if (!text->len)
+        return PROPERTIES_END;
+    if (!take_until(text, BLANKS "=:\r\n", name))
+        return PROPERTIES_BAD_ESCAPE;
+    skip(text, BLANKS);
+    join_lines(text);
+    *text = span_from(*text, begins_with(*text, "=:"));
+    skip(text, BLANKS);
+    return take_until(text, "\r\n", value) ? PROPERTIES_PAIR : PROPERTIES_BAD_ESCAPE;
+}

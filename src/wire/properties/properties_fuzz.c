@@ -1,0 +1,20 @@
+/* Any bytes as a file: each property takes some input, and is no longer than that. */
+#include "base/check.h"
+#include "wire/properties/properties.h"
+
+int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
+
+int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
+{
+    struct span text = span_of(data, size);
+    struct alloc heap;
+    struct buf name, value;
+    alloc_heap(&heap);
+    buf_open(&name, &heap);
+    buf_open(&value, &heap);
+    for (; properties_next(&text, &name, &value) == PROPERTIES_PAIR; size = text.len)
+        CHECK(text.len < size && name.len + value.len <= size - text.len);
+    buf_close(&name);
+    buf_close(&value);
+    return 0;
+}

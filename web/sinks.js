@@ -1,0 +1,100 @@
+// Sinks: where changes are copied to, and how far each copy is behind.
+import { h, dialog, note, plural } from "./dom.js";
+import { get, call, peek } from "./http.js";
+import { head, card, table, stated, empty, failure, update, rowButton } from "./parts.js";
+import { mayBelow } from "./rights.js";
+
+/**
+ * @typedef {{name: string, state: string, runner: string, target?: string, error?: string,
+ *   changes?: number, skipped?: number, lag_revisions: number, lag_ms: number,
+ *   needs_snapshot: boolean, reported_at: string}} Sink
+ */
+
+const BEHIND_MS = 30000;
+/** @type {Record<string, string[]>} */
+const STATES = {
+  running: ["good", "Running"],
+  behind: ["warn", "Behind"],
+  snapshot: ["hold", "Taking a snapshot"],
+  failing: ["bad", "Failing"],
+  stopped: ["warn", "Stopped"],
+};
+
+/** @param {Sink} s */
+const stateOf = (s) =>
+  STATES[s.state === "running" && s.lag_ms > BEHIND_MS ? "behind" : s.state] || [
+    "hold",
+    "Starting",
+  ];
+
+/** @param {Sink} s */
+function lagOf(s) {
+  if (s.needs_snapshot) return "Needs a snapshot";
+  return s.lag_revisions ? plural(s.lag_revisions, "revision") : "Up to date";
+}
+
+export const maySeeSinks = () => mayBelow("read", "confman/sink/");
+
+/** @param {string} name */
+const forget = (name) =>
+  dialog({
+    title: `Forget the sink ${name}?`,
+    body: h("p", {}, "Compaction will no longer wait for it. Its data stays at the target."),
+    action: "Forget",
+    danger: true,
+    submit: async () => {
+      await call("DELETE", `/v1/sinks/${name}`);
+      note(`The sink ${name} is forgotten.`);
+    },
+  });
+
+/** @param {Sink} s */
+function row(s) {
+  const [tone, state] = stateOf(s);
+  const more = s.error || (s.skipped ? `${plural(s.skipped, "key")} with bad names skipped` : "");
+  return [
+    h("div", {}, h("strong", {}, s.name), h("div", { class: "hint mono" }, s.target)),
+    h("div", {}, stated(tone, state), h("div", { class: "hint" }, more)),
+    s.runner || "Nobody",
+    lagOf(s),
+    plural(s.changes || 0, "change"),
+    s.runner ? "" : rowButton("Forget", () => forget(s.name), `Forget ${s.name}`),
+  ];
+}
+
+/** @param {import("./view.js").View} view */
+export function sinks(view) {
+  const body = h("div", { class: "stack" });
+  const columns = ["Sink", "State", "Run by", ">Behind", ">Written", ">"];
+  view.root.append(
+    head("Sinks", "Copies of configs and flags in other systems. Secrets are never copied."),
+    body,
+  );
+  view.every(2000, async () => {
+    try {
+      const { items } = await get("/v1/sinks");
+      const none = empty("No sinks yet", [
+        "Feed PostgreSQL, Redis, Kafka or a webhook: ",
+        h("code", {}, "confman sink run cache --to redis://127.0.0.1:6379"),
+      ]);
+      update(body, card("", items.length ? table("Sinks", columns, items.map(row)) : none));
+    } catch (e) {
+      update(body, card("", failure(e, "the sinks")));
+    }
+  });
+}
+
+/** @returns {Promise<import("./health.js").Problem[]>} */
+export async function sinkProblems() {
+  /** @type {Sink[]} */
+  const all = (maySeeSinks() && (await peek("/v1/sinks"))?.items) || [];
+  return all
+    .filter((s) => ["warn", "bad"].includes(stateOf(s)[0]))
+    .map((s) => ({
+      tone: "warn",
+      title: `The sink ${s.name} is ${stateOf(s)[1].toLowerCase()}`,
+      more: s.error || s.target || "",
+      href: "#/sinks",
+      action: "See sinks",
+    }));
+}
