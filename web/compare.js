@@ -26,6 +26,7 @@ export class Comparison {
     const { kind } = options;
     this.view = view;
     this.options = options;
+    this.unlisted = /** @type {any} */ (known).more;
     this.names = readable(known, kind);
     this.shown = shownEnvironments(view, this.names);
     /**
@@ -111,7 +112,11 @@ export class Comparison {
     const partly = sources.some((x) => x.more || x.error || x.prefixes);
     const where = [
       view.get("prefix") && `below ${view.get("prefix")}`,
-      elsewhere ? `in ${this.shown.join(", ")}` : "in all environments",
+      elsewhere
+        ? `in ${this.shown.join(", ")}`
+        : this.unlisted
+          ? `in the first ${this.names.length} environments`
+          : "in all environments that you can read",
       view.get("filter") && "with the chosen filter",
     ]
       .filter(Boolean)

@@ -1,7 +1,7 @@
 // Who runs what: subscribed clients, and the revision that each says it runs.
 import { h, button, count, debounced, plural, since } from "./dom.js";
-import { environments } from "./environments.js";
-import { find, get, peek, queryOf } from "./http.js";
+import { environments, reachedBy } from "./environments.js";
+import { get, peek, queryOf } from "./http.js";
 import {
   banner,
   bar,
@@ -60,28 +60,53 @@ const scopeOf = (s) =>
       ? `flags ${s.flags}…`
       : "all flags");
 
-// A client that is behind with other keys may well run the newest value of this one.
-function forOneConfig(page, config) {
-  for (const c of page.clients) {
-    const isLate = (s) => s.state === "behind" || s.state === "failed";
-    const worst = () => Object.keys(STATES).find((x) => c.subscriptions.some((s) => s.state === x));
-    if (!c.connected || !config || config.from || !worst()) continue;
-    page.counts[worst()]--;
-    for (const s of c.subscriptions)
-      if (isLate(s) && s.environment === config.environment && s.revision >= config.revision)
-        Object.assign(s, { state: "running", error: undefined });
-    page.counts[worst()]++;
+// The server answers who hears of a key. Of those, clients of an environment that overrides it do
+// not use it, and a client that is behind with other keys may run the newest value of this one.
+async function narrow(page, { key, flags, environment }) {
+  const all = page.clients.flatMap((c) => c.subscriptions),
+    asked = new Map();
+  const reached = all.some((s) => s.environment !== environment)
+    ? await reachedBy(key ? "config" : "flag", key || flags, environment)
+    : [environment];
+  function revisionAt(s, revision) {
+    const url = urlOf("config", key, s.environment, { revision });
+    if (!asked.has(url))
+      asked.set(
+        url,
+        peek(url).then((x) => x?.revision),
+      );
+    return asked.get(url);
   }
+  function tally(step) {
+    for (const c of page.clients.filter((x) => x.connected))
+      page.counts[Object.keys(STATES).find((x) => c.subscriptions.some((s) => s.state === x))] +=
+        step;
+  }
+  tally(-1);
+  for (const s of all.filter((x) => key && x.revision && /behind|failed/.test(x.state))) {
+    const [then, now] = await Promise.all([revisionAt(s, s.revision), revisionAt(s)]);
+    if (now && then === now) Object.assign(s, { state: "running", error: undefined });
+  }
+  for (const c of page.clients)
+    c.subscriptions = c.subscriptions.filter((s) => reached.includes(s.environment));
+  page.clients = page.clients.filter((c) => c.subscriptions.length);
+  tally(1);
+  return page;
+}
+
+/** The clients that use one config or flag, or null if that cannot be read. */
+export async function clientsOf(about) {
+  const page = await peek(`/v1/deliveries?${queryOf({ ...about, limit: 1000 })}`);
+  return page && narrow(page, about);
 }
 
 /** "Read by" in a drawer, kept up to date until stop. about: {key or flags, environment}. */
 export function readBy(view, about) {
   const node = h("div", { class: "group" });
   const stop = view.listen({ topic: "deliveries", ...about }, async () => {
-    const page = await peek(`/v1/deliveries?${queryOf({ ...about, limit: PAGE })}`);
+    const page = await clientsOf(about);
     if (!page) return;
-    if (about.key && total(page.counts))
-      forOneConfig(page, await peek(urlOf("config", about.key, about.environment)));
+
     const { behind, failed, silent } = page.counts,
       n = total(page.counts),
       old = behind + failed;
@@ -265,7 +290,7 @@ export async function deliveries(view) {
     try {
       const whole = await readPages(""),
         page = wanted && whole.next_page_token ? await readPages(wanted) : whole;
-      if (key && environment) forOneConfig(whole, await find(urlOf("config", key, environment)));
+      if (key && environment) await narrow(whole, about());
       const rows = await rowsOf(page, wanted),
         { counts } = whole;
       if (mine !== asked) return;

@@ -17,7 +17,7 @@ const stage = (name) => (name === DEFAULT ? 0 : /^(prod|live)/i.test(name) ? 2 :
  * @returns {Promise<{name: string, parent?: string}[]>}
  */
 export async function environments() {
-  const { items } = await get("/v1/environments").catch((e) =>
+  const { items, more } = await get("/v1/environments").catch((e) =>
     e.status === 403 ? { items: [] } : Promise.reject(e),
   );
   const granted = who()
@@ -25,6 +25,7 @@ export async function environments() {
     .map((g) => g.environment);
   for (const name of [DEFAULT, ...granted])
     if (name && !items.some((x) => x.name === name)) items.push({ name });
+  items.more = more; // the server has not listed all
   const rank = new Map(items.map((x) => [x, stage(x.name) * 10 + chainOf(items, x.name).length]));
   return items.sort((a, b) => rank.get(a) - rank.get(b) || a.name.localeCompare(b.name));
 }
@@ -105,6 +106,7 @@ export function environmentPicker(view, names) {
 
 /** Adds to the items of a short plan what each inherits where it has no value of its own. */
 export async function withInherited(items) {
+  for (const x of items) if (x.kind === "flagset") x.environment = x.key;
   const open = items.filter((x) => !(x.from && x.to) && /^(config|flag)$/.test(x.kind));
   const known = open.length ? await environments() : [];
   await Promise.all(
@@ -115,6 +117,18 @@ export async function withInherited(items) {
     }),
   );
   return items;
+}
+
+/** An environment, and its heirs that have no value of their own for the key. */
+export async function reachedBy(kind, key, environment) {
+  const all = (await peek("/v1/environments"))?.items || [],
+    reached = [environment];
+  for (const name of reached) {
+    const children = all.filter((x) => x.parent === name && !reached.includes(x.name));
+    const own = await Promise.all(children.map((x) => peek(urlOf(kind, key, x.name))));
+    reached.push(...children.filter((_, i) => !own[i] || own[i].from).map((x) => x.name));
+  }
+  return reached;
 }
 
 export const manageEntry = () =>

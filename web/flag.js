@@ -6,6 +6,7 @@ import { currentEnvironment, environmentSwitch, environments, readable } from ".
 import { validate } from "./flag_conditions.js";
 import { FlagForm } from "./flag_form.js";
 import { defaultOf, describeChange, isFlag, isOn, switched } from "./flag_model.js";
+import { missingSegments } from "./flag_segments.js";
 import { trial } from "./flag_trial.js";
 import { switchFlag } from "./flags.js";
 import { history, shortChange, versions } from "./history.js";
@@ -104,12 +105,16 @@ export async function flag(view) {
     draw();
   }
   /** @param {string} from @param {string} to */
-  const copy = (from, to) =>
-    review({
-      items: [item(store.at(name, from).value, to)],
-      summary: `This copies the flag as it is published in ${from}.`,
-      said: `${name} is copied to ${to}.`,
-    });
+  async function copy(from, to) {
+    const { value } = store.at(name, from),
+      also = await missingSegments(value.targeting, from, to).catch(complain);
+    if (also)
+      review({
+        items: [item(value, to), ...also],
+        summary: `This copies the flag as it is published in ${from}.`,
+        said: `${name} is copied to ${to}.`,
+      });
+  }
   function actions() {
     const { from, inherited } = item(null),
       n = base ? describeChange(base.value, definition()).length || 1 : 1;

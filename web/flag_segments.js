@@ -8,23 +8,54 @@ import { review, withFaults } from "./publish.js";
 import { may } from "./rights.js";
 
 /**
- * Sets one segment, or deletes it if there is no rule.
- * @type {(environment: string, name: string, rule?: any) => Promise<any>}
+ * The change that sets these segments; undefined deletes one.
+ * @type {(environment: string, rules: Record<string, any>) => Promise<any>}
  */
-const change = async (environment, name, rule) => {
+const segmentChange = async (environment, rules) => {
   // Lists include inherited segments. A dry run tells the environment's own, and their version.
   const changes = [{ kind: "flagset", environment, op: "delete" }];
-  const plan = await call("POST", "/v1/txn?dry_run=draft&force=true", { changes }).catch(
-    withFaults,
+  const plan = await call("POST", "/v1/txn?dry_run=draft&force=true", { changes }).catch((e) =>
+    e.status === 412 ? { items: [] } : withFaults(e),
   );
   const { from } = plan.items[0] || { from: null },
     own = from ? from.value : {};
+  const value = { ...own, $evaluators: { ...own.$evaluators, ...rules } };
+  return { kind: "flagset", environment, from, to: { type: "json", value } };
+};
+
+/** @type {(environment: string) => Promise<Record<string, any>>} */
+const segmentsOf = async (environment) =>
+  (await get(`/v1/flags?${queryOf({ environment })}`)).$evaluators;
+/** @type {(rule: any) => string[]} */
+const namedBy = (rule) =>
+  !rule || typeof rule !== "object"
+    ? []
+    : rule.$ref
+      ? [rule.$ref]
+      : Object.values(rule).flatMap(namedBy);
+
+/**
+ * The changes that give an environment the segments which a copied rule needs there.
+ * @type {(rule: any, from: string, to: string) => Promise<any[]>}
+ */
+export const missingSegments = async (rule, from, to) => {
+  const needed = new Set(namedBy(rule));
+  if (!needed.size) return [];
+  const [source, target] = await Promise.all([from, to].map(segmentsOf));
+  for (const name of needed) if (!target[name]) namedBy(source[name]).forEach((x) => needed.add(x));
+  const missing = Object.entries(source).filter(([name]) => needed.has(name) && !target[name]);
+  return missing.length ? [await segmentChange(to, Object.fromEntries(missing))] : [];
+};
+
+/** @type {(environment: string, name: string, rule?: any) => Promise<any>} */
+const change = async (environment, name, rule) => {
+  const item = await segmentChange(environment, { [name]: rule }),
+    own = item.from ? item.from.value : {};
   if (!rule && !(name in (own.$evaluators || {})))
     throw new Error(`${name} is inherited. Delete it where it is set.`);
-  const to = { type: "json", value: { ...own, $evaluators: { ...own.$evaluators, [name]: rule } } };
   return orStay(
     review({
-      items: [{ kind: "flagset", environment, from, to }],
+      items: [item],
       what: `segment ${name}`,
       verb: rule ? "Publish" : "Delete",
       said: `Segment ${name} is ${rule ? "published" : "deleted"}.`,
@@ -61,7 +92,7 @@ export function manageSegments(names, first) {
   const list = h("div", { class: "group" });
   /** @param {string} environment */
   async function draw(environment) {
-    const all = (await get(`/v1/flags?${queryOf({ environment })}`)).$evaluators;
+    const all = await segmentsOf(environment);
     const writes = may("write", `confman/flagset/${environment}`);
     const open = (name = "") =>
       edit(environment, all, name)

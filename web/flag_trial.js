@@ -162,6 +162,18 @@ export function trial(name, environment, lookUp, mark) {
       refill(result, explanation(d, answer, probe.variant, typed[USER]));
       mark(Object.keys(context()).length ? probe.variant : "none");
     } catch (e) {
+      // Trying a definition takes the right to read all flags. The published one takes less.
+      const published =
+        /** @type {any} */ (e).status === 403 &&
+        (await call("POST", url, { context: context() }).catch(() => null));
+      if (published) {
+        scope.textContent = "as published";
+        return refill(
+          result,
+          h("p", { class: "result" }, `Gets ${published.variant ?? "no variant"}`),
+          published.trace.map(sentence).join(" "),
+        );
+      }
       refill(result, h("p", { class: "problem" }, /** @type {Error} */ (e).message));
     }
   }

@@ -71,7 +71,7 @@ function checked() {
       row(
         "Clients",
         toneOf("clients"),
-        `${count(counts.running)} up to date`,
+        health.clients.clients.length ? `${count(counts.running)} up to date` : "none subscribed",
         counts.behind + counts.failed > 0 &&
           `${count(counts.behind + counts.failed)} on old values`,
       ),

@@ -1,6 +1,8 @@
 // The review: what a change does, whom it reaches and what it needs; then publish or propose.
 // Edits, deletions, copies, imports and rollbacks all pass through it.
 import { kindsOf, whole } from "./batch.js";
+import { clientsOf } from "./deliveries.js";
+import { reachedBy } from "./environments.js";
 import { diffView } from "./diff.js";
 import { h, clock, count, dialog, field, note, plural, refill, sentence } from "./dom.js";
 import { recheck } from "./health.js";
@@ -98,7 +100,7 @@ export function plannedChange({ kind, key, environment, from, to, inherited }) {
       {},
       h("b", {}, kind === "flagset" ? "Segments" : key),
       hint(
-        ` in ${environment}, ${what}`,
+        `${environment ? ` in ${environment}` : ""}, ${what}`,
         from && to && from.type !== to.type && `, ${from.type} → ${to.type}`,
       ),
     ),
@@ -109,21 +111,11 @@ export function plannedChange({ kind, key, environment, from, to, inherited }) {
 // Who gets a single change: subscribed clients, and environments that inherit it.
 async function audience({ kind, key, environment }) {
   if (kind === "flagset") return [];
-  const [clients, all] = await Promise.all([
-    peek(
-      `/v1/deliveries?` +
-        `${queryOf({ [kind === "flag" ? "flags" : "key"]: key, environment, limit: 1 })}`,
-    ),
-    peek("/v1/environments"),
+  const about = { [kind === "flag" ? "flags" : "key"]: key, environment };
+  const [clients, reached] = await Promise.all([
+    clientsOf(about),
+    reachedBy(kind, key, environment),
   ]);
-  const reached = [environment];
-  for (const name of reached) {
-    const children = (all?.items || []).filter(
-      (x) => x.parent === name && !reached.includes(x.name),
-    );
-    const own = await Promise.all(children.map((x) => peek(urlOf(kind, key, x.name))));
-    reached.push(...children.filter((_, i) => !own[i] || own[i].from).map((x) => x.name));
-  }
   const n =
     clients &&
     ["running", "behind", "failed", "silent"].reduce((sum, x) => sum + (clients.counts[x] || 0), 0);
@@ -173,7 +165,11 @@ async function rebase(items) {
 const reversed = (items, done) =>
   done.items.map((x) => {
     const item = items.find(
-      (y) => y.environment === x.environment && (y.key || "") === (x.key || ""),
+      (y) =>
+        y.kind === x.kind &&
+        (x.kind === "flagset"
+          ? y.environment === x.key
+          : y.environment === x.environment && y.key === x.key),
     );
     return { ...item, from: item.to && { ...item.to, version: x.version }, to: item.from };
   });

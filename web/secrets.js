@@ -201,19 +201,31 @@ function drawSecret(view, namespace, path, secret, changed) {
         rowButton(text, () => f().catch(complain), `${text.replace("…", "")} version ${n}`);
     return h(
       "li",
-      { class: "line" },
+      { class: "version" },
       h(
         "span",
-        { class: "grow" },
+        {},
         h("b", {}, `Version ${n} `),
         isReadable(v)
-          ? hint(since(new Date(v.created_at_ms).toISOString(), ""))
+          ? hint(since(new Date(v.created_at_ms).toISOString()))
           : chip(v.destroyed ? "destroyed" : "deleted"),
       ),
       h(
         "span",
-        {},
+        { class: "flush" },
         isReadable(v) && act("Reveal…", () => reveal(namespace, path, n, shown)),
+        writes &&
+          isReadable(v) &&
+          n !== secret.current_version &&
+          act("Roll back…", () =>
+            confirm(
+              "Roll back",
+              `to version ${n}`,
+              "Its fields are stored again as the newest version.",
+              () => storeAgain(n),
+              `${path} is rolled back to version ${n}.`,
+            ),
+          ),
         writes &&
           !v.destroyed && [
             isDeleted(v)
@@ -243,6 +255,10 @@ function drawSecret(view, namespace, path, secret, changed) {
           ],
       ),
     );
+  }
+  async function storeAgain(version) {
+    const { data } = await get(urlOf(path, { namespace, version, reason: "to roll back to it" }));
+    await call("PUT", urlOf(path, { namespace, version: secret.current_version }), { data });
   }
   async function rotate() {
     const now = await get(urlOf(path, { namespace, metadata: true }));

@@ -99,7 +99,7 @@ export class Store {
     do {
       const page = await get(
         kind === "flag"
-          ? `/v1/flags?${queryOf({ environment, own: true, after: next })}`
+          ? `/v1/flags?${queryOf({ environment, own: true, prefix, after: next })}`
           : `/v1/config?` +
               `${queryOf({ environment, own: true, prefix, limit: PAGE, page_token: next })}`,
       );

@@ -62,6 +62,9 @@ class PreviewTest(ServerTest):
             for own, status in (("true", 200), ("false", 403)):
                 path = "diff?prefix=a/&environment=prod&own=" + own
                 self.assertEqual(ask(node, "GET", path, token=reader).status, status)
+            for prefix, status in (("a", 200), ("a&after=0", 200), ("b", 403), ("", 403)):
+                path = "flags?own=true&environment=prod&prefix=" + prefix
+                self.assertEqual(ask(node, "GET", path, token=reader).status, status)
             for method, path, body in (
                     ("POST", "flags/a:explain?", {"definition": {"enabled": True}}),
                     ("GET", "flags/b?history=true&", None)):
@@ -100,6 +103,7 @@ class PreviewTest(ServerTest):
         counts = {x["name"]: sum(x["usage"].get("hours", []))
                   for x in self.ok("GET", "flags?usage=true")["flags"]}
         self.assertEqual(counts, {"base": 2, "idle": 0, "used": 2})
+        self.assertEqual([x["name"] for x in self.ok("GET", "flags?prefix=i")["flags"]], ["idle"])
 
     def test_flag_history(self):
         self.ok("POST", "txn", {"change_log": "a start", "changes": [

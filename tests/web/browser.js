@@ -2,16 +2,92 @@
 // asked of the server beside them.
 const { chromium } = require("playwright-core");
 const assert = require("node:assert");
+const { execFileSync } = require("node:child_process");
 const fs = require("node:fs");
 const path = require("node:path");
 
 const BASE = process.env.PAGE;
 const PICTURES = process.env.PICTURES;
+const KEYBOARD = process.env.KEYBOARD;
 const AXE = fs.readFileSync(require.resolve("axe-core/axe.min.js"), "utf8");
 const WAIT_MS = Number(process.env.WAIT_MS || 20000);
 
 let browser;
 let opened = []; // by the test that runs
+
+// Moves the focus there by keys alone: Tab, and in a grid the arrows.
+async function tabTo(page, target) {
+  for (let presses = 0; presses < 200; presses++) {
+    const key = await target.evaluate((node) => {
+      const grid = node.closest(".grid"),
+        focused = document.activeElement;
+      if (focused !== (grid || node))
+        return focused.compareDocumentPosition(node) & Node.DOCUMENT_POSITION_PRECEDING
+          ? "Shift+Tab"
+          : "Tab";
+      if (!grid || node.matches(".cursor")) return "";
+      return node.parentNode.querySelector(".cursor") ? "ArrowRight" : "ArrowDown";
+    });
+    if (!key) return;
+    await page.keyboard.press(key);
+  }
+  assert.fail(`the keyboard does not reach ${target}`);
+}
+
+// What a user does, in the top dialog if one is open. Each counts as one step.
+function addActions(page) {
+  const top = page.locator("body, dialog[open]").last();
+  const labelled = (name) =>
+    top
+      .getByLabel(name, { exact: true })
+      .and(page.locator(":is(input, textarea, select, [role=textbox])"))
+      .last();
+  const actions = {
+    hit: (name, role = "button") =>
+      actions.pick(
+        top.getByRole(role, { name, exact: true }).last(),
+        role === "checkbox" ? " " : "Enter",
+      ),
+    pick: async (locator, key = "Enter") =>
+      KEYBOARD ? (await tabTo(page, locator), page.keys(key)) : locator.click(),
+    choose: async (name, label) =>
+      KEYBOARD
+        ? (await tabTo(page, labelled(name)), page.keys(...label))
+        : labelled(name).selectOption({ label }),
+    async enter(name, text) {
+      const box = labelled(name);
+      if (KEYBOARD) await tabTo(page, box);
+      if (!(await box.getAttribute("contenteditable"))) return box.fill(text);
+      await box.press("Control+a");
+      await box.evaluate((node, pasted) => {
+        const clipboardData = new DataTransfer();
+        clipboardData.setData("text/plain", pasted);
+        node.dispatchEvent(new ClipboardEvent("paste", { clipboardData, bubbles: true }));
+      }, text);
+    },
+  };
+  page.steps = 0;
+  for (const [name, act] of Object.entries(actions))
+    page[name] = (...all) => (page.steps++, act(...all));
+  page.field = labelled;
+  page.see = (text) => page.getByText(text).filter({ visible: true }).first().waitFor();
+  page.menu = async (name, entry) => (
+    await page.pick(page.locator("summary", { hasText: name })),
+    entry && page.hit(entry)
+  );
+  page.confirm = async (verb) => (await page.see("It passes all checks."), page.hit(verb));
+  page.publish = async () => (await page.hit(/^Review/), page.confirm("Publish"));
+  page.keys = async (...all) => {
+    for (const key of all) await page.keyboard.press(key);
+  };
+  page.visit = (hash) => page.evaluate((to) => (location.hash = to), hash);
+  page.signIn = async (user, password) => {
+    await page.getByRole("dialog", { name: "Sign in" }).waitFor();
+    await page.enter("User", user);
+    await page.enter("Password", password);
+    await page.hit("Sign in");
+  };
+}
 
 // A page that no error, refused script or foreign request may come from.
 async function open(hash, options = {}, base = BASE) {
@@ -19,10 +95,11 @@ async function open(hash, options = {}, base = BASE) {
   const page = await context.newPage();
   page.setDefaultTimeout(WAIT_MS);
   page.wrong = [];
+  addActions(page);
   opened.push(page);
-  page.on("pageerror", (e) => page.wrong.push(String(e)));
+  page.on("pageerror", (e) => page.wrong.push(e.stack));
   page.on("console", (m) => {
-    if (m.type() === "error" && !/status of (400|401|404|409|410|412|422)/.test(m.text()))
+    if (m.type() === "error" && !/status of (400|401|403|404|409|410|412|422)/.test(m.text()))
       page.wrong.push(m.text());
   });
   page.on("request", (r) => r.url().startsWith(base) || page.wrong.push(`asked ${r.url()}`));
@@ -43,39 +120,62 @@ async function until(page, condition, argument) {
   }
 }
 
-async function put(key, value, type, environment = "default") {
-  const answer = await fetch(`${BASE}/v1/config/${key}?environment=${environment}`, {
-    method: "PUT",
-    headers: { "content-type": "application/json" },
-    body: JSON.stringify({ value, type }),
-  });
-  assert.ok(answer.ok, `${key}: ${answer.status}`);
-  return answer.json();
+// The demo shop, as one of its users.
+async function openShop(user, hash = "", options = {}) {
+  const page = await open(hash, options, process.env.PAGE_SHOP);
+  await page.signIn(user, "demo");
+  await page.getByRole("heading", { level: 1 }).waitFor();
+  page.api = (path) => page.evaluate(async (x) => (await fetch(`/v1/${x}`)).json(), path);
+  page.steps = 0;
+  return page;
 }
+
+const send = (method, path, body) =>
+  fetch(`${BASE}/v1/${path}`, {
+    method,
+    headers: { "content-type": "application/json" },
+    body: JSON.stringify(body),
+  });
+async function api(method, path, body) {
+  const answer = await send(method, path, body),
+    text = await answer.text();
+  assert.ok(answer.ok, `${path}: ${text}`);
+  return text && JSON.parse(text);
+}
+const put = (key, value, type, environment = "default") =>
+  api("PUT", `config/${key}?environment=${environment}`, { value, type });
 const read = async (key) => (await fetch(`${BASE}/v1/config/${key}`)).json();
 
 async function picture(page, name) {
   await page.evaluate(() => document.querySelector(".notes")?.replaceChildren());
-  if (PICTURES) await page.screenshot({ path: path.join(PICTURES, `${name}.png`) });
+  if (!PICTURES) return;
+  fs.writeFileSync(
+    path.join(PICTURES, `${name}.png`),
+    execFileSync("pngquant", ["--nofs", "--strip", "64", "-"], { input: await page.screenshot() }),
+  );
 }
 
-// Serious and critical findings of axe. It comes in by the debugger's door, past the page's policy.
+// No finding of axe, of any weight. It comes in by the debugger's door, past the page's policy.
 async function accessible(page) {
-  await page.evaluate(AXE);
+  if (!(await page.evaluate(() => "axe" in window))) await page.evaluate(AXE);
   const found = await page.evaluate(() => axe.run(document, { resultTypes: ["violations"] }));
-  const bad = found.violations
-    .filter((v) => ["serious", "critical"].includes(v.impact))
-    .map((v) => `${v.id}: ${v.nodes.map((n) => `${n.target} ${n.failureSummary}`).join("; ")}`);
+  const bad = found.violations.map(
+    (v) => `${v.id}: ${v.nodes.map((n) => `${n.target} ${n.failureSummary}`).join("; ")}`,
+  );
   assert.deepStrictEqual(bad, []);
 }
 
-const rows = (page) => page.locator(".list [role=option]");
+const rows = (page) => page.locator(".list .row");
+const cell = (page, key, column) => row(page, key).getByRole("gridcell").nth(column);
 const row = (page, key) => rows(page).filter({ hasText: key });
 
 async function start() {
   browser = await chromium.launch({
     executablePath: process.env.CHROMIUM || "/usr/bin/chromium",
+    env: { ...process.env, FONTCONFIG_FILE: path.join(__dirname, "fonts.conf") },
     args: [
+      "--disable-lcd-text",
+      "--font-render-hinting=none",
       "--no-sandbox",
       "--disable-gpu",
       "--disable-quic",
@@ -94,6 +194,11 @@ module.exports = {
   BASE,
   PICTURES,
   accessible,
+  api,
+  cell,
+  openShop,
+  send,
+  tabTo,
   close,
   open,
   openedSince,

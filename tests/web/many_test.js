@@ -29,16 +29,14 @@ module.exports = {
         window.long.push(...l.getEntries().map((x) => x.duration)),
       ).observe({ type: "longtask", buffered: true });
     });
-    await until(page, () =>
-      /^10,0\d\d$/.test(document.querySelector(".head [role=status]").textContent),
-    );
+    await page.see(/^All 10,0\d\d$/);
     assert.ok((await rows(page).count()) < 60, "only what is seen is in the document");
     const reading = await page.evaluate(() => window.long.splice(0));
     // how long frames take while the whole list rolls by
     const frames = await page.evaluate(
       () =>
         new Promise((done) => {
-          const list = document.querySelector(".list");
+          const list = document.querySelector(".grid");
           const late = [];
           requestAnimationFrame(function step() {
             const began = performance.now();
@@ -81,6 +79,21 @@ module.exports = {
     await close(page);
   },
 
+  async a_search_looks_beyond_what_is_listed() {
+    await putAll(
+      Array.from({ length: 50100 }, (_, i) => [`confman/config/huge/${100000 + i}`, "x"]),
+    );
+    const page = await open("#/configs?show=huge");
+    await page.see("Only the first 50,000 of huge are listed.");
+    await page.getByRole("searchbox").fill("150099");
+    await row(page, "150099").waitFor();
+    await page.visit("#/configs?show=default&find=150099");
+    await page.see("Looked in default.");
+    await page.hit("Look everywhere");
+    await row(page, "150099").waitFor();
+    await close(page);
+  },
+
   async ten_thousand_flags() {
     const flag = { state: "ENABLED", variants: { on: true, off: false }, defaultVariant: "off" };
     const names = Array.from({ length: 10000 }, (_, i) => `many-${String(i).padStart(5, "0")}`);
@@ -92,7 +105,7 @@ module.exports = {
     assert.ok(made.ok);
     await putAll(names.map((n) => [`confman/flag/crowded/${n}`, JSON.stringify(flag)]));
     const began = Date.now();
-    const page = await open("#/flags?environment=crowded");
+    const page = await open("#/flags?show=crowded");
     await until(page, () => document.querySelector("main").textContent.includes("10,000"));
     const read_ms = Date.now() - began;
     assert.ok((await rows(page).count()) < 60, "only what is seen is in the document");

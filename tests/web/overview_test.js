@@ -1,8 +1,54 @@
 // What an operator is told first: what is not well, and what to do about it.
 const assert = require("node:assert");
-const { accessible, close, open, put, picture } = require("./browser.js");
+const { accessible, close, open, picture, put, until } = require("./browser.js");
 
 module.exports = {
+  async first_visit() {
+    const page = await open("");
+    await page.see("confman is running");
+    await accessible(page);
+    await picture(page, "first-visit");
+    await page.hit(/^Config A value/, "link");
+    await page.enter("Key", "first/config");
+    await page.hit("Create");
+    await page.see("first/config is created in default.");
+    await page.visit("#/overview");
+    await page.getByRole("img", { name: "Done" }).waitFor();
+    await page.hit("Hide");
+    await page.see("All is well");
+    await until(
+      page,
+      () =>
+        window.Chart.getChart(document.querySelector("canvas")).data.datasets[0].data.length > 1,
+    );
+    await page.hit("Details");
+    await page.see("Peer address");
+    await accessible(page);
+    await close(page);
+  },
+
+  async a_frozen_member_shows_on_every_overview() {
+    const members = JSON.parse(process.env.PAGE_MEMBERS);
+    for (const m of members)
+      Object.assign(
+        m,
+        (await (await fetch(`${m.url}/v1/cluster`)).json()).members.find((x) => x.self),
+      );
+    const frozen = members.find((m) => m.role !== "leader");
+    const pages = await Promise.all(
+      members.filter((m) => m !== frozen).map((m) => open("", {}, m.url)),
+    );
+    const problem = (page) => page.locator(".problems").getByText(`${frozen.name} does not answer`);
+    for (const page of pages) await page.see("Reads and writes work");
+    process.kill(frozen.pid, "SIGSTOP");
+    try {
+      for (const page of pages) await problem(page).waitFor();
+    } finally {
+      process.kill(frozen.pid, "SIGCONT");
+    }
+    for (const page of pages) (await problem(page).waitFor({ state: "hidden" }), await close(page));
+  },
+
   async how_old_it_is_that_a_server_shows() {
     const page = await open("#/configs");
     const old = page.locator(".old");
@@ -15,9 +61,9 @@ module.exports = {
     assert.ok(await old.isHidden());
     await page.route("**/v1/**", tell(185000));
     await page.goto(`${page.url().split("#")[0]}#/flags`);
-    await old.filter({ hasText: "may be 3 minutes old" }).waitFor();
+    await old.filter({ hasText: "may be 3 min old" }).waitFor();
     await accessible(page);
-    await page.unroute("**/v1/**");
+    await page.unrouteAll({ behavior: "ignoreErrors" });
     await page.goto(`${page.url().split("#")[0]}#/configs`);
     await old.waitFor({ state: "hidden" });
     await close(page);
@@ -26,7 +72,7 @@ module.exports = {
   async what_is_not_well_is_told_with_where_to_look() {
     const now = await put("sick/limit", 1);
     const page = await open("");
-    await page.getByText("Everything is well").waitFor();
+    await page.getByText("All is well").waitFor();
     // a client that cannot use what was published
     await page.evaluate(
       (revision) =>
@@ -45,17 +91,23 @@ module.exports = {
         }),
       now.revision,
     );
-    await page.getByText("One thing is not well").waitFor();
-    const wrong = page.getByRole("list", { name: "What is not well" });
+    await page.getByText("1 problem").waitFor();
+    const wrong = page.getByRole("list", { name: "Problems" });
     await wrong.getByText("1 client could not use what was published").waitFor();
     await accessible(page);
-    await picture(page, "overview-bad");
-    await wrong.getByRole("link", { name: "Show" }).click();
+    await wrong.getByRole("link", { name: "See clients" }).click();
     await page.getByText("limit too low").waitFor();
-    assert.strictEqual(await page.getByLabel("State").inputValue(), "failed");
+    await page.getByRole("button", { name: "Failed", pressed: true }).waitFor();
+    const next = await put("sick/limit", 2);
+    await page.hit(/^All/);
+    await page.evaluate(
+      (revision) => window.line.send(JSON.stringify({ type: "ack", revision })),
+      next.revision,
+    );
+    await page.getByRole("cell", { name: "Up to date" }).waitFor();
     await page.goBack();
     await page.evaluate(() => window.line.close());
-    await page.getByText("Everything is well").waitFor();
+    await page.getByText("All is well").waitFor();
     await close(page);
   },
 };

@@ -1,63 +1,125 @@
-// What the dialog says before anything is published, and when it is.
+// The review, drafts and rollbacks.
 const assert = require("node:assert");
-const { BASE, accessible, close, open, picture, put, read } = require("./browser.js");
-
-const send = (method, path, body) =>
-  fetch(`${BASE}/v1/${path}`, {
-    method,
-    headers: { "content-type": "application/json" },
-    body: body === undefined ? undefined : JSON.stringify(body),
-  });
+const { accessible, api, close, open, put, read, row, send } = require("./browser.js");
 
 // The page on that config of default, with a change under review.
 async function reviewed(key, text) {
-  const page = await open(`#/configs?environment=default&key=${encodeURIComponent(key)}`);
-  await page.getByRole("textbox", { name: "Value" }).fill(text);
-  await page.getByRole("button", { name: "Review change" }).click();
-  return [page, page.getByRole("dialog"), page.locator(".verdicts")];
+  const page = await open(`#/configs?environment=default&key=${key}`);
+  await page.enter("Value", text);
+  await page.hit("Review");
+  await page.see("It passes all checks.");
+  return page;
 }
 
 module.exports = {
-  async who_has_to_agree_is_told_before() {
+  async approvals_are_told_before_and_counted_truly() {
     await put("agreed/limit", 1);
-    assert.ok((await send("PUT", "guards/agreed/", { approvals: 2 })).ok);
-    const [page, sheet, said] = await reviewed("agreed/limit", "2");
-    await said.getByText("2 others have to agree first").waitFor();
-    assert.ok(await sheet.getByRole("button", { name: "Publish", exact: true }).isDisabled());
+    await api("PUT", "guards/agreed/", { approvals: 2 });
+    const page = await reviewed("agreed/limit", "2");
+    await page.see("It needs 2 approvals");
+    assert.strictEqual(await page.getByRole("button", { name: "Publish" }).count(), 0);
     await accessible(page);
-    await picture(page, "guarded");
-    await sheet.getByRole("button", { name: "Propose" }).click();
-    await page.getByText(/Draft \d+ is proposed/).waitFor();
+    await page.hit("Propose");
+    await page.hit(/^Open draft \d/, "link");
+    await api("POST", `drafts/${page.url().split("=").pop()}:approve`, {});
+    await page.see("This does not count: authors cannot approve their own draft.");
     assert.strictEqual((await read("agreed/limit")).value, 1);
-    assert.ok((await send("DELETE", "guards/agreed/")).ok);
+    await api("DELETE", "guards/agreed/");
     await close(page);
   },
 
   async who_inherits_it_is_told_before() {
-    assert.ok((await send("PUT", "environments/heir", { parent: "default" })).ok);
+    await api("PUT", "environments/heir", { parent: "default" });
     await put("willed/limit", 1);
-    const [page, , said] = await reviewed("willed/limit", "2");
-    await said.getByText(/heir.* inherits? it/).waitFor();
-    await said.getByText("Schemas and guards let it pass.").waitFor();
+    const page = await reviewed("willed/limit", "2");
+    await page.see("It also applies to heir");
     await close(page);
-    assert.ok((await send("DELETE", "environments/heir")).ok);
+    await api("DELETE", "environments/heir");
+  },
+
+  async conflict_is_shown_and_not_lost() {
+    await put("shop/race", "one");
+    const page = await reviewed("shop/race", "mine");
+    await put("shop/race", "theirs");
+    await page.hit("Publish");
+    await page.getByRole("alert").getByText("anonymous published version 2").waitFor();
+    await page.locator("dialog .gone", { hasText: "theirs" }).waitFor();
+    assert.strictEqual((await read("shop/race")).value, "theirs");
+    await page.hit("Publish");
+    await page.see("published as version 3");
+    assert.strictEqual((await read("shop/race")).value, "mine");
+    await page.hit("Undo");
+    await page.see("The change is undone.");
+    assert.strictEqual((await read("shop/race")).value, "theirs");
+    await close(page);
   },
 
   async at_a_time() {
     await put("later/limit", 1);
-    const [page, sheet] = await reviewed("later/limit", "2");
-    const soon = await page.evaluate(() => {
-      const t = new Date(Date.now() + 60000);
-      return new Date(t - t.getTimezoneOffset() * 60000).toISOString().slice(0, 16);
-    });
-    await sheet.getByLabel("When").fill(soon);
-    await sheet.getByRole("button", { name: "Schedule" }).click();
-    const words = await page.getByText(/Draft \d+ is published/).textContent();
-    const id = words.match(/\d+/)[0];
-    const state = async () => (await (await send("GET", `drafts/${id}`)).json()).state;
-    assert.strictEqual(await state(), "scheduled");
+    const page = await reviewed("later/limit", "2");
+    await page.choose("When", "At a set time");
+    await page.hit("Schedule");
+    await page.see("Choose a time in the future.");
+    await page.enter("Time", "2040-01-01T08:00");
+    await page.hit("Schedule");
+    await page.see("is scheduled for 1 Jan 2040");
+    await page.hit(/^Open draft \d/, "link");
+    await page.hit("Cancel schedule");
+    await page.see("is no longer scheduled");
     assert.strictEqual((await read("later/limit")).value, 1);
-    assert.ok((await send("POST", `drafts/${id}:cancel`, {})).ok);
+    await close(page);
+  },
+
+  async a_draft_is_proposed_renewed_approved_and_published() {
+    await put("shop/drafted", 1);
+    const page = await reviewed("shop/drafted", "2");
+    await page.enter("Reason", "more of it");
+    await page.hit("Save as draft");
+    await page.see(/Draft \d+ is proposed/);
+    assert.strictEqual((await put("shop/drafted", 7)).version, 2);
+    await page.hit(/^Drafts \d/, "link");
+    await row(page, "more of it").click();
+    await page.hit("Propose again");
+    await page.see("can be published");
+    await page.locator(".change .new", { hasText: "2" }).waitFor();
+    await page.enter("Comment", "fine");
+    await page.hit("Approve");
+    await page.locator(".rows").getByText("fine").waitFor();
+    await accessible(page);
+    await page.hit("Publish");
+    await page.see("Published by anonymous");
+    assert.strictEqual((await read("shop/drafted")).value, 2);
+    await page.visit("#/configs?key=shop/drafted&tab=history");
+    await page.see("“more of it”");
+    await close(page);
+  },
+
+  async a_guarded_rollback_is_proposed() {
+    const before = await put("back/one", 1);
+    await put("back/one", 2);
+    for (const key of ["two", "three"]) await put(`back/${key}`, 2);
+    await api("PUT", "guards/back/", {
+      approvals: 1,
+      author_may_approve: true,
+      max_deleted_percent: 10,
+    });
+    const page = await open("#/configs?environment=default&prefix=back/");
+    await page.hit("Roll back…");
+    await page.choose("Back to", "A revision");
+    await page.enter("Revision", String(before.revision));
+    await page.hit("Review");
+    await page.see("3 changes: 1 changed, 2 removed.");
+    await page.hit("Delete it anyway", "checkbox");
+    await accessible(page);
+    await page.confirm("Propose");
+    await page.hit("Open");
+    await page.hit("Approve");
+    await page.hit("Publish");
+    await page.see("Publish anyway?");
+    await page.hit("Publish");
+    await page.see("Published by");
+    assert.strictEqual((await read("back/one")).value, 1);
+    assert.strictEqual((await send("GET", "config/back/two")).status, 404);
     await close(page);
   },
 };

@@ -1,13 +1,7 @@
 // Schemas, guards, quotas and service accounts.
 const assert = require("node:assert");
-const { BASE, accessible, close, open, picture, put, row } = require("./browser.js");
+const { accessible, close, open, send, put, row } = require("./browser.js");
 
-const send = (method, path, body) =>
-  fetch(`${BASE}/v1/${path}`, {
-    method,
-    headers: { "content-type": "application/json" },
-    body: body === undefined ? undefined : JSON.stringify(body),
-  });
 const at = async (path) => (await send("GET", path)).json();
 
 module.exports = {
@@ -15,29 +9,27 @@ module.exports = {
     await put("ruled/one", { host: "a", port: 80 }, "json");
     await put("ruled/two", { host: "b", port: 0 }, "json");
     const page = await open("#/rules");
-    await page.getByRole("listbox").waitFor();
-    await page.keyboard.press("n");
-    const pane = page.getByRole("region", { name: "Editor" });
-    await pane.getByLabel("Configs").fill("ruled/");
-    const text = pane.getByLabel("JSON Schema");
-    await text.fill('{"type": "objct"}');
-    await pane.getByText(/\/type: a type is one of/).waitFor();
+    await page.see("New schema");
+    await page.keys("n");
+    const pane = page.locator(".drawer"),
+      sheet = page.getByRole("dialog");
+    await page.enter("Applies to", "ruled/");
+    await page.enter("JSON Schema", '{"type": "objct"}');
+    await page.see("type: a type is one of");
     await accessible(page);
-    await text.fill('{"properties": {"port": {"minimum": 1}}}');
-    await pane.getByText("1 of the 2 values that stand are not so").waitFor();
-    await pane.getByText("ruled/two in default, /port").waitFor();
-    // a value against it, before it is saved
-    await pane.getByLabel("Value").fill('{"port": -1}');
-    await pane.getByRole("button", { name: "Try" }).click();
-    await pane.getByText("It would be refused.").waitFor();
-    await pane.getByLabel("Value").fill('{"port": 1}');
-    await pane.getByLabel("Value").press("Control+Enter");
-    await pane.getByText("It would be taken.").waitFor();
-    await pane.getByRole("button", { name: "Save" }).click();
-    const sheet = page.getByRole("dialog");
-    await sheet.getByText("1 of the 2 values that stand").waitFor();
+    await page.enter("JSON Schema", '{"properties": {"port": {"minimum": 1}}}');
+    await page.see("1 of 2 existing values does not match");
+    await page.see("ruled/two in default, /port");
+    await page.enter("Try a value", '{"port": -1}');
+    await page.hit("Try");
+    await page.see("port must be at least 1.");
+    await page.enter("Try a value", '{"port": 1}');
+    await page.keys("Control+Enter");
+    await page.see("It matches.");
+    await page.hit("Review");
+    await sheet.getByText("1 of 2 existing values").waitFor();
     await accessible(page);
-    await sheet.getByRole("button", { name: "Save" }).click();
+    await page.hit("Save");
     await page.getByText("The schema of ruled/ is saved.").waitFor();
     assert.strictEqual((await at("schemas/ruled/")).schema.properties.port.minimum, 1);
     // it holds, and a deep link leads to it
@@ -45,14 +37,13 @@ module.exports = {
     await pane.getByRole("heading", { name: "ruled/" }).waitFor();
     await page.reload();
     await pane.getByRole("heading", { name: "ruled/" }).waitFor();
-    await pane.getByText("1 of the 2 values that stand are not so").waitFor();
-    await picture(page, "rules");
+    await pane.getByText("1 of 2 existing values").waitFor();
     // what somebody else saved meanwhile is not written over
     await send("PUT", "schemas/ruled/", { properties: { port: { minimum: 2 } } });
-    await text.fill("true");
-    await pane.getByRole("button", { name: "Save" }).click();
+    await page.enter("JSON Schema", "true");
+    await page.hit("Review");
     await sheet.getByRole("button", { name: "Save" }).click();
-    await sheet.getByText("Somebody saved another one meanwhile").waitFor();
+    await sheet.getByText("Somebody saved another version meanwhile").waitFor();
     await page.keyboard.press("Escape");
     await page.reload();
     await pane.getByRole("button", { name: "Delete" }).click();
@@ -65,16 +56,16 @@ module.exports = {
   async a_guard_is_a_form() {
     const page = await open("#/rules");
     await page.getByRole("button", { name: "New guard" }).click();
-    const pane = page.getByRole("region", { name: "Editor" });
-    await pane.getByLabel("Configs").fill("guarded/");
+    const pane = page.locator(".drawer");
+    await pane.getByLabel("Applies to").fill("guarded/");
     await pane.getByLabel("Largest value").fill("64");
     await pane.getByLabel("Approvals needed").fill("99");
     await pane.getByRole("checkbox", { name: "default" }).check();
-    await pane.getByRole("button", { name: "Save" }).click();
+    await page.hit("Review");
     await pane.getByText("must be a number from 0 to 10").waitFor();
     await pane.getByLabel("Approvals needed").fill("2");
     await accessible(page);
-    await pane.getByRole("button", { name: "Save" }).click();
+    await page.hit("Review");
     await page.getByRole("dialog").getByRole("button", { name: "Save" }).click();
     await page.getByText("The guard of guarded/ is saved.").waitFor();
     const { guard } = await at("guards/guarded/");
@@ -84,6 +75,7 @@ module.exports = {
       approvals: 2,
       environments: ["default"],
     });
+    await page.hit("Close");
     await row(page, "guarded/").filter({ hasText: "2 approvals" }).waitFor();
     const refused = await send("PUT", "config/guarded/a", { value: 1 });
     assert.strictEqual((await refused.json()).code, "guard_approvals");
@@ -113,7 +105,6 @@ module.exports = {
     await sheet.getByRole("button", { name: "Save" }).click();
     await page.getByText("2 of 2").waitFor();
     await accessible(page);
-    await picture(page, "quotas");
     assert.strictEqual((await send("PUT", "config/filled/c", { value: 1 })).status, 507);
     await page.getByRole("button", { name: "Delete the quota" }).click();
     await sheet.getByRole("button", { name: "Delete" }).click();
@@ -129,32 +120,32 @@ module.exports = {
     await sheet.getByLabel("Name").fill("robot");
     await sheet.getByRole("checkbox", { name: "deploys" }).check();
     await sheet.getByRole("button", { name: "Create" }).click();
-    await page.getByText("no key: it cannot come").waitFor();
+    await page.getByText("No key", { exact: true }).waitFor();
     for (const again of [false, true]) {
       await page.getByRole("button", { name: "New key for robot" }).click();
-      await sheet.getByLabel("It lasts").selectOption("30 days");
-      if (again) await sheet.getByLabel("Keys from before end").selectOption("in an hour");
-      await sheet.getByRole("button", { name: "Make it" }).click();
-      const key = await page.locator(".shown-once code").textContent();
+      await sheet.getByLabel("Valid for").selectOption("30 days");
+      if (again) await sheet.getByLabel("Older keys expire").selectOption("in an hour");
+      await sheet.getByRole("button", { name: "Create key" }).click();
+      const key = await page.locator(".shown-once pre").textContent();
       assert.match(key, /^cmk_robot_/);
       await accessible(page);
       const { keys } = await at("service-accounts/robot");
       assert.ok(keys.some((k) => key.startsWith(`cmk_robot_${k.id}_`)));
-      await sheet.getByRole("button", { name: "It is kept" }).click();
-      await page.getByText("ends in 30 days").first().waitFor();
+      await sheet.getByRole("button", { name: "I have saved it" }).click();
+      await page.getByText("expires in 30 days").first().waitFor();
       assert.ok(!(await page.textContent("main")).includes(key));
     }
     const card = page.getByRole("region", { name: "Service accounts" });
     assert.strictEqual(await card.locator(".chip").count(), 2);
-    await card.getByText("ends within a day").waitFor();
-    await page.getByRole("button", { name: "Keep out" }).click();
-    await card.getByText("kept out").waitFor();
+    await card.getByText("expires within a day").waitFor();
+    await page.getByRole("button", { name: "Disable" }).click();
+    await card.getByText("disabled").waitFor();
     await card
-      .getByRole("button", { name: /Take key/ })
+      .getByRole("button", { name: /Revoke key/ })
       .first()
       .click();
-    await sheet.getByRole("button", { name: "Take it" }).click();
-    await page.getByText("counts no more").waitFor();
+    await sheet.getByRole("button", { name: "Revoke" }).click();
+    await page.getByText("is revoked").waitFor();
     assert.strictEqual((await at("service-accounts/robot")).keys.length, 1);
     await page.getByRole("button", { name: "Delete service account robot" }).click();
     await sheet.getByRole("button", { name: "Delete" }).click();

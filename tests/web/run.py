@@ -1,17 +1,21 @@
 """The page at /ui/ in a real browser: installs playwright-core and axe-core by their lock file when
 that is new, and runs page_test.js against nodes of its own: one of them with an issuer of logins,
-one that is shown in pictures.
+the demo shop, and a cluster of three.
 
-    run.py [--pictures FOLDER] [test...]
+    run.py [--pictures FOLDER] [the start of a test's name...]
 """
 import hashlib
+import json
 import os
 import subprocess
 import sys
-from contextlib import closing
+from contextlib import ExitStack, closing
 
 HERE = os.path.dirname(os.path.abspath(__file__))
 sys.path.insert(0, os.path.join(os.path.dirname(HERE), "server"))
+sys.path.insert(1, os.path.join(os.path.dirname(HERE), "cluster"))
+from cluster import Cluster  # noqa: E402
+from demo import shop  # noqa: E402
 from issuer import Issuer  # noqa: E402
 from node import Node  # noqa: E402
 from oidc_test import start as oidc_node  # noqa: E402
@@ -51,8 +55,21 @@ def main():
     install()
     issuer = Issuer()
     issuer.claims = {"sub": "ann", "groups": ["g-dev"]}
-    with audited() as node, closing(oidc_node(issuer)) as other, audited() as shop:
-        environment.update(PAGE=node.url, PAGE_OIDC=other.url, PAGE_SHOP=shop.url)
+
+    def wanted(*names):
+        return not arguments or any(x.startswith(name) or name.startswith(x)
+                                    for x in arguments for name in names)
+
+    with ExitStack() as servers:
+        environment["PAGE"] = servers.enter_context(audited()).url
+        if wanted("signing_in"):
+            environment["PAGE_OIDC"] = servers.enter_context(closing(oidc_node(issuer))).url
+        if wanted("job_", "views_"):
+            environment["PAGE_SHOP"] = servers.enter_context(shop()).url
+        if wanted("a_frozen_member"):
+            environment["PAGE_MEMBERS"] = json.dumps([
+                {"url": m.url, "pid": m.process.pid}
+                for m in servers.enter_context(Cluster(3)).members.values()])
         done = subprocess.run(["node", "page_test.js"] + arguments, cwd=HERE, env=environment,
                               timeout=TEST_SECONDS)
     sys.exit(done.returncode)

@@ -1,40 +1,44 @@
 // Services on the page: how they are, why one is out, maintenance.
-const { BASE, accessible, close, open, picture, row } = require("./browser.js");
-
-async function post(path, body) {
-  const answer = await fetch(`${BASE}${path}`, {
-    method: "POST",
-    headers: { "content-type": "application/json" },
-    body: JSON.stringify(body),
-  });
-  if (!answer.ok) throw new Error(`${path}: ${answer.status} ${await answer.text()}`);
-  return answer.status === 204 ? null : answer.json();
-}
+const { accessible, api, close, open } = require("./browser.js");
 
 module.exports = {
   async services_and_why_one_is_out() {
     const page = await open("#/services");
     await page.getByText("No services yet").waitFor();
     const register = (host) =>
-      post("/v1/register", { service: "Web", host, port: 8080, tags: ["v1"], zone: "a" });
-    const { instance_id } = await register("10.0.0.5");
-    await register("10.0.0.6");
-    await row(page, "Web").filter({ hasText: "2 of 2 can be called" }).waitFor();
-    await post("/v1/heartbeat", { instance_id, status: "critical", output: "disk is full" });
-    await row(page, "Web").filter({ hasText: "1 of 2" }).filter({ hasText: "degraded" }).click();
+      api("POST", "register", {
+        service: "Web",
+        host,
+        port: 0,
+        ttl_s: 3600,
+        tags: ["v1"],
+        zone: "a",
+      });
+    const { instance_id } = await register("127.0.0.5");
+    await register("127.0.0.6");
+    await page.see("2 of 2 instances are up");
+    await api("POST", "heartbeat", { instance_id, status: "critical", output: "disk is full" });
+    await page.hit("Degraded Web", "link");
     await page.getByText("disk is full").first().waitFor();
     await page.getByRole("img", { name: /^2 states since/ }).waitFor(); // it passed before
     await accessible(page);
-    const other = page.getByRole("region", { name: "10.0.0.6" });
+    const other = page.getByRole("listitem", { name: "127.0.0.6" });
     await other.getByRole("button", { name: "Take out" }).click();
     await page.getByLabel("Reason").fill("new kernel");
     await page.getByRole("dialog").getByRole("button", { name: "Take out" }).click();
     await other.getByText("new kernel").first().waitFor();
-    await row(page, "Web").filter({ hasText: "down" }).waitFor();
-    await picture(page, "services");
+    await page.getByRole("link", { name: "Down Web" }).first().waitFor();
     await other.getByRole("button", { name: "Put back" }).click();
     await page.getByRole("dialog").getByRole("button", { name: "Put back" }).click();
-    await row(page, "Web").filter({ hasText: "1 of 2" }).waitFor();
+    await page.see("1 of 2 instances are up");
+    await page.hit("Register");
+    await page.enter("Service", "self");
+    await page.enter("Host", "127.0.0.1");
+    await page.hit("Register");
+    await page.see("A port is a number");
+    await page.enter("Port", new URL(page.url()).port);
+    await page.hit("Register");
+    await page.see("2 of 3 instances are up");
     await close(page);
   },
 };

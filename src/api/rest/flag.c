@@ -29,7 +29,7 @@ enum { OFREP_NAME_MAX = 1000 }; /* of a flag that there cannot be */
 
 struct flag_call {
     enum flag_ask ask;
-    struct span environment, name, if_version, tag, after;
+    struct span environment, name, if_version, tag, after, prefix;
     bool create_only, own; /* own: without what is inherited */
     bool usage, history;
     struct span definition; /* to explain instead of the stored one */
@@ -58,6 +58,8 @@ static enum err take_pair(void *context, struct span name, struct span value)
         a->flag->after = value;
     else if (span_is(name, "own") && (a->flag->ask == FLAG_LIST || a->flag->ask == FLAG_GET))
         a->flag->own = span_is(value, "true");
+    else if (span_is(name, "prefix") && a->flag->ask == FLAG_LIST)
+        a->flag->prefix = value;
     else if (span_is(name, "usage") && a->flag->ask == FLAG_LIST)
         a->flag->usage = span_is(value, "true");
     else if (span_is(name, "history") && a->flag->ask == FLAG_GET)
@@ -69,7 +71,8 @@ static enum err take_pair(void *context, struct span name, struct span value)
     else if (!ofrep) /* OFREP: what a later version adds is passed over */
         return http_refuse(a->detail, ERR_BAD_REQUEST,
                            "unknown query parameter; known are environment, own, stable and "
-                           "history to read, after and usage for lists, and force to delete");
+                           "history to read, prefix, after and usage for lists, and force to "
+                           "delete");
     return ERR_OK;
 }
 
@@ -236,11 +239,11 @@ static enum err ask(struct asking *a)
 
 static struct kv_range level_range(const struct flag_call *f, size_t level, struct arena *arena)
 {
-    struct span key = flagset_key(arena, f->levels[level], SPAN_NONE);
+    struct span key = flagset_key(arena, f->levels[level], f->prefix);
     struct kv_range r = { .key = key, .range_end = kv_prefix_end(key, arena) };
     r.count_only = f->ask != FLAG_LIST; /* whether they may be read; the rest is kept */
     r.limit = r.count_only ? 0 : FLAG_LIST_MAX + 1;
-    if (!f->after.len)
+    if (!f->after.len || span_compare(f->after, f->prefix) < 0)
         return r;
     struct span last = flagset_key(arena, f->levels[level], f->after);
     uint8_t *next = arena_alloc(arena, last.len + 1);
@@ -830,7 +833,7 @@ static void list(struct answering *a, const struct reply *reply, struct http_ans
         jsonw_name(&w, "next");
         jsonw_text(&w, name_of(last));
     }
-    if (!a->flag->own && !a->flag->after.len) {
+    if (!a->flag->own && !a->flag->after.len && !a->flag->prefix.len) {
         open_answering(a);
         jsonw_name(&w, "$evaluators");
         fval_write(flagset_shared(a->set), &b);

@@ -1,0 +1,110 @@
+// The audit log, signing in, users and roles.
+const assert = require("node:assert");
+const fs = require("node:fs");
+const { accessible, close, open, put, row } = require("./browser.js");
+
+module.exports = {
+  async audit_is_searched_and_kept() {
+    await put("audited/one", 1);
+    await put("audited/two", 2);
+    const page = await open("#/audit"),
+      lines = page.locator("tbody tr");
+    await page.see("audited/two");
+    await page.getByRole("searchbox").fill("confman/config/default/audited/o");
+    await lines.filter({ hasText: "audited/two" }).waitFor({ state: "detached" });
+    assert.strictEqual(await lines.count(), 1);
+    const [file] = await Promise.all([page.waitForEvent("download"), page.hit("Export", "link")]);
+    assert.deepStrictEqual(JSON.parse(fs.readFileSync(await file.path(), "utf8")).put, [
+      "confman/config/default/audited/one",
+    ]);
+    await page.enter("User", "nobody at all");
+    await page.see("No line matches on this member");
+    await close(page);
+  },
+
+  async signing_in_at_an_issuer() {
+    const page = await open("#/configs", {}, process.env.PAGE_OIDC);
+    await page.hit(/Sign in at 127/);
+    await page.see("oidc:ann: sign out");
+    assert.ok(page.url().endsWith("/ui/#/configs"), page.url());
+    await page.hit("New config");
+    await page.enter("Key", "app/mine");
+    await page.hit("Create");
+    await row(page, "app/mine").waitFor();
+    await page.hit("oidc:ann: sign out");
+    await page.waitForURL(/\/realm\/logout\?/); // the issuer ends its own session, too
+    page.wrong = page.wrong.filter((m) => !/^asked /.test(m));
+    await close(page);
+  },
+
+  async users_roles_and_an_ended_session() {
+    await put("shop/limit", 100);
+    await put("live/value", "not for ann");
+    const page = await open("#/access");
+    await page.hit("New user");
+    await page.enter("Name", "ann");
+    await page.enter("Password", "secret-ann");
+    await page.hit("Create");
+    await page.hit("New role");
+    await page.enter("Name", "shop");
+    await page.hit("Create");
+    await page.hit("Add rights to shop");
+    await page.choose("Environment", "default");
+    await page.enter("Prefix", "shop/");
+    await page.choose("Rights", "Read and change");
+    await accessible(page);
+    await page.hit("Add");
+    await page.hit(/^Remove shop\/… in default/);
+    await page.see("No rights");
+    await page.hit("Undo");
+    await page.see("shop/… in default");
+    await page.hit("Roles of ann");
+    await page.hit("shop", "checkbox");
+    await page.hit("Save");
+    await page.hit("Turn on…");
+    await page.enter("New password for root", "secret-root");
+    await page.hit("Turn on");
+    await page.see("You are root.");
+    await page.hit("root: sign out");
+    await page.signIn("root", "wrong");
+    await page.see("The user or password is wrong.");
+    await accessible(page);
+    await page.signIn("root", "secret-root");
+    await page.see("You are root.");
+
+    // A tab in the background keeps its session in use.
+    await page.clock.install();
+    await page.reload();
+    await page.see("You are root.");
+    await Promise.all([
+      page.waitForResponse((r) => r.url().endsWith("/v1/me") && r.ok()),
+      page.clock.fastForward(31000),
+    ]);
+
+    // When the session ends, the page asks again and goes on with what was typed.
+    await page.visit("#/configs?show=default&key=shop/limit");
+    await page.enter("Value", "101");
+    await page.hit("Review");
+    await page.see("It passes all checks.");
+    const cookies = await page.context().cookies();
+    assert.ok(
+      cookies.some((c) => c.name === "confman_session" && c.httpOnly && c.sameSite === "Strict"),
+    );
+    await page.context().addCookies(cookies.map((c) => ({ ...c, value: "aaaaaaaaaaaaaaaa.1" })));
+    await page.hit("Publish");
+    await page.see("Your session has ended.");
+    await page.signIn("root", "secret-root");
+    await page.see("shop/limit is published");
+
+    await page.hit("root: sign out");
+    await page.signIn("ann", "secret-ann");
+    await row(page, "shop/limit").waitFor();
+    assert.strictEqual(await row(page, "live/value").count(), 0);
+    const offered = (name) => page.getByRole("link", { name, exact: true }).count();
+    assert.deepStrictEqual(
+      await Promise.all(["Configs", "Quotas and rates", "Audit", "Users and roles"].map(offered)),
+      [1, 0, 0, 0],
+    );
+    await close(page);
+  },
+};

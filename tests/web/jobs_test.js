@@ -1,0 +1,154 @@
+// Ten everyday jobs in the demo shop, each from the overview. A step is a click, or one field
+// filled in. With KEYBOARD=1 every control is reached by Tab and arrows instead.
+const assert = require("node:assert");
+const { cell, close, openShop, row, rows } = require("./browser.js");
+
+const PROD = -1,
+  FLAG_PROD = 4; // columns
+const go = (page, name) => page.pick(page.locator(".side a", { hasText: name }));
+const value = async (page, key, environment = "prod") =>
+  (await page.api(`config/${key}?environment=${environment}`)).value;
+
+// The number of steps is the one that docs/ui.md gives.
+const job = (user, steps, work) => async () => {
+  const page = await openShop(user);
+  await work(page);
+  assert.strictEqual(page.steps, steps);
+  await close(page);
+};
+
+module.exports = {
+  job_change_a_value_in_one_environment: job("reviewer", 5, async (page) => {
+    await go(page, "Configs");
+    await page.pick(cell(page, "stock/warn_below", PROD));
+    await page.enter("Value", "15");
+    await page.publish();
+    await page.see("is published");
+    assert.deepStrictEqual(
+      [await value(page, "stock/warn_below"), await value(page, "stock/warn_below", "dev")],
+      [15, 12],
+    );
+  }),
+
+  job_compare_two_environments: job("developer", 5, async (page) => {
+    await go(page, "Configs");
+    await page.menu("4 environments");
+    await page.hit("default", "checkbox");
+    await page.hit("prod", "checkbox");
+    await page.hit(/^Different/);
+    assert.deepStrictEqual(await rows(page).locator(".name").allTextContents(), [
+      "checkout/limits/daily",
+      "mail/sender",
+      "payment/db/pool",
+    ]);
+  }),
+
+  job_roll_back_to_yesterday: job("reviewer", 5, async (page) => {
+    await go(page, "Configs");
+    await page.hit(/^search\//);
+    await page.hit("Roll back…");
+    await page.hit("Review");
+    await page.confirm("Roll back");
+    await page.see("Rolled back to");
+    assert.strictEqual(await value(page, "search/page_size"), 24);
+  }),
+
+  job_flag_for_ten_percent_and_one_person: job("reviewer", 7, async (page) => {
+    await go(page, "Flags");
+    await page.pick(cell(page, "gift-cards", FLAG_PROD));
+    await page.enter("Percentage", "10");
+    await page.hit("People");
+    await page.enter("People", "customer-7");
+    await page.publish();
+    await page.see("is published");
+    await page.goBack();
+    await cell(page, "gift-cards", FLAG_PROD).getByText("10%, 1 person").waitFor();
+  }),
+
+  job_why_a_user_got_a_variant: job("developer", 3, async (page) => {
+    await go(page, "Flags");
+    await page.pick(cell(page, "new-checkout", FLAG_PROD));
+    await page.enter("User ID", "customer-1042");
+    await page.see("Gets on, by step 1");
+    await page.locator(".step.chosen", { hasText: "customer-1042" }).waitFor();
+  }),
+
+  job_propose_and_approve: job("developer", 5, async (page) => {
+    await go(page, "Configs");
+    await page.pick(cell(page, "checkout/limits/per_order", PROD));
+    await page.enter("Value", "2000");
+    await page.hit("Review");
+    await page.confirm("Propose");
+    await job("reviewer", 4, async (other) => {
+      await go(other, /Drafts\s*2/);
+      await other.pick(cell(other, "per_order", 0));
+      await other.hit("Approve");
+      await other.hit("Publish");
+      await other.see("Published by reviewer");
+    })();
+    assert.strictEqual(await value(page, "checkout/limits/per_order"), 2000);
+  }),
+
+  job_rotate_a_secret: job("root", 5, async (page) => {
+    await go(page, "Secrets");
+    await page.pick(cell(page, "mail/smtp", 0));
+    await page.hit("New version…");
+    await page.hit("Generate password");
+    await page.hit("Store");
+    await page.see("stored as version 2");
+    const { data } = await page.api("secrets/mail/smtp");
+    assert.match(`${data.user} ${data.password}`, /^shop [\w-]{32}$/);
+  }),
+
+  job_give_rights_to_one_prefix: job("root", 7, async (page) => {
+    await go(page, "Users and roles");
+    await page.hit("Give access");
+    await page.enter("Name", "colleague");
+    await page.enter("Password", "demo");
+    await page.enter("Prefix", "mail/");
+    await page.choose("Rights", "Read and change");
+    await page.hit("Give access");
+    await page.see("colleague has access to mail/ in prod.");
+    const other = await openShop("colleague", "#/configs");
+    await other.pick(cell(other, "mail/sender", PROD));
+    assert.strictEqual(await rows(other).count(), 2);
+    await other.enter("Value", "news@shop.example");
+    await other.publish();
+    await other.see("is published");
+    await other.visit("#/flags");
+    await other.see("No flags yet");
+    await close(other);
+  }),
+
+  job_find_a_change_and_undo_it: job("root", 5, async (page) => {
+    await go(page, "Timeline");
+    const then = new Date(Date.now() - (180 + new Date().getTimezoneOffset()) * 60e3);
+    await page.enter("Around", then.toISOString().slice(0, 16));
+    await rows(page)
+      .first()
+      .filter({ hasText: "200 → 500" })
+      .filter({ hasText: "reviewer" })
+      .waitFor();
+    await page.pick(cell(page, "200 → 500", 0));
+    await page.see("“The newsletter is slow”");
+    await page.hit("Undo…");
+    await page.confirm("Roll back");
+    await page.see("is rolled back in prod");
+    assert.strictEqual(await value(page, "mail/batch_size"), 200);
+    assert.strictEqual(await row(page, "payment/db/pool").count(), 0);
+  }),
+
+  job_who_runs_the_old_value: job("developer", 1, async (page) => {
+    await go(page, "Who runs what");
+    await page
+      .getByRole("row", { name: "payment-2" })
+      .getByText("payment/db/pool is still 20, not 5")
+      .waitFor();
+    await page.visit("#/configs?environment=prod&key=payment/db/pool");
+    await page.see("1 still runs an old value.");
+    await page.visit("#/configs?environment=prod&key=payment/timeout_ms");
+    await page.see("All run the newest version.");
+    await page.visit("#/configs?environment=default&key=payment/db/pool"); // prod has its own
+    await page.see("No named client subscribes to it.");
+  }),
+};

@@ -1,0 +1,74 @@
+// The seal, and the versions of a secret.
+const assert = require("node:assert");
+const { accessible, api, close, open, row } = require("./browser.js");
+
+module.exports = {
+  async secrets_are_revealed_for_a_reason() {
+    const page = await open("#/secrets");
+    const hidden = async () =>
+      assert.doesNotMatch(
+        (await page.content()) + (await page.evaluate(() => JSON.stringify(localStorage))),
+        /correct horse/,
+      );
+    await page.hit("Set up…");
+    await page.enter("Shares", "3");
+    await page.enter("Needed to unseal", "2");
+    await page.hit("Create shares");
+    await page.getByRole("dialog", { name: "The shares" }).waitFor();
+    await accessible(page);
+    const shares = await page
+      .locator(".shares li")
+      .evaluateAll((all) => all.map((x) => x.firstChild.data));
+    assert.strictEqual(shares.length, 3);
+    await page.hit("I have saved them");
+    await page.see("Create a secret");
+    await api("POST", "seal/seal", {});
+    await page.reload();
+    for (const share of [shares[2], shares[0]]) {
+      await page.hit("Unseal…");
+      await page.enter("Share", share);
+      await page.hit("Unseal");
+    }
+    await page.hit("New secret");
+    await page.enter("Path", "db/main");
+    await page.enter("Name", "password");
+    await page.enter("Value", "correct horse");
+    await accessible(page);
+    await page.hit("Store");
+    await row(page, "db/main").waitFor();
+    await page.menu("More", "Seal…");
+    await page.see("3 shares, of which any 2 open it");
+    await accessible(page);
+    await page.hit("New root key");
+    await page.see("encrypted again in the background");
+    await hidden();
+    await page.hit("Reveal version 1");
+    await page.hit("Reveal");
+    await page.see("Enter a reason.");
+    await page.enter("Reason", "a test");
+    await page.hit("Reveal");
+    await page.see("correct horse");
+    await accessible(page);
+    await page.hit("Hide");
+    await api("POST", "secrets/db/main?action=patch", { data: { port: 5432 } });
+    await page.hit("New version…");
+    await page.enter("Value of password", "battery staple");
+    await hidden();
+    await page.hit("Store");
+    await page.see("db/main is stored as version 3.");
+    assert.deepStrictEqual((await api("GET", "secrets/db/main")).data, {
+      password: "battery staple",
+      port: 5432,
+    });
+    for (const name of ["Delete version 1", "Delete", "Restore version 1"]) await page.hit(name);
+    await page.see("Version 1 is restored.");
+    for (const name of ["Roll back version 1", "Roll back"]) await page.hit(name);
+    await page.see("in secret, version 4");
+    assert.deepStrictEqual((await api("GET", "secrets/db/main")).data, {
+      password: "correct horse",
+    });
+    for (const name of ["Destroy version 1", "Destroy"]) await page.hit(name);
+    await page.see("Version 1 is destroyed.");
+    await close(page);
+  },
+};
