@@ -147,6 +147,8 @@ export class Comparison {
       button(text, () => this.store.loadAll(), { class: "small" });
     update(
       this.notice,
+      this.store.polling &&
+        hint("Live updates are interrupted. The list is read again every few seconds."),
       cutOff
         ? banner(
             "warn",

@@ -1,6 +1,8 @@
 // The difference of two texts, line by line; of JSON by its values, whatever the order of members.
 import { h } from "./dom.js";
+import { flagInWords, isFlag } from "./flag_model.js";
 import { exact } from "./http.js";
+import { textOf } from "./value.js";
 
 const CELLS_MAX = 4e6; // of the table of common lines; beyond it what differs is one block
 
@@ -116,4 +118,19 @@ export function diffView(before, after, { json = false } = {}) {
     else if (i === 0 || near[i - 1]) rows.push(h("div", { class: "skip" }, "⋯"));
   });
   return h("div", { class: "group" }, above, h("pre", { class: "diff" }, rows));
+}
+
+/** Of two {type, value}, either of which may be missing. A flag is told in words first. */
+export function valueDiff(before, after, flag) {
+  const sides = [before, after].map((v) => (v?.value === undefined ? null : v));
+  const plain = diffView(...sides.map((v) => v && textOf(v)), {
+    json: sides.every((v) => !v || v.type === "json"),
+  });
+  const words =
+    flag && sides.every((v) => !v || isFlag(v.value))
+      ? sides.map((v) => v && flagInWords(v.value))
+      : [];
+  return words[0] === words[1]
+    ? plain
+    : [diffView(...words), h("details", {}, h("summary", {}, "As JSON"), plain)];
 }

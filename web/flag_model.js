@@ -326,3 +326,50 @@ export const describeChange = (a, b) => {
   ];
   return said.filter(Boolean).map(String);
 };
+
+/**
+ * A whole flag as lines of text, for differences.
+ * @type {(d: any) => string}
+ */
+export const flagInWords = (d) => {
+  const { steps, rest } = planOf(d),
+    json = JSON.stringify;
+  /** @type {(result: any) => string} */
+  const gets = (result) => {
+    const split = splitOf(result);
+    if (!split)
+      return typeof result === "string"
+        ? result
+        : result === null
+          ? (defaultOf(d) ?? "no variant")
+          : json(result);
+    return [
+      ...split.parts.map(([name]) => `${percentOf(split, name)}% ${name}`),
+      ...split.by.map((x) => `by ${json(x)}`),
+    ].join(", ");
+  };
+  /** @type {(when: any) => string} */
+  const who = (when) => {
+    const users = peopleOf(when);
+    return users
+      ? `People ${users.join(", ")}`
+      : `If ${groupsOf(when) ? describeCondition(when) : json(when)}`;
+  };
+  return [
+    isOn(d) ? "Switched on" : "Switched off",
+    `Variants: ${Object.entries(variantsOf(d))
+      .map(([name, value]) => `${name} ${json(value)}`)
+      .join(", ")}`,
+    `Default: ${gets(null)}`,
+    ...Object.entries(d.schedule || {}).map(([edge, time]) => `Only ${edge} ${clock(time)}`),
+    ...[d.prerequisites]
+      .flat()
+      .filter(Boolean)
+      .map((x) => `Only while ${x.flag} gives ${x.variant}`),
+    ...steps.map((x) => `${who(x.when)}: ${gets(x.then)}`),
+    `All others: ${gets(rest)}`,
+    ...["bucketing", "metadata", "description"]
+      .filter((x) => x in d)
+      .map((x) => `${x}: ${json(d[x])}`),
+  ].join("\n");
+};

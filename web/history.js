@@ -1,5 +1,5 @@
 // The versions of a config or flag, what differs between any two, and the way back to one.
-import { diffView } from "./diff.js";
+import { valueDiff } from "./diff.js";
 import { h, button, complain, refill, since } from "./dom.js";
 import { describeChange } from "./flag_model.js";
 import { get } from "./http.js";
@@ -7,7 +7,7 @@ import { chip, empty, failure, hint, line, select } from "./parts.js";
 import { review } from "./publish.js";
 import { can } from "./rights.js";
 import { normalized, urlOf } from "./store.js";
-import { previewOf, textOf } from "./value.js";
+import { previewOf } from "./value.js";
 
 const PAGE = 30;
 const named = (v) => (v.deleted ? "Deleted" : `Version ${v.version}`);
@@ -48,12 +48,8 @@ export function shortChange(kind, before, after) {
     .slice(0, 200);
 }
 
-export function difference(before, after) {
-  const sides = [alive(before), alive(after)];
-  return diffView(...sides.map((v) => v && textOf(v)), {
-    json: sides.every((v) => !v || v.type === "json"),
-  });
-}
+export const difference = (before, after) =>
+  valueDiff(alive(before), alive(after), (alive(after) || before)?.definition);
 
 export function history(kind, key, environment) {
   const node = h("div", { class: "group" });

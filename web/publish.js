@@ -3,14 +3,13 @@
 import { kindsOf, whole } from "./batch.js";
 import { clientsOf } from "./deliveries.js";
 import { reachedBy } from "./environments.js";
-import { diffView } from "./diff.js";
+import { valueDiff } from "./diff.js";
 import { h, clock, count, dialog, field, note, plural, refill, sentence } from "./dom.js";
 import { recheck } from "./health.js";
 import { call, find, peek, queryOf } from "./http.js";
 import { checkbox, hint, input, select, verdict } from "./parts.js";
 import { can } from "./rights.js";
 import { urlOf } from "./store.js";
-import { textOf } from "./value.js";
 
 export const DRAFT_MAX = 60; // changes of one transaction or draft that has a reason
 const SHOWN_MAX = 200;
@@ -80,8 +79,6 @@ export const objections = (item) =>
 
 /** @param {Item} item */
 export function plannedChange({ kind, key, environment, from, to, inherited }) {
-  const sides = [from || inherited, to || inherited];
-  const [before, after] = sides.map((v) => (v?.value === undefined ? null : textOf(v)));
   const parent = inherited && (inherited.from || inherited.environment);
   const what = !to
     ? parent
@@ -104,7 +101,7 @@ export function plannedChange({ kind, key, environment, from, to, inherited }) {
         from && to && from.type !== to.type && `, ${from.type} → ${to.type}`,
       ),
     ),
-    diffView(before, after, { json: sides.every((v) => !v || v.type === "json") }),
+    valueDiff(from || inherited, to || inherited, kind === "flag"),
   );
 }
 

@@ -5,6 +5,7 @@ import { grantedPrefixes } from "./rights.js";
 import { subscribe } from "./stream.js";
 
 const PAGE = 1000;
+const POLL_MS = 5000;
 export const LIST_MAX = 50000; // of one environment, until the user asks for all
 
 // Browsers would resolve "." and ".." between slashes.
@@ -37,6 +38,7 @@ export class Store {
   constructor(view, kind, known, changed) {
     Object.assign(this, { view, kind, known, changed, touched: [] });
     this.limit = LIST_MAX;
+    this.polling = false;
     this.chains = new Map();
     this.sources = new Map(); // by environment: {items, loading, more, error, ends}
     view.onClose(() => this.sources.forEach((x) => x.ends.forEach((end) => end())));
@@ -117,15 +119,31 @@ export class Store {
         {
           changes: (all) => all.forEach((x) => this.apply(items, normalized(kind, x, environment))),
           again: () => this.load(environment),
-          state() {},
+          state: (s) => this.connection(source, s === "live"),
         },
       ),
     );
   }
-  async load(name) {
+  // Without a WebSocket, as behind some proxies, the environment is read again and again.
+  connection(source, live) {
+    if (this.polling !== !live) this.notify();
+    this.polling = !live;
+    source.retry ||=
+      !live &&
+      setTimeout(() => {
+        source.retry = 0;
+        if (
+          (this.polling || !source.ends.length) &&
+          !this.view.closed &&
+          this.sources.get(source.name) === source
+        )
+          this.load(source.name, true);
+      }, POLL_MS);
+  }
+  async load(name, quietly = false) {
     const before = this.sources.get(name),
       items = new Map();
-    const source = { name, items: before?.items || new Map(), loading: true, ends: [] };
+    const source = { name, items: before?.items || new Map(), loading: !quietly, ends: [] };
     before?.ends.forEach((end) => end());
     this.sources.set(name, source);
     try {
@@ -135,6 +153,7 @@ export class Store {
         for (const prefix of source.prefixes) await this.read(source, prefix, items);
       });
     } catch (e) {
+      if (quietly) return this.connection(source, false); // the old rows stay
       source.error = e;
     }
     Object.assign(source, { items, loading: false });

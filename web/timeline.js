@@ -166,7 +166,7 @@ export async function timeline(view) {
     () => [
       {
         title: "When",
-        width: phone.matches ? "4.25rem" : "9.5rem",
+        width: phone.matches ? "4.75rem" : "9.5rem",
         cell: (id) =>
           h(
             "time",

@@ -102,6 +102,16 @@ module.exports = {
     await close(b);
   },
 
+  async live_without_a_websocket() {
+    const page = await open("#/configs?show=default&find=polled");
+    await page.routeWebSocket(/subscribe/, (socket) => socket.close());
+    await page.reload();
+    await page.see("Live updates are interrupted.");
+    await put("polled/value", 1);
+    await row(page, "polled/value").waitFor();
+    await close(page);
+  },
+
   async what_a_schema_finds_wrong() {
     await api("PUT", "schemas/checked/", {
       required: ["host"],

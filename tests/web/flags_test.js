@@ -95,7 +95,9 @@ module.exports = {
     await page.see("was 10%");
     await page.hit("JSON");
     await page.hit("Who gets it");
-    await page.publish();
+    await page.hit("Review 1 change");
+    await page.locator(".diff .new", { hasText: "All others: 75% off, 25% on" }).waitFor();
+    await page.confirm("Publish");
     await page.see("published as version 2");
     assert.deepStrictEqual(await stored("odd"), flag(250));
     await close(page);
