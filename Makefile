@@ -86,7 +86,8 @@ $O/subscribers: $(filter $O/src/base/%,$(OBJ)) $(call runner,push) ; $(CC) $(CFL
 $O/sim_raft: $(filter $O/src/base/% $O/src/core/raft/%,$(OBJ)) ; $(CC) $(CFLAGS) -o $@ $^
 $O/sim_raft: $(call runner,sim/raft)
 # Whole regions: the state machine over a list in Raft's place.
-REGION_OF = base wire/json $(addprefix core/,alarm auth journal keys kv lease limit machine region)
+REGION_OF = base wire/jdoc wire/json wire/protobuf \
+            $(addprefix core/,alarm auth journal keys kv lease limit machine region)
 $O/sim_region: $(filter $(REGION_OF:%=$O/src/%/%),$(OBJ)) ; $(CC) $(CFLAGS) -o $@ $^ $(LIBS)
 $O/sim_region: $(call runner,sim/region)
 # libconfman. Position-independent objects of its own mode; nothing leaves it but confman_*. The

@@ -3,6 +3,7 @@ import { h, button, complain, debounced, dialog, field, note, plural, since } fr
 import { difference } from "./history.js";
 import { call, get, queryOf } from "./http.js";
 import { List, marked } from "./list.js";
+import { drawMerged, mergingRule } from "./merged.js";
 import {
   addButton,
   bar,
@@ -198,9 +199,10 @@ export function keys(view) {
     const key = view.get("key");
     list.choose(key);
     if (!key) return view.closeDrawer();
-    const item = await readKey(key).catch(complain);
+    const [item, rule] = await Promise.all([readKey(key).catch(complain), mergingRule(key)]);
     if (key !== view.get("key")) return;
-    if (item) drawKey(view, item, () => (read(), open()));
+    if (rule) drawMerged(view, key, item, rule, () => (read(), open()));
+    else if (item) drawKey(view, item, () => (read(), open()));
     else
       view.drawer({
         title: key,

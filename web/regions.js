@@ -153,6 +153,13 @@ function sharePrefix(names) {
     [
       ["home", "Written here, read everywhere"],
       ["replicated", "Written everywhere, the last write wins"],
+      ["first-writer", "Written everywhere, the first write wins"],
+      ["counter", "Counters"],
+      ["bounded-counter", "Counters that stay at 0 or above"],
+      ["set", "Sets"],
+      ["siblings", "Siblings: concurrent writes are all kept"],
+      ["max", "Numbers, the highest wins"],
+      ["min", "Numbers, the lowest wins"],
     ],
     "home",
   );
@@ -297,6 +304,7 @@ const prefixTable = (status, read) =>
       line(
         cut(p.prefix, "mono"),
         p.prefix === "confman/" ? hint("configs, flags, secrets, users") : null,
+        ["home", "replicated"].includes(p.policy) ? null : hint(p.policy),
       ),
       p.moving_to
         ? stated("hold", `moving from ${p.home} to ${p.moving_to}`)

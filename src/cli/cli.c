@@ -45,10 +45,19 @@ static const struct command commands[] = {
       "status|add NAME|remove NAME|drain NAME|share PREFIX POLICY [REGION...]|home PREFIX REGION|"
       "what-if-lost NAME|conflicts [PREFIX]|restore ID|discard ID|repair [NAME]|withdraw|"
       "accept-clock|restamp|rejoin|explain IP [SERVICE]",
-      "region-peer region-force region-from preview limit " COMMON,
+      "region-peer region-force region-from region-webhook preview limit " COMMON,
       "join clusters as regions that share keys asynchronously; a POLICY is home (written in one "
-      "region) or replicated (written in all)",
+      "region) or replicated (written in all), or a type that merges: counter, "
+      "bounded-counter, set, siblings, first-writer, max, min",
       "confman region add us --peer 10.1.0.1:2380,10.1.0.2:2380", 1, 34, run_region },
+    { "value",
+      "get KEY|increase KEY [N]|decrease KEY [N]|give KEY N REGION|reclaim KEY N REGION|"
+      "add KEY ELEMENT...|remove KEY ELEMENT...|write KEY JSON [ID...]",
+      COMMON,
+      "read and change values that merge between regions, and print the result. Other clients put "
+      "the operation: {\"add\":N} to a counter, {\"add\":[...],\"remove\":[...]} to a set, "
+      "{\"value\":...,\"replaces\":[...]} to siblings, a whole number to max and min",
+      "confman value increase likes/post-1", 2, 34, run_value },
     { "cluster", "up", "nodes regions data-dir base-port help",
       "start a cluster on this machine for trying out, until interrupted: clients on base-port, "
       "+2, +4..., members on the ports between",

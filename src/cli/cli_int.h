@@ -38,7 +38,7 @@ struct options {
     const char *endpoint, *output, *cacert, *cert, *key;
     const char *range_end, *sort_by, *order;
     const char *peer, *data_dir;
-    const char *session, *consistency, *region, *preview;
+    const char *session, *consistency, *region, *preview, *webhook;
     int64_t regions, confirm_deletions;
     const char *user, *password_file, *token, *new_password_file;
     int64_t max_keys, max_bytes, rate, burst;
@@ -310,6 +310,7 @@ int run_watch(const struct options *o, struct arena *arena);
 int run_txn(const struct options *o, struct arena *arena);
 int run_lease(const struct options *o, struct arena *arena);
 int run_member(const struct options *o, struct arena *arena);
+int run_value(const struct options *o, struct arena *arena);
 int run_region(const struct options *o, struct arena *arena);
 int run_cluster(const struct options *o, struct arena *arena);
 int run_snapshot(const struct options *o, struct arena *arena);

@@ -63,6 +63,7 @@ static const struct {
     { "cluster", "run several on this machine, for trying out" },
     { "status", "show how the server is" },
     { "member", "add, remove and list members" },
+    { "value", "counters, sets and siblings that merge between regions" },
     { "region", "join clusters as regions, and see their lag and conflicts" },
     { "snapshot", "back up and restore" },
     { "seal", "manage the key that opens secrets" },

@@ -138,6 +138,8 @@ static const struct option {
     OPTION_OF("region-force", "force", force, FLAG, "",
               "remove, home: although the region is away; restore: over a newer value"),
     OPTION_OF("region-from", "from", region, TEXT, "NAME", "rejoin: the region whose state counts"),
+    OPTION_OF("region-webhook", "webhook", webhook, TEXT, "URL",
+              "share: the program that merges siblings"),
     OPTION("preview", preview, TEXT, "first-writer|siblings|home:REGION",
            "conflicts: show what that policy would have kept"),
     OPTION("region", region, TEXT, "NAME", "list, explain: of that region; * for all regions"),

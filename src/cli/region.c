@@ -41,7 +41,7 @@ static void print_word(const json_t *word)
 static void print_prefix(const json_t *p)
 {
     printf("%-24s ", cell(p, "prefix"));
-    printf("%-11s ", cell(p, "policy"));
+    printf("%-15s ", cell(p, "policy"));
     printf("%-12s", cell(p, "home"));
     print_each(p, "regions", print_word);
     if (json_object_get(p, "moving_to"))
@@ -64,7 +64,7 @@ static void print_status(const json_t *a)
     }
     puts("REGION       STATE       ROUND TRIP        LAG   BEHIND UNCONFIRMED");
     print_each(a, "regions", print_region);
-    puts("\nPREFIX                   POLICY      HOME         REGIONS");
+    puts("\nPREFIX                   POLICY          HOME         REGIONS");
     print_each(a, "prefixes", print_prefix);
     printf("\nepoch %lld%s, conflicts: %lld\n", count(a, "epoch"),
            json_is_true(pending) ? " (a change waits for other regions)" : "",
@@ -191,6 +191,10 @@ static void write_body(const struct options *o, const struct verb *v, struct buf
     if (o->peer) {
         jsonw_name(&w, "peers");
         cli_words(&w, o->peer);
+    }
+    if (o->webhook) {
+        jsonw_name(&w, "webhook");
+        jsonw_text(&w, span_text(o->webhook));
     }
     if (o->region) {
         jsonw_name(&w, "region");

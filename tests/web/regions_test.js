@@ -29,4 +29,24 @@ module.exports = {
     await page.getByText("0 acknowledged writes would be lost").waitFor();
     await close(page);
   },
+
+  async regions_values_that_merge() {
+    for (const [policy, action, text, result] of [
+      ["bounded-counter", "Add", "12", "Share of us"],
+      ["set", "Add", "<b>lamp", "<b>lamp"],
+      ["siblings", "Replace all", '{"city":"Oslo"}', '{"city":"Oslo"}'],
+    ]) {
+      const body = JSON.stringify({ prefix: `${policy}/`, policy });
+      const headers = { "content-type": "application/json" };
+      assert.ok((await fetch(`${BASE}/v1/regions:share`, { method: "POST", headers, body })).ok);
+      const page = await open(`#/keys?key=${policy}/k`, {}, BASE);
+      await page.getByRole("button", { name: /^(Add|Write)…$/ }).click();
+      await page.getByLabel(/^(Amount|Element$|Value, as)/).fill(text);
+      await page.getByRole("button", { name: action, exact: true }).click();
+      await page.getByText(result, { exact: true }).waitFor();
+      await accessible(page);
+      if (policy === "bounded-counter") await picture(page, "merged");
+      await close(page);
+    }
+  },
 };

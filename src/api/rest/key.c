@@ -171,6 +171,8 @@ static void written_answer(const struct rest_call *call, const struct kv *kv,
     jsonw_object(&w);
     jsonw_name(&w, "key");
     jsonw_text(&w, call->key);
+    if (v->type != KV_BYTES) /* the body was an operation on a typed key: this is its result */
+        config_value_write(&w, kv_value(v), v->type);
     about_write(&w, kv, v);
     jsonw_object_end(&w);
     http_answer_body(out, v->version == 1 ? 201 : 200, "application/json", &b, arena);

@@ -13,12 +13,16 @@ static const struct action {
     enum rest_route route;
     const char *methods, *word;
     enum region_verb verb;
-    const char *members[4]; /* of the body */
+    const char *members[5]; /* of the body */
 } actions[] = {
     { ROUTE_REGIONS, "GET, HEAD", "", REGIONS_STATUS, { NULL } },
     { ROUTE_REGIONS_ACTION, "GET, HEAD", "health", REGIONS_HEALTH, { NULL } },
     { ROUTE_REGIONS_ACTION, "GET, HEAD", "explain", REGIONS_EXPLAIN, { NULL } },
-    { ROUTE_REGIONS_ACTION, "POST", "share", REGIONS_SHARE, { "prefix", "policy", "regions" } },
+    { ROUTE_REGIONS_ACTION,
+      "POST",
+      "share",
+      REGIONS_SHARE,
+      { "prefix", "policy", "regions", "webhook" } },
     { ROUTE_REGIONS_ACTION, "POST", "home", REGIONS_HOME, { "prefix", "region", "force" } },
     { ROUTE_REGIONS_ACTION, "POST", "withdraw", REGIONS_WITHDRAW, { NULL } },
     { ROUTE_REGIONS_ACTION, "POST", "restamp", REGIONS_RESTAMP, { NULL } },
@@ -135,6 +139,16 @@ static bool read_list(const struct reading *r, const struct jdoc *list, size_t m
     return true;
 }
 
+static bool read_sharing(struct span policy, struct region_ask *a)
+{
+    a->kind = span_is(policy, "home") ? REGION_HOME : REGION_REPLICATED;
+    if (a->kind == REGION_HOME || span_is(policy, "last-writer"))
+        return true;
+    while (a->type < REGION_TYPES && !span_is(policy, region_type_name(a->type)))
+        a->type++;
+    return a->type < REGION_TYPES;
+}
+
 static enum err read_members(const struct reading *r, const struct jdoc *body)
 {
     struct region_ask *a = r->ask;
@@ -144,13 +158,17 @@ static enum err read_members(const struct reading *r, const struct jdoc *body)
         e = change_text(body, "region", REGION_NAME_MAX, r->arena, &a->name, r->detail);
     if (e == ERR_OK)
         e = change_text(body, "policy", REGION_NAME_MAX, r->arena, &policy, r->detail);
+    if (e == ERR_OK)
+        e = change_text(body, "webhook", REGION_URL_MAX, r->arena, &a->webhook, r->detail);
     if (e == ERR_OK && !a->force)
         e = change_yes(body, "force", r->arena, &a->force, r->detail);
     if (e != ERR_OK)
         return e;
-    a->kind = span_is(policy, "home") ? REGION_HOME : REGION_REPLICATED;
-    if (a->kind != REGION_HOME && !span_is(policy, "replicated"))
-        *r->detail = "/policy: must be home or replicated; prefixes that are not shared are local";
+    if (!read_sharing(policy, a))
+        *r->detail = "/policy: must be home, replicated, counter, bounded-counter, set, siblings, "
+                     "first-writer, max or min; prefixes that are not shared are local";
+    else if (a->webhook.len && a->type != REGION_TYPE_SIBLINGS)
+        *r->detail = "/webhook: is only for the policy siblings";
     else if (!read_list(r, jdoc_member(body, SPAN("peers")), REGION_URLS_MAX, REGION_URL_MAX))
         *r->detail = "/peers: must be an array of 1 to 9 peer addresses";
     else if (!read_list(r, jdoc_member(body, SPAN("regions")), REGIONS_MAX, REGION_NAME_MAX))

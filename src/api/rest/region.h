@@ -43,6 +43,8 @@ struct region_ask {
     struct span *list;  /* ADD: peer addresses; SHARE: names of regions */
     size_t n_list;
     uint8_t kind;                 /* SHARE: enum region_kind */
+    uint8_t type;                 /* SHARE: enum region_type */
+    struct span webhook;          /* SHARE */
     struct span address, service; /* EXPLAIN */
     bool force;
     int64_t limit, wait_ms;

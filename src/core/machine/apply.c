@@ -406,7 +406,7 @@ enum err machine_apply(struct machine *m, uint64_t index, uint64_t term, struct 
     if (reply->err == ERR_OK)
         reply->err = request_barred(&m->alarms, &c.request);
     if (m->region)
-        reply->err = shared_admit(m, &c.request, reply->err, &a.group);
+        reply->err = shared_admit(m, &c.request, reply->err, arena, &a.group);
     *changes = NULL;
     *n_changes = 0;
     if (reply->err == ERR_OK && !a.group && long_begin(m, index, term, command, &c.request))

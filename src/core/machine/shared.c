@@ -39,7 +39,8 @@ enum err machine_region_verdict(const struct machine *m, const struct request *r
     return out->err;
 }
 
-enum err shared_admit(struct machine *m, const struct request *r, enum err err, uint32_t *group)
+enum err shared_admit(struct machine *m, struct request *r, enum err err, struct arena *arena,
+                      uint32_t *group)
 {
     struct region_verdict v;
     region_command_begin(m->region);
@@ -49,7 +50,10 @@ enum err shared_admit(struct machine *m, const struct request *r, enum err err, 
         return ERR_REGION_REPEATED;
     err = machine_region_verdict(m, r, &v);
     *group = v.group;
-    return err;
+    if (err || !v.typed || (r->type != REQUEST_PUT && r->type != REQUEST_TXN))
+        return err;
+    return r->type == REQUEST_PUT ? region_plan_put(m->region, &r->put, &v.ops, arena)
+                                  : region_plan_txn(m->region, &r->txn, &v.ops, arena);
 }
 
 void shared_applied(struct machine *m, const struct command *c, const struct kv_change *changes,

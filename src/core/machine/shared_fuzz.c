@@ -8,7 +8,7 @@
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
 
-enum { ROUNDS = 14, ROUND_MS = 300 };
+enum { ROUNDS = 20, ROUND_MS = 300 };
 
 static struct side {
     struct machine machine;
@@ -108,6 +108,33 @@ static void reload(struct side *s, struct buf *b)
     machine_close(&copy);
 }
 
+/* One key of each type, whose operation is damaged, too. */
+static void write_typed(struct buf *b)
+{
+    static const char *const operations[REGION_TYPES] = { "",
+                                                          "{\"add\":1}",
+                                                          "{\"add\":2}",
+                                                          "{\"add\":[\"x\"],\"remove\":[]}",
+                                                          "{\"value\":1,\"replaces\":[\"1\"]}",
+                                                          "x",
+                                                          "1",
+                                                          "-1" };
+    for (uint8_t type = 1; type < REGION_TYPES; type++) {
+        struct span key = span_of(&type, 1);
+        region_change_encode(&(struct region_change){ .kind = REGION_CHANGE_RULE,
+                                                      .prefix = key,
+                                                      .rule_kind = REGION_REPLICATED,
+                                                      .rule_type = type },
+                             b);
+        command(sides, REGION_DO_CHANGE, b);
+        buf_text(b, operations[type]);
+        apply(sides,
+              (struct request){ .type = REQUEST_PUT, .put = { .key = key, .value = damaged(b) } });
+        apply(sides,
+              (struct request){ .type = REQUEST_PUT, .put = { .key = key, .value = input } });
+    }
+}
+
 static void play(struct buf *b)
 {
     struct region_conflict conflict;
@@ -123,6 +150,8 @@ static void play(struct buf *b)
                                                       .n_urls = 1 },
                              b);
         command(sides, REGION_DO_CHANGE, b);
+        if (i == 0)
+            write_typed(b);
     }
     apply(sides, put);
     for (int i = 0; i < 2 * ROUNDS; i++)

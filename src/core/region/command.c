@@ -1,5 +1,5 @@
 /* The command of regions: its bytes, and what each kind does. */
-#include "core/region/state_int.h"
+#include "core/region/typed.h"
 
 void region_command_encode(const struct region_command *c, struct buf *out)
 {
@@ -80,6 +80,8 @@ static enum err change(struct execution *x, const struct regions_around *around)
         return ERR_BAD_REQUEST;
     if (c.kind == REGION_CHANGE_FOUND)
         c.prefix = REGION_OWN_RULE;
+    if (c.rule_type && !table_rule(x->s->table, c.prefix) && verdict_has_keys(x->s, c.prefix))
+        return ERR_REGION_TYPE_KEYS;
     if (c.prefix.len && verdict_has_leases(x->s, c.prefix))
         return ERR_REGION_LEASE;
     if (c.kind == REGION_CHANGE_REMOVE && span_equal(c.name, regions_self(x->s->table)) &&
@@ -255,5 +257,6 @@ struct region_done region_execute(struct region_state *s, const struct region_co
         return (struct region_done){ .err = regions_table(s->table) ? ERR_REGION_ABSENT
                                                                     : ERR_REGION_NONE };
     enum err err = kinds[c->kind].run(&x);
+    typed_refresh(s, SPAN_NONE);
     return (struct region_done){ err, x.outcome, s->began };
 }

@@ -2,7 +2,7 @@
 #include <inttypes.h>
 #include <stdio.h>
 #include "base/siphash.h"
-#include "core/region/state_int.h"
+#include "core/region/typed.h"
 #include "wire/json/json.h"
 
 static void write_hex(struct jsonw *w, const char *name, uint64_t v)
@@ -66,8 +66,11 @@ void conflict_add(struct region_state *s, uint32_t group, const struct entry *lo
 {
     struct buf name, body;
     struct jsonw w;
-    if (nothing_lost(lost, won))
+    struct entry write = *lost;
+    uint64_t hash = siphash((struct siphash_key){ lost->space, 0 }, lost->key, SPAN_NONE);
+    if (nothing_lost(lost, won) || (lost->space == REGION_PART && !typed_loss(s, &write, won)))
         return;
+    lost = &write;
     if (!why)
         why = lost->fate                                 ? "expelled"
               : entry_turn(s, lost) < entry_turn(s, won) ? "moved"
@@ -92,8 +95,7 @@ void conflict_add(struct region_state *s, uint32_t group, const struct entry *lo
     buf_reset(&name);
     buf_span(&name, keys_prefix(KEYS_CONFLICT));
     buf_format(&name, "%016" PRIx64 "-%016" PRIx64 "-%" PRIx64 "-%016" PRIx64, lost->hlc,
-               lost->origin, lost->number,
-               siphash((struct siphash_key){ lost->space, 0 }, lost->key, SPAN_NONE));
+               lost->origin, lost->number, hash);
     conflict_copy(s, &(struct entry){ .key = buf_all(&name),
                                       .value = buf_all(&body),
                                       .time_ms = won->time_ms,
@@ -153,7 +155,7 @@ enum err region_conflict_decode(struct span bytes, struct arena *arena, struct r
     bool good = jsonr_base64(text_of(line, "key_base64", arena), false, &key) && key.len &&
                 read_writer(json_object_get(line, "lost"), arena, &out->lost) &&
                 read_writer(json_object_get(line, "won"), arena, &out->won) &&
-                out->space < REGION_SPACES && out->type < KV_TYPE_COUNT;
+                out->space < REGION_PART && out->type < KV_TYPE_COUNT;
     out->key = arena_copy(arena, buf_all(&key));
     buf_close(&key);
     json_decref(line);

@@ -1,5 +1,5 @@
 /* Entries: what a key, a user or a role has, wherever it is stored; their order and their bytes. */
-#include "core/region/state_int.h"
+#include "core/region/typed.h"
 
 void entry_encode(const struct entry *e, struct buf *out)
 {
@@ -118,11 +118,17 @@ struct region_entry region_entry(const struct region_state *s, struct span key)
 
 uint32_t entry_group(const struct region_state *s, const struct entry *e)
 {
+    if (e->space == REGION_PART) {
+        const struct region_rule *rule = table_rule(s->table, region_part_key(e->key));
+        return rule && rule->type ? rule->group : 0;
+    }
     return e->space == REGION_KEY ? table_group(s->table, e->key) : AUTH_GROUP;
 }
 
 uint64_t entry_turn(const struct region_state *s, const struct entry *e)
 {
+    if (e->space == REGION_PART)
+        return 0;
     return regions_turn(s->table, e->space == REGION_KEY ? e->key : REGION_OWN_RULE, e->origin,
                         e->number);
 }
@@ -172,10 +178,18 @@ static void store_key(struct region_state *s, uint32_t group, const struct entry
     CHECK(err == ERR_OK);
 }
 
+static void store_part(struct region_state *s, const struct entry *e)
+{
+    state_begin(s, e->time_ms, e->author);
+    typed_refresh(s, region_part_key(e->key));
+}
+
 void entry_store(struct region_state *s, uint32_t group, const struct entry *e)
 {
     if (e->space == REGION_KEY)
         store_key(s, group, e);
+    else if (e->space == REGION_PART)
+        store_part(s, e);
     else
         store_auth(s, e);
     if (e->there == THERE_NOTHING || (e->there == THERE_VALUE && e->space == REGION_KEY))

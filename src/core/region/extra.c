@@ -18,9 +18,24 @@ static int compare(const void *key, const struct tree_node *node)
                                    : span_compare(name->key, span_of(x->bytes, x->key_len));
 }
 
+static int compare_parts(const void *key, const struct tree_node *node)
+{
+    const struct extra_name *name = key;
+    const struct extra *x = (const struct extra *)(const void *)node;
+    int order =
+        span_compare(region_part_key(name->key), region_part_key(span_of(x->bytes, x->key_len)));
+    return order ? order : compare(key, node);
+}
+
+static struct tree *tree_of(struct region_state *s, const struct extra *x)
+{
+    return x->space == REGION_PART && x->value_len ? &s->parts : &s->extras;
+}
+
 void extras_open(struct region_state *s)
 {
-    static const struct tree_type type = { compare, NULL };
+    static const struct tree_type type = { compare, NULL }, parts = { compare_parts, NULL };
+    s->parts.type = &parts;
     s->extras.type = &type;
 }
 
@@ -51,7 +66,9 @@ void extras_free_ended(struct region_state *s)
 
 struct extra *extra_find(const struct region_state *s, uint8_t space, struct span key)
 {
-    return (struct extra *)(void *)tree_find(&s->extras, &(struct extra_name){ space, key });
+    struct extra_name name = { space, key };
+    void *x = space == REGION_PART ? tree_find(&s->parts, &name) : NULL;
+    return x ? x : (void *)tree_find(&s->extras, &name);
 }
 
 /* Its bytes stay valid until the next command. */
@@ -59,7 +76,7 @@ void extra_end(struct region_state *s, struct extra *x)
 {
     if (!x)
         return;
-    tree_remove(&s->extras, &(struct extra_name){ x->space, span_of(x->bytes, x->key_len) });
+    tree_remove(tree_of(s, x), &(struct extra_name){ x->space, span_of(x->bytes, x->key_len) });
     s->tombstones -= !x->value_len;
     x->until = ++s->tick;
     VEC_PUSH(&s->ended, s->alloc, x);
@@ -68,7 +85,7 @@ void extra_end(struct region_state *s, struct extra *x)
 void extra_add(struct region_state *s, uint32_t group, const struct entry *e, struct kv_stamp stamp)
 {
     const struct span parts[] = { e->key, e->author, e->value };
-    uint8_t list = e->space == REGION_KEY ? (uint8_t)group : AUTH_LIST;
+    uint8_t list = entry_of_auth(e) ? AUTH_LIST : (uint8_t)group;
     struct group *g = &s->groups[list];
     extra_end(s, extra_find(s, e->space, e->key));
     struct extra *x = mem_alloc(s->alloc, sizeof(*x) + e->key.len + e->author.len + e->value.len);
@@ -86,7 +103,7 @@ void extra_add(struct region_state *s, uint32_t group, const struct entry *e, st
             memcpy(x->bytes + at, parts[i].data, parts[i].len);
     *(g->last ? &g->last->next : &g->first) = x;
     g->last = x;
-    tree_insert(&s->extras, &(struct extra_name){ e->space, e->key }, &x->node);
+    tree_insert(tree_of(s, x), &(struct extra_name){ e->space, e->key }, &x->node);
     s->tombstones += !x->value_len;
 }
 

@@ -208,7 +208,7 @@ static bool list_copy(void *context, struct span key, const struct kv_version *v
     struct purge *p = context;
     if (!span_starts(key, p->prefix) || p->n == PURGE_MAX)
         return false;
-    if (v->stamped || span_starts(key, keys_prefix(KEYS_CONFLICT)))
+    if (v->stamped || !keys_ours(key) || span_starts(key, keys_prefix(KEYS_CONFLICT)))
         p->keys[p->n++] = key;
     return true;
 }

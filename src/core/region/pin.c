@@ -95,7 +95,7 @@ bool pin_step(struct region_pin *p, pin_visit *visit, void *context)
     struct pin_walk w = { .pin = p, .visit = visit, .context = context, .budget = PIN_STEP };
     for (; p->rule <= t->n_rules; p->rule++, buf_reset(&p->at)) {
         w.conflicts = p->rule == t->n_rules;
-        if (!w.conflicts && t->rules[p->rule].group != p->group)
+        if (!w.conflicts && (t->rules[p->rule].group != p->group || t->rules[p->rule].type))
             continue;
         w.prefix = w.conflicts ? keys_prefix(KEYS_CONFLICT) : t->rules[p->rule].prefix;
         kv_scan(p->state->kv, p->at.len ? buf_all(&p->at) : w.prefix, p->revision, visit_key, &w);

@@ -92,8 +92,11 @@ static void receive_op(struct region_state *s, const struct region_command *c,
         e.value = op->put.value;
     } else if (op->kind == REGION_OP_DELETE) {
         e.key = op->put.key;
-    } else if (op->kind == REGION_OP_USER || op->kind == REGION_OP_ROLE) {
-        e.space = op->kind == REGION_OP_USER ? REGION_USER : REGION_ROLE;
+    } else if (op->kind == REGION_OP_USER || op->kind == REGION_OP_ROLE ||
+               op->kind == REGION_OP_PART) {
+        e.space = op->kind == REGION_OP_USER   ? REGION_USER
+                  : op->kind == REGION_OP_ROLE ? REGION_ROLE
+                                               : REGION_PART;
         e.key = op->auth.name;
         e.value = op->auth.all;
         e.there = e.value.len ? THERE_VALUE : THERE_DELETED;

@@ -36,6 +36,7 @@ static void write_body(const struct region_op *op, struct buf *out)
         break;
     case REGION_OP_USER:
     case REGION_OP_ROLE:
+    case REGION_OP_PART:
         buf_sized(out, op->auth.name);
         buf_sized(out, op->auth.all);
         break;
@@ -165,6 +166,7 @@ static bool read_op(struct span *in, struct arena *arena, struct region_op *op)
         break;
     case REGION_OP_USER:
     case REGION_OP_ROLE:
+    case REGION_OP_PART:
         ok = region_take_sized(&body, &op->auth.name) && op->auth.name.len &&
              region_take_sized(&body, &op->auth.all);
         break;
@@ -188,7 +190,7 @@ static bool read_ops(struct span *in, struct arena *arena, struct region_record 
     for (size_t i = 0; i < n; i++) {
         if (!read_op(in, arena, &ops[i]))
             return false;
-        if (ops[i].kind >= REGION_OP_KINDS && !out->unknown)
+        if (ops[i].kind >= REGION_OP_KINDS && ops[i].kind != REGION_OP_PART && !out->unknown)
             out->unknown = ops[i].kind;
     }
     out->ops = ops;

@@ -37,7 +37,7 @@ static struct region_record all_kinds(struct region_op *ops)
     ops[n++] = (struct region_op){ .kind = REGION_OP_HOME, .body = SPAN("home") };
     ops[n++] = (struct region_op){ .kind = REGION_OP_ORIGIN,
                                    .origin = { SPAN("eu"), 5, 90, 11, homes, 1 } };
-    ops[n++] = (struct region_op){ .kind = 16, .body = SPAN("later") };
+    ops[n++] = (struct region_op){ .kind = 17, .body = SPAN("later") };
     return (struct region_record){ .number = 300,
                                    .epoch = 2,
                                    .hlc = region_hlc(1700000000000) + 1,
@@ -77,7 +77,7 @@ TEST(region_record_bytes_stay)
     hex(buf_all(&bytes), &text);
     EXPECT(span_is(buf_all(&text), golden));
     EXPECT(region_record_decode(buf_all(&bytes), &arena, &back) == ERR_OK);
-    EXPECT(back.number == 300 && back.unknown == 16 && back.n_ops == r.n_ops);
+    EXPECT(back.number == 300 && back.unknown == 17 && back.n_ops == r.n_ops);
     EXPECT(back.deps.n == 2 && region_vector_at(&back.deps, 9) == 1 && back.time_ms == -1);
     EXPECT(span_is(back.ops[0].put.value, "30") && back.ops[0].put.number == 4);
     EXPECT(back.ops[6].origin.common == 90 &&

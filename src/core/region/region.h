@@ -67,7 +67,8 @@ enum region_op_kind {
     REGION_OP_HAND = 5,   /* the home gives a prefix away, and writes there no more */
     REGION_OP_HOME = 6,   /* the writer is the home of a prefix from here on */
     REGION_OP_ORIGIN = 7, /* the writer goes on under this origin instead of another one */
-    REGION_OP_KINDS
+    REGION_OP_KINDS,
+    REGION_OP_PART = 16, /* of a typed value; its name begins with the key */
 };
 
 enum {
@@ -93,7 +94,7 @@ struct region_op {
         struct {
             struct span name;
             struct span all; /* as core/auth writes it; nothing: it is gone */
-        } auth;              /* USER, ROLE */
+        } auth;              /* USER, ROLE, PART */
         struct {
             struct span region;          /* the writer's name */
             uint64_t old, common, chain; /* chain: after the common record */
@@ -216,7 +217,9 @@ struct region_entry region_entry(const struct region_state *s, struct span key);
 struct region_entry region_entry_of(const struct region_state *s, const struct kv_version *v);
 
 /* What the name of an entry is the name of. Stored: append, never renumber. */
-enum region_space { REGION_KEY, REGION_USER, REGION_ROLE, REGION_SPACES };
+enum region_space { REGION_KEY, REGION_USER, REGION_ROLE, REGION_PART, REGION_SPACES };
+struct span region_part_key(struct span name); /* the typed key that a part belongs to */
+size_t region_part_count(const struct region_state *s, struct span key);
 
 /* ---- conflicts: local keys below confman/conflict/, oldest first ---- */
 
@@ -249,4 +252,6 @@ struct region_verdict {
     struct span key, home;             /* the first shared key; home "": it is replicated */
     struct span other_key, other_home; /* MIXED: a key that does not go with it */
     size_t deletions;                  /* of shared keys, at most */
+    size_t ops; /* of its record, at most; without those of puts to typed keys */
+    bool typed; /* such a key is among them */
 };

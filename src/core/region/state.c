@@ -52,11 +52,12 @@ void region_close(struct region_state *s)
 void region_command_begin(struct region_state *s)
 {
     enum { SCRATCH_KEEP = 64 << 10 };
-    if (s->written.n || s->logged_out.n) {
+    if (s->began || s->written.n || s->logged_out.n) {
         arena_reset(&s->out);
         buf_shrink(&s->scratch, SCRATCH_KEEP);
     }
     s->written.n = s->logged_out.n = 0;
+    s->plans = NULL;
     s->began = false;
     if (s->ended.n)
         extras_free_ended(s);

@@ -27,6 +27,13 @@ struct region_done region_execute(struct region_state *s, const struct region_co
 void region_verdict(const struct region_state *s, const struct kv_op *op,
                     struct region_verdict *out);
 
+/* Replaces operations on typed keys by their results, in the branches that will be taken. *ops: the
+ * verdict's. An error tells why one cannot be done. */
+enum err region_plan_put(struct region_state *s, struct kv_put *put, size_t *ops,
+                         struct arena *arena) MUST_CHECK;
+enum err region_plan_txn(struct region_state *s, struct kv_txn *txn, size_t *ops,
+                         struct arena *arena) MUST_CHECK;
+
 struct region_about {
     int64_t time_ms;
     struct span author, request;

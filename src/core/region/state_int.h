@@ -36,7 +36,7 @@ struct row {
     uint8_t fate;
 };
 
-/* An entry that the store does not hold: a tombstone, a user or a role. */
+/* An entry that the store does not hold: a tombstone, a user, a role, or a part (typed.h). */
 struct extra {
     struct tree_node node;
     struct extra *prev, *next; /* in its group, oldest first */
@@ -76,6 +76,7 @@ struct region_state {
     uint64_t last_hlc, cluster, jumps, rewinds;
     int64_t clock_ms;
     struct tree extras; /* those that stand, by space and key */
+    struct tree parts;  /* but live parts stand here, by their typed key */
     size_t tombstones;
     struct map memos;
     struct request_memo *memo_first, *memo_last;
@@ -93,6 +94,8 @@ struct region_state {
     VEC(struct span) logged_out;
     uint32_t writing; /* group */
     struct kv_stamp stamp;
+    struct typed *plans;
+    struct span stale; /* a typed key whose view is behind its parts */
     bool began;
 };
 
@@ -138,6 +141,11 @@ struct entry {
 static inline bool entry_covered(const struct entry *e, const struct region_vector *v)
 {
     return e->number <= region_vector_at(v, e->origin);
+}
+
+static inline bool entry_of_auth(const struct entry *e)
+{
+    return e->space == REGION_USER || e->space == REGION_ROLE;
 }
 
 static inline bool entry_counts(const struct entry *e)

@@ -212,8 +212,9 @@ bool region_sync_step(struct region_sync *y, int64_t now_ms, int64_t wall_ms)
     if (!y->leads || y->pending || !s || !regions_table(s->table))
         return false;
     sync_peers_follow_table(y);
+    int64_t patience_ms = x->asked <= MESSAGE_OPEN ? SYNC_OPEN_MS : SYNC_ANSWER_MS;
     if (x->waits &&
-        (now_ms - x->asked_ms > SYNC_ANSWER_MS || now_ms - x->peer->heard_ms > SYNC_SILENT_MS))
+        (now_ms - x->asked_ms > patience_ms || now_ms - x->peer->heard_ms > SYNC_SILENT_MS))
         region_sync_lost(y, name_of(&x->peer->name));
     if (regions_out(s->table)) {
         outside(y, s);

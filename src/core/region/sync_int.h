@@ -8,6 +8,7 @@ enum {
     SYNC_RETRY_MS = 1000,   /* between two tries of a duty, and between two STABLE commands */
     SYNC_SILENT_MS = 5000,  /* a region that is silent for longer is not asked */
     SYNC_ANSWER_MS = 30000, /* for the answer to one question */
+    SYNC_OPEN_MS = 3000, /* the same for a first one, which is short and may have found no line */
     BUCKET_KEYS = 16,
     BUCKET_BITS_MAX = 18,
     HASHES_MAX = 1 << 26, /* that a source keeps of one comparison */

@@ -28,6 +28,8 @@ void region_table_encode(const struct region_table *t, struct buf *out)
         buf_u8(out, t->rules[i].kind);
         buf_varint(out, t->rules[i].group);
         buf_sized(out, t->rules[i].founder);
+        buf_u8(out, t->rules[i].type);
+        buf_sized(out, t->rules[i].webhook);
     }
     buf_varint(out, t->n_ended);
     for (size_t i = 0; i < t->n_ended; i++) {
@@ -142,8 +144,11 @@ static bool read_rules(struct span *s, struct arena *arena, struct region_table 
         if (!span_sized(s, REGION_PREFIX_MAX, &r->prefix) || !r->prefix.len ||
             !span_u8(s, &r->kind) || (r->kind != REGION_HOME && r->kind != REGION_REPLICATED) ||
             !read_id(s, &r->group) || !region_group_find(out, r->group) ||
-            !span_sized(s, REGION_NAME_MAX, &r->founder) || !region_name_good(r->founder))
+            !span_sized(s, REGION_NAME_MAX, &r->founder) || !region_name_good(r->founder) ||
+            !span_u8(s, &r->type) || r->type >= REGION_TYPES ||
+            !span_sized(s, REGION_URL_MAX, &r->webhook))
             return false;
+        r->webhook = arena_copy(arena, r->webhook);
         r->prefix = arena_copy(arena, r->prefix);
         r->founder = arena_copy(arena, r->founder);
         if (i && span_compare(items[i - 1].prefix, r->prefix) >= 0)
@@ -235,4 +240,12 @@ struct span region_origin_name(const struct region_table *t, uint64_t origin)
     int at = region_find_origin(t, origin);
     const struct region_ended *e = at < 0 ? region_ended_find(t, 0, origin) : NULL;
     return at >= 0 ? t->regions[at].name : e ? e->name : SPAN_NONE;
+}
+
+const char *region_type_name(enum region_type type)
+{
+    static const char *const names[REGION_TYPES] = {
+        "replicated", "counter", "bounded-counter", "set", "siblings", "first-writer", "max", "min",
+    };
+    return names[type];
 }

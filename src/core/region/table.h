@@ -48,6 +48,21 @@ enum region_kind {
     REGION_REPLICATED, /* written everywhere, the last writer wins */
 };
 
+/* How the values below a replicated prefix merge. Stored: append, never renumber. */
+enum region_type {
+    REGION_TYPE_LAST, /* plain keys: the last writer wins */
+    REGION_TYPE_COUNTER,
+    REGION_TYPE_BOUNDED,
+    REGION_TYPE_SET,
+    REGION_TYPE_SIBLINGS,
+    REGION_TYPE_FIRST,
+    REGION_TYPE_MAX,
+    REGION_TYPE_MIN,
+    REGION_TYPES
+};
+enum { REGION_SET_MAX = 1000, REGION_ELEMENT_MAX = 256, REGION_SIBLING_MAX = 64 << 10 };
+const char *region_type_name(enum region_type type); /* as a policy */
+
 struct region_info {
     struct span name;
     uint64_t origin;         /* what it writes under now; 0: it has yet to tell */
@@ -66,6 +81,8 @@ struct region_rule {
     uint8_t kind;        /* HOME, REPLICATED */
     uint32_t group;      /* its id */
     struct span founder; /* name of the region that may have had keys there before */
+    uint8_t type;        /* enum region_type */
+    struct span webhook; /* that merges siblings; "": none */
 };
 
 /* Why an origin has ended. Stored: append, never renumber. */
@@ -133,6 +150,8 @@ struct span regions_self(const struct regions *r);         /* this region's name
 uint64_t regions_origin(const struct regions *r);          /* this region writes under it; 0 */
 enum region_end regions_out(const struct regions *r);      /* why it is not in the table */
 enum region_end regions_renewing(const struct regions *r); /* why it is taking a new origin */
+/* Whether this region stands first in the group: it does what only one may do. */
+bool regions_first_of(const struct regions *r, uint32_t group);
 bool regions_drained(const struct regions *r);
 /* Places in this region's own proposal of those that have yet to confirm it. */
 uint32_t regions_awaited(const struct regions *r);
@@ -253,7 +272,8 @@ struct region_change {
     size_t n_urls;
     bool force;         /* REMOVE: also a home, and when the smaller part remains */
     struct span prefix; /* RULE: names are those of regions that share it, all if there are none */
-    uint8_t rule_kind;
+    uint8_t rule_kind, rule_type;
+    struct span webhook; /* RULE; for a prefix of siblings that exists, it replaces the webhook */
     const struct span *names;
     size_t n_names;
 };

@@ -3,7 +3,7 @@
 #include "core/region/table_int.h"
 #include "base/check.h"
 
-/* ---- in the log: u8 kind, u64 id, name, addresses, u8 force, prefix, u8 kind, names ---- */
+/* ---- in the log: kind, id, name, addresses, force, prefix, kind, type, webhook, names ---- */
 
 static void write_list(struct buf *out, const struct span *items, size_t n)
 {
@@ -34,6 +34,8 @@ void region_change_encode(const struct region_change *c, struct buf *out)
     buf_u8(out, c->force);
     buf_sized(out, c->prefix);
     buf_u8(out, c->rule_kind);
+    buf_u8(out, c->rule_type);
+    buf_sized(out, c->webhook);
     write_list(out, c->names, c->n_names);
 }
 
@@ -46,7 +48,8 @@ enum err region_change_decode(struct span bytes, struct arena *arena, struct reg
         span_sized(&bytes, SIZE_MAX, &out->name) &&
         read_list(&bytes, arena, REGION_URLS_MAX, REGION_URL_MAX, &out->urls, &out->n_urls) &&
         span_u8(&bytes, &force) && force <= 1 && span_sized(&bytes, SIZE_MAX, &out->prefix) &&
-        span_u8(&bytes, &out->rule_kind) &&
+        span_u8(&bytes, &out->rule_kind) && span_u8(&bytes, &out->rule_type) &&
+        out->rule_type < REGION_TYPES && span_sized(&bytes, REGION_URL_MAX, &out->webhook) &&
         read_list(&bytes, arena, REGIONS_MAX, REGION_NAME_MAX, &out->names, &out->n_names) &&
         !bytes.len;
     out->force = good && force;
@@ -103,7 +106,7 @@ static enum err found(struct regions *r, const struct region_change *c, struct d
         (struct region_info){ c->name, r->origin, c->urls, c->n_urls };
     d->groups[d->table.n_groups++] = (struct region_group){ 1, 1 };
     d->rules[d->table.n_rules++] =
-        (struct region_rule){ SPAN("confman/"), REGION_HOME, 1, c->name };
+        (struct region_rule){ SPAN("confman/"), REGION_HOME, 1, c->name, 0, SPAN_NONE };
     return ERR_OK;
 }
 
@@ -277,9 +280,15 @@ static enum err rule(const struct regions *r, const struct region_change *c, str
     struct region_table *t = &d->table;
     size_t at = 0;
     if (!c->prefix.len || c->prefix.len > REGION_PREFIX_MAX ||
-        (c->rule_kind != REGION_HOME && c->rule_kind != REGION_REPLICATED))
+        (c->rule_kind != REGION_REPLICATED && (c->rule_kind != REGION_HOME || c->rule_type)) ||
+        (c->webhook.len && c->rule_type != REGION_TYPE_SIBLINGS))
         return ERR_BAD_REQUEST;
     for (size_t i = 0; i < t->n_rules; i++) {
+        if (span_equal(c->prefix, d->rules[i].prefix) && c->rule_type == d->rules[i].type &&
+            !c->n_names && !span_equal(c->webhook, d->rules[i].webhook)) {
+            d->rules[i].webhook = c->webhook;
+            return ERR_OK;
+        }
         if (span_starts(c->prefix, d->rules[i].prefix) ||
             span_starts(d->rules[i].prefix, c->prefix))
             return ERR_REGION_INSIDE;
@@ -292,7 +301,8 @@ static enum err rule(const struct regions *r, const struct region_change *c, str
     if (err)
         return err;
     memmove(d->rules + at + 1, d->rules + at, (t->n_rules++ - at) * sizeof(*d->rules));
-    d->rules[at] = (struct region_rule){ c->prefix, c->rule_kind, id, name_of(&r->self) };
+    d->rules[at] = (struct region_rule){ c->prefix,         c->rule_kind, id,
+                                         name_of(&r->self), c->rule_type, c->webhook };
     return ERR_OK;
 }
 

@@ -101,7 +101,13 @@ uint32_t table_group(const struct regions *r, struct span key)
 {
     const struct region_rule *rule = table_rule(r, key);
     struct span own;
-    return rule && kind_of(rule, key, &own) != REGION_LOCAL ? rule->group : 0;
+    return rule && !rule->type && kind_of(rule, key, &own) != REGION_LOCAL ? rule->group : 0;
+}
+
+uint8_t table_type(const struct regions *r, struct span key)
+{
+    const struct region_rule *rule = table_rule(r, key);
+    return rule ? rule->type : REGION_TYPE_LAST;
 }
 
 static uint8_t may_home(const struct regions *r, const struct region_rule *rule, struct span own,
@@ -146,7 +152,7 @@ bool table_will_share(const struct regions *r, struct span key, bool *ours)
 {
     const struct region_rule *rule = rule_in(regions_proposed(r), key);
     struct span own;
-    *ours = rule && span_equal(rule->founder, name_of(&r->self));
+    *ours = rule && !rule->type && span_equal(rule->founder, name_of(&r->self));
     return rule && kind_of(rule, key, &own) != REGION_LOCAL;
 }
 

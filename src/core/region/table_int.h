@@ -97,7 +97,9 @@ enum err table_err(struct span code);
 bool region_count(struct span *s, size_t max, size_t *out);
 
 const struct region_rule *table_rule(const struct regions *r, struct span key); /* longest; NULL */
-uint32_t table_group(const struct regions *r, struct span key);                 /* 0: it is local */
+/* 0: the key is local, or the view of a typed value. */
+uint32_t table_group(const struct regions *r, struct span key);
+uint8_t table_type(const struct regions *r, struct span key);
 struct home *table_home(const struct regions *r, struct span prefix); /* NULL: never moved */
 void table_in_force(struct regions *r, const struct region_table *t, int64_t now_ms);
 void table_propose(struct regions *r, const struct region_table *t, struct arena *arena,

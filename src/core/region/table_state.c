@@ -102,6 +102,13 @@ enum region_end regions_renewing(const struct regions *r)
     return r ? r->renewing : REGION_END_NONE;
 }
 
+bool regions_first_of(const struct regions *r, uint32_t group)
+{
+    const struct region_group *g = r ? region_group_find(&r->now.table, group) : NULL;
+    return g && g->regions &&
+           __builtin_ctz(g->regions) == region_find(&r->now.table, name_of(&r->self));
+}
+
 bool regions_drained(const struct regions *r)
 {
     return r && r->drained;

@@ -1,13 +1,12 @@
 /* Where a transaction may write. Its shared keys must be writable here and of one group. Local keys
  * may take part, but then it cannot be forwarded: the home would write its own. */
-#include "core/region/state_int.h"
+#include "core/region/typed.h"
 
 struct judging {
     const struct region_state *state;
     struct region_verdict *out;
     struct region_place first;
     struct span local, prefix, end; /* end: of the range at hand; "": it has none */
-    size_t ops;
 };
 
 static void refuse(struct judging *j, enum err err, struct span key)
@@ -42,11 +41,22 @@ static bool judge_key(struct judging *j, struct span key, bool lease)
         out->other_key = key;
         out->other_home = place.home;
     }
+    out->typed = out->typed || table_type(j->state->table, key);
     if (lease)
         refuse(j, ERR_REGION_LEASE, key);
-    if (++j->ops > REGION_OPS_MAX)
+    if (++j->out->ops > REGION_OPS_MAX)
         refuse(j, ERR_REGION_MANY, out->key);
     return true;
+}
+
+/* A bounded counter cannot be deleted: other regions would go on spending their shares. */
+static void judge_deletion(struct judging *j, struct span key)
+{
+    uint8_t type = table_type(j->state->table, key);
+    j->out->ops += type ? region_part_count(j->state, key) : 0;
+    j->out->deletions += judge_key(j, key, false);
+    if (type == REGION_TYPE_BOUNDED)
+        refuse(j, ERR_REGION_TYPE, key);
 }
 
 /* ---- ranges ---- */
@@ -76,7 +86,7 @@ static bool visit_shared(void *context, struct span key, const struct kv_version
     (void)v;
     if (!span_starts(key, j->prefix) || !in_range(j, key))
         return false;
-    j->out->deletions += judge_key(j, key, false);
+    judge_deletion(j, key);
     return !j->out->err;
 }
 
@@ -93,9 +103,9 @@ static void judge_delete(struct judging *j, const struct kv_delete *d)
 {
     const struct region_table *t = state_table(j->state);
     const struct region_rule *rule = table_rule(j->state->table, d->key);
-    size_t before = j->ops;
+    size_t before = j->out->ops;
     if (!d->range_end.len) {
-        j->out->deletions += judge_key(j, d->key, false);
+        judge_deletion(j, d->key);
         return;
     }
     j->end = open_ended(d->range_end) ? SPAN_NONE : d->range_end;
@@ -105,9 +115,9 @@ static void judge_delete(struct judging *j, const struct kv_delete *d)
             kv_scan(j->state->kv, rule == &t->rules[i] ? d->key : j->prefix, 0, visit_shared, j);
     }
     bool within = rule && ends_within(d->range_end, rule->prefix);
-    if (j->ops == before && within) /* the home may have keys that have not arrived */
+    if (j->out->ops == before && within) /* the home may have keys that have not arrived */
         judge_key(j, d->key, false);
-    else if (j->ops == before)
+    else if (j->out->ops == before)
         j->local = d->key;
     else if (!j->out->err && !within)
         kv_scan(j->state->kv, d->key, 0, visit_local, j);
@@ -157,7 +167,6 @@ void region_verdict(const struct region_state *s, const struct kv_op *op,
     if (out->err == ERR_REGION_ELSEWHERE && j.local.len) {
         out->err = ERR_REGION_MIXED;
         out->other_key = j.local;
-        out->other_home = regions_self(s->table);
     }
 }
 

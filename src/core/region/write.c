@@ -1,5 +1,5 @@
 /* A write of this region becomes a record. */
-#include "core/region/state_int.h"
+#include "core/region/typed.h"
 
 uint64_t write_hlc(const struct region_state *s)
 {
@@ -72,6 +72,8 @@ struct region_mark write_record(struct region_state *s, uint32_t group, uint64_t
 
 static struct region_op op_of(const struct entry *e)
 {
+    if (e->space == REGION_PART)
+        return (struct region_op){ .kind = REGION_OP_PART, .auth = { e->key, e->value } };
     if (e->space != REGION_KEY)
         return (struct region_op){ .kind =
                                        e->space == REGION_USER ? REGION_OP_USER : REGION_OP_ROLE,
@@ -97,27 +99,46 @@ void region_write_begin(struct region_state *s, uint32_t group)
     kv_stamp_with(s->kv, stamp_key, s);
 }
 
+struct ops {
+    VEC(struct region_op) list;
+};
+
+static void wrote_parts(struct region_state *s, const struct typed *t,
+                        const struct region_about *about, struct ops *ops)
+{
+    for (size_t i = 0; i < t->n; i++) {
+        if (!t->parts[i].changed)
+            continue;
+        struct entry e = typed_part_entry(s, t->key, &t->parts[i]);
+        e.time_ms = about->time_ms;
+        e.author = about->author;
+        extra_add(s, s->writing, &e, s->stamp);
+        e = entry_of_extra(s, s->groups[s->writing].last);
+        VEC_PUSH(&ops->list, s->alloc, op_of(&e));
+    }
+}
+
 void region_wrote(struct region_state *s, const struct kv_change *changes, size_t n,
                   const struct region_about *about, struct arena *arena)
 {
-    struct region_op *ops =
-        ARENA_ARRAY(arena, struct region_op, n < REGION_OPS_MAX ? n : REGION_OPS_MAX);
-    size_t n_ops = 0;
+    struct ops ops = { 0 };
     for (size_t i = 0; i < n; i++) {
         const struct kv_version *v = changes[i].now;
         bool last = i + 1 == n || kv_get(s->kv, kv_key(v), 0) == (v->tombstone ? NULL : v);
+        if (last && !v->stamped && table_type(s->table, kv_key(v)))
+            wrote_parts(s, typed_changes(s, v, arena), about, &ops);
         if (!last || !table_group(s->table, kv_key(v)))
             continue;
         struct entry e = entry_of_version(s, v);
-        CHECK(n_ops < REGION_OPS_MAX); /* the verdict has counted them */
-        ops[n_ops++] = op_of(&e);
+        VEC_PUSH(&ops.list, s->alloc, op_of(&e));
         if (v->tombstone)
             extra_add(s, s->writing, &e, s->stamp);
         else if (!changes[i].prev)
             extra_end(s, extra_find(s, REGION_KEY, e.key));
     }
-    if (n_ops)
-        write_record(s, s->writing, s->stamp.hlc, ops, n_ops, about);
+    if (ops.list.n)
+        write_record(s, s->writing, s->stamp.hlc, ops.list.items, ops.list.n, about);
+    VEC_CLOSE(&ops.list, s->alloc);
 }
 
 void region_wrote_auth(struct region_state *s, enum region_space space, struct span name,
@@ -150,7 +171,7 @@ void write_again(struct region_state *s, uint8_t space, struct span key, int64_t
     if (!rule || !state_member(s, group))
         return;
     bool founds = table_founding(r, rule) && !r->renewing && !regions_joining(r, group);
-    if (founds && space != REGION_KEY && !e.there) {
+    if (founds && entry_of_auth(&e) && !e.there) {
         region_wrote_auth(s, space, key, &(struct region_about){ .time_ms = now_ms });
         return;
     }

@@ -62,6 +62,8 @@ static struct region_change change_of(const struct region_ask *a, const struct r
         c.kind = REGION_CHANGE_RULE;
         c.prefix = a->prefix;
         c.rule_kind = a->kind;
+        c.rule_type = a->type;
+        c.webhook = a->webhook;
         c.names = a->list;
         c.n_names = a->n_list;
     } else {
@@ -168,6 +170,8 @@ void admin_begin(struct call *call)
     enum err e = verb == REGIONS_HEALTH ? ERR_OK : check(call);
     if (e != ERR_OK)
         call_end(call, e);
+    else if (!merging_allows(call->rest->regions->webhook, &call->arena))
+        call_refuse_http(call, ERR_BAD_REQUEST, "/webhook: must be https, or http to this machine");
     else if (verb == REGIONS_HEALTH)
         traffic_health(call);
     else if (verb == REGIONS_EXPLAIN && call->node->machine.regions)

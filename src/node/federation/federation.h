@@ -7,3 +7,4 @@
 
 extern const struct part federation_part;
 extern const struct regional_hooks federation_hooks;
+extern const struct part merging_part; /* hands siblings to webhooks */

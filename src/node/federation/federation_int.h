@@ -24,6 +24,7 @@ struct federation {
     VEC(struct regional *) waiting;
     struct incoming *incoming;
     size_t n_incoming, n_forwarded;
+    struct merging *merging;  /* NULL until a prefix has a webhook */
     struct deleter *deleters; /* NULL until a shared key is deleted */
 };
 
@@ -102,6 +103,10 @@ void forward_end_all(struct node *n);
 
 bool delegate_begin(struct call *call, const struct request *r);
 void delegate_run(struct call *call, enum err refusal);
+
+/* ---- merging.c ---- */
+
+bool merging_allows(struct span webhook, struct arena *arena); /* also none */
 
 /* ---- deletions.c ---- */
 

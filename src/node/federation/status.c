@@ -41,7 +41,10 @@ static void write_prefix(struct jsonw *w, const struct regions *regions,
     uint8_t may = region_place(regions, rule->prefix).may;
     jsonw_object(w);
     answer_text(w, "prefix", rule->prefix);
-    answer_text(w, "policy", rule->kind == REGION_HOME ? SPAN("home") : SPAN("replicated"));
+    answer_text(w, "policy",
+                rule->kind == REGION_HOME ? SPAN("home") : span_text(region_type_name(rule->type)));
+    if (rule->type == REGION_TYPE_SIBLINGS)
+        answer_bool(w, "webhook", rule->webhook.len > 0);
     answer_number(w, "group", rule->group);
     answer_bool(w, "writable", may == REGION_MAY);
     if (rule->kind == REGION_HOME && may != REGION_ABSENT)
@@ -138,6 +141,7 @@ static void write_exposed(struct jsonw *w, const struct region_exposed *x)
     answer_text(w, "kind",
                 x->kind == REGION_OP_PUT      ? SPAN("put")
                 : x->kind == REGION_OP_DELETE ? SPAN("delete")
+                : x->kind == REGION_OP_PART   ? SPAN("update")
                 : x->kind == REGION_OP_USER   ? SPAN("user")
                                               : SPAN("role"));
     answer_text(w, "key", x->key);

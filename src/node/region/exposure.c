@@ -90,20 +90,28 @@ void region_inquiry_cancel(struct node *n, struct region_inquiry *q)
     room_wake(n->state.region, 0);
 }
 
+static struct span key_of(const struct region_op *op)
+{
+    if (op->kind == REGION_OP_PUT || op->kind == REGION_OP_DELETE)
+        return op->put.key;
+    if (op->kind == REGION_OP_PART)
+        return region_part_key(op->auth.name);
+    return op->kind == REGION_OP_USER || op->kind == REGION_OP_ROLE ? op->auth.name : SPAN_NONE;
+}
+
 /* False: the list is full. */
 static bool list_record(struct region *r, struct region_inquiry *q, const struct unconfirmed *u,
                         const struct region_record *rec)
 {
     for (size_t i = 0; i < rec->n_ops; i++) {
         const struct region_op *op = &rec->ops[i];
-        bool auth = op->kind == REGION_OP_USER || op->kind == REGION_OP_ROLE;
-        if (!auth && op->kind != REGION_OP_PUT && op->kind != REGION_OP_DELETE)
+        struct span key = key_of(op);
+        if (!key.len || (i && op->kind == REGION_OP_PART && span_equal(key, key_of(op - 1))))
             continue;
         if (q->writes.n == q->writes_max)
             return false;
         struct region_exposed w = { .kind = op->kind,
-                                    .key =
-                                        arena_copy(&q->arena, auth ? op->auth.name : op->put.key),
+                                    .key = arena_copy(&q->arena, key),
                                     .author = arena_copy(&q->arena, rec->author),
                                     .time_ms = rec->time_ms,
                                     .version = op->kind == REGION_OP_PUT ? op->put.number : 0,

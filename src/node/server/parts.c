@@ -97,6 +97,7 @@ static const struct part *const parts[] = {
     &connections_part,
     &backups_part,
     &federation_part,
+    &merging_part,
     &geo_part,
     &dns_part,
     &server_part,

@@ -664,6 +664,80 @@ static void clock_restamped(void)
     HOLDS(shown(B, "r/k") == k);
 }
 
+/* ---- values that merge ---- */
+
+static enum err count(int i, int type, int amount)
+{
+    char text[32];
+    snprintf(text, sizeof(text), "{\"add\":%d}", amount);
+    return typed_put(i, type, text, amount);
+}
+
+static void counter_reset(void)
+{
+    enum { COUNTER = REGION_TYPE_COUNTER };
+    world.typed = true;
+    federate(3);
+    HOLDS(!count(A, COUNTER, 5) && !count(B, COUNTER, 3));
+    settle();
+    HOLDS(!typed_put(A, COUNTER, NULL, 0) && !typed_put(B, COUNTER, NULL, 0) &&
+          !count(C, COUNTER, 2));
+    settle();
+    HOLDS(!strcmp(typed_shown(A, COUNTER), "2"));
+}
+
+static void addition_wins(void)
+{
+    enum { SET = REGION_TYPE_SET };
+    world.typed = true;
+    federate(2);
+    HOLDS(!typed_put(A, SET, "{\"add\":[\"1\"]}", 1));
+    settle();
+    world.sites[B].skew_ms = 500;
+    HOLDS(!typed_put(A, SET, "{\"add\":[\"1\"]}", 1) &&
+          !typed_put(B, SET, "{\"remove\":[\"1\"]}", -1));
+    settle();
+    HOLDS(!strcmp(typed_shown(B, SET), "[\"1\"]") && !region_counts(site_state(B)).conflicts);
+}
+
+static void share_of_a_removed_region(void)
+{
+    enum { STOCK = REGION_TYPE_BOUNDED };
+    const char *reclaim = "{\"reclaim\":4,\"from\":\"c\"}";
+    world.typed = true;
+    federate(3);
+    HOLDS(!count(A, STOCK, 10) && !typed_put(A, STOCK, "{\"give\":4,\"to\":\"c\"}", 0));
+    settle();
+    HOLDS(count(B, STOCK, -1) == ERR_REGION_BOUND &&
+          typed_put(A, STOCK, reclaim, 0) == ERR_REGION_RECLAIM);
+    site_kill(C);
+    HOLDS(!remove_region(A, C, false));
+    settle();
+    HOLDS(count(A, STOCK, -7) == ERR_REGION_BOUND &&
+          typed_put(B, STOCK, reclaim, 0) == ERR_REGION_RECLAIM);
+    HOLDS(!typed_put(A, STOCK, reclaim, 0) && !count(A, STOCK, -10));
+    HOLDS(typed_put(A, STOCK, reclaim, 0) == ERR_REGION_BOUND);
+}
+
+static void expelled_additions(void)
+{
+    struct region_conflict c;
+    struct kv_page page;
+    world.typed = true;
+    federate(3);
+    HOLDS(!count(C, REGION_TYPE_COUNTER, 5));
+    settle();
+    isolate(C);
+    HOLDS(!remove_region(A, C, false) && !count(C, REGION_TYPE_COUNTER, 2));
+    settle();
+    HOLDS(!change(C, (struct region_change){ .kind = REGION_CHANGE_REJOIN }));
+    settle();
+    HOLDS(!kv_page(store(C), SPAN("confman/conflict/"), SPAN("d"), kv_revision(store(C)), 9,
+                   &world.scratch, &page));
+    HOLDS(page.n == 1 && !region_conflict_decode(kv_value(page.items[0]), &world.scratch, &c));
+    HOLDS(span_is(c.value, "{\"add\":2}") && !strcmp(typed_shown(C, REGION_TYPE_COUNTER), "5"));
+}
+
 #define CASE(name)                                                                                 \
     {                                                                                              \
 #name, name                                                                                \
@@ -706,5 +780,9 @@ const struct directed directed[] = {
     CASE(too_many_deletions),
     CASE(repeated_request),
     CASE(joins_with_auth_and_seal),
+    CASE(counter_reset),
+    CASE(addition_wins),
+    CASE(share_of_a_removed_region),
+    CASE(expelled_additions),
     { NULL, NULL },
 };

@@ -4,7 +4,7 @@
 #include <stdlib.h>
 #include "sim.h"
 
-static bool set_has(const struct write_set *s, int w)
+bool set_has(const struct write_set *s, int w)
 {
     return s->bits[w / 64] >> w % 64 & 1;
 }
@@ -148,7 +148,7 @@ void oracle_record(int i, const struct region_written *written)
         w->origin = written->origin;
         w->number = r.number;
     }
-    MUST(r.n_ops <= (size_t)w->n, "P18");
+    MUST(w->type || r.n_ops <= (size_t)w->n, "P18");
     for (int j = 0; j < index && !world.branched; j++) {
         if (!set_has(&w->saw, j) || world.writes[j].group != w->group)
             continue;
@@ -200,6 +200,8 @@ void oracle_step(void)
 {
     for (int i = 0; i < SITES && !world.branched; i++) {
         check_values(i);
+        if (world.typed)
+            types_check(i);
         MUST(!region_counts(site_state(i)).repaired, "a repair found a fault");
         MUST(!regions_renewing(site_table(i)), "a new origin without a cause");
     }
@@ -315,7 +317,7 @@ static bool pair_equal(int i, int j, uint32_t group)
             return false;
         }
     }
-    return span_equal(users_and_roles(i), users_and_roles(j));
+    return types_equal(i, j) && span_equal(users_and_roles(i), users_and_roles(j));
 }
 
 bool data_equal(void)

@@ -136,6 +136,8 @@ static void one_tick(void)
     int i = pick(SITES), j = pick(SITES), writer = pick(SITES);
     if (site_in(writer, 1))
         (pick(6) ? write_something : change_auth)(writer);
+    if (world.typed && site_in(j, 1))
+        typed_random(j);
     if (!pick(5))
         network_fault(i, j);
     if (!pick(3) && site_in(i, 1))
@@ -163,6 +165,7 @@ bool random_run(uint64_t seed)
                (struct region_settings){ .answer_bytes = seed % 3 ? 0 : 100,
                                          .repair_ms = disaster == NONE_WITH_REPAIRS ? 3000 : 0 });
     int n = 3 + pick(2), victim = pick(n), backup = pick(TICKS / 2), at = backup + pick(TICKS / 2);
+    world.typed = seed / DISASTERS % 2;
     federate(n);
     world.jitter = true;
     for (int tick = 0; tick < TICKS; tick++) {

@@ -21,6 +21,7 @@ struct write {
     bool deletes[OPS_MAX], lost; /* lost: with a disk, and so excused */
     uint32_t group;
     uint64_t turn, hlc, origin, number;
+    int type, amount; /* of an operation on a typed key, which has no other keys */
     struct write_set saw;
 };
 
@@ -87,6 +88,7 @@ struct world {
     const char *keys[KEYS_MAX];
     int n_writes, n_keys;
     int64_t now_ms;
+    bool typed;    /* federate shares a prefix of each type */
     bool jitter;   /* logs and streams move at a random pace */
     bool branched; /* records were lost or given up: the step-by-step oracle no longer applies */
 };
@@ -144,6 +146,7 @@ enum err move_home(int at, const char *prefix, int to); /* at == to: by force */
 
 /* ---- oracle.c ---- */
 
+bool set_has(const struct write_set *s, int w);
 /* A transaction over these keys; "-key" deletes. The write's index; -1: refused, or no change. */
 int transact(int i, const char *const *keys, int n);
 int put(int i, const char *key);
@@ -158,6 +161,16 @@ bool at_rest(void);
 bool data_equal(void);
 void settle(void); /* heals, and runs until all are at rest */
 void check_end(void);
+
+/* ---- types.c ---- */
+
+void types_share(void);
+/* text NULL deletes. amount: what it adds or writes; of a set the element, negative to remove. */
+enum err typed_put(int i, int type, const char *text, int amount);
+const char *typed_shown(int i, int type); /* "": the key does not exist */
+void typed_random(int i);
+void types_check(int i);
+bool types_equal(int i, int j);
 
 /* ---- cases.c, random.c ---- */
 

@@ -282,6 +282,8 @@ void federate(int n)
     CHECK(!change(A,
                   (struct region_change){ .kind = REGION_CHANGE_FOUND, .id = 7, .name = pair[0] }));
     CHECK(!share(A, "r/", REGION_REPLICATED) && !share(A, "h/", REGION_HOME));
+    if (world.typed)
+        types_share();
     for (int i = B; i < n; i++) {
         CHECK(!add_region(A, i));
         run(3 * TICK_MS);

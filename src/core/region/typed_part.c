@@ -1,0 +1,120 @@
+/* Parts of typed values: their bytes, and finding those of a key. */
+#include "core/region/typed.h"
+
+struct span region_part_key(struct span name)
+{
+    struct span key;
+    return span_sized(&name, SIZE_MAX, &key) ? key : SPAN_NONE;
+}
+
+/* Numbers in names are big-endian, so that parts stand in the order of their writes. */
+bool typed_part_read(const struct entry *e, struct span *key, struct typed_part *out)
+{
+    enum { IDS = 1 + 2 * sizeof(uint64_t) };
+    struct take name = { .rest = e->key }, value = { .rest = e->value };
+    *key = take_bytes(&name, INT32_MAX);
+    *out = (struct typed_part){ .tag = take_byte(&name, UINT8_MAX) };
+    if (name.rest.len < IDS || !span_take(&name.rest, name.rest.len - IDS, &out->text))
+        return false;
+    take_byte(&name, 0);
+    out->id = __builtin_bswap64(take_id(&name));
+    out->origin = __builtin_bswap64(take_id(&name));
+    out->gone = !e->value.len;
+    out->serial = take_number(&value);
+    out->amount = (int64_t)take_number(&value);
+    out->region = take_bytes(&value, REGION_NAME_MAX);
+    out->value = value.rest;
+    return !name.bad && (out->gone || !value.bad);
+}
+
+struct entry typed_part_entry(struct region_state *s, struct span key, const struct typed_part *p)
+{
+    struct buf *b = &s->scratch;
+    buf_reset(b);
+    buf_sized(b, key);
+    buf_u8(b, p->tag);
+    buf_span(b, p->text);
+    buf_u8(b, 0);
+    buf_u64(b, __builtin_bswap64(p->id));
+    buf_u64(b, __builtin_bswap64(p->origin));
+    size_t len = b->len;
+    if (!p->gone) {
+        buf_varint(b, p->serial);
+        buf_varint(b, (uint64_t)p->amount);
+        buf_sized(b, p->region);
+        buf_span(b, p->value);
+    }
+    return (struct entry){ .space = REGION_PART,
+                           .there = p->gone ? THERE_DELETED : THERE_VALUE,
+                           .key = span_of(b->data, len),
+                           .value = span_from(buf_all(b), len) };
+}
+
+static struct typed_part *insert(struct typed *t, size_t at)
+{
+    if (t->n == t->cap) {
+        const struct typed_part *old = t->parts;
+        t->cap = t->cap ? 2 * t->cap : 4;
+        t->parts = arena_alloc(t->arena, t->cap * sizeof(*old));
+        if (t->n)
+            memcpy(t->parts, old, t->n * sizeof(*old));
+    }
+    memmove(t->parts + at + 1, t->parts + at, (t->n++ - at) * sizeof(*t->parts));
+    return &t->parts[at];
+}
+
+/* The order of their names, since texts have no NUL. */
+static int compare(const struct typed_part *a, const struct typed_part *b)
+{
+    int order = a->tag != b->tag ? a->tag - b->tag : span_compare(a->text, b->text);
+    if (order || a->id != b->id)
+        return order ? order : a->id < b->id ? -1 : 1;
+    return (a->origin > b->origin) - (a->origin < b->origin);
+}
+
+struct typed_part *typed_part_at(struct typed *t, struct typed_part name)
+{
+    size_t at = 0;
+    while (at < t->n && compare(&t->parts[at], &name) < 0)
+        at++;
+    if (at == t->n || compare(&t->parts[at], &name))
+        *insert(t, at) = name;
+    t->parts[at].changed = true;
+    t->parts[at].gone = false;
+    return &t->parts[at];
+}
+
+/* In order; into t, unless that is NULL. */
+static size_t collect(const struct tree_node *node, struct span key, struct typed *t)
+{
+    size_t n = 0;
+    while (node) {
+        const struct extra *x = (const struct extra *)(const void *)node;
+        struct span name = span_of(x->bytes, x->key_len), its_key;
+        int order = span_compare(key, region_part_key(name));
+        struct typed_part part;
+        if (order == 0) {
+            struct entry e = { .key = name,
+                               .value =
+                                   span_of(x->bytes + x->key_len + x->author_len, x->value_len) };
+            n += collect(node->child[0], key, t) + 1;
+            if (t && typed_part_read(&e, &its_key, &part))
+                *insert(t, t->n) = part;
+        }
+        node = node->child[order >= 0];
+    }
+    return n;
+}
+
+struct typed *typed_load(const struct region_state *s, struct span key, struct arena *arena)
+{
+    struct typed *t = ARENA_NEW(arena, struct typed);
+    *t = (struct typed){ .key = key, .type = table_type(s->table, key), .arena = arena };
+    collect(s->parts.root, key, t);
+    return t;
+}
+
+size_t region_part_count(const struct region_state *s, struct span key)
+{
+    return collect(s->parts.root, key, NULL);
+}

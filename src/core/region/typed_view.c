@@ -1,0 +1,236 @@
+/* The merged value of a typed key, as clients read it. It depends on the parts alone. */
+#include <inttypes.h>
+#include <stdio.h>
+#include "base/number.h"
+#include "core/region/typed.h"
+#include "wire/json/json.h"
+
+bool typed_integer(struct span text, int64_t *out)
+{
+    bool negative = span_starts(text, SPAN("-"));
+    if (!number_read(span_from(text, negative), out))
+        return false;
+    *out = negative ? -*out : *out;
+    return true;
+}
+
+/* ---- counters ---- */
+
+/* A reset takes back what it saw of each origin, however many regions have reset the same. */
+static bool count(const struct typed *t, int64_t *out)
+{
+    uint64_t sum = 0;
+    bool exists = false;
+    for (size_t i = 0; i < t->n; i++) {
+        const struct typed_part *total = &t->parts[i], *reset = &(struct typed_part){ 0 };
+        if (total->tag != TAG_TOTAL)
+            continue;
+        for (const struct typed_part *p = total; p < t->parts + t->n; p++)
+            if (p->tag == TAG_RESET && p->id == total->origin && p->serial > reset->serial)
+                reset = p;
+        if (reset->serial >= total->serial)
+            continue;
+        sum += (uint64_t)total->amount - (uint64_t)reset->amount;
+        exists = true;
+    }
+    *out = (int64_t)sum;
+    return exists;
+}
+
+/* A total is credited to its region. A gift is too, and is taken from the region in its value. */
+int64_t typed_share(const struct typed *t, struct span region)
+{
+    uint64_t sum = 0;
+    for (size_t i = 0; i < t->n; i++) {
+        const struct typed_part *p = &t->parts[i];
+        sum += span_equal(p->region, region) ? (uint64_t)p->amount : 0;
+        sum -= span_equal(p->value, region) ? (uint64_t)p->amount : 0;
+    }
+    return (int64_t)sum;
+}
+
+static bool write_bounded(const struct typed *t, struct jsonw *w)
+{
+    int64_t value;
+    bool exists = count(t, &value);
+    jsonw_object(w);
+    jsonw_name(w, "value");
+    jsonw_number(w, value);
+    jsonw_name(w, "shares");
+    jsonw_object(w);
+    for (size_t i = 0; i < t->n; i++) {
+        size_t first = 0;
+        while (!span_equal(t->parts[first].region, t->parts[i].region))
+            first++;
+        if (first < i)
+            continue;
+        jsonw_key(w, t->parts[i].region);
+        jsonw_number(w, typed_share(t, t->parts[i].region));
+    }
+    jsonw_object_end(w);
+    jsonw_object_end(w);
+    return exists;
+}
+
+/* ---- sets, siblings, and one of several values ---- */
+
+struct span typed_sibling_id(const struct typed *t, const struct typed_part *p)
+{
+    char text[40];
+    snprintf(text, sizeof(text), "%" PRIx64 "-%" PRIx64, p->id, p->origin);
+    return arena_copy(t->arena, span_text(text));
+}
+
+static void write_sibling(const struct typed *t, const struct typed_part *p, struct jsonw *w)
+{
+    jsonw_object(w);
+    jsonw_name(w, "id");
+    jsonw_text(w, typed_sibling_id(t, p));
+    jsonw_name(w, "region");
+    jsonw_text(w, p->region);
+    jsonw_name(w, "value");
+    jsonw_raw(w, p->value);
+    jsonw_object_end(w);
+}
+
+static bool write_list(const struct typed *t, struct jsonw *w)
+{
+    const struct typed_part *last = NULL;
+    jsonw_array(w);
+    for (size_t i = 0; i < t->n; i++) {
+        const struct typed_part *p = &t->parts[i];
+        if (p->gone)
+            continue;
+        if (p->tag == TAG_VALUE)
+            write_sibling(t, p, w);
+        else if (p->tag == TAG_MEMBER && !(last && span_equal(last->text, p->text)))
+            jsonw_text(w, p->text);
+        last = p;
+    }
+    jsonw_array_end(w);
+    return last != NULL;
+}
+
+const struct typed_part *typed_winner(const struct typed *t)
+{
+    const struct typed_part *best = NULL;
+    for (size_t i = 0; i < t->n; i++) {
+        const struct typed_part *p = &t->parts[i];
+        if (!p->gone && (!best || (t->type == REGION_TYPE_MAX && p->amount > best->amount) ||
+                         (t->type == REGION_TYPE_MIN && p->amount < best->amount)))
+            best = p;
+    }
+    return best;
+}
+
+bool typed_render(struct region_state *s, const struct typed *t, struct kv_put *out)
+{
+    const struct typed_part *best = typed_winner(t);
+    int64_t number = best ? best->amount : 0;
+    bool exists = t->type == REGION_TYPE_COUNTER ? count(t, &number) : best != NULL;
+    struct jsonw w;
+    buf_reset(&s->scratch);
+    jsonw_open(&w, &s->scratch);
+    out->type = KV_JSON;
+    if (t->type == REGION_TYPE_BOUNDED) {
+        exists = write_bounded(t, &w);
+    } else if (t->type == REGION_TYPE_SET || t->type == REGION_TYPE_SIBLINGS) {
+        exists = write_list(t, &w);
+    } else if (t->type == REGION_TYPE_FIRST) {
+        buf_span(&s->scratch, best ? best->value : SPAN_NONE);
+        out->type = KV_BYTES;
+    } else {
+        jsonw_number(&w, number);
+        out->type = KV_NUMBER;
+    }
+    out->value = arena_copy(t->arena, buf_all(&s->scratch));
+    return exists;
+}
+
+/* ---- keeping views up to date ---- */
+
+static struct entry value_entry(struct region_state *s, const struct typed *t,
+                                const struct typed_part *p)
+{
+    struct entry e = entry_find(s, REGION_PART, typed_part_entry(s, t->key, p).key);
+    e.space = REGION_KEY;
+    e.key = t->key;
+    e.value = p->value;
+    return e;
+}
+
+/* Later first writers were told that they had won, so they are kept as conflicts. */
+static void note_losers(struct region_state *s, const struct typed *t)
+{
+    for (size_t i = 1; i < t->n; i++) {
+        struct entry won = value_entry(s, t, t->parts), lost = value_entry(s, t, &t->parts[i]);
+        conflict_add(s, table_rule(s->table, t->key)->group, &lost, &won, "concurrent");
+    }
+}
+
+void typed_refresh(struct region_state *s, struct span next)
+{
+    struct kv_put put = { .key = s->stale };
+    struct kv_delete_result gone;
+    struct kv_put_result result;
+    enum err err = ERR_OK;
+    s->stale = next;
+    if (!put.key.len || span_equal(put.key, next))
+        return;
+    const struct typed *t = typed_load(s, put.key, &s->out);
+    const struct kv_version *was = kv_get(s->kv, put.key, 0);
+    if (!typed_render(s, t, &put))
+        err = kv_delete(s->kv, &(struct kv_delete){ .key = put.key }, &s->out, &gone);
+    else if (!was || !span_equal(kv_value(was), put.value))
+        err = kv_put(s->kv, &put, &result);
+    CHECK(err == ERR_OK);
+    if (t->type == REGION_TYPE_FIRST)
+        note_losers(s, t);
+}
+
+/* ---- conflicts ---- */
+
+static void write_loss(const struct typed_part *p, int64_t kept, bool exact, struct jsonw *w)
+{
+    jsonw_object(w);
+    if (p->tag == TAG_TOTAL) {
+        /* Two branches of one origin do not tell how much they have in common. */
+        jsonw_name(w, exact ? "add" : "total_of_lost_branch");
+        jsonw_number(w, (int64_t)((uint64_t)p->amount - (exact ? (uint64_t)kept : 0)));
+    } else if (p->tag == TAG_MEMBER) {
+        jsonw_name(w, p->gone ? "remove" : "add");
+        jsonw_array(w);
+        jsonw_text(w, p->text);
+        jsonw_array_end(w);
+    } else {
+        jsonw_name(w, "value");
+        jsonw_raw(w, p->value);
+    }
+    jsonw_object_end(w);
+}
+
+bool typed_loss(struct region_state *s, struct entry *lost, const struct entry *won)
+{
+    struct typed_part p, kept;
+    struct span key;
+    struct jsonw w;
+    if (!typed_part_read(won, &key, &kept) || !typed_part_read(lost, &key, &p) ||
+        p.tag == TAG_GIFT || (p.tag == TAG_EXISTS && !p.gone))
+        return false;
+    uint8_t type = table_type(s->table, key);
+    bool deletes = p.tag == TAG_RESET || (p.gone && p.tag != TAG_MEMBER);
+    lost->space = REGION_KEY;
+    lost->key = key;
+    lost->there = deletes ? THERE_DELETED : THERE_VALUE;
+    lost->value = p.value;
+    if (deletes || type == REGION_TYPE_FIRST)
+        return true;
+    buf_reset(&s->scratch);
+    jsonw_open(&w, &s->scratch);
+    if (type == REGION_TYPE_MAX || type == REGION_TYPE_MIN)
+        jsonw_number(&w, p.amount);
+    else
+        write_loss(&p, kept.amount, lost->fate != FATE_VALID, &w);
+    lost->value = arena_copy(&s->out, buf_all(&s->scratch));
+    return true;
+}

@@ -1,0 +1,280 @@
+/* A put to a typed key is an operation. It is planned before its transaction runs, and its value is
+ * replaced by the merged one: so rights, quotas, compares and watches work as for any put. */
+#include "core/region/typed.h"
+#include "wire/jdoc/jdoc.h"
+
+#define TOTAL_MAX (INT64_C(1) << 53) /* JavaScript reads no more, and sums stay within 64 bits */
+
+struct operation {
+    struct region_state *s;
+    struct typed *t;
+    const struct jdoc *body;
+    struct typed_part fresh; /* the name of a part that is written once */
+};
+
+static const struct jdoc *member(const struct operation *o, const char *name)
+{
+    return jdoc_member(o->body, span_text(name));
+}
+
+static bool amount_of(const struct jdoc *v, int64_t *out)
+{
+    return jdoc_is(v, JDOC_NUMBER) && typed_integer(v->text, out);
+}
+
+static void drop(struct typed_part *p)
+{
+    p->gone = p->changed = true;
+}
+
+static enum err raise_by(struct typed_part *p, int64_t amount)
+{
+    p->serial++;
+    return __builtin_add_overflow(p->amount, amount, &p->amount) || p->amount > TOTAL_MAX ||
+                   p->amount < -TOTAL_MAX
+               ? ERR_REGION_VALUE_LIMIT
+               : ERR_OK;
+}
+
+/* ---- counters ---- */
+
+static enum err plan_count(struct operation *o)
+{
+    int64_t amount;
+    if (o->body->n != 1 || !amount_of(member(o, "add"), &amount))
+        return ERR_REGION_TYPE;
+    if (o->t->type == REGION_TYPE_BOUNDED && amount < 0 &&
+        typed_share(o->t, o->fresh.region) < -amount)
+        return ERR_REGION_BOUND;
+    struct typed_part total = { .tag = TAG_TOTAL,
+                                .origin = o->fresh.origin,
+                                .region = o->fresh.region };
+    return raise_by(typed_part_at(o->t, total), amount);
+}
+
+static enum err give(struct operation *o, struct span from, struct span to, int64_t amount)
+{
+    struct buf *text = &o->s->scratch;
+    if (typed_share(o->t, from) < amount)
+        return ERR_REGION_BOUND;
+    buf_reset(text);
+    buf_sized(text, from);
+    buf_span(text, to);
+    struct typed_part gift = { .tag = TAG_GIFT,
+                               .text = arena_copy(o->t->arena, buf_all(text)),
+                               .origin = o->fresh.origin,
+                               .region = to,
+                               .value = from };
+    return raise_by(typed_part_at(o->t, gift), amount);
+}
+
+/* One region alone may take what a removed one had, once all that is left of its writes is here. */
+static bool may_reclaim(const struct region_state *s, uint32_t group, struct span from)
+{
+    const struct region_table *t = state_table(s);
+    for (const struct region_ended *e = t->ended; e < t->ended + t->n_ended; e++)
+        if (e->group == group && region_vector_at(&s->groups[group].applied, e->origin) < e->last)
+            return false;
+    return region_find(t, from) < 0 && !regions_proposed(s->table) &&
+           regions_first_of(s->table, group);
+}
+
+static enum err plan_bounded(struct operation *o)
+{
+    uint32_t group = table_rule(o->s->table, o->t->key)->group;
+    bool reclaims = member(o, "reclaim") != NULL;
+    const struct jdoc *other = member(o, reclaims ? "from" : "to");
+    int64_t amount;
+    if (!other)
+        return plan_count(o);
+    if (o->body->n != 2 || other->type != JDOC_STRING || !region_name_good(other->text) ||
+        !amount_of(member(o, reclaims ? "reclaim" : "give"), &amount) || amount < 1)
+        return ERR_REGION_TYPE;
+    if (reclaims)
+        return may_reclaim(o->s, group, other->text) ? give(o, other->text, o->fresh.region, amount)
+                                                     : ERR_REGION_RECLAIM;
+    return region_in_group(state_table(o->s), other->text, group)
+               ? give(o, o->fresh.region, other->text, amount)
+               : ERR_REGION_UNKNOWN;
+}
+
+/* ---- sets: a removal takes the additions that it has seen, so a concurrent one wins ---- */
+
+static enum err check_texts(const struct jdoc *list)
+{
+    if (list && list->type != JDOC_ARRAY)
+        return ERR_REGION_TYPE;
+    for (uint32_t i = 0; list && i < list->n; i++) {
+        const struct jdoc *v = &list->items[i];
+        if (v->type != JDOC_STRING || !v->text.len || memchr(v->text.data, 0, v->text.len))
+            return ERR_REGION_TYPE;
+        if (v->text.len > REGION_ELEMENT_MAX || i == REGION_SET_MAX)
+            return ERR_REGION_VALUE_LIMIT;
+    }
+    return ERR_OK;
+}
+
+static bool lists(const struct jdoc *list, struct span text)
+{
+    for (uint32_t i = 0; list && i < list->n; i++)
+        if (span_equal(list->items[i].text, text))
+            return true;
+    return false;
+}
+
+static size_t elements(const struct typed *t)
+{
+    struct span last = SPAN_NONE;
+    size_t n = 0;
+    for (size_t i = 0; i < t->n; i++)
+        if (!t->parts[i].gone && !span_equal(last, t->parts[i].text)) {
+            last = t->parts[i].text;
+            n++;
+        }
+    return n;
+}
+
+static enum err plan_set(struct operation *o)
+{
+    const struct jdoc *add = member(o, "add"), *remove = member(o, "remove");
+    struct typed *t = o->t;
+    enum err err = check_texts(add) ? check_texts(add) : check_texts(remove);
+    if (err || !o->body->n || o->body->n != (uint32_t)((add != NULL) + (remove != NULL)))
+        return err ? err : ERR_REGION_TYPE;
+    for (size_t i = 0; i < t->n; i++)
+        if (lists(add, t->parts[i].text) || lists(remove, t->parts[i].text))
+            drop(&t->parts[i]);
+    o->fresh.tag = TAG_EXISTS;
+    if (!t->n || t->parts[0].tag != TAG_EXISTS)
+        typed_part_at(t, o->fresh);
+    o->fresh.tag = TAG_MEMBER;
+    for (uint32_t i = 0; add && i < add->n; i++) {
+        o->fresh.text = add->items[i].text;
+        typed_part_at(t, o->fresh);
+    }
+    return add && elements(t) > REGION_SET_MAX ? ERR_REGION_VALUE_LIMIT : ERR_OK;
+}
+
+/* ---- values ---- */
+
+static enum err plan_siblings(struct operation *o)
+{
+    const struct jdoc *value = member(o, "value"), *replaces = member(o, "replaces");
+    if (!value || check_texts(replaces) || o->body->n != 1U + (replaces != NULL))
+        return ERR_REGION_TYPE;
+    for (size_t i = 0; i < o->t->n; i++) {
+        struct typed_part *p = &o->t->parts[i];
+        if (lists(replaces, typed_sibling_id(o->t, p)))
+            drop(p);
+        else if (span_equal(p->region, o->fresh.region))
+            return ERR_REGION_SIBLING;
+    }
+    buf_reset(&o->s->scratch);
+    jdoc_write(value, &o->s->scratch);
+    o->fresh.value = arena_copy(o->t->arena, buf_all(&o->s->scratch));
+    typed_part_at(o->t, o->fresh);
+    return o->fresh.value.len > REGION_SIBLING_MAX ? ERR_REGION_VALUE_LIMIT : ERR_OK;
+}
+
+static enum err plan_extreme(struct operation *o)
+{
+    if (!amount_of(o->body, &o->fresh.amount))
+        return ERR_REGION_TYPE;
+    typed_part_at(o->t, o->fresh);
+    int64_t best = typed_winner(o->t)->amount;
+    for (size_t i = 0; i < o->t->n; i++)
+        drop(&o->t->parts[i]);
+    typed_part_at(o->t, o->fresh)->amount = best;
+    return ERR_OK;
+}
+
+static enum err plan_parts(struct region_state *s, struct typed *t, struct span text)
+{
+    static enum err (*const plans[REGION_TYPES])(struct operation *) = {
+        [REGION_TYPE_COUNTER] = plan_count, [REGION_TYPE_BOUNDED] = plan_bounded,
+        [REGION_TYPE_SET] = plan_set,       [REGION_TYPE_SIBLINGS] = plan_siblings,
+        [REGION_TYPE_MAX] = plan_extreme,   [REGION_TYPE_MIN] = plan_extreme,
+    };
+    struct operation o = { .s = s,
+                           .t = t,
+                           .fresh = { .tag = TAG_VALUE,
+                                      .id = write_hlc(s),
+                                      .origin = s->table->origin,
+                                      .region = regions_self(s->table) } };
+    struct jdoc_fault fault;
+    struct jdoc *body;
+    if (t->type == REGION_TYPE_FIRST) {
+        typed_part_at(t, o.fresh)->value = text;
+        return t->n > 1 ? ERR_REGION_TAKEN : ERR_OK;
+    }
+    if (jdoc_read(text, t->arena, &body, &fault) != ERR_OK ||
+        (plans[t->type] != plan_extreme && body->type != JDOC_OBJECT))
+        return ERR_REGION_TYPE;
+    o.body = body;
+    return plans[t->type](&o);
+}
+
+/* ---- transactions ---- */
+
+enum err region_plan_put(struct region_state *s, struct kv_put *put, size_t *ops,
+                         struct arena *arena)
+{
+    if (!table_type(s->table, put->key))
+        return ERR_OK;
+    struct typed *t = typed_load(s, put->key, arena);
+    enum err err = put->ignore_value ? ERR_REGION_TYPE : plan_parts(s, t, put->value);
+    if (err)
+        return err;
+    for (size_t i = 0; i < t->n; i++)
+        *ops += t->parts[i].changed;
+    t->next = s->plans;
+    s->plans = t;
+    typed_render(s, t, put);
+    return *ops > REGION_OPS_MAX ? ERR_REGION_MANY : ERR_OK;
+}
+
+enum err region_plan_txn(struct region_state *s, struct kv_txn *txn, size_t *ops,
+                         struct arena *arena)
+{
+    bool holds = kv_compares_hold(s->kv, txn);
+    const struct kv_op **branch = holds ? &txn->success : &txn->failure;
+    size_t n = holds ? txn->n_success : txn->n_failure;
+    struct kv_op *copy = ARENA_ARRAY(arena, struct kv_op, n);
+    enum err err = ERR_OK;
+    for (size_t i = 0; i < n && !err; i++) {
+        copy[i] = (*branch)[i];
+        if (copy[i].type == KV_OP_PUT)
+            err = region_plan_put(s, &copy[i].put, ops, arena);
+        if (copy[i].type != KV_OP_TXN)
+            continue;
+        struct kv_txn *inner = ARENA_NEW(arena, struct kv_txn);
+        *inner = *copy[i].txn;
+        copy[i].txn = inner;
+        err = region_plan_txn(s, inner, ops, arena);
+    }
+    *branch = copy;
+    return err;
+}
+
+/* A deletion resets a counter, and takes all other parts that it sees. */
+const struct typed *typed_changes(struct region_state *s, const struct kv_version *v,
+                                  struct arena *arena)
+{
+    for (const struct typed *t = s->plans; t && !v->tombstone; t = t->next)
+        if (span_equal(t->key, kv_key(v)))
+            return t;
+    CHECK(v->tombstone);
+    struct typed *t = typed_load(s, kv_key(v), arena);
+    for (size_t i = 0; i < t->n; i++) {
+        struct typed_part p = t->parts[i];
+        if (t->type != REGION_TYPE_COUNTER)
+            drop(&t->parts[i]);
+        if (t->type != REGION_TYPE_COUNTER || p.tag != TAG_TOTAL)
+            continue;
+        struct typed_part *reset = typed_part_at(
+            t, (struct typed_part){ .tag = TAG_RESET, .id = p.origin, .origin = s->table->origin });
+        reset->serial = p.serial;
+        reset->amount = p.amount;
+    }
+    return t;
+}
