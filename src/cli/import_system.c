@@ -106,7 +106,6 @@ static int send_unit(struct importing *m, const char *id, unsigned how, int64_t 
     path_query(&path, "replace", how & REPLACE ? "true" : NULL);
     path_query(&path, "dry_run", how & DRY ? "true" : NULL);
     path_query(&path, "confirm", m->o->confirm ? "true" : NULL);
-    path_query(&path, "now", m->o->now ? "true" : NULL);
     path_query(&path, "force", m->o->force ? "true" : NULL);
     buf_text(&body, flags ? "{\"flags\":" : "");
     harvest_write(json_object_get(m->h.units, id), &body);
@@ -149,10 +148,11 @@ static int try_unit(struct importing *m, const char *id, int64_t *changed)
 /* A profile of Spring adds to the properties that have no profile. */
 static int inherit(struct importing *m, const char *environment)
 {
-    struct options quiet = *m->o;
+    struct options quiet = *m->o, plain = *m->o;
     struct buf path;
     json_t *record, *answer = NULL;
     quiet.quiet = true;
+    plain.now = false;
     buf_open(&path, &cli_heap);
     buf_text(&path, "/v1/environments/");
     path_add(&path, environment, "");
@@ -161,7 +161,7 @@ static int inherit(struct importing *m, const char *environment)
     if (status == EXIT_DONE || json_integer_value(json_object_get(record, "status")) == 404) {
         status = EXIT_DONE;
         if (!parent && !m->o->dry_run)
-            status = door_read(m->o, "PUT", &path, SPAN("{\"parent\":\"default\"}"), &answer);
+            status = door_read(&plain, "PUT", &path, SPAN("{\"parent\":\"default\"}"), &answer);
         if (!parent || strcmp(parent, "default") != 0)
             harvest_note(&m->h, span_text(environment),
                          parent ? "keeps its parent; make sure that it inherits from default"

@@ -48,7 +48,7 @@ class SinkCase(unittest.TestCase):
         for key, value in wanted.items():
             put(node, key, value)
         ask(node, "/v1/flags/f", FLAG, "PUT")
-        self.sync()
+        self.assertNotIn("confman:", self.sync())
         wanted.update(raw="/wA=", f=FLAG)
         self.assertEqual(values(self.target), wanted)
 
@@ -230,12 +230,35 @@ class RedisTest(SinkCase):
         self.assertEqual(values(self.target), dict(a=1))
         self.assertEqual(files_with(self.node.data, MARKER), [])
 
+    def test_rights_of_a_runner(self):
+        put(self.node, "a", 1, "prod")
+        for words in ("user add root:p", "role add root", "user grant-role root root", "role add r",
+                      "user add ann:p", "user grant-role ann r",
+                      "role grant r --environment prod --verbs read",
+                      "role grant-permission r readwrite confman/sink/one/ --prefix",
+                      "auth enable"):
+            cli(self.node, *words.split())
+        ann, prod = ("--user", "ann:p"), ("--set", "environments=prod")
+        self.assertIn("denied", self.sync(*ann, status=1))
+        self.assertIn("denied", self.sync(*ann, *prod, name="two", status=1))
+        self.assertEqual(self.target.client.keys(), [])
+        self.sync(*ann, *prod)
+        self.assertEqual(values(self.target), dict(a=1))
+
     def test_bad_settings(self):
         for setting, said in (("prefx=a", "did you mean prefix"), ("ttl_s=1h", "whole number"),
                               ("partitions=3", "no setting of a redis"), ("to=x", "must be a URL")):
             self.assertIn(said, self.sync("--set", setting, status=2))
         self.assertIn("environment's name", self.sync("--set", "environments=a/b", status=1))
         self.assertEqual(self.target.client.keys(), [])
+
+    def test_store_that_is_nearly_full_does_not_wait(self):
+        with Node(args=["--auto-compaction-mode", "revision", "--auto-compaction-retention", "1",
+                        "--quota-backend-bytes", "8000000"]) as node:
+            self.sync(node=node)
+            for _ in range(7):
+                raw_put(node, b"large", b"x" * 900000)
+            wait_until(lambda: status_of(node, "one")["needs_snapshot"], SECONDS, "it is given up")
 
     def test_in_a_member_that_compacts(self):
         folder = self.target.folder

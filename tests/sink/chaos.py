@@ -1,6 +1,6 @@
 """Kills real targets and their sinks under load; `make soak` calls it.
 
-    chaos.py [--rounds 20] [postgres redis kafka webhook patroni sentinel members]
+    chaos.py [--rounds 20] [postgres redis kafka webhook patroni sentinel members regions]
 
 In the end the target must have what confman has, every version of every key once and in order,
 and nothing of the secrets that were written all along."""
@@ -19,6 +19,7 @@ import failover_postgres
 from cluster import Cluster
 from consul_test import consul_node
 from node import wait_until
+from regions import Federation
 from sink_targets import (SECONDS, Kafka, Postgres, Receiver, Redis, Runner, Server, ask, cli,
                           files_with, private_file, put, status_of)
 from vault_test import vault_node
@@ -183,16 +184,32 @@ def members(rounds):
                               "--auto-compaction-mode", "revision",
                               "--auto-compaction-retention", "10"]) as cluster:
             catch_up(cluster.leader())
-            with load(cluster.members):
+            with load(cluster.running()):
                 for i in range(rounds):
                     victim = cluster.leader()
                     if i % 2 == 0:
                         name = poll(lambda: status_of(victim, "s")["runner"], "a runner")
-                        victim = next(m for m in cluster.members if m.name == name)
+                        victim = next(m for m in cluster.running() if m.name == name)
                     victim.kill()
                     catch_up(cluster.leader())
                     victim.start().wait_ready()
             return "%d kills of members; %s" % (rounds, verify(cluster.leader(), target))
+
+
+def regions(unused):
+    """A sink in a region that is not the home of its configs, also while it is cut off."""
+    with Federation(eu=1, us=1) as federation, Redis() as target:
+        eu, us = federation.join()
+        put(eu.door, "a", {"b": 1})
+        with sink(us.door, target):
+            put(us.door, "c", 2, change_log="why")
+            wanted = stored(eu.door)
+            poll(lambda: target.content() == wanted, "the contents are equal")
+            assert "why" in target.client.get("config:c:default")
+            with federation.without(us):
+                target.client.flushall()
+                poll(lambda: target.content() == wanted, "it is filled without the home")
+        return "equal in another region, also while that is cut off"
 
 
 class Folder(Server):
@@ -205,7 +222,7 @@ STORIES = dict(
     redis=lambda rounds: kills(Redis(), rounds, "--set", "ttl_s=0"),
     kafka=lambda rounds: kills(Kafka(), rounds, "--set", "kafka.compression.type=none"),
     webhook=lambda rounds: kills(Receiver(), rounds),
-    patroni=patroni, sentinel=sentinel, members=members)
+    patroni=patroni, sentinel=sentinel, members=members, regions=regions)
 
 
 def main():

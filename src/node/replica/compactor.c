@@ -99,11 +99,17 @@ const struct request *compactor_command(const struct node *n, const struct reque
     return out;
 }
 
-/* Lowers the revision to the position of the slowest sink that is within the bounds. */
+/* Lowers the revision to the position of the slowest sink that is within the bounds. A store that
+ * is nearly full waits for none: a sink must not be the reason why writes are refused. */
 static int64_t held_by_sinks(struct node *n, int64_t revision)
 {
     const struct sink_bounds bounds = { n->params.sink_hold_revisions,
                                         n->params.sink_hold_s * 1000 };
+    int64_t room = replica_store_bytes_max(n), quota = n->params.quota_backend_bytes;
+    struct kv_stats stats;
+    kv_stats(n->machine.kv, &stats);
+    if ((int64_t)stats.used_bytes > (quota && quota < room ? quota : room) / 4 * 3)
+        return revision;
     int64_t held = sink_hold(n->machine.kv, &bounds, loop_wall_ms(n->loop), &n->turn);
     n->metrics.sink_holds += held < revision;
     return held < revision ? held : revision;
