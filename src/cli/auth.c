@@ -18,7 +18,7 @@ struct verb {
 
 static int call(struct auth_call *c, const char *path)
 {
-    int status = call_once(c->o, path, &c->request, c->arena, &c->answer);
+    int status = grpc_once(c->o, path, &c->request, c->arena, &c->answer);
     if (c->request.data)
         explicit_bzero(c->request.data, c->request.cap); /* it may hold a password */
     buf_close(&c->request);

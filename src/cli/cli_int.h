@@ -227,7 +227,7 @@ int credentials_read(const struct options *o, struct span *user, struct span *pa
 int credentials_password(const char *file, const char *prompt, bool twice, struct buf *out);
 
 /* Opens, calls, decodes nothing: EXIT_DONE and the response copied into the arena. */
-int call_once(const struct options *o, const char *path, const struct buf *request,
+int grpc_once(const struct options *o, const char *path, const struct buf *request,
               struct arena *arena, struct span *response);
 
 /* ---- a command with its configs (run.c) ---- */

@@ -619,7 +619,7 @@ int client_follow(struct client *c, const char *path, int (*take)(void *, struct
     return get(c, path, FOLLOW_QUIET_S, take, context);
 }
 
-int call_once(const struct options *o, const char *path, const struct buf *request,
+int grpc_once(const struct options *o, const char *path, const struct buf *request,
               struct arena *arena, struct span *response)
 {
     struct client *c = client_open(o);

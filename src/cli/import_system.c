@@ -49,7 +49,7 @@ static int read_mark(struct importing *m)
     struct span answer;
     buf_open(&request, &cli_heap);
     pb_range_request_encode(&(struct pb_range_request){ .key = span_text(m->mark) }, &request);
-    int status = call_once(m->o, "/etcdserverpb.KV/Range", &request, &m->h.arena, &answer);
+    int status = grpc_once(m->o, "/etcdserverpb.KV/Range", &request, &m->h.arena, &answer);
     buf_close(&request);
     if (status != EXIT_DONE)
         return status;
@@ -71,7 +71,7 @@ static int write_mark(struct importing *m, const char *id)
     jsonr_write(m->owned, &value);
     pb_put_request_encode(
         &(struct pb_put_request){ .key = span_text(m->mark), .value = buf_all(&value) }, &request);
-    int status = call_once(m->o, "/etcdserverpb.KV/Put", &request, &m->h.arena, &answer);
+    int status = grpc_once(m->o, "/etcdserverpb.KV/Put", &request, &m->h.arena, &answer);
     if (status != EXIT_DONE)
         json_object_del(m->owned, id);
     buf_close(&value);

@@ -44,7 +44,7 @@ int run_put(const struct options *o, struct arena *arena)
     struct span answer;
     buf_open(&request, &cli_heap);
     pb_put_request_encode(&m, &request);
-    int status = call_once(o, "/etcdserverpb.KV/Put", &request, arena, &answer);
+    int status = grpc_once(o, "/etcdserverpb.KV/Put", &request, arena, &answer);
     buf_close(&request);
     if (status != EXIT_DONE)
         return status;
@@ -190,7 +190,7 @@ int run_get(const struct options *o, struct arena *arena)
         buf_close(&request);
         return streamed;
     }
-    int status = call_once(o, "/etcdserverpb.KV/Range", &request, arena, &answer);
+    int status = grpc_once(o, "/etcdserverpb.KV/Range", &request, arena, &answer);
     buf_close(&request);
     if (status != EXIT_DONE)
         return status;
@@ -251,7 +251,7 @@ int run_compact(const struct options *o, struct arena *arena)
         return cli_complain(EXIT_USAGE, "compact: \"%s\" is not a revision", o->args[0]);
     buf_open(&request, &cli_heap);
     pb_compaction_request_encode(&m, &request);
-    int status = call_once(o, "/etcdserverpb.KV/Compact", &request, arena, &answer);
+    int status = grpc_once(o, "/etcdserverpb.KV/Compact", &request, arena, &answer);
     buf_close(&request);
     if (status != EXIT_DONE)
         return status;

@@ -14,7 +14,7 @@ struct lease_call {
 
 static int call(struct lease_call *c, const char *path)
 {
-    int status = call_once(c->o, path, &c->request, c->arena, &c->answer);
+    int status = grpc_once(c->o, path, &c->request, c->arena, &c->answer);
     buf_close(&c->request);
     return status;
 }

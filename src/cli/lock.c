@@ -49,7 +49,7 @@ static int revoke_lease(const struct turn *t)
     struct span answer;
     buf_open(&request, &cli_heap);
     pb_lease_revoke_request_encode(&m, &request);
-    int status = call_once(t->o, "/etcdserverpb.Lease/LeaseRevoke", &request, t->arena, &answer);
+    int status = grpc_once(t->o, "/etcdserverpb.Lease/LeaseRevoke", &request, t->arena, &answer);
     buf_close(&request);
     return status;
 }

@@ -22,7 +22,7 @@ static int ask_alarm(const struct options *o, struct arena *arena, const struct 
     struct span answer;
     buf_open(&request, &cli_heap);
     pb_alarm_request_encode(m, &request);
-    int status = call_once(o, "/etcdserverpb.Maintenance/Alarm", &request, arena, &answer);
+    int status = grpc_once(o, "/etcdserverpb.Maintenance/Alarm", &request, arena, &answer);
     buf_close(&request);
     if (status != EXIT_DONE)
         return status;
@@ -66,7 +66,7 @@ int run_defrag(const struct options *o, struct arena *arena)
     struct buf nothing;
     struct span answer;
     buf_open(&nothing, &cli_heap);
-    int status = call_once(o, "/etcdserverpb.Maintenance/Defragment", &nothing, arena, &answer);
+    int status = grpc_once(o, "/etcdserverpb.Maintenance/Defragment", &nothing, arena, &answer);
     if (status == EXIT_DONE)
         puts(o->json ? "{\"done\":true}"
                      : "done; a confman server has nothing to do for it: what compaction frees "
@@ -85,12 +85,12 @@ int run_hash(const struct options *o, struct arena *arena)
     struct span answer;
     buf_open(&request, &cli_heap);
     pb_hash_kv_request_encode(&m, &request);
-    int status = call_once(o, "/etcdserverpb.Maintenance/HashKV", &request, arena, &answer);
+    int status = grpc_once(o, "/etcdserverpb.Maintenance/HashKV", &request, arena, &answer);
     if (status == EXIT_DONE && pb_hash_kv_response_decode(answer, arena, &kv) != ERR_OK)
         status = bad_answer();
     buf_reset(&request);
     if (status == EXIT_DONE)
-        status = call_once(o, "/etcdserverpb.Maintenance/Hash", &request, arena, &answer);
+        status = grpc_once(o, "/etcdserverpb.Maintenance/Hash", &request, arena, &answer);
     buf_close(&request);
     if (status == EXIT_DONE && pb_hash_response_decode(answer, arena, &all) != ERR_OK)
         status = bad_answer();

@@ -12,7 +12,7 @@ struct member_call {
 
 static int call(struct member_call *c, const char *path)
 {
-    int status = call_once(c->o, path, &c->request, c->arena, &c->answer);
+    int status = grpc_once(c->o, path, &c->request, c->arena, &c->answer);
     buf_close(&c->request);
     return status;
 }
@@ -159,10 +159,10 @@ static char *leader_address(struct member_call *c)
     struct buf nothing;
     struct span answer;
     buf_open(&nothing, &cli_heap);
-    if (call_once(c->o, "/etcdserverpb.Maintenance/Status", &nothing, c->arena, &answer) !=
+    if (grpc_once(c->o, "/etcdserverpb.Maintenance/Status", &nothing, c->arena, &answer) !=
             EXIT_DONE ||
         pb_status_response_decode(answer, c->arena, &s) != ERR_OK ||
-        call_once(c->o, "/etcdserverpb.Cluster/MemberList", &nothing, c->arena, &answer) !=
+        grpc_once(c->o, "/etcdserverpb.Cluster/MemberList", &nothing, c->arena, &answer) !=
             EXIT_DONE ||
         pb_member_list_response_decode(answer, c->arena, &r) != ERR_OK)
         return NULL;

@@ -128,7 +128,7 @@ int cli_etcd_hash(int argc, char **argv, int64_t revision, uint32_t *hash, int64
     arena_open(&arena, &cli_heap);
     buf_open(&request, &cli_heap);
     pb_hash_kv_request_encode(&(struct pb_hash_kv_request){ .revision = revision }, &request);
-    status = call_once(&o, "/etcdserverpb.Maintenance/HashKV", &request, &arena, &message);
+    status = grpc_once(&o, "/etcdserverpb.Maintenance/HashKV", &request, &arena, &message);
     if (status == EXIT_DONE && pb_hash_kv_response_decode(message, &arena, &r) != ERR_OK)
         status = cli_complain(EXIT_UNREACHABLE, "an answer that makes no sense");
     *hash = r.hash;

@@ -11,7 +11,7 @@ static int one(const struct options *o, struct arena *arena)
     struct span answer;
     struct jsonw w;
     buf_open(&nothing, &cli_heap);
-    int status = call_once(o, "/etcdserverpb.Maintenance/Status", &nothing, arena, &answer);
+    int status = grpc_once(o, "/etcdserverpb.Maintenance/Status", &nothing, arena, &answer);
     if (status != EXIT_DONE)
         return status;
     if (pb_status_response_decode(answer, arena, &r) != ERR_OK)

@@ -244,7 +244,7 @@ static int send_txn(const struct options *o, struct text_txn *t)
     struct span answer;
     buf_open(&request, &cli_heap);
     pb_txn_request_encode(&m, &request);
-    int status = call_once(o, "/etcdserverpb.KV/Txn", &request, t->arena, &answer);
+    int status = grpc_once(o, "/etcdserverpb.KV/Txn", &request, t->arena, &answer);
     buf_close(&request);
     if (status == EXIT_DONE && pb_txn_response_decode(answer, t->arena, &r) == ERR_OK)
         show(o, &r);
