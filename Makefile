@@ -214,6 +214,7 @@ conformance: all
 	@tests/sink/peers.sh && /usr/bin/python3 tests/sink/real_peers.py
 	@/usr/bin/python3 tests/cluster/kubernetes.py
 	@/usr/bin/python3 tests/cluster/geodns.py
+	@/usr/bin/python3 tests/cluster/geo_learn.py
 	@tools/clients.sh
 	@/usr/bin/python3 tests/server/consul_clients.py
 	@/usr/bin/python3 tests/mesh/run.py

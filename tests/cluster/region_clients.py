@@ -1,21 +1,25 @@
 """Clients of regions while homes move, regions are lost and authentication is on:
 region_clients.py [Class[.test]]. The quick cases are in tests/server/federation_test.py."""
 import contextlib
+import datetime
 import os
 import re
 import signal
 import socket
+import struct
 import subprocess
 import tempfile
 import threading
 import unittest
 from concurrent.futures import ThreadPoolExecutor
 
+import grpc
 import hvac
 
 from cluster import free_port
 from client_test import OK, Driver
 from federation_test import SESSION
+from grpc_test import Service
 from issuer import Issuer
 from node import ROOT, confman_bin, main
 from regions import PATIENCE, Federation, eventually, request
@@ -145,6 +149,54 @@ class TwoRegions(unittest.TestCase):
         for one in ids[:7]:
             self.us.do("POST", "deregister", dict(instance_id=one))
         eventually(lambda: far() == [])
+
+    def test_other_kinds_of_write_are_forwarded(self):
+        self.all.join()
+        channel = self.enterContext(grpc.insecure_channel(self.us.door.endpoint))
+        self.us.do("PUT", "config/gone", dict(value="x" * 900000))
+        self.assertEqual(self.us.do("HEAD", "config/gone?consistency=home").body, b"")
+        Service(channel, "Configs").Delete(key="gone")
+        self.us.do("PUT", "config/dry?dry_run=true", dict(value=1))
+        self.assertEqual(self.eu.get("config")["items"], [])
+        self.us.do("PUT", "environments/prod", dict(parent="default"))
+        self.us.do("PUT", "flags/f", dict(state="ENABLED", variants=dict(on=True),
+                                          defaultVariant="on"))
+        draft = self.us.do("POST", "drafts", dict(changes=[dict(key="due", value=1)])).json["id"]
+        soon = datetime.datetime.utcnow() + datetime.timedelta(seconds=5)
+        self.us.do("POST", "drafts/%d:schedule" % draft, dict(at=soon.strftime("%FT%TZ")))
+        eventually(lambda: self.us.ask("GET", "config/due").json.get("version") == 1)
+        self.assertEqual(self.us.ask("GET", "watch?key=a&consistency=home").status, 400)
+        self.eu.door.kill()
+        self.assertIs(self.us.do("POST", "flags/f:evaluate", {}).json["value"], True)
+        self.us.do("POST", "schemas/x", dict(schema=dict(type="number"), value=1))
+
+    def test_small_deletions_add_up(self):
+        self.all.join()
+        self.us.do("POST", "import?format=json", {"k%d" % i: i for i in range(1100)})
+        statuses = [self.us.ask("POST", "txn", dict(changes=[
+            dict(key="k%d" % k, delete=True) for k in range(i, i + 100)])).status
+            for i in range(0, 1100, 100)]
+        self.assertEqual(statuses, [200] * 10 + [428])
+
+    def test_clients_leave_and_servers_stop_while_calls_wait(self):
+        self.all.join()
+        self.eu.cli("region", "share", "carts/", "replicated")
+        self.all.settle()
+        with self.all.without(self.eu), contextlib.ExitStack() as stack:
+            token = self.eu.do("PUT", "keys/carts/1", "x").headers[SESSION]
+            for line in ("GET /v1/keys/carts/1", "DELETE /v1/config/k", "POST /v1/regions:repair",
+                         "GET /v1/regions/eu:what-if-lost"):
+                for stays in (True, False):
+                    s = stack.enter_context(socket.create_connection(("127.0.0.1",
+                                                                      self.us.door.port)))
+                    s.sendall(("%s HTTP/1.1\r\nhost: 127.0.0.1\r\n%s: %s\r\n\r\n"
+                               % (line, SESSION, token)).encode())
+                    self.us.get("status")
+                    if not stays:
+                        s.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
+                        s.close()
+            self.assertEqual(self.us.door.stop(), 0, self.us.door.log_tail())
+            self.us.door.start().wait_ready()
 
     def test_the_library_changes_region(self):
         self.all.join()
@@ -279,6 +331,27 @@ class Logins(unittest.TestCase):
             r.get("me", authorization="Bearer " + token["client_token"])
         spent = request(self.us.vault, "POST", "/v1/auth/approle/login", login)
         self.assertEqual(spent.status, 400)
+
+
+class Trust(unittest.TestCase):
+    def test_only_root_is_let_in_when_the_home_is_silent_for_too_long(self):
+        both = self.enterContext(Federation(eu=1, us=1, args=["--region-trust", "3",
+                                                              "--region-trust-strict"]))
+        eu, us = both.ready()
+        for r, user, roles in ((eu, "root", ["root"]), (eu, "dev", []), (us, "root", ["root"])):
+            r.do("PUT", "users/" + user, dict(roles=roles))
+            r.do("POST", "users/%s?action=password" % user, dict(password=user))
+        for r in (eu, us):
+            r.cli("auth", "enable")
+            r.headers["authorization"] = "Basic cm9vdDpyb290"   # root:root
+            eu.do("PUT", "regions/" + r.name, dict(peers=r.peers))
+        both.settle()
+        dev = Logins.login(us, "dev")
+        with both.without(eu):
+            eventually(lambda: us.ask("GET", "regions", authorization=dev).json.get("code")
+                       == "region_distrust")
+            us.get("config")
+        eventually(lambda: us.ask("GET", "regions", authorization=dev).status == 200)
 
 
 def free_ports(n):

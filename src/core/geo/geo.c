@@ -43,6 +43,7 @@ struct geo {
     VEC(struct listed) networks[129]; /* by their bits, until geo_finish */
     uint32_t countries[CODES], continents[CODES];
     bool needs_database;
+    uint32_t learn_line; /* 0: there is none */
     struct trie by_rule, by_list;
     uint32_t ipv4; /* the link in by_list where IPv4 begins */
 };
@@ -191,9 +192,17 @@ static const struct list *intern(struct geo *g, const struct span *names, size_t
 }
 
 /* The regions of the default that a line leaves out follow its own. */
-static bool add_rule(struct geo *g, struct span words, uint32_t line)
+static void push_rule(struct geo *g, struct span names[GEO_REGIONS_MAX], size_t n, uint32_t line)
 {
     const struct list *rest = g->rules.n ? g->rules.items[0].list : NULL;
+    for (size_t i = 0; rest && i < rest->n; i++)
+        add_name(names, &n, rest->regions[i]);
+    struct rule r = { line, intern(g, names, n) };
+    VEC_PUSH(&g->rules, g->alloc, r);
+}
+
+static bool add_rule(struct geo *g, struct span words, uint32_t line)
+{
     struct span names[GEO_REGIONS_MAX], word;
     size_t n = 0;
     while ((word = next_word(&words)).len)
@@ -201,10 +210,7 @@ static bool add_rule(struct geo *g, struct span words, uint32_t line)
             return false;
     if (!n)
         return false;
-    for (size_t i = 0; rest && i < rest->n; i++)
-        add_name(names, &n, rest->regions[i]);
-    struct rule r = { line, intern(g, names, n) };
-    VEC_PUSH(&g->rules, g->alloc, r);
+    push_rule(g, names, n, line);
     return true;
 }
 
@@ -285,7 +291,9 @@ static bool read_lines(struct geo *g, struct span text, bool defaults, char *why
     map_open(&seen, g->alloc);
     for (uint32_t line = 1; text.len && good; line++) {
         struct span rest = next_line(&text), word = next_word(&rest);
-        if (word.len && span_is(word, "default") == defaults)
+        if (span_is(word, "learn") && !next_word(&rest).len)
+            g->learn_line = line;
+        else if (word.len && span_is(word, "default") == defaults)
             good = read_line(g, word, rest, line, &seen, why);
     }
     map_close(&seen);
@@ -314,6 +322,26 @@ struct geo *geo_open(struct alloc *alloc, struct span text, char why[GEO_WHY_MAX
 bool geo_needs_database(const struct geo *g)
 {
     return g->needs_database;
+}
+
+bool geo_learns(const struct geo *g)
+{
+    return g->learn_line != 0;
+}
+
+bool geo_learn(struct geo *g, const struct geo_network *n, const struct span *regions, size_t count)
+{
+    const struct list *all = g->rules.items[0].list;
+    struct span names[GEO_REGIONS_MAX];
+    size_t known = 0;
+    for (size_t i = 0; i < count; i++)
+        for (size_t k = 0; k < all->n; k++)
+            if (span_equal(regions[i], all->regions[k]))
+                add_name(names, &known, regions[i]);
+    if (known < 2 || !g->learn_line)
+        return true;
+    push_rule(g, names, known, g->learn_line);
+    return assign(g, n, (uint32_t)g->rules.n - 1);
 }
 
 bool geo_place(struct geo *g, const struct geo_network *n, const char *country,

@@ -4,10 +4,13 @@
 #include <stdio.h>
 #include "io/file/file.h"
 #include "io/geoip/geoip.h"
-#include "node/discovery/discovery_int.h"
+#include "node/discovery/geo_learn.h"
 #include "wire/text/text.h"
 
-enum { GEO_FILE_BYTES_MAX = 512 << 20 };
+enum {
+    GEO_FILE_BYTES_MAX = 512 << 20,
+    RELEARN_PART = 50, /* of the time at most goes into compiling new measurements */
+};
 
 struct loaded {
     struct alloc heap;
@@ -20,7 +23,9 @@ struct geo_files {
     struct worker *worker;
     struct loaded slots[2], *now, *next; /* next is the thread's while it is busy */
     uint64_t seen, tried;                /* versions of the two files */
-    bool busy;
+    bool busy, learned;                  /* learned: since the map was compiled */
+    int64_t began_ms, relearn_ms;
+    struct geo_learner learner;
     const char *file; /* that why is about */
     char why[GEO_WHY_MAX];
 };
@@ -75,6 +80,8 @@ static bool compile(struct geo_files *g, struct buf *bytes, struct buf *room)
     struct geo *map = g->next->map = geo_open(&g->next->heap, text, g->why);
     if (!map || (p->geo_database[0] && !read_file(g, p->geo_database, bytes)))
         return false;
+    if (!geo_learner_teach(&g->learner, map, &g->next->heap))
+        return fail(g, "there are too many measured networks");
     if (!p->geo_database[0] && geo_needs_database(map))
         return fail(g, "countries and continents need geo-database");
     if (p->geo_database[0] && (why = geoip_walk(buf_all(bytes), place, map)) != NULL)
@@ -105,6 +112,8 @@ static void loaded(struct job *job)
 {
     struct geo_files *g = (struct geo_files *)job;
     struct loaded *old = g->now;
+    int64_t now = loop_now_ms(g->node->loop);
+    g->relearn_ms = g->busy ? now + (now - g->began_ms) * RELEARN_PART : 0;
     g->busy = false;
     if (!g->next->map) {
         g->node->metrics.geo_refused++;
@@ -131,8 +140,13 @@ static void sweep(struct node *n)
         return;
     uint64_t before = g->seen;
     g->seen = version_of(&n->params);
-    if (g->seen != before || g->seen == g->tried)
+    if (geo_learns(g->now->map) && geo_learner_sweep(&g->learner))
+        g->learned = true;
+    bool due = g->seen != g->tried || (g->learned && loop_now_ms(n->loop) >= g->relearn_ms);
+    if (g->seen != before || !due)
         return;
+    g->learned = false;
+    g->began_ms = loop_now_ms(n->loop);
     g->tried = g->seen;
     g->busy = true;
     if (!g->worker)
@@ -155,6 +169,7 @@ static bool open(struct node *n)
                              .tried = version_of(&n->params) };
     alloc_heap(&g->now->heap);
     alloc_heap(&g->next->heap);
+    geo_learner_open(&g->learner, n);
     load(&g->job);
     loaded(&g->job);
     return g->now->map != NULL;
@@ -167,6 +182,7 @@ static void end(struct node *n)
         return;
     if (g->worker)
         thread_close(g->worker);
+    geo_learner_close(&g->learner);
     unload(g->now);
     unload(g->next);
     mem_free(&n->alloc, g, sizeof(*g));

@@ -670,6 +670,14 @@ void conn_sweep(struct node *n)
     }
 }
 
+void conn_each_socket(struct node *n, size_t most, void (*visit)(void *context, int fd),
+                      void *context)
+{
+    for (struct conn *c = n->state.serve->conns; c && most; c = c->next, most--)
+        if (!c->gone && !c->from.local)
+            visit(context, c->from.fd);
+}
+
 void conn_stop_all(struct node *n)
 {
     for (struct conn *c = n->state.serve->conns; c; c = c->next) {

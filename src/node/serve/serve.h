@@ -140,6 +140,9 @@ void call_flagd_events(struct call *call, const struct watch_batch *batch);
 void ready_turn(struct node *n); /* tells, once, that we serve */
 /* Serves the socket of a child process, which acts as root; takes over the descriptor. */
 void conn_adopt(struct node *n, int fd);
+/* The TCP sockets of the newest connections. */
+void conn_each_socket(struct node *n, size_t most, void (*visit)(void *context, int fd),
+                      void *context);
 int64_t conn_count(const struct node *n);
 bool conn_sent(const struct node *n);                      /* something, in this turn */
 void conn_close_all(struct node *n);                       /* at once */

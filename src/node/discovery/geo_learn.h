@@ -1,0 +1,16 @@
+/* geo_learn: round trips to clients, measured here and in the other regions, for GeoDNS. */
+#pragma once
+#include "node/discovery/discovery_int.h"
+
+struct geo_learner {
+    struct node *node;
+    VEC(struct measured) measured; /* by network */
+    int64_t publish_ms;
+    struct buf published; /* by all regions */
+};
+
+void geo_learner_open(struct geo_learner *l, struct node *n);
+void geo_learner_close(struct geo_learner *l);
+bool geo_learner_sweep(struct geo_learner *l); /* true: there are new measurements */
+/* On any thread, while no sweep runs. False: the map is full. */
+bool geo_learner_teach(const struct geo_learner *l, struct geo *map, struct alloc *alloc);
