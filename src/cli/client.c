@@ -236,7 +236,7 @@ struct client *client_open(const struct options *o)
     c->options = o;
     grpc_reader_open(&c->reader, &cli_heap);
     snprintf(list, sizeof(list), "%s", o->endpoint);
-    for (char *one; !connected && (one = strsep(&rest, ",")) != NULL;) {
+    for (char *one; !connected && (one = strsep(&rest, ",;")) != NULL;) {
         connected = open_one(c, o, one, why);
         if (!connected)
             cli_complain(EXIT_UNREACHABLE, "%s: cannot connect: %s", one, why);

@@ -305,18 +305,25 @@ void client_channel_gone(struct confman *c, struct channel *k)
         c->leader = NULL;
         c->leader_not_before_ms = client_now(c) + PROBE_MS;
     }
-    if (c->home == k)
-        c->home = NULL;
+    if (c->scout == k)
+        c->scout = NULL;
+    if (c->home != k)
+        return;
+    c->home = NULL;
+    c->endpoints[k->endpoint].down = k->state != CHANNEL_READY || k->probing || !k->probed_ms;
+    if (c->n_preferred < c->n_endpoints)
+        c->leader_address[0] = 0; /* the next endpoint may be of another region */
 }
 
 static void connect_home(struct confman *c)
 {
     for (int i = 0; i < c->n_endpoints && !c->home; i++) {
         int at = (c->next_endpoint + i) % c->n_endpoints;
-        if (c->endpoints[at].not_before_ms > client_now(c))
+        if (c->endpoints[at].not_before_ms > client_now(c) || !fallback_allows(c, at))
             continue;
         c->next_endpoint = (at + 1) % c->n_endpoints;
         c->home = channel_open(c, at, c->endpoints[at].address);
+        c->endpoints[at].down = !c->home;
         if (!c->home)
             c->endpoints[at].not_before_ms =
                 client_now(c) + backoff(c, ++c->endpoints[at].failures);
@@ -526,6 +533,7 @@ static bool turn(void *context)
     instance_turn(c);
     service_turn(c);
     tenure_turn(c);
+    fallback_turn(c);
     send_waiting(c);
     end_late(c);
     bool unknown = c->home && c->home->state == CHANNEL_READY && !c->home->probed_ms;
@@ -536,8 +544,8 @@ static bool turn(void *context)
             look_after(c, c->leader);
         c->second_ms = client_now(c);
     }
-    struct channel *conns[] = { c->home, c->leader };
-    for (int i = 0; i < 2; i++) {
+    struct channel *conns[] = { c->home, c->leader, c->scout };
+    for (int i = 0; i < 3; i++) {
         if (conns[i])
             channel_flush(conns[i]);
         if (conns[i] && conns[i]->broken)
@@ -582,6 +590,8 @@ static void end_all(void *context)
         error_set(&call->error, CONFMAN_UNAVAILABLE, "the client is being closed");
         give_up(c, call);
     }
+    if (c->scout)
+        channel_close(c->scout);
     if (c->leader)
         channel_close(c->leader);
     if (c->home)

@@ -69,6 +69,7 @@ CONFMAN_API const char *confman_version(void);
 /* Begin with CONFMAN_OPTIONS, then set what is wanted; NULL and 0 take the default. */
 struct confman_options {
     size_t size;           /* sizeof(struct confman_options), set by CONFMAN_OPTIONS */
+    /* Endpoints behind a ";", such as another region's, are used while none before it answers. */
     const char *endpoints; /* "host:port,https://host:port,unix:/path"; 127.0.0.1:2379 */
     const char *ca_file;   /* PEM: whom to trust; makes it TLS. NULL with https: the system's */
     const char *cert_file, *key_file; /* PEM: what to show */

@@ -222,9 +222,12 @@ struct confman {
         char address[TCP_ADDRESS_MAX];
         int64_t not_before_ms;
         int failures;
+        bool down; /* its last connection failed, or fell silent */
     } endpoints[ENDPOINTS_MAX];
     int n_endpoints, next_endpoint;
-    struct channel *home, *leader;
+    int n_preferred, scouted; /* see fallback.c */
+    int64_t scout_ms;
+    struct channel *home, *leader, *scout;
     char leader_address[TCP_ADDRESS_MAX];
     int64_t leader_not_before_ms;
     struct rpc *waiting; /* for a connection or for their time */
@@ -291,6 +294,11 @@ bool error_refuses(enum confman_code code);
 enum confman_code error_set(struct confman_error *error, enum confman_code code,
                             const char *format, ...)
     __attribute__((format(printf, 3, 4)));
+
+/* ---- fallback.c ---- */
+
+bool fallback_allows(const struct confman *c, int endpoint);
+void fallback_turn(struct confman *c);
 
 /* ---- session.c ---- */
 

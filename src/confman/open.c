@@ -17,8 +17,9 @@ struct opening {
 static enum confman_code take_endpoints(struct opening *p, const char *list)
 {
     struct confman *c = p->c;
+    bool fallback = false;
     while (*list) {
-        size_t n = strcspn(list, ",");
+        size_t n = strcspn(list, ",;");
         struct tcp_address a;
         bool tls;
         if (c->n_endpoints == ENDPOINTS_MAX || n >= TCP_ADDRESS_MAX)
@@ -34,7 +35,9 @@ static enum confman_code take_endpoints(struct opening *p, const char *list)
                              "some endpoints are https and some are not");
         c->secure = tls || p->o->ca_file || p->o->insecure_skip_verify;
         c->n_endpoints++;
-        list += n + (list[n] == ',');
+        c->n_preferred += !fallback;
+        fallback = fallback || list[n] == ';';
+        list += n + (list[n] != 0);
     }
     return c->n_endpoints ? CONFMAN_OK
                           : error_set(p->error, CONFMAN_INVALID, "there is no endpoint");
@@ -150,7 +153,7 @@ static void do_open(void *context)
         take_tls(p) != CONFMAN_OK)
         return;
     /* So that not all of a fleet are at the first one. */
-    c->next_endpoint = (int)(c->random % (uint64_t)c->n_endpoints);
+    c->next_endpoint = (int)(c->random % (uint64_t)c->n_preferred);
     c->monitor = monitor_open();
     c->loop = c->monitor ? loop_open(&c->alloc) : NULL;
     bool alone = HAS(o, own_loop) && o->own_loop;

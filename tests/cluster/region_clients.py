@@ -174,7 +174,7 @@ class TwoRegions(unittest.TestCase):
         self.all.join()
         self.us.do("POST", "import?format=json", {"k%d" % i: i for i in range(1100)})
         statuses = [self.us.ask("POST", "txn", dict(changes=[
-            dict(key="k%d" % k, delete=True) for k in range(i, i + 100)])).status
+            dict(key="k%d" % k, op="delete") for k in range(i, i + 100)])).status
             for i in range(0, 1100, 100)]
         self.assertEqual(statuses, [200] * 10 + [428])
 
@@ -206,7 +206,7 @@ class TwoRegions(unittest.TestCase):
         eventually(lambda: self.eu.get("services/web"))
         self.us.door.stop()
         d = self.enterContext(contextlib.closing(
-            Driver(self.eu.door.endpoint + "," + self.us.door.endpoint)))
+            Driver(self.eu.door.endpoint + ";" + self.us.door.endpoint)))
         d.ask("service", "web", 0)
         eventually(lambda: "10.1.0.1" in d.ask("pick"))
         d.ask("done", 0, 1)
@@ -221,9 +221,16 @@ class TwoRegions(unittest.TestCase):
                          412)
         d.ask("session", "new")
         self.assertIn("CONFMAN_NOT_FOUND", d.ask("get", "default", "k"))
+        self.us.cli("region", "home", "confman/", "us", "--force")
+        self.us.do("PUT", "config/k", dict(value="meanwhile"))
+        eventually(lambda: "meanwhile" in d.ask("cget", "k"))
         self.eu.door.start().wait_ready()
-        self.eu.do("PUT", "config/k", dict(value="later"))
+        eventually(lambda: '"self":"eu"' in d.ask("request", "GET", "/v1/regions", 1))
+        self.us.do("PUT", "config/k", dict(value="later"))
         eventually(lambda: "later" in d.ask("cget", "k"))
+        self.eu.door.pause()    # silent instead of refusing
+        self.addCleanup(self.eu.door.resume)
+        eventually(lambda: '"self":"us"' in d.ask("request", "GET", "/v1/regions", 1))
 
 
 class Shares(unittest.TestCase):
