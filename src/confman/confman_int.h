@@ -261,6 +261,7 @@ struct confman {
     struct tenure *taking_part;
     char session[CONFMAN_SESSION_MAX];
     uint64_t session_start; /* bytes of tokens that were dropped before these */
+    uint64_t session_set;   /* where confman_session_set began a new session */
     char *next_token; /* NULL: none */
     bool closing, broken;
     char bug[200];

@@ -50,7 +50,8 @@ void session_hear(struct channel *k, const struct rpc *call, const struct http_h
     if (span_is(h->name, "x-confman-session") && h->value.len && is_token(h->value)) {
         monitor_enter(c->monitor);
         forget(c, call->session_end);
-        remember(c, h->value);
+        if (call->session_end >= c->session_set) /* else it would bring the old session back */
+            remember(c, h->value);
         monitor_leave(c->monitor);
     } else if (span_is(h->name, "x-confman-region") && k == c->home && !call->writes &&
                h->value.len < sizeof(c->region) && !span_is(h->value, c->region)) {
@@ -83,6 +84,7 @@ enum confman_code confman_session_set(struct confman *c, const char *token,
         return error_set(error, CONFMAN_INVALID, "this is not a session token");
     monitor_enter(c->monitor);
     forget(c, c->session_start + strlen(c->session));
+    c->session_set = ++c->session_start;
     if (text.len)
         remember(c, text);
     monitor_leave(c->monitor);
