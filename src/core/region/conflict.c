@@ -56,7 +56,7 @@ void conflict_copy(struct region_state *s, const struct entry *e)
 static bool nothing_lost(const struct entry *lost, const struct entry *won)
 {
     if (lost->there != THERE_VALUE)
-        return won->there == THERE_DELETED;
+        return won->there == THERE_DELETED && !lost->fate;
     return won->there == THERE_VALUE && lost->hlc == won->hlc &&
            span_equal(lost->value, won->value);
 }

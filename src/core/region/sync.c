@@ -184,6 +184,10 @@ static void each_second(struct region_sync *y, const struct region_state *s)
     const struct region_table *t = state_table(s);
     y->stable_ms = y->now_ms + SYNC_RETRY_MS;
     expel_silent(y, s);
+    struct span returning = table_returning(s->table);
+    y->returning_s = returning.len ? y->returning_s + 1 : 0;
+    if (y->returning_s > SYNC_RETURN_S)
+        sync_change(y, (struct region_change){ .kind = REGION_CHANGE_EXPEL, .name = returning });
     if (regions_proposed(s->table) || s->table->renewing)
         return;
     for (size_t i = 0; i < t->n_ended; i++)

@@ -9,6 +9,7 @@ enum {
     SYNC_SILENT_MS = 5000,  /* a region that is silent for longer is not asked */
     SYNC_ANSWER_MS = 30000, /* for the answer to one question */
     SYNC_OPEN_MS = 3000, /* the same for a first one, which is short and may have found no line */
+    SYNC_RETURN_S = 60,  /* for which a region that asks to return may hold the table */
     BUCKET_KEYS = 16,
     BUCKET_BITS_MAX = 18,
     HASHES_MAX = 1 << 26, /* that a source keeps of one comparison */
@@ -81,6 +82,7 @@ struct region_sync {
     bool leads;
     size_t pending; /* commands */
     int64_t now_ms, wall_ms, duty_ms, stable_ms, repair_ms;
+    int64_t returning_s;                     /* for how long a region has been asking to return */
     int64_t needy_ms[REGION_GROUPS_MAX + 1]; /* since when the group has lacked something; 0 */
     struct buf bytes;                        /* of the command that is being made */
     struct exchange exchange;

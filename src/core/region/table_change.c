@@ -205,6 +205,17 @@ static enum err take_one(const struct regions *r, const struct region_change *c,
 static enum err take_out(const struct regions *r, const struct region_change *c, struct draft *d)
 {
     const struct region_table *was = &r->now.table;
+    struct span returning = table_returning(r);
+    /* A region that asked to return may be gone again. If it is not, it will ask once more. */
+    if (returning.len && was->n_ended < REGION_ENDED_MAX) {
+        d->ended[d->table.n_ended++] = (struct region_ended){ .origin = r->proposer,
+                                                              .group = 1,
+                                                              .name = returning,
+                                                              .why = REGION_END_EXPELLED,
+                                                              .epoch = d->table.epoch };
+        if (span_equal(c->name, returning))
+            return ERR_OK;
+    }
     enum err err = take_one(r, c, c->name, d);
     for (size_t i = 0; i < c->n_names && !err; i++)
         err = take_one(r, c, c->names[i], d);
@@ -352,9 +363,7 @@ static enum err draft(struct regions *r, const struct region_change *c, struct d
  * and a proposal of the region that is removed. */
 static bool replaces(const struct regions *r, const struct region_table *t)
 {
-    return t->n_regions < r->now.table.n_regions &&
-           (r->proposer == r->origin || (region_find_origin(&r->now.table, r->proposer) >= 0 &&
-                                         region_find_origin(t, r->proposer) < 0));
+    return r->proposer == r->origin || region_ended_find(t, 0, r->proposer);
 }
 
 enum err regions_change(struct regions *r, const struct region_change *c, struct arena *arena,

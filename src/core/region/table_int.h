@@ -115,6 +115,8 @@ void table_freeze(struct regions *r, enum region_end why, int64_t now_ms);
 bool table_renewal_confirmed(const struct regions *r);
 /* Puts that proposal into force. endings: by the id of the group. */
 void table_renew(struct regions *r, const struct ending *endings, struct arena *arena);
+/* The removed region whose request to return is confirmed here; "": there is none. */
+struct span table_returning(const struct regions *r);
 void table_must_join(struct regions *r, uint32_t group);
 
 /* ---- homes ---- */

@@ -185,6 +185,13 @@ void regions_joined(struct regions *r, uint32_t group)
         }
 }
 
+struct span table_returning(const struct regions *r)
+{
+    bool outsider = r->now.table.epoch && r->proposer != r->origin &&
+                    region_find_origin(&r->now.table, r->proposer) < 0;
+    return outsider ? region_origin_name(&r->next.table, r->proposer) : SPAN_NONE;
+}
+
 void table_must_join(struct regions *r, uint32_t group)
 {
     if (!regions_joining(r, group))

@@ -231,10 +231,8 @@ static enum step judge_held(const struct regions *r, const struct word *w)
         return stands || w->version <= r->seen ? STEP_NOTHING
                : proposes(r, w)                ? STEP_CONFIRM
                                                : STEP_WITHDRAWN;
-    return proposes(r, w) && !expels(r, w) && region_find_origin(&r->now.table, r->proposer) >= 0 &&
-                   region_find_origin(&w->next, r->proposer) < 0
-               ? STEP_CONFIRM
-               : STEP_NOTHING;
+    return proposes(r, w) && !expels(r, w) && put_out(&w->next, r->proposer) ? STEP_CONFIRM
+                                                                             : STEP_NOTHING;
 }
 
 static bool adopts(const struct regions *r, const struct word *w)

@@ -209,6 +209,18 @@ static void write_loss(const struct typed_part *p, int64_t kept, bool exact, str
     jsonw_object_end(w);
 }
 
+/* A write deletes the parts that it replaces. Repeating that as a removal would undo the write. */
+static bool was_replaced(struct region_state *s, struct span key, const struct typed_part *gone,
+                         const struct entry *lost)
+{
+    const struct typed *t = typed_load(s, key, &s->out);
+    for (size_t i = 0; i < t->n; i++)
+        if (t->parts[i].origin == lost->origin && t->parts[i].id >= lost->hlc &&
+            span_equal(t->parts[i].text, gone->text))
+            return true;
+    return false;
+}
+
 bool typed_loss(struct region_state *s, struct entry *lost, const struct entry *won)
 {
     struct typed_part p, kept;
@@ -216,6 +228,8 @@ bool typed_loss(struct region_state *s, struct entry *lost, const struct entry *
     struct jsonw w;
     if (!typed_part_read(won, &key, &kept) || !typed_part_read(lost, &key, &p) ||
         p.tag == TAG_GIFT || (p.tag == TAG_EXISTS && !p.gone))
+        return false;
+    if (p.gone && (kept.gone || was_replaced(s, key, &p, lost)))
         return false;
     uint8_t type = table_type(s->table, key);
     bool deletes = p.tag == TAG_RESET || (p.gone && p.tag != TAG_MEMBER);

@@ -273,6 +273,19 @@ static void rebuilt_with_the_same_id(void)
     put(C, "r/c");
 }
 
+static void lost_while_returning(void)
+{
+    all_have_k(3);
+    HOLDS(!remove_region(A, C, false));
+    settle();
+    cut_one_way(B, C);
+    HOLDS(!change(C, (struct region_change){ .kind = REGION_CHANGE_REJOIN }));
+    UNTIL(regions_proposed(site_table(B)));
+    site_kill(C);
+    settle();
+    HOLDS(!add_region(A, D));
+}
+
 static void split(void)
 {
     struct buf word;
@@ -738,6 +751,20 @@ static void expelled_additions(void)
     HOLDS(span_is(c.value, "{\"add\":2}") && !strcmp(typed_shown(C, REGION_TYPE_COUNTER), "5"));
 }
 
+static void expelled_replacement(void)
+{
+    world.typed = true;
+    federate(3);
+    HOLDS(!typed_put(C, REGION_TYPE_SET, "{\"add\":[\"1\"]}", 1));
+    settle();
+    isolate(C);
+    HOLDS(!remove_region(A, C, false) && !typed_put(C, REGION_TYPE_SET, "{\"add\":[\"1\"]}", 1));
+    settle();
+    HOLDS(!change(C, (struct region_change){ .kind = REGION_CHANGE_REJOIN }));
+    settle();
+    HOLDS(region_counts(site_state(C)).conflicts == 1); /* the addition, and no removal */
+}
+
 #define CASE(name)                                                                                 \
     {                                                                                              \
 #name, name                                                                                \
@@ -756,6 +783,7 @@ const struct directed directed[] = {
     CASE(tombstones_full),
     CASE(leaving),
     CASE(split),
+    CASE(lost_while_returning),
     CASE(rebuilt_with_the_same_id),
     CASE(disk_set_back_5),
     CASE(disk_set_back_20),
@@ -784,5 +812,6 @@ const struct directed directed[] = {
     CASE(addition_wins),
     CASE(share_of_a_removed_region),
     CASE(expelled_additions),
+    CASE(expelled_replacement),
     { NULL, NULL },
 };
