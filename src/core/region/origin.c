@@ -35,6 +35,17 @@ static void rewind_to(struct region_state *s, uint32_t group, uint64_t origin, s
     s->rewinds++;
 }
 
+/* A removed region that has less of its own stream than the others was set back, too. What it has
+ * written since may stand under numbers that mean something else. */
+static void distrust_own(struct region_state *s, const struct region_ended *e, uint64_t applied)
+{
+    struct tail stable = { region_vector_at(&s->groups[e->group].stable, e->origin), 0 };
+    if (e->why <= REGION_END_EXPELLED && table_same_lineage(e->origin, s->table->origin) &&
+        (regions_out(s->table) || s->table->renewing) && applied < e->last &&
+        applied > stable.number)
+        rewind_to(s, e->group, e->origin, stable, FATE_REVIEW);
+}
+
 static void settle_row(struct region_state *s, struct row row)
 {
     const struct region_table *t = state_table(s);
@@ -47,7 +58,7 @@ static void settle_row(struct region_state *s, struct row row)
             rewind_to(s, row.group, row.origin, (struct tail){ 0 }, FATE_REVIEW);
         return;
     }
-    bool forked = e->epoch == t->epoch && e->rewinds && self >= 0;
+    bool forked = e->epoch == t->epoch && (e->rewinds || e->why == REGION_END_FORKED) && self >= 0;
     enum fate fate = !span_equal(e->name, regions_self(s->table)) ? FATE_DROP
                      : s->table->reissuing                        ? FATE_REISSUE
                                                                   : FATE_REVIEW;
@@ -57,6 +68,8 @@ static void settle_row(struct region_state *s, struct row row)
         rewind_to(s, row.group, row.origin, (struct tail){ e->last, e->chain }, FATE_REVIEW);
     else if (ahead && (forked || row.ahead.number > e->last))
         rewind_to(s, row.group, row.origin, at, FATE_REVIEW);
+    else
+        distrust_own(s, e, at.number);
 }
 
 void origin_table_changed(struct region_state *s)
@@ -85,7 +98,7 @@ void origin_forked(struct region_state *s, const struct region_command *c, int64
         return;
     }
     /* This region has a branch of an ended origin that its proposer did not know of. */
-    if (region_ended_find(state_table(s), c->group, c->origin) && applied &&
+    if (region_ended_find(state_table(s), c->group, c->origin) &&
         c->chain == region_chain_at(s, c->group, c->origin) && s->rows.n < ROWS_MAX / 2)
         rewind_to(s, c->group, c->origin, (struct tail){ 0 }, FATE_REVIEW);
 }

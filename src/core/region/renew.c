@@ -36,8 +36,8 @@ bool renew_detect(struct region_sync *y)
         }
     for (const struct region_ended *e = t->ended; e < t->ended + t->n_ended; e++) {
         uint64_t chain = region_chain_at(s, e->group, e->origin);
-        if (chain && e->chain && chain != e->chain && state_member(s, e->group) &&
-            region_vector_at(region_applied(s, e->group), e->origin) == e->last) {
+        if (state_member(s, e->group) &&
+            sync_differs(y, e->group, e->origin, (struct tail){ e->last, e->chain })) {
             sync_propose(y, (struct region_command){ .kind = REGION_DO_FORKED,
                                                      .group = e->group,
                                                      .origin = e->origin,
