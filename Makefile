@@ -125,6 +125,10 @@ $O/sim_service $O/sim_partition: $(filter-out $(FALSE),$(OBJ)) $O/tests/sim/line
 	$(CC) $(CFLAGS) -Wl,--wrap=alloc_heap -o $@ $^ $(LIBS)
 $O/sim_service: $(filter-out %/main.o,$(call runner,sim/world)) $(call runner,sim/service)
 $O/sim_partition: $(filter-out %/main.o,$(call runner,sim/world)) $(call runner,sim/partition)
+# Rollouts, in the same world; their requests to Prometheus and hooks are false, too.
+$O/sim_rollout: $(filter-out $(FALSE),$(OBJ)) $O/tests/sim/linear.o
+	$(CC) $(CFLAGS) -Wl,--wrap=alloc_heap,--wrap=fetch_do -o $@ $^ $(LIBS)
+$O/sim_rollout: $(filter-out %/main.o,$(call runner,sim/world)) $(call runner,sim/rollout)
 $O/story: $(call runner,story)
 $O/crash: $(call runner,crash)
 $O/perf: $(call runner,perf)
@@ -213,6 +217,7 @@ conformance: all
 	@/usr/bin/python3 tests/server/failover_postgres.py
 	@tests/sink/peers.sh && /usr/bin/python3 tests/sink/real_peers.py
 	@/usr/bin/python3 tests/cluster/kubernetes.py
+	@/usr/bin/python3 tests/cluster/rollouts.py
 	@/usr/bin/python3 tests/cluster/geodns.py
 	@/usr/bin/python3 tests/cluster/geo_learn.py
 	@tools/clients.sh
@@ -259,6 +264,7 @@ bench: all
 		build/release/askers
 	@tests/perf/run $(if $(NODES),--nodes $(NODES)) $(if $(AGAINST),--against $(AGAINST))
 	$(if $(AGAINST),,@/usr/bin/python3 tests/cluster/push.py --measure)
+	$(if $(AGAINST),,@/usr/bin/python3 tests/perf/rollouts.py)
 	$(if $(AGAINST),,@/usr/bin/python3 tests/perf/lookups.py)
 	$(if $(AGAINST),,@tests/sink/peers.sh && /usr/bin/python3 tests/perf/sinks.py)
 	$(if $(AGAINST),,@/usr/bin/python3 tests/perf/services.py)

@@ -54,6 +54,7 @@ computing() {
     sanitized sim_raft --seeds 60
     sanitized sim_world --seeds 10
     sanitized sim_service --seeds 10
+    sanitized sim_rollout --seeds 13
     sanitized sim_partition --seeds 1
     sanitized sim_region --seeds 80
     step tidy tools/tidy.sh

@@ -22,10 +22,17 @@ import {
 } from "./parts.js";
 import { consentFor, plannedChange, withFaults } from "./publish.js";
 import { can } from "./rights.js";
+import { startRollout } from "./rollout_start.js";
 import { keepUnsaved, unsaved } from "./unsaved.js";
 
 const PAGE = 100;
-const TONES = { open: "accent", scheduled: "hold", failed: "bad", published: "good" };
+const TONES = {
+  open: "accent",
+  scheduled: "hold",
+  rolling: "hold",
+  failed: "bad",
+  published: "good",
+};
 const VERBS = { comment: "commented", approve: "approved", reject: "rejected" };
 const FILTERS = [
   ["", "All"],
@@ -83,6 +90,12 @@ function discounted(d, r) {
 function standing(d, renew) {
   const { needed, given } = d.approvals,
     missing = needed - given.length;
+  if (d.state === "rolling")
+    return banner(
+      "hold",
+      "It is being rolled out.",
+      link("See the rollout", `#/rollouts?id=${parseInt(d.why.split(" ")[1])}`),
+    );
   if (d.state === "published")
     return banner("good", `Published by ${d.state_by} at ${clock(d.state_at)}.`);
   if (d.state === "rejected") return banner("idle", `Rejected by ${d.state_by}.`, renew);
@@ -243,6 +256,11 @@ function drawDraft(view, d, changed) {
           ? action("Cancel schedule", () => post("cancel"), "is no longer scheduled")
           : ready && [
               action("Schedule…", schedule, "is scheduled"),
+              action(
+                "Roll out…",
+                () => startRollout({ draft: d.id, draft_edit: d.edit }),
+                "is being rolled out",
+              ),
               action("Publish", publish, "is published", "primary"),
             ]),
     ],

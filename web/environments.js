@@ -112,7 +112,7 @@ export async function withInherited(items) {
   await Promise.all(
     open.slice(0, LOOKED_UP_MAX).map(async (x) => {
       const parent = chainOf(known, x.environment)[1],
-        found = parent && (await peek(urlOf(x.kind, x.key, parent)));
+        found = parent && (await peek(urlOf(x.kind, x.key, parent, { stable: true })));
       if (found) x.inherited = normalized(x.kind, found, parent);
     }),
   );

@@ -147,7 +147,9 @@ async function approvalsNeeded(e) {
 async function rebase(items) {
   let said = "Somebody changed this meanwhile.";
   for (const item of items.filter((x) => x.kind !== "flagset")) {
-    const now = await find(urlOf(item.kind, item.key, item.environment, { own: true }));
+    const now = await find(
+      urlOf(item.kind, item.key, item.environment, { own: true, stable: true }),
+    );
     if (now?.version === item.from?.version) continue;
     item.from =
       now && (item.kind === "flag" ? { ...now, type: "json", value: now.definition } : now);
@@ -191,7 +193,8 @@ export async function publishNow(items, said, undoable = true) {
 }
 
 /** The query parameter that would get past a refusal, if there is one. */
-export const consentFor = (e) => ({ guard_deletes: "confirm", referred: "force" })[e.code];
+export const consentFor = (e) =>
+  ({ guard_deletes: "confirm", referred: "force", rollout_under_way: "now" })[e.code];
 
 /**
  * Resolves with the server's answer, {draft: id}, or undefined if it was cancelled.
@@ -270,6 +273,11 @@ export function review({ items, verb = "Publish", what, said, summary, plan, bul
       draw();
       e = await refusal("true");
     }
+    if (e?.code === "guard_rollout" && !large) {
+      lines.push(verdict("warn", "A guard requires that this goes out in waves."));
+      Object.assign(how, { value: "In waves", disabled: true });
+      e = await refusal("draft");
+    }
     direct = e?.status !== 403 && e?.code !== "guard_approvals";
     if (!direct) {
       const proposes = items.every((x) => can("propose", x));
@@ -297,7 +305,9 @@ export function review({ items, verb = "Publish", what, said, summary, plan, bul
           "li",
           {},
           checkbox(
-            "Delete it anyway",
+            waiver === "now"
+              ? "End that rollout, and publish this to everybody"
+              : "Delete it anyway",
             false,
             () => ((consent[waiver] = true), (judging = judge())),
           ),

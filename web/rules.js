@@ -62,6 +62,7 @@ const summary = ({ guard: g }) =>
     ? "Values must match a JSON Schema"
     : [
         g.approvals && plural(g.approvals, "approval"),
+        g.rollout && "only in waves",
         g.max_value_bytes !== undefined && `up to ${count(g.max_value_bytes)} bytes`,
         g.max_deleted_percent !== undefined && `up to ${g.max_deleted_percent}% deleted at once`,
         `in ${g.environments?.join(", ") || "all environments"}`,
@@ -169,6 +170,9 @@ function guardForm(text, names, edited) {
       fields[0],
       checkbox("The author's own approval counts", guard.author_may_approve, (on) =>
         set("author_may_approve", on || undefined),
+      ),
+      checkbox("Changes must be rolled out in waves", Boolean(guard.rollout), (on) =>
+        set("rollout", on || undefined),
       ),
       fields.slice(1),
       h(

@@ -101,8 +101,8 @@ export class Store {
     do {
       const page = await get(
         kind === "flag"
-          ? `/v1/flags?${queryOf({ environment, own: true, prefix, after: next })}`
-          : `/v1/config?` +
+          ? `/v1/flags?${queryOf({ environment, own: true, stable: true, prefix, after: next })}`
+          : `/v1/config?stable=true&` +
               `${queryOf({ environment, own: true, prefix, limit: PAGE, page_token: next })}`,
       );
       for (const x of page.items || page.flags)
@@ -161,6 +161,7 @@ export class Store {
     this.notify();
   }
   apply(items, item) {
+    if (item.staged) return; // editors work on stored values, not on what a rollout serves
     const known = items.get(item.key);
     if (known?.revision > item.revision || (this.kind === "flag" && item.key === "$evaluators"))
       return;

@@ -137,7 +137,8 @@ export function eventLine(e) {
 }
 
 /** @type {(change: any) => string} */
-const homeOf = ({ kind, name, environment, namespace }) => {
+const homeOf = ({ kind, name, environment, namespace, about }) => {
+  if (kind === "rollout") return address("rollouts", { id: parseInt(about.split(" ")[1]) });
   if (kind === "config") return address("configs", { key: name, environment, tab: "history" });
   if (kind === "flag") return address("flag", { name, environment, tab: "history" });
   return address(HOMES[kind] || "overview", kind === "secret" ? { namespace, path: name } : {});

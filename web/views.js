@@ -8,6 +8,7 @@ import { flag } from "./flag.js";
 import { secrets, sealProblems } from "./secrets.js";
 import { vault } from "./vault.js";
 import { drafts, draftsWaiting } from "./drafts.js";
+import { rollouts, rolloutProblems } from "./rollouts.js";
 import { services, serviceProblems } from "./services.js";
 import { regions, regionProblems } from "./regions.js";
 import { deliveries } from "./deliveries.js";
@@ -54,6 +55,13 @@ export const VIEWS = {
     letter: "d",
     open: drafts,
     waiting: draftsWaiting,
+  },
+  rollouts: {
+    title: "Rollouts",
+    group: "Configure",
+    letter: "r",
+    open: rollouts,
+    problems: rolloutProblems,
   },
   services: {
     title: "Services",

@@ -77,6 +77,13 @@ static void print_waves(const json_t *r)
         else
             puts(cell(w, "name"));
     }
+    for (size_t i = 0; i < json_array_size(json_object_get(r, "regions")); i++) {
+        const json_t *g = json_array_get(json_object_get(r, "regions"), i);
+        printf("in region %s, %lld of %lld units have it, %lld run it\n", cell(g, "name"),
+               count(g, "in"), count(g, "units"), count(g, "running"));
+    }
+    if (json_object_get(r, "stopped_here"))
+        puts("this region has gone back to the old values");
     if (count(clients, "units") && count(clients, "others"))
         printf("clients without labels, which come last: %lld\n", count(clients, "others"));
     if (*cell(clients, "silent_member"))

@@ -12,6 +12,7 @@ import grpc
 from etcd_api import load
 from fleet import QUICK, SECONDS, Gates, Program, ask, vector
 from node import ROOT, Node, confman_bin, confman_only, free_port, main, wait_until
+from regions import Federation
 
 PERSON = [dict(person=1)]
 OFF = dict(variants=dict(on=True, off=False), defaultVariant="off")
@@ -395,6 +396,7 @@ class DoorsTest(Base):
         draft = self.call("POST", "/v1/drafts?$E", dict(changes=[
             dict(kind="flag", key="f", value=ON), self.CHANGES[0]]))["id"]
         path = "/v1/drafts/%d" % draft
+        self.start(draft=draft, draft_edit=2, code="precondition")
         self.start(draft=draft, waves=[dict(percent=50)], gates=PERSON)
         self.assertEqual(self.call("GET", path)["state"], "rolling")
         self.call("POST", path + ":publish", {}, "draft_state")
@@ -470,6 +472,41 @@ class RoomTest(Base):
                        code="rollouts" if i == 50 else None)
         self.abort_all()
         wait_until(lambda: len(self.call("GET", "/v1/rollouts")["items"]) == 2, SECONDS, "tidied")
+
+
+class RegionsTest(Base):
+    @classmethod
+    def setUpClass(cls):
+        cls.gates = Gates()
+        cls.federation = Federation(args=QUICK, eu=1, us=1)
+        cls.addClassCleanup(cls.federation.close)
+        cls.eu, cls.us = cls.federation.join()
+        cls.node = cls.eu.door
+
+    def test_waves_by_region_and_the_local_brake(self):
+        here = self.fleet(2)
+        self.federation.settle()
+        self.node = self.us.door
+        there = [self.program("far; host=f%d" % i) for i in range(3)]
+        self.start(waves=[dict(where=dict(region="ap"))], code="rollout_reaches_nobody")
+        self.start(waves=[dict(count=1, where=dict(region="us"))], bake_s=600)
+        self.node = self.eu.door
+        self.until("going", 1, lambda r: r.get("bake_left_ms") and r["regions"][0]["running"] == 1)
+        (canary,) = self.having(here + there, "new", 1)
+        with self.federation.without(self.us):
+            self.until("held", 1, lambda r: "region us is silent" in r["why"])
+            canary.values = dict(canary.values, other="bad")
+            canary.ack()
+            self.having(there, "old", 3)
+        self.assertIn("region us: far", self.until("undone", 1)["why"])
+        del canary.values["other"]
+        told = self.start()
+        self.assertEqual([w["name"] for w in told["waves"]][2:4], ["region eu", "region us"])
+        self.until("done")
+        self.having(here + there, "new", 5)
+        reports = dict(key=b64("confman/rollout-seen/"), range_end=b64("confman/rollout-seen0"))
+        wait_until(lambda: "kvs" not in self.call("POST", "/v3/kv/range", reports),
+                   SECONDS, "the reports are removed")
 
 
 class CommandTest(Base):

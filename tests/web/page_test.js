@@ -12,6 +12,7 @@ const tests = {
   ...require("./keyboard_test.js"),
   ...require("./rules_test.js"),
   ...require("./sinks_test.js"),
+  ...require("./rollouts_test.js"),
   ...require("./services_test.js"),
   ...require("./files_test.js"),
   ...require("./views_test.js"),

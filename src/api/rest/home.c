@@ -19,7 +19,7 @@ bool rest_uses_home(const struct rest_call *c)
     for (size_t i = 0; i < sizeof(routes) / sizeof(*routes); i++)
         if (c->route == (int)routes[i])
             return true;
-    return c->flag != NULL;
+    return c->flag || c->rollout;
 }
 
 bool rest_uses_keys(const struct rest_call *c)

@@ -17,6 +17,8 @@ struct rollout_ask {
 struct rollout_told {
     const struct rollout_census *census; /* NULL: clients were not counted */
     struct span report;                  /* of the leader: see rollout_report. May be empty */
+    const struct rollout_seen *regions;  /* the others */
+    size_t n_regions;
     int status;
 };
 void rest_rollout(const struct rest_call *call, const struct rollout *r,

@@ -78,6 +78,8 @@ static enum err read_start(struct asking *a, const struct jdoc *body, struct are
     c->list_at = "/changes";
     enum err e = change_count(body, "draft", arena, &s->draft, a->detail);
     if (e == ERR_OK)
+        e = change_count(body, "draft_edit", arena, &s->draft_edit, a->detail);
+    if (e == ERR_OK)
         e = change_text(body, "change_log", CHANGE_LOG_MAX, arena, &c->log, a->detail);
     if (e == ERR_OK)
         e = must(a, s->draft ? !c->list && !c->log.len : jdoc_is(c->list, JDOC_ARRAY),

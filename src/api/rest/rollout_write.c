@@ -44,9 +44,12 @@ static void head_write(struct writing *x, const struct rollout *r, int64_t now_m
     jsonw_number(named(x, "id"), r->id);
     text(x, "state", span_text(rollout_phase_name(s->phase)));
     text(x, "why", s->why);
+    text(x, "gate", s->gate);
     jsonw_time(named(x, "since"), s->since_ms);
     if (rollout_standing_ms(s, now_ms) >= ROLLOUT_OVERDUE_MS)
         jsonw_bool(named(x, "overdue"), true);
+    if (r->stopped)
+        jsonw_bool(named(x, "stopped_here"), true);
     jsonw_number(named(x, "wave"), (int64_t)s->n_waves);
     jsonw_number(named(x, "wave_count"), (int64_t)r->plan.n_waves);
     jsonw_time(named(x, "started_at"), r->started_ms);
@@ -142,6 +145,20 @@ static void clients_write(struct writing *x, const struct rollout *r,
     jsonw_array_end(&x->w);
 }
 
+static void regions_write(struct writing *x, const struct rollout_told *told)
+{
+    jsonw_array(named(x, "regions"));
+    for (size_t i = 0; i < told->n_regions; i++) {
+        if (!told->regions[i].revision)
+            continue;
+        jsonw_object(&x->w);
+        text(x, "name", told->regions[i].tally.name);
+        tally_write(x, &told->regions[i].tally);
+        jsonw_object_end(&x->w);
+    }
+    jsonw_array_end(&x->w);
+}
+
 static void copy_member(struct writing *x, const struct jdoc *o, const char *name)
 {
     const struct jdoc *v = jdoc_is(o, JDOC_OBJECT) ? jdoc_member(o, span_text(name)) : NULL;
@@ -210,6 +227,8 @@ void rest_rollout(const struct rest_call *call, const struct rollout *r,
     waves_write(&x, r, told->census);
     if (told->census)
         clients_write(&x, r, told->census);
+    if (told->n_regions)
+        regions_write(&x, told);
     gates_write(&x, r, told->report);
     log_write(&x, &r->state);
     end(&x, told->status, out);

@@ -111,6 +111,7 @@ static bool read_items(struct rollout_start *s, const struct kv *kv, struct aren
     if (s->draft) {
         c->draft = ARENA_NEW(arena, struct draft_ask);
         c->draft->id = s->draft;
+        c->draft->edit = s->draft_edit;
         if (!draft_look(c, kv, arena, &d, out))
             return false;
         draft_roll(c, &d, kv, s->rollout.id, arena);
@@ -194,7 +195,8 @@ static bool plan_settings(struct rollout_start *s, const struct kv *kv, struct a
         why = rollout_plan_take(p, &fixed->items[i], arena);
     for (uint32_t i = 0; i < s->body->n && !why; i++) {
         struct span name = s->body->items[i].name;
-        if (span_is(name, "changes") || span_is(name, "change_log") || span_is(name, "draft"))
+        if (span_is(name, "changes") || span_is(name, "change_log") || span_is(name, "draft") ||
+            span_is(name, "draft_edit"))
             continue;
         why = rollout_plan_take(p, &s->body->items[i], arena);
         if (!why && fixed && !span_is(name, "gates"))

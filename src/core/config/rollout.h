@@ -10,6 +10,7 @@ struct rollout_start {
     struct change_set *set;  /* with world, consent, and the list of changes unless it is a draft */
     const struct jdoc *body; /* of the request */
     int64_t draft;           /* 0: none */
+    int64_t draft_edit;      /* only if the draft is still this one; 0: whichever it is */
     struct rollout rollout;  /* what comes of it */
 };
 

@@ -81,13 +81,15 @@ enum err delivery_query_read(struct span bytes, struct delivery_query *out)
 /* ---- what matches ---- */
 
 /* Whether a change of what is asked about would be heard. */
-static bool hears(const struct delivery_scope *s, const struct delivery_query *q)
+static bool hears(const struct delivery_sub *sub, const struct delivery_query *q)
 {
+    const struct delivery_scope *s = sub->scope;
     bool reads = !q->has_environment;
     for (size_t i = 0; i < s->n_levels && !reads; i++)
         reads = span_equal(s->levels[i], q->environment);
     if (!reads || !q->has_text)
         return reads;
+    s = sub->reads ? sub->reads : s;
     if ((s->kind == DELIVERY_FLAGS) != (q->kind == DELIVERY_FLAGS))
         return false;
     if (q->kind == DELIVERY_KEY && s->kind == DELIVERY_KEY)
@@ -122,7 +124,7 @@ static bool judge(const struct delivery_client *c, const struct delivery_query *
     if (q->has_client && !span_equal(q->client, c->client))
         return false;
     for (const struct delivery_sub *s = c->subs; s; s = s->next) {
-        if (!hears(s->scope, q))
+        if (!hears(s, q))
             continue;
         enum delivery_state state = state_of(c, s);
         if (!any || weight[state] > weight[*out])
@@ -137,7 +139,7 @@ static bool judge(const struct delivery_client *c, const struct delivery_query *
 static void write_item(const struct delivery_client *c, const struct delivery_sub *s,
                        struct buf *out)
 {
-    const struct delivery_scope *scope = s->scope;
+    const struct delivery_scope *scope = s->reads ? s->reads : s->scope;
     buf_u8(out, (uint8_t)scope->kind);
     buf_u8(out, (uint8_t)state_of(c, s));
     buf_u8(out, scope->own);
@@ -160,10 +162,10 @@ static void write_entry(const struct delivery_client *c, const struct delivery_q
     buf_u8(out, c->owner != NULL);
     buf_varint(out, (uint64_t)c->since_ms);
     for (const struct delivery_sub *s = c->subs; s; s = s->next)
-        n += hears(s->scope, q);
+        n += hears(s, q);
     buf_varint(out, n);
     for (const struct delivery_sub *s = c->subs; s; s = s->next)
-        if (hears(s->scope, q))
+        if (hears(s, q))
             write_item(c, s, out);
 }
 
@@ -183,7 +185,7 @@ static uint64_t mark_of(const struct delivery_client *c, const struct delivery_q
     mark = hash_bytes(c->labels, mark ^ (c->owner != NULL));
     for (const struct delivery_sub *s = c->subs; s; s = s->next) {
         const int64_t numbers[] = { s->revision, s->failed, due_of(s), state_of(c, s) };
-        if (!hears(s->scope, q))
+        if (!hears(s, q))
             continue;
         mark = hash_bytes(span_of(numbers, sizeof(numbers)), mark);
         mark = hash_bytes(span_of(s->memory.data, s->memory.size), mark);

@@ -124,6 +124,7 @@ static void share_write(const struct fval *def, struct buf *out)
 {
     static const struct fval off = { .type = FVAL_TEXT, .n = 3, .text = (const uint8_t *)"off" };
     const struct fval *first = fval_find(def, SPAN("defaultVariant"));
+    const struct fval *variants = fval_find(def, SPAN("variants"));
     double exact = percentage_of(def) * (WHOLE / 100);
     int weight = (int)exact + (exact > (int)exact);
     if (weight == 0) {
@@ -131,7 +132,10 @@ static void share_write(const struct fval *def, struct buf *out)
         return;
     }
     buf_format(out, "{\"fractional\":[[\"on\",%d],[", weight);
-    fval_write(first ? first : &off, out);
+    if (first || !variants || fval_find(variants, fval_span(&off)))
+        fval_write(first ? first : &off, out);
+    else
+        buf_text(out, "null");
     buf_format(out, ",%d]]}", WHOLE - weight);
 }
 

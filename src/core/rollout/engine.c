@@ -13,11 +13,6 @@ struct stepping {
     struct rollout_state *s; /* the next one */
 };
 
-static int64_t newest_bound(const struct rollout_state *s)
-{
-    return s->n_waves ? s->bounds[s->n_waves - 1] : 0;
-}
-
 static enum rollout_gate_kind kind_at(const struct rollout *r, size_t i)
 {
     return i < ROLLOUT_OWN_GATES ? (enum rollout_gate_kind)i
@@ -89,7 +84,7 @@ static const char *reason(const struct stepping *x, size_t i)
 }
 
 /* NULL, or why it has to be undone. */
-static const char *broken(const struct stepping *x)
+static const char *broken(const struct stepping *x, struct span *gate)
 {
     struct span environment, name;
     if (x->r->overtaken.len) {
@@ -97,8 +92,10 @@ static const char *broken(const struct stepping *x)
         return rollout_format(x->arena, "%.*s was written for everybody", ROLLOUT_TEXT(name));
     }
     for (size_t i = 0; i < ROLLOUT_OWN_GATES + x->r->plan.n_gates; i++)
-        if (x->m->gates[i].verdict == ROLLOUT_BREAKS)
+        if (x->m->gates[i].verdict == ROLLOUT_BREAKS) {
+            *gate = span_text(rollout_gate_name(kind_at(x->r, i)));
             return reason(x, i);
+        }
     if (rollout_standing_ms(x->s, x->f->wall_ms) >= ROLLOUT_ABANDONED_MS)
         return rollout_format(x->arena, "it was %s for a week", rollout_phase_name(x->s->phase));
     return NULL;
@@ -151,10 +148,10 @@ static bool fill(struct stepping *x)
 {
     struct rollout_state *s = x->s;
     int64_t bound = rollout_pace(&x->r->plan, s, x->f->census, x->arena);
-    bool writes = bound > newest_bound(s) || s->skip;
+    bool writes = bound > rollout_newest_bound(s) || s->skip;
     if (!writes)
         return go_on(x);
-    s->bounds[s->n_waves - 1] = bound > newest_bound(s) ? bound : newest_bound(s);
+    s->bounds[s->n_waves - 1] = bound > rollout_newest_bound(s) ? bound : rollout_newest_bound(s);
     struct rollout_counts k = rollout_count(s, x->f->census);
     s->units = k.in;
     s->others = k.units - k.in;
@@ -169,7 +166,9 @@ static bool open_wave(struct stepping *x)
     struct rollout_state *s = x->s;
     const struct rollout_wave *w = &p->waves[s->n_waves];
     int64_t goal = rollout_goal(p, s, x->f->census);
-    if (!goal && !s->skip && !x->f->regions)
+    for (size_t i = 0; i < x->f->n_regions && !goal; i++)
+        goal = x->f->regions[i].goal;
+    if (!goal && !s->skip)
         return rollout_hold(s, "wave", SPAN("no connected client matches the next wave"),
                             x->f->wall_ms);
     s->goal = goal ? goal : ROLLOUT_FULL * rollout_wave_share(w) / ROLLOUT_WHOLE;
@@ -183,10 +182,10 @@ static bool open_wave(struct stepping *x)
 /* What was known of an earlier wave, or of a part of this one, says nothing about the rest. */
 static void follow(const struct rollout *r, struct rollout_memory *m, int64_t now_ms)
 {
-    if (m->seen_ms && m->n_waves == r->state.n_waves && m->bound == newest_bound(&r->state))
+    if (m->seen_ms && m->n_waves == r->state.n_waves && m->bound == rollout_newest_bound(&r->state))
         return;
     m->n_waves = r->state.n_waves;
-    m->bound = newest_bound(&r->state);
+    m->bound = rollout_newest_bound(&r->state);
     m->seen_ms = now_ms;
     m->baking_ms = m->pending_ms = 0;
     memset(m->asked_ms, 0, sizeof(m->asked_ms));
@@ -196,7 +195,7 @@ static bool advance(struct stepping *x)
 {
     const struct rollout_plan *p = &x->r->plan;
     struct rollout_state *s = x->s;
-    bool full = !s->n_waves || newest_bound(s) >= s->goal, writes;
+    bool full = !s->n_waves || rollout_newest_bound(s) >= s->goal, writes;
     if (x->f->ahead && !s->skip)
         return wait_for(x, rollout_format(x->arena, "for rollout %lld", (long long)x->f->ahead));
     if (full && !x->m->baking_ms && x->m->gates[ROLLOUT_CLIENTS].verdict == ROLLOUT_GOOD)
@@ -224,10 +223,13 @@ bool rollout_step(const struct rollout *r, struct rollout_memory *m, const struc
     *next = r->state;
     follow(r, m, f->now_ms);
     rollout_judge(r, m, f, &k);
-    const char *why = broken(&x);
-    if (why)
-        return enter(&x, ROLLOUT_UNDONE, "undone", why);
-    return next->phase != ROLLOUT_PAUSED && advance(&x);
+    struct span gate = SPAN_NONE;
+    const char *why = broken(&x, &gate);
+    if (!why)
+        return next->phase != ROLLOUT_PAUSED && advance(&x);
+    enter(&x, ROLLOUT_UNDONE, "undone", why);
+    next->gate = gate;
+    return true;
 }
 
 struct span rollout_report(const struct rollout *r, const struct rollout_memory *m, int64_t now_ms,

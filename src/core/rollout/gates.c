@@ -106,9 +106,7 @@ void rollout_judge(const struct rollout *r, struct rollout_memory *m, const stru
 {
     struct rollout_answer *clients = &m->gates[ROLLOUT_CLIENTS];
     *clients = judge_clients(r, m, f, k);
-    if (f->regions && f->regions->verdict != ROLLOUT_GOOD &&
-        (clients->verdict == ROLLOUT_GOOD || f->regions->verdict > clients->verdict))
-        *clients = *f->regions;
+    rollout_worsen(clients, rollout_regions_judge(r, f, k->failed));
     m->gates[ROLLOUT_HEALTH] = judge_health(r, k);
     for (size_t i = 0; i < r->plan.n_gates; i++)
         if (r->plan.gates[i].kind == ROLLOUT_PERSON)

@@ -6,6 +6,7 @@
  *   confman/rollout/ID/new/X    the new value of "confman/X"
  *   confman/rollout/ID/mix/X    of a flag: one definition that splits users between old and new
  *   confman/rollout-state/ID    how far it is
+ *   confman/rollout-seen/R/ID   what region R, which is not the home, sees of it
  *
  * Which value a caller gets is a function of these keys and of the caller's labels (struct
  * rollout_view). So all members answer alike, and nothing is stored for each client. The leader
@@ -157,7 +158,7 @@ struct rollout_state {
     int64_t goal;          /* of the newest bound, which rises in steps for units that restart */
     int64_t units, others; /* connected units with and without the new values, at its last rise */
     int64_t since_ms;      /* of the phase */
-    struct span why, gate; /* gate: which one holds it */
+    struct span why, gate; /* gate: which one holds it, or has undone it */
     bool skip;             /* a person has asked for the next wave */
     struct span approvals[ROLLOUT_APPROVALS_MAX]; /* who has approved the next wave */
     struct rollout_event log[ROLLOUT_LOG_MAX];    /* oldest first */
@@ -262,7 +263,7 @@ struct rollout_index *rollout_index_open(struct alloc *alloc);
 void rollout_index_close(struct rollout_index *x);
 /* Begins anew with this store; NULL: there is none for now. */
 void rollout_index_reset(struct rollout_index *x, const struct kv *kv, struct span region);
-void rollout_index_changed(struct rollout_index *x, const struct kv *kv,
+void rollout_index_changed(struct rollout_index *x, const struct kv *kv, struct span region,
                            const struct kv_change *changes, size_t n);
 const struct rollout_set *rollout_now(const struct rollout_index *x); /* until the next change */
 /* The set before the last rollout_index_changed: the same pointer, if that has not touched it. */
@@ -337,10 +338,15 @@ void rollout_forecast(const struct rollout_plan *p, const struct rollout_state *
 /* Units by zone, the smallest first. Returns max + 1 when there are more zones than max. */
 size_t rollout_zones(const struct rollout_state *s, const struct rollout_census *c,
                      struct rollout_tally *out, size_t max);
-/* Turns the waves that were asked for, or none, into those to store. federated: there are clients
- * in other regions too. ERR_ROLLOUT_REACHES_NOBODY, ERR_ROLLOUT_INVALID. */
+struct rollout_regions {
+    const struct span *names; /* this one first */
+    size_t n;
+};
+/* Turns the waves that were asked for, or none, into those to store.
+ * ERR_ROLLOUT_REACHES_NOBODY, ERR_ROLLOUT_INVALID. */
 enum err rollout_waves_settle(struct rollout_plan *p, const struct rollout_census *c,
-                              bool federated, struct arena *arena, const char **why) MUST_CHECK;
+                              struct rollout_regions regions, struct arena *arena,
+                              const char **why) MUST_CHECK;
 
 /* ---- gates ---- */
 
@@ -387,7 +393,8 @@ struct rollout_facts {
     const struct rollout_census *census;
     int64_t now_ms, wall_ms;
     int64_t ahead;                        /* see rollout_ahead */
-    const struct rollout_answer *regions; /* of the clients of other regions; NULL: none are */
+    const struct rollout_seen *regions;   /* the others, if this is the home */
+    size_t n_regions;
 };
 
 /* True: *next is to be written; when it is ROLLOUT_DONE, together with the keys. */
@@ -409,3 +416,24 @@ enum rollout_verb { ROLLOUT_PAUSE, ROLLOUT_RESUME, ROLLOUT_APPROVE, ROLLOUT_NEXT
  */
 const char *rollout_command(const struct rollout *r, enum rollout_verb verb,
                             struct rollout_event event, struct rollout_state *next);
+
+/* ---- regions ---- */
+
+/* What a region has reported last. */
+struct rollout_seen {
+    struct rollout_tally tally; /* with the region's name */
+    int64_t revision;           /* of the report; 0: there is none */
+    int64_t wave, bound;        /* that it is about */
+    int64_t units, others;      /* as those of a state */
+    int64_t goal;               /* that the next wave would have there; 0: it matches nobody */
+    enum rollout_verdict verdict;
+    struct span why;
+    bool silent; /* filled in by the node */
+};
+struct span rollout_seen_key(struct span region, int64_t id, struct arena *arena);
+struct rollout_seen rollout_seen_load(const struct kv *kv, struct span region, int64_t id,
+                                      int64_t revision, struct arena *arena);
+/* In place of rollout_step, outside the home: the report to write; empty: none yet. */
+struct span rollout_seen_next(const struct rollout *r, const struct rollout_seen *own,
+                              struct rollout_memory *m, const struct rollout_facts *f,
+                              struct arena *arena);

@@ -23,7 +23,7 @@ struct span rollout_keep(struct buf *b, struct arena *arena); /* a copy; closes 
 struct span rollout_cut(struct span *rest, uint8_t separator);
 double rollout_double(struct span number); /* NaN: it is none */
 
-/* ---- labels.c, hours.c, plan.c ---- */
+/* ---- labels.c, hours.c, plan.c, view.c ---- */
 
 bool rollout_label_name(struct span name);
 /* Appends "; name=value", if the labels lack it and have room. *count: how many they are by now. */
@@ -31,6 +31,7 @@ void rollout_label_offer(struct span labels, struct span name, struct span value
                          struct buf *out);
 size_t rollout_labels_count(struct span labels);
 bool rollout_hours_valid(struct span hours);
+bool rollout_wants(const struct jdoc *want, struct span value); /* want: a member of where */
 bool rollout_wave_is_all(const struct rollout_wave *w);
 int64_t rollout_wave_share(const struct rollout_wave *w); /* of users, or of hashes */
 
@@ -61,6 +62,19 @@ int64_t rollout_pace(const struct rollout_plan *p, const struct rollout_state *s
 /* Fills in the gates that ask no other server: clients, health, persons. */
 void rollout_judge(const struct rollout *r, struct rollout_memory *m, const struct rollout_facts *f,
                    const struct rollout_counts *k);
+
+/* ---- regions.c ---- */
+
+static inline int64_t rollout_newest_bound(const struct rollout_state *s)
+{
+    return s->n_waves ? s->bounds[s->n_waves - 1] : 0;
+}
+/* Takes over this region's own brake and counts. */
+void rollout_localize(struct rollout *r, const struct rollout_seen *own);
+void rollout_worsen(struct rollout_answer *a, struct rollout_answer by); /* keeps the worse one */
+/* The clients of the other regions together. failed: units of this one. */
+struct rollout_answer rollout_regions_judge(const struct rollout *r, const struct rollout_facts *f,
+                                            int64_t failed);
 
 /* ---- registry.c: records of services by client and instance ---- */
 

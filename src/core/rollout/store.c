@@ -97,8 +97,11 @@ static const struct rollout_set *set_load(const struct kv *kv, int64_t revision,
         if (rollout_text_ended(kv_value(states.items[i])))
             continue;
         struct rollout *r = rollout_load(kv, rollout_id_of(states.items[i]), revision, arena);
-        if (r && r->state.phase < ROLLOUT_DONE)
-            s->items[s->n++] = r;
+        if (!r || r->state.phase >= ROLLOUT_DONE)
+            continue;
+        struct rollout_seen own = rollout_seen_load(kv, region, r->id, revision, arena);
+        rollout_localize(r, &own);
+        s->items[s->n++] = r;
     }
     return s;
 }
@@ -218,7 +221,7 @@ void rollout_index_reset(struct rollout_index *x, const struct kv *kv, struct sp
     x->registry.built = false;
 }
 
-void rollout_index_changed(struct rollout_index *x, const struct kv *kv,
+void rollout_index_changed(struct rollout_index *x, const struct kv *kv, struct span region,
                            const struct kv_change *changes, size_t n)
 {
     bool touched = false;
@@ -229,7 +232,7 @@ void rollout_index_changed(struct rollout_index *x, const struct kv *kv,
             rollout_registry_changed(&x->registry, &changes[i]);
     }
     if (touched) {
-        reload(x, kv, x->now->region);
+        reload(x, kv, region);
         x->since = kv_revision(kv);
     }
 }

@@ -14,17 +14,19 @@ static struct span value_of(struct span labels, struct span region, struct span 
     return value.len || !span_is(name, "host") ? value : rollout_label(labels, SPAN("instance"));
 }
 
+bool rollout_wants(const struct jdoc *want, struct span value)
+{
+    bool found = want->type == JDOC_STRING && span_equal(want->text, value);
+    for (uint32_t k = 0; want->type == JDOC_ARRAY && k < want->n && !found; k++)
+        found = span_equal(want->items[k].text, value);
+    return found;
+}
+
 static bool matches(const struct jdoc *where, struct span labels, struct span region)
 {
-    for (uint32_t i = 0; where && i < where->n; i++) {
-        const struct jdoc *want = &where->items[i];
-        struct span value = value_of(labels, region, want->name);
-        bool found = want->type == JDOC_STRING && span_equal(want->text, value);
-        for (uint32_t k = 0; want->type == JDOC_ARRAY && k < want->n && !found; k++)
-            found = span_equal(want->items[k].text, value);
-        if (!found)
+    for (uint32_t i = 0; where && i < where->n; i++)
+        if (!rollout_wants(&where->items[i], value_of(labels, region, where->items[i].name)))
             return false;
-    }
     return true;
 }
 

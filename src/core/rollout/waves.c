@@ -16,14 +16,22 @@ static int64_t matching(const struct rollout_census *c, size_t wave)
     return n;
 }
 
+/* A whole region may well have no client of these keys. */
+static bool is_region(const struct rollout_wave *w)
+{
+    return w->where && w->where->n == 1 && span_is(w->where->items->name, "region");
+}
+
 /* The wave grows until it has a unit that acknowledges: silent ones alone would prove nothing. */
 int64_t rollout_goal(const struct rollout_plan *p, const struct rollout_state *s,
                      const struct rollout_census *c)
 {
     const struct rollout_wave *w = &p->waves[s->n_waves];
-    if (w->flags || (!w->count && !w->share))
+    if (w->flags || rollout_wave_is_all(w))
         return ROLLOUT_FULL;
     int64_t all = matching(c, s->n_waves), goal = 0;
+    if (!w->count && !w->share)
+        return all || is_region(w) ? ROLLOUT_FULL : 0;
     int64_t want = w->count ? w->count : (all * w->share + ROLLOUT_WHOLE - 1) / ROLLOUT_WHOLE;
     struct rollout_unit u;
     bool speaks = false;
@@ -96,6 +104,8 @@ struct settling {
     const struct rollout_plan *asked;
     const struct rollout_census *census;
     struct arena *arena;
+    struct rollout_regions regions;
+    struct span label; /* that zones has the values of */
     struct rollout_tally zones[ROLLOUT_WAVES_MAX];
     struct rollout_wave waves[ROLLOUT_ALL_WAVES_MAX];
     size_t n_zones, n, end; /* end: of the room for this kind of waves */
@@ -118,7 +128,7 @@ static void add_zones(struct settling *x, struct rollout_wave w)
         struct jsonw json = { &b, false };
         buf_open(&b, x->arena->alloc);
         jsonw_object(&json);
-        jsonw_key(&json, rollout_zone_label(x->asked));
+        jsonw_key(&json, x->label);
         jsonw_text(&json, x->zones[i].name);
         jsonw_object_end(&json);
         w.where = rollout_object(rollout_keep(&b, x->arena), x->arena);
@@ -152,13 +162,38 @@ static const char *nobody(const struct settling *x, int64_t unnamed)
                           (long long)unnamed);
 }
 
-/* NULL, or which wave reaches nobody. */
-static const char *add_for_configs(struct settling *x, bool federated)
+/* With several regions the default waves go region by region, the home first. */
+static void find_zones(struct settling *x)
 {
+    x->label =
+        x->regions.n > 1 && !x->asked->n_waves ? SPAN("region") : rollout_zone_label(x->asked);
+    if (!span_is(x->label, "region")) {
+        x->n_zones = rollout_zones(&not_begun, x->census, x->zones, ROLLOUT_WAVES_MAX);
+        return;
+    }
+    x->n_zones = x->regions.n;
+    for (size_t i = 0; i < x->n_zones && i < ROLLOUT_WAVES_MAX; i++)
+        x->zones[i].name = x->regions.names[i];
+}
+
+/* The clients of other regions are not known before the start. */
+static bool may_match_elsewhere(const struct settling *x, const struct rollout_wave *w)
+{
+    const struct jdoc *want = w->where ? jdoc_member(w->where, SPAN("region")) : NULL;
+    for (size_t i = 1; i < x->regions.n; i++)
+        if (!want || rollout_wants(want, x->regions.names[i]))
+            return true;
+    return false;
+}
+
+/* NULL, or which wave reaches nobody. */
+static const char *add_for_configs(struct settling *x)
+{
+    bool federated = x->regions.n > 1;
     struct rollout_counts k = rollout_count(&not_begun, x->census);
     if (!k.units && !federated)
         return nobody(x, k.unnamed);
-    x->n_zones = rollout_zones(&not_begun, x->census, x->zones, ROLLOUT_WAVES_MAX);
+    find_zones(x);
     if (!x->asked->n_waves)
         add_defaults(x, federated ? INT64_MAX : k.units);
     for (size_t i = 0; i < x->asked->n_waves; i++) {
@@ -166,7 +201,7 @@ static const char *add_for_configs(struct settling *x, bool federated)
         if (w->each.len && !x->n_zones)
             return rollout_format(x->arena, "wave %zu: no connected client has the label %.*s",
                                   i + 1, ROLLOUT_TEXT(w->each));
-        if (!federated && !matching(x->census, i))
+        if (!matching(x->census, i) && !may_match_elsewhere(x, w))
             return rollout_format(x->arena, "wave %zu (%s) matches no connected client", i + 1,
                                   rollout_wave_name(w, x->arena));
         if (w->each.len)
@@ -202,10 +237,12 @@ static const char *add_for_flags(struct settling *x)
 }
 
 enum err rollout_waves_settle(struct rollout_plan *p, const struct rollout_census *c,
-                              bool federated, struct arena *arena, const char **why)
+                              struct rollout_regions regions, struct arena *arena, const char **why)
 {
-    struct settling x = { .asked = p, .census = c, .arena = arena, .end = ROLLOUT_WAVES_MAX };
-    *why = rollout_has_kind(p, false) ? add_for_configs(&x, federated) : NULL;
+    struct settling x = {
+        .asked = p, .census = c, .arena = arena, .regions = regions, .end = ROLLOUT_WAVES_MAX
+    };
+    *why = rollout_has_kind(p, false) ? add_for_configs(&x) : NULL;
     if (*why)
         return ERR_ROLLOUT_REACHES_NOBODY;
     *why = rollout_has_kind(p, true) ? add_for_flags(&x) : NULL;

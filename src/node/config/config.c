@@ -1,5 +1,6 @@
 /* The part of a node that this room is. */
 #include "base/check.h"
+#include "core/region/table.h"
 #include "core/rollout/rollout.h"
 #include "node/config/config_int.h"
 
@@ -28,7 +29,7 @@ static bool open(struct node *n)
 static bool begin(struct node *n)
 {
     links_begin(n->state.config->links, n->machine.kv);
-    rollout_index_reset(n->state.config->rollouts, n->machine.kv, SPAN_NONE);
+    rollout_index_reset(n->state.config->rollouts, n->machine.kv, regions_self(n->machine.regions));
     return audit_open(n);
 }
 
@@ -48,7 +49,8 @@ static void changed(struct node *n, const struct machine_done *d)
 {
     struct rollout_index *rollouts = n->state.config->rollouts;
     struct kv_change *served;
-    rollout_index_changed(rollouts, n->machine.kv, d->own, d->n_own);
+    rollout_index_changed(rollouts, n->machine.kv, regions_self(n->machine.regions), d->own,
+                          d->n_own);
     size_t count = rollout_flag_changes(rollouts, n->machine.kv, &n->apply, &served);
     flagsets_changed(n->state.config->flags, served, count);
     flagsets_changed(n->state.config->flags, d->own, d->n_own);
@@ -64,7 +66,7 @@ static void installed(struct node *n)
 {
     flagsets_forget(n->state.config->flags);
     links_begin(n->state.config->links, n->machine.kv);
-    rollout_index_reset(n->state.config->rollouts, n->machine.kv, SPAN_NONE);
+    rollout_index_reset(n->state.config->rollouts, n->machine.kv, regions_self(n->machine.regions));
 }
 
 static bool turn(struct node *n)

@@ -69,7 +69,10 @@ static const struct rollout *load(struct asking *a)
     struct call *call = a->call;
     if (!has_state(a))
         return NULL;
-    const struct rollout *r = rollout_load(call->node->machine.kv, a->ask->id, 0, &call->arena);
+    const struct rollout *r =
+        rollout_set_find(rollout_now(config_rollouts(call->node)), a->ask->id);
+    if (!r)
+        r = rollout_load(call->node->machine.kv, a->ask->id, 0, &call->arena);
     if (!r)
         refuse(a, ERR_ROLLOUT_NOT_FOUND, NULL);
     return r;
@@ -84,6 +87,7 @@ static void tell(struct asking *a, const struct rollout *r, int status)
     if (a->census && r->state.phase < ROLLOUT_DONE) {
         told.census = census_clients(a->census);
         told.report = census_report(a->census);
+        told.n_regions = regions_seen(call->node, r->id, &call->arena, &told.regions);
     }
     if (a->ask->what == ROLLOUTS_CLIENTS)
         rest_rollout_clients(a->ask, r, told.census ? told.census : &nobody, &call->arena, &out);
@@ -192,8 +196,10 @@ static void settle(void *context)
     struct asking *a = context;
     struct call *call = a->call;
     const char *why;
-    enum err e =
-        rollout_waves_settle(&a->settled, census_clients(a->census), false, &call->arena, &why);
+    if (!has_state(a))
+        return;
+    enum err e = rollout_waves_settle(&a->settled, census_clients(a->census),
+                                      regions_named(call->node, &call->arena), &call->arena, &why);
     if (e != ERR_OK) {
         refuse(a, e, why);
         return;

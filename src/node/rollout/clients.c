@@ -169,7 +169,9 @@ void rollout_clients_page(struct node *n, int64_t id, struct span plan, struct b
                           struct buf *out)
 {
     const struct rollout_set *set = rollout_now(config_rollouts(n));
-    struct counting x = { .node = n, .kv = n->machine.kv, .region = set->region, .out = out };
+    struct counting x = {
+        .node = n, .kv = n->machine.kv, .region = regions_self(n->machine.regions), .out = out
+    };
     struct delivery_cursor at = { .instance = buf_all(cursor) };
     if (!span_sized(&at.instance, DELIVERY_NAME_MAX, &at.client))
         at = (struct delivery_cursor){ SPAN_NONE, SPAN_NONE };

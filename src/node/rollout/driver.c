@@ -12,6 +12,7 @@ struct driver {
     struct node *node;
     int64_t id;
     uint64_t term;
+    bool home; /* else it only reports to the home */
     struct rollout_memory memory;
     struct census *census; /* under way; else the timer is set */
     struct loop_timer timer;
@@ -30,7 +31,7 @@ static bool leads(struct node *n)
 static const struct rollout *rollout_of(const struct driver *d)
 {
     struct node *n = d->node;
-    bool drives = leads(n) && d->term == n->header.term;
+    bool drives = leads(n) && d->term == n->header.term && d->home == replica_is_home(n);
     return drives ? rollout_set_find(rollout_now(config_rollouts(n)), d->id) : NULL;
 }
 
@@ -133,8 +134,11 @@ static void counted(void *context)
     struct rollout_facts f = { .census = census_clients(d->census),
                                .now_ms = loop_now_ms(n->loop),
                                .wall_ms = loop_wall_ms(n->loop) };
-    if (r) {
+    if (r && !d->home) {
+        regions_report(n, r, &d->memory, &f);
+    } else if (r) {
         struct rollout_state next;
+        f.n_regions = regions_seen(n, r->id, &n->turn, &f.regions);
         f.ahead = rollout_ahead(rollout_now(config_rollouts(n)), r);
         if (rollout_step(r, &d->memory, &f, &n->turn, &next))
             propose(d, r, &next);
@@ -194,6 +198,7 @@ void drivers_sync(struct node *n)
         d->node = n;
         d->id = set->items[i]->id;
         d->term = n->header.term;
+        d->home = replica_is_home(n);
         d->timer = (struct loop_timer){ .callback = on_timer, .context = d };
         all->drivers = d;
         loop_timer_set(n->loop, &d->timer, loop_now_ms(n->loop) + 1);

@@ -2,6 +2,7 @@
 #pragma once
 #include "api/rest/rollout.h"
 #include "base/check.h"
+#include "core/region/table.h"
 #include "node/config/config.h"
 #include "node/host/host.h"
 #include "node/params/slog.h"
@@ -69,6 +70,17 @@ struct span drivers_report(struct node *n, int64_t id, struct arena *arena);
 const char *rollout_request(struct node *n, const struct rollout *r,
                             const struct rollout_state *next, struct span author,
                             struct arena *arena, struct request *out);
+
+/* ---- regions.c ---- */
+
+/* What each other region has reported; how many there are. */
+size_t regions_seen(struct node *n, int64_t id, struct arena *arena,
+                    const struct rollout_seen **out);
+struct rollout_regions regions_named(struct node *n, struct arena *arena);
+/* By the leader of a region that is not the home. */
+void regions_report(struct node *n, const struct rollout *r, struct rollout_memory *m,
+                    const struct rollout_facts *f);
+void regions_remove_reports(struct node *n);
 
 /* ---- calls.c ---- */
 

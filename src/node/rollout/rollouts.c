@@ -46,7 +46,10 @@ static void sweep(struct node *n)
     if (!rollout_since(config_rollouts(n)))
         return; /* there has never been one */
     drivers_sync(n);
-    if (replica_counts(n) && !transfer_loading(n))
+    if (!replica_counts(n) || transfer_loading(n))
+        return;
+    regions_remove_reports(n);
+    if (replica_is_home(n))
         remove_old(n);
 }
 

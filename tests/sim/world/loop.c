@@ -7,7 +7,7 @@
 #include "node/host/host.h"
 #include "world.h"
 
-enum { WORKERS_MAX = 4, READY_MAX = 256, LATE_PERCENT = 20, WORKING_LATE_PERCENT = 70 };
+enum { WORKERS_MAX = 12, READY_MAX = 256, LATE_PERCENT = 20, WORKING_LATE_PERCENT = 70 };
 
 struct worker {
     struct loop *loop;

@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Puts each bug of the table `mutants` into a copy of its source file, and runs the simulator until
 it finds it: mutants.py [--service] [--seeds N] [--markdown] [NAME...]. Prints how many seeds that
-took. --service, --partition, --region: that simulator, and its table."""
+took. --service, --partition, --region, --rollout: that simulator, and its table."""
 import concurrent.futures
 import os
 import pathlib
@@ -13,7 +13,7 @@ import tempfile
 HERE = pathlib.Path(__file__).resolve().parent
 ROOT = HERE.parents[2]
 OUT = pathlib.Path(os.environ.get('O', 'build/release'))
-WHICH = next((w for w in ('service', 'partition', 'region') if '--' + w in sys.argv), 'world')
+WHICH = next((w for w in ('service', 'partition', 'rollout', 'region') if '--' + w in sys.argv), 'world')
 SIM = 'sim_' + WHICH
 TABLE = HERE.parent / WHICH / 'mutants'
 

@@ -33,6 +33,12 @@ void world_params(const struct host *h, struct params *out, char *why)
         args[n++] = peers;
         args[n++] = h->joins ? join : all;
     }
+    char metrics[] = "--rollout-metrics=https://metrics.invalid";
+    char hooks[] = "--rollout-hooks=smoke=https://hook.invalid";
+    if (setup.gates) {
+        args[n++] = metrics;
+        args[n++] = hooks;
+    }
     enum err e = param_read(out, n, args, why);
     if (e != ERR_OK)
         violated("parameters: %s", why);

@@ -205,5 +205,6 @@ extern struct world_setup {
     int64_t checkpoint_bytes, checkpoint_percent, keep_bytes, leader_lease_ms, watch_queue_bytes;
     uint32_t segment_bytes;
     size_t long_keys, long_step; /* of entries that are applied in steps */
+    bool gates;                  /* of rollouts have addresses */
 } setup;
 void world_params(const struct host *h, struct params *out, char *why);

@@ -1,0 +1,138 @@
+/* Rollouts across regions. The home's leader drives. The leader of each other region judges its own
+ * clients and writes what it sees; when a gate breaks there, that region goes back at once, even if
+ * it cannot reach the home. */
+#include "core/rollout/rollout_int.h"
+
+struct span rollout_seen_key(struct span region, int64_t id, struct arena *arena)
+{
+    return span_text(rollout_format(arena, "%.*s%.*s/%016lld",
+                                    ROLLOUT_TEXT(keys_prefix(KEYS_ROLLOUT_SEEN)),
+                                    ROLLOUT_TEXT(region), (long long)id));
+}
+
+static int64_t count_in(const struct jdoc *o, const char *name)
+{
+    int64_t n = rollout_number_in(o, name);
+    return n < INT32_MAX ? n : INT32_MAX;
+}
+
+struct rollout_seen rollout_seen_load(const struct kv *kv, struct span region, int64_t id,
+                                      int64_t revision, struct arena *arena)
+{
+    const struct kv_version *v = kv_get(kv, rollout_seen_key(region, id, arena), revision);
+    const struct jdoc *o = v ? rollout_object(arena_copy(arena, kv_value(v)), arena) : NULL;
+    struct rollout_seen s = {
+        .tally = { region, count_in(o, "units"), count_in(o, "in"), count_in(o, "running"),
+                   count_in(o, "failed") },
+        .revision = v ? v->mod_revision : 0,
+        .wave = count_in(o, "wave"),
+        .bound = rollout_number_in(o, "bound"),
+        .goal = rollout_number_in(o, "next_goal") % (ROLLOUT_FULL + 1),
+        .units = count_in(o, "units_then"),
+        .others = count_in(o, "others_then"),
+        .why = rollout_text_in(o, "why"),
+    };
+    for (enum rollout_verdict i = 0; i < ROLLOUT_BREAKS; i++)
+        if (span_is(rollout_text_in(o, "verdict"), rollout_verdict_name(i)))
+            s.verdict = i;
+    if (rollout_true_in(o, "stop"))
+        s.verdict = ROLLOUT_BREAKS;
+    return s;
+}
+
+static bool is_current(const struct rollout_seen *seen, const struct rollout_state *s)
+{
+    return seen->revision && seen->wave == (int64_t)s->n_waves &&
+           seen->bound == rollout_newest_bound(s);
+}
+
+void rollout_localize(struct rollout *r, const struct rollout_seen *own)
+{
+    r->stopped = own->verdict == ROLLOUT_BREAKS;
+    if (is_current(own, &r->state)) {
+        r->state.units = own->units;
+        r->state.others = own->others;
+    }
+}
+
+static int weight(enum rollout_verdict v)
+{
+    return v == ROLLOUT_BREAKS ? 3 : v == ROLLOUT_HOLDS ? 2 : v == ROLLOUT_PENDING;
+}
+
+void rollout_worsen(struct rollout_answer *a, struct rollout_answer by)
+{
+    if (weight(by.verdict) > weight(a->verdict))
+        *a = by;
+}
+
+struct span rollout_seen_next(const struct rollout *shared, const struct rollout_seen *own,
+                              struct rollout_memory *m, const struct rollout_facts *f,
+                              struct arena *arena)
+{
+    struct rollout *r = ARENA_NEW(arena, struct rollout);
+    struct rollout_state *s = &r->state;
+    *r = *shared;
+    struct rollout_counts k = rollout_count(s, f->census);
+    if (!is_current(own, s)) {
+        if (f->census->silent.len && k.failed <= r->plan.errors_max)
+            return SPAN_NONE;
+        /* Units that have gone since the last report may have crashed of the new values. */
+        s->units = k.in + (own->tally.units > k.units ? own->tally.units - k.units : 0);
+        s->others = k.units - k.in;
+        k = rollout_count(s, f->census);
+    }
+    rollout_judge(r, m, f, &k);
+    for (size_t i = 0; i < r->plan.n_gates; i++)
+        if (r->plan.gates[i].kind != ROLLOUT_PERSON)
+            m->gates[ROLLOUT_OWN_GATES + i] =
+                rollout_answer(ROLLOUT_UNUSED, "the home region asks it");
+    struct rollout_answer worst = m->gates[ROLLOUT_CLIENTS];
+    struct buf b;
+    struct jsonw w = { &b, false };
+    rollout_worsen(&worst, m->gates[ROLLOUT_HEALTH]);
+    buf_open(&b, arena->alloc);
+    jsonw_object(&w);
+    rollout_number_put(&w, "wave", (int64_t)s->n_waves);
+    rollout_number_put(&w, "bound", rollout_newest_bound(s));
+    rollout_number_put(&w, "units", k.units);
+    rollout_number_put(&w, "in", k.in);
+    rollout_number_put(&w, "running", k.running);
+    rollout_number_put(&w, "failed", k.failed);
+    rollout_number_put(&w, "units_then", s->units);
+    rollout_number_put(&w, "others_then", s->others);
+    if (s->n_waves < r->plan.n_waves)
+        rollout_number_put(&w, "next_goal", rollout_goal(&r->plan, s, f->census));
+    rollout_text_put(&w, "verdict", span_text(rollout_verdict_name(worst.verdict)));
+    rollout_text_put(&w, "why", span_text(worst.why));
+    rollout_true_put(&w, "stop", worst.verdict == ROLLOUT_BREAKS);
+    jsonw_object_end(&w);
+    return rollout_keep(&b, arena);
+}
+
+struct rollout_answer rollout_regions_judge(const struct rollout *r, const struct rollout_facts *f,
+                                            int64_t failed)
+{
+    struct rollout_answer all = { .verdict = ROLLOUT_GOOD };
+    for (size_t i = 0; i < f->n_regions; i++) {
+        const struct rollout_seen *seen = &f->regions[i];
+        struct span name = seen->tally.name;
+        failed += seen->tally.failed;
+        if (seen->silent)
+            rollout_worsen(
+                &all, rollout_answer(ROLLOUT_HOLDS, "region %.*s is silent", ROLLOUT_TEXT(name)));
+        if (!is_current(seen, &r->state))
+            rollout_worsen(&all, rollout_answer(ROLLOUT_PENDING,
+                                                "region %.*s has not reported on this wave",
+                                                ROLLOUT_TEXT(name)));
+        rollout_worsen(&all, rollout_answer(seen->verdict, "region %.*s: %.*s", ROLLOUT_TEXT(name),
+                                            ROLLOUT_TEXT(seen->why)));
+    }
+    if (failed > r->plan.errors_max)
+        rollout_worsen(&all,
+                       rollout_answer(ROLLOUT_BREAKS, "%lld units of all regions report errors",
+                                      (long long)failed));
+    if (r->stopped) /* and has become the home since */
+        rollout_worsen(&all, rollout_answer(ROLLOUT_BREAKS, "this region has stopped it"));
+    return all;
+}

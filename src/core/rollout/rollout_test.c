@@ -1,0 +1,221 @@
+#include "base/test.h"
+#include "core/flagset/flagset.h"
+#include "core/rollout/rollout_int.h"
+
+static struct alloc heap;
+static struct arena arena;
+static struct rollout r;
+static struct rollout_memory memory;
+static struct rollout_census census;
+static struct rollout_facts facts;
+
+#define MONDAY_MS (INT64_C(4) * 24 * 3600 * 1000)
+#define HOUR_MS INT64_C(3600000)
+
+static struct span labels(const char *header)
+{
+    struct span out;
+    return rollout_labels_read(span_text(header), &arena, &out) ? SPAN_NONE : out;
+}
+
+/* A rollout with these members in its plan, and so many units. */
+static void begin(const char *members, int units)
+{
+    struct buf b;
+    if (arena.alloc)
+        arena_close(&arena);
+    alloc_heap(&heap);
+    arena_open(&arena, &heap);
+    r = (struct rollout){ .id = 1 };
+    memory = (struct rollout_memory){ 0 };
+    census = (struct rollout_census){ 0 };
+    facts = (struct rollout_facts){ .census = &census, .now_ms = 1, .wall_ms = MONDAY_MS };
+    const char *text = rollout_format(
+        &arena, "{\"seed\":\"s\",\"changes\":[{\"key\":\"config/p/a\"}],%s}", members);
+    CHECK(rollout_plan_read(span_text(text), &arena, &r.plan));
+    buf_open(&b, &heap);
+    for (int i = 0; i < units; i++) {
+        struct span who = labels(rollout_format(&arena, "shop; host=h%d", i));
+        struct rollout_client c = { .client = SPAN("shop"),
+                                    .host = rollout_label(who, SPAN("host")),
+                                    .place = rollout_place(&r.plan, who, SPAN_NONE),
+                                    .flags = ROLLOUT_IS_UNIT };
+        rollout_client_write(&c, &b);
+    }
+    CHECK(rollout_census_add(&census, rollout_keep(&b, &arena), &arena));
+    rollout_census_sort(&census, &arena);
+}
+
+/* Time passes, the engine steps, and whoever is reached acknowledges. */
+static enum rollout_phase step(int64_t ms)
+{
+    struct rollout_state next;
+    facts.now_ms += ms;
+    facts.wall_ms += ms;
+    if (rollout_step(&r, &memory, &facts, &arena, &next))
+        CHECK(rollout_state_read(rollout_state_text(&next, &arena), &arena, &r.state));
+    for (size_t i = 0; i < census.n; i++)
+        if (rollout_reached(&r.state, census.clients[i].place))
+            census.clients[i].flags |= ROLLOUT_HAS | ROLLOUT_RUNS;
+    return r.state.phase;
+}
+
+#define HALF "\"waves\":[{\"percent\":50},{}]"
+
+TEST(rollout_labels_and_their_hash)
+{
+    begin(HALF, 0);
+    struct span who = labels(" bill%20ing ;Zone = a;; restarts; host=n3; host=other;");
+    EXPECT(span_is(rollout_label(who, SPAN("zone")), "a"));
+    EXPECT(span_is(rollout_label(who, SPAN("restarts")), "true"));
+    EXPECT(rollout_place(&r.plan, who, SPAN_NONE).bucket == flag_murmur3(SPAN("sbill ing/n3"), 0));
+    EXPECT(!labels("").len && !labels("zone=a").len && !labels("a; b=%f").len);
+    EXPECT(!labels("a; b=%ff").len && !labels(rollout_format(&arena, "a; b=%0129d", 0)).len);
+    EXPECT(!labels(rollout_format(&arena, "a;%2048s", "")).len);
+    const char *many = "a";
+    for (int i = 1; i <= ROLLOUT_LABELS_MAX; i++) {
+        EXPECT(labels(many).len);
+        many = rollout_format(&arena, "%s;l%d", many, i);
+    }
+    EXPECT(!labels(many).len);
+}
+
+TEST(rollout_percentages_are_counted)
+{
+    for (int units = 1; units < 60; units++) {
+        begin("\"waves\":[{\"percent\":10},{}]", units);
+        step(1);
+        EXPECT(rollout_count(&r.state, &census).in == (units + 9) / 10);
+    }
+}
+
+TEST(rollout_a_wave_grows_until_somebody_acknowledges)
+{
+    begin("\"waves\":[{\"count\":1},{}]", 5);
+    census.clients[0].flags |= ROLLOUT_IS_SILENT;
+    step(1);
+    EXPECT(r.state.units == 2);
+}
+
+TEST(rollout_hours)
+{
+    struct span night = SPAN("Sun,tue-wed 22:00-02:00");
+    EXPECT(rollout_in_hours(night, MONDAY_MS + HOUR_MS));
+    EXPECT(!rollout_in_hours(night, MONDAY_MS + 23 * HOUR_MS));
+    EXPECT(rollout_in_hours(night, MONDAY_MS + 47 * HOUR_MS));
+    EXPECT(!rollout_hours_valid(SPAN("mon 8-9")) && !rollout_hours_valid(SPAN("08:00-25:00")));
+    begin(HALF ",\"hours\":\"mon-fri 08:00-15:00\"", 2);
+    EXPECT(step(HOUR_MS) == ROLLOUT_WAITING && step(7 * HOUR_MS) == ROLLOUT_GOING);
+    step(1);
+    EXPECT(step(7 * HOUR_MS) == ROLLOUT_WAITING && r.state.n_waves == 1);
+    census.clients[0].flags |= ROLLOUT_FAILED;
+    EXPECT(step(1) == ROLLOUT_UNDONE);
+}
+
+TEST(rollout_units_that_go_are_compared_with_the_others)
+{
+    for (int also_others = 0; also_others < 2; also_others++) {
+        begin(HALF, 10);
+        step(1);
+        census.clients[0].flags |= ROLLOUT_IS_GONE;
+        census.clients[9].flags |= also_others ? ROLLOUT_IS_GONE : 0;
+        EXPECT(step(1) == ROLLOUT_GOING && step(59000) == ROLLOUT_HELD);
+        EXPECT(step(1000) == (also_others ? ROLLOUT_GOING : ROLLOUT_UNDONE));
+    }
+}
+
+TEST(rollout_some_errors_may_be_allowed)
+{
+    begin(HALF ",\"errors_max\":1", 10);
+    step(1);
+    census.clients[0].flags |= ROLLOUT_FAILED;
+    EXPECT(step(1) == ROLLOUT_GOING && step(300000) == ROLLOUT_GOING && r.state.n_waves == 2);
+    census.clients[9].flags |= ROLLOUT_FAILED;
+    EXPECT(step(1) == ROLLOUT_UNDONE);
+}
+
+static enum rollout_phase hear(enum rollout_verdict verdict)
+{
+    rollout_gate_heard(&r, &memory, 0, facts.now_ms, rollout_answer(verdict, "so"));
+    return step(1);
+}
+
+TEST(rollout_a_query_breaks_when_it_is_outside_twice_in_a_row)
+{
+    begin(HALF ",\"gates\":[{\"query\":\"q\",\"max\":1}]", 2);
+    step(1);
+    EXPECT(hear(ROLLOUT_GOOD) == ROLLOUT_GOING && step(1) == ROLLOUT_GOING);
+    for (int i = 0; i < ROLLOUT_LOG_MAX; i++)
+        EXPECT(hear(ROLLOUT_BREAKS) == ROLLOUT_HELD && hear(ROLLOUT_GOOD) == ROLLOUT_GOING);
+    EXPECT(r.state.n_log == ROLLOUT_LOG_MAX && span_is(r.state.log[0].what, "wave"));
+    step(300000);
+    EXPECT(r.state.n_waves == 1); /* the good answer is from before the end of the bake */
+    EXPECT(hear(ROLLOUT_BREAKS) == ROLLOUT_HELD && hear(ROLLOUT_BREAKS) == ROLLOUT_UNDONE);
+}
+
+TEST(rollout_is_undone_after_a_week_on_hold)
+{
+    begin(HALF ",\"gates\":[{\"person\":1}]", 2);
+    EXPECT(step(1) == ROLLOUT_HELD && step(ROLLOUT_ABANDONED_MS - 1) == ROLLOUT_HELD);
+    EXPECT(step(1) == ROLLOUT_UNDONE);
+}
+
+TEST(rollout_hosts_stay_inside_the_string_of_a_query)
+{
+    struct buf b;
+    size_t bars = 0;
+    begin(HALF, 300);
+    census.clients[0].host = SPAN("a.b\"}\\|\xc3\xa4");
+    census.clients[0].flags |= ROLLOUT_HAS;
+    buf_open(&b, &heap);
+    bool filled = rollout_query_fill(SPAN("$in $index $out"), &census, &b);
+    struct span query = rollout_keep(&b, &arena);
+    EXPECT(filled && span_starts(query, SPAN("(a[.]b.....) $index (h")));
+    for (size_t i = 0; i < query.len; i++)
+        bars += query.data[i] == '|';
+    EXPECT(bars == ROLLOUT_HOSTS_MAX - 1);
+}
+
+static struct span variant_of(struct span definition, int user)
+{
+    static _Alignas(16) char scratch[FLAG_SCRATCH_BYTES];
+    char why[FLAG_WHY_MAX];
+    const struct flag *flag;
+    struct fval values;
+    struct flag_result result;
+    const char *context = rollout_format(&arena, "{\"targetingKey\":\"u%d\",\"n\":%d}", user, user);
+    CHECK(flag_compile(SPAN("f"), definition, NULL, &arena, &flag, why) == ERR_OK);
+    CHECK(fval_read(span_text(context), &arena, &values, why) == ERR_OK);
+    flag_evaluate(flag, &(struct flag_context){ .values = &values, .scratch = scratch }, &result);
+    return result.reason == FLAG_FAILED ? SPAN("failed") : result.variant;
+}
+
+/* Whatever the two definitions are, a user gets exactly what the own side would give. */
+TEST(rollout_a_mixed_flag_is_one_side_for_each_user)
+{
+#define ON_OFF "\"variants\":{\"on\":true,\"off\":false}"
+    static const char *const flags[] = {
+        "{\"enabled\":true}",
+        "{\"enabled\":false}",
+        "{\"percentage\":30,\"target_users\":[\"u3\"]}",
+        "{\"percentage\":60,\"defaultVariant\":null}",
+        "{\"percentage\":50,\"variants\":{\"on\":true}}",
+        "{\"percentage\":90,\"schedule\":{\"from\":\"2030-01-31T12:00:00Z\"}}",
+        "{" ON_OFF ",\"defaultVariant\":\"on\",\"state\":\"DISABLED\"}",
+        "{" ON_OFF ",\"defaultVariant\":\"on\",\"targeting\":{\"if\":[{\"var\":\"n\"},\"off\"]}}",
+        "{\"variants\":{\"true\":true,\"false\":false},\"defaultVariant\":\"true\","
+        "\"targeting\":{\"<\":[{\"var\":\"n\"},5]}}",
+    };
+    enum { FLAGS = sizeof(flags) / sizeof(*flags) };
+    for (int pair = 0; pair < FLAGS * FLAGS; pair++) {
+        struct span sides[2] = { span_text(flags[pair / FLAGS]), span_text(flags[pair % FLAGS]) },
+                    mix;
+        begin("\"waves\":[{\"percent\":50,\"flags\":true},{\"flags\":true}]", 0);
+        step(1);
+        EXPECT(!rollout_mix(&r.plan, &r.state, sides[0], sides[1], &arena, &mix));
+        for (int user = 0; user < 16; user++) {
+            bool in = flag_murmur3(span_text(rollout_format(&arena, "su%d", user)), 0) < 1U << 31;
+            EXPECT(span_equal(variant_of(mix, user), variant_of(sides[in], user)));
+        }
+    }
+}

@@ -1,0 +1,106 @@
+/* Programs that follow three configs. They go to another member when theirs is lost, and now and
+ * then for no reason. */
+#include "rollout.h"
+
+struct program programs[PROGRAMS];
+static enum reaction reaction;
+static bool running;
+
+void program_acknowledge(struct program *p)
+{
+    bool fails = p->fails && p->has[0];
+    if (world_us < p->down_until_us)
+        return;
+    p->runs = fails ? p->runs : p->seen;
+    p->ran = p->ran || (p->has[0] && !fails);
+    cable_say(&p->line, rollout_format(&memory, "{\"type\":\"ack\",\"revision\":%lld%s}",
+                                       (long long)p->seen, fails ? ",\"error\":\"no good\"" : ""));
+}
+
+static void restart(struct program *p)
+{
+    int down = 0;
+    p->down_until_us = world_us + world_between(SECOND, 8 * SECOND);
+    for (int i = 0; i < PROGRAMS; i++)
+        down += programs[i].down_until_us > world_us;
+    if (down > PROGRAMS / 4)
+        violated("%d of %d programs restart at once", down, PROGRAMS);
+}
+
+static void take_changes(struct program *p, const struct jdoc *m)
+{
+    const struct jdoc *changes = jdoc_member(m, SPAN("changes"));
+    bool had = p->has[0];
+    for (uint32_t i = 0; i < changes->n; i++)
+        p->has[text_at(&changes->items[i], "key").data[0] - 'a'] =
+            span_is(text_at(&changes->items[i], "value"), "new");
+    observe_told(p, number_at(m, "revision"));
+    p->seen = number_at(m, "revision");
+    if (!had && p->has[0] && reaction == RESTARTS)
+        restart(p);
+    program_acknowledge(p);
+    p->dead = p->has[0] && reaction == CRASHES;
+    if (p->dead)
+        cable_close(&p->line);
+}
+
+static void on_message(struct cable *l, const struct jdoc *m)
+{
+    struct program *p = (struct program *)l;
+    struct span type = text_at(m, "type");
+    p->heard_us = world_us;
+    if (span_is(type, "welcome"))
+        cable_say(l, rollout_format(&memory,
+                                    "{\"type\":\"subscribe\",\"id\":1,\"prefix\":\"\","
+                                    "\"revision\":%lld,\"runs\":%lld}",
+                                    (long long)p->seen, (long long)p->runs));
+    else if (span_is(type, "subscribed"))
+        program_acknowledge(p);
+    else if (span_is(type, "changes"))
+        take_changes(p, m);
+    else if (span_is(type, "compacted"))
+        violated("%s has to read everything again", p->who);
+}
+
+static void tick(void *context, uint64_t count)
+{
+    struct program *p = context;
+    if (!running || p->dead)
+        return;
+    if (world_us - p->heard_us > 8 * SECOND || !world_below(200) || world_us < p->away_until_us)
+        cable_close(&p->line);
+    if (!p->line.open && world_us >= p->away_until_us) {
+        p->heard_us = world_us;
+        cable_open(&p->line, &hosts[world_below(MEMBERS)], "GET /v1/subscribe", p->who, NULL);
+    }
+    if (count % 10 == 0)
+        cable_say(&p->line, "{\"type\":\"ping\"}");
+    if (p->runs < p->seen && !p->fails)
+        program_acknowledge(p);
+    world_call(world_us + world_between(100 * MS, 700 * MS), tick, p, count + 1);
+}
+
+void programs_begin(int64_t revision, enum reaction how)
+{
+    reaction = how;
+    running = true;
+    for (int i = 0; i < PROGRAMS; i++) {
+        programs[i] = (struct program){
+            .line = { .message = on_message },
+            .who = rollout_format(&memory, "shop; instance=i%d; host=h%u; zone=%c%s", i,
+                                  (unsigned)world_random(), "abb"[i % 3],
+                                  how == RESTARTS ? "; restarts" : ""),
+            .seen = revision,
+            .runs = revision,
+            .fails = how == REPORTS_ERROR,
+        };
+        tick(&programs[i], 1);
+    }
+}
+
+void programs_end(void)
+{
+    running = false;
+    for (int i = 0; i < PROGRAMS; i++)
+        cable_close(&programs[i].line);
+}

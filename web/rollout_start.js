@@ -1,0 +1,102 @@
+// The dialog that starts a rollout, with a preview of whom each wave would reach.
+import { h, debounced, dialog, field, note, plural, refill, sentence } from "./dom.js";
+import { call } from "./http.js";
+import { checkbox, hint, input, select, verdict } from "./parts.js";
+
+/** @type {import("./parts.js").Choice[]} */
+const BAKES = [
+  ["", "The default"],
+  ["30", "30 seconds"],
+  ["300", "5 minutes"],
+  ["1200", "20 minutes"],
+  ["3600", "1 hour"],
+  ["86400", "1 day"],
+];
+
+/**
+ * One wave as the command line takes it: 1, 10%, zone=a, 50%@zone=a, zone, all.
+ * @param {string} word
+ */
+function waveOf(word) {
+  const found = /^(?:([\d.]+)(%?)(?:@|$))?(?:([^\d=][^=]*)(?:=(.*))?)?$/.exec(word.trim());
+  if (!found || !word.trim()) throw new Error(`“${word.trim()}” is not a wave.`);
+  const [, size, percent, label, value] = found;
+  return {
+    ...(size && { [percent ? "percent" : "count"]: Number(size) }),
+    ...(value !== undefined && { where: { [label]: value } }),
+    ...(label && value === undefined && label.toLowerCase() !== "all" && { each: label }),
+  };
+}
+
+/** @param {any} r a dry run */
+const preview = (r) => [
+  r.waves.map((/** @type {any} */ w) =>
+    verdict("idle", w.name, " ", w.units > 0 && hint(`adds ${plural(w.units, "unit")}`)),
+  ),
+  h("li", {}, hint(`Each wave is watched for ${duration(r.bake_s)}.`)),
+];
+
+/** @param {number} s */
+export const duration = (s) =>
+  s < 120
+    ? `${Math.ceil(s)} s`
+    : s < 7200
+      ? `${Math.round(s / 60)} min`
+      : `${Math.round(s / 3600)} h`;
+
+/**
+ * Resolves with the rollout, or undefined if it was cancelled.
+ * @param {object} what {changes, change_log} or {draft}
+ */
+export function startRollout(what) {
+  const waves = input("", { placeholder: "1, 10%, zone, all" }),
+    bake = select("", BAKES, ""),
+    query = input("", { class: "mono" }),
+    max = input("", { type: "number", step: "any" }),
+    hook = input(),
+    reach = h("ul", { class: "verdicts", "aria-live": "polite" });
+  let approves = false,
+    asked = 0;
+  const plan = () => ({
+    ...what,
+    waves: waves.value.trim() ? waves.value.split(",").map(waveOf) : undefined,
+    bake_s: bake.value ? Number(bake.value) : undefined,
+  });
+  async function look() {
+    const mine = ++asked;
+    let shown;
+    try {
+      shown = preview(await call("POST", "/v1/rollouts?dry_run=true", plan()));
+    } catch (e) {
+      shown = verdict("bad", sentence(/** @type {Error} */ (e).message));
+    }
+    if (mine === asked) refill(reach, shown);
+  }
+  async function submit() {
+    if (Boolean(query.value.trim()) !== Boolean(max.value))
+      throw new Error("A query and its highest value go together.");
+    const gates = [
+      max.value && { query: query.value, max: Number(max.value) },
+      hook.value.trim() && { hook: hook.value.trim() },
+      approves && { person: 1 },
+    ].filter(Boolean);
+    const r = await call("POST", "/v1/rollouts", { ...plan(), gates });
+    note(`Rollout ${r.id} has started.`, ["Open", () => (location.hash = `#/rollouts?id=${r.id}`)]);
+    return r;
+  }
+  waves.oninput = bake.onchange = debounced(400, look);
+  look();
+  return dialog({
+    title: "Roll out in waves",
+    action: "Start",
+    submit,
+    body: [
+      h("div", { class: "fields" }, field("Waves", waves), field("Watch each for", bake)),
+      reach,
+      h("p", { class: "hint" }, "Errors of clients and failing health checks always roll it back."),
+      field("Prometheus query", query, "Optional. $in matches the hosts with the new value."),
+      h("div", { class: "fields" }, field("Its highest value", max), field("Webhook name", hook)),
+      checkbox("Somebody else approves each wave", false, (on) => (approves = on)),
+    ],
+  });
+}

@@ -1,0 +1,423 @@
+// Rollouts: their list, and one with its waves, gates and clients.
+import { diffView } from "./diff.js";
+import {
+  h,
+  button,
+  clock,
+  complain,
+  count,
+  dialog,
+  field,
+  note,
+  orStay,
+  plural,
+  sentence,
+  since,
+} from "./dom.js";
+import { call, get, peek, queryOf } from "./http.js";
+import {
+  banner,
+  card,
+  cut,
+  empty,
+  failure,
+  group,
+  head,
+  hint,
+  input,
+  line,
+  link,
+  meter,
+  padded,
+  state,
+  stated,
+  table,
+  update,
+} from "./parts.js";
+import { WAYS } from "./publish.js";
+import { duration, startRollout } from "./rollout_start.js";
+import { address } from "./view.js";
+
+/** @typedef {Record<string, any> & Record<"waves" | "gates" | "changes" | "log", any[]>} Rollout */
+/** @typedef {(verb: string, body?: object) => Promise<any>} Send */
+
+const POLL_MS = 1000,
+  CLIENTS_PAGE = 50,
+  NEWS_MS = 3600000; // a rollback by a gate stays on the overview for so long
+
+/** @type {Record<string, [tone: string, words: string]>} */
+const STATES = {
+  waiting: ["idle", "Waiting"],
+  going: ["good", "Under way"],
+  held: ["hold", "On hold"],
+  paused: ["hold", "Paused"],
+  done: ["good", "Done"],
+  undone: ["bad", "Rolled back"],
+};
+/** @type {Record<string, string>} */
+const TONES = {
+  good: "good",
+  running: "good",
+  done: "good",
+  holds: "hold",
+  held: "hold",
+  paused: "hold",
+  behind: "warn",
+  breaks: "bad",
+  failed: "bad",
+  critical: "bad",
+  undone: "bad",
+};
+/** @type {Record<string, string>} */
+const GATES = {
+  clients: "Clients accept it",
+  health: "Instances stay healthy",
+  query: "The query stays within its bounds",
+  hook: "The webhook agrees",
+  person: "A person approves",
+};
+/** @type {Record<string, string>} */
+const EVENTS = {
+  started: "Started",
+  continued: "Continued",
+  resumed: "Resumed",
+  approved: "Approved",
+  skipped: "Skipped ahead",
+};
+
+WAYS.push({
+  label: "In waves",
+  submit: (changes, reason) => orStay(startRollout({ changes, change_log: reason || undefined })),
+});
+
+/** @param {Rollout} r */
+const titleOf = ({ changes }) =>
+  changes[0].key + (changes.length > 1 ? ` and ${changes.length - 1} more` : "");
+/** @param {Rollout} r */
+const isActive = (r) => r.state !== "done" && r.state !== "undone";
+/** @param {Rollout} r */
+const standing = (r) =>
+  STATES[r.state][1] +
+  (r.wave && r.state !== "done" ? ` in wave ${r.wave} of ${r.wave_count}` : "");
+
+export async function rolloutProblems() {
+  const lists = await Promise.all(
+    ["state=held", "state=paused", "state=undone&limit=5"].map((x) => peek(`/v1/rollouts?${x}`)),
+  );
+  /** @param {Rollout} r */
+  const byGate = (r) => r.gate && Date.now() - Date.parse(r.since) < NEWS_MS;
+  return lists
+    .flatMap((x) => x?.items || [])
+    .filter((r) => isActive(r) || byGate(r))
+    .map((r) => ({
+      tone: r.overdue || !isActive(r) ? "warn" : "hold",
+      title: `The rollout of ${titleOf(r)} is ${STATES[r.state][1].toLowerCase()}`,
+      more: r.why && sentence(r.why),
+      href: address("rollouts", { id: r.id }),
+      action: "See the rollout",
+      since: r.since,
+    }));
+}
+
+/** @param {any} t units of a wave or a zone */
+const share = (t) =>
+  meter([
+    [t.running / t.units, "good"],
+    [t.failed / t.units, "bad"],
+    [Math.max(0, t.in - t.running - t.failed) / t.units, "hold"],
+  ]);
+
+/** @param {Rollout} r @param {number} number of a wave, from 1 */
+function waveTime(r, number) {
+  const begun = r.log.find((e) => e.what === "wave" && e.wave === number);
+  if (number === r.wave && r.bake_left_ms) return `${duration(r.bake_left_ms / 1000)} left`;
+  if (number <= r.wave) return begun ? `Began ${clock(begun.time)}` : "";
+  return isActive(r) ? `Stays ${duration(r.bake_s)}` : "Not reached";
+}
+
+/** @param {Rollout} r */
+const waves = (r) =>
+  h(
+    "ul",
+    { class: "card waves", "aria-label": "Waves" },
+    r.waves.map((w, i) => {
+      const current = i + 1 === r.wave && r.state !== "done";
+      const tone = current ? TONES[r.state] || "idle" : i < r.wave ? "good" : "idle";
+      return h(
+        "li",
+        { class: tone, "aria-current": current ? "step" : null },
+        stated(tone, h("b", { class: "cut", title: w.name }, w.name)),
+        w.units ? share(w) : meter([[Number(i < r.wave), tone === "bad" ? "bad" : "good"]]),
+        line(
+          h("span", {}, w.units > 0 && `${count(w.running)} of ${count(w.units)}`),
+          hint(waveTime(r, i + 1)),
+        ),
+      );
+    }),
+  );
+
+/** @type {(tone: string, title: any, more: any[], ...end: any[]) => HTMLElement} */
+const reason = (tone, title, more, ...end) =>
+  h(
+    "li",
+    {},
+    state(tone),
+    h(
+      "div",
+      { class: "grow" },
+      title,
+      more.map((x) => x && h("p", { class: "hint" }, x)),
+    ),
+    end,
+  );
+
+/** @param {Rollout} r @param {Send} send */
+function gates(r, send) {
+  const approve = () =>
+    send("approve", { wave: r.wave }).then(
+      () => note(`You have approved wave ${r.wave + 1}.`),
+      complain,
+    );
+  const used = r.gates.filter((g) => g.verdict !== "unused");
+  return card(
+    r.wave < r.wave_count ? `Gates before wave ${r.wave + 1}` : "Gates before the end",
+    h(
+      "ul",
+      { class: "rows reasons" },
+      r.gates.map((g) =>
+        reason(
+          TONES[g.verdict] || "idle",
+          GATES[g.gate],
+          [
+            (g.query || g.hook) && h("span", { class: "mono" }, g.query || g.hook),
+            g.why ? sentence(g.why) : "No answer yet.",
+          ],
+          g.gate === "person" &&
+            g.verdict === "holds" &&
+            button("Approve", approve, { class: "small" }),
+        ),
+      ),
+    ),
+    hint(`${used.filter((g) => g.verdict === "good").length} of ${used.length} good`),
+  );
+}
+
+/** @param {Rollout} r */
+function changes(r) {
+  /** @param {any} v */
+  const text = (v) =>
+    v === undefined ? null : typeof v === "string" ? v : JSON.stringify(v, null, 2);
+  return card(
+    "Change",
+    padded(
+      r.change_log && h("p", {}, `“${r.change_log}”`),
+      r.changes.map((c) =>
+        group(`${c.key} in ${c.environment}`, diffView(text(c.from), text(c.to))),
+      ),
+    ),
+    r.draft && link(`Draft ${r.draft}`, address("drafts", { id: r.draft })),
+  );
+}
+
+/** @param {Rollout} r @param {import("./view.js").View} view */
+const whoHasIt = ({ clients, zones, regions = [] }, view) =>
+  card(
+    "Who has it",
+    h(
+      "ul",
+      { class: "rows shares" },
+      [
+        { ...clients, title: regions.length ? "This region" : "All units" },
+        ...zones,
+        ...regions,
+      ].map((z) =>
+        h(
+          "li",
+          {},
+          cut(z.title || `${zones.includes(z) ? "Zone" : "Region"} ${z.name}`, "grow"),
+          share(z),
+          h("span", {}, count(z.in), hint(` of ${count(z.units)}`)),
+        ),
+      ),
+      clients.others > 0 &&
+        h("li", {}, hint(`Last: ${plural(clients.others, "client")} without labels`)),
+    ),
+    link(
+      view.get("clients") ? "Hide clients" : "Show clients",
+      view.address({ clients: view.get("clients") ? "" : 1 }),
+    ),
+  );
+
+/** @param {Rollout} r */
+const events = (r) =>
+  card(
+    "Events",
+    h(
+      "ul",
+      { class: "rows reasons" },
+      [...r.log].reverse().map((e) => {
+        const what =
+          e.what === "wave" ? `Wave ${e.wave} began` : EVENTS[e.what] || STATES[e.what]?.[1];
+        return reason(
+          TONES[e.what] || "idle",
+          e.by ? `${what} by ${e.by}` : what,
+          [e.why],
+          hint(clock(e.time)),
+        );
+      }),
+    ),
+  );
+
+/** @param {import("./view.js").View} view */
+async function clientsCard(view) {
+  const page = Number(view.get("clients"));
+  const query = queryOf({ limit: CLIENTS_PAGE, offset: (page - 1) * CLIENTS_PAGE });
+  /** @type {{items: any[], total: number}} */
+  const { items, total } = await get(`/v1/rollouts/${Number(view.get("id"))}/clients?${query}`);
+  return card(
+    "Clients",
+    table(
+      "Clients of the rollout",
+      ["Client", "Instance", "Zone", "Value", "State"],
+      items.map((c) => [
+        c.client,
+        c.instance,
+        c.zone,
+        c.has,
+        stated(TONES[c.state] || "idle", c.error || c.state),
+      ]),
+    ),
+    page > 1 && link("Previous", view.address({ clients: page - 1 })),
+    page * CLIENTS_PAGE < total && link("Next", view.address({ clients: page + 1 })),
+  );
+}
+
+/** @param {Rollout} r @param {Send} send */
+function actions(r, send) {
+  /** @param {string} action @param {string} verb @param {string} text */
+  const asking = (action, verb, text) => () => {
+    const why = input("", { maxlength: 100 });
+    const wave = verb === "next" ? r.wave : undefined;
+    dialog({
+      title: `${action}: ${titleOf(r)}`,
+      body: [h("p", {}, text), field("Reason", why)],
+      action,
+      danger: true,
+      submit: () => send(verb, { why: why.value, wave }),
+    });
+  };
+  const paused = r.state === "paused";
+  return [
+    button(
+      "Roll back…",
+      asking("Roll back", "abort", "Everybody gets the old value back at once."),
+      { class: "danger-text" },
+    ),
+    button(paused ? "Resume" : "Pause", () => send(paused ? "resume" : "pause").catch(complain), {
+      class: paused && "primary",
+    }),
+    !paused &&
+      button(
+        "Skip ahead…",
+        asking(
+          "Skip ahead",
+          "next",
+          "The next step begins now, whatever the bake time and the gates that hold.",
+        ),
+        { "data-wave": r.wave },
+      ),
+  ];
+}
+
+/** @param {import("./view.js").View} view @param {() => any} again */
+async function detail(view, again) {
+  const path = `/v1/rollouts/${Number(view.get("id"))}`;
+  /** @type {Rollout} */
+  const r = await get(path);
+  /** @type {Send} */
+  const send = (verb, body = {}) => call("POST", `${path}:${verb}`, body).finally(again);
+  const why = r.state === "waiting" && r.why ? `It waits ${r.why}` : r.why;
+  return [
+    head(
+      [
+        link("Rollouts", address("rollouts"), "crumb"),
+        h("span", { class: "crumb" }, " / "),
+        titleOf(r),
+      ],
+      `in ${r.changes[0].environment}, by ${r.started_by}, since ${clock(r.started_at)}`,
+      isActive(r) && actions(r, send),
+    ),
+    [
+      banner(STATES[r.state][0], [h("b", {}, `${standing(r)}. `), why && sentence(why)]),
+      r.stopped_here && banner("bad", "This region has gone back to the old values."),
+      waves(r),
+    ],
+    h(
+      "div",
+      { class: "railed" },
+      h(
+        "div",
+        { class: "stack" },
+        isActive(r) && gates(r, send),
+        isActive(r) && view.get("clients") ? await clientsCard(view) : null,
+        changes(r),
+      ),
+      h(
+        "div",
+        { class: "stack" },
+        (r.clients?.units > 0 || r.regions?.length > 0) && whoHasIt(r, view),
+        events(r),
+      ),
+    ),
+  ];
+}
+
+/** @param {import("./view.js").View} view */
+async function list(view) {
+  /** @type {{items: Rollout[], next_before?: number}} */
+  const { items, next_before } = await get(
+    `/v1/rollouts?${queryOf({ before: view.get("before") })}`,
+  );
+  const rows = items.map((r) => [
+    link(titleOf(r), address("rollouts", { id: r.id })),
+    r.changes[0].environment,
+    stated(STATES[r.state][0], standing(r)),
+    r.started_by,
+    since(r.started_at),
+  ]);
+  return [
+    head("Rollouts", `${count(items.filter(isActive).length)} under way`),
+    card(
+      "",
+      rows.length
+        ? table("Rollouts", ["Change", "Environment", "State", "By", ">Started"], rows)
+        : empty(
+            "No rollouts yet",
+            "Change a config or a flag, and choose “In waves” when you publish it.",
+            link("Go to configs", address("configs"), "button"),
+          ),
+    ),
+    next_before && link("Older rollouts", view.address({ before: next_before })),
+  ];
+}
+
+/** @param {import("./view.js").View} view */
+export function rollouts(view) {
+  // Each part is redrawn by itself, so a countdown does not replace a button under the pointer.
+  const parts = [0, 1, 2].map(() => h("div", { class: "stack" }));
+  let reads = 0,
+    drawn = 0;
+  async function read() {
+    const mine = ++reads;
+    const shown = await (view.get("id") ? detail(view, read) : list(view)).catch((e) => [
+      head("Rollouts"),
+      card("", failure(e, "the rollouts")),
+    ]);
+    if (mine < drawn) return;
+    drawn = mine;
+    parts.forEach((part, i) => update(part, shown[i]));
+  }
+  view.root.append(...parts);
+  view.watch(["id", "clients", "before"], () => reads && read());
+  view.every(POLL_MS, read);
+}
