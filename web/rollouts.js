@@ -100,6 +100,14 @@ const standing = (r) =>
   STATES[r.state][1] +
   (r.wave && r.state !== "done" ? ` in wave ${r.wave} of ${r.wave_count}` : "");
 
+/** @param {Rollout} r */
+function whyOf(r) {
+  if (!r.why) return "";
+  if (r.state === "waiting") return sentence(`It waits ${r.why}`);
+  const why = sentence(r.gate ? r.why.replace(`${r.gate}: `, "") : r.why);
+  return r.state === "held" ? `${why} It goes on by itself once that is settled.` : why;
+}
+
 export async function rolloutProblems() {
   const lists = await Promise.all(
     ["state=held", "state=paused", "state=undone&limit=5"].map((x) => peek(`/v1/rollouts?${x}`)),
@@ -112,7 +120,7 @@ export async function rolloutProblems() {
     .map((r) => ({
       tone: r.overdue || !isActive(r) ? "warn" : "hold",
       title: `The rollout of ${titleOf(r)} is ${STATES[r.state][1].toLowerCase()}`,
-      more: r.why && sentence(r.why),
+      more: whyOf(r),
       href: address("rollouts", { id: r.id }),
       action: "See the rollout",
       since: r.since,
@@ -120,12 +128,15 @@ export async function rolloutProblems() {
 }
 
 /** @param {any} t units of a wave or a zone */
-const share = (t) =>
-  meter([
+function share(t) {
+  /** @type {[number, string][]} */
+  const parts = [
     [t.running / t.units, "good"],
     [t.failed / t.units, "bad"],
     [Math.max(0, t.in - t.running - t.failed) / t.units, "hold"],
-  ]);
+  ];
+  return meter(parts.filter(([fraction]) => fraction > 0));
+}
 
 /** @param {Rollout} r @param {number} number of a wave, from 1 */
 function waveTime(r, number) {
@@ -225,7 +236,7 @@ const whoHasIt = ({ clients, zones, regions = [] }, view) =>
     "Who has it",
     h(
       "ul",
-      { class: "rows shares" },
+      { class: "rows reach" },
       [
         { ...clients, title: regions.length ? "This region" : "All units" },
         ...zones,
@@ -336,7 +347,6 @@ async function detail(view, again) {
   const r = await get(path);
   /** @type {Send} */
   const send = (verb, body = {}) => call("POST", `${path}:${verb}`, body).finally(again);
-  const why = r.state === "waiting" && r.why ? `It waits ${r.why}` : r.why;
   return [
     head(
       [
@@ -348,7 +358,7 @@ async function detail(view, again) {
       isActive(r) && actions(r, send),
     ),
     [
-      banner(STATES[r.state][0], [h("b", {}, `${standing(r)}. `), why && sentence(why)]),
+      banner(STATES[r.state][0], [h("b", {}, `${standing(r)}. `), whyOf(r)]),
       r.stopped_here && banner("bad", "This region has gone back to the old values."),
       waves(r),
     ],

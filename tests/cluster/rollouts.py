@@ -8,6 +8,8 @@ import argparse
 import contextlib
 import http.client
 import os
+import resource
+import socket
 import subprocess
 import sys
 import tempfile
@@ -135,13 +137,29 @@ class Shop:
               "%d leaders were killed in all" % (r["wave"], self.kills))
 
 
+def count_many(cluster, count=2100):
+    """More clients at one member than fit one page of a census: all members count them all."""
+    resource.setrlimit(resource.RLIMIT_NOFILE, (resource.getrlimit(resource.RLIMIT_NOFILE)[1],) * 2)
+    port = cluster.leader().port
+    with contextlib.ExitStack() as sockets:
+        for i in range(count):
+            sockets.enter_context(socket.create_connection(("127.0.0.1", port))).sendall(
+                b"GET /v1/subscribe?key=many HTTP/1.1\r\nhost: localhost\r\n"
+                b"x-confman-client: many; host=h%d\r\n\r\n" % i)
+        for m in cluster.members.values():
+            wait_until(lambda: ask(m.endpoint, "POST", "/v1/rollouts?dry_run=true", dict(changes=[
+                dict(key="many", value=1)]))[1].get("clients", {}).get("units") == count, SECONDS,
+                "all clients are counted")
+
+
 def main():
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--gate-interval-ms", default="1000")
     parser.add_argument("--no-kills", action="store_true")
-    options, gates, passed = parser.parse_args(), Gates(), 1
+    options, gates, passed = parser.parse_args(), Gates(), 2
     with prometheus(gates) as metrics, Cluster(3, args=[
             "--rollout-metrics", "http://" + metrics, "--rollout-hooks", "smoke=" + gates.url,
+            "--subscribe-rate", "10000",
             "--rollout-gate-interval-ms", options.gate_interval_ms]) as cluster:
         shop = Shop(cluster, gates)
         for kills in (False,) if options.no_kills else (False, True):
@@ -152,6 +170,7 @@ def main():
         shop.good(not options.no_kills)
         for p in shop.programs:
             p.close()
+        count_many(cluster)
     print("%d passed, 0 failed" % passed)
 
 

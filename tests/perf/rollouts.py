@@ -16,8 +16,8 @@ import threading
 import time
 
 sys.path.insert(0, os.path.join(os.path.dirname(os.path.abspath(__file__)), "..", "server"))
-from fleet import ask
-from node import Node
+from fleet import ask  # noqa: E402
+from node import Node  # noqa: E402
 
 
 class Clients:

@@ -1,18 +1,22 @@
 """Rollouts on one server: waves, gates, doors, guards, rights, and the command line."""
+import asyncio
 import base64
 import http.client
 import json
 import os
 import subprocess
 import sys
+import threading
 import unittest
 
 import grpc
+import websockets
 
 from etcd_api import load
 from fleet import QUICK, SECONDS, Gates, Program, ask, vector
 from node import ROOT, Node, confman_bin, confman_only, free_port, main, wait_until
 from regions import Federation
+from web import curl
 
 PERSON = [dict(person=1)]
 OFF = dict(variants=dict(on=True, off=False), defaultVariant="off")
@@ -218,6 +222,18 @@ class GatesTest(Base):
         self.start("bad")
         self.stopped_in_first_wave(programs, "reports: cannot parse it")
 
+    def test_an_old_error_does_not_count_after_a_compaction(self):
+        self.fleet(1)
+        crashed = self.program("crashed")
+        crashed.values["other"] = "bad"
+        crashed.ack()
+        crashed.close()
+        self.start(waves=[{}], bake_s=600)
+        self.until("going", 1)
+        self.call("POST", "/v3/kv/compaction", dict(revision=self.put("other", 1)["revision"]))
+        self.do("next")
+        self.until("done")
+
     def test_the_canary_crashes(self):
         programs = self.fleet(3)
         for p in programs:
@@ -345,6 +361,18 @@ class DoorsTest(Base):
         self.assertEqual([v["app/b"] for v in self.inside.history],
                          ["own", "inherited", "changed", "own", "own"])
 
+    def test_a_websocket_says_hello(self):
+        async def talk():
+            async with websockets.connect("ws://%s/v1/subscribe" % self.node.endpoint) as link:
+                for m in (dict(type="hello", client="page", labels=dict(tier="t"), waves=True),
+                          dict(type="subscribe", id=1, key="app/a", environment=self.env)):
+                    await link.send(json.dumps(m))
+                    await link.recv()
+                self.start(waves=[dict(where=dict(tier="t"))])
+                return json.loads(await link.recv())
+        heard = asyncio.run(asyncio.wait_for(talk(), SECONDS))
+        self.assertEqual(heard["changes"][0]["value"], "new")
+
     def users_on(self, **context):
         link = http.client.HTTPConnection(self.node.endpoint)
         self.addCleanup(link.close)
@@ -453,7 +481,7 @@ class RightsTest(Base):
 
 
 class RoomTest(Base):
-    args = ("--rollouts-keep", "2", "--rollout-step-ms", "200")
+    args = ("--rollouts-keep", "2", "--rollout-step-ms", "200", "--watch-queue-bytes", "65536")
 
     def test_the_way_back_needs_no_space(self):
         programs = self.fleet(2)
@@ -464,6 +492,22 @@ class RoomTest(Base):
         self.having(programs, "old", 2)
         self.call("POST", "/v3/maintenance/alarm", dict(action="DEACTIVATE", alarm="NOSPACE"))
         self.until("undone")
+
+    def test_a_client_that_is_behind_misses_no_step(self):
+        (slow,), reads_on = self.fleet(1), threading.Event()
+        self.addCleanup(reads_on.set)
+        slow.on_change = reads_on.wait
+        writes = 0
+        while b"\nconfman_push_fell_behind_total 0" in curl(self.node.url + "/metrics").body:
+            writes += 1
+            self.put("big", "%1000000d" % writes)
+        self.start()
+        self.until("going", 1)
+        self.do("abort")
+        reads_on.set()
+        wait_until(lambda: len(slow.history) == writes + 3, SECONDS, "it has caught up")
+        self.assertTrue(writes)
+        self.assertEqual([v["app/a"] for v in slow.history[-3:]], ["old", "new", "old"])
 
     def test_how_many_there_are(self):
         self.fleet(1)

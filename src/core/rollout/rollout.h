@@ -176,7 +176,7 @@ void rollout_enter(struct rollout_state *s, enum rollout_phase phase, struct rol
 /* ---- rollouts in the store ---- */
 
 struct rollout {
-    int64_t id, state_revision, started_ms;
+    int64_t id, plan_revision, state_revision, started_ms;
     struct span author, text; /* text: of the plan */
     struct span overtaken;    /* a key that was written past it; then it does not count */
     bool stopped;             /* this region has gone back to the old values by itself */

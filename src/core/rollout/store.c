@@ -72,6 +72,7 @@ struct rollout *rollout_load(const struct kv *kv, int64_t id, int64_t revision, 
         return NULL;
     struct rollout *r = ARENA_NEW(arena, struct rollout);
     r->id = id;
+    r->plan_revision = plan->mod_revision;
     r->state_revision = state->mod_revision;
     r->started_ms = plan->updated_at_ms;
     r->author = arena_copy(arena, kv_author(kv, plan));

@@ -242,8 +242,10 @@ static void take_rollout(struct timeline *t, const struct rollout *r,
         c.place.at_ms = e->at_ms;
         c.by = e->by.len ? e->by : SPAN("rollout");
         c.why = c.sub ? e->why : r->plan.change_log;
-        c.more = span_text(rollout_format(arena, "rollout %lld, wave %lld of %zu", (long long)r->id,
-                                          (long long)e->wave, r->plan.n_waves));
+        const char *wave =
+            rollout_format(arena, ", wave %lld of %zu", (long long)e->wave, r->plan.n_waves);
+        c.more = span_text(
+            rollout_format(arena, "rollout %lld%s", (long long)r->id, e->wave ? wave : ""));
         for (c.action = 0; c.action < ROLLOUT_ACTIONS; c.action++)
             if (span_is(e->what, rollout_actions[c.action].what) && in_time(t->ask, c.place) &&
                 (!t->ask->has_by || span_equal(c.by, t->ask->by)))

@@ -24,6 +24,8 @@ struct counting {
 static const struct rollout_state *state_at(struct counting *x, int64_t revision)
 {
     int64_t oldest = kv_compact_revision(x->kv);
+    if (revision < x->rollout->plan_revision)
+        return NULL;
     if (revision >= x->rollout->state_revision)
         return &x->rollout->state;
     const struct kv_version *v = kv_get(x->kv, x->state_key, revision > oldest ? revision : oldest);
