@@ -13,7 +13,8 @@ import tempfile
 HERE = pathlib.Path(__file__).resolve().parent
 ROOT = HERE.parents[2]
 OUT = pathlib.Path(os.environ.get('O', 'build/release'))
-WHICH = next((w for w in ('service', 'partition', 'rollout', 'region') if '--' + w in sys.argv), 'world')
+WHICH = next((w for w in ('service', 'partition', 'rollout', 'region') if '--' + w in sys.argv),
+             'world')
 SIM = 'sim_' + WHICH
 TABLE = HERE.parent / WHICH / 'mutants'
 
