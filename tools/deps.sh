@@ -5,7 +5,7 @@
 #   build   what it takes to build and run       test    that, and what the tests use
 #   conformance   test, the clients whose own suites are run, promtool, and Chromium for the page
 #   bench   test, and wrk                        deb     build, and what makes packages
-#   soak    test, and spin                       cover   test, and gcovr
+#   soak    test, spin and libfaketime           cover   test, and gcovr
 #   format  clang-format alone
 # Silent and quick when all is there. Says what it does; uses sudo when it is not run by root.
 set -eu
@@ -34,7 +34,7 @@ build) want="$build" ;;
 test) want="$build $test" ;;
 conformance) want="$build $test $suites" ;;
 bench) want="$build $test wrk" ;;
-soak) want="$build $test patroni spin" ;;
+soak) want="$build $test patroni spin libfaketime" ;;
 cover) want="$build $test gcovr" ;;
 format) want="clang-format-14" ;;
 deb) want="$build debhelper dpkg-dev" ;;

@@ -27,6 +27,8 @@ PARTS = {
     "grow": ("", ["--rounds 20"]),
     "datacenters": (None, ["", "--near"]),
     "region_clients": (None, [""]),
+    "region_faults": ("Quick", [""]),
+    "region_wan": (None, [""]),
     "leaderless": ("", [""]),
     "front": ("", [""]),
     "partition": ("", [""]),

@@ -5,6 +5,7 @@ enum {
     /* A removed region is called until it knows, but no longer than this: if it has removed us in
      * turn, nobody else would find out. */
     FORMER_MS = 7 * 24 * 3600 * 1000,
+    FAREWELL_MS = 30000, /* for the answer to the request that made it leave */
     SILENCE_MS = 10000, /* then a connection is given up, though its system still answers */
 };
 
@@ -146,8 +147,9 @@ static void call_leader(struct region *r, uint64_t id)
 
 static bool wanted(const struct region *r, const struct remote *x)
 {
-    return info_of(r, x->name) || (x->listed_ms && room_now(r) - x->listed_ms < FORMER_MS &&
-                                   x->state != FEED_OUT && x->refusal != FEED_REFUSED_FEDERATION);
+    bool knows = x->state == FEED_OUT || x->refusal == FEED_REFUSED_FEDERATION;
+    return info_of(r, x->name) ||
+           (x->listed_ms && room_now(r) - x->listed_ms < (knows ? FAREWELL_MS : FORMER_MS));
 }
 
 static void watch(struct region *r, struct channel *c)

@@ -139,7 +139,7 @@ static void name_awaited(struct region *r, struct region_running *t)
         const struct remote *x = awaited >> i & 1 ? remote_find(r, next->regions[i].name) : NULL;
         if (!x)
             continue;
-        EXPLAIN(t, "%s has not confirmed%s%s", x->channel.name, x->error[0] ? ": " : "", x->error);
+        EXPLAIN(t, "the change waits for %s%s%s", x->channel.name, x->error[0] ? ": " : "", x->error);
         if (span_equal(x->name, t->task.change.name) && !x->listed_ms &&
             (x->refusal == FEED_REFUSED_FEDERATION || x->refusal == FEED_REFUSED_REGION)) {
             struct region_change withdraw = { .kind = REGION_CHANGE_WITHDRAW };
@@ -159,7 +159,7 @@ static void change_confirm(struct region *r, struct region_running *t)
     } else if (regions_proposed(table) || t->task.change.kind == REGION_CHANGE_REJOIN) {
         name_awaited(r, t);
     } else if (refused != ERR_OK) {
-        EXPLAIN(t, "%.*s has refused the change", SPAN_ARGS(by));
+        EXPLAIN(t, "%.*s has refused: %s", SPAN_ARGS(by), err_text(refused));
         end(t, refused);
     } else if (epoch_of(r) > t->epoch) { /* another region's change came first */
         go_on(r, t, change_begin);

@@ -1,0 +1,480 @@
+"""Regions of real processes under faults: region_faults.py [Class[.test]...].
+
+`make test` runs the class Quick, `make soak` all of them. Clocks needs libfaketime.
+"""
+import contextlib
+import glob
+import os
+import shutil
+import struct
+import subprocess
+import threading
+import unittest
+
+from cluster import TOKEN
+from etcd_api import pb
+from node import confman_bin, main
+from regions import Federation, eventually, request
+
+
+def fill(region, name, count, value=b"v"):
+    """So many keys below r/NAME, a hundred a transaction."""
+    with contextlib.closing(region.door.api()) as api:
+        for first in range(0, count, 100):
+            api.Txn(pb.TxnRequest(success=[
+                pb.RequestOp(request_put=pb.PutRequest(key=b"r/%s%d" % (name, i), value=value))
+                for i in range(first, min(count, first + 100))]), timeout=60)
+
+
+def shared(member):
+    with contextlib.closing(member.api()) as api:
+        found = api.Range(pb.RangeRequest(key=b"r/", range_end=b"r0"), timeout=60)
+    return {kv.key.decode()[2:]: kv.value.decode() for kv in found.kvs}
+
+
+def put(region, key, value="v"):
+    region.do("PUT", "keys/r/" + key, value)
+
+
+def alarm(region, kind):
+    return eventually(lambda: "".join(a["text"] for a in region.get("regions")["alarms"]
+                                      if a["kind"] == kind), "%s raises %s" % (region.name, kind))
+
+
+def metric(region, name):
+    return sum(m.metrics()["confman_region_" + name] for m in region.members if m.process)
+
+
+def leader(region):
+    return eventually(lambda: next((m for m in region.members if m.process
+                                    and m.metrics()["etcd_server_is_leader"]), None))
+
+
+def home(region):
+    return next(p["home"] for p in region.get("regions")["prefixes"] if p["prefix"] == "confman/")
+
+
+def losers(region):
+    return {(c["key"], c["why"]) for c in region.get("conflicts")["items"]}
+
+
+def start(member):
+    member.start().wait_ready()
+
+
+class Regions(unittest.TestCase):
+    def clusters(self, *args, **sizes):
+        self.all = self.enterContext(Federation(args, **sizes))
+        self.addCleanup(self.explain)
+        return self.all.ready()
+
+    def join(self):
+        regions = self.all.join()
+        regions[0].cli("region", "share", "r/", "replicated")
+        self.all.settle()
+        return regions
+
+    def regions(self, *args, **sizes):
+        self.clusters(*args, **sizes)
+        return self.join()
+
+    def explain(self):
+        result = self._outcome.result
+        if any(test is self for test, _ in result.failures + result.errors):
+            for m in self.all.members:
+                print(m.name, m.alive() and request(m.port, "GET", "/v1/regions").body)
+                print(m.log_tail())
+
+    def cut(self, one, other):
+        for a in one.members:
+            for b in other.members:
+                self.all.proxy.tell("cut", a.number, b.number)
+                self.all.proxy.tell("cut", b.number, a.number)
+                self.all.proxy.tell("reset", a.number, b.number)
+
+    def equal(self):
+        """Heals the network. All members must come to the same shared keys, which are returned."""
+        self.all.proxy.tell("heal")
+        for r in self.all.regions:
+            eventually(lambda: len(r.get("regions")["regions"]) == len(self.all.regions))
+        self.all.settle()
+        eventually(lambda: len({str(r.get("regions")["groups"]) for r in self.all.regions}) == 1)
+        contents = [shared(m) for r in self.all.regions for m in r.members if m.process]
+        for content in contents:
+            self.assertEqual(content, contents[0])
+        return contents[0]
+
+
+class Quick(Regions):
+    def test_a_stream_resumes_from_disk_and_what_if_lost_names_it(self):
+        eu, us = self.regions(eu=1, us=1)
+        put(us, "first")
+        eu.sees("r/first", "v")
+        us.door.kill()
+        fill(eu, b"a", 3000, b"x" * 100)
+        self.assertEqual(eu.door.stop(), 0)     # these come from the outbox's files
+        start(eu.door)
+        fill(eu, b"b", 100)
+        eu.door.kill()                          # and these are made again from the log
+        start(eu.door)
+        named = eu.get("regions/eu:what-if-lost?limit=5000")
+        self.assertEqual({w["key"][2:] for w in named["writes"] if w["key"][:2] == "r/"},
+                         set(shared(eu.door)) - {"first"})
+        self.assertFalse(eu.get("regions/eu:what-if-lost?limit=10")["complete"])
+        start(us.door)
+        self.assertEqual(len(self.equal()), 3101)
+        self.assertEqual(metric(us, "comparisons_total"), 0)
+        eventually(lambda: eu.get("regions/eu:what-if-lost")["records"] == 0)
+        self.assertEqual(eu.door.metrics()['confman_region_up{peer="us"}'], 1)
+
+    def test_a_region_of_another_federation_is_refused(self):
+        eu, us = self.clusters(eu=1, us=1)
+        for r in eu, us:
+            r.cli("region", "add", r.name)
+        self.assertIn("another federation",
+                      eu.cli("region", "add", "us", "--peer", us.peers[0], status=1))
+        self.assertIn("host:port", eu.cli("region", "add", "us", "--peer", "0.0.0.0:1", status=1))
+        self.assertEqual([r["name"] for r in eu.get("regions")["regions"]], ["eu"])
+
+
+class Streams(Regions):
+    def test_a_third_region_relays(self):
+        eu, us, ap = self.regions(eu=1, us=1, ap=1)
+        self.cut(eu, ap)
+        put(eu, "cause")
+        us.sees("r/cause", "v")
+        put(us, "effect")
+        ap.sees("r/effect", "v")
+        self.assertIn("cause", shared(ap.door))
+
+    def test_a_hub_carries_all_records(self):
+        hub, *spokes = self.regions("--region-hubs", "hub", hub=1, **dict.fromkeys("abcdefg", 1))
+        for r in spokes:
+            for i in range(20):
+                put(r, r.name + str(i))
+        self.assertEqual(len(self.equal()), 140)
+        self.assertGreater(metric(hub, "records_sent_total"),
+                           sum(metric(r, "records_sent_total") for r in spokes))
+
+    def test_more_than_the_credit_and_large_values(self):
+        eu, us = self.regions(eu=1, us=1)
+        us.door.kill()
+        for i in range(30):
+            put(eu, "large", os.urandom(500000).hex())
+        start(us.door)
+        self.equal()
+        self.assertEqual(metric(us, "comparisons_total"), 0)
+        eventually(lambda: not glob.glob(eu.door.data + "/outbox/*.records.*"), "the files go")
+
+    def test_an_emptied_outbox_leads_to_a_comparison(self):
+        eu, us = self.regions("--region-log-bytes", "4096", eu=1, us=1)
+        fill(eu, b"a", 1000)
+        self.equal()
+        us.door.kill()
+        eu.do("DELETE", "keys/r/a7")
+        fill(eu, b"b", 1000)
+        eventually(lambda: metric(eu, "outbox_bytes") <= 4096)
+        start(us.door)
+        self.assertEqual(len(self.equal()), 1999)
+        self.assertGreater(metric(us, "comparisons_total"), 0)
+        eventually(lambda: metric(eu, "tombstones") + metric(us, "tombstones") == 0)
+
+    def test_leaders_die_while_both_regions_write(self):
+        regions = self.regions(eu=3, us=3)
+        acknowledged, stop = set(), threading.Event()
+
+        def write(m):
+            for i in range(1 << 30):
+                key = "%s-%d" % (m.name, i)
+                with contextlib.suppress(OSError):
+                    if request(m.port, "PUT", "/v1/keys/r/" + key, "v").status < 300:
+                        acknowledged.add(key)
+                if stop.wait(0.02):
+                    return
+        writers = [threading.Thread(target=write, args=[m]) for m in self.all.members]
+        self.addCleanup(stop.set)
+        for w in writers:
+            w.start()
+        for r in regions * 3:
+            victim, enough = leader(r), len(acknowledged) + 100
+            victim.kill()
+            leader(r)
+            eventually(lambda: len(acknowledged) > enough)
+            start(victim)
+        stop.set()
+        for w in writers:
+            w.join()
+        self.assertEqual(acknowledged - set(self.equal()), set())
+        self.assertEqual(losers(regions[0]), set())
+
+    def test_a_member_that_got_a_checkpoint_leads(self):
+        eu, us = self.regions(eu=3, us=1)
+        late = eu.members[2]
+        late.stop()
+        fill(us, b"a", 500)
+        self.equal()
+        for m in eu.members[:2] * 2:    # each stop writes a checkpoint and lets the log go
+            fill(eu, m.name.encode(), 100)
+            m.stop()
+            start(m)
+        late.args += ["--leader-priority", "1"]
+        start(late)
+        eventually(lambda: leader(eu) is late)
+        self.assertIn("installed", late.log())
+        put(us, "there")
+        put(eu, "here")
+        self.assertEqual(len(self.equal()), 702)
+
+    def test_repairs_run_by_themselves_and_conflicts_are_bounded(self):
+        eu, us = self.regions("--region-repair-seconds=1", "--region-conflicts-max=10", eu=1, us=1)
+        self.cut(eu, us)
+        fill(eu, b"k", 30, b"eu")
+        fill(us, b"k", 30, b"us")
+        self.equal()
+        eventually(lambda: metric(eu, "conflicts") == 10)
+        self.assertIn("10 conflicts", alarm(eu, "conflicts"))
+        self.assertGreaterEqual(metric(eu, "conflicts_dropped_total"), 20)
+        eventually(lambda: metric(eu, "comparisons_total") >= 3)
+        self.assertEqual(metric(eu, "repaired_total"), 0)
+
+
+def crc32c(data):
+    crc = 0xffffffff
+    for byte in data:
+        crc ^= byte
+        for _ in range(8):
+            crc = crc >> 1 ^ (0x82f63b78 if crc & 1 else 0)
+    return crc ^ 0xffffffff
+
+
+class BadInput(Regions):
+    def serve_changed(self, place, byte, checksums=True):
+        """eu serves a record with one byte changed, and a good one behind it."""
+        eu, us = self.regions(eu=1, us=1)
+        eventually(lambda: metric(eu, "outbox_bytes") == 0)
+        us.door.stop()
+        put(eu, "odd")
+        put(eu, "next")
+        eu.door.stop()
+        path, = glob.glob(eu.door.data + "/outbox/*.records.*")
+        with open(path, "r+b") as f:
+            head, entries = f.read(32), bytearray(f.read())
+            entries[place(entries)] = byte
+            if checksums:
+                head = head[:24] + struct.pack("<I", crc32c(entries))
+                head += struct.pack("<I", crc32c(head))
+            f.seek(0)
+            f.write(head + entries)
+        start(eu.door)
+        start(us.door)
+        return eu, us
+
+    def test_an_unknown_epoch_pauses_the_stream(self):
+        _, us = self.serve_changed(lambda entries: 2, 99)
+        self.assertIn("needs epoch 99", alarm(us, "epoch"))
+        self.assertEqual(shared(us.door), {})
+
+    def test_an_unknown_kind_pauses_the_stream(self):
+        _, us = self.serve_changed(lambda entries: entries.index(b"r/odd") - 3, 200)
+        self.assertRegex(alarm(us, "release"), "kind 200.*Upgrade")
+        self.assertEqual(shared(us.door), {})
+
+    def test_a_damaged_outbox_is_replaced_by_a_comparison(self):
+        eu, _ = self.serve_changed(lambda entries: -1, 0, checksums=False)
+        self.assertEqual(self.equal(), dict(odd="v", next="v"))
+        self.assertIn("checksum", alarm(eu, "outbox"))
+
+    def test_another_seal_key_is_refused(self):
+        eu, us = self.clusters(eu=1, us=1)
+        us.door.stop()
+        with open(us.door.args[us.door.args.index("--seal-key-file") + 1], "w") as f:
+            f.write(os.urandom(32).hex())
+        start(us.door)
+        eu.cli("region", "add", "eu")
+        self.assertIn("seal key", eu.cli("region", "add", "us", "--peer", us.peers[0], status=1))
+
+    def test_an_unreachable_region_waits_until_it_is_withdrawn(self):
+        eu, us = self.clusters(eu=1, us=1)
+        us.door.kill()
+        eu.cli("region", "add", "eu")
+        self.assertEqual(eu.ask("PUT", "regions/us?wait_ms=500", dict(peers=us.peers)).status, 504)
+        self.assertIn("withdraw", alarm(eu, "pending"))
+        eu.cli("region", "withdraw")
+        self.assertEqual(eu.get("regions")["alarms"], [])
+
+
+class Origins(Regions):
+    def test_one_region_is_restored_from_a_backup(self):
+        eu, us, ap = self.regions(eu=1, us=1, ap=1)
+        backup, m = self.all.folder + "/backup.snap", eu.door
+        put(eu, "deleted")
+        eu.cli("snapshot", "save", backup)
+        put(eu, "after")
+        eu.do("DELETE", "keys/r/deleted")
+        self.equal()
+        m.kill()
+        m.wipe()
+        subprocess.run([confman_bin(), "snapshot", "restore", backup, "--data-dir", m.data,
+                        "--name", m.name, "--initial-cluster", "%s=%s" % (m.name, m.peer),
+                        "--initial-cluster-token", TOKEN], check=True, capture_output=True)
+        start(m)
+        self.assertEqual(set(self.equal()), {"after"})
+        put(eu, "again")
+        ap.do("PUT", "config/pool", dict(value=1))
+        self.assertEqual(set(self.equal()), {"after", "again"})
+
+    def set_back(self, new_writes):
+        eu, us = self.regions(eu=1, us=1)
+        put(eu, "common")
+        eu.door.stop()
+        shutil.copytree(eu.door.data, eu.door.data + ".old")
+        start(eu.door)
+        for i in range(10):
+            put(eu, "old%d" % i)
+        self.equal()
+        eventually(lambda: metric(us, "outbox_bytes") == 0)
+        us.door.stop()
+        eu.door.kill()
+        eu.door.wipe()
+        os.rename(eu.door.data + ".old", eu.door.data)
+        start(eu.door)
+        for i in range(new_writes):
+            put(eu, "new%d" % i)
+        start(us.door)
+        eu.sees("r/old9", "v")
+        self.assertEqual(len(self.equal()), 11 + new_writes)
+
+    def test_a_disk_is_set_back_and_stays_behind(self):
+        self.set_back(5)
+
+    def test_a_disk_is_set_back_and_overtakes(self):
+        self.set_back(20)
+
+    def test_full_tombstones_expel_a_region_that_then_returns(self):
+        eu, us, ap = self.regions("--region-tombstones-max=4", "--region-expel-seconds=5",
+                                  eu=1, us=1, ap=1)
+        fill(eu, b"k", 6)
+        self.equal()
+        self.cut(ap, eu)
+        self.cut(ap, us)
+        put(ap, "k0", "late")
+        for i in range(6):
+            eu.do("DELETE", "keys/r/k%d" % i)
+        eventually(lambda: len(eu.get("regions")["regions"]) == 2, "ap is expelled")
+        eventually(lambda: metric(eu, "tombstones") == 0)
+        self.assertIn("kind=tombstones", eu.door.log())
+        self.assertEqual(self.equal(), {})
+        self.assertIn(("r/k0", "expelled"), losers(ap))
+
+    def test_two_regions_remove_each_other(self):
+        eu, us = self.regions(eu=1, us=1)
+        self.cut(eu, us)
+        for one, other in (eu, us), (us, eu):
+            one.cli("region", "remove", other.name, "--force")
+            put(one, one.name)
+        self.all.proxy.tell("heal")
+        self.assertIn("rejoin", alarm(us, "split"))
+        us.cli("region", "rejoin", "--from", "eu")
+        self.assertEqual(set(self.equal()), {"eu"})
+        self.assertIn(("r/us", "expelled"), losers(us))
+
+
+class Homes(Regions):
+    def test_a_region_hands_over_drains_and_leaves(self):
+        eu, us = self.regions(eu=1, us=3)
+        put(eu, "stays")
+        self.assertIn("home", eu.cli("region", "remove", "eu", status=1))
+        us.cli("region", "home", "confman/", "us")
+        us.cli("region", "drain", "eu")
+        self.assertEqual(eu.ask("PUT", "keys/r/no", "v").status, 503)
+        eu.cli("region", "rejoin")
+        put(eu, "too")
+        us.cli("region", "remove", "eu")
+        eventually(lambda: len(us.get("regions")["regions"]) == 1)
+        self.assertEqual(set(shared(us.door)), {"stays", "too"})
+        us.do("PUT", "config/pool", dict(value=1))
+
+    def test_a_home_moves_by_itself_only_when_a_majority_misses_it(self):
+        eu, us, ap = self.regions("--region-failover-seconds=5", "--region-trust=8",
+                                  eu=1, us=1, ap=1)
+        self.cut(eu, us)
+        self.assertIn("configs, flags and secrets", alarm(us, "home_away"))
+        alarm(us, "trust")
+        self.assertEqual(home(us), "eu")
+        self.cut(eu, ap)
+        eventually(lambda: home(ap) == "us", "us takes over")
+        ap.do("PUT", "config/pool", dict(value="new home"))
+        eu.do("PUT", "config/pool", dict(value="old home"))
+        self.equal()
+        self.assertEqual((home(eu), eu.get("config/pool")["value"]), ("us", "new home"))
+        self.assertIn("moved", {why for key, why in losers(us) if key.endswith("pool")})
+
+
+class Clocks(Regions):
+    def regions(self, *args, **sizes):
+        """The members of the first region get clocks that set_clock moves."""
+        library, = glob.glob("/usr/lib/*/faketime/libfaketimeMT.so.1")
+        members = self.clusters(*args, **sizes)[0].members
+        for m in members:
+            m.kill()
+            self.set_clock(m, 0)
+            words = ["env", "LD_PRELOAD=" + library, "FAKETIME_DONT_FAKE_MONOTONIC=1",
+                     "FAKETIME_NO_CACHE=1", "FAKETIME_TIMESTAMP_FILE=%s/clock" % m.folder]
+            m.command = (words + m.command()).copy
+            m.start()
+        return self.join()
+
+    @staticmethod
+    def set_clock(member, seconds):
+        with open(member.folder + "/clock.new", "w") as f:
+            f.write("%+d\n" % seconds)
+        os.rename(f.name, member.folder + "/clock")
+
+    def write_ahead(self, seconds):
+        eu, us = self.regions(eu=1, us=1)
+        self.set_clock(eu.door, seconds)
+        put(eu, "ahead")
+        self.set_clock(eu.door, 0)
+        self.assertRegex(alarm(us, "clock_ahead"), r"\d+ s ahead.*accept-clock.*restamp")
+        self.assertEqual(shared(us.door), {})
+        return eu, us
+
+    def test_waiting(self):
+        self.write_ahead(10)
+        self.assertEqual(set(self.equal()), {"ahead"})
+
+    def test_accepting(self):
+        _, us = self.write_ahead(3600)
+        us.cli("region", "accept-clock")
+        us.sees("r/ahead", "v")
+        put(us, "ahead", "later")
+        self.assertEqual(self.equal(), {"ahead": "later"})
+
+    def test_restamping(self):
+        eu, us = self.write_ahead(3600)
+        eu.cli("region", "restamp")
+        self.assertEqual(set(self.equal()), {"ahead"})
+        self.assertEqual(us.get("regions")["alarms"], [])
+
+    def test_an_outvoted_leader_refuses_shared_writes(self):
+        eu, _, _ = self.regions(eu=1, us=1, ap=1)
+        self.set_clock(eu.door, 3600)
+        alarm(eu, "clock_skew")
+        self.assertEqual(eu.ask("PUT", "keys/r/no", "v").json["code"].lower(), "region_clock_skew")
+        eu.do("PUT", "keys/local", "v")
+        self.set_clock(eu.door, 0)
+        put(eu, "yes")
+        self.assertEqual(set(self.equal()), {"yes"})
+
+    def test_an_outvoted_leader_hands_over_and_its_clock_stamps_nothing(self):
+        eu, us = self.regions(eu=3, us=1)
+        eu.door = leader(eu)
+        self.set_clock(eu.door, 3600)
+        eventually(lambda: leader(eu) is not eu.door, "another member leads")
+        self.assertIn("clock is wrong", eu.door.log())
+        put(eu, "through-the-follower")
+        self.assertEqual(len(self.equal()), 1)
+
+
+if __name__ == "__main__":
+    main()
