@@ -311,6 +311,7 @@ int run_txn(const struct options *o, struct arena *arena);
 int run_lease(const struct options *o, struct arena *arena);
 int run_member(const struct options *o, struct arena *arena);
 int run_value(const struct options *o, struct arena *arena);
+int run_region_review(const struct options *o, bool restore);
 int run_region(const struct options *o, struct arena *arena);
 int run_cluster(const struct options *o, struct arena *arena);
 int run_snapshot(const struct options *o, struct arena *arena);

@@ -34,7 +34,7 @@ static const struct option {
     OPTION("session", session, TEXT, "FILE",
            "keeps a token to read your own writes in any region (CONFMAN_SESSION)"),
     OPTION("consistency", consistency, TEXT, "LEVEL",
-           "linearizable, serializable, session or home"),
+           "linearizable, serializable, session, home or GLOBAL_QUORUM"),
     OPTION("confirm-deletions", confirm_deletions, NUMBER, "N",
            "allow deleting up to N keys that regions share"),
     OPTION("help", help, FLAG, "", "this text"),

@@ -25,7 +25,7 @@ static void print_each(const json_t *a, const char *list, void (*print)(const js
 static void print_region(const json_t *r)
 {
     printf("%-12s ", cell(r, "name"));
-    printf("%-11s", cell(r, "state"));
+    printf("%-11s", cell(r, strcmp(cell(r, "state"), "up") == 0 ? "health" : "state"));
     if (json_is_true(json_object_get(r, "self")))
         puts(" (this region)");
     else
@@ -245,6 +245,9 @@ static int ask(const struct options *o, const struct verb *v, struct arena *aren
 
 int run_region(const struct options *o, struct arena *arena)
 {
+    bool restores = strcmp(o->args[0], "restore-all") == 0;
+    if (restores || strcmp(o->args[0], "discard-all") == 0)
+        return run_region_review(o, restores);
     for (const struct verb *v = verbs; v < verbs + sizeof(verbs) / sizeof(*verbs); v++) {
         const char *page = NULL;
         int status;

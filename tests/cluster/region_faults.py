@@ -11,6 +11,9 @@ import subprocess
 import threading
 import unittest
 
+import dns.message
+import dns.query
+
 from cluster import TOKEN
 from etcd_api import pb
 from node import confman_bin, main
@@ -323,6 +326,20 @@ class Origins(Regions):
         ap.do("PUT", "config/pool", dict(value=1))
         self.assertEqual(set(self.equal()), {"after", "again"})
 
+    def test_a_region_loses_all_its_disks(self):
+        eu, us = self.regions(eu=1, us=1)
+        put(us, "old")
+        self.equal()
+        us.door.kill()
+        us.door.wipe()
+        start(us.door)
+        eventually(lambda: "has no data" in alarm(eu, "away"))
+        eu.cli("region", "remove", "us", "--force")
+        eu.cli("region", "add", "us", "--peer", us.peers[0])
+        self.equal()
+        put(us, "new")
+        self.assertEqual(set(self.equal()), {"old", "new"})
+
     def set_back(self, new_writes):
         eu, us = self.regions(eu=1, us=1)
         put(eu, "common")
@@ -357,7 +374,8 @@ class Origins(Regions):
         self.equal()
         self.cut(ap, eu)
         self.cut(ap, us)
-        put(ap, "k0", "late")
+        for key in "k0", "k1", "unwanted":
+            put(ap, key, "late")
         for i in range(6):
             eu.do("DELETE", "keys/r/k%d" % i)
         eventually(lambda: len(eu.get("regions")["regions"]) == 2, "ap is expelled")
@@ -365,6 +383,10 @@ class Origins(Regions):
         self.assertIn("kind=tombstones", eu.door.log())
         self.assertEqual(self.equal(), {})
         self.assertIn(("r/k0", "expelled"), losers(ap))
+        self.assertIn("discarded: 1,", ap.cli("region", "discard-all", "ap", "r/un"))
+        put(ap, "k1", "newer")
+        self.assertIn("restored: 1, left: 1", ap.cli("region", "restore-all", "ap", status=1))
+        self.assertEqual(self.equal(), dict(k0="late", k1="newer"))
 
     def test_two_regions_remove_each_other(self):
         eu, us = self.regions(eu=1, us=1)
@@ -404,10 +426,116 @@ class Homes(Regions):
         self.cut(eu, ap)
         eventually(lambda: home(ap) == "us", "us takes over")
         ap.do("PUT", "config/pool", dict(value="new home"))
-        eu.do("PUT", "config/pool", dict(value="old home"))
+        for value in "old home", "old home again":
+            eu.do("PUT", "config/pool", dict(value=value))
         self.equal()
         self.assertEqual((home(eu), eu.get("config/pool")["value"]), ("us", "new home"))
         self.assertIn("moved", {why for key, why in losers(us) if key.endswith("pool")})
+        us.cli("region", "restore-all", "eu", "confman/config/", "--force")
+        self.assertEqual(us.get("config/pool")["value"], "old home again")
+
+
+class Health(Regions):
+    def becomes(self, seen_from, region, health):
+        return eventually(lambda: [r["reason"] for r in seen_from.get("regions")["regions"]
+                                   if (r["name"], r["health"]) == (region.name, health)],
+                          "%s is %s" % (region.name, health))[0]
+
+    def test_a_majority_decides_that_a_region_is_down(self):
+        eu, us, ap = self.regions(eu=1, us=1, ap=1)
+        self.becomes(eu, ap, "up")
+        self.cut(eu, ap)
+        eventually(lambda: "some regions do not hear it" in self.becomes(eu, ap, "up"))
+        self.cut(us, ap)
+        self.becomes(eu, ap, "down")
+        self.becomes(ap, ap, "up")
+        self.equal()
+        self.assertIn("ap is recovering", alarm(eu, "health"))
+        self.becomes(eu, ap, "up")
+
+    def test_a_degraded_region_sheds_bulk_work(self):
+        eu, us = self.regions(eu=3, us=1)
+        for i in range(101):
+            eu.do("PUT", "config/k%d" % i, dict(value=i))
+        eu.do("PUT", "services/web/w1", dict(address="127.0.0.1", port=80))
+        eu.members[2].stop()
+        self.assertIn("member is down", self.becomes(us, eu, "degraded"))
+        self.becomes(eu, eu, "degraded")
+        self.assertEqual(eu.ask("GET", "export").json["code"], "region_degraded")
+        self.assertEqual(len(eu.get("config?limit=1000")["items"]), 100)
+        self.assertEqual(eu.cli("config", "list").count("k100"), 1)
+        question = dns.message.make_query("web.service.consul", "A")
+        eventually(lambda: dns.query.tcp(question, "127.0.0.1", 30, eu.dns).answer[0].ttl == 5)
+        start(eu.members[2])
+        self.becomes(eu, eu, "up")
+        eu.do("GET", "export")
+
+
+class Quorum(Regions):
+    KEY = "keys/r/k?consistency=GLOBAL_QUORUM"
+
+    def test_a_write_outlives_its_region(self):
+        eu, us, ap = self.regions(eu=1, us=3, ap=1)
+        self.assertEqual(eu.ask("PUT", self.KEY.replace("r/", ""), "v").json["code"], "quorum_keys")
+        us.do("PUT", "config/pool?consistency=GLOBAL_QUORUM", dict(value=1))
+        ap.door.kill()
+        eu.cli("put", "r/k", "safe", "--consistency", "GLOBAL_QUORUM")
+        eu.door.kill()
+        self.assertEqual(us.ask("PUT", self.KEY, "alone").json["code"], "quorum_unreachable")
+        start(ap.door)
+        self.assertEqual(ap.do("GET", self.KEY).body, b"safe")
+        self.assertEqual(ap.get("config/pool?consistency=GLOBAL_QUORUM")["value"], 1)
+
+    def test_an_unknown_outcome_can_be_asked_for(self):
+        eu, us = self.regions(eu=1, us=1)
+        us.door.stop()
+        us.door.args.append("--store-bytes-max=1")  # it answers, and takes no record
+        us.door.start()
+        eventually(lambda: "no space" in us.door.log())
+        self.all.settle()
+        unknown = eu.ask("PUT", self.KEY, "v")
+        self.assertEqual((unknown.status, unknown.json["code"]), (504, "quorum_unknown"))
+        key = unknown.json["detail"].split("Idempotency-Key: ")[1].rstrip(")")
+        alarm(us, "no_space")
+        self.assertEqual(eu.ask("PUT", self.KEY, "v", idempotency_key=key).status, 504)
+        self.assertEqual(eu.ask("GET", self.KEY).status, 503)
+        us.door.stop()
+        us.door.args.pop()
+        start(us.door)
+        self.all.settle()
+        for r in eu, us:
+            self.assertEqual(r.ask("PUT", self.KEY, "v", idempotency_key=key).json["code"],
+                             "region_repeated")
+
+    def test_one_key_is_linearizable_while_links_are_cut(self):
+        """Numbers are written in turn through all regions; no read may go back."""
+        regions = self.regions(eu=1, us=1, ap=1)
+        regions[0].do("PUT", self.KEY, "0")
+        known, stale, stop = [0], [], threading.Event()
+
+        def read(r):
+            while not stop.wait(0.02):
+                least, answer = max(known), r.ask("GET", self.KEY)
+                if answer.status == 200:
+                    (known if int(answer.body) >= least else stale).append(int(answer.body))
+        readers = [threading.Thread(target=read, args=[r]) for r in regions]
+        self.addCleanup(stop.set)
+        for t in readers:
+            t.start()
+        for number in range(1, 61):
+            away = regions[number // 10 % 3]
+            others = [r for r in regions if r is not away]
+            if number % 10 == 0:
+                self.all.proxy.tell("heal")
+                for r in others[:1 + number // 10 % 2]:
+                    self.cut(away, r)
+            eventually(lambda: others[number % 2].ask("PUT", self.KEY, str(number)).status < 300)
+            known.append(number)
+        stop.set()
+        for t in readers:
+            t.join()
+        self.assertEqual(stale, [])
+        self.assertGreater(len(known), 100)
 
 
 class Clocks(Regions):
@@ -454,7 +582,7 @@ class Clocks(Regions):
         eu, us = self.write_ahead(3600)
         eu.cli("region", "restamp")
         self.assertEqual(set(self.equal()), {"ahead"})
-        self.assertEqual(us.get("regions")["alarms"], [])
+        eventually(lambda: not us.get("regions")["alarms"])
 
     def test_an_outvoted_leader_refuses_shared_writes(self):
         eu, _, _ = self.regions(eu=1, us=1, ap=1)

@@ -137,11 +137,23 @@ class Run:
                 while len(seen) < LAG_SAMPLES:
                     for event in next(answers).events:
                         seen[event.kv.key.decode()[2:]] = time.monotonic()
-        ms = [1000 * (at - self.acknowledged[k]) for k, at in seen.items() if k in self.acknowledged]
+        ms = [1000 * (at - self.acknowledged[k]) for k, at in seen.items()
+              if k in self.acknowledged]
         print("lag %s to %s, %d ms one way: median %.1f ms, 99th percentile %.1f ms" % (
             source, target, ONE_WAY_MS[source, target], statistics.median(ms),
             statistics.quantiles(ms, n=100)[-1]))
         self.settle(*NAMES)
+
+    def quorum(self):
+        level, took = [("consistency", "GLOBAL_QUORUM")], {"write": [], "read": []}
+        with contextlib.closing(self.door("eu").api()) as api:
+            for kind, call, request in [("write", api.Put, pb.PutRequest(key=b"r/quorum")),
+                                        ("read", api.Range, pb.RangeRequest(key=b"r/quorum"))] * 15:
+                began = time.monotonic()
+                call(request, metadata=level, timeout=PATIENCE)
+                took[kind].append(1000 * (time.monotonic() - began))
+        print("GLOBAL_QUORUM in eu, medians:",
+              ", ".join("%s %.0f ms" % (kind, statistics.median(ms)) for kind, ms in took.items()))
 
     def cuts(self):
         with self.writing(*NAMES):
@@ -180,7 +192,8 @@ class Run:
 
     def return_from_disk(self, lost):
         self.start("ap")
-        eventually(lambda: "removed" in [a["kind"] for a in self.door("ap").get("regions")["alarms"]])
+        eventually(lambda: "removed" in [a["kind"] for a in
+                                         self.door("ap").get("regions")["alarms"]])
         self.door("ap").region("rejoin")
         assert self.settle(*NAMES).isdisjoint(lost)
         review = {c["key"][2:] for c in self.door("ap").get("conflicts?limit=1000")["items"]}
@@ -203,6 +216,7 @@ class Run:
         self.settle(*NAMES)
         for pair in ONE_WAY_MS:
             self.lag(*pair)
+        self.quorum()
         self.cuts()
         self.return_from_disk(self.lose_ap(under_load=False))
         self.lose_ap(under_load=True)

@@ -52,7 +52,7 @@ class WithoutRegions(ServerTest):
             return a.status
         for level in ("session", "home", "LOCAL_QUORUM", "bounded&max_staleness_ms=9000"):
             self.assertEqual(status("config?consistency=" + level), 200, level)
-        self.assertEqual(status("config?consistency=GLOBAL_QUORUM"), 501)
+        self.assertEqual(status("config?consistency=GLOBAL_QUORUM"), 200)
         self.assertEqual(status("config?consistency=bounded"), 400)
         self.assertEqual((status("regions"), status("conflicts")), (200, 200))
         self.assertEqual(status("regions:share", "POST", dict(prefix="a/")), 404)
@@ -117,8 +117,8 @@ class Doors(ThreeRegions):
         token = dict(call.trailing_metadata())[SESSION]
         read = pb.RangeRequest(key=b"orders/2")
         self.assertEqual(self.kv(self.ap).Range(read, metadata=[(SESSION, token)]).count, 1)
-        with self.assertRaisesRegex(grpc.RpcError, "UNIMPLEMENTED"):
-            self.kv(self.ap).Range(read, metadata=[("consistency", "GLOBAL_QUORUM")])
+        found = self.kv(self.ap).Range(read, metadata=[("consistency", "GLOBAL_QUORUM")])
+        self.assertEqual(found.count, 1)
         a = request(self.ap.door.port, "POST", "/v3/kv/range",
                     dict(key=base64.b64encode(b"orders/2").decode()),
                     {"grpc-metadata-consistency": "home"})

@@ -286,7 +286,9 @@ enum dns_code zone_service(struct lookup *l, size_t n)
         catalog_service(other ? other->catalog : l->catalog, SPAN(CATALOG_NS), name);
     if (!s || (l->view->may && !l->view->may(l->view->context, s)))
         return DNS_NXDOMAIN;
+    l->answer->ttl_s = l->view->regions && l->view->regions->degraded ? ZONE_GEO_SHORT_TTL_S : 0;
     put_records(l, s, tag, CATALOG_WARNING);
+    l->answer->ttl_s = 0;
     if (l->answer->counts[DNS_ANSWERS] || !tag.len || has_tag(s, tag) || leads_to_tag(s, tag))
         return DNS_OK;
     return DNS_NXDOMAIN;

@@ -61,10 +61,11 @@ enum consistency {
     CONSISTENCY_SESSION,
     CONSISTENCY_BOUNDED,
     CONSISTENCY_HOME,
+    CONSISTENCY_GLOBAL,
 };
 
 /* Reads the name of a level, in any letter case. has_bound: max_staleness_ms came with it.
- * ERR_CONSISTENCY, ERR_GLOBAL_QUORUM. */
+ * ERR_CONSISTENCY. */
 enum err consistency_read(struct span word, bool has_bound, uint8_t *level) MUST_CHECK;
 
 /* Removes the first parameter of that name from a query. False: there is none. */

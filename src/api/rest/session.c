@@ -22,6 +22,7 @@ enum err consistency_read(struct span word, bool has_bound, uint8_t *level)
         { "session", CONSISTENCY_SESSION },
         { "bounded", CONSISTENCY_BOUNDED },
         { "home", CONSISTENCY_HOME },
+        { "global_quorum", CONSISTENCY_GLOBAL },
         { "", CONSISTENCY_DEFAULT },
     };
     for (size_t i = 0; i < sizeof(levels) / sizeof(*levels); i++) {
@@ -30,7 +31,7 @@ enum err consistency_read(struct span word, bool has_bound, uint8_t *level)
         *level = (uint8_t)levels[i].level;
         return *level == CONSISTENCY_BOUNDED && !has_bound ? ERR_CONSISTENCY : ERR_OK;
     }
-    return http_is_word(word, "global_quorum") ? ERR_GLOBAL_QUORUM : ERR_CONSISTENCY;
+    return ERR_CONSISTENCY;
 }
 
 bool watch_token_read(struct span text, struct span *region, int64_t *revision)

@@ -259,6 +259,8 @@ static struct catalog_choice fit_of(const struct catalog_wish *w, struct span na
         c.fit = (other ? other->avoided : w->regions->avoided) ? CATALOG_FIT_AVOIDED : CATALOG_FIT;
     else
         c.fit = c.service ? CATALOG_FIT_FAILING : CATALOG_FIT_EMPTY;
+    if (c.fit == CATALOG_FIT && (other ? other->degraded : w->regions->degraded))
+        c.fit = CATALOG_FIT_DEGRADED;
     return c;
 }
 

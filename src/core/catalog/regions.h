@@ -53,12 +53,14 @@ struct catalog_region {
     const struct catalog *catalog;
     int64_t age_ms; /* since it was last heard */
     bool avoided;   /* it should get no traffic */
+    bool degraded;
 };
 struct catalog_regions {
     struct span self;
     struct catalog_region *items; /* the others: nearest first, those that are away last */
     size_t n;
     bool avoided;   /* this region should get no traffic */
+    bool degraded;
     bool unsettled; /* that has changed lately for some region */
 };
 
@@ -75,6 +77,7 @@ const struct catalog_region *catalog_failover(const struct catalog *here,
 /* How well a region can serve a service, best first. */
 enum catalog_fit {
     CATALOG_FIT,
+    CATALOG_FIT_DEGRADED,
     CATALOG_FIT_AVOIDED, /* it has healthy instances, as far as is known */
     CATALOG_FIT_FAILING,
     CATALOG_FIT_EMPTY,

@@ -44,6 +44,14 @@ enum feed_refusal {
 
 /* What a region says of itself in a HEARTBEAT. Append, never renumber. */
 enum feed_state { FEED_UP, FEED_JOINING, FEED_RECOVERING, FEED_DRAINED, FEED_OUT, FEED_STATES };
+enum feed_fault {
+    FEED_NO_FAULT,
+    FEED_MEMBER_DOWN,
+    FEED_OVERLOADED,
+    FEED_NO_SPACE,
+    FEED_WRONG_CLOCK,
+    FEED_FAULTS
+};
 
 #define U8(x) uint8_t x;
 #define FLAG(x) bool x;

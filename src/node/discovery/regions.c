@@ -7,8 +7,7 @@
 #include "node/region/region.h"
 
 enum {
-    STEP_US = 2000,    /* of loading or publishing in one turn */
-    RETURN_MS = 10000, /* a region that was down gets traffic after it has been up so long */
+    STEP_US = 2000, /* of loading or publishing in one turn */
     UNSETTLED_MS = 120000,
     WRITES_MAX = 1000, /* pieces that are published in one second */
     DISTANCE_STEP_US =
@@ -17,7 +16,6 @@ enum {
 
 struct standing {
     bool was_up, avoided;
-    int64_t return_ms;
 };
 
 struct mirror {
@@ -186,16 +184,11 @@ static void work(void *context)
 }
 
 /* Whether a region should get no traffic, as this member sees it. */
-static bool avoids(struct remote *r, const struct region_status *all, struct span name,
-                   struct standing *s)
+static bool avoids(struct remote *r, enum region_health health, struct standing *s)
 {
     int64_t now = loop_now_ms(r->node->loop);
-    bool up = false, before = s->avoided;
-    for (size_t i = 0; i < all->n_regions; i++)
-        up = up || (span_equal(all->regions[i].name, name) && !strcmp(all->regions[i].state, "up"));
-    if (!up && s->was_up)
-        s->return_ms = now + RETURN_MS;
-    s->avoided = !up || now < s->return_ms;
+    bool up = health <= REGION_IS_DEGRADED, before = s->avoided;
+    s->avoided = !up;
     if (s->was_up && s->avoided != before)
         r->settled_ms = now + UNSETTLED_MS;
     s->was_up = s->was_up || up;
@@ -209,11 +202,12 @@ static void rank(struct remote *r)
     struct catalog_region items[REGIONS_MAX];
     int64_t distances[REGIONS_MAX];
     bool moved = false;
-    struct region_status status;
-    region_status(r->node, &r->node->turn, &status);
-    r->view.avoided = avoids(r, &status, r->view.self, &r->standing);
+    enum region_health own = region_standing(r->node, r->view.self).health;
+    r->view.avoided = avoids(r, own, &r->standing);
+    r->view.degraded = own == REGION_IS_DEGRADED;
     for (size_t i = 0; i < r->view.n; i++) {
         struct span name = span_text(r->mirrors[i].name);
+        enum region_health health = region_standing(r->node, name).health;
         int64_t age = region_silent_ms(r->node, name);
         int64_t distance =
             age > CATALOG_AWAY_MS ? age : region_round_trip_us(r->node, name) / DISTANCE_STEP_US;
@@ -223,7 +217,8 @@ static void rank(struct remote *r)
             distances[at] = distances[at - 1];
         }
         items[at] = (struct catalog_region){ name, r->mirrors[i].of.catalog, age,
-                                             avoids(r, &status, name, &r->mirrors[i].standing) };
+                                             avoids(r, health, &r->mirrors[i].standing),
+                                             health == REGION_IS_DEGRADED };
         distances[at] = distance;
     }
     for (size_t i = 0; i < r->view.n; i++) {

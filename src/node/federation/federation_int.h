@@ -10,12 +10,14 @@ enum {
     MOVE_WAIT_MS = 4000,      /* for a home that is moving */
     FORWARD_MS = 15000,       /* for the answer of a home */
     FORWARD_LONG_MS = 600000, /* the same for imports and rollbacks */
+    SHED_RETRY_MS = 10000,
     FORWARD_HOPS_MAX = 3,
     CALLS_MAX = 10000, /* that wait; that are forwarded; that other regions have sent: each */
 };
 
 #define HOME_KEY SPAN("confman/config/") /* stands for everything that shares its home */
 #define HOPS_HEADER "x-confman-hops"
+#define ID_HEADER "idempotency-key"
 #define AUTH_HEADER "x-confman-authenticated"
 #define METHOD_COMMAND "COMMAND" /* of a forwarded request: see delegate.c */
 #define TEXT(s) (int)((s).len < 200 ? (s).len : 200), (s).len ? (const char *)(s).data : ""
@@ -39,6 +41,9 @@ struct regional {
     int64_t confirm_deletions, hops;
     bool has_id, proposed;
     uint8_t id[REGION_REQUEST_BYTES];
+    struct span id_key; /* the idempotency key that id was made of */
+    bool from_here;     /* a member of this region has forwarded it */
+    struct quorum_call *quorum;
     bool forwardable;
     void (*go_on)(struct call *call); /* runs it here; NULL: it has to start over */
     struct span message;              /* of a gRPC call */
@@ -98,6 +103,12 @@ void forward_finish(struct regional *x); /* gives the answer, or the error, to t
 void forward_incoming(struct node *n, struct region_caller caller, struct span from,
                       const struct feed_request *r);
 void forward_end_all(struct node *n);
+
+/* ---- quorum.c ---- */
+
+bool quorum_wanted(const struct call *call);
+bool quorum_concerns(const struct request *r); /* it is about keys, users or roles */
+void quorum_begin(struct regional *x);
 
 /* ---- delegate.c ---- */
 

@@ -86,6 +86,8 @@ void forward_request(struct regional *x, const struct http_request *r, struct sp
     put_number(&headers, AUTH_HEADER, auth_enabled(n->machine.auth));
     put_number(&headers, "confirm_deletions", x->confirm_deletions);
     put_header(&headers, SPAN(SESSION_HEADER), session_text(&x->session, &x->call->arena));
+    if (x->id_key.len && quorum_wanted(x->call)) /* for the text of a refusal */
+        put_header(&headers, SPAN(ID_HEADER), x->id_key);
     for (size_t i = 0; i < r->header_count; i++)
         if (!stays_behind(r->headers[i].name))
             put_header(&headers, r->headers[i].name, r->headers[i].value);
@@ -114,7 +116,8 @@ static bool fits(const struct http_request *r, struct span user)
 void forward_call(struct regional *x, struct span region, int64_t timeout_ms,
                   void (*answered)(struct regional *x))
 {
-    const struct http_header at_home = { SPAN("consistency"), SPAN("home") };
+    const char *level = !region.len ? "local" : quorum_wanted(x->call) ? "global_quorum" : "home";
+    const struct http_header at_home = { SPAN("consistency"), span_text(level) };
     struct call *call = x->call;
     struct node *n = call->node;
     struct request who = { .type = REQUEST_TXN };
@@ -137,7 +140,8 @@ void forward_call(struct regional *x, struct span region, int64_t timeout_ms,
         call_end(call, e);
         return;
     }
-    e = call->rest ? rest_for_home(call->rest, n->machine.kv, &call->arena, &r, &detail) : ERR_OK;
+    if (call->rest && region.len)
+        e = rest_for_home(call->rest, n->machine.kv, &call->arena, &r, &detail);
     if (e != ERR_OK) {
         call_refuse_http(call, e, detail);
         return;
@@ -154,7 +158,9 @@ void forward_finish(struct regional *x)
     struct call *call = x->call;
     const struct http_answer *a = x->answer;
     int code = a ? a->status - RELAY_GRPC_OK : 0;
-    if (!a) {
+    if (!a && x->err == ERR_HOME_SILENT && quorum_wanted(call)) {
+        regional_refuse(call, ERR_QUORUM_UNKNOWN, "Idempotency-Key: %.*s", TEXT(x->id_key));
+    } else if (!a) {
         regional_refuse(call, x->err, "region %.*s", TEXT(x->target));
     } else if (call->rest ? a->status < 200 || a->status > 599 : code < 0 || code > GRPC_CODE_MAX) {
         call_end(call, ERR_HOME_SILENT);
@@ -258,6 +264,7 @@ void forward_incoming(struct node *n, struct region_caller caller, struct span f
     f->n_incoming++;
     snprintf(call->from->peer, sizeof(call->from->peer), "region:%.*s", TEXT(from));
     keep_request(call, r);
+    x->from_here = span_equal(from, regions_self(n->machine.regions));
     x->has_id = r->key.len == sizeof(x->id);
     if (x->has_id)
         memcpy(x->id, r->key.data, sizeof(x->id));

@@ -52,7 +52,9 @@ static void run_here(struct regional *x)
 {
     const struct region_state *s = x->call->node->machine.region;
     int64_t revision = x->has_id && !x->reads ? region_request_revision(s, x->id) : 0;
-    if (revision)
+    if (quorum_wanted(x->call))
+        quorum_begin(x);
+    else if (revision)
         regional_refuse(x->call, ERR_REGION_REPEATED, "revision %lld", (long long)revision);
     else if (session_admits(x))
         x->go_on(x->call);
@@ -113,6 +115,19 @@ static void take_id(struct regional *x, const struct http_request *r, struct spa
     buf_close(&b);
 }
 
+/* A write at a majority of regions always has a key, so that its outcome can be asked for. */
+static void identify(struct regional *x, const struct http_request *r)
+{
+    char key[2 * REGION_REQUEST_BYTES + 1];
+    if (!x->has_id && !x->id_key.len && !x->reads && quorum_wanted(x->call)) {
+        snprintf(key, sizeof(key), "%016llx%016llx", (unsigned long long)loop_random(),
+                 (unsigned long long)loop_random());
+        x->id_key = arena_copy(&x->call->arena, span_text(key));
+    }
+    if (!x->has_id && x->id_key.len)
+        take_id(x, r, x->id_key);
+}
+
 static enum err head(struct call *call, const struct http_request *r)
 {
     enum err e = ERR_OK;
@@ -120,11 +135,31 @@ static enum err head(struct call *call, const struct http_request *r)
         const struct http_header *h = &r->headers[i];
         if (span_equal(h->name, SPAN(SESSION_HEADER)))
             e = session_read(h->value, &call->arena, &regional_of(call)->session);
+        else if (span_equal(h->name, SPAN(ID_HEADER)))
+            regional_of(call)->id_key = arena_copy(&call->arena, h->value);
         else if (span_equal(h->name, SPAN("confirm_deletions")) &&
                  !number_read(h->value, &regional_of(call)->confirm_deletions))
             e = ERR_BAD_REQUEST;
     }
     return e;
+}
+
+/* A degraded region gives up bulk work first. Lists get short pages, for programs need them. */
+static bool shed(struct call *call)
+{
+    struct node *n = call->node;
+    struct rest_call *c = call->rest;
+    if (n->params.region_never_shed ||
+        region_standing(n, regions_self(n->machine.regions)).health != REGION_IS_DEGRADED)
+        return false;
+    if (c->route == ROUTE_CONFIG_LIST && c->limit > REST_PAGE_DEFAULT)
+        c->limit = REST_PAGE_DEFAULT;
+    if (c->route != ROUTE_EXPORT && !(c->change && c->change->import))
+        return false;
+    n->metrics.region_shed++;
+    call->retry_ms = SHED_RETRY_MS;
+    call_end(call, ERR_REGION_DEGRADED);
+    return true;
 }
 
 static bool rest(struct call *call, void (*go_on)(struct call *call))
@@ -133,7 +168,6 @@ static bool rest(struct call *call, void (*go_on)(struct call *call))
     struct regional *x = regional_of(call);
     bool streams = c->kind == REST_WATCH || c->kind == REST_PUSH || c->kind == REST_SNAPSHOT;
     bool at_home = c->consistency == CONSISTENCY_HOME || call->consistency == CONSISTENCY_HOME;
-    struct span key;
     enum err e = head(call, &call->http);
     if (e != ERR_OK || (streams && (at_home || call->from->relayed))) {
         call_refuse_http(call, e ? e : ERR_BAD_REQUEST, e ? NULL : "streams are not forwarded");
@@ -142,14 +176,15 @@ static bool rest(struct call *call, void (*go_on)(struct call *call))
     x->reads = !rest_modifies(c, &call->http);
     x->forwardable = !x->reads || at_home;
     x->confirm_deletions = c->confirm_deletions ? c->confirm_deletions : x->confirm_deletions;
-    if (!x->has_id && http_header_find(&call->http, "idempotency-key", &key))
-        take_id(x, &call->http, key);
+    identify(x, &call->http);
     if (rest_uses_home(c))
         session_touch(x, HOME_KEY, SPAN_NONE);
     else if (rest_uses_keys(c))
         session_touch_request(x, &c->request);
-    if ((!x->groups && !x->key.len) || !is_known(call))
+    if ((!x->groups && !x->key.len && !quorum_wanted(call)) || !is_known(call))
         return false;
+    if (shed(call))
+        return true;
     x->go_on = go_on;
     regional_wait(x, home_settled, MOVE_WAIT_MS, route);
     return true;
@@ -167,20 +202,22 @@ static bool message(struct call *call, struct request *r, struct span bytes)
     if (call->regional && call->regional->go_on)
         return false; /* it has been here */
     session_touch_request(&probe, r);
-    if ((!probe.groups && !probe.key.len) || !is_known(call))
+    bool global = quorum_wanted(call) && quorum_concerns(r);
+    if ((!probe.groups && !probe.key.len && !global) || !is_known(call))
         return false;
     struct regional *x = regional_of(call);
     x->groups = probe.groups;
     x->key = probe.key;
     x->reads = !request_writes(r);
-    x->forwardable = call->consistency == CONSISTENCY_HOME;
+    x->forwardable = call->consistency == CONSISTENCY_HOME || (global && !x->reads);
+    identify(x, &(struct http_request){ .path = span_text(call->method->path) });
     if (x->forwardable && !x->reads) { /* the keys that it writes decide, and must agree */
         enum err e = machine_region_verdict(&call->node->machine, r, &v);
         x->forwardable = e != ERR_REGION_MIXED && v.home.len;
         if (x->forwardable && !request_of_auth(r->type))
             x->key = arena_copy(&call->arena, v.key);
     }
-    if (!x->forwardable && !x->session.n && !call->bounded && x->groups)
+    if (!x->forwardable && !x->session.n && !call->bounded && x->groups && !global)
         return false;
     x->message = arena_copy(&call->arena, bytes);
     x->go_on = decode_again;

@@ -14,6 +14,8 @@ static void write_region(struct jsonw *w, const struct regions *regions,
     answer_text(w, "name", r->name);
     answer_bool(w, "self", r->self);
     answer_text(w, "state", span_text(r->state));
+    answer_text(w, "health", span_text(region_health_name(r->standing.health)));
+    answer_text(w, "reason", span_text(r->standing.reason));
     answer_bool(w, "connected", r->connected);
     answer_text(w, "error", span_text(r->error));
     answer_number(w, "silent_ms", r->silent_ms);

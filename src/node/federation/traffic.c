@@ -20,7 +20,8 @@ void traffic_explain(struct call *call)
 {
     static const char *const reasons[] = {
         [CATALOG_FIT] = "serving",
-        [CATALOG_FIT_AVOIDED] = "away, drained or catching up, or was so in the last 10 s",
+        [CATALOG_FIT_DEGRADED] = "serving, but degraded",
+        [CATALOG_FIT_AVOIDED] = "away, drained or catching up, or has just come back",
         [CATALOG_FIT_FAILING] = "no instance is healthy",
         [CATALOG_FIT_EMPTY] = "it has no instance",
         [CATALOG_FIT_UNKNOWN] = "there is no region of this name",

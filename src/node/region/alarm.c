@@ -83,6 +83,13 @@ static bool recent(const struct region *r, int64_t at_ms)
     return at_ms && room_now(r) - at_ms < REMEMBERED_MS;
 }
 
+static void check_health(struct region *r, struct span name, const struct verdict *v)
+{
+    if (v->served && v->standing.health != REGION_IS_UP)
+        alarms_raise(r, TROUBLE_HEALTH, name, "%.*s is %s: %s", SPAN_ARGS(name),
+                     region_health_name(v->standing.health), v->standing.reason);
+}
+
 static void check_remote(struct region *r, struct remote *x)
 {
     struct region_peer_status s = region_sync_peer(r->sync, x->name);
@@ -102,6 +109,8 @@ static void check_remote(struct region *r, struct remote *x)
     else if (silent_ms > REGION_AWAY_MS)
         alarms_raise(r, TROUBLE_AWAY, x->name, "%s has been silent for %lld s (%s)", name,
                      (long long)silent_ms / 1000, x->error[0] ? x->error : "it may have no leader");
+    else
+        check_health(r, x->name, &x->verdict);
     if (!remote_heard(r, x) || x->epoch != room_table(r)->epoch)
         return;
     if (s.forked)
@@ -213,6 +222,7 @@ void alarms_check(struct region *r)
             check_word(r, r->channels.items[i]);
         check_homes(r, room_table(r));
         check_proposal(r);
+        check_health(r, room_self(r), &r->verdict);
         check_self(r);
         intakes_raise(r);
     }

@@ -36,11 +36,21 @@ void channel_remove(struct region *r, struct channel *c)
         mem_free(&r->n->alloc, c, sizeof(*c));
 }
 
+struct channel *channel_with_id(const struct region *r, uint64_t id)
+{
+    for (size_t i = 0; i < r->channels.n; i++)
+        if (r->channels.items[i]->id == id)
+            return r->channels.items[i];
+    return NULL;
+}
+
 static void send_on(struct region *r, struct line *l, const struct feed_frame *f)
 {
     feed_encode(f, &r->frame);
     r->n->metrics.region_sent_bytes += r->frame.len;
     line_send(l, buf_all(&r->frame));
+    if (f->type == FEED_ANSWER) /* it may hold a secret */
+        mem_wipe(r->frame.data, r->frame.len);
     buf_shrink(&r->frame, KEEP_BYTES);
 }
 
@@ -156,7 +166,10 @@ static bool from_called(struct region *r, struct remote *x, const struct feed_fr
         intake_gone(r, x, f->gone.id);
         return true;
     case FEED_ANSWER:
-        request_answered(r, &x->channel, &f->answer);
+        request_answered(r, x->channel.id, &f->answer);
+        return true;
+    case FEED_VOTE:
+        quorum_voted(r, x, &f->vote);
         return true;
     case FEED_REPLY:
         region_sync_answer(r->sync, x->name, f->reply.bytes);
@@ -174,6 +187,9 @@ static bool from_caller(struct region *r, struct channel *c, const struct feed_f
     case FEED_CREDIT:
     case FEED_QUESTION:
         supply_frame(r, c, f);
+        return true;
+    case FEED_POLL:
+        quorum_polled(r, c, &f->poll);
         return true;
     case FEED_REQUEST:
         request_take(r, c, &f->request);

@@ -5,6 +5,7 @@
 
 enum {
     CLOCK_ROUND_TRIP_MS_MAX = 1000, /* a slower heartbeat tells too little of the sender's clock */
+    BEHIND_MS_MAX = 60000,          /* a paused stream must not keep traffic away for ever */
     PREFERRED_MS = 3 * HEARTBEAT_MS,
 };
 
@@ -14,6 +15,21 @@ static uint64_t age_ms(struct node *n)
 {
     bool replaying = n->machine.applied_index < replica_ready_index(n);
     return (uint64_t)(replaying ? REGION_NEVER_MS : replica_age_ms(n));
+}
+
+/* After a start: whether writes that the others made meanwhile may still be arriving. */
+static bool is_behind(const struct region *r)
+{
+    for (size_t i = 0; !r->verdict.served && i < r->remotes.n; i++) {
+        const struct remote *x = r->remotes.items[i];
+        if (!x->ever_heard && !x->error[0] && room_now(r) - x->heard_ms <= REGION_AWAY_MS)
+            return true;
+        for (size_t k = 0; remote_heard(r, x) && k < x->groups.n; k++)
+            if (!x->groups.items[k].complete_ms &&
+                room_now(r) - x->groups.items[k].awaited_ms < BEHIND_MS_MAX)
+                return true;
+    }
+    return false;
 }
 
 static enum feed_state own_state(const struct region *r)
@@ -37,7 +53,7 @@ static enum feed_state own_state(const struct region *r)
         if (region_comparing(m->region, rule->group))
             return FEED_RECOVERING;
     }
-    return FEED_UP;
+    return is_behind(r) ? FEED_RECOVERING : FEED_UP;
 }
 
 static void send_vectors(struct region *r, struct channel *c)
@@ -78,6 +94,7 @@ void heartbeat_send(struct region *r, struct channel *c)
         .epoch = t ? t->epoch : 0,
         .origin = regions_origin(n->machine.regions),
         .state = r->state,
+        .fault = r->fault,
         .takes_homes = n->params.region_failover_seconds != 0,
     };
     bool speaks = !c->member && h.age_ms <= REGION_AWAY_MS;
@@ -121,6 +138,21 @@ static void take_clock(struct region *r, struct channel *c, const struct feed_he
     c->clock_ms = now;
 }
 
+/* A cluster without a table at the address of a region is not that region, which has lost its disks.
+ * A new region is a moment behind those that have added it, so it gets some time. */
+static bool is_empty(const struct region *r, struct channel *c, const struct feed_heartbeat *h)
+{
+    const struct region_table *t = room_table(r);
+    if (h->epoch || !t || !c->remote || c->member || region_find(t, c->remote->name) < 0)
+        return false;
+    c->current = false;
+    if (room_now(r) - c->remote->heard_ms > REGION_AWAY_MS)
+        snprintf(c->remote->error, sizeof(c->remote->error),
+                 "%s: the cluster there has no data; remove the region and add it again",
+                 c->remote->url);
+    return true;
+}
+
 void heartbeat_take(struct region *r, struct channel *c, const struct feed_heartbeat *h)
 {
     const struct region_table *t = room_table(r);
@@ -128,9 +160,10 @@ void heartbeat_take(struct region *r, struct channel *c, const struct feed_heart
     uint64_t delay = h->echo_ms ? (uint64_t)room_now(r) - h->echo_ms : 0;
     take_clock(r, c, h);
     c->origin = h->origin;
+    c->fault = h->fault;
     c->delay_ms = delay < REGION_NEVER_MS ? (int64_t)delay : 0;
     c->current = h->age_ms <= REGION_AWAY_MS && !(t && region_ended_find(t, 0, h->origin));
-    if (h->age_ms > REGION_AWAY_MS)
+    if (h->age_ms > REGION_AWAY_MS || is_empty(r, c, h))
         return;
     c->fresh_ms = room_now(r);
     struct remote *x = speaker(r, c);
@@ -147,6 +180,9 @@ void heartbeat_take(struct region *r, struct channel *c, const struct feed_heart
     x->ever_heard = true;
     x->heard_ms = room_now(r);
     x->origin = h->origin;
+    x->fault = h->fault;
+    if (c->remote)
+        x->error[0] = 0;
     x->takes_homes = h->takes_homes;
     for (size_t i = 0; i < REGIONS_MAX; i++)
         if (!span_varint(&silences, &x->silences_s[i]))
@@ -218,7 +254,7 @@ void heartbeats_work(struct region *r)
     bool beats = now >= r->heartbeat_ms, vectors = r->vectors_due && now >= r->vectors_ms;
     if (beats) {
         r->state = (uint8_t)own_state(r);
-        r->heartbeat_ms = now + (r->state == FEED_JOINING ? TICK_MS : HEARTBEAT_MS);
+        r->heartbeat_ms = now + (r->state == FEED_JOINING || is_behind(r) ? TICK_MS : HEARTBEAT_MS);
     }
     if (vectors) {
         r->vectors_due = false;

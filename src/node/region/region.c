@@ -138,6 +138,7 @@ static void tick(struct region *r)
     remotes_tick(r);
     requests_tick(r);
     fence_tick(r);
+    verdicts_tick(r);
     intakes_tick(r);
     if (room_now(r) >= r->second_ms) {
         r->second_ms = room_now(r) + SWEEP_MS;
@@ -163,6 +164,9 @@ static void work(void *context)
     for (size_t i = 0; i < r->channels.n; i++)
         supply_work(r, r->channels.items[i]);
     heartbeats_work(r);
+    quorums_work(r);
+    if (r->local_requests)
+        requests_tick(r);
     tasks_work(r);
     inquiries_work(r);
     if (r->advanced && r->hooks && r->hooks->advanced)
@@ -276,6 +280,7 @@ static bool open_part(struct node *n)
     static const struct ticket_ops ops = { .replied = sync_replied };
     struct region *r = n->state.region = mem_zero(&n->alloc, sizeof(*r));
     r->n = n;
+    r->state = FEED_JOINING;
     r->timer = (struct loop_timer){ .callback = work, .context = r };
     r->sync_proposer = (struct proposer){ { .ops = &ops }, r };
     buf_open(&r->frame, &n->alloc);
@@ -351,6 +356,7 @@ static void end(struct node *n)
 static void close_part(struct node *n)
 {
     struct region *r = n->state.region;
+    quorums_close(r);
     tasks_close(r);
     inquiries_close(r);
     alarms_forget(r);

@@ -32,13 +32,41 @@ int64_t region_round_trip_us(const struct node *n, struct span name); /* -1: not
 /* True if --region-trust-strict is set and the home of users is silent beyond --region-trust. */
 bool region_distrusts(const struct node *n);
 
+/* The damped verdict on a region, this one included. Traffic goes to the first two. */
+enum region_health {
+    REGION_IS_UP,
+    REGION_IS_DEGRADED,
+    REGION_IS_RECOVERING,
+    REGION_IS_DRAINING,
+    REGION_IS_DOWN,
+    REGION_HEALTHS
+};
+struct region_standing {
+    enum region_health health;
+    const char *reason; /* a constant */
+};
+struct region_standing region_standing(const struct node *n, struct span name);
+const char *region_health_name(enum region_health health);
+
+/* ---- a majority of a group's regions, on any member ---- */
+
+enum { REGION_QUORUM_MS = 5000 };                         /* for each round */
+typedef void region_decided(void *context, bool reached); /* never from inside these calls */
+struct region_quorum;
+/* Waits until all that a majority has now is applied here. */
+struct region_quorum *region_quorum_open(struct node *n, uint32_t group, region_decided *done,
+                                         void *context);
+/* After that: waits until a majority has all that is applied here now. */
+void region_quorum_confirm(struct node *n, struct region_quorum *q, region_decided *done);
+void region_quorum_close(struct node *n, struct region_quorum *q);
+
 /* ---- forwarded requests, on any member ---- */
 
 /* a is NULL on an error. ERR_REGION_UNREACHABLE: nothing was sent. ERR_TIMEOUT: the outcome is
  * unknown. */
 typedef void region_answered(void *context, enum err e, const struct feed_answer *a);
 struct region_forwarding;
-/* Sends a request to a member of that region, or to our leader if it is this region's name. The
+/* Sends a request to a member of that region, to our leader if it is this region's name, or to this member if it is empty. The
  * request is copied and gets its id here. done is called once, never from inside this call. */
 struct region_forwarding *region_forward(struct node *n, struct span region,
                                          const struct feed_request *r, int64_t timeout_ms,
@@ -106,6 +134,7 @@ struct region_alarm {
 struct region_overview {
     struct span name;
     bool self, connected;
+    struct region_standing standing;
     const char *state; /* up, away, joining, recovering, draining, expelled, proposed */
     const char *error; /* why the last connection failed, or "" */
     int64_t silent_ms, round_trip_us, clock_offset_ms;

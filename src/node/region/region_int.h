@@ -46,6 +46,7 @@ struct channel {
     bool up;
     /* Its last heartbeat. current: its state was new, and its origin had not ended. */
     bool current;
+    uint8_t fault; /* enum feed_fault */
     uint64_t origin, sent_ms;
     int64_t heard_ms, fresh_ms;
     int64_t delay_ms;                /* the longest that it can have been on its way */
@@ -69,6 +70,13 @@ struct progress {
     int64_t complete_ms; /* all that it had written by then is applied here */
 };
 
+struct verdict {
+    struct region_standing standing;
+    enum region_health found; /* without damping, since found_ms */
+    int64_t found_ms, not_before_ms;
+    bool served; /* it has been up; until then nothing is damped */
+};
+
 struct remote {
     struct span name;
     struct channel channel;
@@ -80,6 +88,8 @@ struct remote {
     uint64_t lost; /* its records that nobody has */
     bool ever_heard, takes_homes;
     uint8_t state; /* enum feed_state */
+    uint8_t fault;
+    struct verdict verdict;
     unsigned refusal;
     uint64_t epoch, origin;
     uint64_t silences_s[REGIONS_MAX]; /* what it says of the places in its table */
@@ -132,6 +142,13 @@ struct region {
     VEC(struct region_forwarding *) forwardings; /* by id */
     VEC(struct region_running *) tasks;
     VEC(struct region_inquiry *) inquiries;
+    VEC(struct region_quorum *) quorums;
+    VEC(struct poll *) polls;
+    struct verdict verdict;
+    uint8_t fault;
+    uint64_t overloads;
+    int64_t overloaded_until_ms;
+    bool local_requests; /* some wait to be run on this member */
     struct loop_timer timer;
     int64_t tick_ms, heartbeat_ms, second_ms, vectors_ms; /* when each is due */
     uint64_t last_id;
@@ -178,6 +195,7 @@ enum err room_propose_signed(struct region *r, struct region_command c, uint64_t
 extern const struct lines_events channel_events;
 void channel_add(struct region *r, struct channel *c, struct span name);
 void channel_remove(struct region *r, struct channel *c); /* frees one that has called us */
+struct channel *channel_with_id(const struct region *r, uint64_t id); /* NULL: it is gone */
 void channel_post(struct region *r, struct channel *c, const struct feed_frame *f);
 /* Whether the other end is in the table with a live origin, or is of this cluster. */
 bool channel_trusted(const struct region *r, const struct channel *c);
@@ -231,11 +249,20 @@ void requests_tick(struct region *r);
 void requests_lost(struct region *r, const struct channel *c);
 void requests_close(struct region *r);
 void request_take(struct region *r, struct channel *c, const struct feed_request *q);
-void request_answered(struct region *r, struct channel *c, const struct feed_answer *a);
+void request_answered(struct region *r, uint64_t channel, const struct feed_answer *a);
 void tasks_work(struct region *r);
 void tasks_close(struct region *r);
 void inquiries_work(struct region *r);
 void inquiries_close(struct region *r);
+
+/* ---- quorum.c, verdict.c ---- */
+
+void quorum_polled(struct region *r, const struct channel *c, const struct feed_poll *f);
+void quorum_voted(struct region *r, const struct remote *x, const struct feed_vote *v);
+void quorums_work(struct region *r);
+void quorums_close(struct region *r);
+void verdicts_tick(struct region *r);
+void verdict_follow(struct verdict *v, struct region_standing found, int64_t now_ms);
 
 /* ---- upkeep.c: each second ---- */
 

@@ -6,7 +6,7 @@ enum {
      * turn, nobody else would find out. */
     FORMER_MS = 7 * 24 * 3600 * 1000,
     FAREWELL_MS = 30000, /* for the answer to the request that made it leave */
-    SILENCE_MS = 10000, /* then a connection is given up, though its system still answers */
+    SILENCE_MS = 10000,  /* then a connection is given up, though its system still answers */
 };
 
 struct remote *remote_find(const struct region *r, struct span name)

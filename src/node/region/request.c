@@ -6,6 +6,8 @@ enum {
     CONNECT_MS = 2500, /* a request waits so long for a connection to a region that is not away */
 };
 
+#define THIS_MEMBER UINT64_MAX /* in place of a channel */
+
 struct region_forwarding {
     uint64_t id;
     uint64_t channel; /* on which it went; 0: not sent yet */
@@ -19,10 +21,11 @@ struct region_forwarding {
 
 static size_t place_of(const struct region *r, uint64_t id)
 {
-    size_t at = 0;
-    while (at < r->forwardings.n && r->forwardings.items[at]->id < id)
-        at++;
-    return at;
+    size_t low = 0;
+    for (size_t count = r->forwardings.n; count; count /= 2)
+        if (r->forwardings.items[low + count / 2]->id < id)
+            low += count-- / 2 + 1;
+    return low;
 }
 
 void region_forward_cancel(struct node *n, struct region_forwarding *f)
@@ -56,6 +59,7 @@ static void try_to_send(struct region *r, struct region_forwarding *f)
         r->n->metrics.region_requests_sent++;
         r->n->metrics.region_sent_bytes += f->frame.len;
         line_send(x->channel.line, buf_all(&f->frame));
+        mem_wipe(f->frame.data, f->frame.len); /* it may hold a secret */
         buf_shrink(&f->frame, 0);
     }
 }
@@ -88,26 +92,44 @@ struct region_forwarding *region_forward(struct node *n, struct span region,
     } else {
         frame.request.id = f->id;
         feed_encode(&frame, &f->frame);
-        try_to_send(r, f);
+        if (region.len)
+            try_to_send(r, f);
+        r->local_requests |= !region.len;
     }
     room_wake(r, 0);
     return f;
 }
 
+/* f may be gone afterwards. */
+static void run_here(struct region *r, struct region_forwarding *f)
+{
+    struct buf bytes = f->frame;
+    struct feed_frame frame;
+    buf_open(&f->frame, &r->n->alloc);
+    f->channel = THIS_MEMBER;
+    CHECK(feed_decode(buf_all(&bytes), &frame) == ERR_OK);
+    r->hooks->request(r->n, (struct region_caller){ THIS_MEMBER, f->id }, room_self(r),
+                      &frame.request);
+    mem_wipe(bytes.data, bytes.len);
+    buf_close(&bytes);
+}
+
 void requests_tick(struct region *r)
 {
     uint64_t last = r->last_id; /* callbacks may add and cancel others */
+    r->local_requests = false;
     for (size_t at = 0; at < r->forwardings.n && r->forwardings.items[at]->id <= last;) {
-        struct region_forwarding *f = r->forwardings.items[at++];
+        struct region_forwarding *f = r->forwardings.items[at];
         uint64_t id = f->id;
         if (!f->failed && room_now(r) >= f->deadline_ms)
             f->failed = f->channel ? ERR_TIMEOUT : ERR_REGION_UNREACHABLE;
-        if (!f->failed && !f->channel)
+        if (!f->failed && !f->channel && f->region[0])
             try_to_send(r, f);
-        if (f->failed) {
+        if (f->failed)
             finish(r, f, f->failed, NULL);
-            at = place_of(r, id);
-        }
+        else if (!f->channel && !f->region[0])
+            run_here(r, f);
+        at = place_of(r, id + 1);
     }
 }
 
@@ -125,11 +147,11 @@ void requests_close(struct region *r)
     VEC_CLOSE(&r->forwardings, &r->n->alloc);
 }
 
-void request_answered(struct region *r, struct channel *c, const struct feed_answer *a)
+void request_answered(struct region *r, uint64_t channel, const struct feed_answer *a)
 {
     size_t at = place_of(r, a->id);
     struct region_forwarding *f = at < r->forwardings.n ? r->forwardings.items[at] : NULL;
-    if (f && f->id == a->id && f->channel == c->id)
+    if (f && f->id == a->id && f->channel == channel)
         finish(r, f, a->status ? ERR_OK : ERR_REGION_UNREACHABLE, a->status ? a : NULL);
 }
 
@@ -152,8 +174,10 @@ void region_answer(struct node *n, struct region_caller caller, const struct fee
         f.answer = (struct feed_answer){ .status = 502,
                                          .body = SPAN("the answer is too large to be forwarded") };
     f.answer.id = caller.id;
-    for (size_t i = 0; i < r->channels.n; i++)
-        if (r->channels.items[i]->id == caller.connection)
-            channel_post(r, r->channels.items[i], &f);
+    struct channel *c = channel_with_id(r, caller.connection);
+    if (c)
+        channel_post(r, c, &f);
+    else if (caller.connection == THIS_MEMBER)
+        request_answered(r, THIS_MEMBER, &f.answer);
     parts_again(n);
 }

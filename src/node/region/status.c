@@ -33,6 +33,7 @@ static struct region_overview overview(const struct region *r, struct span name,
     const struct region_table *t = room_table(r);
     const struct remote *x = remote_find(r, name);
     struct region_overview o = { .name = arena_copy(arena, name), .state = "away", .error = "" };
+    o.standing = region_standing(r->n, name);
     if (span_equal(name, room_self(r))) {
         bool left = regions_out(r->n->machine.regions) == REGION_END_LEFT;
         o.self = o.connected = true;

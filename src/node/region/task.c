@@ -139,7 +139,8 @@ static void name_awaited(struct region *r, struct region_running *t)
         const struct remote *x = awaited >> i & 1 ? remote_find(r, next->regions[i].name) : NULL;
         if (!x)
             continue;
-        EXPLAIN(t, "the change waits for %s%s%s", x->channel.name, x->error[0] ? ": " : "", x->error);
+        EXPLAIN(t, "the change waits for %s%s%s", x->channel.name, x->error[0] ? ": " : "",
+                x->error);
         if (span_equal(x->name, t->task.change.name) && !x->listed_ms &&
             (x->refusal == FEED_REFUSED_FEDERATION || x->refusal == FEED_REFUSED_REGION)) {
             struct region_change withdraw = { .kind = REGION_CHANGE_WITHDRAW };

@@ -1,0 +1,96 @@
+/* `confman region restore-all` and `discard-all`: the writes of one region that went to review,
+ * because it was expelled or had lost its home. */
+#include <string.h>
+#include "cli/cli_int.h"
+
+static const char *text(const json_t *o, const char *name)
+{
+    const char *s = json_string_value(json_object_get(o, name));
+    return s ? s : "";
+}
+
+static bool in_review(const json_t *c, const char *region)
+{
+    return strcmp(text(json_object_get(c, "lost"), "region"), region) == 0 &&
+           (strcmp(text(c, "why"), "expelled") == 0 || strcmp(text(c, "why"), "moved") == 0);
+}
+
+/* Appends them, oldest first and without their values. */
+static int gather(const struct options *o, json_t *found)
+{
+    json_t *page = NULL;
+    int status;
+    do {
+        struct buf path;
+        buf_open(&path, &cli_heap);
+        buf_text(&path, "/v1/conflicts");
+        path_query(&path, "prefix", o->n_args > 2 ? o->args[2] : NULL);
+        path_query(&path, "page_token", page ? text(page, "next_page_token") : NULL);
+        json_decref(page);
+        status = door_read(o, "GET", &path, SPAN_NONE, &page);
+        buf_close(&path);
+        const json_t *items = json_object_get(page, "items");
+        for (size_t i = 0; i < json_array_size(items); i++) {
+            json_t *c = json_array_get(items, i);
+            json_object_del(c, "value");
+            json_object_del(c, "current");
+            if (in_review(c, o->args[1]))
+                json_array_append(found, c);
+        }
+    } while (text(page, "next_page_token")[0]);
+    json_decref(page);
+    return status;
+}
+
+static int settle(const struct options *o, const json_t *c, bool restore)
+{
+    struct buf path;
+    json_t *answer;
+    buf_open(&path, &cli_heap);
+    buf_text(&path, "/v1/conflicts/");
+    path_add(&path, text(c, "id"), "");
+    buf_text(&path, restore ? ":restore" : "");
+    path_query(&path, "force", restore && o->force ? "true" : NULL);
+    int status = door_read(o, restore ? "POST" : "DELETE", &path, SPAN_NONE, &answer);
+    json_decref(answer);
+    buf_close(&path);
+    return status;
+}
+
+/* Of several writes to one key only the last is restored; the earlier ones go with it. */
+static bool restore_newest(const struct options *o, const json_t *c, json_t *outcomes)
+{
+    const json_t *key = json_object_get(c, "key");
+    if (!json_is_string(key) || strcmp(text(c, "kind"), "key") != 0)
+        return false;
+    const json_t *newer =
+        json_object_getn(outcomes, json_string_value(key), json_string_length(key));
+    if (newer)
+        return json_is_true(newer) && settle(o, c, false) == 0;
+    bool done = settle(o, c, true) == 0;
+    json_object_setn_new(outcomes, json_string_value(key), json_string_length(key),
+                         json_boolean(done));
+    return done;
+}
+
+int run_region_review(const struct options *o, bool restore)
+{
+    if (o->n_args < 2 || o->n_args > 3)
+        return cli_usage(o);
+    json_t *found = json_array(), *outcomes = json_object();
+    int status = gather(o, found);
+    size_t left = 0, all = json_array_size(found);
+    for (size_t i = all; !status && i-- > 0;) {
+        const json_t *c = json_array_get(found, i);
+        if (restore ? restore_newest(o, c, outcomes) : settle(o, c, false) == 0)
+            continue;
+        fprintf(stderr, "left for review: %s\n", terminal_cell(text(c, "key")));
+        left++;
+    }
+    if (!status)
+        printf(o->json ? "{\"%s\":%zu,\"left\":%zu}\n" : "%s: %zu, left: %zu\n",
+               restore ? "restored" : "discarded", all - left, left);
+    json_decref(found);
+    json_decref(outcomes);
+    return status ? status : left != 0;
+}

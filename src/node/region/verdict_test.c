@@ -1,0 +1,32 @@
+#include "node/region/region_int.h"
+#include "base/test.h"
+
+/* One finding a second, as letters; returns whether the verdicts are the expected ones. */
+static bool follows(const char *findings, const char *expected)
+{
+    static const char letters[] = "ugrnd"; /* up, degraded, recovering, draining, down */
+    struct verdict v = { 0 };
+    for (int i = 0; findings[i]; i++) {
+        enum region_health found = (enum region_health)(strchr(letters, findings[i]) - letters);
+        verdict_follow(&v, (struct region_standing){ found, "" }, 1000 * (int64_t)(i + 1));
+        if (letters[v.standing.health] != expected[i])
+            return false;
+    }
+    return true;
+}
+
+TEST(verdict_on_a_new_region_is_not_damped)
+{
+    EXPECT(follows("ddrruu", "ddrruu"));
+}
+
+TEST(verdict_is_degraded_after_three_seconds_and_up_after_ten)
+{
+    EXPECT(follows("uggugggguuuguuuuuuuuuuu", "uuuuuuugggggggggggggggu"));
+}
+
+TEST(verdict_keeps_traffic_away_after_a_drain_and_longer_after_an_outage)
+{
+    EXPECT(follows("unnuuuuuuuuuu", "unnrrrrrrrrru"));
+    EXPECT(follows("uduuuuuuuuuuuuuuuuuuuuuuuuuuuuuu", "udrrrrrrrrrrrrrrrrrrrrrrrrrrrrru"));
+}
