@@ -38,7 +38,7 @@ const duration = (ms) =>
 const toneOf = (r) =>
   r.state === "away" || r.state === "expelled"
     ? "bad"
-    : r.state !== "up"
+    : r.state !== "up" || r.health !== "up"
       ? "hold"
       : r.lag_ms > SLOW_MS
         ? "warn"
@@ -284,7 +284,8 @@ const regionTable = (view, all, exposures) =>
       const x = exposures.get(r.name);
       return [
         stated(toneOf(r), r.name),
-        r.self ? `${r.state}, this one` : r.state,
+        (r.state === "up" && r.reason ? `${r.health}: ${r.reason}` : r.state) +
+          (r.self ? ", this one" : ""),
         r.self ? "" : count(r.behind),
         x
           ? rowButton(`${x.age_ms ? "at least " : ""}${plural(x.records, "write")}`, () =>

@@ -156,6 +156,7 @@ static const struct verb {
     { "add", "PUT", "/v1/regions/", "", 1, 1, { NULL }, print_done },
     { "remove", "DELETE", "/v1/regions/", "", 1, 1, { NULL }, print_done },
     { "drain", "POST", "/v1/regions/", ":drain", 1, 1, { NULL }, print_done },
+    { "drill", "POST", "/v1/regions/", ":drill", 1, 2, { NULL }, print_done },
     { "what-if-lost", "GET", "/v1/regions/", ":what-if-lost", 1, 1, { NULL }, print_exposure },
     { "explain", "GET", "/v1/regions:explain", NULL, 1, 2, { "address", "service" }, print_route },
     { "share", "POST", "/v1/regions:share", NULL, 2, 33, { "prefix", "policy" }, print_done },
@@ -222,6 +223,7 @@ static int ask(const struct options *o, const struct verb *v, struct arena *aren
     }
     for (int i = 0; !patient.patient && i < 2 && v->members[i] && i + 1 < o->n_args; i++)
         path_query(&path, v->members[i], o->args[i + 1]);
+    path_query(&path, "seconds", v->behind && o->n_args > 2 ? o->args[2] : NULL);
     path_query(&path, "force", o->force ? "true" : NULL);
     path_query(&path, "preview", o->preview);
     path_query(&path, "page_token", *page);

@@ -10,6 +10,7 @@ import struct
 import subprocess
 import threading
 import unittest
+from concurrent.futures import ThreadPoolExecutor
 
 import dns.message
 import dns.query
@@ -453,22 +454,37 @@ class Health(Regions):
         self.assertIn("ap is recovering", alarm(eu, "health"))
         self.becomes(eu, ap, "up")
 
+    def test_a_drill_ends_by_itself_and_reports(self):
+        eu, us = self.regions(eu=1, us=3)
+        self.assertIn("1 to 300", eu.cli("region", "drill", "us", "301", status=1))
+        with ThreadPoolExecutor() as pool:
+            report = pool.submit(eu.cli, "region", "drill", "us", "20")
+            for r in eu, us:
+                self.assertIn("drill", alarm(r, "away"))
+                put(r, "k", r.name)
+            for m in us.members:
+                self.assertEqual(request(m.port, "PUT", "/v1/config/a", dict(value=1)).status, 503)
+            self.assertEqual(shared(eu.door), dict(k="eu"))
+        self.assertIn("only it had: 1; requests that it refused: 3; new conflicts: 1; "
+                      "it could not write confman/", report.result())
+        self.assertEqual(self.equal(), dict(k="us"))
+
     def test_a_degraded_region_sheds_bulk_work(self):
         eu, us = self.regions(eu=3, us=1)
         for i in range(101):
             eu.do("PUT", "config/k%d" % i, dict(value=i))
-        eu.do("PUT", "services/web/w1", dict(address="127.0.0.1", port=80))
+        eu.do("POST", "register", dict(service="web", host="127.0.0.1", port=80, ttl_s=3600))
         eu.members[2].stop()
         self.assertIn("member is down", self.becomes(us, eu, "degraded"))
         self.becomes(eu, eu, "degraded")
-        self.assertEqual(eu.ask("GET", "export").json["code"], "region_degraded")
+        self.assertEqual(eu.ask("GET", "export?format=json").json["code"], "region_degraded")
         self.assertEqual(len(eu.get("config?limit=1000")["items"]), 100)
         self.assertEqual(eu.cli("config", "list").count("k100"), 1)
         question = dns.message.make_query("web.service.consul", "A")
         eventually(lambda: dns.query.tcp(question, "127.0.0.1", 30, eu.dns).answer[0].ttl == 5)
         start(eu.members[2])
         self.becomes(eu, eu, "up")
-        eu.do("GET", "export")
+        eu.do("GET", "export?format=json")
 
 
 class Quorum(Regions):

@@ -10,9 +10,9 @@ them a network that takes its time, loses packets, and breaks.
 
 A host is a network namespace with a TUN device. One process, the router, has the other end of all
 devices and passes packets on when they are due. What is cut is lost, as on a real network: nobody
-is told, and connections stay until their ends give up. The test itself is another host, `test`, that
-reaches all others without delay. Nothing is left when the test's process ends, however it does. It
-takes root, and iproute2.
+is told, and connections stay until their ends give up. The test itself is another host, `test`,
+that reaches all others without delay. Nothing is left when the test's process ends, however it
+does. It takes root, and iproute2.
 """
 from __future__ import annotations
 

@@ -143,6 +143,7 @@ REST = [
     *of_rest("REGION", "GET HEAD", "/v1/regions/eu:what-if-lost", None, ROOT_ONLY),
     *of_rest("REGION", "PUT", "/v1/regions/eu", dict(peers=["no-port"]), ROOT_ONLY),
     *of_rest("REGION", "POST", "/v1/regions/eu:drain", None, ROOT_ONLY),
+    *of_rest("REGION", "POST", "/v1/regions/eu:drill", None, ROOT_ONLY),
     *of_rest("REGION", "DELETE", "/v1/regions/eu", None, ROOT_ONLY),
     *of_rest("CONFLICTS", "GET HEAD", "/v1/conflicts", None, KNOWN),
     *of_rest("CONFLICT", "GET HEAD DELETE", "/v1/conflicts/none", None, KNOWN),

@@ -27,6 +27,13 @@ bool rest_uses_keys(const struct rest_call *c)
     return c->route == ROUTE_KEY || c->route == ROUTE_KEYS;
 }
 
+bool rest_sheds(struct rest_call *c)
+{
+    if (c->route == ROUTE_CONFIG_LIST && c->limit > REST_PAGE_DEFAULT)
+        c->limit = REST_PAGE_DEFAULT;
+    return c->route == ROUTE_EXPORT || (c->change && c->change->import);
+}
+
 bool rest_modifies(const struct rest_call *c, const struct http_request *http)
 {
     if (c->flag || c->trial)

@@ -34,6 +34,7 @@ static const struct action {
     { ROUTE_REGION, "DELETE", "", REGIONS_REMOVE, { NULL } },
     { ROUTE_REGION, "GET, HEAD", "what-if-lost", REGIONS_WHAT_IF_LOST, { NULL } },
     { ROUTE_REGION, "POST", "drain", REGIONS_DRAIN, { NULL } },
+    { ROUTE_REGION, "POST", "drill", REGIONS_DRILL, { NULL } },
     { ROUTE_CONFLICTS, "GET, HEAD", "", REGIONS_CONFLICTS, { NULL } },
     { ROUTE_CONFLICT, "GET, HEAD", "", REGIONS_CONFLICT, { NULL } },
     { ROUTE_CONFLICT, "DELETE", "", REGIONS_DISCARD, { NULL } },
@@ -111,6 +112,8 @@ static enum err take_pair(void *context, struct span name, struct span value)
     }
     if (span_is(name, "limit") && a->verb == REGIONS_WHAT_IF_LOST)
         return take_number(r, value, REGIONS_WRITES_MAX, &a->limit, "limit must be 1 to 100000");
+    if (span_is(name, "seconds") && a->verb == REGIONS_DRILL)
+        return take_number(r, value, REGIONS_DRILL_MAX_S, &a->drill_s, "seconds must be 1 to 300");
     if (span_is(name, "wait_ms") && a->verb >= REGIONS_ADD)
         return take_number(r, value, REGIONS_WAIT_MAX_MS, &a->wait_ms,
                            "wait_ms must be 1 to 600000");
@@ -196,6 +199,7 @@ enum err rest_read_regions(const struct http_request *http, struct arena *arena,
     a->verb = action->verb;
     a->limit = a->verb == REGIONS_CONFLICTS ? REST_PAGE_DEFAULT : REGIONS_WRITES_MAX;
     a->wait_ms = REGIONS_WAIT_MS;
+    a->drill_s = a->verb == REGIONS_DRILL ? REGIONS_DRILL_S : 0;
     *detail = NULL;
     e = http_is_json(http) ? http_query_each(http->query, arena, take_pair, &r) : ERR_MEDIA_TYPE;
     if (e == ERR_OK)
@@ -207,6 +211,7 @@ enum err rest_read_regions(const struct http_request *http, struct arena *arena,
     if (e != ERR_OK)
         return e;
     *detail = NULL;
+    a->wait_ms += a->drill_s * 1000;
     bool named = c->route == ROUTE_REGION || a->verb == REGIONS_HOME;
     return named && !region_name_good(a->name) ? ERR_REGION_NAME : ERR_OK;
 }

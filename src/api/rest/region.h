@@ -19,6 +19,7 @@ enum region_verb {
     REGIONS_ADD,
     REGIONS_REMOVE,
     REGIONS_DRAIN,
+    REGIONS_DRILL,
     REGIONS_REPAIR,
     REGIONS_REJOIN,
     REGIONS_SHARE,
@@ -31,6 +32,8 @@ enum region_verb {
 enum {
     REGIONS_WAIT_MS = 30000, /* for other regions to confirm a change, unless ?wait_ms= says */
     REGIONS_WAIT_MAX_MS = 600000,
+    REGIONS_DRILL_S = 10,
+    REGIONS_DRILL_MAX_S = 300,
     REGIONS_WRITES_MAX = 100000, /* that what-if-lost lists */
 };
 
@@ -47,7 +50,7 @@ struct region_ask {
     struct span webhook;          /* SHARE */
     struct span address, service; /* EXPLAIN */
     bool force;
-    int64_t limit, wait_ms;
+    int64_t limit, wait_ms, drill_s;
     struct span after;            /* CONFLICTS: the id that the page begins with */
     enum conflict_policy preview; /* CONFLICTS; with POLICY_HOME, name is the home */
 };
@@ -103,6 +106,8 @@ struct span session_text(const struct session *s, struct arena *arena);
  * home. */
 bool rest_uses_home(const struct rest_call *c);
 bool rest_uses_keys(const struct rest_call *c); /* plain keys, which its request names */
+/* Whether a degraded region refuses it. A list gets short pages instead: programs need it. */
+bool rest_sheds(struct rest_call *c);
 /* Whether the request changes something, unlike the POSTs that only evaluate or validate. */
 bool rest_modifies(const struct rest_call *c, const struct http_request *http);
 /* Rewrites revisions of this region in a request as versions or times, which the home shares.

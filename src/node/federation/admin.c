@@ -80,6 +80,7 @@ static void run_task(struct call *call)
         [REGIONS_DRAIN] = REGION_TASK_DRAIN,     [REGIONS_HOME] = REGION_TASK_HOME,
         [REGIONS_REPAIR] = REGION_TASK_REPAIR,   [REGIONS_REJOIN] = REGION_TASK_REJOIN,
         [REGIONS_RESTAMP] = REGION_TASK_RESTAMP, [REGIONS_ACCEPT_CLOCK] = REGION_TASK_ACCEPT_CLOCK,
+        [REGIONS_DRILL] = REGION_TASK_DRILL,
     };
     const struct region_ask *a = call->rest->regions;
     struct region_task task = { .kind = kinds[a->verb],
@@ -87,6 +88,7 @@ static void run_task(struct call *call)
                                 .prefix = a->prefix,
                                 .region = a->name,
                                 .force = a->force,
+                                .drill_ms = a->drill_s * 1000,
                                 .timeout_ms = a->wait_ms };
     struct task *t = ARENA_NEW(&call->arena, struct task);
     t->call = call;
@@ -121,7 +123,7 @@ static void answered(struct regional *x)
 static struct span actor_of(const struct regions *regions, const struct region_ask *a)
 {
     const struct region_table *t = regions_table(regions);
-    if (a->verb == REGIONS_DRAIN || a->verb == REGIONS_WHAT_IF_LOST ||
+    if (a->verb == REGIONS_DRAIN || a->verb == REGIONS_DRILL || a->verb == REGIONS_WHAT_IF_LOST ||
         (a->verb == REGIONS_STATUS && a->name.len) || (a->verb == REGIONS_REMOVE && !a->force) ||
         (a->verb == REGIONS_HOME && a->force))
         return a->name;

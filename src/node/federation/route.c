@@ -144,17 +144,14 @@ static enum err head(struct call *call, const struct http_request *r)
     return e;
 }
 
-/* A degraded region gives up bulk work first. Lists get short pages, for programs need them. */
+/* A degraded region gives up bulk work first. */
 static bool shed(struct call *call)
 {
     struct node *n = call->node;
-    struct rest_call *c = call->rest;
     if (n->params.region_never_shed ||
         region_standing(n, regions_self(n->machine.regions)).health != REGION_IS_DEGRADED)
         return false;
-    if (c->route == ROUTE_CONFIG_LIST && c->limit > REST_PAGE_DEFAULT)
-        c->limit = REST_PAGE_DEFAULT;
-    if (c->route != ROUTE_EXPORT && !(c->change && c->change->import))
+    if (!rest_sheds(call->rest))
         return false;
     n->metrics.region_shed++;
     call->retry_ms = SHED_RETRY_MS;

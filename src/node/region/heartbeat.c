@@ -9,6 +9,12 @@ enum {
     PREFERRED_MS = 3 * HEARTBEAT_MS,
 };
 
+static bool drills(const struct region *r)
+{
+    return r->leader ? r->leader->channel.drills && r->leader->channel.up
+                     : room_now(r) < r->drill_until_ms;
+}
+
 /* ---- sending ---- */
 
 static uint64_t age_ms(struct node *n)
@@ -95,9 +101,11 @@ void heartbeat_send(struct region *r, struct channel *c)
         .origin = regions_origin(n->machine.regions),
         .state = r->state,
         .fault = r->fault,
+        .drills = drills(r),
+        .refused = r->refused,
         .takes_homes = n->params.region_failover_seconds != 0,
     };
-    bool speaks = !c->member && h.age_ms <= REGION_AWAY_MS;
+    bool speaks = !c->member && !h.drills && !c->drills && h.age_ms <= REGION_AWAY_MS;
     if (speaks)
         send_word(r, c);
     buf_reset(&r->scratch);
@@ -138,7 +146,7 @@ static void take_clock(struct region *r, struct channel *c, const struct feed_he
     c->clock_ms = now;
 }
 
-/* A cluster without a table at the address of a region is not that region, which has lost its disks.
+/* A cluster without a table at a region's address does not speak for it: its disks were lost.
  * A new region is a moment behind those that have added it, so it gets some time. */
 static bool is_empty(const struct region *r, struct channel *c, const struct feed_heartbeat *h)
 {
@@ -153,22 +161,19 @@ static bool is_empty(const struct region *r, struct channel *c, const struct fee
     return true;
 }
 
-void heartbeat_take(struct region *r, struct channel *c, const struct feed_heartbeat *h)
+static void take_from_member(struct region *r, struct channel *c, const struct feed_heartbeat *h)
 {
-    const struct region_table *t = room_table(r);
+    if (c->sent_ms)
+        r->refused_by_followers += h->refused - c->refused;
+    if (c->remote && c->drills != h->drills)
+        r->heartbeat_ms = 0;
+    c->refused = h->refused;
+}
+
+static void take_from_region(struct region *r, const struct channel *c, struct remote *x,
+                             const struct feed_heartbeat *h)
+{
     struct span silences = h->silences;
-    uint64_t delay = h->echo_ms ? (uint64_t)room_now(r) - h->echo_ms : 0;
-    take_clock(r, c, h);
-    c->origin = h->origin;
-    c->fault = h->fault;
-    c->delay_ms = delay < REGION_NEVER_MS ? (int64_t)delay : 0;
-    c->current = h->age_ms <= REGION_AWAY_MS && !(t && region_ended_find(t, 0, h->origin));
-    if (h->age_ms > REGION_AWAY_MS || is_empty(r, c, h))
-        return;
-    c->fresh_ms = room_now(r);
-    struct remote *x = speaker(r, c);
-    if (!x)
-        return;
     if (x->state != h->state || x->epoch != h->epoch || !remote_heard(r, x))
         r->tick_ms = 0;
     x->state = h->state;
@@ -190,6 +195,31 @@ void heartbeat_take(struct region *r, struct channel *c, const struct feed_heart
     int64_t round_trip_us = line_round_trip_us(c->line);
     if (round_trip_us >= 0)
         region_sync_rtt(r->sync, x->name, round_trip_us / 1000);
+}
+
+void heartbeat_take(struct region *r, struct channel *c, const struct feed_heartbeat *h)
+{
+    const struct region_table *t = room_table(r);
+    uint64_t delay = h->echo_ms ? (uint64_t)room_now(r) - h->echo_ms : 0;
+    if (c->member)
+        take_from_member(r, c, h);
+    c->drills = h->drills;
+    take_clock(r, c, h);
+    c->origin = h->origin;
+    c->fault = h->fault;
+    c->delay_ms = delay < REGION_NEVER_MS ? (int64_t)delay : 0;
+    c->current = h->age_ms <= REGION_AWAY_MS && !(t && region_ended_find(t, 0, h->origin));
+    if (h->age_ms > REGION_AWAY_MS || is_empty(r, c, h))
+        return;
+    c->fresh_ms = room_now(r);
+    struct remote *x = speaker(r, c);
+    if (!c->member && (h->drills || drills(r))) {
+        c->current = false; /* the connection stays, for the report */
+        if (c->remote)
+            snprintf(c->remote->error, sizeof(c->remote->error), "a drill is under way");
+    } else if (x) {
+        take_from_region(r, c, x, h);
+    }
 }
 
 static void catch_up(const struct region *r, const struct remote *x, struct progress *p)

@@ -1,8 +1,8 @@
 /* The two rounds of a request at a majority of regions (Attiya, Bar-Noy and Dolev's register).
  *
  * First this member learns what a majority has, and waits until that is applied here. After the
- * request has run, it waits until a majority has all that is applied here. Both rounds compare chain
- * hashes too, because a region whose disk was set back has other records under the same numbers. */
+ * request has run, it waits until a majority has all that is applied here. Both rounds compare
+ * chain hashes too, because a disk that was set back has other records under the same numbers. */
 #include "node/region/region_int.h"
 #include "base/take.h"
 
@@ -240,6 +240,7 @@ void quorums_work(struct region *r)
         if (result != TALLY_OPEN) {
             q->done = NULL;
             r->n->metrics.region_quorums_failed += result == TALLY_FAILED;
+            r->refused += result == TALLY_FAILED;
             done(q->context, result == TALLY_REACHED);
         }
         if (q->closed)

@@ -66,8 +66,9 @@ void region_quorum_close(struct node *n, struct region_quorum *q);
  * unknown. */
 typedef void region_answered(void *context, enum err e, const struct feed_answer *a);
 struct region_forwarding;
-/* Sends a request to a member of that region, to our leader if it is this region's name, or to this member if it is empty. The
- * request is copied and gets its id here. done is called once, never from inside this call. */
+/* Sends a request to a member of that region, to our leader if it is this region's name, or to
+ * this member if it is empty. The request is copied and gets its id here. done is called once,
+ * never from inside this call. */
 struct region_forwarding *region_forward(struct node *n, struct span region,
                                          const struct feed_request *r, int64_t timeout_ms,
                                          region_answered *done, void *context);
@@ -96,6 +97,7 @@ enum region_task_kind {
     REGION_TASK_REPAIR,       /* compare with region, or with all if it is empty */
     REGION_TASK_ACCEPT_CLOCK, /* all regions take the records that are held for their time */
     REGION_TASK_RESTAMP,      /* this region writes its held records again, under a new origin */
+    REGION_TASK_DRILL,        /* this region is cut off for drill_ms; detail is the report */
     REGION_TASK_REJOIN,       /* this region returns after a drain, removal or split; region */
 };
 
@@ -104,6 +106,7 @@ struct region_task {
     struct region_change change; /* FOUND: the id and, if there are none, the urls are filled in */
     struct span prefix, region;
     bool force;
+    int64_t drill_ms;
     int64_t timeout_ms; /* then ERR_REGION_WAITING is answered, and the work goes on */
 };
 

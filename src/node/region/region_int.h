@@ -15,7 +15,7 @@ enum {
     HEARTBEAT_MS = 500,
     BATCH_MS = 10, /* between two batches of a stream, unless BATCH_RECORDS wait */
     BATCH_RECORDS = 100,
-    DETAIL_BYTES = 600,
+    DETAIL_BYTES = 800,
 };
 
 #define SPAN_ARGS(s) (int)(s).len, (s).len ? (const char *)(s).data : ""
@@ -46,6 +46,8 @@ struct channel {
     bool up;
     /* Its last heartbeat. current: its state was new, and its origin had not ended. */
     bool current;
+    bool drills;
+    uint64_t refused;
     uint8_t fault; /* enum feed_fault */
     uint64_t origin, sent_ms;
     int64_t heard_ms, fresh_ms;
@@ -148,7 +150,9 @@ struct region {
     uint8_t fault;
     uint64_t overloads;
     int64_t overloaded_until_ms;
-    bool local_requests; /* some wait to be run on this member */
+    int64_t drill_until_ms;
+    uint64_t refused, refused_by_followers; /* requests that needed another region in vain */
+    bool local_requests;                    /* some wait to be run on this member */
     struct loop_timer timer;
     int64_t tick_ms, heartbeat_ms, second_ms, vectors_ms; /* when each is due */
     uint64_t last_id;

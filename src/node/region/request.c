@@ -44,6 +44,7 @@ static void finish(struct region *r, struct region_forwarding *f, enum err e,
 {
     region_answered *done = f->done;
     void *context = f->context;
+    r->refused += e == ERR_REGION_UNREACHABLE;
     region_forward_cancel(r->n, f);
     done(context, e, a);
 }

@@ -18,6 +18,8 @@ struct region_running {
     enum err proposed; /* what became of its last command */
     int64_t step_ms, not_before_ms, begun_ms;
     uint64_t epoch, origin, repairs, repaired; /* as they were at the beginning */
+    uint64_t refused, conflicts, exposed;      /* of a drill */
+    struct span homes;
     struct region_result result;
     char detail[DETAIL_BYTES];
     region_finished *done; /* NULL: called, or cancelled */
@@ -403,6 +405,99 @@ static void repair_begin(struct region *r, struct region_running *t)
     go_on(r, t, repair_wait);
 }
 
+/* ---- drills ---- */
+
+static uint64_t written(const struct region *r)
+{
+    uint64_t count = 0;
+    for (size_t i = 0; i < room_table(r)->n_groups; i++)
+        count +=
+            room_applied(r, room_table(r)->groups[i].id, regions_origin(r->n->machine.regions));
+    return count;
+}
+
+static void list_homes(const struct region *r, const char *label, bool own, struct buf *out)
+{
+    enum { SHOWN = 3, PREFIX_SHOWN = 40 };
+    const struct region_table *table = room_table(r);
+    size_t count = 0;
+    for (const struct region_rule *x = table->rules; x < table->rules + table->n_rules; x++)
+        if (x->kind == REGION_HOME && region_in_group(table, room_self(r), x->group) &&
+            span_equal(room_writer(r, x), room_self(r)) == own && count++ < SHOWN)
+            buf_format(out, "%s %.*s", count == 1 ? label : "",
+                       x->prefix.len < PREFIX_SHOWN ? (int)x->prefix.len : PREFIX_SHOWN,
+                       (const char *)x->prefix.data);
+    if (count > SHOWN)
+        buf_format(out, " and %zu more", count - SHOWN);
+}
+
+/* The first region whose writes up to so long ago have not all arrived, or NULL. */
+static const struct remote *missed(const struct region *r, int64_t ms)
+{
+    for (size_t i = 0; i < r->remotes.n; i++) {
+        const struct remote *x = r->remotes.items[i];
+        for (size_t k = 0; k < room_table(r)->n_groups; k++) {
+            uint32_t group = room_table(r)->groups[k].id;
+            if (region_in_group(room_table(r), x->name, group) &&
+                region_in_group(room_table(r), room_self(r), group) &&
+                region_staleness_ms(r->n, x->name, group) > ms)
+                return x;
+        }
+    }
+    return NULL;
+}
+
+static void drill_report(struct region *r, struct region_running *t)
+{
+    const struct remote *x = missed(r, room_now(r) - t->step_ms);
+    if (x) {
+        EXPLAIN(t, "the drill is over, but writes of %s are still missing", x->channel.name);
+        return;
+    }
+    EXPLAIN(t,
+            "%.*s was cut off for %lld s and caught up in %.1f s. Writes that only it had: %llu; "
+            "requests that it refused: %llu; new conflicts: %llu%.*s",
+            SPAN_ARGS(room_self(r)), (long long)t->task.drill_ms / 1000,
+            (double)(room_now(r) - t->step_ms) / 1000, (unsigned long long)t->exposed,
+            (unsigned long long)(r->refused + r->refused_by_followers - t->refused),
+            (unsigned long long)(region_counts(r->n->machine.region).conflicts - t->conflicts),
+            SPAN_ARGS(t->homes));
+    slog(SLOG_INFO, "the drill is over", "report=%s", slog_quote(t->detail));
+    end(t, ERR_OK);
+}
+
+static void drill_wait(struct region *r, struct region_running *t)
+{
+    if (r->term && room_now(r) < r->drill_until_ms)
+        return;
+    r->drill_until_ms = r->heartbeat_ms = 0;
+    t->exposed = written(r) - t->exposed;
+    if (r->term)
+        go_on(r, t, drill_report);
+    else
+        end(t, ERR_LEADER_CHANGED);
+}
+
+static void drill_begin(struct region *r, struct region_running *t)
+{
+    if (room_now(r) < r->drill_until_ms || missed(r, REGION_AWAY_MS)) {
+        EXPLAIN(t, "a drill begins only while all regions are heard and no other one runs");
+        end(t, ERR_REGION_UNREACHABLE);
+        return;
+    }
+    buf_reset(&r->scratch);
+    list_homes(r, "; it could not write", false, &r->scratch);
+    list_homes(r, "; the other regions could not write", true, &r->scratch);
+    t->homes = arena_copy(&t->arena, buf_all(&r->scratch));
+    t->exposed = written(r);
+    t->refused = r->refused + r->refused_by_followers;
+    t->conflicts = region_counts(r->n->machine.region).conflicts;
+    r->drill_until_ms = room_now(r) + t->task.drill_ms;
+    r->heartbeat_ms = 0;
+    slog(SLOG_WARN, "a drill cuts this region off", "ms=%lld", (long long)t->task.drill_ms);
+    go_on(r, t, drill_wait);
+}
+
 /* ---- running them ---- */
 
 static void begin(struct region *r, struct region_running *t)
@@ -411,7 +506,7 @@ static void begin(struct region *r, struct region_running *t)
         [REGION_TASK_CHANGE] = change_check,       [REGION_TASK_DRAIN] = drain_begin,
         [REGION_TASK_HOME] = home_begin,           [REGION_TASK_REPAIR] = repair_begin,
         [REGION_TASK_ACCEPT_CLOCK] = accept_begin, [REGION_TASK_RESTAMP] = restamp_begin,
-        [REGION_TASK_REJOIN] = rejoin_begin,
+        [REGION_TASK_REJOIN] = rejoin_begin,       [REGION_TASK_DRILL] = drill_begin,
     };
     bool founds = t->task.kind == REGION_TASK_CHANGE && t->task.change.kind == REGION_CHANGE_FOUND;
     if (founds || (r->term && room_table(r)))
