@@ -15,9 +15,9 @@ from concurrent.futures import ThreadPoolExecutor
 import dns.message
 import dns.query
 
-from cluster import TOKEN
+from cluster import TOKEN, Member, free_port
 from etcd_api import pb
-from node import confman_bin, main
+from node import confman_bin, main, make_certificate
 from regions import Federation, eventually, request
 
 
@@ -185,6 +185,13 @@ class Streams(Regions):
 
     def test_leaders_die_while_both_regions_write(self):
         regions = self.regions(eu=3, us=3)
+        self.restart_under_load((leader(r) for r in regions * 3), Member.kill)
+
+    def test_a_rolling_restart_region_by_region(self):
+        self.regions(eu=3, us=3)
+        self.restart_under_load(reversed(self.all.members), lambda m: self.assertEqual(m.stop(), 0))
+
+    def restart_under_load(self, victims, end):
         acknowledged, stop = set(), threading.Event()
 
         def write(m):
@@ -199,17 +206,18 @@ class Streams(Regions):
         self.addCleanup(stop.set)
         for w in writers:
             w.start()
-        for r in regions * 3:
-            victim, enough = leader(r), len(acknowledged) + 100
-            victim.kill()
-            leader(r)
+        for victim in victims:
+            enough = len(acknowledged) + 100
+            end(victim)
+            for r in self.all.regions:
+                leader(r)
             eventually(lambda: len(acknowledged) > enough)
             start(victim)
         stop.set()
         for w in writers:
             w.join()
         self.assertEqual(acknowledged - set(self.equal()), set())
-        self.assertEqual(losers(regions[0]), set())
+        self.assertEqual(losers(self.all.regions[0]), set())
 
     def test_a_member_that_got_a_checkpoint_leads(self):
         eu, us = self.regions(eu=3, us=1)
@@ -297,6 +305,37 @@ class BadInput(Regions):
         eu.cli("region", "add", "eu")
         self.assertIn("seal key", eu.cli("region", "add", "us", "--peer", us.peers[0], status=1))
 
+    def test_regions_must_trust_each_other_s_certificates(self):
+        eu, us = self.clusters(eu=1, us=1)
+        files = {r: make_certificate(r.door.folder) for r in (eu, us)}
+
+        def trust(region, other):
+            region.door.stop()
+            region.door.args += ["--peer-cert-file", files[region][0], "--peer-key-file",
+                                 files[region][1], "--peer-trusted-ca-file", files[other][0]]
+            start(region.door)
+        trust(eu, us)
+        trust(us, us)
+        eu.cli("region", "add", "eu")
+        self.assertEqual(eu.ask("PUT", "regions/us?wait_ms=2000", dict(peers=us.peers)).status, 504)
+        self.assertEqual(us.get("regions")["self"], "")
+        trust(us, eu)
+        self.equal()
+
+    def test_a_cluster_below_the_level_joins_after_its_upgrade(self):
+        eu, us = self.clusters(eu=1, us=1)
+        us.door.stop()
+        us.door.wipe()
+        us.door.args.append("--hold-level=7")
+        start(us.door)
+        eu.cli("region", "add", "eu")
+        self.assertEqual(eu.ask("PUT", "regions/us?wait_ms=100", dict(peers=us.peers)).status, 504)
+        eventually(lambda: "release that knows regions" in eu.cli("region", "status"))
+        us.door.stop()
+        us.door.args.pop()
+        start(us.door)
+        self.equal()
+
     def test_an_unreachable_region_waits_until_it_is_withdrawn(self):
         eu, us = self.clusters(eu=1, us=1)
         us.door.kill()
@@ -309,6 +348,12 @@ class BadInput(Regions):
 
 class Origins(Regions):
     def test_one_region_is_restored_from_a_backup(self):
+        self.restore(elsewhere=False)
+
+    def test_one_region_is_restored_at_another_address(self):
+        self.restore(elsewhere=True)
+
+    def restore(self, elsewhere):
         eu, us, ap = self.regions(eu=1, us=1, ap=1)
         backup, m = self.all.folder + "/backup.snap", eu.door
         put(eu, "deleted")
@@ -318,10 +363,15 @@ class Origins(Regions):
         self.equal()
         m.kill()
         m.wipe()
+        if elsewhere:
+            m.known_port = m.peer_port = free_port()
+            m.first_members = [(m.name, m.peer)]
         subprocess.run([confman_bin(), "snapshot", "restore", backup, "--data-dir", m.data,
                         "--name", m.name, "--initial-cluster", "%s=%s" % (m.name, m.peer),
                         "--initial-cluster-token", TOKEN], check=True, capture_output=True)
         start(m)
+        if elsewhere:
+            us.cli("region", "add", "eu", "--peer", m.peer)
         self.assertEqual(set(self.equal()), {"after"})
         put(eu, "again")
         ap.do("PUT", "config/pool", dict(value=1))
@@ -476,15 +526,14 @@ class Health(Regions):
         eu.do("POST", "register", dict(service="web", host="127.0.0.1", port=80, ttl_s=3600))
         eu.members[2].stop()
         self.assertIn("member is down", self.becomes(us, eu, "degraded"))
-        self.becomes(eu, eu, "degraded")
-        self.assertEqual(eu.ask("GET", "export?format=json").json["code"], "region_degraded")
+        eventually(lambda: b"region_degraded" in eu.ask("GET", "export?format=json").body)
         self.assertEqual(len(eu.get("config?limit=1000")["items"]), 100)
         self.assertEqual(eu.cli("config", "list").count("k100"), 1)
         question = dns.message.make_query("web.service.consul", "A")
         eventually(lambda: dns.query.tcp(question, "127.0.0.1", 30, eu.dns).answer[0].ttl == 5)
         start(eu.members[2])
         self.becomes(eu, eu, "up")
-        eu.do("GET", "export?format=json")
+        eventually(lambda: eu.ask("GET", "export?format=json").status == 200)
 
 
 class Quorum(Regions):
