@@ -1,6 +1,7 @@
 // One config in the drawer, and the form for a new one.
 import { readBy } from "./deliveries.js";
 import { h, button, clock, debounced, dialog, field, orStay, refill, since } from "./dom.js";
+import { meshFaults } from "./mesh.js";
 import { draftBanners } from "./drafts.js";
 import { difference, history } from "./history.js";
 import { find } from "./http.js";
@@ -252,6 +253,7 @@ export function configDrawer(view, grid, key, environment) {
             : `inherited from ${source}`),
       close: () => view.set({ key: "", tab: "" }),
       body: [
+        meshFaults(key, environment),
         segments(
           "Part",
           [

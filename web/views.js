@@ -11,6 +11,7 @@ import { drafts, draftsWaiting } from "./drafts.js";
 import { rollouts, rolloutProblems } from "./rollouts.js";
 import { services, serviceProblems } from "./services.js";
 import { regions, regionProblems } from "./regions.js";
+import { mesh, meshProblems } from "./mesh.js";
 import { deliveries } from "./deliveries.js";
 import { sinks, sinkProblems, maySeeSinks } from "./sinks.js";
 import { keys } from "./keys.js";
@@ -77,6 +78,7 @@ export const VIEWS = {
     open: regions,
     problems: regionProblems,
   },
+  mesh: { title: "Mesh", group: "Operate", letter: "m", open: mesh, problems: meshProblems },
   deliveries: { title: "Who runs what", group: "Operate", letter: "w", open: deliveries },
   keys: { title: "Keys", group: "Operate", letter: "k", open: keys },
   sinks: {

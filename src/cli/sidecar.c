@@ -14,6 +14,7 @@
 
 enum {
     STEP_MS = 100,
+    START_MS = 5000,
     RESTART_MIN_MS = 100,
     RESTART_MAX_MS = 10000,
     SPREAD_MS = 1000, /* for callers to hear of the deregistration */
@@ -173,11 +174,7 @@ static bool envoy_listens(const struct sidecar *s)
 static void step(struct supervisor *v)
 {
     struct sidecar *s = &v->sidecar;
-    s->shared->generation = s->keeper.held.generation;
-    if (!v->relay) {
-        keeper_disconnect(&s->keeper);
-        v->relay = spawn(relay_run, s);
-    }
+    relay_keep_running(s, &v->relay);
     if (!v->envoy && loop_lasting_ms() >= v->envoy_ms) {
         v->envoy = spawn(become_envoy, v);
         v->envoy_ms = loop_lasting_ms();
@@ -196,7 +193,9 @@ static void supervise(struct supervisor *v)
 {
     struct keeper *k = &v->sidecar.keeper;
     for (; !v->stops; attend(v)) {
-        int status = keeper_step(k);
+        /* Members that are slow to answer must not hold up a start of Envoy. */
+        bool starting = !v->serving && loop_lasting_ms() - v->envoy_ms < START_MS;
+        int status = starting && keeper_valid(k) ? EXIT_DONE : keeper_step(k);
         if (keeper_valid(k) || v->started) {
             step(v);
         } else if (status != EXIT_DONE && status != EXIT_UNREACHABLE) {
@@ -273,32 +272,16 @@ static int check_options(const struct options *o)
     return EXIT_DONE;
 }
 
-static int listen_at(const char *address, int *fd)
-{
-    struct tcp_address a;
-    char why[TCP_WHY_MAX] = "it is not HOST:PORT";
-    if (tcp_parse(address, &a, NULL) != ERR_OK || tcp_listen(&a, fd, why) != ERR_OK)
-        return cli_complain(EXIT_USAGE, "cannot listen at %s: %s", address, why);
-    return EXIT_DONE;
-}
-
 /* A socket's path has at most 107 bytes, so DIR is reached through its descriptor. */
 static int open_channels(struct sidecar *s)
 {
     int dir = open(s->keeper.dir, O_RDONLY | O_DIRECTORY | O_CLOEXEC);
     mkfifoat(dir, "callers.fifo", 0600);
     s->callers_fd = openat(dir, "callers.fifo", O_RDWR | O_NONBLOCK | O_CLOEXEC);
-    s->shared =
-        mmap(NULL, sizeof(*s->shared), PROT_READ | PROT_WRITE, MAP_SHARED | MAP_ANONYMOUS, -1, 0);
-    if (s->callers_fd < 0 || s->shared == MAP_FAILED)
+    if (s->callers_fd < 0)
         return cli_complain(EXIT_USAGE, "--dir %s: %s", s->keeper.dir, strerror(errno));
     s->admin = SIDECAR_TEXT(s->arena, "unix:/proc/self/fd/%d/admin.sock", dir);
-    mode_t before = umask(0077);
-    int status =
-        listen_at(SIDECAR_TEXT(s->arena, "unix:/proc/self/fd/%d/xds.sock", dir), &s->xds_fd);
-    umask(before);
-    return status == EXIT_DONE && s->options->status ? listen_at(s->options->status, &s->status_fd)
-                                                     : status;
+    return relay_prepare(s, SIDECAR_TEXT(s->arena, "/proc/self/fd/%d", dir));
 }
 
 int run_sidecar(const struct options *o, struct arena *arena)

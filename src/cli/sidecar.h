@@ -115,8 +115,9 @@ struct relay {
     struct arena turn, memory; /* memory: of credentials */
     struct credentials credentials;
     struct link *links;
+    struct guest *guests;
     struct loop_timer tick;
-    struct buf token;
+    struct buf token, out;
     int64_t current_s; /* when the configuration was last known to be current; since 1970 */
     int64_t rejected;
     struct buf cache[XDS_SERVED]; /* responses with all that Envoy has acknowledged */
@@ -128,7 +129,8 @@ struct relay {
     size_t n_visitors;
 };
 
-int relay_run(void *sidecar);
+int relay_prepare(struct sidecar *s, const char *dir);    /* listens at DIR/xds.sock */
+void relay_keep_running(struct sidecar *s, int *process); /* starts it if *process is 0 */
 void relay_cache_load(struct relay *r);
 void relay_cache_save(struct relay *r);
 /* Merges an acknowledged response into the cache; names: what Envoy subscribes to. */

@@ -62,39 +62,27 @@ static int write_json(const char *dir, const char *name, json_t *value, uint64_t
     return good ? EXIT_DONE : EXIT_REFUSED;
 }
 
-/* ---- gRPC (proposals A29, A36, A65, A71) ---- */
-
-static json_t *watched_files(const struct keeper *k, const char *authorities)
-{
-    return json_pack("{s:s,s:s,s:s*,s:s}", "certificate_file", k->chain_file, "private_key_file",
-                     k->key_file, "ca_certificate_file", authorities, "refresh_interval", "2s");
-}
+/* ---- gRPC (proposals A27, A29, A36) ---- */
 
 int sidecar_grpc_bootstrap(const struct keeper *k, struct arena *arena)
 {
-    json_t *servers = json_array();
+    struct buf uri;
     uint64_t hash;
-    for (size_t i = 0; i < k->n_members; i++) {
-        const char *member = k->members[(k->member + i) % k->n_members];
-        struct tcp_address a;
-        if (tcp_parse(member, &a, NULL) != ERR_OK)
-            continue;
-        const char *uri = a.port[0] ? address_text(&a, arena)
-                                    : SIDECAR_TEXT(arena, "unix:%s", absolute(a.host, arena));
-        json_t *login = keeper_uses_tls(k, member)
-                            ? json_pack("{s:s,s:o}", "type", "tls", "config",
-                                        watched_files(k, absolute(k->options->cacert, arena)))
-                            : json_pack("{s:s}", "type", "insecure");
-        json_array_append_new(servers,
-                              json_pack("{s:s,s:[o],s:[s]}", "server_uri", uri, "channel_creds",
-                                        login, "server_features", "xds_v3"));
-    }
+    buf_open(&uri, &cli_heap);
+    buf_text(&uri, "unix://");
+    path_add(&uri, SIDECAR_TEXT(arena, "%s/xds.sock", k->dir), "/");
+    json_t *server = json_pack("{s:s%,s:[{s:s}],s:[s]}", "server_uri", uri.data, uri.len,
+                               "channel_creds", "type", "insecure", "server_features", "xds_v3");
+    buf_close(&uri);
     json_t *node =
         node_of(k, arena_text(arena, k->name.service), json_pack("{s:b}", "identity", 1), arena);
-    json_t *provider = json_pack("{s:s,s:o}", "plugin_name", "file_watcher", "config",
-                                 watched_files(k, SIDECAR_TEXT(arena, "%s/now/roots.pem", k->dir)));
+    json_t *files =
+        json_pack("{s:s,s:s,s:s,s:s}", "certificate_file", k->chain_file, "private_key_file",
+                  k->key_file, "ca_certificate_file",
+                  SIDECAR_TEXT(arena, "%s/now/roots.pem", k->dir), "refresh_interval", "2s");
+    json_t *provider = json_pack("{s:s,s:o}", "plugin_name", "file_watcher", "config", files);
     return write_json(k->dir, "grpc.json",
-                      json_pack("{s:o,s:o,s:{s:o},s:s}", "xds_servers", servers, "node", node,
+                      json_pack("{s:[o],s:o,s:{s:o},s:s}", "xds_servers", server, "node", node,
                                 "certificate_providers", "confman", provider,
                                 "server_listener_resource_name_template", XDS_SERVER_LISTENER "%s"),
                       &hash);

@@ -1,4 +1,5 @@
-/* `confman service certificate`: the mesh's identity as files, for programs without Envoy. */
+/* `confman service certificate`: the mesh's identity as files, for programs without Envoy.
+ * It runs the relay too: gRPC by itself stays with a dead member, and in Node.js cannot log in. */
 #include <poll.h>
 #include <unistd.h>
 #include "cli/sidecar.h"
@@ -17,8 +18,9 @@ static int notify(struct keeper *k)
     return process_spawn(argv, environ, &id) == ERR_OK ? id : 0;
 }
 
-static int follow(struct keeper *k)
+static int follow(struct sidecar *s, int *relay)
 {
+    struct keeper *k = &s->keeper;
     struct pollfd signals = { .fd = process_signals(), .events = POLLIN };
     int64_t told = 0;
     int running = 0, id, status, number;
@@ -26,6 +28,8 @@ static int follow(struct keeper *k)
         status = keeper_step(k);
         if (!k->held.chain.len && status != EXIT_DONE && status != EXIT_UNREACHABLE)
             return status;
+        if (k->held.chain.len)
+            relay_keep_running(s, relay);
         if (keeper_valid(k) && told != k->held.generation && !running) {
             told = k->held.generation;
             running = notify(k);
@@ -38,6 +42,7 @@ static int follow(struct keeper *k)
         while (process_reap(&id, &status)) {
             if (id == running && status)
                 SIDECAR_SAY("--exec ended with status %d", status);
+            *relay = id == *relay ? 0 : *relay;
             running = id == running ? 0 : running;
         }
     }
@@ -45,19 +50,27 @@ static int follow(struct keeper *k)
 
 int run_certificate(const struct options *o, struct arena *arena)
 {
-    struct keeper k;
-    if (o->upstream.n || o->port || o->mesh_port)
-        return cli_complain(EXIT_USAGE,
-                            "--upstream and ports are options of confman service sidecar");
-    int status = keeper_open(&k, o, arena);
-    if (status == EXIT_DONE)
-        status = sidecar_grpc_bootstrap(&k, arena);
+    struct sidecar s = { .options = o, .arena = arena };
+    struct keeper *k = &s.keeper;
+    int relay = 0, ignored;
+    if (o->upstream.n || o->port || o->mesh_port || o->status)
+        return cli_complain(
+            EXIT_USAGE, "--upstream, --status and ports are options of confman service sidecar");
+    int status = keeper_open(k, o, arena);
+    if (status == EXIT_DONE && !o->once)
+        status = relay_prepare(&s, k->dir);
+    if (status == EXIT_DONE && !o->once)
+        status = sidecar_grpc_bootstrap(k, arena);
     if (status == EXIT_DONE && !o->dir)
-        SIDECAR_SAY("the files are in %s", k.dir);
+        SIDECAR_SAY("the files are in %s", k->dir);
     if (status == EXIT_DONE)
-        status = o->once ? keeper_renew(&k) : follow(&k);
-    if (status == EXIT_DONE && o->once && notify(&k))
+        status = o->once ? keeper_renew(k) : follow(&s, &relay);
+    if (status == EXIT_DONE && o->once && notify(k))
         process_wait(&status);
-    keeper_close(&k);
+    if (relay) { /* it shares the lock on the folder */
+        process_kill(relay);
+        process_wait(&ignored);
+    }
+    keeper_close(k);
     return status;
 }

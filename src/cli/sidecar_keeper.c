@@ -9,7 +9,14 @@
 #include "io/tcp/tcp.h"
 #include "io/x509/x509.h"
 
-enum { POLL_MS = 3000, RETRY_MS = 1000, REFUSED_MS = 10000, WARN_MS = 60000, SKEW_WARN_S = 60 };
+enum {
+    POLL_MS = 3000,
+    POLLS_A_MEMBER = 20,
+    RETRY_MS = 1000,
+    REFUSED_MS = 10000,
+    WARN_MS = 60000,
+    SKEW_WARN_S = 60
+};
 
 static struct span text_of(const json_t *object, const char *name)
 {
@@ -92,8 +99,9 @@ static int ask(struct keeper *k, bool as_service, const char *path, json_t *body
         jsonr_write(body, &text);
     json_decref(body);
     snprintf(k->why, sizeof(k->why), "no member answers");
-    for (size_t tries = k->n_members + (k->client != NULL); tries && status == EXIT_UNREACHABLE;
-         tries--) {
+    /* While all are away, one try is enough: the caller has processes to look after. */
+    for (size_t tries = k->away && keeper_valid(k) ? 1 : k->n_members + (k->client != NULL);
+         tries && status == EXIT_UNREACHABLE; tries--) {
         status = ask_member(k, as_service, path, buf_all(&text), answer);
         if (status == EXIT_UNREACHABLE)
             k->member = (k->member + 1) % k->n_members;
@@ -232,7 +240,17 @@ static void poll_trust(struct keeper *k)
     json_t *answer;
     const char *path =
         SIDECAR_TEXT(&k->scratch, "/v1/mesh/trust?after=%lld", (long long)k->held.version);
-    if (keeper_ask(k, path, NULL, &answer) == EXIT_DONE && json_object_get(answer, "roots")) {
+    if (loop_random() % POLLS_A_MEMBER == 0) { /* one that is cut off has no news */
+        keeper_disconnect(k);
+        k->member = (k->member + 1) % k->n_members;
+    }
+    int status = keeper_ask(k, path, NULL, &answer);
+    if (status == EXIT_UNREACHABLE && keeper_valid(k)) {
+        status = ask(k, false, path, NULL, &answer);
+        if (status == EXIT_DONE && json_object_get(answer, "roots"))
+            k->renew_ms = 0; /* the certificate may have been revoked */
+    }
+    if (status == EXIT_DONE && json_object_get(answer, "roots")) {
         if (number_of(answer, "epoch") > k->held.epoch)
             k->renew_ms = 0;
         keep(k, answer);

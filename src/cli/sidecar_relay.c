@@ -1,9 +1,16 @@
-/* Relays Envoy's ADS stream to a member, and to the next one when that fails, without Envoy
- * noticing. Secrets are answered here; so is everything else while no member answers. */
+/* Relays the ADS streams of Envoy or gRPC to a member, and to the next one when that fails, without
+ * the client noticing. Envoy's secrets are answered here; so is everything else that it asks while
+ * no member answers. */
+#include <sys/mman.h>
+#include <sys/stat.h>
+#include "base/check.h"
 #include "base/hash.h"
 #include "cli/sidecar.h"
 #include "io/dial/dial.h"
+#include "io/process/process.h"
 #include "wire/grpc/grpc.h"
+
+#define ADS_PATH "/" XDS_SERVICE "/StreamAggregatedResources"
 
 enum {
     TICK_MS = 200,
@@ -13,31 +20,42 @@ enum {
     RETRY_MS = 1000,       /* when all members have failed; and up to as much again */
     PATIENCE_MS = 3000,    /* then a starting Envoy gets the cached configuration */
     LEADERLESS_MS = 30000, /* then a member with a leader is looked for again */
+    GRPC_UNIMPLEMENTED = 12,
     MESSAGE_MAX = 64 << 20,
     READ_BYTES = 16384,
 };
 
-struct side {
+/* A client's connection to the relay's socket. */
+struct guest {
+    struct guest *next;
+    struct relay *relay;
+    int fd;
     struct h2 *h2;
-    struct h2_stream *stream;
-    struct grpc_reader reader;
     struct buf out;
     bool broken;
 };
 
-struct subscription {
-    struct buf request;  /* Envoy's last one */
-    struct buf response; /* the member's last one, until Envoy answers it */
-    uint64_t names;      /* a hash of them */
-    bool owed;           /* Envoy waits for a response */
+/* One end of a link; the user of its stream. */
+struct side {
+    struct link *link;
+    struct h2_stream *stream;
+    struct grpc_reader reader;
+    bool broken;
 };
 
-/* One Envoy; there are two during a hot restart. */
+struct subscription {
+    struct buf request;  /* the client's last one */
+    struct buf response; /* the member's last one, until the client answers it */
+    uint64_t names;      /* a hash of them */
+    bool owed;           /* the client waits for a response */
+};
+
+/* One stream of a client, with its own connection to a member. */
 struct link {
     struct link *next;
     struct relay *relay;
-    int fd;
-    struct side envoy, member;
+    struct side client, member;
+    struct h2 *h2; /* towards the member */
     struct buf node;
     struct subscription subscriptions[XDS_SECRET + 1];
     struct dial *dial;
@@ -50,7 +68,7 @@ struct link {
 
 static void put(struct side *to, struct span message)
 {
-    if (!to->stream)
+    if (!to->stream || to->broken)
         return;
     struct buf *out = h2_write_begin(to->stream);
     grpc_message_head(out, message.len);
@@ -64,23 +82,29 @@ static void replace(struct buf *b, struct span with)
     buf_span(b, with);
 }
 
-static void side_open(struct link *l, struct side *s, enum h2_role role,
-                      const struct h2_events *events)
+static struct h2 *open_h2(enum h2_role role, const struct h2_events *events, void *context)
 {
     struct h2_limits limits;
     h2_limits_default(&limits);
-    *s = (struct side){ .h2 = h2_open(&cli_heap, role, &limits, events, l) };
+    limits.ping_gap_ms = 0;
+    return h2_open(&cli_heap, role, &limits, events, context);
+}
+
+static void side_open(struct link *l, struct side *s, struct h2_stream *stream)
+{
+    *s = (struct side){ .link = l, .stream = stream };
     grpc_reader_open(&s->reader, &cli_heap);
-    buf_open(&s->out, &cli_heap);
+    h2_stream_set_user(stream, s);
 }
 
 static void side_close(struct side *s)
 {
-    if (s->h2) {
-        h2_close(s->h2);
-        grpc_reader_close(&s->reader);
-        buf_close(&s->out);
+    if (s->stream) {
+        h2_stream_set_user(s->stream, NULL);
+        h2_reset(s->stream, H2_CANCEL);
     }
+    if (s->link)
+        grpc_reader_close(&s->reader);
     *s = (struct side){ 0 };
 }
 
@@ -104,12 +128,13 @@ static void note_answer(struct link *l, const struct xds_request *q)
         r->sidecar->shared->until_s = r->credentials.until_s;
     } else if (xds_response_read(buf_all(sent), &r->turn, &response) &&
                span_equal(response.nonce, q->nonce)) {
-        relay_cache_keep(r, &response, &q->names);
+        if (r->sidecar->admin) /* of Envoy; gRPC has several streams that differ */
+            relay_cache_keep(r, &response, &q->names);
         buf_reset(sent);
     }
 }
 
-static void from_envoy(struct link *l, struct span message)
+static void from_client(struct link *l, struct span message)
 {
     struct xds_request q;
     uint64_t names = 1;
@@ -134,12 +159,12 @@ static void from_member(struct link *l, struct span message)
     if (!xds_response_read(message, &l->relay->turn, &response) || response.type >= XDS_SECRET)
         return;
     if (l->failures >= 2 * l->relay->sidecar->keeper.n_members)
-        SIDECAR_SAY("a member sends Envoy's configuration again");
+        SIDECAR_SAY("a member sends the configuration again");
     l->live = true;
     l->failures = 0;
     l->subscriptions[response.type].owed = false;
     replace(&l->subscriptions[response.type].response, message);
-    put(&l->envoy, message);
+    put(&l->client, message);
 }
 
 static struct span secrets(struct relay *r, const struct xds_request *q)
@@ -169,35 +194,22 @@ static void answer_here(struct link *l)
         struct span message = type == XDS_SECRET ? secrets(r, &q) : relay_cache_answer(r, &q);
         s->owed = false;
         if (message.len)
-            put(&l->envoy, message);
+            put(&l->client, message);
     }
 }
 
 /* ---- events of both sides ---- */
 
-static struct side *side_of(struct link *l, const struct h2_stream *s)
-{
-    return h2_stream_user(s) == &l->member ? &l->member : &l->envoy;
-}
-
-static void on_request(void *context, struct h2_stream *s, const struct http_request *head)
-{
-    struct link *l = context;
-    l->envoy.broken |= l->envoy.stream || !grpc_is(head);
-    l->envoy.stream = s;
-    grpc_respond(s);
-}
-
 static void on_data(void *context, struct h2_stream *s, struct span data)
 {
-    struct link *l = context;
-    struct side *side = side_of(l, s);
+    struct side *side = h2_stream_user(s);
     struct span message;
-    for (bool got = true; got && !side->broken;) {
+    (void)context;
+    for (bool got = true; got && side && !side->broken;) {
         side->broken =
             grpc_reader_next(&side->reader, &data, MESSAGE_MAX, &message, &got) != ERR_OK;
         if (got && !side->broken)
-            (side == &l->envoy ? from_envoy : from_member)(l, message);
+            (side == &side->link->client ? from_client : from_member)(side->link, message);
     }
 }
 
@@ -216,25 +228,30 @@ static void on_trailers(void *context, struct h2_stream *s, const struct http_he
 static void on_response(void *context, struct h2_stream *s, int status,
                         const struct http_header *headers, size_t n)
 {
-    side_of(context, s)->broken |= status != 200;
+    ((struct link *)context)->member.broken |= status != 200;
     on_trailers(context, s, headers, n);
 }
 
 static void on_end(void *context, struct h2_stream *s)
 {
-    struct side *side = side_of(context, s);
-    side->stream = NULL;
-    side->broken = true;
+    struct side *side = h2_stream_user(s);
+    (void)context;
+    if (side)
+        side->broken = true;
 }
 
 static void on_close(void *context, struct h2_stream *s, uint32_t code)
 {
+    struct side *side = h2_stream_user(s);
     (void)code;
+    if (side)
+        side->stream = NULL;
     on_end(context, s);
 }
 
-static const struct h2_events events = { on_request,  on_response, on_data,
-                                         on_trailers, on_end,      on_close };
+static const struct h2_events events = {
+    NULL, on_response, on_data, on_trailers, on_end, on_close
+};
 
 /* ---- the member ---- */
 
@@ -247,7 +264,7 @@ static void subscribe(struct link *l)
         { SPAN(":method"), SPAN("POST") },
         { SPAN(":scheme"), span_text(l->tls ? "https" : "http") },
         { SPAN(":authority"), SPAN("localhost") },
-        { SPAN(":path"), SPAN("/" XDS_SERVICE "/StreamAggregatedResources") },
+        { SPAN(":path"), SPAN(ADS_PATH) },
         { SPAN("content-type"), SPAN("application/grpc") },
         { SPAN("te"), SPAN("trailers") },
         { SPAN("hasleader"), span_text(choosy ? "true" : "false") },
@@ -255,11 +272,10 @@ static void subscribe(struct link *l)
     };
     struct span node = buf_all(&l->node);
     l->leave_ms = choosy ? INT64_MAX : loop_now_ms(r->loop) + LEADERLESS_MS;
-    side_open(l, &l->member, H2_CLIENT, &events);
-    l->member.stream =
-        h2_request(l->member.h2, headers,
-                   sizeof(headers) / sizeof(*headers) - (l->tls || !r->token.len), false);
-    h2_stream_set_user(l->member.stream, &l->member);
+    l->h2 = open_h2(H2_CLIENT, &events, l);
+    l->member.stream = h2_request(
+        l->h2, headers, sizeof(headers) / sizeof(*headers) - (l->tls || !r->token.len), false);
+    side_open(l, &l->member, l->member.stream);
     for (int type = 0; type < XDS_SERVED; type++) {
         struct xds_request q;
         struct span last = buf_all(&l->subscriptions[type].request);
@@ -280,8 +296,7 @@ static void hear_member(void *context, const struct dial_news *news)
     l->heard_ms = loop_now_ms(l->relay->loop);
     if (news->state == DIAL_OPEN)
         subscribe(l);
-    if (news->in.len && l->member.h2 && !l->member.broken &&
-        h2_feed(l->member.h2, news->in) != ERR_OK)
+    if (news->in.len && l->h2 && !l->member.broken && h2_feed(l->h2, news->in) != ERR_OK)
         l->member.broken = true;
     if (news->state == DIAL_REFUSED || news->state == DIAL_FAILED)
         snprintf(l->why, sizeof(l->why), "%s", news->why);
@@ -321,6 +336,9 @@ static bool dial_member(struct link *l)
 static void hang_up(struct link *l)
 {
     side_close(&l->member);
+    if (l->h2)
+        h2_close(l->h2);
+    l->h2 = NULL;
     if (l->dial)
         dial_close(l->dial);
     if (l->tls)
@@ -337,7 +355,7 @@ static void next_member(struct link *l)
     hang_up(l);
     l->at++;
     if (l->failures == rounds)
-        SIDECAR_SAY("no member sends Envoy's configuration, so the last one stays: %s", l->why);
+        SIDECAR_SAY("no member sends the configuration, so the last one stays: %s", l->why);
     l->dial_ms = loop_now_ms(l->relay->loop) +
                  (l->failures >= rounds ? RETRY_MS + (int64_t)(loop_random() % RETRY_MS) : 1);
 }
@@ -351,72 +369,48 @@ static void tend_member(struct link *l)
     if (m->broken || (l->live && now > l->leave_ms) ||
         (l->dial && now - l->heard_ms > (l->live ? SILENCE_MS : CONNECT_MS)))
         next_member(l);
-    if (!m->h2)
+    if (!l->h2)
         return;
     if (l->live)
         l->relay->current_s = loop_wall_ms(l->relay->loop) / 1000;
     if (now - l->ping_ms >= PING_MS) {
         l->ping_ms = now;
-        h2_ping(m->h2);
+        h2_ping(l->h2);
     }
-    h2_output(m->h2, &m->out, SIZE_MAX);
-    if (m->out.len)
-        dial_send(l->dial, buf_all(&m->out));
-    buf_reset(&m->out);
+    h2_output(l->h2, &l->relay->out, SIZE_MAX);
+    if (l->relay->out.len)
+        dial_send(l->dial, buf_all(&l->relay->out));
+    buf_reset(&l->relay->out);
 }
 
-/* ---- Envoy ---- */
+/* ---- clients ---- */
 
-static void hear_envoy(void *context, int fd, int ready)
+static void link_open(void *context, struct h2_stream *s, const struct http_request *head)
 {
-    struct link *l = context;
-    uint8_t bytes[READ_BYTES];
-    long n = (ready & LOOP_READ) ? tcp_read(fd, bytes, sizeof(bytes)) : TCP_AGAIN;
-    if (n != TCP_AGAIN && (n <= 0 || h2_feed(l->envoy.h2, span_of(bytes, (size_t)n)) != ERR_OK))
-        l->envoy.broken = true;
-}
-
-static void tend_envoy(struct link *l)
-{
-    struct buf *out = &l->envoy.out;
-    answer_here(l);
-    h2_output(l->envoy.h2, out, SIZE_MAX);
-    long n = out->len ? tcp_write(l->fd, buf_all(out)) : 0;
-    if (n > 0)
-        buf_consume(out, (size_t)n);
-    l->envoy.broken |= n == TCP_GONE;
-    loop_change(l->relay->loop, l->fd, LOOP_READ | (out->len ? LOOP_WRITE : 0));
-}
-
-static void link_open(void *context, int listener, int ready)
-{
-    struct relay *r = context;
-    int fd = tcp_accept(listener);
-    (void)ready;
-    if (fd < 0)
+    struct relay *r = ((struct guest *)context)->relay;
+    if (!span_is(head->path, ADS_PATH)) {
+        grpc_finish(s, false, GRPC_UNIMPLEMENTED, "the relay serves only " ADS_PATH);
         return;
+    }
     struct link *l = mem_zero(&cli_heap, sizeof(*l));
     *l = (struct link){ .next = r->links,
                         .relay = r,
-                        .fd = fd,
                         .at = r->sidecar->keeper.member,
                         .began_ms = loop_now_ms(r->loop) };
     r->links = l;
-    side_open(l, &l->envoy, H2_SERVER, &events);
+    side_open(l, &l->client, s);
     buf_open(&l->node, &cli_heap);
     for (int type = 0; type <= XDS_SECRET; type++) {
         buf_open(&l->subscriptions[type].request, &cli_heap);
         buf_open(&l->subscriptions[type].response, &cli_heap);
     }
-    loop_watch(r->loop, fd, LOOP_READ, hear_envoy, l);
+    grpc_respond(s);
 }
 
 static void link_close(struct link *l)
 {
     hang_up(l);
-    side_close(&l->envoy);
-    loop_unwatch(l->relay->loop, l->fd);
-    tcp_close(l->fd);
+    side_close(&l->client);
     buf_close(&l->node);
     for (int type = 0; type <= XDS_SECRET; type++) {
         buf_close(&l->subscriptions[type].request);
@@ -425,21 +419,72 @@ static void link_close(struct link *l)
     mem_free(&cli_heap, l, sizeof(*l));
 }
 
+static void hear_guest(void *context, int fd, int ready)
+{
+    struct guest *g = context;
+    uint8_t bytes[READ_BYTES];
+    long n = (ready & LOOP_READ) ? tcp_read(fd, bytes, sizeof(bytes)) : TCP_AGAIN;
+    h2_second(g->h2); /* it is our own program, and may reset as many streams as it likes */
+    if (n != TCP_AGAIN && (n <= 0 || h2_feed(g->h2, span_of(bytes, (size_t)n)) != ERR_OK))
+        g->broken = true;
+}
+
+static void guest_open(void *context, int listener, int ready)
+{
+    static const struct h2_events served = {
+        .on_request = link_open, .on_data = on_data, .on_end = on_end, .on_close = on_close
+    };
+    struct relay *r = context;
+    int fd = tcp_accept(listener);
+    (void)ready;
+    if (fd < 0)
+        return;
+    struct guest *g = mem_zero(&cli_heap, sizeof(*g));
+    *g = (struct guest){
+        .next = r->guests, .relay = r, .fd = fd, .h2 = open_h2(H2_SERVER, &served, g)
+    };
+    r->guests = g;
+    buf_open(&g->out, &cli_heap);
+    loop_watch(r->loop, fd, LOOP_READ, hear_guest, g);
+}
+
+static void tend_guests(struct relay *r)
+{
+    for (struct guest **at = &r->guests, *g; (g = *at) != NULL;) {
+        h2_output(g->h2, &g->out, SIZE_MAX);
+        long n = g->out.len ? tcp_write(g->fd, buf_all(&g->out)) : 0;
+        if (n > 0)
+            buf_consume(&g->out, (size_t)n);
+        if (!g->broken && n != TCP_GONE) {
+            loop_change(r->loop, g->fd, LOOP_READ | (g->out.len ? LOOP_WRITE : 0));
+            at = &g->next;
+            continue;
+        }
+        *at = g->next;
+        h2_close(g->h2);
+        loop_unwatch(r->loop, g->fd);
+        tcp_close(g->fd);
+        buf_close(&g->out);
+        mem_free(&cli_heap, g, sizeof(*g));
+    }
+}
+
 /* ---- the process ---- */
 
 static bool turn(void *context)
 {
     struct relay *r = context;
     for (struct link **at = &r->links, *l; (l = *at) != NULL;) {
-        if (l->envoy.broken) {
+        if (l->client.broken) {
             *at = l->next;
             link_close(l);
             continue;
         }
         tend_member(l);
-        tend_envoy(l);
+        answer_here(l);
         at = &l->next;
     }
+    tend_guests(r);
     arena_reset(&r->turn);
     return false;
 }
@@ -467,7 +512,7 @@ static void on_signal(void *context, int number)
     loop_stop(context);
 }
 
-int relay_run(void *sidecar)
+static int relay_run(void *sidecar)
 {
     struct sidecar *s = sidecar;
     struct relay r = { .sidecar = s,
@@ -476,6 +521,7 @@ int relay_run(void *sidecar)
     arena_open(&r.turn, &cli_heap);
     arena_open(&r.memory, &s->keeper.wiping);
     buf_open(&r.token, &cli_heap);
+    buf_open(&r.out, &cli_heap);
     buf_open(&r.log, &cli_heap);
     if (s->options->token)
         buf_text(&r.token, s->options->token);
@@ -483,12 +529,46 @@ int relay_run(void *sidecar)
         session_token(s->options, &r.token);
     relay_cache_load(&r);
     loop_on_signal(r.loop, on_signal, r.loop);
-    loop_watch(r.loop, s->xds_fd, LOOP_READ, link_open, &r);
-    loop_watch(r.loop, s->callers_fd, LOOP_READ, relay_callers_read, &r);
+    loop_watch(r.loop, s->xds_fd, LOOP_READ, guest_open, &r);
+    if (s->app)
+        loop_watch(r.loop, s->callers_fd, LOOP_READ, relay_callers_read, &r);
     if (s->options->status)
         loop_watch(r.loop, s->status_fd, LOOP_READ, relay_status_accept, &r);
     tick(&r);
     loop_run(r.loop, turn, &r, 0);
     relay_cache_save(&r);
     return EXIT_DONE;
+}
+
+/* ---- for the supervisor ---- */
+
+static int listen_at(const char *address, int *fd)
+{
+    struct tcp_address a;
+    char why[TCP_WHY_MAX] = "it is not HOST:PORT";
+    if (tcp_parse(address, &a, NULL) != ERR_OK || tcp_listen(&a, fd, why) != ERR_OK)
+        return cli_complain(EXIT_USAGE, "cannot listen at %s: %s", address, why);
+    return EXIT_DONE;
+}
+
+int relay_prepare(struct sidecar *s, const char *dir)
+{
+    s->shared =
+        mmap(NULL, sizeof(*s->shared), PROT_READ | PROT_WRITE, MAP_SHARED | MAP_ANONYMOUS, -1, 0);
+    CHECK(s->shared != MAP_FAILED);
+    mode_t before = umask(0077);
+    int status = listen_at(SIDECAR_TEXT(s->arena, "unix:%s/xds.sock", dir), &s->xds_fd);
+    umask(before);
+    return status == EXIT_DONE && s->options->status ? listen_at(s->options->status, &s->status_fd)
+                                                     : status;
+}
+
+void relay_keep_running(struct sidecar *s, int *process)
+{
+    s->shared->generation = s->keeper.held.generation;
+    if (*process)
+        return;
+    keeper_disconnect(&s->keeper);
+    if (process_fork(relay_run, s, process) != ERR_OK)
+        *process = 0;
 }

@@ -7,7 +7,7 @@
 
 enum {
     STRIPES = 64, /* that threads spread over: a bit each in struct retired */
-    ADDRESS_BYTES = 64,
+    ADDRESS_BYTES = 60,
     INSTANCES_MAX = 1 << 17, /* in one service */
     TARGET_GRACE_MS = 10,    /* until it is looked again whether an old table can go */
 };
@@ -20,6 +20,7 @@ struct target {
     int port;
     char address[ADDRESS_BYTES];
 };
+_Static_assert(sizeof(struct target) % BALANCE_LINE == 0, "as aligned_alloc demands");
 
 /* An instance as a server has told it; the client's thread's alone. */
 struct seat {

@@ -24,6 +24,7 @@ sys.path += [str(HERE.parent / "server"), str(HERE.parent / "cluster")]
 from cluster import Cluster, free_port
 from mesh_kit import Api, seal_options
 from node import ROOT, confman_bin, main, make_certificate
+from regions import Federation, eventually
 
 PEERS = pathlib.Path(os.environ.get("MESH_PEERS", ROOT + "/build/mesh-peers"))
 APP, RPC = [sys.executable, HERE / "app.py"], [PEERS / "v/bin/python", HERE / "rpc.py"]
@@ -395,6 +396,26 @@ class Stories(unittest.TestCase):
                 shown, = self.until(lambda: self.api.overview()["rejections"])
         print(f"  {shown}")
         self.assertEqual(shown["config"], "mesh/traffic/default/payment")
+
+
+class Regions(unittest.TestCase):
+    def test_one_authority_for_all(self):
+        with Federation(eu=1, us=1) as f:
+            eu, us = f.join()
+            api = Api(us.door)
+            api.cli("mesh", "init", check=True)
+            eventually(lambda: api.ask("GET", "/v1/mesh/trust")[0] == 200)
+            env = dict(PLAIN, CONFMAN_MESH_JOIN=us.cli("mesh", "admit", "web").strip())
+            with f.without(eu):
+                for _ in "joins", "renews":
+                    done = api.cli("service", "certificate", "--service", "web", "--once",
+                                   "--dir", f.folder + "/web", env=env)
+                    self.assertEqual(done.returncode, 0, done.stderr)
+            self.assertEqual(pathlib.Path(f.folder, "web/now/roots.pem").read_text(),
+                             eu.get("mesh/trust")["roots"])
+            us.cli("mesh", "rotate")
+            us.cli("mesh", "remove", "web")
+            self.assertEqual(eu.get("mesh")["authority"]["step"], "announced")
 
 
 if __name__ == "__main__":

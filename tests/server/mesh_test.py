@@ -90,6 +90,14 @@ class Xds(ServerTest):
         again.send(CLUSTERS, more=has)
         self.assertEqual(list(again.take(CLUSTERS)), ["default/three"])
 
+    def test_large_answers_come_in_parts(self):
+        self.api.register("parts", 1)
+        names = {f"default/parts#{i:0120}" for i in range(8000)}
+        s = self.stream(delta=True)
+        first = s.fetch(ENDPOINTS, *names)
+        self.assertLess(len(first), len(names))
+        self.assertEqual({*first, *s.take(ENDPOINTS)}, names)
+
     def test_zones(self):
         ids = [self.api.register("zoned", port, zone=zone, ttl_s=3600)
                for port, zone in ((1, "a"), (2, "a"), (3, "b"))]

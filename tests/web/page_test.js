@@ -13,6 +13,7 @@ const tests = {
   ...require("./rules_test.js"),
   ...require("./sinks_test.js"),
   ...require("./rollouts_test.js"),
+  ...require("./mesh_test.js"),
   ...require("./services_test.js"),
   ...require("./files_test.js"),
   ...require("./views_test.js"),

@@ -1,5 +1,6 @@
 /* Which requests belong to the home region of configs, and how they are put to it. */
 #include "api/rest/change.h"
+#include "api/rest/mesh.h"
 #include "api/rest/region.h"
 
 bool rest_uses_home(const struct rest_call *c)
@@ -14,6 +15,8 @@ bool rest_uses_home(const struct rest_call *c)
     if (c->secret) /* each region seals and unseals itself */
         return c->secret->verb == SECRET_ROTATE_ROOT ||
                (c->secret->verb != SECRET_STATUS && c->secret->verb < SECRET_INIT);
+    if (c->mesh) /* each region issues certificates and join tokens itself */
+        return c->mesh->verb >= MESH_INIT && c->mesh->verb != MESH_ADMIT;
     if (c->change) /* the registry of services is local */
         return !c->change->services;
     for (size_t i = 0; i < sizeof(routes) / sizeof(*routes); i++)

@@ -168,7 +168,7 @@ struct span xds_routes(struct xds_maker *m, struct span name)
         hosts = inbound_routes(m);
     else if (span_is(name, XDS_PROXY))
         hosts = proxy_routes(m);
-    else if (xds_target_read(name, &t))
+    else if (xds_target_read(name, &t) && !t.subset.len)
         hosts = virtual_host(m, t.name, TEXT(domains, 2, "*"));
     return WHEN(hosts.len, ALL(BYTES(name, 1, name), hosts));
 }

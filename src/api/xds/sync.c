@@ -92,6 +92,7 @@ static void drop_unused(struct xds_session *s)
 
 struct response {
     struct xds_list fields;
+    size_t bytes; /* of the resources that were made for it */
     bool news;
 };
 
@@ -150,6 +151,7 @@ static void add_entry(struct xds_maker *m, struct xds_entry *e, struct response 
     bool delta = m->session->delta, all = !delta && xds_lists_all(m->type);
     struct span bytes = make(m, e), name = e->named.name;
     bool news = e->owed || e->hash != m->hash;
+    r->bytes += bytes.len;
     e->owed = false;
     e->hash = m->hash;
     if (news) {
@@ -185,6 +187,16 @@ static void send(struct xds_maker *m, struct response *r)
     s->ops->send(s->context, LIST(r->fields));
 }
 
+/* Endpoints are only made again when their service has changed. What does not fit this response
+ * goes into the next. */
+static bool endpoints_wait(struct xds_watch *w, const struct xds_entry *e, const struct response *r)
+{
+    if (e->use && !e->owed && e->version == e->use->version)
+        return true;
+    w->dirty |= r->bytes > XDS_RESPONSE_BYTES;
+    return r->bytes > XDS_RESPONSE_BYTES;
+}
+
 static void respond(struct xds_maker *m, enum xds_type type, bool keep)
 {
     struct xds_session *s = m->session;
@@ -203,10 +215,10 @@ static void respond(struct xds_maker *m, enum xds_type type, bool keep)
     if (xds_lists_all(type))
         expand_wildcard(m, keep);
     XDS_EACH (e, path, w) {
-        if (type == XDS_ENDPOINTS && e->use && !e->owed && e->version == e->use->version)
-            e->use->types |= bit;
-        else
+        if (type != XDS_ENDPOINTS || !endpoints_wait(w, e, &r))
             add_entry(m, e, &r);
+        else if (e->use)
+            e->use->types |= bit;
         unwanted |= !e->hash;
     }
     if (r.news)

@@ -12,9 +12,10 @@
 #include "core/mesh/mesh.h"
 
 enum {
-    XDS_SERVICES_MAX = 4096, /* that one stream uses */
-    XDS_HISTORY_MAX = 16,    /* versions searched for the last valid one of a config */
-    XDS_REASON_MAX = 600,    /* bytes kept of a client's reason to reject a response */
+    XDS_SERVICES_MAX = 4096,      /* that one stream uses */
+    XDS_RESPONSE_BYTES = 1 << 20, /* of endpoints; beyond it, further services wait for the next */
+    XDS_HISTORY_MAX = 16,         /* versions searched for the last valid one of a config */
+    XDS_REASON_MAX = 600,         /* bytes kept of a client's reason to reject a response */
 };
 
 /* ---- the configs in force ---- */

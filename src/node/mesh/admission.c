@@ -36,7 +36,7 @@ static void put_token(struct node *n, struct txn *t, struct span key,
 }
 
 /* A service that is admitted already keeps its role as an administrator may have edited it, unless
- * the request names more rights. */
+ * the request names more rights. Outside the home region the node asks the home to do it. */
 static enum err make_user(struct mesh_call *c)
 {
     const struct mesh_ask *a = c->ask;
@@ -48,7 +48,8 @@ static enum err make_user(struct mesh_call *c)
         !a->configs.len && !a->secrets.len)
         c->stage++;
     while (c->stage < 2 && !c->waits && e == ERR_OK)
-        c->waits = !reach_begin(c->call, goals[c->stage++], false, mesh_resume, &e);
+        c->waits =
+            !reach_begin(c->call, goals[c->stage++], !replica_is_home(c->node), mesh_resume, &e);
     return e;
 }
 

@@ -320,7 +320,7 @@ void mesh_authority_sweep(struct node *n)
         slog(SLOG_ERROR, "the mesh's issuing certificate expires soon: run `confman mesh renew`",
              "days=%lld", (long long)left_s / AUTHORITY_DAY_S);
     }
-    if (task == AUTHORITY_WAIT || now < m->upkeep_ms)
+    if (task == AUTHORITY_WAIT || now < m->upkeep_ms || !replica_leads_home(n))
         return;
     m->upkeep_ms = now + UPKEEP_MS;
     if (!find_laggards(n, &l))
