@@ -379,6 +379,10 @@ class ImportTest(Case):
         """From another confman, which speaks Vault's API."""
         target = Confman()
         self.addCleanup(target.close)
+        self.root.write("sys/mounts/old", type="kv")
+        self.root.write("old/a", k="v")
+        self.root.write("auth/approle/role/root")
+        target.write("auth/approle/role/other")
 
         def run(*more):
             return subprocess.run(
@@ -388,16 +392,18 @@ class ImportTest(Case):
         for more in (["--dry-run"], []):
             self.assertEqual(target.status("secret/data/other"), 404)
             done = run(*more)
-            self.assertIn("secrets: 3 created", done.stdout, done)
+            self.assertIn("secrets: 4 created", done.stdout, done)
             self.assertEqual(done.returncode, 0, done)
         self.root.write("secret/data/other", data=dict(k="there"))
         target.write("secret/data/app/a", data=dict(k="here"))
         done = run()
-        self.assertIn("secrets: 0 created, 1 updated, 1 unchanged", done.stdout)
+        self.assertIn("secrets: 0 created, 1 updated, 2 unchanged", done.stdout)
         self.assertIn("secret/app/a: it was written or removed in confman", done.stdout)
         self.assertEqual((done.returncode, run("--overwrite").returncode), (1, 0))
         for path in ("secret/data/app/a", "secret/metadata/other", "sys/policy/app"):
             self.assertEqual(target.read(path), self.root.read(path))
+        imported = target.login("approle/login", **target.approle("root"))
+        self.assertEqual(imported.read(SELF)["policies"], ["default"])
 
 
 if __name__ == "__main__":

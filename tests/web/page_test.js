@@ -11,6 +11,7 @@ const tests = {
   ...require("./secrets_test.js"),
   ...require("./keyboard_test.js"),
   ...require("./rules_test.js"),
+  ...require("./vault_test.js"),
   ...require("./sinks_test.js"),
   ...require("./rollouts_test.js"),
   ...require("./mesh_test.js"),

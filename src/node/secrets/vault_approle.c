@@ -234,13 +234,13 @@ static bool change(struct vault_work *w, struct role r, json_t *fields)
                 : VAULT_TEXT(w, "%s.%s",
                              vault_base64(w, vault_random(w, BEARER_ROLE_RANDOM / 4 * 3), true),
                              r.name));
-        json_object_set_new(
-            r.record, "as_user",
-            json_boolean(built_in && vault_is_root(w, &w->caller.token) &&
-                         !(w->mount.record && vault_has(fields, "token_policies"))));
+        json_object_set_new(r.record, "as_user",
+                            json_boolean(built_in && vault_is_root(w, &w->caller.token)));
     }
     json_object_update(r.record, fields);
-    if (json_array_size(json_object_get(r.record, "token_policies")))
+    /* An import brings its own role ID, and a name that means nothing here. */
+    if (json_array_size(json_object_get(r.record, "token_policies")) ||
+        (w->request.native && vault_has(fields, "role_id")))
         json_object_del(r.record, "as_user");
     if (!needs_secret_id(r.record) &&
         !json_array_size(json_object_get(r.record, "token_bound_cidrs")) &&

@@ -130,6 +130,9 @@ static const char *import_one(struct vault_work *w, const struct vault_mount *m,
     if (why || bytes > SECRET_RECORD_MAX)
         return why ? why : "its versions have more than 1 MiB together";
     bool readable = stored && secret_read(kv_value(stored), &here) == ERR_OK;
+    if (!im.secret.created_ms && im.secret.n == 1) /* KV version 1 keeps no times */
+        im.secret.created_ms = im.secret.updated_ms = im.secret.versions[0].created_ms =
+            readable ? here.created_ms : vault_now_ms(w);
     if (readable && is_same(w, &im, &here))
         return "unchanged";
     bool untouched = readable && marked && span_is(kv_value(marked), fingerprint(w, &here, true));
