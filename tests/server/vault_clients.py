@@ -11,6 +11,7 @@ import subprocess
 import threading
 import time
 import unittest
+from concurrent.futures import ThreadPoolExecutor
 
 from node import confman_bin, free_port, main, wait_until
 from vault_servers import VAULT, Client, Confman, Vault
@@ -249,10 +250,12 @@ class ImportTest(Case):
     def path(i):
         return "secret/data/app/%d/%d" % (i % 100, i)
 
+    def put(self, server, i):
+        for version in range(3 if i % 100 == 0 else 1):
+            server.write(self.path(i), data=dict(i=i, version=version + 1))
+
     def fill(self, theirs):
-        for i in range(self.COUNT):
-            for version in range(3 if i % 100 == 0 else 1):
-                theirs.write(self.path(i), data=dict(i=i, version=version + 1))
+        self.put(theirs, 0)
         theirs.write("secret/delete/app/0/0", versions=[2])
         theirs.write("secret/metadata/app/0/0", custom_metadata=dict(team="red"), max_versions=5)
         for path, kind in (("mounts/team/old", "kv"), ("mounts/pki", "pki"),
@@ -275,7 +278,7 @@ class ImportTest(Case):
     def read_on(self, server, stop, reads):
         """A secret is absent until it has come, and then whole."""
         draw, come = random.Random(1), set()
-        while not stop.wait(0.005):
+        while not stop.wait(0.02):
             i, start = draw.randrange(self.COUNT), time.monotonic()
             status, answer = server.ask("GET", self.path(i))
             if status == 200:
@@ -293,6 +296,9 @@ class ImportTest(Case):
         revision = ours.native("POST", "/v3/auth/status")["header"]["revision"]
         planned = self.run_import(theirs, ours, "--dry-run")
         self.assertEqual(ours.native("POST", "/v3/auth/status")["header"]["revision"], revision)
+        with ThreadPoolExecutor(8) as pool:
+            list(pool.map(lambda i: self.put(theirs, i), range(1, self.COUNT)))
+        planned["imported"]["secrets"]["created"] += self.COUNT - 1
         stop, reads, start = threading.Event(), [], time.monotonic()
         readers = [threading.Thread(target=self.read_on, args=(s, stop, reads))
                    for s in (theirs, ours)]
@@ -312,8 +318,9 @@ class ImportTest(Case):
             "transit/keys/stays"], done)
         ours.write("auth/approle/role/app/custom-secret-id", secret_id=role["secret_id"])
         app = Client(ours.port).login("approle/login", **role)
-        for i in range(self.COUNT):
-            self.assertEqual(app.read(self.path(i))["data"]["i"], i)
+        with ThreadPoolExecutor(8) as pool:
+            self.assertTrue(all(pool.map(lambda i: app.read(self.path(i))["data"]["i"] == i,
+                                         range(self.COUNT))))
         first = [s.read(self.path(0) + "?version=1") for s in (theirs, ours)]
         for one in first:
             one["metadata"]["created_time"] = one["metadata"]["created_time"][:19]

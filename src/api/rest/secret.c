@@ -280,12 +280,7 @@ void rest_secret_request(const struct secret_ask *a, struct arena *arena, struct
     if (a->verb == SECRET_INIT || a->verb == SECRET_SEAL_UP || a->verb == SECRET_ROTATE_ROOT ||
         a->verb == SECRET_MIGRATE || a->verb == SECRET_REWRAP)
         range->key = SPAN(SECRET_SEAL);
-    if (a->verb == SECRET_NAMESPACES) {
-        range->key = SPAN(SECRET_SETTINGS);
-        range->range_end = kv_prefix_end(range->key, arena);
-        range->keys_only = true;
-    }
-    if (a->verb != SECRET_LIST && a->verb != SECRET_NAMESPACE_REMOVE)
+    if (a->verb != SECRET_LIST)
         return;
     range->range_end = kv_prefix_end(range->key, arena);
     range->keys_only = true;
@@ -555,8 +550,6 @@ static void write_answer(struct jsonw *w, const struct secret_answer *a)
         }
         break;
     case SECRET_SUBKEYS: /* these are asked for by another door alone */
-    case SECRET_NAMESPACES:
-    case SECRET_NAMESPACE_REMOVE:
     case SECRET_VERSIONS:
     case SECRET_DELETE:
     case SECRET_UNDELETE:

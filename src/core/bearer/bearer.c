@@ -295,16 +295,6 @@ bool bearer_revoked_hash(struct span key, uint8_t hash[BEARER_HASH])
     return true;
 }
 
-struct span bearer_role_key(struct span name, struct arena *arena)
-{
-    const size_t head = sizeof(BEARER_ROLES) - 1;
-    uint8_t *p = arena_alloc(arena, head + name.len);
-    memcpy(p, BEARER_ROLES, head);
-    if (name.len)
-        memcpy(p + head, name.data, name.len);
-    return span_of(p, head + name.len);
-}
-
 bool bearer_name_good(struct span name)
 {
     for (size_t i = 0; i < name.len; i++) {

@@ -3,8 +3,8 @@
  *
  * A token is the key "confman/token/<SHA-256 of it, in hexadecimal>", an AppRole the key
  * "confman/approle/<name>": what is in the store proves nothing to whoever reads it. Whoever may
- * write these keys may be anybody: core/machine lets root alone. An AppRole stands for the user of
- * its name, whose roles say what its tokens may. Numbers in the formats are varints, and are for
+ * write these keys may be anybody: core/machine lets root alone. From level 8 on, AppRoles are
+ * written as JSON (node/secrets/vault_approle.c). Numbers in the formats are varints, and are for
  * ever. Pure. */
 #pragma once
 #include <stdbool.h>
@@ -33,7 +33,7 @@ enum {
     BEARER_ROLE_ID_MAX = BEARER_ROLE_RANDOM + 1 + BEARER_NAME_MAX,
     BEARER_TOKENS_MAX = 1 << 20, /* that are kept; more are refused */
     BEARER_REVOKED_MAX = 65536,  /* tokens that were ended early and might still count otherwise */
-    BEARER_SECRET_IDS_MAX = 100, /* of one AppRole */
+    BEARER_SECRET_IDS_MAX = 100, /* inside one struct bearer_role */
     BEARER_TTL_DEFAULT_S = 32 * 24 * 3600, /* Vault's: 32 days */
 };
 #define BEARER_TTL_MAX_S 315360000LL /* ten years */
@@ -88,11 +88,10 @@ struct bearer_role {
 void bearer_role_write(const struct bearer_role *r, struct buf *out);
 enum err bearer_role_read(struct span bytes, struct bearer_role *out) MUST_CHECK;
 
-/* The key of a token's hash, of an AppRole; in the arena. */
+/* The key of a token's hash; in the arena. */
 struct span bearer_revoked_key(const uint8_t hash[BEARER_HASH], struct arena *arena);
 bool bearer_revoked_hash(struct span key, uint8_t hash[BEARER_HASH]); /* false: it is no such key */
 struct span bearer_token_key(const uint8_t hash[BEARER_HASH], struct arena *arena);
-struct span bearer_role_key(struct span name, struct arena *arena);
 bool bearer_name_good(struct span name); /* letters, digits, dots, hyphens, underscores */
 
 /* A token's text: the part that is hashed, and the place in the log from which on it is known.

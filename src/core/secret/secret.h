@@ -47,7 +47,7 @@ enum {
     SECRET_SHARE_BYTES = SECRET_KEY_BYTES + 1,
     SECRET_SEALED_MAX = 4096,      /* bytes of a seal's key that another server has sealed */
     SECRET_REASON_MAX = 1024,      /* bytes of it that are kept */
-    SECRET_NAMESPACES_MAX = 10000, /* that are told at once */
+    SECRET_NAMESPACES_MAX = 10000, /* mounts of Vault's API */
 };
 
 /* ---- the record of a secret ---- */
@@ -165,10 +165,8 @@ enum secret_verb {
     SECRET_ROTATE,  /* a new key for the namespace */
     SECRET_PATCH,   /* PUT of what a merge patch (RFC 7396) makes of the newest version */
     SECRET_SUBKEYS, /* GET, but the values stay here */
-    SECRET_NAMESPACES,
     SECRET_SETTINGS_GET,
     SECRET_SETTINGS_PUT,     /* makes the namespace known, too */
-    SECRET_NAMESPACE_REMOVE, /* with all that is in it, and its keys */
     /* of the seal */
     SECRET_INIT,    /* a seal's key in shares; renew: in place of the one of now */
     SECRET_UNSEAL,  /* with a share, or as at the start */
@@ -210,7 +208,7 @@ struct secret_answer {
     struct span data;                       /* GET, SUBKEYS: clear */
     const struct secret_settings *settings; /* SETTINGS_... */
     int64_t now_ms;
-    const struct span *names; /* LIST: those with more below them end with "/"; NAMESPACES */
+    const struct span *names; /* LIST: those with more below them end with "/" */
     size_t n_names;
     bool more;                /* LIST: there are more than SECRET_LIST_MAX keys */
     int64_t key;              /* ROTATE: number of the new one */

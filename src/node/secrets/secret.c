@@ -80,46 +80,6 @@ static void answer_list(struct call *call, const struct kv_range_result *range)
     answer(call, &a);
 }
 
-/* What stands below a root, in order. */
-static size_t names_below(struct node *n, const char *root, struct span **out, bool *more)
-{
-    struct span all = span_text(root);
-    struct kv_range range = { .key = all,
-                              .range_end = kv_prefix_end(all, &n->turn),
-                              .limit = SECRET_NAMESPACES_MAX,
-                              .keys_only = true };
-    struct kv_range_result r;
-    enum err e = kv_range(n->machine.kv, &range, &n->turn, &r);
-    CHECK(e == ERR_OK);
-    *out = ARENA_ARRAY(&n->turn, struct span, r.n + 1);
-    for (size_t i = 0; i < r.n; i++)
-        (*out)[i] = span_from(kv_key(r.items[i]), all.len);
-    *more = *more || r.more;
-    return r.n;
-}
-
-/* Every namespace that has a key or settings, and the one of requests which name none. */
-static void answer_namespaces(struct call *call)
-{
-    struct node *n = call->node;
-    struct secret_answer a = { 0 };
-    struct span *keys, *settings, name;
-    size_t n_keys = names_below(n, SECRET_SEAL "/", &keys, &a.more), k = 0;
-    size_t n_settings = names_below(n, SECRET_SETTINGS, &settings, &a.more), s = 0;
-    struct span *names = ARENA_ARRAY(&n->turn, struct span, n_keys + n_settings + 1);
-    names[a.n_names++] = SPAN(SECRET_NAMESPACE);
-    while (k < n_keys || s < n_settings) {
-        int order = k == n_keys ? 1 : s == n_settings ? -1 : span_compare(keys[k], settings[s]);
-        name = order <= 0 ? keys[k] : settings[s];
-        k += order <= 0;
-        s += order >= 0;
-        if (!span_is(name, SECRET_NAMESPACE))
-            names[a.n_names++] = name;
-    }
-    a.names = names;
-    answer(call, &a);
-}
-
 /* ---- reading ---- */
 
 static enum err settings_of(struct node *n, struct span name_space, struct secret_settings *out)
@@ -426,21 +386,6 @@ static void put_settings(struct call *call, struct secret_work *w)
     call_write(call, &t, false);
 }
 
-static void remove_namespace(struct call *call, struct secret_work *w)
-{
-    struct arena *arena = &call->node->turn;
-    struct span name = call->rest->secret->name_space;
-    struct span secrets = secret_store_key(name, SPAN_NONE, arena);
-    struct txn t = { .arena = &call->node->turn };
-    w->step = STEP_WRITE;
-    txn_delete(&t, secrets, kv_prefix_end(secrets, arena));
-    txn_delete(&t, secret_seal_key(name, arena), SPAN_NONE);
-    txn_delete(&t, secret_settings_key(name, arena), SPAN_NONE);
-    call_write(call, &t, false);
-}
-
-/* ---- steps ---- */
-
 /* ---- the seal ---- */
 
 static void unseal(struct call *call)
@@ -541,8 +486,6 @@ static void begin(struct call *call, struct secret_work *w)
         answer_settings(call, w);
     } else if (a->verb == SECRET_SETTINGS_PUT) {
         put_settings(call, w);
-    } else if (a->verb == SECRET_NAMESPACE_REMOVE) {
-        remove_namespace(call, w);
     } else {
         const struct kv_version *v = seal_stored(n, call->rest->request.range.key);
         w->mod_revision = seal_revision_of(v);
@@ -597,8 +540,6 @@ void secrets_replied(struct call *call, const struct reply *reply)
         refuse(call, ERR_SEALED); /* whatever is asked of secrets, but REST's names */
     else if (a->verb == SECRET_LIST)
         answer_list(call, &reply->range);
-    else if (a->verb == SECRET_NAMESPACES)
-        answer_namespaces(call);
     else if (w->step == STEP_WRITE && reply->txn.succeeded)
         written(call, w);
     else if (w->step != STEP_READ && ++w->tries > SECRET_TRIES_MAX)
