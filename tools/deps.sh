@@ -4,7 +4,7 @@
 # --check installs nothing: it names what is missing, and how to get it.
 #   build   what it takes to build and run       test    that, and what the tests use
 #   conformance   test, the clients whose own suites are run, promtool, and Chromium for the page
-#   bench   test, and wrk                        deb     build, and what makes packages
+#   bench   test, wrk, h2load                    deb     build, and what makes packages
 #   soak    test, spin and libfaketime           cover   test, and gcovr
 #   format  clang-format alone
 # Silent and quick when all is there. Says what it does; uses sudo when it is not run by root.
@@ -33,7 +33,7 @@ case "${1:-}" in
 build) want="$build" ;;
 test) want="$build $test" ;;
 conformance) want="$build $test $suites" ;;
-bench) want="$build $test wrk" ;;
+bench) want="$build $test wrk nghttp2-client" ;;
 soak) want="$build $test patroni spin libfaketime" ;;
 cover) want="$build $test gcovr" ;;
 format) want="clang-format-14" ;;

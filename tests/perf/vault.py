@@ -2,9 +2,8 @@
 
     tests/perf/vault.py [SECONDS]       # CONFMAN_BIN and VAULT_BIN choose the programs
 
-wrk keeps 256 requests in flight: as 8 connections with 32 pipelined requests each, and as 256
-connections, where a server can sync the writes of all of them at once. tools/clients.sh installs
-Vault; without it, confman is measured alone.
+h2load keeps 32 requests in flight on each of 8 connections, over HTTP/2 with TLS. tools/clients.sh
+installs Vault; without it, confman is measured alone.
 """
 import json
 import os
@@ -14,12 +13,7 @@ import sys
 
 sys.path.insert(0, os.path.join(os.path.dirname(os.path.abspath(__file__)), "..", "server"))
 
-from vault_servers import VAULT, Client, Confman, Vault
-
-SCRIPT = """
-init = function() all = wrk.format("%s", "/v1/%s", {["X-Vault-Token"] = %s}, %s):rep(%d) end
-request = function() return all end
-"""
+from vault_servers import VAULT, Confman, Vault
 
 
 def cpu_seconds(server):
@@ -27,18 +21,15 @@ def cpu_seconds(server):
         return sum(map(int, f.read().split()[13:15])) / os.sysconf("SC_CLK_TCK")
 
 
-def load(server, request, connections, seconds):
+def load(server, seconds, path, *options):
     """Requests a second, and microseconds of the server's CPU for each."""
-    script = os.path.join(server.folder, "load.lua")
-    with open(script, "w", encoding="ascii") as f:
-        f.write(SCRIPT % (*request, 256 // connections))
     before = cpu_seconds(server)
-    said = subprocess.check_output(["wrk", "-t1", "-c%d" % connections, "-d%d" % seconds,
-                                    "--timeout", "60", "-s", script, server.url], text=True)
+    said = subprocess.check_output(["h2load", "-c8", "-m32", "-D%d" % seconds, *options,
+                                    server.url + "/v1/" + path], text=True)
     used = cpu_seconds(server) - before
-    assert "Non-2xx" not in said, said
-    return (float(re.search(r"Requests/sec: *(\S+)", said)[1]),
-            used * 1e6 / max(1, int(re.search(r"(\d+) requests in", said)[1])))
+    done = re.search(r"status codes: ([1-9]\d*) 2xx, 0 3xx, 0 4xx, 0 5xx", said)
+    assert done and "protocol: h2" in said, said
+    return int(done[1]) / seconds, used * 1e6 / int(done[1])
 
 
 def measure(server, seconds):
@@ -47,21 +38,22 @@ def measure(server, seconds):
         server.write("sys/policy/app", policy='path "secret/data/*" { capabilities = ["read"] }')
         server.write("secret/data/db", data=dict(user="app", password="x" * 32))
         role = server.approle("app", token_policies="app")
-        token = Client(server.port).login("approle/login", **role).token
-        requests = dict(read=("GET", "secret/data/db", '"%s"' % token, "nil"),
-                        login=("PUT", "auth/approle/login", "nil", "'%s'" % json.dumps(role)))
-        return {"%s, %d x %d" % (name, n, 256 // n): load(server, request, n, seconds)
-                for name, request in requests.items() for n in (8, 256)}
+        token = server.login("approle/login", **role).token
+        body = os.path.join(server.folder, "login.json")
+        with open(body, "w", encoding="ascii") as f:
+            json.dump(role, f)
+        return dict(read=load(server, seconds, "secret/data/db", "-H", "x-vault-token: " + token),
+                    login=load(server, seconds, "auth/approle/login", "-d", body))
     finally:
         server.close()
 
 
 def main():
-    seconds = int(sys.argv[1]) if sys.argv[1:] else 4
-    ours = measure(Confman(), seconds)
+    seconds = int(sys.argv[1]) if sys.argv[1:] else 8
+    ours = measure(Confman(tls=True), seconds)
     theirs = measure(Vault(raft=True), seconds) if os.path.exists(VAULT) else {}
     for name, (rate, cpu) in ours.items():
-        line = "%-15s confman %6.0f/s %5.1f us" % (name, rate, cpu)
+        line = "%-6s confman %6.0f/s %5.1f us" % (name, rate, cpu)
         if theirs:
             line += "   Vault %5.0f/s %6.1f us   %5.1fx the rate, %5.1fx less CPU" % (
                 *theirs[name], rate / max(1, theirs[name][0]), theirs[name][1] / cpu)

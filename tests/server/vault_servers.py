@@ -3,10 +3,11 @@ import http.client
 import json
 import os
 import shutil
+import ssl
 import subprocess
 import tempfile
 
-from node import ROOT, free_port, wait_until
+from node import ROOT, free_port, make_certificate, wait_until
 from vault_test import vault_node
 
 VAULT = os.environ.get("VAULT_BIN", os.path.join(ROOT, "build", "clients", "bin", "vault"))
@@ -15,22 +16,26 @@ storage "raft" { path = "%(folder)s" }
 listener "tcp" {
   address = "127.0.0.1:%(port)d"
   cluster_address = "127.0.0.1:%(cluster)d"
-  tls_disable = true
+  tls_cert_file = "%(folder)s/cert.pem"
+  tls_key_file = "%(folder)s/key.pem"
 }
-api_addr = "http://127.0.0.1:%(port)d"
-cluster_addr = "http://127.0.0.1:%(cluster)d"
+api_addr = "https://127.0.0.1:%(port)d"
+cluster_addr = "https://127.0.0.1:%(cluster)d"
 disable_mlock = true
 """
 
 
 class Client:
-    def __init__(self, port, token=""):
-        self.port, self.token = port, token
-        self.url = "http://127.0.0.1:%d" % port
+    def __init__(self, port, token="", cert=None):
+        self.port, self.token, self.cert = port, token, cert
+        self.url = "%s://127.0.0.1:%d" % ("https" if cert else "http", port)
 
     def ask(self, method, path, body=None, headers=None):
         """The status and the JSON of the answer."""
         connection = http.client.HTTPConnection("127.0.0.1", self.port, timeout=120)
+        if self.cert:
+            connection = http.client.HTTPSConnection(
+                "127.0.0.1", self.port, context=ssl.create_default_context(cafile=self.cert))
         try:
             connection.request(method, path if path[0] == "/" else "/v1/" + path,
                                None if body is None else json.dumps(body).encode(),
@@ -60,7 +65,7 @@ class Client:
 
     def login(self, path, /, **body):
         """A client with the token that this request returns."""
-        return Client(self.port, self.write("auth/" + path, **body)["client_token"])
+        return Client(self.port, self.write("auth/" + path, **body)["client_token"], self.cert)
 
     def approle(self, name, mount="approle", **fields):
         """Makes the role; returns what logs in with it."""
@@ -73,9 +78,9 @@ class Client:
 class Confman(Client):
     """With auth enabled, logged in as root, whose password is "pw"."""
 
-    def __init__(self, seal=True, args=()):
-        self.node = vault_node(seal, args=["--bcrypt-cost", "4", *args]).start()
-        super().__init__(self.node.vault_port)
+    def __init__(self, seal=True, args=(), tls=False):
+        self.node = vault_node(seal, tls=tls, args=["--bcrypt-cost", "4", *args]).start()
+        super().__init__(self.node.vault_port, cert=self.node.cert)
         self.folder, self.close = self.node.folder, self.node.close
         try:
             self.native("PUT", "users/root", roles=["root"])
@@ -91,7 +96,7 @@ class Confman(Client):
         return self.node.process
 
     def native(self, method, path, /, **body):
-        status, answer = Client(self.node.port).ask(
+        status, answer = Client(self.node.port, cert=self.cert).ask(
             method, path, None if method == "GET" else body,
             {"Authorization": "Bearer " + self.token} if self.token else {})
         assert status < 300, (path, status, answer)
@@ -99,11 +104,11 @@ class Confman(Client):
 
 
 class Vault(Client):
-    """In development mode, or with integrated storage."""
+    """In development mode, or with integrated storage and TLS."""
 
     def __init__(self, raft=False):
-        super().__init__(free_port(), "root")
         self.folder = tempfile.mkdtemp(prefix="confman-test-")
+        super().__init__(free_port(), "root", make_certificate(self.folder)[0] if raft else None)
         config = os.path.join(self.folder, "vault.hcl")
         with open(config, "w", encoding="utf-8") as f:
             f.write(RAFT % dict(folder=self.folder, port=self.port, cluster=free_port()))

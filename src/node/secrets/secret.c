@@ -489,7 +489,8 @@ static void begin(struct call *call, struct secret_work *w)
     } else {
         const struct kv_version *v = seal_stored(n, call->rest->request.range.key);
         w->mod_revision = seal_revision_of(v);
-        w->secret = (struct secret){ 0 };
+        if (!v)
+            w->secret = (struct secret){ 0 };
         e = v ? secret_read(kv_value(v), &w->secret) : ERR_OK;
         if (e == ERR_OK)
             begin_one(call, w);
@@ -527,8 +528,12 @@ static void written(struct call *call, struct secret_work *w)
 void secrets_replied(struct call *call, const struct reply *reply)
 {
     const struct secret_ask *a = call->rest->secret;
-    struct secret_work *w = call->secret;
-    conn_secret(call->conn); /* it goes in another turn than it came */
+    struct secret_work *w = call->secret, of_read;
+    conn_secret(call->conn);     /* it goes in another turn than it came */
+    if (a->verb == SECRET_GET) { /* it ends here, and the call's arena would have to be wiped */
+        w = &of_read;
+        w->step = STEP_READ;
+    }
     if (!w)
         w = call->secret = ARENA_NEW(&call->arena, struct secret_work);
     if (a->verb == SECRET_STATUS)
