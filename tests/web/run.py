@@ -19,6 +19,7 @@ from demo import shop  # noqa: E402
 from issuer import Issuer  # noqa: E402
 from node import Node  # noqa: E402
 from oidc_test import start as oidc_node  # noqa: E402
+from three_regions import three_regions  # noqa: E402
 
 MARK = os.path.join(HERE, "node_modules", ".installed")
 TEST_SECONDS = 900
@@ -66,6 +67,8 @@ def main():
             environment["PAGE_OIDC"] = servers.enter_context(closing(oidc_node(issuer))).url
         if wanted("job_", "views_"):
             environment["PAGE_SHOP"] = servers.enter_context(shop()).url
+        if wanted("regions_"):
+            environment["PAGE_REGIONS"] = servers.enter_context(three_regions())
         if wanted("a_frozen_member"):
             environment["PAGE_MEMBERS"] = json.dumps([
                 {"url": m.url, "pid": m.process.pid}
