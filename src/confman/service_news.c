@@ -36,7 +36,7 @@ static void settle(struct confman_service *s, struct seat *seat, const char *add
         strcmp(t->address, address) == 0)
         return;
     leave(s, seat);
-    t = aligned_alloc(BALANCE_LINE, sizeof(*t));
+    t = aligned_alloc(BALANCE_LINE, (sizeof(*t) + BALANCE_LINE - 1) / BALANCE_LINE * BALANCE_LINE);
     CHECK(t != NULL);
     *t = (struct target){ .port = seat->port, .identity = seat->identity };
     t->load.name = hash_bytes(seat->id, 0);

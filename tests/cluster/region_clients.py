@@ -16,7 +16,7 @@ from concurrent.futures import ThreadPoolExecutor
 import grpc
 import hvac
 
-from cluster import free_port
+from cluster import Cluster, free_port
 from client_test import OK, Driver
 from federation_test import SESSION
 from grpc_test import Service
@@ -61,6 +61,20 @@ class Shard(unittest.TestCase):
             a = second.do("GET", "keys/orders/%d?consistency=linearizable" % i)
             self.assertEqual((int(a.body), a.headers["etag"]), (counts[i], '"%d"' % counts[i]))
         print("%d conditional writes, none refused or lost" % sum(counts))
+
+
+class ReadReplica(unittest.TestCase):
+    def test_a_learner_forwards_writes_and_reads_alone(self):
+        cluster = self.enterContext(Cluster(1))
+        voter, learner = cluster.members[1], cluster.add(2)
+        subprocess.check_output([confman_bin(), "member", "add", learner.name, "--peer",
+                                 learner.peer, "--learner", "--endpoint", voter.endpoint])
+        learner.joins = voter.peer
+        learner.start().wait_ready()
+        self.assertEqual(request(learner.port, "PUT", "/v1/config/k", dict(value=1)).status, 201)
+        self.assertEqual(request(voter.port, "GET", "/v1/config/k").json["value"], 1)
+        voter.kill()
+        self.assertEqual(request(learner.port, "GET", "/v1/config/k").json["value"], 1)
 
 
 class TwoRegions(unittest.TestCase):
