@@ -71,7 +71,8 @@ class ReadReplica(unittest.TestCase):
                                  learner.peer, "--learner", "--endpoint", voter.endpoint])
         learner.joins = voter.peer
         learner.start().wait_ready()
-        self.assertEqual(request(learner.port, "PUT", "/v1/config/k", dict(value=1)).status, 201)
+        a = request(learner.port, "PUT", "/v1/config/k", dict(value=1))
+        self.assertEqual(a.status, 201, (a, learner.log_tail()))
         self.assertEqual(request(voter.port, "GET", "/v1/config/k").json["value"], 1)
         voter.kill()
         self.assertEqual(request(learner.port, "GET", "/v1/config/k").json["value"], 1)

@@ -23,6 +23,7 @@ bool status_ready(const struct node *n, const char **why)
            : replica_leader(n) == 0                            ? "no leader"
            : transfer_loading(n)                               ? "a checkpoint is being loaded"
            : n->machine.applied_index < replica_ready_index(n) ? "the log is still being applied"
+           : !cluster_has_state(n)                             ? "it has not received any data yet"
            : lag(n) > READY_LAG_MAX                            ? "too far behind the leader"
            : awaits_vote(n)                                    ? "it was added and has no vote yet"
                                                                : "";
