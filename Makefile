@@ -203,7 +203,7 @@ race:
 	@build/tsan/unit $(T)
 	@CONFMAN_DRIVER=build/tsan/driver /usr/bin/python3 tests/server/run.py client
 	@CONFMAN_BIN=build/tsan/confman /usr/bin/python3 tests/server/run.py \
-		python http rest stream hostile door full login
+		python http rest stream hostile door full login tls backup
 conformance: all
 	@tools/deps.sh conformance
 	@/usr/bin/python3 tests/server/run.py --target etcd
@@ -265,6 +265,7 @@ bench: all
 	@tests/perf/run $(if $(NODES),--nodes $(NODES)) $(if $(AGAINST),--against $(AGAINST))
 	$(if $(AGAINST),,@/usr/bin/python3 tests/cluster/push.py --measure)
 	$(if $(AGAINST),,@/usr/bin/python3 tests/perf/rollouts.py)
+	$(if $(AGAINST),,@/usr/bin/python3 tests/perf/handshakes.py)
 	$(if $(AGAINST),,@/usr/bin/python3 tests/perf/lookups.py)
 	$(if $(AGAINST),,@tests/sink/peers.sh && /usr/bin/python3 tests/perf/sinks.py)
 	$(if $(AGAINST),,@/usr/bin/python3 tests/perf/services.py)

@@ -6,7 +6,7 @@
 #include "base/span.h"
 
 struct tls_context; /* certificates and rules; for many connections of one thread */
-struct tls;         /* one connection */
+struct tls;         /* one connection; on any one thread at a time */
 
 enum { TLS_WHY_MAX = 400, TLS_NAME_MAX = 256 };
 enum tls_name { TLS_NAME_CN, TLS_NAME_URI, TLS_NAME_DNS, TLS_NAME_EMAIL, TLS_NAMES };

@@ -81,7 +81,9 @@ static void conn_free(struct conn *c)
         http1_close(c->http1);
     if (c->ws)
         ws_close(c->ws);
-    if (c->tls)
+    if (c->handshake)
+        handshake_abandon(c);
+    else if (c->tls)
         tls_close(c->tls);
     buf_close(&c->in);
     buf_close(&c->out);
@@ -325,17 +327,12 @@ static void hear_end(struct conn *c)
     conn_touch(c);
 }
 
-static void feed_tls(struct conn *c, struct span in)
+static void decrypted(struct conn *c, enum err e, struct span clear, bool ended)
 {
-    struct buf clear;
-    bool ended;
-    buf_open(&clear, &c->node->alloc);
-    enum err e = tls_feed(c->tls, in, &clear, &c->out, &ended);
     conn_touch(c);
     know_author(c);
-    if (clear.len && !c->gone)
-        feed(c, buf_all(&clear));
-    buf_close(&clear);
+    if (clear.len)
+        feed(c, clear);
     if (e != ERR_OK && !c->tls_seen) {
         c->node->metrics.tls_handshakes_failed++;
         listen_refused(c->node, c->from.fd, tls_why(c->tls));
@@ -346,10 +343,34 @@ static void feed_tls(struct conn *c, struct span in)
         hear_end(c);
 }
 
+void conn_handshaken(struct conn *c, enum err e, struct span clear, struct span wire, bool ended)
+{
+    if (c->gone)
+        return;
+    buf_span(&c->out, wire);
+    decrypted(c, e, clear, ended);
+}
+
+static void feed_tls(struct conn *c, struct span in)
+{
+    struct buf clear;
+    bool ended;
+    if (!c->tls_seen) {
+        handshake_feed(c, in);
+        conn_touch(c);
+        return;
+    }
+    buf_open(&clear, &c->node->alloc);
+    enum err e = tls_feed(c->tls, in, &clear, &c->out, &ended);
+    decrypted(c, e, buf_all(&clear), ended);
+    buf_close(&clear);
+}
+
 /* Reading pauses while the peer does not take what we made or said too much ahead. */
 static bool may_read(const struct conn *c)
 {
-    return conn_queued(c) < OUTPUT_BYTES && c->in.len < INPUT_BYTES && !c->closing && !c->heard_all;
+    return conn_queued(c) < OUTPUT_BYTES && c->in.len < INPUT_BYTES && !c->closing &&
+           !c->heard_all && !c->handshake;
 }
 
 static void take_input(struct conn *c)
@@ -500,7 +521,7 @@ static void conn_flush(struct conn *c)
     if ((c->h2 && h2_done(c->h2)) || (c->heard_all && !c->call && !c->in.len))
         c->closing = true;
     if (c->closing && !c->out.len) {
-        if (c->tls && !c->said_goodbye) {
+        if (c->tls && !c->handshake && !c->said_goodbye) {
             c->said_goodbye = true;
             tls_goodbye(c->tls, &c->out);
             send_output(c, OUTPUT_BYTES);

@@ -141,6 +141,7 @@ static void connections_end(struct node *n)
 {
     listen_close(n);
     conn_close_all(n);
+    handshakes_end(n);
 }
 
 static bool connections_turn(struct node *n)

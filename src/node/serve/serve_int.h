@@ -17,6 +17,7 @@
 #include "node/serve/download.h"
 #include "node/serve/evaluation.h"
 #include "node/serve/export_stream.h"
+#include "node/serve/handshake.h"
 #include "node/serve/hashing.h"
 #include "node/serve/long_range.h"
 #include "node/serve/range_stream.h"
@@ -66,6 +67,8 @@ struct serve {
     bool health_told;            /* to the latter: ready or not */
     VEC(struct download *) downloads;
     struct backups *backups;               /* NULL: backup-dir is not set */
+    struct worker *handshakers[HANDSHAKE_THREADS_MAX];
+    int n_handshakers;
     size_t answer_bytes, answer_bytes_max; /* large answers on their way */
     size_t queue_bytes_max;                /* of alloc */
     bool auth_needed;                      /* a listener asks nobody who it is but by it */
@@ -138,6 +141,7 @@ struct conn {
     int64_t since_ms;
     int64_t mesh_until_ms; /* from.mesh: when its certificate is judged again; since 1970 */
     struct tls *tls; /* NULL: plain */
+    struct handshake *handshake; /* a thread is using tls */
     struct relay *relay; /* it has no socket: relay.c. Else NULL */
     struct h2 *h2;
     struct http1 *http1;
