@@ -177,6 +177,7 @@ const char *http_status_text(int status)
         { 421, "Misdirected Request" },
         { 422, "Unprocessable Content" },
         { 426, "Upgrade Required" },
+        { 428, "Precondition Required" },
         { 429, "Too Many Requests" },
         { 431, "Request Header Fields Too Large" },
         { 499, "Client Closed Request" },
