@@ -263,8 +263,9 @@ struct served;
 /* NULL: no service is asked for; the others then do nothing. */
 struct served *served_open(const struct options *o, struct confman *client, struct loop *loop);
 void served_begin(struct served *s); /* the program has started */
-/* Called once, when its check passes for the next time. */
-void served_when_ready(struct served *s, void (*ready)(void *context), void *context);
+/* Called when its check next passes, and once before that if it takes too long. */
+typedef void served_ready(void *context, bool well);
+void served_when_ready(struct served *s, served_ready *ready, void *context);
 void served_reaped(struct served *s, int id, int status); /* some other process has ended */
 /* Before it is stopped, or after its end: deregisters it. True: it was registered. */
 bool served_end(struct served *s);

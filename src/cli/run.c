@@ -65,11 +65,11 @@ static void tell(struct running *r, const char *problem)
 }
 
 /* A rollout restarts the next instances only when this one serves again. */
-static void on_ready(void *context)
+static void on_ready(void *context, bool well)
 {
     struct running *r = context;
-    r->starting = false;
-    tell(r, NULL);
+    r->starting = !well;
+    tell(r, well ? NULL : "its check has not passed since its restart");
 }
 
 static int start(struct running *r)

@@ -7,6 +7,7 @@ enum {
     SERVED_SOON_MS = 200,   /* between two looks, until it is well */
     SERVED_AGAIN_MS = 2000, /* and afterwards */
     SERVED_FAILURES = 3,    /* in a row, and nobody is sent there any more */
+    SERVED_LATE_MS = 30000, /* a restart has failed after so long, plus twice the slowest start */
 };
 
 struct served {
@@ -17,7 +18,8 @@ struct served {
     struct look look;
     struct loop_timer timer;
     int failures;
-    void (*ready)(void *context); /* NULL: nobody waits for it */
+    int64_t begun_ms, slowest_ms; /* begun_ms: of a start that is neither well nor late yet, or 0 */
+    served_ready *ready;          /* NULL: nobody waits for it */
     void *context;
 };
 
@@ -61,6 +63,20 @@ static void look(void *context)
     look_begin(&((struct served *)context)->look);
 }
 
+static void judge_start(struct served *s, bool well)
+{
+    int64_t took_ms = s->begun_ms ? loop_clock_us() / 1000 - s->begun_ms : 0;
+    if (!well && (!s->ready || took_ms < SERVED_LATE_MS + 2 * s->slowest_ms))
+        return;
+    if (s->ready)
+        s->ready(s->context, well);
+    s->begun_ms = 0;
+    if (well) {
+        s->ready = NULL;
+        s->slowest_ms = took_ms > s->slowest_ms ? took_ms : s->slowest_ms;
+    }
+}
+
 static void looked(void *context, enum confman_health health, const char *why)
 {
     struct served *s = context;
@@ -70,9 +86,7 @@ static void looked(void *context, enum confman_health health, const char *why)
         join(s);
     if (s->instance && (!bad || s->failures >= SERVED_FAILURES))
         tell(s, health, why);
-    if (!bad && s->ready)
-        s->ready(s->context);
-    s->ready = bad ? s->ready : NULL;
+    judge_start(s, !bad);
     loop_timer_set(s->loop, &s->timer,
                    loop_clock_us() / 1000 + (bad ? SERVED_SOON_MS : SERVED_AGAIN_MS));
 }
@@ -94,11 +108,13 @@ struct served *served_open(const struct options *o, struct confman *client, stru
 
 void served_begin(struct served *s)
 {
-    if (s)
-        loop_timer_set(s->loop, &s->timer, loop_clock_us() / 1000 + SERVED_SOON_MS / 4);
+    if (!s)
+        return;
+    s->begun_ms = loop_clock_us() / 1000;
+    loop_timer_set(s->loop, &s->timer, s->begun_ms + SERVED_SOON_MS / 4);
 }
 
-void served_when_ready(struct served *s, void (*ready)(void *context), void *context)
+void served_when_ready(struct served *s, served_ready *ready, void *context)
 {
     s->ready = ready;
     s->context = context;

@@ -17,7 +17,7 @@ import time
 
 from cluster import Cluster, free_port
 from fleet import Gates, Program, ask
-from node import wait_until
+from node import confman_bin, wait_until
 
 SECONDS = 120
 QUERY = 'max(shop_errors{host=~"$in"}) - max(shop_errors{host=~"$out"})'
@@ -137,6 +137,30 @@ class Shop:
               "%d leaders were killed in all" % (r["wave"], self.kills))
 
 
+def never_ready(shop):
+    """A service under `confman run` whose check does not pass again after its restart."""
+    member = shop.cluster.leader()
+    mark = os.path.join(member.folder, "value")
+    shop.call("PUT", "/v1/config/web/a?environment=web", dict(value="old"))
+    with subprocess.Popen(
+            [confman_bin(), "run", "--endpoint", member.endpoint, "--environment", "web",
+             "--prefix", "web/", "--service", "web", "--port", str(free_port()),
+             "--check", "exec:sleep 1; grep -q old " + mark, "--",
+             "sh", "-c", 'echo "$A" | tee "$0"; exec sleep 120', mark],
+            stdout=subprocess.PIPE, text=True) as run:
+        try:
+            wait_until(lambda: shop.call("GET", "/v1/deliveries?environment=web")["counts"][
+                "running"], SECONDS, "it runs")
+            began = time.monotonic()
+            r = shop.call("POST", "/v1/rollouts?environment=web", dict(
+                changes=[dict(key="web/a", value="sick")], bake_s=0))
+            assert [run.stdout.readline() for _ in range(3)] == ["old\n", "sick\n", "old\n"]
+            print("confman run had it for %.1f s  %s" % (
+                time.monotonic() - began, shop.call("GET", "/v1/rollouts/%d" % r["id"])["why"]))
+        finally:
+            run.terminate()
+
+
 def count_many(cluster, count=2100):
     """More clients at one member than fit one page of a census: all members count them all."""
     resource.setrlimit(resource.RLIMIT_NOFILE, (resource.getrlimit(resource.RLIMIT_NOFILE)[1],) * 2)
@@ -156,7 +180,7 @@ def main():
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--gate-interval-ms", default="1000")
     parser.add_argument("--no-kills", action="store_true")
-    options, gates, passed = parser.parse_args(), Gates(), 2
+    options, gates, passed = parser.parse_args(), Gates(), 3
     with prometheus(gates) as metrics, Cluster(3, args=[
             "--rollout-metrics", "http://" + metrics, "--rollout-hooks", "smoke=" + gates.url,
             "--subscribe-rate", "10000",
@@ -170,6 +194,7 @@ def main():
         shop.good(not options.no_kills)
         for p in shop.programs:
             p.close()
+        never_ready(shop)
         count_many(cluster)
     print("%d passed, 0 failed" % passed)
 

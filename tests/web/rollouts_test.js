@@ -1,25 +1,16 @@
 // Rollouts on the page: started from a draft, approved, paused and rolled back.
 const assert = require("node:assert");
-const { BASE, accessible, close, open } = require("./browser.js");
-
-const send = async (method, path, body) =>
-  (
-    await fetch(BASE + path, {
-      method,
-      headers: { "content-type": "application/json" },
-      body: JSON.stringify(body),
-    })
-  ).json();
+const { BASE, accessible, api, close, open, put, read } = require("./browser.js");
 
 module.exports = {
   async a_rollout_from_start_to_rollback() {
     const off = { variants: { on: true, off: false }, defaultVariant: "off" };
-    await send("PUT", "/v1/flags/rolled", off);
-    const { id } = await send("POST", "/v1/drafts", {
+    await api("PUT", "flags/rolled", off);
+    const { id } = await api("POST", "drafts", {
       changes: [{ kind: "flag", key: "rolled", value: { ...off, defaultVariant: "on" } }],
     });
     const value = async () =>
-      (await send("POST", "/v1/flags/rolled:evaluate", { context: { plan: "<b>staff" } })).value;
+      (await api("POST", "flags/rolled:evaluate", { context: { plan: "<b>staff" } })).value;
     const page = await open(`#/drafts?id=${id}`);
     const press = (name, within = page) =>
       within.getByRole("button", { name, exact: true }).click();
@@ -44,8 +35,32 @@ module.exports = {
     await press("Roll back", page.getByRole("dialog"));
     await page.getByText("Rolled back in wave 1 of 3. Too slow.").waitFor();
     assert.equal(await value(), false);
-    await send("DELETE", `/v1/drafts/${id}`);
-    await send("DELETE", "/v1/flags/rolled");
+    await api("DELETE", `drafts/${id}`);
+    await api("DELETE", "flags/rolled");
+    await close(page);
+  },
+
+  async a_rollout_is_the_only_way_under_its_guard() {
+    await put("waved/limit", 1);
+    await api("PUT", "guards/waved/", { rollout: true });
+    const reader = new AbortController();
+    const stream = await fetch(`${BASE}/v1/subscribe?prefix=waved/`, {
+      headers: { "x-confman-client": "shop; instance=a; host=a" },
+      signal: reader.signal,
+    });
+    await stream.body.getReader().read();
+    const page = await open("#/configs?environment=default&key=waved/limit");
+    await page.enter("Value", "2");
+    await page.hit("Review");
+    await page.see("A guard requires that this goes out in waves.");
+    await page.locator("dialog .primary").click();
+    await page.hit("Start");
+    await page.see("has started.");
+    const { value, rollout } = await read("waved/limit");
+    assert.equal(value, 1);
+    await api("POST", `rollouts/${rollout}:abort`, {});
+    await api("DELETE", "guards/waved/");
+    reader.abort();
     await close(page);
   },
 };

@@ -211,6 +211,25 @@ tests.in_process_gives_what_the_server_gives = async () => {
   }
 };
 
+tests.a_rollout_reaches_the_same_users_in_process = async () => {
+  const post = async (path, body) => (await fetch(`http://${writes}${path}`, {
+    method: 'POST', body: JSON.stringify(body), headers: { 'content-type': 'application/json' },
+  })).json();
+  const value = { variants: { c: 'C' }, defaultVariant: 'c' };
+  const { id } = await post('/v1/rollouts', {
+    changes: [{ kind: 'flag', key: 'split', value }], waves: [{ percent: 30 }],
+  });
+  const all = () => Promise.all(['flagd-local', 'flagd-rpc', 'ofrep'].map((name) =>
+    sides(server.OpenFeature.getClient(name), still)));
+  await until('the wave is everywhere', async () => (await all()).every((x) => x.includes('C')));
+  const [mixed, ...others] = await all();
+  assert.deepStrictEqual(others, [mixed, mixed]);
+  assert(/A/.test(mixed) && /B/.test(mixed));
+  assert.match(told.ofrep, new RegExp(mixed.replaceAll('C', '.'))); // the others keep their side
+  await post(`/v1/rollouts/${id}:abort`, {});
+  await until('all are back', async () => (await all()).every((x) => x === told.ofrep));
+};
+
 tests.one_side_for_all = async () => {
   const all = Object.values(told);
   assert.strictEqual(all.length, 4);
