@@ -42,6 +42,12 @@ const placeOf = (g) =>
   g.environment ?? (g.namespace ? `secrets of ${g.namespace}` : `services of ${g.services}`);
 const grantText = (g) =>
   `${g.prefix ? `${g.prefix}…` : "everything"} in ` + `${placeOf(g)}: ${g.verbs.join(", ")}`;
+// One grant for each scope, with all its verbs.
+const merged = (grants) =>
+  [...Map.groupBy(grants, (g) => `${placeOf(g)}/${g.prefix}`).values()].map((all) => ({
+    ...all[0],
+    verbs: [...new Set(all.flatMap((g) => g.verbs))],
+  }));
 const chips = (all, none) => (all.length ? h("span", { class: "chips" }, all) : hint(none));
 
 /** @param {import("./view.js").View} view */
@@ -57,6 +63,7 @@ export function access(view) {
   view.root.append(head("Users and roles", "", mayAll() && addButton("Give access", give)), body);
   const ask = async (options, said) => (await dialog(options)) && (note(said()), read());
   const remove = (what, text, path) =>
+    !(who().authentication && /^(user|role) root$/.test(what)) &&
     rowButton(
       "Delete…",
       () =>
@@ -182,7 +189,9 @@ export function access(view) {
       ]);
     return chips(
       [
-        ...r.grants.map((g) => right(grantText(g), () => call("POST", `${path}?action=revoke`, g))),
+        ...merged(r.grants).map((g) =>
+          right(grantText(g), () => call("POST", `${path}?action=revoke`, g)),
+        ),
         ...r.permissions
           .filter((p) => !r.grants.length || !OURS.test(textOf(p.prefix ?? p.key)))
           .map((p) =>
@@ -234,7 +243,7 @@ export function access(view) {
                     "p",
                     { class: "line hint" },
                     `Sign-in is on. You are ${who().user}.`,
-                    rowButton("Turn off…", () => switchSignIn(false)),
+                    rowButton("Turn off sign-in…", () => switchSignIn(false)),
                   )
                 : banner(
                     "warn",

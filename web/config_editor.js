@@ -173,7 +173,7 @@ export function configDrawer(view, grid, key, environment) {
         said,
       })) && discard();
     return from
-      ? button(inherited ? `Reset to ${inherited.environment}…` : "Delete…", remove, {
+      ? button(inherited ? `Inherit from ${inherited.environment}…` : "Delete…", remove, {
           class: "quiet",
         })
       : h("span");

@@ -17,7 +17,9 @@ import {
   input,
   line,
   link,
+  phone,
   segments,
+  select,
   update,
 } from "./parts.js";
 import { consentFor, plannedChange, withFaults } from "./publish.js";
@@ -39,6 +41,7 @@ const FILTERS = [
   ["open", "Open"],
   ["scheduled", "Scheduled"],
   ["published", "Published"],
+  ["rejected", "Rejected"],
   ["failed", "Failed"],
 ];
 
@@ -313,7 +316,7 @@ export function drafts(view) {
       found = [];
     update(
       filters,
-      segments("State", FILTERS, state, (to) => view.set({ state: to })),
+      (phone.matches ? select : segments)("State", FILTERS, state, (to) => view.set({ state: to })),
     );
     try {
       let before = "";

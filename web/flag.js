@@ -136,7 +136,7 @@ export async function flag(view) {
     return [
       from &&
         writes &&
-        button(inherited ? `Reset to ${inherited.environment}…` : "Delete…", remove, {
+        button(inherited ? `Inherit from ${inherited.environment}…` : "Delete…", remove, {
           class: "quiet",
         }),
       now() &&

@@ -3,7 +3,7 @@
 import { h, refill } from "./dom.js";
 import { phone } from "./parts.js";
 
-const SPARE = 8; // rows drawn above and below the visible ones
+const SPARE = 4; // rows drawn above and below the visible ones
 const TINT_MS = 2000;
 
 /**
@@ -92,8 +92,14 @@ export class List {
     return phone.matches || Boolean(this.view.aside);
   }
   rowHeight() {
+    return (this.height ||= this.measure());
+  }
+  measure() {
     const style = getComputedStyle(document.documentElement);
-    return parseFloat(style.getPropertyValue("--height-row")) * parseFloat(style.fontSize);
+    return (
+      parseFloat(getComputedStyle(this.node).getPropertyValue("--height-row")) *
+      parseFloat(style.fontSize)
+    );
   }
   rebuild() {
     this.narrow = this.isNarrow();

@@ -10,7 +10,7 @@ import { card, cut, facts, group, hint, link, rowButton, state, update } from ".
 import { undo } from "./rollback.js";
 import { addValues, eventAddress, eventLine, subjectOf } from "./timeline.js";
 
-const EVERY_MS = 5000,
+const EVERY_MS = 10000,
   RECENT = 6;
 const CHARTS = [
   [

@@ -252,6 +252,9 @@ export function review({ items, verb = "Publish", what, said, summary, plan, bul
     whenField.hidden = Boolean(how.value);
     atField.hidden = options.hidden || whenField.hidden || !when.value;
     go.textContent = !direct ? "Propose" : atField.hidden ? verb : "Schedule";
+    const proposal = verb === "Publish" ? "Propose" : `Propose to ${verb.toLowerCase()}`,
+      title = `${direct ? verb : proposal} ${subject}?`;
+    go.form.querySelector("h2").textContent = go.closest("dialog").ariaLabel = title;
     go.className = direct ? tone : "primary";
   }
   const draw = () =>

@@ -204,11 +204,11 @@ function drawSecret(view, namespace, path, secret, changed) {
       { class: "version" },
       h(
         "span",
-        {},
-        h("b", {}, `Version ${n} `),
+        { class: "with" },
+        h("b", { class: "grow" }, `Version ${n}`),
         isReadable(v)
           ? hint(since(new Date(v.created_at_ms).toISOString()))
-          : chip(v.destroyed ? "destroyed" : "deleted"),
+          : chip(v.destroyed ? "erased" : "deleted"),
       ),
       h(
         "span",
@@ -243,13 +243,13 @@ function drawSecret(view, namespace, path, secret, changed) {
                     `Version ${n} is deleted.`,
                   ),
                 ),
-            act("Destroy…", () =>
+            act("Erase for good…", () =>
               confirm(
-                "Destroy",
+                "Erase",
                 `version ${n}`,
                 "Its data is erased. This cannot be undone.",
                 () => send("POST", { action: "destroy", versions: n }),
-                `Version ${n} is destroyed.`,
+                `Version ${n} is erased.`,
               ),
             ),
           ],
@@ -275,19 +275,20 @@ function drawSecret(view, namespace, path, secret, changed) {
     body: [
       shown,
       group("Versions", h("ul", { class: "card rows" }, versions.map(row))),
+      writes && hint("A deleted version can be restored. An erased one cannot."),
       secret.max_versions > 0 && hint(`It keeps up to ${plural(secret.max_versions, "version")}.`),
       group("Use it in a config", h("pre", {}, `\${secret:${namespace}/${path}#FIELD}`)),
     ],
     footer: writes && [
       button(
-        "Remove…",
+        "Erase all versions…",
         () =>
           confirm(
-            "Remove",
+            "Erase",
             path,
             "All its versions are erased. This cannot be undone.",
             () => send("DELETE", { all: true }).then(close),
-            `${path} is removed.`,
+            `${path} is erased.`,
           ),
         { class: "quiet" },
       ),

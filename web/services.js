@@ -67,6 +67,8 @@ const PROBLEMS_MAX = 4,
   EXPLAINED_MAX = 20,
   NAMES_MAX = 400,
   INSTANCES_MAX = 200;
+const SUSPECTS_MS = 30e3,
+  suspected = new Map();
 const CAUSE_MS = 15 * 60e3; // how long before a failure a change is a suspect
 
 /** @type {(s: Service) => number} */
@@ -103,12 +105,17 @@ const diagnose = (instances) => {
  */
 const suspects = async (name, time) => {
   const until = Date.parse(time || "");
-  const page =
-    until &&
-    (await peek(
-      `/v1/timeline?${queryOf({ prefix: `${name}/`, since: until - CAUSE_MS, until, limit: 3 })}`,
-    ));
-  return page ? addValues(page.items) : [];
+  if (!until) return [];
+  const query = queryOf({ prefix: `${name}/`, since: until - CAUSE_MS, until, limit: 3 });
+  // The server walks all its keys for this, so an answer is used for a while.
+  if (!suspected.has(query)) {
+    suspected.set(
+      query,
+      peek(`/v1/timeline?${query}`).then((page) => addValues(page ? page.items : [])),
+    );
+    setTimeout(() => suspected.delete(query), SUSPECTS_MS);
+  }
+  return suspected.get(query);
 };
 
 /** @returns {Promise<import("./health.js").Problem[]>} */

@@ -102,5 +102,6 @@ export function subscribe(what, revision, on) {
 
 // Whoever asks changes: what the old session was allowed is asked for anew.
 export function reconnect() {
+  welcome = false;
   if (socket) socket.close();
 }

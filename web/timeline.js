@@ -1,6 +1,6 @@
 // Everything that changed around a moment: who did it, who runs it, and the way back.
 import { readBy } from "./deliveries.js";
-import { h, button, clock, complain, debounced, icon, localTime, plural } from "./dom.js";
+import { h, button, bytes, clock, complain, debounced, icon, localTime, plural } from "./dom.js";
 import { environments } from "./environments.js";
 import { difference, shortChange, versions } from "./history.js";
 import { get, queryOf } from "./http.js";
@@ -25,7 +25,7 @@ import { undo } from "./rollback.js";
 import { address } from "./view.js";
 
 const PAGE = 50,
-  EVERY_MS = 5000,
+  EVERY_MS = 10000,
   PAUSE_MS = 250,
   VALUES_KEPT = 2000;
 /**
@@ -114,6 +114,11 @@ export async function addValues(events) {
 /** @type {(change: any) => string} */
 const actionOf = (c) => {
   if (c.kind === "maintenance") return c.action === "deleted" ? "ended" : "began";
+  if (c.kind === "quota" && c.about)
+    return (
+      `${c.action}: ` +
+      `${c.about.replace(/\d+ bytes/, (/** @type {string} */ x) => bytes(parseInt(x)))}`
+    );
   return c.about ? `${c.action}: ${c.about}` : c.action;
 };
 /** @param {any} e */
@@ -129,9 +134,10 @@ export function eventLine(e) {
     icon(HOMES[c.kind] || "overview"),
     h(
       "span",
-      { class: "cut", title: subjectOf(e) + text },
+      { class: "cut event", title: subjectOf(e) + text },
       h("span", { class: "name" }, subjectOf(e)),
       hint(text),
+      e.by && h("span", { class: "hint author" }, `, by ${e.by}`),
     ),
   ];
 }
@@ -221,6 +227,8 @@ export async function timeline(view) {
     list.node,
     line(older),
   );
+
+  list.node.classList.add("events");
 
   async function read() {
     const mine = ++asked,

@@ -130,12 +130,14 @@ export class View {
     );
     this.aside.children[1].scrollTop = scrolled;
     this.keys.Escape = close;
+    document.body.classList.add("with-drawer");
     if (opens) this.root.after(this.aside);
     if (!same) this.aside.focus();
   }
   closeDrawer() {
     if (!this.aside) return;
     this.aside.remove();
+    document.body.classList.remove("with-drawer");
     this.aside = null;
     delete this.keys.Escape;
     delete this.keys["Ctrl+s"];

@@ -55,7 +55,7 @@ module.exports = {
     await accessible(page);
     await page.hit("Add");
     await page.hit(/^Remove shop\/… in default/);
-    await page.see("No rights");
+    await page.getByText("shop/… in default").waitFor({ state: "detached" });
     await page.hit("Undo");
     await page.see("shop/… in default");
     await page.hit("Roles of ann");

@@ -165,6 +165,35 @@ async function accessible(page) {
   assert.deepStrictEqual(bad, []);
 }
 
+// axe finds nothing, and nothing is wider than its place. Takes the picture of that name.
+async function inspect(page, name) {
+  await page.locator("main").evaluate((x) => x.scrollTo(0, 0));
+  await page.mouse.move(0, 0);
+  await picture(page, name);
+  await accessible(page);
+  const wide = await page
+    .locator("main, .stack, .grid")
+    .evaluateAll((all) =>
+      all.filter((x) => x.scrollWidth > x.clientWidth + 1).map((x) => x.className),
+    );
+  assert.deepStrictEqual(wide, [], name);
+}
+
+// The same in both themes and on a phone. The view is complete when it shows the text.
+async function inspectEveryLook(page, name, text) {
+  for (const [suffix, width, colorScheme] of [
+    ["-phone", 390, "light"],
+    ["-dark", 1280, "dark"],
+    ["", 1280, "light"],
+  ]) {
+    await page.setViewportSize({ width, height: 800 });
+    await page.emulateMedia({ colorScheme });
+    await page.evaluate(() => new Promise(requestAnimationFrame));
+    await page.see(text);
+    await inspect(page, name + suffix);
+  }
+}
+
 const rows = (page) => page.locator(".list .row");
 const cell = (page, key, column) => row(page, key).getByRole("gridcell").nth(column);
 const row = (page, key) => rows(page).filter({ hasText: key });
@@ -196,6 +225,8 @@ module.exports = {
   accessible,
   api,
   cell,
+  inspect,
+  inspectEveryLook,
   openShop,
   send,
   tabTo,

@@ -49,7 +49,7 @@ module.exports = {
     await put("inherit/limit", 12, "number", "base");
     await row(page, "inherit/limit").filter({ hasText: "12" }).waitFor();
     await holds(page, "20");
-    await page.hit("Reset to base…");
+    await page.hit("Inherit from base…");
     await page.locator(".diff .new", { hasText: "12" }).waitFor();
     await page.confirm("Reset");
     await cell(page, "inherit/limit", -1).filter({ hasText: "12 from base" }).waitFor();

@@ -7,6 +7,7 @@ It listens on 127.0.0.1. The users root, developer and reviewer have the passwor
 libfaketime installed, its history reaches three days back.
 """
 import asyncio
+import base64
 import glob
 import json
 import os
@@ -122,6 +123,8 @@ def three_days_ago(node):
     root.ask("PUT", "quotas/user/service:ci", rate=20, burst=40)
     for path in ("db/main", "mail/smtp", "payment/provider", "db/main"):
         root.ask("PUT", "secrets/" + path, data={"user": "shop", "password": "not a real one"})
+    root.ask("PUT", "vault/sys/policies/acl/shop-read",
+             policy='path "secret/data/db/*" { capabilities = ["read"] }')
     for name in ("leader", "members/db-1", "members/db-2"):
         root.ask("PUT", "keys/postgres/" + name, state="running")
 
@@ -149,6 +152,16 @@ def just_now(node, root):
     return revision
 
 
+def report_sink(root, revision):
+    # No sink runs here: these are the keys that its runner would write.
+    status = {"state": "running", "revision": revision, "changes": 42,
+              "target": "redis://cache.shop.example"}
+    for name, value in (("status", json.dumps(status)), ("runner", "node-a")):
+        key, value = (base64.b64encode(x.encode()).decode()
+                      for x in ("confman/sink/cache/" + name, value))
+        root.ask("POST", "/v3/kv/put", key=key, value=value)
+
+
 async def program(root, name, number, revision):
     stuck = (name, number) == ("payment", 2)
     async with websockets.connect("ws%s/v1/subscribe" % root.url[4:],
@@ -170,7 +183,8 @@ async def traffic(root, revision, stop):
         for flag in random.sample(["new-checkout", "free-returns", "ranking", "winter-sale"], 2):
             root.ask("POST", "flags/%s:evaluate?environment=prod" % flag,
                      context={"targetingKey": "customer-%d" % random.randrange(999)})
-        root.ask("PUT", "keys/jobs/last-run", orders=random.randrange(99))
+        written = root.ask("PUT", "keys/jobs/last-run", orders=random.randrange(99))
+        report_sink(root, written["revision"])
         await asyncio.sleep(random.uniform(0.2, 2))
     for task in programs:
         task.cancel()

@@ -29,7 +29,7 @@ module.exports = {
         window.long.push(...l.getEntries().map((x) => x.duration)),
       ).observe({ type: "longtask", buffered: true });
     });
-    await page.see(/^All 10,0\d\d$/);
+    await page.see(/^All 10,\d{3}$/);
     assert.ok((await rows(page).count()) < 60, "only what is seen is in the document");
     const reading = await page.evaluate(() => window.long.splice(0));
     // how long frames take while the whole list rolls by

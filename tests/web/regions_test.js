@@ -1,6 +1,6 @@
 // Regions on the page, in "us" of three regions that have had two conflicts (run.py).
 const assert = require("assert");
-const { accessible, close, open, picture } = require("./browser.js");
+const { accessible, close, inspectEveryLook, open, picture } = require("./browser.js");
 
 const BASE = process.env.PAGE_REGIONS;
 
@@ -10,8 +10,7 @@ module.exports = {
     const press = (name) => page.getByRole("button", { name, exact: true }).first().click();
     await page.getByRole("img", { name: /eu to ap: \d.*ap to eu: \d/ }).waitFor();
     await page.getByRole("button", { name: "0 writes" }).nth(2).waitFor();
-    await accessible(page);
-    await picture(page, "regions");
+    await inspectEveryLook(page, "regions", "0 writes");
     await page.getByLabel("Preview a policy").selectOption("first-writer");
     await page.getByText("the replaced one").first().waitFor();
     await press("Review carts/c-88121");

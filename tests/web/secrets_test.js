@@ -67,8 +67,8 @@ module.exports = {
     assert.deepStrictEqual((await api("GET", "secrets/db/main")).data, {
       password: "correct horse",
     });
-    for (const name of ["Destroy version 1", "Destroy"]) await page.hit(name);
-    await page.see("Version 1 is destroyed.");
+    for (const name of ["Erase for good version 1", "Erase"]) await page.hit(name);
+    await page.see("Version 1 is erased.");
     await close(page);
   },
 };

@@ -1,7 +1,6 @@
 // Every view of the demo shop in both themes and on a phone: axe finds nothing, and nothing is
 // wider than the screen. These are the pictures of docs/ui.
-const assert = require("node:assert");
-const { accessible, close, openShop, picture, row } = require("./browser.js");
+const { api, close, inspect, inspectEveryLook, open, openShop, row } = require("./browser.js");
 
 const RETRY = "configs?environment=prod&prefix=checkout/&key=checkout/retry";
 const retry = (page, timeout_ms) =>
@@ -33,6 +32,8 @@ const VIEWS = {
   ],
   timeline: ["timeline", "20 → 5"],
   secrets: ["secrets?path=db/main", "Version 1"],
+  vault: ["vault", "shop-read"],
+  sinks: ["sinks", "redis://"],
   drafts: ["drafts", "It needs 1 approval", (page) => row(page, "Raise the daily").click()],
   services: ["services", "No free database connection"],
   service: ["services?service=payment", "Changed shortly before"],
@@ -51,16 +52,7 @@ const look = (suffix, options) => async () => {
     await page.visit(`#/${hash}`);
     if (prepare) await prepare(page);
     await page.see(text);
-    await page.locator("main").evaluate((x) => x.scrollTo(0, 0));
-    await page.mouse.move(0, 0);
-    await accessible(page);
-    await picture(page, name + suffix);
-    const wide = await page
-      .locator("main, .stack, .grid")
-      .evaluateAll((all) =>
-        all.filter((x) => x.scrollWidth > x.clientWidth + 1).map((x) => x.className),
-      );
-    assert.deepStrictEqual(wide, [], name);
+    await inspect(page, name + suffix);
   }
   await close(page);
 };
@@ -69,4 +61,23 @@ module.exports = {
   views_on_a_phone: look("-phone", { viewport: { width: 390, height: 800 } }),
   views_dark: look("-dark", { colorScheme: "dark" }),
   views_light: look("", {}),
+
+  async views_of_a_rollout() {
+    const off = { variants: { on: true, off: false }, defaultVariant: "off" };
+    await api("PUT", "flags/fast-search", off);
+    const { id } = await api("POST", "drafts", {
+      title: "Turn on fast-search",
+      changes: [{ kind: "flag", key: "fast-search", value: { ...off, defaultVariant: "on" } }],
+    });
+    const page = await open(`#/drafts?id=${id}`);
+    await page.hit("Roll out…");
+    await page.enter("Waves", "plan=staff, 5%, 25%");
+    await page.hit("Start");
+    await page.hit("See the rollout", "link");
+    await inspectEveryLook(page, "rollout", "Under way in wave");
+    await page.hit("Roll back…");
+    await page.hit("Roll back");
+    await page.see("Rolled back in wave");
+    await close(page);
+  },
 };
