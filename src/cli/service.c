@@ -211,6 +211,13 @@ static void path_of(const struct options *o, const struct verb *v, struct buf *p
     }
 }
 
+static bool has_sidecar_options(const struct options *o)
+{
+    return o->service || o->port || o->host || o->upstream.n || o->mesh_port || o->only_mesh ||
+           o->health || o->status || o->envoy || o->otlp || o->access_log || o->dir ||
+           o->join_file || o->exec || o->once;
+}
+
 /* The verbs that are not one request. */
 static int run_lasting(const struct options *o, struct arena *arena)
 {
@@ -233,6 +240,9 @@ int run_service(const struct options *o, struct arena *arena)
         v++;
     if (v == end)
         return run_lasting(o, arena);
+    if (has_sidecar_options(o))
+        return cli_complain(EXIT_USAGE, "service %s: an option belongs to sidecar or certificate; "
+                                        "see confman service %s --help", v->name, v->name);
     buf_open(&path, arena->alloc);
     buf_open(&body, arena->alloc);
     path_of(o, v, &path);

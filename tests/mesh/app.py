@@ -16,7 +16,8 @@ class Named(http.server.BaseHTTPRequestHandler):
     def do_GET(self):
         name = sys.argv[2]
         if self.path == "/slow":
-            time.sleep(30)
+            print(self.path, file=sys.stderr, flush=True)
+            time.sleep(8)
         if self.path == "/mirrored":
             print(self.path, flush=True)
         body = self.headers["x-forwarded-client-cert"] if self.path == "/v1/who" else name

@@ -384,6 +384,26 @@ class Stories(unittest.TestCase):
         self.until(lambda: seconds(web) > 0 and seconds(server) > 0 and get(web.port)[0] == 200)
         print(f"  expired certificates renewed {time.monotonic() - began:.1f} s after the start")
 
+    def test_a_stop_waits_for_requests(self):
+        self.begin()
+        server = self.server("v1")
+        web = self.join("sidecar", "web", "--envoy", PEERS / "v/bin/envoy", "--upstream", "payment",
+                        "--", "curl", "-fsS", "http://payment/slow")
+        self.until(lambda: "/slow" in server.log.read_text())
+        server.stop()
+        self.assertEqual((web.popen.wait(60), web.out.read_text()), (0, "v1"))
+
+    def test_grpc_through_two_envoys(self):
+        self.begin()
+        self.api.configure("traffic", "payment", protocol="grpc")
+        self.server("v1", program=RPC + ["plain"])
+        web = self.caller("web", "--", RPC[0], "-c", """if 1:
+            import grpc, os, signal
+            channel = grpc.insecure_channel(os.environ["CONFMAN_UPSTREAM_PAYMENT"])
+            print(channel.unary_unary("/test.Instance/Name")(b"").decode(), flush=True)
+            signal.pause()""")
+        self.reach([web], "v1")
+
     def test_a_rejection_by_envoy(self):
         self.begin()
         web = self.caller()

@@ -168,6 +168,11 @@ class Xds(ServerTest):
             with self.assertRaisesRegex(grpc.RpcError, why):
                 self.stream(*upstreams).fetch(ENDPOINTS, *names)
 
+    def test_options_of_the_sidecar_are_not_dropped(self):
+        register = ["service", "register", "direct", "0"]
+        self.assertEqual(self.api.cli(*register, "--mesh-port", "9").returncode, 2)
+        self.api.cli(*register, "--metadata", "mesh_port=9", check=True)
+
     def test_explain(self):
         for key, value in (("shop/*", dict(allow=[{"from": ["web"], "paths": ["/v1/*"]}])),
                            ("shop/pay", {"try": []})):
