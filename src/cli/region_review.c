@@ -57,17 +57,17 @@ static int settle(const struct options *o, const json_t *c, bool restore)
     return status;
 }
 
-/* Of several writes to one key only the last is restored; the earlier ones go with it. */
-static bool restore_newest(const struct options *o, const json_t *c, json_t *outcomes)
+/* Later writes to a key follow the first: they go over it, or stay in review with it. */
+static bool replay(const struct options *o, const json_t *c, json_t *outcomes)
 {
     const json_t *key = json_object_get(c, "key");
     if (!json_is_string(key) || strcmp(text(c, "kind"), "key") != 0)
         return false;
-    const json_t *newer =
+    const json_t *earlier =
         json_object_getn(outcomes, json_string_value(key), json_string_length(key));
-    if (newer)
-        return json_is_true(newer) && settle(o, c, false) == 0;
-    bool done = settle(o, c, true) == 0;
+    struct options again = *o;
+    again.force |= json_is_true(earlier);
+    bool done = !json_is_false(earlier) && settle(&again, c, true) == 0;
     json_object_setn_new(outcomes, json_string_value(key), json_string_length(key),
                          json_boolean(done));
     return done;
@@ -80,9 +80,9 @@ int run_region_review(const struct options *o, bool restore)
     json_t *found = json_array(), *outcomes = json_object();
     int status = gather(o, found);
     size_t left = 0, all = json_array_size(found);
-    for (size_t i = all; !status && i-- > 0;) {
+    for (size_t i = 0; !status && i < all; i++) {
         const json_t *c = json_array_get(found, i);
-        if (restore ? restore_newest(o, c, outcomes) : settle(o, c, false) == 0)
+        if (restore ? replay(o, c, outcomes) : settle(o, c, false) == 0)
             continue;
         fprintf(stderr, "left for review: %s\n", terminal_cell(text(c, "key")));
         left++;

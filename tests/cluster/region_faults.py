@@ -439,6 +439,23 @@ class Origins(Regions):
         self.assertIn("restored: 1, left: 1", ap.cli("region", "restore-all", "ap", status=1))
         self.assertEqual(self.equal(), dict(k0="late", k1="newer"))
 
+    def test_a_removed_region_s_operations_and_configs_are_replayed(self):
+        eu, us = self.regions(eu=1, us=1)
+        eu.cli("region", "share", "carts/", "set")
+        self.equal()
+        self.cut(eu, us)
+        eu.cli("value", "add", "carts/ann", "book", "lamp")
+        eu.do("PUT", "config/pool", dict(value=1))
+        us.cli("region", "remove", "eu", "--force")
+        eventually(lambda: home(us) == "us")
+        self.all.proxy.tell("heal")
+        alarm(eu, "removed")
+        eu.cli("region", "rejoin")
+        self.equal()
+        eu.cli("region", "restore-all", "eu", "--force")
+        us.sees("carts/ann", '["book","lamp"]')
+        self.assertEqual(us.get("config/pool")["value"], 1)
+
     def test_two_regions_remove_each_other(self):
         eu, us = self.regions(eu=1, us=1)
         self.cut(eu, us)

@@ -208,12 +208,15 @@ class Run:
             self.add("ap")
         print("ap is back with empty disks: %d keys on all members" % len(self.settle(*NAMES)))
 
-    def everything(self):
+    def join(self):
         self.start(*NAMES)
         for name in NAMES:
             self.add(name)
         self.door("eu").region("share", "r/", "replicated")
         self.settle(*NAMES)
+        return self
+
+    def everything(self):
         for pair in ONE_WAY_MS:
             self.lag(*pair)
         self.quorum()
@@ -223,14 +226,14 @@ class Run:
         self.return_empty()
 
 
-def main():
+def main(scenario):
     wan.isolate()
     with contextlib.ExitStack() as stack:
         net = stack.enter_context(wan.Wan(HOSTS, ONE_WAY_MS))
         tls = certificate(net, stack.enter_context(tempfile.TemporaryDirectory()))
         hosts = [stack.enter_context(contextlib.closing(Host(net, h, tls))) for h in HOSTS]
         try:
-            Run(net, hosts).everything()
+            scenario(Run(net, hosts).join())
         except Exception:
             print("".join("%s:\n%s" % (h.name, h.log_tail()) for h in hosts))
             raise
@@ -238,4 +241,4 @@ def main():
 
 
 if __name__ == "__main__":
-    main()
+    main(Run.everything)

@@ -28,6 +28,7 @@ PARTS = {
     "datacenters": (None, ["", "--near"]),
     "region_clients": (None, [""]),
     "region_faults": ("Quick", [""]),
+    "region_shop": (None, ["--seconds {s}"]),
     "region_wan": (None, [""]),
     "leaderless": ("", [""]),
     "front": ("", [""]),
