@@ -220,8 +220,9 @@ void conflicts_begin(struct call *call)
     }
     c->name = name_of(call, ask->name);
     const struct kv_version *v = kv_get(call->node->machine.kv, c->name, 0);
-    struct span bytes = v ? arena_copy(&call->arena, kv_value(v)) : SPAN_NONE;
-    if (!v || region_conflict_decode(bytes, &call->arena, &c->of) != ERR_OK) {
+    struct span sent = call->regional ? call->regional->conflict : SPAN_NONE;
+    struct span bytes = v ? arena_copy(&call->arena, kv_value(v)) : sent;
+    if (!bytes.len || region_conflict_decode(bytes, &call->arena, &c->of) != ERR_OK) {
         call_refuse_http(call, ERR_NOT_FOUND, "this region has no conflict with that id");
         return;
     }
@@ -230,6 +231,7 @@ void conflicts_begin(struct call *call)
     if (e != ERR_OK) {
         call_end(call, e);
     } else if (ask->verb == REGIONS_RESTORE) {
+        regional_of(call)->conflict = bytes;
         restore(call, &c->of);
     } else if (ask->verb == REGIONS_DISCARD) {
         discard(call, c);

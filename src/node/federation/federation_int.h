@@ -20,6 +20,7 @@ enum {
 #define ID_HEADER "idempotency-key"
 #define AUTH_HEADER "x-confman-authenticated"
 #define METHOD_COMMAND "COMMAND" /* of a forwarded request: see delegate.c */
+#define METHOD_RESTORE "RESTORE" /* a POST whose body is a conflict, which the home may lack */
 #define TEXT(s) (int)((s).len < 200 ? (s).len : 200), (s).len ? (const char *)(s).data : ""
 
 struct federation {
@@ -43,6 +44,7 @@ struct regional {
     uint8_t id[REGION_REQUEST_BYTES];
     struct span id_key; /* the idempotency key that id was made of */
     bool from_here;     /* a member of this region has forwarded it */
+    struct span conflict; /* that is to be restored at the home */
     struct quorum_call *quorum;
     bool forwardable;
     void (*go_on)(struct call *call); /* runs it here; NULL: it has to start over */

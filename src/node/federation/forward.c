@@ -130,6 +130,10 @@ void forward_call(struct regional *x, struct span region, int64_t timeout_ms,
                                    .headers = &at_home,
                                    .header_count = 1,
                                    .body = x->message };
+    if (x->conflict.len) {
+        r.method = SPAN(METHOD_RESTORE);
+        r.body = x->conflict;
+    }
     if (e == ERR_OK && !fits(&r, who.author))
         e = ERR_REQUEST_TOO_LARGE;
     if (e == ERR_OK && n->state.federation->n_forwarded >= CALLS_MAX)
@@ -264,6 +268,11 @@ void forward_incoming(struct node *n, struct region_caller caller, struct span f
     f->n_incoming++;
     snprintf(call->from->peer, sizeof(call->from->peer), "region:%.*s", TEXT(from));
     keep_request(call, r);
+    if (span_is(r->method, METHOD_RESTORE)) {
+        x->conflict = call->http.body;
+        call->http.method = SPAN("POST");
+        call->http.body = SPAN_NONE;
+    }
     x->from_here = span_equal(from, regions_self(n->machine.regions));
     x->has_id = r->key.len == sizeof(x->id);
     if (x->has_id)
