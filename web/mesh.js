@@ -192,7 +192,7 @@ function routeRow(config, { path, headers, to }, at) {
 function dependencies(calls, toneOf) {
   /** @type {Record<string, HTMLElement[]>} */
   const called = {};
-  for (const x of calls) (called[x.from] ||= []).push(serviceLink(x.service));
+  for (const x of calls) called[x.from] = [...(called[x.from] || []), serviceLink(x.service)];
   const rows = Object.keys(called)
     .sort()
     .map((from) => [serviceLink(from), line(called[from])]);
