@@ -45,6 +45,7 @@ struct target_ops {
     target_op *check;   /* while nothing changes: whether it still has the position */
     target_op *refresh; /* stores the batch again before it expires, and tells nobody */
     target_op *close;   /* only when there is a connection */
+    bool large_batches; /* a commit is slow, so a backlog is written several pages at a time */
 };
 extern const struct target_ops postgres_target, redis_target, kafka_target, webhook_target;
 

@@ -121,4 +121,5 @@ const struct target_ops kafka_target = { .open = open_kafka,
                                          .write = write_kafka,
                                          .list = list_kafka,
                                          .check = check_kafka,
-                                         .close = close_kafka };
+                                         .close = close_kafka,
+                                         .large_batches = true };

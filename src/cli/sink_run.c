@@ -26,6 +26,7 @@ enum {
     RETRY_MAX_MS = 5000,
     YIELD_MS = 60000, /* of failing, before another runner gets its chance */
     STOP_MS = 3000,   /* for the target to finish, after a signal */
+    LARGE_BATCH_PAGES = 8,
     CLUSTER_DIGITS = 16,
     /* Outcomes of a step, besides exit statuses and SESSION_COMPACTED: */
     TARGET_FAILED = SESSION_COMPACTED + 1,
@@ -45,6 +46,10 @@ struct runner {
     struct session session;
     enum stage stage;
     struct arena arena; /* of the page */
+    /* The changes behind the cursor; of a backlog they are read while the target writes. */
+    struct feed_page ahead;
+    struct arena ahead_arena;
+    bool has_ahead, reads_ahead;
     struct feed_cursor cursor;
     struct buf from;           /* where a snapshot or a refresh goes on */
     struct sink_entry *orphan; /* the next that a snapshot may have to delete */
@@ -63,6 +68,31 @@ bool target_moved(struct target *t)
 {
     return sink_fail(&t->fault, false,
                      "the target's position has changed: it lost writes, or another runner wrote");
+}
+
+static int read_ahead(struct runner *r)
+{
+    struct feed_page *all = &r->ahead, page;
+    struct arena *arena = &r->ahead_arena;
+    arena_reset(arena);
+    int status = session_page(&r->session, &r->cursor, NULL, arena, all);
+    r->has_ahead = status == EXIT_DONE;
+    if (!r->has_ahead || !all->more || !r->ops->large_batches)
+        return status;
+    size_t size = sizeof(*all->changes);
+    all->changes = memcpy(arena_alloc(arena, size * LARGE_BATCH_PAGES * FEED_CHANGES_MAX),
+                          all->changes, size * all->n);
+    for (int i = 1; i < LARGE_BATCH_PAGES && all->more; i++) {
+        if (session_page(&r->session, &all->cursor, NULL, arena, &page) != EXIT_DONE)
+            break; /* the next read meets the same failure */
+        memcpy(all->changes + all->n, page.changes, size * page.n);
+        page.changes = all->changes;
+        page.n += all->n;
+        page.skipped += all->skipped;
+        page.moved = page.moved || all->moved;
+        *all = page;
+    }
+    return EXIT_DONE;
 }
 
 /* ---- waiting ---- */
@@ -113,6 +143,9 @@ static int perform(struct runner *r, target_op *op)
     r->op = op;
     r->busy = true;
     thread_submit(r->worker, &r->job);
+    if (r->reads_ahead)
+        (void)read_ahead(r);
+    r->reads_ahead = false;
     while (r->busy) {
         tick(r, TICK_MS);
         if (r->busy && r->stop_ms && loop_lasting_ms() - r->stop_ms > STOP_MS) {
@@ -213,6 +246,7 @@ static void close_target(struct runner *r)
     r->target.connection = NULL;
     arena_reset(&r->target.arena);
     forget_content(r);
+    r->has_ahead = false;
     r->stage = CLOSED;
 }
 
@@ -289,6 +323,7 @@ static int begin_snapshot(struct runner *r)
                          "overwrite replaces them, and confman import reads them");
     r->cursor = (struct feed_cursor){ 0 };
     r->refresh_ms = filled ? 0 : loop_lasting_ms() + t->settings->ttl_s * 1000 / 3;
+    r->has_ahead = false;
     r->stage = SNAPSHOT_COPIES;
     buf_reset(&r->from);
     return write_batch(r, PHASE_SNAPSHOT_BEGIN, NULL, 0);
@@ -297,6 +332,7 @@ static int begin_snapshot(struct runner *r)
 static int snapshot_page(struct runner *r, struct feed_page *page)
 {
     struct span from = buf_all(&r->from);
+    arena_reset(&r->arena);
     int status = session_page(&r->session, &r->cursor, &from, &r->arena, page);
     if (status == EXIT_DONE) {
         buf_reset(&r->from);
@@ -380,16 +416,27 @@ static int refresh_page(struct runner *r)
     return page.n ? perform(r, r->ops->refresh) : EXIT_DONE;
 }
 
-static int follow(struct runner *r)
+static struct feed_page take_ahead(struct runner *r)
 {
-    struct feed_page page;
-    bool once = r->session.options.until_caught_up;
-    int64_t now_ms = loop_lasting_ms();
-    int status = session_page(&r->session, &r->cursor, NULL, &r->arena, &page);
-    if (status != EXIT_DONE)
-        return status;
+    struct feed_page page = r->ahead;
+    struct arena spare = r->arena;
+    r->arena = r->ahead_arena;
+    r->ahead_arena = spare;
+    r->has_ahead = false;
+    r->reads_ahead = page.more && page.n;
     r->cursor = page.cursor;
     r->unsaved = r->unsaved || page.moved || page.compacted > r->session.report.revision;
+    return page;
+}
+
+static int follow(struct runner *r)
+{
+    bool once = r->session.options.until_caught_up;
+    int64_t now_ms = loop_lasting_ms();
+    int status = r->has_ahead ? EXIT_DONE : read_ahead(r);
+    if (status != EXIT_DONE)
+        return status;
+    struct feed_page page = take_ahead(r);
     if (page.n || (r->unsaved && (once || now_ms - r->saved_ms >= CHECKPOINT_MS)))
         status = write_batch(r, PHASE_CHANGES, page.changes, page.n);
     else if (now_ms - r->checked_ms >= CHECK_MS)
@@ -530,6 +577,7 @@ int sink_run(const struct options *o, const struct sink_settings *settings, stru
     sink_set_open(&t->content, &t->heap);
     arena_open(&r->session.arena, &cli_heap);
     arena_open(&r->arena, &cli_heap);
+    arena_open(&r->ahead_arena, &cli_heap);
     buf_open(&r->from, &cli_heap);
     process_keep_memory();
     fetch_prepare();
@@ -549,6 +597,7 @@ int sink_run(const struct options *o, const struct sink_settings *settings, stru
         client_close(r->session.client);
     buf_close(&r->from);
     arena_close(&r->arena);
+    arena_close(&r->ahead_arena);
     arena_close(&r->session.arena);
     sink_set_close(&t->content);
     arena_close(&t->scratch);

@@ -276,6 +276,7 @@ int session_page(struct session *s, const struct feed_cursor *cursor, const stru
         return EXIT_UNREACHABLE;
     buf_open(&path, &cli_heap);
     buf_format(&path, "/v1/changes?flags=%s", s->settings->flags ? "true" : "false");
+    path_query(&path, "created", s->settings->type == SINK_POSTGRES ? "true" : NULL);
     path_query(&path, "prefix", s->settings->prefix);
     for (size_t i = 0; i < s->settings->n_environments; i++)
         path_query(&path, "environment", s->settings->environments[i]);
@@ -292,7 +293,6 @@ int session_page(struct session *s, const struct feed_cursor *cursor, const stru
     buf_close(&path);
     if (status == EXIT_REFUSED && answer.len)
         status = page_refused(answer);
-    arena_reset(arena);
     if (status == EXIT_DONE && !feed_read(arena_copy(arena, answer), arena, out))
         status = malformed();
     for (size_t i = 0; status == EXIT_DONE && i < out->n; i++)

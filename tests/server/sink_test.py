@@ -94,6 +94,11 @@ class PostgresTest(SinkCase):
         self.assertEqual(sql("SELECT version, value, change_log FROM configuration_history "
                              "WHERE key = 'n' ORDER BY id"),
                          [(1, "1.5", None), (2, "2", None), (3, "3", "why")])
+        put(self.node, "n", 3)
+        self.sync()
+        self.assertEqual(sql("SELECT h.version FROM configurations c JOIN configuration_history h "
+                             "ON h.key = 'n' AND c.key = 'n' AND h.updated_at = c.created_at"),
+                         [(3,)])
         put(self.node, "nul", "a\0b")
         sql("UPDATE configurations SET value = '0'; ALTER TABLE feature_flags DROP definition")
         self.sync("--resync")
@@ -121,6 +126,10 @@ class KafkaTest(SinkCase):
         self.target = self.enterContext(MockKafka())
         self.story()
         self.assertIn("no.such", self.sync("--set", "kafka.no.such=1", status=1))
+        before = len(self.target.journal())
+        ask(self.node, "/v1/import?format=json", {"k%d" % i: i for i in range(4500)})
+        self.sync()     # two pages in one transaction
+        self.assertEqual(len(self.target.journal()), before + 4500)
 
 
 @confman_only

@@ -16,7 +16,7 @@ static enum err take_parameter(void *context, struct span name, struct span valu
 {
     struct reading *r = context;
     bool good = false;
-    *r->detail = "known parameters are after, at, from, environment, prefix and flags";
+    *r->detail = "known parameters are after, at, from, environment, prefix, flags and created";
     if (span_is(name, "after") || span_is(name, "at")) {
         *r->detail = "after and at take the cursor of a page";
         r->query->snapshot = span_is(name, "at");
@@ -28,10 +28,11 @@ static enum err take_parameter(void *context, struct span name, struct span valu
         *r->detail = "the prefix is longer than 256 bytes";
         r->query->prefix = value;
         good = value.len <= CONFIG_KEY_MAX;
-    } else if (span_is(name, "flags")) {
-        *r->detail = "flags must be true or false";
-        r->flags = span_is(value, "true");
-        good = r->flags || span_is(value, "false");
+    } else if (span_is(name, "flags") || span_is(name, "created")) {
+        bool *truth = span_is(name, "flags") ? &r->flags : &r->query->created;
+        *r->detail = "flags and created must be true or false";
+        *truth = span_is(value, "true");
+        good = *truth || span_is(value, "false");
     } else if (span_is(name, "environment")) {
         *r->detail = ENVIRONMENT_RULE ", and at most 16 can be named";
         good = environment_name(value) && r->n_environments < FEED_ENVIRONMENTS_MAX;

@@ -4,7 +4,7 @@
 #include "core/sink/sink.h"
 #include "wire/protobuf/protobuf.h"
 
-enum { CHUNK = 256, FLAG_NAME_BYTES = 100 };
+enum { CHUNK = 256, AHEAD = 8, FLAG_NAME_BYTES = 100 };
 _Static_assert((int)FEED_JSON == KV_JSON && (int)FEED_TYPES == KV_TYPE_COUNT, "the same numbers");
 
 struct filling {
@@ -82,7 +82,8 @@ static void add(struct filling *f, const struct kv_version *v, bool alone)
     }
     if (!c.flag && !span_starts(c.key, f->query->prefix))
         return;
-    if (v->version <= 1 || !kv_born(f->kv, v, &c.created_ms, &creator) || c.created_ms < 0)
+    if (!f->query->created || v->version <= 1 || !kv_born(f->kv, v, &c.created_ms, &creator) ||
+        c.created_ms < 0)
         c.created_ms = c.updated_ms;
     if (!alone)
         c.reason = change_log_of(f->kv, v);
@@ -119,6 +120,10 @@ static bool add_writes(struct filling *f, const struct kv_version **writes, size
 {
     for (size_t i = 0; i < n; i++) {
         const struct kv_version *v = writes[i];
+        if (i + AHEAD + AHEAD < n) { /* most of the time goes to cache misses */
+            __builtin_prefetch(writes[i + AHEAD + AHEAD]->value);
+            __builtin_prefetch(writes[i + AHEAD]->key);
+        }
         bool within = v->mod_revision == f->page.cursor.revision;
         if (is_full(f, within)) {
             f->page.cursor.part = within ? v->sub : 0;

@@ -25,6 +25,7 @@ struct sink_query {
     size_t n_scopes;
     struct span prefix; /* of the names of configs */
     bool snapshot;
+    bool created;              /* look up when each key was created, which doubles the cost */
     struct feed_cursor cursor; /* snapshot: its revision; 0: the newest */
     struct span from;          /* snapshot: next of the page before */
 };
