@@ -313,7 +313,7 @@ dist:
 release:
 	@tools/release.sh $(VERSION)
 	+@$(MAKE) --no-print-directory dist
-DOCS = parameters metrics rest errors peer push cli etcd-flags
+DOCS = parameters metrics rest errors peer region push cli etcd-flags
 docs: all
 	@mkdir -p docs/reference
 	@for d in $(DOCS); do ./confman docs $$d >docs/reference/$$d.md || exit 1; done
