@@ -39,11 +39,16 @@ void extras_open(struct region_state *s)
     s->extras.type = &type;
 }
 
-static void release(struct region_state *s, struct extra *x)
+static void unlist(struct region_state *s, struct extra *x)
 {
     struct group *g = &s->groups[x->list];
     *(x->prev ? &x->prev->next : &g->first) = x->next;
     *(x->next ? &x->next->prev : &g->last) = x->prev;
+}
+
+static void release(struct region_state *s, struct extra *x)
+{
+    unlist(s, x);
     mem_free(s->alloc, x, sizeof(*x) + x->key_len + x->author_len + x->value_len);
 }
 
@@ -82,27 +87,45 @@ void extra_end(struct region_state *s, struct extra *x)
     VEC_PUSH(&s->ended, s->alloc, x);
 }
 
-void extra_add(struct region_state *s, uint32_t group, const struct entry *e, struct kv_stamp stamp)
+/* Fills it in, as the newest of its list. */
+static void append(struct region_state *s, struct extra *x, const struct entry *e,
+                   struct kv_stamp stamp)
 {
     const struct span parts[] = { e->key, e->author, e->value };
-    uint8_t list = entry_of_auth(e) ? AUTH_LIST : (uint8_t)group;
-    struct group *g = &s->groups[list];
-    extra_end(s, extra_find(s, e->space, e->key));
-    struct extra *x = mem_alloc(s->alloc, sizeof(*x) + e->key.len + e->author.len + e->value.len);
-    *x = (struct extra){ .prev = g->last,
-                         .stamp = stamp,
-                         .since = ++s->tick,
-                         .time_ms = e->time_ms,
-                         .key_len = (uint32_t)e->key.len,
-                         .author_len = (uint32_t)e->author.len,
-                         .value_len = (uint32_t)e->value.len,
-                         .space = e->space,
-                         .list = list };
+    struct group *g = &s->groups[x->list];
+    x->stamp = stamp;
+    x->since = ++s->tick;
+    x->time_ms = e->time_ms;
     for (size_t i = 0, at = 0; i < 3; at += parts[i++].len)
         if (parts[i].len)
             memcpy(x->bytes + at, parts[i].data, parts[i].len);
+    x->prev = g->last;
+    x->next = NULL;
     *(g->last ? &g->last->next : &g->first) = x;
     g->last = x;
+}
+
+bool extra_update(struct region_state *s, struct extra *x, const struct entry *e,
+                  struct kv_stamp stamp)
+{
+    if (!x || x->until || s->pins.n || x->key_len != e->key.len || x->author_len != e->author.len ||
+        x->value_len != e->value.len)
+        return false;
+    unlist(s, x);
+    append(s, x, e, stamp);
+    return true;
+}
+
+void extra_add(struct region_state *s, uint32_t group, const struct entry *e, struct kv_stamp stamp)
+{
+    extra_end(s, extra_find(s, e->space, e->key));
+    struct extra *x = mem_alloc(s->alloc, sizeof(*x) + e->key.len + e->author.len + e->value.len);
+    *x = (struct extra){ .key_len = (uint32_t)e->key.len,
+                         .author_len = (uint32_t)e->author.len,
+                         .value_len = (uint32_t)e->value.len,
+                         .space = e->space,
+                         .list = entry_of_auth(e) ? AUTH_LIST : (uint8_t)group };
+    append(s, x, e, stamp);
     tree_insert(tree_of(s, x), &(struct extra_name){ e->space, e->key }, &x->node);
     s->tombstones += !x->value_len;
 }

@@ -172,6 +172,9 @@ void extras_close(struct region_state *s);
 struct extra *extra_find(const struct region_state *s, uint8_t space, struct span key);
 void extra_add(struct region_state *s, uint32_t group, const struct entry *e,
                struct kv_stamp stamp);
+/* As extra_add, in the place of x, which saves three searches. False: that is not possible. */
+bool extra_update(struct region_state *s, struct extra *x, const struct entry *e,
+                  struct kv_stamp stamp);
 void extra_end(struct region_state *s, struct extra *x); /* NULL will do */
 void extras_free_ended(struct region_state *s);          /* unless there are pins */
 void extras_sweep(struct region_state *s, uint32_t group);

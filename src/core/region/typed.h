@@ -24,7 +24,8 @@ struct typed_part {
     uint64_t serial;
     int64_t amount;
     struct span region, value;
-    bool gone, changed; /* by the write that is being planned */
+    struct extra *stored; /* NULL: it is new */
+    bool gone, changed;   /* by the write that is being planned */
 };
 
 struct typed {

@@ -85,11 +85,11 @@ struct typed_part *typed_part_at(struct typed *t, struct typed_part name)
 }
 
 /* In order; into t, unless that is NULL. */
-static size_t collect(const struct tree_node *node, struct span key, struct typed *t)
+static size_t collect(struct tree_node *node, struct span key, struct typed *t)
 {
     size_t n = 0;
     while (node) {
-        const struct extra *x = (const struct extra *)(const void *)node;
+        struct extra *x = (struct extra *)(void *)node;
         struct span name = span_of(x->bytes, x->key_len), its_key;
         int order = span_compare(key, region_part_key(name));
         struct typed_part part;
@@ -98,8 +98,10 @@ static size_t collect(const struct tree_node *node, struct span key, struct type
                                .value =
                                    span_of(x->bytes + x->key_len + x->author_len, x->value_len) };
             n += collect(node->child[0], key, t) + 1;
-            if (t && typed_part_read(&e, &its_key, &part))
+            if (t && typed_part_read(&e, &its_key, &part)) {
+                part.stored = x;
                 *insert(t, t->n) = part;
+            }
         }
         node = node->child[order >= 0];
     }

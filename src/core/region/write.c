@@ -112,7 +112,8 @@ static void wrote_parts(struct region_state *s, const struct typed *t,
         struct entry e = typed_part_entry(s, t->key, &t->parts[i]);
         e.time_ms = about->time_ms;
         e.author = about->author;
-        extra_add(s, s->writing, &e, s->stamp);
+        if (!extra_update(s, t->parts[i].stored, &e, s->stamp))
+            extra_add(s, s->writing, &e, s->stamp);
         e = entry_of_extra(s, s->groups[s->writing].last);
         VEC_PUSH(&ops->list, s->alloc, op_of(&e));
     }

@@ -178,9 +178,9 @@ bool random_run(uint64_t seed)
         one_tick();
     }
     recover(disaster, victim);
-    /* A lost disk can break a promise that tombstones were dropped on; repair mends that. */
-    bool repairs =
-        (disaster == SET_BACK || disaster == RESTORE || disaster == KILL) && !data_equal();
+    /* A lost disk can break a promise that tombstones were dropped on, and an expulsion can leave
+     * every region with void entries. The next periodic repair mends that. */
+    bool repairs = disaster >= SET_BACK && disaster <= KILL && !data_equal();
     for (int i = 0; repairs && i < SITES; i++)
         region_sync_repair(world.sites[i].sync, SPAN_NONE);
     if (repairs)
