@@ -1,6 +1,6 @@
 """Kills real targets and their sinks under load; `make soak` calls it.
 
-    chaos.py [--rounds 20] [postgres redis kafka webhook patroni sentinel members regions]
+    chaos.py [--rounds 20] [postgres redis kafka webhook backlog patroni sentinel members regions]
 
 In the end the target must have what confman has, every version of every key once and in order,
 and nothing of the secrets that were written all along."""
@@ -110,6 +110,24 @@ def kills(target, rounds, *more):
                     victim.kill()
                     victim.start()
         return "%d kills of it and of its sink; %s" % (rounds, verify(node, target))
+
+
+def backlog(unused):
+    """The target dies while the sink has read ahead."""
+    with Redis() as target, vault_node() as node, sink(node, target, "--set", "ttl_s=0"):
+        target.kill()
+        cli(node, "secret", "put", "db", "password=" + MARKER)
+        for i in range(400):
+            value = "${secret:secret/db#password} %d" % i
+            ask(node, "/v1/txn", dict(changes=[dict(key=key, value=value) for key in KEYS]))
+        target.start()
+        deaths, key = 0, "config:version:%s:default" % KEYS[0]
+        while (seen := target.client.get(key)) != "400":
+            wait_until(lambda: target.client.get(key) != seen, SECONDS, "a batch is written")
+            target.kill()
+            target.start()
+            deaths += 1
+        return "%d kills; %s" % (deaths, verify(node, target))
 
 
 class Patroni(Postgres):
@@ -222,7 +240,7 @@ STORIES = dict(
     redis=lambda rounds: kills(Redis(), rounds, "--set", "ttl_s=0"),
     kafka=lambda rounds: kills(Kafka(), rounds, "--set", "kafka.compression.type=none"),
     webhook=lambda rounds: kills(Receiver(), rounds),
-    patroni=patroni, sentinel=sentinel, members=members, regions=regions)
+    backlog=backlog, patroni=patroni, sentinel=sentinel, members=members, regions=regions)
 
 
 def main():
