@@ -23,6 +23,7 @@ static const struct {
       "`confman whoami` shows your roles; root grants more with `confman role grant`" },
     { ERR_NO_LEADER, NULL,
       "too few members are up, or they do not reach each other: `confman status` on each" },
+    { ERR_UNHEALTHY, NULL, "members are down or still starting: `confman status` on each" },
     { ERR_TIMEOUT, NULL, "it may have been done: read before you repeat it" },
     { ERR_LEADER_FAILED, NULL, "it may have been done: read before you repeat it" },
     { ERR_NOSPACE, NULL,
