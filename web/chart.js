@@ -56,7 +56,7 @@ export function chart(view, title, format, least) {
       min = Math.max(max - HOUR_MS, Math.min(points[0]?.x ?? max, max - SPAN_LEAST_MS));
     const [accent, soft] = [canvas, scale].map((x) => getComputedStyle(x).color);
     figure.textContent = known.length ? format(known.at(-1).y) : "–";
-    scale.textContent = `max ${format(top).replace(/\.0\b/, "")}`;
+    scale.textContent = `scale 0–${format(top).replace(/\.0\b/, "")}`;
     from.textContent = clock(min);
     drawn.options.scales = {
       x: { type: "linear", display: false, min, max },

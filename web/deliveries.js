@@ -153,7 +153,10 @@ function runs(s, found) {
       cut(shown(found), "mono"),
       chip(`version ${found.version}`),
     );
-  if (!found?.items.length) return s.revision ? hint(`revision ${count(s.revision)}`) : "–";
+  if (!found?.items.length)
+    return s.revision
+      ? hint(`revision ${count(s.revision)}`, found?.items && ", with the same values as now")
+      : "–";
   return h(
     "div",
     { class: "group runs" },

@@ -2,6 +2,7 @@
 import { h, button, clock, complain, dialog, field, note, plural, since } from "./dom.js";
 import { withInherited } from "./environments.js";
 import { recheck } from "./health.js";
+import { versions } from "./history.js";
 import { call, get, peek, queryOf, who } from "./http.js";
 import { List } from "./list.js";
 import {
@@ -28,6 +29,7 @@ import { startRollout } from "./rollout_start.js";
 import { keepUnsaved, unsaved } from "./unsaved.js";
 
 const PAGE = 100;
+const DETAILED_MAX = 25; // rows whose keys and approvals are read
 const TONES = {
   open: "accent",
   scheduled: "hold",
@@ -127,6 +129,30 @@ function standing(d, renew) {
   );
 }
 
+// What a published draft changed, as long as the histories still have all of it.
+async function publishedItems(d) {
+  const items = await Promise.all(
+    d.changes.map(async ({ kind = "config", key, environment = d.environment }) => {
+      const page = await versions(kind, key, environment, d.published_revision, 2).catch(
+        () => null,
+      );
+      const [to, from] = page?.items.map((v) => (v.deleted ? null : v)) || [];
+      return (
+        page?.items[0]?.revision === d.published_revision && { kind, key, environment, from, to }
+      );
+    }),
+  );
+  return items.every(Boolean) ? items : [];
+}
+
+const stateChip = ({ state, approvals: a }) =>
+  state === "open" && a?.given.length >= Math.max(1, a?.needed)
+    ? chip("approved", "good")
+    : chip(state, TONES[state]);
+const changesOf = (d) =>
+  d.changes?.map((x) => `${x.key ?? "segments"} in ${x.environment || d.environment}`).join(", ") ??
+  plural(d.change_count, "change");
+
 function drawDraft(view, d, changed) {
   const id = ["comment", String(d.id)],
     close = () => view.set({ id: "" });
@@ -215,7 +241,7 @@ function drawDraft(view, d, changed) {
     body: [
       standing(d, owns && action("Propose again", renew, "is proposed again", "small")),
       d.change_log && d.change_log !== d.title ? h("p", {}, `“${d.change_log}”`) : null,
-      d.items?.length && d.state !== "published"
+      d.items?.length
         ? d.items.map(plannedChange)
         : d.changes.map((x) =>
             group(
@@ -280,19 +306,9 @@ export function drafts(view) {
     "Drafts",
     () => [
       { title: "Draft", width: "3fr", cell: (id) => [hint(id), cut(all.get(id).title, "name")] },
-      {
-        title: "State",
-        width: "6.5rem",
-        cell: (id) => chip(all.get(id).state, TONES[all.get(id).state]),
-      },
+      { title: "State", width: "6.5rem", cell: (id) => stateChip(all.get(id)) },
       { title: "By", minor: true, cell: (id) => cut(all.get(id).author) },
-      {
-        title: "Changes",
-        width: "6rem",
-        right: true,
-        minor: true,
-        cell: (id) => all.get(id).change_count,
-      },
+      { title: "Changes", width: "3fr", minor: true, cell: (id) => cut(changesOf(all.get(id))) },
       {
         title: "Age",
         width: "6rem",
@@ -325,8 +341,13 @@ export function drafts(view) {
         found.push(...page.items);
         before = page.next_before || "";
       } while (before && found.length < limit);
-      if (state !== view.get("state")) return;
       found.sort((a, b) => (b.state === "open") - (a.state === "open"));
+      await Promise.all(
+        found
+          .slice(0, DETAILED_MAX)
+          .map(async (d) => Object.assign(d, await peek(`/v1/drafts/${d.id}`))),
+      );
+      if (state !== view.get("state")) return;
       all = new Map(found.map((d) => [String(d.id), d]));
       older.hidden = !before;
       list.show([...all.keys()], () =>
@@ -346,6 +367,7 @@ export function drafts(view) {
     if (!id) return view.closeDrawer();
     try {
       const d = await get(`/v1/drafts/${encodeURIComponent(id)}`);
+      if (d.state === "published") d.items = await publishedItems(d);
       await withInherited(d.items || []);
       if (id !== view.get("id") || seen === JSON.stringify(d)) return;
       seen = JSON.stringify(d);

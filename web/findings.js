@@ -154,7 +154,7 @@ function ofClients({ failed, behind }) {
     behind > 0 &&
       warn(
         `${plural(behind, "client is", "clients are")} behind`,
-        "Old values are still in use there.",
+        "The newest revision is not confirmed there.",
         to("behind"),
       ),
   ];

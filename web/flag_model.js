@@ -291,12 +291,14 @@ export const audienceOf = (d) => {
   if (Date.parse(from) > Date.now()) return `From ${clock(from)}`;
   if (Date.parse(until) < Date.now()) return "Ended";
   const users = steps.flatMap((x) => peopleOf(x.when) || []).length;
-  const rules = steps.filter((x) => !peopleOf(x.when)).length + (d.prerequisites || []).length;
+  const rules = steps.filter((x) => !peopleOf(x.when)).length,
+    needs = (d.prerequisites || []).length;
   const rest = describeRest(d);
   return [
     !(steps.length && rest === "Nobody") && rest,
     users && plural(users, "person", "people"),
     rules && plural(rules, "rule"),
+    needs && plural(needs, "prerequisite"),
   ]
     .filter(Boolean)
     .join(", ");

@@ -2,7 +2,9 @@
 import { h, debounced, field, icon, refill, sentence } from "./dom.js";
 import {
   USER,
+  conditionOf,
   describeCondition,
+  groupsOf,
   isFlag,
   isOn,
   percentOf,
@@ -17,6 +19,7 @@ import { parse, same, syntaxFaults } from "./value.js";
 
 const KEPT = "confman.trial";
 const PAUSE_MS = 300;
+const DETAILED_MAX = 10; // steps whose failing condition is looked for
 
 /**
  * The attributes that a rule reads, also through segments and prerequisites. The value says
@@ -59,8 +62,8 @@ const probeOf = (d) => {
   };
 };
 
-/** @type {(d: any, answer: any, step: string, user: string) => any} */
-const explanation = (d, answer, step, user) => {
+/** @type {(d: any, answer: any, step: string, user: string, unmet: any[]) => any} */
+const explanation = (d, answer, step, user, unmet) => {
   if (answer.errorCode === "TARGETING_KEY_MISSING")
     return hint("Enter a user ID: the percentage depends on it.");
   if (answer.errorCode) return h("p", { class: "problem" }, sentence(answer.errorDetails));
@@ -88,7 +91,8 @@ const explanation = (d, answer, step, user) => {
             .map((x, i) =>
               reason(
                 i === at,
-                `Step ${i + 1} ${i === at ? "fits" : "does not fit"}: ${describeCondition(x.when)}`,
+                `Step ${i + 1} ${i === at ? "fits" : "does not fit"}: ` +
+                  `${describeCondition(unmet[i] || x.when)}`,
               ),
             ),
           split
@@ -96,8 +100,8 @@ const explanation = (d, answer, step, user) => {
               ? reason(false, "The split needs a user ID, so the default applies")
               : reason(
                   true,
-                  `${user || "The user"} is among the ` +
-                    `${percentOf(split, answer.variant)}% who get ${answer.variant}`,
+                  `${user || "The user"} is in the ` +
+                    `${percentOf(split, answer.variant)}% share of “${answer.variant}”`,
                 )
             : step === "rest" &&
               reason(true, steps.length ? "All others get this" : "All users get this"),
@@ -107,7 +111,8 @@ const explanation = (d, answer, step, user) => {
       "p",
       { class: "with result" },
       h("span", { class: `dot ${toneOf(d, answer.variant)}` }),
-      `Gets ${answer.variant ?? "the caller's default"}${steps[at] ? `, by step ${at + 1}` : ""}`,
+      `Result: ${answer.variant ?? "the caller's default"}` +
+        `${steps[at] ? `, by step ${at + 1}` : ""}`,
     ),
     h("ul", { class: "verdicts" }, lines),
   ];
@@ -149,6 +154,16 @@ export function trial(name, environment, lookUp, mark) {
     }
     return all;
   }
+  /**
+   * Of conditions joined by "and", the first that does not hold.
+   * @param {any} when @param {string} url
+   */
+  async function firstUnmet(when, url) {
+    const parts = (groupsOf(when) || []).map((rows) => conditionOf([rows]));
+    if (parts.length < 2) return when;
+    const probe = probeOf({ targeting: { if: parts.flatMap((x) => [{ "!": [x] }, null]) } });
+    return parts[(await call("POST", url, { context: context(), definition: probe })).variant];
+  }
   async function run() {
     if (!isFlag(definition)) return;
     const mine = ++asked,
@@ -158,8 +173,14 @@ export function trial(name, environment, lookUp, mark) {
       const [answer, probe] = await Promise.all(
         [d, probeOf(d)].map((x) => call("POST", url, { context: context(), definition: x })),
       );
+      const passed = probe.variant === "rest" ? Infinity : Number(probe.variant) || 0;
+      const unmet = await Promise.all(
+        planOf(d)
+          .steps.slice(0, Math.min(passed, DETAILED_MAX))
+          .map((x) => firstUnmet(x.when, url)),
+      );
       if (mine !== asked) return;
-      refill(result, explanation(d, answer, probe.variant, typed[USER]));
+      refill(result, explanation(d, answer, probe.variant, typed[USER], unmet));
       mark(Object.keys(context()).length ? probe.variant : "none");
     } catch (e) {
       // Trying a definition takes the right to read all flags. The published one takes less.
@@ -170,7 +191,7 @@ export function trial(name, environment, lookUp, mark) {
         scope.textContent = "as published";
         return refill(
           result,
-          h("p", { class: "result" }, `Gets ${published.variant ?? "no variant"}`),
+          h("p", { class: "result" }, `Result: ${published.variant ?? "no variant"}`),
           published.trace.map(sentence).join(" "),
         );
       }

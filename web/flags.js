@@ -171,11 +171,15 @@ export async function flags(view) {
     const split = isOn(d) && splitOf(planOf(d).rest),
       words = audienceOf(d);
     return [
-      toggle(
-        `${name} in ${environment}`,
-        isOn(d),
-        canFlag("propose", environment, name) ? () => switchFlag(store, name, environment) : null,
-        item.environment !== environment,
+      h(
+        "span",
+        { class: words === "Nobody" ? "with dormant" : "with" },
+        toggle(
+          `${name} in ${environment}`,
+          isOn(d),
+          canFlag("propose", environment, name) ? () => switchFlag(store, name, environment) : null,
+          item.environment !== environment,
+        ),
       ),
       isOn(d) && d.schedule
         ? icon("clock")

@@ -1,7 +1,7 @@
 // The versions of a config or flag, what differs between any two, and the way back to one.
 import { valueDiff } from "./diff.js";
 import { h, button, complain, refill, since } from "./dom.js";
-import { describeChange } from "./flag_model.js";
+import { audienceOf, describeChange } from "./flag_model.js";
 import { get } from "./http.js";
 import { chip, empty, failure, hint, line, select } from "./parts.js";
 import { review } from "./publish.js";
@@ -33,9 +33,7 @@ export function shortChange(kind, before, after) {
   if (kind === "flag")
     return alive(before)
       ? describeChange(before.value, after.value).join(", ")
-      : after.version === 1
-        ? "created"
-        : "changed";
+      : `set to ${audienceOf(after.value)}`;
   if (!alive(before)) return `set to ${previewOf(after)}`;
   const [a, b] = [before.value, after.value],
     json = (x) => JSON.stringify(x) ?? "none";
@@ -63,6 +61,7 @@ export function history(kind, key, environment) {
       review({
         items: [item],
         verb: "Roll back",
+        reason: `Back to version ${v.version}`,
         said: `${key} is rolled back to version ${v.version}.`,
       });
     function unfold() {

@@ -7,6 +7,7 @@ import { health, onHealth, recheck } from "./health.js";
 import { peek } from "./http.js";
 import * as m from "./metrics.js";
 import { card, cut, facts, group, hint, link, rowButton, state, update } from "./parts.js";
+import { mayAll } from "./rights.js";
 import { undo } from "./rollback.js";
 import { addValues, eventAddress, eventLine, subjectOf } from "./timeline.js";
 
@@ -71,9 +72,12 @@ function checked() {
       row(
         "Clients",
         toneOf("clients"),
-        health.clients.clients.length ? `${count(counts.running)} up to date` : "none subscribed",
-        counts.behind + counts.failed > 0 &&
-          `${count(counts.behind + counts.failed)} on old values`,
+        health.clients.clients.length
+          ? `${count(counts.running)} up to date`
+          : mayAll()
+            ? "none subscribed"
+            : "none that you can see",
+        counts.behind + counts.failed > 0 && `${count(counts.behind + counts.failed)} behind`,
       ),
     m.now("confman_disk_free_bytes") !== undefined && [
       row(
@@ -175,7 +179,17 @@ export function overview(view) {
       leader = c?.members.find((x) => x.id === c.leader);
     update(
       title,
-      h("h1", {}, n ? plural(n, "problem") : steps.hidden ? "All is well" : "confman is running"),
+      h(
+        "h1",
+        {},
+        n
+          ? plural(n, "problem")
+          : steps.hidden
+            ? mayAll()
+              ? "All is well"
+              : "No problems in what you can see"
+            : "confman is running",
+      ),
       hint(
         leader &&
           !m.now("confman_nospace") &&

@@ -105,25 +105,37 @@ export function plannedChange({ kind, key, environment, from, to, inherited }) {
   );
 }
 
-// Who gets a single change: subscribed clients, and environments that inherit it.
-async function audience({ kind, key, environment }) {
-  if (kind === "flagset") return [];
-  const about = { [kind === "flag" ? "flags" : "key"]: key, environment };
-  const [clients, reached] = await Promise.all([
-    clientsOf(about),
-    reachedBy(kind, key, environment),
-  ]);
-  const n =
-    clients &&
-    ["running", "behind", "failed", "silent"].reduce((sum, x) => sum + (clients.counts[x] || 0), 0);
+// Who gets the changes: subscribed clients, and environments that inherit them.
+async function audience(items) {
+  const heirs = new Set(),
+    clients = new Set();
+  let known = false,
+    complete = true;
+  await Promise.all(
+    items
+      .filter((x) => x.kind !== "flagset")
+      .map(async ({ kind, key, environment }) => {
+        const about = { [kind === "flag" ? "flags" : "key"]: key, environment };
+        const [page, reached] = await Promise.all([
+          clientsOf(about),
+          reachedBy(kind, key, environment),
+        ]);
+        reached.slice(1).forEach((x) => heirs.add(x));
+        for (const c of page?.clients || [])
+          if (c.connected) clients.add(`${c.client}\n${c.instance}`);
+        known ||= Boolean(page);
+        complete &&= page?.complete && !page.next_page_token;
+      }),
+  );
+  const n = clients.size;
   return [
-    reached.length > 1 &&
-      verdict("warn", `It also applies to ${reached.slice(1).join(", ")} by inheritance.`),
-    clients &&
+    heirs.size > 0 &&
+      verdict("warn", `It also applies to ${[...heirs].join(", ")} by inheritance.`),
+    known &&
       verdict(
         n ? "good" : "idle",
         n ? `${plural(n, "client")} will get it.` : "No named client subscribes to it.",
-        !clients.complete && " Not all members have answered.",
+        !complete && " Not all clients could be counted.",
       ),
   ];
 }
@@ -204,11 +216,21 @@ export const consentFor = (e) =>
  * @param {string} [of.what] is named in the title
  * @param {string} [of.said] the toast afterwards
  * @param {string} [of.summary]
+ * @param {string} [of.reason] is filled in at first
  * @param {any} [of.plan] the dry run that the items come from
  * @param {(query: object, reason?: string) => Promise<any>} [of.bulk] sends a plan that does not
  *   fit one transaction
  */
-export function review({ items, verb = "Publish", what, said, summary, plan, bulk }) {
+export function review({
+  items,
+  verb = "Publish",
+  what,
+  said,
+  summary,
+  reason: suggested,
+  plan,
+  bulk,
+}) {
   const total = plan?.changed ?? items.length;
   const large =
     total > DRAFT_MAX || plan?.truncated || items.some((x) => !/^(config|flag)/.test(x.kind));
@@ -220,7 +242,7 @@ export function review({ items, verb = "Publish", what, said, summary, plan, bul
       { class: "verdicts", "aria-live": "polite" },
       verdict("idle", "Checking it…"),
     );
-  const why = input("", {
+  const why = input(suggested, {
     autofocus: true,
     maxlength: 200,
     placeholder: "Optional; kept in the history",
@@ -240,7 +262,7 @@ export function review({ items, verb = "Publish", what, said, summary, plan, bul
   const whenField = field("When", when),
     options = h("div", { class: "fields" }, whenField, WAYS.length > 0 && field("How", how));
   const consent = {},
-    reach = total === 1 && !large ? audience(items[0]) : [];
+    reach = large ? [] : audience(items);
   const tone = verb === "Publish" || verb === "Import" ? "primary" : "danger";
   let go,
     second,
@@ -290,7 +312,7 @@ export function review({ items, verb = "Publish", what, said, summary, plan, bul
           e.status !== 403
             ? await approvalsNeeded(e)
             : `You can read ${items[0].environment} but not change ` +
-                `it.${proposes ? " Propose the change instead." : ""}`,
+                `it.${proposes ? " Propose it for approval instead." : ""}`,
         ),
       );
       e = large

@@ -1,8 +1,8 @@
 // Rolling back to a time or a revision, and undoing an event of the timeline.
 import { h, clock, dialog, field, localTime, note, orStay } from "./dom.js";
 import { call, queryOf } from "./http.js";
-import { input, select } from "./parts.js";
-import { review, withFaults } from "./publish.js";
+import { checkbox, input, select } from "./parts.js";
+import { DRAFT_MAX, review, withFaults } from "./publish.js";
 import { withInherited } from "./environments.js";
 
 const HOUR_MS = 3600e3;
@@ -35,6 +35,7 @@ export async function undo(event) {
     plan,
     bulk: sender(event.undo),
     verb: "Roll back",
+    reason: `Undo of revision ${event.revision}`,
     summary:
       `This undoes what ${event.by || "anonymous"} changed at ` +
       `${clock(event.time)}${newer ? ", and newer changes too" : ""}.`,
@@ -48,12 +49,29 @@ export async function rollback(kind, names, environment, below = "") {
   const prefix = input(below),
     time = input(localTime(Date.now() - HOUR_MS), { type: "datetime-local", step: 1 }),
     revision = input("", { inputmode: "numeric" });
-  const prefixField = field("Prefix", prefix, `Leave it empty for all ${kind}s.`),
+  const prefixField = field("Prefix", prefix, `Leave it empty for the whole environment.`),
     targetField = field("Back to", target);
   const timeField = field("Time", time),
     revisionField = field("Revision", revision);
+  const other = kind === "flag" ? "config" : "flag";
+  let both = kind === "config";
+  const also = checkbox(`Roll back its ${other}s too`, both, (on) => (both = on));
+  // Adds the other kind to the plan, or says why it is left out.
+  async function addOther(plan, body) {
+    if (!where.value) return "";
+    const more = both && (await planOf({ ...body, kind: other }).catch((e) => e));
+    if (more.changed === 0) return "";
+    if (!more.items || more.truncated || plan.truncated || plan.changed + more.changed > DRAFT_MAX)
+      return (
+        ` Its ${other}s are not rolled back.` +
+        (more ? ` ${more.message || "There are too many changes for one step."}` : "")
+      );
+    for (const name of ["changed", "added", "removed"]) plan[name] += more[name];
+    plan.items.push(...more.items);
+    return "";
+  }
   function arrange() {
-    prefixField.hidden = !where.value;
+    also.hidden = prefixField.hidden = !where.value;
     timeField.hidden = target.value !== "time";
     revisionField.hidden = target.value !== "revision";
   }
@@ -74,6 +92,7 @@ export async function rollback(kind, names, environment, below = "") {
       timeField,
       revisionField,
       prefixField,
+      also,
     ],
     async submit() {
       const body = {
@@ -84,12 +103,15 @@ export async function rollback(kind, names, environment, below = "") {
       };
       const plan = await planOf(body),
         then = body.time ? clock(body.time) : `revision ${body.revision}`;
+      const leftOut = await addOther(plan, body);
       if (!plan.changed)
         targetField.refuse(
           `Nothing has changed here since ${then}. ` +
-            `Inherited values are rolled back where they are set.`,
+            `Inherited values are rolled back where they are set.${leftOut}`,
         );
-      const what = where.value ? `${prefix.value || `${kind}s`} in ${where.value}` : "everything";
+      const what = where.value
+        ? `${prefix.value && `${prefix.value} in `}${where.value}`
+        : "everything";
       const summary =
         `Back to ${then}.` + `${plan.removed ? " What was created since then is deleted." : ""}`;
       return orStay(
@@ -99,7 +121,8 @@ export async function rollback(kind, names, environment, below = "") {
           bulk: sender(body),
           verb: "Roll back",
           what,
-          summary,
+          summary: summary + leftOut,
+          reason: `Back to ${then}`,
           said: `Rolled back to ${then}.`,
         }),
       );

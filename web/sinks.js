@@ -65,7 +65,7 @@ function row(s) {
 /** @param {import("./view.js").View} view */
 export function sinks(view) {
   const body = h("div", { class: "stack" });
-  const columns = ["Sink", "State", "Run by", ">Behind", ">Written", ">"];
+  const columns = ["Sink", "State", "Run by", ">Progress", ">Written", ">"];
   view.root.append(
     head("Sinks", "Copies of configs and flags in other systems. Secrets are never copied."),
     body,

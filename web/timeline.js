@@ -3,7 +3,7 @@ import { readBy } from "./deliveries.js";
 import { h, button, bytes, clock, complain, debounced, icon, localTime, plural } from "./dom.js";
 import { environments } from "./environments.js";
 import { difference, shortChange, versions } from "./history.js";
-import { get, queryOf } from "./http.js";
+import { get, peek, queryOf } from "./http.js";
 import { List } from "./list.js";
 import {
   bar,
@@ -164,6 +164,15 @@ export async function timeline(view) {
     asked = 0,
     opened = "",
     stopClients = () => {};
+  /** @type {any[]} */
+  let drafts = [];
+  /** @type {(event: any) => string | undefined} */
+  const proposer = (e) =>
+    (
+      drafts.find(
+        (d) => d.published_revision === e.revision && d.author !== e.by && hasValue(e.changes[0]),
+      ) || {}
+    ).author;
   const close = () => view.set({ event: "" });
   const back = (/** @type {string} */ id) =>
     undo(all.get(id)).then((done) => done && (close(), read()), complain);
@@ -178,15 +187,18 @@ export async function timeline(view) {
           h(
             "time",
             { class: "hint" },
-            phone.matches ? clock(all.get(id).time).split(",")[0] : clock(all.get(id).time, true),
+            phone.matches
+              ? clock(all.get(id).time).replace(" ", "\u00a0").replace(",", "")
+              : clock(all.get(id).time, true),
           ),
       },
       { title: "What", width: "2fr", cell: (id) => eventLine(all.get(id)) },
       {
         title: "Who",
-        width: "7rem",
+        width: "9.5rem",
         minor: phone.matches,
-        cell: (id) => cut(all.get(id).by || "anonymous"),
+        cell: (id) =>
+          cut([proposer(all.get(id)), all.get(id).by || "anonymous"].filter(Boolean).join(", ")),
       },
       { title: "Reason", minor: true, cell: (id) => cut(all.get(id).change_log || "", "hint") },
       {
@@ -258,6 +270,7 @@ export async function timeline(view) {
         events.push(...(await addValues(page.items)));
         before = page.next_before || "";
       } while (before && events.length < limit);
+      drafts = ((await peek("/v1/drafts?state=published&limit=1000")) || { items: [] }).items;
       if (mine !== asked) return;
       all = new Map(events.map((e) => [idOf(e), e]));
       older.hidden = !before;
@@ -295,6 +308,7 @@ export async function timeline(view) {
         `${e.by || "anonymous"}, ${clock(e.time, true)}` +
         `${e.revision ? `, revision ${e.revision}` : ""}`,
       body: [
+        proposer(e) && hint(`Proposed by ${proposer(e)}`),
         e.change_log && h("p", {}, `“${e.change_log}”`),
         changes.map((c, i) =>
           h(

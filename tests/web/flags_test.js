@@ -37,7 +37,7 @@ module.exports = {
     await page.hit("+ or");
     await page.choose("Operator", "in segment");
     await page.enter("email", "a@example.com");
-    await page.see("Gets on, by step 1");
+    await page.see("Result: on, by step 1");
     assert.strictEqual(await variant("made", { age: 20 }), "off");
     await accessible(page);
     await page.publish();

@@ -51,6 +51,13 @@ module.exports = {
     await page.confirm("Roll back");
     await page.see("Rolled back to");
     assert.strictEqual(await value(page, "search/page_size"), 24);
+    // Without a prefix, the flags of the environment go back too.
+    const other = await openShop("reviewer", "#/configs");
+    await other.hit("Roll back…");
+    await other.hit("Review");
+    await other.locator(".diff .new", { hasText: "All others: 5% on" }).waitFor();
+    await other.see("3 clients will get it.");
+    await close(other);
   }),
 
   job_flag_for_ten_percent_and_one_person: job("reviewer", 7, async (page) => {
@@ -69,8 +76,10 @@ module.exports = {
     await go(page, "Flags");
     await page.pick(cell(page, "new-checkout", FLAG_PROD));
     await page.enter("User ID", "customer-1042");
-    await page.see("Gets on, by step 1");
+    await page.see("Result: on, by step 1");
     await page.locator(".step.chosen", { hasText: "customer-1042" }).waitFor();
+    await page.field("User ID").fill("customer-1");
+    await page.see(/Step 2 does not fit: country is one of DE, AT$/);
   }),
 
   job_propose_and_approve: job("developer", 5, async (page) => {
@@ -85,6 +94,9 @@ module.exports = {
       await other.hit("Approve");
       await other.hit("Publish");
       await other.see("Published by reviewer");
+      await other.locator(".diff .gone", { hasText: "1500" }).waitFor();
+      await other.visit("#/timeline");
+      await other.see("developer, reviewer");
     })();
     assert.strictEqual(await value(page, "checkout/limits/per_order"), 2000);
   }),

@@ -2,7 +2,7 @@
 const assert = require("node:assert");
 const { once } = require("node:events");
 const http2 = require("node:http2");
-const { accessible, api, close, open } = require("./browser.js");
+const { accessible, api, close, inspectEveryLook, open } = require("./browser.js");
 
 const CONFIG = "config/mesh/traffic/shop/pay?environment=mesh";
 const field = (number, text) => String.fromCharCode(number * 8 + 2, text.length) + text;
@@ -44,7 +44,7 @@ module.exports = {
       .getByRole("dialog")
       .getByRole("button", { name: /^Publish/ })
       .click();
-    await page.see("v2 25%");
+    await inspectEveryLook(page, "mesh-split", "v2 25%");
     assert.deepEqual((await api("GET", CONFIG)).value.routes, [{ to: { v1: 75, v2: 25 } }]);
     const link = http2.connect(new URL(page.url()).origin);
     try {

@@ -1,13 +1,12 @@
 // What an operator is told first: what is not well, and what to do about it.
 const assert = require("node:assert");
-const { accessible, close, open, picture, put, until } = require("./browser.js");
+const { accessible, close, inspectEveryLook, open, put, until } = require("./browser.js");
 
 module.exports = {
   async first_visit() {
     const page = await open("");
     await page.see("confman is running");
-    await accessible(page);
-    await picture(page, "first-visit");
+    await inspectEveryLook(page, "first-visit", "Three steps to start");
     await page.hit(/^Config A value/, "link");
     await page.enter("Key", "first/config");
     await page.hit("Create");

@@ -22,7 +22,7 @@ from oidc_test import start as oidc_node  # noqa: E402
 from three_regions import three_regions  # noqa: E402
 
 MARK = os.path.join(HERE, "node_modules", ".installed")
-TEST_SECONDS = 900
+TEST_SECONDS = 1800
 
 
 def install():

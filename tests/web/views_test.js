@@ -23,7 +23,7 @@ const VIEWS = {
   flags: ["flags", "25%"],
   flag: [
     "flag?environment=prod&name=new-checkout",
-    "Gets on, by step 2",
+    "Result: on, by step 2",
     async (page) => (
       await page.enter("User ID", "customer-7"),
       await page.enter("country", "DE"),
