@@ -37,7 +37,7 @@ bench) want="$build $test wrk nghttp2-client" ;;
 soak) want="$build $test patroni spin libfaketime" ;;
 cover) want="$build $test gcovr" ;;
 format) want="clang-format-14" ;;
-deb) want="$build debhelper dpkg-dev" ;;
+deb) want="$build build-essential debhelper dpkg-dev" ;;
 *) echo "usage: tools/deps.sh build|test|conformance|bench|soak|cover|format|deb" >&2; exit 2 ;;
 esac
 
