@@ -64,7 +64,7 @@ static bool talk(const char *at, const char *to, const char *peer)
 {
     struct tcp_address a;
     char why[TCP_WHY_MAX], text[TCP_ADDRESS_MAX];
-    int listener, client, server;
+    int listener, client, server = -1;
     uint8_t bytes[8];
     if (tcp_parse(at, &a, NULL) != ERR_OK || tcp_listen(&a, &listener, why) != ERR_OK)
         return false;
