@@ -6,7 +6,7 @@ import { reachedBy } from "./environments.js";
 import { valueDiff } from "./diff.js";
 import { h, clock, count, dialog, field, note, plural, refill, sentence } from "./dom.js";
 import { recheck } from "./health.js";
-import { call, find, peek, queryOf } from "./http.js";
+import { call, find, queryOf } from "./http.js";
 import { checkbox, hint, input, select, verdict } from "./parts.js";
 import { can } from "./rights.js";
 import { urlOf } from "./store.js";
@@ -140,17 +140,11 @@ async function audience(items) {
   ];
 }
 
-async function approvalsNeeded(e) {
-  const faults = e.body.errors || [],
-    guards = (await peek("/v1/guards"))?.items || [];
-  const n = Math.max(
-    0,
-    ...guards
-      .filter((g) => faults.some((x) => x.guard === g.key))
-      .map((g) => g.guard.approvals || 0),
-  );
-  const where = faults[0]
-    ? `: changes of ${faults[0].guard || "configs"} in ${faults[0].environment} are guarded`
+// Only the refusal of somebody who may write names the guard.
+function approvalsNeeded(n, refusal) {
+  const fault = refusal.code === "guard_approvals" && refusal.body.errors?.[0];
+  const where = fault
+    ? `: changes of ${fault.guard || "configs"} in ${fault.environment} are guarded`
     : "";
   return `It needs ${n ? plural(n, "approval") : "approval"}${where}.`;
 }
@@ -267,6 +261,7 @@ export function review({
   let go,
     second,
     direct = true,
+    approvals,
     judging;
 
   function label() {
@@ -287,7 +282,7 @@ export function review({
     );
   const refusal = (dry_run) =>
     send({ ...consent, dry_run }).then(
-      () => null,
+      (answer) => ((approvals = answer.approvals_needed), null),
       (e) => e,
     );
   async function judge() {
@@ -306,18 +301,20 @@ export function review({
     direct = e?.status !== 403 && e?.code !== "guard_approvals";
     if (!direct) {
       const proposes = items.every((x) => can("propose", x));
-      lines.push(
-        verdict(
-          "warn",
-          e.status !== 403
-            ? await approvalsNeeded(e)
-            : `You can read ${items[0].environment} but not change ` +
-                `it.${proposes ? " Propose it for approval instead." : ""}`,
-        ),
-      );
+      const denied = e.status === 403;
+      if (denied)
+        lines.push(
+          verdict(
+            "warn",
+            `You can read ${items[0].environment} but not change it.`,
+            proposes && " Propose it for approval instead.",
+          ),
+        );
+      const first = e;
       e = large
         ? new Error(`A draft holds up to ${DRAFT_MAX} configs or flags. Choose a narrower prefix.`)
         : await refusal("draft");
+      if (approvals || !denied) lines.push(verdict("warn", approvalsNeeded(approvals, first)));
     }
     const faults = e && (faultsOf(e).length ? faultsOf(e) : [e.message]),
       waiver = e && consentFor(e);

@@ -64,7 +64,7 @@ const arrow = (from, to, seen) => {
     from[0] + dx * along + dy * aside,
     from[1] + dy * along - dx * aside,
   ];
-  const [end, [x, y]] = [length - gap, at(length / 2, 21)];
+  const [end, [x, y]] = [length - gap, at(length / 2, 21 + 8 * Math.abs(dy))];
   const curve = `M${at(gap, 8)}Q${at(length / 2, 34)} ${at(end, 8)}`;
   const tip = `M${at(end - 6, 14)}L${at(end, 8)}L${at(end - 8, 6)}`;
   return svg(

@@ -36,6 +36,7 @@ import {
 } from "./parts.js";
 import { may, mayBelow, secretKey } from "./rights.js";
 import { sealBanner, sealStatus } from "./seal.js";
+import { secretUsers } from "./secret_users.js";
 import { escapePath } from "./store.js";
 
 const SHOWN_MS = 30000;
@@ -180,7 +181,7 @@ async function reveal(namespace, path, version, place) {
   setTimeout(() => shown.remove(), SHOWN_MS);
 }
 
-function drawSecret(view, namespace, path, secret, changed) {
+function drawSecret(view, namespace, path, secret, usersOf, changed) {
   const shown = h("div", { class: "group" }),
     writes = may("write", secretKey(namespace, path));
   const versions = secret.versions.toSorted((a, b) => b.version - a.version),
@@ -271,9 +272,10 @@ function drawSecret(view, namespace, path, secret, changed) {
   view.drawer({
     title: path,
     close,
-    summary: `in ${namespace}, version ${secret.current_version}`,
+    summary: `in namespace ${namespace}, version ${secret.current_version}`,
     body: [
       shown,
+      group("Used by", usersOf(`${namespace}/${path}`)),
       group("Versions", h("ul", { class: "card rows" }, versions.map(row))),
       writes && hint("A deleted version can be restored. An erased one cannot."),
       secret.max_versions > 0 && hint(`It keeps up to ${plural(secret.max_versions, "version")}.`),
@@ -343,6 +345,7 @@ export function secrets(view) {
     ],
     (x) => view.go(x.endsWith("/") ? { prefix: x } : { path: x }),
   );
+  const usersOf = secretUsers(view);
   let found = null;
   view.root.append(
     head(
@@ -431,7 +434,7 @@ export function secrets(view) {
     try {
       const secret = await get(urlOf(path, { namespace: namespace(), metadata: true }));
       if (path === view.get("path"))
-        drawSecret(view, namespace(), path, secret, () => (read(), open()));
+        drawSecret(view, namespace(), path, secret, usersOf, () => (read(), open()));
     } catch (e) {
       view.drawer({
         title: path,

@@ -204,9 +204,9 @@ export async function timeline(view) {
       {
         title: h("span", { class: "unseen" }, "Undo"),
         name: "undo",
-        width: "5.5rem",
+        width: phone.matches ? "4.25rem" : "5.5rem",
         right: true,
-        minor: true,
+        minor: !phone.matches,
         cell: (id) => undoable(all.get(id)) && rowButton("Undo…", () => back(id)),
       },
     ],

@@ -89,10 +89,10 @@ export function vault(view) {
   const row = (name) => [
     cut(name, "mono"),
     [
+      rowButton("Edit…", () => change(name), `Edit ${name}`),
       name === "default"
         ? null
-        : rowButton("Delete", () => remove(name).then(read), `Delete ${name}`),
-      rowButton("Edit", () => change(name), `Edit ${name}`),
+        : rowButton("Delete…", () => remove(name).then(read), `Delete ${name}`),
     ],
   ];
 

@@ -34,6 +34,7 @@ class PreviewTest(ServerTest):
                            ("import?format=json&", {"guarded/a": 1})):
             plan = self.ok("POST", path + "dry_run=draft", body)
             self.assertEqual(plan["items"][0]["to"]["value"], 1)
+            self.assertEqual(plan["approvals_needed"], 1)
             for query in ("dry_run=true", "dry_run=draft&dry_run=false"):
                 self.assertIn(ask(self.node, "POST", path + query, body).status, (400, 409))
         self.assertEqual(self.ok("GET", "config/guarded/a")["value"], 2)

@@ -87,6 +87,7 @@ module.exports = {
     await page.pick(cell(page, "checkout/limits/per_order", PROD));
     await page.enter("Value", "2000");
     await page.hit("Review");
+    await page.see("It needs 1 approval.");
     await page.confirm("Propose");
     await job("reviewer", 4, async (other) => {
       await go(other, /Drafts\s*2/);

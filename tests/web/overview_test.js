@@ -68,6 +68,19 @@ module.exports = {
     await close(page);
   },
 
+  async an_overdue_backup_is_a_problem() {
+    const page = await open("");
+    await page.route("**/metrics", async (route) => {
+      const response = await route.fetch();
+      const body = (await response.text()).replace(/^(confman_backup_overdue) 0$/m, "$1 1");
+      await route.fulfill({ response, body });
+    });
+    await page.see("The backup is overdue");
+    await page.unrouteAll({ behavior: "ignoreErrors" });
+    await page.getByText("The backup is overdue").waitFor({ state: "hidden" });
+    await close(page);
+  },
+
   async what_is_not_well_is_told_with_where_to_look() {
     const now = await put("sick/limit", 1);
     const page = await open("");

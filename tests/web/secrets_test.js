@@ -1,6 +1,6 @@
 // The seal, and the versions of a secret.
 const assert = require("node:assert");
-const { accessible, api, close, open, row } = require("./browser.js");
+const { accessible, api, close, open, put, row } = require("./browser.js");
 
 module.exports = {
   async secrets_are_revealed_for_a_reason() {
@@ -63,12 +63,25 @@ module.exports = {
     for (const name of ["Delete version 1", "Delete", "Restore version 1"]) await page.hit(name);
     await page.see("Version 1 is restored.");
     for (const name of ["Roll back version 1", "Roll back"]) await page.hit(name);
-    await page.see("in secret, version 4");
+    await page.see("in namespace secret, version 4");
     assert.deepStrictEqual((await api("GET", "secrets/db/main")).data, {
       password: "correct horse",
     });
     for (const name of ["Erase for good version 1", "Erase"]) await page.hit(name);
     await page.see("Version 1 is erased.");
+    await page.see("No config that you can read refers to it.");
+    await put("uses/escaped", "$${secret:secret/db/main}");
+    await put("uses/another", "${secret:secret/db/main2#password}");
+    await put("uses/field", "shop:${secret:secret/db/main#password}@db");
+    await put("uses/nested", { logins: ["${secret:secret/db/main}"] });
+    await page.see("uses/nested");
+    const users = page.getByRole("link", { name: /^uses\// });
+    assert.deepStrictEqual(await users.allTextContents(), ["uses/field", "uses/nested"]);
+    await accessible(page);
+    await page.hit("uses/field", "link");
+    await page.see("in default, version 1");
     await close(page);
+    for (const key of ["escaped", "another", "field", "nested"])
+      await api("DELETE", `config/uses/${key}`);
   },
 };

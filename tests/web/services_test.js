@@ -1,4 +1,5 @@
 // Services on the page: how they are, why one is out, maintenance.
+const assert = require("node:assert");
 const { accessible, api, close, open } = require("./browser.js");
 
 module.exports = {
@@ -39,6 +40,24 @@ module.exports = {
     await page.enter("Port", new URL(page.url()).port);
     await page.hit("Register");
     await page.see("2 of 3 instances are up");
+    await close(page);
+  },
+
+  async services_mark_a_provisional_instance() {
+    for (const host of ["127.0.0.7", "127.0.0.8"])
+      await api("POST", "register", { service: "cut-off", host, port: 0, ttl_s: 3600 });
+    const page = await open("#/services");
+    await page.route("**/v1/services/cut-off:explain*", async (route) => {
+      const json = await (await route.fetch()).json();
+      json.find((x) => x.host === "127.0.0.7").provisional = true;
+      await route.fulfill({ json });
+    });
+    await page.visit("#/services?service=cut-off");
+    const mark = (name) => page.getByRole("listitem", { name }).getByText("provisional");
+    await mark("127.0.0.7").waitFor();
+    await page.see("It is not committed yet.");
+    assert.strictEqual(await mark("127.0.0.8").count(), 0);
+    await page.unrouteAll({ behavior: "ignoreErrors" });
     await close(page);
   },
 };

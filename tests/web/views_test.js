@@ -31,7 +31,7 @@ const VIEWS = {
     ),
   ],
   timeline: ["timeline", "20 → 5"],
-  secrets: ["secrets?path=db/main", "Version 1"],
+  secrets: ["secrets?path=db/main", "refers to it"],
   vault: ["vault", "shop-read"],
   sinks: ["sinks", "redis://"],
   drafts: ["drafts", "It needs 1 approval", (page) => row(page, "Raise the daily").click()],
@@ -61,6 +61,13 @@ module.exports = {
   views_on_a_phone: look("-phone", { viewport: { width: 390, height: 800 } }),
   views_dark: look("-dark", { colorScheme: "dark" }),
   views_light: look("", {}),
+
+  async views_undo_on_a_phone() {
+    const page = await openShop("root", "#/timeline", { viewport: { width: 390, height: 800 } });
+    await row(page, "20 → 5").getByText("Undo…").click();
+    await page.getByRole("dialog", { name: "payment/db/pool" }).waitFor();
+    await close(page);
+  },
 
   async views_of_a_rollout() {
     const off = { variants: { on: true, off: false }, defaultVariant: "off" };

@@ -102,6 +102,9 @@ void change_plan_answer(const struct change_set *c, const struct kv *kv, struct 
     jsonw_open(&w, &b);
     jsonw_object(&w);
     counts_write(&w, c, kv_revision(kv));
+    int64_t approvals = c->consent && c->consent->as_draft ? draft_need(c, kv, arena).approvals : 0;
+    if (approvals)
+        number(&w, "approvals_needed", approvals);
     change_write(&w, c, arena);
     service_changes_write(&w, c, arena);
     jsonw_object_end(&w);

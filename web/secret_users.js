@@ -1,0 +1,75 @@
+// The configs that refer to a secret. They are read when the first secret of a view is opened.
+import { h, count } from "./dom.js";
+import { environments } from "./environments.js";
+import { hint, link, update } from "./parts.js";
+import { Store } from "./store.js";
+import { address } from "./view.js";
+
+const ENVIRONMENTS_MAX = 16;
+const SHOWN_MAX = 50;
+const REFERENCE = /\$\$\{|\$\{secret:([^#}]*)[^}]*\}/g; // "$${" is plain text
+
+/** @type {(value: any, secret: string) => boolean} */
+const refersTo = (value, secret) =>
+  typeof value === "string"
+    ? [...value.matchAll(REFERENCE)].some((x) => x[1] === secret)
+    : Object.values(value ?? {}).some((x) => refersTo(x, secret));
+
+/** @type {(config: any) => HTMLElement} */
+const row = ({ key, environment }) =>
+  h(
+    "li",
+    {},
+    link(key, address("configs", { key, environment }), "cut"),
+    hint(`in ${environment}`),
+  );
+
+/**
+ * Returns a function that gives the live list for a secret, named as NAMESPACE/PATH.
+ * @param {import("./view.js").View} view
+ */
+export function secretUsers(view) {
+  const node = h("div", { class: "group" });
+  /** @type {(() => any[]) | undefined} */
+  let sources;
+  let secret = "",
+    started = false,
+    skipped = false;
+
+  function draw() {
+    const all = sources?.();
+    if (!all || all.some((x) => x.loading)) return update(node, hint("Searching the configs…"));
+    const found = all.flatMap((x) =>
+      [...x.items.values()].filter((c) => refersTo(c.value, secret)),
+    );
+    const partial = skipped || all.some((x) => x.more || (x.error && x.error.status !== 403));
+    update(
+      node,
+      found.length > 0 && h("ul", { class: "card rows" }, found.slice(0, SHOWN_MAX).map(row)),
+      found.length > SHOWN_MAX && hint(`and ${count(found.length - SHOWN_MAX)} more`),
+      hint(
+        partial
+          ? "Not all configs could be searched."
+          : `No ${found.length ? "other " : ""}config that you can read refers to it.`,
+        " Programs may also read it directly.",
+      ),
+    );
+  }
+  async function start() {
+    started = true;
+    /** @type {any[]} */
+    const known = await environments().catch(() => []);
+    if (view.closed) return;
+    const store = new Store(view, "config", known, draw),
+      names = known.slice(0, ENVIRONMENTS_MAX).map((x) => x.name);
+    skipped = !known.length || known.length > names.length;
+    sources = () => store.follow(names);
+    draw();
+  }
+  return (/** @type {string} */ name) => {
+    secret = name;
+    if (!started) start();
+    draw();
+    return node;
+  };
+}
