@@ -54,7 +54,7 @@ static const char golden[] =
     "ac020201000068e5cf8b0102070000000000000003090000000000000001ffffffffffffffff03616e6e1030"
     "31323334353637383961626364656608010d0673686f702f6102040102333002070673686f702f6203050361"
     "6e6e000406036f70730178050468616e640604686f6d65071f02657505000000000000005a0b000000000000"
-    "000108636f6e666d616e2f0210056c61746572";
+    "000108636f6e666d616e2f0211056c61746572";
 
 static void hex(struct span s, struct buf *out)
 {
@@ -82,7 +82,7 @@ TEST(region_record_bytes_stay)
     EXPECT(span_is(back.ops[0].put.value, "30") && back.ops[0].put.number == 4);
     EXPECT(back.ops[6].origin.common == 90 &&
            span_is(back.ops[6].origin.homes[0].prefix, "confman/"));
-    EXPECT(region_chain(0, buf_all(&bytes)) == 0xbafc5225d058c6b1);
+    EXPECT(region_chain(0, buf_all(&bytes)) == 0xe3591887e757d8c4);
     EXPECT(region_chain(1, buf_all(&bytes)) != region_chain(0, buf_all(&bytes)));
     for (size_t cut = 0; cut < bytes.len; cut++)
         EXPECT(region_record_decode(span_of(bytes.data, cut), &arena, &back) == ERR_CORRUPT);
