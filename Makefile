@@ -196,6 +196,7 @@ mutants:
 	@tools/deps.sh build
 	@tests/sim/raft/mutants.py $(T)
 	@tests/sim/world/mutants.py --region $(T)
+	@tests/sim/world/mutants.py --partition $(T)
 race:
 	@tools/deps.sh test
 	+@$(MAKE) --no-print-directory $(JOBS) MODE=tsan build/tsan/unit build/tsan/confman \

@@ -80,7 +80,7 @@ void host_skew(struct host *h, int64_t rate_ppm)
 
 bool host_inside(struct host *h, void (*call)(struct host *, void *), void *context)
 {
-    bool died = false;
+    volatile bool died = false;
     CHECK(!host_here);
     host_here = h;
     if (h->node)
