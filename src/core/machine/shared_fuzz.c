@@ -119,7 +119,7 @@ static void write_typed(struct buf *b)
                                                           "x",
                                                           "1",
                                                           "-1" };
-    for (uint8_t type = 1; type < REGION_TYPES; type++) {
+    for (uint8_t type = 1; type < (uint8_t)REGION_TYPES; type++) {
         struct span key = span_of(&type, 1);
         region_change_encode(&(struct region_change){ .kind = REGION_CHANGE_RULE,
                                                       .prefix = key,
