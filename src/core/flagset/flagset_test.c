@@ -305,7 +305,7 @@ extern int __sanitizer_install_malloc_and_free_hooks(void (*on_malloc)(const vol
                                                      void (*on_free)(const volatile void *))
     __attribute__((weak));
 
-static size_t taken;
+static _Thread_local size_t taken;
 
 static void on_malloc(const volatile void *at, size_t size)
 {
