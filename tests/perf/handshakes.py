@@ -54,7 +54,8 @@ def main():
         for m in cluster.members.values():
             m.tls_port = free_port()
             m.args += ["--listen", "%s,https://127.0.0.1:%d" % (m.url, m.tls_port),
-                       "--cert-file", folder + "/cert", "--key-file", folder + "/key"]
+                       "--cert-file", folder + "/cert", "--key-file", folder + "/key",
+                       "--head-timeout-ms", "120000"]     # one process plays all clients
         with cluster:
             leader, waits = cluster.leader(), []
             term = leader.status().raftTerm

@@ -271,6 +271,7 @@ void host_stop(struct host *h)
 void host_freeze(struct host *h, int64_t for_us)
 {
     h->frozen_us = world_us + for_us;
+    h->froze_us = host_clock_us(h);
     h->lag_us = world_chance(50) ? for_us : 0;
     h->turn_us = INT64_MAX;
     host_kick(h, h->frozen_us);

@@ -90,6 +90,7 @@ struct host {
     int64_t turn_us;     /* when the next turn is to come; INT64_MAX: not asked for */
     int64_t busy_us, frozen_us; /* until then */
     int64_t lag_us; /* it froze in a turn, whose clock is as old as that; of the next turn */
+    int64_t froze_us; /* its clock at the last freeze */
     jmp_buf death;
     struct block blocks; /* all its memory */
     char why[WHY_MAX];   /* the last error that it logged */
