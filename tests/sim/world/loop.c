@@ -44,7 +44,10 @@ int64_t loop_lasting_ms(void)
 
 int64_t loop_now_ms(const struct loop *loop)
 {
-    return (host_clock_us(loop->host) - loop->host->lag_us) / 1000;
+    const struct host *h = loop->host;
+    int64_t now_us = host_clock_us(h) - h->lag_us;
+    /* A slow clock gains less than lag_us in a freeze, and must not go back (seed 777242). */
+    return (h->lag_us && now_us < h->froze_us ? h->froze_us : now_us) / 1000;
 }
 
 int64_t loop_wall_ms(const struct loop *loop)
