@@ -72,14 +72,16 @@ class SnapshotTest(unittest.TestCase):
         self.assertEqual((done.returncode, done.stderr), (0, ""))
         said = self.status(file)
         self.assertEqual((said["keys"], said["revision"]), (40, 41))
-        for version in ("--http1.1", "--http2-prior-knowledge"):
-            other = subprocess.run(["curl", "-s", version, node.url + "/v1/snapshot"],
-                                   capture_output=True, check=True, timeout=60).stdout
-            with open(file, "rb") as f:
-                self.assertTrue(other == f.read())
+        others = {subprocess.run(["curl", "-s", version, node.url + "/v1/snapshot"],
+                                 capture_output=True, check=True, timeout=60).stdout
+                  for version in ("--http1.1", "--http2-prior-knowledge")}
+        # A new cluster logs its id once, a second after its start: that may fall in between.
+        run("snapshot", "save", file + "-after", "--endpoint", node.endpoint)
+        with open(file, "rb") as before, open(file + "-after", "rb") as after:
+            self.assertTrue(others <= {before.read(), after.read()})
         metrics = subprocess.run(["curl", "-s", node.url + "/metrics"], capture_output=True,
                                  check=True, timeout=60).stdout
-        self.assertIn(b"\nconfman_snapshot_downloads_total 3\n", metrics)
+        self.assertIn(b"\nconfman_snapshot_downloads_total 4\n", metrics)
 
     def test_save_stopped(self):
         """A client that does not read holds nobody up."""
