@@ -312,7 +312,7 @@ def of_vault(op, method, path, body, may, *first):
 DATA = dict(data=dict(a="v{n}"))
 KV = ("POST", "/v1/team/data/{t}", DATA)
 TRANSIT = ("POST", "/v1/transit/keys/app", {})
-ROLE = ("POST", "/v1/auth/approle/role/r", dict(token_ttl=60))
+ROLE = ("POST", "/v1/auth/approle/role/r", dict(token_ttl=86400))
 TOKEN = ("POST", "/v1/auth/token/create", {})
 ACCESSOR = dict(secret_id_accessor="none")
 # Route, methods, path, and who may besides root. The body is empty: the verdict comes before it.
@@ -543,7 +543,7 @@ def of_eureka(op, methods, path, body, may, *first):
 
 JOIN = ("POST", "/eureka/apps/{t}", dict(instance=dict(
     instanceId="h:{t}:1", hostName="h", app="{t}", ipAddr="10.0.0.6", metadata=dict(n="{n}"),
-    dataCenterInfo=dict(name="MyOwn"))))
+    dataCenterInfo=dict(name="MyOwn"), leaseInfo=dict(durationInSecs=86400))))
 JOINED = "apps/{t}/h:{t}:1"
 EUREKA = [
     *of_eureka("APPS", "GET HEAD", "apps", None, KNOWN),
@@ -844,9 +844,18 @@ class RightsTest(unittest.TestCase):
         told = re.sub(r"(?s)^retry:.*?\n\n", "", told)     # of a stream: who answers
         return outcome(status, told), told.replace(name, "{t}")
 
+    def revoke_leases(self):
+        """That of a lock lasts a minute. Its end would be taken for the doing of a later row."""
+        for lease in self.root("POST", "/v3/lease/leases", {}).get("leases", []):
+            if int(self.root("POST", "/v3/lease/timetolive", lease).get("grantedTTL", 0)) <= 600:
+                self.root("POST", "/v3/lease/revoke", lease)
+        self.ready = None
+
     def check(self, rows):
         wrong = []
         for one in rows:
+            if one.door == "gateway":
+                self.revoke_leases()
             label = "%s %s" % (one.method, one.path)
             got = {user: self.ask(one, user, "app.k")[0] for user in USERS}
             self.table.append((label.strip(), got))
@@ -871,6 +880,7 @@ class RightsTest(unittest.TestCase):
 
     def test_gateway(self):
         self.check(GATEWAY)
+        self.revoke_leases()
 
     def test_vault(self):
         for path in ("mounts/kv", "auth/jwt", "auth/kubernetes"):
