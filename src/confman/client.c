@@ -53,7 +53,8 @@ struct rpc *rpc_new(const char *method)
     if (!call)
         return NULL;
     alloc_heap(&call->alloc);
-    struct buf *bufs[] = { &call->method, &call->path, &call->body, &call->in, &call->text };
+    struct buf *bufs[] = { &call->method, &call->path, &call->body,
+                           &call->in,     &call->text, &call->id };
     for (size_t i = 0; i < sizeof(bufs) / sizeof(bufs[0]); i++)
         buf_open(bufs[i], &call->alloc);
     buf_text(&call->method, method);
@@ -62,7 +63,8 @@ struct rpc *rpc_new(const char *method)
 
 void rpc_free(struct rpc *call)
 {
-    struct buf *bufs[] = { &call->method, &call->path, &call->body, &call->in, &call->text };
+    struct buf *bufs[] = { &call->method, &call->path, &call->body,
+                           &call->in,     &call->text, &call->id };
     for (size_t i = 0; i < sizeof(bufs) / sizeof(bufs[0]); i++) {
         if (bufs[i]->cap)
             explicit_bzero(bufs[i]->data, bufs[i]->cap); /* it may have been a secret */

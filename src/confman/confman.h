@@ -289,6 +289,81 @@ CONFMAN_API enum confman_code confman_txn(struct confman *c, const struct confma
                                           struct confman_result **result,
                                           struct confman_error *error);
 
+/* ---- keys whose values merge between regions: counters, sets, siblings, max, min ---- */
+
+/* The policy of the key's prefix, as `confman region share` has declared it. */
+enum confman_merging {
+    CONFMAN_COUNTER = 0,
+    CONFMAN_BOUNDED_COUNTER = 1,
+    CONFMAN_SET = 2,
+    CONFMAN_SIBLINGS = 3,
+    CONFMAN_MAX = 4,
+    CONFMAN_MIN = 5
+};
+
+/* An element of a set, a sibling, or a region's share of a bounded counter. Texts that do not
+ * apply are "". */
+struct confman_part {
+    const char *text;   /* the element; the sibling's value as JSON */
+    const char *region; /* that wrote the sibling; that has the share */
+    const char *id;     /* of the sibling */
+    int64_t share;
+};
+
+/* The merged value, as the answering region has it; for confman_value_free. */
+struct confman_value {
+    enum confman_merging type;
+    int64_t number; /* of counters, max and min */
+    size_t count;
+    const struct confman_part *parts;
+};
+CONFMAN_FREE void confman_value_free(struct confman_value *value);
+
+/* Each of these answers CONFMAN_TYPE, and writes nothing, if the key's policy is not the one that
+ * it is for. A write gives the value after it; its out may be NULL. CONFMAN_INVALID: a limit of the
+ * type. CONFMAN_UNKNOWN: a write whose answer is lost is not repeated, unless that is said.
+ *
+ * Reads any of the types. CONFMAN_NOT_FOUND: nothing was written, or it is deleted. */
+CONFMAN_API enum confman_code confman_value_get(struct confman *c, const char *key,
+                                                struct confman_value **out,
+                                                struct confman_error *error);
+/* For both kinds of counters; amount may be negative. id: NULL, or up to 128 visible ASCII
+ * characters that name this operation on this key. One region counts an id once in 10 minutes, so
+ * the call may be repeated there after CONFMAN_UNKNOWN. It repeats itself if the endpoints have no
+ * ";". CONFMAN_CONFLICT (reason "region_bound"): this region's share is too small. */
+CONFMAN_API enum confman_code confman_counter_add(struct confman *c, const char *key,
+                                                  int64_t amount, const char *id,
+                                                  struct confman_value **out,
+                                                  struct confman_error *error);
+/* Moves a part of this region's share of a bounded counter to another region. Otherwise alike. */
+CONFMAN_API enum confman_code confman_counter_give(struct confman *c, const char *key,
+                                                   int64_t amount, const char *region,
+                                                   const char *id, struct confman_value **out,
+                                                   struct confman_error *error);
+/* An addition wins over a concurrent removal. Removing what is not there is no error. */
+CONFMAN_API enum confman_code confman_set_add(struct confman *c, const char *key,
+                                              const char *const *elements, size_t count,
+                                              struct confman_value **out,
+                                              struct confman_error *error);
+CONFMAN_API enum confman_code confman_set_remove(struct confman *c, const char *key,
+                                                 const char *const *elements, size_t count,
+                                                 struct confman_value **out,
+                                                 struct confman_error *error);
+/* Writes a value in place of the siblings with these ids. CONFMAN_CONFLICT (reason
+ * "region_sibling"): this region has a sibling that is not among them; read again. */
+CONFMAN_API enum confman_code confman_sibling_write(struct confman *c, const char *key,
+                                                    const char *json, const char *const *replaces,
+                                                    size_t count, struct confman_value **out,
+                                                    struct confman_error *error);
+/* The key keeps the highest, or the lowest, of all numbers that are offered; they have up to 18
+ * digits. These are repeated when their answer is lost. */
+CONFMAN_API enum confman_code confman_max_offer(struct confman *c, const char *key, int64_t number,
+                                                struct confman_value **out,
+                                                struct confman_error *error);
+CONFMAN_API enum confman_code confman_min_offer(struct confman *c, const char *key, int64_t number,
+                                                struct confman_value **out,
+                                                struct confman_error *error);
+
 /* ---- leases, locks, elections ---- */
 
 /* Each hangs on a lease, which the client's thread keeps alive (without one: confman_step, so call

@@ -56,6 +56,12 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     (void)decode_leader(text, &arena, &address, &self);
     decode_problem(size ? data[0] * 4 : 0, text, &arena, &error);
     CHECK(memchr(error.text, 0, sizeof(error.text)));
+    struct confman_value value;
+    (void)decode_policy(text, SPAN("likes/a"), &arena, &address, &value.type);
+    for (int i = 0; i < 2 * MERGING_TYPES; i++)
+        if (decode_merged(text, i % 2, (enum confman_merging)(i / 2), &arena, &value))
+            for (size_t k = 0; k < value.count; k++)
+                CHECK(value.parts[k].text && value.parts[k].region && value.parts[k].id);
     fuzz_cache(text, &arena);
     arena_close(&arena);
     CHECK(heap.used == 0);

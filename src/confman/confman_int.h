@@ -40,7 +40,9 @@ enum {
     CONFIGS_MAX = 1 << 20, /* in one live copy, or list */
     FLAGS_MAX = 1 << 16,
     PAGE = 1000,
-    GRACE_MS = 500, /* that a caller waits longer than the client's thread should need */
+    MERGING_TYPES = CONFMAN_MIN + 1,
+    TYPED_BYTES = 4096, /* of prefixes whose type a client remembers */
+    GRACE_MS = 500,     /* that a caller waits longer than the client's thread should need */
 };
 
 /* ---- what a server sends (decode.c); pure ---- */
@@ -117,6 +119,13 @@ bool decode_instance(const struct jdoc *v, struct arena *arena, struct told_inst
 /* Who leads: its address for clients, "" when nobody does; self: it is who answers. */
 bool decode_leader(struct span body, struct arena *arena, struct span *address, bool *self);
 void decode_problem(int http, struct span body, struct arena *arena, struct confman_error *out);
+const char *merging_name(enum confman_merging type); /* of its policy */
+/* Of /v1/regions: the prefix of the key, if its values merge; else it is empty. */
+bool decode_policy(struct span body, struct span key, struct arena *arena, struct span *prefix,
+                   enum confman_merging *type);
+/* Of /v1/keys/KEY; written: the answer to a put. All texts of out are in the arena. */
+bool decode_merged(struct span body, bool written, enum confman_merging type, struct arena *arena,
+                   struct confman_value *out);
 /* config.c; for callers, in one block of memory each. */
 struct confman_config *config_make(const struct item *item); /* NULL: no memory */
 bool config_list(const struct item *items, size_t n, int64_t revision, struct confman_list **out);
@@ -147,6 +156,7 @@ struct rpc {
     struct rpc *next;
     struct alloc alloc; /* of the bufs */
     struct buf method, path, body, in, text;
+    struct buf id;  /* Idempotency-Key; empty: none */
     int64_t about;  /* of what is said on the stream: a subscription's id, or 0 */
     bool grpc, stream;     /* stream: a call that goes on, never repeated */
     bool writes, repeats;  /* may be sent again though its fate is not known */
@@ -262,6 +272,8 @@ struct confman {
     char session[CONFMAN_SESSION_MAX];
     uint64_t session_start; /* bytes of tokens that were dropped before these */
     uint64_t session_set;   /* where confman_session_set began a new session */
+    char typed[TYPED_BYTES]; /* merging.c: a digit for the type, the prefix, a NUL; and so on */
+    size_t typed_len;
     char *next_token; /* NULL: none */
     bool closing, broken;
     char bug[200];

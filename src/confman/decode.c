@@ -354,3 +354,95 @@ void path_escape(struct buf *b, const char *text)
     for (; *text; text++)
         buf_format(b, strchr(plain, *text) ? "%c" : "%%%02X", (unsigned char)*text);
 }
+
+/* ---- values that merge ---- */
+
+const char *merging_name(enum confman_merging type)
+{
+    static const char *const names[MERGING_TYPES] = { "counter", "bounded-counter",
+                                                      "set",     "siblings",
+                                                      "max",     "min" };
+    return names[type];
+}
+
+bool decode_policy(struct span body, struct span key, struct arena *arena, struct span *prefix,
+                   enum confman_merging *type)
+{
+    struct jdoc *root;
+    const struct jdoc *all =
+        read_tree(body, arena, &root) ? jdoc_member(root, SPAN("prefixes")) : NULL;
+    *prefix = SPAN_NONE;
+    if (!jdoc_is(all, JDOC_ARRAY))
+        return false;
+    for (uint32_t i = 0; i < all->n; i++) {
+        struct span start, policy;
+        if (all->items[i].type != JDOC_OBJECT || !text_of(&all->items[i], "prefix", &start) ||
+            !text_of(&all->items[i], "policy", &policy))
+            return false;
+        for (int t = 0; t < MERGING_TYPES && span_starts(key, start); t++)
+            if (span_is(policy, merging_name((enum confman_merging)t))) {
+                *prefix = start;
+                *type = (enum confman_merging)t;
+            }
+    }
+    return true;
+}
+
+/* Sums of all regions may have more digits than a double keeps. */
+static bool integer_of(const struct jdoc *v, int64_t *out)
+{
+    if (!jdoc_is(v, JDOC_NUMBER))
+        return false;
+    bool negative = span_starts(v->text, SPAN("-"));
+    if (!number_read(span_from(v->text, negative), out))
+        return false;
+    *out = negative ? -*out : *out;
+    return true;
+}
+
+static bool read_part(const struct jdoc *v, enum confman_merging type, struct arena *arena,
+                      struct confman_part *out)
+{
+    struct span id, region;
+    *out = (struct confman_part){ .text = "", .region = "", .id = "" };
+    if (type == CONFMAN_BOUNDED_COUNTER) {
+        out->region = arena_text(arena, v->name);
+        return integer_of(v, &out->share);
+    }
+    if (type == CONFMAN_SET) {
+        out->text = v->type == JDOC_STRING ? arena_text(arena, v->text) : NULL;
+        return out->text != NULL;
+    }
+    const struct jdoc *value = v->type == JDOC_OBJECT ? jdoc_member(v, SPAN("value")) : NULL;
+    if (!value || !text_of(v, "id", &id) || !text_of(v, "region", &region))
+        return false;
+    out->text = arena_text(arena, json_of(value, arena));
+    out->region = arena_text(arena, region);
+    out->id = arena_text(arena, id);
+    return true;
+}
+
+bool decode_merged(struct span body, bool written, enum confman_merging type, struct arena *arena,
+                   struct confman_value *out)
+{
+    struct jdoc *root;
+    struct jdoc_fault fault;
+    *out = (struct confman_value){ .type = type };
+    if (jdoc_read(body, arena, &root, &fault) != ERR_OK || (written && root->type != JDOC_OBJECT))
+        return false;
+    const struct jdoc *v = written ? jdoc_member(root, SPAN("value")) : root;
+    bool bounded = type == CONFMAN_BOUNDED_COUNTER;
+    if (!bounded && type != CONFMAN_SET && type != CONFMAN_SIBLINGS)
+        return integer_of(v, &out->number);
+    if (bounded &&
+        (!jdoc_is(v, JDOC_OBJECT) || !integer_of(jdoc_member(v, SPAN("value")), &out->number)))
+        return false;
+    const struct jdoc *list = bounded ? jdoc_member(v, SPAN("shares")) : v;
+    if (!jdoc_is(list, bounded ? JDOC_OBJECT : JDOC_ARRAY))
+        return false;
+    struct confman_part *parts = ARENA_ARRAY(arena, struct confman_part, list->n + 1);
+    for (out->parts = parts; out->count < list->n; out->count++)
+        if (!read_part(&list->items[out->count], type, arena, &parts[out->count]))
+            return false;
+    return true;
+}

@@ -13,6 +13,8 @@
  *   txn KEY VERSION VALUE   (if the key has that version, it is written, else read)
  *   lease TTL_MS | unlease | lock NAME TTL_MS WAIT_MS | fenced KEY VALUE | unlock
  *   elect NAME VALUE TTL_MS | ewait MS | leader NAME | unelect | left
+ *   value get KEY | value count KEY N [ID] | value give KEY N REGION [ID] | value max|min KEY N
+ *   value add|remove KEY ELEMENT... | value write KEY JSON [ID...]
  *   stress THREADS ROUNDS | speed NAME ROUNDS [ATTRIBUTE=VALUE...]
  *
  * Environment: CONFMAN_ENDPOINT, DRIVER_USER, DRIVER_PASSWORD, DRIVER_TOKEN, DRIVER_CA,
@@ -706,6 +708,54 @@ static void do_speed(char **w)
     printf("CONFMAN_OK %.0f ns %d\n", ns / rounds, failed);
 }
 
+/* ---- values that merge ---- */
+
+static size_t count_words(char **w)
+{
+    size_t n = 0;
+    while (w[n])
+        n++;
+    return n;
+}
+
+static enum confman_code ask_value(char **w, struct confman_value **v, struct confman_error *e)
+{
+    const char *const *rest = (const char *const *)w + 3;
+    int64_t n = w[3] ? atoll(w[3]) : 0;
+    if (!strcmp(w[1], "count"))
+        return confman_counter_add(client, w[2], n, w[4], v, e);
+    if (!strcmp(w[1], "give"))
+        return confman_counter_give(client, w[2], n, w[4], w[5], v, e);
+    if (!strcmp(w[1], "add"))
+        return confman_set_add(client, w[2], rest, count_words(w + 3), v, e);
+    if (!strcmp(w[1], "remove"))
+        return confman_set_remove(client, w[2], rest, count_words(w + 3), v, e);
+    if (!strcmp(w[1], "write"))
+        return confman_sibling_write(client, w[2], w[3], rest + 1, count_words(w + 4), v, e);
+    if (!strcmp(w[1], "max"))
+        return confman_max_offer(client, w[2], n, v, e);
+    if (!strcmp(w[1], "min"))
+        return confman_min_offer(client, w[2], n, v, e);
+    return confman_value_get(client, w[2], v, e);
+}
+
+static void do_value(char **w)
+{
+    struct confman_error e;
+    struct confman_value *v;
+    enum confman_code code = ask_value(w, &v, &e);
+    if (code != CONFMAN_OK) {
+        answer(code, &e);
+        return;
+    }
+    printf("CONFMAN_OK %d %lld", (int)v->type, (long long)v->number);
+    for (size_t i = 0; i < v->count; i++)
+        printf(" %s|%s|%s|%lld", v->parts[i].text, v->parts[i].region, v->parts[i].id,
+               (long long)v->parts[i].share);
+    printf("\n");
+    confman_value_free(v);
+}
+
 /* ---- lines ---- */
 
 static void run(char **w, int n)
@@ -714,28 +764,50 @@ static void run(char **w, int n)
         const char *name;
         int words;
         void (*run)(char **w);
-    } commands[] = { { "get", 3, do_get },         { "put", 6, do_put },
-                     { "delete", 4, do_delete },   { "list", 3, do_list },
-                     { "request", 4, do_request }, { "copy", 4, do_copy },
-                     { "wait", 3, do_wait },       { "state", 1, do_state },
-                     { "cget", 2, do_cget },       { "clist", 2, do_clist },
-                     { "token", 2, do_token },     { "report", 2, do_report },
-                     { "uncopy", 1, do_uncopy },   { "flag", 3, do_flag },
-                     { "fork", 1, do_fork },       { "misuse", 1, do_misuse },
-                     { "serve", 4, do_serve },     { "health", 2, do_health },
+    } commands[] = { { "get", 3, do_get },
+                     { "put", 6, do_put },
+                     { "delete", 4, do_delete },
+                     { "list", 3, do_list },
+                     { "request", 4, do_request },
+                     { "copy", 4, do_copy },
+                     { "wait", 3, do_wait },
+                     { "state", 1, do_state },
+                     { "cget", 2, do_cget },
+                     { "clist", 2, do_clist },
+                     { "token", 2, do_token },
+                     { "report", 2, do_report },
+                     { "uncopy", 1, do_uncopy },
+                     { "flag", 3, do_flag },
+                     { "fork", 1, do_fork },
+                     { "misuse", 1, do_misuse },
+                     { "serve", 4, do_serve },
+                     { "health", 2, do_health },
                      { "unserve", 1, do_unserve },
-                     { "service", 3, do_service },  { "swait", 2, do_swait },
-                     { "pick", 1, do_pick },        { "again", 1, do_again },
-                     { "may", 4, do_may },          { "session", 1, do_session },
-                     { "done", 3, do_done },        { "unservice", 1, do_unservice },
-                     { "echo", 2, do_echo },        { "connect", 3, do_connect },
-                     { "calls", 3, do_calls },      { "txn", 4, do_txn },
-                     { "lease", 2, do_lease },      { "unlease", 1, do_unlease },
-                     { "lock", 4, do_lock },        { "fenced", 3, do_fenced },
-                     { "unlock", 1, do_unlock },    { "elect", 4, do_elect },
-                     { "ewait", 2, do_ewait },      { "leader", 2, do_leader },
-                     { "unelect", 1, do_unelect },  { "left", 1, do_left },
-                     { "stress", 3, do_stress },   { "speed", 3, do_speed } };
+                     { "service", 3, do_service },
+                     { "swait", 2, do_swait },
+                     { "pick", 1, do_pick },
+                     { "again", 1, do_again },
+                     { "may", 4, do_may },
+                     { "session", 1, do_session },
+                     { "done", 3, do_done },
+                     { "unservice", 1, do_unservice },
+                     { "echo", 2, do_echo },
+                     { "connect", 3, do_connect },
+                     { "calls", 3, do_calls },
+                     { "txn", 4, do_txn },
+                     { "lease", 2, do_lease },
+                     { "unlease", 1, do_unlease },
+                     { "lock", 4, do_lock },
+                     { "fenced", 3, do_fenced },
+                     { "unlock", 1, do_unlock },
+                     { "elect", 4, do_elect },
+                     { "ewait", 2, do_ewait },
+                     { "leader", 2, do_leader },
+                     { "unelect", 1, do_unelect },
+                     { "left", 1, do_left },
+                     { "value", 3, do_value },
+                     { "stress", 3, do_stress },
+                     { "speed", 3, do_speed } };
     for (size_t i = 0; i < sizeof(commands) / sizeof(commands[0]); i++)
         if (n >= commands[i].words && strcmp(w[0], commands[i].name) == 0) {
             commands[i].run(w);

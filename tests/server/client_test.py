@@ -14,7 +14,8 @@ import time
 import unittest
 
 from mesh_kit import Api, seal_options
-from node import ROOT, Node, ServerTest, free_port, main, target, wait_until
+from node import ROOT, Node, ServerTest, confman_only, free_port, main, target, wait_until
+from regions import Federation
 from web import curl
 
 OK, NO = "CONFMAN_OK", "CONFMAN_UNAVAILABLE"
@@ -806,6 +807,81 @@ class OwnNodeTest(unittest.TestCase):
             self.assertIn(d.ask("get", "default", "k").split()[0], (NO, "CONFMAN_PROTOCOL"))
             d.ask("uncopy")
             listener.close()
+
+
+@confman_only
+class Merging(unittest.TestCase):
+    """The driver prints a value as its type, its number, and TEXT|REGION|ID|SHARE of each part."""
+
+    @classmethod
+    def setUpClass(cls):
+        cls.both = cls.enterClassContext(Federation(eu=1, us=1))
+        cls.eu, cls.us = cls.both.join()
+        for policy in "counter", "bounded-counter", "set", "siblings", "max", "min", "replicated":
+            cls.eu.do("POST", "regions:share", dict(prefix=policy + "/", policy=policy))
+        cls.both.settle()
+
+    def driver(self, endpoint):
+        d = Driver(endpoint, DRIVER_TIMEOUT_MS="30000", DRIVER_STAY="1")
+        self.addCleanup(d.close)
+        return d
+
+    def test_each_type_in_two_regions(self):
+        eu, us = (self.driver(r.door.endpoint) for r in (self.eu, self.us))
+        self.assertEqual(eu.ask("value count bounded-counter/k 5"), OK + " 1 5 |eu||5")
+        eu.ask("value give bounded-counter/k 2 us")
+        self.assertEqual(eu.ask('value add set/k old ä"b'), OK + ' 2 0 old|||0 ä"b|||0')
+        us.until(OK + ' 2 0 old|||0 ä"b|||0', "value get set/k")
+        with self.both.without(self.us):
+            for d, n in (eu, 3), (us, 2):
+                self.assertEqual(d.ask("value count counter/k", -n), OK + " 0 %d" % -n)
+                self.assertEqual(d.ask("value max max/k", 10**17 + n), OK + " 4 %d" % (10**17 + n))
+                d.ask("value min min/k", n)
+                d.ask("value write siblings/k", '{"n":%d.50}' % n)
+                self.assertRegex(d.ask("value count bounded-counter/k", -n - 1),
+                                 "^CONFMAN_CONFLICT .*share")
+                d.ask("value count bounded-counter/k -1")
+            self.assertEqual(eu.ask('value remove set/k old ä"b'), OK + " 2 0")
+            us.ask("value add set/k old")
+        for d in eu, us:
+            for key, value in {"counter": "0 -5", "set": "2 0 old|||0", "min": "5 2",
+                               "max": "4 %d" % (10**17 + 3)}.items():
+                d.until(OK + " " + value, "value get %s/k" % key)
+        self.assertEqual(sorted(eu.ask("value get bounded-counter/k").split()[2:]),
+                         ["3", "|eu||2", "|us||1"])
+        siblings = [part.split("|") for part in eu.ask("value get siblings/k").split()[3:]]
+        self.assertEqual(sorted(s[:2] for s in siblings),
+                         [['{"n":2.50}', "us"], ['{"n":3.50}', "eu"]])
+        self.assertRegex(eu.ask("value write siblings/k 1"), "^CONFMAN_CONFLICT ")
+        self.assertRegex(eu.ask("value write siblings/k 1", *(s[2] for s in siblings)),
+                         r"^CONFMAN_OK 3 0 1\|eu\|\S+$")
+
+    def test_what_is_refused(self):
+        d = self.driver(self.eu.door.endpoint)
+        for key in "local/x", "replicated/x", "min/x":
+            self.eu.do("PUT", "keys/" + key, "7")
+            for words in "count %s 1", "max %s 1", "add %s a", "write %s 1", "give %s 1 us":
+                self.assertRegex(d.ask("value", words % key), "^CONFMAN_TYPE ")
+            self.assertEqual(self.eu.get("keys/" + key), 7)
+        self.assertRegex(d.ask("value get counter/none"), "^CONFMAN_NOT_FOUND ")
+        for words in ('write siblings/x 1,"replaces":[]', "add set/x \udcff",
+                      "count counter/x 1 ä", "add set/x " + "x" * 257, "give bounded-counter/x 1"):
+            self.assertRegex(d.ask("value", words), "^CONFMAN_INVALID ")
+
+    def test_a_lost_answer_does_not_count_twice(self):
+        way = Swallow(self.eu.door.port)
+        self.addCleanup(way.close)
+        d = self.driver(way.endpoint)
+        way.lose = b'{"add":'
+        self.assertRegex(d.ask("value count counter/lost 1"), "^CONFMAN_UNKNOWN ")
+        way.lose = b'{"add":'
+        for _ in range(2):
+            self.assertEqual(d.ask("value count counter/lost 10 order-7"), OK + " 0 11")
+        self.assertEqual(way.lose, b"")
+        far = self.driver(way.endpoint + ";" + self.us.door.endpoint)
+        way.lose = b'{"add":'
+        self.assertRegex(far.ask("value count counter/lost 100 order-8"), "^CONFMAN_UNKNOWN ")
+        self.us.sees("counter/lost", "111")
 
 
 if __name__ == "__main__":
