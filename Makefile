@@ -266,6 +266,7 @@ bench: all
 	@tests/perf/run $(if $(NODES),--nodes $(NODES)) $(if $(AGAINST),--against $(AGAINST))
 	$(if $(AGAINST),,@/usr/bin/python3 tests/cluster/push.py --measure)
 	$(if $(AGAINST),,@/usr/bin/python3 tests/perf/rollouts.py)
+	$(if $(AGAINST),,@/usr/bin/python3 tests/perf/imports.py)
 	$(if $(AGAINST),,@/usr/bin/python3 tests/perf/handshakes.py)
 	$(if $(AGAINST),,@/usr/bin/python3 tests/perf/lookups.py)
 	$(if $(AGAINST),,@tests/sink/peers.sh && /usr/bin/python3 tests/perf/sinks.py)

@@ -1,6 +1,8 @@
 """Changes that take more than one transaction: imports, rollbacks, their undoing; each is one
 request to who asks, and goes on by itself."""
+import concurrent.futures
 import json
+import re
 import subprocess
 import unittest
 
@@ -107,6 +109,29 @@ class BatchTest(Batches):
                               input=b'{"long": 1234567890123456789012, "rate": 19.99}').stdout
         self.assertIn(b"+ 1234567890123456789012\n", told)
         self.assertIn(b"+ 19.99\n", told)
+
+    def test_long_numbers_of_an_undo(self):
+        numbers = ",".join('"k%d": 1234567890123456789012.50' % i for i in range(121))
+        subprocess.run([confman_bin(), "import", "-", "--format", "json", "--environment", "digits",
+                        "--endpoint", self.node.endpoint], capture_output=True, check=True,
+                       input=b"{%s}" % numbers.encode())
+        newest = self.call("GET", "/v1/batches").json["items"][0]["id"]
+        for more in [], ["--output", "json"]:
+            self.assertIn(b"1234567890123456789012.50", subprocess.check_output(
+                [confman_bin(), "batch", "undo", str(newest), "--dry-run", *more,
+                 "--endpoint", self.node.endpoint]))
+
+    def test_it_pauses_for_other_clients(self):
+        def pauses():
+            return int(re.search(rb"^confman_large_change_pauses_total (\d+)",
+                                 self.call("GET", "/metrics").body, re.M).group(1))
+        before = pauses()
+        with concurrent.futures.ThreadPoolExecutor() as pool:
+            answer = pool.submit(self.bring, self.many())
+            while not answer.done():
+                self.call("GET", "/v1/config/absent")
+        self.assertEqual(self.done(answer.result())["changed"], MANY)
+        self.assertGreater(pauses(), before)
 
     def test_what_is_asked(self):
         for method, path, status in (

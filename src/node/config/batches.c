@@ -13,6 +13,7 @@ enum {
     RUNNING_MAX = 64,    /* batches that take turns; others wait */
     AGAIN_MS = 300,      /* until a step that could not be written now is tried again */
     STORING_MS = 600000, /* a batch that is not stored by then never will be */
+    REST_MS = 2,         /* between two steps, while other clients are served */
     TIDY_MS = 10000,
     SAID_MAX = 400,
 };
@@ -37,6 +38,7 @@ struct batches {
     bool looked;      /* running is as the state has it */
     int64_t again_ms; /* nothing is tried before this */
     int64_t tidy_ms;
+    struct loop_timer rest;
 };
 
 /* ---- which ---- */
@@ -240,6 +242,11 @@ static void close(struct node *n)
     mem_free(&n->alloc, b, sizeof(*b));
 }
 
+static void end(struct node *n)
+{
+    loop_timer_clear(n->loop, &n->state.config->batches->rest);
+}
+
 static void changed(struct node *n, const struct machine_done *d)
 {
     const struct kv_range heads = batch_range(BATCH_HEAD, 0, &n->apply);
@@ -261,13 +268,15 @@ static bool step(struct node *n)
         return false;
     if (!b->looked)
         look(n, b);
-    for (int i = 0; i < FLIGHTS && b->running.n; i++) {
+    for (int i = 0; i < FLIGHTS && b->running.n && !b->rest.place; i++) {
         struct flight *f = &b->flights[i];
         if (f->id || f->ticket.waiting)
             continue;
         any = fly(n, &b->running.items[b->turn++ % b->running.n], f) || any;
         break; /* one a turn: it takes its time */
     }
+    if (any)
+        pace_rest(n, &b->rest, REST_MS);
     return any;
 }
 
@@ -299,6 +308,7 @@ static void sweep(struct node *n)
 
 const struct part batches_part = { .name = "batches",
                                    .open = open,
+                                   .end = end,
                                    .close = close,
                                    .changed = changed,
                                    .installed = installed,

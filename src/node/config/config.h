@@ -11,6 +11,7 @@
 #include "core/secret/secret.h"
 
 struct call;
+struct loop_timer;
 struct node;
 struct note;
 struct part;
@@ -24,6 +25,13 @@ struct config_world;
 void config_lend(const struct node *n, struct config_world *world);
 /* The same with the rights that a user has now, for what the leader does in that name. */
 const struct config_world *config_world_as(struct node *n, struct span user, struct arena *arena);
+
+/* ---- the pace of imports and rollbacks ---- */
+
+bool pace_yields(struct node *n);   /* other clients are being served, here or at other members */
+void pace_own_call(struct node *n); /* the call at hand is about a large change: it is no other's */
+/* After a step. If it yields, the timer is set, and the next step waits until it has fired. */
+void pace_rest(struct node *n, struct loop_timer *rest, int64_t ms);
 
 /* ---- the audit log ---- */
 
@@ -45,6 +53,9 @@ enum {
 struct note *audit_begin(struct call *call, const struct request *r);
 /* Of what the node itself has just proposed (pump_propose), at nobody's request now. */
 void audit_own(struct node *n, const struct request *r, const char *door);
+/* The same, with count more members in its line. */
+void audit_own_about(struct node *n, const struct request *r, const char *door,
+                     const char *const *names, const struct span *values, size_t count);
 /* A secret was read, or not (e). */
 void audit_secret(struct call *call, const struct secret_ask *a, int64_t version, enum err e);
 /* What leaves the store in bulk or in clear was asked for: a snapshot, an export, a decryption.

@@ -43,8 +43,14 @@ void audit_search_turn(struct audit *a);
 
 struct batches;
 
+struct pace {
+    uint64_t own, others; /* requests about large changes; all the others, when last counted */
+    int64_t busy_ms;      /* until then others count as being served */
+};
+
 struct config {
     struct batches *batches;
+    struct pace pace;
     struct audit *audit; /* NULL: none is asked for */
     struct alloc flag_alloc;
     struct flagsets *flags;

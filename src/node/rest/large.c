@@ -12,6 +12,8 @@
 enum {
     LARGE_MAX = 16, /* at a time, on one member */
     STEP_US = 300,  /* in each turn, for all of them */
+    YIELD_US = 50,  /* the same while other clients are served, */
+    REST_MS = 1,    /* and the pause after it */
     STEP_KEYS = 20, /* looked at between two looks at the clock */
     STORES_MAX = 4, /* transactions on their way that store a batch */
     SAID_MAX = 600,
@@ -46,6 +48,7 @@ struct larges {
     struct worker *worker; /* NULL: nothing had to be read yet */
     size_t turn;
     bool changed; /* some batch may have ended */
+    struct loop_timer rest;
 };
 
 static void close_large(struct large *x)
@@ -113,7 +116,7 @@ static void submit(struct large *x, void (*run)(struct job *job), void (*done)(s
 {
     struct larges *all = x->node->state.larges;
     if (!all->worker)
-        all->worker = thread_open(&x->node->alloc, x->node->loop, "import", THREAD_NORMAL);
+        all->worker = thread_open(&x->node->alloc, x->node->loop, "import", THREAD_BACKGROUND);
     x->busy = true;
     x->job = (struct job){ .run = run, .done = done };
     call_hold(x->call);
@@ -406,6 +409,7 @@ void large_begin(struct call *call)
 {
     struct node *n = call->node;
     struct change_set *c = call->rest->change;
+    pace_own_call(n);
     if (!c->dry_run && n->machine.level < MACHINE_LEVEL_BATCHES) {
         call_refuse_http(call, ERR_LEVEL,
                          "more changes than one transaction takes want a cluster "
@@ -455,6 +459,7 @@ static void stop(struct node *n)
 static void end(struct node *n)
 {
     struct larges *all = n->state.larges;
+    loop_timer_clear(n->loop, &all->rest);
     if (!all->worker)
         return;
     thread_drain(all->worker);
@@ -510,12 +515,16 @@ static bool step(struct node *n)
             !all->items.items[i]->call->ended)
             look_for_end(all->items.items[i]);
     all->changed = false;
-    loop_spend(n->loop, STEP_US);
+    if (all->rest.place)
+        return false;
+    loop_spend(n->loop, pace_yields(n) ? YIELD_US : STEP_US);
     while (idle < all->items.n && (!any || loop_left(n->loop))) {
         bool goes_on = go_on(all->items.items[all->turn++ % all->items.n]);
         any = any || goes_on;
         idle = goes_on ? 0 : idle + 1;
     }
+    if (any)
+        pace_rest(n, &all->rest, REST_MS);
     return any;
 }
 
@@ -564,6 +573,7 @@ static void batches(struct call *call)
     struct batch *all = ARENA_ARRAY(&call->arena, struct batch, BATCHES_KEPT);
     struct http_answer answer;
     size_t found = 0, kept = 0;
+    pace_own_call(n);
     enum err e = cluster_has_state(n) ? login_of(call, &who) : ERR_UNHEALTHY;
     if (e == ERR_OK)
         e = machine_permits(&n->machine, &who);

@@ -34,6 +34,7 @@ struct call *call_new(struct conn *c, struct h2_stream *s)
     arena_open(&call->arena, &n->mem.pool.alloc);
     buf_open(&call->body, &n->mem.pool.alloc);
     n->state.serve->call_count++;
+    n->metrics.calls_begun++;
     return call;
 }
 

@@ -1,0 +1,38 @@
+/* The pace of large changes: while other clients are served, they rest between two steps.
+ *
+ * A request that arrives during a step waits for the rest of it. So steps have to be short, and
+ * rare enough that most requests meet none. */
+#include "node/config/config_int.h"
+
+enum { BUSY_MS = 250 }; /* after another client's request, more of them are expected */
+
+/* The leader does not see the clients of other members, which apply each step too. */
+bool pace_yields(struct node *n)
+{
+    struct pace *p = &n->state.config->pace;
+    uint64_t others = n->metrics.calls_begun + n->metrics.dns_questions - p->own;
+    if (others > p->others)
+        p->busy_ms = loop_now_ms(n->loop) + BUSY_MS;
+    p->others = others;
+    return !replica_cluster(n)->alone || loop_now_ms(n->loop) < p->busy_ms;
+}
+
+void pace_own_call(struct node *n)
+{
+    n->state.config->pace.own++;
+}
+
+static void wake(void *context)
+{
+    parts_again(context);
+}
+
+void pace_rest(struct node *n, struct loop_timer *rest, int64_t ms)
+{
+    if (!pace_yields(n))
+        return;
+    rest->callback = wake;
+    rest->context = n;
+    loop_timer_set(n->loop, rest, loop_now_ms(n->loop) + ms);
+    n->metrics.large_rests++;
+}
