@@ -191,25 +191,26 @@ function gates(r, send) {
     );
   const used = r.gates.filter((g) => g.verdict !== "unused");
   return card(
-    r.wave < r.wave_count ? `Gates before wave ${r.wave + 1}` : "Gates before the end",
-    h(
-      "ul",
-      { class: "rows reasons" },
-      r.gates.map((g) =>
-        reason(
-          TONES[g.verdict] || "idle",
-          GATES[g.gate],
-          [
-            (g.query || g.hook) && h("span", { class: "mono" }, g.query || g.hook),
-            g.why ? sentence(g.why) : "No answer yet.",
-          ],
-          g.gate === "person" &&
-            g.verdict === "holds" &&
-            button("Approve", approve, { class: "small" }),
-        ),
-      ),
-    ),
-    hint(`${used.filter((g) => g.verdict === "good").length} of ${used.length} good`),
+      r.wave < r.wave_count ? `Gates before wave ${r.wave + 1}` : "Gates before the end",
+      h(
+          "ul",
+          { class : "rows reasons" },
+          r.gates.map(
+              (g) => reason(
+                  TONES[g.verdict] || "idle",
+                  GATES[g.gate],
+                  [
+                      (g.query || g.hook) && h("span", { class : "mono" }, g.query || g.hook),
+                      g.why ? sentence(g.why) : "No answer yet.",
+                      g.gate === "clients" && r.reporters &&
+                          `Only the clients of ${r.reporters.join(", ")} count.`,
+                  ],
+                  g.gate === "person" && g.verdict === "holds" &&
+                      button("Approve", approve, { class : "small" }),
+                  ),
+              ),
+          ),
+      hint(`${used.filter((g) => g.verdict === "good").length} of ${used.length} good`),
   );
 }
 

@@ -187,8 +187,8 @@ static const struct command commands[] = {
       "start [KEY VALUE]|list|status [ID]|clients ID|pause ID [WHY]|resume ID|approve ID [WHY]|"
       "next ID [WHY]|abort ID [WHY]",
       "environment rollout-type rollout-flag draft waves bake query min max hook approvals "
-      "rollout-by hours beside errors-max restarts-percent away unhealthy wait rollout-state "
-      "limit change-log dry-run confirm force " COMMON,
+      "rollout-by hours beside errors-max reporters restarts-percent away unhealthy wait "
+      "rollout-state limit change-log dry-run confirm force " COMMON,
       "change a config or flag in waves: first one program, then more, while gates watch; a gate "
       "that breaks rolls it back",
       "confman rollout start app/timeout 60 --environment prod --wait", 1, 3, run_rollout },

@@ -22,7 +22,7 @@ struct option_list { /* of an option that may be given many times */
 struct command;
 
 struct rollout_options {
-    const char *waves, *bake, *away, *unhealthy, *hours, *query, *min, *max;
+    const char *waves, *bake, *away, *unhealthy, *hours, *query, *min, *max, *reporters;
     struct option_list hook;
     int64_t draft, approvals, errors_max, restarts_percent;
     bool beside, wait;

@@ -267,6 +267,8 @@ static const struct option {
     OPTION("beside", rollout.beside, FLAG, "", "start: do not wait for rollouts of related keys"),
     OPTION("errors-max", rollout.errors_max, NUMBER, "N",
            "start: so many units may report an error (0)"),
+    OPTION("reporters", rollout.reporters, TEXT, "USER,...",
+           "start: only the clients of these users count; a last * matches any ending (all)"),
     OPTION("restarts-percent", rollout.restarts_percent, NUMBER, "N",
            "start: share of a program's units that restart at a time (25)"),
     OPTION("away", rollout.away, TEXT, "TIME",

@@ -168,6 +168,10 @@ int rollout_body(const struct options *o, struct arena *arena, struct buf *out)
         jsonw_name(&w, "by");
         cli_words(&w, o->by);
     }
+    if (r->reporters) {
+        jsonw_name(&w, "reporters");
+        cli_words(&w, r->reporters);
+    }
     int status = gates_put(&w, r, arena);
     if (status == EXIT_DONE && r->waves)
         status = waves_put(&w, r->waves, arena);

@@ -67,7 +67,7 @@ class Base(unittest.TestCase):
         return self.call("GET", "/v1/config/%s?%s" % (key, query), **more)
 
     def program(self, who, **more):
-        one = Program([self.node.endpoint], self.env, who, user=self.user, **more)
+        one = Program([self.node.endpoint], self.env, who, **{"user": self.user, **more})
         self.addCleanup(one.close)
         return one
 
@@ -478,6 +478,65 @@ class RightsTest(Base):
         self.until("done")
         self.assertEqual(self.get()["updated_by"], "ann")
         self.assertIn('"now": true', json.dumps(self.call("GET", "/v1/audit?user=bob")))
+
+
+class ReportersTest(Base):
+    def log_in(self):
+        self.call("PUT", "/v1/roles/apps", dict(grants=[
+            dict(environment=self.env, prefix="", verbs=["read"])]))
+        for name, role in {"root": "root", "app-1": "apps", "eve": "apps"}.items():
+            self.call("PUT", "/v1/users/" + name, dict(roles=[role]))
+            self.call("POST", "/v1/users/%s?action=password" % name, dict(password="pw"))
+        self.call("POST", "/v3/auth/enable", {})
+        self.user = "root"
+
+    def report(self, program):
+        self.call("POST", "/v1/subscribe/" + program.welcome["stream"], user=program.user,
+                  body=dict(type="ack", revision=program.revision, error="s3cret is wrong"))
+
+    def test_whose_errors_count(self):
+        for bad in [], "app-1", [""], ["a*b"], [1], ["a"] * 17:
+            self.start(reporters=bad, code="bad_request")
+        self.start(reporters=["app-1"], code="rollout_invalid")
+        self.log_in()
+        plan = dict(waves=[dict(where=dict(tier="canary"))], bake_s=600)
+        eve = self.program("shop; instance=e; tier=canary", user="eve")
+        self.start(reporters=["app-*"], code="rollout_reaches_nobody", **plan)
+        canary, late = (self.program("shop; instance=%s; tier=%s" % (tier, tier), user="app-1")
+                        for tier in ("canary", "late"))
+
+        self.assertEqual(self.start(reporters=["app-*"], **plan)["reporters"], ["app-*"])
+        self.having([eve, canary, late], "new", 2)
+        self.report(eve)        # not a reporter
+        self.report(late)       # not in a wave
+        self.program(canary.who, user="eve", acks=False)
+        clients = self.call("GET", "/v1/rollouts/%d/clients" % self.number)["items"]
+        self.assertEqual(sorted((c["instance"], c["connected"], c.get("error")) for c in clients),
+                         [("canary", True, None), ("late", True, None)])
+        self.report(canary)
+        self.assertEqual(self.until("undone")["log"][-1]["why"],
+                         "clients: user app-1, shop (canary) reports: s3cret is wrong")
+
+        self.having([eve, canary], "old", 2)
+        eve.ack()
+        canary.ack()
+        self.start(**plan)
+        self.having([eve, canary], "new", 2)
+        self.report(eve)
+        self.assertIn("user eve, shop (e) reports", self.until("undone")["why"])
+        lines = self.call("GET", "/v1/audit?user=rollout")["items"]
+        self.assertEqual([(x["reporter"], x["client"], x["instance"]) for x in lines
+                          if "reporter" in x], [("eve", "shop", "e"), ("app-1", "shop", "canary")])
+        self.assertNotIn("s3cret", json.dumps(lines))
+
+
+class LevelTest(Base):
+    args = ("--hold-level", "8")
+
+    def test_reporters_need_all_members(self):
+        self.start(reporters=["ann"], code="level")
+        self.call("PUT", "/v1/guards/app/", dict(rollout=dict(reporters=["ann"])), "level")
+        self.call("PUT", "/v1/guards/app/", dict(rollout=True))
 
 
 class RoomTest(Base):

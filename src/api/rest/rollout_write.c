@@ -301,6 +301,7 @@ void rest_rollout_clients(const struct rollout_ask *ask, const struct rollout *r
         text(&x, "has", c->flags & ROLLOUT_HAS ? SPAN("new") : SPAN("old"));
         text(&x, "state", span_text(client_state(c->flags)));
         text(&x, "error", c->error);
+        text(&x, "reporter", c->user);
         if (wave)
             jsonw_number(named(&x, "wave"), (int64_t)wave);
         jsonw_bool(named(&x, "connected"), !(c->flags & ROLLOUT_IS_GONE));

@@ -223,7 +223,8 @@ static void check_guard(struct checking *c, const struct kv_put *put)
     check_count(c, KEYS_GUARD, put->key);
     if (!guard_read(put->value, c->arena, &any, tell_guard, c))
         CHECK(c->err != ERR_OK);
-    else if (!c->world->rollouts && any.names_rollout)
+    else if ((!c->world->rollouts && any.names_rollout) ||
+             (!c->world->reporters && any.names_reporters))
         add_fault(c, ERR_LEVEL,
                   &(struct config_fault){ .message = span_text(err_text(ERR_LEVEL)) });
 }

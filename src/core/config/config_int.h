@@ -39,7 +39,7 @@ struct guard {
     int64_t approvals;                            /* that a change needs; 0: none */
     bool author_may_approve;                      /* who proposed it counts too */
     const struct jdoc *rollout;                   /* true, or its plan; NULL: none is required */
-    bool names_rollout;                           /* older releases do not know the member */
+    bool names_rollout, names_reporters;          /* older releases do not know them */
     const struct jdoc *environments;              /* an array of names; NULL: all */
 };
 extern const struct guard guard_none;

@@ -77,6 +77,7 @@ static void take_rollout(struct reading *r, const struct jdoc *v, struct guard *
         if (why)
             wrong(r, &v->items[i], why);
     }
+    out->names_reporters = plan.reporters != NULL;
 }
 
 static const struct {

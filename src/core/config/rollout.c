@@ -203,6 +203,8 @@ static bool plan_settings(struct rollout_start *s, const struct kv *kv, struct a
             return refuse(out, ERR_GUARD_ROLLOUT,
                           "a guard sets the plan for these keys: only gates can be added");
     }
+    if (!why && p->reporters && !s->set->world->reporters)
+        return refuse(out, ERR_LEVEL, NULL);
     return !why || refuse(out, ERR_BAD_REQUEST, why);
 }
 

@@ -160,6 +160,7 @@ static void drop_sub(struct delivery_table *t, struct delivery_sub *sub)
 static void drop_subs(struct delivery_table *t, struct delivery_client *c)
 {
     forget(t->alloc, &c->waves);
+    forget(t->alloc, &c->user);
     while (c->subs) {
         struct delivery_sub *sub = c->subs;
         c->subs = sub->next;
@@ -318,6 +319,20 @@ void delivery_waves(struct delivery_table *t, struct delivery_client *c, struct 
     memcpy(c->waves.data, labels.data, labels.len);
 }
 
+void delivery_user(struct delivery_table *t, struct delivery_client *c, struct span user)
+{
+    CHECK(!c->user.size && user.len);
+    c->user = get(t->alloc, user.len);
+    memcpy(c->user.data, user.data, user.len);
+}
+
+void *delivery_owner(const struct delivery_table *t, struct span client, struct span instance)
+{
+    struct delivery_client key = { .client = client, .instance = instance };
+    struct tree_node *node = tree_find(&t->clients, &key);
+    return node ? client_of(node)->owner : NULL;
+}
+
 void delivery_reads(struct delivery_table *t, struct delivery_sub *sub, struct span prefix)
 {
     CHECK(!sub->reads);
@@ -347,6 +362,7 @@ bool delivery_rows(const struct delivery_table *t, struct delivery_cursor *curso
         for (const struct delivery_sub *s = c->subs; s; s = s->next)
             visit(context, &(struct delivery_row){ .client = c->client,
                                                    .instance = c->instance,
+                                                   .user = span_of(c->user.data, c->user.size),
                                                    .waves = span_of(c->waves.data, c->waves.size),
                                                    .error = span_of(s->memory.data, s->memory.size),
                                                    .first = s == c->subs,

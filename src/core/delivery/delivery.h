@@ -119,13 +119,17 @@ void delivery_acknowledge(struct delivery_table *t, struct delivery_sub *sub, in
 
 /* The labels by which the client takes part in waves (core/rollout). They are copied. */
 void delivery_waves(struct delivery_table *t, struct delivery_client *c, struct span labels);
+/* The user that it is proven to be; it is copied. */
+void delivery_user(struct delivery_table *t, struct delivery_client *c, struct span user);
+/* The owner of the connected client of that name; NULL: there is none. */
+void *delivery_owner(const struct delivery_table *t, struct span client, struct span instance);
 /* The program uses only the keys below this prefix, and what they refer to. */
 void delivery_reads(struct delivery_table *t, struct delivery_sub *sub, struct span prefix);
 /* This revision changed the values of one subscription, maybe not those of its whole scope. */
 void delivery_due(struct delivery_sub *sub, int64_t revision);
 
 struct delivery_row { /* one subscription */
-    struct span client, instance, waves, error;
+    struct span client, instance, user, waves, error;
     bool first; /* of its client */
     bool connected;
     const struct delivery_scope *scope, *reads; /* reads: NULL, all of the scope */

@@ -17,7 +17,7 @@ struct delivery_sub {
 struct delivery_client {
     struct tree_node node; /* first */
     struct span client, instance, labels;
-    struct delivery_memory memory, waves;
+    struct delivery_memory memory, waves, user;
     void *owner; /* NULL: gone */
     int64_t since_ms;
     struct delivery_sub *subs;

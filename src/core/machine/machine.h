@@ -32,7 +32,7 @@
  * number is the version of the peer protocol that came with it: a release has one for both. Only
  * tests build others (make DEFINES=...). */
 #ifndef MACHINE_LEVEL
-#define MACHINE_LEVEL 8
+#define MACHINE_LEVEL 9
 #endif
 enum {
     MACHINE_LEVEL_FIRST = 3,       /* of a state that tells none: before there were levels */
@@ -49,7 +49,8 @@ enum {
     MACHINE_LEVEL_PROVISIONAL = 8, /* the registry takes writes without a quorum */
     MACHINE_LEVEL_KEEPS = 5,       /* the history of configs outlives compactions: kv_keep_begin */
     MACHINE_LEVEL_JOURNAL = 8,     /* what is changed besides keys leaves a line (core/journal) */
-    MACHINE_LEVEL_ROLLOUTS = 8, /* values are served in waves (core/rollout) */
+    MACHINE_LEVEL_ROLLOUTS = 8,    /* values are served in waves (core/rollout) */
+    MACHINE_LEVEL_REPORTERS = 9,   /* a rollout's plan may name the users whose clients count */
     MACHINE_LEVEL_BATCHES = 7,     /* a leader goes on with changes of any size (core/config) */
     MACHINE_LEVEL_DIGITS = 8,      /* numbers in secrets may have more digits than 64 bits hold */
 };

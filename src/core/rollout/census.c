@@ -2,7 +2,38 @@
 #include "base/take.h"
 #include "core/rollout/rollout_int.h"
 
-enum { ERROR_MAX = 512 };
+enum { ERROR_MAX = 512, USER_SHIFT = 16, USER_MASK = 255 };
+
+/* The error travels as "USER: ERROR", and the length of the name among the flags. A member that
+ * does not know this shows the whole text. Returns that length. */
+static size_t put_error(const struct rollout_client *c, struct buf *out)
+{
+    uint8_t text[ERROR_MAX];
+    size_t len = c->error.len ? c->user.len : 0;
+    len = len < ROLLOUT_LABEL_MAX ? len : ROLLOUT_LABEL_MAX;
+    if (!len) {
+        put_bytes(out, c->error, ERROR_MAX);
+        return 0;
+    }
+    size_t room = ERROR_MAX - len - 2, rest = c->error.len < room ? c->error.len : room;
+    memcpy(text, c->user.data, len);
+    text[len] = ':';
+    text[len + 1] = ' ';
+    memcpy(text + len + 2, c->error.data, rest);
+    put_bytes(out, span_of(text, len + 2 + rest), ERROR_MAX);
+    return len;
+}
+
+static void split_error(struct rollout_client *c)
+{
+    size_t len = c->flags >> USER_SHIFT & USER_MASK;
+    c->flags &= ~((uint32_t)USER_MASK << USER_SHIFT);
+    c->user = SPAN_NONE;
+    if (len && len + 2 <= c->error.len) {
+        c->user = span_of(c->error.data, len);
+        c->error = span_from(c->error, len + 2);
+    }
+}
 
 void rollout_client_write(const struct rollout_client *c, struct buf *out)
 {
@@ -10,10 +41,10 @@ void rollout_client_write(const struct rollout_client *c, struct buf *out)
     put_bytes(out, c->instance, ROLLOUT_LABEL_MAX);
     put_bytes(out, c->host, ROLLOUT_LABEL_MAX);
     put_bytes(out, c->zone, ROLLOUT_LABEL_MAX);
-    put_bytes(out, c->error, ERROR_MAX);
+    size_t user_len = put_error(c, out);
     buf_varint(out, c->place.bucket);
     buf_varint(out, c->place.waves);
-    buf_varint(out, c->flags);
+    buf_varint(out, c->flags | user_len << USER_SHIFT);
     buf_whole(out, c->critical_ms);
 }
 
@@ -36,6 +67,7 @@ bool rollout_census_add(struct rollout_census *c, struct span bytes, struct aren
         x->place.waves = take_number(&t);
         x->flags = (uint32_t)take_number(&t);
         x->critical_ms = (int64_t)(take_number(&t) & INT64_MAX);
+        split_error(x);
         c->n += !t.bad;
     }
     return !t.bad;

@@ -41,6 +41,14 @@ static bool is_losing(const struct rollout_state *s, const struct rollout_counts
     return s->others ? k->away * s->others > k->others_away * s->units : k->away * 10 > s->units;
 }
 
+/* The user comes first: it alone is proven, and a long text is cut at its end. */
+static struct rollout_answer reported(const struct rollout_client *c)
+{
+    return rollout_answer(ROLLOUT_BREAKS, "%s%.*s%s" WHO " reports: %.*s",
+                          c->user.len ? "user " : "", ROLLOUT_TEXT(c->user),
+                          c->user.len ? ", " : "", WHO_OF(c), ROLLOUT_TEXT(c->error));
+}
+
 static struct rollout_answer judge_clients(const struct rollout *r, struct rollout_memory *m,
                                            const struct rollout_facts *f,
                                            const struct rollout_counts *k)
@@ -52,8 +60,7 @@ static struct rollout_answer judge_clients(const struct rollout *r, struct rollo
     if (silent.len || !m->unsettled_ms)
         m->unsettled_ms = f->now_ms;
     if (k->failed > r->plan.errors_max)
-        return rollout_answer(ROLLOUT_BREAKS, WHO " reports: %.*s", WHO_OF(k->a_failed),
-                              ROLLOUT_TEXT(k->a_failed->error));
+        return reported(k->a_failed);
     if (silent.len)
         return rollout_answer(ROLLOUT_HOLDS, "member %.*s does not report its clients",
                               ROLLOUT_TEXT(silent));

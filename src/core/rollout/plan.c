@@ -177,6 +177,20 @@ static void take_by(struct reading *r, const struct jdoc *list)
             p->by[p->n_by] = take_label(r, &list->items[p->n_by]);
 }
 
+static void take_reporters(struct reading *r, const struct jdoc *list)
+{
+    if (!must(r, list->type == JDOC_ARRAY && list->n && list->n <= ROLLOUT_REPORTERS_MAX, list,
+              "must be a list of 1 to 16 users"))
+        return;
+    for (const struct jdoc *v = list->items; v < list->items + list->n; v++)
+        if (!must(r,
+                  v->type == JDOC_STRING && v->text.len &&
+                      !memchr(v->text.data, '*', v->text.len - 1),
+                  v, "must be the name of a user; only its last character may be *"))
+            return;
+    r->plan->reporters = list;
+}
+
 static void take_hours(struct reading *r, const struct jdoc *v)
 {
     if (must(r, v->type == JDOC_STRING && rollout_hours_valid(v->text), v,
@@ -195,11 +209,9 @@ static bool take(struct reading *r, const struct jdoc *v)
     static const struct {
         const char *name;
         void (*take)(struct reading *r, const struct jdoc *v);
-    } members[] = { { "waves", take_waves },
-                    { "gates", take_gates },
-                    { "by", take_by },
-                    { "hours", take_hours },
-                    { "beside", take_beside } };
+    } members[] = { { "waves", take_waves }, { "gates", take_gates },
+                    { "by", take_by },       { "reporters", take_reporters },
+                    { "hours", take_hours }, { "beside", take_beside } };
     for (size_t i = 0; i < sizeof(members) / sizeof(*members); i++)
         if (span_is(v->name, members[i].name)) {
             members[i].take(r, v);
@@ -223,7 +235,7 @@ const char *rollout_plan_take(struct rollout_plan *p, const struct jdoc *member,
     struct reading r = { .plan = p, .arena = arena };
     must(&r, take(&r, member), member,
          "unknown member; a plan has waves, gates, by, bake_s, hours, beside, errors_max, "
-         "restarts_percent, away_s and unhealthy_s");
+         "reporters, restarts_percent, away_s and unhealthy_s");
     return r.why;
 }
 
@@ -313,6 +325,13 @@ void rollout_settings_write(struct jsonw *w, const struct rollout_plan *p)
     for (const struct setting *s = settings; s < settings + SETTINGS; s++) {
         jsonw_name(w, s->name);
         jsonw_number(w, *(const int64_t *)(const void *)((const char *)p + s->offset));
+    }
+    if (p->reporters) {
+        jsonw_name(w, "reporters");
+        jsonw_array(w);
+        for (uint32_t i = 0; i < p->reporters->n; i++)
+            jsonw_text(w, p->reporters->items[i].text);
+        jsonw_array_end(w);
     }
     rollout_text_put(w, "hours", p->hours);
     rollout_true_put(w, "beside", p->beside);
@@ -430,6 +449,17 @@ int64_t rollout_persons(const struct rollout_plan *p)
     for (size_t i = 0; i < p->n_gates; i++)
         most = p->gates[i].persons > most ? p->gates[i].persons : most;
     return most;
+}
+
+bool rollout_hears(const struct rollout_plan *p, struct span user)
+{
+    for (uint32_t i = 0; p->reporters && user.len && i < p->reporters->n; i++) {
+        struct span name = p->reporters->items[i].text;
+        if (name.data[name.len - 1] == '*' ? span_starts(user, span_of(name.data, name.len - 1))
+                                           : span_equal(user, name))
+            return true;
+    }
+    return !p->reporters;
 }
 
 int64_t rollout_crc(const struct kv_version *v)

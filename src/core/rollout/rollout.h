@@ -37,6 +37,7 @@ enum {
     ROLLOUT_ALL_WAVES_MAX = 2 * ROLLOUT_WAVES_MAX, /* of a stored plan */
     ROLLOUT_GATES_MAX = 8,
     ROLLOUT_BY_MAX = 8, /* labels that make a unit */
+    ROLLOUT_REPORTERS_MAX = 16,
     ROLLOUT_PLAN_BYTES_MAX = 64 << 10,
     ROLLOUT_MIX_BYTES_MAX = 1 << 20, /* of the mixed definitions of all its flags */
     ROLLOUT_LOG_MAX = 50,
@@ -106,6 +107,7 @@ struct rollout_plan {
     struct span seed, change_log, hours, by[ROLLOUT_BY_MAX];
     struct rollout_wave waves[ROLLOUT_ALL_WAVES_MAX];
     struct rollout_gate gates[ROLLOUT_GATES_MAX];
+    const struct jdoc *reporters; /* names of the users whose clients count; NULL: all do */
     int64_t bake_s, away_s, unhealthy_s, restarts_percent, errors_max;
     int64_t draft, approvals; /* that it publishes, and those that the draft had */
     bool beside;              /* it does not wait for others */
@@ -131,6 +133,7 @@ const char *rollout_wave_name(const struct rollout_wave *w, struct arena *arena)
 bool rollout_has_kind(const struct rollout_plan *p, bool flags); /* flags, or configs */
 int64_t rollout_persons(const struct rollout_plan *p); /* who must approve each wave; 0: nobody */
 int64_t rollout_crc(const struct kv_version *v);       /* 0 of NULL */
+bool rollout_hears(const struct rollout_plan *p, struct span user); /* its clients count */
 bool rollout_in_hours(struct span hours, int64_t wall_ms);
 
 /* ---- the state ---- */
@@ -295,11 +298,12 @@ enum rollout_client_flag {
     ROLLOUT_RUNS = 32, /* and it has acknowledged them */
     ROLLOUT_FAILED = 64,
     ROLLOUT_REGISTERED = 128,
-    ROLLOUT_CRITICAL = 256, /* since it has them */
-    ROLLOUT_HEALTH_UNKNOWN = 512,
+    ROLLOUT_CRITICAL = 256,       /* since it has them */
+    ROLLOUT_HEALTH_UNKNOWN = 512, /* bits 16 to 23 are taken: see census.c */
 };
 struct rollout_client {
     struct span client, instance, host, error;
+    struct span user; /* who has reported the error; empty: there are no users */
     struct span zone; /* or the label that the waves are to be made by */
     struct rollout_place place;
     uint32_t flags;

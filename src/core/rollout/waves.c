@@ -154,6 +154,8 @@ static const char *nobody(const struct settling *x, int64_t unnamed)
     if (x->census->silent.len)
         return rollout_format(x->arena, "no client is known, and member %.*s does not answer",
                               ROLLOUT_TEXT(x->census->silent));
+    if (!unnamed && x->asked->reporters)
+        return "no client that is logged in as one of the reporters subscribes to these keys";
     if (!unnamed)
         return "no connected client subscribes to these keys";
     return rollout_format(x->arena,

@@ -375,7 +375,7 @@ TEST(peer_streams_that_promise_too_much)
         EXPECT(e == (i == PEER_HEAD - 1 ? ERR_CORRUPT : ERR_OK) && !got);
     }
     peer_reader_close(&r);
-    b.bytes.data[4] = 9;
+    b.bytes.data[4] = VERSION + 1;
     in = buf_all(&b.bytes);
     EXPECT(peer_reader_next(&r, &in, PEER_FRAME_MAX, &frame, &got) == ERR_FORMAT);
     peer_reader_close(&r);

@@ -153,12 +153,20 @@ static void end(struct node *n, struct note *note, enum err e, const struct repl
 
 void audit_own(struct node *n, const struct request *r, const char *door)
 {
+    audit_own_about(n, r, door, NULL, NULL, 0);
+}
+
+void audit_own_about(struct node *n, const struct request *r, const char *door,
+                     const char *const *names, const struct span *values, size_t count)
+{
     struct audit_note *note = note_open(n, door, "", r->author);
     if (!note)
         return;
     struct jsonw w = { &note->text, true };
     write_text(&w, "request", request_name(r->type));
     write_subject(&w, r);
+    for (size_t i = 0; i < count; i++)
+        write_named(&w, names[i], values[i]);
     note->note.end = end;
     pump_note(n, &note->note);
 }

@@ -122,4 +122,5 @@ void config_lend(const struct node *n, struct config_world *world)
     world->schemas = n->state.config->schemas;
     world->links = n->state.config->links;
     world->rollouts = n->machine.level >= MACHINE_LEVEL_ROLLOUTS ? config_rollouts(n) : NULL;
+    world->reporters = n->machine.level >= MACHINE_LEVEL_REPORTERS;
 }

@@ -115,6 +115,8 @@ static bool judge(struct asking *a)
         answer(a, &out);
         return false;
     }
+    if (s->rollout.plan.reporters && !a->author.len)
+        return refuse(a, ERR_ROLLOUT_INVALID, "reporters are users, and authentication is off");
     struct span text = rollout_plan_text(&s->rollout.plan, &call->arena);
     if (a->asked.len && !span_equal(a->asked, text))
         return refuse(a, ERR_CONFLICT, "a key or its guard was changed meanwhile: try again");

@@ -131,6 +131,7 @@ static void begin_client(struct counting *x, const struct delivery_row *row)
     x->client = (struct rollout_client){
         .client = row->client,
         .instance = row->instance,
+        .user = row->user,
         .host = rollout_label(row->waves, SPAN("host")),
         .zone = rollout_label(row->waves, rollout_zone_label(&x->plan)),
         .place = rollout_place(&x->plan, row->waves, x->region),
@@ -147,7 +148,7 @@ static void visit(void *context, const struct delivery_row *row)
     bool flags = row->scope->kind == DELIVERY_FLAGS;
     if (row->first)
         finish_client(x);
-    if (!concerns(x, row))
+    if (!rollout_hears(&x->plan, row->user) || !concerns(x, row))
         return;
     if (!x->concerned)
         begin_client(x, row);

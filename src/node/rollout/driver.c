@@ -65,6 +65,20 @@ static void log_step(struct node *n, const struct rollout *r, const struct rollo
          slog_quote(arena_text(&n->turn, next->why)));
 }
 
+/* The text of an error may quote a value, so it stays out of the audit log. */
+void rollout_audit(struct node *n, const struct request *request, const struct rollout *r,
+                   const struct rollout_census *census)
+{
+    static const char *const names[] = { "reporter", "client", "instance" };
+    struct rollout_counts k = rollout_count(&r->state, census);
+    const struct rollout_client *c = k.failed > r->plan.errors_max ? k.a_failed : NULL;
+    if (c)
+        audit_own_about(n, request, "rollout", names,
+                        (struct span[]){ c->user, c->client, c->instance }, 3);
+    else
+        audit_own(n, request, "rollout");
+}
+
 static void propose(struct driver *d, const struct rollout *r, struct rollout_state *next)
 {
     struct node *n = d->node;
@@ -83,7 +97,7 @@ static void propose(struct driver *d, const struct rollout *r, struct rollout_st
     }
     if (pump_propose(n, &request, NULL, 0) != ERR_OK)
         return;
-    audit_own(n, &request, "rollout");
+    rollout_audit(n, &request, r, census_clients(d->census));
     d->proposed_on = r->state_revision;
     d->proposed_ms = now;
     if (!again)

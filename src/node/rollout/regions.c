@@ -35,8 +35,9 @@ struct rollout_regions regions_named(struct node *n, struct arena *arena)
     return (struct rollout_regions){ names, names[0].len ? count + 1 : 0 };
 }
 
-/* What is not written is tried again with the next step. */
-static void write_own(struct node *n, const struct txn *t)
+/* What is not written is tried again with the next step. A report that stops one is audited. */
+static void write_own(struct node *n, const struct txn *t, const struct rollout *stops,
+                      const struct rollout_census *census)
 {
     struct request r = txn_request(t, true);
     r.author = SPAN("rollout");
@@ -45,6 +46,8 @@ static void write_own(struct node *n, const struct txn *t)
         e = pump_propose(n, &r, NULL, 0);
     if (e != ERR_OK)
         slog(SLOG_DEBUG, "a report on a rollout is not written", "error=%s", err_code(e));
+    else if (stops)
+        rollout_audit(n, &r, stops, census);
 }
 
 void regions_report(struct node *n, const struct rollout *r, struct rollout_memory *m,
@@ -63,7 +66,7 @@ void regions_report(struct node *n, const struct rollout *r, struct rollout_memo
     buf_span(&value, text);
     txn_if(&t, key, own.revision);
     txn_put(&t, key, &value);
-    write_own(n, &t);
+    write_own(n, &t, m->gates[ROLLOUT_CLIENTS].verdict == ROLLOUT_BREAKS ? r : NULL, f->census);
 }
 
 /* The reports before the oldest rollout under way. */
@@ -76,5 +79,5 @@ void regions_remove_reports(struct node *n)
     if (!self.len || !kv_count(n->machine.kv, from, end))
         return;
     txn_delete(&t, from, end);
-    write_own(n, &t);
+    write_own(n, &t, NULL, NULL);
 }

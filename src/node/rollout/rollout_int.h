@@ -70,6 +70,9 @@ struct span drivers_report(struct node *n, int64_t id, struct arena *arena);
 const char *rollout_request(struct node *n, const struct rollout *r,
                             const struct rollout_state *next, struct span author,
                             struct arena *arena, struct request *out);
+/* Of a step that was just proposed. If errors of clients stop it, the line names a reporter. */
+void rollout_audit(struct node *n, const struct request *request, const struct rollout *r,
+                   const struct rollout_census *census);
 
 /* ---- regions.c ---- */
 

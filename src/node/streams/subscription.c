@@ -393,9 +393,24 @@ static void lose_name(struct push_stream *s)
                 "another connection has this client and instance now: its acknowledgements count");
 }
 
+/* Else anybody could make a rollout's canary look disconnected, or erase its error. */
+static bool name_is_reserved(const struct push_stream *s, const struct push_message *m)
+{
+    struct node *n = s->call->node;
+    const struct rollout_set *set = rollout_now(config_rollouts(n));
+    const struct push_stream *holder =
+        set->n ? delivery_owner(subscription_table(n), m->client, m->instance) : NULL;
+    for (size_t i = 0; holder && i < set->n; i++)
+        if (rollout_hears(&set->items[i]->plan, holder->user) &&
+            !rollout_hears(&set->items[i]->plan, s->user))
+            return true;
+    return false;
+}
+
 static void hello(struct push_stream *s, const struct push_message *m)
 {
     struct node *n = s->call->node;
+    struct request asker;
     void *before;
     if (s->client || s->first) {
         push_refuse(s, PUSH_ERROR, NULL, ERR_CONFLICT,
@@ -409,11 +424,20 @@ static void hello(struct push_stream *s, const struct push_message *m)
     struct span shown =
         m->labels.len || !s->labels.len ? m->labels : rollout_labels_json(s->labels, &n->turn);
     s->named = true;
+    watch_stream_asker(s->call, &s->user, &asker);
+    if (name_is_reserved(s, m)) {
+        push_refuse(s, PUSH_ERROR, NULL, ERR_CONFLICT,
+                    "a reporter of a rollout is connected as this client and instance: changes "
+                    "are told all the same, acknowledgements do not count");
+        return;
+    }
     s->client = delivery_hello(table, m->client, m->instance,
                                shown.len <= DELIVERY_LABELS_MAX ? shown : SPAN_NONE, s,
                                loop_wall_ms(n->loop), &before);
     if (s->client && s->labels.len)
         delivery_waves(table, s->client, s->labels);
+    if (s->client && s->user.len)
+        delivery_user(table, s->client, s->user);
     if (before)
         lose_name(before);
     if (!s->client)
