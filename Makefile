@@ -9,7 +9,7 @@
 # make fuzz        fuzz every decoder for SECONDS=60 each; T=http1 runs one
 # make sim         whole clusters in a false world for SECONDS=60; SEED=7 replays one, step by step
 # make mutants     puts known bugs into Raft and regions, one at a time: a simulator has to find each
-# make race        unit tests and a server run under ThreadSanitizer
+# make race        unit tests and the black-box suite under ThreadSanitizer
 # make page        the page at /ui/ in Chromium: main paths, accessibility; PICTURES=docs/ui makes new ones
 # make conformance the black-box suite, and those of packaged clients, on Debian's etcd and ./confman
 # make formal      spin checks the model of Raft: minutes; T=ask_early runs one search
@@ -197,14 +197,12 @@ mutants:
 	@tests/sim/raft/mutants.py $(T)
 	@tests/sim/world/mutants.py --region $(T)
 	@tests/sim/world/mutants.py --partition $(T)
-race:
+race: all libconfman
 	@tools/deps.sh test
 	+@$(MAKE) --no-print-directory $(JOBS) MODE=tsan build/tsan/unit build/tsan/confman \
 		build/tsan/driver
 	@build/tsan/unit $(T)
-	@CONFMAN_DRIVER=build/tsan/driver /usr/bin/python3 tests/server/run.py client
-	@CONFMAN_BIN=build/tsan/confman /usr/bin/python3 tests/server/run.py \
-		python http rest stream hostile door full login tls backup
+	@tests/race.sh
 conformance: all
 	@tools/deps.sh conformance
 	@/usr/bin/python3 tests/server/run.py --target etcd
@@ -268,6 +266,7 @@ bench: all
 	$(if $(AGAINST),,@/usr/bin/python3 tests/perf/rollouts.py)
 	$(if $(AGAINST),,@/usr/bin/python3 tests/perf/imports.py)
 	$(if $(AGAINST),,@/usr/bin/python3 tests/perf/handshakes.py)
+	$(if $(AGAINST),,@/usr/bin/python3 tests/perf/threads.py)
 	$(if $(AGAINST),,@/usr/bin/python3 tests/perf/lookups.py)
 	$(if $(AGAINST),,@tests/sink/peers.sh && /usr/bin/python3 tests/perf/sinks.py)
 	$(if $(AGAINST),,@/usr/bin/python3 tests/perf/services.py)

@@ -64,17 +64,18 @@ computing() {
     step deps $python tools/deps_check.py
 }
 
+# Servers run both with and without network threads, whatever this machine would get by default.
 servers() {
-    step server $python tests/server/run.py
-    step cluster $python tests/cluster/run.py
+    step server env CONFMAN_NETWORK_THREADS=0 $python tests/server/run.py
+    step cluster env CONFMAN_NETWORK_THREADS=1 $python tests/cluster/run.py
     step differ $python tests/server/differ.py --ops 3000
     step auth_differ $python tests/server/auth_differ.py --ops 1000
     step kill $python tests/server/kill.py --rounds 3
     read -r built <&3
     [ "$built" = 0 ] || return
     step unit build/asan/unit
-    step server_asan env CONFMAN_BIN=build/asan/confman \
-        $python tests/server/run.py hostile python rest stream http door gateway
+    step server_asan env CONFMAN_BIN=build/asan/confman CONFMAN_NETWORK_THREADS=2 \
+        $python tests/server/run.py hostile python rest stream http door gateway threads
     step library_asan env CONFMAN_DRIVER=build/asan/driver $python tests/server/run.py client
 }
 

@@ -19,7 +19,7 @@ struct load {
     uint32_t connections, streams;
     double seconds, warm_seconds;
     int64_t keys, key_bytes, value_bytes, fill, watchers;
-    bool linearizable;
+    bool linearizable, tls;
 
     struct alloc heap;
     struct prng prng;
@@ -42,7 +42,7 @@ static int usage(void)
         "--port P[,P...]\n"
         "load evaluate\n"
         "     [--host H] [-c N] [-s N] [-d S] [--keys N] [--key-bytes N] [--value-bytes N]\n"
-        "     [--linearizable] [--watchers N] [--server-pid PID[,PID...]]\n"
+        "     [--linearizable] [--tls] [--warm S] [--watchers N] [--server-pid PID[,PID...]]\n"
         "     resume: --watchers N that share --keys N of a fill, and come back from before it;\n"
         "     beside them one key is written every 10 ms\n"
         "     http: --path P [--method M] [--body JSON]; # in them: a number below --keys\n");
@@ -314,11 +314,17 @@ static void broken(void)
 
 static void open_all(const struct wire_events *events)
 {
+    const struct tls_options anybody = { .client = true, .skip_verify = true };
+    struct tls_context *tls = NULL;
+    char why[TLS_WHY_MAX];
+    CHECK(!l.tls || tls_context_open(&anybody, &tls, why) == ERR_OK);
     l.epoll = epoll_create1(0);
     for (uint32_t i = 0; i < l.connections; i++) {
         if (!wire_open(&l.wires[i], &l.heap, l.host, l.ports[i % l.n_ports], l.streams, events,
                        &l))
             broken();
+        if (tls)
+            wire_secure(&l.wires[i], tls);
         struct epoll_event e = { .events = EPOLLIN, .data.u32 = i };
         CHECK(epoll_ctl(l.epoll, EPOLL_CTL_ADD, l.wires[i].fd, &e) == 0);
     }
@@ -599,6 +605,8 @@ static bool take_option(const char *name, const char *value)
         l.streams = (uint32_t)atoi(value);
     else if (strcmp(name, "-d") == 0)
         l.seconds = atof(value);
+    else if (strcmp(name, "--warm") == 0)
+        l.warm_seconds = atof(value);
     else
         return false;
     return true;
@@ -631,6 +639,8 @@ int main(int argc, char **argv)
     for (int i = 2; i < argc; i++) {
         if (strcmp(argv[i], "--linearizable") == 0)
             l.linearizable = true;
+        else if (strcmp(argv[i], "--tls") == 0)
+            l.tls = true;
         else if (i + 1 >= argc || !take_option(argv[i], argv[i + 1]))
             return usage();
         else

@@ -8,6 +8,7 @@
 #include <stdint.h>
 #include "base/buf.h"
 #include "base/prng.h"
+#include "io/tls/tls.h"
 
 /* ---- histogram: log-linear, 32 steps an octave, microseconds ---- */
 
@@ -45,6 +46,8 @@ struct wire_events {
 
 struct wire {
     int fd;
+    struct tls *tls; /* NULL: plain */
+    struct buf sealed; /* TLS: encrypted, and not yet sent */
     struct alloc *alloc;
     const struct wire_events *events;
     void *context;
@@ -59,6 +62,7 @@ struct wire {
 
 bool wire_open(struct wire *w, struct alloc *alloc, const char *host, int port, uint32_t streams,
                const struct wire_events *events, void *context);
+void wire_secure(struct wire *w, struct tls_context *context); /* before anything is sent */
 void wire_close(struct wire *w);
 /* Begins a call on s: path, message; end: no more is sent on it. */
 void wire_call(struct wire_stream *s, const char *path, struct span message, bool end);

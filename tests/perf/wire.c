@@ -20,7 +20,7 @@ enum {
     WINDOW_UPDATE = 8
 };
 enum { END_STREAM = 1, ACK = 1, END_HEADERS = 4 };
-enum { WINDOW = 1 << 30, GIVE_BACK = 1 << 20 };
+enum { WINDOW = 1 << 30, GIVE_BACK = 1 << 20, READ_BYTES = 256 << 10 };
 
 void field_number(struct buf *b, uint32_t field, int64_t v)
 {
@@ -73,6 +73,7 @@ bool wire_open(struct wire *w, struct alloc *alloc, const char *host, int port, 
     snprintf(w->authority, sizeof(w->authority), "%s:%d", host, port);
     buf_open(&w->in, alloc);
     buf_open(&w->out, alloc);
+    buf_open(&w->sealed, alloc);
     buf_open(&w->good_trailers, alloc);
     w->n_streams = streams;
     w->streams = mem_zero(alloc, streams * sizeof(*w->streams));
@@ -92,8 +93,17 @@ bool wire_open(struct wire *w, struct alloc *alloc, const char *host, int port, 
     return true;
 }
 
+void wire_secure(struct wire *w, struct tls_context *context)
+{
+    w->tls = tls_open(context, NULL);
+    CHECK(tls_start(w->tls, &w->sealed) == ERR_OK);
+}
+
 void wire_close(struct wire *w)
 {
+    if (w->tls)
+        tls_close(w->tls);
+    buf_close(&w->sealed);
     for (uint32_t i = 0; i < w->n_streams; i++)
         buf_close(&w->streams[i].message);
     mem_free(w->alloc, w->streams, w->n_streams * sizeof(*w->streams));
@@ -194,16 +204,22 @@ void wire_more(struct wire_stream *s, struct span message)
 
 bool wire_flush(struct wire *w)
 {
+    struct buf *out = w->tls ? &w->sealed : &w->out;
     size_t sent = 0;
-    while (sent < w->out.len) {
-        ssize_t n = send(w->fd, w->out.data + sent, w->out.len - sent, MSG_NOSIGNAL);
+    if (w->tls && w->out.len && tls_ready(w->tls)) {
+        if (tls_write(w->tls, buf_all(&w->out), out) != ERR_OK)
+            return false;
+        buf_reset(&w->out);
+    }
+    while (sent < out->len) {
+        ssize_t n = send(w->fd, out->data + sent, out->len - sent, MSG_NOSIGNAL);
         if (n < 0 && errno == EAGAIN)
             break;
         if (n <= 0)
             return false;
         sent += (size_t)n;
     }
-    buf_consume(&w->out, sent);
+    buf_consume(out, sent);
     return true;
 }
 
@@ -314,15 +330,20 @@ static void cut_frames(struct wire *w)
 
 bool wire_receive(struct wire *w)
 {
+    static uint8_t sealed[READ_BYTES];
     for (;;) {
-        ssize_t n = recv(w->fd, buf_room(&w->in, 256 << 10), 256 << 10, 0);
+        bool ended;
+        ssize_t n = recv(w->fd, w->tls ? sealed : buf_room(&w->in, READ_BYTES), READ_BYTES, 0);
         if (n < 0 && errno == EAGAIN)
             return true;
         if (n <= 0)
             return false;
-        w->in.len += (size_t)n;
+        if (!w->tls)
+            w->in.len += (size_t)n;
+        else if (tls_feed(w->tls, span_of(sealed, (size_t)n), &w->in, &w->sealed, &ended) != ERR_OK)
+            return false;
         cut_frames(w);
-        if (n < 256 << 10)
+        if (n < READ_BYTES)
             return true;
     }
 }

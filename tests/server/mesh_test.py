@@ -1,6 +1,7 @@
 """The mesh without Envoy: xDS with gRPC's own client and on the wire, its configs, its authority.
 tests/mesh/run.py has the stories with Envoy."""
 import base64
+import concurrent.futures
 import json
 import os
 import pathlib
@@ -292,6 +293,22 @@ class Authority(unittest.TestCase):
                         "-addext", "subjectAltName=URI:spiffe://test.confman/ns/default/svc/copied",
                         "-out", files[0], "-keyout", files[1]], check=True, capture_output=True)
         return Api(self.node, identity=files)
+
+    def test_a_forged_certificate_gets_no_request_through(self):
+        """The core judges it after the handshake, when its first request has come already."""
+        forged = self.foreign("/O=confman mesh/CN=root")
+        forged.token = self.root.token
+        with self.assertRaises(OSError):
+            forged.ask("PUT", "/v1/config/forged", dict(value=1))
+        self.assertEqual(self.root.ask("GET", "/v1/config/forged")[0], 404)
+        self.assertIn("not from this mesh's authority", self.node.log_tail())
+
+    def test_handshakes_beside_requests(self):
+        """Handshakes have other threads, which must not touch the mesh's state: see make race."""
+        mine = self.join("busy")
+        with concurrent.futures.ThreadPoolExecutor(8) as pool:
+            told = pool.map(lambda _: mine.ask("GET", "/v1/mesh")[0], range(64))
+            self.assertEqual(set(told), {200})
 
     def test_other_authorities_name_no_service(self):
         own = self.join("copied")

@@ -596,7 +596,8 @@ class BoundsTest(Pushing):
             clients = [Client(s) for s in sockets]
             for i, client in enumerate(clients):
                 await client.say("hello", client=self._testMethodName, instance=str(i))
-            await clients[3].hear(self, "error", code="overloaded")
+                await client.say("unknown")     # its answer shows that the hello was read
+                await client.hear(self, "error", code="overloaded" if i == 3 else "bad_request")
             slow = clients[0]
             await slow.subscribe(self, id=1, prefix=self.name())
             sockets[0].transport.pause_reading()

@@ -193,56 +193,6 @@ void process_usage(struct process_usage *out)
         out->descriptors_max = (int64_t)limit.rlim_cur;
 }
 
-/* The number behind a name in a file of lines; name "": its first one. -1: none. */
-static int64_t number_in(const char *path, const char *name)
-{
-    char line[256];
-    long long value = -1;
-    size_t len = strlen(name);
-    FILE *f = fopen(path, "re");
-    while (f && value < 0 && fgets(line, sizeof(line), f))
-        if (strncmp(line, name, len) == 0 && sscanf(line + len, "%lld", &value) != 1)
-            value = -1; /* "max" */
-    if (f)
-        fclose(f);
-    return value;
-}
-
-/* Control groups of version 2, seen from inside a container or from outside (Linux,
- * Documentation/admin-guide/cgroup-v2.rst). */
-static int64_t group_memory_left(void)
-{
-    char line[256] = "", path[400], *group = NULL;
-    int64_t left = -1;
-    FILE *f = fopen("/proc/self/cgroup", "re");
-    while (f && !group && fgets(line, sizeof(line), f))
-        if (strncmp(line, "0::", 3) == 0)
-            group = line + 3;
-    if (f)
-        fclose(f);
-    for (char *end = group ? group + strcspn(group, "\n") : NULL; end;
-         end = end > group ? strrchr(group, '/') : NULL) {
-        *end = 0; /* up to the root of what we see */
-        snprintf(path, sizeof(path), "/sys/fs/cgroup%s/memory.max", group);
-        int64_t max = number_in(path, "");
-        snprintf(path, sizeof(path), "/sys/fs/cgroup%s/memory.current", group);
-        int64_t used = number_in(path, "");
-        snprintf(path, sizeof(path), "/sys/fs/cgroup%s/memory.stat", group);
-        int64_t cache = number_in(path, "inactive_file ");
-        int64_t here = max - used + (cache > 0 ? cache : 0);
-        if (max >= 0 && used >= 0 && (left < 0 || here < left))
-            left = here > 0 ? here : 0;
-    }
-    return left;
-}
-
-int64_t process_memory_left(void)
-{
-    int64_t kib = number_in("/proc/meminfo", "MemAvailable:"), group = group_memory_left();
-    int64_t all = kib < 0 ? -1 : kib * 1024;
-    return all < 0 || (group >= 0 && group < all) ? group : all;
-}
-
 /* Measured with answers of 300 KB (docs/performance.md): a third of the CPU. By itself the C
  * library maps such blocks anew each time, or trims the heap's end behind them. */
 void process_keep_memory(void)

@@ -90,6 +90,8 @@ void process_keep_memory(void);
 /* How much more memory can be had before the system, or the limit of the control group we run in,
  * ends a process for it; file caches count as free. -1: it cannot be found out. */
 int64_t process_memory_left(void);
+/* How many it may use at once, by its affinity and the quota of its control group; at least 1. */
+int process_processors(void);
 
 struct process_usage {
     int64_t resident_bytes, virtual_bytes;

@@ -6,6 +6,7 @@
 #include <sys/syscall.h>
 #include <unistd.h>
 #include "base/check.h"
+#include "io/thread/thread_int.h"
 
 enum { BACKGROUND_NICE = 10 };
 
@@ -19,10 +20,10 @@ struct worker {
     struct job *finished, **finished_end; /* to be called back */
     enum thread_kind kind;
     bool running, closing;
-    struct worker *next; /* all of the process: they share their loop's wake-up */
+    struct worker *next; /* they share their loop's wake-up */
 };
 
-static struct worker *workers; /* touched on the loop's thread only */
+static _Thread_local struct worker *workers; /* of this thread's loops */
 
 static void push(struct job ***end, struct job *job)
 {
@@ -99,6 +100,16 @@ static void on_wake(void *context)
             call_back(w);
 }
 
+void thread_start(pthread_t *out, const char *name, void *(*run)(void *), void *context)
+{
+    sigset_t all, old;
+    sigfillset(&all);
+    pthread_sigmask(SIG_SETMASK, &all, &old);
+    CHECK(pthread_create(out, NULL, run, context) == 0);
+    pthread_sigmask(SIG_SETMASK, &old, NULL);
+    pthread_setname_np(*out, name);
+}
+
 struct worker *thread_open(struct alloc *alloc, struct loop *loop, const char *name,
                            enum thread_kind kind)
 {
@@ -113,12 +124,7 @@ struct worker *thread_open(struct alloc *alloc, struct loop *loop, const char *n
     w->next = workers;
     workers = w;
     loop_on_wake(loop, on_wake, loop);
-    sigset_t all, old; /* signals are the loop's business */
-    sigfillset(&all);
-    pthread_sigmask(SIG_SETMASK, &all, &old);
-    CHECK(pthread_create(&w->thread, NULL, work, w) == 0);
-    pthread_sigmask(SIG_SETMASK, &old, NULL);
-    pthread_setname_np(w->thread, name);
+    thread_start(&w->thread, name, work, w);
     return w;
 }
 

@@ -43,11 +43,12 @@ void tls_context_close(struct tls_context *c);
  * used, all stays as it was, and the next change is tried. */
 enum err tls_context_refresh(struct tls_context *c, bool *again, char *why) MUST_CHECK;
 
-/* Server: also asks for certificates of the mesh's roots (PEM), without demanding one. Those whose
- * issuer has this organization are judged by accepts alone, which gets them as PEM. */
+/* Server: also asks for certificates of the mesh's roots (PEM), without demanding one. One whose
+ * issuer has this organization passes the handshake unverified, because the handshake runs on
+ * another thread than the mesh's state: the caller must judge what tls_peer_mesh gives before it
+ * reads a request. */
 #define TLS_MESH_ORGANIZATION "confman mesh"
-void tls_context_mesh(struct tls_context *c, struct span roots,
-                      bool (*accepts)(void *context, struct span certificate), void *context);
+void tls_context_mesh(struct tls_context *c, struct span roots);
 /* Appends the peer's certificate as PEM if it claims to be of the mesh. */
 bool tls_peer_mesh(const struct tls *t, struct buf *out);
 

@@ -10,8 +10,6 @@ struct tls_context {
     SSL_CTX *ctx;         /* connections hold on to the one that they began with */
     struct tls_options o; /* our own copies */
     STACK_OF(X509_NAME) * mesh_roots; /* NULL: there is no mesh */
-    bool (*mesh_accepts)(void *context, struct span certificate);
-    void *mesh_context;
     /* When the files were read; zeros: there is none. */
     struct stamp {
         struct timespec changed;

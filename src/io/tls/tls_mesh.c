@@ -5,13 +5,19 @@
 #include "base/check.h"
 #include "io/tls/tls_int.h"
 
-bool tls_mesh_pem(X509 *cert, struct buf *out)
+static bool claims_mesh(X509 *cert)
 {
-    char organization[sizeof(TLS_MESH_ORGANIZATION) + 1] = "", *text;
+    char organization[sizeof(TLS_MESH_ORGANIZATION) + 1] = "";
     if (cert)
         X509_NAME_get_text_by_NID(X509_get_issuer_name(cert), NID_organizationName, organization,
                                   sizeof(organization));
-    if (strcmp(organization, TLS_MESH_ORGANIZATION) != 0)
+    return strcmp(organization, TLS_MESH_ORGANIZATION) == 0;
+}
+
+bool tls_mesh_pem(X509 *cert, struct buf *out)
+{
+    char *text;
+    if (!claims_mesh(cert))
         return false;
     BIO *pem = BIO_new(BIO_s_mem());
     CHECK(pem != NULL);
@@ -25,16 +31,9 @@ bool tls_mesh_pem(X509 *cert, struct buf *out)
 static int verify(X509_STORE_CTX *store, void *context)
 {
     const struct tls_context *c = context;
-    struct alloc heap;
-    struct buf pem;
-    alloc_heap(&heap);
-    buf_open(&pem, &heap);
-    if (!tls_mesh_pem(X509_STORE_CTX_get0_cert(store), &pem))
-        return c->o.ca_file || c->o.ask ? X509_verify_cert(store) : 1; /* 1: it names nobody */
-    bool good = c->mesh_accepts(c->mesh_context, buf_all(&pem));
-    buf_close(&pem);
-    X509_STORE_CTX_set_error(store, good ? X509_V_OK : X509_V_ERR_CERT_REJECTED);
-    return good;
+    if (claims_mesh(X509_STORE_CTX_get0_cert(store)) || !(c->o.ca_file || c->o.ask))
+        return 1; /* the caller judges the former, and the latter names nobody */
+    return X509_verify_cert(store);
 }
 
 /* Naming the roots keeps browsers from offering their users' certificates. */
@@ -52,13 +51,10 @@ void tls_mesh_ask(struct tls_context *c, SSL *ssl)
         SSL_set_verify(ssl, SSL_VERIFY_PEER, NULL);
 }
 
-void tls_context_mesh(struct tls_context *c, struct span roots,
-                      bool (*accepts)(void *context, struct span certificate), void *context)
+void tls_context_mesh(struct tls_context *c, struct span roots)
 {
     sk_X509_NAME_pop_free(c->mesh_roots, X509_NAME_free);
     c->mesh_roots = NULL;
-    c->mesh_accepts = accepts;
-    c->mesh_context = context;
     if (!roots.len)
         return;
     BIO *pem = BIO_new_mem_buf(roots.data, (int)roots.len);

@@ -131,17 +131,19 @@ enum err admit_more(struct call *call, size_t bytes)
 
 size_t admit_stream_bytes(const struct node *n)
 {
-    return n->alloc.used < n->state.serve->queue_bytes_max ? (size_t)n->params.watch_queue_bytes
-                                                           : 1;
+    const struct serve *s = n->state.serve;
+    return net_memory(s->net) < s->queue_bytes_max ? (size_t)n->params.watch_queue_bytes : 1;
 }
 
 void admit_call_gone(struct call *call)
 {
     CHECK(call->node->state.serve->answer_bytes >= call->answer_bytes);
-    if (call->conn && !call->stream)
+    if (call->answer_bytes && call->conn && !call->stream) {
         call->conn->answer_bytes += call->answer_bytes;
-    else
+        net_await_drain(&call->conn->net);
+    } else {
         call->node->state.serve->answer_bytes -= call->answer_bytes;
+    }
     call->answer_bytes = 0;
 }
 

@@ -18,19 +18,17 @@ static const struct caller_ops caller_ops = { .known = call_known,
                                               .answer_http = call_answer_http,
                                               .refuse_http = call_refuse_http };
 
-struct call *call_new(struct conn *c, struct h2_stream *s)
+struct call *call_new(struct conn *c)
 {
     struct node *n = c->node;
     struct call *call = mem_zero(&n->mem.pool.alloc, sizeof(*call));
     call->node = n;
     call->conn = c;
     call->from = &c->from;
-    call->stream = s;
     call->caller.ops = &caller_ops;
     call->ticket.ops = &ticket_ops;
     call->door.ops = &call_http_door;
     call->work = &call->door;
-    grpc_reader_open(&call->reader, &n->mem.pool.alloc);
     arena_open(&call->arena, &n->mem.pool.alloc);
     buf_open(&call->body, &n->mem.pool.alloc);
     n->state.serve->call_count++;
@@ -42,7 +40,6 @@ static void call_free(struct call *call)
 {
     struct node *n = call->node;
     CHECK(call->work == &call->door && call->ticket.waiting == 0 && !call->conn);
-    grpc_reader_close(&call->reader);
     if (call->gate)
         call_gate_free(call);
     arena_close(&call->arena);
@@ -99,9 +96,7 @@ void call_turn(struct node *n)
 
 void call_gone(struct call *call)
 {
-    if (call->stream)
-        h2_stream_set_user(call->stream, NULL);
-    else if (call->conn)
+    if (call->conn && !call->stream)
         call->conn->call = NULL;
     if (call->method && !call->ended)
         call_count_end(call, 1);
@@ -116,9 +111,7 @@ void call_gone(struct call *call)
 
 size_t call_queued(const struct call *call)
 {
-    size_t below = conn_queued(call->conn);
-    return call->stream ? h2_stream_queued(call->stream) + (below >= OUTPUT_BYTES ? below : 0)
-                        : below;
+    return call->stream ? net_stream_queued(call->stream) : net_queued(&call->conn->net);
 }
 
 /* ---- answers of methods ---- */
@@ -129,27 +122,20 @@ struct buf *call_message_begin(struct call *call)
     if (call->gate)
         return call_gate_begin(call);
     if (!call->stream)
-        return &call->conn->out; /* of a relay */
+        return &call->conn->relayed;
     if (!call->begun)
-        grpc_respond(call->stream);
+        net_grpc_respond(call->stream);
     call->begun = true;
-    struct buf *out = h2_write_begin(call->stream);
-    call->message_start = grpc_message_begin(out);
-    return out;
+    return net_message_begin(call->stream);
 }
 
 void call_message_end(struct call *call)
 {
     call->node->metrics.methods[call->method->number].sent++;
-    if (call->gate) {
+    if (call->gate)
         call_gate_end(call);
-        return;
-    }
-    if (!call->stream)
-        return;
-    grpc_message_end(h2_write_begin(call->stream), call->message_start);
-    h2_write_end(call->stream, false);
-    conn_touch(call->conn);
+    else if (call->stream)
+        net_message_end(call->stream);
 }
 
 void call_finish(struct call *call, int code, const char *text)
@@ -172,24 +158,24 @@ void call_finish(struct call *call, int code, const char *text)
     }
     struct http_header more[REGIONAL_HEADERS_MAX];
     call->ended = true;
-    grpc_finish_later(call->stream, call->begun, code, text, call->retry_ms, more,
-                      call_state_headers(call, more));
-    if (!call->input_over)
-        h2_hear_no_more(call->stream);
-    conn_touch(call->conn);
+    const struct net_status status = { .begun = call->begun,
+                                       .code = code,
+                                       .text = text,
+                                       .retry_ms = call->retry_ms,
+                                       .more = more,
+                                       .n_more = call_state_headers(call, more) };
+    net_grpc_finish(call->stream, &status);
     call_settle(call);
 }
 
 void call_break_off(struct call *call)
 {
-    struct conn *c = call->conn;
     call->ended = true;
     call_settle(call);
     if (call->stream)
-        h2_reset(call->stream, H2_INTERNAL);
+        net_reset(call->stream);
     else
-        c->closing = true; /* without an end */
-    conn_touch(c);
+        net_hang_up(&call->conn->net); /* without an end */
 }
 
 /* ---- HTTP answers ---- */
@@ -230,7 +216,7 @@ size_t call_headers(struct call *call, const struct http_header *own, size_t n,
     if (call->n_cors)
         memcpy(out + n, call->cors, call->n_cors * sizeof(*out));
     n += call->n_cors;
-    out[n++] = call_date(call->node);
+    out[n++] = net_date(&call->node->state.serve->date, loop_wall_ms(call->node->loop));
     if (!told) /* a cache has to ask, by the ETag if there is one */
         out[n++] = (struct http_header){ SPAN("cache-control"), SPAN("no-cache") };
     if (call->provisional)
@@ -284,17 +270,13 @@ void call_answer_http(struct call *call, const struct http_answer *a)
                               (uint8_t)('0' + a->status % 10) };
         headers[0].value = span_of(status, 3);
         bool no_body = a->body.len == 0 || call->head_only;
-        h2_respond(call->stream, headers, 1 + n, no_body);
+        net_respond(call->stream, headers, 1 + n, no_body);
         if (!no_body)
-            h2_write(call->stream, a->body, true);
-        conn_touch(c);
+            net_write(call->stream, a->body, true);
         return;
     }
-    bool keep = http1_keep_alive(c->http1) && !call->node->state.stopping;
-    http1_respond(c->http1, a->status, headers + 1, n, a->body, keep, conn_output(c));
-    c->closing = c->closing || !keep;
-    c->since_ms = loop_now_ms(call->node->loop);
-    http1_next(c->http1);
+    bool keep = c->net.keep_alive && !call->node->state.stopping;
+    net_answer(&c->net, a->status, headers + 1, n, a->body, keep);
     call_gone(call);
 }
 
@@ -324,26 +306,27 @@ void call_text(struct call *call, struct span text)
         call_own_text(call, text);
         return;
     }
-    if (call->node->machine.regions && !c->ws)
+    if (call->node->machine.regions && !c->net.websocket)
         text = call_event_id(call, text);
-    if (c->ws)
-        ws_send(c->ws, text, conn_output(c));
-    else if (call->stream)
-        h2_write(call->stream, text, false);
+    call_write_text(call, text);
+}
+
+void call_write_text(struct call *call, struct span text)
+{
+    if (call->stream)
+        net_write(call->stream, text, false);
     else
-        http1_chunk(text, conn_output(c));
-    conn_touch(c);
+        net_text(&call->conn->net, text, SPAN_NONE);
 }
 
 bool call_is_websocket(const struct call *call)
 {
-    return call->conn->ws != NULL;
+    return call->conn->net.websocket;
 }
 
 void call_websocket_text(struct call *call, struct span head, struct span tail)
 {
-    struct conn *c = call->conn;
-    ws_send_two(c->ws, head, tail, conn_output(c));
+    net_text(&call->conn->net, head, tail);
 }
 
 /* The end of a stream of texts, by our wish. */
@@ -354,16 +337,10 @@ void call_end_texts(struct call *call)
         return;
     call->ended = true;
     call_settle(call);
-    if (c->ws) {
-        (call->node->state.stopping ? ws_leave : ws_end)(c->ws, conn_output(c));
-        c->since_ms = loop_now_ms(call->node->loop);
-    } else if (call->stream) {
-        h2_write(call->stream, SPAN_NONE, true);
-    } else {
-        http1_end(conn_output(c));
-        c->closing = true;
-    }
-    conn_touch(c);
+    if (call->stream)
+        net_write(call->stream, SPAN_NONE, true);
+    else
+        net_end_texts(&c->net, call->node->state.stopping);
 }
 
 void call_end(struct call *call, enum err e)
@@ -853,7 +830,16 @@ static void reflect(struct call *call, struct span message)
     buf_close(&answer);
 }
 
-void call_message(struct call *call, struct span message)
+static void take_decoded(struct call *call, struct request *r, struct span message)
+{
+    struct node *n = call->node;
+    if (message.len > (size_t)n->params.request_bytes_max && request_writes(r))
+        call_end(call, ERR_REQUEST_TOO_LARGE);
+    else if (!n->machine.regions || !n->parts.doors->regions->message(call, r, message))
+        call_take(call, r, message);
+}
+
+void call_message(struct call *call, struct span message, struct request *decoded)
 {
     struct node *n = call->node;
     enum grpc_kind kind = call->method->kind;
@@ -880,20 +866,20 @@ void call_message(struct call *call, struct span message)
         call_own_message(call, message);
         return;
     }
-    call_decode(call, message);
+    if (decoded)
+        take_decoded(call, decoded, message);
+    else
+        call_decode(call, message);
 }
 
 void call_decode(struct call *call, struct span message)
 {
     struct request r;
-    struct node *n = call->node;
-    enum err e = etcd_decode(call->method, message, &n->turn, &r);
-    if (e == ERR_OK && message.len > (size_t)n->params.request_bytes_max && request_writes(&r))
-        e = ERR_REQUEST_TOO_LARGE;
-    if (e != ERR_OK)
+    enum err e = etcd_decode(call->method, message, &call->node->turn, &r);
+    if (e == ERR_OK)
+        take_decoded(call, &r, message);
+    else
         call_end(call, e);
-    else if (!n->machine.regions || !n->parts.doors->regions->message(call, &r, message))
-        call_take(call, &r, message);
 }
 
 /* The caller waits no longer. What is in the log already goes on; nobody hears of it here. */

@@ -47,10 +47,7 @@ struct span call_event_id(struct call *call, struct span event)
     if (!events || !self.len || !span_starts(event, id))
         return event;
     snprintf(head, sizeof(head), "id: %.*s:", (int)self.len, (const char *)self.data);
-    if (call->stream)
-        h2_write(call->stream, span_text(head), false);
-    else
-        http1_chunk(span_text(head), conn_output(call->conn));
+    call_write_text(call, span_text(head));
     return span_from(event, id.len);
 }
 

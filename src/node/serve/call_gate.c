@@ -20,7 +20,7 @@ struct gate {
 
 static bool gathers(const struct call *call)
 {
-    return !call->conn->ws &&
+    return !call_is_websocket(call) &&
            (!gateway_streams(call->method) || call->method->kind == GRPC_KEEP_ALIVE);
 }
 
@@ -57,7 +57,7 @@ void call_gate_end(struct call *call)
 {
     struct gate *g = call->gate;
     gateway_write(call->method, buf_all(&g->message), &g->text);
-    if (!call->conn->ws && gateway_streams(call->method))
+    if (!call_is_websocket(call) && gateway_streams(call->method))
         buf_u8(&g->text, '\n');
     if (!gathers(call))
         send_line(call);
@@ -67,10 +67,10 @@ void call_gate_end(struct call *call)
 void call_gate_part(struct call *call, enum gateway_part part)
 {
     struct gate *g = call->gate;
-    bool streams = !call->conn->ws && (call->stream || http1_can_stream(call->conn->http1));
+    bool streams = !call_is_websocket(call) && call_can_stream(call);
     gateway_write_part(call->method, buf_all(&g->message), part, &g->text);
     buf_shrink(&g->message, KEEP_BYTES);
-    if (streams || (call->conn->ws && part == GATEWAY_TAIL))
+    if (streams || (call_is_websocket(call) && part == GATEWAY_TAIL))
         send_line(call);
 }
 
@@ -81,7 +81,7 @@ void call_gate_finish(struct call *call, int code, const char *text)
     if (call->begun) {
         if (code) {
             gateway_error(code, text, stream, &g->text);
-            if (!call->conn->ws)
+            if (!call_is_websocket(call))
                 buf_u8(&g->text, '\n');
             send_line(call);
         }
@@ -142,7 +142,7 @@ static void take(struct call *call, struct span json)
     else if (message.len > (size_t)n->params.request_bytes_max + SLACK_BYTES)
         call_end(call, ERR_MESSAGE_TOO_LARGE);
     else
-        call_message(call, buf_all(&message));
+        call_message(call, buf_all(&message), NULL);
     buf_close(&message);
 }
 
@@ -173,7 +173,7 @@ static void all_taken(struct call *call)
 void call_gate_go_on(struct call *call)
 {
     struct gate *g = call->gate;
-    if (g->feeding || call->conn->ws || login_waits(call))
+    if (g->feeding || call_is_websocket(call) || login_waits(call))
         return;
     g->feeding = true;
     do {
@@ -189,7 +189,7 @@ void call_gate_go_on(struct call *call)
 
 static void known(struct call *call)
 {
-    if (!call->conn->ws) {
+    if (!call_is_websocket(call)) {
         call_gate_go_on(call);
         return;
     }
@@ -208,15 +208,13 @@ const struct work_ops call_gate_door = { .known = known,
                                          .read = call_read,
                                          .replied = call_answer_method };
 
-static void on_websocket_message(void *context, struct span text)
+static void on_websocket_message(struct call *call, struct span text)
 {
-    struct conn *c = context;
-    struct call *call = c->call;
-    if (!call || call->ended || (!gateway_listens(call->method) && call->gate->messages++))
+    if (call->ended || (!gateway_listens(call->method) && call->gate->messages++))
         return;
     if (!login_waits(call)) {
         take(call, text);
-    } else if (call->body.len + text.len < c->node->state.serve->http1_limits.body_bytes_max) {
+    } else if (call->body.len + text.len < call->node->state.serve->body_bytes_max) {
         buf_span(&call->body, text);
         buf_u8(&call->body, '\n');
     } else {
@@ -245,7 +243,7 @@ void call_open_gate(struct call *call, const struct http_request *r)
     buf_open(&call->gate->message, &call->node->alloc);
     buf_open(&call->gate->text, &call->node->alloc);
     call->method = method;
-    if (!gathers(call) && !websocket && !call->stream && !http1_can_stream(call->conn->http1)) {
+    if (!gathers(call) && !websocket && !call_can_stream(call)) {
         call_refuse_protocol(call);
         return;
     }

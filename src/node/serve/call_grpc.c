@@ -1,53 +1,67 @@
 /* Calls over HTTP/2: streams of gRPC's messages, and whole requests of the other doors. */
 #include "node/serve/serve_int.h"
+#include <stddef.h>
 #include <stdio.h>
 
-static void take_data(struct call *call, struct span data)
+static struct call *call_of(struct net_stream *s)
 {
-    struct span message;
-    bool got = true;
-    size_t max = (size_t)call->node->params.request_bytes_max + SLACK_BYTES;
-    while (got && !call->ended) {
-        enum err e = grpc_reader_next(&call->reader, &data, max, &message, &got);
-        if (e == ERR_MESSAGE_TOO_LARGE) {
-            call_finish(call, 8, "grpc: received message larger than max");
-            return;
-        }
-        if (e != ERR_OK) {
-            call_end(call, e);
-            return;
-        }
-        if (got)
-            call_message(call, message);
-    }
+    return (struct call *)((char *)s - offsetof(struct call, own_stream));
+}
+
+struct net_stream *call_on_stream(struct net_conn *c)
+{
+    struct call *call = call_new(conn_of(c));
+    return call->stream = &call->own_stream;
 }
 
 /* Beyond what others may send: a file to import, as over HTTP/1.1. */
 static void take_large(struct call *call, struct span data)
 {
-    const struct http1_large *large = &call->node->state.serve->large;
-    if (call->method || !span_is(call->http.path, large->path) ||
-        call->body.len + data.len > large->body_bytes_max)
+    const struct serve *s = call->node->state.serve;
+    if (!span_is(call->http.path, REST_LARGE_PATH) ||
+        call->body.len + data.len > REST_LARGE_BYTES_MAX)
         call_too_large(call);
-    else if (*large->used > large->used_max)
+    else if (net_memory(s->net) > s->queue_bytes_max)
         call_end(call, ERR_OVERLOADED);
     else
         buf_span(&call->body, data);
 }
 
-/* A whole request of HTTP waits for its end, messages for who asks to be known. */
-static void on_data(void *context, struct h2_stream *s, struct span data)
+/* A whole request of HTTP waits for its end. */
+void call_on_data(struct net_stream *s, struct span data)
 {
-    struct conn *c = context;
-    struct call *call = h2_stream_user(s);
-    if (!call || call->ended)
+    struct call *call = call_of(s);
+    if (call->ended)
         return;
-    if (call->method && !login_waits(call))
-        take_data(call, data);
-    else if (call->body.len + data.len <= c->node->state.serve->http1_limits.body_bytes_max)
+    if (call->body.len + data.len <= call->node->state.serve->body_bytes_max)
         buf_span(&call->body, data);
     else
         take_large(call, data);
+}
+
+/* Messages wait for the caller's identity to be known, each behind its length. */
+void call_on_message(struct net_stream *s, struct span message, struct request *decoded)
+{
+    struct call *call = call_of(s);
+    if (call->ended)
+        return;
+    if (!login_waits(call)) {
+        call_message(call, message, decoded);
+    } else if (call->body.len + message.len < call->node->state.serve->body_bytes_max) {
+        buf_u32(&call->body, (uint32_t)message.len);
+        buf_span(&call->body, message);
+    } else {
+        call_too_large(call);
+    }
+}
+
+void call_on_broken(struct net_stream *s, enum err e)
+{
+    struct call *call = call_of(s);
+    if (e == ERR_MESSAGE_TOO_LARGE && !call->ended)
+        call_finish(call, 8, "grpc: received message larger than max");
+    else
+        call_end(call, e);
 }
 
 static void end_of_messages(struct call *call)
@@ -62,12 +76,9 @@ static void end_of_messages(struct call *call)
     }
 }
 
-static void on_end(void *context, struct h2_stream *s)
+void call_on_end(struct net_stream *s)
 {
-    struct call *call = h2_stream_user(s);
-    (void)context;
-    if (!call)
-        return;
+    struct call *call = call_of(s);
     call->input_over = true;
     if (call->ended || login_waits(call))
         return;
@@ -82,8 +93,11 @@ static void on_end(void *context, struct h2_stream *s)
 static void known(struct call *call)
 {
     struct buf kept = call->body;
+    struct span rest = buf_all(&kept), message;
+    uint32_t len;
     buf_open(&call->body, &call->node->alloc);
-    take_data(call, buf_all(&kept));
+    while (!call->ended && span_u32(&rest, &len) && span_take(&rest, len, &message))
+        call_message(call, message, NULL);
     buf_close(&kept);
     if (call->input_over && !call->ended)
         end_of_messages(call);
@@ -93,13 +107,9 @@ const struct work_ops call_grpc_door = { .known = known,
                                          .read = call_read,
                                          .replied = call_answer_method };
 
-static void on_close(void *context, struct h2_stream *s, uint32_t code)
+void call_on_closed(struct net_stream *s)
 {
-    struct call *call = h2_stream_user(s);
-    (void)context, (void)code;
-    if (!call)
-        return;
-    call_gone(call);
+    call_gone(call_of(s));
 }
 
 static void keep_http(struct call *call, const struct http_request *head)
@@ -118,18 +128,19 @@ static void keep_http(struct call *call, const struct http_request *head)
     call->head_only = span_is(head->method, "HEAD");
 }
 
-static void open_grpc(struct call *call, const struct http_request *head)
+static void open_grpc(struct call *call, const struct http_request *head,
+                      const struct grpc_method *method)
 {
     bool served = call->conn->serves & SERVES_GRPC;
     call->door.ops = &call_grpc_door;
-    call->method = served ? grpc_method_find(head->path) : NULL;
+    call->method = served ? method : NULL;
     if (!call->method) {
         char text[256];
         int len = (int)(head->path.len < 150 ? head->path.len : 150);
         snprintf(text, sizeof(text),
                  served ? "unknown method %.*s" : "no gRPC at this address: %.*s", len,
                  (const char *)head->path.data);
-        grpc_finish(call->stream, false, 12, text);
+        net_grpc_finish(call->stream, &(struct net_status){ .code = 12, .text = text });
         call->ended = true;
         return;
     }
@@ -137,23 +148,15 @@ static void open_grpc(struct call *call, const struct http_request *head)
     if (e != ERR_OK) {
         call_end(call, e);
     } else if (call->watch) {
-        grpc_respond(call->stream); /* clients wait for the head before they count on the stream */
+        net_grpc_respond(call->stream); /* clients wait for the head before they count on it */
         call->begun = true;
     }
 }
 
-static void on_request(void *context, struct h2_stream *s, const struct http_request *head)
+void call_on_head(struct net_stream *s, const struct net_head *head)
 {
-    struct conn *c = context;
-    struct call *call = call_new(c, s);
-    h2_stream_set_user(s, call);
-    conn_touch(c);
-    if (grpc_is(head))
-        open_grpc(call, head);
+    if (head->grpc)
+        open_grpc(call_of(s), head->http, head->method);
     else
-        keep_http(call, head);
+        keep_http(call_of(s), head->http);
 }
-
-const struct h2_events call_h2_events = {
-    .on_request = on_request, .on_data = on_data, .on_end = on_end, .on_close = on_close
-};

@@ -6,38 +6,11 @@
 #include "node/serve/serve_int.h"
 #include "node/serve/page.h"
 #include "base/check.h"
-#include <stdio.h>
-#include <time.h>
-
-struct http_header call_date(struct node *n)
-{
-    struct tm utc;
-    time_t now = (time_t)(loop_wall_ms(n->loop) / 1000);
-    if (now != n->state.serve->date_s) {
-        gmtime_r(&now, &utc);
-        strftime(n->state.serve->date, sizeof(n->state.serve->date), "%a, %d %b %Y %H:%M:%S GMT",
-                 &utc);
-        n->state.serve->date_s = now;
-    }
-    return (struct http_header){ SPAN("date"), span_text(n->state.serve->date) };
-}
 
 static const struct http_header sse_headers[] = {
     { { (const uint8_t *)"content-type", 12 }, { (const uint8_t *)"text/event-stream", 17 } },
     { { (const uint8_t *)"cache-control", 13 }, { (const uint8_t *)"no-store", 8 } },
 };
-
-static void on_websocket_message(void *context, struct span text)
-{
-    (void)context, (void)text; /* what to watch stands in the request; nothing more is asked */
-}
-
-static void on_push_message(void *context, struct span text)
-{
-    struct conn *c = context;
-    if (c->call)
-        c->node->parts.doors->subscribe_message(c->call, text);
-}
 
 static const struct http_header newer_http[] = {
     { { (const uint8_t *)"upgrade", 7 }, { (const uint8_t *)"HTTP/1.1", 8 } },
@@ -70,25 +43,23 @@ void call_refuse_protocol(struct call *call)
 
 bool call_begin_websocket(struct call *call, const struct http_request *r,
                           const struct ws_limits *limits, const char *protocol,
-                          void (*on_message)(void *context, struct span text))
+                          void (*on_text)(struct call *call, struct span text))
 {
     struct conn *c = call->conn;
-    struct node *n = call->node;
-    enum err e = call->stream ? ERR_BAD_REQUEST : ws_accept(r, protocol, conn_output(c));
+    struct buf accept;
+    buf_open(&accept, &call->node->alloc);
+    enum err e = call->stream ? ERR_BAD_REQUEST : ws_accept(r, protocol, &accept);
     if (e == ERR_UPGRADE_REQUIRED) {
         refuse_protocol(call, known_websocket, 3, "the version of WebSocket here is 13");
-        return false;
-    }
-    if (e != ERR_OK) {
+    } else if (e != ERR_OK) {
         call_refuse_http(call, e, "this is not a WebSocket handshake (RFC 6455)");
-        return false;
+    } else {
+        net_begin_websocket(&c->net, buf_all(&accept), limits);
+        c->on_text = on_text;
+        call->begun = true;
     }
-    c->ws = ws_open(&n->alloc, limits, on_message, c);
-    c->protocol = CONN_WEBSOCKET;
-    c->since_ms = loop_now_ms(n->loop);
-    call->begun = true;
-    conn_touch(c);
-    return true;
+    buf_close(&accept);
+    return e == ERR_OK;
 }
 
 void call_begin_texts(struct call *call, const struct http_header *own, size_t n)
@@ -97,34 +68,31 @@ void call_begin_texts(struct call *call, const struct http_header *own, size_t n
     struct http_header headers[1 + CALL_HEADERS_MAX] = { { SPAN(":status"), SPAN("200") } };
     n = call_headers(call, own, n, headers + 1);
     if (call->stream)
-        h2_respond(call->stream, headers, 1 + n, false);
+        net_respond(call->stream, headers, 1 + n, false);
     else
-        http1_begin(c->http1, 200, headers + 1, n, conn_output(c));
+        net_begin_chunks(&c->net, headers + 1, n);
     call->begun = true;
-    conn_touch(c);
 }
 
 static bool begin_watch(struct call *call, const struct http_request *r)
 {
-    struct conn *c = call->conn;
     bool push = call->rest->kind == REST_PUSH;
     if (call_is_own(call)) {
         call->rest->form = REST_WEBSOCKET; /* each event is one object */
-        grpc_respond(call->stream);
+        net_grpc_respond(call->stream);
         call->begun = true;
-        conn_touch(c);
         return true;
     }
     if (ws_wanted(r))
         return call_begin_websocket(call, r, &call->node->state.serve->ws_limits, NULL,
-                                    push ? on_push_message : on_websocket_message);
+                                    push ? call->node->parts.doors->subscribe_message : NULL);
     if (push && call->rest->push->ask != PUSH_SUBSCRIBE && !call->rest->push->client.len &&
         !call->rest->labels.len) {
         call_refuse_http(call, ERR_BAD_REQUEST,
                          "give key, prefix, flags or topic, or client, or come as a WebSocket");
         return false;
     }
-    if (!call->stream && !http1_can_stream(c->http1)) {
+    if (!call_can_stream(call)) {
         call_refuse_protocol(call);
         return false;
     }
@@ -141,7 +109,7 @@ static const struct http_header file_headers[] = {
 static void begin_download(struct call *call)
 {
     struct node *n = call->node;
-    if (!call->stream && !http1_can_stream(call->conn->http1)) {
+    if (!call_can_stream(call)) {
         call_refuse_protocol(call);
         return;
     }
@@ -191,22 +159,12 @@ static enum err may_stream(struct call *call)
     return e == ERR_OK && stands ? n->parts.doors->stream_admit(call) : e;
 }
 
-const char *call_body_limit(struct node *n)
-{
-    char text[200];
-    snprintf(text, sizeof(text),
-             "a request may have %lld bytes (request-bytes-max, and some more), a file to import "
-             "%d MiB",
-             (long long)n->params.request_bytes_max + SLACK_BYTES, REST_LARGE_BYTES_MAX >> 20);
-    return arena_text(&n->turn, span_text(text));
-}
-
 void call_too_large(struct call *call)
 {
     if (call->method)
         call_end(call, ERR_BODY_TOO_LARGE);
     else
-        call_refuse_http(call, ERR_BODY_TOO_LARGE, call_body_limit(call->node));
+        call_refuse_http(call, ERR_BODY_TOO_LARGE, call->node->state.serve->body_limit);
 }
 
 void call_open_rest(struct call *call, const struct http_request *r)
@@ -250,7 +208,7 @@ void call_open_rest(struct call *call, const struct http_request *r)
         return;
     }
     if (r->body.len > (size_t)n->params.request_bytes_max + SLACK_BYTES &&
-        !span_is(r->path, n->state.serve->large.path)) {
+        !span_is(r->path, REST_LARGE_PATH)) {
         call_too_large(call);
         return;
     }
@@ -301,10 +259,9 @@ static void begin_push(struct call *call)
 {
     struct conn *c = call->conn;
     call->node->parts.doors->subscribe(call);
-    if (!c->ws)
+    if (!c->net.websocket)
         return;
-    http1_close(c->http1);
-    c->http1 = NULL;
+    net_forget_request(&c->net);
     call->http = (struct http_request){ .body = SPAN_NONE };
     call->node->parts.doors->subscribe_stands(call);
 }
@@ -434,11 +391,4 @@ void call_download_end(struct call *call, enum err e)
         return;
     }
     call_break_off(call);
-}
-
-void call_http1(struct conn *c, const struct http_request *r)
-{
-    struct call *call = call_new(c, NULL);
-    c->call = call;
-    call_open_rest(call, r);
 }

@@ -3,16 +3,10 @@
 #include "core/mesh/mesh.h"
 #include "node/serve/serve_int.h"
 
-static bool accepts(void *context, struct span certificate)
-{
-    struct node *n = context;
-    return n->parts.doors->mesh_login(n, certificate, NULL) > 0;
-}
-
 void listen_trust_mesh(struct node *n, struct span roots)
 {
     if (n->state.serve->tls)
-        tls_context_mesh(n->state.serve->tls, roots, accepts, n);
+        tls_context_mesh(n->state.serve->tls, roots);
     /* Over some seconds, because each connection costs the check of a signature. */
     int64_t at_ms = loop_wall_ms(n->loop);
     for (struct conn *c = n->state.serve->conns; c; c = c->next)
@@ -22,19 +16,28 @@ void listen_trust_mesh(struct node *n, struct span roots)
         }
 }
 
-bool conn_certify(struct conn *c)
+static bool judge(struct conn *c)
 {
-    struct node *n = c->node;
-    struct buf pem, *user = &c->from.author;
-    buf_open(&pem, &n->alloc);
-    buf_reset(user);
-    c->from.mesh = tls_peer_mesh(c->tls, &pem);
-    if (c->from.mesh)
-        c->mesh_until_ms = n->parts.doors->mesh_login(n, buf_all(&pem), user);
-    else
-        tls_peer_name(c->tls, user);
-    if (!c->from.mesh && span_starts(buf_all(user), SPAN(MESH_USER)))
-        buf_reset(user); /* no other authority can name a service */
-    buf_close(&pem);
-    return !c->from.mesh || c->mesh_until_ms > 0;
+    buf_reset(&c->from.author);
+    c->mesh_until_ms =
+        c->node->parts.doors->mesh_login(c->node, buf_all(&c->certificate), &c->from.author);
+    return c->mesh_until_ms > 0;
+}
+
+bool conn_certify(struct conn *c, bool mesh, struct span peer)
+{
+    c->from.tls = true;
+    c->from.mesh = mesh;
+    if (mesh)
+        buf_span(&c->certificate, peer);
+    else if (!span_starts(peer, SPAN(MESH_USER))) /* no other authority can name a service */
+        buf_span(&c->from.author, peer);
+    return !mesh || judge(c);
+}
+
+void conn_sweep_mesh(struct node *n)
+{
+    for (struct conn *c = n->state.serve->conns; c; c = c->next)
+        if (c->from.mesh && loop_wall_ms(n->loop) >= c->mesh_until_ms && !judge(c))
+            net_drop(&c->net);
 }

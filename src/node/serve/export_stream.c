@@ -29,7 +29,7 @@ bool export_stream_begin(struct call *call, const struct reply *reply)
         call_refuse_http(call, ERR_ANSWER_TOO_LARGE, "ask the home itself for so large an export");
         return true;
     }
-    if (!call->head_only && !call->stream && !http1_can_stream(call->conn->http1)) {
+    if (!call->head_only && !call_can_stream(call)) {
         call_refuse_protocol(call);
     } else if (call->head_only) {
         struct http_answer a = { .status = 200, .header_count = 1 };

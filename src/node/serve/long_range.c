@@ -230,26 +230,26 @@ static void begin_message(struct long_range *x)
         p->tail = kept(x, &b);
         size += p->head.len + p->size + p->tail.len;
     }
-    buf_close(&b);
     x->told = true;
     n->metrics.methods[call->method->number].sent++;
-    if (call->gate)
-        return;
-    if (!call->begun)
-        grpc_respond(call->stream);
-    call->begun = true;
-    grpc_message_head(h2_write_begin(call->stream), size);
+    if (!call->gate) {
+        if (!call->begun)
+            net_grpc_respond(call->stream);
+        call->begun = true;
+        grpc_message_head(&b, size);
+        net_write(call->stream, buf_all(&b), false);
+    }
+    buf_close(&b);
 }
 
 static void put(struct long_range *x, enum gateway_part part, struct span bytes)
 {
     struct call *call = x->call;
-    buf_span(call->gate ? call_gate_begin(call) : h2_write_begin(call->stream), bytes);
     if (call->gate) {
+        buf_span(call_gate_begin(call), bytes);
         call_gate_part(call, part);
     } else {
-        h2_write_end(call->stream, false);
-        conn_touch(call->conn);
+        net_write(call->stream, bytes, false);
     }
 }
 

@@ -4,13 +4,12 @@
 
 struct call *relay_open(struct node *n, struct relay *r, struct span user)
 {
-    struct call *call = call_new(&(struct conn){ .node = n }, NULL);
+    struct call *call = call_new(&(struct conn){ .node = n });
     struct conn *c = call->conn = ARENA_NEW(&call->arena, struct conn);
-    /* It counts as dirty for ever, so it is never queued to be flushed. */
-    *c = (struct conn){ .node = n, .relay = r, .call = call, .dirty = true };
+    *c = (struct conn){ .node = n, .relay = r, .call = call };
     c->from = (struct origin){ .fd = -1, .local = true, .relayed = true };
     call->from = &c->from;
-    buf_open(&c->out, &n->alloc);
+    buf_open(&c->relayed, &n->alloc);
     buf_open(&c->from.author, &n->alloc);
     buf_span(&c->from.author, user);
     return call;
@@ -28,7 +27,7 @@ static void run_method(struct call *call)
     call->http.method = SPAN("POST");
     enum err e = call_begin(call, &call->http);
     if (e == ERR_OK)
-        call_message(call, call->http.body);
+        call_message(call, call->http.body, NULL);
     else
         call_end(call, e);
 }
@@ -55,11 +54,11 @@ void relay_answer(struct call *call, const struct http_answer *a)
     admit_conn_sent(c);
     login_conn_close(&c->from);
     buf_close(&c->from.author);
-    buf_close(&c->out);
+    buf_close(&c->relayed);
 }
 
 void relay_finish(struct call *call, int code, const char *text)
 {
-    struct span body = code ? span_text(text) : buf_all(&call->conn->out);
+    struct span body = code ? span_text(text) : buf_all(&call->conn->relayed);
     relay_answer(call, &(struct http_answer){ .status = RELAY_GRPC_OK + code, .body = body });
 }

@@ -1,11 +1,12 @@
 /* The parts of a node that clients speak to: connections, and calls on them. */
 #include "node/serve/serve_int.h"
+#include <stdio.h>
 #include <unistd.h>
 #include "node/replica/replica.h"
 
 bool conn_sent(const struct node *n)
 {
-    return n->state.serve->sent_in_turn > 0;
+    return net_sent(n->state.serve->net);
 }
 
 int64_t conn_count(const struct node *n)
@@ -85,34 +86,50 @@ static int64_t queue_bound(const struct params *p)
 static void open_limits(struct node *n)
 {
     const struct params *p = &n->params;
+    struct serve *s = n->state.serve;
     /* As large as a gRPC message may be, in base64, and what stands around it. */
-    size_t gate = ((size_t)p->request_bytes_max + SLACK_BYTES) / 3 * 4 + GATE_EXTRA_BYTES;
-    h2_limits_default(&n->state.serve->h2_limits);
-    n->state.serve->h2_limits.streams_max = (uint32_t)p->streams_max;
-    n->state.serve->h2_limits.ping_gap_ms = p->grpc_keepalive_min_time_ms;
-    n->state.serve->http1_limits = (struct http1_limits){ .head_bytes_max = 64 << 10,
-                                                          .headers_max = 100,
-                                                          .body_bytes_max = gate,
-                                                          .large = &n->state.serve->large };
-    n->state.serve->ws_limits.message_bytes_max = WS_MESSAGE_BYTES;
-    n->state.serve->gate_ws_limits.message_bytes_max = gate;
-    n->state.serve->answer_bytes_max = (size_t)answer_bound(p);
-    n->state.serve->queue_bytes_max = (size_t)queue_bound(p);
-    n->state.serve->large = (struct http1_large){ .path = REST_LARGE_PATH,
-                                                  .body_bytes_max = REST_LARGE_BYTES_MAX,
-                                                  .used = &n->alloc.used,
-                                                  .used_max = n->state.serve->queue_bytes_max };
+    s->body_bytes_max = ((size_t)p->request_bytes_max + SLACK_BYTES) / 3 * 4 + GATE_EXTRA_BYTES;
+    snprintf(s->body_limit, sizeof(s->body_limit),
+             "a request may have %lld bytes (request-bytes-max, and some more), a file to import "
+             "%d MiB",
+             (long long)p->request_bytes_max + SLACK_BYTES, REST_LARGE_BYTES_MAX >> 20);
+    s->ws_limits.message_bytes_max = WS_MESSAGE_BYTES;
+    s->gate_ws_limits.message_bytes_max = s->body_bytes_max;
+    s->answer_bytes_max = (size_t)answer_bound(p);
+    s->queue_bytes_max = (size_t)queue_bound(p);
     conn_limit(n);
+}
+
+static void open_net(struct node *n)
+{
+    struct serve *s = n->state.serve;
+    struct net_options o = {
+        .loop = n->loop,
+        .alloc = &n->alloc,
+        .pool = &n->mem.pool.alloc,
+        .params = &n->params,
+        .events = &conn_events,
+        .http1 = { .head_bytes_max = 64 << 10,
+                   .headers_max = 100,
+                   .body_bytes_max = s->body_bytes_max },
+        .large = { .path = REST_LARGE_PATH,
+                   .body_bytes_max = REST_LARGE_BYTES_MAX,
+                   .used_max = s->queue_bytes_max },
+        .message_bytes_max = (size_t)n->params.request_bytes_max + SLACK_BYTES,
+        .body_limit = s->body_limit,
+    };
+    h2_limits_default(&o.h2);
+    o.h2.streams_max = (uint32_t)n->params.streams_max;
+    o.h2.ping_gap_ms = n->params.grpc_keepalive_min_time_ms;
+    s->net = net_open(&o);
 }
 
 static bool connections_open(struct node *n)
 {
     struct serve *s = n->state.serve = mem_zero(&n->alloc, sizeof(*s));
-    s->dirty_end = &s->dirty;
-    buf_open(&s->output_spare, &n->alloc);
-    s->read_buffer = mem_alloc(&n->alloc, READ_BYTES);
     s->access = (struct gateway_access){ n->params.cors, n->params.host_whitelist };
     open_limits(n);
+    open_net(n);
     return listen_open_tls(n);
 }
 
@@ -123,8 +140,7 @@ static void connections_close(struct node *n)
     download_close(n);
     if (s->tls)
         tls_context_close(s->tls);
-    buf_close(&s->output_spare);
-    mem_free(&n->alloc, s->read_buffer, READ_BYTES);
+    net_close(s->net);
     VEC_CLOSE(&s->range_streams, &n->alloc);
     VEC_CLOSE(&s->exports, &n->alloc);
     VEC_CLOSE(&s->hashings, &n->alloc);
@@ -141,14 +157,14 @@ static void connections_end(struct node *n)
 {
     listen_close(n);
     conn_close_all(n);
-    handshakes_end(n);
 }
 
 static bool connections_turn(struct node *n)
 {
-    conn_turn(n);
+    bool more = net_turn(n->state.serve->net);
+    n->state.room = n->state.room || conn_sent(n);
     call_turn(n);
-    return false;
+    return more;
 }
 
 static void connections_sweep(struct node *n)
@@ -160,6 +176,7 @@ static void connections_sweep(struct node *n)
 
 static void connections_measure(struct node *n, struct gauges *g)
 {
+    net_measure(n->state.serve->net, &n->metrics, g);
     g->connections = (double)n->state.serve->conn_count;
     g->certificate_end_seconds =
         n->state.serve->tls ? (double)tls_context_ends_s(n->state.serve->tls) : 0;

@@ -8,6 +8,7 @@
 #include "base/buf.h"
 #include "io/loop/loop.h"
 #include "node/identity/identity.h"
+#include "node/net/net.h"
 #include "node/replica/replica.h"
 #include "node/serve/admit.h"
 #include "node/serve/doors.h"
@@ -19,7 +20,6 @@
 struct conn;
 struct flagd_call;
 struct gate;
-struct h2_stream;
 struct http_answer;
 struct mcp_call;
 struct node;
@@ -43,11 +43,11 @@ struct call {
     struct call *next_free;           /* gone in this turn */
     struct conn *conn;                /* NULL: gone; waits only for its proposal */
     struct origin *from;              /* of conn; likewise */
-    struct h2_stream *stream;         /* NULL over HTTP/1.1 */
+    struct net_stream *stream;        /* own_stream; NULL over HTTP/1.1 */
     const struct grpc_method *method; /* NULL: REST and the small HTTP answers */
     struct flagd_call *flagd;         /* of a method of flagd's; else NULL */
     struct gate *gate;                /* its messages come and go as JSON; NULL: they do not */
-    struct grpc_reader reader;
+    struct net_stream own_stream;
     struct arena arena; /* REST: request and answer */
     struct rest_call *rest;
     struct mcp_call *mcp;        /* in the arena: the answer is a tool's result. Else NULL */
@@ -61,7 +61,6 @@ struct call {
     struct http_request http;    /* REST over HTTP/2: in the arena, body while it comes */
     struct buf body;             /* REST: of the request; gRPC: a message that waits for its turn */
     struct watch_stream *watch;
-    size_t message_start;
     bool begun; /* response head is sent */
     bool ended; /* the answer is complete */
     bool input_over;

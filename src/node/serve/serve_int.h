@@ -17,21 +17,12 @@
 #include "node/serve/download.h"
 #include "node/serve/evaluation.h"
 #include "node/serve/export_stream.h"
-#include "node/serve/handshake.h"
 #include "node/serve/hashing.h"
 #include "node/serve/long_range.h"
 #include "node/serve/range_stream.h"
 #include "node/serve/serve.h"
-#include "wire/http1/http1.h"
-#include "wire/http2/http2.h"
-#include "wire/websocket/websocket.h"
 
 enum {
-    READ_BYTES = 256 << 10,      /* shared buffer of one read */
-    OUTPUT_BYTES = 1 << 20,      /* of one connection, waiting for its socket; no more is made */
-    SMALL_BYTES = 64 << 10,      /* sent in any turn; connections with more take turns, */
-    SEND_US = 2000,              /* for so long in each turn of the loop */
-    INPUT_BYTES = 1 << 20,       /* of one connection, come but not yet eaten; no more is read */
     WS_MESSAGE_BYTES = 4096,     /* that a REST WebSocket's peer may send; nothing is asked of it */
     GATE_MESSAGES_MAX = 1000,    /* JSON messages in one body */
     GATE_EXTRA_BYTES = 64 << 10, /* of JSON around the largest message's bytes */
@@ -46,13 +37,10 @@ struct serve {
     int64_t refusals_untold;
     bool accept_paused;              /* no descriptor is left: until the next sweep */
     int64_t connections_max;         /* the parameter, or less when the system allows less */
-    struct conn *conns;              /* all, newest first */
-    struct conn *dirty, **dirty_end; /* with something to do at the turn's end */
-    size_t sent_in_turn;             /* bytes, at this turn's end */
+    struct net *net;
+    struct conn *conns; /* all, newest first */
     int64_t conn_count, call_count;
-    struct call *calls_gone;     /* in this turn */
-    struct lingering *lingering; /* linger.c */
-    int64_t lingering_count;
+    struct call *calls_gone; /* in this turn */
     VEC(struct hashing *) hashings;
     VEC(struct evaluation *) evaluations;
     VEC(struct long_range *) readings;
@@ -67,22 +55,15 @@ struct serve {
     bool health_told;            /* to the latter: ready or not */
     VEC(struct download *) downloads;
     struct backups *backups;               /* NULL: backup-dir is not set */
-    struct worker *handshakers[HANDSHAKE_THREADS_MAX];
-    int n_handshakers;
     size_t answer_bytes, answer_bytes_max; /* large answers on their way */
     size_t queue_bytes_max;                /* of alloc */
     bool auth_needed;                      /* a listener asks nobody who it is but by it */
-    struct h2_limits h2_limits;
-    struct http1_limits http1_limits;
-    struct http1_large large; /* files to import */
+    size_t body_bytes_max;                 /* but for files to import */
+    char body_limit[200];                  /* in words */
     struct ws_limits ws_limits, gate_ws_limits;
     struct gateway_access access;
-    uint8_t *read_buffer;    /* of one read, of whichever connection */
-    struct buf output_spare; /* lent to the connection that is being written to */
     bool told_ready;
-    bool secrets_came; /* in this turn */
-    int64_t date_s;    /* whose text date is */
-    char date[32];
+    struct net_date date;
     int64_t age_ms; /* whose text age is */
     char age[24];
     size_t age_len; /* 0: there is none yet */
@@ -108,8 +89,6 @@ struct listener {
     const struct part *own; /* that has the address to itself; else NULL */
 };
 
-/* Names the caller by its certificate. False: it is one of the mesh that is no longer valid. */
-bool conn_certify(struct conn *c);
 bool listen_open_tls(struct node *n); /* false: it is logged why not; so below */
 bool listen_open(struct node *n);
 void listen_sweep(struct node *n); /* reads certificates that have changed */
@@ -118,59 +97,53 @@ void listen_refused(struct node *n, int fd, const char *why);
 
 /* ---- conn.c ---- */
 
-enum conn_protocol { CONN_NEW, CONN_HTTP1, CONN_HTTP2, CONN_WEBSOCKET };
-
 struct conn {
+    struct net_conn net; /* first */
     struct node *node;
-    struct conn *next, *prev, *dirty_next;
+    struct conn *next, *prev;
     struct origin from;
-    enum conn_protocol protocol;
-    bool dirty, closing, gone; /* closing: when all is sent; gone: at the turn's end */
-    bool maybe_tls;            /* nothing has come yet, and the address speaks both */
-    bool heard_all;            /* HTTP/1.1: the peer sends no more, and waits for its answers */
-    bool said_all;             /* we have ended it, not the peer */
-    bool tls_seen, said_goodbye;
     unsigned serves;        /* SERVES_ bits of where it came in */
     const struct part *own; /* that has this address to itself; else NULL */
-    bool secret;            /* a secret came or went through it: what it sends from is wiped */
-    bool large;             /* more waits to be sent than goes in one turn */
-    bool pinged;            /* HTTP/2, WebSocket: since it was last heard */
-    bool unproven;          /* something was sent that may not have arrived */
-    int events;             /* that the loop watches for */
-    /* Accepted, last request ended; HTTP/2, WebSocket: last heard, pinged, told to end. */
-    int64_t since_ms;
-    int64_t mesh_until_ms; /* from.mesh: when its certificate is judged again; since 1970 */
-    struct tls *tls; /* NULL: plain */
-    struct handshake *handshake; /* a thread is using tls */
-    struct relay *relay; /* it has no socket: relay.c. Else NULL */
-    struct h2 *h2;
-    struct http1 *http1;
-    struct ws *ws;
-    struct call *call; /* HTTP/1.1 and WebSocket: the one that is open */
-    struct buf in;     /* came in but not yet eaten */
-    struct buf out;    /* made but not yet taken by the socket, behind what is sent: */
-    size_t out_sent;
-    struct buf plain;       /* TLS: made but not yet encrypted */
+    struct buf certificate; /* from.mesh: as PEM, */
+    int64_t mesh_until_ms;  /* and when it is judged again; since 1970 */
+    struct relay *relay;    /* it has no socket: relay.c. Else NULL */
+    struct buf relayed;     /* of a relay: the message of its answer */
+    struct call *call;      /* HTTP/1.1 and WebSocket: the one that is open */
+    void (*on_text)(struct call *call, struct span text); /* of a WebSocket; NULL: ignored */
     uint8_t client_version; /* a place in metrics.clients, from 1; 0: it has not said */
     size_t answer_bytes;    /* HTTP/1.1: of large answers, until all is sent */
 };
 
+static inline struct conn *conn_of(struct net_conn *net)
+{
+    return (struct conn *)net;
+}
+
+extern const struct net_events conn_events;
 void conn_accept(void *context, int listener, int events);
-void conn_limit(struct node *n);         /* how many there may be */
-void conn_touch(struct conn *c);         /* has something to send */
-struct buf *conn_output(struct conn *c); /* where to write to it */
-size_t conn_queued(const struct conn *c);
-void conn_turn(struct node *n); /* sends what is made, closes what is done */
+void conn_limit(struct node *n); /* how many there may be */
 void conn_sweep(struct node *n);
 void conn_stop_all(struct node *n); /* no new requests */
 
+/* ---- conn_mesh.c ---- */
+
+/* Names the caller by what net_events.secured tells. False: it claims to be of the mesh, and its
+ * certificate is not valid. */
+bool conn_certify(struct conn *c, bool mesh, struct span peer);
+void conn_sweep_mesh(struct node *n); /* drops those whose certificate is no longer valid */
+
+/* ---- call_grpc.c: the events of streams ---- */
+
+struct net_stream *call_on_stream(struct net_conn *c);
+void call_on_head(struct net_stream *s, const struct net_head *head);
+void call_on_data(struct net_stream *s, struct span data);
+void call_on_message(struct net_stream *s, struct span message, struct request *decoded);
+void call_on_broken(struct net_stream *s, enum err e);
+void call_on_end(struct net_stream *s);
+void call_on_closed(struct net_stream *s);
+
 /* ---- call.c: one request and its answer, or one stream of both ---- */
 
-/* The "date" of answers over HTTP (RFC 9110 6.6.1); its text is good until the next turn. */
-struct http_header call_date(struct node *n);
-extern const struct h2_events call_h2_events;
-/* One whole request of HTTP/1.1. */
-void call_http1(struct conn *c, const struct http_request *r);
 void call_turn(struct node *n);     /* frees those that are gone */
 void call_known(struct call *call); /* who asks is: what came meanwhile goes on */
 void call_download_end(struct call *call, enum err e);
@@ -194,7 +167,12 @@ bool status_ready(const struct node *n, const char **why);
 /* False: not one of its paths. */
 bool health_page(struct call *call, const struct http_request *r);
 
-struct call *call_new(struct conn *c, struct h2_stream *s);
+struct call *call_new(struct conn *c);
+
+static inline bool call_can_stream(const struct call *call)
+{
+    return call->stream || call->conn->net.can_stream;
+}
 
 /* ---- doors ---- */
 
@@ -207,25 +185,26 @@ enum err call_held(struct call *call, struct request *r) MUST_CHECK;
 void call_break_off(struct call *call);
 void call_settle(struct call *call); /* lets go of everything but the memory */
 void call_count_refusal(struct node *n, enum err e);
+void call_write_text(struct call *call, struct span text); /* as it is */
 void call_end_texts(struct call *call); /* the end of a stream of texts, by our wish */
 /* A whole request that is not gRPC. */
 void call_open_rest(struct call *call, const struct http_request *r);
 void call_too_large(struct call *call);      /* ends it: its body is */
-const char *call_body_limit(struct node *n); /* how long one may be, in words */
 /* A call of a method begins, whatever carries it: metrics, metadata, what its kind needs. What it
  * is refused with is for the caller to tell. */
 enum err call_begin(struct call *call, const struct http_request *head) MUST_CHECK;
-void call_message(struct call *call, struct span message);       /* one request message of it */
+/* One request message of it. decoded: NULL, or what etcd_decode makes of it. */
+void call_message(struct call *call, struct span message, struct request *decoded);
 /* An answer's own headers and those that every one over HTTP has, in room for CALL_HEADERS_MAX. */
 enum { CALL_HEADERS_MAX = 24 + REGIONAL_HEADERS_MAX };
 size_t call_headers(struct call *call, const struct http_header *own, size_t n,
                     struct http_header *out);
-/* The head of an answer that comes in pieces; over HTTP/1.1, http1_can_stream was asked. */
+/* The head of an answer that comes in pieces; over HTTP/1.1, call_can_stream was asked. */
 void call_begin_texts(struct call *call, const struct http_header *own, size_t n);
-/* False: it was refused. on_message gets the connection. */
+/* False: it was refused. on_text may be NULL. */
 bool call_begin_websocket(struct call *call, const struct http_request *r,
                           const struct ws_limits *limits, const char *protocol,
-                          void (*on_message)(void *context, struct span text));
+                          void (*on_text)(struct call *call, struct span text));
 void call_refuse_protocol(struct call *call); /* 426: a stream needs HTTP/1.1 */
 
 /* ---- relay.c ---- */

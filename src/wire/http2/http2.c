@@ -65,7 +65,7 @@ static void stream_free(struct h2_stream *s)
     mem_free(h->alloc, s, sizeof(*s));
 }
 
-struct h2_stream *stream_of(const struct h2 *h, uint32_t id)
+struct h2_stream *h2_stream_find(const struct h2 *h, uint32_t id)
 {
     struct h2_stream *s = map_get(&h->by_id, id);
     return s && !s->reset ? s : NULL;
@@ -84,6 +84,11 @@ static void close_those_due(struct h2 *h)
 {
     while (h->closing.first)
         stream_close(h->closing.first, h->closing.first->close_code);
+}
+
+uint32_t h2_stream_id(const struct h2_stream *s)
+{
+    return s->id;
 }
 
 void h2_stream_set_user(struct h2_stream *s, void *user)

@@ -63,6 +63,8 @@ bool h2_wants_write(const struct h2 *h);
 bool h2_done(const struct h2 *h); /* nothing to read or write any more */
 size_t h2_streams(const struct h2 *h);
 
+uint32_t h2_stream_id(const struct h2_stream *s);
+struct h2_stream *h2_stream_find(const struct h2 *h, uint32_t id); /* NULL: closed, or reset */
 void h2_stream_set_user(struct h2_stream *s, void *user);
 void *h2_stream_user(const struct h2_stream *s);
 

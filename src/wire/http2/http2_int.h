@@ -38,7 +38,7 @@ enum {
     TABLE_MAX = 4096,     /* of our encoder's dynamic table, and the default (RFC 7541) */
     TABLE_ENTRIES = 16,   /* in it */
     TABLE_VALUE_MAX = 64, /* longer ones are not worth their place */
-    TRAILERS_MAX = 4,
+    TRAILERS_MAX = 8,
     HEADERS_MAX = 32,     /* that we send in one block */
     /* Streams the peer may spoil, or break off without waiting for an answer, at once, and then a
      * second: */
@@ -158,8 +158,7 @@ void list_add(struct list *l, struct h2_stream *s); /* from wherever it stands *
 void list_leave(struct h2_stream *s);
 
 struct h2_stream *stream_open(struct h2 *h, uint32_t id);
-struct h2_stream *stream_of(const struct h2 *h, uint32_t id); /* NULL: not open, or broken off */
-void stream_close(struct h2_stream *s, uint32_t code);        /* on_close, and free */
+void stream_close(struct h2_stream *s, uint32_t code); /* on_close, and free */
 
 /* The last word: streams above the newest one are not answered. */
 void say_goaway(struct h2 *h);

@@ -27,7 +27,7 @@ static void charge(struct h2 *h)
 
 static void stream_fail(struct h2 *h, uint32_t id, uint32_t code)
 {
-    struct h2_stream *s = stream_of(h, id);
+    struct h2_stream *s = h2_stream_find(h, id);
     if (s)
         stream_break(s, code);
     else
@@ -89,7 +89,7 @@ static void take_data(struct h2 *h, const struct frame *f)
     }
     h->owed += size;
     give_room(h, 0, &h->room, &h->owed, h->limits.connection_window);
-    struct h2_stream *s = stream_of(h, f->id);
+    struct h2_stream *s = h2_stream_find(h, f->id);
     if (!s)
         return; /* it is over; the peer may not know yet */
     if (s->heard_all || !s->has_head) {
@@ -158,7 +158,7 @@ static void trailers_heard(struct h2 *h, struct h2_stream *s, const struct head 
 /* A block has to be read whatever becomes of its stream: the next one builds on it. */
 static void take_block(struct h2 *h, uint32_t id, struct span block, bool end)
 {
-    struct h2_stream *s = stream_of(h, id);
+    struct h2_stream *s = h2_stream_find(h, id);
     struct head *head;
     bool begins = h->role == H2_SERVER && id > h->last_id;
     enum err e = head_read(h, block, s && s->has_head, &head);
@@ -235,7 +235,7 @@ static void take_reset(struct h2 *h, const struct frame *f)
         connection_fail(h, H2_PROTOCOL_ERROR);
         return;
     }
-    struct h2_stream *s = stream_of(h, f->id);
+    struct h2_stream *s = h2_stream_find(h, f->id);
     if (!s)
         return;
     if (!s->answered) /* else it has waited for us, as whoever ends a watch does */
@@ -373,7 +373,7 @@ static void take_window(struct h2 *h, const struct frame *f)
         connection_fail(h, H2_PROTOCOL_ERROR);
         return;
     }
-    struct h2_stream *s = stream_of(h, f->id);
+    struct h2_stream *s = h2_stream_find(h, f->id);
     if (!s)
         return;
     s->window += more;

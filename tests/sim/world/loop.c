@@ -76,6 +76,7 @@ struct loop *loop_open(struct alloc *alloc)
     loop->alloc = alloc;
     loop->host = host_here;
     host_here->loop = loop;
+    host_here->runners = NULL;
     return loop;
 }
 
@@ -245,10 +246,12 @@ void loop_run(struct loop *loop, bool (*turn)(void *), void *context, int64_t sp
     if (woken_first)
         call_woken(loop);
     call_ready(loop);
+    runners_deliver(loop->host);
     if (!woken_first)
         call_woken(loop);
     fire_timers(loop);
     loop->more = turn(context);
+    loop->more = runners_turn(loop->host) || loop->more;
     counts[COUNT_TURNS]++;
 }
 

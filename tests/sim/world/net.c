@@ -296,13 +296,13 @@ void net_break_some(int percent)
     }
 }
 
-void net_open(void)
+void network_open(void)
 {
     memset(net_links, 0, sizeof(net_links));
     client_port = 30000;
 }
 
-void net_close(void)
+void network_close(void)
 {
     for (size_t i = 0; i < socks.n; i++)
         if (socks.items[i])

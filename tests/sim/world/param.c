@@ -46,5 +46,6 @@ void world_params(const struct host *h, struct params *out, char *why)
     out->checkpoint_log_percent = setup.checkpoint_percent;
     out->raft_keep_bytes = setup.keep_bytes;
     out->watch_queue_bytes = setup.watch_queue_bytes;
+    out->network_threads = (int64_t)world_below(3); /* anew at each start */
     out->leader_lease_ms = setup.leader_lease_ms;
 }

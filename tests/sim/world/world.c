@@ -147,13 +147,13 @@ void world_open(uint64_t seed, bool tracing)
     host_here = NULL;
     n_hosts = n_nodes = 0;
     check_hook = tell_seed;
-    net_open();
+    network_open();
 }
 
 void world_close(void)
 {
     host_close_all();
-    net_close();
+    network_close();
     VEC_CLOSE(&queue, &world_heap);
     CHECK(world_heap.used == 0);
 }

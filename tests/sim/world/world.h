@@ -80,6 +80,7 @@ struct host {
     bool dark; /* without power: it does not even refuse */
     struct node *node;
     struct loop *loop;
+    struct runner *runners;
     uint64_t generation; /* one process, one number */
     uint64_t noticed;    /* of the one that is known to have ended */
     bool joins;          /* it was added to a cluster that there was */
@@ -120,6 +121,8 @@ bool host_inside(struct host *h, void (*call)(struct host *h, void *context), vo
 void loop_ended(struct host *h);       /* the process is no more; jobs end in their middle */
 bool loop_is_stopped(struct host *h);
 void loop_signal(struct host *h);      /* SIGTERM, within a turn */
+void runners_deliver(struct host *h); /* their letters, to the core */
+bool runners_turn(struct host *h);    /* true: there is more to do at once */
 int64_t loop_next_us(struct host *h);  /* when the next turn should be; INT64_MAX: on an event */
 bool loop_idle(const struct host *h);  /* no job is under way */
 
@@ -132,8 +135,8 @@ struct net_link {
 };
 extern struct net_link net_links[HOSTS_MAX][HOSTS_MAX]; /* from, to */
 
-void net_open(void);
-void net_close(void);
+void network_open(void);
+void network_close(void);
 void net_host_ended(struct host *h, bool power);
 void net_block(const struct host *from, const struct host *to, bool on);
 void net_break_some(int percent); /* of all connections */

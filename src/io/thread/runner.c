@@ -1,0 +1,150 @@
+#include "io/thread/runner.h"
+#include <errno.h>
+#include <poll.h>
+#include <stdatomic.h>
+#include <sys/eventfd.h>
+#include <unistd.h>
+#include "base/check.h"
+#include "io/thread/thread_int.h"
+
+/* The sender pushes onto a stack, and the receiver takes the whole stack at once. Only a push onto
+ * an empty stack rings, so a busy receiver costs the sender no system call. */
+struct mailbox {
+    struct letter *_Atomic posted; /* newest first */
+    struct letter *taken;          /* the receiver's; oldest first */
+    int bell;
+};
+
+struct runner {
+    struct alloc *alloc;
+    struct alloc heap; /* of its loop */
+    struct loop *home, *loop;
+    const struct runner_ops *ops;
+    void *context;
+    pthread_t thread;
+    struct mailbox inbox, outbox;
+};
+
+static void ring(struct mailbox *m)
+{
+    CHECK(eventfd_write(m->bell, 1) == 0);
+}
+
+/* Before the stack is taken: a letter that comes in between rings again. */
+static void silence(struct mailbox *m)
+{
+    eventfd_t count;
+    CHECK(eventfd_read(m->bell, &count) == 0 || errno == EAGAIN);
+}
+
+void mailbox_post(struct mailbox *m, struct letter *l)
+{
+    struct letter *top = atomic_load(&m->posted);
+    do
+        l->next = top;
+    while (!atomic_compare_exchange_weak(&m->posted, &top, l));
+    if (!top)
+        ring(m);
+}
+
+struct letter *mailbox_first(struct mailbox *m)
+{
+    if (m->taken || !atomic_load(&m->posted))
+        return m->taken;
+    for (struct letter *l = atomic_exchange(&m->posted, NULL), *next; l; l = next) {
+        next = l->next;
+        l->next = m->taken;
+        m->taken = l;
+    }
+    return m->taken;
+}
+
+void mailbox_pop(struct mailbox *m)
+{
+    CHECK(m->taken);
+    m->taken = m->taken->next;
+}
+
+static void on_inbox(void *context, int fd, int events)
+{
+    struct runner *r = context;
+    CHECK(fd == r->inbox.bell && events);
+    silence(&r->inbox);
+}
+
+static void on_outbox(void *context, int fd, int events)
+{
+    struct runner *r = context;
+    CHECK(fd == r->outbox.bell && events);
+    silence(&r->outbox);
+    r->ops->mail(r->context);
+    if (mailbox_first(&r->outbox))
+        ring(&r->outbox);
+}
+
+static bool on_turn(void *context)
+{
+    struct runner *r = context;
+    enum runner_next next = r->ops->turn(r->context);
+    if (next == RUNNER_END)
+        loop_stop(r->loop);
+    return next == RUNNER_AGAIN;
+}
+
+static void *run(void *context)
+{
+    struct runner *r = context;
+    loop_run(r->loop, on_turn, r, 0);
+    return NULL;
+}
+
+struct runner *runner_open(struct alloc *alloc, struct loop *home, const char *name,
+                           const struct runner_ops *ops, void *context)
+{
+    struct runner *r = mem_alloc(alloc, sizeof(*r));
+    *r = (struct runner){ .alloc = alloc, .home = home, .ops = ops, .context = context };
+    alloc_heap(&r->heap);
+    r->loop = loop_open(&r->heap);
+    r->inbox.bell = eventfd(0, EFD_CLOEXEC | EFD_NONBLOCK);
+    r->outbox.bell = eventfd(0, EFD_CLOEXEC | EFD_NONBLOCK);
+    loop_watch(r->loop, r->inbox.bell, LOOP_READ, on_inbox, r);
+    loop_watch_patient(home, r->outbox.bell, LOOP_READ, on_outbox, r);
+    ops->open(context, r, r->loop);
+    thread_start(&r->thread, name, run, r);
+    return r;
+}
+
+struct mailbox *runner_inbox(struct runner *r)
+{
+    return &r->inbox;
+}
+
+struct mailbox *runner_outbox(struct runner *r)
+{
+    return &r->outbox;
+}
+
+bool runner_wait(struct runner *r)
+{
+    struct pollfd bell = { .fd = r->inbox.bell, .events = POLLIN };
+    while (!mailbox_first(&r->inbox)) {
+        CHECK(poll(&bell, 1, -1) >= 0 || errno == EINTR);
+        silence(&r->inbox);
+    }
+    return true;
+}
+
+void runner_join(struct runner *r)
+{
+    CHECK(pthread_join(r->thread, NULL) == 0);
+}
+
+void runner_close(struct runner *r)
+{
+    CHECK(!mailbox_first(&r->inbox) && !mailbox_first(&r->outbox));
+    loop_unwatch(r->home, r->outbox.bell);
+    loop_close(r->loop);
+    close(r->inbox.bell);
+    close(r->outbox.bell);
+    mem_free(r->alloc, r, sizeof(*r));
+}

@@ -1,0 +1,132 @@
+/* Batches: their memory, and deep copies into them. */
+#include "node/net/net_thread.h"
+
+enum { SPARES_MAX = 2, KEEP_BYTES = 256 << 10 };
+
+struct batch *batch_open(struct batches *b)
+{
+    if (b->open)
+        return b->open;
+    if (b->spares) {
+        b->open = b->spares;
+        b->spares = b->open->next_spare;
+        b->n_spares--;
+    } else {
+        struct alloc heap;
+        alloc_heap(&heap);
+        b->open = mem_zero(&heap, sizeof(*b->open));
+        b->open->heap = heap;
+        arena_open(&b->open->arena, &b->open->heap);
+        buf_open(&b->open->bytes, &b->open->heap);
+    }
+    b->open->heap.wipes = b->like->wipes;
+    return b->open;
+}
+
+void batch_post(struct batches *b, struct mailbox *to)
+{
+    if (b->open)
+        mailbox_post(to, &b->open->letter);
+    b->open = NULL;
+}
+
+static void batch_free(struct batch *b)
+{
+    arena_close(&b->arena);
+    buf_close(&b->bytes);
+    VEC_CLOSE(&b->records, &b->heap);
+    struct alloc heap = b->heap;
+    mem_free(&heap, b, sizeof(*b));
+}
+
+void batch_recycle(struct batches *b, struct batch *spent)
+{
+    if (b->n_spares == SPARES_MAX || spent->records.cap * sizeof(struct record) > KEEP_BYTES) {
+        batch_free(spent);
+        return;
+    }
+    if (spent->heap.wipes)
+        mem_wipe(spent->bytes.data, spent->bytes.len);
+    buf_shrink(&spent->bytes, KEEP_BYTES);
+    arena_reset(&spent->arena);
+    spent->records.n = spent->replayed = spent->copied = spent->credit = 0;
+    spent->head = NULL;
+    spent->next_spare = b->spares;
+    b->spares = spent;
+    b->n_spares++;
+}
+
+void batches_close(struct batches *b)
+{
+    while (b->open || b->spares) {
+        batch_free(batch_open(b));
+        b->open = NULL;
+    }
+}
+
+/* ---- copies ---- */
+
+struct span batch_copy(struct batch *b, struct span s)
+{
+    b->copied += s.len;
+    return arena_copy(&b->arena, s);
+}
+
+const char *batch_text(struct batch *b, const char *text)
+{
+    return *text ? arena_text(&b->arena, span_text(text)) : "";
+}
+
+static struct span place(uint8_t **at, struct span s)
+{
+    if (s.len)
+        memcpy(*at, s.data, s.len);
+    *at += s.len;
+    return span_of(*at - s.len, s.len);
+}
+
+const struct http_header *batch_headers(struct batch *b, const struct http_header *headers,
+                                        size_t n)
+{
+    size_t size = n * sizeof(*headers);
+    for (size_t i = 0; i < n; i++)
+        size += headers[i].name.len + headers[i].value.len;
+    struct http_header *out = arena_alloc(&b->arena, size);
+    uint8_t *at = (uint8_t *)(out + n);
+    for (size_t i = 0; i < n; i++) {
+        out[i].name = place(&at, headers[i].name);
+        out[i].value = place(&at, headers[i].value);
+    }
+    b->copied += size;
+    return out;
+}
+
+static bool same_head(const struct http_request *a, const struct http_request *b)
+{
+    if (a->header_count != b->header_count || !span_equal(a->path, b->path) ||
+        !span_equal(a->query, b->query) || !span_equal(a->method, b->method) ||
+        !span_equal(a->authority, b->authority))
+        return false;
+    for (size_t i = 0; i < a->header_count; i++)
+        if (!span_equal(a->headers[i].value, b->headers[i].value) ||
+            !span_equal(a->headers[i].name, b->headers[i].name))
+            return false;
+    return true;
+}
+
+const struct net_head *batch_head(struct batch *b, const struct net_head *head)
+{
+    const struct http_request *from = head->http;
+    if (b->head && same_head(b->head->http, from))
+        return b->head;
+    struct net_head *out = arena_alloc(&b->arena, sizeof(*out));
+    struct http_request *http = arena_alloc(&b->arena, sizeof(*http));
+    *http = (struct http_request){ .method = batch_copy(b, from->method),
+                                   .path = batch_copy(b, from->path),
+                                   .query = batch_copy(b, from->query),
+                                   .authority = batch_copy(b, from->authority),
+                                   .headers = batch_headers(b, from->headers, from->header_count),
+                                   .header_count = from->header_count };
+    *out = (struct net_head){ .http = http, .grpc = head->grpc, .method = head->method };
+    return b->head = out;
+}

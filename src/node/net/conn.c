@@ -1,0 +1,151 @@
+/* What the user does with a connection: at once if this thread serves its socket, or else as an
+ * order to the thread that does. */
+#include "node/net/net_thread.h"
+
+static struct record *order_with_headers(struct net_conn *c, enum order_kind kind,
+                                         const struct http_header *headers, size_t n)
+{
+    struct record *r = near_order(c, kind);
+    r->headers = batch_headers(c->thread->batches.open, headers, n);
+    r->n_headers = n;
+    return r;
+}
+
+void net_answer(struct net_conn *c, int status, const struct http_header *headers, size_t n,
+                struct span body, bool keep)
+{
+    struct transport *t = c->transport;
+    if (!t) {
+        struct record *r = order_with_headers(c, ORDER_ANSWER, headers, n);
+        r->number = status;
+        r->data = batch_copy(c->thread->batches.open, body);
+        r->flag = keep;
+        return;
+    }
+    http1_respond(t->http1, status, headers, n, body, keep, transport_output(t));
+    http1_next(t->http1);
+    t->busy = false;
+    t->closing = t->closing || !keep;
+    t->since_ms = loop_now_ms(t->on->loop);
+}
+
+void net_begin_chunks(struct net_conn *c, const struct http_header *headers, size_t n)
+{
+    if (c->transport)
+        http1_begin(c->transport->http1, 200, headers, n, transport_output(c->transport));
+    else
+        order_with_headers(c, ORDER_BEGIN_CHUNKS, headers, n);
+}
+
+void net_begin_websocket(struct net_conn *c, struct span accept, const struct ws_limits *limits)
+{
+    c->websocket = true;
+    if (c->transport) {
+        buf_span(transport_output(c->transport), accept);
+        protocol_begin_websocket(c->transport, limits);
+        return;
+    }
+    struct record *r = near_order(c, ORDER_BEGIN_WEBSOCKET);
+    r->data = batch_copy(c->thread->batches.open, accept);
+    r->limits = limits;
+}
+
+void net_forget_request(struct net_conn *c)
+{
+    if (!c->transport) {
+        near_order(c, ORDER_FORGET_REQUEST);
+        return;
+    }
+    http1_close(c->transport->http1);
+    c->transport->http1 = NULL;
+}
+
+static void order_text(struct net_conn *c, struct span head, struct span tail)
+{
+    struct record *r = near_order(c, ORDER_TEXT);
+    struct buf *bytes = &c->thread->batches.open->bytes;
+    r->number = (int64_t)bytes->len;
+    r->data.len = head.len + tail.len;
+    buf_room(bytes, r->data.len);
+    buf_span(bytes, head);
+    buf_span(bytes, tail);
+    c->written += (int64_t)r->data.len;
+}
+
+void net_text(struct net_conn *c, struct span head, struct span tail)
+{
+    struct transport *t = c->transport;
+    if (!t) {
+        order_text(c, head, tail);
+    } else if (t->ws) {
+        ws_send_two(t->ws, head, tail, transport_output(t));
+    } else {
+        http1_chunk(head, transport_output(t));
+        http1_chunk(tail, transport_output(t));
+    }
+}
+
+void net_end_texts(struct net_conn *c, bool leaving)
+{
+    struct transport *t = c->transport;
+    if (!t) {
+        near_order(c, ORDER_END_TEXTS)->flag = leaving;
+    } else if (t->ws) {
+        (leaving ? ws_leave : ws_end)(t->ws, transport_output(t));
+        t->since_ms = loop_now_ms(t->on->loop);
+    } else {
+        http1_end(transport_output(t));
+        t->closing = true;
+    }
+}
+
+size_t net_queued(const struct net_conn *c)
+{
+    return c->transport ? transport_queued(c->transport) : (size_t)(c->written - c->taken);
+}
+
+void net_await_drain(struct net_conn *c)
+{
+    c->awaits_drain = true;
+    if (c->transport) {
+        transport_touch(c->transport);
+    } else if (c->thread) {
+        near_order(c, ORDER_AWAIT_DRAIN);
+        c->written++; /* a byte that leaves behind all others, so that the thread reports */
+    }
+}
+
+void net_secret(struct net_conn *c)
+{
+    if (c->transport)
+        c->transport->secret = c->transport->on->secrets_came = true;
+    else if (c->thread)
+        near_order(c, ORDER_SECRET);
+}
+
+void net_hang_up(struct net_conn *c)
+{
+    if (c->transport) {
+        c->transport->closing = true;
+        transport_touch(c->transport);
+    } else if (c->thread) {
+        near_order(c, ORDER_HANG_UP);
+    }
+}
+
+void net_drop(struct net_conn *c)
+{
+    c->dropped = true;
+    if (c->transport)
+        transport_drop(c->transport);
+    else
+        near_order(c, ORDER_DROP);
+}
+
+void net_release(struct net_conn *c)
+{
+    if (c->transport)
+        transport_free(c->transport);
+    else
+        near_release(c);
+}

@@ -1,0 +1,186 @@
+/* A network thread's turn: replays the core's orders, sends, and posts its events. */
+#include "base/check.h"
+#include "node/net/net_thread.h"
+
+void far_open(struct far *f, struct runner *runner, struct loop *loop)
+{
+    alloc_heap(&f->heap);
+    pool_open(&f->pool, &f->heap);
+    f->runner = runner;
+    f->batches.like = &f->heap;
+    f->on.options = &f->net->options;
+    f->on.events = &far_events;
+    f->on.flushed = far_report;
+    f->on.loop = loop;
+    f->on.alloc = &f->heap;
+    f->on.pool = &f->pool.alloc;
+    transports_open(&f->on, &f->all_used);
+}
+
+/* ---- orders ---- */
+
+static void adopt(struct far *f, const struct record *r)
+{
+    struct far_conn *c = mem_alloc(&f->heap, sizeof(*c));
+    *c = (struct far_conn){ .core = r->conn, .far = f, .next = f->conns, .link = &f->conns };
+    if (c->next)
+        c->next->link = &c->next;
+    f->conns = c;
+    transport_open(&f->on, &c->local, r->socket);
+}
+
+static void release(struct far_conn *c)
+{
+    CHECK(c->gone);
+    *c->link = c->next;
+    if (c->next)
+        c->next->link = c->link;
+    net_release(&c->local);
+    mem_free(&c->far->heap, c, sizeof(*c));
+}
+
+static struct span bytes_of(const struct batch *b, const struct record *r)
+{
+    return span_of(b->bytes.data + r->number, r->data.len);
+}
+
+static void obey_stream(const struct batch *b, const struct record *r)
+{
+    struct h2_stream *h2 = h2_stream_find(r->far->local.transport->h2, r->stream);
+    if (!h2)
+        return; /* the peer has reset it */
+    struct far_stream *s = h2_stream_user(h2);
+    if (r->kind == ORDER_WRITE) {
+        net_write(&s->local, bytes_of(b, r), r->flag);
+        far_wrote(s, r->data.len);
+    } else if (r->kind == ORDER_GRPC_RESPOND) {
+        net_grpc_respond(&s->local);
+    } else if (r->kind == ORDER_GRPC_FINISH) {
+        net_grpc_finish(&s->local, r->status);
+    } else if (r->kind == ORDER_RESPOND) {
+        net_respond(&s->local, r->headers, r->n_headers, r->flag);
+    } else {
+        net_reset(&s->local);
+    }
+    bool ends = r->flag || r->kind == ORDER_GRPC_FINISH || r->kind == ORDER_RESET;
+    s->forgotten = s->forgotten || (ends && s->local.written <= FORGET_BYTES_MAX);
+}
+
+static void obey_conn(const struct batch *b, const struct record *r)
+{
+    struct net_conn *c = &r->far->local;
+    if (r->kind == ORDER_ANSWER) {
+        net_answer(c, (int)r->number, r->headers, r->n_headers, r->data, r->flag);
+    } else if (r->kind == ORDER_TEXT) {
+        net_text(c, bytes_of(b, r), SPAN_NONE);
+        c->written += (int64_t)r->data.len;
+    } else if (r->kind == ORDER_BEGIN_CHUNKS) {
+        net_begin_chunks(c, r->headers, r->n_headers);
+    } else if (r->kind == ORDER_BEGIN_WEBSOCKET) {
+        net_begin_websocket(c, r->data, r->limits);
+    } else if (r->kind == ORDER_FORGET_REQUEST) {
+        net_forget_request(c);
+    } else if (r->kind == ORDER_END_TEXTS) {
+        net_end_texts(c, r->flag);
+    } else if (r->kind == ORDER_AWAIT_DRAIN) {
+        c->written++;
+        transport_touch(c->transport);
+    } else if (r->kind == ORDER_HANG_UP) {
+        net_hang_up(c);
+    } else {
+        CHECK(r->kind == ORDER_DROP);
+        net_drop(c);
+    }
+}
+
+static void obey(struct far *f, const struct batch *b, const struct record *r)
+{
+    if (r->kind == ORDER_ADOPT)
+        adopt(f, r);
+    else if (r->kind == ORDER_SWEEP)
+        transports_sweep(&f->on);
+    else if (r->kind == ORDER_STOP)
+        transports_stop(&f->on);
+    else if (r->kind == ORDER_END)
+        f->ending = true;
+    else if (r->kind == ORDER_RELEASE)
+        release(r->far);
+    else if (r->kind == ORDER_SECRET)
+        net_secret(&r->far->local);
+    else if (r->far->gone)
+        return; /* the core had not heard of it yet */
+    else if (r->stream)
+        obey_stream(b, r);
+    else
+        obey_conn(b, r);
+}
+
+static void obey_all(struct far *f)
+{
+    struct mailbox *from = runner_inbox(f->runner);
+    for (struct batch *b; (b = (struct batch *)mailbox_first(from)) != NULL;) {
+        f->heap.wipes = f->pool.alloc.wipes = b->heap.wipes;
+        for (size_t i = 0; i < b->records.n && !f->ending; i++)
+            obey(f, b, &b->records.items[i]);
+        CHECK(f->unheard >= b->credit);
+        f->unheard -= b->credit;
+        mailbox_pop(from);
+        batch_recycle(&f->batches, b);
+    }
+}
+
+/* ---- turns ---- */
+
+static void post(struct far *f)
+{
+    if (!f->batches.open)
+        return;
+    bool read_on = f->unheard <= UNHEARD_BYTES_MAX;
+    f->unheard += batch_cost(f->batches.open);
+    if (read_on && f->unheard > UNHEARD_BYTES_MAX)
+        atomic_fetch_add(&f->pauses, 1);
+    batch_post(&f->batches, runner_outbox(f->runner));
+}
+
+static void end(struct far *f)
+{
+    transports_end(&f->on);
+    while (f->conns)
+        release(f->conns);
+    transports_close(&f->on);
+    batches_close(&f->batches);
+    pool_close(&f->pool);
+    CHECK(f->heap.used == 0);
+}
+
+static bool exchange(struct far *f)
+{
+    post(f); /* the core can begin with what was read */
+    obey_all(f);
+    if (f->ending)
+        return false;
+    bool more = transports_turn(&f->on);
+    post(f);
+    return more;
+}
+
+static void share_memory(struct far *f)
+{
+    size_t before = atomic_load_explicit(&f->used, memory_order_relaxed);
+    size_t all = atomic_load_explicit(&f->net->all_used, memory_order_relaxed);
+    atomic_store_explicit(&f->used, f->heap.used, memory_order_relaxed);
+    f->all_used = (all > before ? all - before : 0) + f->heap.used;
+}
+
+enum runner_next far_turn(struct far *f)
+{
+    bool more = exchange(f);
+    while (!f->ending && f->unheard > UNHEARD_BYTES_MAX && runner_wait(f->runner))
+        more = exchange(f);
+    if (f->ending) {
+        end(f);
+        return RUNNER_END;
+    }
+    share_memory(f);
+    return more ? RUNNER_AGAIN : RUNNER_WAIT;
+}

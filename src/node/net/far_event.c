@@ -1,0 +1,177 @@
+/* On a network thread: the events of its transports become records for the core. */
+#include "base/check.h"
+#include "node/net/net_thread.h"
+
+static struct batch *batch_of(struct net_conn *local)
+{
+    return batch_open(&((struct far_conn *)local)->far->batches);
+}
+
+static struct record *tell(struct net_conn *local, enum event_kind kind)
+{
+    struct record *r = batch_add(batch_of(local), kind);
+    r->far = (struct far_conn *)local;
+    r->conn = r->far->core;
+    return r;
+}
+
+static struct record *tell_of(struct net_stream *s, enum event_kind kind)
+{
+    struct record *r = tell(s->conn, kind);
+    r->stream = s->id;
+    return r;
+}
+
+/* ---- connections ---- */
+
+static void on_secured(struct net_conn *c, bool mesh, struct span peer)
+{
+    struct record *r = tell(c, EVENT_SECURED);
+    r->flag = mesh;
+    r->data = batch_copy(batch_of(c), peer);
+}
+
+static void on_refused(struct net_conn *c, const char *why)
+{
+    tell(c, EVENT_REFUSED)->data = span_text(batch_text(batch_of(c), why));
+}
+
+/* Its spans are not copied: the parser leaves them alone until the core has answered or released
+ * the connection. */
+static void on_request(struct net_conn *c, const struct http_request *request)
+{
+    struct record *r = tell(c, EVENT_REQUEST);
+    struct http_request *copy = arena_alloc(&batch_of(c)->arena, sizeof(*copy));
+    *copy = *request;
+    r->request = copy;
+    r->flag = c->keep_alive;
+    r->second_flag = c->can_stream;
+}
+
+static void on_input_over(struct net_conn *c)
+{
+    tell(c, EVENT_INPUT_OVER);
+}
+
+static void on_text(struct net_conn *c, struct span text)
+{
+    tell(c, EVENT_TEXT)->data = batch_copy(batch_of(c), text);
+}
+
+static void on_gone(struct net_conn *c)
+{
+    ((struct far_conn *)c)->gone = true;
+    tell(c, EVENT_GONE);
+}
+
+/* ---- streams ---- */
+
+static struct net_stream *on_stream(struct net_conn *c)
+{
+    struct far_stream *s = mem_zero(c->transport->on->pool, sizeof(*s));
+    return &s->local;
+}
+
+static void on_head(struct net_stream *s, const struct net_head *head)
+{
+    s->id = h2_stream_id(s->h2);
+    ((struct far_stream *)s)->method = head->method;
+    tell_of(s, EVENT_HEAD)->head = batch_head(batch_of(s->conn), head);
+}
+
+static void on_data(struct net_stream *s, struct span data)
+{
+    tell_of(s, EVENT_DATA)->data = batch_copy(batch_of(s->conn), data);
+}
+
+/* A message that cannot be decoded goes on as it is, and the core refuses it. */
+static void on_message(struct net_stream *s, struct span message, struct request *decoded)
+{
+    const struct grpc_method *method = ((struct far_stream *)s)->method;
+    struct batch *b = batch_of(s->conn);
+    struct record *r = tell_of(s, EVENT_MESSAGE);
+    r->data = batch_copy(b, message);
+    if (method->door != GRPC_ETCD || method->kind == GRPC_REFLECTION)
+        return;
+    decoded = arena_alloc(&b->arena, sizeof(*decoded));
+    if (etcd_decode(method, r->data, &b->arena, decoded) == ERR_OK)
+        r->decoded = decoded;
+}
+
+static void on_broken(struct net_stream *s, enum err e)
+{
+    tell_of(s, EVENT_BROKEN)->number = e;
+}
+
+static void on_end(struct net_stream *s)
+{
+    if (!s->finished)
+        tell_of(s, EVENT_END);
+}
+
+static void unlist(struct far_stream *s)
+{
+    *s->link = s->next;
+    if (s->next)
+        s->next->link = s->link;
+    s->link = NULL;
+}
+
+static void on_closed(struct net_stream *local)
+{
+    struct far_stream *s = (struct far_stream *)local;
+    if (s->link)
+        unlist(s);
+    if (!s->forgotten)
+        tell_of(local, EVENT_CLOSED);
+    mem_free(local->conn->transport->on->pool, s, sizeof(*s));
+}
+
+const struct net_events far_events = { .secured = on_secured,
+                                       .refused = on_refused,
+                                       .request = on_request,
+                                       .input_over = on_input_over,
+                                       .text = on_text,
+                                       .gone = on_gone,
+                                       .stream = on_stream,
+                                       .head = on_head,
+                                       .data = on_data,
+                                       .message = on_message,
+                                       .broken = on_broken,
+                                       .end = on_end,
+                                       .closed = on_closed };
+
+/* ---- back-pressure ----
+ *
+ * The core takes written less taken for what is queued: the bytes that are still in a batch, and
+ * those that waited here at the last report. */
+
+void far_wrote(struct far_stream *s, size_t bytes)
+{
+    struct far_conn *c = (struct far_conn *)s->local.conn;
+    s->local.written += (int64_t)bytes;
+    if (s->link)
+        return;
+    s->link = &c->unreported;
+    s->next = c->unreported;
+    if (s->next)
+        s->next->link = &s->next;
+    c->unreported = s;
+}
+
+void far_report(struct net_conn *c)
+{
+    for (struct far_stream *s = ((struct far_conn *)c)->unreported, *next; s; s = next) {
+        int64_t taken = s->local.written - (int64_t)h2_stream_queued(s->local.h2);
+        next = s->next;
+        if (taken != s->local.taken && !s->local.finished)
+            tell_of(&s->local, EVENT_STREAM_TAKEN)->number = s->local.taken = taken;
+        if (taken == s->local.written || s->local.finished)
+            unlist(s);
+    }
+    /* Streams and whole answers ask only whether the connection is full. */
+    size_t queued = net_queued(c);
+    int64_t taken = c->written - (int64_t)(c->written || queued >= OUTPUT_BYTES ? queued : 0);
+    if (taken != c->taken)
+        tell(c, EVENT_TAKEN)->number = c->taken = taken;
+}

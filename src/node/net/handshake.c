@@ -1,0 +1,78 @@
+/* TLS handshakes run on threads of their own. One costs about a millisecond, so thousands of
+ * clients that reconnect at once would otherwise stall all others of their loop. */
+#include "node/net/net_int.h"
+
+struct handshake {
+    struct job job;
+    struct alloc *alloc;
+    struct transport *_Atomic transport; /* NULL: abandoned */
+    struct tls *tls;
+    struct alloc heap; /* of the buffers, which the thread grows */
+    struct buf in, clear, wire;
+    enum err err;
+    bool ended;
+};
+
+static void run(struct job *job)
+{
+    struct handshake *h = (struct handshake *)job;
+    if (h->transport)
+        h->err = tls_feed(h->tls, buf_all(&h->in), &h->clear, &h->wire, &h->ended);
+}
+
+static void done(struct job *job)
+{
+    struct handshake *h = (struct handshake *)job;
+    struct transport *t = h->transport;
+    if (t) {
+        t->handshake = NULL;
+        transport_handshaken(t, h->err, buf_all(&h->clear), buf_all(&h->wire), h->ended);
+    } else {
+        tls_close(h->tls);
+    }
+    mem_wipe(h->clear.data, h->clear.len); /* a first request may have come with the handshake */
+    buf_close(&h->in);
+    buf_close(&h->clear);
+    buf_close(&h->wire);
+    mem_free(h->alloc, h, sizeof(*h));
+}
+
+static void open_threads(struct net_loop *l)
+{
+    do
+        l->handshakers[l->n_handshakers++] =
+            thread_open(l->alloc, l->loop, "confman-tls", THREAD_NORMAL);
+    while (l->n_handshakers < l->handshakers_wanted && l->n_handshakers < HANDSHAKE_THREADS_MAX);
+}
+
+void handshake_feed(struct transport *t, struct span in)
+{
+    struct net_loop *l = t->on;
+    struct handshake *h = t->handshake = mem_zero(l->alloc, sizeof(*h));
+    h->job = (struct job){ .run = run, .done = done };
+    h->alloc = l->alloc;
+    h->transport = t;
+    h->tls = t->tls;
+    alloc_heap(&h->heap);
+    h->heap.wipes = l->alloc->wipes;
+    buf_open(&h->in, &h->heap);
+    buf_open(&h->clear, &h->heap);
+    buf_open(&h->wire, &h->heap);
+    buf_span(&h->in, in);
+    if (!l->n_handshakers)
+        open_threads(l);
+    thread_submit(l->handshakers[t->fd % l->n_handshakers], &h->job);
+}
+
+void handshake_abandon(struct transport *t)
+{
+    t->handshake->transport = NULL;
+}
+
+void handshakes_end(struct net_loop *l)
+{
+    while (l->n_handshakers) {
+        thread_drain(l->handshakers[--l->n_handshakers]);
+        thread_close(l->handshakers[l->n_handshakers]);
+    }
+}

@@ -1,0 +1,238 @@
+/* The core's side of a network thread: replays its events, and sends it the turn's orders. */
+#include "base/check.h"
+#include "node/net/net_thread.h"
+
+enum { RECORDS_PER_LOOK = 32 }; /* at the clock */
+
+/* ---- streams ---- */
+
+static void close_stream(struct net_thread *t, struct net_stream *s)
+{
+    if (s->finished_place)
+        t->finished.items[s->finished_place - 1] = NULL;
+    map_remove(&s->conn->streams, s->id);
+    t->net->options.events->closed(s);
+}
+
+/* The thread decides the same way when it replays the order, and then reports no close. */
+void near_finish(struct net_stream *s)
+{
+    struct net_thread *t = s->conn->thread;
+    if (s->written > FORGET_BYTES_MAX || s->finished_place)
+        return;
+    VEC_PUSH(&t->finished, t->net->options.alloc, s);
+    s->finished_place = t->finished.n;
+}
+
+static void open_stream(struct net_thread *t, const struct record *r)
+{
+    const struct net_events *events = t->net->options.events;
+    struct net_stream *s = events->stream(r->conn);
+    s->conn = r->conn;
+    s->id = r->stream;
+    map_set(&r->conn->streams, s->id, s);
+    events->head(s, r->head);
+}
+
+static void hear_of_stream(struct net_thread *t, const struct record *r)
+{
+    const struct net_events *events = t->net->options.events;
+    struct net_stream *s = map_get(&r->conn->streams, r->stream);
+    if (!s)
+        return;
+    if (r->kind == EVENT_CLOSED) {
+        close_stream(t, s);
+    } else if (r->kind == EVENT_STREAM_TAKEN) {
+        s->taken = r->number;
+        t->net->room = true;
+    } else if (s->finished || r->conn->dropped) {
+        return;
+    } else if (r->kind == EVENT_MESSAGE) {
+        events->message(s, r->data, r->decoded);
+    } else if (r->kind == EVENT_END) {
+        events->end(s);
+    } else if (r->kind == EVENT_DATA) {
+        events->data(s, r->data);
+    } else {
+        events->broken(s, (enum err)r->number);
+    }
+}
+
+/* ---- connections ---- */
+
+void near_adopt(struct net_thread *t, struct net_conn *c, const struct net_socket *socket)
+{
+    c->thread = t;
+    map_open(&c->streams, t->net->options.pool);
+    c->next = t->conns;
+    if (c->next)
+        c->next->prev = c;
+    t->conns = c;
+    t->conn_count++;
+    struct record *r = near_order(c, ORDER_ADOPT);
+    struct net_socket *copy = arena_alloc(&t->batches.open->arena, sizeof(*copy));
+    *copy = *socket;
+    r->conn = c;
+    r->socket = copy;
+}
+
+void near_release(struct net_conn *c)
+{
+    struct net_thread *t = c->thread;
+    near_order(c, ORDER_RELEASE);
+    *(c->prev ? &c->prev->next : &t->conns) = c->next;
+    if (c->next)
+        c->next->prev = c->prev;
+    t->conn_count--;
+}
+
+static void hear_gone(struct net_thread *t, struct net_conn *c)
+{
+    struct map streams = c->streams;
+    map_open(&c->streams, streams.alloc);
+    for (size_t i = 0; i < streams.cap; i++)
+        if (streams.slots[i].value)
+            close_stream(t, streams.slots[i].value);
+    map_close(&streams);
+    t->net->options.events->gone(c);
+}
+
+static void hear_taken(struct net_thread *t, struct net_conn *c, int64_t taken)
+{
+    c->taken = taken;
+    t->net->room = true;
+    if (c->awaits_drain && c->taken == c->written) {
+        c->awaits_drain = false;
+        t->net->options.events->drained(c);
+    }
+}
+
+static void hear(struct net_thread *t, const struct record *r)
+{
+    const struct net_events *events = t->net->options.events;
+    struct net_conn *c = r->conn;
+    c->far = r->far;
+    switch ((enum event_kind)r->kind) {
+    case EVENT_SECURED:
+        events->secured(c, r->flag, r->data);
+        return;
+    case EVENT_REFUSED:
+        events->refused(c, (const char *)r->data.data);
+        return;
+    case EVENT_REQUEST:
+        c->keep_alive = r->flag;
+        c->can_stream = r->second_flag;
+        if (!c->dropped)
+            events->request(c, r->request);
+        return;
+    case EVENT_INPUT_OVER:
+        events->input_over(c);
+        return;
+    case EVENT_TEXT:
+        if (!c->dropped)
+            events->text(c, r->data);
+        return;
+    case EVENT_GONE:
+        hear_gone(t, c);
+        return;
+    case EVENT_TAKEN:
+        hear_taken(t, c, r->number);
+        return;
+    case EVENT_HEAD:
+        if (!c->dropped)
+            open_stream(t, r);
+        return;
+    case EVENT_DATA:
+    case EVENT_MESSAGE:
+    case EVENT_BROKEN:
+    case EVENT_END:
+    case EVENT_CLOSED:
+    case EVENT_STREAM_TAKEN:
+        hear_of_stream(t, r);
+        return;
+    }
+}
+
+/* ---- batches ---- */
+
+/* Clients have the same share of a turn as without threads; the rest waits for the next one. */
+static void on_mail(void *context)
+{
+    struct net_thread *t = context;
+    struct mailbox *from = runner_outbox(t->runner);
+    for (struct batch *b; (b = (struct batch *)mailbox_first(from)) != NULL;) {
+        while (b->replayed < b->records.n) {
+            hear(t, &b->records.items[b->replayed++]);
+            if (b->replayed % RECORDS_PER_LOOK == 0 && !loop_left(t->net->options.loop))
+                return;
+        }
+        mailbox_pop(from);
+        t->credit += batch_cost(b);
+        batch_recycle(&t->batches, b);
+        if (!loop_left(t->net->options.loop))
+            return;
+    }
+}
+
+void near_turn(struct net_thread *t)
+{
+    for (size_t i = 0; i < t->finished.n; i++)
+        if (t->finished.items[i])
+            close_stream(t, t->finished.items[i]);
+    t->finished.n = 0;
+    if (!t->batches.open && t->credit < UNHEARD_BYTES_MAX / 4)
+        return;
+    batch_open(&t->batches)->credit = t->credit;
+    t->credit = 0;
+    batch_post(&t->batches, runner_inbox(t->runner));
+}
+
+/* ---- life ---- */
+
+static void on_open(void *context, struct runner *runner, struct loop *loop)
+{
+    far_open(((struct net_thread *)context)->far, runner, loop);
+}
+
+static enum runner_next on_turn(void *context)
+{
+    return far_turn(((struct net_thread *)context)->far);
+}
+
+void near_open(struct net_thread *t, struct net *net, int handshakers)
+{
+    static const struct runner_ops ops = { .open = on_open, .turn = on_turn, .mail = on_mail };
+    const struct net_options *o = &net->options;
+    t->net = net;
+    t->batches.like = o->alloc;
+    t->far = mem_zero(o->alloc, sizeof(*t->far));
+    t->far->net = net;
+    t->far->on.handshakers_wanted = handshakers;
+    t->runner = runner_open(o->alloc, o->loop, "confman-net", &ops, t);
+}
+
+void near_drop_all(struct net_thread *t)
+{
+    batch_add(batch_open(&t->batches), ORDER_END); /* the thread skips all orders behind it */
+    while (t->conns)
+        hear_gone(t, t->conns);
+}
+
+void near_end(struct net_thread *t)
+{
+    struct mailbox *from = runner_outbox(t->runner);
+    batch_post(&t->batches, runner_inbox(t->runner));
+    runner_join(t->runner);
+    for (struct batch *b; (b = (struct batch *)mailbox_first(from)) != NULL;) {
+        mailbox_pop(from);
+        batch_recycle(&t->batches, b);
+    }
+    runner_close(t->runner);
+    batches_close(&t->batches);
+    VEC_CLOSE(&t->finished, t->net->options.alloc);
+}
+
+void near_close(struct net_thread *t)
+{
+    mem_free(t->net->options.alloc, t->far, sizeof(*t->far));
+}

@@ -1,0 +1,161 @@
+/* All connections of a node: which thread serves them, and what holds for all at once. */
+#include <time.h>
+#include "base/check.h"
+#include "io/process/process.h"
+#include "node/net/net_thread.h"
+
+enum { THREADS_FROM_PROCESSORS = 4, THREADS_DEFAULT_MAX = 8 };
+
+/* Threads cost more processor time in all, so they pay only where processors are spare. */
+static int thread_count(const struct params *p, int processors)
+{
+    if (p->network_threads >= 0)
+        return (int)p->network_threads;
+    if (processors < THREADS_FROM_PROCESSORS)
+        return 0;
+    return processors / 2 < THREADS_DEFAULT_MAX ? processors / 2 : THREADS_DEFAULT_MAX;
+}
+
+struct net *net_open(const struct net_options *o)
+{
+    struct net *net = mem_zero(o->alloc, sizeof(*net));
+    int processors = process_processors();
+    net->options = *o;
+    net->n_threads = thread_count(o->params, processors);
+    net->own = (struct net_loop){ .options = &net->options,
+                                  .events = o->events,
+                                  .loop = o->loop,
+                                  .alloc = o->alloc,
+                                  .pool = o->pool,
+                                  .handshakers_wanted = processors - 1 };
+    transports_open(&net->own, &o->alloc->used);
+    net->threads = mem_zero(o->alloc, (size_t)net->n_threads * sizeof(*net->threads));
+    for (int i = 0; i < net->n_threads; i++)
+        near_open(&net->threads[i], net, (processors - 1) / net->n_threads);
+    return net;
+}
+
+void net_close(struct net *net)
+{
+    CHECK(net->ended);
+    for (int i = 0; i < net->n_threads; i++)
+        near_close(&net->threads[i]);
+    mem_free(net->options.alloc, net->threads, (size_t)net->n_threads * sizeof(*net->threads));
+    mem_free(net->options.alloc, net, sizeof(*net));
+}
+
+void net_adopt(struct net *net, struct net_conn *c, const struct net_socket *socket)
+{
+    CHECK(!net->ended);
+    net->adopted++;
+    if (!net->n_threads) {
+        transport_open(&net->own, c, socket);
+        return;
+    }
+    struct net_thread *least = net->threads;
+    for (int i = 1; i < net->n_threads; i++)
+        if (net->threads[i].conn_count < least->conn_count)
+            least = &net->threads[i];
+    near_adopt(least, c, socket);
+}
+
+bool net_turn(struct net *net)
+{
+    if (net->ended)
+        return false;
+    if (!net->n_threads)
+        return transports_turn(&net->own);
+    bool more = false;
+    net->threads_used = 0;
+    for (int i = 0; i < net->n_threads; i++) {
+        near_turn(&net->threads[i]);
+        net->threads_used += atomic_load_explicit(&net->threads[i].far->used, memory_order_relaxed);
+    }
+    for (int i = 0; i < net->n_threads; i++) /* a stream that closes can answer one elsewhere */
+        more = more || net->threads[i].batches.open;
+    atomic_store_explicit(&net->all_used, net_memory(net), memory_order_relaxed);
+    net->sent = net->room;
+    net->room = false;
+    return more;
+}
+
+bool net_sent(const struct net *net)
+{
+    return net->sent || net->own.sent_in_turn;
+}
+
+static void order_all(struct net *net, enum order_kind kind)
+{
+    for (int i = 0; i < net->n_threads && !net->ended; i++)
+        batch_add(batch_open(&net->threads[i].batches), kind);
+}
+
+void net_sweep(struct net *net)
+{
+    transports_sweep(&net->own);
+    order_all(net, ORDER_SWEEP);
+}
+
+void net_stop(struct net *net)
+{
+    transports_stop(&net->own);
+    order_all(net, ORDER_STOP);
+}
+
+void net_end(struct net *net)
+{
+    if (net->ended)
+        return;
+    transports_end(&net->own);
+    transports_close(&net->own);
+    for (int i = 0; i < net->n_threads; i++)
+        near_drop_all(&net->threads[i]);
+    for (int i = 0; i < net->n_threads; i++)
+        near_end(&net->threads[i]);
+    net->ended = true;
+}
+
+/* ---- figures ---- */
+
+static uint64_t sum(const struct net *net, enum net_counter which)
+{
+    uint64_t all = net_counted(&net->own, which);
+    for (int i = 0; i < net->n_threads; i++)
+        all += net_counted(&net->threads[i].far->on, which);
+    return all;
+}
+
+int64_t net_sockets(const struct net *net)
+{
+    return net->adopted - (int64_t)sum(net, NET_CLOSED);
+}
+
+size_t net_memory(const struct net *net)
+{
+    return net->options.alloc->used + net->threads_used;
+}
+
+void net_measure(const struct net *net, struct metrics *m, struct gauges *g)
+{
+    m->received_bytes = sum(net, NET_RECEIVED_BYTES);
+    m->sent_bytes = sum(net, NET_SENT_BYTES);
+    m->protocol_errors = sum(net, NET_PROTOCOL_ERRORS);
+    m->connections_timed_out = sum(net, NET_TIMED_OUT);
+    m->network_pauses = 0;
+    for (int i = 0; i < net->n_threads; i++)
+        m->network_pauses += atomic_load(&net->threads[i].far->pauses);
+    g->network_threads = net->n_threads;
+    g->memory_bytes = (double)net_memory(net);
+}
+
+struct http_header net_date(struct net_date *kept, int64_t wall_ms)
+{
+    struct tm utc;
+    time_t now = (time_t)(wall_ms / 1000);
+    if (now != kept->s) {
+        gmtime_r(&now, &utc);
+        strftime(kept->text, sizeof(kept->text), "%a, %d %b %Y %H:%M:%S GMT", &utc);
+        kept->s = now;
+    }
+    return (struct http_header){ SPAN("date"), span_text(kept->text) };
+}

@@ -1,0 +1,220 @@
+/* Bytes to events: the first ones tell the protocol, and the rest is fed to it. */
+#include "api/http/http.h"
+#include "base/check.h"
+#include "node/net/net_int.h"
+
+static const struct span preface = { (const uint8_t *)"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n", 24 };
+
+/* What a WebSocket sends instead of answering our close wins it no more time. */
+void protocol_heard(struct transport *t)
+{
+    if (t->ws && ws_ending(t->ws))
+        return;
+    t->since_ms = loop_now_ms(t->on->loop);
+    t->pinged = false;
+}
+
+/* ---- HTTP/1.1 ---- */
+
+void protocol_refuse_http1(struct transport *t, enum err e)
+{
+    struct net_loop *l = t->on;
+    struct net_date date = { 0 };
+    struct http_answer a;
+    struct arena arena;
+    arena_open(&arena, l->alloc);
+    http_problem(e, e == ERR_BODY_TOO_LARGE ? l->options->body_limit : NULL, &arena, &a);
+    a.headers[a.header_count++] = net_date(&date, loop_wall_ms(l->loop));
+    http1_respond(t->http1, a.status, a.headers, a.header_count, a.body, false,
+                  transport_output(t));
+    arena_close(&arena);
+    net_count(l, NET_PROTOCOL_ERRORS, 1);
+    t->closing = true;
+}
+
+static void feed_http1(struct transport *t, struct span *in)
+{
+    struct http_request request;
+    size_t used;
+    while (in->len && !t->busy && !t->closing) {
+        enum err e = http1_feed(t->http1, *in, &used);
+        *in = span_from(*in, used);
+        if (e != ERR_OK) {
+            protocol_refuse_http1(t, e);
+            return;
+        }
+        if (http1_wants_continue(t->http1))
+            buf_text(transport_output(t), "HTTP/1.1 100 Continue\r\n\r\n");
+        if (!http1_request(t->http1, &request))
+            continue;
+        t->busy = true;
+        t->conn->keep_alive = http1_keep_alive(t->http1);
+        t->conn->can_stream = http1_can_stream(t->http1);
+        t->on->events->request(t->conn, &request);
+    }
+}
+
+/* ---- WebSocket ---- */
+
+static void on_text(void *context, struct span text)
+{
+    struct transport *t = context;
+    t->on->events->text(t->conn, text);
+}
+
+void protocol_begin_websocket(struct transport *t, const struct ws_limits *limits)
+{
+    t->ws = ws_open(t->on->alloc, limits, on_text, t);
+    t->protocol = PROTOCOL_WEBSOCKET;
+    t->since_ms = loop_now_ms(t->on->loop);
+    t->closing = t->closing || t->heard_all; /* a thread has seen the end before the upgrade */
+}
+
+static void feed_ws(struct transport *t, struct span *in)
+{
+    protocol_heard(t);
+    enum err e = ws_feed(t->ws, *in, transport_output(t));
+    *in = SPAN_NONE;
+    if (e != ERR_OK || ws_done(t->ws))
+        t->closing = true;
+}
+
+/* ---- HTTP/2 ---- */
+
+static void on_request(void *context, struct h2_stream *h2, const struct http_request *http)
+{
+    struct transport *t = context;
+    struct net_head head = { .http = http, .grpc = grpc_is(http) };
+    struct net_stream *s = t->on->events->stream(t->conn);
+    head.method = head.grpc ? grpc_method_find(http->path) : NULL;
+    s->conn = t->conn;
+    s->h2 = h2;
+    s->has_messages = head.method != NULL;
+    grpc_reader_open(&s->reader, t->on->pool);
+    h2_stream_set_user(h2, s);
+    t->on->events->head(s, &head);
+}
+
+static void on_data(void *context, struct h2_stream *h2, struct span data)
+{
+    const struct net_loop *l = ((struct transport *)context)->on;
+    struct net_stream *s = h2_stream_user(h2);
+    struct span message;
+    bool got = true;
+    if (!s->has_messages && !s->finished)
+        l->events->data(s, data);
+    while (s->has_messages && got && !s->finished) {
+        enum err e =
+            grpc_reader_next(&s->reader, &data, l->options->message_bytes_max, &message, &got);
+        if (e != ERR_OK) {
+            s->finished = true;
+            l->events->broken(s, e);
+        } else if (got) {
+            l->events->message(s, message, NULL);
+        }
+    }
+}
+
+static void on_end(void *context, struct h2_stream *h2)
+{
+    struct transport *t = context;
+    t->on->events->end(h2_stream_user(h2));
+}
+
+static void on_close(void *context, struct h2_stream *h2, uint32_t code)
+{
+    struct transport *t = context;
+    struct net_stream *s = h2_stream_user(h2);
+    (void)code;
+    grpc_reader_close(&s->reader);
+    t->on->events->closed(s);
+}
+
+static const struct h2_events h2_events = {
+    .on_request = on_request, .on_data = on_data, .on_end = on_end, .on_close = on_close
+};
+
+static void feed_h2(struct transport *t, struct span *in)
+{
+    protocol_heard(t);
+    h2_clock(t->h2, t->since_ms);
+    enum err e = h2_feed(t->h2, *in);
+    *in = SPAN_NONE;
+    transport_touch(t);
+    if (e != ERR_OK) {
+        net_count(t->on, NET_PROTOCOL_ERRORS, 1);
+        t->closing = true;
+    }
+}
+
+/* ---- any ---- */
+
+/* The first bytes decide: HTTP/2's preface, or a request line (RFC 9113 3.3). */
+static bool decide(struct transport *t, struct span in)
+{
+    struct net_loop *l = t->on;
+    size_t n = in.len < preface.len ? in.len : preface.len;
+    bool h2 = memcmp(in.data, preface.data, n) == 0;
+    if (h2 && n < preface.len)
+        return false;
+    t->protocol = h2 ? PROTOCOL_HTTP2 : PROTOCOL_HTTP1;
+    if (h2)
+        t->h2 = h2_open(l->pool, H2_SERVER, &l->options->h2, &h2_events, t);
+    else
+        t->http1 = http1_open(l->alloc, &l->http1);
+    return true;
+}
+
+static void feed_once(struct transport *t, struct span *in)
+{
+    switch (t->protocol) {
+    case PROTOCOL_NEW:
+        CHECK(false);
+        return;
+    case PROTOCOL_HTTP1:
+        feed_http1(t, in);
+        return;
+    case PROTOCOL_HTTP2:
+        feed_h2(t, in);
+        return;
+    case PROTOCOL_WEBSOCKET:
+        feed_ws(t, in);
+        return;
+    }
+}
+
+/* What cannot be eaten yet (an HTTP/1.1 request while one is being answered) is kept. */
+void protocol_feed(struct transport *t, struct span in)
+{
+    if (t->in.len) {
+        buf_span(&t->in, in);
+        in = buf_all(&t->in);
+    }
+    struct span rest = in;
+    if (t->protocol != PROTOCOL_NEW || decide(t, in)) {
+        while (rest.len && !t->closing) {
+            size_t before = rest.len;
+            feed_once(t, &rest);
+            if (rest.len == before)
+                break;
+        }
+    }
+    if (t->in.len)
+        buf_consume(&t->in, t->in.len - rest.len);
+    else
+        buf_span(&t->in, rest);
+    if (!t->in.len)
+        buf_close(&t->in);
+    else if (t->in.len >= INPUT_BYTES && t->events & LOOP_READ)
+        transport_touch(t); /* so that the loop stops watching it for input */
+}
+
+void protocol_feed_rest(struct transport *t)
+{
+    size_t waits = t->in.len;
+    if (t->closing || t->gone)
+        return;
+    protocol_feed(t, SPAN_NONE);
+    if (t->in.len != waits)
+        t->on->again = true; /* it may have asked for what the next turn begins with */
+}

@@ -1,0 +1,134 @@
+/* What the user does with a stream of HTTP/2: at once, or as an order, as in conn.c. */
+#include "base/check.h"
+#include "node/net/net_thread.h"
+
+static struct record *order(struct net_stream *s, enum order_kind kind)
+{
+    struct record *r = near_order(s->conn, kind);
+    r->stream = s->id;
+    return r;
+}
+
+static struct batch *batch_of(const struct net_stream *s)
+{
+    return batch_open(&s->conn->thread->batches);
+}
+
+static void finish(struct net_stream *s)
+{
+    s->finished = true;
+    if (!s->h2)
+        near_finish(s);
+}
+
+/* The batch's bytes from start on are the stream's. Many events in a row become one order. */
+static void order_write(struct net_stream *s, size_t start, bool end)
+{
+    struct batch *b = batch_of(s);
+    struct record *r = b->records.n ? &b->records.items[b->records.n - 1] : NULL;
+    if (!r || r->kind != ORDER_WRITE || r->stream != s->id || r->far != s->conn->far) {
+        r = order(s, ORDER_WRITE);
+        r->number = (int64_t)start;
+    }
+    CHECK((size_t)r->number + r->data.len == start);
+    r->data.len += b->bytes.len - start;
+    r->flag = end;
+    s->written += (int64_t)(b->bytes.len - start);
+}
+
+void net_respond(struct net_stream *s, const struct http_header *headers, size_t n, bool end)
+{
+    if (s->h2) {
+        h2_respond(s->h2, headers, n, end);
+        transport_touch(s->conn->transport);
+    } else {
+        struct record *r = order(s, ORDER_RESPOND);
+        r->headers = batch_headers(batch_of(s), headers, n);
+        r->n_headers = n;
+        r->flag = end;
+    }
+    if (end)
+        finish(s);
+}
+
+void net_write(struct net_stream *s, struct span data, bool end)
+{
+    if (s->h2) {
+        h2_write(s->h2, data, end);
+        transport_touch(s->conn->transport);
+    } else {
+        struct buf *bytes = &batch_of(s)->bytes;
+        buf_room(bytes, data.len);
+        buf_span(bytes, data);
+        order_write(s, bytes->len - data.len, end);
+    }
+    if (end)
+        finish(s);
+}
+
+void net_reset(struct net_stream *s)
+{
+    if (s->h2) {
+        h2_reset(s->h2, H2_INTERNAL);
+        transport_touch(s->conn->transport);
+    } else {
+        order(s, ORDER_RESET);
+    }
+    finish(s);
+}
+
+size_t net_stream_queued(const struct net_stream *s)
+{
+    size_t below = net_queued(s->conn);
+    size_t own = s->h2 ? h2_stream_queued(s->h2) : (size_t)(s->written - s->taken);
+    return own + (below >= OUTPUT_BYTES ? below : 0);
+}
+
+/* ---- gRPC ---- */
+
+void net_grpc_respond(struct net_stream *s)
+{
+    if (!s->h2) {
+        order(s, ORDER_GRPC_RESPOND);
+        return;
+    }
+    grpc_respond(s->h2);
+    transport_touch(s->conn->transport);
+}
+
+struct buf *net_message_begin(struct net_stream *s)
+{
+    struct buf *out = s->h2 ? h2_write_begin(s->h2) : &batch_of(s)->bytes;
+    s->message_start = grpc_message_begin(out);
+    return out;
+}
+
+void net_message_end(struct net_stream *s)
+{
+    if (!s->h2) {
+        grpc_message_end(&batch_of(s)->bytes, s->message_start);
+        order_write(s, s->message_start - GRPC_PREFIX, false);
+        return;
+    }
+    grpc_message_end(h2_write_begin(s->h2), s->message_start);
+    h2_write_end(s->h2, false);
+    transport_touch(s->conn->transport);
+}
+
+void net_grpc_finish(struct net_stream *s, const struct net_status *status)
+{
+    if (s->h2) {
+        grpc_finish_later(s->h2, status->begun, status->code, status->text, status->retry_ms,
+                          status->more, status->n_more);
+        h2_hear_no_more(s->h2);
+        transport_touch(s->conn->transport);
+    } else {
+        struct batch *b = batch_of(s);
+        struct net_status *copy = arena_alloc(&b->arena, sizeof(*copy));
+        *copy = *status;
+        copy->text = batch_text(b, status->text);
+        copy->more = batch_headers(b, status->more, status->n_more);
+        order(s, ORDER_GRPC_FINISH)->status = copy;
+    }
+    finish(s);
+}

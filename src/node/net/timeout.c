@@ -1,0 +1,91 @@
+/* Time-outs: peers that are late with a request, idle, or no longer there. */
+#include "node/net/net_int.h"
+
+static void time_out(struct transport *t)
+{
+    net_count(t->on, NET_TIMED_OUT, 1);
+    if (t->protocol == PROTOCOL_HTTP1 && !http1_idle(t->http1))
+        protocol_refuse_http1(t, ERR_HEAD_LATE);
+    else
+        t->closing = true;
+    transport_touch(t);
+}
+
+static void drop(struct transport *t)
+{
+    net_count(t->on, NET_TIMED_OUT, 1);
+    transport_drop(t);
+}
+
+/* A quiet peer is asked whether it lives; one that does not answer, or not our close, is dropped:
+ * nothing that waits would reach it. */
+static void sweep_ws(struct transport *t, int64_t age)
+{
+    if (age <= t->on->options->params->websocket_ping_interval_ms)
+        return;
+    if (t->pinged || ws_ending(t->ws)) {
+        drop(t);
+    } else {
+        t->pinged = true;
+        t->since_ms = loop_now_ms(t->on->loop);
+        ws_ping(t->ws, transport_output(t));
+    }
+}
+
+/* The same, by the times that etcd's flags give (grpc-go's keepalive.ServerParameters). */
+static void sweep_h2(struct transport *t, int64_t age)
+{
+    const struct params *p = t->on->options->params;
+    h2_second(t->h2);
+    if (t->pinged && age > p->grpc_keepalive_timeout_ms) {
+        drop(t);
+    } else if (!t->pinged && p->grpc_keepalive_interval_ms && age > p->grpc_keepalive_interval_ms) {
+        t->pinged = true;
+        t->since_ms = loop_now_ms(t->on->loop);
+        h2_ping(t->h2);
+        transport_touch(t);
+    }
+}
+
+/* Whether its machine has stopped acknowledging what it is sent. When there is nothing to
+ * acknowledge, TCP keep-alive finds out and breaks the connection. */
+static bool is_vanished(struct transport *t)
+{
+    int64_t silence_ms = t->unproven && !t->local ? tcp_silence_ms(t->fd) : 0;
+    t->unproven = t->unproven && silence_ms >= 0;
+    return silence_ms > t->on->options->params->client_silence_ms;
+}
+
+static void sweep_http1(struct transport *t, int64_t age)
+{
+    const struct params *p = t->on->options->params;
+    if (!t->busy && age > (http1_idle(t->http1) ? p->idle_timeout_ms : p->head_timeout_ms))
+        time_out(t);
+}
+
+static void sweep(struct transport *t, int64_t now)
+{
+    const struct params *p = t->on->options->params;
+    int64_t age = now - t->since_ms;
+    if (is_vanished(t) || (t->closing && age > p->idle_timeout_ms))
+        drop(t); /* in the latter case, it does not take its last bytes */
+    else if (t->closing)
+        return;
+    else if (t->protocol == PROTOCOL_NEW && age > p->head_timeout_ms)
+        time_out(t);
+    else if (t->protocol == PROTOCOL_HTTP1)
+        sweep_http1(t, age);
+    else if (t->protocol == PROTOCOL_HTTP2)
+        sweep_h2(t, age);
+    else if (t->protocol == PROTOCOL_WEBSOCKET)
+        sweep_ws(t, age);
+}
+
+void transports_sweep(struct net_loop *l)
+{
+    int64_t now = loop_now_ms(l->loop);
+    linger_sweep(l);
+    for (struct transport *t = l->transports; t; t = t->next)
+        if (!t->gone)
+            sweep(t, now);
+}

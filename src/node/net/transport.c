@@ -1,0 +1,416 @@
+/* Transports: a socket from adoption to close. What came in is fed to its protocol; at the turn's
+ * end what that made is sent. Nothing is made beyond OUTPUT_BYTES that the socket did not take, and
+ * nothing is read meanwhile: a peer that does not read is not listened to. */
+#include "base/check.h"
+#include "node/net/net_int.h"
+
+enum { TLS_HANDSHAKE = 22 }; /* the first byte of its records (RFC 8446 5.1); no method has it */
+
+static void on_ready(void *context, int fd, int events);
+
+/* ---- life ---- */
+
+void transport_open(struct net_loop *l, struct net_conn *c, const struct net_socket *socket)
+{
+    struct transport *t = c->transport = mem_alloc(l->alloc, sizeof(*t));
+    *t = (struct transport){ .on = l,
+                             .conn = c,
+                             .next = l->transports,
+                             .fd = socket->fd,
+                             .events = LOOP_READ,
+                             .local = socket->local,
+                             .maybe_plain = socket->maybe_plain,
+                             .since_ms = loop_now_ms(l->loop),
+                             .tls = socket->tls };
+    buf_open(&t->in, l->alloc);
+    buf_open(&t->out, l->alloc);
+    buf_open(&t->plain, l->alloc);
+    if (t->next)
+        t->next->prev = t;
+    l->transports = t;
+    if (!t->local)
+        tcp_keep_patiently(t->fd, l->options->params->client_silence_ms);
+    loop_watch_patient(l->loop, t->fd, LOOP_READ, on_ready, t);
+}
+
+void transport_drop(struct transport *t)
+{
+    t->gone = true;
+    transport_touch(t);
+}
+
+static void transport_end(struct transport *t)
+{
+    struct net_loop *l = t->on;
+    t->dirty = true; /* so that nothing queues it again */
+    *(t->prev ? &t->prev->next : &l->transports) = t->next;
+    if (t->next)
+        t->next->prev = t->prev;
+    loop_unwatch(l->loop, t->fd);
+    if (t->h2)
+        h2_close(t->h2); /* closes its streams */
+    t->h2 = NULL;
+    l->events->gone(t->conn);
+}
+
+void transport_free(struct transport *t)
+{
+    struct net_loop *l = t->on;
+    CHECK(t->gone && !t->h2);
+    if (t->said_all && !t->heard_all)
+        linger_take(l, t->fd);
+    else
+        socket_close(l, t->fd);
+    if (t->http1)
+        http1_close(t->http1);
+    if (t->ws)
+        ws_close(t->ws);
+    if (t->handshake)
+        handshake_abandon(t);
+    else if (t->tls)
+        tls_close(t->tls);
+    buf_close(&t->in);
+    buf_close(&t->out);
+    buf_close(&t->plain);
+    mem_free(l->alloc, t, sizeof(*t));
+}
+
+/* ---- reading ---- */
+
+static void tell_secured(struct transport *t)
+{
+    struct buf peer;
+    t->secured = true;
+    buf_open(&peer, t->on->alloc);
+    bool mesh = tls_peer_mesh(t->tls, &peer);
+    if (!mesh)
+        tls_peer_name(t->tls, &peer);
+    t->on->events->secured(t->conn, mesh, buf_all(&peer));
+    buf_close(&peer);
+}
+
+/* The peer sends no more. Whoever asked by HTTP/1.1 may still want the answer (RFC 9112 9.6: a
+ * client may close its half). */
+static void hear_end(struct transport *t)
+{
+    transport_touch(t);
+    if (t->protocol == PROTOCOL_HTTP1) {
+        t->heard_all = true;
+        if (t->busy)
+            t->on->events->input_over(t->conn);
+    } else if (t->tls) {
+        t->closing = true;
+    } else {
+        t->gone = true;
+    }
+}
+
+static void decrypted(struct transport *t, enum err e, struct span clear, bool ended)
+{
+    transport_touch(t);
+    if (!t->secured && tls_ready(t->tls))
+        tell_secured(t);
+    if (t->gone)
+        return;
+    if (clear.len)
+        protocol_feed(t, clear);
+    if (e != ERR_OK && !t->secured)
+        t->on->events->refused(t->conn, tls_why(t->tls));
+    if (e != ERR_OK)
+        t->closing = true;
+    else if (ended)
+        hear_end(t);
+}
+
+void transport_handshaken(struct transport *t, enum err e, struct span clear, struct span wire,
+                          bool ended)
+{
+    if (t->gone)
+        return;
+    buf_span(&t->out, wire);
+    decrypted(t, e, clear, ended);
+}
+
+static void feed_tls(struct transport *t, struct span in)
+{
+    struct buf clear;
+    bool ended;
+    if (!t->secured) {
+        handshake_feed(t, in);
+        transport_touch(t);
+        return;
+    }
+    buf_open(&clear, t->on->alloc);
+    enum err e = tls_feed(t->tls, in, &clear, &t->out, &ended);
+    decrypted(t, e, buf_all(&clear), ended);
+    buf_close(&clear);
+}
+
+/* Reading pauses while the peer does not take what we made or said too much ahead. */
+static bool may_read(const struct transport *t)
+{
+    return transport_queued(t) < OUTPUT_BYTES && t->in.len < INPUT_BYTES && !t->closing &&
+           !t->heard_all && !t->handshake;
+}
+
+static void take_input(struct transport *t)
+{
+    struct net_loop *l = t->on;
+    long got = tcp_read(t->fd, l->read_buffer, READ_BYTES);
+    if (got == TCP_AGAIN)
+        return;
+    if (got == 0) {
+        hear_end(t);
+        return;
+    }
+    if (got < 0) {
+        transport_drop(t);
+        return;
+    }
+    net_count(l, NET_RECEIVED_BYTES, (uint64_t)got);
+    struct span in = span_of(l->read_buffer, (size_t)got);
+    if (t->maybe_plain && in.data[0] != TLS_HANDSHAKE) {
+        tls_close(t->tls);
+        t->tls = NULL;
+    }
+    t->maybe_plain = false;
+    if (t->tls)
+        feed_tls(t, in);
+    else
+        protocol_feed(t, in);
+}
+
+static void on_ready(void *context, int fd, int events)
+{
+    struct transport *t = context;
+    CHECK(t->fd == fd);
+    if (t->gone)
+        return;
+    if (events & LOOP_READ && may_read(t))
+        take_input(t);
+    else if (events & LOOP_BROKEN)
+        t->gone = true; /* what it waited for to go on can come no more */
+    if (events & LOOP_WRITE)
+        transport_touch(t);
+}
+
+/* ---- sending ---- */
+
+/* One buffer serves all connections whose sockets take at once what was made. */
+static struct buf *borrow(struct net_loop *l, struct buf *b)
+{
+    if (!b->cap) {
+        *b = l->output_spare;
+        buf_open(&l->output_spare, l->alloc);
+    }
+    return b;
+}
+
+static void give_back(struct transport *t, struct buf *b)
+{
+    struct net_loop *l = t->on;
+    if (!b->cap)
+        return;
+    if (t->secret)
+        mem_wipe(b->data, b->cap);
+    if (l->output_spare.cap || b->cap > 2 * OUTPUT_BYTES) {
+        buf_close(b);
+        return;
+    }
+    l->output_spare = *b;
+    buf_reset(&l->output_spare);
+    buf_open(b, l->alloc);
+}
+
+static void make_output(struct transport *t, size_t most)
+{
+    if (t->h2 && transport_queued(t) < most)
+        h2_output(t->h2, borrow(t->on, t->tls ? &t->plain : &t->out), most);
+    if (t->tls && t->plain.len && tls_ready(t->tls)) {
+        if (tls_write(t->tls, buf_all(&t->plain), &t->out) != ERR_OK)
+            t->closing = true;
+        buf_reset(&t->plain);
+    }
+    if (!t->plain.len)
+        give_back(t, &t->plain);
+}
+
+/* What has gone leaves the buffer when it is most of it: so the rest is rarely moved. */
+static void drop_sent(struct transport *t, size_t done)
+{
+    t->out_sent += done;
+    if (t->out_sent <= t->out.len / 2)
+        return;
+    buf_consume(&t->out, t->out_sent);
+    t->out_sent = 0;
+}
+
+/* At most so much, and what the socket takes; false: it is full, or there is nothing more. */
+static bool send_output(struct transport *t, size_t most)
+{
+    bool was_full = t->events & LOOP_WRITE, full = false;
+    size_t done = 0, all = t->out.len - t->out_sent;
+    size_t end = all < 2 * most ? all : most; /* h2_output makes a little more than asked */
+    while (done < end) {
+        long sent = tcp_write(t->fd, span_of(t->out.data + t->out_sent + done, end - done));
+        full = sent == TCP_AGAIN;
+        if (full)
+            break;
+        if (sent < 0) {
+            t->gone = true;
+            return false;
+        }
+        done += (size_t)sent;
+        t->unproven = true;
+        if (was_full && (t->ws || t->h2))
+            protocol_heard(t); /* it takes what it had no room for, though we may not be reading */
+    }
+    net_count(t->on, NET_SENT_BYTES, done);
+    drop_sent(t, done);
+    t->on->sent_in_turn += done;
+    if (!t->out.len)
+        give_back(t, &t->out);
+    if (t->conn->awaits_drain && !transport_queued(t)) {
+        t->conn->awaits_drain = false;
+        t->on->events->drained(t->conn);
+    }
+    return !full && (t->out.len || (t->h2 && h2_wants_write(t->h2) && done));
+}
+
+static void ask_events(struct transport *t)
+{
+    bool waits = t->out.len && !t->dirty; /* else it goes on in the next turn anyway */
+    int events = (may_read(t) ? LOOP_READ : 0) | (waits ? LOOP_WRITE : 0);
+    if (events != t->events) {
+        t->events = events;
+        loop_change(t->on->loop, t->fd, events);
+    }
+}
+
+static void say_goodbye(struct transport *t)
+{
+    if (t->tls && !t->handshake && !t->said_goodbye) {
+        t->said_goodbye = true;
+        tls_goodbye(t->tls, &t->out);
+        send_output(t, OUTPUT_BYTES);
+    }
+    t->said_all = !t->gone;
+    t->gone = true;
+}
+
+/* Once a turn, unless there is much and time is left. */
+static void flush(struct transport *t)
+{
+    if (t->in.len)
+        protocol_feed_rest(t);
+    /* A whole answer goes at once when few others do: in parts each would need its own buffer. */
+    size_t sent = t->on->sent_in_turn;
+    size_t left = sent < OUTPUT_BYTES ? OUTPUT_BYTES - sent : 0;
+    size_t most = t->large ? OUTPUT_BYTES : left > SMALL_BYTES ? left : SMALL_BYTES;
+    make_output(t, most);
+    bool more = send_output(t, most);
+    t->large = more || t->out.len;
+    if (t->on->flushed)
+        t->on->flushed(t->conn);
+    if ((t->h2 && h2_done(t->h2)) || (t->heard_all && !t->busy && !t->in.len))
+        t->closing = true;
+    if (t->closing && !t->out.len)
+        say_goodbye(t);
+    if (more || t->gone)
+        transport_touch(t);
+    if (!t->gone)
+        ask_events(t);
+}
+
+/* ---- all of a loop ---- */
+
+void transports_open(struct net_loop *l, const size_t *used)
+{
+    l->dirty_end = &l->dirty;
+    buf_open(&l->output_spare, l->alloc);
+    l->read_buffer = mem_alloc(l->alloc, READ_BYTES);
+    l->large = l->options->large;
+    l->large.used = used;
+    l->http1 = l->options->http1;
+    l->http1.large = &l->large;
+}
+
+static struct transport *next_dirty(struct net_loop *l)
+{
+    struct transport *t = l->dirty;
+    l->dirty = t->dirty_next;
+    if (!l->dirty)
+        l->dirty_end = &l->dirty;
+    t->dirty = false;
+    return t;
+}
+
+static void wipe_shared(struct net_loop *l)
+{
+    l->secrets_came = false;
+    mem_wipe(l->read_buffer, READ_BYTES);
+    mem_wipe(l->output_spare.data, l->output_spare.cap);
+}
+
+/* All who have little to send are served. Those with more, and those that end, take turns while the
+ * time for it lasts; the others of them are the first next time. */
+bool transports_turn(struct net_loop *l)
+{
+    struct transport *late = NULL, **late_end = &late;
+    bool spends = false;
+    l->sent_in_turn = 0;
+    l->again = false;
+    while (l->dirty) {
+        struct transport *t = next_dirty(l);
+        bool long_one = t->large || t->gone;
+        if (long_one && spends && !loop_left(l->loop)) {
+            t->dirty = true;
+            *late_end = t;
+            late_end = &t->dirty_next;
+            continue;
+        }
+        if (long_one && !spends)
+            loop_spend(l->loop, SEND_US);
+        spends = spends || long_one;
+        if (t->gone)
+            transport_end(t);
+        else
+            flush(t);
+    }
+    *late_end = NULL;
+    if (l->secrets_came)
+        wipe_shared(l);
+    if (late) {
+        l->dirty = late;
+        l->dirty_end = late_end;
+    }
+    return late || l->again;
+}
+
+void transports_stop(struct net_loop *l)
+{
+    for (struct transport *t = l->transports; t; t = t->next) {
+        if (t->h2)
+            h2_goaway(t->h2); /* twice: see there */
+        else if (!t->busy)
+            t->closing = true;
+        transport_touch(t);
+    }
+}
+
+void transports_end(struct net_loop *l)
+{
+    for (struct transport *t = l->transports; t; t = t->next)
+        transport_drop(t);
+    while (l->dirty)
+        transports_turn(l);
+}
+
+void transports_close(struct net_loop *l)
+{
+    CHECK(!l->transports);
+    linger_close(l);
+    handshakes_end(l);
+    buf_close(&l->output_spare);
+    mem_free(l->alloc, l->read_buffer, READ_BYTES);
+}

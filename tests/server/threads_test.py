@@ -1,0 +1,125 @@
+"""Network threads: what only they can get wrong. All other parts run with them too when
+CONFMAN_NETWORK_THREADS is set."""
+import os
+import pathlib
+import re
+import signal
+import socket
+import threading
+
+from conn_test import SECONDS, ConnTest, frames_of
+from etcd_api import pb
+from hostile_test import (DATA, END_HEADERS, END_STREAM, GOAWAY, HEADERS, PREFACE, RST, SETTINGS,
+                          WINDOW, call_headers, frame, grpc_message)
+from node import Node, confman_only, main, wait_until
+from web import curl
+
+WIDE = (1 << 30).to_bytes(4, "big")
+OPENING = PREFACE + frame(SETTINGS, 0, 0, b"\x00\x04" + WIDE) + frame(WINDOW, 0, 0, WIDE)
+
+
+def network_threads(node):
+    tasks = pathlib.Path("/proc/%d/task" % node.process.pid).iterdir()
+    return [(task / "comm").read_text() for task in tasks].count("confman-net\n")
+
+
+def unary(stream, method, request):
+    return (frame(HEADERS, END_HEADERS, stream, call_headers(b"/etcdserverpb.KV/" + method)) +
+            frame(DATA, END_STREAM, stream, grpc_message(request.SerializeToString())))
+
+
+def messages_of(s):
+    """Of a connection with one stream."""
+    data = b""
+    for kind, payload in frames_of(s):
+        data += payload if kind == DATA else b""
+        while len(data) >= 5 and len(data) >= 5 + (size := int.from_bytes(data[1:5], "big")):
+            yield data[5:5 + size]
+            data = data[5 + size:]
+
+
+@confman_only
+class ThreadsTest(ConnTest):
+    args = ("--network-threads", "3")
+
+    def send_beside(self, s, data):
+        sender = threading.Thread(target=s.sendall, args=(data,))
+        sender.start()
+        self.addCleanup(sender.join)
+
+    def test_so_many_threads_run(self):
+        self.assertEqual(network_threads(self.node), 3)
+        self.assertEqual(self.metric("confman_network_threads"), 3)
+
+    def test_one_processor_gets_none_by_default(self):
+        mine = os.sched_getaffinity(0)
+        os.sched_setaffinity(0, {min(mine)})
+        try:
+            node = Node(args=("--network-threads", "-1"))
+            self.addCleanup(node.close)
+            node.start()
+        finally:
+            os.sched_setaffinity(0, mine)
+        self.assertEqual(network_threads(node), 0)
+
+    def test_a_stream_keeps_its_order_while_its_thread_pauses(self):
+        """The messages come much faster than the core answers them."""
+        count, s = 20000, self.connect()
+        pauses = self.metric("confman_network_pauses_total")
+        asks = b"".join(grpc_message(pb.LeaseKeepAliveRequest(ID=i + 1).SerializeToString())
+                        for i in range(count))
+        path = b"/etcdserverpb.Lease/LeaseKeepAlive"
+        self.send_beside(s, OPENING + frame(HEADERS, END_HEADERS, 1, call_headers(path)) + b"".join(
+            frame(DATA, 0, 1, asks[at:at + 16000]) for at in range(0, len(asks), 16000)))
+        answers = messages_of(s)
+        told = [pb.LeaseKeepAliveResponse.FromString(next(answers)).ID for _ in range(count)]
+        self.assertEqual(told, list(range(1, count + 1)))
+        self.assertGreater(self.metric("confman_network_pauses_total"), pauses)
+
+    def test_pipelined_requests_keep_their_order(self):
+        s = self.connect()
+        self.send_beside(s, b"".join(
+            b"PUT /v1/keys/order HTTP/1.1\r\nHost: x\r\nContent-Length: 6\r\n\r\n<%04d>"
+            b"GET /v1/keys/order HTTP/1.1\r\nHost: x\r\n\r\n" % i for i in range(50)) +
+            b"GET /health/live HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n")
+        answers = b"".join(iter(lambda: s.recv(65536), b""))
+        self.assertEqual([int(n) for n in re.findall(rb"<(\d{4})>", answers)], list(range(50)))
+
+    def test_answers_meet_resets_and_closed_connections(self):
+        """The core answers what its thread has forgotten already; nothing is left of either."""
+        before = self.metric("confman_connections") - 1
+        put = pb.PutRequest(key=b"crossing", value=b"v")
+        for _ in range(30):
+            s = self.connect()
+            s.sendall(OPENING + b"".join(
+                unary(i, b"Put", put) + (frame(RST, 0, i, bytes(4)) if i % 4 == 1 else b"")
+                for i in range(1, 200, 2)))
+            s.recv(1)
+            self.reset(s)
+        self.wait_for_connections(before)
+        wait_until(lambda: self.metric("confman_calls") == 1, SECONDS, "only this call is left")
+
+    def test_a_large_answer_counts_until_it_has_left(self):
+        for i in range(12):
+            curl(self.node.url + "/v1/keys/large/%d" % i, "-X", "PUT", body=b"x" * 1_000_000)
+        s = self.connect()
+        s.sendall(OPENING + unary(1, b"Range", pb.RangeRequest(key=b"large/", range_end=b"large0")))
+        wait_until(lambda: self.metric("confman_answer_bytes") > 12_000_000, SECONDS, "it counts")
+        self.assertEqual(len(pb.RangeResponse.FromString(next(messages_of(s))).kvs), 12)
+        wait_until(lambda: self.metric("confman_answer_bytes") == 0, SECONDS, "it has left")
+
+    def test_stop_with_connections_that_stay(self):
+        """The second signal ends them at once, and the threads give all memory back."""
+        with Node(args=self.args) as node:
+            self.node, sockets = node, []
+            for _ in range(6):
+                sockets.append(self.connect())
+                sockets[-1].sendall(OPENING + frame(HEADERS, END_HEADERS, 1, call_headers()))
+                sockets[-1].recv(1, socket.MSG_PEEK)
+            node.process.send_signal(signal.SIGTERM)
+            self.assertIn(GOAWAY, (kind for kind, _ in frames_of(sockets[0])))
+            self.assertEqual(node.stop(), 0)
+
+
+if __name__ == "__main__":
+    main()
