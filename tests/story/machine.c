@@ -18,11 +18,11 @@ static void put_version(struct buf *out, const struct kv_version *v)
         buf_u8(out, '=');
         story_put_bytes(out, kv_value(v));
     }
-    buf_format(out, " mod=%d.%u", (int)v->mod_revision, v->sub);
+    buf_format(out, " mod=%d.%u", (int)v->mod_revision, kv_sub(v));
     if (!v->tombstone)
-        buf_format(out, " create=%d version=%d", (int)v->create_revision, (int)v->version);
-    if (v->lease)
-        buf_format(out, " lease=%d", (int)v->lease);
+        buf_format(out, " create=%d version=%d", (int)kv_create_revision(v), (int)kv_version(v));
+    if (kv_lease(v))
+        buf_format(out, " lease=%d", (int)kv_lease(v));
 }
 
 static void put_prev(struct buf *out, const struct kv_version *v)

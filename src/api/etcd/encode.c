@@ -9,11 +9,11 @@ static struct pb_response_header header_of(const struct etcd_header *h, int64_t 
 static void pair_of(const struct kv_version *v, bool keys_only, struct pb_key_value *out)
 {
     *out = (struct pb_key_value){ .key = kv_key(v),
-                                  .create_revision = v->create_revision,
+                                  .create_revision = kv_create_revision(v),
                                   .mod_revision = v->mod_revision,
-                                  .version = v->version,
+                                  .version = kv_version(v),
                                   .value = keys_only ? SPAN_NONE : kv_value(v),
-                                  .lease = v->lease };
+                                  .lease = kv_lease(v) };
 }
 
 static struct pb_key_value *pairs_of(const struct kv_version *const *items, size_t n,

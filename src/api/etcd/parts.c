@@ -11,11 +11,11 @@ enum {
 static struct pb_key_value pair_of(const struct kv_version *v, bool keys_only)
 {
     return (struct pb_key_value){ .key = kv_key(v),
-                                  .create_revision = v->create_revision,
+                                  .create_revision = kv_create_revision(v),
                                   .mod_revision = v->mod_revision,
-                                  .version = v->version,
+                                  .version = kv_version(v),
                                   .value = keys_only ? SPAN_NONE : kv_value(v),
-                                  .lease = v->lease };
+                                  .lease = kv_lease(v) };
 }
 
 size_t etcd_pairs_size(const struct kv_version *const *items, size_t n, bool keys_only)

@@ -51,16 +51,16 @@ static void shape_of(const struct kv_change *c, bool prev_kv, struct shape *s)
     if (v->tombstone) {
         s->event.type = PB_EVENT_DELETE;
     } else {
-        s->kv.create_revision = v->create_revision;
-        s->kv.version = v->version;
+        s->kv.create_revision = kv_create_revision(v);
+        s->kv.version = kv_version(v);
         s->kv.value = kv_value(v);
-        s->kv.lease = v->lease;
+        s->kv.lease = kv_lease(v);
     }
-    bool creation = v->create_revision == v->mod_revision; /* then etcd does not look for one */
+    bool creation = kv_create_revision(v) == v->mod_revision; /* then etcd does not look for one */
     if (prev_kv && c->prev && !creation) {
         const struct kv_version *p = c->prev;
-        s->prev = (struct pb_key_value){ kv_key(p),  p->create_revision, p->mod_revision,
-                                         p->version, kv_value(p),        p->lease };
+        s->prev = (struct pb_key_value){ kv_key(p),     kv_create_revision(p), p->mod_revision,
+                                         kv_version(p), kv_value(p),           kv_lease(p) };
         s->event.prev_kv = &s->prev;
     }
 }

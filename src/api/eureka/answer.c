@@ -377,7 +377,7 @@ static void tell_gone(void *context, const struct catalog_place *p,
         return;
     }
     eureka_info_of(&last, p->agent, p->id, &t->scratch, &info);
-    info.updated_ms = tombstone->updated_at_ms;
+    info.updated_ms = kv_updated_ms(tombstone);
     write_gone(t, &info);
 }
 

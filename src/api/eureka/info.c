@@ -284,8 +284,8 @@ static void load_times(const struct catalog_instance *i, struct eureka_info *out
     for (int k = 0; k < 3; k++)
         if (all[k] && all[k]->mod_revision > last->mod_revision)
             last = all[k];
-    out->registered_ms = i->record->updated_at_ms;
-    out->updated_ms = last->updated_at_ms;
+    out->registered_ms = kv_updated_ms(i->record);
+    out->updated_ms = kv_updated_ms(last);
     out->up_ms = out->status == EUREKA_STARTING ? 0 : out->registered_ms;
     if (!out->dirty_ms)
         out->dirty_ms = out->registered_ms;

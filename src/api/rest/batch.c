@@ -62,7 +62,7 @@ static void text(struct jsonw *w, const char *name, struct span s)
 
 static void one(struct jsonw *w, const struct batch *b, const struct kv *kv, struct arena *arena)
 {
-    const struct kv_version *first = kv_get(kv, kv_key(b->head), b->head->create_revision);
+    const struct kv_version *first = kv_get(kv, kv_key(b->head), kv_create_revision(b->head));
     struct span by = kv_author(kv, b->head);
     int64_t left = b->state == BATCH_DONE ? 0 : batch_left(kv, b->id, arena);
     if (b->state == BATCH_STORING)
@@ -83,7 +83,7 @@ static void one(struct jsonw *w, const struct batch *b, const struct kv *kv, str
     text(w, "by", by.len ? by : SPAN("anonymous"));
     if (first) {
         jsonw_name(w, "began_at");
-        jsonw_time(w, first->updated_at_ms);
+        jsonw_time(w, kv_updated_ms(first));
     }
     if (b->state == BATCH_DONE)
         number(w, "revision", b->head->mod_revision);

@@ -162,7 +162,7 @@ static void version_write(struct writing *g, const char *name, const struct kv_v
     number(w, "version", kv_number(v));
     number(w, "revision", v->mod_revision);
     jsonw_name(w, "updated_at");
-    jsonw_time(w, v->updated_at_ms);
+    jsonw_time(w, kv_updated_ms(v));
     jsonw_name(w, "updated_by");
     jsonw_text(w, by.len ? by : SPAN("anonymous"));
     if (why.len) {

@@ -27,15 +27,15 @@ static void head_write(struct jsonw *w, const struct kv *kv, const struct draft 
     text(w, "title", d->title);
     text(w, "change_log", d->log);
     text(w, "author", draft_author(kv, d->record));
-    number(w, "edit", d->record->version);
+    number(w, "edit", kv_version(d->record));
     number(w, "revision", d->record->mod_revision);
-    time_of(w, "updated_at", d->record->updated_at_ms);
+    time_of(w, "updated_at", kv_updated_ms(d->record));
     text(w, "environment", d->environment);
     number(w, "change_count", d->changes->n);
     text(w, "state", draft_state_name(d->state));
     if (d->state_key) {
         text(w, "state_by", draft_author(kv, d->state_key));
-        time_of(w, "state_at", d->state_key->updated_at_ms);
+        time_of(w, "state_at", kv_updated_ms(d->state_key));
     }
     if (d->state == DRAFT_PUBLISHED)
         number(w, "published_revision", d->state_key->mod_revision);

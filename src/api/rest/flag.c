@@ -666,7 +666,7 @@ void flag_definition_write(struct jsonw *w, const struct kv *kv, const struct ro
     jsonw_name(w, "revision");
     jsonw_number(w, v->mod_revision);
     jsonw_name(w, "updated_at");
-    jsonw_time(w, v->updated_at_ms);
+    jsonw_time(w, kv_updated_ms(v));
     jsonw_name(w, "updated_by");
     jsonw_text(w, by.len ? by : SPAN("anonymous"));
     jsonw_name(w, "definition");
@@ -776,7 +776,7 @@ static void written(struct answering *a, const struct kv_txn_result *t, int64_t 
     if (a->flag->ask == FLAG_PUT) {
         CHECK(t->n_ops == 2 && t->ops[1].range.n == 1);
         const struct kv_version *v = t->ops[1].range.items[0];
-        item(a, v, v->version == 1 ? 201 : 200, out);
+        item(a, v, kv_version(v) == 1 ? 201 : 200, out);
         return;
     }
     open_body(&b, &w, a->arena);

@@ -34,7 +34,7 @@ static void deletion_write(struct jsonw *w, const struct kv *kv, const struct kv
     jsonw_name(w, "revision");
     jsonw_number(w, v->mod_revision);
     jsonw_name(w, "updated_at");
-    jsonw_time(w, v->updated_at_ms);
+    jsonw_time(w, kv_updated_ms(v));
     jsonw_name(w, "updated_by");
     jsonw_text(w, by.len ? by : SPAN("anonymous"));
     if (why.len) {

@@ -51,12 +51,12 @@ static enum err draft_by_edit(const struct draft_ask *d, const struct kv *kv, st
     const struct kv_version *v = kv_get(kv, draft_key(arena, d->id, ""), 0);
     struct http_header *headers = ARENA_ARRAY(arena, struct http_header, http->header_count + 1);
     struct span unused;
-    if (!v || v->mod_revision != d->revision || (d->edit && d->edit != v->version))
+    if (!v || v->mod_revision != d->revision || (d->edit && d->edit != kv_version(v)))
         return http_refuse(detail, ERR_PRECONDITION,
                            "the draft does not have that revision in this region: read it again");
     query_take(&http->query, "revision", arena, &unused);
     headers[0].name = SPAN("if-match");
-    headers[0].value = version_tag(v->version, SPAN_NONE, arena);
+    headers[0].value = version_tag(kv_version(v), SPAN_NONE, arena);
     for (size_t i = 0; i < http->header_count; i++)
         headers[i + 1] = http->headers[i];
     http->headers = headers;
@@ -74,10 +74,10 @@ static int64_t time_of_revision(const struct change_set *c, const struct kv *kv)
     for (size_t i = 0; i < c->n_keys; i++) {
         size_t n = kv_versions(kv, c->keys[i], 0, v, VERSIONS_MAX), k = 0;
         for (; k < n && v[k]->mod_revision > c->revision; k++)
-            after = v[k]->updated_at_ms < after ? v[k]->updated_at_ms : after;
+            after = kv_updated_ms(v[k]) < after ? kv_updated_ms(v[k]) : after;
         if (k < n)
-            before = v[k]->updated_at_ms > before ? v[k]->updated_at_ms : before;
-        else if (n && (n == VERSIONS_MAX || v[n - 1]->version != 1))
+            before = kv_updated_ms(v[k]) > before ? kv_updated_ms(v[k]) : before;
+        else if (n && (n == VERSIONS_MAX || kv_version(v[n - 1]) != 1))
             return 0;
     }
     if (before >= after || c->revision > kv_revision(kv))

@@ -135,13 +135,13 @@ static void about_write(struct jsonw *w, const struct kv *kv, const struct kv_ve
 {
     struct span by = kv_author(kv, v);
     jsonw_name(w, "version");
-    jsonw_number(w, v->version);
+    jsonw_number(w, kv_version(v));
     jsonw_name(w, "revision");
     jsonw_number(w, v->mod_revision);
-    if (v->lease)
-        write_id(w, "lease", (uint64_t)v->lease);
+    if (kv_lease(v))
+        write_id(w, "lease", (uint64_t)kv_lease(v));
     jsonw_name(w, "updated_at");
-    jsonw_time(w, v->updated_at_ms);
+    jsonw_time(w, kv_updated_ms(v));
     jsonw_name(w, "updated_by");
     jsonw_text(w, by.len ? by : SPAN("anonymous"));
 }
@@ -154,7 +154,7 @@ static void written_answer(const struct rest_call *call, const struct kv *kv,
     struct jsonw w;
     if (!t->succeeded) {
         const struct kv_range_result *now = &t->ops[0].range;
-        int64_t version = now->n ? now->items[0]->version : 0;
+        int64_t version = now->n ? kv_version(now->items[0]) : 0;
         if (call->has_version || call->must_exist || call->create_only)
             http_problem_version(ERR_PRECONDITION, VERSION_NOW, version, arena, out);
         else
@@ -175,8 +175,8 @@ static void written_answer(const struct rest_call *call, const struct kv *kv,
         config_value_write(&w, kv_value(v), v->type);
     about_write(&w, kv, v);
     jsonw_object_end(&w);
-    http_answer_body(out, v->version == 1 ? 201 : 200, "application/json", &b, arena);
-    http_answer_header(out, "etag", version_tag(v->version, SPAN_NONE, arena));
+    http_answer_body(out, kv_version(v) == 1 ? 201 : 200, "application/json", &b, arena);
+    http_answer_header(out, "etag", version_tag(kv_version(v), SPAN_NONE, arena));
 }
 
 static struct span decimal(int64_t v, struct arena *arena)
@@ -201,7 +201,7 @@ void rest_answer_key(const struct rest_call *call, const struct kv *kv, const st
         return;
     }
     const struct kv_version *v = reply->range.items[0];
-    struct span tag = version_tag(v->version, SPAN_NONE, arena);
+    struct span tag = version_tag(kv_version(v), SPAN_NONE, arena);
     bool same = call->has_tag && (span_equal(call->tag, tag) || span_is(call->tag, "*"));
     *out = (struct http_answer){ .status = same ? 304 : 200 };
     http_answer_header(out, "etag", tag);

@@ -107,7 +107,7 @@ static void item(struct jsonw *w, const struct rule_kind *kind, const struct kv 
     jsonw_name(w, "revision");
     jsonw_number(w, v->mod_revision);
     jsonw_name(w, "updated_at");
-    jsonw_time(w, v->updated_at_ms);
+    jsonw_time(w, kv_updated_ms(v));
     jsonw_name(w, "updated_by");
     jsonw_text(w, by.len ? by : SPAN("anonymous"));
 }
@@ -173,7 +173,7 @@ static void written_answer(const struct rest_call *call, const struct kv *kv,
     } else {
         CHECK(t->n_ops == 2 && t->ops[1].range.n == 1);
         const struct kv_version *v = t->ops[1].range.items[0];
-        one_answer(call, kv, v, v->version == 1 ? 201 : 200, arena, out);
+        one_answer(call, kv, v, kv_version(v) == 1 ? 201 : 200, arena, out);
     }
 }
 

@@ -238,7 +238,7 @@ static void write_changes(struct telling *t, const struct catalog_instance *i)
         text(w, "status", span_text(catalog_status_text(changes[k].status)));
         text(w, "output", changes[k].output);
         jsonw_name(w, "since");
-        jsonw_time(w, changes[k].since_ms ? changes[k].since_ms : i->record->updated_at_ms);
+        jsonw_time(w, changes[k].since_ms ? changes[k].since_ms : kv_updated_ms(i->record));
         jsonw_object_end(w);
     }
     jsonw_array_end(w);

@@ -15,7 +15,7 @@ struct span catalog_id(const struct catalog_instance *i)
 
 int64_t catalog_created(const struct catalog_instance *i)
 {
-    return i->record ? i->record->create_revision : 1;
+    return i->record ? kv_create_revision(i->record) : 1;
 }
 
 int64_t catalog_modified(const struct catalog_instance *i)

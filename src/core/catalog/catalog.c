@@ -20,7 +20,7 @@ static int compare_tombstone(const void *key, const struct tree_node *node)
     const struct kv_version *a = key, *b = ((const struct catalog_tombstone *)node)->record;
     if (a->mod_revision != b->mod_revision)
         return a->mod_revision < b->mod_revision ? -1 : 1;
-    return (a->sub > b->sub) - (a->sub < b->sub);
+    return (kv_sub(a) > kv_sub(b)) - (kv_sub(a) < kv_sub(b));
 }
 static const struct tree_type namespaces = { .compare = compare_ns };
 static const struct tree_type services = { .compare = compare_service };

@@ -92,10 +92,9 @@ struct catalog_shadow *catalog_shadow_set(struct catalog *c, const struct catalo
 {
     struct catalog_shadow *s = (struct catalog_shadow *)tree_find(&c->overlay.shadows, &key);
     const struct kv_version *stored = kv_get(x->kv, key, 0);
-    struct kv_version *v = kv_detached_open(c->alloc, key, value);
-    v->mod_revision = kv_revision(x->kv) + 1;
-    v->create_revision = stored ? stored->create_revision : v->mod_revision;
-    v->updated_at_ms = x->now_ms;
+    int64_t next = kv_revision(x->kv) + 1;
+    struct kv_version *v = kv_detached_open(c->alloc, key, value, next,
+                                            stored ? kv_create_revision(stored) : next, x->now_ms);
     mark(c, key, !s);
     if (s) {
         VEC_PUSH(&c->overlay.retired, c->alloc, s->version);

@@ -133,7 +133,7 @@ static void recognize(struct provisional *p, struct provisional_group *g,
             continue;
         if (done != SIZE_MAX)
             e->seen = v->mod_revision;
-        else if (e->stamp && e->stamp == v->updated_at_ms)
+        else if (e->stamp && e->stamp == kv_updated_ms(v))
             done = i;
     }
     if (done == SIZE_MAX)
@@ -155,7 +155,7 @@ static void arrive(struct provisional *p, struct provisional_group *g, const str
     map_remove(&p->arrivals, old);
     if (c->now->tombstone)
         return;
-    if (g && late_ms && g->merge_stamp == c->now->updated_at_ms)
+    if (g && late_ms && g->merge_stamp == kv_updated_ms(c->now))
         a = (struct provisional_arrival){ g->merged_ms - late_ms, true };
     else if (g)
         recognize(p, g, c->now, &a);

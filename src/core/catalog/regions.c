@@ -201,7 +201,7 @@ void catalog_mirror_take(struct catalog_mirror *m, const struct catalog_piece *p
         put_entry(m->kv, &e, piece, arena);
     for (struct take f = entries_of(before, arena); next_entry(&f, p, &e);) {
         const struct kv_version *v = kv_get(m->kv, e.key, old + 1);
-        if (v && v->mod_revision <= old && v->lease == piece)
+        if (v && v->mod_revision <= old && kv_lease(v) == piece)
             CHECK(kv_delete(m->kv, &(struct kv_delete){ .key = e.key }, arena, &deleted) == ERR_OK);
     }
     list.key.len = sizeof(CATALOG_LISTS) - 1 + p->ns.len;

@@ -13,7 +13,7 @@ static bool is_over(const struct catalog_instance *i, const struct catalog_recor
     for (size_t k = 0; k < r->n_checks; k++) {
         const struct catalog_check *c = &r->checks[k];
         int64_t after = c->hide_after_ms ? c->hide_after_ms : CATALOG_HIDE_MS;
-        int64_t since = c->since_ms ? c->since_ms : i->record->updated_at_ms;
+        int64_t since = c->since_ms ? c->since_ms : kv_updated_ms(i->record);
         after = after < CATALOG_HIDE_MS_MIN ? CATALOG_HIDE_MS_MIN : after;
         if (c->status == CATALOG_CRITICAL && now - since >= after)
             return true;
@@ -29,7 +29,7 @@ enum err catalog_retire(const struct catalog_scope *x, const struct catalog_inst
     if (!i->service || !i->record)
         return ERR_OK;
     if (i->hidden)
-        return x->now_ms - i->health->updated_at_ms >= CATALOG_FORGET_MS
+        return x->now_ms - kv_updated_ms(i->health) >= CATALOG_FORGET_MS
                    ? catalog_deregister(x, catalog_id(i), out)
                    : ERR_OK;
     if (i->own < CATALOG_CRITICAL)
@@ -55,7 +55,7 @@ void catalog_clear(const struct catalog_scope *x, struct txn *out)
     tree_path_open(&x->catalog->tombstones, &path);
     for (int looks = 0; looks < CLEAR_LOOKS_MAX && out->n_ops < CLEARS_MAX; looks++) {
         t = (const struct catalog_tombstone *)tree_path_next(&path);
-        if (!t || x->now_ms - t->record->updated_at_ms < CATALOG_TOMBSTONE_MS)
+        if (!t || x->now_ms - kv_updated_ms(t->record) < CATALOG_TOMBSTONE_MS)
             return;
         if (is_needed(t))
             continue;

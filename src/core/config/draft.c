@@ -126,7 +126,7 @@ void draft_events(const struct kv *kv, struct draft *d, struct arena *arena)
                                                          .text = text_in(o, "text"),
                                                          .by = draft_author(kv, found.items[i]),
                                                          .edit = number_in(o, "edit"),
-                                                         .at_ms = found.items[i]->updated_at_ms };
+                                                         .at_ms = kv_updated_ms(found.items[i]) };
     }
 }
 
@@ -164,7 +164,7 @@ static struct span mark_of(const struct kv_version *v, char out[2 * NUMBER_TEXT_
 {
     size_t n = number_text(v ? (double)kv_number(v) : 0, out);
     out[n++] = '@';
-    return span_of(out, n + number_text(v ? (double)v->updated_at_ms : 0, out + n));
+    return span_of(out, n + number_text(v ? (double)kv_updated_ms(v) : 0, out + n));
 }
 
 /* Copies of shared keys may arrive in any order, so their stamps tell. */
@@ -278,7 +278,7 @@ static void put_event(struct change_set *c, const struct draft *d, const struct 
     jsonw_name(&w, "type");
     jsonw_text(&w, span_text(type));
     jsonw_name(&w, "edit");
-    jsonw_number(&w, d->record->version);
+    jsonw_number(&w, kv_version(d->record));
     jsonw_name(&w, "text");
     jsonw_text(&w, text);
     jsonw_object_end(&w);
@@ -330,7 +330,7 @@ bool draft_look(const struct change_set *c, const struct kv *kv, struct arena *a
         outcome_refuse(out, draft_missing(c, arena), NULL);
         return false;
     }
-    int64_t edit = d->record->version, revision = d->record->mod_revision;
+    int64_t edit = kv_version(d->record), revision = d->record->mod_revision;
     if ((!ask->edit || ask->edit == edit) && (!ask->revision || ask->revision == revision))
         return true;
     enum err e = draft_may_see(c, d, arena); /* it is not the text that who asks has seen */

@@ -55,7 +55,7 @@ size_t drafts_old(const struct kv *kv, int64_t before_ms, size_t keep, struct ar
         if (id_of_state(kv_key(found.items[i])) && is_done(found.items[i], arena))
             done[n_done++] = found.items[i];
     for (size_t i = 0; i < n_done && n < max; i++) /* those proposed first come first */
-        if (n_done - i > keep || done[i]->updated_at_ms < before_ms)
+        if (n_done - i > keep || kv_updated_ms(done[i]) < before_ms)
             remove_txn(done[i], arena, &out[n++]);
     return n;
 }

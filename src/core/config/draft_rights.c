@@ -120,7 +120,7 @@ enum err draft_may_alter(const struct change_set *c, const struct kv *kv, const 
  * be newer than the record. */
 static bool is_of(const struct draft_event *v, const struct draft *d)
 {
-    return v->edit == d->record->version && draft_is_later(v->stands, d->record);
+    return v->edit == kv_version(d->record) && draft_is_later(v->stands, d->record);
 }
 
 size_t draft_approvals(const struct change_set *c, const struct kv *kv, const struct draft *d,

@@ -191,13 +191,13 @@ TEST(coordinate_deleting_sessions_take_their_keys_along)
     begin();
     begin_session(A, true, 1);
     SAYS(one(COORDINATE_LOCK, "me", A, 0), "");
-    EXPECT(kv_get(w.kv, SPAN("confman/kv/k"), 0)->lease == 7);
-    EXPECT(kv_get(w.kv, SPAN("confman/kv-about/k"), 0)->lease == 7);
-    EXPECT(kv_get(w.kv, SPAN("confman/kv-lock/" A "/k"), 0)->lease == 7);
+    EXPECT(kv_lease(kv_get(w.kv, SPAN("confman/kv/k"), 0)) == 7);
+    EXPECT(kv_lease(kv_get(w.kv, SPAN("confman/kv-about/k"), 0)) == 7);
+    EXPECT(kv_lease(kv_get(w.kv, SPAN("confman/kv-lock/" A "/k"), 0)) == 7);
     SAYS(one(COORDINATE_SET, "plain", "", 0), "");
-    EXPECT(span_is(entry("k").session, A) && kv_get(w.kv, SPAN("confman/kv/k"), 0)->lease == 7);
+    EXPECT(span_is(entry("k").session, A) && kv_lease(kv_get(w.kv, SPAN("confman/kv/k"), 0)) == 7);
     SAYS(one(COORDINATE_UNLOCK, "", A, 0), "");
-    EXPECT(kv_get(w.kv, SPAN("confman/kv/k"), 0)->lease == 0);
+    EXPECT(kv_lease(kv_get(w.kv, SPAN("confman/kv/k"), 0)) == 0);
     EXPECT(!kv_get(w.kv, SPAN("confman/kv-lock/" A "/k"), 0));
     EXPECT(end());
 }
@@ -210,15 +210,15 @@ TEST(coordinate_lock_delay_outlives_a_deleted_key)
     begin_session(A, true, 5000);
     begin_session(B, false, 0);
     SAYS(one(COORDINATE_LOCK, "me", A, 0), "");
-    EXPECT(kv_get(w.kv, SPAN("confman/kv/k"), 0)->lease == 7);
-    EXPECT(kv_get(w.kv, SPAN("confman/kv-about/k"), 0)->lease == 0);
+    EXPECT(kv_lease(kv_get(w.kv, SPAN("confman/kv/k"), 0)) == 7);
+    EXPECT(kv_lease(kv_get(w.kv, SPAN("confman/kv-about/k"), 0)) == 0);
     end_session(A);
     write_ops(&gone, 1);
     SAYS(one(COORDINATE_LOCK, "I", B, 0), "failed to lock key \"k\", lock is already held");
     EXPECT(!kv_get(w.kv, SPAN("confman/kv/k"), 0));
     EXPECT(release_k(9) == w.now_ms + 5000);
     write_ops(w.plan.ops, w.plan.n_ops);
-    EXPECT(kv_get(w.kv, SPAN("confman/kv-about/k"), 0)->lease == 9);
+    EXPECT(kv_lease(kv_get(w.kv, SPAN("confman/kv-about/k"), 0)) == 9);
     w.now_ms += 4999;
     SAYS(one(COORDINATE_LOCK, "I", B, 0), "failed to lock key \"k\", lock is already held");
     SAYS(one(COORDINATE_SET, "plain", "", 0), "");

@@ -83,7 +83,7 @@ static struct slot *slot_of(struct plan *p, struct span key)
     s->there = s->was && !s->swept;
     if (s->there) {
         coordinate_read(p->kv, s->was, p->arena, &s->entry);
-        s->lease = s->was->lease;
+        s->lease = kv_lease(s->was);
     }
     s->entry.key = key;
     coordinate_about_get(p->kv, key, p->arena, &s->about);

@@ -104,7 +104,7 @@ bool coordinate_session_read(const struct kv_version *v, struct arena *arena,
         .lock_delay_ms = (int64_t)number_of(doc, "lock_delay_ms"),
         .ttl = text_of(doc, "ttl"),
         .lease = (int64_t)number_of(doc, "lease"),
-        .created = v->create_revision,
+        .created = kv_create_revision(v),
         .modified = v->mod_revision,
     };
     out->node_checks = texts_of(doc, "node_checks", arena, &out->n_node_checks);
@@ -132,7 +132,7 @@ void coordinate_read(const struct kv *kv, const struct kv_version *v, struct are
                                       .flags = about.flags,
                                       .lock_index = about.lock_index,
                                       .session = held ? about.session : SPAN_NONE,
-                                      .created = v->create_revision,
+                                      .created = kv_create_revision(v),
                                       .modified = v->mod_revision };
 }
 

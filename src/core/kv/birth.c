@@ -55,21 +55,22 @@ void kv_births_close(struct kv *kv)
 static const struct kv_version *first_of(const struct kv_key *key, const struct kv_version *v)
 {
     if (v->stamped) {
-        const struct kv_version *first = key_last(key, v->create_revision);
-        return first && first->mod_revision == v->create_revision ? first : NULL;
+        const struct kv_version *first = key_last(key, kv_create_revision(v));
+        return first && first->mod_revision == kv_create_revision(v) ? first : NULL;
     }
-    size_t at = key_before(key, v->mod_revision, v->sub);
-    return (uint64_t)v->version <= at + 1 ? key_at(key, at + 1 - (size_t)v->version) : NULL;
+    size_t at = key_before(key, v->mod_revision, kv_sub(v));
+    return (uint64_t)kv_version(v) <= at + 1 ? key_at(key, at + 1 - (size_t)kv_version(v)) : NULL;
 }
 
 static struct birth birth_of(const struct kv *kv, const struct kv_version *v)
 {
-    const struct birth *note = version_begins(v) ? NULL : find(kv, v->key);
-    if (note && note->create_revision == v->create_revision)
+    const struct birth *note = version_begins(v) ? NULL : find(kv, key_of(v));
+    if (note && note->create_revision == kv_create_revision(v))
         return *note;
-    const struct kv_version *first = first_of(v->key, v);
-    return first ? (struct birth){ v->create_revision, first->updated_at_ms, first->author, true }
-                 : (struct birth){ .create_revision = v->create_revision };
+    const struct kv_version *first = first_of(key_of(v), v);
+    return first ? (struct birth){ kv_create_revision(v), kv_updated_ms(first),
+                                   version_author(first), true }
+                 : (struct birth){ .create_revision = kv_create_revision(v) };
 }
 
 bool kv_born(const struct kv *kv, const struct kv_version *v, int64_t *at_ms, struct span *author)
@@ -85,18 +86,19 @@ bool kv_born(const struct kv *kv, const struct kv_version *v, int64_t *at_ms, st
 
 void kv_birth_goes(struct kv *kv, const struct kv_key *key, const struct kv_version *gone)
 {
-    const struct kv_version *next = key->newest ? key_at(key, 0) : NULL;
+    const struct kv_version *next = key_newest(key) ? key_at(key, 0) : NULL;
     const struct birth *note = find(kv, key);
     if (!next || !kv->keeping.births_on) {
         drop(kv, key);
         return;
     }
-    int64_t life = next->tombstone ? next->mod_revision : next->create_revision;
+    int64_t life = next->tombstone ? next->mod_revision : kv_create_revision(next);
     if (note && note->create_revision < life)
         drop(kv, key);
-    else if (!note && !gone->tombstone && version_begins(gone) && gone->create_revision == life)
+    else if (!note && !gone->tombstone && version_begins(gone) && kv_create_revision(gone) == life)
         put(kv, key,
-            (struct birth){ gone->create_revision, gone->updated_at_ms, gone->author, true });
+            (struct birth){ kv_create_revision(gone), kv_updated_ms(gone), version_author(gone),
+                            true });
 }
 
 void kv_births_begin(struct kv *kv)
@@ -111,8 +113,8 @@ void kv_births_begin(struct kv *kv)
         buf_u8(&at, 0);
         size_t first = kv_first_kept(&k->rules, key, kv->compact);
         const struct kv_version *v = first < key_count(key) ? key_at(key, first) : NULL;
-        if (v && !v->tombstone && v->version > 1 && first_of(key, v))
-            put(kv, key, (struct birth){ .create_revision = v->create_revision });
+        if (v && !v->tombstone && kv_version(v) > 1 && first_of(key, v))
+            put(kv, key, (struct birth){ .create_revision = kv_create_revision(v) });
     }
     buf_close(&at);
 }
@@ -137,5 +139,5 @@ void kv_birth_save(const struct kv *kv, const struct kv_version *v, struct buf *
 void kv_birth_load(struct kv *kv, const struct kv_version *v)
 {
     const struct kv_loading *l = &kv->loading;
-    put(kv, v->key, (struct birth){ v->create_revision, l->born_ms, l->born_by, true });
+    put(kv, key_of(v), (struct birth){ kv_create_revision(v), l->born_ms, l->born_by, true });
 }

@@ -21,21 +21,32 @@ enum err kv_skip(struct kv *kv, int64_t revisions)
     return kv_compact(kv, kv->revision);
 }
 
-/* The oldest entry is before the compact revision: it leaves the history, and, being a deletion,
- * the store, for a key without versions reads as absent. A put stays until a later version is
- * passed. */
-static void pass_oldest(struct kv *kv, struct kv_version *v)
+/* The oldest entry is a deletion before the compact revision: it leaves the store, for a key
+ * without versions reads as absent. A put stays until a later version is passed. True: the key is
+ * gone too. */
+static bool pass_tombstone(struct kv *kv, struct kv_key *key, struct kv_version *v)
 {
-    struct kv_key *key = v->key;
-    if (!v->tombstone)
-        return;
     struct kv_version *taken = key_take_oldest(kv->alloc, key);
     CHECK(taken == v);
     kv_forget(kv, v);
-    if (key->newest)
-        return;
+    if (key_newest(key))
+        return false;
     kv_keys_remove(&kv->keys, key);
     kv_index_remove(&kv->index, key);
+    key_free(kv->alloc, key);
+    return true;
+}
+
+/* The memory of an embedded version is freed by moving its key. That touches each version, so a key
+ * with many waits until compactions have left it few. */
+static void drop_slack(struct kv *kv, struct kv_key *key)
+{
+    enum { MOVE_VERSIONS_MAX = 32 };
+    if (!key_has_slack(key) || key_count(key) > MOVE_VERSIONS_MAX)
+        return;
+    struct kv_key *moved = key_move(kv->alloc, key);
+    kv_keys_replace(&kv->keys, key, moved);
+    kv_index_replace(&kv->index, key, moved);
     key_free(kv->alloc, key);
 }
 
@@ -50,7 +61,7 @@ bool kv_compact_step(struct kv *kv, size_t budget)
     if (kv->pins)
         return false;
     for (; kv->looked < kv->history.n; budget--) {
-        struct kv_version *v = *kv_queue_at(&kv->history, kv->looked), *oldest;
+        struct kv_version *v = kv_queue_at(&kv->history, kv->looked), *oldest;
         if (v->mod_revision > kv->compact)
             break;
         if (budget == 0)
@@ -60,14 +71,15 @@ bool kv_compact_step(struct kv *kv, size_t budget)
             kv_queue_pop(&kv->history);
         else
             kv->looked++;
-        if (kv->keeping.rules.on && keys_keep_history(key_span(v->key))) {
-            kv_trim(kv, v->key, key_before(v->key, v->mod_revision, v->sub + old));
+        struct kv_key *key = key_of(v);
+        if (kv->keeping.rules.on && keys_keep_history(key_span(key))) {
+            kv_trim(kv, key, key_before(key, v->mod_revision, kv_sub(v) + old));
             continue;
         }
-        while ((oldest = key_at(v->key, 0)) != v && oldest->mod_revision < kv->compact)
-            kv_forget(kv, key_take_oldest(kv->alloc, v->key));
-        if (old)
-            pass_oldest(kv, v);
+        while ((oldest = key_at(key, 0)) != v && oldest->mod_revision < kv->compact)
+            kv_forget(kv, key_take_oldest(kv->alloc, key));
+        if (!old || !v->tombstone || !pass_tombstone(kv, key, v))
+            drop_slack(kv, key);
     }
     return kv_keep_step(kv, &budget);
 }

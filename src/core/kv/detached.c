@@ -1,25 +1,23 @@
 /* Versions that belong to no store, for views that show uncommitted values beside stored ones. */
 #include "core/kv/kv_int.h"
 
-struct kv_version *kv_detached_open(struct alloc *alloc, struct span key, struct span value)
+struct kv_version *kv_detached_open(struct alloc *alloc, struct span key, struct span value,
+                                    int64_t mod_revision, int64_t create_revision, int64_t at_ms)
 {
-    struct kv_version *v = mem_zero(alloc, sizeof(*v) + value.len);
-    v->key = mem_zero(alloc, sizeof(*v->key) + key.len);
-    v->key->size = (uint32_t)key.len;
-    memcpy(v->key->bytes, key.data, key.len);
-    v->value_size = (uint32_t)value.len;
-    if (value.len)
-        memcpy(v->value, value.data, value.len);
-    return v;
+    struct kv_facts f = { .value = value,
+                          .mod_revision = mod_revision,
+                          .create_revision = create_revision,
+                          .updated_at_ms = at_ms };
+    return version_new(alloc, key_new(alloc, key), &f);
 }
 
 void kv_detached_close(struct alloc *alloc, struct kv_version *v)
 {
-    mem_free(alloc, v->key, sizeof(*v->key) + v->key->size);
-    mem_free(alloc, v, sizeof(*v) + v->value_size);
+    key_free(alloc, key_of(v));
+    version_free(alloc, v);
 }
 
 bool kv_is_detached(const struct kv_version *v)
 {
-    return v && !v->key->newest;
+    return v && !key_newest(key_of(v));
 }

@@ -18,7 +18,7 @@ typedef VEC(struct item) items;
 
 static bool is_before(const struct item *a, const struct item *b)
 {
-    return a->revision < b->revision || (a->revision == b->revision && a->v->sub < b->v->sub);
+    return a->revision < b->revision || (a->revision == b->revision && kv_sub(a->v) < kv_sub(b->v));
 }
 
 struct sorting {
@@ -74,7 +74,7 @@ static void revision_bytes(struct buf *b, const struct kv_version *v)
         buf_u8(b, (uint8_t)((uint64_t)v->mod_revision >> shift));
     buf_u8(b, '_');
     for (int shift = 56; shift >= 0; shift -= 8)
-        buf_u8(b, (uint8_t)((uint64_t)v->sub >> shift));
+        buf_u8(b, (uint8_t)((uint64_t)kv_sub(v) >> shift));
     if (v->tombstone)
         buf_u8(b, 't');
 }
@@ -84,18 +84,18 @@ static uint32_t hash_version(uint32_t crc, struct buf *b, const struct kv_versio
 {
     buf_reset(b);
     revision_bytes(b, v);
-    bytes_head(b, 0x0a, v->key->size);
+    bytes_head(b, 0x0a, kv_key(v).len);
     buf_span(b, kv_key(v));
     if (!v->tombstone) {
-        varint_field(b, 0x10, (uint64_t)v->create_revision);
+        varint_field(b, 0x10, (uint64_t)kv_create_revision(v));
         varint_field(b, 0x18, (uint64_t)v->mod_revision);
-        varint_field(b, 0x20, (uint64_t)v->version);
+        varint_field(b, 0x20, (uint64_t)kv_version(v));
         if (v->value_size)
             bytes_head(b, 0x2a, v->value_size);
         crc = crc32c(crc, b->data, b->len);
         crc = crc32c(crc, v->value, v->value_size);
         buf_reset(b);
-        varint_field(b, 0x30, (uint64_t)v->lease);
+        varint_field(b, 0x30, (uint64_t)kv_lease(v));
     }
     return crc32c(crc, b->data, b->len);
 }
@@ -168,7 +168,8 @@ static void sort_old(struct kv_hashing *h, size_t *budget)
 
 static void hash_if_kept(struct kv_hashing *h, const struct kv_version *v)
 {
-    if (v->mod_revision > h->compact || kv_visible(v->key, h->any ? h->revision : h->compact) == v)
+    if (v->mod_revision > h->compact ||
+        kv_visible(key_of(v), h->any ? h->revision : h->compact) == v)
         h->crc = hash_version(h->crc, &h->b, v);
 }
 
@@ -188,7 +189,7 @@ static void hash_history(struct kv_hashing *h, size_t *budget)
     for (; h->at < h->kv->history.n; h->at++, --*budget) {
         if (!*budget)
             return;
-        const struct kv_version *v = *kv_queue_at(&h->kv->history, h->at);
+        const struct kv_version *v = kv_queue_at(&h->kv->history, h->at);
         if (v->mod_revision > h->revision)
             break;
         hash_if_kept(h, v);

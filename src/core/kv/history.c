@@ -6,14 +6,14 @@ struct kv_change kv_change_of(const struct kv *kv, const struct kv_version *v)
 {
     struct kv_change c = { v, NULL, NULL };
     if (v->mod_revision > kv->compact)
-        c.prev = kv_visible(v->key, v->mod_revision - 1);
+        c.prev = kv_visible(key_of(v), v->mod_revision - 1);
     return c;
 }
 
 static size_t finish(struct kv_cursor *cursor, const struct kv_version *last, size_t n)
 {
     if (n)
-        *cursor = (struct kv_cursor){ last->mod_revision, last->sub + 1 };
+        *cursor = (struct kv_cursor){ last->mod_revision, kv_sub(last) + 1 };
     return n;
 }
 
@@ -23,7 +23,7 @@ size_t kv_past(const struct kv *kv, struct kv_cursor *cursor, const struct kv_ve
     CHECK(cursor->revision >= kv->compact && max > 0);
     size_t at = kv_queue_find(&kv->history, cursor->revision, cursor->sub), n = 0;
     for (; n < max && at < kv->history.n; n++, at++) {
-        out[n] = *kv_queue_at(&kv->history, at);
+        out[n] = kv_queue_at(&kv->history, at);
         if (out[n]->mod_revision > kv->revision) /* of the transaction at work */
             break;
     }
@@ -35,7 +35,7 @@ size_t kv_history(const struct kv *kv, struct kv_cursor *cursor, struct kv_chang
     CHECK(cursor->revision >= kv->compact && max > 0);
     size_t at = kv_queue_find(&kv->history, cursor->revision, cursor->sub), n = 0;
     for (; n < max && at < kv->history.n; n++, at++) {
-        const struct kv_version *v = *kv_queue_at(&kv->history, at);
+        const struct kv_version *v = kv_queue_at(&kv->history, at);
         if (v->mod_revision > kv->revision) /* of the transaction at work */
             break;
         out[n] = kv_change_of(kv, v);
@@ -74,7 +74,7 @@ static int64_t written_by(const struct kv *kv, const struct kv_key *key, int64_t
 {
     size_t first = kv_first_kept(&kv->keeping.rules, key, kv->compact);
     for (size_t i = key_before(key, kv->revision + 1, 0); i > first; i--)
-        if (key_at(key, i - 1)->updated_at_ms <= at_ms)
+        if (kv_updated_ms(key_at(key, i - 1)) <= at_ms)
             return key_at(key, i - 1)->mod_revision;
     return 0;
 }
@@ -115,7 +115,7 @@ static size_t look(const struct kv *kv, const struct kv_key *key, int64_t since_
     size_t end = key_before(key, kv->revision + 1, 0);
     for (size_t i = end; i > first; i--) {
         const struct kv_version *v = key_at(key, i - 1);
-        if (v->updated_at_ms < since_ms || v->updated_at_ms >= until_ms)
+        if (kv_updated_ms(v) < since_ms || kv_updated_ms(v) >= until_ms)
             continue;
         if (out)
             out[n] = (struct kv_write){ v, i == end };

@@ -11,26 +11,26 @@ void kv_import_begin(struct kv *kv, int64_t compact)
 /* A read at the compact revision sees this newer version, which is not behind it. */
 static void forget_older(struct kv *kv, struct kv_key *key)
 {
-    while (key->newest && key_at(key, 0)->mod_revision < kv->compact)
+    while (key_newest(key) && key_at(key, 0)->mod_revision < kv->compact)
         kv_forget(kv, key_take_oldest(kv->alloc, key));
 }
 
 static size_t live_bytes(const struct kv_key *key)
 {
-    return key && key_live(key) ? (size_t)key->size + key->newest->value_size : 0;
+    return key && key_live(key) ? key_span(key).len + key_newest(key)->value_size : 0;
 }
 
 /* The order and the index as the key has become. */
 static void settle(struct kv *kv, struct kv_key *key, bool known, bool was_live)
 {
     bool live = key_live(key);
-    if (!known && key->newest) {
+    if (!known && key_newest(key)) {
         kv_index_add(&kv->index, key);
         kv_keys_add(&kv->keys, key, live);
     } else if (known && live != was_live) {
         kv_keys_set_live(&kv->keys, key, live);
     }
-    if (key->newest)
+    if (key_newest(key))
         return;
     if (known) {
         kv_keys_remove(&kv->keys, key);
@@ -60,11 +60,14 @@ enum err kv_import(struct kv *kv, struct span bytes, const struct kv_record *v)
     enum err e = ERR_OK;
     if (!old || v->letter == 'V') {
         bool tombstone = v->letter == 'T', history = tombstone && keys_keep_history(bytes);
-        int64_t number = kv_number_after(kv, key->newest, history, tombstone);
-        if (kv_record_follows(kv, key->newest, v, false))
-            key_push(kv->alloc, key, kv_record_version(kv, v, number));
-        else
+        int64_t number = kv_number_after(kv, key_newest(key), history, tombstone);
+        struct kv_facts f = kv_record_facts(v, number);
+        if (kv_record_follows(kv, key_newest(key), v, false)) {
+            key_push(kv->alloc, key, &f);
+            kv->n_versions++;
+        } else {
             e = ERR_CORRUPT;
+        }
     }
     kv->live_bytes += live_bytes(key);
     settle(kv, key, known, was_live);

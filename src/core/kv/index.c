@@ -1,17 +1,27 @@
 /* Linear hashing (Litwin): the table is many small open-addressing tables, and as keys come they
  * are split one after the other. No single insertion moves more than a segment, however many keys
- * there are, and no choice of keys makes the directory larger than their number asks for. */
+ * there are, and no choice of keys makes the directory larger than their number asks for.
+ *
+ * A slot holds the top bits of the hash (the tag) above the address of the key. A segment is sorted
+ * by its slots, and each stands at the home that its tag leads to, or behind it with no gap between
+ * (an ordered hash table, Amble and Knuth). So a search ends early even when 7 of 8 slots are
+ * taken, and a segment grows in small steps without a look at its keys. The last slot is free. */
 #include "core/kv/kv_int.h"
 #include "base/hash.h"
 
 enum {
     SEGMENT_KEYS = 512, /* on the average, before another one is made */
-    SEGMENT_CAP_MIN = 16,
-    TAG_SHIFT = 48,
-    AHEAD = 8, /* keys asked for from memory before their turn */
+    TAG_BITS = 19,
+    TAG_SHIFT = 64 - TAG_BITS,
+    SPARE_SLOTS = 8, /* behind the last home or key */
+    /* Behind the homes of an only segment: so many that keys do not reach the end, and the bytes
+     * that a small store counts do not depend on the seed. */
+    SPARE_SLOTS_ALONE = 96,
+    AHEAD = 16, /* keys asked for from memory before their turn */
 };
 
-static const uint64_t ADDRESS = ((uint64_t)1 << TAG_SHIFT) - 1;
+static const uint64_t ADDRESS = ((uint64_t)1 << TAG_SHIFT) - 1; /* in words */
+static const uint64_t FREE = UINT64_MAX;
 
 static uint64_t hash_of(const struct kv_index *x, struct span key)
 {
@@ -20,19 +30,31 @@ static uint64_t hash_of(const struct kv_index *x, struct span key)
     return hash_bytes(key, (uint64_t)(uintptr_t)x);
 }
 
-static uint64_t tag_of(uint64_t hash)
+static uint64_t slot_of(uint64_t hash, const struct kv_key *key)
 {
-    return hash >> TAG_SHIFT << TAG_SHIFT;
+    uint64_t words = (uint64_t)(uintptr_t)key / 8;
+    CHECK(words < ADDRESS);
+    return (hash & ~ADDRESS) | words;
 }
 
-static struct kv_key *key_of(uint64_t slot)
+static struct kv_key *key_in(uint64_t slot)
 {
-    return (struct kv_key *)(uintptr_t)(slot & ADDRESS);
+    return (struct kv_key *)(uintptr_t)((slot & ADDRESS) * 8);
 }
 
+/* Of a hash or a slot. */
 static size_t home(const struct kv_segment *s, uint64_t hash)
 {
-    return (size_t)(hash >> 24) & (s->cap - 1);
+    return (size_t)((hash >> TAG_SHIFT) * s->homes >> TAG_BITS);
+}
+
+/* The place of the first slot that is not below the given one. */
+static size_t seek(const struct kv_segment *s, uint64_t slot)
+{
+    size_t i = home(s, slot);
+    while (s->slots[i] < slot)
+        i++;
+    return i;
 }
 
 static struct kv_segment *segment_of(const struct kv_index *x, uint64_t hash)
@@ -44,16 +66,82 @@ static struct kv_segment *segment_of(const struct kv_index *x, uint64_t hash)
     return &x->segments[i];
 }
 
-void kv_index_open(struct kv_index *x, struct alloc *alloc)
+/* ---- one segment ---- */
+
+/* A segment of the sorted slots that are not free; `keys` would take 3 of its 4 homes. */
+static struct kv_segment lay_out(struct kv_index *x, const uint64_t *sorted, size_t count,
+                                 size_t keys)
 {
-    *x = (struct kv_index){ .alloc = alloc, .n_segments = 1, .cap_segments = 1 };
-    x->segments = mem_zero(alloc, sizeof(*x->segments));
+    struct kv_segment s = { .homes = (uint32_t)(keys + keys / 3 + 8) };
+    /* Without branches: whether a slot is free cannot be foreseen. */
+    size_t end = 0;
+    for (size_t i = 0; i < count; i++) {
+        size_t taken = sorted[i] != FREE, first = home(&s, sorted[i]) & (0 - taken);
+        end = (first > end ? first : end) + taken;
+        s.n += (uint32_t)taken;
+    }
+    s.size = (uint32_t)((end > s.homes ? end : s.homes) + SPARE_SLOTS);
+    if (x->n_segments == 1 && s.size < s.homes + SPARE_SLOTS_ALONE)
+        s.size = s.homes + SPARE_SLOTS_ALONE;
+    s.slots = mem_alloc(x->alloc, s.size * sizeof(*s.slots));
+    memset(s.slots, 0xff, s.size * sizeof(*s.slots));
+    for (size_t i = 0, at = 0; i < count; i++) {
+        size_t taken = sorted[i] != FREE, first = home(&s, sorted[i]) & (0 - taken);
+        at = first > at ? first : at;
+        s.slots[at] = sorted[i];
+        at += taken;
+    }
+    return s;
 }
 
-static void slots_free(struct kv_index *x, struct kv_segment *s)
+static void slots_free(struct kv_index *x, const struct kv_segment *s)
 {
-    mem_free(x->alloc, s->slots, s->cap * sizeof(*s->slots));
-    *s = (struct kv_segment){ 0 };
+    mem_free(x->alloc, s->slots, s->size * sizeof(*s->slots));
+}
+
+static void lay_out_again(struct kv_index *x, struct kv_segment *s, size_t keys)
+{
+    struct kv_segment old = *s;
+    *s = lay_out(x, old.slots, old.size, keys);
+    slots_free(x, &old);
+}
+
+static void insert(struct kv_index *x, struct kv_segment *s, uint64_t slot)
+{
+    if ((uint64_t)s->n * 8 >= (uint64_t)s->homes * 7 || s->slots[s->size - 2] != FREE)
+        lay_out_again(x, s, s->n);
+    for (uint64_t *at = &s->slots[seek(s, slot)]; slot != FREE; at++) {
+        uint64_t next = *at;
+        *at = slot;
+        slot = next;
+    }
+    s->n++;
+}
+
+static void erase(struct kv_segment *s, uint64_t slot)
+{
+    size_t i = seek(s, slot);
+    CHECK(s->slots[i] == slot);
+    for (; s->slots[i + 1] != FREE && home(s, s->slots[i + 1]) <= i; i++)
+        s->slots[i] = s->slots[i + 1];
+    s->slots[i] = FREE;
+    s->n--;
+}
+
+/* ---- more segments, and fewer ---- */
+
+static void open_segments(struct kv_index *x, size_t count, size_t keys)
+{
+    x->segments = mem_alloc(x->alloc, count * sizeof(*x->segments));
+    x->n_segments = x->cap_segments = count;
+    for (size_t i = 0; i < count; i++)
+        x->segments[i] = lay_out(x, NULL, 0, keys / count);
+}
+
+void kv_index_open(struct kv_index *x, struct alloc *alloc)
+{
+    *x = (struct kv_index){ .alloc = alloc };
+    open_segments(x, 1, 0);
 }
 
 void kv_index_close(struct kv_index *x)
@@ -62,54 +150,6 @@ void kv_index_close(struct kv_index *x)
         slots_free(x, &x->segments[i]);
     mem_free(x->alloc, x->segments, x->cap_segments * sizeof(*x->segments));
     *x = (struct kv_index){ .alloc = x->alloc };
-}
-
-static void place(struct kv_segment *s, uint64_t hash, uint64_t slot)
-{
-    size_t i = home(s, hash);
-    while (s->slots[i])
-        i = (i + 1) & (s->cap - 1);
-    s->slots[i] = slot;
-    s->n++;
-}
-
-static bool is_full(const struct kv_segment *s)
-{
-    return ((uint64_t)s->n + 1) * 4 > (uint64_t)s->cap * 3;
-}
-
-static void slots_new(struct kv_index *x, struct kv_segment *s, uint32_t n)
-{
-    uint32_t cap = SEGMENT_CAP_MIN;
-    while ((uint64_t)cap * 3 < ((uint64_t)n + 1) * 4)
-        cap *= 2;
-    *s = (struct kv_segment){ .cap = cap };
-    s->slots = mem_zero(x->alloc, cap * sizeof(*s->slots));
-}
-
-/* Puts every key of old where it now belongs, and gives its slots back. */
-static void spread(struct kv_index *x, struct kv_segment *old)
-{
-    uint32_t mask = old->cap - 1;
-    for (uint32_t i = 0; i < old->cap; i++) {
-        uint64_t slot = old->slots[i];
-        __builtin_prefetch(key_of(old->slots[(i + AHEAD) & mask]));
-        if (!slot)
-            continue;
-        uint64_t hash = hash_of(x, key_span(key_of(slot)));
-        struct kv_segment *s = segment_of(x, hash);
-        if (is_full(s))
-            UNREACHABLE("segments are made large enough for what is spread");
-        place(s, hash, slot);
-    }
-    slots_free(x, old);
-}
-
-static void segment_resize(struct kv_index *x, struct kv_segment *s)
-{
-    struct kv_segment old = *s;
-    slots_new(x, s, old.n + 1);
-    spread(x, &old);
 }
 
 /* The segment that the newest one was split from. */
@@ -125,66 +165,59 @@ static void split(struct kv_index *x)
                                  2 * x->cap_segments * sizeof(*x->segments));
         x->cap_segments *= 2;
     }
-    size_t i = x->n_segments++;
-    struct kv_segment *from = &x->segments[parent_of(i)], old = *from;
-    x->segments[i] = (struct kv_segment){ 0 };
-    if (!old.n) {
-        slots_free(x, from);
-        slots_new(x, from, 0);
-        slots_new(x, &x->segments[i], 0);
-        return;
+    size_t newest = x->n_segments++, n = 0, staying = 0, moving = 0;
+    struct kv_segment *from = &x->segments[parent_of(newest)], *to = &x->segments[newest];
+    struct kv_segment old = *from;
+    uint64_t *all = old.slots, *moved = mem_alloc(x->alloc, old.size * sizeof(*moved));
+    for (size_t i = 0; i < old.size; i++) {
+        all[n] = all[i];
+        n += all[i] != FREE;
     }
-    uint32_t moving = 0; /* so that both come out in their right size at once */
-    for (uint32_t j = 0; j < old.cap; j++)
-        if (old.slots[j]) {
-            uint64_t hash = hash_of(x, key_span(key_of(old.slots[j])));
-            moving += segment_of(x, hash) == &x->segments[i];
-        }
-    slots_new(x, from, old.n - moving);
-    slots_new(x, &x->segments[i], moving);
-    spread(x, &old);
+    for (size_t i = 0; i < n; i++) {
+        uint64_t slot = all[i];
+        if (i + AHEAD < n)
+            __builtin_prefetch(key_in(all[i + AHEAD]));
+        bool moves = segment_of(x, hash_of(x, key_span(key_in(slot)))) == to;
+        all[staying] = moved[moving] = slot;
+        moving += moves;
+        staying += !moves;
+    }
+    *from = lay_out(x, all, staying, staying);
+    *to = lay_out(x, moved, moving, moving);
+    mem_free(x->alloc, moved, old.size * sizeof(*moved));
+    slots_free(x, &old);
 }
 
 /* The newest segment goes back into the one it was split from. */
 static void join(struct kv_index *x)
 {
-    size_t i = --x->n_segments;
-    struct kv_segment *into = &x->segments[parent_of(i)];
-    struct kv_segment a = *into, b = x->segments[i];
-    slots_new(x, into, a.n + b.n);
-    if (a.slots)
-        spread(x, &a);
-    if (b.slots)
-        spread(x, &b);
+    const struct kv_segment *gone = &x->segments[--x->n_segments];
+    struct kv_segment *into = &x->segments[parent_of(x->n_segments)];
+    lay_out_again(x, into, (size_t)into->n + gone->n);
+    for (size_t i = 0; i < gone->size; i++)
+        if (gone->slots[i] != FREE)
+            insert(x, into, gone->slots[i]);
+    slots_free(x, gone);
 }
+
+/* ---- the table ---- */
 
 struct kv_key *kv_index_get(const struct kv_index *x, struct span key)
 {
-    uint64_t hash = hash_of(x, key), tag = tag_of(hash);
+    uint64_t hash = hash_of(x, key), tag = hash & ~ADDRESS;
     const struct kv_segment *s = segment_of(x, hash);
-    if (!s->n)
-        return NULL;
-    for (size_t i = home(s, hash); s->slots[i]; i = (i + 1) & (s->cap - 1))
-        if ((s->slots[i] & ~ADDRESS) == tag && span_equal(key_span(key_of(s->slots[i])), key))
-            return key_of(s->slots[i]);
+    for (const uint64_t *at = &s->slots[seek(s, tag)]; *at < (tag | ADDRESS); at++)
+        if (span_equal(key_span(key_in(*at)), key))
+            return key_in(*at);
     return NULL;
 }
 
 void kv_index_add(struct kv_index *x, struct kv_key *key)
 {
-    uint64_t address = (uint64_t)(uintptr_t)key;
-    CHECK((address & ~ADDRESS) == 0);
     if (x->n + 1 > x->n_segments * SEGMENT_KEYS)
         split(x);
     uint64_t hash = hash_of(x, key_span(key));
-    struct kv_segment *s = segment_of(x, hash);
-    if (is_full(s)) {
-        if (s->slots)
-            segment_resize(x, s);
-        else
-            slots_new(x, s, 1);
-    }
-    place(s, hash, tag_of(hash) | address);
+    insert(x, segment_of(x, hash), slot_of(hash, key));
     x->n++;
 }
 
@@ -192,55 +225,47 @@ void kv_index_add(struct kv_index *x, struct kv_key *key)
  * gives each the same share. */
 void kv_index_fill(struct kv_index *x, const struct kv_keys *keys)
 {
-    struct kv_key *ahead[AHEAD];
+    struct {
+        struct kv_segment *segment;
+        uint64_t slot;
+    } ahead[AHEAD];
     size_t count = 1;
     CHECK(x->n == 0);
     while (count * SEGMENT_KEYS < keys->n)
         count *= 2;
     kv_index_close(x);
-    x->segments = mem_zero(x->alloc, count * sizeof(*x->segments));
-    x->n_segments = x->cap_segments = count;
-    for (size_t i = 0; i < count; i++)
-        slots_new(x, &x->segments[i], (uint32_t)(keys->n / count));
+    open_segments(x, count, keys->n);
     struct kv_walk w = kv_keys_from(keys, SPAN_NONE, false);
     for (size_t i = 0; i < keys->n + AHEAD; i++) {
         if (i >= AHEAD)
-            kv_index_add(x, ahead[i % AHEAD]);
+            insert(x, ahead[i % AHEAD].segment, ahead[i % AHEAD].slot);
         if (i >= keys->n)
             continue;
-        uint64_t hash = hash_of(x, key_span(ahead[i % AHEAD] = kv_walk_key(&w)));
-        const struct kv_segment *s = segment_of(x, hash);
+        const struct kv_key *key = kv_walk_key(&w);
+        uint64_t hash = hash_of(x, key_span(key));
+        struct kv_segment *s = segment_of(x, hash);
+        ahead[i % AHEAD].segment = s;
+        ahead[i % AHEAD].slot = slot_of(hash, key);
         __builtin_prefetch(&s->slots[home(s, hash)]);
+        __builtin_prefetch(&s->slots[s->size - 2]);
+        kv_walk_prefetch(&w);
         kv_walk_next(&w);
     }
+    x->n = keys->n;
 }
 
-static void close_hole(const struct kv_index *x, struct kv_segment *s, size_t hole)
+void kv_index_replace(struct kv_index *x, const struct kv_key *key, const struct kv_key *by)
 {
-    size_t mask = s->cap - 1;
-    /* Knuth 6.4 R: move back what would no longer be found past the hole. */
-    for (size_t i = (hole + 1) & mask; s->slots[i]; i = (i + 1) & mask) {
-        size_t h = home(s, hash_of(x, key_span(key_of(s->slots[i]))));
-        if (((i - h) & mask) >= ((i - hole) & mask)) {
-            s->slots[hole] = s->slots[i];
-            hole = i;
-        }
-    }
-    s->slots[hole] = 0;
+    uint64_t hash = hash_of(x, key_span(key));
+    struct kv_segment *s = segment_of(x, hash);
+    erase(s, slot_of(hash, key));
+    insert(x, s, slot_of(hash, by));
 }
 
 void kv_index_remove(struct kv_index *x, const struct kv_key *key)
 {
     uint64_t hash = hash_of(x, key_span(key));
-    struct kv_segment *s = segment_of(x, hash);
-    CHECK(s->n > 0);
-    size_t i = home(s, hash);
-    while (key_of(s->slots[i]) != key) {
-        CHECK(s->slots[i] != 0);
-        i = (i + 1) & (s->cap - 1);
-    }
-    close_hole(x, s, i);
-    s->n--;
+    erase(segment_of(x, hash), slot_of(hash, key));
     x->n--;
     if (x->n_segments > 1 && x->n < (x->n_segments - 1) * (SEGMENT_KEYS / 2))
         join(x);

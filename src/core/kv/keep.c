@@ -53,7 +53,7 @@ bool kv_trim(struct kv *kv, struct kv_key *key, size_t passed)
         kv_birth_goes(kv, key, v);
         kv_forget(kv, v);
     }
-    if (key->newest)
+    if (key_newest(key))
         return false;
     kv_keys_remove(&kv->keys, key);
     kv_index_remove(&kv->index, key);
@@ -163,8 +163,8 @@ enum err kv_compact_keep(struct kv *kv, int64_t revision, const struct kv_keep *
 static int64_t newest_day(const struct kv *kv)
 {
     const struct kv_queue *q = &kv->history;
-    const struct kv_version *v = q->n ? *kv_queue_at(q, q->n - 1) : NULL;
-    return v && v->mod_revision >= kv->compact ? v->updated_at_ms / DAY_MS : 0;
+    const struct kv_version *v = q->n ? kv_queue_at(q, q->n - 1) : NULL;
+    return v && v->mod_revision >= kv->compact ? kv_updated_ms(v) / DAY_MS : 0;
 }
 
 /* What was compacted before is gone. A deletion at the compact revision itself may have lost what
@@ -181,11 +181,12 @@ void kv_keep_begin(struct kv *kv)
             struct kv_version *v = key_at(key, i);
             if (v->mod_revision > kv->compact)
                 break;
-            v->ended = v->tombstone ? 0 : v->ended;
+            if (v->tombstone)
+                version_clear_base(v);
         }
-        const struct kv_version *v = key->newest;
-        if (v->tombstone && v->mod_revision > kv->compact && v->ended > first.number)
-            first.number = v->ended;
+        const struct kv_version *v = key_newest(key);
+        if (v->tombstone && v->mod_revision > kv->compact && kv_number(v) > first.number)
+            first.number = kv_number(v);
     }
     k->rules.on = true;
     k->rules.floor = kv->compact > 0 ? kv->compact : 0;
@@ -198,12 +199,7 @@ void kv_keep_begin(struct kv *kv)
 
 int64_t kv_number(const struct kv_version *v)
 {
-    int64_t base = 0;
-    if (v->tombstone)
-        return v->ended;
-    if (v->based)
-        memcpy(&base, v->value + v->value_size, sizeof(base));
-    return v->version + base;
+    return kv_version(v) + version_base(v);
 }
 
 int64_t kv_next_base(const struct kv *kv, const struct kv_key *key, struct span name)
@@ -213,8 +209,7 @@ int64_t kv_next_base(const struct kv *kv, const struct kv_key *key, struct span 
         return 0;
     if (!key || kv_first_kept(&k->rules, key, kv->compact) == key_count(key))
         return k->gone;
-    const struct kv_version *v = key->newest;
-    return v->tombstone ? v->ended : kv_number(v) - v->version;
+    return version_base(key_newest(key));
 }
 
 int64_t kv_number_after(const struct kv *kv, const struct kv_version *prev, bool kept,
@@ -224,18 +219,17 @@ int64_t kv_number_after(const struct kv *kv, const struct kv_version *prev, bool
         return 0;
     if (tombstone)
         return kv_number(prev);
-    if (prev->tombstone)
-        return kv->keeping.rules.on ? prev->ended : 0;
-    return kv_number(prev) - prev->version;
+    return prev->tombstone && !kv->keeping.rules.on ? 0 : version_base(prev);
 }
 
-void kv_keep_ended(struct kv *kv, const struct kv_key *key, struct kv_version *v)
+int64_t kv_keep_ended(struct kv *kv, const struct kv_key *key)
 {
     struct kv_keeping *k = &kv->keeping;
     if (!keys_keep_history(key_span(key)))
-        return;
-    v->ended = kv_number(key->newest);
-    k->ended = v->ended > k->ended ? v->ended : k->ended;
+        return 0;
+    int64_t ended = kv_number(key_newest(key));
+    k->ended = ended > k->ended ? ended : k->ended;
+    return ended;
 }
 
 /* The clock may have been ahead for a while: then the day that it made is the present one. */

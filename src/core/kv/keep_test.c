@@ -124,7 +124,7 @@ static bool note(struct world *w, int key, const struct kv_change *changes, size
     } else if (w->on && key < KEPT) {
         good = good && (number == high || !high);
     } else if (!v->tombstone) {
-        good = good && number == v->version;
+        good = good && number == kv_version(v);
     }
     const struct event *life = before && !before->tombstone ? before->first : &w->events[w->n];
     w->events[w->n++] = (struct event){ .key = key,
@@ -390,6 +390,7 @@ TEST(kv_keeping_costs_plain_keys_nothing)
         EXPECT(kv_compact_keep(kv, 3001, &(struct kv_keep){ .versions = 100 }) == ERR_OK);
         while (kv_compact_step(kv, 100))
             ;
+        kv_index_close(&kv->index); /* its size depends on its seed */
         used[on] = heaps[on].used;
         kv_close(kv);
     }

@@ -5,7 +5,7 @@
  * a write changes both. */
 #include "core/kv/kv_int.h"
 
-enum { LEAF = 64, INNER = 32 };
+enum { LEAF = 64, INNER = 32, SHARE_ROOM = 4 };
 
 struct leaf {
     uint64_t live[2]; /* bit i: keys[i] is */
@@ -276,6 +276,45 @@ static void descend_to_end(const struct kv_keys *t, struct kv_walk *w)
     w->path[t->depth].i = ((const struct leaf *)w->path[t->depth].node)->n;
 }
 
+/* Two leaves side by side share their keys evenly. */
+static void leaf_even(struct leaf *a, struct leaf *b)
+{
+    struct leaf rest = { .n = 0 };
+    uint32_t half = (a->n + b->n) / 2;
+    if (a->n > half) {
+        leaf_move(a, half, &rest);
+        leaf_move(b, 0, &rest);
+    } else {
+        leaf_move(b, half - a->n, &rest);
+        leaf_move(b, 0, a);
+    }
+    leaf_move(&rest, 0, b);
+}
+
+/* The walk's leaf is full. If a neighbour has room they share, which keeps leaves nearly full
+ * where splitting alone would leave them half empty. The walk keeps its place among the keys. */
+static void share(const struct kv_keys *t, struct kv_walk *w)
+{
+    struct inner *p = w->path[t->depth - 1].node;
+    uint32_t i = w->path[t->depth - 1].i, at = w->path[t->depth].i;
+    if (i > 0 && ((struct leaf *)p->child[i - 1])->n <= LEAF - SHARE_ROOM)
+        at += ((struct leaf *)p->child[--i])->n;
+    else if (i + 1 == p->n || ((struct leaf *)p->child[i + 1])->n > LEAF - SHARE_ROOM)
+        return;
+    struct leaf *a = p->child[i], *b = p->child[i + 1];
+    leaf_even(a, b);
+    for (int side = 0; side < 2; side++) {
+        p->live[side][i] = bits(a->live[side]);
+        p->live[side][i + 1] = bits(b->live[side]);
+    }
+    p->apart |= (uint32_t)node_apart(a, true) << i | (uint32_t)node_apart(b, true) << (i + 1);
+    p->first[i + 1] = b->keys[0];
+    bool right = at > a->n;
+    w->path[t->depth - 1].i = i + right;
+    w->path[t->depth].node = right ? b : a;
+    w->path[t->depth].i = right ? at - a->n : at;
+}
+
 static void add_key(struct kv_keys *t, struct kv_key *key, bool live, bool at_end)
 {
     if (!t->root)
@@ -285,6 +324,8 @@ static void add_key(struct kv_keys *t, struct kv_key *key, bool live, bool at_en
         descend_to_end(t, &w);
     else
         descend(t, key_span(key), &w);
+    if (!at_end && t->depth && ((struct leaf *)w.path[t->depth].node)->n == LEAF)
+        share(t, &w);
     t->n++;
     if (live)
         count(t, &w, 1);
@@ -432,6 +473,18 @@ void kv_keys_remove(struct kv_keys *t, const struct kv_key *key)
         fix_first(&w, t->depth, f->keys[0]);
     if (f->n < LEAF / 4)
         shrink(t, &w);
+}
+
+void kv_keys_replace(struct kv_keys *t, const struct kv_key *key, struct kv_key *by)
+{
+    struct kv_walk w;
+    descend(t, key_span(key), &w);
+    struct leaf *f = w.path[t->depth].node;
+    uint32_t at = w.path[t->depth].i;
+    CHECK(at < f->n && f->keys[at] == key);
+    f->keys[at] = by;
+    if (at == 0)
+        fix_first(&w, t->depth, by);
 }
 
 static void flip(struct kv_keys *t, const struct kv_walk *w, bool live)
@@ -595,6 +648,17 @@ struct kv_key *kv_walk_key(const struct kv_walk *w)
         return NULL;
     uint32_t depth = w->keys->depth;
     return ((const struct leaf *)w->path[depth].node)->keys[w->path[depth].i];
+}
+
+void kv_walk_prefetch(const struct kv_walk *w)
+{
+    enum { AHEAD = 12 };
+    const struct leaf *f = w->path[w->keys->depth].node;
+    uint32_t i = w->path[w->keys->depth].i;
+    for (uint32_t k = i ? i + AHEAD : 1; k <= i + AHEAD && k < f->n; k++) {
+        __builtin_prefetch(f->keys[k]);
+        __builtin_prefetch((const char *)f->keys[k] + 63);
+    }
 }
 
 void kv_walk_next(struct kv_walk *w)

@@ -155,8 +155,8 @@ TEST(kv_keys_stay_dense)
         kv_keys_add(&s.keys, s.at[i] = key_new(&s.heap, name(i)), true);
     for (uint32_t i = SLOTS - 1; i >= RUN; i--)
         kv_keys_add(&s.keys, s.at[i] = key_new(&s.heap, name(i)), true);
-    size_t keys_bytes = SLOTS * (size_t)24; /* a name of four bytes */
-    ok = s.heap.used - index_bytes - keys_bytes < SLOTS * (size_t)20;
+    size_t keys_bytes = SLOTS * (size_t)16; /* a name of four bytes */
+    ok = s.heap.used - index_bytes - keys_bytes < SLOTS * (size_t)11;
     EXPECT(close_shelf(&s));
     EXPECT(ok);
 }

@@ -11,6 +11,7 @@ struct kv *kv_open(struct alloc *alloc)
     kv_queue_open(&kv->history, alloc);
     kv_authors_open(&kv->authors, alloc);
     buf_open(&kv->keeping.at, alloc);
+    buf_open(&kv->loading.name, alloc);
     map_open(&kv->keeping.births, alloc);
     return kv;
 }
@@ -33,6 +34,7 @@ void kv_close(struct kv *kv)
     VEC_CLOSE(&kv->changes, kv->alloc);
     VEC_CLOSE(&kv->keeping.days, kv->alloc);
     buf_close(&kv->keeping.at);
+    buf_close(&kv->loading.name);
     kv_births_close(kv);
     mem_free(kv->alloc, kv, sizeof(*kv));
 }
@@ -49,17 +51,22 @@ int64_t kv_compact_revision(const struct kv *kv)
 
 struct span kv_key(const struct kv_version *v)
 {
-    return key_span(v->key);
+    return key_span(key_of(v));
 }
 
-struct span kv_value(const struct kv_version *v)
+bool kv_same_key(const struct kv_version *a, const struct kv_version *b)
 {
-    return span_of(v->value, v->value_size);
+    return key_of(a) == key_of(b);
+}
+
+void kv_prefetch_key(const struct kv_version *v)
+{
+    __builtin_prefetch(key_of(v));
 }
 
 struct span kv_author(const struct kv *kv, const struct kv_version *v)
 {
-    return kv_authors_name(&kv->authors, v->author);
+    return kv_authors_name(&kv->authors, version_author(v));
 }
 
 void kv_stats(const struct kv *kv, struct kv_stats *out)

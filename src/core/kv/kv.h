@@ -31,9 +31,9 @@
 #include "base/buf.h"
 #include "base/err.h"
 #include "base/span.h"
+#include "core/kv/version.h"
 
 struct kv;
-struct kv_key;
 
 /* Compares, then-ops or else-ops of one transaction: etcd's --max-txn-ops. */
 enum { KV_OPS_MAX = 128 };
@@ -41,34 +41,16 @@ enum { KV_OPS_MAX = 128 };
 /* How the bytes of a value are to be understood. The etcd door writes KV_BYTES. */
 enum kv_type { KV_BYTES, KV_STRING, KV_NUMBER, KV_BOOLEAN, KV_JSON, KV_TYPE_COUNT };
 
-/* One version of one key, owned by the store. Readers look, never write. */
-struct kv_version {
-    struct kv_key *key;
-    int64_t mod_revision;    /* when it was written */
-    int64_t create_revision; /* when its key last came to be; 0 on a tombstone */
-    int64_t version;         /* 1 at creation, then counting; 0 on a tombstone */
-    union {
-        int64_t lease; /* 0: none */
-        int64_t ended; /* on a tombstone of a key that keeps its history: see kv_number */
-    };
-    int64_t updated_at_ms; /* wall clock of the command, since 1970 */
-    uint32_t sub;            /* place inside its revision */
-    uint32_t value_size;
-    uint32_t author; /* see kv_author */
-    uint8_t type;    /* enum kv_type */
-    bool tombstone : 1;
-    bool based : 1; /* more than 0 is added to version for kv_number; it stands behind the value */
-    bool stamped : 1; /* regions share it: a struct kv_stamp stands last */
-    uint8_t value[];
-};
-
 struct kv *kv_open(struct alloc *alloc);
 void kv_close(struct kv *kv);
 
 int64_t kv_revision(const struct kv *kv);         /* newest; 1 when empty */
 int64_t kv_compact_revision(const struct kv *kv); /* oldest to be read; -1: all (as etcd says) */
-struct span kv_key(const struct kv_version *v);   /* its key's bytes */
-struct span kv_value(const struct kv_version *v);
+/* Its key's bytes. Those of our own keys (keys_ours) stay where they are as long as the key has a
+ * version; others may move in a compaction step. */
+struct span kv_key(const struct kv_version *v);
+bool kv_same_key(const struct kv_version *a, const struct kv_version *b); /* both of one store */
+void kv_prefetch_key(const struct kv_version *v);                         /* for kv_key, soon */
 struct span kv_author(const struct kv *kv, const struct kv_version *v); /* "": unknown */
 /* The version as confman's own API counts: version starts at 1 with each life of a key, this goes
  * on from the life before. Of keys that keep no history it is version. Of a tombstone, the number
@@ -80,10 +62,14 @@ int64_t kv_number(const struct kv_version *v);
  * written since kv_births_begin. */
 bool kv_born(const struct kv *kv, const struct kv_version *v, int64_t *at_ms, struct span *author);
 
-/* A version outside any store; the caller fills in revisions and time. */
-struct kv_version *kv_detached_open(struct alloc *alloc, struct span key, struct span value);
+/* A version outside any store. */
+struct kv_version *kv_detached_open(struct alloc *alloc, struct span key, struct span value,
+                                    int64_t mod_revision, int64_t create_revision, int64_t at_ms);
 void kv_detached_close(struct alloc *alloc, struct kv_version *v);
 bool kv_is_detached(const struct kv_version *v); /* false for NULL */
+/* An empty version of v's key, as if written at that revision. Valid until a compaction step. */
+const struct kv_version *kv_stand_in(const struct kv_version *v, int64_t revision,
+                                     struct arena *arena);
 
 struct kv_stats {
     int64_t keys;        /* live */

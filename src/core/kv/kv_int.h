@@ -9,45 +9,93 @@
 
 /* ---- a key and its versions ---- */
 
-/* What came before the newest version, oldest first: items[head] to items[head + n - 1]. */
+/* What came before the newest version, oldest first: items[head] to items[head + n - 1]. The
+ * newest version points to it. */
 struct kv_older {
     uint32_t head, n, cap;
+    int64_t embedded_ms; /* kv_updated_ms of the embedded version */
     struct kv_version *items[];
 };
 
+enum { KEY_LONG = 0xffff, KEY_DATUM_BITS = 46 };
+
 struct kv_key {
-    struct kv_version *newest; /* NULL only while the key is being made or unmade */
-    struct kv_older *older;    /* NULL when there is nothing in it */
-    uint32_t size;
+    uint64_t size : 16;  /* KEY_LONG: it stands in the word before the key */
+    uint64_t embeds : 1; /* its first version follows its bytes, or did until a compaction */
+    uint64_t alone : 1;  /* that is its only version */
+    /* alone: kv_updated_ms of that version. Else the address of the newest version in words; 0 only
+     * while the key is being made or unmade. */
+    uint64_t datum : KEY_DATUM_BITS;
     uint8_t bytes[];
 };
 
 static inline struct span key_span(const struct kv_key *key)
 {
-    return span_of(key->bytes, key->size);
+    size_t size = key->size;
+    if (__builtin_expect(size == KEY_LONG, 0))
+        memcpy(&size, key - 1, sizeof(size));
+    return span_of(key->bytes, size);
+}
+
+/* In words: of a key without its versions. */
+static inline size_t key_words(size_t size)
+{
+    return 1 + (size + 7) / 8;
+}
+
+static inline struct kv_version *key_embedded(const struct kv_key *key)
+{
+    return (struct kv_version *)((uintptr_t)key + 8 * key_words(key->size));
+}
+
+static inline struct kv_version *key_newest(const struct kv_key *key)
+{
+    return key->alone ? key_embedded(key) : (struct kv_version *)((uintptr_t)key->datum * 8);
+}
+
+static inline struct kv_key *key_of(const struct kv_version *v)
+{
+    if (v->embedded)
+        return (struct kv_key *)((uintptr_t)v - 8 * (uintptr_t)v->embedded);
+    return (struct kv_key *)((uintptr_t)kv_detail(v)->key_high << 32 | kv_detail(v)->key_low);
+}
+
+/* NULL when there is nothing in it. */
+static inline struct kv_older *key_older(const struct kv_key *key)
+{
+    if (key->alone || !key->datum)
+        return NULL;
+    const struct kv_detail *d = kv_detail(key_newest(key));
+    return (struct kv_older *)((uintptr_t)d->older_high << 32 | d->older_low);
 }
 
 static inline bool key_live(const struct kv_key *key)
 {
-    return key->newest && !key->newest->tombstone;
+    return key->alone || (key->datum && !key_newest(key)->tombstone);
 }
 
 static inline size_t key_count(const struct kv_key *key)
 {
-    return (key->older ? key->older->n : 0) + (size_t)(key->newest != NULL);
+    const struct kv_older *o = key_older(key);
+    return (o ? o->n : 0) + (size_t)(key_newest(key) != NULL);
 }
 
 /* Version i of the key, 0 the oldest kept. */
 static inline struct kv_version *key_at(const struct kv_key *key, size_t i)
 {
-    size_t older = key->older ? key->older->n : 0;
-    return i < older ? key->older->items[key->older->head + i] : key->newest;
+    const struct kv_older *o = key_older(key);
+    return o && i < o->n ? o->items[o->head + i] : key_newest(key);
+}
+
+static inline uint32_t version_author(const struct kv_version *v)
+{
+    return v->embedded ? (uint32_t)v->writer >> KV_SUB_BITS : v->writer;
 }
 
 /* Whether a put is the first version of its key's life in this store. */
 static inline bool version_begins(const struct kv_version *v)
 {
-    return v->stamped ? v->create_revision == v->mod_revision : v->version == 1;
+    return v->stamped ? kv_create_revision(v) == v->mod_revision : kv_version(v) == 1;
 }
 
 /* How many versions of the key come before (revision, sub). */
@@ -60,21 +108,41 @@ size_t key_kept(const struct kv_key *key, int64_t compact);
 /* The newest version at or before revision, tombstones too; NULL for none. */
 struct kv_version *key_last(const struct kv_key *key, int64_t revision);
 
-void key_push(struct alloc *alloc, struct kv_key *key, struct kv_version *v);
-struct kv_version *key_take_oldest(struct alloc *alloc, struct kv_key *key);
+/* All that a version is made from. */
+struct kv_facts {
+    struct span value;
+    int64_t mod_revision, create_revision, version, lease, updated_at_ms;
+    int64_t base; /* what kv_number adds to the version */
+    const struct kv_stamp *stamp;
+    uint32_t sub, author;
+    uint8_t type;
+    bool tombstone;
+};
 
-struct kv_key *key_new(struct alloc *alloc, struct span bytes);
+struct kv_key *key_new(struct alloc *alloc, struct span bytes); /* without a version */
+struct kv_key *key_new_with(struct alloc *alloc, struct span bytes, const struct kv_facts *first);
 void key_free(struct alloc *alloc, struct kv_key *key); /* with its versions */
-/* base: what kv_number adds to the version; 0 takes no room. */
-struct kv_version *version_new(struct alloc *alloc, size_t value_size, int64_t base,
-                               const struct kv_stamp *stamp);
+struct kv_version *key_push(struct alloc *alloc, struct kv_key *key, const struct kv_facts *f);
+struct kv_version *key_take_oldest(struct alloc *alloc, struct kv_key *key);
+/* Whether the key still holds the memory of an embedded version that is gone. */
+bool key_has_slack(const struct kv_key *key);
+/* A key without that slack takes over the versions; the old one is left to be freed. */
+struct kv_key *key_move(struct alloc *alloc, struct kv_key *key);
+
+/* A version that names its key, and of which the key knows nothing. */
+struct kv_version *version_new(struct alloc *alloc, const struct kv_key *key,
+                               const struct kv_facts *f);
 void version_free(struct alloc *alloc, struct kv_version *v);
+int64_t version_base(const struct kv_version *v);
+void version_clear_base(struct kv_version *v);
 
 /* ---- index.c: keys by hash ---- */
 
 struct kv_segment {
-    uint64_t *slots; /* 16 bits of the hash above, the address of the key below; 0: free */
-    uint32_t n, cap;
+    uint64_t *slots;
+    uint32_t n;
+    uint32_t homes; /* hashes lead to the first so many slots */
+    uint32_t size;  /* of slots */
 };
 
 struct kv_index {
@@ -89,6 +157,7 @@ void kv_index_close(struct kv_index *x);
 struct kv_key *kv_index_get(const struct kv_index *x, struct span key); /* NULL: not there */
 void kv_index_add(struct kv_index *x, struct kv_key *key);              /* must not be there */
 void kv_index_remove(struct kv_index *x, const struct kv_key *key);     /* must be there */
+void kv_index_replace(struct kv_index *x, const struct kv_key *key, const struct kv_key *by);
 
 /* ---- keys.c: keys in order ---- */
 
@@ -123,6 +192,7 @@ void kv_keys_add(struct kv_keys *t, struct kv_key *key, bool live);
 void kv_keys_append(struct kv_keys *t, struct kv_key *key, bool live); /* after all others */
 void kv_index_fill(struct kv_index *x, const struct kv_keys *keys);    /* x is empty */
 void kv_keys_remove(struct kv_keys *t, const struct kv_key *key);
+void kv_keys_replace(struct kv_keys *t, const struct kv_key *key, struct kv_key *by);
 void kv_keys_set_live(struct kv_keys *t, const struct kv_key *key, bool live);
 size_t kv_keys_rank(const struct kv_keys *t, struct span key); /* live keys before it */
 /* All see what the long transaction has written: costs by the leaves that it changed. */
@@ -133,6 +203,8 @@ struct kv_walk kv_keys_from(const struct kv_keys *t, struct span key, bool live)
 struct kv_walk kv_keys_select(const struct kv_keys *t, size_t rank);
 struct kv_key *kv_walk_key(const struct kv_walk *w); /* NULL at the end */
 void kv_walk_next(struct kv_walk *w);
+/* For a long walk: asks memory for a key that comes soon. */
+void kv_walk_prefetch(const struct kv_walk *w);
 /* The key there is live no more; the walk may go on. */
 void kv_walk_bury(struct kv_keys *t, const struct kv_walk *w);
 
@@ -152,9 +224,17 @@ static inline bool kv_bounds_past(const struct kv_bounds *b, const struct kv_key
 
 enum { QUEUE_CHUNK = 512 };
 
+/* Versions that were written in a row lie near each other, so a full chunk holds their distances
+ * from the lowest address, in words, in as few bytes as will do. */
+struct kv_chunk {
+    void *items;
+    uintptr_t lowest;
+    size_t width; /* of an item: 2 or 4; or 8, then they are addresses */
+};
+
 struct kv_queue {
     struct alloc *alloc;
-    struct kv_version ***chunks;
+    struct kv_chunk *chunks;
     size_t first, n_chunks, cap_chunks; /* chunks[first] is the oldest of n_chunks */
     size_t head;                        /* taken out of the oldest chunk */
     size_t n;
@@ -166,10 +246,14 @@ void kv_queue_push(struct kv_queue *q, struct kv_version *v);
 void kv_queue_pop(struct kv_queue *q);
 size_t kv_queue_find(const struct kv_queue *q, int64_t revision, uint32_t sub); /* or n */
 
-static inline struct kv_version **kv_queue_at(const struct kv_queue *q, size_t i)
+static inline struct kv_version *kv_queue_at(const struct kv_queue *q, size_t i)
 {
-    i += q->head;
-    return &q->chunks[q->first + i / QUEUE_CHUNK][i % QUEUE_CHUNK];
+    const struct kv_chunk *c = &q->chunks[q->first + (q->head + i) / QUEUE_CHUNK];
+    size_t at = (q->head + i) % QUEUE_CHUNK;
+    if (c->width == sizeof(void *))
+        return ((struct kv_version **)c->items)[at];
+    uintptr_t words = c->width == 2 ? ((uint16_t *)c->items)[at] : ((uint32_t *)c->items)[at];
+    return (struct kv_version *)(c->lowest + 8 * words);
 }
 
 /* ---- author.c ---- */
@@ -261,8 +345,8 @@ int64_t kv_next_base(const struct kv *kv, const struct kv_key *key, struct span 
  * it ended. kept: the key keeps its history. Checkpoints tell it only where it is another one. */
 int64_t kv_number_after(const struct kv *kv, const struct kv_version *prev, bool kept,
                         bool tombstone);
-/* v will be the deletion of the key. */
-void kv_keep_ended(struct kv *kv, const struct kv_key *key, struct kv_version *v);
+/* The key is being deleted: the base of its tombstone. */
+int64_t kv_keep_ended(struct kv *kv, const struct kv_key *key);
 void kv_keep_written(struct kv *kv); /* the transaction at work is over, and took a revision */
 
 /* Whether what the key was at a revision from the floor on can still be told. */
@@ -286,7 +370,8 @@ struct kv_loading {
     uint32_t sub; /* of the version before, while importing; revision is its */
     int64_t revision;
     uint64_t n_authors, n_keys, n_versions;
-    struct kv_key *key; /* the last one; in the order and the index once it is whole */
+    struct buf name;    /* of the last key; empty before the first */
+    struct kv_key *key; /* that, from its first version on; in the order once it is whole */
     bool kept;          /* it keeps its history */
     bool has_number;    /* of its next version, by a record N */
     int64_t number;
@@ -359,7 +444,7 @@ struct kv_version *kv_visible(const struct kv_key *key, int64_t revision);
 /* The newest version of a live key: what a transaction that is paused wrote does not count. */
 static inline struct kv_version *kv_now(const struct kv *kv, const struct kv_key *key)
 {
-    return kv->open && !kv->writing ? kv_visible(key, kv->revision) : key->newest;
+    return kv->open && !kv->writing ? kv_visible(key, kv->revision) : key_newest(key);
 }
 
 /* A version leaves the store: its bytes and its place in the counts. */
@@ -389,5 +474,5 @@ void kv_put_checked(struct kv *kv, const struct kv_put *put, struct kv_put_resul
  * be older than the compact revision. */
 bool kv_record_follows(const struct kv *kv, const struct kv_version *prev,
                        const struct kv_record *v, bool kept);
-/* Counted. number: as kv_number_after. */
-struct kv_version *kv_record_version(struct kv *kv, const struct kv_record *r, int64_t number);
+/* number: as kv_number_after. */
+struct kv_facts kv_record_facts(const struct kv_record *r, int64_t number);

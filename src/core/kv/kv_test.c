@@ -127,11 +127,11 @@ TEST(kv_counts_revisions_as_etcd)
     int64_t empty = kv_revision(b.kv), nothing = del(&b, SPAN("a"), SPAN_NONE);
     int64_t still = kv_revision(b.kv), one = put(&b, SPAN("a"), SPAN("1"));
     const struct kv_version *v = kv_get(b.kv, SPAN("a"), 0);
-    int64_t created = v->create_revision, at_ms = v->updated_at_ms;
+    int64_t created = kv_create_revision(v), at_ms = kv_updated_ms(v);
     bool mine = span_is(kv_author(b.kv, v), "me");
     put(&b, SPAN("b"), SPAN("1"));
     int64_t two = del(&b, SPAN("\0"), SPAN("\0")), after = kv_revision(b.kv);
-    uint32_t sub = b.changes[1].now->sub;
+    uint32_t sub = kv_sub(b.changes[1].now);
     bool unknown = kv_author(b.kv, b.changes[1].now).len == 0 && b.n == 2;
     enum err at_zero = kv_compact(b.kv, 0), twice = kv_compact(b.kv, 0);
     EXPECT(down(&b));
@@ -183,13 +183,13 @@ TEST(kv_hot_key)
     bool ok = true;
     for (uint32_t i = 0; ok && i < TIMES; i += 99) {
         const struct kv_version *v = kv_get(b.kv, SPAN("hot"), 2 + (int64_t)i);
-        ok = v && v->version == i + 1 && memcmp(v->value, &i, sizeof(i)) == 0;
+        ok = v && kv_version(v) == i + 1 && memcmp(v->value, &i, sizeof(i)) == 0;
     }
     struct kv_stats before, after;
     kv_stats(b.kv, &before);
     ok = ok && kv_compact(b.kv, TIMES) == ERR_OK; /* one revision is left after it */
     while (kv_compact_step(b.kv, 1000))
-        ok = ok && kv_get(b.kv, SPAN("hot"), TIMES)->version == TIMES - 1;
+        ok = ok && kv_version(kv_get(b.kv, SPAN("hot"), TIMES)) == TIMES - 1;
     kv_stats(b.kv, &after);
     EXPECT(down(&b));
     EXPECT(ok && before.versions == TIMES && after.versions == 2);

@@ -18,7 +18,7 @@ static enum err load_begin(struct kv *kv, const struct kv_record *r)
 static enum err load_author(struct kv *kv, const struct kv_record *r)
 {
     size_t n = kv->authors.list.n;
-    if (kv->loading.key || n >= kv->loading.n_authors)
+    if (kv->loading.name.len || n >= kv->loading.n_authors)
         return ERR_CORRUPT;
     return kv_authors_number(&kv->authors, r->bytes) == n + 1 ? ERR_OK : ERR_CORRUPT;
 }
@@ -27,13 +27,13 @@ static enum err load_author(struct kv *kv, const struct kv_record *r)
 static enum err finish_key(struct kv *kv)
 {
     struct kv_key *key = kv->loading.key;
-    if (!key)
+    if (!kv->loading.name.len)
         return ERR_OK;
-    if (!key->newest || kv->loading.has_number || kv->loading.has_birth ||
+    if (!key || kv->loading.has_number || kv->loading.has_birth ||
         (kv->loading.kept && kv_first_kept(&kv->keeping.rules, key, kv->compact) > 0))
         return ERR_CORRUPT;
     if (key_live(key))
-        kv->live_bytes += (size_t)key->size + key->newest->value_size;
+        kv->live_bytes += key_span(key).len + key_newest(key)->value_size;
     kv_keys_append(&kv->keys, key, key_live(key));
     kv->loading.key = NULL;
     return ERR_OK;
@@ -44,12 +44,13 @@ static enum err load_key(struct kv *kv, const struct kv_record *r)
     struct kv_loading *l = &kv->loading;
     if (kv->authors.list.n != l->n_authors)
         return ERR_CORRUPT;
-    if (l->key && span_compare(key_span(l->key), r->bytes) >= 0)
+    if (span_compare(buf_all(&l->name), r->bytes) >= 0)
         return ERR_CORRUPT;
     enum err e = finish_key(kv);
     if (e)
         return e;
-    l->key = key_new(kv->alloc, r->bytes);
+    buf_reset(&l->name);
+    buf_span(&l->name, r->bytes);
     l->kept = kv->keeping.rules.on && keys_keep_history(r->bytes);
     return ERR_OK;
 }
@@ -62,14 +63,14 @@ static bool in_order(const struct kv *kv, const struct kv_version *prev, const s
     if (!kept && prev->mod_revision < kv->compact && v->mod_revision <= kv->compact)
         return false;
     return prev->mod_revision < v->mod_revision ||
-           (prev->mod_revision == v->mod_revision && prev->sub < v->sub);
+           (prev->mod_revision == v->mod_revision && kv_sub(prev) < v->sub);
 }
 
 /* A copy from another region has its writer's version, whatever came before it here. */
 static bool continues(const struct kv_version *prev, const struct kv_record *v)
 {
-    return v->create_revision == prev->create_revision &&
-           (v->stamped || v->version == prev->version + 1);
+    return v->create_revision == kv_create_revision(prev) &&
+           (v->stamped || v->version == kv_version(prev) + 1);
 }
 
 static bool begins(const struct kv_record *v)
@@ -99,34 +100,32 @@ bool kv_record_follows(const struct kv *kv, const struct kv_version *prev,
     return before_gone;
 }
 
-struct kv_version *kv_record_version(struct kv *kv, const struct kv_record *r, int64_t number)
+struct kv_facts kv_record_facts(const struct kv_record *r, int64_t number)
 {
     bool tombstone = r->letter == 'T';
-    struct kv_version *v =
-        version_new(kv->alloc, r->bytes.len, tombstone ? 0 : number, r->stamped ? &r->stamp : NULL);
-    v->mod_revision = r->mod_revision;
-    v->create_revision = r->create_revision;
-    v->version = r->version;
-    v->lease = tombstone ? number : r->lease;
-    v->updated_at_ms = r->updated_at_ms;
-    v->sub = r->sub;
-    v->author = r->author;
-    v->type = r->type;
-    v->tombstone = tombstone;
-    if (r->bytes.len)
-        memcpy(v->value, r->bytes.data, r->bytes.len);
-    kv->n_versions++;
-    return v;
+    return (struct kv_facts){ .value = r->bytes,
+                              .mod_revision = r->mod_revision,
+                              .create_revision = r->create_revision,
+                              .version = r->version,
+                              .lease = tombstone ? 0 : r->lease,
+                              .updated_at_ms = r->updated_at_ms,
+                              .base = number,
+                              .stamp = r->stamped ? &r->stamp : NULL,
+                              .sub = r->sub,
+                              .author = r->author,
+                              .type = r->type,
+                              .tombstone = tombstone };
 }
 
 static enum err load_version(struct kv *kv, const struct kv_record *r)
 {
     struct kv_loading *l = &kv->loading;
-    struct kv_key *key = l->key;
-    if (!key || r->author > l->n_authors || !kv_record_follows(kv, key->newest, r, l->kept))
+    struct span name = buf_all(&l->name);
+    const struct kv_version *prev = l->key ? key_newest(l->key) : NULL;
+    if (!name.len || r->author > l->n_authors || !kv_record_follows(kv, prev, r, l->kept))
         return ERR_CORRUPT;
-    bool history = l->kept || (r->letter == 'T' && keys_keep_history(key_span(key)));
-    int64_t number = kv_number_after(kv, key->newest, history, r->letter == 'T');
+    bool history = l->kept || (r->letter == 'T' && keys_keep_history(name));
+    int64_t number = kv_number_after(kv, prev, history, r->letter == 'T');
     if (l->has_number)
         number = l->number;
     l->has_number = false;
@@ -134,9 +133,14 @@ static enum err load_version(struct kv *kv, const struct kv_record *r)
         return ERR_CORRUPT;
     if (l->has_birth && (r->letter == 'T' || begins(r)))
         return ERR_CORRUPT;
-    key_push(kv->alloc, key, kv_record_version(kv, r, number));
+    struct kv_facts f = kv_record_facts(r, number);
+    if (l->key)
+        key_push(kv->alloc, l->key, &f);
+    else
+        l->key = key_new_with(kv->alloc, name, &f);
+    kv->n_versions++;
     if (l->has_birth)
-        kv_birth_load(kv, key->newest);
+        kv_birth_load(kv, key_newest(l->key));
     l->has_birth = false;
     return ERR_OK;
 }
@@ -144,8 +148,7 @@ static enum err load_version(struct kv *kv, const struct kv_record *r)
 static enum err load_birth(struct kv *kv, const struct kv_record *r)
 {
     struct kv_loading *l = &kv->loading;
-    if (!l->key || l->key->newest || !l->kept || !kv->keeping.births_on || l->has_birth ||
-        r->author > l->n_authors)
+    if (l->key || !l->kept || !kv->keeping.births_on || l->has_birth || r->author > l->n_authors)
         return ERR_CORRUPT;
     l->born_ms = r->updated_at_ms;
     l->born_by = r->author;
@@ -156,7 +159,7 @@ static enum err load_birth(struct kv *kv, const struct kv_record *r)
 static enum err load_number(struct kv *kv, const struct kv_record *r)
 {
     struct kv_loading *l = &kv->loading;
-    if (!l->key || !l->kept || l->has_number)
+    if (!l->kept || l->has_number)
         return ERR_CORRUPT;
     l->number = r->version;
     l->has_number = true;
@@ -171,6 +174,7 @@ static enum err load_end(struct kv *kv, const struct kv_record *r)
         r->n_versions != kv->n_versions)
         return ERR_CORRUPT;
     kv_index_fill(&kv->index, &kv->keys);
+    buf_shrink(&kv->loading.name, 0);
     kv->loading.ended = true;
     return ERR_OK;
 }
@@ -214,83 +218,91 @@ enum err kv_load(struct kv *kv, struct span records)
  * known beforehand: first come those of the first revision, by sub from 0, then those of the next.
  * Each must be taken once. Of the compact revision itself there may be a part, or nothing. */
 
-static size_t history_start(const struct kv *kv, const struct kv_key *key)
+struct sorting {
+    int64_t first;    /* revision */
+    size_t revisions; /* from there on */
+    size_t *starts;   /* where each begins in order; one more at the end */
+    struct kv_version **order;
+    size_t partial; /* versions of the compact revision in order so far */
+};
+
+static bool count(const struct kv *kv, struct sorting *s, struct kv_version *v)
 {
-    return key_before(key, kv->compact, 0);
+    (void)kv;
+    s->starts[v->mod_revision - s->first + 1]++;
+    return true;
 }
 
-/* starts[i]: where revision first + i begins; one more at the end. */
-static void count_revisions(const struct kv *kv, int64_t first, size_t n, size_t *starts)
+static bool place(const struct kv *kv, struct sorting *s, struct kv_version *v)
+{
+    const size_t *start = &s->starts[v->mod_revision - s->first];
+    size_t at = start[0] + (v->mod_revision == kv->compact ? s->partial++ : kv_sub(v));
+    if (at >= start[1] || s->order[at])
+        return false;
+    s->order[at] = v;
+    return true;
+}
+
+/* Visits the versions from the compact revision on, until visit answers false. */
+static inline bool each(const struct kv *kv, struct sorting *s,
+                        bool (*visit)(const struct kv *, struct sorting *, struct kv_version *))
 {
     const struct kv_key *key;
     for (struct kv_walk w = kv_keys_from(&kv->keys, SPAN_NONE, false);
-         (key = kv_walk_key(&w)) != NULL; kv_walk_next(&w))
-        for (size_t i = history_start(kv, key); i < key_count(key); i++)
-            starts[key_at(key, i)->mod_revision - first + 1]++;
-    for (size_t i = 0; i < n; i++)
-        starts[i + 1] += starts[i];
+         (key = kv_walk_key(&w)) != NULL; kv_walk_next(&w)) {
+        kv_walk_prefetch(&w);
+        for (size_t i = key_count(key); i > 0 && key_at(key, i - 1)->mod_revision >= kv->compact;)
+            if (!visit(kv, s, key_at(key, --i)))
+                return false;
+    }
+    return true;
 }
 
-/* The first n of the history, all of one revision, by sub: a heap, largest on top. */
-static void sink(const struct kv_queue *q, size_t at, size_t n)
+/* Versions of one revision, by sub: a heap, largest on top. */
+static void sink(struct kv_version **heap, size_t at, size_t n)
 {
     for (size_t child; (child = 2 * at + 1) < n; at = child) {
-        struct kv_version **p = kv_queue_at(q, at), **c = kv_queue_at(q, child);
-        if (child + 1 < n && (*kv_queue_at(q, child + 1))->sub > (*c)->sub)
-            c = kv_queue_at(q, ++child);
-        if ((*p)->sub >= (*c)->sub)
+        if (child + 1 < n && kv_sub(heap[child + 1]) > kv_sub(heap[child]))
+            child++;
+        if (kv_sub(heap[at]) >= kv_sub(heap[child]))
             return;
-        struct kv_version *v = *p;
-        *p = *c;
-        *c = v;
+        struct kv_version *v = heap[at];
+        heap[at] = heap[child];
+        heap[child] = v;
     }
 }
 
-static enum err sort_first(const struct kv_queue *q, size_t n)
+static enum err sort_by_sub(struct kv_version **items, size_t n)
 {
     for (size_t i = n / 2; i-- > 0;)
-        sink(q, i, n);
+        sink(items, i, n);
     for (size_t end = n; end-- > 1;) {
-        struct kv_version **p = kv_queue_at(q, 0), **last = kv_queue_at(q, end), *v = *p;
-        *p = *last;
-        *last = v;
-        sink(q, 0, end);
+        struct kv_version *v = items[0];
+        items[0] = items[end];
+        items[end] = v;
+        sink(items, 0, end);
     }
     for (size_t i = 1; i < n; i++)
-        if ((*kv_queue_at(q, i - 1))->sub == (*kv_queue_at(q, i))->sub)
+        if (kv_sub(items[i - 1]) == kv_sub(items[i]))
             return ERR_CORRUPT;
     return ERR_OK;
 }
 
-static enum err place(const struct kv *kv, struct kv_version *v, int64_t first,
-                      const size_t *starts, size_t *partial)
+static enum err fill_history(struct kv *kv, struct sorting *s)
 {
-    size_t at = (size_t)(v->mod_revision - first);
-    size_t place = v->mod_revision == kv->compact ? (*partial)++ : v->sub;
-    if (place >= starts[at + 1] - starts[at])
-        return ERR_CORRUPT;
-    struct kv_version **slot = kv_queue_at(&kv->history, starts[at] + place);
-    if (*slot)
-        return ERR_CORRUPT;
-    *slot = v;
-    return ERR_OK;
-}
-
-static enum err fill_history(struct kv *kv, int64_t first, size_t n, const size_t *starts)
-{
-    size_t partial = 0; /* of the compact revision */
-    for (size_t i = 0; i < n; i++)
-        if (starts[i] == starts[i + 1] && first + (int64_t)i != kv->compact)
+    each(kv, s, count);
+    for (size_t i = 0; i < s->revisions; i++) {
+        if (s->starts[i + 1] == 0 && s->first + (int64_t)i != kv->compact)
             return ERR_CORRUPT; /* a revision that changed nothing */
-    for (size_t i = 0; i < starts[n]; i++)
-        kv_queue_push(&kv->history, NULL);
-    const struct kv_key *key;
-    enum err e = ERR_OK;
-    for (struct kv_walk w = kv_keys_from(&kv->keys, SPAN_NONE, false);
-         !e && (key = kv_walk_key(&w)) != NULL; kv_walk_next(&w))
-        for (size_t i = history_start(kv, key); !e && i < key_count(key); i++)
-            e = place(kv, key_at(key, i), first, starts, &partial);
-    return e ? e : sort_first(&kv->history, partial);
+        s->starts[i + 1] += s->starts[i];
+    }
+    size_t n = s->starts[s->revisions];
+    s->order = mem_zero(kv->alloc, (n + 1) * sizeof(*s->order));
+    enum err e = each(kv, s, place) ? sort_by_sub(s->order, s->partial) : ERR_CORRUPT;
+    for (size_t i = 0; !e && i < n; i++)
+        kv_queue_push(&kv->history, s->order[i]);
+    mem_free(kv->alloc, s->order, (n + 1) * sizeof(*s->order));
+    return e;
 }
 
 enum err kv_load_end(struct kv *kv)
@@ -298,16 +310,14 @@ enum err kv_load_end(struct kv *kv)
     if (!kv->loading.ended)
         return ERR_CORRUPT;
     kv->revision = kv->loading.revision;
-    int64_t first = kv->compact > 2 ? kv->compact : 2;
+    struct sorting s = { .first = kv->compact > 2 ? kv->compact : 2 };
     /* As many as there are revisions; each but the compacted one must have a version. */
-    uint64_t n = kv->revision < first ? 0 : (uint64_t)(kv->revision - first) + 1;
-    if (n > kv->n_versions + (kv->compact == first))
+    s.revisions = kv->revision < s.first ? 0 : (size_t)(kv->revision - s.first) + 1;
+    if (s.revisions > kv->n_versions + (kv->compact == s.first))
         return ERR_CORRUPT;
-    size_t room = (n + 1) * sizeof(size_t);
-    size_t *starts = mem_zero(kv->alloc, room);
-    count_revisions(kv, first, n, starts);
-    enum err e = fill_history(kv, first, n, starts);
-    mem_free(kv->alloc, starts, room);
+    s.starts = mem_zero(kv->alloc, (s.revisions + 1) * sizeof(*s.starts));
+    enum err e = fill_history(kv, &s);
+    mem_free(kv->alloc, s.starts, (s.revisions + 1) * sizeof(*s.starts));
     if (!e)
         kv->looked = kv_queue_find(&kv->history, kv->compact + 1, 0);
     return e;

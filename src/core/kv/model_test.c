@@ -80,9 +80,9 @@ static bool same(const struct kv_version *v, const struct event *e)
     if (!v || !e)
         return !v && !e;
     return span_is(kv_key(v), NAMES[e->key]) && span_equal(kv_value(v), event_value(e)) &&
-           v->mod_revision == e->mod && v->sub == e->sub && v->create_revision == e->create &&
-           v->version == e->version && v->lease == e->lease && v->tombstone == e->tombstone &&
-           v->updated_at_ms == e->at_ms && (v->tombstone || v->type == e->type);
+           v->mod_revision == e->mod && kv_sub(v) == e->sub && kv_create_revision(v) == e->create &&
+           kv_version(v) == e->version && kv_lease(v) == e->lease && v->tombstone == e->tombstone &&
+           kv_updated_ms(v) == e->at_ms && (v->tombstone || v->type == e->type);
 }
 
 /* ---- random requests ---- */

@@ -13,7 +13,7 @@ struct kv_plan {
 
 static int64_t size_of(const struct kv_version *v)
 {
-    return v ? (int64_t)v->key->size + v->value_size : 0;
+    return v ? (int64_t)kv_key(v).len + v->value_size : 0;
 }
 
 static void plan_put(const struct kv_plan *p, const struct kv_put *put, kv_plan_visit *visit,

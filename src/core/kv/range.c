@@ -31,8 +31,8 @@ bool kv_range_passes(const struct kv_range *r, const struct kv_version *v)
 {
     return !(r->max_mod && v->mod_revision > r->max_mod) &&
            !(r->min_mod && v->mod_revision < r->min_mod) &&
-           !(r->max_create && v->create_revision > r->max_create) &&
-           !(r->min_create && v->create_revision < r->min_create);
+           !(r->max_create && kv_create_revision(v) > r->max_create) &&
+           !(r->min_create && kv_create_revision(v) < r->min_create);
 }
 
 /* ---- sorting: a heap whose top is what would come last, so that a limit keeps it small ---- */
@@ -49,9 +49,9 @@ static int compare(const struct kv_sorting *s, const struct kv_version *a,
 {
     int c = 0;
     if (s->target == KV_BY_VERSION)
-        c = compare_number(a->version, b->version);
+        c = compare_number(kv_version(a), kv_version(b));
     else if (s->target == KV_BY_CREATE)
-        c = compare_number(a->create_revision, b->create_revision);
+        c = compare_number(kv_create_revision(a), kv_create_revision(b));
     else if (s->target == KV_BY_MOD)
         c = compare_number(a->mod_revision, b->mod_revision);
     else if (s->target == KV_BY_VALUE)

@@ -94,7 +94,7 @@ void kv_save_close(struct kv_save *s)
 static void save_number(const struct kv_save *s, const struct kv_version *v, struct buf *out)
 {
     const struct kv_version *prev = s->at > s->first ? key_at(s->key, s->at - 1) : NULL;
-    int64_t number = v->tombstone ? v->ended : kv_number(v) - v->version;
+    int64_t number = version_base(v);
     if (number == kv_number_after(s->kv, prev, true, v->tombstone))
         return;
     buf_u8(out, 'N');
@@ -107,14 +107,14 @@ static void save_version(struct kv_save *s, const struct kv_version *v, struct b
     s->n_versions++;
     buf_u8(out, v->tombstone ? 'T' : v->stamped ? 'S' : 'V');
     buf_varint(out, (uint64_t)v->mod_revision);
-    buf_varint(out, v->sub);
+    buf_varint(out, kv_sub(v));
     if (!v->tombstone) {
-        buf_varint(out, (uint64_t)(v->mod_revision - v->create_revision));
-        buf_varint(out, (uint64_t)v->version);
-        buf_varint(out, (uint64_t)v->lease);
+        buf_varint(out, (uint64_t)(v->mod_revision - kv_create_revision(v)));
+        buf_varint(out, (uint64_t)kv_version(v));
+        buf_varint(out, (uint64_t)kv_lease(v));
     }
-    buf_varint(out, (uint64_t)v->updated_at_ms);
-    buf_varint(out, v->author);
+    buf_varint(out, (uint64_t)kv_updated_ms(v));
+    buf_varint(out, version_author(v));
     if (!v->tombstone) {
         buf_u8(out, v->type);
         put_bytes(out, kv_value(v));

@@ -34,7 +34,7 @@ TEST(kv_skips_revisions)
     EXPECT(kv_get(again, SPAN("a"), 0)->mod_revision == 3);
     put(again, "a");
     EXPECT(kv_get(again, SPAN("a"), 0)->mod_revision == 1005);
-    EXPECT(kv_get(again, SPAN("a"), 1004)->version == 2);
+    EXPECT(kv_version(kv_get(again, SPAN("a"), 1004)) == 2);
     kv_close(kv);
     kv_close(again);
     buf_close(&b);

@@ -18,21 +18,19 @@ static int compare_number(int64_t a, int64_t b)
 
 static bool holds(const struct kv_compare *c, const struct kv_version *v)
 {
-    static const struct kv_version absent = { 0 };
     int order = 0; /* also for a target nobody knows, as in etcd */
-    v = v ? v : &absent;
     if (c->target == KV_IF_VERSION)
-        order = compare_number(v->version, c->number);
+        order = compare_number(v ? kv_version(v) : 0, c->number);
     else if (c->target == KV_IF_CREATE)
-        order = compare_number(v->create_revision, c->number);
+        order = compare_number(v ? kv_create_revision(v) : 0, c->number);
     else if (c->target == KV_IF_MOD)
-        order = compare_number(v->mod_revision, c->number);
+        order = compare_number(v ? v->mod_revision : 0, c->number);
     else if (c->target == KV_IF_LEASE)
-        order = compare_number(v->lease, c->number);
+        order = compare_number(v ? kv_lease(v) : 0, c->number);
     else if (c->target == KV_IF_NUMBER)
-        order = compare_number(kv_number(v), c->number);
+        order = compare_number(v ? kv_number(v) : 0, c->number);
     else if (c->target == KV_IF_VALUE)
-        order = span_compare(kv_value(v), c->value);
+        order = span_compare(v ? kv_value(v) : SPAN_NONE, c->value);
     if (c->result == KV_IF_EQUAL)
         return order == 0;
     if (c->result == KV_IF_GREATER)

@@ -70,46 +70,55 @@ static const struct kv_version *live_or_null(const struct kv_version *v)
 /* What a read before this transaction gives. */
 static const struct kv_version *before_transaction(const struct kv *kv, const struct kv_key *key)
 {
-    if (!key->newest || key->newest->mod_revision <= kv->revision)
-        return live_or_null(key->newest);
+    if (!key_newest(key) || key_newest(key)->mod_revision <= kv->revision)
+        return live_or_null(key_newest(key));
     return kv_visible(key, kv->revision);
 }
 
-/* Gives v its place: the newest of its key, the last of the history and of the transaction. The
- * order and the index are the caller's. True: the key was live. */
-static bool add_version(struct kv *kv, struct kv_key *key, struct kv_version *v)
+static void stamp_facts(const struct kv *kv, struct kv_facts *f)
 {
     CHECK(kv->writing);
-    struct kv_change change = { v, before_transaction(kv, key), live_or_null(key->newest) };
-    bool was_live = change.replaced != NULL;
-    v->mod_revision = kv->revision + 1;
-    v->sub = (uint32_t)kv->changes.n;
-    v->updated_at_ms = kv->now_ms;
-    v->author = kv->author;
-    key_push(kv->alloc, key, v);
-    if (was_live)
-        kv->live_bytes -= (size_t)key->size + change.replaced->value_size;
-    if (!v->tombstone)
-        kv->live_bytes += (size_t)key->size + v->value_size;
-    kv->n_versions++;
-    kv_queue_push(&kv->history, v);
-    VEC_PUSH(&kv->changes, kv->alloc, change);
-    return was_live;
+    f->mod_revision = kv->revision + 1;
+    f->sub = (uint32_t)kv->changes.n;
+    f->updated_at_ms = kv->now_ms;
+    f->author = kv->author;
 }
 
-static inline void add_put(struct kv *kv, struct kv_key *key, struct span name,
-                           struct kv_version *v)
+/* A new version becomes the last of the history and of the transaction. */
+static inline void note(struct kv *kv, size_t key_size, struct kv_version *v,
+                        const struct kv_version *prev, const struct kv_version *replaced)
 {
-    bool fresh = !key;
-    if (fresh)
-        key = key_new(kv->alloc, name);
-    bool was_live = add_version(kv, key, v);
-    if (fresh) {
-        kv_index_add(&kv->index, key);
-        kv_keys_add(&kv->keys, key, true);
-    } else if (!was_live) {
-        kv_keys_set_live(&kv->keys, key, true);
+    if (replaced)
+        kv->live_bytes -= key_size + replaced->value_size;
+    if (!v->tombstone)
+        kv->live_bytes += key_size + v->value_size;
+    kv->n_versions++;
+    kv_queue_push(&kv->history, v);
+    VEC_PUSH(&kv->changes, kv->alloc, ((struct kv_change){ v, prev, replaced }));
+}
+
+/* The order is the caller's. True: the key was live. */
+static bool add_version(struct kv *kv, struct kv_key *key, struct kv_facts *f)
+{
+    const struct kv_version *prev = before_transaction(kv, key);
+    const struct kv_version *replaced = live_or_null(key_newest(key));
+    stamp_facts(kv, f);
+    note(kv, key_span(key).len, key_push(kv->alloc, key, f), prev, replaced);
+    return replaced != NULL;
+}
+
+static inline void add_put(struct kv *kv, struct kv_key *key, struct span name, struct kv_facts *f)
+{
+    if (key) {
+        if (!add_version(kv, key, f))
+            kv_keys_set_live(&kv->keys, key, true);
+        return;
     }
+    stamp_facts(kv, f);
+    key = key_new_with(kv->alloc, name, f);
+    note(kv, name.len, key_newest(key), NULL, NULL);
+    kv_index_add(&kv->index, key);
+    kv_keys_add(&kv->keys, key, true);
 }
 
 void kv_stamp_with(struct kv *kv, kv_stamper *stamper, void *context)
@@ -125,33 +134,36 @@ void kv_put_copy(struct kv *kv, const struct kv_put *put, int64_t number, int64_
     CHECK(version > 0 && number >= version && stamp);
     struct kv_key *key = kv_index_get(&kv->index, put->key);
     bool kept = kv->keeping.rules.on && keys_keep_history(put->key);
-    struct kv_version *v =
-        version_new(kv->alloc, put->value.len, kept ? number - version : 0, stamp);
-    if (put->value.len)
-        memcpy(v->value, put->value.data, put->value.len);
-    v->type = put->type;
-    v->create_revision = key && key_live(key) ? key->newest->create_revision : kv->revision + 1;
-    v->version = version;
-    add_put(kv, key, put->key, v);
+    bool live = key && key_live(key);
+    struct kv_facts f = {
+        .value = put->value,
+        .create_revision = live ? kv_create_revision(key_newest(key)) : kv->revision + 1,
+        .version = version,
+        .base = kept ? number - version : 0,
+        .stamp = stamp,
+        .type = put->type,
+    };
+    add_put(kv, key, put->key, &f);
 }
 
 void kv_put_checked(struct kv *kv, const struct kv_put *put, struct kv_put_result *out)
 {
     struct kv_key *key = kv_index_get(&kv->index, put->key);
-    const struct kv_version *prev = key ? live_or_null(key->newest) : NULL;
+    const struct kv_version *prev = key ? live_or_null(key_newest(key)) : NULL;
     struct span value = put->value;
     if (put->ignore_value)
         value = prev ? kv_value(prev) : SPAN_NONE;
     const struct kv_stamp *stamp = kv->stamper ? kv->stamper(kv->stamper_context, put->key) : NULL;
-    struct kv_version *v =
-        version_new(kv->alloc, value.len, kv_next_base(kv, key, put->key), stamp);
-    if (value.len)
-        memcpy(v->value, value.data, value.len);
-    v->type = put->ignore_value && prev ? prev->type : put->type;
-    v->lease = put->ignore_lease && prev ? prev->lease : put->lease;
-    v->create_revision = prev ? prev->create_revision : kv->revision + 1;
-    v->version = prev ? prev->version + 1 : 1;
-    add_put(kv, key, put->key, v);
+    struct kv_facts f = {
+        .value = value,
+        .create_revision = prev ? kv_create_revision(prev) : kv->revision + 1,
+        .version = prev ? kv_version(prev) + 1 : 1,
+        .lease = put->ignore_lease && prev ? kv_lease(prev) : put->lease,
+        .base = kv_next_base(kv, key, put->key),
+        .stamp = stamp,
+        .type = put->ignore_value && prev ? (uint8_t)prev->type : put->type,
+    };
+    add_put(kv, key, put->key, &f);
     out->prev = put->prev_kv ? prev : NULL;
 }
 
@@ -169,10 +181,8 @@ enum err kv_put(struct kv *kv, const struct kv_put *put, struct kv_put_result *o
 
 static void bury(struct kv *kv, struct kv_key *key)
 {
-    struct kv_version *v = version_new(kv->alloc, 0, 0, NULL);
-    v->tombstone = true;
-    kv_keep_ended(kv, key, v);
-    bool was_live = add_version(kv, key, v);
+    struct kv_facts f = { .base = kv_keep_ended(kv, key), .tombstone = true };
+    bool was_live = add_version(kv, key, &f);
     CHECK(was_live);
 }
 
@@ -199,7 +209,7 @@ bool kv_burial_step(struct kv *kv, struct kv_burial *b, size_t *budget)
         struct kv_key *key = kv_walk_key(&b->walk);
         CHECK(key && !kv_bounds_past(&b->bounds, key));
         if (b->out->prev)
-            b->out->prev[b->out->n_prev++] = key->newest;
+            b->out->prev[b->out->n_prev++] = key_newest(key);
         bury(kv, key);
         kv_walk_bury(&kv->keys, &b->walk);
         kv_walk_next(&b->walk);
@@ -264,7 +274,7 @@ enum err kv_delete(struct kv *kv, const struct kv_delete *del, struct arena *are
         return ERR_OK;
     if (del->prev_kv) {
         out->prev = ARENA_ARRAY(arena, const struct kv_version *, 1);
-        out->prev[out->n_prev++] = key->newest;
+        out->prev[out->n_prev++] = key_newest(key);
     }
     bury(kv, key);
     kv_keys_set_live(&kv->keys, key, false);

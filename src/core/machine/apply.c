@@ -37,7 +37,7 @@ int64_t apply_size(const struct kv_version *v)
 void apply_leases(struct machine *m, const struct request *r, const struct kv_change *c)
 {
     const struct kv_version *now = c->now, *was = c->replaced;
-    int64_t lease_was = was ? was->lease : 0, lease_is = now->tombstone ? 0 : now->lease;
+    int64_t lease_was = was ? kv_lease(was) : 0, lease_is = now->tombstone ? 0 : kv_lease(now);
     if (lease_was == lease_is)
         return;
     if (lease_was)

@@ -164,7 +164,8 @@ static void look(struct machine *m, struct machine_long *l)
                        apply_size(c->now->tombstone ? NULL : c->now) - apply_size(c->replaced));
         if (!c->now->tombstone)
             VEC_PUSH(&l->puts, m->alloc, *c);
-        else if (c->replaced && c->replaced->lease && !l->lease) /* else they go with the lease */
+        else if (c->replaced && kv_lease(c->replaced) &&
+                 !l->lease) /* else they go with the lease */
             VEC_PUSH(&l->leased, m->alloc, *c);
     }
 }
@@ -232,7 +233,7 @@ bool long_hangs(const struct machine *m, int64_t lease, struct span key)
     if (!l || l->phase != TIDIES)
         return true;
     const struct kv_version *v = kv_get(m->kv, key, 0);
-    return v && v->lease && (!lease || v->lease == lease);
+    return v && kv_lease(v) && (!lease || kv_lease(v) == lease);
 }
 
 bool machine_long_tidy(struct machine *m, size_t budget)
@@ -241,11 +242,11 @@ bool machine_long_tidy(struct machine *m, size_t budget)
     CHECK(l && l->phase == TIDIES);
     for (; l->tidied < l->leased.n; l->tidied++, budget--) {
         const struct kv_change *c = &l->leased.items[l->tidied];
-        int64_t lease = c->replaced->lease;
+        int64_t lease = kv_lease(c->replaced);
         if (budget == 0)
             return true;
         const struct kv_version *now = l->puts.n ? kv_get(m->kv, kv_key(c->now), 0) : NULL;
-        if (!now || now->lease != lease) /* else it was put again behind this */
+        if (!now || kv_lease(now) != lease) /* else it was put again behind this */
             lease_detach(m->lease, lease, kv_key(c->now));
     }
     if (l->began)

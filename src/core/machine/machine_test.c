@@ -119,7 +119,7 @@ TEST(machine_puts_and_leases)
     EXPECT(put(&b, "a", "3", 0) == ERR_OK && lease_keys(&b, 99) == 0);
     EXPECT(put(&b, "a", "4", 5) == ERR_OK && b.reply.revision == 6);
     EXPECT(revoke(&b, 5) == ERR_OK && b.reply.revision == 7 && b.n == 2);
-    EXPECT(span_is(kv_key(b.changes[0].now), "a") && b.changes[1].now->sub == 1);
+    EXPECT(span_is(kv_key(b.changes[0].now), "a") && kv_sub(b.changes[1].now) == 1);
     EXPECT(revoke(&b, 5) == ERR_LEASE_NOT_FOUND && revoke(&b, 99) == ERR_OK);
     EXPECT(b.reply.revision == 7 && lease_count(b.m.lease) == 0 && b.m.applied_index == 12);
     EXPECT(bench_close(&b));
@@ -133,7 +133,7 @@ TEST(machine_delete_takes_keys_off_their_lease)
     struct request del = { .type = REQUEST_DELETE, .author = SPAN("alice"),
                            .del = { .key = SPAN("k"), .prev_kv = true } };
     EXPECT(apply(&b, &del) == ERR_OK && b.reply.del.deleted == 1 && b.reply.del.n_prev == 1);
-    EXPECT(lease_keys(&b, 7) == 0 && b.changes[0].now->updated_at_ms == 1700000000000);
+    EXPECT(lease_keys(&b, 7) == 0 && kv_updated_ms(b.changes[0].now) == 1700000000000);
     EXPECT(span_is(kv_author(b.m.kv, b.changes[0].now), "alice"));
     EXPECT(apply(&b, &del) == ERR_OK && b.reply.del.deleted == 0 && b.reply.revision == 3);
     EXPECT(bench_close(&b));
@@ -320,7 +320,7 @@ static bool leases_agree(struct bench *b)
         return false;
     size_t named[8] = { 0 };
     for (size_t i = 0; i < r.n; i++)
-        named[r.items[i]->lease]++;
+        named[kv_lease(r.items[i])]++;
     for (int64_t id = 1; id < 8; id++)
         if (lease_keys(b, id) != named[id] && (lease_known(b->m.lease, id) || named[id]))
             return false;

@@ -299,13 +299,13 @@ static enum err attach_page(struct machine *m, struct buf *from, struct arena *a
     for (size_t i = 0; i < found.n; i++) {
         const struct kv_version *v = found.items[i];
         last = kv_key(v);
-        if (v->lease && !lease_known(m->lease, v->lease)) {
-            if (!granted || lease_grant(m->lease, v->lease, LEASE_TTL_MAX_S, 1, 0) != ERR_OK)
+        if (kv_lease(v) && !lease_known(m->lease, kv_lease(v))) {
+            if (!granted || lease_grant(m->lease, kv_lease(v), LEASE_TTL_MAX_S, 1, 0) != ERR_OK)
                 return ERR_CORRUPT;
             ++*granted;
         }
-        if (v->lease)
-            lease_attach(m->lease, v->lease, last);
+        if (kv_lease(v))
+            lease_attach(m->lease, kv_lease(v), last);
         limit_change(m->limit, last, 1, (int64_t)(last.len + v->value_size));
     }
     buf_reset(from);

@@ -67,11 +67,11 @@ struct entry entry_of_version(const struct region_state *s, const struct kv_vers
     struct entry e = { .key = kv_key(v),
                        .there = v->tombstone ? THERE_DELETED : THERE_VALUE,
                        .fate = FATE_UNSTAMPED,
-                       .time_ms = v->updated_at_ms,
+                       .time_ms = kv_updated_ms(v),
                        .author = kv_author(s->kv, v),
                        .type = v->type,
                        .count = kv_number(v),
-                       .version = v->version,
+                       .version = kv_version(v),
                        .value = kv_value(v) };
     if (kv_stamp_of(v, &stamp))
         read_stamp(s, stamp, &e);

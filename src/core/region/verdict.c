@@ -185,7 +185,7 @@ static bool search_key(void *context, struct span key, const struct kv_version *
         return false;
     int row = keys_find(key);
     if (row < 0 || (keys_rows[row].region != KEYS_REGION_LOCAL && row != KEYS_SEAL))
-        x->found = !x->leases || v->lease;
+        x->found = !x->leases || kv_lease(v);
     return !x->found;
 }
 

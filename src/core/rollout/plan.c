@@ -464,7 +464,8 @@ bool rollout_hears(const struct rollout_plan *p, struct span user)
 
 int64_t rollout_crc(const struct kv_version *v)
 {
-    return v ? crc32c(crc32c(0, &v->type, 1), v->value, v->value_size) : 0;
+    uint8_t type = v ? v->type : 0;
+    return v ? crc32c(crc32c(0, &type, 1), v->value, v->value_size) : 0;
 }
 
 const struct rollout_change *rollout_change_of(const struct rollout_plan *p, struct span key)

@@ -74,7 +74,7 @@ struct rollout *rollout_load(const struct kv *kv, int64_t id, int64_t revision, 
     r->id = id;
     r->plan_revision = plan->mod_revision;
     r->state_revision = state->mod_revision;
-    r->started_ms = plan->updated_at_ms;
+    r->started_ms = kv_updated_ms(plan);
     r->author = arena_copy(arena, kv_author(kv, plan));
     r->text = arena_copy(arena, kv_value(plan));
     if (!rollout_plan_read(r->text, arena, &r->plan) ||
@@ -288,10 +288,7 @@ size_t rollout_flag_changes(const struct rollout_index *x, const struct kv *kv, 
             if (!v || v->mod_revision == revision ||
                 rollout_serve(&before, key, v) == rollout_serve(&now, key, v))
                 continue;
-            struct kv_version *as_if = ARENA_NEW(arena, struct kv_version);
-            as_if->key = v->key;
-            as_if->mod_revision = revision;
-            (*out)[n++].now = as_if;
+            (*out)[n++].now = kv_stand_in(v, revision, arena);
         }
     }
     return n;

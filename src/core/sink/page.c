@@ -62,7 +62,7 @@ static bool split_key(struct span key, struct feed_change *c)
 
 static int64_t time_of(const struct kv_version *v)
 {
-    return v->updated_at_ms > 0 ? v->updated_at_ms : 0;
+    return kv_updated_ms(v) > 0 ? kv_updated_ms(v) : 0;
 }
 
 /* alone: nothing else was written in its revision, so no reason was. */
@@ -82,7 +82,7 @@ static void add(struct filling *f, const struct kv_version *v, bool alone)
     }
     if (!c.flag && !span_starts(c.key, f->query->prefix))
         return;
-    if (!f->query->created || v->version <= 1 || !kv_born(f->kv, v, &c.created_ms, &creator) ||
+    if (!f->query->created || kv_version(v) <= 1 || !kv_born(f->kv, v, &c.created_ms, &creator) ||
         c.created_ms < 0)
         c.created_ms = c.updated_ms;
     if (!alone)
@@ -122,11 +122,11 @@ static bool add_writes(struct filling *f, const struct kv_version **writes, size
         const struct kv_version *v = writes[i];
         if (i + AHEAD + AHEAD < n) { /* most of the time goes to cache misses */
             __builtin_prefetch(writes[i + AHEAD + AHEAD]->value);
-            __builtin_prefetch(writes[i + AHEAD]->key);
+            kv_prefetch_key(writes[i + AHEAD]);
         }
         bool within = v->mod_revision == f->page.cursor.revision;
         if (is_full(f, within)) {
-            f->page.cursor.part = within ? v->sub : 0;
+            f->page.cursor.part = within ? kv_sub(v) : 0;
             return false;
         }
         struct span key = kv_key(v);
@@ -134,7 +134,7 @@ static bool add_writes(struct filling *f, const struct kv_version **writes, size
         f->page.cursor.revision = v->mod_revision;
         f->page.moved = f->page.moved || !span_starts(key, keys_prefix(KEYS_SINK));
         if (keys_ours(key) && in_scope(f->query, key))
-            add(f, v, !v->sub && i + 1 < n && writes[i + 1]->mod_revision != v->mod_revision);
+            add(f, v, !kv_sub(v) && i + 1 < n && writes[i + 1]->mod_revision != v->mod_revision);
     }
     return true;
 }

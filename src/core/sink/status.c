@@ -26,7 +26,7 @@ static void measure_lag(const struct kv *kv, int64_t now_ms, struct sink_status 
             i++;
         if (i == n)
             return;
-        since_ms = writes[i]->updated_at_ms;
+        since_ms = kv_updated_ms(writes[i]);
     }
     s->lag_revisions = kv_revision(kv) - s->revision;
     s->lag_ms = now_ms > since_ms ? now_ms - since_ms : 0;
@@ -53,7 +53,7 @@ static bool read_status(const struct kv *kv, const struct kv_version *v, struct 
                                  .state = runner ? state->text : SPAN("stopped"),
                                  .runner = runner ? kv_value(runner) : SPAN_NONE,
                                  .report = report,
-                                 .reported_ms = v->updated_at_ms };
+                                 .reported_ms = kv_updated_ms(v) };
     return number_read(revision->text, &out->revision);
 }
 

@@ -165,13 +165,13 @@ static void take_write(struct timeline *t, const struct kv *kv, const struct kv_
                        struct timeline_change c, const struct timeline_sight *sight)
 {
     const struct kv_version *v = w->version;
-    c.place = (struct timeline_place){ v->updated_at_ms, v->mod_revision };
-    c.sub = v->sub;
+    c.place = (struct timeline_place){ kv_updated_ms(v), v->mod_revision };
+    c.sub = kv_sub(v);
     c.newest = w->newest;
     c.by = kv_author(kv, v);
-    c.action = v->tombstone      ? TIMELINE_DELETED
-               : v->version == 1 ? TIMELINE_CREATED
-                                 : TIMELINE_CHANGED;
+    c.action = v->tombstone         ? TIMELINE_DELETED
+               : kv_version(v) == 1 ? TIMELINE_CREATED
+                                    : TIMELINE_CHANGED;
     if (!c.version && !v->tombstone)
         c.version = kv_number(v);
     if (!in_time(t->ask, c.place) || (t->ask->has_by && !span_equal(c.by, t->ask->by)) ||
@@ -263,7 +263,7 @@ static void step_rollouts(struct timeline *t, const struct kv *kv,
                          arena, &page);
     CHECK(e == ERR_OK);
     for (size_t i = 0; i < page.n; i++)
-        if (page.items[i]->updated_at_ms >= t->ask->since_ms)
+        if (kv_updated_ms(page.items[i]) >= t->ask->since_ms)
             take_rollout(t, rollout_load(kv, rollout_id_of(page.items[i]), 0, arena), sight, arena);
     buf_reset(&t->from);
     buf_span(&t->from, page.over ? SPAN_NONE : page.next);
@@ -308,7 +308,7 @@ bool timeline_step(struct timeline *t, const struct kv *kv, const struct timelin
     for (size_t i = 0, n; i < page.n; i += n) {
         struct timeline_change c = { 0 };
         const struct kv_version *v = page.items[i].version;
-        for (n = 1; i + n < page.n && page.items[i + n].version->key == v->key;)
+        for (n = 1; i + n < page.n && kv_same_key(page.items[i + n].version, v);)
             n++;
         if (!split(ask, s, kv_key(v), &c))
             continue;

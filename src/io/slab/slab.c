@@ -57,7 +57,8 @@ static struct slab *empty_slab(struct slabs *s)
 static void *take(struct slabs *s, size_t size)
 {
     if (size > SLAB_OBJECT_MAX)
-        return mem_alloc(&s->heap, size);
+        return size > BLOCK_OBJECT_MAX ? mem_alloc(&s->heap, size)
+                                       : blocks_take(&s->blocks, &s->heap, size);
     uint32_t words = (uint32_t)(size + 7) / 8;
     struct slab *b = s->partial[words];
     if (!b) {
@@ -80,8 +81,12 @@ static void *take(struct slabs *s, size_t size)
 
 static void give(struct slabs *s, void *p, size_t size)
 {
-    if (size > SLAB_OBJECT_MAX) {
+    if (size > BLOCK_OBJECT_MAX) {
         mem_free(&s->heap, p, size);
+        return;
+    }
+    if (size > SLAB_OBJECT_MAX) {
+        blocks_give(&s->blocks, p);
         return;
     }
     struct slab *b = (struct slab *)((char *)p - (uintptr_t)p % SLAB_BYTES);
@@ -101,7 +106,7 @@ static void *resize(struct alloc *self, void *old, size_t size_old, size_t size_
     struct slabs *s = (struct slabs *)self;
     CHECK(self->used >= size_old && !self->wipes);
     self->used += size_new - size_old;
-    if (size_old > SLAB_OBJECT_MAX && size_new > SLAB_OBJECT_MAX)
+    if (size_old > BLOCK_OBJECT_MAX && size_new > BLOCK_OBJECT_MAX)
         return mem_resize(&s->heap, old, size_old, size_new);
     void *p = size_new ? take(s, size_new) : NULL;
     if (p && old)
@@ -124,13 +129,15 @@ bool slabs_release(struct slabs *s, size_t most)
         (void)madvise(b, SLAB_BYTES, MADV_DONTNEED); /* locked pages stay */
         VEC_PUSH(&s->released, &s->heap, b);
     }
-    return s->empty.n > SLAB_SPARE;
+    return s->empty.n > SLAB_SPARE ||
+           blocks_release(&s->blocks, most < SIZE_MAX / SLAB_BYTES ? most * SLAB_BYTES : SIZE_MAX);
 }
 
 void slabs_close(struct slabs *s)
 {
     for (size_t i = 0; i < s->mappings.n; i++)
         CHECK(munmap(s->mappings.items[i], MAPPING_BYTES) == 0);
+    blocks_close(&s->blocks, &s->heap);
     VEC_CLOSE(&s->empty, &s->heap);
     VEC_CLOSE(&s->released, &s->heap);
     VEC_CLOSE(&s->mappings, &s->heap);

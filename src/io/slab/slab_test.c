@@ -1,6 +1,8 @@
 #include "io/slab/slab.h"
 #include <string.h>
 #include <sys/mman.h>
+#include <unistd.h>
+#include "base/check.h"
 #include "base/prng.h"
 #include "base/test.h"
 
@@ -31,5 +33,48 @@ TEST(slab_objects_keep_their_bytes_and_pages_go_back)
         mem_free(&s.alloc, objects[i], SLAB_OBJECT_MAX);
     EXPECT(s.alloc.used == 0 && slabs_release(&s, 1) && !slabs_release(&s, SIZE_MAX));
     EXPECT(mincore(s.released.items[s.released.n - 1], 1, &resident) == 0 && !(resident & 1));
+    slabs_close(&s);
+}
+
+static bool is_resident(const uint8_t *p)
+{
+    unsigned char resident;
+    CHECK(mincore((void *)((uintptr_t)p & ~(uintptr_t)(sysconf(_SC_PAGESIZE) - 1)), 1, &resident) ==
+          0);
+    return resident & 1;
+}
+
+TEST(slab_blocks_keep_their_bytes_join_and_give_pages_back)
+{
+    enum { BLOCKS = 300, LARGE = 512 << 10 };
+    static uint8_t *objects[BLOCKS];
+    static size_t sizes[BLOCKS];
+    struct prng prng = { 2 };
+    struct slabs s;
+    slabs_open(&s);
+    for (int step = 0; step < 20 * BLOCKS; step++) {
+        size_t i = prng_below(&prng, BLOCKS);
+        size_t size = step % 500 ? SLAB_OBJECT_MAX + prng_below(&prng, step % 9 ? 9000 : 90000)
+                                 : BLOCK_OBJECT_MAX + (size_t)(step % 1000 / 500);
+        size_t kept = size < sizes[i] ? size : sizes[i];
+        uint8_t *p = objects[i] = mem_resize(&s.alloc, objects[i], sizes[i], size);
+        EXPECT(!kept || (p[0] == (uint8_t)(i | 1) && memcmp(p, p + 1, kept - 1) == 0));
+        EXPECT((uintptr_t)p % 16 == 0);
+        memset(p, (uint8_t)(i | 1), sizes[i] = size);
+        if (step % 100 == 0)
+            slabs_release(&s, 8);
+    }
+    for (size_t i = 0; i < BLOCKS; i++)
+        mem_free(&s.alloc, objects[i], sizes[i]);
+    size_t areas = s.blocks.areas.n; /* each is in one piece again */
+    EXPECT(s.alloc.used == 0 && areas <= 4);
+    for (size_t i = 0; i < 7 * areas; i++)
+        memset(objects[i] = mem_alloc(&s.alloc, LARGE), 1, LARGE);
+    EXPECT(s.blocks.areas.n == areas);
+    mem_free(&s.alloc, objects[1], LARGE);
+    mem_free(&s.alloc, objects[3], LARGE);
+    EXPECT(slabs_release(&s, 1) && !slabs_release(&s, SIZE_MAX));
+    EXPECT(!is_resident(objects[1] + LARGE / 2) && !is_resident(objects[3] + LARGE / 2));
+    EXPECT(objects[2][0] == 1 && objects[2][LARGE - 1] == 1);
     slabs_close(&s);
 }

@@ -75,8 +75,8 @@ TEST(etcdfile_reads_what_it_wrote)
         const struct kv_version *a = kv_get(m.kv, SPAN("a"), 0);
         lease_walk(m.lease, look_lease, &leases);
         ok = ok && kv_revision(m.kv) == 4 && f.info.index == 12 && !f.info.auth &&
-             kv_compact_revision(m.kv) == (compact > 0 ? compact : -1) && a && a->version == 2 &&
-             a->lease == 9 && !kv_get(m.kv, SPAN("b"), 0) && leases == 3 &&
+             kv_compact_revision(m.kv) == (compact > 0 ? compact : -1) && a && kv_version(a) == 2 &&
+             kv_lease(a) == 9 && !kv_get(m.kv, SPAN("b"), 0) && leases == 3 &&
              f.info.leases_missing == 1 && m.applied_index == 1;
         etcdfile_close(&f);
         machine_close(&m);

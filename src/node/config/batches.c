@@ -294,7 +294,7 @@ static void sweep(struct node *n)
         struct request r = { .type = REQUEST_TXN,
                              .author = SPAN("retention"),
                              .auth_revision = REQUEST_BY_NODE };
-        int64_t age_ms = loop_wall_ms(n->loop) - all[i].head->updated_at_ms;
+        int64_t age_ms = loop_wall_ms(n->loop) - kv_updated_ms(all[i].head);
         ended += all[i].state >= BATCH_DONE;
         if (all[i].state == BATCH_STORING ? age_ms < STORING_MS
                                           : all[i].state == BATCH_RUNNING || ended <= BATCHES_KEPT)

@@ -91,7 +91,7 @@ static void publish(struct geo_learner *l)
     }
     l->measured.n = kept;
     bool same = old && span_equal(kv_value(old), buf_all(&b)) &&
-                loop_wall_ms(n->loop) - old->updated_at_ms < REFRESH_MS;
+                loop_wall_ms(n->loop) - kv_updated_ms(old) < REFRESH_MS;
     txn_put(&t, key, &b);
     if (kept && !same && pump_write(n, &t) != ERR_OK)
         l->publish_ms = 0;
@@ -124,7 +124,7 @@ static void gather(struct node *n, struct buf *out)
         r.range_end = kv_prefix_end(r.key, &n->turn);
         CHECK(kv_range(n->machine.kv, &r, &n->turn, &found) == ERR_OK);
         for (size_t k = 0; k < found.n; k++) {
-            if (loop_wall_ms(n->loop) - found.items[k]->updated_at_ms > FORGET_MS)
+            if (loop_wall_ms(n->loop) - kv_updated_ms(found.items[k]) > FORGET_MS)
                 continue;
             buf_sized(out, t->regions[i].name);
             buf_sized(out, kv_value(found.items[k]));

@@ -670,7 +670,7 @@ bool login_lost(struct call *call, struct span user)
 static bool takes(const struct node *n, const struct kv_version *v)
 {
     struct span key = kv_key(v);
-    bool fresh = !v->tombstone && v->version == 1;
+    bool fresh = !v->tombstone && kv_version(v) == 1;
     return (!fresh && span_starts(key, SPAN(ACCOUNT_ROOT))) ||
            (v->tombstone && span_starts(key, SPAN(BEARER_TOKENS))) || revoke_ends(n, v);
 }

@@ -28,7 +28,7 @@ static int64_t since_last_write(const struct node *n)
     struct kv_cursor newest = { .revision = kv_revision(n->machine.kv) };
     const struct kv_version *v;
     int64_t now = loop_wall_ms(n->loop);
-    int64_t at = kv_past(n->machine.kv, &newest, &v, 1) ? v->updated_at_ms : 0;
+    int64_t at = kv_past(n->machine.kv, &newest, &v, 1) ? kv_updated_ms(v) : 0;
     return at < now ? now - at : 0;
 }
 

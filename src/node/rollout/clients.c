@@ -73,7 +73,7 @@ static int64_t critical_since_ms(const struct catalog_instance *i, struct arena 
     catalog_read(i, arena, &record);
     for (size_t k = 0; k < record.n_checks; k++) {
         const struct catalog_check *c = &record.checks[k];
-        int64_t since = c->since_ms ? c->since_ms : i->record->updated_at_ms;
+        int64_t since = c->since_ms ? c->since_ms : kv_updated_ms(i->record);
         if (c->status == CATALOG_CRITICAL && since < first)
             first = since;
     }

@@ -353,7 +353,7 @@ static void wait_on(struct contender *l)
 {
     struct node *n = l->call->node;
     const struct kv_version *own = kv_get(n->machine.kv, buf_all(&l->key), 0);
-    if (!own || own->create_revision != l->create_revision) {
+    if (!own || kv_create_revision(own) != l->create_revision) {
         fail(l, l->type == REQUEST_LOCK ? ERR_SESSION_EXPIRED : ERR_ELECTION_NOT_LEADER);
         return;
     }
@@ -388,7 +388,7 @@ static void key_is_there(struct contender *l, const struct reply *reply)
         return;
     }
     const struct kv_version *there = op->range.items[0];
-    l->create_revision = there->create_revision;
+    l->create_revision = kv_create_revision(there);
     if (l->type == REQUEST_CAMPAIGN && !span_equal(kv_value(there), buf_all(&l->value)))
         put_value(l, STEP_VALUE);
     else
@@ -466,7 +466,7 @@ static void tell(struct contender *l, const struct kv_version *leader)
     struct node *n = l->call->node;
     struct reply reply = { .type = l->type, .revision = kv_revision(n->machine.kv) };
     reply.leading = leader;
-    l->create_revision = leader->create_revision;
+    l->create_revision = kv_create_revision(leader);
     l->revision = leader->mod_revision;
     buf_reset(&l->key);
     buf_span(&l->key, kv_key(leader));
@@ -490,7 +490,7 @@ static void observe(struct contender *l)
         return;
     }
     const struct kv_version *v = l->key.len ? kv_get(n->machine.kv, buf_all(&l->key), 0) : NULL;
-    bool same = v && v->create_revision == l->create_revision;
+    bool same = v && kv_create_revision(v) == l->create_revision;
     if (!same) {
         v = find(l, 0);
         unwatch(l, &l->other);

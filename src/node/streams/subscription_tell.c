@@ -156,7 +156,7 @@ static struct heard hear(const struct watch_batch *batches, size_t n, struct are
                 h.environments = true;
                 continue;
             }
-            for (; at > 0 && h.changes[at - 1]->now->sub > c->now->sub; at--)
+            for (; at > 0 && kv_sub(h.changes[at - 1]->now) > kv_sub(c->now); at--)
                 h.changes[at] = h.changes[at - 1];
             h.changes[at] = c;
             h.n++;

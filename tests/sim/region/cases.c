@@ -414,7 +414,7 @@ static void revision_for_each_record(void)
           kv_versions(store(B), SPAN("r/x"), 0, there, 3) == 3);
     for (int i = 0; i < 3; i++)
         HOLDS(there[i]->mod_revision == there[0]->mod_revision - i &&
-              there[i]->updated_at_ms == here[i]->updated_at_ms &&
+              kv_updated_ms(there[i]) == kv_updated_ms(here[i]) &&
               span_equal(kv_author(store(A), here[i]), kv_author(store(B), there[i])));
 }
 

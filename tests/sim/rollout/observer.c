@@ -73,7 +73,7 @@ static bool check_keys(const struct kv *kv, int64_t revision, bool done)
     bool written = false;
     for (int k = 0; k < KEYS; k++) {
         const struct kv_version *v = kv_get(kv, key_of(k), revision);
-        if (is_new(v) != done || (done && v->version != 2))
+        if (is_new(v) != done || (done && kv_version(v) != 2))
             violated("d: key %d is wrong at revision %lld", k, (long long)revision);
         written = written || (!done && (!v || v->mod_revision != base));
     }
