@@ -1,7 +1,9 @@
 """Kubernetes on three members whose leader is killed: kube-apiserver and kube-controller-manager,
 unmodified. `make conformance` calls it:
 
-    kubernetes.py [--kills 4] [--seconds 3]      KUBERNETES: the folder of the programs, else PATH
+    kubernetes.py [--kills 4] [--seconds 3]
+
+The programs are those in the folder KUBERNETES, else those of tests/sink/peers.sh, else in PATH.
 
 While objects are made, changed, deleted and listed, and while history is compacted, each leader is
 killed after some seconds. Nothing that was acknowledged may be lost, a watch has to tell each event
@@ -25,7 +27,7 @@ import urllib.request
 
 from cluster import Cluster, free_port
 from etcd_api import pb
-from node import wait_until
+from node import ROOT, wait_until
 
 MAPS = "/api/v1/namespaces/default/configmaps"
 DEPLOYMENTS = "/apis/apps/v1/namespaces/default/deployments"
@@ -38,8 +40,9 @@ PROGRESS = ["--watch-progress-interval-ms", "500"]
 
 
 def program(name):
-    folder = os.environ.get("KUBERNETES")
-    return shutil.which(name, path=folder) if folder else shutil.which(name)
+    peers = os.environ.get("CONFMAN_PEERS", os.path.join(ROOT, "build/peers"))
+    path = os.path.join(peers, "kubernetes/bin") + os.pathsep + os.environ["PATH"]
+    return shutil.which(name, path=os.environ.get("KUBERNETES") or path)
 
 
 class ControlPlane:

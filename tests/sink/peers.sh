@@ -1,6 +1,6 @@
 #!/bin/sh
-# Installs what the long tests of sinks, references and imports need and Debian does not have:
-# Kafka and Spring Cloud Config by Maven, Vault and Consul from conda-forge,
+# Installs what the long tests of sinks, references, imports and Kubernetes need and Debian lacks:
+# Kafka and Spring Cloud Config by Maven, Vault, Consul and Kubernetes from conda-forge,
 # and a verifier of Standard Webhooks by pip.
 # They go into CONFMAN_PEERS, by default build/peers. Quick when everything is there.
 set -eu
@@ -15,5 +15,7 @@ for one in vault=2.0.1 consul=1.7.3; do
     name="${one%=*}"
     [ -x "$to/$name/bin/$name" ] || micromamba create -y -q -p "$to/$name" -c conda-forge "$one"
 done
+[ -x "$to/kubernetes/bin/kube-apiserver" ] ||
+    micromamba create -y -q -p "$to/kubernetes" -c conda-forge kubernetes-server=1.34
 [ -d "$to/webhooks/standardwebhooks" ] ||
     pip install -q --no-deps --target "$to/webhooks" standardwebhooks==1.0.0
