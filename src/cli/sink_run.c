@@ -583,7 +583,9 @@ int sink_run(const struct options *o, const struct sink_settings *settings, stru
     fetch_prepare();
     r->loop = loop_open(&cli_heap);
     loop_on_signal(r->loop, on_signal, r);
-    r->worker = thread_open(&cli_heap, r->loop, "confman-sink", THREAD_NORMAL);
+    bool beside_server = strcmp(r->session.endpoints, CLIENT_PARENT) == 0;
+    r->worker = thread_open(&cli_heap, r->loop, "confman-sink",
+                            beside_server ? THREAD_BACKGROUND : THREAD_NORMAL);
 
     int status = run(r);
 

@@ -13,6 +13,8 @@ struct filling {
     struct feed_page page;
     struct buf *out;
     size_t looked;
+    struct span folder, environment; /* of the last key, which the next one mostly shares */
+    bool flag;
 };
 
 static void add_scope(struct sink_query *q, enum keys_name kind, struct span environment,
@@ -45,19 +47,37 @@ void sink_query_add(struct sink_query *q, struct span environment, bool flags, s
         add_scope(q, KEYS_FLAG, environment, arena);
 }
 
-/* False: an etcd client wrote a key that the other doors would have refused. */
-static bool split_key(struct span key, struct feed_change *c)
+static bool enter_folder(struct filling *f, struct span key)
 {
-    c->flag = !span_starts(key, keys_prefix(KEYS_CONFIG));
-    CHECK(!c->flag || span_starts(key, keys_prefix(KEYS_FLAG)));
-    struct span rest = span_from(key, keys_prefix(c->flag ? KEYS_FLAG : KEYS_CONFIG).len);
+    f->flag = !span_starts(key, keys_prefix(KEYS_CONFIG));
+    CHECK(!f->flag || span_starts(key, keys_prefix(KEYS_FLAG)));
+    struct span rest = span_from(key, keys_prefix(f->flag ? KEYS_FLAG : KEYS_CONFIG).len);
     const uint8_t *slash = memchr(rest.data, '/', rest.len);
-    if (!slash)
+    f->environment = span_of(rest.data, slash ? (size_t)(slash - rest.data) : 0);
+    bool good = slash && environment_name(f->environment);
+    f->folder = span_of(key.data, good ? (size_t)(slash + 1 - key.data) : 0);
+    return good;
+}
+
+/* Printable ASCII, as nearly all names are, needs one pass. */
+static bool is_name(struct span name)
+{
+    size_t i = 0;
+    while (i < name.len && (uint8_t)(name.data[i] - ' ') <= '~' - ' ')
+        i++;
+    return (i && i == name.len && i <= CONFIG_KEY_MAX) ||
+           (!config_key_fault(name) && pb_utf8(name));
+}
+
+/* False: an etcd client wrote a key that the other doors would have refused. */
+static bool split_key(struct filling *f, struct span key, struct feed_change *c)
+{
+    if ((!f->folder.len || !span_starts(key, f->folder)) && !enter_folder(f, key))
         return false;
-    c->environment = span_of(rest.data, (size_t)(slash - rest.data));
-    c->key = span_from(rest, c->environment.len + 1);
-    return environment_name(c->environment) && !config_key_fault(c->key) && pb_utf8(c->key) &&
-           (!c->flag || c->key.len <= FLAG_NAME_BYTES);
+    c->flag = f->flag;
+    c->environment = f->environment;
+    c->key = span_from(key, f->folder.len);
+    return is_name(c->key) && (!c->flag || c->key.len <= FLAG_NAME_BYTES);
 }
 
 static int64_t time_of(const struct kv_version *v)
@@ -76,7 +96,7 @@ static void add(struct filling *f, const struct kv_version *v, bool alone)
                              .version = kv_number(v),
                              .updated_ms = time_of(v) };
     struct span creator;
-    if (!split_key(kv_key(v), &c)) {
+    if (!split_key(f, kv_key(v), &c)) {
         f->page.skipped++;
         return;
     }

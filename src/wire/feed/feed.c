@@ -1,8 +1,10 @@
 #include "wire/feed/feed.h"
+#include "base/check.h"
 #include "base/number.h"
 
 enum { TAG_END = 0, TAG_CHANGE = 1, TAG_FLAG = 2, TAG_DELETED = 4, TAG_ALL = 7 };
 enum { END_MORE = 1, END_MOVED = 2, CHANGE_BYTES_MIN = 11 };
+enum { CHANGE_FRAME_MAX = 2 + 9 * 10 }; /* all but the bytes of its texts: nine varints */
 
 bool feed_name_good(struct span name)
 {
@@ -32,19 +34,40 @@ bool feed_cursor_read(struct span text, struct feed_cursor *out)
     return number_read(text, &out->stamp) && out->revision > 0 && out->part <= UINT32_MAX;
 }
 
+static uint8_t *put_varint(uint8_t *at, uint64_t v)
+{
+    for (; v >= 0x80; v >>= 7)
+        *at++ = (uint8_t)(v | 0x80);
+    *at++ = (uint8_t)v;
+    return at;
+}
+
+static uint8_t *put_sized(uint8_t *at, struct span s)
+{
+    at = put_varint(at, s.len);
+    if (s.len)
+        memcpy(at, s.data, s.len);
+    return at + s.len;
+}
+
+/* The server does this for every write of a config and every sink, so it makes room only once. */
 void feed_write_change(const struct feed_change *c, struct buf *out)
 {
-    buf_u8(out, (uint8_t)(TAG_CHANGE | (c->flag ? TAG_FLAG : 0) | (c->deleted ? TAG_DELETED : 0)));
-    buf_u8(out, c->type);
-    buf_sized(out, c->environment);
-    buf_sized(out, c->key);
-    buf_sized(out, c->value);
-    buf_sized(out, c->author);
-    buf_sized(out, c->reason);
-    buf_whole(out, c->revision);
-    buf_whole(out, c->version);
-    buf_whole(out, c->updated_ms);
-    buf_whole(out, c->created_ms);
+    uint8_t *at = buf_room(out, CHANGE_FRAME_MAX + c->environment.len + c->key.len + c->value.len +
+                                    c->author.len + c->reason.len);
+    CHECK((c->revision | c->version | c->updated_ms | c->created_ms) >= 0);
+    *at++ = (uint8_t)(TAG_CHANGE | (c->flag ? TAG_FLAG : 0) | (c->deleted ? TAG_DELETED : 0));
+    *at++ = c->type;
+    at = put_sized(at, c->environment);
+    at = put_sized(at, c->key);
+    at = put_sized(at, c->value);
+    at = put_sized(at, c->author);
+    at = put_sized(at, c->reason);
+    at = put_varint(at, (uint64_t)c->revision);
+    at = put_varint(at, (uint64_t)c->version);
+    at = put_varint(at, (uint64_t)c->updated_ms);
+    at = put_varint(at, (uint64_t)c->created_ms);
+    out->len = (size_t)(at - out->data);
 }
 
 void feed_write_end(const struct feed_page *p, struct buf *out)
