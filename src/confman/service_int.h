@@ -15,11 +15,12 @@ enum {
 /* Where calls go. It lives as long as a table has it or a call hangs on it. */
 struct target {
     struct balance_target load; /* first: what a table gives */
-    struct target *next;        /* of those that are gone */
     const char *identity;       /* NULL: plain */
     int port;
     char address[ADDRESS_BYTES];
+    struct target *next; /* of those that are gone */
 };
+_Static_assert(offsetof(struct target, address) <= BALANCE_LINE, "a pick reads one cache line");
 _Static_assert(sizeof(struct target) % BALANCE_LINE == 0, "as aligned_alloc demands");
 
 /* An instance as a server has told it; the client's thread's alone. */

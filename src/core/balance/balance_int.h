@@ -3,6 +3,10 @@
 #include "base/arena.h"
 #include "core/balance/balance.h"
 
+/* A hash counts as the start of its sector of the ring, so a large ring can list the owner of each
+ * sector: one read of 512 KB in place of two of 3 MB, which miss the processor's cache. */
+enum { BALANCE_SECTOR_BITS = 18 };
+
 struct balance_slot {
     struct balance_target *target;
     uint32_t share;            /* of all calls, in relation to the others' */
@@ -21,6 +25,7 @@ struct balance_table {
     struct balance_point *points; /* of BALANCE_HASH and BALANCE_ROUND, sorted */
     uint32_t *first; /* of BALANCE_HASH: the first point at or behind each part of the ring */
     int part_bits;   /* of a place on the ring: which part */
+    uint16_t *owners; /* of a large ring: the slot of each sector; else NULL */
     struct balance_table *parts, *next_part; /* of a split, which has no slots itself */
     uint32_t part_share;
     uint64_t shares;              /* all of them */

@@ -158,6 +158,26 @@ TEST(balance_ring_keeps_its_place)
     balance_close(t);
 }
 
+/* A weight of 400 makes a ring that lists its owners; without that target it is a small one. */
+TEST(balance_large_ring_agrees_with_small_one)
+{
+    begin(N);
+    targets[N - 1].weight = 400;
+    struct balance_table *large = balance_build(all, N, 0, BALANCE_HASH, &heap);
+    struct balance_table *small = balance_build(all, N - 1, 0, BALANCE_HASH, &heap);
+    for (uint64_t i = 0; i < 20000; i++) {
+        struct balance_draw d = { .hash = i };
+        struct balance_target *t = balance_pick(large, &d);
+        picked[t - targets]++;
+        d.avoid = &targets[N - 1];
+        EXPECT(balance_pick(large, &d) == balance_pick(small, &d));
+        EXPECT(t == d.avoid || t == balance_pick(small, &d));
+    }
+    EXPECT(picked[N - 1] > 19000 && picked[N - 1] < 19900);
+    balance_close(large);
+    balance_close(small);
+}
+
 /* One key that everybody asks for: nobody gets more than 1.25 times the mean. */
 TEST(balance_ring_is_bounded)
 {

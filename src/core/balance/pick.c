@@ -54,20 +54,28 @@ static uint32_t in_turn(const struct balance_table *t, const struct balance_draw
     return t->points[at].slot;
 }
 
-/* The first point behind the hash whose target has at most 1.25 times its share of the calls
- * (Mirrokni and others: consistent hashing with bounded loads). */
+/* It has less than 1.25 times its share of the calls, rounded up (Mirrokni and others: consistent
+ * hashing with bounded loads). */
+static bool has_room(const struct balance_table *t, uint32_t slot, const struct balance_draw *d)
+{
+    const struct balance_slot *s = &t->slots[slot];
+    uint64_t all = 5 * (uint64_t)(d->calls > 0 ? d->calls + 1 : 1);
+    return s->target != d->avoid && (uint64_t)calls_of(s) * 4 * t->shares < all * s->share;
+}
+
+/* The first point behind the hash whose target has room. */
 static uint32_t on_ring(const struct balance_table *t, const struct balance_draw *d)
 {
-    uint32_t hash = (uint32_t)(balance_mix(d->hash) >> 32);
+    uint32_t sector = (uint32_t)(balance_mix(d->hash) >> (64 - BALANCE_SECTOR_BITS));
+    if (t->owners && has_room(t, t->owners[sector], d))
+        return t->owners[sector];
+    uint32_t hash = sector << (32 - BALANCE_SECTOR_BITS);
     uint32_t low = t->first[hash >> (32 - t->part_bits)];
-    uint64_t all = 5 * (uint64_t)(d->calls > 0 ? d->calls + 1 : 1);
     while (low < t->n_points && t->points[low].at < hash)
         low++;
     for (uint32_t i = 0; i < t->n_points; i++) {
         uint32_t slot = t->points[(low + i) % t->n_points].slot;
-        const struct balance_slot *s = &t->slots[slot];
-        /* calls < 1.25 * all * share / shares, rounded up */
-        if (s->target != d->avoid && (uint64_t)calls_of(s) * 4 * t->shares < all * s->share)
+        if (has_room(t, slot, d))
             return slot;
     }
     return t->points[low % t->n_points].slot;

@@ -3,8 +3,9 @@
 #include "core/balance/balance_int.h"
 
 enum {
-    RING_POINTS = 100,    /* a weight of 1 */
-    POINTS_MAX = 1 << 18, /* of a ring or a round: beyond it they are fewer for each */
+    RING_POINTS = 100,       /* a weight of 1 */
+    POINTS_MAX = 1 << 18,    /* of a ring or a round: beyond it they are fewer for each */
+    POINTS_CACHED = 1 << 15, /* a ring of so many is smaller than its list of owners */
     SHARE_ONE = 1 << 16,
     SPILL_TENTHS = 14, /* home is full as long as 1 / 1.4 of it can be called */
 };
@@ -148,6 +149,17 @@ static void make_parts(struct balance_table *t)
     }
 }
 
+static void make_owners(struct balance_table *t)
+{
+    uint32_t at = 0;
+    t->owners = ARENA_ARRAY(&t->arena, uint16_t, 1U << BALANCE_SECTOR_BITS);
+    for (uint32_t i = 0; i < 1U << BALANCE_SECTOR_BITS; i++) {
+        while (at < t->n_points && t->points[at].at < i << (32 - BALANCE_SECTOR_BITS))
+            at++;
+        t->owners[i] = (uint16_t)t->points[at < t->n_points ? at : 0].slot;
+    }
+}
+
 /* ---- all of it ---- */
 
 struct balance_table *balance_build(struct balance_target *const *targets, size_t n,
@@ -173,6 +185,8 @@ struct balance_table *balance_build(struct balance_target *const *targets, size_
         make_points(t, alloc);
     if (t->n && way == BALANCE_HASH)
         make_parts(t);
+    if (way == BALANCE_HASH && t->n_points > POINTS_CACHED && t->n <= UINT16_MAX)
+        make_owners(t);
     return t;
 }
 
