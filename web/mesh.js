@@ -35,6 +35,13 @@ const RESULTS = {
   refused: ["bad", "Refused"],
   would_refuse: ["warn", "Would be refused"],
 };
+/** @type {Record<string, string>} */
+const ISSUERS = {
+    own : "Signs with its own issuer",
+    announced : "Signs with the shared issuer until all sidecars know its own",
+    shared : "Signs with the shared issuer",
+    needs_root_key : "Needs an issuer: run confman mesh renew --local --root-key FILE there",
+};
 
 /**
  * The answer of /v1/mesh.
@@ -212,33 +219,37 @@ function dependencies(calls, toneOf) {
 }
 
 /** @type {(a: any) => HTMLElement} */
-const authority = (a) =>
-  card(
+const authority = (a) => card(
     "Certificate authority",
     padded(
-      a
-        ? facts([
-            ["Domain", a.domain],
+        a ? facts([
+            [ "Domain", a.domain ],
             [
-              "Certificates last",
-              a.ttl_s % 3600 ? plural(a.ttl_s, "second") : plural(a.ttl_s / 3600, "hour"),
+                "Certificates last",
+                a.ttl_s % 3600 ? plural(a.ttl_s, "second") : plural(a.ttl_s / 3600, "hour"),
             ],
-            ["Issuer expires", a.issuer_expires_at.slice(0, 10)],
-            ["Root expires", a.root_expires_at.slice(0, 10)],
-            ["Revoked", String(a.revoked)],
-            a.next_step_at && [
-              "Rotation",
-              `${a.step}; next step from ${new Date(a.next_step_at).toLocaleString()}`,
-            ],
-            a.waiting_for.length && ["Waits for", a.waiting_for.join(", ")],
-          ])
-        : hint(
-            "There is none. ",
-            h("code", {}, "confman mesh init"),
-            " creates one for mutual TLS.",
-          ),
-    ),
-  );
+            [ "Issuer expires", a.issuer_expires_at.slice(0, 10) ],
+            [ "Root expires", a.root_expires_at.slice(0, 10) ],
+            [ "Revoked", String(a.revoked) ],
+            a.next_step_at &&
+                [
+                    "Rotation",
+                    `${a.step}; next step from ${new Date(a.next_step_at).toLocaleString()}`,
+                ],
+            a.waiting_for.length && [ "Waits for", a.waiting_for.join(", ") ],
+            ...a.regions.map(
+                (/** @type {any} */ x) => [`Region ${x.region}`,
+                                           ISSUERS[x.issuer] +
+                                               (x.behind ? "; the rotation waits for it" : ""),
+]),
+        ])
+          : hint(
+                "There is none. ",
+                h("code", {}, "confman mesh init"),
+                " creates one for mutual TLS.",
+                ),
+        ),
+);
 
 /** @type {(m: Mesh, chosen: string) => any[]} */
 function cards(m, chosen) {

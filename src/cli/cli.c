@@ -111,7 +111,7 @@ static const struct command commands[] = {
       "init|status|admit SERVICE|remove SERVICE|explain FROM TO [METHOD [PATH]]|callers SERVICE|"
       "revoke SERIAL|rotate|renew",
       "ns domain mesh-ttl root-key-out root-key mesh-force mesh-uses mesh-environment "
-      "mesh-configs mesh-secrets " COMMON,
+      "mesh-configs mesh-secrets mesh-local " COMMON,
       "the service mesh: its certificate authority, which services belong to it, and who may call "
       "whom; confman service sidecar puts a program into it",
       "confman mesh admit web --environment prod", 1, 5, run_mesh },

@@ -86,7 +86,7 @@ struct options {
     const char *domain, *root_key, *root_key_out, *configs, *secrets;                 /* mesh */
     struct option_list upstream;
     int64_t mesh_port, uses;
-    bool only_mesh;
+    bool only_mesh, mesh_local;
     struct option_list metadata;
     int64_t port;
     bool any;

@@ -48,12 +48,32 @@ static void show_config(const json_t *config)
     }
 }
 
+static void show_region(const json_t *region)
+{
+    static const char *const issuers[][2] = {
+        { "own", "signs with its own issuer" },
+        { "announced", "signs with the shared issuer until all sidecars know its own" },
+        { "shared", "signs with the shared issuer" },
+        { "needs_root_key",
+          "needs an issuer: run confman mesh renew --local --root-key FILE there" },
+    };
+    const char *issuer = json_string_value(json_object_get(region, "issuer"));
+    show("region    {region} ", region);
+    for (size_t i = 0; issuer && i < sizeof(issuers) / sizeof(*issuers); i++)
+        if (strcmp(issuer, issuers[i][0]) == 0)
+            fputs(issuers[i][1], stdout);
+    if (json_integer_value(json_object_get(region, "revoked_locally")))
+        show("; {revoked_locally} revoked there that the home lacks", region);
+    puts(json_is_true(json_object_get(region, "behind")) ? "; the rotation waits for it" : "");
+}
+
 static int status(const struct options *o, struct buf *path, json_t **answer)
 {
     int result = door_ask(o, "GET", path, SPAN_NONE, answer);
     const json_t *a = json_object_get(*answer, "authority"),
                  *configs = json_object_get(*answer, "configs");
-    const json_t *waiting = json_object_get(a, "waiting_for");
+    const json_t *waiting = json_object_get(a, "waiting_for"),
+                 *regions = json_object_get(a, "regions");
     if (!*answer)
         return result;
     show(a ? "domain    {domain}; certificates last {ttl_s} s; {revoked} revoked\n"
@@ -61,6 +81,8 @@ static int status(const struct options *o, struct buf *path, json_t **answer)
              "issuer    expires {issuer_expires_at}\n"
            : "There is no certificate authority; confman mesh init creates one.\n",
          a);
+    for (size_t i = 0; i < json_array_size(regions); i++)
+        show_region(json_array_get(regions, i));
     if (json_object_get(a, "next_step_at"))
         show("rotation  {step}; the next step is not before {next_step_at}\n", a);
     for (size_t i = 0; i < json_array_size(waiting); i++) {
@@ -146,12 +168,12 @@ static int write_body(const struct options *o, struct arena *arena, struct buf *
     if (o->root_key && sidecar_read_text(o->root_key, arena, &key) != EXIT_DONE)
         return EXIT_USAGE;
     json_t *body = json_pack(
-        "{s:s*,s:s*,s:s*,s:s*,s:s*,s:s*,s:s*,s:o*,s:o*,s:o*,s:o*}",
+        "{s:s*,s:s*,s:s*,s:s*,s:s*,s:s*,s:s*,s:o*,s:o*,s:o*,s:o*,s:o*}",
         strcmp(o->args[0], "revoke") ? "service" : "serial", o->args[1], "ns", o->ns, "domain",
         o->domain, "environment", o->environment, "configs", o->configs, "secrets", o->secrets,
         "root_key", key.data, "ttl_s", o->ttl ? json_integer(o->ttl) : NULL, "uses",
         o->uses ? json_integer(o->uses) : NULL, "export_root", o->root_key_out ? json_true() : NULL,
-        "force", o->force ? json_true() : NULL);
+        "force", o->force ? json_true() : NULL, "local", o->mesh_local ? json_true() : NULL);
     if (!body)
         return cli_complain(EXIT_USAGE, "names must be UTF-8");
     jsonr_write(body, out);
@@ -193,7 +215,9 @@ static int change(const struct options *o, const char *done, struct buf *path, s
     if (result == EXIT_DONE && o->json)
         door_print(*answer, false);
     else if (result == EXIT_DONE)
-        show(done, *answer);
+        show(o->mesh_local ? "Done in {region}; the other regions follow when they hear of it.\n"
+                           : done,
+             *answer);
     buf_close(&body);
     return result;
 }

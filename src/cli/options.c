@@ -102,6 +102,8 @@ static const struct option {
            "init, rotate: keep the root's key in this new file and not in the cluster"),
     OPTION("root-key", root_key, TEXT, "FILE", "renew: the root's key, if it is kept outside"),
     OPTION_OF("mesh-force", "force", force, FLAG, "", "rotate: take the next step without waiting"),
+    OPTION_OF("mesh-local", "local", mesh_local, FLAG, "",
+              "revoke, renew: in this region, without the home region"),
     OPTION_OF("mesh-uses", "uses", uses, NUMBER, "N", "admit: instances that the token admits (1)"),
     OPTION_OF("mesh-environment", "environment", environment, TEXT, "NAME",
               "admit: whose configs it may read (default)"),

@@ -153,7 +153,8 @@ static void take(struct confman_service *s, const struct told_instance *told)
     uint64_t key = hash_bytes(told->id, 0);
     const char *identity = told->mesh_port ? s->identity : NULL;
     int port = identity ? told->mesh_port : told->port;
-    if ((s->tag && !has_tag(told->tags, span_text(s->tag))) || (told->mesh_port && !port)) {
+    if ((s->tag && !has_tag(told->tags, span_text(s->tag))) || (told->mesh_port && !port) ||
+        (s->policy->traffic.tls_only && !identity)) {
         remove_seat(s, key);
         return;
     }

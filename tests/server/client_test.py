@@ -687,6 +687,8 @@ class MeshTest(unittest.TestCase):
         self.api.post("/v1/mesh/init", domain="a.test")
         self.reach(d, "1", "22,spiffe://a.test/ns/default/svc/pay")
         self.assertEqual(d.ask("may", web, "GET", "/"), "CONFMAN_OK")
+        self.api.configure("traffic", "pay", tls="only")
+        self.reach(d, "22,spiffe://a.test/ns/default/svc/pay")
         self.api.configure("callers", "*", allow=[{"from": ["web"], "paths": ["/v1/*"]}])
         d.until("CONFMAN_DENIED", "may", web, "GET", "/")
         d.ask("unservice")

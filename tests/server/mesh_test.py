@@ -9,6 +9,7 @@ import subprocess
 import sys
 import time
 import unittest
+import urllib.request
 
 import grpc
 import jwt
@@ -103,7 +104,6 @@ class Xds(ServerTest):
         ids = [self.api.register("zoned", port, zone=zone, ttl_s=3600)
                for port, zone in ((1, "a"), (2, "a"), (3, "b"))]
         self.api.register("zoned", 3, zone="b", id="twin")
-        self.api.register("zoned", 4, zone="b", host="localhost")
         s = self.stream(zone="a")
         got = s.fetch(ENDPOINTS, "default/zoned")["default/zoned"]
         self.assertEqual((ports(got), values(got, 2, 5)), ([1, 2, 3], [0, 1]))
@@ -113,6 +113,24 @@ class Xds(ServerTest):
         self.assertEqual((round(100 * home / (home + away)), values(got, 2, 5)), (70, [0, 0]))
         self.api.configure("traffic", "zoned", zones="only")
         self.assertEqual(ports(s.take(ENDPOINTS)["default/zoned"]), [2])
+
+    def test_host_names(self):
+        """Both names are settled without asking a name server."""
+        for port, host in ((1, "localhost"), (2, "127.0.0.1"), (3, "x" * 64)):
+            self.api.register("named", port, host=host)
+        self.api.register("named", 2, host="localhost", id="twin")
+        got = self.stream().fetch(ENDPOINTS, "default/named")["default/named"]
+        self.assertEqual((ports(got), set(values(got, 2, 2, 1, 1, 1, 2))), ([1, 2], {b"127.0.0.1"}))
+        with urllib.request.urlopen(self.node.url + "/metrics") as answer:
+            self.assertIn(b"\nconfman_xds_unresolved_hosts 1\n", answer.read())
+
+    def test_only_tls(self):
+        self.api.register("closed", 1, metadata=dict(mesh_port="2"))
+        s = self.stream()
+        names = "default/closed", "default/closed@tls"
+        self.assertEqual([ports(r) for r in s.fetch(ENDPOINTS, *names).values()], [[1], [2]])
+        self.api.configure("traffic", "closed", tls="only")
+        self.assertEqual({n: ports(r) for n, r in s.take(ENDPOINTS).items()}, {names[0]: []})
 
     def test_bad_configs_are_refused(self):
         def put(key, value, query=""):
@@ -355,6 +373,7 @@ class Authority(unittest.TestCase):
         self.assertIn("OK", self.verify(api.identity[0], self.trust()))
         serial = x509.load_pem_x509_certificate(api.identity[0].read_bytes()).serial_number
         self.root.cli("mesh", "revoke", f"{serial:X}", check=True)
+        self.assertIn("not a region", self.root.cli("mesh", "revoke", "a" * 32, "--local").stderr)
         self.assertIn("revoked", self.verify(api.identity[0], self.trust()))
         self.assertRaises(OSError, api.overview)
         self.assertIn("was revoked", self.certify("stolen").stderr)

@@ -16,7 +16,7 @@ bool rest_uses_home(const struct rest_call *c)
         return c->secret->verb == SECRET_ROTATE_ROOT ||
                (c->secret->verb != SECRET_STATUS && c->secret->verb < SECRET_INIT);
     if (c->mesh) /* each region issues certificates and join tokens itself */
-        return c->mesh->verb >= MESH_INIT && c->mesh->verb != MESH_ADMIT;
+        return c->mesh->verb >= MESH_INIT && c->mesh->verb != MESH_ADMIT && !c->mesh->local;
     if (c->change) /* the registry of services is local */
         return !c->change->services;
     for (size_t i = 0; i < sizeof(routes) / sizeof(*routes); i++)

@@ -40,6 +40,7 @@ static const struct member {
     { "ttl_s", AT(ttl_s), JDOC_NUMBER, OF(INIT) | OF(RENEW) | OF(ADMIT), AUTHORITY_TTL_MAX_S },
     { "uses", AT(uses), JDOC_NUMBER, OF(ADMIT), AUTHORITY_JOINS_MAX },
     { "export_root", AT(export_root), JDOC_BOOL, OF(INIT) | OF(ROTATE), 0 },
+    { "local", AT(local), JDOC_BOOL, OF(REVOKE) | OF(RENEW), 0 },
     { "force", AT(force), JDOC_BOOL, OF(ROTATE), 0 },
 };
 
@@ -205,6 +206,8 @@ static enum err complete(struct reading *r)
         return REFUSE(r, "after must be a number");
     if (a->force && a->export_root)
         return REFUSE(r, "force makes no new root, so there is none to export");
+    if (a->local && a->verb == MESH_RENEW && (!a->root_key.len || a->ttl_s))
+        return REFUSE(r, "local makes this region's issuer: it needs root_key, and takes no ttl_s");
     if (a->verb == MESH_ADMIT)
         return plan_role(r);
     if (a->ttl_s && a->ttl_s < AUTHORITY_TTL_MIN_S)

@@ -29,5 +29,6 @@ struct mesh_ask {
     struct span environment, configs, secrets;
     int64_t ttl_s, uses, version; /* version: of after */
     bool export_root, force;
+    bool local;            /* REVOKE, RENEW: of this region's own issuer, without the home */
     struct auth_goal role; /* ADMIT: what the service may do */
 };

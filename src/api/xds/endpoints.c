@@ -56,7 +56,8 @@ static void choose(struct choice *c, struct xds_service *v, unsigned subset, str
     }
     for (size_t k = 0; k < v->n; k++) {
         const struct xds_instance *i = &v->instances[k];
-        if (port_of(c, i) && (i->subsets & subset) == subset && (!only || at_home(c, i)) &&
+        if (i->address.host != CATALOG_HOST_NAME && port_of(c, i) &&
+            (i->subsets & subset) == subset && (!only || at_home(c, i)) &&
             map_get(&newest, address_hash(c, i)) == i)
             c->items[c->n++] = i;
     }
@@ -153,6 +154,8 @@ struct span xds_endpoints(struct xds_maker *m, struct span name)
      * there must not fail. */
     int subset = mesh_subset(&v->traffic, t.subset);
     choose(&c, v, subset < 0 ? 0 : v->live & 1U << subset, a);
+    if (!c.n && v->resolving)
+        choose(&c, v, 0, a);
     keep_healthy(&c);
     struct span bytes = ALL(BYTES(cluster_name, 1, name), localities(a, &c));
     m->hash = hash_bytes(bytes, 0) | 2;

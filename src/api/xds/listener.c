@@ -3,7 +3,6 @@
 
 enum { INBOUND = 1, OUTBOUND = 2 };
 enum { SANITIZE_SET = 3, UNESCAPE_AND_REDIRECT = 3, PASS_THROUGH = 2 };
-enum { CONNECTION_MS = 3600000 }; /* then a caller must show its certificate again */
 #define MANAGER "extensions.filters.network.http_connection_manager.v3.HttpConnectionManager"
 #define TRY_HTTP "%DYNAMIC_METADATA(envoy.filters.http.rbac:shadow_engine_result)%"
 #define TRY_TCP "%DYNAMIC_METADATA(envoy.filters.network.rbac:shadow_engine_result)%"
@@ -135,7 +134,7 @@ static struct span local_replies(struct arena *a)
 
 /* The filter refuses everything that the route's rules do not allow. Paths are normalized first,
  * or "/v1/../admin" would pass a rule for "/v1/". */
-static struct span inbound_http(struct xds_maker *m)
+static struct span inbound_http(struct xds_maker *m, uint32_t connection_ms)
 {
     struct arena *a = m->arena;
     struct span more =
@@ -148,23 +147,27 @@ static struct span inbound_http(struct xds_maker *m)
                 WRAPPED(normalize_path, 30, true), INT(merge_slashes, 33, true),
                 INT(path_with_escaped_slashes_action, 45, UNESCAPE_AND_REDIRECT), local_replies(a),
                 MSG(common_http_protocol_options, 35,
-                    DURATION(max_connection_duration, 3, CONNECTION_MS)),
+                    DURATION(max_connection_duration, 3, connection_ms)),
                 INT(http1_safe_max_connection_duration, 58, true));
     return http_filter(m, SPAN(XDS_INBOUND), more);
 }
 
+/* Envoy checks a certificate once for each connection: a revoked one works until that ends. */
 static struct span inbound_chain(struct xds_maker *m)
 {
     struct arena *a = m->arena;
-    bool tcp =
-        xds_lookup(m, m->client->name, false)->traffic.protocol == MESH_TCP && !m->client->grpc;
+    const struct mesh_traffic *t = &xds_lookup(m, m->client->name, false)->traffic;
+    bool tcp = t->protocol == MESH_TCP && !m->client->grpc;
     struct span tls = MSG(transport_socket, 6, xds_server_tls(m, tcp));
     if (!tcp)
-        return ALL(inbound_http(m), tls);
+        return ALL(inbound_http(m, t->connection_ms), tls);
+    struct span to = ALL(
+        TEXT(cluster, 2, XDS_APP),
+        WHEN(t->connection_ms, DURATION(max_downstream_connection_duration, 13, t->connection_ms)));
     return ALL(MSG(filters, 3, TEXT(name, 1, "envoy.filters.network.rbac"),
                    ANY(typed_config, 4, "extensions.filters.network.rbac.v3.RBAC",
                        xds_rbac(m, true), TEXT(stat_prefix, 3, XDS_INBOUND))),
-               tcp_filter(m, SPAN(XDS_INBOUND), TEXT(cluster, 2, XDS_APP)), tls);
+               tcp_filter(m, SPAN(XDS_INBOUND), to), tls);
 }
 
 static struct span outbound_chain(struct xds_maker *m, struct mesh_name to)

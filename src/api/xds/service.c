@@ -70,6 +70,15 @@ void xds_touch_all(struct xds *x)
     xds_touch_rights(x);
 }
 
+void xds_touch_hosts(struct xds *x)
+{
+    struct tree_path path;
+    tree_path_open(&x->services, &path);
+    for (struct xds_service *v; (v = (void *)tree_path_next(&path)) != NULL;)
+        v->stale |= v->has_hosts;
+    x->touches++;
+}
+
 void xds_touch_rights(struct xds *x)
 {
     x->touches++;
@@ -135,9 +144,28 @@ static void read_record(const struct catalog_instance *i, const struct map *befo
             out->mesh_port = (uint16_t)port;
 }
 
-/* A host name would make clients reject all endpoints of the service, so it is left out. */
-static void gather(struct xds *x, struct xds_service *v, const struct catalog_list *list,
-                   struct tree *out)
+/* A host name would make clients reject all endpoints of the service. False: it has no address. */
+static bool locate(struct xds_service *v, const struct xds_world *world,
+                   const struct catalog_instance *i, struct arena *scratch,
+                   struct catalog_address *out)
+{
+    struct catalog_record record;
+    *out = i->address;
+    if (out->host != CATALOG_HOST_NAME)
+        return true;
+    catalog_read(i, scratch, &record);
+    if (!record.address.len)
+        catalog_agent_read(i->agent, scratch, &record);
+    if (!record.address.len || !world->resolve)
+        return false;
+    enum xds_host found = world->resolve(world->context, record.address, out);
+    v->has_hosts = true;
+    v->resolving |= found == XDS_HOST_PENDING;
+    return found != XDS_HOST_UNKNOWN;
+}
+
+static void gather(struct xds *x, struct xds_service *v, const struct xds_world *world,
+                   const struct catalog_list *list, struct tree *out)
 {
     struct map before;
     map_open(&before, x->alloc);
@@ -146,12 +174,14 @@ static void gather(struct xds *x, struct xds_service *v, const struct catalog_li
     for (size_t k = 0; k < list->n; k++) {
         const struct catalog_instance *i = list->items[k];
         enum catalog_status status = catalog_status_of(i);
-        if (!i->record || status == CATALOG_MAINTENANCE || i->address.host == CATALOG_HOST_NAME)
+        struct catalog_address address;
+        if (!i->record || status == CATALOG_MAINTENANCE ||
+            !locate(v, world, i, &x->scratch, &address))
             continue;
         struct sorted *one = ARENA_NEW(&x->scratch, struct sorted);
         bool healthy = status <= CATALOG_WARNING && catalog_weight(i);
-        one->instance = (struct xds_instance){ .address = i->address,
-                                               .port = i->port,
+        one->instance = (struct xds_instance){ .address = address,
+                                               .port = v->traffic.tls_only ? 0 : i->port,
                                                .healthy = healthy,
                                                .weight = healthy ? catalog_weight(i) : 1,
                                                .modified = catalog_modified(i) };
@@ -159,22 +189,27 @@ static void gather(struct xds *x, struct xds_service *v, const struct catalog_li
         for (size_t s = 0; s < v->traffic.n_subsets; s++)
             if (catalog_has_tag(i, v->traffic.subsets[s].value))
                 one->instance.subsets |= (uint16_t)(1U << s);
-        if (i->port || one->instance.mesh_port)
+        if (one->instance.port || one->instance.mesh_port)
             tree_insert(out, &one->instance, &one->node);
     }
     map_close(&before);
 }
 
-static void read_instances(struct xds *x, struct xds_service *v, const struct catalog *catalog)
+/* Those of this region; if none of them is healthy, those of the nearest region that has some. */
+static void read_instances(struct xds *x, struct xds_service *v, const struct xds_world *world)
 {
     static const struct tree_type by_locality = { .compare = compare_locality };
-    const struct catalog_service *found = catalog_service(catalog, v->name.ns, v->name.service);
+    const struct catalog_region *other =
+        catalog_failover(world->catalog, world->regions, v->name.ns, v->name.service, NULL, 0);
+    const struct catalog_service *found =
+        catalog_service(other ? other->catalog : world->catalog, v->name.ns, v->name.service);
     struct tree sorted = { .type = &by_locality };
     struct tree_path path;
     struct arena old = v->memory;
     size_t meshed = 0;
+    v->has_hosts = v->resolving = false;
     if (found)
-        gather(x, v, &found->instances, &sorted);
+        gather(x, v, world, &found->instances, &sorted);
     arena_open_small(&v->memory, x->alloc);
     v->instances = ARENA_ARRAY(&v->memory, struct xds_instance, found ? found->instances.n : 1);
     v->n = v->live = 0;
@@ -202,7 +237,7 @@ void xds_service_refresh(struct xds *x, struct xds_service *v, const struct xds_
         arena_reset(&v->config_memory);
         xds_traffic(world->kv, v->name, &v->config_memory, &v->traffic, &v->source);
     }
-    read_instances(x, v, world->catalog);
+    read_instances(x, v, world);
     v->version++;
     v->shape += v->config_stale || live != v->live || meshed != v->meshed;
     v->stale = v->config_stale = false;

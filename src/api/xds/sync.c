@@ -187,6 +187,15 @@ static void send(struct xds_maker *m, struct response *r)
     s->ops->send(s->context, LIST(r->fields));
 }
 
+/* A client that comes from another member must not lose instances while their names are looked up
+ * here. */
+static bool is_resolving(struct xds_maker *m, const struct xds_entry *e)
+{
+    struct xds_target t;
+    return !e->use && e->subscribed && xds_target_read(e->named.name, &t) &&
+           xds_lookup(m, t.name, true)->resolving;
+}
+
 /* Endpoints are only made again when their service has changed. What does not fit this response
  * goes into the next. */
 static bool endpoints_wait(struct xds_watch *w, const struct xds_entry *e, const struct response *r)
@@ -215,7 +224,7 @@ static void respond(struct xds_maker *m, enum xds_type type, bool keep)
     if (xds_lists_all(type))
         expand_wildcard(m, keep);
     XDS_EACH (e, path, w) {
-        if (type != XDS_ENDPOINTS || !endpoints_wait(w, e, &r))
+        if (type != XDS_ENDPOINTS || !(endpoints_wait(w, e, &r) || is_resolving(m, e)))
             add_entry(m, e, &r);
         else if (e->use)
             e->use->types |= bit;

@@ -8,7 +8,7 @@
  * Field numbers are those of Envoy's v3 API. Pure. */
 #pragma once
 #include "api/xds/message.h"
-#include "core/catalog/catalog.h"
+#include "core/catalog/regions.h"
 #include "core/mesh/mesh.h"
 
 enum {
@@ -37,10 +37,16 @@ void xds_callers(const struct kv *kv, struct mesh_name of, struct arena *arena,
 struct xds;
 struct xds_session;
 
+enum xds_host { XDS_HOST_FOUND, XDS_HOST_PENDING, XDS_HOST_UNKNOWN };
+
 struct xds_world {
     const struct kv *kv;
     const struct catalog *catalog;
     struct span domain; /* of the authority; empty: there is none */
+    const struct catalog_regions *regions; /* NULL: there are none */
+    /* Optional: the address of a host name. When an answer changes, xds_touch_hosts is due. */
+    enum xds_host (*resolve)(void *context, struct span name, struct catalog_address *out);
+    void *context;
 };
 
 struct xds *xds_open(struct alloc *alloc);
@@ -48,6 +54,7 @@ void xds_close(struct xds *x); /* after its sessions */
 /* Instances or configs of a service changed. False: no client uses it. */
 bool xds_touch(struct xds *x, struct mesh_name name, bool config);
 void xds_touch_all(struct xds *x);
+void xds_touch_hosts(struct xds *x);  /* services with host names ask for their addresses again */
 void xds_touch_rights(struct xds *x); /* sessions ask again what their clients may read */
 
 struct xds_session_ops {

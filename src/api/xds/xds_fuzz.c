@@ -17,6 +17,15 @@ static bool may(void *context, struct mesh_name name, bool rules)
     return name.service.data[0] != 'x';
 }
 
+static enum xds_host resolve(void *context, struct span name, struct catalog_address *out)
+{
+    (void)context;
+    if (name.len % 3)
+        return name.len % 3 == 1 ? XDS_HOST_PENDING : XDS_HOST_UNKNOWN;
+    CHECK(catalog_address_read(SPAN("10.0.0.9"), out));
+    return XDS_HOST_FOUND;
+}
+
 static void visit(void *context, const struct xds_client *client, const struct xds_fact *fact)
 {
     (void)context;
@@ -62,7 +71,9 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
             break;
         }
         xds_session_facts(s, visit, NULL);
-        xds_session_sync(s, &(struct xds_world){ kv, catalog, SPAN("test") });
+        xds_session_sync(
+            s, &(struct xds_world){
+                   .kv = kv, .catalog = catalog, .domain = SPAN("test"), .resolve = resolve });
     }
     xds_session_close(s);
     xds_close(x);

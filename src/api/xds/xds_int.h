@@ -28,7 +28,7 @@ void xds_named_remove(struct tree *t, struct xds_named *n, size_t size, struct a
 /* ---- service.c ---- */
 
 struct xds_instance {
-    struct catalog_address address;
+    struct catalog_address address; /* CATALOG_HOST_NAME: it is being looked up */
     uint16_t port, mesh_port, weight;
     uint16_t subsets; /* a bit for each */
     bool healthy;
@@ -51,6 +51,7 @@ struct xds_service {
     size_t n;
     uint16_t live; /* the subsets that have a healthy instance */
     bool meshed;   /* at least half of the instances speak mutual TLS */
+    bool has_hosts, resolving; /* an instance has a host name; whose address is pending */
     struct xds_assignment *assignments;
 };
 

@@ -1,37 +1,5 @@
-/* The authority's record: a format byte, then varints and texts behind their lengths. */
-#include "core/authority/authority.h"
-
-enum { FORMAT = 1, TEXT_MAX = 1 << 20 };
-
-/* One description of the layout serves both directions. */
-struct codec {
-    struct span in;
-    struct buf *out; /* NULL: reading */
-    bool bad;
-};
-
-static void text(struct codec *c, struct span *v)
-{
-    if (c->out)
-        buf_sized(c->out, *v);
-    else
-        c->bad |= !span_sized(&c->in, TEXT_MAX, v);
-}
-
-static void number(struct codec *c, int64_t *v)
-{
-    if (c->out)
-        buf_whole(c->out, *v);
-    else
-        c->bad |= !span_whole(&c->in, v) || *v > INT64_MAX / 4096;
-}
-
-static void format(struct codec *c)
-{
-    int64_t v = FORMAT;
-    number(c, &v);
-    c->bad |= v != FORMAT;
-}
+/* The shared record of the authority, and its steps. */
+#include "core/authority/authority_int.h"
 
 static void layout(struct codec *c, struct authority *a)
 {
@@ -112,9 +80,11 @@ const struct authority_signer *authority_active(const struct authority *a)
     return &a->signers[a->step == AUTHORITY_SWITCHED];
 }
 
-static struct span both(struct span first, struct span second, struct arena *arena)
+struct span authority_both(struct span first, struct span second, struct arena *arena)
 {
-    if (!first.len || !second.len || span_equal(first, second))
+    if (!first.len)
+        return second;
+    if (!second.len || span_equal(first, second))
         return first;
     uint8_t *out = arena_alloc(arena, first.len + second.len);
     memcpy(mempcpy(out, first.data, first.len), second.data, second.len);
@@ -124,10 +94,11 @@ static struct span both(struct span first, struct span second, struct arena *are
 void authority_trust(const struct authority *a, struct arena *arena, struct authority_trust *out)
 {
     const struct authority_signer *old = a->signers, *new = old + authority_signers(a) - 1;
-    out->roots = both(old->root, new->root, arena);
-    out->revocations = both(old->revocations, new->revocations, arena);
-    out->issuers = both(old->issuer, new->issuer, arena);
-    out->renewers = both(out->issuers, a->retired, arena);
+    out->version = a->version;
+    out->roots = authority_both(old->root, new->root, arena);
+    out->revocations = authority_both(old->revocations, new->revocations, arena);
+    out->issuers = authority_both(old->issuer, new->issuer, arena);
+    out->renewers = authority_both(out->issuers, a->retired, arena);
 }
 
 enum authority_task authority_due(const struct authority *a, int64_t now_s)

@@ -5,6 +5,8 @@
  * and every certificate comes with the roots and revocation lists of its day. So whoever holds a
  * valid certificate already trusts what the next step brings.
  *
+ * With regions that record is the home's, and each region has one more: see "regions" below.
+ *
  * Certificates are PEM, private keys are sealed, times are seconds since 1970. Pure. */
 #pragma once
 #include "base/arena.h"
@@ -56,6 +58,7 @@ const struct authority_signer *authority_active(const struct authority *a);
 struct authority_trust {
     struct span roots, revocations, issuers;
     struct span renewers; /* issuers and the retired one */
+    int64_t version;      /* rises when they change */
 };
 void authority_trust(const struct authority *a, struct arena *arena, struct authority_trust *out);
 
@@ -77,3 +80,79 @@ struct authority_join {
 };
 bool authority_join_read(struct span value, struct authority_join *out);
 void authority_join_write(const struct authority_join *j, struct buf *out);
+
+/* ---- regions ----
+ *
+ * Beside each shared issuer a region has one of its own, under the same root. It counts and goes
+ * with the shared one, so one rotation replaces all. Envoy refuses the certificates of an issuer
+ * whose revocation list it lacks. So a new issuer signs only when every region has been handing out
+ * its list for the life of a certificate; until then the shared one does. */
+
+enum {
+    AUTHORITY_ISSUERS_MAX = 3, /* of a region: beside both signers and the retired issuer */
+    AUTHORITY_KNOWN_MAX = 64,
+    AUTHORITY_REGION_REVOKED_MAX = 100,
+};
+
+struct authority_issuer {
+    int64_t parent; /* a hash of the shared issuer */
+    struct span certificate, key, revocations;
+    int64_t from_s; /* when it may sign; 0: some region does not know it yet */
+};
+
+/* Marks are hashes. */
+struct authority_region {
+    struct span name;
+    bool stored;                  /* false: it has no record, as with an older release */
+    int64_t version;              /* rises with lists_mark */
+    int64_t lists_mark;           /* of all regions' revocation lists, as this one hands them out */
+    int64_t serials_mark;         /* of the serials on its own lists */
+    int64_t epoch, epoch_until_s; /* the step that it knows; when its older certificates end */
+    int64_t done_epoch;           /* the step that all its sidecars have */
+    struct authority_issuer issuers[AUTHORITY_ISSUERS_MAX];
+    int64_t known[AUTHORITY_KNOWN_MAX]; /* marks of the issuers whose lists it hands out */
+    struct span revoked[AUTHORITY_REGION_REVOKED_MAX]; /* here, until the home has them */
+    size_t n_issuers, n_known, n_revoked;
+};
+struct authority_regions {
+    struct authority_region *items; /* this region first */
+    size_t n;                       /* 0: this is no region */
+};
+
+bool authority_region_read(struct span value, struct authority_region *out); /* keeps the name */
+void authority_region_write(const struct authority_region *r, struct buf *out);
+
+/* NULL: the region has none beside this shared issuer. */
+const struct authority_issuer *authority_issuer_beside(const struct authority_region *r,
+                                                       struct span shared);
+/* After authority_region_prune there is room. */
+void authority_issuer_add(struct authority_region *r, struct span shared,
+                          const struct authority_signer *own);
+/* What signs in this region now. NULL: the shared issuer. */
+const struct authority_issuer *authority_region_signer(const struct authority *a,
+                                                       const struct authority_regions *all,
+                                                       int64_t now_s);
+/* Adds the regions' issuers and lists to what authority_trust gave. */
+void authority_regions_trust(const struct authority *a, const struct authority_regions *all,
+                             struct arena *arena, struct authority_trust *trust);
+
+bool authority_region_revoke(struct authority_region *r, struct span serial); /* false: no room */
+bool authority_regions_revoked(const struct authority *a, const struct authority_regions *all,
+                               struct span serial);
+struct authority_serials {
+    struct span *items; /* revoked anywhere, each once */
+    size_t n;
+    int64_t mark; /* the same in any order */
+};
+struct authority_serials authority_regions_serials(const struct authority *a,
+                                                   const struct authority_regions *all,
+                                                   struct arena *arena);
+
+/* Drops issuers whose shared one is gone, and serials that the home has taken over. */
+void authority_region_prune(const struct authority *a, struct authority_region *own);
+/* Brings the first record up to date with the others. True: the step is done here, unless a
+ * sidecar lacks it. */
+bool authority_region_follow(const struct authority *a, struct authority_regions *all,
+                             int64_t now_s);
+bool authority_region_behind(const struct authority *a,
+                             const struct authority_region *r); /* a rotation waits for it */

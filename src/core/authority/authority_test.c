@@ -42,3 +42,78 @@ TEST(authority_bounds_revocations)
     EXPECT(!authority_revoke(&a, SPAN("more"), longest_s - 1));
     EXPECT(authority_revoke(&a, SPAN("more"), longest_s) && a.n_revoked == 1);
 }
+
+static struct authority_region two[2];
+static struct authority_regions regions = { two, 2 };
+
+static void give_issuer(struct authority_region *r, struct span shared, const char *name)
+{
+    authority_issuer_add(
+        r, shared,
+        &(struct authority_signer){ .issuer = span_text(name), .revocations = span_text(name) });
+}
+
+/* The other region's leader does its upkeep. */
+static void other_follows(const struct authority *a, int64_t now_s)
+{
+    struct authority_region swapped[2] = { two[1], two[0] };
+    authority_region_follow(a, &(struct authority_regions){ swapped, 2 }, now_s);
+    two[1] = swapped[0];
+}
+
+TEST(authority_region_signs_when_all_have_its_list)
+{
+    struct authority a = { .ttl_s = 100, .signers[0].issuer = SPAN("S") };
+    memset(two, 0, sizeof(two));
+    give_issuer(&two[0], SPAN("S"), "eu");
+    authority_region_follow(&a, &regions, 1000);
+    EXPECT(two[0].version == 1000 && !authority_region_signer(&a, &regions, 5000));
+    other_follows(&a, 5000);
+    authority_region_follow(&a, &regions, 5000);
+    EXPECT(two[0].version == 1000 && !authority_region_signer(&a, &regions, 5099));
+    EXPECT(authority_region_signer(&a, &regions, 5100) == two[0].issuers);
+    give_issuer(&two[1], SPAN("S"), "us");
+    authority_region_follow(&a, &regions, 900); /* a clock that was set back */
+    EXPECT(two[0].version == 1001);
+    two[1] = (struct authority_region){ 0 }; /* a new region, which knows nothing */
+    EXPECT(!authority_region_signer(&a, &regions, 5100));
+}
+
+TEST(authority_region_issuers_go_with_the_shared_one)
+{
+    struct alloc heap;
+    struct arena arena;
+    struct authority_trust trust;
+    alloc_heap(&heap);
+    arena_open(&arena, &heap);
+    for (int forced = 0; forced < 2; forced++) {
+        struct authority a = { .signers = { { .issuer = SPAN("S") }, { .issuer = SPAN("T") } } };
+        memset(two, 0, sizeof(two));
+        give_issuer(&two[0], SPAN("S"), "a");
+        give_issuer(&two[1], SPAN("S"), "b");
+        give_issuer(&two[1], SPAN("T"), "c");
+        for (int step = 0; step < 3; step++)
+            authority_advance(&a, 0, forced);
+        authority_trust(&a, &arena, &trust);
+        authority_regions_trust(&a, &regions, &arena, &trust);
+        EXPECT(span_is(trust.issuers, "cT") && span_is(trust.revocations, "c"));
+        EXPECT(span_is(trust.renewers, forced ? "cT" : "cTSab"));
+        authority_region_prune(&a, &two[1]);
+        EXPECT(two[1].n_issuers == (forced ? 1 : 2));
+    }
+    arena_close(&arena);
+}
+
+TEST(authority_region_bounds_revocations)
+{
+    static int numbers[AUTHORITY_REGION_REVOKED_MAX];
+    struct authority_region r = { 0 };
+    struct span taken = span_of(numbers, sizeof(*numbers));
+    for (int i = 0; i < AUTHORITY_REGION_REVOKED_MAX; i++) {
+        numbers[i] = i;
+        EXPECT(authority_region_revoke(&r, span_of(&numbers[i], sizeof(*numbers))));
+    }
+    EXPECT(authority_region_revoke(&r, taken) && !authority_region_revoke(&r, SPAN("more")));
+    authority_region_prune(&(struct authority){ .revoked = &taken, .n_revoked = 1 }, &r);
+    EXPECT(authority_region_revoke(&r, SPAN("more")));
+}

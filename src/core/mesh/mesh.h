@@ -88,6 +88,8 @@ struct mesh_traffic {
     enum mesh_protocol protocol;
     enum mesh_zones zones;
     enum mesh_pick pick;
+    bool tls_only;          /* callers use no plain port */
+    uint32_t connection_ms; /* then its sidecar ends a caller's connection; 0: never */
     struct span hash_header;
     struct mesh_pair *subsets; /* name and tag */
     struct mesh_route *routes; /* the last one matches every request */

@@ -2,7 +2,13 @@
 #include "base/check.h"
 #include "core/mesh/mesh_int.h"
 
-enum { DAY_MS = 86400000, RETRIES_MAX = 10, COUNT_MAX = 1000000 };
+enum {
+    SECOND_MS = 1000,
+    HOUR_MS = 3600000,
+    DAY_MS = 86400000,
+    RETRIES_MAX = 10,
+    COUNT_MAX = 1000000
+};
 
 int mesh_subset(const struct mesh_traffic *t, struct span name)
 {
@@ -149,11 +155,15 @@ bool mesh_traffic_read(struct mesh_reader *r, struct span text, struct mesh_name
     const struct jdoc *v = mesh_document(r, text), *hash = mesh_member(v, "hash_header");
     mesh_object(r, v,
                 MESH_WORDS("protocol", "subsets", "routes", "retries", "breaker", "eject", "zones",
-                           "pick", "hash_header"));
+                           "pick", "hash_header", "tls", "connection_ms"));
     out->protocol =
         mesh_choice(r, mesh_member(v, "protocol"), MESH_WORDS("http", "http2", "grpc", "tcp"));
     out->zones = mesh_choice(r, mesh_member(v, "zones"), MESH_WORDS("prefer", "only", "ignore"));
     out->pick = mesh_choice(r, mesh_member(v, "pick"), MESH_WORDS("least", "round", "hash"));
+    out->tls_only = mesh_choice(r, mesh_member(v, "tls"), MESH_WORDS("prefer", "only"));
+    /* HTTP moves to a new connection between requests; a TCP connection would be cut. */
+    out->connection_ms = mesh_number(r, mesh_member(v, "connection_ms"), SECOND_MS, DAY_MS,
+                                     out->protocol == MESH_TCP ? 0 : HOUR_MS);
     out->hash_header = hash ? header_name(r, hash, mesh_string(r, hash)) : SPAN("x-hash-key");
     if (hash && out->pick != MESH_PICK_HASH)
         MESH_FAULT(r, hash, "needs \"pick\": \"hash\"");

@@ -123,6 +123,7 @@ static bool describe_authority(X509 *cert, X509 *signer, const struct x509_order
     snprintf(constraints, sizeof(constraints), "critical,permitted;URI:%s,permitted;DNS:svc",
              o->domain);
     return name_part(cert, NID_organizationName, TLS_MESH_ORGANIZATION) &&
+           (!o->region || name_part(cert, NID_organizationalUnitName, o->region)) &&
            name_part(cert, NID_commonName, name) &&
            extend(cert, signer, NID_basic_constraints,
                   root ? "critical,CA:TRUE,pathlen:1" : "critical,CA:TRUE,pathlen:0") &&

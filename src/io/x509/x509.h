@@ -17,6 +17,7 @@ struct x509_order {
     enum x509_kind kind;
     struct span request;            /* only its public key counts */
     const char *domain;             /* ROOT, ISSUER */
+    const char *region;             /* ISSUER: named in its subject; or NULL */
     const char *uri, *dns;          /* SERVICE; dns may be NULL */
     struct span signer, signer_key; /* a root has no signer, and its own key */
     int64_t from_s, until_s;

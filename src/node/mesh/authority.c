@@ -3,7 +3,7 @@
 #include "base/number.h"
 #include "node/mesh/mesh_int.h"
 
-enum { UPKEEP_MS = 3000, WARN_MS = 3600000 };
+enum { WARN_MS = 3600000 };
 
 void mesh_authority_load(struct node *n)
 {
@@ -18,6 +18,7 @@ void mesh_authority_load(struct node *n)
     if (!m->has_authority)
         m->authority = (struct authority){ 0 };
     authority_trust(&m->authority, &m->memory, &m->trust);
+    mesh_regions_load(n);
     listen_trust_mesh(n, m->trust.roots);
     xds_touch_all(m->xds);
     mesh_push_soon(n);
@@ -80,32 +81,38 @@ static enum err sign_revocations(struct amendment *x, struct authority_signer *s
     return e == ERR_OK && !s->revocations.len ? ERR_INTERNAL : e;
 }
 
-static struct span certify(struct amendment *x, const struct authority_signer *s, struct span key,
-                           struct span root_key, int64_t until_s)
+static struct x509_order order_for(struct node *n, struct span domain, struct span key,
+                                   struct arena *arena)
 {
-    struct x509_order order = { .kind = s->root.len ? X509_KIND_ISSUER : X509_KIND_ROOT,
-                                .request = x509_request(key, x->arena),
-                                .domain = arena_text(x->arena, x->authority.domain),
-                                .signer = s->root,
-                                .signer_key = root_key,
-                                .from_s = mesh_now_s(x->node) - AUTHORITY_DAY_S,
-                                .until_s = until_s };
-    return x509_issue(&order, x->arena);
+    return (struct x509_order){ .kind = X509_KIND_ROOT,
+                                .request = x509_request(key, arena),
+                                .domain = arena_text(arena, domain),
+                                .signer_key = key,
+                                .from_s = mesh_now_s(n) - AUTHORITY_DAY_S };
 }
 
-/* root_key empty: the stored one. ERR_BAD_REQUEST: it is not the root's. */
-static enum err new_issuer(struct amendment *x, struct authority_signer *s, struct span root_key)
+enum err mesh_issuer_new(struct node *n, struct span domain, struct span region,
+                         struct span root_key, struct arena *arena, struct authority_signer *s)
 {
-    enum err e =
-        root_key.len ? ERR_OK : mesh_unseal(x->node, s->root, s->root_key, x->arena, &root_key);
+    enum err e = root_key.len ? ERR_OK : mesh_unseal(n, s->root, s->root_key, arena, &root_key);
     if (e != ERR_OK)
         return e;
-    struct span key = x509_key(x->arena);
+    struct span key = x509_key(arena);
+    struct x509_order order = order_for(n, domain, key, arena);
+    order.kind = X509_KIND_ISSUER;
+    order.region = region.len ? arena_text(arena, region) : NULL;
+    order.signer = s->root;
+    order.signer_key = root_key;
+    order.until_s = s->issuer_until_s;
+    s->issuer = x509_issue(&order, arena);
+    return s->issuer.len ? box(n, true, s->issuer, key, arena, &s->issuer_key) : ERR_BAD_REQUEST;
+}
+
+static enum err new_issuer(struct amendment *x, struct authority_signer *s, struct span root_key)
+{
     int64_t until_s = mesh_now_s(x->node) + AUTHORITY_ISSUER_S;
     s->issuer_until_s = until_s < s->root_until_s ? until_s : s->root_until_s;
-    s->issuer = certify(x, s, key, root_key, s->issuer_until_s);
-    e = s->issuer.len ? box(x->node, true, s->issuer, key, x->arena, &s->issuer_key)
-                      : ERR_BAD_REQUEST;
+    enum err e = mesh_issuer_new(x->node, x->authority.domain, SPAN_NONE, root_key, x->arena, s);
     return e == ERR_OK ? sign_revocations(x, s) : e;
 }
 
@@ -114,7 +121,9 @@ static enum err new_root(struct amendment *x, struct authority_signer *s, struct
 {
     struct span key = x509_key(x->arena);
     *s = (struct authority_signer){ .root_until_s = mesh_now_s(x->node) + AUTHORITY_ROOT_S };
-    s->root = certify(x, s, key, key, s->root_until_s);
+    struct x509_order order = order_for(x->node, x->authority.domain, key, x->arena);
+    order.until_s = s->root_until_s;
+    s->root = x509_issue(&order, x->arena);
     enum err e = s->root.len ? new_issuer(x, s, key) : ERR_INTERNAL;
     if (export)
         mesh_say(export, "root_key", key);
@@ -191,18 +200,23 @@ enum err mesh_rotate(struct mesh_call *c)
     return commit(c, &x, e);
 }
 
+static enum err sign_all_revocations(struct amendment *x)
+{
+    enum err e = ERR_OK;
+    for (size_t i = 0; e == ERR_OK && i < authority_signers(&x->authority); i++)
+        e = sign_revocations(x, &x->authority.signers[i]);
+    return e;
+}
+
 enum err mesh_revoke(struct mesh_call *c)
 {
     struct amendment x;
-    enum err e = ERR_OK;
     change_begin(&x, c->node, &c->arena);
     if (!authority_revoke(&x.authority, c->ask->serial, mesh_now_s(c->node)))
         return http_refuse(
             &c->detail, ERR_MESH_STATE,
             "1000 certificates are revoked already: remove the service, or replace the issuer");
-    for (size_t i = 0; e == ERR_OK && i < authority_signers(&x.authority); i++)
-        e = sign_revocations(&x, &x.authority.signers[i]);
-    return commit(c, &x, e);
+    return commit(c, &x, sign_all_revocations(&x));
 }
 
 /* ---- sidecars that a rotation waits for ---- */
@@ -234,15 +248,20 @@ static void look_at(void *context, const struct catalog_instance *i)
     arena_reset(&l->scratch);
 }
 
-static size_t find_laggards(struct node *n, struct laggards *l)
+/* Nobody can hold a rotation up until the old issuer expires. */
+static bool may_wait(const struct node *n)
 {
     const struct authority *a = &n->state.mesh->authority;
+    return a->step != AUTHORITY_STEADY &&
+           a->signers[0].issuer_until_s - mesh_now_s(n) >= AUTHORITY_TTL_MAX_S;
+}
+
+static size_t find_laggards(struct node *n, struct laggards *l)
+{
     const struct catalog *catalog = discovery_catalog(n);
     struct buf cursor;
     *l = (struct laggards){ .node = n };
-    /* Nobody can hold a rotation up until the old issuer expires. */
-    if (!catalog || a->step == AUTHORITY_STEADY ||
-        a->signers[0].issuer_until_s - mesh_now_s(n) < AUTHORITY_TTL_MAX_S)
+    if (!catalog || !may_wait(n))
         return 0;
     arena_open(&l->scratch, &n->alloc);
     buf_open(&cursor, &n->alloc);
@@ -251,6 +270,21 @@ static size_t find_laggards(struct node *n, struct laggards *l)
     buf_close(&cursor);
     arena_close(&l->scratch);
     return l->n;
+}
+
+bool mesh_has_laggards(struct node *n)
+{
+    struct laggards l;
+    return find_laggards(n, &l) > 0;
+}
+
+static bool waits_for_region(const struct node *n)
+{
+    const struct mesh *m = n->state.mesh;
+    for (size_t i = 0; may_wait(n) && i < m->regions.n; i++)
+        if (authority_region_behind(&m->authority, &m->regions.items[i]))
+            return true;
+    return false;
 }
 
 void mesh_authority_write(struct mesh_call *c)
@@ -280,22 +314,35 @@ void mesh_authority_write(struct mesh_call *c)
             jsonw_text(w, span_from(kv_key(i->record), strlen(CATALOG_SERVICES)));
     }
     jsonw_array_end(w);
+    mesh_regions_write(c);
     jsonw_object_end(w);
 }
 
 /* ---- what the leader does by itself ---- */
 
-static void carry_out(struct node *n, enum authority_task task)
+/* What regions have revoked by themselves. */
+static void take_over_revocations(struct node *n, struct arena *arena)
 {
-    struct alloc wiping;
-    struct arena arena;
+    const struct mesh *m = n->state.mesh;
+    struct authority_serials all = authority_regions_serials(&m->authority, &m->regions, arena);
+    struct amendment x;
+    size_t taken = 0;
+    if (all.n == m->authority.n_revoked)
+        return;
+    change_begin(&x, n, arena);
+    for (size_t i = m->authority.n_revoked; i < all.n; i++)
+        taken += authority_revoke(&x.authority, all.items[i], mesh_now_s(n));
+    if (taken && sign_all_revocations(&x) == ERR_OK && pump_write(n, change_end(&x)) == ERR_OK)
+        slog(SLOG_INFO, "the mesh's authority takes over revocations of regions", "count=%zu",
+             taken);
+}
+
+static void carry_out(struct node *n, enum authority_task task, struct arena *arena)
+{
     struct amendment x;
     struct authority *a = &x.authority;
     enum err e = ERR_OK;
-    alloc_heap(&wiping);
-    wiping.wipes = true;
-    arena_open(&arena, &wiping);
-    change_begin(&x, n, &arena);
+    change_begin(&x, n, arena);
     if (task != AUTHORITY_ADVANCE) {
         a->signers[1] = a->signers[0];
         e = task == AUTHORITY_NEW_ROOT ? new_root(&x, &a->signers[1], NULL)
@@ -305,13 +352,13 @@ static void carry_out(struct node *n, enum authority_task task)
     if (e == ERR_OK && pump_write(n, change_end(&x)) == ERR_OK)
         slog(SLOG_INFO, "the mesh's authority takes the next step of a rotation", "step=%s",
              steps[a->step]);
-    arena_close(&arena);
 }
 
 void mesh_authority_sweep(struct node *n)
 {
     struct mesh *m = n->state.mesh;
-    struct laggards l;
+    struct alloc wiping;
+    struct arena arena;
     int64_t now = loop_now_ms(n->loop);
     int64_t left_s = authority_active(&m->authority)->issuer_until_s - mesh_now_s(n);
     enum authority_task task = authority_due(&m->authority, mesh_now_s(n));
@@ -320,9 +367,15 @@ void mesh_authority_sweep(struct node *n)
         slog(SLOG_ERROR, "the mesh's issuing certificate expires soon: run `confman mesh renew`",
              "days=%lld", (long long)left_s / AUTHORITY_DAY_S);
     }
-    if (task == AUTHORITY_WAIT || now < m->upkeep_ms || !replica_leads_home(n))
+    if (now < m->upkeep_ms || !replica_leads_home(n))
         return;
-    m->upkeep_ms = now + UPKEEP_MS;
-    if (!find_laggards(n, &l))
-        carry_out(n, task);
+    m->upkeep_ms = now + MESH_UPKEEP_MS;
+    alloc_heap(&wiping);
+    wiping.wipes = true;
+    arena_open(&arena, &wiping);
+    if (task != AUTHORITY_WAIT && !waits_for_region(n) && !mesh_has_laggards(n))
+        carry_out(n, task, &arena);
+    else if (m->regions.n)
+        take_over_revocations(n, &arena);
+    arena_close(&arena);
 }

@@ -11,7 +11,7 @@ static const char *judge(struct node *n, struct span chain, bool renewal, struct
         !x509_read(chain, renewal ? m->trust.renewers : m->trust.issuers, &n->turn, facts) ||
         !mesh_uri_read(facts->uri, &domain, name) || !span_equal(domain, m->authority.domain))
         return "the old certificate is not from this mesh's authority: join again";
-    if (authority_is_revoked(&m->authority, facts->serial))
+    if (authority_regions_revoked(&m->authority, &m->regions, facts->serial))
         return "the old certificate was revoked: join again";
     if (mesh_now_s(n) >= facts->until_s + (renewal ? AUTHORITY_GRACE_S : 0))
         return "the old certificate expired more than 7 days ago: join again";
@@ -80,28 +80,41 @@ enum err mesh_trust(struct mesh_call *c)
 {
     const struct mesh *m = c->node->state.mesh;
     mesh_say(&c->w, "domain", m->authority.domain);
-    mesh_say_number(&c->w, "version", m->authority.version);
+    mesh_say_number(&c->w, "version", m->trust.version);
     mesh_say_number(&c->w, "epoch", m->authority.epoch);
     mesh_say_number(&c->w, "now_s", mesh_now_s(c->node));
-    if (m->authority.version > c->ask->version) {
+    if (m->trust.version > c->ask->version) {
         mesh_say(&c->w, "roots", m->trust.roots);
         mesh_say(&c->w, "crl", m->trust.revocations);
     }
     return ERR_OK;
 }
 
+static struct authority_signer signer_now(const struct node *n)
+{
+    const struct mesh *m = n->state.mesh;
+    const struct authority_issuer *own =
+        authority_region_signer(&m->authority, &m->regions, mesh_now_s(n));
+    struct authority_signer s = *authority_active(&m->authority);
+    if (own) {
+        s.issuer = own->certificate;
+        s.issuer_key = own->key;
+    }
+    return s;
+}
+
 static enum err issue(struct mesh_call *c)
 {
     const struct authority *a = &c->node->state.mesh->authority;
-    const struct authority_signer *s = authority_active(a);
+    struct authority_signer s = signer_now(c->node);
     struct mesh_name name = c->ask->name;
     struct x509_facts facts;
-    int64_t now_s = mesh_now_s(c->node), left_s = s->issuer_until_s - now_s;
+    int64_t now_s = mesh_now_s(c->node), left_s = s.issuer_until_s - now_s;
     int64_t ttl_s = a->ttl_s < left_s ? a->ttl_s : left_s;
     struct x509_order order = { .kind = X509_KIND_SERVICE,
                                 .request = c->ask->csr,
                                 .uri = (const char *)mesh_uri(a->domain, name, &c->arena).data,
-                                .signer = s->issuer,
+                                .signer = s.issuer,
                                 .from_s = now_s - AUTHORITY_SKEW_S,
                                 .until_s = now_s + ttl_s };
     if (ttl_s < AUTHORITY_TTL_MIN_S)
@@ -109,7 +122,7 @@ static enum err issue(struct mesh_call *c)
                            "the issuing certificate has expired: run `confman mesh renew`");
     if (span_is(name.ns, "default") && mesh_is_host(name.service))
         order.dns = (const char *)mesh_format(&c->arena, "%.*s.svc", MESH_ARG(name.service)).data;
-    enum err e = mesh_unseal(c->node, s->issuer, s->issuer_key, &c->arena, &order.signer_key);
+    enum err e = mesh_unseal(c->node, s.issuer, s.issuer_key, &c->arena, &order.signer_key);
     if (e != ERR_OK)
         return e;
     struct span leaf = x509_issue(&order, &c->arena);
@@ -118,7 +131,7 @@ static enum err issue(struct mesh_call *c)
                            "csr must be a signed certificate request in PEM, for a P-256 key");
     c->serial = facts.serial;
     mesh_say(&c->w, "chain",
-             mesh_format(&c->arena, "%.*s%.*s", MESH_ARG(leaf), MESH_ARG(s->issuer)));
+             mesh_format(&c->arena, "%.*s%.*s", MESH_ARG(leaf), MESH_ARG(s.issuer)));
     mesh_say(&c->w, "serial", facts.serial);
     mesh_say_number(&c->w, "ttl_s", ttl_s);
     /* Around half of its life, so that instances that started together drift apart. */

@@ -32,11 +32,18 @@ bool mesh_may_read(struct node *n, const struct request *who, struct span config
                     SPAN_NONE);
 }
 
-size_t mesh_instances(struct node *n, struct mesh_name name, struct span tag, bool healthy)
+bool mesh_knows_instances(const struct node *n)
 {
-    const struct catalog *catalog = discovery_catalog(n);
-    const struct catalog_service *s =
-        catalog ? catalog_service(catalog, name.ns, name.service) : NULL;
+    if (!discovery_catalog(n))
+        return false;
+    const struct region_table *t = regions_table(n->machine.regions);
+    return !t || region_find(t, regions_self(n->machine.regions)) < 0 || discovery_regions(n);
+}
+
+static size_t count_in(const struct catalog *catalog, struct mesh_name name, struct span tag,
+                       bool healthy)
+{
+    const struct catalog_service *s = catalog_service(catalog, name.ns, name.service);
     size_t count = 0;
     for (size_t k = 0; s && k < s->instances.n; k++) {
         const struct catalog_instance *i = s->instances.items[k];
@@ -46,9 +53,24 @@ size_t mesh_instances(struct node *n, struct mesh_name name, struct span tag, bo
     return count;
 }
 
+size_t mesh_healthy(struct node *n, struct mesh_name name, struct span tag)
+{
+    const struct catalog *here = discovery_catalog(n);
+    if (!here)
+        return 0;
+    const struct catalog_region *other =
+        catalog_failover(here, discovery_regions(n), name.ns, name.service, NULL, 0);
+    return count_in(other ? other->catalog : here, name, tag, true);
+}
+
+/* Configs hold in all regions, so an instance in any of them counts. */
 bool mesh_registered(struct node *n, const struct mesh_name *name, struct span tag)
 {
-    return !discovery_catalog(n) || mesh_instances(n, *name, tag, false);
+    const struct catalog_regions *others = discovery_regions(n);
+    for (size_t i = 0; others && i < others->n; i++)
+        if (count_in(others->items[i].catalog, *name, tag, false))
+            return true;
+    return !mesh_knows_instances(n) || count_in(discovery_catalog(n), *name, tag, false);
 }
 
 /* ---- changes ---- */
@@ -97,15 +119,34 @@ static void instances_changed(struct node *n)
             mesh_push_soon(n);
 }
 
+/* Which region is the nearest changes without a write. */
+static void follow_regions(struct node *n)
+{
+    struct mesh *m = n->state.mesh;
+    const struct catalog_regions *others = discovery_regions(n);
+    uint64_t ranking = 0;
+    for (size_t i = 0; others && i < others->n; i++)
+        ranking = hash_bytes(others->items[i].name, ranking);
+    if (ranking != m->ranking)
+        xds_touch_all(m->xds);
+    m->ranking = ranking;
+}
+
 static void changed(struct node *n, const struct machine_done *d)
 {
+    struct catalog_piece piece;
     instances_changed(n);
     for (size_t i = 0; i < d->n_own; i++) {
         struct span key = kv_key(d->own[i].now);
         if (span_starts(key, SPAN(MESH_CONFIGS)))
             config_changed(n, d->own[i].now);
-        else if (span_equal(key, keys_prefix(KEYS_MESH_ROOT)))
+        else if (span_equal(key, keys_prefix(KEYS_MESH_ROOT)) ||
+                 span_starts(key, keys_prefix(KEYS_MESH_CA)))
             mesh_authority_load(n);
+        else if (catalog_piece_key_read(key, &piece) &&
+                 xds_touch(n->state.mesh->xds, (struct mesh_name){ piece.ns, piece.service },
+                           false))
+            mesh_push_soon(n);
     }
 }
 
@@ -135,10 +176,13 @@ static bool begin(struct node *n)
 static void sweep(struct node *n)
 {
     n->state.mesh->logged = 0;
-    mesh_push_soon(n); /* for streams that had no room */
+    follow_regions(n);
+    mesh_hosts_sweep(n);
+    mesh_push_soon(n); /* for these, and for streams that had no room */
     if (!cluster_has_state(n) || !discovery_catalog(n) || n->machine.level < MESH_LEVEL)
         return;
     mesh_seen_sweep(n);
+    mesh_regions_sweep(n);
     if (n->state.mesh->has_authority && replica_leads(n)) {
         mesh_authority_sweep(n);
         mesh_tokens_sweep(n);
@@ -149,6 +193,7 @@ static void measure(struct node *n, struct gauges *g)
 {
     const struct mesh *m = n->state.mesh;
     g->xds_streams = (double)m->n_streams;
+    g->xds_hosts_unknown = (double)mesh_hosts_unknown(n);
     g->mesh_invalid = (double)m->invalid.n;
     g->mesh_issuer_end =
         m->has_authority ? (double)authority_active(&m->authority)->issuer_until_s : 0;
@@ -165,7 +210,10 @@ static bool open(struct node *n)
 
 static void end(struct node *n)
 {
-    if (n->state.mesh && n->state.mesh->push.place)
+    if (!n->state.mesh)
+        return;
+    mesh_hosts_end(n);
+    if (n->state.mesh->push.place)
         loop_timer_clear(n->loop, &n->state.mesh->push);
 }
 

@@ -6,6 +6,7 @@
 #include "base/map.h"
 #include "core/authority/authority.h"
 #include "core/keys/keys.h"
+#include "core/region/table.h"
 #include "io/x509/x509.h"
 #include "node/config/config.h"
 #include "node/discovery/discovery.h"
@@ -16,7 +17,9 @@
 #include "node/serve/serve.h"
 
 enum {
-    MESH_LEVEL = 8,        /* from which only administrators can write the authority's keys */
+    MESH_LEVEL = 8,         /* from which only administrators can write the authority's keys */
+    MESH_REGIONS_LEVEL = 9, /* from which regions have issuers of their own */
+    MESH_UPKEEP_MS = 3000,
     MESH_WAITING_MAX = 20, /* instances that a waiting rotation names */
 };
 
@@ -31,13 +34,18 @@ struct mesh {
 
     bool has_authority;
     struct authority authority; /* a copy of the stored one, in memory */
+    struct authority_regions regions; /* likewise */
+    uint64_t table;                   /* a hash of their names */
     struct authority_trust trust;
     struct arena memory;
-    int64_t upkeep_ms, warn_ms, tokens_ms; /* when each is next due */
+    int64_t upkeep_ms, laggards_ms, warn_ms, tokens_ms; /* when each is next due */
 
     uint64_t seen_version; /* of the facts that are stored */
     int64_t seen_ms;
     struct map invalid; /* configs, by a hash of their key */
+
+    struct mesh_hosts *hosts; /* NULL: no host name was asked for yet */
+    uint64_t ranking;         /* a hash of the other regions, nearest first */
 };
 
 /* ---- mesh.c ---- */
@@ -52,13 +60,22 @@ struct span mesh_config_fault(const struct kv_version *v, struct arena *arena);
 /* Whether who may read a service's instances; a config of the mesh. */
 bool mesh_may_see(struct node *n, const struct request *who, struct mesh_name name);
 bool mesh_may_read(struct node *n, const struct request *who, struct span config);
-size_t mesh_instances(struct node *n, struct mesh_name name, struct span tag, bool healthy);
+bool mesh_knows_instances(const struct node *n); /* the catalogs of all regions are loaded */
+/* The healthy instances that calls from this region go to. */
+size_t mesh_healthy(struct node *n, struct mesh_name name, struct span tag);
 
 /* ---- stream.c ---- */
 
 void mesh_push_soon(struct node *n);
 void mesh_streams_judge(struct node *n);
 void mesh_streams_facts(struct node *n, xds_visit *visit, void *context);
+
+/* ---- hosts.c: addresses of instances that are registered by a host name ---- */
+
+enum xds_host mesh_resolve(void *node, struct span name, struct catalog_address *out);
+void mesh_hosts_sweep(struct node *n);
+void mesh_hosts_end(struct node *n);
+size_t mesh_hosts_unknown(const struct node *n);
 
 /* ---- seen.c: what all members' clients use and reject ---- */
 
@@ -105,9 +122,21 @@ void mesh_authority_sweep(struct node *n);
 void mesh_authority_write(struct mesh_call *c);
 enum err mesh_unseal(struct node *n, struct span certificate, struct span sealed,
                      struct arena *arena, struct span *key);
+/* Replaces the issuer of s and its key. region: empty for the shared one. root_key empty: the
+ * stored one. ERR_BAD_REQUEST: it is not the root's. */
+enum err mesh_issuer_new(struct node *n, struct span domain, struct span region,
+                         struct span root_key, struct arena *arena, struct authority_signer *s);
+bool mesh_has_laggards(struct node *n); /* a sidecar of this region holds up the rotation */
 enum err mesh_init(struct mesh_call *c);
 enum err mesh_rotate(struct mesh_call *c); /* MESH_RENEW too */
 enum err mesh_revoke(struct mesh_call *c);
+
+/* ---- regions.c: an issuer for each region ---- */
+
+void mesh_regions_load(struct node *n); /* for mesh_authority_load */
+void mesh_regions_sweep(struct node *n);
+void mesh_regions_write(struct mesh_call *c);
+enum err mesh_change_region(struct mesh_call *c); /* MESH_REVOKE and MESH_RENEW with local */
 
 /* ---- issue.c ---- */
 

@@ -21,8 +21,7 @@ static void write_route(struct mesh_call *c, const struct mesh_traffic *t,
         mesh_say(w, "subset", subset.name);
         mesh_say_number(w, "percent", s->percent);
         if (mesh_may_see(c->node, &c->who, s->to))
-            mesh_say_number(w, "healthy",
-                            (int64_t)mesh_instances(c->node, s->to, subset.value, true));
+            mesh_say_number(w, "healthy", (int64_t)mesh_healthy(c->node, s->to, subset.value));
         jsonw_object_end(w);
     }
     jsonw_array_end(w);

@@ -85,7 +85,7 @@ void mesh_resume(struct call *call, enum err e)
         !c->node->state.mesh->has_authority)
         e = ERR_MESH_NONE;
     if (e == ERR_OK)
-        e = verbs[verb](c);
+        e = c->ask->local ? mesh_change_region(c) : verbs[verb](c);
     if (!c->waits && !call->ended)
         finish(c, e);
 }

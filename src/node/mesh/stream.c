@@ -59,9 +59,14 @@ static void push(void *context)
 {
     struct node *n = context;
     struct mesh *m = n->state.mesh;
-    struct xds_world world = { n->machine.kv, discovery_catalog(n), m->authority.domain };
+    struct xds_world world = { .kv = n->machine.kv,
+                               .catalog = discovery_catalog(n),
+                               .domain = m->authority.domain,
+                               .regions = discovery_regions(n),
+                               .resolve = mesh_resolve,
+                               .context = n };
     int64_t began_us = loop_clock_us();
-    if (!world.catalog || !cluster_has_state(n))
+    if (!cluster_has_state(n) || !mesh_knows_instances(n))
         return; /* the sweep tries again */
     if (!m->cursor) {
         m->cursor = m->streams;

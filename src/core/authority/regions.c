@@ -1,0 +1,235 @@
+/* The issuers of regions: their records, which of them count, and from when one signs. */
+#include "base/check.h"
+#include "base/hash.h"
+#include "core/authority/authority_int.h"
+
+/* Small enough for a stored number, and never 0. */
+static int64_t mark_of(struct span bytes)
+{
+    return (int64_t)(hash_bytes(bytes, 0) >> 13 | 1);
+}
+
+/* ---- the record ---- */
+
+static size_t count(struct codec *c, size_t *n, size_t max)
+{
+    int64_t v = (int64_t)*n;
+    number(c, &v);
+    c->bad |= (uint64_t)v > max;
+    return *n = c->bad ? 0 : (size_t)v;
+}
+
+static void layout(struct codec *c, struct authority_region *r)
+{
+    format(c);
+    number(c, &r->version);
+    number(c, &r->lists_mark);
+    number(c, &r->serials_mark);
+    number(c, &r->epoch);
+    number(c, &r->epoch_until_s);
+    number(c, &r->done_epoch);
+    for (size_t i = 0, n = count(c, &r->n_issuers, AUTHORITY_ISSUERS_MAX); i < n; i++) {
+        number(c, &r->issuers[i].parent);
+        text(c, &r->issuers[i].certificate);
+        text(c, &r->issuers[i].key);
+        text(c, &r->issuers[i].revocations);
+        number(c, &r->issuers[i].from_s);
+    }
+    for (size_t i = 0, n = count(c, &r->n_known, AUTHORITY_KNOWN_MAX); i < n; i++)
+        number(c, &r->known[i]);
+    for (size_t i = 0, n = count(c, &r->n_revoked, AUTHORITY_REGION_REVOKED_MAX); i < n; i++)
+        text(c, &r->revoked[i]);
+}
+
+bool authority_region_read(struct span value, struct authority_region *out)
+{
+    struct codec c = { .in = value };
+    struct authority_region r = { .name = out->name, .stored = true };
+    layout(&c, &r);
+    if (c.bad || c.in.len)
+        return false;
+    *out = r;
+    return true;
+}
+
+void authority_region_write(const struct authority_region *r, struct buf *out)
+{
+    struct authority_region copy = *r;
+    layout(&(struct codec){ .out = out }, &copy);
+}
+
+/* ---- issuers ---- */
+
+const struct authority_issuer *authority_issuer_beside(const struct authority_region *r,
+                                                       struct span shared)
+{
+    for (size_t i = 0; shared.len && i < r->n_issuers; i++)
+        if (r->issuers[i].parent == mark_of(shared))
+            return &r->issuers[i];
+    return NULL;
+}
+
+void authority_issuer_add(struct authority_region *r, struct span shared,
+                          const struct authority_signer *own)
+{
+    CHECK(r->n_issuers < AUTHORITY_ISSUERS_MAX && !authority_issuer_beside(r, shared));
+    r->issuers[r->n_issuers++] = (struct authority_issuer){ mark_of(shared), own->issuer,
+                                                            own->issuer_key, own->revocations, 0 };
+}
+
+static bool others_know(const struct authority_regions *all, const struct authority_issuer *issuer)
+{
+    int64_t mark = mark_of(issuer->certificate);
+    for (const struct authority_region *r = all->items + 1; r < all->items + all->n; r++) {
+        bool knows = false;
+        for (size_t i = 0; i < r->n_known; i++)
+            knows |= r->known[i] == mark;
+        if (!knows)
+            return false;
+    }
+    return true;
+}
+
+const struct authority_issuer *authority_region_signer(const struct authority *a,
+                                                       const struct authority_regions *all,
+                                                       int64_t now_s)
+{
+    const struct authority_issuer *own =
+        all->n ? authority_issuer_beside(all->items, authority_active(a)->issuer) : NULL;
+    return own && own->from_s && now_s >= own->from_s && others_know(all, own) ? own : NULL;
+}
+
+void authority_regions_trust(const struct authority *a, const struct authority_regions *all,
+                             struct arena *arena, struct authority_trust *trust)
+{
+    struct span issuers = SPAN_NONE, retired = SPAN_NONE;
+    for (const struct authority_region *r = all->items; r < all->items + all->n; r++) {
+        const struct authority_issuer *one = authority_issuer_beside(r, a->retired);
+        if (one)
+            retired = authority_both(retired, one->certificate, arena);
+        for (size_t s = 0; s < authority_signers(a); s++) {
+            one = authority_issuer_beside(r, a->signers[s].issuer);
+            if (!one)
+                continue;
+            issuers = authority_both(issuers, one->certificate, arena);
+            trust->revocations = authority_both(trust->revocations, one->revocations, arena);
+        }
+    }
+    /* The region's own come first: most certificates are theirs. */
+    trust->issuers = authority_both(issuers, trust->issuers, arena);
+    trust->renewers =
+        authority_both(authority_both(issuers, trust->renewers, arena), retired, arena);
+    trust->version += all->n ? all->items->version : 0;
+}
+
+/* ---- revoked serials ---- */
+
+static bool lists(const struct authority_region *r, struct span serial)
+{
+    for (size_t i = 0; i < r->n_revoked; i++)
+        if (span_equal(r->revoked[i], serial))
+            return true;
+    return false;
+}
+
+bool authority_regions_revoked(const struct authority *a, const struct authority_regions *all,
+                               struct span serial)
+{
+    for (size_t i = 0; i < all->n; i++)
+        if (lists(&all->items[i], serial))
+            return true;
+    return authority_is_revoked(a, serial);
+}
+
+bool authority_region_revoke(struct authority_region *r, struct span serial)
+{
+    if (lists(r, serial))
+        return true;
+    if (r->n_revoked == AUTHORITY_REGION_REVOKED_MAX)
+        return false;
+    r->revoked[r->n_revoked++] = serial;
+    return true;
+}
+
+struct authority_serials authority_regions_serials(const struct authority *a,
+                                                   const struct authority_regions *all,
+                                                   struct arena *arena)
+{
+    struct authority_serials out = {
+        .items = ARENA_ARRAY(arena, struct span,
+                             a->n_revoked + all->n * AUTHORITY_REGION_REVOKED_MAX + 1)
+    };
+    for (; out.n < a->n_revoked; out.n++)
+        out.items[out.n] = a->revoked[out.n];
+    for (struct authority_regions before = { all->items, 0 }; before.n < all->n; before.n++) {
+        const struct authority_region *r = &all->items[before.n];
+        for (size_t i = 0; i < r->n_revoked; i++)
+            if (!authority_regions_revoked(a, &before, r->revoked[i]))
+                out.items[out.n++] = r->revoked[i];
+    }
+    for (size_t i = 0; i < out.n; i++)
+        out.mark = (out.mark + mark_of(out.items[i])) % (INT64_MAX / 4096);
+    return out;
+}
+
+/* ---- what a region's leader keeps up to date ---- */
+
+void authority_region_prune(const struct authority *a, struct authority_region *own)
+{
+    const struct span shared[AUTHORITY_ISSUERS_MAX] = {
+        a->signers[0].issuer, a->step == AUTHORITY_STEADY ? SPAN_NONE : a->signers[1].issuer,
+        a->retired
+    };
+    const struct authority_region before = *own;
+    own->n_issuers = own->n_revoked = 0;
+    for (size_t i = 0; i < AUTHORITY_ISSUERS_MAX; i++) {
+        const struct authority_issuer *one = authority_issuer_beside(&before, shared[i]);
+        if (one && !authority_issuer_beside(own, shared[i]))
+            own->issuers[own->n_issuers++] = *one;
+    }
+    for (size_t i = 0; i < before.n_revoked; i++)
+        if (!authority_is_revoked(a, before.revoked[i]))
+            own->revoked[own->n_revoked++] = before.revoked[i];
+}
+
+static void note_issuers(const struct authority *a, struct authority_regions *all, int64_t now_s)
+{
+    struct authority_region *own = all->items;
+    int64_t mark = 0;
+    own->n_known = 0;
+    for (const struct authority_region *r = all->items; r < all->items + all->n; r++)
+        for (size_t s = 0; s < authority_signers(a); s++) {
+            const struct authority_issuer *one = authority_issuer_beside(r, a->signers[s].issuer);
+            if (!one || own->n_known == AUTHORITY_KNOWN_MAX)
+                continue;
+            own->known[own->n_known++] = mark_of(one->certificate);
+            mark ^= mark_of(one->revocations);
+        }
+    /* By the clock, so that it also rises for a region that has lost its record. */
+    if (mark != own->lists_mark)
+        own->version = own->version < now_s ? now_s : own->version + 1;
+    own->lists_mark = mark;
+}
+
+bool authority_region_follow(const struct authority *a, struct authority_regions *all,
+                             int64_t now_s)
+{
+    struct authority_region *own = all->items;
+    CHECK(all->n > 0);
+    note_issuers(a, all, now_s);
+    if (own->epoch != a->epoch)
+        own->epoch_until_s = now_s + a->ttl_s;
+    own->epoch = a->epoch;
+    int64_t until_s = own->epoch_until_s;
+    for (struct authority_issuer *i = own->issuers; i < own->issuers + own->n_issuers; i++) {
+        if (!i->from_s && others_know(all, i))
+            i->from_s = now_s + a->ttl_s;
+        until_s = i->from_s > until_s ? i->from_s : until_s;
+    }
+    return own->done_epoch != a->epoch && now_s >= until_s;
+}
+
+bool authority_region_behind(const struct authority *a, const struct authority_region *r)
+{
+    return r->stored && a->step != AUTHORITY_STEADY && r->done_epoch < a->epoch;
+}

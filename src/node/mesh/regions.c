@@ -1,0 +1,241 @@
+/* The authority across regions. Each region's leader keeps the region's own issuer and revocation
+ * list in confman/mesh/ca/REGION; the home's leader takes over what regions have revoked. */
+#include "base/hash.h"
+#include "node/mesh/mesh_int.h"
+
+_Static_assert(AUTHORITY_KNOWN_MAX >= 2 * REGIONS_MAX, "two issuers of each region");
+
+static struct span key_of(struct node *n, struct span region)
+{
+    struct span prefix = keys_prefix(KEYS_MESH_CA);
+    return mesh_format(&n->turn, "%.*s%.*s", MESH_ARG(prefix), MESH_ARG(region));
+}
+
+static const struct region_table *table_of(const struct node *n)
+{
+    return n->state.mesh->has_authority && n->machine.level >= MESH_REGIONS_LEVEL &&
+                   regions_self(n->machine.regions).len
+               ? regions_table(n->machine.regions)
+               : NULL;
+}
+
+static uint64_t table_hash(const struct node *n)
+{
+    const struct region_table *t = table_of(n);
+    uint64_t hash = 0;
+    for (size_t i = 0; t && i < t->n_regions; i++)
+        hash = hash_bytes(t->regions[i].name, hash);
+    return hash;
+}
+
+static void load_one(struct node *n, struct span name)
+{
+    struct mesh *m = n->state.mesh;
+    struct authority_region *r = &m->regions.items[m->regions.n++];
+    const struct kv_version *v = kv_get(n->machine.kv, key_of(n, name), 0);
+    *r = (struct authority_region){ .name = arena_copy(&m->memory, name) };
+    if (v && !authority_region_read(arena_copy(&m->memory, kv_value(v)), r))
+        slog(SLOG_ERROR, "the mesh's record of a region cannot be read", "region=%s",
+             slog_quote(arena_text(&n->turn, name)));
+}
+
+void mesh_regions_load(struct node *n)
+{
+    struct mesh *m = n->state.mesh;
+    const struct region_table *t = table_of(n);
+    m->table = table_hash(n);
+    m->regions =
+        (struct authority_regions){ .items = ARENA_ARRAY(&m->memory, struct authority_region,
+                                                         t ? t->n_regions + 1 : 1) };
+    if (!t)
+        return;
+    struct span self = regions_self(n->machine.regions);
+    load_one(n, self);
+    for (size_t i = 0; i < t->n_regions; i++)
+        if (!span_equal(t->regions[i].name, self))
+            load_one(n, t->regions[i].name);
+    authority_regions_trust(&m->authority, &m->regions, &m->memory, &m->trust);
+}
+
+/* ---- this region's record ---- */
+
+struct upkeep {
+    struct node *node;
+    struct arena *arena;          /* wipes */
+    struct authority_regions all; /* a copy; the first is the one that changes */
+    struct txn txn;
+};
+
+static struct authority_region *upkeep_begin(struct upkeep *u, struct node *n, struct arena *arena)
+{
+    const struct mesh *m = n->state.mesh;
+    *u = (struct upkeep){ n, arena, m->regions, { .arena = &n->turn } };
+    u->all.items = memcpy(ARENA_ARRAY(arena, struct authority_region, u->all.n), m->regions.items,
+                          u->all.n * sizeof(*u->all.items));
+    authority_region_prune(&m->authority, u->all.items);
+    return u->all.items;
+}
+
+/* For each shared issuer that has none of ours beside it. root_key empty: the stored ones. */
+static enum err make_issuers(struct upkeep *u, struct span root_key, size_t *made)
+{
+    const struct authority *a = &u->node->state.mesh->authority;
+    struct authority_region *own = u->all.items;
+    for (size_t i = 0; i < authority_signers(a); i++) {
+        struct authority_signer s = a->signers[i];
+        if (authority_issuer_beside(own, s.issuer) || (!root_key.len && !s.root_key.len))
+            continue;
+        enum err e = mesh_issuer_new(u->node, a->domain, own->name, root_key, u->arena, &s);
+        if (e == ERR_BAD_REQUEST) /* the key of the other root */
+            continue;
+        if (e != ERR_OK)
+            return e;
+        s.revocations = SPAN_NONE;
+        authority_issuer_add(own, a->signers[i].issuer, &s);
+        ++*made;
+    }
+    return ERR_OK;
+}
+
+static enum err sign_lists(struct upkeep *u)
+{
+    struct authority_region *own = u->all.items;
+    struct authority_serials serials =
+        authority_regions_serials(&u->node->state.mesh->authority, &u->all, u->arena);
+    for (struct authority_issuer *i = own->issuers; i < own->issuers + own->n_issuers; i++) {
+        struct span key;
+        if (i->revocations.len && serials.mark == own->serials_mark)
+            continue;
+        enum err e = mesh_unseal(u->node, i->certificate, i->key, u->arena, &key);
+        if (e != ERR_OK)
+            return e;
+        i->revocations = x509_revocations(i->certificate, key, serials.items, serials.n,
+                                          own->version + 1, u->arena);
+        if (!i->revocations.len)
+            return ERR_INTERNAL;
+    }
+    own->serials_mark = serials.mark;
+    return ERR_OK;
+}
+
+/* The transaction stays empty if the record is as stored. */
+static enum err upkeep_end(struct upkeep *u)
+{
+    struct node *n = u->node;
+    struct mesh *m = n->state.mesh;
+    struct authority_region *own = u->all.items;
+    struct span key = key_of(n, own->name);
+    const struct kv_version *v = kv_get(n->machine.kv, key, 0);
+    struct buf b;
+    enum err e = sign_lists(u);
+    if (e != ERR_OK)
+        return e;
+    if (authority_region_follow(&m->authority, &u->all, mesh_now_s(n)) &&
+        loop_now_ms(n->loop) >= m->laggards_ms) {
+        m->laggards_ms = loop_now_ms(n->loop) + MESH_UPKEEP_MS;
+        own->done_epoch = mesh_has_laggards(n) ? own->done_epoch : own->epoch;
+    }
+    buf_open(&b, &n->alloc);
+    authority_region_write(own, &b);
+    if (v && span_equal(kv_value(v), buf_all(&b))) {
+        buf_close(&b);
+        return ERR_OK;
+    }
+    txn_if_same(&u->txn, n->machine.kv, key);
+    txn_put(&u->txn, key, &b);
+    return ERR_OK;
+}
+
+void mesh_regions_sweep(struct node *n)
+{
+    struct mesh *m = n->state.mesh;
+    struct alloc wiping;
+    struct arena arena;
+    struct upkeep u;
+    size_t made = 0;
+    if (m->table != table_hash(n))
+        mesh_authority_load(n);
+    if (!m->regions.n || !replica_counts(n) ||
+        region_place(n->machine.regions, key_of(n, m->regions.items->name)).may != REGION_MAY)
+        return;
+    alloc_heap(&wiping);
+    wiping.wipes = true;
+    arena_open(&arena, &wiping);
+    upkeep_begin(&u, n, &arena);
+    if (make_issuers(&u, SPAN_NONE, &made) == ERR_OK && upkeep_end(&u) == ERR_OK && u.txn.n_ops &&
+        pump_write(n, &u.txn) == ERR_OK && made)
+        slog(SLOG_INFO, "this region has a new issuer for the mesh", "region=%s",
+             arena_text(&arena, u.all.items->name));
+    arena_close(&arena);
+}
+
+/* ---- revoke --local, renew --local ---- */
+
+static enum err renew(struct mesh_call *c, struct upkeep *u)
+{
+    size_t made = 0;
+    enum err e = make_issuers(u, c->ask->root_key, &made);
+    if (e != ERR_OK || made)
+        return e;
+    return http_refuse(
+        &c->detail, ERR_MESH_STATE,
+        "this region has its issuer already, or this is not the private key of the mesh's root");
+}
+
+enum err mesh_change_region(struct mesh_call *c)
+{
+    struct node *n = c->node;
+    struct upkeep u;
+    enum err e = ERR_OK;
+    if (n->machine.level < MESH_REGIONS_LEVEL)
+        return ERR_LEVEL;
+    if (!n->state.mesh->regions.n)
+        return http_refuse(&c->detail, ERR_MESH_STATE,
+                           "this cluster is not a region: leave out --local");
+    struct authority_region *own = upkeep_begin(&u, n, &c->arena);
+    if (c->ask->verb == MESH_RENEW)
+        e = renew(c, &u);
+    else if (!authority_region_revoke(own, c->ask->serial))
+        e = http_refuse(
+            &c->detail, ERR_MESH_STATE,
+            "100 revocations wait for the home region already: bring it back, or move the home");
+    if (e == ERR_OK)
+        e = upkeep_end(&u);
+    mesh_say(&c->w, "region", own->name);
+    if (e == ERR_OK && u.txn.n_ops)
+        mesh_commit(c, &u.txn);
+    return e;
+}
+
+/* ---- for /v1/mesh ---- */
+
+static const char *issuer_state(const struct authority *a, const struct authority_region *r,
+                                int64_t now_s)
+{
+    const struct authority_issuer *own = authority_issuer_beside(r, authority_active(a)->issuer);
+    for (const struct authority_signer *s = a->signers;
+         r->stored && s < a->signers + authority_signers(a); s++)
+        if (!s->root_key.len && !authority_issuer_beside(r, s->issuer) && s >= authority_active(a))
+            return "needs_root_key";
+    if (!own)
+        return "shared";
+    return own->from_s && now_s >= own->from_s ? "own" : "announced";
+}
+
+void mesh_regions_write(struct mesh_call *c)
+{
+    const struct mesh *m = c->node->state.mesh;
+    jsonw_name(&c->w, "regions");
+    jsonw_array(&c->w);
+    for (const struct authority_region *r = m->regions.items; r < m->regions.items + m->regions.n;
+         r++) {
+        jsonw_object(&c->w);
+        mesh_say(&c->w, "region", r->name);
+        mesh_say(&c->w, "issuer", span_text(issuer_state(&m->authority, r, mesh_now_s(c->node))));
+        mesh_say_number(&c->w, "revoked_locally", (int64_t)r->n_revoked);
+        jsonw_name(&c->w, "behind");
+        jsonw_bool(&c->w, authority_region_behind(&m->authority, r));
+        jsonw_object_end(&c->w);
+    }
+    jsonw_array_end(&c->w);
+}
