@@ -1,214 +1,37 @@
 """The mesh with the real Envoy and with gRPC in Python, Go and Node.js, on three members with TLS
 and authentication. Each story prints what it measured.
 
-    run.py [Stories.test_NAME]      MESH_PEERS: where peers.sh installs them (build/mesh-peers)
+    run.py [CLASS[.test_NAME]]...
+
+MESH_PEERS: where peers.sh installs them (build/mesh-peers). MESH_TTL: the seconds that certificates
+last in test_short_certificates (20), which runs ten times as long. Clocks needs libfaketime.
 """
 import collections
+import concurrent.futures
+import glob
 import http.client
 import json
-import math
 import os
-import pathlib
 import re
-import shutil
 import signal
 import socket
 import subprocess
-import sys
-import tempfile
 import time
-import unittest
 
-HERE = pathlib.Path(__file__).resolve().parent
-sys.path += [str(HERE.parent / "server"), str(HERE.parent / "cluster")]
-from cluster import Cluster, free_port
-from mesh_kit import Api, seal_options
-from node import ROOT, confman_bin, main, make_certificate
-from regions import Federation, eventually
+from stage import APP, HERE, PEERS, RPC, SUBSETS, Mesh, get, megabytes, metric
+from across import Regions
+from client_test import Driver
+from cluster import free_port
+from node import ROOT, main
 
-PEERS = pathlib.Path(os.environ.get("MESH_PEERS", ROOT + "/build/mesh-peers"))
-APP, RPC = [sys.executable, HERE / "app.py"], [PEERS / "v/bin/python", HERE / "rpc.py"]
-CLIENTS = dict(python=RPC + ["call"], go=[PEERS / "go/call"], node=["node", HERE / "call.js"])
-SUBSETS = dict(v1=dict(tag="v1"), v2=dict(tag="v2"))
-PLAIN = {k: v for k, v in os.environ.items() if not k.lower().endswith("_proxy")}
+__all__ = ["Regions"]
 
 
-def get(to, path="/", **headers):
-    """to: a port, or an open connection."""
-    link = http.client.HTTPConnection("127.0.0.1", to, timeout=60) if isinstance(to, int) else to
-    try:
-        link.request("GET", path, headers={k.replace("_", "-"): v for k, v in headers.items()})
-        answer = link.getresponse()
-        return answer.status, answer.read().decode()
-    except (OSError, http.client.HTTPException) as e:
-        return 0, repr(e)
-    finally:
-        if link is not to:
-            link.close()
-
-
-class Process:
-    def __init__(self, name, folder, command, **env):
-        self.name, self.command, self.env = name, [str(w) for w in command], dict(PLAIN, **env)
-        self.out, self.log = folder / (name + ".out"), folder / (name + ".log")
-        self.start()
-
-    def start(self):
-        with self.out.open("w") as out, self.log.open("a") as log:
-            self.popen = subprocess.Popen(self.command, env=self.env, stdout=out, stderr=log)
-
-    def lines(self):
-        return self.out.read_text().split("\n")[:-1]
-
-    def stop(self):
-        self.popen.terminate()
-        self.popen.wait(120)
-
-    def children(self, word):
-        pid = self.popen.pid
-        return [int(c) for c in pathlib.Path(f"/proc/{pid}/task/{pid}/children").read_text().split()
-                if word in pathlib.Path(f"/proc/{c}/cmdline").read_text()]
-
-
-def megabytes(pid):
-    status = pathlib.Path(f"/proc/{pid}/status").read_text()
-    return int(re.search(r"VmRSS:\s*(\d+)", status)[1]) >> 10
-
-
-class Stories(unittest.TestCase):
-    def begin(self, ttl_s=86400):
-        self.folder = pathlib.Path(tempfile.mkdtemp(prefix="confman-mesh-"))
-        self.processes = []
-        self.cert, key = make_certificate(self.folder)
-        self.cluster = Cluster(3, args=["--cert-file", self.cert, "--key-file", key,
-                                        *seal_options(self.folder)])
-        self.members = list(self.cluster.members.values())
-        self.addCleanup(self.end)
-        for m in self.members:
-            m.cert = self.cert
-            m.start()
-        for m in self.members:
-            m.wait_ready()
-        self.api = Api(self.members[0])
-        self.until(lambda: self.api.cli("mesh", "init", "--ttl", str(ttl_s)).returncode == 0)
-        self.api.enable_auth()
-        print("\n" + self._testMethodName, flush=True)
-
-    def end(self):
-        for p in self.processes:
-            for number in (signal.SIGCONT, signal.SIGTERM, signal.SIGINT):
-                p.popen.send_signal(number)
-        for p in self.processes:
-            p.popen.wait(120)
-        codes = [m.stop() for m in self.members]
-        logs = self.logs()
-        for folder in [self.folder] + [m.folder for m in self.members]:
-            shutil.rmtree(folder)
-        self.assertEqual(codes, [0, 0, 0])
-        self.assertNotIn("Sanitizer", logs)
-
-    def logs(self):
-        return "".join(f"\n== {p.name} {p.lines()[-1:]}\n{p.log.read_text()[-1200:]}"
-                       for p in self.processes)
-
-    def until(self, condition, seconds=90):
-        end = time.monotonic() + seconds
-        while not (value := condition()):
-            if time.monotonic() > end:
-                self.fail("not in time" + self.logs())
-            time.sleep(0.1)
-        return value
-
-    def spawn(self, name, command, **env):
-        self.processes.append(Process(f"{name}-{len(self.processes)}", self.folder, command, **env))
-        return self.processes[-1]
-
-    def join(self, verb, service, *more):
-        folder = self.folder / f"{service}{len(self.processes)}"
-        token = self.api.cli("mesh", "admit", service, check=True).stdout.strip()
-        p = self.spawn(service, [confman_bin(), "service", verb, "--service", service,
-                                 "--endpoint", ",".join(m.url for m in self.members),
-                                 "--cacert", self.cert, "--dir", folder, *more],
-                       CONFMAN_MESH_JOIN=token, ENVOY_CONCURRENCY="1")
-        p.dir = folder
-        return p
-
-    def sidecar(self, service, *more):
-        status = free_port()
-        p = self.join("sidecar", service, "--envoy", PEERS / "v/bin/envoy",
-                      "--status", f"127.0.0.1:{status}", *more)
-        p.status = status
-        self.until(lambda: get(status, "/ready")[0] == 200 or p.popen.poll() is not None)
-        self.assertIsNone(p.popen.poll(), self.logs())
-        return p
-
-    def server(self, name, *more, program=APP + ["serve"]):
-        port = free_port()
-        return self.sidecar("payment", "--host", "127.0.0.1", "--port", port, "--only-mesh",
-                            "--tags", name, *more, "--", *program, name, port)
-
-    def caller(self, service="web", *more):
-        port = free_port()
-        p = self.sidecar(service, "--upstream", f"payment=127.0.0.1:{port}", *more)
-        p.port = port
-        return p
-
-    def load(self):
-        return self.caller("web", "--", *APP, "call", "http://payment/")
-
-    def identity(self, service):
-        p = self.join("certificate", service)
-        self.until((p.dir / "now").exists)
-        return dict(GRPC_XDS_BOOTSTRAP=str(p.dir / "grpc.json"),
-                    NODE_PATH=str(PEERS / "node_modules"))
-
-    def clients(self, service):
-        env = self.identity("web")
-        return [self.spawn(name, command + [service], **env) for name, command in CLIENTS.items()]
-
-    def answers(self, callers, count):
-        """The next so many of each."""
-        starts = {p: len(p.lines()) for p in callers}
-        self.until(lambda: all(len(p.lines()) >= starts[p] + count for p in callers), 300)
-        return [collections.Counter(p.lines()[starts[p]:][:count]) for p in callers]
-
-    def reach(self, callers, *names):
-        self.until(lambda: all(set(p.lines()[-50:]) == set(names) for p in callers))
-
-    def split(self, percent, **more):
-        self.api.configure("traffic", "payment", subsets=SUBSETS,
-                           routes=[dict(to=dict(v1=100 - percent, v2=percent))], **more)
-
-    def measure(self, callers, percent, count):
-        for p, got in zip(callers, self.answers(callers, count)):
-            print(f"  {p.name}: a split of {percent}% gave {got['v2']} of {count}")
-            spread = math.sqrt(count * percent * (100 - percent)) / 100
-            self.assertAlmostEqual(got["v2"], count * percent / 100, delta=5 * spread)
-
-    def none_failed(self, callers):
-        self.answers(callers, 50)
-        failed = {p.name: [line for line in p.lines() if line[:1] == "!"] for p in callers}
-        for p in callers:
-            print(f"  {p.name}: {len(p.lines())} requests, {len(failed[p.name])} failed")
-        self.assertFalse({name: f[:3] for name, f in failed.items() if f}, self.logs())
-        self.assertEqual(self.api.overview()["rejections"], [])
-
-    def roll_out(self, callers, old, **more):
-        """Replaces the instances one by one; each member in turn is dead meanwhile."""
-        for i, member in enumerate(self.members):
-            member.kill()
-            self.api.node = self.members[i - 1]
-            self.until(lambda: self.api.ask("PUT", "/v1/keys/a", 1)[0] < 300)
-            new = self.server(f"new{i}", **more)
-            self.until(lambda: all(f"new{i}" in p.lines()[-50:] for p in callers))
-            old.pop(0).stop()
-            old.append(new)
-            member.start().wait_ready()
-        self.reach(callers, "new1", "new2")
-
-    def test_split_and_rollout(self):
+class Stories(Mesh):
+    def test_two_unchanged_programs(self):
         self.begin()
-        old = [self.server("v1", "--health", "/"), self.server("v2")]
+        self.server("v1", "--health", "/")
+        self.server("v2")
         web = self.load()
         self.assertRegex(get(web.port, "/v1/who")[1], "URI=spiffe://.*/ns/default/svc/web$")
         self.split(0)
@@ -218,12 +41,17 @@ class Stories(unittest.TestCase):
         self.measure([web], 10, 3000)
         self.split(100)
         self.reach([web], "v2")
-        self.api.configure("traffic", "payment")
-        self.roll_out([web], old)
         self.none_failed([web])
         print("  resident MB: member %d, supervisor %d, relay %d, Envoy %d" % tuple(map(megabytes, (
             self.members[0].process.pid, web.popen.pid, *web.children("sidecar"),
             *web.children("envoy.json")))))
+
+    def test_rollout(self):
+        self.begin()
+        old = [self.server(f"old{i}") for i in range(10)]
+        web = self.load()
+        self.roll_out([web], old)
+        self.none_failed([web])
 
     def test_grpc_in_three_languages(self):
         self.begin(ttl_s=40)
@@ -326,15 +154,20 @@ class Stories(unittest.TestCase):
         def authority():
             return self.api.overview()["authority"]
         self.begin(ttl_s=20)
+        self.api.configure("traffic", "payment", connection_ms=2000)
         self.server("v1")
         web = self.load()
         roots = (web.dir / "now/roots.pem").read_text()
-        behind = self.api.register("idle", 1, metadata=dict(mesh_trust="0"))
+        idle = self.server("idle", service="idle")
+        behind = re.search("registered as (.*),", idle.log.read_text())[1]
+        idle.popen.send_signal(signal.SIGSTOP)
         self.api.cli("mesh", "rotate", check=True)
-        self.until(lambda: authority()["next_step_at"]
-                   < time.strftime("%FT%T", time.gmtime(time.time() - 4)))
+        while authority()["next_step_at"] >= time.strftime("%FT%T", time.gmtime(time.time() - 4)):
+            self.api.post("/v1/heartbeat", instance_id=behind)     # or it would count as dead
+            self.answers([web], 50)
+        self.assertIn("waits for " + behind, self.api.cli("mesh", "status").stdout)
         self.assertEqual((authority()["step"], authority()["waiting_for"]), ("announced", [behind]))
-        self.api.post("/v1/deregister", instance_id=behind)
+        idle.popen.send_signal(signal.SIGCONT)
         self.until(lambda: authority()["step"] == "switched")
         self.server("v2")
         self.until(lambda: roots not in (web.dir / "now/roots.pem").read_text())
@@ -368,6 +201,7 @@ class Stories(unittest.TestCase):
         def seconds(p):
             return int(re.search(r"certificate_seconds (-?\d+)", get(p.status, "/metrics")[1])[1])
         self.begin(ttl_s=12)
+        self.api.configure("traffic", "payment", connection_ms=2000)
         server, web = self.server("v1"), self.load()
         for m in self.members[1:]:
             m.kill()
@@ -377,7 +211,8 @@ class Stories(unittest.TestCase):
         print("  five renewals without a quorum")
         self.none_failed([web])
         self.members[0].kill()
-        self.until(lambda: seconds(web) < -2 and seconds(server) < -2)
+        self.until(lambda: seconds(web) < -12 and seconds(server) < -12)
+        self.assertEqual(get(web.port)[0], 503)
         began = time.monotonic()
         for m in self.members:
             m.start()
@@ -418,24 +253,198 @@ class Stories(unittest.TestCase):
         self.assertEqual(shown["config"], "mesh/traffic/default/payment")
 
 
-class Regions(unittest.TestCase):
-    def test_one_authority_for_all(self):
-        with Federation(eu=1, us=1) as f:
-            eu, us = f.join()
-            api = Api(us.door)
-            api.cli("mesh", "init", check=True)
-            eventually(lambda: api.ask("GET", "/v1/mesh/trust")[0] == 200)
-            env = dict(PLAIN, CONFMAN_MESH_JOIN=us.cli("mesh", "admit", "web").strip())
-            with f.without(eu):
-                for _ in "joins", "renews":
-                    done = api.cli("service", "certificate", "--service", "web", "--once",
-                                   "--dir", f.folder + "/web", env=env)
-                    self.assertEqual(done.returncode, 0, done.stderr)
-            self.assertEqual(pathlib.Path(f.folder, "web/now/roots.pem").read_text(),
-                             eu.get("mesh/trust")["roots"])
-            us.cli("mesh", "rotate")
-            us.cli("mesh", "remove", "web")
-            self.assertEqual(eu.get("mesh")["authority"]["step"], "announced")
+class Traffic(Mesh):
+    """Instances outside the mesh, behind one Envoy."""
+
+    def test_splits(self):
+        self.begin()
+        self.plain("v1")
+        v2 = self.plain("v2", checked=True)
+        web = self.caller()
+        for percent, count in ((0, 1000), (10, 20000), (50, 50000), (100, 1000), (0, 1000)):
+            self.settle(web, subsets=SUBSETS, routes=[dict(to=dict(v1=100 - percent, v2=percent))])
+            got = self.count(web, count)
+            print(f"  a split of {percent}% gave {100 * got['v2'] / count:.2f}% of {count}")
+            self.assertEqual(got["v1"] + got["v2"], count)
+            self.assertAlmostEqual(100 * got["v2"] / count, percent, delta=min(percent % 100, 1))
+        self.split(50)
+        self.until(lambda: get(web.port)[1] == "v2")
+        v2.popen.kill()
+        self.until(lambda: self.count(web, 100) == dict(v1=100))
+        self.assertIn("v2 50% (0 healthy)", self.api.cli("mesh", "status").stdout)
+
+    def test_ejection(self):
+        def ejected():
+            return metric(web, 'outlier_detection_ejections_active{envoy_cluster_name="default/pay')
+        self.begin()
+        self.api.configure("traffic", "payment", eject=dict(for_ms=300000))
+        instances = [self.plain(name) for name in ("bad", "v1", "v2")]
+        web = self.caller()
+        got = self.count(web, 300)
+        print(f"  one of three answers 500: {dict(got)}")
+        # Envoy's worker learns of the ejection from its main thread, maybe some requests later.
+        self.assertGreaterEqual(got["bad"], 5)
+        self.assertEqual((ejected(), set(self.count(web, 300))), (1, {"v1", "v2"}))
+        for name in ("bad1", "bad2", "bad3"):
+            self.plain(name)
+        for p in instances:
+            self.api.post("/v1/deregister", instance_id=p.id)
+        self.until(lambda: set(self.count(web, 300)) < {"bad1", "bad2", "bad3"})
+        got = self.count(web, 300)
+        print(f"  all three do: {dict(got)}")
+        self.assertEqual((ejected(), len(got)), (1, 2))
+
+    def test_zones(self):
+        self.begin()
+        home = [self.plain(name, zone=name[0], ttl_s=3600) for name in ("a1", "a2", "b1")][0]
+        web = self.caller("web", "--zone", "a")
+        self.assertEqual(set(self.count(web, 500)), {"a1", "a2"})
+        self.api.post("/v1/heartbeat", instance_id=home.id, status="critical")
+        self.until(lambda: get(web.port)[1] == "b1")
+        got = self.count(web, 5000)
+        print(f"  the home zone has lost half: {dict(got)}")
+        self.assertEqual(set(got), {"a2", "b1"})
+        self.assertAlmostEqual(got["a2"] / 50, 70, delta=3)
+        self.api.post("/v1/heartbeat", instance_id=home.id, status="passing")
+        self.until(lambda: get(web.port)[1] == "a1")
+        self.assertEqual(set(self.count(web, 500)), {"a1", "a2"})
+
+    def test_a_bad_config_past_the_checks(self):
+        self.begin()
+        for name in SUBSETS:
+            self.plain(name)
+        self.plain("v1", service="ledger")
+        self.plain("v2", service="ledger")
+        self.api.configure("traffic", "ledger", subsets=SUBSETS, routes=[dict(to=dict(v2=100))])
+        ledger = free_port()
+        web = self.caller("web", "--upstream", f"ledger=127.0.0.1:{ledger}")
+        self.api.cli("put", "confman/config/mesh/mesh/traffic/default/ledger",
+                     '{"routes": [{"to": {"v1": 7}}]}', check=True)
+        for percent, name in ((100, "v2"), (0, "v1")):
+            self.split(percent)
+            self.until(lambda: self.count(web, 30) == {name: 30})
+        self.assertEqual({get(ledger) for _ in range(30)}, {(200, "v2")})
+        overview = self.api.overview()
+        self.assertEqual([c["service"] for c in overview["configs"] if "invalid" in c],
+                         ["default/ledger"])
+        self.assertEqual(overview["rejections"], [])
+        with open(self.api.node.log_path) as log:
+            self.assertEqual(log.read().count("a mesh config is invalid"), 1)
+
+    def test_host_names(self):
+        self.begin()
+        self.plain("named", host="localhost")
+        web = self.load()
+        self.plain("rpc", RPC + ["plain"], service="ledger", host="localhost")
+        clients = self.clients("ledger")
+        self.reach([web], "named")
+        self.reach(clients, "rpc")
+        for member in self.members:     # the next member has yet to look the name up
+            member.kill()
+            self.answers([web, *clients], 100)
+            member.start().wait_ready()
+        self.none_failed([web, *clients])
+
+    def test_only_tls(self):
+        self.begin()
+        self.plain("plain")
+        server, web = self.server("v1"), self.caller()
+        self.until(lambda: set(self.count(web, 50)) == {"plain", "v1"})
+        self.settle(web, tls="only")
+        self.until(lambda: self.count(web, 100) == dict(v1=100))
+        server.stop()
+        self.assertEqual({get(web.port)[0] for _ in range(30)}, {503})
+
+
+class Connections(Mesh):
+    def test_a_revoked_certificate_loses_its_connections(self):
+        self.begin()
+        log = self.folder / "access.log"
+        for protocol in ("http", "tcp"):
+            self.api.configure("traffic", "payment", protocol=protocol, connection_ms=2000)
+            server = self.server("v1", "--access-log", log)
+            web = self.caller()
+            link = http.client.HTTPConnection("127.0.0.1", web.port)
+            self.addCleanup(link.close)
+            if protocol == "http":      # connections end, and requests do not notice
+                self.until(lambda: self.assertEqual(self.count(web, 100), dict(v1=100))
+                           or metric(web, "cluster_ssl_handshake") > 3)
+            self.until(lambda: get(link)[0] == 200 or link.close())
+            serial = subprocess.run(["openssl", "x509", "-noout", "-serial", "-in",
+                                     web.dir / "now/identity.pem"], capture_output=True, text=True)
+            self.api.cli("mesh", "revoke", serial.stdout.strip().partition("=")[2], check=True)
+            began = time.monotonic()
+            self.until(lambda: get(link)[0] != 200)
+            self.until(lambda: get(web.port)[0] != 200)
+            print(f"  {protocol}: refused {time.monotonic() - began:.1f} s after the revocation")
+            self.assertEqual(get(self.caller().port), (200, "v1"))
+            server.stop()
+
+    def test_short_certificates(self):
+        ttl_s = int(os.environ.get("MESH_TTL", 20))
+        self.begin(ttl_s)
+        self.api.configure("traffic", "payment", connection_ms=2000)
+        self.api.configure("traffic", "ledger", protocol="grpc", connection_ms=2000)
+        server = self.server("v1")
+        self.server("v1", program=RPC + ["plain"], service="ledger")
+        callers = [self.load(), *self.clients("ledger")]
+        seen = set()
+        self.until(lambda: seen.add(os.readlink(server.dir / "now")) or len(seen) > 20, 30 * ttl_s)
+        print(f"  20 renewals of certificates of {ttl_s} s")
+        self.none_failed(callers)
+
+
+class Clocks(Mesh):
+    """The members' clocks are moved, because Envoy does not start under libfaketime."""
+
+    def call_with_clock(self, minutes):
+        library, = glob.glob("/usr/lib/*/faketime/libfaketimeMT.so.1")
+        self.begin(before=["env", "LD_PRELOAD=" + library, f"FAKETIME={-minutes:+}m",
+                           "FAKETIME_DONT_FAKE_MONOTONIC=1"])
+        self.server("v1")
+        web = self.caller()
+        said = re.search("this host's clock is (.*)", web.log.read_text())[1]
+        return get(web.port)[0], said
+
+    def test_9_minutes_ahead(self):
+        self.assertEqual(self.call_with_clock(9), (200, "9 minutes ahead of the server's"))
+
+    def test_9_minutes_behind(self):
+        self.assertEqual(self.call_with_clock(-9), (200, "9 minutes behind the server's"))
+
+    def test_20_minutes_behind(self):
+        self.assertEqual(self.call_with_clock(-20), (
+            503, "20 minutes behind the server's: "
+                 "it will refuse new certificates as not yet valid"))
+
+
+class Library(Mesh):
+    """libconfman under the sanitizers; tests/perf/pick.py has its times."""
+
+    def test_a_changing_table(self):
+        self.begin()
+        for mode in ("asan", "tsan"):
+            driver = os.environ["CONFMAN_DRIVER"] = f"build/{mode}/driver"
+            subprocess.run(["make", "-s", "-j2", "MODE=" + mode, driver], cwd=ROOT, check=True)
+            for way in range(4):
+                self.change_under_calls(f"{mode}{way}", way)
+
+    def change_under_calls(self, service, way):
+        def picks():
+            return {(d.ask("pick", i), d.ask("done", 0, 1))[0] for i in range(50)}
+        last = self.api.register(service, 1)
+        d = Driver(self.api.node.url, DRIVER_CA=self.cert, DRIVER_TOKEN=self.api.token)
+        self.assertRegex(d.ask("service", service, way) + d.ask("swait", 60000),
+                         "^CONFMAN_OK CONFMAN_OK ?CONFMAN_OK")
+        with concurrent.futures.ThreadPoolExecutor() as pool:
+            calls, port = pool.submit(d.ask, "calls", 4, 1000), 1
+            while not calls.done():
+                port += 1
+                old, last = last, self.api.register(service, port)
+                self.api.post("/v1/deregister", instance_id=old)
+        self.assertIn(" 0 failed", calls.result())
+        self.until(lambda: picks() == {f"CONFMAN_OK 127.0.0.1:{port}"})
+        d.close()       # fails if a sanitizer has spoken
 
 
 if __name__ == "__main__":
