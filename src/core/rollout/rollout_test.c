@@ -134,6 +134,30 @@ TEST(rollout_some_errors_may_be_allowed)
     EXPECT(step(1) == ROLLOUT_UNDONE);
 }
 
+TEST(rollout_a_reporter_survives_the_census_whatever_its_error)
+{
+    static const size_t lengths[] = { 0, 1, ROLLOUT_LABEL_MAX, 512 };
+    char text[512];
+    memset(text, ':', sizeof(text));
+    begin(HALF ",\"reporters\":[\"ann\",\"app-*\"]", 0);
+    EXPECT(rollout_hears(&r.plan, SPAN("ann")) && rollout_hears(&r.plan, SPAN("app-")));
+    EXPECT(!rollout_hears(&r.plan, SPAN("anna")) && !rollout_hears(&r.plan, SPAN("app")));
+    EXPECT(!rollout_hears(&r.plan, SPAN_NONE));
+    for (size_t i = 0; i < 3 * 3; i++) {
+        struct rollout_client c = { .user = span_of(text, lengths[i / 3]),
+                                    .error = span_of(text, lengths[1 + i % 3]),
+                                    .flags = ROLLOUT_FAILED | ROLLOUT_HEALTH_UNKNOWN };
+        struct buf b;
+        buf_open(&b, &heap);
+        rollout_client_write(&c, &b);
+        EXPECT(rollout_census_add(&census, buf_all(&b), &arena));
+        buf_close(&b);
+        const struct rollout_client *got = &census.clients[census.n - 1];
+        EXPECT(span_equal(got->user, c.user) && got->flags == c.flags);
+        EXPECT(got->error.len == c.error.len || (c.error.len == 512 && got->error.len > 300));
+    }
+}
+
 static enum rollout_phase hear(enum rollout_verdict verdict)
 {
     rollout_gate_heard(&r, &memory, 0, facts.now_ms, rollout_answer(verdict, "so"));
