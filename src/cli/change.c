@@ -2,6 +2,7 @@
  * REST door. */
 #include <stdlib.h>
 #include <string.h>
+#include "base/format.h"
 #include "cli/cli_int.h"
 
 /* ---- output ---- */
@@ -240,8 +241,11 @@ int run_import(const struct options *o, struct arena *arena)
         status = cli_complain(EXIT_USAGE, "import: %s is empty", o->args[0]);
     if (status == EXIT_DONE && !o->dry_run)
         status = environment_check(o);
+    if (strcmp(o->args[0], "-") != 0)
+        cli_about(arena_format(arena, "import of %s", o->args[0]));
     if (status == EXIT_DONE)
         status = bring(o, format, &file, arena);
+    cli_about(NULL);
     buf_close(&file);
     return status;
 }

@@ -297,13 +297,20 @@ void cli_hush(bool hush)
     hushed = hush;
 }
 
+static const char *subject;
+
+void cli_about(const char *what)
+{
+    subject = what;
+}
+
 int cli_complain(int status, const char *format, ...)
 {
     va_list args;
     if (hushed)
         return status;
     va_start(args, format);
-    fputs("confman: ", stderr);
+    fprintf(stderr, "confman: %s%s", subject ? subject : "", subject ? ": " : "");
     vfprintf(stderr, format, args);
     fputc('\n', stderr);
     va_end(args);

@@ -127,6 +127,7 @@ bool options_number(const char *text, int64_t *out);
 /* Tells what the word that stands first wants behind it, or which words there are. EXIT_USAGE. */
 int cli_usage(const struct options *o);
 void cli_hush(bool hush); /* nothing is said of what goes wrong, until it ends */
+void cli_about(const char *what); /* complaints begin with it from now on; NULL: no longer */
 /* The next step after what went wrong, if there is one to tell: a line on standard error. */
 void cli_hint(const char *said);
 int cli_complain(int status, const char *format, ...) __attribute__((format(printf, 2, 3)));

@@ -256,6 +256,7 @@ class RedisTest(SinkCase):
 
     def test_bad_settings(self):
         for setting, said in (("prefx=a", "did you mean prefix"), ("ttl_s=1h", "whole number"),
+                              ("ttl=3", "did you mean ttl_s"),
                               ("partitions=3", "no setting of a redis"), ("to=x", "must be a URL")):
             self.assertIn(said, self.sync("--set", setting, status=2))
         self.assertIn("environment's name", self.sync("--set", "environments=a/b", status=1))

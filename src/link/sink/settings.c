@@ -125,6 +125,9 @@ static const char *unknown(const char *name, struct arena *arena)
     for (size_t i = 0; i < SETTINGS; i++)
         names[i] = table[i].name;
     const char *near = nearest_word(name, names, SETTINGS);
+    for (size_t i = 0, len = strlen(name); i < SETTINGS; i++) /* "ttl" for "ttl_s" */
+        if (span_starts(span_text(names[i]), span_text(name)) && names[i][len] == '_')
+            near = names[i];
     return near ? arena_format(arena, "unknown setting \"%.60s\"; did you mean %s?", name, near)
                 : arena_format(arena, "unknown setting \"%.60s\"", name);
 }
