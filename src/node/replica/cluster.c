@@ -209,7 +209,6 @@ static void tell_of_us(struct node *n)
 void cluster_turn(struct node *n)
 {
     struct cluster *c = &n->state.replica->cluster;
-    struct wanted w = { .n = 0 };
     bool news = false;
     if (c->tell && n->state.replica->update.leader)
         tell_of_us(n);
@@ -217,6 +216,7 @@ void cluster_turn(struct node *n)
     if (!c->news || c->foreign || n->state.replica->update.role != RAFT_LEADER ||
         raft_members_index(n->state.replica->raft) > n->state.replica->update.commit_index)
         return;
+    struct wanted w = { .n = 0 };
     buf_open(&w.infos, &n->alloc);
     for (size_t i = 0; i < c->n; i++) {
         struct member m = c->members[i];

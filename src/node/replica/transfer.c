@@ -8,6 +8,7 @@ static void close_sending(struct node *n, struct sending *s)
     if (s->phase == SEND_OFFERED || s->phase == SEND_OPEN)
         storage_source_close(&s->source);
     mem_free(&n->alloc, s->chunk, s->chunk ? PEER_CHUNK_MAX : 0);
+    n->state.replica->transfer->n_sending -= s->peer != 0;
     *s = (struct sending){ .peer = 0 };
 }
 
@@ -188,6 +189,7 @@ void transfer_begin(struct node *n, uint64_t peer)
         if (!s)
             return; /* all are still closing: raft asks again */
         *s = (struct sending){ .peer = peer };
+        n->state.replica->transfer->n_sending++;
     }
     CHECK(!s->busy);
     s->phase = SEND_WAITING;
@@ -210,8 +212,9 @@ static void start_waiting(struct node *n)
 
 bool transfer_wants_checkpoint(const struct node *n)
 {
-    for (size_t i = 0; n->state.replica->transfer && i < RAFT_MEMBERS_MAX; i++) {
-        const struct sending *s = &n->state.replica->transfer->sending[i];
+    const struct transfer *t = n->state.replica->transfer;
+    for (size_t i = 0; t && t->n_sending && i < RAFT_MEMBERS_MAX; i++) {
+        const struct sending *s = &t->sending[i];
         if (s->peer && s->phase == SEND_CHECKPOINT && !s->ended)
             return true;
     }
@@ -303,7 +306,8 @@ bool transfer_busy(const struct node *n)
 
 void transfer_turn(struct node *n)
 {
-    start_waiting(n);
+    if (n->state.replica->transfer->n_sending)
+        start_waiting(n);
     receive_turn(n);
 }
 

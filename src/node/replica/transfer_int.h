@@ -48,6 +48,7 @@ struct receiving {
 
 struct transfer {
     struct sending sending[RAFT_MEMBERS_MAX];
+    size_t n_sending; /* of them, those that have a peer */
     struct receiving receiving;
     struct loop_timer pace;
 };

@@ -34,22 +34,31 @@ static enum err read_timeout(struct span s, int64_t *us)
     return ERR_MESSAGE_MALFORMED;
 }
 
+/* The first header of each name counts. */
 enum err grpc_head(const struct http_request *head, struct grpc_head *out)
 {
-    struct span value;
+    const struct span *encoding = NULL, *leader = NULL, *staleness = NULL, *timeout = NULL;
     *out = (struct grpc_head){ 0 };
     if (!span_is(head->method, "POST"))
         return ERR_METHOD_NOT_ALLOWED;
-    if (http_header_find(head, "grpc-encoding", &value) && !span_is(value, "identity") &&
-        !span_is(value, "gzip"))
+    for (size_t i = head->header_count; i-- > 0;) {
+        const struct http_header *h = &head->headers[i];
+        if (span_is(h->name, "grpc-encoding"))
+            encoding = &h->value;
+        else if (span_is(h->name, "hasleader"))
+            leader = &h->value;
+        else if (span_is(h->name, "max_staleness_ms"))
+            staleness = &h->value;
+        else if (span_is(h->name, "grpc-timeout"))
+            timeout = &h->value;
+    }
+    if (encoding && !span_is(*encoding, "identity") && !span_is(*encoding, "gzip"))
         return ERR_ENCODING_UNKNOWN;
-    out->has_leader = http_header_find(head, "hasleader", &value) && span_is(value, "true");
-    out->bounded = http_header_find(head, "max_staleness_ms", &value);
-    if (out->bounded && !number_read(value, &out->staleness_ms))
+    out->has_leader = leader && span_is(*leader, "true");
+    out->bounded = staleness != NULL;
+    if (staleness && !number_read(*staleness, &out->staleness_ms))
         return ERR_MESSAGE_MALFORMED;
-    if (http_header_find(head, "grpc-timeout", &value))
-        return read_timeout(value, &out->timeout_us);
-    return ERR_OK;
+    return timeout ? read_timeout(*timeout, &out->timeout_us) : ERR_OK;
 }
 
 static const struct http_header head_status = { { (const uint8_t *)":status", 7 },
@@ -61,8 +70,23 @@ static const struct http_header head_accept = { { (const uint8_t *)"grpc-accept-
 
 void grpc_respond(struct h2_stream *s)
 {
-    struct http_header headers[] = { head_status, head_type };
-    h2_respond(s, headers, 2, false);
+    static const struct http_header headers[] = {
+        { SPAN(":status"), SPAN("200") }, { SPAN("content-type"), SPAN("application/grpc") }
+    };
+    static const struct h2_fixed head = { headers, 2 };
+    h2_respond_fixed(s, &head);
+}
+
+/* The trailers of nearly all calls that end well; NULL: these are others. */
+static const struct h2_fixed *usual_trailers(const struct http_header *more, size_t n_more)
+{
+    static const struct http_header well[] = { { SPAN("grpc-status"), SPAN("0") },
+                                               { SPAN("x-confman-age-ms"), SPAN("0") } };
+    static const struct h2_fixed plain = { well, 1 }, fresh = { well, 2 };
+    if (!n_more)
+        return &plain;
+    return n_more == 1 && span_equal(more->name, well[1].name) && span_is(more->value, "0") ? &fresh
+                                                                                            : NULL;
 }
 
 /* Everything but printable ASCII, and '%', goes as %XX. */
@@ -96,6 +120,12 @@ void grpc_finish_later(struct h2_stream *s, bool begun, int code, const char *te
                        int64_t retry_ms, const struct http_header *more, size_t n_more)
 {
     CHECK(code >= 0 && code <= 16 && retry_ms >= 0 && n_more <= GRPC_METADATA_MAX);
+    const struct h2_fixed *usual =
+        begun && !code && !*text && !retry_ms ? usual_trailers(more, n_more) : NULL;
+    if (usual) {
+        h2_trailers_fixed(s, usual);
+        return;
+    }
     uint8_t digits[20], later[20], escaped[GRPC_STATUS_TEXT_MAX];
     struct http_header headers[6 + GRPC_METADATA_MAX] = { head_status, head_type, head_accept };
     size_t n = 3;

@@ -179,6 +179,24 @@ TEST(grpc_echo_of_every_size_cut_anywhere)
         }
 }
 
+/* A refusal adds to the table of headers, which moves the entries that kept blocks refer to. */
+TEST(grpc_kept_blocks_follow_the_table)
+{
+    struct side server, client;
+    alloc_heap(&heap);
+    side_open(&server, H2_SERVER);
+    side_open(&client, H2_CLIENT);
+    for (int i = 0; i < 12; i++) {
+        server.refuse = i % 4 == 3;
+        client.code = -1;
+        send(&client, SPAN("m"));
+        EXPECT(carry(&client, &server, 1000));
+        EXPECT(client.code == (server.refuse ? 12 : 0));
+    }
+    side_close(&server);
+    side_close(&client);
+}
+
 TEST(grpc_refusal_has_its_text)
 {
     struct side server, client;

@@ -1,15 +1,5 @@
 #include "wire/http/http.h"
 
-bool http_header_find(const struct http_request *r, const char *name, struct span *out)
-{
-    for (size_t i = 0; i < r->header_count; i++)
-        if (span_is(r->headers[i].name, name)) {
-            *out = r->headers[i].value;
-            return true;
-        }
-    return false;
-}
-
 bool http_is_word(struct span s, const char *word)
 {
     if (s.len != strlen(word))

@@ -21,8 +21,18 @@ struct http_request {
     struct span body; /* whole; empty while it is still coming */
 };
 
-/* The first header of that (lower case) name; false when there is none. */
-bool http_header_find(const struct http_request *r, const char *name, struct span *out);
+/* The first header of that (lower case) name; false when there is none. Inline, so that the name's
+ * length is known when it is compiled: a request is searched many times. */
+static inline bool http_header_find(const struct http_request *r, const char *name,
+                                    struct span *out)
+{
+    for (size_t i = 0; i < r->header_count; i++)
+        if (span_is(r->headers[i].name, name)) {
+            *out = r->headers[i].value;
+            return true;
+        }
+    return false;
+}
 
 /* Whether a header of that (lower case) name lists the (lower case) word, in any case: such as
  * "close" in "Connection: keep-alive, Close". Repeated headers count as one list (RFC 9110 5.3). */

@@ -89,6 +89,7 @@ static bool insert(struct table *t, const struct http_header *header)
     buf_span(&t->text, header->name);
     buf_span(&t->text, header->value);
     t->size += cost;
+    t->n_blocks = 0;
     return true;
 }
 
@@ -146,6 +147,7 @@ void table_limit(struct table *t, size_t max)
         t->lowest = max < t->max ? max : t->max;
     t->max = max;
     t->update = true;
+    t->n_blocks = 0;
 }
 
 void head_put(struct table *t, const struct http_header *headers, size_t n, struct buf *out)

@@ -132,6 +132,14 @@ void h2_respond(struct h2_stream *s, const struct http_header *headers, size_t n
         stream_ready(s); /* so that its end is seen when it leaves */
 }
 
+void h2_respond_fixed(struct h2_stream *s, const struct h2_fixed *head)
+{
+    CHECK(!s->has_body);
+    s->has_body = true;
+    if (!s->reset)
+        put_fixed(s->h2, &s->h2->frames, s->id, head, false);
+}
+
 struct h2_stream *h2_request(struct h2 *h, const struct http_header *headers, size_t n, bool end)
 {
     CHECK(n <= HEADERS_MAX && h->role == H2_CLIENT);
@@ -186,6 +194,13 @@ void h2_trailers(struct h2_stream *s, const struct http_header *headers, size_t 
         }
         s->trailers[i] = (struct http_header){ parts[0], parts[1] };
     }
+    h2_write_end(s, true);
+}
+
+void h2_trailers_fixed(struct h2_stream *s, const struct h2_fixed *trailers)
+{
+    CHECK(s->has_body && !s->ended);
+    s->fixed_trailers = trailers;
     h2_write_end(s, true);
 }
 

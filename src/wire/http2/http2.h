@@ -81,6 +81,13 @@ void h2_write(struct h2_stream *s, struct span data, bool end);
 
 /* After the queued data; ends the stream. */
 void h2_trailers(struct h2_stream *s, const struct http_header *headers, size_t n);
+/* Headers that many answers have, in static memory. A connection keeps their encoded block. */
+struct h2_fixed {
+    const struct http_header *headers;
+    size_t n;
+};
+void h2_respond_fixed(struct h2_stream *s, const struct h2_fixed *head); /* a body follows */
+void h2_trailers_fixed(struct h2_stream *s, const struct h2_fixed *trailers);
 /* Breaks the stream off: what was sent of the answer is no answer. */
 void h2_reset(struct h2_stream *s, uint32_t code);
 size_t h2_stream_queued(const struct h2_stream *s);

@@ -38,6 +38,8 @@ enum {
     TABLE_MAX = 4096,     /* of our encoder's dynamic table, and the default (RFC 7541) */
     TABLE_ENTRIES = 16,   /* in it */
     TABLE_VALUE_MAX = 64, /* longer ones are not worth their place */
+    FIXED_BLOCKS = 3,     /* of struct h2_fixed, kept for a connection */
+    FIXED_BYTES_MAX = 47,
     TRAILERS_MAX = 8,
     HEADERS_MAX = 32,     /* that we send in one block */
     /* Streams the peer may spoil, or break off without waiting for an answer, at once, and then a
@@ -77,6 +79,7 @@ struct h2_stream {
     size_t sent;                  /* of the queue, handed out already */
     struct http_header *trailers; /* one block, sized by trailers_size */
     size_t n_trailers, trailers_size;
+    const struct h2_fixed *fixed_trailers; /* in their place */
     struct h2_stream *next, *prev;
     struct list *in; /* the list it stands in, or NULL */
     struct h2_stream *after, *before;
@@ -99,6 +102,11 @@ struct table_entry {
     uint16_t at, name_len, value_len; /* in the table's text */
 };
 
+struct fixed_block {
+    const struct h2_fixed *of;
+    uint8_t len, bytes[FIXED_BYTES_MAX];
+};
+
 /* Our encoder's dynamic table: entries that come often are put in once and never leave. */
 struct table {
     size_t max, size;
@@ -107,6 +115,8 @@ struct table {
     struct buf text;
     size_t n;
     struct table_entry entries[TABLE_ENTRIES]; /* oldest first */
+    size_t n_blocks;                           /* they hold until the table changes */
+    struct fixed_block blocks[FIXED_BLOCKS];
 };
 
 struct h2 {
@@ -186,6 +196,7 @@ void put_frame_u32(struct h2 *h, int type, uint32_t id, uint32_t value);
 void put_settings(struct h2 *h);
 void put_headers(struct h2 *h, struct buf *out, uint32_t id, const struct http_header *headers,
                  size_t n, bool end);
+void put_fixed(struct h2 *h, struct buf *out, uint32_t id, const struct h2_fixed *fixed, bool end);
 void put_goaway(struct h2 *h, uint32_t last, uint32_t code, const char *why);
 void put_ping(struct h2 *h, const char *eight);
 void connection_fail(struct h2 *h, uint32_t code);

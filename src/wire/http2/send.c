@@ -80,6 +80,29 @@ void put_headers(struct h2 *h, struct buf *out, uint32_t id, const struct http_h
     buf_close(&block);
 }
 
+/* A block that leaves the table as it is can be sent again byte for byte. */
+void put_fixed(struct h2 *h, struct buf *out, uint32_t id, const struct h2_fixed *fixed, bool end)
+{
+    struct table *t = &h->table;
+    for (const struct fixed_block *b = t->blocks; b < t->blocks + t->n_blocks; b++) {
+        if (b->of != fixed)
+            continue;
+        h->told = true;
+        put_frame_head(out, b->len, H2_HEADERS, END_HEADERS | (end ? END_STREAM : 0), id);
+        memcpy(buf_room(out, FIXED_BYTES_MAX), b->bytes, FIXED_BYTES_MAX); /* needs no call */
+        out->len += b->len;
+        return;
+    }
+    size_t start = out->len + FRAME_HEAD, entries = t->n;
+    bool updates = t->update;
+    put_headers(h, out, id, fixed->headers, fixed->n, end);
+    size_t len = out->len - start;
+    if (updates || t->n != entries || len > FIXED_BYTES_MAX || t->n_blocks == FIXED_BLOCKS)
+        return;
+    t->blocks[t->n_blocks] = (struct fixed_block){ .of = fixed, .len = (uint8_t)len };
+    memcpy(t->blocks[t->n_blocks++].bytes, out->data + start, len);
+}
+
 void put_goaway(struct h2 *h, uint32_t last, uint32_t code, const char *why)
 {
     put_frame_head(&h->frames, 8 + strlen(why), H2_GOAWAY, 0, 0);
@@ -162,7 +185,7 @@ void send_some(struct h2_stream *s, struct buf *out)
     struct h2 *h = s->h2;
     size_t waiting = h2_stream_queued(s);
     size_t n = least(least(waiting < FRAME_MAX ? waiting : FRAME_MAX, s->window), h->window);
-    bool last = n == waiting && s->ended, bare = s->n_trailers == 0;
+    bool last = n == waiting && s->ended, bare = !s->n_trailers && !s->fixed_trailers;
     CHECK(!s->reset && !s->said_all && s->has_body);
     list_leave(s);
     if (s->head_ended) {
@@ -183,7 +206,9 @@ void send_some(struct h2_stream *s, struct buf *out)
         h->window -= (int64_t)n;
         queue_sent(s, n);
     }
-    if (last && !bare)
+    if (last && s->fixed_trailers)
+        put_fixed(h, out, s->id, s->fixed_trailers, true);
+    else if (last && !bare)
         put_headers(h, out, s->id, s->trailers, s->n_trailers, true);
     if (last)
         end_said(s);
