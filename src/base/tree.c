@@ -40,6 +40,15 @@ static struct tree_node *balance(const struct tree_type *type, struct tree_node 
     return rotate(type, n, side);
 }
 
+/* The subtree on one side of n was so high, and is now another. Most changes end a level or two
+ * above their leaf: nothing further up needs a look then, unless it keeps sums. */
+static inline struct tree_node *replace(const struct tree_type *type, struct tree_node *n, int side,
+                                        int32_t before, struct tree_node *child)
+{
+    n->child[side] = child;
+    return height(child) == before && !type->update ? n : balance(type, n);
+}
+
 static struct tree_node *insert(const struct tree_type *type, struct tree_node *n, const void *key,
                                 struct tree_node *node)
 {
@@ -50,8 +59,8 @@ static struct tree_node *insert(const struct tree_type *type, struct tree_node *
     }
     int c = type->compare(key, n);
     CHECK(c != 0);
-    n->child[c > 0] = insert(type, n->child[c > 0], key, node);
-    return balance(type, n);
+    int32_t before = height(n->child[c > 0]);
+    return replace(type, n, c > 0, before, insert(type, n->child[c > 0], key, node));
 }
 
 void tree_insert(struct tree *t, const void *key, struct tree_node *node)
@@ -66,8 +75,8 @@ static struct tree_node *take_first(const struct tree_type *type, struct tree_no
         *out = n;
         return n->child[1];
     }
-    n->child[0] = take_first(type, n->child[0], out);
-    return balance(type, n);
+    int32_t before = height(n->child[0]);
+    return replace(type, n, 0, before, take_first(type, n->child[0], out));
 }
 
 static struct tree_node *take(const struct tree_type *type, struct tree_node *n, const void *key,
@@ -77,8 +86,8 @@ static struct tree_node *take(const struct tree_type *type, struct tree_node *n,
         return NULL;
     int c = type->compare(key, n);
     if (c) {
-        n->child[c > 0] = take(type, n->child[c > 0], key, out);
-        return balance(type, n);
+        int32_t before = height(n->child[c > 0]);
+        return replace(type, n, c > 0, before, take(type, n->child[c > 0], key, out));
     }
     *out = n;
     if (!n->child[1])
