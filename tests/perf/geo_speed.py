@@ -1,41 +1,73 @@
-"""DNS answers a second of server CPU, for a local name and for a GeoDNS name with a client subnet
-and a map of 50,000 networks. Takes CONFMAN_BIN; needs Debian's dnsperf."""
+"""DNS answers a second of server CPU: for a local name on a server without a map, and for a GeoDNS
+name on one with a map of 50,000 networks. Each question has a random client subnet. The two take
+turns, and the figures are medians. Takes CONFMAN_BIN; needs Debian's dnsperf and dnspython."""
 import os
+import random
 import re
+import statistics
 import subprocess
 import sys
 import tempfile
 
+import dns.edns
+import dns.message
+
 sys.path.insert(0, os.path.join(os.path.dirname(os.path.abspath(__file__)), "../server"))
-from lookups import command, cpu_seconds
+from lookups import command
 from regions import Federation, eventually
 
-SUBNET = "8:000118000a0102"     # the EDNS option for 10.1.2.0/24
+NETWORKS, QUESTIONS, TURNS, SECONDS = 50000, 20000, 21, 0.5
 
 
-def rate(region, name):
-    with tempfile.NamedTemporaryFile("w", buffering=1) as questions:
-        questions.write(name + " A\n")
-        before = cpu_seconds(region.door.process.pid)
-        out = subprocess.check_output(command(region.dns, questions.name, 3) + ["-E", SUBNET])
+def network(i):
+    return "10.%d.%d.0" % (i >> 8, i & 255)
+
+
+def write_questions(path, name):
+    """In the form of a TCP stream, which dnsperf reads with -B."""
+    with open(path, "wb") as f:
+        for i in random.Random(1).sample(range(NETWORKS), QUESTIONS):
+            subnet = dns.edns.ECSOption(network(i), 24)
+            wire = dns.message.make_query(name, "A", options=[subnet]).to_wire()
+            f.write(len(wire).to_bytes(2, "big") + wire)
+    return path
+
+
+def cpu_seconds(pid):
+    with open("/proc/%d/schedstat" % pid, encoding="ascii") as f:
+        return int(f.read().split()[0]) / 1e9
+
+
+def rate(region, questions):
+    before = cpu_seconds(region.door.process.pid)
+    out = subprocess.check_output(command(region.dns, questions, SECONDS) + ["-B"])
     spent = cpu_seconds(region.door.process.pid) - before
     return int(re.findall(rb"NOERROR (\d+)", out)[0]) / spent
 
 
-def main():
-    with tempfile.NamedTemporaryFile("w", buffering=1) as geo_map:
-        geo_map.write("default eu us\n" + "".join(
-            "10.%d.%d.0/24 %s\n" % (i >> 8, i & 255, ("us", "eu")[i % 2]) for i in range(50000)))
-        with Federation(eu=1, us=1, args=["--geo-map", geo_map.name]) as federation:
-            eu, us = federation.join()
-            for i in range(6):
-                (eu, us)[i % 2].do("POST", "register", dict(
-                    service="web", host="192.0.2.%d" % (i + 1), port=80, ttl_s=3600))
-            eventually(lambda: len(eu.get("services/web?region=*")) == 6)
-            for _ in range(3):
-                plain, geo = rate(eu, "web.service.eu.consul"), rate(eu, "web.geo.consul")
-                print("local %.0f, GeoDNS %.0f: %.2f" % (plain, geo, geo / plain))
+def with_instances(federation):
+    eu, us = federation.join()
+    for i in range(6):
+        (eu, us)[i % 2].do("POST", "register", dict(
+            service="web", host="192.0.2.%d" % (i + 1), port=80, ttl_s=3600))
+    eventually(lambda: len(eu.get("services/web?region=*")) == 6)
+    return eu
+
+
+def main(folder):
+    with open(folder + "/map", "w", encoding="ascii") as f:
+        f.write("default eu us\n" + "".join(
+            "%s/24 %s\n" % (network(i), ("us", "eu")[i % 2]) for i in range(NETWORKS)))
+    with Federation(eu=1, us=1) as without, \
+            Federation(eu=1, us=1, args=["--geo-map", f.name]) as mapped:
+        runs = [(with_instances(without), write_questions(folder + "/a", "web.service.consul")),
+                (with_instances(mapped), write_questions(folder + "/b", "web.geo.consul"))]
+        plain, geo = zip(*([rate(*run) for run in runs] for _ in range(TURNS)))
+    low, median, high = statistics.quantiles([g / p for p, g in zip(plain, geo)])
+    print("without a map %.0f, GeoDNS %.0f: %.2f (quartiles %.2f and %.2f)" % (
+        statistics.median(plain), statistics.median(geo), median, low, high))
 
 
 if __name__ == "__main__":
-    main()
+    with tempfile.TemporaryDirectory() as temporary:
+        main(temporary)

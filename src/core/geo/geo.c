@@ -8,7 +8,7 @@
 #include "core/region/table.h"
 
 #define LEAF (UINT32_C(1) << 31) /* a link with this bit has the place of a rule, else of a node */
-enum { CODES = 26 * 26 };
+enum { CODES = 26 * 26, JUMP_BITS = 16 };
 
 struct list {
     struct list *alike; /* of the same hash */
@@ -45,7 +45,9 @@ struct geo {
     bool needs_database;
     uint32_t learn_line; /* 0: there is none */
     struct trie by_rule, by_list;
-    uint32_t ipv4; /* the link in by_list where IPv4 begins */
+    /* For each /16 of IPv4, its link in by_list and the bits that lead there. */
+    uint32_t jump_links[1 << JUMP_BITS];
+    uint8_t jump_bits[1 << JUMP_BITS];
 };
 
 bool geo_is_ipv4(const uint8_t address[16])
@@ -116,16 +118,25 @@ static uint32_t merge(struct geo *g, uint32_t link, bool by_list, struct trie *t
 static uint32_t descend(const struct trie *t, uint32_t link, const uint8_t address[16],
                         unsigned *bits, unsigned most)
 {
-    for (; !(link & LEAF) && *bits < most; ++*bits)
-        link = t->forks.items[link].link[bit_at(address, *bits)];
+    const struct fork *forks = t->forks.items;
+    unsigned at = *bits;
+    for (; !(link & LEAF) && at < most; at++)
+        link = forks[link].link[bit_at(address, at)];
+    *bits = at;
     return link;
 }
 
 struct geo_answer geo_find(const struct geo *g, const uint8_t address[16])
 {
-    unsigned bits = geo_is_ipv4(address) ? GEO_IPV4_BITS : 0;
-    uint32_t leaf = descend(&g->by_list, bits ? g->ipv4 : g->by_list.root, address, &bits, 128);
-    const struct list *l = g->rules.items[leaf & ~LEAF].list;
+    uint32_t link = g->by_list.root;
+    unsigned bits = 0;
+    if (geo_is_ipv4(address)) {
+        unsigned front = (unsigned)address[12] << 8 | address[13];
+        link = g->jump_links[front];
+        bits = g->jump_bits[front];
+    }
+    const struct list *l =
+        g->rules.items[descend(&g->by_list, link, address, &bits, 128) & ~LEAF].list;
     return (struct geo_answer){ l->regions, l->n, (uint8_t)bits };
 }
 
@@ -353,11 +364,23 @@ bool geo_place(struct geo *g, const struct geo_network *n, const char *country,
     return !rule || !*rule || assign(g, n, *rule);
 }
 
+static void fill_jumps(struct geo *g)
+{
+    uint8_t address[16] = { [10] = 0xff, [11] = 0xff };
+    unsigned depth = 0;
+    uint32_t ipv4 = descend(&g->by_list, g->by_list.root, address, &depth, GEO_IPV4_BITS);
+    for (unsigned front = 0; front < 1 << JUMP_BITS; front++) {
+        unsigned bits = GEO_IPV4_BITS;
+        address[12] = (uint8_t)(front >> 8);
+        address[13] = (uint8_t)front;
+        g->jump_links[front] = descend(&g->by_list, ipv4, address, &bits, bits + JUMP_BITS);
+        g->jump_bits[front] = (uint8_t)bits;
+    }
+}
+
 bool geo_finish(struct geo *g)
 {
-    static const uint8_t ipv4[16] = { [10] = 0xff, [11] = 0xff };
     struct trie merged = { 0 };
-    unsigned depth = 0;
     for (size_t bits = 0; bits <= 128; bits++) { /* the longest prefix is written last */
         for (size_t i = 0; i < g->networks[bits].n; i++)
             if (!assign(g, &g->networks[bits].items[i].network, g->networks[bits].items[i].rule))
@@ -368,7 +391,7 @@ bool geo_finish(struct geo *g)
     VEC_CLOSE(&g->by_rule.forks, g->alloc);
     g->by_rule = merged;
     g->by_list.root = merge(g, merged.root, true, &g->by_list);
-    g->ipv4 = descend(&g->by_list, g->by_list.root, ipv4, &depth, GEO_IPV4_BITS);
+    fill_jumps(g);
     return true;
 }
 
