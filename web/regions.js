@@ -240,6 +240,65 @@ const review = (c) =>
     other: { action: "Discard", submit: () => call("DELETE", `/v1/conflicts/${c.id}`) },
   });
 
+/** @type {(c: any) => boolean} */
+const inReview = (c) => c.why === "expelled" || c.why === "moved";
+
+/** What a region wrote while it was expelled or no longer the home, oldest first.
+ * @param {string} region */
+async function writesInReview(region) {
+  const found = [];
+  let page_token = "";
+  do {
+    const page = await get(`/v1/conflicts?${queryOf({ page_token })}`);
+    found.push(
+      ...page.items.filter((/** @type {any} */ c) => inReview(c) && c.lost.region === region),
+    );
+    page_token = page.next_page_token;
+  } while (page_token);
+  return found;
+}
+
+/** Later writes to a key follow the first: they go over it, or stay in review with it.
+ * @param {any[]} writes */
+async function restoreAll(writes) {
+  /** @type {Map<string, boolean>} */
+  const restored = new Map();
+  let done = 0;
+  for (const c of writes) {
+    const earlier = restored.get(c.key);
+    if (c.kind !== "key" || earlier === false) continue;
+    try {
+      await call("POST", `/v1/conflicts/${c.id}:restore?force=${Boolean(earlier)}`, {});
+      restored.set(c.key, true);
+      done++;
+    } catch (/** @type {any} */ e) {
+      if (e.status !== 409 && e.status !== 412) throw e;
+      restored.set(c.key, false);
+    }
+  }
+  note(`Restored: ${done}. Left for review: ${writes.length - done}.`);
+}
+
+/** @param {string} region */
+const reviewAll = (region) =>
+  dialog({
+    title: `Late writes of ${region}`,
+    body: hint(
+      `${region} made them while it was expelled or no longer the home. ` +
+        "They are restored oldest first. A key that has changed since stays in the list.",
+    ),
+    action: "Restore all",
+    submit: async () => restoreAll(await writesInReview(region)),
+    other: {
+      action: "Discard all",
+      submit: async () => {
+        const writes = await writesInReview(region);
+        for (const c of writes) await call("DELETE", `/v1/conflicts/${c.id}`);
+        note(`Discarded: ${writes.length}.`);
+      },
+    },
+  });
+
 /** @param {View} view */
 async function showExposure(view) {
   const name = view.get("lost");
@@ -345,6 +404,8 @@ const conflictCard = (view, names, page, read) => {
     ...(preview ? [WOULD_KEEP[c.would_keep]] : []),
     rowButton("Review", () => review(c).then(read), `Review ${c.key}`),
   ]);
+  /** @type {Set<string>} */
+  const late = new Set(page.items.filter(inReview).map((/** @type {any} */ c) => c.lost.region));
   return card(
     "Conflicts",
     rows.length
@@ -358,6 +419,7 @@ const conflictCard = (view, names, page, read) => {
             "None. When two regions write a key at the same time, the replaced value is kept here.",
           ),
         ),
+    ...[...late].map((x) => rowButton(`Review all of ${x}`, () => reviewAll(x).then(read))),
     view.get("from") ? rowButton("Oldest", () => view.go({ from: "" })) : null,
     page.next_page_token ? rowButton("Newer", () => view.go({ from: page.next_page_token })) : null,
     rows.length

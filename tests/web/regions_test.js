@@ -1,4 +1,4 @@
-// Regions on the page, in "us" of three regions that have had two conflicts (run.py).
+// Regions on the page, in "us" of three regions that have had conflicts (three_regions.py).
 const assert = require("assert");
 const { accessible, close, inspectEveryLook, open, picture } = require("./browser.js");
 
@@ -17,6 +17,11 @@ module.exports = {
     await press("Restore");
     await page.getByText("carts/c-88121 is restored").waitFor();
     assert.equal(await (await fetch(`${BASE}/v1/keys/carts/c-88121`)).text(), "2 items");
+    await press("Review all of ap");
+    await accessible(page);
+    await press("Restore all");
+    await page.getByText("Restored: 2. Left for review: 0.").waitFor();
+    assert.equal(await (await fetch(`${BASE}/v1/keys/stock/lamp`)).text(), "6 left");
     await press("Share a prefix");
     await page.getByLabel("Prefix", { exact: true }).fill("orders/");
     await press("Share");
