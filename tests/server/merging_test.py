@@ -126,6 +126,8 @@ class Merging(unittest.TestCase):
                            (dict(prefix="set/", policy="counter"), "region_inside"),
                            (dict(prefix="x/", policy="siblings", webhook="merge"), "bad_request")]:
             self.refused("POST", "regions:share", body, code)
+        for prefix, place in ("used/", "the key used/k"), ("set/a/", "set/ has the policy set"):
+            self.assertIn(place, self.eu.cli("region", "share", prefix, "counter", status=1))
         self.assertIn("policy local", self.eu.cli("value", "increase", "used/k", status=1))
         self.assertEqual(self.eu.get("keys/used/k"), 1)
 

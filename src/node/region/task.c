@@ -182,6 +182,33 @@ static bool is_a_home(const struct region *r)
     return false;
 }
 
+static bool name_key(void *task, struct span key, const struct kv_version *v)
+{
+    struct region_running *t = task;
+    (void)v;
+    if (span_starts(key, t->task.change.prefix))
+        EXPLAIN(t, "%.*s has the key %.*s; declare the type for another prefix",
+                SPAN_ARGS(t->task.change.prefix), SPAN_ARGS(key));
+    return false;
+}
+
+/* Names what is in the way of a new rule. */
+static void explain_rule(struct region *r, struct region_running *t, enum err e)
+{
+    const struct region_table *table = room_table(r);
+    struct span prefix = t->task.change.prefix;
+    if (e == ERR_REGION_TYPE_KEYS)
+        kv_scan(r->n->machine.kv, prefix, 0, name_key, t);
+    for (size_t i = 0; e == ERR_REGION_INSIDE && table && i < table->n_rules; i++) {
+        const struct region_rule *rule = &table->rules[i];
+        if (span_starts(prefix, rule->prefix) || span_starts(rule->prefix, prefix)) {
+            EXPLAIN(t, "%.*s has the policy %s, and keeps it", SPAN_ARGS(rule->prefix),
+                    rule->kind == REGION_HOME ? "home" : region_type_name(rule->type));
+            return;
+        }
+    }
+}
+
 static void change_logged(struct region *r, struct region_running *t)
 {
     enum err e = t->proposed;
@@ -198,6 +225,7 @@ static void change_logged(struct region *r, struct region_running *t)
         t->not_before_ms = room_now(r) + 2 * TICK_MS;
         go_on(r, t, change_begin);
     } else {
+        explain_rule(r, t, e);
         end(t, e);
     }
 }
