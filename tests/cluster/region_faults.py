@@ -259,6 +259,21 @@ def crc32c(data):
     return crc ^ 0xffffffff
 
 
+def change_checkpoint(member, old, new):
+    """With good checksums, as if the bytes had changed in memory (docs/formats/disk.md)."""
+    with open(max(glob.glob(member.data + "/checkpoint-*")), "r+b") as f:
+        f.seek(44)
+        pieces = []
+        while (head := f.read(16))[:4] == b"CNFP":
+            size, = struct.unpack("<I", head[8:12])
+            pieces.append([head[8:], f.read(size).replace(old, new)])
+        pieces[-1][1] = pieces[-1][1][:-4] + struct.pack(
+            "<I", crc32c(b"".join(data for _, data in pieces[:-1])))
+        f.seek(44)
+        for head, data in pieces:
+            f.write(b"CNFP" + struct.pack("<I", crc32c(head + data)) + head + data)
+
+
 class BadInput(Regions):
     def serve_changed(self, place, byte, checksums=True):
         """eu serves a record with one byte changed, and a good one behind it."""
@@ -290,6 +305,13 @@ class BadInput(Regions):
         _, us = self.serve_changed(lambda entries: entries.index(b"r/odd") - 3, 200)
         self.assertRegex(alarm(us, "release"), "kind 200.*Upgrade")
         self.assertEqual(shared(us.door), {})
+
+    def test_a_damaged_record_pauses_the_stream_and_is_lost_with_its_region(self):
+        eu, us = self.serve_changed(lambda entries: 1, 99)
+        self.assertIn("cannot be read", alarm(us, "damaged"))
+        eu.door.kill()
+        us.cli("region", "remove", "eu", "--force")
+        self.assertIn("At least 2 writes of eu", alarm(us, "lost"))
 
     def test_a_damaged_outbox_is_replaced_by_a_comparison(self):
         eu, _ = self.serve_changed(lambda entries: -1, 0, checksums=False)
@@ -344,6 +366,79 @@ class BadInput(Regions):
         self.assertIn("withdraw", alarm(eu, "pending"))
         eu.cli("region", "withdraw")
         self.assertEqual(eu.get("regions")["alarms"], [])
+
+
+class Alarms(Regions):
+    def over(self, region, kind):
+        eventually(lambda: kind not in [a["kind"] for a in region.get("regions")["alarms"]])
+
+    def test_an_address_leads_to_another_federation(self):
+        eu, us = self.regions(eu=1, us=1)
+        for r in eu, us:
+            r.door.stop()
+        us.door.wipe()
+        start(us.door)
+        us.cli("region", "add", "us")
+        start(eu.door)
+        self.assertIn("another federation", alarm(eu, "refused"))
+
+    def test_authentication_is_on_in_one_region(self):
+        eu, us = self.regions(eu=1, us=1)
+        eu.do("PUT", "users/root", dict(roles=["root"]))
+        eu.do("POST", "users/root?action=password", dict(password="root"))
+        self.all.settle()
+        us.cli("auth", "enable")
+        self.assertIn("Authentication is on in us", alarm(eu, "auth"))
+        us.cli("auth", "disable", "--user", "root:root")
+        self.over(eu, "auth")
+
+    def test_a_region_starts_with_another_seal_key(self):
+        eu, us = self.regions(eu=1, us=1)
+        us.door.stop()
+        with open(us.door.args[us.door.args.index("--seal-key-file") + 1], "w") as f:
+            f.write(os.urandom(32).hex())
+        start(us.door)
+        self.assertIn("us has another seal key", alarm(eu, "seal"))
+
+    def test_a_fork_lasts_until_all_regions_can_be_reached(self):
+        eu, us, ap = self.regions(eu=1, us=1, ap=1)
+        eu.door.stop()
+        shutil.copytree(eu.door.data, eu.door.data + ".old")
+        start(eu.door)
+        put(eu, "old")
+        self.equal()
+        for r in eu, us, ap:
+            r.door.stop()
+        eu.door.wipe()
+        os.rename(eu.door.data + ".old", eu.door.data)
+        start(eu.door)
+        put(eu, "new")
+        start(us.door)
+        self.assertIn("eu has other records", alarm(us, "forked"))
+        start(ap.door)
+        eu.sees("r/old", "v")
+        self.assertEqual(set(self.equal()), {"old", "new"})
+        self.over(us, "forked")
+
+    def test_a_new_region_loses_its_only_source(self):
+        eu, us = self.clusters(eu=1, us=1)
+        eu.cli("region", "add", "eu", "--peer", "127.0.0.1:%d" % free_port())   # us cannot call it
+        eu.cli("region", "add", "us", "--peer", us.peers[0])
+        eu.door.kill()
+        self.assertIn("none can serve it", alarm(us, "no_source"))
+
+    def test_a_repair_finds_a_changed_value(self):
+        eu, us = self.regions(eu=1, us=1)
+        put(eu, "k", "the right value")
+        self.equal()
+        us.door.stop()
+        change_checkpoint(us.door, b"the right value", b"a damaged value")
+        start(us.door)
+        self.assertEqual(shared(us.door), dict(k="a damaged value"))
+        self.all.settle()
+        us.cli("region", "repair")
+        self.assertIn("1 entries that differed", alarm(us, "repaired"))
+        self.assertEqual(self.equal(), dict(k="the right value"))
 
 
 class Origins(Regions):
@@ -563,10 +658,43 @@ class Quorum(Regions):
         ap.door.kill()
         eu.cli("put", "r/k", "safe", "--consistency", "GLOBAL_QUORUM")
         eu.door.kill()
+        eventually(lambda: not any(r["connected"] for r in us.get("regions")["regions"]
+                                   if not r["self"]))
         self.assertEqual(us.ask("PUT", self.KEY, "alone").json["code"], "quorum_unreachable")
         start(ap.door)
         self.assertEqual(ap.do("GET", self.KEY).body, b"safe")
         self.assertEqual(ap.get("config/pool?consistency=GLOBAL_QUORUM")["value"], 1)
+
+    def test_which_writes_skip_the_first_round(self):
+        eu, us, _ = self.regions(eu=1, us=3, ap=1)
+        for policy in "counter", "set", "siblings":
+            eu.cli("region", "share", policy + "/", policy)
+
+        def early(region, method, path, body=None, **headers):
+            before = metric(region, "quorums_early_total")
+            region.do(method, path + "?consistency=GLOBAL_QUORUM", body, **headers)
+            return metric(region, "quorums_early_total") > before
+        for us.door in us.members:
+            eventually(lambda: early(us, "PUT", "keys/r/k", "v"))
+        eventually(lambda: early(us, "PUT", "keys/counter/k", dict(add=1)))
+        eventually(lambda: early(us, "PUT", "keys/set/k", dict(add=["a"])))
+        eventually(lambda: early(eu, "PUT", "config/pool", dict(value=1)))
+        self.assertFalse(early(us, "PUT", "keys/set/k", dict(remove=["a"])))
+        self.assertFalse(early(us, "PUT", "keys/siblings/k", dict(value=1)))
+        self.assertFalse(early(us, "PUT", "keys/r/k", "v", if_match="*"))
+        self.assertFalse(early(us, "DELETE", "keys/r/k"))
+
+    def test_a_sale_sees_the_share_that_was_just_given(self):
+        """The gift's way to ap is slow, so the sale is refused there at first."""
+        eu, us, ap = self.regions(eu=1, us=1, ap=1)
+        eu.cli("region", "share", "stock/", "bounded-counter")
+        stock = "keys/stock/lamp?consistency=GLOBAL_QUORUM"
+        eu.do("PUT", stock, dict(add=5))
+        self.all.proxy.tell("delay", eu.door.number, ap.door.number, 300)
+        for left in range(4, -1, -1):
+            eu.do("PUT", stock, dict(give=1, to="ap"))
+            self.assertEqual(ap.do("PUT", stock, dict(add=-1)).json["value"]["value"], left)
+        self.assertEqual(ap.ask("PUT", stock, dict(add=-1)).json["code"], "region_bound")
 
     def test_an_unknown_outcome_can_be_asked_for(self):
         eu, us = self.regions(eu=1, us=1)
@@ -637,7 +765,7 @@ class Clocks(Regions):
     @staticmethod
     def set_clock(member, seconds):
         with open(member.folder + "/clock.new", "w") as f:
-            f.write("%+d\n" % seconds)
+            f.write("%+g\n" % seconds)
         os.rename(f.name, member.folder + "/clock")
 
     def write_ahead(self, seconds):
@@ -665,6 +793,15 @@ class Clocks(Regions):
         eu.cli("region", "restamp")
         self.assertEqual(set(self.equal()), {"ahead"})
         eventually(lambda: not us.get("regions")["alarms"])
+
+    def test_quorum_writes_stay_in_order_whichever_way_a_clock_is_wrong(self):
+        eu, us, ap = self.regions(eu=1, us=1, ap=1)
+        self.cut(eu, ap)
+        for seconds in -0.7, 0.7:
+            self.set_clock(eu.door, seconds)
+            for i, r in enumerate([eu, ap] * 3):
+                r.do("PUT", Quorum.KEY, str(i))
+                self.assertEqual(us.get(Quorum.KEY), i)
 
     def test_an_outvoted_leader_refuses_shared_writes(self):
         eu, _, _ = self.regions(eu=1, us=1, ap=1)

@@ -3,13 +3,14 @@
 Round trips are 80, 150 and 180 ms. It measures how long a write takes to be seen elsewhere, and
 cuts links while all regions write. Then it cuts one region off, asks it what only it has, and kills
 it: the acknowledged writes that are lost must be the ones it named. The region returns from its
-disks, and once more with empty ones.
+disks, and once more with empty ones. `region_wan.py quorum` only measures GLOBAL_QUORUM.
 """
 import contextlib
 import itertools
 import json
 import statistics
 import subprocess
+import sys
 import tempfile
 import threading
 import time
@@ -145,15 +146,23 @@ class Run:
         self.settle(*NAMES)
 
     def quorum(self):
-        level, took = [("consistency", "GLOBAL_QUORUM")], {"write": [], "read": []}
-        with contextlib.closing(self.door("eu").api()) as api:
-            for kind, call, request in [("write", api.Put, pb.PutRequest(key=b"r/quorum")),
-                                        ("read", api.Range, pb.RangeRequest(key=b"r/quorum"))] * 15:
-                began = time.monotonic()
-                call(request, metadata=level, timeout=PATIENCE)
-                took[kind].append(1000 * (time.monotonic() - began))
-        print("GLOBAL_QUORUM in eu, medians:",
-              ", ".join("%s %.0f ms" % (kind, statistics.median(ms)) for kind, ms in took.items()))
+        """Through every member, while the other regions write another key of the group."""
+        level = [("consistency", "GLOBAL_QUORUM")]
+        for name in NAMES:
+            took = {"write": [], "read": []}
+            with self.writing(*(n for n in NAMES if n != name), pace=0.05):
+                for host in self.of(name):
+                    with contextlib.closing(host.api()) as api:
+                        for kind, call, request in [
+                                ("write", api.Put, pb.PutRequest(key=b"r/quorum")),
+                                ("read", api.Range, pb.RangeRequest(key=b"r/quorum"))] * 7:
+                            began = time.monotonic()
+                            call(request, metadata=level, timeout=PATIENCE)
+                            took[kind].append(1000 * (time.monotonic() - began))
+            print("GLOBAL_QUORUM in %s, %d ms from the median region:" % (
+                name, 2 * min(ms for pair, ms in ONE_WAY_MS.items() if name in pair)), "; ".join(
+                "%s median %.0f ms, at most %.0f" % (kind, statistics.median(ms), max(ms))
+                for kind, ms in took.items()))
 
     def cuts(self):
         with self.writing(*NAMES):
@@ -241,4 +250,4 @@ def main(scenario):
 
 
 if __name__ == "__main__":
-    main(Run.everything)
+    main(Run.quorum if sys.argv[1:] == ["quorum"] else Run.everything)

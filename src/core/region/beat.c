@@ -96,6 +96,23 @@ bool sync_peer_current(const struct region_sync *y, const struct peer *p, uint32
            p->groups[group].heads.epoch == state_table(*y->state)->epoch;
 }
 
+static int64_t covered_ms(const struct region_sync *y, const struct peer *p, uint32_t group)
+{
+    const struct peer_group *g = &p->groups[group];
+    bool covered = p->timed && shares(y, p, group) && !g->forked && !g->comparing &&
+                   state_covers(*y->state, group, &g->heads.applied);
+    return covered && p->state_ms > g->covered_ms ? p->state_ms : g->covered_ms;
+}
+
+bool sync_peer_fresh(const struct region_sync *y, const struct peer *p, uint32_t group,
+                     int64_t since_ms)
+{
+    const struct peer_group *g = &p->groups[group];
+    int64_t at_ms = covered_ms(y, p, group);
+    return p->timed && sync_peer_current(y, p, group) && !g->forked && !g->comparing && at_ms &&
+           at_ms >= since_ms;
+}
+
 /* ---- chains ---- */
 
 bool sync_chain(const struct region_sync *y, uint32_t group, uint64_t origin, uint64_t number,
@@ -169,9 +186,12 @@ enum err region_sync_heard(struct region_sync *y, struct span from, struct span 
     struct peer *p = sync_peer_find(y, from);
     if (!p)
         return ERR_OK;
-    arena_reset(&p->arena);
-    for (size_t group = 0; group <= REGION_GROUPS_MAX; group++)
+    for (uint32_t group = 0; group <= REGION_GROUPS_MAX; group++) {
+        p->groups[group].covered_ms = covered_ms(y, p, group);
         p->groups[group].told = p->groups[group].forked = p->groups[group].forked_own = false;
+    }
+    p->timed = false;
+    arena_reset(&p->arena);
     struct take in = { .rest = arena_copy(&p->arena, beat) };
     if (take_byte(&in, BEAT_FORMAT) != BEAT_FORMAT)
         return ERR_CORRUPT;
@@ -183,6 +203,17 @@ enum err region_sync_heard(struct region_sync *y, struct span from, struct span 
         hear_group(y, p, &in);
     p->heard_ms = now_ms;
     return in.bad ? ERR_CORRUPT : ERR_OK;
+}
+
+void region_sync_timed(struct region_sync *y, struct span from, int64_t state_ms,
+                       int64_t clock_base_ms)
+{
+    struct peer *p = sync_peer_find(y, from);
+    if (!p)
+        return;
+    p->timed = true;
+    p->state_ms = state_ms;
+    p->clock_base_ms = clock_base_ms;
 }
 
 /* ---- streams ---- */

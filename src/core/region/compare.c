@@ -232,6 +232,17 @@ static bool worth_a_command(const struct region_state *s, const struct compariso
                       : !entry_covered(e, &s->groups[c->group].applied);
 }
 
+/* The source's entry, or a greater one that lies under a void entry here. */
+static struct span greatest(struct region_sync *y, const struct entry *theirs, struct span bytes)
+{
+    const struct region_state *s = *y->state;
+    struct entry here = entry_find(s, theirs->space, theirs->key), buried;
+    if (!merge_buried(s, &here, &buried) || entry_compare(s, &buried, theirs) <= 0)
+        return bytes;
+    entry_encode(&buried, sync_bytes(y));
+    return buf_all(&y->bytes);
+}
+
 /* The last byte of an answer tells whether more follow. */
 static enum progress taking(struct region_sync *y, struct comparison *c)
 {
@@ -245,10 +256,12 @@ static enum progress taking(struct region_sync *y, struct comparison *c)
         if (in->bad)
             return FAILED;
         bytes.len -= in->rest.len;
-        if (c->hashes.n && !c->repair)
+        if ((c->hashes.n || c->voids) && !c->repair)
             map_set(&c->received, key_hash(y, &e), c);
         if (!e.there || !worth_a_command(*y->state, c, &e))
             continue;
+        if (c->voids && !c->repair)
+            bytes = greatest(y, &e, bytes);
         c->entries++;
         propose(y, c->repair ? REGION_DO_REPAIR : REGION_DO_ENTRY, c->repair ? c->pin->epoch : 0,
                 bytes);
@@ -276,6 +289,18 @@ static enum progress lacking(struct region_sync *y, struct comparison *c)
     return GOES_ON;
 }
 
+/* What takes the place of an entry that the source has nothing for: the value under it, unless the
+ * source has had that value and has no void entry itself. */
+static struct entry successor(struct region_sync *y, const struct entry *e)
+{
+    const struct comparison *c = y->comparison;
+    struct entry here = entry_find(*y->state, e->space, e->key), buried;
+    if (merge_buried(*y->state, &here, &buried) &&
+        (!entry_covered(&buried, &c->theirs) || map_get(&c->received, key_hash(y, e))))
+        return buried;
+    return (struct entry){ .key = e->key, .space = e->space, .time_ms = y->wall_ms };
+}
+
 static bool visit_sweep(void *context, const struct entry *e)
 {
     struct region_sync *y = context;
@@ -287,8 +312,8 @@ static bool visit_sweep(void *context, const struct entry *e)
     if (e->fate && merge_stray(s, c->group, e))
         goes = entry_find(s, e->space, e->key).fate != FATE_VALID;
     if (goes) {
-        entry_encode(&(struct entry){ .key = e->key, .space = e->space, .time_ms = y->wall_ms },
-                     sync_bytes(y));
+        struct entry next = successor(y, e);
+        entry_encode(&next, sync_bytes(y));
         c->entries++;
         propose(y, REGION_DO_ENTRY, 0, buf_all(&y->bytes));
     }

@@ -137,6 +137,27 @@ bool merge_stray(const struct region_state *s, uint32_t group, const struct entr
            table_founded(s->table, table_rule(s->table, here->key));
 }
 
+/* Of two deletions in a row the store has the first alone, so a void one must prove that it is the
+ * store's. Older ones have no stamp, and count as valid. */
+bool merge_buried(const struct region_state *s, const struct entry *here, struct entry *out)
+{
+    enum { VERSIONS_MAX = 64 };
+    const struct kv_version *kept[VERSIONS_MAX];
+    if (here->space != REGION_KEY || here->fate != FATE_REVIEW ||
+        table_same_lineage(here->origin, s->table->origin))
+        return false;
+    size_t n = kv_versions(s->kv, here->key, 0, kept, VERSIONS_MAX);
+    struct entry newest = n ? entry_of_version(s, kept[0]) : (struct entry){ 0 };
+    if (!n || newest.time_ms != here->time_ms || !span_equal(newest.author, here->author))
+        return false;
+    for (size_t i = 1; i < n && !kept[i]->tombstone; i++) {
+        *out = entry_of_version(s, kept[i]);
+        if (!out->fate)
+            return true;
+    }
+    return false;
+}
+
 static void replace(struct region_state *s, uint32_t group, const struct entry *here,
                     const struct entry *theirs, bool conflict)
 {

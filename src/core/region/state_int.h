@@ -250,6 +250,9 @@ enum err merge_entry(struct region_state *s, const struct region_command *c);
 enum err merge_end(struct region_state *s, const struct region_command *c, struct arena *arena);
 void merge_abandon(struct region_state *s, uint32_t group);
 bool merge_mends(const struct region_state *s, const struct entry *theirs);
+/* The valid value that another region's void entry has replaced, if the store still keeps it. A
+ * comparison that broke off when its source was lost leaves such entries. */
+bool merge_buried(const struct region_state *s, const struct entry *here, struct entry *out);
 bool merge_stray(const struct region_state *s, uint32_t group, const struct entry *here);
 enum err merge_repair(struct region_state *s, const struct region_command *c);
 

@@ -53,6 +53,10 @@ void region_sync_answer(struct region_sync *y, struct span from, struct span ans
 void region_beat(const struct region_state *s, struct span to, struct buf *out);
 enum err region_sync_heard(struct region_sync *y, struct span from, struct span beat,
                            int64_t now_ms) MUST_CHECK; /* ERR_CORRUPT */
+/* Right after a beat whose delay is known. It told of a state from state_ms or later, and the
+ * sender's wall clock is clock_base_ms ahead of now_ms. */
+void region_sync_timed(struct region_sync *y, struct span from, int64_t state_ms,
+                       int64_t clock_base_ms);
 void region_sync_rtt(struct region_sync *y, struct span region, int64_t rtt_ms);
 /* The connection that carries our questions to the region has closed. */
 void region_sync_lost(struct region_sync *y, struct span region);

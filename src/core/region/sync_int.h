@@ -41,6 +41,7 @@ struct peer_group {
     struct region_vector counted;
     uint64_t counted_epoch;
     struct region_vector wrote; /* the most that it has told of its own origins */
+    int64_t covered_ms;         /* all that it had then is applied here; 0: not known */
 };
 
 struct peer {
@@ -49,6 +50,8 @@ struct peer {
     bool auth, drained, trusted, clock_ahead;
     uint64_t origin, proof;
     int64_t heard_ms, rtt_ms, ask_from_ms;
+    bool timed; /* these two are known of its last beat: region_sync_timed */
+    int64_t state_ms, clock_base_ms;
     struct peer_group groups[REGION_GROUPS_MAX + 1];
 };
 
@@ -112,6 +115,9 @@ void sync_peers_follow_table(struct region_sync *y);
 void sync_peers_close(struct region_sync *y);
 /* Whether it was heard lately, in this region's epoch, and shares the group. */
 bool sync_peer_current(const struct region_sync *y, const struct peer *p, uint32_t group);
+/* Whether it can vote, and all that it had at since_ms is applied here. */
+bool sync_peer_fresh(const struct region_sync *y, const struct peer *p, uint32_t group,
+                     int64_t since_ms);
 bool sync_chain(const struct region_sync *y, uint32_t group, uint64_t origin, uint64_t number,
                 uint64_t *out);
 /* False also where the chain is not known. */

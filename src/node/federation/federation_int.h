@@ -46,6 +46,7 @@ struct regional {
     bool from_here;     /* a member of this region has forwarded it */
     struct span conflict; /* that is to be restored at the home */
     struct quorum_call *quorum;
+    struct region_need need; /* with GLOBAL_QUORUM */
     bool forwardable;
     void (*go_on)(struct call *call); /* runs it here; NULL: it has to start over */
     struct span message;              /* of a gRPC call */
@@ -110,6 +111,7 @@ void forward_end_all(struct node *n);
 
 bool quorum_wanted(const struct call *call);
 bool quorum_concerns(const struct request *r); /* it is about keys, users or roles */
+void quorum_note_need(struct regional *x, const struct request *r); /* r NULL: a REST call */
 void quorum_begin(struct regional *x);
 
 /* ---- delegate.c ---- */

@@ -1,10 +1,10 @@
-/* consistency=GLOBAL_QUORUM. Between the two rounds of node/region the request runs as one that is
+/* consistency=GLOBAL_QUORUM. When node/region says so, the request runs as one that is
  * forwarded to this very member, so its answer can be held back, whichever door makes it. */
 #include "node/federation/federation_int.h"
 
 struct quorum_call {
     struct work work;
-    struct region_quorum *rounds;
+    struct region_rounds *rounds;
 };
 
 bool quorum_wanted(const struct call *call)
@@ -21,11 +21,40 @@ bool quorum_concerns(const struct request *r)
            (r->type >= REQUEST_USER_ADD && r->type <= REQUEST_ROLE_REVOKE);
 }
 
+/* r NULL: it is about what has the home of confman/. */
+static struct region_need need_of(const struct regional *x, const struct request *r)
+{
+    const struct machine *m = &x->call->node->machine;
+    struct kv_op op = { .type = KV_OP_NONE };
+    if (!r || request_of_auth(r->type)) {
+        bool ours = !x->reads && region_place(m->regions, HOME_KEY).may == REGION_MAY;
+        return (struct region_need){ .kind = ours ? REGION_NEEDS_HOME : REGION_NEEDS_ALL };
+    }
+    if (r->type == REQUEST_RANGE)
+        op = (struct kv_op){ .type = KV_OP_RANGE, .range = r->range };
+    else if (r->type == REQUEST_PUT)
+        op = (struct kv_op){ .type = KV_OP_PUT, .put = r->put };
+    else if (r->type == REQUEST_DELETE)
+        op = (struct kv_op){ .type = KV_OP_DELETE, .del = r->del };
+    else if (r->type == REQUEST_TXN)
+        op = (struct kv_op){ .type = KV_OP_TXN, .txn = &r->txn };
+    struct region_need need = region_need_of_op(m->region, &op);
+    need.key = arena_copy(&x->call->arena, need.key);
+    return need;
+}
+
+void quorum_note_need(struct regional *x, const struct request *r)
+{
+    const struct rest_call *c = x->call->rest;
+    if (quorum_wanted(x->call) && x->groups)
+        x->need = need_of(x, r ? r : rest_uses_home(c) ? NULL : &c->request);
+}
+
 static void let_go(struct call *call)
 {
     struct quorum_call *q = call->regional->quorum;
     call->node->state.federation->n_forwarded--;
-    region_quorum_close(call->node, q->rounds);
+    region_rounds_close(call->node, q->rounds);
 }
 
 static void finish(struct regional *x)
@@ -34,13 +63,12 @@ static void finish(struct regional *x)
     work_end(x->call, &x->quorum->work);
 }
 
-static void confirmed(void *context, bool reached)
+static void conclude(struct regional *x, enum region_quorum_step step)
 {
-    struct regional *x = context;
     finish(x);
-    if (reached)
+    if (step == REGION_QUORUM_DONE)
         forward_finish(x);
-    else if (x->reads)
+    else if (x->reads || step == REGION_QUORUM_UNREACHABLE)
         call_end(x->call, ERR_QUORUM_UNREACHABLE);
     else
         regional_refuse(x->call, ERR_QUORUM_UNKNOWN, "Idempotency-Key: %.*s", TEXT(x->id_key));
@@ -50,20 +78,17 @@ static void confirmed(void *context, bool reached)
 static void ran(struct regional *x)
 {
     if (x->answer)
-        region_quorum_confirm(x->call->node, x->quorum->rounds, confirmed);
+        region_rounds_ran(x->call->node, x->quorum->rounds);
     else
-        confirmed(x, false);
+        conclude(x, REGION_QUORUM_UNKNOWN);
 }
 
-static void caught_up(void *context, bool reached)
+static void decided(void *context, enum region_quorum_step step)
 {
-    struct regional *x = context;
-    if (reached) {
-        forward_call(x, SPAN_NONE, FORWARD_LONG_MS, ran);
-        return;
-    }
-    finish(x);
-    call_end(x->call, ERR_QUORUM_UNREACHABLE);
+    if (step == REGION_QUORUM_RUN)
+        forward_call(context, SPAN_NONE, FORWARD_LONG_MS, ran);
+    else
+        conclude(context, step);
 }
 
 void quorum_begin(struct regional *x)
@@ -82,6 +107,7 @@ void quorum_begin(struct regional *x)
     }
     n->state.federation->n_forwarded++;
     x->quorum = ARENA_NEW(&call->arena, struct quorum_call);
-    x->quorum->rounds = region_quorum_open(n, t->groups[__builtin_ctz(x->groups)].id, caught_up, x);
+    x->quorum->rounds = region_rounds_open(n, t->groups[__builtin_ctz(x->groups)].id, x->need,
+                                           x->has_id && !x->reads ? x->id : NULL, decided, x);
     work_begin(call, &x->quorum->work, &ops);
 }

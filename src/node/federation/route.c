@@ -182,6 +182,7 @@ static bool rest(struct call *call, void (*go_on)(struct call *call))
         return false;
     if (shed(call))
         return true;
+    quorum_note_need(x, NULL);
     x->go_on = go_on;
     regional_wait(x, home_settled, MOVE_WAIT_MS, route);
     return true;
@@ -216,6 +217,7 @@ static bool message(struct call *call, struct request *r, struct span bytes)
     }
     if (!x->forwardable && !x->session.n && !call->bounded && x->groups && !global)
         return false;
+    quorum_note_need(x, r);
     x->message = arena_copy(&call->arena, bytes);
     x->go_on = decode_again;
     regional_wait(x, home_settled, MOVE_WAIT_MS, route);

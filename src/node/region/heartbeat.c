@@ -133,7 +133,7 @@ static struct remote *speaker(const struct region *r, const struct channel *c)
     return x;
 }
 
-static void take_clock(struct region *r, struct channel *c, const struct feed_heartbeat *h)
+static bool take_clock(struct region *r, struct channel *c, const struct feed_heartbeat *h)
 {
     int64_t now = loop_clock_us() / 1000;
     uint64_t round_trip = (uint64_t)now + 1 - h->echo_ms; /* both ends round to milliseconds */
@@ -141,9 +141,10 @@ static void take_clock(struct region *r, struct channel *c, const struct feed_he
     c->heard_ms = room_now(r);
     if (!h->echo_ms || round_trip > CLOCK_ROUND_TRIP_MS_MAX || h->clock_ms < 0 ||
         h->clock_ms > region_hlc_ms(UINT64_MAX))
-        return;
+        return false;
     c->clock_base_ms = h->clock_ms + (int64_t)round_trip / 2 - now;
     c->clock_ms = now;
+    return true;
 }
 
 /* A cluster without a table at a region's address does not speak for it: its disks were lost.
@@ -204,7 +205,7 @@ void heartbeat_take(struct region *r, struct channel *c, const struct feed_heart
     if (c->member)
         take_from_member(r, c, h);
     c->drills = h->drills;
-    take_clock(r, c, h);
+    bool timed = take_clock(r, c, h);
     c->origin = h->origin;
     c->fault = h->fault;
     c->delay_ms = delay < REGION_NEVER_MS ? (int64_t)delay : 0;
@@ -219,6 +220,9 @@ void heartbeat_take(struct region *r, struct channel *c, const struct feed_heart
             snprintf(c->remote->error, sizeof(c->remote->error), "a drill is under way");
     } else if (x) {
         take_from_region(r, c, x, h);
+        if (timed && c->current && h->beat.len)
+            region_sync_timed(r->sync, x->name, room_now(r) - (int64_t)h->age_ms - c->delay_ms,
+                              c->clock_base_ms);
     }
 }
 

@@ -2,7 +2,8 @@
  *
  * Records wait here, within the credit, until all that their writer had seen is in the log before
  * them. The state machine judges each again; if it refuses one, all streams begin again at the
- * vectors. A stream comes from its own region or a hub, else from whoever has more of it. */
+ * vectors. core/region/relay.h says where each stream comes from. */
+#include "core/region/relay.h"
 #include "node/region/region_int.h"
 
 enum {
@@ -11,9 +12,6 @@ enum {
     CREDIT_BYTES_ALL = 64 << 20,
     LOGGED_MAX = 4096, /* records between proposal and apply, so that clients keep their room */
     LOGGED_BYTES_MAX = 8 << 20,
-    RELAY_AFTER_MS = 1000, /* of waiting for records that a third region has */
-    RELAY_MS = 3000,       /* then the stream stays there at least so long */
-    AGAIN_MS = 1000,       /* after a source could not continue */
 };
 
 struct intake {
@@ -25,7 +23,7 @@ struct intake {
     size_t head;
     uint64_t logged, received, chain; /* chain: after the last one received */
     int64_t credit, granted;          /* in all; what the source may still send */
-    int64_t wanting_ms, stay_ms;
+    struct region_relay relay;
     enum alarm_kind trouble;
     uint64_t trouble_number; /* the kind, epoch or stamp that it waits for */
 };
@@ -61,66 +59,37 @@ static void take_from(struct region *r, struct intake *in, struct remote *x)
     in->granted = in->credit - (int64_t)queued(in).len;
     in->source = in->granted > 0 ? x : NULL;
     in->id = ++r->last_id;
-    in->wanting_ms = 0;
     send_subscribe(r, in, in->granted);
-}
-
-static bool usable(const struct region *r, const struct intake *in, const struct remote *x)
-{
-    return x && x->channel.current && region_sync_takes(r->sync, x->name, in->group);
-}
-
-static struct remote *preferred(const struct region *r, const struct intake *in)
-{
-    const struct region_table *t = room_table(r);
-    for (const char *at = r->n->params.region_hubs; *at; at += strspn(at, ", ")) {
-        struct span name = span_of(at, strcspn(at, ", "));
-        struct remote *hub = remote_find(r, name);
-        if (span_equal(name, room_self(r)))
-            break;
-        if (usable(r, in, hub) && remote_heard(r, hub))
-            return hub;
-        at += name.len;
-    }
-    int place = region_find_origin(t, in->origin);
-    struct remote *x = place < 0 ? NULL : remote_find(r, t->regions[place].name);
-    return usable(r, in, x) ? x : NULL;
-}
-
-/* Apart from the present source, the region that has most of what has not arrived. */
-static struct remote *furthest(const struct region *r, const struct intake *in)
-{
-    struct remote *best = NULL;
-    uint64_t most = in->received;
-    for (size_t i = 0; i < r->remotes.n; i++) {
-        struct remote *x = r->remotes.items[i];
-        uint64_t has = remote_has(x, in->group, in->origin);
-        if (has > most && x != in->source && usable(r, in, x) && remote_heard(r, x)) {
-            best = x;
-            most = has;
-        }
-    }
-    return best;
 }
 
 static void choose_source(struct region *r, struct intake *in)
 {
-    int64_t now = room_now(r);
-    if (!usable(r, in, in->source) || in->received >= in->last)
-        take_from(r, in, NULL);
-    if (now < in->stay_ms || in->received >= in->last)
-        return;
-    struct remote *first = preferred(r, in), *other = furthest(r, in);
-    if (!other || queued(in).len || (in->source && line_receiving(in->source->channel.line)))
-        in->wanting_ms = 0;
-    else if (!in->wanting_ms)
-        in->wanting_ms = now;
-    if (in->wanting_ms && now - in->wanting_ms >= RELAY_AFTER_MS) {
-        take_from(r, in, other);
-        in->stay_ms = now + RELAY_MS;
-    } else if (first || !in->source) {
-        take_from(r, in, first ? first : other);
+    const struct region_table *t = room_table(r);
+    struct region_offer offers[REGIONS_MAX];
+    struct remote *remotes[REGIONS_MAX];
+    int writer = region_find_origin(t, in->origin);
+    struct region_choice c = {
+        .hubs = r->n->params.region_hubs,
+        .self = room_self(r),
+        .writer = writer < 0 ? SPAN_NONE : t->regions[writer].name,
+        .offers = offers,
+        .source = -1,
+        .received = in->received,
+        .last = in->last,
+        .busy = queued(in).len || (in->source && line_receiving(in->source->channel.line)),
+    };
+    for (size_t i = 0; i < t->n_regions; i++) {
+        struct remote *x = remote_find(r, t->regions[i].name);
+        if (!x)
+            continue;
+        bool usable = x->channel.current && region_sync_takes(r->sync, x->name, in->group);
+        c.source = x == in->source ? c.n : c.source;
+        remotes[c.n] = x;
+        offers[c.n++] = (struct region_offer){ x->name, remote_has(x, in->group, in->origin),
+                                               usable, remote_heard(r, x) };
     }
+    int chosen = region_relay_choose(&in->relay, &c, room_now(r));
+    take_from(r, in, chosen < 0 ? NULL : remotes[chosen]);
 }
 
 void intakes_lost(struct region *r, const struct remote *x)
@@ -204,7 +173,7 @@ void intake_gone(struct region *r, struct remote *x, uint64_t id)
     if (!in)
         return;
     take_from(r, in, NULL);
-    in->stay_ms = room_now(r) + AGAIN_MS;
+    region_relay_gone(&in->relay, room_now(r));
     region_sync_gone(r->sync, x->name, in->group);
     r->sync_due = true;
 }
@@ -225,7 +194,7 @@ void intake_batch(struct region *r, struct remote *x, const struct feed_batch *b
         return;
     }
     in->granted -= (int64_t)records.len;
-    in->wanting_ms = 0;
+    region_relay_arrived(&in->relay);
     for (; feed_record_take(&records, &record); in->received++) {
         buf_u64(&in->queue, in->chain);
         feed_record_put(record, &in->queue);

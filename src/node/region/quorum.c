@@ -1,30 +1,15 @@
-/* The two rounds of a request at a majority of regions (Attiya, Bar-Noy and Dolev's register).
- *
- * First this member learns what a majority has, and waits until that is applied here. After the
- * request has run, it waits until a majority has all that is applied here. Both rounds compare
- * chain hashes too, because a disk that was set back has other records under the same numbers. */
+/* Carries the polls and votes of requests with GLOBAL_QUORUM, and gives each request its turn. */
 #include "node/region/region_int.h"
-#include "base/take.h"
 
-enum { POLLS_MAX = 10000 }; /* of other regions that wait here */
-
-struct ballot {
-    uint64_t channel; /* on which it was asked in this round */
-    struct span heads;
-    bool answered, counts;
+enum {
+    POLLS_MAX = 10000, /* of other regions that wait here */
+    LINGER_MS = 2,
 };
 
-struct region_quorum {
-    struct arena arena;
-    uint64_t id, epoch;
-    uint32_t group;
-    bool confirms;
-    struct span heads; /* that a majority is to have */
-    int64_t deadline_ms;
-    struct ballot ballots[REGIONS_MAX]; /* by place in the table of that epoch */
-    region_decided *done;               /* NULL: no round is under way */
+struct region_rounds {
+    struct region_quorum *quorum;
+    region_decided *next; /* NULL: it is closed */
     void *context;
-    bool closed;
 };
 
 /* Another region's question. */
@@ -36,134 +21,77 @@ struct poll {
     int64_t deadline_ms;
 };
 
-/* ---- heads: origin, number and chain hash of the last record of each stream ---- */
-
-static struct span own_heads(struct region *r, uint32_t group)
-{
-    const struct region_vector *v = region_applied(r->n->machine.region, group);
-    buf_reset(&r->scratch);
-    for (size_t i = 0; i < v->n; i++) {
-        buf_u64(&r->scratch, v->items[i].origin);
-        buf_varint(&r->scratch, v->items[i].number);
-        buf_u64(&r->scratch, region_chain_at(r->n->machine.region, group, v->items[i].origin));
-    }
-    return buf_all(&r->scratch);
-}
-
-static bool may_vote(const struct region *r, uint32_t group)
-{
-    const struct machine *m = &r->n->machine;
-    return room_table(r) && region_in_group(room_table(r), room_self(r), group) &&
-           !regions_renewing(m->regions) && !regions_joining(m->regions, group) &&
-           !region_comparing(m->region, group);
-}
-
-static bool has_heads(struct region *r, uint32_t group, struct span heads)
-{
-    for (struct take in = { .rest = heads }; in.rest.len;) {
-        struct region_dot dot = { .origin = take_id(&in) };
-        dot.number = take_number(&in);
-        uint64_t chain = take_id(&in), own;
-        if (in.bad || room_applied(r, group, dot.origin) < dot.number ||
-            (outbox_chain(&r->outbox, r->n->machine.region, group, dot, &own) && own && chain &&
-             own != chain))
-            return false;
-    }
-    return true;
-}
-
 /* ---- asking ---- */
 
-static void begin_round(struct region *r, struct region_quorum *q, region_decided *done)
+static uint64_t line_to(void *context, struct span region)
 {
-    q->id = ++r->last_id;
-    q->done = done;
-    q->deadline_ms = room_now(r) + REGION_QUORUM_MS;
-    room_wake(r, 0);
+    const struct remote *x = remote_find(context, region);
+    return x && x->channel.current ? x->channel.id : 0;
 }
 
-struct region_quorum *region_quorum_open(struct node *n, uint32_t group, region_decided *done,
+static void send_poll(void *context, struct span region, const struct region_poll *p)
+{
+    struct feed_poll f = { p->id, p->epoch, p->group, p->heads };
+    channel_post(context, &remote_find(context, region)->channel,
+                 &(struct feed_frame){ FEED_POLL, .poll = f });
+}
+
+struct region_rounds *region_rounds_open(struct node *n, uint32_t group, struct region_need need,
+                                         const uint8_t *request, region_decided *next,
                                          void *context)
 {
     struct region *r = n->state.region;
-    struct region_quorum *q = mem_alloc(&n->alloc, sizeof(*q));
-    *q = (struct region_quorum){ .group = group, .context = context };
-    arena_open_small(&q->arena, &n->alloc);
+    struct region_voters voters = { r, line_to, send_poll, &r->last_id };
+    struct region_rounds *q = mem_alloc(&n->alloc, sizeof(*q));
+    *q = (struct region_rounds){
+        region_quorum_open(r->sync, &voters, group, need, request, room_now(r)), next, context
+    };
     VEC_PUSH(&r->quorums, &n->alloc, q);
-    begin_round(r, q, done);
+    room_wake(r, 0);
     return q;
 }
 
-void region_quorum_confirm(struct node *n, struct region_quorum *q, region_decided *done)
+void region_rounds_ran(struct node *n, struct region_rounds *q)
 {
-    struct region *r = n->state.region;
-    q->confirms = true;
-    q->heads = arena_copy(&q->arena, own_heads(r, q->group));
-    for (struct ballot *b = q->ballots; b < q->ballots + REGIONS_MAX; b++)
-        *b = (struct ballot){ .counts = b->answered && span_equal(b->heads, q->heads) };
-    begin_round(r, q, done);
-    if (transfer_loading(n) || !may_vote(r, q->group)) /* the heads do not tell what is here */
-        q->deadline_ms = 0;
+    region_quorum_ran(q->quorum, !transfer_loading(n), room_now(n->state.region));
+    room_wake(n->state.region, 0);
 }
 
-void region_quorum_close(struct node *n, struct region_quorum *q)
+void region_rounds_close(struct node *n, struct region_rounds *q)
 {
-    q->closed = true;
+    q->next = NULL;
     room_wake(n->state.region, 0);
 }
 
 void quorum_voted(struct region *r, const struct remote *x, const struct feed_vote *v)
 {
-    int place = room_table(r) ? region_find(room_table(r), x->name) : -1;
-    for (size_t i = 0; place >= 0 && i < r->quorums.n; i++) {
-        struct region_quorum *q = r->quorums.items[i];
-        struct ballot *b = &q->ballots[place];
-        if (q->id != v->id || b->channel != x->channel.id || b->answered)
-            continue;
-        b->answered = true;
-        b->heads = arena_copy(&q->arena, v->heads);
-    }
+    for (size_t i = 0; !transfer_loading(r->n) && i < r->quorums.n; i++)
+        region_quorum_voted(r->quorums.items[i]->quorum, x->name, v->id, v->heads);
 }
 
-static bool counts(struct region *r, struct region_quorum *q, struct ballot *b, struct remote *x)
+static struct region_moment moment(const struct region *r)
 {
-    if (b->answered && !b->counts)
-        b->counts = q->confirms || has_heads(r, q->group, b->heads);
-    if (!b->answered && !b->counts && x && x->channel.current && b->channel != x->channel.id) {
-        struct feed_poll p = { q->id, q->epoch, q->group, q->heads };
-        b->channel = x->channel.id;
-        channel_post(r, &x->channel, &(struct feed_frame){ FEED_POLL, .poll = p });
-    }
-    return b->counts;
+    struct region_moment at = { room_now(r), loop_wall_ms(r->n->loop), 0 };
+    const struct channel *c = r->leader ? &r->leader->channel : NULL;
+    if (replica_leads(r->n))
+        at.leader_wall_ms = at.wall_ms;
+    else if (c && c->up && c->clock_ms && at.now_ms - c->clock_ms <= REGION_FRESH_MS)
+        at.leader_wall_ms = at.now_ms + c->clock_base_ms;
+    return at;
 }
 
-enum tally { TALLY_OPEN, TALLY_REACHED, TALLY_FAILED };
-
-static enum tally tally(struct region *r, struct region_quorum *q)
+static void step(struct region *r, struct region_rounds *q)
 {
-    const struct region_table *t = room_table(r);
-    size_t all = 0, possible = 0, votes = 0;
-    if (room_now(r) >= q->deadline_ms)
-        return TALLY_FAILED;
-    if (!may_vote(r, q->group))
-        return TALLY_OPEN;
-    if (q->epoch != t->epoch) {
-        q->epoch = t->epoch;
-        q->id = ++r->last_id;
-        memset(q->ballots, 0, sizeof(q->ballots));
-    }
-    for (size_t i = 0; i < t->n_regions; i++) {
-        struct span name = t->regions[i].name;
-        if (!region_in_group(t, name, q->group))
-            continue;
-        all++;
-        possible += region_silent_ms(r->n, name) <= REGION_AWAY_MS;
-        votes +=
-            span_equal(name, room_self(r)) || counts(r, q, &q->ballots[i], remote_find(r, name));
-    }
-    if (votes > all / 2 && has_heads(r, q->group, q->heads))
-        return TALLY_REACHED;
-    return q->confirms || possible > all / 2 ? TALLY_OPEN : TALLY_FAILED;
+    enum region_quorum_step next = region_quorum_step(q->quorum, moment(r));
+    bool failed = next == REGION_QUORUM_UNREACHABLE || next == REGION_QUORUM_UNKNOWN;
+    r->n->metrics.region_quorums_failed += failed;
+    r->n->metrics.region_quorums_early +=
+        next == REGION_QUORUM_RUN && region_quorum_early(q->quorum);
+    r->refused += failed;
+    if (next == REGION_QUORUM_LINGER)
+        room_wake(r, LINGER_MS);
+    else if (next != REGION_QUORUM_WAIT)
+        q->next(q->context, next);
 }
 
 /* ---- answering ---- */
@@ -201,12 +129,12 @@ static bool poll_is_over(struct region *r, const struct poll *p)
     struct channel *c = channel_with_id(r, p->channel);
     if (!c || room_now(r) >= p->deadline_ms)
         return true;
-    if (!may_vote(r, p->group) || room_table(r)->epoch != p->epoch || !channel_trusted(r, c) ||
-        !region_in_group(room_table(r), span_text(c->name), p->group) ||
-        !has_heads(r, p->group, buf_all(&p->heads)))
+    struct region_poll asked = { p->id, p->epoch, p->group, buf_all(&p->heads) };
+    buf_reset(&r->scratch);
+    if (!channel_trusted(r, c) ||
+        !region_quorum_vote(r->sync, span_text(c->name), &asked, &r->scratch))
         return false;
-    channel_post(r, c,
-                 &(struct feed_frame){ FEED_VOTE, .vote = { p->id, own_heads(r, p->group) } });
+    channel_post(r, c, &(struct feed_frame){ FEED_VOTE, .vote = { p->id, buf_all(&r->scratch) } });
     return true;
 }
 
@@ -222,9 +150,9 @@ static void poll_free(struct region *r, size_t at)
 
 static void quorum_free(struct region *r, size_t at)
 {
-    struct region_quorum *q = r->quorums.items[at];
+    struct region_rounds *q = r->quorums.items[at];
     r->quorums.items[at] = r->quorums.items[--r->quorums.n];
-    arena_close(&q->arena);
+    region_quorum_close(q->quorum);
     mem_free(&r->n->alloc, q, sizeof(*q));
 }
 
@@ -234,16 +162,10 @@ void quorums_work(struct region *r)
         if (!r->polls.items[i]->reader.ticket.waiting && poll_is_over(r, r->polls.items[i]))
             poll_free(r, i);
     for (size_t i = r->quorums.n; i-- > 0;) {
-        struct region_quorum *q = r->quorums.items[i];
-        region_decided *done = q->closed ? NULL : q->done;
-        enum tally result = done ? tally(r, q) : TALLY_OPEN;
-        if (result != TALLY_OPEN) {
-            q->done = NULL;
-            r->n->metrics.region_quorums_failed += result == TALLY_FAILED;
-            r->refused += result == TALLY_FAILED;
-            done(q->context, result == TALLY_REACHED);
-        }
-        if (q->closed)
+        struct region_rounds *q = r->quorums.items[i];
+        if (q->next)
+            step(r, q);
+        if (!q->next)
             quorum_free(r, i);
     }
 }

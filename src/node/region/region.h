@@ -10,6 +10,7 @@
 #include <stdbool.h>
 #include <stdint.h>
 #include "base/arena.h"
+#include "core/region/quorum.h"
 #include "core/region/region.h"
 #include "core/region/table.h"
 #include "link/region/region.h"
@@ -50,15 +51,15 @@ const char *region_health_name(enum region_health health);
 
 /* ---- a majority of a group's regions, on any member ---- */
 
-enum { REGION_QUORUM_MS = 5000 };                         /* for each round */
-typedef void region_decided(void *context, bool reached); /* never from inside these calls */
-struct region_quorum;
-/* Waits until all that a majority has now is applied here. */
-struct region_quorum *region_quorum_open(struct node *n, uint32_t group, region_decided *done,
+/* Drives core/region/quorum.h. next hears of RUN, DONE, UNREACHABLE and UNKNOWN, never from inside
+ * these calls. */
+typedef void region_decided(void *context, enum region_quorum_step step);
+struct region_rounds;
+struct region_rounds *region_rounds_open(struct node *n, uint32_t group, struct region_need need,
+                                         const uint8_t *request, region_decided *next,
                                          void *context);
-/* After that: waits until a majority has all that is applied here now. */
-void region_quorum_confirm(struct node *n, struct region_quorum *q, region_decided *done);
-void region_quorum_close(struct node *n, struct region_quorum *q);
+void region_rounds_ran(struct node *n, struct region_rounds *q);
+void region_rounds_close(struct node *n, struct region_rounds *q);
 
 /* ---- forwarded requests, on any member ---- */
 

@@ -144,7 +144,7 @@ struct region {
     VEC(struct region_forwarding *) forwardings; /* by id */
     VEC(struct region_running *) tasks;
     VEC(struct region_inquiry *) inquiries;
-    VEC(struct region_quorum *) quorums;
+    VEC(struct region_rounds *) quorums;
     VEC(struct poll *) polls;
     struct verdict verdict;
     uint8_t fault;

@@ -76,13 +76,14 @@ static enum spool_read send_batch(struct region *r, struct channel *c, struct su
     return SPOOL_HERE;
 }
 
-/* The first record after a pause goes at once. False: the next record is not kept. */
+/* The first record after a pause goes at once, and so do all while a request waits for a majority.
+ * False: the next record is not kept. */
 static bool serve(struct region *r, struct channel *c, struct supply *s)
 {
     uint64_t last = room_applied(r, s->group, s->origin);
     if (last <= s->sent || s->credit <= 0)
         return true;
-    if (last - s->sent < BATCH_RECORDS && room_now(r) < s->sent_ms + BATCH_MS) {
+    if (last - s->sent < BATCH_RECORDS && room_now(r) < s->sent_ms + BATCH_MS && !r->quorums.n) {
         room_wake(r, s->sent_ms + BATCH_MS - room_now(r));
         return true;
     }

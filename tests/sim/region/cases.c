@@ -3,11 +3,6 @@
 #include <stdio.h>
 #include "sim.h"
 
-#define HOLDS(x) MUST(x, "expected")
-#define UNTIL(x)                                                                                   \
-    for (int ticks = 0; !(x); run(TICK_MS))                                                        \
-    MUST(ticks++ < 600, #x)
-
 static uint64_t origin(int i)
 {
     return regions_origin(site_table(i));
@@ -219,7 +214,7 @@ static void old_origin_after_expulsion(void)
 static void tombstones_full(void)
 {
     world.settings = (struct region_settings){ .tombstones_max = 10, .expel_after_ms = 6000 };
-    for (int i = 0; i < SITES; i++) {
+    for (int i = 0; i < world.n_sites; i++) {
         site_elect(i);
     }
     all_have_k(3);
@@ -765,10 +760,6 @@ static void expelled_replacement(void)
     HOLDS(region_counts(site_state(C)).conflicts == 1); /* the addition, and no removal */
 }
 
-#define CASE(name)                                                                                 \
-    {                                                                                              \
-#name, name                                                                                \
-    }
 const struct directed directed[] = {
     CASE(one_revision),
     CASE(tombstones_travel),

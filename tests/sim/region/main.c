@@ -7,11 +7,12 @@
 
 enum { FAILURES_MAX = 8 };
 static int passed, failed;
+static const struct directed *cases;
 
 static void run_case(void *index)
 {
     world_open(1, (struct region_settings){ 0 });
-    directed[*(uint64_t *)index].run();
+    cases[*(uint64_t *)index].run();
     settle();
     check_end();
     world_close();
@@ -33,10 +34,18 @@ static void attempt(void (*what)(void *), uint64_t n)
     }
     failed++;
     if (what == run_case)
-        printf("case %s: %s\n", directed[n].name, caught.what);
+        printf("case %s: %s\n", cases[n].name, caught.what);
     else
         printf("seed %llu: %s\n", (unsigned long long)n, caught.what);
     fflush(stdout);
+}
+
+static void attempt_cases(const struct directed *table, const char *only)
+{
+    cases = table;
+    for (uint64_t i = 0; cases[i].name; i++)
+        if (!only || !strcmp(only, cases[i].name))
+            attempt(run_case, i);
 }
 
 int main(int argc, char **argv)
@@ -59,9 +68,8 @@ int main(int argc, char **argv)
             return 2;
         }
     }
-    for (uint64_t i = 0; directed[i].name; i++)
-        if (!only || !strcmp(only, directed[i].name))
-            attempt(run_case, i);
+    attempt_cases(directed, only);
+    attempt_cases(directed_quorum, only);
     if (failed) /* a directed case is the better place to start */
         seeds = 0;
     for (uint64_t seed = first; seed < first + seeds && failed < FAILURES_MAX; seed++)

@@ -102,6 +102,7 @@ int transact(int i, const char *const *keys, int n)
     int64_t revision = kv_revision(world.sites[i].machine.kv);
     struct reply reply =
         site_request(i, (struct request){ .type = REQUEST_TXN,
+                                          .id = world.request,
                                           .author = span_text(name),
                                           .txn = { .success = ops, .n_success = (size_t)n } });
     return reply.revision == revision ? -1 : world.n_writes++;
@@ -166,7 +167,7 @@ void oracle_joined(int i, uint32_t group)
             set_add(&s->disk.known, w);
 }
 
-static bool greater(const struct write *a, const struct write *b)
+bool write_greater(const struct write *a, const struct write *b)
 {
     return a->turn != b->turn ? a->turn > b->turn
            : a->hlc != b->hlc ? a->hlc > b->hlc
@@ -185,7 +186,7 @@ static void check_values(int i)
         if (w->number > region_vector_at(region_applied(site_state(i), w->group), w->origin))
             continue;
         for (int j = 0; j < w->n; j++)
-            if (!best[w->keys[j]] || greater(w, best[w->keys[j]]))
+            if (!best[w->keys[j]] || write_greater(w, best[w->keys[j]]))
                 best[w->keys[j]] = w;
     }
     for (int k = 0; k < world.n_keys; k++) {
@@ -198,7 +199,7 @@ static void check_values(int i)
 
 void oracle_step(void)
 {
-    for (int i = 0; i < SITES && !world.branched; i++) {
+    for (int i = 0; i < world.n_sites && !world.branched; i++) {
         check_values(i);
         if (world.typed)
             types_check(i);
@@ -243,7 +244,7 @@ void oracle_disk_lost(int i, const struct write_set *left)
     for (int w = 0; w < world.n_writes; w++) {
         struct write *write = &world.writes[w];
         bool kept = set_has(left, w);
-        for (int j = 0; j < SITES; j++) {
+        for (int j = 0; j < world.n_sites; j++) {
             kept =
                 kept || (j != i && world.sites[j].alive && set_has(&world.sites[j].disk.known, w));
         }
@@ -271,16 +272,16 @@ static bool pair_at_rest(int i, int j, uint32_t group)
 static bool all_pairs(bool (*holds)(int i, int j, uint32_t group))
 {
     for (uint32_t group = 1; group <= GROUPS; group++)
-        for (int i = 0; i < SITES * SITES; i++)
-            if (site_in(i / SITES, group) && site_in(i % SITES, group) &&
-                !holds(i / SITES, i % SITES, group))
+        for (int i = 0; i < world.n_sites * world.n_sites; i++)
+            if (site_in(i / world.n_sites, group) && site_in(i % world.n_sites, group) &&
+                !holds(i / world.n_sites, i % world.n_sites, group))
                 return false;
     return true;
 }
 
 bool at_rest(void)
 {
-    for (int i = 0; i < SITES; i++) {
+    for (int i = 0; i < world.n_sites; i++) {
         if (world.sites[i].alive &&
             (regions_proposed(site_table(i)) || regions_out(site_table(i)) == REGION_END_EXPELLED))
             return false;
@@ -348,7 +349,7 @@ void settle(void)
     run(1000);
     for (int rounds = 0; rounds < 200 && !at_rest(); rounds++)
         run(500);
-    for (int i = 0; i < SITES; i++) {
+    for (int i = 0; i < world.n_sites; i++) {
         trace_site(i);
     }
     MUST(at_rest(), "P2, P8, P16");
@@ -359,7 +360,7 @@ static bool accounted_for(int index, int op, const struct write_set *conflicts)
     const struct write *w = &world.writes[index];
     int key = w->keys[op];
     bool anybody = false;
-    for (int i = 0; i < SITES; i++) {
+    for (int i = 0; i < world.n_sites; i++) {
         anybody = anybody || site_in(i, w->group);
         if (site_in(i, w->group) && shown(i, world.keys[key]) == (w->deletes[op] ? -1 : index))
             return true;
@@ -381,7 +382,8 @@ void check_end(void)
 {
     struct write_set conflicts[KEYS_MAX] = { 0 };
     MUST(data_equal(), "P1, P11");
-    for (int i = 0; i < SITES; i++) {
+    quorum_check_end();
+    for (int i = 0; i < world.n_sites; i++) {
         if (world.sites[i].alive)
             conflicts_of(i, NULL, conflicts);
     }

@@ -1,5 +1,6 @@
 /* Random runs. Every seed has cuts, slow streams, skewed clocks, emptied outboxes, new leaders,
- * checkpoints, moving homes and joining regions; most have one disaster besides. */
+ * checkpoints, moving homes and joining regions; most have one disaster besides, and clients
+ * with GLOBAL_QUORUM. Every fifth has seven or eight regions with two hubs. */
 #include "sim.h"
 
 enum { TICKS = 150 };
@@ -14,6 +15,18 @@ enum disaster {
     LEAVE,
     DISASTERS
 };
+
+enum clocks { ALL_JUMP, ONE_JUMPS, ALL_ARE_OFF, CLOCK_KINDS };
+static unsigned jumping; /* the sites whose clocks jump, as bits */
+
+static void set_clocks(enum clocks clocks, int n)
+{
+    world.wild_clocks = clocks == ALL_JUMP;
+    jumping = clocks == ALL_JUMP ? ~0U : clocks == ONE_JUMPS ? 1U << pick(n) : 0;
+    for (int i = 0; clocks == ALL_ARE_OFF && i < world.n_sites; i++)
+        world.sites[i].skew_ms = pick(2) ? pick(30) : pick(1800) - 900;
+    run(1000);
+}
 
 static void write_something(int i)
 {
@@ -38,7 +51,7 @@ static void change_auth(int i)
     r.auth =
         (struct auth_request){ .user = SPAN("u"),
                                .role = SPAN("r"),
-                               .hash = site_name(pick(SITES)),
+                               .hash = site_name(pick(world.n_sites)),
                                .has_permission = true,
                                .permission = { pick(AUTH_RIGHTS), site_name(pick(2)), SPAN_NONE } };
     site_request(i, r);
@@ -48,6 +61,7 @@ static void compact(int i)
 {
     struct request r = { .type = REQUEST_COMPACT };
     r.compact.revision = kv_revision(world.sites[i].machine.kv);
+    world.compacted_ahead = world.compacted_ahead || region_comparing(site_state(i), 1);
     r.compact.keep_versions = pick(4);
     site_request(i, r);
 }
@@ -67,7 +81,7 @@ static void network_fault(int i, int j)
         heal();
     else if (dice == 6)
         mend(i, j);
-    for (int from = 0; dice > 6 && from < SITES; from++)
+    for (int from = 0; dice > 6 && from < world.n_sites; from++)
         world.links[from][i].slow = pick(3) > 0;
 }
 
@@ -82,8 +96,10 @@ static void site_fault(int i, int j)
         site_checkpoint(i);
     else if (dice == 5)
         compact(i);
-    else if (dice < 8)
+    else if (dice < 8 && jumping >> i & 1)
         world.sites[i].skew_ms = pick(2) ? 0 : pick(3000) - 2000;
+    else if (dice < 8)
+        heal();
     else if (dice < 10)
         move_home(i, pick(2) ? "h/" : "confman/", pick(3) ? j : i);
     else if (dice == 10)
@@ -102,7 +118,7 @@ static void strike(enum disaster disaster, int victim)
         site_command(victim, (struct region_command){ .kind = REGION_DO_DRAIN, .flag = true });
     if (disaster != RESTAMP)
         return;
-    world.branched = true;
+    world.branched = world.restamped = world.wild_clocks = true;
     world.sites[victim].skew_ms = 3600000;
     for (int i = 0; i < 5; i++)
         write_something(victim);
@@ -133,11 +149,14 @@ static void respond(enum disaster disaster, int victim, int i)
 
 static void one_tick(void)
 {
-    int i = pick(SITES), j = pick(SITES), writer = pick(SITES);
+    int i = pick(world.n_sites), j = pick(world.n_sites), writer = pick(world.n_sites);
+    int asker = pick(world.n_sites);
     if (site_in(writer, 1))
         (pick(6) ? write_something : change_auth)(writer);
     if (world.typed && site_in(j, 1))
         typed_random(j);
+    if (site_in(asker, 1))
+        quorum_random(asker);
     if (!pick(5))
         network_fault(i, j);
     if (!pick(3) && site_in(i, 1))
@@ -148,8 +167,11 @@ static void one_tick(void)
 static void recover(enum disaster disaster, int victim)
 {
     heal();
+    run(2000);
+    for (int i = 0; i < world.n_sites; i++)
+        quorum_abort(i);
     for (int round = 0; round < 100 && (!round || !at_rest()); round++) {
-        for (int i = 0; i < SITES; i++) {
+        for (int i = 0; i < world.n_sites; i++) {
             world.sites[i].skew_ms = 0;
             respond(disaster, victim, i);
         }
@@ -164,9 +186,13 @@ bool random_run(uint64_t seed)
     world_open(seed,
                (struct region_settings){ .answer_bytes = seed % 3 ? 0 : 100,
                                          .repair_ms = disaster == NONE_WITH_REPAIRS ? 3000 : 0 });
-    int n = 3 + pick(2), victim = pick(n), backup = pick(TICKS / 2), at = backup + pick(TICKS / 2);
+    if (seed % 5 == 0)
+        world_grow("a,b");
+    int n = (world.hubs ? 7 : 3) + pick(2), victim = pick(n), backup = pick(TICKS / 2),
+        at = backup + pick(TICKS / 2);
     world.typed = seed / DISASTERS % 2;
     federate(n);
+    set_clocks(seed / DISASTERS / 2 % CLOCK_KINDS, n);
     world.jitter = true;
     for (int tick = 0; tick < TICKS; tick++) {
         if (tick == backup)
@@ -174,14 +200,14 @@ bool random_run(uint64_t seed)
         if (tick == at)
             strike(disaster, victim);
         if (tick >= at && !pick(5))
-            respond(disaster, victim, pick(SITES));
+            respond(disaster, victim, pick(world.n_sites));
         one_tick();
     }
     recover(disaster, victim);
     /* A lost disk can break a promise that tombstones were dropped on, and an expulsion can leave
      * every region with void entries. The next periodic repair mends that. */
     bool repairs = disaster >= SET_BACK && disaster <= KILL && !data_equal();
-    for (int i = 0; repairs && i < SITES; i++)
+    for (int i = 0; repairs && i < world.n_sites; i++)
         region_sync_repair(world.sites[i].sync, SPAN_NONE);
     if (repairs)
         settle();

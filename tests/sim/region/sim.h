@@ -5,10 +5,13 @@
 #include "base/prng.h"
 #include "base/vec.h"
 #include "core/machine/machine.h"
+#include "core/region/quorum.h"
+#include "core/region/relay.h"
 #include "core/region/sync.h"
 #include "core/region/table.h"
 
-enum { A, B, C, D, E, SITES };
+enum { A, B, C, D, E, SITES = 8 }; /* a world without hubs has five */
+enum { CLIENTS_MAX = 160, QUORUM_KEYS = 3, STREAMS_MAX = 64 };
 enum { TICK_MS = 100, WRITES_MAX = 512, KEYS_MAX = 64, GROUPS = 2, OPS_MAX = 3 };
 
 struct write_set {
@@ -39,21 +42,46 @@ struct stream {
 };
 
 struct disk {
-    struct stream streams[64];
+    struct stream streams[STREAMS_MAX];
     size_t n_streams;
     struct write_set known;
     int mirror[KEYS_MAX]; /* what its watch has told: index of the write + 1; 0: absent */
 };
 
 struct message {
-    enum { WORD, BEAT, QUESTION, ANSWER, COMMAND, SYNC_COMMAND } kind;
+    enum { WORD, BEAT, QUESTION, ANSWER, COMMAND, SYNC_COMMAND, POLL, VOTE } kind;
     int64_t due_ms;
     struct span bytes;
+    int64_t sent_ms, clock_base_ms;
+    struct region_poll poll;
 };
 
 struct queue {
     VEC(struct message) list;
     size_t at;
+};
+
+/* Where a leader takes a stream from, in a world with hubs. */
+struct subscription {
+    uint32_t group;
+    uint64_t origin;
+    struct region_relay relay;
+    int source; /* -1: nowhere */
+};
+
+/* A request with GLOBAL_QUORUM. */
+struct client {
+    bool reads, whole;            /* whole: it rests on all of the group, as a list does */
+    int64_t pause_ms;             /* between the decision to run it and the run */
+    int64_t step_ms;              /* of its region's clock, just then */
+    struct region_quorum *quorum; /* NULL: it has ended */
+    enum region_quorum_step outcome;
+    int site;
+    const char *text; /* the key; "-key" deletes */
+    uint8_t id[REGION_REQUEST_BYTES];
+    int write, saw, floor; /* floor: the newest write that an answer had told of when it began */
+    int64_t run_at_ms;
+    bool refused;
 };
 
 struct site {
@@ -64,6 +92,8 @@ struct site {
     struct queue log;
     struct disk disk, backup_disk;
     struct span backup;
+    struct subscription subscriptions[STREAMS_MAX];
+    int n_subscriptions;
     uint64_t cluster, jumps;
     int64_t skew_ms, member_skew_ms;
     int source;
@@ -71,10 +101,13 @@ struct site {
 };
 
 struct link {
-    struct queue queue;
+    struct queue queue, polls; /* polls: that have arrived, and wait for their heads */
     bool cut, slow, greeted; /* slow: records wait, all else passes */
     int64_t delay_ms;
     uint64_t version; /* of the last word */
+    uint64_t hang_ups;
+    int64_t heard_ms;
+    int records; /* that it has carried */
 };
 
 struct world {
@@ -86,16 +119,30 @@ struct world {
     struct link links[SITES][SITES]; /* from, to */
     struct write writes[WRITES_MAX];
     const char *keys[KEYS_MAX];
-    int n_writes, n_keys;
+    struct client clients[CLIENTS_MAX];
+    int floors[QUORUM_KEYS]; /* the newest write that an answer has told of, + 1 */
+    int n_sites, n_writes, n_keys, n_clients;
+    uint64_t last_poll;
+    const uint8_t *request; /* the id of the next transaction */
+    const char *hubs;       /* NULL: every region sends every other one all that it has */
     int64_t now_ms;
     bool typed;    /* federate shares a prefix of each type */
     bool jitter;   /* logs and streams move at a random pace */
     bool branched; /* records were lost or given up: the step-by-step oracle no longer applies */
+    /* What P10 does not hold against: */
+    bool forgetful;       /* a disk has gone back, and with it its votes */
+    bool restamped;       /* writes have got other stamps */
+    bool compacted_ahead; /* a value under one that came ahead is gone, should that become void */
+    bool wild_clocks;     /* several clocks jump */
 };
 extern struct world world;
 extern bool tracing;
 
 #define MUST(x, property) ((x) ? (void)0 : check_failed(__FILE__, __LINE__, property ": " #x))
+#define HOLDS(x) MUST(x, "expected")
+#define UNTIL(x)                                                                                   \
+    for (int ticks = 0; !(x); run(TICK_MS))                                                        \
+    MUST(ticks++ < 600, #x)
 
 __attribute__((format(printf, 1, 2))) void trace(const char *format, ...);
 int pick(int n);
@@ -127,6 +174,7 @@ const struct stored *site_stored(int i, uint32_t group, uint64_t origin, uint64_
 /* ---- world.c ---- */
 
 void world_open(uint64_t seed, struct region_settings settings);
+void world_grow(const char *hubs); /* to eight sites, before federate */
 void world_close(void);
 /* So many regions, which share r/ (replicated) and h/ (home A). A and B share p/, too. */
 void federate(int n);
@@ -147,6 +195,7 @@ enum err move_home(int at, const char *prefix, int to); /* at == to: by force */
 /* ---- oracle.c ---- */
 
 bool set_has(const struct write_set *s, int w);
+bool write_greater(const struct write *a, const struct write *b);
 /* A transaction over these keys; "-key" deletes. The write's index; -1: refused, or no change. */
 int transact(int i, const char *const *keys, int n);
 int put(int i, const char *key);
@@ -172,11 +221,30 @@ void typed_random(int i);
 void types_check(int i);
 bool types_equal(int i, int j);
 
-/* ---- cases.c, random.c ---- */
+/* ---- hubs.c ---- */
+
+void hubs_tick(int i);
+struct subscription *hubs_subscription(int i, uint32_t group, uint64_t origin);
+
+/* ---- quorum.c ---- */
+
+/* how: its first four members. */
+struct client *quorum_request(int i, const char *text, struct client how);
+void quorum_random(int i);
+void quorum_voted(int i, int from, struct message m);
+void quorum_tick(int i);
+void quorum_abort(int i);
+void quorum_check_end(void);
+
+/* ---- cases.c, cases_quorum.c, random.c ---- */
 
 struct directed {
     const char *name;
     void (*run)(void);
 };
-extern const struct directed directed[]; /* ends with a NULL name */
+#define CASE(name)                                                                                 \
+    {                                                                                              \
+#name, name                                                                                \
+    }
+extern const struct directed directed[], directed_quorum[]; /* each ends with a NULL name */
 bool random_run(uint64_t seed);          /* true: it took a repair to end equal */

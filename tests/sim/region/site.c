@@ -3,7 +3,7 @@
 
 struct span site_name(int i)
 {
-    return span_of(&"abcde"[i], 1);
+    return span_of(&"abcdefgh"[i], 1);
 }
 
 int site_of(struct span name)
@@ -139,8 +139,8 @@ static struct span encode(const struct request *r, int64_t now_ms)
 static void append(int i, struct region_command c, bool of_sync)
 {
     struct request r = { .type = REQUEST_REGION, .region = c };
-    queue_push(&world.sites[i].log, (struct message){ of_sync ? SYNC_COMMAND : COMMAND, 0,
-                                                      encode(&r, site_wall_ms(i)) });
+    queue_push(&world.sites[i].log, (struct message){ .kind = of_sync ? SYNC_COMMAND : COMMAND,
+                                                      .bytes = encode(&r, site_wall_ms(i)) });
 }
 
 void site_queue(int i, struct region_command c)
@@ -194,7 +194,8 @@ static void io_propose(void *site, const struct region_command *c)
 static void io_ask(void *site, struct span region, struct span question)
 {
     ((struct site *)site)->source = site_of(region);
-    send_message(index_of(site), site_of(region), (struct message){ QUESTION, 0, question });
+    send_message(index_of(site), site_of(region),
+                 (struct message){ .kind = QUESTION, .bytes = question });
 }
 
 static bool io_chain(void *site, uint32_t group, uint64_t origin, uint64_t number, uint64_t *out)
@@ -211,9 +212,8 @@ static void lead(int i)
     s->sync =
         region_sync_open(&world.heap, &s->machine.region,
                          &(struct region_io){ s, io_propose, io_ask, io_chain }, &world.settings);
-    for (int j = 0; j < SITES; j++) {
+    for (int j = 0; j < SITES; j++)
         s->sources[j] = region_source_open(s->sync, site_name(j));
-    }
     if (site_state(i))
         site_command(i, (struct region_command){ .kind = REGION_DO_CLOCK });
     region_sync_lead(s->sync, true);
@@ -223,6 +223,8 @@ static void lead(int i)
 static void step_down(int i)
 {
     struct site *s = &world.sites[i];
+    quorum_abort(i);
+    s->n_subscriptions = 0;
     for (int j = 0; j < SITES; j++) {
         bool out = world.links[i][j].cut, in = world.links[j][i].cut;
         cut(i, j);
@@ -253,14 +255,15 @@ void site_tick(int i)
         ;
     MUST(s->log.list.n - s->log.at - before <= REGION_SYNC_WINDOW, "P9");
     buf_open(&answer, &world.heap);
-    for (int j = 0; j < SITES; j++) {
+    for (int j = 0; j < world.n_sites; j++) {
         buf_reset(&answer);
         while (region_source_step(s->sources[j], world.now_ms, &answer))
             ;
         if (answer.len)
-            send_message(i, j, (struct message){ ANSWER, 0, buf_all(&answer) });
+            send_message(i, j, (struct message){ .kind = ANSWER, .bytes = buf_all(&answer) });
     }
     buf_close(&answer);
+    quorum_tick(i);
     kv_compact_step(s->machine.kv, 3);
 }
 
@@ -320,6 +323,7 @@ void site_set_back(int i, bool restored)
     struct site *s = &world.sites[i];
     trace("%c: %s", 'a' + i, restored ? "restored" : "disk set back");
     oracle_disk_lost(i, &s->backup_disk.known);
+    world.forgetful = true;
     end_twin(s);
     machine_close(&s->machine); /* under the pins of its leader, as a checkpoint does */
     step_down(i);
@@ -337,6 +341,7 @@ void site_kill(int i)
 {
     trace("%c: lost for good", 'a' + i);
     oracle_disk_lost(i, &(struct write_set){ 0 });
+    quorum_abort(i);
     world.sites[i].alive = false;
     isolate(i);
 }

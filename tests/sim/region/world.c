@@ -28,22 +28,32 @@ void world_open(uint64_t seed, struct region_settings settings)
     memset(&world, 0, sizeof(world));
     world.random.state = seed;
     world.settings = settings;
+    world.n_sites = E + 1;
     alloc_heap(&world.heap);
     jsonr_use(&world.heap);
     arena_open(&world.arena, &world.heap);
     arena_open(&world.scratch, &world.heap);
-    for (int i = 0; i < SITES; i++) {
+    for (int i = 0; i < world.n_sites; i++) {
         site_open(i);
     }
 }
 
+void world_grow(const char *hubs)
+{
+    world.hubs = hubs;
+    while (world.n_sites < SITES)
+        site_open(world.n_sites++);
+}
+
 void world_close(void)
 {
-    for (int i = 0; i < SITES; i++) {
+    for (int i = 0; i < world.n_sites; i++) {
         site_close(i);
     }
-    for (int i = 0; i < SITES * SITES; i++)
+    for (int i = 0; i < SITES * SITES; i++) {
         VEC_CLOSE(&world.links[i / SITES][i % SITES].queue.list, &world.heap);
+        VEC_CLOSE(&world.links[i / SITES][i % SITES].polls.list, &world.heap);
+    }
     arena_close(&world.arena);
     arena_close(&world.scratch);
     MUST(world.heap.used == 0, "P9");
@@ -63,6 +73,8 @@ void send_message(int from, int to, struct message m)
     struct link *l = &world.links[from][to];
     if (l->cut)
         return;
+    m.sent_ms = world.now_ms;
+    m.clock_base_ms = site_wall_ms(from) - world.now_ms;
     m.due_ms = world.now_ms + l->delay_ms;
     m.bytes = arena_copy(&world.arena, m.bytes);
     queue_push(&l->queue, m);
@@ -70,6 +82,8 @@ void send_message(int from, int to, struct message m)
 
 static void hang_up(int a, int b)
 {
+    world.links[a][b].hang_ups++;
+    world.links[b][a].hang_ups++;
     if (world.sites[a].sync)
         region_sync_lost(world.sites[a].sync, site_name(b));
     if (world.sites[b].sync)
@@ -82,6 +96,7 @@ void cut_one_way(int from, int to)
     l->cut = true;
     l->greeted = false;
     l->queue.at = l->queue.list.n;
+    l->polls.list.n = 0;
     hang_up(from, to);
 }
 
@@ -93,7 +108,7 @@ void cut(int a, int b)
 
 void isolate(int i)
 {
-    for (int j = 0; j < SITES; j++) {
+    for (int j = 0; j < world.n_sites; j++) {
         cut(i, j);
     }
 }
@@ -109,8 +124,8 @@ void mend(int a, int b)
 
 void heal(void)
 {
-    for (int i = 0; i < SITES * SITES; i++)
-        mend(i / SITES, i % SITES);
+    for (int i = 0; i < world.n_sites * world.n_sites; i++)
+        mend(i / world.n_sites, i % world.n_sites);
 }
 
 static bool knows(int i, int other)
@@ -132,12 +147,12 @@ static void speak(int from, int to)
     buf_open(&b, &world.heap);
     if (news || world.now_ms % 2000 == 0) {
         regions_word(site_table(from), site_name(to), &b);
-        send_message(from, to, (struct message){ WORD, 0, buf_all(&b) });
+        send_message(from, to, (struct message){ .kind = WORD, .bytes = buf_all(&b) });
     }
     if (news || (world.now_ms / TICK_MS + from) % 5 == 0) {
         buf_reset(&b);
         region_beat(site_state(from), site_name(to), &b);
-        send_message(from, to, (struct message){ BEAT, 0, buf_all(&b) });
+        send_message(from, to, (struct message){ .kind = BEAT, .bytes = buf_all(&b) });
     }
     l->version = version;
     buf_close(&b);
@@ -156,7 +171,13 @@ static void deliver(int from, int to, struct message m)
             site_queue(to, (struct region_command){ .kind = REGION_DO_WORD, .bytes = m.bytes });
     } else if (m.kind == BEAT) {
         CHECK(region_sync_heard(s->sync, site_name(from), m.bytes, world.now_ms) == ERR_OK);
+        region_sync_timed(s->sync, site_name(from), m.sent_ms, m.clock_base_ms);
         world.links[from][to].greeted = true;
+        world.links[from][to].heard_ms = world.now_ms;
+    } else if (m.kind == POLL) {
+        VEC_PUSH(&world.links[from][to].polls.list, &world.heap, m);
+    } else if (m.kind == VOTE) {
+        quorum_voted(to, from, m);
     } else if (m.kind == QUESTION) {
         if (m.bytes.data[0] == QUESTION_OPEN)
             world.sites[from].pinned[to] = s->disk.known;
@@ -171,17 +192,28 @@ static void stream(int from, int to, uint32_t group, struct region_dot has)
 {
     uint64_t next = region_vector_at(region_applied(site_state(to), group), has.origin) + 1;
     uint64_t end = next + (world.jitter ? (uint64_t)pick(4) : 1000);
+    struct subscription *via = world.hubs ? hubs_subscription(to, group, has.origin) : NULL;
+    if (via && via->source != from)
+        return;
     for (uint64_t number = next; number <= has.number && number < end; number++) {
         const struct stored *s = site_stored(from, group, has.origin, number, true);
         struct region_record r;
         if (number == next &&
-            (!s || s->record.chain != region_chain_at(site_state(to), group, has.origin)))
+            (!s || s->record.chain != region_chain_at(site_state(to), group, has.origin))) {
             region_sync_gone(world.sites[to].sync, site_name(from), group);
+            if (via) {
+                region_relay_gone(&via->relay, world.now_ms);
+                via->source = -1;
+            }
+        }
         if (!s)
             return;
         CHECK(region_record_decode(s->record.bytes, &world.scratch, &r) == ERR_OK);
+        if (via)
+            region_relay_arrived(&via->relay);
         if (region_hold_ms(site_state(to), r.hlc, site_wall_ms(to)))
             return;
+        world.links[from][to].records++;
         site_queue(to, (struct region_command){ .kind = REGION_DO_RECORD,
                                                 .group = group,
                                                 .origin = has.origin,
@@ -213,8 +245,10 @@ void run(int64_t ms)
 {
     for (; ms > 0; ms -= TICK_MS) {
         world.now_ms += TICK_MS;
-        for (int i = 0; i < SITES; i++) {
-            for (int from = 0; from < SITES; from++) {
+        for (int i = 0; i < world.n_sites; i++) {
+            if (world.hubs && world.sites[i].alive)
+                hubs_tick(i);
+            for (int from = 0; from < world.n_sites; from++) {
                 if (from != i && !world.links[from][i].cut)
                     link_tick(from, i);
             }

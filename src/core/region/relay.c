@@ -1,0 +1,83 @@
+#include "core/region/relay.h"
+
+enum {
+    RELAY_AFTER_MS = 1000, /* of waiting for records that a third region has */
+    RELAY_MS = 3000,       /* then the stream stays there at least so long */
+    AGAIN_MS = 1000,       /* after a source could not continue */
+};
+
+static int usable_named(const struct region_choice *c, struct span name)
+{
+    for (int i = 0; i < c->n; i++)
+        if (c->offers[i].usable && span_equal(c->offers[i].name, name))
+            return i;
+    return -1;
+}
+
+static int preferred(const struct region_choice *c)
+{
+    for (const char *at = c->hubs; *at;) {
+        struct span name = span_of(at, 0);
+        while (*at && *at != ',' && *at != ' ')
+            name.len++, at++;
+        at += *at != 0;
+        if (span_equal(name, c->self))
+            break;
+        int hub = usable_named(c, name);
+        if (hub >= 0 && c->offers[hub].heard)
+            return hub;
+    }
+    return usable_named(c, c->writer);
+}
+
+/* Apart from the present source, the region that has most of what has not arrived. */
+static int furthest(const struct region_choice *c, int source)
+{
+    uint64_t most = c->received;
+    int best = -1;
+    for (int i = 0; i < c->n; i++) {
+        const struct region_offer *o = &c->offers[i];
+        if (o->has > most && i != source && o->usable && o->heard) {
+            best = i;
+            most = o->has;
+        }
+    }
+    return best;
+}
+
+static int choose(struct region_relay *r, const struct region_choice *c, int64_t now_ms)
+{
+    int source = c->source >= 0 && c->offers[c->source].usable ? c->source : -1;
+    if (c->received >= c->last)
+        return -1;
+    if (now_ms < r->stay_ms)
+        return source;
+    int first = preferred(c), other = furthest(c, source);
+    if (other < 0 || c->busy)
+        r->wanting_ms = 0;
+    else if (!r->wanting_ms)
+        r->wanting_ms = now_ms;
+    if (r->wanting_ms && now_ms - r->wanting_ms >= RELAY_AFTER_MS) {
+        r->stay_ms = now_ms + RELAY_MS;
+        return other;
+    }
+    return first >= 0 ? first : source >= 0 ? source : other;
+}
+
+int region_relay_choose(struct region_relay *r, const struct region_choice *c, int64_t now_ms)
+{
+    int chosen = choose(r, c, now_ms);
+    if (chosen != c->source)
+        r->wanting_ms = 0;
+    return chosen;
+}
+
+void region_relay_arrived(struct region_relay *r)
+{
+    r->wanting_ms = 0;
+}
+
+void region_relay_gone(struct region_relay *r, int64_t now_ms)
+{
+    *r = (struct region_relay){ .stay_ms = now_ms + AGAIN_MS };
+}

@@ -1,0 +1,59 @@
+/* With hubs, a leader takes each stream from one region only: the one that core/region chooses. */
+#include "sim.h"
+
+enum { AWAY_MS = 3000 };
+
+struct subscription *hubs_subscription(int i, uint32_t group, uint64_t origin)
+{
+    struct site *site = &world.sites[i];
+    struct subscription *s = site->subscriptions;
+    for (; s < site->subscriptions + site->n_subscriptions; s++)
+        if (s->group == group && s->origin == origin)
+            return s;
+    CHECK(site->n_subscriptions++ < STREAMS_MAX);
+    *s = (struct subscription){ .group = group, .origin = origin, .source = -1 };
+    return s;
+}
+
+/* offers: by site. */
+static void choose(int i, struct subscription *s, struct region_offer *offers, uint64_t last)
+{
+    const struct region_table *t = regions_table(site_table(i));
+    int writer = region_find_origin(t, s->origin);
+    for (int j = 0; j < SITES; j++)
+        offers[j].has = region_vector_at(region_applied(site_state(j), s->group), s->origin);
+    struct region_choice c = { .hubs = world.hubs,
+                               .self = site_name(i),
+                               .writer = writer < 0 ? SPAN_NONE : t->regions[writer].name,
+                               .offers = offers,
+                               .n = SITES,
+                               .source = s->source,
+                               .received = offers[i].has,
+                               .last = last };
+    s->source = region_relay_choose(&s->relay, &c, world.now_ms);
+}
+
+static void choose_in(int i, uint32_t group)
+{
+    const struct region_table *t = regions_table(site_table(i));
+    struct region_offer offers[SITES];
+    for (int j = 0; j < SITES; j++)
+        offers[j] =
+            (struct region_offer){ .name = site_name(j),
+                                   .usable =
+                                       region_sync_takes(world.sites[i].sync, site_name(j), group),
+                                   .heard = world.now_ms - world.links[j][i].heard_ms <= AWAY_MS };
+    for (const struct region_info *r = t->regions; r < t->regions + t->n_regions; r++)
+        if (r->origin != regions_origin(site_table(i)) && region_in_group(t, r->name, group))
+            choose(i, hubs_subscription(i, group, r->origin), offers, UINT64_MAX);
+    for (const struct region_ended *e = t->ended; e < t->ended + t->n_ended; e++)
+        if (e->group == group)
+            choose(i, hubs_subscription(i, group, e->origin), offers, e->last);
+}
+
+void hubs_tick(int i)
+{
+    for (uint32_t group = 1; group <= GROUPS; group++)
+        if (site_in(i, group))
+            choose_in(i, group);
+}
