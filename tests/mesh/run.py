@@ -394,6 +394,13 @@ class Connections(Mesh):
         self.none_failed(callers)
 
 
+class OldestEnvoy(Mesh):
+    """Four minor versions before the newest."""
+    envoy = PEERS / "oldest/bin/envoy"
+    test_rules, test_traffic = Stories.test_rules, Stories.test_traffic
+    test_revocation = Connections.test_a_revoked_certificate_loses_its_connections
+
+
 class Clocks(Mesh):
     """The members' clocks are moved, because Envoy does not start under libfaketime."""
 

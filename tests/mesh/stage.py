@@ -82,6 +82,8 @@ def metric(sidecar, name):
 
 
 class Mesh(unittest.TestCase):
+    envoy = PEERS / "v/bin/envoy"
+
     def begin(self, ttl_s=86400, before=()):
         """before: words in front of the members' command."""
         self.folder = pathlib.Path(tempfile.mkdtemp(prefix="confman-mesh-"))
@@ -147,7 +149,7 @@ class Mesh(unittest.TestCase):
 
     def sidecar(self, service, *more):
         status = free_port()
-        p = self.join("sidecar", service, "--envoy", PEERS / "v/bin/envoy",
+        p = self.join("sidecar", service, "--envoy", self.envoy,
                       "--status", f"127.0.0.1:{status}", *more)
         p.status = status
         self.until(lambda: get(status, "/ready")[0] == 200 or p.popen.poll() is not None)

@@ -69,7 +69,7 @@ def main():
             environment["PAGE_SHOP"] = servers.enter_context(shop()).url
         if wanted("regions_"):
             environment["PAGE_REGIONS"] = servers.enter_context(three_regions())
-        if wanted("a_frozen_member"):
+        if wanted("a_frozen_member", "services_through_a_cut"):
             environment["PAGE_MEMBERS"] = json.dumps([
                 {"url": m.url, "pid": m.process.pid}
                 for m in servers.enter_context(Cluster(3)).members.values()])

@@ -43,6 +43,29 @@ module.exports = {
     await close(page);
   },
 
+  async services_through_a_cut() {
+    const [here, ...others] = JSON.parse(process.env.PAGE_MEMBERS);
+    const page = await open("#/services?service=apart", {}, here.url);
+    try {
+      process.kill(others[0].pid, "SIGSTOP");
+      await page.see("may know instances that are not listed here");
+      process.kill(others[1].pid, "SIGSTOP");
+      await page.see("What registers here now is provisional");
+      const answer = await fetch(`${here.url}/v1/register`, {
+        method: "POST",
+        headers: { "content-type": "application/json" },
+        body: JSON.stringify({ service: "apart", host: "127.0.0.1", port: 1, ttl_s: 3600 }),
+      });
+      assert.ok(answer.ok, await answer.text());
+      await page.see("It is not committed yet.");
+    } finally {
+      for (const m of others) process.kill(m.pid, "SIGCONT");
+    }
+    await page.getByText("provisional").first().waitFor({ state: "hidden" });
+    page.wrong = page.wrong.filter((x) => !x.includes("status of 503"));
+    await close(page);
+  },
+
   async services_mark_a_provisional_instance() {
     for (const host of ["127.0.0.7", "127.0.0.8"])
       await api("POST", "register", { service: "cut-off", host, port: 0, ttl_s: 3600 });
