@@ -420,12 +420,14 @@ static void result_write(struct jsonw *w, struct span name, const struct flag_re
         jsonw_text(w, span_text(r->detail));
         return;
     }
-    jsonw_name(w, "reason");
-    jsonw_text(w, span_text(flag_reason_text(r->reason)));
+    /* Names and reasons need no quoting, and an answer may have 10,000 of these. */
+    buf_span(w->out, SPAN(",\"reason\":\""));
+    buf_text(w->out, flag_reason_text(r->reason));
+    buf_span(w->out, r->value.len ? SPAN("\",\"value\":") : SPAN("\""));
     if (r->value.len) {
-        jsonw_name(w, "value");
-        jsonw_raw(w, r->value);
-        jsonw_name(w, "variant");
+        buf_span(w->out, r->value);
+        buf_span(w->out, SPAN(",\"variant\":"));
+        w->comma = false;
         jsonw_text(w, r->variant);
     }
     if (r->metadata.len) {

@@ -304,22 +304,53 @@ static enum err finish(struct making *m, const struct fval *def)
     return ERR_OK;
 }
 
+/* Whether a rule has a constant that stays as it was read: an object, or what is preserved. */
+static bool has_constants(const struct fval *v)
+{
+    if (v->type == FVAL_OBJECT && v->n)
+        return v->n > 1 || span_is(v->members[0].name, "preserve") ||
+               has_constants(&v->members[0].value);
+    for (uint32_t i = 0; v->type == FVAL_LIST && i < v->n; i++)
+        if (has_constants(&v->items[i]))
+            return true;
+    return false;
+}
+
+/* Whether the flag will point into the values that were read, not only into the text. */
+static bool keeps_values(struct span json, const struct fval *def)
+{
+    bool keeps = memchr(json.data, '\\', json.len) != NULL;
+    for (uint32_t i = 0; !keeps && i < def->n; i++) {
+        const struct fval_member *v = &def->members[i];
+        keeps = span_is(v->name, "target_users") ||
+                (span_is(v->name, "targeting") && has_constants(&v->value));
+    }
+    return keeps;
+}
+
+/* The values of a definition take several times what the flag does, so they are read into an arena
+ * of their own, unless they have to stay. */
 enum err flag_compile(struct span name, struct span json, const struct fval *shared,
                       struct arena *arena, const struct flag **out, char *why)
 {
-    struct fval *def = ARENA_NEW(arena, struct fval);
+    struct fval def;
+    struct arena values;
     struct flag *f = ARENA_NEW(arena, struct flag);
     struct making m = { f, arena, shared, why };
-    enum err e = fval_read(json, arena, def, why);
     f->name = f->seed = name;
     *out = f;
-    if (e != ERR_OK)
-        return e;
-    if (def->type != FVAL_OBJECT)
-        return refuse(&m, ": a flag is an object");
-    for (uint32_t i = 0; e == ERR_OK && i < def->n; i++)
-        e = take_member(&m, &def->members[i]);
-    return e == ERR_OK ? finish(&m, def) : e;
+    arena_open(&values, arena->alloc);
+    enum err e = fval_read(json, &values, &def, why);
+    if (e == ERR_OK && def.type != FVAL_OBJECT)
+        e = refuse(&m, ": a flag is an object");
+    if (e == ERR_OK && keeps_values(json, &def))
+        e = fval_read(json, arena, &def, why);
+    for (uint32_t i = 0; e == ERR_OK && i < def.n; i++)
+        e = take_member(&m, &def.members[i]);
+    if (e == ERR_OK)
+        e = finish(&m, &def);
+    arena_close(&values);
+    return e;
 }
 
 /* ---- evaluating ---- */

@@ -129,7 +129,7 @@ static const struct flag *flag_of(struct flagset *s, struct entry *e)
     if (!e->compiled) {
         struct span definition = flagset_definition(s, e->name);
         CHECK(definition.data); /* what is deleted is told */
-        arena_open_sized(&e->arena, s->all->alloc, 256 + 8 * definition.len); /* most fit */
+        arena_open_sized(&e->arena, s->all->alloc, 320 + 4 * definition.len); /* most fit */
         e->flag = compile(s, e->name, definition, &e->arena, &e->why);
         e->compiled = true;
     }
@@ -517,7 +517,7 @@ static void answer(struct flagset *s, const struct flag *flag, const char *why,
         *out = (struct flag_result){ .reason = FLAG_FAILED, .error = FLAG_PARSE, .detail = why };
 }
 
-void flagset_evaluate(struct flagset *s, size_t i, struct flag_context *c, struct flag_result *out)
+static void evaluate(struct flagset *s, size_t i, struct flag_context *c, struct flag_result *out)
 {
     struct entry *e = s->entries.items[i];
     CHECK(i < s->entries.n);
@@ -525,6 +525,24 @@ void flagset_evaluate(struct flagset *s, size_t i, struct flag_context *c, struc
     const struct flag *flag = use(s, e);
     answer(s, flag, e->why, c, out);
     s->counting_ms = 0;
+}
+
+static void prefetch(const void *at, size_t bytes)
+{
+    for (size_t i = 0; i < bytes; i += 64)
+        __builtin_prefetch((const void *)((uintptr_t)at + i));
+}
+
+/* Who asks by number goes through all, and thousands of flags do not fit the processor's cache. */
+void flagset_evaluate(struct flagset *s, size_t i, struct flag_context *c, struct flag_result *out)
+{
+    if (i + 4 < s->entries.n) {
+        const struct entry *soon = s->entries.items[i + 2];
+        prefetch(s->entries.items[i + 4], sizeof(*soon) + 16);
+        if (soon->flag) /* its definition stands before it, and its rule behind */
+            prefetch((const void *)((uintptr_t)soon->flag - 192), 1024);
+    }
+    evaluate(s, i, c, out);
 }
 
 void flagset_try(struct flagset *s, struct span name, struct span definition,
@@ -541,7 +559,7 @@ bool flagset_evaluate_named(struct flagset *s, struct span name, struct flag_con
     size_t i;
     char *why;
     if (place_of(s, name, &i)) {
-        flagset_evaluate(s, i, c, out);
+        evaluate(s, i, c, out);
         return true;
     }
     const struct flag *flag = flag_behind(s, name, &why);

@@ -158,6 +158,29 @@ TEST(flagset_shared_rules_and_prerequisites)
     EXPECT(close_all(&t));
 }
 
+/* At this rate two environments of 10,000 flags take half of the default flag-cache-bytes. */
+TEST(flagset_of_usual_flags_is_small)
+{
+    enum { FLAGS = 200 };
+    struct bench t;
+    char key[64];
+    open_all(&t, SIZE_MAX);
+    for (int i = 0; i < FLAGS; i++) {
+        snprintf(key, sizeof(key), "confman/flag/e/f%05d", i);
+        put(&t, key,
+            "{\"state\":\"ENABLED\",\"variants\":{\"on\":true,\"off\":false},\"defaultVariant\":"
+            "\"off\",\"targeting\":{\"if\":[{\"==\":[{\"var\":\"plan\"},\"gold\"]},\"on\",\"off\"]}"
+            "}");
+    }
+    size_t before = t.flags.used;
+    for (int i = 0; i < FLAGS; i++) {
+        snprintf(key, sizeof(key), "f%05d", i);
+        EXPECT(gives(&t, "e", key, "false"));
+    }
+    size_t each = (t.flags.used - before) / FLAGS;
+    EXPECT(close_all(&t) && each <= 1600);
+}
+
 TEST(flagset_bounds)
 {
     struct bench t;
