@@ -14,6 +14,7 @@ struct range {
 
 struct ranges {
     VEC(struct range) list; /* disjoint, not touching, in order */
+    bool made;              /* else list is stale; it is made when that right is asked for */
 };
 
 struct user {

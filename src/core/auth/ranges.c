@@ -37,30 +37,47 @@ static bool beyond(struct span key, const struct range *r)
 
 /* ---- making them ---- */
 
-static void sift(struct range *list, size_t at, size_t n)
+/* Where the run in order ends that begins at `from`. */
+static size_t run_end(const struct range *list, size_t from, size_t n)
 {
-    for (size_t child; (child = 2 * at + 1) < n; at = child) {
-        if (child + 1 < n && span_compare(list[child].begin, list[child + 1].begin) < 0)
-            child++;
-        if (span_compare(list[at].begin, list[child].begin) >= 0)
-            return;
-        struct range swap = list[at];
-        list[at] = list[child];
-        list[child] = swap;
+    size_t i = from + 1;
+    while (i < n && span_compare(list[i - 1].begin, list[i].begin) <= 0)
+        i++;
+    return i;
+}
+
+static void merge(const struct range *from, size_t a, size_t b, size_t end, struct range *to)
+{
+    for (size_t at = a, a_end = b; at < end; at++) {
+        bool first = b == end || (a < a_end && span_compare(from[a].begin, from[b].begin) <= 0);
+        to[at] = from[first ? a++ : b++];
     }
 }
 
-/* By begin; a heap sort needs no memory. */
-static void sort(struct range *list, size_t n)
+/* By begin. Each role gave a run that is in order: two at a time are merged until one is left. */
+static void sort(struct alloc *alloc, struct range *list, size_t n)
 {
-    for (size_t i = n / 2; i-- > 0;)
-        sift(list, i, n);
-    while (n > 1) {
-        struct range last = list[--n];
-        list[n] = list[0];
-        list[0] = last;
-        sift(list, 0, n);
+    VEC(size_t) ends = { 0 };
+    for (size_t at = 0; at < n;) {
+        at = run_end(list, at, n);
+        VEC_PUSH(&ends, alloc, at);
     }
+    struct range *spare = ends.n > 1 ? mem_alloc(alloc, n * sizeof(*list)) : NULL;
+    struct range *from = list, *to = spare;
+    for (; ends.n > 1; ends.n = (ends.n + 1) / 2) {
+        for (size_t i = 0, at = 0; i < ends.n; i += 2) {
+            size_t end = ends.items[i + (i + 1 < ends.n)];
+            merge(from, at, ends.items[i], end, to);
+            at = ends.items[i / 2] = end;
+        }
+        struct range *merged = to;
+        to = from;
+        from = merged;
+    }
+    if (from != list)
+        memcpy(list, from, n * sizeof(*list));
+    mem_free(alloc, spare, n * sizeof(*list));
+    VEC_CLOSE(&ends, alloc);
 }
 
 /* Ranges that overlap or touch become one. */
@@ -80,31 +97,21 @@ static size_t join(struct range *list, size_t n)
     return kept;
 }
 
-static void add_role(const struct auth *a, struct user *u, const struct role *role)
+static void make(const struct auth *a, struct user *u, enum auth_right right)
 {
-    for (size_t i = 0; i < role->permissions.n; i++) {
-        const struct auth_permission *p = &role->permissions.items[i];
-        struct range r = range_of(p->key, p->range_end);
-        for (enum auth_right right = AUTH_READ; right <= AUTH_WRITE; right++)
-            if (p->right == (int32_t)right || p->right == AUTH_READ_WRITE)
-                VEC_PUSH(&u->may[right].list, a->alloc, r);
-    }
-}
-
-static void make(const struct auth *a, struct user *u)
-{
-    for (enum auth_right right = AUTH_READ; right <= AUTH_WRITE; right++)
-        u->may[right].list.n = 0;
+    struct ranges *r = &u->may[right];
+    r->list.n = 0;
     for (size_t i = 0; i < u->roles.n; i++) {
         const struct role *role = auth_find_role(a, u->roles.items[i]);
-        if (role) /* root need not be there */
-            add_role(a, u, role);
+        for (size_t k = 0; role && k < role->permissions.n; k++) { /* root need not be there */
+            const struct auth_permission *p = &role->permissions.items[k];
+            if (p->right == (int32_t)right || p->right == AUTH_READ_WRITE)
+                VEC_PUSH(&r->list, a->alloc, range_of(p->key, p->range_end));
+        }
     }
-    for (enum auth_right right = AUTH_READ; right <= AUTH_WRITE; right++) {
-        struct ranges *r = &u->may[right];
-        sort(r->list.items, r->list.n);
-        r->list.n = join(r->list.items, r->list.n);
-    }
+    sort(a->alloc, r->list.items, r->list.n);
+    r->list.n = join(r->list.items, r->list.n);
+    r->made = true;
 }
 
 /* A change of other users and roles leaves a user's ranges as they are. */
@@ -116,7 +123,7 @@ static void refresh(const struct auth *a, struct user *u)
         stale = role && role->revision > u->ranges_revision;
     }
     if (stale)
-        make(a, u);
+        u->may[AUTH_READ].made = u->may[AUTH_WRITE].made = false;
     u->ranges_revision = a->revision;
 }
 
@@ -134,6 +141,8 @@ bool auth_ranges_allow(const struct auth *a, struct user *u, enum auth_right rig
     CHECK(right == AUTH_READ || right == AUTH_WRITE);
     if (u->ranges_revision != a->revision)
         refresh(a, u);
+    if (!u->may[right].made)
+        make(a, u, right);
     const struct range *list = u->may[right].list.items;
     size_t low = 0, high = u->may[right].list.n;
     while (low < high) { /* behind the last one that begins at or before key */
