@@ -21,6 +21,19 @@ TEST(arena_small_takes_little)
     EXPECT(heap.used == 0);
 }
 
+TEST(base_crc_of_much_is_that_of_its_bytes_one_by_one)
+{
+    static uint8_t bytes[5000];
+    struct prng p = { 7 };
+    uint32_t crc = 99;
+    for (size_t i = 0; i < sizeof(bytes); i++)
+        bytes[i] = (uint8_t)prng_below(&p, 256);
+    for (size_t len = 1; len < sizeof(bytes); len++) {
+        crc = crc32c(crc, bytes + len, 1);
+        EXPECT(crc32c(99, bytes + 1, len) == crc);
+    }
+}
+
 TEST(base_crc_known_value)
 {
     EXPECT(crc32c(0, "123456789", 9) == 0xe3069283u); /* RFC 3720 */

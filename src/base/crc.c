@@ -3,6 +3,7 @@
 #include <string.h>
 #if defined(__x86_64__)
 #include <nmmintrin.h>
+#include <wmmintrin.h>
 #endif
 
 static uint32_t table_step(uint32_t crc, uint8_t c)
@@ -42,12 +43,44 @@ __attribute__((target("sse4.2"))) static uint32_t fast(uint32_t crc, const uint8
         crc = _mm_crc32_u8(crc, *p++);
     return crc;
 }
+
+enum { LANE = 512 };
+
+/* The CRC as it is after n more zero bytes, where power is x^(8n - 33) modulo the polynomial. */
+__attribute__((target("sse4.2,pclmul"))) static uint64_t shifted(uint64_t crc, uint32_t power)
+{
+    __m128i product =
+        _mm_clmulepi64_si128(_mm_cvtsi64_si128((long long)crc), _mm_cvtsi64_si128(power), 0);
+    return _mm_crc32_u64(0, (uint64_t)_mm_cvtsi128_si64(product));
+}
+
+/* The instruction takes three cycles, and another can begin in each: three lanes run at once. */
+__attribute__((target("sse4.2,pclmul"))) static uint32_t in_lanes(uint32_t crc, const uint8_t *p,
+                                                                  size_t len)
+{
+    static const uint32_t ONE_LANE = 0xdd7e3b0c, TWO_LANES = 0x170076fa;
+    for (; len >= 3 * LANE; p += 3 * LANE, len -= 3 * LANE) {
+        uint64_t a = crc, b = 0, c = 0, word;
+        for (size_t i = 0; i < LANE; i += 8) {
+            memcpy(&word, p + i, 8);
+            a = _mm_crc32_u64(a, word);
+            memcpy(&word, p + i + LANE, 8);
+            b = _mm_crc32_u64(b, word);
+            memcpy(&word, p + i + 2 * LANE, 8);
+            c = _mm_crc32_u64(c, word);
+        }
+        crc = (uint32_t)(shifted(a, TWO_LANES) ^ shifted(b, ONE_LANE) ^ c);
+    }
+    return fast(crc, p, len);
+}
 #endif
 
 uint32_t crc32c(uint32_t crc, const void *data, size_t len)
 {
     const uint8_t *p = data;
 #if defined(__x86_64__)
+    if (len >= 3 * LANE && __builtin_cpu_supports("sse4.2") && __builtin_cpu_supports("pclmul"))
+        return ~in_lanes(~crc, p, len);
     if (__builtin_cpu_supports("sse4.2"))
         return ~fast(~crc, p, len);
 #endif

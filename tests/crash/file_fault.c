@@ -309,7 +309,7 @@ const char *file_why(void)
 static enum err open_inode(const char *path, enum file_mode mode, size_t *inode)
 {
     struct name *x = find(&disk.now, base(path));
-    if (!x && (mode == FILE_READ || mode == FILE_DSYNC))
+    if (!x && (mode == FILE_READ || mode == FILE_CACHED || mode == FILE_DSYNC))
         return fail(ERR_NOT_FOUND, "open", path);
     if (mode == FILE_LOCK && locked)
         return fail(ERR_LOCKED, "lock", path);

@@ -1,7 +1,7 @@
 #include "core/raft/entries.h"
 #include "base/check.h"
 
-enum { CHUNK_BYTES = 64 << 10 };
+enum { CHUNK_BYTES = 64 << 10, ITEMS_KEEP = 1 << 16 };
 
 struct entry_chunk {
     struct entry_chunk *next;
@@ -118,6 +118,11 @@ void entries_drop(struct entries *e, uint64_t index)
     e->base_index = index;
     e->n -= n;
     e->head = e->n ? e->head + n : 0;
+    if (!e->n && e->cap > ITEMS_KEEP) { /* a long log was applied */
+        mem_free(e->alloc, e->items, e->cap * sizeof(*e->items));
+        e->items = NULL;
+        e->cap = 0;
+    }
     while (e->first && e->first->index_last <= index &&
            (e->first->next || e->first->size > CHUNK_BYTES))
         free_first(e);

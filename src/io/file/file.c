@@ -69,7 +69,8 @@ enum err file_open(const char *path, enum file_mode mode, struct file **out)
     static const int flags[] = { [FILE_READ] = O_RDONLY,
                                  [FILE_CREATE] = O_RDWR | O_CREAT | O_TRUNC,
                                  [FILE_DSYNC] = O_RDWR | O_DSYNC,
-                                 [FILE_LOCK] = O_RDWR | O_CREAT };
+                                 [FILE_LOCK] = O_RDWR | O_CREAT,
+                                 [FILE_CACHED] = O_RDONLY };
     int fd = mode == FILE_MEMORY ? memfd_create("confman", MFD_CLOEXEC)
                                  : open(path, flags[mode] | O_CLOEXEC, 0600);
     if (fd < 0)
@@ -79,6 +80,10 @@ enum err file_open(const char *path, enum file_mode mode, struct file **out)
         e = failed("lock", path);
     if (mode == FILE_READ)
         e = settle(fd, path);
+    if (mode == FILE_CACHED && fdatasync(fd) != 0) /* somebody may have copied it here */
+        e = failed("sync", path);
+    if (mode == FILE_READ || mode == FILE_CACHED)
+        (void)posix_fadvise(fd, 0, 0, POSIX_FADV_SEQUENTIAL);
     if (e != ERR_OK) {
         close(fd);
         return e;

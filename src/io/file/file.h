@@ -17,6 +17,9 @@ enum file_mode {
     FILE_DSYNC,  /* an existing one, for writing; a write returns when it is on disk (O_DSYNC) */
     FILE_LOCK,   /* made when missing, and locked for as long as it is open: ERR_LOCKED */
     FILE_MEMORY, /* new, in memory alone, without a name: gone with its last handle */
+    /* For reading one that was on disk whole before it got its name, or before the file after it
+     * was begun. No sync of it has failed, so the cache is as good as the disk, and is kept. */
+    FILE_CACHED,
 };
 
 /* All of them: ERR_IO; those that need room also ERR_DISK_FULL; those that name a file that is

@@ -202,3 +202,8 @@ void process_keep_memory(void)
     mallopt(M_TRIM_THRESHOLD, TRIM_BEYOND_BYTES);
     mallopt(M_TOP_PAD, GROW_BYTES);
 }
+
+void process_return_memory(void)
+{
+    malloc_trim(0);
+}

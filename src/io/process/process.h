@@ -86,6 +86,8 @@ void process_notify(const char *state);
 /* Has the heap keep what a large answer gave back, to be used for the next: else every such answer
  * gets fresh pages from the system and zeroes them. For a process that serves. */
 void process_keep_memory(void);
+/* Gives the free pages of the heap back to the system. Takes long: not while clients wait. */
+void process_return_memory(void);
 
 /* How much more memory can be had before the system, or the limit of the control group we run in,
  * ends a process for it; file caches count as free. -1: it cannot be found out. */

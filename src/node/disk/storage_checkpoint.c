@@ -173,5 +173,5 @@ enum err checkpoint_newest(struct storage *s, char path[PATH_BYTES], uint64_t *i
     if (!*index)
         return ERR_NOT_FOUND;
     storage_path(s, path, "checkpoint-", *index);
-    return file_open(path, FILE_READ, out);
+    return file_open(path, FILE_CACHED, out);
 }

@@ -7,6 +7,7 @@ struct recovery {
     struct storage *s;
     const struct storage_reader *reader;
     uint64_t index; /* of the checkpoint */
+    size_t first;   /* the first segment that is read */
     char *why;
     char path[PATH_BYTES];
     struct buf bytes; /* of one segment */
@@ -21,16 +22,18 @@ static enum err damaged(struct recovery *r, size_t offset, const char *what)
     return ERR_CORRUPT;
 }
 
-static enum err read_segment(struct recovery *r, uint64_t number)
+/* Its first `most` bytes. Only the newest can have had a write that failed. */
+static enum err read_segment(struct recovery *r, size_t i, size_t most)
 {
     struct file *f;
     uint64_t size = 0;
-    storage_path(r->s, r->path, "log-", number);
-    enum err e = file_open(r->path, FILE_READ, &f);
+    storage_path(r->s, r->path, "log-", r->s->segments.items[i]);
+    enum err e = file_open(r->path, i + 1 < r->s->segments.n ? FILE_CACHED : FILE_READ, &f);
     if (e != ERR_OK)
         return storage_broken(e, r->why);
     buf_reset(&r->bytes);
     e = file_size(f, &size);
+    size = size < most ? size : most;
     if (e == ERR_OK)
         e = file_read(f, 0, buf_room(&r->bytes, (size_t)size + 1), (size_t)size);
     r->bytes.len = (size_t)size;
@@ -44,9 +47,9 @@ static enum err check_head(struct recovery *r, const struct log_reader *log, siz
     if (log->segment.cluster != s->cluster || log->segment.member != s->member)
         return storage_refuse(ERR_FOREIGN, r->why, r->path,
                               "belongs to another cluster or member; put the right file back");
-    bool follows = i == 0 || (log->segment.number == s->writer.segment.number + 1 &&
-                              log->segment.batch_first == s->writer.batch_next &&
-                              log->segment.chain == s->writer.chain);
+    bool follows = i == r->first || (log->segment.number == s->writer.segment.number + 1 &&
+                                     log->segment.batch_first == s->writer.batch_next &&
+                                     log->segment.chain == s->writer.chain);
     if (log->segment.number != s->segments.items[i] || log->segment.size != r->bytes.len)
         return damaged(r, 0, "the head does not fit the file");
     if (!follows) { /* the damage is where the one before it should have gone on */
@@ -94,7 +97,7 @@ static enum err recover_segment(struct recovery *r, size_t i)
     struct log_reader log;
     struct span records;
     bool last = i + 1 == s->segments.n;
-    enum err e = read_segment(r, s->segments.items[i]);
+    enum err e = read_segment(r, i, SIZE_MAX);
     if (e != ERR_OK)
         return e;
     e = log_reader_open(&log, buf_all(&r->bytes));
@@ -119,6 +122,33 @@ static enum err recover_segment(struct recovery *r, size_t i)
     return e == ERR_TORN || e == ERR_END ? ERR_OK : e;
 }
 
+/* False: whatever is wrong with it is told when the segment is read. */
+static bool peek(struct recovery *r, size_t i, struct log_segment *out)
+{
+    struct storage *s = r->s;
+    bool good = read_segment(r, i, LOG_BLOCK) == ERR_OK &&
+                log_segment_decode(buf_all(&r->bytes), out) == ERR_OK;
+    r->why[0] = 0;
+    return good && out->cluster == s->cluster && out->member == s->member &&
+           out->number == s->segments.items[0] + i;
+}
+
+/* Segments that storage_trim would give back, were it not for the older checkpoint, are not read.
+ * The last two always are: the newest may be empty, and then lacks the hard state. */
+static void pass_covered(struct recovery *r)
+{
+    struct storage *s = r->s;
+    struct log_segment head, next;
+    if (!r->index || s->segments.n < 3 || !peek(r, 0, &head))
+        return;
+    while (r->first + 2 < s->segments.n && peek(r, r->first + 1, &next) &&
+           next.index_first <= r->index) {
+        VEC_PUSH(&s->firsts, s->alloc, head.index_first);
+        head = next;
+        r->first++;
+    }
+}
+
 static enum err open_newest(struct recovery *r)
 {
     struct storage *s = r->s;
@@ -136,7 +166,9 @@ enum err storage_recover(struct storage *s, const struct storage_reader *reader,
     why[0] = 0;
     enum err e = checkpoint_read(s, reader, &r.index, why);
     buf_open(&r.bytes, s->alloc);
-    for (size_t i = 0; i < s->segments.n && e == ERR_OK; i++)
+    if (e == ERR_OK)
+        pass_covered(&r);
+    for (size_t i = r.first; i < s->segments.n && e == ERR_OK; i++)
         e = recover_segment(&r, i);
     s->used = s->used || r.index > 0;
     if (e == ERR_OK && s->last < r.index)

@@ -1,7 +1,9 @@
 /* Recovery: what storage reads goes into the machine, then into raft. */
 #include <stdio.h>
+#include "io/process/process.h"
 #include "node/replica/replica_int.h"
-#include <stdio.h>
+
+enum { RETURN_FROM_BYTES = 16 << 20 }; /* of a start that leaves much free memory in the heap */
 
 struct recovered {
     struct node *node;
@@ -126,6 +128,8 @@ bool recovery_run(struct node *n, struct raft_member *members, size_t count)
     }
     VEC_CLOSE(&r.entries, &n->alloc);
     arena_close(&r.arena);
+    if (n->state.replica->log_bytes_read + n->mem.store->used > RETURN_FROM_BYTES)
+        process_return_memory();
     if (e != ERR_OK)
         slog(SLOG_ERROR, "the data directory cannot be used", "error=%s", slog_quote(why));
     return e == ERR_OK;

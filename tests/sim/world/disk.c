@@ -415,7 +415,7 @@ static enum err open_inode(struct disk *d, const char *path, enum file_mode mode
         VEC_PUSH(&d->inodes, &world_heap, *out);
         return ERR_OK;
     }
-    if (!x && (mode == FILE_READ || mode == FILE_DSYNC))
+    if (!x && (mode == FILE_READ || mode == FILE_CACHED || mode == FILE_DSYNC))
         return fail(ERR_NOT_FOUND, "open", path);
     if (mode == FILE_LOCK && d->locked)
         return fail(ERR_LOCKED, "lock", path);
