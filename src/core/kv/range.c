@@ -107,14 +107,18 @@ bool kv_sort_step(struct kv_sorting *s, const struct kv_version **items, size_t 
 
 /* ---- the three ways through a range ---- */
 
-static void one_key(const struct kv *kv, const struct kv_range *r, int64_t revision,
-                    struct list *l, int64_t *count)
+/* Neither a limit nor an order changes anything. */
+static void one_key(const struct kv *kv, const struct kv_range *r, struct arena *arena,
+                    struct kv_range_result *out)
 {
     const struct kv_key *key = kv_index_get(&kv->index, r->key);
+    int64_t revision = r->revision > 0 ? r->revision : kv_newest(kv);
     const struct kv_version *v = key ? kv_visible(key, revision) : NULL;
-    *count = v != NULL;
-    if (v && !r->count_only && kv_range_passes(r, v))
-        list_add(l, v);
+    out->count = v != NULL;
+    if (!v || r->count_only || !kv_range_passes(r, v))
+        return;
+    out->items = arena_alloc(arena, sizeof(*out->items));
+    out->items[out->n++] = v;
 }
 
 /* Live keys alone, counted without a look at them; most: how many are wanted. */
@@ -188,12 +192,14 @@ enum err kv_range(const struct kv *kv, const struct kv_range *r, struct arena *a
         e = kv_check_past(kv, r);
     if (e)
         return e;
+    *out = (struct kv_range_result){ .keys_only = r->keys_only };
+    if (r->range_end.len == 0) {
+        one_key(kv, r, arena, out);
+        return ERR_OK;
+    }
     struct kv_range_plan p = kv_range_plan(kv, r);
     struct list l = { .arena = arena };
-    *out = (struct kv_range_result){ .keys_only = r->keys_only };
-    if (p.bounds.single)
-        one_key(kv, r, p.revision, &l, &out->count);
-    else if (p.newest)
+    if (p.newest)
         newest_keys(kv, r, &p.bounds, p.most, &l, &out->count);
     else
         past_keys(kv, r, &p.bounds, p.revision, p.most, &l, &out->count);
