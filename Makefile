@@ -274,6 +274,7 @@ bench: all
 	$(if $(AGAINST),,@/usr/bin/python3 tests/perf/vault.py)
 	$(if $(AGAINST),,@/usr/bin/python3 tests/perf/region_speed.py)
 	$(if $(AGAINST),,@/usr/bin/python3 tests/perf/counters.py)
+	$(if $(AGAINST),,@/usr/bin/python3 tests/perf/large.py)
 	$(if $(AGAINST),,@/usr/bin/python3 tests/perf/eureka.py)
 cover:
 	@tools/deps.sh cover

@@ -4,7 +4,7 @@
     tests/perf/large.py [--only keys,freed,flags,rights] [--keys N] [--flags N] [--ranges N]
 
 keys    memory a key of 32 + 256 bytes; the start from a checkpoint, and after kill -9
-freed   memory that is left when all keys are deleted and compacted, and a writer's longest wait
+freed   memory that is left when all keys are deleted and compacted, and a reader's waits
 flags   all values of one environment by OFREP, and of two in turn
 rights  the next request of a user with many ranges after a change of users or roles
 
@@ -14,11 +14,10 @@ import argparse
 import collections
 import http.client
 import json
-import multiprocessing
 import statistics
 import time
 
-from stall import TARGETING, Cluster, load, pb, write
+from stall import TARGETING, Cluster, load, pb
 
 RUNS = 5
 
@@ -70,17 +69,15 @@ def freed(member, options):
         full = member.memory_kib()
         api.DeleteRange(pb.DeleteRangeRequest(key=b"k", range_end=b"l"))
         revision = api.Put(pb.PutRequest(key=b"x")).header.revision
-        stop, out = multiprocessing.Event(), multiprocessing.Queue()
-        writer = multiprocessing.Process(target=write,
-                                         args=(member.port, [member.process.pid], stop, out))
-        writer.start()
-        api.Compact(pb.CompactionRequest(revision=revision, physical=True))
-        time.sleep(5)
-        stop.set()
-        waits, own = out.get()
-        writer.join()
+        api.Compact(pb.CompactionRequest(revision=revision))
+        waits, end = [], time.monotonic() + 5
+        while (began := time.monotonic()) < end:
+            api.Range(pb.RangeRequest(key=b"x", serializable=True))
+            waits.append((time.monotonic() - began) * 1000)
+            time.sleep(0.002)
         say(keys=count, value_bytes=value_bytes, before_mb=before >> 10, full_mb=full >> 10,
-            left_mb=member.memory_kib() >> 10, worst_ms=waits[-1], own_worst_ms=float(own[-1]))
+            left_mb=member.memory_kib() >> 10, read_p99_ms=sorted(waits)[len(waits) * 99 // 100],
+            read_worst_ms=max(waits))
 
 
 def all_values(member, connection, environments, rounds):
