@@ -70,14 +70,18 @@ def freed(member, options):
         api.DeleteRange(pb.DeleteRangeRequest(key=b"k", range_end=b"l"))
         revision = api.Put(pb.PutRequest(key=b"x")).header.revision
         api.Compact(pb.CompactionRequest(revision=revision))
-        waits, end = [], time.monotonic() + 5
-        while (began := time.monotonic()) < end:
+        waits, busy, end = [], [], time.monotonic() + 4
+        while time.monotonic() < end:
+            if len(waits) % 100 == 0 and member.status(10).dbSize > 16 << 20:
+                end = time.monotonic() + 4  # a checkpoint holds the compaction up
+            began, cpu = time.monotonic(), cpu_ms(member)
             api.Range(pb.RangeRequest(key=b"x", serializable=True))
             waits.append((time.monotonic() - began) * 1000)
+            busy.append(cpu_ms(member) - cpu)
             time.sleep(0.002)
         say(keys=count, value_bytes=value_bytes, before_mb=before >> 10, full_mb=full >> 10,
             left_mb=member.memory_kib() >> 10, read_p99_ms=sorted(waits)[len(waits) * 99 // 100],
-            read_worst_ms=max(waits))
+            read_worst_ms=max(waits), most_cpu_in_a_read_ms=max(busy))
 
 
 def all_values(member, connection, environments, rounds):

@@ -107,6 +107,11 @@ struct raft_message *message(struct raft *r, enum raft_message_type type, uint64
 
 static enum err load_entries(struct raft *r, const struct raft_start *s)
 {
+    size_t bytes = 0;
+    for (size_t i = 0; i < s->n_entries; i++)
+        bytes += s->entries[i].data.len;
+    if (bytes) /* in one piece, which goes back to the system whole */
+        entries_reserve(&r->entries, s->n_entries, bytes);
     for (size_t i = 0; i < s->n_entries; i++) {
         const struct raft_entry *x = &s->entries[i];
         uint64_t last = last_index(r);
