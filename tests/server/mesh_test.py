@@ -5,6 +5,8 @@ import concurrent.futures
 import json
 import os
 import pathlib
+import socket
+import ssl
 import subprocess
 import sys
 import time
@@ -320,6 +322,27 @@ class Authority(unittest.TestCase):
             forged.ask("PUT", "/v1/config/forged", dict(value=1))
         self.assertEqual(self.root.ask("GET", "/v1/config/forged")[0], 404)
         self.assertIn("not from this mesh's authority", self.node.log_tail())
+
+    def test_a_broken_record_does_not_skip_the_judgement(self):
+        """One segment has the handshake's end, a request, and a record that cannot be read."""
+        context = ssl.create_default_context(cafile=self.node.cert)
+        context.load_cert_chain(*self.foreign("/O=confman mesh/CN=root").identity)
+        incoming, outgoing = ssl.MemoryBIO(), ssl.MemoryBIO()
+        tls = context.wrap_bio(incoming, outgoing, server_hostname="localhost")
+        with socket.create_connection(("127.0.0.1", self.node.port), PATIENCE) as s:
+            while not tls.version():
+                try:
+                    tls.do_handshake()
+                except ssl.SSLWantReadError:
+                    s.sendall(outgoing.read())
+                    incoming.write(s.recv(65536))
+            tls.write(b"PUT /v1/keys/unjudged HTTP/1.1\r\nHost: x\r\nContent-Length: 1\r\n"
+                      b"Authorization: Bearer %s\r\n\r\nv" % self.root.token.encode())
+            s.sendall(outgoing.read() + b"\x17\x03\x03\x00\x20" + bytes(32))
+            while s.recv(65536):
+                pass
+        self.root.must("PUT", "/v1/config/behind-it", dict(value=1))
+        self.assertEqual(self.root.ask("GET", "/v1/keys/unjudged")[0], 404)
 
     def test_handshakes_beside_requests(self):
         """Handshakes have other threads, which must not touch the mesh's state: see make race."""

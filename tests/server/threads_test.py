@@ -1,5 +1,6 @@
 """Network threads: what only they can get wrong. All other parts run with them too when
 CONFMAN_NETWORK_THREADS is set."""
+import gzip
 import os
 import pathlib
 import re
@@ -21,6 +22,11 @@ OPENING = PREFACE + frame(SETTINGS, 0, 0, b"\x00\x04" + WIDE) + frame(WINDOW, 0,
 def network_threads(node):
     tasks = pathlib.Path("/proc/%d/task" % node.process.pid).iterdir()
     return [(task / "comm").read_text() for task in tasks].count("confman-net\n")
+
+
+def peak_kib(node):
+    status = pathlib.Path("/proc/%d/status" % node.process.pid).read_text()
+    return int(re.search(r"VmHWM:\s*(\d+)", status).group(1))
 
 
 def unary(stream, method, request):
@@ -107,6 +113,20 @@ class ThreadsTest(ConnTest):
         wait_until(lambda: self.metric("confman_answer_bytes") > 12_000_000, SECONDS, "it counts")
         self.assertEqual(len(pb.RangeResponse.FromString(next(messages_of(s))).kvs), 12)
         wait_until(lambda: self.metric("confman_answer_bytes") == 0, SECONDS, "it has left")
+
+    def test_compressed_messages_are_inflated_one_at_a_time(self):
+        """200 kB that are 150 MB, on a stream that takes one message."""
+        request = pb.PutRequest(key=b"packed", value=bytes(1_000_000)).SerializeToString()
+        one = frame(DATA, 0, 1, grpc_message(gzip.compress(request), compressed=1))
+        with Node(args=self.args) as self.node:
+            s, before = self.connect(), peak_kib(self.node)
+            head = frame(HEADERS, END_HEADERS, 1, call_headers(b"/etcdserverpb.KV/Put"))
+            s.sendall(OPENING + head + one * 150)
+            self.assertIn(HEADERS, (kind for kind, _ in frames_of(s)))
+            wait_until(lambda: len(curl(self.node.url + "/v1/keys/packed").body) == 1_000_000,
+                       SECONDS, "the first one is written")
+            self.assertLess(peak_kib(self.node) - before, 100_000)
+            s.close()
 
     def test_stop_with_connections_that_stay(self):
         """The second signal ends them at once, and the threads give all memory back."""

@@ -5,13 +5,11 @@ enum { SPARES_MAX = 2, KEEP_BYTES = 256 << 10 };
 
 struct batch *batch_open(struct batches *b)
 {
-    if (b->open)
-        return b->open;
-    if (b->spares) {
+    if (!b->open && b->spares) {
         b->open = b->spares;
         b->spares = b->open->next_spare;
         b->n_spares--;
-    } else {
+    } else if (!b->open) {
         struct alloc heap;
         alloc_heap(&heap);
         b->open = mem_zero(&heap, sizeof(*b->open));
@@ -25,8 +23,8 @@ struct batch *batch_open(struct batches *b)
 
 void batch_post(struct batches *b, struct mailbox *to)
 {
-    if (b->open)
-        mailbox_post(to, &b->open->letter);
+    if (b->open) /* batch_open: wiping may have been turned on meanwhile */
+        mailbox_post(to, &batch_open(b)->letter);
     b->open = NULL;
 }
 
@@ -41,6 +39,7 @@ static void batch_free(struct batch *b)
 
 void batch_recycle(struct batches *b, struct batch *spent)
 {
+    spent->heap.wipes = spent->heap.wipes || b->like->wipes;
     if (b->n_spares == SPARES_MAX || spent->records.cap * sizeof(struct record) > KEEP_BYTES) {
         batch_free(spent);
         return;

@@ -115,6 +115,14 @@ static void obey(struct far *f, const struct batch *b, const struct record *r)
         obey_conn(b, r);
 }
 
+static void share_memory(struct far *f)
+{
+    size_t before = atomic_load_explicit(&f->used, memory_order_relaxed);
+    size_t all = atomic_load_explicit(&f->net->all_used, memory_order_relaxed);
+    atomic_store_explicit(&f->used, f->heap.used, memory_order_relaxed);
+    f->all_used = (all > before ? all - before : 0) + f->heap.used;
+}
+
 static void obey_all(struct far *f)
 {
     struct mailbox *from = runner_inbox(f->runner);
@@ -124,6 +132,8 @@ static void obey_all(struct far *f)
             obey(f, b, &b->records.items[i]);
         CHECK(f->unheard >= b->credit);
         f->unheard -= b->credit;
+        share_memory(f); /* first, so that the core never misses these bytes */
+        atomic_fetch_sub(&f->unobeyed, batch_bytes(b));
         mailbox_pop(from);
         batch_recycle(&f->batches, b);
     }
@@ -160,16 +170,9 @@ static bool exchange(struct far *f)
     if (f->ending)
         return false;
     bool more = transports_turn(&f->on);
+    share_memory(f);
     post(f);
     return more;
-}
-
-static void share_memory(struct far *f)
-{
-    size_t before = atomic_load_explicit(&f->used, memory_order_relaxed);
-    size_t all = atomic_load_explicit(&f->net->all_used, memory_order_relaxed);
-    atomic_store_explicit(&f->used, f->heap.used, memory_order_relaxed);
-    f->all_used = (all > before ? all - before : 0) + f->heap.used;
 }
 
 enum runner_next far_turn(struct far *f)
@@ -181,6 +184,5 @@ enum runner_next far_turn(struct far *f)
         end(f);
         return RUNNER_END;
     }
-    share_memory(f);
     return more ? RUNNER_AGAIN : RUNNER_WAIT;
 }

@@ -75,6 +75,7 @@ static struct net_stream *on_stream(struct net_conn *c)
 static void on_head(struct net_stream *s, const struct net_head *head)
 {
     s->id = h2_stream_id(s->h2);
+    s->reader.keeps_gzip = true; /* one read could inflate to hundreds of megabytes in a batch */
     ((struct far_stream *)s)->method = head->method;
     tell_of(s, EVENT_HEAD)->head = batch_head(batch_of(s->conn), head);
 }
@@ -91,11 +92,14 @@ static void on_message(struct net_stream *s, struct span message, struct request
     struct batch *b = batch_of(s->conn);
     struct record *r = tell_of(s, EVENT_MESSAGE);
     r->data = batch_copy(b, message);
-    if (method->door != GRPC_ETCD || method->kind == GRPC_REFLECTION)
+    r->flag = s->reader.gzip;
+    if (r->flag || method->door != GRPC_ETCD || method->kind == GRPC_REFLECTION)
         return;
+    size_t before = b->heap.used;
     decoded = arena_alloc(&b->arena, sizeof(*decoded));
     if (etcd_decode(method, r->data, &b->arena, decoded) == ERR_OK)
         r->decoded = decoded;
+    b->copied += b->heap.used - before;
 }
 
 static void on_broken(struct net_stream *s, enum err e)

@@ -34,6 +34,19 @@ static void open_stream(struct net_thread *t, const struct record *r)
     events->head(s, r->head);
 }
 
+static void hear_gzip(struct net_thread *t, struct net_stream *s, struct span message)
+{
+    const struct net_options *o = &t->net->options;
+    struct grpc_reader reader;
+    grpc_reader_open(&reader, o->pool);
+    enum err e = grpc_inflate(&reader, o->message_bytes_max, &message);
+    if (e == ERR_OK)
+        o->events->message(s, message, NULL);
+    else
+        o->events->broken(s, e);
+    grpc_reader_close(&reader);
+}
+
 static void hear_of_stream(struct net_thread *t, const struct record *r)
 {
     const struct net_events *events = t->net->options.events;
@@ -47,6 +60,8 @@ static void hear_of_stream(struct net_thread *t, const struct record *r)
         t->net->room = true;
     } else if (s->finished || r->conn->dropped) {
         return;
+    } else if (r->kind == EVENT_MESSAGE && r->flag) {
+        hear_gzip(t, s, r->data);
     } else if (r->kind == EVENT_MESSAGE) {
         events->message(s, r->data, r->decoded);
     } else if (r->kind == EVENT_END) {
@@ -174,17 +189,22 @@ static void on_mail(void *context)
     }
 }
 
+static void post(struct net_thread *t)
+{
+    batch_open(&t->batches)->credit = t->credit;
+    t->credit = 0;
+    atomic_fetch_add(&t->far->unobeyed, batch_bytes(t->batches.open));
+    batch_post(&t->batches, runner_inbox(t->runner));
+}
+
 void near_turn(struct net_thread *t)
 {
     for (size_t i = 0; i < t->finished.n; i++)
         if (t->finished.items[i])
             close_stream(t, t->finished.items[i]);
     t->finished.n = 0;
-    if (!t->batches.open && t->credit < UNHEARD_BYTES_MAX / 4)
-        return;
-    batch_open(&t->batches)->credit = t->credit;
-    t->credit = 0;
-    batch_post(&t->batches, runner_inbox(t->runner));
+    if (t->batches.open || t->credit >= UNHEARD_BYTES_MAX / 4)
+        post(t);
 }
 
 /* ---- life ---- */
@@ -221,7 +241,7 @@ void near_drop_all(struct net_thread *t)
 void near_end(struct net_thread *t)
 {
     struct mailbox *from = runner_outbox(t->runner);
-    batch_post(&t->batches, runner_inbox(t->runner));
+    post(t);
     runner_join(t->runner);
     for (struct batch *b; (b = (struct batch *)mailbox_first(from)) != NULL;) {
         mailbox_pop(from);

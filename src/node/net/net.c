@@ -69,7 +69,8 @@ bool net_turn(struct net *net)
     net->threads_used = 0;
     for (int i = 0; i < net->n_threads; i++) {
         near_turn(&net->threads[i]);
-        net->threads_used += atomic_load_explicit(&net->threads[i].far->used, memory_order_relaxed);
+        net->threads_used += atomic_load(&net->threads[i].far->unobeyed);
+        net->threads_used += atomic_load(&net->threads[i].far->used);
     }
     for (int i = 0; i < net->n_threads; i++) /* a stream that closes can answer one elsewhere */
         more = more || net->threads[i].batches.open;
@@ -132,7 +133,10 @@ int64_t net_sockets(const struct net *net)
 
 size_t net_memory(const struct net *net)
 {
-    return net->options.alloc->used + net->threads_used;
+    size_t all = net->options.alloc->used + net->threads_used;
+    for (int i = 0; i < net->n_threads; i++)
+        all += batch_bytes(net->threads[i].batches.open);
+    return all;
 }
 
 void net_measure(const struct net *net, struct metrics *m, struct gauges *g)

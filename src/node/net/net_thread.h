@@ -123,13 +123,18 @@ static inline size_t batch_cost(const struct batch *b)
     return b->records.n * RECORD_COST + b->copied;
 }
 
+static inline size_t batch_bytes(const struct batch *b)
+{
+    return b ? b->bytes.len + b->copied : 0;
+}
+
 struct span batch_copy(struct batch *b, struct span s);
 const char *batch_text(struct batch *b, const char *text);
 const struct http_header *batch_headers(struct batch *b, const struct http_header *headers,
                                         size_t n);
 const struct net_head *batch_head(struct batch *b, const struct net_head *head);
 
-/* The thread's side. Of it the core reads only what is atomic. */
+/* The thread's side. Of it the core touches only what is atomic. */
 struct far {
     struct net_loop on; /* first: a transport finds its thread by it */
     struct net *net;
@@ -142,6 +147,7 @@ struct far {
     size_t all_used;        /* net_memory, as of the last turn */
     bool ending;
     _Atomic size_t used;
+    _Atomic size_t unobeyed; /* bytes of orders on their way to it */
     _Atomic uint64_t pauses;
 };
 

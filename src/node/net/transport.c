@@ -108,11 +108,13 @@ static void hear_end(struct transport *t)
 static void decrypted(struct transport *t, enum err e, struct span clear, bool ended)
 {
     transport_touch(t);
-    if (!t->secured && tls_ready(t->tls))
+    /* Behind a request there may be a broken record, or half a message of TLS itself; then
+     * tls_ready is false again. No request may pass whose certificate was not judged. */
+    if (!t->secured && e == ERR_OK && (clear.len || tls_ready(t->tls)))
         tell_secured(t);
     if (t->gone)
         return;
-    if (clear.len)
+    if (t->secured && clear.len)
         protocol_feed(t, clear);
     if (e != ERR_OK && !t->secured)
         t->on->events->refused(t->conn, tls_why(t->tls));
@@ -143,6 +145,7 @@ static void feed_tls(struct transport *t, struct span in)
     buf_open(&clear, t->on->alloc);
     enum err e = tls_feed(t->tls, in, &clear, &t->out, &ended);
     decrypted(t, e, buf_all(&clear), ended);
+    mem_wipe(clear.data, clear.len); /* a thread hears only later that it was a secret */
     buf_close(&clear);
 }
 

@@ -237,7 +237,7 @@ void grpc_reader_open(struct grpc_reader *r, struct alloc *alloc)
 {
     buf_open(&r->part, alloc);
     buf_open(&r->inflated, alloc);
-    r->taken = false;
+    r->taken = r->keeps_gzip = r->gzip = false;
 }
 
 void grpc_reader_close(struct grpc_reader *r)
@@ -256,7 +256,7 @@ static void z_take_back(void *alloc, void *ptr)
     mem_sized_free(alloc, ptr);
 }
 
-static enum err inflate_message(struct grpc_reader *r, size_t max, struct span *message)
+enum err grpc_inflate(struct grpc_reader *r, size_t max, struct span *message)
 {
     z_stream z = { 0 };
     z.zalloc = z_give;
@@ -281,6 +281,12 @@ static enum err inflate_message(struct grpc_reader *r, size_t max, struct span *
         return ERR_MESSAGE_MALFORMED;
     *message = buf_all(out);
     return ERR_OK;
+}
+
+static enum err give(struct grpc_reader *r, bool compressed, size_t max, struct span *message)
+{
+    r->gzip = compressed && r->keeps_gzip;
+    return compressed && !r->keeps_gzip ? grpc_inflate(r, max, message) : ERR_OK;
 }
 
 static enum err check_prefix(const uint8_t *p, size_t max, size_t *size)
@@ -321,7 +327,7 @@ enum err grpc_reader_next(struct grpc_reader *r, struct span *in, size_t max, st
             *message = span_of(in->data + GRPC_PREFIX, size);
             *in = span_from(*in, GRPC_PREFIX + size);
             *got = true;
-            return prefix[0] ? inflate_message(r, max, message) : ERR_OK;
+            return give(r, prefix[0], max, message);
         }
     }
     if (!in->len && !r->part.len)
@@ -333,5 +339,5 @@ enum err grpc_reader_next(struct grpc_reader *r, struct span *in, size_t max, st
         return e;
     *message = span_of(r->part.data + GRPC_PREFIX, size);
     *got = r->taken = true;
-    return r->part.data[0] ? inflate_message(r, max, message) : ERR_OK;
+    return give(r, r->part.data[0], max, message);
 }

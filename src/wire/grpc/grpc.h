@@ -57,7 +57,9 @@ void grpc_message_head(struct buf *out, size_t size);
 struct grpc_reader {
     struct buf part;
     struct buf inflated;
-    bool taken; /* part was given out and goes at the next call */
+    bool taken;      /* part was given out and goes at the next call */
+    bool keeps_gzip; /* set by its user: compressed messages are given out as they are, */
+    bool gzip;       /* and the newest one is such */
 };
 void grpc_reader_open(struct grpc_reader *r, struct alloc *alloc);
 void grpc_reader_close(struct grpc_reader *r);
@@ -67,3 +69,5 @@ void grpc_reader_close(struct grpc_reader *r);
  * inflated), ERR_MESSAGE_MALFORMED (flags other than 0 and 1, bad gzip). */
 enum err grpc_reader_next(struct grpc_reader *r, struct span *in, size_t max, struct span *message,
                           bool *got) MUST_CHECK;
+/* Of a message that a reader has kept compressed; valid until the next call. Errors as above. */
+enum err grpc_inflate(struct grpc_reader *r, size_t max, struct span *message) MUST_CHECK;
