@@ -260,7 +260,7 @@ bench: all
 	@test -x tests/perf/run || { echo "bench: tests/perf/run is missing from this tree"; exit 1; }
 	@tools/deps.sh bench
 	+@$(MAKE) --no-print-directory $(JOBS) build/release/perf build/release/subscribers \
-		build/release/askers
+		build/release/askers build/release/driver
 	@tests/perf/run $(if $(NODES),--nodes $(NODES)) $(if $(AGAINST),--against $(AGAINST))
 	$(if $(AGAINST),,@/usr/bin/python3 tests/cluster/push.py --measure)
 	$(if $(AGAINST),,@/usr/bin/python3 tests/perf/rollouts.py)
