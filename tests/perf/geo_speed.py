@@ -16,7 +16,7 @@ sys.path.insert(0, os.path.join(os.path.dirname(os.path.abspath(__file__)), "../
 from lookups import command
 from regions import Federation, eventually
 
-NETWORKS, QUESTIONS, TURNS, SECONDS = 50000, 20000, 21, 0.5
+NETWORKS, QUESTIONS, TURNS, SECONDS = 50000, 20000, 61, 0.15
 
 
 def network(i):

@@ -8,7 +8,7 @@
 #include "core/region/table.h"
 
 #define LEAF (UINT32_C(1) << 31) /* a link with this bit has the place of a rule, else of a node */
-enum { CODES = 26 * 26, JUMP_BITS = 16 };
+enum { CODES = 26 * 26, JUMP_BITS = 16, STRIDE_BITS = 4, SPARE_SHIFT = 28 };
 
 struct list {
     struct list *alike; /* of the same hash */
@@ -30,6 +30,11 @@ struct trie {
     uint32_t root;
 };
 
+/* Four levels of a trie in 64 bytes. From SPARE_SHIFT on, a leaf has how many of them lie below it. */
+struct stride {
+    uint32_t link[1 << STRIDE_BITS];
+};
+
 struct listed {
     struct geo_network network;
     uint32_t rule;
@@ -44,10 +49,11 @@ struct geo {
     uint32_t countries[CODES], continents[CODES];
     bool needs_database;
     uint32_t learn_line; /* 0: there is none */
-    struct trie by_rule, by_list;
-    /* For each /16 of IPv4, its link in by_list and the bits that lead there. */
-    uint32_t jump_links[1 << JUMP_BITS];
-    uint8_t jump_bits[1 << JUMP_BITS];
+    struct trie by_rule;
+    /* The same with equal lists merged. A link of jumps stands for the first 16 bits of IPv4. */
+    VEC(struct stride) strides;
+    uint32_t root, jumps[1 << JUMP_BITS];
+    uint8_t jump_bits[1 << JUMP_BITS]; /* of the address, that lead there */
 };
 
 bool geo_is_ipv4(const uint8_t address[16])
@@ -126,18 +132,46 @@ static uint32_t descend(const struct trie *t, uint32_t link, const uint8_t addre
     return link;
 }
 
+/* Copies a part of a trie into strides. */
+static uint32_t widen(struct geo *g, const struct trie *t, uint32_t link)
+{
+    struct stride s;
+    if (link & LEAF)
+        return link;
+    for (unsigned i = 0; i < 1 << STRIDE_BITS; i++) {
+        const uint8_t path[16] = { (uint8_t)(i << STRIDE_BITS) };
+        unsigned bits = 0;
+        uint32_t below = descend(t, link, path, &bits, STRIDE_BITS);
+        s.link[i] = widen(g, t, below) | (STRIDE_BITS - bits) << SPARE_SHIFT;
+    }
+    VEC_PUSH(&g->strides, g->alloc, s);
+    return (uint32_t)g->strides.n - 1;
+}
+
+static uint32_t stride_down(const struct geo *g, uint32_t link, const uint8_t address[16],
+                            unsigned *bits, unsigned most)
+{
+    unsigned at = *bits;
+    for (; !(link & LEAF) && at < most; at += STRIDE_BITS)
+        link = g->strides.items[link].link[address[at / 8] >> (STRIDE_BITS - at % 8) & 15];
+    *bits = at;
+    return link;
+}
+
 struct geo_answer geo_find(const struct geo *g, const uint8_t address[16])
 {
-    uint32_t link = g->by_list.root;
-    unsigned bits = 0;
+    uint32_t link = g->root;
+    unsigned bits = 0, least = 0;
     if (geo_is_ipv4(address)) {
         unsigned front = (unsigned)address[12] << 8 | address[13];
-        link = g->jump_links[front];
+        link = g->jumps[front];
         bits = g->jump_bits[front];
+        least = GEO_IPV4_BITS;
     }
-    const struct list *l =
-        g->rules.items[descend(&g->by_list, link, address, &bits, 128) & ~LEAF].list;
-    return (struct geo_answer){ l->regions, l->n, (uint8_t)bits };
+    link = stride_down(g, link, address, &bits, 128) & ~LEAF;
+    bits -= link >> SPARE_SHIFT;
+    const struct list *l = g->rules.items[link % (1 << SPARE_SHIFT)].list;
+    return (struct geo_answer){ l->regions, l->n, (uint8_t)(bits > least ? bits : least) };
 }
 
 uint32_t geo_line_of(const struct geo *g, const uint8_t address[16])
@@ -368,19 +402,19 @@ static void fill_jumps(struct geo *g)
 {
     uint8_t address[16] = { [10] = 0xff, [11] = 0xff };
     unsigned depth = 0;
-    uint32_t ipv4 = descend(&g->by_list, g->by_list.root, address, &depth, GEO_IPV4_BITS);
+    uint32_t ipv4 = stride_down(g, g->root, address, &depth, GEO_IPV4_BITS);
     for (unsigned front = 0; front < 1 << JUMP_BITS; front++) {
-        unsigned bits = GEO_IPV4_BITS;
+        unsigned bits = depth;
         address[12] = (uint8_t)(front >> 8);
         address[13] = (uint8_t)front;
-        g->jump_links[front] = descend(&g->by_list, ipv4, address, &bits, bits + JUMP_BITS);
+        g->jumps[front] = stride_down(g, ipv4, address, &bits, GEO_IPV4_BITS + JUMP_BITS);
         g->jump_bits[front] = (uint8_t)bits;
     }
 }
 
 bool geo_finish(struct geo *g)
 {
-    struct trie merged = { 0 };
+    struct trie merged = { 0 }, by_list = { 0 };
     for (size_t bits = 0; bits <= 128; bits++) { /* the longest prefix is written last */
         for (size_t i = 0; i < g->networks[bits].n; i++)
             if (!assign(g, &g->networks[bits].items[i].network, g->networks[bits].items[i].rule))
@@ -390,7 +424,9 @@ bool geo_finish(struct geo *g)
     merged.root = merge(g, g->by_rule.root, false, &merged);
     VEC_CLOSE(&g->by_rule.forks, g->alloc);
     g->by_rule = merged;
-    g->by_list.root = merge(g, merged.root, true, &g->by_list);
+    by_list.root = merge(g, merged.root, true, &by_list);
+    g->root = widen(g, &by_list, by_list.root);
+    VEC_CLOSE(&by_list.forks, g->alloc);
     fill_jumps(g);
     return true;
 }
@@ -401,7 +437,7 @@ void geo_close(struct geo *g)
         VEC_CLOSE(&g->networks[bits], g->alloc);
     VEC_CLOSE(&g->rules, g->alloc);
     VEC_CLOSE(&g->by_rule.forks, g->alloc);
-    VEC_CLOSE(&g->by_list.forks, g->alloc);
+    VEC_CLOSE(&g->strides, g->alloc);
     map_close(&g->lists);
     arena_close(&g->arena);
     mem_free(g->alloc, g, sizeof(*g));
