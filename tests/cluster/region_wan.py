@@ -159,10 +159,13 @@ class Run:
                             began = time.monotonic()
                             call(request, metadata=level, timeout=PATIENCE)
                             took[kind].append(1000 * (time.monotonic() - began))
-            print("GLOBAL_QUORUM in %s, %d ms from the median region:" % (
-                name, 2 * min(ms for pair, ms in ONE_WAY_MS.items() if name in pair)), "; ".join(
-                "%s median %.0f ms, at most %.0f" % (kind, statistics.median(ms), max(ms))
-                for kind, ms in took.items()))
+            near = 2 * min(ms for pair, ms in ONE_WAY_MS.items() if name in pair)
+            early = sum(h.metrics()["confman_region_quorums_early_total"] for h in self.of(name))
+            print("GLOBAL_QUORUM in %s, %d ms from the median region: %d of %d writes took one "
+                  "round trip" % (name, near, early, len(took["write"])))
+            for kind, ms in took.items():
+                print("  %s: median %.0f ms, from %.0f to %.0f" % (
+                    kind, statistics.median(ms), min(ms), max(ms)))
 
     def cuts(self):
         with self.writing(*NAMES):
