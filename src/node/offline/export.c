@@ -156,7 +156,8 @@ static enum err read_piece(struct export *x)
     struct span piece, records;
     enum err e = storage_load_next(&x->load, &piece, x->why);
     if (e == ERR_END) {
-        qsort(x->places.items, x->places.n, sizeof(*x->places.items), in_order);
+        if (x->places.n)
+            qsort(x->places.items, x->places.n, sizeof(*x->places.items), in_order);
         begin_pass(x, NULL);
         x->phase = COUNTING;
         return ERR_OK;
