@@ -30,7 +30,7 @@ struct trie {
     uint32_t root;
 };
 
-/* Four levels of a trie in 64 bytes. From SPARE_SHIFT on, a leaf has how many of them lie below it. */
+/* Four levels of a trie. From SPARE_SHIFT on, a leaf has how many of them lie below it. */
 struct stride {
     uint32_t link[1 << STRIDE_BITS];
 };
