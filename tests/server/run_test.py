@@ -76,6 +76,8 @@ class RunTest(ServerTest):
 
     def test_signal_and_file(self):
         path = os.path.join(self.folder, "limit")
+        self.addCleanup(signal.signal, signal.SIGHUP,
+                        signal.signal(signal.SIGHUP, signal.SIG_IGN))     # as under nohup
         process = self.run_it("--on-change", "signal:HUP", "--file", "app/limit=" + path,
                               program=(path,))
         self.see("start one none none 5")

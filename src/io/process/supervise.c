@@ -59,6 +59,8 @@ enum err process_spawn(char *const argv[], char *const environment[], int *id)
     if (*id == 0) {
         sigset_t none;
         prctl(PR_SET_PDEATHSIG, SIGTERM);
+        for (int i = 0; i < PASSED_ON; i++) /* a shell cannot trap what it inherits as ignored */
+            signal(passed_on[i].number, SIG_DFL);
         sigemptyset(&none);
         sigprocmask(SIG_SETMASK, &none, NULL);
         execvpe(argv[0], argv, environment);
