@@ -58,6 +58,10 @@ static const struct kv_version *first_of(const struct kv_key *key, const struct 
         const struct kv_version *first = key_last(key, kv_create_revision(v));
         return first && first->mod_revision == kv_create_revision(v) ? first : NULL;
     }
+    const struct kv_version *oldest = key_at(key, 0); /* most keys have one life: no search */
+    if (!oldest->tombstone && version_begins(oldest) &&
+        oldest->mod_revision == kv_create_revision(v))
+        return oldest;
     size_t at = key_before(key, v->mod_revision, kv_sub(v));
     return (uint64_t)kv_version(v) <= at + 1 ? key_at(key, at + 1 - (size_t)kv_version(v)) : NULL;
 }
