@@ -201,6 +201,7 @@ void h2_trailers_fixed(struct h2_stream *s, const struct h2_fixed *trailers)
 {
     CHECK(s->has_body && !s->ended);
     s->fixed_trailers = trailers;
+    s->n_trailers = trailers->n;
     h2_write_end(s, true);
 }
 

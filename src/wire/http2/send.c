@@ -179,13 +179,21 @@ static size_t least(size_t a, int64_t b)
     return b <= 0 ? 0 : a < (size_t)b ? a : (size_t)b;
 }
 
+static void put_trailers(struct h2_stream *s, struct buf *out)
+{
+    if (s->fixed_trailers)
+        put_fixed(s->h2, out, s->id, s->fixed_trailers, true);
+    else
+        put_headers(s->h2, out, s->id, s->trailers, s->n_trailers, true);
+}
+
 /* One DATA frame of the stream, and its end if that is all; then others have their turn. */
 void send_some(struct h2_stream *s, struct buf *out)
 {
     struct h2 *h = s->h2;
     size_t waiting = h2_stream_queued(s);
     size_t n = least(least(waiting < FRAME_MAX ? waiting : FRAME_MAX, s->window), h->window);
-    bool last = n == waiting && s->ended, bare = !s->n_trailers && !s->fixed_trailers;
+    bool last = n == waiting && s->ended, bare = s->n_trailers == 0;
     CHECK(!s->reset && !s->said_all && s->has_body);
     list_leave(s);
     if (s->head_ended) {
@@ -206,10 +214,8 @@ void send_some(struct h2_stream *s, struct buf *out)
         h->window -= (int64_t)n;
         queue_sent(s, n);
     }
-    if (last && s->fixed_trailers)
-        put_fixed(h, out, s->id, s->fixed_trailers, true);
-    else if (last && !bare)
-        put_headers(h, out, s->id, s->trailers, s->n_trailers, true);
+    if (last && !bare)
+        put_trailers(s, out);
     if (last)
         end_said(s);
     else
