@@ -121,6 +121,7 @@ class PostgresTest(SinkCase):
 
 
 @confman_only
+@unittest.skipIf("TSAN_OPTIONS" in os.environ, "GCC 12's runtime crashes in C11 threads")
 class KafkaTest(SinkCase):
     def test_story(self):
         self.target = self.enterContext(MockKafka())
