@@ -99,6 +99,7 @@ struct config_world {
     const struct links *links; /* NULL: nobody refers to anything */
     const struct rollout_index *rollouts; /* NULL: the level of the cluster has none yet */
     bool reporters;                       /* the level lets a plan name them */
+    bool mesh_before_9;                   /* see struct mesh_reader */
     /* Whether who asks may do this; NULL: everybody may do all. */
     enum err (*permits)(void *context, struct request *r);
     /* The same of another user, by the rights that he has now; there when permits is. */

@@ -57,6 +57,7 @@ enum err config_check_mesh(const struct resolving *scope, bool forced, struct sp
     struct judging j = { scope->world, faults, arena, span_from(key, strlen(MESH_CONFIGS)),
                          ERR_OK };
     struct mesh_reader r = { .arena = &scratch, .fault = add_fault, .context = &j };
+    r.before_9 = scope->world->mesh_before_9;
     if (!forced && scope->world->registered)
         r.registered = registered;
     arena_open(&scratch, arena->alloc);

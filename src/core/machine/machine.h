@@ -51,6 +51,7 @@ enum {
     MACHINE_LEVEL_JOURNAL = 8,     /* what is changed besides keys leaves a line (core/journal) */
     MACHINE_LEVEL_ROLLOUTS = 8,    /* values are served in waves (core/rollout) */
     MACHINE_LEVEL_REPORTERS = 9,   /* a rollout's plan may name the users whose clients count */
+    MACHINE_LEVEL_MESH_TLS = 9,    /* traffic configs may have tls and connection_ms */
     MACHINE_LEVEL_BATCHES = 7,     /* a leader goes on with changes of any size (core/config) */
     MACHINE_LEVEL_DIGITS = 8,      /* numbers in secrets may have more digits than 64 bits hold */
 };

@@ -59,6 +59,7 @@ struct mesh_reader {
     /* Optional: whether an instance is registered; with that tag, unless it is empty. */
     bool (*registered)(void *context, struct mesh_name name, struct span tag);
     void *context;
+    bool before_9;     /* the cluster's level: some members would not obey tls and connection_ms */
     struct span first; /* the first fault with its place; empty: none */
 };
 

@@ -156,6 +156,9 @@ bool mesh_traffic_read(struct mesh_reader *r, struct span text, struct mesh_name
     mesh_object(r, v,
                 MESH_WORDS("protocol", "subsets", "routes", "retries", "breaker", "eject", "zones",
                            "pick", "hash_header", "tls", "connection_ms"));
+    const struct jdoc *newer = mesh_member(v, mesh_member(v, "tls") ? "tls" : "connection_ms");
+    if (newer && r->before_9)
+        MESH_FAULT(r, newer, "needs level 9: upgrade all members first");
     out->protocol =
         mesh_choice(r, mesh_member(v, "protocol"), MESH_WORDS("http", "http2", "grpc", "tcp"));
     out->zones = mesh_choice(r, mesh_member(v, "zones"), MESH_WORDS("prefer", "only", "ignore"));

@@ -123,4 +123,5 @@ void config_lend(const struct node *n, struct config_world *world)
     world->links = n->state.config->links;
     world->rollouts = n->machine.level >= MACHINE_LEVEL_ROLLOUTS ? config_rollouts(n) : NULL;
     world->reporters = n->machine.level >= MACHINE_LEVEL_REPORTERS;
+    world->mesh_before_9 = n->machine.level < MACHINE_LEVEL_MESH_TLS;
 }
