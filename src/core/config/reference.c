@@ -95,11 +95,16 @@ void read_set_add(struct read_set *s, struct span key, int64_t mod_revision)
     for (size_t i = 0; i < s->n; i++)
         if (s->items[i].hash == hash && span_equal(s->items[i].key, key))
             return;
-    if (!s->items)
-        s->items = ARENA_ARRAY(s->arena, struct read_key, SEEN_MAX);
     s->over = s->over || s->n == SEEN_MAX;
-    if (s->n < SEEN_MAX)
-        s->items[s->n++] = (struct read_key){ arena_copy(s->arena, key), mod_revision, hash };
+    if (s->n == SEEN_MAX)
+        return;
+    if ((s->n & (s->n - 1)) == 0) { /* full at each power of two; most writes read a key or two */
+        struct read_key *more = ARENA_ARRAY(s->arena, struct read_key, s->n ? 2 * s->n : 1);
+        if (s->n)
+            memcpy(more, s->items, s->n * sizeof(*more));
+        s->items = more;
+    }
+    s->items[s->n++] = (struct read_key){ arena_copy(s->arena, key), mod_revision, hash };
 }
 
 /* One compare for all keys, when they are too many: nothing between the first and the last may have

@@ -36,9 +36,12 @@ int keys_find(struct span key)
 {
     if (!keys_ours(key))
         return -1;
-    for (int i = KEYS_COUNT - 1; i >= 0; i--) /* a longer prefix stands behind the shorter one */
-        if (span_starts(key, keys_rows[i].prefix))
+    for (int i = KEYS_COUNT - 1; i >= 0; i--) { /* a longer prefix stands behind the shorter one */
+        struct span prefix = keys_rows[i].prefix;
+        size_t at = prefix.len - 2; /* one byte tells most of them apart, without a call */
+        if (key.len >= prefix.len && key.data[at] == prefix.data[at] && span_starts(key, prefix))
             return i;
+    }
     return -1;
 }
 
