@@ -86,8 +86,8 @@ void sync_peers_close(struct region_sync *y)
 static bool shares(const struct region_sync *y, const struct peer *p, uint32_t group)
 {
     const struct region_state *s = *y->state;
-    return p && group <= REGION_GROUPS_MAX && p->groups[group].told && state_member(s, group) &&
-           region_in_group(state_table(s), name_of(&p->name), group);
+    return s && p && group <= REGION_GROUPS_MAX && p->groups[group].told &&
+           state_member(s, group) && region_in_group(state_table(s), name_of(&p->name), group);
 }
 
 bool sync_peer_current(const struct region_sync *y, const struct peer *p, uint32_t group)
