@@ -683,6 +683,7 @@ class Quorum(Regions):
         self.assertFalse(early(us, "PUT", "keys/siblings/k", dict(value=1)))
         self.assertFalse(early(us, "PUT", "keys/r/k", "v", if_match="*"))
         self.assertFalse(early(us, "DELETE", "keys/r/k"))
+        self.assertFalse(early(us, "PUT", "keys/counter/k", dict(add=1), idempotency_key="again"))
 
     def test_a_sale_sees_the_share_that_was_just_given(self):
         """The gift's way to ap is slow, so the sale is refused there at first."""

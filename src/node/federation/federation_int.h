@@ -41,6 +41,7 @@ struct regional {
     bool reads;
     int64_t confirm_deletions, hops;
     bool has_id, proposed;
+    bool id_is_new; /* we made id_key up, so no region has seen the request */
     uint8_t id[REGION_REQUEST_BYTES];
     struct span id_key; /* the idempotency key that id was made of */
     bool from_here;     /* a member of this region has forwarded it */

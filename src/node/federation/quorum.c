@@ -74,10 +74,23 @@ static void conclude(struct regional *x, enum region_quorum_step step)
         regional_refuse(x->call, ERR_QUORUM_UNKNOWN, "Idempotency-Key: %.*s", TEXT(x->id_key));
 }
 
+static bool says(const struct regional *x, enum err e)
+{
+    return x->answer->status == (x->call->rest ? err_http(e) : RELAY_GRPC_OK + err_grpc(e));
+}
+
+/* A put that ran early and left no record is run again, and that run's refusal would say "nothing
+ * written". So it must not get there while the first proposal may still be committed. */
+static bool may_yet_be_written(const struct regional *x)
+{
+    return x->need.kind == REGION_NEEDS_NOTHING &&
+           (says(x, ERR_TIMEOUT) || says(x, ERR_LEADER_FAILED));
+}
+
 /* Refusals wait for the majority too: "not found" and "already done" tell of the state. */
 static void ran(struct regional *x)
 {
-    if (x->answer)
+    if (x->answer && !may_yet_be_written(x))
         region_rounds_ran(x->call->node, x->quorum->rounds);
     else
         conclude(x, REGION_QUORUM_UNKNOWN);
@@ -105,6 +118,8 @@ void quorum_begin(struct regional *x)
         call_end(call, ERR_TOO_MANY_REQUESTS);
         return;
     }
+    if (x->need.kind == REGION_NEEDS_NOTHING && !x->id_is_new)
+        x->need.kind = REGION_NEEDS_ALL; /* it may be a repeat of what another region has taken */
     n->state.federation->n_forwarded++;
     x->quorum = ARENA_NEW(&call->arena, struct quorum_call);
     x->quorum->rounds = region_rounds_open(n, t->groups[__builtin_ctz(x->groups)].id, x->need,
