@@ -28,6 +28,17 @@ static uint64_t table_hash(const struct node *n)
     return hash;
 }
 
+/* Below level 9, users other than root could write a region's record. */
+static void keep_signed_issuers(struct node *n, struct authority_region *r)
+{
+    struct x509_facts facts;
+    size_t kept = 0;
+    for (size_t i = 0; i < r->n_issuers; i++)
+        if (x509_read(r->issuers[i].certificate, n->state.mesh->trust.roots, &n->turn, &facts))
+            r->issuers[kept++] = r->issuers[i];
+    r->n_issuers = kept;
+}
+
 static void load_one(struct node *n, struct span name)
 {
     struct mesh *m = n->state.mesh;
@@ -37,6 +48,7 @@ static void load_one(struct node *n, struct span name)
     if (v && !authority_region_read(arena_copy(&m->memory, kv_value(v)), r))
         slog(SLOG_ERROR, "the mesh's record of a region cannot be read", "region=%s",
              slog_quote(arena_text(&n->turn, name)));
+    keep_signed_issuers(n, r);
 }
 
 void mesh_regions_load(struct node *n)
