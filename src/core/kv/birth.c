@@ -54,16 +54,11 @@ void kv_births_close(struct kv *kv)
 /* The first version of the life that v belongs to; NULL: it is gone. */
 static const struct kv_version *first_of(const struct kv_key *key, const struct kv_version *v)
 {
-    if (v->stamped) {
-        const struct kv_version *first = key_last(key, kv_create_revision(v));
-        return first && first->mod_revision == kv_create_revision(v) ? first : NULL;
-    }
-    const struct kv_version *oldest = key_at(key, 0); /* most keys have one life: no search */
-    if (!oldest->tombstone && version_begins(oldest) &&
-        oldest->mod_revision == kv_create_revision(v))
-        return oldest;
-    size_t at = key_before(key, v->mod_revision, kv_sub(v));
-    return (uint64_t)kv_version(v) <= at + 1 ? key_at(key, at + 1 - (size_t)kv_version(v)) : NULL;
+    const struct kv_version *first = key_at(key, 0); /* most keys have one life: no search */
+    if (first->tombstone || first->mod_revision != kv_create_revision(v) || !version_begins(first))
+        first = key_last(key, kv_create_revision(v));
+    return first && !first->tombstone && first->mod_revision == kv_create_revision(v) ? first
+                                                                                      : NULL;
 }
 
 static struct birth birth_of(const struct kv *kv, const struct kv_version *v)
