@@ -34,16 +34,13 @@ WARN   = -std=c11 -D_GNU_SOURCE -Wall -Wextra -Werror -Wshadow -Wconversion -Wst
          -Wmissing-prototypes -Wvla -Wpointer-arith -Wcast-qual -Wundef -Wformat=2 -Wswitch-enum \
          -Wimplicit-fallthrough
 FLAGS_release = -O2 -g -D_FORTIFY_SOURCE=2 -fstack-protector-strong
+FLAGS_lto     = $(FLAGS_release) -flto=auto
 FLAGS_asan    = -Og -g1 -fsanitize=address,undefined -fno-sanitize-recover=all -fno-omit-frame-pointer
 FLAGS_tsan    = -O1 -g -fsanitize=thread
 FLAGS_cov     = -O0 -g --coverage -fprofile-update=atomic
 FLAGS_fuzz    = -O1 -g -fsanitize=fuzzer-no-link,address,undefined -fno-sanitize-recover=all
 O      = build/$(MODE)
-CFLAGS = $(WARN) $(FLAGS_$(MODE)) $(DEFINES) -Isrc -I$O/gen -MMD -MP -fno-lto
-# The server is optimized across files when it is linked, which saves about 7% of its CPU; `make
-# LTO=` links at once. Objects hold ordinary code too, for all other programs and for tools/tidy.sh.
-LTO   ?= $(if $(filter release,$(MODE)),-flto=auto)
-ACROSS = $(if $(LTO),$(if $(filter src/cli/% src/confman/% tests/%,$<),,$(LTO) -ffat-lto-objects))
+CFLAGS = $(WARN) $(FLAGS_$(MODE)) $(DEFINES) -Isrc -I$O/gen -MMD -MP
 LIBS   = $(LDFLAGS) -lnghttp2 -lssl -lcrypto -ljansson -lwslay -lyaml -lexpat -lz -lzstd -lcrypt -lpcre2-8 -lcurl -lmaxminddb -lpthread
 PREFIX ?= /usr/local
 LIBDIR ?= $(PREFIX)/lib
@@ -69,8 +66,13 @@ runner = $(patsubst %.c,$O/%.o,$(wildcard tests/$1/*.c))
 all:
 	@tools/deps.sh --check build
 	+@$(MAKE) --no-print-directory $(JOBS) confman
-confman: build/release/confman ; @cp $< $@.new && mv $@.new $@ # one may be running
-$O/confman: $(OBJ) $O/src/main.o ; $(CC) $(FLAGS_$(MODE)) $(or $(LTO),-fno-lto) -o $@ $^ $(LIBS)
+# The server is optimized across files, which saves about 7% of its CPU and takes half a minute at
+# each link. AS=release links at once.
+AS ?= lto
+confman: always
+	+@$(MAKE) --no-print-directory MODE=$(AS) O=build/$(AS) build/$(AS)/confman
+	@cmp -s build/$(AS)/confman $@ || { cp build/$(AS)/confman $@.new && mv $@.new $@; } # one may be running
+$O/confman: $(OBJ) $O/src/main.o ; $(CC) $(CFLAGS) -o $@ $^ $(LIBS)
 $O/unit: $(OBJ) $(TEST:%.c=$O/%.o) $O/tests/sim/linear.o $O/tests/unit_main.o ; $(CC) $(CFLAGS) -o $@ $^ $(LIBS)
 $O/story $O/perf: $O/%: $(OBJ) ; $(CC) $(CFLAGS) -o $@ $^ $(LIBS)
 # JSON Schema's own test suite: schema_suite DIR.
@@ -138,8 +140,8 @@ $O/crash: $(call runner,crash)
 $O/perf: $(call runner,perf)
 $O/%_fuzz: $O/%_fuzz.o $(PURE)
 	$(CC) $(CFLAGS) -fsanitize=fuzzer -o $@ $^ $(LIBS)
-$O/%.o: %.c | $(addsuffix .h,$(GEN)) ; @mkdir -p $(@D) ; $(CC) $(CFLAGS) $(ACROSS) -c -o $@ $<
-$O/gen/wire/protobuf/%_pb.o: $O/gen/wire/protobuf/%_pb.c ; $(CC) $(CFLAGS) $(ACROSS) -c -o $@ $<
+$O/%.o: %.c | $(addsuffix .h,$(GEN)) ; @mkdir -p $(@D) ; $(CC) $(CFLAGS) -c -o $@ $<
+$O/gen/wire/protobuf/%_pb.o: $O/gen/wire/protobuf/%_pb.c ; $(CC) $(CFLAGS) -c -o $@ $<
 $O/gen/wire/protobuf/%_pb.h $O/gen/wire/protobuf/%_pb.c: proto/%.proto tools/protogen.py
 	@python3 tools/protogen.py $< $(@D)
 # Written only when the commit is another one.

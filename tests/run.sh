@@ -57,7 +57,7 @@ computing() {
     sanitized sim_rollout --seeds 13
     sanitized sim_partition --seeds 1
     sanitized sim_region --seeds 80
-    step tidy tools/tidy.sh
+    step tidy tools/tidy.sh build/asan
     step tidy_test tests/tidy_test.sh
     step lint tools/lint.sh --quick
     step docs tests/docs_fresh.sh
@@ -81,7 +81,7 @@ servers() {
 
 # The pipe tells the servers' lane when the sanitized programs are built.
 exec 4>&1
-if step build $make confman objects build/release/linear build/release/subscribers libconfman; then
+if step build $make confman build/release/linear build/release/subscribers libconfman; then
     {
         priority=19
         step build_asan $make MODE=asan build/asan/unit build/asan/confman build/asan/driver >&4

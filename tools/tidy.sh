@@ -7,7 +7,6 @@ objects=${1:-build/release}
 jobs=$(nproc)
 work=$(mktemp -d) || exit 1
 trap 'rm -rf "$work"' EXIT
-code=--target=default # else nm reads the symbols kept for the link, which leave out libc
 passed=0
 failed=0
 
@@ -82,8 +81,8 @@ if [ -s "$work/unbuilt" ]; then
         "run \`make tidy\`, which builds them" >"$work/out"
 else
     : >"$work/used"
-    nm $code -A -g --defined-only $pure $base >"$work/defined"
-    [ -z "$pure" ] || nm $code -A -u $pure >"$work/used"
+    nm -A -g --defined-only $pure $base >"$work/defined"
+    [ -z "$pure" ] || nm -A -u $pure >"$work/used"
     awk '
         function glob(g) { gsub(/\./, "\\.", g); gsub(/\*/, ".*", g); return "^" g "$" }
         FILENAME == "tools/pure" {
@@ -105,7 +104,7 @@ check purity
 # 3. Threads, locks and the outside world only in io.
 others=$(objects_of 'base|core|wire|api|link|node|cli|confman')
 others=$(for o in $others "$objects/src/main.o"; do [ ! -e "$o" ] || echo "$o"; done)
-echo "$others" | xargs -r nm $code -A -u | awk '
+echo "$others" | xargs -r nm -A -u | awk '
     $NF ~ /^(pthread_|sem_|mtx_|cnd_|thrd_|epoll_|socket$|accept4?$|bind$|listen$|f(data)?sync$)/ {
         sub(/:.*/, "", $1); print $1 " uses " $NF ", which belongs into io" }' >"$work/out"
 check outside
@@ -113,7 +112,7 @@ check outside
 # 4. Rooms of node/ call downward; the calls that do not are counted, and may only become fewer.
 awk '/^node\// { sub(/:.*/, ""); print }' tools/layers >"$work/rooms"
 while read -r room; do
-    for o in $(objects_of "$room"); do [ ! -e "$o" ] || nm $code -g "$o" | sed "s:^:$room $o :"; done
+    for o in $(objects_of "$room"); do [ ! -e "$o" ] || nm -g "$o" | sed "s:^:$room $o :"; done
 done <"$work/rooms" >"$work/calls"
 awk '
     FILENAME == "tools/layers" { if ($1 == "!") most = $2; next }

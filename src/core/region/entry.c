@@ -63,7 +63,7 @@ struct kv_stamp entry_stamp(struct region_state *s, uint32_t group, const struct
 
 struct entry entry_of_version(const struct region_state *s, const struct kv_version *v)
 {
-    struct kv_stamp stamp;
+    struct kv_stamp stamp = { 0 };
     struct entry e = { .key = kv_key(v),
                        .there = v->tombstone ? THERE_DELETED : THERE_VALUE,
                        .fate = FATE_UNSTAMPED,
