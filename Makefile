@@ -67,11 +67,11 @@ all:
 	@tools/deps.sh --check build
 	+@$(MAKE) --no-print-directory $(JOBS) confman
 # The server is optimized across files, which saves about 7% of its CPU and takes half a minute at
-# each link. AS=release links at once.
-AS ?= lto
+# each link. BUILD=release links at once.
+BUILD ?= lto
 confman: always
-	+@$(MAKE) --no-print-directory MODE=$(AS) O=build/$(AS) build/$(AS)/confman
-	@cmp -s build/$(AS)/confman $@ || { cp build/$(AS)/confman $@.new && mv $@.new $@; } # one may be running
+	+@$(MAKE) --no-print-directory MODE=$(BUILD) O=build/$(BUILD) build/$(BUILD)/confman
+	@cmp -s build/$(BUILD)/confman $@ || { cp build/$(BUILD)/confman $@.new && mv $@.new $@; } # one may be running
 $O/confman: $(OBJ) $O/src/main.o ; $(CC) $(CFLAGS) -o $@ $^ $(LIBS)
 $O/unit: $(OBJ) $(TEST:%.c=$O/%.o) $O/tests/sim/linear.o $O/tests/unit_main.o ; $(CC) $(CFLAGS) -o $@ $^ $(LIBS)
 $O/story $O/perf: $O/%: $(OBJ) ; $(CC) $(CFLAGS) -o $@ $^ $(LIBS)

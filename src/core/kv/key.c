@@ -9,7 +9,7 @@ enum {
     WRITER_MASK = (1 << 20) - 1,
 };
 
-static const uint64_t DATUM_MASK = ((uint64_t)1 << KEY_DATUM_BITS) - 1;
+#define DATUM_MASK (((uint64_t)1 << KEY_DATUM_BITS) - 1)
 
 _Static_assert(sizeof(struct kv_key) == 8 && sizeof(struct kv_version) == 16 &&
                    sizeof(struct kv_detail) == 40,
