@@ -92,6 +92,7 @@ struct parts {
     void (*foreign[PARTS_MAX + 1])(struct node *n, const struct machine_done *d);
     bool (*step[PARTS_MAX + 1])(struct node *n);
     bool (*turn[PARTS_MAX + 1])(struct node *n);
+    uint64_t rest_kinds; /* a bit for each that is some part's */
 };
 
 /* For good. */

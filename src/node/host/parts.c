@@ -18,6 +18,9 @@ void parts_use(struct node *n, const struct part *const *table, size_t count,
             p->step[steps++] = table[i]->step;
         if (table[i]->turn)
             p->turn[turns++] = table[i]->turn;
+        CHECK(table[i]->rest_kind < 64);
+        if (table[i]->rest)
+            p->rest_kinds |= (uint64_t)1 << table[i]->rest_kind;
         if (table[i]->readers)
             p->readers = table[i]->readers;
     }
@@ -56,6 +59,8 @@ void parts_close(struct node *n)
 
 const struct part *parts_of_rest(const struct node *n, int kind)
 {
+    if (!(n->parts.rest_kinds >> kind & 1))
+        return NULL;
     for (size_t i = 0; i < n->parts.n; i++)
         if (n->parts.table[i]->rest && n->parts.table[i]->rest_kind == kind)
             return n->parts.table[i];

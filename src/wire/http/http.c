@@ -48,8 +48,8 @@ bool http_is_host(struct span s)
 {
     for (size_t i = 0; i < s.len; i++) {
         uint8_t c = http_lower(s.data[i]);
-        if (!((c >= 'a' && c <= 'z') || (c >= '0' && c <= '9') ||
-              (c != 0 && memchr("-._~%:[]!$&'()*+;=", c, 18))))
+        if (!((c >= 'a' && c <= 'z') || (c >= '0' && c <= ':') || c == '.' ||
+              (c != 0 && memchr("-_~%[]!$&'()*+;=", c, 16))))
             return false;
     }
     return true;

@@ -11,35 +11,49 @@ enum { INDEXED = 0x80, INSERT = 0x40, UPDATE = 0x20, LITERAL = 0x00 };
 
 /* What we send of appendix A, rows of one name together. worth: its values are few, so they go into
  * the dynamic table; of a row with a value and no index, that value alone. */
+#define KNOWN(X)                                                                                   \
+    X(":status", "200", 8, true)                                                                   \
+    X(":status", "204", 9, true)                                                                   \
+    X(":status", "304", 11, true)                                                                  \
+    X(":status", "400", 12, true)                                                                  \
+    X(":status", "404", 13, true)                                                                  \
+    X(":status", "500", 14, true)                                                                  \
+    X("content-type", "", 31, true)                                                                \
+    X("grpc-status", "", 0, true)                                                                  \
+    X("x-confman-age-ms", "0", 0, true)                                                            \
+    X("grpc-accept-encoding", "", 0, true)                                                         \
+    X("date", "", 33, false) /* another one each second */                                         \
+    X("content-length", "", 28, false)                                                             \
+    X("cache-control", "", 24, true)                                                               \
+    X(":method", "POST", 3, true)                                                                  \
+    X(":method", "GET", 2, true)                                                                   \
+    X(":scheme", "http", 6, true)                                                                  \
+    X(":scheme", "https", 7, true)                                                                 \
+    X(":authority", "", 1, true)                                                                   \
+    X(":path", "", 4, false)                                                                       \
+    X("te", "", 0, true)                                                                           \
+    X("user-agent", "", 58, true)
+#define ROW(name, value, index, worth) { SPAN(name), SPAN(value), index, worth },
+#define LENGTH(name, value, index, worth) sizeof(name) - 1,
 static const struct {
     struct span name, value;
     unsigned index;
     bool worth;
-} known[] = {
-    { SPAN(":status"), SPAN("200"), 8, true },
-    { SPAN(":status"), SPAN("204"), 9, true },
-    { SPAN(":status"), SPAN("304"), 11, true },
-    { SPAN(":status"), SPAN("400"), 12, true },
-    { SPAN(":status"), SPAN("404"), 13, true },
-    { SPAN(":status"), SPAN("500"), 14, true },
-    { SPAN("content-type"), SPAN(""), 31, true },
-    { SPAN("grpc-status"), SPAN(""), 0, true },
-    { SPAN("x-confman-age-ms"), SPAN("0"), 0, true },
-    { SPAN("grpc-accept-encoding"), SPAN(""), 0, true },
-    { SPAN("date"), SPAN(""), 33, false }, /* another one each second */
-    { SPAN("content-length"), SPAN(""), 28, false },
-    { SPAN("cache-control"), SPAN(""), 24, true },
-    { SPAN(":method"), SPAN("POST"), 3, true },
-    { SPAN(":method"), SPAN("GET"), 2, true },
-    { SPAN(":scheme"), SPAN("http"), 6, true },
-    { SPAN(":scheme"), SPAN("https"), 7, true },
-    { SPAN(":authority"), SPAN(""), 1, true },
-    { SPAN(":path"), SPAN(""), 4, false },
-    { SPAN("te"), SPAN(""), 0, true },
-    { SPAN("user-agent"), SPAN(""), 58, true },
-};
+} known[] = { KNOWN(ROW) };
+static const uint8_t known_lengths[] = { KNOWN(LENGTH) }; /* searched many at a time */
+enum { KNOWN_ROWS = sizeof(known_lengths) };
 
-static void put_int(struct buf *out, unsigned pattern, unsigned bits, size_t v)
+/* The first row of that name; KNOWN_ROWS: there is none. */
+static size_t known_row(struct span name)
+{
+    const uint8_t *at = known_lengths, *end = known_lengths + KNOWN_ROWS;
+    for (; (at = memchr(at, (uint8_t)name.len, (size_t)(end - at))) != NULL; at++)
+        if (span_equal(known[at - known_lengths].name, name))
+            return (size_t)(at - known_lengths);
+    return KNOWN_ROWS;
+}
+
+static inline void put_int(struct buf *out, unsigned pattern, unsigned bits, size_t v)
 {
     size_t most = (1u << bits) - 1;
     if (v < most) {
@@ -50,7 +64,7 @@ static void put_int(struct buf *out, unsigned pattern, unsigned bits, size_t v)
     buf_varint(out, v - most); /* 5.1: the same seven bits a byte */
 }
 
-static void put_text(struct buf *out, struct span s)
+static inline void put_text(struct buf *out, struct span s)
 {
     put_int(out, 0, 7, s.len);
     buf_span(out, s);
@@ -95,12 +109,10 @@ static bool insert(struct table *t, const struct http_header *header)
 
 static void put_header(struct table *t, const struct http_header *header, struct buf *out)
 {
-    enum { KNOWN = sizeof(known) / sizeof(known[0]) };
-    size_t name = 0, i = 0;
+    size_t name = 0;
     bool worth = false;
-    while (i < KNOWN && !span_equal(known[i].name, header->name))
-        i++;
-    for (; i < KNOWN && span_equal(known[i].name, header->name); i++) {
+    for (size_t i = known_row(header->name), first = i;
+         i < KNOWN_ROWS && (i == first || span_equal(known[i].name, header->name)); i++) {
         bool same = known[i].value.len && span_equal(known[i].value, header->value);
         if (same && known[i].index) {
             put_int(out, INDEXED, 7, known[i].index);
