@@ -1,12 +1,15 @@
 """The stories of the mesh across two regions; run.py runs them."""
+import base64
 import pathlib
+import re
 import shutil
 import subprocess
 import tempfile
 
 from stage import PLAIN, Mesh, get
 from mesh_kit import Api
-from regions import Federation
+from node import make_certificate
+from regions import Federation, request
 
 
 def subject(sidecar, *what):
@@ -65,6 +68,26 @@ class Regions(Mesh):
                                for p in (web, far)))
         self.wait_for_issuers(eu=web, us=far)
         self.none_failed([web])
+
+    def test_an_issuer_that_no_root_signed_is_replaced(self):
+        """Below level 9, users other than root could store a region's record."""
+        def ask(what, **fields):
+            body = {k: base64.b64encode(v).decode()
+                    for k, v in dict(fields, key=b"confman/mesh/ca/eu").items()}
+            answer = request(self.eu.door.port, "POST", "/v3/kv/" + what, body)
+            self.assertEqual(answer.status, 200, answer)
+            return answer.json
+
+        def record():
+            return b"".join(base64.b64decode(kv["value"]) for kv in ask("range").get("kvs", []))
+        self.begin()
+        self.until(lambda: b"BEGIN CERTIFICATE" in record())
+        stored = record()
+        real = re.search(rb"-----BEGIN CERTIFICATE.*?END CERTIFICATE-----\n", stored, re.S)[0]
+        forged = pathlib.Path(make_certificate(self.folder)[0]).read_bytes()
+        self.assertLessEqual(len(forged), len(real))
+        ask("put", value=stored.replace(real, forged.ljust(len(real), b"\n")))
+        self.until(lambda: forged not in record() and b"BEGIN CERTIFICATE" in record())
 
     def test_a_region_that_is_cut_off(self):
         def step():
