@@ -47,7 +47,7 @@ sanitized() {
         step "$program" "build/asan/$program" "$@"
 }
 
-computing() {
+simulators() {
     step build_replay $make MODE=asan build/asan/replay/run && step replay tests/replay.sh
     sanitized story
     sanitized crash
@@ -57,6 +57,9 @@ computing() {
     sanitized sim_rollout --seeds 13
     sanitized sim_partition --seeds 1
     sanitized sim_region --seeds 80
+}
+
+checks() {
     step tidy tools/tidy.sh build/asan
     step tidy_test tests/tidy_test.sh
     step lint tools/lint.sh --quick
@@ -86,7 +89,9 @@ if step build $make confman build/release/linear build/release/subscribers libco
         priority=19
         step build_asan $make MODE=asan build/asan/unit build/asan/confman build/asan/driver >&4
         echo "$?"
-        computing >&4
+        checks >&4 &
+        simulators >&4
+        wait
     } | servers 3<&0 </dev/null
 fi
 
