@@ -17,15 +17,21 @@ const char *err_text(enum err e)
     return table[e].text;
 }
 
-/* Made lower once, here; a race writes the same bytes. */
+static char lower[ERR_COUNT][32];
+
+/* Before main, because several threads ask for codes. */
+__attribute__((constructor)) static void make_codes(void)
+{
+    for (int e = 0; e < ERR_COUNT; e++)
+        for (int i = 0; table[e].name[i]; i++) {
+            CHECK(i < 31);
+            lower[e][i] = (char)tolower((unsigned char)table[e].name[i]);
+        }
+}
+
 const char *err_code(enum err e)
 {
-    static char lower[ERR_COUNT][32];
     CHECK(e < ERR_COUNT);
-    for (int i = 0; table[e].name[i]; i++) {
-        CHECK(i < 31);
-        lower[e][i] = (char)tolower((unsigned char)table[e].name[i]);
-    }
     return lower[e];
 }
 

@@ -146,6 +146,7 @@ class AuditTest(Commands):
         self.assertEqual(sorted((i["revision"] for i in told), reverse=True),
                          [i["revision"] for i in told])
 
+    @unittest.skipIf("TSAN_OPTIONS" in os.environ, "its search of 64 MiB outlasts the client there")
     def test_far_back(self):
         """Lines of one time come together, and one question's bound is where the next begins."""
         def line(second, user, fill=""):
