@@ -7,4 +7,4 @@ checks="$checks,bugprone-infinite-loop,bugprone-suspicious-*"
 checks="$checks,-bugprone-suspicious-include,bugprone-string-integer-assignment"
 checks="$checks,bugprone-terminating-continue,bugprone-too-small-loop-variable"
 exec clang-tidy-14 --quiet --warnings-as-errors='*' --checks="$checks" "$1" -- \
-    -std=c11 -D_GNU_SOURCE -Isrc -Ibuild/release/gen
+    -std=c11 -D_GNU_SOURCE -Isrc -Ibuild/lto/gen -Ibuild/release/gen
