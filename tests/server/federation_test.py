@@ -7,6 +7,7 @@ import json
 import os
 import subprocess
 import unittest
+from concurrent.futures import ThreadPoolExecutor
 
 import dns.message
 import dns.query
@@ -247,6 +248,37 @@ class Doors(ThreeRegions):
         self.assertCountEqual(request(self.eu.consul, "GET", "/v1/catalog/datacenters").json,
                               ["eu", "us", "ap"])
         self.assertEqual(request(self.eu.consul, "PUT", "/v1/kv/a?dc=us", "x").status, 500)
+
+
+@confman_only
+class Faults(unittest.TestCase):
+    def test_a_quorum_put_that_may_yet_be_written_says_so(self):
+        """Two puts are proposed and cannot be committed: the follower's loses its connection, and
+        the leader's times out. A second run would end with "no leader", that is, not written."""
+        both = self.enterContext(Federation(["--election-timeout-ms", "2000"], eu=2))
+        [eu] = both.join()
+        eu.cli("region", "share", "r/", "replicated")
+        follower, leader = sorted(eu.members, key=lambda m: m.metrics()["etcd_server_is_leader"])
+        api = self.enterContext(contextlib.closing(leader.api()))
+        pool = self.enterContext(ThreadPoolExecutor())
+
+        def by_rest():
+            return request(follower.port, "PUT", "/v1/keys/r/k?consistency=GLOBAL_QUORUM", "v")
+
+        def by_grpc():
+            return api.Put(pb.PutRequest(key=b"r/k", value=b"v"), timeout=PATIENCE,
+                           metadata=[("consistency", "GLOBAL_QUORUM")])
+        eventually(lambda: by_rest().status < 300)
+        by_grpc()
+        forwarded = follower.metrics()["confman_forwarded_writes_total"]
+        both.proxy.tell("cut", leader.number, follower.number)
+        lost, late = pool.submit(by_rest), pool.submit(by_grpc)
+        eventually(lambda: follower.metrics()["confman_forwarded_writes_total"] > forwarded)
+        both.proxy.tell("reset", leader.number, follower.number)
+        with self.subTest("lost"):
+            self.assertEqual(lost.result().json["code"], "quorum_unknown")
+        with self.assertRaisesRegex(grpc.RpcError, "Idempotency-Key"):
+            late.result()
 
 
 if __name__ == "__main__":

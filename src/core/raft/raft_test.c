@@ -292,3 +292,35 @@ TEST(raft_entries_live_until_applied)
     EXPECT(b.heap.used < 4 << 20);
     EXPECT(bench_close(&b));
 }
+
+/* Memory goes back in pieces of 16 MiB, though the end of the log is still held. */
+TEST(raft_log_of_a_start_is_freed_as_it_is_applied)
+{
+    enum { MIB = 1 << 20, PIECE = 16, COUNT = 2 * PIECE + 2 }; /* entries of 1 MiB */
+    static uint8_t bytes[MIB + COUNT];
+    struct raft_entry e[COUNT], held;
+    struct bench b;
+    bench_open(&b);
+    for (size_t i = 0; i < COUNT; i++) {
+        bytes[i] = (uint8_t)i;
+        e[i] = (struct raft_entry){ i + 2, 1, RAFT_COMMAND, span_of(bytes + i, MIB) };
+    }
+    struct raft_start s = { .self = SELF,
+                            .term = 1,
+                            .snapshot_index = 1,
+                            .snapshot_term = 1,
+                            .members = &self,
+                            .n_members = 1,
+                            .entries = e,
+                            .n_entries = COUNT,
+                            .commit_index = COUNT + 1,
+                            .commit_term = 1 };
+    EXPECT(start(&b, &s) == ERR_OK && b.up.commit_index == COUNT + 1);
+    for (size_t i = 0; i < COUNT; i++) {
+        EXPECT(b.heap.used / MIB == COUNT - i / PIECE * PIECE);
+        EXPECT(raft_entry_at(b.raft, e[i].index, &held) && span_equal(held.data, e[i].data));
+        raft_applied(b.raft, e[i].index);
+    }
+    EXPECT(b.heap.used < MIB);
+    EXPECT(bench_close(&b));
+}
