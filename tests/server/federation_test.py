@@ -280,6 +280,53 @@ class Faults(unittest.TestCase):
         with self.assertRaisesRegex(grpc.RpcError, "Idempotency-Key"):
             late.result()
 
+    def test_compaction_waits_for_a_comparison_unless_room_is_short(self):
+        both = self.enterContext(Federation(["--region-log-bytes", "4096"], eu=1, us=1))
+        eu, us = both.join()
+        eu.cli("region", "share", "r/", "replicated")
+        both.settle()
+        us.door.stop()
+        for _ in range(4):
+            eu.do("PUT", "keys/r/k", "v" * 100000)
+        eventually(lambda: eu.door.metrics()["confman_region_outbox_bytes"] <= 4096)
+        ways = [(eu.door.number, us.door.number), (us.door.number, eu.door.number)]
+
+        def write():
+            return us.do("PUT", "keys/local", "v").json["revision"]
+
+        def compact(revision):
+            return request(us.door.port, "POST", "/v3/kv/compaction",
+                           dict(revision=revision)).status
+
+        def held_after_a_step():
+            """One way is open at a time, so the comparison cannot end between two looks."""
+            ways.reverse()
+            both.proxy.tell("cut", *ways[0])
+            both.proxy.tell("mend", *ways[1])
+            return compact(write()) == 503
+
+        def restart(*args):
+            us.door.stop()
+            us.door.args += args
+            us.door.start().wait_ready()
+        eu.door.pause()
+        said = both.proxy.bytes().get(ways[1], 0)
+        restart()
+        eventually(lambda: both.proxy.bytes().get(ways[1], 0) > said, "us has dialled")
+        both.proxy.tell("cut", *ways[0])
+        eu.door.resume()
+        eventually(held_after_a_step)
+        eu.door.kill()
+        newest = write()
+        self.assertEqual(compact(newest), 503)
+        restart("--store-bytes-max=1")
+        self.assertEqual(compact(newest), 200)
+        us.door.args.pop()
+        restart()
+        self.assertEqual(compact(write()), 503)
+        us.cli("region", "remove", "eu", "--force")
+        eventually(lambda: compact(write()) == 200)
+
 
 if __name__ == "__main__":
     main()

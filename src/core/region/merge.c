@@ -70,6 +70,25 @@ static bool heads_fit(const struct region_state *s, uint32_t group, const struct
 
 /* ---- beginning and end ---- */
 
+/* Whether merge_buried may yet be asked for a value. */
+static bool unsettled(const struct region_state *s)
+{
+    for (uint32_t group = 1; group <= REGION_GROUPS_MAX; group++) {
+        const struct group *g = &s->groups[group];
+        if ((g->comparison || g->voids || state_ahead(s, group)) && state_member(s, group))
+            return true;
+    }
+    return false;
+}
+
+int64_t region_compaction_limit(const struct region_state *s)
+{
+    if (!s || !unsettled(s))
+        return INT64_MAX;
+    int64_t compacted = kv_compact_revision(s->kv); /* asking for that again drops nothing */
+    return compacted > s->settled_revision ? compacted : s->settled_revision;
+}
+
 void merge_abandon(struct region_state *s, uint32_t group)
 {
     struct group *g = &s->groups[group];
@@ -84,6 +103,8 @@ enum err merge_begin(struct region_state *s, const struct region_command *c, str
     struct heads heads;
     if (c->chain && (!heads_read(c->bytes, arena, &heads) || !heads_fit(s, c->group, &heads)))
         return ERR_REGION_PENDING;
+    if (!unsettled(s))
+        s->settled_revision = kv_revision(s->kv);
     merge_abandon(s, c->group);
     if (!c->chain)
         return ERR_OK;

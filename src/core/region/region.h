@@ -193,6 +193,10 @@ int64_t region_hold_ms(const struct region_state *s, uint64_t hlc, int64_t wall_
 uint64_t region_jumps(const struct region_state *s);
 /* Whether the group's keys differ from what its vector says, because it is catching up. */
 bool region_comparing(const struct region_state *s, uint32_t group);
+/* The highest revision that a compaction may name now; INT64_MAX: any. Entries that a comparison
+ * has brought become void if their source is lost, and their keys then need the values before. For
+ * who proposes, not for applying: members may differ in it. */
+int64_t region_compaction_limit(const struct region_state *s);
 /* Users that the last command deleted or gave another password, on another region's behalf. */
 const struct span *region_logged_out(const struct region_state *s, size_t *n);
 

@@ -86,6 +86,7 @@ struct region_state {
     VEC(struct region_pin *) pins;
     VEC(struct extra *) ended; /* kept for the pins */
     struct region_counts counts;
+    int64_t settled_revision; /* before the comparisons that are not settled; 0: not known */
 
     /* Of the command at work. */
     struct arena out;

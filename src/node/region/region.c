@@ -179,6 +179,26 @@ static void work(void *context)
 
 /* ---- what the replica tells ---- */
 
+static bool short_of_room(const struct node *n)
+{
+    int64_t room = replica_store_bytes_max(n), quota = n->params.quota_backend_bytes;
+    struct kv_stats stats;
+    kv_stats(n->machine.kv, &stats);
+    return replica_nospace(n) || alarm_any(&n->machine.alarms, ALARM_NOSPACE) ||
+           (int64_t)stats.used_bytes > (quota && quota < room ? quota : room) / 4 * 3;
+}
+
+/* A leader proposes a comparison's entries after it has applied its beginning, so it knows of all
+ * that can stand before the compaction, once it has applied what former leaders left. History is
+ * not held at the price of refusing writes. */
+static enum err admit_compaction(const struct node *n, int64_t revision)
+{
+    if (revision > kv_revision(n->machine.kv) && replica_leads(n) && !replica_counts(n))
+        return ERR_NO_LEADER;
+    bool held = revision > region_compaction_limit(n->machine.region) && !short_of_room(n);
+    return held ? ERR_REGION_JOINING : ERR_OK;
+}
+
 static enum err admit(struct node *n, const struct request *q, bool *stamped)
 {
     struct region_verdict v;
@@ -190,6 +210,8 @@ static enum err admit(struct node *n, const struct request *q, bool *stamped)
     }
     if (transfer_loading(n))
         return ERR_OK;
+    if (q->type == REQUEST_COMPACT)
+        return admit_compaction(n, q->compact.revision);
     enum err e = machine_region_verdict(&n->machine, q, &v);
     if (e == ERR_OK && !v.group)
         return ERR_OK;

@@ -180,8 +180,20 @@ static void quorum_new_home_catches_up(void)
     HOLDS(await(c)->outcome == REGION_QUORUM_DONE && c->write >= 0);
 }
 
+enum { COMPACTS = 1, RESTARTS = 2 }; /* what the others do meanwhile */
+
+static void tick_compacting(int regions, unsigned others)
+{
+    for (int i = B; others & COMPACTS && i < regions; i++) {
+        int64_t compacted = site_compact(i, 1);
+        /* What is older than the comparison can go, but a checkpoint does not tell what that is. */
+        HOLDS(compacted > 0 || others & RESTARTS);
+    }
+    run(TICK_MS);
+}
+
 /* All others have got a newer value ahead, by comparisons that the loss of A breaks off. */
-static void lost_while_compared(int regions)
+static void lost_while_compared(int regions, unsigned others)
 {
     federate(regions);
     int w = written(A, "r/q");
@@ -194,21 +206,40 @@ static void lost_while_compared(int regions)
         world.links[A][i].delay_ms = 500;
         UNTIL(shown(i, "r/q") == newer);
         isolate(A);
+        if (others & RESTARTS)
+            site_restart(i);
     }
     site_kill(A);
+    for (int tick = 0; others && tick < 10; tick++)
+        tick_compacting(regions, others);
     HOLDS(!remove_region(B, A, true));
+    for (int tick = 0; others && !at_rest(); tick++) {
+        HOLDS(tick < 600);
+        tick_compacting(regions, others);
+    }
     settle();
     HOLDS(read_at(B, "r/q") == w && has_conflict(B, newer, "expelled"));
+    HOLDS(site_compact(B, 1) == kv_revision(world.sites[B].machine.kv));
 }
 
 static void quorum_buried_at_the_last(void)
 {
-    lost_while_compared(2);
+    lost_while_compared(2, 0);
 }
 
 static void quorum_buried_everywhere(void)
 {
-    lost_while_compared(3);
+    lost_while_compared(3, 0);
+}
+
+static void quorum_buried_and_compacted(void)
+{
+    lost_while_compared(3, COMPACTS);
+}
+
+static void quorum_buried_restarted_and_compacted(void)
+{
+    lost_while_compared(2, COMPACTS | RESTARTS);
 }
 
 /* B has other records than A under the same numbers. */
@@ -305,6 +336,8 @@ const struct directed directed_quorum[] = {
     CASE(quorum_new_home_catches_up),
     CASE(quorum_buried_at_the_last),
     CASE(quorum_buried_everywhere),
+    CASE(quorum_buried_and_compacted),
+    CASE(quorum_buried_restarted_and_compacted),
     CASE(quorum_of_another_branch),
     CASE(hub_carries_all),
     CASE(hub_lost),

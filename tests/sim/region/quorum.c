@@ -72,11 +72,6 @@ static int deletion_since(int key, int floor)
     return oldest;
 }
 
-static bool values_may_be_lost(void)
-{
-    return world.compacted_ahead && world.branched;
-}
-
 static void check_majority(int i, int w)
 {
     const struct region_table *t = regions_table(site_table(i));
@@ -93,7 +88,7 @@ static void check_answer(const struct client *c)
         check_majority(c->site, w);
     if (w < 0 && c->floor >= 0)
         w = deletion_since(key, c->floor);
-    if (!world.forgetful && !world.wild_clocks && !values_may_be_lost())
+    if (!world.forgetful && !world.wild_clocks)
         MUST(!behind(w, c->floor), "P10");
     if (w >= 0 && !behind(w, world.floors[key] - 1))
         world.floors[key] = w + 1;
@@ -102,7 +97,7 @@ static void check_answer(const struct client *c)
 /* What was acknowledged outlives any one region, unless a later write has replaced it. */
 void quorum_check_end(void)
 {
-    if (world.restamped || values_may_be_lost())
+    if (world.restamped)
         return;
     for (int i = 0; i < world.n_sites; i++)
         for (int key = 0; key < QUORUM_KEYS && site_in(i, 1); key++) {

@@ -57,15 +57,6 @@ static void change_auth(int i)
     site_request(i, r);
 }
 
-static void compact(int i)
-{
-    struct request r = { .type = REQUEST_COMPACT };
-    r.compact.revision = kv_revision(world.sites[i].machine.kv);
-    world.compacted_ahead = world.compacted_ahead || region_comparing(site_state(i), 1);
-    r.compact.keep_versions = pick(4);
-    site_request(i, r);
-}
-
 static void network_fault(int i, int j)
 {
     int dice = pick(10);
@@ -95,7 +86,7 @@ static void site_fault(int i, int j)
     else if (dice == 4)
         site_checkpoint(i);
     else if (dice == 5)
-        compact(i);
+        site_compact(i, pick(4));
     else if (dice < 8 && jumping >> i & 1)
         world.sites[i].skew_ms = pick(2) ? 0 : pick(3000) - 2000;
     else if (dice < 8)

@@ -132,7 +132,6 @@ struct world {
     /* What P10 does not hold against: */
     bool forgetful;       /* a disk has gone back, and with it its votes */
     bool restamped;       /* writes have got other stamps */
-    bool compacted_ahead; /* a value under one that came ahead is gone, should that become void */
     bool wild_clocks;     /* several clocks jump */
 };
 extern struct world world;
@@ -162,8 +161,10 @@ void site_flush(int i);
 void site_queue(int i, struct region_command c);
 struct reply site_request(int i, struct request r); /* behind all that its log has */
 enum err site_command(int i, struct region_command c);
+int64_t site_compact(int i, int keep_versions); /* as far as it may; gives the compact revision */
 void site_elect(int i); /* another member leads; a part of the log is lost */
 void site_checkpoint(int i);
+void site_restart(int i); /* from a checkpoint of all that it has applied */
 void site_backup(int i);
 void site_set_back(int i, bool restored);
 void site_kill(int i);

@@ -179,6 +179,17 @@ enum err site_command(int i, struct region_command c)
     return site_request(i, (struct request){ .type = REQUEST_REGION, .region = c }).err;
 }
 
+int64_t site_compact(int i, int keep_versions)
+{
+    int64_t newest = kv_revision(world.sites[i].machine.kv);
+    int64_t limit = region_compaction_limit(site_state(i));
+    struct request r = { .type = REQUEST_COMPACT };
+    r.compact.revision = newest < limit ? newest : limit;
+    r.compact.keep_versions = keep_versions;
+    site_request(i, r);
+    return kv_compact_revision(world.sites[i].machine.kv);
+}
+
 /* ---- the leader ---- */
 
 static int index_of(const void *site)
@@ -308,6 +319,18 @@ void site_checkpoint(int i)
     struct site *s = &world.sites[i];
     end_twin(s);
     load(&s->twin, save(&s->machine));
+}
+
+void site_restart(int i)
+{
+    struct site *s = &world.sites[i];
+    struct span checkpoint = save(&s->machine);
+    trace("%c: restarted", 'a' + i);
+    end_twin(s);
+    step_down(i);
+    machine_close(&s->machine);
+    load(&s->machine, checkpoint);
+    lead(i);
 }
 
 void site_backup(int i)
