@@ -158,25 +158,32 @@ bool merge_stray(const struct region_state *s, uint32_t group, const struct entr
            table_founded(s->table, table_rule(s->table, here->key));
 }
 
+/* The newest valid value before that revision, unless a deletion lies between. */
+static bool valid_before(const struct region_state *s, struct span key, int64_t revision,
+                         struct entry *out)
+{
+    const struct kv_version *v;
+    while (revision > 1 && kv_versions(s->kv, key, revision - 1, &v, 1) && !v->tombstone) {
+        *out = entry_of_version(s, v);
+        if (!out->fate)
+            return true;
+        revision = v->mod_revision;
+    }
+    return false;
+}
+
 /* Of two deletions in a row the store has the first alone, so a void one must prove that it is the
  * store's. Older ones have no stamp, and count as valid. */
 bool merge_buried(const struct region_state *s, const struct entry *here, struct entry *out)
 {
-    enum { VERSIONS_MAX = 64 };
-    const struct kv_version *kept[VERSIONS_MAX];
+    const struct kv_version *v;
     if (here->space != REGION_KEY || here->fate != FATE_REVIEW ||
-        table_same_lineage(here->origin, s->table->origin))
+        table_same_lineage(here->origin, s->table->origin) ||
+        !kv_versions(s->kv, here->key, 0, &v, 1))
         return false;
-    size_t n = kv_versions(s->kv, here->key, 0, kept, VERSIONS_MAX);
-    struct entry newest = n ? entry_of_version(s, kept[0]) : (struct entry){ 0 };
-    if (!n || newest.time_ms != here->time_ms || !span_equal(newest.author, here->author))
-        return false;
-    for (size_t i = 1; i < n && !kept[i]->tombstone; i++) {
-        *out = entry_of_version(s, kept[i]);
-        if (!out->fate)
-            return true;
-    }
-    return false;
+    struct entry newest = entry_of_version(s, v);
+    return newest.time_ms == here->time_ms && span_equal(newest.author, here->author) &&
+           valid_before(s, here->key, v->mod_revision, out);
 }
 
 static void replace(struct region_state *s, uint32_t group, const struct entry *here,

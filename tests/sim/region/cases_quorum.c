@@ -242,6 +242,26 @@ static void quorum_buried_restarted_and_compacted(void)
     lost_while_compared(2, COMPACTS | RESTARTS);
 }
 
+/* A config travels with its kept versions, and all of them become void. */
+static void buried_under_many_versions(void)
+{
+    const char *key = "confman/config/e/1";
+    federate(2);
+    int w = put(A, key), newest = w;
+    settle();
+    isolate(A);
+    for (int i = 0; i < 140; i++)
+        newest = put(A, key);
+    site_empty_outbox(A);
+    mend(A, B);
+    world.links[A][B].delay_ms = 500;
+    UNTIL(shown(B, key) == newest);
+    site_kill(A);
+    HOLDS(!remove_region(B, A, true));
+    settle();
+    HOLDS(shown(B, key) == w && has_conflict(B, newest, "expelled"));
+}
+
 /* B has other records than A under the same numbers. */
 static void quorum_of_another_branch(void)
 {
@@ -338,6 +358,7 @@ const struct directed directed_quorum[] = {
     CASE(quorum_buried_everywhere),
     CASE(quorum_buried_and_compacted),
     CASE(quorum_buried_restarted_and_compacted),
+    CASE(buried_under_many_versions),
     CASE(quorum_of_another_branch),
     CASE(hub_carries_all),
     CASE(hub_lost),
