@@ -69,9 +69,10 @@ static void propose(struct region_sync *y, uint8_t kind, uint64_t number, struct
                                              .bytes = bytes });
 }
 
+/* An entry can take two commands. */
 static bool window_open(const struct region_sync *y)
 {
-    return y->pending < REGION_SYNC_WINDOW - REGION_GROUPS_MAX - 1;
+    return y->pending + 1 < REGION_SYNC_WINDOW - REGION_GROUPS_MAX - 1;
 }
 
 static enum progress ask(struct region_sync *y, enum message_kind kind, enum phase next)
@@ -232,15 +233,17 @@ static bool worth_a_command(const struct region_state *s, const struct compariso
                       : !entry_covered(e, &s->groups[c->group].applied);
 }
 
-/* The source's entry, or a greater one that lies under a void entry here. */
-static struct span greatest(struct region_sync *y, const struct entry *theirs, struct span bytes)
+/* A greater value under a void entry here returns first. The source's entry then loses to it as to
+ * any other, and becomes a conflict if it is new here. */
+static void raise_greater(struct region_sync *y, const struct entry *theirs)
 {
     const struct region_state *s = *y->state;
     struct entry here = entry_find(s, theirs->space, theirs->key), buried;
     if (!merge_buried(s, &here, &buried) || entry_compare(s, &buried, theirs) <= 0)
-        return bytes;
+        return;
     entry_encode(&buried, sync_bytes(y));
-    return buf_all(&y->bytes);
+    y->comparison->entries++;
+    propose(y, REGION_DO_ENTRY, 0, buf_all(&y->bytes));
 }
 
 /* The last byte of an answer tells whether more follow. */
@@ -261,7 +264,7 @@ static enum progress taking(struct region_sync *y, struct comparison *c)
         if (!e.there || !worth_a_command(*y->state, c, &e))
             continue;
         if (c->voids && !c->repair)
-            bytes = greatest(y, &e, bytes);
+            raise_greater(y, &e);
         c->entries++;
         propose(y, c->repair ? REGION_DO_REPAIR : REGION_DO_ENTRY, c->repair ? c->pin->epoch : 0,
                 bytes);

@@ -262,6 +262,27 @@ static void buried_under_many_versions(void)
     HOLDS(shown(B, key) == w && has_conflict(B, newest, "expelled"));
 }
 
+/* The value that returns at C wins over a concurrent one, which C first sees just then. */
+static void buried_value_beats_a_concurrent_one(void)
+{
+    int writes[C + 1];
+    federate(3);
+    isolate(A);
+    isolate(B);
+    for (const int *i = (const int[]){ B, C, A, -1 }; *i >= 0; i++) {
+        writes[*i] = put(*i, "r/1");
+        site_empty_outbox(*i);
+        run(TICK_MS);
+    }
+    mend(A, C);
+    world.links[A][C].delay_ms = 500;
+    UNTIL(shown(C, "r/1") == writes[A]);
+    site_kill(A);
+    HOLDS(!remove_region(B, A, true));
+    settle();
+    HOLDS(shown(B, "r/1") == writes[C] && has_conflict(C, writes[B], "concurrent"));
+}
+
 /* B has other records than A under the same numbers. */
 static void quorum_of_another_branch(void)
 {
@@ -359,6 +380,7 @@ const struct directed directed_quorum[] = {
     CASE(quorum_buried_and_compacted),
     CASE(quorum_buried_restarted_and_compacted),
     CASE(buried_under_many_versions),
+    CASE(buried_value_beats_a_concurrent_one),
     CASE(quorum_of_another_branch),
     CASE(hub_carries_all),
     CASE(hub_lost),
