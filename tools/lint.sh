@@ -53,7 +53,7 @@ scripts shell '(sh|bash)$'
 files script '^(web|tests)/.*\.js$'
 files page '^web/.*\.js$'
 
-check c -n 1 -P "$(nproc)" tools/lint_c.sh
+check c -n 16 -P "$(nproc)" tools/lint_c.sh
 check python flake8 --max-line-length 100 --extend-ignore E203,E402,W503
 check types mypy --no-error-summary --ignore-missing-imports --disallow-untyped-defs
 check shell shellcheck -x
