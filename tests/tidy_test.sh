@@ -6,21 +6,18 @@ copy=$(mktemp -d) || exit 1
 trap 'rm -rf "$copy"' EXIT
 passed=0
 failed=0
-cp -r tests tools contrib .ci Makefile "$copy/"
-mkdir -p "$copy/src/core" "$copy/src/node/params" "$copy/src/node/server"
-cp -r src/base "$copy/src/" # as much as the rules need: each case looks at all there is
-cp -r src/core/kv "$copy/src/core/"
-[ ! -d proto ] || cp -r proto "$copy/"
-rm -rf "$copy/tests/server/npm/node_modules"
+# As little as the rules need: each case looks at all there is.
+for folder in tests tools contrib web .ci src/base src/core src/node/params src/node/server; do
+    mkdir -p "$copy/$folder"
+done
+cp tools/tidy.sh tools/layers tools/pure "$copy/tools/"
+cp src/base/span.[ch] "$copy/src/base/"
 empty=$copy/empty.o
 gcc -c -x c -o "$empty" /dev/null
-gen=$PWD/build/release/gen
-[ -d "$gen" ] || gen=""
 
 # refuses WHAT EXPECTED: tidy must fail and say so.
 refuses() {
     mkdir -p "$copy/build/release"
-    [ -z "$gen" ] || cp -r "$gen" "$copy/build/release/"
     out=$(cd "$copy" && tools/tidy.sh 2>&1)
     if [ $? != 0 ] && echo "$out" | grep -qE "$2"; then
         passed=$((passed + 1))
