@@ -4,16 +4,17 @@
  *     replay --list | replay NAME [INPUTS]
  *
  * The same tree runs the same inputs each time, so a normal check ends the same way each time; new
- * ground is explored by `make fuzz`. The input at work stands in build/fuzz/NAME-crash, and stays
- * there when the process dies of it. */
+ * ground is explored by `make fuzz`. A child process runs the inputs; when it dies, the one at
+ * work is written to build/fuzz/NAME-crash. In gdb: set follow-fork-mode child. */
 #include <dirent.h>
-#include <fcntl.h>
+#include <signal.h>
 #include <stdbool.h>
 #include <stdint.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 #include <sys/mman.h>
+#include <sys/wait.h>
 #include <unistd.h>
 #include "base/prng.h"
 
@@ -38,22 +39,12 @@ struct input {
 };
 static struct input seeds[SEEDS_MAX], now;
 static size_t n_seeds;
-static char crash_path[256];
-static int crash_file;
-static uint8_t *crash_bytes; /* the file's */
+static struct input *shown; /* shared with the parent, which outlives a crash */
 
 static void show_input(void)
 {
-    if (ftruncate(crash_file, (off_t)now.n) == 0)
-        memcpy(crash_bytes, now.bytes, now.n);
-}
-
-static bool open_crash(const char *name)
-{
-    snprintf(crash_path, sizeof(crash_path), "build/fuzz/%s-crash", name);
-    crash_file = open(crash_path, O_RDWR | O_CREAT | O_TRUNC, 0644);
-    crash_bytes = mmap(NULL, INPUT_MAX, PROT_READ | PROT_WRITE, MAP_SHARED, crash_file, 0);
-    return crash_file >= 0 && crash_bytes != MAP_FAILED;
+    shown->n = now.n;
+    memcpy(shown->bytes, now.bytes, now.n);
 }
 
 static void read_seeds(const char *name)
@@ -159,6 +150,38 @@ static void run(const struct target *t, size_t inputs)
     printf("ok %s: %zu inputs\n", t->name, n_seeds + inputs);
 }
 
+static void keep_input(const char *path)
+{
+    FILE *f = fopen(path, "wb");
+    if (!f || fwrite(shown->bytes, 1, shown->n, f) != shown->n || fclose(f) != 0)
+        perror(path);
+}
+
+/* Returns the exit code, in both processes. */
+static int run_in_child(const struct target *t, size_t inputs)
+{
+    char path[256];
+    int status = 0;
+    snprintf(path, sizeof(path), "build/fuzz/%s-crash", t->name);
+    unlink(path);
+    shown = mmap(NULL, sizeof(*shown), PROT_READ | PROT_WRITE, MAP_SHARED | MAP_ANONYMOUS, -1, 0);
+    pid_t child = shown == MAP_FAILED ? -1 : fork();
+    if (child == 0) {
+        run(t, inputs);
+        return 0;
+    }
+    signal(SIGINT, SIG_IGN); /* Ctrl-C ends a child that hangs, and its input is kept */
+    if (child < 0 || waitpid(child, &status, 0) != child) {
+        perror("replay");
+        return 1;
+    }
+    if (WIFSIGNALED(status))
+        fprintf(stderr, "%s: %s\n", t->name, strsignal(WTERMSIG(status)));
+    if (status != 0)
+        keep_input(path);
+    return status != 0;
+}
+
 int main(int argc, char **argv)
 {
     size_t inputs = argc > 2 ? strtoul(argv[2], NULL, 10) : INPUTS;
@@ -167,15 +190,9 @@ int main(int argc, char **argv)
             printf("%s\n", targets[i].name);
         if (argc <= 1 || strcmp(argv[1], targets[i].name) != 0)
             continue;
-        if (!open_crash(argv[1])) {
-            perror(crash_path);
-            return 1;
-        }
         read_seeds(argv[1]);
         qsort(seeds, n_seeds, sizeof(seeds[0]), compare);
-        run(&targets[i], inputs);
-        unlink(crash_path);
-        return 0;
+        return run_in_child(&targets[i], inputs);
     }
     return argc > 1 && strcmp(argv[1], "--list") == 0 ? 0 : 2;
 }
