@@ -768,6 +768,9 @@ class RightsTest(unittest.TestCase):
                        for ask in (last, names)]
             return written[1] and int(written[1]) > int(written[0])
         wait_until(listed, SETTLE_SECONDS, "the list of services")
+        probes = dict(key=base64_of("confman/probes"))      # the leader writes it a moment later
+        wait_until(lambda: cls.root("POST", "/v3/kv/range", probes).get("kvs"), SETTLE_SECONDS,
+                   "who probes")
 
     def keys(self):
         """Those of confman with their revisions, but what the leader writes a moment later."""
