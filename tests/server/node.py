@@ -18,6 +18,7 @@ import urllib.request
 ROOT = os.path.dirname(os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
 READY_SECONDS = 30
 STOP_SECONDS = 30
+SEGMENT_BYTES = 64 << 20    # LOG_SEGMENT_BYTES; a spare of another size is thrown away
 
 
 def target():
@@ -58,6 +59,8 @@ def make_certificate(folder):
 
 
 class Node:
+    from_nothing = False    # True: the server makes its data directory and its first segment
+
     def __init__(self, kind=None, tls=False, args=()):
         self.kind = kind or target()
         self.args = list(args)
@@ -91,8 +94,19 @@ class Node:
             command += ["--cert-file", self.cert, "--key-file", self.key]
         return command + self.args
 
+    def give_spare(self):
+        """A server without a data directory writes a segment of zeros before it answers. A sparse
+        file reads the same and costs nothing. The server makes every later segment itself."""
+        if self.kind == "confman" and not self.from_nothing and not os.path.exists(self.data):
+            os.mkdir(self.data, 0o700)
+            spare = os.open(os.path.join(self.data, "spare-%016x" % 1),
+                            os.O_WRONLY | os.O_CREAT, 0o600)
+            os.ftruncate(spare, SEGMENT_BYTES)
+            os.close(spare)
+
     def start(self):
         assert self.process is None
+        self.give_spare()
         with open(self.log_path, "ab") as log:
             self.process = subprocess.Popen(self.command(), stdout=log, stderr=log,
                                             stdin=subprocess.DEVNULL)
