@@ -1,8 +1,10 @@
 """curl for tests: one request, one answer."""
 import json
-import os
+import pathlib
 import subprocess
 import tempfile
+
+import libcurl
 
 
 class Answer:
@@ -17,27 +19,30 @@ class Answer:
         return "HTTP/%s %d %s %r" % (self.version, self.status, self.headers, self.body[:300])
 
 
-def curl(url, *args, body=None, seconds=20, partial=False):
-    """The Answer; raises CalledProcessError when there is none. partial: it may be cut off by
-    curl's own time."""
+def by_program(url, args, body, seconds):
+    """As libcurl.ask, for any words of the command line."""
     with tempfile.TemporaryDirectory() as folder:
-        heads, out = os.path.join(folder, "heads"), os.path.join(folder, "out")
+        heads, out = pathlib.Path(folder, "heads"), pathlib.Path(folder, "out")
         command = ["curl", "-sS", "--globoff", "--noproxy", "*", "-m", str(seconds),
-                   "-D", heads, "-o", out, "-w", "%{http_code} %{http_version}", *args, url]
+                   "-D", heads, "-o", out, *args, url]
         if body is not None:
             command += ["-H", "Expect:", "--data-binary", "@-"]
         done = subprocess.run(command, input=body, capture_output=True, check=False)
-        if done.returncode and not (partial and done.returncode == 28):
-            raise subprocess.CalledProcessError(done.returncode, command, done.stdout, done.stderr)
-        status, version = done.stdout.decode().split()
-        with open(heads, encoding="latin-1") as f:
-            last = f.read().strip().split("\n\n")[-1].splitlines()[1:]
-        content = b""
-        if os.path.exists(out):
-            with open(out, "rb") as f:
-                content = f.read()
+        return (done.returncode, done.stderr,
+                *(path.read_bytes() if path.exists() else b"" for path in (heads, out)))
+
+
+def curl(url, *args, body=None, seconds=20, partial=False):
+    """The Answer; raises CalledProcessError when there is none. partial: it may be cut off by
+    curl's own time."""
+    ask = libcurl.ask if libcurl.can_ask(url, args) else by_program
+    code, complaint, heads, content = ask(url, args, body, seconds)
+    if code and not (partial and code == 28):
+        raise subprocess.CalledProcessError(code, ["curl", *args, url], b"", complaint)
+    last = heads.decode("latin-1").replace("\r\n", "\n").strip().split("\n\n")[-1].splitlines()
+    version, status = last[0][len("HTTP/"):].split()[:2] if last else ("0", "0")
     headers = {}
-    for line in last:
+    for line in last[1:]:
         name, _, value = line.partition(":")
         headers[name.strip().lower()] = value.strip()
     return Answer(int(status), version, headers, content)
