@@ -35,7 +35,8 @@ WARN   = -std=c11 -D_GNU_SOURCE -Wall -Wextra -Werror -Wshadow -Wconversion -Wst
          -Wimplicit-fallthrough
 FLAGS_release = -O2 -g -D_FORTIFY_SOURCE=2 -fstack-protector-strong
 FLAGS_lto     = $(FLAGS_release) -flto=auto
-FLAGS_asan    = -Og -g1 -fsanitize=address,undefined -fno-sanitize-recover=all -fno-omit-frame-pointer
+FLAGS_asan    = -Og -g1 -fsanitize=address,undefined -fno-sanitize-recover=all -fno-omit-frame-pointer \
+                -fuse-ld=gold
 FLAGS_tsan    = -O1 -g -fsanitize=thread
 FLAGS_cov     = -O0 -g --coverage -fprofile-update=atomic
 FLAGS_fuzz    = -O1 -g -fsanitize=fuzzer-no-link,address,undefined -fno-sanitize-recover=all
@@ -336,4 +337,5 @@ clean: ; rm -rf build confman
         dist release docs format help clean always
 # What is generated is kept, also when a build stops half-way.
 .SECONDARY:
--include $(shell find build -name '*.d' 2>/dev/null)
+# Of this mode alone: a make of another one may be writing its own.
+-include $(shell find $O -name '*.d' 2>/dev/null)

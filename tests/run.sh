@@ -39,36 +39,41 @@ step() {
     return "$status"
 }
 
-# sanitized NAME ARGUMENT...: builds that program with sanitizers, and runs it.
+# sanitized NAME ARGUMENT...: builds that program with sanitizers, and runs it beside what follows.
 sanitized() {
     program=$1
     shift
-    step "build_$program" $make MODE=asan "build/asan/$program" &&
-        step "$program" "build/asan/$program" "$@"
+    step "build_$program" $make MODE=asan "build/asan/$program" || return
+    step "$program" "build/asan/$program" "$@" &
 }
 
+# One build at a time, since they share objects; the runs are side by side.
 simulators() {
-    step build_replay $make MODE=asan build/asan/replay/run && step replay tests/replay.sh
-    sanitized story
+    if step build_replay $make MODE=asan build/asan/replay/run; then
+        step replay tests/replay.sh &
+    fi
+    sanitized unit
     sanitized crash
+    sanitized sim_region --seeds 80
     sanitized sim_raft --seeds 60
     sanitized sim_world --seeds 10
     sanitized sim_service --seeds 10
     sanitized sim_rollout --seeds 13
     sanitized sim_partition --seeds 1
-    sanitized sim_region --seeds 80
+    sanitized story
 }
 
 checks() {
+    step lint tools/lint.sh --quick
     step tidy tools/tidy.sh build/asan
     step tidy_test tests/tidy_test.sh
-    step lint tools/lint.sh --quick
-    step docs tests/docs_fresh.sh
     step deps $python tools/deps_check.py
 }
 
 # Servers run both with and without network threads, whatever this machine would get by default.
 servers() {
+    step build $make confman build/release/linear build/release/subscribers libconfman || return
+    step docs tests/docs_fresh.sh
     step server env CONFMAN_NETWORK_THREADS=0 $python tests/server/run.py
     step cluster env CONFMAN_NETWORK_THREADS=1 $python tests/cluster/run.py
     step differ $python tests/server/differ.py --ops 3000
@@ -76,24 +81,22 @@ servers() {
     step kill $python tests/server/kill.py --rounds 3
     read -r built <&3
     [ "$built" = 0 ] || return
-    step unit build/asan/unit
+    step library_asan env CONFMAN_DRIVER=build/asan/driver $python tests/server/run.py client &
     step server_asan env CONFMAN_BIN=build/asan/confman CONFMAN_NETWORK_THREADS=2 \
         $python tests/server/run.py hostile python rest stream http door gateway threads
-    step library_asan env CONFMAN_DRIVER=build/asan/driver $python tests/server/run.py client
+    wait
 }
 
-# The pipe tells the servers' lane when the sanitized programs are built.
+# The pipe tells the servers' lane when the sanitized server is built.
 exec 4>&1
-if step build $make confman build/release/linear build/release/subscribers libconfman; then
-    {
-        priority=19
-        step build_asan $make MODE=asan build/asan/unit build/asan/confman build/asan/driver >&4
-        echo "$?"
-        checks >&4 &
-        simulators >&4
-        wait
-    } | servers 3<&0 </dev/null
-fi
+{
+    priority=19
+    step build_asan $make MODE=asan build/asan/confman build/asan/driver >&4
+    echo "$?" # ends this lane if the other has left after a failed build
+    checks >&4 &
+    simulators >&4
+    wait
+} | servers 3<&0 </dev/null
 
 echo "it took $(($(date +%s) - started)) s"
 awk '{ good += $1; bad += $2 } END { print good " passed, " bad " failed"; exit bad > 0 }' \

@@ -17,8 +17,9 @@ HERE = os.path.dirname(os.path.abspath(__file__))
 PART_SECONDS = 3600
 SUM = re.compile(r"^(\d+) passed, (\d+) failed$", re.M)
 
-# name: arguments of the short run, of the long ones; None: not run.
+# name: arguments of the short run, of the long ones; None: not run. The longest starts first.
 PARTS = {
+    "partition": ("", [""]),
     "history_test": ("", []),
     "chaos": ("--plan kill_leader,part_leader,kill_one --fault-seconds 3",
               ["--nodes 3 --seconds {s}", "--nodes 5 --seconds {s}"]),
@@ -32,7 +33,6 @@ PARTS = {
     "region_wan": (None, [""]),
     "leaderless": ("", [""]),
     "front": ("", [""]),
-    "partition": ("", [""]),
     "rolling_script": (None, [""]),
     "json_door": (None, [""]),
     "library": (None, ["--rounds 5"]),

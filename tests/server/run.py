@@ -12,6 +12,10 @@ import time
 HERE = os.path.dirname(os.path.abspath(__file__))
 PARTS = sorted(f[:-len("_test.py")] for f in os.listdir(HERE) if f.endswith("_test.py"))
 PART_SECONDS = 400
+# The longest start first, so that none of them is left to run alone at the end.
+LONG = ("door", "oidc", "client", "login", "rights", "etcd_start", "sink", "dns", "seal", "limits",
+        "moving", "marker", "consul", "gateway", "draft", "rollout", "run", "snapshot", "tls",
+        "hostile", "rest", "vault_access", "threads", "vault")
 SUM = re.compile(r"^(\d+) passed, (\d+) failed$", re.M)
 
 
@@ -41,8 +45,9 @@ def main():
     if unknown:
         sys.exit("no part %s; there are: %s" % (", ".join(unknown), " ".join(PARTS)))
     parts = [p for p in PARTS if p in arguments or not arguments]
+    parts.sort(key=lambda part: LONG.index(part) if part in LONG else len(LONG))
     all_passed = all_failed = 0
-    with concurrent.futures.ThreadPoolExecutor(os.cpu_count() + 1) as pool: # they wait a lot
+    with concurrent.futures.ThreadPoolExecutor(os.cpu_count() + 2) as pool: # they wait a lot
         for part, passed, failed, seconds, output in pool.map(run, parts):
             if failed:
                 print(SUM.sub("", output).rstrip())
