@@ -337,5 +337,7 @@ clean: ; rm -rf build confman
         dist release docs format help clean always
 # What is generated is kept, also when a build stops half-way.
 .SECONDARY:
+# Without make's own rules, which it would try on every source and header.
+.SUFFIXES:
 # Of this mode alone: a make of another one may be writing its own.
 -include $(shell find $O -name '*.d' 2>/dev/null)
