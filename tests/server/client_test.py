@@ -500,8 +500,10 @@ class CallTest(ServerTest):
         """Whom n calls go to that come one after the other."""
         found = collections.Counter()
         for i in range(n):
-            found[d.ask("pick", how.get("hash", i * 7919 << 32)).split()[-1].split(":")[0]] += 1
-            d.ask("done", how.get("outcome", 0), 100)
+            told = d.ask("pick", how.get("hash", i * 7919 << 32)).split()
+            found[told[-1].split(":")[0]] += 1
+            if told[0] == OK:
+                d.ask("done", how.get("outcome", 0), 100)
         return found
 
     def test_coordination(self):
@@ -547,7 +549,7 @@ class CallTest(ServerTest):
         d = self.live()
         self.assertEqual(d.ask("pick"), "CONFMAN_NOT_FOUND")
         one, _ = self.register("10.0.0.1", "10.0.0.2")
-        wait_until(lambda: len(self.picks(d, 20)) == 2, 5, "both are called")
+        wait_until(lambda: set(self.picks(d, 20)) == {"10.0.0.1", "10.0.0.2"}, 5, "both are called")
         self.post("deregister", instance_id=one)
         wait_until(lambda: set(self.picks(d, 20)) == {"10.0.0.2"}, 5, "one is left")
         self.register("localhost")
