@@ -562,13 +562,18 @@ class ProgressTest(Raw):
         for watch_id, progress in ((1, True), (2, False), (3, True)):
             asked.put(pb.WatchRequest(create_request=pb.WatchCreateRequest(
                 key=self.name().encode(), watch_id=watch_id, progress_notify=progress)))
-            self.assertTrue(next(told).created)
+            self.assertTrue(self.first_of(told, watch_id, (1, 3)).created)
         heard = {next(told).watch_id for _ in range(6)}
         self.assertEqual(heard, {1, 3})
         asked.put(pb.WatchRequest(progress_request=pb.WatchProgressRequest()))
         while heard == {1, 3}:
             heard.add(next(told).watch_id)
         self.assertEqual(heard, {1, 3, -1})
+
+    @staticmethod
+    def first_of(told, watch_id, notified):
+        """The next answer, but for notices to the others that asked for them."""
+        return next(one for one in told if one.watch_id == watch_id or one.watch_id not in notified)
 
     def test_beside_a_busy_one(self):
         """A watcher that hears nothing is told how far things are, whatever others hear; one
@@ -581,7 +586,7 @@ class ProgressTest(Raw):
         for watch_id, key, start in ((1, b"quiet", 0), (2, busy, 0), (3, b"quiet", far)):
             asked.put(pb.WatchRequest(create_request=pb.WatchCreateRequest(
                 key=key, watch_id=watch_id, start_revision=start, progress_notify=True)))
-            self.assertTrue(next(told).created)
+            self.assertTrue(self.first_of(told, watch_id, (1, 2)).created)
         notices = []
         while notices.count(1) < 3:
             api.Put(pb.PutRequest(key=busy), timeout=SECONDS)
