@@ -167,7 +167,7 @@ static enum err open_and_read(struct storage **s, char *why)
                                  .incarnation = prng_next(&prng) | 1,
                                  .segment_bytes = SEGMENT_BYTES };
     struct reading r = { 0 };
-    struct storage_reader reader = { &r, take_piece, take_checkpoint, take_record };
+    struct storage_reader reader = { &r, take_piece, take_checkpoint, take_record, NULL, NULL };
     seen = (struct model){ .last = 0 };
     enum err e = storage_open(&heap, &o, s, why);
     if (e != ERR_OK)

@@ -437,6 +437,7 @@ void kv_save_close(struct kv_save *save); /* unpins; also to give up half way */
  * one; then the store is good for kv_close alone. kv_load_end checks the whole. */
 enum err kv_load(struct kv *kv, struct span records) MUST_CHECK;
 enum err kv_load_end(struct kv *kv) MUST_CHECK;
+bool kv_loaded_leases(const struct kv *kv); /* whether a live key that was loaded has a lease */
 
 /* One record of such bytes, for who reads them without a store. */
 struct kv_record {

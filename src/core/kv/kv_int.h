@@ -367,6 +367,7 @@ enum { KV_FORMAT = 1, KV_FORMAT_KEEPS = 2, KV_FORMAT_BIRTHS = 3 };
 
 struct kv_loading {
     bool begun, ended;
+    bool leased;  /* a live key has a lease */
     uint32_t sub; /* of the version before, while importing; revision is its */
     int64_t revision;
     uint64_t n_authors, n_keys, n_versions;

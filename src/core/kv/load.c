@@ -32,8 +32,10 @@ static enum err finish_key(struct kv *kv)
     if (!key || kv->loading.has_number || kv->loading.has_birth ||
         (kv->loading.kept && kv_first_kept(&kv->keeping.rules, key, kv->compact) > 0))
         return ERR_CORRUPT;
-    if (key_live(key))
+    if (key_live(key)) {
         kv->live_bytes += key_span(key).len + key_newest(key)->value_size;
+        kv->loading.leased = kv->loading.leased || key_newest(key)->leased;
+    }
     kv_keys_append(&kv->keys, key, key_live(key));
     kv->loading.key = NULL;
     return ERR_OK;
@@ -303,6 +305,11 @@ static enum err fill_history(struct kv *kv, struct sorting *s)
         kv_queue_push(&kv->history, s->order[i]);
     mem_free(kv->alloc, s->order, (n + 1) * sizeof(*s->order));
     return e;
+}
+
+bool kv_loaded_leases(const struct kv *kv)
+{
+    return kv->loading.leased;
 }
 
 enum err kv_load_end(struct kv *kv)

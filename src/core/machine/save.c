@@ -345,7 +345,7 @@ enum err machine_load_end(struct machine *m)
         kv_has_births(m->kv) != (m->loading.format > FORMAT_WITHOUT_BIRTHS))
         return ERR_CORRUPT;
     machine_level_begins(m);
-    return attach(m, NULL);
+    return kv_loaded_leases(m->kv) || limit_prefixes(m->limit) ? attach(m, NULL) : ERR_OK;
 }
 
 enum err machine_import_end(struct machine *m, uint64_t *granted)

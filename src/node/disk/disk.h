@@ -18,6 +18,7 @@
 #include "core/log/log.h"
 
 struct storage;
+struct worker;
 
 enum {
     STORAGE_WHY_MAX = 1024,
@@ -56,6 +57,8 @@ struct storage_reader {
     enum err (*piece)(void *context, struct span piece); /* of the newest checkpoint, in order */
     enum err (*checkpoint)(void *context, uint64_t index, uint64_t term); /* it was whole */
     enum err (*record)(void *context, const struct log_record *r);        /* of the log behind it */
+    /* Two idle threads that read the files ahead of these functions; NULL: nothing is read ahead. */
+    struct worker *checkpoint_thread, *log_thread;
 };
 
 /* Reads everything, cuts a torn end off, and makes the log ready for storage_append.

@@ -5,6 +5,7 @@
 #include "base/prng.h"
 #include "base/vec.h"
 #include "io/file/file.h"
+#include "io/thread/thread.h"
 #include "node/disk/disk.h"
 
 enum {
@@ -85,6 +86,14 @@ void checkpoint_head(const struct storage *s, uint64_t index, uint64_t term,
 enum err checkpoint_newest(struct storage *s, char path[PATH_BYTES], uint64_t *index,
                            struct file **out);
 
-/* storage_load.c: the newest one, if any. */
-enum err checkpoint_read(struct storage *s, const struct storage_reader *reader, uint64_t *index,
-                         char *why);
+/* ---- storage_load.c ---- */
+
+/* As storage_load_next, but appends the piece to a buffer of the caller. */
+enum err checkpoint_next(struct storage_load *l, struct buf *out, char *why);
+enum err checkpoint_damaged(const struct storage_load *l, uint64_t offset, char *why);
+
+/* storage_ahead.c: gives all pieces to the reader. */
+enum err checkpoint_read(struct storage_load *l, const struct storage_reader *reader, char *why);
+
+/* Runs the job on the thread, or at once if there is none. thread_drain waits for it. */
+void storage_run_ahead(struct worker *thread, struct job *job, void (*run)(struct job *job));

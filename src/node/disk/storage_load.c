@@ -3,11 +3,16 @@
 #include "base/check.h"
 #include "node/disk/storage_int.h"
 
-static enum err damaged(const struct storage_load *l, char *why)
+enum err checkpoint_damaged(const struct storage_load *l, uint64_t offset, char *why)
 {
     snprintf(why, STORAGE_WHY_MAX, "%.400s: damaged at byte %llu", l->path,
-             (unsigned long long)l->offset);
+             (unsigned long long)offset);
     return ERR_CORRUPT;
+}
+
+static enum err damaged(const struct storage_load *l, char *why)
+{
+    return checkpoint_damaged(l, l->offset, why);
 }
 
 static enum err take(struct storage_load *l, void *out, size_t len, char *why)
@@ -91,7 +96,7 @@ static enum err read_end(struct storage_load *l, const uint8_t head[CHECKPOINT_P
     return whole ? ERR_END : damaged(l, why);
 }
 
-enum err storage_load_next(struct storage_load *l, struct span *piece, char *why)
+enum err checkpoint_next(struct storage_load *l, struct buf *out, char *why)
 {
     uint8_t head[CHECKPOINT_PIECE];
     uint32_t magic = 0, crc = 0, size = 0, number = 0;
@@ -107,17 +112,24 @@ enum err storage_load_next(struct storage_load *l, struct span *piece, char *why
     if (magic != CHECKPOINT_PIECE_MAGIC || number != l->pieces || size > l->size - l->offset ||
         size > STORAGE_PIECE_MAX)
         return damaged(l, why);
-    buf_reset(&l->piece);
-    e = take(l, buf_room(&l->piece, size), size, why);
+    uint8_t *piece = buf_room(out, size);
+    e = take(l, piece, size, why);
     if (e != ERR_OK)
         return e;
-    l->piece.len = size;
-    if (crc != crc32c(crc32c(0, head + 8, 8), l->piece.data, size))
+    if (crc != crc32c(crc32c(0, head + 8, 8), piece, size))
         return damaged(l, why);
+    out->len += size;
     l->pieces++;
     l->bytes += size;
-    *piece = buf_all(&l->piece);
     return ERR_OK;
+}
+
+enum err storage_load_next(struct storage_load *l, struct span *piece, char *why)
+{
+    buf_reset(&l->piece);
+    enum err e = checkpoint_next(l, &l->piece, why);
+    *piece = buf_all(&l->piece);
+    return e;
 }
 
 enum err storage_load_newest(struct storage *s, struct storage_load *l, char *why)
@@ -139,44 +151,5 @@ enum err storage_load_newest(struct storage *s, struct storage_load *l, char *wh
         e = damaged(l, why);
     if (e != ERR_OK)
         storage_load_close(l);
-    return e;
-}
-
-/* ---- at the start ---- */
-
-static enum err read_all(struct storage_load *l, const struct storage_reader *reader, char *why)
-{
-    struct span piece;
-    enum err e;
-    while ((e = storage_load_next(l, &piece, why)) == ERR_OK) {
-        e = reader->piece(reader->context, piece);
-        if (e != ERR_OK)
-            break;
-    }
-    if (e == ERR_END)
-        e = reader->checkpoint(reader->context, l->index, l->term);
-    if (e == ERR_CORRUPT)
-        return damaged(l, why);
-    return e == ERR_FORMAT ? storage_refuse(e, why, l->path, STORAGE_NEWER) : e;
-}
-
-enum err checkpoint_read(struct storage *s, const struct storage_reader *reader, uint64_t *index,
-                         char *why)
-{
-    struct storage_load l;
-    *index = 0;
-    if (!s->checkpoints.n)
-        return ERR_OK;
-    enum err e = storage_load_newest(s, &l, why);
-    if (e == ERR_OK) {
-        e = read_all(&l, reader, why);
-        *index = l.index;
-        storage_load_close(&l);
-    }
-    size_t n = strlen(why);
-    if (e == ERR_CORRUPT)
-        snprintf(why + n, STORAGE_WHY_MAX - n,
-                 "; move this file away to start from the older checkpoint and the log, or restore "
-                 "the directory from a backup");
     return e;
 }

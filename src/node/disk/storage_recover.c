@@ -3,6 +3,18 @@
 #include "base/check.h"
 #include "node/disk/storage_int.h"
 
+/* A segment's file in memory. */
+struct reading {
+    struct job job; /* first */
+    char path[PATH_BYTES];
+    bool newest;
+    size_t most;
+    struct alloc heap;
+    struct buf bytes;
+    enum err err;
+    char why[STORAGE_WHY_MAX];
+};
+
 struct recovery {
     struct storage *s;
     const struct storage_reader *reader;
@@ -10,7 +22,9 @@ struct recovery {
     size_t first;   /* the first segment that is read */
     char *why;
     char path[PATH_BYTES];
-    struct buf bytes; /* of one segment */
+    struct reading *ahead; /* the first n_ahead segments that are read */
+    size_t n_ahead;
+    struct reading own; /* any other one */
 };
 
 static enum err damaged(struct recovery *r, size_t offset, const char *what)
@@ -22,26 +36,59 @@ static enum err damaged(struct recovery *r, size_t offset, const char *what)
     return ERR_CORRUPT;
 }
 
-/* Its first `most` bytes. Only the newest can have had a write that failed. */
-static enum err read_segment(struct recovery *r, size_t i, size_t most)
+/* Only the newest segment can have had a write that failed. */
+static void read_file(struct job *job)
 {
+    struct reading *g = (struct reading *)job;
     struct file *f;
     uint64_t size = 0;
-    storage_path(r->s, r->path, "log-", r->s->segments.items[i]);
-    enum err e = file_open(r->path, i + 1 < r->s->segments.n ? FILE_CACHED : FILE_READ, &f);
-    if (e != ERR_OK)
-        return storage_broken(e, r->why);
-    buf_reset(&r->bytes);
-    e = file_size(f, &size);
-    size = size < most ? size : most;
-    if (e == ERR_OK)
-        e = file_read(f, 0, buf_room(&r->bytes, (size_t)size + 1), (size_t)size);
-    r->bytes.len = (size_t)size;
-    file_close(f);
-    return e == ERR_OK ? e : storage_broken(e, r->why);
+    buf_reset(&g->bytes);
+    g->err = file_open(g->path, g->newest ? FILE_READ : FILE_CACHED, &f);
+    if (g->err == ERR_OK) {
+        g->err = file_size(f, &size);
+        size = size < g->most ? size : g->most;
+        if (g->err == ERR_OK)
+            g->err = file_read(f, 0, buf_room(&g->bytes, (size_t)size + 1), (size_t)size);
+        g->bytes.len = (size_t)size;
+        file_close(f);
+    }
+    if (g->err != ERR_OK)
+        storage_broken(g->err, g->why);
 }
 
-static enum err check_head(struct recovery *r, const struct log_reader *log, size_t i)
+static void reading_open(struct reading *g)
+{
+    alloc_heap(&g->heap);
+    buf_open(&g->bytes, &g->heap);
+}
+
+/* The first `most` bytes of segment i. */
+static void read_segment(const struct storage *s, struct worker *thread, struct reading *g,
+                         size_t i, size_t most)
+{
+    storage_path(s, g->path, "log-", s->segments.items[i]);
+    g->newest = i + 1 == s->segments.n;
+    g->most = most;
+    storage_run_ahead(thread, &g->job, read_file);
+}
+
+/* While the checkpoint is loaded; at most as many bytes as that has, so a small state needs memory
+ * for one segment only. */
+static void read_ahead(struct recovery *r, uint64_t checkpoint_bytes)
+{
+    struct storage *s = r->s;
+    size_t left = s->segments.n - r->first, most = (size_t)(checkpoint_bytes / s->segment_bytes);
+    if (!r->reader->log_thread || !left || !most)
+        return;
+    r->n_ahead = left < most ? left : most;
+    r->ahead = mem_zero(s->alloc, r->n_ahead * sizeof(*r->ahead));
+    for (size_t i = 0; i < r->n_ahead; i++) {
+        reading_open(&r->ahead[i]);
+        read_segment(s, r->reader->log_thread, &r->ahead[i], r->first + i, SIZE_MAX);
+    }
+}
+
+static enum err check_head(struct recovery *r, const struct log_reader *log, size_t i, size_t size)
 {
     struct storage *s = r->s;
     if (log->segment.cluster != s->cluster || log->segment.member != s->member)
@@ -50,7 +97,7 @@ static enum err check_head(struct recovery *r, const struct log_reader *log, siz
     bool follows = i == r->first || (log->segment.number == s->writer.segment.number + 1 &&
                                      log->segment.batch_first == s->writer.batch_next &&
                                      log->segment.chain == s->writer.chain);
-    if (log->segment.number != s->segments.items[i] || log->segment.size != r->bytes.len)
+    if (log->segment.number != s->segments.items[i] || log->segment.size != size)
         return damaged(r, 0, "the head does not fit the file");
     if (!follows) { /* the damage is where the one before it should have gone on */
         storage_path(s, r->path, "log-", s->segments.items[i - 1]);
@@ -91,21 +138,18 @@ static enum err cut(struct recovery *r, size_t offset)
     return e == ERR_OK ? e : storage_broken(e, r->why);
 }
 
-static enum err recover_segment(struct recovery *r, size_t i)
+static enum err take_segment(struct recovery *r, size_t i, struct span bytes)
 {
     struct storage *s = r->s;
     struct log_reader log;
     struct span records;
     bool last = i + 1 == s->segments.n;
-    enum err e = read_segment(r, i, SIZE_MAX);
-    if (e != ERR_OK)
-        return e;
-    e = log_reader_open(&log, buf_all(&r->bytes));
+    enum err e = log_reader_open(&log, bytes);
     if (e == ERR_FORMAT)
         return storage_refuse(e, r->why, r->path, STORAGE_NEWER);
     if (e != ERR_OK)
         return damaged(r, 0, "the head is damaged");
-    e = check_head(r, &log, i);
+    e = check_head(r, &log, i, bytes.len);
     VEC_PUSH(&s->firsts, s->alloc, log.segment.index_first);
     while (e == ERR_OK) {
         size_t offset = log.offset;
@@ -122,13 +166,28 @@ static enum err recover_segment(struct recovery *r, size_t i)
     return e == ERR_TORN || e == ERR_END ? ERR_OK : e;
 }
 
+static enum err recover_segment(struct recovery *r, size_t i)
+{
+    struct reading *g = i - r->first < r->n_ahead ? &r->ahead[i - r->first] : &r->own;
+    if (g == &r->own)
+        read_segment(r->s, NULL, g, i, SIZE_MAX);
+    memcpy(r->path, g->path, sizeof(r->path));
+    if (g->err != ERR_OK) {
+        snprintf(r->why, STORAGE_WHY_MAX, "%s", g->why);
+        return g->err;
+    }
+    enum err e = take_segment(r, i, buf_all(&g->bytes));
+    if (g != &r->own)
+        buf_shrink(&g->bytes, 0);
+    return e;
+}
+
 /* False: whatever is wrong with it is told when the segment is read. */
 static bool peek(struct recovery *r, size_t i, struct log_segment *out)
 {
     struct storage *s = r->s;
-    bool good = read_segment(r, i, LOG_BLOCK) == ERR_OK &&
-                log_segment_decode(buf_all(&r->bytes), out) == ERR_OK;
-    r->why[0] = 0;
+    read_segment(s, NULL, &r->own, i, LOG_BLOCK);
+    bool good = r->own.err == ERR_OK && log_segment_decode(buf_all(&r->own.bytes), out) == ERR_OK;
     return good && out->cluster == s->cluster && out->member == s->member &&
            out->number == s->segments.items[0] + i;
 }
@@ -139,7 +198,7 @@ static void pass_covered(struct recovery *r)
 {
     struct storage *s = r->s;
     struct log_segment head, next;
-    if (!r->index || s->segments.n < 3 || !peek(r, 0, &head))
+    if (s->segments.n < 3 || !peek(r, 0, &head))
         return;
     while (r->first + 2 < s->segments.n && peek(r, r->first + 1, &next) &&
            next.index_first <= r->index) {
@@ -160,14 +219,33 @@ static enum err open_newest(struct recovery *r)
     return e == ERR_OK ? e : storage_broken(e, r->why);
 }
 
+static enum err load_checkpoint(struct recovery *r)
+{
+    struct storage_load l;
+    enum err e = storage_load_newest(r->s, &l, r->why);
+    if (e == ERR_OK) {
+        r->index = l.index;
+        pass_covered(r);
+        read_ahead(r, l.size);
+        e = checkpoint_read(&l, r->reader, r->why);
+        storage_load_close(&l);
+    }
+    if (r->n_ahead)
+        thread_drain(r->reader->log_thread);
+    size_t n = strlen(r->why);
+    if (e == ERR_CORRUPT)
+        snprintf(r->why + n, STORAGE_WHY_MAX - n,
+                 "; move this file away to start from the older checkpoint and the log, or restore "
+                 "the directory from a backup");
+    return e;
+}
+
 enum err storage_recover(struct storage *s, const struct storage_reader *reader, char *why)
 {
     struct recovery r = { .s = s, .reader = reader, .why = why };
     why[0] = 0;
-    enum err e = checkpoint_read(s, reader, &r.index, why);
-    buf_open(&r.bytes, s->alloc);
-    if (e == ERR_OK)
-        pass_covered(&r);
+    reading_open(&r.own);
+    enum err e = s->checkpoints.n ? load_checkpoint(&r) : ERR_OK;
     for (size_t i = r.first; i < s->segments.n && e == ERR_OK; i++)
         e = recover_segment(&r, i);
     s->used = s->used || r.index > 0;
@@ -177,6 +255,9 @@ enum err storage_recover(struct storage *s, const struct storage_reader *reader,
         e = open_newest(&r);
     if (e != ERR_OK && !why[0])
         storage_broken(e, why);
-    buf_close(&r.bytes);
+    for (size_t i = 0; i < r.n_ahead; i++)
+        buf_close(&r.ahead[i].bytes);
+    mem_free(s->alloc, r.ahead, r.n_ahead * sizeof(*r.ahead));
+    buf_close(&r.own.bytes);
     return e;
 }

@@ -98,7 +98,7 @@ static enum err in_storage(struct machine *m, const struct snapshot_restore *o, 
                                        .salt = o->salt,
                                        .incarnation = o->incarnation,
                                        .segment_bytes = o->segment_bytes };
-    struct storage_reader reader = { m, any_piece, same_index, no_record };
+    struct storage_reader reader = { m, any_piece, same_index, no_record, NULL, NULL };
     struct storage *s;
     enum err e = storage_open(m->alloc, &options, &s, why);
     if (e != ERR_OK)

@@ -133,7 +133,7 @@ TEST(snapshot_makes_a_new_directory)
     struct storage_options s_options = {
         .dir = dir, .cluster = 1, .member = 1, .incarnation = 1, .segment_bytes = SEGMENT_BYTES
     };
-    struct storage_reader reader = { &r, take_piece, take_checkpoint, take_record };
+    struct storage_reader reader = { &r, take_piece, take_checkpoint, take_record, NULL, NULL };
     struct storage *s;
     machine_open(&r.m, &heap);
     EXPECT(storage_open(&heap, &s_options, &s, why) == ERR_OK);

@@ -92,14 +92,25 @@ static void look_for_auth(struct recovered *r)
     }
 }
 
+static enum err read_disk(struct recovered *r, char *why)
+{
+    struct node *n = r->node;
+    struct storage_reader reader = { r, take_piece, take_checkpoint, take_record, NULL, NULL };
+    reader.checkpoint_thread = thread_open(&n->alloc, n->loop, "confman-load", THREAD_NORMAL);
+    reader.log_thread = thread_open(&n->alloc, n->loop, "confman-load", THREAD_NORMAL);
+    enum err e = storage_recover(n->state.replica->storage, &reader, why);
+    thread_close(reader.log_thread);
+    thread_close(reader.checkpoint_thread);
+    return e;
+}
+
 bool recovery_run(struct node *n, struct raft_member *members, size_t count)
 {
     char why[STORAGE_WHY_MAX];
     struct recovered r = { .node = n };
     arena_open(&r.arena, &n->alloc);
-    struct storage_reader reader = { &r, take_piece, take_checkpoint, take_record };
     int64_t start_us = loop_clock_us();
-    enum err e = storage_recover(n->state.replica->storage, &reader, why);
+    enum err e = read_disk(&r, why);
     if (e == ERR_OK) {
         e = take_members(&r, members, count);
         snprintf(why, sizeof(why), "the checkpoint's membership: %s", err_text(e));
