@@ -83,16 +83,22 @@ void pool_open(struct pool *p, struct alloc *below)
     *p = (struct pool){ .alloc = { .resize = resize }, .below = below };
 }
 
+static void keep_at_most(struct pool *p, size_t bytes)
+{
+    for (size_t size = 1, block; size <= POOL_BLOCK_MAX; size = block + 1) {
+        size_t class = class_of(size, &block);
+        while (p->classes[class].kept_bytes > bytes)
+            mem_free(p->below, take(p, block), block);
+    }
+}
+
+void pool_trim(struct pool *p)
+{
+    keep_at_most(p, POOL_IDLE_BYTES);
+}
+
 void pool_close(struct pool *p)
 {
     CHECK(p->alloc.used == 0);
-    for (size_t size = 1, block; size <= POOL_BLOCK_MAX; size = block + 1) {
-        size_t class = class_of(size, &block);
-        while (p->classes[class].first) {
-            struct pool_block *b = p->classes[class].first;
-            ASAN_UNPOISON_MEMORY_REGION(b, block);
-            p->classes[class].first = b->next;
-            mem_free(p->below, b, block);
-        }
-    }
+    keep_at_most(p, 0);
 }

@@ -7,9 +7,10 @@
 #include "base/alloc.h"
 
 enum {
-    POOL_BLOCK_MAX = 8192,        /* bytes; larger ones go straight through */
-    POOL_CLASSES = 32 + 16,       /* 16 bytes apart up to 512, then four to an octave */
-    POOL_CLASS_BYTES = 256 << 10, /* kept of one class */
+    POOL_BLOCK_MAX = 8192,       /* bytes; larger ones go straight through */
+    POOL_CLASSES = 32 + 16,      /* 16 bytes apart up to 512, then four to an octave */
+    POOL_CLASS_BYTES = 2 << 20,  /* kept of one class, */
+    POOL_IDLE_BYTES = 256 << 10, /* and after pool_trim */
 };
 
 struct pool_block;
@@ -26,4 +27,5 @@ struct pool {
 };
 
 void pool_open(struct pool *p, struct alloc *below);
+void pool_trim(struct pool *p);  /* now and then, so that a burst leaves little behind */
 void pool_close(struct pool *p); /* all that was handed out must have come back */

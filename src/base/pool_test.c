@@ -54,6 +54,8 @@ TEST(pool_keeps_a_bounded_amount)
         mem_free(&p.alloc, blocks[i], 4096);
     EXPECT(p.kept_bytes == POOL_CLASS_BYTES && p.overflows == 3);
     EXPECT(heap.used == POOL_CLASS_BYTES);
+    pool_trim(&p);
+    EXPECT(heap.used == POOL_IDLE_BYTES && p.kept_bytes == POOL_IDLE_BYTES);
     pool_close(&p);
     EXPECT(heap.used == 0);
 }

@@ -3,6 +3,8 @@
 #include "base/check.h"
 #include "base/hash.h"
 
+enum { ITEM_BYTES = 300 }; /* of a usual answer, without its value */
+
 /* ---- what is asked ---- */
 
 static enum err read_put(const struct http_request *http, struct arena *arena, struct rest_call *c,
@@ -106,6 +108,7 @@ static void item_answer(const struct kv *kv, const struct rollout_view *view,
     struct buf b;
     struct jsonw w;
     buf_open(&b, arena->alloc);
+    buf_room(&b, ITEM_BYTES + v->value_size);
     jsonw_open(&w, &b);
     item_write_as(&w, kv, view, v, environment, kv_value(v), NULL);
     http_answer_body(out, status, "application/json", &b, arena);

@@ -25,6 +25,7 @@ enum {
     FLAG_HISTORY_BYTES = 4 << 20,
 };
 
+enum { ANSWER_BYTES = 256 };    /* enough for most */
 enum { OFREP_NAME_MAX = 1000 }; /* of a flag that there cannot be */
 
 struct flag_call {
@@ -439,6 +440,7 @@ static void result_write(struct jsonw *w, struct span name, const struct flag_re
 static void open_body(struct buf *b, struct jsonw *w, struct arena *arena)
 {
     buf_open(b, arena->alloc);
+    buf_room(b, ANSWER_BYTES);
     jsonw_open(w, b);
     jsonw_object(w);
 }

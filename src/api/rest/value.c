@@ -136,10 +136,15 @@ void item_write(struct jsonw *w, const struct kv *kv, const struct kv_version *v
 struct span version_tag(int64_t version, struct span from, struct arena *arena)
 {
     struct buf b;
+    struct jsonw w;
     buf_open(&b, arena->alloc);
-    buf_text(&b, "\"");
+    jsonw_open(&w, &b);
+    buf_u8(&b, '"');
     buf_span(&b, from);
-    buf_format(&b, "%s%lld\"", from.len ? ":" : "", (long long)version);
+    if (from.len)
+        buf_u8(&b, ':');
+    jsonw_number(&w, version);
+    buf_u8(&b, '"');
     struct span out = arena_copy(arena, buf_all(&b));
     buf_close(&b);
     return out;

@@ -313,15 +313,17 @@ static struct kv_compare unchanged(const struct kv *kv, enum keys_name rules, st
 static enum err add_guards(struct checking *c, struct kv_txn *txn, struct kv_txn *guards)
 {
     size_t n = txn->n_compares, more = 0;
-    struct kv_compare *all = ARENA_ARRAY(c->arena, struct kv_compare, KV_OPS_MAX);
     if (n + CONFIG_RULE_GUARDS > KV_OPS_MAX)
         return ERR_TOO_MANY_OPS;
+    size_t room = KV_OPS_MAX - n - CONFIG_RULE_GUARDS;
+    room = c->seen.n < room ? c->seen.n : room;
+    struct kv_compare *all =
+        ARENA_ARRAY(c->arena, struct kv_compare, n + CONFIG_RULE_GUARDS + room);
     if (n)
         memcpy(all, txn->compares, n * sizeof(*all));
     all[n] = unchanged(c->kv, KEYS_SCHEMA, c->arena);
     all[n + 1] = unchanged(c->kv, KEYS_GUARD, c->arena);
-    if (!read_set_guards(&c->seen, c->world, c->kv, all + n + CONFIG_RULE_GUARDS,
-                         KV_OPS_MAX - n - CONFIG_RULE_GUARDS, &more)) {
+    if (!read_set_guards(&c->seen, c->world, c->kv, all + n + CONFIG_RULE_GUARDS, room, &more)) {
         struct config_fault f = { .message =
                                       SPAN("what it refers to is too much to be watched while "
                                            "it is written: write fewer configs at once") };

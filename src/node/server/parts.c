@@ -60,6 +60,7 @@ static void release_memory(void *context)
 
 static void server_sweep(struct node *n)
 {
+    pool_trim(&n->mem.pool);
     release_memory(n);
     server_stop_sweep(n);
 }

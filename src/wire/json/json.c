@@ -195,15 +195,31 @@ static size_t quote_one(struct buf *out, struct span s)
     return n ? n : 1;
 }
 
+/* Copies bytes as long as they need no escape; tells how many. */
+static size_t copy_plain(uint8_t *to, struct span s)
+{
+    const uint64_t ones = UINT64_MAX / 255;
+    size_t n = 0;
+    for (uint64_t v; s.len - n >= 8; n += 8) {
+        memcpy(&v, s.data + n, 8);
+        /* A top bit is set if a byte is above 0x7e, below 0x20, a quote or a backslash. */
+        if ((v | (v + ones) | (v - ones * 0x20) | ((v ^ ones * '"') - ones) |
+             ((v ^ ones * '\\') - ones)) &
+            ones * 0x80)
+            break;
+        memcpy(to + n, &v, 8);
+    }
+    for (uint8_t c; n < s.len && (c = s.data[n]) >= 0x20 && c < 0x7f && c != '"' && c != '\\'; n++)
+        to[n] = c;
+    return n;
+}
+
 static void quoted(struct buf *out, struct span s)
 {
     buf_u8(out, '"');
     while (s.len) {
-        size_t n = 0;
-        while (n < s.len && s.data[n] >= 0x20 && s.data[n] < 0x7f && s.data[n] != '"' &&
-               s.data[n] != '\\')
-            n++;
-        buf_put(out, s.data, n);
+        size_t n = copy_plain(buf_room(out, s.len), s);
+        out->len += n;
         s = span_from(s, n);
         if (s.len)
             s = span_from(s, quote_one(out, s));

@@ -293,6 +293,33 @@ TEST(json_writes_text)
 
 /* Random bytes as a text: jansson reads it back, and the same when they were UTF-8 by jansson's
  * own check. */
+/* Texts are searched 8 bytes at a time: each byte at each place is written as it is alone. */
+TEST(json_escapes_at_every_place)
+{
+    struct alloc heap;
+    struct buf alone, whole;
+    struct jsonw w;
+    alloc_heap(&heap);
+    buf_open(&alone, &heap);
+    buf_open(&whole, &heap);
+    for (unsigned c = 0; c < 256; c++)
+        for (size_t at = 0; at < 19; at++) {
+            uint8_t text[19];
+            memset(text, 'a', sizeof(text));
+            text[at] = (uint8_t)c;
+            buf_reset(&alone);
+            buf_reset(&whole);
+            jsonw_open(&w, &alone);
+            jsonw_text(&w, span_of(text + at, 1));
+            jsonw_open(&w, &whole);
+            jsonw_text(&w, span_of(text, sizeof(text)));
+            EXPECT(whole.len == alone.len + sizeof(text) - 1);
+            EXPECT(memcmp(whole.data + 1 + at, alone.data + 1, alone.len - 2) == 0);
+        }
+    buf_close(&alone);
+    buf_close(&whole);
+}
+
 TEST(json_text_is_read_back)
 {
     static const uint8_t likely[] = "\x80\xbf\xc2\xdf\xe0\xa0\xed\x9f\xef\xf0\x90\xf4\x8f\"\\a\n";
