@@ -1,6 +1,7 @@
 """Network threads: what only they can get wrong. All other parts run with them too when
 CONFMAN_NETWORK_THREADS is set."""
 import gzip
+import json
 import os
 import pathlib
 import re
@@ -11,7 +12,7 @@ import threading
 from conn_test import SECONDS, ConnTest, frames_of
 from etcd_api import pb
 from hostile_test import (DATA, END_HEADERS, END_STREAM, GOAWAY, HEADERS, PREFACE, RST, SETTINGS,
-                          WINDOW, call_headers, frame, grpc_message)
+                          WINDOW, call_headers, frame, grpc_message, literal)
 from node import Node, confman_only, main, wait_until
 from web import curl
 
@@ -32,6 +33,15 @@ def peak_kib(node):
 def unary(stream, method, request):
     return (frame(HEADERS, END_HEADERS, stream, call_headers(b"/etcdserverpb.KV/" + method)) +
             frame(DATA, END_STREAM, stream, grpc_message(request.SerializeToString())))
+
+
+def rest(stream, method, path, *pieces):
+    fields = ((b":method", method), (b":scheme", b"http"), (b":path", path), (b":authority", b"x"),
+              (b"content-type", b"application/json"))
+    head = b"".join(literal(*field) for field in fields)
+    return frame(HEADERS, END_HEADERS | (0 if pieces else END_STREAM), stream, head) + b"".join(
+        frame(DATA, END_STREAM if i == len(pieces) else 0, stream, piece)
+        for i, piece in enumerate(pieces, 1))
 
 
 def messages_of(s):
@@ -90,6 +100,46 @@ class ThreadsTest(ConnTest):
             b"GET /health/live HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n")
         answers = b"".join(iter(lambda: s.recv(65536), b""))
         self.assertEqual([int(n) for n in re.findall(rb"<(\d{4})>", answers)], list(range(50)))
+
+    def test_threads_parse_small_whole_rest_requests_and_the_core_the_others(self):
+        """Both give the same answers, refusals too."""
+        def ask(*request):
+            before, s = self.metric("confman_network_rest_requests_total"), self.connect()
+            s.sendall(OPENING + rest(1, *request))
+            answer = next(json.loads(payload) for kind, payload in frames_of(s) if kind == DATA)
+            return answer, self.metric("confman_network_rest_requests_total") - before
+
+        flag = {"variants": {"on": True, "off": False}, "defaultVariant": "off",
+                "targeting": {"if": [{"==": [{"var": "plan"}, "gold"]}, "on", "off"]}}
+        self.assertEqual(ask(b"PUT", b"/v1/flags/parsed", json.dumps(flag).encode())[1], 1)
+        path = b"/ofrep/v1/evaluate/flags/parsed"
+        for body, member, value in ((b'{"context": {"plan": "gold"}}', "value", True),
+                                    (b'{"context": 7}', "errorCode", "INVALID_CONTEXT")):
+            answer, parsed = ask(b"POST", path, body)
+            self.assertEqual((answer[member], parsed), (value, 1))
+            self.assertEqual(ask(b"POST", path, body[:5], body[5:]), (answer, 0))
+            self.assertEqual(ask(b"POST", path, body.ljust(4096)), (answer, 1))
+            self.assertEqual(ask(b"POST", path, body.ljust(4097)), (answer, 0))
+            before = self.metric("confman_network_rest_requests_total")
+            got = curl(self.node.url + path.decode(), "--http1.1", body=body)
+            self.assertEqual(json.loads(got.body), answer)
+            self.assertEqual(self.metric("confman_network_rest_requests_total"), before + 1)
+        self.assertEqual(ask(b"GET", b"/v1/status")[1], 0)
+
+    def test_parsed_requests_that_are_reset_leave_nothing(self):
+        """A server that ends well has checked that all its memory came back."""
+        with Node(args=self.args) as node:
+            self.node = node
+            for _ in range(20):
+                s = self.connect()
+                s.sendall(OPENING + b"".join(
+                    rest(i, b"PUT", b"/v1/config/crossing", b'{"value": %d}' % i) +
+                    (frame(RST, 0, i, bytes(4)) if i % 4 == 1 else b"") for i in range(1, 1200, 2)))
+                s.recv(1)
+                self.reset(s)
+            wait_until(lambda: self.metric("confman_network_rest_requests_total") > 600, SECONDS,
+                       "threads have parsed them")
+            self.assertEqual(node.stop(), 0)
 
     def test_answers_meet_resets_and_closed_connections(self):
         """The core answers what its thread has forgotten already; nothing is left of either."""

@@ -274,6 +274,10 @@ bool rest_takes(struct span path);
 enum err rest_call(const struct http_request *http, struct arena *arena, struct rest_call *out,
                    const char **detail) MUST_CHECK;
 
+/* Whether rest_call may read this request on any thread, and whether that pays: the routes that
+ * programs ask at high rates. */
+bool rest_is_frequent(struct span path);
+
 /* What depends on the state: from which environment a config is read, what else must hold. To be
  * asked before the core is, and once more if the call had to wait for a read index: the request is
  * then for the state as it is. ERR_CYCLE, ERR_ENVIRONMENTS; *detail as of rest_call. */

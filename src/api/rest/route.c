@@ -58,6 +58,21 @@ static int route_of(struct span path, struct span *part)
     return found;
 }
 
+/* The readers of these routes must not use jansson (wire/json), and get no secrets. */
+bool rest_is_frequent(struct span path)
+{
+    static const bool frequent[ROUTES] = {
+        [ROUTE_CONFIG] = true,        [ROUTE_CONFIG_LIST] = true, [ROUTE_KEY] = true,
+        [ROUTE_KEYS] = true,          [ROUTE_FLAG] = true,        [ROUTE_FLAGS] = true,
+        [ROUTE_FLAG_EVALUATE] = true, [ROUTE_OFREP_ONE] = true,   [ROUTE_OFREP_ALL] = true,
+        [ROUTE_REGISTER] = true,      [ROUTE_HEARTBEAT] = true,   [ROUTE_DEREGISTER] = true,
+        [ROUTE_SERVICE] = true,       [ROUTE_SERVICES] = true,
+    };
+    struct span part;
+    int route = route_of(path, &part);
+    return route >= 0 && frequent[route];
+}
+
 /* Ignoring a precondition would overwrite what somebody else has written, so a route that does not
  * know them refuses the request. */
 static enum err check_guards(const struct http_request *http, const char **detail)

@@ -30,6 +30,7 @@ void batch_post(struct batches *b, struct mailbox *to)
 
 static void batch_free(struct batch *b)
 {
+    parcels_free(&b->parcels);
     arena_close(&b->arena);
     buf_close(&b->bytes);
     VEC_CLOSE(&b->records, &b->heap);
@@ -44,6 +45,7 @@ void batch_recycle(struct batches *b, struct batch *spent)
         batch_free(spent);
         return;
     }
+    parcels_free(&spent->parcels);
     if (spent->heap.wipes)
         mem_wipe(spent->bytes.data, spent->bytes.len);
     buf_shrink(&spent->bytes, KEEP_BYTES);
@@ -120,12 +122,9 @@ const struct net_head *batch_head(struct batch *b, const struct net_head *head)
         return b->head;
     struct net_head *out = arena_alloc(&b->arena, sizeof(*out));
     struct http_request *http = arena_alloc(&b->arena, sizeof(*http));
-    *http = (struct http_request){ .method = batch_copy(b, from->method),
-                                   .path = batch_copy(b, from->path),
-                                   .query = batch_copy(b, from->query),
-                                   .authority = batch_copy(b, from->authority),
-                                   .headers = batch_headers(b, from->headers, from->header_count),
-                                   .header_count = from->header_count };
+    size_t before = b->heap.used;
+    *http = http_request_copy(from, &b->arena);
+    b->copied += b->heap.used - before;
     *out = (struct net_head){ .http = http, .grpc = head->grpc, .method = head->method };
     return b->head = out;
 }

@@ -93,12 +93,19 @@ static void obey_conn(const struct batch *b, const struct record *r)
     }
 }
 
+static void sweep(struct far *f)
+{
+    transports_sweep(&f->on);
+    pool_trim(&f->pool);
+    parcels_free(&f->spares);
+}
+
 static void obey(struct far *f, const struct batch *b, const struct record *r)
 {
     if (r->kind == ORDER_ADOPT)
         adopt(f, r);
     else if (r->kind == ORDER_SWEEP)
-        transports_sweep(&f->on);
+        sweep(f);
     else if (r->kind == ORDER_STOP)
         transports_stop(&f->on);
     else if (r->kind == ORDER_END)
@@ -130,6 +137,7 @@ static void obey_all(struct far *f)
         f->heap.wipes = f->pool.alloc.wipes = b->heap.wipes;
         for (size_t i = 0; i < b->records.n && !f->ending; i++)
             obey(f, b, &b->records.items[i]);
+        parcels_recycle(&f->spares, &b->parcels);
         CHECK(f->unheard >= b->credit);
         f->unheard -= b->credit;
         share_memory(f); /* first, so that the core never misses these bytes */
@@ -159,6 +167,7 @@ static void end(struct far *f)
         release(f->conns);
     transports_close(&f->on);
     batches_close(&f->batches);
+    parcels_free(&f->spares);
     pool_close(&f->pool);
     CHECK(f->heap.used == 0);
 }

@@ -7,6 +7,20 @@ static struct batch *batch_of(struct net_conn *local)
     return batch_open(&((struct far_conn *)local)->far->batches);
 }
 
+/* One read can hold thousands of requests; those beyond a batch's share are left to the core. */
+static bool pack(struct net_conn *local, const struct http_request *r, bool copy)
+{
+    struct batch *b = batch_of(local);
+    struct parcels *spares = &((struct far_conn *)local)->far->spares;
+    struct net_parcel *p =
+        b->copied < UNHEARD_BYTES_MAX ? parcel_read(spares, r, copy, b->heap.wipes) : NULL;
+    if (!p)
+        return false;
+    b->copied += p->counted;
+    parcels_push(&b->parcels, p);
+    return true;
+}
+
 static struct record *tell(struct net_conn *local, enum event_kind kind)
 {
     struct record *r = batch_add(batch_of(local), kind);
@@ -38,12 +52,15 @@ static void on_refused(struct net_conn *c, const char *why)
 
 /* Its spans are not copied: the parser leaves them alone until the core has answered or released
  * the connection. */
-static void on_request(struct net_conn *c, const struct http_request *request)
+static void on_request(struct net_conn *c, const struct http_request *request,
+                       struct net_parcel *none)
 {
+    CHECK(!none);
     struct record *r = tell(c, EVENT_REQUEST);
     struct http_request *copy = arena_alloc(&batch_of(c)->arena, sizeof(*copy));
     *copy = *request;
     r->request = copy;
+    r->has_parcel = pack(c, request, false);
     r->flag = c->keep_alive;
     r->second_flag = c->can_stream;
 }
@@ -107,9 +124,36 @@ static void on_broken(struct net_stream *s, enum err e)
     tell_of(s, EVENT_BROKEN)->number = e;
 }
 
+static bool is_of(const struct record *r, const struct net_stream *s, enum event_kind kind)
+{
+    return r->kind == kind && r->stream == s->id && &r->far->local == s->conn;
+}
+
+/* Most requests come in one piece. Then the batch ends with their head and data, and a parcel can
+ * take the place of those. */
+static bool tell_whole(struct net_stream *s)
+{
+    struct batch *b = batch_of(s->conn);
+    size_t n = b->records.n;
+    struct span body = SPAN_NONE;
+    if (n && is_of(&b->records.items[n - 1], s, EVENT_DATA))
+        body = b->records.items[--n].data;
+    struct record *r = n ? &b->records.items[n - 1] : NULL;
+    if (!r || !is_of(r, s, EVENT_HEAD) || r->head->grpc)
+        return false;
+    struct http_request whole = *r->head->http;
+    whole.body = body;
+    if (!pack(s->conn, &whole, true))
+        return false;
+    r->kind = EVENT_WHOLE;
+    r->has_parcel = true;
+    b->records.n = n;
+    return true;
+}
+
 static void on_end(struct net_stream *s)
 {
-    if (!s->finished)
+    if (!s->finished && (s->has_messages || !tell_whole(s)))
         tell_of(s, EVENT_END);
 }
 

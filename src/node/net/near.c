@@ -4,6 +4,32 @@
 
 enum { RECORDS_PER_LOOK = 32 }; /* at the clock */
 
+/* ---- parcels ---- */
+
+static struct net_parcel *take_parcel(struct net_thread *t, struct batch *b)
+{
+    struct net_parcel *p = parcels_pop(&b->parcels);
+    CHECK(p);
+    if (p->next)
+        parcel_prefetch(p->next);
+    p->thread = t;
+    t->net->parcel_bytes += p->counted;
+    t->net->parcels++;
+    return p;
+}
+
+/* It travels with the next batch, which the sweep sends within a second. */
+void net_parcel_done(struct net_parcel *p)
+{
+    struct net *net = p->thread->net;
+    net->parcel_bytes -= p->counted;
+    p->heap.wipes = p->heap.wipes || net->options.alloc->wipes;
+    if (net->ended)
+        parcel_free(p);
+    else
+        parcels_push(&p->thread->spent, p);
+}
+
 /* ---- streams ---- */
 
 static void close_stream(struct net_thread *t, struct net_stream *s)
@@ -24,14 +50,17 @@ void near_finish(struct net_stream *s)
     s->finished_place = t->finished.n;
 }
 
-static void open_stream(struct net_thread *t, const struct record *r)
+static void open_stream(struct net_thread *t, const struct record *r, struct net_parcel *parcel)
 {
     const struct net_events *events = t->net->options.events;
     struct net_stream *s = events->stream(r->conn);
     s->conn = r->conn;
     s->id = r->stream;
     map_set(&r->conn->streams, s->id, s);
-    events->head(s, r->head);
+    if (parcel)
+        events->whole(s, parcel);
+    else
+        events->head(s, r->head);
 }
 
 static void hear_gzip(struct net_thread *t, struct net_stream *s, struct span message)
@@ -122,11 +151,14 @@ static void hear_taken(struct net_thread *t, struct net_conn *c, int64_t taken)
     }
 }
 
-static void hear(struct net_thread *t, const struct record *r)
+static void hear(struct net_thread *t, struct batch *b, const struct record *r)
 {
     const struct net_events *events = t->net->options.events;
     struct net_conn *c = r->conn;
+    struct net_parcel *parcel = r->has_parcel ? take_parcel(t, b) : NULL;
     c->far = r->far;
+    if (parcel && c->dropped)
+        net_parcel_done(parcel);
     switch ((enum event_kind)r->kind) {
     case EVENT_SECURED:
         events->secured(c, r->flag, r->data);
@@ -138,7 +170,7 @@ static void hear(struct net_thread *t, const struct record *r)
         c->keep_alive = r->flag;
         c->can_stream = r->second_flag;
         if (!c->dropped)
-            events->request(c, r->request);
+            events->request(c, r->request, parcel);
         return;
     case EVENT_INPUT_OVER:
         events->input_over(c);
@@ -154,8 +186,9 @@ static void hear(struct net_thread *t, const struct record *r)
         hear_taken(t, c, r->number);
         return;
     case EVENT_HEAD:
+    case EVENT_WHOLE:
         if (!c->dropped)
-            open_stream(t, r);
+            open_stream(t, r, parcel);
         return;
     case EVENT_DATA:
     case EVENT_MESSAGE:
@@ -177,7 +210,7 @@ static void on_mail(void *context)
     struct mailbox *from = runner_outbox(t->runner);
     for (struct batch *b; (b = (struct batch *)mailbox_first(from)) != NULL;) {
         while (b->replayed < b->records.n) {
-            hear(t, &b->records.items[b->replayed++]);
+            hear(t, b, &b->records.items[b->replayed++]);
             if (b->replayed % RECORDS_PER_LOOK == 0 && !loop_left(t->net->options.loop))
                 return;
         }
@@ -192,7 +225,9 @@ static void on_mail(void *context)
 static void post(struct net_thread *t)
 {
     batch_open(&t->batches)->credit = t->credit;
+    t->batches.open->parcels = t->spent;
     t->credit = 0;
+    t->spent = (struct parcels){ 0 };
     atomic_fetch_add(&t->far->unobeyed, batch_bytes(t->batches.open));
     batch_post(&t->batches, runner_inbox(t->runner));
 }

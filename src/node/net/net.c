@@ -37,7 +37,7 @@ struct net *net_open(const struct net_options *o)
 
 void net_close(struct net *net)
 {
-    CHECK(net->ended);
+    CHECK(net->ended && net->parcel_bytes == 0);
     for (int i = 0; i < net->n_threads; i++)
         near_close(&net->threads[i]);
     mem_free(net->options.alloc, net->threads, (size_t)net->n_threads * sizeof(*net->threads));
@@ -133,7 +133,7 @@ int64_t net_sockets(const struct net *net)
 
 size_t net_memory(const struct net *net)
 {
-    size_t all = net->options.alloc->used + net->threads_used;
+    size_t all = net->options.alloc->used + net->threads_used + net->parcel_bytes;
     for (int i = 0; i < net->n_threads; i++)
         all += batch_bytes(net->threads[i].batches.open);
     return all;
@@ -145,6 +145,7 @@ void net_measure(const struct net *net, struct metrics *m, struct gauges *g)
     m->sent_bytes = sum(net, NET_SENT_BYTES);
     m->protocol_errors = sum(net, NET_PROTOCOL_ERRORS);
     m->connections_timed_out = sum(net, NET_TIMED_OUT);
+    m->network_rest_requests = net->parcels;
     m->network_pauses = 0;
     for (int i = 0; i < net->n_threads; i++)
         m->network_pauses += atomic_load(&net->threads[i].far->pauses);

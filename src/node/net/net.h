@@ -18,6 +18,7 @@
 struct far_conn;
 struct net;
 struct net_thread;
+struct rest_call;
 struct transport;
 
 enum { OUTPUT_BYTES = 1 << 20 }; /* of one connection, waiting for its socket; no more is made */
@@ -54,14 +55,30 @@ struct net_head {
     const struct grpc_method *method; /* NULL: it is not gRPC, or there is no such method */
 };
 
+/* A whole REST request that a network thread has read already. The user reads and changes the first
+ * four fields, and keeps it until net_parcel_done. */
+struct net_parcel {
+    struct http_request http;
+    enum err err; /* with detail and rest: what rest_call makes of http */
+    const char *detail;
+    struct rest_call *rest;
+    struct net_thread *thread;
+    struct net_parcel *next;
+    size_t counted; /* in net_memory */
+    struct alloc heap;
+    struct arena arena;
+};
+void net_parcel_done(struct net_parcel *p); /* also after net_end */
+
 /* Spans are valid during the call, unless it says otherwise. */
 struct net_events {
     /* The TLS handshake is over; before any request. peer: the name in its certificate, or, if that
      * claims to be of the mesh, the unverified certificate as PEM. */
     void (*secured)(struct net_conn *c, bool mesh, struct span peer);
     void (*refused)(struct net_conn *c, const char *why); /* the handshake failed */
-    /* HTTP/1.1. Its spans stay valid until it is answered; no other one comes until then. */
-    void (*request)(struct net_conn *c, const struct http_request *r);
+    /* HTTP/1.1. Its spans stay valid until it is answered; no other one comes until then.
+     * parcel may be NULL. */
+    void (*request)(struct net_conn *c, const struct http_request *r, struct net_parcel *parcel);
     void (*input_over)(struct net_conn *c);             /* HTTP/1.1: the peer has closed its half */
     void (*text)(struct net_conn *c, struct span text); /* a message of a WebSocket */
     void (*drained)(struct net_conn *c);                /* see net_await_drain */
@@ -71,6 +88,7 @@ struct net_events {
 
     struct net_stream *(*stream)(struct net_conn *c); /* memory for a new one, zeroed */
     void (*head)(struct net_stream *s, const struct net_head *head);
+    void (*whole)(struct net_stream *s, struct net_parcel *parcel); /* for head, data and end */
     void (*data)(struct net_stream *s, struct span data); /* of a body that is not gRPC */
     /* decoded: what etcd_decode makes of it, if a network thread has done that; else NULL. */
     void (*message)(struct net_stream *s, struct span message, struct request *decoded);

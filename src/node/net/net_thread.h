@@ -9,6 +9,7 @@
 #include "base/vec.h"
 #include "io/thread/runner.h"
 #include "node/net/net_int.h"
+#include "node/net/parcel.h"
 
 enum {
     /* A thread stops reading while the core is this far behind it. A record counts as RECORD_COST
@@ -29,6 +30,7 @@ enum event_kind {
     EVENT_TEXT,
     EVENT_GONE,
     EVENT_HEAD,
+    EVENT_WHOLE,
     EVENT_DATA,
     EVENT_MESSAGE,
     EVENT_BROKEN,
@@ -66,6 +68,7 @@ enum order_kind {
 struct record {
     uint8_t kind;
     bool flag, second_flag;
+    bool has_parcel; /* the next one of its batch */
     uint32_t stream;
     struct far_conn *far;
     struct net_conn *conn; /* the core's */
@@ -93,6 +96,7 @@ struct batch {
     size_t copied;               /* bytes, into the arena */
     size_t credit;               /* to the thread: the cost of batches that the core has heard */
     const struct net_head *head; /* the newest one in it; the next is often the same */
+    struct parcels parcels;      /* of its events; to the thread: those that are done with */
     struct batch *next_spare;
 };
 
@@ -142,6 +146,7 @@ struct far {
     struct alloc heap;
     struct pool pool;
     struct batches batches;
+    struct parcels spares;
     struct far_conn *conns; /* until they are released */
     size_t unheard;         /* cost of what was posted and not credited yet */
     size_t all_used;        /* net_memory, as of the last turn */
@@ -160,6 +165,7 @@ struct net_thread {
     struct net_conn *conns;
     int64_t conn_count;
     size_t credit;                     /* not yet sent */
+    struct parcels spent;              /* likewise */
     VEC(struct net_stream *) finished; /* in this turn, and to be forgotten; NULL: closed */
 };
 
@@ -171,7 +177,8 @@ struct net {
     int64_t adopted;
     bool room, sent; /* a thread has said that bytes left; as of the last turn */
     bool ended;
-    size_t threads_used;
+    size_t threads_used, parcel_bytes;
+    uint64_t parcels;
     _Atomic size_t all_used;
 };
 

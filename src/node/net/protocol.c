@@ -50,7 +50,7 @@ static void feed_http1(struct transport *t, struct span *in)
         t->busy = true;
         t->conn->keep_alive = http1_keep_alive(t->http1);
         t->conn->can_stream = http1_can_stream(t->http1);
-        t->on->events->request(t->conn, &request);
+        t->on->events->request(t->conn, &request, NULL);
     }
 }
 

@@ -42,6 +42,8 @@ static void call_free(struct call *call)
     CHECK(call->work == &call->door && call->ticket.waiting == 0 && !call->conn);
     if (call->gate)
         call_gate_free(call);
+    if (call->parcel)
+        net_parcel_done(call->parcel);
     arena_close(&call->arena);
     buf_close(&call->body);
     n->state.serve->call_count--;

@@ -114,17 +114,7 @@ void call_on_closed(struct net_stream *s)
 
 static void keep_http(struct call *call, const struct http_request *head)
 {
-    struct arena *a = &call->arena;
-    call->http = *head;
-    call->http.method = arena_copy(a, head->method);
-    call->http.path = arena_copy(a, head->path);
-    call->http.query = arena_copy(a, head->query);
-    call->http.authority = arena_copy(a, head->authority);
-    struct http_header *headers = ARENA_ARRAY(a, struct http_header, head->header_count + 1);
-    for (size_t i = 0; i < head->header_count; i++)
-        headers[i] = (struct http_header){ arena_copy(a, head->headers[i].name),
-                                           arena_copy(a, head->headers[i].value) };
-    call->http.headers = headers;
+    call->http = http_request_copy(head, &call->arena);
     call->head_only = span_is(head->method, "HEAD");
 }
 
@@ -151,6 +141,15 @@ static void open_grpc(struct call *call, const struct http_request *head,
         net_grpc_respond(call->stream); /* clients wait for the head before they count on it */
         call->begun = true;
     }
+}
+
+void call_on_whole(struct net_stream *s, struct net_parcel *parcel)
+{
+    struct call *call = call_of(s);
+    call->parcel = parcel;
+    call->input_over = true;
+    call->http = parcel->http;
+    call_open_rest(call, &call->http);
 }
 
 void call_on_head(struct net_stream *s, const struct net_head *head)

@@ -167,10 +167,26 @@ void call_too_large(struct call *call)
         call_refuse_http(call, ERR_BODY_TOO_LARGE, call->node->state.serve->body_limit);
 }
 
-void call_open_rest(struct call *call, const struct http_request *r)
+/* False: it is none of the small answers, the page or the gateway. */
+static bool open_other(struct call *call, const struct http_request *r)
 {
     struct node *n = call->node;
     struct http_answer a;
+    bool all = call->conn->serves & SERVES_HTTP;
+    if (health_page(call, r))
+        return true;
+    if (status_page_answer(n, r, &n->turn, &a) || (all && page_answer(n, r, &n->turn, &a)))
+        call_answer_http(call, &a);
+    else if (all && gateway_takes(r->path))
+        call_open_gate(call, r);
+    else
+        return false;
+    return true;
+}
+
+void call_open_rest(struct call *call, const struct http_request *r)
+{
+    struct node *n = call->node;
     unsigned serves = call->conn->serves;
     const struct part *own = call->conn->own;
     call->head_only = span_is(r->method, "HEAD");
@@ -187,24 +203,10 @@ void call_open_rest(struct call *call, const struct http_request *r)
         call_refuse_http(call, ERR_NOT_FOUND, "this address answers gRPC alone");
         return;
     }
-    if (!may_call(call, r))
+    if (!may_call(call, r) || (!rest_takes(r->path) && open_other(call, r)))
         return;
-    if (health_page(call, r))
-        return;
-    if (status_page_answer(n, r, &n->turn, &a)) {
-        call_answer_http(call, &a);
-        return;
-    }
     if (!(serves & SERVES_HTTP)) {
         call_refuse_http(call, ERR_NOT_FOUND, "this address answers /metrics and /health alone");
-        return;
-    }
-    if (page_answer(n, r, &n->turn, &a)) {
-        call_answer_http(call, &a);
-        return;
-    }
-    if (gateway_takes(r->path)) {
-        call_open_gate(call, r);
         return;
     }
     if (r->body.len > (size_t)n->params.request_bytes_max + SLACK_BYTES &&
@@ -313,6 +315,17 @@ static const struct work_ops *door_of(const struct doors *doors, const struct re
                        : &call_http_door;
 }
 
+static enum err read_rest(struct call *call, const char **detail)
+{
+    if (call->parcel && !call->rest) {
+        call->rest = call->parcel->rest;
+        *detail = call->parcel->detail;
+        return call->parcel->err;
+    }
+    call->rest = arena_alloc(&call->arena, sizeof(*call->rest));
+    return rest_call(&call->http, &call->arena, call->rest, detail);
+}
+
 static void rest_parsed(struct call *call);
 
 void call_rest_known(struct call *call)
@@ -325,8 +338,7 @@ void call_rest_known(struct call *call)
         call_refuse_http(call, e, NULL);
         return;
     }
-    call->rest = ARENA_NEW(&call->arena, struct rest_call);
-    e = rest_call(r, &call->arena, call->rest, &detail);
+    e = read_rest(call, &detail);
     call->bounded = call->rest->bounded;
     call->staleness_ms = call->rest->staleness_ms;
     call->door.ops = door_of(doors, call->rest);

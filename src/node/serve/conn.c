@@ -120,10 +120,12 @@ static void on_secured(struct net_conn *net, bool mesh, struct span peer)
     net_drop(net);
 }
 
-static void on_request(struct net_conn *net, const struct http_request *r)
+static void on_request(struct net_conn *net, const struct http_request *r,
+                       struct net_parcel *parcel)
 {
     struct conn *c = conn_of(net);
     c->call = call_new(c);
+    c->call->parcel = parcel;
     call_open_rest(c->call, r);
 }
 
@@ -160,6 +162,7 @@ const struct net_events conn_events = { .secured = on_secured,
                                         .gone = on_gone,
                                         .stream = call_on_stream,
                                         .head = call_on_head,
+                                        .whole = call_on_whole,
                                         .data = call_on_data,
                                         .message = call_on_message,
                                         .broken = call_on_broken,

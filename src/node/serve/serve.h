@@ -50,6 +50,7 @@ struct call {
     struct net_stream own_stream;
     struct arena arena; /* REST: request and answer */
     struct rest_call *rest;
+    struct net_parcel *parcel;   /* has http and rest, if a network thread has read them */
     struct mcp_call *mcp;        /* in the arena: the answer is a tool's result. Else NULL */
     unsigned changing;           /* transactions that it has made (node/rest) */
     struct consul_query *consul; /* in the arena; NULL: it came by another door */

@@ -136,6 +136,7 @@ void conn_sweep_mesh(struct node *n); /* drops those whose certificate is no lon
 
 struct net_stream *call_on_stream(struct net_conn *c);
 void call_on_head(struct net_stream *s, const struct net_head *head);
+void call_on_whole(struct net_stream *s, struct net_parcel *parcel);
 void call_on_data(struct net_stream *s, struct span data);
 void call_on_message(struct net_stream *s, struct span message, struct request *decoded);
 void call_on_broken(struct net_stream *s, enum err e);

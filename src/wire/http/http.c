@@ -1,4 +1,5 @@
 #include "wire/http/http.h"
+#include <string.h>
 
 bool http_is_word(struct span s, const char *word)
 {
@@ -183,4 +184,33 @@ const char *http_status_text(int status)
         if (table[i].status == status)
             return table[i].text;
     return "Status";
+}
+
+static struct span place(uint8_t **at, struct span s)
+{
+    if (s.len)
+        memcpy(*at, s.data, s.len);
+    *at += s.len;
+    return span_of(*at - s.len, s.len);
+}
+
+struct http_request http_request_copy(const struct http_request *r, struct arena *arena)
+{
+    struct http_request out = { .header_count = r->header_count };
+    size_t size = r->method.len + r->path.len + r->query.len + r->authority.len + r->body.len;
+    for (size_t i = 0; i < r->header_count; i++)
+        size += r->headers[i].name.len + r->headers[i].value.len;
+    struct http_header *headers = arena_alloc(arena, r->header_count * sizeof(*headers) + size);
+    uint8_t *at = (uint8_t *)(headers + r->header_count);
+    out.method = place(&at, r->method);
+    out.path = place(&at, r->path);
+    out.query = place(&at, r->query);
+    out.authority = place(&at, r->authority);
+    for (size_t i = 0; i < r->header_count; i++) {
+        headers[i].name = place(&at, r->headers[i].name);
+        headers[i].value = place(&at, r->headers[i].value);
+    }
+    out.headers = headers;
+    out.body = place(&at, r->body);
+    return out;
 }

@@ -21,6 +21,9 @@ struct http_request {
     struct span body; /* whole; empty while it is still coming */
 };
 
+/* With all that it points to. */
+struct http_request http_request_copy(const struct http_request *r, struct arena *arena);
+
 /* The first header of that (lower case) name; false when there is none. Inline, so that the name's
  * length is known when it is compiled: a request is searched many times. */
 static inline bool http_header_find(const struct http_request *r, const char *name,
