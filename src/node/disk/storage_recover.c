@@ -22,9 +22,9 @@ struct recovery {
     size_t first;   /* the first segment that is read */
     char *why;
     char path[PATH_BYTES];
-    struct reading *ahead; /* the first n_ahead segments that are read */
+    struct reading *ahead; /* the segments from first on; NULL: each is read in its turn, */
     size_t n_ahead;
-    struct reading own; /* any other one */
+    struct reading own; /* into this */
 };
 
 static enum err damaged(struct recovery *r, size_t offset, const char *what)
@@ -72,15 +72,13 @@ static void read_segment(const struct storage *s, struct worker *thread, struct 
     storage_run_ahead(thread, &g->job, read_file);
 }
 
-/* While the checkpoint is loaded; at most as many bytes as that has, so a small state needs memory
- * for one segment only. */
+/* While the checkpoint is loaded. A small state gains little, and keeps to one segment's memory. */
 static void read_ahead(struct recovery *r, uint64_t checkpoint_bytes)
 {
     struct storage *s = r->s;
-    size_t left = s->segments.n - r->first, most = (size_t)(checkpoint_bytes / s->segment_bytes);
-    if (!r->reader->log_thread || !left || !most)
+    if (!r->reader->log_thread || !s->segments.n || checkpoint_bytes < s->segment_bytes)
         return;
-    r->n_ahead = left < most ? left : most;
+    r->n_ahead = s->segments.n - r->first;
     r->ahead = mem_zero(s->alloc, r->n_ahead * sizeof(*r->ahead));
     for (size_t i = 0; i < r->n_ahead; i++) {
         reading_open(&r->ahead[i]);
@@ -168,7 +166,7 @@ static enum err take_segment(struct recovery *r, size_t i, struct span bytes)
 
 static enum err recover_segment(struct recovery *r, size_t i)
 {
-    struct reading *g = i - r->first < r->n_ahead ? &r->ahead[i - r->first] : &r->own;
+    struct reading *g = r->ahead ? &r->ahead[i - r->first] : &r->own;
     if (g == &r->own)
         read_segment(r->s, NULL, g, i, SIZE_MAX);
     memcpy(r->path, g->path, sizeof(r->path));
