@@ -181,11 +181,8 @@ static void work(void *context)
 
 static bool short_of_room(const struct node *n)
 {
-    int64_t room = replica_store_bytes_max(n), quota = n->params.quota_backend_bytes;
-    struct kv_stats stats;
-    kv_stats(n->machine.kv, &stats);
     return replica_nospace(n) || alarm_any(&n->machine.alarms, ALARM_NOSPACE) ||
-           (int64_t)stats.used_bytes > (quota && quota < room ? quota : room) / 4 * 3;
+           replica_nearly_full(n);
 }
 
 /* A leader proposes a comparison's entries after it has applied its beginning, so it knows of all

@@ -105,10 +105,7 @@ static int64_t held_by_sinks(struct node *n, int64_t revision)
 {
     const struct sink_bounds bounds = { n->params.sink_hold_revisions,
                                         n->params.sink_hold_s * 1000 };
-    int64_t room = replica_store_bytes_max(n), quota = n->params.quota_backend_bytes;
-    struct kv_stats stats;
-    kv_stats(n->machine.kv, &stats);
-    if ((int64_t)stats.used_bytes > (quota && quota < room ? quota : room) / 4 * 3)
+    if (replica_nearly_full(n))
         return revision;
     int64_t held = sink_hold(n->machine.kv, &bounds, loop_wall_ms(n->loop), &n->turn);
     n->metrics.sink_holds += held < revision;

@@ -56,6 +56,14 @@ bool replica_progress(const struct node *n, uint64_t id, struct raft_progress *o
     return raft_progress(n->state.replica->raft, id, out);
 }
 
+bool replica_nearly_full(const struct node *n)
+{
+    int64_t room = replica_store_bytes_max(n), quota = n->params.quota_backend_bytes;
+    struct kv_stats stats;
+    kv_stats(n->machine.kv, &stats);
+    return (int64_t)stats.used_bytes > (quota && quota < room ? quota : room) / 4 * 3;
+}
+
 uint64_t replica_ready_index(const struct node *n)
 {
     return n->state.replica->ready_index;

@@ -99,6 +99,7 @@ enum replica_begun replica_begin(struct node *n) MUST_CHECK;
 bool replica_ask_turn(struct node *n); /* true: it knows, and replica_begin is to be called again */
 bool replica_meet(struct node *n);     /* calls the other members; false: it is logged why not */
 
+bool replica_nearly_full(const struct node *n);     /* 3/4 of what the store may hold */
 uint64_t replica_ready_index(const struct node *n); /* applied up to here, all of it is seen */
 /* Of the newest change of auth in it: before, rights that were taken would hold again. */
 uint64_t replica_auth_index(const struct node *n);
