@@ -10,8 +10,8 @@ enum {
     ENTRIES = 40,
     ENTRY_BYTES = 12 << 10,
     CHECKPOINT_INDEX = 14,
-    PIECES = 21, /* larger than a segment, and than what is read ahead at once */
-    PIECE_BYTES = 10 << 10,
+    PIECES = 21, /* so large that four segments are read ahead, and the others are not */
+    PIECE_BYTES = 8 << 10,
 };
 
 struct seen {

@@ -22,9 +22,9 @@ struct recovery {
     size_t first;   /* the first segment that is read */
     char *why;
     char path[PATH_BYTES];
-    struct reading *ahead; /* the segments from first on; NULL: each is read in its turn, */
+    struct reading *ahead; /* n_ahead segments from first on */
     size_t n_ahead;
-    struct reading own; /* into this */
+    struct reading own; /* each of the others, in its turn */
 };
 
 static enum err damaged(struct recovery *r, size_t offset, const char *what)
@@ -72,13 +72,16 @@ static void read_segment(const struct storage *s, struct worker *thread, struct 
     storage_run_ahead(thread, &g->job, read_file);
 }
 
-/* While the checkpoint is loaded. A small state gains little, and keeps to one segment's memory. */
+/* While the checkpoint is loaded. Small batches are padded, so the log can be far larger than the
+ * state: at most twice the checkpoint's bytes are read ahead. */
 static void read_ahead(struct recovery *r, uint64_t checkpoint_bytes)
 {
     struct storage *s = r->s;
-    if (!r->reader->log_thread || !s->segments.n || checkpoint_bytes < s->segment_bytes)
+    size_t left = s->segments.n - r->first,
+           most = 2 * (size_t)(checkpoint_bytes / s->segment_bytes);
+    if (!r->reader->log_thread || !left || !most)
         return;
-    r->n_ahead = s->segments.n - r->first;
+    r->n_ahead = left < most ? left : most;
     r->ahead = mem_zero(s->alloc, r->n_ahead * sizeof(*r->ahead));
     for (size_t i = 0; i < r->n_ahead; i++) {
         reading_open(&r->ahead[i]);
@@ -166,7 +169,7 @@ static enum err take_segment(struct recovery *r, size_t i, struct span bytes)
 
 static enum err recover_segment(struct recovery *r, size_t i)
 {
-    struct reading *g = r->ahead ? &r->ahead[i - r->first] : &r->own;
+    struct reading *g = i - r->first < r->n_ahead ? &r->ahead[i - r->first] : &r->own;
     if (g == &r->own)
         read_segment(r->s, NULL, g, i, SIZE_MAX);
     memcpy(r->path, g->path, sizeof(r->path));

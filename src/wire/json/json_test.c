@@ -296,12 +296,12 @@ TEST(json_writes_text)
 /* Texts are searched 8 bytes at a time: each byte at each place is written as it is alone. */
 TEST(json_escapes_at_every_place)
 {
-    struct alloc heap;
+    struct alloc own;
     struct buf alone, whole;
     struct jsonw w;
-    alloc_heap(&heap);
-    buf_open(&alone, &heap);
-    buf_open(&whole, &heap);
+    alloc_heap(&own);
+    buf_open(&alone, &own);
+    buf_open(&whole, &own);
     for (unsigned c = 0; c < 256; c++)
         for (size_t at = 0; at < 19; at++) {
             uint8_t text[19];
