@@ -319,6 +319,7 @@ class Faults(unittest.TestCase):
         eu.door.kill()
         newest = write()
         self.assertEqual(compact(newest), 503)
+        self.assertGreaterEqual(us.door.metrics()["confman_region_compactions_held_total"], 2)
         restart("--store-bytes-max=1")
         self.assertEqual(compact(newest), 200)
         us.door.args.pop()

@@ -188,11 +188,12 @@ static bool short_of_room(const struct node *n)
 /* A leader proposes a comparison's entries after it has applied its beginning, so it knows of all
  * that can stand before the compaction, once it has applied what former leaders left. History is
  * not held at the price of refusing writes. */
-static enum err admit_compaction(const struct node *n, int64_t revision)
+static enum err admit_compaction(struct node *n, int64_t revision)
 {
     if (revision > kv_revision(n->machine.kv) && replica_leads(n) && !replica_counts(n))
         return ERR_NO_LEADER;
     bool held = revision > region_compaction_limit(n->machine.region) && !short_of_room(n);
+    n->metrics.region_compactions_held += held;
     return held ? ERR_REGION_JOINING : ERR_OK;
 }
 
