@@ -284,7 +284,8 @@ class RedisTest(SinkCase):
         for i in range(5):
             put(node, "a", i)
         wait_until(lambda: status_of(node, "cache")["state"] == "failing", SECONDS, "it fails")
-        wait_until(lambda: b"held_total 0" not in curl(node.url + "/metrics").body, SECONDS, "held")
+        none = b"confman_sink_compactions_held_total 0"
+        wait_until(lambda: none not in curl(node.url + "/metrics").body, SECONDS, "held")
         self.assertIn(b"confman_sinks_down 1", curl(node.url + "/metrics").body)
         self.assertFalse(status_of(node, "cache")["needs_snapshot"])
         for i in range(41):
