@@ -6,11 +6,9 @@
 Members have numbers from 1. With proxied=True peers talk through proxy.py, and the network can be
 broken; without it they talk directly, as measurements want it.
 """
-import itertools
 import os
 import shutil
 import signal
-import socket
 import subprocess
 import sys
 import time
@@ -20,7 +18,7 @@ sys.path.insert(0, os.path.join(os.path.dirname(os.path.abspath(__file__)), ".."
 import grpc
 
 from etcd_api import Api, pb
-from node import ROOT, Node, confman_bin, target, wait_until
+from node import ROOT, Node, confman_bin, free_port, target, wait_until
 from proxy import Proxy
 
 READY_SECONDS = 60
@@ -28,25 +26,8 @@ READY_SECONDS = 60
 # busy node has to greet.
 EAGER = (("grpc.initial_reconnect_backoff_ms", 100), ("grpc.min_reconnect_backoff_ms", 2000),
          ("grpc.max_reconnect_backoff_ms", 300))
-# Below what Linux takes for outgoing connections: a dead member's port must stay its own. Each
-# process of tests has a block for itself, as long as there are few.
-PORTS_FIRST, PORTS_BLOCK, PORTS_BLOCKS = 10000, 100, 220
 TMPFS_BYTES = 3 << 30       # half an hour of load, uncompacted, in checkpoints and logs
 TOKEN = "tests-cluster"
-
-_ports = (PORTS_FIRST + os.getpid() % PORTS_BLOCKS * PORTS_BLOCK + i
-          for i in itertools.cycle(range(PORTS_BLOCK)))
-
-
-def free_port():
-    for port in _ports:
-        with socket.socket() as s:
-            s.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-            try:
-                s.bind(("127.0.0.1", port))
-                return port
-            except OSError:
-                pass
 
 
 class EtcdKind:

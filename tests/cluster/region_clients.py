@@ -379,11 +379,9 @@ class Trust(unittest.TestCase):
 def free_ports(n):
     """The first of n free ports in a row."""
     while True:
-        first = free_port()
-        with contextlib.ExitStack() as sockets, contextlib.suppress(OSError):
-            for port in range(first, first + n):
-                sockets.enter_context(socket.socket()).bind(("127.0.0.1", port))
-            return first
+        ports = [free_port() for _ in range(n)]
+        if ports[-1] - ports[0] == n - 1:
+            return ports[0]
 
 
 class Laptop(unittest.TestCase):

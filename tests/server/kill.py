@@ -189,7 +189,6 @@ def main():
     options = parser.parse_args()
     r = random.Random(options.seed)
     node = Node(options.target, args=() if options.target == "etcd" else CONFMAN_ARGS)
-    node.from_nothing = True
     history, passed, failed, writes = History(), 0, 0, 0
     for number in range(options.rounds):
         acknowledged, faults = play(node, number, history, r)

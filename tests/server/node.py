@@ -3,6 +3,9 @@
     with Node() as node:            # CONFMAN_TARGET=etcd and CONFMAN_BIN choose another server
         ... node.endpoint, node.url, node.kill(), node.start() ...
 """
+import collections
+import errno
+import itertools
 import os
 import shutil
 import signal
@@ -19,6 +22,10 @@ ROOT = os.path.dirname(os.path.dirname(os.path.dirname(os.path.abspath(__file__)
 READY_SECONDS = 30
 STOP_SECONDS = 30
 SEGMENT_BYTES = 64 << 20    # LOG_SEGMENT_BYTES; a spare of another size is thrown away
+PORTS = range(10000, 32000)  # below what Linux takes for outgoing connections
+
+_ports = (PORTS[i % len(PORTS)] for i in itertools.count(os.getpid() * 100))
+_claims = collections.deque(maxlen=500)
 
 
 def target():
@@ -30,9 +37,21 @@ def confman_bin():
 
 
 def free_port():
-    with socket.socket() as s:
-        s.bind(("127.0.0.1", 0))
-        return s.getsockname()[1]
+    """It stays this process's own, also while its server is down: other tests skip a port whose
+    name is taken among the abstract sockets. The kernel frees it when the process ends."""
+    for port in _ports:
+        claim = socket.socket(socket.AF_UNIX)
+        try:
+            claim.bind("\0confman-test-port-%d" % port)
+            with socket.socket() as s:
+                s.bind(("127.0.0.1", port))
+        except OSError as e:
+            claim.close()
+            if e.errno != errno.EADDRINUSE:
+                raise
+            continue
+        _claims.append(claim)
+        return port
 
 
 def wait_until(condition, seconds, what):
@@ -59,8 +78,6 @@ def make_certificate(folder):
 
 
 class Node:
-    from_nothing = False    # True: the server makes its data directory and its first segment
-
     def __init__(self, kind=None, tls=False, args=()):
         self.kind = kind or target()
         self.args = list(args)
@@ -96,8 +113,10 @@ class Node:
 
     def give_spare(self):
         """A server without a data directory writes a segment of zeros before it answers. A sparse
-        file reads the same and costs nothing. The server makes every later segment itself."""
-        if self.kind == "confman" and not self.from_nothing and not os.path.exists(self.data):
+        file reads the same and costs nothing, but its syncs are slower, so only run.py asks for it.
+        The server makes every later segment itself."""
+        sparse = self.kind == "confman" and os.environ.get("CONFMAN_SPARSE_LOG")
+        if sparse and not os.path.exists(self.data):
             os.mkdir(self.data, 0o700)
             spare = os.open(os.path.join(self.data, "spare-%016x" % 1),
                             os.O_WRONLY | os.O_CREAT, 0o600)
