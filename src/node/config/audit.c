@@ -488,7 +488,8 @@ bool audit_open(struct node *n)
         slog(SLOG_ERROR, "the audit log cannot be opened", "error=%s", slog_quote(file_why()));
         return false;
     }
-    a->worker = thread_open(&n->alloc, n->loop, "confman-audit", THREAD_BACKGROUND);
+    /* Not in the background: a busy disk would hold lines back for seconds, until some are lost. */
+    a->worker = thread_open(&n->alloc, n->loop, "confman-audit", THREAD_NORMAL);
     n->state.config->audit = a;
     return true;
 }
