@@ -57,7 +57,7 @@ struct storage_reader {
     enum err (*piece)(void *context, struct span piece); /* of the newest checkpoint, in order */
     enum err (*checkpoint)(void *context, uint64_t index, uint64_t term); /* it was whole */
     enum err (*record)(void *context, const struct log_record *r);        /* of the log behind it */
-    /* Two idle threads that read the files ahead of these functions; NULL: nothing is read ahead. */
+    /* Two idle threads that read the files ahead of these functions; may be NULL. */
     struct worker *checkpoint_thread, *log_thread;
 };
 

@@ -1,5 +1,5 @@
-/* Loading a checkpoint at the start: one thread reads and checks the next pieces, while the caller's
- * takes the ones before. */
+/* Loading a checkpoint at the start: one thread reads and checks the next pieces, while the
+ * caller's takes the ones before. */
 #include <stdio.h>
 #include "node/disk/storage_int.h"
 
