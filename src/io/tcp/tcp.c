@@ -395,22 +395,22 @@ int64_t tcp_round_trip_us(int fd)
     return getsockopt(fd, IPPROTO_TCP, TCP_INFO, &info, &size) == 0 ? (int64_t)info.tcpi_rtt : -1;
 }
 
-void tcp_peer(int fd, char out[TCP_ADDRESS_MAX])
+void tcp_peer(int fd, char out[TCP_PEER_MAX])
 {
     struct sockaddr_storage s;
     socklen_t len = sizeof(s);
-    char host[128], port[16];
+    char host[62], port[6]; /* 45 bytes of address, '%', and 15 of an interface's name */
     out[0] = 0;
     bool known = getpeername(fd, (struct sockaddr *)&s, &len) == 0;
     if (known && s.ss_family == AF_UNIX) {
-        snprintf(out, TCP_ADDRESS_MAX, "unix");
+        snprintf(out, TCP_PEER_MAX, "unix");
         return;
     }
     if (known && getnameinfo((struct sockaddr *)&s, len, host, sizeof(host), port, sizeof(port),
                              NI_NUMERICHOST | NI_NUMERICSERV) == 0) {
         /* An IPv4 peer of an IPv6 listener. */
         const char *name = strncmp(host, "::ffff:", 7) == 0 && strchr(host, '.') ? host + 7 : host;
-        snprintf(out, TCP_ADDRESS_MAX, strchr(name, ':') ? "[%s]:%s" : "%s:%s", name, port);
+        snprintf(out, TCP_PEER_MAX, strchr(name, ':') ? "[%s]:%s" : "%s:%s", name, port);
     }
 }
 

@@ -8,6 +8,7 @@
 #include "base/span.h"
 
 enum { TCP_ADDRESS_MAX = 300, TCP_WHY_MAX = 400 };
+enum { TCP_PEER_MAX = 72 }; /* holds a numeric IPv6 address with its zone and port */
 
 struct tcp_address {
     char host[256]; /* without brackets; of a unix socket: its path */
@@ -77,6 +78,6 @@ enum { TCP_AGAIN = -1, TCP_GONE = -2 };
 /* Bytes moved; 0 from read: the peer has ended; TCP_AGAIN: not now; TCP_GONE: broken. */
 long tcp_read(int fd, void *data, size_t len);
 long tcp_write(int fd, struct span data);
-void tcp_peer(int fd, char out[TCP_ADDRESS_MAX]); /* "127.0.0.1:4711", for the log */
+void tcp_peer(int fd, char out[TCP_PEER_MAX]); /* "127.0.0.1:4711", for the log */
 bool tcp_end(int fd); /* our side: we send no more, and still read; false: it is broken */
 void tcp_close(int fd);

@@ -59,7 +59,7 @@ struct origin {
     bool asks;                  /* by an address where nobody is served while auth is disabled */
     bool mesh;                  /* author is a service, proven by a certificate of the mesh */
     struct buf author;          /* common name of the client certificate */
-    char peer[TCP_ADDRESS_MAX]; /* tcp_peer of fd, once somebody has asked; "": nobody has */
+    char peer[TCP_PEER_MAX];    /* tcp_peer of fd, once somebody has asked; "": nobody has */
     struct proven proven;
 };
 

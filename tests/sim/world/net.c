@@ -563,9 +563,9 @@ int64_t tcp_round_trip_us(int fd)
     return -1;
 }
 
-void tcp_peer(int fd, char out[TCP_ADDRESS_MAX])
+void tcp_peer(int fd, char out[TCP_PEER_MAX])
 {
-    snprintf(out, TCP_ADDRESS_MAX, "%s:%d", sock_of(fd)->far->address, ++client_port);
+    snprintf(out, TCP_PEER_MAX, "%.50s:%d", sock_of(fd)->far->address, ++client_port);
 }
 
 void tcp_unlisten(int fd)
