@@ -143,6 +143,13 @@ class AccessTest(unittest.TestCase):
         wait_until(flood, 20, "lines are left out")
         self.assertTrue(self.lines(stranger))
 
+        def logged_again():
+            """The next second has a new share, which the tests after this one need."""
+            before = dropped()
+            curl(self.node.url + "/v3/kv/put", body=body)
+            return dropped() == before
+        wait_until(logged_again, 5, "a stranger's refusal is logged again")
+
     def stream(self, path, authorization):
         """The events of a stream that has begun; each call of next gives one."""
         r = urllib.request.Request(self.node.url + "/v1/" + path)
