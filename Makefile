@@ -34,7 +34,8 @@ WARN   = -std=c11 -D_GNU_SOURCE -Wall -Wextra -Werror -Wshadow -Wconversion -Wst
          -Wmissing-prototypes -Wvla -Wpointer-arith -Wcast-qual -Wundef -Wformat=2 -Wswitch-enum \
          -Wimplicit-fallthrough
 # For x86, gcc clears and copies structs with `rep`, which is slow to start; libc's functions are not.
-STRINGS      := $(if $(findstring x86_64,$(shell gcc -dumpmachine 2>/dev/null)),-mstringop-strategy=libcall)
+STRINGS      := $(shell f=-mstringop-strategy=libcall; \
+                        $(CC) $$f -E -x c /dev/null >/dev/null 2>&1 && echo $$f)
 FLAGS_release = -O2 -g -D_FORTIFY_SOURCE=2 -fstack-protector-strong $(STRINGS)
 FLAGS_lto     = $(FLAGS_release) -flto=auto
 FLAGS_asan    = -Og -g1 -fsanitize=address,undefined -fno-sanitize-recover=all -fno-omit-frame-pointer \

@@ -127,7 +127,7 @@ class ThreadsTest(ConnTest):
         self.assertEqual(ask(b"GET", b"/v1/status")[1], 0)
 
     def test_parsed_requests_that_are_reset_leave_nothing(self):
-        """A server that ends well has checked that all its memory came back."""
+        """A server that ends well has checked that no call holds one; ASan finds other leaks."""
         with Node(args=self.args) as node:
             self.node = node
             for _ in range(20):

@@ -488,7 +488,7 @@ bool audit_open(struct node *n)
         slog(SLOG_ERROR, "the audit log cannot be opened", "error=%s", slog_quote(file_why()));
         return false;
     }
-    /* Not in the background: a busy disk would hold lines back for seconds, until some are lost. */
+    /* Not in the background: mq-deadline lets such I/O wait up to 10 s, and lines cannot. */
     a->worker = thread_open(&n->alloc, n->loop, "confman-audit", THREAD_NORMAL);
     n->state.config->audit = a;
     return true;

@@ -78,28 +78,10 @@ const char *batch_text(struct batch *b, const char *text)
     return *text ? arena_text(&b->arena, span_text(text)) : "";
 }
 
-static struct span place(uint8_t **at, struct span s)
-{
-    if (s.len)
-        memcpy(*at, s.data, s.len);
-    *at += s.len;
-    return span_of(*at - s.len, s.len);
-}
-
 const struct http_header *batch_headers(struct batch *b, const struct http_header *headers,
                                         size_t n)
 {
-    size_t size = n * sizeof(*headers);
-    for (size_t i = 0; i < n; i++)
-        size += headers[i].name.len + headers[i].value.len;
-    struct http_header *out = arena_alloc(&b->arena, size);
-    uint8_t *at = (uint8_t *)(out + n);
-    for (size_t i = 0; i < n; i++) {
-        out[i].name = place(&at, headers[i].name);
-        out[i].value = place(&at, headers[i].value);
-    }
-    b->copied += size;
-    return out;
+    return http_headers_copy(headers, n, &b->arena, &b->copied);
 }
 
 static bool same_head(const struct http_request *a, const struct http_request *b)
@@ -122,9 +104,7 @@ const struct net_head *batch_head(struct batch *b, const struct net_head *head)
         return b->head;
     struct net_head *out = arena_alloc(&b->arena, sizeof(*out));
     struct http_request *http = arena_alloc(&b->arena, sizeof(*http));
-    size_t before = b->heap.used;
-    *http = http_request_copy(from, &b->arena);
-    b->copied += b->heap.used - before;
+    *http = http_request_copy(from, &b->arena, &b->copied);
     *out = (struct net_head){ .http = http, .grpc = head->grpc, .method = head->method };
     return b->head = out;
 }

@@ -145,7 +145,6 @@ static bool tell_whole(struct net_stream *s)
     whole.body = body;
     if (!pack(s->conn, &whole, true))
         return false;
-    r->kind = EVENT_WHOLE;
     r->has_parcel = true;
     b->records.n = n;
     return true;

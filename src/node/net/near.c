@@ -186,7 +186,6 @@ static void hear(struct net_thread *t, struct batch *b, const struct record *r)
         hear_taken(t, c, r->number);
         return;
     case EVENT_HEAD:
-    case EVENT_WHOLE:
         if (!c->dropped)
             open_stream(t, r, parcel);
         return;

@@ -29,8 +29,7 @@ enum event_kind {
     EVENT_INPUT_OVER,
     EVENT_TEXT,
     EVENT_GONE,
-    EVENT_HEAD,
-    EVENT_WHOLE,
+    EVENT_HEAD, /* with a parcel: whole */
     EVENT_DATA,
     EVENT_MESSAGE,
     EVENT_BROKEN,

@@ -62,7 +62,8 @@ struct net_parcel *parcel_read(struct parcels *spares, const struct http_request
         return NULL;
     struct net_parcel *p = spares->n ? parcels_pop(spares) : parcel_new();
     p->heap.wipes = wipes;
-    p->http = copy ? http_request_copy(r, &p->arena) : *r;
+    size_t copied = 0; /* its whole heap is counted instead */
+    p->http = copy ? http_request_copy(r, &p->arena, &copied) : *r;
     p->err = rest_call(&p->http, &p->arena, p->rest, &p->detail);
     p->counted = p->heap.used;
     return p;

@@ -114,7 +114,8 @@ void call_on_closed(struct net_stream *s)
 
 static void keep_http(struct call *call, const struct http_request *head)
 {
-    call->http = http_request_copy(head, &call->arena);
+    size_t copied = 0;
+    call->http = http_request_copy(head, &call->arena, &copied);
     call->head_only = span_is(head->method, "HEAD");
 }
 

@@ -194,23 +194,34 @@ static struct span place(uint8_t **at, struct span s)
     return span_of(*at - s.len, s.len);
 }
 
-struct http_request http_request_copy(const struct http_request *r, struct arena *arena)
+const struct http_header *http_headers_copy(const struct http_header *headers, size_t n,
+                                            struct arena *arena, size_t *bytes)
+{
+    size_t size = n * sizeof(*headers);
+    for (size_t i = 0; i < n; i++)
+        size += headers[i].name.len + headers[i].value.len;
+    struct http_header *out = arena_alloc(arena, size);
+    uint8_t *at = (uint8_t *)(out + n);
+    for (size_t i = 0; i < n; i++) {
+        out[i].name = place(&at, headers[i].name);
+        out[i].value = place(&at, headers[i].value);
+    }
+    *bytes += size;
+    return out;
+}
+
+struct http_request http_request_copy(const struct http_request *r, struct arena *arena,
+                                      size_t *bytes)
 {
     struct http_request out = { .header_count = r->header_count };
     size_t size = r->method.len + r->path.len + r->query.len + r->authority.len + r->body.len;
-    for (size_t i = 0; i < r->header_count; i++)
-        size += r->headers[i].name.len + r->headers[i].value.len;
-    struct http_header *headers = arena_alloc(arena, r->header_count * sizeof(*headers) + size);
-    uint8_t *at = (uint8_t *)(headers + r->header_count);
+    uint8_t *at = arena_alloc(arena, size);
     out.method = place(&at, r->method);
     out.path = place(&at, r->path);
     out.query = place(&at, r->query);
     out.authority = place(&at, r->authority);
-    for (size_t i = 0; i < r->header_count; i++) {
-        headers[i].name = place(&at, r->headers[i].name);
-        headers[i].value = place(&at, r->headers[i].value);
-    }
-    out.headers = headers;
     out.body = place(&at, r->body);
+    out.headers = http_headers_copy(r->headers, r->header_count, arena, bytes);
+    *bytes += size;
     return out;
 }

@@ -21,8 +21,11 @@ struct http_request {
     struct span body; /* whole; empty while it is still coming */
 };
 
-/* With all that it points to. */
-struct http_request http_request_copy(const struct http_request *r, struct arena *arena);
+/* Copies, with all that they point to. *bytes grows by their size. */
+const struct http_header *http_headers_copy(const struct http_header *headers, size_t n,
+                                            struct arena *arena, size_t *bytes);
+struct http_request http_request_copy(const struct http_request *r, struct arena *arena,
+                                      size_t *bytes);
 
 /* The first header of that (lower case) name; false when there is none. Inline, so that the name's
  * length is known when it is compiled: a request is searched many times. */
