@@ -1,5 +1,7 @@
 """Alarms, quota, Defragment, Hash, Downgrade, ranges in pieces: with grpc and Debian's etcdctl."""
 import os
+import re
+import socket
 import subprocess
 import unittest
 
@@ -242,11 +244,37 @@ class LevelTest(Maintenance):
         self.restart("--hold-level", "3")
         self.assertEqual(self.level(), 3)
         self.restart()
-        wait_until(lambda: self.level() > 3, 10, "the level rises")
         newest = self.level()
+        self.assertGreater(newest, 3)
         self.restart("--hold-level", "3")
         self.assertEqual(self.level(), newest)  # never down
         self.assertIn(b"confman_level %d\n" % newest, curl(self.node.url + "/metrics").body)
+
+
+@confman_only
+class NewServerTest(unittest.TestCase):
+    def test_it_is_ready_when_its_level_is_raised(self):
+        """Else a program that has waited for it is refused what the next moment allows."""
+        def answers(node):
+            with socket.create_connection(("127.0.0.1", node.port)) as s:
+                s.sendall(b"GET /health/ready HTTP/1.1\r\nHost: x\r\n\r\n"
+                          b"GET /metrics HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n")
+                return b"".join(iter(lambda: s.recv(65536), b""))
+
+        def level_when_ready(node):
+            while node.alive():  # without a pause: the moment is as long as one write to the disk
+                try:
+                    if (said := answers(node)).startswith(b"HTTP/1.1 200"):
+                        return int(re.search(rb"\nconfman_level (\d+)", said).group(1))
+                except ConnectionRefusedError:
+                    pass
+            raise AssertionError(node.log_tail())
+
+        for _ in range(5):
+            node = Node()
+            node.ready = lambda: True
+            with node:
+                self.assertGreaterEqual(level_when_ready(node), 9)
 
 
 @confman_only

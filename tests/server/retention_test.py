@@ -16,11 +16,8 @@ FLAG = dict(state="ENABLED", variants=dict(on=True, off=False), defaultVariant="
 @confman_only
 class Retention(unittest.TestCase):
     def serve(self, node):
-        """Started, and past the first moments of a cluster, in which nothing new is written."""
         self.addCleanup(node.close)
-        node.start()
-        wait_until(lambda: self.ask(node, "GET", "cluster")["level"] >= 5, 20, "level 5")
-        return node
+        return node.start()
 
     def ask(self, node, method, path, body=None, status=(200, 201), headers=()):
         a = curl(node.url + "/v1/" + path, *JSON, *headers, "-X", method,

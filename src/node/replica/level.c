@@ -10,17 +10,24 @@
 
 _Static_assert(MACHINE_LEVEL == PEER_VERSION, "a release has one number for both");
 
+/* For a rise that is not certain: another member may stay away, or lead and hold the level. */
+enum { UNCERTAIN_MS = 2000 };
+
 bool level_allows(const struct node *n, const struct request *r)
 {
     return request_since(r) <= n->machine.level;
 }
 
+static unsigned own_most(const struct node *n)
+{
+    int64_t held = n->params.hold_level;
+    return held && held < MACHINE_LEVEL ? (unsigned)held : MACHINE_LEVEL;
+}
+
 /* What all members know by now, as far as this one can tell; 0: one cannot be asked. */
 static unsigned known_by_all(const struct node *n)
 {
-    unsigned least = n->params.hold_level ? (unsigned)n->params.hold_level : MACHINE_LEVEL;
-    if (least > MACHINE_LEVEL)
-        least = MACHINE_LEVEL;
+    unsigned least = own_most(n);
     for (size_t i = 0; i < n->state.replica->cluster.n; i++) {
         uint64_t id = n->state.replica->cluster.members[i].id;
         unsigned version = id == n->header.member_id ? MACHINE_LEVEL : peers_version(n, id);
@@ -43,8 +50,33 @@ void level_open(struct node *n)
         peers_version_min(n, n->machine.level);
 }
 
+bool replica_level_settled(const struct node *n)
+{
+    return n->state.replica->level_settled;
+}
+
+/* A member that starts is not ready while it would refuse what it can do a moment later. One that
+ * was ready stays so: else all would leave their load balancer when the last one is upgraded. */
+static void settle(struct node *n)
+{
+    struct replica *r = n->state.replica;
+    int64_t now = loop_now_ms(n->loop);
+    if (!replica_leader(n)) {
+        r->level_awaited_ms = 0;
+        return;
+    }
+    if (!r->level_awaited_ms)
+        r->level_awaited_ms = now;
+    unsigned known = known_by_all(n);
+    bool certain = known && replica_leads(n);
+    r->level_settled = (known ? known : own_most(n)) <= n->machine.level ||
+                       (!certain && now - r->level_awaited_ms >= UNCERTAIN_MS);
+}
+
 void level_turn(struct node *n)
 {
+    if (!n->state.replica->level_settled)
+        settle(n);
     if (!n->state.replica->level_news || n->state.replica->update.role != RAFT_LEADER ||
         !n->state.replica->counting)
         return;

@@ -44,6 +44,7 @@ void pump_read(struct node *n, const struct request *r, struct arena *arena, str
 /* What was proposed last, in this turn, tells it what becomes of it. */
 void pump_note(struct node *n, struct note *note);
 bool transfer_loading(const struct node *n); /* there is no state to read */
+bool upkeep_frees(const struct node *n);     /* versions, soon: none may be lent to a thread */
 
 /* How old the state here may be: it is all that was committed so long ago. */
 int64_t replica_age_ms(struct node *n);
@@ -101,6 +102,8 @@ bool replica_meet(struct node *n);     /* calls the other members; false: it is 
 
 bool replica_nearly_full(const struct node *n);     /* 3/4 of what the store may hold */
 uint64_t replica_ready_index(const struct node *n); /* applied up to here, all of it is seen */
+/* Since the start, the level has once been as high as this member can expect. */
+bool replica_level_settled(const struct node *n);
 /* Of the newest change of auth in it: before, rights that were taken would hold again. */
 uint64_t replica_auth_index(const struct node *n);
 bool replica_auth_asked(const struct node *n); /* auth is enabled, as far as the disk tells */

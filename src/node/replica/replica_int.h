@@ -96,6 +96,9 @@ struct replica {
     size_t long_step;                     /* keys; less in tests */
     bool taking;                          /* in pump_took */
     bool level_news;                      /* a member has come, or changed: all may know more now */
+    bool level_settled;                   /* see replica_level_settled */
+    int64_t level_awaited_ms;             /* since when it waits for that; 0: it does not */
+    bool recalling;                       /* a compaction step waits for lent versions */
     bool nospace;
     int64_t store_bytes_max;
     struct upkeep *upkeep;

@@ -26,6 +26,7 @@ bool status_ready(const struct node *n, const char **why)
            : !cluster_has_state(n)                             ? "it has not received any data yet"
            : lag(n) > READY_LAG_MAX                            ? "too far behind the leader"
            : awaits_vote(n)                                    ? "it was added and has no vote yet"
+           : !replica_level_settled(n)                         ? "the level is being raised"
                                                                : "";
     return !**why;
 }
