@@ -100,8 +100,9 @@ struct reading {
     uint64_t checkpoint;
 };
 
-static enum err take_piece(void *context, struct span piece)
+static enum err take_piece(void *context, struct span piece, uint32_t crc)
 {
+    (void)crc;
     CHECK(context != NULL);
     while (piece.len) {
         uint64_t value, term;
@@ -382,7 +383,7 @@ static enum err check_staged(struct work *w)
         return e;
     seen = (struct model){ .last = 0 };
     while ((e = storage_load_next(&l, &piece, why)) == ERR_OK)
-        if (take_piece(&l, piece) != ERR_OK)
+        if (take_piece(&l, piece, 0) != ERR_OK)
             break;
     storage_load_close(&l);
     seen.hard_term = offered.hard_term;

@@ -472,6 +472,8 @@ void machine_save_close(struct machine_save *s);
 /* Into an empty machine; pieces as machine_save_step wrote them, one by one. ERR_CORRUPT,
  * ERR_FORMAT; then only machine_close may follow. */
 enum err machine_load(struct machine *m, struct span piece) MUST_CHECK;
+/* The same, where another thread has taken the CRC-32C of all pieces up to this one's end. */
+enum err machine_load_summed(struct machine *m, struct span piece, uint32_t crc) MUST_CHECK;
 /* Whether this build could load the checkpoint with this first piece: to be asked before what is
  * there makes room for it. ERR_CORRUPT, ERR_FORMAT. */
 enum err machine_load_check(struct span first) MUST_CHECK;

@@ -268,7 +268,7 @@ static const struct piece {
     [PIECE_END] = { load_last, 1 << PIECE_STORE },
 };
 
-enum err machine_load(struct machine *m, struct span piece)
+enum err machine_load_summed(struct machine *m, struct span piece, uint32_t crc)
 {
     struct machine_loading *l = &m->loading;
     struct span s = piece;
@@ -282,8 +282,13 @@ enum err machine_load(struct machine *m, struct span piece)
     l->kind = kind;
     l->pieces++;
     l->size_bytes += piece.len;
-    l->crc = crc32c(l->crc, piece.data, piece.len);
+    l->crc = crc;
     return s.len ? ERR_CORRUPT : ERR_OK;
+}
+
+enum err machine_load(struct machine *m, struct span piece)
+{
+    return machine_load_summed(m, piece, crc32c(m->loading.crc, piece.data, piece.len));
 }
 
 /* One page of live keys from *from on; *from becomes where the next one begins. A lease that is not

@@ -31,26 +31,84 @@ static void unlink_slab(struct slab *b)
     b->back = NULL;
 }
 
-static void map_more(struct slabs *s)
+static char *map(struct slabs *s)
 {
     char *at =
         mmap(NULL, MAPPING_BYTES, PROT_READ | PROT_WRITE, MAP_PRIVATE | MAP_ANONYMOUS, -1, 0);
     CHECK(at != MAP_FAILED); /* out of memory */
     VEC_PUSH(&s->mappings, &s->heap, at);
-    at += -(uintptr_t)at % SLAB_BYTES;
+    return at + -(uintptr_t)at % SLAB_BYTES;
+}
+
+static void add_slabs(struct slabs *s, char *mapping, bool resident)
+{
     for (size_t i = MAPPING_SLABS; i-- > 0;)
-        VEC_PUSH(&s->released, &s->heap, at + i * SLAB_BYTES);
+        if (resident)
+            VEC_PUSH(&s->empty, &s->heap, mapping + i * SLAB_BYTES);
+        else
+            VEC_PUSH(&s->released, &s->heap, mapping + i * SLAB_BYTES);
+}
+
+/* One call instead of 16 page faults. Kernels before 5.14 refuse it, and take the faults. */
+static void populate(void *slab)
+{
+    (void)madvise(slab, SLAB_BYTES, MADV_POPULATE_WRITE);
+}
+
+static void populate_ahead(struct job *job)
+{
+    struct slabs_ahead *a = (struct slabs_ahead *)job;
+    for (size_t i = 0; i < MAPPING_SLABS && !a->unwanted; i++)
+        populate(a->mapping + i * SLAB_BYTES);
+}
+
+static void populated(struct job *job)
+{
+    (void)job;
+}
+
+static void map_more(struct slabs *s)
+{
+    struct slabs_ahead *a = &s->ahead;
+    bool large = s->mappings.n > 0;
+    if (a->thread)
+        thread_drain(a->thread);
+    add_slabs(s, a->thread ? a->mapping : map(s), a->thread != NULL);
+    if (!a->loop || !large)
+        return;
+    if (!a->thread)
+        a->thread = thread_open(&s->heap, a->loop, "confman-load", THREAD_NORMAL);
+    a->mapping = map(s);
+    a->job = (struct job){ .run = populate_ahead, .done = populated };
+    thread_submit(a->thread, &a->job);
+}
+
+void slabs_hurry(struct slabs *s, struct loop *loop)
+{
+    s->ahead.loop = loop;
+}
+
+void slabs_settle(struct slabs *s)
+{
+    struct slabs_ahead *a = &s->ahead;
+    a->loop = NULL;
+    if (!a->thread)
+        return;
+    a->unwanted = true;
+    thread_drain(a->thread);
+    thread_close(a->thread);
+    add_slabs(s, a->mapping, true); /* slabs_release gives the pages back */
+    *a = (struct slabs_ahead){ .loop = NULL };
 }
 
 static struct slab *empty_slab(struct slabs *s)
 {
+    if (!s->empty.n && !s->released.n)
+        map_more(s);
     if (s->empty.n)
         return s->empty.items[--s->empty.n];
-    if (!s->released.n)
-        map_more(s);
     void *b = s->released.items[--s->released.n];
-    /* One call instead of 16 page faults. Kernels before 5.14 refuse it, and take the faults. */
-    (void)madvise(b, SLAB_BYTES, MADV_POPULATE_WRITE);
+    populate(b);
     return b;
 }
 
@@ -135,6 +193,7 @@ bool slabs_release(struct slabs *s, size_t most)
 
 void slabs_close(struct slabs *s)
 {
+    CHECK(!s->ahead.thread);
     for (size_t i = 0; i < s->mappings.n; i++)
         CHECK(munmap(s->mappings.items[i], MAPPING_BYTES) == 0);
     blocks_close(&s->blocks, &s->heap);

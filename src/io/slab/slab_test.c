@@ -78,3 +78,38 @@ TEST(slab_blocks_keep_their_bytes_join_and_give_pages_back)
     EXPECT(objects[2][0] == 1 && objects[2][LARGE - 1] == 1);
     slabs_close(&s);
 }
+
+static size_t resident_slabs(const struct slabs *s)
+{
+    size_t count = 0;
+    unsigned char resident;
+    for (size_t i = 0; i < s->empty.n + s->released.n; i++) {
+        void *b = i < s->empty.n ? s->empty.items[i] : s->released.items[i - s->empty.n];
+        CHECK(mincore(b, 1, &resident) == 0);
+        count += resident & 1;
+    }
+    return count;
+}
+
+TEST(slab_pages_that_were_made_ahead_are_used_or_go_back)
+{
+    enum { SIZE = 2000, COUNT = (100 << 20) / SIZE };
+    static uint32_t *objects[COUNT];
+    struct alloc heap;
+    struct slabs s;
+    alloc_heap(&heap);
+    struct loop *loop = loop_open(&heap);
+    slabs_open(&s);
+    slabs_hurry(&s, loop);
+    for (uint32_t i = 0; i < COUNT; i++)
+        *(objects[i] = mem_alloc(&s.alloc, SIZE)) = i;
+    EXPECT(s.ahead.thread != NULL);
+    slabs_settle(&s);
+    EXPECT(s.mappings.n == 5 && !slabs_release(&s, SIZE_MAX) && resident_slabs(&s) <= SLAB_SPARE);
+    for (uint32_t i = 0; i < COUNT; i++) {
+        EXPECT(*objects[i] == i);
+        mem_free(&s.alloc, objects[i], SIZE);
+    }
+    slabs_close(&s);
+    loop_close(loop);
+}

@@ -54,7 +54,8 @@ bool storage_is_new(const struct storage *s);
 
 struct storage_reader {
     void *context;
-    enum err (*piece)(void *context, struct span piece); /* of the newest checkpoint, in order */
+    /* Of the newest checkpoint, in order. crc: CRC-32C of all pieces up to this one's end. */
+    enum err (*piece)(void *context, struct span piece, uint32_t crc);
     enum err (*checkpoint)(void *context, uint64_t index, uint64_t term); /* it was whole */
     enum err (*record)(void *context, const struct log_record *r);        /* of the log behind it */
     /* Two idle threads that read the files ahead of these functions; may be NULL. */

@@ -1,6 +1,7 @@
 /* Loading a checkpoint at the start: one thread reads and checks the next pieces, while the
  * caller's takes the ones before. */
 #include <stdio.h>
+#include "base/crc.h"
 #include "node/disk/storage_int.h"
 
 enum { SHARE_BYTES = 1 << 20, SHARE_PIECES = 8 };
@@ -9,10 +10,12 @@ enum { SHARE_BYTES = 1 << 20, SHARE_PIECES = 8 };
 struct share {
     struct job job; /* first */
     struct storage_load *load;
+    uint32_t *crc; /* of all pieces that were read */
     struct buf bytes;
     struct {
         size_t end;      /* in bytes */
         uint64_t offset; /* of its end in the file */
+        uint32_t crc;
     } pieces[SHARE_PIECES];
     size_t n;
     enum err err; /* of what follows them */
@@ -38,9 +41,11 @@ static void read_share(struct job *job)
     struct share *s = (struct share *)job;
     buf_reset(&s->bytes);
     for (s->n = 0; s->n < SHARE_PIECES && s->bytes.len < SHARE_BYTES; s->n++) {
+        size_t at = s->bytes.len;
         s->err = checkpoint_next(s->load, &s->bytes, s->why);
         if (s->err != ERR_OK)
             return;
+        s->pieces[s->n].crc = *s->crc = crc32c(*s->crc, s->bytes.data + at, s->bytes.len - at);
         s->pieces[s->n].end = s->bytes.len;
         s->pieces[s->n].offset = s->load->offset;
     }
@@ -57,7 +62,7 @@ static enum err give_share(const struct share *s, const struct storage_reader *r
 {
     for (size_t i = 0, at = 0; i < s->n; at = s->pieces[i++].end) {
         struct span piece = span_from(span_of(s->bytes.data, s->pieces[i].end), at);
-        enum err e = reader->piece(reader->context, piece);
+        enum err e = reader->piece(reader->context, piece, s->pieces[i].crc);
         if (e != ERR_OK)
             return refused(s->load, e, s->pieces[i].offset, why);
     }
@@ -69,7 +74,8 @@ static enum err give_share(const struct share *s, const struct storage_reader *r
 enum err checkpoint_read(struct storage_load *l, const struct storage_reader *reader, char *why)
 {
     struct worker *thread = reader->checkpoint_thread;
-    struct share shares[2] = { { .load = l }, { .load = l } };
+    uint32_t crc = 0;
+    struct share shares[2] = { { .load = l, .crc = &crc }, { .load = l, .crc = &crc } };
     enum err e = ERR_OK;
     buf_open(&shares[0].bytes, &l->alloc);
     buf_open(&shares[1].bytes, &l->alloc);

@@ -22,11 +22,11 @@ struct seen {
     char why[STORAGE_WHY_MAX];
 };
 
-static enum err take_piece(void *context, struct span piece)
+static enum err take_piece(void *context, struct span piece, uint32_t crc)
 {
     struct seen *s = context;
     s->crc = crc32c(s->crc, piece.data, piece.len);
-    return ++s->pieces == s->refused ? ERR_CORRUPT : ERR_OK;
+    return ++s->pieces == s->refused || crc != s->crc ? ERR_CORRUPT : ERR_OK;
 }
 
 static enum err take_checkpoint(void *context, uint64_t index, uint64_t term)

@@ -71,9 +71,9 @@ static enum err write_log(struct storage *s, struct machine *m)
     return e;
 }
 
-static enum err any_piece(void *context, struct span piece)
+static enum err any_piece(void *context, struct span piece, uint32_t crc)
 {
-    (void)context, (void)piece;
+    (void)context, (void)piece, (void)crc;
     return ERR_OK;
 }
 

@@ -57,10 +57,10 @@ struct long_range {
     uint64_t term, vote, index;
 };
 
-static enum err take_piece(void *context, struct span piece)
+static enum err take_piece(void *context, struct span piece, uint32_t crc)
 {
     struct long_range *r = context;
-    return machine_load(&r->m, piece);
+    return machine_load_summed(&r->m, piece, crc);
 }
 
 static enum err take_checkpoint(void *context, uint64_t index, uint64_t term)

@@ -12,10 +12,10 @@ struct recovered {
     struct arena arena;
 };
 
-static enum err take_piece(void *context, struct span piece)
+static enum err take_piece(void *context, struct span piece, uint32_t crc)
 {
     struct recovered *r = context;
-    return machine_load(&r->node->machine, piece);
+    return machine_load_summed(&r->node->machine, piece, crc);
 }
 
 static enum err take_checkpoint(void *context, uint64_t index, uint64_t term)

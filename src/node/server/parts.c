@@ -29,6 +29,8 @@
 /* What was sent makes room for watchers that are behind. */
 static bool server_turn(struct node *n)
 {
+    if (n->machine.applied_index >= replica_ready_index(n))
+        slabs_settle(&n->state.server->slabs);
     ready_turn(n);
     return conn_sent(n) && streams_wait_for_room(n);
 }

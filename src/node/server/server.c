@@ -144,6 +144,7 @@ static void close_parts(struct node *n)
     parts_close(n);
     arena_close(&n->turn);
     arena_close(&n->apply);
+    slabs_settle(&n->state.server->slabs);
     loop_close(n->loop);
     slabs_close(&n->state.server->slabs);
     mem_free(&n->alloc, n->state.server, sizeof(*n->state.server));
@@ -181,6 +182,7 @@ static void on_signal(void *context, int number)
 static bool begin(struct node *n)
 {
     bool asked = n->state.server->joining;
+    slabs_hurry(&n->state.server->slabs, n->loop); /* until the log is applied */
     enum replica_begun begun = replica_begin(n);
     if (begun == REPLICA_REFUSED)
         return false;

@@ -11,6 +11,16 @@ void slabs_close(struct slabs *s)
     (void)s;
 }
 
+void slabs_hurry(struct slabs *s, struct loop *loop)
+{
+    (void)s, (void)loop;
+}
+
+void slabs_settle(struct slabs *s)
+{
+    (void)s;
+}
+
 bool slabs_release(struct slabs *s, size_t most)
 {
     (void)s, (void)most;
