@@ -123,7 +123,8 @@ static void look_at(struct host *h, bool disturbed)
         int i = one->port - PORT;
         bool in = catalog_status_of(one) < CATALOG_CRITICAL;
         living += !dead_us[i];
-        out += !dead_us[i] && !in;
+        /* One that was cut off three times has to pass for a while. */
+        out += !dead_us[i] && !in && (disturbed || one->held != CATALOG_DAMPED);
         if (dead_us[i] && in && leader() == h && world_us - dead_us[i] > RULE_S * SECOND)
             violated("program %d has been dead for %lld s, and passes", i,
                      (long long)((world_us - dead_us[i]) / SECOND));
