@@ -76,8 +76,8 @@ servers() {
     step docs tests/docs_fresh.sh
     step server env CONFMAN_NETWORK_THREADS=0 $python tests/server/run.py
     step cluster env CONFMAN_NETWORK_THREADS=1 $python tests/cluster/run.py
-    step differ $python tests/server/differ.py --ops 3000
-    step auth_differ $python tests/server/auth_differ.py --ops 1000
+    step differ $python tests/server/differ.py --ops 3000 --seed 1
+    step auth_differ $python tests/server/auth_differ.py --ops 1000 --seed 1
     step kill $python tests/server/kill.py --rounds 3
     read -r built <&3
     [ "$built" = 0 ] || return

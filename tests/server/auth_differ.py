@@ -84,7 +84,7 @@ class Side:
 class Ops:
     def __init__(self, seed):
         self.random = random.Random(seed)
-        self.count, self.plan = 0, []
+        self.count, self.plan, self.types = 0, [], {}
         self.table = [(self.keys, 50), (self.login, 8), (self.users, 12), (self.roles, 8),
                       (self.permissions, 14), (self.switch, 1.2), (self.look, 6)]
 
@@ -157,9 +157,15 @@ class Ops:
     def permissions(self):
         key, end = self.span()
         if self.random.random() < 0.7:
+            # If a role has two ranges from one key, etcd may keep the old type of a range that is
+            # granted again. So types change only for a key that has one range.
+            role, kind = self.role(), self.random.randrange(3)
+            if key == b"c":
+                end = b""
+            else:
+                kind = self.types.setdefault((role, key, end), kind)
             return "RoleGrantPermission", pb.AuthRoleGrantPermissionRequest(
-                name=self.role(), perm=pb.Permission(permType=self.random.randrange(3), key=key,
-                                                     range_end=end)), self.asker()
+                name=role, perm=pb.Permission(permType=kind, key=key, range_end=end)), self.asker()
         return "RoleRevokePermission", pb.AuthRoleRevokePermissionRequest(
             role=self.role(), key=key, range_end=end), self.asker()
 
