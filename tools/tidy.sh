@@ -112,7 +112,8 @@ check outside
 # 4. Rooms of node/ call downward; the calls that do not are counted, and may only become fewer.
 awk '/^node\// { sub(/:.*/, ""); print }' tools/layers >"$work/rooms"
 while read -r room; do
-    for o in $(objects_of "$room"); do [ ! -e "$o" ] || nm -g "$o" | sed "s:^:$room $o :"; done
+    for o in $(objects_of "$room"); do [ ! -e "$o" ] || echo "$o"; done | xargs -r nm -A -g |
+        sed "s|:| |; s|^|$room |"
 done <"$work/rooms" >"$work/calls"
 awk '
     FILENAME == "tools/layers" { if ($1 == "!") most = $2; next }

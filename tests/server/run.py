@@ -42,6 +42,7 @@ def main():
         os.environ["CONFMAN_TARGET"] = arguments[1]
         arguments = arguments[2:]
     os.environ["CONFMAN_SPARSE_LOG"] = "1"
+    os.environ.setdefault("CONFMAN_BCRYPT_COST", "4")
     unknown = [a for a in arguments if a not in PARTS]
     if unknown:
         sys.exit("no part %s; there are: %s" % (", ".join(unknown), " ".join(PARTS)))
