@@ -30,6 +30,7 @@ CALLS = ["-c", "12", "-s", "64"]
 WORKLOADS = {
     "put": ["put", *CALLS],
     "range": ["range", *CALLS],
+    "1000 keys": ["page", "-c", "12", "-s", "4"],
     "event": ["fanout", "--watchers", "1000", "-c", "100", "-s", "10"],
     "ofrep": ["http", "--method", "POST", "--path", "/ofrep/v1/evaluate/flags/f", "--body",
               json.dumps({"context": {"targetingKey": "user-#"}}), *CALLS],

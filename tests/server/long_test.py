@@ -4,6 +4,8 @@ import json
 import re
 import socket
 
+import grpc
+
 from etcd_api import Api, pb
 from node import Node, ServerTest, main
 from web import curl
@@ -154,6 +156,12 @@ class BoundTest(ServerTest):
                                  (413, "answer_too_large"), path)
             self.assertEqual(metric(node, "confman_answers_refused_total"), 2)
             self.assertEqual(metric(node, "confman_answer_bytes"), 0)
+            # So does the value that a put replaces; the put is made all the same.
+            api.Put(pb.PutRequest(key=b"large", value=bytes(400000)))
+            with self.assertRaises(grpc.RpcError) as refused:
+                api.Put(pb.PutRequest(key=b"large", value=b"small", prev_kv=True))
+            self.assertEqual(refused.exception.code(), grpc.StatusCode.RESOURCE_EXHAUSTED)
+            self.assertEqual(api.Range(pb.RangeRequest(key=b"large")).kvs[0].value, b"small")
 
 
 class FlagsTest(ServerTest):

@@ -1,5 +1,6 @@
 """Network threads: what only they can get wrong. All other parts run with them too when
 CONFMAN_NETWORK_THREADS is set."""
+import concurrent.futures
 import gzip
 import json
 import os
@@ -10,7 +11,7 @@ import socket
 import threading
 
 from conn_test import SECONDS, ConnTest, frames_of
-from etcd_api import pb
+from etcd_api import Api, pb
 from hostile_test import (DATA, END_HEADERS, END_STREAM, GOAWAY, HEADERS, PREFACE, RST, SETTINGS,
                           WINDOW, call_headers, frame, grpc_message, literal)
 from node import Node, confman_only, main, wait_until
@@ -125,6 +126,72 @@ class ThreadsTest(ConnTest):
             self.assertEqual(json.loads(got.body), answer)
             self.assertEqual(self.metric("confman_network_rest_requests_total"), before + 1)
         self.assertEqual(ask(b"GET", b"/v1/status")[1], 0)
+
+    def test_threads_encode_what_the_core_would(self):
+        def stories(node):
+            """(what, answer without ids and times, whether a thread has encoded it)"""
+            self.node, api = node, Api(node.endpoint)
+            self.addCleanup(api.close)
+            read = pb.RangeRequest(key=b"k", range_end=b"l")
+            inner = pb.TxnRequest(success=[pb.RequestOp(request_range=read)])
+            config, flag = node.url + "/v1/config", node.url + "/v1/flags/f"
+            put = ("-X", "PUT", "-H", "content-type: application/json")
+            curl(flag, *put, body=b'{"variants": {"on": "\\"yes"}, "defaultVariant": "on"}')
+            for name in "ab":
+                curl(config + "/" + name, *put, body=b'{"value": "\\u0001", "change_log": "why"}')
+            asks = [
+                lambda: api.Put(pb.PutRequest(key=b"k", value=b"1")),
+                lambda: api.Put(pb.PutRequest(key=b"k", value=b"2", prev_kv=True)),
+                lambda: api.Range(read),
+                lambda: api.Txn(pb.TxnRequest(success=[pb.RequestOp(request_txn=inner)])),
+                lambda: api.DeleteRange(pb.DeleteRangeRequest(key=b"k", prev_kv=True)),
+                lambda: curl(config + "/a", "--http1.1").body,
+                lambda: curl(config + "?limit=1", "--http2-prior-knowledge").body,
+                lambda: curl(node.url + "/ofrep/v1/evaluate/flags/f", *put[2:],
+                             body=b'{"context": {}}').body]
+            for ask in asks:
+                before = self.metric("confman_network_encoded_total")
+                said = re.sub(r'(cluster_id|member_id): \d+|_at":"[^"]*', "", str(ask()))
+                yield said, self.metric("confman_network_encoded_total") - before
+
+        with Node(args=("--network-threads", "0")) as alone, Node(args=self.args) as node:
+            by_core = list(stories(alone))
+            self.assertEqual({count for _, count in by_core}, {0})
+            self.assertEqual(list(stories(node)), [(said, 1) for said, _ in by_core])
+
+    def test_compactions_end_while_threads_encode_what_they_free(self):
+        api, done = Api(self.node.endpoint), threading.Event()
+        self.addCleanup(api.close)
+
+        def write(turn):
+            return api.Txn(pb.TxnRequest(success=[
+                pb.RequestOp(request_put=pb.PutRequest(key=b"freed/%03d" % i,
+                                                       value=b"%04d" % turn * 500))
+                for i in range(100)])).header.revision
+
+        def read():
+            while not done.is_set():
+                pairs = api.Range(pb.RangeRequest(key=b"freed/", range_end=b"freed0")).kvs
+                self.assertEqual([p.value for p in pairs], [pairs[0].value[:4] * 500] * 100)
+
+        write(0)
+        events = api.Watch(iter([pb.WatchRequest(create_request=pb.WatchCreateRequest(
+            key=b"freed/", range_end=b"freed0", prev_kv=True))]))
+        self.addCleanup(events.cancel)
+        self.assertTrue(next(events).created)
+        before = self.metric("confman_network_encoded_total")
+        with concurrent.futures.ThreadPoolExecutor() as pool:
+            readers = [pool.submit(read) for _ in range(3)]
+            try:
+                for turn in range(1, 40):
+                    api.Compact(pb.CompactionRequest(revision=write(turn), physical=True))
+                    self.assertEqual({(e.prev_kv.value, e.kv.value) for e in next(events).events},
+                                     {(b"%04d" % (turn - 1) * 500, b"%04d" % turn * 500)})
+            finally:
+                done.set()
+            for reader in readers:
+                reader.result()
+        self.assertGreaterEqual(self.metric("confman_network_encoded_total") - before, 2 * 39)
 
     def test_parsed_requests_that_are_reset_leave_nothing(self):
         """A server that ends well has checked that no call holds one; ASan finds other leaks."""

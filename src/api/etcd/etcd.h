@@ -10,6 +10,7 @@
 #include "api/grpc/grpc.h"
 #include "base/arena.h"
 #include "base/buf.h"
+#include "base/deferred.h"
 #include "base/err.h"
 #include "base/span.h"
 #include "core/machine/machine.h"
@@ -99,6 +100,26 @@ void etcd_watch_events(const struct etcd_header *h, int64_t revision,
 const char *etcd_watch_refusal(const struct watch_request *w, bool id_taken);
 /* The reason when machine_permits says e. */
 const char *etcd_watch_denied(enum err e);
+
+/* ---- the same bytes, later and on another thread ----
+ *
+ * The result lives in the arena, and reads the store's versions when it is written. pairs_bytes:
+ * about what those will take. */
+
+/* As etcd_encode. NULL: the method is not Range, Put, DeleteRange or Txn. */
+const struct deferred *etcd_defer(const struct grpc_method *method,
+                                  const struct etcd_header *header, const struct reply *reply,
+                                  size_t pairs_bytes, struct arena *arena);
+/* As etcd_pairs of the piece's items, and as etcd_range_piece. */
+const struct deferred *etcd_defer_pairs(const struct etcd_range_piece *piece, size_t pairs_bytes,
+                                        struct arena *arena);
+const struct deferred *etcd_defer_piece(const struct etcd_header *header,
+                                        const struct etcd_range_piece *piece, size_t pairs_bytes,
+                                        struct arena *arena);
+/* As etcd_watch_events of a whole batch, without fragments. */
+const struct deferred *etcd_defer_events(const struct etcd_header *header, int64_t revision,
+                                         const struct watch_batch *batch, size_t pairs_bytes,
+                                         struct arena *arena);
 
 /* A part of the database that Maintenance.Snapshot sends; left: how many bytes are behind it. */
 void etcd_snapshot(const char *version, uint64_t left, struct span blob, struct buf *out);

@@ -16,6 +16,13 @@ void http_answer_body(struct http_answer *a, int status, const char *type, struc
     buf_close(b);
 }
 
+void http_answer_deferred(struct http_answer *a, int status, const char *type,
+                          const struct deferred *body)
+{
+    *a = (struct http_answer){ .status = status, .deferred = body };
+    http_answer_header(a, "content-type", span_text(type));
+}
+
 void http_problem_begin(struct jsonw *w, struct buf *b, enum err e, const char *detail,
                         struct arena *arena)
 {

@@ -7,6 +7,7 @@
 #include <stdint.h>
 #include "base/arena.h"
 #include "base/buf.h"
+#include "base/deferred.h"
 #include "base/err.h"
 #include "base/span.h"
 #include "wire/http/http.h"
@@ -18,13 +19,16 @@ struct http_answer {
     int status;
     struct http_header headers[HTTP_ANSWER_HEADERS_MAX]; /* spans into the arena, or constants */
     size_t header_count;
-    struct span body; /* in the arena */
+    struct span body;                /* in the arena */
+    const struct deferred *deferred; /* in its place; only for a caller that has allowed it */
 };
 
 void http_answer_header(struct http_answer *a, const char *name, struct span value);
 /* The answer whose body was written into b; b's memory is given back. */
 void http_answer_body(struct http_answer *a, int status, const char *type, struct buf *b,
                       struct arena *arena);
+void http_answer_deferred(struct http_answer *a, int status, const char *type,
+                          const struct deferred *body);
 
 /* ---- problems ---- */
 

@@ -1,9 +1,8 @@
 /* One config: what is asked, where it is looked for, and the answer. */
+#include "api/rest/item.h"
 #include "api/rest/change.h"
 #include "base/check.h"
 #include "base/hash.h"
-
-enum { ITEM_BYTES = 300 }; /* of a usual answer, without its value */
 
 /* ---- what is asked ---- */
 
@@ -101,17 +100,14 @@ enum err rest_plan_config(struct rest_call *c, const struct kv *kv, struct arena
 
 /* ---- answers ---- */
 
-static void item_answer(const struct kv *kv, const struct rollout_view *view,
-                        const struct kv_version *v, struct span environment, struct span tag,
-                        int status, struct arena *arena, struct http_answer *out)
+static void item_answer(const struct rest_call *call, const struct kv *kv,
+                        const struct rollout_view *view, const struct kv_version *v,
+                        struct span environment, struct span tag, int status, struct arena *arena,
+                        struct http_answer *out)
 {
-    struct buf b;
-    struct jsonw w;
-    buf_open(&b, arena->alloc);
-    buf_room(&b, ITEM_BYTES + v->value_size);
-    jsonw_open(&w, &b);
-    item_write_as(&w, kv, view, v, environment, kv_value(v), NULL);
-    http_answer_body(out, status, "application/json", &b, arena);
+    struct config_items *x = items_open(call, 1, arena);
+    item_gather(kv, view, v, environment, &x->items[0]);
+    items_answer(call, x, status, arena, out);
     http_answer_header(out, "etag", tag);
 }
 
@@ -129,9 +125,9 @@ static void resolved_answer(const struct rest_call *call, const struct kv *kv,
                            .secrets = true };
     struct buf b, tag;
     struct jsonw w;
-    struct span value;
-    enum err e =
-        resolve(&r, rollout_mark(view, v).key, call->environment, kv_value(v), v->type, &value);
+    struct config_item item;
+    item_gather(kv, view, v, call->environment, &item);
+    enum err e = resolve(&r, item.mark.key, call->environment, kv_value(v), v->type, &item.value);
     if (e != ERR_OK) {
         http_problem(e, r.detail, arena, out);
         return;
@@ -139,7 +135,7 @@ static void resolved_answer(const struct rest_call *call, const struct kv *kv,
     buf_open(&b, arena->alloc);
     buf_open(&tag, arena->alloc);
     jsonw_open(&w, &b);
-    item_write_as(&w, kv, view, v, call->environment, value, NULL);
+    item_put(&w, &item);
     buf_format(&tag, "\"%016llx\"", (unsigned long long)hash_bytes(buf_all(&b), 0));
     struct span etag = arena_copy(arena, buf_all(&tag));
     buf_close(&tag);
@@ -180,7 +176,7 @@ static void read_answer(const struct rest_call *call, const struct kv *kv,
         http_answer_header(out, "etag", tag);
         return;
     }
-    item_answer(kv, view, v, call->environment, tag, 200, arena, out);
+    item_answer(call, kv, view, v, call->environment, tag, 200, arena, out);
 }
 
 /* A condition did not hold; the key as it is now tells which one. */
@@ -208,7 +204,7 @@ static void written_answer(const struct rest_call *call, const struct kv *kv,
     if (call->writes) {
         CHECK(t->n_ops >= 2 && t->ops[1].range.n == 1);
         const struct kv_version *v = t->ops[1].range.items[0];
-        item_answer(kv, NULL, v, SPAN_NONE, version_tag(kv_number(v), SPAN_NONE, arena),
+        item_answer(call, kv, NULL, v, SPAN_NONE, version_tag(kv_number(v), SPAN_NONE, arena),
                     kv_version(v) == 1 ? 201 : 200, arena, out);
         return;
     }

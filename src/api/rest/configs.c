@@ -1,4 +1,5 @@
 /* Lists of configs, with what is inherited: a page of each environment, merged. */
+#include "api/rest/item.h"
 #include "api/rest/change.h"
 #include "base/check.h"
 
@@ -130,9 +131,9 @@ const struct kv_range_result *configs_found(const struct rest_call *call, const 
 
 /* A config whose references cannot be resolved is listed as it is stored. True: the list has a
  * secret in it. *outage: an outside Vault has failed, and programs must keep what they have. */
-static bool items_write(const struct rest_call *call, const struct kv *kv,
-                        const struct rollout_view *view, const struct kv_range_result *range,
-                        struct arena *arena, struct jsonw *w, const char **outage)
+static bool items_gather(const struct rest_call *call, const struct kv *kv,
+                         const struct rollout_view *view, const struct kv_range_result *range,
+                         struct arena *arena, struct config_item *items, const char **outage)
 {
     struct resolving r = { .world = call->world,
                            .kv = kv,
@@ -142,16 +143,18 @@ static bool items_write(const struct rest_call *call, const struct kv *kv,
                            .secrets = true };
     for (size_t i = 0; i < range->n; i++) {
         const struct kv_version *v = range->items[i];
-        struct span value = kv_value(v);
-        enum err e = ERR_OK;
-        if (call->resolve)
-            e = resolve(&r, rollout_mark(view, v).key, call->environment, kv_value(v), v->type,
-                        &value);
-        if (e != ERR_OK)
-            value = kv_value(v);
+        struct config_item *item = &items[i];
+        struct span value;
+        item_gather(kv, view, v, call->environment, item);
+        if (!call->resolve)
+            continue;
+        enum err e = resolve(&r, item->mark.key, call->environment, kv_value(v), v->type, &value);
+        if (e == ERR_OK)
+            item->value = value;
+        else
+            item->unresolved = r.detail;
         if (e == ERR_PROVIDER)
             *outage = r.detail;
-        item_write_as(w, kv, view, v, call->environment, value, e == ERR_OK ? NULL : r.detail);
     }
     return r.revealed;
 }
@@ -165,25 +168,14 @@ void rest_answer_configs(const struct rest_call *call, const struct kv *kv,
     if (reply->type == REQUEST_TXN)
         served.txn = configs_served(call, view, &reply->txn, arena);
     const struct kv_range_result *r = configs_found(call, &served, arena);
-    struct buf b;
-    struct jsonw w;
-    buf_open(&b, arena->alloc);
-    jsonw_open(&w, &b);
-    jsonw_object(&w);
-    jsonw_name(&w, "items");
-    jsonw_array(&w);
+    struct config_items *x = items_open(call, r->n, arena);
     const char *outage = NULL;
-    bool revealed = items_write(call, kv, view, r, arena, &w, &outage);
-    jsonw_array_end(&w);
-    jsonw_name(&w, "revision");
-    jsonw_number(&w, revision);
-    if (r->more) {
-        struct span last = own_key(r->items[r->n - 1]);
-        jsonw_name(&w, "next_page_token");
-        jsonw_text(&w, page_token(revision, last, arena));
-    }
-    jsonw_object_end(&w);
-    http_answer_body(out, 200, "application/json", &b, arena);
+    bool revealed = items_gather(call, kv, view, r, arena, x->items, &outage);
+    x->is_page = true;
+    x->revision = revision;
+    if (r->more)
+        x->next_page_token = page_token(revision, own_key(r->items[r->n - 1]), arena);
+    items_answer(call, x, 200, arena, out);
     if (outage)
         http_problem(ERR_PROVIDER, outage, arena, out);
     if (revealed)

@@ -409,34 +409,6 @@ static void open_answering(struct answering *a)
     a->context.now_ms = a->call->now_ms;
 }
 
-/* OFREP's members; the native answers have the same ones and more. */
-static void result_write(struct jsonw *w, struct span name, const struct flag_result *r)
-{
-    jsonw_name(w, "key");
-    jsonw_text(w, name);
-    if (r->reason == FLAG_FAILED) {
-        jsonw_name(w, "errorCode");
-        jsonw_text(w, span_text(flag_error_text(r->error)));
-        jsonw_name(w, "errorDetails");
-        jsonw_text(w, span_text(r->detail));
-        return;
-    }
-    /* Names and reasons need no quoting, and an answer may have 10,000 of these. */
-    buf_span(w->out, SPAN(",\"reason\":\""));
-    buf_text(w->out, flag_reason_text(r->reason));
-    buf_span(w->out, r->value.len ? SPAN("\",\"value\":") : SPAN("\""));
-    if (r->value.len) {
-        buf_span(w->out, r->value);
-        buf_span(w->out, SPAN(",\"variant\":"));
-        w->comma = false;
-        jsonw_text(w, r->variant);
-    }
-    if (r->metadata.len) {
-        jsonw_name(w, "metadata");
-        jsonw_raw(w, r->metadata);
-    }
-}
-
 static void open_body(struct buf *b, struct jsonw *w, struct arena *arena)
 {
     buf_open(b, arena->alloc);
@@ -531,8 +503,10 @@ static void one_answer(struct answering *a, const struct kv_range_result *r,
         buf_close(&trace);
         return;
     }
+    if (ofrep && flag_result_defer(a->call, a->flag->name, &result, out))
+        return;
     open_body(&b, &w, a->arena);
-    result_write(&w, a->flag->name, &result);
+    flag_result_write(&w, a->flag->name, &result);
     if (!ofrep) {
         from_write(&w, from_of(a, r->items[0]));
         jsonw_name(&w, "revision");
@@ -556,7 +530,7 @@ static void unsaved_answer(struct answering *a, struct http_answer *out)
     open_answering(a);
     flagset_try(a->set, a->flag->name, a->flag->definition, &a->context, &result);
     open_body(&b, &w, a->arena);
-    result_write(&w, a->flag->name, &result);
+    flag_result_write(&w, a->flag->name, &result);
     trace_write(&w, buf_all(&trace));
     jsonw_object_end(&w);
     buf_close(&trace);
@@ -574,7 +548,7 @@ void rest_value(struct flagset *set, size_t i, struct flag_context *context, str
     struct jsonw w = { out, i > 0 };
     flagset_evaluate(set, i, context, &result);
     jsonw_object(&w);
-    result_write(&w, flagset_name(set, i), &result);
+    flag_result_write(&w, flagset_name(set, i), &result);
     jsonw_object_end(&w);
 }
 

@@ -1,4 +1,5 @@
 /* History: the versions of one config that the store still has, newest first. */
+#include "api/rest/item.h"
 #include "api/rest/change.h"
 #include "base/check.h"
 
@@ -67,7 +68,7 @@ void rest_answer_history(const struct rest_call *call, const struct kv *kv,
         if (items[i]->tombstone)
             deletion_write(&w, kv, items[i]);
         else
-            item_write(&w, kv, items[i], SPAN_NONE);
+            item_write(&w, kv, NULL, items[i], SPAN_NONE);
     }
     jsonw_array_end(&w);
     jsonw_name(&w, "compact_revision");

@@ -1,5 +1,6 @@
 /* /v1/subscribe: what is asked on a connection of subscriptions, and told there, as JSON.
  * push.def has all messages. */
+#include "api/rest/item.h"
 #include "api/rest/change.h"
 #include "api/rest/rollout.h"
 #include "base/check.h"
@@ -424,7 +425,7 @@ static bool config_change(struct jsonw *w, const struct kv *kv, const struct del
     if (!effective(kv, s, KEYS_CONFIG, now, arena, &key, &v, &from))
         return false;
     if (v)
-        item_write(w, kv, v, s->environment);
+        item_write(w, kv, NULL, v, s->environment);
     else
         gone_write(w, "key", key, s->environment);
     return true;
@@ -581,7 +582,7 @@ static void step_key(struct stepping *x, struct span key)
     else if (s->kind == DELIVERY_FLAGS)
         flag_write(&x->w, after->kv, after, s, *name, level, v);
     else
-        item_write_as(&x->w, after->kv, after, v, s->environment, kv_value(v), NULL);
+        item_write(&x->w, after->kv, after, v, s->environment);
 }
 
 static void step_set(struct stepping *x, const struct rollout_set *set)

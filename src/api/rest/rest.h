@@ -218,6 +218,9 @@ struct rest_call {
     struct span ticket;     /* likewise: lets a browser hear of the flags that are answered */
     struct flagsets *flags; /* likewise */
     const struct config_world *world; /* so is this */
+    /* So are these, for rest_answer: it may defer a body up to that size, in that arena. */
+    struct arena *outbound;
+    size_t outbound_bytes_max;
     struct config_consent consent;
     struct config_faults faults; /* of the body: detail tells the first */
     struct request asked;   /* rest_check: request, before it was guarded */

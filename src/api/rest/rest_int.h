@@ -115,15 +115,6 @@ void outcome_answer(const struct outcome *o, const struct kv *kv, struct arena *
 void faults_answer(enum err e, const char *detail, const struct config_faults *faults,
                    struct arena *arena, struct http_answer *out);
 
-/* One config as a JSON object; environment: the one that was asked for, or none. */
-void item_write(struct jsonw *w, const struct kv *kv, const struct kv_version *v,
-                struct span environment);
-/* The same with another value of that type, and why it is not resolved (NULL: it is). view: that
- * has served v, or NULL. */
-void item_write_as(struct jsonw *w, const struct kv *kv, const struct rollout_view *view,
-                   const struct kv_version *v, struct span environment, struct span value,
-                   const char *unresolved);
-
 /* What OFREP's providers look for in a refusal; false: that is not what it is. */
 bool flag_refusal(const struct flag_call *f, enum err e, const char *detail, struct arena *arena,
                   struct http_answer *out);
@@ -151,6 +142,15 @@ const char *push_wants(struct push_message *m, size_t wants);
 void flag_definition_write(struct jsonw *w, const struct kv *kv, const struct rollout_view *view,
                            const struct kv_version *v);
 void write_id(struct jsonw *w, const char *name, uint64_t id); /* hexadecimal; 0: null */
+
+/* ---- flag_result.c ---- */
+
+struct flag_result;
+/* OFREP's members; the native answers have the same ones and more. */
+void flag_result_write(struct jsonw *w, struct span name, const struct flag_result *r);
+/* OFREP's answer, for a network thread to write. False: the caller has to. */
+bool flag_result_defer(const struct rest_call *call, struct span name, const struct flag_result *r,
+                       struct http_answer *out);
 
 /* ---- account.c ---- */
 

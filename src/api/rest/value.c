@@ -1,4 +1,4 @@
-/* Values: JSON outside, bytes and a type inside; and a config as JSON. */
+/* Values: JSON outside, bytes and a type inside; tags and page tokens. */
 #include "api/rest/change.h"
 #include "api/rest/rest_int.h"
 #include "base/check.h"
@@ -60,77 +60,7 @@ enum err value_read(struct span body, struct arena *arena, struct span *value, u
     return e != ERR_OK ? e : second;
 }
 
-/* ---- a config as JSON ---- */
-
-/* Who made it, and why it was changed last, as far as that is known. */
-static void origin_write(struct jsonw *w, const struct kv *kv, const struct kv_version *v)
-{
-    struct span by, why = change_log_of(kv, v);
-    int64_t at_ms;
-    if (kv_born(kv, v, &at_ms, &by)) {
-        jsonw_name(w, "created_at");
-        jsonw_time(w, at_ms);
-        jsonw_name(w, "created_by");
-        jsonw_text(w, by.len ? by : SPAN("anonymous"));
-    }
-    if (why.len) {
-        jsonw_name(w, "change_log");
-        jsonw_text(w, why);
-    }
-}
-
-void mark_write(struct jsonw *w, struct rollout_mark mark)
-{
-    jsonw_name(w, "version");
-    jsonw_number(w, mark.number);
-    if (mark.id) {
-        jsonw_name(w, "rollout");
-        jsonw_number(w, mark.id);
-        jsonw_name(w, "staged");
-        jsonw_bool(w, mark.staged);
-    }
-}
-
-void item_write_as(struct jsonw *w, const struct kv *kv, const struct rollout_view *view,
-                   const struct kv_version *v, struct span environment, struct span value,
-                   const char *unresolved)
-{
-    struct span own, key;
-    CHECK(v->type < KV_TYPE_COUNT && !v->tombstone);
-    struct span by = kv_author(kv, v);
-    struct rollout_mark mark = rollout_mark(view, v);
-    config_split(mark.key, &own, &key);
-    jsonw_object(w);
-    jsonw_name(w, "key");
-    jsonw_text(w, key);
-    jsonw_name(w, "environment");
-    jsonw_text(w, environment.len ? environment : own);
-    if (environment.len && !span_equal(environment, own)) {
-        jsonw_name(w, "from");
-        jsonw_text(w, own);
-    }
-    config_value_write(w, value, v->type);
-    if (unresolved) {
-        jsonw_name(w, "unresolved");
-        jsonw_text(w, span_text(unresolved));
-    }
-    mark_write(w, mark);
-    jsonw_name(w, "revision");
-    jsonw_number(w, v->mod_revision);
-    jsonw_name(w, "updated_at");
-    jsonw_time(w, kv_updated_ms(v));
-    jsonw_name(w, "updated_by");
-    jsonw_text(w, by.len ? by : SPAN("anonymous"));
-    if (!mark.staged)
-        origin_write(w, kv, v);
-    jsonw_object_end(w);
-}
-
-void item_write(struct jsonw *w, const struct kv *kv, const struct kv_version *v,
-                struct span environment)
-{
-    item_write_as(w, kv, NULL, v, environment, kv_value(v), NULL);
-}
+/* ---- tags ---- */
 
 /* A version counts within one environment: what is inherited says which. */
 struct span version_tag(int64_t version, struct span from, struct arena *arena)

@@ -1,4 +1,5 @@
 /* Watches: what is asked, and events as texts. */
+#include "api/rest/item.h"
 #include "api/rest/rest_int.h"
 #include "base/check.h"
 
@@ -71,7 +72,7 @@ static struct span event_text(const char *type, int64_t revision, const struct k
             jsonw_number(&w, revision);
             jsonw_object_end(&w);
         } else {
-            item_write(&w, kv, v, SPAN_NONE);
+            item_write(&w, kv, NULL, v, SPAN_NONE);
         }
     } else if (form == REST_SSE) {
         jsonw_name(&w, "revision");

@@ -50,6 +50,13 @@ static void drop_slack(struct kv *kv, struct kv_key *key)
     key_free(kv->alloc, key);
 }
 
+bool kv_compact_due(const struct kv *kv)
+{
+    return !kv->pins && (kv->keeping.walking ||
+                         (kv->looked < kv->history.n &&
+                          kv_queue_at(&kv->history, kv->looked)->mod_revision <= kv->compact));
+}
+
 /* As etcd: of a key, what is before its newest version at or before the compact revision goes, and
  * a deletion before it too; all that was written at that revision itself stays, also deletions
  * (since etcd 3.5.16), for a watch may start there. Costs by entries passed: each frees its

@@ -22,7 +22,9 @@
  * a count costs O(log n); a struct kv_version stays where it is until it is compacted.
  *
  * Pure and deterministic: memory from the given allocator, no clock; the same calls give the same
- * bytes from kv_save and the same kv_hash on every node. Not for more than one thread. */
+ * bytes from kv_save and the same kv_hash on every node. Not for more than one thread,
+ * with one exception: between compaction steps, others may read a version that they were handed:
+ * its fields, kv_key, kv_value, kv_version, kv_create_revision and kv_lease. */
 #pragma once
 #include <stdbool.h>
 #include <stdint.h>
@@ -370,6 +372,7 @@ int64_t kv_kept_revision(const struct kv *kv); /* such keys can be read from the
 /* Looks at up to budget history entries and frees what nobody can see any more. True: more to do.
  * Does nothing (false) while the store is pinned. */
 bool kv_compact_step(struct kv *kv, size_t budget);
+bool kv_compact_due(const struct kv *kv); /* a step would do something */
 
 /* Goes on so many revisions later, with all before compacted: for a store that is older than what
  * its watchers have seen. ERR_REVISION_FUTURE: no revision is that high; nothing has changed. */

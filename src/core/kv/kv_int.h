@@ -20,7 +20,9 @@ struct kv_older {
 enum { KEY_LONG = 0xffff, KEY_DATUM_BITS = 46 };
 
 struct kv_key {
-    uint64_t size : 16;  /* KEY_LONG: it stands in the word before the key */
+    /* KEY_LONG: it stands in the word before the key. No bit-field: other threads read it while the
+     * fields beside it change. */
+    uint16_t size;
     uint64_t embeds : 1; /* its first version follows its bytes, or did until a compaction */
     uint64_t alone : 1;  /* that is its only version */
     /* alone: kv_updated_ms of that version. Else the address of the newest version in words; 0 only

@@ -725,6 +725,10 @@ static bool step(struct world *w)
         return range_in_steps(w);
     if (roll < 94)
         return compact_once(w);
+    struct kv_stats stats;
+    kv_stats(w->kv, &stats);
+    if (kv_compact_due(w->kv) != (stats.pending > 0 && !stats.pinned))
+        return false;
     if (roll < 97)
         kv_compact_step(w->kv, below(w, 30));
     else if (roll < 98)

@@ -60,6 +60,9 @@ struct part {
     /* A command about users, roles or logins was applied; before changed. */
     void (*authorized)(struct node *n, const struct reply *reply);
     void (*judge)(struct node *n);     /* users, roles or their rights have changed */
+    /* Versions of the store are to be freed. False: another thread may still read some; it is asked
+     * again in a later turn, which that thread causes. */
+    bool (*recall)(struct node *n);
     void (*dropped)(struct node *n);   /* the state goes: nothing of it may be used any more */
     void (*installed)(struct node *n); /* another one has taken its place */
     /* Once a turn: a bounded step of long work on the state; not while it is being replaced. True:
@@ -107,6 +110,7 @@ void parts_changed(struct node *n, const struct machine_done *d);
 void parts_authorized(struct node *n, const struct reply *reply);
 void parts_catalog(struct node *n);
 void parts_judge(struct node *n);
+bool parts_recall(struct node *n); /* true: of all parts */
 void parts_dropped(struct node *n);
 void parts_installed(struct node *n);
 bool parts_step(struct node *n);

@@ -89,6 +89,15 @@ void parts_judge(struct node *n)
             n->parts.table[i]->judge(n);
 }
 
+bool parts_recall(struct node *n)
+{
+    bool all = true;
+    for (size_t i = 0; i < n->parts.n; i++)
+        if (n->parts.table[i]->recall)
+            all = n->parts.table[i]->recall(n) && all;
+    return all;
+}
+
 void parts_dropped(struct node *n)
 {
     for (size_t i = 0; i < n->parts.n; i++)

@@ -6,6 +6,7 @@ void far_open(struct far *f, struct runner *runner, struct loop *loop)
 {
     alloc_heap(&f->heap);
     pool_open(&f->pool, &f->heap);
+    arena_open(&f->scratch, &f->heap);
     f->runner = runner;
     f->batches.like = &f->heap;
     f->on.options = &f->net->options;
@@ -44,6 +45,38 @@ static struct span bytes_of(const struct batch *b, const struct record *r)
     return span_of(b->bytes.data + r->number, r->data.len);
 }
 
+static void write_deferred(struct far *f, const struct deferred *d, struct buf *out)
+{
+    d->write(d, &f->scratch, out);
+    arena_reset(&f->scratch);
+}
+
+static void send_deferred(struct net_stream *s, const struct record *r)
+{
+    if (r->kind == ORDER_WRITE_DEFERRED) {
+        write_deferred(r->far->far, r->deferred, h2_write_begin(s->h2));
+        h2_write_end(s->h2, r->flag);
+        transport_touch(s->conn->transport);
+        s->finished = s->finished || r->flag;
+        return;
+    }
+    if (r->second_flag)
+        net_grpc_respond(s);
+    write_deferred(r->far->far, r->deferred, net_message_begin(s));
+    net_message_end(s);
+    if (r->flag)
+        net_grpc_finish(s, &(struct net_status){ .begun = true, .text = "" });
+}
+
+static void answer_deferred(struct net_conn *c, const struct record *r)
+{
+    struct buf body;
+    buf_open(&body, &r->far->far->pool.alloc);
+    write_deferred(r->far->far, r->deferred, &body);
+    net_answer(c, (int)r->number, r->headers, r->n_headers, buf_all(&body), r->flag);
+    buf_close(&body);
+}
+
 static void obey_stream(const struct batch *b, const struct record *r)
 {
     struct h2_stream *h2 = h2_stream_find(r->far->local.transport->h2, r->stream);
@@ -53,6 +86,9 @@ static void obey_stream(const struct batch *b, const struct record *r)
     if (r->kind == ORDER_WRITE) {
         net_write(&s->local, bytes_of(b, r), r->flag);
         far_wrote(s, r->data.len);
+    } else if (r->kind == ORDER_WRITE_DEFERRED || r->kind == ORDER_MESSAGE_DEFERRED) {
+        send_deferred(&s->local, r);
+        far_wrote(s, r->deferred->bytes); /* as the core has counted it */
     } else if (r->kind == ORDER_GRPC_RESPOND) {
         net_grpc_respond(&s->local);
     } else if (r->kind == ORDER_GRPC_FINISH) {
@@ -69,7 +105,9 @@ static void obey_stream(const struct batch *b, const struct record *r)
 static void obey_conn(const struct batch *b, const struct record *r)
 {
     struct net_conn *c = &r->far->local;
-    if (r->kind == ORDER_ANSWER) {
+    if (r->kind == ORDER_ANSWER && r->second_flag) {
+        answer_deferred(c, r);
+    } else if (r->kind == ORDER_ANSWER) {
         net_answer(c, (int)r->number, r->headers, r->n_headers, r->data, r->flag);
     } else if (r->kind == ORDER_TEXT) {
         net_text(c, bytes_of(b, r), SPAN_NONE);
@@ -110,6 +148,8 @@ static void obey(struct far *f, const struct batch *b, const struct record *r)
         transports_stop(&f->on);
     else if (r->kind == ORDER_END)
         f->ending = true;
+    else if (r->kind == ORDER_RECALL)
+        batch_add(batch_open(&f->batches), EVENT_RECALLED);
     else if (r->kind == ORDER_RELEASE)
         release(r->far);
     else if (r->kind == ORDER_SECRET)
@@ -168,6 +208,7 @@ static void end(struct far *f)
     transports_close(&f->on);
     batches_close(&f->batches);
     parcels_free(&f->spares);
+    arena_close(&f->scratch);
     pool_close(&f->pool);
     CHECK(f->heap.used == 0);
 }

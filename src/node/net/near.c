@@ -156,10 +156,14 @@ static void hear(struct net_thread *t, struct batch *b, const struct record *r)
     const struct net_events *events = t->net->options.events;
     struct net_conn *c = r->conn;
     struct net_parcel *parcel = r->has_parcel ? take_parcel(t, b) : NULL;
-    c->far = r->far;
+    if (c)
+        c->far = r->far;
     if (parcel && c->dropped)
         net_parcel_done(parcel);
     switch ((enum event_kind)r->kind) {
+    case EVENT_RECALLED:
+        t->recalls--;
+        return;
     case EVENT_SECURED:
         events->secured(c, r->flag, r->data);
         return;

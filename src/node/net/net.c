@@ -146,6 +146,7 @@ void net_measure(const struct net *net, struct metrics *m, struct gauges *g)
     m->protocol_errors = sum(net, NET_PROTOCOL_ERRORS);
     m->connections_timed_out = sum(net, NET_TIMED_OUT);
     m->network_rest_requests = net->parcels;
+    m->network_encoded = net->deferreds;
     m->network_pauses = 0;
     for (int i = 0; i < net->n_threads; i++)
         m->network_pauses += atomic_load(&net->threads[i].far->pauses);

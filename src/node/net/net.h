@@ -6,6 +6,7 @@
  * come in the order of its bytes, and answers leave in the order in which they were given. */
 #pragma once
 #include "api/etcd/etcd.h"
+#include "base/deferred.h"
 #include "base/map.h"
 #include "io/loop/loop.h"
 #include "io/tls/tls.h"
@@ -160,6 +161,20 @@ void net_secret(struct net_conn *c);
 void net_hang_up(struct net_conn *c); /* ends it when what is answered has left */
 void net_drop(struct net_conn *c);    /* ends it at once; no further request comes */
 void net_release(struct net_conn *c); /* after gone: its memory may be freed */
+
+/* ---- loan.c: answers that a connection's network thread encodes ----
+ *
+ * The deferred stands in memory of net_outbound, with all that it points to, but for what the user
+ * keeps unchanged until net_recall returns true. */
+
+struct arena *net_outbound(struct net_conn *c); /* of a connection with a thread; for this turn */
+void net_answer_deferred(struct net_conn *c, int status, const struct http_header *headers,
+                         size_t n, const struct deferred *body, bool keep);
+void net_write_deferred(struct net_stream *s, const struct deferred *data, bool end);
+/* A message of gRPC; respond: after net_grpc_respond. */
+void net_message_deferred(struct net_stream *s, bool respond, const struct deferred *message);
+/* True: all deferreds so far have been written or dropped. Else a turn comes when they are. */
+bool net_recall(struct net *net);
 
 /* ---- stream.c: as the functions of http2.h and grpc.h ---- */
 

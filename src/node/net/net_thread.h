@@ -21,7 +21,7 @@ enum {
     FORGET_BYTES_MAX = 16 << 10,
 };
 
-/* Of struct net_events, but for the last two. */
+/* Of struct net_events, but for the last three. */
 enum event_kind {
     EVENT_SECURED,
     EVENT_REFUSED,
@@ -37,6 +37,7 @@ enum event_kind {
     EVENT_CLOSED,
     EVENT_TAKEN, /* number: how many of the written bytes have left */
     EVENT_STREAM_TAKEN,
+    EVENT_RECALLED, /* of no connection: ORDER_RECALL has come */
 };
 
 /* The functions of net.h by these names. */
@@ -45,7 +46,8 @@ enum order_kind {
     ORDER_SWEEP,
     ORDER_STOP,
     ORDER_END,
-    ORDER_ANSWER,
+    ORDER_RECALL,
+    ORDER_ANSWER, /* with second_flag: deferred */
     ORDER_BEGIN_CHUNKS,
     ORDER_BEGIN_WEBSOCKET,
     ORDER_FORGET_REQUEST,
@@ -58,6 +60,8 @@ enum order_kind {
     ORDER_RELEASE,
     ORDER_RESPOND,
     ORDER_WRITE, /* likewise */
+    ORDER_WRITE_DEFERRED,
+    ORDER_MESSAGE_DEFERRED, /* second_flag: respond; flag: the status OK follows */
     ORDER_RESET,
     ORDER_GRPC_RESPOND,
     ORDER_GRPC_FINISH,
@@ -70,7 +74,10 @@ struct record {
     bool has_parcel; /* the next one of its batch */
     uint32_t stream;
     struct far_conn *far;
-    struct net_conn *conn; /* the core's */
+    union {
+        struct net_conn *conn; /* the core's */
+        const struct deferred *deferred;
+    };
     int64_t number;
     struct span data;
     size_t n_headers;
@@ -92,7 +99,7 @@ struct batch {
     struct buf bytes;
     VEC(struct record) records;
     size_t replayed;
-    size_t copied;               /* bytes, into the arena */
+    size_t copied;               /* bytes, into the arena; and those that are deferred */
     size_t credit;               /* to the thread: the cost of batches that the core has heard */
     const struct net_head *head; /* the newest one in it; the next is often the same */
     struct parcels parcels;      /* of its events; to the thread: those that are done with */
@@ -144,6 +151,7 @@ struct far {
     struct runner *runner;
     struct alloc heap;
     struct pool pool;
+    struct arena scratch; /* of one deferred */
     struct batches batches;
     struct parcels spares;
     struct far_conn *conns; /* until they are released */
@@ -163,6 +171,8 @@ struct net_thread {
     struct batches batches;
     struct net_conn *conns;
     int64_t conn_count;
+    bool lent;                         /* deferreds, since the last ORDER_RECALL */
+    int recalls;                       /* unanswered */
     size_t credit;                     /* not yet sent */
     struct parcels spent;              /* likewise */
     VEC(struct net_stream *) finished; /* in this turn, and to be forgotten; NULL: closed */
@@ -177,7 +187,7 @@ struct net {
     bool room, sent; /* a thread has said that bytes left; as of the last turn */
     bool ended;
     size_t threads_used, parcel_bytes;
-    uint64_t parcels;
+    uint64_t parcels, deferreds;
     _Atomic size_t all_used;
 };
 
@@ -197,6 +207,14 @@ static inline struct record *near_order(struct net_conn *c, enum order_kind kind
     struct record *r = batch_add(batch_open(&c->thread->batches), kind);
     r->far = c->far;
     return r;
+}
+
+/* The order before, if it is of that kind and stream. */
+static inline struct record *near_last(struct net_stream *s, enum order_kind kind)
+{
+    struct batch *b = batch_open(&s->conn->thread->batches);
+    struct record *r = b->records.n ? &b->records.items[b->records.n - 1] : NULL;
+    return r && r->kind == kind && r->stream == s->id && r->far == s->conn->far ? r : NULL;
 }
 
 /* ---- far.c, far_event.c ---- */

@@ -25,8 +25,8 @@ static void finish(struct net_stream *s)
 static void order_write(struct net_stream *s, size_t start, bool end)
 {
     struct batch *b = batch_of(s);
-    struct record *r = b->records.n ? &b->records.items[b->records.n - 1] : NULL;
-    if (!r || r->kind != ORDER_WRITE || r->stream != s->id || r->far != s->conn->far) {
+    struct record *r = near_last(s, ORDER_WRITE);
+    if (!r) {
         r = order(s, ORDER_WRITE);
         r->number = (int64_t)start;
     }
@@ -115,6 +115,11 @@ void net_message_end(struct net_stream *s)
     transport_touch(s->conn->transport);
 }
 
+static bool is_plain_ok(const struct net_status *s)
+{
+    return !s->code && !*s->text && !s->retry_ms && !s->n_more;
+}
+
 void net_grpc_finish(struct net_stream *s, const struct net_status *status)
 {
     if (s->h2) {
@@ -122,6 +127,8 @@ void net_grpc_finish(struct net_stream *s, const struct net_status *status)
                           status->more, status->n_more);
         h2_hear_no_more(s->h2);
         transport_touch(s->conn->transport);
+    } else if (is_plain_ok(status) && near_last(s, ORDER_MESSAGE_DEFERRED)) {
+        near_last(s, ORDER_MESSAGE_DEFERRED)->flag = true;
     } else {
         struct batch *b = batch_of(s);
         struct net_status *copy = arena_alloc(&b->arena, sizeof(*copy));

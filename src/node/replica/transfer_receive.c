@@ -257,6 +257,8 @@ static void install_done(struct job *job)
         die(n, "installing a checkpoint failed; look at the disk, then start again", r->job.err);
     parts_dropped(n);
     applying_drop(n, ERR_LEADER_FAILED);
+    bool recalled = parts_recall(n); /* in receive_turn, and nothing was lent since */
+    CHECK(recalled);
     machine_reset(&n->machine);
     r->phase = RECEIVE_LOADING;
     submit(n, n->state.replica->writer, load_run, piece_done);
@@ -280,7 +282,8 @@ void receive_turn(struct node *n)
 {
     struct receiving *r = &n->state.replica->transfer->receiving;
     if (r->phase != RECEIVE_SETTLING || n->state.replica->disk_busy ||
-        n->state.replica->records.len || r->chunks || upkeep_writes(n) || transfer_sends(n))
+        n->state.replica->records.len || r->chunks || upkeep_writes(n) || transfer_sends(n) ||
+        !parts_recall(n))
         return;
     if (n->state.replica->update.role != RAFT_FOLLOWER ||
         !raft_wants(n->state.replica->raft, r->offer.index, r->offer.term)) {

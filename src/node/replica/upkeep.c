@@ -277,15 +277,31 @@ void upkeep_checkpoint_last(struct node *n)
 
 /* ---- the turn ---- */
 
+/* Also if a pin has come while the step waited: else pins in a row could keep it out for good. */
+bool upkeep_frees(const struct node *n)
+{
+    return n->state.replica->recalling || transfer_installing(n) || kv_compact_due(n->machine.kv);
+}
+
+static bool compact_step(struct node *n)
+{
+    if (!kv_compact_due(n->machine.kv))
+        return false;
+    n->state.replica->recalling = !parts_recall(n);
+    return !n->state.replica->recalling && kv_compact_step(n->machine.kv, COMPACT_STEP);
+}
+
 bool upkeep_turn(struct node *n)
 {
     bool more = n->state.again;
     n->state.again = false;
     transfer_turn(n);
     n->parts.readers->turn(n);
-    if (transfer_loading(n))
+    if (transfer_loading(n)) {
+        n->state.replica->recalling = false;
         return false;
-    more = kv_compact_step(n->machine.kv, COMPACT_STEP) || more;
+    }
+    more = compact_step(n) || more;
     more = lease_free_step(n->machine.lease, COMPACT_STEP) || more;
     more = parts_step(n) || more;
     n->state.room = false;

@@ -66,9 +66,13 @@ enum err admit_request(struct call *call, const struct request *r)
 
 /* ---- answers ---- */
 
-enum { PAIR_BYTES = 48 }; /* of one pair in an answer, beside key and value */
+enum {
+    PAIR_BYTES = 48, /* of one pair in an answer, beside key and value */
+    ESTIMATE_SHARE = 64,
+    ESTIMATE_BYTES_MAX = 16 << 20,
+};
 
-static size_t pairs_size(const struct kv_version *const *items, size_t n, bool keys_only)
+size_t admit_pairs_size(const struct kv_version *const *items, size_t n, bool keys_only)
 {
     size_t size = 0;
     for (size_t i = 0; i < n; i++)
@@ -78,7 +82,12 @@ static size_t pairs_size(const struct kv_version *const *items, size_t n, bool k
 
 static size_t range_size(const struct kv_range_result *r)
 {
-    return pairs_size(r->items, r->n, r->keys_only);
+    return admit_pairs_size(r->items, r->n, r->keys_only);
+}
+
+static size_t put_size(const struct kv_put_result *r)
+{
+    return admit_pairs_size(&r->prev, r->prev != NULL, false);
 }
 
 static size_t txn_size(const struct kv_txn_result *t)
@@ -88,8 +97,10 @@ static size_t txn_size(const struct kv_txn_result *t)
         const struct kv_op_result *o = &t->ops[i];
         if (o->type == KV_OP_RANGE)
             size += range_size(&o->range);
+        else if (o->type == KV_OP_PUT)
+            size += put_size(&o->put);
         else if (o->type == KV_OP_DELETE)
-            size += pairs_size(o->del.prev, o->del.n_prev, false);
+            size += admit_pairs_size(o->del.prev, o->del.n_prev, false);
         else if (o->type == KV_OP_TXN)
             size += txn_size(o->txn);
     }
@@ -100,8 +111,10 @@ size_t admit_size(const struct reply *reply)
 {
     if (reply->type == REQUEST_RANGE)
         return range_size(&reply->range);
+    if (reply->type == REQUEST_PUT)
+        return put_size(&reply->put);
     if (reply->type == REQUEST_DELETE)
-        return pairs_size(reply->del.prev, reply->del.n_prev, false);
+        return admit_pairs_size(reply->del.prev, reply->del.n_prev, false);
     return reply->type == REQUEST_TXN ? txn_size(&reply->txn) : 0;
 }
 
@@ -127,6 +140,17 @@ enum err admit_more(struct call *call, size_t bytes)
     n->state.serve->answer_bytes += bytes;
     call->answer_bytes += bytes;
     return ERR_OK;
+}
+
+/* An estimate that is too high takes room from other answers, so it may use a part alone. */
+size_t admit_room(const struct call *call)
+{
+    const struct serve *s = call->node->state.serve;
+    size_t left = s->answer_bytes_max > s->answer_bytes ? s->answer_bytes_max - s->answer_bytes : 0;
+    size_t part = left / ESTIMATE_SHARE;
+    if (part > ESTIMATE_BYTES_MAX)
+        return ESTIMATE_BYTES_MAX;
+    return part > ANSWER_SMALL_BYTES ? part : ANSWER_SMALL_BYTES;
 }
 
 size_t admit_stream_bytes(const struct node *n)

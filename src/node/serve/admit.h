@@ -25,6 +25,9 @@ size_t admit_stream_bytes(const struct node *n);
 enum err admit_answer(struct call *call, const struct reply *reply) MUST_CHECK;
 /* So much more of an answer that is made bit by bit, or was made already. The same errors. */
 enum err admit_more(struct call *call, size_t bytes) MUST_CHECK;
-size_t admit_size(const struct reply *reply); /* about what it will be */
+size_t admit_room(const struct call *call); /* an answer of that size would be admitted */
+/* About what these will take in an answer. */
+size_t admit_pairs_size(const struct kv_version *const *items, size_t n, bool keys_only);
+size_t admit_size(const struct reply *reply); /* likewise */
 void admit_call_gone(struct call *call);      /* over HTTP/1.1 they wait on the connection */
 void admit_conn_sent(struct conn *c);         /* nothing waits there any more */

@@ -239,9 +239,10 @@ static void tell_problem(struct call *call, enum err e, const char *detail, stru
 static const struct http_answer *no_room(struct call *call, const struct http_answer *a,
                                          struct http_answer *refusal)
 {
-    if (call->gate || a->body.len <= call->answer_bytes + ANSWER_SMALL_BYTES)
+    size_t bytes = a->deferred ? a->deferred->bytes : a->body.len;
+    if (call->gate || bytes <= call->answer_bytes + ANSWER_SMALL_BYTES)
         return NULL;
-    enum err e = admit_more(call, a->body.len - call->answer_bytes);
+    enum err e = admit_more(call, bytes - call->answer_bytes);
     if (e == ERR_OK)
         return NULL;
     tell_problem(call, e, NULL, refusal);
@@ -271,14 +272,19 @@ void call_answer_http(struct call *call, const struct http_answer *a)
                               (uint8_t)('0' + a->status / 10 % 10),
                               (uint8_t)('0' + a->status % 10) };
         headers[0].value = span_of(status, 3);
-        bool no_body = a->body.len == 0 || call->head_only;
+        bool no_body = (a->body.len == 0 && !a->deferred) || call->head_only;
         net_respond(call->stream, headers, 1 + n, no_body);
-        if (!no_body)
+        if (!no_body && a->deferred)
+            net_write_deferred(call->stream, a->deferred, true);
+        else if (!no_body)
             net_write(call->stream, a->body, true);
         return;
     }
     bool keep = c->net.keep_alive && !call->node->state.stopping;
-    net_answer(&c->net, a->status, headers + 1, n, a->body, keep);
+    if (a->deferred)
+        net_answer_deferred(&c->net, a->status, headers + 1, n, a->deferred, keep);
+    else
+        net_answer(&c->net, a->status, headers + 1, n, a->body, keep);
     call_gone(call);
 }
 
@@ -375,8 +381,10 @@ void call_answer_method(struct call *call, const struct reply *reply)
         call_flagd_answer(call);
         return;
     }
-    etcd_encode(call->method, &n->header, reply, &n->apply, call_message_begin(call));
-    call_message_end(call);
+    if (!call_reply_deferred(call, reply)) {
+        etcd_encode(call->method, &n->header, reply, &n->apply, call_message_begin(call));
+        call_message_end(call);
+    }
     if (call->method->kind == GRPC_UNARY)
         call_end(call, ERR_OK);
 }

@@ -294,7 +294,10 @@ void call_answer_rest(struct call *call, const struct reply *reply)
     call_count_refusal(n, reply->err);
     audit_denied(call, reply->err);
     const struct work *before = call->work;
+    call->rest->outbound = call_outbound(call);
+    call->rest->outbound_bytes_max = admit_room(call);
     rest_answer(call->rest, n->machine.kv, reply, &call->arena, &a);
+    call->rest->outbound = NULL;
     if (call->work != before)
         return; /* a reference waits for an outside Vault; then the request is made again */
     audit_export(call, reply->err);

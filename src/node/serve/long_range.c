@@ -256,12 +256,21 @@ static void put(struct long_range *x, enum gateway_part part, struct span bytes)
 static void put_pairs(struct long_range *x, struct range_part *p, const struct kv_range_result *r)
 {
     size_t first = p->made, bytes = 0;
-    struct buf b;
-    buf_open(&b, &x->call->node->alloc);
     for (; p->made < r->n && p->made - first < READING_STEP_KEYS && bytes < READING_STEP_BYTES;
          p->made++)
         bytes += r->keys_only ? 0 : r->items[p->made]->value_size;
-    etcd_pairs(r->items + first, p->made - first, r->keys_only, &b);
+    const struct etcd_range_piece piece = { .items = r->items + first,
+                                            .n = p->made - first,
+                                            .keys_only = r->keys_only };
+    struct arena *outbound = call_outbound(x->call);
+    if (outbound) {
+        bytes = admit_pairs_size(piece.items, piece.n, piece.keys_only);
+        net_write_deferred(x->call->stream, etcd_defer_pairs(&piece, bytes, outbound), false);
+        return;
+    }
+    struct buf b;
+    buf_open(&b, &x->call->node->alloc);
+    etcd_pairs(piece.items, piece.n, piece.keys_only, &b);
     put(x, first ? GATEWAY_MORE_PAIRS : GATEWAY_PAIRS, buf_all(&b));
     buf_close(&b);
 }

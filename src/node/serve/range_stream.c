@@ -40,8 +40,14 @@ static void send_piece(struct range_stream *s, struct kv_page *page, bool last)
         piece.count = s->total >= 0 ? s->total : s->sent + s->counted;
         piece.more = piece.count > s->sent;
     }
-    etcd_range_piece(&n->header, &piece, &n->apply, call_message_begin(s->call));
-    call_message_end(s->call);
+    struct arena *outbound = call_outbound(s->call);
+    if (outbound) {
+        size_t bytes = admit_pairs_size(piece.items, piece.n, piece.keys_only);
+        call_message_deferred(s->call, etcd_defer_piece(&n->header, &piece, bytes, outbound));
+    } else {
+        etcd_range_piece(&n->header, &piece, &n->apply, call_message_begin(s->call));
+        call_message_end(s->call);
+    }
     n->metrics.range_stream_pieces++;
     if (last)
         call_end(s->call, ERR_OK); /* closes the stream */

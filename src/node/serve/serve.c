@@ -167,6 +167,11 @@ static bool connections_turn(struct node *n)
     return more;
 }
 
+static bool connections_recall(struct node *n)
+{
+    return net_recall(n->state.serve->net);
+}
+
 static void connections_sweep(struct node *n)
 {
     conn_sweep(n);
@@ -190,6 +195,7 @@ const struct part connections_part = { .name = "connections",
                                        .end = connections_end,
                                        .close = connections_close,
                                        .turn = connections_turn,
+                                       .recall = connections_recall,
                                        .sweep = connections_sweep,
                                        .stop = conn_stop_all,
                                        .measure = connections_measure };

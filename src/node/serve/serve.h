@@ -117,6 +117,10 @@ void call_refuse_http(struct call *call, enum err e, const char *detail);
 /* gRPC: one message, written where begin says, then sent by end. */
 struct buf *call_message_begin(struct call *call);
 void call_message_end(struct call *call);
+/* Memory for what a deferred answer is made of, beside versions of the store; for this turn. NULL:
+ * the core has to encode the answer. */
+struct arena *call_outbound(struct call *call);
+void call_message_deferred(struct call *call, const struct deferred *d); /* in that memory */
 void call_text(struct call *call, struct span text); /* SSE block or WebSocket message */
 bool call_is_websocket(const struct call *call);
 void call_websocket_text(struct call *call, struct span head, struct span tail); /* one message */

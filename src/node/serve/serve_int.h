@@ -179,6 +179,7 @@ static inline bool call_can_stream(const struct call *call)
 
 extern const struct work_ops call_http_door, call_grpc_door, call_gate_door;
 void call_answer_method(struct call *call, const struct reply *reply);
+bool call_reply_deferred(struct call *call, const struct reply *reply); /* false: it is not sent */
 
 /* What the message that was kept in body asks, as the state and who asks are now. */
 enum err call_held(struct call *call, struct request *r) MUST_CHECK;

@@ -118,6 +118,29 @@ static void end_later(struct watch_stream *s, enum err e)
     s->ends_with = e;
 }
 
+/* Small events are encoded once for all their watchers; copying that costs the core less than
+ * handing each watcher's message to its thread. False: it is not sent. */
+static bool send_deferred(struct watch_stream *s, const struct watch_batch *batch, int64_t revision)
+{
+    enum { DEFER_FROM_BYTES = 1024, PAIR_BYTES = 128 /* beside the value, with a usual key */ };
+    size_t bytes = 0;
+    for (size_t i = 0; i < batch->n; i++)
+        bytes += PAIR_BYTES + batch->changes[i]->now->value_size;
+    if (bytes < DEFER_FROM_BYTES || batch->watcher->fragment)
+        return false;
+    struct arena *outbound = call_outbound(s->call);
+    if (!outbound)
+        return false;
+    bytes = 0;
+    for (size_t i = 0; i < batch->n; i++) {
+        const struct kv_version *both[] = { batch->changes[i]->now, batch->changes[i]->prev };
+        bytes += admit_pairs_size(both, batch->watcher->prev_kv && both[1] ? 2 : 1, false);
+    }
+    call_message_deferred(s->call,
+                          etcd_defer_events(&s->node->header, revision, batch, bytes, outbound));
+    return true;
+}
+
 static void send_message(struct watch_stream *s, const struct watch_batch *batch,
                          struct etcd_events *alike)
 {
@@ -135,6 +158,8 @@ static void send_message(struct watch_stream *s, const struct watch_batch *batch
         rest_watch_events(n->machine.kv, batch, form_of(s), &n->apply, emit_text, s->call);
         return;
     }
+    if (send_deferred(s, batch, revision))
+        return;
     size_t size_max = (size_t)n->params.request_bytes_max;
     for (size_t next = 0; next < batch->n;) {
         struct buf *message = call_message_begin(s->call);

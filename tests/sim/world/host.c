@@ -28,6 +28,7 @@ static void *process_resize(struct alloc *self, void *ptr, size_t size_old, size
         old->next->prev = old->prev;
     }
     if (size_new == 0) {
+        mem_wipe(ptr, size_old); /* a later read shows, also without a sanitizer */
         free(old);
         return NULL;
     }

@@ -1,10 +1,11 @@
 /* io/thread's runners: each shares its host's loop, and takes its turns between the core's. Chance
- * says which of the two is late. */
+ * says which of the two is late. Now and then a runner stalls with letters in its inbox, long
+ * enough for the state that they speak of to change. */
 #include "io/thread/runner.h"
 #include "base/check.h"
 #include "world.h"
 
-enum { LATE_PERCENT = 25 };
+enum { LATE_PERCENT = 25, STALL_ONE_IN = 100, STALL_US_MAX = 300000 };
 
 struct mailbox {
     struct letter *first, **end;
@@ -15,6 +16,7 @@ struct runner {
     const struct runner_ops *ops;
     void *context;
     struct mailbox inbox, outbox;
+    int64_t stalled_until_us;
     struct runner *next;
 };
 
@@ -90,6 +92,13 @@ bool runners_turn(struct host *h)
 {
     bool more = false;
     for (struct runner *r = h->runners; r; r = r->next) {
+        if (r->inbox.first && r->stalled_until_us <= world_us && !world_below(STALL_ONE_IN))
+            r->stalled_until_us = world_us + (int64_t)world_below(STALL_US_MAX);
+        if (r->stalled_until_us > world_us) {
+            host_kick(h, r->stalled_until_us);
+            more = more || r->outbox.first;
+            continue;
+        }
         bool late = world_chance(LATE_PERCENT);
         if (late || r->ops->turn(r->context) != RUNNER_WAIT || r->outbox.first)
             more = true;

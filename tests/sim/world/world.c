@@ -1,5 +1,6 @@
 /* Time, chance and the queue of calls. */
 #include "world.h"
+#include <signal.h>
 #include <stdarg.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -101,6 +102,19 @@ static void tell_seed(void)
             (long long)(world_us / SECOND), (long long)(world_us % SECOND),
             (unsigned long long)world_seed, (unsigned long long)world_seed);
 }
+
+#ifndef __SANITIZE_ADDRESS__ /* which tells more */
+static void on_fault(int number)
+{
+    (void)number;
+    violated("memory that is not there was used");
+}
+
+__attribute__((constructor)) static void catch_faults(void)
+{
+    signal(SIGSEGV, on_fault);
+}
+#endif
 
 static void put_head(void)
 {

@@ -1,0 +1,70 @@
+/* What a flag evaluates to, as JSON. */
+#include "api/rest/rest_int.h"
+#include "core/flag/flag.h"
+
+enum { RESULT_BYTES = 128 }; /* without its texts */
+
+void flag_result_write(struct jsonw *w, struct span name, const struct flag_result *r)
+{
+    jsonw_name(w, "key");
+    jsonw_text(w, name);
+    if (r->reason == FLAG_FAILED) {
+        jsonw_name(w, "errorCode");
+        jsonw_text(w, span_text(flag_error_text(r->error)));
+        jsonw_name(w, "errorDetails");
+        jsonw_text(w, span_text(r->detail));
+        return;
+    }
+    /* Names and reasons need no quoting, and an answer may have 10,000 of these. */
+    buf_span(w->out, SPAN(",\"reason\":\""));
+    buf_text(w->out, flag_reason_text(r->reason));
+    buf_span(w->out, r->value.len ? SPAN("\",\"value\":") : SPAN("\""));
+    if (r->value.len) {
+        buf_span(w->out, r->value);
+        buf_span(w->out, SPAN(",\"variant\":"));
+        w->comma = false;
+        jsonw_text(w, r->variant);
+    }
+    if (r->metadata.len) {
+        jsonw_name(w, "metadata");
+        jsonw_raw(w, r->metadata);
+    }
+}
+
+struct later_result {
+    struct deferred deferred;
+    struct span name;
+    struct flag_result result;
+    uint8_t texts[];
+};
+
+static void write_result(const struct deferred *d, struct arena *scratch, struct buf *out)
+{
+    const struct later_result *x = (const struct later_result *)d;
+    struct jsonw w;
+    (void)scratch;
+    buf_room(out, d->bytes);
+    jsonw_open(&w, out);
+    jsonw_object(&w);
+    flag_result_write(&w, x->name, &x->result);
+    jsonw_object_end(&w);
+}
+
+/* Compiled flags may be dropped at any time, so their texts are copied. */
+bool flag_result_defer(const struct rest_call *call, struct span name, const struct flag_result *r,
+                       struct http_answer *out)
+{
+    size_t bytes = name.len + r->variant.len + r->value.len + r->metadata.len;
+    if (!call->outbound || r->reason == FLAG_FAILED ||
+        RESULT_BYTES + bytes > call->outbound_bytes_max)
+        return false;
+    struct later_result *x = arena_alloc(call->outbound, sizeof(*x) + bytes);
+    *x = (struct later_result){ { write_result, RESULT_BYTES + bytes }, name, *r };
+    struct span *texts[] = { &x->name, &x->result.variant, &x->result.value, &x->result.metadata };
+    uint8_t *to = x->texts;
+    for (size_t i = 0; i < sizeof(texts) / sizeof(texts[0]); to += texts[i++]->len)
+        if (texts[i]->len)
+            texts[i]->data = memcpy(to, texts[i]->data, texts[i]->len);
+    http_answer_deferred(out, 200, "application/json", &x->deferred);
+    return true;
+}

@@ -1,0 +1,68 @@
+/* Answers that a network thread encodes: they borrow the user's memory until they are recalled. */
+#include "node/net/net_thread.h"
+
+struct arena *net_outbound(struct net_conn *c)
+{
+    return &batch_open(&c->thread->batches)->arena;
+}
+
+static struct record *lend(struct net_conn *c, enum order_kind kind, const struct deferred *d)
+{
+    struct net_thread *t = c->thread;
+    struct record *r = near_order(c, kind);
+    r->deferred = d;
+    t->batches.open->copied += d->bytes;
+    t->lent = true;
+    t->net->deferreds++;
+    return r;
+}
+
+static struct record *lend_to_stream(struct net_stream *s, enum order_kind kind,
+                                     const struct deferred *d)
+{
+    struct record *r = lend(s->conn, kind, d);
+    r->stream = s->id;
+    s->written += (int64_t)d->bytes;
+    return r;
+}
+
+void net_answer_deferred(struct net_conn *c, int status, const struct http_header *headers,
+                         size_t n, const struct deferred *body, bool keep)
+{
+    struct record *r = lend(c, ORDER_ANSWER, body);
+    r->headers = batch_headers(c->thread->batches.open, headers, n);
+    r->n_headers = n;
+    r->number = status;
+    r->flag = keep;
+    r->second_flag = true;
+}
+
+void net_write_deferred(struct net_stream *s, const struct deferred *data, bool end)
+{
+    lend_to_stream(s, ORDER_WRITE_DEFERRED, data)->flag = end;
+    if (end) {
+        s->finished = true;
+        near_finish(s);
+    }
+}
+
+void net_message_deferred(struct net_stream *s, bool respond, const struct deferred *message)
+{
+    lend_to_stream(s, ORDER_MESSAGE_DEFERRED, message)->second_flag = respond;
+}
+
+/* A thread obeys in order, so its answer to a recall comes behind all that was lent before. */
+bool net_recall(struct net *net)
+{
+    bool all = true;
+    for (int i = 0; i < net->n_threads && !net->ended; i++) {
+        struct net_thread *t = &net->threads[i];
+        if (t->lent) {
+            batch_add(batch_open(&t->batches), ORDER_RECALL);
+            t->lent = false;
+            t->recalls++;
+        }
+        all = all && !t->recalls;
+    }
+    return all;
+}

@@ -1,0 +1,34 @@
+/* Answers that a network thread encodes from versions of the store.
+ *
+ * The core frees no version while a thread may read it: before a compaction step, and before a
+ * checkpoint replaces the state, it recalls what it has lent (net_recall). Until that work is done
+ * it encodes answers itself, so a compaction waits for one exchange with the threads at most. */
+#include "node/serve/serve_int.h"
+
+struct arena *call_outbound(struct call *call)
+{
+    struct node *n = call->node;
+    if (!call->conn->net.thread || call->gate || call->mcp || call_is_own(call) || upkeep_frees(n))
+        return NULL;
+    return net_outbound(&call->conn->net);
+}
+
+void call_message_deferred(struct call *call, const struct deferred *d)
+{
+    call->node->metrics.methods[call->method->number].sent++;
+    net_message_deferred(call->stream, !call->begun, d);
+    call->begun = true;
+}
+
+bool call_reply_deferred(struct call *call, const struct reply *reply)
+{
+    struct arena *outbound = call_outbound(call);
+    if (!outbound)
+        return false;
+    size_t bytes = call->answer_bytes ? call->answer_bytes : admit_size(reply);
+    const struct deferred *d =
+        etcd_defer(call->method, &call->node->header, reply, bytes, outbound);
+    if (d)
+        call_message_deferred(call, d);
+    return d != NULL;
+}
