@@ -37,14 +37,14 @@ WARN   = -std=c11 -D_GNU_SOURCE -Wall -Wextra -Werror -Wshadow -Wconversion -Wst
 STRINGS      := $(shell f=-mstringop-strategy=libcall; \
                         $(CC) $$f -E -x c /dev/null >/dev/null 2>&1 && echo $$f)
 FLAGS_release = -O2 -g -D_FORTIFY_SOURCE=2 -fstack-protector-strong $(STRINGS)
-FLAGS_lto     = $(FLAGS_release) -flto=auto
+FLAGS_lto     = $(FLAGS_release) -flto=auto -g1
 FLAGS_asan    = -Og -g1 -fsanitize=address,undefined -fno-sanitize-recover=all -fno-omit-frame-pointer \
                 -fuse-ld=gold
 FLAGS_tsan    = -O1 -g -fsanitize=thread
 FLAGS_cov     = -O0 -g --coverage -fprofile-update=atomic
 FLAGS_fuzz    = -O1 -g -fsanitize=fuzzer-no-link,address,undefined -fno-sanitize-recover=all
 O      = build/$(MODE)
-CFLAGS = $(WARN) $(FLAGS_$(MODE)) $(DEFINES) -Isrc -I$O/gen -MMD -MP
+CFLAGS = -pipe $(WARN) $(FLAGS_$(MODE)) $(DEFINES) -Isrc -I$O/gen -MMD -MP
 LIBS   = $(LDFLAGS) -lnghttp2 -lssl -lcrypto -ljansson -lwslay -lyaml -lexpat -lz -lzstd -lcrypt -lpcre2-8 -lcurl -lmaxminddb -lpthread
 PREFIX ?= /usr/local
 LIBDIR ?= $(PREFIX)/lib
@@ -71,7 +71,7 @@ all:
 	@tools/deps.sh --check build
 	+@$(MAKE) --no-print-directory $(JOBS) confman
 # The server is optimized across files, which saves about 7% of its CPU and takes half a minute at
-# each link. BUILD=release links at once.
+# each link. It has debug information for backtraces alone. BUILD=release has all, and links at once.
 BUILD ?= lto
 confman: always
 	+@$(MAKE) --no-print-directory MODE=$(BUILD) O=build/$(BUILD) build/$(BUILD)/confman
