@@ -1,0 +1,27 @@
+#include "base/test.h"
+#include "node/net/net_thread.h"
+
+/* A thread stops reading by this count, so a reused batch must not hold heads for free. */
+TEST(batch_counts_each_head_once_also_when_it_is_reused)
+{
+    static const uint8_t value[3000];
+    struct alloc heap;
+    alloc_heap(&heap);
+    struct batches batches = { .like = &heap };
+    struct http_header header = { SPAN("x-long"), span_of(value, sizeof(value)) };
+    struct http_request http = { .path = SPAN("/a"), .headers = &header, .header_count = 1 };
+    const struct net_head head = { .http = &http };
+    for (int round = 0; round < 2; round++) {
+        struct batch *b = batch_open(&batches);
+        EXPECT(batch_cost(b) == 0);
+        http.path = SPAN("/a");
+        const struct net_head *first = batch_head(b, &head);
+        size_t one = batch_cost(b);
+        EXPECT(one >= sizeof(value) && batch_head(b, &head) == first && batch_cost(b) == one);
+        http.path = SPAN("/b");
+        EXPECT(batch_head(b, &head) != first && batch_cost(b) == 2 * one);
+        batches.open = NULL;
+        batch_recycle(&batches, b);
+    }
+    batches_close(&batches);
+}
