@@ -84,18 +84,18 @@ struct caller {
     bool waits;            /* it is not known yet */
     bool granted;          /* its door has judged the request: login_as */
     bool lost;             /* of a stream: login_lost */
-    struct span said;      /* in the call's arena; kept where it may be looked at again */
-    uint64_t index;        /* waits: until this is applied, */
-    int64_t until_ms;      /* but no longer; 0: for a password */
-    struct login *login;   /* waits for it */
     bool for_keys;         /* waits for the issuer's keys (node/oidc) */
     uint8_t issuer;        /* whose token it shows: 0 is oidc-issuer, others are of the file */
     bool has_waited;       /* for them, once */
     bool exchanged;        /* who is not proven by the head, but by a login's code */
     bool by_login;         /* the issuer's token came by a login, not with the request */
+    bool informed;         /* the issuer's userinfo was asked */
+    struct span said;      /* in the call's arena; kept where it may be looked at again */
+    uint64_t index;        /* waits: until this is applied, */
+    int64_t until_ms;      /* but no longer; 0: for a password */
+    struct login *login;   /* waits for it */
     struct span nonce;     /* that login's; empty: there is none */
     struct span info;      /* what the issuer's userinfo says; empty: nothing */
-    bool informed;         /* it was asked */
     const char *why;       /* the login was refused: for the person */
     int64_t session_ms;    /* until when its session lasts (since 1970) */
     struct span session;   /* under which the issuer may end it: revoke.h; empty: it cannot */

@@ -52,7 +52,6 @@ struct call {
     struct rest_call *rest;
     struct net_parcel *parcel;   /* has http and rest, if a network thread has read them */
     struct mcp_call *mcp;        /* in the arena: the answer is a tool's result. Else NULL */
-    unsigned changing;           /* transactions that it has made (node/rest) */
     struct consul_query *consul; /* in the arena; NULL: it came by another door */
     struct vault_work *vault;    /* in the arena; NULL: it came by another door */
     struct eureka_query *eureka; /* likewise */
@@ -62,6 +61,7 @@ struct call {
     struct http_request http;    /* REST over HTTP/2: in the arena, body while it comes */
     struct buf body;             /* REST: of the request; gRPC: a message that waits for its turn */
     struct watch_stream *watch;
+    unsigned changing; /* transactions that it has made (node/rest) */
     bool begun; /* response head is sent */
     bool ended; /* the answer is complete */
     bool input_over;
