@@ -32,7 +32,7 @@
  * number is the version of the peer protocol that came with it: a release has one for both. Only
  * tests build others (make DEFINES=...). */
 #ifndef MACHINE_LEVEL
-#define MACHINE_LEVEL 9
+#define MACHINE_LEVEL 10
 #endif
 enum {
     MACHINE_LEVEL_FIRST = 3,       /* of a state that tells none: before there were levels */
@@ -54,6 +54,9 @@ enum {
     MACHINE_LEVEL_MESH_TLS = 9,    /* traffic configs may have tls and connection_ms */
     MACHINE_LEVEL_BATCHES = 7,     /* a leader goes on with changes of any size (core/config) */
     MACHINE_LEVEL_DIGITS = 8,      /* numbers in secrets may have more digits than 64 bits hold */
+
+    MACHINE_LEVEL_RECORD_BYTES = 10, /* a write whose region record is too large is refused */
+    MACHINE_LEVEL_TOKEN_ORIGIN = 10, /* a Vault token records the credential that created it */
 };
 _Static_assert(MACHINE_LEVEL_FIRST <= MACHINE_LEVEL && MACHINE_LEVEL <= 255, "a byte");
 
