@@ -30,7 +30,7 @@
 MODE  ?= release
 CC_fuzz = clang-14
 CC     = $(or $(CC_$(MODE)),gcc)
-WARN   = -std=c11 -D_GNU_SOURCE -Wall -Wextra -Werror -Wshadow -Wconversion -Wstrict-prototypes \
+WARN   = -std=c11 -D_GNU_SOURCE -Wall -Wextra $(WERROR) -Wshadow -Wconversion -Wstrict-prototypes \
          -Wmissing-prototypes -Wvla -Wpointer-arith -Wcast-qual -Wundef -Wformat=2 -Wswitch-enum \
          -Wimplicit-fallthrough
 # For x86, gcc clears and copies structs with `rep`, which is slow to start; libc's functions are not.
