@@ -12,11 +12,10 @@ import random
 
 import grpc
 
-from cluster import Cluster, target
-from etcd_api import pb
-from node import wait_until
-
-from auth_test import DENIED, NOBODY, OK, Caller, Users, outcome, proof
+from lib.cluster import Cluster, target
+from lib.etcd_api import pb
+from lib.node import wait_until
+from lib.users import DENIED, NOBODY, OK, Caller, Users, outcome, proof
 
 ROUNDS = 12
 SECONDS = 10

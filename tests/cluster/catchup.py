@@ -10,9 +10,9 @@ import subprocess
 import threading
 import time
 
-from cluster import ROOT, Cluster, target
-from node import wait_until
-from witness import show
+from lib.cluster import Cluster, target
+from lib.node import ROOT, wait_until
+from lib.witness import show
 
 LOAD = os.environ.get("LOAD_BIN", os.path.join(ROOT, "build", "release", "perf"))
 LOAD_SECONDS = 5

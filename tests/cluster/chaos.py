@@ -12,11 +12,10 @@ import random
 import threading
 import time
 
-import clients
-import history
-from cluster import Cluster, target
-from node import wait_until
-from witness import Witness, show
+from lib import clients, history
+from lib.cluster import Cluster, target
+from lib.node import wait_until
+from lib.witness import Witness, show
 
 RECOVER_SECONDS = 30    # after a fault is over, until every node takes writes again
 # Small, so that checkpoints are written and followers need them while it goes on.

@@ -12,10 +12,10 @@ import struct
 
 import grpc
 
-from cluster import Cluster, target
-from etcd_api import pb
-from node import wait_until
-from witness import show
+from lib.cluster import Cluster, target
+from lib.etcd_api import pb
+from lib.node import wait_until
+from lib.witness import show
 
 HEAD = 44               # of a checkpoint's file; then pieces of 16 bytes and what they say
 DIGEST_AT = 1 + 4 + 8 + 8   # in the machine's first piece: kind, format, index, term

@@ -12,11 +12,11 @@ import random
 import statistics
 import time
 
-from cluster import Cluster
-from etcd_api import pb
-from history import PROBE
-from node import wait_until
-from witness import Witness, show
+from lib.cluster import Cluster
+from lib.etcd_api import pb
+from lib.history import PROBE
+from lib.node import wait_until
+from lib.witness import Witness, show
 
 CLIENTS, WATCHERS, PACE_SECONDS, SAMPLES = 6, 2, 0.01, 20
 CENTRES = {"a": [1, 2], "b": [3, 4], "c": [5]}

@@ -11,10 +11,10 @@ import time
 
 import grpc
 
-from cluster import Cluster, target
-from etcd_api import pb
-from node import wait_until
-from witness import Witness, show
+from lib.cluster import Cluster, target
+from lib.etcd_api import pb
+from lib.node import wait_until
+from lib.witness import Witness, show
 
 CALM_SECONDS = (2.5, 3.5)   # between rounds: connections are old by then, as they mostly are
 PROBE_SECONDS = 0.004       # between two puts that ask whether it goes on

@@ -14,9 +14,9 @@ import urllib.request
 
 import grpc
 
-from cluster import Cluster, free_port
-from etcd_api import pb
-from node import ROOT, wait_until
+from lib.cluster import Cluster, free_port
+from lib.etcd_api import pb
+from lib.node import ROOT, wait_until
 
 HAPROXY = "/usr/sbin/haproxy"
 AGE = "x-confman-age-ms"

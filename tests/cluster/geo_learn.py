@@ -4,10 +4,10 @@ import socket
 import subprocess
 import tempfile
 
-import wan
-from cluster import Member
-from node import confman_bin
-from regions import eventually
+from lib import wan
+from lib.cluster import Member
+from lib.node import confman_bin
+from lib.regions import eventually
 
 
 class Site(Member):

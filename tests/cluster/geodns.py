@@ -11,9 +11,9 @@ import dns.edns
 import dns.message
 import dns.query
 
-from cluster import free_port
-from node import ROOT, main
-from regions import PATIENCE, Federation, eventually
+from lib.cluster import free_port
+from lib.node import ROOT
+from lib.regions import PATIENCE, Federation, eventually
 
 HOSTS = {"us": "192.0.2.1", "eu": "192.0.2.2", "ap": "192.0.2.3"}
 MAP = """default us eu ap
@@ -166,7 +166,3 @@ class Geo(unittest.TestCase):
         self.goes("10.1.5.0/24", "eu")
         self.us.cli("region", "rejoin")
         eventually(announced)
-
-
-if __name__ == "__main__":
-    main()

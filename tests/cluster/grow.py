@@ -12,10 +12,10 @@ import os
 import random
 import subprocess
 
-from cluster import Cluster, free_port
-from history import PROBE
-from node import confman_bin, wait_until
-from witness import Witness, show
+from lib.cluster import Cluster, free_port
+from lib.history import PROBE
+from lib.node import confman_bin, wait_until
+from lib.witness import Witness, show
 
 CLIENTS, WATCHERS, PACE_SECONDS = 6, 2, 0.003
 

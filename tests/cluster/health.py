@@ -15,8 +15,8 @@ import time
 import urllib.error
 import urllib.request
 
-from cluster import Cluster
-from node import wait_until
+from lib.cluster import Cluster
+from lib.node import wait_until
 
 EACH = 8                    # instances of each kind
 TTL, BEAT_SECONDS = 3, 0.7

@@ -13,8 +13,8 @@ import socket
 import subprocess
 import time
 
-from cluster import Cluster, target
-from node import confman_bin, wait_until
+from lib.cluster import Cluster, target
+from lib.node import confman_bin, wait_until
 
 SECONDS = 10
 

@@ -25,9 +25,9 @@ import threading
 import time
 import urllib.request
 
-from cluster import Cluster, free_port
-from etcd_api import pb
-from node import ROOT, wait_until
+from lib.cluster import Cluster, free_port
+from lib.etcd_api import pb
+from lib.node import ROOT, wait_until
 
 MAPS = "/api/v1/namespaces/default/configmaps"
 DEPLOYMENTS = "/apis/apps/v1/namespaces/default/deployments"

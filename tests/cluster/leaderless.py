@@ -11,9 +11,9 @@ import time
 
 import grpc
 
-from cluster import Cluster, target
-from etcd_api import pb
-from node import wait_until
+from lib.cluster import Cluster, target
+from lib.etcd_api import pb
+from lib.node import wait_until
 
 TOLD = ("UNAVAILABLE", "etcdserver: no leader")
 HAS_LEADER = (("hasleader", "true"),)

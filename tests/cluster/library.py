@@ -17,8 +17,8 @@ import threading
 import time
 import traceback
 
-from cluster import Cluster, free_port, wait_until
-from client_test import Built, Driver
+from lib.cluster import Cluster, free_port, wait_until
+from lib.libconfman import Built, Driver
 
 STEP_SECONDS, DOWN_SECONDS = 20, 1.5
 DRAIN_SECONDS, CALL_SECONDS = 0.5, 15

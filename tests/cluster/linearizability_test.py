@@ -1,15 +1,10 @@
 """The checks must find what is wrong: histories with one fault each."""
 import copy
-import os
-import sys
 import unittest
 
-sys.path.insert(0, os.path.join(os.path.dirname(os.path.abspath(__file__)), "..", "server"))
-
-import history
-from etcd_api import pb
-from history import Op
-from node import main
+from lib import history
+from lib.etcd_api import pb
+from lib.history import Op
 
 
 def good():
@@ -100,7 +95,3 @@ class HistoryTest(unittest.TestCase):
 
     def test_nobody_put(self):
         self.assertIn("nobody put", self.faults(good(), *TRUTH, (6, "what")))
-
-
-if __name__ == "__main__":
-    main()

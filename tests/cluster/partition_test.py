@@ -11,9 +11,9 @@ import unittest
 
 import consul
 
-from cluster import Cluster, free_port
-from node import confman_bin, main, wait_until
-from web import curl
+from lib.cluster import Cluster, free_port
+from lib.node import confman_bin, wait_until
+from lib.web import curl
 
 SECONDS = 60
 
@@ -112,7 +112,3 @@ class PartitionTest(unittest.TestCase):
         self.cluster.settle()
         self.assertEqual(sorted(i["port"] for i in curl(new.url + "/v1/services/web").json),
                          sorted(after.values()))
-
-
-if __name__ == "__main__":
-    main()

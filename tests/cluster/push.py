@@ -16,8 +16,9 @@ import sys
 import time
 import urllib.request
 
-from cluster import ROOT, Cluster, wait_until
-from web import curl
+from lib.cluster import Cluster, wait_until
+from lib.node import ROOT
+from lib.web import curl
 
 SUBSCRIBERS = os.path.join(ROOT, "build", "release", "subscribers")
 ANSWER_SECONDS = 20

@@ -16,13 +16,12 @@ from concurrent.futures import ThreadPoolExecutor
 import grpc
 import hvac
 
-from cluster import Cluster, free_port
-from client_test import OK, Driver
-from federation_test import SESSION
-from grpc_test import Service
-from issuer import Issuer
-from node import ROOT, confman_bin, main
-from regions import PATIENCE, Federation, eventually, request
+from lib.cluster import Cluster, free_port
+from lib.grpc_client import Service
+from lib.issuer import Issuer
+from lib.libconfman import OK, Driver
+from lib.node import ROOT, confman_bin
+from lib.regions import PATIENCE, SESSION, Federation, eventually, request
 
 
 class Shard(unittest.TestCase):
@@ -404,7 +403,3 @@ class Laptop(unittest.TestCase):
                 finally:
                     up.send_signal(signal.SIGINT)
                 self.assertEqual(up.wait(PATIENCE), 0)
-
-
-if __name__ == "__main__":
-    main()

@@ -15,10 +15,10 @@ from concurrent.futures import ThreadPoolExecutor
 import dns.message
 import dns.query
 
-from cluster import TOKEN, Member, free_port
-from etcd_api import pb
-from node import confman_bin, main, make_certificate
-from regions import Federation, eventually, request
+from lib.cluster import TOKEN, Member, free_port
+from lib.etcd_api import pb
+from lib.node import confman_bin, make_certificate
+from lib.regions import Federation, eventually, request, shared
 
 
 def fill(region, name, count, value=b"v"):
@@ -28,12 +28,6 @@ def fill(region, name, count, value=b"v"):
             api.Txn(pb.TxnRequest(success=[
                 pb.RequestOp(request_put=pb.PutRequest(key=b"r/%s%d" % (name, i), value=value))
                 for i in range(first, min(count, first + 100))]), timeout=60)
-
-
-def shared(member):
-    with contextlib.closing(member.api()) as api:
-        found = api.Range(pb.RangeRequest(key=b"r/", range_end=b"r0"), timeout=60)
-    return {kv.key.decode()[2:]: kv.value.decode() for kv in found.kvs}
 
 
 def put(region, key, value="v"):
@@ -822,7 +816,3 @@ class Clocks(Regions):
         self.assertIn("clock is wrong", eu.door.log())
         put(eu, "through-the-follower")
         self.assertEqual(len(self.equal()), 1)
-
-
-if __name__ == "__main__":
-    main()

@@ -15,10 +15,11 @@ import time
 
 import grpc
 
+from lib.etcd_api import pb
+from lib.regions import PATIENCE, eventually
+
 import region_wan
-from etcd_api import pb
 from region_wan import NAMES
-from regions import PATIENCE, eventually
 
 SHARE, LIKES_PER_ORDER = 20, 5
 QUORUM = [("consistency", "GLOBAL_QUORUM")]

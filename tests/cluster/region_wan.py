@@ -18,12 +18,11 @@ import urllib.request
 
 import grpc
 
-import wan
-from cluster import Member
-from etcd_api import pb
-from node import confman_bin
-from region_faults import shared
-from regions import PATIENCE, eventually
+from lib import wan
+from lib.cluster import Member
+from lib.etcd_api import pb
+from lib.node import confman_bin
+from lib.regions import PATIENCE, eventually, shared
 
 ONE_WAY_MS = {("eu", "us"): 40, ("us", "ap"): 75, ("eu", "ap"): 90}
 NAMES = ("eu", "us", "ap")

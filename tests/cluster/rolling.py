@@ -9,9 +9,9 @@ import os
 import random
 import time
 
-from cluster import Cluster, target
-from node import wait_until
-from witness import Witness, show
+from lib.cluster import Cluster, target
+from lib.node import wait_until
+from lib.witness import Witness, show
 
 CLIENTS = 6
 PACE_SECONDS = 0.002

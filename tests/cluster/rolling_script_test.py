@@ -3,8 +3,8 @@ import os
 import subprocess
 import unittest
 
-from cluster import Cluster
-from node import ROOT, confman_bin, main
+from lib.cluster import Cluster
+from lib.node import ROOT, confman_bin
 
 
 class ScriptTest(unittest.TestCase):
@@ -29,7 +29,3 @@ class ScriptTest(unittest.TestCase):
                     cluster.members[restarted[-1]].stop()
                     cluster.members[restarted[-1]].start()
         self.assertEqual((script.returncode, sorted(restarted)), (0, [1, 2, 3]))
-
-
-if __name__ == "__main__":
-    main()

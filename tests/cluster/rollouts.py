@@ -15,9 +15,9 @@ import sys
 import tempfile
 import time
 
-from cluster import Cluster, free_port
-from fleet import Gates, Program, ask
-from node import confman_bin, wait_until
+from lib.cluster import Cluster, free_port
+from lib.fleet import Gates, Program, ask
+from lib.node import confman_bin, wait_until
 
 SECONDS = 120
 QUERY = 'max(shop_errors{host=~"$in"}) - max(shop_errors{host=~"$out"})'

@@ -12,8 +12,8 @@ import time
 import urllib.error
 import urllib.request
 
-from cluster import Cluster, free_port
-from node import wait_until
+from lib.cluster import Cluster, free_port
+from lib.node import wait_until
 
 TTL = 2
 BEAT_SECONDS = 0.4

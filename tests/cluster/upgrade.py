@@ -18,10 +18,11 @@ import threading
 import time
 import urllib.request
 
-from cluster import Cluster
-from node import ROOT, wait_until
+from lib.cluster import Cluster
+from lib.node import ROOT, wait_until
+from lib.witness import Witness, show
+
 from rolling import STILL_SECONDS, check_errors, longest_gap
-from witness import Witness, show
 
 CLIENTS = 6
 PACE_SECONDS = 0.002

@@ -6,10 +6,10 @@ and what an old member could not read is refused until the last one is gone.
 import os
 import sys
 
-from cluster import Cluster
-from node import confman_bin, free_port, wait_until
-from secret_test import make_key
-from vault_servers import Client
+from lib.cluster import Cluster
+from lib.node import confman_bin, free_port, wait_until
+from lib.seal import make_key
+from lib.vault_servers import Client
 
 NEW_THINGS = (("sys/policy/p", dict(policy='path "secret/*" { policy = "read" }')),
               ("sys/mounts/old", dict(type="kv")), ("transit/keys/ed", dict(type="ed25519")),

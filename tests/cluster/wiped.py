@@ -8,12 +8,12 @@ import argparse
 import os
 import time
 
-import clients
-from cluster import Cluster, target
-from etcd_api import pb
-from history import ABSENT, Op
-from node import wait_until
-from witness import show
+from lib import clients
+from lib.cluster import Cluster, target
+from lib.etcd_api import pb
+from lib.history import ABSENT, Op
+from lib.node import wait_until
+from lib.witness import show
 
 KEYS = 200
 LOOK_SECONDS = 4        # two elections long

@@ -7,10 +7,10 @@ import time
 
 import grpc
 
-from cluster import EAGER
-from etcd_api import Api, pb
-from history import ABSENT, PROBE, Op
-from kill import History
+from lib.cluster import EAGER
+from lib.etcd_api import Api, pb
+from lib.history import ABSENT, PROBE, Op
+from lib.write_log import History
 
 CALL_SECONDS = 2
 PHASE_SECONDS = 3       # then other keys: the history of each stays short

@@ -10,16 +10,13 @@ import os
 import shutil
 import signal
 import subprocess
-import sys
-import time
 import urllib.request
 
-sys.path.insert(0, os.path.join(os.path.dirname(os.path.abspath(__file__)), "..", "server"))
 import grpc
 
-from etcd_api import Api, pb
-from node import ROOT, Node, confman_bin, free_port, target, wait_until
-from proxy import Proxy
+from lib.etcd_api import Api, pb
+from lib.node import Node, confman_bin, free_port, target, wait_until
+from lib.proxy import Proxy
 
 READY_SECONDS = 60
 # A client that finds a node dead must look again soon; the least back-off is also the time that a

@@ -6,7 +6,7 @@ import sys
 
 import grpc
 
-from node import ROOT
+from lib.node import ROOT
 
 PROTO = os.environ.get("ETCD_PROTO", os.path.join(ROOT, "proto", "etcd.proto"))
 

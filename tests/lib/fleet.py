@@ -7,7 +7,7 @@ import socket
 import threading
 import urllib.parse
 
-from node import wait_until
+from lib.node import wait_until
 
 SECONDS = 60
 QUICK = ("--rollout-step-ms", "10", "--rollout-gate-interval-ms", "20")

@@ -13,7 +13,7 @@ import dataclasses
 import os
 import subprocess
 
-from cluster import ROOT
+from lib.node import ROOT
 
 ABSENT = "-"
 UNSEEN = "!"

@@ -6,7 +6,7 @@ import queue
 import ssl
 import subprocess
 
-from node import confman_bin
+from lib.node import confman_bin
 
 ADS = "/envoy.service.discovery.v3.AggregatedDiscoveryService/"
 CLUSTERS = "type.googleapis.com/envoy.config.cluster.v3.Cluster"

@@ -12,7 +12,6 @@ import signal
 import socket
 import ssl
 import subprocess
-import sys
 import tempfile
 import time
 import unittest
@@ -113,7 +112,7 @@ class Node:
 
     def give_spare(self):
         """A server without a data directory writes a segment of zeros before it answers. A sparse
-        file reads the same and costs nothing, but its syncs are slower, so only run.py asks for it.
+        file reads the same and costs nothing, but its syncs are slower, so only pytest asks for it.
         The server makes every later segment itself."""
         sparse = self.kind == "confman" and os.environ.get("CONFMAN_SPARSE_LOG")
         if sparse and not os.path.exists(self.data):
@@ -220,13 +219,3 @@ class ServerTest(unittest.TestCase):
 
     def name(self, rest=""):
         return "%s/%s" % (self._testMethodName, rest)
-
-
-def main():
-    """Runs the tests of the calling file and prints their sum."""
-    result = unittest.main(exit=False, verbosity=1).result
-    failed = len(result.failures) + len(result.errors) + len(result.unexpectedSuccesses)
-    passed = max(0, result.testsRun - failed - len(result.skipped))
-    sys.stderr.flush()
-    print("%d passed, %d failed" % (passed, failed), flush=True)
-    os._exit(1 if failed else 0)    # clients' threads have nothing more to do

@@ -4,15 +4,13 @@ import http.client
 import json
 import os
 import subprocess
-import sys
 import tempfile
 
-from node import ROOT, confman_bin, wait_until
-from web import Answer
-
-sys.path.append(os.path.join(ROOT, "tests/cluster"))
-from cluster import Member, free_port
-from proxy import Proxy
+from lib.cluster import Member, free_port
+from lib.etcd_api import pb
+from lib.node import confman_bin, wait_until
+from lib.proxy import Proxy
+from lib.web import Answer
 
 PATIENCE = 90   # seconds
 
@@ -118,3 +116,11 @@ class Federation(contextlib.ExitStack):
         finally:
             self.proxy.tell("heal")
         self.settle()
+
+SESSION = "x-confman-session"
+
+
+def shared(member):
+    with contextlib.closing(member.api()) as api:
+        found = api.Range(pb.RangeRequest(key=b"r/", range_end=b"r0"), timeout=60)
+    return {kv.key.decode()[2:]: kv.value.decode() for kv in found.kvs}

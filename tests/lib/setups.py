@@ -5,7 +5,7 @@ import os
 import re
 import threading
 
-from node import ROOT
+from lib.node import ROOT
 
 BLOCK = re.compile(r"^```\n# (\S+)\n(.*?)^```$", re.M | re.S)
 

@@ -20,7 +20,7 @@ import confluent_kafka
 import psycopg2
 import redis
 
-from node import ROOT, confman_bin, free_port, wait_until
+from lib.node import ROOT, confman_bin, free_port, wait_until
 
 PEERS = os.environ.get("CONFMAN_PEERS", os.path.join(ROOT, "build/peers"))
 POSTGRES = "/usr/lib/postgresql/15/bin/"

@@ -7,8 +7,8 @@ import ssl
 import subprocess
 import tempfile
 
-from node import ROOT, free_port, make_certificate, wait_until
-from vault_test import vault_node
+from lib.node import ROOT, free_port, make_certificate, wait_until
+from lib.vault import vault_node
 
 VAULT = os.environ.get("VAULT_BIN", os.path.join(ROOT, "build", "clients", "bin", "vault"))
 RAFT = """

@@ -4,7 +4,7 @@ import pathlib
 import subprocess
 import tempfile
 
-import libcurl
+from lib import libcurl
 
 
 class Answer:

@@ -3,9 +3,8 @@ import os
 import threading
 import time
 
-import clients
-import history
-from node import ROOT
+from lib import clients, history
+from lib.node import ROOT
 
 WATCH_SECONDS = 120
 

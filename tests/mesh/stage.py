@@ -15,11 +15,11 @@ import tempfile
 import time
 import unittest
 
+from lib.cluster import Cluster, free_port
+from lib.mesh_kit import Api, seal_options
+from lib.node import ROOT, confman_bin, make_certificate
+
 HERE = pathlib.Path(__file__).resolve().parent
-sys.path += [str(HERE.parent / "server"), str(HERE.parent / "cluster")]
-from cluster import Cluster, free_port
-from mesh_kit import Api, seal_options
-from node import ROOT, confman_bin, make_certificate
 
 PEERS = pathlib.Path(os.environ.get("MESH_PEERS", ROOT + "/build/mesh-peers"))
 APP, RPC = [sys.executable, HERE / "app.py"], [PEERS / "v/bin/python", HERE / "rpc.py"]
@@ -83,6 +83,10 @@ def metric(sidecar, name):
 
 class Mesh(unittest.TestCase):
     envoy = PEERS / "v/bin/envoy"
+
+    @classmethod
+    def setUpClass(cls):
+        subprocess.run([HERE / "peers.sh", PEERS], check=True)
 
     def begin(self, ttl_s=86400, before=()):
         """before: words in front of the members' command."""

@@ -15,9 +15,8 @@ import subprocess
 import sys
 import time
 
-sys.path.insert(0, os.path.join(os.path.dirname(os.path.abspath(__file__)), "..", "cluster"))
-from cluster import Cluster
-from etcd_api import Api, pb
+from lib.cluster import Cluster
+from lib.etcd_api import Api, pb
 
 PREFIX, END = b"large/", b"large0"
 OPS, AHEAD, INTERVAL = 128, 64, 0.01

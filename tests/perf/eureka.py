@@ -18,14 +18,12 @@ import sys
 import tempfile
 from typing import Any, Iterator
 
-ROOT = os.path.dirname(os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
-sys.path.insert(0, os.path.join(ROOT, "tests", "server"))
-
-import spring  # noqa: E402
-from dns_test import Daemon  # noqa: E402
-from eureka_test import info  # noqa: E402
-from node import Node, free_port, wait_until  # noqa: E402
-from web import curl  # noqa: E402
+from lib import spring_apps
+from lib.dns_client import Daemon
+from lib.eureka import info
+from lib.eureka_story import START_SECONDS
+from lib.node import Node, free_port, wait_until
+from lib.web import curl
 
 CONNECTIONS, INSTANCES, NEW, WARM_SECONDS = 8, 10, 1000, 15
 TICKS = os.sysconf("SC_CLK_TCK")
@@ -86,7 +84,7 @@ def fill(port: int) -> bool:
 
 
 def run(port: int, pid: int, seconds: int, runs: int) -> Iterator[tuple[str, Any]]:
-    wait_until(lambda: fill(port), 3 * spring.START_SECONDS, "it registers")
+    wait_until(lambda: fill(port), 3 * START_SECONDS, "it registers")
     for work in WORKS:
         measure(port, pid, work, WARM_SECONDS)  # Java's compiler, and caches
         found = [measure(port, pid, work, seconds) for _ in range(runs)]
@@ -101,10 +99,10 @@ def main() -> None:
     if not all(shutil.which(name) for name in ("mvn", "java", "wrk")):
         print("eureka: without Maven, Java or wrk there is nothing to measure beside")
         return
-    spring.build()
+    spring_apps.build()
     port = free_port()
-    with Daemon(spring.java("server.EurekaServer", "server.port=%d" % port,
-                            *spring.SERVER, options=()), {}, lambda _: True) as theirs:
+    with Daemon(spring_apps.java("server.EurekaServer", "server.port=%d" % port,
+                                 *spring_apps.SERVER, options=()), {}, lambda _: True) as theirs:
         eureka = dict(run(port, theirs.process.pid, told.seconds, told.runs))
     with Node(kind="confman") as node:
         ours = dict(run(node.port, node.process.pid, told.seconds, told.runs))

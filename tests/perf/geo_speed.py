@@ -1,20 +1,18 @@
 """DNS answers a second of server CPU: for a local name on a server without a map, and for a GeoDNS
 name on one with a map of 50,000 networks. Each question has a random client subnet. The two take
 turns, and the figures are medians. Takes CONFMAN_BIN; needs Debian's dnsperf and dnspython."""
-import os
 import random
 import re
 import statistics
 import subprocess
-import sys
 import tempfile
 
 import dns.edns
 import dns.message
 
-sys.path.insert(0, os.path.join(os.path.dirname(os.path.abspath(__file__)), "../server"))
+from lib.regions import Federation, eventually
+
 from lookups import command
-from regions import Federation, eventually
 
 NETWORKS, QUESTIONS, TURNS, SECONDS = 50000, 20000, 61, 0.15
 

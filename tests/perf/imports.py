@@ -13,13 +13,11 @@ import multiprocessing
 import os
 import statistics
 import subprocess
-import sys
 import tempfile
 import time
 
-sys.path[1:1] = [os.path.join(sys.path[0], "..", folder) for folder in ("server", "cluster")]
-from cluster import Cluster
-from node import Node, confman_bin
+from lib.cluster import Cluster
+from lib.node import Node, confman_bin
 
 ALONE_SECONDS = 1.5
 

@@ -17,12 +17,9 @@ import sys
 import tempfile
 from typing import Any
 
-ROOT = os.path.dirname(os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
-sys.path.insert(0, os.path.join(ROOT, "tests", "server"))
-
-from dns_test import Daemon, answers, free_both  # noqa: E402
-from etcd_api import Api, pb  # noqa: E402
-from node import Node  # noqa: E402
+from lib.dns_client import Daemon, answers, free_both
+from lib.etcd_api import Api, pb
+from lib.node import ROOT, Node
 
 LOAD = os.path.join(ROOT, "build", "release", "perf")
 NAMES, PUTS_AT_ONCE = 1000, 100

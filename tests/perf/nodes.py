@@ -9,11 +9,10 @@ import statistics
 import subprocess
 import sys
 
-ROOT = os.path.dirname(os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
-sys.path.insert(0, os.path.join(ROOT, "tests", "cluster"))
+from lib.cluster import Cluster
+from lib.node import ROOT
 
-import failover
-from cluster import Cluster
+from cluster import failover
 
 LOAD = os.environ.get("LOAD_BIN", os.path.join(ROOT, "build", "release", "perf"))
 KEYS = 10000

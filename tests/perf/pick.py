@@ -7,13 +7,11 @@ Each figure is processor time, the best of five runs of 0.3 s on one thread.
 import argparse
 import concurrent.futures
 import os
-import sys
 import time
 
-sys.path.append(os.path.join(os.path.dirname(os.path.abspath(__file__)), "../server"))
-from client_test import Driver
-from mesh_kit import Api
-from node import Node
+from lib.libconfman import Driver
+from lib.mesh_kit import Api
+from lib.node import Node
 
 WAYS = ("least", "round", "fastest", "hash")
 

@@ -8,13 +8,11 @@ import contextlib
 import os
 import statistics
 import subprocess
-import sys
 import time
 
-sys.path.insert(0, os.path.join(os.path.dirname(os.path.abspath(__file__)), "..", "cluster"))
-from cluster import Cluster
-from node import ROOT, wait_until
-from regions import request
+from lib.cluster import Cluster
+from lib.node import ROOT, wait_until
+from lib.regions import request
 
 PATIENCE = 600  # seconds
 

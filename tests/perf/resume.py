@@ -13,9 +13,8 @@ import os
 import subprocess
 import sys
 
-ROOT = os.path.dirname(os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
-sys.path.insert(0, os.path.join(ROOT, "tests", "cluster"))
-from cluster import Cluster
+from lib.cluster import Cluster
+from lib.node import ROOT
 
 LOAD = os.environ.get("LOAD_BIN", os.path.join(ROOT, "build", "release", "perf"))
 

@@ -11,13 +11,11 @@ import os
 import resource
 import select
 import socket
-import sys
 import threading
 import time
 
-sys.path.insert(0, os.path.join(os.path.dirname(os.path.abspath(__file__)), "..", "server"))
-from fleet import ask  # noqa: E402
-from node import Node  # noqa: E402
+from lib.fleet import ask
+from lib.node import Node
 
 
 class Clients:

@@ -17,15 +17,13 @@ import sys
 import time
 from typing import Any
 
-ROOT = os.path.dirname(os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
-sys.path.insert(0, os.path.join(ROOT, "tests", "server"))
+from lib.consul import consul_node
+from lib.dns_client import Daemon
+from lib.etcd_api import Api, pb
+from lib.node import ROOT, Node, free_port, wait_until
+from lib.web import curl
 
-from consul_test import consul_node  # noqa: E402
-from dns_test import Daemon  # noqa: E402
-from etcd_api import Api, pb  # noqa: E402
-from lookups import cpu_seconds, memory_mb, put_p99_ms  # noqa: E402
-from node import Node, free_port, wait_until  # noqa: E402
-from web import curl  # noqa: E402
+from lookups import cpu_seconds, memory_mb, put_p99_ms
 
 ASKERS = os.path.join(ROOT, "build", "release", "askers")
 PUTS_AT_ONCE, PER_SERVICE, START_SECONDS, FILES = 100, 60, 120, 20000

@@ -17,9 +17,8 @@ import sys
 import threading
 import time
 
-sys.path.insert(1, os.path.join(sys.path[0], "../server"))
-from node import ROOT, Node, confman_bin, wait_until
-from sink_targets import SECONDS, Kafka, Postgres, Redis, Runner, ask, cli, status_of
+from lib.node import ROOT, Node, confman_bin, wait_until
+from lib.sink_targets import SECONDS, Kafka, Postgres, Redis, Runner, ask, cli, status_of
 
 PAGE = 3840     # changes in a full batch
 INTERVAL_S = 0.05   # a sink's interval_ms

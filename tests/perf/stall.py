@@ -21,10 +21,8 @@ import subprocess
 import sys
 import time
 
-ROOT = os.path.dirname(os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
-sys.path.insert(0, os.path.join(ROOT, "tests", "cluster"))
-
-from cluster import Cluster, pb
+from lib.cluster import Cluster, pb
+from lib.node import ROOT
 
 LOAD = os.path.join(ROOT, "build", "release", "perf")
 EVERY_S = 0.01

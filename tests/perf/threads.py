@@ -16,12 +16,10 @@ import resource
 import ssl
 import statistics
 import subprocess
-import sys
 import urllib.request
 from typing import NamedTuple
 
-sys.path.insert(0, os.path.join(os.path.dirname(os.path.abspath(__file__)), "..", "server"))
-from node import ROOT, Node
+from lib.node import ROOT, Node
 
 LOAD = os.path.join(ROOT, "build", "release", "perf")
 FLAG = {"variants": {"on": True, "off": False}, "defaultVariant": "off",

@@ -11,9 +11,7 @@ import re
 import subprocess
 import sys
 
-sys.path.insert(0, os.path.join(os.path.dirname(os.path.abspath(__file__)), "..", "server"))
-
-from vault_servers import VAULT, Confman, Vault
+from lib.vault_servers import VAULT, Confman, Vault
 
 
 def cpu_seconds(server):

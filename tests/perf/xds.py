@@ -12,12 +12,10 @@ import pathlib
 import resource
 import select
 import socket
-import sys
 import time
 
-sys.path.append(os.path.join(os.path.dirname(os.path.abspath(__file__)), "../server"))
-from mesh_kit import ADS, ENDPOINTS, Api, field, values
-from node import Node
+from lib.mesh_kit import ADS, ENDPOINTS, Api, field, values
+from lib.node import Node
 
 DATA, HEADERS, SETTINGS, WINDOW = 0, 1, 4, 8
 WIDE = (1 << 30).to_bytes(4, "big")

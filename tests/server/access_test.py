@@ -9,8 +9,8 @@ import unittest
 import urllib.parse
 import urllib.request
 
-from node import Node, confman_bin, confman_only, main, wait_until
-from web import curl
+from lib.node import Node, confman_bin, confman_only, wait_until
+from lib.web import curl
 
 JSON = ("-H", "content-type: application/json")
 
@@ -545,7 +545,3 @@ class TriesTest(unittest.TestCase):
             self.assertIn("confman_logins_limited_total 5", metrics)
         finally:
             node.close()
-
-
-if __name__ == "__main__":
-    main()

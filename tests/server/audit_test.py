@@ -5,8 +5,8 @@ import os
 import subprocess
 import unittest
 
-from node import Node, ServerTest, confman_bin, confman_only, main
-from web import curl
+from lib.node import Node, ServerTest, confman_bin, confman_only
+from lib.web import curl
 
 
 class Commands(ServerTest):
@@ -195,5 +195,3 @@ class RightsTest(Commands):
 
 
 del Commands
-if __name__ == "__main__":
-    main()

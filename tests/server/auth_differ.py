@@ -14,8 +14,8 @@ import time
 
 import grpc
 
-from etcd_api import pb
-from node import Node
+from lib.etcd_api import pb
+from lib.node import Node
 
 USERS = ["root", "ann", "bob", "eve"]
 ROLES = ["root", "reader", "writer"]

@@ -2,15 +2,12 @@
 import glob
 import os
 import subprocess
-import sys
 import tempfile
 import unittest
 
-from node import Node, ROOT, confman_bin, confman_only, main, wait_until
-from web import curl
-
-sys.path.append(os.path.join(ROOT, "tests", "cluster"))
-from cluster import Cluster
+from lib.cluster import Cluster
+from lib.node import Node, confman_bin, confman_only, wait_until
+from lib.web import curl
 
 SECONDS = 60
 
@@ -80,7 +77,3 @@ class BackupTest(unittest.TestCase):
             os.remove(blocker)
             await_backups(node, 1)
             self.assertEqual(metric(node, "confman_backup_overdue"), 0)
-
-
-if __name__ == "__main__":
-    main()

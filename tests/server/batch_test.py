@@ -6,8 +6,8 @@ import re
 import subprocess
 import unittest
 
-from node import Node, confman_bin, main, wait_until
-from rest_test import Rest
+from lib.node import Node, confman_bin, wait_until
+from lib.rest import Rest
 
 MANY = 1000
 
@@ -163,7 +163,3 @@ class KilledTest(unittest.TestCase):
         self.assertGreater(ask(one)["changed"], 0)
         wait_until(lambda: ask(one)["state"] == "done", 30, "its end")
         self.assertEqual(len(ask("/v1/export?format=json&environment=default")), MANY * 9)
-
-
-if __name__ == "__main__":
-    main()

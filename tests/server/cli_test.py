@@ -4,7 +4,7 @@ import os
 import subprocess
 import unittest
 
-from node import ServerTest, confman_bin, main, target, wait_until
+from lib.node import ServerTest, confman_bin, target, wait_until
 
 COMMANDS = ("put", "get", "del", "watch", "txn", "lease", "status", "compact", "lock", "elect",
             "alarm", "defrag", "hash")
@@ -363,7 +363,3 @@ class CliTest(ServerTest):
             self.assertNotEqual(done.returncode, 0)
             self.assertIn(near, done.stderr)
         self.assertNotEqual(self.run_cli("put").returncode, 0)
-
-
-if __name__ == "__main__":
-    main()

@@ -5,58 +5,17 @@ import json
 import os
 import re
 import resource
-import shutil
 import socket
 import subprocess
-import tempfile
 import threading
 import time
 import unittest
 
-from mesh_kit import Api, seal_options
-from node import ROOT, Node, ServerTest, confman_only, free_port, main, target, wait_until
-from regions import Federation
-from web import curl
-
-OK, NO = "CONFMAN_OK", "CONFMAN_UNAVAILABLE"
-WARNINGS = ["-Wall", "-Wextra", "-Werror", "-pedantic"]
-
-
-class Built:
-    """The library as a user finds it, and programs made with it; once for all tests."""
-    folder = None
-
-    @classmethod
-    def programs(cls):
-        if cls.folder:
-            return cls.folder
-        if "CONFMAN_DRIVER" in os.environ:  # one that has the library in it
-            cls.folder = os.path.dirname(os.path.join(ROOT, os.environ["CONFMAN_DRIVER"]))
-            return cls.folder
-        cls.folder = tempfile.mkdtemp(prefix="confman-lib-")
-        env = {k: v for k, v in os.environ.items() if not k.startswith("MAKE")}
-        subprocess.run(["make", "-s", "install", "DESTDIR=" + cls.folder, "PREFIX=/usr"],
-                       cwd=ROOT, env=env, check=True, stdout=subprocess.DEVNULL)
-        lib = os.path.join(cls.folder, "usr/lib")
-        env.update(PKG_CONFIG_PATH=lib + "/pkgconfig", PKG_CONFIG_SYSROOT_DIR=cls.folder)
-
-        def flags(*which):
-            text = subprocess.run(["pkg-config", *which, "libconfman"], env=env, check=True,
-                                  stdout=subprocess.PIPE).stdout.decode()
-            return text.split()
-
-        shared = flags("--cflags", "--libs") + ["-Wl,-rpath," + lib]
-        static = flags("--cflags", "--static", "--libs")
-        static[static.index("-lconfman")] = "-l:libconfman.a"
-        posix = ["-D_POSIX_C_SOURCE=200809L"]
-        for name, source, how in (("get", "examples/get.c", ["-std=c99", *shared]),
-                                  ("follow", "examples/follow.c", ["-std=c99", *posix, *static]),
-                                  ("loop", "examples/loop.c", ["-std=c99", *posix, *shared]),
-                                  ("driver", "tests/client/driver.c", ["-std=c11", "-D_GNU_SOURCE",
-                                                                       "-pthread", *shared])):
-            subprocess.run(["gcc", "-O1", "-g", *WARNINGS, source, "-o",
-                            os.path.join(cls.folder, name), *how], cwd=ROOT, check=True)
-        return cls.folder
+from lib.libconfman import NO, OK, WARNINGS, Built, Driver
+from lib.mesh_kit import Api, seal_options
+from lib.node import ROOT, Node, ServerTest, confman_only, free_port, target, wait_until
+from lib.regions import Federation
+from lib.web import curl
 
 
 def read(path):
@@ -64,27 +23,6 @@ def read(path):
         return ""
     with open(path) as f:
         return f.read()
-
-
-class Driver:
-    def __init__(self, endpoint, **env):
-        self.process = subprocess.Popen(
-            [os.path.join(Built.programs(), "driver")], stdin=subprocess.PIPE,
-            stdout=subprocess.PIPE, stderr=subprocess.PIPE, bufsize=0,
-            env=dict(os.environ, CONFMAN_ENDPOINT=endpoint, **env))
-
-    def ask(self, *words):
-        self.process.stdin.write((" ".join(str(w) for w in words) + "\n")
-                                 .encode("utf-8", "surrogateescape"))
-        return self.process.stdout.readline().decode("utf-8", "surrogateescape").rstrip("\n")
-
-    def until(self, wanted, *words):
-        return wait_until(lambda: self.ask(*words) == wanted, 15, "%s: %s, not %s" % (
-            words, wanted, self.ask(*words)))
-
-    def close(self):
-        _, errors = self.process.communicate(timeout=30)
-        assert (self.process.returncode, errors) == (0, b""), (self.process.returncode, errors)
 
 
 class Swallow:
@@ -886,11 +824,3 @@ class Merging(unittest.TestCase):
         way.lose = b'{"add":'
         self.assertRegex(far.ask("value count counter/lost 100 order-8"), "^CONFMAN_UNKNOWN ")
         self.us.sees("counter/lost", "111")
-
-
-if __name__ == "__main__":
-    try:
-        main()
-    finally:
-        if Built.folder and "CONFMAN_DRIVER" not in os.environ:
-            shutil.rmtree(Built.folder, ignore_errors=True)

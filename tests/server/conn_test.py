@@ -1,38 +1,18 @@
 """Connections as clients really have them: reset, half closed, silent, vanished."""
 import email.utils
 import os
-import re
 import socket
-import struct
 import subprocess
 import sys
 import tempfile
 import time
 
-from door_test import Raw
-from hostile_test import (DATA, END_HEADERS, GOAWAY, HEADERS, PING, PREFACE, SETTINGS,
-                          call_headers, frame, grpc_message)
-from etcd_api import pb
-from node import confman_bin, confman_only, free_port, main, wait_until
-from web import curl
-
-SECONDS = 10
-
-
-class ConnTest(Raw):
-    def metric(self, name):
-        text = curl(self.node.url + "/metrics").body.decode()
-        return float(re.search(r"^%s (\S+)$" % name, text, re.M).group(1))
-
-    def wait_for_connections(self, count):
-        """Until so many are open, without the one that asks."""
-        wait_until(lambda: self.metric("confman_connections") <= count + 1, SECONDS,
-                   "%d connections are open" % count)
-
-    @staticmethod
-    def reset(s):
-        s.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
-        s.close()
+from lib.connections import ConnTest, frames_of
+from lib.etcd_api import pb
+from lib.http2 import (DATA, END_HEADERS, GOAWAY, HEADERS, PING, PREFACE, SETTINGS, call_headers,
+                       frame, grpc_message)
+from lib.node import confman_bin, confman_only, free_port
+from lib.web import curl
 
 
 @confman_only
@@ -103,20 +83,6 @@ def open_watch(s, key):
               frame(DATA, 0, 1, grpc_message(request)))
 
 
-def frames_of(s):
-    """(type, payload) of each frame that comes, until the end."""
-    data = b""
-    while True:
-        while len(data) >= 9 and len(data) - 9 >= int.from_bytes(data[:3], "big"):
-            size = 9 + int.from_bytes(data[:3], "big")
-            yield data[3], data[9:size]
-            data = data[size:]
-        more = s.recv(65536)
-        if not more:
-            return
-        data += more
-
-
 @confman_only
 class PingTest(ConnTest):
     """The flags are those of `confman etcd` too, which has its own tests."""
@@ -142,7 +108,7 @@ VANISH = r"""
 import fcntl, socket, struct, subprocess, sys, time
 sys.path.insert(0, sys.argv[1])
 from conn_test import open_watch
-from node import wait_until
+from lib.node import wait_until
 binary, folder, port = sys.argv[2:]
 
 def loopback(up):
@@ -193,7 +159,3 @@ class VanishTest(ConnTest):
                          confman_bin(), folder, str(free_port())],
                 capture_output=True, text=True, timeout=90, check=False)
         self.assertIn("noticed", done.stdout, done.stderr[-2000:])
-
-
-if __name__ == "__main__":
-    main()

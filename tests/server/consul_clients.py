@@ -10,12 +10,12 @@ import signal
 import subprocess
 import unittest
 
-from consul_test import consul_node
-from dns_test import Daemon, connects
-from node import ROOT, free_port, main, wait_until
-from npm_test import install
-from setups import Backend, setup
-from web import curl
+from lib.consul import consul_node
+from lib.dns_client import Daemon, connects
+from lib.node import ROOT, free_port, wait_until
+from lib.npm import install
+from lib.setups import Backend, setup
+from lib.web import curl
 
 HERE = os.path.dirname(os.path.abspath(__file__))
 CLIENTS = os.path.join(ROOT, "build", "clients", "bin")
@@ -176,7 +176,3 @@ class ClientTest(unittest.TestCase):
                     client.stdin.write("done\n")
                     client.stdin.flush()
         self.assertEqual(client.returncode, 0, "".join(said))
-
-
-if __name__ == "__main__":
-    main()

@@ -2,30 +2,19 @@
 import base64
 import gzip
 import json
-import os
-import sys
 import threading
 import time
 import unittest
 
 import consul
 
-from node import ROOT, Node, confman_only, free_port, main, wait_until
-from setups import Backend
-from web import curl
-
-sys.path.insert(0, os.path.join(ROOT, "tests", "cluster"))
-from cluster import Cluster     # noqa: E402
+from lib.cluster import Cluster
+from lib.consul import consul_node
+from lib.node import confman_only, free_port, wait_until
+from lib.setups import Backend
+from lib.web import curl
 
 SOON = 3        # seconds within which a waiting query has to hear of a change
-
-
-def consul_node(**more):
-    node = Node(**more)
-    node.consul_port = free_port()
-    node.consul = "http://127.0.0.1:%d/v1/" % node.consul_port
-    node.args += ["--listen-consul", "127.0.0.1:%d" % node.consul_port]
-    return node
 
 
 class Waiting(threading.Thread):
@@ -380,7 +369,3 @@ class ClusterTest(unittest.TestCase):
         for m in rest:
             m.start()
         wait_until(lambda: curl(url + "?consistent").status == 200, 30, "a leader")
-
-
-if __name__ == "__main__":
-    main()

@@ -2,8 +2,8 @@
 import subprocess
 import threading
 
-from etcd_api import Api, pb
-from node import Node, ServerTest, main
+from lib.etcd_api import Api, pb
+from lib.node import Node, ServerTest
 
 KEYS = 12000
 ALL = dict(key=b"large/", range_end=b"large0")
@@ -123,7 +123,3 @@ class DeletionTest(ServerTest):
                 left = (answer.count, answer.header.revision - before)
                 self.assertIn(left, {(0, 1)} if answered else {(0, 1), (KEYS, 0)})
                 api.close()
-
-
-if __name__ == "__main__":
-    main()

@@ -21,10 +21,11 @@ import time
 
 import grpc
 
-import etcd_api
+from lib import etcd_api
+from lib.etcd_api import Api, pb
+from lib.node import Node
+
 from differ_ops import Ops
-from etcd_api import Api, pb
-from node import Node
 
 BARRIER_EVERY = 400     # operations between two looks at what the watches heard
 STREAMS = 3             # watch streams besides the one that hears everything

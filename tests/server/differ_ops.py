@@ -1,7 +1,7 @@
 """A random stream of operations for differ.py: equal seeds and equal answers make equal streams."""
 import random
 
-from etcd_api import METHODS, pb, prefix_end
+from lib.etcd_api import METHODS, pb, prefix_end
 
 BURST_MAX = 24          # reads sent side by side
 WATCHES_MAX = 12        # open at once

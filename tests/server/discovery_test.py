@@ -10,9 +10,9 @@ import unittest
 
 import consul
 
-from dns_test import addresses, ask, free_both
-from node import Node, confman_bin, confman_only, free_port, main, wait_until
-from web import curl
+from lib.dns_client import addresses, ask, free_both
+from lib.node import Node, confman_bin, confman_only, free_port, wait_until
+from lib.web import curl
 
 SECONDS = 10
 
@@ -386,7 +386,3 @@ class DiscoveryTest(unittest.TestCase):
         """Clients whose objects have all members send them so."""
         self.register("nulls", tags=None, metadata=None, zone=None, id=None, weights=None)
         self.assertEqual(self.hosts("nulls"), ["10.0.0.5"])
-
-
-if __name__ == "__main__":
-    main()

@@ -3,11 +3,8 @@ behalf of others."""
 import json
 import os
 import re
-import signal
 import socket
 import struct
-import subprocess
-import tempfile
 import unittest
 
 import dns.edns
@@ -17,35 +14,15 @@ import dns.query
 import dns.rcode
 import dns.rdatatype
 
-from auth_test import Caller
-from etcd_api import Api, pb
-from node import Node, ServerTest, confman_only, free_port, main, wait_until
-from setups import Backend, setup
-from web import curl
+from lib.dns_client import (HOST, SECONDS, SLOW_SECONDS, Daemon, addresses, answers, ask, connects,
+                            free_both)
+from lib.etcd_api import Api, pb
+from lib.node import Node, ServerTest, confman_only, free_port, wait_until
+from lib.setups import Backend, setup
+from lib.users import Caller
+from lib.web import curl
 
-HOST = "127.0.0.1"
-SECONDS = 10
-SLOW_SECONDS = 60
 ROOT = b"confman/service/default/"
-
-
-def free_both():
-    """A port that is free for TCP and UDP."""
-    while True:
-        port = free_port()
-        with socket.socket(type=socket.SOCK_DGRAM) as s:
-            try:
-                s.bind((HOST, port))
-                return port
-            except OSError:
-                continue
-
-
-def ask(port, name, kind="A", tcp=False, **options):
-    """The whole answer; it fails when the server says nothing."""
-    question = dns.message.make_query(name, kind, **options)
-    send = dns.query.tcp if tcp else dns.query.udp
-    return send(question, HOST, SECONDS, port)
 
 
 def texts(section):
@@ -56,11 +33,6 @@ def texts(section):
         kind = dns.rdatatype.to_text(records.rdtype)
         out += ["%s %s %s" % (records.name, kind, data) for data in records]
     return sorted(out)
-
-
-def addresses(answer):
-    return sorted(str(data) for records in answer.answer for data in records
-                  if records.rdtype in (dns.rdatatype.A, dns.rdatatype.AAAA))
 
 
 class Registry:
@@ -270,49 +242,6 @@ class Rights(unittest.TestCase):
             self.assertEqual(ask(port, "other.svc").rcode(), dns.rcode.NXDOMAIN)
 
 
-class Daemon:
-    """Another server, in a folder of its own; {folder} and {port} in its configuration are told."""
-
-    def __init__(self, command, files, ready):
-        # pylint: disable=consider-using-with
-        self.folder = tempfile.TemporaryDirectory(prefix="confman-dns-")
-        self.port = free_both()
-        told = dict(folder=self.folder.name, port=self.port)
-        for name, text in files.items():
-            with open(os.path.join(told["folder"], name), "w", encoding="utf-8") as f:
-                f.write(text % told)
-        self.log = open(os.path.join(told["folder"], "log"), "w+", encoding="utf-8")
-        self.process = subprocess.Popen([part % told for part in command], stdout=self.log,
-                                        stderr=self.log, stdin=subprocess.DEVNULL)
-        self.ready = ready
-
-    def __enter__(self):
-        try:
-            wait_until(lambda: self.ready(self.port), SLOW_SECONDS, "it answers")
-        except BaseException as e:
-            self.__exit__()
-            raise AssertionError("%s: %s" % (self.process.args, e)) from e
-        return self
-
-    def __exit__(self, *unused):
-        self.process.send_signal(signal.SIGTERM)
-        self.process.wait()
-        self.log.close()
-        self.folder.cleanup()
-
-
-def answers(port):
-    try:
-        return ask(port, "ready.service.consul").rcode() == dns.rcode.NOERROR
-    except (dns.exception.Timeout, OSError):
-        return False
-
-
-def connects(port):
-    with socket.socket() as s:
-        return s.connect_ex((HOST, port)) == 0
-
-
 UNBOUND = """server:
   interface: 127.0.0.1
   port: %%(port)d
@@ -432,7 +361,3 @@ class Balancer(DnsTest):
             again.put("shop", "10.4.0.99")
             wait_until(lambda: len(up()) == 2, SLOW_SECONDS, "it goes on after a restart")
             again.close()
-
-
-if __name__ == "__main__":
-    main()

@@ -19,7 +19,7 @@ import tempfile
 import unittest
 from concurrent.futures import ThreadPoolExecutor
 
-from node import Node, ROOT, confman_bin, free_port, main, target
+from lib.node import ROOT, Node, confman_bin, free_port, target
 
 DOCS = os.path.join(ROOT, "docs")
 # What a page says of the server, beyond what `make run` starts.
@@ -268,7 +268,3 @@ class Commands(unittest.TestCase):
         with ThreadPoolExecutor(4) as pool:
             done = list(pool.map(Page.run, todo))
         self.assertEqual([w for page in done for w in page.wrong], [])
-
-
-if __name__ == "__main__":
-    main()

@@ -15,51 +15,18 @@ import etcd3
 import grpc
 import websockets
 
-from etcd_api import Api, pb
-from hostile_test import (DATA, END_HEADERS, END_STREAM, HEADERS, PREFACE, RST, SETTINGS,
-                          call_headers, frame, grpc_message)
-from node import Node, ServerTest, confman_only, main, wait_until
-from web import curl
+from lib.etcd_api import Api, pb
+from lib.http2 import (DATA, END_HEADERS, END_STREAM, HEADERS, PREFACE, RST, SETTINGS, call_headers,
+                       frame, grpc_message)
+from lib.node import Node, ServerTest, confman_only, wait_until
+from lib.raw_client import SECONDS, Raw
+from lib.web import curl
 
-SECONDS = 10
 KEY = b"dGhlIHNhbXBsZSBub25jZQ=="
 WATCH = b"GET /v1/watch?prefix=%s HTTP/1.1\r\nHost: x\r\n"
 UPGRADE = (b"Connection: Upgrade\r\nUpgrade: websocket\r\nSec-WebSocket-Version: 13\r\n"
            b"Sec-WebSocket-Key: " + KEY + b"\r\n\r\n")
 TEXT, CLOSE, PING, PONG = 1, 8, 9, 10
-
-
-class Raw(ServerTest):
-    def connect(self):
-        s = socket.create_connection(("127.0.0.1", self.node.port), SECONDS)
-        self.addCleanup(s.close)
-        return s
-
-    def ask(self, data, s=None):
-        """(status, headers, body) of one request over a socket of our own."""
-        s = s or self.connect()
-        try:
-            s.sendall(data)
-        except OSError:
-            pass    # refused before all of it was sent
-        answer = b""
-        while b"\r\n\r\n" not in answer:
-            answer += s.recv(65536) or self.fail("no answer: %r" % answer)
-        head, _, body = answer.partition(b"\r\n\r\n")
-        lines = head.decode("latin-1").split("\r\n")
-        headers = {}
-        for line in lines[1:]:
-            name, _, value = line.partition(": ")
-            headers.setdefault(name, []).append(value)
-        while len(body) < int(headers.get("content-length", "0")[0]):
-            body += s.recv(65536) or self.fail("the body is cut: %r" % body)
-        return int(lines[0].split()[1]), headers, body
-
-    def put(self, key, value):
-        answer = curl("%s/v1/config/%s" % (self.node.url, key), "-X", "PUT", "-H",
-                      "Content-Type: application/json", body=json.dumps(dict(value=value)).encode())
-        self.assertIn(answer.status, (200, 201))
-        return answer.json
 
 
 @confman_only
@@ -636,7 +603,3 @@ class CompressedTest(ServerTest):
             kv.Put(etcd3.etcdrpc.PutRequest(key=key, value=value), timeout=SECONDS)
             got = kv.Range(etcd3.etcdrpc.RangeRequest(key=key), timeout=SECONDS)
             self.assertEqual(got.kvs[0].value, value)
-
-
-if __name__ == "__main__":
-    main()

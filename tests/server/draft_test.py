@@ -5,15 +5,12 @@ import datetime
 import json
 import os
 import subprocess
-import sys
 import unittest
 import urllib.error
 import urllib.request
 
-from node import ROOT, Node, ServerTest, confman_bin, confman_only, main, wait_until
-from history_test import History
-
-sys.path.insert(0, os.path.join(ROOT, "tests", "cluster"))
+from lib.config_history import History
+from lib.node import Node, ServerTest, confman_bin, confman_only, wait_until
 
 
 def soon(ms):
@@ -320,7 +317,7 @@ class ReviewTest(ServerTest):
 class LeaderTest(unittest.TestCase):
     def test_survives_the_leader(self):
         """Scheduled, then the leader is killed: published by the next, once."""
-        from cluster import Cluster
+        from lib.cluster import Cluster
         with Cluster(3) as cluster:
             first = cluster.leader()
             others = [m for m in cluster.running() if m is not first]
@@ -347,5 +344,3 @@ class LeaderTest(unittest.TestCase):
 
 
 del History
-if __name__ == "__main__":
-    main()

@@ -17,7 +17,7 @@ import threading
 import time
 import unittest
 
-from node import Node, confman_bin, confman_only, free_port, main, target, wait_until
+from lib.node import Node, confman_bin, confman_only, free_port, target, wait_until
 
 ETCD = target() == "etcd"
 READY = "ready to serve client requests"
@@ -645,7 +645,3 @@ class ClusterTest(StartTest):
                                    check=False).returncode == 0, 20, "two of three serve")
         self.works(urls["infra1"])
         self.assertNotIn("published local member", stranger.text())
-
-
-if __name__ == "__main__":
-    main()

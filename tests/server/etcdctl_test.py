@@ -7,7 +7,7 @@ import subprocess
 import threading
 import time
 
-from node import ServerTest, main, wait_until
+from lib.node import ServerTest, wait_until
 
 
 def text(encoded):
@@ -284,6 +284,3 @@ class CompactionTest(Etcdctl):
         self.assertIn("compacted", self.ctl("compaction", "--physical", str(revision)))
         late = self.follow("watch", key, "--rev", "2")
         self.assertIn("required revision has been compacted", late.next())
-
-if __name__ == "__main__":
-    main()

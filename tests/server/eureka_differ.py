@@ -9,8 +9,8 @@ import re
 import sys
 import xml.etree.ElementTree as tree
 
-from eureka_test import info
-from web import curl
+from lib.eureka import info
+from lib.web import curl
 
 SHOP, XML = "h1:shop:8080", "application/xml"
 PLACE = "apps/SHOP/" + SHOP

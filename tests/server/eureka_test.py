@@ -7,27 +7,13 @@ import xml.etree.ElementTree as tree
 
 import consul
 
-from dns_test import addresses, ask, free_both
-from node import Node, confman_only, free_port, main, wait_until
-from web import curl
+from lib.dns_client import addresses, ask, free_both
+from lib.eureka import info
+from lib.node import Node, confman_only, free_port, wait_until
+from lib.web import curl
 
 SECONDS = 10
 JSON = ("-H", "accept: application/json")
-
-
-def info(app, host, **more):
-    """An InstanceInfo as Java's clients send it."""
-    return dict(dict(
-        instanceId="%s:%s:8080" % (host, app), hostName=host, app=app.upper(), ipAddr="10.0.0.5",
-        status="UP", overriddenStatus="UNKNOWN", port={"$": 8080, "@enabled": "true"},
-        securePort={"$": 443, "@enabled": "false"}, countryId=1,
-        dataCenterInfo={"@class": "com.netflix.appinfo.InstanceInfo$DefaultDataCenterInfo",
-                        "name": "MyOwn"},
-        leaseInfo=dict(renewalIntervalInSecs=30, durationInSecs=90, registrationTimestamp=0,
-                       lastRenewalTimestamp=0, evictionTimestamp=0, serviceUpTimestamp=0),
-        metadata={"management.port": "8081", "zone": "a"}, homePageUrl="http://%s:8080/" % host,
-        vipAddress=app, secureVipAddress=app, isCoordinatingDiscoveryServer="false",
-        lastUpdatedTimestamp="1700000000000", lastDirtyTimestamp="1700000000001"), **more)
 
 
 @confman_only
@@ -179,7 +165,3 @@ class EurekaTest(unittest.TestCase):
         allow = self.ask("PATCH", "apps/BAD", None, 405).headers["allow"]
         self.assertEqual(allow, "GET, HEAD, POST")
         self.ask("GET", "apps/BAD", None, 404)
-
-
-if __name__ == "__main__":
-    main()

@@ -13,8 +13,8 @@ import time
 import urllib.error
 import urllib.request
 
-from consul_test import consul_node
-from node import free_port
+from lib.consul import consul_node
+from lib.node import free_port
 
 POSTGRES = "/usr/lib/postgresql/15/bin"
 SECONDS = 60

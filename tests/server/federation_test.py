@@ -13,11 +13,9 @@ import dns.message
 import dns.query
 import grpc
 
-from etcd_api import Api, pb
-from node import ServerTest, confman_only, main
-from regions import PATIENCE, Federation, eventually, request
-
-SESSION = "x-confman-session"
+from lib.etcd_api import Api, pb
+from lib.node import ServerTest, confman_only
+from lib.regions import PATIENCE, SESSION, Federation, eventually, request
 
 
 def put(key, value=b"v"):
@@ -327,7 +325,3 @@ class Faults(unittest.TestCase):
         self.assertEqual(compact(write()), 503)
         us.cli("region", "remove", "eu", "--force")
         eventually(lambda: compact(write()) == 200)
-
-
-if __name__ == "__main__":
-    main()

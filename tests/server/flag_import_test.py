@@ -10,7 +10,7 @@ import subprocess
 import tempfile
 import unittest
 
-from node import ServerTest, confman_bin, main, target
+from lib.node import ServerTest, confman_bin, target
 
 USERS = ["user-%d" % i for i in range(120)] + ["", "ann@example.com", "\u00e4"]
 
@@ -434,7 +434,3 @@ class FlagImportTest(ServerTest):
             self.assertEqual(self.side("split", user), want, user)
         self.assertIs(self.side("ruled", "u", plan="gold"), True)
         self.assertIs(self.side("ruled", "u"), False)
-
-
-if __name__ == "__main__":
-    main()

@@ -11,8 +11,9 @@ import subprocess
 import sys
 import urllib.request
 
+from lib.node import ROOT, Node, confman_bin
+
 import flag_vendors
-from node import ROOT, Node, confman_bin
 
 TYPES = {"Boolean": bool, "String": str, "Integer": (int, float), "Float": (int, float),
          "Object": (dict, list)}

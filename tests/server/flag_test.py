@@ -5,8 +5,8 @@ import subprocess
 import unittest
 import urllib.request
 
-from node import ROOT, ServerTest, confman_bin, main, target
-from web import curl
+from lib.node import ROOT, ServerTest, confman_bin, target
+from lib.web import curl
 
 COLOUR = {"state": "ENABLED", "variants": {"red": "#f00", "blue": "#00f"}, "defaultVariant": "red",
           "targeting": {"if": [{"ends_with": [{"var": "email"}, "@example.com"]}, "blue", None]},
@@ -229,7 +229,3 @@ class FlagTest(ServerTest):
         self.put("a", dict(need, prerequisites=[{"flag": "a", "variant": "on"}]))
         circle = self.ofrep("a")
         self.assertEqual((circle.status, circle.json["errorCode"]), (400, "GENERAL"))
-
-
-if __name__ == "__main__":
-    main()

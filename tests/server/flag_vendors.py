@@ -14,7 +14,7 @@ import urllib.request
 
 import yaml
 
-from node import ROOT, confman_bin
+from lib.node import ROOT, confman_bin
 
 LEFT_OUT = re.compile(r"^confman: flag import: (.+?) is left out: (.*)$", re.M)
 NOTHING = object()

@@ -6,9 +6,9 @@ import unittest
 
 import grpc
 
-from etcd_api import load
-from node import ROOT, Node, ServerTest, main, target
-from web import curl
+from lib.etcd_api import load
+from lib.node import ROOT, Node, ServerTest, target
+from lib.web import curl
 
 
 pb = load(os.path.join(ROOT, "proto", "flagd.proto"))
@@ -293,7 +293,3 @@ class FlagdRightsTest(unittest.TestCase):
             with self.assertRaises(grpc.RpcError) as caught:
                 list(stream)
             self.assertEqual(caught.exception.code().name, "PERMISSION_DENIED")
-
-
-if __name__ == "__main__":
-    main()

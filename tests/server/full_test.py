@@ -8,9 +8,9 @@ import unittest
 
 import grpc
 
-from etcd_api import Api, pb
-from node import Node, ServerTest, confman_bin, confman_only, main, wait_until
-from web import curl
+from lib.etcd_api import Api, pb
+from lib.node import Node, ServerTest, confman_bin, confman_only, wait_until
+from lib.web import curl
 
 VALUE = b"v" * (64 << 10)
 FULL = ("RESOURCE_EXHAUSTED", "etcdserver: mvcc: database space exceeded")
@@ -116,7 +116,3 @@ class DiskTest(Full):
         again = Api(self.node.endpoint).Range(pb.RangeRequest(key=b"again"), timeout=20,
                                               wait_for_ready=True)
         self.assertEqual(again.count, 1)
-
-
-if __name__ == "__main__":
-    main()

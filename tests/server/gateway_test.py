@@ -11,9 +11,9 @@ import threading
 import websockets
 from google.protobuf import json_format
 
-from etcd_api import Api, pb, prefix_end
-from node import Node, ServerTest, confman_only, free_port, main, target
-from web import curl
+from lib.etcd_api import Api, pb, prefix_end
+from lib.node import Node, ServerTest, confman_only, free_port, target
+from lib.web import curl
 
 SECONDS = 10
 
@@ -422,7 +422,3 @@ class BrowserTest(ServerTest):
                           "Origin: http://y.example")
             self.assertEqual(answer.status, 200)
             self.assertEqual(answer.headers["access-control-allow-origin"], "*")
-
-
-if __name__ == "__main__":
-    main()

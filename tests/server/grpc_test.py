@@ -1,33 +1,13 @@
 """confman's own gRPC services, by Debian's grpc and protoc: what REST says, as messages."""
 import json
-import os
 import unittest
 
 import grpc
 
-from etcd_api import load
-from node import ROOT, confman_only, main
-from vault_test import vault_node
-from web import curl
-
-pb = load(os.path.join(ROOT, "proto", "confman.proto"))
-STREAMS = ("Watch",)
-
-
-class Service:
-    """Its methods by their names, as protoc describes them."""
-
-    def __init__(self, channel, name):
-        for m in pb.DESCRIPTOR.services_by_name[name].methods:
-            kind = channel.unary_stream if m.name in STREAMS else channel.unary_unary
-            call = kind("/confman.v1.%s/%s" % (name, m.name),
-                        getattr(pb, m.input_type.name).SerializeToString,
-                        getattr(pb, m.output_type.name).FromString)
-            setattr(self, m.name, self.named(call, getattr(pb, m.input_type.name)))
-
-    @staticmethod
-    def named(call, message):
-        return lambda **fields: call(message(**fields), timeout=20)
+from lib.grpc_client import Service
+from lib.node import confman_only
+from lib.vault import vault_node
+from lib.web import curl
 
 
 @confman_only
@@ -124,7 +104,3 @@ class GrpcTest(unittest.TestCase):
                      data="{}", if_version=7)
         self.secrets.Delete(path="db/main", all=True)
         self.refused(grpc.StatusCode.NOT_FOUND, "", self.secrets.Get, path="db/main")
-
-
-if __name__ == "__main__":
-    main()

@@ -1,35 +1,8 @@
 """Several configs at once: /v1/txn, rollback, diff; by curl, seen by etcdctl too."""
 import json
-import unittest
 import urllib.parse
 
-from node import main
-from rest_test import Rest
-
-
-class History(Rest):
-    def change(self, key, value=None, **more):
-        item = dict(more, key=self.name(key))
-        if value is not None:
-            item["value"] = value
-        return item
-
-    def txn(self, *changes, query="", **more):
-        return self.call("POST", "/v1/txn" + query, body=dict(more, changes=changes))
-
-    def done(self, answer):
-        self.assertEqual(answer.status, 200, answer)
-        return answer.json
-
-    def value(self, key="k", environment="default"):
-        answer = self.call("GET", self.config(key) + "?environment=" + environment)
-        return answer.json["value"] if answer.status == 200 else None
-
-    def rollback(self, revision, query="", **more):
-        return self.call("POST", "/v1/rollback" + query, body=dict(more, revision=revision))
-
-    def diff(self, **query):
-        return self.call("GET", "/v1/diff?" + urllib.parse.urlencode(query))
+from lib.config_history import History
 
 
 class TxnTest(History):
@@ -280,7 +253,3 @@ class DiffTest(History):
                       dict(key="k", consistency="wishful")):
             self.problem(self.diff(**query), 400)
         self.problem(self.diff(key="k", **{"from": 10 ** 12}), 400, "revision_future")
-
-
-if __name__ == "__main__":
-    main()

@@ -6,8 +6,8 @@ import socket
 import subprocess
 import unittest
 
-from node import Node, ServerTest, confman_only, free_port, main, target
-from web import curl
+from lib.node import Node, ServerTest, confman_only, free_port, target
+from lib.web import curl
 
 LABEL = r'[a-zA-Z0-9_]+="[^"]*"'
 METRIC = re.compile(r'^[a-zA-Z_:][a-zA-Z0-9_:]*(\{' + LABEL + r'(,' + LABEL + r')*\})? '
@@ -160,7 +160,3 @@ class ConnectionTest(ServerTest):
                       (request + "Connection: close\r\n\r\n").encode())
             answer = b"".join(iter(lambda: s.recv(65536), b""))
         self.assertEqual(answer.count(b"HTTP/1.1 200"), 10)
-
-
-if __name__ == "__main__":
-    main()

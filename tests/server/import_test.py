@@ -1,12 +1,10 @@
 """Import and export: JSON, YAML (read by python3-yaml too) and .env (by sh too)."""
 import json
 import subprocess
-import unittest
 
 import yaml
 
-from node import main
-from history_test import History
+from lib.config_history import History
 
 
 class ImportTest(History):
@@ -193,5 +191,3 @@ class ImportTest(History):
 
 
 del History
-if __name__ == "__main__":
-    main()

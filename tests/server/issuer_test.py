@@ -6,10 +6,10 @@ import urllib.parse
 
 from cryptography.hazmat.primitives.asymmetric import rsa
 
-from issuer import Issuer
-from node import Node, confman_bin, confman_only, main, wait_until
-from oidc_test import Shared, ask, start
-from web import curl
+from lib.issuer import Issuer
+from lib.node import Node, confman_bin, confman_only, wait_until
+from lib.oidc import Shared, ask, start
+from lib.web import curl
 
 PAGE = ("-H", "accept: text/html,*/*;q=0.8")
 
@@ -200,6 +200,3 @@ class IssuerTest(Shared):
 
 
 del Shared      # its own tests are elsewhere
-
-if __name__ == "__main__":
-    main()

@@ -16,8 +16,9 @@ import time
 
 import grpc
 
-from etcd_api import Api, pb
-from node import Node, wait_until
+from lib.etcd_api import Api, pb
+from lib.node import Node, wait_until
+from lib.write_log import History
 
 WRITERS = 8
 KEYS_EACH = 40
@@ -25,30 +26,6 @@ CALL_SECONDS = 10
 # Small, so that checkpoints are being written when the kill comes.
 CONFMAN_ARGS = ("--checkpoint-log-bytes", "1048576", "--checkpoint-log-percent", "0")
 ALL = dict(key=b"\0", range_end=b"\0")
-
-
-class History:
-    """What the watch told, over all its lives: revision -> events. Revisions come in order."""
-
-    def __init__(self):
-        self.changed = threading.Condition()
-        self.events = {}
-        self.last = 1
-        self.faults = []
-
-    def take(self, response):
-        with self.changed:
-            for revision, group in itertools.groupby(response.events,
-                                                     lambda e: e.kv.mod_revision):
-                if revision != self.last + 1:
-                    self.faults.append("heard revision %d after %d" % (revision, self.last))
-                self.last = max(self.last, revision)
-                self.events[revision] = [(e.type, e.kv) for e in group]
-            self.changed.notify_all()
-
-    def wait(self, revision):
-        with self.changed:
-            return self.changed.wait_for(lambda: self.last >= revision, 60)
 
 
 def watch(endpoint, history):

@@ -14,8 +14,8 @@ import urllib.parse
 
 import grpc
 
-from node import ROOT, Node, ServerTest, confman_bin, main, target, wait_until
-from web import curl
+from lib.node import ROOT, Node, ServerTest, confman_bin, target, wait_until
+from lib.web import curl
 
 # What etcd's own dashboards and alert rules read (its contrib/mixin), and what else is widely read.
 ETCD_METRICS = """
@@ -424,7 +424,3 @@ class MetricsTest(ServerTest):
     def test_basic(self):
         with Node() as node:
             self.assertNotIn(b"grpc_server_handling_seconds", curl(node.url + "/metrics").body)
-
-
-if __name__ == "__main__":
-    main()

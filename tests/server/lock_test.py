@@ -8,9 +8,9 @@ import threading
 
 import grpc
 
-from etcd_api import Api, pb, prefix_end
-from node import Node, ServerTest, confman_only, main, wait_until
-from web import curl
+from lib.etcd_api import Api, pb, prefix_end
+from lib.node import Node, ServerTest, confman_only, wait_until
+from lib.web import curl
 
 SECONDS = 20
 
@@ -266,7 +266,3 @@ class BoundTest(Locks):
             next(stream)
         api.close()
         node.close()
-
-
-if __name__ == "__main__":
-    main()

@@ -6,8 +6,8 @@ import hashlib
 import hmac
 import json
 import os
-import re
 import pty
+import re
 import secrets
 import select
 import subprocess
@@ -19,9 +19,9 @@ import urllib.request
 import etcd3
 import grpc
 
-from etcd_api import pb
-from node import Node, ServerTest, confman_bin, confman_only, free_port, main, wait_until
-from web import curl
+from lib.etcd_api import pb
+from lib.node import Node, ServerTest, confman_bin, confman_only, free_port, wait_until
+from lib.web import curl
 
 SECONDS = 20
 CHEAP = ("--bcrypt-cost", "4")
@@ -836,7 +836,3 @@ class Marker(unittest.TestCase):
                     self.assertNotIn(form, found)
                     self.assertNotIn(form, log)
             node.start()
-
-
-if __name__ == "__main__":
-    main()

@@ -6,9 +6,9 @@ import socket
 
 import grpc
 
-from etcd_api import Api, pb
-from node import Node, ServerTest, main
-from web import curl
+from lib.etcd_api import Api, pb
+from lib.node import Node, ServerTest
+from lib.web import curl
 
 KEYS, VALUE = 9000, b"v" * 100
 ALL = dict(key=b"k", range_end=b"l")
@@ -233,7 +233,3 @@ class FlagsTest(ServerTest):
         for by, value in (("tier", -7), ("plan", 7)):
             self.api.Put(self.flag(7, by))
             self.assertEqual(self.ask(plan="gold").json["flags"][7]["value"], value)
-
-
-if __name__ == "__main__":
-    main()

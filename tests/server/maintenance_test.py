@@ -7,9 +7,9 @@ import unittest
 
 import grpc
 
-from etcd_api import Api, pb, prefix_end
-from node import Node, ServerTest, confman_only, free_port, main, target, wait_until
-from web import curl
+from lib.etcd_api import Api, pb, prefix_end
+from lib.node import Node, ServerTest, confman_only, free_port, target, wait_until
+from lib.web import curl
 
 FULL = ("RESOURCE_EXHAUSTED", "etcdserver: mvcc: database space exceeded")
 CORRUPT = ("DATA_LOSS", "etcdserver: corrupt cluster")
@@ -387,7 +387,3 @@ class RangeStreamTest(Maintenance):
         streams[2].cancel()
         wait_until(lambda: self.refused(lambda r, timeout: list(self.api.RangeStream(r)), request)
                    is None, 10, "there is a place again")
-
-
-if __name__ == "__main__":
-    main()

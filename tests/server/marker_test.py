@@ -5,18 +5,15 @@ import base64
 import json
 import os
 import subprocess
-import sys
 import unittest
 
 import hvac
 
-sys.path.insert(0, os.path.join(os.path.dirname(os.path.abspath(__file__)), "..", "cluster"))
-from cluster import Cluster, free_port
-from node import confman_bin, confman_only, main, wait_until
-from seal_test import opened_by, seal_args, write_private
-from secret_test import make_key
-from vault_test import vault_node
-from web import curl
+from lib.cluster import Cluster, free_port
+from lib.node import confman_bin, confman_only, wait_until
+from lib.seal import make_key, opened_by, seal_args, write_private
+from lib.vault import vault_node
+from lib.web import curl
 
 JSON = ("-H", "content-type: application/json")
 RECORDS = 60
@@ -203,7 +200,3 @@ class MarkerTest(unittest.TestCase):
             self.assertEqual((a["key_version"], a["data"]["i"]), (2, marks[i]))
         self.assertGreaterEqual(sum(m.metrics()["confman_secrets_rewrapped_total"]
                                     for m in members), RECORDS)
-
-
-if __name__ == "__main__":
-    main()

@@ -7,8 +7,8 @@ import subprocess
 import sys
 import tempfile
 
-from node import Node, ROOT, confman_bin
-from npm_test import install
+from lib.node import ROOT, Node, confman_bin
+from lib.npm import install
 
 HERE = os.path.dirname(os.path.abspath(__file__))
 VENV = os.path.join(ROOT, "build", "clients", "mcp")

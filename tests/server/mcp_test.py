@@ -2,8 +2,8 @@
 clients run in `make conformance` (mcp_clients.py)."""
 import json
 
-from node import ServerTest, confman_only, main
-from web import curl
+from lib.node import ServerTest, confman_only
+from lib.web import curl
 
 NEWEST = "2026-07-28"
 
@@ -88,7 +88,3 @@ class McpTest(ServerTest):
             self.assertEqual((answer.status, answer.json["error"]["code"]), (400, code), body)
         self.assertEqual(curl(self.node.url + "/mcp").status, 405)
         self.assertEqual(self.post({}, "Origin: http://evil.example").status, 403)
-
-
-if __name__ == "__main__":
-    main()

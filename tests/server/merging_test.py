@@ -9,9 +9,9 @@ import unittest
 
 import grpc
 
-from etcd_api import Api, pb
-from node import ROOT, confman_only, main
-from regions import Federation, eventually
+from lib.etcd_api import Api, pb
+from lib.node import ROOT, confman_only
+from lib.regions import Federation, eventually
 
 
 class Union(http.server.BaseHTTPRequestHandler):
@@ -130,7 +130,3 @@ class Merging(unittest.TestCase):
             self.assertIn(place, self.eu.cli("region", "share", prefix, "counter", status=1))
         self.assertIn("policy local", self.eu.cli("value", "increase", "used/k", status=1))
         self.assertEqual(self.eu.get("keys/used/k"), 1)
-
-
-if __name__ == "__main__":
-    main()

@@ -19,9 +19,9 @@ from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 
-from mesh_kit import (CLUSTERS, ENDPOINTS, LISTENERS, PATIENCE, ROUTES, Api, Stream, field,
-                      seal_options, values)
-from node import ROOT, Node, ServerTest, confman_only, free_port, main, wait_until
+from lib.mesh_kit import (CLUSTERS, ENDPOINTS, LISTENERS, PATIENCE, ROUTES, Api, Stream, field,
+                          seal_options, values)
+from lib.node import ROOT, Node, ServerTest, confman_only, free_port, wait_until
 
 PEM = serialization.Encoding.PEM
 SUBSETS = dict(v1=dict(tag="v1"), v2=dict(tag="v2"))
@@ -447,7 +447,3 @@ class Authority(unittest.TestCase):
                                env=dict(os.environ, XDG_STATE_HOME=self.folder))
         self.assertEqual(done.returncode, 127)
         self.assertIn("envoyproxy.io", done.stderr)
-
-
-if __name__ == "__main__":
-    main()

@@ -10,8 +10,8 @@ import unittest
 
 import grpc
 
-from etcd_api import pb
-from node import Node, confman_bin, main, target, wait_until
+from lib.etcd_api import pb
+from lib.node import Node, confman_bin, target, wait_until
 
 
 def etcdctl(endpoint, *args, stdin=""):
@@ -371,7 +371,3 @@ class MovingTest(unittest.TestCase):
         self.assertIn("another source", done.stderr)
         done = self.mirror(one, one, "--mark", "m")
         self.assertIn("are the same keys", done.stderr)
-
-
-if __name__ == "__main__":
-    main()

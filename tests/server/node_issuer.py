@@ -8,10 +8,10 @@ import sys
 import time
 import urllib.parse
 
-from node import Node, confman_bin, free_port, wait_until
-from npm_test import install
-from oidc_test import ask
-from web import curl
+from lib.node import Node, confman_bin, free_port, wait_until
+from lib.npm import install
+from lib.oidc import ask
+from lib.web import curl
 
 HERE = os.path.join(os.path.dirname(os.path.abspath(__file__)), "node_issuer")
 SECRET = "a secret: & more"

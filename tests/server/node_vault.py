@@ -4,8 +4,8 @@ import os
 import subprocess
 import sys
 
-from npm_test import install
-from vault_test import vault_node
+from lib.npm import install
+from lib.vault import vault_node
 
 FOLDER = os.path.join(os.path.dirname(os.path.abspath(__file__)), "node_vault")
 SECONDS = 60

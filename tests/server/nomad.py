@@ -9,9 +9,9 @@ import subprocess
 import sys
 import tempfile
 
-from consul_test import consul_node
-from node import ROOT, wait_until
-from web import curl
+from lib.consul import consul_node
+from lib.node import ROOT, wait_until
+from lib.web import curl
 
 NOMAD = os.path.join(ROOT, "build", "clients", "bin", "nomad")
 SECONDS = 60

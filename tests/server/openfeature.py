@@ -4,13 +4,12 @@ import os
 import subprocess
 import sys
 
+from lib.cluster import Cluster
+from lib.node import Node
+from lib.npm import install
+
 HERE = os.path.dirname(os.path.abspath(__file__))
 FOLDER = os.path.join(HERE, "openfeature")
-sys.path.insert(0, os.path.join(HERE, "..", "cluster"))
-
-from node import Node
-from npm_test import install
-from cluster import Cluster
 
 SECONDS = 120
 

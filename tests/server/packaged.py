@@ -9,7 +9,7 @@ import subprocess
 import sys
 import unittest
 
-from node import Node, free_port
+from lib.node import Node, free_port
 
 SECONDS = 200
 SUITES = (("python3-etcd3gw", "etcd3gw.tests.test_etcd3gw", "etcd3gw.tests.test_client"),

@@ -3,8 +3,8 @@ and usage; and `secret patch`."""
 import json
 import subprocess
 
-from node import Node, ServerTest, confman_bin, confman_only, main
-from web import curl
+from lib.node import Node, ServerTest, confman_bin, confman_only
+from lib.web import curl
 
 
 def ask(node, method, path, body=None, token=None):
@@ -122,7 +122,3 @@ class PreviewTest(ServerTest):
         for words in (("db", "a=b", "--version", "1"), ("missing", "a=b")):
             self.assertRaises(subprocess.CalledProcessError, self.cli, "secret", "patch", *words)
         self.assertEqual(self.ok("GET", "secrets/db")["data"], {"user": "app", "password": "two"})
-
-
-if __name__ == "__main__":
-    main()

@@ -14,9 +14,9 @@ import urllib.request
 
 import grpc
 
-from consul_test import consul_node
-from node import confman_only, free_port, main, make_certificate, wait_until
-from web import curl
+from lib.consul import consul_node
+from lib.node import confman_only, free_port, make_certificate, wait_until
+from lib.web import curl
 
 SOON = 20
 
@@ -228,7 +228,3 @@ class ProbeTest(unittest.TestCase):
             answer = self.register("none", 80, **check)
             self.assertEqual(answer.status, 400, check)
             self.assertIn(b"Invalid check: ", answer.body)
-
-
-if __name__ == "__main__":
-    main()

@@ -6,10 +6,10 @@ import threading
 import unittest
 from unittest import mock
 
-from node import Node, confman_only, main, wait_until
-from sink_targets import SECONDS, Web, ask, cli, files_with, private_file, put
-from vault_test import vault_node
-from web import curl
+from lib.node import Node, confman_only, wait_until
+from lib.sink_targets import SECONDS, Web, ask, cli, files_with, private_file, put
+from lib.vault import vault_node
+from lib.web import curl
 
 MARKER = "marker-5d20e7b4"
 COMMAND = """#!/bin/sh
@@ -163,7 +163,3 @@ class ReferenceTest(unittest.TestCase):
         put(self.node, "b", "the server goes on")
         self.vault.open.set()
         wait_until(lambda: self.read(None).status == 200, SECONDS, "it is resolved")
-
-
-if __name__ == "__main__":
-    main()

@@ -9,9 +9,9 @@ import unittest
 import aiohttp
 import websockets
 
-from node import Node, ServerTest, confman_bin, main, target, wait_until
-from stream_test import Events
-from web import curl
+from lib.events import Events
+from lib.node import Node, ServerTest, confman_bin, target, wait_until
+from lib.web import curl
 
 SECONDS = 20
 
@@ -633,7 +633,3 @@ class StoppingTest(unittest.TestCase):
             self.assertEqual(await stopped, 0)
         with Node() as node:
             run(scene(node))
-
-
-if __name__ == "__main__":
-    main()

@@ -5,7 +5,7 @@ import threading
 import etcd3
 import grpc
 
-from node import ServerTest, confman_only, main, wait_until
+from lib.node import ServerTest, confman_only, wait_until
 
 
 class Python(ServerTest):
@@ -290,7 +290,3 @@ class RestartTest(Python):
             return self.client.get(k)
         except etcd3.exceptions.ConnectionFailedError:
             return None
-
-
-if __name__ == "__main__":
-    main()

@@ -3,8 +3,8 @@ address: descriptors are taken over the wire into protobuf's own pool."""
 import grpc
 from google.protobuf import descriptor_pb2, descriptor_pool, message_factory
 
-from etcd_api import pb
-from node import ServerTest, confman_only, main
+from lib.etcd_api import pb
+from lib.node import ServerTest, confman_only
 
 SERVICES = {"etcdserverpb.KV": 6, "etcdserverpb.Watch": 1, "etcdserverpb.Lease": 5,
             "etcdserverpb.Cluster": 5, "etcdserverpb.Maintenance": 8, "etcdserverpb.Auth": 17,
@@ -92,7 +92,3 @@ class ReflectionTest(ServerTest):
         self.assertEqual([a.error_response.error_code for a in answers], [5, 5, 0, 0])
         self.assertEqual(list(answers[2].all_extension_numbers_response.extension_number), [])
         self.assertEqual(len(answers[3].file_descriptor_response.file_descriptor_proto), 1)
-
-
-if __name__ == "__main__":
-    main()

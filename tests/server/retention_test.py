@@ -5,9 +5,9 @@ import os
 import subprocess
 import unittest
 
-from node import Node, confman_bin, confman_only, main, wait_until
-from secret_test import sealed_node
-from web import curl
+from lib.node import Node, confman_bin, confman_only, wait_until
+from lib.seal import sealed_node
+from lib.web import curl
 
 JSON = ("-H", "content-type: application/json")
 FLAG = dict(state="ENABLED", variants=dict(on=True, off=False), defaultVariant="on")
@@ -234,7 +234,3 @@ class VersionTest(Retention):
         self.ask(node, "DELETE", "config/c")
         self.compact(node)
         self.assertEqual(self.ask(node, "PUT", "config/c", dict(value=1))["version"], 6)
-
-
-if __name__ == "__main__":
-    main()

@@ -19,8 +19,8 @@ import unittest
 
 import grpc
 
-from node import ROOT, confman_only, free_port, main, wait_until
-from vault_test import vault_node
+from lib.node import ROOT, confman_only, free_port, wait_until
+from lib.vault import vault_node
 
 VERBS = {"read": ("read", "reveal"), "propose": ("propose", None), "approve": ("approve", None),
          "write": ("write", "write")}
@@ -941,7 +941,3 @@ class TableTest(unittest.TestCase):
                 methods |= set(self.listed(os.path.join(made, name + "_methods.def"),
                                            r'^PB_METHOD\("([^"]*)"'))
         self.assertEqual(methods, set(paths.values()) | {one.route for one in GRPC})
-
-
-if __name__ == "__main__":
-    main()

@@ -12,11 +12,11 @@ import unittest
 import grpc
 import websockets
 
-from etcd_api import load
-from fleet import QUICK, SECONDS, Gates, Program, ask, vector
-from node import ROOT, Node, confman_bin, confman_only, free_port, main, wait_until
-from regions import Federation
-from web import curl
+from lib.etcd_api import load
+from lib.fleet import QUICK, SECONDS, Gates, Program, ask, vector
+from lib.node import ROOT, Node, confman_bin, confman_only, free_port, wait_until
+from lib.regions import Federation
+from lib.web import curl
 
 PERSON = [dict(person=1)]
 OFF = dict(variants=dict(on=True, off=False), defaultVariant="off")
@@ -657,7 +657,3 @@ class CommandTest(Base):
         self.assertEqual(runs[0].stdout.readline(), "bad\n")
         self.assertIn("ended with status 1", self.until("undone", 1)["why"])
         self.assertIsNone(runs[1].poll())
-
-
-if __name__ == "__main__":
-    main()

@@ -6,8 +6,8 @@ import subprocess
 import sys
 import unittest
 
-from node import Node, ServerTest, confman_bin, free_port, main, target, wait_until
-from web import curl
+from lib.node import Node, ServerTest, confman_bin, free_port, target, wait_until
+from lib.web import curl
 
 # Writes its variables and a file to a log, a line a start or HUP; ends with 7 when told to.
 PROGRAM = r'''
@@ -282,7 +282,3 @@ class SecretTest(unittest.TestCase):
             stderr=subprocess.PIPE, timeout=30)
         self.assertEqual(missing.returncode, 1)
         self.assertIn(b"no such member", missing.stderr)
-
-
-if __name__ == "__main__":
-    main()

@@ -10,7 +10,7 @@ import unittest
 import urllib.error
 import urllib.request
 
-from node import Node, confman_bin, main, target
+from lib.node import Node, confman_bin, target
 
 ETCD = dict(os.environ, ETCDCTL_API="3")
 PORT = {"type": "object", "required": ["host"], "additionalProperties": False,
@@ -710,7 +710,3 @@ class ReferenceTest(Door):
 
 def basic(user, password):
     return "Basic " + base64.b64encode(("%s:%s" % (user, password)).encode()).decode()
-
-
-if __name__ == "__main__":
-    main()

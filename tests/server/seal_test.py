@@ -10,35 +10,13 @@ import unittest
 
 import hvac
 
-from node import Node, confman_bin, confman_only, main, make_certificate, wait_until
-from secret_test import make_key
-from transit import GOOD, Transit
-from vault_test import vault_node
-from web import curl
+from lib.node import Node, confman_bin, confman_only, make_certificate, wait_until
+from lib.seal import KEY, make_key, opened_by, seal_args, write_private
+from lib.transit import GOOD, Transit
+from lib.vault import vault_node
+from lib.web import curl
 
 JSON = ("-H", "content-type: application/json")
-KEY = "unseal"
-
-
-def write_private(path, text):
-    with open(os.open(path + ".new", os.O_CREAT | os.O_WRONLY | os.O_TRUNC, 0o600), "w",
-              encoding="ascii") as f:
-        f.write(text + "\n")
-    os.rename(path + ".new", path)
-
-
-def opened_by(client, endpoint):
-    """The seal's key, as only the transit can open it."""
-    value = subprocess.run(["/usr/bin/etcdctl", "--endpoints", endpoint, "get",
-                            "confman/seal-config", "--print-value-only"], check=True,
-                           capture_output=True, timeout=20).stdout
-    sealed = value[value.index(b"vault:v"):].rstrip(b"\n").decode()
-    plain = client.secrets.transit.decrypt_data(name=KEY, ciphertext=sealed)
-    return base64.b64decode(plain["data"]["plaintext"])
-
-
-def seal_args(url, *more):
-    return ["--seal-transit-address", url, "--seal-transit-key", KEY, *more]
 
 
 class Sealed(Node):
@@ -402,7 +380,3 @@ class AnswerTest(unittest.TestCase):
         began = time.monotonic()
         self.assertEqual(node.stop(), 0)
         self.assertLess(time.monotonic() - began, 20)    # the answer would take 30
-
-
-if __name__ == "__main__":
-    main()

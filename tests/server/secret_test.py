@@ -5,24 +5,11 @@ import subprocess
 import unittest
 import urllib.parse
 
-from node import Node, confman_bin, main, target
-from web import curl
+from lib.node import Node, confman_bin, target
+from lib.seal import make_key, sealed_node
+from lib.web import curl
 
 JSON = ("-H", "content-type: application/json")
-
-
-def make_key(folder, name="seal.key"):
-    path = os.path.join(folder, name)
-    with open(os.open(path, os.O_CREAT | os.O_WRONLY, 0o600), "wb") as f:
-        f.write(os.urandom(32))
-    return path
-
-
-def sealed_node(**more):
-    node = Node(**more)
-    node.key_file = make_key(node.folder)
-    node.args += ["--seal-key-file", node.key_file]
-    return node
 
 
 @unittest.skipIf(target() != "confman", "etcd has no secrets")
@@ -332,7 +319,3 @@ class SealTest(unittest.TestCase):
         for needle in needles:
             for form in (needle, needle.hex().encode()):
                 self.assertNotIn(form, seen)
-
-
-if __name__ == "__main__":
-    main()

@@ -1,80 +1,14 @@
 """Sinks to PostgreSQL, Redis, Kafka's mock and a webhook. tests/sink/chaos.py kills them."""
-import base64
 import json
 import os
 import shutil
 import unittest
 
-from node import Node, confman_only, free_port, main, make_certificate, wait_until
-from sink_targets import (SECONDS, MockKafka, Postgres, Receiver, Redis, Runner, ask, cli,
-                          files_with, private_file, put, status_of)
-from vault_test import vault_node
-from web import curl
-
-MARKER = "marker-7f3a9c51"
-ODD = "a:b/ü '\"\\{x},*"
-FLAG = dict(percentage=12.5, target_users=["ann", 'b"\\,}'])
-
-
-def raw_put(node, key, value):
-    ask(node, "/v3/kv/put", dict(key=base64.b64encode(key).decode(),
-                                 value=base64.b64encode(value).decode()))
-
-
-def values(target):
-    return {name[2]: value for name, (_, value) in target.content().items()}
-
-
-class SinkCase(unittest.TestCase):
-    def setUp(self):
-        self.node = self.enterContext(vault_node())
-
-    def sync(self, *more, status=0, node=None, name="one"):
-        return cli(node or self.node, "sink", "run", name, "--to", self.target.url,
-                   *self.target.options, "--until-caught-up", *more, status=status)
-
-    def arrives(self, key, value):
-        wait_until(lambda: values(self.target).get(key) == value, SECONDS, key + " arrives")
-
-    def story(self):
-        """A snapshot, changes, and a second snapshot after a compaction."""
-        node = self.node
-        wanted = {ODD: "'); --\n", "n": 1.5, "j": {"version": [None]}, "version:n": True, "e": "",
-                  "r": "${secret:secret/db#password}"}
-        cli(node, "secret", "put", "db", "password=" + MARKER)
-        raw_put(node, b"plain", MARKER.encode())
-        raw_put(node, b"confman/config/default/" + b"k" * 300, b"no config has that name")
-        raw_put(node, b"confman/config/default/raw", b"\xff\x00")
-        for key, value in wanted.items():
-            put(node, key, value)
-        ask(node, "/v1/flags/f", FLAG, "PUT")
-        self.assertNotIn("confman:", self.sync())
-        wanted.update(raw="/wA=", f=FLAG)
-        self.assertEqual(values(self.target), wanted)
-
-        if isinstance(self.target, Postgres):
-            self.target.keep_journal()
-        before = len(self.target.journal())
-        put(node, "n", 2)
-        cli(node, "config", "delete", "n")
-        put(node, "n", 3, change_log="why")
-        cli(node, "config", "delete", "e")
-        cli(node, "secret", "put", "db", "password=" + MARKER)
-        self.sync()
-        self.assertEqual([v for _, key, v in self.target.journal() if key == "n"][-2:], [2, 3])
-
-        cli(node, "config", "delete", "version:n")
-        cli(node, "compact", str(put(node, "late", 1)["revision"]))
-        self.assertTrue(status_of(node, "one")["needs_snapshot"])
-        self.assertIn("taking a snapshot", self.sync())
-        del wanted["e"], wanted["version:n"]
-        self.assertEqual(values(self.target), dict(wanted, n=3, late=1))
-        if not isinstance(self.target, Receiver):   # which cannot be asked what it has
-            self.assertEqual(len(self.target.journal()), before + 3)
-        self.assertEqual(files_with(self.target.folder, MARKER), [])
-        status = status_of(node, "one")
-        self.assertEqual([status[x] for x in ("state", "snapshots", "skipped", "lag_revisions")],
-                         ["stopped", 2, 2, 0])
+from lib.node import Node, confman_only, free_port, make_certificate, wait_until
+from lib.sink_case import FLAG, MARKER, SinkCase, raw_put, values
+from lib.sink_targets import (SECONDS, MockKafka, Postgres, Receiver, Redis, Runner, ask, cli,
+                              files_with, private_file, put, status_of)
+from lib.web import curl
 
 
 @confman_only
@@ -299,7 +233,3 @@ class RedisTest(SinkCase):
         self.arrives("a", 40)
         os.remove(folder + "/cache.yaml")
         wait_until(lambda: "stopped" in cli(node, "sink", "list", *root), SECONDS, "it stops")
-
-
-if __name__ == "__main__":
-    main()

@@ -7,7 +7,7 @@ import socket
 import subprocess
 import unittest
 
-from node import Node, confman_bin, free_port, main, target, wait_until
+from lib.node import Node, confman_bin, free_port, target, wait_until
 
 KEYS = 40
 
@@ -253,7 +253,3 @@ class SnapshotTest(unittest.TestCase):
         done = run("snapshot", "save", os.path.join(node.folder, "x"), "--endpoint", "127.0.0.1:1")
         self.assertEqual(done.returncode, 3)
         self.assertEqual(glob.glob(os.path.join(node.folder, "x*")), [])
-
-
-if __name__ == "__main__":
-    main()

@@ -1,45 +1,14 @@
 """confman import from other systems. Apollo and Nacos are mocks of their documented answers;
 tests/sink/real_peers.py reads a real Consul, and compares with Spring Cloud Config's server."""
-import os
 import subprocess
 import unittest
 import urllib.parse
 
-from consul_test import consul_node
-from node import confman_bin, confman_only, main, wait_until
-from sink_targets import SECONDS, Postgres, Redis, Web, ask, cli, put
-from web import curl
-
-REPOSITORY = {
-    "application.yml": "log.level: INFO\nonly: shared\n",
-    "application-prod.yml": "log:\n  level: WARN\n",
-    "order-service.yml": (
-        "log: {level: DEBUG}\nhosts: [a, {b: 2}]\nurl: http://${host:here}/\nnone:\nport: 1\n"
-        "cors:\n  '[/**]': all\n"
-        "---\nspring.config.activate.on-profile: dev | test\nhosts: [c, {b: 3}]\n"),
-    "order-service.properties": "port=2\n",
-    "order-service-prod.properties": (
-        "! comment\\\n  a\\ b\\:c : gr\\u00fc\\ud83d\\ude00n \\\n   und\\t\nbare\ncors[/api] x\n"),
-}
-
-
-def write_repository(folder, files, **how):
-    os.makedirs(folder, exist_ok=True)
-    for name, text in files.items():
-        with open(os.path.join(folder, name), "w", **how) as f:
-            f.write(text)
-    return folder
-
-
-def properties(url):
-    """What a Spring program sees: the first source wins."""
-    sources = curl(url, seconds=SECONDS).json["propertySources"]
-    return {k: v for source in reversed(sources) for k, v in source["source"].items()}
-
-
-def configs(node, environment="default"):
-    page = ask(node, "/v1/config?limit=1000&resolve=true&environment=" + environment)
-    return {item["key"]: item["value"] for item in page["items"]}
+from lib.consul import consul_node
+from lib.node import confman_bin, confman_only, wait_until
+from lib.sink_targets import SECONDS, Postgres, Redis, Web, ask, cli, put
+from lib.spring_repository import REPOSITORY, configs, properties, write_repository
+from lib.web import curl
 
 
 class Apollo(Web):
@@ -186,7 +155,3 @@ class SourceTest(unittest.TestCase):
         self.assertIn("secret put default/shop/key", self.bring("spring", folder))
         write_repository(folder, {"a.yml": "a: 1\n---\nspring: {profiles: '!prod'}"})
         self.assertIn("a.yml: document 2: conditions", self.bring("spring", folder, status=1))
-
-
-if __name__ == "__main__":
-    main()

@@ -1,43 +1,21 @@
 """Spring Cloud's Config, Eureka and Consul clients, unmodified; and Netflix's own server, asked the
 same as confman. `make conformance` calls it, where there is Maven and Java 17."""
-import os
 import shutil
 import subprocess
-import sys
+import unittest
 
-import eureka_differ
-from consul_clients import HERE
-from dns_test import Daemon, connects
-from eureka_clients import START_SECONDS, StoryTest
-from node import confman_bin, free_port, main, wait_until
-from web import curl
-
-FOLDER = os.path.join(HERE, "spring")
-TARGET = os.path.join(FOLDER, "target")
-# Of Netflix's server.
-SERVER = ("spring.cloud.consul.enabled=false", "eureka.client.register-with-eureka=false",
-          "eureka.client.fetch-registry=false")
-QUIET = ["--spring.main.banner-mode=off", "--logging.level.root=warn",
-         "--spring.cloud.config.import-check.enabled=false"]
+from lib.dns_client import Daemon, connects
+from lib.eureka_story import START_SECONDS, StoryTest
+from lib.node import confman_bin, free_port, wait_until
+from lib.spring_apps import SERVER, build, java
+from lib.web import curl
+from server import eureka_differ
 
 
-def build():
-    done = subprocess.run(["mvn", "-q", "-B", "compile", "dependency:build-classpath",
-                           "-Dmdep.outputFile=target/classpath"], cwd=FOLDER, text=True,
-                          stdout=subprocess.PIPE, stderr=subprocess.STDOUT, check=False)
-    if done.returncode:
-        sys.exit("Maven could not build Spring Cloud's clients:\n" + done.stdout[-3000:])
-
-
-# Programs that run for a minute: they shall start soon.
-SHORT = ("-Xmx256m", "-XX:TieredStopAtLevel=1")
-
-
-def java(program, *properties, options=SHORT):
-    with open(os.path.join(TARGET, "classpath"), encoding="utf-8") as f:
-        path = os.path.join(TARGET, "classes") + ":" + f.read()
-    return ["java", *options, "-cp", path, program, *QUIET,
-            "--server.address=127.0.0.1", *("--" + p for p in properties)]
+def setUpModule():
+    if not shutil.which("mvn") or not shutil.which("java"):
+        raise unittest.SkipTest("Spring Cloud's clients need Maven and Java")
+    build()
 
 
 class SpringTest(StoryTest):
@@ -101,11 +79,3 @@ class SpringTest(StoryTest):
         with Daemon(server, {}, lambda _: True):
             wait_until(ready, START_SECONDS, "Eureka's server answers")
             self.assertEqual(eureka_differ.main(url, self.node.url + "/eureka"), 0)
-
-
-if __name__ == "__main__":
-    if not shutil.which("mvn") or not shutil.which("java"):
-        print("spring: there is no Maven or no Java, so Spring Cloud's clients are left out")
-    else:
-        build()
-        main()

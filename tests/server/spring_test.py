@@ -1,8 +1,8 @@
 """Spring Cloud Config's endpoint. Its client runs in `make conformance` (spring.py)."""
 import json
 
-from node import ServerTest, confman_only, main
-from web import curl
+from lib.node import ServerTest, confman_only
+from lib.web import curl
 
 
 @confman_only
@@ -48,7 +48,3 @@ class SpringTest(ServerTest):
         self.ask("shop/a%20b", 400)
         self.ask("a,b,c,d,e/prod", 404)
         self.ask("shop/prod?x=1", 400)
-
-
-if __name__ == "__main__":
-    main()

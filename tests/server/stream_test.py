@@ -1,19 +1,15 @@
 """/v1/watch as server-sent events and over WebSocket; the latter by python3-websockets."""
 import asyncio
-import http.client
 import json
 import os
-import queue
 import subprocess
-import threading
 import unittest
 
 import websockets
 
-from node import ServerTest, main, target
-from web import curl
-
-SECONDS = 10
+from lib.events import SECONDS, Events
+from lib.node import ServerTest, target
+from lib.web import curl
 
 
 async def told_next(socket):
@@ -22,46 +18,6 @@ async def told_next(socket):
         told = json.loads(await socket.recv())
         if told["type"] != "ready":
             return told
-
-
-class Events:
-    """An open stream of server-sent events over HTTP/1.1, read in a thread."""
-
-    def __init__(self, port, path, headers=()):
-        self.connection = http.client.HTTPConnection("127.0.0.1", port, timeout=60)
-        self.connection.request("GET", path, headers=dict(headers, Accept="text/event-stream"))
-        self.answer = self.connection.getresponse()
-        self.queue = queue.Queue()
-        if self.answer.status == 200:
-            threading.Thread(target=self.read, daemon=True).start()
-
-    def read(self):
-        event = {}
-        try:
-            while True:
-                line = self.answer.readline()
-                if not line:
-                    break
-                line = line.decode().rstrip("\n")
-                if not line:
-                    if event and event.get("event") != "ready":
-                        self.queue.put(event)
-                    event = {}
-                elif not line.startswith(":"):
-                    name, _, value = line.partition(": ")
-                    event[name] = value
-        except (OSError, ValueError, AttributeError, http.client.HTTPException):
-            pass
-        self.queue.put(None)
-
-    def next(self):
-        return self.queue.get(timeout=SECONDS)
-
-    def close(self):
-        sock = self.connection.sock
-        if sock:
-            sock.shutdown(2)
-        self.connection.close()
 
 
 @unittest.skipIf(target() != "confman", "a door that only confman has")
@@ -223,7 +179,3 @@ class WebSocketTest(Watching):
         for path in ("/v1/config/x", "/nothing"):
             with self.assertRaises(websockets.exceptions.InvalidStatusCode):
                 await websockets.connect("ws://127.0.0.1:%d%s" % (self.node.port, path))
-
-
-if __name__ == "__main__":
-    main()

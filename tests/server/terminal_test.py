@@ -5,8 +5,8 @@ import os
 import pty
 import subprocess
 
-from node import ServerTest, confman_bin, confman_only, main, wait_until
-from web import curl
+from lib.node import ServerTest, confman_bin, confman_only, wait_until
+from lib.web import curl
 
 EVIL = "x\x1b]0;owned\x07\u009b2J\nid 7 approved"
 
@@ -83,7 +83,3 @@ class TerminalTest(ServerTest):
         line = wait_until(said, 20, "it is logged")[0]
         self.assertRegex(line, r'^time=.*due="confman/draft-due/x.level=error message=\\"the')
         self.assertNotIn("\x1b", line)
-
-
-if __name__ == "__main__":
-    main()

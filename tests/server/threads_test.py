@@ -10,12 +10,12 @@ import signal
 import socket
 import threading
 
-from conn_test import SECONDS, ConnTest, frames_of
-from etcd_api import Api, pb
-from hostile_test import (DATA, END_HEADERS, END_STREAM, GOAWAY, HEADERS, PREFACE, RST, SETTINGS,
-                          WINDOW, call_headers, frame, grpc_message, literal)
-from node import Node, confman_only, main, wait_until
-from web import curl
+from lib.connections import SECONDS, ConnTest, frames_of
+from lib.etcd_api import Api, pb
+from lib.http2 import (DATA, END_HEADERS, END_STREAM, GOAWAY, HEADERS, PREFACE, RST, SETTINGS,
+                       WINDOW, call_headers, frame, grpc_message, literal)
+from lib.node import Node, confman_only, wait_until
+from lib.web import curl
 
 WIDE = (1 << 30).to_bytes(4, "big")
 OPENING = PREFACE + frame(SETTINGS, 0, 0, b"\x00\x04" + WIDE) + frame(WINDOW, 0, 0, WIDE)
@@ -256,7 +256,3 @@ class ThreadsTest(ConnTest):
             node.process.send_signal(signal.SIGTERM)
             self.assertIn(GOAWAY, (kind for kind, _ in frames_of(sockets[0])))
             self.assertEqual(node.stop(), 0)
-
-
-if __name__ == "__main__":
-    main()

@@ -7,8 +7,8 @@ import tempfile
 import unittest
 import urllib.parse
 
-from node import Node, ServerTest, confman_bin, confman_only, main, wait_until
-from web import curl
+from lib.node import Node, ServerTest, confman_bin, confman_only, wait_until
+from lib.web import curl
 
 
 def kinds(events):
@@ -117,7 +117,3 @@ class ClusterLinesTest(unittest.TestCase):
             self.run_cli("snapshot", "restore", backup, "--data-dir", other.data)
             other.start()
             wait_until(settled(other, "cluster restored", "member added"), 10, "a line for it")
-
-
-if __name__ == "__main__":
-    main()

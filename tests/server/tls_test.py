@@ -14,8 +14,8 @@ from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 
-from node import Node, ServerTest, confman_bin, confman_only, main, target, wait_until
-from web import curl
+from lib.node import Node, ServerTest, confman_bin, confman_only, target, wait_until
+from lib.web import curl
 
 
 class TlsTest(ServerTest):
@@ -242,7 +242,3 @@ class TrustTest(unittest.TestCase):
         wait_until(lambda: not self.visit("client")[0], 10, "the list was read again")
         self.context = context
         self.assertFalse(self.visit("client", session)[0])
-
-
-if __name__ == "__main__":
-    main()

@@ -3,9 +3,8 @@ import gzip
 import http.client
 import os
 import re
-import unittest
 
-from node import ROOT, ServerTest, confman_only, main
+from lib.node import ROOT, ServerTest, confman_only
 
 WEB = os.path.join(ROOT, "web")
 
@@ -77,7 +76,3 @@ class Files(ServerTest):
                 text = f.read().replace("http://www.w3.org/2000/svg", "")
             for mark in ("http://", "https://", "innerHTML", "eval("):
                 self.assertNotIn(mark, text, name)
-
-
-if __name__ == "__main__":
-    main()

@@ -16,9 +16,9 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec, ed25519, padding
 from cryptography.hazmat.primitives.ciphers.aead import AESGCM, ChaCha20Poly1305
 
-from issuer import Issuer
-from node import confman_bin, confman_only, main, make_certificate, wait_until
-from vault_servers import Client, Confman
+from lib.issuer import Issuer
+from lib.node import confman_bin, confman_only, make_certificate, wait_until
+from lib.vault_servers import Client, Confman
 
 SELF = "auth/token/lookup-self"
 
@@ -404,7 +404,3 @@ class ImportTest(Case):
             self.assertEqual(target.read(path), self.root.read(path))
         imported = target.login("approle/login", **target.approle("root"))
         self.assertEqual(imported.read(SELF)["policies"], ["default"])
-
-
-if __name__ == "__main__":
-    main()

@@ -13,8 +13,8 @@ import time
 import unittest
 from concurrent.futures import ThreadPoolExecutor
 
-from node import confman_bin, free_port, main, wait_until
-from vault_servers import VAULT, Client, Confman, Vault
+from lib.node import confman_bin, free_port, wait_until
+from lib.vault_servers import VAULT, Client, Confman, Vault
 
 HERE = os.path.dirname(os.path.abspath(__file__))
 SECONDS = 120
@@ -328,7 +328,3 @@ class ImportTest(Case):
         self.assertEqual(ours.read("team/old/a%20b"), dict(k="v"))
         self.assertEqual(ours.write("transit/decrypt/moves", ciphertext=sealed),
                          dict(plaintext=b64("m")))
-
-
-if __name__ == "__main__":
-    main()

@@ -10,13 +10,14 @@ import sys
 import unittest
 from unittest import mock
 
-from node import ROOT
+from lib.node import ROOT
 
 SOURCE = os.environ.get("HVAC_SOURCE", os.path.join(ROOT, "build", "clients", "hvac-2.4.0"))
 sys.path[:0] = [SOURCE, os.path.join(SOURCE, "needs")]
 
 import hvac
-from vault_servers import Confman
+
+from lib.vault_servers import Confman
 
 SUITES = (("api/secrets_engines", "test_kv_v[12].py"), ("api/secrets_engines", "test_transit.py"),
           ("api/auth_methods", "test_approle.py"), ("api/auth_methods", "test_token.py"),

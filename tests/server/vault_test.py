@@ -8,20 +8,9 @@ import unittest
 import hvac
 import hvac.exceptions
 
-from node import Node, confman_only, free_port, main, wait_until
-from secret_test import make_key
-from web import curl
-
-
-def vault_node(seal=True, **more):
-    node = Node(**more)
-    node.vault_port = free_port()
-    node.vault = "http://127.0.0.1:%d" % node.vault_port
-    node.args += ["--vault-listen", "127.0.0.1:%d" % node.vault_port]
-    if seal:
-        node.key_file = make_key(node.folder)
-        node.args += ["--seal-key-file", node.key_file]
-    return node
+from lib.node import confman_only, wait_until
+from lib.vault import vault_node
+from lib.web import curl
 
 
 @confman_only
@@ -624,7 +613,3 @@ class AuditTest(unittest.TestCase):
         self.assertEqual(told()["transit_decrypt"]["key"], "t")
         with open(log, encoding="utf-8") as f:
             self.assertNotIn("eA==", f.read())
-
-
-if __name__ == "__main__":
-    main()

@@ -14,15 +14,15 @@ import sys
 import threading
 import time
 
-sys.path[1:1] = [os.path.join(sys.path[0], "..", folder) for folder in ("server", "cluster")]
-import failover_postgres
-from cluster import Cluster
-from consul_test import consul_node
-from node import wait_until
-from regions import Federation
-from sink_targets import (SECONDS, Kafka, Postgres, Receiver, Redis, Runner, Server, ask, cli,
-                          files_with, private_file, put, status_of)
-from vault_test import vault_node
+from lib.cluster import Cluster
+from lib.consul import consul_node
+from lib.node import wait_until
+from lib.regions import Federation
+from lib.sink_targets import (SECONDS, Kafka, Postgres, Receiver, Redis, Runner, Server, ask, cli,
+                              files_with, private_file, put, status_of)
+from lib.vault import vault_node
+
+from server import failover_postgres
 
 MARKER = "marker-0b6e41d9"
 KEYS = ["app/k%d" % i for i in range(100)]

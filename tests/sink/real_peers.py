@@ -5,15 +5,14 @@ import sys
 import unittest
 import urllib.request
 
-sys.path.insert(1, os.path.join(sys.path[0], "../server"))
 import hvac
 
-import sink_test
-from node import Node, free_port, main, wait_until
-from sink_targets import (PEERS, SECONDS, Kafka, Postgres, Receiver, Redis, Server, ask, cli,
-                          files_with, private_file, put)
-from sources_test import REPOSITORY, configs, properties, write_repository
-from web import curl
+from lib.node import Node, free_port, wait_until
+from lib.sink_case import SinkCase, values
+from lib.sink_targets import (PEERS, SECONDS, Kafka, Postgres, Receiver, Redis, Server, ask, cli,
+                              files_with, private_file, put)
+from lib.spring_repository import REPOSITORY, configs, properties, write_repository
+from lib.web import curl
 
 sys.path.append(PEERS + "/webhooks")
 from standardwebhooks import Webhook
@@ -110,7 +109,7 @@ class Verified(Receiver):
         return Webhook(self.secret).verify(body, dict(headers))
 
 
-class SinkTest(sink_test.SinkCase):
+class SinkTest(SinkCase):
     def test_kafka(self):
         self.target = self.enterContext(Kafka())
         self.story()
@@ -135,8 +134,4 @@ class SinkTest(sink_test.SinkCase):
         ask(self.node, "/v1/txn", dict(changes=[dict(key=k, value=1) for k in "ab"]))
         self.assertIn("hash tag", self.sync(status=1))
         self.sync("--set", "key_prefix={c}")
-        self.assertEqual(sink_test.values(owner), dict(a=1, b=1))
-
-
-if __name__ == "__main__":
-    main()
+        self.assertEqual(values(owner), dict(a=1, b=1))

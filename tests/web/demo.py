@@ -1,7 +1,6 @@
-#!/usr/bin/python3
 """A server with the data of a small shop, to try the page on. Ctrl+C stops it and deletes the data.
 
-    tests/web/demo.py [PORT]
+    tests/py tests/web/demo.py [PORT]
 
 It listens on 127.0.0.1. The users root, developer and reviewer have the password "demo". With
 libfaketime installed, its history reaches three days back.
@@ -22,8 +21,7 @@ from unittest import mock
 
 import websockets
 
-sys.path.insert(0, os.path.join(os.path.dirname(os.path.abspath(__file__)), "..", "server"))
-from node import Node  # noqa: E402
+from lib.node import Node
 
 PASSWORD = "demo"
 RETRY = {"attempts": 5, "backoff": "double", "timeout_ms": 2500}

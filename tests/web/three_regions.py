@@ -1,7 +1,7 @@
 """Three regions that have had two conflicts and a forced move of a home, for regions_test.js."""
 import contextlib
 
-from regions import Federation
+from lib.regions import Federation
 
 
 @contextlib.contextmanager

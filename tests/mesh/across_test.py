@@ -6,10 +6,10 @@ import shutil
 import subprocess
 import tempfile
 
-from stage import PLAIN, Mesh, get
-from mesh_kit import Api
-from node import make_certificate
-from regions import Federation, request
+from lib.mesh_kit import Api
+from lib.node import make_certificate
+from lib.regions import Federation, request
+from mesh.stage import PLAIN, Mesh, get
 
 
 def subject(sidecar, *what):

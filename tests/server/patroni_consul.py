@@ -3,15 +3,12 @@
 Its own class for Consul does what two PostgreSQL servers have it do, without PostgreSQL: one leads,
 the other hears when it goes, and follows it.
 """
-import sys
 import threading
 import time
 
-sys.path.remove(sys.path[0])    # this file has the name of the package
-from patroni.dcs.consul import Consul   # noqa: E402
+from patroni.dcs.consul import Consul
 
-sys.path.insert(0, __file__.rpartition("/")[0])
-from consul_test import consul_node     # noqa: E402
+from lib.consul import consul_node
 
 SECONDS = 20
 

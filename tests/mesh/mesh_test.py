@@ -1,8 +1,6 @@
 """The mesh with the real Envoy and with gRPC in Python, Go and Node.js, on three members with TLS
 and authentication. Each story prints what it measured.
 
-    run.py [CLASS[.test_NAME]]...
-
 MESH_PEERS: where peers.sh installs them (build/mesh-peers). MESH_TTL: the seconds that certificates
 last in test_short_certificates (20), which runs ten times as long. Clocks needs libfaketime.
 """
@@ -18,13 +16,11 @@ import socket
 import subprocess
 import time
 
-from stage import APP, HERE, PEERS, RPC, SUBSETS, Mesh, get, megabytes, metric
-from across import Regions
-from client_test import Driver
-from cluster import free_port
-from node import ROOT, main
+from lib.cluster import free_port
+from lib.libconfman import Driver
+from lib.node import ROOT
+from mesh.stage import APP, PEERS, RPC, SUBSETS, Mesh, get, megabytes, metric
 
-__all__ = ["Regions"]
 
 
 class Stories(Mesh):
@@ -452,8 +448,3 @@ class Library(Mesh):
         self.assertIn(" 0 failed", calls.result())
         self.until(lambda: picks() == {f"CONFMAN_OK 127.0.0.1:{port}"})
         d.close()       # fails if a sanitizer has spoken
-
-
-if __name__ == "__main__":
-    subprocess.run([HERE / "peers.sh", PEERS], check=True)
-    main()

@@ -1,0 +1,1 @@
+"""Code that tests share. A test imports from here, never from another test."""

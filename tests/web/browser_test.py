@@ -1,0 +1,56 @@
+"""The web UI in Chromium: runs the tests of page_test.js against servers of its own.
+
+PICTURES names a folder for screenshots. PAGE_TESTS selects tests by the starts of their names.
+"""
+import json
+import os
+import subprocess
+from contextlib import ExitStack, closing
+
+import pytest
+
+from lib import oidc
+from lib.cluster import Cluster
+from lib.issuer import Issuer
+from lib.node import Node
+from lib.npm import install
+from web.demo import shop
+from web.three_regions import three_regions
+
+HERE = os.path.dirname(os.path.abspath(__file__))
+SELECTED = os.environ.get("PAGE_TESTS", "").split()
+
+
+def wanted(*names):
+    return not SELECTED or any(x.startswith(name) or name.startswith(x)
+                               for x in SELECTED for name in names)
+
+
+def audited():
+    node = Node()
+    node.args += ["--audit-log", os.path.join(node.folder, "audit")]
+    return node
+
+
+@pytest.mark.timeout(1800)
+def test_web_ui():
+    install(HERE, "Playwright and axe")
+    environment = dict(os.environ)
+    if environment.get("PICTURES"):
+        environment["PICTURES"] = os.path.abspath(environment["PICTURES"])
+    issuer = Issuer()
+    issuer.claims = {"sub": "ann", "groups": ["g-dev"]}
+    with ExitStack() as servers:
+        environment["PAGE"] = servers.enter_context(audited()).url
+        if wanted("signing_in"):
+            environment["PAGE_OIDC"] = servers.enter_context(closing(oidc.start(issuer))).url
+        if wanted("job_", "views_"):
+            environment["PAGE_SHOP"] = servers.enter_context(shop()).url
+        if wanted("regions_"):
+            environment["PAGE_REGIONS"] = servers.enter_context(three_regions())
+        if wanted("a_frozen_member", "services_through_a_cut"):
+            environment["PAGE_MEMBERS"] = json.dumps([
+                {"url": m.url, "pid": m.process.pid}
+                for m in servers.enter_context(Cluster(3)).members.values()])
+        done = subprocess.run(["node", "page_test.js", *SELECTED], cwd=HERE, env=environment)
+    assert done.returncode == 0
