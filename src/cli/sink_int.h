@@ -5,7 +5,7 @@
 #include "io/sink/sink.h"
 #include "link/sink/sink.h"
 
-enum { POSITION_MAX = 128, PASSWORD_MAX = 1024 };
+enum { POSITION_MAX = 128, CLUSTER_TEXT_MAX = 18, PASSWORD_MAX = 1024 };
 
 /* ---- the target ---- */
 
@@ -26,12 +26,14 @@ struct target {
     struct arena arena, scratch; /* until it is closed; of one operation */
     struct sink_fault fault;
     void *connection;
-    char position[POSITION_MAX]; /* as the target has it; "": none */
-    bool forgets;                /* it keeps no position, so the server's status key does */
-    bool definitions;            /* PostgreSQL: feature_flags has that column */
-    int64_t asked_ms;            /* Redis: when the sentinels were last asked */
-    struct sink_batch batch;     /* for write and refresh */
-    struct sink_set content;     /* list fills it in */
+    char position[POSITION_MAX];    /* as the target has it; "": none */
+    bool forgets;                   /* it keeps no position, so the server's status key does */
+    char cluster[CLUSTER_TEXT_MAX]; /* how the positions of this cluster begin */
+    bool may_have_gaps;      /* set by open: data can be missing although the position is there */
+    bool definitions;        /* PostgreSQL: feature_flags has that column */
+    int64_t asked_ms;        /* Redis: when the sentinels were last asked */
+    struct sink_batch batch; /* for write and refresh */
+    struct sink_set content; /* list fills it in */
 };
 
 /* They block, and run on a thread of their own. After a failure only close is called. */
@@ -51,6 +53,8 @@ extern const struct target_ops postgres_target, redis_target, kafka_target, webh
 
 void position_set(char position[POSITION_MAX], struct span text);
 bool target_moved(struct target *t); /* false: says that its position is not the expected one */
+/* False, with the fault set, if another cluster wrote the position and overwrite is off. */
+bool target_may_use(struct target *t, const char *position);
 /* For imports, too. */
 struct redis *redis_open_url(const struct sink_url *url, const char *password, const char *ca_file,
                              int64_t timeout_s, struct alloc *alloc, struct sink_fault *fault);
@@ -72,6 +76,7 @@ struct session {
     struct client *client;
     struct arena arena; /* of one call */
     uint64_t cluster;
+    int64_t revision; /* of the cluster, at the last transaction */
     int64_t lease, renewed_ms;
     bool holds; /* the runner key is on that lease */
     struct sink_report report;

@@ -2,7 +2,10 @@
  * The broker fences earlier runners, which takes the place of comparing positions. */
 #include "cli/sink_int.h"
 
-enum { TAIL_OFFSETS = 1000 };
+enum {
+    TAIL_OFFSETS = 1000,
+    YOUNG_OFFSETS = 100000, /* a topic with more is too costly to read at each connection */
+};
 
 struct search {
     struct target *target;
@@ -20,6 +23,21 @@ static void take_position(void *context, struct span key, struct span value)
         s->foreign = !span_is(span_from(key, prefix.len), s->target->name);
     }
     s->reached = s->reached || span_equal(value, s->barrier);
+}
+
+static bool may_use_topic(struct target *t, const struct search *s)
+{
+    return !s->foreign || t->settings->overwrite ||
+           sink_fail(&t->fault, true, "the topic belongs to another sink; overwrite takes it over");
+}
+
+/* Starting transactions fences the topic's owner, so a sink that will be refused must find that
+ * out first. The position that is read here may be old. */
+static bool check_owner(struct target *t)
+{
+    struct search s = { .target = t };
+    return kafka_read(t->connection, KAFKA_POSITION, TAIL_OFFSETS, take_position, &s) &&
+           may_use_topic(t, &s) && target_may_use(t, t->position);
 }
 
 /* A broker may show an end of the partition that lies before the last commit. So we commit a
@@ -42,8 +60,7 @@ static bool read_position(struct target *t)
     }
     if (!t->position[0] && !kafka_read(k, KAFKA_POSITION, 0, take_position, &s))
         return false;
-    return !s.foreign || t->settings->overwrite ||
-           sink_fail(&t->fault, true, "the topic belongs to another sink; overwrite takes it over");
+    return may_use_topic(t, &s);
 }
 
 static bool open_kafka(struct target *t)
@@ -58,8 +75,15 @@ static bool open_kafka(struct target *t)
         .partitions = s->partitions,
         .timeout_s = s->timeout_s,
     };
+    int64_t first = 0, end = 0;
     t->connection = kafka_open(&o, &t->heap, &t->fault);
-    return t->connection && read_position(t);
+    if (!t->connection || !check_owner(t) || !kafka_fence(t->connection) || !read_position(t))
+        return false;
+    if (t->position[0] && !kafka_offsets(t->connection, &first, &end))
+        return false;
+    /* The topic may have been deleted and created again. What retention removes is not a gap. */
+    t->may_have_gaps = first == 0 && end <= YOUNG_OFFSETS;
+    return true;
 }
 
 static bool write_kafka(struct target *t)

@@ -128,6 +128,7 @@ static bool open_postgres(struct target *t)
     if (!try_tables(t))
         return t->fault.refused &&
                sink_fail(&t->fault, true, "the tables cannot hold the data: %s", t->fault.why);
+    t->may_have_gaps = true; /* a table may have been dropped or truncated */
     /* The update waits for a predecessor's transaction that is still committing. */
     return read_position(t,
                          "INSERT INTO confman_sink (name, position) VALUES ($1::text, '') "
@@ -161,7 +162,7 @@ static void take_row(void *context, const struct span *columns, size_t n)
 
 static bool list_postgres(struct target *t)
 {
-#define TAG "version, (extract(epoch FROM updated_at) * 1000)::bigint"
+#define TAG "version, (extract(epoch FROM updated_at::timestamptz) * 1000)::bigint"
     struct postgres_query q = { .sql = "SELECT false, environment, key, " TAG
                                        " FROM configurations UNION ALL "
                                        "SELECT true, environment, flag_name, " TAG
@@ -171,10 +172,14 @@ static bool list_postgres(struct target *t)
     return postgres_run(t->connection, &q);
 }
 
+/* The casts fail if a table was dropped. */
 static bool check_postgres(struct target *t)
 {
     char now[POSITION_MAX] = "";
-    return read_position(t, "SELECT position FROM confman_sink WHERE name = $1::text", now) &&
+    return read_position(t,
+                         "SELECT position, 'configurations'::regclass, 'feature_flags'::regclass "
+                         "FROM confman_sink WHERE name = $1::text",
+                         now) &&
            (strcmp(now, t->position) == 0 || target_moved(t));
 }
 

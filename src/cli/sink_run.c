@@ -7,6 +7,9 @@
  * lists what the target has, writes what differs, and deletes the rest. Meanwhile the cursor is
  * "snapshot-RANDOM", so a snapshot that was interrupted is taken again, and repeats nothing.
  *
+ * A position shows that the sink owns the data of that cluster and scope at the target. Without
+ * one, a snapshot needs "overwrite", or evidence that the target holds only copies of this cluster.
+ *
  * The target is called on a second thread, so that the lease is renewed while it blocks. */
 #include <inttypes.h>
 #include <unistd.h>
@@ -27,13 +30,19 @@ enum {
     YIELD_MS = 60000, /* of failing, before another runner gets its chance */
     STOP_MS = 3000,   /* for the target to finish, after a signal */
     LARGE_BATCH_PAGES = 8,
-    CLUSTER_DIGITS = 16,
     /* Outcomes of a step, besides exit statuses and SESSION_COMPACTED: */
     TARGET_FAILED = SESSION_COMPACTED + 1,
     CAUGHT_UP,
 };
 
-enum stage { CLOSED, SNAPSHOT_BEGINS, SNAPSHOT_COPIES, SNAPSHOT_DELETES, FOLLOWS };
+enum stage { CLOSED, SEEKS_GAPS, SNAPSHOT_BEGINS, SNAPSHOT_COPIES, SNAPSHOT_DELETES, FOLLOWS };
+
+/* Who wrote a position, from the least to the most closely related. */
+enum origin { NO_POSITION, OTHER_CLUSTER, OTHER_SCOPE, THIS_SINK };
+
+/* Takes the place of the position in the status while the target belongs to an earlier cluster
+ * that had the same ID. */
+#define POSITION_DISOWNED "disowned"
 
 struct runner {
     struct job job;
@@ -68,6 +77,14 @@ bool target_moved(struct target *t)
 {
     return sink_fail(&t->fault, false,
                      "the target's position has changed: it lost writes, or another runner wrote");
+}
+
+bool target_may_use(struct target *t, const char *position)
+{
+    return !position[0] || span_starts(span_text(position), span_text(t->cluster)) ||
+           t->settings->overwrite ||
+           sink_fail(&t->fault, true,
+                     "the target is filled by another cluster; overwrite takes it over");
 }
 
 static int read_ahead(struct runner *r)
@@ -167,7 +184,23 @@ static void position_begin(const struct runner *r, struct buf *out)
     for (size_t i = 0; i < s->n_environments; i++)
         scope += crc32c(2, s->environments[i], strlen(s->environments[i]));
     buf_open(out, &cli_heap);
-    buf_format(out, "%016" PRIx64 ":%08" PRIx32 ":", r->session.cluster, scope);
+    buf_format(out, "%s%08" PRIx32 ":", r->target.cluster, scope);
+}
+
+/* The cursor's revision is 0 if the position has no cursor into this cluster's history. */
+static enum origin position_read(const struct runner *r, const char *text,
+                                 struct feed_cursor *cursor)
+{
+    struct span position = span_text(text);
+    struct buf ours;
+    position_begin(r, &ours);
+    enum origin origin = position.len ? OTHER_CLUSTER : NO_POSITION;
+    if (position.len >= ours.len && span_starts(position, span_text(r->target.cluster)))
+        origin = span_starts(position, buf_all(&ours)) ? THIS_SINK : OTHER_SCOPE;
+    if (origin < OTHER_SCOPE || !feed_cursor_read(span_from(position, ours.len), cursor))
+        *cursor = (struct feed_cursor){ 0 };
+    buf_close(&ours);
+    return origin;
 }
 
 static void set_state(struct runner *r, const char *state, const char *error)
@@ -256,37 +289,55 @@ static int refuse(struct runner *r, const char *why)
     return TARGET_FAILED;
 }
 
+/* A cluster that is created again with the same members has the same ID. It is recognized because
+ * it has no record of the sink and has not reached the position's revision. The result is kept in
+ * the status, because the new cluster reaches that revision in time. */
+static bool is_from_earlier_cluster(struct runner *r)
+{
+    char *recorded = r->session.report.position;
+    if (!recorded[0] && r->cursor.revision > r->session.revision)
+        position_set(recorded, SPAN(POSITION_DISOWNED));
+    return r->target.position[0] && strcmp(recorded, POSITION_DISOWNED) == 0;
+}
+
 static int open_target(struct runner *r)
 {
     struct target *t = &r->target;
     const struct sink_settings *s = t->settings;
     const char *file = s->secret_file ? s->secret_file : s->password_file;
     char why[CIPHER_WHY_MAX];
-    struct buf ours;
     if (file && cipher_text_file(file, t->password, sizeof(t->password), why) != ERR_OK)
         return refuse(r, why);
     t->position[0] = 0;
+    snprintf(t->cluster, sizeof(t->cluster), "%016" PRIx64 ":", r->session.cluster);
     if (perform(r, r->ops->open) != EXIT_DONE)
         return TARGET_FAILED;
     if (t->forgets)
         memcpy(t->position, r->session.report.position, POSITION_MAX);
-    struct span position = span_text(t->position);
-    position_begin(r, &ours);
-    bool foreign = position.len && !span_starts(position, span_of(ours.data, CLUSTER_DIGITS));
-    bool follows = !r->resync && span_starts(position, buf_all(&ours)) &&
-                   feed_cursor_read(span_from(position, ours.len), &r->cursor);
-    buf_close(&ours);
-    if (foreign && !s->overwrite && !t->forgets)
-        return refuse(r, "the target is filled by another cluster; overwrite takes it over");
-    if (follows)
+    enum origin origin = position_read(r, t->position, &r->cursor);
+    if (!(t->forgets && r->resync) && !target_may_use(t, t->position))
+        return TARGET_FAILED;
+    if (!s->overwrite && !t->forgets && is_from_earlier_cluster(r))
+        return refuse(r, "the target is filled by another cluster that had the same ID; "
+                         "overwrite takes it over");
+    r->stage = SNAPSHOT_BEGINS;
+    if (origin == THIS_SINK && r->cursor.revision && !r->resync) {
         note_position(r, true);
-    r->stage = follows ? FOLLOWS : SNAPSHOT_BEGINS;
+        r->stage = t->may_have_gaps ? SEEKS_GAPS : FOLLOWS;
+    }
     r->refresh_ms = 0;
     buf_reset(&r->from);
     return EXIT_DONE;
 }
 
 /* ---- a snapshot ---- */
+
+/* Without a TTL there is one refresh for each connection, which removes an earlier TTL. */
+static int64_t next_refresh_ms(const struct runner *r)
+{
+    int64_t ttl_s = r->target.settings->ttl_s;
+    return ttl_s ? loop_lasting_ms() + ttl_s * 1000 / 3 : INT64_MAX;
+}
 
 static struct feed_change deletion_of(const struct runner *r, const struct sink_entry *e)
 {
@@ -310,25 +361,6 @@ static struct sink_entry *next_covered(const struct runner *r, struct sink_entry
     return e;
 }
 
-/* The write that follows the listing fails if another runner has written in between. */
-static int begin_snapshot(struct runner *r)
-{
-    struct target *t = &r->target;
-    forget_content(r);
-    if (perform(r, r->ops->list) != EXIT_DONE)
-        return TARGET_FAILED;
-    bool filled = next_covered(r, t->content.first) != NULL;
-    if (filled && !t->position[0] && !r->session.report.position[0] && !t->settings->overwrite)
-        return refuse(r, "the target has configs or flags that this sink did not write; "
-                         "overwrite replaces them, and confman import reads them");
-    r->cursor = (struct feed_cursor){ 0 };
-    r->refresh_ms = filled ? 0 : loop_lasting_ms() + t->settings->ttl_s * 1000 / 3;
-    r->has_ahead = false;
-    r->stage = SNAPSHOT_COPIES;
-    buf_reset(&r->from);
-    return write_batch(r, PHASE_SNAPSHOT_BEGIN, NULL, 0);
-}
-
 static int snapshot_page(struct runner *r, struct feed_page *page)
 {
     struct span from = buf_all(&r->from);
@@ -341,14 +373,141 @@ static int snapshot_page(struct runner *r, struct feed_page *page)
     return status;
 }
 
+static bool is_copy(const struct sink_entry *e, const struct feed_change *c)
+{
+    return e && e->present && e->version == c->version && e->updated_ms == c->updated_ms;
+}
+
+/* Compares the listed content with the cluster at the cursor; revision 0 becomes the newest. Marks
+ * the entries that are copies, and sets gaps if the target lacks a config or flag. */
+static int compare(struct runner *r, bool *gaps)
+{
+    const struct sink_set *content = &r->target.content;
+    struct feed_page page = { .more = true };
+    int64_t unfinished = r->cursor.part ? r->cursor.revision : 0;
+    *gaps = false;
+    buf_reset(&r->from);
+    while (page.more && (content->first || !*gaps)) {
+        tick(r, 0);
+        int status = r->stop_ms ? EXIT_UNREACHABLE : snapshot_page(r, &page);
+        if (status != EXIT_DONE)
+            return status;
+        if (!r->cursor.revision)
+            r->cursor = page.cursor;
+        for (size_t i = 0; i < page.n; i++) {
+            const struct feed_change *c = &page.changes[i];
+            struct sink_entry *e = sink_set_find(content, c);
+            if (is_copy(e, c))
+                e->verified = true;
+            *gaps = *gaps || ((!e || !e->present) && c->revision != unfinished);
+        }
+    }
+    buf_reset(&r->from);
+    return EXIT_DONE;
+}
+
+static const struct sink_entry *first_unverified(const struct runner *r)
+{
+    struct sink_entry *e = next_covered(r, r->target.content.first);
+    while (e && e->verified)
+        e = next_covered(r, e->next);
+    return e;
+}
+
+/* Refuses a snapshot that would replace or delete data of another writer. After a change of scope,
+ * or the loss of the target's position, the sink's own data is recognized by its content: it is
+ * what the cluster had at the last position, or has now. */
+static int check_ownership(struct runner *r)
+{
+    struct target *t = &r->target;
+    const char *last = t->position[0] ? t->position : r->session.report.position;
+    enum origin origin = position_read(r, last, &r->cursor);
+    if (t->settings->overwrite || (origin == THIS_SINK && t->position[0]))
+        return EXIT_DONE;
+    const struct feed_cursor cursors[] = { r->cursor, { 0 } };
+    for (size_t i = !r->cursor.revision; i < 2; i++) {
+        bool gaps;
+        r->cursor = cursors[i];
+        int status = origin >= OTHER_SCOPE && first_unverified(r) ? compare(r, &gaps) : EXIT_DONE;
+        if (status != EXIT_DONE && status != SESSION_COMPACTED)
+            return status;
+    }
+    const struct sink_entry *e = first_unverified(r);
+    if (!e)
+        return EXIT_DONE;
+    sink_fail(&t->fault, true,
+              "the target has configs or flags that this sink did not write, such as %.256s in "
+              "environment %.50s; overwrite replaces them, and confman import reads them",
+              arena_text(&r->arena, e->key), arena_text(&r->arena, e->environment));
+    return TARGET_FAILED;
+}
+
+static int list_target(struct runner *r)
+{
+    forget_content(r);
+    return perform(r, r->ops->list);
+}
+
+/* Starts to copy the state at the cursor; revision 0 is the newest. This write fails if another
+ * runner has written since the listing. */
+static int start_copying(struct runner *r)
+{
+    r->refresh_ms = next_covered(r, r->target.content.first) ? 0 : next_refresh_ms(r);
+    r->has_ahead = false;
+    r->stage = SNAPSHOT_COPIES;
+    buf_reset(&r->from);
+    return write_batch(r, PHASE_SNAPSHOT_BEGIN, NULL, 0);
+}
+
+/* A table or topic can be lost while the position survives. The snapshot that repairs it is taken
+ * at the cursor, so that the changes after it still arrive one by one. */
+static int seek_gaps(struct runner *r)
+{
+    bool gaps = false;
+    int status = list_target(r);
+    if (status == EXIT_DONE)
+        status = compare(r, &gaps);
+    if (status != EXIT_DONE)
+        return status;
+    if (!gaps) {
+        forget_content(r);
+        r->stage = FOLLOWS;
+        return EXIT_DONE;
+    }
+    puts("the target has lost configs or flags; taking a snapshot");
+    r->cursor.part = 0;
+    return start_copying(r);
+}
+
+/* A receiver that keeps no position may hold the data of another cluster, and an empty snapshot
+ * would tell it to delete all of that. So a new sink with nothing to send starts with changes. */
+static int begin_snapshot(struct runner *r)
+{
+    struct target *t = &r->target;
+    bool wanted = !t->forgets || t->position[0] || t->settings->overwrite || r->resync;
+    int status = list_target(r);
+    if (status == EXIT_DONE)
+        status = check_ownership(r);
+    r->cursor = (struct feed_cursor){ 0 };
+    if (status == EXIT_DONE && !wanted)
+        status = compare(r, &wanted);
+    if (status != EXIT_DONE)
+        return status;
+    if (wanted)
+        return start_copying(r);
+    r->stage = FOLLOWS;
+    return write_batch(r, PHASE_CHANGES, NULL, 0);
+}
+
 static int copy_page(struct runner *r)
 {
     struct feed_page page;
     size_t n = 0;
+    bool first = !r->from.len;
     int status = snapshot_page(r, &page);
     if (status != EXIT_DONE)
         return status;
-    if (!r->cursor.revision) {
+    if (first) {
         r->cursor = page.cursor;
         note_position(r, true);
         if (!r->failing_ms)
@@ -358,8 +517,7 @@ static int copy_page(struct runner *r)
     for (size_t i = 0; i < page.n; i++) {
         const struct feed_change *c = &page.changes[i];
         struct sink_entry *e = sink_set_find(&r->target.content, c);
-        if (r->resync || !e || !e->present || e->version != c->version ||
-            e->updated_ms != c->updated_ms)
+        if (r->resync || !is_copy(e, c))
             page.changes[n++] = *c;
         if (e)
             e->present = false; /* what is still present at the end is deleted */
@@ -398,7 +556,7 @@ static int delete_orphans(struct runner *r)
 
 static bool refresh_due(const struct runner *r)
 {
-    return r->ops->refresh && r->target.settings->ttl_s && !r->cursor.part &&
+    return r->ops->refresh && !r->cursor.part &&
            (r->from.len || loop_lasting_ms() >= r->refresh_ms);
 }
 
@@ -411,7 +569,7 @@ static int refresh_page(struct runner *r)
     if (status != EXIT_DONE)
         return status;
     if (first)
-        r->refresh_ms = loop_lasting_ms() + r->target.settings->ttl_s * 1000 / 3;
+        r->refresh_ms = next_refresh_ms(r);
     r->target.batch = (struct sink_batch){ .changes = page.changes, .n = page.n };
     return page.n ? perform(r, r->ops->refresh) : EXIT_DONE;
 }
@@ -484,8 +642,8 @@ static int acquire(struct runner *r)
 
 static int step(struct runner *r)
 {
-    static int (*const stages[])(struct runner *) = { open_target, begin_snapshot, copy_page,
-                                                      delete_orphans, follow };
+    static int (*const stages[])(struct runner *) = { open_target, seek_gaps,      begin_snapshot,
+                                                      copy_page,   delete_orphans, follow };
     loop_turn(r->loop, no_turn, r, 0);
     int status = session_renew(&r->session);
     if (status == EXIT_DONE)

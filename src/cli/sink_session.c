@@ -1,5 +1,7 @@
 /* A sink's side of the server: its lease, its status key, and the pages that it reads. */
+#include <inttypes.h>
 #include <unistd.h>
+#include "base/crc.h"
 #include "cli/sink_int.h"
 #include "io/fetch/fetch.h"
 #include "io/loop/loop.h"
@@ -94,6 +96,7 @@ static int if_lease(struct session *s, int64_t lease, struct pb_request_op *op,
     if (pb_txn_response_decode(answer, &s->arena, out) != ERR_OK || !out->header)
         return malformed();
     s->cluster = out->header->cluster_id;
+    s->revision = out->header->revision;
     return EXIT_DONE;
 }
 
@@ -111,16 +114,29 @@ static int grant(struct session *s)
     return call(s, "/etcdserverpb.Lease/LeaseGrant", &request, &answer);
 }
 
-/* A report about another target says nothing about this one. */
+/* Tells apart webhooks on one host. Their path and query may hold a token, so only a checksum of
+ * them is stored. */
+static const char *path_checksum(struct session *s)
+{
+    const struct sink_url *url = &s->settings->url;
+    if (s->settings->type != SINK_WEBHOOK)
+        return "";
+    const char *path = arena_format(&s->arena, "%s?%s", url->path, url->query);
+    return arena_format(&s->arena, "%08" PRIx32, crc32c(0, path, strlen(path)));
+}
+
+/* A report about another target says nothing about this one. Reports of older versions have no
+ * path_checksum. */
 static void take_report(struct session *s, struct span text)
 {
     char why[JSONR_WHY_MAX];
-    const char *target, *position;
+    const char *target, *position, *path = NULL;
     json_t *report;
     if (jsonr_read(text, &report, why) != ERR_OK)
         return;
-    if (json_unpack(report, "{ss ss}", "target", &target, "position", &position) == 0 &&
-        strcmp(target, s->shown) == 0) {
+    if (json_unpack(report, "{ss ss s?s}", "target", &target, "position", &position,
+                    "path_checksum", &path) == 0 &&
+        strcmp(target, s->shown) == 0 && (!path || strcmp(path, path_checksum(s)) == 0)) {
         position_set(s->report.position, span_text(position));
         for (size_t i = 0; i < NUMBERS; i++)
             *number_at(&s->report, i) =
@@ -221,15 +237,16 @@ void session_release(struct session *s)
 
 int session_report(struct session *s)
 {
+    arena_reset(&s->arena);
     const char *const texts[][2] = { { "type", sink_type_name(s->settings->type) },
                                      { "target", s->shown },
+                                     { "path_checksum", path_checksum(s) },
                                      { "state", s->report.state },
                                      { "position", s->report.position },
                                      { "error", s->report.error } };
     struct pb_txn_response r;
     struct jsonw w;
     struct buf b;
-    arena_reset(&s->arena);
     buf_open(&b, &cli_heap);
     jsonw_open(&w, &b);
     jsonw_object(&w);

@@ -17,7 +17,8 @@
     X(rd_kafka_queue_new) X(rd_kafka_queue_poll) X(rd_kafka_queue_destroy) X(rd_kafka_event_error) \
     X(rd_kafka_event_destroy) X(rd_kafka_init_transactions) X(rd_kafka_begin_transaction) \
     X(rd_kafka_commit_transaction) X(rd_kafka_producev) X(rd_kafka_consume_start) \
-    X(rd_kafka_consume) X(rd_kafka_consume_stop) X(rd_kafka_message_destroy)
+    X(rd_kafka_consume) X(rd_kafka_consume_stop) X(rd_kafka_message_destroy) \
+    X(rd_kafka_query_watermark_offsets)
 /* clang-format on */
 static struct {
     FUNCTIONS(LIBRARY_POINTER)
@@ -173,6 +174,21 @@ bool kafka_reachable(struct kafka *k)
     return !e || failed(k, k->o.topics[KAFKA_DATA], e, NULL);
 }
 
+bool kafka_offsets(struct kafka *k, int64_t *first, int64_t *end)
+{
+    const char *topic = k->o.topics[KAFKA_DATA];
+    int n;
+    rd_kafka_resp_err_t e = count_partitions(k, KAFKA_DATA, &n);
+    *first = *end = 0;
+    for (int i = 0; !e && i < n; i++) {
+        int64_t low = 0, high = 0;
+        e = rd.rd_kafka_query_watermark_offsets(k->producer, topic, i, &low, &high, k->timeout_ms);
+        *first += low;
+        *end += high;
+    }
+    return !e || failed(k, topic, e, NULL);
+}
+
 /* ---- producing ---- */
 
 struct kafka *kafka_open(const struct kafka_options *o, struct alloc *alloc,
@@ -199,9 +215,7 @@ struct kafka *kafka_open(const struct kafka_options *o, struct alloc *alloc,
         .alloc = alloc, .fault = fault, .o = *o, .timeout_ms = (int)o->timeout_s * 1000
     };
     k->producer = new_handle(k, RD_KAFKA_PRODUCER, own);
-    if (k->producer && open_topic(k, KAFKA_DATA) && open_topic(k, KAFKA_POSITION) &&
-        succeeded(k, "starting transactions",
-                  rd.rd_kafka_init_transactions(k->producer, k->timeout_ms)))
+    if (k->producer && open_topic(k, KAFKA_DATA) && open_topic(k, KAFKA_POSITION))
         return k;
     kafka_close(k);
     return NULL;
@@ -217,6 +231,12 @@ void kafka_close(struct kafka *k)
     if (k->producer)
         rd.rd_kafka_destroy(k->producer);
     mem_free(k->alloc, k, sizeof(*k));
+}
+
+bool kafka_fence(struct kafka *k)
+{
+    return succeeded(k, "starting transactions",
+                     rd.rd_kafka_init_transactions(k->producer, k->timeout_ms));
 }
 
 bool kafka_begin(struct kafka *k)

@@ -71,16 +71,20 @@ struct kafka_options { /* they outlive the connection */
     const char *const *properties; /* name, value, ..., NULL */
     int64_t partitions, timeout_s;
 };
-/* Creates missing topics, and fences every earlier producer with that transactional id. */
+/* Creates missing topics. */
 struct kafka *kafka_open(const struct kafka_options *o, struct alloc *alloc,
                          struct sink_fault *fault);
 void kafka_close(struct kafka *k);
+/* Fences every earlier producer with the transactional id. Call it once, before kafka_begin. */
+bool kafka_fence(struct kafka *k);
 bool kafka_begin(struct kafka *k);
 /* A value without data is a tombstone; revision, if it has data, becomes a header. */
 bool kafka_produce(struct kafka *k, enum kafka_topic topic, struct span key, struct span value,
                    struct span revision);
 bool kafka_commit(struct kafka *k);
 bool kafka_reachable(struct kafka *k);
+/* The first and the end offsets of the data topic, each summed over its partitions. */
+bool kafka_offsets(struct kafka *k, int64_t *first, int64_t *end);
 /* Visits committed records in order, to the end of each partition. tail: only so many offsets from
  * the end; 0: all. */
 typedef void kafka_visit(void *context, struct span key, struct span value);

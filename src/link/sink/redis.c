@@ -9,6 +9,8 @@ enum { VERSION_LEN = sizeof("version") - 1 };
 struct writer {
     struct span prefix, ttl; /* ttl empty: keys do not expire */
     struct buf key, message, number, *out;
+    bool refresh;
+    size_t commands;
 };
 
 static void begin_key(struct writer *w, const struct feed_change *c, struct span infix)
@@ -33,12 +35,18 @@ static void store(struct writer *w, const struct feed_change *c, struct span inf
     buf_span(&w->key, name);
     buf_u8(&w->key, ':');
     buf_span(&w->key, c->environment);
-    if (c->deleted)
+    w->commands++;
+    if (c->deleted) {
         RESP_COMMAND(w->out, SPAN("DEL"), buf_all(&w->key));
-    else if (w->ttl.len)
+    } else if (w->ttl.len) {
         RESP_COMMAND(w->out, SPAN("SETEX"), buf_all(&w->key), w->ttl, value);
-    else
+    } else if (w->refresh) {
+        RESP_COMMAND(w->out, SPAN("SET"), buf_all(&w->key), value, SPAN("NX"));
+        RESP_COMMAND(w->out, SPAN("PERSIST"), buf_all(&w->key));
+        w->commands++;
+    } else {
         RESP_COMMAND(w->out, SPAN("SET"), buf_all(&w->key), value);
+    }
 }
 
 size_t sink_redis_commands(const struct sink_settings *s, const struct feed_change *changes,
@@ -47,7 +55,9 @@ size_t sink_redis_commands(const struct sink_settings *s, const struct feed_chan
     char ttl[24] = "";
     if (s->ttl_s)
         snprintf(ttl, sizeof(ttl), "%lld", (long long)s->ttl_s);
-    struct writer w = { .prefix = span_text(s->key_prefix), .ttl = span_text(ttl), .out = out };
+    struct writer w = {
+        .prefix = span_text(s->key_prefix), .ttl = span_text(ttl), .out = out, .refresh = !publish
+    };
     buf_open(&w.key, out->alloc);
     buf_open(&w.message, out->alloc);
     buf_open(&w.number, out->alloc);
@@ -63,12 +73,13 @@ size_t sink_redis_commands(const struct sink_settings *s, const struct feed_chan
             begin_key(&w, c, SPAN("updates:"));
             buf_span(&w.key, c->key);
             RESP_COMMAND(out, SPAN("PUBLISH"), buf_all(&w.key), buf_all(&w.message));
+            w.commands++;
         }
     }
     buf_close(&w.key);
     buf_close(&w.message);
     buf_close(&w.number);
-    return n * (publish ? 3 : 2);
+    return w.commands;
 }
 
 bool sink_redis_key_read(struct span key, struct arena *arena, struct feed_change *out)

@@ -57,6 +57,7 @@ struct sink_entry {
     struct sink_entry *next, *same_hash;
     struct span environment, key;
     bool flag, present;
+    bool verified; /* the cluster has, or had, this very version */
     int64_t version, updated_ms;
 };
 struct sink_set {
@@ -84,7 +85,8 @@ size_t sink_statements(const struct feed_change *changes, size_t n, bool definit
 
 /* ---- Redis ---- */
 
-/* Appends the commands that store the changes, and publish them if wanted; how many. */
+/* Appends the commands that store and publish the changes, and returns their number. Without
+ * publish it is a refresh: of keys that exist, only the expiry changes. */
 size_t sink_redis_commands(const struct sink_settings *s, const struct feed_change *changes,
                            size_t n, bool publish, struct buf *out);
 /* The name in a key behind its key prefix; false: it is no key of a value. */
