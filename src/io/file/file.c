@@ -107,6 +107,13 @@ void file_close(struct file *f)
     free(f);
 }
 
+bool file_is_at(const struct file *f, const char *path)
+{
+    struct stat opened, named;
+    return fstat(f->fd, &opened) == 0 && stat(path, &named) == 0 && opened.st_dev == named.st_dev &&
+           opened.st_ino == named.st_ino;
+}
+
 enum err file_size(struct file *f, uint64_t *out)
 {
     struct stat s;

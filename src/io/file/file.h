@@ -27,6 +27,7 @@ enum file_mode {
 enum err file_open(const char *path, enum file_mode mode, struct file **out) MUST_CHECK;
 enum err file_share(struct file *f, struct file **out) MUST_CHECK; /* one more handle on it */
 void file_close(struct file *f);
+bool file_is_at(const struct file *f, const char *path); /* false after a rename or removal */
 enum err file_size(struct file *f, uint64_t *out) MUST_CHECK;
 enum err file_read(struct file *f, uint64_t offset, void *data,
                    size_t len) MUST_CHECK; /* all of it */

@@ -13,7 +13,7 @@
 
 /* Signals as any program finds them, and no word of ours but the outputs. */
 int process_spawn_with(const char *path, const char *const argv[], char *const environment[],
-                       const int fds[3], int *id)
+                       const int fds[3], const sigset_t *blocked, int *id)
 {
     posix_spawn_file_actions_t files;
     posix_spawnattr_t how;
@@ -21,7 +21,7 @@ int process_spawn_with(const char *path, const char *const argv[], char *const e
     sigemptyset(&none);
     sigfillset(&all);
     CHECK(posix_spawn_file_actions_init(&files) == 0 && posix_spawnattr_init(&how) == 0);
-    CHECK(posix_spawnattr_setsigmask(&how, &none) == 0);
+    CHECK(posix_spawnattr_setsigmask(&how, blocked ? blocked : &none) == 0);
     CHECK(posix_spawnattr_setsigdefault(&how, &all) == 0);
     CHECK(posix_spawnattr_setpgroup(&how, 0) == 0);
     CHECK(posix_spawnattr_setflags(&how, POSIX_SPAWN_SETSIGMASK | POSIX_SPAWN_SETSIGDEF |
@@ -48,7 +48,7 @@ enum err process_ask(const char *path, char *const environment[], int *id, int *
         return ERR_IO;
     }
     int error = process_spawn_with(path, (const char *[]){ path, NULL }, environment,
-                                   (int[]){ -1, ends[1], ends[1] }, id);
+                                   (int[]){ -1, ends[1], ends[1] }, NULL, id);
     close(ends[1]);
     *output = ends[0];
     if (!error) {

@@ -27,7 +27,10 @@ enum err process_child(const char *const argv[], int *id, int *talk, int *output
                 fcntl(out[0], F_SETFL, O_NONBLOCK) == 0 &&
                 setsockopt(pair[1], SOL_SOCKET, SO_RCVTIMEO, &timeout, sizeof(timeout)) == 0;
     const int theirs[3] = { pair[1], out[1], out[1] };
-    int error = made ? process_spawn_with(PROCESS_SELF, argv, environ, theirs, id) : errno;
+    /* A signal for the server may be sent to all processes of its service or name. */
+    sigset_t held;
+    process_held_set(&held);
+    int error = made ? process_spawn_with(PROCESS_SELF, argv, environ, theirs, &held, id) : errno;
     close_all(theirs, 2);
     *talk = pair[0];
     *output = out[0];
@@ -101,7 +104,7 @@ enum err process_filter(struct process_filter *f)
                 write(in[1], f->input.data, f->input.len) == (ssize_t)f->input.len &&
                 fcntl(in[0], F_SETFL, 0) == 0;
     const int theirs[4] = { in[0], out[1], err[1], in[1] };
-    int error = made ? process_spawn_with(f->path, f->argv, environ, theirs, &id) : errno;
+    int error = made ? process_spawn_with(f->path, f->argv, environ, theirs, NULL, &id) : errno;
     close_all(theirs, 4);
     if (error)
         snprintf(f->why, sizeof(f->why), "it cannot be started: %s", strerrordesc_np(error));

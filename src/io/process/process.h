@@ -25,6 +25,14 @@ void process_end_at(int64_t lasting_ms);
  * signal's number; 0: SIGINT or SIGTERM came for us; -1: none is left. */
 int process_wait(int *status);
 
+/* ---- signals of a server ---- */
+
+/* From now on SIGHUP, SIGUSR1 and SIGUSR2 stay pending until process_held_signal reads them, and
+ * SIGPIPE and SIGXFSZ only make the write fail. Call it before any thread is started. */
+void process_hold_signals(void);
+int process_held_signals_open(void); /* a descriptor that is readable while one is pending */
+int process_held_signal(int fd);     /* the number of the next pending one, or 0 */
+
 /* ---- to look after a command with other work beside it ---- */
 
 /* From now on what a command is to be told of (SIGHUP, SIGINT, SIGQUIT, SIGTERM, SIGUSR1, SIGUSR2),

@@ -390,12 +390,19 @@ void audit_refused(struct call *call, const struct request *r, enum err e)
 
 /* ---- the file ---- */
 
+/* The file that is open stays so if the one at the path cannot be opened. */
 static enum err open_file(struct audit *a)
 {
-    enum err e = file_open(a->path, FILE_LOCK, &a->file);
-    if (e == ERR_OK)
-        e = file_size(a->file, &a->size);
-    return e;
+    struct file *fresh;
+    if (a->file && file_is_at(a->file, a->path))
+        return ERR_OK;
+    enum err e = file_open(a->path, FILE_LOCK, &fresh);
+    if (e != ERR_OK)
+        return e;
+    if (a->file)
+        file_close(a->file);
+    a->file = fresh;
+    return file_size(a->file, &a->size);
 }
 
 /* audit.log.1 is the newest of those before. */
@@ -416,7 +423,8 @@ static enum err rotate(struct audit *a)
 
 static enum err write_lines(struct audit *a)
 {
-    enum err e = a->file ? ERR_OK : open_file(a);
+    /* The size is read each time, because logrotate's copytruncate empties the file. */
+    enum err e = a->file ? file_size(a->file, &a->size) : open_file(a);
     if (e == ERR_OK && a->size && a->size + a->writing.len > a->bytes_max)
         e = rotate(a);
     if (e == ERR_OK)
@@ -429,7 +437,7 @@ static enum err write_lines(struct audit *a)
 static void run(struct job *job)
 {
     struct audit *a = (struct audit *)job;
-    a->err = write_lines(a);
+    a->err = a->reopening ? open_file(a) : write_lines(a);
     if (a->err != ERR_OK)
         snprintf(a->why, sizeof(a->why), "%s", file_why());
 }
@@ -457,11 +465,35 @@ static void done(struct job *job)
     buf_shrink(&a->writing, KEEP_BYTES);
 }
 
+static void reopened(struct job *job)
+{
+    struct audit *a = (struct audit *)job;
+    a->busy = a->reopening = false;
+    if (a->err == ERR_OK)
+        slog(SLOG_INFO, "reopened the audit log", "file=%s", slog_quote(a->path));
+    else
+        slog(SLOG_ERROR, "cannot reopen the audit log; still writing to the old file", "error=%s",
+             slog_quote(a->why));
+}
+
+void audit_reopen(struct node *n)
+{
+    if (n->state.config->audit)
+        n->state.config->audit->reopen_wanted = true;
+}
+
 void audit_turn(struct node *n)
 {
     struct audit *a = n->state.config->audit;
     if (!a || a->busy)
         return;
+    if (a->reopen_wanted) {
+        a->reopen_wanted = false;
+        a->busy = a->reopening = true;
+        a->job = (struct job){ .run = run, .done = reopened };
+        thread_submit(a->worker, &a->job);
+        return;
+    }
     if (a->lines.len) {
         struct buf empty = a->writing;
         a->writing = a->lines;
@@ -500,6 +532,7 @@ void audit_close(struct node *n)
     if (!a)
         return;
     thread_drain(a->worker);
+    a->reopen_wanted = false;
     audit_turn(n);
     thread_drain(a->worker);
     thread_close(a->worker);

@@ -49,6 +49,8 @@ enum {
     AUDIT_NOBODY_MAX = 100, /* refusals of whom nobody knows that are told of in a second */
 };
 
+/* Opens the file again, for log rotation. If that fails, the old file stays in use. */
+void audit_reopen(struct node *n);
 /* Of a write that is proposed now; NULL: nobody asked for an audit. */
 struct note *audit_begin(struct call *call, const struct request *r);
 /* Of what the node itself has just proposed (pump_propose), at nobody's request now. */

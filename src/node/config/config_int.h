@@ -32,6 +32,8 @@ struct audit {
     int64_t nobody_ms; /* a second since then: */
     int nobody_lines;
     bool busy, failed;
+    bool reopen_wanted; /* the loop's */
+    bool reopening;     /* the job that is on its way reopens the file instead of writing */
     struct audit_search *asked; /* not yet on their way */
     size_t searches;            /* those and the others */
     char why[256];

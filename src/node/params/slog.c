@@ -16,6 +16,7 @@ enum { FILE_FLAGS = O_WRONLY | O_CREAT | O_APPEND | O_CLOEXEC };
 static enum slog_level least_level = SLOG_INFO;
 static bool json;
 static int fds[SLOG_OUTPUTS_MAX] = { STDERR_FILENO };
+static char paths[SLOG_OUTPUTS_MAX][LINE_MAX_BYTES] = { "stderr" };
 static size_t n_fds = 1;
 static const char *const words[] = { "debug", "info", "warn", "error" };
 
@@ -60,9 +61,9 @@ bool slog_open(const char *format, const char *outputs, char *why)
     int found[SLOG_OUTPUTS_MAX];
     size_t n = 0;
     for (const char *at = outputs; *at && n < SLOG_OUTPUTS_MAX;) {
-        char path[LINE_MAX_BYTES];
+        char *path = paths[n];
         size_t len = strcspn(at, ",");
-        snprintf(path, sizeof(path), "%.*s", (int)len, at);
+        snprintf(path, sizeof(paths[n]), "%.*s", (int)len, at);
         at += len + (at[len] == ',');
         found[n] = strcmp(path, "stderr") == 0   ? STDERR_FILENO
                    : strcmp(path, "stdout") == 0 ? STDOUT_FILENO
@@ -77,6 +78,30 @@ bool slog_open(const char *format, const char *outputs, char *why)
         n_fds = n;
     }
     return true;
+}
+
+/* The descriptor keeps its number, so no line is lost in between. O_NONBLOCK keeps the open of a
+ * FIFO without a reader from stopping the server. */
+static bool reopen(const char *path, int fd)
+{
+    int fresh = open(path, FILE_FLAGS | O_NONBLOCK, 0640);
+    if (fresh < 0)
+        return false;
+    bool replaced = fcntl(fresh, F_SETFL, O_APPEND) == 0 && dup3(fresh, fd, O_CLOEXEC) >= 0;
+    close(fresh);
+    return replaced;
+}
+
+void slog_reopen(void)
+{
+    for (size_t i = 0; i < n_fds; i++) {
+        if (strcmp(paths[i], "stderr") == 0 || strcmp(paths[i], "stdout") == 0 ||
+            reopen(paths[i], fds[i]))
+            continue;
+        const char *error = strerror(errno);
+        slog(SLOG_ERROR, "cannot reopen a log file; still writing to the old one",
+             "file=%s error=%s", slog_quote(paths[i]), slog_quote(error));
+    }
 }
 
 /* ---- JSON ---- */

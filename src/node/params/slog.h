@@ -14,6 +14,9 @@ void slog_level_set(enum slog_level least);
  * or paths, with commas, at most SLOG_OUTPUTS_MAX. False with the reason, SLOG_WHY_MAX bytes. */
 enum { SLOG_OUTPUTS_MAX = 4, SLOG_WHY_MAX = 400 };
 bool slog_open(const char *format, const char *outputs, char *why);
+/* Opens the files among the outputs again, for log rotation. If one cannot be opened, that is
+ * logged and its old file stays in use. */
+void slog_reopen(void);
 /* "a=1 b=\"x y\"" as ,"a":1,"b":"x y": at most room - 1 bytes and a zero, cut between two fields;
  * how many. For slog and its test. */
 size_t slog_json(const char *fields, char *out, size_t room);

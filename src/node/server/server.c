@@ -1,5 +1,6 @@
 /* The server's life: parameters, start, the loop, a clean stop. */
 #include "node/node.h"
+#include <signal.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <unistd.h>
@@ -7,6 +8,7 @@
 #include "base/version.h"
 #include "io/file/file.h"
 #include "io/process/process.h"
+#include "node/config/config.h"
 #include "node/offline/offline.h"
 #include "node/host/host.h"
 #include "node/params/slog.h"
@@ -251,11 +253,30 @@ static bool open_log(const struct params *p, char *why)
     return level >= 0 && slog_open(p->log_format, p->log_outputs, why);
 }
 
+static void on_held_signal(void *context, int fd, int events)
+{
+    struct node *n = context;
+    (void)events;
+    for (int number; (number = process_held_signal(fd)) != 0;) {
+        if (number != SIGHUP) {
+            slog(SLOG_INFO, "ignoring a signal", "signal=%d", number);
+            continue;
+        }
+        slog_reopen();
+        slog(SLOG_INFO, "received SIGHUP, which reopens the log files", "signal=%d", number);
+        audit_reopen(n);
+    }
+}
+
 static int run(const struct params *p)
 {
     process_keep_memory();
+    int signals = process_held_signals_open(); /* open until the process exits */
     struct node *n = node_open(p, LOG_SEGMENT_BYTES);
-    if (!n || !node_serve(n))
+    if (!n)
+        return 1;
+    loop_watch(n->loop, signals, LOOP_READ, on_held_signal, n);
+    if (!node_serve(n))
         return 1;
     int status = n->state.server->failed;
     node_close(n);
@@ -266,6 +287,7 @@ int node_run(int argc, char **argv)
 {
     static struct params params;
     char why[PARAM_WHY_MAX];
+    process_hold_signals();
     if (argc > 0 && (strcmp(argv[0], "--help") == 0 || strcmp(argv[0], "-h") == 0)) {
         param_help();
         return 0;
@@ -306,6 +328,7 @@ int node_run_etcd(int argc, char **argv)
     struct etcd_given given;
     char why[SLOG_WHY_MAX];
     int status;
+    process_hold_signals();
     CHECK(slog_open("json", "stderr", why));
     if (argc > 0 && (strcmp(argv[0], "gateway") == 0 || strcmp(argv[0], "grpc-proxy") == 0)) {
         fprintf(stderr, "etcd %s: there is no proxy here; clients take several endpoints\n",

@@ -479,6 +479,12 @@ void file_close(struct file *f)
     mem_free(&world_heap, f, sizeof(*f));
 }
 
+bool file_is_at(const struct file *f, const char *path)
+{
+    (void)f, (void)path;
+    UNREACHABLE("simulated nodes do not reopen their logs");
+}
+
 enum err file_size(struct file *f, uint64_t *out)
 {
     *out = f->inode->now_len;

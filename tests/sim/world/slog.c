@@ -24,6 +24,11 @@ bool slog_open(const char *format, const char *outputs, char *why)
     return true;
 }
 
+void slog_reopen(void)
+{
+    UNREACHABLE("simulated nodes do not reopen their logs");
+}
+
 void slog_level_set(enum slog_level least)
 {
     (void)least;

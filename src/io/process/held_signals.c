@@ -1,0 +1,37 @@
+/* Signals whose default action would end a server without a log line. */
+#include <sys/signalfd.h>
+#include <unistd.h>
+#include "base/check.h"
+#include "io/process/process_int.h"
+
+void process_held_set(sigset_t *out)
+{
+    sigemptyset(out);
+    sigaddset(out, SIGHUP);
+    sigaddset(out, SIGUSR1);
+    sigaddset(out, SIGUSR2);
+}
+
+void process_hold_signals(void)
+{
+    sigset_t held;
+    process_held_set(&held);
+    CHECK(sigprocmask(SIG_BLOCK, &held, NULL) == 0);
+    signal(SIGPIPE, SIG_IGN);
+    signal(SIGXFSZ, SIG_IGN);
+}
+
+int process_held_signals_open(void)
+{
+    sigset_t held;
+    process_held_set(&held);
+    int fd = signalfd(-1, &held, SFD_CLOEXEC | SFD_NONBLOCK);
+    CHECK(fd >= 0);
+    return fd;
+}
+
+int process_held_signal(int fd)
+{
+    struct signalfd_siginfo info;
+    return read(fd, &info, sizeof(info)) == (ssize_t)sizeof(info) ? (int)info.ssi_signo : 0;
+}
