@@ -230,6 +230,19 @@ static enum err bump(struct machine *m, int64_t revisions, char *why)
     return e;
 }
 
+static void print_next_step(const struct params *p, size_t count)
+{
+    if (count > 1)
+        printf("This is member %s of a new cluster of %zu members: %s\n"
+               "Restore the same backup for each other member, changing only --name and "
+               "--data-dir.\n",
+               p->name, count, p->initial_cluster);
+    else
+        printf("This is a new cluster of one member.\n"
+               "For several members, restore each one with --name and --initial-cluster, or start "
+               "this one and use `confman member add`.\n");
+}
+
 enum err snapshot_restore_as(struct machine *m, struct params *p, uint64_t cluster,
                              const struct snapshot_words *words, char *why)
 {
@@ -240,6 +253,12 @@ enum err snapshot_restore_as(struct machine *m, struct params *p, uint64_t clust
                                   .segment_bytes = LOG_SEGMENT_BYTES };
     struct buf infos, encoded;
     size_t count = 0;
+    if (p->join[0]) {
+        snprintf(why, STORAGE_WHY_MAX,
+                 "--join cannot be used here: a restore makes a new cluster. List its members in "
+                 "--initial-cluster; a member that joins needs only an empty data directory");
+        return ERR_BAD_REQUEST;
+    }
     renew_token(p, m, cluster, words->bump);
     buf_open(&infos, m->alloc);
     buf_open(&encoded, m->alloc);
@@ -255,11 +274,13 @@ enum err snapshot_restore_as(struct machine *m, struct params *p, uint64_t clust
     }
     buf_close(&encoded);
     buf_close(&infos);
-    if (e == ERR_OK)
-        printf("%s: cluster %llx, member %llx, of %zu, at revision %lld%s\n", p->data_dir,
-               (unsigned long long)o.cluster, (unsigned long long)o.member, count,
-               (long long)kv_revision(m->kv), words->bump ? ", compacted there" : "");
-    return e;
+    if (e != ERR_OK)
+        return e;
+    printf("%s: cluster %llx, member %llx, of %zu, at revision %lld%s\n", p->data_dir,
+           (unsigned long long)o.cluster, (unsigned long long)o.member, count,
+           (long long)kv_revision(m->kv), words->bump ? ", compacted there" : "");
+    print_next_step(p, count);
+    return ERR_OK;
 }
 
 static int restore(struct machine *m, int argc, char **argv)

@@ -115,10 +115,11 @@ bool recovery_run(struct node *n, struct raft_member *members, size_t count)
         e = take_members(&r, members, count);
         snprintf(why, sizeof(why), "the checkpoint's membership: %s", err_text(e));
     }
-    if (e == ERR_OK) {
+    r.start.n_entries = r.entries.n;
+    bool fits = e == ERR_OK && restored_fits_flags(n, &r.start);
+    if (fits) {
         r.start.self = n->header.member_id;
         r.start.entries = r.entries.items;
-        r.start.n_entries = r.entries.n;
         r.start.random = loop_random();
         r.start.keep_bytes = (uint64_t)n->params.raft_keep_bytes;
         r.start.lease_ms = n->params.leader_lease_ms;
@@ -143,5 +144,5 @@ bool recovery_run(struct node *n, struct raft_member *members, size_t count)
         process_return_memory();
     if (e != ERR_OK)
         slog(SLOG_ERROR, "the data directory cannot be used", "error=%s", slog_quote(why));
-    return e == ERR_OK;
+    return fits && e == ERR_OK;
 }

@@ -133,6 +133,12 @@ static inline const struct replica_regions *region_hooks_of(const struct node *n
  * False: it is logged why not. */
 bool recovery_run(struct node *n, struct raft_member *members, size_t count);
 
+/* ---- restored.c ---- */
+
+/* False if the data directory is freshly restored and the flags describe another cluster or another
+ * member. The reason is logged. */
+bool restored_fits_flags(struct node *n, const struct raft_start *start);
+
 /* ---- pump.c ---- */
 
 /* The same for a command that another member has made; also ERR_NO_LEADER, and what is wrong with

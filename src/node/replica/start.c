@@ -148,6 +148,11 @@ enum replica_begun replica_begin(struct node *n)
     buf_close(&infos);
     if (!good || asks)
         return good ? REPLICA_ASKS : REPLICA_REFUSED;
+    if (r->cluster.alone && strchr(n->params.initial_cluster, ','))
+        slog(SLOG_WARN,
+             "--initial-cluster lists several members, but the data directory belongs to a cluster "
+             "of one, and this member runs alone; remove the flag if that is intended",
+             "data_dir=%s", slog_quote(n->params.data_dir));
     r->disk = thread_open(&n->alloc, n->loop, "confman-disk", THREAD_NORMAL);
     r->writer = thread_open(&n->alloc, n->loop, "confman-writer", THREAD_BACKGROUND);
     upkeep_open(n);
