@@ -421,7 +421,9 @@ static bool install(struct work *w)
     pending.hard_term = midway.hard_term;
     pending.hard_vote = midway.hard_vote;
     do {
-        e = storage_install(w->s);
+        e = ERR_OK;
+        for (size_t i = 0; i < STORAGE_INSTALL_STEPS && e == ERR_OK; i++)
+            e = storage_install_steps[i].run(w->s, &offer);
         if (e == ERR_DISK_FULL && ++w->fulls == FULL_RETRIES)
             disk_arm(FAULT_NONE, 0);
     } while (e == ERR_DISK_FULL && w->fulls <= FULL_RETRIES);

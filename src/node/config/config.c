@@ -103,6 +103,7 @@ const struct part config_part = { .name = "config",
                                   .ours_alone = true,
                                   .dropped = dropped,
                                   .installed = installed,
+                                  .runs_while_loading = true, /* for the audit log */
                                   .turn = turn,
                                   .sweep = sweep,
                                   .measure = measure };

@@ -481,4 +481,5 @@ const struct part consul_part = { .name = "consul",
                                   .stop = consul_wake_all,
                                   .serves = "consul",
                                   .listens = offsetof(struct params, listen_consul),
+                                  .problem = consul_problem,
                                   .request = consul_open };

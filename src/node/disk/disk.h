@@ -4,8 +4,8 @@
  * storage_trim on the disk thread; storage_spare, storage_checkpoint_*, storage_stage_*, and what
  * opens a source or a load, on the writer thread. They touch different files, and different fields.
  * Spare segments go from hand to hand through the node: the writer makes one, the disk thread is
- * told its number and uses it. storage_install is the disk thread's while the writer has nothing to
- * do and no checkpoint is under way.
+ * told its number and uses it. Installing a checkpoint changes both sides, so it is a sequence of
+ * steps that each run on the thread that owns what they change.
  *
  * A sync that failed is never tried again: whoever gets ERR_IO from here ends the process. */
 #pragma once
@@ -156,8 +156,16 @@ void storage_stage_drop(struct storage *s);
  * vote stay, unless the checkpoint's term is higher; then that is the term, without a vote. For a
  * snapshot that raft_wants, when all batches before are on disk. A crash on the way leaves either
  * what was before (but for those entries, which it has no use for) or all of it. ERR_DISK_FULL:
- * nothing has changed. */
-enum err storage_install(struct storage *s) MUST_CHECK;
+ * nothing has changed.
+ *
+ * Run the steps in order with the offer that was staged, and stop at the first error. Until the
+ * last one has returned, nothing may be appended or staged and no checkpoint may be written. */
+struct storage_install_step {
+    enum err (*run)(struct storage *s, const struct storage_offer *o);
+    bool on_disk_thread; /* otherwise on the writer thread */
+};
+enum { STORAGE_INSTALL_STEPS = 4 };
+extern const struct storage_install_step storage_install_steps[STORAGE_INSTALL_STEPS];
 
 /* ---- the log's end of life ---- */
 

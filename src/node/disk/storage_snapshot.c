@@ -168,29 +168,32 @@ enum err storage_stage_load(struct storage *s, struct storage_load *l, char *why
 /* ---- installing ---- */
 
 /* Its head names the node that keeps it. */
-static enum err own(struct storage *s)
+static enum err own(struct storage *s, const struct storage_offer *o)
 {
     uint8_t head[CHECKPOINT_HEAD];
-    checkpoint_head(s, s->offer.index, s->offer.term, head);
+    const struct numbered *c = &s->checkpoints;
+    CHECK(s->stage && !s->part && same(&s->offer, o) && s->stage_offset == o->size);
+    CHECK(c->n == 0 || c->items[c->n - 1] < o->index);
+    checkpoint_head(s, o->index, o->term, head);
     enum err e = file_write(s->stage, 0, span_of(head, sizeof(head)));
     return e == ERR_OK ? file_sync(s->stage) : e;
 }
 
 /* Before the checkpoint has its name: a start that finds it must not find entries behind it that
  * do not belong to it, and no term that is older. */
-static enum err void_log(struct storage *s)
+static enum err void_log(struct storage *s, const struct storage_offer *o)
 {
     struct buf records;
     bool used;
     uint64_t last = s->last;
     buf_open(&records, s->alloc);
-    if (last >= s->offer.index) {
-        struct log_record r = { .type = LOG_TRUNCATE, .index = s->offer.index };
+    if (last >= o->index) {
+        struct log_record r = { .type = LOG_TRUNCATE, .index = o->index };
         log_batch_record(&records, &r);
-        last = s->offer.index - 1;
+        last = o->index - 1;
     }
-    if (s->term < s->offer.term) {
-        struct log_record r = { .type = LOG_HARD_STATE, .term = s->offer.term };
+    if (s->term < o->term) {
+        struct log_record r = { .type = LOG_HARD_STATE, .term = o->term };
         log_batch_record(&records, &r);
     }
     enum err e = records.len ? storage_append(s, buf_all(&records), last, 0, &used) : ERR_OK;
@@ -214,26 +217,30 @@ static enum err keep_alone(struct storage *s)
     return e == ERR_OK ? file_sync_dir(s->dir) : e;
 }
 
-enum err storage_install(struct storage *s)
+static enum err publish(struct storage *s, const struct storage_offer *o)
 {
     char from[PATH_BYTES], to[PATH_BYTES];
-    const struct numbered *c = &s->checkpoints;
-    CHECK(s->stage && !s->part && s->stage_offset == s->offer.size);
-    CHECK(c->n == 0 || c->items[c->n - 1] < s->offer.index);
-    enum err e = own(s);
-    if (e == ERR_OK)
-        e = void_log(s);
-    if (e != ERR_OK)
-        return e;
-    storage_path(s, from, "staged-", s->offer.id);
-    storage_path(s, to, "checkpoint-", s->offer.index);
+    CHECK(s->stage && !s->part && same(&s->offer, o));
+    storage_path(s, from, "staged-", o->id);
+    storage_path(s, to, "checkpoint-", o->index);
     if (file_rename(from, to) != ERR_OK || file_sync_dir(s->dir) != ERR_OK)
         return ERR_IO;
     forget(s);
     storage_aside_drop(s);
     s->staged = 0;
-    s->last = s->offer.index;
-    if (keep_alone(s) != ERR_OK)
-        return ERR_IO;
-    return storage_trim(s, s->last + 1);
+    return keep_alone(s) == ERR_OK ? ERR_OK : ERR_IO;
 }
+
+/* The old state is gone from the disk by now, so no failure may look like "nothing has changed". */
+static enum err continue_log(struct storage *s, const struct storage_offer *o)
+{
+    s->last = o->index;
+    return storage_trim(s, s->last + 1) == ERR_OK ? ERR_OK : ERR_IO;
+}
+
+const struct storage_install_step storage_install_steps[STORAGE_INSTALL_STEPS] = {
+    { .run = own },
+    { .run = void_log, .on_disk_thread = true },
+    { .run = publish },
+    { .run = continue_log, .on_disk_thread = true },
+};

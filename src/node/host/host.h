@@ -20,6 +20,7 @@
 
 struct call;
 struct doors;
+struct http_answer;
 struct node;
 struct peer_frame;
 
@@ -65,6 +66,9 @@ struct part {
     bool (*recall)(struct node *n);
     void (*dropped)(struct node *n);   /* the state goes: nothing of it may be used any more */
     void (*installed)(struct node *n); /* another one has taken its place */
+    /* Between dropped and installed the node's machine is empty. turn, sweep, measure, series and
+     * health are called in that time only for parts that set this. */
+    bool runs_while_loading;
     /* Once a turn: a bounded step of long work on the state; not while it is being replaced. True:
      * there is more to do at once. */
     bool (*step)(struct node *n);
@@ -81,6 +85,8 @@ struct part {
     void (*request)(struct call *call, const struct http_request *r);
     size_t listens;
     const char *serves;
+    /* Encodes an error for the clients of that listener. NULL: http_problem. */
+    void (*problem)(enum err e, const char *detail, struct arena *arena, struct http_answer *out);
     const struct checkpoint_readers *readers; /* of one part alone */
 };
 
@@ -96,6 +102,8 @@ struct parts {
     bool (*step[PARTS_MAX + 1])(struct node *n);
     bool (*turn[PARTS_MAX + 1])(struct node *n);
     uint64_t rest_kinds; /* a bit for each that is some part's */
+    bool loading;        /* between parts_dropped and parts_installed */
+    struct gauges before_load;
 };
 
 /* For good. */
@@ -111,6 +119,8 @@ void parts_authorized(struct node *n, const struct reply *reply);
 void parts_catalog(struct node *n);
 void parts_judge(struct node *n);
 bool parts_recall(struct node *n); /* true: of all parts */
+/* Saves the gauges. While a checkpoint is loaded, those of the state keep these values. */
+void parts_save_gauges(struct node *n);
 void parts_dropped(struct node *n);
 void parts_installed(struct node *n);
 bool parts_step(struct node *n);

@@ -2,6 +2,11 @@
 #include "node/host/host.h"
 #include "base/check.h"
 
+static bool may_run(const struct node *n, const struct part *part)
+{
+    return !n->parts.loading || part->runs_while_loading;
+}
+
 void parts_use(struct node *n, const struct part *const *table, size_t count,
                const struct doors *doors)
 {
@@ -98,8 +103,15 @@ bool parts_recall(struct node *n)
     return all;
 }
 
+void parts_save_gauges(struct node *n)
+{
+    n->parts.before_load = (struct gauges){ 0 };
+    parts_measure(n, &n->parts.before_load);
+}
+
 void parts_dropped(struct node *n)
 {
+    n->parts.loading = true;
     for (size_t i = 0; i < n->parts.n; i++)
         if (n->parts.table[i]->dropped)
             n->parts.table[i]->dropped(n);
@@ -107,6 +119,7 @@ void parts_dropped(struct node *n)
 
 void parts_installed(struct node *n)
 {
+    n->parts.loading = false;
     for (size_t i = 0; i < n->parts.n; i++)
         if (n->parts.table[i]->installed)
             n->parts.table[i]->installed(n);
@@ -120,9 +133,20 @@ bool parts_step(struct node *n)
     return more;
 }
 
+static bool turn_while_loading(struct node *n)
+{
+    bool more = false;
+    for (size_t i = 0; i < n->parts.n; i++)
+        if (n->parts.table[i]->turn && may_run(n, n->parts.table[i]))
+            more = n->parts.table[i]->turn(n) || more;
+    return more;
+}
+
 bool parts_turn(struct node *n)
 {
     bool more = false;
+    if (n->parts.loading)
+        return turn_while_loading(n);
     for (bool (*const *turn)(struct node *) = n->parts.turn; *turn; turn++)
         more = (*turn)(n) || more;
     return more;
@@ -131,7 +155,7 @@ bool parts_turn(struct node *n)
 void parts_sweep(struct node *n)
 {
     for (size_t i = 0; i < n->parts.n; i++)
-        if (n->parts.table[i]->sweep)
+        if (n->parts.table[i]->sweep && may_run(n, n->parts.table[i]))
             n->parts.table[i]->sweep(n);
 }
 
@@ -152,15 +176,17 @@ bool parts_frame(struct node *n, uint64_t from, const struct peer_frame *f)
 
 void parts_measure(struct node *n, struct gauges *g)
 {
+    if (n->parts.loading)
+        *g = n->parts.before_load;
     for (size_t i = 0; i < n->parts.n; i++)
-        if (n->parts.table[i]->measure)
+        if (n->parts.table[i]->measure && may_run(n, n->parts.table[i]))
             n->parts.table[i]->measure(n, g);
 }
 
 void parts_series(struct node *n, struct buf *out)
 {
     for (size_t i = 0; i < n->parts.n; i++)
-        if (n->parts.table[i]->series)
+        if (n->parts.table[i]->series && may_run(n, n->parts.table[i]))
             n->parts.table[i]->series(n, out);
 }
 
@@ -174,7 +200,7 @@ void parts_catalog(struct node *n)
 void parts_health(struct node *n, struct buf *out)
 {
     for (size_t i = 0; i < n->parts.n; i++)
-        if (n->parts.table[i]->health)
+        if (n->parts.table[i]->health && may_run(n, n->parts.table[i]))
             n->parts.table[i]->health(n, out);
 }
 

@@ -352,3 +352,8 @@ bool cluster_has_state(const struct node *n)
     return cluster_has_rights(n) &&
            (n->state.replica->cluster.alone || n->machine.applied_index > 0);
 }
+
+bool cluster_awaits_state(const struct node *n)
+{
+    return n->machine.applied_index == 0 && n->state.replica->ready_index == 0 && n->params.join[0];
+}

@@ -238,7 +238,6 @@ static void measure_cluster(struct node *n, struct gauges *g)
     g->raft_commit_index = (double)n->state.replica->update.commit_index;
     g->raft_last_index = (double)raft_last_index(n->state.replica->raft);
     g->raft_lag_max = (double)cluster_lag_max(n);
-    g->raft_applied_index = (double)n->machine.applied_index;
 }
 
 static void measure_store(struct node *n, struct gauges *g)
@@ -263,7 +262,12 @@ static void measure(struct node *n, struct gauges *g)
 {
     const struct machine *m = &n->machine;
     measure_cluster(n, g);
+    g->nospace = n->state.replica->nospace;
+    g->disk_free_bytes = (double)storage_free_bytes(n->state.replica->storage);
+    if (n->parts.loading)
+        return;
     measure_store(n, g);
+    g->raft_applied_index = (double)m->applied_index;
     g->auth_enabled = auth_enabled(m->auth);
     g->auth_revision = (double)auth_revision(m->auth);
     g->auth_bytes = (double)auth_size_bytes(m->auth);
@@ -271,14 +275,13 @@ static void measure(struct node *n, struct gauges *g)
     g->quotas = (double)limit_count(m->limit);
     g->corrupt = alarm_any(&m->alarms, ALARM_CORRUPT);
     g->level = m->level;
-    g->nospace = n->state.replica->nospace;
-    g->disk_free_bytes = (double)storage_free_bytes(n->state.replica->storage);
 }
 
 const struct part replica_part = { .name = "replica",
                                    .open = open_part,
                                    .end = end,
                                    .close = close_part,
+                                   .runs_while_loading = true,
                                    .turn = turn,
                                    .sweep = upkeep_sweep,
                                    .measure = measure };

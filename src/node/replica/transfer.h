@@ -4,7 +4,7 @@
  * The sender reads the file of its newest checkpoint (a new one, when entries after the newest are
  * gone too), a few chunks ahead of what is acknowledged. The receiver keeps what came over broken
  * connections and restarts, and goes on from there. It lets its old state go before it loads the
- * new one: nobody reads in between, and memory never holds both. */
+ * new one, so memory never holds both. In between, the node's machine is empty. */
 #pragma once
 #include <stdbool.h>
 #include <stdint.h>

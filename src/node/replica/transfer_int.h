@@ -41,6 +41,8 @@ struct receiving {
     size_t chunks; /* jobs on the way */
     int64_t heard_ms;
     struct transfer_job job;
+    size_t install_step;
+    struct machine machine; /* being loaded; it becomes the node's only when it is complete */
     struct storage_load load;
     struct span piece;
     char why[STORAGE_WHY_MAX];

@@ -177,7 +177,8 @@ static void check_run(struct job *job)
 static void install_run(struct job *job)
 {
     struct receiving *r = receiving_of(job);
-    r->job.err = storage_install(r->job.node->state.replica->storage);
+    r->job.err =
+        storage_install_steps[r->install_step].run(r->job.node->state.replica->storage, &r->offer);
 }
 
 static void die(struct node *n, const char *what, enum err e)
@@ -196,7 +197,10 @@ static void installed(struct node *n)
     event.installed.index = r->offer.index;
     event.installed.term = r->offer.term;
     event.installed.members = members;
-    enum err e = machine_load_end(&n->machine);
+    enum err e = machine_load_end(&r->machine);
+    machine_close(&n->machine);
+    n->machine = r->machine;
+    r->machine = (struct machine){ 0 };
     if (e == ERR_OK)
         e = raft_members_decode(machine_members_now(&n->machine), members,
                                 &event.installed.n_members);
@@ -230,7 +234,7 @@ static void piece_done(struct job *job)
         installed(n);
         return;
     }
-    enum err e = r->job.err == ERR_OK ? machine_load(&n->machine, r->piece) : r->job.err;
+    enum err e = r->job.err == ERR_OK ? machine_load(&r->machine, r->piece) : r->job.err;
     if (e != ERR_OK)
         die(n, "the checkpoint that was received cannot be loaded; it is tried again at the start",
             e);
@@ -245,6 +249,29 @@ static void load_run(struct job *job)
         r->job.err = storage_load_next(&r->load, &r->piece, r->why);
 }
 
+static void begin_load(struct node *n)
+{
+    struct receiving *r = &n->state.replica->transfer->receiving;
+    parts_dropped(n);
+    applying_drop(n, ERR_LEADER_FAILED);
+    bool recalled = parts_recall(n); /* in receive_turn, and nothing was lent since */
+    CHECK(recalled);
+    machine_reset(&n->machine);
+    machine_open(&r->machine, n->machine.alloc);
+    r->machine.long_keys = n->machine.long_keys;
+    r->phase = RECEIVE_LOADING;
+    submit(n, n->state.replica->writer, load_run, piece_done);
+}
+
+static void install_done(struct job *job);
+
+static void submit_install_step(struct node *n)
+{
+    struct replica *replica = n->state.replica;
+    bool on_disk = storage_install_steps[replica->transfer->receiving.install_step].on_disk_thread;
+    submit(n, on_disk ? replica->disk : replica->writer, install_run, install_done);
+}
+
 static void install_done(struct job *job)
 {
     struct receiving *r = receiving_of(job);
@@ -255,13 +282,10 @@ static void install_done(struct job *job)
     }
     if (r->job.err != ERR_OK)
         die(n, "installing a checkpoint failed; look at the disk, then start again", r->job.err);
-    parts_dropped(n);
-    applying_drop(n, ERR_LEADER_FAILED);
-    bool recalled = parts_recall(n); /* in receive_turn, and nothing was lent since */
-    CHECK(recalled);
-    machine_reset(&n->machine);
-    r->phase = RECEIVE_LOADING;
-    submit(n, n->state.replica->writer, load_run, piece_done);
+    if (++r->install_step < STORAGE_INSTALL_STEPS)
+        submit_install_step(n);
+    else
+        begin_load(n);
 }
 
 static void check_done(struct job *job)
@@ -273,7 +297,10 @@ static void check_done(struct job *job)
         return;
     }
     r->phase = RECEIVE_INSTALLING;
-    submit(n, n->state.replica->disk, install_run, install_done);
+    r->install_step = 0;
+    slog(SLOG_INFO, "loading a checkpoint; requests are refused until it is installed",
+         "index=%llu", (unsigned long long)r->offer.index);
+    submit_install_step(n);
 }
 
 /* ---- the turn ---- */
@@ -290,6 +317,7 @@ void receive_turn(struct node *n)
         give_up(n, "a checkpoint is not needed any more", ERR_OK);
         return;
     }
+    parts_save_gauges(n);
     r->phase = RECEIVE_CHECKING;
     submit(n, n->state.replica->writer, check_run, check_done);
 }
@@ -312,6 +340,8 @@ void receive_close(struct node *n)
 {
     struct receiving *r = &n->state.replica->transfer->receiving;
     CHECK(r->chunks == 0);
-    if (r->phase == RECEIVE_LOADING)
-        storage_load_close(&r->load);
+    if (r->phase != RECEIVE_LOADING)
+        return;
+    storage_load_close(&r->load);
+    machine_close(&r->machine);
 }

@@ -67,6 +67,8 @@ static void writer_run(struct job *job)
         w->err = storage_trim(s, w->index);
         break;
     }
+    if (w->err != ERR_OK && w->what != MAKE_SPARE && w->what != DROP_ASIDE && w->what != TRIM)
+        storage_checkpoint_cancel(s);
     w->took_us = loop_clock_us() - start;
 }
 
@@ -126,7 +128,6 @@ static void give_up(struct node *n)
 {
     struct upkeep *u = n->state.replica->upkeep;
     if (may_go_aside(n)) {
-        storage_checkpoint_cancel(n->state.replica->storage); /* the writer is idle now */
         machine_save_close(u->save);
         begin_checkpoint(n, true);
         return;
@@ -134,7 +135,6 @@ static void give_up(struct node *n)
     n->metrics.checkpoints_failed++;
     slog(SLOG_WARN, "checkpoint given up; it is tried again", "error=%s",
          slog_quote(err_text(u->job.err)));
-    storage_checkpoint_cancel(n->state.replica->storage); /* the writer is idle now */
     machine_save_close(u->save);
     u->save = NULL;
     u->retry_ms = loop_now_ms(n->loop) + CHECKPOINT_RETRY_MS;

@@ -463,4 +463,5 @@ const struct part secrets_part = { .name = "secrets",
                                    .health = health,
                                    .serves = "vault",
                                    .listens = offsetof(struct params, vault_listen),
+                                   .problem = vault_problem,
                                    .request = vault_open };

@@ -311,7 +311,8 @@ static void known(struct call *call)
     c->said = SPAN_NONE;
     w->rest.request.type = REQUEST_AUTH_STATUS;
     w->rest.request.serializable = is_local(w);
-    if (w->rest.request.serializable && w->route->op != VAULT_UNSEAL)
+    if (w->rest.request.serializable && w->route->op != VAULT_UNSEAL &&
+        !cluster_awaits_state(call->node))
         vault_continue(w);
     else
         call_take(call, &w->rest.request, SPAN_NONE);

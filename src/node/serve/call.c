@@ -31,7 +31,8 @@ struct call *call_new(struct conn *c)
     call->work = &call->door;
     arena_open(&call->arena, &n->mem.pool.alloc);
     buf_open(&call->body, &n->mem.pool.alloc);
-    n->state.serve->call_count++;
+    call->place = (uint32_t)n->state.serve->calls.n;
+    VEC_PUSH(&n->state.serve->calls, &n->alloc, call);
     n->metrics.calls_begun++;
     return call;
 }
@@ -46,7 +47,9 @@ static void call_free(struct call *call)
         net_parcel_done(call->parcel);
     arena_close(&call->arena);
     buf_close(&call->body);
-    n->state.serve->call_count--;
+    struct call *last = n->state.serve->calls.items[--n->state.serve->calls.n];
+    n->state.serve->calls.items[call->place] = last;
+    last->place = call->place;
     mem_free(&n->mem.pool.alloc, call, sizeof(*call));
 }
 
@@ -55,7 +58,7 @@ void call_stand(struct call *call)
     if (call->standing_place)
         return;
     VEC_PUSH(&call->node->state.serve->standing, &call->node->alloc, call);
-    call->standing_place = call->node->state.serve->standing.n;
+    call->standing_place = (uint32_t)call->node->state.serve->standing.n;
 }
 
 /* There may be as many of these as streams: the last one takes its place. */
@@ -712,6 +715,7 @@ static void looked(struct ticket *t, enum err e, int64_t ttl_ms)
 
 static struct note *note(struct ticket *t, const struct request *r)
 {
+    call_of(t)->proposed = true;
     return audit_begin(call_of(t), r);
 }
 
@@ -758,6 +762,8 @@ static bool may_answer(const struct node *n, const struct request *r)
 {
     if (r->type == REQUEST_STATUS || r->type == REQUEST_HEALTH)
         return true;
+    if (cluster_awaits_state(n))
+        return false;
     return r->serializable || is_watch(r) ? cluster_has_state(n) : cluster_has_rights(n);
 }
 
@@ -918,6 +924,8 @@ enum err call_begin(struct call *call, const struct http_request *head)
         call_own_head(call, head);
     if (call_lacks_leader(call))
         e = ERR_NO_LEADER;
+    if (transfer_loading(n) && call_needs_state(call->method))
+        e = ERR_UNHEALTHY;
     if (e != ERR_OK)
         return e;
     if (g.timeout_us) {

@@ -113,7 +113,7 @@ static void begin_download(struct call *call)
         call_refuse_protocol(call);
         return;
     }
-    if (transfer_loading(n) || n->machine.applied_index == 0) {
+    if (n->machine.applied_index == 0) {
         call_refuse_http(call, ERR_UNHEALTHY, "there is no state yet to take a snapshot of");
         return;
     }
@@ -184,31 +184,9 @@ static bool open_other(struct call *call, const struct http_request *r)
     return true;
 }
 
-void call_open_rest(struct call *call, const struct http_request *r)
+static void open_api(struct call *call, const struct http_request *r)
 {
     struct node *n = call->node;
-    unsigned serves = call->conn->serves;
-    const struct part *own = call->conn->own;
-    call->head_only = span_is(r->method, "HEAD");
-    if (!http_is_host(r->authority) && !call->from->local) {
-        call_refuse_http(call, ERR_BAD_REQUEST, "the authority is no host");
-        return;
-    }
-    if (own) {
-        if (may_call(call, r))
-            own->request(call, r);
-        return;
-    }
-    if (!(serves & SERVES_SMALL)) {
-        call_refuse_http(call, ERR_NOT_FOUND, "this address answers gRPC alone");
-        return;
-    }
-    if (!may_call(call, r) || (!rest_takes(r->path) && open_other(call, r)))
-        return;
-    if (!(serves & SERVES_HTTP)) {
-        call_refuse_http(call, ERR_NOT_FOUND, "this address answers /metrics and /health alone");
-        return;
-    }
     if (r->body.len > (size_t)n->params.request_bytes_max + SLACK_BYTES &&
         !span_is(r->path, REST_LARGE_PATH)) {
         call_too_large(call);
@@ -236,6 +214,34 @@ void call_open_rest(struct call *call, const struct http_request *r)
     login_head(call, r);
     if (!login_waits(call))
         call_rest_known(call);
+}
+
+void call_open_rest(struct call *call, const struct http_request *r)
+{
+    unsigned serves = call->conn->serves;
+    const struct part *own = call->conn->own;
+    call->head_only = span_is(r->method, "HEAD");
+    if (!http_is_host(r->authority) && !call->from->local) {
+        call_refuse_http(call, ERR_BAD_REQUEST, "the authority is no host");
+        return;
+    }
+    if (own) {
+        if (may_call(call, r) && !call_refuse_if_loading(call, r))
+            own->request(call, r);
+        return;
+    }
+    if (!(serves & SERVES_SMALL)) {
+        call_refuse_http(call, ERR_NOT_FOUND, "this address answers gRPC alone");
+        return;
+    }
+    if (!may_call(call, r) || (!rest_takes(r->path) && open_other(call, r)))
+        return;
+    if (!(serves & SERVES_HTTP)) {
+        call_refuse_http(call, ERR_NOT_FOUND, "this address answers /metrics and /health alone");
+        return;
+    }
+    if (!call_refuse_if_loading(call, r))
+        open_api(call, r);
 }
 
 static void open_watch(struct call *call)

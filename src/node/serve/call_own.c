@@ -200,6 +200,7 @@ static void changed(void *context, const struct reconfigured *r)
 void call_change_members(struct call *call, const struct request *r)
 {
     struct member_change *c = ARENA_NEW(&call->arena, struct member_change);
+    call->proposed = true;
     work_begin(call, &c->work, &change_work);
     c->by = reconfigure_begin(call->node, r, changed, call);
 }

@@ -215,7 +215,7 @@ static void gone(struct call *call)
     parts_again(call->node);
 }
 
-static const struct work_ops download_work = { .gone = gone };
+static const struct work_ops download_work = { .gone = gone, .stateless = true };
 
 static struct download *open_download(struct node *n)
 {

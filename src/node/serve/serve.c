@@ -47,6 +47,7 @@ static void calls_dropped(struct node *n)
 {
     hashing_stop_all(n);
     long_range_stop_all(n);
+    call_abort_all(n);
 }
 
 static void calls_sweep(struct node *n)
@@ -57,13 +58,14 @@ static void calls_sweep(struct node *n)
 
 static void calls_measure(struct node *n, struct gauges *g)
 {
-    g->calls = (double)n->state.serve->call_count;
+    g->calls = (double)n->state.serve->calls.n;
     g->answer_bytes = (double)n->state.serve->answer_bytes;
     g->answer_bytes_max = (double)n->state.serve->answer_bytes_max;
 }
 
 const struct part calls_part = { .name = "calls",
                                  .dropped = calls_dropped,
+                                 .runs_while_loading = true,
                                  .step = calls_step,
                                  .turn = calls_turn,
                                  .sweep = calls_sweep,
@@ -147,6 +149,7 @@ static void connections_close(struct node *n)
     VEC_CLOSE(&s->readings, &n->alloc);
     VEC_CLOSE(&s->evaluations, &n->alloc);
     VEC_CLOSE(&s->physical, &n->alloc);
+    VEC_CLOSE(&s->calls, &n->alloc);
     VEC_CLOSE(&s->standing, &n->alloc);
     VEC_CLOSE(&s->listeners, &n->alloc);
     mem_free(&n->alloc, s, sizeof(*s));
@@ -194,6 +197,7 @@ const struct part connections_part = { .name = "connections",
                                        .begin = listen_open,
                                        .end = connections_end,
                                        .close = connections_close,
+                                       .runs_while_loading = true,
                                        .turn = connections_turn,
                                        .recall = connections_recall,
                                        .sweep = connections_sweep,

@@ -68,12 +68,14 @@ struct call {
     bool watches_health;
     bool asked;                 /* a unary call has had its message */
     bool provisional;           /* its write to the registry is not committed yet */
+    bool proposed;              /* it has submitted a write, which may still be committed */
     bool head_only;             /* HEAD */
     bool tells_age;             /* the answer rests on this member's own state */
     uint8_t consistency;        /* gRPC: enum consistency */
     bool bounded;               /* and may be so old at most: */
     int64_t staleness_ms;
-    size_t standing_place;      /* in the node's list of them, from 1; 0: not there */
+    uint32_t place;             /* in the node's list of all calls */
+    uint32_t standing_place;    /* in the node's list of them, from 1; 0: not there */
     size_t answer_bytes;        /* of a large answer, until it is gone */
     int64_t retry_ms;           /* it may be asked again after this; 0: nothing is said */
     int64_t began_ms;           /* gRPC: for metrics */

@@ -39,7 +39,8 @@ struct serve {
     int64_t connections_max;         /* the parameter, or less when the system allows less */
     struct net *net;
     struct conn *conns; /* all, newest first */
-    int64_t conn_count, call_count;
+    int64_t conn_count;
+    VEC(struct call *) calls; /* all that are not freed yet */
     struct call *calls_gone; /* in this turn */
     VEC(struct hashing *) hashings;
     VEC(struct evaluation *) evaluations;
@@ -208,6 +209,14 @@ bool call_begin_websocket(struct call *call, const struct http_request *r,
                           const struct ws_limits *limits, const char *protocol,
                           void (*on_text)(struct call *call, struct span text));
 void call_refuse_protocol(struct call *call); /* 426: a stream needs HTTP/1.1 */
+
+/* ---- call_loading.c: calls while a checkpoint replaces the state ---- */
+
+bool call_needs_state(const struct grpc_method *method);
+/* Answers an HTTP request with "unavailable" if a checkpoint is being loaded. True if it did. */
+bool call_refuse_if_loading(struct call *call, const struct http_request *r);
+/* Ends every open call that could still read the state. */
+void call_abort_all(struct node *n);
 
 /* ---- relay.c ---- */
 

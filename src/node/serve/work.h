@@ -28,6 +28,7 @@ struct work_ops {
     /* Doors over HTTP: an error in the words of their clients. NULL: http_problem. */
     void (*problem)(enum err e, const char *detail, struct arena *arena, struct http_answer *out);
     bool endless; /* it ends when the caller leaves, and not by itself */
+    bool stateless; /* it does not read the store, so it continues while a checkpoint is loaded */
 };
 
 /* The first member of what a feature keeps of a call, or in the call's arena. */

@@ -67,9 +67,11 @@ static void server_sweep(struct node *n)
     server_stop_sweep(n);
 }
 
-static const struct part server_part = {
-    .name = "server", .turn = server_turn, .sweep = server_sweep, .measure = server_measure
-};
+static const struct part server_part = { .name = "server",
+                                         .runs_while_loading = true,
+                                         .turn = server_turn,
+                                         .sweep = server_sweep,
+                                         .measure = server_measure };
 
 /* ---- the table ---- */
 
