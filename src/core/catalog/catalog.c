@@ -186,7 +186,8 @@ void catalog_instance_remove(struct catalog *c, struct catalog_instance *i)
     struct catalog_agent *a = i->agent;
     if (i->record)
         catalog_named_remove(c, i);
-    catalog_address_set(c, i, &a->address);
+    /* An instance whose address is a host name has no entry in the address index. */
+    catalog_address_set(c, i, &(struct catalog_address){ .host = CATALOG_HOST_NAME });
     if (i->service) {
         struct catalog_service *s = i->service;
         catalog_list_remove(i->hidden ? &s->hidden : &s->instances, c->alloc, i, catalog_by_agent);
