@@ -190,7 +190,7 @@ const struct catalog_agent *catalog_node(const struct catalog *c, struct span ns
     char text[CATALOG_ADDRESS_TEXT];
     struct catalog_address address;
     for (size_t i = 0; i < c->n_members; i++)
-        if (c->members[i].instance && alike(c->members[i].member.name, name))
+        if (c->members[i].agent && alike(c->members[i].member.name, name))
             return catalog_agent(c, ns, c->members[i].member.address);
     if (!catalog_node_address(name, &address)) {
         const struct catalog_agent *other = catalog_agent(c, ns, name);

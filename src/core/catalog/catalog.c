@@ -370,10 +370,14 @@ static void refresh(struct catalog *c, const struct kv *kv, const struct catalog
     struct catalog_instance *i = a ? find(a, p->service, p->id) : NULL;
     if (i && i->record == l.record && i->health == l.health && i->maintenance == l.maintenance)
         return;
-    if (l.record && catalog_record_read(kv_value(l.record), &c->spare, &r))
+    if (l.record && catalog_record_read(kv_value(l.record), &c->spare, &r)) {
         set_instance(c, p, &l, &r);
-    else if (i)
+    } else if (i && i->record) {
+        bool of_member = a->member != NULL; /* Any other agent may be freed with its instance. */
         catalog_instance_remove(c, i);
+        if (of_member)
+            catalog_member_instance_add(c, a);
+    }
     touch_all(c, p, l.revision);
 }
 

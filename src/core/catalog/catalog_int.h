@@ -76,9 +76,9 @@ struct catalog_tombstone {
     struct catalog_service *service; /* NULL: of an agent itself */
 };
 
-struct catalog_known { /* a member, with its instance */
+struct catalog_known { /* a member, with its node */
     struct catalog_member member;
-    struct catalog_instance *instance; /* NULL: another stands at its address */
+    struct catalog_agent *agent; /* NULL: another member has the same address */
 };
 
 struct catalog_heap { /* the first is due first */
@@ -191,6 +191,8 @@ void catalog_probers_changed(struct catalog *c, const struct kv *kv);
 
 /* members.c */
 void catalog_members_place(struct catalog *c); /* into an index that was emptied */
+/* Adds the member's built-in instance to its agent, unless a registered one has taken its place. */
+void catalog_member_instance_add(struct catalog *c, struct catalog_agent *a);
 void catalog_members_close(struct catalog *c);
 
 /* list.c */

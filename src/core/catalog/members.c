@@ -21,26 +21,39 @@ static struct span copy(struct catalog *c, struct span s)
     return span_of(p, s.len);
 }
 
-static void place(struct catalog *c, struct catalog_known *m)
+/* The instance "consul" of the service "consul": the built-in one, or one that was registered. */
+static struct catalog_instance *instance_of(struct catalog *c, const struct catalog_agent *a)
 {
-    struct catalog_ns *ns = catalog_ns_get(c, SPAN(CATALOG_NS));
-    struct catalog_agent *a = catalog_agent_get(c, ns, m->member.address);
-    m->instance = NULL;
-    if (a->member)
+    struct catalog_place p = { a->ns->name, SPAN(CATALOG_MEMBERS), a->text, SPAN(CATALOG_MEMBERS) };
+    return (struct catalog_instance *)(uintptr_t)catalog_at(c, &p);
+}
+
+void catalog_member_instance_add(struct catalog *c, struct catalog_agent *a)
+{
+    if (instance_of(c, a))
         return;
-    struct catalog_service *s = catalog_service_get(c, ns, SPAN(CATALOG_MEMBERS));
+    struct catalog_service *s = catalog_service_get(c, a->ns, SPAN(CATALOG_MEMBERS));
     struct catalog_instance *i = mem_zero(c->alloc, sizeof(*i));
-    a->member = &m->member;
     *i = (struct catalog_instance){ .service = s,
                                     .agent = a,
                                     .tags = catalog_tags_get(c, NULL, 0),
                                     .address = a->address,
-                                    .port = m->member.port,
+                                    .port = a->member->port,
                                     .passing = 1,
                                     .warning = 1 };
     catalog_list_add(&a->instances, c->alloc, i, catalog_by_id);
     catalog_list_add(&s->instances, c->alloc, i, catalog_by_agent);
-    m->instance = i;
+}
+
+static void place(struct catalog *c, struct catalog_known *m)
+{
+    struct catalog_ns *ns = catalog_ns_get(c, SPAN(CATALOG_NS));
+    struct catalog_agent *a = catalog_agent_get(c, ns, m->member.address);
+    m->agent = a->member ? NULL : a;
+    if (!m->agent)
+        return;
+    a->member = &m->member;
+    catalog_member_instance_add(c, a);
 }
 
 void catalog_members_place(struct catalog *c)
@@ -66,11 +79,13 @@ void catalog_members(struct catalog *c, const struct catalog_member *members, si
     if (same(c, members, n))
         return;
     for (size_t i = 0; i < c->n_members; i++) {
-        struct catalog_instance *instance = c->members[i].instance;
-        if (!instance)
+        struct catalog_agent *a = c->members[i].agent;
+        if (!a)
             continue;
-        instance->agent->member = NULL;
-        catalog_instance_remove(c, instance);
+        struct catalog_instance *instance = instance_of(c, a);
+        a->member = NULL;
+        if (!instance->record)
+            catalog_instance_remove(c, instance);
     }
     catalog_members_close(c);
     c->members = n ? mem_zero(c->alloc, n * sizeof(*c->members)) : NULL;
