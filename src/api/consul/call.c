@@ -164,9 +164,13 @@ static enum err take_pair(void *context, struct span name, struct span value)
     if (span_is(name, "wait")) {
         r->wait = value;
         r->has_wait = value.len > 0;
-    } else if (span_is(name, "tag") && c->n_tags < CONSUL_TAGS_MAX) {
+    } else if (span_is(name, "tag")) {
+        if (c->n_tags == CONSUL_TAGS_MAX)
+            return ERR_TOO_MANY_OPS;
         r->tags[c->n_tags++] = value;
-    } else if (span_is(name, "node-meta") && c->n_node_meta < CONSUL_TAGS_MAX) {
+    } else if (span_is(name, "node-meta")) {
+        if (c->n_node_meta == CONSUL_TAGS_MAX)
+            return ERR_TOO_MANY_OPS;
         take_node_meta(r, value);
     } else if (span_is(name, "ns") && value.len) {
         c->name_space = value;
@@ -201,7 +205,11 @@ static bool read_query(struct reading *r)
 {
     struct consul_call *c = r->call;
     c->name_space = SPAN("default");
-    if (http_query_each(r->http->query, r->arena, take_pair, r) != ERR_OK)
+    enum err e = http_query_each(r->http->query, r->arena, take_pair, r);
+    if (e == ERR_TOO_MANY_OPS)
+        return refuse(r, 400, "a query has at most %d tag and %d node-meta parameters",
+                      CONSUL_TAGS_MAX, CONSUL_TAGS_MAX);
+    if (e != ERR_OK)
         return refuse(r, 400, "a percent escape in the query is not valid");
     c->tags = c->n_tags ? ARENA_ARRAY(r->arena, struct span, c->n_tags) : NULL;
     for (size_t i = 0; i < c->n_tags; i++)

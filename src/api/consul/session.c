@@ -22,6 +22,7 @@ static bool take_delay(struct reading *r, const struct jdoc *v, void *into)
                       (int)v->text.len, (const char *)v->text.data);
     if (v->type != JDOC_STRING && !take_whole(r, v, "LockDelay", &ns))
         return false;
+    ns = ns < 0 ? 0 : ns;
     if (v->type != JDOC_STRING && ns < SMALL_DELAY)
         ns *= (int64_t)1000 * NS_PER_MS;
     ((struct given_session *)into)->delay_ms = ns / NS_PER_MS + (ns % NS_PER_MS > 0);

@@ -33,7 +33,8 @@ static struct span named(const struct domain *d, struct span name, const char *k
                          const struct catalog_address *a, uint8_t out[TARGET_BYTES])
 {
     size_t len = 0, more = strlen(kind);
-    if (memchr(name.data, '.', name.len) || !dns_labels(name, out, DNS_LABEL_MAX + 1, &len))
+    if (memchr(name.data, '.', name.len) || !dns_labels(name, out, DNS_LABEL_MAX + 1, &len) ||
+        len + more + d->below_len > TARGET_BYTES)
         return zone_target(d, a, out);
     memcpy(out + len, kind, more);
     memcpy(out + len + more, d->below, d->below_len);

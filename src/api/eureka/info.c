@@ -436,13 +436,15 @@ static bool has_name(const struct catalog_instance *i, struct span id, struct ar
     return span_equal(name_of(r, i->agent->text, catalog_id(i), arena), id);
 }
 
-/* Most are told apart without a look at the record: one ID ends with the other. */
+/* Rules out most instances without parsing their records. Clients know an instance by its own ID,
+ * by that ID without the "app:" in front, or as "agent:ID". */
 static bool may_have_name(const struct catalog_instance *i, struct span id)
 {
-    struct span own = catalog_id(i);
-    struct span tail = span_from(id, id.len > own.len ? id.len - own.len : 0);
-    struct span own_tail = span_from(own, own.len > id.len ? own.len - id.len : 0);
-    return span_equal(own, tail) || span_equal(own_tail, id);
+    struct span own = catalog_id(i), agent = i->agent->text;
+    if (id.len <= own.len)
+        return span_equal(span_from(own, own.len - id.len), id);
+    return id.len == agent.len + 1 + own.len && span_starts(id, agent) &&
+           span_equal(span_from(id, agent.len + 1), own);
 }
 
 /* Of several the newest: they are one that has moved. */

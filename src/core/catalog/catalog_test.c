@@ -218,3 +218,38 @@ TEST(catalog_members_are_nodes)
     EXPECT(!catalog_agent(w.c, ns, SPAN("fe80::1")));
     EXPECT(end(&w));
 }
+
+TEST(catalog_address_index_forgets_instances_of_named_nodes)
+{
+    struct world w;
+    struct catalog_address at;
+    begin(&w);
+    put(&w, ROOT "/db/", "{\"address\":\"10.0.0.7\"}");
+    put(&w, ROOT "pg/db/pg", "{\"name\":\"pg\"}");
+    EXPECT(catalog_address_read(SPAN("10.0.0.7"), &at));
+    EXPECT(catalog_at_address(w.c, SPAN("default"), &at));
+    drop(&w, ROOT "pg/db/pg");
+    EXPECT(!catalog_at_address(w.c, SPAN("default"), &at));
+    EXPECT(end(&w));
+}
+
+TEST(catalog_registration_replaces_the_instance_of_a_member)
+{
+    struct world w;
+    struct catalog_member m = { SPAN("n1"), SPAN("10.0.0.1"), 2380 };
+    const char *key = ROOT "consul/10.0.0.1/consul";
+    begin(&w);
+    catalog_members(w.c, &m, 1);
+    put(&w, key, "{\"name\":\"consul\",\"port\":1}");
+    m.port++;
+    catalog_members(w.c, &m, 1);
+    const struct catalog_service *s = service(&w, "consul");
+    EXPECT(s && s->instances.n == 1 && s->instances.items[0]->port == 1);
+    drop(&w, key);
+    put(&w, HEALTH "consul/10.0.0.1/consul", "{}");
+    s = service(&w, "consul");
+    EXPECT(s && s->instances.n == 1 && s->instances.items[0]->port == m.port);
+    catalog_members(w.c, NULL, 0);
+    EXPECT(!service(&w, "consul"));
+    EXPECT(end(&w));
+}

@@ -259,12 +259,21 @@ static enum err merge(const struct catalog_scope *x, struct span id, const struc
     return take_from(x, &others, &d->r, p);
 }
 
+/* An instance has both a service name and an ID; an agent's own record has neither. A stored record
+ * that is registered again may break this rule if it was written through etcd's API. */
+static bool is_place(struct span service, struct span id)
+{
+    return !service.len == !id.len;
+}
+
 enum err catalog_register(const struct catalog_scope *x, struct span id,
                           const struct catalog_record *r, bool replace, struct txn *out)
 {
     struct span service = catalog_name_key(r->name, x->arena);
     struct draft d;
     *out = (struct txn){ .arena = x->arena };
+    if (!is_place(service, id))
+        return ERR_BAD_REQUEST;
     open_draft(x, service, id, &d);
     enum err e = bury_others(x, service, id, out);
     if (e == ERR_OK)
@@ -302,6 +311,8 @@ enum err catalog_register_anew(const struct catalog_scope *x, struct span id,
     struct others others = { .n = 0 };
     struct draft d;
     *out = (struct txn){ .arena = x->arena };
+    if (!is_place(service, id))
+        return ERR_BAD_REQUEST;
     open_draft(x, service, id, &d);
     struct catalog_record old = d.r;
     d.r = *r;

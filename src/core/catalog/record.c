@@ -60,6 +60,17 @@ static bool number_of(const struct jdoc *object, const char *name, int64_t absen
                   *out <= max);
 }
 
+/* A record written through etcd's API may hold any number. Times are capped at about 4,000 years,
+ * so that sums of them cannot overflow. */
+static bool time_of(const struct jdoc *object, const char *name, int64_t *out)
+{
+    const int64_t max_ms = INT64_C(1) << 47;
+    bool ok = number_of(object, name, 0, INT64_MAX, out);
+    if (ok && *out > max_ms)
+        *out = max_ms;
+    return ok;
+}
+
 static bool small_of(const struct jdoc *object, const char *name, uint16_t absent, uint16_t *out)
 {
     int64_t v;
@@ -146,10 +157,9 @@ static bool read_check(const struct jdoc *v, struct arena *arena, struct catalog
     bool ok = v->type == JDOC_OBJECT && text_of(v, "id", &out->id) && out->id.len > 0 &&
               text_of(v, "name", &out->name) && text_of(v, "notes", &out->notes) &&
               text_of(v, "type", &out->type) && text_of(v, "target", &out->target) &&
-              number_of(v, "interval_ms", 0, INT64_MAX, &out->interval_ms) &&
-              number_of(v, "timeout_ms", 0, INT64_MAX, &out->timeout_ms) &&
-              number_of(v, "ttl_ms", 0, INT64_MAX, &out->ttl_ms) &&
-              number_of(v, "hide_after_ms", 0, INT64_MAX, &out->hide_after_ms) &&
+              time_of(v, "interval_ms", &out->interval_ms) &&
+              time_of(v, "timeout_ms", &out->timeout_ms) && time_of(v, "ttl_ms", &out->ttl_ms) &&
+              time_of(v, "hide_after_ms", &out->hide_after_ms) &&
               (!member(v, "initial") || status_of(v, "initial", &out->initial)) &&
               read_way(v, arena, out);
     out->status = out->initial;
@@ -230,7 +240,7 @@ static void found_of(const struct jdoc *v, struct catalog_check *c)
     if (v->type != JDOC_OBJECT || !status_of(v, "status", &status))
         return;
     c->status = status;
-    if (!text_of(v, "output", &c->output) || !number_of(v, "since_ms", 0, INT64_MAX, &c->since_ms))
+    if (!text_of(v, "output", &c->output) || !time_of(v, "since_ms", &c->since_ms))
         c->since_ms = 0;
     (void)small_of(v, "failed", 0, &c->failed);
     (void)small_of(v, "passed", 0, &c->passed);
@@ -238,7 +248,7 @@ static void found_of(const struct jdoc *v, struct catalog_check *c)
     for (int i = 1; held && held->type == JDOC_STRING && i < CATALOG_HELDS; i++)
         if (span_is(held->text, helds[i]))
             c->held = (enum catalog_held)i;
-    if (!number_of(v, "held_ms", 0, INT64_MAX, &c->held_ms))
+    if (!time_of(v, "held_ms", &c->held_ms))
         c->held_ms = 0;
     c->second = second && second->type == JDOC_STRING ? catalog_member_read(second->text) : 0;
 }
@@ -255,7 +265,7 @@ static void changes_of(const struct jdoc *v, struct arena *arena, struct catalog
         if (items[i].type == JDOC_OBJECT && text_of(&items[i], "check", &c->check) &&
             text_of(&items[i], "output", &c->output) &&
             status_of(&items[i], "status", &c->status) &&
-            number_of(&items[i], "since_ms", 0, INT64_MAX, &c->since_ms))
+            time_of(&items[i], "since_ms", &c->since_ms))
             out->n_changes++;
     }
     out->changes = all;

@@ -55,6 +55,14 @@ static uint64_t number_of(const struct jdoc *object, const char *name)
     return n;
 }
 
+/* Capped, so that a record written through etcd's API cannot overflow nanoseconds or sums. */
+static int64_t time_of(const struct jdoc *object, const char *name)
+{
+    const uint64_t max_ms = INT64_MAX / 1000000;
+    uint64_t ms = number_of(object, name);
+    return (int64_t)(ms < max_ms ? ms : max_ms);
+}
+
 static const struct jdoc *read_object(const struct kv_version *v, struct arena *arena)
 {
     struct jdoc *doc;
@@ -74,8 +82,8 @@ void coordinate_about_get(const struct kv *kv, struct span key, struct arena *ar
     out->flags = number_of(doc, "flags");
     out->lock_index = number_of(doc, "lock_index");
     out->session = text_of(doc, "session");
-    out->delay_ms = (int64_t)number_of(doc, "delay_ms");
-    out->free_ms = (int64_t)number_of(doc, "free_ms");
+    out->delay_ms = time_of(doc, "delay_ms");
+    out->free_ms = time_of(doc, "free_ms");
 }
 
 static const struct span *texts_of(const struct jdoc *object, const char *name, struct arena *arena,
@@ -101,9 +109,9 @@ bool coordinate_session_read(const struct kv_version *v, struct arena *arena,
         .name = text_of(doc, "name"),
         .agent = text_of(doc, "agent"),
         .deletes = span_is(text_of(doc, "behavior"), "delete"),
-        .lock_delay_ms = (int64_t)number_of(doc, "lock_delay_ms"),
+        .lock_delay_ms = time_of(doc, "lock_delay_ms"),
         .ttl = text_of(doc, "ttl"),
-        .lease = (int64_t)number_of(doc, "lease"),
+        .lease = kv_lease(v), /* not the field: its writer could name any lease */
         .created = kv_create_revision(v),
         .modified = v->mod_revision,
     };

@@ -10,7 +10,8 @@ enum stage { NODE, SERVICE, CHECKS, FOLLOWERS, DONE };
 /* In the call's arena. */
 struct consul_entering {
     enum stage stage;
-    size_t next; /* among the checks */
+    size_t next;       /* among the checks */
+    uint32_t follower; /* where the search for the next one begins */
     struct span agent;
     struct catalog_record record;
     struct catalog_check checks[CATALOG_CHECKS_MAX];
@@ -55,14 +56,21 @@ static void put(struct call *call, struct span id, const struct catalog_record *
     discovery_write(call, &ask, next_stage);
 }
 
+/* Reads a copy of the record: a compaction may free the stored one while a write is pending. */
+static void read_copy(struct call *call, const struct catalog_instance *i,
+                      struct catalog_record *out)
+{
+    CHECK(catalog_record_read(arena_copy(&call->arena, kv_value(i->record)), &call->arena, out));
+}
+
 /* A node keeps its ID until it is told another one. */
 static void keep_id(struct call *call, struct catalog_record *r)
 {
     struct catalog_record old;
     const struct catalog_agent *a = agent_of(call);
-    if (r->n_more || !a)
+    if (r->n_more || !a || !a->itself)
         return;
-    catalog_agent_read(a, &call->arena, &old);
+    read_copy(call, a->itself, &old);
     r->more = old.more;
     r->n_more = old.n_more;
 }
@@ -101,8 +109,8 @@ static struct span address_now(struct call *call)
     const struct catalog_agent *a = agent_of(call);
     if (!a)
         return SPAN_NONE;
-    catalog_agent_read(a, &call->arena, &r);
-    return r.address;
+    catalog_agent_read(a, &call->node->turn, &r);
+    return arena_copy(&call->arena, r.address);
 }
 
 static bool put_service(struct call *call)
@@ -144,17 +152,27 @@ static bool put_check(struct call *call)
     return false;
 }
 
+static bool has_old_address(struct call *call, const struct catalog_instance *i,
+                            struct span address)
+{
+    struct catalog_record r;
+    catalog_read(i, &call->node->turn, &r);
+    return r.n_more && span_is(r.more[0].name, FOLLOWS) && !span_equal(r.address, address);
+}
+
+/* The search continues behind the last follower and wraps around, since the list may change. */
 static bool put_follower(struct call *call)
 {
     const struct catalog_agent *a = agent_of(call);
     struct span address = address_now(call);
-    struct catalog_record *r = &call->consul->entering->record;
-    for (uint32_t i = 0; a && a->named && i < a->instances.n; i++) {
-        catalog_read(a->instances.items[i], &call->arena, r);
-        if (!r->n_more || !span_is(r->more[0].name, FOLLOWS) || span_equal(r->address, address))
+    struct consul_entering *x = call->consul->entering;
+    for (uint32_t looked = 0; a && a->named && looked < a->instances.n; looked++) {
+        const struct catalog_instance *i = a->instances.items[x->follower++ % a->instances.n];
+        if (!has_old_address(call, i, address))
             continue;
-        r->address = address;
-        put(call, arena_copy(&call->arena, catalog_id(a->instances.items[i])), r, 0);
+        read_copy(call, i, &x->record);
+        x->record.address = address;
+        put(call, arena_copy(&call->arena, catalog_id(i)), &x->record, 0);
         return true;
     }
     return false;

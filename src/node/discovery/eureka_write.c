@@ -105,6 +105,8 @@ static void renew(struct eureka_query *q, const struct catalog_instance *i)
 static void override_up(struct call *call, enum err e)
 {
     struct eureka_query *q = call->eureka;
+    if (e == ERR_OK && !discovery_catalog(call->node))
+        e = ERR_UNHEALTHY;
     const struct catalog_instance *i = e == ERR_OK ? target(q) : NULL;
     enum eureka_status want = q->call.op == EUREKA_OVERRIDE ? EUREKA_UP : EUREKA_UNKNOWN;
     struct eureka_info info;
