@@ -26,7 +26,7 @@ static void answer_agent_services(struct telling *t)
     struct shown s;
     const struct catalog_agent *a = mine(t);
     jsonw_object(&t->w);
-    for (uint32_t i = 0; a && i < a->instances.n; i++) {
+    for (uint32_t i = 0; a && i < a->instances.n && telling_goes_on(t); i++) {
         if (!is_told(t, a->instances.items[i]))
             continue;
         show(t, a->instances.items[i], &s);
@@ -46,7 +46,7 @@ static void answer_agent_checks(struct telling *t)
     jsonw_object(&t->w);
     if (a && telling_may_read(t, SPAN_NONE))
         tell_agent_checks(t, a, false);
-    for (uint32_t i = 0; a && i < a->instances.n; i++) {
+    for (uint32_t i = 0; a && i < a->instances.n && telling_goes_on(t); i++) {
         if (!is_told(t, a->instances.items[i]))
             continue;
         show(t, a->instances.items[i], &s);
@@ -161,7 +161,8 @@ static void answer_health_name(struct telling *t)
     size_t n = 0;
     t->untyped = true;
     jsonw_array(&t->w);
-    for (uint32_t i = 0; a && s && telling_may_read(t, s->key) && i < a->instances.n; i++) {
+    for (uint32_t i = 0;
+         a && s && telling_may_read(t, s->key) && i < a->instances.n && telling_goes_on(t); i++) {
         const struct catalog_instance *one = a->instances.items[i];
         if (one->service != s || one->hidden)
             continue;
@@ -203,7 +204,7 @@ static bool wanted(struct telling *t, const struct catalog_instance *i)
 
 static bool next_instance(struct telling *t, struct each *e, struct shown *out)
 {
-    while (e->service && e->next < e->service->instances.n) {
+    while (e->service && e->next < e->service->instances.n && telling_goes_on(t)) {
         const struct catalog_instance *i = e->service->instances.items[e->next++];
         if (!wanted(t, i))
             continue;
@@ -328,7 +329,7 @@ static bool has_some(struct telling *t, const struct catalog_service *s)
 {
     struct shown one;
     bool all = !t->call->filter && !t->call->n_node_meta;
-    for (uint32_t i = 0; !all && i < s->instances.n; i++) {
+    for (uint32_t i = 0; !all && i < s->instances.n && telling_goes_on(t); i++) {
         if (!node_fits(t, s->instances.items[i]->agent))
             continue;
         if (!t->call->filter)
@@ -351,7 +352,7 @@ static void answer_services(struct telling *t)
     const struct catalog_service *s;
     jsonw_object(&t->w);
     catalog_services(t->view->catalog, t->call->name_space, &walk);
-    while ((s = catalog_next_service(&walk)) != NULL) {
+    while (telling_goes_on(t) && (s = catalog_next_service(&walk)) != NULL) {
         if (!telling_may_read(t, s->key) || !has_some(t, s))
             continue;
         arena_reset(&t->record);
@@ -389,7 +390,7 @@ static const struct catalog_agent *next_node(struct telling *t, struct catalog_w
 {
     const struct catalog_agent *a;
     do
-        a = catalog_next_agent(walk);
+        a = telling_goes_on(t) ? catalog_next_agent(walk) : NULL;
     while (a && !(is_shown(a) && may_see(t, a) && node_fits(t, a)));
     return a;
 }
@@ -429,7 +430,7 @@ static void answer_catalog_node(struct telling *t)
     tell_node(t, a);
     jsonw_name(&t->w, "Services");
     (named ? jsonw_object : jsonw_array)(&t->w);
-    for (uint32_t i = 0; i < a->instances.n; i++) {
+    for (uint32_t i = 0; i < a->instances.n && telling_goes_on(t); i++) {
         if (a->instances.items[i]->hidden ||
             !telling_may_read(t, a->instances.items[i]->service->key))
             continue;
@@ -448,7 +449,7 @@ static void checks_of_node(struct telling *t, const struct catalog_agent *a)
 {
     struct shown s;
     tell_agent_checks(t, a, true);
-    for (uint32_t i = 0; i < a->instances.n; i++) {
+    for (uint32_t i = 0; i < a->instances.n && telling_goes_on(t); i++) {
         if (a->instances.items[i]->hidden ||
             !telling_may_read(t, a->instances.items[i]->service->key))
             continue;
@@ -626,12 +627,23 @@ void consul_answer(const struct consul_call *c, const struct consul_view *view, 
     arena_open(&t.record, arena->alloc);
     arena_open(&t.own, arena->alloc);
     arena_open(&t.parse, arena->alloc);
+    arena_open(&t.node_arena, arena->alloc);
+    filter_run_open(&t.run, arena->alloc);
     jsonw_open(&t.w, body);
     *out = (struct http_answer){ .status = 200 };
     http_answer_header(t.out, "content-type", SPAN("application/json"));
     answers[c->op](&t);
-    if (!out->body.len)
+    if (t.err != ERR_OK)
+        consul_problem(t.err, NULL, arena, out);
+    else if (t.run.exhausted)
+        consul_text(400,
+                    SPAN("the filter is too expensive for this query: use fewer conditions "
+                         "or simpler patterns, or narrow the query with ?tag="),
+                    out);
+    else if (!out->body.len)
         out->body = buf_all(body);
+    filter_run_close(&t.run);
+    arena_close(&t.node_arena);
     arena_close(&t.record);
     arena_close(&t.own);
     arena_close(&t.parse);

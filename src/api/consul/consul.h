@@ -122,6 +122,8 @@ struct consul_view {
     size_t n_members, self;
     /* Whether who asks may read a service (as in keys; "": the agents' own checks). NULL: all. */
     bool (*may_read)(void *context, struct span ns, struct span service);
+    /* Called as the answer grows, with its size so far. An error ends it. NULL: no limit. */
+    enum err (*charge)(void *context, size_t bytes);
     void *context;
 };
 
@@ -147,6 +149,8 @@ void consul_sessions(const struct coordinate_session *sessions, const struct spa
 void consul_json(struct span body, struct http_answer *out); /* 200 */
 /* A user event, as it is kept and told. */
 void consul_event(struct span id, struct span name, struct span payload, struct buf *out);
+/* False for a value that something other than event/fire has stored, and that is no event. */
+bool consul_event_is_valid(struct span event, struct alloc *alloc);
 uint64_t consul_event_index(struct span event); /* of a list whose newest it is */
 
 /* As Go has them: "1h30m", "1.5s", "-2ms"; false: it is none. */

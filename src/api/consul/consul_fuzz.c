@@ -34,7 +34,10 @@ static void asked(const struct consul_call *c, struct arena *arena)
     if (!c->filter)
         return;
     CHECK(jdoc_read(span_text(element), arena, &doc, &fault) == ERR_OK);
-    (void)filter_fits(c->filter, doc, arena);
+    struct filter_run run;
+    filter_run_open(&run, arena->alloc);
+    (void)filter_fits(c->filter, doc, &run);
+    filter_run_close(&run);
 }
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)

@@ -40,7 +40,11 @@ static int fits(const char *text, const char *refused)
         return refused && strncmp(why, refused, strlen(refused)) == 0 ? -1 : -2;
     if (jdoc_read(span_text(entry), &arena, &doc, &fault) != ERR_OK)
         return -3;
-    return filter_fits(f, doc, &arena);
+    struct filter_run run;
+    filter_run_open(&run, &heap);
+    bool found = filter_fits(f, doc, &run);
+    filter_run_close(&run);
+    return run.exhausted ? -4 : found;
 }
 
 TEST(consul_filter_selects)

@@ -7,6 +7,31 @@
 
 enum { UUID_TEXT = 36 };
 
+/* A filter's budget grows with the data that it is applied to, so an ordinary filter works on a
+ * catalog of any size, and no filter costs more than a small multiple of reading that data. */
+enum { STEPS_PER_ELEMENT = 2048, STEPS_PER_STORED_BYTE = 4 };
+
+static size_t stored_bytes(const struct catalog_instance *i)
+{
+    const struct kv_version *all[] = { i->record, i->health, i->maintenance };
+    size_t bytes = 0;
+    for (size_t k = 0; k < 3; k++)
+        bytes += all[k] ? all[k]->value_size : 0;
+    return bytes;
+}
+
+static void grant_steps(struct telling *t, size_t stored)
+{
+    t->run.steps_left += (int64_t)(STEPS_PER_ELEMENT + STEPS_PER_STORED_BYTE * stored);
+}
+
+bool telling_goes_on(struct telling *t)
+{
+    if (t->err == ERR_OK && t->view->charge)
+        t->err = t->view->charge(t->view->context, t->w.out->len);
+    return t->err == ERR_OK && !t->run.exhausted;
+}
+
 void tell_text(struct telling *t, const char *name, struct span value)
 {
     jsonw_name(&t->w, name);
@@ -26,6 +51,20 @@ bool telling_may_read(const struct telling *t, struct span service)
 }
 
 /* ---- nodes ---- */
+
+static const struct catalog_record *node_record(struct telling *t, const struct catalog_agent *a)
+{
+    if (t->node == a)
+        return &t->node_record;
+    size_t stored = a->itself ? stored_bytes(a->itself) : 0;
+    bool repeats = t->call->op == CONSUL_CATALOG_SERVICES; /* It reads a node for each service. */
+    grant_steps(t, repeats ? 0 : stored);
+    (void)filter_spend(&t->run, stored);
+    arena_reset(&t->node_arena);
+    catalog_agent_read(a, &t->node_arena, &t->node_record);
+    t->node = a;
+    return &t->node_record;
+}
 
 /* The first half of the SHA-256 of the address, written as a UUID. */
 void tell_node_id(struct telling *t, const char *name, struct span address)
@@ -87,10 +126,8 @@ void tell_indexes(struct telling *t, int64_t create, int64_t modify)
 
 void tell_node_facts(struct telling *t, const struct catalog_agent *a, const char *meta)
 {
-    struct catalog_record r;
+    struct catalog_record r = *node_record(t, a);
     struct span id = SPAN_NONE;
-    arena_reset(&t->own);
-    catalog_agent_read(a, &t->own, &r);
     for (size_t i = 0; i < r.n_more; i++)
         if (span_is(r.more[i].name, CONSUL_NODE_ID))
             id = r.more[i].value;
@@ -107,12 +144,10 @@ void tell_node_facts(struct telling *t, const struct catalog_agent *a, const cha
 
 bool node_fits(struct telling *t, const struct catalog_agent *a)
 {
-    struct catalog_record r;
     size_t found = 0;
     if (!t->call->n_node_meta)
         return true;
-    arena_reset(&t->own);
-    catalog_agent_read(a, &t->own, &r);
+    struct catalog_record r = *node_record(t, a);
     for (size_t k = 0; k < t->call->n_node_meta; k++)
         for (size_t i = 0; i < r.n_meta; i++)
             found += span_equal(r.meta[i].name, t->call->node_meta[k].name) &&
@@ -140,14 +175,17 @@ static bool fits(struct telling *t, struct span element, bool named)
     struct jdoc_fault fault;
     struct jdoc *doc;
     struct buf b;
+    grant_steps(t, 0);
+    if (!filter_spend(&t->run, element.len))
+        return false;
     buf_open(&b, t->parse.alloc);
     buf_text(&b, named ? "{" : "");
     buf_span(&b, element);
     buf_text(&b, named ? "}" : "");
     arena_reset(&t->parse);
-    /* It is ours, so it can be read; else it is left out. */
-    bool out = jdoc_read(buf_all(&b), &t->parse, &doc, &fault) == ERR_OK &&
-               filter_fits(t->call->filter, named ? &doc->items[0] : doc, &t->parse);
+    enum err e = jdoc_read(buf_all(&b), &t->parse, &doc, &fault);
+    t->run.exhausted = e == ERR_BODY_TOO_LARGE;
+    bool out = e == ERR_OK && filter_fits(t->call->filter, named ? &doc->items[0] : doc, &t->run);
     buf_close(&b);
     return out;
 }
@@ -164,20 +202,21 @@ bool element_end(struct telling *t, struct mark mark, bool named)
 
 /* ---- instances ---- */
 
-static void show_in(struct arena *arena, const struct catalog_instance *i, struct shown *out)
+static void describe(const struct catalog_instance *i, struct shown *out)
 {
-    arena_reset(arena);
     *out = (struct shown){ .instance = i,
                            .id = catalog_id(i),
                            .agent = i->agent,
                            .created = catalog_created(i),
                            .modified = catalog_modified(i) };
-    catalog_read(i, arena, &out->record);
 }
 
 void show(struct telling *t, const struct catalog_instance *i, struct shown *out)
 {
-    show_in(&t->record, i, out);
+    grant_steps(t, stored_bytes(i));
+    describe(i, out);
+    arena_reset(&t->record);
+    catalog_read(i, &t->record, &out->record);
 }
 
 void tell_tags(struct telling *t, const char *name, const struct catalog_record *r)
@@ -315,7 +354,8 @@ static void maintenance_check(struct telling *t, const struct shown *s)
 {
     struct span reason;
     bool own = s->instance->service != NULL;
-    if (!catalog_maintained(s->instance, t->arena, &reason))
+    arena_reset(&t->own);
+    if (!catalog_maintained(s->instance, &t->own, &reason))
         return;
     struct told_check c = { .id = SPAN("_node_maintenance"),
                             .name = SPAN("Node Maintenance Mode"),
@@ -333,7 +373,7 @@ static void maintenance_check(struct telling *t, const struct shown *s)
         buf_open(&b, t->arena->alloc);
         buf_text(&b, "_service_maintenance:");
         buf_span(&b, s->id);
-        c.id = arena_copy(t->arena, buf_all(&b));
+        c.id = arena_copy(&t->own, buf_all(&b));
         buf_close(&b);
         c.name = SPAN("Service Maintenance Mode");
     }
@@ -368,7 +408,8 @@ void tell_agent_checks(struct telling *t, const struct catalog_agent *a, bool se
         tell_check(t, &s, &alive);
     if (!a->itself)
         return;
-    show_in(&t->own, a->itself, &s);
+    describe(a->itself, &s);
+    s.record = *node_record(t, a);
     tell_own_checks(t, &s);
 }
 

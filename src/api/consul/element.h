@@ -8,7 +8,13 @@ struct telling {
     const struct consul_call *call;
     const struct consul_view *view;
     struct arena *arena;
-    struct arena record, own, parse; /* of one instance, of one agent's checks, of one filter */
+    struct arena record, own, parse; /* of one instance, short-lived, of one filter */
+    /* The record of the agent that was read last. Its instances are listed one after another. */
+    const struct catalog_agent *node;
+    struct catalog_record node_record;
+    struct arena node_arena;
+    struct filter_run run;
+    enum err err; /* The answer budget has refused more. */
     struct jsonw w;
     struct http_answer *out;
     bool named;        /* checks are members of an object, by ID */
@@ -30,6 +36,9 @@ struct shown {
     struct span id;
     int64_t created, modified;
 };
+
+/* False when the answer is too large or its filter too expensive: the caller stops its loop. */
+bool telling_goes_on(struct telling *t);
 
 /* ---- parts ---- */
 

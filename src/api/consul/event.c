@@ -4,6 +4,8 @@
 #include "base/check.h"
 #include "wire/json/json.h"
 
+enum { UUID_DIGITS = 32 };
+
 bool read_event(struct reading *r)
 {
     if (!r->call->name.len || memchr(r->call->name.data, '/', r->call->name.len))
@@ -43,12 +45,26 @@ void consul_event(struct span id, struct span name, struct span payload, struct 
     jsonw_object_end(&w);
 }
 
+bool consul_event_is_valid(struct span event, struct alloc *alloc)
+{
+    struct arena arena;
+    struct jdoc *doc;
+    struct jdoc_fault fault;
+    arena_open(&arena, alloc);
+    bool valid = jdoc_read(event, &arena, &doc, &fault) == ERR_OK && doc->type == JDOC_OBJECT;
+    for (uint32_t i = 0; valid && i < doc->n; i++)
+        valid = doc->items[i].type != JDOC_ARRAY && doc->items[i].type != JDOC_OBJECT;
+    arena_close(&arena);
+    return valid;
+}
+
 /* As clients reckon it (IDToIndex of Consul's api package): the halves of the newest one's UUID. */
 uint64_t consul_event_index(struct span event)
 {
     uint64_t halves[2] = { 0, 0 };
-    struct span id = span_from(event, sizeof("{\"ID\":\"") - 1);
-    for (size_t i = 0, digits = 0; i < COORDINATE_UUID && i < id.len; i++) {
+    size_t front = sizeof("{\"ID\":\"") - 1;
+    struct span id = event.len > front ? span_from(event, front) : SPAN_NONE;
+    for (size_t i = 0, digits = 0; digits < UUID_DIGITS && i < id.len; i++) {
         uint8_t c = id.data[i];
         if (c == '-')
             continue;

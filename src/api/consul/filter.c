@@ -22,6 +22,8 @@ struct filter {
     struct span value;
     int64_t number; /* the value of a NUMBER or BOOL */
     const pcre2_code *pattern;
+    size_t item_steps; /* The cost of trying one item of the pattern. */
+    size_t item_reach; /* How many bytes one item may compare before it fails. */
 };
 
 /* What may stand at a place, in the order in which they are listed. */
@@ -529,6 +531,25 @@ static bool read_bool(struct span s, int64_t *out)
     return false;
 }
 
+/* Backtracking copies a frame for each item. An item that fails leaves no trace of how far it
+ * read, which is far only for a counted repetition or a back reference. */
+static void estimate_cost(struct filter *f)
+{
+    size_t frame_bytes = 0, count = 0;
+    uint32_t references = 0;
+    bool in_braces = false;
+    pcre2_pattern_info(f->pattern, PCRE2_INFO_FRAMESIZE, &frame_bytes);
+    pcre2_pattern_info(f->pattern, PCRE2_INFO_BACKREFMAX, &references);
+    f->item_steps = 1 + frame_bytes / 128;
+    f->item_reach = references ? SIZE_MAX : 0;
+    for (size_t i = 0; i < f->value.len; i++) {
+        uint8_t c = f->value.data[i];
+        in_braces = c == '{' || (in_braces && (is_digit(c) || c == ' '));
+        count = in_braces && is_digit(c) ? count * 10 + (size_t)(c - '0') : 0;
+        f->item_reach = count > f->item_reach ? count : f->item_reach;
+    }
+}
+
 static bool compile_pattern(struct meaning *m, struct filter *f)
 {
     int code;
@@ -541,9 +562,13 @@ static bool compile_pattern(struct meaning *m, struct filter *f)
         return refuse(m, "the patterns of the filter take too much memory");
     pcre2_set_parens_nest_limit(c, FILTER_DEPTH_MAX);
     f->pattern = pcre2_compile(f->value.len ? f->value.data : (const uint8_t *)"", f->value.len,
-                               PCRE2_NEVER_BACKSLASH_C | PCRE2_DOLLAR_ENDONLY, &code, &place, c);
-    if (f->pattern)
+                               PCRE2_NEVER_BACKSLASH_C | PCRE2_NEVER_UTF | PCRE2_NEVER_UCP |
+                                   PCRE2_DOLLAR_ENDONLY | PCRE2_AUTO_CALLOUT,
+                               &code, &place, c);
+    if (f->pattern) {
+        estimate_cost(f);
         return true;
+    }
     if (pcre2_get_error_message(code, (uint8_t *)reason, sizeof(reason)) < 0)
         reason[0] = 0;
     return refuse(m, told(m->arena, "Failed to compile regular expression \"%.*s\": %s",
@@ -656,30 +681,91 @@ const struct filter *filter_compile(struct span text, const struct filter_field 
 
 /* ---- elements ---- */
 
-enum { STEPS_MAX = 100000, DEPTH_MAX = 1000, HEAP_KIB = 1024 };
-
-struct scratch {
-    struct arena *arena;
+enum {
+    HEAP_KIB = 16 << 10,     /* for backtracking */
+    SCAN_BYTES_PER_STEP = 4, /* of a plain search or comparison */
+    MATCH_STEPS = 8,         /* to start a match */
 };
 
-static void *take_scratch(size_t size, void *context)
+/* PCRE2's own limit counts anew at each position of each text. So it calls count_item before each
+ * item of a pattern, which charges the run. */
+struct filter_matcher {
+    pcre2_general_context *memory;
+    pcre2_match_context *context;
+    pcre2_match_data *data;
+    size_t item_steps, position; /* of the current match */
+};
+
+bool filter_spend(struct filter_run *run, size_t steps)
 {
-    return arena_alloc(((struct scratch *)context)->arena, size);
+    run->steps_left -= (int64_t)steps;
+    run->exhausted = run->exhausted || run->steps_left < 0;
+    return !run->exhausted;
 }
 
-/* A pattern that takes too long fits nothing: RE2, which Consul has, knows no such patterns. */
-static bool fits_pattern(const struct filter *f, struct span text, struct arena *arena)
+static int count_item(pcre2_callout_block *block, void *context)
 {
-    struct scratch s = { arena };
-    pcre2_general_context *g = pcre2_general_context_create(take_scratch, give_back, &s);
-    pcre2_match_context *c = pcre2_match_context_create(g);
-    pcre2_match_data *data = pcre2_match_data_create(1, g);
-    CHECK(g && c && data);
-    pcre2_set_match_limit(c, STEPS_MAX);
-    pcre2_set_depth_limit(c, DEPTH_MAX);
-    pcre2_set_heap_limit(c, HEAP_KIB);
-    return pcre2_match(f->pattern, text.len ? text.data : (const uint8_t *)"", text.len, 0, 0, data,
-                       c) >= 0;
+    struct filter_run *run = context;
+    struct filter_matcher *m = run->matcher;
+    size_t at = block->current_position, read = at > m->position ? at - m->position : 0;
+    m->position = at;
+    return filter_spend(run, m->item_steps + read / SCAN_BYTES_PER_STEP) ? 0 : PCRE2_ERROR_CALLOUT;
+}
+
+static void *matcher_alloc(size_t size, void *alloc)
+{
+    return mem_sized_alloc(alloc, size);
+}
+
+static void matcher_free(void *block, void *alloc)
+{
+    if (block)
+        mem_sized_free(alloc, block);
+}
+
+static struct filter_matcher *matcher_of(struct filter_run *run)
+{
+    if (run->matcher)
+        return run->matcher;
+    struct filter_matcher *m = run->matcher = mem_zero(run->alloc, sizeof(*m));
+    m->memory = pcre2_general_context_create(matcher_alloc, matcher_free, run->alloc);
+    m->context = pcre2_match_context_create(m->memory);
+    m->data = pcre2_match_data_create(1, m->memory);
+    CHECK(m->memory && m->context && m->data);
+    pcre2_set_heap_limit(m->context, HEAP_KIB);
+    pcre2_set_callout(m->context, count_item, run);
+    return m;
+}
+
+void filter_run_open(struct filter_run *run, struct alloc *alloc)
+{
+    *run = (struct filter_run){ .alloc = alloc, .steps_left = FILTER_STEPS };
+}
+
+void filter_run_close(struct filter_run *run)
+{
+    struct filter_matcher *m = run->matcher;
+    if (!m)
+        return;
+    pcre2_match_data_free(m->data);
+    pcre2_match_context_free(m->context);
+    pcre2_general_context_free(m->memory);
+    mem_free(run->alloc, m, sizeof(*m));
+}
+
+static bool fits_pattern(const struct filter *f, struct span text, struct filter_run *run)
+{
+    struct filter_matcher *m = matcher_of(run);
+    size_t reach = f->item_reach < text.len ? f->item_reach : text.len;
+    m->item_steps = f->item_steps + reach / SCAN_BYTES_PER_STEP;
+    m->position = 0;
+    if (!filter_spend(run, MATCH_STEPS))
+        return false;
+    int found = pcre2_match(f->pattern, text.len ? text.data : (const uint8_t *)"", text.len, 0, 0,
+                            m->data, m->context);
+    if (found < 0 && found != PCRE2_ERROR_NOMATCH)
+        run->exhausted = true;
+    return found >= 0;
 }
 
 static bool holds(struct span text, struct span part)
@@ -709,9 +795,13 @@ static bool equals(const struct filter *f, const struct jdoc *v)
     return v->type == JDOC_STRING && span_equal(v->text, f->value);
 }
 
-static bool fits_value(const struct filter *f, const struct jdoc *v, struct arena *arena)
+static bool fits_value(const struct filter *f, const struct jdoc *v, struct filter_run *run)
 {
     bool found = false;
+    bool scans = f->match == MATCH_IN || f->match == MATCH_PATTERN;
+    size_t size = v->type == JDOC_STRING ? v->text.len : v->n;
+    if (!filter_spend(run, 1 + (scans ? size / SCAN_BYTES_PER_STEP : 0)))
+        return false;
     switch (f->match) {
     case MATCH_EQUAL:
         found = equals(f, v);
@@ -723,7 +813,7 @@ static bool fits_value(const struct filter *f, const struct jdoc *v, struct aren
         found = v->type == JDOC_NULL || v->n == 0;
         break;
     case MATCH_PATTERN:
-        found = v->type == JDOC_STRING && fits_pattern(f, v->text, arena);
+        found = v->type == JDOC_STRING && fits_pattern(f, v->text, run);
         break;
     case MATCH_COUNT:
         break;
@@ -738,12 +828,12 @@ static bool without(const struct filter *f)
 }
 
 static bool fits_from(const struct filter *f, const struct jdoc *v, size_t part,
-                      struct arena *arena)
+                      struct filter_run *run)
 {
     for (; part < f->n_path; part++) {
         if (v->type == JDOC_ARRAY) {
             for (uint32_t i = 0; i < v->n; i++)
-                if (fits_from(f, &v->items[i], part, arena))
+                if (fits_from(f, &v->items[i], part, run))
                     return true;
             return false;
         }
@@ -751,20 +841,20 @@ static bool fits_from(const struct filter *f, const struct jdoc *v, size_t part,
         if (!v)
             return without(f);
     }
-    return fits_value(f, v, arena);
+    return fits_value(f, v, run);
 }
 
-bool filter_fits(const struct filter *f, const struct jdoc *element, struct arena *arena)
+bool filter_fits(const struct filter *f, const struct jdoc *element, struct filter_run *run)
 {
     switch (f->kind) {
     case NODE_AND:
-        return filter_fits(f->left, element, arena) && filter_fits(f->right, element, arena);
+        return filter_fits(f->left, element, run) && filter_fits(f->right, element, run);
     case NODE_OR:
-        return filter_fits(f->left, element, arena) || filter_fits(f->right, element, arena);
+        return filter_fits(f->left, element, run) || filter_fits(f->right, element, run);
     case NODE_NOT:
-        return !filter_fits(f->right, element, arena);
+        return !filter_fits(f->right, element, run);
     case NODE_MATCH:
         break;
     }
-    return fits_from(f, element, 0, arena);
+    return fits_from(f, element, 0, run);
 }

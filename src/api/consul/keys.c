@@ -276,7 +276,8 @@ void consul_txn(const struct coordinate_plan *plan, int64_t revision, struct are
     for (size_t i = 0; !plan->n_faults && i < plan->n_told; i++) {
         jsonw_object(&w);
         jsonw_name(&w, "KV");
-        write_entry(&w, &plan->told[i].entry, plan->told[i].with_value, revision);
+        write_entry(&w, &plan->told[i].entry, plan->told[i].with_value,
+                    plan->told[i].absent ? 0 : revision);
         jsonw_object_end(&w);
     }
     if (!plan->n_faults)

@@ -269,12 +269,19 @@ static int64_t changed(const struct catalog_instance *i)
     return last;
 }
 
+static bool has_room(const struct telling *t)
+{
+    return !t->view->charge || t->view->charge(t->view->context, t->b->len);
+}
+
 /* An application is opened by its first instance. */
 static void tell_instance(struct telling *t, const struct catalog_instance *i, bool deleted)
 {
     bool vips = t->call->op == EUREKA_VIP || t->call->op == EUREKA_SVIP;
     struct eureka_info info;
     enum eureka_status status;
+    if (!has_room(t))
+        return;
     arena_reset(&t->scratch);
     bool there = eureka_status_of(i, &t->scratch, &status);
     bool delta = t->call->op == EUREKA_DELTA;
@@ -367,7 +374,8 @@ static void tell_gone(void *context, const struct catalog_place *p,
     struct telling *t = context;
     struct catalog_record last;
     struct eureka_info info;
-    if (t->view->may_read && !t->view->may_read(t->view->context, p->ns, p->service))
+    if (!has_room(t) ||
+        (t->view->may_read && !t->view->may_read(t->view->context, p->ns, p->service)))
         return;
     arena_reset(&t->scratch);
     const struct kv_version *before =

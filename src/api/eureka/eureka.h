@@ -130,6 +130,8 @@ struct eureka_view {
     int64_t since;     /* DELTA: what has changed after that revision */
     /* Whether who asks may read a service (as in keys). NULL: all. */
     bool (*may_read)(void *context, struct span ns, struct span service);
+    /* Called as the answer grows, with its size so far. False ends it, incomplete. May be NULL. */
+    bool (*charge)(void *context, size_t bytes);
     void *context;
 };
 

@@ -99,6 +99,7 @@ struct coordinate_op {
 struct coordinate_told {
     struct coordinate_entry entry;
     bool with_value;
+    bool absent; /* get-or-empty found no key: its indexes are 0 */
 };
 
 struct coordinate_fault {
@@ -113,14 +114,25 @@ struct coordinate_plan {
     size_t n_compares, n_ops;
     struct coordinate_told *told; /* what was read and written, in order */
     size_t n_told;
+    size_t result_bytes; /* what the budget was charged */
     const struct coordinate_fault *faults;
     size_t n_faults; /* > 0: nothing is to be written but what n_ops says: a lock that was left */
 };
 
+/* An upper estimate of the bytes that one entry takes in an answer. */
+size_t coordinate_entry_bytes(struct span key, size_t value_bytes);
+
+/* charge is called as the results grow, with their size so far. Its error ends the planning. */
+struct coordinate_budget {
+    enum err (*charge)(void *context, size_t bytes);
+    void *context;
+};
+
 /* now_ms: the wall clock. All of the plan lives in the arena. ERR_TOO_MANY_OPS: it would write more
- * keys than one transaction may. */
+ * keys than one transaction may. budget may be NULL. */
 enum err coordinate_plan(const struct kv *kv, int64_t now_ms, const struct coordinate_op *ops,
-                         size_t n, struct arena *arena, struct coordinate_plan *out) MUST_CHECK;
+                         size_t n, const struct coordinate_budget *budget, struct arena *arena,
+                         struct coordinate_plan *out) MUST_CHECK;
 
 /* The session that held the lock of this key is gone: releases it, for those who wait to hear of
  * it. When the key went with it, its delay is left, until *free_ms, and hangs on a lease that is

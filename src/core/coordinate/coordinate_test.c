@@ -74,7 +74,7 @@ static bool end(void)
 static const char *run(const struct coordinate_op *ops, size_t n)
 {
     struct kv_txn txn;
-    if (coordinate_plan(w.kv, w.now_ms, ops, n, &w.arena, &w.plan) != ERR_OK)
+    if (coordinate_plan(w.kv, w.now_ms, ops, n, NULL, &w.arena, &w.plan) != ERR_OK)
         return "too many";
     txn = (struct kv_txn){ .compares = w.plan.compares, .n_compares = w.plan.n_compares };
     if (!kv_compares_hold(w.kv, &txn))

@@ -6,6 +6,11 @@
 /* What is shorter ends before the next one could lock it. */
 enum { DELAY_MS_MIN = 100 };
 
+enum {
+    ENTRY_BYTES = 256, /* The JSON around the key and value of an entry. */
+    TREE_PAGE = 1000,  /* Keys that get-tree fetches at a time. */
+};
+
 /* A key as it is after the operations so far. */
 struct slot {
     struct coordinate_entry entry;
@@ -14,12 +19,14 @@ struct slot {
     struct span locked_by;    /* in the store: whose lock it is */
     int64_t lease;            /* that it hangs on */
     bool there, dirty, swept; /* swept: a range was deleted with it */
+    bool removed;             /* A later write creates the key anew. */
     bool outlives;            /* what is known about it stays when its lease ends */
 };
 
 struct plan {
     const struct kv *kv;
     int64_t now_ms;
+    const struct coordinate_budget *budget;
     struct arena *arena;
     struct coordinate_plan *out;
     struct slot *slots[COORDINATE_OPS_MAX + 1];
@@ -46,8 +53,26 @@ __attribute__((format(printf, 2, 3))) static bool fail(struct plan *p, const cha
 
 #define SHOWN(s) (int)(s).len, (const char *)(s).data
 
-static void tell(struct plan *p, const struct coordinate_entry *e, bool with_value)
+size_t coordinate_entry_bytes(struct span key, size_t value_bytes)
 {
+    size_t bytes = ENTRY_BYTES + (value_bytes + 2) / 3 * 4; /* Values are in base64. */
+    for (size_t i = 0; i < key.len; i++)
+        bytes += key.data[i] < 0x80 && key.data[i] > '"' && key.data[i] != '\\' ? 1 : 6;
+    return bytes;
+}
+
+static enum err charge(struct plan *p, size_t bytes)
+{
+    p->out->result_bytes += bytes;
+    return p->budget ? p->budget->charge(p->budget->context, p->out->result_bytes) : ERR_OK;
+}
+
+static enum err tell(struct plan *p, const struct coordinate_told *t)
+{
+    enum err e =
+        charge(p, coordinate_entry_bytes(t->entry.key, t->with_value ? t->entry.value.len : 0));
+    if (e != ERR_OK)
+        return e;
     struct coordinate_plan *out = p->out;
     if (out->n_told == p->room) {
         size_t room = p->room ? 2 * p->room : 8;
@@ -57,7 +82,8 @@ static void tell(struct plan *p, const struct coordinate_entry *e, bool with_val
         out->told = more;
         p->room = room;
     }
-    out->told[out->n_told++] = (struct coordinate_told){ *e, with_value };
+    out->told[out->n_told++] = *t;
+    return ERR_OK;
 }
 
 /* ---- keys ---- */
@@ -70,6 +96,16 @@ static bool is_swept(const struct plan *p, struct span key)
     return false;
 }
 
+static void remove_slot(struct slot *s)
+{
+    s->dirty = s->dirty || s->there;
+    s->removed = true;
+    s->there = s->outlives = false;
+    s->lease = 0;
+    s->about = (struct coordinate_about){ .flags = 0 };
+    s->entry = (struct coordinate_entry){ .key = s->entry.key };
+}
+
 static struct slot *slot_of(struct plan *p, struct span key)
 {
     for (size_t i = 0; i < p->n_slots; i++)
@@ -80,7 +116,7 @@ static struct slot *slot_of(struct plan *p, struct span key)
     p->slots[p->n_slots++] = s;
     s->was = kv_get(p->kv, coordinate_key(key, p->arena), 0);
     s->swept = is_swept(p, key);
-    s->there = s->was && !s->swept;
+    s->there = s->was != NULL;
     if (s->there) {
         coordinate_read(p->kv, s->was, p->arena, &s->entry);
         s->lease = kv_lease(s->was);
@@ -88,6 +124,8 @@ static struct slot *slot_of(struct plan *p, struct span key)
     s->entry.key = key;
     coordinate_about_get(p->kv, key, p->arena, &s->about);
     s->locked_by = s->about.session;
+    if (s->swept)
+        remove_slot(s);
     return s;
 }
 
@@ -100,14 +138,6 @@ static void write_slot(struct slot *s, const struct coordinate_op *op)
         return;
     s->there = s->dirty = true;
     s->entry.modified = 0;
-}
-
-static void remove_slot(struct slot *s)
-{
-    s->dirty = s->dirty || s->there;
-    s->there = false;
-    s->about = (struct coordinate_about){ .flags = 0 };
-    s->entry = (struct coordinate_entry){ .key = s->entry.key };
 }
 
 /* ---- locks ---- */
@@ -186,14 +216,23 @@ static bool set(struct plan *p, struct slot *s, const struct coordinate_op *op)
 {
     (void)p;
     write_slot(s, op);
-    if (s->dirty)
-        s->entry.lock_index = s->about.lock_index = 0; /* as Consul has it */
+    if (s->entry.lock_index) { /* Consul resets it, even if the value stays the same. */
+        s->dirty = true;
+        s->entry.modified = 0;
+    }
+    s->entry.lock_index = s->about.lock_index = 0;
     return true;
+}
+
+/* No index matches a key that this transaction has written: its revision is not known yet. */
+static bool has_index(const struct slot *s, uint64_t index)
+{
+    return s->entry.modified && (uint64_t)s->entry.modified == index;
 }
 
 static bool set_if(struct plan *p, struct slot *s, const struct coordinate_op *op)
 {
-    bool fits = op->index ? s->there && (uint64_t)s->entry.modified == op->index : !s->there;
+    bool fits = op->index ? has_index(s, op->index) : !s->there;
     if (!fits)
         return fail(p, "failed to set key \"%.*s\", index is stale", SHOWN(op->key));
     return set(p, s, op);
@@ -214,9 +253,10 @@ static bool check_index(struct plan *p, struct slot *s, const struct coordinate_
 {
     if (!get(p, s, op))
         return false;
-    return (uint64_t)s->entry.modified == op->index ||
+    int64_t index = s->entry.modified ? s->entry.modified : kv_revision(p->kv) + 1;
+    return has_index(s, op->index) ||
            fail(p, "failed index check for key \"%.*s\", current modify index %lld != %llu",
-                SHOWN(op->key), (long long)s->entry.modified, (unsigned long long)op->index);
+                SHOWN(op->key), (long long)index, (unsigned long long)op->index);
 }
 
 static bool check_session(struct plan *p, struct slot *s, const struct coordinate_op *op)
@@ -242,7 +282,7 @@ static bool remove_key(struct plan *p, struct slot *s, const struct coordinate_o
 
 static bool remove_if(struct plan *p, struct slot *s, const struct coordinate_op *op)
 {
-    if (s->there && (uint64_t)s->entry.modified != op->index)
+    if (s->there && !has_index(s, op->index))
         return fail(p, "failed to delete key \"%.*s\", index is stale", SHOWN(op->key));
     remove_slot(s);
     return true;
@@ -280,25 +320,78 @@ enum coordinate_verb coordinate_verb_read(struct span text)
 
 /* ---- trees: all keys that begin with one ---- */
 
+/* The slots below a prefix in key order, for merging with the stored keys. */
+struct overlay {
+    const struct slot *items[COORDINATE_OPS_MAX];
+    size_t n, next;
+};
+
+static void overlay_open(const struct plan *p, struct span prefix, struct overlay *out)
+{
+    out->n = out->next = 0;
+    for (size_t i = 0; i < p->n_slots; i++) {
+        struct span key = p->slots[i]->entry.key;
+        if (!span_starts(key, prefix))
+            continue;
+        size_t at = out->n++;
+        for (; at > 0 && span_compare(out->items[at - 1]->entry.key, key) > 0; at--)
+            out->items[at] = out->items[at - 1];
+        out->items[at] = p->slots[i];
+    }
+}
+
+static enum err tell_next_slot(struct plan *p, struct overlay *o)
+{
+    const struct slot *s = o->items[o->next++];
+    struct coordinate_told t = { .entry = s->entry, .with_value = true };
+    return s->there ? tell(p, &t) : ERR_OK;
+}
+
+/* Reports the slots up to a stored key, and that key unless a slot or delete-tree replaces it. */
+static enum err tell_stored(struct plan *p, struct overlay *o, const struct kv_version *v)
+{
+    struct span key = span_from(kv_key(v), sizeof(COORDINATE_KEYS) - 1);
+    struct coordinate_told t = { .with_value = true };
+    int order;
+    while (o->next < o->n && (order = span_compare(o->items[o->next]->entry.key, key)) <= 0) {
+        enum err e = tell_next_slot(p, o);
+        if (e != ERR_OK || order == 0)
+            return e;
+    }
+    if (is_swept(p, key))
+        return charge(p, ENTRY_BYTES); /* Skipping keys is work, too. */
+    coordinate_read(p->kv, v, p->arena, &t.entry);
+    return tell(p, &t);
+}
+
+/* The transaction must fail if a key of the tree is written before it is applied. Otherwise
+ * get-tree followed by delete-tree could delete a key that it did not report. */
+static void guard_tree(struct plan *p, struct span key, struct span end)
+{
+    p->out->compares[p->out->n_compares++] =
+        (struct kv_compare){ .key = key,
+                             .range_end = end,
+                             .target = KV_IF_MOD,
+                             .result = KV_IF_LESS,
+                             .number = kv_revision(p->kv) + 1 };
+}
+
 static enum err tell_tree(struct plan *p, struct span prefix)
 {
-    struct kv_range_result found;
-    struct span key = coordinate_key(prefix, p->arena);
-    struct kv_range r = { .key = key, .range_end = kv_prefix_end(key, p->arena) };
-    enum err e = kv_range(p->kv, &r, p->arena, &found);
-    for (size_t i = 0; e == ERR_OK && i < found.n; i++) {
-        struct coordinate_entry entry;
-        coordinate_read(p->kv, found.items[i], p->arena, &entry);
-        for (size_t k = 0; k < p->n_slots; k++)
-            if (span_equal(p->slots[k]->entry.key, entry.key))
-                entry = p->slots[k]->there ? p->slots[k]->entry
-                                           : (struct coordinate_entry){ .key = SPAN_NONE };
-        if (entry.key.len && !is_swept(p, entry.key))
-            tell(p, &entry, true);
+    struct overlay o;
+    struct kv_page page = { .next = coordinate_key(prefix, p->arena), .over = is_swept(p, prefix) };
+    struct span end = kv_prefix_end(page.next, p->arena);
+    enum err e = ERR_OK;
+    overlay_open(p, prefix, &o);
+    if (!page.over)
+        guard_tree(p, page.next, end);
+    while (e == ERR_OK && !page.over) {
+        e = kv_page(p->kv, page.next, end, kv_revision(p->kv), TREE_PAGE, p->arena, &page);
+        for (size_t i = 0; e == ERR_OK && i < page.n; i++)
+            e = tell_stored(p, &o, page.items[i]);
     }
-    for (size_t k = 0; e == ERR_OK && k < p->n_slots; k++)
-        if (!p->slots[k]->was && p->slots[k]->there && span_starts(p->slots[k]->entry.key, prefix))
-            tell(p, &p->slots[k]->entry, true);
+    while (e == ERR_OK && o.next < o.n)
+        e = tell_next_slot(p, &o);
     return e;
 }
 
@@ -320,10 +413,16 @@ static enum err run(struct plan *p, const struct coordinate_op *op)
         sweep_tree(p, op->key);
         return ERR_OK;
     }
+    if (!op->key.len && op->verb <= COORDINATE_UNLOCK) {
+        fail(p, "Must provide key");
+        return ERR_OK;
+    }
     struct slot *s = slot_of(p, op->key);
-    if (verbs[op->verb].run(p, s, op) && verbs[op->verb].told != TOLD_NOTHING)
-        tell(p, &s->entry, verbs[op->verb].told == TOLD_VALUE);
-    return ERR_OK;
+    if (!verbs[op->verb].run(p, s, op) || verbs[op->verb].told == TOLD_NOTHING)
+        return ERR_OK;
+    return tell(p, &(struct coordinate_told){ .entry = s->entry,
+                                              .with_value = verbs[op->verb].told == TOLD_VALUE,
+                                              .absent = !s->there });
 }
 
 /* ---- the transaction ---- */
@@ -395,19 +494,9 @@ static bool write_about(struct plan *p, const struct slot *s)
     return put(p, place, value, s->outlives ? 0 : s->lease);
 }
 
+/* Deletions come before puts, because a key that exists at the end was written after them. */
 static bool write_all(struct plan *p)
 {
-    for (size_t i = 0; i < p->n_slots; i++) {
-        struct slot *s = p->slots[i];
-        struct span key = coordinate_key(s->entry.key, p->arena);
-        guard(p, key, s->was);
-        if (!s->dirty)
-            continue;
-        bool fits = s->there ? put(p, key, s->entry.value, s->lease)
-                             : s->swept || !s->was || drop(p, key, SPAN_NONE);
-        if (!fits || !write_about(p, s) || !write_lock(p, s))
-            return false;
-    }
     for (size_t i = 0; i < p->n_trees; i++) {
         struct span keys = coordinate_key(p->trees[i], p->arena);
         struct span about = coordinate_join(COORDINATE_ABOUT, p->trees[i], SPAN_NONE, p->arena);
@@ -415,7 +504,31 @@ static bool write_all(struct plan *p)
             !drop(p, about, kv_prefix_end(about, p->arena)))
             return false;
     }
+    for (size_t i = 0; i < p->n_slots; i++) {
+        struct slot *s = p->slots[i];
+        struct span key = coordinate_key(s->entry.key, p->arena);
+        guard(p, key, s->was);
+        if (!s->dirty)
+            continue;
+        if (s->was && s->removed && !s->swept && !drop(p, key, SPAN_NONE))
+            return false;
+        if (s->there && !put(p, key, s->entry.value, s->lease))
+            return false;
+        if (!write_about(p, s) || !write_lock(p, s))
+            return false;
+    }
     return true;
+}
+
+/* The results are reported after the write, when a compaction may have freed what they point at. */
+static void copy_results(struct plan *p)
+{
+    for (size_t i = 0; i < p->out->n_told; i++) {
+        struct coordinate_told *t = &p->out->told[i];
+        t->entry.key = arena_copy(p->arena, t->entry.key);
+        t->entry.session = arena_copy(p->arena, t->entry.session);
+        t->entry.value = t->with_value ? arena_copy(p->arena, t->entry.value) : SPAN_NONE;
+    }
 }
 
 static void begin(struct plan *p, const struct kv *kv, int64_t now_ms, struct arena *arena,
@@ -436,17 +549,19 @@ static void only_buried(struct plan *p)
     size_t n = p->n_slots;
     for (size_t i = 0; i < n; i++)
         keys[i] = p->slots[i]->entry.key;
-    p->n_slots = p->n_trees = 0;
+    p->n_slots = p->n_trees = p->out->n_compares = p->out->n_told = 0;
     for (size_t i = 0; i < n; i++)
         bury_lock(p, slot_of(p, keys[i]));
 }
 
 enum err coordinate_plan(const struct kv *kv, int64_t now_ms, const struct coordinate_op *ops,
-                         size_t n, struct arena *arena, struct coordinate_plan *out)
+                         size_t n, const struct coordinate_budget *budget, struct arena *arena,
+                         struct coordinate_plan *out)
 {
     struct plan p;
     CHECK(n <= COORDINATE_OPS_MAX);
     begin(&p, kv, now_ms, arena, out);
+    p.budget = budget;
     for (p.op = 0; p.op < n; p.op++) {
         enum err e = run(&p, &ops[p.op]);
         if (e != ERR_OK)
@@ -454,7 +569,11 @@ enum err coordinate_plan(const struct kv *kv, int64_t now_ms, const struct coord
     }
     if (out->n_faults)
         only_buried(&p);
-    return write_all(&p) ? ERR_OK : ERR_TOO_MANY_OPS;
+    if (!write_all(&p))
+        return ERR_TOO_MANY_OPS;
+    if (out->n_ops)
+        copy_results(&p);
+    return ERR_OK;
 }
 
 enum err coordinate_release(const struct kv *kv, int64_t now_ms, struct span key, int64_t lease,

@@ -30,23 +30,17 @@ void consul_refuse(struct call *call, enum err e)
 
 /* ---- who asks, and what may be told ---- */
 
-static enum err permits(struct consul_query *q, struct span ns, struct span service)
-{
-    struct node *n = q->owner->node;
-    struct request r = q->who;
-    struct span empty = SPAN_NONE, key;
-    key = catalog_key(CATALOG_SERVICES, ns, service, empty, empty, &n->turn);
-    key.len--; /* the slash behind the agent, which is not there */
-    r.type = REQUEST_RANGE;
-    r.range = (struct kv_range){ .key = key, .range_end = kv_prefix_end(key, &n->turn) };
-    return machine_permits(&n->machine, &r);
-}
-
 static bool may_read(void *context, struct span ns, struct span service)
 {
-    return permits(context,
-                   catalog_name_key(ns, &((struct consul_query *)context)->owner->node->turn),
-                   service) == ERR_OK;
+    const struct consul_query *q = context;
+    struct node *n = q->owner->node;
+    return discovery_may_read(n, &q->who, catalog_name_key(ns, &n->turn), service) == ERR_OK;
+}
+
+enum err consul_charge(void *query, size_t bytes)
+{
+    const struct consul_query *q = query;
+    return discovery_charge(q->owner, q->earlier_bytes + bytes);
 }
 
 /* What tells of the servers is for users alone; others need no right. */
@@ -57,6 +51,20 @@ static enum err may_ask(const struct consul_query *q)
         op == CONSUL_AGENT_SELF || op == CONSUL_AGENT_MEMBERS || op == CONSUL_AGENT_VERSION;
     const struct auth *auth = q->owner->node->machine.auth;
     return server && !q->open ? auth_login(auth, q->who.author, q->who.auth_revision) : ERR_OK;
+}
+
+enum err consul_reauthenticate(struct consul_query *q)
+{
+    struct node *n = q->owner->node;
+    enum err e = q->revoked ? q->revoked : discovery_reauthenticate(q->owner, &q->who, q->was_user);
+    if (e != ERR_OK)
+        return e;
+    bool open = !auth_enabled(n->machine.auth);
+    if (q->open && !open && !discovery_is_user(n, &q->who))
+        return ERR_USER_EMPTY; /* Authentication was enabled while an anonymous query waited. */
+    q->open = open;
+    q->was_user = discovery_is_user(n, &q->who);
+    return may_ask(q);
 }
 
 /* ---- datacenters: a region's name is its datacenter ---- */
@@ -130,6 +138,7 @@ void consul_look(struct consul_query *q, const struct catalog *c, struct buf *bo
                                 .regions = discovery_regions(n),
                                 .members = members,
                                 .may_read = q->open ? NULL : may_read,
+                                .charge = consul_charge,
                                 .context = q };
     view.n_members = members_of(n, members, &view.self);
     consul_answer(&q->call, &view, body, &q->owner->arena, out);
@@ -160,6 +169,10 @@ static void tell_state(struct consul_query *q, const struct catalog *c)
     struct http_answer a;
     bool zipped;
     consul_share(q, c, &a, &zipped);
+    if (a.status != 200) {
+        consul_give(q->owner, &a);
+        return;
+    }
     http_answer_header(&a, "vary", SPAN("accept-encoding"));
     if (zipped)
         http_answer_header(&a, "content-encoding", SPAN("gzip"));
@@ -243,6 +256,15 @@ static void wait_for_index(struct consul_query *q)
 
 void consul_again(struct consul_query *q)
 {
+    if (!cluster_has_state(q->owner->node)) {
+        wait_for_index(q);
+        return;
+    }
+    enum err e = consul_reauthenticate(q);
+    if (e != ERR_OK) {
+        consul_refuse(q->owner, e);
+        return;
+    }
     const struct catalog *c = consul_catalog(q);
     if (c && q->unready_ms) { /* that was no wait of the client's */
         q->unready_ms = 0;
@@ -373,8 +395,10 @@ static void known(struct call *call)
     e = !is_ours(call)         ? ERR_ORIGIN
         : cluster_has_state(n) ? login_of(call, &q->who)
                                : ERR_UNHEALTHY;
-    if (e == ERR_OK)
+    if (e == ERR_OK) {
+        q->was_user = discovery_is_user(n, &q->who);
         e = admit(q);
+    }
     if (e != ERR_OK)
         consul_refuse(call, e);
     else
@@ -442,6 +466,7 @@ static bool open(struct node *n)
 {
     struct consul_door *d = mem_zero(&n->alloc, sizeof(*d));
     consul_waits_open(n, &d->waits);
+    consul_session_checks_open(n, &d->session_checks);
     n->state.discovery->consul = d;
     return true;
 }
@@ -451,6 +476,7 @@ static void close(struct node *n)
     struct consul_door *d = n->state.discovery->consul;
     consul_waits_close(n, &d->waits);
     consul_sessions_close(n, &d->sessions);
+    consul_session_checks_close(n);
     consul_shares_drop(n);
     mem_free(&n->alloc, d, sizeof(*d));
 }
@@ -459,12 +485,26 @@ static void changed(struct node *n, const struct machine_done *d)
 {
     consul_changed(n, d);
     consul_sessions_changed(n, d);
+    consul_session_checks_changed(n, d);
 }
 
 static bool turn(struct node *n)
 {
     bool more = consul_sessions_turn(n);
+    more = consul_session_checks_turn(n) || more;
     return consul_turn(n) || more;
+}
+
+static void installed(struct node *n)
+{
+    consul_session_checks_rebuild(n);
+    consul_wake_all(n);
+}
+
+static void sweep(struct node *n)
+{
+    consul_session_checks_sweep(n);
+    consul_shares_drop(n);
 }
 
 /* Answers that are kept do not hear of members that come and go, so they are not kept for long. */
@@ -475,9 +515,10 @@ const struct part consul_part = { .name = "consul",
                                   .ours_alone = true,
                                   .catalog = consul_catalog_changed,
                                   .dropped = consul_shares_drop,
-                                  .installed = consul_wake_all,
+                                  .judge = consul_end_revoked,
+                                  .installed = installed,
                                   .turn = turn,
-                                  .sweep = consul_shares_drop,
+                                  .sweep = sweep,
                                   .stop = consul_wake_all,
                                   .serves = "consul",
                                   .listens = offsetof(struct params, listen_consul),

@@ -38,7 +38,7 @@ static void fired(struct consul_query *q, const struct reply *reply)
     struct http_answer a;
     if (!reply->txn.succeeded) {
         if (++q->tries < TRIES_MAX)
-            consul_fire(q);
+            consul_again(q);
         else
             consul_refuse(q->owner, ERR_CONFLICT);
         return;
@@ -99,11 +99,18 @@ static void tell(struct consul_query *q, const struct kv_range_result *found, ui
 {
     struct http_answer a;
     struct buf b;
+    enum err e = consul_charge(q, admit_pairs_size(found->items, found->n, false));
+    if (e != ERR_OK) {
+        consul_refuse(q->owner, e);
+        return;
+    }
     buf_open(&b, &q->owner->node->alloc);
     buf_u8(&b, '[');
     for (size_t i = found->n; i-- > 0;) {
+        if (!consul_event_is_valid(kv_value(found->items[i]), b.alloc))
+            continue;
+        buf_text(&b, b.len > 1 ? "," : "");
         buf_span(&b, kv_value(found->items[i]));
-        buf_text(&b, i ? "," : "");
     }
     buf_u8(&b, ']');
     consul_json(buf_all(&b), &a);
@@ -117,12 +124,15 @@ void consul_look_at_events(struct consul_query *q)
     struct kv_range_result found;
     struct span root = root_of(q, q->call.event);
     enum err e = consul_permits(q, REQUEST_RANGE, root, true);
-    if (e == ERR_OK)
-        e = newest(q, root, TOLD_MAX, &found);
+    bool filtered = e == ERR_PERMISSION_DENIED && !q->call.event.len;
+    if (e == ERR_OK || filtered)
+        e = newest(q, root, filtered ? 0 : TOLD_MAX, &found);
     if (e != ERR_OK) {
         consul_refuse(q->owner, e);
         return;
     }
+    if (filtered)
+        consul_keep_readable(q, &found, TOLD_MAX);
     uint64_t index = found.n ? consul_event_index(kv_value(found.items[0])) : 1;
     if (q->call.blocks && !q->late && q->call.index == index)
         consul_wait(q, CONSUL_OF_TREE, SPAN_NONE, root, q->call.wait_ms);

@@ -2,6 +2,7 @@
 #pragma once
 #include "api/consul/consul.h"
 #include "base/map.h"
+#include "node/discovery/access.h"
 #include "node/discovery/consul.h"
 #include "node/discovery/discovery_int.h"
 #include "node/discovery/shares.h"
@@ -35,7 +36,10 @@ struct consul_query {
     struct consul_entering *entering;
     struct request who; /* who asks, with the state's rights */
     bool open;          /* no rights are asked for */
+    bool was_user;      /* see discovery_reauthenticate */
+    enum err revoked;   /* Its credentials became invalid while it waited. */
     /* consul_keys.c */
+    size_t earlier_bytes; /* Results of earlier attempts, which the call's arena still holds. */
     void (*step)(struct consul_query *q,
                  const struct reply *reply); /* when what it asked is done */
     struct coordinate_plan plan;
@@ -89,6 +93,8 @@ void consul_touch(struct node *n, const struct catalog *c); /* ours, or a mirror
 /* That of the datacenter which it asks about; NULL: it is not ready. */
 const struct catalog *consul_catalog(const struct consul_query *q);
 void consul_wake_all(struct node *n); /* all that wait are answered, some in each turn */
+/* Wakes the queries whose credentials are no longer valid, so that they are refused. */
+void consul_end_revoked(struct node *n);
 void consul_catalog_changed(struct node *n);
 bool consul_turn(struct node *n);
 
@@ -104,19 +110,29 @@ void consul_shares_drop(struct node *n);
 
 struct consul_sessions {
     VEC(struct span) released; /* keys whose locks are gone with their sessions */
-    bool watch_checks;         /* a session names some that may fail */
-    bool look;                 /* one may have failed */
+};
+
+/* The index from a health check to the sessions that end when it fails. */
+struct consul_session_checks {
+    struct map checks;    /* struct session_check, by the hash of agent and check ID */
+    VEC(uint64_t) due;    /* Checks to evaluate now. */
+    VEC(uint64_t) failed; /* Checks to evaluate again in a second. */
+    struct buf cursor;    /* The next session to index during a rebuild; empty afterwards. */
+    struct arena scratch;
 };
 
 struct consul_door {
     struct consul_waits waits;
     struct shares shares;
     struct consul_sessions sessions;
+    struct consul_session_checks session_checks;
 };
 
 /* What is told of the catalog to who asks; body: open. */
 void consul_look(struct consul_query *q, const struct catalog *c, struct buf *body,
                  struct http_answer *out);
+enum err consul_reauthenticate(struct consul_query *q) MUST_CHECK;
+enum err consul_charge(void *query, size_t bytes) MUST_CHECK; /* see discovery_charge */
 void consul_give(struct call *call, const struct http_answer *a);
 /* Whether the answer is another one than the client has. */
 bool consul_is_new(const struct consul_query *q, const struct catalog *c);
@@ -139,6 +155,8 @@ void consul_look_at_keys(struct consul_query *q); /* a read: the state is new en
 bool consul_keys_are_new(const struct consul_query *q);
 
 enum err consul_permits(struct consul_query *q, enum request_type type, struct span key, bool tree);
+/* Keeps the first `limit` keys that the caller may read. */
+void consul_keep_readable(struct consul_query *q, struct kv_range_result *found, size_t limit);
 struct span consul_uuid(struct arena *arena); /* a random one (RFC 9562, version 4) */
 /* Proposes it by right of the node; step hears of it when it is applied, and not of errors. */
 void consul_propose(struct consul_query *q, struct request *r,
@@ -154,3 +172,12 @@ void consul_look_at_events(struct consul_query *q);
 void consul_sessions_changed(struct node *n, const struct machine_done *d);
 bool consul_sessions_turn(struct node *n);
 void consul_sessions_close(struct node *n, struct consul_sessions *s);
+
+/* ---- consul_session_checks.c ---- */
+
+void consul_session_checks_open(struct node *n, struct consul_session_checks *x);
+void consul_session_checks_close(struct node *n);
+void consul_session_checks_rebuild(struct node *n);
+void consul_session_checks_changed(struct node *n, const struct machine_done *d);
+bool consul_session_checks_turn(struct node *n);
+void consul_session_checks_sweep(struct node *n);

@@ -7,6 +7,7 @@ enum {
     TRIES_MAX = 5,        /* of one transaction, when others change the same */
     ENTRIES_MAX = 100000, /* told at once */
     RANDOM_BYTES = 16,
+    LEVEL_RECREATES = 10, /* The cluster version from which a transaction may recreate a key. */
 };
 #define FOR_EVER_S INT64_C(3153600000) /* the lease of a session without a TTL: a hundred years */
 
@@ -25,6 +26,15 @@ enum err consul_permits(struct consul_query *q, enum request_type type, struct s
     else
         r.range = (struct kv_range){ .key = key, .range_end = end };
     return machine_permits(&n->machine, &r);
+}
+
+void consul_keep_readable(struct consul_query *q, struct kv_range_result *found, size_t limit)
+{
+    size_t kept = 0;
+    for (size_t i = 0; i < found->n && kept < limit; i++)
+        if (consul_permits(q, REQUEST_RANGE, kv_key(found->items[i]), false) == ERR_OK)
+            found->items[kept++] = found->items[i];
+    found->n = kept;
 }
 
 static enum err permits_op(struct consul_query *q, const struct coordinate_op *op)
@@ -65,7 +75,7 @@ bool consul_keys_are_new(const struct consul_query *q)
         return true; /* it is looked at anew */
     struct node *n = q->owner->node;
     struct span place = place_of(q);
-    int64_t since = (int64_t)q->call.index;
+    int64_t since = q->call.index < INT64_MAX ? (int64_t)q->call.index : INT64_MAX - 1;
     if (!is_tree(q)) {
         const struct kv_version *v = kv_get(n->machine.kv, place, 0);
         return v ? v->mod_revision != since : consul_was_deleted(n, CONSUL_OF_KEY, place, since);
@@ -96,6 +106,17 @@ static enum err find(const struct consul_query *q, struct kv_range_result *out)
         r.range_end = kv_prefix_end(place, &n->turn);
     enum err e = kv_range(n->machine.kv, &r, &n->turn, out);
     return e == ERR_OK && out->more ? ERR_ANSWER_TOO_LARGE : e;
+}
+
+/* Charges for the answer before it is built. */
+static enum err charge_found(struct consul_query *q, const struct kv_range_result *found)
+{
+    size_t bytes = 0;
+    if (q->call.keys || (q->call.raw && !is_tree(q)))
+        return consul_charge(q, admit_pairs_size(found->items, found->n, q->call.keys));
+    for (size_t i = 0; i < found->n; i++)
+        bytes += coordinate_entry_bytes(kv_key(found->items[i]), found->items[i]->value_size);
+    return consul_charge(q, bytes);
 }
 
 static void tell_entries(struct consul_query *q, const struct kv_range_result *found,
@@ -139,15 +160,22 @@ static void tell(struct consul_query *q)
     struct kv_range_result found = { .n = 0 };
     struct http_answer a;
     enum err e = consul_permits(q, REQUEST_RANGE, place_of(q), is_tree(q));
-    /* Lists leave out what is not told. */
-    bool hidden = (e == ERR_PERMISSION_DENIED || e == ERR_USER_EMPTY) && is_tree(q);
-    if (e == ERR_OK)
+    /* A list has the keys that the caller may read. An anonymous caller may read none. */
+    bool filtered = e == ERR_PERMISSION_DENIED && is_tree(q);
+    if (e == ERR_OK || filtered)
         e = find(q, &found);
-    if (e != ERR_OK && !hidden) {
+    else if (e == ERR_USER_EMPTY && is_tree(q))
+        e = ERR_OK;
+    if (e == ERR_OK && filtered)
+        consul_keep_readable(q, &found, ENTRIES_MAX);
+    if (e == ERR_OK)
+        e = charge_found(q, &found);
+    if (e != ERR_OK) {
         consul_refuse(q->owner, e);
         return;
     }
-    bool same = q->late && q->call.blocks && !consul_keys_are_new(q);
+    bool ahead = q->call.index > (uint64_t)kv_revision(q->owner->node->machine.kv);
+    bool same = q->late && q->call.blocks && !ahead && !consul_keys_are_new(q);
     (of_sessions(q) ? tell_sessions : tell_entries)(q, &found, &a);
     consul_add_state(q, same ? q->call.index : index_of(q), &a);
     consul_give(q->owner, &a);
@@ -203,16 +231,29 @@ static void tell_outcome(struct consul_query *q, int64_t revision)
     consul_give(q->owner, &a);
 }
 
-static void plan_ops(struct consul_query *q);
-
 static void ops_written(struct consul_query *q, const struct reply *reply)
 {
     if (reply->txn.succeeded)
         tell_outcome(q, reply->revision);
     else if (++q->tries < TRIES_MAX)
-        plan_ops(q);
+        consul_again(q);
     else
         consul_refuse(q->owner, ERR_CONFLICT);
+}
+
+/* An older leader refuses a forwarded transaction that deletes and puts one key. The put alone has
+ * the same effect, except that the key keeps its CreateIndex. */
+static void drop_deletes_before_puts(struct coordinate_plan *p)
+{
+    size_t kept = 0;
+    for (size_t i = 0; i < p->n_ops; i++) {
+        const struct kv_op *op = &p->ops[i], *next = i + 1 < p->n_ops ? op + 1 : NULL;
+        bool recreates = next && op->type == KV_OP_DELETE && !op->del.range_end.len &&
+                         next->type == KV_OP_PUT && span_equal(op->del.key, next->put.key);
+        if (!recreates)
+            p->ops[kept++] = *op;
+    }
+    p->n_ops = kept;
 }
 
 /* What writes nothing is told by the newest state alone. */
@@ -221,8 +262,12 @@ static void plan_ops(struct consul_query *q)
     struct call *call = q->owner;
     struct node *n = call->node;
     struct coordinate_plan *p = &q->plan;
+    const struct coordinate_budget budget = { .charge = consul_charge, .context = q };
     enum err e = coordinate_plan(n->machine.kv, loop_wall_ms(n->loop), q->call.ops, q->call.n_ops,
-                                 &call->arena, p);
+                                 &budget, &call->arena, p);
+    q->earlier_bytes += p->result_bytes;
+    if (n->machine.level < LEVEL_RECREATES)
+        drop_deletes_before_puts(p);
     if (e != ERR_OK) {
         consul_refuse(call, e);
     } else if (p->n_ops) {
@@ -241,14 +286,20 @@ static void plan_ops(struct consul_query *q)
 
 static void begin_ops(struct consul_query *q)
 {
+    bool reads_tree = false;
     for (size_t i = 0; i < q->call.n_ops; i++) {
         enum err e = permits_op(q, &q->call.ops[i]);
         if (e != ERR_OK) {
             consul_refuse(q->owner, e);
             return;
         }
+        reads_tree = reads_tree || q->call.ops[i].verb == COORDINATE_GET_TREE;
     }
-    plan_ops(q);
+    /* No compare notices that a key of a tree was deleted, so the state must be current first. */
+    if (reads_tree && !q->asked_leader)
+        consul_ask_leader(q, 0);
+    else
+        plan_ops(q);
 }
 
 /* ---- sessions ---- */
@@ -378,7 +429,13 @@ static void tell_session(struct consul_query *q)
 static void session_renewed(struct consul_query *q, const struct reply *reply)
 {
     struct http_answer a;
-    if (reply->lease.ttl_s > 0) {
+    if (!cluster_has_state(q->owner->node)) {
+        consul_refuse(q->owner, ERR_UNHEALTHY);
+        return;
+    }
+    /* The record is read again, because the store may have freed it during the renewal. */
+    if (reply->lease.ttl_s > 0 && coordinate_session_get(q->owner->node->machine.kv, q->call.name,
+                                                         &q->owner->arena, &q->session)) {
         tell_session(q);
         return;
     }

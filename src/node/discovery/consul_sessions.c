@@ -1,10 +1,9 @@
-/* What follows from the end of sessions, and what ends them, is the leader's to do: keys that were
- * locked are written once more, so that who waits for them hears; sessions whose checks have become
- * critical end. */
+/* When a session ends, the leader writes the keys that it had locked once more, which wakes the
+ * queries that wait for them. */
 #include "base/check.h"
 #include "node/discovery/consul_int.h"
 
-enum { RELEASES_A_TURN = 100, SESSIONS_MAX = 10000 };
+enum { RELEASES_A_TURN = 100 };
 
 static struct consul_sessions *sessions_of(struct node *n)
 {
@@ -23,8 +22,6 @@ void consul_sessions_changed(struct node *n, const struct machine_done *d)
     for (size_t i = 0; i < d->n_own; i++) {
         const struct kv_version *now = d->own[i].now;
         struct span place = kv_key(now);
-        s->look = s->look || span_starts(place, SPAN(COORDINATE_SESSIONS)) ||
-                  (s->watch_checks && span_starts(place, SPAN(CATALOG_HEALTH)));
         if (!now->tombstone || !replica_leads(n) || !coordinate_lock_read(place, &session, &key))
             continue;
         uint8_t *copy = mem_alloc(&n->alloc, key.len);
@@ -59,59 +56,6 @@ static void release(struct node *n, struct span key)
     (void)!pump_propose(n, &r, NULL, 0);
 }
 
-/* ---- checks ---- */
-
-static bool is_critical(struct node *n, const struct coordinate_session *s, struct span id)
-{
-    size_t at;
-    const struct catalog *c = discovery_catalog(n);
-    const struct catalog_agent *a = c ? catalog_agent(c, SPAN(CATALOG_NS), s->agent) : NULL;
-    const struct catalog_instance *i = a ? catalog_check_find(c, a, id, &at, &n->turn) : NULL;
-    return !i || catalog_check_status(i, at) == CATALOG_CRITICAL;
-}
-
-/* Whether it names a check that can fail; *lost: one has. */
-static bool depends(struct node *n, const struct coordinate_session *s, bool *lost)
-{
-    bool any = false;
-    *lost = false;
-    for (size_t i = 0; i < s->n_node_checks + s->n_service_checks; i++) {
-        struct span id =
-            i < s->n_node_checks ? s->node_checks[i] : s->service_checks[i - s->n_node_checks];
-        if (span_is(id, "serfHealth"))
-            continue;
-        any = true;
-        *lost = *lost || is_critical(n, s, id);
-    }
-    return any;
-}
-
-static void look_at_sessions(struct node *n)
-{
-    struct consul_sessions *all = sessions_of(n);
-    struct coordinate_session s;
-    struct kv_range_result found;
-    struct span prefix = SPAN(COORDINATE_SESSIONS);
-    struct kv_range r = { .key = prefix,
-                          .range_end = kv_prefix_end(prefix, &n->turn),
-                          .limit = SESSIONS_MAX };
-    all->watch_checks = false;
-    if (kv_range(n->machine.kv, &r, &n->turn, &found) != ERR_OK)
-        return;
-    for (size_t i = 0; i < found.n; i++) {
-        bool lost;
-        if (!coordinate_session_read(found.items[i], &n->turn, &s) || !depends(n, &s, &lost))
-            continue;
-        all->watch_checks = true;
-        struct request end = { .type = REQUEST_LEASE_REVOKE,
-                               .author = SPAN("session"),
-                               .auth_revision = REQUEST_BY_NODE,
-                               .lease = { .id = s.lease } };
-        if (lost)
-            (void)!pump_propose(n, &end, NULL, 0);
-    }
-}
-
 bool consul_sessions_turn(struct node *n)
 {
     struct consul_sessions *s = sessions_of(n);
@@ -119,10 +63,6 @@ bool consul_sessions_turn(struct node *n)
         struct span key = s->released.items[--s->released.n];
         release(n, key);
         free_key(n, key);
-    }
-    if (s->look && replica_leads(n) && discovery_catalog(n)) {
-        s->look = false;
-        look_at_sessions(n);
     }
     return s->released.n > 0;
 }

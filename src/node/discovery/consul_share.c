@@ -1,4 +1,5 @@
 /* Answers to questions of the catalog, kept for others who ask the same. */
+#include "core/auth/auth.h"
 #include "node/discovery/consul_int.h"
 
 void consul_shares_drop(struct node *n)
@@ -13,7 +14,7 @@ static void question_of(const struct consul_query *q, struct buf *out)
     buf_sized(out, q->call.datacenter);
     if (q->open)
         return;
-    buf_u64(out, q->who.auth_revision);
+    buf_u64(out, auth_revision(q->owner->node->machine.auth));
     buf_span(out, q->who.author);
 }
 
@@ -34,6 +35,11 @@ void consul_share(struct consul_query *q, const struct catalog *c, struct http_a
     buf_close(&question);
     if (old)
         consul_look(q, c, &s->body, out);
+    if (old && out->status != 200) {
+        shares_abandon(all, s);
+        *zipped = false;
+        return;
+    }
     *zipped = shares_end(all, s, q->zips && !q->call.pretty);
     *out = (struct http_answer){ .status = 200, .body = buf_all(*zipped ? &s->zipped : &s->body) };
     http_answer_header(out, "content-type", SPAN("application/json"));

@@ -228,6 +228,22 @@ void consul_wake_all(struct node *n)
     }
 }
 
+/* A changed password can only be noticed here, while the change is being applied. */
+void consul_end_revoked(struct node *n)
+{
+    struct consul_waits *w = waits_of(n);
+    for (size_t i = 0; i < w->topics.cap && cluster_has_state(n); i++) {
+        struct consul_topic *t = w->topics.slots[i].value;
+        for (struct consul_query *q = t ? t->first : NULL; q; q = q->next) {
+            q->revoked = consul_reauthenticate(q);
+            if (!q->revoked)
+                continue;
+            q->late = true;
+            set_due(w, t);
+        }
+    }
+}
+
 /* One of those who wait for it; false: that was all. */
 static bool wake_one(struct consul_topic *t)
 {

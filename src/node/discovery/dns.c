@@ -3,6 +3,7 @@
 #include <arpa/inet.h>
 #include <stdio.h>
 #include "base/check.h"
+#include "node/discovery/access.h"
 
 static bool refuse(const char *parameter, const char *why)
 {
@@ -15,17 +16,16 @@ static bool refuse(const char *parameter, const char *why)
 /* Whether dns-user may read all instances of a service, as it would have to for its keys. */
 static bool may_show(void *context, const struct catalog_service *s)
 {
-    const struct node *n = context;
+    struct node *n = context;
     const struct auth *auth = n->machine.auth;
-    char from[sizeof(CATALOG_SERVICES) + sizeof(CATALOG_NS) + 3 * CATALOG_NAME_MAX],
-        to[sizeof(from)];
-    int len = snprintf(from, sizeof(from), CATALOG_SERVICES CATALOG_NS "/%.*s/", (int)s->key.len,
-                       (const char *)s->key.data);
-    CHECK(len > 0 && (size_t)len < sizeof(from));
-    memcpy(to, from, (size_t)len);
-    to[len - 1] = '/' + 1;
-    return auth_may(auth, span_text(n->params.dns_user), auth_revision(auth), AUTH_READ,
-                    span_of(from, (size_t)len), span_of(to, (size_t)len)) == ERR_OK;
+    struct kv_range r = discovery_service_range(SPAN(CATALOG_NS), s->key, &n->turn);
+    return auth_may(auth, span_text(n->params.dns_user), auth_revision(auth), AUTH_READ, r.key,
+                    r.range_end) == ERR_OK;
+}
+
+static bool has_user(const struct node *n)
+{
+    return n->params.dns_user[0] && auth_who(n->machine.auth, span_text(n->params.dns_user));
 }
 
 size_t dns_door_answer(struct dns_door *d, const uint8_t from[16], struct span message, bool udp,
@@ -34,16 +34,18 @@ size_t dns_door_answer(struct dns_door *d, const uint8_t from[16], struct span m
     struct node *n = d->node;
     struct metrics *m = &n->metrics;
     struct zone_asked asked;
-    bool asks = auth_enabled(n->machine.auth);
-    struct zone_view view = { .catalog = discovery_catalog(n),
+    /* Without state the answer is SERVFAIL: a resolver would take NXDOMAIN as final. */
+    bool has_state = cluster_has_state(n);
+    bool asks = has_state && auth_enabled(n->machine.auth);
+    struct zone_view view = { .catalog = has_state ? discovery_catalog(n) : NULL,
                               .regions = discovery_regions(n),
                               .geo = discovery_geo(n),
                               .from = from,
-                              .revision = kv_revision(n->machine.kv),
+                              .revision = has_state ? kv_revision(n->machine.kv) : 0,
                               .arena = &d->arena,
                               .may = asks ? may_show : NULL,
                               .context = n,
-                              .closed = asks && !n->params.dns_user[0] };
+                              .closed = asks && !has_user(n) };
     size_t len = zone_answer(d->zone, &view, message, udp, room, most, &asked);
     if (!len)
         return 0;

@@ -1,6 +1,7 @@
 #include "node/discovery/eureka.h"
 #include "base/check.h"
 #include "core/auth/auth.h"
+#include "node/discovery/access.h"
 #include "node/discovery/eureka_int.h"
 
 void eureka_refuse(struct eureka_query *q, enum err e, const char *detail)
@@ -10,20 +11,10 @@ void eureka_refuse(struct eureka_query *q, enum err e, const char *detail)
 
 /* ---- who asks ---- */
 
-static enum err permits_read(struct eureka_query *q, struct span ns, struct span service)
-{
-    struct node *n = q->owner->node;
-    struct request r = q->who;
-    struct span key = catalog_key(CATALOG_SERVICES, ns, service, SPAN_NONE, SPAN_NONE, &n->turn);
-    key.len--; /* the slash behind the agent, which is not there */
-    r.type = REQUEST_RANGE;
-    r.range = (struct kv_range){ .key = key, .range_end = kv_prefix_end(key, &n->turn) };
-    return machine_permits(&n->machine, &r);
-}
-
 static bool may_read(void *context, struct span ns, struct span service)
 {
-    return permits_read(context, ns, service) == ERR_OK;
+    const struct eureka_query *q = context;
+    return discovery_may_read(q->owner->node, &q->who, ns, service) == ERR_OK;
 }
 
 /* Before it is looked for: who may not write it is not told whether it is there. */
@@ -39,19 +30,27 @@ static enum err permits_write(struct eureka_query *q)
 }
 
 /* Whoever is known may ask for lists: those that he may read are told. */
-static enum err admit(struct eureka_query *q)
+static enum err permits(struct eureka_query *q)
 {
     struct node *n = q->owner->node;
     struct request r = q->who;
     if (q->call.op >= EUREKA_REGISTER)
         return permits_write(q);
     r.type = REQUEST_MEMBERS;
-    enum err e = q->call.app.len
-                     ? permits_read(q, SPAN(CATALOG_NS), catalog_name_key(q->call.app, &n->turn))
-                     : machine_permits(&n->machine, &r);
+    return q->call.app.len ? discovery_may_read(n, &q->who, SPAN(CATALOG_NS),
+                                                catalog_name_key(q->call.app, &n->turn))
+                           : machine_permits(&n->machine, &r);
+}
+
+static enum err admit(struct eureka_query *q)
+{
+    struct request r = q->who;
+    enum err e = permits(q);
+    if (e != ERR_OK || q->call.op >= EUREKA_REGISTER)
+        return e;
     r.type = REQUEST_RANGE;
     r.range = (struct kv_range){ .key = SPAN(CATALOG_SERVICES) };
-    return e == ERR_OK ? admit_request(q->owner, &r) : e;
+    return admit_request(q->owner, &r);
 }
 
 /* ---- lookups ---- */
@@ -67,6 +66,14 @@ static void give(struct eureka_query *q, struct span body, bool zipped)
     call_answer_http(q->owner, &a);
 }
 
+static bool charge(void *context, size_t bytes)
+{
+    struct eureka_query *q = context;
+    if (q->refused == ERR_OK)
+        q->refused = discovery_charge(q->owner, bytes);
+    return q->refused == ERR_OK;
+}
+
 static struct eureka_view view_of(struct eureka_query *q, const struct catalog *c)
 {
     const struct eureka_door *d = q->owner->node->state.discovery->eureka;
@@ -77,6 +84,7 @@ static struct eureka_view view_of(struct eureka_query *q, const struct catalog *
                                               ? d->marks[EUREKA_MARKS - 1].revision
                                               : 0,
                                  .may_read = q->open ? NULL : may_read,
+                                 .charge = charge,
                                  .context = q };
 }
 
@@ -100,7 +108,7 @@ static void question_of(const struct eureka_query *q, struct buf *out)
     eureka_question(&q->call, out);
     if (q->open)
         return;
-    buf_u64(out, q->who.auth_revision);
+    buf_u64(out, auth_revision(q->owner->node->machine.auth));
     buf_span(out, q->who.author);
 }
 
@@ -141,6 +149,11 @@ static void look_at_list(struct eureka_query *q, const struct catalog *c)
     buf_close(&question);
     if (old)
         found = write_list(q, &view, &s->body);
+    if (q->refused != ERR_OK) {
+        shares_abandon(all, s);
+        eureka_refuse(q, q->refused, NULL);
+        return;
+    }
     if (!found)
         buf_reset(&s->body); /* as an answer, it says so the next time */
     bool zipped = shares_end(all, s, q->zips);
@@ -171,11 +184,24 @@ static void stop_asking(struct eureka_query *q)
     work_end(q->owner, &q->wait);
 }
 
+static void begin_after_wait(struct eureka_query *q)
+{
+    enum err e = discovery_reauthenticate(q->owner, &q->who, q->was_user);
+    if (e == ERR_OK) {
+        q->open = !auth_enabled(q->owner->node->machine.auth);
+        e = permits(q);
+    }
+    if (e == ERR_OK)
+        begin(q);
+    else
+        eureka_refuse(q, e, NULL);
+}
+
 static void asked(struct call *call, enum err e)
 {
     (void)e; /* then it goes on with what is here */
     stop_asking(call->eureka);
-    begin(call->eureka);
+    begin_after_wait(call->eureka);
 }
 
 static void gone(struct call *call)
@@ -189,7 +215,7 @@ static void without_leader(void *context)
 {
     struct eureka_query *q = context;
     stop_asking(q);
-    begin(q);
+    begin_after_wait(q);
 }
 
 void eureka_ask_leader(struct eureka_query *q)
@@ -200,6 +226,7 @@ void eureka_ask_leader(struct eureka_query *q)
         begin(q);
         return;
     }
+    q->was_user = discovery_is_user(n, &q->who);
     work_begin(q->owner, &q->wait, &asking);
     q->timer = (struct loop_timer){ .callback = without_leader, .context = q };
     loop_timer_set(n->loop, &q->timer, loop_now_ms(n->loop) + EUREKA_CATCH_UP_MS);

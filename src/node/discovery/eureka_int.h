@@ -32,10 +32,12 @@ struct eureka_query {
     struct span agent;  /* the host that asks */
     struct request who; /* with the state's rights */
     bool open;          /* no rights are asked for */
+    bool was_user;      /* see discovery_reauthenticate */
     bool zips;          /* the client takes gzip */
     struct work wait;   /* on top of the door, while the leader is asked */
     struct loop_timer timer;
     bool asked_leader;
+    enum err refused; /* by the answer budget */
     /* Writes: */
     struct catalog_record record;
     struct span id;    /* the instance's, in the catalog */

@@ -1,6 +1,7 @@
 /* The registry over REST: what api/rest reads and tells, looked up and written here. */
 #include "api/rest/rest.h"
 #include "base/check.h"
+#include "node/discovery/access.h"
 #include "node/discovery/partition.h"
 #include "node/serve/serve.h"
 
@@ -12,26 +13,15 @@ struct services_look {
     struct loop_timer timer;
     struct call *call;
     struct request who;
+    bool was_user;
 };
 
 /* ---- who may ---- */
 
-static enum err permits_read(struct call *call, const struct request *who, struct span ns,
-                             struct span service)
-{
-    struct arena *turn = &call->node->turn;
-    struct request r = *who;
-    struct span key = catalog_key(CATALOG_SERVICES, ns, service, SPAN_NONE, SPAN_NONE, turn);
-    key.len--; /* the slash behind the agent, which is not there */
-    r.type = REQUEST_RANGE;
-    r.range = (struct kv_range){ .key = key, .range_end = kv_prefix_end(key, turn) };
-    return machine_permits(&call->node->machine, &r);
-}
-
 static bool may_read(void *context, struct span ns, struct span service)
 {
     const struct services_look *l = context;
-    return permits_read(l->call, &l->who, ns, service) == ERR_OK;
+    return discovery_may_read(l->call->node, &l->who, ns, service) == ERR_OK;
 }
 
 /* Before it is looked for: who may not write it is not told whether it is there. */
@@ -47,6 +37,18 @@ static enum err permits_write(struct call *call, const struct request *who)
 }
 
 /* ---- reading ---- */
+
+/* Any user may list services, and gets those that it may read. */
+static enum err may_look(struct call *call, const struct request *who)
+{
+    struct node *n = call->node;
+    const struct service_ask *a = call->rest->service;
+    struct request r = *who;
+    r.type = REQUEST_MEMBERS;
+    return a->name.len ? discovery_may_read(n, who, catalog_name_key(a->ns, &n->turn),
+                                            catalog_name_key(a->name, &n->turn))
+                       : machine_permits(&n->machine, &r);
+}
 
 static void look(struct services_look *l)
 {
@@ -65,6 +67,17 @@ static void look(struct services_look *l)
     call_answer_http(call, &a);
 }
 
+static void look_after_wait(struct services_look *l)
+{
+    enum err e = discovery_reauthenticate(l->call, &l->who, l->was_user);
+    if (e == ERR_OK)
+        e = may_look(l->call, &l->who);
+    if (e == ERR_OK)
+        look(l);
+    else
+        call_refuse_http(l->call, e, NULL);
+}
+
 static void told(struct call *call, enum err e)
 {
     struct services_look *l = (struct services_look *)call->work;
@@ -73,7 +86,7 @@ static void told(struct call *call, enum err e)
     if (e != ERR_OK && call->rest->service->linearizable)
         call_refuse_http(call, e, NULL);
     else
-        look(l);
+        look_after_wait(l);
 }
 
 static void gone(struct call *call)
@@ -88,21 +101,7 @@ static void without_leader(void *context)
 {
     struct services_look *l = context;
     work_end(l->call, &l->work);
-    look(l);
-}
-
-static enum err may_look(struct call *call, const struct request *who)
-{
-    struct arena *turn = &call->node->turn;
-    const struct service_ask *a = call->rest->service;
-    struct request r = *who;
-    r.type = REQUEST_MEMBERS; /* who is known may ask for names: those that he may read are told */
-    enum err e = a->name.len ? permits_read(call, who, catalog_name_key(a->ns, turn),
-                                            catalog_name_key(a->name, turn))
-                             : machine_permits(&call->node->machine, &r);
-    r.type = REQUEST_RANGE;
-    r.range = (struct kv_range){ .key = SPAN(CATALOG_SERVICES) };
-    return e == ERR_OK ? admit_request(call, &r) : e;
+    look_after_wait(l);
 }
 
 /* Lookups go on when there is no leader, but for those that say that they want its word. */
@@ -110,7 +109,12 @@ static void read_begin(struct call *call, struct services_look *l)
 {
     struct node *n = call->node;
     struct service_ask *a = call->rest->service;
+    struct request r = l->who;
+    r.type = REQUEST_RANGE;
+    r.range = (struct kv_range){ .key = SPAN(CATALOG_SERVICES) };
     enum err e = may_look(call, &l->who);
+    if (e == ERR_OK)
+        e = admit_request(call, &r);
     if (e != ERR_OK) {
         call_refuse_http(call, e, NULL);
         return;
@@ -120,6 +124,7 @@ static void read_begin(struct call *call, struct services_look *l)
         look(l);
         return;
     }
+    l->was_user = discovery_is_user(n, &l->who);
     work_begin(call, &l->work, &looking);
     l->timer = (struct loop_timer){ .callback = without_leader, .context = l };
     if (!a->linearizable)
@@ -187,7 +192,7 @@ static struct span heartbeat_of(struct call *call)
     struct buf b;
     if (i && i->ttls && !i->plain) {
         catalog_read(i, &call->arena, &r);
-        return r.checks[__builtin_ctz(i->ttls)].id;
+        return arena_copy(&call->arena, r.checks[__builtin_ctz(i->ttls)].id);
     }
     buf_open(&b, &call->node->alloc);
     buf_text(&b, "service:");

@@ -63,6 +63,12 @@ struct share *shares_begin(struct shares *all, struct alloc *alloc, struct span 
     return s;
 }
 
+void shares_abandon(struct shares *all, struct share *s)
+{
+    all->bytes += size_of(s);
+    drop(all, s);
+}
+
 static voidpf take(voidpf context, uInt items, uInt size)
 {
     return mem_sized_alloc(context, (size_t)items * size);

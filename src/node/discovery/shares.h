@@ -28,4 +28,6 @@ struct share *shares_begin(struct shares *all, struct alloc *alloc, struct span 
                            const uint64_t state[2], bool *old);
 /* True: whoever takes gzip gets s->zipped instead of s->body. */
 bool shares_end(struct shares *all, struct share *s, bool zips);
+/* Instead of shares_end, when the answer could not be written. */
+void shares_abandon(struct shares *all, struct share *s);
 void shares_drop(struct shares *all);

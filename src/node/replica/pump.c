@@ -114,6 +114,9 @@ static enum err check_foreign(struct node *n, struct span command, struct reques
         e = check_level(n, r);
     if (e == ERR_OK)
         e = request_check(r, &n->turn);
+    /* etcd's clients may not delete and put one key in a transaction, but Consul's may. */
+    if (e == ERR_KEY_DUPLICATE && r->auth_revision == REQUEST_BY_NODE)
+        e = ERR_OK;
     if (e == ERR_OK)
         e = check_regions(n, r);
     return e == ERR_OK && n->state.replica->nospace && request_cost(r) > 0 ? ERR_NOSPACE : e;
