@@ -487,6 +487,15 @@ static bool is_distrusted(const struct node *n, const struct request *r)
            auth_admin(n->machine.auth, r->author, auth_revision(n->machine.auth)) != ERR_OK;
 }
 
+/* etcd refuses a request if users or roles have changed since it was authenticated, and its clients
+ * retry. Other clients do not. Their requests carry a revision that is never out of date, so each
+ * check, also the one at apply, uses the permissions that the user has at that moment. */
+static uint64_t revision_for(const struct call *call)
+{
+    bool etcd = call->method && call->method->door == GRPC_ETCD;
+    return etcd ? auth_revision(call->node->machine.auth) : REQUEST_BY_NODE - 1;
+}
+
 enum err login_of(struct call *call, struct request *r)
 {
     struct node *n = call->node;
@@ -510,7 +519,7 @@ enum err login_of(struct call *call, struct request *r)
     if (!c->who && c->err == ERR_OK)
         r->author = certified(call);
     if (r->author.len)
-        r->auth_revision = c->granted ? REQUEST_BY_NODE : auth_revision(n->machine.auth);
+        r->auth_revision = c->granted ? REQUEST_BY_NODE : revision_for(call);
     return n->machine.regions && is_distrusted(n, r) ? ERR_REGION_DISTRUST : ERR_OK;
 }
 

@@ -74,13 +74,20 @@ static void answer(struct look *x)
     struct call *call = x->call;
     struct node *n = call->node;
     struct http_answer a;
+    /* A user that was deleted during the scan gets an error instead of a shortened timeline. */
+    struct request who = x->who;
+    who.type = REQUEST_STATUS; /* Any user may ask for that. */
+    enum err e = machine_permits(&n->machine, &who);
     if (may(x, keys_prefix(KEYS_AUDIT)))
         timeline_journal(x->timeline, n->machine.journal);
     rest_timeline(call->rest->timeline, x->timeline, &call->arena, &a);
     call->tells_age = true;
     work_end(call, &x->work);
     close_look(x);
-    call_answer_http(call, &a);
+    if (e == ERR_OK)
+        call_answer_http(call, &a);
+    else
+        call_refuse_http(call, e, NULL);
 }
 
 static bool step(struct node *n)
