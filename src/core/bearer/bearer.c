@@ -3,7 +3,13 @@
 #include "base/check.h"
 #include "base/number.h"
 
-enum { TOKEN_FORMAT = 1, TOKEN_EXTENDED = 2, ROLE_FORMAT = 1, RENEWABLE = 1 };
+enum {
+    TOKEN_FORMAT = 1,
+    TOKEN_EXTENDED = 2,
+    TOKEN_WITH_ORIGIN = 3,
+    ROLE_FORMAT = 1,
+    RENEWABLE = 1
+};
 
 static enum err take_format(struct span *in, uint8_t known)
 {
@@ -14,6 +20,29 @@ static enum err take_format(struct span *in, uint8_t known)
 }
 
 /* ---- tokens ---- */
+
+int64_t bearer_sooner(int64_t a_ms, int64_t b_ms)
+{
+    return a_ms && (!b_ms || a_ms < b_ms) ? a_ms : b_ms;
+}
+
+void bearer_origin_write(const struct bearer_origin *o, struct buf *out)
+{
+    buf_u8(out, (uint8_t)o->kind);
+    buf_sized(out, o->id);
+    buf_sized(out, o->password);
+    buf_whole(out, o->ends_ms);
+}
+
+bool bearer_origin_read(struct span *in, struct bearer_origin *out)
+{
+    uint8_t kind;
+    if (!span_u8(in, &kind) || kind == BEARER_ORIGIN_UNKNOWN || kind >= BEARER_ORIGIN_KINDS)
+        return false;
+    out->kind = (enum bearer_origin_kind)kind;
+    return span_sized(in, SIZE_MAX, &out->id) && span_sized(in, BEARER_HASH, &out->password) &&
+           span_whole(in, &out->ends_ms);
+}
 
 static void write_extension(const struct bearer_token *t, struct buf *out)
 {
@@ -47,7 +76,10 @@ static bool read_extension(struct span *in, struct bearer_token *t)
 
 void bearer_token_write(const struct bearer_token *t, struct buf *out)
 {
-    buf_u8(out, t->extended ? TOKEN_EXTENDED : TOKEN_FORMAT);
+    bool has_origin = t->origin.kind != BEARER_ORIGIN_UNKNOWN;
+    uint8_t format = t->extended ? TOKEN_EXTENDED : TOKEN_FORMAT;
+    CHECK(t->extended || !has_origin);
+    buf_u8(out, has_origin ? TOKEN_WITH_ORIGIN : format);
     buf_u8(out, t->renewable ? RENEWABLE : 0);
     buf_sized(out, t->user);
     buf_sized(out, t->accessor);
@@ -59,13 +91,16 @@ void bearer_token_write(const struct bearer_token *t, struct buf *out)
     buf_whole(out, t->max_ms);
     if (t->extended)
         write_extension(t, out);
+    if (has_origin)
+        bearer_origin_write(&t->origin, out);
 }
 
 enum err bearer_token_read(struct span in, struct bearer_token *out)
 {
     uint8_t flags;
-    *out = (struct bearer_token){ .extended = in.len && in.data[0] == TOKEN_EXTENDED };
-    enum err e = take_format(&in, TOKEN_EXTENDED);
+    uint8_t format = in.len ? in.data[0] : 0;
+    *out = (struct bearer_token){ .extended = format >= TOKEN_EXTENDED };
+    enum err e = take_format(&in, TOKEN_WITH_ORIGIN);
     if (e != ERR_OK)
         return e;
     bool good = span_u8(&in, &flags) && flags <= RENEWABLE && span_sized(&in, 1024, &out->user) &&
@@ -73,7 +108,8 @@ enum err bearer_token_read(struct span in, struct bearer_token *out)
                 span_sized(&in, 2048, &out->display) && span_sized(&in, 2048, &out->path) &&
                 span_whole(&in, &out->created_ms) && span_whole(&in, &out->expires_ms) &&
                 span_whole(&in, &out->ttl_ms) && span_whole(&in, &out->max_ms) &&
-                (!out->extended || read_extension(&in, out)) && !in.len;
+                (!out->extended || read_extension(&in, out)) &&
+                (format != TOKEN_WITH_ORIGIN || bearer_origin_read(&in, &out->origin)) && !in.len;
     out->renewable = good && flags & RENEWABLE;
     return good ? ERR_OK : ERR_CORRUPT;
 }

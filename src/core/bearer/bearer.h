@@ -38,6 +38,30 @@ enum {
 };
 #define BEARER_TTL_MAX_S 315360000LL /* ten years */
 
+enum { BEARER_ENDED = 1 }; /* a time long ago; a time of 0 means never */
+int64_t bearer_sooner(int64_t a_ms, int64_t b_ms);
+
+/* The credential that a token was created with, and ends with. The numbers are stored. */
+struct bearer_origin {
+    enum bearer_origin_kind {
+        BEARER_ORIGIN_UNKNOWN,     /* the token was stored before cluster version 10 */
+        BEARER_ORIGIN_NONE,        /* only ends_ms applies */
+        BEARER_ORIGIN_KEY,         /* id: of a service account's key; empty: any older key */
+        BEARER_ORIGIN_PASSWORD,    /* password */
+        BEARER_ORIGIN_SESSION,     /* password; id: the hash that a logout of it would record */
+        BEARER_ORIGIN_JWT,         /* the same, for a signed token of ours or of an issuer */
+        BEARER_ORIGIN_MESH,        /* id: the certificate as PEM */
+        BEARER_ORIGIN_CERTIFICATE, /* id: the client certificate as DER */
+        BEARER_ORIGIN_TOKEN,       /* id: the key of a Vault token; only tickets have this kind */
+        BEARER_ORIGIN_KINDS,
+    } kind;
+    struct span id;
+    struct span password; /* SHA-256 of the user's password hash; empty: the user had none */
+    int64_t ends_ms;      /* since 1970 */
+};
+void bearer_origin_write(const struct bearer_origin *o, struct buf *out);
+bool bearer_origin_read(struct span *in, struct bearer_origin *out);
+
 struct bearer_token {
     struct span user;
     struct span accessor, display, path; /* tells it apart; for people; how it was come by */
@@ -59,6 +83,8 @@ struct bearer_token {
     struct span alias, alias_meta;  /* who logged in there, and what is known of them (JSON) */
     int64_t period_ms, explicit_max_ms;
     int64_t uses; /* left; 0: any number */
+
+    struct bearer_origin origin; /* if known, it needs extended and cluster version 10 */
 };
 /* A token that ends with the one that made it has that one's hash, in hexadecimal, in its path:
  * BEARER_MADE, a slash, the hash. Its parent's key; SPAN_NONE: it has none. */

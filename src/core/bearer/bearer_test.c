@@ -1,6 +1,26 @@
 #include "base/test.h"
 #include "core/bearer/bearer.h"
 
+TEST(bearer_token_keeps_its_origin)
+{
+    struct bearer_token t = { .user = SPAN("ann"), .extended = true }, again;
+    struct alloc heap;
+    struct buf b;
+    alloc_heap(&heap);
+    buf_open(&b, &heap);
+    bearer_token_write(&t, &b);
+    EXPECT(b.data[0] == 2); /* the format that members of cluster version 9 can read */
+    buf_reset(&b);
+    t.origin = (struct bearer_origin){ BEARER_ORIGIN_SESSION, SPAN("id"), SPAN("password"), 77 };
+    bearer_token_write(&t, &b);
+    EXPECT(bearer_token_read(buf_all(&b), &again) == ERR_OK && again.extended);
+    EXPECT(again.origin.kind == BEARER_ORIGIN_SESSION && again.origin.ends_ms == 77);
+    EXPECT(span_is(again.origin.id, "id") && span_is(again.origin.password, "password"));
+    for (size_t i = 0; i < b.len; i++)
+        EXPECT(bearer_token_read(span_of(b.data, i), &again) == ERR_CORRUPT);
+    buf_close(&b);
+}
+
 TEST(bearer_token_round)
 {
     struct bearer_token t = { .user = SPAN("ann"),
@@ -22,7 +42,7 @@ TEST(bearer_token_round)
     EXPECT(span_is(again.user, "ann") && again.expires_ms == 110 && again.max_ms == 150);
     for (size_t i = 0; i < b.len; i++)
         EXPECT(bearer_token_read(span_of(b.data, i), &again) == ERR_CORRUPT);
-    b.data[0] = 3;
+    b.data[0] = 4;
     EXPECT(bearer_token_read(buf_all(&b), &again) == ERR_FORMAT);
     EXPECT(bearer_renewed(&t, 0, 20) == 120 && bearer_renewed(&t, 30, 20) == 50);
     EXPECT(bearer_renewed(&t, 500, 20) == 150 && bearer_renewed(&t, 0, 20) == 120);

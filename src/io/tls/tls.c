@@ -211,6 +211,16 @@ bool tls_peer_mesh(const struct tls *t, struct buf *out)
     return tls_mesh_pem(SSL_get0_peer_certificate(t->ssl), out);
 }
 
+void tls_peer_certificate(const struct tls *t, struct buf *out)
+{
+    X509 *cert = SSL_get0_peer_certificate(t->ssl);
+    unsigned char *der = NULL;
+    int len = cert ? i2d_X509(cert, &der) : 0;
+    if (len > 0)
+        buf_put(out, der, (size_t)len);
+    OPENSSL_free(der);
+}
+
 void tls_peer_name(const struct tls *t, struct buf *out)
 {
     static const int kinds[TLS_NAMES] = { [TLS_NAME_URI] = GEN_URI,

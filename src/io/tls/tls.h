@@ -51,6 +51,11 @@ enum err tls_context_refresh(struct tls_context *c, bool *again, char *why) MUST
 void tls_context_mesh(struct tls_context *c, struct span roots);
 /* Appends the peer's certificate as PEM if it claims to be of the mesh. */
 bool tls_peer_mesh(const struct tls *t, struct buf *out);
+/* Appends the peer's certificate as DER, if it has shown one. */
+void tls_peer_certificate(const struct tls *t, struct buf *out);
+/* When that certificate expires, in seconds since 1970. 0: the revocation list of c, which may be
+ * NULL, names it. */
+int64_t tls_certificate_ends_s(const struct tls_context *c, struct span der);
 
 /* When the certificate that is shown ends, in seconds since 1970; 0: there is none. */
 int64_t tls_context_ends_s(const struct tls_context *c);

@@ -94,6 +94,18 @@ static bool is_revoked(const struct rules *r, X509 *cert)
     return false;
 }
 
+int64_t tls_certificate_ends_s(const struct tls_context *c, struct span der)
+{
+    const struct rules *r = c ? SSL_CTX_get_ex_data(c->ctx, rules_index()) : NULL;
+    X509 *cert = der.len ? d2i_X509(NULL, &der.data, (long)der.len) : NULL;
+    struct tm end;
+    bool valid =
+        cert && !(r && is_revoked(r, cert)) && ASN1_TIME_to_tm(X509_get0_notAfter(cert), &end) == 1;
+    X509_free(cert);
+    ERR_clear_error();
+    return valid ? (int64_t)timegm(&end) : 0;
+}
+
 static bool has_cn(X509 *cert, const char *name, size_t len)
 {
     const X509_NAME *subject = X509_get_subject_name(cert);

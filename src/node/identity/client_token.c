@@ -1,4 +1,5 @@
 /* Tokens of Vault's clients (core/bearer): which of them count. */
+#include "core/account/account.h"
 #include "core/txn/txn.h"
 #include "io/cipher/cipher.h"
 #include "node/identity/login_int.h"
@@ -29,7 +30,7 @@ static bool has_ended_alone(struct node *n, const struct bearer_token *t)
            (t->user.len && auth_enabled(auth) && !auth_who(auth, t->user));
 }
 
-/* A token ends with the one that made it, and that one's maker, and so on. */
+/* A token ends with its ancestors, and with the credential that created the first of them. */
 static bool has_ended(struct node *n, const struct bearer_token *t)
 {
     struct bearer_token above = *t;
@@ -40,14 +41,15 @@ static bool has_ended(struct node *n, const struct bearer_token *t)
         ended = i == CLIENT_TOKEN_GENERATIONS_MAX || !v ||
                 bearer_token_read(kv_value(v), &above) != ERR_OK || has_ended_alone(n, &above);
     }
-    return ended;
+    int64_t end_ms = ended ? BEARER_ENDED : credential_end_ms(n, &above);
+    return end_ms && end_ms <= loop_wall_ms(n->loop);
 }
 
 enum err client_token_at(struct node *n, struct span key, struct bearer_token *out)
 {
     const struct kv_version *v = kv_get(n->machine.kv, key, 0);
     enum err e = v ? bearer_token_read(kv_value(v), out) : ERR_AUTH_TOKEN;
-    if (e == ERR_OK && has_ended(n, out))
+    if (e == ERR_OK && (has_ended(n, out) || !credential_is_trusted(n, &out->origin)))
         e = ERR_AUTH_TOKEN;
     return e;
 }
@@ -91,38 +93,83 @@ enum err client_token_prove(struct node *n, struct span text, struct span *user,
     return e == ERR_OK ? ERR_OK : ERR_AUTH_TOKEN;
 }
 
-static void remove_tokens(struct node *n, struct txn *txn)
+/* Gives a user's token from before cluster version 10 the closest origin that can still be told.
+ * Returns false if it needs none: AppRole logins and the orphans of administrators stay as they are. */
+static bool infer_origin(struct node *n, struct bearer_token *t)
 {
-    if (txn->n_ops && pump_write(n, txn) == ERR_OK)
-        n->metrics.vault_tokens_ended += txn->n_compares;
+    const struct auth *auth = n->machine.auth;
+    bool created = span_starts(t->path, SPAN(BEARER_MADE));
+    if (t->origin.kind != BEARER_ORIGIN_UNKNOWN || !t->user.len || !auth_enabled(auth) ||
+        n->machine.level < MACHINE_LEVEL_TOKEN_ORIGIN || bearer_parent(t, &n->turn).len)
+        return false;
+    if (created ? auth_has_role(auth, t->user, AUTH_ROOT)
+                : !span_is(t->path, "auth/userpass/login"))
+        return false;
+    t->origin = credential_password(n, t->user, &n->turn);
+    if (created && span_starts(t->user, SPAN(ACCOUNT_USER_PREFIX))) {
+        t->origin = (struct bearer_origin){ .kind = BEARER_ORIGIN_KEY };
+    } else if (!t->origin.password.len) { /* a certificate or an issuer's token */
+        t->origin.kind = BEARER_ORIGIN_NONE;
+        t->origin.ends_ms = loop_wall_ms(n->loop) + BEARER_TTL_DEFAULT_S * 1000LL;
+    }
+    if (t->origin.ends_ms)
+        t->expires_ms = bearer_sooner(t->expires_ms, t->origin.ends_ms);
+    t->extended = true;
+    return true;
+}
+
+/* Returns false if the write was not accepted. */
+static bool flush(struct node *n, struct txn *txn)
+{
+    bool accepted = !txn->n_ops || pump_write(n, txn) == ERR_OK;
+    if (accepted) /* a removal has one operation more than compares, a rewrite has not */
+        n->metrics.vault_tokens_ended += txn->n_ops - txn->n_compares;
     txn->n_ops = txn->n_compares = 0;
+    return accepted;
+}
+
+static void sweep_token(struct node *n, const struct kv_version *v, struct txn *txn)
+{
+    struct span key = kv_key(v);
+    struct bearer_token t;
+    if (bearer_token_read(kv_value(v), &t) != ERR_OK)
+        return;
+    if (has_ended(n, &t)) {
+        struct span own = bearer_cubbyhole(key, &n->turn);
+        txn_if(txn, key, v->mod_revision);
+        txn_delete(txn, key, SPAN_NONE);
+        txn_delete(txn, own, kv_prefix_end(own, &n->turn));
+    } else if (infer_origin(n, &t)) {
+        struct buf b;
+        buf_open(&b, n->turn.alloc);
+        bearer_token_write(&t, &b);
+        txn_if(txn, key, v->mod_revision);
+        txn_put(txn, key, &b);
+    }
 }
 
 void client_tokens_sweep(struct node *n)
 {
+    struct identity *identity = n->state.identity;
+    struct buf *at = &identity->clients_swept;
     struct span root = SPAN(BEARER_TOKENS);
     struct kv_page page;
     struct txn txn = { .arena = &n->turn };
-    struct bearer_token t;
     if (!replica_leads(n) || !cluster_has_state(n))
         return;
-    struct buf *at = &n->state.identity->clients_swept;
-    struct span from = at->len ? buf_all(at) : root;
-    if (kv_page(n->machine.kv, from, kv_prefix_end(root, &n->turn), kv_revision(n->machine.kv),
-                SWEEP_KEYS, &n->turn, &page) != ERR_OK)
+    if (!at->len)
+        identity->clients_sweep_revision = kv_revision(n->machine.kv);
+    if (kv_page(n->machine.kv, at->len ? buf_all(at) : root, kv_prefix_end(root, &n->turn),
+                kv_revision(n->machine.kv), SWEEP_KEYS, &n->turn, &page) != ERR_OK)
         return;
     for (size_t i = 0; i < page.n; i++) {
-        if (bearer_token_read(kv_value(page.items[i]), &t) != ERR_OK || !has_ended(n, &t))
-            continue;
-        struct span key = kv_key(page.items[i]), own = bearer_cubbyhole(key, &n->turn);
-        txn_if(&txn, key, page.items[i]->mod_revision);
-        txn_delete(&txn, key, SPAN_NONE);
-        txn_delete(&txn, own, kv_prefix_end(own, &n->turn));
-        if (txn.n_ops + 2 > TXN_MAX)
-            remove_tokens(n, &txn);
+        sweep_token(n, page.items[i], &txn);
+        if ((txn.n_ops + 2 > TXN_MAX || i + 1 == page.n) && !flush(n, &txn))
+            return; /* the next tick repeats this page */
     }
-    remove_tokens(n, &txn);
     buf_reset(at);
-    if (!page.over)
+    if (page.over)
+        identity->clients_swept_revision = identity->clients_sweep_revision;
+    else
         buf_span(at, page.next);
 }

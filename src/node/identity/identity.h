@@ -59,6 +59,7 @@ struct origin {
     bool asks;                  /* by an address where nobody is served while auth is disabled */
     bool mesh;                  /* author is a service, proven by a certificate of the mesh */
     struct buf author;          /* common name of the client certificate */
+    struct buf certificate;     /* that names author: PEM if of the mesh, else DER */
     char peer[TCP_PEER_MAX];    /* tcp_peer of fd, once somebody has asked; "": nobody has */
     struct proven proven;
 };
@@ -89,6 +90,7 @@ struct caller {
     bool has_waited;       /* for them, once */
     bool exchanged;        /* who is not proven by the head, but by a login's code */
     bool by_login;         /* the issuer's token came by a login, not with the request */
+    bool ticket;           /* who is proven by a ticket in the URL */
     bool informed;         /* the issuer's userinfo was asked */
     struct span said;      /* in the call's arena; kept where it may be looked at again */
     uint64_t index;        /* waits: until this is applied, */
@@ -163,6 +165,15 @@ enum err login_basic(struct call *call, struct span user, struct span password) 
 int64_t login_end_ms(struct node *n, struct span said);
 bool login_is_issuers(const struct node *n, struct span token); /* for it to judge, by its looks */
 int64_t login_ttl_ms(const struct node *n);                     /* of a token that a login gives */
+
+/* ---- credential.c ---- */
+
+/* The credential that has just authenticated the call, in the call's arena. token: as it was shown.
+ * unlimited: the lifetime of a session token of ours sets no deadline; its logout still counts. */
+struct bearer_origin credential_of(struct call *call, struct span token, bool unlimited);
+struct bearer_origin credential_password(struct node *n, struct span user, struct arena *arena);
+/* When the origin of t ends or has ended, going by the replicated state; 0: never. */
+int64_t credential_end_ms(struct node *n, const struct bearer_token *t);
 
 /* ---- client_token.c: tokens of Vault's clients (core/bearer) ---- */
 

@@ -91,6 +91,7 @@ bool login_open(struct node *n, char *why)
     char text[PARAM_TEXT_MAX], *rest = text;
     tokens_open(&l->simple, &n->alloc, TOKENS_MAX);
     tokens_open(&l->seen, &n->alloc, TOKENS_MAX);
+    tokens_open(&l->certificates, &n->alloc, TOKENS_MAX);
     user_ages_open(&l->ages, &n->alloc);
     l->ttl_ms = n->params.auth_token_ttl_s * 1000;
     l->last = &l->first;
@@ -660,9 +661,11 @@ bool login_lost(struct call *call, struct span user)
     struct caller *c = &call->caller;
     struct span part;
     uint64_t index;
-    if (c->lost || !c->said.len || !auth_enabled(n->machine.auth))
+    if (c->lost || !(c->said.len || c->ticket) || !auth_enabled(n->machine.auth))
         return c->lost;
-    if (!c->basic && revoke_has(n, c->said))
+    if (c->ticket)
+        c->lost = ticket_has_ended(call);
+    else if (!c->basic && revoke_has(n, c->said))
         c->lost = true;
     else if (!c->basic && span_starts(c->said, SPAN(BEARER_PREFIX)))
         c->lost = client_token_prove(n, c->said, &part, &index) != ERR_OK;
@@ -717,6 +720,7 @@ void login_sweep(struct node *n)
     }
     tokens_sweep(&n->state.identity->logins.simple, loop_now_ms(n->loop));
     tokens_sweep(&n->state.identity->logins.seen, loop_now_ms(n->loop));
+    tokens_sweep(&n->state.identity->logins.certificates, loop_now_ms(n->loop));
     oidc_sweep(n);
 }
 

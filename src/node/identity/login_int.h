@@ -22,6 +22,7 @@
 struct logins {
     struct tokens simple;        /* by SHA-256 of their letters; number: their index */
     struct tokens seen;          /* passwords and signed tokens; number: the revision of auth */
+    struct tokens certificates;  /* origins of Vault tokens that were recently found valid */
     struct user_ages ages;       /* for signed tokens */
     struct login_throttle tries; /* passwords that were wrong */
     uint8_t salt[32];    /* before what seen hashes: what is in memory is of no use elsewhere */
@@ -44,6 +45,8 @@ struct identity {
     struct oidc *issuers[OIDC_ISSUERS_MAX]; /* that one, then those of oidc-issuers-file */
     /* Where the sweeps of tokens go on. */
     struct buf revoked_swept, clients_swept;
+    /* The revisions at which the current and the last complete sweep of Vault tokens began. */
+    int64_t clients_sweep_revision, clients_swept_revision;
 };
 
 /* From the parameters. False: why, KEY_WHY_MAX bytes. */
@@ -64,6 +67,9 @@ void login_sweep(struct node *n);
 enum err client_token_prove(struct node *n, struct span text, struct span *user,
                             uint64_t *index) MUST_CHECK;
 void client_tokens_sweep(struct node *n); /* removes those that have ended, on the leader */
+
+/* False if the origin is a certificate that this member no longer accepts. */
+bool credential_is_trusted(struct node *n, const struct bearer_origin *o);
 
 void login_basic_done(struct call *call, struct span user, enum err e);
 void login_drop(struct login *l); /* its call is gone */

@@ -127,6 +127,7 @@ void login_close(struct node *n)
     VEC_CLOSE(&l->waiting, &n->alloc);
     tokens_close(&l->simple);
     tokens_close(&l->seen);
+    tokens_close(&l->certificates);
     user_ages_close(&l->ages);
     if (l->key)
         key_close(l->key);

@@ -14,13 +14,18 @@ size_t revoke_count(const struct node *n)
     return (size_t)kv_count(n->machine.kv, root, root_end);
 }
 
-static struct span key_of(struct node *n, struct span token)
+void revoke_hash(struct span token, uint8_t hash[TOKEN_HASH])
 {
-    uint8_t hash[TOKEN_HASH];
     size_t len = token.len;
     while (len && token.data[len - 1] != '.')
         len--;
     token_hash(span_of(token.data, len ? len - 1 : token.len), hash);
+}
+
+static struct span key_of(struct node *n, struct span token)
+{
+    uint8_t hash[TOKEN_HASH];
+    revoke_hash(token, hash);
     return bearer_revoked_key(hash, &n->turn);
 }
 
@@ -41,6 +46,14 @@ bool revoke_has(struct node *n, struct span token)
     const struct kv_version *v =
         revoke_count(n) > 0 ? kv_get(n->machine.kv, key_of(n, token), 0) : NULL;
     return v && time_of(v, true) <= loop_wall_ms(n->loop);
+}
+
+int64_t revoke_time_ms(struct node *n, const uint8_t hash[TOKEN_HASH])
+{
+    const struct kv_version *v = kv_get(n->machine.kv, bearer_revoked_key(hash, &n->turn), 0);
+    if (!v)
+        return 0;
+    return time_of(v, true) > 0 ? time_of(v, true) : BEARER_ENDED;
 }
 
 void revoke_extend(struct node *n, struct span token, int64_t from_ms, int64_t expires_ms)
@@ -213,9 +226,11 @@ void revoke_changed(struct node *n, const struct kv_change *changes, size_t coun
     }
 }
 
+/* A logout is kept until the Vault tokens of that session are removed, or they would be valid again. */
 static bool has_ended(const struct node *n, const struct kv_version *v)
 {
-    return time_of(v, false) <= loop_wall_ms(n->loop);
+    return time_of(v, false) <= loop_wall_ms(n->loop) &&
+           v->mod_revision <= n->state.identity->clients_swept_revision;
 }
 
 void revoke_sweep(struct node *n)

@@ -15,11 +15,15 @@
 #include "base/err.h"
 #include "base/span.h"
 #include "core/kv/kv.h"
+#include "node/identity/token.h"
 
 struct call;
 struct node;
 
 bool revoke_has(struct node *n, struct span token);
+void revoke_hash(struct span token, uint8_t hash[TOKEN_HASH]);
+/* From when on the token with this hash is revoked (since 1970); 0: that is not planned. */
+int64_t revoke_time_ms(struct node *n, const uint8_t hash[TOKEN_HASH]);
 /* A token of the call, which has been proven, ends; it would have at expires_ms (since 1970). The
  * call hears of it, or was ended. ERR_REVOKED_FULL: neither. */
 enum err revoke_begin(struct call *call, struct span token, int64_t expires_ms) MUST_CHECK;

@@ -30,6 +30,20 @@ static bool sign(struct node *n, struct span environment, struct span text, uint
     return true;
 }
 
+static void append_origin(struct call *call, int64_t end_s, struct buf *ticket)
+{
+    struct bearer_origin o = credential_of(call, call->caller.said, false);
+    struct buf bytes;
+    /* An end that moves with the clock would change the ETag. origin_is_valid looks a session up. */
+    if (o.kind == BEARER_ORIGIN_SESSION || o.ends_ms / 1000 > end_s)
+        o.ends_ms = 0;
+    buf_open(&bytes, call->arena.alloc);
+    bearer_origin_write(&o, &bytes);
+    buf_u8(ticket, '.');
+    jsonw_base64(buf_all(&bytes), true, ticket);
+    buf_close(&bytes);
+}
+
 /* The same text for a day, so that the answer's ETag stays. */
 struct span ticket_make(struct call *call, struct span environment)
 {
@@ -41,8 +55,11 @@ struct span ticket_make(struct call *call, struct span environment)
     if (!auth_enabled(n->machine.auth) || login_of(call, &r) != ERR_OK || !r.author.len)
         return SPAN_NONE;
     buf_open(&b, call->arena.alloc);
-    buf_format(&b, "%lld.", (long long)(loop_wall_ms(n->loop) / 1000 / DAY_S + 2) * DAY_S);
+    int64_t end_s = (loop_wall_ms(n->loop) / 1000 / DAY_S + 2) * DAY_S;
+    buf_format(&b, "%lld.", (long long)end_s);
     jsonw_base64(r.author, true, &b);
+    if (n->machine.level >= MACHINE_LEVEL_TOKEN_ORIGIN)
+        append_origin(call, end_s, &b);
     if (sign(n, environment, buf_all(&b), mac)) {
         buf_u8(&b, '.');
         jsonw_base64(span_of(mac, MAC), true, &b);
@@ -52,32 +69,63 @@ struct span ticket_make(struct call *call, struct span environment)
     return out;
 }
 
+static bool decode(struct arena *arena, struct span text, struct span *out)
+{
+    struct buf b;
+    buf_open(&b, arena->alloc);
+    bool good = jsonr_base64(text, true, &b);
+    *out = arena_copy(arena, buf_all(&b));
+    buf_close(&b);
+    return good;
+}
+
+/* opening: like any stream, an open one outlives the expiry of its session or signed token. */
+static bool origin_is_valid(struct node *n, struct span user, struct span text, bool opening)
+{
+    struct bearer_token t = { .user = user };
+    struct span bytes;
+    if (!decode(&n->turn, text, &bytes) || !bearer_origin_read(&bytes, &t.origin))
+        return false;
+    if (t.origin.kind == BEARER_ORIGIN_TOKEN)
+        return client_token_at(n, t.origin.id, &t) == ERR_OK;
+    if (!opening && t.origin.kind == BEARER_ORIGIN_JWT)
+        t.origin.ends_ms = 0;
+    int64_t end_ms = credential_end_ms(n, &t);
+    if ((end_ms && end_ms <= loop_wall_ms(n->loop)) || !credential_is_trusted(n, &t.origin))
+        return false;
+    return !opening || t.origin.kind != BEARER_ORIGIN_SESSION ||
+           tokens_find(&n->state.identity->logins.simple, t.origin.id.data, loop_now_ms(n->loop));
+}
+
 /* The user in it; "": it is not good. */
 static struct span read(struct call *call, struct span ticket, struct span environment)
 {
     struct node *n = call->node;
-    const uint8_t *dot = ticket.len ? memchr(ticket.data, '.', ticket.len) : NULL;
     const uint8_t *last = ticket.len ? memrchr(ticket.data, '.', ticket.len) : NULL;
+    struct span text = span_of(ticket.data, last ? (size_t)(last - ticket.data) : 0);
+    struct span rest = text, shown, user;
     uint8_t mac[MAC];
-    struct buf user, shown;
-    struct span out = SPAN_NONE;
     int64_t end_s;
-    if (!dot || dot == last)
-        return out;
-    size_t number = (size_t)(dot - ticket.data), text = (size_t)(last - ticket.data);
-    buf_open(&user, call->arena.alloc);
-    buf_open(&shown, call->arena.alloc);
-    bool good = number_read(span_of(ticket.data, number), &end_s) &&
-                end_s > loop_wall_ms(n->loop) / 1000 &&
-                jsonr_base64(span_of(dot + 1, text - number - 1), true, &user) &&
-                jsonr_base64(span_from(ticket, text + 1), true, &shown) && shown.len == MAC &&
-                sign(n, environment, span_of(ticket.data, text), mac) &&
-                CRYPTO_memcmp(mac, shown.data, MAC) == 0;
-    if (good && user.len && user.len <= PRINCIPAL_MAX)
-        out = arena_copy(&call->arena, buf_all(&user));
-    buf_close(&user);
-    buf_close(&shown);
-    return out;
+    bool good =
+        last && decode(&call->arena, span_from(ticket, text.len + 1), &shown) && shown.len == MAC &&
+        sign(n, environment, text, mac) && CRYPTO_memcmp(mac, shown.data, MAC) == 0 &&
+        number_read(bearer_next(&rest, '.'), &end_s) && end_s > loop_wall_ms(n->loop) / 1000 &&
+        decode(&call->arena, bearer_next(&rest, '.'), &user) && user.len <= PRINCIPAL_MAX &&
+        (!rest.len || origin_is_valid(n, user, rest, true));
+    return good ? user : SPAN_NONE;
+}
+
+bool ticket_has_ended(struct call *call)
+{
+    struct node *n = call->node;
+    struct span ticket = SPAN_NONE;
+    bool found;
+    if (http_query(call->http.query, "access", &n->turn, &ticket, &found) != ERR_OK || !found)
+        return true;
+    bearer_next(&ticket, '.');
+    bearer_next(&ticket, '.');
+    struct span origin = bearer_next(&ticket, '.');
+    return ticket.len && !origin_is_valid(n, principal_name(call->caller.who), origin, false);
 }
 
 bool ticket_prove(struct call *call, const struct http_request *head)
@@ -93,5 +141,6 @@ bool ticket_prove(struct call *call, const struct http_request *head)
         call->caller.who = principal_new(&call->node->alloc, user);
     else
         call->caller.err = ERR_AUTH_TOKEN;
+    call->caller.ticket = user.len > 0;
     return user.len > 0;
 }

@@ -73,8 +73,8 @@ void net_parcel_done(struct net_parcel *p); /* also after net_end */
 
 /* Spans are valid during the call, unless it says otherwise. */
 struct net_events {
-    /* The TLS handshake is over; before any request. peer: the name in its certificate, or, if that
-     * claims to be of the mesh, the unverified certificate as PEM. */
+    /* The TLS handshake is over; before any request. peer: the name in its certificate (buf_sized),
+     * then the certificate as DER; or, if it claims to be of the mesh, the unverified PEM alone. */
     void (*secured)(struct net_conn *c, bool mesh, struct span peer);
     void (*refused)(struct net_conn *c, const char *why); /* the handshake failed */
     /* HTTP/1.1. Its spans stay valid until it is answered; no other one comes until then.

@@ -83,8 +83,15 @@ static void tell_secured(struct transport *t)
     t->secured = true;
     buf_open(&peer, t->on->alloc);
     bool mesh = tls_peer_mesh(t->tls, &peer);
-    if (!mesh)
-        tls_peer_name(t->tls, &peer);
+    if (!mesh) {
+        struct buf name;
+        buf_open(&name, t->on->alloc);
+        tls_peer_name(t->tls, &name);
+        buf_sized(&peer, buf_all(&name));
+        if (name.len)
+            tls_peer_certificate(t->tls, &peer);
+        buf_close(&name);
+    }
     t->on->events->secured(t->conn, mesh, buf_all(&peer));
     buf_close(&peer);
 }

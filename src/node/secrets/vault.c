@@ -307,6 +307,11 @@ static void known(struct call *call)
     w->unproven = c->err;
     if (c->said.len && !c->basic)
         w->caller.text = c->said;
+    /* Recorded now, because the password may change while the request waits for its read index. */
+    if (span_starts(span_text(w->request.path), SPAN(BEARER_MADE))) {
+        bool admin = auth_has_role(w->node->machine.auth, principal_name(c->who), AUTH_ROOT);
+        w->origin = credential_of(call, w->caller.text, admin);
+    }
     c->err = ERR_OK; /* open routes do not mind a bad token */
     c->said = SPAN_NONE;
     w->rest.request.type = REQUEST_AUTH_STATUS;

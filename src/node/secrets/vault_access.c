@@ -76,7 +76,8 @@ static enum err identify(struct vault_work *w)
     if (enabled && w->unproven != ERR_OK)
         return w->unproven;
     *t = (struct bearer_token){ .user = arena_copy(w->arena, r.author),
-                                .path = SPAN("auth/confman") };
+                                .path = SPAN("auth/confman"),
+                                .origin = w->origin };
     t->display = t->user.len ? t->user : SPAN("anonymous");
     return enabled ? auth_login(auth_of(w), r.author, r.auth_revision) : ERR_OK;
 }

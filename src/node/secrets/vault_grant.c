@@ -1,10 +1,25 @@
 /* New tokens: those of logins, those that other tokens create, and token roles. */
 #include "node/secrets/vault_int.h"
 
+/* How long a token lasts that depends on a credential which older members could not check. */
+enum { UNRECORDED_ORIGIN_TTL_MS = 3600 * 1000 };
+
 /* The lower of two limits, of which 0 is none. */
 static int64_t lower(int64_t a, int64_t b)
 {
     return a && (!b || a < b) ? a : b;
+}
+
+/* Until all members can read an origin, the token gets a fixed end instead. Those that depend on a
+ * password alone, or on a parent, get their origin from the sweep after the upgrade. */
+static void replace_origin_by_deadline(struct vault_work *w, struct bearer_token *t)
+{
+    enum bearer_origin_kind kind = t->origin.kind;
+    if (kind != BEARER_ORIGIN_UNKNOWN && kind != BEARER_ORIGIN_NONE &&
+        kind != BEARER_ORIGIN_PASSWORD && !vault_is_root(w, &w->caller.token))
+        t->max_ms = lower(t->max_ms, t->created_ms + UNRECORDED_ORIGIN_TTL_MS);
+    t->max_ms = lower(t->max_ms, credential_end_ms(w->node, t));
+    t->origin = (struct bearer_origin){ .kind = BEARER_ORIGIN_UNKNOWN };
 }
 
 /* A token with the roles of a user can be renewed without end, unless the mount is tuned. */
@@ -19,10 +34,15 @@ static bool issue(struct vault_work *w, struct vault_holder *h, int64_t ttl_s, i
     if (t->batch && vault_is_root(w, t))
         return VAULT_BAD(w, "batch tokens cannot be root tokens");
     t->created_ms = vault_now_ms(w);
+    int64_t origin_ms = credential_end_ms(w->node, t);
+    if (origin_ms && origin_ms <= t->created_ms)
+        return vault_check(w, ERR_AUTH_TOKEN);
     t->period_ms = t->period_ms ? lower(t->period_ms, max_ms) : 0;
     max_ms = lower(t->period_ms ? 0 : max_ms, t->explicit_max_ms);
     t->max_ms = max_ms ? t->created_ms + max_ms : 0;
     t->ttl_ms = t->period_ms ? t->period_ms : ttl_s * 1000;
+    if (w->node->machine.level < MACHINE_LEVEL_TOKEN_ORIGIN)
+        replace_origin_by_deadline(w, t);
     /* A child of root that asks for no TTL lasts as long as its parent. */
     if (t->ttl_ms || max_ms || !t->parent.len || !vault_is_root(w, t) || !vault_is_current(w)) {
         t->ttl_ms =
@@ -102,6 +122,9 @@ bool vault_login(struct vault_work *w, const struct vault_login *l)
         return vault_check(w, ERR_USER_EMPTY);
     if (l->user) {
         t->user = span_text(l->user);
+        t->role = l->role ? span_text(l->role_key) : SPAN_NONE;
+        t->origin = l->by_password ? credential_password(w->node, t->user, w->arena)
+                                   : (struct bearer_origin){ .kind = BEARER_ORIGIN_NONE };
         t->display = span_text(l->display ? l->display : w->mount.type);
         t->path = span_text(VAULT_TEXT(w, "%s/login", w->mount.path));
     } else {
@@ -213,14 +236,31 @@ static bool may_create(struct vault_work *w)
     return !json_object_size(json_object_get(w->in, "meta")) || vault_level(w);
 }
 
+static bool asks_for_orphan(struct vault_work *w, json_t *role)
+{
+    return w->route->op == VAULT_CREATE_ORPHAN ||
+           (role ? vault_flag(role, "orphan") : vault_flag(w->in, "no_parent"));
+}
+
+/* A token ends with the credential of its creator. Only an administrator can ask for one that does
+ * not: an orphan with policies of its own, or one that stands in for Vault's root token. */
+static void set_origin(struct vault_work *w, json_t *role, struct bearer_token *t)
+{
+    const struct bearer_token *creator = &w->caller.token;
+    bool independent = asks_for_orphan(w, role) && vault_is_root(w, creator) &&
+                       (t->chosen || span_equal(t->user, AUTH_ROOT));
+    t->origin = creator->origin;
+    if (independent || !auth_enabled(w->node->machine.auth))
+        t->origin = (struct bearer_origin){ .kind = BEARER_ORIGIN_NONE };
+}
+
 /* A child is bound to what its parent is bound to. */
 static void inherit(struct vault_work *w, json_t *role, struct bearer_token *t)
 {
     const struct bearer_token *parent = &w->caller.token;
     t->user = parent->user;
     t->networks = vault_join(w, json_object_get(role, "token_bound_cidrs"));
-    if (w->route->op == VAULT_CREATE_ORPHAN ||
-        (role ? vault_flag(role, "orphan") : vault_flag(w->in, "no_parent")))
+    if (asks_for_orphan(w, role))
         return;
     t->parent = w->caller.key;
     t->networks = role ? t->networks : parent->networks;
@@ -261,8 +301,10 @@ bool vault_on_token_create(struct vault_work *w)
         vault_warn(w,
                    "A token with a custom ID is only as strong as that ID, and works at the Vault "
                    "API alone.");
-    return may_create(w) && choose_policies(w, role, &h.token) &&
-           issue(w, &h, vault_number(in, "ttl"), 0);
+    if (!may_create(w) || !choose_policies(w, role, &h.token))
+        return false;
+    set_origin(w, role, &h.token);
+    return issue(w, &h, vault_number(in, "ttl"), 0);
 }
 
 bool vault_on_token_role(struct vault_work *w)

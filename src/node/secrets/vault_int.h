@@ -64,6 +64,7 @@ struct vault_work {
     struct vault_request request;
     struct rest_call rest;
     struct vault_holder caller;
+    struct bearer_origin origin; /* of a caller without a Vault token who creates one */
     enum err unproven; /* why caller is nobody */
     bool started, judged, used;
     bool by_policy, sudo; /* the verdict; both hold for root */
@@ -226,6 +227,7 @@ struct vault_login {
     const char *display; /* the same for people, or NULL */
     const char *user;    /* not NULL: the token has the roles of this user, instead of policies */
     json_t *networks;    /* instead of the role's */
+    bool by_password;    /* the token ends when that user's password changes */
 };
 bool vault_login(struct vault_work *w, const struct vault_login *l);
 bool vault_globs(json_t *patterns, const char *text);     /* one of them matches */

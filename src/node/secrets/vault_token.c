@@ -136,8 +136,15 @@ void vault_token_extend(struct vault_work *w, struct bearer_token *t, int64_t wa
     t->expires_ms = t->max_ms ? now_ms + wanted_ms : bearer_renewed(t, wanted_ms, now_ms);
     if (t->max_ms && t->expires_ms > t->max_ms)
         t->expires_ms = t->max_ms;
+    int64_t origin_ms = credential_end_ms(w->node, t);
+    t->expires_ms = bearer_sooner(t->expires_ms, origin_ms);
     int64_t granted_s = (t->expires_ms - now_ms + 999) / 1000;
-    if (granted_s < wanted_ms / 1000)
+    if (granted_s < wanted_ms / 1000 && t->expires_ms == origin_ms)
+        vault_warn(w, VAULT_TEXT(w,
+                                 "TTL is capped at \"%s\", when the credential that created this "
+                                 "token expires",
+                                 vault_duration_text(granted_s, true, w->arena)));
+    else if (granted_s < wanted_ms / 1000)
         vault_warn(w, VAULT_TEXT(w,
                                  "TTL of \"%s\" exceeded the effective max_ttl of \"%s\"; TTL "
                                  "value is capped accordingly",
@@ -255,6 +262,9 @@ bool vault_on_token_lookup(struct vault_work *w)
         return VAULT_FAIL(w, 403, "bad token");
     if (!h.key.len && login_is_issuers(w->node, h.text))
         h.token.expires_ms = login_end_ms(w->node, h.text);
+    else if (h.key.len)
+        h.token.expires_ms =
+            bearer_sooner(h.token.expires_ms, credential_end_ms(w->node, &h.token));
     return tell_lookup(w, &h);
 }
 

@@ -74,6 +74,7 @@ bool vault_on_userpass_login(struct vault_work *w)
         return false;
     if (strcmp(w->state, hash) != 0 || (!l.user && !hash[0]))
         return vault_check(w, ERR_AUTH_FAILED);
+    l.by_password = l.user != NULL;
     l.meta = vault_copy(w, NULL);
     vault_set(l.meta, "username", l.display);
     return vault_login(w, &l);

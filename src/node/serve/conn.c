@@ -13,7 +13,7 @@ static struct conn *conn_open(const struct listener *l, int fd)
     c->node = n;
     c->from.fd = fd;
     buf_open(&c->from.author, &n->alloc);
-    buf_open(&c->certificate, &n->alloc);
+    buf_open(&c->from.certificate, &n->alloc);
     c->next = s->conns;
     if (c->next)
         c->next->prev = c;
@@ -51,7 +51,7 @@ static void on_gone(struct net_conn *net)
     if (c->call)
         call_gone(c->call);
     net_release(net);
-    buf_close(&c->certificate);
+    buf_close(&c->from.certificate);
     buf_close(&c->from.author);
     login_conn_close(&c->from);
     admit_conn_sent(c);

@@ -20,19 +20,25 @@ static bool judge(struct conn *c)
 {
     buf_reset(&c->from.author);
     c->mesh_until_ms =
-        c->node->parts.doors->mesh_login(c->node, buf_all(&c->certificate), &c->from.author);
+        c->node->parts.doors->mesh_login(c->node, buf_all(&c->from.certificate), &c->from.author);
     return c->mesh_until_ms > 0;
 }
 
 bool conn_certify(struct conn *c, bool mesh, struct span peer)
 {
+    struct span name;
     c->from.tls = true;
     c->from.mesh = mesh;
-    if (mesh)
-        buf_span(&c->certificate, peer);
-    else if (!span_starts(peer, SPAN(MESH_USER))) /* no other authority can name a service */
-        buf_span(&c->from.author, peer);
+    /* No other authority can name a service. */
+    if (!mesh && span_sized(&peer, SIZE_MAX, &name) && !span_starts(name, SPAN(MESH_USER)))
+        buf_span(&c->from.author, name);
+    buf_span(&c->from.certificate, peer);
     return !mesh || judge(c);
+}
+
+int64_t listen_certificate_end_ms(struct node *n, struct span der)
+{
+    return tls_certificate_ends_s(n->state.serve->tls, der) * 1000;
 }
 
 void conn_sweep_mesh(struct node *n)

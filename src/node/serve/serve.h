@@ -153,6 +153,8 @@ int64_t conn_count(const struct node *n);
 bool conn_sent(const struct node *n);                      /* something, in this turn */
 void conn_close_all(struct node *n);                       /* at once */
 void listen_close(struct node *n);                         /* no more come in */
+/* When a client certificate expires; 0: --client-crl-file revokes it. */
+int64_t listen_certificate_end_ms(struct node *n, struct span der);
 /* The mesh's authority has changed: TLS listeners ask for certificates of these roots (PEM), and
  * connections that showed one are judged again. */
 void listen_trust_mesh(struct node *n, struct span roots);

@@ -105,8 +105,7 @@ struct conn {
     struct origin from;
     unsigned serves;        /* SERVES_ bits of where it came in */
     const struct part *own; /* that has this address to itself; else NULL */
-    struct buf certificate; /* from.mesh: as PEM, */
-    int64_t mesh_until_ms;  /* and when it is judged again; since 1970 */
+    int64_t mesh_until_ms;  /* when a mesh certificate is checked again; since 1970 */
     struct relay *relay;    /* it has no socket: relay.c. Else NULL */
     struct buf relayed;     /* of a relay: the message of its answer */
     struct call *call;      /* HTTP/1.1 and WebSocket: the one that is open */

@@ -130,6 +130,7 @@ static const struct doors doors = {
     .lock_read = locks_read,
     .xds = mesh_xds_message,
     .mesh_login = mesh_login,
+    .certificate_end_ms = listen_certificate_end_ms,
     .mesh_describe = mesh_describe,
     .registered = mesh_registered,
     .stream_admit = subscription_admit,

@@ -1,0 +1,129 @@
+/* Records which credential a caller has shown, and checks later whether it is still valid. Vault
+ * tokens and stream tickets carry such a record, so that they cannot outlive the credential. */
+#include "core/account/account.h"
+#include "node/identity/login_int.h"
+#include "wire/oidc/oidc.h"
+
+/* Changes with every new password, even an equal one, because bcrypt's hash has a random salt. */
+static struct span password_fingerprint(struct node *n, struct span user, struct arena *arena)
+{
+    struct span hash;
+    bool no_password;
+    if (!auth_user_secret(n->machine.auth, user, &hash, &no_password) || no_password || !hash.len)
+        return SPAN_NONE;
+    uint8_t *fingerprint = arena_alloc(arena, TOKEN_HASH);
+    token_hash(hash, fingerprint);
+    return span_of(fingerprint, TOKEN_HASH);
+}
+
+/* ---- recording ---- */
+
+struct bearer_origin credential_password(struct node *n, struct span user, struct arena *arena)
+{
+    return (struct bearer_origin){ .kind = BEARER_ORIGIN_PASSWORD,
+                                   .password = password_fingerprint(n, user, arena) };
+}
+
+static struct bearer_origin of_session(struct call *call, struct span token, bool unlimited)
+{
+    struct node *n = call->node;
+    struct bearer_origin o = credential_password(n, principal_name(call->caller.who), &call->arena);
+    uint8_t *hash = arena_alloc(&call->arena, TOKEN_HASH);
+    struct span letters;
+    uint64_t index;
+    bool simple = token_simple(token, &letters, &index);
+    bool ours = simple || call->caller.revision || !oidc_takes(n, token);
+    revoke_hash(token, hash);
+    o.kind = simple ? BEARER_ORIGIN_SESSION : BEARER_ORIGIN_JWT;
+    o.id = span_of(hash, TOKEN_HASH);
+    o.ends_ms = login_end_ms(n, token);
+    if (ours && !simple && oidc_takes(n, token)) /* only an issuer's clock may differ */
+        o.ends_ms -= OIDC_SKEW_S * 1000;
+    if (ours && unlimited)
+        o.ends_ms = 0;
+    o.ends_ms = bearer_sooner(o.ends_ms, revoke_time_ms(n, hash));
+    return o;
+}
+
+static int64_t certificate_end_ms(struct node *n, const struct bearer_origin *o)
+{
+    const struct doors *doors = n->parts.doors;
+    int64_t end_ms = o->kind == BEARER_ORIGIN_MESH ? doors->mesh_login(n, o->id, NULL)
+                                                   : doors->certificate_end_ms(n, o->id);
+    return end_ms > 0 ? end_ms : BEARER_ENDED;
+}
+
+struct bearer_origin credential_of(struct call *call, struct span token, bool unlimited)
+{
+    struct node *n = call->node;
+    const struct caller *c = &call->caller;
+    struct bearer_origin o = { .kind = BEARER_ORIGIN_KEY };
+    struct span name, secret;
+    uint64_t index;
+    if (!c->who) {
+        o.kind = call->from->mesh ? BEARER_ORIGIN_MESH : BEARER_ORIGIN_CERTIFICATE;
+        o.id = arena_copy(&call->arena, buf_all(&call->from->certificate));
+        o.ends_ms = certificate_end_ms(n, &o);
+    } else if (c->basic) {
+        o = credential_password(n, principal_name(c->who), &call->arena);
+    } else if (span_starts(token, SPAN(BEARER_PREFIX))) {
+        o.kind = BEARER_ORIGIN_TOKEN;
+        o.id = arena_copy(&call->arena, client_token_key(n, token, &index));
+    } else if (!account_token_split(token, &name, &o.id, &secret)) {
+        o = of_session(call, token, unlimited);
+    }
+    return o;
+}
+
+/* ---- checking ---- */
+
+/* A disabled account ends everything that acts in its name, whatever the origin. */
+static int64_t account_end_ms(struct node *n, const struct bearer_token *t)
+{
+    struct span prefix = SPAN(ACCOUNT_USER_PREFIX);
+    bool by_key = t->origin.kind == BEARER_ORIGIN_KEY;
+    struct account a;
+    int64_t revision;
+    if (!span_starts(t->user, prefix) ||
+        account_stored(n, span_from(t->user, prefix.len), &a, &revision) != ERR_OK)
+        return by_key ? BEARER_ENDED : 0;
+    int64_t end_ms = by_key || a.disabled ? BEARER_ENDED : 0;
+    for (const struct account_key *k = a.keys; end_ms && !a.disabled && k < a.keys + a.n; k++) {
+        bool fits = t->origin.id.len ? span_equal(t->origin.id, span_of(k->id, ACCOUNT_ID))
+                                     : k->created_ms <= t->created_ms;
+        if (fits && (!k->expires_ms || k->expires_ms > end_ms))
+            end_ms = k->expires_ms;
+    }
+    return end_ms;
+}
+
+int64_t credential_end_ms(struct node *n, const struct bearer_token *t)
+{
+    const struct bearer_origin *o = &t->origin;
+    bool session = o->kind == BEARER_ORIGIN_SESSION || o->kind == BEARER_ORIGIN_JWT;
+    if ((session || o->kind == BEARER_ORIGIN_PASSWORD) &&
+        !span_equal(o->password, password_fingerprint(n, t->user, &n->turn)))
+        return BEARER_ENDED;
+    int64_t end_ms = bearer_sooner(o->ends_ms, account_end_ms(n, t));
+    if (!session)
+        return end_ms;
+    return o->id.len == TOKEN_HASH ? bearer_sooner(end_ms, revoke_time_ms(n, o->id.data))
+                                   : BEARER_ENDED;
+}
+
+/* Parsing and verifying a certificate is slow, so a good result is kept for LOGIN_TRUST_MS. */
+bool credential_is_trusted(struct node *n, const struct bearer_origin *o)
+{
+    struct tokens *seen = &n->state.identity->logins.certificates;
+    int64_t now_ms = loop_now_ms(n->loop);
+    uint8_t hash[TOKEN_HASH];
+    if (o->kind != BEARER_ORIGIN_MESH && o->kind != BEARER_ORIGIN_CERTIFICATE)
+        return true;
+    token_hash(o->id, hash);
+    if (tokens_find(seen, hash, now_ms))
+        return true;
+    if (certificate_end_ms(n, o) == BEARER_ENDED)
+        return false;
+    tokens_add(seen, hash, SPAN("-"), 0, now_ms + LOGIN_TRUST_MS);
+    return true;
+}

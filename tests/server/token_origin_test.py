@@ -1,0 +1,277 @@
+"""A Vault token or a stream ticket is valid no longer than the credential that created it."""
+import base64
+import datetime
+import http.client
+import json
+import os
+import pathlib
+import ssl
+import time
+import unittest
+from unittest import mock
+
+from cryptography import x509
+from cryptography.hazmat.primitives import hashes, serialization
+from cryptography.hazmat.primitives.asymmetric import ec
+
+from lib.issuer import Issuer
+from lib.mesh_kit import Api
+from lib.node import confman_only, wait_until
+from lib.vault_servers import Client, Confman
+
+SELF = "auth/token/lookup-self"
+YEARS = "87600h"
+HOUR, DAY = 3600, 86400
+PEM = serialization.Encoding.PEM
+
+
+class Case(unittest.TestCase):
+    """Users have the role "app". Its policy lets them create every kind of token."""
+
+    def start(self, **options):
+        root = self.root = Confman(**options)
+        self.addCleanup(root.close)
+        root.native("PUT", "roles/app", permissions=[dict(right="read", prefix="confman/flag")],
+                    grants=[dict(environment="default", prefix="", verbs=["read"])])
+        root.write("sys/policy/app", policy='path "auth/token/*" { policy = "sudo" }')
+
+    def restart(self, *more):
+        self.root.node.stop()
+        self.root.node.args += more
+        self.root.node.start()
+
+    def using(self, token):
+        return Client(self.root.port, token, self.root.cert)
+
+    def native(self, token, method, path, body=None):
+        return Client(self.root.node.port, cert=self.root.cert).ask(
+            method, path, body, {"Authorization": "Bearer " + token} if token else {})
+
+    def key(self, account, role="app", **options):
+        self.root.native("PUT", "service-accounts/" + account, roles=[role])
+        return self.root.native("POST", f"service-accounts/{account}?action=key", **options)["key"]
+
+    def revoke_key(self, key):
+        self.root.native("DELETE", "service-accounts/%s?key=%s" % tuple(key.split("_")[1:3]))
+
+    def set_password(self, user, password="pw"):
+        self.root.native("PUT", "users/" + user, roles=["app"])
+        self.root.native("POST", f"users/{user}?action=password", password=password)
+
+    def session(self, user):
+        return self.native("", "POST", "login", dict(user=user, password="pw"))[1]["token"]
+
+    def family(self, first):
+        """The token and one descendant of each kind."""
+        return [first, first.login("token/create", ttl=YEARS),
+                first.login("token/create-orphan", ttl=YEARS),
+                first.login("token/create-orphan", period="720h")]
+
+    def family_of(self, credential):
+        return self.family(self.using(credential).login("token/create", ttl=YEARS))
+
+    def assert_valid(self, tokens, at_most_s=None):
+        for token in tokens:
+            self.assertEqual(self.native(token.token, "GET", "me")[0], 200)
+            granted = [token.read(SELF)["ttl"],
+                       token.write("auth/token/renew-self", increment=YEARS)["lease_duration"]]
+            if at_most_s:
+                self.assertLessEqual(max(granted), at_most_s)
+
+    def assert_revoked(self, tokens):
+        for token in tokens:
+            self.assertEqual(token.status(SELF), 403)
+            self.assertEqual(self.native(token.token, "GET", "me")[0], 401)
+            self.assertEqual(self.native(token.token, "POST", "/v3/kv/range",
+                                         dict(key="YQ=="))[0], 401)
+
+    def await_revoked(self, tokens):
+        wait_until(lambda: tokens[0].status(SELF) == 403, 60, "the token is revoked")
+        self.assert_revoked(tokens)
+
+
+@confman_only
+class CredentialTest(Case):
+    def test_service_account(self):
+        self.start()
+        keys = self.key("ci", ttl_s=HOUR), self.key("ci")
+        first, second = map(self.family_of, keys)
+        self.assert_valid(first, HOUR)
+        self.restart()
+        self.revoke_key(keys[0])
+        self.assert_revoked(first)
+        self.assert_valid(second)
+        self.root.native("POST", "service-accounts/ci?action=rotate", grace_s=600)
+        self.assert_valid(second, 600)
+        self.root.native("PUT", "service-accounts/ci", roles=["app"], disabled=True)
+        self.assert_revoked(second)
+
+    def test_password_and_session(self):
+        self.start(args=["--auth-token-ttl", "900"])
+        self.set_password("ann")
+        sessions = self.session("ann"), self.session("ann")
+        logged_out, other = map(self.family_of, sessions)
+        basic = {"Authorization": "Basic " + base64.b64encode(b"ann:pw").decode()}
+        made = self.using("").ask("PUT", "auth/token/create", {}, basic)[1]["auth"]
+        by_password = [*self.family(self.using("").login("userpass/login/ann", password="pw")),
+                       *self.family(self.using(made["client_token"]))]
+        self.assert_valid(logged_out, 900)
+        self.native(sessions[0], "POST", "logout", {})
+        self.assert_revoked(logged_out)
+        self.assert_valid(other + by_password)
+        self.set_password("ann", "new")
+        self.assert_revoked(other + by_password)
+
+    def test_token_of_an_issuer(self):
+        issuer = Issuer()
+        self.addCleanup(issuer.close)
+        self.start(args=["--oidc-issuer", issuer.url, "--oidc-audience", "confman",
+                         "--oidc-map", "sub=ann:app"])
+        jwt = issuer.token(exp=int(time.time()) + HOUR)
+        tokens = self.family_of(jwt)
+        self.assert_valid(tokens, HOUR + 60)
+        self.native(jwt, "POST", "logout", {})
+        self.assert_revoked(tokens)
+
+    def test_a_wrapped_token_keeps_its_origin(self):
+        self.start()
+        key = self.key("ci")
+        wrapped = self.using(key).ask("PUT", "auth/token/create", {}, {"X-Vault-Wrap-TTL": "1h"})
+        self.revoke_key(key)
+        made = self.using(wrapped[1]["wrap_info"]["token"]).write("sys/wrapping/unwrap")
+        self.assert_revoked([self.using(made["client_token"])])
+
+    def test_a_deleted_approle_renews_nothing(self):
+        self.start()
+        self.root.native("PUT", "users/billing", roles=["app"])
+        token = self.using("").login("approle/login", **self.root.approle("billing"))
+        self.assert_valid([token])
+        self.root.must("DELETE", "auth/approle/role/billing")
+        self.assertEqual(token.ask("PUT", "auth/token/renew-self")[0], 400)
+
+    def test_administrators(self):
+        self.start()
+        session, key = self.session("root"), self.key("admin", "root", ttl_s=HOUR)
+        bound, orphan = (self.using(session).login("token/create", ttl=YEARS, no_parent=flag)
+                         for flag in (False, True))
+        self.assertGreater(bound.read(SELF)["ttl"], 3000 * DAY)
+        self.native(session, "POST", "logout", {})
+        self.assert_revoked([bound])
+        self.assert_valid([orphan])
+
+        run = self.using(key).login("token/create", ttl="20m")     # as Terraform's provider does
+        copy = run.login("token/create-orphan")
+        for_app = run.login("token/create-orphan", policies=["app"], ttl="720h")
+        self.revoke_key(key)
+        self.assert_revoked([run, copy])
+        self.assertGreater(for_app.read(SELF)["ttl"], 29 * DAY)
+        self.root.native("PUT", "service-accounts/admin", roles=["root"], disabled=True)
+        self.assert_revoked([for_app])
+
+    def test_stream_tickets(self):
+        self.start()
+        self.set_password("ann")
+        key, session = self.key("web"), self.session("ann")
+        token = self.using("").login("userpass/login/ann", password="pw")
+        for credential, revoke in ((key, lambda: self.revoke_key(key)),
+                                   (session, lambda: self.native(session, "POST", "logout", {})),
+                                   (token.token, lambda: token.write("auth/token/revoke-self"))):
+            flags = self.native(credential, "POST", "/ofrep/v1/evaluate/flags", dict(context={}))[1]
+            url = flags["eventStreams"][0]["endpoint"]["requestUri"]
+            stream = self.open_stream(url)
+            self.assertEqual(stream.status, 200)
+            revoke()
+            stream.read()   # returns when the server closes the stream
+            self.assertEqual(self.open_stream(url).status, 401)
+
+    def open_stream(self, url):
+        connection = http.client.HTTPConnection(self.root.node.endpoint, timeout=60)
+        self.addCleanup(connection.close)
+        connection.request("GET", url)
+        return connection.getresponse()
+
+
+@confman_only
+class CertificateTest(Case):
+    def family_by(self, certificate, key):
+        context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+        context.load_verify_locations(self.root.cert)
+        context.load_cert_chain(certificate, key)
+        connection = http.client.HTTPSConnection("127.0.0.1", self.root.port, context=context)
+        self.addCleanup(connection.close)
+        connection.request("PUT", "/v1/auth/token/create", json.dumps(dict(ttl=YEARS)))
+        made = json.load(connection.getresponse())["auth"]
+        return self.family(self.using(made["client_token"]))
+
+    def test_mesh_certificate(self):
+        self.start(tls=True)
+        folder = pathlib.Path(self.root.folder)
+        self.root.native("POST", "mesh/init", domain="test.confman")
+        join = self.root.native("POST", "mesh/admit", service="web")["token"]
+        self.root.native("PUT", "users/mesh:default%2Fweb", roles=["app"])
+        Api(self.root.node).cli("service", "certificate", "--service", "web", "--once", "--dir",
+                                folder / "web", env=dict(os.environ, CONFMAN_MESH_JOIN=join),
+                                check=True)
+        certificate = folder / "web/now/identity.pem"
+        tokens = self.family_by(certificate, folder / "web/now/identity.key")
+        self.assert_valid(tokens, DAY)
+        serial = x509.load_pem_x509_certificate(certificate.read_bytes()).serial_number
+        Api(self.root.node, self.root.token).cli("mesh", "revoke", f"{serial:X}", check=True)
+        self.await_revoked(tokens)
+
+    def test_client_certificate(self):
+        self.start(tls=True)
+        self.root.native("PUT", "users/ann", roles=["app"])
+        folder, now = pathlib.Path(self.root.folder), datetime.datetime.utcnow()
+        key, day = ec.generate_private_key(ec.SECP256R1()), datetime.timedelta(days=1)
+        name = x509.Name([x509.NameAttribute(x509.NameOID.COMMON_NAME, "ann")])
+        certificate = x509.CertificateBuilder(
+            name, name, key.public_key(), 7, now - day, now + day).sign(key, hashes.SHA256())
+        crl = x509.CertificateRevocationListBuilder(name, now, now + day).add_revoked_certificate(
+            x509.RevokedCertificateBuilder(7, now).build()).sign(key, hashes.SHA256())
+        (folder / "ann.pem").write_bytes(certificate.public_bytes(PEM))
+        (folder / "crl.pem").write_bytes(crl.public_bytes(PEM))
+        (folder / "ann.key").write_bytes(key.private_bytes(
+            PEM, serialization.PrivateFormat.PKCS8, serialization.NoEncryption()))
+        (folder / "ca.pem").write_bytes(
+            certificate.public_bytes(PEM) + pathlib.Path(self.root.cert).read_bytes())
+        # From here on every connection needs a certificate. The server's own names no user.
+        context = ssl.create_default_context(cafile=self.root.cert)
+        context.load_cert_chain(self.root.cert, self.root.node.key)
+        self.enterContext(mock.patch("ssl.create_default_context", return_value=context))
+        self.restart("--client-cert-auth", "--trusted-ca-file", folder / "ca.pem")
+        tokens = self.family_by(folder / "ann.pem", folder / "ann.key")
+        self.assert_valid(tokens, DAY)
+        self.restart("--client-crl-file", folder / "crl.pem")
+        self.assert_revoked(tokens)
+
+
+@confman_only
+class UpgradeTest(Case):
+    def test_tokens_from_before_version_10(self):
+        self.start(args=["--hold-level", "9"])
+        self.set_password("ann")
+        key = self.key("ci")
+        by_key = [self.using(key).login("token/create", ttl=YEARS)]
+        self.assert_valid(by_key, HOUR)
+        by_password = self.family(self.using("").login("userpass/login/ann", password="pw"))
+        orphan = self.root.login("token/create-orphan", ttl=YEARS)
+        self.assertEqual(set(self.formats()), {2})
+
+        self.root.node.args[self.root.node.args.index("--hold-level") + 1] = "0"
+        self.restart()
+        # All have an origin but root's orphan and ann's child, which ends with its parent.
+        wait_until(lambda: self.formats().count(2) == 2, 60, "the tokens get their origins")
+        self.assert_valid(by_key + by_password)
+        self.key("ci")
+        self.revoke_key(key)
+        self.set_password("ann", "new")
+        self.assert_revoked(by_key + by_password)
+        self.root.native("POST", "users/root?action=password", password="new")
+        self.assert_valid([orphan])
+
+    def formats(self):
+        stored = self.root.native("POST", "/v3/kv/range",
+                                  key=base64.b64encode(b"confman/token/").decode(),
+                                  range_end=base64.b64encode(b"confman/token0").decode())
+        return [base64.b64decode(one["value"])[0] for one in stored["kvs"]]
