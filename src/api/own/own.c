@@ -259,7 +259,7 @@ static struct span taken(struct buf *b, struct arena *arena)
 {
     struct span out = arena_copy(arena, buf_all(b));
     if (b->len)
-        memset(b->data, 0, b->len);
+        mem_wipe(b->data, b->len);
     buf_close(b);
     return out;
 }
@@ -313,7 +313,7 @@ static void copy_data(struct jsonw *w, const struct jdoc *data)
     jdoc_write(data, &b);
     jsonw_text(w, buf_all(&b));
     if (b.len)
-        memset(b.data, 0, b.len);
+        mem_wipe(b.data, b.len);
     buf_close(&b);
 }
 
@@ -368,7 +368,7 @@ bool own_response(const struct grpc_method *method, struct span json, struct are
     copy(&w, doc);
     enum err e = protojson_read(method_of(method)->response, buf_all(&b), out, why);
     if (b.len)
-        memset(b.data, 0, b.len);
+        mem_wipe(b.data, b.len);
     buf_close(&b);
     return e == ERR_OK;
 }

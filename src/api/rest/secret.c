@@ -74,7 +74,7 @@ static enum err take_data(struct reading *r, const json_t *data)
         r->ask->data = arena_copy(r->arena, buf_all(&b));
     else
         *r->detail = "the data of one version are 65536 bytes at most";
-    memset(b.data, 0, b.len);
+    mem_wipe(b.data, b.len);
     buf_close(&b);
     return e;
 }
@@ -574,6 +574,6 @@ void rest_secret(const struct secret_answer *a, struct arena *arena, struct http
     out->headers[0] = (struct http_header){ SPAN("content-type"), SPAN("application/json") };
     out->headers[1] = (struct http_header){ SPAN("cache-control"), SPAN("no-store") };
     out->header_count = 2;
-    memset(b.data, 0, b.len);
+    mem_wipe(b.data, b.len);
     buf_close(&b);
 }

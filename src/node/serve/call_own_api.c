@@ -47,7 +47,7 @@ void call_own_text(struct call *call, struct span json)
         call_finish(call, 13, "the answer could not be made");
     }
     if (b.len)
-        memset(b.data, 0, b.len);
+        mem_wipe(b.data, b.len);
     buf_close(&b);
 }
 

@@ -92,7 +92,7 @@ static void mark_numbers(struct span json, struct buf *out)
 static void wipe(struct buf *b)
 {
     if (b->cap)
-        memset(b->data, 0, b->cap); /* there may be a secret in it */
+        mem_wipe(b->data, b->cap); /* there may be a secret in it */
     buf_close(b);
 }
 
