@@ -46,7 +46,13 @@ bool vault_asks_nothing(json_t *value)
         if (!vault_asks_nothing(inner))
             return false;
     }
-    return !json_is_true(value) && json_number_value(value) == 0 && json_array_size(value) == 0;
+    /* Terraform sends [""] for a list that the user left out. */
+    for (size_t i = 0; i < json_array_size(value); i++) {
+        inner = json_array_get(value, i);
+        if (!json_is_null(inner) && (!json_is_string(inner) || json_string_length(inner)))
+            return false;
+    }
+    return !json_is_true(value) && json_number_value(value) == 0;
 }
 
 /* ---- values ---- */
@@ -99,21 +105,24 @@ static json_t *read_scalar(struct reading *r, const struct field *f, const char 
     int64_t n = 0;
     if (f->type == 'b')
         return read_truth(r, s);
-    if (f->type == 'd' || f->type == 'w')
+    if (f->type == 't' && !s.len)
+        return json_null();
+    if (strchr("dtw", f->type))
         return read_duration(r, text, f->type == 'w');
     if (f->type == 'i')
         return !s.len || number_read(s, &n) ? json_integer(n)
                                             : wrong(r, NULL, "expected a whole number from 0");
     if (!choices.len)
         return vault_json(s);
-    if (!s.len)
+    if (!s.len && choices.data[0] != '|')
         return json_null();
     while (choices.len)
         if (span_equal(bearer_next(&choices, '|'), s))
             return vault_json(s);
     return wrong(
         r, NULL,
-        vault_format(r->arena, "offered here only as %s", arena_text(r->arena, f->values)));
+        vault_format(r->arena, "offered here only as %s",
+                     arena_text(r->arena, span_from(f->values, f->values.data[0] == '|'))));
 }
 
 static void add_item(struct reading *r, uint8_t type, json_t *list, struct span item)
@@ -233,11 +242,33 @@ static json_t *default_of(struct field f)
 {
     if (span_is(f.values, "null") || f.type == 'o' || f.type == 'a')
         return json_null();
-    return f.type == 's'           ? vault_json(bearer_next(&f.values, '|'))
-           : f.type == 'b'         ? json_boolean(f.values.len)
-           : f.type == 'm'         ? json_object()
-           : strchr("idw", f.type) ? json_integer(0)
-                                   : json_array();
+    return f.type == 's'            ? vault_json(bearer_next(&f.values, '|'))
+           : f.type == 'b'          ? json_boolean(f.values.len)
+           : f.type == 'm'          ? json_object()
+           : strchr("idtw", f.type) ? json_integer(0)
+                                    : json_array();
+}
+
+#define OLD_NAMES "old_names"
+
+void vault_note_old_names(const char *fields, json_t *parameters, json_t *record)
+{
+    json_t *names = json_copy(json_object_get(record, OLD_NAMES));
+    names = names ? names : json_object();
+    for (struct span rest = span_text(fields); rest.len;) {
+        struct field f = next_field(&rest);
+        const char *old = (const char *)f.name.data;
+        if (!f.alias_of.len)
+            continue;
+        if (!vault_asks_nothing(json_object_getn(parameters, old, f.name.len)))
+            json_object_setn_new(names, old, f.name.len, json_true());
+        else if (json_object_getn(parameters, (const char *)f.alias_of.data, f.alias_of.len))
+            json_object_deln(names, old, f.name.len);
+    }
+    json_object_del(record, OLD_NAMES);
+    if (json_object_size(names))
+        json_object_set(record, OLD_NAMES, names);
+    json_decref(names);
 }
 
 json_t *vault_fields_show(const char *fields, json_t *record)
@@ -245,10 +276,14 @@ json_t *vault_fields_show(const char *fields, json_t *record)
     json_t *out = json_object();
     for (struct span rest = span_text(fields); rest.len;) {
         struct field f = next_field(&rest);
-        json_t *value = json_object_getn(record, (const char *)f.name.data, f.name.len);
+        const char *name = (const char *)f.name.data;
+        struct span stored = f.type ? f.name : f.alias_of;
+        json_t *value = json_object_getn(record, (const char *)stored.data, stored.len);
         if (f.type)
-            json_object_setn_new(out, (const char *)f.name.data, f.name.len,
-                                 value ? json_incref(value) : default_of(f));
+            json_object_setn_new(out, name, f.name.len, value ? json_incref(value) : default_of(f));
+        else if (json_object_getn(json_object_get(record, OLD_NAMES), name, f.name.len) &&
+                 !vault_asks_nothing(value))
+            json_object_setn(out, name, f.name.len, value);
     }
     return out;
 }

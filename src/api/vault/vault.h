@@ -51,8 +51,16 @@ enum vault_access {
     VAULT_TOKEN_FIELDS " bind_secret_id:b=true local_secret_ids:b secret_id_num_uses:i "           \
                        "secret_id_ttl:d secret_id_bound_cidrs:c=null"
 #define VAULT_TUNE_FIELDS                                                                          \
-    "description:s default_lease_ttl:d max_lease_ttl:d options:m force_no_cache:b "                \
-    "listing_visibility:s=hidden|unauth token_type:s=default-service|default-batch|service|batch"
+    "description:s default_lease_ttl:t max_lease_ttl:t options:m force_no_cache:b "                \
+    "listing_visibility:s=|hidden|unauth token_type:s=default-service|default-batch|service|batch"
+/* Fields that are not offered, but that clients expect to read back with their empty values. */
+#define VAULT_JWT_CONFIG_UNSET                                                                     \
+    "oidc_client_id:s oidc_response_mode:s oidc_response_types:l provider_config:m jwks_pairs:l "  \
+    "unsupported_critical_cert_extensions:l"
+#define VAULT_JWT_ROLE_UNSET "groups_claim:s max_age:d oidc_scopes:l=null verbose_oidc_logging:b"
+#define VAULT_KUBERNETES_CONFIG_UNSET "use_annotations_as_alias_metadata:b"
+#define VAULT_KUBERNETES_ROLE_UNSET "bound_service_account_namespace_selector:s"
+#define VAULT_TOKEN_ROLE_UNSET "period:d explicit_max_ttl:d allowed_entity_aliases:l=null"
 
 enum vault_op {
 #define VAULT(NAME, methods, engine, path, access, handler, fields) VAULT_##NAME,
@@ -122,11 +130,14 @@ json_t *vault_parameters(const struct http_request *http, enum vault_method meth
  *   s string ("=a|b": one of these)   i whole number    b truth value    d duration, as seconds
  *   w duration, or -1                 l list of strings p policy names   c CIDR blocks
  *   m map of strings                  o object          a anything
+ *   t duration, or "" to keep it as it is: Vault's Go client sends that for each TTL it leaves out
  * Nulls are left out. An unknown field is refused unless its value asks for nothing. NULL: *why. */
 json_t *vault_fields(const char *fields, json_t *parameters, struct arena *arena, const char **why);
 /* Those fields of a record, with defaults for what it lacks. */
 json_t *vault_fields_show(const char *fields, json_t *record);
-bool vault_asks_nothing(json_t *value); /* null, false, 0, "", [], {} */
+/* As in Vault, a field that was written by its old name is shown by both names from then on. */
+void vault_note_old_names(const char *fields, json_t *parameters, json_t *record);
+bool vault_asks_nothing(json_t *value); /* null, false, 0, "", [], [""], {} */
 
 const char *vault_string(json_t *object, const char *name); /* "": absent */
 int64_t vault_number(json_t *object, const char *name);

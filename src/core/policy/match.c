@@ -80,8 +80,9 @@ static int compare(struct span a, struct span b)
     return span_compare(a, b);
 }
 
-/* A value with a wildcard in it would widen the rule, so the rule does not apply then. */
-static bool fill_in(const struct policy_match *m, const char *text, struct span *out)
+/* A wildcard or a slash in a value would make the rule reach other paths. Such a rule grants
+ * nothing, but it still denies. */
+static bool fill_in(const struct policy_match *m, const char *text, bool denies, struct span *out)
 {
     struct buf b;
     bool good = true;
@@ -89,7 +90,7 @@ static bool fill_in(const struct policy_match *m, const char *text, struct span 
     for (const char *open; good && (open = strstr(text, "{{")); text = strstr(open, "}}") + 2) {
         const char *name = open + strspn(open, "{ ");
         const char *value = m->variable(m->context, span_of(name, strcspn(name, " }")));
-        good = value && value[0] && !strpbrk(value, "*+");
+        good = value && value[0] && (denies || !strpbrk(value, "*+/"));
         buf_put(&b, text, (size_t)(open - text));
         buf_text(&b, good ? value : "");
     }
@@ -106,12 +107,12 @@ void policy_match(struct policy_match *m, json_t *policy)
         const char *text = json_string_value(json_array_get(rule, 0));
         text += text[0] == '/';
         struct span pattern = span_text(text);
-        if (strstr(text, "{{") && !fill_in(m, text, &pattern))
+        unsigned capabilities = (unsigned)json_integer_value(json_array_get(rule, 2));
+        if (strstr(text, "{{") && !fill_in(m, text, capabilities & POLICY_DENY, &pattern))
             continue;
         enum fit how = fit(pattern, m->path);
         if (how == FIT_NONE)
             continue;
-        unsigned capabilities = (unsigned)json_integer_value(json_array_get(rule, 2));
         m->below = m->below || (capabilities && !(capabilities & POLICY_DENY));
         int order = how == FIT_BELOW ? -1 : m->rules ? compare(pattern, m->pattern) : 1;
         if (order < 0)
@@ -145,11 +146,8 @@ static const char *as_text(struct arena *arena, json_t *value)
 }
 
 /* In a parameter's value, "*" is a wildcard only at either end of a longer text. */
-static bool value_fits(struct arena *arena, json_t *wanted, json_t *value)
+static bool text_fits(struct span part, struct span text)
 {
-    if (json_is_array(value) || json_is_object(value))
-        return json_equal(wanted, value);
-    struct span part = span_text(as_text(arena, wanted)), text = span_text(as_text(arena, value));
     bool any_start = part.len > 1 && part.data[0] == '*', any_end = part.len > 1 && is_prefix(part);
     part = span_of(part.data + any_start, part.len - any_start - any_end);
     if (any_start && any_end)
@@ -163,9 +161,15 @@ static bool value_fits(struct arena *arena, json_t *wanted, json_t *value)
 static bool is_listed(struct arena *arena, json_t *values, json_t *value, bool denying)
 {
     size_t listed = 0, n = json_array_size(value);
-    for (size_t i = 0; i < json_array_size(values); i++)
-        if (value_fits(arena, json_array_get(values, i), value))
+    bool scalar = !json_is_array(value) && !json_is_object(value);
+    struct span text = scalar ? span_text(as_text(arena, value)) : SPAN_NONE;
+    for (size_t i = 0; i < json_array_size(values); i++) {
+        json_t *wanted = json_array_get(values, i);
+        if (scalar ? text_fits(span_text(as_text(arena, wanted)), text) : json_equal(wanted, value))
             return true;
+    }
+    if (n > POLICY_LIST_MAX && json_array_size(values))
+        return denying;
     for (size_t i = 0; i < n; i++) {
         json_t *one = json_array_get(value, i);
         listed += !json_is_array(one) && is_listed(arena, values, one, denying);

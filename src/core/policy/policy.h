@@ -8,6 +8,7 @@
 #include "wire/json/json.h"
 
 enum { POLICY_BYTES_MAX = 256 << 10, POLICY_WHY_MAX = 300, POLICY_PASSWORD_MAX = 100 };
+enum { POLICY_LIST_MAX = 1000 }; /* a longer list fails every constraint on its values */
 
 /* Bit i is called policy_capabilities[i]. */
 enum {

@@ -11,7 +11,7 @@ static bool (*const handlers[VAULT_OPS])(struct vault_work *w) = {
 
 void vault_fail(struct vault_work *w, int status, const char *text)
 {
-    if (w->err != ERR_OK)
+    if (w->err != ERR_OK || w->waits)
         return;
     w->err = ERR_BAD_REQUEST;
     w->err_status = status;
@@ -156,7 +156,7 @@ static bool serve(struct vault_work *w)
         return VAULT_FAIL(w, 404, "this route is served at the address of --vault-listen only");
     if (e != ERR_OK || w->request.help)
         return refuse_route(w, e);
-    json_t *given =
+    json_t *given = w->given =
         vault_own(w, vault_parameters(&w->call->http, w->request.method, w->route, w->arena, &why));
     w->in = given ? vault_own(w, vault_fields(w->route->fields, given, w->arena, &why)) : NULL;
     if (!w->judged && !vault_judge(w, given))
@@ -231,7 +231,7 @@ void vault_pass(struct vault_work *w, bool (*handler)(struct vault_work *w))
     if (w->err == ERR_OK && !w->waits && !w->stepped && !w->delegated)
         write_answer(w);
     json_decref(w->pool);
-    w->pool = w->in = w->mount.record = NULL;
+    w->pool = w->given = w->in = w->mount.record = NULL;
     w->txn = NULL;
     if (w->waits)
         return;

@@ -206,7 +206,6 @@ static bool covers(const struct auth_permission *p, struct span key, struct span
                         (endless || span_compare(p->range_end, end) >= 0);
 }
 
-/* A name that a token was given means a role only where no policy has that name. */
 static bool some_role_covers(struct vault_work *w, const struct bearer_token *t, struct span key,
                              struct span end, enum auth_right right, bool partly)
 {
@@ -214,7 +213,7 @@ static bool some_role_covers(struct vault_work *w, const struct bearer_token *t,
     for (size_t i = 0; i < json_array_size(names); i++) {
         struct auth_permissions held;
         const char *name = vault_item(names, i);
-        if ((t->chosen && vault_policy(w, name)) ||
+        if ((t->chosen && !vault_name_means_role(w, name)) ||
             auth_role_permissions(auth_of(w), span_text(name), w->arena, &held) != ERR_OK)
             continue;
         for (const struct auth_permission *p = held.items; held.n--; p++)
@@ -343,6 +342,20 @@ static json_t *capabilities(struct vault_work *w, const struct bearer_token *t, 
     return names;
 }
 
+/* Each path is matched against every policy of the token, so their product is limited. */
+static bool capabilities_fit(struct vault_work *w, const struct bearer_token *t, size_t paths)
+{
+    enum { POLICY_COST_BYTES = 4096, CAPABILITIES_BYTES_MAX = 32 << 20 };
+    json_t *names = vault_policies_of(w, t);
+    size_t bytes = 1;
+    for (size_t i = 0; i < json_array_size(names); i++)
+        bytes += POLICY_COST_BYTES + vault_policy_size(w, vault_item(names, i));
+    size_t paths_max = 1 + CAPABILITIES_BYTES_MAX / bytes;
+    return paths <= paths_max ||
+           VAULT_BAD(w, "too many paths for the policies of this token: send at most %zu at a time",
+                     paths_max);
+}
+
 bool vault_on_capabilities(struct vault_work *w)
 {
     struct vault_holder h = w->caller;
@@ -355,6 +368,8 @@ bool vault_on_capabilities(struct vault_work *w)
         return VAULT_BAD(w, VAULT_ONE_ERROR("invalid token"));
     if (!json_array_size(paths))
         return VAULT_BAD(w, "paths must be supplied");
+    if (!capabilities_fit(w, &h.token, json_array_size(paths)))
+        return false;
     w->out.repeated = vault_data(w, json_object());
     for (size_t i = 0; i < json_array_size(paths); i++) {
         if (strlen(vault_item(paths, i)) > VAULT_PATH_MAX)

@@ -238,6 +238,8 @@ static bool change(struct vault_work *w, struct role r, json_t *fields)
                             json_boolean(built_in && vault_is_root(w, &w->caller.token)));
     }
     json_object_update(r.record, fields);
+    if (vault_is_current(w))
+        vault_note_old_names(w->route->fields, w->given, r.record);
     /* An import brings its own role ID, and a name that means nothing here. */
     if (json_array_size(json_object_get(r.record, "token_policies")) ||
         (w->request.native && vault_has(fields, "role_id")))
@@ -287,6 +289,8 @@ bool vault_on_approle_field(struct vault_work *w)
     bool reads = w->request.method == VAULT_GET;
     json_t *all = vault_own(w, vault_fields_show(VAULT_APPROLE_FIELDS, reads ? r.record : NULL));
     json_t *one = json_pack("{sO}", field, json_object_get(all, field));
+    if (reads && !strchr(w->names.word, '-')) /* "policies" and "period" are old names */
+        json_object_set(one, w->names.word, json_object_get(all, w->names.word));
     return reads ? vault_data(w, one) : change(w, r, vault_own(w, one));
 }
 

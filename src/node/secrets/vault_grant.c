@@ -180,8 +180,9 @@ static const char *may_give(struct vault_work *w, json_t *role, json_t *held, co
 static void warn_if_unknown(struct vault_work *w, const char *name)
 {
     struct auth_permissions unused;
-    if (!vault_policy(w, name) &&
-        auth_role_permissions(w->node->machine.auth, span_text(name), w->arena, &unused) != ERR_OK)
+    if (!vault_policy(w, name) && (!vault_name_means_role(w, name) ||
+                                   auth_role_permissions(w->node->machine.auth, span_text(name),
+                                                         w->arena, &unused) != ERR_OK))
         vault_warn(w, VAULT_TEXT(w, "Policy \"%s\" does not exist", name));
 }
 
@@ -310,10 +311,8 @@ bool vault_on_token_create(struct vault_work *w)
 bool vault_on_token_role(struct vault_work *w)
 {
     static const char *const only_if_set[] = { "token_bound_cidrs", "token_num_uses" };
-    json_t *role = vault_edit(w, VAULT_TEXT(w,
-                                            "%s name:s period:d explicit_max_ttl:d "
-                                            "allowed_entity_aliases:l=null",
-                                            w->route->fields));
+    json_t *role =
+        vault_edit(w, VAULT_TEXT(w, VAULT_TOKEN_ROLE_UNSET " name:s %s", w->route->fields));
     for (size_t i = 0; i < 2; i++)
         if (vault_asks_nothing(json_object_get(w->out.data, only_if_set[i])))
             json_object_del(w->out.data, only_if_set[i]);

@@ -81,6 +81,7 @@ struct vault_work {
         bool written;
     } reservation;
     void *state;            /* the handler's own, from pass to pass */
+    struct span scan_from;  /* where a walk over all tokens resumes */
     struct span job_result; /* data is NULL until a job is done */
 
     /* of one pass */
@@ -88,7 +89,7 @@ struct vault_work {
     const struct vault_route *route;
     struct vault_names names;
     const char *key; /* of what the path names: a secret, a role, a transit key */
-    json_t *pool, *in;
+    json_t *pool, *given, *in; /* given: the parameters as they came; in: in canonical form */
     struct txn *txn;
     struct vault_answer out;
     bool waits;
@@ -108,7 +109,7 @@ struct vault_work {
 
 /* ---- vault.c: passes ---- */
 
-void vault_fail(struct vault_work *w, int status, const char *text);
+void vault_fail(struct vault_work *w, int status, const char *text); /* unless the pass waits */
 bool vault_check(struct vault_work *w, enum err e); /* fails unless it is ERR_OK */
 bool vault_absent(struct vault_work *w);            /* fails with an empty 404 */
 bool vault_level(struct vault_work *w);             /* fails below VAULT_LEVEL */
@@ -128,6 +129,7 @@ void vault_continue(struct vault_work *w); /* the next pass, after w->waits */
  * w->job_result in the next pass. */
 bool vault_job(struct vault_work *w, enum vault_lane lane,
                void (*run)(void *arguments, struct buf *out), void *arguments);
+bool vault_yield(struct vault_work *w); /* lets other requests run before the next pass */
 struct vault_state *vault_state(struct node *n);
 void vault_close(struct node *n);
 
@@ -186,7 +188,6 @@ const char *vault_mount_prefix(struct vault_work *w, const struct vault_mount *m
 /* ---- vault_access.c: who asks, and what policies and roles allow ---- */
 
 bool vault_admit(struct vault_work *w); /* the caller is valid here, and one use is counted */
-/* given: the parameters as they came. */
 bool vault_judge(struct vault_work *w, json_t *given);
 const char *vault_subject(struct vault_work *w, const struct vault_mount *m,
                           const struct vault_route *r, const char *name);
@@ -204,6 +205,9 @@ const char *vault_entity(struct vault_work *w, const struct bearer_token *t);
 /* ---- vault_policy.c ---- */
 
 json_t *vault_policy(struct vault_work *w, const char *name); /* its rules; NULL: there is none */
+size_t vault_policy_size(struct vault_work *w, const char *name); /* of its text, in bytes */
+/* Whether this name, on a token with policies, stands for the role of that name. */
+bool vault_name_means_role(struct vault_work *w, const char *name);
 
 /* ---- vault_token.c, vault_grant.c ---- */
 

@@ -69,6 +69,16 @@ static void job_done(struct job *job)
         vault_continue(w);
 }
 
+static void do_nothing(void *arguments, struct buf *out)
+{
+    (void)arguments, (void)out;
+}
+
+bool vault_yield(struct vault_work *w)
+{
+    return vault_job(w, VAULT_LANE_CRYPTO, do_nothing, NULL);
+}
+
 bool vault_job(struct vault_work *w, enum vault_lane lane,
                void (*run)(void *arguments, struct buf *out), void *arguments)
 {

@@ -219,12 +219,12 @@ bool vault_on_jwt_config(struct vault_work *w)
 {
     struct progress *p = w->state = w->state ? w->state : ARENA_NEW(w->arena, struct progress);
     const char *key = vault_key_of(w, "config", "");
+    const char *shown = VAULT_TEXT(w, "%s " VAULT_JWT_CONFIG_UNSET, w->route->fields);
     json_t *pems = json_object_get(w->in, "jwt_validation_pubkeys"), *stored = vault_record(w, key);
     json_t *algs = json_object_get(w->in, "jwt_supported_algs");
     int urls = !vault_is(w->in, "jwks_url", "") + !vault_is(w->in, "oidc_discovery_url", "");
     if (w->request.method == VAULT_GET)
-        return stored ? vault_data(w, vault_fields_show(w->route->fields, stored))
-                      : vault_absent(w);
+        return stored ? vault_data(w, vault_fields_show(shown, stored)) : vault_absent(w);
     if (urls + (json_array_size(pems) > 0) != 1)
         return VAULT_BAD(w, "exactly one of 'jwt_validation_pubkeys', 'jwks_url' or "
                             "'oidc_discovery_url' must be set");
@@ -239,7 +239,8 @@ bool vault_on_jwt_config(struct vault_work *w)
 
 bool vault_on_jwt_role(struct vault_work *w)
 {
-    json_t *role = vault_edit(w, w->route->fields), *target;
+    json_t *role = vault_edit(w, VAULT_TEXT(w, "%s " VAULT_JWT_ROLE_UNSET, w->route->fields)),
+           *target;
     const char *claim;
     if (!role)
         return false;

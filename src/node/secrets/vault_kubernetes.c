@@ -42,7 +42,8 @@ bool vault_on_kubernetes_config(struct vault_work *w)
     if (!load_reviewer(w, &reviewer) || (w->request.method == VAULT_GET && !stored))
         return vault_absent(w);
     if (w->request.method == VAULT_GET) {
-        json_t *out = vault_fields_show(w->route->fields, stored);
+        json_t *out = vault_fields_show(
+            VAULT_TEXT(w, "%s " VAULT_KUBERNETES_CONFIG_UNSET, w->route->fields), stored);
         json_object_del(out, "token_reviewer_jwt");
         json_object_set_new(out, "token_reviewer_jwt_set", json_boolean(reviewer.latest));
         return vault_data(w, out);
@@ -57,7 +58,8 @@ bool vault_on_kubernetes_config(struct vault_work *w)
 
 bool vault_on_kubernetes_role(struct vault_work *w)
 {
-    json_t *role = vault_edit(w, w->route->fields);
+    json_t *role =
+        vault_edit(w, VAULT_TEXT(w, "%s " VAULT_KUBERNETES_ROLE_UNSET, w->route->fields));
     if (!role)
         return false;
     if (!json_array_size(json_object_get(role, "bound_service_account_names")) ||

@@ -335,6 +335,8 @@ static bool apply_tuning(struct vault_work *w, json_t *record, json_t *tuning)
     json_object_update_missing(options, before);
     json_object_update(record, tuning);
     json_object_set(record, "options", options);
+    if (vault_is(record, "listing_visibility", ""))
+        json_object_del(record, "listing_visibility");
     int64_t max = vault_number(record, "max_lease_ttl");
     return !max || vault_number(record, "default_lease_ttl") <= max ||
            VAULT_BAD(w, "the default lease TTL is greater than the max lease TTL");

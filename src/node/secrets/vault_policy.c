@@ -2,6 +2,7 @@
 #include "node/secrets/vault_int.h"
 
 #define POLICIES "confman/policy/"
+#define DELETED_POLICIES VAULT_RECORDS "deleted-policy/"
 #define PASSWORD_POLICIES VAULT_RECORDS "password-policy/"
 
 /* data is NULL when there is none. "root" has no rules: only a user with that role is root. */
@@ -23,6 +24,18 @@ json_t *vault_policy(struct vault_work *w, const char *name)
     if (text.data && !rules) /* written by another API; it might deny something */
         vault_fail(w, 500, VAULT_TEXT(w, "the policy \"%s\" cannot be parsed", name));
     return rules;
+}
+
+size_t vault_policy_size(struct vault_work *w, const char *name)
+{
+    return text_of(w, name).len;
+}
+
+/* Deleting a policy must only take permissions away. So its name stays reserved: tokens and auth
+ * methods that still carry it do not fall back to a role of the same name. */
+bool vault_name_means_role(struct vault_work *w, const char *name)
+{
+    return !text_of(w, name).data && !vault_stored(w, VAULT_TEXT(w, DELETED_POLICIES "%s", name));
 }
 
 bool vault_on_policies(struct vault_work *w)
@@ -72,6 +85,8 @@ bool vault_on_policy(struct vault_work *w)
         return VAULT_BAD(w, "cannot %s \"%s\" policy", deletes ? "delete" : "update", name);
     if (!deletes)
         return write_policy(w, key, "failed to parse policy", policy_read);
+    if (text.data)
+        vault_put(w, VAULT_TEXT(w, DELETED_POLICIES "%s", name), SPAN_NONE);
     vault_remove(w, key);
     return true;
 }

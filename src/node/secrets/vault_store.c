@@ -183,6 +183,7 @@ json_t *vault_edit(struct vault_work *w, const char *shown_fields)
         return NULL;
     record = vault_copy(w, record);
     json_object_update(record, w->in);
+    vault_note_old_names(w->route->fields, w->given, record);
     return record;
 }
 

@@ -4,7 +4,11 @@
  * before level 8, and those whose text the caller chose, have a random one and are searched for. */
 #include "node/secrets/vault_int.h"
 
-enum { ACCESSOR_DIGITS = BEARER_HASH, SCAN_PAGE = 1000 };
+enum {
+    ACCESSOR_DIGITS = BEARER_HASH,
+    OLD_ACCESSOR_BYTES = BEARER_RANDOM / 3 * 4,
+    SCAN_PAGE = 500
+};
 
 struct span vault_token_key(struct vault_work *w, struct span text)
 {
@@ -33,53 +37,83 @@ bool vault_token_find(struct vault_work *w, struct span text, struct vault_holde
     return load(w, vault_token_key(w, text), text, out);
 }
 
-/* Walks over stored tokens; begins with page.next and end set. */
+/* One pass of a walk over the stored tokens, which covers a page from w->scan_from on. */
 struct scan {
     struct kv_page page;
-    struct span end, key;
+    struct span key;
     size_t at;
     struct bearer_token token;
 };
 
 static struct scan scan_of(struct vault_work *w, const char *hash_prefix)
 {
+    const struct kv *kv = w->node->machine.kv;
     struct span prefix = span_text(VAULT_TEXT(w, BEARER_TOKENS "%s", hash_prefix));
-    return (struct scan){ .page = { .next = prefix }, .end = kv_prefix_end(prefix, w->arena) };
+    struct scan s = { .at = 0 };
+    if (!vault_check(w, kv_page(kv, w->scan_from.len ? w->scan_from : prefix,
+                                kv_prefix_end(prefix, w->arena), kv_revision(kv), SCAN_PAGE,
+                                &w->node->turn, &s.page)))
+        s.page = (struct kv_page){ .over = true };
+    return s;
 }
 
-static bool scan_next(struct vault_work *w, struct scan *s)
+static bool scan_next(struct scan *s)
 {
-    const struct kv *kv = w->node->machine.kv;
-    do {
-        while (s->at < s->page.n) {
-            const struct kv_version *v = s->page.items[s->at++];
-            s->key = kv_key(v);
-            if (bearer_token_read(kv_value(v), &s->token) == ERR_OK)
-                return true;
-        }
-        s->at = 0;
-    } while (!s->page.over && vault_check(w, kv_page(kv, s->page.next, s->end, kv_revision(kv),
-                                                     SCAN_PAGE, &w->node->turn, &s->page)));
+    while (s->at < s->page.n) {
+        const struct kv_version *v = s->page.items[s->at++];
+        s->key = kv_key(v);
+        if (bearer_token_read(kv_value(v), &s->token) == ERR_OK)
+            return true;
+    }
     return false;
+}
+
+/* Returns false if another pass continues with the next page. */
+static bool scan_is_complete(struct vault_work *w, const struct scan *s)
+{
+    if (s->page.over)
+        return true;
+    w->scan_from = arena_copy(w->arena, s->page.next);
+    return vault_yield(w);
 }
 
 bool vault_accessor_find(struct vault_work *w, const char *accessor, struct vault_holder *out)
 {
-    struct scan s = scan_of(w, strlen(accessor) == BEARER_RANDOM / 3 * 4 ? "" : accessor);
-    while (accessor[0] && scan_next(w, &s))
+    size_t len = strlen(accessor);
+    if (len != ACCESSOR_DIGITS && len != OLD_ACCESSOR_BYTES)
+        return false;
+    struct scan s = scan_of(w, len == ACCESSOR_DIGITS ? accessor : "");
+    while (scan_next(&s))
         if (span_is(s.token.accessor, accessor))
             return load(w, s.key, SPAN_NONE, out);
+    scan_is_complete(w, &s);
     return false;
 }
 
 bool vault_on_accessors(struct vault_work *w)
 {
-    json_t *names = vault_own(w, json_array());
+    struct found {
+        struct found *next;
+        struct span accessor;
+    };
     if (vault_count(w, BEARER_TOKENS) > VAULT_LIST_MAX)
         return VAULT_BAD(w, "there are more than %d tokens to list", VAULT_LIST_MAX);
-    for (struct scan s = scan_of(w, ""); scan_next(w, &s);)
-        if (s.token.accessor.len && client_token_at(w->node, s.key, &s.token) == ERR_OK)
-            json_array_append_new(names, vault_json(s.token.accessor));
+    struct scan s = scan_of(w, "");
+    while (scan_next(&s)) {
+        if (!s.token.accessor.len || client_token_at(w->node, s.key, &s.token) != ERR_OK)
+            continue;
+        struct found *f = ARENA_NEW(w->arena, struct found);
+        *f = (struct found){ w->state, arena_copy(w->arena, s.token.accessor) };
+        w->state = f;
+    }
+    if (!scan_is_complete(w, &s))
+        return false;
+    json_t *names = vault_own(w, json_array());
+    size_t n = 0;
+    for (const struct found *f = w->state; f; f = f->next, n++)
+        json_array_append_new(names, json_null());
+    for (const struct found *f = w->state; f; f = f->next) /* the newest entry comes first */
+        json_array_set_new(names, --n, vault_json(f->accessor));
     return vault_keys(w, names);
 }
 
@@ -291,25 +325,19 @@ bool vault_on_token_renew(struct vault_work *w)
 /* Cuts the children loose, one transaction after the other. */
 static bool orphan_children(struct vault_work *w, const struct vault_holder *h)
 {
-    struct progress {
-        struct span from, next;
-        bool written;
-    } *p = w->state = w->state ? w->state : ARENA_NEW(w->arena, struct progress);
     struct scan s = scan_of(w, "");
-    p->from = p->written ? p->next : p->from;
-    p->written = false;
-    s.page.next = p->from.len ? p->from : s.page.next;
-    while (w->txn->n_ops < TXN_MAX && scan_next(w, &s)) {
+    while (w->txn->n_ops < TXN_MAX && scan_next(&s)) {
         if (!span_equal(bearer_parent(&s.token, &w->node->turn), h->key))
             continue;
         s.token.path = bearer_path(&s.token);
         s.token.parent = SPAN_NONE;
         if (!s.token.expires_ms) /* it had no end but its parent's */
             s.token.expires_ms = vault_now_ms(w) + BEARER_TTL_DEFAULT_S * 1000LL;
-        p->next = arena_copy(w->arena, s.key);
-        vault_token_put(w, p->next, &s.token);
+        if (!w->txn->n_ops) /* the next pass repeats what this one fails to write */
+            w->scan_from = arena_copy(w->arena, s.key);
+        vault_token_put(w, arena_copy(w->arena, s.key), &s.token);
     }
-    return !w->txn->n_ops || vault_step(w, &p->written);
+    return w->txn->n_ops ? vault_step(w, NULL) : scan_is_complete(w, &s);
 }
 
 bool vault_on_token_revoke(struct vault_work *w)

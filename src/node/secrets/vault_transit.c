@@ -240,7 +240,8 @@ static const char *prepare(struct vault_work *w, const struct vault_key *k,
     bool only_reads = b->op == VAULT_TRANSIT_DECRYPT || b->op == VAULT_TRANSIT_VERIFY;
     int64_t version = vault_number(in, "key_version");
     it->reference = VAULT_TEXT(w, "%s", vault_string(in, "reference"));
-    it->by_hmac = b->op == VAULT_TRANSIT_HMAC || vault_string(in, "hmac")[0];
+    it->by_hmac = b->op == VAULT_TRANSIT_HMAC ||
+                  (b->op == VAULT_TRANSIT_VERIFY && vault_string(in, "hmac")[0]);
     const char *why = unsupported(w, b, in, it->by_hmac);
     why = why ? why : prepare_input(w, in, it);
     if (!why && (only_reads || b->op == VAULT_TRANSIT_REWRAP))
@@ -274,16 +275,20 @@ static bool read_options(struct vault_work *w, struct crypto_options *o)
     return o->digest || !strcmp(hash, "none") || VAULT_BAD(w, "unsupported algorithm %.100s", hash);
 }
 
+static const char *item_fields(enum vault_op op)
+{
+    if (is_cipher(op))
+        return "plaintext:s ciphertext:s context:s associated_data:s key_version:i reference:s";
+    if (op == VAULT_TRANSIT_VERIFY)
+        return "input:s context:s signature:s hmac:s key_version:i reference:s";
+    return "input:s context:s key_version:i reference:s";
+}
+
 /* The request itself, or the items of batch_input. */
 static json_t *read_items(struct vault_work *w)
 {
     json_t *given = json_object_get(w->in, "batch_input"), *items = vault_own(w, json_array());
-    const char
-        *why = NULL,
-        *fields =
-            is_cipher(w->route->op)
-                ? "plaintext:s ciphertext:s context:s associated_data:s key_version:i reference:s"
-                : "input:s context:s signature:s hmac:s key_version:i reference:s";
+    const char *why = NULL, *fields = item_fields(w->route->op);
     if (!given)
         json_array_append(items, w->in);
     else if (!json_array_size(given) || json_array_size(given) > VAULT_BATCH_MAX)
@@ -318,6 +323,26 @@ static bool ready_key(struct vault_work *w, json_t *first, struct vault_key *k)
            (k->type->family == CRYPTO_AEAD ||
             VAULT_BAD(w, "key type %s not supported for this operation", k->type->name)) &&
            vault_key_rotate(w, k) && vault_step(w, NULL);
+}
+
+/* Each version may cost a write and another pass over the whole batch, so they are limited. */
+static bool versions_fit(struct vault_work *w, const struct operation *b)
+{
+    enum { BATCH_VERSIONS_MAX = 16 };
+    int64_t seen[BATCH_VERSIONS_MAX];
+    size_t n = 0;
+    for (const struct item *it = b->items; it < b->items + b->n && is_cipher(b->op); it++) {
+        size_t at = 0;
+        while (at < n && seen[at] != it->writes.version)
+            at++;
+        if (at < n || !it->writes.version)
+            continue;
+        if (n == BATCH_VERSIONS_MAX)
+            return VAULT_BAD(w, "batch_input encrypts with more than %d key versions: split it",
+                             BATCH_VERSIONS_MAX);
+        seen[n++] = it->writes.version;
+    }
+    return true;
 }
 
 /* First every allowance is made sure of, which may take further passes; then they are drawn on. */
@@ -411,7 +436,7 @@ bool vault_on_transit(struct vault_work *w)
     b->items = ARENA_ARRAY(w->arena, struct item, b->n);
     for (size_t i = 0; i < b->n; i++)
         b->items[i].error = prepare(w, &k, b, json_array_get(items, i), &b->items[i]);
-    if (w->err != ERR_OK || !count_encryptions(w, &k, b))
+    if (w->err != ERR_OK || !versions_fit(w, b) || !count_encryptions(w, &k, b))
         return false;
     if (k.type->family >= CRYPTO_ED25519)
         return vault_job(w, VAULT_LANE_CRYPTO, compute, w->state = b);

@@ -1,0 +1,146 @@
+"""Vault's API keeps what it accepts, answers the fields that clients expect, and limits its work."""
+import unittest
+from concurrent.futures import ThreadPoolExecutor
+
+from cryptography.hazmat.primitives import serialization
+from cryptography.hazmat.primitives.asymmetric import ec
+
+from lib.node import confman_only
+from lib.vault_servers import Client, Confman
+
+SELF = "auth/token/lookup-self"
+
+
+def rule(path, capability):
+    return 'path "%s" { capabilities = ["%s"] }\n' % (path, capability)
+
+
+@confman_only
+class VaultFieldsTest(unittest.TestCase):
+    @classmethod
+    def setUpClass(cls):
+        cls.root = Confman()
+        cls.addClassCleanup(cls.root.close)
+        cls.nobody = Client(cls.root.port)
+
+    def refused(self, client, path, text, /, **body):
+        status, answer = client.ask("PUT", path, body)
+        self.assertGreaterEqual(status, 400, answer)
+        self.assertIn(text, answer["errors"][0])
+
+    def assert_has(self, path, **fields):
+        found = self.root.read(path)
+        self.assertEqual({name: found.get(name, "absent") for name in fields}, fields)
+
+    def test_tune(self):
+        tune = "sys/auth/short/tune"
+        self.root.write("sys/auth/short", type="approle")
+        self.root.write(tune, default_lease_ttl="10m", max_lease_ttl="1h", options=None,
+                        listing_visibility="unauth", audit_non_hmac_request_keys=[""],
+                        allowed_response_headers=[""])
+        self.refused(self.root, tune, "not offered", allowed_response_headers=["", "0"])
+        # This is how `vault auth tune -description=x` leaves the TTLs alone.
+        self.root.write(tune, description="x", default_lease_ttl="", max_lease_ttl="")
+        self.assert_has(tune, default_lease_ttl=600, max_lease_ttl=3600, description="x")
+        login = self.root.approle("r", "short", token_policies="p")
+        self.assertEqual(self.nobody.write("auth/short/login", **login)["lease_duration"], 600)
+        self.root.write(tune, max_lease_ttl="system", listing_visibility="")
+        self.assert_has(tune, max_lease_ttl=32 * 86400, listing_visibility="absent")
+
+    def test_fields_that_are_not_offered_read_as_empty(self):
+        public = ec.generate_private_key(ec.SECP256R1()).public_key().public_bytes(
+            serialization.Encoding.PEM, serialization.PublicFormat.SubjectPublicKeyInfo).decode()
+        self.root.write("sys/auth/jwt", type="jwt")
+        self.root.write("sys/auth/k8s", type="kubernetes")
+        for path, given, empty in (
+                ("auth/jwt/config", dict(jwt_validation_pubkeys=[public]),
+                 dict(oidc_client_id="", oidc_response_mode="", oidc_response_types=[],
+                      provider_config={}, jwks_pairs=[])),
+                ("auth/jwt/role/r", dict(user_claim="sub", bound_subject="s"),
+                 dict(groups_claim="", max_age=0, oidc_scopes=None, verbose_oidc_logging=False)),
+                ("auth/k8s/config", dict(kubernetes_host="https://127.0.0.1:1"),
+                 dict(use_annotations_as_alias_metadata=False)),
+                ("auth/k8s/role/r", dict(bound_service_account_names="a",
+                                         bound_service_account_namespaces="a"),
+                 dict(bound_service_account_namespace_selector=""))):
+            self.root.write(path, **given)
+            self.assert_has(path, **empty)
+            self.root.write(path, **self.root.read(path))
+        self.refused(self.root, "auth/jwt/role/r", "groups_claim", groups_claim="groups")
+
+    def test_old_names_are_read_back(self):
+        user = "auth/userpass/users/old"
+        self.root.write(user, password="x", policies="a", ttl=5)
+        self.assert_has(user, policies=["a"], token_policies=["a"], ttl=5, max_ttl="absent")
+        self.root.write(user, token_policies="b")
+        self.assert_has(user, policies="absent", token_policies=["b"], ttl=5)
+        self.root.write("auth/approle/role/old", policies="a")
+        self.assert_has("auth/approle/role/old", policies=["a"])
+        self.assert_has("auth/approle/role/old/policies", policies=["a"], token_policies=["a"])
+        self.root.write("auth/token/roles/old", period=5)
+        self.assert_has("auth/token/roles/old", period=5, token_period=5, explicit_max_ttl=0)
+
+    def test_sign_takes_no_hmac(self):
+        self.root.write("transit/keys/ed", type="ed25519")
+        self.refused(self.root, "transit/sign/ed", "hmac is not offered",
+                     batch_input=[dict(input="YQ==", hmac="x")])
+
+    def test_deleting_a_policy_adds_no_permission(self):
+        self.root.write("secret/data/wide", data=dict(k="v"))
+        self.root.native("PUT", "roles/ops",
+                         grants=[dict(namespace="secret", prefix="", verbs=["reveal"])])
+        self.root.write("sys/policy/ops", policy=rule("secret/data/narrow", "read"))
+        login = self.root.approle("ops", token_policies="ops")
+        before = self.nobody.login("approle/login", **login)
+        self.root.must("DELETE", "sys/policy/ops")
+        for token in (before, self.nobody.login("approle/login", **login)):
+            self.assertEqual(token.status("secret/data/wide"), 403)
+
+    def test_template_values_reach_no_other_path(self):
+        self.root.write("sys/auth/teams", type="approle")
+        team = "{{identity.entity.aliases.%s.metadata.team}}" % self.root.read(
+            "sys/auth/teams")["accessor"]
+        self.root.write("sys/policy/teams", policy=rule(f"own/{team}/c", "read") +
+                        rule("all/*", "read") + rule(f"all/{team}/c", "deny"))
+        for value, own in (("a", "read"), ("a/b", "deny"), ("a+b", "deny"), ("+", "deny"),
+                           ("a*", "deny")):
+            token = self.nobody.login("teams/login", **self.root.approle(
+                "r", "teams", token_policies="teams", alias_metadata=dict(team=value)))
+            paths = [f"own/{value}/c", f"all/{value}/c"]
+            found = token.write("sys/capabilities-self", paths=paths)
+            self.assertEqual([found[path] for path in paths], [[own], ["deny"]], value)
+
+    def test_versions_in_one_batch(self):
+        self.root.write("transit/keys/many")
+        for _ in range(16):
+            self.root.write("transit/keys/many/rotate")
+        items = [dict(plaintext="YQ==", key_version=version) for version in range(1, 18)]
+        done = self.root.write("transit/encrypt/many", batch_input=items[:16])["batch_results"]
+        self.assertEqual([one["key_version"] for one in done], list(range(1, 17)))
+        self.refused(self.root, "transit/encrypt/many", "16 key versions", batch_input=items)
+
+    def test_work_of_policies_is_limited(self):
+        self.root.write("sys/policy/large", policy="#" * 200000 + '\npath "kv/data/a" {\n'
+                        'policy = "write"\nallowed_parameters = { data = [], list = ["a"] }\n}')
+        token = self.root.login("token/create", policies="large")
+        self.assertEqual(token.write("sys/capabilities-self", paths=["a"] * 100)["a"], ["deny"])
+        self.refused(token, "sys/capabilities-self", "too many paths", paths=["a"] * 1000)
+        self.refused(token, "kv/data/a", "not offered", data={}, list=["a"] * 1000)
+        self.refused(token, "kv/data/a", "permission denied", data={}, list=["a"] * 1001)
+
+    def test_walks_over_more_tokens_than_one_page(self):
+        parent = self.root.login("token/create")
+        with ThreadPoolExecutor(8) as pool:
+            made = list(pool.map(lambda i: (self.root if i % 10 else parent).write(
+                "auth/token/create", id="custom-%d" % i), range(560)))
+        listed = self.root.must("LIST", "auth/token/accessors")["keys"]
+        self.assertEqual(len(listed), len(set(listed)))
+        self.assertLessEqual({one["accessor"] for one in made}, set(listed))
+        for accessor in listed[:2] + listed[-10:]:
+            found = self.root.write("auth/token/lookup-accessor", accessor=accessor)
+            self.assertEqual(found["accessor"], accessor)
+        self.refused(self.root, "auth/token/revoke-accessor", "invalid accessor", accessor="x" * 24)
+        self.root.write("auth/token/revoke-orphan", token=parent.token)
+        self.assertEqual(parent.status(SELF), 403)
+        for child in made[::10]:
+            self.assertTrue(Client(self.root.port, child["client_token"]).read(SELF)["orphan"])
