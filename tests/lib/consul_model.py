@@ -86,8 +86,9 @@ def compare(test, port, seed, rounds):
         test.assertEqual(status, 409 if failed else 200, (answer, story))
         test.assertEqual([e["OpIndex"] for e in answer["Errors"] or []], failed, story)
         if not failed:
-            test.assertEqual(normal([r["KV"] for r in answer["Results"] or []], newest),
-                             [entry for result in results for entry in result], story)
+            floor = newest - (after == keys)    # Without a net change there is no new index.
+            test.assertEqual(normal([r["KV"] for r in answer["Results"] or []], floor),
+                             normal([e for result in results for e in result], floor), story)
         listing = Request(port, "GET", "/v1/kv/%s?recurse&consistent" % root)
         stored = listing.result()[1] or []
         expected = keys if failed else after
