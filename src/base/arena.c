@@ -1,18 +1,14 @@
 #include "base/arena.h"
-#include <sanitizer/asan_interface.h>
 #include <stdint.h>
 #include <string.h>
 #include "base/check.h"
+#include "base/poison.h"
 
 enum { BLOCK_MIN = 4096, BLOCK_MAX = 1 << 20, ALIGN = 16 };
 
 /* Under AddressSanitizer only the bytes that were requested are addressable, and a gap follows each
  * allocation, so that an overrun or a use after arena_reset is reported. */
-#if defined(__SANITIZE_ADDRESS__) || __has_feature(address_sanitizer)
-enum { GAP = ALIGN };
-#else
-enum { GAP = 0 };
-#endif
+enum { GAP = POISON_ENABLED ? ALIGN : 0 };
 
 struct arena_block {
     struct arena_block *next;
@@ -41,7 +37,7 @@ static void free_from(struct arena *a, struct arena_block *b)
 {
     while (b) {
         struct arena_block *next = b->next;
-        ASAN_UNPOISON_MEMORY_REGION(b->data, b->size);
+        UNPOISON(b->data, b->size);
         mem_free(a->alloc, b, sizeof(*b) + b->size);
         b = next;
     }
@@ -54,10 +50,10 @@ void arena_reset(struct arena *a)
     free_from(a, a->block->next);
     a->block->next = NULL;
     if (a->alloc->wipes) {
-        ASAN_UNPOISON_MEMORY_REGION(a->block->data, a->used);
+        UNPOISON(a->block->data, a->used);
         mem_wipe(a->block->data, a->used);
     }
-    ASAN_POISON_MEMORY_REGION(a->block->data, a->used);
+    POISON(a->block->data, a->used);
     if (a->block->size > BLOCK_MAX) {
         free_from(a, a->block);
         a->block = NULL;
@@ -83,7 +79,7 @@ static void grow(struct arena *a, size_t size)
     struct arena_block *b = mem_alloc(a->alloc, sizeof(*b) + want);
     b->next = a->block;
     b->size = want;
-    ASAN_POISON_MEMORY_REGION(b->data, want);
+    POISON(b->data, want);
     a->block = b;
     a->size = want;
     a->used = 0;
@@ -97,7 +93,7 @@ void *arena_alloc(struct arena *a, size_t size)
         grow(a, padded);
     void *p = a->block->data + a->used;
     a->used += padded;
-    ASAN_UNPOISON_MEMORY_REGION(p, size);
+    UNPOISON(p, size);
     return p;
 }
 

@@ -4,6 +4,7 @@
 #include "base/err.h"
 #include "base/map.h"
 #include "base/number.h"
+#include "base/poison.h"
 #include "base/prng.h"
 #include "base/test.h"
 #include "base/vec.h"
@@ -40,6 +41,23 @@ TEST(base_crc_known_value)
     uint32_t half = crc32c(0, "1234", 4);
     EXPECT(crc32c(half, "56789", 5) == 0xe3069283u);
 }
+
+#if POISON_ENABLED
+TEST(arena_poisons_what_was_not_allocated)
+{
+    struct alloc heap;
+    struct arena a;
+    alloc_heap(&heap);
+    arena_open(&a, &heap);
+    uint8_t *odd = arena_alloc(&a, 5), *aligned = arena_alloc(&a, 32);
+    arena_alloc(&a, 1);
+    EXPECT(!__asan_region_is_poisoned(odd, 5) && __asan_address_is_poisoned(odd + 5));
+    EXPECT(!__asan_region_is_poisoned(aligned, 32) && __asan_address_is_poisoned(aligned + 32));
+    arena_reset(&a);
+    EXPECT(__asan_address_is_poisoned(odd));
+    arena_close(&a);
+}
+#endif
 
 TEST(base_arena_gives_all_back)
 {

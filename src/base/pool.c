@@ -1,7 +1,7 @@
 #include "base/pool.h"
-#include <sanitizer/asan_interface.h>
 #include <string.h>
 #include "base/check.h"
+#include "base/poison.h"
 
 enum { STEP = 16, FINE_MAX = 512, FINE_CLASSES = FINE_MAX / STEP, COARSE_STEPS = 4 };
 
@@ -32,7 +32,7 @@ static void *take(struct pool *p, size_t size)
     struct pool_block *b = p->classes[class].first;
     if (!b)
         return mem_alloc(p->below, block_size);
-    ASAN_UNPOISON_MEMORY_REGION(b, block_size);
+    UNPOISON(b, block_size);
     p->classes[class].first = b->next;
     p->classes[class].kept_bytes -= block_size;
     p->kept_bytes -= block_size;
@@ -54,7 +54,7 @@ static void give(struct pool *p, void *ptr, size_t size)
     p->classes[class].first = b;
     p->classes[class].kept_bytes += block_size;
     p->kept_bytes += block_size;
-    ASAN_POISON_MEMORY_REGION(b, block_size);
+    POISON(b, block_size);
 }
 
 static void *resize(struct alloc *self, void *ptr, size_t size_old, size_t size_new)
