@@ -29,7 +29,8 @@ static bool is_among(const char *names, const char *name)
 
 static bool says_nothing(const json_t *v)
 {
-    return json_is_null(v) || json_is_false(v) || (json_is_number(v) && !json_number_value(v)) ||
+    return json_is_null(v) || json_is_false(v) ||
+           (json_is_number(v) && json_number_value(v) == 0) ||
            (json_is_string(v) && !json_string_length(v)) ||
            (json_is_array(v) && !json_array_size(v)) || (json_is_object(v) && !json_object_size(v));
 }
@@ -38,9 +39,9 @@ void convert_only(struct convert *c, const json_t *part, const char *what, const
 {
     const char *name;
     json_t *value;
-    json_object_foreach((json_t *)(uintptr_t)part, name, value)
-        if (!is_among(names, name) && !says_nothing(value))
-            convert_refuse(c, "%s has \"%s\", which is not known here", what, name);
+    json_object_foreach((json_t *)(uintptr_t)part, name,
+                        value) if (!is_among(names, name) && !says_nothing(value))
+        convert_refuse(c, "%s has \"%s\", which is not known here", what, name);
 }
 
 void convert_pin(struct convert *c, const char *algorithm, const char *seed, const char *salt)

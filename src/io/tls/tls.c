@@ -39,7 +39,7 @@ struct tls *tls_open(struct tls_context *c, const char *host)
             CHECK(X509_VERIFY_PARAM_set1_host(param, host, 0) == 1);
     }
     if (host)
-        SSL_set_tlsext_host_name(t->ssl, host);
+        SSL_set_tlsext_host_name(t->ssl, (uintptr_t)host); /* the macro casts it to void * */
     return t;
 }
 

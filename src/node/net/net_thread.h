@@ -120,7 +120,7 @@ void batch_recycle(struct batches *b, struct batch *spent);
 void batches_close(struct batches *b);
 
 /* Valid until the next one is added. */
-static inline struct record *batch_add(struct batch *b, int kind)
+static inline struct record *batch_add(struct batch *b, unsigned kind)
 {
     VEC_RESERVE(&b->records, &b->heap, b->records.n + 1);
     struct record *r = &b->records.items[b->records.n++];

@@ -9,11 +9,13 @@
 
 enum { CHECKPOINT_RETRY_MS = 5000, CHECKPOINT_PACE_MS = 2, DISK_RESERVE_BYTES = 16 << 20 };
 
+enum writer_task { MAKE_SPARE, BEGIN, BEGIN_ASIDE, PIECE, COMMIT, DROP_ASIDE, TRIM };
+
 /* One at a time: either a checkpoint is being written or a spare segment is made. */
 struct writer_job {
     struct job job;
     struct node *node;
-    enum { MAKE_SPARE, BEGIN, BEGIN_ASIDE, PIECE, COMMIT, DROP_ASIDE, TRIM } what;
+    enum writer_task what;
     struct buf piece;
     uint64_t index, term, spare, log_from;
     int64_t took_us;
@@ -72,7 +74,7 @@ static void writer_run(struct job *job)
     w->took_us = loop_clock_us() - start;
 }
 
-static void submit(struct node *n, int what)
+static void submit(struct node *n, enum writer_task what)
 {
     struct upkeep *u = n->state.replica->upkeep;
     CHECK(!u->writer_busy);

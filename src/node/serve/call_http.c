@@ -248,7 +248,8 @@ static void open_watch(struct call *call)
 {
     struct node *n = call->node;
     if (call_is_foreign(call, call->rest->token_region)) { /* the client has to read again */
-        enum rest_watch_form form = call_is_websocket(call) ? REST_WEBSOCKET : call->rest->form;
+        enum rest_watch_form form =
+            call_is_websocket(call) ? REST_WEBSOCKET : (enum rest_watch_form)call->rest->form;
         call_text(call, rest_watch_compacted(kv_revision(n->machine.kv), form, &n->turn));
         call_end(call, ERR_OK);
         return;
@@ -369,7 +370,7 @@ static void rest_parsed(struct call *call)
 {
     const struct http_request *r = &call->http;
     const struct doors *doors = call->node->parts.doors;
-    const struct part *own = parts_of_rest(call->node, call->rest->kind);
+    const struct part *own = parts_of_rest(call->node, (int)call->rest->kind);
     const char *detail;
     enum err e = rest_plan(call->rest, call->node->machine.kv, &call->arena, &detail);
     if (e == ERR_OK && !own)
