@@ -1,11 +1,13 @@
-# make             build ./confman
+# make             build ./confman; V=1 shows the commands, CC=clang selects the compiler
 # make run         install what is missing, build, and run one node with its data in ./data
-# make test        install what is missing, and check everything: minutes, ends with the sum
+# make test        install what is missing, and run the unit, black-box and short cluster tests
+# make check       the rest of CI: linters, every suite under sanitizers, regions, the browser
+# make lint        the linters and type checkers alone
 # make tidy        the house rules: layers, purity, sizes, headers, complexity
 # make unit        the unit tests under AddressSanitizer and UBSan; T=kv_put runs those named so
 # make stories     rewrite what tests/story expects; review the diff before you commit it
-# make server      the black-box suite alone; T=etcdctl runs one part
-# make cluster     clusters of processes: faults, restarts, lost disks; T=chaos runs one part
+# make server      the black-box suite alone; T=etcdctl runs the tests named so
+# make cluster     clusters of processes: faults, restarts, lost disks; T=chaos runs the tests named so
 # make fuzz        fuzz every decoder for SECONDS=60 each; T=http1 runs one
 # make sim         whole clusters in a false world for SECONDS=60; SEED=7 replays one, step by step
 # make mutants     puts known bugs into Raft and regions, one at a time: a simulator has to find each
@@ -30,6 +32,7 @@
 MODE  ?= release
 CC_fuzz = clang-14
 CC     = $(or $(CC_$(MODE)),gcc)
+# `make check` sets WERROR=-Werror. A new warning of another compiler must not stop a user's build.
 WARN   = -std=c11 -D_GNU_SOURCE -Wall -Wextra $(WERROR) -Wshadow -Wconversion -Wstrict-prototypes \
          -Wmissing-prototypes -Wvla -Wpointer-arith -Wcast-qual -Wundef -Wformat=2 -Wswitch-enum \
          -Wimplicit-fallthrough
@@ -38,9 +41,11 @@ STRINGS      := $(shell f=-mstringop-strategy=libcall; \
                         $(CC) $$f -E -x c /dev/null >/dev/null 2>&1 && echo $$f)
 FLAGS_release = -O2 -g -D_FORTIFY_SOURCE=2 -fstack-protector-strong $(STRINGS)
 FLAGS_lto     = $(FLAGS_release) -flto=auto -g1
+FLAGS_quick   = -Og -g1 -D_FORTIFY_SOURCE=2 -fstack-protector-strong
 FLAGS_asan    = -Og -g1 -fsanitize=address,undefined -fno-sanitize-recover=all -fno-omit-frame-pointer \
-                -fuse-ld=gold
-FLAGS_tsan    = -O1 -g -fsanitize=thread
+                $(if $(wildcard /usr/bin/ld.gold),-fuse-ld=gold)
+FLAGS_tsan    = -Og -g1 -fsanitize=thread
+FLAGS_syntax  = -fsyntax-only
 FLAGS_cov     = -O0 -g --coverage -fprofile-update=atomic
 FLAGS_fuzz    = -O1 -g -fsanitize=fuzzer-no-link,address,undefined -fno-sanitize-recover=all
 O      = build/$(MODE)
@@ -53,6 +58,16 @@ BASHDIR = share/bash-completion/completions
 ZSHDIR ?= share/zsh/site-functions
 FISHDIR = share/fish/vendor_completions.d
 JOBS   = $(if $(filter -j%,$(MAKEFLAGS)),,-j$(shell nproc))
+# $(call step,WHAT) starts a command: it prints one short line, or with V=1 the command itself.
+ifeq ($(V),1)
+step =
+else ifneq ($(findstring s,$(firstword -$(MAKEFLAGS))),)
+step = @
+else
+step = @echo '  $1 $(patsubst $O/%,%,$@)' &&
+endif
+COMPILE = $(call step,CC ) mkdir -p $(@D) && $(CC) $(CFLAGS) -c -o $@ $<
+LINK    = $(call step,LD ) $(CC) $(CFLAGS) -o $@ $^
 
 ONLY  ?= src
 SRC  := $(shell find $(ONLY) -name '*.c' ! -name '*_test.c' ! -name '*_fuzz.c' ! -name main.c)
@@ -67,38 +82,39 @@ PURE  = $(filter-out $O/src/io/% $O/src/node/% $O/src/cli/% $O/src/confman/%,$(O
         $(filter %/confman/decode.o %/confman/cache.o,$(OBJ))
 runner = $(patsubst %.c,$O/%.o,$(wildcard tests/$1/*.c))
 
-all:
-	@tools/deps.sh --check build
-	+@$(MAKE) --no-print-directory $(JOBS) confman
+all: confman
 # The server is optimized across files, which saves about 7% of its CPU and takes half a minute at
 # each link. It has debug information for backtraces alone. BUILD=release has all, and links at once.
 BUILD ?= lto
-confman: always
-	+@$(MAKE) --no-print-directory MODE=$(BUILD) O=build/$(BUILD) build/$(BUILD)/confman
-	@cmp -s build/$(BUILD)/confman $@ || { cp build/$(BUILD)/confman $@.new && mv $@.new $@; } # one may be running
-$O/confman: $(OBJ) $O/src/main.o ; $(CC) $(CFLAGS) -o $@ $^ $(LIBS)
-$O/unit: $(OBJ) $(TEST:%.c=$O/%.o) $O/tests/sim/linear.o $O/tests/unit_main.o ; $(CC) $(CFLAGS) -o $@ $^ $(LIBS)
-$O/story $O/perf: $O/%: $(OBJ) ; $(CC) $(CFLAGS) -o $@ $^ $(LIBS)
+BINARY = build/$(BUILD)/confman
+binary:
+	@tools/deps.sh --check build
+	+@$(MAKE) --no-print-directory $(JOBS) MODE=$(BUILD) O=build/$(BUILD) $(BINARY)
+confman: binary
+	@cmp -s $(BINARY) $@ || { cp $(BINARY) $@.new && mv $@.new $@; } # one may be running
+$O/confman: $(OBJ) $O/src/main.o ; $(LINK) $(LIBS)
+$O/unit: $(OBJ) $(TEST:%.c=$O/%.o) $O/tests/sim/linear.o $O/tests/unit_main.o ; $(LINK) $(LIBS)
+$O/story $O/perf: $O/%: $(OBJ) ; $(LINK) $(LIBS)
 # JSON Schema's own test suite: schema_suite DIR.
 $O/schema_suite: $(filter $O/src/base/% $O/src/wire/jdoc/% $O/src/wire/protobuf/% $O/src/core/schema/%,$(OBJ))
-	$(CC) $(CFLAGS) -o $@ $^ $(LIBS)
+	$(LINK) $(LIBS)
 $O/schema_suite: $(call runner,schema)
 # tests/crash has a disk of its own.
-$O/crash: $(filter-out $O/src/io/file/file.o,$(OBJ)) ; $(CC) $(CFLAGS) -o $@ $^ $(LIBS)
+$O/crash: $(filter-out $O/src/io/file/file.o,$(OBJ)) ; $(LINK) $(LIBS)
 # Clients of a server that speaks Consul's API: see its head.
-$O/askers: $(filter $O/src/base/%,$(OBJ)) $(call runner,perf/askers) ; $(CC) $(CFLAGS) -o $@ $^
+$O/askers: $(filter $O/src/base/%,$(OBJ)) $(call runner,perf/askers) ; $(LINK)
 # Checks a history written by a test: linear FILE...
 $O/linear: $(filter $O/src/base/%,$(OBJ)) $(addprefix $O/tests/sim/,linear.o linear_main.o)
-	$(CC) $(CFLAGS) -o $@ $^
+	$(LINK)
 # Many subscribers of /v1/subscribe and a publisher: see its head.
-$O/subscribers: $(filter $O/src/base/%,$(OBJ)) $(call runner,push) ; $(CC) $(CFLAGS) -o $@ $^
+$O/subscribers: $(filter $O/src/base/%,$(OBJ)) $(call runner,push) ; $(LINK)
 # Raft alone, with nothing else that could go wrong.
-$O/sim_raft: $(filter $O/src/base/% $O/src/core/raft/%,$(OBJ)) ; $(CC) $(CFLAGS) -o $@ $^
+$O/sim_raft: $(filter $O/src/base/% $O/src/core/raft/%,$(OBJ)) ; $(LINK)
 $O/sim_raft: $(call runner,sim/raft)
 # Whole regions: the state machine over a list in Raft's place.
 REGION_OF = base wire/jdoc wire/json wire/protobuf \
             $(addprefix core/,alarm auth journal keys kv lease limit machine region)
-$O/sim_region: $(filter $(REGION_OF:%=$O/src/%/%),$(OBJ)) ; $(CC) $(CFLAGS) -o $@ $^ $(LIBS)
+$O/sim_region: $(filter $(REGION_OF:%=$O/src/%/%),$(OBJ)) ; $(LINK) $(LIBS)
 $O/sim_region: $(call runner,sim/region)
 # libconfman. Position-independent objects of its own mode; nothing leaves it but confman_*. The
 # static one is one object, so that its insides cannot meet anybody else's names.
@@ -114,10 +130,10 @@ VERSION  = $(shell sed -n 's/.*CONFMAN_VERSION "\(.*\)"/\1/p' src/base/version.h
 LIBRARY  = build/lib/libconfman.so.$(SOVERSION) build/lib/libconfman.a
 # tests/client/driver.c with the library of any mode in it: for sanitizers.
 $O/tests/client/driver.o: CFLAGS += -Isrc/confman -Wno-conversion
-$O/driver: $(LIB_SRC) $O/tests/client/driver.o ; $(CC) $(CFLAGS) -o $@ $^ $(LIB_USES)
+$O/driver: $(LIB_SRC) $O/tests/client/driver.o ; $(LINK) $(LIB_USES)
 libconfman: ; +@$(MAKE) --no-print-directory $(JOBS) MODE=lib $(LIBRARY)
 build/lib/libconfman.so.$(SOVERSION): $(LIB_SRC)
-	$(CC) -shared -o $@ $^ -Wl,-soname,$(@F),--gc-sections,-z,defs,-z,now $(LIB_USES)
+	$(call step,LD ) $(CC) -shared -o $@ $^ -Wl,-soname,$(@F),--gc-sections,-z,defs,-z,now $(LIB_USES)
 	@ln -sf $(@F) build/lib/libconfman.so
 build/lib/libconfman.a: $(LIB_SRC)
 	@ld -r -o build/lib/libconfman.o $^
@@ -128,24 +144,27 @@ build/lib/libconfman.a: $(LIB_SRC)
 FALSE = $(addprefix $O/src/,io/file/% io/loop/% io/tcp/% io/udp/% io/thread/% io/monitor/% \
         io/slab/% node/params/slog.o cli/% confman/%)
 $O/sim_world: $(filter-out $(FALSE),$(OBJ)) $O/tests/sim/linear.o
-	$(CC) $(CFLAGS) -Wl,--wrap=alloc_heap -o $@ $^ $(LIBS)
+	$(LINK) -Wl,--wrap=alloc_heap $(LIBS)
 $O/sim_world: $(call runner,sim/world)
 # Checks of services while leaders change, and the registry without a quorum, in the same world.
 $O/sim_service $O/sim_partition: $(filter-out $(FALSE),$(OBJ)) $O/tests/sim/linear.o
-	$(CC) $(CFLAGS) -Wl,--wrap=alloc_heap -o $@ $^ $(LIBS)
+	$(LINK) -Wl,--wrap=alloc_heap $(LIBS)
 $O/sim_service: $(filter-out %/main.o,$(call runner,sim/world)) $(call runner,sim/service)
 $O/sim_partition: $(filter-out %/main.o,$(call runner,sim/world)) $(call runner,sim/partition)
 # Rollouts, in the same world; their requests to Prometheus and hooks are false, too.
 $O/sim_rollout: $(filter-out $(FALSE),$(OBJ)) $O/tests/sim/linear.o
-	$(CC) $(CFLAGS) -Wl,--wrap=alloc_heap,--wrap=fetch_do -o $@ $^ $(LIBS)
+	$(LINK) -Wl,--wrap=alloc_heap,--wrap=fetch_do $(LIBS)
 $O/sim_rollout: $(filter-out %/main.o,$(call runner,sim/world)) $(call runner,sim/rollout)
 $O/story: $(call runner,story)
 $O/crash: $(call runner,crash)
 $O/perf: $(call runner,perf)
 $O/%_fuzz: $O/%_fuzz.o $(PURE)
-	$(CC) $(CFLAGS) -fsanitize=fuzzer -o $@ $^ $(LIBS)
-$O/%.o: %.c | $(addsuffix .h,$(GEN)) ; @mkdir -p $(@D) ; $(CC) $(CFLAGS) -c -o $@ $<
-$O/gen/wire/protobuf/%_pb.o: $O/gen/wire/protobuf/%_pb.c ; $(CC) $(CFLAGS) -c -o $@ $<
+	$(LINK) -fsanitize=fuzzer $(LIBS)
+$O/%.o: %.c $O/compiler | $(addsuffix .h,$(GEN)) ; $(COMPILE)
+$O/gen/wire/protobuf/%_pb.o: $O/gen/wire/protobuf/%_pb.c $O/compiler ; $(COMPILE)
+# Objects of two compilers cannot be linked together, so a change of CC rebuilds them all.
+$O/compiler: always
+	@mkdir -p $(@D) && { echo '$(CC)' | cmp -s - $@ || echo '$(CC)' >$@; }
 $O/gen/wire/protobuf/%_pb.h $O/gen/wire/protobuf/%_pb.c: proto/%.proto tools/protogen.py
 	@python3 tools/protogen.py $< $(@D)
 # Written only when the commit is another one.
@@ -158,11 +177,11 @@ $O/gen/node/serve/page_files.h: tools/embed.py $(wildcard web/*) ; @python3 tool
 $O/src/node/serve/page.o: $O/gen/node/serve/page_files.h
 # All fuzz targets in one, without a fuzzer, for the normal check.
 TARGETS = $(patsubst %_fuzz.c,%,$(notdir $(FUZZ)))
-$O/replay/%_fuzz.o: %_fuzz.c | $(addsuffix .h,$(GEN))
-	@mkdir -p $(@D) ; $(CC) $(CFLAGS) -DLLVMFuzzerTestOneInput=fuzz_$(patsubst %_fuzz.c,%,$(<F)) -c -o $@ $<
+$O/replay/%_fuzz.o: %_fuzz.c $O/compiler | $(addsuffix .h,$(GEN))
+	$(COMPILE) -DLLVMFuzzerTestOneInput=fuzz_$(patsubst %_fuzz.c,%,$(<F))
 $O/tests/replay.o: CFLAGS += -DTARGETS="$(foreach t,$(TARGETS),X($t))"
 $O/tests/replay.o: $(FUZZ)
-$O/replay/run: $(FUZZ:%.c=$O/replay/%.o) $O/tests/replay.o $(PURE) ; $(CC) $(CFLAGS) -o $@ $^ $(LIBS)
+$O/replay/run: $(FUZZ:%.c=$O/replay/%.o) $O/tests/replay.o $(PURE) ; $(LINK) $(LIBS)
 objects: $(OBJ)
 fuzzers: $(FUZZ:%.c=$O/%)
 
@@ -171,15 +190,15 @@ run:
 	+@$(MAKE) --no-print-directory all
 	@contrib/run
 
-test:
-	@tools/deps.sh test
-	+@tests/run.sh
+test check:
+	@tools/deps.sh $@
+	+@tests/run.sh $@
 tidy:
 	+@$(MAKE) --no-print-directory $(JOBS) MODE=release objects
 	@tools/tidy.sh
 lint:
 	+@$(MAKE) --no-print-directory $(JOBS) MODE=release objects
-	@tools/deps.sh test
+	@tools/deps.sh check
 	@tools/lint.sh
 unit:
 	+@$(MAKE) --no-print-directory $(JOBS) MODE=asan build/asan/unit
@@ -187,15 +206,13 @@ unit:
 stories:
 	+@$(MAKE) --no-print-directory $(JOBS) MODE=asan build/asan/story
 	@build/asan/story --rewrite && git diff --stat -- tests/story
-server: all
-	@tools/deps.sh test
-	@/usr/bin/python3 tests/server/run.py $(T)
-cluster: all
-	@tools/deps.sh test
+PYTEST = tests/py -m pytest -q -n $(shell echo $$(($$(nproc) + 2)))
+server cluster: all
+	@tools/deps.sh check
 	+@$(MAKE) --no-print-directory $(JOBS) build/release/linear build/release/subscribers
-	@/usr/bin/python3 tests/cluster/run.py $(T)
+	@$(PYTEST) tests/$@ -k '$(T)'
 fuzz:
-	@tools/deps.sh test
+	@tools/deps.sh check
 	+@$(MAKE) --no-print-directory $(JOBS) MODE=fuzz fuzzers
 	@tests/run_fuzz.sh $(or $(SECONDS),60) $(T)
 sim:
@@ -207,43 +224,18 @@ mutants:
 	@tests/sim/raft/mutants.py $(T)
 	@tests/sim/world/mutants.py --region $(T)
 	@tests/sim/world/mutants.py --partition $(T)
-race: all libconfman
-	@tools/deps.sh test
+race: libconfman
+	@tools/deps.sh check
 	+@$(MAKE) --no-print-directory $(JOBS) MODE=tsan build/tsan/unit build/tsan/confman \
 		build/tsan/driver
 	@build/tsan/unit $(T)
-	@tests/race.sh
+	@tests/sanitized.sh tsan $(PYTEST) tests/server
 conformance: all
 	@tools/deps.sh conformance
-	@/usr/bin/python3 tests/server/run.py --target etcd
-	@/usr/bin/python3 tests/server/run.py
-	@/usr/bin/python3 tests/server/packaged.py
-	@/usr/bin/python3 tests/server/openfeature.py
-	@/usr/bin/python3 tests/server/node_vault.py
-	@/usr/bin/python3 tests/server/mcp_clients.py
-	@/usr/bin/python3 tests/server/node_issuer.py
-	@/usr/bin/python3 tests/server/patroni.py
-	@/usr/bin/python3 tests/server/failover_postgres.py
-	@tests/sink/peers.sh && /usr/bin/python3 tests/sink/real_peers.py
-	@/usr/bin/python3 tests/cluster/kubernetes.py
-	@/usr/bin/python3 tests/cluster/rollouts.py
-	@/usr/bin/python3 tests/cluster/geodns.py
-	@/usr/bin/python3 tests/cluster/geo_learn.py
-	@tools/clients.sh
-	@/usr/bin/python3 tests/server/consul_clients.py
-	@/usr/bin/python3 tests/mesh/run.py
-	@/usr/bin/python3 tests/server/vault_clients.py
-	@/usr/bin/python3 tests/server/vault_hvac.py
-	@/usr/bin/python3 tests/server/nomad.py
-	@/usr/bin/python3 tests/server/eureka_clients.py
-	@/usr/bin/python3 tests/server/spring.py
-	@/usr/bin/python3 tests/server/flag_suite.py
-	+@tests/schema/run
-	@/usr/bin/python3 tests/web/run.py
-	@cd contrib/prometheus && promtool check rules alerts.yml && promtool test rules alerts_test.yml
+	+@tests/run.sh conformance
 page: all
-	@tools/deps.sh conformance
-	@/usr/bin/python3 tests/web/run.py $(if $(PICTURES),--pictures $(PICTURES)) $(T)
+	@tools/deps.sh check
+	@PICTURES='$(PICTURES)' PAGE_TESTS='$(T)' tests/py -m pytest -q -s tests/web
 formal:
 	@tools/deps.sh soak
 	@tests/formal/run $(T)
@@ -258,39 +250,36 @@ soak: all
 	+@$(MAKE) --no-print-directory $(JOBS) build/release/linear build/release/perf build/release/subscribers \
 		build/release/driver
 	+@$(MAKE) --no-print-directory $(JOBS) MODE=asan build/asan/confman
-	@/usr/bin/python3 tests/cluster/run.py --long --seconds $(or $(SECONDS),600)
-	@CONFMAN_BIN=build/asan/confman /usr/bin/python3 tests/cluster/chaos.py \
-		--seconds $(or $(SECONDS),600)
-	@/usr/bin/python3 tests/server/kill.py --rounds 50
-	@tests/sink/peers.sh && /usr/bin/python3 tests/sink/chaos.py
-	@/usr/bin/python3 tests/server/differ.py --ops 100000
-	@/usr/bin/python3 tests/server/auth_differ.py --ops 100000
+	@CONFMAN_SOAK_SECONDS=$(or $(SECONDS),600) tests/py -m pytest -q -m soak
+	@tests/sanitized.sh asan tests/py tests/cluster/chaos.py --seconds $(or $(SECONDS),600)
+	@tests/sink/peers.sh && tests/py tests/sink/chaos.py
 	+@$(MAKE) --no-print-directory fuzz SECONDS=60
 bench: all
-	@test -x tests/perf/run || { echo "bench: tests/perf/run is missing from this tree"; exit 1; }
 	@tools/deps.sh bench
 	+@$(MAKE) --no-print-directory $(JOBS) build/release/perf build/release/subscribers \
 		build/release/askers build/release/driver
-	@tests/perf/run $(if $(NODES),--nodes $(NODES)) $(if $(AGAINST),--against $(AGAINST))
-	$(if $(AGAINST),,@/usr/bin/python3 tests/cluster/push.py --measure)
-	$(if $(AGAINST),,@/usr/bin/python3 tests/perf/rollouts.py)
-	$(if $(AGAINST),,@/usr/bin/python3 tests/perf/imports.py)
-	$(if $(AGAINST),,@/usr/bin/python3 tests/perf/handshakes.py)
-	$(if $(AGAINST),,@/usr/bin/python3 tests/perf/threads.py)
-	$(if $(AGAINST),,@/usr/bin/python3 tests/perf/lookups.py)
-	$(if $(AGAINST),,@tests/sink/peers.sh && /usr/bin/python3 tests/perf/sinks.py)
-	$(if $(AGAINST),,@/usr/bin/python3 tests/perf/services.py)
-	$(if $(AGAINST),,@/usr/bin/python3 tests/perf/xds.py)
-	$(if $(AGAINST),,@/usr/bin/python3 tests/perf/vault.py)
-	$(if $(AGAINST),,@/usr/bin/python3 tests/perf/region_speed.py)
-	$(if $(AGAINST),,@/usr/bin/python3 tests/perf/counters.py)
-	$(if $(AGAINST),,@/usr/bin/python3 tests/perf/large.py)
-	$(if $(AGAINST),,@/usr/bin/python3 tests/perf/eureka.py)
+	@tests/py tests/perf/run $(if $(NODES),--nodes $(NODES)) $(if $(AGAINST),--against $(AGAINST))
+ifndef AGAINST
+	@tests/py tests/cluster/push.py --measure
+	@tests/py tests/perf/rollouts.py
+	@tests/py tests/perf/imports.py
+	@tests/py tests/perf/handshakes.py
+	@tests/py tests/perf/threads.py
+	@tests/py tests/perf/lookups.py
+	@tests/sink/peers.sh && tests/py tests/perf/sinks.py
+	@tests/py tests/perf/services.py
+	@tests/py tests/perf/xds.py
+	@tests/py tests/perf/vault.py
+	@tests/py tests/perf/region_speed.py
+	@tests/py tests/perf/counters.py
+	@tests/py tests/perf/large.py
+	@tests/py tests/perf/eureka.py
+endif
 cover:
 	@tools/deps.sh cover
 	+@$(MAKE) --no-print-directory $(JOBS) MODE=cov build/cov/unit build/cov/confman
 	@find build/cov -name '*.gcda' -delete
-	@build/cov/unit && CONFMAN_BIN=build/cov/confman /usr/bin/python3 tests/server/run.py && gcovr -r . --object-directory build/cov -e '.*_test.c' -e tests -s
+	@build/cov/unit && CONFMAN_BIN=build/cov/confman $(PYTEST) tests/server && gcovr -r . --object-directory build/cov -e '.*_test.c' -e tests -s
 # Every path may have spaces in it.
 ROOT = $(DESTDIR)$(PREFIX)
 INSTALLED = "$(ROOT)/bin/confman" "$(ROOT)/include/confman.h" "$(ROOT)/share/man/man1/confman.1" \
@@ -298,8 +287,8 @@ INSTALLED = "$(ROOT)/bin/confman" "$(ROOT)/include/confman.h" "$(ROOT)/share/man
             "$(DESTDIR)$(LIBDIR)/libconfman.a" "$(DESTDIR)$(LIBDIR)/pkgconfig/libconfman.pc" \
             "$(DESTDIR)$(UNITDIR)/confman.service" "$(ROOT)/$(BASHDIR)/confman" \
             "$(ROOT)/$(ZSHDIR)/_confman" "$(ROOT)/$(FISHDIR)/confman.fish"
-install: all libconfman
-	install -D -m 755 confman "$(ROOT)/bin/confman"
+install: binary libconfman
+	install -D -m 755 $(BINARY) "$(ROOT)/bin/confman"
 	install -D -m 644 build/lib/libconfman.so.$(SOVERSION) "$(DESTDIR)$(LIBDIR)/libconfman.so.$(SOVERSION)"
 	ln -sf libconfman.so.$(SOVERSION) "$(DESTDIR)$(LIBDIR)/libconfman.so"
 	install -m 644 build/lib/libconfman.a "$(DESTDIR)$(LIBDIR)/libconfman.a"
@@ -310,9 +299,9 @@ install: all libconfman
 	sed 's:/usr/bin/:$(PREFIX)/bin/:' contrib/confman.service | \
 		install -D -m 644 /dev/stdin "$(DESTDIR)$(UNITDIR)/confman.service"
 	install -D -m 644 docs/confman.1 "$(ROOT)/share/man/man1/confman.1"
-	./confman completion bash | install -D -m 644 /dev/stdin "$(ROOT)/$(BASHDIR)/confman"
-	./confman completion zsh | install -D -m 644 /dev/stdin "$(ROOT)/$(ZSHDIR)/_confman"
-	./confman completion fish | install -D -m 644 /dev/stdin "$(ROOT)/$(FISHDIR)/confman.fish"
+	$(BINARY) completion bash | install -D -m 644 /dev/stdin "$(ROOT)/$(BASHDIR)/confman"
+	$(BINARY) completion zsh | install -D -m 644 /dev/stdin "$(ROOT)/$(ZSHDIR)/_confman"
+	$(BINARY) completion fish | install -D -m 644 /dev/stdin "$(ROOT)/$(FISHDIR)/confman.fish"
 	@test -n "$(DESTDIR)" || ldconfig # so that programs find the library
 uninstall:
 	rm -f $(INSTALLED)
@@ -336,7 +325,7 @@ format:
 	clang-format-14 -i $$(git ls-files '*.c' '*.h')
 help: ; @sed -n 's/^# make/make/p' Makefile
 clean: ; rm -rf build confman
-.PHONY: all libconfman objects fuzzers run test tidy lint unit stories server cluster fuzz mutants race page conformance formal soak bench cover install uninstall deb \
+.PHONY: all binary libconfman objects fuzzers run test check tidy lint unit stories server cluster fuzz mutants race page conformance formal soak bench cover install uninstall deb \
         dist release docs format help clean always
 # What is generated is kept, also when a build stops half-way.
 .SECONDARY:

@@ -5,7 +5,7 @@ cd "$(dirname "$0")/.." || exit 1
 bad=0
 good=0
 check() {
-    if ./confman docs "$1" | cmp -s - "$2"; then
+    if "${CONFMAN_BIN:-./confman}" docs "$1" | cmp -s - "$2"; then
         good=$((good + 1))
     else
         echo "$2 is not what \`confman docs $1\` says: run make docs"

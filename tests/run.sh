@@ -1,103 +1,148 @@
 #!/bin/sh
-# Everything of a normal check; `make test` calls it. Each step's last line of the form
-# "N passed, N failed" is added up; a step that ends badly without one counts as a failure.
-#
-# Two lanes run side by side. Tests of real servers mostly wait. Sanitizer builds, simulators and
-# linters only compute, so they run at the lowest priority and take what the servers leave.
+# Runs one stage of tests for the Makefile: run.sh test|check|conformance. Each step leaves its log
+# in build/STAGE, and the run ends with one line "N passed, N failed, N skipped".
+# run.sh totals FOLDER... prints that line for stages that have run.
 set -u
 cd "$(dirname "$0")/.." || exit 1
-logs=build/test
-rm -rf "$logs"
-mkdir -p "$logs"
-started=$(date +%s)
 unset MAKEFLAGS MFLAGS MAKELEVEL
 make="make -j$(nproc) --no-print-directory"
-python=/usr/bin/python3
+# Tests of real servers mostly wait, so there are more workers than processors.
+pytest="tests/py -m pytest -q -n $(($(nproc) + 2)) --durations 10"
 priority=0
 
-# step NAME COMMAND...: runs it, shows only what failed, notes its sum.
+totals() {
+    for folder; do
+        [ ! -f "$folder/counts" ] || cat "$folder/counts"
+    done | awk '{ passed += $1; failed += $2; skipped += $3 }
+        END { printf "%d passed, %d failed, %d skipped\n", passed, failed, skipped; exit failed > 0 }'
+}
+
+# step NAME COMMAND...: runs it, notes the counts of its last line "N passed, N failed", and shows
+# its output only if it failed. A command without such a line counts as one test.
 step() {
     name=$1
     shift
     log=$logs/$name.log
     before=$(date +%s)
-    nice -n "$priority" "$@" >"$log" 2>&1
+    nice -n "$priority" "$@" >"$log" 2>&1 </dev/null
     status=$?
-    sum=$(grep -E '^[0-9]+ passed, [0-9]+ failed$' "$log" | tail -n 1)
-    good=$(echo "${sum:-0}" | awk '{ print $1 + 0 }')
-    bad=$(echo "${sum:-0}" | awk '{ print $3 + 0 }')
-    [ "$status" = 0 ] || [ "$bad" != 0 ] || bad=1
-    [ "$status" != 0 ] || [ -n "$sum" ] || good=1
-    echo "$good $bad" >>"$logs/sums"
-    printf '%-18s %4d s   %d passed, %d failed.\n' \
-        "$name" $(($(date +%s) - before)) "$good" "$bad"
-    if [ "$bad" != 0 ]; then
-        grep -vE '^[0-9]+ passed, [0-9]+ failed$| 0 failed in ' "$log" | tail -n 60 |
-            sed 's/^/    /'
-        echo "    ($log has all of it)"
-    fi
-    return "$status"
+    grep -E '^[0-9]+ passed, [0-9]+ failed(, [0-9]+ skipped)?$' "$log" | tail -n 1 |
+        awk -v status="$status" '{ passed = $1; failed = $3; skipped = $5 } END {
+            if (status && !failed) failed = 1
+            print NR ? passed : !status, failed + 0, skipped + 0 }' >"$log.counts"
+    read -r passed failed skipped <"$log.counts"
+    cat "$log.counts" >>"$logs/counts"
+    printf '%-18s %4d s   %d passed, %d failed, %d skipped.\n' \
+        "$name" $(($(date +%s) - before)) "$passed" "$failed" "$skipped"
+    [ "$failed" != 0 ] || return 0
+    grep -vE '^[0-9]+ passed, [0-9]+ failed|^  (CC|LD) ' "$log" | tail -n 150 | sed 's/^/    /'
+    echo "    (the whole output is in $log)"
+    return 1
 }
 
-# sanitized NAME ARGUMENT...: builds that program with sanitizers, and runs it beside what follows.
-sanitized() {
-    program=$1
-    shift
-    step "build_$program" $make MODE=asan "build/asan/$program" || return
-    step "$program" "build/asan/$program" "$@" &
+# simulate MODE PROGRAM ARGUMENT...: builds a test program in that mode and runs it.
+simulate() {
+    mode=$1 program=$2
+    shift 2
+    step "build_$program" $make MODE="$mode" "build/$mode/$program" &&
+        step "$program" "build/$mode/$program" "$@"
 }
 
-# One build at a time, since they share objects; the runs are side by side.
-simulators() {
-    if step build_replay $make MODE=asan build/asan/replay/run; then
-        step replay tests/replay.sh &
-    fi
-    sanitized unit
-    sanitized crash
-    sanitized sim_region --seeds 80
-    sanitized sim_raft --seeds 60
-    sanitized sim_world --seeds 10
-    sanitized sim_service --seeds 10
-    sanitized sim_rollout --seeds 13
-    sanitized sim_partition --seeds 1
-    sanitized story
+# One build that compiles quickly serves all tests of this stage. It has no sanitizers.
+stage_test() {
+    export BUILD=quick CONFMAN_BIN=build/quick/confman LINEAR_BIN=build/quick/linear
+    step build $make MODE=quick "$CONFMAN_BIN" "$LINEAR_BIN" || return
+    step build_library $make libconfman || return
+    {
+        priority=19 # these only compute, and get the time that the servers leave
+        step docs tests/docs_fresh.sh
+        simulate quick unit
+        simulate quick story
+        simulate quick sim_raft --seeds 20
+        simulate quick sim_world --seeds 3
+        simulate quick sim_region --seeds 20
+    } &
+    step black_box env CONFMAN_NETWORK_THREADS=0 $pytest -m 'not check and not soak'
+    wait
 }
 
-checks() {
-    step lint tools/lint.sh --quick
+analyses() {
+    simulate asan unit
+    simulate asan story
+    simulate asan crash
+    simulate asan sim_raft --seeds 60
+    simulate asan sim_world --seeds 10
+    simulate asan sim_region --seeds 80
+    simulate asan sim_service --seeds 10
+    simulate asan sim_rollout --seeds 13
+    simulate asan sim_partition --seeds 1
+    step build_replay $make MODE=asan build/asan/replay/run && step replay tests/replay.sh
     step tidy tools/tidy.sh build/asan
     step tidy_test tests/tidy_test.sh
-    step deps $python tools/deps_check.py
+    step deps tests/py tools/deps_check.py
+    step build_clang $make MODE=syntax CC=clang-14 objects
+    step lint tools/lint.sh
 }
 
-# Servers run both with and without network threads, whatever this machine would get by default.
-servers() {
-    step build $make confman build/release/linear build/release/subscribers libconfman || return
-    step docs tests/docs_fresh.sh
-    step server env CONFMAN_NETWORK_THREADS=0 $python tests/server/run.py
-    step cluster env CONFMAN_NETWORK_THREADS=1 $python tests/cluster/run.py
-    step differ $python tests/server/differ.py --ops 3000 --seed 1
-    step auth_differ $python tests/server/auth_differ.py --ops 1000 --seed 1
-    step kill $python tests/server/kill.py --rounds 3
-    read -r built <&3
-    [ "$built" = 0 ] || return
-    step library_asan env CONFMAN_DRIVER=build/asan/driver $python tests/server/run.py client &
-    step server_asan env CONFMAN_BIN=build/asan/confman CONFMAN_NETWORK_THREADS=2 \
-        $python tests/server/run.py hostile python rest stream http door gateway threads
+stage_check() {
+    export WERROR=-Werror
+    step build_asan $make MODE=asan build/asan/confman build/asan/driver || return
+    step build_tools $make build/release/linear build/release/subscribers || return
+    {
+        priority=10
+        step build $make confman libconfman
+        step build_tsan $make MODE=tsan build/tsan/confman
+    } &
+    builds=$!
+    {
+        priority=19
+        analyses
+    } &
+    step sanitized tests/sanitized.sh asan $pytest --ignore tests/cluster/scenarios_test.py
+    wait "$builds"
+    step scenarios env CONFMAN_NETWORK_THREADS=1 $pytest tests/cluster/scenarios_test.py tests/web
+    step races tests/sanitized.sh tsan $pytest -m races
     wait
 }
 
-# The pipe tells the servers' lane when the sanitized server is built.
-exec 4>&1
-{
-    priority=19
-    step build_asan $make MODE=asan build/asan/confman build/asan/driver >&4
-    echo "$?" # ends this lane if the other has left after a failed build
-    checks >&4 &
-    simulators >&4
-    wait
-} | servers 3<&0 </dev/null
+# Third-party clients and servers, one after another. A failure does not stop the rest.
+stage_conformance() {
+    serial="tests/py -m pytest -q"
+    step on_etcd env CONFMAN_TARGET=etcd $pytest tests/server
+    step clients tools/clients.sh
+    step sink_peers tests/sink/peers.sh
+    for script in server/packaged server/openfeature server/node_vault server/mcp_clients \
+        server/node_issuer server/patroni_consul server/failover_postgres server/vault_hvac \
+        server/nomad server/flag_suite cluster/kubernetes cluster/rollouts cluster/geo_learn; do
+        step "${script#*/}" tests/py "tests/$script.py"
+    done
+    for suite in sink/real_peers cluster/geodns server/consul_clients server/vault_clients \
+        server/eureka_clients server/spring; do
+        step "${suite#*/}" $serial "tests/$suite.py"
+    done
+    step mesh $serial tests/mesh
+    step schema tests/schema/run
+    step alerts sh -c 'cd contrib/prometheus && promtool check rules alerts.yml &&
+        promtool test rules alerts_test.yml'
+}
 
-echo "it took $(($(date +%s) - started)) s"
-awk '{ good += $1; bad += $2 } END { print good " passed, " bad " failed"; exit bad > 0 }' \
-    "$logs/sums"
+stage=${1:-}
+case $stage in
+totals)
+    shift
+    totals "$@"
+    ;;
+test | check | conformance)
+    logs=build/$stage
+    rm -rf "$logs"
+    mkdir -p "$logs"
+    started=$(date +%s)
+    "stage_$stage"
+    echo "make $stage took $(($(date +%s) - started)) s"
+    totals "$logs"
+    ;;
+*)
+    echo "usage: tests/run.sh test|check|conformance|totals" >&2
+    exit 2
+    ;;
+esac

@@ -1,11 +1,12 @@
 #!/bin/sh
 # Installs the Debian packages that are missing, and nothing else:
-# deps.sh [--list] build|test|conformance|bench|soak|cover|format|deb.   --list: only names them
+# deps.sh [--list] build|test|check|conformance|bench|soak|cover|format|deb.  --list: only names them
 # --check installs nothing: it names what is missing, and how to get it.
-#   build   what it takes to build and run       test    that, and what the tests use
-#   conformance   test, the clients whose own suites are run, promtool, and Chromium for the page
-#   bench   test, wrk, h2load                    deb     build, and what makes packages
-#   soak    test, spin and libfaketime           cover   test, and gcovr
+#   build   what it takes to build and run       test    that, and what `make test` uses
+#   check   test, linters, Chromium, and third-party servers such as PostgreSQL and nginx
+#   conformance   check, the clients whose own suites are run, and promtool
+#   bench   check, wrk, h2load                   deb     build, and what makes packages
+#   soak    check, Patroni and spin              cover   check, and gcovr
 #   format  clang-format alone
 # Silent and quick when all is there. Says what it does; uses sudo when it is not run by root.
 set -eu
@@ -14,31 +15,34 @@ build="gcc make python3 libc6-dev libnghttp2-dev libssl-dev libjansson-dev libws
        libpq-dev librdkafka-dev libp11-kit-dev
        libexpat1-dev zlib1g-dev libzstd-dev libxxhash-dev libcrypt-dev libpcre2-dev
        libcurl4-openssl-dev libmaxminddb-dev libjs-codemirror libjs-chart.js"
-test="g++ pkg-config clang-14 libclang-rt-14-dev pmccabe protobuf-compiler curl openssl
-      ca-certificates iproute2 etcd-server etcd-client python3-etcd3 python3-grpcio python3-protobuf
-      python3-websockets python3-aiohttp python3-cryptography python3-jwt
-      python3-hvac python3-yaml python3-consul
-      postgresql-15 redis-server python3-psycopg2 python3-redis python3-confluent-kafka softhsm2
-      python3-dnspython unbound dnsmasq-base haproxy nginx-light dnsperf
-      shellcheck flake8 mypy clang-tidy-14 eslint node-typescript"
+test="g++ pkg-config protobuf-compiler curl openssl ca-certificates iproute2 etcd-server etcd-client
+      python3-pytest python3-pytest-xdist python3-pytest-timeout
+      python3-etcd3 python3-grpcio python3-protobuf python3-websockets python3-aiohttp
+      python3-cryptography python3-jwt python3-hvac python3-yaml python3-consul python3-dnspython
+      python3-psycopg2 python3-redis python3-confluent-kafka"
+check="clang-14 libclang-rt-14-dev clang-tidy-14 pmccabe shellcheck flake8 mypy eslint node-typescript
+       postgresql-15 redis-server softhsm2 unbound dnsmasq-base haproxy nginx-light dnsperf
+       chromium fonts-dejavu-core fonts-inter libfaketime"
 suites="json-schema-test-suite python3-etcd3gw python3-tooz python3-oslotest python3-testtools
-        python3-fixtures python3-ddt patroni postgresql-15 prometheus chromium fonts-dejavu-core
-        fonts-inter libfaketime pngquant gdnsd bird2 libmaxmind-db-writer-perl"
+        python3-fixtures python3-ddt patroni prometheus pngquant gdnsd bird2
+        libmaxmind-db-writer-perl"
 
 list=
 [ "${1:-}" != --list ] || { list=1 && shift; }
-check=
-[ "${1:-}" != --check ] || { check=1 && shift; }
+dry=
+[ "${1:-}" != --check ] || { dry=1 && shift; }
 case "${1:-}" in
 build) want="$build" ;;
 test) want="$build $test" ;;
-conformance) want="$build $test $suites" ;;
-bench) want="$build $test wrk nghttp2-client" ;;
-soak) want="$build $test patroni spin libfaketime" ;;
-cover) want="$build $test gcovr" ;;
+check) want="$build $test $check" ;;
+conformance) want="$build $test $check $suites" ;;
+bench) want="$build $test $check wrk nghttp2-client" ;;
+soak) want="$build $test $check patroni spin" ;;
+cover) want="$build $test $check gcovr" ;;
 format) want="clang-format-14" ;;
 deb) want="$build build-essential debhelper dpkg-dev" ;;
-*) echo "usage: tools/deps.sh build|test|conformance|bench|soak|cover|format|deb" >&2; exit 2 ;;
+*) echo "usage: tools/deps.sh build|test|check|conformance|bench|soak|cover|format|deb" >&2
+    exit 2 ;;
 esac
 
 if [ -n "$list" ]; then
@@ -48,7 +52,7 @@ fi
 
 # Any node will do for the JavaScript client's tests; Debian's is taken only when there is none.
 case "$1" in
-test | conformance | soak | cover)
+check | conformance | soak | cover)
     command -v node >/dev/null || want="$want nodejs"
     command -v npm >/dev/null || want="$want npm"
     ;;
@@ -65,7 +69,7 @@ for p in $want; do
     case "$have" in *" installed/$p "*) ;; *) missing="$missing $p" ;; esac
 done
 [ -n "$missing" ] || exit 0
-if [ -n "$check" ]; then
+if [ -n "$dry" ]; then
     echo "deps: these Debian packages are missing:$missing" >&2
     echo "deps: install them with  tools/deps.sh $1  (make run does it too)" >&2
     exit 1

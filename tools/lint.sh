@@ -1,9 +1,7 @@
 #!/bin/sh
 # The usual linters and type checkers, on the files that came after the release e3954fa; a file that
-# was only moved is an old one. Prints what they say, and how many of the checks passed. --quick:
-# without clang's analyzer, which takes minutes, and of C only files of the newest 50 commits.
+# was only moved is an old one. Prints what they say, and how many of the checks passed.
 set -u
-[ "${1:-}" != --quick ] || export LINT_QUICK=1
 cd "$(dirname "$0")/.." || exit 1
 released=e3954fa
 work=$(mktemp -d) || exit 1
@@ -45,11 +43,6 @@ check() {
 }
 
 files c '^src/.*\.c$'
-if [ -n "${LINT_QUICK:-}" ] && git cat-file -e 'HEAD~50^{commit}' 2>/dev/null; then
-    { git diff --name-only HEAD~50; git ls-files --others --exclude-standard; } >"$work/recent"
-    grep -Fxf "$work/recent" "$work/c" >"$work/both"
-    mv "$work/both" "$work/c"
-fi
 files python '\.py$'
 scripts python python3
 grep -vE '^tests/' "$work/python" >"$work/types"

@@ -20,7 +20,7 @@ QUICK = [
     "cluster/auth.py",
     "server/kill.py --rounds 3",
 ]
-SLOW = [
+CHECK = [
     "cluster/front.py",
     "cluster/push.py --clients 300 --rate 40 --seconds 3 --kills 1",
     "cluster/services.py --kills 2",
@@ -58,7 +58,7 @@ SOAK_MARKS = [pytest.mark.soak, pytest.mark.timeout(SOAK_SECONDS + 3600)]
 
 @pytest.mark.parametrize("command", [
     *QUICK,
-    *(pytest.param(command, marks=pytest.mark.slow) for command in SLOW),
+    *(pytest.param(command, marks=pytest.mark.check) for command in CHECK),
     *(pytest.param(command, marks=SOAK_MARKS) for command in SOAK),
 ])
 def test_scenario(command, monkeypatch):
