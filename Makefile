@@ -258,7 +258,7 @@ bench: all
 	@tools/deps.sh bench
 	+@$(MAKE) --no-print-directory $(JOBS) build/release/perf build/release/subscribers \
 		build/release/askers build/release/driver
-	@tests/py tests/perf/run $(if $(NODES),--nodes $(NODES)) $(if $(AGAINST),--against $(AGAINST))
+	@tests/perf/run $(if $(NODES),--nodes $(NODES)) $(if $(AGAINST),--against $(AGAINST))
 ifndef AGAINST
 	@tests/py tests/cluster/push.py --measure
 	@tests/py tests/perf/rollouts.py

@@ -1,5 +1,5 @@
-"""Clients of regions while homes move, regions are lost and authentication is on:
-region_clients.py [Class[.test]]. The quick cases are in tests/server/federation_test.py."""
+"""Clients of regions while homes move, regions are lost and authentication is on.
+The quick cases are in tests/server/federation_test.py."""
 import contextlib
 import datetime
 import os

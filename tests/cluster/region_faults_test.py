@@ -1,6 +1,6 @@
-"""Regions of real processes under faults: region_faults.py [Class[.test]...].
+"""Regions of real processes under faults.
 
-`make test` runs the class Quick, `make soak` all of them. Clocks needs libfaketime.
+`make test` runs the class Quick, `make check` all of them. Clocks needs libfaketime.
 """
 import contextlib
 import glob

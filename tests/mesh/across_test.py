@@ -1,4 +1,4 @@
-"""The stories of the mesh across two regions; run.py runs them."""
+"""The stories of the mesh across two regions."""
 import base64
 import pathlib
 import re

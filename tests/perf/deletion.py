@@ -1,4 +1,3 @@
-#!/usr/bin/python3
 """One large deletion beside clients that write and read small things: who waits, and how long.
 
     tests/perf/deletion.py [--keys N] [--nodes N] [--way range|txn|lease] [--watch] [--prev-kv]

@@ -1,4 +1,3 @@
-#!/usr/bin/python3
 """What Eureka's clients ask, beside Netflix's own server as Spring Cloud starts it.
 
     tests/perf/eureka.py [--seconds S] [--runs N]

@@ -1,4 +1,3 @@
-#!/usr/bin/python3
 """What a writer waits while thousands of TLS clients connect to the leader of three at once.
 
     tests/perf/handshakes.py [CLIENTS]        5,000; the certificate has an RSA key of 2,048 bits

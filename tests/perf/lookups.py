@@ -1,4 +1,3 @@
-#!/usr/bin/python3
 """Answers to DNS beside unbound and dnsmasq: 1,000 names, one server after the other.
 
     tests/perf/lookups.py [--seconds S] [--runs N]

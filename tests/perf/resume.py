@@ -1,4 +1,3 @@
-#!/usr/bin/python3
 """Watchers of prefixes that come back far behind, beside a client that writes one key every 10 ms.
 
     tests/perf/resume.py [--watchers N] [--keys N] [--nodes N] [--target etcd]

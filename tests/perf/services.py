@@ -1,4 +1,3 @@
-#!/usr/bin/python3
 """Services by Consul's API: registrations, heartbeats, lookups, and a change until 1,000 clients
 that wait for it know; what writers wait meanwhile; a start with many instances.
 

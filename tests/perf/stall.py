@@ -1,4 +1,3 @@
-#!/usr/bin/python3
 """What a client that writes a key every 10 ms waits while others ask for very much.
 
     tests/perf/stall.py [--keys N] [--flags N] [--clients N] [--nodes 1,3] [--seconds S]

@@ -1,4 +1,3 @@
-#!/usr/bin/python3
 """What a request costs the core thread and the network threads, with 0 to 3 of them.
 
     tests/perf/threads.py [--runs N] [--seconds S] [--threads 0,1,2,3] [--only WORKLOAD]

@@ -1,5 +1,5 @@
 """What clients see of regions: forwarding, refusals, sessions, conflicts and discovery. The slower
-cases are in tests/cluster/region_clients.py."""
+cases are in tests/cluster/region_clients_test.py."""
 import base64
 import contextlib
 import http.client

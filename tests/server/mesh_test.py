@@ -1,5 +1,5 @@
 """The mesh without Envoy: xDS with gRPC's own client and on the wire, its configs, its authority.
-tests/mesh/run.py has the stories with Envoy."""
+tests/mesh has the stories with Envoy."""
 import base64
 import concurrent.futures
 import json
