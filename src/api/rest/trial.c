@@ -69,7 +69,10 @@ void trial_answer(const struct rest_call *call, struct arena *arena, struct http
         return;
     }
     e = config_tree(t->value, t->type, arena, &tree, &fault);
-    CHECK(e == ERR_OK); /* it was read as that */
+    if (e != ERR_OK) { /* The stored form can be longer than the request's: it escapes DEL. */
+        http_problem(e, "/value: is larger than 8 MiB as it would be stored", arena, out);
+        return;
+    }
     *report = (struct schema_report){ .arena = arena };
     struct schema *schema = schemas_make(call->world->schemas, t->schema);
     CHECK(schema);

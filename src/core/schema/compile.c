@@ -237,7 +237,7 @@ static struct node *find_schemas(struct compiling *c, struct jdoc *v, struct res
 
 static void find_in_children(struct compiling *c, struct jdoc *v, struct resource *r, bool any)
 {
-    for (uint32_t i = 0; i < v->n; i++)
+    for (uint32_t i = 0; i < v->n && !schema_too_large(c); i++)
         if (any || v->items[i].type == JDOC_OBJECT || v->items[i].type == JDOC_BOOL)
             find_schemas(c, &v->items[i], r);
 }

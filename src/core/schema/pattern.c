@@ -10,6 +10,18 @@ enum {
     MATCH_DEPTH_MAX = 10000,
     MATCH_HEAP_KIB = 2048,
     PARENTHESES_MAX = 100,
+    /* Work is counted in bytes of the text that are read. */
+    STEP_BYTES = 256,
+    ITEM_BYTES = 16, /* the cost of trying one item of a pattern */
+};
+
+/* pcre2's match limit starts anew at each position of the text, and ignores the bytes that one item
+ * reads. So patterns are compiled with a callout before each item, which counts the work. */
+struct pattern {
+    pcre2_code *code;
+    bool has_callouts;       /* False if the pattern is too large for pcre2 with them. */
+    size_t repeats_max;      /* The largest n of an x{n}, which may read n bytes and then fail. */
+    bool has_backreferences; /* These may read the rest of the text and then fail. */
 };
 
 /* White space and line ends of ECMA-262; \s of pcre2 without Unicode properties has the ASCII ones
@@ -243,8 +255,34 @@ static const char *reason(int code)
     return "it is not a regular expression of ECMA-262";
 }
 
-pcre2_code *pattern_compile(struct span pattern, pcre2_general_context *context,
-                            struct alloc *scratch, const char **why, bool *too_large)
+static size_t largest_repeat(struct span pattern)
+{
+    size_t largest = 0;
+    for (size_t i = 0; i < pattern.len; i++) {
+        size_t n = 0;
+        for (size_t k = i + 1; pattern.data[i] == '{' && k < pattern.len && n <= UINT16_MAX &&
+                               pattern.data[k] >= '0' && pattern.data[k] <= '9';
+             k++)
+            n = n * 10 + (pattern.data[k] - '0');
+        largest = n > largest ? n : largest;
+    }
+    return largest;
+}
+
+static struct pattern *pattern_new(pcre2_code *code, struct span text, struct arena *arena)
+{
+    struct pattern *p = ARENA_NEW(arena, struct pattern);
+    uint32_t options = 0, backreferences = 0;
+    pcre2_pattern_info(code, PCRE2_INFO_ARGOPTIONS, &options);
+    pcre2_pattern_info(code, PCRE2_INFO_BACKREFMAX, &backreferences);
+    *p = (struct pattern){ code, options & PCRE2_AUTO_CALLOUT, largest_repeat(text),
+                           backreferences > 0 };
+    return p;
+}
+
+struct pattern *pattern_compile(struct span pattern, pcre2_general_context *context,
+                                struct arena *arena, struct alloc *scratch, const char **why,
+                                bool *too_large)
 {
     uint32_t options = PCRE2_UTF | PCRE2_NO_UTF_CHECK | PCRE2_DOLLAR_ENDONLY | PCRE2_ALT_BSUX |
                        PCRE2_MATCH_UNSET_BACKREF | PCRE2_ALLOW_EMPTY_CLASS |
@@ -268,14 +306,17 @@ pcre2_code *pattern_compile(struct span pattern, pcre2_general_context *context,
     pcre2_code *compiled = NULL;
     if (rewrite(&r)) {
         buf_u8(&out, 0);
-        compiled = pcre2_compile(out.data, out.len - 1, options, &code, &place, c);
+        compiled =
+            pcre2_compile(out.data, out.len - 1, options | PCRE2_AUTO_CALLOUT, &code, &place, c);
+        if (!compiled)
+            compiled = pcre2_compile(out.data, out.len - 1, options, &code, &place, c);
         *why = reason(code);
         *too_large = !compiled && code == PCRE2_ERROR_HEAP_FAILED;
     } else {
         *why = r.why;
     }
     buf_close(&out);
-    return compiled;
+    return compiled ? pattern_new(compiled, pattern, arena) : NULL;
 }
 
 bool schema_pattern_check(struct span pattern, struct alloc *alloc, const char **why)
@@ -285,24 +326,57 @@ bool schema_pattern_check(struct span pattern, struct alloc *alloc, const char *
     arena_open(&arena, alloc);
     const size_t used = 0;
     struct pattern_memory m = { &arena, &used, SCHEMA_MEMORY_MAX };
-    bool ok = pattern_compile(pattern, pattern_context(&m), alloc, why, &too_large) != NULL;
+    bool ok = pattern_compile(pattern, pattern_context(&m), &arena, alloc, why, &too_large) != NULL;
     arena_close(&arena);
     return ok;
 }
 
+struct match_work {
+    const struct pattern *pattern;
+    size_t position;
+    uint64_t bytes, bytes_max;
+};
+
+static int count_work(pcre2_callout_block *callout, void *context)
+{
+    struct match_work *w = context;
+    size_t at = callout->current_position, left = callout->subject_length - at;
+    size_t unseen = w->pattern->repeats_max < left ? w->pattern->repeats_max : left;
+    w->bytes += ITEM_BYTES + (at > w->position ? at - w->position : 0) + unseen;
+    w->bytes += w->pattern->has_backreferences ? left : 0;
+    w->position = at;
+    return w->bytes > w->bytes_max ? PCRE2_ERROR_CALLOUT : 0;
+}
+
+/* Runs one match, and charges its work. PCRE2_ERROR_CALLOUT: no steps are left. */
+static int match_counted(const struct pattern *pattern, struct span text, uint32_t limit,
+                         pcre2_match_data *data, pcre2_match_context *context, uint64_t *steps)
+{
+    *steps += 1 + text.len / 64;
+    if (!pattern->has_callouts) /* Assume that each position takes up to the limit. */
+        *steps += text.len * limit / MATCH_STEPS_FIRST * ITEM_BYTES;
+    if (*steps > SCHEMA_STEPS_MAX)
+        return PCRE2_ERROR_CALLOUT;
+    struct match_work work = { .pattern = pattern,
+                               .bytes_max = (SCHEMA_STEPS_MAX - *steps) * STEP_BYTES };
+    pcre2_set_match_limit(context, limit);
+    pcre2_set_callout(context, count_work, &work);
+    int n = pcre2_match(pattern->code, text.len ? text.data : (const uint8_t *)"", text.len, 0,
+                        PCRE2_NO_UTF_CHECK, data, context);
+    pcre2_set_callout(context, NULL, NULL);
+    *steps += work.bytes / STEP_BYTES;
+    return n;
+}
+
 /* A match does not tell how many steps it took; so it gets few first, and more when those were not
  * enough: what it took is known to a factor of four. */
-bool pattern_match(const pcre2_code *code, struct span text, pcre2_match_data *data,
+bool pattern_match(const struct pattern *pattern, struct span text, pcre2_match_data *data,
                    pcre2_match_context *context, uint64_t *steps, bool *stopped)
 {
     pcre2_set_depth_limit(context, MATCH_DEPTH_MAX);
     pcre2_set_heap_limit(context, MATCH_HEAP_KIB);
     for (uint32_t limit = MATCH_STEPS_FIRST;; limit *= 4) {
-        uint32_t options = PCRE2_NO_UTF_CHECK;
-        pcre2_set_match_limit(context, limit);
-        int n = pcre2_match(code, text.len ? text.data : (const uint8_t *)"", text.len, 0, options,
-                            data, context);
-        *steps += 1 + text.len / 64;
+        int n = match_counted(pattern, text, limit, data, context, steps);
         if (n >= 0 || n == PCRE2_ERROR_NOMATCH)
             return n >= 0;
         *steps += limit / 10;

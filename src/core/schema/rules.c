@@ -76,12 +76,12 @@ static void take_items(struct compiling *c, struct node *node, struct rule *rule
         take_schema(c, node, rule);
 }
 
-static pcre2_code *compile_pattern(struct compiling *c, const struct jdoc *at, struct span text)
+static struct pattern *compile_pattern(struct compiling *c, const struct jdoc *at, struct span text)
 {
     const char *why;
     bool too_large = false;
-    pcre2_code *code =
-        pattern_compile(text, c->patterns, c->report->arena->alloc, &why, &too_large);
+    struct pattern *code = pattern_compile(text, c->patterns, &c->schema->arena,
+                                           c->report->arena->alloc, &why, &too_large);
     c->schema->patterns = true;
     if (too_large)
         c->err = ERR_BODY_TOO_LARGE;
@@ -103,7 +103,7 @@ static void take_pattern_map(struct compiling *c, struct node *node, struct rule
     take_schema_map(c, node, rule);
     if (v->type != JDOC_OBJECT)
         return;
-    rule->patterns = ARENA_ARRAY(&c->schema->arena, pcre2_code *, v->n);
+    rule->patterns = ARENA_ARRAY(&c->schema->arena, struct pattern *, v->n);
     for (uint32_t i = 0; i < v->n && !schema_too_large(c); i++)
         rule->patterns[i] = compile_pattern(c, &v->items[i], v->items[i].name);
 }

@@ -80,9 +80,9 @@ struct rule {
         bool (*format)(struct span text); /* NULL: an annotation */
     };
     union {
-        pcre2_code *pattern;
-        pcre2_code **patterns; /* PATTERN_MAP, as nodes */
-        struct span anchor;    /* DYNAMIC_REF: to be looked for in the scope; empty: it is static */
+        struct pattern *pattern;
+        struct pattern **patterns; /* PATTERN_MAP, as nodes */
+        struct span anchor; /* DYNAMIC_REF: to be looked for in the scope; empty: it is static */
     };
 };
 
@@ -159,10 +159,11 @@ struct pattern_memory {
 /* The context lives in the arena, as does what is compiled with it: nothing is given back. */
 pcre2_general_context *pattern_context(struct pattern_memory *m);
 /* NULL: *why says so; *too_large: it is not the pattern's fault. */
-pcre2_code *pattern_compile(struct span pattern, pcre2_general_context *context,
-                            struct alloc *scratch, const char **why, bool *too_large);
+struct pattern *pattern_compile(struct span pattern, pcre2_general_context *context,
+                                struct arena *arena, struct alloc *scratch, const char **why,
+                                bool *too_large);
 /* Takes from *steps; false and *stopped: none are left. */
-bool pattern_match(const pcre2_code *code, struct span text, pcre2_match_data *data,
+bool pattern_match(const struct pattern *pattern, struct span text, pcre2_match_data *data,
                    pcre2_match_context *context, uint64_t *steps, bool *stopped);
 
 /* ---- formats ---- */

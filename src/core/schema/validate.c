@@ -4,6 +4,8 @@
 #include "core/schema/schema_int.h"
 
 enum { SEEN_NONE = -1 };
+/* The bytes that one step pays for, by how fast they are read. */
+enum { NUMBER_STEP_BYTES = 16, TEXT_STEP_BYTES = 64, NAME_STEP_BYTES = 1024 };
 
 /* Which resources we are in, innermost first: what $dynamicRef looks through from the far end. */
 struct scope {
@@ -41,6 +43,14 @@ static bool ask(struct asking *a, const struct node *node, const struct jdoc *va
 static bool step(struct asking *a)
 {
     a->stopped = a->stopped || ++a->steps > SCHEMA_STEPS_MAX;
+    return !a->stopped;
+}
+
+/* Charges for reading a text: one step for each bytes_per_step. */
+static bool scan(struct asking *a, struct span text, size_t bytes_per_step)
+{
+    a->steps += text.len / bytes_per_step;
+    a->stopped = a->stopped || a->steps > SCHEMA_STEPS_MAX;
     return !a->stopped;
 }
 
@@ -173,9 +183,11 @@ static void check_ref(struct asking *a, struct frame *f, const struct rule *rule
     must_apply(a, f, rule->node);
 }
 
-static const struct anchor *dynamic_anchor(const struct resource *r, struct span name)
+static const struct anchor *dynamic_anchor(struct asking *a, const struct resource *r,
+                                           struct span name)
 {
-    for (const struct anchor *x = r->anchors; x; x = x->next)
+    for (const struct anchor *x = r->anchors; x && step(a) && scan(a, name, NAME_STEP_BYTES);
+         x = x->next)
         if (x->dynamic && span_equal(x->name, name))
             return x;
     return NULL;
@@ -185,7 +197,7 @@ static void check_dynamic_ref(struct asking *a, struct frame *f, const struct ru
 {
     const struct node *target = rule->node;
     for (const struct scope *s = a->scope; rule->anchor.len && s && step(a); s = s->outer) {
-        const struct anchor *found = dynamic_anchor(s->resource, rule->anchor);
+        const struct anchor *found = dynamic_anchor(a, s->resource, rule->anchor);
         target = found ? found->node : target;
     }
     must_apply(a, f, target);
@@ -211,7 +223,8 @@ static void check_type(struct asking *a, struct frame *f, const struct rule *rul
     const struct jdoc *v = f->value;
     if (rule->types >> v->type & 1)
         return;
-    if (v->type == JDOC_NUMBER && (rule->types & TYPES_WHOLE)) {
+    if (v->type == JDOC_NUMBER && (rule->types & TYPES_WHOLE) &&
+        scan(a, v->text, NUMBER_STEP_BYTES)) {
         bool written =
             f->node->resource->draft > DRAFT_04 || !memchr(v->text.data, '.', v->text.len);
         if (written && jdoc_decimal_whole(jdoc_decimal(v->text)))
@@ -299,7 +312,7 @@ static void check_if(struct asking *a, struct frame *f, const struct rule *rule)
 
 static void check_multiple_of(struct asking *a, struct frame *f, const struct rule *rule)
 {
-    if (f->value->type == JDOC_NUMBER &&
+    if (f->value->type == JDOC_NUMBER && scan(a, f->value->text, NUMBER_STEP_BYTES) &&
         !jdoc_decimal_multiple(jdoc_decimal(f->value->text), rule->number))
         wrong(a, f, f->value, rule->value, "it must be a multiple of %.*s",
               SHOWN(rule->value->text));
@@ -313,7 +326,7 @@ static bool flag_is_set(const struct node *node, enum keyword keyword)
 
 static void check_bound(struct asking *a, struct frame *f, const struct rule *rule)
 {
-    if (f->value->type != JDOC_NUMBER)
+    if (f->value->type != JDOC_NUMBER || !scan(a, f->value->text, NUMBER_STEP_BYTES))
         return;
     enum keyword k = rule->keyword;
     static const char *const bounds[2][2] = { { "at most", "at least" },
@@ -356,6 +369,8 @@ static void check_count(struct asking *a, struct frame *f, const struct rule *ru
         bool least = rule->keyword == kinds[i].least;
         if (v->type != kinds[i].type || (!least && rule->keyword != kinds[i].most))
             continue;
+        if (v->type == JDOC_STRING && !scan(a, v->text, TEXT_STEP_BYTES))
+            return;
         int64_t n = v->type == JDOC_STRING ? characters(v->text) : (int64_t)v->n;
         if (least ? n < rule->count : n > rule->count)
             wrong(a, f, v, rule->value, "it has %lld %s, and must have at %s %.*s", (long long)n,
@@ -363,7 +378,7 @@ static void check_count(struct asking *a, struct frame *f, const struct rule *ru
     }
 }
 
-static bool matches(struct asking *a, const pcre2_code *pattern, struct span text)
+static bool matches(struct asking *a, const struct pattern *pattern, struct span text)
 {
     return step(a) &&
            pattern_match(pattern, text, a->match, a->match_context, &a->steps, &a->stopped);
@@ -377,7 +392,8 @@ static void check_pattern(struct asking *a, struct frame *f, const struct rule *
 
 static void check_format(struct asking *a, struct frame *f, const struct rule *rule)
 {
-    if (rule->format && f->value->type == JDOC_STRING && !rule->format(f->value->text))
+    if (rule->format && f->value->type == JDOC_STRING && scan(a, f->value->text, TEXT_STEP_BYTES) &&
+        !rule->format(f->value->text))
         wrong(a, f, f->value, rule->value, "it is not of the format %.*s",
               SHOWN(rule->value->text));
 }
@@ -518,10 +534,16 @@ static void check_unevaluated_items(struct asking *a, struct frame *f, const str
 
 /* ---- objects ---- */
 
+static const struct jdoc *find_member(struct asking *a, const struct jdoc *object, struct span name)
+{
+    a->steps += name.len / NAME_STEP_BYTES;
+    return jdoc_member(object, name);
+}
+
 static void missing(struct asking *a, struct frame *f, const struct jdoc *names)
 {
     for (uint32_t i = 0; i < names->n && !enough(a, f); i++)
-        if (step(a) && !jdoc_member(f->value, names->items[i].text))
+        if (step(a) && !find_member(a, f->value, names->items[i].text))
             wrong(a, f, f->value, &names->items[i], "the member \"%.*s\" is missing",
                   SHOWN(names->items[i].text));
 }
@@ -540,7 +562,7 @@ static void check_dependent(struct asking *a, struct frame *f, const struct rule
     bool names = keyword_infos[rule->keyword].shape == SHAPE_NAMES_MAP;
     for (uint32_t i = 0; i < rule->value->n && !enough(a, f) && step(a); i++) {
         const struct jdoc *item = &rule->value->items[i];
-        if (!jdoc_member(f->value, item->name))
+        if (!find_member(a, f->value, item->name))
             continue;
         if (!names && rule->nodes[i])
             must_apply(a, f, rule->nodes[i]);
@@ -562,7 +584,7 @@ static void check_properties(struct asking *a, struct frame *f, const struct rul
     if (f->value->type != JDOC_OBJECT)
         return;
     for (uint32_t i = 0; i < rule->value->n && !enough(a, f) && step(a); i++) {
-        const struct jdoc *member = jdoc_member(f->value, rule->value->items[i].name);
+        const struct jdoc *member = find_member(a, f->value, rule->value->items[i].name);
         if (member)
             ask_member(a, f, rule->nodes[i], member);
     }
@@ -582,7 +604,7 @@ static bool is_named(struct asking *a, const struct node *node, struct span name
 {
     const struct rule *properties = rule_of(node, KEYWORD_PROPERTIES);
     const struct rule *patterns = rule_of(node, KEYWORD_PATTERN_PROPERTIES);
-    if (properties && jdoc_member(properties->value, name))
+    if (properties && find_member(a, properties->value, name))
         return true;
     for (uint32_t i = 0; patterns && i < patterns->value->n; i++)
         if (matches(a, patterns->patterns[i], name))
