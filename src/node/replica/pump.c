@@ -45,6 +45,26 @@ static enum err may_propose(struct node *n, const struct request *r, bool asked)
     return replica_overloaded(n, urgent) ? ERR_TOO_MANY_REQUESTS : ERR_OK;
 }
 
+/* All that waits goes to the disk as one batch, and a command goes to a member in one message.
+ * A small request can make a large command: a rollback brings its values from the history. */
+enum {
+    COMMAND_BYTES_MAX = 30 << 20,
+    WAITING_BYTES_MAX = 40 << 20,
+    COMMAND_SMALL_BYTES = 64, /* taken beyond that: as many as may be pending fit into the rest */
+};
+_Static_assert((int)WAITING_BYTES_MAX < (int)LOG_BATCH_BYTES_MAX, "what waits fits into a batch");
+
+/* Takes back the command that begins at start if there is no room for it. */
+static enum err keep_command(struct replica *r, size_t start)
+{
+    size_t size = r->commands.len - start;
+    bool full = r->commands.len + r->records.len > WAITING_BYTES_MAX && size > COMMAND_SMALL_BYTES;
+    if (size <= COMMAND_BYTES_MAX && !full)
+        return ERR_OK;
+    r->commands.len = start;
+    return size > COMMAND_BYTES_MAX ? ERR_REQUEST_TOO_LARGE : ERR_TOO_MANY_REQUESTS;
+}
+
 /* Lease ids are positive; one that lives already is drawn again. */
 static int64_t draw_lease_id(struct node *n)
 {
@@ -77,6 +97,9 @@ enum err pump_propose(struct node *n, const struct request *r, struct ticket *t,
     machine_command(r, loop_wall_ms(n->loop), choose ? draw_lease_id(n) : 0,
                     &n->state.replica->commands);
     CHECK(n->state.replica->commands.len > start);
+    e = keep_command(n->state.replica, start);
+    if (e != ERR_OK)
+        return e;
     struct proposal p = {
         .ticket = t, .own = leaders_own(r), .lease = lease, .since_ms = loop_now_ms(n->loop)
     };
@@ -132,11 +155,15 @@ enum err pump_propose_bytes(struct node *n, struct span command, struct proposal
     enum err e = check_foreign(n, command, &r);
     if (e != ERR_OK)
         return e;
+    size_t start = n->state.replica->commands.len;
     if (r.type == REQUEST_COMPACT) /* the leader says how much history stays */
         machine_command(compactor_command(n, &r, &compact), loop_wall_ms(n->loop), 0,
                         &n->state.replica->commands);
     else
         buf_span(&n->state.replica->commands, command);
+    e = keep_command(n->state.replica, start);
+    if (e != ERR_OK)
+        return e;
     VEC_PUSH(&n->state.replica->command_ends, &n->alloc, n->state.replica->commands.len);
     VEC_PUSH(&n->state.replica->submitted, &n->alloc, p);
     return ERR_OK;

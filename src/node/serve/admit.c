@@ -1,5 +1,6 @@
 #include "node/serve/admit.h"
 #include "base/check.h"
+#include "node/serve/long_range.h"
 #include "node/serve/serve_int.h"
 
 /* ---- rates ---- */
@@ -45,6 +46,58 @@ static bool is_bounded(const struct request *r)
     return bounded[r->type];
 }
 
+/* ---- transactions that look at the same keys again and again ---- */
+
+/* A transaction is done in one piece, and with others inside it has tens of thousands of ranges.
+ * It may look at the whole store twice, and at this many keys more. */
+enum { TXN_VISITS_MAX = 1000000 };
+
+struct visits {
+    const struct kv *kv;
+    size_t deleted; /* a range at an old revision passes over such keys: a share of them each */
+    size_t ranges, compared, read;
+};
+
+static size_t visits_of(struct visits *v, struct kv_range r)
+{
+    if (!r.range_end.len)
+        return 0;
+    bool old = r.revision > 0 && r.revision != kv_revision(v->kv);
+    v->ranges++;
+    if (old && !r.page) /* it has to count them all */
+        r = (struct kv_range){ .key = r.key, .range_end = r.range_end };
+    r.revision = 0;
+    return kv_range_cost(v->kv, &r) + (old ? v->deleted : 0);
+}
+
+static void count_visits(struct visits *v, const struct kv_txn *t)
+{
+    for (size_t i = 0; i < t->n_compares; i++) {
+        const struct kv_compare *c = &t->compares[i];
+        v->compared += visits_of(v, (struct kv_range){ .key = c->key, .range_end = c->range_end });
+    }
+    for (size_t i = 0; i < t->n_success + t->n_failure; i++) {
+        const struct kv_op *op = i < t->n_success ? &t->success[i] : &t->failure[i - t->n_success];
+        if (op->type == KV_OP_RANGE)
+            v->read += visits_of(v, op->range);
+        else if (op->type == KV_OP_TXN)
+            count_visits(v, op->txn);
+    }
+}
+
+static bool visits_too_many(const struct call *call, const struct request *r)
+{
+    struct kv_stats stats;
+    struct visits v = { .kv = call->node->machine.kv };
+    kv_stats(v.kv, &stats);
+    v.deleted = (size_t)(stats.versions - stats.keys) / KV_OPS_MAX;
+    count_visits(&v, &r->txn);
+    size_t max = TXN_VISITS_MAX + 2 * (size_t)stats.versions;
+    if (v.ranges <= 2 || v.compared + v.read <= max)
+        return false;
+    return v.compared > max || !long_range_takes(call, r); /* that one reads in steps */
+}
+
 enum err admit_request(struct call *call, const struct request *r)
 {
     struct node *n = call->node;
@@ -56,6 +109,8 @@ enum err admit_request(struct call *call, const struct request *r)
         n->metrics.requests_overloaded++;
         return ERR_TOO_MANY_REQUESTS;
     }
+    if (r->type == REQUEST_TXN && visits_too_many(call, r))
+        return ERR_TOO_MANY_OPS;
     if (!limit_rates(limits))
         return ERR_OK;
     size_t n_keys = keys_of(r, keys);
