@@ -345,10 +345,11 @@ static int respond_all(const struct answering *a, struct flagset *set, struct fl
     int64_t steps = FLAG_ALL_STEPS_MAX;
     size_t start = a->out->len;
     c->steps = &steps;
+    if (flagset_over(set))
+        return flagd_too_much(a->text);
     for (size_t i = 0; i < flagset_count(set) && a->out->len - start <= FLAGD_ANSWER_MAX; i++)
         flagd_value(set, i, c, a->arena, a->out);
-    bool over = flagset_over(set) || a->out->len - start > FLAGD_ANSWER_MAX;
-    return over ? flagd_too_much(a->text) : FINE;
+    return a->out->len - start > FLAGD_ANSWER_MAX ? flagd_too_much(a->text) : FINE;
 }
 
 static int respond_document(const struct answering *a, enum flagset_hash hash, struct flagset *set)

@@ -624,7 +624,8 @@ static void all_answer(struct answering *a, struct http_answer *out)
     a->context.steps = &steps;
     buf_open(&b, a->arena->alloc);
     rest_values_head(&b);
-    for (size_t i = 0; i < flagset_count(a->set) && b.len <= REST_VALUES_MAX; i++)
+    size_t count = flagset_over(a->set) ? 0 : flagset_count(a->set);
+    for (size_t i = 0; i < count && b.len <= REST_VALUES_MAX; i++)
         rest_value(a->set, i, &a->context, &b);
     rest_values_tail(a->flag->environment, &b);
     bool over = flagset_over(a->set) || b.len > REST_VALUES_MAX;

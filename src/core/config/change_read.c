@@ -67,8 +67,9 @@ const char *flagset_fault(struct span text, struct arena *arena)
         return e == ERR_BODY_TOO_LARGE ? err_text(e) : why;
     if (!rules || rules->type != FVAL_OBJECT)
         return "must be {\"$evaluators\": {name: rule}}";
+    struct shared_rules *shared = shared_rules_open(rules, arena);
     for (uint32_t i = 0; i < rules->n; i++)
-        if (rule_compile(&rules->members[i].value, rules, arena, &rule, why) != ERR_OK)
+        if (rule_compile(&rules->members[i].value, shared, arena, &rule, why) != ERR_OK)
             return why;
     return NULL;
 }
@@ -189,8 +190,9 @@ static void read_item(struct reading *r)
     if (!r->x->deletes && !span_is(op, "set"))
         fault(r, "op", "must be set or delete");
     if (!k) {
-        fault(r, "kind", "must be config, flag, flagset or secret_reference; in a transaction also "
-                         "register, deregister or maintenance");
+        fault(r, "kind",
+              "must be config, flag, flagset or secret_reference; in a transaction also "
+              "register, deregister or maintenance");
         return;
     }
     for (uint32_t i = 0; i < r->item->n; i++)

@@ -163,10 +163,13 @@ static void check_taken(struct checking *c, struct span key, struct span after)
     if (c->consent->forced || !now || !link_of_key(key, &kind, &environment, &name))
         return;
     c->dangling.scratch = c->scratch;
-    if (kind == LINK_RULE)
-        dangling_rules(&c->dangling, environment, kv_value(now), after);
-    else
+    struct config_fault f = { .message =
+                                  SPAN("too many shared rules are removed to check which flags use "
+                                       "them: remove fewer at once, or use force=true") };
+    if (kind != LINK_RULE)
         dangling_look(&c->dangling, kind, environment, name);
+    else if (!dangling_rules(&c->dangling, environment, kv_value(now), after))
+        add_fault(c, ERR_REFERENCE_LIMIT, &f);
 }
 
 static bool check_config(struct checking *c, struct config *config)

@@ -115,8 +115,10 @@ enum err cycles_find(struct cycles *r, struct span environment, struct span key,
 
 enum {
     RESOLVE_DEPTH_MAX = 16,        /* references that lead to one another */
-    RESOLVE_REFERENCES_MAX = 1000, /* of one answer, or of one request */
+    RESOLVE_REFERENCES_MAX = 1000, /* of one config that is read, or of one write */
     RESOLVE_BYTES_MAX = 4 << 20,   /* made of them, in all steps together */
+    RESOLVE_PARSED_MAX = 16 << 20, /* bytes of JSON that are parsed to follow them */
+    RESOLVE_REFERENCE_COST = 4096, /* One reference counts as this many bytes of work. */
 };
 struct found {
     struct span value;
@@ -155,6 +157,8 @@ struct dangling {
     void (*tell)(void *context, enum link_kind kind, struct span key, struct span environment,
                  struct span name); /* of one that would refer to nothing */
     void *context;
+    struct parsed_flagset *flagsets;     /* cached by dangling_rules, in its arena */
+    struct arena *flagsets_arena;
     size_t looked;                       /* so far */
     struct span environment, name;       /* what is taken, that tell is told of */
     struct span told[CONFIG_FAULTS_MAX]; /* each once */
@@ -162,8 +166,9 @@ struct dangling {
 };
 void dangling_look(struct dangling *m, enum link_kind kind, struct span environment,
                    struct span name);
-/* Shared rules that are in one value and not in the other. */
-void dangling_rules(struct dangling *m, struct span environment, struct span before,
+/* Checks the shared rules that are in before and not in after. Returns false if they are too many
+ * to check in all environments. */
+bool dangling_rules(struct dangling *m, struct span environment, struct span before,
                     struct span after);
 /* By whom, of a key that was told; no more than who asks may know. */
 void dangling_fault(const struct config_world *world, enum link_kind kind, struct span key,

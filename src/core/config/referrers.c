@@ -4,7 +4,17 @@
 #include "core/config/config_int.h"
 #include "core/flag/flag.h"
 
-enum { LOOKED_MAX = 10000 /* referring keys looked at for one request */ };
+enum {
+    LOOKED_MAX = 10000,       /* referring keys looked at for one request */
+    RULE_CHECKS_MAX = 100000, /* shared rules that one write removes, times the environments */
+};
+
+struct parsed_flagset {
+    struct span text;
+    const struct fval *named; /* its $evaluators; NULL: it has none */
+    const struct shared_rules *rules;
+    struct parsed_flagset *next;
+};
 
 struct level {
     struct span environment;
@@ -38,14 +48,27 @@ static struct span key_of(enum link_kind kind, struct span environment, struct s
     return out;
 }
 
-static bool rule_in(struct span flagset, struct span name, struct arena *arena)
+/* Parses each text once, because it is searched for every rule that the write removes. */
+static const struct parsed_flagset *parse_flagset(struct dangling *m, struct span text)
 {
-    struct fval all;
+    struct parsed_flagset *p = m->flagsets;
     char why[FLAG_WHY_MAX];
-    if (fval_read(flagset, arena, &all, why) != ERR_OK || all.type != FVAL_OBJECT)
-        return false;
-    const struct fval *rules = fval_find(&all, SPAN("$evaluators"));
-    return rules && rules->type == FVAL_OBJECT && fval_find(rules, name);
+    while (p && (p->text.data != text.data || p->text.len != text.len))
+        p = p->next;
+    if (p)
+        return p;
+    struct fval *all = ARENA_NEW(m->flagsets_arena, struct fval);
+    p = ARENA_NEW(m->flagsets_arena, struct parsed_flagset);
+    *p = (struct parsed_flagset){ .text = text, .next = m->flagsets };
+    if (fval_read(text, m->flagsets_arena, all, why) == ERR_OK)
+        p->named = fval_find(all, SPAN("$evaluators"));
+    p->rules = shared_rules_open(p->named, m->flagsets_arena);
+    return m->flagsets = p;
+}
+
+static bool rule_in(struct dangling *m, struct span flagset, struct span name)
+{
+    return shared_rules_find(parse_flagset(m, flagset)->rules, name) >= 0;
 }
 
 /* Whether the environment itself has the target, before or after the transaction. */
@@ -55,7 +78,7 @@ static bool has(const struct taken *t, struct span environment, const struct kv_
     struct span key = key_of(t->kind, environment, m->name, m->scratch);
     struct found found;
     bool fresh, there = config_found(m->kv, txn, NULL, key, 0, &fresh, &found);
-    return there && (t->kind != LINK_RULE || rule_in(found.value, m->name, m->scratch));
+    return there && (t->kind != LINK_RULE || rule_in(m, found.value, m->name));
 }
 
 static const struct level *level_of(struct taken *t, struct span environment)
@@ -154,18 +177,30 @@ void dangling_look(struct dangling *m, enum link_kind kind, struct span environm
     }
 }
 
-void dangling_rules(struct dangling *m, struct span environment, struct span before,
+bool dangling_rules(struct dangling *m, struct span environment, struct span before,
                     struct span after)
 {
-    struct fval all;
-    char why[FLAG_WHY_MAX];
-    if (!m->world->links || fval_read(before, m->scratch, &all, why) != ERR_OK ||
-        all.type != FVAL_OBJECT)
-        return;
-    const struct fval *rules = fval_find(&all, SPAN("$evaluators"));
-    for (uint32_t i = 0; rules && rules->type == FVAL_OBJECT && i < rules->n; i++)
-        if (!rule_in(after, rules->members[i].name, m->scratch))
-            dangling_look(m, LINK_RULE, environment, rules->members[i].name);
+    if (!m->world->links || !links_count(m->world->links))
+        return true;
+    int64_t environments = 1 + kv_count(m->kv, keys_prefix(KEYS_ENV), keys_end(KEYS_ENV)),
+            checks = 0;
+    struct arena scratch;
+    arena_open(&scratch, m->scratch->alloc);
+    m->flagsets = NULL;
+    m->flagsets_arena = m->scratch;
+    m->scratch = &scratch;
+    const struct fval *rules = parse_flagset(m, before)->named;
+    uint32_t n = rules && rules->type == FVAL_OBJECT ? rules->n : 0;
+    for (uint32_t i = 0; i < n && checks <= RULE_CHECKS_MAX; i++) {
+        if (rule_in(m, after, rules->members[i].name))
+            continue;
+        checks += environments;
+        dangling_look(m, LINK_RULE, environment, rules->members[i].name);
+        arena_reset(&scratch);
+    }
+    m->scratch = m->flagsets_arena;
+    arena_close(&scratch);
+    return checks <= RULE_CHECKS_MAX;
 }
 
 /* ---- secrets, which the node takes away ---- */

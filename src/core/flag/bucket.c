@@ -169,7 +169,7 @@ static bool encode(struct run *r, const struct fval *v, struct span *out)
 {
     size_t size = flag_cbor(v, NULL, 0).len;
     uint8_t *room = size ? run_alloc(r, size) : NULL;
-    if (!size)
+    if (!run_charge(r, (size ? size : FLAG_SCRATCH_BYTES) * STEP_ITEM_BYTES) || !size)
         return run_fail(r, "Limit");
     if (room)
         *out = flag_cbor(v, room, size);

@@ -121,6 +121,8 @@ static bool put_value(struct sink *s, const struct fval *v)
 {
     uint32_t order[MEMBERS_MAX];
     uint8_t byte = v->type == FVAL_TRUE ? TRUE : v->type == FVAL_FALSE ? FALSE : NOTHING;
+    if (v->type >= FVAL_LIST && s->n > FLAG_SCRATCH_BYTES)
+        return true; /* It cannot fit, and measuring the rest may take exponential time. */
     if (v->type == FVAL_NUMBER) {
         put_any_number(s, v->number);
     } else if (v->type == FVAL_TEXT) {

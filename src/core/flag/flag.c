@@ -26,6 +26,7 @@ struct flag {
     const struct need *needs;
     uint32_t n_needs;
     int64_t from_ms, until_ms;
+    size_t bytes; /* of its definition */
 };
 
 void why_put(char *why, const char *text, int64_t place)
@@ -59,7 +60,7 @@ const char *flag_error_text(enum flag_error e)
 struct making {
     struct flag *flag;
     struct arena *arena;
-    const struct fval *shared;
+    struct shared_rules *shared;
     char *why;
 };
 
@@ -255,12 +256,17 @@ static const struct {
     const char *name;
     enum err (*take)(struct making *m, const struct fval_member *v);
 } members[] = {
-    { "state", take_state },           { "variants", take_variants },
+    { "state", take_state },
+    { "variants", take_variants },
     { "defaultVariant", take_nothing }, /* when all variants are known */
-    { "targeting", take_targeting },   { "metadata", take_metadata },
-    { "bucketing", take_bucketing },   { "percentage", take_percentage },
-    { "target_users", take_users },    { "kill", take_kill },
-    { "prerequisites", take_needs },   { "schedule", take_schedule },
+    { "targeting", take_targeting },
+    { "metadata", take_metadata },
+    { "bucketing", take_bucketing },
+    { "percentage", take_percentage },
+    { "target_users", take_users },
+    { "kill", take_kill },
+    { "prerequisites", take_needs },
+    { "schedule", take_schedule },
     { "description", take_nothing },
     { "enabled", take_enabled },
 };
@@ -330,7 +336,7 @@ static bool keeps_values(struct span json, const struct fval *def)
 
 /* The values of a definition take several times what the flag does, so they are read into an arena
  * of their own, unless they have to stay. */
-enum err flag_compile(struct span name, struct span json, const struct fval *shared,
+enum err flag_compile(struct span name, struct span json, struct shared_rules *shared,
                       struct arena *arena, const struct flag **out, char *why)
 {
     struct fval def;
@@ -338,6 +344,7 @@ enum err flag_compile(struct span name, struct span json, const struct fval *sha
     struct flag *f = ARENA_NEW(arena, struct flag);
     struct making m = { f, arena, shared, why };
     f->name = f->seed = name;
+    f->bytes = json.len;
     *out = f;
     arena_open(&values, arena->alloc);
     enum err e = fval_read(json, &values, &def, why);
@@ -406,11 +413,10 @@ static void open_run(struct run *r, const struct flag *f, const struct flag_cont
 static bool run_within(struct run *r, const struct flag *f, const struct flag_context *c,
                        const struct frame *top, struct fval *out)
 {
-    int64_t have = c->steps && *c->steps < FLAG_STEPS_MAX ? *c->steps : FLAG_STEPS_MAX;
+    int64_t have = *c->steps < FLAG_STEPS_MAX ? *c->steps : FLAG_STEPS_MAX;
     r->steps = have;
     bool ok = run_rule(r, f->rule, top, out);
-    if (c->steps)
-        *c->steps -= have - (r->steps < 0 ? 0 : r->steps);
+    *c->steps -= have - (r->steps < 0 ? 0 : r->steps);
     return ok;
 }
 
@@ -468,11 +474,23 @@ static void by_shorthand(const struct flag *f, const struct flag_context *c,
     give(f, in ? on : f->first, f->percentage > 0 ? FLAG_SPLIT : FLAG_DEFAULT, out);
 }
 
-static void evaluate(const struct flag *f, const struct flag_context *c, int depth,
+static void evaluate(const struct flag *f, const struct flag_context *c, int depth, int64_t *steps,
                      struct flag_result *out);
 
+/* Prerequisites are evaluated once for each path to them, which can be exponentially often, so each
+ * visit is charged to the flag's steps and to those of the whole answer. */
+static bool charge_prerequisite(const struct flag *f, const struct flag_context *c, int64_t *steps)
+{
+    int64_t cost = 1 + (int64_t)(f->bytes / 1024) + (c->values ? c->values->n / 128 : 0);
+    if (cost > *steps || cost > *c->steps)
+        return false;
+    *steps -= cost;
+    *c->steps -= cost;
+    return true;
+}
+
 /* False: *out is the answer. */
-static bool needs_met(const struct flag *f, const struct flag_context *c, int depth,
+static bool needs_met(const struct flag *f, const struct flag_context *c, int depth, int64_t *steps,
                       struct flag_result *out)
 {
     if (f->n_needs && depth >= FLAG_CHAIN_MAX) {
@@ -483,8 +501,13 @@ static bool needs_met(const struct flag *f, const struct flag_context *c, int de
         const struct need *need = &f->needs[i];
         const struct flag *other = c->find ? c->find(c->user, need->flag) : NULL;
         struct flag_result theirs = { .reason = FLAG_FAILED };
+        if (other && !charge_prerequisite(other, c, steps)) {
+            tell(c, "the prerequisites take too many steps");
+            fail(f, FLAG_GENERAL, "the prerequisites take too many steps: use fewer", out);
+            return false;
+        }
         if (other)
-            evaluate(other, c, depth + 1, &theirs);
+            evaluate(other, c, depth + 1, steps, &theirs);
         if (other && theirs.reason == FLAG_FAILED) {
             fail(f, theirs.error, "a prerequisite failed", out);
             return false;
@@ -499,7 +522,7 @@ static bool needs_met(const struct flag *f, const struct flag_context *c, int de
     return true;
 }
 
-static void evaluate(const struct flag *f, const struct flag_context *c, int depth,
+static void evaluate(const struct flag *f, const struct flag_context *c, int depth, int64_t *steps,
                      struct flag_result *out)
 {
     if (f->disabled) {
@@ -511,7 +534,7 @@ static void evaluate(const struct flag *f, const struct flag_context *c, int dep
     } else if (c->now_ms < f->from_ms || (f->until_ms && c->now_ms >= f->until_ms)) {
         tell(c, "outside of the schedule: the default variant");
         give(f, f->first, FLAG_DEFAULT, out);
-    } else if (!needs_met(f, c, depth, out)) {
+    } else if (!needs_met(f, c, depth, steps, out)) {
         return;
     } else if (f->rule) {
         by_rule(f, c, out);
@@ -527,6 +550,10 @@ static void evaluate(const struct flag *f, const struct flag_context *c, int dep
 void flag_evaluate(const struct flag *flag, const struct flag_context *context,
                    struct flag_result *out)
 {
-    CHECK(context->scratch);
-    evaluate(flag, context, 0, out);
+    int64_t answer_steps = FLAG_ALL_STEPS_MAX, prerequisite_steps = FLAG_PREREQUISITE_STEPS_MAX;
+    struct flag_context c = *context;
+    CHECK(c.scratch);
+    if (!c.steps)
+        c.steps = &answer_steps;
+    evaluate(flag, &c, 0, &prerequisite_steps, out);
 }

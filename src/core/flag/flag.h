@@ -23,6 +23,8 @@ enum {
     FLAG_ALL_STEPS_MAX = 1000000, /* of all rules of one answer: some 20 ms */
     FLAG_SCRATCH_BYTES = 64 << 10,
     FLAG_CHAIN_MAX = 8, /* prerequisites of prerequisites */
+    /* Steps for all prerequisites of one flag. Each costs one, and one more for each KiB. */
+    FLAG_PREREQUISITE_STEPS_MAX = 10000,
     FLAG_WHY_MAX = 240,
 };
 
@@ -77,11 +79,19 @@ uint32_t flag_murmur3(struct span s, uint32_t seed);
 
 struct rule;
 
-/* named: the shared rules ($evaluators) that {"$ref": name} stands for; NULL: they are not
- * known, and each is taken for null.
+/* The named rules ($evaluators) that flags refer to with {"$ref": name}. Each is compiled once, on
+ * first use, into the arena given here; the arena and named must outlive every flag that uses them.
+ * Returns NULL if named is NULL. */
+struct shared_rules;
+struct shared_rules *shared_rules_open(const struct fval *named, struct arena *arena);
+/* Returns the index of the rule among the members of named, or -1. */
+long shared_rules_find(const struct shared_rules *shared, struct span name);
+
+/* If shared is NULL, the shared rules are unknown and each $ref counts as null.
  * ERR_FLAG_INVALID: why begins with a JSON Pointer to the place. */
-enum err rule_compile(const struct fval *json, const struct fval *named, struct arena *arena,
+enum err rule_compile(const struct fval *json, struct shared_rules *shared, struct arena *arena,
                       const struct rule **out, char *why) MUST_CHECK;
+
 /* False: the rule failed, and *out is its error: {"type": ...} or what it threw. For tests and
  * playgrounds; scratch has FLAG_SCRATCH_BYTES and must outlive *out. */
 bool rule_run(const struct rule *rule, const struct fval *data, void *scratch, struct fval *out);
@@ -103,7 +113,7 @@ struct flag; /* compiled; lives in the arena it was given */
 /* json: one flag's definition, which must live as long as the flag; name likewise. shared: the flag
  * set's $evaluators, or NULL. ERR_BODY_NOT_JSON, ERR_BODY_TOO_LARGE, ERR_FLAG_INVALID: why tells
  * what and where. */
-enum err flag_compile(struct span name, struct span json, const struct fval *shared,
+enum err flag_compile(struct span name, struct span json, struct shared_rules *shared,
                       struct arena *arena, const struct flag **out, char *why) MUST_CHECK;
 
 struct flag_context {
@@ -115,7 +125,7 @@ struct flag_context {
     void *user;
     void *scratch;       /* FLAG_SCRATCH_BYTES */
     struct buf *explain; /* not NULL: lines of what was decided and why */
-    int64_t *steps; /* left to all that share it, FLAG_ALL_STEPS_MAX at first; NULL: no bound */
+    int64_t *steps; /* left to all that share it, FLAG_ALL_STEPS_MAX at first; may be NULL */
 };
 
 struct flag_result {

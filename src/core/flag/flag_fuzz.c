@@ -12,7 +12,8 @@ static void evaluate(struct arena *arena, struct span definition, struct span co
     const struct flag *flag;
     struct flag_result r;
     struct buf b;
-    if (flag_compile(SPAN("f"), definition, &nothing, arena, &flag, why) != ERR_OK)
+    if (flag_compile(SPAN("f"), definition, shared_rules_open(&nothing, arena), arena, &flag,
+                     why) != ERR_OK)
         return;
     if (fval_read(context, arena, &values, why) != ERR_OK || values.type != FVAL_OBJECT)
         values = nothing;

@@ -55,6 +55,10 @@ const struct operator *operator_find(struct span name);
 bool run_rule(struct run *r, const struct rule *rule, const struct frame *f, struct fval *out);
 void *run_alloc(struct run *r, size_t size); /* NULL: the scratch is full, the error is set */
 bool run_fail(struct run *r, const char *type);
+
+/* Scanning STEP_BYTES of text costs one step; an item of a list counts as STEP_ITEM_BYTES. */
+enum { STEP_BYTES = 256, STEP_ITEM_BYTES = 4 };
+bool run_charge(struct run *r, size_t bytes); /* Returns false if no steps are left. */
 /* Whether values that do not fit an operation are errors. In a flag's rule they are not, as with
  * flagd: what cannot be compared differs, and what is no list is empty. */
 static inline bool run_strict(const struct run *r)

@@ -1,6 +1,7 @@
 /* Rules: compiling JSONLogic, running it, and the operations that choose what of their arguments
  * runs. */
 #include "core/flag/flag_int.h"
+#include "base/hash.h"
 
 /* ---- compiling ---- */
 
@@ -12,12 +13,61 @@ struct place { /* where in the document, for the JSON Pointer of an error */
 
 struct compiling {
     struct arena *arena;
-    const struct fval *named;
+    struct shared_rules *shared;
     char *why;
+    const char *reason; /* of the error, without its place */
     size_t rules;
+    int deepest;
 };
 
 enum { RULES_MAX = FLAG_VALUES_MAX };
+static const char too_large[] = "the rule is too deep or too long, shared rules included";
+
+struct shared_rule {
+    struct rule rule;
+    bool compiled;
+    size_t rules; /* Its size and depth count towards the limits of each rule that uses it. */
+    int height;
+    const char *failure; /* If not NULL, it cannot be compiled at failed_depth or below. */
+    int failed_depth;
+};
+
+struct shared_rules {
+    struct arena *arena;
+    const struct fval_member *members;
+    struct shared_rule *rules;
+    uint32_t *slots; /* A hash table of member indexes plus one; 0 is a free slot. */
+    size_t n_slots;
+};
+
+static uint32_t *shared_slot(const struct shared_rules *s, struct span name)
+{
+    size_t at = hash_bytes(name, 0) % s->n_slots;
+    while (s->slots[at] && !span_equal(s->members[s->slots[at] - 1].name, name))
+        at = (at + 1) % s->n_slots;
+    return &s->slots[at];
+}
+
+struct shared_rules *shared_rules_open(const struct fval *named, struct arena *arena)
+{
+    if (!named)
+        return NULL;
+    uint32_t n = named->type == FVAL_OBJECT ? named->n : 0;
+    struct shared_rules *s = ARENA_NEW(arena, struct shared_rules);
+    s->arena = arena;
+    s->members = n ? named->members : NULL;
+    s->rules = ARENA_ARRAY(arena, struct shared_rule, n);
+    s->n_slots = 2 * (size_t)n + 1;
+    s->slots = ARENA_ARRAY(arena, uint32_t, s->n_slots);
+    for (uint32_t i = 0; i < n; i++)
+        *shared_slot(s, s->members[i].name) = i + 1;
+    return s;
+}
+
+long shared_rules_find(const struct shared_rules *shared, struct span name)
+{
+    return shared ? (long)*shared_slot(shared, name) - 1 : -1;
+}
 
 static void pointer_put(const struct place *p, struct buf *b)
 {
@@ -46,6 +96,7 @@ static enum err refuse(struct compiling *c, const struct place *p, const char *t
     size_t n = b.len < FLAG_WHY_MAX ? b.len : FLAG_WHY_MAX - 1;
     memcpy(c->why, b.data, n);
     c->why[n] = 0;
+    c->reason = text;
     buf_close(&b);
     return ERR_FLAG_INVALID;
 }
@@ -89,20 +140,47 @@ static enum err compile_list(struct compiling *c, const struct fval *v, const st
     return ERR_OK;
 }
 
+/* Failures are remembered too, or every flag that uses a broken rule would compile it again. The
+ * rule counts as failed while it is compiled, which ends a cycle at once. */
+static enum err compile_once(struct compiling *c, size_t index, const struct place *p, int depth)
+{
+    struct shared_rule *s = &c->shared->rules[index];
+    struct compiling inner = { .arena = c->shared->arena, .shared = c->shared, .why = c->why };
+    if (s->compiled)
+        return ERR_OK;
+    if (s->failure && depth >= s->failed_depth)
+        return refuse(c, p, s->failure);
+    s->failure = too_large;
+    s->failed_depth = depth;
+    enum err e = compile(&inner, &c->shared->members[index].value, p, depth, &s->rule);
+    s->compiled = e == ERR_OK;
+    s->failure = c->reason = inner.reason;
+    s->rules = inner.rules;
+    s->height = inner.deepest - depth;
+    return e;
+}
+
 static enum err compile_shared(struct compiling *c, const struct fval *name, const struct place *p,
                                int depth, struct rule *out)
 {
-    const struct fval *shared = fval_find(c->named, fval_span(name));
+    long index = shared_rules_find(c->shared, fval_span(name));
     out->value = (struct fval){ .type = FVAL_NULL };
-    if (!c->named && name->type == FVAL_TEXT)
+    if (!c->shared && name->type == FVAL_TEXT)
         return ERR_OK; /* they are not known: only the form is looked at */
-    if (!shared)
+    if (!c->shared || index < 0)
         return refuse(c, p, "no shared rule ($evaluators) has this name");
-    return compile(c, shared, p, depth, out);
+    enum err e = compile_once(c, (size_t)index, p, depth);
+    if (e != ERR_OK)
+        return e;
+    const struct shared_rule *s = &c->shared->rules[index];
+    c->rules += s->rules;
+    if (depth + s->height > c->deepest)
+        c->deepest = depth + s->height;
+    *out = s->rule;
+    return c->deepest >= FLAG_DEPTH_MAX || c->rules > RULES_MAX ? refuse(c, p, too_large) : ERR_OK;
 }
 
-static bool invalid(struct run *r, const struct rule *rule, const struct frame *f,
-                    struct fval *out)
+static bool invalid(struct run *r, const struct rule *rule, const struct frame *f, struct fval *out)
 {
     (void)rule, (void)f, (void)out;
     return run_fail(r, "Invalid Arguments");
@@ -120,7 +198,7 @@ static enum err compile_operation(struct compiling *c, const struct fval_member 
         out->value = m->value;
         return ERR_OK;
     }
-    const struct operator *op = operator_find(m->name);
+    const struct operator* op = operator_find(m->name);
     if (!op)
         return refuse(c, &here, "no operation has this name");
     out->op = op;
@@ -141,7 +219,9 @@ static enum err compile(struct compiling *c, const struct fval *v, const struct 
 {
     *out = (struct rule){ .value = *v };
     if (depth >= FLAG_DEPTH_MAX || ++c->rules > RULES_MAX)
-        return refuse(c, p, "the rule is too deep or too long, shared rules included");
+        return refuse(c, p, too_large);
+    if (depth > c->deepest)
+        c->deepest = depth;
     if (v->type == FVAL_LIST)
         return compile_list(c, v, p, depth + 1, out);
     if (v->type == FVAL_OBJECT && v->n == 1)
@@ -149,10 +229,10 @@ static enum err compile(struct compiling *c, const struct fval *v, const struct 
     return ERR_OK;
 }
 
-enum err rule_compile(const struct fval *json, const struct fval *named, struct arena *arena,
+enum err rule_compile(const struct fval *json, struct shared_rules *shared, struct arena *arena,
                       const struct rule **out, char *why)
 {
-    struct compiling c = { arena, named, why, 0 };
+    struct compiling c = { .arena = arena, .shared = shared, .why = why };
     struct rule *rule = ARENA_NEW(arena, struct rule);
     *out = rule;
     return compile(&c, json, NULL, 0, rule);
@@ -164,21 +244,21 @@ static const uint8_t invalid_text[] = "Invalid Arguments";
 
 bool run_fail(struct run *r, const char *type)
 {
-    static const struct fval_member nan = { { (const uint8_t *)"type", 4 },
-                                            { NULL, 0 },
-                                            { .type = FVAL_TEXT,
-                                              .n = 3,
-                                              .text = (const uint8_t *)"NaN" } };
-    static const struct fval_member arguments = { { (const uint8_t *)"type", 4 },
-                                                  { NULL, 0 },
-                                                  { .type = FVAL_TEXT,
-                                                    .n = 17,
-                                                    .text = invalid_text } };
-    static const struct fval_member limits = { { (const uint8_t *)"type", 4 },
-                                               { NULL, 0 },
-                                               { .type = FVAL_TEXT,
-                                                 .n = 5,
-                                                 .text = (const uint8_t *)"Limit" } };
+    static const struct fval_member nan = {
+        { (const uint8_t *)"type", 4 },
+        { NULL, 0 },
+        { .type = FVAL_TEXT, .n = 3, .text = (const uint8_t *)"NaN" }
+    };
+    static const struct fval_member arguments = {
+        { (const uint8_t *)"type", 4 },
+        { NULL, 0 },
+        { .type = FVAL_TEXT, .n = 17, .text = invalid_text }
+    };
+    static const struct fval_member limits = {
+        { (const uint8_t *)"type", 4 },
+        { NULL, 0 },
+        { .type = FVAL_TEXT, .n = 5, .text = (const uint8_t *)"Limit" }
+    };
     const struct fval_member *m = *type == 'N' ? &nan : *type == 'I' ? &arguments : &limits;
     r->error = (struct fval){ .type = FVAL_OBJECT, .n = 1, .members = m };
     return false;
@@ -215,6 +295,22 @@ static bool run_list(struct run *r, const struct rule *rule, const struct frame 
     return true;
 }
 
+/* Charges an operation for the size of its arguments, because it may scan all of them. */
+static bool charge(struct run *r, const struct fval *args, uint32_t n)
+{
+    size_t bytes = (size_t)n * STEP_ITEM_BYTES;
+    for (uint32_t i = 0; i < n; i++)
+        if (args[i].type == FVAL_TEXT)
+            bytes += args[i].n;
+    return run_charge(r, bytes);
+}
+
+bool run_charge(struct run *r, size_t bytes)
+{
+    r->steps -= (int64_t)(bytes / STEP_BYTES);
+    return r->steps >= 0 || run_fail(r, "Limit");
+}
+
 static bool run_eager(struct run *r, const struct rule *rule, const struct frame *f,
                       struct fval *out)
 {
@@ -230,11 +326,11 @@ static bool run_eager(struct run *r, const struct rule *rule, const struct frame
         const struct fval list = args[0];
         if (list.n < rule->op->min)
             return run_fail(r, "Invalid Arguments");
-        if (!rule->op->eager(r, list.items, list.n, f, &result))
+        if (!charge(r, list.items, list.n) || !rule->op->eager(r, list.items, list.n, f, &result))
             return false;
     } else if (n < rule->op->min) {
         return run_fail(r, "Invalid Arguments");
-    } else if (!rule->op->eager(r, args, n, f, &result)) {
+    } else if (!charge(r, args, n) || !rule->op->eager(r, args, n, f, &result)) {
         return false;
     }
     if (result.type <= FVAL_NUMBER)
@@ -300,8 +396,14 @@ static bool until(struct run *r, const struct rule *rule, const struct frame *f,
     return true;
 }
 
-LAZY(and) { return until(r, rule, f, false, out); }
-LAZY(or) { return until(r, rule, f, true, out); }
+LAZY(and)
+{
+    return until(r, rule, f, false, out);
+}
+LAZY(or)
+{
+    return until(r, rule, f, true, out);
+}
 
 LAZY(coalesce)
 {
@@ -348,8 +450,7 @@ static bool same(const struct fval *a, const struct fval *b)
         return false;
     if (a->type == FVAL_LIST || a->type == FVAL_OBJECT)
         return a->n == b->n && a->items == b->items; /* the very same one */
-    return a->type == FVAL_NUMBER ? a->number == b->number
-                                  : span_equal(fval_span(a), fval_span(b));
+    return a->type == FVAL_NUMBER ? a->number == b->number : span_equal(fval_span(a), fval_span(b));
 }
 
 enum comparison { EQ, NE, SAME, DIFFER, LT, LE, GT, GE };
@@ -358,6 +459,8 @@ static bool holds(struct run *r, enum comparison how, const struct fval *a, cons
                   bool *out)
 {
     int c = 0;
+    if (!charge(r, a, 1) || !charge(r, b, 1))
+        return false;
     if (how == SAME || how == DIFFER) {
         *out = same(a, b) == (how == SAME);
         return true;
@@ -396,14 +499,38 @@ static bool compare(struct run *r, const struct rule *rule, const struct frame *
     return true;
 }
 
-LAZY(compare_eq) { return compare(r, rule, f, EQ, out); }
-LAZY(compare_ne) { return compare(r, rule, f, NE, out); }
-LAZY(compare_same) { return compare(r, rule, f, SAME, out); }
-LAZY(compare_differ) { return compare(r, rule, f, DIFFER, out); }
-LAZY(compare_lt) { return compare(r, rule, f, LT, out); }
-LAZY(compare_le) { return compare(r, rule, f, LE, out); }
-LAZY(compare_gt) { return compare(r, rule, f, GT, out); }
-LAZY(compare_ge) { return compare(r, rule, f, GE, out); }
+LAZY(compare_eq)
+{
+    return compare(r, rule, f, EQ, out);
+}
+LAZY(compare_ne)
+{
+    return compare(r, rule, f, NE, out);
+}
+LAZY(compare_same)
+{
+    return compare(r, rule, f, SAME, out);
+}
+LAZY(compare_differ)
+{
+    return compare(r, rule, f, DIFFER, out);
+}
+LAZY(compare_lt)
+{
+    return compare(r, rule, f, LT, out);
+}
+LAZY(compare_le)
+{
+    return compare(r, rule, f, LE, out);
+}
+LAZY(compare_gt)
+{
+    return compare(r, rule, f, GT, out);
+}
+LAZY(compare_ge)
+{
+    return compare(r, rule, f, GE, out);
+}
 
 /* ---- loops ---- */
 

@@ -227,8 +227,36 @@ EAGER(substr)
     return true;
 }
 
+/* Compares like fval_same, and adds its work to *bytes. It gives up beyond bytes_max: a list that a
+ * rule has built can contain another one many times, and objects are compared in quadratic time. */
+static bool same_within(const struct fval *a, const struct fval *b, size_t *bytes, size_t bytes_max)
+{
+    *bytes += STEP_ITEM_BYTES;
+    if (*bytes > bytes_max || a->type != b->type)
+        return false;
+    if (a->type == FVAL_NUMBER)
+        return a->number == b->number;
+    if (a->n != b->n)
+        return false;
+    if (a->type == FVAL_TEXT) {
+        *bytes += a->n / 16; /* memcmp is that much faster than a scan. */
+        return span_equal(fval_span(a), fval_span(b));
+    }
+    for (uint32_t i = 0; a->type == FVAL_LIST && i < a->n; i++)
+        if (!same_within(&a->items[i], &b->items[i], bytes, bytes_max))
+            return false;
+    for (uint32_t i = 0; a->type == FVAL_OBJECT && i < a->n; i++) {
+        const struct fval *other = fval_find(b, a->members[i].name);
+        *bytes += (size_t)b->n * STEP_ITEM_BYTES + a->members[i].name.len;
+        if (!other || !same_within(&a->members[i].value, other, bytes, bytes_max))
+            return false;
+    }
+    return true;
+}
+
 EAGER(in)
 {
+    size_t bytes = 0, bytes_max = ((size_t)r->steps + 1) * STEP_BYTES;
     (void)f;
     bool found = false;
     if (n > 1 && a[1].type == FVAL_TEXT) {
@@ -238,10 +266,9 @@ EAGER(in)
         found = memmem(a[1].text, a[1].n, s.data, s.len) != NULL;
     }
     for (uint32_t i = 0; n > 1 && a[1].type == FVAL_LIST && i < a[1].n && !found; i++)
-        found = fval_same(&a[0], &a[1].items[i]);
-    r->steps -= n > 1 ? a[1].n / 64 : 0;
+        found = same_within(&a[0], &a[1].items[i], &bytes, bytes_max);
     *out = fval_bool(found);
-    return true;
+    return run_charge(r, bytes);
 }
 
 EAGER(merge)
@@ -251,7 +278,7 @@ EAGER(merge)
     for (uint32_t i = 0; i < n; i++)
         len += a[i].type == FVAL_LIST ? a[i].n : 1;
     struct fval *items = run_alloc(r, sizeof(*items) * (len + 1));
-    if (!items)
+    if (!items || !run_charge(r, len * STEP_ITEM_BYTES))
         return false;
     *out = (struct fval){ .type = FVAL_LIST, .items = items };
     for (uint32_t i = 0; i < n; i++) {
@@ -381,11 +408,11 @@ static bool find_missing(struct run *r, const struct fval *names, uint32_t n, co
 {
     struct fval *items = run_alloc(r, sizeof(*items) * ((size_t)n + 1));
     const struct fval *found;
-    if (!items)
+    if (!items || !run_charge(r, (size_t)n * STEP_ITEM_BYTES))
         return false;
     *out = (struct fval){ .type = FVAL_LIST, .items = items };
     for (uint32_t i = 0; i < n; i++) {
-        if (!look(r, f, &names[i], &found))
+        if (!run_charge(r, fval_span(&names[i]).len) || !look(r, f, &names[i], &found))
             return false;
         if (!found || found->type == FVAL_NULL || (found->type == FVAL_TEXT && !found->n))
             items[out->n++] = names[i];

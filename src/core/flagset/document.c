@@ -41,13 +41,30 @@ bool flagset_may_split(const struct fval *v)
 }
 
 enum { REFS_MAX = 16 };
+enum { PORTABILITY_UNKNOWN, PORTABLE, NOT_PORTABLE };
+
+static bool is_ours(const struct fval *v, struct flagset *s, int refs);
+
+/* The result is cached for each rule and depth, because many paths can lead to one rule. */
+static bool shared_is_ours(struct flagset *s, struct span name, int refs)
+{
+    long i = shared_rules_find(s->rules, name);
+    if (i < 0 || refs == REFS_MAX)
+        return i >= 0;
+    if (!s->portability)
+        s->portability = arena_zero(&s->arena, (size_t)s->shared.n * REFS_MAX);
+    uint8_t *known = &s->portability[i * REFS_MAX + refs];
+    if (*known == PORTABILITY_UNKNOWN)
+        *known = is_ours(&s->shared.members[i].value, s, refs + 1) ? NOT_PORTABLE : PORTABLE;
+    return *known == NOT_PORTABLE;
+}
 
 /* Whether a rule has an operation that flagd's form does not know; shared ones are looked into. */
-static bool is_ours(const struct fval *v, const struct fval *shared, int refs)
+static bool is_ours(const struct fval *v, struct flagset *s, int refs)
 {
     static const char *const ours[] = { "val", "exists", "??", "try", "throw", "version" };
     for (uint32_t i = 0; v->type == FVAL_LIST && i < v->n; i++)
-        if (is_ours(&v->items[i], shared, refs))
+        if (is_ours(&v->items[i], s, refs))
             return true;
     if (v->type != FVAL_OBJECT || v->n != 1)
         return false;
@@ -55,9 +72,8 @@ static bool is_ours(const struct fval *v, const struct fval *shared, int refs)
         if (span_is(v->members[0].name, ours[i]))
             return true;
     if (!span_is(v->members[0].name, "$ref"))
-        return is_ours(&v->members[0].value, shared, refs);
-    const struct fval *rule = fval_find(shared, fval_span(&v->members[0].value));
-    return rule && (refs == REFS_MAX || is_ours(rule, shared, refs + 1));
+        return is_ours(&v->members[0].value, s, refs);
+    return shared_is_ours(s, fval_span(&v->members[0].value), refs);
 }
 
 /* Whether who evaluates by himself deals users out as this flag does. */
@@ -104,13 +120,13 @@ static double percentage_of(const struct fval *def)
 }
 
 /* Whether flagd's form can say what the flag does. */
-static bool can_be_said(const struct fval *def, const struct fval *shared, enum flagset_hash hash)
+static bool can_be_said(const struct fval *def, struct flagset *s, enum flagset_hash hash)
 {
     const struct fval *needs = fval_find(def, SPAN("prerequisites"));
     const struct fval *targeting = fval_find(def, SPAN("targeting"));
     const struct fval *first = fval_find(def, SPAN("defaultVariant"));
     bool share = percentage_of(def) > 0;
-    if ((needs && needs->n) || (targeting && is_ours(targeting, shared, 0)))
+    if ((needs && needs->n) || (targeting && is_ours(targeting, s, 0)))
         return false;
     if (share && first && first->type == FVAL_NULL)
         return false; /* a split has no name for nothing */
@@ -217,7 +233,7 @@ static bool read_sayable(struct flagset *s, struct span text, enum flagset_hash 
 {
     char why[FLAG_WHY_MAX];
     return fval_read(text, &s->all->spare, def, why) == ERR_OK && def->type == FVAL_OBJECT &&
-           can_be_said(def, &s->shared, hash);
+           can_be_said(def, s, hash);
 }
 
 /* Clients that cannot evaluate what a rollout serves keep the stored definition. */
@@ -245,7 +261,7 @@ enum err flagset_document(struct flagset *s, enum flagset_hash hash, struct span
     s->documented[hash] = true;
     buf_reset(b);
     buf_text(b, "{\"flags\":{");
-    for (size_t i = 0; i < s->entries.n && b->len <= FLAGSET_DOCUMENT_MAX; i++)
+    for (size_t i = 0; i < s->entries.n && !s->over && b->len <= FLAGSET_DOCUMENT_MAX; i++)
         if (flagset_sound(s, i))
             entry_write(s, s->entries.items[i], hash, &w);
     buf_text(b, "},\"$evaluators\":");

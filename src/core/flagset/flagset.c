@@ -117,7 +117,7 @@ static const struct flag *compile(struct flagset *s, struct span name, struct sp
     char fault[FLAG_WHY_MAX] = "";
     *why = NULL;
     ++*s->all->counts.compiled;
-    enum err e = flag_compile(name, arena_copy(arena, definition), &s->shared, arena, &flag, fault);
+    enum err e = flag_compile(name, arena_copy(arena, definition), s->rules, arena, &flag, fault);
     if (e == ERR_OK)
         return flag;
     *why = arena_text(arena, span_text(fault[0] ? fault : "the definition is too large"));
@@ -198,9 +198,10 @@ static void take_shared(struct flagset *s)
         }
         struct fval_member *both = ARENA_ARRAY(&s->arena, struct fval_member, n + rules->n);
         struct fval merged = { .type = FVAL_OBJECT, .n = n, .members = both };
+        const struct shared_rules *nearer = shared_rules_open(&s->shared, &s->all->spare);
         memcpy(both, s->shared.members, n * sizeof(*both));
         for (uint32_t k = 0; k < rules->n; k++)
-            if (!fval_find(&s->shared, rules->members[k].name))
+            if (shared_rules_find(nearer, rules->members[k].name) < 0)
                 both[merged.n++] = rules->members[k];
         s->shared = merged;
     }
@@ -253,6 +254,7 @@ static struct flagset *set_new(struct flagsets *f, const struct kv *kv, struct s
     s->n_levels = f->chain ? f->chain(kv, s->environment, &s->arena, s->levels) : 1;
     CHECK(s->n_levels > 0 && s->n_levels <= FLAGSET_LEVELS_MAX);
     take_shared(s);
+    s->rules = shared_rules_open(&s->shared, &s->arena);
     for (size_t i = 0; i < s->n_levels; i++)
         take_flags(s, s->levels[i]);
     f->n++;

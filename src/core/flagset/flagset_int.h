@@ -23,6 +23,8 @@ struct flagset {
     size_t n_levels;
     struct arena arena; /* of what is shared */
     struct fval shared;      /* the $evaluators; an object */
+    struct shared_rules *rules; /* the same, for compiling */
+    uint8_t *portability; /* document.c caches here which shared rules flagd can evaluate */
     VEC(struct entry *) entries;
     bool over; /* there are more than are here */
     uint64_t generation;

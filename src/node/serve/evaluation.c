@@ -64,6 +64,8 @@ static bool serves(const struct evaluation *e, bool flagd, struct span environme
            span_equal(e->text, text);
 }
 
+/* Returns NULL if the context, written as JSON, exceeds the limits of a context: the written form
+ * can be longer than the client's, and gRPC clients do not send JSON at all. */
 static struct evaluation *open_new(struct node *n, bool flagd, struct span environment,
                                    struct span text)
 {
@@ -76,9 +78,11 @@ static struct evaluation *open_new(struct node *n, bool flagd, struct span envir
     buf_open(&e->body, &n->alloc);
     e->environment = arena_copy(&e->arena, environment);
     e->text = arena_copy(&e->arena, text);
-    enum err err = fval_read(e->text, &e->arena, &e->context, why);
-    CHECK(err == ERR_OK); /* it is what fval_write has written */
     VEC_PUSH(&n->state.serve->evaluations, &n->alloc, e);
+    if (fval_read(e->text, &e->arena, &e->context, why) != ERR_OK) {
+        drop(e);
+        return NULL;
+    }
     n->metrics.evaluations++;
     return e;
 }
@@ -126,6 +130,8 @@ bool evaluation_begin(struct call *call)
     if (!e)
         e = open_new(n, call->flagd, environment, buf_all(&text));
     buf_close(&text);
+    if (!e)
+        return false;
     VEC_PUSH(&e->callers, &n->alloc, call);
     struct evaluated *w = ARENA_NEW(&call->arena, struct evaluated);
     w->by = e;
@@ -167,7 +173,7 @@ static void work(struct evaluation *e)
         begin(e, flagset_generation(set));
     c.now_ms = e->now_ms;
     c.steps = &e->steps;
-    size_t count = flagset_count(set), end = e->at + EVALUATING_STEP;
+    size_t count = flagset_over(set) ? 0 : flagset_count(set), end = e->at + EVALUATING_STEP;
     if (end > count || e->tries > EVALUATING_TRIES)
         end = count;
     for (; e->at < end && e->body.len <= (size_t)REST_VALUES_MAX; e->at++) {
