@@ -161,7 +161,7 @@ static int check_file(const struct options *o, struct confman *c, const char *ke
     buf_close(&url);
     bool secret = code == CONFMAN_OK && answer->no_store;
     confman_answer_free(answer);
-    /* Gone, or its references lead nowhere: then it is as it was written, and a change follows. */
+    /* If it is gone or no longer resolves, it has changed since the list was read. */
     if (code == CONFMAN_UNAVAILABLE || code == CONFMAN_UNKNOWN)
         return cli_complain(EXIT_UNREACHABLE, "run: %s: %s", key, e.text);
     return secret ? refuse_disk(path) : EXIT_DONE;

@@ -440,7 +440,8 @@ struct confman_copy_options {
     void *context;
     /* Not 0: references in configs are resolved. Each change below the environment or its parents
      * then reads all anew; a change of what is referred to elsewhere, or of a secret, is seen with
-     * the next one. What has a secret in it is not written to the file. */
+     * the next one. What has a secret in it is not written to the file. While a reference does not
+     * resolve, loading fails with CONFMAN_INVALID and the copy keeps what it had. */
     int resolve;
     /* Not 0: the program says by confman_report what it runs. 0: what the copy has counts as run
      * when on_change has returned, unless confman_report was called in it. */

@@ -63,6 +63,8 @@ struct page {
     size_t n;
     int64_t revision;
     struct span next; /* token; "": it was the last */
+    /* If decoding failed because a config's references do not resolve: its key, and the reason. */
+    struct span unresolved_key, unresolved;
 };
 bool decode_page(struct span body, struct arena *arena, struct page *out);
 bool decode_one(struct span body, struct arena *arena, struct item *out);

@@ -21,7 +21,7 @@ void copy_span_free(struct confman_copy *copy, struct span *s)
 /* ---- calls of a copy ---- */
 
 static struct rpc *ask(struct confman_copy *copy, const char *method,
-                        void (*on_done)(struct confman *c, struct rpc *call))
+                       void (*on_done)(struct confman *c, struct rpc *call))
 {
     struct rpc *call = rpc_new(method);
     CHECK(call != NULL);
@@ -61,7 +61,6 @@ void copy_ask_end(struct confman_copy *copy)
     part_close(copy->made);
     copy->made = NULL;
 }
-
 
 /* ---- flags: with what the environment inherits ---- */
 
@@ -133,9 +132,8 @@ static void got_flags(struct confman *c, struct rpc *call)
     struct flag_page page;
     struct arena arena;
     arena_open(&arena, &c->alloc);
-    if (call->error.code == CONFMAN_OK &&
-        (!decode_flags(buf_all(&call->in), &arena, &page) ||
-         !take_flags(copy, &page, call->about == 0)))
+    if (call->error.code == CONFMAN_OK && (!decode_flags(buf_all(&call->in), &arena, &page) ||
+                                           !take_flags(copy, &page, call->about == 0)))
         error_set(&call->error, CONFMAN_PROTOCOL, "the answer about flags makes no sense");
     if (call->error.code != CONFMAN_OK)
         copy_failed(copy, &call->error);
@@ -181,6 +179,9 @@ static void got_page(struct confman *c, struct rpc *call)
          (!page.n && page.next.len)))
         error_set(&call->error, CONFMAN_PROTOCOL,
                   "the answer makes no sense: is it a confman server?");
+    if (page.unresolved_key.len)
+        error_set(&call->error, CONFMAN_INVALID, "config %.100s cannot be resolved: %.150s",
+                  arena_text(arena, page.unresolved_key), arena_text(arena, page.unresolved));
     if (call->error.code != CONFMAN_OK) {
         copy_failed(copy, &call->error);
         rpc_free(call);
@@ -279,8 +280,7 @@ void copy_change(struct confman_copy *copy)
 {
     struct part *made = NULL;
     if (copy->gathered.n)
-        made = merge(copy->configs, copy->gathered.items, copy->gathered.n,
-                     copy->seen[OF_CONFIGS]);
+        made = merge(copy->configs, copy->gathered.items, copy->gathered.n, copy->seen[OF_CONFIGS]);
     copy_ask_end(copy);
     copy_loaded(copy, made);
 }

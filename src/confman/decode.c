@@ -111,8 +111,8 @@ bool decode_item(const struct jdoc *v, struct arena *arena, struct item *out)
         return false;
     const struct jdoc *value = jdoc_member(v, SPAN("value"));
     if (!value || !text_of(v, "key", &out->key) || !text_of(v, "type", &type) ||
-        !text_of(v, "environment", &out->environment) ||
-        !count_of(v, "version", &out->version) || !count_of(v, "revision", &out->revision))
+        !text_of(v, "environment", &out->environment) || !count_of(v, "version", &out->version) ||
+        !count_of(v, "revision", &out->revision))
         return false;
     if (text_of(v, "from", &from))
         out->environment = from;
@@ -128,6 +128,13 @@ bool decode_one(struct span body, struct arena *arena, struct item *out)
     return read_tree(body, arena, &v) && decode_item(v, arena, out);
 }
 
+/* Older servers send the reference itself as the value of such a config. */
+static bool is_unresolved(const struct jdoc *item, struct page *page)
+{
+    return jdoc_is(item, JDOC_OBJECT) && text_of(item, "unresolved", &page->unresolved) &&
+           text_of(item, "key", &page->unresolved_key);
+}
+
 bool decode_page(struct span body, struct arena *arena, struct page *out)
 {
     struct jdoc *v;
@@ -139,7 +146,7 @@ bool decode_page(struct span body, struct arena *arena, struct page *out)
         return false;
     struct item *list = ARENA_ARRAY(arena, struct item, items->n + 1);
     for (uint32_t i = 0; i < items->n; i++)
-        if (!decode_item(&items->items[i], arena, &list[i]))
+        if (is_unresolved(&items->items[i], out) || !decode_item(&items->items[i], arena, &list[i]))
             return false;
     out->items = list;
     out->n = items->n;

@@ -99,13 +99,13 @@ struct part *part_flags(const struct known *known, size_t n, struct span shared,
     p->flags = ARENA_ARRAY(&p->arena, const struct flag *, n + 1);
     p->n_flags = n;
     p->shared = arena_copy(&p->arena, shared);
-    const struct fval *rules = shared_rules(p);
+    struct shared_rules *rules = shared_rules_open(shared_rules(p), &p->arena);
     for (size_t i = 0; i < n; i++) {
         char why[FLAG_WHY_MAX];
         p->known[i].name = arena_copy(&p->arena, known[i].name);
         p->known[i].json = arena_copy(&p->arena, known[i].json);
-        if (flag_compile(p->known[i].name, p->known[i].json, rules, &p->arena, &p->flags[i],
-                         why) != ERR_OK)
+        if (flag_compile(p->known[i].name, p->known[i].json, rules, &p->arena, &p->flags[i], why) !=
+            ERR_OK)
             p->flags[i] = NULL; /* an error of that flag alone */
         put_slot(p, i);
     }

@@ -129,21 +129,32 @@ const struct kv_range_result *configs_found(const struct rest_call *call, const 
     return merged;
 }
 
-/* A config whose references cannot be resolved is listed as it is stored. True: the list has a
- * secret in it. *outage: an outside Vault has failed, and programs must keep what they have. */
+/* A page of resolved configs ends after this much work (resolve_restart), even below its limit. */
+enum { RESOLVED_PAGE_BYTES = 4 << 20 };
+
+struct list_failure {
+    enum err err;
+    const char *detail;
+};
+
+/* Fills in the items and sets page->n. Returns true if a secret is in them. The whole list fails if
+ * an outside Vault has failed, so that clients keep what they have, and on any failure to resolve
+ * if the answer has no way to mark an item. */
 static bool items_gather(const struct rest_call *call, const struct kv *kv,
                          const struct rollout_view *view, const struct kv_range_result *range,
-                         struct arena *arena, struct config_item *items, const char **outage)
+                         struct arena *arena, struct config_items *page,
+                         struct list_failure *failure)
 {
+    size_t work = 0;
     struct resolving r = { .world = call->world,
                            .kv = kv,
                            .arena = arena,
                            .revision = call->revision,
                            .view = view,
                            .secrets = true };
-    for (size_t i = 0; i < range->n; i++) {
-        const struct kv_version *v = range->items[i];
-        struct config_item *item = &items[i];
+    for (page->n = 0; page->n < range->n && work < RESOLVED_PAGE_BYTES; page->n++) {
+        const struct kv_version *v = range->items[page->n];
+        struct config_item *item = &page->items[page->n];
         struct span value;
         item_gather(kv, view, v, call->environment, item);
         if (!call->resolve)
@@ -154,7 +165,12 @@ static bool items_gather(const struct rest_call *call, const struct kv *kv,
         else
             item->unresolved = r.detail;
         if (e == ERR_PROVIDER)
-            *outage = r.detail;
+            *failure = (struct list_failure){ e, r.detail };
+        else if (e != ERR_OK && call->resolves_all && failure->err == ERR_OK)
+            *failure = (struct list_failure){ err_http(e) == 404 ? ERR_REFERENCE_UNKNOWN : e,
+                                              resolve_failure(&r, item->mark.key, call->environment,
+                                                              arena) };
+        work += resolve_restart(&r);
     }
     return r.revealed;
 }
@@ -169,15 +185,15 @@ void rest_answer_configs(const struct rest_call *call, const struct kv *kv,
         served.txn = configs_served(call, view, &reply->txn, arena);
     const struct kv_range_result *r = configs_found(call, &served, arena);
     struct config_items *x = items_open(call, r->n, arena);
-    const char *outage = NULL;
-    bool revealed = items_gather(call, kv, view, r, arena, x->items, &outage);
+    struct list_failure failure = { ERR_OK, NULL };
+    bool revealed = items_gather(call, kv, view, r, arena, x, &failure);
     x->is_page = true;
     x->revision = revision;
-    if (r->more)
-        x->next_page_token = page_token(revision, own_key(r->items[r->n - 1]), arena);
+    if (r->more || x->n < r->n)
+        x->next_page_token = page_token(revision, own_key(r->items[x->n - 1]), arena);
     items_answer(call, x, 200, arena, out);
-    if (outage)
-        http_problem(ERR_PROVIDER, outage, arena, out);
+    if (failure.err != ERR_OK)
+        http_problem(failure.err, failure.detail, arena, out);
     if (revealed)
         http_answer_header(out, "cache-control", SPAN("no-store"));
 }

@@ -59,6 +59,9 @@ static bool time_read(struct span s, int64_t *ms)
     size_t at = TIME_BYTES;
     if (!fields_read(s, v) || v[DAY] > lengths[v[MONTH] - 1])
         return false;
+    bool leap = v[YEAR] % 4 == 0 && (v[YEAR] % 100 != 0 || v[YEAR] % 400 == 0);
+    if (v[MONTH] == 2 && v[DAY] == 29 && !leap)
+        return false;
     if (at < s.len && s.data[at] == '.')
         for (at++; at < s.len && s.data[at] >= '0' && s.data[at] <= '9'; at++, scale /= 10)
             fraction += (s.data[at] - '0') * scale;

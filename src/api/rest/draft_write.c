@@ -186,12 +186,15 @@ static void list(const struct rest_call *call, const struct kv *kv, struct arena
     jsonw_object(&w);
     jsonw_name(&w, "items");
     jsonw_array(&w);
+    struct arena scratch;
+    arena_open(&scratch, arena->alloc);
     size_t i = found.n;
     for (; i > 0 && told < ask->limit && bytes < DRAFT_PAGE_BYTES; i--) {
         struct draft d;
         int64_t id = id_of(kv_key(found.items[i - 1]));
-        if (!id || !draft_find(kv, id, arena, &d) ||
-            draft_may_see(call->change, &d, arena) != ERR_OK)
+        arena_reset(&scratch); /* those that are passed over may be many, and large */
+        if (!id || !draft_find(kv, id, &scratch, &d) ||
+            draft_may_see(call->change, &d, &scratch) != ERR_OK)
             continue;
         bytes += d.record->value_size;
         last = id;
@@ -202,6 +205,7 @@ static void list(const struct rest_call *call, const struct kv *kv, struct arena
         jsonw_object_end(&w);
         told++;
     }
+    arena_close(&scratch);
     jsonw_array_end(&w);
     if (i > 0 && last)
         number(&w, "next_before", last);

@@ -135,6 +135,9 @@ static enum err env_json(struct span text, struct buf *json, struct arena *arena
     enum err e = dotenv_read(text, &scratch, env_pair, &w, &line);
     jsonw_object_end(&w);
     buf_close(&scratch);
+    if (e == ERR_BODY_TOO_LARGE)
+        at_line(line, "the variables of this file expand to more than 16 MiB", SPAN_NONE, arena,
+                detail);
     return e == ERR_BODY_NOT_JSON
                ? at_line(line, "is not NAME=value, a comment, or empty", SPAN_NONE, arena, detail)
                : e;
@@ -197,9 +200,8 @@ static void read_first(struct rest_call *c, struct arena *arena)
     }
     struct kv_op *look = ARENA_NEW(arena, struct kv_op);
     look->type = KV_OP_RANGE;
-    look->range = (struct kv_range){ .key = import_scope(c->change, arena),
-                                     .limit = 1,
-                                     .keys_only = true };
+    look->range =
+        (struct kv_range){ .key = import_scope(c->change, arena), .limit = 1, .keys_only = true };
     look->range.range_end = kv_prefix_end(look->range.key, arena);
     c->request.type = REQUEST_TXN;
     c->request.txn = (struct kv_txn){ .success = look, .n_success = 1 };

@@ -51,10 +51,15 @@ void item_put(struct jsonw *w, const struct config_item *i)
         jsonw_name(w, "from");
         jsonw_text(w, own);
     }
-    config_value_write(w, i->value, i->type);
-    if (i->unresolved) {
+    if (i->unresolved) { /* There is no "value", so that no client uses a reference as one. */
         jsonw_name(w, "unresolved");
         jsonw_text(w, span_text(i->unresolved));
+        jsonw_name(w, "written");
+        jsonw_object(w);
+        config_value_write(w, i->value, i->type);
+        jsonw_object_end(w);
+    } else {
+        config_value_write(w, i->value, i->type);
     }
     mark_write(w, i->mark);
     jsonw_name(w, "revision");
@@ -90,6 +95,7 @@ static void write_items(const struct deferred *d, struct arena *scratch, struct 
 {
     const struct config_items *x = (const struct config_items *)d;
     struct jsonw w;
+    size_t start = out->len;
     (void)scratch;
     jsonw_open(&w, out);
     if (!x->is_page) {
@@ -100,7 +106,7 @@ static void write_items(const struct deferred *d, struct arena *scratch, struct 
     jsonw_object(&w);
     jsonw_name(&w, "items");
     jsonw_array(&w);
-    for (size_t i = 0; i < x->n; i++)
+    for (size_t i = 0; i < x->n && out->len - start <= x->bytes_max; i++)
         item_put(&w, &x->items[i]);
     jsonw_array_end(&w);
     jsonw_name(&w, "revision");
@@ -122,7 +128,9 @@ struct config_items *items_open(const struct rest_call *call, size_t n, struct a
 {
     struct config_items *x =
         arena_alloc(outbound(call) ? outbound(call) : arena, sizeof(*x) + n * sizeof(x->items[0]));
-    *x = (struct config_items){ .deferred = { .write = write_items }, .n = n };
+    *x = (struct config_items){ .deferred = { .write = write_items },
+                                .bytes_max = SIZE_MAX,
+                                .n = n };
     return x;
 }
 
@@ -149,6 +157,17 @@ static void detach(struct config_items *x, struct arena *arena)
     }
 }
 
+void page_answer_within(const struct rest_call *call, struct buf *body, struct arena *arena,
+                        struct http_answer *out)
+{
+    if (body->len <= call->answer_bytes_max) {
+        http_answer_body(out, 200, "application/json", body, arena);
+        return;
+    }
+    buf_close(body);
+    http_problem(ERR_ANSWER_TOO_LARGE, NULL, arena, out);
+}
+
 void items_answer(const struct rest_call *call, struct config_items *x, int status,
                   struct arena *arena, struct http_answer *out)
 {
@@ -160,6 +179,10 @@ void items_answer(const struct rest_call *call, struct config_items *x, int stat
     }
     struct buf b;
     buf_open(&b, arena->alloc);
+    x->bytes_max = call->answer_bytes_max;
     write_items(&x->deferred, arena, &b);
-    http_answer_body(out, status, "application/json", &b, arena);
+    if (x->is_page)
+        page_answer_within(call, &b, arena, out);
+    else
+        http_answer_body(out, status, "application/json", &b, arena);
 }

@@ -26,6 +26,7 @@ struct config_items {
     bool is_page;
     int64_t revision;
     struct span next_page_token;
+    size_t bytes_max; /* Writing stops beyond this size; the answer is then refused. */
     size_t n;
     struct config_item items[];
 };
@@ -34,3 +35,6 @@ struct config_items {
 struct config_items *items_open(const struct rest_call *call, size_t n, struct arena *arena);
 void items_answer(const struct rest_call *call, struct config_items *x, int status,
                   struct arena *arena, struct http_answer *out);
+/* Answers with the body of a list and closes it, or refuses one beyond call->answer_bytes_max. */
+void page_answer_within(const struct rest_call *call, struct buf *body, struct arena *arena,
+                        struct http_answer *out);

@@ -1,6 +1,7 @@
 /* Plain keys as people type them: the body is the value, whatever its bytes. What lies below
  * "confman/" is the server's own and has routes of its own. */
 #include "api/rest/rest_int.h"
+#include "api/rest/item.h"
 #include "wire/protobuf/protobuf.h"
 
 #define OWN "confman/"
@@ -87,8 +88,9 @@ enum err rest_read_key(const struct http_request *http, struct arena *arena, str
 
 static struct kv_op list_of(const struct rest_call *c, struct span from, struct span end)
 {
-    struct kv_range r = { .key = from, .range_end = end, .limit = c->limit,
-                          .revision = c->revision, .page = true };
+    struct kv_range r = {
+        .key = from, .range_end = end, .limit = c->limit, .revision = c->revision, .page = true
+    };
     return (struct kv_op){ .type = KV_OP_RANGE, .range = r };
 }
 
@@ -230,7 +232,8 @@ void rest_answer_keys(const struct rest_call *call, const struct kv *kv, const s
     jsonw_array(&w);
     for (size_t i = 0; i < t->n_ops; i++) {
         const struct kv_range_result *r = &t->ops[i].range;
-        for (size_t k = 0; k < r->n && told < call->limit; k++, told++) {
+        for (size_t k = 0; k < r->n && told < call->limit && b.len <= call->answer_bytes_max;
+             k++, told++) {
             last = r->items[k];
             jsonw_object(&w);
             jsonw_name(&w, "key");
@@ -249,5 +252,5 @@ void rest_answer_keys(const struct rest_call *call, const struct kv *kv, const s
         jsonw_text(&w, page_token(revision, kv_key(last), arena));
     }
     jsonw_object_end(&w);
-    http_answer_body(out, 200, "application/json", &b, arena);
+    page_answer_within(call, &b, arena, out);
 }

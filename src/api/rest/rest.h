@@ -221,6 +221,8 @@ struct rest_call {
     /* So are these, for rest_answer: it may defer a body up to that size, in that arena. */
     struct arena *outbound;
     size_t outbound_bytes_max;
+    size_t answer_bytes_max; /* A body is refused as soon as it grows beyond this size. */
+    bool resolves_all;       /* A list fails if one of its configs cannot be resolved (gRPC). */
     struct config_consent consent;
     struct config_faults faults; /* of the body: detail tells the first */
     struct request asked;   /* rest_check: request, before it was guarded */

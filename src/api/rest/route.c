@@ -158,7 +158,8 @@ enum err rest_call(const struct http_request *http, struct arena *arena, struct 
                    const char **detail)
 {
     struct span part = SPAN_NONE;
-    *out = (struct rest_call){ .route = route_of(http->path, &part) };
+    *out =
+        (struct rest_call){ .route = route_of(http->path, &part), .answer_bytes_max = INT32_MAX };
     out->part = part;
     *detail = "no such path below /v1";
     if (out->route < 0)

@@ -7,13 +7,17 @@
  * properties, as the server there does it with YAML. */
 #include "api/rest/rest_int.h"
 #include "base/check.h"
+#include "base/format.h"
 #include "wire/jdoc/jdoc.h"
 #include "wire/protobuf/protobuf.h"
 
 enum {
-    NAMES_MAX = 4,     /* applications, and profiles, of one request */
-    SOURCES_MAX = 16,  /* each with up to ENVIRONMENT_LEVELS_MAX ranges */
-    KEYS_MAX = 10000,  /* of a range */
+    NAMES_MAX = 4,    /* applications, and profiles, of one request */
+    SOURCES_MAX = 16, /* each with up to ENVIRONMENT_LEVELS_MAX ranges */
+    KEYS_MAX = 10000, /* of a range */
+    /* The answer, plus the work of resolving its references. Flattening repeats a name for every
+     * value below it, so a small config can make an answer of any size. */
+    ANSWER_BYTES_MAX = 64 << 20,
 };
 
 struct spring_source {
@@ -62,6 +66,18 @@ static bool take_label(struct span label, int64_t *revision)
            (number_read(label, revision) && *revision > 0);
 }
 
+/* Spring's server takes /LABEL/APPLICATION-PROFILE.yml as a request for a file, not a profile. */
+static bool names_file(struct span profiles)
+{
+    static const char *const suffixes[] = { ".yml", ".yaml", ".properties", ".json" };
+    for (size_t i = 0; i < sizeof(suffixes) / sizeof(suffixes[0]); i++) {
+        size_t len = strlen(suffixes[i]);
+        if (profiles.len > len && span_is(span_from(profiles, profiles.len - len), suffixes[i]))
+            return true;
+    }
+    return false;
+}
+
 enum err rest_read_spring(const struct http_request *http, struct arena *arena, struct rest_call *c,
                           const char **detail)
 {
@@ -75,6 +91,10 @@ enum err rest_read_spring(const struct http_request *http, struct arena *arena, 
     struct span applications = take_part(&path), profiles = take_part(&path);
     a->name = applications;
     a->label = path;
+    if (!path.len && names_file(profiles))
+        return http_refuse(detail, ERR_NOT_FOUND,
+                           "configs are not served as files: request /spring/APPLICATION/PROFILE, "
+                           "or use /v1/export");
     if (!take_names(applications, a->applications, &a->n_applications) ||
         !take_names(profiles, a->profiles, &a->n_profiles))
         return http_refuse(detail, ERR_NOT_FOUND,
@@ -152,9 +172,26 @@ struct writing {
     struct jsonw *w;
     struct arena *arena;
     const struct rollout_view *view;
-    struct buf name;    /* of the property */
-    const char *outage; /* why an outside Vault has failed; then the whole answer does */
+    struct buf name;        /* of the property */
+    size_t bytes_max, work; /* work: spent on references, in bytes */
+    enum err err;           /* Any failure fails the whole answer. */
+    const char *detail;
 };
+
+/* Returns false once the answer has failed. An outside Vault's error may only mean that its reply
+ * is pending, so the other references are still requested, all at once. */
+static bool may_continue(struct writing *x)
+{
+    size_t len = x->w->out->len;
+    if (x->err != ERR_OK && x->err != ERR_PROVIDER)
+        return false;
+    if (len <= x->bytes_max && len + x->work <= ANSWER_BYTES_MAX)
+        return true;
+    x->err = ERR_ANSWER_TOO_LARGE;
+    x->detail = "the properties of this application exceed 64 MiB or --answer-bytes-max: shorten "
+                "the names in its JSON configs, or use fewer configs and references";
+    return false;
+}
 
 static void text(struct writing *x, struct span value)
 {
@@ -168,62 +205,57 @@ static void raw(struct writing *x, struct span value)
     jsonw_raw(x->w, value);
 }
 
-/* {"a": [1, {"b": 2}]} is a[0] and a[1].b; what is empty is an empty text, as there. The next
- * value behind v, on the way through the whole tree. */
-static const struct jdoc *next_of(const struct jdoc *v, const struct jdoc *root)
-{
-    if ((v->type == JDOC_ARRAY || v->type == JDOC_OBJECT) && v->n)
-        return &v->items[0];
-    while (v != root && v->place + 1 == v->parent->n)
-        v = v->parent;
-    return v == root ? NULL : &v->parent->items[v->place + 1];
-}
-
-static void put_place(const struct jdoc *v, const struct jdoc *root, struct buf *out)
-{
-    const struct jdoc *way[JDOC_DEPTH_MAX];
-    size_t n = 0;
-    for (; v != root; v = v->parent)
-        way[n++] = v;
-    while (n-- > 0) {
-        if (way[n]->parent->type == JDOC_ARRAY) {
-            buf_format(out, "[%u]", way[n]->place);
-            continue;
-        }
-        buf_text(out, out->len ? "." : "");
-        buf_span(out, way[n]->name);
-    }
-}
-
-static void parts(struct writing *x, const struct jdoc *root)
+/* Writes one property for each value: {"a": [1, {"b": 2}]} becomes a[0] and a[1].b. As in Spring's
+ * server, null and empty containers become empty strings. */
+static void parts(struct writing *x, const struct jdoc *v)
 {
     size_t len = x->name.len;
-    for (const struct jdoc *v = root; v; v = next_of(v, root)) {
-        bool holds = (v->type == JDOC_ARRAY || v->type == JDOC_OBJECT) && v->n;
-        if (holds)
-            continue;
-        put_place(v, root, &x->name);
-        if (v->type == JDOC_STRING)
-            text(x, v->text);
-        else if (v->type == JDOC_NUMBER)
-            raw(x, v->text);
-        else if (v->type == JDOC_BOOL)
-            raw(x, v->truth ? SPAN("true") : SPAN("false"));
-        else
-            text(x, SPAN_NONE);
+    if (v->type == JDOC_STRING)
+        text(x, v->text);
+    else if (v->type == JDOC_NUMBER)
+        raw(x, v->text);
+    else if (v->type == JDOC_BOOL)
+        raw(x, v->truth ? SPAN("true") : SPAN("false"));
+    else if (v->type == JDOC_NULL || !v->n)
+        text(x, SPAN_NONE);
+    for (uint32_t i = 0; v->type >= JDOC_ARRAY && i < v->n && may_continue(x); i++) {
+        if (v->type == JDOC_ARRAY) {
+            buf_format(&x->name, "[%u]", i);
+        } else {
+            buf_text(&x->name, len ? "." : "");
+            buf_span(&x->name, v->items[i].name);
+        }
+        parts(x, &v->items[i]);
         x->name.len = len;
     }
 }
 
-static void property(struct writing *x, struct span key, struct span value, uint8_t type)
+/* Returns false if the value is too large or too deep to parse, which references can make it. */
+static bool flatten(struct writing *x, struct span json)
 {
     struct jdoc_fault fault;
     struct jdoc *tree;
+    struct arena scratch;
+    arena_open(&scratch, x->arena->alloc);
+    bool parsed = jdoc_read(json, &scratch, &tree, &fault) == ERR_OK;
+    if (parsed)
+        parts(x, tree);
+    arena_close(&scratch);
+    return parsed;
+}
+
+static void property(struct writing *x, struct span key, struct span value, uint8_t type)
+{
     buf_reset(&x->name);
     for (size_t i = 0; i < key.len; i++)
         buf_u8(&x->name, key.data[i] == '/' ? '.' : key.data[i]);
-    if (type == KV_JSON && jdoc_read(value, x->arena, &tree, &fault) == ERR_OK) {
-        parts(x, tree);
+    if (type == KV_JSON) {
+        if (!flatten(x, value)) {
+            x->err = ERR_REFERENCE_LIMIT;
+            x->detail = arena_format(
+                x->arena, "property %s is too large or too deep with its references resolved",
+                arena_text(x->arena, key));
+        }
     } else if (type == KV_NUMBER || type == KV_BOOLEAN) {
         raw(x, value);
     } else if (pb_utf8(value)) {
@@ -240,8 +272,8 @@ static void property(struct writing *x, struct span key, struct span value, uint
 /* ---- answer ---- */
 
 static bool source_write(const struct rest_call *c, const struct spring_source *s,
-                         const struct kv *kv, const struct kv_txn_result *all,
-                         struct writing *x, struct arena *arena)
+                         const struct kv *kv, const struct kv_txn_result *all, struct writing *x,
+                         struct arena *arena)
 {
     struct kv_txn_result own = { .ops = all->ops + s->first, .n_ops = s->levels };
     struct resolving r = { .world = c->world,
@@ -252,16 +284,21 @@ static bool source_write(const struct rest_call *c, const struct spring_source *
                            .secrets = true };
     struct kv_range_result found;
     configs_merge(&own, KEYS_MAX, arena, &found);
-    for (size_t i = 0; i < found.n; i++) {
+    for (size_t i = 0; i < found.n && may_continue(x); i++) {
         const struct kv_version *v = found.items[i];
-        struct span environment, key, value = kv_value(v), resolved = SPAN_NONE;
+        struct span environment, key, value;
         struct span full = rollout_mark(x->view, v).key;
         config_split(full, &environment, &key);
-        if (resolve(&r, full, s->environment, value, v->type, &resolved) == ERR_OK)
-            value = resolved;
-        else if (r.err == ERR_PROVIDER)
-            x->outage = r.detail;
-        property(x, span_from(key, s->application.len + 1), value, v->type);
+        enum err e = resolve(&r, full, s->environment, kv_value(v), v->type, &value);
+        x->work += resolve_restart(&r);
+        if (e == ERR_OK) {
+            property(x, span_from(key, s->application.len + 1), value, v->type);
+            continue;
+        }
+        /* Spring would read "${secret:PATH}" as a placeholder whose default is PATH, and without
+         * the property it would use that of a lower source. It takes 404 for "no configs". */
+        x->err = err_http(e) == 404 ? ERR_REFERENCE_UNKNOWN : e;
+        x->detail = resolve_failure(&r, full, s->environment, arena);
     }
     return r.revealed;
 }
@@ -296,7 +333,10 @@ void rest_answer_spring(const struct rest_call *c, const struct kv *kv, const st
     }
     buf_open(&b, arena->alloc);
     buf_open(&name, arena->alloc);
-    struct writing x = { .w = &w, .arena = arena, .view = view_of_call(c, kv, arena) };
+    struct writing x = { .w = &w,
+                         .arena = arena,
+                         .view = view_of_call(c, kv, arena),
+                         .bytes_max = c->answer_bytes_max };
     struct kv_txn_result found = configs_served(c, x.view, &reply->txn, arena);
     buf_open(&x.name, arena->alloc);
     jsonw_open(&w, &b);
@@ -331,9 +371,12 @@ void rest_answer_spring(const struct rest_call *c, const struct kv *kv, const st
     jsonw_object_end(&w);
     buf_close(&x.name);
     buf_close(&name);
-    http_answer_body(out, 200, "application/json", &b, arena);
-    if (x.outage)
-        http_problem(ERR_PROVIDER, x.outage, arena, out);
+    if (may_continue(&x) && x.err == ERR_OK) {
+        http_answer_body(out, 200, "application/json", &b, arena);
+    } else {
+        buf_close(&b);
+        http_problem(x.err, x.detail, arena, out);
+    }
     if (revealed)
         http_answer_header(out, "cache-control", SPAN("no-store"));
 }

@@ -118,7 +118,10 @@ size_t batch_list(const struct kv *kv, int64_t before, size_t limit, struct aren
 int64_t batch_next_id(const struct kv *kv, struct arena *arena)
 {
     struct batch newest;
-    return batch_list(kv, 0, 1, arena, &newest) ? newest.id + 1 : 1;
+    int64_t id = batch_list(kv, 0, 1, arena, &newest) ? newest.id + 1 : 1;
+    while (kv_get(kv, key_of(BATCH_HEAD, id, -1, arena), 0)) /* there, but not readable */
+        id++;
+    return id;
 }
 
 static void write_text(struct jsonw *w, const char *name, struct span s)

@@ -232,6 +232,14 @@ static bool has_room(const struct change_set *c)
     return !c->more.n_success || (ops <= KV_OPS_MAX && compares <= KV_OPS_MAX);
 }
 
+bool change_is_large(const struct change_set *c)
+{
+    size_t bytes = 0;
+    for (size_t i = 0; i < c->n; i++)
+        bytes += c->items[i].value.len;
+    return c->n > (c->log.len ? CHANGES_MAX / 2 : CHANGES_MAX) || bytes > CHANGE_BYTES_MAX;
+}
+
 /* A dry run makes the same transaction, and ends in config_judge. */
 void change_decide(struct change_set *c, struct arena *arena, struct outcome *out)
 {
@@ -241,13 +249,14 @@ void change_decide(struct change_set *c, struct arena *arena, struct outcome *ou
         out->kind = OUTCOME_FAULTY;
     } else if (!c->n && !c->n_ops && !c->more.n_success) {
         out->kind = OUTCOME_PLANNED;
-    } else if (c->n > max && c->gathers) {
+    } else if (c->gathers && change_is_large(c)) {
         out->kind = OUTCOME_LARGE;
     } else if (c->n > max) {
         outcome_refuse(out, ERR_CHANGES, too_many(c, arena));
     } else if (!has_room(c)) {
-        outcome_refuse(out, ERR_CHANGES, "one transaction has no room for so many changes with "
-                                         "those of services among them, which count double");
+        outcome_refuse(out, ERR_CHANGES,
+                       "one transaction has no room for so many changes with "
+                       "those of services among them, which count double");
     } else {
         make_txn(c, arena);
     }

@@ -203,6 +203,7 @@ struct resolving {
     bool secrets;             /* they are opened; else their references stay as they are */
     /* so far, and what came of it */
     size_t n, bytes;
+    size_t parsed; /* bytes of JSON in the configs and secrets that were referred to */
     bool revealed; /* a secret was opened */
     enum err err;
     struct span pointer; /* into the JSON value, to the text that is wrong */
@@ -215,6 +216,12 @@ bool resolve_wanted(struct span value);
  * secret answers. */
 enum err resolve(struct resolving *r, struct span key, struct span environment, struct span value,
                  uint8_t type, struct span *out) MUST_CHECK;
+/* Gives the next config of an answer its own limits. Returns the work done since the last call, in
+ * bytes, so that the caller can limit the answer as a whole. */
+size_t resolve_restart(struct resolving *r);
+/* Returns "config KEY in environment NAME cannot be resolved: ..." for the last failure. */
+const char *resolve_failure(const struct resolving *r, struct span key, struct span environment,
+                            struct arena *arena);
 
 /* Who refers to what: configs to configs and secrets, flags to flags and to what they share. Kept
  * in memory; whoever applies changes tells them here. */
@@ -241,6 +248,7 @@ enum {
     GUARD_APPROVALS_MAX = 10,
     /* Of one transaction: KV_OPS_MAX less what guards it. With a reason each takes two places. */
     CHANGES_MAX = KV_OPS_MAX - 8,
+    CHANGE_BYTES_MAX = 24 << 20, /* of values; an import or rollback of more becomes a batch */
     CHANGE_LOG_MAX = 1000,        /* bytes of a reason */
     CHANGE_FAULTS_MAX = 20,       /* told in one answer */
     CHANGE_KEYS_LOOK_MAX = 10000, /* keys below a prefix, at either revision */
@@ -352,6 +360,8 @@ enum err rollback_plan(struct change_set *c, const struct kv *kv, struct arena *
 /* Looks up what is there, drops what would change nothing, and sorts by key. Faults: a version that
  * is not the one asked for; a key that comes twice. */
 void change_settle(struct change_set *c, const struct kv *kv, struct arena *arena);
+/* Whether the changes are too many, or too large, for one transaction. */
+bool change_is_large(const struct change_set *c);
 /* The whole of it: plans (drafts: does what is asked of them), settles, and makes the transaction.
  * */
 void change_make(struct change_set *c, const struct kv *kv, struct arena *arena,

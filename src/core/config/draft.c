@@ -98,7 +98,8 @@ bool draft_find(const struct kv *kv, int64_t id, struct arena *arena, struct dra
         out->why = text_in(state, "why");
     }
     return jdoc_is(out->changes, JDOC_ARRAY) && jdoc_is(out->base, JDOC_ARRAY) &&
-           out->base->n == out->changes->n && environment_name(out->environment);
+           out->base->n == out->changes->n && out->changes->n <= CHANGES_MAX &&
+           environment_name(out->environment);
 }
 
 struct span draft_author(const struct kv *kv, const struct kv_version *v)

@@ -2,7 +2,10 @@
 #include "base/check.h"
 #include "core/config/config_int.h"
 
-enum { HEIRS_TOLD_MAX = 20 };
+enum {
+    HEIRS_TOLD_MAX = 20,
+    RECORD_BYTES_MAX = 4096, /* A record is parsed for each read and each reference. */
+};
 
 /* ---- keys ---- */
 
@@ -71,7 +74,7 @@ struct span environment_parent(struct span record, struct arena *arena)
     char why[JSONR_WHY_MAX];
     struct span out = SPAN_NONE;
     json_t *json;
-    if (jsonr_read(record, &json, why) != ERR_OK)
+    if (record.len > RECORD_BYTES_MAX || jsonr_read(record, &json, why) != ERR_OK)
         return out;
     const json_t *parent = json_object_get(json, "parent");
     struct span name = span_of(json_string_value(parent), json_string_length(parent));

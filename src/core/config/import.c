@@ -74,8 +74,10 @@ static void take_value(struct importing *i, const struct jdoc *v)
     struct change_set *c = i->c;
     const struct jdoc *bytes = bytes_in(v);
     struct change *x = change_add(c, i->arena);
-    struct span name = arena_copy(i->arena, buf_all(&i->name));
-    const char *at, *detail = config_key_fault(name);
+    const char *at, *detail = config_key_fault(buf_all(&i->name));
+    /* A name that is too long is cut: every value below it would hold a copy. */
+    struct span name =
+        span_of(i->name.data, i->name.len > CONFIG_KEY_MAX ? CONFIG_KEY_MAX : i->name.len);
     x->pointer = pointer_of(i, v);
     if (!detail && config_value(bytes ? bytes : v, bytes ? &of_bytes : NULL, i->arena, &x->value,
                                 &x->type, &at, &detail))
@@ -89,7 +91,7 @@ static void take_value(struct importing *i, const struct jdoc *v)
 static void take_members(struct importing *i, const struct jdoc *object)
 {
     size_t at = i->name.len;
-    for (uint32_t k = 0; k < object->n; k++) {
+    for (uint32_t k = 0; k < object->n && i->c->n_faults < CHANGE_FAULTS_MAX; k++) {
         const struct jdoc *v = &object->items[object->sorted[k]];
         buf_span(&i->name, v->name);
         if (i->m->nested && v->type == JDOC_OBJECT && v->n && !bytes_in(v)) {
@@ -114,8 +116,7 @@ static void take_flag(struct importing *i, const struct jdoc *v, struct arena *s
         detail = change_flag(v->name, v, scratch, x);
     x->value = arena_copy(i->arena, x->value);
     if (detail)
-        change_fault(i->c, ERR_BAD_REQUEST, x->pointer,
-                     arena_text(i->arena, span_text(detail)));
+        change_fault(i->c, ERR_BAD_REQUEST, x->pointer, arena_text(i->arena, span_text(detail)));
 }
 
 static void take_shared(struct importing *i, const struct jdoc *v, struct arena *scratch)
@@ -136,8 +137,7 @@ static void take_shared(struct importing *i, const struct jdoc *v, struct arena 
     buf_close(&b);
     const char *detail = flagset_fault(x->value, scratch);
     if (detail)
-        change_fault(i->c, ERR_BAD_REQUEST, x->pointer,
-                     arena_text(i->arena, span_text(detail)));
+        change_fault(i->c, ERR_BAD_REQUEST, x->pointer, arena_text(i->arena, span_text(detail)));
 }
 
 static void take_flags(struct importing *i)

@@ -9,15 +9,27 @@
 enum { LINKS_OF_ONE_MAX = RESOLVE_REFERENCES_MAX /* what a key refers to beyond is not kept */ };
 
 struct source;
+struct target;
+
+/* Each end of a link knows its index at the other end, so that removing it needs no search. */
+struct inbound {
+    struct source *source;
+    size_t index; /* in source->to */
+};
+struct outbound {
+    struct target *target;
+    size_t index; /* in target->from */
+};
+
 struct target {
     struct tree_node node;
     struct span name; /* behind this struct */
-    VEC(struct source *) from;
+    VEC(struct inbound) from;
 };
 struct source {
     struct tree_node node;
     struct span key; /* behind this struct */
-    VEC(struct target *) to;
+    VEC(struct outbound) to;
 };
 
 struct links {
@@ -67,13 +79,13 @@ size_t links_count(const struct links *l)
 
 /* ---- one source ---- */
 
-static void target_drop(struct links *l, struct target *t, const struct source *s)
+static void target_drop(struct links *l, struct outbound link)
 {
-    size_t i = 0;
-    while (i < t->from.n && t->from.items[i] != s)
-        i++;
-    CHECK(i < t->from.n);
-    t->from.items[i] = t->from.items[--t->from.n];
+    struct target *t = link.target;
+    CHECK(link.index < t->from.n);
+    struct inbound last = t->from.items[--t->from.n];
+    t->from.items[link.index] = last;
+    last.source->to.items[last.index].index = link.index;
     l->n--;
     if (t->from.n)
         return;
@@ -89,7 +101,7 @@ static void source_drop(struct links *l, struct span key)
         return;
     struct source *s = source_of(node);
     for (size_t i = 0; i < s->to.n; i++)
-        target_drop(l, s->to.items[i], s);
+        target_drop(l, s->to.items[i]);
     VEC_CLOSE(&s->to, l->alloc);
     mem_free(l->alloc, s, sizeof(*s) + s->key.len);
 }
@@ -147,14 +159,16 @@ static void link_add(const struct looking *g, enum link_kind kind, bool exactly,
 {
     struct links *l = g->l;
     struct source *s = source_at(l, g->key);
-    struct target *t = target_at(l, link_name(kind, exactly, place, name, &l->arena));
-    for (size_t i = 0; i < s->to.n; i++)
-        if (s->to.items[i] == t)
-            return;
     if (s->to.n == LINKS_OF_ONE_MAX)
         return;
-    VEC_PUSH(&s->to, l->alloc, t);
-    VEC_PUSH(&t->from, l->alloc, s);
+    struct target *t = target_at(l, link_name(kind, exactly, place, name, &l->arena));
+    /* The links of a source are added together, so a repeated one is the target's last. */
+    if (t->from.n && t->from.items[t->from.n - 1].source == s)
+        return;
+    struct outbound to = { t, t->from.n };
+    struct inbound from = { s, s->to.n };
+    VEC_PUSH(&s->to, l->alloc, to);
+    VEC_PUSH(&t->from, l->alloc, from);
     l->n++;
 }
 
@@ -314,7 +328,7 @@ size_t links_each(const struct links *l, enum link_kind kind, bool exactly, stru
     struct tree_node *node = tree_find(&l->targets, &full);
     const struct target *t = node ? target_of(node) : NULL;
     size_t i = 0;
-    while (t && i < t->from.n && tell(context, t->from.items[i]->key))
+    while (t && i < t->from.n && tell(context, t->from.items[i].source->key))
         i++;
     return i;
 }

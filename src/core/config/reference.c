@@ -79,12 +79,15 @@ void references_each(struct span value, uint8_t type, struct arena *arena,
     struct each e = { tell, context };
     struct jdoc *doc;
     struct jdoc_fault fault;
+    struct arena tree;
     if (!resolve_wanted(value))
         return;
+    arena_open(&tree, arena->alloc);
     if (type == KV_STRING || (type == KV_BYTES && pb_utf8(value)))
         each_in_text(&e, value);
-    else if (type == KV_JSON && jdoc_read(value, arena, &doc, &fault) == ERR_OK)
+    else if (type == KV_JSON && jdoc_read(value, &tree, &doc, &fault) == ERR_OK)
         each_in_tree(&e, doc);
+    arena_close(&tree);
 }
 
 /* ---- what was seen ---- */

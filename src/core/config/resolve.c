@@ -76,6 +76,15 @@ static bool is_cycle(struct resolving *r, const struct place *at, struct span ke
     return true;
 }
 
+/* Charges JSON before it is parsed: a small config can refer to a large one many times. */
+static bool may_parse(struct resolving *r, struct span json, struct span reference)
+{
+    r->parsed += json.len;
+    return r->parsed <= RESOLVE_PARSED_MAX ||
+           refuse(r, ERR_REFERENCE_LIMIT, "exceeds the limit of 16 MiB of referenced JSON",
+                  reference);
+}
+
 /* ---- configs ---- */
 
 static struct span key_of(const struct kv_op *op)
@@ -182,19 +191,24 @@ static bool take_config(struct resolving *r, const struct place *at, struct span
     struct place place = { full, environment, at, at->depth + 1 };
     if (place.depth > RESOLVE_DEPTH_MAX)
         return refuse(r, ERR_REFERENCE_LIMIT, "leads too deep", reference);
+    if (found.type == KV_JSON && resolve_wanted(found.value) &&
+        !may_parse(r, found.value, reference))
+        return false;
     return expand_value(r, &place, found, out);
 }
 
 /* ---- secrets ---- */
 
 static bool take_member(struct resolving *r, struct span data, struct span member,
-                        struct span reference, struct found *out)
+                        struct span reference, struct arena *scratch, struct found *out)
 {
     struct jdoc *doc;
     struct jdoc_fault fault;
     struct buf b;
     struct jsonw w;
-    if (jdoc_read(data, r->arena, &doc, &fault) != ERR_OK)
+    if (!may_parse(r, data, reference))
+        return false;
+    if (jdoc_read(data, scratch, &doc, &fault) != ERR_OK)
         return refuse(r, ERR_REFERENCE_UNKNOWN, "is not JSON", reference);
     const struct jdoc *v = member.len ? jdoc_member(doc, member) : doc;
     if (!v)
@@ -208,7 +222,7 @@ static bool take_member(struct resolving *r, struct span data, struct span membe
     }
     *out = (struct found){ arena_copy(r->arena, buf_all(&b)),
                            v->type == JDOC_STRING ? KV_STRING : KV_JSON };
-    memset(b.data, 0, b.len);
+    mem_wipe(b.data, b.len);
     buf_close(&b);
     return true;
 }
@@ -236,7 +250,10 @@ static bool take_secret(struct resolving *r, const struct reference *ref, struct
     if (e != ERR_OK)
         return refuse(r, e, why ? why : err_text(e), reference);
     r->revealed = true;
-    bool good = take_member(r, data, ref->member, reference, out);
+    struct arena scratch;
+    arena_open(&scratch, r->arena->alloc);
+    bool good = take_member(r, data, ref->member, reference, &scratch, out);
+    arena_close(&scratch);
     memset((void *)(uintptr_t)data.data, 0, data.len);
     return good;
 }
@@ -264,7 +281,7 @@ static bool take(struct resolving *r, const struct place *at, struct span text, 
     struct reference ref;
     bool good = reference_read(text, &ref);
     if (++r->n > RESOLVE_REFERENCES_MAX)
-        return refuse(r, ERR_REFERENCE_LIMIT, "is one too many for one answer", text);
+        return refuse(r, ERR_REFERENCE_LIMIT, "exceeds the limit of 1000 references", text);
     if (!good && ref.secret)
         return refuse(r, ERR_REFERENCE_INVALID, "is not ${secret:namespace/path#member}", text);
     if (!good)
@@ -406,26 +423,37 @@ static bool expand_json(struct resolving *r, const struct place *at, const struc
     return good;
 }
 
+/* The tree is many times larger than its text, so it does not stay in the request's arena. */
+static bool expand_document(struct resolving *r, const struct place *at, struct span json,
+                            struct jsonw *w)
+{
+    struct arena scratch;
+    struct jdoc *doc;
+    struct jdoc_fault fault;
+    arena_open(&scratch, r->arena->alloc);
+    bool good = jdoc_read(json, &scratch, &doc, &fault) == ERR_OK
+                    ? expand_json(r, at, doc, w)
+                    : refuse(r, ERR_REFERENCE_LIMIT, "stands in what is too large or too deep",
+                             SPAN("..."));
+    arena_close(&scratch);
+    return good;
+}
+
 static bool expand_value(struct resolving *r, const struct place *at, struct found in,
                          struct found *out)
 {
     struct buf b;
     struct jsonw w;
-    struct jdoc *doc;
-    struct jdoc_fault fault;
     bool text = in.type == KV_STRING || (in.type == KV_BYTES && pb_utf8(in.value)), good = false;
     *out = in;
     if (!resolve_wanted(in.value) || (!text && in.type != KV_JSON))
         return true;
-    if (!text && jdoc_read(in.value, r->arena, &doc, &fault) != ERR_OK)
-        return refuse(r, ERR_REFERENCE_LIMIT, "stands in what is too large or too deep",
-                      SPAN("..."));
     buf_open(&b, r->arena->alloc);
     jsonw_open(&w, &b);
-    good = text ? expand_text(r, at, in.value, &b) : expand_json(r, at, doc, &w);
+    good = text ? expand_text(r, at, in.value, &b) : expand_document(r, at, in.value, &w);
     out->value = good ? arena_copy(r->arena, buf_all(&b)) : SPAN_NONE;
     if (r->revealed)
-        memset(b.data, 0, b.len);
+        mem_wipe(b.data, b.len);
     buf_close(&b);
     return good;
 }
@@ -440,4 +468,28 @@ enum err resolve(struct resolving *r, struct span key, struct span environment, 
     CHECK(good == (r->err == ERR_OK));
     *out = found.value;
     return r->err;
+}
+
+size_t resolve_restart(struct resolving *r)
+{
+    size_t work = r->n * RESOLVE_REFERENCE_COST + r->bytes + r->parsed;
+    r->n = r->bytes = r->parsed = 0;
+    return work;
+}
+
+const char *resolve_failure(const struct resolving *r, struct span key, struct span environment,
+                            struct arena *arena)
+{
+    struct span own, name;
+    struct buf b;
+    config_split(key, &own, &name);
+    buf_open(&b, arena->alloc);
+    buf_text(&b, "config ");
+    buf_span(&b, name);
+    buf_text(&b, " in environment ");
+    buf_span(&b, environment);
+    buf_format(&b, " cannot be resolved: %s", r->detail);
+    const char *text = arena_text(arena, buf_all(&b));
+    buf_close(&b);
+    return text;
 }

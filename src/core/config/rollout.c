@@ -402,16 +402,20 @@ static bool reads_itself(const struct rollout_change *c, const struct rollout_re
     return false;
 }
 
-/* Whether resolving the config looks at a key of the plan. */
+/* Whether resolving the config looks at a key of the plan. It is assumed to once *work, which all
+ * configs of a level share, is too much to find out. */
 static bool refers(const struct rollout_plan *p, const struct kv_version *v,
-                   struct span environment, const struct kv *kv, struct arena *arena)
+                   struct span environment, const struct kv *kv, struct arena *arena, size_t *work)
 {
+    enum { WORK_BYTES_MAX = 64 << 20 };
     static const struct config_world anybody;
     struct read_set seen = { .arena = arena };
     struct resolving r = { .world = &anybody, .kv = kv, .arena = arena, .seen = &seen };
     struct span value;
     bool does =
         resolve(&r, kv_key(v), environment, kv_value(v), v->type, &value) == ERR_REFERENCE_LIMIT;
+    *work += resolve_restart(&r);
+    does = does || *work > WORK_BYTES_MAX;
     for (size_t i = 0; i < seen.n && !does; i++)
         does = rollout_change_of(p, seen.items[i].key) != NULL;
     return does;
@@ -424,6 +428,7 @@ static bool level_refers(const struct rollout_plan *p, const struct rollout_read
                               .limit = REFERRERS_LOOK_MAX };
     struct kv_range_result found;
     struct arena scratch;
+    size_t work = 0;
     bool does = false;
     range.range_end = kv_prefix_end(range.key, arena);
     CHECK(kv_range(kv, &range, arena, &found) == ERR_OK);
@@ -432,7 +437,7 @@ static bool level_refers(const struct rollout_plan *p, const struct rollout_read
         struct rollout_change own = { .key = kv_key(found.items[i]) };
         does = resolve_wanted(kv_value(found.items[i])) &&
                reads_itself(&own, reader, kv, &scratch) &&
-               refers(p, found.items[i], reader->levels[0], kv, &scratch);
+               refers(p, found.items[i], reader->levels[0], kv, &scratch, &work);
         arena_reset(&scratch);
     }
     arena_close(&scratch);

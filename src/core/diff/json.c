@@ -2,9 +2,12 @@
 #include "base/check.h"
 #include "core/diff/diff.h"
 
+/* Each operation has its own copy of its path, however long the names in it are. */
+enum { PATHS_BYTES_MAX = 1 << 20 };
+
 struct work {
     struct diff *out;
-    size_t limit, cap;
+    size_t limit, cap, paths_bytes;
     struct arena *arena;
     struct buf path;
     uint64_t steps;
@@ -14,7 +17,8 @@ static void tell(struct work *w, enum diff_kind kind, const struct jdoc *from,
                  const struct jdoc *to)
 {
     struct diff *d = w->out;
-    if (d->n == w->limit) {
+    w->paths_bytes += w->path.len;
+    if (d->n == w->limit || w->paths_bytes > PATHS_BYTES_MAX) {
         d->more = true;
         return;
     }

@@ -146,7 +146,7 @@ static void read_done(struct job *job)
     if (!back(x))
         return;
     buf_close(&x->file); /* what was read of it stands in the arena */
-    if (x->err == ERR_BODY_TOO_LARGE)
+    if (x->err == ERR_BODY_TOO_LARGE && !x->detail)
         refuse(x, x->err, "a file may have 64 MiB, 2,000,000 values and 500,000 names");
     else if (x->err != ERR_OK)
         refuse(x, x->err, x->detail);
@@ -195,8 +195,7 @@ static void arrange_done(struct job *job)
     struct large *x = (struct large *)((char *)job - offsetof(struct large, job));
     if (!back(x))
         return;
-    const struct change_set *c = x->call->rest->change;
-    if (c->n <= (size_t)(c->log.len ? CHANGES_MAX / 2 : CHANGES_MAX))
+    if (!change_is_large(x->call->rest->change))
         write_at_once(x);
     else
         x->phase = JUDGES;

@@ -2,6 +2,7 @@
  * once more, when what that was judged by has changed before they were applied. */
 #include "base/check.h"
 #include "core/txn/txn.h"
+#include "node/serve/admit.h"
 #include "node/serve/serve_int.h"
 
 static enum err permits(void *context, struct request *r)
@@ -74,6 +75,11 @@ void call_lend(struct call *call)
                                     .context = call };
     config_lend(call->node, world);
     call->rest->world = world;
+    call->rest->resolves_all = call->method != NULL;
+    size_t bytes_max = call->node->state.serve->answer_bytes_max;
+    if (bytes_max < call->rest->answer_bytes_max)
+        call->rest->answer_bytes_max =
+            bytes_max > ANSWER_SMALL_BYTES ? bytes_max : ANSWER_SMALL_BYTES;
     call->rest->now_ms = loop_wall_ms(call->node->loop);
 }
 

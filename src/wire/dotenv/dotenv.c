@@ -12,6 +12,7 @@ struct reading {
     struct buf text;   /* names and values so far */
     struct buf fields; /* uint32_t[FIELDS] each, in a table by hash; a length of 0: free */
     size_t n, slots, grown;
+    const uint8_t *unclosed; /* No "}" follows before this line end; NULL: not searched yet. */
 };
 
 static bool blank(uint8_t c)
@@ -115,11 +116,11 @@ static void put(struct buf *out, uint8_t c)
 /* Of another value, which is as put made it. */
 static void put_value(struct reading *r, struct span value)
 {
-    if (value.len) {
+    r->grown += value.len;
+    if (value.len && r->grown <= DOTENV_GROWN_MAX) { /* Otherwise read_lines refuses the line. */
         put(r->out, value.data[0]);
         buf_span(r->out, span_from(value, 1));
     }
-    r->grown += value.len;
 }
 
 /* Behind "${": a name of the file, perhaps with a default (NAME-text, NAME:-text); else it stays a
@@ -128,10 +129,14 @@ static bool take_braces(struct reading *r)
 {
     size_t end = 0, n = variable_length(r->s);
     struct span value = SPAN_NONE;
+    if (r->unclosed && r->s.data <= r->unclosed)
+        return false;
     while (end < r->s.len && r->s.data[end] != '}' && r->s.data[end] != '\n')
         end++;
-    if (end == r->s.len || r->s.data[end] == '\n')
+    if (end == r->s.len || r->s.data[end] == '\n') {
+        r->unclosed = r->s.data + end;
         return false;
+    }
     struct span inner = span_of(r->s.data, end), name = span_of(r->s.data, n);
     struct span rest = span_from(inner, n);
     bool colon = span_starts(rest, SPAN(":-")), otherwise = colon || span_starts(rest, SPAN("-"));

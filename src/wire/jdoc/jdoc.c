@@ -48,7 +48,7 @@ int jdoc_compare(const struct jdoc *a, const struct jdoc *b, uint64_t *steps, ui
     case JDOC_BOOL:
         return order(a->truth, b->truth);
     case JDOC_NUMBER:
-        *steps += a->text.len / 64;
+        *steps += (a->text.len + b->text.len) / 64;
         return jdoc_decimal_compare(jdoc_decimal(a->text), jdoc_decimal(b->text));
     case JDOC_STRING:
         *steps += a->text.len / 1024;
@@ -64,6 +64,7 @@ int jdoc_compare(const struct jdoc *a, const struct jdoc *b, uint64_t *steps, ui
     for (uint32_t i = 0; i < a->n && c == 0; i++) {
         const struct jdoc *x = &a->items[object ? a->sorted[i] : i];
         const struct jdoc *y = &b->items[object ? b->sorted[i] : i];
+        *steps += x->name.len / 1024;
         c = object ? span_compare(x->name, y->name) : 0;
         if (c == 0)
             c = jdoc_compare(x, y, steps, limit);
@@ -86,6 +87,17 @@ void jdoc_pointer_token(struct span token, struct buf *out)
     }
 }
 
+/* Pointers go into error messages, often dozens in one answer, so a long name is cut. */
+static void pointer_name(struct span name, struct buf *out)
+{
+    enum { NAME_BYTES_MAX = 1024 };
+    bool cut = name.len > NAME_BYTES_MAX;
+    if (cut)
+        name.len = NAME_BYTES_MAX;
+    jdoc_pointer_token(name, out);
+    buf_text(out, cut ? "..." : "");
+}
+
 void jdoc_pointer(const struct jdoc *v, struct buf *out)
 {
     const struct jdoc *path[JDOC_DEPTH_MAX + 1];
@@ -96,7 +108,7 @@ void jdoc_pointer(const struct jdoc *v, struct buf *out)
     }
     while (n-- > 0) {
         if (path[n]->parent->type == JDOC_OBJECT)
-            jdoc_pointer_token(path[n]->name, out);
+            pointer_name(path[n]->name, out);
         else
             buf_format(out, "/%u", (unsigned)path[n]->place);
     }
