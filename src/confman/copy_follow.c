@@ -60,7 +60,7 @@ bool follow_say(struct confman *c, int64_t about, struct span message)
     return true;
 }
 
-static bool say_subscribe(struct confman_copy *copy, int kind)
+static bool say_subscribe(struct confman_copy *copy, int kind, int64_t runs)
 {
     struct buf b;
     int64_t revision = copy->seen[kind];
@@ -77,7 +77,7 @@ static bool say_subscribe(struct confman_copy *copy, int kind)
         jdoc_write_text(span_text(copy->prefix), &b);
     }
     buf_format(&b, ",\"revision\":%lld,\"runs\":%lld}", (long long)revision,
-               (long long)(copy->runs < revision ? copy->runs : revision));
+               (long long)(runs < revision ? runs : revision));
     bool sent = follow_say(copy->client, id_of(copy, kind), buf_all(&b));
     buf_close(&b);
     return sent;
@@ -90,14 +90,17 @@ void follow_create(struct confman_copy *copy)
         return;
     copy->id = c->next_copy++;
     copy->watching = true;
+    /* The subscription carries the running revision. A report that the application makes after
+     * this point must stay due, so both fields are handled under one lock. */
+    monitor_enter(c->monitor);
+    int64_t runs = copy->runs;
+    copy->report_due = copy->failed > 0;
+    monitor_leave(c->monitor);
     for (int kind = 0; kind < OF_KINDS; kind++) {
         copy->subscribed[kind] = false;
         if (copy->wants[kind] && copy->watching)
-            copy->watching = say_subscribe(copy, kind);
+            copy->watching = say_subscribe(copy, kind, runs);
     }
-    monitor_enter(c->monitor);
-    copy->report_due = copy->failed > 0; /* the rest was said with it */
-    monitor_leave(c->monitor);
 }
 
 /* Said in the next turn: we may be in the middle of what is told. */
