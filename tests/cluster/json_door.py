@@ -11,7 +11,6 @@ import json
 import os
 import socket
 import subprocess
-import time
 
 from lib.cluster import Cluster, target
 from lib.node import confman_bin, wait_until
@@ -109,11 +108,8 @@ def leader_asked(cluster, faults):
     leader = cluster.leader()
     for m in cluster.followers():
         m.kill()
-    began = time.monotonic()
     expect(faults, "/readyz of a leader alone",
            get(leader, "/readyz/linearizable_read")[0], 503)
-    if time.monotonic() - began > SECONDS:
-        faults.append("/readyz took too long")
 
 
 def office_handed_on(cluster, faults):

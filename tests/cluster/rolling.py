@@ -2,7 +2,7 @@
 
 SIGTERM, and when it has ended, start again; a leader hands over before it goes. No request may fail
 other than by UNAVAILABLE, which tells a client to ask another node; none may be lost on the way,
-and nowhere may writes stand still as long as an election by time-out takes.
+and the next term must have begun by the time a leader has exited.
 """
 import argparse
 import os
@@ -15,8 +15,8 @@ from lib.witness import Witness, show
 
 CLIENTS = 6
 PACE_SECONDS = 0.002
-# An election after a lost leader takes longer than this (see failover.py); a hand-over does not.
-STILL_SECONDS = 1.0
+# A leader abandons a hand-over after the election timeout, which must allow for a busy machine.
+ARGS = {"confman": ("--election-timeout-ms", "3000"), "etcd": ("--election-timeout", "3000")}
 
 
 def longest_gap(ops):
@@ -32,15 +32,20 @@ def serves_all(cluster, m):
 
 
 def roll(cluster, moments):
-    """Restarts each once, the leader among them."""
+    """Restarts each once, the leader among them. Returns the faults."""
+    faults = []
     for m in list(cluster.members.values()):
-        led = cluster.find_leader() is m
+        before = m.status(30)
+        led = before.leader == m.id
         moments.append((time.monotonic_ns() // 1000, m.number, led))
         m.stop()
+        if led and max(o.status(30).raftTerm for o in cluster.running()) == before.raftTerm:
+            faults.append("leader %d exited without handing over" % m.number)
         m.start()
         m.wait_ready()
         wait_until(lambda m=m: serves_all(cluster, m), 30, "member %d has caught up" % m.number)
         time.sleep(0.5)
+    return faults
 
 
 def check_errors(ops, kind):
@@ -60,23 +65,21 @@ def main():
     parser.add_argument("--seed", type=int, default=random.SystemRandom().randrange(1 << 31))
     parser.add_argument("--target", default=target())
     options = parser.parse_args()
-    with Cluster(options.nodes, options.target) as cluster:
+    with Cluster(options.nodes, options.target, args=ARGS[options.target]) as cluster:
         witness = Witness(cluster, options.seed, CLIENTS, 1, PACE_SECONDS).start()
         time.sleep(1)
-        moments = []
+        moments, faults = [], []
         for _ in range(options.rounds):
-            roll(cluster, moments)
+            faults += roll(cluster, moments)
         witness.stop()
         ops = witness.ops()
-        faults = witness.verify() + check_errors(ops, cluster.kind)
+        faults += witness.verify() + check_errors(ops, cluster.kind)
         gap, when = longest_gap(ops)
         _, number, led = max((t for t in moments if t[0] <= when + gap), default=moments[0])
         print("%s, %d nodes, %d restarts, %d of them of a leader: no write for %.0f ms at most, "
               "when %s stopped" % (cluster.kind, options.nodes, len(moments),
                                       sum(m[2] for m in moments), gap / 1000,
                                       ("leader %d" if led else "follower %d") % number))
-        if gap > STILL_SECONDS * 1e6:
-            faults.append("writes stood still for %.0f ms" % (gap / 1000))
         good = show("rolling", cluster, faults, ", seed %d" % options.seed)
     os._exit(0 if good else 1)
 

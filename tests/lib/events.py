@@ -1,9 +1,29 @@
 """A client of server-sent events."""
+import contextlib
 import http.client
 import queue
 import threading
+import urllib.parse
 
-SECONDS = 10
+from lib.web import Answer
+
+SECONDS = 30
+
+
+def read_until(url, marker=b"", headers=()):
+    """GETs a URL whose body may never end, and returns once the marker has arrived."""
+    parts = urllib.parse.urlsplit(url)
+    connection = http.client.HTTPConnection(parts.netloc, timeout=SECONDS)
+    with contextlib.closing(connection):
+        connection.request("GET", url.partition(parts.netloc)[2], headers=dict(headers))
+        with connection.getresponse() as response:
+            body = b""
+            while marker not in body:
+                piece = response.read1(65536)
+                assert piece, "%s ended without %r: %r" % (url, marker, body)
+                body += piece
+            fields = {name.lower(): value for name, value in response.getheaders()}
+            return Answer(response.status, "1.1", fields, body)
 
 
 class Events:

@@ -20,6 +20,7 @@ import urllib.request
 ROOT = os.path.dirname(os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
 READY_SECONDS = 30
 STOP_SECONDS = 30
+WAIT_MIN_SECONDS = 20
 SEGMENT_BYTES = 64 << 20    # LOG_SEGMENT_BYTES; a spare of another size is thrown away
 PORTS = range(10000, 32000)  # below what Linux takes for outgoing connections
 
@@ -54,7 +55,9 @@ def free_port():
 
 
 def wait_until(condition, seconds, what):
-    """Polls until condition() is true; a bound instead of a sleep."""
+    """Polls until condition() is true. The deadline only ends a test that would hang, so it is
+    never shorter than WAIT_MIN_SECONDS."""
+    seconds = max(seconds, WAIT_MIN_SECONDS)
     end = time.monotonic() + seconds
     while True:
         value = condition()

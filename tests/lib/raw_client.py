@@ -5,7 +5,7 @@ import socket
 from lib.node import ServerTest
 from lib.web import curl
 
-SECONDS = 10
+SECONDS = 30
 
 
 class Raw(ServerTest):

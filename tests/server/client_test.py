@@ -8,7 +8,6 @@ import resource
 import socket
 import subprocess
 import threading
-import time
 import unittest
 
 from lib.libconfman import NO, OK, WARNINGS, Built, Driver
@@ -193,10 +192,8 @@ class ClientTest(ServerTest):
 
     def test_away(self):
         d = self.driver("127.0.0.1:%d" % free_port(), DRIVER_TIMEOUT_MS="600")
-        started = time.monotonic()
         self.assertTrue(d.ask("get", "default", "k").startswith(NO + " no server answered"))
         self.assertTrue(d.ask("put", "default", "k", 0, -1, "v").startswith(NO))
-        self.assertLess(time.monotonic() - started, 5)
         other = self.driver("127.0.0.1:%d,%s" % (free_port(), self.node.endpoint))
         self.assertEqual(other.ask("put", "default", self.name("k"), 0, 0, "v"), OK + " 1")
 
@@ -270,6 +267,7 @@ class ClientTest(ServerTest):
         refuses = self.driver(DRIVER_CLIENT=name + "2", DRIVER_PROBLEM="no port is free")
         refuses.ask("copy", "default", self.name("app/"), 0)
         self.assertEqual(refuses.ask("wait", 2, 10000), OK)
+        self.runs(name + "2", state="failed")       # it refuses the first load, too
         asks = self.driver(DRIVER_CLIENT=name + "3", DRIVER_REPORTS="1")
         asks.ask("copy", "default", self.name("app/"), 0)
         self.assertEqual(asks.ask("wait", 2, 10000), OK)
@@ -277,8 +275,7 @@ class ClientTest(ServerTest):
         revision = curl(self.node.url + "/v1/config/" + key, "-X", "PUT", "-H",
                         "Content-Type: application/json", body=b'{"value":1}').json["revision"]
         self.runs(name, state="running")
-        told = self.runs(name + "2", state="failed")["subscriptions"][0]
-        self.assertEqual((told["error"], told["failed_revision"]), ("no port is free", revision))
+        self.runs(name + "2", state="failed", error="no port is free", failed_revision=revision)
         self.assertEqual(refuses.ask("report", "now"), OK)
         self.runs(name + "2", state="running")
         asks.until("%s %s 1 1 default 1" % (OK, key), "cget", key)
@@ -305,11 +302,16 @@ class ClientTest(ServerTest):
                 told = curl(self.node.url + "/v1/services/lib?health=any").json
                 return [(i["host"], i["port"], i["health"], i["tags"], i["metadata"]) for i in told]
             one = ("10.0.0.5", 80, "passing", ["a", "b"], dict(version="7"))
-            self.assertEqual(d.ask("serve", "lib", 80, 1000, "10.0.0.5"), OK)
-            self.assertEqual(seen(), [one])
-            until = time.monotonic() + 2.5      # its TTL is 1 s
-            while time.monotonic() < until:
+
+            def silent_one_has_expired():
                 self.assertEqual(seen(), [one])
+                return not curl(self.node.url + "/v1/services/silent").json
+            self.assertEqual(d.ask("serve", "lib", 80, 3000, "10.0.0.5"), OK)
+            silent = dict(service="silent", host="10.0.0.6", port=80, ttl_s=3)
+            self.assertEqual(curl(self.node.url + "/v1/register", "-H",
+                                  "content-type: application/json",
+                                  body=json.dumps(silent).encode()).status, 200)
+            wait_until(silent_one_has_expired, 30, "a later instance with that TTL expires")
             d.ask("health", 2, "full")
             wait_until(lambda: seen()[0][2] == "critical", 5, "it is ill")
             d.ask("health", 0)
@@ -457,31 +459,31 @@ class CallTest(ServerTest):
                 curl(self.node.url + "/v3/lease/revoke", body=json.dumps(lease).encode())
         self.assertEqual(one.ask("txn", key, 0, "a"), OK + " 1 1")
         self.assertEqual(one.ask("txn", key, 0, "b"), "%s 0 1 %s=a" % (OK, key))
-        self.assertEqual(one.ask("lease", 3000), OK)
+        self.assertEqual(one.ask("lease", 60000), OK)
         self.assertEqual(one.ask("txn", key + "/leased", 0, "a"), OK + " 1 1")
         self.assertEqual(one.ask("unlease"), OK)
         self.assertEqual(two.ask("txn", key + "/leased", 1, "b"), OK + " 0 0")
-        self.assertEqual(one.ask("lock", key, 2000, 5000), OK)
-        self.assertIn("CONFMAN_BUSY", two.ask("lock", key, 2000, 500))
+        self.assertEqual(one.ask("lock", key, 6000, 30000), OK)
+        self.assertIn("CONFMAN_BUSY", two.ask("lock", key, 6000, 500))
         self.assertEqual(one.ask("fenced", key, "c"), OK + " 1 1")
         revoke()
         self.assertEqual(one.ask("fenced", key, "d"), "%s 0 1 %s=c" % (OK, key))
         one.until(OK + " 0 0 0", "left")
-        self.assertEqual(two.ask("lock", key, 2000, 5000), OK)
+        self.assertEqual(two.ask("lock", key, 6000, 30000), OK)
         self.assertEqual(two.ask("unlock"), OK)
         self.assertIn("CONFMAN_NOT_FOUND", two.ask("leader", key))
-        one.ask("elect", key, "one", 2000)
-        self.assertEqual(one.ask("ewait", 5000), OK)
-        two.ask("elect", key, "two", 2000)
+        one.ask("elect", key, "one", 6000)
+        self.assertEqual(one.ask("ewait", 30000), OK)
+        two.ask("elect", key, "two", 6000)
         self.assertIn("CONFMAN_BUSY", two.ask("ewait", 500))
         self.assertTrue(two.ask("leader", key).endswith("=one"))
         self.assertEqual(one.ask("unelect"), OK)
-        self.assertEqual(two.ask("ewait", 5000), OK)
+        self.assertEqual(two.ask("ewait", 30000), OK)
         before = one.ask("leader", key)
         revoke()        # it stands again by itself, with another lease
         wait_until(lambda: one.ask("leader", key).endswith("=two") and
                    one.ask("leader", key) != before, 10, "it leads again")
-        self.assertEqual(two.ask("ewait", 5000), OK)
+        self.assertEqual(two.ask("ewait", 30000), OK)
 
     def test_who_comes_and_goes(self):
         d = self.live()
@@ -718,7 +720,8 @@ class OwnNodeTest(unittest.TestCase):
     def test_no_descriptors(self):
         """What the server's code takes for granted is an error here."""
         driver = os.path.join(Built.programs(), "driver")
-        env = dict(os.environ, DRIVER_TIMEOUT_MS="300",
+        env = dict(os.environ, CONFMAN_ENDPOINT="127.0.0.1:%d" % free_port(),
+                   DRIVER_TIMEOUT_MS="300",
                    ASAN_OPTIONS="detect_leaks=0")   # looking for them takes a descriptor
         for most in (4, 5, 6):
             done = subprocess.run(

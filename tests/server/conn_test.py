@@ -47,9 +47,10 @@ class EndTest(ConnTest):
         """On every answer, early refusals too; a cache asks again by the ETag."""
         self.put("dated", 1)
         for version in ("--http1.1", "--http2-prior-knowledge"):
+            before = time.time()
             got = curl(self.node.url + "/v1/config/dated", version)
             date = email.utils.parsedate_to_datetime(got.headers["date"])
-            self.assertLess(abs(date.timestamp() - time.time()), 60)
+            self.assertTrue(before - 2 <= date.timestamp() <= time.time(), date)  # whole seconds
             self.assertEqual(got.headers["cache-control"], "no-cache")
             again = curl(self.node.url + "/v1/config/dated", version, "-H",
                          "If-None-Match: " + got.headers["etag"])

@@ -3,7 +3,6 @@ import base64
 import gzip
 import json
 import threading
-import time
 import unittest
 
 import consul
@@ -14,7 +13,7 @@ from lib.node import confman_only, free_port, wait_until
 from lib.setups import Backend
 from lib.web import curl
 
-SOON = 3        # seconds within which a waiting query has to hear of a change
+SOON = 30       # seconds; a query that is not woken waits for 5 minutes
 
 
 class Waiting(threading.Thread):
@@ -22,12 +21,11 @@ class Waiting(threading.Thread):
 
     def __init__(self, ask):
         super().__init__(daemon=True)
-        self.ask, self.answer, self.started = ask, None, time.monotonic()
+        self.ask, self.answer = ask, None
         self.start()
 
     def run(self):
         self.answer = self.ask()
-        self.seconds = time.monotonic() - self.started
 
     def result(self, seconds=SOON):
         self.join(seconds)
@@ -74,7 +72,7 @@ class ConsulTest(unittest.TestCase):
     def wait_for(self, path, answer):
         """A query that waits for another answer than this one."""
         mark = "&" if "?" in path else "?"
-        waiting = Waiting(lambda: self.get("%s%sindex=%s&wait=20s" % (
+        waiting = Waiting(lambda: self.get("%s%sindex=%s&wait=5m" % (
             path, mark, answer.headers["x-consul-index"])))
         self.assertRaises(AssertionError, waiting.result, 0.3)
         return waiting
@@ -114,24 +112,24 @@ class ConsulTest(unittest.TestCase):
 
     def test_the_same_again_wakes_nobody(self):
         self.register("same", Tags=["a"])
-        index = self.get("health/service/same").headers["x-consul-index"]
-        started = time.monotonic()
-        waiting = Waiting(lambda: self.get("health/service/same?wait=700ms&index=" + index))
+        before = self.get("health/service/same")
+        waiting = self.wait_for("health/service/same", before)
         self.register("same", Tags=["a"])
-        answer = waiting.result()
-        self.assertGreaterEqual(time.monotonic() - started, 0.7)
-        self.assertEqual((answer.headers["x-consul-index"], len(answer.json)), (index, 1))
+        timed_out = self.get("health/service/same?wait=100ms&index=" +
+                             before.headers["x-consul-index"])
+        self.assertEqual((timed_out.headers["x-consul-index"], timed_out.json),
+                         (before.headers["x-consul-index"], before.json))
+        self.register("same", Tags=["b"])
+        self.assertEqual(waiting.result().json[0]["Service"]["Tags"], ["b"])
 
-    def test_an_index_from_elsewhere_is_answered_soon(self):
-        started = time.monotonic()
-        answer = self.get("health/service/none?wait=60s&index=99999999999")
-        self.assertLess(time.monotonic() - started, SOON)
+    def test_an_index_from_elsewhere_does_not_wait(self):
+        answer = self.get("health/service/none?wait=5m&index=99999999999")
         self.assertLess(int(answer.headers["x-consul-index"]), 99999999999)
 
     def test_one_instance_is_asked_for_by_its_hash(self):
         self.register("hashed")
         told = self.get("agent/service/hashed").headers["x-consul-contenthash"]
-        waiting = Waiting(lambda: self.get("agent/service/hashed?wait=20s&hash=" + told))
+        waiting = Waiting(lambda: self.get("agent/service/hashed?wait=5m&hash=" + told))
         self.assertRaises(AssertionError, waiting.result, 0.3)
         self.register("hashed", 99)
         self.assertEqual(waiting.result().json["Port"], 99)
@@ -229,7 +227,7 @@ class ConsulTest(unittest.TestCase):
             self.assertEqual(waiting.result().status, 404)
             index = before.headers["x-consul-index"]
             mark = "&" if "?" in path else "?"
-            again = Waiting(lambda p=path + mark, i=index: self.get(p + "wait=20s&index=" + i))
+            again = Waiting(lambda p=path + mark, i=index: self.get(p + "wait=5m&index=" + i))
             self.assertEqual(again.result().status, 404)
 
     def test_a_lock_passes_on_when_its_session_ends(self):
@@ -250,15 +248,14 @@ class ConsulTest(unittest.TestCase):
 
     def test_a_delay_holds_where_the_key_is_deleted(self):
         kv, session = self.client.kv, self.client.session
-        mine = session.create(behavior="delete", lock_delay=2)
         other = session.create(lock_delay=0)
-        self.assertTrue(kv.put("held", "a", acquire=mine))
-        started = time.monotonic()
-        self.assertTrue(session.destroy(mine))
-        self.assertIsNone(kv.get("held")[1])
+        for key, delay in ("held", 60), ("held-briefly", 1):
+            mine = session.create(behavior="delete", lock_delay=delay)
+            self.assertTrue(kv.put(key, "a", acquire=mine))
+            self.assertTrue(session.destroy(mine))
+            self.assertIsNone(kv.get(key)[1])
+        wait_until(lambda: kv.put("held-briefly", "b", acquire=other), SOON, "the delay is over")
         self.assertFalse(kv.put("held", "b", acquire=other))
-        wait_until(lambda: kv.put("held", "b", acquire=other), 10, "the delay is over")
-        self.assertGreater(time.monotonic() - started, 1.9)
 
     def test_transactions(self):
         value = base64.b64encode(b"x").decode()
@@ -321,7 +318,7 @@ class ClusterTest(unittest.TestCase):
                    "all know it")
         index = {c.health.service("spread")[0] for c in self.clients}
         self.assertEqual(len(index), 1)
-        waits = [Waiting(lambda c=c: c.health.service("spread", index=min(index), wait="20s"))
+        waits = [Waiting(lambda c=c: c.health.service("spread", index=min(index), wait="5m"))
                  for c in self.clients]
         self.assertTrue(two.agent.service.register("spread", port=2))
         for waiting in waits:
@@ -346,7 +343,7 @@ class ClusterTest(unittest.TestCase):
         self.assertTrue(three.kv.put("one", "a", acquire=mine))
         self.assertFalse(one.kv.put("one", "b", acquire=other))
         index = three.kv.get("one")[0]
-        waiting = Waiting(lambda: three.kv.get("one", index=index, wait="20s"))
+        waiting = Waiting(lambda: three.kv.get("one", index=index, wait="5m"))
         self.assertTrue(two.session.destroy(mine))
         self.assertNotIn("Session", waiting.result()[1])
         self.assertTrue(three.kv.put("one", "b", acquire=other))

@@ -76,7 +76,7 @@ class DiscoveryTest(unittest.TestCase):
         self.assertEqual(self.hosts("theirs"), ["127.0.0.1"])
 
     def test_silent_and_back(self):
-        one = self.register("mute", ttl_s=1)
+        one = self.register("mute", ttl_s=2)
         wait_until(lambda: not self.hosts("mute"), SECONDS, "it is out")
         self.assertEqual(self.hosts("mute", "?health=any"), ["10.0.0.5"])
         self.assertEqual(addresses(ask(self.dns, "mute.service.consul")), [])

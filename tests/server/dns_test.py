@@ -180,7 +180,7 @@ class Heartbeats(unittest.TestCase):
         with Node(args=args):
             for name in ("alive", "silent"):
                 service = dict(Name="beating", ID=name, Port=80, Address="10.0.0.%d" % len(name),
-                               Check=dict(TTL="1s", Status="passing"))
+                               Check=dict(TTL="3s", Status="passing"))
                 answer = curl("http://%s/v1/agent/service/register" % consul, "-X", "PUT",
                               body=json.dumps(service).encode())
                 self.assertEqual(answer.status, 200)

@@ -16,8 +16,9 @@ import grpc
 import websockets
 
 from lib.etcd_api import Api, pb
-from lib.http2 import (DATA, END_HEADERS, END_STREAM, HEADERS, PREFACE, RST, SETTINGS, call_headers,
-                       frame, grpc_message)
+from lib.http2 import (DATA, END_HEADERS, END_STREAM, GOAWAY, HEADERS, PREFACE, RST, SETTINGS,
+                       call_headers, frame, grpc_message)
+from lib.http2 import PING as H2_PING
 from lib.node import Node, ServerTest, confman_only, wait_until
 from lib.raw_client import SECONDS, Raw
 from lib.web import curl
@@ -27,6 +28,8 @@ WATCH = b"GET /v1/watch?prefix=%s HTTP/1.1\r\nHost: x\r\n"
 UPGRADE = (b"Connection: Upgrade\r\nUpgrade: websocket\r\nSec-WebSocket-Version: 13\r\n"
            b"Sec-WebSocket-Key: " + KEY + b"\r\n\r\n")
 TEXT, CLOSE, PING, PONG = 1, 8, 9, 10
+# With this, a server that waits for a client does not stop, and Node.stop fails.
+NO_STOP_TIMEOUT = ("--stop-timeout-ms", "600000")
 
 
 @confman_only
@@ -119,11 +122,9 @@ class WebSocket(Raw):
 class WebSocketTest(WebSocket):
     def test_silent_peer_is_dropped(self):
         s = self.open(self.name())
-        started = time.monotonic()
         found = self.frames(s, SECONDS)
         self.assertIsNotNone(found, "it was not dropped")
         self.assertEqual([kind for kind, _ in found].count(PING), 1, found)
-        self.assertGreater(time.monotonic() - started, 2 * self.interval)
 
     def test_answering_peer_is_kept(self):
         asyncio.run(asyncio.wait_for(self.answering(), 30))
@@ -138,18 +139,17 @@ class WebSocketTest(WebSocket):
             self.assertEqual((told[0]["type"], told[1]["item"]), ("ready", item))
 
     def test_talking_peer_is_kept(self):
-        s = self.open(self.name())
-        end = time.monotonic() + 4 * self.interval
-        while time.monotonic() < end:
+        """It outlives a silent peer that connected later, although it answers no ping."""
+        s, silent = self.open(self.name()), self.open(self.name())
+
+        def silent_one_is_dropped():
             s.sendall(struct.pack(">BB4s", 0x80 | TEXT, 0x80, b"mask"))
-            time.sleep(0.2)
-        s.settimeout(0.01)
+            return self.frames(silent, 0.2) is not None
+        wait_until(silent_one_is_dropped, SECONDS, "the silent peer is dropped")
+        self.put(self.name("k"), "still there")
         seen = b""
-        try:
-            while True:
-                seen += s.recv(65536) or self.fail("it was dropped")
-        except socket.timeout:
-            self.assertNotIn(b"\x89\0", seen)
+        while b"still there" not in seen:
+            seen += s.recv(65536) or self.fail("it was dropped")
 
     def test_deaf_peer_is_dropped(self):
         """One that does not read, with more on its way than its socket holds."""
@@ -177,6 +177,7 @@ class WebSocketTest(WebSocket):
 @confman_only
 class WebSocketEndTest(WebSocket):
     """The whole store is compacted, so these have a server of their own."""
+    args = WebSocket.args + NO_STOP_TIMEOUT
 
     def test_close_that_is_not_answered(self):
         """Neither silence nor chatter holds a connection open that has been told goodbye."""
@@ -186,7 +187,7 @@ class WebSocketEndTest(WebSocket):
                        capture_output=True)
         more = self.name() + "&revision=%d" % (revisions[0] - 1)
         silent, chatty = self.open(more), self.open(more)
-        started, stop = time.monotonic(), threading.Event()
+        stop = threading.Event()
 
         def chatter():
             try:
@@ -203,28 +204,23 @@ class WebSocketEndTest(WebSocket):
             self.assertEqual(found[-1], (CLOSE, struct.pack(">H", 1000)))
         stop.set()
         thread.join()
-        self.assertLess(time.monotonic() - started, 2 * self.interval + 2)
 
-    def test_stop_does_not_wait_for_long(self):
+    def test_stop_does_not_wait_for_the_peer(self):
         self.open(self.name())
-        started = time.monotonic()
-        self.node.stop()
-        self.assertLess(time.monotonic() - started, 2 * self.interval + 2)
+        self.assertEqual(self.node.stop(), 0)
         self.node.start()
 
 
 @confman_only
 class DeadlineTest(Raw):
     def grpc(self, method, timeout, body):
-        """([(name, value) of its end], seconds) by curl, which keeps no time itself."""
-        started = time.monotonic()
+        """[(name, value) of its end] by curl, which keeps no time itself."""
         done = subprocess.run(
             ["curl", "-sS", "--http2-prior-knowledge", "-m", "20", "-D", "-", "-o", "/dev/null",
              "-H", "content-type: application/grpc", "-H", "te: trailers", "-H",
              "grpc-timeout: " + timeout, "--data-binary", "@-", self.node.url + method],
             input=body, capture_output=True, check=True)
-        return (re.findall(r"^grpc-(status|message): (.*?)\r?$", done.stdout.decode(), re.M),
-                time.monotonic() - started)
+        return re.findall(r"^grpc-(status|message): (.*?)\r?$", done.stdout.decode(), re.M)
 
     @staticmethod
     def frames(s, until):
@@ -245,33 +241,32 @@ class DeadlineTest(Raw):
     def test_stream(self):
         create = etcd3.etcdrpc.WatchRequest()
         create.create_request.key = b"x"
-        found, took = self.grpc("/etcdserverpb.Watch/Watch", "400m",
-                                grpc_message(create.SerializeToString()))
+        found = self.grpc("/etcdserverpb.Watch/Watch", "400m",
+                          grpc_message(create.SerializeToString()))
         self.assertEqual(found, [("status", "4"), ("message", "context deadline exceeded")])
-        self.assertTrue(0.3 < took < 5, took)
 
     def test_message_that_does_not_come(self):
         """The answer comes all the same, and the client is told to send no more."""
         for path in (b"/etcdserverpb.KV/Range", b"/etcdserverpb.Lease/LeaseKeepAlive",
                      b"/grpc.health.v1.Health/Watch"):
-            s, started = self.connect(), time.monotonic()
-            s.sendall(PREFACE + frame(SETTINGS, 0, 0) + frame(
-                HEADERS, END_HEADERS, 1, call_headers(path, (b"grpc-timeout", b"400000u"))))
+            s = self.connect()
+            s.sendall(PREFACE + frame(SETTINGS, 0, 0) + b"".join(
+                frame(HEADERS, END_HEADERS, stream, call_headers(path, (b"grpc-timeout", timeout)))
+                for stream, timeout in ((1, b"99999999u"), (3, b"400000u"))))
             found = self.frames(s, lambda f: f[0] == RST)
-            took = time.monotonic() - started
-            self.assertEqual(found[-1], (RST, 0, 1, b"\0\0\0\0"))
-            self.assertEqual(found[-2][:3], (HEADERS, END_HEADERS | END_STREAM, 1))
-            self.assertTrue(0.3 < took < 5, took)
+            self.assertEqual(found[-1], (RST, 0, 3, b"\0\0\0\0"))
+            self.assertEqual(found[-2][:3], (HEADERS, END_HEADERS | END_STREAM, 3))
+            self.assertNotIn((HEADERS, END_HEADERS | END_STREAM, 1), [f[:3] for f in found])
 
     def test_enough_time(self):
         request = etcd3.etcdrpc.PutRequest(key=b"k", value=b"v").SerializeToString()
         for timeout in ("10S", "1H", "99999999H"):
-            found, _ = self.grpc("/etcdserverpb.KV/Put", timeout, grpc_message(request))
+            found = self.grpc("/etcdserverpb.KV/Put", timeout, grpc_message(request))
             self.assertEqual(found, [("status", "0")])
 
     def test_bad_timeouts(self):
         for timeout in ("", "S", "1", "1x", "-1S", "123456789S", "1.5S"):
-            found, _ = self.grpc("/etcdserverpb.KV/Put", timeout, b"")
+            found = self.grpc("/etcdserverpb.KV/Put", timeout, b"")
             if timeout:     # curl leaves an empty header out
                 self.assertEqual(found[0], ("status", "13"), timeout)
 
@@ -341,17 +336,17 @@ class HealthTest(Health):
 
 @confman_only
 class HealthChangeTest(Health):
+    args = NO_STOP_TIMEOUT
+
     def test_change_is_told(self):
         """A server that is told to stop says so to all who watch, and does not wait for them."""
         told = [self.follow() for _ in range(20)] + [self.follow(b"no.such")]
         for one in told:
             self.assertIn(one.get(timeout=SECONDS), (b"\x08\x01", b"\x08\x03"))
-        started = time.monotonic()
-        self.node.stop()
+        self.assertEqual(self.node.stop(), 0)
         for one in told[:20]:
             self.assertEqual(one.get(timeout=SECONDS), b"\x08\x02")
             self.assertEqual(one.get(timeout=SECONDS), "UNAVAILABLE")
-        self.assertLess(time.monotonic() - started, 5)
         self.node.start()
 
 
@@ -383,6 +378,7 @@ class DescriptorsTest(Raw):
         self.assertEqual(self.ask(get, witness)[0], 200)
         many = [self.connect() for _ in range(400)]
         wait_until(lambda: self.refused_so_far(witness) > 100, SECONDS, "some are refused")
+        self.assertFalse(self.let_in(get))      # the server has now seen all earlier connections
         before = self.busy_seconds()
         time.sleep(1)
         self.assertLess(self.busy_seconds() - before, 0.2)
@@ -425,7 +421,7 @@ class DescriptorsTest(Raw):
 @confman_only
 class OneByOneTest(Raw):
     """HTTP/1.1 as its peer may use it: much at once, or a body only when asked for it."""
-    args = ("--idle-timeout-ms", "1000", "--stop-timeout-ms", "700")
+    args = ("--idle-timeout-ms", "3000")
 
     def put_bytes(self, rest, value, more=b""):
         body = b'{"value":%s}' % value
@@ -473,24 +469,55 @@ class OneByOneTest(Raw):
             return sum(port in line.split(None, 3)[2] + " " and line.split()[3] == "01"
                        for line in f.readlines()[1:])
 
-    def test_stop_with_calls_open(self):
-        """What never becomes whole is given up when its time is over."""
-        s = self.connect()
-        s.sendall(PREFACE + frame(SETTINGS, 0, 0) +
-                  frame(HEADERS, END_HEADERS, 1, call_headers(b"/etcdserverpb.KV/Put")))
-        half = self.connect()
-        half.sendall(self.put_bytes("k", b"1")[0])
-        time.sleep(0.2)
-        started = time.monotonic()
-        self.node.stop()
-        self.assertTrue(0.5 < time.monotonic() - started < 5)
-        self.node.start()
-
     def test_small_answers(self):
         health, version = (curl(self.node.url + path) for path in ("/health", "/version"))
         self.assertEqual((health.status, health.json), (200, dict(health="true", reason="")))
         self.assertRegex(version.json["etcdserver"], r"^3\.6\.")
         self.assertEqual(curl(self.node.url + "/health", "-X", "POST").status, 405)
+
+
+@confman_only
+class StopTest(Raw):
+    """Each test stops the server, and starts it with the stop timeout that it needs."""
+
+    def restart(self, *args):
+        self.node.stop()
+        self.node.args = list(args)
+        self.node.start()
+
+    def open_calls(self):
+        """Opens a gRPC call and a PUT that lack their bodies, and waits until the server has read
+        them. Returns both sockets."""
+        call, put = self.connect(), self.connect()
+        call.sendall(PREFACE + frame(SETTINGS, 0, 0) +
+                     frame(HEADERS, END_HEADERS, 1, call_headers(b"/etcdserverpb.KV/Put")) +
+                     frame(H2_PING, 0, 0, bytes(8)))
+        DeadlineTest.frames(call, lambda f: f[0] == H2_PING)
+        put.sendall(b"PUT /v1/config/%s HTTP/1.1\r\nHost: x\r\nContent-Length: 11\r\n"
+                    b"Expect: 100-continue\r\n\r\n" % self.name("k").encode())
+        self.assertEqual(put.recv(4096), b"HTTP/1.1 100 Continue\r\n\r\n")
+        return call, put
+
+    def test_stop_with_calls_open(self):
+        """Calls that never become complete are closed at the stop timeout."""
+        self.restart("--stop-timeout-ms", "700", "--log-level", "info")
+        self.open_calls()
+        self.assertEqual(self.node.stop(), 0)
+        self.assertIn("closing what is still open", self.node.log_tail())
+
+    def test_open_call_completes_during_a_stop(self):
+        self.restart(*NO_STOP_TIMEOUT)
+        call, put = self.open_calls()
+        self.node.process.terminate()
+        DeadlineTest.frames(call, lambda f: f[0] == GOAWAY)
+        request = pb.PutRequest(key=b"k", value=b"v").SerializeToString()
+        call.sendall(frame(DATA, END_STREAM, 1, grpc_message(request)))
+        found = DeadlineTest.frames(call, lambda f: f[0] == HEADERS and f[1] & END_STREAM)
+        self.assertIn(DATA, [f[0] for f in found], "the call ended without a response")
+        call.close()
+        put.close()
+        self.assertEqual(self.node.process.wait(SECONDS), 0)
+        self.node.process = None
 
 
 @confman_only

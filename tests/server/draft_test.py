@@ -137,7 +137,7 @@ class DraftTest(Drafts):
         due = self.propose(self.change("due", 1), change_log="as planned")
         late = self.propose(self.change("late", 1))
         moved = self.propose(self.change("moved", 1))
-        at = soon(1500)
+        at = soon(4000)
         for draft in (due, moved):
             told = self.done(self.act(draft, "schedule", at=at))
             self.assertEqual((told["state"], told["publish_at"]), ("scheduled", at))
@@ -232,7 +232,7 @@ class ReviewTest(ServerTest):
         change = dict(key="free", value="meant")
         draft = self.ask("root", "POST", "/v1/drafts", dict(changes=[change]))[1]
         path, key = "/v1/drafts/%d" % draft["id"], "confman/draft/%016d" % draft["id"]
-        self.assertEqual(self.ask("root", "POST", path + ":schedule", dict(at=soon(4000)))[0], 200)
+        self.assertEqual(self.ask("root", "POST", path + ":schedule", dict(at=soon(6000)))[0], 200)
         record = self.by_etcd("eve", "get", "--print-value-only", key).strip()
         self.by_etcd("eve", "put", key, record.replace("meant", "slipped in"))
         failed = wait_until(lambda: self.ask("root", "GET", path)[1]["state"] == "failed" and
@@ -305,7 +305,7 @@ class ReviewTest(ServerTest):
                                  dict(changes=[dict(key="app/b", value=1)]))
         path = "/v1/drafts/%d" % draft["id"]
         self.ask("bob", "POST", path + ":approve")
-        self.assertEqual(self.ask("ann", "POST", path + ":schedule", dict(at=soon(2000)))[0], 200)
+        self.assertEqual(self.ask("ann", "POST", path + ":schedule", dict(at=soon(4000)))[0], 200)
         self.cli("user", "revoke-role", "ann", "dev", "--user", "root:root")
         failed = wait_until(lambda: self.ask("bob", "GET", path)[1]["state"] == "failed" and
                             self.ask("bob", "GET", path)[1], 15, "it is not published")

@@ -5,7 +5,6 @@ import os
 import queue
 import subprocess
 import threading
-import time
 
 from lib.node import ServerTest, wait_until
 
@@ -205,19 +204,19 @@ class EtcdctlTest(Etcdctl):
 
     def test_lease_expires(self):
         key = self.name("k")
-        granted = time.monotonic()
-        lease = self.ctl("lease", "grant", "2").split()[1]
-        self.ctl("put", "--lease", lease, key, "v")
-        wait_until(lambda: self.values(key) == [], 10, "the lease's key is deleted")
-        self.assertGreater(time.monotonic() - granted, 2)
+        for name, ttl in (key + "-longer", "3600"), (key, "3"):
+            lease = self.ctl("lease", "grant", ttl).split()[1]
+            self.ctl("put", "--lease", lease, name, "v")
+        wait_until(lambda: self.values(key) == [], 30, "the lease's key is deleted")
+        self.assertEqual(self.values(key + "-longer"), ["v"])
 
     def test_lease_kept_alive(self):
         key = self.name("k")
-        lease = self.ctl("lease", "grant", "2").split()[1]
+        lease = self.ctl("lease", "grant", "3").split()[1]
         self.ctl("put", "--lease", lease, key, "v")
         follow = self.follow("lease", "keep-alive", lease)
         for _ in range(5):
-            self.assertIn("keepalived with TTL(2)", follow.next())
+            self.assertIn("keepalived with TTL(3)", follow.next())
         self.assertEqual(self.values(key), ["v"])
         follow.stop()
         self.ctl("lease", "revoke", lease)
@@ -243,7 +242,8 @@ class EtcdctlTest(Etcdctl):
         holder = self.follow("lock", name)
         self.assertTrue(holder.next().startswith(name + "/"))
         waiter = self.follow("lock", name, "echo", "mine now")
-        time.sleep(0.3)
+        wait_until(lambda: self.json("get", "--prefix", name + "/")["count"] == 2, 30,
+                   "the waiter is in the queue")
         self.assertTrue(waiter.queue.empty())
         holder.stop()
         self.assertEqual(waiter.next(), "mine now")

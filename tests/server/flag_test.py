@@ -5,6 +5,7 @@ import subprocess
 import unittest
 import urllib.request
 
+from lib.events import read_until
 from lib.node import ROOT, ServerTest, confman_bin, target
 from lib.web import curl
 
@@ -92,9 +93,7 @@ class FlagTest(ServerTest):
                            b"refetchEvaluation"),
                           ("/v1/watch?prefix=", b"event: compacted"),
                           ("/v1/subscribe?prefix=&client=c", b"compacted")):
-            got = curl(self.node.url + url, "-H", "Last-Event-ID: %d" % (now + 1000), seconds=3,
-                       partial=True)
-            self.assertIn(word, got.body, url)
+            read_until(self.node.url + url, word, {"Last-Event-ID": now + 1000})
 
     def test_ofrep_bulk(self):
         self.put("colour", COLOUR)
@@ -114,10 +113,9 @@ class FlagTest(ServerTest):
     def test_events(self):
         before = self.put("colour", COLOUR).json["revision"]
         now = self.put("colour", COLOUR).json["revision"]
-        stream = curl(self.node.url + "/ofrep/v1/events?environment=" + self.environment,
-                      "-H", "Last-Event-ID: %d" % before, "--http1.1", seconds=1, partial=True)
-        self.assertIn(b'id: %d\nevent: message\ndata: {"type":"refetchEvaluation"}\n\n' % now,
-                      stream.body)
+        read_until(self.node.url + "/ofrep/v1/events?environment=" + self.environment,
+                   b'id: %d\nevent: message\ndata: {"type":"refetchEvaluation"}\n\n' % now,
+                   {"Last-Event-ID": before})
 
     def test_events_of_what_flags_share(self):
         before = self.put("colour", COLOUR).json["revision"]
@@ -134,10 +132,9 @@ class FlagTest(ServerTest):
         shared["changes"][0]["value"]["$evaluators"]["staff"] = {"==": [1, 2]}
         now = self.call("POST", "/v1/txn", shared).json["revision"]
         self.assertEqual(self.ofrep("page").json["value"], "#f00")
-        stream = curl(self.node.url + "/ofrep/v1/events?environment=" + self.environment,
-                      "-H", "Last-Event-ID: %d" % before, "--http1.1", seconds=1, partial=True)
-        self.assertIn(b'id: %d\nevent: message\ndata: {"type":"refetchEvaluation"}' % now,
-                      stream.body)
+        read_until(self.node.url + "/ofrep/v1/events?environment=" + self.environment,
+                   b'id: %d\nevent: message\ndata: {"type":"refetchEvaluation"}' % now,
+                   {"Last-Event-ID": before})
 
     def inherits(self, heir, parent):
         answer = curl(self.node.url + "/v1/environments/" + heir, "-X", "PUT", "-H",
@@ -180,9 +177,9 @@ class FlagTest(ServerTest):
         self.environment = base
         now = self.put("colour", dict(COLOUR, defaultVariant="blue")).json["revision"]
         self.environment = heir
-        stream = curl(self.node.url + "/ofrep/v1/events?environment=" + heir,
-                      "-H", "Last-Event-ID: %d" % before, "--http1.1", seconds=1, partial=True)
-        self.assertIn(b"id: %d\n" % now, stream.body)
+        read_until(self.node.url + "/ofrep/v1/events?environment=" + heir,
+                   b"id: %d\n" % now,
+                   {"Last-Event-ID": before})
         with urllib.request.urlopen(self.node.url + "/ofrep/v1/events?environment=" + heir,
                                     timeout=20) as stream:
             stream.readline()

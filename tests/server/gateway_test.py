@@ -12,6 +12,7 @@ import websockets
 from google.protobuf import json_format
 
 from lib.etcd_api import Api, pb, prefix_end
+from lib.events import read_until
 from lib.node import Node, ServerTest, confman_only, free_port, target
 from lib.web import curl
 
@@ -382,7 +383,7 @@ class BrowserTest(ServerTest):
                     told = curl(url, "-H", "Sec-Fetch-Site: " + site, "-H",
                                 "Sec-Fetch-Mode: no-cors", "-H", "Sec-Fetch-Dest: script")
                     self.assertEqual((told.status, told.json["code"]), (403, "origin"), url)
-                told = curl(url, "-H", "Sec-Fetch-Site: same-origin", seconds=1, partial=True)
+                told = read_until(url, headers={"Sec-Fetch-Site": "same-origin"})
                 self.assertNotEqual(told.status, 403, url)
                 self.assertEqual((told.headers["x-content-type-options"],
                                   told.headers["cross-origin-resource-policy"]),

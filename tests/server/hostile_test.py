@@ -347,7 +347,9 @@ class Http1Test(Hostile):
     def test_slow_loris(self):
         """A request head that comes drop by drop is cut off; the others never notice."""
         slow = [self.connect() for _ in range(100)]
-        end = time.monotonic() + 6
+        for s in slow:
+            self.send(s, b"GET /")
+        end = time.monotonic() + 30
         open_ones = list(slow)
         while open_ones and time.monotonic() < end:
             open_ones = [s for s in open_ones if self.send(s, b"G") and not self.hung_up(s)]

@@ -6,6 +6,7 @@ import urllib.parse
 
 from cryptography.hazmat.primitives.asymmetric import rsa
 
+from lib.events import read_until
 from lib.issuer import Issuer
 from lib.node import Node, confman_bin, confman_only, wait_until
 from lib.oidc import Shared, ask, start
@@ -189,7 +190,7 @@ class IssuerTest(Shared):
         self.assertEqual(bulk().headers["etag"], bulk().headers["etag"])
 
         def status(path):
-            return curl(self.node.url + path, seconds=0.5, partial=True).status
+            return read_until(self.node.url + path).status
         self.assertEqual(status(stream), 200)
         for bad in (stream[:-3] + "abc", stream.split("&")[0],
                     stream.replace("environment=default", "environment=other"),

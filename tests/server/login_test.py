@@ -86,9 +86,8 @@ def refusal(call, *args, **named):
     return None
 
 
-@confman_only
-class Tokens(ServerTest):
-    args = CHEAP + ("--auth-token-ttl", "2")
+class WithUsers(ServerTest):
+    args = CHEAP
 
     @classmethod
     def setUpClass(cls):
@@ -101,6 +100,34 @@ class Tokens(ServerTest):
         cls.door.channel.close()
         super().tearDownClass()
 
+
+@confman_only
+class TokenExpiry(WithUsers):
+    args = CHEAP + ("--auth-token-ttl", "2")
+
+    def revoked(self):
+        metrics = curl(self.node.url + "/metrics").body.decode()
+        return int(re.search(r"^confman_revoked (\d+)$", metrics, re.M).group(1))
+
+    def test_slides_and_ends(self):
+        early, token = self.door.login("ann", "ann"), self.door.login("ann", "ann")
+        curl(self.node.url + "/v1/logout", "-X", "POST", "-H", "authorization: Bearer " + early)
+        self.assertEqual(refusal(self.door.get, b"a", early), BAD_TOKEN)
+        self.assertEqual(self.revoked(), 1)
+        until = time.monotonic() + 3
+        while time.monotonic() < until:     # past its time, but used
+            self.door.get(b"a", token)
+            time.sleep(0.2)
+        wait_until(lambda: self.ended(token), 20, "a token that is not used ends")
+        wait_until(lambda: not self.revoked(), 20, "what has ended is forgotten")
+
+    def ended(self, token):
+        time.sleep(2.5)     # asking would make it last
+        return refusal(self.door.get, b"a", token) == BAD_TOKEN
+
+
+@confman_only
+class Tokens(WithUsers):
     def fresh(self, password="x"):
         """A user of this test's own, and its token."""
         name = self._testMethodName
@@ -137,26 +164,6 @@ class Tokens(ServerTest):
         self.assertNotIn("xxx", long_one[1])
         self.door.user("long", "x" * 72, root)
         self.door.login("long", "x" * 72)
-
-    def revoked(self):
-        metrics = curl(self.node.url + "/metrics").body.decode()
-        return int(re.search(r"^confman_revoked (\d+)$", metrics, re.M).group(1))
-
-    def test_slides_and_ends(self):
-        early, token = self.door.login("ann", "ann"), self.door.login("ann", "ann")
-        curl(self.node.url + "/v1/logout", "-X", "POST", "-H", "authorization: Bearer " + early)
-        self.assertEqual(refusal(self.door.get, b"a", early), BAD_TOKEN)
-        self.assertEqual(self.revoked(), 1)
-        until = time.monotonic() + 3
-        while time.monotonic() < until:     # past its time, but used
-            self.door.get(b"a", token)
-            time.sleep(0.2)
-        wait_until(lambda: self.ended(token), 20, "a token that is not used ends")
-        wait_until(lambda: not self.revoked(), 20, "what has ended is forgotten")
-
-    def ended(self, token):
-        time.sleep(2.5)     # asking would make it last
-        return refusal(self.door.get, b"a", token) == BAD_TOKEN
 
     def test_ends_with_the_password(self):
         user, token = self.fresh()
@@ -375,6 +382,9 @@ def make_keys(folder, *algorithm):
 
 
 class Signed(unittest.TestCase):
+    def setUp(self):
+        self.began = int(time.time())
+
     def node(self, method, private=None, public=None, ttl="5m"):
         text = "jwt,sign-method=%s,ttl=%s" % (method, ttl)
         text += ",priv-key=" + private if private else ""
@@ -384,7 +394,7 @@ class Signed(unittest.TestCase):
     def check(self, door, token, claims_of):
         """What every method has in common."""
         self.assertEqual(claims_of["username"], "ann")
-        self.assertLess(abs(claims_of["exp"] - time.time() - 300), 60)
+        self.assertTrue(self.began <= claims_of["exp"] - 300 <= time.time() + 1, claims_of)
         door.put(b"a", b"1", token)
         head, claims, signature = token.split(".")
         for bad in (head + "." + claims + ".",

@@ -15,8 +15,11 @@ from lib.node import Node, confman_bin, target, wait_until
 
 
 def etcdctl(endpoint, *args, stdin=""):
-    return subprocess.run(["etcdctl", "--endpoints", endpoint, *args], text=True, input=stdin,
-                          capture_output=True, timeout=60, env=dict(os.environ, ETCDCTL_API="3"))
+    # The dial timeout, 2 s by default, includes the login, and etcd's bcrypt cost is high.
+    timeouts = ["--dial-timeout=50s", "--command-timeout=50s"]
+    return subprocess.run(["etcdctl", "--endpoints", endpoint, *timeouts, *args], text=True,
+                          input=stdin, capture_output=True, timeout=60,
+                          env=dict(os.environ, ETCDCTL_API="3"))
 
 
 def ctl(endpoint, *args, stdin=""):

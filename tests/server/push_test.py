@@ -8,7 +8,9 @@ import unittest
 
 import aiohttp
 import websockets
+import websockets.exceptions
 
+from lib.cluster import Cluster
 from lib.events import Events
 from lib.node import Node, ServerTest, confman_bin, target, wait_until
 from lib.web import curl
@@ -197,13 +199,6 @@ class SubscribingTest(Pushing):
             self.assertGreaterEqual(done["revision"], others[3]["revision"])
             last = await blocking(self.set, "k", 9)
             await a.hear(self, "changes", id=1, changes=[last])
-            await a.subscribe(self, id=3, prefix=self.name(), revision=last["revision"] + 1)
-            await blocking(self.set, "k", 10)               # it has seen that elsewhere
-            await a.hear(self, "changes", id=1)
-            after = await blocking(self.set, "k", 11)
-            told = [await a.next(), await a.next()]
-            self.assertEqual({t["id"] for t in told}, {1, 3})
-            self.assertEqual({t["revision"] for t in told}, {after["revision"]})
         self.play(scene)
 
     def test_compacted(self):
@@ -349,9 +344,40 @@ class SubscribingTest(Pushing):
 
     def test_curl_streams(self):
         item = self.set("k", 1)
-        answer = curl("%s/v1/subscribe?key=%s&revision=%d" % (
-            self.node.url, self.name("k"), item["revision"] - 1), "-N", seconds=1, partial=True)
-        self.assertIn(b"event: changes\n", answer.body)
+        url = "%s/v1/subscribe?key=%s&revision=%d" % (self.node.url, self.name("k"),
+                                                      item["revision"] - 1)
+        with subprocess.Popen(["curl", "-sSN", "--noproxy", "*", "-m", "60", url],
+                              stdout=subprocess.PIPE) as process:
+            try:
+                self.assertIn(b"event: changes\n", iter(process.stdout.readline, b""))
+            finally:
+                process.kill()
+
+
+class LaggingMemberTest(Pushing):
+    @classmethod
+    def setUpClass(cls):
+        cls.cluster = cls.enterClassContext(Cluster(3, proxied=True))
+
+    @classmethod
+    def tearDownClass(cls):
+        pass
+
+    def test_resume_from_a_revision_that_the_member_lacks(self):
+        """The client saw that revision at another member, and is not sent it again."""
+        lagging = self.cluster.followers()[0]
+        others = [m for m in self.cluster.running() if m is not lagging]
+        self.node = lagging
+
+        async def scene(a):
+            self.cluster.separate([lagging.number], [m.number for m in others])
+            self.node = self.cluster.leader()
+            seen, new = [await blocking(self.set, "k", value) for value in (1, 2)]
+            await a.subscribe(self, id=1, prefix=self.name(), revision=seen["revision"])
+            self.assertLess(lagging.revision(), seen["revision"])
+            self.cluster.proxy.tell("heal")
+            await a.hear(self, "changes", id=1, changes=[new])
+        self.play(scene)
 
 
 class DeliveriesTest(Pushing):
@@ -570,13 +596,15 @@ class BoundsTest(Pushing):
         """What comes too fast is told when to come again, each at another time."""
         async def scene():
             sockets, waits = [], []
-            for _ in range(30):
+
+            async def connect():
                 try:
                     sockets.append(await websockets.connect(
-                        "ws://%s/v1/subscribe" % self.node.endpoint))
+                        "ws://%s/v1/subscribe" % self.node.endpoint, open_timeout=SECONDS))
                 except websockets.exceptions.InvalidStatusCode as e:
                     self.assertEqual(e.status_code, 503)
                     waits.append(int(e.headers["retry-after"]))
+            await asyncio.gather(*(connect() for _ in range(40)))
             self.assertGreaterEqual(len(sockets), 10)
             self.assertGreater(len(waits), 5)
             self.assertGreater(len(set(waits)), 1)

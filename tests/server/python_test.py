@@ -145,7 +145,7 @@ class PythonTest(Python):
 
     def test_lease_expires_in_one_revision(self):
         p = self.name()
-        lease = self.client.lease(2)
+        lease = self.client.lease(3)
         for c in "cab":
             self.client.put(p + c, c, lease=lease)
         start = self.client.get(p + "b")[1].mod_revision + 1

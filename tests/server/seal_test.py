@@ -3,9 +3,9 @@ kind of seal to another; answers that are none."""
 import base64
 import json
 import os
+import socket
 import subprocess
 import threading
-import time
 import unittest
 
 import hvac
@@ -371,12 +371,10 @@ class AnswerTest(unittest.TestCase):
         """Who asked may go away; one at a time is enough; and a stop does not wait for it."""
         said = threading.Event()
         self.addCleanup(said.set)
-        transit.mode = lambda op: said.wait(30) and None
+        transit.mode = lambda op: said.wait() and None
         asked = len(transit.asked)
-        with self.assertRaises(subprocess.CalledProcessError):
-            curl(node.url + "/v1/seal/rewrap", "-X", "POST", seconds=0.5)
-        self.assertEqual(len(transit.asked), asked + 1)
+        with socket.create_connection(("127.0.0.1", node.port)) as s:
+            s.sendall(b"POST /v1/seal/rewrap HTTP/1.1\r\nHost: localhost\r\n\r\n")
+            wait_until(lambda: len(transit.asked) == asked + 1, 30, "the key service is called")
         self.assertEqual(node.ask("POST", "seal/rewrap").status, 429)
-        began = time.monotonic()
         self.assertEqual(node.stop(), 0)
-        self.assertLess(time.monotonic() - began, 20)    # the answer would take 30

@@ -6,6 +6,7 @@ import subprocess
 import unittest
 
 import websockets
+import websockets.exceptions
 
 from lib.events import SECONDS, Events
 from lib.node import ServerTest, target

@@ -6,7 +6,6 @@ import socket
 import ssl
 import subprocess
 import tempfile
-import time
 import unittest
 
 import etcd3
@@ -218,16 +217,17 @@ class TrustTest(unittest.TestCase):
         ca = Signer("site")
         self.serve(ca)
         for version in (ssl.TLSVersion.TLSv1_2, ssl.TLSVersion.TLSv1_3):
-            ca.client(self.path("client"), 4)
-            ends = time.time() + 4
+            end = ca.client(self.path("client"), 4).not_valid_after
             good, _, session = self.visit("client", version=version)
             self.assertTrue(good)
             good, reused, session = self.visit("client", session)
             self.assertEqual((good, reused), (True, True))
+            second = datetime.timedelta(seconds=1)      # the resolution of a certificate's times
             while good:
-                self.assertLess(time.time(), ends + 2)
+                expired = datetime.datetime.utcnow() > end + second
                 good, _, session = self.visit("client", session)
-            self.assertGreater(time.time(), ends - 1)
+                self.assertFalse(good and expired, "it was let in after its certificate expired")
+            self.assertGreater(datetime.datetime.utcnow(), end - second, "it was refused before")
 
     def test_session_of_a_certificate_that_is_revoked(self):
         ca = Signer("site")

@@ -416,7 +416,7 @@ class TokenTest(unittest.TestCase):
 
     def test_a_token_ends(self):
         ann = self.login("ann", "apw")
-        token = ann.auth.token.create(ttl="1s")["auth"]["client_token"]
+        token = ann.auth.token.create(ttl="3s")["auth"]["client_token"]
         child = hvac.Client(url=self.node.vault, token=token)
         self.assertTrue(child.is_authenticated())
         wait_until(lambda: not child.is_authenticated(), 5, "the token ends")

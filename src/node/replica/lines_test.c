@@ -5,7 +5,7 @@
 #include "node/replica/peers.h"
 #include "node/replica/replica_int.h"
 
-enum { LONGEST_MS = 5000, LARGE = 3 << 20 };
+enum { LONGEST_MS = 30000, LARGE = 3 << 20 };
 
 static struct bench {
     struct alloc alloc;

@@ -11,7 +11,7 @@
 #include "node/replica/replica_int.h"
 #include "node/replica/peers.h"
 
-enum { NODES = 3, CLUSTER = 77, LONGEST_MS = 5000, BIG = 3 << 20 };
+enum { NODES = 3, CLUSTER = 77, LONGEST_MS = 30000, BIG = 3 << 20 };
 
 struct seen {
     uint64_t frames, bytes, next_id, hellos, losts, refusals, closed_doors;
