@@ -110,6 +110,25 @@ static enum err take_pair(void *context, struct span name, struct span value)
     return ERR_OK;
 }
 
+/* Refuses a parameter that looks like a condition or a scope of a write, but would be ignored. */
+static enum err check_write(const struct rest_call *c, const struct query *q, const char **detail)
+{
+    bool rule = c->route == ROUTE_SCHEMA || c->route == ROUTE_GUARD;
+    bool quota = c->route == ROUTE_QUOTA_PREFIX || c->route == ROUTE_QUOTA_USER;
+    if (q->has_revision)
+        return http_refuse(detail, ERR_BAD_REQUEST,
+                           "revision is for reads; make a write conditional with if-match");
+    if (q->has_prefix || q->has_key)
+        return http_refuse(detail, ERR_BAD_REQUEST,
+                           "prefix and key are for reads; a write changes what its path names");
+    if (c->has_version && !rule && c->route != ROUTE_CONFIG && c->route != ROUTE_KEY)
+        return http_refuse(detail, ERR_BAD_REQUEST, "this route does not support version");
+    if ((rule || quota) && !span_is(c->environment, "default"))
+        return http_refuse(detail, ERR_BAD_REQUEST,
+                           "this route does not support environment: it changes all of them");
+    return ERR_OK;
+}
+
 enum err query_read(const struct http_request *http, struct arena *arena, struct rest_call *call,
                     struct query *out, const char **detail)
 {
@@ -118,6 +137,8 @@ enum err query_read(const struct http_request *http, struct arena *arena, struct
     call->environment = SPAN("default");
     *detail = "a percent escape in the query is not valid";
     enum err e = http_query_each(http->query, arena, take_pair, &r);
+    if (e == ERR_OK && (call->writes || call->deletes))
+        e = check_write(call, out, detail);
     if (e != ERR_OK)
         return e;
     if (!environment_name(call->environment))

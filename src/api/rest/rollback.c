@@ -58,6 +58,10 @@ static enum err read_scope(struct change_set *c, const struct jdoc *body, struct
               "everything: true";
     if (everything + has_prefix + (keys != NULL) + (key.len > 0) != 1)
         return ERR_BAD_REQUEST;
+    *detail = "everything covers all environments and kinds; to narrow it, give an empty prefix";
+    if (everything && (jdoc_member(body, SPAN("environment")) || jdoc_member(body, SPAN("kind")) ||
+                       !span_is(c->environment, "default")))
+        return ERR_BAD_REQUEST;
     if (keys)
         return read_keys(c, keys, root, arena, detail);
     if (everything) {

@@ -2,6 +2,7 @@
 #include "api/rest/rest_int.h"
 #include "api/rest/region.h"
 #include "base/check.h"
+#include "wire/jdoc/jdoc.h"
 
 enum { NO, YES }; /* of route.def */
 
@@ -83,6 +84,28 @@ static enum err check_guards(const struct http_request *http, const char **detai
         return ERR_BAD_REQUEST;
     *detail = "this route does not take if-none-match";
     return http_header_find(http, "if-none-match", &value) ? ERR_BAD_REQUEST : ERR_OK;
+}
+
+/* dry_run is a query parameter. Some routes skip unknown fields or the whole body, and would write
+ * in spite of it. Routes whose body is the user's own document may have a field of that name. */
+static enum err check_body_dry_run(const struct http_request *http, const struct rest_call *c,
+                                   struct arena *arena, const char **detail)
+{
+    static const char name[] = "\"dry_run\"";
+    bool document = c->route == ROUTE_KEY || c->route == ROUTE_CONFIG || c->route == ROUTE_SCHEMA ||
+                    c->route == ROUTE_IMPORT;
+    struct jdoc *body;
+    struct jdoc_fault fault;
+    if ((document && !c->deletes) || !http->body.len ||
+        !memmem(http->body.data, http->body.len, name, sizeof(name) - 1) ||
+        jdoc_read(http->body, arena, &body, &fault) != ERR_OK || body->type != JDOC_OBJECT)
+        return ERR_OK;
+    const struct jdoc *dry_run = jdoc_member(body, SPAN("dry_run"));
+    return !dry_run || (dry_run->type == JDOC_BOOL && !dry_run->truth)
+               ? ERR_OK
+               : http_refuse(detail, ERR_BAD_REQUEST,
+                             "dry_run is not a field of the body; a route that supports it takes "
+                             "?dry_run=true");
 }
 
 bool query_take(struct span *query, const char *name, struct arena *arena, struct span *value)
@@ -173,6 +196,8 @@ enum err rest_call(const struct http_request *http, struct arena *arena, struct 
     out->deletes = span_is(http->method, "DELETE");
     bool reads = out->head || span_is(http->method, "GET");
     enum err e = reads || r->if_match ? ERR_OK : check_guards(http, detail);
+    if (e == ERR_OK && !reads)
+        e = check_body_dry_run(http, out, arena, detail);
     if (e != ERR_OK)
         return e;
     struct http_request asked = *http;

@@ -9,7 +9,7 @@ struct reading {
     struct secret_ask *ask;
     const char **detail;
     struct span action;
-    bool metadata, all;
+    bool metadata, all, has_versions;
 };
 
 /* ---- the query ---- */
@@ -17,6 +17,7 @@ struct reading {
 static enum err read_numbers(struct reading *r, struct span list)
 {
     struct secret_ask *a = r->ask;
+    r->has_versions = true;
     while (list.len) {
         const uint8_t *comma = memchr(list.data, ',', list.len);
         size_t len = comma ? (size_t)(comma - list.data) : list.len;
@@ -232,6 +233,25 @@ static enum err read_of_seal(struct reading *r)
                                                                               : ERR_OK;
 }
 
+/* A write that ignored version or versions would hit other versions than the caller meant. */
+static enum err check_versions(struct reading *r)
+{
+    const struct secret_ask *a = r->ask;
+    bool needs = a->verb == SECRET_UNDELETE || a->verb == SECRET_DESTROY;
+    bool selects = needs || a->verb == SECRET_DELETE;
+    bool writes = r->call->writes || r->call->deletes || span_is(r->http->method, "POST");
+    if ((needs || (selects && r->has_versions)) && !a->n_numbers)
+        return http_refuse(r->detail, ERR_BAD_REQUEST, "versions must say which");
+    if (writes && r->has_versions && !selects)
+        return http_refuse(r->detail, ERR_BAD_REQUEST,
+                           "versions is for delete (without all), undelete and destroy");
+    if (writes && a->has_check && a->verb != SECRET_PUT && a->verb != SECRET_PATCH)
+        return http_refuse(r->detail, ERR_BAD_REQUEST,
+                           "version is for get, put and patch; delete, undelete and destroy take "
+                           "versions");
+    return ERR_OK;
+}
+
 static enum err read_verb(struct reading *r, bool of_one)
 {
     struct secret_ask *a = r->ask;
@@ -255,8 +275,9 @@ static enum err read_verb(struct reading *r, bool of_one)
                 "or configure of a namespace");
         a->verb = actions[i].verb;
     }
-    if ((a->verb == SECRET_UNDELETE || a->verb == SECRET_DESTROY) && !a->n_numbers)
-        return http_refuse(r->detail, ERR_BAD_REQUEST, "versions must say which");
+    enum err e = check_versions(r);
+    if (e != ERR_OK)
+        return e;
     a->check = a->version;
     bool has_body = a->verb == SECRET_PUT || a->verb == SECRET_PATCH ||
                     a->verb == SECRET_CONFIGURE || a->verb == SECRET_SETTINGS_PUT;
