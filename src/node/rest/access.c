@@ -1,5 +1,6 @@
 /* Calls of REST about users, roles and logins: what api/rest/access.c asks of the node. */
 #include "base/check.h"
+#include "base/format.h"
 #include "node/rest/rest_int.h"
 #include "wire/oidc/oidc.h"
 
@@ -132,6 +133,60 @@ static void come_back_with(struct call *call, const struct reply *reply)
         call_end(call, e);
 }
 
+static enum err check_roles(const struct auth *auth, const struct auth_goal *g, struct arena *arena,
+                            const char **detail)
+{
+    bool keeps_root = false;
+    for (size_t i = 0; i < g->n_roles; i++) {
+        struct auth_permissions unused;
+        struct span role = g->roles[i];
+        if (span_equal(role, AUTH_ROOT)) {
+            keeps_root = true;
+        } else if (auth_role_permissions(auth, role, arena, &unused) != ERR_OK) {
+            *detail = arena_format(arena, "role %.*s not found; create it first", (int)role.len,
+                                   (const char *)role.data);
+            return ERR_ROLE_NOT_FOUND;
+        }
+    }
+    *detail = "the user root must keep the role root while authentication is enabled";
+    return !keeps_root && auth_enabled(auth) && span_equal(g->user, AUTH_ROOT) ? ERR_AUTH_MGMT
+                                                                               : ERR_OK;
+}
+
+static enum err check_permissions(const struct auth_goal *g, const char **detail)
+{
+    for (size_t i = 0; i < g->n_permissions; i++) {
+        struct span key = g->permissions[i].key, end = g->permissions[i].range_end;
+        *detail = "a permission needs a key, and its range_end must sort after that key";
+        if (!key.len || (end.len && !span_equal(end, SPAN("\0")) && span_compare(key, end) >= 0))
+            return ERR_AUTH_MGMT;
+        *detail = "the key of a permission is longer than 64 KiB";
+        if (key.len > AUTH_KEY_MAX || end.len > AUTH_KEY_MAX)
+            return ERR_AUTH_LIMIT;
+    }
+    return ERR_OK;
+}
+
+/* A user, role or account is changed by several commands, the revocations first. So the request is
+ * validated before the first of them, once the caller is authorized. True: it was refused. */
+static bool refuse_invalid_goal(struct call *call, const struct reply *reply)
+{
+    const struct auth_goal *g = &call->rest->access->goal;
+    const char *detail;
+    struct http_answer out;
+    if (reply->type != REQUEST_USER_LIST && reply->type != REQUEST_ROLE_LIST)
+        return false;
+    enum err e = check_permissions(g, &detail);
+    if (e == ERR_OK && g->exact && !g->role.len)
+        e = check_roles(call->node->machine.auth, g, &call->arena, &detail);
+    if (e == ERR_OK)
+        return false;
+    call->node->metrics.requests_refused++;
+    http_problem(e, detail, &call->arena, &out);
+    call_answer_http(call, &out);
+    return true;
+}
+
 static void replied(struct call *call, const struct reply *reply)
 {
     const struct access_ask *a = call->rest->access;
@@ -149,6 +204,8 @@ static void replied(struct call *call, const struct reply *reply)
         change_own(call);
         return;
     }
+    if (refuse_invalid_goal(call, reply))
+        return;
     enum err e = ERR_OK;
     bool of_accounts = a->verb >= ACCESS_ACCOUNTS && a->verb <= ACCESS_ACCOUNT_DELETE;
     if (of_accounts && reply->type == REQUEST_RANGE) {
