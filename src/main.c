@@ -12,6 +12,11 @@ static bool is_called(const char *path, const char *name)
     return strcmp(slash ? slash + 1 : path, name) == 0;
 }
 
+static bool is_help(const char *word)
+{
+    return strcmp(word, "--help") == 0 || strcmp(word, "-h") == 0;
+}
+
 static int docs(const char *what)
 {
     if (strcmp(what, "cli") == 0)
@@ -30,10 +35,10 @@ int main(int argc, char **argv)
         return node_run(argc - 2, argv + 2);
     if (argc > 2 && strcmp(argv[1], "snapshot") == 0 &&
         (strcmp(argv[2], "status") == 0 || strcmp(argv[2], "restore") == 0) &&
-        (argc == 3 || strcmp(argv[3], "--help") != 0))
+        (argc == 3 || !is_help(argv[3])))
         return node_snapshot(argc - 2, argv + 2);
     if (argc > 3 && strcmp(argv[1], "import") == 0 && strcmp(argv[2], "etcd") == 0 &&
-        strcmp(argv[3], "--help") != 0)
+        !is_help(argv[3]))
         return node_import(argc - 3, argv + 3,
                            &(struct import_source){ cli_etcd_snapshot, cli_etcd_hash });
     if (argc > 2 && strcmp(argv[1], "docs") == 0)

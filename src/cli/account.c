@@ -69,24 +69,60 @@ static int print_answer(struct span answer, const char *verb)
     return EXIT_DONE;
 }
 
-/* What an account shall be, or its new key. */
-static void write_body(const struct options *o, bool key, struct buf *out)
+static void write_key(const struct options *o, struct buf *out)
 {
+    buf_format(out, "{\"ttl_s\":%lld,\"grace_s\":%lld}", (long long)o->key_ttl,
+               (long long)o->grace);
+}
+
+/* *out: the account, or NULL if there is none. */
+static int read_account(const struct options *o, const char *name, json_t **out)
+{
+    struct options quiet = *o;
+    struct buf path;
+    quiet.quiet = true;
+    buf_open(&path, &cli_heap);
+    buf_format(&path, "/v1/service-accounts/%s", name);
+    int status = door_read(&quiet, "GET", &path, SPAN_NONE, out);
+    buf_close(&path);
+    if (status != EXIT_REFUSED)
+        return status;
+    if (json_integer_value(json_object_get(*out, "status")) == 404)
+        status = EXIT_DONE;
+    else
+        cli_complain(status, "service account %s cannot be read%s%s", name, *out ? ": " : "",
+                     terminal_cell(text_of(*out, "detail")));
+    json_decref(*out);
+    *out = NULL;
+    return status;
+}
+
+/* PUT replaces the whole account, so a field that no option names is sent as it is stored. */
+static int write_account(const struct options *o, const char *name, struct buf *out)
+{
+    bool sets_disabled = options_given(o, "disabled");
+    json_t *stored = NULL;
     struct jsonw w;
+    int status = o->roles && sets_disabled ? EXIT_DONE : read_account(o, name, &stored);
+    const json_t *roles = json_object_get(stored, "roles");
     jsonw_open(&w, out);
     jsonw_object(&w);
-    if (key) {
-        jsonw_name(&w, "ttl_s");
-        jsonw_number(&w, o->key_ttl);
-        jsonw_name(&w, "grace_s");
-        jsonw_number(&w, o->grace);
+    jsonw_name(&w, "disabled");
+    jsonw_bool(&w, sets_disabled ? o->disabled : json_is_true(json_object_get(stored, "disabled")));
+    jsonw_name(&w, "roles");
+    if (o->roles) {
+        cli_words(&w, o->roles);
     } else {
-        jsonw_name(&w, "disabled");
-        jsonw_bool(&w, o->disabled);
-        jsonw_name(&w, "roles");
-        cli_words(&w, o->roles ? o->roles : "");
+        jsonw_array(&w);
+        for (size_t i = 0; i < json_array_size(roles); i++) {
+            const json_t *role = json_array_get(roles, i);
+            jsonw_text(&w, span_of(json_string_value(role), json_string_length(role)));
+        }
+        jsonw_array_end(&w);
     }
     jsonw_object_end(&w);
+    json_decref(stored);
+    return status;
 }
 
 /* "VERB NAME", "key VERB NAME [ID]", and what they ask for. */
@@ -141,10 +177,12 @@ int run_account(const struct options *o, struct arena *arena)
     snprintf(path, sizeof(path), "/v1/service-accounts%s%s%s%s", *name ? "/" : "", name, v->query,
              id);
     buf_open(&body, &cli_heap);
-    if (v->body != NOTHING)
-        write_body(o, v->body == KEY, &body);
-    struct client *c = client_open(o);
-    int status = c ? client_http(c, v->method, path, buf_all(&body), &answer) : EXIT_UNREACHABLE;
+    if (v->body == KEY)
+        write_key(o, &body);
+    int status = v->body == ACCOUNT ? write_account(o, name, &body) : EXIT_DONE;
+    struct client *c = status == EXIT_DONE ? client_open(o) : NULL;
+    if (status == EXIT_DONE)
+        status = c ? client_http(c, v->method, path, buf_all(&body), &answer) : EXIT_UNREACHABLE;
     if (status == EXIT_DONE && o->json)
         printf("%.*s\n", (int)answer.len, (const char *)answer.data);
     else if (status == EXIT_DONE)

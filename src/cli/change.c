@@ -167,6 +167,12 @@ int run_rollback(const struct options *o, struct arena *arena)
     struct buf path, body;
     if (!o->everything && !o->prefix && o->n_args < 2)
         return cli_complain(EXIT_USAGE, "rollback: which keys? or --prefix, or --everything");
+    if (o->everything && (o->prefix || o->environment || o->n_args > 1))
+        return cli_complain(EXIT_USAGE, "rollback: --everything covers all environments, so it "
+                                        "excludes keys, --prefix and --environment; for one "
+                                        "whole environment use --prefix without a key");
+    if (o->prefix && o->n_args > 2)
+        return cli_complain(EXIT_USAGE, "rollback: --prefix takes one prefix");
     buf_open(&path, arena->alloc);
     buf_open(&body, arena->alloc);
     buf_text(&path, "/v1/rollback");

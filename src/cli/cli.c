@@ -25,8 +25,9 @@ static const struct command commands[] = {
             "stream " COMMON,
       "read a key or a range; exit status 1 when there is nothing", "confman get --prefix app/", 1,
       1, run_get },
-    { "del", "KEY", RANGE " prev-kv " COMMON, "delete a key or a range; prints how many there were",
-      "confman del --prefix app/old/", 1, 1, run_del },
+    { "del", "KEY", RANGE " prev-kv del-force " COMMON,
+      "delete a key or a range; prints how many there were", "confman del --prefix app/old/", 1, 1,
+      run_del },
     { "watch", "KEY", RANGE " revision prev-kv progress " COMMON,
       "print changes as they happen, resuming by itself, until interrupted",
       "confman watch --prefix app/ --revision 42", 1, 1, run_watch },
@@ -234,7 +235,7 @@ static const struct command commands[] = {
       "list|show NAME|set NAME|delete NAME|key add NAME|key rotate NAME|key revoke NAME ID",
       "roles disabled key-ttl grace " COMMON,
       "programs that prove who they are by a key, which key add and key rotate print this once; "
-      "set makes the account, or says anew which roles it has: the user service:NAME",
+      "set creates the account (the user service:NAME), or changes only what its options name",
       "confman service-account set ci --roles dev && confman service-account key add ci "
       "--key-ttl 7776000",
       1, 4, run_account },

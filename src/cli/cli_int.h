@@ -13,7 +13,7 @@
 
 enum { EXIT_DONE = 0, EXIT_REFUSED = 1, EXIT_USAGE = 2, EXIT_UNREACHABLE = 3 };
 
-enum { OPTIONS_LIST_MAX = 64 };
+enum { OPTIONS_LIST_MAX = 64, OPTIONS_MAX = 256 };
 struct option_list { /* of an option that may be given many times */
     const char *items[OPTIONS_LIST_MAX];
     int n;
@@ -90,6 +90,7 @@ struct options {
     struct option_list metadata;
     int64_t port;
     bool any;
+    bool given[OPTIONS_MAX]; /* by row of the table of options; see options_given */
     char **command; /* what stands behind "--", ended by NULL; NULL: nothing */
 };
 
@@ -123,6 +124,20 @@ enum { CLI_VERBS_MAX = 16 };
 const char *help_verb(const char *command, int i); /* its i-th, alone; NULL: there are no more */
 bool help_wants_file(const char *command, const char *verb); /* behind it, not a name */
 bool options_number(const char *text, int64_t *out);
+bool options_given(const struct options *o, const char *name); /* also as --name=false or 0 */
+bool options_listed(const char *list, const char *name); /* list: separated by spaces, or NULL */
+
+/* ---- verb.c ---- */
+
+struct cli_verb { /* a row of verb.def */
+    const char *command, *usage, *text;
+    const char *takes, *ignores;
+};
+const struct cli_verb *verb_at(size_t i);                  /* NULL after the last row */
+const struct cli_verb *verb_find(const struct options *o); /* NULL if the arguments name none */
+bool verb_takes(const struct cli_verb *v, const char *option);
+/* Reports and returns EXIT_USAGE if the verb would ignore an option that guards its write. */
+int verb_check_option(const struct options *o, const char *option);
 
 /* Tells what the word that stands first wants behind it, or which words there are. EXIT_USAGE. */
 int cli_usage(const struct options *o);
@@ -204,6 +219,16 @@ struct span client_token(const struct client *c); /* what the login was answered
 /* From now on a gRPC refusal with this error is not printed; ERR_OK: all are. Returns whether the
  * one that was expected before has come. */
 bool client_expect(struct client *c, enum err e);
+
+/* ---- own_keys.c: the server's own keys ---- */
+
+#define OWN_PREFIX SPAN("confman/")
+#define OWN_END SPAN("confman0")
+
+/* Reports and returns EXIT_REFUSED if the range would delete stored keys below confman/ without
+ * naming them. */
+int own_keys_check(const struct options *o, const struct pb_delete_range_request *m,
+                   struct arena *arena);
 
 /* ---- shared.c: keys that regions share ---- */
 

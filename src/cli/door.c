@@ -52,7 +52,7 @@ static int read_answer(const struct options *o, const char *method, struct buf *
                        struct span body, bool print, json_t **out)
 {
     char why[JSONR_WHY_MAX];
-    struct span answer;
+    struct span answer = SPAN_NONE;
     struct client *c;
     int status = request(o, method, path, body, &c, &answer);
     *out = NULL;

@@ -4,15 +4,6 @@
 
 /* ---- the tables ---- */
 
-static const struct {
-    const char *command, *usage, *text;
-} verbs[] = {
-#define VERB(command, usage, text) { command, usage, text },
-#include "cli/verb.def"
-#undef VERB
-};
-enum { VERBS = sizeof(verbs) / sizeof(verbs[0]) };
-
 /* In the order of the overview; a row without a text begins a group. */
 static const struct {
     const char *name, *text;
@@ -149,14 +140,14 @@ const char *help_summary(const char *command)
 static bool is_verb(size_t i, const char *command, const char *verb)
 {
     size_t n = verb ? strlen(verb) : 0;
-    return strcmp(verbs[i].command, command) == 0 &&
-           (!verb || (strncmp(verbs[i].usage, verb, n) == 0 &&
-                      (!verbs[i].usage[n] || verbs[i].usage[n] == ' ')));
+    return strcmp(verb_at(i)->command, command) == 0 &&
+           (!verb || (strncmp(verb_at(i)->usage, verb, n) == 0 &&
+                      (!verb_at(i)->usage[n] || verb_at(i)->usage[n] == ' ')));
 }
 
 bool help_has(const char *command, const char *verb)
 {
-    for (size_t i = 0; i < VERBS; i++)
+    for (size_t i = 0; verb_at(i); i++)
         if (is_verb(i, command, verb))
             return true;
     return false;
@@ -165,11 +156,11 @@ bool help_has(const char *command, const char *verb)
 const char *help_verb(const char *command, int i)
 {
     static char names[CLI_VERBS_MAX][24];
-    for (size_t v = 0; v < VERBS; v++)
+    for (size_t v = 0; verb_at(v); v++)
         if (is_verb(v, command, NULL) && i-- == 0) {
             char *name = names[v % CLI_VERBS_MAX];
-            snprintf(name, sizeof(names[0]), "%.*s", (int)strcspn(verbs[v].usage, " "),
-                     verbs[v].usage);
+            snprintf(name, sizeof(names[0]), "%.*s", (int)strcspn(verb_at(v)->usage, " "),
+                     verb_at(v)->usage);
             return name;
         }
     return NULL;
@@ -177,8 +168,8 @@ const char *help_verb(const char *command, int i)
 
 bool help_wants_file(const char *command, const char *verb)
 {
-    for (size_t i = 0; i < VERBS; i++)
-        if (is_verb(i, command, verb) && strncmp(verbs[i].usage + strlen(verb), " FILE", 5) == 0)
+    for (size_t i = 0; verb_at(i); i++)
+        if (is_verb(i, command, verb) && strncmp(verb_at(i)->usage + strlen(verb), " FILE", 5) == 0)
             return true;
     return false;
 }
@@ -205,6 +196,41 @@ static bool applies(const char *text, const char *command, const char *verb)
     return true;
 }
 
+/* Whether any row of the verb takes the option; verb NULL: any row of the command. */
+static bool is_taken(const char *command, const char *verb, const char *option)
+{
+    for (size_t i = 0; verb_at(i); i++)
+        if (is_verb(i, command, verb) && verb_takes(verb_at(i), option))
+            return true;
+    return !help_has(command, NULL);
+}
+
+/* For a whole command: the text, preceded by the verbs that take the option if others refuse it. */
+static const char *with_verbs(const char *command, const char *option, const char *text)
+{
+    static char line[512];
+    char previous[32] = "", verb[32];
+    size_t n = 0;
+    bool refused = false;
+    for (size_t i = 0; verb_at(i) && n < sizeof(line); i++) {
+        const char *usage = verb_at(i)->usage;
+        snprintf(verb, sizeof(verb), "%.*s", (int)strcspn(usage, " "), usage);
+        if (!is_verb(i, command, NULL) || strcmp(verb, previous) == 0)
+            continue;
+        memcpy(previous, verb, sizeof(verb));
+        if (!applies(text, command, verb))
+            return text; /* it names its verbs already */
+        if (is_taken(command, verb, option))
+            n += (size_t)snprintf(line + n, sizeof(line) - n, "%s%s", n ? ", " : "", verb);
+        else
+            refused = true;
+    }
+    if (!refused || n >= sizeof(line))
+        return text;
+    snprintf(line + n, sizeof(line) - n, ": %s", text);
+    return line;
+}
+
 static void put_options(const struct command *c, const char *verb, bool common)
 {
     enum { COLUMN = 30 };
@@ -212,13 +238,14 @@ static void put_options(const struct command *c, const char *verb, bool common)
     char left[96];
     bool any = false;
     for (int i = 0; options_at(i, c, &name, &value, &text); i++) {
-        if (!name || options_common(i) != common || !applies(text, c->name, verb))
+        if (!name || options_common(i) != common || !applies(text, c->name, verb) ||
+            !is_taken(c->name, verb, name))
             continue;
         if (!any)
             terminal_heading(common ? "Options of every command" : "Options");
         any = true;
         snprintf(left, sizeof(left), "--%s%s%s", name, value[0] ? " " : "", value);
-        row(left, text, COLUMN);
+        row(left, verb ? text : with_verbs(c->name, name, text), COLUMN);
     }
     if (any)
         putchar('\n');
@@ -229,16 +256,16 @@ void help_command(const struct command *c, const char *verb)
     enum { COLUMN = 30 };
     char line[256];
     size_t n = 0, only = 0;
-    for (size_t i = 0; i < VERBS; i++)
+    for (size_t i = 0; verb_at(i); i++)
         if (is_verb(i, c->name, verb)) {
             only = i;
             n++;
         }
     if (verb && n == 1) {
-        snprintf(line, sizeof(line), "confman %s %s", c->name, verbs[only].usage);
+        snprintf(line, sizeof(line), "confman %s %s", c->name, verb_at(only)->usage);
         terminal_heading(line);
         printf("  ");
-        wrap(verbs[only].text, 2, 2);
+        wrap(verb_at(only)->text, 2, 2);
         putchar('\n');
     } else {
         snprintf(line, sizeof(line), "confman %s%s%s", c->name, c->arguments[0] ? " " : "",
@@ -250,9 +277,9 @@ void help_command(const struct command *c, const char *verb)
     }
     if (n > 1) {
         terminal_heading("Verbs");
-        for (size_t i = 0; i < VERBS; i++)
+        for (size_t i = 0; verb_at(i); i++)
             if (is_verb(i, c->name, verb))
-                row(verbs[i].usage, verbs[i].text, COLUMN);
+                row(verb_at(i)->usage, verb_at(i)->text, COLUMN);
         putchar('\n');
     }
     put_options(c, verb, false);
@@ -266,7 +293,8 @@ static void page_options(const struct command *c, bool common)
     const char *name, *value, *text;
     for (int i = 0; options_at(i, c, &name, &value, &text); i++)
         if (name && options_common(i) == common)
-            printf("- `--%s%s%s`: %s\n", name, value[0] ? " " : "", value, text);
+            printf("- `--%s%s%s`: %s\n", name, value[0] ? " " : "", value,
+                   with_verbs(c->name, name, text));
 }
 
 static void page_command(const struct command *c)
@@ -277,12 +305,12 @@ static void page_command(const struct command *c)
            c->example);
     if (has_verbs)
         puts("| | |\n|---|---|");
-    for (size_t i = 0; i < VERBS; i++)
+    for (size_t i = 0; verb_at(i); i++)
         if (is_verb(i, c->name, NULL)) {
             printf("| `%s ", c->name);
-            for (const char *at = verbs[i].usage; *at; at++)
+            for (const char *at = verb_at(i)->usage; *at; at++)
                 printf(*at == '|' ? "\\|" : "%c", *at);
-            printf("` | %s |\n", verbs[i].text);
+            printf("` | %s |\n", verb_at(i)->text);
         }
     if (has_verbs)
         putchar('\n');

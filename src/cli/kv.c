@@ -217,7 +217,9 @@ int run_del(const struct options *o, struct arena *arena)
     struct pb_delete_range_response r;
     struct buf b;
     struct jsonw w;
-    int status = delete_range(o, &m, arena, &r);
+    int status = o->force ? EXIT_DONE : own_keys_check(o, &m, arena);
+    if (status == EXIT_DONE)
+        status = delete_range(o, &m, arena, &r);
     if (status != EXIT_DONE)
         return status;
     if (!o->json) {

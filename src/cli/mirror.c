@@ -5,12 +5,16 @@
  * there, with a mark: a key that says whose, and how far. So it can be ended at any moment, and
  * goes on from its mark. A revision of more changes than a transaction takes (OPS_MAX) becomes
  * several. Values come along; revisions are the target's own, and leases stay behind: what expires
- * at the source is a deletion like another one. */
+ * at the source is a deletion like another one.
+ *
+ * The target's own keys below confman/ are neither written nor deleted, unless the target prefix
+ * itself is below confman/. */
 #include <inttypes.h>
 #include <signal.h>
 #include <string.h>
 #include <time.h>
 #include <unistd.h>
+#include "base/crc.h"
 #include "cli/cli_int.h"
 
 enum {
@@ -23,6 +27,13 @@ enum {
     TRY_AGAIN_MS = 200,
     NOT_THERE = 1000, /* a status of our own: the source has compacted what we were to hear */
     MARK_TEXT = 64,
+    EXAMPLE_TEXT = 80,
+};
+
+/* Keys that the target has, and that a copy would replace or delete. */
+struct losses {
+    uint64_t n;
+    char example[EXAMPLE_TEXT];
 };
 
 struct mirror {
@@ -45,6 +56,9 @@ struct mirror {
     bool compare; /* count what differs, change nothing */
     bool heard;   /* an answer to the question how far the watch is */
     uint64_t differs;
+    struct losses replaced, deleted; /* found by the last walk */
+    bool spares_own;                 /* the target's range has confman/, and does not name it */
+    bool warned;                     /* that keys of the source are left out */
 };
 
 /* Every transaction there is whole, with its mark. */
@@ -81,6 +95,20 @@ static struct span after(struct arena *arena, struct span key)
     return joined(arena, key, SPAN("\0"));
 }
 
+/* Whether the mirror leaves this key of the target alone. at_source: the source has it, too. */
+static bool is_spared(struct mirror *m, struct span key, bool at_source)
+{
+    if (span_equal(key, m->mark))
+        return true;
+    if (!m->spares_own || !span_starts(key, OWN_PREFIX))
+        return false;
+    if (at_source && !m->warned)
+        cli_complain(EXIT_DONE, "keys below confman/ are the server's own and are not mirrored; "
+                                "to copy some, name them with --source-prefix confman/...");
+    m->warned = m->warned || at_source;
+    return true;
+}
+
 /* ---- calls ---- */
 
 static int range(struct client *c, const struct pb_range_request *q, struct arena *arena,
@@ -101,9 +129,13 @@ static int range(struct client *c, const struct pb_range_request *q, struct aren
 
 /* ---- what is to be changed there ---- */
 
+/* The source's cluster, its revision, and a checksum of the two prefixes: a mark vouches only for
+ * the range that it was written for. */
 static void mark_text(const struct mirror *m, int64_t revision, char text[MARK_TEXT])
 {
-    snprintf(text, MARK_TEXT, "%016" PRIx64 " %" PRId64, m->cluster, revision);
+    uint32_t scope = crc32c(crc32c(0, m->prefix.data, m->prefix.len), "", 1);
+    scope = crc32c(scope, m->target_prefix.data, m->target_prefix.len);
+    snprintf(text, MARK_TEXT, "%016" PRIx64 " %" PRId64 " %08" PRIx32, m->cluster, revision, scope);
 }
 
 /* The transaction at hand; with a mark when it brings the target to a revision. */
@@ -168,11 +200,16 @@ static int del(struct mirror *m, struct span key)
 
 /* ---- side by side ---- */
 
-static int differ(struct mirror *m, struct span key, const struct pb_key_value *kv)
+/* kv: what the source has, or NULL. at_target: the target has the key. */
+static int differ(struct mirror *m, struct span key, const struct pb_key_value *kv, bool at_target)
 {
-    if (span_equal(key, m->mark))
+    struct losses *lost = kv ? &m->replaced : &m->deleted;
+    if (is_spared(m, key, kv != NULL))
         return EXIT_DONE;
     m->differs++;
+    if (at_target && !lost->n++)
+        snprintf(lost->example, sizeof(lost->example), ", such as %.*s", (int)key.len,
+                 (const char *)key.data);
     if (m->compare)
         return EXIT_DONE;
     return kv ? put(m, key, kv->value) : del(m, key);
@@ -193,13 +230,13 @@ static int merge(struct mirror *m, const struct pb_range_response *from, size_t 
             if (order > 0)
                 break;
             if (order < 0 || !span_equal(from->kvs[*at].value, kv->value))
-                status = differ(m, key, &from->kvs[*at]);
+                status = differ(m, key, &from->kvs[*at], order == 0);
             ++*at;
             if (order == 0)
                 break;
         }
         if (order != 0 && status == EXIT_DONE)
-            status = differ(m, kv->key, NULL);
+            status = differ(m, kv->key, NULL, true);
     }
     return status;
 }
@@ -223,7 +260,7 @@ static int walk_page(struct mirror *m, const struct pb_range_response *from, str
             status = flush(m, -1); /* the changes point into the pages */
     }
     for (; status == EXIT_DONE && at < from->n_kvs; at++)
-        status = differ(m, there(m, &m->arena, from->kvs[at].key), &from->kvs[at]);
+        status = differ(m, there(m, &m->arena, from->kvs[at].key), &from->kvs[at], false);
     return status == EXIT_DONE ? flush(m, -1) : status;
 }
 
@@ -244,6 +281,7 @@ static int walk(struct mirror *m, int64_t *revision)
     uint64_t keys = 0;
     int status = EXIT_DONE;
     m->differs = 0;
+    m->replaced = m->deleted = (struct losses){ .n = 0 };
     buf_open(&next, &cli_heap);
     buf_span(&next, m->prefix.len ? m->prefix : SPAN("\0"));
     while (status == EXIT_DONE && from.more) {
@@ -285,7 +323,7 @@ static int take_event(struct mirror *m, const struct pb_event *e, int64_t *open)
     m->done = *open ? *open : m->done;
     *open = e->kv->mod_revision;
     struct span key = there(m, &m->arena, e->kv->key);
-    if (span_equal(key, m->mark))
+    if (is_spared(m, key, true))
         return EXIT_DONE;
     return e->type == PB_EVENT_DELETE ? del(m, key) : put(m, key, e->kv->value);
 }
@@ -399,24 +437,50 @@ static void disconnect(struct mirror *m)
     }
 }
 
+static int compare(struct mirror *m, int64_t *revision)
+{
+    m->compare = true;
+    int status = walk(m, revision);
+    m->compare = false;
+    return status;
+}
+
+static int refuse_to_overwrite(struct mirror *m, uint64_t others)
+{
+    int64_t revision = 0;
+    int status = compare(m, &revision);
+    if (status != EXIT_DONE)
+        return status;
+    return cli_complain(EXIT_REFUSED,
+                        "the target has %" PRIu64 " keys there that are not of a mirror; "
+                        "--overwrite would delete %" PRIu64 " of them%s, and replace the value of "
+                        "%" PRIu64 "%s%s",
+                        others, m->deleted.n, terminal_cell(m->deleted.example), m->replaced.n,
+                        terminal_cell(m->replaced.example),
+                        m->spares_own ? ". Keys below confman/ are left alone" : "");
+}
+
 /* From where on: what the mark there says, if it is of this source. */
 static int read_mark(struct mirror *m, const struct pb_range_response *r, uint64_t others)
 {
-    char text[MARK_TEXT], expected[17];
-    snprintf(expected, sizeof(expected), "%016" PRIx64, m->cluster);
+    char text[MARK_TEXT] = "", expected[MARK_TEXT];
+    mark_text(m, 0, expected);
     m->done = 0;
     if (!r->n_kvs && others && !m->o->overwrite)
-        return cli_complain(EXIT_REFUSED,
-                            "the target has %" PRIu64 " keys there that are not of a mirror; "
-                            "--overwrite makes them what the source has",
-                            others);
+        return refuse_to_overwrite(m, others);
     if (!r->n_kvs)
         return flush(m, 0);
     struct span value = r->kvs[0].value;
     snprintf(text, sizeof(text), "%.*s", (int)value.len, (const char *)value.data);
-    if (strncmp(text, expected, 16) != 0 || text[16] != ' ' || !options_number(text + 17, &m->done))
+    char *scope = text + 17, *revision = strsep(&scope, " "); /* older marks have no scope */
+    if (strncmp(text, expected, 17) != 0 || !options_number(revision, &m->done))
         return cli_complain(EXIT_REFUSED,
                             "the mark %.*s is of another source; delete it to begin anew",
+                            (int)m->mark.len, (const char *)m->mark.data);
+    if (scope && strcmp(scope, strrchr(expected, ' ') + 1) != 0)
+        return cli_complain(EXIT_REFUSED,
+                            "the mark %.*s belongs to a mirror of other prefixes; give this one "
+                            "its own with --mark",
                             (int)m->mark.len, (const char *)m->mark.data);
     return EXIT_DONE;
 }
@@ -428,7 +492,7 @@ static bool overlap(struct span a, struct span b)
 
 static int connect_all(struct mirror *m)
 {
-    struct pb_range_response r, mark;
+    struct pb_range_response r, mark, own = { .count = 0 };
     struct pb_range_request at_source = { .key = SPAN("\0"), .count_only = true };
     struct pb_range_request of_mark = { .key = m->mark };
     struct pb_range_request at_target = { .key =
@@ -451,7 +515,12 @@ static int connect_all(struct mirror *m)
         return status;
     if (r.header->cluster_id == m->cluster && overlap(m->prefix, m->target_prefix))
         return cli_complain(EXIT_REFUSED, "source and target are the same keys");
-    return read_mark(m, &mark, (uint64_t)r.count);
+    struct pb_range_request of_own = {
+        .key = OWN_PREFIX, .range_end = OWN_END, .revision = r.header->revision, .count_only = true
+    };
+    if (m->spares_own)
+        status = range(m->target, &of_own, &m->arena, &own);
+    return status == EXIT_DONE ? read_mark(m, &mark, (uint64_t)(r.count - own.count)) : status;
 }
 
 /* ---- the command ---- */
@@ -463,9 +532,7 @@ static int end_well(struct mirror *m)
     int status = EXIT_DONE;
     for (int tries = 0; status == EXIT_DONE && tries < TRIES; tries++) {
         int64_t revision = 0;
-        m->compare = true;
-        status = walk(m, &revision);
-        m->compare = false;
+        status = compare(m, &revision);
         if (status == EXIT_DONE && !m->differs) {
             printf("caught up at the source's revision %" PRId64 ": every key is the same\n",
                    revision);
@@ -523,6 +590,8 @@ static void name_all(struct mirror *m)
     m->end = range_end_of(&any, &key, &m->names);
     key = m->target_prefix = o->target_prefix ? span_text(o->target_prefix) : m->prefix;
     m->target_end = range_end_of(&any, &key, &m->names);
+    m->spares_own =
+        span_starts(OWN_PREFIX, m->target_prefix) && m->target_prefix.len < OWN_PREFIX.len;
     m->mark = span_text(o->mark ? o->mark : "confman/mirror");
     m->source_options = *o;
     m->source_options.endpoint = o->args[0];

@@ -1,3 +1,4 @@
+#include <ctype.h>
 #include <errno.h>
 #include <stddef.h>
 #include <stdlib.h>
@@ -154,14 +155,15 @@ static const struct option {
     OPTION("rate", rate, NUMBER, "N", "set: requests a second, on each node"),
     OPTION("burst", burst, NUMBER, "N", "set: requests that may come at once (as many as rate)"),
     OPTION("roles", roles, TEXT, "NAME,...", "set: these roles and no others"),
-    OPTION("disabled", disabled, FLAG, "", "set: none of its keys counts"),
+    OPTION("disabled", disabled, FLAG, "",
+           "set: refuse all its keys; --disabled=false enables the account again"),
     OPTION("device", device, FLAG, "",
            "login: by a code that is entered on another device, which has a browser"),
     OPTION("key-ttl", key_ttl, NUMBER, "SECONDS", "key: it ends after so long (not by itself)"),
     OPTION("grace", grace, NUMBER, "SECONDS", "key rotate: how long those before still count (0)"),
     OPTION("namespace", name_space, TEXT, "NAME", "of secrets, with keys of its own (secret)"),
     OPTION("version", version, TEXT, "N",
-           "get: this one; put: only if this is the newest, 0 if there is none"),
+           "read this version; write only if it is the newest (0: if there is none)"),
     OPTION("versions", versions, TEXT, "N,...", "delete, undelete, destroy: these (the newest)"),
     OPTION("from-vault", from_vault, TEXT, "URL",
            "import: the Vault to copy from (with VAULT_TOKEN, VAULT_CACERT, VAULT_NAMESPACE)"),
@@ -198,7 +200,7 @@ static const struct option {
     OPTION("follow", follow, FLAG, "", "keep copying what changes at the source, deletions too"),
     OPTION("target-prefix", target_prefix, TEXT, "PREFIX", "what they begin with there (the same)"),
     OPTION("mark", mark, TEXT, "KEY", "where the target keeps how far it is (confman/mirror)"),
-    OPTION("overwrite", overwrite, FLAG, "", "keys there that the source has not are deleted"),
+    OPTION("overwrite", overwrite, FLAG, "", "replace or delete what the target already has"),
     OPTION("until-caught-up", until_caught_up, FLAG, "",
            "end when all is there, and compare every key: for cut-over"),
     OPTION_OF("sink-to", "to", sink_to, TEXT, "URL",
@@ -233,6 +235,8 @@ static const struct option {
     OPTION("dry-run", dry_run, FLAG, "", "tell what would change, and change nothing"),
     OPTION("confirm", confirm, FLAG, "", "also when a guard asks whether it is meant"),
     OPTION("force", force, FLAG, "", "also what others refer to"),
+    OPTION_OF("del-force", "force", force, FLAG, "",
+              "allow a range that includes the server's own keys below confman/"),
     OPTION("everything", everything, FLAG, "",
            "configs of all environments, what inherits from what, and flags"),
     OPTION("below", below, TEXT, "PREFIX", "what its names stand behind"),
@@ -299,12 +303,12 @@ static const struct option {
     OPTION("keys", keys, FLAG, "", "timetolive: the keys that hang on it"),
 };
 enum { COUNT = sizeof(table) / sizeof(table[0]) };
+_Static_assert((int)COUNT <= (int)OPTIONS_MAX, "options.given has a place for each option");
 
-/* Whether a space-separated list has the word. */
-static bool lists(const char *list, const char *word)
+bool options_listed(const char *list, const char *word)
 {
     size_t n = strlen(word);
-    for (const char *at = list; (at = strstr(at, word)) != NULL; at += n)
+    for (const char *at = list; at && (at = strstr(at, word)) != NULL; at += n)
         if ((at == list || at[-1] == ' ') && (at[n] == ' ' || at[n] == 0))
             return true;
     return false;
@@ -314,9 +318,15 @@ static const struct option *find(const struct command *c, const char *name, size
 {
     for (int i = 0; i < COUNT; i++)
         if (strlen(table[i].name) == len && strncmp(table[i].name, name, len) == 0 &&
-            lists(c->options, table[i].listed))
+            options_listed(c->options, table[i].listed))
             return &table[i];
     return NULL;
+}
+
+bool options_given(const struct options *o, const char *name)
+{
+    const struct option *option = find(o->of, name, strlen(name));
+    return option && o->given[option - table];
 }
 
 bool options_at(int i, const struct command *c, const char **name, const char **value,
@@ -324,7 +334,7 @@ bool options_at(int i, const struct command *c, const char **name, const char **
 {
     if (i == COUNT)
         return false;
-    *name = lists(c->options, table[i].listed) ? table[i].name : NULL;
+    *name = options_listed(c->options, table[i].listed) ? table[i].name : NULL;
     *value = table[i].value;
     *text = table[i].text;
     return true;
@@ -346,7 +356,7 @@ static int unknown(const struct command *c, const char *word)
     size_t n = 0;
     snprintf(given, sizeof(given), "%.*s", (int)strcspn(word + 2, "="), word + 2);
     for (int i = 0; i < COUNT; i++)
-        if (lists(c->options, table[i].listed))
+        if (options_listed(c->options, table[i].listed))
             names[n++] = table[i].name;
     const char *near = nearest_word(given, names, n);
     return near ? cli_complain(EXIT_USAGE, "%s: unknown option --%s; did you mean --%s?", c->name,
@@ -404,6 +414,11 @@ static int check(const struct command *c, struct options *out)
         return cli_complain(EXIT_USAGE, "--output must be table or json, not \"%s\"", out->output);
     if (out->prefix + out->from_key + (out->range_end != NULL) > 1)
         return cli_complain(EXIT_USAGE, "--prefix, --from-key and --range-end exclude each other");
+    for (int i = 0; i < COUNT; i++) {
+        bool off = table[i].kind == FLAG && !*((const bool *)out + table[i].offset);
+        if (out->given[i] && !off && verb_check_option(out, table[i].name) != EXIT_DONE)
+            return EXIT_USAGE;
+    }
     return EXIT_DONE;
 }
 
@@ -424,6 +439,47 @@ static bool take_command(const struct command *c, char **rest, struct options *o
     return true;
 }
 
+/* Whether the usage has a VALUE or ELEMENT at the position of the next argument. */
+static bool value_is_next(const struct options *o)
+{
+    const struct cli_verb *v = verb_find(o);
+    const char *word = v ? v->usage : o->of->arguments;
+    for (int i = 0; i < o->n_args && strchr(word, ' '); i++)
+        word = strchr(word, ' ') + 1;
+    word += *word == '[';
+    return o->n_args < o->of->args_max &&
+           (strncmp(word, "VALUE", 5) == 0 || strncmp(word, "ELEMENT", 7) == 0);
+}
+
+/* A word such as -r or -dry-run is a mistyped option, not a name. A value may look like one
+ * (-Xmx1g), and so may the keys in the text of a transaction, whose commands have no function. */
+static bool is_short_option(const struct options *o, const char *word)
+{
+    if (!o->of->run || word[0] != '-' || !isalpha((unsigned char)word[1]) || strchr(word, ' '))
+        return false;
+    return strcmp(word, "-h") == 0 || !value_is_next(o);
+}
+
+/* literal: the word stands after "--". */
+static int take_argument(struct options *out, const char *word, bool literal)
+{
+    const struct command *c = out->of;
+    if (!literal && is_short_option(out, word)) {
+        if (strcmp(word, "-h") != 0 || value_is_next(out))
+            return cli_complain(EXIT_USAGE,
+                                "%s: unknown option %s; options have two dashes, as in --help. "
+                                "To pass it as an argument, put -- before it",
+                                c->name, word);
+        out->help = true;
+        return EXIT_DONE;
+    }
+    if (out->n_args == c->args_max)
+        return cli_complain(EXIT_USAGE, "%s: \"%s\" is one word too many; it takes %s", c->name,
+                            word, c->arguments[0] ? c->arguments : "none");
+    out->args[out->n_args++] = word;
+    return EXIT_DONE;
+}
+
 int options_read(const struct command *c, int argc, char **argv, struct options *out)
 {
     const char *endpoint = variable("CONFMAN_ENDPOINT");
@@ -442,10 +498,8 @@ int options_read(const struct command *c, int argc, char **argv, struct options 
             continue;
         }
         if (only_words || strncmp(word, "--", 2) != 0) {
-            if (out->n_args == c->args_max)
-                return cli_complain(EXIT_USAGE, "%s: \"%s\" is one word too many; it takes %s",
-                                    c->name, word, c->arguments[0] ? c->arguments : "none");
-            out->args[out->n_args++] = word;
+            if (take_argument(out, word, only_words) != EXIT_DONE)
+                return EXIT_USAGE;
             continue;
         }
         const char *equals = strchr(word, '=');
@@ -459,6 +513,7 @@ int options_read(const struct command *c, int argc, char **argv, struct options 
         if (!value || !set(o, out, value))
             return cli_complain(EXIT_USAGE, "--%s wants %s", o->name,
                                 o->kind == FLAG ? "true or false" : o->value);
+        out->given[o - table] = true;
     }
     return check(c, out);
 }

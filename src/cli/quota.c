@@ -76,9 +76,55 @@ static int ask(const struct options *o, const char *method, const char *path, st
     return status;
 }
 
+/* `set` replaces the whole quota. Names the limits that it removes because no option repeats them;
+ * stored: the list of quotas from before. */
+static void warn_of_removed(const struct options *o, const json_t *stored)
+{
+    static const struct {
+        const char *field, *option;
+    } limits[] = { { "max_keys", "max-keys" },
+                   { "max_bytes", "max-bytes" },
+                   { "rate", "rate" },
+                   { "burst", "burst" } };
+    const json_t *quota;
+    size_t i;
+    json_array_foreach(json_object_get(stored, "quotas"), i, quota)
+    {
+        const char *name = json_string_value(json_object_get(quota, o->args[1]));
+        if (!name || strcmp(name, o->args[2]) != 0)
+            continue;
+        for (size_t k = 0; k < sizeof(limits) / sizeof(limits[0]); k++) {
+            long long was = json_integer_value(json_object_get(quota, limits[k].field));
+            if (was && !options_given(o, limits[k].option))
+                cli_complain(EXIT_DONE, "quota set replaces all limits: --%s %lld is removed",
+                             limits[k].option, was);
+        }
+    }
+}
+
+static int set_quota(const struct options *o, const char *path)
+{
+    char body[200];
+    struct buf list;
+    json_t *stored;
+    snprintf(
+        body, sizeof(body), "{\"max_keys\":%lld,\"max_bytes\":%lld,\"rate\":%lld,\"burst\":%lld}",
+        (long long)o->max_keys, (long long)o->max_bytes, (long long)o->rate, (long long)o->burst);
+    buf_open(&list, &cli_heap);
+    buf_text(&list, "/v1/quotas");
+    int status = door_read(o, "GET", &list, SPAN_NONE, &stored);
+    if (status == EXIT_DONE)
+        status = ask(o, "PUT", path, span_text(body), false);
+    if (status == EXIT_DONE)
+        warn_of_removed(o, stored);
+    json_decref(stored);
+    buf_close(&list);
+    return status;
+}
+
 int run_quota(const struct options *o, struct arena *arena)
 {
-    char path[PATH_BYTES], body[200];
+    char path[PATH_BYTES];
     const char *verb = o->args[0], *kind = o->args[1];
     (void)arena;
     if (strcmp(verb, "list") == 0)
@@ -91,10 +137,5 @@ int run_quota(const struct options *o, struct arena *arena)
         return cli_complain(EXIT_USAGE, "quota %s: wants prefix PREFIX or user NAME", verb);
     if (!path_of(kind, o->args[2], path))
         return cli_complain(EXIT_USAGE, "quota %s: the name is too long", verb);
-    if (!set)
-        return ask(o, "DELETE", path, SPAN_NONE, false);
-    snprintf(
-        body, sizeof(body), "{\"max_keys\":%lld,\"max_bytes\":%lld,\"rate\":%lld,\"burst\":%lld}",
-        (long long)o->max_keys, (long long)o->max_bytes, (long long)o->rate, (long long)o->burst);
-    return ask(o, "PUT", path, span_text(body), false);
+    return set ? set_quota(o, path) : ask(o, "DELETE", path, SPAN_NONE, false);
 }

@@ -154,6 +154,9 @@ int rollout_body(const struct options *o, struct arena *arena, struct buf *out)
     struct jsonw w = { out, false };
     if (o->n_args != (r->draft ? 1 : 3))
         return cli_complain(EXIT_USAGE, "rollout start: wants KEY VALUE, or --draft ID");
+    if (r->draft && o->environment)
+        return cli_complain(EXIT_USAGE, "rollout start: a draft names its own environments; "
+                                        "leave out --environment");
     jsonw_object(&w);
     whole_put(&w, "draft", r->draft);
     whole_put(&w, "errors_max", r->errors_max);

@@ -151,5 +151,8 @@ int run_snapshot(const struct options *o, struct arena *arena)
         return cli_complain(EXIT_USAGE, "snapshot save: --bump-revision, --mark-compacted, "
                                         "--skip-hash-check and --initial-advertise-peer-urls are "
                                         "for restore");
+    if (strcmp(o->args[1], "-") == 0)
+        return cli_complain(EXIT_USAGE, "snapshot save cannot write to standard output; name a "
+                                        "file (./- for a file named -)");
     return save_as(o, o->args[1]);
 }

@@ -9,6 +9,7 @@
 enum { WORDS_MAX = 16, LINE_MAX_BYTES = 2 << 20 };
 
 struct text_txn {
+    const struct options *o;
     struct arena *arena;
     VEC(struct pb_compare) compares;
     VEC(struct pb_request_op) ops[2];
@@ -127,6 +128,9 @@ static int make_op(struct text_txn *t, const char *verb, const struct options *o
         op.request_delete_range->range_end = range_end_of(o, &key, t->arena);
         op.request_delete_range->key = key;
         op.request_delete_range->prev_kv = o->prev_kv;
+        int status = o->force ? EXIT_DONE : own_keys_check(t->o, op.request_delete_range, t->arena);
+        if (status != EXIT_DONE)
+            return status;
     }
     VEC_PUSH(&t->ops[branch], &cli_heap, op);
     return EXIT_DONE;
@@ -139,7 +143,7 @@ static int read_op(struct text_txn *t, char *line, int branch, int number)
         { "get", "KEY",
           "prefix from-key range-end limit revision keys-only count-only sort-by order", "", "", 1,
           1, NULL },
-        { "del", "KEY", "prefix from-key range-end prev-kv", "", "", 1, 1, NULL },
+        { "del", "KEY", "prefix from-key range-end prev-kv del-force", "", "", 1, 1, NULL },
     };
     char *words[WORDS_MAX];
     int n = 0;
@@ -253,7 +257,7 @@ static int send_txn(const struct options *o, struct text_txn *t)
 
 int run_txn(const struct options *o, struct arena *arena)
 {
-    struct text_txn t = { .arena = arena };
+    struct text_txn t = { .o = o, .arena = arena };
     FILE *in = o->n_args ? fopen(o->args[0], "r") : stdin;
     if (!in)
         return cli_complain(EXIT_USAGE, "txn: %s: %s", o->args[0], strerror(errno));

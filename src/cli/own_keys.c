@@ -1,0 +1,47 @@
+/* Keeps a deletion of a range away from the server's own keys. Among them are secrets and the keys
+ * of the seal, which no rollback restores. */
+#include "cli/cli_int.h"
+
+/* A caller who is not allowed to read the range counts 0; the server authorizes the deletion. */
+static int count_keys(const struct options *o, struct span key, struct span end,
+                      struct arena *arena, int64_t *count)
+{
+    struct pb_range_request q = { .key = key, .range_end = end, .count_only = true };
+    struct pb_range_response r = { .count = 0 };
+    struct buf request;
+    struct span answer;
+    struct client *c = client_open(o);
+    if (!c)
+        return EXIT_UNREACHABLE;
+    buf_open(&request, &cli_heap);
+    pb_range_request_encode(&q, &request);
+    client_expect(c, ERR_PERMISSION_DENIED);
+    int status = client_call(c, "/etcdserverpb.KV/Range", &request, &answer);
+    if (client_expect(c, ERR_OK))
+        status = EXIT_DONE;
+    else if (status == EXIT_DONE && pb_range_response_decode(answer, arena, &r) != ERR_OK)
+        status = cli_complain(EXIT_UNREACHABLE, "the server's response cannot be decoded");
+    *count = r.count;
+    buf_close(&request);
+    client_close(c);
+    return status;
+}
+
+int own_keys_check(const struct options *o, const struct pb_delete_range_request *m,
+                   struct arena *arena)
+{
+    bool open = span_equal(m->range_end, SPAN("\0"));
+    int64_t count = 0;
+    if (span_compare(m->key, OWN_PREFIX) >= 0 ||
+        (!open && span_compare(m->range_end, OWN_PREFIX) <= 0))
+        return EXIT_DONE;
+    struct span end = open || span_compare(m->range_end, OWN_END) > 0 ? OWN_END : m->range_end;
+    int status = count_keys(o, OWN_PREFIX, end, arena, &count);
+    if (status != EXIT_DONE || !count)
+        return status;
+    return cli_complain(EXIT_REFUSED,
+                        "del: the range includes %lld keys below confman/, where the server keeps "
+                        "configs, secrets and the keys of the seal; nothing was deleted. Narrow "
+                        "the range, or add --force to delete them too",
+                        (long long)count);
+}

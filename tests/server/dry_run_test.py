@@ -1,0 +1,218 @@
+"""An option or parameter that guards or narrows a write is honored or refused, never ignored."""
+import os
+import re
+import select
+import socket
+import tempfile
+import unittest
+
+from lib.command import CommandTest, run
+from lib.node import ROOT, confman_only
+
+FLAG = '{"variants": {"on": true, "off": false}, "defaultVariant": "%s"}'
+# These change nothing, so they accept --dry-run without listing it.
+READS = {"flag list", "flag get", "flag eval", "flag explain", "secret get", "secret list",
+         "secret versions", "batch list", "batch show", "rollout list", "rollout status",
+         "rollout clients"}
+# A verb that lists --dry-run needs a test that it changes nothing: here, or in the file named.
+DRY_RUNS = {
+    "apply": ("apply", "changes.json"),
+    "rollback": ("rollback", "v1", "k"),
+    "import": ("import", "configs.json"),
+    "import spring": ("import", "spring", "spring"),
+    "flag import": ("flag", "import", "flags.json"),
+    "rollout start": ("rollout", "start", "f", FLAG % "on", "--flag"),
+}
+TESTED_ELSEWHERE = {
+    "batch undo": "batch_test.py",
+    "secret import": "vault_access_test.py",
+    **{"import " + kind: "sources_test.py"
+       for kind in ("postgres", "redis", "consul", "apollo", "nacos")},
+}
+
+
+@confman_only
+class Refusals(unittest.TestCase):
+    """The endpoint is a socket of the test, which shows whether a command has connected."""
+
+    def setUp(self):
+        self.folder = self.enterContext(tempfile.TemporaryDirectory())
+        self.listener = self.enterContext(socket.create_server(("127.0.0.1", 0)))
+
+    def run_command(self, *words):
+        return run("127.0.0.1:%d" % self.listener.getsockname()[1], self.folder, *words)
+
+    def assert_did_nothing(self, done):
+        self.assertEqual(select.select([self.listener], [], [], 0)[0], [], done)
+        self.assertEqual(os.listdir(self.folder), [], done)
+
+    def refused(self, words, reason):
+        done = self.run_command(*words)
+        self.assertEqual(done.returncode, 2, done)
+        self.assertIn(reason, done.stderr)
+        self.assert_did_nothing(done)
+
+    def verbs(self):
+        """Yields the name of every verb, sample words for it, and whether help lists --dry-run."""
+        for section in self.run_command("docs", "cli").stdout.split("\n## confman ")[1:]:
+            for usage in re.findall(r"^\| `([^`]+)`", section, re.M) or [section.split("\n")[0]]:
+                words = re.sub(r"\[.*|-- .*", "", usage).split()
+                name = re.match(r"[a-z-]+( [a-z][a-z-]*)*", usage).group()
+                listed = "`--dry-run`" in section and re.search(
+                    r"^  --dry-run", self.run_command("help", *words[:2]).stdout, re.M)
+                yield name, [w if w.islower() else "1" for w in words], bool(listed)
+
+    def test_every_verb_lists_dry_run_or_refuses_it(self):
+        verbs = list(self.verbs())
+        self.assertGreater(len(verbs), 150)
+        self.assertEqual({name for name, _, listed in verbs if listed},
+                         {*DRY_RUNS, *TESTED_ELSEWHERE})
+        for name, words, listed in verbs:
+            if not listed and name not in READS:
+                with self.subTest(name):
+                    self.refused([*words, "--dry-run"], "")
+
+    def test_options_that_would_be_ignored(self):
+        for line in ("config set k v --revision 3", "config set k v --revision 0",
+                     "config delete k --revision 3", "secret delete s --version 1",
+                     "secret remove s --versions 1", "secret put s a=b --versions 1",
+                     "secret import --namespace team", "role delete r --environment prod",
+                     "role grant-permission r read k --environment prod",
+                     "role grant r --verbs read --environment prod --from-key",
+                     "service-account delete a --roles r", "service-account key add a --roles r",
+                     "service-account key revoke a 1 --grace 60", "quota delete user u --rate 1",
+                     "region discard-all eu --limit 1", "region discard-all eu --preview siblings",
+                     "approle secret-id a --ttl 60", "draft publish 1 --environment prod",
+                     "service deregister i --region us", "member promote 1 --learner",
+                     "seal rotate --shares 7", "environment delete e --parent p"):
+            with self.subTest(line):
+                option = re.findall(r"--[a-z-]+", line)[-1]
+                self.refused(line.split(), "does not support " + option)
+
+    def test_scopes_that_contradict_each_other(self):
+        for line in ("rollback 1 --everything --environment prod", "rollback 1 k --everything",
+                     "rollback 1 --prefix --everything", "rollback 1 a/ b/ --prefix",
+                     "rollout start --draft 1 --environment prod"):
+            with self.subTest(line):
+                self.refused(line.split(), re.findall(r"--[a-z-]+", line)[-1])
+
+    def test_short_options_are_not_arguments(self):
+        for line in ("snapshot save -h", "snapshot restore -h", "user add -h --no-password",
+                     "rollout abort 1 -h", "config set k v -h", "put -h"):
+            with self.subTest(line):
+                done = self.run_command(*line.split())
+                self.assertEqual(done.returncode, 0, done)
+                self.assertIn("confman " + line.split()[0], done.stdout)
+                self.assert_did_nothing(done)
+        for line in ("config list -r", "rollout abort 1 -dry-run", "config set k -h"):
+            with self.subTest(line):
+                self.refused(line.split(), "unknown option " + line.split()[-1])
+        self.refused(["snapshot", "save", "-"], "standard output")
+
+
+class Commands(CommandTest):
+    def write(self, name, text):
+        path = os.path.join(self.node.folder, name)
+        os.makedirs(os.path.dirname(path), exist_ok=True)
+        with open(path, "w", encoding="utf-8") as f:
+            f.write(text)
+
+    def test_dry_runs_change_nothing(self):
+        self.cli("config", "set", "k", "1")
+        self.cli("config", "set", "k", "2")
+        self.cli("flag", "set", "f", FLAG % "off")
+        self.write("changes.json", '[{"key": "a", "value": 1}]')
+        self.write("configs.json", '{"b": 1}')
+        self.write("flags.json", '{"flags": {"g": %s}}' % (FLAG % "on"))
+        self.write("spring/shop-prod.properties", "c=1\n")
+        for name, words in DRY_RUNS.items():
+            with self.subTest(name):
+                before = self.state()
+                self.cli(*words, "--dry-run")
+                self.assertEqual(self.state(), before)
+                self.cli(*words)
+                self.assertNotEqual(self.state(), before)
+
+    def test_harmless_words_are_still_accepted(self):
+        self.cli("flag", "set", "f", FLAG % "off", "--dry-run=false")
+        self.assertIn("defaultVariant", self.cli("flag", "get", "f", "--dry-run"))
+        for value in ("-Xmx1g", "-5"):
+            self.cli("config", "set", "k", value)
+            self.assertEqual(self.cli("config", "get", "k"), value + "\n")
+        self.cli("put", "--", "-k", "-h")
+        self.assertEqual(self.cli("txn", text="\nget -k\n"), "SUCCESS\n-k\n-h\n")
+
+
+class Routes(CommandTest):
+    INSTANCE = {"service": "web", "host": "127.0.0.1", "port": 1, "ttl_s": 0}
+    PROPOSAL = {"title": "t", "changes": [{"key": "d", "value": 1}]}
+    FLAG = {"variants": {"on": True}, "defaultVariant": "on"}
+    # A valid PUT for each of these creates something that a DELETE would remove.
+    RESOURCES = {"config/x": {"value": 1}, "keys/x": 1, "environments/x": {"parent": "default"},
+                 "schemas/x": {}, "guards/x": {}, "quotas/prefix/x": {"max_keys": 9},
+                 "quotas/user/x": {"rate": 9}, "flags/x": FLAG, "secrets/x": {"data": {"a": "b"}},
+                 "roles/x": {}, "users/x": {"roles": []}, "service-accounts/x": {"roles": []}}
+
+    def setUp(self):
+        super().setUp()
+        for path, body in self.RESOURCES.items():
+            self.assertLess(self.http("PUT", "/v1/" + path, body).status, 300, path)
+
+    def test_dry_run_never_writes(self):
+        draft = "drafts/%d" % self.http("POST", "/v1/drafts", self.PROPOSAL).json["id"]
+        instance = {"instance_id": self.http("POST", "/v1/register", self.INSTANCE)
+                    .json["instance_id"]}
+        requests = [("PUT", path[:-1] + "new", body) for path, body in self.RESOURCES.items()]
+        requests += [("DELETE", path, {}) for path in (*self.RESOURCES, draft)]
+        requests += [("PUT", draft, self.PROPOSAL),
+                     ("PUT", "maintenance", dict(instance, on=True))]
+        requests += [("POST", path, body) for path, body in {
+            "txn": {"changes": self.PROPOSAL["changes"]}, "drafts": self.PROPOSAL,
+            "rollback": {"revision": 1, "key": "x"}, "import?format=json": {"i": 1},
+            "rollouts": {"changes": [{"kind": "flag", "key": "y", "value": self.FLAG}]},
+            draft + ":comment": {"text": "t"}, draft + ":approve": {}, draft + ":reject": {},
+            draft + ":publish": {}, draft + ":schedule": {"at": "2099-01-01T00:00:00Z"},
+            "secrets/x?action=destroy&versions=1": {}, "secrets?action=rotate": {},
+            "secrets/x?action=configure": {"max_versions": 3}, "seal/rotate": {},
+            "service-accounts/x?action=key": {}, "users/x?action=password": {"password": "p"},
+            "roles/x?action=grant": {"environment": "e", "verbs": ["read"]},
+            "register": dict(self.INSTANCE, port=2), "deregister": instance, "mesh/init": {},
+        }.items()]
+        before = self.state()
+        for method, path, body in requests:
+            with self.subTest(method + " " + path):
+                self.http(method, "/v1/%s%sdry_run=true" % (path, "&" if "?" in path else "?"),
+                          body)
+                if method == "DELETE" or not re.match("keys|schemas|import", path):
+                    answer = self.http(method, "/v1/" + path, dict(body, dry_run=True))
+                    self.assertEqual(answer.status, 400, answer)
+                self.assertEqual(self.state(), before, (method, path))
+
+    def test_every_route_refuses_dry_run_in_the_body(self):
+        with open(os.path.join(ROOT, "src/api/rest/route.def"), encoding="utf-8") as f:
+            routes = re.findall(r'^ROUTE\((\w+), "([^"]+)", "([^"]+)"', f.read(), re.M)
+        documents = {("KEY", "PUT"), ("SCHEMA", "PUT"), ("SCHEMA", "POST"), ("IMPORT", "POST")}
+        writes = [(method, re.sub("{.*}", "x", path)) for name, methods, path in routes
+                  for method in re.findall("PUT|POST|DELETE", methods)
+                  if (name, method) not in documents]
+        self.assertGreater(len(writes), 50)
+        for method, path in writes:
+            with self.subTest(method + " " + path):
+                answer = self.http(method, path, {"dry_run": True})
+                self.assertEqual(answer.status, 400, answer)
+                self.assertIn("dry_run", str(answer.json))
+        self.assertEqual(self.http("PUT", "/v1/users/x", ["dry_run"]).status, 400)
+
+    def test_parameters_that_would_be_ignored(self):
+        before = self.state()
+        for method, path, body in (
+                ("PUT", "config/x?revision=1", {"value": 2}),
+                ("DELETE", "config/x?revision=1", None), ("DELETE", "keys/x?prefix=y", None),
+                ("DELETE", "guards/x?environment=prod", None),
+                ("DELETE", "environments/x?version=7", None),
+                ("DELETE", "secrets/x?version=7", None), ("DELETE", "secrets/x?versions=", None),
+                ("DELETE", "secrets/x?all=true&versions=7", None),
+                ("POST", "rollback", {"revision": 1, "everything": True, "environment": "prod"})):
+            with self.subTest(method + " " + path):
+                self.assertEqual(self.http(method, "/v1/" + path, body).status, 400)
+                self.assertEqual(self.state(), before)

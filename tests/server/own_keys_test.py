@@ -1,0 +1,101 @@
+"""Commands that replace or delete a range leave the keys below confman/ alone, unless named."""
+import subprocess
+
+from lib.command import CommandTest
+from lib.node import confman_bin, wait_until
+from lib.seal import sealed_node
+
+
+class WithOwnKeys(CommandTest):
+    def setUp(self):
+        super().setUp()
+        self.cli("secret", "put", "db", "password=target")
+        self.cli("config", "set", "timeout", "30")
+        self.before = self.own_keys()
+
+    def own_keys(self):
+        return self.cli("get", "confman/n", "--range-end", "confman0", "--output", "json") \
+            .split('"kvs"')[1], self.cli("config", "list")
+
+    def assert_own_keys_kept(self):
+        self.assertEqual(self.own_keys(), self.before)
+        self.assertEqual(self.cli("secret", "get", "db"), "password=target\n")
+
+
+class Mirror(WithOwnKeys):
+    def setUp(self):
+        super().setUp()
+        self.source = self.enterContext(sealed_node())
+        self.cli("secret", "put", "db", "password=source", node=self.source)
+        self.cli("config", "set", "timeout", "99", node=self.source)
+        self.cli("put", "a", "new", node=self.source)
+
+    def mirror(self, *words, status=0):
+        return self.attempt("mirror", self.source.endpoint, "--until-caught-up", *words,
+                            status=status)
+
+    def test_own_keys_need_no_overwrite(self):
+        self.assertIn("are not mirrored", self.mirror().stderr)
+        self.assertEqual(self.cli("get", "a"), "a\nnew\n")
+        self.assert_own_keys_kept()
+
+    def test_refusal_says_what_overwrite_does(self):
+        for key in ("a", "b", "z"):
+            self.cli("put", key, "old")
+        self.assertIn("would delete 2 of them, such as b, and replace the value of 1, such as a",
+                      self.mirror(status=1).stderr)
+        self.assertEqual(self.cli("get", "a"), "a\nold\n")
+        self.mirror("--overwrite")
+        self.attempt("get", "z", status=1)
+        self.assert_own_keys_kept()
+
+    def test_a_prefix_that_merely_includes_them(self):
+        self.mirror("--source-prefix", "conf", "--overwrite")
+        self.assert_own_keys_kept()
+
+    def test_following(self):
+        process = self.enterContext(subprocess.Popen(
+            [confman_bin(), "mirror", self.source.endpoint, "--endpoint", self.node.endpoint],
+            stdout=subprocess.PIPE, stderr=subprocess.DEVNULL, text=True))
+        self.addCleanup(process.terminate)
+        self.assertIn("following", process.stdout.readline())
+        self.cli("config", "set", "timeout", "100", node=self.source)
+        self.cli("secret", "remove", "db", node=self.source)
+        self.cli("put", "last", "1", node=self.source)
+        wait_until(lambda: self.http("GET", "/v1/keys/last").status == 200, 60, "it is mirrored")
+        self.assert_own_keys_kept()
+
+    def test_named_keys_are_mirrored(self):
+        self.mirror("--source-prefix", "confman/config/", "--overwrite")
+        self.assertEqual(self.cli("config", "get", "timeout"), "99\n")
+
+    def test_a_mark_vouches_only_for_its_own_range(self):
+        self.mirror("--source-prefix", "a")
+        self.cli("put", "b", "mine")
+        self.cli("put", "b", "theirs", node=self.source)
+        self.assertIn("other prefixes", self.mirror(status=1).stderr)
+        self.assertEqual(self.cli("get", "b"), "b\nmine\n")
+
+    def test_a_mark_without_a_range_is_resumed(self):
+        self.mirror()
+        cluster, revision, _ = self.cli("get", "confman/mirror", "--print-value-only").split()
+        self.cli("put", "confman/mirror", cluster + " " + revision)
+        self.cli("put", "a", "newer", node=self.source)
+        self.mirror()
+        self.assertEqual(self.cli("get", "a"), "a\nnewer\n")
+
+
+class Delete(WithOwnKeys):
+    def test_ranges_that_include_them_are_refused(self):
+        for words in (("", "--prefix"), ("c", "--prefix"), ("a", "--from-key"),
+                      ("a", "--range-end", "confman/t")):
+            self.assertIn("--force", self.attempt("del", *words, status=1).stderr)
+        self.attempt("txn", text="\ndel c --prefix\n", status=1)
+        self.assert_own_keys_kept()
+
+    def test_other_ranges_named_keys_and_force(self):
+        self.cli("put", "a", "1")
+        self.assertEqual(self.cli("del", "a", "--range-end", "confman/"), "1\n")
+        self.assertEqual(self.cli("del", "confman/config/", "--prefix"), "1\n")
+        self.cli("del", "", "--prefix", "--force")
+        self.attempt("secret", "get", "db", status=1)
