@@ -63,8 +63,12 @@ class AnswerSizeTest(DiscoveryTest):
         node = {"meta": {"m": "x" * 50000}, "checks": [{"id": "c", "name": "x" * 50000}]}
         self.put_raw({SERVICES + "/127.0.0.2/": node})
         self.put_raw({SERVICES + "web/127.0.0.2/%d" % i: {"name": "web"} for i in range(300)})
-        for path in ("health/service/web", "catalog/service/web") * 2:
+        for path in ("health/service/web", "catalog/service/web", "/v1/services/web:explain") * 2:
             self.assertEqual(self.call("GET", path)[0], 413)
+        # The filter drops every result, so only the work is out of proportion.
+        self.put_raw({SERVICES + "web/127.0.0.2/x%d" % i: {"name": "web"} for i in range(100)})
+        path = filtered("health/service/web", ["Service.Port == 1"])
+        self.assertEqual(self.call("GET", path)[0], 400)
         self.assertEqual(len(self.must("GET", "health/checks/web")), 0)
 
 
@@ -87,9 +91,9 @@ class FilterTest(DiscoveryTest):
         self.assertEqual(len(self.must("GET", path)), 1)
 
     def test_the_budget_grows_with_the_catalog(self):
-        self.register(1000, "a" * 10000)    # more steps in total than a request begins with
-        conditions = ['"b" in ServiceMeta.note'] * 4 + ['ServiceID matches "^i.*99$"']
-        self.assertEqual(len(self.must("GET", filtered("catalog/service/web", conditions))), 10)
+        self.register(400, "a" * 12000)    # more steps in total than a request begins with
+        conditions = ['"b" in ServiceMeta.note'] * 11 + ['ServiceID matches "^i.*99$"']
+        self.assertEqual(len(self.must("GET", filtered("catalog/service/web", conditions))), 4)
 
     def test_too_many_tags_are_refused(self):
         self.assertEqual(self.call("GET", "health/service/web?" + "tag=a&" * 32), (200, []))
@@ -107,7 +111,7 @@ class RawRecordTest(DiscoveryTest):
         check = {"id": "c", "type": "alias", "target": "x", "interval_ms": 10, "timeout_ms": HUGE}
         self.put_raw({SERVICES + "web/127.0.0.2/a": {"name": "web", "checks": [check]},
                       "confman/session/s": {"lock_delay_ms": HUGE}})
-        wait_until(lambda: self.metric("confman_service_probes_total"), SECONDS, "the check is made")
+        wait_until(lambda: self.metric("confman_service_probes_total"), SECONDS, "it is checked")
         self.assertEqual(len(self.must("GET", "session/list")), 1)
         self.assertEqual(self.call("GET", "kv/?recurse&index=%d" % HUGE)[0], 404)
 

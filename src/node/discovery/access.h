@@ -1,9 +1,10 @@
 /* access: permission checks and answer accounting that all discovery APIs share. */
 #pragma once
-#include "core/machine/machine.h"
+#include "core/catalog/catalog.h"
 
 struct call;
 struct node;
+struct request;
 
 /* The keys of all instances of a service. ns and service are escaped as in keys. */
 struct kv_range discovery_service_range(struct span ns, struct span service, struct arena *arena);

@@ -50,6 +50,30 @@ static enum err may_look(struct call *call, const struct request *who)
                        : machine_permits(&n->machine, &r);
 }
 
+static size_t host_bytes(const struct catalog_list *list)
+{
+    size_t bytes = 0;
+    for (uint32_t i = 0; i < list->n; i++) {
+        const struct catalog_instance *host = list->items[i]->agent->itself;
+        if (!host)
+            continue;
+        bytes += host->record->value_size;
+        bytes += host->health ? host->health->value_size : 0;
+        bytes += host->maintenance ? host->maintenance->value_size : 0;
+    }
+    return bytes;
+}
+
+/* An explanation repeats the checks of a host for each of its instances, so it can be far larger
+ * than what is stored. That part is charged before it is built. */
+static enum err charge_explanation(struct call *call, const struct catalog *c)
+{
+    const struct service_ask *a = call->rest->service;
+    const struct catalog_service *s =
+        a->verb == SERVICE_EXPLAIN ? catalog_service(c, a->ns, a->name) : NULL;
+    return s ? discovery_charge(call, host_bytes(&s->instances) + host_bytes(&s->hidden)) : ERR_OK;
+}
+
 static void look(struct services_look *l)
 {
     struct call *call = l->call;
@@ -60,6 +84,11 @@ static void look(struct services_look *l)
     struct http_answer a;
     if (!view.catalog) {
         call_refuse_http(call, ERR_UNHEALTHY, "the list of services is being read");
+        return;
+    }
+    enum err e = charge_explanation(call, view.catalog);
+    if (e != ERR_OK) {
+        call_refuse_http(call, e, NULL);
         return;
     }
     rest_services(call->rest->service, &view, &call->arena, &a);
