@@ -1,4 +1,4 @@
-"""Vault's API keeps what it accepts, answers the fields that clients expect, and limits its work."""
+"""Vault's API keeps what it accepts, answers the fields clients expect, and limits its work."""
 import unittest
 from concurrent.futures import ThreadPoolExecutor
 

@@ -94,7 +94,7 @@ enum err client_token_prove(struct node *n, struct span text, struct span *user,
 }
 
 /* Gives a user's token from before cluster version 10 the closest origin that can still be told.
- * Returns false if it needs none: AppRole logins and the orphans of administrators stay as they are. */
+ * Returns false if it needs none: AppRole logins and administrators' orphans stay unchanged. */
 static bool infer_origin(struct node *n, struct bearer_token *t)
 {
     const struct auth *auth = n->machine.auth;

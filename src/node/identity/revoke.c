@@ -226,7 +226,7 @@ void revoke_changed(struct node *n, const struct kv_change *changes, size_t coun
     }
 }
 
-/* A logout is kept until the Vault tokens of that session are removed, or they would be valid again. */
+/* A logout is kept until the session's Vault tokens are removed, or they would be valid again. */
 static bool has_ended(const struct node *n, const struct kv_version *v)
 {
     return time_of(v, false) <= loop_wall_ms(n->loop) &&

@@ -34,7 +34,7 @@ static void append_origin(struct call *call, int64_t end_s, struct buf *ticket)
 {
     struct bearer_origin o = credential_of(call, call->caller.said, false);
     struct buf bytes;
-    /* An end that moves with the clock would change the ETag. origin_is_valid looks a session up. */
+    /* An end that moves with the clock would change the ETag, so a session is looked up later. */
     if (o.kind == BEARER_ORIGIN_SESSION || o.ends_ms / 1000 > end_s)
         o.ends_ms = 0;
     buf_open(&bytes, call->arena.alloc);
