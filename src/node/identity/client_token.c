@@ -1,5 +1,4 @@
 /* Tokens of Vault's clients (core/bearer): which of them count. */
-#include "core/account/account.h"
 #include "core/txn/txn.h"
 #include "io/cipher/cipher.h"
 #include "node/identity/login_int.h"

@@ -1,6 +1,5 @@
 /* Records which credential a caller has shown, and checks later whether it is still valid. Vault
  * tokens and stream tickets carry such a record, so that they cannot outlive the credential. */
-#include "core/account/account.h"
 #include "node/identity/login_int.h"
 #include "wire/oidc/oidc.h"
 

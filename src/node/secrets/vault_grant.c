@@ -22,27 +22,39 @@ static void replace_origin_by_deadline(struct vault_work *w, struct bearer_token
     t->origin = (struct bearer_origin){ .kind = BEARER_ORIGIN_UNKNOWN };
 }
 
-/* A token with the roles of a user can be renewed without end, unless the mount is tuned. */
+static bool may_be_batch(struct vault_work *w, const struct bearer_token *t)
+{
+    if (t->uses || t->period_ms)
+        return VAULT_BAD(w, "batch tokens cannot have a period or a limited number of uses");
+    return !vault_is_root(w, t) || VAULT_BAD(w, "batch tokens cannot be root tokens");
+}
+
+static bool check_origin(struct vault_work *w, struct bearer_token *t)
+{
+    int64_t end_ms = credential_end_ms(w->node, t);
+    if (end_ms && end_ms <= t->created_ms)
+        return vault_check(w, ERR_AUTH_TOKEN);
+    if (w->node->machine.level < MACHINE_LEVEL_TOKEN_ORIGIN)
+        replace_origin_by_deadline(w, t);
+    return true;
+}
+
+/* A token with the roles of a user is limited only by its origin and by a tuned mount. */
 static bool issue(struct vault_work *w, struct vault_holder *h, int64_t ttl_s, int64_t max_s)
 {
     struct bearer_token *t = &h->token;
     int64_t max_ms =
         1000 * lower(max_s, t->chosen ? vault_mount_ttl_s(&w->mount, true)
                                       : vault_number(w->mount.record, "max_lease_ttl"));
-    if (t->batch && (t->uses || t->period_ms))
-        return VAULT_BAD(w, "batch tokens cannot have a period or a limited number of uses");
-    if (t->batch && vault_is_root(w, t))
-        return VAULT_BAD(w, "batch tokens cannot be root tokens");
+    if (t->batch && !may_be_batch(w, t))
+        return false;
     t->created_ms = vault_now_ms(w);
-    int64_t origin_ms = credential_end_ms(w->node, t);
-    if (origin_ms && origin_ms <= t->created_ms)
-        return vault_check(w, ERR_AUTH_TOKEN);
     t->period_ms = t->period_ms ? lower(t->period_ms, max_ms) : 0;
     max_ms = lower(t->period_ms ? 0 : max_ms, t->explicit_max_ms);
     t->max_ms = max_ms ? t->created_ms + max_ms : 0;
     t->ttl_ms = t->period_ms ? t->period_ms : ttl_s * 1000;
-    if (w->node->machine.level < MACHINE_LEVEL_TOKEN_ORIGIN)
-        replace_origin_by_deadline(w, t);
+    if (!check_origin(w, t))
+        return false;
     /* A child of root that asks for no TTL lasts as long as its parent. */
     if (t->ttl_ms || max_ms || !t->parent.len || !vault_is_root(w, t) || !vault_is_current(w)) {
         t->ttl_ms =
