@@ -254,7 +254,7 @@ static bool take_secret(struct resolving *r, const struct reference *ref, struct
     arena_open(&scratch, r->arena->alloc);
     bool good = take_member(r, data, ref->member, reference, &scratch, out);
     arena_close(&scratch);
-    memset((void *)(uintptr_t)data.data, 0, data.len);
+    mem_wipe((void *)(uintptr_t)data.data, data.len);
     return good;
 }
 
