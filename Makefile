@@ -251,6 +251,10 @@ soak: all
 		build/release/driver
 	+@$(MAKE) --no-print-directory $(JOBS) MODE=asan build/asan/confman
 	@CONFMAN_SOAK_SECONDS=$(or $(SECONDS),600) tests/py -m pytest -q -m soak
+	@s=$$(date +%s); SEQUENCE_SEEDS=$${SEQUENCE_SEEDS:-$$s-$$((s + 9))} \
+		SEQUENCE_STEPS=$${SEQUENCE_STEPS:-5000} MIXED_ROUNDS=$${MIXED_ROUNDS:-20} \
+		tests/sanitized.sh asan tests/py -m pytest -q --timeout 3600 \
+		tests/server/sequence_test.py tests/cluster/mixed_test.py
 	@tests/sanitized.sh asan tests/py tests/cluster/chaos.py --seconds $(or $(SECONDS),600)
 	@tests/sink/peers.sh && tests/py tests/sink/chaos.py
 	+@$(MAKE) --no-print-directory fuzz SECONDS=60
