@@ -362,6 +362,12 @@ void file_close(struct file *f)
     free(f);
 }
 
+bool file_is_at(const struct file *f, const char *path)
+{
+    (void)f, (void)path;
+    UNREACHABLE("storage does not reopen its files");
+}
+
 enum err file_size(struct file *f, uint64_t *out)
 {
     *out = disk.inodes[f->inode].now_len;
