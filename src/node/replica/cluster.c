@@ -349,11 +349,12 @@ bool cluster_has_rights(const struct node *n)
  * in a moment: it does not answer that there is nothing. */
 bool cluster_has_state(const struct node *n)
 {
-    return cluster_has_rights(n) &&
+    return cluster_has_rights(n) && !cluster_awaits_state(n) &&
            (n->state.replica->cluster.alone || n->machine.applied_index > 0);
 }
 
 bool cluster_awaits_state(const struct node *n)
 {
-    return n->machine.applied_index == 0 && n->state.replica->ready_index == 0 && n->params.join[0];
+    const struct replica *r = n->state.replica;
+    return n->params.join[0] && r->ready_index == 0 && !r->age.known_ms && !replica_is_current(n);
 }

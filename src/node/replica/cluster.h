@@ -51,7 +51,8 @@ bool cluster_is_learner(const struct node *n);
  * election takes less; etcd refuses nobody then, as it learns later that its leader is gone. */
 bool cluster_has_rights(const struct node *n); /* who may do what is known */
 bool cluster_has_state(const struct node *n);  /* and there is something to answer from */
-/* The member has joined a running cluster and has received nothing yet, not even its users. */
+/* The member has joined with an empty directory and has not caught up yet. Its state is one of the
+ * distant past, perhaps from before authentication was enabled. */
 bool cluster_awaits_state(const struct node *n);
 bool cluster_leaderless(const struct node *n);
 uint64_t cluster_lag_max(const struct node *n);

@@ -1,0 +1,281 @@
+"""A member that catches up by checkpoint, while clients use it."""
+import base64
+import concurrent.futures
+import contextlib
+import json
+import os
+import queue
+import socket
+import subprocess
+import threading
+import unittest
+import urllib.error
+import urllib.request
+
+import dns.message
+import dns.query
+import dns.rcode
+import grpc
+import pytest
+
+from lib import dns_client
+from lib.cluster import Cluster
+from lib.etcd_api import pb
+from lib.node import confman_bin, confman_only, free_port, wait_until
+from lib.users import Users, proof
+
+SECONDS = 120
+KEEP_LITTLE = ("--raft-keep-bytes", str(1 << 20))
+RECEIVED = "confman_snapshots_received_total"
+CONSUL_UNAVAILABLE = 500
+LOCK = base64.b64encode(b"lock").decode()
+
+# Method, path and body of a request to each API on the main address.
+REQUESTS = [
+    ("GET", "/v1/config/a?consistency=serializable", ""),
+    ("PUT", "/v1/config/b", '{"value": 1}'),
+    ("GET", "/v1/status", ""),
+    ("GET", "/v1/cluster", ""),
+    ("GET", "/v1/seal", ""),
+    ("GET", "/v1/services", ""),
+    ("GET", "/v1/snapshot", ""),
+    ("GET", "/v1/sys/mounts", ""),
+    ("GET", "/spring/app/default", ""),
+    ("GET", "/eureka/apps", ""),
+    ("POST", "/ofrep/v1/evaluate/flags", '{"context": {}}'),
+    ("POST", "/mcp", '{"jsonrpc": "2.0", "id": 1, "method": "tools/list"}'),
+    ("POST", "/v3/kv/range", '{"key": "YQ==", "serializable": true}'),
+    ("POST", "/v3/maintenance/status", "{}"),
+]
+
+
+def fetch(url, method="GET", body=None, token=None):
+    """Returns the status and the body."""
+    headers = {"Content-Type": "application/json"}
+    if token:
+        headers["Authorization"] = token
+    request = urllib.request.Request(url, body and json.dumps(body).encode(), headers,
+                                     method=method)
+    try:
+        with urllib.request.urlopen(request, timeout=SECONDS) as answer:
+            return answer.status, answer.read()
+    except urllib.error.HTTPError as error:
+        with error:
+            return error.code, error.read()
+
+
+def outrun(member, leader, token=None):
+    """Pauses the member until the leader no longer has the entries that it needs."""
+    member.pause()
+    with contextlib.closing(leader.api()) as api:
+        for i in range(64):
+            done = api.Put(pb.PutRequest(key=b"fill/%d" % i, value=bytes(256 << 10)),
+                           timeout=SECONDS, metadata=proof(token))
+        api.Compact(pb.CompactionRequest(revision=done.header.revision), timeout=SECONDS,
+                    metadata=proof(token))
+
+
+def wait_installed(member, count):
+    wait_until(lambda: member.log().count('message="installed a checkpoint"') >= count, SECONDS,
+               "the member installs a checkpoint")
+
+
+class Pipeline:
+    """An HTTP/1.1 connection whose requests are sent without waiting for the answers."""
+
+    def __init__(self, port, token):
+        self.socket = socket.create_connection(("127.0.0.1", port), SECONDS)
+        self.file = self.socket.makefile("rb")
+        self.token = token
+
+    def send(self, method, path, body=""):
+        self.socket.sendall(("%s %s HTTP/1.1\r\nHost: 127.0.0.1\r\nAuthorization: %s\r\n"
+                             "Content-Type: application/json\r\nContent-Length: %d\r\n\r\n%s"
+                             % (method, path, self.token, len(body), body)).encode())
+
+    def head(self):
+        status = int(self.file.readline().split()[1])
+        lines = (line.decode().split(":", 1) for line in iter(self.file.readline, b"\r\n"))
+        return status, {name.lower(): value.strip() for name, value in lines}
+
+    def answer(self):
+        status, headers = self.head()
+        return status, self.file.read(int(headers.get("content-length", 0))).decode()
+
+    def close(self):
+        self.file.close()
+        self.socket.close()
+
+
+@confman_only
+class Loading(unittest.TestCase):
+    def setUp(self):
+        cluster = Cluster(3, args=KEEP_LITTLE + ("--network-threads", "0"))
+        for m in cluster.members.values():
+            m.consul, m.vault, m.dns = free_port(), free_port(), dns_client.free_both()
+            m.args += ["--listen-consul", "127.0.0.1:%d" % m.consul, "--dns-user", "root",
+                       "--vault-listen", "127.0.0.1:%d" % m.vault,
+                       "--listen-dns", "127.0.0.1:%d" % m.dns]
+        self.enterContext(cluster)
+        self.leader, self.member = cluster.leader(), cluster.followers()[0]
+        self.assertEqual(fetch(self.leader.url + "/v1/config/a", "PUT", {"value": 1})[0], 201)
+        self.assertEqual(fetch("http://127.0.0.1:%d/v1/agent/service/register" % self.leader.consul,
+                               "PUT", {"Name": "web", "Address": "127.0.0.9"})[0], 200)
+        users = Users(self.leader.endpoint)
+        self.addCleanup(users.caller.channel.close)
+        self.token = users.tokens["root"]
+        self.assertEqual(fetch(self.member.url + "/v1/config/a", token=self.token)[0], 200)
+        self.api = self.enterContext(contextlib.closing(self.member.api()))
+        self.assertEqual(fetch(self.leader.url + "/v3/lock/lock", "POST",
+                               dict(name=LOCK, lease=self.grant()), self.token)[0], 200)
+
+    def connect(self, port):
+        return self.enterContext(contextlib.closing(Pipeline(port, self.token)))
+
+    def grant(self):
+        return self.api.LeaseGrant(pb.LeaseGrantRequest(TTL=3600), timeout=SECONDS,
+                                   metadata=proof(self.token)).ID
+
+    def behind_a_lock(self, *request):
+        """The member reads the request when the wait for the lock ends, which is when the load
+        begins. The load takes a loop iteration for every 256 KiB, so the request meets it."""
+        connection = self.connect(self.member.port)
+        connection.send("POST", "/v3/lock/lock", json.dumps(dict(name=LOCK, lease=self.grant())))
+        connection.send(*request)
+        return connection
+
+    def contenders(self):
+        return self.api.Range(pb.RangeRequest(key=b"lock/", range_end=b"lock0", count_only=True),
+                              timeout=SECONDS, metadata=proof(self.token)).count
+
+    def keep_alive(self):
+        lease, requests = self.grant(), queue.Queue()
+        self.addCleanup(requests.put, None)
+        requests.put(pb.LeaseKeepAliveRequest(ID=lease))
+        stream = self.api.LeaseKeepAlive(iter(requests.get, None), timeout=SECONDS,
+                                         metadata=proof(self.token))
+        self.assertEqual(next(stream).ID, lease)
+        return stream
+
+    def vault_health(self):
+        return fetch("http://127.0.0.1:%d/v1/sys/health" % self.member.vault)[0]
+
+    def poll(self, done):
+        """The answers of the protocols that cannot be pipelined behind a waiting request."""
+        answers = set()
+        while not done.is_set():
+            answers.add(("vault", self.vault_health()))
+            question = dns.message.make_query("web.service.consul", "A")
+            reply = dns.query.tcp(question, "127.0.0.1", SECONDS, self.member.dns)
+            answers.add((dns.rcode.to_text(reply.rcode()), *dns_client.addresses(reply)))
+        return answers
+
+    def test_requests_are_refused_as_unavailable(self):
+        member = self.member
+        vault_before = self.vault_health()
+        refused = {request: self.behind_a_lock(*request) for request in REQUESTS}
+        pages = {path: self.behind_a_lock("GET", path)
+                 for path in ("/livez", "/health/ready", "/metrics")}
+        consul = self.connect(member.consul)
+        consul.send("GET", "/v1/health/service/web?stale")
+        index = consul.head()[1]["x-consul-index"]
+        consul = self.connect(member.consul)
+        consul.send("GET", "/v1/health/service/web?stale&wait=10m&index=" + index)
+        consul.send("GET", "/v1/catalog/services?stale")
+        keep_alive = self.keep_alive()
+        wait_until(lambda: self.contenders() == 1 + len(refused) + len(pages), SECONDS,
+                   "all connections wait for the lock")
+
+        outrun(member, self.leader, self.token)
+        done = threading.Event()
+        with concurrent.futures.ThreadPoolExecutor(1) as pool:
+            polled = pool.submit(self.poll, done)
+            member.resume()
+            try:
+                wait_installed(member, 1)
+            finally:
+                done.set()
+
+        for connection in (*refused.values(), *pages.values()):
+            self.assertEqual(connection.answer()[0], 503)
+        self.assertEqual({request: c.answer()[0] for request, c in refused.items()},
+                         dict.fromkeys(REQUESTS, 503))
+        self.assertEqual([consul.answer(), consul.answer()],
+                         [(CONSUL_UNAVAILABLE, "No cluster leader")] * 2)
+        with self.assertRaises(grpc.RpcError) as ended:
+            next(keep_alive)
+        self.assertEqual(ended.exception.code(), grpc.StatusCode.UNAVAILABLE)
+        self.assertLessEqual(polled.result(), {("vault", vault_before), ("vault", 503),
+                                               ("NOERROR", "127.0.0.9"), ("SERVFAIL",)})
+        self.assertEqual(pages["/livez"].answer()[0], 200)
+        self.assertEqual(pages["/health/ready"].answer()[0], 503)
+        metrics = pages["/metrics"].answer()[1]
+        self.assertIn("\n%s 0\n" % RECEIVED, metrics)
+        self.assertIn("\nconfman_auth_enabled 1\n", metrics)
+        self.assertNotIn("\netcd_debugging_mvcc_keys_total 0\n", metrics)
+        member.wait_ready()
+
+
+@confman_only
+@pytest.mark.slow
+class Downloads(unittest.TestCase):
+    """Under ThreadSanitizer, this finds data that the writer and disk threads share."""
+
+    def begin_downloads(self, member, done):
+        """Opening a snapshot is what reads the list of checkpoints, so it is done often."""
+        while not done.is_set():
+            with contextlib.closing(Pipeline(member.port, "")) as connection:
+                connection.send("GET", "/v1/snapshot")
+                self.assertIn(connection.head()[0], (200, 503))
+                connection.file.read(1)
+
+    def verify_downloads(self, member, done):
+        """Every download that began must be whole. Returns the revision of one after `done`."""
+        path = os.path.join(member.folder, "backup.snap")
+        while True:
+            last = done.is_set()
+            status, body = fetch(member.url + "/v1/snapshot")
+            self.assertIn(status, (200, 503))
+            if status != 200:
+                continue
+            with open(path, "wb") as f:
+                f.write(body)
+            report = subprocess.run([confman_bin(), "snapshot", "status", path, "--output=json"],
+                                    check=True, capture_output=True, timeout=SECONDS)
+            if last:
+                return json.loads(report.stdout)["revision"]
+
+    def test_snapshots_are_downloaded_while_checkpoints_are_installed(self):
+        with Cluster(3, args=KEEP_LITTLE) as cluster:
+            member, done = cluster.followers()[0], threading.Event()
+            with concurrent.futures.ThreadPoolExecutor(2) as pool:
+                begun = pool.submit(self.begin_downloads, member, done)
+                verified = pool.submit(self.verify_downloads, member, done)
+                try:
+                    for count in (1, 2):
+                        outrun(member, cluster.leader())
+                        member.resume()
+                        wait_installed(member, count)
+                        revision = cluster.settle()
+                finally:
+                    member.resume()
+                    done.set()
+            begun.result()
+            self.assertEqual(verified.result(), revision)
+
+
+@confman_only
+class Joining(unittest.TestCase):
+    def test_a_member_without_data_answers_nothing_from_it(self):
+        with Cluster(1) as cluster:
+            first = cluster.members[1]
+            member = cluster.add(2)
+            member.joins = first.peer
+            cluster.etcdctl("member", "add", member.name, "--peer-urls", "http://" + member.peer)
+            # It learns its ID from the first member, but the first member cannot reach it.
+            member.args += ["--advertise-peer", member.peer]
+            member.peer_port = free_port()
+            member.start()
+            wait_until(member.status, SECONDS, "the new member listens")
+            self.assertEqual(fetch(member.url + "/v1/cluster")[0], 503)
+            self.assertEqual(fetch(member.url + "/v1/config/a", "PUT", {"value": 1})[0], 503)
