@@ -298,6 +298,18 @@ TEST(catalog_hash_of_a_list)
     EXPECT(end(&w));
 }
 
+TEST(catalog_keeps_a_critical_instance_of_unknown_age)
+{
+    struct world w;
+    begin(&w);
+    w.x.now_ms = 0;
+    EXPECT(add(&w, "web", "1", "a"));
+    w.x.now_ms = CATALOG_HIDE_MS + 1000;
+    EXPECT(!done(&w, catalog_retire(&w.x, get(&w, "1"), &w.plan)) && !w.err && !w.plan.n_ops);
+    EXPECT(!get(&w, "1")->hidden);
+    EXPECT(end(&w));
+}
+
 TEST(catalog_retires)
 {
     struct world w;

@@ -15,7 +15,8 @@ static bool is_over(const struct catalog_instance *i, const struct catalog_recor
         int64_t after = c->hide_after_ms ? c->hide_after_ms : CATALOG_HIDE_MS;
         int64_t since = c->since_ms ? c->since_ms : kv_updated_ms(i->record);
         after = after < CATALOG_HIDE_MS_MIN ? CATALOG_HIDE_MS_MIN : after;
-        if (c->status == CATALOG_CRITICAL && now - since >= after)
+        /* A backup in etcd's form has no times: then it is unknown how long it has been. */
+        if (c->status == CATALOG_CRITICAL && since && now - since >= after)
             return true;
     }
     return false;

@@ -39,6 +39,23 @@ static void settle(struct kv *kv, struct kv_key *key, bool known, bool was_live)
     key_free(kv->alloc, key);
 }
 
+/* A version that regions shared need not count 1, 2, 3, and only its stamp excuses that. The source
+ * has lost the stamps and marks with `stamped` what may have had one. Such a version gets the
+ * number that it would have had in one store. */
+static struct kv_record renumbered(const struct kv_version *prev, struct kv_record v)
+{
+    if (!v.stamped)
+        return v;
+    v.stamped = false;
+    if (prev && !prev->tombstone)
+        v.version = kv_version(prev) + 1;
+    else if (v.create_revision == v.mod_revision)
+        v.version = 1;
+    else if (v.version == 1)
+        v.version = 2; /* the key's first version was compacted away */
+    return v;
+}
+
 enum err kv_import(struct kv *kv, struct span bytes, const struct kv_record *v)
 {
     struct kv_loading *l = &kv->loading;
@@ -61,8 +78,9 @@ enum err kv_import(struct kv *kv, struct span bytes, const struct kv_record *v)
     if (!old || v->letter == 'V') {
         bool tombstone = v->letter == 'T', history = tombstone && keys_keep_history(bytes);
         int64_t number = kv_number_after(kv, key_newest(key), history, tombstone);
-        struct kv_facts f = kv_record_facts(v, number);
-        if (kv_record_follows(kv, key_newest(key), v, false)) {
+        struct kv_record own = renumbered(key_newest(key), *v);
+        struct kv_facts f = kv_record_facts(&own, number);
+        if (kv_record_follows(kv, key_newest(key), &own, false)) {
             key_push(kv->alloc, key, &f);
             kv->n_versions++;
         } else {

@@ -21,6 +21,7 @@
 struct etcdfile_info {
     int64_t compact_revision; /* -1: nothing is */
     uint64_t index;           /* of etcd's log: what is in the database; 0: it does not say */
+    bool has_members;         /* etcd lists its members; a file that confman wrote has none */
     bool auth;                /* users have to log in */
     uint64_t auth_revision;
     /* known when all is loaded */

@@ -49,6 +49,12 @@ static void take_auth(struct etcdfile_info *i, struct span key, struct span valu
         i->auth_revision = (uint64_t)number;
 }
 
+static void take_member(struct etcdfile_info *i, struct span key, struct span value)
+{
+    (void)key, (void)value;
+    i->has_members = true;
+}
+
 /* Every item of a bucket; one that is not there is empty. */
 static enum err each(struct etcdfile *f, const char *name,
                      void (*take)(struct etcdfile_info *, struct span, struct span))
@@ -100,6 +106,8 @@ enum err etcdfile_open(struct etcdfile *f, struct span file, struct machine *m, 
     if (e == ERR_OK)
         e = each(f, "auth", take_auth);
     if (e == ERR_OK)
+        e = each(f, "members", take_member);
+    if (e == ERR_OK)
         e = etcdfile_load_auth(&f->db, f->info.auth, f->info.auth_revision, m->auth, alloc);
     if (e == ERR_OK)
         e = load_leases(f);
@@ -142,6 +150,7 @@ static enum err load_version(struct etcdfile *f, struct span key, struct span va
         v.create_revision = pair.create_revision;
         v.version = pair.version;
         v.lease = pair.lease;
+        v.stamped = !f->info.has_members; /* it may be the backup of a region */
     }
     f->info.versions++;
     return kv_import(f->m->kv, pair.key, &v);

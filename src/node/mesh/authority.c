@@ -12,6 +12,7 @@ void mesh_authority_load(struct node *n)
     if (v && !m->has_authority)
         discovery_retell(n, SPAN("*"), SPAN("*"));
     arena_reset(&m->memory);
+    m->level = n->machine.level;
     m->has_authority =
         v && n->machine.level >= MESH_LEVEL &&
         authority_read(arena_copy(&m->memory, kv_value(v)), &m->memory, &m->authority);

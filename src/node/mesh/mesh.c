@@ -173,6 +173,14 @@ static bool begin(struct node *n)
     return true;
 }
 
+/* A backup in etcd's form starts at the lowest cluster version, with the keys of a later one. */
+static bool turn(struct node *n)
+{
+    if (n->state.mesh->level != n->machine.level)
+        mesh_authority_load(n);
+    return false;
+}
+
 static void sweep(struct node *n)
 {
     n->state.mesh->logged = 0;
@@ -238,6 +246,7 @@ const struct part mesh_part = { .name = "mesh",
                                 .ours_alone = true,
                                 .installed = installed,
                                 .judge = mesh_streams_judge,
+                                .turn = turn,
                                 .sweep = sweep,
                                 .measure = measure,
                                 .rest = mesh_rest,

@@ -33,6 +33,7 @@ struct mesh {
     unsigned logged; /* rejections, in this second */
 
     bool has_authority;
+    uint8_t level;              /* the cluster version when the authority was loaded */
     struct authority authority; /* a copy of the stored one, in memory */
     struct authority_regions regions; /* likewise */
     uint64_t table;                   /* a hash of their names */
