@@ -42,6 +42,8 @@ class PartialUpdates(CommandTest):
                 answer = self.http("PUT", "/v1/roles/" + name,
                                    {"permissions": [dict(wrong, right="read")]})
                 self.assertGreaterEqual(answer.status, 400)
+        for body in ({"permission": []}, {"grants": {"environment": "e", "verbs": ["read"]}}):
+            self.assertEqual(self.http("PUT", "/v1/roles/a", body).status, 400)
         self.assertEqual(self.state(), before)
 
     def test_quota_set_names_the_limits_that_it_removes(self):

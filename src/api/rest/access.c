@@ -139,11 +139,28 @@ static enum err read_grant(struct reading *r, const json_t *value, struct grants
                                            : http_refuse(r->detail, ERR_BAD_REQUEST, GRANTS_RULE);
 }
 
+/* The body replaces the role, so skipping a misspelled field would revoke all it was to keep. */
+static bool is_role(const json_t *body)
+{
+    const char *name;
+    json_t *value;
+    json_object_foreach((json_t *)(uintptr_t)body, name, value)
+    {
+        bool list = strcmp(name, "permissions") == 0 || strcmp(name, "grants") == 0;
+        if (list ? !json_is_array(value) && !json_is_null(value) : strcmp(name, "name") != 0)
+            return false;
+    }
+    return true;
+}
+
 static enum err read_role(struct reading *r, const json_t *body, struct grants *out)
 {
     const json_t *value;
     size_t i;
     enum err e = ERR_OK;
+    if (!is_role(body))
+        return http_refuse(r->detail, ERR_BAD_REQUEST,
+                           "the body of a role has only the arrays permissions and grants");
     json_array_foreach(json_object_get(body, "permissions"), i, value)
     {
         e = e == ERR_OK ? read_permission(r, value, out) : e;
