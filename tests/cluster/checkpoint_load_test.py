@@ -217,7 +217,8 @@ class Loading(unittest.TestCase):
 
 
 @confman_only
-@pytest.mark.slow
+@pytest.mark.check
+@pytest.mark.races
 class Downloads(unittest.TestCase):
     """Under ThreadSanitizer, this finds data that the writer and disk threads share."""
 
