@@ -187,6 +187,11 @@ static bool refuse_invalid_goal(struct call *call, const struct reply *reply)
     return true;
 }
 
+static bool changes_user_or_role(enum access_verb verb)
+{
+    return verb == ACCESS_USER_SET || verb >= ACCESS_ROLE_SET;
+}
+
 static void replied(struct call *call, const struct reply *reply)
 {
     const struct access_ask *a = call->rest->access;
@@ -195,7 +200,7 @@ static void replied(struct call *call, const struct reply *reply)
         call_answer_rest(call, reply);
         return;
     }
-    bool changes = a->verb == ACCESS_USER_SET || a->verb >= ACCESS_ROLE_SET;
+    bool changes = changes_user_or_role(a->verb);
     if (a->verb == ACCESS_ME) {
         answer_me(call);
         return;
