@@ -16,6 +16,15 @@ static bool changes_role(const struct request *r)
     return r->type >= REQUEST_ROLE_ADD && r->type <= REQUEST_ROLE_REVOKE;
 }
 
+/* Below that level, members of the previous release apply the write, so all members must. The other
+ * regions then get it by a comparison. */
+static enum err check_record_size(const struct machine *m, const struct region_verdict *v)
+{
+    return m->level >= MACHINE_LEVEL_RECORD_BYTES && v->bytes > REGION_OPS_BYTES_MAX
+               ? ERR_REGION_RECORD_SIZE
+               : ERR_OK;
+}
+
 enum err machine_region_verdict(const struct machine *m, const struct request *r,
                                 struct region_verdict *out)
 {
@@ -36,6 +45,8 @@ enum err machine_region_verdict(const struct machine *m, const struct request *r
     else
         return ERR_OK;
     region_verdict(m->region, &op, out);
+    if (!out->err)
+        out->err = check_record_size(m, out);
     return out->err;
 }
 
@@ -52,8 +63,9 @@ enum err shared_admit(struct machine *m, struct request *r, enum err err, struct
     *group = v.group;
     if (err || !v.typed || (r->type != REQUEST_PUT && r->type != REQUEST_TXN))
         return err;
-    return r->type == REQUEST_PUT ? region_plan_put(m->region, &r->put, &v.ops, arena)
-                                  : region_plan_txn(m->region, &r->txn, &v.ops, arena);
+    err = r->type == REQUEST_PUT ? region_plan_put(m->region, &r->put, &v, arena)
+                                 : region_plan_txn(m->region, &r->txn, &v, arena);
+    return err ? err : check_record_size(m, &v);
 }
 
 void shared_applied(struct machine *m, const struct command *c, const struct kv_change *changes,

@@ -1,7 +1,12 @@
 /* A walk over all entries of a group as they were at one moment. */
 #include "core/region/state_int.h"
 
-enum { PIN_STEP = 4096 }; /* entries that one step looks at */
+/* A step must stay short for large entries too. A member that stops sending heartbeats while it
+ * hashes them is given up as a source, and the comparison would never finish. */
+enum {
+    PIN_STEP = 4096,       /* entries that one step looks at */
+    PIN_ENTRY_BYTES = 256, /* an entry counts once more for each this many bytes */
+};
 
 struct region_pin *pin_open(struct region_state *s, uint32_t group)
 {
@@ -67,6 +72,12 @@ struct pin_walk {
     bool conflicts, paused;
 };
 
+static void visit_and_charge(struct pin_walk *w, const struct entry *e)
+{
+    size_t cost = (e->key.len + e->value.len) / PIN_ENTRY_BYTES;
+    w->budget = w->visit(w->context, e) && cost < w->budget ? w->budget - cost : 0;
+}
+
 static bool visit_key(void *context, struct span key, const struct kv_version *v)
 {
     struct pin_walk *w = context;
@@ -83,8 +94,7 @@ static bool visit_key(void *context, struct span key, const struct kv_version *v
     if (!v || !(w->conflicts || v->stamped || table_group(s->table, key)))
         return true;
     struct entry e = entry_of_version(s, v);
-    if (!w->visit(w->context, &e))
-        w->budget = 0;
+    visit_and_charge(w, &e);
     return true;
 }
 
@@ -102,13 +112,13 @@ bool pin_step(struct region_pin *p, pin_visit *visit, void *context)
         if (w.paused)
             return true;
     }
-    for (; w.budget; w.budget--) {
+    while (w.budget) {
         const struct extra *x = pin_next_extra(p);
         if (!x)
             return false;
         struct entry e = entry_of_extra(p->state, x);
-        if (!visit(context, &e))
-            break;
+        w.budget--;
+        visit_and_charge(&w, &e);
     }
     return true;
 }

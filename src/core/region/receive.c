@@ -1,5 +1,6 @@
 /* A record of another region is applied: once, in order, and after all that its writer had seen.
  * No rights, quotas or schemas are asked, so applying cannot fail. */
+#include "core/region/relay.h"
 #include "core/region/state_int.h"
 
 enum region_outcome region_judge(const struct region_state *s, uint32_t group, uint64_t origin,
@@ -26,6 +27,35 @@ enum region_outcome region_judge(const struct region_state *s, uint32_t group, u
     return state_covers(s, group, &r->deps) && state_covers(s, group, region_seen(s, group, origin))
                ? REGION_APPLIED
                : REGION_DEPS;
+}
+
+static bool deps_proposed(const struct region_state *s, const struct region_arrival *a)
+{
+    const struct region_vector *deps = &a->record->deps;
+    for (size_t i = 0; i < deps->n; i++)
+        if (region_needed(s, a->group, deps->items[i]) >
+            a->proposed(a->context, a->group, deps->items[i].origin))
+            return false;
+    return true;
+}
+
+enum region_admission region_admit(const struct region_state *s, const struct region_arrival *a)
+{
+    enum region_outcome outcome = region_judge(s, a->group, a->origin, a->chain, a->record);
+    if (a->record->unknown)
+        return REGION_WAIT_RELEASE;
+    if (outcome == REGION_EPOCH)
+        return REGION_WAIT_EPOCH;
+    if (outcome == REGION_OWN || outcome == REGION_ENDED || outcome == REGION_BUSY)
+        return REGION_WAIT;
+    if (region_hold_ms(s, a->record->hlc, a->wall_ms))
+        return REGION_WAIT_CLOCK;
+    /* The other outcomes may change when the records that are already proposed are applied. */
+    if (a->proposed)
+        return deps_proposed(s, a) ? REGION_PROPOSE : REGION_WAIT;
+    if (outcome == REGION_DEPS)
+        return REGION_WAIT;
+    return outcome == REGION_APPLIED ? REGION_PROPOSE : REGION_RESUBSCRIBE;
 }
 
 /* A record from before the end of a forked origin may mean the branch that was given up. */

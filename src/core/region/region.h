@@ -74,6 +74,10 @@ enum region_op_kind {
 enum {
     REGION_OPS_MAX = 10000,
     REGION_REQUEST_BYTES = 16,
+    /* A record is one command in the receiver's log, so it must stay below COMMAND_BYTES_MAX. */
+    REGION_RECORD_BYTES_MAX = (30 << 20) - 1024,
+    /* The limit for its operations. The rest is left for the author and the vectors. */
+    REGION_OPS_BYTES_MAX = 29 << 20,
 };
 
 struct region_held { /* a prefix whose home the writer is, and how often that had moved */
@@ -248,14 +252,18 @@ enum err region_conflict_decode(struct span bytes, struct arena *arena,
 
 /* ---- where a request may write: machine_region_verdict ---- */
 
+/* Whether the key lies below a prefix that another region has proposed to share. */
+bool region_key_arriving(const struct region_state *s, struct span key);
+
 struct region_verdict {
     /* ERR_REGION_ELSEWHERE: every key has the same other home, so it can be forwarded. Else
-     * ERR_REGION_MIXED, _MOVING, _ABSENT, _JOINING, _DRAINED, _LEASE, _MANY. */
+     * ERR_REGION_MIXED, _MOVING, _ABSENT, _JOINING, _DRAINED, _LEASE, _MANY, _RECORD_SIZE. */
     enum err err;
     uint32_t group;                    /* that it writes; 0: local keys only */
     struct span key, home;             /* the first shared key; home "": it is replicated */
     struct span other_key, other_home; /* MIXED: a key that does not go with it */
     size_t deletions;                  /* of shared keys, at most */
-    size_t ops; /* of its record, at most; without those of puts to typed keys */
-    bool typed; /* such a key is among them */
+    size_t ops;   /* of its record, at most; without those of puts to typed keys */
+    size_t bytes; /* an upper bound on the encoded size of those operations */
+    bool typed;   /* such a key is among them */
 };

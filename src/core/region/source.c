@@ -200,7 +200,7 @@ static void send_past(struct region_source *x, const struct entry *newest)
     if (!x->past)
         x->past = ARENA_ARRAY(&x->arena, const struct kv_version *, PAST_MAX);
     size_t n = kv_versions(s->kv, newest->key, x->pin->revision, x->past, PAST_MAX), bytes = 0;
-    for (size_t i = 1; i < n && bytes < PAST_BYTES_MAX && next.hlc; i++) {
+    for (size_t i = 1; i < n && next.hlc; i++) {
         struct entry e = entry_of_version(s, x->past[i]);
         if (e.fate == FATE_UNSTAMPED) {
             e.hlc = next.hlc - 1;
@@ -213,9 +213,11 @@ static void send_past(struct region_source *x, const struct entry *newest)
             break;
         if (entry_compare(s, &e, &next) >= 0 || (e.there == next.there && e.count == next.count))
             continue;
+        bytes += e.key.len + e.value.len;
+        if (bytes > PAST_BYTES_MAX)
+            break;
         e.past = true;
         next = e;
-        bytes += e.key.len + e.value.len;
         VEC_PUSH(&past, s->alloc, e);
     }
     while (past.n)
@@ -239,8 +241,10 @@ static bool conflict_missing(struct region_source *x, const struct entry *e)
 
 static bool missing_there(struct region_source *x, const struct entry *e)
 {
+    /* A conflict holds its key twice, encoded, so it can be too large for the other region's log.
+     * It then stays in this region's list only. */
     if (entry_is_conflict(e))
-        return !x->repair && conflict_missing(x, e);
+        return !x->repair && e->value.len <= REGION_OPS_BYTES_MAX && conflict_missing(x, e);
     if (!compare_hashed(e))
         return true; /* a tombstone: older writes may still come from third regions */
     uint64_t hash = compare_hash(x->id, e);

@@ -27,11 +27,11 @@ struct region_done region_execute(struct region_state *s, const struct region_co
 void region_verdict(const struct region_state *s, const struct kv_op *op,
                     struct region_verdict *out);
 
-/* Replaces operations on typed keys by their results, in the branches that will be taken. *ops: the
- * verdict's. An error tells why one cannot be done. */
-enum err region_plan_put(struct region_state *s, struct kv_put *put, size_t *ops,
+/* Replaces operations on typed keys by their results, in the branches that will be taken, and adds
+ * the changed parts to the verdict's ops and bytes. An error tells why one cannot be done. */
+enum err region_plan_put(struct region_state *s, struct kv_put *put, struct region_verdict *v,
                          struct arena *arena) MUST_CHECK;
-enum err region_plan_txn(struct region_state *s, struct kv_txn *txn, size_t *ops,
+enum err region_plan_txn(struct region_state *s, struct kv_txn *txn, struct region_verdict *v,
                          struct arena *arena) MUST_CHECK;
 
 struct region_about {

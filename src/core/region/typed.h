@@ -6,6 +6,10 @@
 #pragma once
 #include "core/region/state_int.h"
 
+/* Upper bounds on what an operation adds to a record besides its key and value. A part also has
+ * its text, the ids in its name, and up to two region names. */
+enum { OP_OVERHEAD_BYTES = 40, PART_OVERHEAD_BYTES = REGION_ELEMENT_MAX + 256 };
+
 /* Stored in the names of parts. */
 enum typed_tag {
     TAG_EXISTS = 'e', /* of a set, which may be empty */

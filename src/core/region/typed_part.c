@@ -84,20 +84,24 @@ struct typed_part *typed_part_at(struct typed *t, struct typed_part name)
     return &t->parts[at];
 }
 
-/* In order; into t, unless that is NULL. */
-static size_t collect(struct tree_node *node, struct span key, struct typed *t)
+/* Counts the key's parts, and appends them to t in order unless t is NULL. A subtree that has a
+ * part of the key both before and after it holds no other key, so long keys are compared only
+ * along two paths of the tree. */
+static size_t collect(struct tree_node *node, struct span key, bool before, bool after,
+                      struct typed *t)
 {
     size_t n = 0;
     while (node) {
         struct extra *x = (struct extra *)(void *)node;
         struct span name = span_of(x->bytes, x->key_len), its_key;
-        int order = span_compare(key, region_part_key(name));
+        int order = before && after ? 0 : span_compare(key, region_part_key(name));
         struct typed_part part;
         if (order == 0) {
             struct entry e = { .key = name,
                                .value =
                                    span_of(x->bytes + x->key_len + x->author_len, x->value_len) };
-            n += collect(node->child[0], key, t) + 1;
+            n += collect(node->child[0], key, before, true, t) + 1;
+            before = true;
             if (t && typed_part_read(&e, &its_key, &part)) {
                 part.stored = x;
                 *insert(t, t->n) = part;
@@ -112,11 +116,11 @@ struct typed *typed_load(const struct region_state *s, struct span key, struct a
 {
     struct typed *t = ARENA_NEW(arena, struct typed);
     *t = (struct typed){ .key = key, .type = table_type(s->table, key), .arena = arena };
-    collect(s->parts.root, key, t);
+    collect(s->parts.root, key, false, false, t);
     return t;
 }
 
 size_t region_part_count(const struct region_state *s, struct span key)
 {
-    return collect(s->parts.root, key, NULL);
+    return collect(s->parts.root, key, false, false, NULL);
 }

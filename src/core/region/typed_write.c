@@ -216,7 +216,7 @@ static enum err plan_parts(struct region_state *s, struct typed *t, struct span 
 
 /* ---- transactions ---- */
 
-enum err region_plan_put(struct region_state *s, struct kv_put *put, size_t *ops,
+enum err region_plan_put(struct region_state *s, struct kv_put *put, struct region_verdict *v,
                          struct arena *arena)
 {
     if (!table_type(s->table, put->key))
@@ -225,15 +225,19 @@ enum err region_plan_put(struct region_state *s, struct kv_put *put, size_t *ops
     enum err err = put->ignore_value ? ERR_REGION_TYPE : plan_parts(s, t, put->value);
     if (err)
         return err;
-    for (size_t i = 0; i < t->n; i++)
-        *ops += t->parts[i].changed;
+    for (const struct typed_part *p = t->parts; p < t->parts + t->n; p++) {
+        if (!p->changed)
+            continue;
+        v->ops++;
+        v->bytes += PART_OVERHEAD_BYTES + put->key.len + (p->gone ? 0 : p->value.len);
+    }
     t->next = s->plans;
     s->plans = t;
     typed_render(s, t, put);
-    return *ops > REGION_OPS_MAX ? ERR_REGION_MANY : ERR_OK;
+    return v->ops > REGION_OPS_MAX ? ERR_REGION_MANY : ERR_OK;
 }
 
-enum err region_plan_txn(struct region_state *s, struct kv_txn *txn, size_t *ops,
+enum err region_plan_txn(struct region_state *s, struct kv_txn *txn, struct region_verdict *v,
                          struct arena *arena)
 {
     bool holds = kv_compares_hold(s->kv, txn);
@@ -244,13 +248,13 @@ enum err region_plan_txn(struct region_state *s, struct kv_txn *txn, size_t *ops
     for (size_t i = 0; i < n && !err; i++) {
         copy[i] = (*branch)[i];
         if (copy[i].type == KV_OP_PUT)
-            err = region_plan_put(s, &copy[i].put, ops, arena);
+            err = region_plan_put(s, &copy[i].put, v, arena);
         if (copy[i].type != KV_OP_TXN)
             continue;
         struct kv_txn *inner = ARENA_NEW(arena, struct kv_txn);
         *inner = *copy[i].txn;
         copy[i].txn = inner;
-        err = region_plan_txn(s, inner, ops, arena);
+        err = region_plan_txn(s, inner, v, arena);
     }
     *branch = copy;
     return err;

@@ -44,16 +44,29 @@ static bool judge_key(struct judging *j, struct span key, bool lease)
     out->typed = out->typed || table_type(j->state->table, key);
     if (lease)
         refuse(j, ERR_REGION_LEASE, key);
+    out->bytes += OP_OVERHEAD_BYTES + key.len;
     if (++j->out->ops > REGION_OPS_MAX)
         refuse(j, ERR_REGION_MANY, out->key);
     return true;
+}
+
+/* The record carries the stored value even if the request does not (ignore_value). The value of a
+ * typed key travels as parts, which region_plan_put counts. */
+static void judge_put(struct judging *j, const struct kv_put *put)
+{
+    if (!judge_key(j, put->key, put->lease != 0) || table_type(j->state->table, put->key))
+        return;
+    const struct kv_version *kept = put->ignore_value ? kv_get(j->state->kv, put->key, 0) : NULL;
+    j->out->bytes += kept ? kv_value(kept).len : put->value.len;
 }
 
 /* A bounded counter cannot be deleted: other regions would go on spending their shares. */
 static void judge_deletion(struct judging *j, struct span key)
 {
     uint8_t type = table_type(j->state->table, key);
-    j->out->ops += type ? region_part_count(j->state, key) : 0;
+    size_t parts = type ? region_part_count(j->state, key) : 0;
+    j->out->ops += parts;
+    j->out->bytes += parts * (PART_OVERHEAD_BYTES + key.len);
     j->out->deletions += judge_key(j, key, false);
     if (type == REGION_TYPE_BOUNDED)
         refuse(j, ERR_REGION_TYPE, key);
@@ -135,7 +148,7 @@ static void judge_read(struct judging *j, const struct kv_range *r)
 static void judge_op(struct judging *j, const struct kv_op *op)
 {
     if (op->type == KV_OP_PUT)
-        judge_key(j, op->put.key, op->put.lease != 0);
+        judge_put(j, &op->put);
     else if (op->type == KV_OP_DELETE)
         judge_delete(j, &op->del);
     else if (op->type == KV_OP_RANGE)
@@ -171,6 +184,12 @@ void region_verdict(const struct region_state *s, const struct kv_op *op,
 }
 
 /* ---- before a prefix is shared ---- */
+
+bool region_key_arriving(const struct region_state *s, struct span key)
+{
+    bool ours;
+    return s && table_will_share(s->table, key, &ours) && !ours;
+}
 
 struct search {
     struct span prefix;

@@ -184,12 +184,18 @@ void intake_batch(struct region *r, struct remote *x, const struct feed_batch *b
     struct span records, record;
     if (!in)
         return;
-    if (in->granted <= 0 || b->first != in->received + 1 ||
-        feed_unpack(b, &r->scratch, &records) != ERR_OK) {
-        line_break(x->channel.line, "it sent a batch that is damaged or was not asked for");
+    if (in->granted <= 0 || b->first != in->received + 1) {
+        line_break(x->channel.line, "it sent a batch that was not asked for");
         return;
     }
-    if (b->chain != in->chain) {
+    /* The source would send the same batch again, so only a comparison gets past it. Older
+     * releases send records of any size. */
+    bool usable =
+        feed_unpack(b, &r->scratch, &records) == ERR_OK && records.len <= REGION_RECORD_BYTES_MAX;
+    if (!usable)
+        slog(SLOG_WARN, "a received record is damaged or too large; catching up by comparison",
+             "region=%s record=%llu", x->channel.name, (unsigned long long)b->first);
+    if (!usable || b->chain != in->chain) {
         intake_gone(r, x, b->id);
         return;
     }
@@ -225,16 +231,10 @@ void intakes_open(struct region *r)
     r->intakes.proposer = (struct proposer){ { .ops = &ops }, r };
 }
 
-static bool deps_logged(const struct region *r, uint32_t group, const struct region_vector *deps)
+static uint64_t last_logged(const void *context, uint32_t group, uint64_t origin)
 {
-    for (size_t i = 0; i < deps->n; i++) {
-        uint64_t origin = deps->items[i].origin;
-        uint64_t needed = region_needed(r->n->machine.region, group, deps->items[i]);
-        const struct intake *other = intake_of(r, group, origin);
-        if (needed > (other ? other->logged : room_applied(r, group, origin)))
-            return false;
-    }
-    return true;
+    const struct intake *in = intake_of(context, group, origin);
+    return in ? in->logged : room_applied(context, group, origin);
 }
 
 static bool pause_for(struct intake *in, enum alarm_kind trouble, uint64_t number)
@@ -247,25 +247,31 @@ static bool pause_for(struct intake *in, enum alarm_kind trouble, uint64_t numbe
 static bool may_log(struct region *r, struct intake *in, uint64_t chain,
                     const struct region_record *rec)
 {
-    const struct machine *m = &r->n->machine;
-    if (rec->unknown)
+    struct region_arrival a = {
+        .group = in->group,
+        .origin = in->origin,
+        .chain = chain,
+        .record = rec,
+        .wall_ms = loop_wall_ms(r->n->loop),
+        .proposed = r->intakes.proposer.ticket.waiting ? last_logged : NULL,
+        .context = r,
+    };
+    switch (region_admit(r->n->machine.region, &a)) {
+    case REGION_PROPOSE:
+        return !replica_nospace(r->n) || pause_for(in, TROUBLE_NO_SPACE, 0);
+    case REGION_WAIT_RELEASE:
         return pause_for(in, TROUBLE_RELEASE, rec->unknown);
-    if (rec->epoch > room_table(r)->epoch)
+    case REGION_WAIT_EPOCH:
         return pause_for(in, TROUBLE_EPOCH, rec->epoch);
-    if (!regions_takes(m->regions, in->group, in->origin, rec->number))
-        return false;
-    if (region_hold_ms(m->region, rec->hlc, loop_wall_ms(r->n->loop)))
+    case REGION_WAIT_CLOCK:
         return pause_for(in, TROUBLE_CLOCK_AHEAD, rec->hlc);
-    if (replica_nospace(r->n))
-        return pause_for(in, TROUBLE_NO_SPACE, 0);
-    if (!deps_logged(r, in->group, &rec->deps))
-        return false;
-    if (r->intakes.proposer.ticket.waiting)
-        return true;
-    enum region_outcome outcome = region_judge(m->region, in->group, in->origin, chain, rec);
-    if (outcome == REGION_KNOWN || outcome == REGION_GAP || outcome == REGION_CHAIN)
+    case REGION_RESUBSCRIBE:
         start_over(r);
-    return outcome == REGION_APPLIED;
+        break;
+    case REGION_WAIT:
+        break;
+    }
+    return false;
 }
 
 static bool take_record(struct region *r, struct span *rest, struct region_command *c,
@@ -284,8 +290,11 @@ static bool log_next(struct region *r, struct intake *in)
     struct span rest = queued(in);
     struct region_record rec;
     in->trouble = TROUBLE_NONE;
-    if (!take_record(r, &rest, &c, &rec) || rec.number != in->logged + 1)
+    if (!take_record(r, &rest, &c, &rec) || rec.number != in->logged + 1) {
+        if (in->source) /* a comparison gets past it */
+            region_sync_gone(r->sync, in->source->name, in->group);
         return pause_for(in, TROUBLE_DAMAGED, 0);
+    }
     if (!may_log(r, in, c.chain, &rec) ||
         room_propose(r, &c, &r->intakes.proposer.ticket) != ERR_OK)
         return false;
@@ -323,8 +332,6 @@ static void give_credit(struct region *r, struct intake *in)
 static bool log_some(struct region *r, struct intake *in)
 {
     uint64_t before = in->logged;
-    if (!queued(in).len || region_comparing(r->n->machine.region, in->group))
-        return false;
     while (queued(in).len && log_has_room(r) && log_next(r, in))
         continue;
     if (in->logged > before)

@@ -9,6 +9,8 @@ enum {
     SOURCE_US = 3000,             /* of one turn, for a comparison */
 };
 
+_Static_assert((int)REGION_RECORD_BYTES_MAX <= FEED_RECORDS_MAX, "a record fits into a batch");
+
 static void add_credit(struct supply *s, uint64_t credit)
 {
     s->credit += credit < FEED_RECORDS_MAX * 2 ? (int64_t)credit : FEED_RECORDS_MAX * 2;
@@ -65,6 +67,12 @@ static enum spool_read send_batch(struct region *r, struct channel *c, struct su
     enum spool_read got = outbox_records(&r->outbox, s->group, next, &records, &count);
     if (got != SPOOL_HERE)
         return got;
+    if (records.len > REGION_RECORD_BYTES_MAX) { /* written below MACHINE_LEVEL_RECORD_BYTES */
+        slog(SLOG_WARN, "a record is too large to send; the region will catch up by comparison",
+             "region=%s record=%llu bytes=%zu", c->name, (unsigned long long)next.number,
+             records.len);
+        return SPOOL_MISSING;
+    }
     if (!outbox_chain(&r->outbox, r->n->machine.region, s->group, last, &f.batch.chain))
         return SPOOL_MISSING;
     feed_pack(records, &f.batch, &r->scratch);

@@ -105,6 +105,29 @@ static void half_joined(void)
     HOLDS(shown(C, "r/y") < 0);
 }
 
+/* B begins to compare with A, and finishes with C, which lacks A's last record. */
+static void second_source_is_behind(void)
+{
+    federate(3);
+    isolate(B);
+    int x = put(A, "r/x");
+    UNTIL(shown(C, "r/x") == x);
+    cut(A, C);
+    site_empty_outbox(A);
+    site_empty_outbox(C);
+    int later = put(A, "r/later");
+    mend(A, B);
+    world.links[A][B].delay_ms = 500;
+    UNTIL(region_comparing(site_state(B), 1));
+    cut(A, B);
+    uint64_t jumps = region_jumps(site_state(B));
+    mend(B, C);
+    UNTIL(region_jumps(site_state(B)) != jumps);
+    HOLDS(region_comparing(site_state(B), 1) && shown(B, "r/later") < 0);
+    settle();
+    HOLDS(shown(B, "r/later") == later);
+}
+
 static void losers_of_a_comparison(void)
 {
     federate(2);
@@ -500,6 +523,42 @@ static void too_many_deletions(void)
           region_tombstones(site_state(A)) == REGION_OPS_MAX);
 }
 
+static enum err try_write(int i, struct kv_op op)
+{
+    struct request r = { .type = REQUEST_TXN, .txn = { .success = &op, .n_success = 1 } };
+    return site_request(i, r).err;
+}
+
+/* Writes that are small themselves, but whose records would be too large to send. */
+static void records_too_large(void)
+{
+    enum { LONG = 1 << 20, KEYS = REGION_OPS_BYTES_MAX / LONG + 1 };
+    struct kv_op keep[KEYS];
+    struct kv_op all = { .type = KV_OP_DELETE, .del = { SPAN("r/"), SPAN("r0"), false } };
+    uint8_t *bytes = arena_zero(&world.arena, LONG);
+    federate(1);
+    memcpy(bytes, "r/", 2);
+    for (int i = 0; i < KEYS; i++) {
+        bytes[2] = (uint8_t)i;
+        struct kv_put put = { .key = span_of(bytes, LONG / 2), .value = span_of(bytes, LONG / 2) };
+        HOLDS(!try_write(A, (struct kv_op){ .type = KV_OP_PUT, .put = put }));
+        put = (struct kv_put){ .key = arena_copy(&world.arena, put.key), .ignore_value = true };
+        keep[i] = (struct kv_op){ .type = KV_OP_PUT, .put = put };
+    }
+    struct request r = { .type = REQUEST_TXN, .txn = { .success = keep, .n_success = KEYS } };
+    HOLDS(site_request(A, r).err == ERR_REGION_RECORD_SIZE);
+    world.sites[A].machine.level = MACHINE_LEVEL_RECORD_BYTES - 1;
+    HOLDS(!machine_region_verdict(&world.sites[A].machine, &r, &(struct region_verdict){ 0 }));
+    world.sites[A].machine.level = MACHINE_LEVEL;
+    for (int i = 0; i < KEYS / 2 + 1; i++) {
+        bytes[2] = (uint8_t)i;
+        HOLDS(!try_write(A, (struct kv_op){ .type = KV_OP_PUT, .put.key = span_of(bytes, LONG) }));
+    }
+    HOLDS(try_write(A, all) == ERR_REGION_RECORD_SIZE);
+    all.del.key = SPAN("r/\2");
+    HOLDS(!try_write(A, all));
+}
+
 static void repeated_request(void)
 {
     static const uint8_t id[REGION_REQUEST_BYTES] = { 1 };
@@ -765,6 +824,7 @@ const struct directed directed[] = {
     CASE(tombstones_travel),
     CASE(repair),
     CASE(half_joined),
+    CASE(second_source_is_behind),
     CASE(losers_of_a_comparison),
     CASE(writes_too_early),
     CASE(two_join),
@@ -797,6 +857,7 @@ const struct directed directed[] = {
     CASE(clock_restamped),
     CASE(refusals),
     CASE(too_many_deletions),
+    CASE(records_too_large),
     CASE(repeated_request),
     CASE(joins_with_auth_and_seal),
     CASE(counter_reset),

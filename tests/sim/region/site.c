@@ -81,6 +81,7 @@ static void fill_outbox(int i)
         struct stream *s = stream_of(i, w->group, w->origin);
         struct stored *r = ARENA_NEW(&world.arena, struct stored);
         MUST(!s->newest || s->newest->record.number < w->number, "P5");
+        MUST(w->bytes.len <= REGION_RECORD_BYTES_MAX, "P16");
         *r = (struct stored){ s->newest, *w, region_chain(w->chain, w->bytes) };
         r->record.bytes = arena_copy(&world.arena, w->bytes);
         s->newest = r;

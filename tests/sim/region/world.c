@@ -187,6 +187,25 @@ static void deliver(int from, int to, struct message m)
     }
 }
 
+static uint64_t last_applied(const void *state, uint32_t group, uint64_t origin)
+{
+    return region_vector_at(region_applied(state, group), origin);
+}
+
+/* Asks region_admit as a leader does, both with and without other records in flight. */
+static enum region_admission admit(int to, const struct region_written *w,
+                                   const struct region_record *r)
+{
+    const struct region_state *s = site_state(to);
+    struct region_arrival a = { w->group, w->origin, w->chain, r, site_wall_ms(to), NULL, s };
+    enum region_admission idle = region_admit(s, &a);
+    bool due = region_judge(s, w->group, w->origin, w->chain, r) == REGION_APPLIED &&
+               !region_hold_ms(s, r->hlc, a.wall_ms);
+    a.proposed = last_applied;
+    MUST(due == (idle == REGION_PROPOSE) && (!due || region_admit(s, &a) == REGION_PROPOSE), "P16");
+    return idle;
+}
+
 /* Records go into the log whether or not they are due: the state machine must judge. */
 static void stream(int from, int to, uint32_t group, struct region_dot has)
 {
@@ -211,7 +230,8 @@ static void stream(int from, int to, uint32_t group, struct region_dot has)
         CHECK(region_record_decode(s->record.bytes, &world.scratch, &r) == ERR_OK);
         if (via)
             region_relay_arrived(&via->relay);
-        if (region_hold_ms(site_state(to), r.hlc, site_wall_ms(to)))
+        if (admit(to, &s->record, &r) != REGION_PROPOSE &&
+            region_hold_ms(site_state(to), r.hlc, site_wall_ms(to)))
             return;
         world.links[from][to].records++;
         site_queue(to, (struct region_command){ .kind = REGION_DO_RECORD,
