@@ -141,5 +141,7 @@ const struct part federation_part = { .name = "federation",
                                       .open = open,
                                       .end = forward_end_all,
                                       .close = close,
+                                      .dropped = barrier_state_dropped,
+                                      .sweep = barrier_note_progress,
                                       .rest = admin_begin,
                                       .rest_kind = REST_REGIONS };

@@ -26,7 +26,8 @@ enum {
 struct federation {
     VEC(struct regional *) waiting;
     struct incoming *incoming;
-    size_t n_incoming, n_forwarded;
+    size_t n_incoming, n_forwarded, n_at_barrier;
+    bool caught_up;           /* with the leader, at least once since the state was loaded */
     struct merging *merging;  /* NULL until a prefix has a webhook */
     struct deleter *deleters; /* NULL until a shared key is deleted */
 };
@@ -38,17 +39,19 @@ struct regional {
     struct session session;
     uint32_t groups; /* that it touches, as bits of their places in the table */
     struct span key; /* a shared key of the request; "": it has none */
+    bool arriving;   /* it has a key of a prefix that another region is about to share */
     bool reads;
     int64_t confirm_deletions, hops;
     bool has_id, proposed;
     bool id_is_new; /* we made id_key up, so no region has seen the request */
     uint8_t id[REGION_REQUEST_BYTES];
-    struct span id_key; /* the idempotency key that id was made of */
-    bool from_here;     /* a member of this region has forwarded it */
+    struct span id_key;   /* the idempotency key that id was made of */
+    bool from_here;       /* a member of this region has forwarded it */
     struct span conflict; /* that is to be restored at the home */
     struct quorum_call *quorum;
     struct region_need need; /* with GLOBAL_QUORUM */
     bool forwardable;
+    bool past_barrier;
     void (*go_on)(struct call *call); /* runs it here; NULL: it has to start over */
     struct span message;              /* of a gRPC call */
     /* While it waits: */
@@ -85,6 +88,15 @@ void answer_text(struct jsonw *w, const char *name, struct span value);
 void answer_number(struct jsonw *w, const char *name, int64_t value);
 void answer_bool(struct jsonw *w, const char *name, bool value);
 void answer_time(struct jsonw *w, const char *name, int64_t ms);
+
+/* ---- barrier.c ---- */
+
+bool barrier_possible(const struct call *call); /* a quick test that most requests fail */
+/* probe describes the request by the current table: its key, reads and forwardable. True: the call
+ * has ended, or resume will route it again once this member has applied a read index. */
+bool barrier_begin(const struct regional *probe, void (*resume)(struct call *call));
+void barrier_note_progress(struct node *n);
+void barrier_state_dropped(struct node *n);
 
 /* ---- session.c ---- */
 

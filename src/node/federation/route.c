@@ -160,25 +160,54 @@ static bool shed(struct call *call)
     return true;
 }
 
-static bool rest(struct call *call, void (*go_on)(struct call *call))
+static bool wants_home(const struct call *call)
 {
-    const struct rest_call *c = call->rest;
-    struct regional *x = regional_of(call);
-    bool streams = c->kind == REST_WATCH || c->kind == REST_PUSH || c->kind == REST_SNAPSHOT;
-    bool at_home = c->consistency == CONSISTENCY_HOME || call->consistency == CONSISTENCY_HOME;
-    enum err e = head(call, &call->http);
-    if (e != ERR_OK || (streams && (at_home || call->from->relayed))) {
-        call_refuse_http(call, e ? e : ERR_BAD_REQUEST, e ? NULL : "streams are not forwarded");
-        return true;
-    }
-    x->reads = !rest_modifies(c, &call->http);
-    x->forwardable = !x->reads || at_home;
-    x->confirm_deletions = c->confirm_deletions ? c->confirm_deletions : x->confirm_deletions;
-    identify(x, &call->http);
+    return call->consistency == CONSISTENCY_HOME ||
+           (call->rest && call->rest->consistency == CONSISTENCY_HOME);
+}
+
+/* Other regions may already share a prefix that this one has only confirmed. Its keys look local
+ * here, so a request that needs the other regions' writes would find nothing. True: refused. */
+static bool refuse_arriving(const struct regional *probe)
+{
+    struct call *call = probe->call;
+    bool strict = wants_home(call) || quorum_wanted(call) || call->bounded ||
+                  (call->regional && call->regional->session.n);
+    if (!probe->arriving || !strict || !is_known(call))
+        return false;
+    call_end(call, ERR_REGION_JOINING);
+    return true;
+}
+
+/* Fills in what a REST request touches, by the current table. */
+static void classify_rest(struct regional *x)
+{
+    const struct rest_call *c = x->call->rest;
+    x->reads = !rest_modifies(c, &x->call->http);
+    x->forwardable = !x->reads || wants_home(x->call);
+    if (c->confirm_deletions)
+        x->confirm_deletions = c->confirm_deletions;
     if (rest_uses_home(c))
         session_touch(x, HOME_KEY, SPAN_NONE);
     else if (rest_uses_keys(c))
         session_touch_request(x, &c->request);
+}
+
+static bool route_rest(struct call *call, void (*go_on)(struct call *call))
+{
+    const struct rest_call *c = call->rest;
+    if (!call->node->machine.regions)
+        return false;
+    struct regional *x = regional_of(call);
+    bool streams = c->kind == REST_WATCH || c->kind == REST_PUSH || c->kind == REST_SNAPSHOT;
+    if (streams && (wants_home(call) || call->from->relayed)) {
+        call_refuse_http(call, ERR_BAD_REQUEST, "streams are not forwarded");
+        return true;
+    }
+    classify_rest(x);
+    if (refuse_arriving(x))
+        return true;
+    identify(x, &call->http);
     if ((!x->groups && !x->key.len && !quorum_wanted(call)) || !is_known(call))
         return false;
     if (shed(call))
@@ -189,33 +218,80 @@ static bool rest(struct call *call, void (*go_on)(struct call *call))
     return true;
 }
 
+static void resume_rest(struct call *call)
+{
+    void (*go_on)(struct call * call) = call->regional->go_on;
+    call->regional->go_on = NULL;
+    if (!route_rest(call, go_on))
+        go_on(call);
+}
+
+static bool rest(struct call *call, void (*go_on)(struct call *call))
+{
+    enum err e = head(call, &call->http);
+    if (e != ERR_OK) {
+        call_refuse_http(call, e, NULL);
+        return true;
+    }
+    if (barrier_possible(call) &&
+        (rest_uses_home(call->rest) || rest_uses_keys(call->rest) || quorum_wanted(call))) {
+        struct regional probe = { .call = call };
+        classify_rest(&probe);
+        if (barrier_begin(&probe, resume_rest)) {
+            regional_of(call)->go_on = go_on;
+            return true;
+        }
+    }
+    return route_rest(call, go_on);
+}
+
 static void decode_again(struct call *call)
 {
     call_decode(call, call->regional->message);
 }
 
+/* Fills in what a request of etcd's API touches, by the current table. */
+static void classify_message(struct regional *x, const struct request *r)
+{
+    struct call *call = x->call;
+    struct region_verdict v;
+    session_touch_request(x, r);
+    x->reads = !request_writes(r);
+    x->forwardable = wants_home(call) || (quorum_wanted(call) && !x->reads);
+    if (!x->forwardable || x->reads || (!x->groups && !x->key.len))
+        return;
+    /* The keys that it writes decide, and must agree. */
+    enum err e = machine_region_verdict(&call->node->machine, r, &v);
+    x->forwardable = e != ERR_REGION_MIXED && v.home.len;
+    if (x->forwardable && !request_of_auth(r->type))
+        x->key = arena_copy(&call->arena, v.key);
+}
+
 static bool message(struct call *call, struct request *r, struct span bytes)
 {
+    bool may_wait = barrier_possible(call);
+    bool shareable =
+        quorum_concerns(r) || (r->type >= REQUEST_USER_GET && r->type <= REQUEST_ROLE_LIST);
+    if (!shareable || (!may_wait && !call->node->machine.regions) ||
+        (call->regional && call->regional->go_on)) /* it is routed already */
+        return false;
     struct regional probe = { .call = call };
-    struct region_verdict v;
-    if (call->regional && call->regional->go_on)
-        return false; /* it has been here */
-    session_touch_request(&probe, r);
-    bool global = quorum_wanted(call) && quorum_concerns(r);
+    classify_message(&probe, r);
+    if (may_wait && barrier_begin(&probe, decode_again)) {
+        regional_of(call)->message = arena_copy(&call->arena, bytes);
+        return true;
+    }
+    if (refuse_arriving(&probe))
+        return true;
+    bool global = quorum_wanted(call) && quorum_concerns(r) && call->node->machine.regions;
     if ((!probe.groups && !probe.key.len && !global) || !is_known(call))
         return false;
     struct regional *x = regional_of(call);
     x->groups = probe.groups;
     x->key = probe.key;
-    x->reads = !request_writes(r);
-    x->forwardable = call->consistency == CONSISTENCY_HOME || (global && !x->reads);
+    x->reads = probe.reads;
+    x->forwardable = probe.forwardable;
     identify(x, &(struct http_request){ .path = span_text(call->method->path) });
-    if (x->forwardable && !x->reads) { /* the keys that it writes decide, and must agree */
-        enum err e = machine_region_verdict(&call->node->machine, r, &v);
-        x->forwardable = e != ERR_REGION_MIXED && v.home.len;
-        if (x->forwardable && !request_of_auth(r->type))
-            x->key = arena_copy(&call->arena, v.key);
-    }
     if (!x->forwardable && !x->session.n && !call->bounded && x->groups && !global)
         return false;
     quorum_note_need(x, r);
@@ -228,8 +304,14 @@ static bool message(struct call *call, struct request *r, struct span bytes)
 /* The call was planned here, but its home is elsewhere or moves: it starts over at the home. */
 static bool moved(struct call *call, enum err e)
 {
-    struct regional *x = call->regional;
-    if (!x->forwardable || !x->key.len || (e != ERR_REGION_ELSEWHERE && e != ERR_REGION_MOVING))
+    if (e != ERR_REGION_ELSEWHERE && e != ERR_REGION_MOVING)
+        return false;
+    struct regional *x = regional_of(call);
+    if (call->rest && !call->vault && !x->go_on) { /* it looked local by an outdated table */
+        classify_rest(x);
+        identify(x, &call->http);
+    }
+    if (!x->forwardable || !x->key.len)
         return false;
     x->go_on = NULL;
     regional_wait(x, home_settled, MOVE_WAIT_MS, route);

@@ -17,6 +17,14 @@ static uint32_t bit_of(const struct regional *x, uint32_t group)
     return UINT32_C(1) << (region_group_find(t, group) - t->groups);
 }
 
+/* Also true if this region has been removed from the group since the call was routed. */
+static bool touches(const struct regional *x, uint32_t group)
+{
+    const struct region_table *t = table_of(x);
+    const struct region_group *g = t ? region_group_find(t, group) : NULL;
+    return g && x->groups >> (g - t->groups) & 1;
+}
+
 void session_touch(struct regional *x, struct span key, struct span range_end)
 {
     const struct region_table *t = table_of(x);
@@ -24,6 +32,8 @@ void session_touch(struct regional *x, struct span key, struct span range_end)
     if (place.kind != REGION_LOCAL) {
         x->groups |= bit_of(x, place.group);
         x->key = x->key.len ? x->key : arena_copy(&x->call->arena, key);
+    } else if (region_key_arriving(x->call->node->machine.region, key)) {
+        x->arriving = true;
     }
     for (size_t i = 0; t && range_end.len && i < t->n_rules; i++) {
         struct span prefix = t->rules[i].prefix;
@@ -72,7 +82,7 @@ static enum err coverage(const struct regional *x)
     const struct region_state *s = x->call->node->machine.region;
     for (size_t i = 0; i < x->session.n; i++) {
         const struct session_token *t = &x->session.items[i];
-        if (!(x->groups & bit_of(x, t->group)))
+        if (!touches(x, t->group))
             continue;
         if (region_comparing(s, t->group))
             return ERR_REGION_JOINING;
@@ -96,7 +106,7 @@ static uint64_t drop_lost(struct regional *x)
     uint64_t all = 0;
     for (size_t i = 0; i < x->session.n; i++) {
         struct session_token *t = &x->session.items[i];
-        bool counts = x->groups & bit_of(x, t->group);
+        bool counts = touches(x, t->group);
         uint64_t lost = counts ? region_lost(x->call->node->machine.region, t->group, &t->seen) : 0;
         if (lost)
             t->seen.n = 0;

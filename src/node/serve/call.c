@@ -660,7 +660,7 @@ static void replied(struct ticket *t, const struct reply *reply)
         return;
     if (call->reach)
         reach_replied(call, reply);
-    else if (call->regional && call->node->parts.doors->regions->moved(call, reply->err))
+    else if (reply->err && call->node->parts.doors->regions->moved(call, reply->err))
         return;
     else if (login_replied(call, reply, &filled))
         hear(call, &filled);
@@ -849,9 +849,10 @@ static void reflect(struct call *call, struct span message)
 static void take_decoded(struct call *call, struct request *r, struct span message)
 {
     struct node *n = call->node;
-    if (message.len > (size_t)n->params.request_bytes_max && request_writes(r))
+    if (message.len > (size_t)n->params.request_bytes_max && r->type != REQUEST_NONE &&
+        request_writes(r))
         call_end(call, ERR_REQUEST_TOO_LARGE);
-    else if (!n->machine.regions || !n->parts.doors->regions->message(call, r, message))
+    else if (!n->parts.doors->regions->message(call, r, message))
         call_take(call, r, message);
 }
 

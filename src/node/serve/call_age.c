@@ -29,9 +29,7 @@ enum err call_consistency(struct call *call, const struct http_request *head)
     enum err e = http_header_find(head, "consistency", &word)
                      ? consistency_read(word, call->bounded, &call->consistency)
                      : ERR_OK;
-    return e == ERR_OK && call->node->machine.regions
-               ? call->node->parts.doors->regions->head(call, head)
-               : e;
+    return e == ERR_OK ? call->node->parts.doors->regions->head(call, head) : e;
 }
 
 bool call_is_foreign(const struct call *call, struct span region)
@@ -67,5 +65,5 @@ enum err call_judge_age(struct call *call, struct request *r)
     }
     call->tells_age = reads && (r->serializable || call->bounded);
     return call->bounded && reads && !r->serializable && !replica_leader(call->node) ? ERR_NO_LEADER
-                                                                                    : ERR_OK;
+                                                                                     : ERR_OK;
 }

@@ -362,7 +362,7 @@ void call_rest_known(struct call *call)
     call_lend(call);
     if (e != ERR_OK)
         refuse_rest(call, e, detail);
-    else if (!call->node->machine.regions || !doors->regions->rest(call, rest_parsed))
+    else if (!doors->regions->rest(call, rest_parsed))
         rest_parsed(call);
 }
 

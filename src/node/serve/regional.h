@@ -1,5 +1,7 @@
-/* regional: where a call meets other regions. node/federation fills in the hooks; they are called
- * only in a cluster that is a region. */
+/* regional: where a call meets other regions. node/federation fills in the hooks.
+ *
+ * head, rest, message and moved are called in every cluster, because a member that is behind cannot
+ * tell whether its cluster is a region. The others need a region table or call->regional. */
 #pragma once
 #include <stdbool.h>
 #include "base/err.h"
@@ -24,7 +26,7 @@ struct regional_hooks {
     bool (*message)(struct call *call, struct request *r, struct span message);
     /* A write is about to be proposed. */
     bool (*propose)(struct call *call, struct request *r);
-    /* The log has refused a write of a call that has `regional`, perhaps because its home moved. */
+    /* The log has refused a write, perhaps because its home moved. */
     bool (*moved)(struct call *call, enum err e);
     /* A login's own write is sent to the home. The call's ticket hears the reply later. */
     bool (*delegate)(struct call *call, const struct request *r);
