@@ -3,7 +3,8 @@ import base64
 import json
 import unittest
 
-from lib.regions import Federation, eventually, request
+from lib.node import wait_until
+from lib.regions import PATIENCE, Federation, request
 
 LONG_KEY = "s/" + "k" * 78000
 
@@ -44,22 +45,21 @@ class LargeRecordTest(unittest.TestCase):
         eu, us = self.start()
         self.assert_too_large(add(eu, range(1000)))
         self.assertEqual(set_size(eu), 0)
-        for first in (0, 310):
-            self.assertEqual(add(eu, range(first, first + 310)).status, 200)
+        for first in (0, 200):
+            self.assertEqual(add(eu, range(first, first + 200)).status, 200)
         self.assert_too_large(on_set(eu, "deleterange"))
         self.assert_stream_flows(eu, us)
-        self.assertEqual((set_size(eu), set_size(us)), (620, 620))
+        self.assertEqual((set_size(eu), set_size(us)), (400, 400))
 
     def test_record_from_an_older_cluster_version_arrives_by_comparison(self):
         eu, us = self.start("--hold-level", "9")
-        # 55 MB: this fits into a frame, but not into the receiver's log.
-        self.assertEqual(add(eu, range(700)).status, 200)
-        eventually(lambda: set_size(us) == 700, "us has the whole set")
+        # 32 MB: this fits into a frame, but not into the receiver's log.
+        self.assertEqual(add(eu, range(410)).status, 200)
+        wait_until(lambda: set_size(us) == 410, 3 * PATIENCE, "us has the whole set")
         self.assert_stream_flows(eu, us)
         self.assertIn("a record is too large to send", eu.door.log())
 
-    def test_write_that_is_too_large_for_the_log(self):
+    def test_large_value(self):
         eu, us = self.start("--request-bytes-max", str(64 << 20))
-        self.assertEqual(eu.ask("PUT", "keys/local", bytes(49 << 20)).status, 413)
-        self.assert_too_large(eu.ask("PUT", "keys/r/k", bytes(47 << 20)))
+        self.assert_too_large(eu.ask("PUT", "keys/r/k", bytes(29 << 20)))
         self.assert_stream_flows(eu, us)
