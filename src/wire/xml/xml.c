@@ -98,11 +98,19 @@ static void XMLCALL type_begins(void *context, const XML_Char *name, const XML_C
     stop(context, "a document type is not taken");
 }
 
+static unsigned long current_line(XML_Parser parser)
+{
+#if XML_MAJOR_VERSION > 2 || XML_MINOR_VERSION >= 9 /* which deprecates the 32-bit function */
+    return (unsigned long)XML_GetCurrentLineNumber64(parser);
+#else
+    return (unsigned long)XML_GetCurrentLineNumber(parser);
+#endif
+}
+
 static enum err refuse(const struct reading *r, char *why)
 {
     const char *reason = r->why ? r->why : XML_ErrorString(XML_GetErrorCode(r->parser));
-    snprintf(why, XML_WHY_MAX, "line %lu: %s", (unsigned long)XML_GetCurrentLineNumber(r->parser),
-             reason);
+    snprintf(why, XML_WHY_MAX, "line %lu: %s", current_line(r->parser), reason);
     return ERR_BAD_REQUEST;
 }
 
