@@ -10,8 +10,11 @@ reports=$(mktemp -d) || exit 1
 trap 'rm -rf "$reports"' EXIT
 chmod 1777 "$reports" # some tests run the server as another user
 log="log_path=$reports/report"
-ASAN_OPTIONS=$log UBSAN_OPTIONS=$log:print_stacktrace=1 TSAN_OPTIONS=$log \
-    CONFMAN_SANITIZER=$mode CONFMAN_NETWORK_THREADS=${CONFMAN_NETWORK_THREADS:-2} \
+case $mode in
+asan) export ASAN_OPTIONS="$log" UBSAN_OPTIONS="$log:print_stacktrace=1" ;;
+tsan) export TSAN_OPTIONS="$log" ;;
+esac
+CONFMAN_NETWORK_THREADS=${CONFMAN_NETWORK_THREADS:-2} \
     CONFMAN_BIN=build/$mode/confman CONFMAN_DRIVER=build/$mode/driver "$@"
 status=$?
 count=$(grep -rlE 'Sanitizer: |runtime error' "$reports" | wc -l)

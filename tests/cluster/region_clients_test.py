@@ -15,6 +15,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import grpc
 import hvac
+import pytest
 
 from lib.cluster import Cluster, free_port
 from lib.grpc_client import Service
@@ -22,6 +23,8 @@ from lib.issuer import Issuer
 from lib.libconfman import OK, Driver
 from lib.node import ROOT, confman_bin
 from lib.regions import PATIENCE, SESSION, Federation, eventually, request
+
+pytestmark = pytest.mark.check
 
 
 class Shard(unittest.TestCase):

@@ -3,8 +3,12 @@ import os
 import subprocess
 import unittest
 
+import pytest
+
 from lib.cluster import Cluster
 from lib.node import ROOT, confman_bin
+
+pytestmark = pytest.mark.check
 
 
 class ScriptTest(unittest.TestCase):

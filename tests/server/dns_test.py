@@ -13,6 +13,7 @@ import dns.message
 import dns.query
 import dns.rcode
 import dns.rdatatype
+import pytest
 
 from lib.dns_client import (HOST, SECONDS, SLOW_SECONDS, Daemon, addresses, answers, ask, connects,
                             free_both)
@@ -277,6 +278,7 @@ NGINX_HTTP = """http {
 
 
 @confman_only
+@pytest.mark.check
 class InFront(DnsTest):
     """Each finds a service, and hears of a change."""
 
@@ -330,6 +332,7 @@ class InFront(DnsTest):
 
 
 @confman_only
+@pytest.mark.check
 class Balancer(DnsTest):
     def test_haproxy(self):
         def up():

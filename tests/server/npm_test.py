@@ -2,8 +2,12 @@
 import os
 import subprocess
 
+import pytest
+
 from lib.node import Node
 from lib.npm import install
+
+pytestmark = pytest.mark.check
 
 HERE = os.path.join(os.path.dirname(os.path.abspath(__file__)), "npm")
 

@@ -6,6 +6,8 @@ import threading
 import unittest
 from unittest import mock
 
+import pytest
+
 from lib.node import Node, confman_only, wait_until
 from lib.sink_targets import SECONDS, Web, ask, cli, files_with, private_file, put
 from lib.vault import vault_node
@@ -51,6 +53,7 @@ class KmsTest(unittest.TestCase):
             seal_becomes(node)
             self.assertIn(MARKER, cli(node, "secret", "get", "a"))
 
+    @pytest.mark.check
     def test_pkcs11(self):
         node = Node()
         settings = private_file(node.folder, "hsm", "directories.tokendir = " + node.folder + "/t")

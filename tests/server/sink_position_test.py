@@ -77,6 +77,7 @@ def message(key, environment):
     return json.dumps(dict(kind="config", key=key, environment=environment, value=7, version=1))
 
 
+@pytest.mark.check
 class RedisTest(ListedTarget, PositionCase):
     def setUp(self):
         super().setUp()
@@ -136,6 +137,7 @@ class RedisTest(ListedTarget, PositionCase):
             self.assertEqual(values(self.target), dict(b=10))
 
 
+@pytest.mark.check
 class PostgresTest(ListedTarget, PositionCase):
     @classmethod
     def setUpClass(cls):

@@ -4,6 +4,8 @@ import os
 import shutil
 import unittest
 
+import pytest
+
 from lib.node import Node, confman_only, free_port, make_certificate, wait_until
 from lib.sink_case import FLAG, MARKER, SinkCase, raw_put, values
 from lib.sink_targets import (SECONDS, MockKafka, Postgres, Receiver, Redis, Runner, ask, cli,
@@ -12,6 +14,7 @@ from lib.web import curl
 
 
 @confman_only
+@pytest.mark.check
 class PostgresTest(SinkCase):
     @classmethod
     def setUpClass(cls):
@@ -88,6 +91,7 @@ class WebhookTest(SinkCase):
 
 
 @confman_only
+@pytest.mark.check
 class RedisTest(SinkCase):
     def setUp(self):
         super().setUp()

@@ -4,6 +4,8 @@ import subprocess
 import unittest
 import urllib.parse
 
+import pytest
+
 from lib.consul import consul_node
 from lib.node import confman_bin, confman_only, wait_until
 from lib.sink_targets import SECONDS, Postgres, Redis, Web, ask, cli, put
@@ -59,6 +61,7 @@ class SourceTest(unittest.TestCase):
     def bring(self, *words, status=0):
         return cli(self.node, "import", *words, status=status)
 
+    @pytest.mark.check
     def test_postgres(self):
         source = self.enterContext(Postgres("-F"))
         source.sql("""
@@ -84,6 +87,7 @@ class SourceTest(unittest.TestCase):
         self.bring("postgres", source.url, "--source-query", "SELECT 'q', 7", "--below", "x/")
         self.assertEqual(configs(self.node), {"x/q": "7"})
 
+    @pytest.mark.check
     def test_redis_until_cut_over(self):
         source = self.enterContext(Redis())
         source.client.mset({"a*:text": "${x}", "a*:bytes": b"\xff",
