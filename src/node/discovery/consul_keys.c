@@ -489,8 +489,12 @@ static void begin_write(struct consul_query *q)
         find_session(q);
 }
 
+/* These writes are authorized here and not at apply, so users and roles must be up to date. */
 void consul_keys(struct consul_query *q)
 {
     q->call.consistency = CONSUL_CONSISTENT;
-    begin_write(q);
+    if (q->open)
+        begin_write(q);
+    else
+        consul_ask_leader(q, 0);
 }

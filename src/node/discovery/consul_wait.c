@@ -228,7 +228,7 @@ void consul_wake_all(struct node *n)
     }
 }
 
-/* A changed password can only be noticed here, while the change is being applied. */
+/* Wakes the queries whose credentials are no longer valid, so that they are refused at once. */
 void consul_end_revoked(struct node *n)
 {
     struct consul_waits *w = waits_of(n);

@@ -144,9 +144,9 @@ void delegate_run(struct call *call, enum err refusal)
         e = federation_hooks.head(call, &call->http);
     if (e == ERR_OK && r.type != REQUEST_TXN && !is_of_users(&r))
         e = ERR_BAD_REQUEST;
-    /* Revisions beyond ours stay: REQUEST_BY_NODE, and the one that is never out of date. */
-    if (e == ERR_OK && r.auth_revision && r.auth_revision < auth_revision(call->node->machine.auth))
-        r.auth_revision = auth_revision(call->node->machine.auth);
+    /* Another region's auth revision means nothing here. This one is never out of date. */
+    if (e == ERR_OK && r.auth_revision && r.auth_revision != REQUEST_BY_NODE)
+        r.auth_revision = REQUEST_BY_NODE - 1;
     if (e == ERR_OK)
         call_propose(call, &r);
     else

@@ -3,6 +3,7 @@
 #include "node/identity/login_int.h"
 #include "node/identity/oidc.h"
 #include "node/identity/revoke.h"
+#include "node/replica/author.h"
 
 static bool open(struct node *n)
 {
@@ -19,6 +20,7 @@ static bool open(struct node *n)
 static bool begin(struct node *n)
 {
     user_ages_restart(&n->state.identity->logins.ages, auth_revision(n->machine.auth));
+    replica_check_authors(n, login_check_forwarded);
     return true;
 }
 

@@ -78,7 +78,7 @@ struct caller_ops {
 struct caller {
     const struct caller_ops *ops;
     struct principal *who; /* held; NULL: nobody is proven */
-    uint64_t revision;     /* of auth, that a signed token was made at; 0: it is another */
+    uint64_t revision;     /* of auth, at which our token or the password was valid; else 0 */
     enum err err;          /* what was said proves nothing */
     bool basic;            /* a password was said, else a token */
     bool certificate;      /* counts here */

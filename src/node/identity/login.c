@@ -12,6 +12,7 @@
 #include "wire/oidc/oidc.h"
 
 #define REVOKED_LAST_MS (366LL * 24 * 3600 * 1000)
+#define NEVER_OUT_OF_DATE (UINT64_C(1) << 63) /* See revision_for. */
 
 enum {
     LOOK_MS = 10000, /* from one look at all streams to the next, when nothing has changed */
@@ -181,6 +182,7 @@ static enum err prove_simple(struct call *call, struct span said)
     if (p && p->number == index) {
         p->until_ms = now + n->state.identity->logins.ttl_ms;
         call->caller.who = principal_hold(p->who);
+        call->caller.revision = auth_revision(n->machine.auth);
         login_remember(call, said, p->until_ms);
         return ERR_OK;
     }
@@ -241,6 +243,7 @@ static enum err prove_basic(struct call *call, struct span said)
     struct proof *p = tokens_find(&n->state.identity->logins.seen, hash, loop_now_ms(n->loop));
     if (p && p->number == auth_revision(n->machine.auth)) {
         call->caller.who = principal_hold(p->who);
+        call->caller.revision = p->number;
         login_remember(call, said, p->until_ms);
         return ERR_OK;
     }
@@ -271,6 +274,7 @@ void login_basic_done(struct call *call, struct span user, enum err e)
         tokens_add(&n->state.identity->logins.seen, hash, user, auth_revision(n->machine.auth),
                    until_ms);
         c->who = principal_new(&n->alloc, user);
+        c->revision = auth_revision(n->machine.auth);
         login_remember(call, c->said, until_ms);
     }
     call->caller.ops->known(call);
@@ -454,8 +458,8 @@ static void prove_again(struct call *call)
 
 static struct span certified(const struct call *call)
 {
-    bool counts = call->caller.certificate &&
-                  (call->node->params.client_cert_auth || call->from->mesh);
+    bool counts =
+        call->caller.certificate && (call->node->params.client_cert_auth || call->from->mesh);
     if (call->from->child)
         return AUTH_ROOT;
     return counts || call->from->relayed ? buf_all(&call->from->author) : SPAN_NONE;
@@ -472,7 +476,7 @@ enum err login_may_send(const struct call *call, size_t bytes)
     return certified(call).len ? ERR_OK : ERR_USER_EMPTY;
 }
 
-/* Whether a signed token is not older than its user, or than his password. */
+/* False if the user was deleted, or got a new password, after the token or password was valid. */
 static bool stands(const struct call *call)
 {
     const struct caller *c = &call->caller;
@@ -489,12 +493,21 @@ static bool is_distrusted(const struct node *n, const struct request *r)
 }
 
 /* etcd refuses a request if users or roles have changed since it was authenticated, and its clients
- * retry. Other clients do not. Their requests carry a revision that is never out of date, so each
- * check, also the one at apply, uses the permissions that the user has at that moment. */
+ * retry. Other clients do not. The top bit of their revision is set, which puts it beyond any real
+ * one, so each check, also the one at apply, uses the permissions that the user has at that moment.
+ * The other bits are for login_check_forwarded. */
 static uint64_t revision_for(const struct call *call)
 {
     bool etcd = call->method && call->method->door == GRPC_ETCD;
-    return etcd ? auth_revision(call->node->machine.auth) : REQUEST_BY_NODE - 1;
+    return auth_revision(call->node->machine.auth) | (etcd ? 0 : NEVER_OUT_OF_DATE);
+}
+
+enum err login_check_forwarded(struct node *n, const struct request *r)
+{
+    bool valid = r->auth_revision < NEVER_OUT_OF_DATE ||
+                 user_ages_stands(&n->state.identity->logins.ages, r->author,
+                                  r->auth_revision - NEVER_OUT_OF_DATE);
+    return valid ? ERR_OK : ERR_AUTH_TOKEN;
 }
 
 enum err login_of(struct call *call, struct request *r)

@@ -41,7 +41,7 @@ struct logins {
 
 struct identity {
     struct logins logins;
-    struct oidc *oidc; /* NULL: no issuer is named */
+    struct oidc *oidc;                      /* NULL: no issuer is named */
     struct oidc *issuers[OIDC_ISSUERS_MAX]; /* that one, then those of oidc-issuers-file */
     /* Where the sweeps of tokens go on. */
     struct buf revoked_swept, clients_swept;
@@ -59,6 +59,8 @@ void login_changed(struct node *n, const struct kv_change *changes, size_t count
 /* A command about auth was applied. */
 void login_applied(struct node *n, const struct reply *reply);
 void login_forget(struct node *n); /* the state is another one */
+/* ERR_AUTH_TOKEN if the author was deleted or got a new password after it was authenticated. */
+enum err login_check_forwarded(struct node *n, const struct request *r);
 /* More is applied: tokens that waited may be known. True: some calls go on, and may propose. */
 bool login_turn(struct node *n);
 void login_sweep(struct node *n);

@@ -45,16 +45,16 @@ static enum err may_propose(struct node *n, const struct request *r, bool asked)
     return replica_overloaded(n, urgent) ? ERR_TOO_MANY_REQUESTS : ERR_OK;
 }
 
-/* All that waits goes to the disk as one batch, and a command goes to a member in one message.
- * A small request can make a large command: a rollback brings its values from the history. */
+/* Pending commands must fit into one log batch, and each into the send queue of a peer. A small
+ * request can make a large command: a rollback takes its values from the history. */
 enum {
     COMMAND_BYTES_MAX = 30 << 20,
     WAITING_BYTES_MAX = 40 << 20,
-    COMMAND_SMALL_BYTES = 64, /* taken beyond that: as many as may be pending fit into the rest */
+    COMMAND_SMALL_BYTES = 64, /* Commands up to this size may exceed WAITING_BYTES_MAX. */
 };
-_Static_assert((int)WAITING_BYTES_MAX < (int)LOG_BATCH_BYTES_MAX, "what waits fits into a batch");
+_Static_assert((int)WAITING_BYTES_MAX < (int)LOG_BATCH_BYTES_MAX, "they must fit into a batch");
 
-/* Takes back the command that begins at start if there is no room for it. */
+/* Removes the last command, which begins at start, if there is no room for it. */
 static enum err keep_command(struct replica *r, size_t start)
 {
     size_t size = r->commands.len - start;
@@ -127,6 +127,11 @@ enum err pump_would(struct node *n, const struct request *r)
     return e == ERR_OK ? machine_would(&n->machine, r, &n->turn) : e;
 }
 
+void replica_check_authors(struct node *n, author_check *check)
+{
+    n->state.replica->check_author = check;
+}
+
 /* Nothing comes into the log that could not be applied, nor what only a leader may propose. */
 static enum err check_foreign(struct node *n, struct span command, struct request *r)
 {
@@ -140,6 +145,8 @@ static enum err check_foreign(struct node *n, struct span command, struct reques
     /* etcd's clients may not delete and put one key in a transaction, but Consul's may. */
     if (e == ERR_KEY_DUPLICATE && r->auth_revision == REQUEST_BY_NODE)
         e = ERR_OK;
+    if (e == ERR_OK && n->state.replica->check_author)
+        e = n->state.replica->check_author(n, r);
     if (e == ERR_OK)
         e = check_regions(n, r);
     return e == ERR_OK && n->state.replica->nospace && request_cost(r) > 0 ? ERR_NOSPACE : e;

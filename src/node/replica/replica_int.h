@@ -9,6 +9,7 @@
 #include "node/replica/cluster.h"
 #include "node/replica/digest.h"
 #include "node/replica/forward.h"
+#include "node/replica/author.h"
 #include "node/replica/replica.h"
 #include "node/replica/transfer.h"
 
@@ -80,10 +81,11 @@ struct replica {
     struct forward forward;
     struct cluster cluster;
     struct digests digests;
-    struct transfer *transfer; /* snapshots, sent and received */
-    struct peers *peers;       /* NULL: a cluster of one */
+    struct transfer *transfer;        /* snapshots, sent and received */
+    struct peers *peers;              /* NULL: a cluster of one */
     const struct lines_events *lines; /* who hears of other regions; NULL: nobody */
     const struct replica_regions *regions;
+    author_check *check_author;
     bool stamped; /* a command of this turn needs the leader's clock */
     struct storage *storage;
     struct buf records; /* log records waiting for the disk */
