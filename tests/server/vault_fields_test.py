@@ -47,6 +47,24 @@ class VaultFieldsTest(unittest.TestCase):
         self.root.write(tune, max_lease_ttl="system", listing_visibility="")
         self.assert_has(tune, max_lease_ttl=32 * 86400, listing_visibility="absent")
 
+    def test_a_lowered_maximum_caps_renewals(self):
+        def renewed(token):
+            return token.write("auth/token/renew-self", increment="100h")["lease_duration"]
+
+        self.root.write("sys/auth/lowered", type="approle")
+        token, periodic = (
+            self.nobody.login("lowered/login", **self.root.approle(
+                name, "lowered", token_policies="p", **{field: "10h"}))
+            for name, field in (("r", "token_ttl"), ("periodic", "token_period")))
+        self.assertEqual([renewed(token), renewed(periodic)], [360000, 36000])
+        self.root.write("auth/lowered/role/r", token_ttl="1h", token_max_ttl="2h")
+        self.assertIn(renewed(token), range(3601, 7201))
+        self.root.write("sys/auth/lowered/tune", max_lease_ttl="1h")
+        self.assertIn(renewed(token), range(1, 3601))
+        self.assertEqual(renewed(periodic), 3600)
+        self.root.write("sys/auth/lowered/tune", max_lease_ttl="system")
+        self.assertIn(renewed(token), range(3601, 7201))
+
     def test_fields_that_are_not_offered_read_as_empty(self):
         public = ec.generate_private_key(ec.SECP256R1()).public_key().public_bytes(
             serialization.Encoding.PEM, serialization.PublicFormat.SubjectPublicKeyInfo).decode()

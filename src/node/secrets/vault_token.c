@@ -4,11 +4,7 @@
  * before level 8, and those whose text the caller chose, have a random one and are searched for. */
 #include "node/secrets/vault_int.h"
 
-enum {
-    ACCESSOR_DIGITS = BEARER_HASH,
-    OLD_ACCESSOR_BYTES = BEARER_RANDOM / 3 * 4,
-    SCAN_PAGE = 500
-};
+enum { ACCESSOR_DIGITS = BEARER_HASH, OLD_ACCESSOR_BYTES = BEARER_RANDOM / 3 * 4, SCAN_PAGE = 500 };
 
 struct span vault_token_key(struct vault_work *w, struct span text)
 {
@@ -302,6 +298,35 @@ bool vault_on_token_lookup(struct vault_work *w)
     return tell_lookup(w, &h);
 }
 
+/* The maximum TTL that the token's role and auth method have now; 0: neither has one. */
+static int64_t current_max_ttl_ms(struct vault_work *w, const struct bearer_token *t)
+{
+    const struct kv_version *v = t->role.len ? seal_stored(w->node, t->role) : NULL;
+    bool json = v && span_starts(kv_value(v), SPAN("{")); /* an old AppRole is binary */
+    json_t *role = json ? vault_record(w, arena_text(w->arena, t->role)) : NULL;
+    int64_t of_role_s = vault_number(role, "token_max_ttl");
+    struct vault_mount mount;
+    vault_mount_find(w, arena_text(w->arena, t->path), &mount);
+    return 1000 * bearer_sooner(of_role_s, vault_number(mount.record, "max_lease_ttl"));
+}
+
+/* As in Vault, a maximum that was lowered after the token was issued caps its renewals. */
+static bool renew(struct vault_work *w, struct vault_holder *h)
+{
+    struct bearer_token capped = h->token;
+    int64_t max_ms = current_max_ttl_ms(w, &capped);
+    if (capped.period_ms)
+        capped.period_ms = bearer_sooner(capped.period_ms, max_ms);
+    else if (max_ms)
+        capped.max_ms = bearer_sooner(capped.max_ms, capped.created_ms + max_ms);
+    if (capped.max_ms && capped.max_ms <= vault_now_ms(w))
+        return VAULT_BAD(w, "past the max TTL, cannot renew");
+    vault_token_extend(w, &capped, vault_number(w->in, "increment") * 1000);
+    h->token.expires_ms = capped.expires_ms;
+    vault_token_put(w, h->key, &h->token);
+    return true;
+}
+
 bool vault_on_token_renew(struct vault_work *w)
 {
     struct vault_holder h;
@@ -314,10 +339,8 @@ bool vault_on_token_renew(struct vault_work *w)
         return VAULT_BAD(w, "lease is not renewable");
     if (t->role.len && !seal_stored(w->node, t->role))
         return VAULT_BAD(w, "the role or user that this token was issued for no longer exists");
-    if (t->expires_ms) {
-        vault_token_extend(w, t, vault_number(w->in, "increment") * 1000);
-        vault_token_put(w, h.key, t);
-    }
+    if (t->expires_ms && !renew(w, &h))
+        return false;
     vault_token_tell(w, &h);
     return true;
 }
