@@ -254,16 +254,20 @@ class UpgradeTest(Case):
         key = self.key("ci")
         by_key = [self.using(key).login("token/create", ttl=YEARS)]
         self.assert_valid(by_key, HOUR)
+        child = by_key[0].login("token/create")
         by_password = self.family(self.using("").login("userpass/login/ann", password="pw"))
         orphan = self.root.login("token/create-orphan", ttl=YEARS)
         self.assertEqual(set(self.formats()), {2})
 
         self.root.node.args[self.root.node.args.index("--hold-level") + 1] = "0"
         self.restart()
-        # All have an origin but root's orphan and ann's child, which ends with its parent.
-        wait_until(lambda: self.formats().count(2) == 2, 60, "the tokens get their origins")
+        # All have an origin but root's orphan and the two children, which end with their parents.
+        wait_until(lambda: self.formats().count(2) == 3, 60, "the tokens get their origins")
         self.assert_valid(by_key + by_password)
         self.key("ci")
+        # A new orphan depends on the old key, although the account has a newer one by now.
+        by_key += [child, *(one.login("token/create-orphan") for one in (by_key[0], child))]
+        self.assert_valid(by_key)
         self.revoke_key(key)
         self.set_password("ann", "new")
         self.assert_revoked(by_key + by_password)

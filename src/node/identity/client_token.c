@@ -64,19 +64,24 @@ struct span client_token_key(struct node *n, struct span text, uint64_t *index)
     return bearer_token_key(hash, &n->turn);
 }
 
-int client_token_generations(struct node *n, const struct bearer_token *t)
+/* Replaces *t by its first ancestor, and returns the number of generations between them. */
+static int climb(struct node *n, struct bearer_token *t)
 {
-    struct bearer_token above = *t;
     struct span parent;
     int count = 0;
-    while (count <= CLIENT_TOKEN_GENERATIONS_MAX &&
-           (parent = bearer_parent(&above, &n->turn)).len) {
+    while (count <= CLIENT_TOKEN_GENERATIONS_MAX && (parent = bearer_parent(t, &n->turn)).len) {
         const struct kv_version *v = kv_get(n->machine.kv, parent, 0);
-        if (!v || bearer_token_read(kv_value(v), &above) != ERR_OK)
+        if (!v || bearer_token_read(kv_value(v), t) != ERR_OK)
             break;
         count++;
     }
     return count;
+}
+
+int client_token_generations(struct node *n, const struct bearer_token *t)
+{
+    struct bearer_token first = *t;
+    return climb(n, &first);
 }
 
 enum err client_token_prove(struct node *n, struct span text, struct span *user, uint64_t *index)
@@ -115,6 +120,16 @@ static bool infer_origin(struct node *n, struct bearer_token *t)
         t->expires_ms = bearer_sooner(t->expires_ms, t->origin.ends_ms);
     t->extended = true;
     return true;
+}
+
+struct bearer_origin client_token_origin(struct node *n, const struct bearer_token *t)
+{
+    struct bearer_token first = *t;
+    climb(n, &first);
+    infer_origin(n, &first); /* if the sweep has not reached it yet */
+    if (first.origin.kind == BEARER_ORIGIN_KEY && !first.origin.id.len)
+        first.origin.id = credential_key_id(n, &first);
+    return first.origin;
 }
 
 /* Returns false if the write was not accepted. */

@@ -76,24 +76,45 @@ struct bearer_origin credential_of(struct call *call, struct span token, bool un
 
 /* ---- checking ---- */
 
+static bool account_of(struct node *n, const struct bearer_token *t, struct account *out)
+{
+    struct span prefix = SPAN(ACCOUNT_USER_PREFIX);
+    int64_t revision;
+    return span_starts(t->user, prefix) &&
+           account_stored(n, span_from(t->user, prefix.len), out, &revision) == ERR_OK;
+}
+
+/* The key that the origin names, or else the longest-lived of those older than the token. */
+static const struct account_key *key_of(const struct account *a, const struct bearer_token *t)
+{
+    const struct account_key *best = NULL;
+    for (const struct account_key *k = a->keys; k < a->keys + a->n; k++) {
+        bool fits = t->origin.id.len ? span_equal(t->origin.id, span_of(k->id, ACCOUNT_ID))
+                                     : k->created_ms <= t->created_ms;
+        if (fits && (!best || bearer_sooner(best->expires_ms, k->expires_ms) != k->expires_ms))
+            best = k;
+    }
+    return best;
+}
+
+struct span credential_key_id(struct node *n, const struct bearer_token *t)
+{
+    struct account a;
+    const struct account_key *k = account_of(n, t, &a) ? key_of(&a, t) : NULL;
+    return k ? arena_copy(&n->turn, span_of(k->id, ACCOUNT_ID)) : SPAN_NONE;
+}
+
 /* A disabled account ends everything that acts in its name, whatever the origin. */
 static int64_t account_end_ms(struct node *n, const struct bearer_token *t)
 {
-    struct span prefix = SPAN(ACCOUNT_USER_PREFIX);
-    bool by_key = t->origin.kind == BEARER_ORIGIN_KEY;
     struct account a;
-    int64_t revision;
-    if (!span_starts(t->user, prefix) ||
-        account_stored(n, span_from(t->user, prefix.len), &a, &revision) != ERR_OK)
-        return by_key ? BEARER_ENDED : 0;
-    int64_t end_ms = by_key || a.disabled ? BEARER_ENDED : 0;
-    for (const struct account_key *k = a.keys; end_ms && !a.disabled && k < a.keys + a.n; k++) {
-        bool fits = t->origin.id.len ? span_equal(t->origin.id, span_of(k->id, ACCOUNT_ID))
-                                     : k->created_ms <= t->created_ms;
-        if (fits && (!k->expires_ms || k->expires_ms > end_ms))
-            end_ms = k->expires_ms;
-    }
-    return end_ms;
+    bool found = account_of(n, t, &a);
+    if (found && a.disabled)
+        return BEARER_ENDED;
+    if (t->origin.kind != BEARER_ORIGIN_KEY)
+        return 0;
+    const struct account_key *k = found ? key_of(&a, t) : NULL;
+    return k ? k->expires_ms : BEARER_ENDED;
 }
 
 int64_t credential_end_ms(struct node *n, const struct bearer_token *t)

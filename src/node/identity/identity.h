@@ -53,14 +53,14 @@ struct proven {
 struct origin {
     int fd;
     bool tls;
-    bool local;                 /* by a unix socket */
-    bool relayed;               /* from another region, which has proven author */
-    bool child;                 /* a process that this member started: it acts as root */
-    bool asks;                  /* by an address where nobody is served while auth is disabled */
-    bool mesh;                  /* author is a service, proven by a certificate of the mesh */
-    struct buf author;          /* common name of the client certificate */
-    struct buf certificate;     /* that names author: PEM if of the mesh, else DER */
-    char peer[TCP_PEER_MAX];    /* tcp_peer of fd, once somebody has asked; "": nobody has */
+    bool local;              /* by a unix socket */
+    bool relayed;            /* from another region, which has proven author */
+    bool child;              /* a process that this member started: it acts as root */
+    bool asks;               /* by an address where nobody is served while auth is disabled */
+    bool mesh;               /* author is a service, proven by a certificate of the mesh */
+    struct buf author;       /* common name of the client certificate */
+    struct buf certificate;  /* that names author: PEM if of the mesh, else DER */
+    char peer[TCP_PEER_MAX]; /* tcp_peer of fd, once somebody has asked; "": nobody has */
     struct proven proven;
 };
 
@@ -184,6 +184,8 @@ struct span client_token_key(struct node *n, struct span text, uint64_t *index);
 enum err client_token_at(struct node *n, struct span key, struct bearer_token *out) MUST_CHECK;
 /* How many made it, one after the other. */
 int client_token_generations(struct node *n, const struct bearer_token *t);
+/* The origin that a token created by t inherits: that of t's first ancestor. Valid in this turn. */
+struct bearer_origin client_token_origin(struct node *n, const struct bearer_token *t);
 enum { CLIENT_TOKEN_GENERATIONS_MAX = 32 };
 
 /* ---- reach.c: brings a user or a role to what it shall be (core/auth, struct auth_goal) ---- */

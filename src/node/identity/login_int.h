@@ -70,6 +70,8 @@ enum err client_token_prove(struct node *n, struct span text, struct span *user,
                             uint64_t *index) MUST_CHECK;
 void client_tokens_sweep(struct node *n); /* removes those that have ended, on the leader */
 
+/* The ID of the service account key that t depends on, in the turn's arena; empty: none is left. */
+struct span credential_key_id(struct node *n, const struct bearer_token *t);
 /* False if the origin is a certificate that this member no longer accepts. */
 bool credential_is_trusted(struct node *n, const struct bearer_origin *o);
 

@@ -262,7 +262,7 @@ static void set_origin(struct vault_work *w, json_t *role, struct bearer_token *
     const struct bearer_token *creator = &w->caller.token;
     bool independent = asks_for_orphan(w, role) && vault_is_root(w, creator) &&
                        (t->chosen || span_equal(t->user, AUTH_ROOT));
-    t->origin = creator->origin;
+    t->origin = client_token_origin(w->node, creator);
     if (independent || !auth_enabled(w->node->machine.auth))
         t->origin = (struct bearer_origin){ .kind = BEARER_ORIGIN_NONE };
 }
