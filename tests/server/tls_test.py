@@ -2,6 +2,7 @@
 import datetime
 import os
 import re
+import signal
 import socket
 import ssl
 import subprocess
@@ -192,8 +193,15 @@ class TrustTest(unittest.TestCase):
         ca = Signer("site")
         self.serve(ca)
         Signer("stranger").client(self.path("client"))
-        for _ in range(60):
-            self.assertFalse(self.visit("client")[0])
+        self.assertFalse(self.visit("client")[0])
+        # The limit is a rate, so the other 59 must arrive at once, however slow the machine is.
+        self.node.process.send_signal(signal.SIGSTOP)
+        try:
+            for _ in range(59):
+                raw = self.enterContext(socket.create_connection(("127.0.0.1", self.node.port)))
+                raw.sendall(b"\x16\x03\x01\x00\x04\xff\x00\x00\x00")    # no ClientHello
+        finally:
+            self.node.process.send_signal(signal.SIGCONT)
 
         def log():
             with open(self.node.log_path, encoding="utf-8") as f:
@@ -202,7 +210,7 @@ class TrustTest(unittest.TestCase):
         def all_told():
             further = [int(n) for n in re.findall(r'handshakes failed" count=(\d+)', log())]
             return further and len(re.findall(told, log())) + sum(further) == 60
-        wait_until(all_told, 10, "all are told, one by one or counted")
+        wait_until(all_told, 60, "all are told, one by one or counted")
         self.assertRegex(log(), told + ".*unable to get local issuer certificate")
 
     def test_authorities_of_one_name(self):
