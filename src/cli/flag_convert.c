@@ -39,9 +39,11 @@ void convert_only(struct convert *c, const json_t *part, const char *what, const
 {
     const char *name;
     json_t *value;
-    json_object_foreach((json_t *)(uintptr_t)part, name,
-                        value) if (!is_among(names, name) && !says_nothing(value))
-        convert_refuse(c, "%s has \"%s\", which is not known here", what, name);
+    json_object_foreach((json_t *)(uintptr_t)part, name, value)
+    {
+        if (!is_among(names, name) && !says_nothing(value))
+            convert_refuse(c, "%s has \"%s\", which is not known here", what, name);
+    }
 }
 
 void convert_pin(struct convert *c, const char *algorithm, const char *seed, const char *salt)
