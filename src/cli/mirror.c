@@ -534,8 +534,8 @@ static int end_well(struct mirror *m)
         int64_t revision = 0;
         status = compare(m, &revision);
         if (status == EXIT_DONE && !m->differs) {
-            printf("caught up at the source's revision %" PRId64 ": every key is the same\n",
-                   revision);
+            printf("caught up at the source's revision %" PRId64 ": every key is the same%s\n",
+                   revision, m->warned ? ", except that confman/ was not copied" : "");
             return EXIT_DONE;
         }
         nanosleep(&(struct timespec){ .tv_nsec = TRY_AGAIN_MS * 1000000L }, NULL);

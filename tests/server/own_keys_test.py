@@ -35,7 +35,9 @@ class Mirror(WithOwnKeys):
                             status=status)
 
     def test_own_keys_need_no_overwrite(self):
-        self.assertIn("are not mirrored", self.mirror().stderr)
+        done = self.mirror()
+        self.assertIn("are not mirrored", done.stderr)
+        self.assertIn("except that confman/ was not copied", done.stdout)
         self.assertEqual(self.cli("get", "a"), "a\nnew\n")
         self.assert_own_keys_kept()
 
