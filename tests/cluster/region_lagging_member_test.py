@@ -4,6 +4,7 @@ import contextlib
 import http.client
 import json
 import unittest
+from concurrent.futures import ThreadPoolExecutor
 
 from lib.regions import PATIENCE, SESSION, Federation, eventually, request
 
@@ -122,7 +123,13 @@ class RemovedRegionTest(unittest.TestCase):
             federation.proxy.tell("cut", a.door.number, b.door.number)
         eu.cli("region", "remove", "us", "--force")
         token = eu.do("PUT", "keys/r/k", "new").headers[SESSION]
-        federation.proxy.tell("heal")
-        # One read is always waiting, until us has heard of its removal.
-        status = eventually(lambda: {us.ask("GET", "keys/r/k", **{SESSION: token}).status} - {412})
-        self.assertIn(status.pop(), (421, 503))
+
+        def read():
+            return {us.ask("GET", "keys/r/k", **{SESSION: token}).status} - {412}
+        self.assertEqual(read(), set())
+        # A read is always waiting, until us has heard of its removal.
+        with ThreadPoolExecutor() as pool:
+            status = pool.submit(eventually, read)
+            request(us.door.port, "GET", "/health/live")
+            federation.proxy.tell("heal")
+            self.assertIn(status.result().pop(), (421, 503))

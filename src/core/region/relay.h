@@ -1,8 +1,8 @@
 /* relay: from which region a leader takes a stream, and when it proposes a record of it. Pure.
  *
- * A stream comes from the first hub that answers, else from the region that writes it. A hub takes it
- * only from hubs before it in the list, so hubs never wait for each other. When a third region has
- * had more of it for a second, it comes from there for a while. */
+ * A stream comes from the first hub that answers, else from the region that writes it. A hub takes
+ * it only from hubs before it in the list, so hubs never wait for each other. When a third region
+ * has had more of it for a second, it comes from there for a while. */
 #pragma once
 #include <stdbool.h>
 #include <stdint.h>

@@ -61,16 +61,16 @@ static bool barrier_needed(const struct regional *probe)
         probe->forwardable && region_place(n->machine.regions, probe->key).may == REGION_ELSEWHERE;
     if (forwarded || (call->regional && call->regional->from_here))
         return false;
-    /* The group may have gained regions, or the home may have moved. */
-    if (level == CONSISTENCY_GLOBAL ||
-        (probe->reads && (level == CONSISTENCY_HOME || bounded_needs_leader(call))))
+    /* The home may have moved, or the group may have gained regions. */
+    if (probe->reads && (level == CONSISTENCY_HOME || bounded_needs_leader(call)))
         return true;
-    if (probe->key.len)
-        return false;
-    /* The key looks local, but its prefix may be shared by now. */
     barrier_note_progress(n);
-    return level == CONSISTENCY_HOME || session_is_ahead(call) ||
-           (!n->state.federation->caught_up && (!probe->reads || level == CONSISTENCY_SESSION));
+    bool starting = !n->state.federation->caught_up;
+    if (probe->key.len) /* a quorum is confirmed after the request has run, by the table then */
+        return starting && level == CONSISTENCY_GLOBAL;
+    /* The key looks local, but its prefix may be shared by now. */
+    return level >= CONSISTENCY_HOME || session_is_ahead(call) ||
+           (starting && (!probe->reads || level == CONSISTENCY_SESSION));
 }
 
 static void leave(struct call *call)
