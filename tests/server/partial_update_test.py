@@ -34,6 +34,21 @@ class PartialUpdates(CommandTest):
                              404)
         self.assertEqual(self.state(), before)
 
+    def test_a_mistyped_request_changes_no_account(self):
+        self.cli("service-account", "set", "ci")
+        self.cli("service-account", "key", "add", "ci")
+        before = self.state()
+        for method, path, body in (("DELETE", "service-accounts/ci?key=", None),
+                                   ("DELETE", "users/service:ci?key=1", None),
+                                   ("POST", "service-accounts/ci?action=key", {"ttl": 60}),
+                                   ("POST", "service-accounts/ci?action=rotate", {"grace": 60}),
+                                   ("PUT", "service-accounts/ci", {"roles": [], "disable": True})):
+            self.assertEqual(self.http(method, "/v1/" + path, body).status, 400, path)
+        self.assertEqual(self.state(), before)
+        shown = self.http("GET", "/v1/service-accounts/ci").json
+        self.http("PUT", "/v1/service-accounts/ci", dict(shown, disabled=True))
+        self.assertEqual(self.account(), ([], True))
+
     def test_an_invalid_permission_changes_nothing(self):
         self.http("PUT", "/v1/roles/a", {"permissions": [{"right": "read", "key": "k"}]})
         before = self.state()

@@ -286,9 +286,11 @@ static enum err read_body(struct reading *r)
 static enum err take_pair(void *context, struct span name, struct span value)
 {
     struct reading *r = context;
+    if (span_is(name, "key") && !value.len) /* as if absent, it would delete the whole account */
+        return http_refuse(r->detail, ERR_BAD_REQUEST, "key is empty; give the ID of a key");
     if (span_is(name, "action"))
         r->action = value;
-    else if (span_is(name, "key"))
+    else if (span_is(name, "key") && r->route == ROUTE_ACCOUNT)
         r->ask->key_id = arena_copy(r->arena, value);
     else if (r->route == ROUTE_LOGIN_OIDC && span_is(name, "moved"))
         return ERR_OK; /* the node reads it */

@@ -10,6 +10,22 @@ static bool seconds(const json_t *body, const char *name, int64_t *out)
     return !v || (json_is_integer(v) && *out >= 0 && *out <= REST_KEY_TTL_MAX_S);
 }
 
+/* Skipping a misspelled field would leave an account enabled, or a key without expiry. */
+static enum err check_fields(const json_t *body, enum access_verb verb, const char **detail)
+{
+    static const char *const of_key[] = { "ttl_s", "grace_s", NULL };
+    static const char *const of_account[] = { "roles", "disabled", "name", "user", "keys", NULL };
+    bool key = verb == ACCESS_ACCOUNT_KEY;
+    size_t known = 0;
+    for (const char *const *name = key ? of_key : of_account; *name; name++)
+        known += json_object_get(body, *name) != NULL;
+    if (known == json_object_size(body) || (!key && verb != ACCESS_ACCOUNT_SET))
+        return ERR_OK;
+    return http_refuse(detail, ERR_BAD_REQUEST,
+                       key ? "unknown field; the body of a key has ttl_s and grace_s"
+                           : "unknown field; the body of an account has roles and disabled");
+}
+
 enum err account_body(const json_t *body, struct access_ask *a, const char **detail)
 {
     const json_t *disabled = json_object_get(body, "disabled");
@@ -19,7 +35,7 @@ enum err account_body(const json_t *body, struct access_ask *a, const char **det
         (disabled && !json_is_boolean(disabled)))
         return ERR_BAD_REQUEST;
     *detail = NULL;
-    return ERR_OK;
+    return check_fields(body, a->verb, detail);
 }
 
 void account_request(const struct access_ask *a, struct arena *arena, struct request *out)
