@@ -267,12 +267,15 @@ static void classify_message(struct regional *x, const struct request *r)
         x->key = arena_copy(&call->arena, v.key);
 }
 
+static bool can_be_shared(const struct request *r)
+{
+    return quorum_concerns(r) || (r->type >= REQUEST_USER_GET && r->type <= REQUEST_ROLE_LIST);
+}
+
 static bool message(struct call *call, struct request *r, struct span bytes)
 {
     bool may_wait = barrier_possible(call);
-    bool shareable =
-        quorum_concerns(r) || (r->type >= REQUEST_USER_GET && r->type <= REQUEST_ROLE_LIST);
-    if (!shareable || (!may_wait && !call->node->machine.regions) ||
+    if (!can_be_shared(r) || (!may_wait && !call->node->machine.regions) ||
         (call->regional && call->regional->go_on)) /* it is routed already */
         return false;
     struct regional probe = { .call = call };
