@@ -13,8 +13,9 @@ priority=0
 totals() {
     for folder; do
         [ ! -f "$folder/counts" ] || cat "$folder/counts"
-    done | awk '{ passed += $1; failed += $2; skipped += $3 }
-        END { printf "%d passed, %d failed, %d skipped\n", passed, failed, skipped; exit failed > 0 }'
+    done | awk '{ passed += $1; failed += $2; skipped += $3 } END {
+        printf "%d passed, %d failed, %d skipped\n", passed, failed, skipped
+        exit (failed > 0) }'
 }
 
 # step NAME COMMAND...: runs it, notes the counts of its last line "N passed, N failed", and shows

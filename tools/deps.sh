@@ -1,7 +1,7 @@
 #!/bin/sh
 # Installs the Debian packages that are missing, and nothing else:
-# deps.sh [--list] build|test|check|conformance|bench|soak|cover|format|deb.  --list: only names them
-# --check installs nothing: it names what is missing, and how to get it.
+# deps.sh [--list] build|test|check|conformance|bench|soak|cover|format|deb.
+# --list only names them. --check installs nothing: it names what is missing, and how to get it.
 #   build   what it takes to build and run       test    that, and what `make test` uses
 #   check   test, linters, Chromium, and third-party servers such as PostgreSQL and nginx
 #   conformance   check, the clients whose own suites are run, and promtool
@@ -20,9 +20,9 @@ test="g++ pkg-config protobuf-compiler curl openssl ca-certificates iproute2 etc
       python3-etcd3 python3-grpcio python3-protobuf python3-websockets python3-aiohttp
       python3-cryptography python3-jwt python3-hvac python3-yaml python3-consul python3-dnspython
       python3-psycopg2 python3-redis python3-confluent-kafka"
-check="clang-14 libclang-rt-14-dev clang-tidy-14 pmccabe shellcheck flake8 mypy eslint node-typescript
-       postgresql-15 redis-server softhsm2 unbound dnsmasq-base haproxy nginx-light dnsperf
-       chromium fonts-dejavu-core fonts-inter libfaketime"
+check="clang-14 libclang-rt-14-dev clang-tidy-14 pmccabe shellcheck flake8 mypy eslint
+       node-typescript postgresql-15 redis-server softhsm2 unbound dnsmasq-base haproxy nginx-light
+       dnsperf chromium fonts-dejavu-core fonts-inter libfaketime"
 suites="json-schema-test-suite python3-etcd3gw python3-tooz python3-oslotest python3-testtools
         python3-fixtures python3-ddt patroni prometheus pngquant gdnsd bird2
         libmaxmind-db-writer-perl"
