@@ -3,7 +3,6 @@
 #include "node/identity/login_int.h"
 #include "node/identity/oidc.h"
 #include "node/identity/revoke.h"
-#include "node/replica/author.h"
 
 static bool open(struct node *n)
 {

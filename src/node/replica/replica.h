@@ -108,6 +108,11 @@ bool replica_level_settled(const struct node *n);
 uint64_t replica_auth_index(const struct node *n);
 bool replica_auth_asked(const struct node *n); /* auth is enabled, as far as the disk tells */
 
+/* The leader calls this for each forwarded command, because the follower that authenticated the
+ * author may lag behind. An error refuses the command before it enters the log. */
+typedef enum err author_check(struct node *n, const struct request *r);
+void replica_check_authors(struct node *n, author_check *check);
+
 /* ---- for node/region: called only while the state has regions ---- */
 
 struct replica_regions {

@@ -9,7 +9,6 @@
 #include "node/replica/cluster.h"
 #include "node/replica/digest.h"
 #include "node/replica/forward.h"
-#include "node/replica/author.h"
 #include "node/replica/replica.h"
 #include "node/replica/transfer.h"
 
