@@ -236,7 +236,7 @@ static const struct option {
     OPTION("confirm", confirm, FLAG, "", "also when a guard asks whether it is meant"),
     OPTION("force", force, FLAG, "", "also what others refer to"),
     OPTION_OF("del-force", "force", force, FLAG, "",
-              "allow a range that includes the server's own keys below confman/"),
+              "allow a range that includes secrets or the keys of the seal"),
     OPTION("everything", everything, FLAG, "",
            "configs of all environments, what inherits from what, and flags"),
     OPTION("below", below, TEXT, "PREFIX", "what its names stand behind"),

@@ -1,6 +1,10 @@
-/* Keeps a deletion of a range away from the server's own keys. Among them are secrets and the keys
- * of the seal, which no rollback restores. */
+/* Keeps a deletion of a range away from secrets and the keys of the seal, which no rollback
+ * restores. */
 #include "cli/cli_int.h"
+
+/* These are adjacent: confman/seal, confman/seal-config, confman/secret/. */
+#define SEALED_START SPAN("confman/seal")
+#define SEALED_END SPAN("confman/secret0")
 
 /* A caller who is not allowed to read the range counts 0; the server authorizes the deletion. */
 static int count_keys(const struct options *o, struct span key, struct span end,
@@ -33,15 +37,17 @@ int own_keys_check(const struct options *o, const struct pb_delete_range_request
     bool open = span_equal(m->range_end, SPAN("\0"));
     int64_t count = 0;
     if (span_compare(m->key, OWN_PREFIX) >= 0 ||
-        (!open && span_compare(m->range_end, OWN_PREFIX) <= 0))
+        (!open && span_compare(m->range_end, SEALED_START) <= 0))
         return EXIT_DONE;
-    struct span end = open || span_compare(m->range_end, OWN_END) > 0 ? OWN_END : m->range_end;
-    int status = count_keys(o, OWN_PREFIX, end, arena, &count);
+    struct span end =
+        open || span_compare(m->range_end, SEALED_END) > 0 ? SEALED_END : m->range_end;
+    int status = count_keys(o, SEALED_START, end, arena, &count);
     if (status != EXIT_DONE || !count)
         return status;
-    return cli_complain(EXIT_REFUSED,
-                        "del: the range includes %lld keys below confman/, where the server keeps "
-                        "configs, secrets and the keys of the seal; nothing was deleted. Narrow "
-                        "the range, or add --force to delete them too",
-                        (long long)count);
+    return cli_complain(
+        EXIT_REFUSED,
+        "del: the range includes %lld keys below confman/ that hold secrets or the seal; "
+        "nothing was deleted. Narrow "
+        "the range, or add --force to delete them too",
+        (long long)count);
 }

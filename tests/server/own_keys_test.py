@@ -2,7 +2,7 @@
 import subprocess
 
 from lib.command import CommandTest
-from lib.node import confman_bin, wait_until
+from lib.node import Node, confman_bin, wait_until
 from lib.seal import sealed_node
 
 
@@ -94,6 +94,12 @@ class Delete(WithOwnKeys):
             self.assertIn("--force", self.attempt("del", *words, status=1).stderr)
         self.attempt("txn", text="\ndel c --prefix\n", status=1)
         self.assert_own_keys_kept()
+
+    def test_everything_on_a_server_without_a_seal(self):
+        node = self.enterContext(Node())
+        self.cli("config", "set", "timeout", "30", node=node)
+        self.cli("del", "", "--prefix", node=node)
+        self.assertEqual(self.attempt("get", "", "--prefix", node=node, status=1).stdout, "")
 
     def test_other_ranges_named_keys_and_force(self):
         self.cli("put", "a", "1")
