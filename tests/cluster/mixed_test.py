@@ -16,6 +16,7 @@ import types
 import unittest
 
 import grpc
+import pytest
 
 from lib import clients, history
 from lib.cluster import EAGER, Cluster
@@ -23,6 +24,8 @@ from lib.etcd_api import Api, pb
 from lib.mesh_kit import seal_options
 from lib.node import confman_only, wait_until
 from lib.protocols import Exchange, add_listeners, b64, resolve
+
+pytestmark = pytest.mark.races
 
 ROUNDS = int(os.environ.get("MIXED_ROUNDS", "1"))
 PATIENCE_S = 240

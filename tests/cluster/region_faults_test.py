@@ -14,6 +14,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import dns.message
 import dns.query
+import pytest
 
 from lib.cluster import TOKEN, Member, free_port
 from lib.etcd_api import pb
@@ -77,11 +78,10 @@ class Regions(unittest.TestCase):
         return self.join()
 
     def explain(self):
-        result = self._outcome.result
-        if any(test is self for test, _ in result.failures + result.errors):
-            for m in self.all.members:
-                print(m.name, m.alive() and request(m.port, "GET", "/v1/regions").body)
-                print(m.log_tail())
+        """Prints the members' logs, which pytest shows if the test has failed."""
+        for m in self.all.members:
+            if os.path.exists(m.log_path):
+                print(m.name, m.log_tail(), sep="\n")
 
     def cut(self, one, other):
         for a in one.members:
@@ -135,6 +135,7 @@ class Quick(Regions):
         self.assertEqual([r["name"] for r in eu.get("regions")["regions"]], ["eu"])
 
 
+@pytest.mark.check
 class Streams(Regions):
     def test_a_third_region_relays(self):
         eu, us, ap = self.regions(eu=1, us=1, ap=1)
@@ -268,6 +269,7 @@ def change_checkpoint(member, old, new):
             f.write(b"CNFP" + struct.pack("<I", crc32c(head + data)) + head + data)
 
 
+@pytest.mark.check
 class BadInput(Regions):
     def serve_changed(self, place, byte, checksums=True):
         """eu serves a record with one byte changed, and a good one behind it."""
@@ -362,6 +364,7 @@ class BadInput(Regions):
         self.assertEqual(eu.get("regions")["alarms"], [])
 
 
+@pytest.mark.check
 class Alarms(Regions):
     def over(self, region, kind):
         eventually(lambda: kind not in [a["kind"] for a in region.get("regions")["alarms"]])
@@ -435,6 +438,7 @@ class Alarms(Regions):
         self.assertEqual(self.equal(), dict(k="the right value"))
 
 
+@pytest.mark.check
 class Origins(Regions):
     def test_one_region_is_restored_from_a_backup(self):
         self.restore(elsewhere=False)
@@ -558,6 +562,7 @@ class Origins(Regions):
         self.assertIn(("r/us", "expelled"), losers(us))
 
 
+@pytest.mark.check
 class Homes(Regions):
     def test_a_region_hands_over_drains_and_leaves(self):
         eu, us = self.regions(eu=1, us=3)
@@ -592,6 +597,7 @@ class Homes(Regions):
         self.assertEqual(us.get("config/pool")["value"], "old home again")
 
 
+@pytest.mark.check
 class Health(Regions):
     def becomes(self, seen_from, region, health):
         return eventually(lambda: [r["reason"] for r in seen_from.get("regions")["regions"]
@@ -642,6 +648,7 @@ class Health(Regions):
         eventually(lambda: eu.ask("GET", "export?format=json").status == 200)
 
 
+@pytest.mark.check
 class Quorum(Regions):
     KEY = "keys/r/k?consistency=GLOBAL_QUORUM"
 
@@ -743,6 +750,7 @@ class Quorum(Regions):
         self.assertGreater(len(known), 100)
 
 
+@pytest.mark.check
 class Clocks(Regions):
     def regions(self, *args, **sizes):
         """The members of the first region get clocks that set_clock moves."""

@@ -6,7 +6,11 @@ import json
 import unittest
 from concurrent.futures import ThreadPoolExecutor
 
+import pytest
+
 from lib.regions import PATIENCE, SESSION, Federation, eventually, request
+
+pytestmark = pytest.mark.check
 
 
 def etcd_body(key):

@@ -3,8 +3,12 @@ import base64
 import json
 import unittest
 
+import pytest
+
 from lib.node import wait_until
 from lib.regions import PATIENCE, Federation, request
+
+pytestmark = pytest.mark.check
 
 LONG_KEY = "s/" + "k" * 78000
 

@@ -10,12 +10,16 @@ import signal
 import socket
 import threading
 
+import pytest
+
 from lib.connections import SECONDS, ConnTest, frames_of
 from lib.etcd_api import Api, pb
 from lib.http2 import (DATA, END_HEADERS, END_STREAM, GOAWAY, HEADERS, PREFACE, RST, SETTINGS,
                        WINDOW, call_headers, frame, grpc_message, literal)
 from lib.node import Node, confman_only, wait_until
 from lib.web import curl
+
+pytestmark = pytest.mark.races
 
 WIDE = (1 << 30).to_bytes(4, "big")
 OPENING = PREFACE + frame(SETTINGS, 0, 0, b"\x00\x04" + WIDE) + frame(WINDOW, 0, 0, WIDE)

@@ -272,15 +272,20 @@ static bool can_be_shared(const struct request *r)
     return quorum_concerns(r) || (r->type >= REQUEST_USER_GET && r->type <= REQUEST_ROLE_LIST);
 }
 
+static bool needs_routing(const struct call *call, const struct request *r)
+{
+    if (call->regional && call->regional->go_on) /* it is routed already */
+        return false;
+    return can_be_shared(r) && (call->node->machine.regions || barrier_possible(call));
+}
+
 static bool message(struct call *call, struct request *r, struct span bytes)
 {
-    bool may_wait = barrier_possible(call);
-    if (!can_be_shared(r) || (!may_wait && !call->node->machine.regions) ||
-        (call->regional && call->regional->go_on)) /* it is routed already */
+    if (!needs_routing(call, r))
         return false;
     struct regional probe = { .call = call };
     classify_message(&probe, r);
-    if (may_wait && barrier_begin(&probe, decode_again)) {
+    if (barrier_possible(call) && barrier_begin(&probe, decode_again)) {
         regional_of(call)->message = arena_copy(&call->arena, bytes);
         return true;
     }
