@@ -5,6 +5,7 @@ import contextlib
 import json
 import os
 import queue
+import select
 import socket
 import subprocess
 import threading
@@ -27,6 +28,7 @@ from lib.users import Users, proof
 SECONDS = 120
 KEEP_LITTLE = ("--raft-keep-bytes", str(1 << 20))
 RECEIVED = "confman_snapshots_received_total"
+KEYS = "etcd_debugging_mvcc_keys_total"
 CONSUL_UNAVAILABLE = 500
 LOCK = base64.b64encode(b"lock").decode()
 
@@ -265,6 +267,26 @@ class Downloads(unittest.TestCase):
             self.assertEqual(verified.result(), revision)
 
 
+def relay(from_port, to_port, limit):
+    """Relays connections, and closes them all after `limit` bytes."""
+    other = {}
+    with contextlib.ExitStack() as sockets:
+        listener = sockets.enter_context(socket.create_server(("127.0.0.1", from_port)))
+        while limit > 0:
+            ready = select.select([listener, *other], [], [], SECONDS)[0]
+            assert ready, "nothing arrives to be relayed"
+            source = ready[0]
+            if source is listener:
+                caller = sockets.enter_context(listener.accept()[0])
+                target = sockets.enter_context(socket.create_connection(("127.0.0.1", to_port)))
+                other[caller], other[target] = target, caller
+            elif data := source.recv(64 << 10):
+                other[source].sendall(data)
+                limit -= len(data)
+            else:
+                other.pop(other.pop(source)).close()
+
+
 @confman_only
 class Joining(unittest.TestCase):
     def test_a_member_without_data_answers_nothing_from_it(self):
@@ -280,3 +302,38 @@ class Joining(unittest.TestCase):
             wait_until(member.status, SECONDS, "the new member listens")
             self.assertEqual(fetch(member.url + "/v1/cluster")[0], 503)
             self.assertEqual(fetch(member.url + "/v1/config/a", "PUT", {"value": 1})[0], 503)
+
+    def test_a_member_that_restarts_during_its_first_catch_up(self):
+        with Cluster(2) as cluster:    # a cluster of one keeps no log to send
+            first = cluster.leader()
+            with contextlib.closing(first.api()) as api:
+                for i in range(48):
+                    api.Put(pb.PutRequest(key=b"fill/%d" % i, value=bytes(256 << 10)),
+                            timeout=SECONDS)
+            self.assertEqual(fetch(first.url + "/v1/config/a", "PUT", {"value": 1})[0], 201)
+            member = cluster.add(3)
+            member.joins, member.peer_port = first.peer, free_port()
+            cluster.etcdctl("member", "add", member.name, "--peer-urls", "http://" + member.peer)
+            member.start()
+            wait_until(member.status, SECONDS, "the new member listens")
+            relay(member.known_port, member.peer_port, 6 << 20)
+            wait_until(lambda: member.metrics()[KEYS], SECONDS, "the member applies a part")
+            self.assertEqual(member.stop(), 0)
+
+            member.start()
+            wait_until(member.status, SECONDS, "the member listens again")
+            read = member.url + "/v1/config/a?consistency=serializable"
+            self.assertEqual(fetch(read)[0], 503)
+
+            self.assertEqual(member.stop(), 0)
+            member.peer_port = member.known_port
+            member.start().wait_ready()
+            self.assertEqual(fetch(read)[0], 200)
+
+            # Once it has caught up, it answers from its own state without a leader.
+            self.assertEqual(member.stop(), 0)
+            for other in cluster.running():
+                other.kill()
+            member.start()
+            wait_until(lambda: member.status() and fetch(read)[0] == 200, SECONDS,
+                       "the member answers alone")

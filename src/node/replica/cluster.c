@@ -353,8 +353,24 @@ bool cluster_has_state(const struct node *n)
            (n->state.replica->cluster.alone || n->machine.applied_index > 0);
 }
 
+/* Whether the applied state is from before this member was added to the cluster. */
+static bool state_predates_self(const struct node *n)
+{
+    struct raft_member applied[RAFT_MEMBERS_MAX];
+    struct span bytes = machine_members_now(&n->machine);
+    size_t count;
+    if (!bytes.len || raft_members_decode(bytes, applied, &count) != ERR_OK)
+        return false;
+    for (size_t i = 0; i < count; i++)
+        if (applied[i].id == n->header.member_id)
+            return false;
+    return true;
+}
+
 bool cluster_awaits_state(const struct node *n)
 {
     const struct replica *r = n->state.replica;
-    return n->params.join[0] && r->ready_index == 0 && !r->age.known_ms && !replica_is_current(n);
+    if (r->age.known_ms || replica_is_current(n))
+        return false;
+    return (n->params.join[0] && r->ready_index == 0) || state_predates_self(n);
 }

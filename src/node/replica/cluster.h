@@ -49,12 +49,12 @@ const struct member *cluster_member(const struct node *n, uint64_t id); /* NULL:
 bool cluster_is_learner(const struct node *n);
 /* No leader has been known for so long: those who need one ("hasleader") are told so. An
  * election takes less; etcd refuses nobody then, as it learns later that its leader is gone. */
+bool cluster_leaderless(const struct node *n);
 bool cluster_has_rights(const struct node *n); /* who may do what is known */
 bool cluster_has_state(const struct node *n);  /* and there is something to answer from */
-/* The member has joined with an empty directory and has not caught up yet. Its state is one of the
- * distant past, perhaps from before authentication was enabled. */
+/* The member has joined and has not caught up yet, also after a restart in between. Its state may
+ * be very old, perhaps from before authentication was enabled. */
 bool cluster_awaits_state(const struct node *n);
-bool cluster_leaderless(const struct node *n);
 uint64_t cluster_lag_max(const struct node *n);
 void cluster_update(struct node *n, const struct raft_update *u); /* sends, follows the members */
 void cluster_applied(struct node *n);                             /* an entry of the membership */
