@@ -289,21 +289,7 @@ def relay(from_port, to_port, limit):
 
 @confman_only
 class Joining(unittest.TestCase):
-    def test_a_member_without_data_answers_nothing_from_it(self):
-        with Cluster(1) as cluster:
-            first = cluster.members[1]
-            member = cluster.add(2)
-            member.joins = first.peer
-            cluster.etcdctl("member", "add", member.name, "--peer-urls", "http://" + member.peer)
-            # It learns its ID from the first member, but the first member cannot reach it.
-            member.args += ["--advertise-peer", member.peer]
-            member.peer_port = free_port()
-            member.start()
-            wait_until(member.status, SECONDS, "the new member listens")
-            self.assertEqual(fetch(member.url + "/v1/cluster")[0], 503)
-            self.assertEqual(fetch(member.url + "/v1/config/a", "PUT", {"value": 1})[0], 503)
-
-    def test_a_member_that_restarts_during_its_first_catch_up(self):
+    def test_a_new_member_answers_only_after_it_has_caught_up(self):
         with Cluster(2) as cluster:    # a cluster of one keeps no log to send
             first = cluster.leader()
             with contextlib.closing(first.api()) as api:
@@ -318,11 +304,14 @@ class Joining(unittest.TestCase):
             wait_until(member.status, SECONDS, "the new member listens")
             relay(member.known_port, member.peer_port, 6 << 20)
             wait_until(lambda: member.metrics()[KEYS], SECONDS, "the member applies a part")
+            read = member.url + "/v1/config/a?consistency=serializable"
+            self.assertEqual(fetch(read)[0], 503)
+            status, body = fetch(member.url + "/v1/config/b", "PUT", {"value": 1})
+            self.assertEqual((status, json.loads(body)["code"]), (503, "unhealthy"))
             self.assertEqual(member.stop(), 0)
 
             member.start()
             wait_until(member.status, SECONDS, "the member listens again")
-            read = member.url + "/v1/config/a?consistency=serializable"
             self.assertEqual(fetch(read)[0], 503)
 
             self.assertEqual(member.stop(), 0)

@@ -103,7 +103,7 @@ bool barrier_begin(const struct regional *probe, void (*resume)(struct call *cal
     struct federation *f = n->state.federation;
     if (!barrier_needed(probe))
         return false;
-    if (!cluster_has_rights(n)) {
+    if (!cluster_has_rights(n) || cluster_awaits_state(n)) {
         call_end(call, ERR_UNHEALTHY);
         return true;
     }
