@@ -67,6 +67,15 @@ class ExpansionTest(Rest):
         self.assertEqual(answer.json["errorCode"], "GENERAL", answer)
         self.assertEqual(len(self.ok("POST", evaluate % "", {"context": {}})["flags"]), 8)
 
+    def test_many_flags_with_one_large_prerequisite(self):
+        needs = [{"flag": "beta", "variant": "on"}]
+        flags = {"f%d" % i: dict(ON_OFF, prerequisites=needs) for i in range(5000)}
+        flags["beta"] = dict(ON_OFF, target_users=["u%d" % i for i in range(25000)])
+        self.ok("POST", "/v1/import?format=flags&environment=beta", {"flags": flags})
+        answer = self.ok("POST", "/ofrep/v1/evaluate/flags?environment=beta",
+                         {"context": {"targetingKey": "u1"}})
+        self.assertEqual([flag.get("value") for flag in answer["flags"]], [True] * 5001)
+
     def test_context_that_grows_when_it_is_written_again(self):
         self.ok("POST", "/v1/import?format=flags&environment=wide",
                 {"flags": {"f%d" % i: ON_OFF for i in range(1200)}})

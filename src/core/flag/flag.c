@@ -481,7 +481,7 @@ static void evaluate(const struct flag *f, const struct flag_context *c, int dep
  * visit is charged to the flag's steps and to those of the whole answer. */
 static bool charge_prerequisite(const struct flag *f, const struct flag_context *c, int64_t *steps)
 {
-    int64_t cost = 1 + (int64_t)(f->bytes / 1024) + (c->values ? c->values->n / 128 : 0);
+    int64_t cost = 1 + (int64_t)(f->bytes / 4096) + (c->values ? c->values->n / 128 : 0);
     if (cost > *steps || cost > *c->steps)
         return false;
     *steps -= cost;

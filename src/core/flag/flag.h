@@ -23,7 +23,7 @@ enum {
     FLAG_ALL_STEPS_MAX = 1000000, /* of all rules of one answer: some 20 ms */
     FLAG_SCRATCH_BYTES = 64 << 10,
     FLAG_CHAIN_MAX = 8, /* prerequisites of prerequisites */
-    /* Steps for all prerequisites of one flag. Each costs one, and one more for each KiB. */
+    /* Steps for all prerequisites of one flag. Each costs one, and one more for each 4 KiB. */
     FLAG_PREREQUISITE_STEPS_MAX = 10000,
     FLAG_WHY_MAX = 240,
 };

@@ -324,6 +324,27 @@ TEST(flag_steps_of_one_answer)
     EXPECT(close_all(&t));
 }
 
+/* As many flags as one answer may have, each of which searches a long list of UUIDs in vain. */
+TEST(flag_steps_suffice_for_lists_of_ids)
+{
+    enum { IDS = 5000, FLAGS = 10000 };
+    struct bench t;
+    struct buf b;
+    const struct flag *flag;
+    struct flag_result r;
+    int64_t steps = FLAG_ALL_STEPS_MAX / FLAGS;
+    open_all(&t);
+    buf_open(&b, &t.heap);
+    buf_format(&b, "{\"variants\":{\"true\":1,\"false\":0},\"targeting\":{\"in\":[\"%036d\",[", 0);
+    for (int i = 1; i <= IDS; i++)
+        buf_format(&b, "\"%036d\"%s", i, i < IDS ? "," : "]]}}");
+    EXPECT(flag_compile(SPAN("f"), buf_all(&b), NULL, &t.arena, &flag, t.why) == ERR_OK);
+    flag_evaluate(flag, &(struct flag_context){ .scratch = t.scratch, .steps = &steps }, &r);
+    EXPECT(r.reason == FLAG_TARGETED);
+    buf_close(&b);
+    EXPECT(close_all(&t));
+}
+
 /* semver.org, 11: each is older than the next. */
 TEST(flag_order_of_versions)
 {

@@ -239,7 +239,7 @@ static bool same_within(const struct fval *a, const struct fval *b, size_t *byte
     if (a->n != b->n)
         return false;
     if (a->type == FVAL_TEXT) {
-        *bytes += a->n / 16; /* memcmp is that much faster than a scan. */
+        *bytes += (size_t)(a->n / 64) * STEP_ITEM_BYTES; /* An ID costs no more than a number. */
         return span_equal(fval_span(a), fval_span(b));
     }
     for (uint32_t i = 0; a->type == FVAL_LIST && i < a->n; i++)
