@@ -161,7 +161,7 @@ static int check_file(const struct options *o, struct confman *c, const char *ke
     buf_close(&url);
     bool secret = code == CONFMAN_OK && answer->no_store;
     confman_answer_free(answer);
-    /* If it is gone or no longer resolves, it has changed since the list was read. */
+    /* A config that is gone, or that cannot be resolved, has no secret in its value. */
     if (code == CONFMAN_UNAVAILABLE || code == CONFMAN_UNKNOWN)
         return cli_complain(EXIT_UNREACHABLE, "run: %s: %s", key, e.text);
     return secret ? refuse_disk(path) : EXIT_DONE;
@@ -191,6 +191,24 @@ static void miss(const struct option_list *options, const struct confman_list *l
     }
 }
 
+/* A reference that failed is passed as it was written, with a warning. One to a secret is refused,
+ * because the program would use a text that anybody can guess as its password or key. The reason
+ * names the reference that failed, which may be in another config. */
+static int check_resolved(const struct confman_config *k)
+{
+    static const char *const secrets[] = { "${secret:", "${vault:", "${env:" };
+    if (!k->unresolved)
+        return EXIT_DONE;
+    for (size_t i = 0; i < sizeof(secrets) / sizeof(secrets[0]); i++)
+        if (strstr(k->unresolved, secrets[i]) || strstr(k->value, secrets[i]))
+            return cli_complain(EXIT_REFUSED,
+                                "run: %s refers to a secret and cannot be resolved: %s; correct "
+                                "that, or leave the config out with --map %s=",
+                                k->key, k->unresolved, k->key);
+    return cli_complain(EXIT_DONE, "run: %s cannot be resolved and is passed as it was written: %s",
+                        k->key, k->unresolved);
+}
+
 int render_configs(const struct options *o, struct confman *c, const struct confman_list *list,
                    struct rendered *r)
 {
@@ -203,7 +221,9 @@ int render_configs(const struct options *o, struct confman *c, const struct conf
         struct span value = span_of(k->value, k->value_size);
         const char *file = given(&o->file, k->key), *name = given(&o->map, k->key);
         char usual[NAME_MAX_BYTES];
-        if (file) {
+        if (file || !name || name[0])
+            status = check_resolved(k);
+        if (file && status == EXIT_DONE) {
             status = check_file(o, c, k->key, file);
             add_file(r, file, value);
         }

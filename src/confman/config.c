@@ -54,8 +54,8 @@ static char *put_text(char **at, struct span s)
 
 struct confman_config *config_make(const struct item *item)
 {
-    const struct span texts[] = { item->key, item->value, item->environment, item->updated_at,
-                                  item->updated_by };
+    const struct span texts[] = { item->key,        item->value,      item->environment,
+                                  item->updated_at, item->updated_by, item->unresolved };
     size_t size = sizeof(struct confman_config);
     for (size_t i = 0; i < sizeof(texts) / sizeof(texts[0]); i++)
         size += texts[i].len + 1;
@@ -74,6 +74,7 @@ struct confman_config *config_make(const struct item *item)
     out->environment = put_text(&at, item->environment);
     out->updated_at = put_text(&at, item->updated_at);
     out->updated_by = put_text(&at, item->updated_by);
+    out->unresolved = item->unresolved.len ? put_text(&at, item->unresolved) : NULL;
     return out;
 }
 

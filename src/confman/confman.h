@@ -154,6 +154,9 @@ struct confman_config {
     const char *environment; /* where it stands: a parent's, when it is inherited */
     const char *updated_at;  /* "2026-11-21T05:44:16.578Z" */
     const char *updated_by;
+    /* NULL, or why its references cannot be resolved: value is then the text as it was written.
+     * Only confman_copy_list of a copy with resolve returns such a config. */
+    const char *unresolved;
 };
 CONFMAN_FREE void confman_config_free(struct confman_config *config);
 
@@ -440,8 +443,7 @@ struct confman_copy_options {
     void *context;
     /* Not 0: references in configs are resolved. Each change below the environment or its parents
      * then reads all anew; a change of what is referred to elsewhere, or of a secret, is seen with
-     * the next one. What has a secret in it is not written to the file. While a reference does not
-     * resolve, loading fails with CONFMAN_INVALID and the copy keeps what it had. */
+     * the next one. What has a secret in it is not written to the file. */
     int resolve;
     /* Not 0: the program says by confman_report what it runs. 0: what the copy has counts as run
      * when on_change has returned, unless confman_report was called in it. */
@@ -489,7 +491,8 @@ CONFMAN_API enum confman_code confman_report(struct confman_copy *copy, int64_t 
 CONFMAN_API int confman_copy_fd(struct confman_copy *copy);
 
 /* The same as confman_get and confman_list of the copy. CONFMAN_NOT_FOUND; CONFMAN_UNAVAILABLE:
- * the copy is CONFMAN_EMPTY. */
+ * the copy is CONFMAN_EMPTY. If the references of a config cannot be resolved, confman_copy_get
+ * returns CONFMAN_INVALID, and confman_copy_list gives the reason in its field unresolved. */
 CONFMAN_API enum confman_code confman_copy_get(struct confman_copy *copy, const char *key,
                                                struct confman_config **out);
 CONFMAN_API enum confman_code confman_copy_list(struct confman_copy *copy, const char *prefix,

@@ -50,7 +50,8 @@ enum {
 /* One config; spans into an arena or the text. */
 struct item {
     struct span key, value, environment, updated_at, updated_by;
-    struct span json; /* as it came */
+    struct span json;       /* as it came */
+    struct span unresolved; /* Why its references are not resolved; empty if they are. */
     enum confman_type type;
     double number;
     bool truth;
@@ -63,8 +64,6 @@ struct page {
     size_t n;
     int64_t revision;
     struct span next; /* token; "": it was the last */
-    /* If decoding failed because a config's references do not resolve: its key, and the reason. */
-    struct span unresolved_key, unresolved;
 };
 bool decode_page(struct span body, struct arena *arena, struct page *out);
 bool decode_one(struct span body, struct arena *arena, struct item *out);

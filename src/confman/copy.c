@@ -54,6 +54,7 @@ static bool same_configs(const struct part *a, const struct part *b)
                a->items[i].revision == b->items[i].revision &&
                span_equal(a->items[i].key, b->items[i].key) &&
                span_equal(a->items[i].environment, b->items[i].environment) &&
+               span_equal(a->items[i].unresolved, b->items[i].unresolved) &&
                span_equal(a->items[i].value, b->items[i].value);
     return same;
 }
@@ -504,9 +505,12 @@ enum confman_code confman_copy_get(struct confman_copy *copy, const char *key,
         return CONFMAN_UNAVAILABLE;
     size_t at = place_of(p, span_text(key));
     bool there = at < p->n && span_is(p->items[at].key, key);
-    if (there)
+    bool unresolved = there && p->items[at].unresolved.len;
+    if (there && !unresolved)
         *out = config_make(&p->items[at]);
     let_go(copy, p);
+    if (unresolved)
+        return CONFMAN_INVALID;
     return !there ? CONFMAN_NOT_FOUND : *out ? CONFMAN_OK : CONFMAN_NO_MEMORY;
 }
 

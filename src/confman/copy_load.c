@@ -179,9 +179,6 @@ static void got_page(struct confman *c, struct rpc *call)
          (!page.n && page.next.len)))
         error_set(&call->error, CONFMAN_PROTOCOL,
                   "the answer makes no sense: is it a confman server?");
-    if (page.unresolved_key.len)
-        error_set(&call->error, CONFMAN_INVALID, "config %.100s cannot be resolved: %.150s",
-                  arena_text(arena, page.unresolved_key), arena_text(arena, page.unresolved));
     if (call->error.code != CONFMAN_OK) {
         copy_failed(copy, &call->error);
         rpc_free(call);

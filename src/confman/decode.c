@@ -118,6 +118,7 @@ bool decode_item(const struct jdoc *v, struct arena *arena, struct item *out)
         out->environment = from;
     (void)text_of(v, "updated_at", &out->updated_at);
     (void)text_of(v, "updated_by", &out->updated_by);
+    (void)text_of(v, "unresolved", &out->unresolved);
     out->json = json_of(v, arena);
     return take_value(value, type, arena, out);
 }
@@ -126,13 +127,6 @@ bool decode_one(struct span body, struct arena *arena, struct item *out)
 {
     struct jdoc *v;
     return read_tree(body, arena, &v) && decode_item(v, arena, out);
-}
-
-/* Older servers send the reference itself as the value of such a config. */
-static bool is_unresolved(const struct jdoc *item, struct page *page)
-{
-    return jdoc_is(item, JDOC_OBJECT) && text_of(item, "unresolved", &page->unresolved) &&
-           text_of(item, "key", &page->unresolved_key);
 }
 
 bool decode_page(struct span body, struct arena *arena, struct page *out)
@@ -146,7 +140,7 @@ bool decode_page(struct span body, struct arena *arena, struct page *out)
         return false;
     struct item *list = ARENA_ARRAY(arena, struct item, items->n + 1);
     for (uint32_t i = 0; i < items->n; i++)
-        if (is_unresolved(&items->items[i], out) || !decode_item(&items->items[i], arena, &list[i]))
+        if (!decode_item(&items->items[i], arena, &list[i]))
             return false;
     out->items = list;
     out->n = items->n;

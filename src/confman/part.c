@@ -29,8 +29,8 @@ static int by_key(const void *a, const void *b)
 struct item item_copy(const struct item *item, struct arena *arena)
 {
     struct item to = *item;
-    struct span *texts[] = { &to.key,        &to.value,      &to.environment,
-                             &to.updated_at, &to.updated_by, &to.json };
+    struct span *texts[] = { &to.key,        &to.value, &to.environment, &to.updated_at,
+                             &to.updated_by, &to.json,  &to.unresolved };
     for (size_t i = 0; i < sizeof(texts) / sizeof(texts[0]); i++)
         *texts[i] = arena_copy(arena, *texts[i]);
     return to;

@@ -143,6 +143,7 @@ static void do_copy(char **w)
     o.cache_file = w[4];
     o.on_change = on_change;
     o.reports = getenv("DRIVER_REPORTS") != NULL;
+    o.resolve = getenv("DRIVER_RESOLVE") != NULL;
     enum confman_code code = confman_copy_open(client, &o, &copy, &e);
     printf("%s %s%s%s\n", confman_code_name(code), confman_code_name(e.code), e.code ? " " : "",
            e.text);

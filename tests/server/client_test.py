@@ -257,6 +257,23 @@ class ClientTest(ServerTest):
                 s.get(k) == v for s in told[0]["subscriptions"] for k, v in wanted.items()) and told
         return wait_until(so, 15, "%s: %s" % (client, wanted))[0]
 
+    def test_a_broken_reference_does_not_stop_the_copy(self):
+        def put(key, value):
+            self.assertLess(curl(self.node.url + "/v1/config/" + key, "-X", "PUT", "-H",
+                                 "Content-Type: application/json",
+                                 body=b'{"value":%s}' % value.encode()).status, 300)
+
+        target, link, other = (self.name("app/" + key) for key in ("target", "link", "other"))
+        put(target, "1")
+        put(link, '"${%s}"' % target)
+        curl(self.node.url + "/v1/config/%s?force=true" % target, "-X", "DELETE")
+        d = self.driver(DRIVER_RESOLVE="1")
+        d.ask("copy", "default", self.name("app/"), 0)
+        self.assertEqual(d.ask("wait", 2, 10000), OK)
+        self.assertEqual(d.ask("cget", link).split()[0], "CONFMAN_INVALID")
+        put(other, "1")
+        d.until("%s %s 1 1 default 1" % (OK, other), "cget", other)
+
     def test_who_runs_what(self):
         key, name = self.name("app/k"), self._testMethodName
         d = self.driver(DRIVER_CLIENT=name, DRIVER_INSTANCE="one")

@@ -527,7 +527,7 @@ class ReferenceTest(Door):
         self.ask("DELETE", "config/w/c?force=true")
         self.assertEqual(self.get("w/a", status=422)["code"], "reference_unknown")
         items = self.ask("GET", "config?prefix=w/&resolve=true")["items"]
-        self.assertEqual([i["written"]["value"] for i in items], ["${w/b}", "${w/c}"])
+        self.assertEqual([i["value"] for i in items], ["${w/b}", "${w/c}"])
         for i in items:
             self.assertIn("${w/c} is no config here", i["unresolved"])
         self.txn(200, {"key": "w/y", "value": "${w/x}"}, {"key": "w/x", "value": 1})

@@ -1,4 +1,4 @@
-"""A reference that cannot be resolved never reaches a client as a usable value."""
+"""A reference that cannot be resolved never reaches a client as an ordinary value."""
 import json
 import subprocess
 
@@ -11,12 +11,15 @@ from lib.seal import sealed_node
 
 # Name of the application: its broken value.
 BROKEN = {
-    "no-secret": "${secret:team/absent#value}",
-    "no-field": "${secret:team/db#absent}",
+    "no-secret": "${secret:secret/team/absent#value}",
+    "no-field": "${secret:secret/team/db#absent}",
     "no-config": "${absent}",
     "not-allowed": "${env:HOME}",
+    "indirect": "${no-secret/broken}",
+    "behind-another": "${absent}:${secret:secret/team/db#password}",
     "cycle": "${cycle/broken}",
 }
+WITHOUT_SECRET = ("no-config", "cycle")
 
 
 class UnresolvedReferenceTest(Rest):
@@ -43,11 +46,11 @@ class UnresolvedReferenceTest(Rest):
                 with self.subTest(application):
                     self.check_spring(application)
                     self.check_list(application, value)
-                    self.check_run(application)
+                    self.check_run(application, value)
                     with self.assertRaises(grpc.RpcError) as refused:
                         configs.List(prefix=application + "/", resolve=True)
                     self.assertIn(application + "/broken", refused.exception.details())
-        for application in ("no-config", "cycle"):
+        for application in WITHOUT_SECRET:
             answer = self.call("GET", "/v1/export?format=env&prefix=%s/" % application)
             self.assertIn(application + "/broken", self.problem(answer, answer.status)["detail"])
 
@@ -60,16 +63,40 @@ class UnresolvedReferenceTest(Rest):
     def check_list(self, application, value):
         answer = self.call("GET", "/v1/config?resolve=true&prefix=%s/" % application)
         broken, port = answer.json["items"]
-        self.assertNotIn("value", broken)
         self.assertTrue(broken["unresolved"])
-        self.assertEqual((broken["written"]["value"], port["value"]), (value, "80"))
+        self.assertEqual((broken["value"], port["value"]), (value, "80"))
 
-    def check_run(self, application):
-        done = subprocess.run(
-            [confman_bin(), "run", "--endpoint", self.node.url, "--prefix", application + "/",
-             "--", "echo", "started"], capture_output=True, text=True, timeout=20, check=False)
-        self.assertEqual((done.returncode != 0, done.stdout), (True, ""), done.stderr)
+    def run_command(self, application, *words):
+        return [confman_bin(), "run", "--endpoint", self.node.url, "--prefix", application + "/",
+                *words]
+
+    def run_once(self, application, *words):
+        return subprocess.run(self.run_command(application, *words), capture_output=True,
+                              text=True, timeout=60, check=False)
+
+    def check_run(self, application, value):
+        done = self.run_once(application, "--", "printenv", "BROKEN")
+        expected = (0, value + "\n") if application in WITHOUT_SECRET else (1, "")
+        self.assertEqual((done.returncode, done.stdout), expected, done.stderr)
         self.assertIn(application + "/broken", done.stderr)
+
+    def test_run_ignores_a_broken_config_that_is_left_out(self):
+        done = self.run_once("no-secret", "--map", "no-secret/broken=", "--", "printenv", "PORT")
+        self.assertEqual((done.returncode, done.stdout), (0, "80\n"), done.stderr)
+
+    def test_run_reports_a_secret_that_breaks_and_follows_its_repair(self):
+        self.store("live/key", "first")
+        command = self.run_command("live", "--", "sh", "-c", "printenv KEY; exec sleep 600")
+        with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.PIPE,
+                              text=True) as run:
+            try:
+                self.assertEqual(run.stdout.readline(), "first\n")
+                self.store("live/key", BROKEN["no-secret"])
+                self.assertIn("live/key refers to a secret", run.stderr.readline())
+                self.store("live/key", "${secret:secret/team/db#password}")
+                self.assertEqual(run.stdout.readline(), "hunter2\n")
+            finally:
+                run.terminate()
 
     def test_a_list_resolves_more_references_than_one_config_may_have(self):
         values = {"c%03d" % i: "${many-base}" * 3 for i in range(400)}

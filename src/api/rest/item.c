@@ -51,15 +51,10 @@ void item_put(struct jsonw *w, const struct config_item *i)
         jsonw_name(w, "from");
         jsonw_text(w, own);
     }
-    if (i->unresolved) { /* There is no "value", so that no client uses a reference as one. */
+    config_value_write(w, i->value, i->type);
+    if (i->unresolved) {
         jsonw_name(w, "unresolved");
         jsonw_text(w, span_text(i->unresolved));
-        jsonw_name(w, "written");
-        jsonw_object(w);
-        config_value_write(w, i->value, i->type);
-        jsonw_object_end(w);
-    } else {
-        config_value_write(w, i->value, i->type);
     }
     mark_write(w, i->mark);
     jsonw_name(w, "revision");
