@@ -17,6 +17,7 @@ enum { HTTP_ANSWER_HEADERS_MAX = 12 };
 
 struct http_answer {
     int status;
+    enum err problem; /* The error that http_problem reported, otherwise ERR_OK. */
     struct http_header headers[HTTP_ANSWER_HEADERS_MAX]; /* spans into the arena, or constants */
     size_t header_count;
     struct span body;                /* in the arena */

@@ -179,17 +179,23 @@ enum err admit_answer(struct call *call, const struct reply *reply)
     return size <= ANSWER_SMALL_BYTES ? ERR_OK : admit_more(call, size);
 }
 
+void admit_count_refusal(struct call *call)
+{
+    call->node->metrics.answers_refused += !call->answer_refused;
+    call->answer_refused = true;
+}
+
 enum err admit_more(struct call *call, size_t bytes)
 {
     struct node *n = call->node;
     size_t all = call->answer_bytes + bytes;
     if (all > INT32_MAX ||
         all > n->state.serve->answer_bytes_max) { /* etcd sends no more than MaxInt32 */
-        n->metrics.answers_refused++;
+        admit_count_refusal(call);
         return ERR_ANSWER_TOO_LARGE;
     }
     if (n->state.serve->answer_bytes + bytes > n->state.serve->answer_bytes_max) {
-        n->metrics.answers_refused++;
+        admit_count_refusal(call);
         return ERR_ANSWERS_FULL;
     }
     n->state.serve->answer_bytes += bytes;

@@ -23,6 +23,8 @@ size_t admit_stream_bytes(const struct node *n);
 /* Before an answer is made into bytes; they are counted until they have left. ERR_ANSWER_TOO_LARGE,
  * ERR_ANSWERS_FULL: what was asked to be written is written all the same. */
 enum err admit_answer(struct call *call, const struct reply *reply) MUST_CHECK;
+/* Counts a call whose answer is refused for its size, at most once. */
+void admit_count_refusal(struct call *call);
 /* So much more of an answer that is made bit by bit, or was made already. The same errors. */
 enum err admit_more(struct call *call, size_t bytes) MUST_CHECK;
 size_t admit_room(const struct call *call); /* an answer of that size would be admitted */

@@ -256,6 +256,8 @@ void call_answer_http(struct call *call, const struct http_answer *a)
 {
     struct conn *c = call->conn;
     struct http_answer refusal;
+    if (a->problem == ERR_ANSWER_TOO_LARGE) /* An encoder stopped at the limit. */
+        admit_count_refusal(call);
     if (call->mcp)
         a = assistant_told(call, a);
     a = no_room(call, a, &refusal) ? &refusal : a;

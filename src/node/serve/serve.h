@@ -70,6 +70,7 @@ struct call {
     bool provisional;           /* its write to the registry is not committed yet */
     bool proposed;              /* it has submitted a write, which may still be committed */
     bool head_only;             /* HEAD */
+    bool answer_refused;        /* It is counted in the metric answers_refused. */
     bool tells_age;             /* the answer rests on this member's own state */
     uint8_t consistency;        /* gRPC: enum consistency */
     bool bounded;               /* and may be so old at most: */
