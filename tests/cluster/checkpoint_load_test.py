@@ -110,6 +110,7 @@ class Pipeline:
 
 
 @confman_only
+@pytest.mark.check
 class Loading(unittest.TestCase):
     def setUp(self):
         cluster = Cluster(3, args=KEEP_LITTLE + ("--network-threads", "0"))

@@ -1,9 +1,13 @@
 """Consul transactions that a follower forwards to the leader."""
 import unittest
 
+import pytest
+
 from lib.cluster import Cluster
 from lib.consul_model import compare
 from lib.node import free_port, wait_until
+
+pytestmark = pytest.mark.check
 
 
 class FollowerTest(unittest.TestCase):

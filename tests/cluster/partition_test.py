@@ -10,10 +10,13 @@ import subprocess
 import unittest
 
 import consul
+import pytest
 
 from lib.cluster import Cluster, free_port
 from lib.node import confman_bin, wait_until
 from lib.web import curl
+
+pytestmark = pytest.mark.check
 
 SECONDS = 60
 

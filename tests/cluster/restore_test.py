@@ -6,8 +6,12 @@ import subprocess
 import tempfile
 import unittest
 
+import pytest
+
 from lib.cluster import Cluster
 from lib.node import ROOT, Node, confman_bin, confman_only
+
+pytestmark = pytest.mark.check
 
 SECONDS = 60
 

@@ -96,6 +96,8 @@ class Member(Node):
     def start(self):
         """Without waiting until it is ready, which takes a majority."""
         assert self.process is None
+        if not self.small_disk:
+            self.give_spare()
         if self.proxy:
             self.proxy.tell("up", self.number)
         with open(self.log_path, "ab") as log:

@@ -5,6 +5,8 @@ import os
 import subprocess
 import unittest
 
+import pytest
+
 from lib.node import Node, ServerTest, confman_bin, confman_only
 from lib.web import curl
 
@@ -147,6 +149,7 @@ class AuditTest(Commands):
                          [i["revision"] for i in told])
 
     @unittest.skipIf("TSAN_OPTIONS" in os.environ, "its search of 64 MiB outlasts the client there")
+    @pytest.mark.check
     def test_far_back(self):
         """Lines of one time come together, and one question's bound is where the next begins."""
         def line(second, user, fill=""):

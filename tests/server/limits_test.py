@@ -13,6 +13,7 @@ import unittest
 import urllib.parse
 
 import grpc
+import pytest
 
 from lib.node import ROOT, Node, ServerTest, confman_bin, target, wait_until
 from lib.web import curl
@@ -260,6 +261,7 @@ class LoadTest(unittest.TestCase):
             self.assertGreater(len(ask(some)), 9500000)
             self.assertEqual(samples(node.url)["confman_answers_refused_total", ""], 2)
 
+    @pytest.mark.check
     def test_many_who_do_not_read(self):
         """Each stream may hold watch-queue-bytes, all together queue-bytes-max and a message each;
         and whoever reads on misses nothing."""

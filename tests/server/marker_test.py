@@ -8,12 +8,15 @@ import subprocess
 import unittest
 
 import hvac
+import pytest
 
 from lib.cluster import Cluster, free_port
 from lib.node import confman_bin, confman_only, wait_until
 from lib.seal import make_key, opened_by, seal_args, write_private
 from lib.vault import vault_node
 from lib.web import curl
+
+pytestmark = pytest.mark.check
 
 JSON = ("-H", "content-type: application/json")
 RECORDS = 60

@@ -9,6 +9,7 @@ import tempfile
 import unittest
 
 import grpc
+import pytest
 
 from lib.etcd_api import pb
 from lib.node import Node, confman_bin, target, wait_until
@@ -128,6 +129,7 @@ class MovingTest(unittest.TestCase):
             self.assertIn(b"storageVersion3.6.0", f.read())
         self.assertEqual(hash_kv(self.restored(file).endpoint)[1], 1)
 
+    @pytest.mark.check
     def test_snapshots_at_once(self):
         """Two; the next is refused until one is taken or given up. Who does not read holds nobody
         up, and hears the whole later."""
@@ -185,6 +187,7 @@ class MovingTest(unittest.TestCase):
         self.assertIn("HashKV     %d" % said[0], done.stdout)
         return node, done.stdout
 
+    @pytest.mark.check
     def test_import(self):
         """From a live etcd, from its snapshot, from the directory that it leaves when it stops."""
         etcd = self.node(kind="etcd").start()
@@ -228,6 +231,7 @@ class MovingTest(unittest.TestCase):
         self.assertFalse(os.path.exists(self.path("no")))
         etcd.start()
 
+    @pytest.mark.check
     def test_import_users(self):
         etcd = self.node(kind="etcd").start()
         for words in (("user", "add", "root:secret"), ("user", "add", "anna:apple"),

@@ -18,9 +18,12 @@ import tempfile
 import unittest
 
 import grpc
+import pytest
 
 from lib.node import ROOT, confman_only, free_port, wait_until
 from lib.vault import vault_node
+
+pytestmark = pytest.mark.check
 
 VERBS = {"read": ("read", "reveal"), "propose": ("propose", None), "approve": ("approve", None),
          "write": ("write", "write")}
