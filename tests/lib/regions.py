@@ -117,6 +117,7 @@ class Federation(contextlib.ExitStack):
             self.proxy.tell("heal")
         self.settle()
 
+
 SESSION = "x-confman-session"
 
 

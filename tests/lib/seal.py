@@ -19,6 +19,7 @@ def sealed_node(**more):
     node.args += ["--seal-key-file", node.key_file]
     return node
 
+
 KEY = "unseal"
 
 

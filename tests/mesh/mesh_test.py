@@ -22,7 +22,6 @@ from lib.node import ROOT
 from mesh.stage import APP, PEERS, RPC, SUBSETS, Mesh, get, megabytes, metric
 
 
-
 class Stories(Mesh):
     def test_two_unchanged_programs(self):
         self.begin()
