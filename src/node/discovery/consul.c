@@ -343,9 +343,16 @@ static enum err admit(struct consul_query *q)
     return admit_request(q->owner, &r);
 }
 
+bool consul_needs_quorum(const struct consul_call *c)
+{
+    return c->kind == CONSUL_KEYS && c->op != CONSUL_EVENT_LIST && c->consistency != CONSUL_STALE;
+}
+
 static void begin(struct consul_query *q)
 {
     struct consul_call *c = &q->call;
+    if (consul_needs_quorum(c))
+        c->consistency = CONSUL_CONSISTENT;
     bool ask =
         c->consistency == CONSUL_CONSISTENT || (c->consistency == CONSUL_DEFAULT && !c->blocks);
     if (c->entry)

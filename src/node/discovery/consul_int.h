@@ -139,6 +139,8 @@ bool consul_is_new(const struct consul_query *q, const struct catalog *c);
 
 /* The leader's word, for so long; then consul_again. */
 void consul_ask_leader(struct consul_query *q, int64_t wait_ms);
+/* Keys, locks and sessions are read at the leader's read index, unless the client says ?stale. */
+bool consul_needs_quorum(const struct consul_call *c);
 void consul_refuse(struct call *call, enum err e);
 /* KnownLeader and the like. */
 void consul_add_state(struct consul_query *q, uint64_t index, struct http_answer *a);

@@ -450,7 +450,8 @@ static void find_session(struct consul_query *q)
     bool renews = q->call.op == CONSUL_SESSION_RENEW;
     bool there =
         coordinate_session_get(call->node->machine.kv, q->call.name, &call->arena, &q->session);
-    if (!there && !q->asked_leader) {
+    bool answers_locally = !there || (renews && !q->session.ttl.len);
+    if (answers_locally && !q->asked_leader) {
         consul_ask_leader(q, 0);
     } else if (!there && renews) {
         session_renewed(q, &(struct reply){ .type = REQUEST_LEASE_RENEW });

@@ -67,7 +67,14 @@ static void on_time(void *context)
 {
     struct consul_query *q = context;
     q->late = true;
-    go_on(q);
+    if (!consul_needs_quorum(&q->call) || q->unready_ms) {
+        go_on(q);
+        return;
+    }
+    /* A member that was cut off during the wait must not answer that nothing has changed. */
+    leave(q);
+    work_end(q->owner, &q->wait);
+    consul_ask_leader(q, 0);
 }
 
 static struct consul_topic *topic_of(struct node *n, uint64_t key, size_t tree)
