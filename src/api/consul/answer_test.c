@@ -138,6 +138,35 @@ TEST(consul_answer_of_health)
     EXPECT(end());
 }
 
+TEST(consul_filter_takes_an_omitted_field_as_its_zero_value)
+{
+    static const struct {
+        const char *filter;
+        size_t found;
+    } rows[] = {
+        { "Service.Kind==``", 2 },
+        { "Service.Kind!=``", 0 },
+        { "Service.Kind%20matches%20`^$`", 2 },
+        { "Service.Connect.Native==false", 2 },
+        { "Service.Connect.Native!=false", 0 },
+        { "Service.Proxy.DestinationServiceName==``", 2 },
+        { "Service.Proxy.LocalServicePort==0", 2 },
+        { "Service.Proxy.Upstreams%20is%20empty", 2 },
+        { "Service.Proxy.Upstreams.DestinationName==``", 0 },
+        { "Service.Meta.none==``", 0 },
+        { "Service.TaggedAddresses.none.Port==0", 0 },
+    };
+    char target[200];
+    begin();
+    for (size_t i = 0; i < sizeof(rows) / sizeof(rows[0]); i++) {
+        (void)snprintf(target, sizeof(target), "/v1/health/service/web?filter=%s", rows[i].filter);
+        EXPECT(count(get(target), "\"Node\":{") == rows[i].found && w.answer.status == 200);
+    }
+    EXPECT(count(get("/v1/catalog/service/web?filter=ServiceConnect.Native==false"),
+                 "\"ServiceID\"") == 2);
+    EXPECT(end());
+}
+
 TEST(consul_answer_of_the_catalog)
 {
     begin();

@@ -18,6 +18,48 @@ static const struct filter_field weight_fields[] = {
     END,
 };
 
+/* No instance has Connect or Proxy settings, but clients filter on them to leave out proxies. */
+static const struct filter_field connect_fields[] = {
+    { "Native", FILTER_BOOL, NULL },
+    END,
+};
+
+static const struct filter_field gateway_fields[] = {
+    { "Mode", FILTER_TEXT, NULL },
+    END,
+};
+
+static const struct filter_field upstream_fields[] = {
+    { "DestinationType", FILTER_TEXT, NULL },         { "DestinationNamespace", FILTER_TEXT, NULL },
+    { "DestinationName", FILTER_TEXT, NULL },         { "Datacenter", FILTER_TEXT, NULL },
+    { "LocalBindAddress", FILTER_TEXT, NULL },        { "LocalBindPort", FILTER_NUMBER, NULL },
+    { "MeshGateway", FILTER_OBJECT, gateway_fields }, END,
+};
+
+static const struct filter_field path_fields[] = {
+    { "ListenerPort", FILTER_NUMBER, NULL },  { "Path", FILTER_TEXT, NULL },
+    { "LocalPathPort", FILTER_NUMBER, NULL }, { "Protocol", FILTER_TEXT, NULL },
+    { "ParsedFromCheck", FILTER_BOOL, NULL }, END,
+};
+
+static const struct filter_field expose_fields[] = {
+    { "Checks", FILTER_BOOL, NULL },
+    { "Paths", FILTER_OBJECTS, path_fields },
+    END,
+};
+
+static const struct filter_field proxy_fields[] = {
+    { "DestinationServiceName", FILTER_TEXT, NULL },
+    { "DestinationServiceID", FILTER_TEXT, NULL },
+    { "LocalServiceAddress", FILTER_TEXT, NULL },
+    { "LocalServicePort", FILTER_NUMBER, NULL },
+    { "Mode", FILTER_TEXT, NULL },
+    { "Upstreams", FILTER_OBJECTS, upstream_fields },
+    { "MeshGateway", FILTER_OBJECT, gateway_fields },
+    { "Expose", FILTER_OBJECT, expose_fields },
+    END,
+};
+
 const struct filter_field consul_instance_fields[] = {
     { "Kind", FILTER_TEXT, NULL },
     { "ID", FILTER_TEXT, NULL },
@@ -29,6 +71,8 @@ const struct filter_field consul_instance_fields[] = {
     { "Port", FILTER_NUMBER, NULL },
     { "Weights", FILTER_OBJECT, weight_fields },
     { "EnableTagOverride", FILTER_BOOL, NULL },
+    { "Proxy", FILTER_OBJECT, proxy_fields },
+    { "Connect", FILTER_OBJECT, connect_fields },
     END,
 };
 
@@ -73,6 +117,8 @@ const struct filter_field consul_flat_fields[] = {
     { "ServiceMeta", FILTER_TEXT_MAP, NULL },
     { "ServicePort", FILTER_NUMBER, NULL },
     { "ServiceEnableTagOverride", FILTER_BOOL, NULL },
+    { "ServiceProxy", FILTER_OBJECT, proxy_fields },
+    { "ServiceConnect", FILTER_OBJECT, connect_fields },
     END,
 };
 

@@ -19,6 +19,9 @@ struct filter {
     bool negated;
     struct span path[FILTER_PARTS_MAX];
     size_t n_path;
+    enum filter_type type; /* of the selected field */
+    size_t through_key;    /* How many parts lead up to and include a map's key; 0: no map. */
+    size_t through_list;   /* The same for a list of objects that the selector looks into. */
     struct span value;
     int64_t number; /* the value of a NUMBER or BOOL */
     const pcre2_code *pattern;
@@ -462,12 +465,16 @@ static struct span selector_text(const struct meaning *m, const struct filter *f
 }
 
 /* The field that the whole selector leads to; NULL: *type is what a map of texts has. */
-static bool find_field(struct meaning *m, const struct filter *f, enum filter_type *type)
+static bool find_field(struct meaning *m, struct filter *f, enum filter_type *type)
 {
     const struct filter_field *fields = m->fields;
     bool any = false; /* what comes next is the key of a map */
     *type = FILTER_OBJECT;
     for (size_t i = 0; i < f->n_path; i++) {
+        if (any)
+            f->through_key = i + 1;
+        if (*type == FILTER_OBJECTS)
+            f->through_list = i;
         if (any && *type == FILTER_TEXT_MAP) {
             *type = FILTER_TEXT;
             fields = NULL;
@@ -584,6 +591,7 @@ static bool check_match(struct meaning *m, struct filter *f)
     enum filter_type type;
     if (!find_field(m, f, &type))
         return false;
+    f->type = type;
     struct span path = selector_text(m, f, f->n_path);
     if (!may_match(type, f->match))
         return refuse(m, told(m->arena, "Invalid match operator \"%s\" for selector \"%.*s\"",
@@ -827,6 +835,24 @@ static bool without(const struct filter *f)
     return f->match == MATCH_EMPTY ? !f->negated : f->negated;
 }
 
+/* The element lacks this part of the selector. An omitted field has its type's zero value, so an
+ * omitted map has no keys and an omitted list has no items. */
+static bool fits_omitted(const struct filter *f, size_t part, struct filter_run *run)
+{
+    struct jdoc zero = { .type = JDOC_NULL };
+    if (part < f->through_list)
+        return false;
+    if (part < f->through_key)
+        return without(f);
+    if (f->type == FILTER_TEXT)
+        zero = (struct jdoc){ .type = JDOC_STRING, .text = SPAN("") };
+    else if (f->type == FILTER_NUMBER)
+        zero = (struct jdoc){ .type = JDOC_NUMBER, .text = SPAN("0") };
+    else if (f->type == FILTER_BOOL)
+        zero = (struct jdoc){ .type = JDOC_BOOL, .truth = false };
+    return fits_value(f, &zero, run);
+}
+
 static bool fits_from(const struct filter *f, const struct jdoc *v, size_t part,
                       struct filter_run *run)
 {
@@ -839,7 +865,7 @@ static bool fits_from(const struct filter *f, const struct jdoc *v, size_t part,
         }
         v = v->type == JDOC_OBJECT ? jdoc_member(v, f->path[part]) : NULL;
         if (!v)
-            return without(f);
+            return fits_omitted(f, part, run);
     }
     return fits_value(f, v, run);
 }

@@ -2,7 +2,8 @@
  * see: ServicePort == 80 and "v1" in ServiceTags.
  *
  * A selector names a member of the element, which is looked at as JSON. On a list of objects it
- * holds if it does for any of them; a key that a map does not have is unequal to everything. */
+ * holds if it does for any of them; a key that a map does not have is unequal to everything.
+ * A field that the element omits has the zero value of its type. */
 #pragma once
 #include "base/arena.h"
 #include "base/span.h"
