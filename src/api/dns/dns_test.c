@@ -268,6 +268,27 @@ TEST(zone_reads_octets)
     EXPECT(end(&w));
 }
 
+TEST(zone_finds_a_named_node_by_its_address)
+{
+    static const struct row rows[] = {
+        { DNS_PTR, "1.0.7.10.in-addr.arpa",
+          "0 aa; an 1.0.7.10.in-addr.arpa PTR db.node.dc1.consul" },
+        { DNS_PTR, "2.0.7.10.in-addr.arpa",
+          "0 aa; an 2.0.7.10.in-addr.arpa PTR pg.service.dc1.consul" },
+        { DNS_PTR, "3.0.7.10.in-addr.arpa", "5" },
+        { DNS_PTR, "4.0.7.10.in-addr.arpa",
+          "0 aa; an 4.0.7.10.in-addr.arpa PTR bare.node.dc1.consul" },
+    };
+    struct world w;
+    begin(&w);
+    put(&w, S "/db/", "{\"address\":\"10.7.0.1\"}");
+    put(&w, S "pg/db/pg", "{\"name\":\"pg\",\"address\":\"10.7.0.2\"}");
+    put(&w, S "/bare/", "{\"address\":\"10.7.0.3\"}");
+    put(&w, S "/bare/", "{\"address\":\"10.7.0.4\"}");
+    ALL_GIVE(&w, rows);
+    EXPECT(end(&w));
+}
+
 TEST(zone_leaves_out_service_in_other_domains)
 {
     static const struct row rows[] = {

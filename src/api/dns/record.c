@@ -150,8 +150,9 @@ enum dns_code zone_reverse(struct lookup *l)
     const struct domain *d = &l->zone->domains[0];
     const struct catalog_instance *i =
         agent ? NULL : catalog_at_address(l->view->catalog, SPAN(CATALOG_NS), &a);
-    if (!agent &&
-        (!i || !i->service || (l->view->may && !l->view->may(l->view->context, i->service))))
+    if (i && !i->service)
+        agent = i->agent;
+    if (!agent && (!i || (l->view->may && !l->view->may(l->view->context, i->service))))
         return DNS_REFUSED;
     struct span name =
         agent ? zone_node(d, agent, bytes) : named(d, i->service->key, "\7service", &a, bytes);

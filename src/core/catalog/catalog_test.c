@@ -229,6 +229,9 @@ TEST(catalog_address_index_forgets_instances_of_named_nodes)
     EXPECT(catalog_address_read(SPAN("10.0.0.7"), &at));
     EXPECT(catalog_at_address(w.c, SPAN("default"), &at));
     drop(&w, ROOT "pg/db/pg");
+    const struct catalog_instance *node = catalog_at_address(w.c, SPAN("default"), &at);
+    EXPECT(node && !node->service);
+    drop(&w, ROOT "/db/");
     EXPECT(!catalog_at_address(w.c, SPAN("default"), &at));
     EXPECT(end(&w));
 }

@@ -89,8 +89,8 @@ static uint64_t hash_of_address(struct span ns, const struct catalog_address *a)
 
 static bool is_elsewhere(const struct catalog_instance *i)
 {
-    return i->service && i->address.host != CATALOG_HOST_NAME &&
-           (i->agent->named || !same_address(&i->address, &i->agent->address));
+    return i->address.host != CATALOG_HOST_NAME &&
+           (i->agent->named || (i->service && !same_address(&i->address, &i->agent->address)));
 }
 
 void catalog_address_set(struct catalog *c, struct catalog_instance *i,
@@ -117,10 +117,16 @@ const struct catalog_instance *catalog_at_address(const struct catalog *c, struc
     uint8_t key[CATALOG_NAME_MAX * 3];
     struct span name = span_of(key, ns.len > CATALOG_NAME_MAX ? 0 : catalog_escape(ns, key));
     const struct catalog_named *n = map_get(&c->named, hash_of_address(name, address));
-    while (n && !(same_address(&n->instance->address, address) &&
-                  span_equal(n->instance->agent->ns->name, name)))
-        n = n->next;
-    return n ? n->instance : NULL;
+    const struct catalog_instance *found = NULL;
+    for (; n; n = n->next) {
+        const struct catalog_instance *i = n->instance;
+        if (!same_address(&i->address, address) || !span_equal(i->agent->ns->name, name))
+            continue;
+        if (i->service)
+            return i;
+        found = i; /* A named node, which counts only if no service has its address. */
+    }
+    return found;
 }
 
 static bool succeeds(const struct catalog_instance *other, const struct catalog_instance *i,
