@@ -97,13 +97,28 @@ static int read_account(const struct options *o, const char *name, json_t **out)
     return status;
 }
 
+/* A mistyped name must not pass for a disabled account. Only --roles shows the intent to create. */
+static int disable_missing(const struct options *o, const char *name)
+{
+    if (o->roles)
+        return cli_complain(EXIT_DONE, "service account %s does not exist; creating it disabled",
+                            name);
+    return cli_complain(EXIT_REFUSED,
+                        "service account %s does not exist, so nothing was disabled; check the "
+                        "name, or add --roles to create it disabled",
+                        name);
+}
+
 /* PUT replaces the whole account, so a field that no option names is sent as it is stored. */
 static int write_account(const struct options *o, const char *name, struct buf *out)
 {
     bool sets_disabled = options_given(o, "disabled");
     json_t *stored = NULL;
     struct jsonw w;
-    int status = o->roles && sets_disabled ? EXIT_DONE : read_account(o, name, &stored);
+    bool needs_stored = !o->roles || !sets_disabled || o->disabled;
+    int status = needs_stored ? read_account(o, name, &stored) : EXIT_DONE;
+    if (status == EXIT_DONE && o->disabled && !stored)
+        status = disable_missing(o, name);
     const json_t *roles = json_object_get(stored, "roles");
     jsonw_open(&w, out);
     jsonw_object(&w);

@@ -20,6 +20,15 @@ class PartialUpdates(CommandTest):
             self.cli("service-account", "set", "ci", *options)
             self.assertEqual(self.account(), expected, options)
 
+    def test_disabling_a_missing_account_is_refused(self):
+        before = self.state()
+        done = self.attempt("service-account", "set", "ci", "--disabled", status=1)
+        self.assertIn("ci does not exist", done.stderr)
+        self.assertEqual(self.state(), before)
+        done = self.attempt("service-account", "set", "ci", "--disabled", "--roles", "", status=0)
+        self.assertIn("ci does not exist; creating it disabled", done.stderr)
+        self.assertEqual(self.account(), ([], True))
+
     def test_a_missing_role_changes_nothing(self):
         self.cli("role", "add", "a")
         self.cli("service-account", "set", "ci", "--roles", "a")
