@@ -8,7 +8,10 @@
  * at the source is a deletion like another one.
  *
  * The target's own keys below confman/ are neither written nor deleted, unless the target prefix
- * itself is below confman/. */
+ * itself is below confman/.
+ *
+ * Every transaction writes the mark, so the mark's history at the target shows which keys the
+ * mirror wrote. Without --overwrite, a walk deletes only those. */
 #include <inttypes.h>
 #include <signal.h>
 #include <string.h>
@@ -30,8 +33,8 @@ enum {
     EXAMPLE_TEXT = 80,
 };
 
-/* Keys that the target has, and that a copy would replace or delete. */
-struct losses {
+/* A number of keys, and the first of them. */
+struct tally {
     uint64_t n;
     char example[EXAMPLE_TEXT];
 };
@@ -45,6 +48,10 @@ struct mirror {
     struct arena names; /* those */
     uint64_t cluster;   /* the source's */
     int64_t done;       /* all of this revision is there; 0: nothing yet */
+    int64_t marked;     /* the source's revision that the mark has */
+    int64_t taken_over; /* the target's revision that created the mark; 0: this run did */
+    int64_t forgotten;  /* the target has no history up to this revision */
+    int64_t own;        /* the target's revision that was last found to be the mirror's */
     int64_t goal;       /* of the source, when it was last asked */
     int64_t begins;     /* the revision that its watch was asked from */
     time_t told;
@@ -55,10 +62,10 @@ struct mirror {
     size_t n, bytes;
     bool compare; /* count what differs, change nothing */
     bool heard;   /* an answer to the question how far the watch is */
-    uint64_t differs;
-    struct losses replaced, deleted; /* found by the last walk */
-    bool spares_own;                 /* the target's range has confman/, and does not name it */
-    bool warned;                     /* that keys of the source are left out */
+    bool walked;  /* this run has made the target equal to the source */
+    struct tally differs, replaced, deleted, kept; /* found by the last walk */
+    bool spares_own; /* the target's range has confman/, and does not name it */
+    bool warned;     /* that keys of the source are left out */
 };
 
 /* Every transaction there is whole, with its mark. */
@@ -138,23 +145,22 @@ static void mark_text(const struct mirror *m, int64_t revision, char text[MARK_T
     snprintf(text, MARK_TEXT, "%016" PRIx64 " %" PRId64 " %08" PRIx32, m->cluster, revision, scope);
 }
 
-/* The transaction at hand; with a mark when it brings the target to a revision. */
+/* Sends the pending changes with the mark. mark: the revision they complete, or -1 for none. */
 static int flush(struct mirror *m, int64_t mark)
 {
     char text[MARK_TEXT];
     struct buf request;
     struct span answer;
     size_t n = m->n;
-    if (mark >= 0) {
-        mark_text(m, mark, text);
-        m->puts[n] = (struct pb_put_request){ .key = m->mark, .value = span_text(text) };
-        m->ops[n] = (struct pb_request_op){ .which_request = 2, .request_put = &m->puts[n] };
-        n++;
-    }
-    struct pb_txn_request q = { .success = m->ops, .n_success = n };
-    m->n = m->bytes = 0;
-    if (!n)
+    if (!n && mark < 0)
         return EXIT_DONE;
+    if (mark >= 0)
+        m->marked = mark;
+    mark_text(m, m->marked, text);
+    m->puts[n] = (struct pb_put_request){ .key = m->mark, .value = span_text(text) };
+    m->ops[n] = (struct pb_request_op){ .which_request = 2, .request_put = &m->puts[n] };
+    struct pb_txn_request q = { .success = m->ops, .n_success = n + 1 };
+    m->n = m->bytes = 0;
     buf_open(&request, &cli_heap);
     pb_txn_request_encode(&q, &request);
     int status = client_call(m->target, "/etcdserverpb.KV/Txn", &request, &answer);
@@ -200,16 +206,55 @@ static int del(struct mirror *m, struct span key)
 
 /* ---- side by side ---- */
 
-/* kv: what the source has, or NULL. at_target: the target has the key. */
-static int differ(struct mirror *m, struct span key, const struct pb_key_value *kv, bool at_target)
+static void count(struct tally *t, struct span key)
 {
-    struct losses *lost = kv ? &m->replaced : &m->deleted;
+    if (!t->n++)
+        snprintf(t->example, sizeof(t->example), ", such as %.*s", (int)key.len,
+                 (const char *)key.data);
+}
+
+/* Whether what the target stored at this revision is the mirror's: it was written with the mark,
+ * or it was there when --overwrite took the range over. False if the history is compacted. */
+static int is_own(struct mirror *m, int64_t revision, bool *own)
+{
+    struct pb_range_request q = { .key = m->mark, .revision = revision };
+    struct pb_range_response r;
+    char copying[MARK_TEXT];
+    *own = revision < m->taken_over || revision == m->own;
+    if (*own || revision <= m->forgotten)
+        return EXIT_DONE;
+    int status = range(m->target, &q, &m->page, &r);
+    if (status == EXIT_REFUSED) {
+        m->forgotten = revision;
+        return EXIT_DONE;
+    }
+    if (status != EXIT_DONE || !r.n_kvs)
+        return status;
+    /* Older releases set the mark to this before a copy, and did not write it during the copy. */
+    snprintf(copying, sizeof(copying), "%016" PRIx64 " 0", m->cluster);
+    *own = r.kvs[0].mod_revision == revision || span_is(r.kvs[0].value, copying);
+    if (*own)
+        m->own = revision;
+    return EXIT_DONE;
+}
+
+/* kv: what the source has, or NULL. old: what the target has, or NULL. */
+static int differ(struct mirror *m, struct span key, const struct pb_key_value *kv,
+                  const struct pb_key_value *old)
+{
     if (is_spared(m, key, kv != NULL))
         return EXIT_DONE;
-    m->differs++;
-    if (at_target && !lost->n++)
-        snprintf(lost->example, sizeof(lost->example), ", such as %.*s", (int)key.len,
-                 (const char *)key.data);
+    count(&m->differs, key);
+    if (old && !kv && !m->compare && !m->o->overwrite) {
+        bool own;
+        int status = is_own(m, old->mod_revision, &own);
+        if (!own) {
+            count(&m->kept, key);
+            return status;
+        }
+    }
+    if (old)
+        count(kv ? &m->replaced : &m->deleted, key);
     if (m->compare)
         return EXIT_DONE;
     return kv ? put(m, key, kv->value) : del(m, key);
@@ -230,13 +275,13 @@ static int merge(struct mirror *m, const struct pb_range_response *from, size_t 
             if (order > 0)
                 break;
             if (order < 0 || !span_equal(from->kvs[*at].value, kv->value))
-                status = differ(m, key, &from->kvs[*at], order == 0);
+                status = differ(m, key, &from->kvs[*at], order == 0 ? kv : NULL);
             ++*at;
             if (order == 0)
                 break;
         }
         if (order != 0 && status == EXIT_DONE)
-            status = differ(m, kv->key, NULL, true);
+            status = differ(m, kv->key, NULL, kv);
     }
     return status;
 }
@@ -260,7 +305,7 @@ static int walk_page(struct mirror *m, const struct pb_range_response *from, str
             status = flush(m, -1); /* the changes point into the pages */
     }
     for (; status == EXIT_DONE && at < from->n_kvs; at++)
-        status = differ(m, there(m, &m->arena, from->kvs[at].key), &from->kvs[at], false);
+        status = differ(m, there(m, &m->arena, from->kvs[at].key), &from->kvs[at], NULL);
     return status == EXIT_DONE ? flush(m, -1) : status;
 }
 
@@ -280,8 +325,7 @@ static int walk(struct mirror *m, int64_t *revision)
     struct buf next;
     uint64_t keys = 0;
     int status = EXIT_DONE;
-    m->differs = 0;
-    m->replaced = m->deleted = (struct losses){ .n = 0 };
+    m->differs = m->replaced = m->deleted = m->kept = (struct tally){ .n = 0 };
     buf_open(&next, &cli_heap);
     buf_span(&next, m->prefix.len ? m->prefix : SPAN("\0"));
     while (status == EXIT_DONE && from.more) {
@@ -307,6 +351,30 @@ static int walk(struct mirror *m, int64_t *revision)
     }
     buf_close(&next);
     return status;
+}
+
+/* Makes the target equal to the source at that revision (0: the newest), and reports the losses. */
+static int copy(struct mirror *m, int64_t revision)
+{
+    int status = walk(m, &revision);
+    if (status == EXIT_DONE)
+        status = flush(m, revision);
+    if (status != EXIT_DONE)
+        return status;
+    m->done = revision;
+    m->walked = true;
+    if (m->deleted.n || m->replaced.n)
+        printf("deleted %" PRIu64 " keys of the target%s, and replaced the value of %" PRIu64
+               "%s\n",
+               m->deleted.n, terminal_cell(m->deleted.example), m->replaced.n,
+               terminal_cell(m->replaced.example));
+    fflush(stdout);
+    if (m->kept.n)
+        cli_complain(EXIT_DONE,
+                     "kept %" PRIu64 " keys that only the target has%s, because another writer "
+                     "may have stored them; --overwrite deletes them",
+                     m->kept.n, terminal_cell(m->kept.example));
+    return EXIT_DONE;
 }
 
 /* ---- following ---- */
@@ -466,6 +534,7 @@ static int read_mark(struct mirror *m, const struct pb_range_response *r, uint64
     char text[MARK_TEXT] = "", expected[MARK_TEXT];
     mark_text(m, 0, expected);
     m->done = 0;
+    m->taken_over = r->n_kvs ? r->kvs[0].create_revision : 0;
     if (!r->n_kvs && others && !m->o->overwrite)
         return refuse_to_overwrite(m, others);
     if (!r->n_kvs)
@@ -482,6 +551,7 @@ static int read_mark(struct mirror *m, const struct pb_range_response *r, uint64
                             "the mark %.*s belongs to a mirror of other prefixes; give this one "
                             "its own with --mark",
                             (int)m->mark.len, (const char *)m->mark.data);
+    m->marked = m->done;
     return EXIT_DONE;
 }
 
@@ -533,7 +603,7 @@ static int end_well(struct mirror *m)
     for (int tries = 0; status == EXIT_DONE && tries < TRIES; tries++) {
         int64_t revision = 0;
         status = compare(m, &revision);
-        if (status == EXIT_DONE && !m->differs) {
+        if (status == EXIT_DONE && !m->differs.n) {
             printf("caught up at the source's revision %" PRId64 ": every key is the same%s\n",
                    revision, m->warned ? ", except that confman/ was not copied" : "");
             return EXIT_DONE;
@@ -545,27 +615,25 @@ static int end_well(struct mirror *m)
     return status != EXIT_DONE
                ? status
                : cli_complain(EXIT_REFUSED,
-                              "%" PRIu64 " keys differ; somebody still writes to the source, or "
-                              "wrote to the target",
-                              m->differs);
+                              "%" PRIu64 " keys differ%s; stop all writers to the source and the "
+                              "target, then run again; --overwrite replaces or deletes what "
+                              "differs at the target",
+                              m->differs.n, terminal_cell(m->differs.example));
 }
 
 static int go_on(struct mirror *m)
 {
     int status = connect_all(m);
-    if (status == EXIT_DONE && m->done == 0) {
-        int64_t revision = 0;
-        status = walk(m, &revision);
-        if (status == EXIT_DONE)
-            status = flush(m, revision);
-        if (status == EXIT_DONE)
-            m->done = revision;
-    }
+    if (status == EXIT_DONE && m->done == 0)
+        status = copy(m, 0);
     if (status == EXIT_DONE) {
         printf("following from the source's revision %" PRId64 " on\n", m->done + 1);
         fflush(stdout);
         status = begin_watch(m);
     }
+    /* Repairs at the mark's revision, so that the later revisions still arrive one by one. */
+    if (status == EXIT_DONE && m->o->overwrite && !m->walked)
+        status = copy(m, m->done);
     if (status == EXIT_DONE)
         status = follow(m);
     if (status == EXIT_DONE)

@@ -1,0 +1,79 @@
+"""What `confman mirror` does with keys that another writer has stored at the target."""
+from lib.command import CommandTest
+from lib.node import Node
+from lib.web import curl
+
+
+class MirrorTarget(CommandTest):
+    def setUp(self):
+        super().setUp()
+        self.source = self.enterContext(Node())
+        for key in ("a/1", "a/2"):
+            self.cli("put", key, "source", node=self.source)
+
+    def mirror(self, *words, status=0):
+        return self.attempt("mirror", self.source.endpoint, "--until-caught-up", "--source-prefix",
+                            "a/", "--target-prefix", "m/", *words, status=status)
+
+    def keys(self):
+        return self.cli("get", "m/", "--prefix", "--keys-only").split()
+
+    def compact(self, node):
+        self.cli("put", "other", "1", node=node)
+        self.cli("put", "other", "2", node=node)
+        answer = curl(node.url + "/v3/kv/range", "-X", "POST", body=b'{"key": "AA=="}')
+        self.cli("compact", answer.json["header"]["revision"], node=node)
+
+    def delete_and_compact(self):
+        self.cli("del", "a/2", node=self.source)
+        self.compact(self.source)
+
+    def test_after_compaction_only_its_own_keys_are_deleted(self):
+        self.mirror()
+        self.cli("put", "m/mine", "precious")
+        self.cli("put", "a/3", "source", node=self.source)
+        self.mirror(status=1)  # The mark is now newer than the other writer's key.
+        self.delete_and_compact()
+        done = self.mirror(status=1)
+        self.assertIn("deleted 1 keys of the target, such as m/2", done.stdout)
+        self.assertIn("kept 1 keys that only the target has, such as m/mine", done.stderr)
+        self.assertEqual(self.keys(), ["m/1", "m/3", "m/mine"])
+
+    def test_without_the_history_of_the_target_nothing_is_deleted(self):
+        self.mirror()
+        self.compact(self.node)
+        self.delete_and_compact()
+        self.assertIn("kept 1 keys", self.mirror(status=1).stderr)
+        self.assertEqual(self.keys(), ["m/1", "m/2"])
+        self.mirror("--overwrite")
+        self.assertEqual(self.keys(), ["m/1"])
+
+    def test_keys_that_were_taken_over_are_its_own(self):
+        self.cli("put", "m/2", "source")
+        self.mirror("--overwrite")
+        self.delete_and_compact()
+        self.mirror()
+        self.assertEqual(self.keys(), ["m/1"])
+
+    def test_keys_that_an_older_release_copied_are_its_own(self):
+        self.mirror("--mark", "probe")
+        cluster, revision, _ = self.cli("get", "probe", "--print-value-only").split()
+        self.cli("del", "m/", "--prefix")
+        for pair in (("confman/mirror", cluster + " 0"), ("m/1", "source"), ("m/2", "source"),
+                     ("confman/mirror", cluster + " " + revision)):
+            self.cli("put", *pair)
+        self.delete_and_compact()
+        self.mirror()
+        self.assertEqual(self.keys(), ["m/1"])
+
+    def test_overwrite_repairs_edits(self):
+        self.mirror()
+        self.cli("put", "m/1", "edited")
+        self.cli("del", "m/2")
+        self.cli("put", "m/mine", "x")
+        self.assertRegex(self.mirror(status=1).stderr, "3 keys differ, such as m/1;.*--overwrite")
+        self.cli("put", "a/3", "source", node=self.source)
+        self.assertIn("deleted 1 keys of the target, such as m/mine, and replaced the value of 1",
+                      self.mirror("--overwrite").stdout)
+        self.assertEqual(self.keys(), ["m/1", "m/2", "m/3"])
+        self.assertEqual(self.cli("get", "m/1", "--print-value-only"), "source\n")
