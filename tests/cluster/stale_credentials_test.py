@@ -1,4 +1,4 @@
-"""A follower that has not yet applied a password change must not act on the old credentials."""
+"""A follower that has not yet applied a revocation must not act on the old credentials."""
 import base64
 import unittest
 
@@ -12,8 +12,9 @@ class StaleCredentialsTest(unittest.TestCase):
         self.cluster = Cluster(3, proxied=True,
                                args=["--bcrypt-cost", "4", "--election-timeout-ms", "2000"])
         for member in self.cluster.members.values():
-            member.consul_port = free_port()
-            member.args = [*member.args, "--listen-consul", "127.0.0.1:%d" % member.consul_port]
+            member.consul_port, member.vault_port = free_port(), free_port()
+            member.args = [*member.args, "--listen-consul", "127.0.0.1:%d" % member.consul_port,
+                           "--vault-listen", "127.0.0.1:%d" % member.vault_port]
         self.enterContext(self.cluster)
         self.leader, self.follower = self.cluster.leader(), self.cluster.followers()[0]
         self.root = None
@@ -24,35 +25,95 @@ class StaleCredentialsTest(unittest.TestCase):
         self.must("POST", "/v3/auth/enable", {})
         self.root = self.login("root", "pw")
 
-    def must(self, method, path, body=None):
-        status, answer = Request(self.leader.port, method, path, body, self.root).result()
+    def must(self, method, path, body=None, token=None, port=None):
+        status, answer = Request(port or self.leader.port, method, path, body,
+                                 token or self.root).result()
         self.assertLess(status, 300, (path, answer))
         return answer
 
     def login(self, user, password):
         return self.must("POST", "/v1/login", {"user": user, "password": password})["token"]
 
+    def new_key(self):
+        self.must("PUT", "/v1/service-accounts/ci", {"roles": ["root"]})
+        return self.must("POST", "/v1/service-accounts/ci?action=rotate", {})["key"]
+
+    def vault(self, path, token):
+        return self.must("POST", "/v1/auth/token/" + path, {}, token, self.leader.vault_port)
+
     def send_all(self, token, value):
         rest, consul = self.follower.port, self.follower.consul_port
+        vault, policy = self.follower.vault_port, 'path "%s" { capabilities = ["read"] }' % value
         return [Request(rest, "PUT", "/v1/config/a", {"value": value}, token),
+                Request(rest, "POST", "/v3/kv/put", {"key": b64("a"), "value": b64(value)}, token),
+                Request(rest, "PUT", "/v1/roles/" + value, {"permissions": []}, token),
                 Request(consul, "PUT", "/v1/kv/a", value.encode(), token),
+                Request(vault, "PUT", "/v1/sys/policies/acl/a", {"policy": policy}, token),
                 Request(rest, "GET", "/v1/config/a?consistency=linearizable", None, token),
-                Request(consul, "GET", "/v1/kv/a?consistent", None, token)]
+                Request(rest, "POST", "/v3/kv/range", {"key": b64("a")}, token),
+                Request(consul, "GET", "/v1/kv/a?consistent", None, token),
+                Request(vault, "GET", "/v1/sys/policies/acl/a", None, token)]
 
     def wait_until_served(self, token):
         wait_until(lambda: max([r.result()[0] for r in self.send_all(token, "good")]) < 300,
                    SECONDS, "the follower serves the user")
 
-    def test_a_token_of_the_old_password_is_refused(self):
-        token = self.login("app", "pw")
+    def heal(self):
+        Request(self.follower.port, "GET", "/health/live").result()     # It has read all by now.
+        self.cluster.proxy.tell("heal")
+
+    def check_refused(self, token, revoke):
         self.wait_until_served(token)
         self.cluster.cut([self.leader.number], [self.follower.number])
-        self.must("POST", "/v1/users/app?action=password", {"password": "new"})
+        revoke()
         requests = self.send_all(token, "stale")
-        Request(self.follower.port, "GET", "/health/live").result()     # It has read them by now.
-        self.cluster.proxy.tell("heal")
+        requests.append(Request(self.follower.port, "POST", "/v3/cluster/member/add",
+                                {"peerURLs": ["http://127.0.0.1:%d" % free_port()],
+                                 "isLearner": True}, token))
+        self.heal()
         self.assertEqual([r.result()[0] >= 400 for r in requests], [True] * len(requests))
         self.assertEqual(self.must("GET", "/v1/config/a")["value"], "good")
-        stored = self.must("POST", "/v3/kv/range", {"key": b64("confman/kv/a")})["kvs"][0]
-        self.assertEqual(base64.b64decode(stored["value"]), b"good")
+        for key in ("a", "confman/kv/a"):
+            stored = self.must("POST", "/v3/kv/range", {"key": b64(key)})["kvs"][0]
+            self.assertEqual(base64.b64decode(stored["value"]), b"good")
+        self.assertNotIn("stale", self.must("POST", "/v3/auth/role/list", {})["roles"])
+        self.assertEqual(len(self.must("POST", "/v3/cluster/member/list", {})["members"]), 3)
+
+    def test_a_token_of_the_old_password_is_refused(self):
+        self.check_refused(self.login("app", "pw"), lambda: self.must(
+            "POST", "/v1/users/app?action=password", {"password": "new"}))
         self.wait_until_served(self.login("app", "new"))
+
+    def test_ended_keys_and_tokens_are_refused(self):
+        with self.subTest("rotated key"):
+            self.check_refused(self.new_key(), self.new_key)
+        with self.subTest("disabled account"):
+            self.check_refused(self.new_key(), lambda: self.must(
+                "PUT", "/v1/service-accounts/ci", {"roles": ["root"], "disabled": True}))
+        with self.subTest("Vault token of a rotated key"):
+            token = self.vault("create", self.new_key())["auth"]["client_token"]
+            self.check_refused(token, self.new_key)
+        with self.subTest("revoked Vault token"):
+            token = self.vault("create", self.root)["auth"]["client_token"]
+            self.check_refused(token, lambda: self.vault("revoke-self", token))
+        with self.subTest("logout"):
+            token = self.login("app", "pw")
+            self.check_refused(token, lambda: self.must("POST", "/v1/logout", {}, token))
+
+    def test_a_new_key_is_accepted_at_once(self):
+        for _ in range(20):
+            self.must("GET", "/v1/users/app", token=self.new_key(), port=self.follower.port)
+
+    def test_without_a_quorum_keys_are_judged_by_the_local_state(self):
+        key = self.new_key()
+        self.wait_until_served(key)
+        others = [n for n in self.cluster.members if n != self.follower.number]
+        self.cluster.separate([self.follower.number], others)
+        wrong = key[:-1] + ("a" if key[-1] != "a" else "b")
+        self.assertEqual(Request(self.follower.port, "GET", "/v1/services", None, wrong)
+                         .result()[0], 401)
+        self.must("GET", "/v1/services", token=key, port=self.follower.port)
+        self.must("PUT", "/v1/agent/service/register", {"Name": "web"}, key,
+                  self.follower.consul_port)
+        self.must("POST", "/v3/kv/range", {"key": b64("a"), "serializable": True}, key,
+                  self.follower.port)

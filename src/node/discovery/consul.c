@@ -293,7 +293,7 @@ static void asked(struct call *call, enum err e)
     struct consul_query *q = call->consul;
     stop_asking(q);
     if (e != ERR_OK && q->call.consistency == CONSUL_CONSISTENT)
-        consul_refuse(call, ERR_NO_LEADER);
+        consul_refuse(call, e == ERR_AUTH_TOKEN ? e : ERR_NO_LEADER);
     else
         consul_again(q);
 }

@@ -32,8 +32,9 @@ struct span principal_name(const struct principal *p); /* "" for NULL */
 void principal_drop(struct principal *p);              /* NULL is fine */
 
 enum {
-    LOGIN_QUEUE_MAX = 1000, /* passwords that wait for a thread; more are refused */
-    LOGIN_WAIT_MAX = 1000,  /* calls whose token another node has seen, and this one not yet */
+    LOGIN_QUEUE_MAX = 1000,   /* passwords that wait for a thread; more are refused */
+    LOGIN_WAIT_MAX = 1000,    /* calls whose token another node has seen, and this one not yet */
+    LOGIN_CATCH_UP_MS = 1000, /* an unknown service key waits this long for the latest state */
     LOGIN_THREADS_MAX = 64,
     LOGIN_TRIES = 5,       /* of one password, while users and roles change meanwhile */
     LOGIN_TRUST_MS = 1000, /* a connection's last proof is looked at again after this long */
@@ -58,6 +59,7 @@ struct origin {
     bool child;              /* a process that this member started: it acts as root */
     bool asks;               /* by an address where nobody is served while auth is disabled */
     bool mesh;               /* author is a service, proven by a certificate of the mesh */
+    bool mesh_changed;       /* the authority has changed since that certificate was verified */
     struct buf author;       /* common name of the client certificate */
     struct buf certificate;  /* that names author: PEM if of the mesh, else DER */
     char peer[TCP_PEER_MAX]; /* tcp_peer of fd, once somebody has asked; "": nobody has */
@@ -85,6 +87,7 @@ struct caller {
     bool waits;            /* it is not known yet */
     bool granted;          /* its door has judged the request: login_as */
     bool lost;             /* of a stream: login_lost */
+    bool confirmed;        /* the credential was checked on an up-to-date state */
     bool for_keys;         /* waits for the issuer's keys (node/oidc) */
     uint8_t issuer;        /* whose token it shows: 0 is oidc-issuer, others are of the file */
     bool has_waited;       /* for them, once */
@@ -93,6 +96,7 @@ struct caller {
     bool ticket;           /* who is proven by a ticket in the URL */
     bool informed;         /* the issuer's userinfo was asked */
     struct span said;      /* in the call's arena; kept where it may be looked at again */
+    uint64_t fence;        /* that an unknown service key waits or has waited for; else 0 */
     uint64_t index;        /* waits: until this is applied, */
     int64_t until_ms;      /* but no longer; 0: for a password */
     struct login *login;   /* waits for it */
@@ -123,6 +127,11 @@ enum err login_may_send(const struct call *call, size_t bytes) MUST_CHECK;
  * token of Vault's clients that was taken or has ended, any token that was logged out, a password
  * that was changed, and with it the tokens that it was good for. Then it stays so. */
 bool login_lost(struct call *call, struct span user);
+/* Whether the call rests on a credential that another member may have revoked. */
+bool login_unconfirmed(const struct call *call);
+/* Checks that credential against the applied state. After ERR_AUTH_TOKEN, login_of fails too. */
+enum err login_confirm(struct call *call) MUST_CHECK;
+void login_mesh_changed(struct node *n); /* forgets which certificates were found valid */
 /* The token that the call has shown stands for nobody any more: here at once, and on all members
  * when the call hears of it. False: it has shown none that proves anything, or there is no need. */
 bool login_end(struct call *call);

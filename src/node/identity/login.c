@@ -357,6 +357,30 @@ static enum err prove_bearer(struct call *call, struct span said)
     return ERR_AUTH_TOKEN;
 }
 
+static void wait_at_most(struct call *call, int64_t wait_ms)
+{
+    struct node *n = call->node;
+    struct logins *l = &n->state.identity->logins;
+    if (l->waiting.n >= LOGIN_WAIT_MAX)
+        return;
+    call->caller.waits = true;
+    call->caller.until_ms = loop_now_ms(n->loop) + wait_ms;
+    VEC_PUSH(&l->waiting, &n->alloc, call);
+}
+
+/* An unknown key may just have been created at another member, so the call waits once. */
+static enum err prove_key(struct call *call, struct span said, bool may_wait)
+{
+    struct node *n = call->node;
+    struct caller *c = &call->caller;
+    bool may_lag = !replica_cluster(n)->alone && replica_leader(n) && !fence_needless(n);
+    if (may_wait && may_lag && !c->fence && !account_stands(n, said)) {
+        c->fence = fence_request(n);
+        wait_at_most(call, LOGIN_CATCH_UP_MS);
+    }
+    return c->waits ? ERR_AUTH_TOKEN : account_prove(call, said);
+}
+
 static enum err prove(struct call *call, struct span said, bool may_wait)
 {
     struct caller *c = &call->caller;
@@ -368,7 +392,7 @@ static enum err prove(struct call *call, struct span said, bool may_wait)
     if (c->basic)
         return prove_basic(call, said);
     if (account_takes(said))
-        return account_prove(call, said);
+        return prove_key(call, said, may_wait);
     if (revoke_has(call->node, said))
         return ERR_AUTH_TOKEN;
     if (!oidc_takes(call->node, said))
@@ -378,15 +402,19 @@ static enum err prove(struct call *call, struct span said, bool may_wait)
     return oidc_prove(call, said, may_wait);
 }
 
-static void wait_for_index(struct call *call)
+/* The signature is verified again only after the mesh's authority has changed. */
+static bool mesh_stands(struct call *call)
 {
-    struct node *n = call->node;
-    struct logins *l = &n->state.identity->logins;
-    if (l->waiting.n >= LOGIN_WAIT_MAX)
-        return;
-    call->caller.waits = true;
-    call->caller.until_ms = loop_now_ms(n->loop) + REQUEST_TIMEOUT_MS;
-    VEC_PUSH(&l->waiting, &n->alloc, call);
+    struct origin *from = call->from;
+    if (from->mesh_changed &&
+        call->node->parts.doors->mesh_login(call->node, buf_all(&from->certificate), NULL) > 0)
+        from->mesh_changed = false;
+    return !from->mesh_changed;
+}
+
+void login_mesh_changed(struct node *n)
+{
+    tokens_drop_all(&n->state.identity->logins.certificates);
 }
 
 /* A token that another member gave out may tell that auth was enabled before we have applied it. */
@@ -416,24 +444,21 @@ void login_head(struct call *call, const struct http_request *head)
     if (!enabled && unary && !look)
         return;
     if (!find_said(call, head, &said, &c->basic)) {
-        if (enabled)
-            (void)ticket_prove(call, head);
+        if (enabled && !ticket_prove(call, head) && !mesh_stands(call))
+            c->err = ERR_AUTH_TOKEN;
         return;
     }
     if (look && ahead_of_us(call, said)) {
-        wait_for_index(call);
+        wait_at_most(call, REQUEST_TIMEOUT_MS);
         return;
     }
-    if (!unary || c->basic)
+    if (enabled || !unary || c->basic)
         c->said = arena_copy(&call->arena, said);
     if (!enabled)
         return;
     c->err = prove(call, said, true);
-    if (c->err == ERR_OK || !c->index || c->waits)
-        return;
-    if (!c->said.len)
-        c->said = arena_copy(&call->arena, said);
-    wait_for_index(call);
+    if (c->err != ERR_OK && c->index && !c->waits)
+        wait_at_most(call, REQUEST_TIMEOUT_MS);
 }
 
 bool login_waits(const struct call *call)
@@ -614,7 +639,9 @@ static bool still_waits(const struct call *call)
 {
     const struct caller *c = &call->caller;
     struct node *n = call->node;
-    bool there = c->for_keys ? !oidc_fetching(call) : c->index <= n->machine.applied_index;
+    bool there = c->for_keys ? !oidc_fetching(call)
+                 : c->fence  ? fence_passed(n, c->fence)
+                             : c->index <= n->machine.applied_index;
     return !there && c->until_ms > loop_now_ms(n->loop);
 }
 
@@ -691,6 +718,30 @@ bool login_lost(struct call *call, struct span user)
     return c->lost;
 }
 
+static bool is_revocable(const struct call *call)
+{
+    const struct caller *c = &call->caller;
+    return auth_enabled(call->node->machine.auth) && c->err == ERR_OK && !c->exchanged &&
+           (c->who || (call->from && call->from->mesh));
+}
+
+bool login_unconfirmed(const struct call *call)
+{
+    return !call->caller.confirmed && !replica_cluster(call->node)->alone && is_revocable(call);
+}
+
+enum err login_confirm(struct call *call)
+{
+    struct caller *c = &call->caller;
+    if (!is_revocable(call))
+        return c->lost ? c->err : ERR_OK;
+    if (c->who ? stands(call) && !login_lost(call, SPAN_NONE) : mesh_stands(call))
+        return ERR_OK;
+    c->lost = true;
+    c->err = ERR_AUTH_TOKEN;
+    return c->err;
+}
+
 /* Whether somebody may lose by it: what is new takes nothing, but a logout. */
 static bool takes(const struct node *n, const struct kv_version *v)
 {
@@ -719,8 +770,10 @@ void login_changed(struct node *n, const struct kv_change *changes, size_t count
     bool look = false;
     for (size_t i = 0; i < count && !look; i++)
         look = takes(n, changes[i].now);
-    if (look)
-        look_at_streams(n);
+    if (!look)
+        return;
+    n->state.identity->logins.generation++; /* connections must not remember a revoked key */
+    look_at_streams(n);
 }
 
 void login_sweep(struct node *n)

@@ -33,7 +33,10 @@ struct proposal {
     int64_t lease;         /* of an expiry or a note to be cleared, to be tried again; else 0 */
     uint64_t peer, id;     /* it came from another member, as its question id; else 0 */
     int64_t since_ms;
-    struct note *note; /* NULL: nobody else wants to know */
+    struct note *note;       /* NULL: nobody else wants to know */
+    uint64_t fence;          /* after which its ticket must confirm it; 0: no need */
+    uint64_t confirmed_term; /* this member confirmed it as that term's leader, without a fence */
+    enum err refused;        /* by its ticket */
 };
 
 struct awaited {

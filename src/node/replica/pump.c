@@ -9,6 +9,8 @@
 #include "core/txn/txn.h"
 #include "node/replica/reconfigure.h"
 
+#define FENCE_DUE UINT64_MAX /* of a proposal whose fence has not been requested yet */
+
 /* ---- proposals ---- */
 
 bool replica_is_current(const struct node *n)
@@ -84,9 +86,35 @@ static bool leaders_own(const struct request *r)
            r->type == REQUEST_LEVEL;
 }
 
+/* Whether the proposal may enter the log as far as its proposer's credential is concerned. */
+static bool is_confirmed(const struct node *n, const struct proposal *p)
+{
+    return !p->fence || (replica_leads(n) && p->confirmed_term == n->state.replica->update.term);
+}
+
+/* Has the ticket confirm the proposal, if the state is new enough for that. */
+static void try_confirm(struct node *n, struct proposal *p)
+{
+    if (is_confirmed(n, p))
+        return;
+    if (fence_passed(n, p->fence))
+        p->fence = 0;
+    else if (fence_needless(n))
+        p->confirmed_term = n->state.replica->update.term;
+    else
+        return;
+    p->refused = p->ticket->ops->confirm(p->ticket);
+}
+
 enum err pump_propose(struct node *n, const struct request *r, struct ticket *t, int64_t lease)
 {
-    enum err e = may_propose(n, r, t != NULL);
+    struct proposal p = {
+        .ticket = t, .own = leaders_own(r), .lease = lease, .since_ms = loop_now_ms(n->loop)
+    };
+    if (t && t->ops->unconfirmed && t->ops->unconfirmed(t))
+        p.fence = FENCE_DUE;
+    try_confirm(n, &p);
+    enum err e = p.refused != ERR_OK ? p.refused : may_propose(n, r, t != NULL);
     if (e != ERR_OK)
         return e;
     bool choose = r->type == REQUEST_LEASE_GRANT && r->lease.id == 0;
@@ -100,9 +128,6 @@ enum err pump_propose(struct node *n, const struct request *r, struct ticket *t,
     e = keep_command(n->state.replica, start);
     if (e != ERR_OK)
         return e;
-    struct proposal p = {
-        .ticket = t, .own = leaders_own(r), .lease = lease, .since_ms = loop_now_ms(n->loop)
-    };
     if (t) {
         t->waiting++;
         p.note = t->ops->note ? t->ops->note(t, r) : NULL;
@@ -341,14 +366,14 @@ void pump_give_up(struct node *n)
 }
 
 /* The leader's clock orders writes that regions share. Empty if no command of the turn needs it. */
-static struct span clock_command(struct node *n)
+static struct span clock_command(struct node *n, size_t count)
 {
     struct replica *r = n->state.replica;
     struct request clock;
     size_t start = r->commands.len;
     if (!r->stamped || !region_hooks_of(n))
         return SPAN_NONE;
-    r->stamped = false;
+    r->stamped = count < r->submitted.n; /* it may be one of the rest that needs the clock */
     r->regions->clock(n, &clock);
     machine_command(&clock, loop_wall_ms(n->loop), 0, &r->commands);
     struct span bytes = arena_copy(&n->turn, span_from(buf_all(&r->commands), start));
@@ -356,14 +381,13 @@ static struct span clock_command(struct node *n)
     return bytes;
 }
 
-/* All commands of the turn become entries with indexes that follow one another. Members that
+/* The first count commands become entries with indexes that follow one another. Members that
  * forwarded some hear where they are before they get the entries. */
-static void submit_here(struct node *n)
+static void submit_here(struct node *n, size_t count)
 {
-    size_t count = n->state.replica->submitted.n;
     struct raft_update u;
     struct span *data = ARENA_ARRAY(&n->turn, struct span, count + 1);
-    data[0] = clock_command(n);
+    data[0] = clock_command(n, count);
     size_t clocks = data[0].len != 0;
     for (size_t i = 0; i < count; i++)
         data[clocks + i] = command_at(n, i);
@@ -387,9 +411,8 @@ static void submit_here(struct node *n)
     pump_took(n, &u);
 }
 
-static void submit_there(struct node *n)
+static void submit_there(struct node *n, size_t count)
 {
-    size_t count = n->state.replica->submitted.n;
     for (size_t i = 0; i < count; i++) {
         struct proposal p = n->state.replica->submitted.items[i];
         if (p.peer)
@@ -401,7 +424,7 @@ static void submit_there(struct node *n)
     submitted_fail(n, count, ERR_NO_LEADER); /* those that only a leader may submit */
 }
 
-/* Without a leader they wait for one, but not for ever. */
+/* Proposals wait for a leader or a fence, but not for ever. */
 static void submitted_wait(struct node *n)
 {
     int64_t before = loop_now_ms(n->loop) - REQUEST_TIMEOUT_MS;
@@ -414,7 +437,8 @@ static void submitted_wait(struct node *n)
 }
 
 /* The leader's own are void when it is none any more, here and at whoever leads next; and those
- * whose callers asked for a leader wait for one no longer than that. */
+ * whose callers asked for a leader wait for one no longer than that. Also removes those that their
+ * tickets have refused. */
 static void submitted_disown(struct node *n)
 {
     size_t kept = 0, bytes = 0, n_void = 0;
@@ -423,7 +447,7 @@ static void submitted_disown(struct node *n)
     for (size_t i = 0, start = 0; i < n->state.replica->submitted.n; i++) {
         struct proposal p = n->state.replica->submitted.items[i];
         size_t end = n->state.replica->command_ends.items[i];
-        if (p.own || ticket_lacks_leader(n, p.ticket)) {
+        if (p.refused || (!replica_leads(n) && (p.own || ticket_lacks_leader(n, p.ticket)))) {
             voids[n_void++] = p;
         } else {
             memmove(n->state.replica->commands.data + bytes,
@@ -437,21 +461,45 @@ static void submitted_disown(struct node *n)
     n->state.replica->submitted.n = n->state.replica->command_ends.n = kept;
     n->state.replica->commands.len = bytes;
     for (size_t i = 0; i < n_void; i++) /* whoever hears of it may propose anew */
-        proposal_failed(n, &voids[i], ERR_NO_LEADER);
+        proposal_failed(n, &voids[i], voids[i].refused ? voids[i].refused : ERR_NO_LEADER);
 }
 
+/* Proposals keep their order, so one that waits for its fence holds up those behind it. */
 static void submit(struct node *n)
 {
-    if (n->state.replica->update.role != RAFT_LEADER)
+    struct replica *r = n->state.replica;
+    bool refused = false;
+    size_t count = 0;
+    for (size_t i = 0; i < r->submitted.n; i++) {
+        try_confirm(n, &r->submitted.items[i]);
+        refused = refused || r->submitted.items[i].refused;
+    }
+    if (refused || r->update.role != RAFT_LEADER)
         submitted_disown(n);
-    if (!n->state.replica->submitted.n)
-        return;
-    if (n->state.replica->update.role == RAFT_LEADER)
-        submit_here(n);
-    else if (forward_possible(n))
-        submit_there(n);
+    while (count < r->submitted.n && is_confirmed(n, &r->submitted.items[count]))
+        count++;
+    if (count && r->update.role == RAFT_LEADER)
+        submit_here(n, count);
+    else if (count && forward_possible(n))
+        submit_there(n, count);
     else
         submitted_wait(n);
+}
+
+/* A fence that has failed is replaced by the next one that passes. */
+static void request_fences(struct node *n)
+{
+    struct replica *r = n->state.replica;
+    for (size_t i = 0; i < r->submitted.n; i++) {
+        struct proposal *p = &r->submitted.items[i];
+        if (is_confirmed(n, p))
+            continue;
+        if (p->fence == FENCE_DUE)
+            p->fence = fence_request(n);
+        else if (!r->fences.ticket.waiting)
+            fence_request(n);
+    }
+    fence_turn(n);
 }
 
 static void disk_run(struct job *job)
@@ -538,6 +586,7 @@ void pump_turn(struct node *n)
     leasing_turn(n);
     submit(n);
     write_out(n);
+    request_fences(n);
     forward_turn(n);
 }
 

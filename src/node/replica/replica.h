@@ -64,6 +64,14 @@ void forward_look(struct node *n, struct ticket *t, int64_t lease);
 /* Of a lease by this node, as the leader: one that waits is answered later. */
 void leasing_renew(struct node *n, struct ticket *t, int64_t lease);
 
+/* A fence is a read index that many waiters share and poll. It has passed once this member has
+ * applied everything that was committed before fence_request was called. It may never pass. */
+uint64_t fence_request(struct node *n);
+bool fence_passed(const struct node *n, uint64_t fence);
+/* This member leads and has applied all that it knows to be committed. If it has been deposed
+ * without knowing, nothing that it appends in this term can be committed. */
+bool fence_needless(const struct node *n);
+
 /* ---- what is known of the cluster ---- */
 
 bool replica_leads(const struct node *n);

@@ -68,6 +68,14 @@ struct age {
     int64_t turn_ms, age_ms; /* as it was asked for last */
 };
 
+struct fences {
+    struct ticket ticket; /* must be first */
+    struct node *node;
+    uint64_t wanted, asked, passed;
+};
+
+void fence_turn(struct node *n); /* asks for a read index if a fence is wanted */
+
 struct replica {
     struct raft *raft;
     struct age age;
@@ -78,6 +86,7 @@ struct replica {
     VEC(struct proposal) submitted; /* beside command_ends */
     struct awaited_queue awaited;   /* places in the log that somebody waits for */
     struct forward forward;
+    struct fences fences;
     struct cluster cluster;
     struct digests digests;
     struct transfer *transfer;        /* snapshots, sent and received */

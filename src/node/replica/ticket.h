@@ -25,6 +25,11 @@ struct ticket_ops {
     void (*looked)(struct ticket *t, enum err e, int64_t ttl_ms);
     /* NULL, or: who wants to hear what becomes of this proposal, even if nobody waits for it. */
     struct note *(*note)(struct ticket *t, const struct request *r);
+    /* NULL, or whether the proposer's credential may have been revoked without this member knowing.
+     * Then the proposal waits until the state is up to date, and an error of confirm refuses it.
+     * confirm must not propose anything. */
+    bool (*unconfirmed)(struct ticket *t);
+    enum err (*confirm)(struct ticket *t);
 };
 
 struct ticket {

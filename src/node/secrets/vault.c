@@ -226,6 +226,7 @@ void vault_pass(struct vault_work *w, bool (*handler)(struct vault_work *w))
     w->waits = w->writing = w->delegated = false;
     w->stepped = NULL;
     w->new_token = NULL;
+    w->call->caller.said = SPAN_NONE; /* it was kept for login_confirm */
     conn_secret(w->call->conn);
     handler(w);
     if (w->err == ERR_OK && !w->waits && !w->stepped && !w->delegated)
@@ -313,7 +314,8 @@ static void known(struct call *call)
         w->origin = credential_of(call, w->caller.text, admin);
     }
     c->err = ERR_OK; /* open routes do not mind a bad token */
-    c->said = SPAN_NONE;
+    if (!c->who)
+        c->said = SPAN_NONE;
     w->rest.request.type = REQUEST_AUTH_STATUS;
     w->rest.request.serializable = is_local(w);
     if (w->rest.request.serializable && w->route->op != VAULT_UNSEAL &&
@@ -323,8 +325,21 @@ static void known(struct call *call)
         call_take(call, &w->rest.request, SPAN_NONE);
 }
 
+/* A credential that turns out to be revoked is treated like one that was bad from the start. */
+static void caught_up(struct call *call, enum err e)
+{
+    struct caller *c = &call->caller;
+    if (e == ERR_AUTH_TOKEN) {
+        call->vault->unproven = e;
+        principal_drop(c->who);
+        *c = (struct caller){ .ops = c->ops, .confirmed = true };
+        e = ERR_OK;
+    }
+    call_read(call, e);
+}
+
 static const struct work_ops vault_door = {
-    .known = known, .read = call_read, .replied = replied, .problem = vault_problem
+    .known = known, .read = caught_up, .replied = replied, .problem = vault_problem
 };
 
 static void begin(struct call *call, const struct http_request *r, bool native)

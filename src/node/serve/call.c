@@ -628,6 +628,24 @@ enum err call_held(struct call *call, struct request *r)
     return login_of(call, r);
 }
 
+static bool changes_members(const struct request *r)
+{
+    return r->type >= REQUEST_MEMBER_ADD && r->type <= REQUEST_MOVE_LEADER;
+}
+
+/* These changes are not proposed with the call's ticket, so the credential is confirmed first. */
+static void change_members(struct call *call, const struct request *r, struct span message)
+{
+    if (!login_unconfirmed(call)) {
+        audit_refused(call, r, ERR_OK); /* as it was asked */
+        call_change_members(call, r);
+    } else if (call_lacks_leader(call)) {
+        call_end(call, ERR_NO_LEADER);
+    } else {
+        hold(call, message);
+    }
+}
+
 void call_read(struct call *call, enum err e)
 {
     struct node *n = call->node;
@@ -636,6 +654,8 @@ void call_read(struct call *call, enum err e)
         e = call_held(call, &r);
     if (e != ERR_OK)
         call_fail(call, e);
+    else if (changes_members(&r))
+        change_members(call, &r, SPAN_NONE);
     else if (r.type != REQUEST_LEASE_LOOK || replica_leads(n))
         read_now(call, &r, buf_all(&call->body));
     else if (forward_possible(n))
@@ -660,6 +680,8 @@ static void replied(struct ticket *t, const struct reply *reply)
         call->work->ops->late(call, reply);
     if (!is_there(call))
         return;
+    /* Its later writes are not checked, since this one may have revoked its own credential. */
+    call->caller.confirmed |= reply->err == ERR_OK;
     if (call->reach)
         reach_replied(call, reply);
     else if (reply->err && call->node->parts.doors->regions->moved(call, reply->err))
@@ -673,10 +695,12 @@ static void read_index(struct ticket *t, enum err e)
     struct call *call = call_of(t);
     if (!is_there(call))
         return;
-    if (call->caller.login && e == ERR_OK)
+    enum err refusal = e == ERR_OK ? login_confirm(call) : e;
+    call->caller.confirmed |= e == ERR_OK;
+    if (call->caller.login && e == ERR_OK) /* a login does not mind a bad token */
         login_read(call);
     else
-        call->work->ops->read(call, e);
+        call->work->ops->read(call, refusal);
 }
 
 static void renewed(struct ticket *t, int64_t lease, enum err e, int64_t ttl_s)
@@ -721,9 +745,25 @@ static struct note *note(struct ticket *t, const struct request *r)
     return audit_begin(call_of(t), r);
 }
 
-static const struct ticket_ops ticket_ops = {
-    .replied = replied, .read = read_index, .renewed = renewed, .looked = looked, .note = note
-};
+static bool unconfirmed(struct ticket *t)
+{
+    return login_unconfirmed(call_of(t));
+}
+
+/* A call that has ended has no credential left to check, so its write is dropped. */
+static enum err confirm(struct ticket *t)
+{
+    struct call *call = call_of(t);
+    return call->conn && !call->ended ? login_confirm(call) : ERR_DEADLINE;
+}
+
+static const struct ticket_ops ticket_ops = { .replied = replied,
+                                              .read = read_index,
+                                              .renewed = renewed,
+                                              .looked = looked,
+                                              .note = note,
+                                              .unconfirmed = unconfirmed,
+                                              .confirm = confirm };
 
 /* ---- requests ---- */
 
@@ -810,9 +850,8 @@ void call_take(struct call *call, struct request *r, struct span message)
         call_end(call, e);
     } else if (r->type == REQUEST_LEASE_RENEW) {
         take_renewal(call, r->lease.id);
-    } else if (r->type >= REQUEST_MEMBER_ADD && r->type <= REQUEST_MOVE_LEADER) {
-        audit_refused(call, r, ERR_OK); /* as it was asked */
-        call_change_members(call, r);
+    } else if (changes_members(r)) {
+        change_members(call, r, message);
     } else if (login_wants(r)) {
         login_begin(call, r);
     } else if (is_lock(r)) {

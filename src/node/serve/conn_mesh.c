@@ -9,11 +9,14 @@ void listen_trust_mesh(struct node *n, struct span roots)
         tls_context_mesh(n->state.serve->tls, roots);
     /* Over some seconds, because each connection costs the check of a signature. */
     int64_t at_ms = loop_wall_ms(n->loop);
-    for (struct conn *c = n->state.serve->conns; c; c = c->next)
+    for (struct conn *c = n->state.serve->conns; c; c = c->next) {
+        c->from.mesh_changed = c->from.mesh; /* a new request does not wait for that */
         if (c->from.mesh && c->mesh_until_ms > at_ms) {
             c->mesh_until_ms = at_ms;
             at_ms += 10;
         }
+    }
+    login_mesh_changed(n);
 }
 
 static bool judge(struct conn *c)

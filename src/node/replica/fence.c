@@ -1,0 +1,42 @@
+/* Fences (see replica.h). They are numbered, and one read index is in flight at a time. */
+#include "node/replica/replica_int.h"
+
+static void on_read_index(struct ticket *t, enum err e)
+{
+    struct fences *f = (struct fences *)t;
+    if (e == ERR_OK)
+        f->passed = f->asked;
+    else if (f->wanted <= f->asked)
+        f->wanted = f->passed;
+    parts_again(f->node);
+}
+
+uint64_t fence_request(struct node *n)
+{
+    struct fences *f = &n->state.replica->fences;
+    f->wanted = f->asked + 1;
+    return f->wanted;
+}
+
+bool fence_passed(const struct node *n, uint64_t fence)
+{
+    return n->state.replica->fences.passed >= fence && !transfer_loading(n);
+}
+
+bool fence_needless(const struct node *n)
+{
+    return replica_leads(n) && replica_counts(n) &&
+           n->machine.applied_index >= replica_committed(n);
+}
+
+void fence_turn(struct node *n)
+{
+    static const struct ticket_ops ops = { .read = on_read_index };
+    struct fences *f = &n->state.replica->fences;
+    if (f->wanted <= f->passed || f->ticket.waiting)
+        return;
+    f->ticket.ops = &ops;
+    f->node = n;
+    f->asked++;
+    forward_gather(n, &f->ticket, 0);
+}
