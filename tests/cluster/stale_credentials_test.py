@@ -7,10 +7,12 @@ from lib.discovery import SECONDS, Request, b64
 from lib.node import free_port, wait_until
 
 
-class StaleCredentialsTest(unittest.TestCase):
+class AuthenticatedCluster(unittest.TestCase):
+    election_ms = "2000"
+
     def setUp(self):
-        self.cluster = Cluster(3, proxied=True,
-                               args=["--bcrypt-cost", "4", "--election-timeout-ms", "2000"])
+        self.cluster = Cluster(3, proxied=True, args=["--bcrypt-cost", "4",
+                                                      "--election-timeout-ms", self.election_ms])
         for member in self.cluster.members.values():
             member.consul_port, member.vault_port = free_port(), free_port()
             member.args = [*member.args, "--listen-consul", "127.0.0.1:%d" % member.consul_port,
@@ -34,6 +36,22 @@ class StaleCredentialsTest(unittest.TestCase):
     def login(self, user, password):
         return self.must("POST", "/v1/login", {"user": user, "password": password})["token"]
 
+
+class FrozenLeaderTest(AuthenticatedCluster):
+    election_ms = "1000"
+
+    def test_writes_that_wait_for_a_read_index_ask_the_next_leader(self):
+        for member in self.cluster.members.values():
+            self.must("PUT", "/v1/config/a", {"value": "before"}, port=member.port)
+        ports = [m.port for m in self.cluster.members.values() if m is not self.leader]
+        self.leader.pause()     # Its connections stay open.
+        self.addCleanup(self.leader.resume)
+        writes = [Request(port, "POST", "/v3/kv/put", {"key": b64("a")}, self.root)
+                  for port in ports]
+        self.assertEqual([write.result()[0] for write in writes], [200, 200])
+
+
+class StaleCredentialsTest(AuthenticatedCluster):
     def new_key(self):
         self.must("PUT", "/v1/service-accounts/ci", {"roles": ["root"]})
         return self.must("POST", "/v1/service-accounts/ci?action=rotate", {})["key"]

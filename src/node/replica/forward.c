@@ -288,9 +288,26 @@ static void ask_leader(struct node *n)
     peers_send(n, n->state.replica->update.leader, &frame);
 }
 
+/* A former leader that hangs keeps its connection open but never answers, so ask the new one. */
+static void redirect_reads(struct node *n)
+{
+    struct forward *f = &n->state.replica->forward;
+    uint64_t leader = n->state.replica->update.leader;
+    for (size_t k = f->batches.n; leader && k-- > 0;) {
+        const struct read_batch *b = &f->batches.items[k];
+        if (b->here || b->known)
+            continue;
+        struct ask a;
+        uint64_t asked = f->asks.items[b->id - f->ask_first - 1].peer;
+        if (asked != leader && ask_take(n, b->id, asked, PEER_READ, &a))
+            gather_again(n, k);
+    }
+}
+
 void forward_turn(struct node *n)
 {
     struct forward *f = &n->state.replica->forward;
+    redirect_reads(n);
     if (f->gathered.n && n->state.replica->update.role == RAFT_LEADER)
         ask_here(n);
     else if (f->gathered.n && forward_possible(n))
