@@ -118,6 +118,17 @@ class StaleCredentialsTest(AuthenticatedCluster):
             token = self.login("app", "pw")
             self.check_refused(token, lambda: self.must("POST", "/v1/logout", {}, token))
 
+    def test_a_former_administrator_cannot_change_the_members(self):
+        token = self.login("app", "pw")
+        self.wait_until_served(token)
+        self.cluster.cut([self.leader.number], [self.follower.number])
+        self.must("POST", "/v3/auth/user/revoke", {"name": "app", "role": "root"})
+        add = Request(self.follower.port, "POST", "/v3/cluster/member/add",
+                      {"peerURLs": ["http://127.0.0.1:%d" % free_port()], "isLearner": True}, token)
+        self.heal()
+        self.assertGreaterEqual(add.result()[0], 400)
+        self.assertEqual(len(self.must("POST", "/v3/cluster/member/list", {})["members"]), 3)
+
     def test_a_new_key_is_accepted_at_once(self):
         for _ in range(20):
             self.must("GET", "/v1/users/app", token=self.new_key(), port=self.follower.port)

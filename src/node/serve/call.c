@@ -652,6 +652,11 @@ void call_read(struct call *call, enum err e)
     struct request r;
     if (e == ERR_OK)
         e = call_held(call, &r);
+    if (e == ERR_OK && changes_members(&r)) { /* The caller may have lost its role meanwhile. */
+        e = machine_permits(&n->machine, &r);
+        if (e != ERR_OK)
+            audit_refused(call, &r, e);
+    }
     if (e != ERR_OK)
         call_fail(call, e);
     else if (changes_members(&r))
