@@ -2,7 +2,7 @@
 # make run         install what is missing, build, and run one node with its data in ./data
 # make test        install what is missing, and run the unit, black-box and short cluster tests
 # make check       the rest of CI: linters, every suite under sanitizers, regions, the browser
-# make lint        the linters and type checkers alone
+# make lint        the linters and type checkers alone, with clang's analyzer: 15 minutes
 # make tidy        the house rules: layers, purity, sizes, headers, complexity
 # make unit        the unit tests under AddressSanitizer and UBSan; T=kv_put runs those named so
 # make stories     rewrite what tests/story expects; review the diff before you commit it

@@ -82,7 +82,7 @@ analyses() {
     step tidy_test tests/tidy_test.sh
     step deps tests/py tools/deps_check.py
     step build_clang $make MODE=syntax CC=clang-14 objects
-    step lint tools/lint.sh
+    step lint tools/lint.sh --quick
 }
 
 stage_check() {

@@ -1,7 +1,9 @@
 #!/bin/sh
 # The usual linters and type checkers, on the files that came after the release e3954fa; a file that
-# was only moved is an old one. Prints what they say, and how many of the checks passed.
+# was only moved is an old one. Prints what they say, and how many of the checks passed. --quick
+# leaves out clang's path-sensitive analyzer, which takes over 20 minutes of CPU.
 set -u
+[ "${1:-}" != --quick ] || export LINT_QUICK=1
 cd "$(dirname "$0")/.." || exit 1
 released=e3954fa
 work=$(mktemp -d) || exit 1

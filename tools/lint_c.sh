@@ -1,6 +1,8 @@
 #!/bin/sh
 # Checks of clang-tidy that find bugs, on files: lint_c.sh FILE... What they include has been made.
-checks="-*,clang-analyzer-core.*,clang-analyzer-unix.*,clang-analyzer-deadcode.*"
+checks='-*'
+[ -n "${LINT_QUICK:-}" ] ||
+    checks="$checks,clang-analyzer-core.*,clang-analyzer-unix.*,clang-analyzer-deadcode.*"
 checks="$checks,bugprone-infinite-loop,bugprone-suspicious-*"
 checks="$checks,-bugprone-suspicious-include,bugprone-string-integer-assignment"
 checks="$checks,bugprone-terminating-continue,bugprone-too-small-loop-variable"
