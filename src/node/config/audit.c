@@ -518,6 +518,9 @@ bool audit_open(struct node *n)
     buf_open(&a->writing, &n->alloc);
     if (open_file(a) != ERR_OK) {
         slog(SLOG_ERROR, "the audit log cannot be opened", "error=%s", slog_quote(file_why()));
+        if (a->file)
+            file_close(a->file);
+        mem_free(&n->alloc, a, sizeof(*a));
         return false;
     }
     /* Not in the background: mq-deadline lets such I/O wait up to 10 s, and lines cannot. */
