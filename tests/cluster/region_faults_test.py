@@ -761,6 +761,8 @@ class Clocks(Regions):
             self.set_clock(m, 0)
             words = ["env", "LD_PRELOAD=" + library, "FAKETIME_DONT_FAKE_MONOTONIC=1",
                      "FAKETIME_NO_CACHE=1", "FAKETIME_TIMESTAMP_FILE=%s/clock" % m.folder]
+            # The sanitizer's runtime otherwise insists on being the first library.
+            words.append("ASAN_OPTIONS=verify_asan_link_order=0:" + os.getenv("ASAN_OPTIONS", ""))
             m.command = (words + m.command()).copy
             m.start()
         return self.join()

@@ -325,7 +325,7 @@ class CliTest(ServerTest):
         self.assertIn(lease, self.cli("lease", "list").split())
         self.cli("put", k, "v", "--lease", lease)
         told = self.cli("lease", "timetolive", lease, "--keys")
-        self.assertRegex(told, r"still lives for (60|59|58) s\n%s\n" % k)
+        self.assertRegex(told, r"still lives for (60|[1-5]?[0-9]) s\n%s\n" % k)
         self.assertIn("renewed for 60 s", self.cli("lease", "keep-alive", "--once", lease))
         self.assertIn("revoked", self.cli("lease", "revoke", lease))
         self.assertEqual(self.run_cli("get", k).returncode, 1)

@@ -272,7 +272,9 @@ class DeadlineTest(Raw):
 
     def test_writes_in_the_log_go_on(self):
         """Nobody waits any longer, and all of them are there; the connection stays good."""
-        count, key = 300, self.name("k").encode()
+        # All requests fit into one read. A call whose body arrives in a later read than its
+        # headers may expire in between, and is then rightly not applied.
+        count, key = 20, self.name("k").encode()
         request = grpc_message(etcd3.etcdrpc.PutRequest(key=key, value=b"v").SerializeToString())
         head = call_headers(b"/etcdserverpb.KV/Put", (b"grpc-timeout", b"1n"))
         s = self.connect()

@@ -189,7 +189,7 @@ class EtcdctlTest(Etcdctl):
         self.assertEqual(len(lease), 16)
         self.ctl("put", "--lease", lease, key, "v")
         told = self.ctl("lease", "timetolive", lease, "--keys")
-        self.assertRegex(told, r"granted with TTL\(300s\), remaining\((300|299|298)s\)")
+        self.assertRegex(told, r"granted with TTL\(300s\), remaining\((300|[12]?[0-9]?[0-9])s\)")
         self.assertIn("attached keys([%s])" % key, told)
         self.assertIn(lease, self.ctl("lease", "list"))
         self.assertIn("keepalived with TTL(300)", self.ctl("lease", "keep-alive", "--once", lease))

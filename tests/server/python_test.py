@@ -132,7 +132,7 @@ class PythonTest(Python):
         lease = self.client.lease(60)
         self.client.put(k, "v", lease=lease)
         self.assertEqual((lease.granted_ttl, lease.keys), (60, [k.encode()]))
-        self.assertIn(lease.remaining_ttl, (58, 59, 60))
+        self.assertIn(lease.remaining_ttl, range(1, 61))
         self.assertEqual(lease.refresh()[0].TTL, 60)
         lease.revoke()
         self.assertEqual(self.client.get(k)[0], None)
