@@ -2,6 +2,7 @@
 # Runs one stage of tests for the Makefile: run.sh test|check|conformance. Each step leaves its log
 # in build/STAGE, and the run ends with one line "N passed, N failed, N skipped".
 # run.sh totals FOLDER... prints that line for stages that have run.
+# shellcheck disable=SC2086 # $make, $pytest and $serial are commands with their options
 set -u
 cd "$(dirname "$0")/.." || exit 1
 unset MAKEFLAGS MFLAGS MAKELEVEL
@@ -49,11 +50,21 @@ simulate() {
         step "$program" "build/$mode/$program" "$@"
 }
 
+# True if the folder is a tmpfs with 8 GiB free, from which programs may run.
+is_large_tmpfs() {
+    grep -E "^\S+ $1 tmpfs " /proc/mounts | tail -n 1 | grep -qv noexec &&
+        [ "$(df -Pk "$1" | awk 'NR == 2 { print $4 }')" -ge $((8 << 20)) ]
+}
+
 # One build that compiles quickly serves all tests of this stage. It has no sanitizers.
 stage_test() {
-    export BUILD=quick CONFMAN_BIN=build/quick/confman LINEAR_BIN=build/quick/linear
-    step build $make MODE=quick "$CONFMAN_BIN" "$LINEAR_BIN" || return
-    step build_library $make libconfman || return
+    export CONFMAN_BIN=build/quick/confman CONFMAN_DRIVER=build/quick/driver
+    export LINEAR_BIN=build/quick/linear
+    step build $make MODE=quick "$CONFMAN_BIN" "$CONFMAN_DRIVER" "$LINEAR_BIN" || return
+    # Each of about a thousand servers syncs a new log of 64 MiB, which is quicker in memory.
+    if [ -z "${TMPDIR:-}" ] && is_large_tmpfs /dev/shm; then
+        export TMPDIR=/dev/shm
+    fi
     {
         priority=19 # these only compute, and get the time that the servers leave
         step docs tests/docs_fresh.sh
@@ -63,7 +74,8 @@ stage_test() {
         simulate quick sim_world --seeds 3
         simulate quick sim_region --seeds 20
     } &
-    step black_box env CONFMAN_NETWORK_THREADS=0 $pytest -m 'not check and not soak'
+    step black_box env CONFMAN_NETWORK_THREADS=0 $pytest -n $(($(nproc) + 4)) \
+        -m 'not check and not soak'
     wait
 }
 
@@ -101,7 +113,8 @@ stage_check() {
     } &
     step sanitized tests/sanitized.sh asan $pytest --ignore tests/cluster/scenarios_test.py
     wait "$builds"
-    step scenarios env CONFMAN_NETWORK_THREADS=1 $pytest tests/cluster/scenarios_test.py tests/web
+    step scenarios env CONFMAN_NETWORK_THREADS=1 $pytest tests/cluster/scenarios_test.py \
+        tests/server/client_test.py tests/web
     step races tests/sanitized.sh tsan $pytest -m races
     wait
 }

@@ -15,14 +15,14 @@ build="gcc make python3 libc6-dev libnghttp2-dev libssl-dev libjansson-dev libws
        libpq-dev librdkafka-dev libp11-kit-dev
        libexpat1-dev zlib1g-dev libzstd-dev libxxhash-dev libcrypt-dev libpcre2-dev
        libcurl4-openssl-dev libmaxminddb-dev libjs-codemirror libjs-chart.js"
-test="g++ pkg-config protobuf-compiler curl openssl ca-certificates iproute2 etcd-server etcd-client
+test="protobuf-compiler curl openssl ca-certificates iproute2 etcd-server etcd-client
       python3-pytest python3-pytest-xdist python3-pytest-timeout
       python3-etcd3 python3-grpcio python3-protobuf python3-websockets python3-aiohttp
       python3-cryptography python3-jwt python3-hvac python3-yaml python3-consul python3-dnspython
       python3-psycopg2 python3-redis python3-confluent-kafka"
 check="clang-14 libclang-rt-14-dev clang-tidy-14 pmccabe shellcheck flake8 mypy eslint
        node-typescript postgresql-15 redis-server softhsm2 unbound dnsmasq-base haproxy nginx-light
-       dnsperf chromium fonts-dejavu-core fonts-inter libfaketime"
+       dnsperf chromium fonts-dejavu-core fonts-inter libfaketime g++ pkg-config"
 suites="json-schema-test-suite python3-etcd3gw python3-tooz python3-oslotest python3-testtools
         python3-fixtures python3-ddt patroni prometheus pngquant gdnsd bird2
         libmaxmind-db-writer-perl"

@@ -10,6 +10,8 @@ import subprocess
 import threading
 import unittest
 
+import pytest
+
 from lib.libconfman import NO, OK, WARNINGS, Built, Driver
 from lib.mesh_kit import Api, seal_options
 from lib.node import ROOT, Node, ServerTest, confman_only, free_port, target, wait_until
@@ -81,6 +83,7 @@ class ClientTest(ServerTest):
         self.assertIn(answer.status, (200, 201), answer)
 
     @unittest.skipIf("CONFMAN_DRIVER" in os.environ, "not of the library as installed")
+    @pytest.mark.check
     def test_header(self):
         """The header is C99 and C++, and nothing but its names leaves the library."""
         lib = Built.programs()
@@ -99,6 +102,7 @@ class ClientTest(ServerTest):
             self.assertGreater(len(found), 20)
 
     @unittest.skipIf("CONFMAN_DRIVER" in os.environ, "not of the library as installed")
+    @pytest.mark.check
     def test_docs(self):
         """What docs/client.md shows compiles, each piece behind those before it."""
         with open(os.path.join(ROOT, "docs/client.md"), encoding="utf-8") as f:
@@ -115,6 +119,7 @@ class ClientTest(ServerTest):
                        input="\n".join(code).encode())
 
     @unittest.skipIf("CONFMAN_DRIVER" in os.environ, "not of the library as installed")
+    @pytest.mark.check
     def test_examples(self):
         lib, key = Built.programs(), self.name("visits")
         env = dict(os.environ, CONFMAN_ENDPOINT=self.node.endpoint)

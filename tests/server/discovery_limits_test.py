@@ -30,6 +30,10 @@ class ReverseLookupTest(DiscoveryTest):
                                                   "Service": {"Service": "pg", "Port": 1}})
             self.assertEqual(reverse(self, "127.0.0.9").rcode(), dns.rcode.NOERROR)
             self.must("PUT", "catalog/deregister", gone)
+            if "ServiceID" in gone:     # The node outlives its service.
+                answer = reverse(self, "127.0.0.9").answer
+                self.assertRegex(answer[0][0].to_text(), r"^db\.node\.")
+                self.must("PUT", "catalog/deregister", {"Node": "db"})
             self.assertEqual(reverse(self, "127.0.0.9").rcode(), dns.rcode.REFUSED)
 
     def test_long_names(self):
