@@ -128,7 +128,7 @@ static enum err env_json(struct span text, struct buf *json, struct arena *arena
 {
     struct buf scratch;
     struct jsonw w;
-    size_t line;
+    size_t line = 0;
     buf_open(&scratch, arena->alloc);
     jsonw_open(&w, json);
     jsonw_object(&w);
