@@ -119,6 +119,11 @@ static int write_account(const struct options *o, const char *name, struct buf *
     int status = needs_stored ? read_account(o, name, &stored) : EXIT_DONE;
     if (status == EXIT_DONE && o->disabled && !stored)
         status = disable_missing(o, name);
+    else if (status == EXIT_DONE && sets_disabled && !o->roles && !stored)
+        status = cli_complain(EXIT_REFUSED,
+                              "service account %s does not exist, so nothing was enabled; check "
+                              "the name, or add --roles to create it",
+                              name);
     const json_t *roles = json_object_get(stored, "roles");
     jsonw_open(&w, out);
     jsonw_object(&w);

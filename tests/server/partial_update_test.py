@@ -24,6 +24,8 @@ class PartialUpdates(CommandTest):
         before = self.state()
         done = self.attempt("service-account", "set", "ci", "--disabled", status=1)
         self.assertIn("ci does not exist", done.stderr)
+        done = self.attempt("service-account", "set", "ci", "--disabled=false", status=1)
+        self.assertIn("nothing was enabled", done.stderr)
         self.assertEqual(self.state(), before)
         done = self.attempt("service-account", "set", "ci", "--disabled", "--roles", "", status=0)
         self.assertIn("ci does not exist; creating it disabled", done.stderr)
