@@ -112,9 +112,12 @@ stage_check() {
         analyses
     } &
     step sanitized tests/sanitized.sh asan $pytest --ignore tests/cluster/scenarios_test.py
+    # The browser tests mostly wait, so they run while the optimized server is still being built.
+    step build_quick $make MODE=quick build/quick/confman &&
+        step browser env CONFMAN_BIN=build/quick/confman tests/py -m pytest -q tests/web &
     wait "$builds"
     step scenarios env CONFMAN_NETWORK_THREADS=1 $pytest tests/cluster/scenarios_test.py \
-        tests/server/client_test.py tests/web
+        tests/server/client_test.py
     step races tests/sanitized.sh tsan $pytest -m races
     wait
 }
