@@ -186,7 +186,7 @@ objects: $(OBJ)
 fuzzers: $(FUZZ:%.c=$O/%)
 
 run:
-	@tools/deps.sh build
+	@tools/deps.sh run
 	+@$(MAKE) --no-print-directory all
 	@contrib/run
 
