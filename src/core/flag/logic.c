@@ -322,7 +322,7 @@ static bool run_eager(struct run *r, const struct rule *rule, const struct frame
     for (uint32_t i = 0; i < n; i++)
         if (!run_rule(r, &rule->args[i], f, &args[i]))
             return false;
-    if (rule->dynamic && args[0].type == FVAL_LIST) {
+    if (rule->dynamic && n > 0 && args[0].type == FVAL_LIST) {
         const struct fval list = args[0];
         if (list.n < rule->op->min)
             return run_fail(r, "Invalid Arguments");
