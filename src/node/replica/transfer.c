@@ -183,16 +183,14 @@ static void read_on(struct node *n, struct sending *s)
 
 void transfer_begin(struct node *n, uint64_t peer)
 {
-    struct sending *s = sending_to(n, peer);
-    if (!s) {
-        s = sending_to(n, 0);
-        if (!s)
-            return; /* all are still closing: raft asks again */
-        *s = (struct sending){ .peer = peer };
-        n->state.replica->transfer->n_sending++;
-    }
-    CHECK(!s->busy);
-    s->phase = SEND_WAITING;
+    /* A re-elected leader requests a transfer that may still run. Its result answers both. */
+    if (sending_to(n, peer))
+        return;
+    struct sending *s = sending_to(n, 0);
+    if (!s)
+        return; /* all are still closing: raft asks again */
+    *s = (struct sending){ .peer = peer, .phase = SEND_WAITING };
+    n->state.replica->transfer->n_sending++;
     parts_again(n);
 }
 
@@ -228,10 +226,12 @@ void transfer_checkpoint_done(struct node *n, bool ok)
         if (!s->peer || s->phase != SEND_CHECKPOINT || s->ended)
             continue;
         s->heard_ms = loop_now_ms(n->loop);
-        if (ok)
-            open_source(n, s);
-        else
+        if (!ok)
             end_sending(n, s, 0);
+        else if (peers_connected(n, s->peer))
+            open_source(n, s);
+        else /* also at shutdown, when the job that opens the file would never report back */
+            s->phase = SEND_WAITING;
     }
 }
 
