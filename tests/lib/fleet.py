@@ -39,6 +39,7 @@ class Program:
         self.endpoints, self.environment, self.who = list(endpoints), environment, who
         self.acks, self.user = acks, user
         self.on_change = lambda: None
+        self.handling = threading.Lock()    # held until a message has been acknowledged
         first = ask(self.endpoints[0], "GET", "/v1/config?consistency=linearizable&environment="
                     + environment, who=who, user=user)[1]
         self.values = {item["key"]: item["value"] for item in first["items"]}
@@ -82,7 +83,8 @@ class Program:
         self.socket = self.link.sock
         for line in self.link.getresponse():
             if line.startswith(b"data: ") and line.endswith(b"\n"):
-                self.take(json.loads(line[6:]))
+                with self.handling:
+                    self.take(json.loads(line[6:]))
             if self.closed.is_set():
                 return
 

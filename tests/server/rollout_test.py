@@ -491,8 +491,9 @@ class ReportersTest(Base):
         self.user = "root"
 
     def report(self, program):
-        self.call("POST", "/v1/subscribe/" + program.welcome["stream"], user=program.user,
-                  body=dict(type="ack", revision=program.revision, error="s3cret is wrong"))
+        with program.handling:  # a later acknowledgement of this revision would clear the error
+            self.call("POST", "/v1/subscribe/" + program.welcome["stream"], user=program.user,
+                      body=dict(type="ack", revision=program.revision, error="s3cret is wrong"))
 
     def test_whose_errors_count(self):
         for bad in [], "app-1", [""], ["a*b"], [1], ["a"] * 17:
