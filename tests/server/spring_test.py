@@ -42,6 +42,22 @@ class SpringTest(ServerTest):
                                      "confman:spring/application"])
         self.assertEqual(self.ask("none/nowhere")["propertySources"][0]["source"], {})
 
+    def test_inherited_configs_count_toward_the_limit(self):
+        def send(method, path, body):
+            answer = curl(self.node.url + path, "-X", method, "-H",
+                          "Content-Type: application/json", body=json.dumps(body).encode())
+            self.assertIn(answer.status, (200, 201), answer.body)
+
+        send("PUT", "/v1/environments/large", {})
+        send("PUT", "/v1/environments/larger", {"parent": "large"})
+        send("POST", "/v1/import?format=json&prefix=many/&environment=large",
+             {"k%d" % i: i for i in range(10000)})
+        self.assertEqual(len(self.ask("many/larger")["propertySources"][0]["source"]), 10000)
+        self.put("many/extra", 1, "larger")
+        self.assertEqual(self.ask("many/larger", 413)["code"], "answer_too_large")
+        self.put("many/extra", 1, "large")
+        self.ask("many/large", 413)
+
     def test_bad_requests(self):
         self.assertIn("/spring/APPLICATION/PROFILE", self.ask("shop", 404)["detail"])
         self.assertIn("revision", self.ask("shop/prod/feature-x", 404)["detail"])

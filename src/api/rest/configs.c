@@ -102,6 +102,8 @@ void configs_merge(const struct kv_txn_result *t, size_t limit, struct arena *ar
             at[i] += at[i] < r->n && span_equal(own_key(r->items[at[i]]), own_key(least));
         }
     }
+    for (size_t i = 0; i < t->n_ops; i++)
+        out->more = out->more || t->ops[i].range.more;
 }
 
 struct kv_txn_result configs_served(const struct rest_call *call, const struct rollout_view *view,

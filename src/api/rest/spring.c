@@ -284,6 +284,10 @@ static bool source_write(const struct rest_call *c, const struct spring_source *
                            .secrets = true };
     struct kv_range_result found;
     configs_merge(&own, KEYS_MAX, arena, &found);
+    if (found.more) {
+        x->err = ERR_ANSWER_TOO_LARGE;
+        x->detail = "an application may have 10,000 configs here, inherited ones included";
+    }
     for (size_t i = 0; i < found.n && may_continue(x); i++) {
         const struct kv_version *v = found.items[i];
         struct span environment, key, value;
@@ -311,14 +315,6 @@ static void names_write(struct jsonw *w, const struct span *names, size_t n)
     jsonw_array_end(w);
 }
 
-static bool any_cut(const struct kv_txn_result *t)
-{
-    for (size_t i = 0; i < t->n_ops; i++)
-        if (t->ops[i].range.more)
-            return true;
-    return false;
-}
-
 void rest_answer_spring(const struct rest_call *c, const struct kv *kv, const struct reply *reply,
                         struct arena *arena, struct http_answer *out)
 {
@@ -326,11 +322,6 @@ void rest_answer_spring(const struct rest_call *c, const struct kv *kv, const st
     struct buf b, name;
     struct jsonw w;
     bool revealed = false;
-    if (any_cut(&reply->txn)) {
-        http_problem(ERR_ANSWER_TOO_LARGE, "an application may have 10,000 configs here", arena,
-                     out);
-        return;
-    }
     buf_open(&b, arena->alloc);
     buf_open(&name, arena->alloc);
     struct writing x = { .w = &w,
