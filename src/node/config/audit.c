@@ -4,6 +4,7 @@
 #include "base/check.h"
 #include "io/file/file.h"
 #include "io/tcp/tcp.h"
+#include "node/serve/pipeline.h"
 #include "wire/json/json.h"
 #include "wire/protobuf/protobuf.h"
 
@@ -135,13 +136,14 @@ static struct audit_note *note_begin(struct call *call, const struct request *r)
         memcpy(from, call->from->peer, sizeof(call->from->peer));
     else if (call->conn && call->node->state.config->audit)
         tcp_peer(call->from->fd, from);
-    const char *door = call->mcp      ? "mcp"
-                       : call->gate   ? "gateway"
-                       : call->flagd  ? "flagd"
+    const char *door = call->door.ops->protocol     ? call->door.ops->protocol
+                       : call->mcp                  ? "mcp"
+                       : call->gate                 ? "gateway"
+                       : call->flagd                ? "flagd"
                        : call->rest && call->method ? "grpc"
-                       : call->method ? "etcd"
-                       : call->vault  ? "vault"
-                                      : "rest";
+                       : call->method               ? "etcd"
+                       : call->vault                ? "vault"
+                                                    : "rest";
     /* What the node does for somebody, such as to end his token, is his doing. */
     bool for_him = r->auth_revision == REQUEST_BY_NODE && call->caller.who;
     return note_open(call->node, door, from,
@@ -198,6 +200,7 @@ static struct audit_note *begin(struct call *call, const struct request *r)
     if (!note)
         return NULL;
     struct jsonw w = { &note->text, true };
+    call->audited = true;
     write_text(&w, "request", name_of(r));
     write_subject(&w, r);
     if (r->type == REQUEST_TXN) {
@@ -332,6 +335,7 @@ void audit_read(struct call *call, const char *request, const char *const *names
     if (!note)
         return;
     struct jsonw w = { &note->text, true };
+    call->audited |= e != ERR_OK;
     write_text(&w, "request", request);
     for (size_t i = 0; i < n; i++)
         write_named(&w, names[i], values[i]);
@@ -354,6 +358,7 @@ void audit_login(struct call *call, struct span user, enum err e)
     if (!note)
         return;
     struct jsonw w = { &note->text, true };
+    call->audited = true;
     write_text(&w, "request", request_name(REQUEST_AUTHENTICATE));
     write_named(&w, "about_user", user);
     audit_end(call->node, note, e, NULL, NULL);
@@ -386,6 +391,38 @@ struct note *audit_begin(struct call *call, const struct request *r)
 void audit_refused(struct call *call, const struct request *r, enum err e)
 {
     audit_end(call->node, begin(call, r), e, NULL, NULL);
+}
+
+static void write_resources(struct jsonw *w, const struct call_resource *resources, size_t count)
+{
+    jsonw_name(w, "asked");
+    jsonw_array(w);
+    for (size_t i = 0; i < count && i < AUDIT_KEYS_MAX; i++)
+        if (resources[i].verb != CALL_READ && resources[i].key.len)
+            write_bytes(w, resources[i].key);
+    jsonw_array_end(w);
+}
+
+void audit_refused_write(struct call *call, const struct call_resource *resources, size_t count,
+                         enum err e)
+{
+    const struct caller *c = &call->caller;
+    if (call->audited || !call->conn || !call->node->state.config->audit)
+        return;
+    struct request r = { .author = c->who ? principal_name(c->who) : buf_all(&call->from->author) };
+    struct audit_note *note = note_begin(call, &r);
+    struct jsonw w = { &note->text, true };
+    call->audited = true;
+    write_text(&w, "request", "write");
+    if (call->http.path.len && !call->vault) { /* Some of Vault's paths end with a token. */
+        write_named(&w, "method", call->http.method);
+        write_named(&w, "path", call->http.path);
+    }
+    if (count)
+        write_resources(&w, resources, count);
+    else if (call->rest && call->rest->request.type == REQUEST_TXN)
+        write_asked(&w, &call->rest->request.txn);
+    audit_end(call->node, note, e, NULL, NULL);
 }
 
 /* ---- the file ---- */

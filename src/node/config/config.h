@@ -84,3 +84,7 @@ enum err audit_search_begin(struct node *n, const struct audit_ask *ask, audit_d
                             void *context) MUST_CHECK;
 /* Both at once. */
 void audit_refused(struct call *call, const struct request *r, enum err e);
+/* A write was refused before it was proposed. Does nothing if call->audited is set. */
+struct call_resource;
+void audit_refused_write(struct call *call, const struct call_resource *resources, size_t count,
+                         enum err e);

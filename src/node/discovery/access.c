@@ -11,6 +11,13 @@ struct kv_range discovery_service_range(struct span ns, struct span service, str
     return (struct kv_range){ .key = key, .range_end = kv_prefix_end(key, arena) };
 }
 
+struct call_resource discovery_service(enum call_verb verb, struct span ns, struct span service,
+                                       struct arena *arena)
+{
+    struct kv_range r = discovery_service_range(ns, service, arena);
+    return (struct call_resource){ verb, r.key, r.range_end };
+}
+
 enum err discovery_may_read(struct node *n, const struct request *who, struct span ns,
                             struct span service)
 {

@@ -1,6 +1,7 @@
 /* access: permission checks and answer accounting that all discovery APIs share. */
 #pragma once
 #include "core/catalog/catalog.h"
+#include "node/serve/pipeline.h"
 
 struct call;
 struct node;
@@ -8,6 +9,8 @@ struct request;
 
 /* The keys of all instances of a service. ns and service are escaped as in keys. */
 struct kv_range discovery_service_range(struct span ns, struct span service, struct arena *arena);
+struct call_resource discovery_service(enum call_verb verb, struct span ns, struct span service,
+                                       struct arena *arena);
 enum err discovery_may_read(struct node *n, const struct request *who, struct span ns,
                             struct span service) MUST_CHECK;
 

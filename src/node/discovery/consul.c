@@ -2,8 +2,6 @@
 #include <stdio.h>
 #include "api/gateway/gateway.h"
 #include "base/check.h"
-#include "core/auth/auth.h"
-#include "node/discovery/partition.h"
 #include "core/region/table.h"
 
 void consul_give(struct call *call, const struct http_answer *a)
@@ -12,7 +10,7 @@ void consul_give(struct call *call, const struct http_answer *a)
     struct buf b;
     call->node->metrics.requests_refused += a->status >= 400;
     buf_open(&b, &call->node->alloc);
-    if (call->consul->call.pretty && a->body.len &&
+    if (consul_of(call)->call.pretty && a->body.len &&
         span_is(a->headers[0].value, "application/json")) {
         consul_indent(a->body, &b);
         pretty.body = buf_all(&b);
@@ -23,9 +21,7 @@ void consul_give(struct call *call, const struct http_answer *a)
 
 void consul_refuse(struct call *call, enum err e)
 {
-    struct http_answer a;
-    consul_problem(e, NULL, &call->arena, &a);
-    consul_give(call, &a);
+    call_refuse(&consul_of(call)->request, e);
 }
 
 /* ---- who asks, and what may be told ---- */
@@ -34,37 +30,14 @@ static bool may_read(void *context, struct span ns, struct span service)
 {
     const struct consul_query *q = context;
     struct node *n = q->owner->node;
-    return discovery_may_read(n, &q->who, catalog_name_key(ns, &n->turn), service) == ERR_OK;
+    struct span escaped = catalog_name_key(ns, &n->turn);
+    return call_allows(&q->request, discovery_service(CALL_READ, escaped, service, &n->turn));
 }
 
 enum err consul_charge(void *query, size_t bytes)
 {
     const struct consul_query *q = query;
-    return discovery_charge(q->owner, q->earlier_bytes + bytes);
-}
-
-/* What tells of the servers is for users alone; others need no right. */
-static enum err may_ask(const struct consul_query *q)
-{
-    enum consul_op op = q->call.op;
-    bool server =
-        op == CONSUL_AGENT_SELF || op == CONSUL_AGENT_MEMBERS || op == CONSUL_AGENT_VERSION;
-    const struct auth *auth = q->owner->node->machine.auth;
-    return server && !q->open ? auth_login(auth, q->who.author, q->who.auth_revision) : ERR_OK;
-}
-
-enum err consul_reauthenticate(struct consul_query *q)
-{
-    struct node *n = q->owner->node;
-    enum err e = q->revoked ? q->revoked : discovery_reauthenticate(q->owner, &q->who, q->was_user);
-    if (e != ERR_OK)
-        return e;
-    bool open = !auth_enabled(n->machine.auth);
-    if (q->open && !open && !discovery_is_user(n, &q->who))
-        return ERR_USER_EMPTY; /* Authentication was enabled while an anonymous query waited. */
-    q->open = open;
-    q->was_user = discovery_is_user(n, &q->who);
-    return may_ask(q);
+    return call_charge(q->owner, q->earlier_bytes + bytes);
 }
 
 /* ---- datacenters: a region's name is its datacenter ---- */
@@ -137,7 +110,7 @@ void consul_look(struct consul_query *q, const struct catalog *c, struct buf *bo
                                 .datacenter = datacenter_of(q),
                                 .regions = discovery_regions(n),
                                 .members = members,
-                                .may_read = q->open ? NULL : may_read,
+                                .may_read = !q->request.auth_enabled ? NULL : may_read,
                                 .charge = consul_charge,
                                 .context = q };
     view.n_members = members_of(n, members, &view.self);
@@ -211,7 +184,7 @@ static void look_at_state(struct consul_query *q, const struct catalog *c)
     int64_t wait_ms = q->call.wait_ms +
                       q->call.wait_ms / 16 *
                           (int64_t)(prng_below(&q->owner->node->state.discovery->prng, 256)) / 256;
-    if (!q->call.blocks || q->late || q->call.index < index)
+    if (!q->call.blocks || q->request.timed_out || q->call.index < index)
         tell_state(q, c);
     else
         wait_for_change(q, q->call.index > index ? CONSUL_CATCH_UP_MS : wait_ms);
@@ -234,11 +207,10 @@ static void look_at_agent(struct consul_query *q, const struct catalog *c)
     buf_open(&body, &q->owner->node->alloc);
     consul_look(q, c, &body, &a);
     struct span hash = header_of(&a, "x-consul-contenthash");
-    if (a.status == 404 && !q->asked_leader)
-        consul_ask_leader(q, CONSUL_UNKNOWN_MS); /* it may have been registered elsewhere */
-    else if (hash.len && span_equal(hash, q->call.hash) && !q->late)
+    if (hash.len && span_equal(hash, q->call.hash) && !q->request.timed_out)
         wait_for_change(q, q->call.wait_ms);
-    else
+    /* An unknown instance may just have been registered at another member. */
+    else if (a.status != 404 || call_read_barrier(&q->request, CALL_AVAILABLE))
         consul_give(q->owner, &a);
     buf_close(&body);
 }
@@ -254,25 +226,14 @@ static void wait_for_index(struct consul_query *q)
     consul_wait(q, CONSUL_OF_NODES, SPAN_NONE, SPAN_NONE, CONSUL_UNREADY_STEP_MS);
 }
 
-void consul_again(struct consul_query *q)
+static void look_at_catalog(struct consul_query *q)
 {
-    if (!cluster_has_state(q->owner->node)) {
-        wait_for_index(q);
-        return;
-    }
-    enum err e = consul_reauthenticate(q);
-    if (e != ERR_OK) {
-        consul_refuse(q->owner, e);
-        return;
-    }
     const struct catalog *c = consul_catalog(q);
     if (c && q->unready_ms) { /* that was no wait of the client's */
         q->unready_ms = 0;
-        q->late = false;
+        q->request.timed_out = false;
     }
-    if (q->call.kind == CONSUL_KEYS)
-        consul_look_at_keys(q);
-    else if (!c)
+    if (!c)
         wait_for_index(q);
     else if (q->call.kind == CONSUL_STATE)
         look_at_state(q, c);
@@ -280,110 +241,90 @@ void consul_again(struct consul_query *q)
         look_at_agent(q, c);
 }
 
-/* ---- the leader's word ---- */
-
-static void stop_asking(struct consul_query *q)
-{
-    loop_timer_clear(q->owner->node->loop, &q->timer);
-    work_end(q->owner, &q->wait);
-}
-
-static void asked(struct call *call, enum err e)
-{
-    struct consul_query *q = call->consul;
-    stop_asking(q);
-    if (e != ERR_OK && q->call.consistency == CONSUL_CONSISTENT)
-        consul_refuse(call, e == ERR_AUTH_TOKEN ? e : ERR_NO_LEADER);
-    else
-        consul_again(q);
-}
-
-static void asked_in_vain(struct call *call)
-{
-    loop_timer_clear(call->node->loop, &call->consul->timer);
-}
-
-static const struct work_ops asking = { .read = asked, .gone = asked_in_vain };
-
-/* It goes on with what is here. */
-static void without_leader(void *context)
-{
-    struct consul_query *q = context;
-    stop_asking(q);
-    consul_again(q);
-}
-
-void consul_ask_leader(struct consul_query *q, int64_t wait_ms)
-{
-    struct node *n = q->owner->node;
-    q->asked_leader = true;
-    if (pump_may_read(n) || (q->call.consistency != CONSUL_CONSISTENT && partition_cut_off(n))) {
-        consul_again(q);
-        return;
-    }
-    work_begin(q->owner, &q->wait, &asking);
-    q->timer = (struct loop_timer){ .callback = without_leader, .context = q };
-    if (q->call.consistency != CONSUL_CONSISTENT)
-        loop_timer_set(n->loop, &q->timer, loop_now_ms(n->loop) + wait_ms);
-    forward_gather(n, &q->owner->ticket, 0);
-}
-
 /* ---- calls ---- */
 
-static enum err admit(struct consul_query *q)
+static void run(struct call_request *request)
 {
-    struct request r = q->who;
-    struct span key = SPAN(CATALOG_SERVICES);
-    enum err e = may_ask(q);
-    if (e != ERR_OK || q->call.kind != CONSUL_STATE)
-        return e;
-    r.type = REQUEST_RANGE;
-    r.range =
-        (struct kv_range){ .key = key, .range_end = kv_prefix_end(key, &q->owner->node->turn) };
-    return admit_request(q->owner, &r);
-}
-
-bool consul_needs_quorum(const struct consul_call *c)
-{
-    return c->kind == CONSUL_KEYS && c->op != CONSUL_EVENT_LIST && c->consistency != CONSUL_STALE;
-}
-
-static void begin(struct consul_query *q)
-{
-    struct consul_call *c = &q->call;
-    if (consul_needs_quorum(c))
-        c->consistency = CONSUL_CONSISTENT;
-    bool ask =
-        c->consistency == CONSUL_CONSISTENT || (c->consistency == CONSUL_DEFAULT && !c->blocks);
-    if (c->entry)
+    struct consul_query *q = request->context;
+    consul_stop_waiting(q);
+    if (q->call.entry)
         consul_enter(q->owner);
-    else if (c->kind == CONSUL_WRITE)
+    else if (q->call.kind == CONSUL_WRITE)
         consul_write(q->owner);
-    else if (c->kind == CONSUL_KEYS && !span_is(q->owner->http.method, "GET"))
-        consul_keys(q);
-    else if (c->kind != CONSUL_LOCAL && ask)
-        consul_ask_leader(q, CONSUL_CATCH_UP_MS);
+    else if (q->call.kind == CONSUL_KEYS)
+        consul_keys_run(q);
     else
-        consul_again(q);
+        look_at_catalog(q);
+}
+
+static void committed(struct call_request *request, const struct reply *reply)
+{
+    struct consul_query *q = request->context;
+    q->step(q, reply);
+}
+
+static void gone(struct call_request *request)
+{
+    consul_stop_waiting(request->context);
+}
+
+static const struct call_ops query_ops = { .run = run, .committed = committed, .gone = gone };
+
+/* A blocking query of the catalog needs no barrier: it waits for a change in any case. */
+static enum call_consistency consistency_of(const struct consul_call *c)
+{
+    if (c->kind == CONSUL_LOCAL || c->consistency == CONSUL_STALE)
+        return CALL_LOCAL;
+    if (c->consistency == CONSUL_CONSISTENT)
+        return CALL_STRICT;
+    return c->blocks ? CALL_LOCAL : CALL_AVAILABLE;
+}
+
+/* Lookups need no permission, because they are filtered by service. */
+static void describe_lookup(struct consul_query *q)
+{
+    enum consul_op op = q->call.op;
+    bool servers =
+        op == CONSUL_AGENT_SELF || op == CONSUL_AGENT_MEMBERS || op == CONSUL_AGENT_VERSION;
+    q->resource = call_key(servers ? CALL_USER : CALL_ANYONE, SPAN(CATALOG_SERVICES));
+    q->request.unmetered = servers || op == CONSUL_STATUS_LEADER || op == CONSUL_STATUS_PEERS;
+}
+
+/* discovery_write authorizes and counts the write to each instance. */
+static void describe_registration(struct consul_query *q)
+{
+    q->request.n_resources = 0;
+    q->request.writes = q->request.unmetered = true;
+    q->request.consistency = q->call.entry ? CALL_STRICT : CALL_LOCAL;
+}
+
+static void submit(struct consul_query *q)
+{
+    q->request = (struct call_request){ .ops = &query_ops,
+                                        .context = q,
+                                        .resources = &q->resource,
+                                        .n_resources = 1,
+                                        .consistency = consistency_of(&q->call) };
+    if (q->call.kind == CONSUL_KEYS)
+        consul_keys_describe(q);
+    else if (q->call.kind == CONSUL_WRITE)
+        describe_registration(q);
+    else
+        describe_lookup(q);
+    call_submit(q->owner, &q->request);
 }
 
 /* A page of another site can make a browser send a GET, which must not write. */
 static bool is_ours(const struct call *call)
 {
-    return call->consul->call.kind != CONSUL_WRITE || !span_is(call->http.method, "GET") ||
+    return consul_of(call)->call.kind != CONSUL_WRITE || !span_is(call->http.method, "GET") ||
            gateway_same_place(&call->http, call->from->tls);
 }
 
-static void known(struct call *call)
+static void decode(struct call *call)
 {
-    struct consul_query *q = call->consul;
-    struct node *n = call->node;
+    struct consul_query *q = consul_of(call);
     struct http_answer a;
-    enum err e = login_may_send(call, call->http.body.len);
-    if (e != ERR_OK) {
-        consul_refuse(call, e);
-        return;
-    }
     if (!consul_call(&call->http, &call->arena, &q->call, &a)) {
         consul_give(call, &a);
         return;
@@ -396,33 +337,17 @@ static void known(struct call *call)
         consul_give(call, &a);
         return;
     }
-    q->open = !auth_enabled(n->machine.auth);
     if (q->call.kind != CONSUL_STATE)
         q->agent = discovery_agent(call, &call->http);
-    e = !is_ours(call)         ? ERR_ORIGIN
-        : cluster_has_state(n) ? login_of(call, &q->who)
-                               : ERR_UNHEALTHY;
-    if (e == ERR_OK) {
-        q->was_user = discovery_is_user(n, &q->who);
-        e = admit(q);
-    }
-    if (e != ERR_OK)
-        consul_refuse(call, e);
+    if (is_ours(call))
+        submit(q);
     else
-        begin(q);
+        call_end(call, ERR_ORIGIN);
 }
 
-static void replied(struct call *call, const struct reply *reply)
-{
-    if (reply->err != ERR_OK)
-        consul_refuse(call, reply->err);
-    else
-        call->consul->step(call->consul, reply);
-}
-
-static const struct work_ops door = { .known = known,
-                                      .replied = replied,
-                                      .problem = consul_problem };
+static const struct work_ops protocol = { .protocol = "consul",
+                                          .decode = decode,
+                                          .problem = consul_problem };
 
 /* Consul's clients show a token in a header of their own, or in the query; for all else it is what
  * "Authorization: Bearer" says. */
@@ -452,19 +377,12 @@ static void take_token(struct call *call, struct http_request *r)
 static void consul_open(struct call *call, const struct http_request *r)
 {
     struct consul_query *q = ARENA_NEW(&call->arena, struct consul_query);
-    call->consul = q;
-    call->door.ops = &door;
+    struct http_request http = *r;
+    call->protocol = q;
     q->owner = call;
     q->zips = http_header_lists(r, "accept-encoding", "gzip");
-    if (r->body.len > (size_t)call->node->params.request_bytes_max + SLACK_BYTES) {
-        consul_refuse(call, ERR_BODY_TOO_LARGE);
-        return;
-    }
-    call->http = *r; /* its spans live as long as the call */
-    take_token(call, &call->http);
-    login_head(call, &call->http);
-    if (!login_waits(call))
-        known(call);
+    take_token(call, &http);
+    call_accept(call, &http, &protocol);
 }
 
 /* ---- life ---- */
@@ -522,7 +440,6 @@ const struct part consul_part = { .name = "consul",
                                   .ours_alone = true,
                                   .catalog = consul_catalog_changed,
                                   .dropped = consul_shares_drop,
-                                  .judge = consul_end_revoked,
                                   .installed = installed,
                                   .turn = turn,
                                   .sweep = sweep,

@@ -29,14 +29,14 @@ static void finish(struct call *call, enum err e)
 
 static const struct catalog_agent *agent_of(struct call *call)
 {
-    struct consul_query *q = call->consul;
+    struct consul_query *q = consul_of(call);
     const struct catalog *c = discovery_catalog(call->node);
     return c ? catalog_agent(c, q->call.name_space, q->entering->agent) : NULL;
 }
 
 static struct catalog_write ask_for(struct call *call, enum catalog_op op, struct span id)
 {
-    const struct consul_query *q = call->consul;
+    const struct consul_query *q = consul_of(call);
     return (struct catalog_write){
         .op = op, .ns = q->call.name_space, .agent = q->entering->agent, .id = id, .strict = true
     };
@@ -51,7 +51,7 @@ static void put(struct call *call, struct span id, const struct catalog_record *
 {
     struct catalog_write ask = ask_for(call, CATALOG_PUT, id);
     ask.record = record;
-    ask.check = call->consul->entering->checks;
+    ask.check = consul_of(call)->entering->checks;
     ask.n_checks = n;
     discovery_write(call, &ask, next_stage);
 }
@@ -87,7 +87,7 @@ static size_t checks_of(struct consul_query *q, struct span id)
 
 static bool put_node(struct call *call)
 {
-    struct consul_query *q = call->consul;
+    struct consul_query *q = consul_of(call);
     const struct consul_entry *entry = q->call.entry;
     struct catalog_address a;
     size_t n = checks_of(q, SPAN_NONE);
@@ -117,7 +117,7 @@ static bool put_service(struct call *call)
 {
     static const struct catalog_pair follows = { { (const uint8_t *)FOLLOWS, sizeof(FOLLOWS) - 1 },
                                                  { (const uint8_t *)"1", 1 } };
-    struct consul_query *q = call->consul;
+    struct consul_query *q = consul_of(call);
     struct catalog_record *r = &q->entering->record;
     struct catalog_address a;
     if (!q->call.entry->has_service)
@@ -139,7 +139,7 @@ static bool put_service(struct call *call)
 /* Those of instances that are there already. */
 static bool put_check(struct call *call)
 {
-    struct consul_query *q = call->consul;
+    struct consul_query *q = consul_of(call);
     while (q->entering->next < q->call.entry->n_checks) {
         const struct consul_told_check *c = &q->call.entry->checks[q->entering->next++];
         if (!c->service_id.len ||
@@ -165,7 +165,7 @@ static bool put_follower(struct call *call)
 {
     const struct catalog_agent *a = agent_of(call);
     struct span address = address_now(call);
-    struct consul_entering *x = call->consul->entering;
+    struct consul_entering *x = consul_of(call)->entering;
     for (uint32_t looked = 0; a && a->named && looked < a->instances.n; looked++) {
         const struct catalog_instance *i = a->instances.items[x->follower++ % a->instances.n];
         if (!has_old_address(call, i, address))
@@ -183,7 +183,7 @@ static void next_stage(struct call *call, enum err e)
 {
     static bool (*const stages[])(struct call * call) = { put_node, put_service, put_check,
                                                           put_follower };
-    struct consul_entering *x = call->consul->entering;
+    struct consul_entering *x = consul_of(call)->entering;
     if (e != ERR_OK) {
         finish(call, e);
         return;
@@ -227,7 +227,7 @@ static void remove_next(struct call *call, enum err e)
 
 static void deregister(struct call *call)
 {
-    const struct consul_entry *entry = call->consul->call.entry;
+    const struct consul_entry *entry = consul_of(call)->call.entry;
     bool check = entry->check_id.len > 0;
     struct catalog_write ask =
         ask_for(call, check ? CATALOG_CHECK_REMOVE : CATALOG_DEREGISTER, entry->service_id);
@@ -243,7 +243,7 @@ static void deregister(struct call *call)
 /* Whether each check has an instance that it is of. */
 static bool checks_fit(struct call *call)
 {
-    const struct consul_query *q = call->consul;
+    const struct consul_query *q = consul_of(call);
     const struct catalog_agent *a = agent_of(call);
     for (size_t i = 0; i < q->call.entry->n_checks; i++) {
         struct span id = q->call.entry->checks[i].service_id;
@@ -256,7 +256,7 @@ static bool checks_fit(struct call *call)
 
 void consul_enter(struct call *call)
 {
-    struct consul_query *q = call->consul;
+    struct consul_query *q = consul_of(call);
     const struct catalog *c = discovery_catalog(call->node);
     struct http_answer a;
     struct catalog_address ip, told;

@@ -3,7 +3,8 @@
 #include "base/check.h"
 #include "node/discovery/consul_int.h"
 
-enum { SLOTS = 256, TOLD_MAX = 256, TRIES_MAX = 5 };
+/* The spare slots hold events that are no longer listed. Concurrent writers pick different ones. */
+enum { TOLD_MAX = 256, SLOTS = TOLD_MAX + 64 };
 
 /* "confman/event/NAME/", or what all names begin with. */
 static struct span root_of(struct consul_query *q, struct span name)
@@ -31,31 +32,47 @@ static enum err newest(struct consul_query *q, struct span root, int64_t limit,
     return kv_range(n->machine.kv, &r, &n->turn, out);
 }
 
+void consul_events_describe(struct consul_query *q)
+{
+    bool fires = q->call.op == CONSUL_EVENT_FIRE;
+    q->request.writes = fires;
+    if (fires)
+        q->resource = call_key(CALL_PUT, root_of(q, q->call.name));
+    else /* The list of all names is filtered for any user. */
+        q->resource = call_prefix(q->call.event.len ? CALL_READ : CALL_USER,
+                                  root_of(q, q->call.event), &q->owner->arena);
+}
+
 /* ---- firing ---- */
 
 static void fired(struct consul_query *q, const struct reply *reply)
 {
     struct http_answer a;
-    if (!reply->txn.succeeded) {
-        if (++q->tries < TRIES_MAX)
-            consul_again(q);
-        else
-            consul_refuse(q->owner, ERR_CONFLICT);
-        return;
-    }
+    (void)reply;
     consul_json(q->event, &a);
     consul_give(q->owner, &a);
 }
 
-static struct span next_slot(struct consul_query *q, struct span root,
-                             const struct kv_range_result *last)
+/* A random slot that holds none of the listed events. */
+static struct span free_slot(struct consul_query *q, struct span root,
+                             const struct kv_range_result *listed)
 {
+    bool used[SLOTS] = { false };
+    unsigned spare[SLOTS], n_spare = 0;
+    for (size_t i = 0; i < listed->n; i++) {
+        struct span digits = span_from(kv_key(listed->items[i]), root.len);
+        unsigned slot = 0;
+        for (size_t k = 0; k < digits.len; k++)
+            slot = (slot * 10 + (digits.data[k] - (unsigned)'0')) % SLOTS;
+        used[slot] = true;
+    }
+    for (unsigned slot = 0; slot < SLOTS; slot++)
+        if (!used[slot])
+            spare[n_spare++] = slot;
+    CHECK(n_spare > 0);
     char text[8];
-    unsigned slot = 0;
-    struct span key = last->n ? span_from(kv_key(last->items[0]), root.len) : SPAN_NONE;
-    for (size_t i = 0; i < key.len; i++)
-        slot = (slot * 10 + (key.data[i] - (unsigned)'0')) % SLOTS;
-    int len = snprintf(text, sizeof(text), "%03u", (slot + (last->n > 0)) % SLOTS);
+    unsigned slot = spare[prng_below(&q->owner->node->state.discovery->prng, n_spare)];
+    int len = snprintf(text, sizeof(text), "%03u", slot % SLOTS);
     uint8_t *out = arena_alloc(&q->owner->arena, root.len + (size_t)len);
     memcpy(out, root.data, root.len);
     memcpy(out + root.len, text, (size_t)len);
@@ -66,11 +83,9 @@ void consul_fire(struct consul_query *q)
 {
     struct call *call = q->owner;
     struct node *n = call->node;
-    struct kv_range_result last;
-    struct span root = root_of(q, q->call.name);
-    enum err e = consul_permits(q, REQUEST_PUT, root, false);
-    if (e == ERR_OK)
-        e = newest(q, root, 1, &last);
+    struct kv_range_result listed;
+    struct span root = q->resource.key;
+    enum err e = newest(q, root, TOLD_MAX, &listed);
     if (e != ERR_OK) {
         consul_refuse(call, e);
         return;
@@ -80,7 +95,7 @@ void consul_fire(struct consul_query *q)
     consul_event(consul_uuid(&n->turn), q->call.name, call->http.body, &b);
     q->event = arena_copy(&call->arena, buf_all(&b));
     buf_close(&b);
-    struct span key = next_slot(q, root, &last);
+    struct span key = free_slot(q, root, &listed);
     const struct kv_version *was = kv_get(n->machine.kv, key, 0);
     struct kv_compare same = { .key = key,
                                .target = KV_IF_MOD,
@@ -122,11 +137,9 @@ static void tell(struct consul_query *q, const struct kv_range_result *found, ui
 void consul_look_at_events(struct consul_query *q)
 {
     struct kv_range_result found;
-    struct span root = root_of(q, q->call.event);
-    enum err e = consul_permits(q, REQUEST_RANGE, root, true);
-    bool filtered = e == ERR_PERMISSION_DENIED && !q->call.event.len;
-    if (e == ERR_OK || filtered)
-        e = newest(q, root, filtered ? 0 : TOLD_MAX, &found);
+    struct span root = q->resource.key;
+    bool filtered = !call_allows(&q->request, call_prefix(CALL_READ, root, &q->owner->node->turn));
+    enum err e = newest(q, root, filtered ? 0 : TOLD_MAX, &found);
     if (e != ERR_OK) {
         consul_refuse(q->owner, e);
         return;
@@ -134,7 +147,7 @@ void consul_look_at_events(struct consul_query *q)
     if (filtered)
         consul_keep_readable(q, &found, TOLD_MAX);
     uint64_t index = found.n ? consul_event_index(kv_value(found.items[0])) : 1;
-    if (q->call.blocks && !q->late && q->call.index == index)
+    if (q->call.blocks && !q->request.timed_out && q->call.index == index)
         consul_wait(q, CONSUL_OF_TREE, SPAN_NONE, root, q->call.wait_ms);
     else
         tell(q, &found, index);

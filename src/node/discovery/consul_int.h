@@ -6,11 +6,10 @@
 #include "node/discovery/consul.h"
 #include "node/discovery/discovery_int.h"
 #include "node/discovery/shares.h"
-#include "node/serve/serve.h"
+#include "node/serve/pipeline.h"
 
 enum {
-    CONSUL_CATCH_UP_MS = 250, /* how long a read waits for the leader's word */
-    CONSUL_UNKNOWN_MS = 1000, /* the same before something is called unknown */
+    CONSUL_CATCH_UP_MS = 250, /* A query waits this long for an index that is ahead of ours. */
     CONSUL_UNREADY_MS = 7000, /* a read waits for the index after a start; so long there too */
     CONSUL_UNREADY_STEP_MS = 20,
     CONSUL_WAKE_US = 2000, /* of each turn, for answers to those who waited */
@@ -25,19 +24,13 @@ struct consul_query {
     struct consul_call call;
     struct call *owner;
     struct span agent; /* the caller's */
-    struct work wait;  /* on top of the door while it waits */
-    struct loop_timer timer;
+    struct call_request request;
+    struct call_resource resource; /* Of requests that have only one. */
     struct consul_topic *topic; /* NULL: it waits for nothing there */
     struct consul_query *next, *prev;
-    bool asked_leader; /* it has, or does without */
-    bool late;         /* it has waited as long as it may */
     int unready_ms;    /* it has waited so long for the index of services */
     bool zips;         /* the client takes gzip */
     struct consul_entering *entering;
-    struct request who; /* who asks, with the state's rights */
-    bool open;          /* no rights are asked for */
-    bool was_user;      /* see discovery_reauthenticate */
-    enum err revoked;   /* Its credentials became invalid while it waited. */
     /* consul_keys.c */
     size_t earlier_bytes; /* Results of earlier attempts, which the call's arena still holds. */
     void (*step)(struct consul_query *q,
@@ -45,8 +38,12 @@ struct consul_query {
     struct coordinate_plan plan;
     struct coordinate_session session;
     struct span event; /* that is fired */
-    unsigned tries;
 };
+
+static inline struct consul_query *consul_of(const struct call *call)
+{
+    return call->protocol;
+}
 
 /* ---- consul_wait.c ---- */
 
@@ -78,14 +75,13 @@ struct consul_waits {
     int64_t gone_since; /* all deletions after this revision are there */
 };
 
-/* The call stands until consul_again, which is called when its answer may have changed, or its time
- * is over. */
+/* Parks the query. It runs again when its answer may have changed, or when its time is over. */
 void consul_wait(struct consul_query *q, enum consul_about about, struct span ns, struct span name,
                  int64_t wait_ms);
 /* Whether a key (about: CONSUL_OF_KEY), or one that begins so, was deleted after that revision;
  * also when that is not known any more. */
 bool consul_was_deleted(struct node *n, enum consul_about about, struct span key, int64_t since);
-void consul_again(struct consul_query *q);
+void consul_stop_waiting(struct consul_query *q);
 void consul_waits_open(struct node *n, struct consul_waits *w);
 void consul_waits_close(struct node *n, struct consul_waits *w);
 void consul_changed(struct node *n, const struct machine_done *d);
@@ -93,8 +89,6 @@ void consul_touch(struct node *n, const struct catalog *c); /* ours, or a mirror
 /* That of the datacenter which it asks about; NULL: it is not ready. */
 const struct catalog *consul_catalog(const struct consul_query *q);
 void consul_wake_all(struct node *n); /* all that wait are answered, some in each turn */
-/* Wakes the queries whose credentials are no longer valid, so that they are refused. */
-void consul_end_revoked(struct node *n);
 void consul_catalog_changed(struct node *n);
 bool consul_turn(struct node *n);
 
@@ -131,16 +125,11 @@ struct consul_door {
 /* What is told of the catalog to who asks; body: open. */
 void consul_look(struct consul_query *q, const struct catalog *c, struct buf *body,
                  struct http_answer *out);
-enum err consul_reauthenticate(struct consul_query *q) MUST_CHECK;
-enum err consul_charge(void *query, size_t bytes) MUST_CHECK; /* see discovery_charge */
+enum err consul_charge(void *query, size_t bytes) MUST_CHECK; /* see call_charge */
 void consul_give(struct call *call, const struct http_answer *a);
 /* Whether the answer is another one than the client has. */
 bool consul_is_new(const struct consul_query *q, const struct catalog *c);
 
-/* The leader's word, for so long; then consul_again. */
-void consul_ask_leader(struct consul_query *q, int64_t wait_ms);
-/* Keys, locks and sessions are read at the leader's read index, unless the client says ?stale. */
-bool consul_needs_quorum(const struct consul_call *c);
 void consul_refuse(struct call *call, enum err e);
 /* KnownLeader and the like. */
 void consul_add_state(struct consul_query *q, uint64_t index, struct http_answer *a);
@@ -152,20 +141,20 @@ void consul_enter(struct call *call); /* of the catalog: what is said of other h
 
 /* ---- consul_keys.c: keys and sessions ---- */
 
-void consul_keys(struct consul_query *q);         /* a write begins */
-void consul_look_at_keys(struct consul_query *q); /* a read: the state is new enough */
+void consul_keys_describe(struct consul_query *q); /* Fills in q->request. */
+void consul_keys_run(struct consul_query *q);
 bool consul_keys_are_new(const struct consul_query *q);
 
-enum err consul_permits(struct consul_query *q, enum request_type type, struct span key, bool tree);
 /* Keeps the first `limit` keys that the caller may read. */
 void consul_keep_readable(struct consul_query *q, struct kv_range_result *found, size_t limit);
 struct span consul_uuid(struct arena *arena); /* a random one (RFC 9562, version 4) */
-/* Proposes it by right of the node; step hears of it when it is applied, and not of errors. */
+/* Commits r as the node, since it also writes records of ours. step is called on success. */
 void consul_propose(struct consul_query *q, struct request *r,
                     void (*step)(struct consul_query *q, const struct reply *reply));
 
 /* ---- consul_events.c ---- */
 
+void consul_events_describe(struct consul_query *q);
 void consul_fire(struct consul_query *q);
 void consul_look_at_events(struct consul_query *q);
 

@@ -4,47 +4,19 @@
 #include "node/discovery/consul_int.h"
 
 enum {
-    TRIES_MAX = 5,        /* of one transaction, when others change the same */
     ENTRIES_MAX = 100000, /* told at once */
     RANDOM_BYTES = 16,
     LEVEL_RECREATES = 10, /* The cluster version from which a transaction may recreate a key. */
 };
 #define FOR_EVER_S INT64_C(3153600000) /* the lease of a session without a TTL: a hundred years */
 
-/* ---- rights: those of the keys themselves; what stands beside them is ours ---- */
-
-enum err consul_permits(struct consul_query *q, enum request_type type, struct span key, bool tree)
-{
-    struct node *n = q->owner->node;
-    struct request r = q->who;
-    struct span end = tree ? kv_prefix_end(key, &n->turn) : SPAN_NONE;
-    r.type = type;
-    if (type == REQUEST_PUT)
-        r.put = (struct kv_put){ .key = key };
-    else if (type == REQUEST_DELETE)
-        r.del = (struct kv_delete){ .key = key, .range_end = end };
-    else
-        r.range = (struct kv_range){ .key = key, .range_end = end };
-    return machine_permits(&n->machine, &r);
-}
-
 void consul_keep_readable(struct consul_query *q, struct kv_range_result *found, size_t limit)
 {
     size_t kept = 0;
     for (size_t i = 0; i < found->n && kept < limit; i++)
-        if (consul_permits(q, REQUEST_RANGE, kv_key(found->items[i]), false) == ERR_OK)
+        if (call_allows(&q->request, call_key(CALL_READ, kv_key(found->items[i]))))
             found->items[kept++] = found->items[i];
     found->n = kept;
-}
-
-static enum err permits_op(struct consul_query *q, const struct coordinate_op *op)
-{
-    struct span key = coordinate_key(op->key, &q->owner->node->turn);
-    bool tree = op->verb == COORDINATE_DELETE_TREE || op->verb == COORDINATE_GET_TREE;
-    enum request_type type = op->verb <= COORDINATE_UNLOCK             ? REQUEST_PUT
-                             : op->verb <= COORDINATE_CHECK_NOT_EXISTS ? REQUEST_RANGE
-                                                                       : REQUEST_DELETE;
-    return consul_permits(q, type, key, tree);
 }
 
 /* ---- reading ---- */
@@ -159,13 +131,12 @@ static void tell(struct consul_query *q)
 {
     struct kv_range_result found = { .n = 0 };
     struct http_answer a;
-    enum err e = consul_permits(q, REQUEST_RANGE, place_of(q), is_tree(q));
+    struct call_resource all = q->resource;
+    all.verb = CALL_READ;
+    enum err allowed = call_authorize_item(&q->request, all);
     /* A list has the keys that the caller may read. An anonymous caller may read none. */
-    bool filtered = e == ERR_PERMISSION_DENIED && is_tree(q);
-    if (e == ERR_OK || filtered)
-        e = find(q, &found);
-    else if (e == ERR_USER_EMPTY && is_tree(q))
-        e = ERR_OK;
+    bool filtered = allowed != ERR_OK;
+    enum err e = allowed == ERR_USER_EMPTY ? ERR_OK : find(q, &found);
     if (e == ERR_OK && filtered)
         consul_keep_readable(q, &found, ENTRIES_MAX);
     if (e == ERR_OK)
@@ -175,23 +146,17 @@ static void tell(struct consul_query *q)
         return;
     }
     bool ahead = q->call.index > (uint64_t)kv_revision(q->owner->node->machine.kv);
-    bool same = q->late && q->call.blocks && !ahead && !consul_keys_are_new(q);
+    bool same = q->request.timed_out && q->call.blocks && !ahead && !consul_keys_are_new(q);
     (of_sessions(q) ? tell_sessions : tell_entries)(q, &found, &a);
     consul_add_state(q, same ? q->call.index : index_of(q), &a);
     consul_give(q->owner, &a);
 }
 
-static void begin_write(struct consul_query *q);
-
-void consul_look_at_keys(struct consul_query *q)
+static void read_keys(struct consul_query *q)
 {
     struct node *n = q->owner->node;
     bool ahead = q->call.index > (uint64_t)kv_revision(n->machine.kv);
-    if (!span_is(q->owner->http.method, "GET"))
-        begin_write(q);
-    else if (q->call.op == CONSUL_EVENT_LIST)
-        consul_look_at_events(q);
-    else if (!q->call.blocks || q->late || (!ahead && consul_keys_are_new(q)))
+    if (!q->call.blocks || q->request.timed_out || (!ahead && consul_keys_are_new(q)))
         tell(q);
     else
         consul_wait(q, is_tree(q) ? CONSUL_OF_TREE : CONSUL_OF_KEY, SPAN_NONE, place_of(q),
@@ -203,10 +168,9 @@ void consul_look_at_keys(struct consul_query *q)
 void consul_propose(struct consul_query *q, struct request *r,
                     void (*step)(struct consul_query *q, const struct reply *reply))
 {
-    r->author = q->who.author;
-    r->auth_revision = REQUEST_BY_NODE; /* rights were looked at before */
+    r->auth_revision = REQUEST_BY_NODE;
     q->step = step;
-    call_propose(q->owner, r);
+    call_commit(&q->request, r);
 }
 
 static void say_truth(struct consul_query *q, bool truth)
@@ -233,12 +197,7 @@ static void tell_outcome(struct consul_query *q, int64_t revision)
 
 static void ops_written(struct consul_query *q, const struct reply *reply)
 {
-    if (reply->txn.succeeded)
-        tell_outcome(q, reply->revision);
-    else if (++q->tries < TRIES_MAX)
-        consul_again(q);
-    else
-        consul_refuse(q->owner, ERR_CONFLICT);
+    tell_outcome(q, reply->revision);
 }
 
 /* An older leader refuses a forwarded transaction that deletes and puts one key. The put alone has
@@ -256,7 +215,6 @@ static void drop_deletes_before_puts(struct coordinate_plan *p)
     p->n_ops = kept;
 }
 
-/* What writes nothing is told by the newest state alone. */
 static void plan_ops(struct consul_query *q)
 {
     struct call *call = q->owner;
@@ -277,29 +235,9 @@ static void plan_ops(struct consul_query *q)
                                  .success = p->ops,
                                  .n_success = p->n_ops };
         consul_propose(q, &r, ops_written);
-    } else if (!q->asked_leader) {
-        consul_ask_leader(q, 0);
     } else {
         tell_outcome(q, kv_revision(n->machine.kv));
     }
-}
-
-static void begin_ops(struct consul_query *q)
-{
-    bool reads_tree = false;
-    for (size_t i = 0; i < q->call.n_ops; i++) {
-        enum err e = permits_op(q, &q->call.ops[i]);
-        if (e != ERR_OK) {
-            consul_refuse(q->owner, e);
-            return;
-        }
-        reads_tree = reads_tree || q->call.ops[i].verb == COORDINATE_GET_TREE;
-    }
-    /* No compare notices that a key of a tree was deleted, so the state must be current first. */
-    if (reads_tree && !q->asked_leader)
-        consul_ask_leader(q, 0);
-    else
-        plan_ops(q);
 }
 
 /* ---- sessions ---- */
@@ -450,10 +388,7 @@ static void find_session(struct consul_query *q)
     bool renews = q->call.op == CONSUL_SESSION_RENEW;
     bool there =
         coordinate_session_get(call->node->machine.kv, q->call.name, &call->arena, &q->session);
-    bool answers_locally = !there || (renews && !q->session.ttl.len);
-    if (answers_locally && !q->asked_leader) {
-        consul_ask_leader(q, 0);
-    } else if (!there && renews) {
+    if (!there && renews) {
         session_renewed(q, &(struct reply){ .type = REQUEST_LEASE_RENEW });
     } else if (!there) {
         say_truth(q, true);
@@ -464,38 +399,77 @@ static void find_session(struct consul_query *q)
         tell_session(q);
     } else {
         struct request r = { .type = REQUEST_LEASE_RENEW, .lease = { .id = q->session.lease } };
-        q->step = session_renewed;
-        call_take(call, &r, SPAN_NONE);
+        consul_propose(q, &r, session_renewed);
     }
 }
 
-static void begin_write(struct consul_query *q)
+/* ---- requests ---- */
+
+static bool is_read(const struct consul_query *q)
 {
-    struct span sessions = SPAN(COORDINATE_SESSIONS);
-    enum err e = ERR_OK;
-    if (q->call.op == CONSUL_KV || q->call.op == CONSUL_TXN) {
-        begin_ops(q);
-        return;
+    return span_is(q->owner->http.method, "GET");
+}
+
+static enum call_verb verb_of(enum coordinate_verb verb)
+{
+    if (verb == COORDINATE_SET || verb == COORDINATE_CAS || verb == COORDINATE_LOCK ||
+        verb == COORDINATE_UNLOCK)
+        return CALL_PUT;
+    bool deletes = verb == COORDINATE_DELETE || verb == COORDINATE_DELETE_CAS ||
+                   verb == COORDINATE_DELETE_TREE;
+    return deletes ? CALL_DELETE : CALL_READ;
+}
+
+static void describe_ops(struct consul_query *q)
+{
+    struct arena *arena = &q->owner->arena;
+    struct call_resource *all = ARENA_ARRAY(arena, struct call_resource, q->call.n_ops + 1);
+    for (size_t i = 0; i < q->call.n_ops; i++) {
+        const struct coordinate_op *op = &q->call.ops[i];
+        struct span key = coordinate_key(op->key, arena);
+        enum call_verb verb = verb_of(op->verb);
+        bool tree = op->verb == COORDINATE_DELETE_TREE || op->verb == COORDINATE_GET_TREE;
+        all[i] = tree ? call_prefix(verb, key, arena) : call_key(verb, key);
+        q->request.writes |= verb != CALL_READ;
     }
-    if (q->call.op == CONSUL_EVENT_FIRE) {
+    q->request.resources = all;
+    q->request.n_resources = q->call.n_ops;
+}
+
+void consul_keys_describe(struct consul_query *q)
+{
+    struct arena *arena = &q->owner->arena;
+    enum consul_op op = q->call.op;
+    if (!is_read(q) || (op != CONSUL_EVENT_LIST && q->call.consistency != CONSUL_STALE))
+        q->request.consistency = CALL_STRICT;
+    if (op == CONSUL_EVENT_LIST || op == CONSUL_EVENT_FIRE) {
+        consul_events_describe(q);
+    } else if (is_read(q)) {
+        struct span place = arena_copy(arena, place_of(q));
+        q->resource =
+            is_tree(q) ? call_prefix(CALL_ANYONE, place, arena) : call_key(CALL_READ, place);
+    } else if (op == CONSUL_KV || op == CONSUL_TXN) {
+        describe_ops(q);
+    } else {
+        q->resource = call_key(CALL_PUT, SPAN(COORDINATE_SESSIONS));
+        q->request.writes = op != CONSUL_SESSION_RENEW;
+        q->request.unmetered = op != CONSUL_SESSION_CREATE;
+    }
+}
+
+void consul_keys_run(struct consul_query *q)
+{
+    enum consul_op op = q->call.op;
+    if (op == CONSUL_EVENT_LIST)
+        consul_look_at_events(q);
+    else if (op == CONSUL_EVENT_FIRE)
         consul_fire(q);
-        return;
-    }
-    e = consul_permits(q, REQUEST_PUT, sessions, false);
-    if (e != ERR_OK)
-        consul_refuse(q->owner, e);
-    else if (q->call.op == CONSUL_SESSION_CREATE)
+    else if (is_read(q))
+        read_keys(q);
+    else if (op == CONSUL_KV || op == CONSUL_TXN)
+        plan_ops(q);
+    else if (op == CONSUL_SESSION_CREATE)
         create_session(q);
     else
         find_session(q);
-}
-
-/* These writes are authorized here and not at apply, so users and roles must be up to date. */
-void consul_keys(struct consul_query *q)
-{
-    q->call.consistency = CONSUL_CONSISTENT;
-    if (q->open)
-        begin_write(q);
-    else
-        consul_ask_leader(q, 0);
 }

@@ -12,10 +12,10 @@ static void question_of(const struct consul_query *q, struct buf *out)
 {
     consul_question(&q->call, out);
     buf_sized(out, q->call.datacenter);
-    if (q->open)
+    if (!q->request.auth_enabled)
         return;
     buf_u64(out, auth_revision(q->owner->node->machine.auth));
-    buf_span(out, q->who.author);
+    buf_span(out, q->request.user);
 }
 
 void consul_share(struct consul_query *q, const struct catalog *c, struct http_answer *out,

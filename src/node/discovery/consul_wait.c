@@ -34,11 +34,10 @@ static void drop_empty(struct node *n, struct consul_topic *t)
     mem_free(&n->alloc, t, sizeof(*t));
 }
 
-static void leave(struct consul_query *q)
+void consul_stop_waiting(struct consul_query *q)
 {
     struct node *n = q->owner->node;
     struct consul_topic *t = q->topic;
-    loop_timer_clear(n->loop, &q->timer);
     if (!t)
         return;
     if (t->at == q)
@@ -47,34 +46,6 @@ static void leave(struct consul_query *q)
     *(q->next ? &q->next->prev : &t->last) = q->prev;
     q->topic = NULL;
     drop_empty(n, t);
-}
-
-static void gone(struct call *call)
-{
-    leave(call->consul);
-}
-
-static const struct work_ops waiting = { .gone = gone, .endless = true };
-
-static void go_on(struct consul_query *q)
-{
-    leave(q);
-    work_end(q->owner, &q->wait);
-    consul_again(q);
-}
-
-static void on_time(void *context)
-{
-    struct consul_query *q = context;
-    q->late = true;
-    if (!consul_needs_quorum(&q->call) || q->unready_ms) {
-        go_on(q);
-        return;
-    }
-    /* A member that was cut off during the wait must not answer that nothing has changed. */
-    leave(q);
-    work_end(q->owner, &q->wait);
-    consul_ask_leader(q, 0);
 }
 
 static struct consul_topic *topic_of(struct node *n, uint64_t key, size_t tree)
@@ -110,9 +81,7 @@ void consul_wait(struct consul_query *q, enum consul_about about, struct span ns
     q->prev = t->last;
     *(t->last ? &t->last->next : &t->first) = q;
     t->last = q;
-    work_begin(call, &q->wait, &waiting);
-    q->timer = (struct loop_timer){ .callback = on_time, .context = q };
-    loop_timer_set(n->loop, &q->timer, loop_now_ms(n->loop) + wait_ms);
+    call_wait(&q->request, wait_ms > 0 ? wait_ms : 1);
 }
 
 /* ---- deletions ---- */
@@ -229,25 +198,9 @@ void consul_wake_all(struct node *n)
     for (size_t i = 0; i < w->topics.cap; i++) {
         struct consul_topic *t = w->topics.slots[i].value;
         for (struct consul_query *q = t ? t->first : NULL; q; q = q->next)
-            q->late = true;
+            q->request.timed_out = true;
         if (t)
             set_due(w, t);
-    }
-}
-
-/* Wakes the queries whose credentials are no longer valid, so that they are refused at once. */
-void consul_end_revoked(struct node *n)
-{
-    struct consul_waits *w = waits_of(n);
-    for (size_t i = 0; i < w->topics.cap && cluster_has_state(n); i++) {
-        struct consul_topic *t = w->topics.slots[i].value;
-        for (struct consul_query *q = t ? t->first : NULL; q; q = q->next) {
-            q->revoked = consul_reauthenticate(q);
-            if (!q->revoked)
-                continue;
-            q->late = true;
-            set_due(w, t);
-        }
     }
 }
 
@@ -258,8 +211,8 @@ static bool wake_one(struct consul_topic *t)
     if (!q)
         return false;
     t->at = q->next;
-    if (q->late || consul_is_new(q, consul_catalog(q)))
-        go_on(q);
+    if (q->request.timed_out || consul_is_new(q, consul_catalog(q)))
+        call_resume(&q->request);
     return true;
 }
 

@@ -38,7 +38,7 @@ static size_t row_of(enum consul_op op)
 
 static void done(struct call *call, enum err e)
 {
-    const struct consul_call *c = &call->consul->call;
+    const struct consul_call *c = &consul_of(call)->call;
     size_t row = row_of(c->op);
     struct span id = c->op == CONSUL_CHECK_REGISTER ? c->service_id : c->name;
     struct http_answer a;
@@ -58,7 +58,7 @@ static void done(struct call *call, enum err e)
 
 void consul_write(struct call *call)
 {
-    const struct consul_query *q = call->consul;
+    const struct consul_query *q = consul_of(call);
     const struct consul_call *c = &q->call;
     struct catalog_write ask = { .op = rows[row_of(c->op)].ask,
                                  .ns = c->name_space,

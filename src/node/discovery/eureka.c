@@ -200,13 +200,13 @@ static void begin_after_wait(struct eureka_query *q)
 static void asked(struct call *call, enum err e)
 {
     (void)e; /* then it goes on with what is here */
-    stop_asking(call->eureka);
-    begin_after_wait(call->eureka);
+    stop_asking(eureka_of(call));
+    begin_after_wait(eureka_of(call));
 }
 
 static void gone(struct call *call)
 {
-    loop_timer_clear(call->node->loop, &call->eureka->timer);
+    loop_timer_clear(call->node->loop, &eureka_of(call)->timer);
 }
 
 static const struct work_ops asking = { .read = asked, .gone = gone };
@@ -237,7 +237,7 @@ void eureka_ask_leader(struct eureka_query *q)
 
 static void known(struct call *call)
 {
-    struct eureka_query *q = call->eureka;
+    struct eureka_query *q = eureka_of(call);
     struct node *n = call->node;
     const char *detail = NULL;
     enum err e = login_may_send(call, call->http.body.len);
@@ -261,7 +261,7 @@ static const struct work_ops door = { .known = known };
 void eureka_open(struct call *call, const struct http_request *r)
 {
     struct eureka_query *q = ARENA_NEW(&call->arena, struct eureka_query);
-    call->eureka = q;
+    call->protocol = q;
     call->door.ops = &door;
     q->owner = call;
     q->zips = http_header_lists(r, "accept-encoding", "gzip");

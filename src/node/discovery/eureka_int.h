@@ -44,6 +44,11 @@ struct eureka_query {
     struct span moved; /* the host that it was registered from before; empty: none */
 };
 
+static inline struct eureka_query *eureka_of(const struct call *call)
+{
+    return call->protocol;
+}
+
 void eureka_refuse(struct eureka_query *q, enum err e, const char *detail);
 /* The leader is asked for its newest state, once; then `again`. */
 void eureka_ask_leader(struct eureka_query *q);

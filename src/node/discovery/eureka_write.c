@@ -19,11 +19,11 @@ static struct catalog_write ask_about(struct eureka_query *q, const struct catal
 
 static void finish(struct call *call, enum err e)
 {
-    struct http_answer a = { .status = call->eureka->call.op == EUREKA_REGISTER ? 204 : 200 };
+    struct http_answer a = { .status = eureka_of(call)->call.op == EUREKA_REGISTER ? 204 : 200 };
     if (e == ERR_OK)
         call_answer_http(call, &a);
     else
-        eureka_refuse(call->eureka, e == ERR_CHECK_NOT_FOUND ? ERR_INSTANCE_NOT_FOUND : e, NULL);
+        eureka_refuse(eureka_of(call), e == ERR_CHECK_NOT_FOUND ? ERR_INSTANCE_NOT_FOUND : e, NULL);
 }
 
 /* ---- registering ---- */
@@ -38,7 +38,7 @@ static void moved(struct call *call, enum err e)
  * address. Two of one ID would confuse clients. */
 static void registered(struct call *call, enum err e)
 {
-    struct eureka_query *q = call->eureka;
+    struct eureka_query *q = eureka_of(call);
     struct catalog_write ask = {
         .op = CATALOG_DEREGISTER, .ns = SPAN(CATALOG_NS), .agent = q->moved, .id = q->id
     };
@@ -104,7 +104,7 @@ static void renew(struct eureka_query *q, const struct catalog_instance *i)
 /* The client says OUT_OF_SERVICE, and an operator UP; or he takes that back. */
 static void override_up(struct call *call, enum err e)
 {
-    struct eureka_query *q = call->eureka;
+    struct eureka_query *q = eureka_of(call);
     if (e == ERR_OK && !discovery_catalog(call->node))
         e = ERR_UNHEALTHY;
     const struct catalog_instance *i = e == ERR_OK ? target(q) : NULL;

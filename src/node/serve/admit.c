@@ -98,25 +98,29 @@ static bool visits_too_many(const struct call *call, const struct request *r)
     return v.compared > max || !long_range_takes(call, r); /* that one reads in steps */
 }
 
-enum err admit_request(struct call *call, const struct request *r)
+enum err admit_keys(struct call *call, struct span user, const struct span *keys, size_t n_keys)
 {
     struct node *n = call->node;
-    struct limit_table *limits = n->machine.limit;
-    struct span keys[2 * KV_OPS_MAX];
-    if (!is_bounded(r))
-        return ERR_OK;
     if (replica_waits_long(n)) {
         n->metrics.requests_overloaded++;
         return ERR_TOO_MANY_REQUESTS;
     }
-    if (r->type == REQUEST_TXN && visits_too_many(call, r))
-        return ERR_TOO_MANY_OPS;
-    if (!limit_rates(limits))
+    if (!limit_rates(n->machine.limit))
         return ERR_OK;
-    size_t n_keys = keys_of(r, keys);
-    call->retry_ms = limit_take(limits, r->author, keys, n_keys, loop_now_ms(n->loop));
+    call->retry_ms = limit_take(n->machine.limit, user, keys, n_keys, loop_now_ms(n->loop));
     n->metrics.requests_limited += call->retry_ms > 0;
     return call->retry_ms ? ERR_RATE_LIMITED : ERR_OK;
+}
+
+enum err admit_request(struct call *call, const struct request *r)
+{
+    struct span keys[2 * KV_OPS_MAX];
+    if (!is_bounded(r))
+        return ERR_OK;
+    if (r->type == REQUEST_TXN && visits_too_many(call, r))
+        return ERR_TOO_MANY_OPS;
+    size_t n_keys = limit_rates(call->node->machine.limit) ? keys_of(r, keys) : 0;
+    return admit_keys(call, r->author, keys, n_keys);
 }
 
 /* ---- answers ---- */

@@ -15,6 +15,9 @@ enum {
 
 /* ERR_RATE_LIMITED: then call->retry_ms says when it may come again. ERR_TOO_MANY_REQUESTS. */
 enum err admit_request(struct call *call, const struct request *r) MUST_CHECK;
+/* The same for a request of this user about these keys. */
+enum err admit_keys(struct call *call, struct span user, const struct span *keys,
+                    size_t n_keys) MUST_CHECK;
 
 /* Unsent bytes from which on a stream is sent nothing more for now: it reads on from history. One
  * that is not read holds as much, so they are few when all connections together hold much. */

@@ -252,12 +252,22 @@ static const struct http_answer *no_room(struct call *call, const struct http_an
     return refusal;
 }
 
+/* Protocols that have error texts of their own do not name the error. */
+static enum err error_of(const struct http_answer *a)
+{
+    if (a->problem != ERR_OK)
+        return a->problem;
+    return a->status == 404 ? ERR_NOT_FOUND : ERR_BAD_REQUEST;
+}
+
 void call_answer_http(struct call *call, const struct http_answer *a)
 {
     struct conn *c = call->conn;
     struct http_answer refusal;
     if (a->problem == ERR_ANSWER_TOO_LARGE) /* An encoder stopped at the limit. */
         admit_count_refusal(call);
+    if (a->status >= 400)
+        call_audit_refusal(call, error_of(a));
     if (call->mcp)
         a = assistant_told(call, a);
     a = no_room(call, a, &refusal) ? &refusal : a;
@@ -308,6 +318,7 @@ void call_refuse_http(struct call *call, enum err e, const char *detail)
     call->node->metrics.requests_refused++;
     call_count_refusal(call->node, e);
     audit_denied(call, e);
+    call_audit_refusal(call, e);
     tell_problem(call, e, detail, &a);
     call_answer_http(call, &a);
 }
@@ -364,6 +375,8 @@ void call_end(struct call *call, enum err e)
     if (call->method) {
         int code = e == ERR_OK ? 0 : etcd_status(e, &text);
         call_count_refusal(call->node, e);
+        if (e != ERR_OK)
+            call_audit_refusal(call, e);
         call_finish(call, code, e == ERR_OK ? "" : text);
     } else if (call->rest && call->begun &&
                (call->rest->kind == REST_WATCH || call->rest->kind == REST_PUSH)) {
@@ -522,7 +535,7 @@ static bool over_quota(struct call *call, const struct request *r)
     return true;
 }
 
-void call_propose(struct call *call, const struct request *r)
+enum err call_try_propose(struct call *call, const struct request *r)
 {
     struct node *n = call->node;
     struct request shared;
@@ -530,13 +543,18 @@ void call_propose(struct call *call, const struct request *r)
         shared = *r;
         r = &shared;
         if (n->parts.doors->regions->propose(call, &shared))
-            return;
+            return ERR_OK;
     }
     if (over_quota(call, r))
-        return;
+        return ERR_OK;
     if (r->type == REQUEST_COMPACT && r->compact.physical)
         work_begin(call, &ARENA_NEW(&call->arena, struct compaction)->work, &compaction);
-    enum err e = call_lacks_leader(call) ? ERR_NO_LEADER : pump_propose(n, r, &call->ticket, 0);
+    return call_lacks_leader(call) ? ERR_NO_LEADER : pump_propose(n, r, &call->ticket, 0);
+}
+
+void call_propose(struct call *call, const struct request *r)
+{
+    enum err e = call_try_propose(call, r);
     if (e != ERR_OK)
         call_end(call, e);
 }
@@ -687,6 +705,7 @@ static void replied(struct ticket *t, const struct reply *reply)
         return;
     /* Its later writes are not checked, since this one may have revoked its own credential. */
     call->caller.confirmed |= reply->err == ERR_OK;
+    call->current |= reply->err == ERR_OK;
     if (call->reach)
         reach_replied(call, reply);
     else if (reply->err && call->node->parts.doors->regions->moved(call, reply->err))
@@ -700,7 +719,12 @@ static void read_index(struct ticket *t, enum err e)
     struct call *call = call_of(t);
     if (!is_there(call))
         return;
+    if (call->abandoned_reads) {
+        call->abandoned_reads--;
+        return;
+    }
     enum err refusal = e == ERR_OK ? login_confirm(call) : e;
+    call->current |= e == ERR_OK;
     call->caller.confirmed |= e == ERR_OK;
     if (call->caller.login && e == ERR_OK) /* a login does not mind a bad token */
         login_read(call);
@@ -717,6 +741,10 @@ static void renewed(struct ticket *t, int64_t lease, enum err e, int64_t ttl_s)
                            .lease = { .id = lease, .ttl_s = ttl_s } };
     if (!is_there(call))
         return;
+    if (!call->method) {
+        hear(call, &reply);
+        return;
+    }
     call_answer(call, &reply);
     if (call->ended)
         return;
@@ -814,7 +842,7 @@ static bool may_answer(const struct node *n, const struct request *r)
     return r->serializable || is_watch(r) ? cluster_has_state(n) : cluster_has_rights(n);
 }
 
-static void take_renewal(struct call *call, int64_t lease)
+void call_renew(struct call *call, int64_t lease)
 {
     struct node *n = call->node;
     if (replica_cluster(n)->alone && replica_counts(n))
@@ -854,7 +882,7 @@ void call_take(struct call *call, struct request *r, struct span message)
         audit_refused(call, r, e);
         call_end(call, e);
     } else if (r->type == REQUEST_LEASE_RENEW) {
-        take_renewal(call, r->lease.id);
+        call_renew(call, r->lease.id);
     } else if (changes_members(r)) {
         change_members(call, r, message);
     } else if (login_wants(r)) {
@@ -985,9 +1013,4 @@ enum err call_begin(struct call *call, const struct http_request *head)
     if (call->method->kind == GRPC_WATCH)
         call->watch = n->parts.doors->watch_open(call);
     return ERR_OK;
-}
-
-void call_known(struct call *call)
-{
-    call->door.ops->known(call);
 }

@@ -66,6 +66,7 @@ static void calls_measure(struct node *n, struct gauges *g)
 const struct part calls_part = { .name = "calls",
                                  .dropped = calls_dropped,
                                  .runs_while_loading = true,
+                                 .judge = call_reauthorize_waiting,
                                  .step = calls_step,
                                  .turn = calls_turn,
                                  .sweep = calls_sweep,
@@ -130,6 +131,7 @@ static bool connections_open(struct node *n)
 {
     struct serve *s = n->state.serve = mem_zero(&n->alloc, sizeof(*s));
     s->access = (struct gateway_access){ n->params.cors, n->params.host_whitelist };
+    map_open(&s->retry_queues, &n->alloc);
     open_limits(n);
     open_net(n);
     return listen_open_tls(n);
@@ -149,6 +151,8 @@ static void connections_close(struct node *n)
     VEC_CLOSE(&s->readings, &n->alloc);
     VEC_CLOSE(&s->evaluations, &n->alloc);
     VEC_CLOSE(&s->physical, &n->alloc);
+    map_close(&s->retry_queues);
+    VEC_CLOSE(&s->waiting, &n->alloc);
     VEC_CLOSE(&s->calls, &n->alloc);
     VEC_CLOSE(&s->standing, &n->alloc);
     VEC_CLOSE(&s->listeners, &n->alloc);

@@ -52,9 +52,8 @@ struct call {
     struct rest_call *rest;
     struct net_parcel *parcel;   /* has http and rest, if a network thread has read them */
     struct mcp_call *mcp;        /* in the arena: the answer is a tool's result. Else NULL */
-    struct consul_query *consul; /* in the arena; NULL: it came by another door */
+    void *protocol;              /* The state of the protocol in door.ops, in the arena. */
     struct vault_work *vault;    /* in the arena; NULL: it came by another door */
-    struct eureka_query *eureka; /* likewise */
     struct secret_work *secret;  /* in the arena; NULL: not of secrets, or not begun */
     struct reach *reach;         /* in the arena; NULL: it waits for no user or role */
     struct regional *regional;   /* in the arena; NULL: regions do not concern it */
@@ -69,6 +68,11 @@ struct call {
     bool asked;                 /* a unary call has had its message */
     bool provisional;           /* its write to the registry is not committed yet */
     bool proposed;              /* it has submitted a write, which may still be committed */
+    bool writes;                /* It was submitted as a write, so a refusal is audited. */
+    bool audited;               /* The audit log has the outcome of its current attempt. */
+    bool admitted;              /* call_admit has counted it. */
+    bool current;               /* The state has all that was committed before it arrived. */
+    unsigned abandoned_reads;   /* Read indexes under way that nobody waits for any more. */
     bool head_only;             /* HEAD */
     bool answer_refused;        /* It is counted in the metric answers_refused. */
     bool tells_age;             /* the answer rests on this member's own state */

@@ -3,6 +3,7 @@
 #include "api/flagd/flagd.h"
 #include "api/gateway/gateway.h"
 #include "api/rest/rest.h"
+#include "base/map.h"
 #include "base/vec.h"
 #include "io/tcp/tcp.h"
 #include "io/tls/tls.h"
@@ -19,6 +20,7 @@
 #include "node/serve/export_stream.h"
 #include "node/serve/hashing.h"
 #include "node/serve/long_range.h"
+#include "node/serve/pipeline.h"
 #include "node/serve/range_stream.h"
 #include "node/serve/serve.h"
 
@@ -42,6 +44,8 @@ struct serve {
     int64_t conn_count;
     VEC(struct call *) calls; /* all that are not freed yet */
     struct call *calls_gone; /* in this turn */
+    VEC(struct call_request *) waiting; /* in call_wait */
+    struct map retry_queues;
     VEC(struct hashing *) hashings;
     VEC(struct evaluation *) evaluations;
     VEC(struct long_range *) readings;
@@ -155,6 +159,17 @@ void call_physical_settle(struct node *n); /* memory is freed */
 void call_gone(struct call *call);         /* its connection or stream is no more */
 void call_health_settle(struct node *n);   /* tells a change to those who watch it */
 void call_stop_all(struct node *n);        /* ends those that would stand for ever */
+
+/* As call_propose, but an error is returned and does not end the call. */
+enum err call_try_propose(struct call *call, const struct request *r) MUST_CHECK;
+void call_renew(struct call *call, int64_t lease);
+
+/* ---- pipeline.c ---- */
+
+/* Refuses the requests in call_wait whose credential or permissions are gone. */
+void call_reauthorize_waiting(struct node *n);
+/* The call is being answered with an error. If it is a write, the audit log gets a line. */
+void call_audit_refusal(struct call *call, enum err e);
 
 /* ---- status_pages.c: /metrics, /health/..., /version ---- */
 

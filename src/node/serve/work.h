@@ -15,6 +15,9 @@ struct reply;
 /* While one of them runs, call->work is the work that it belongs to; but for a door, which also
  * answers when others are on top of it. An operation that is never due may be NULL. */
 struct work_ops {
+    const char *protocol; /* Doors: the name in the audit log. */
+    /* Doors that use call_accept: decodes call->http, and submits or answers it. */
+    void (*decode)(struct call *call);
     /* Doors: the caller's identity is known, or that it cannot be proven: go on with what came. */
     void (*known)(struct call *call);
     /* A read that waited for the leader's word: the state is new enough now, or e. */

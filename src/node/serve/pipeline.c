@@ -1,0 +1,415 @@
+/* The request pipeline. pipeline.h states its rules; advance() lists its steps. */
+#include "base/check.h"
+#include "base/hash.h"
+#include "node/serve/retry_queue.h"
+#include "node/serve/serve_int.h"
+
+enum { LEADERLESS_MS = 1000 }; /* From then on, available requests do not wait for a leader. */
+
+static const struct work_ops busy_ops, waiting_ops;
+
+static struct serve *serve_of(const struct call_request *request)
+{
+    return request->call->node->state.serve;
+}
+
+static void set_timer(struct call_request *request, int64_t ms)
+{
+    struct loop *loop = request->call->node->loop;
+    loop_timer_set(loop, &request->timer, loop_now_ms(loop) + ms);
+}
+
+/* Ends whatever the request is waiting for. An answer that is still under way will be ignored. */
+static void stop_waiting(struct call_request *request)
+{
+    struct serve *s = serve_of(request);
+    loop_timer_clear(request->call->node->loop, &request->timer);
+    if (request->stage == CALL_AT_BARRIER)
+        request->call->abandoned_reads++;
+    if (request->stage == CALL_WAITING) {
+        struct call_request *last = s->waiting.items[--s->waiting.n];
+        s->waiting.items[request->waiting_place] = last;
+        last->waiting_place = request->waiting_place;
+        request->work.ops = &busy_ops;
+    }
+    request->stage = CALL_RUNNING;
+}
+
+static void leave_retry_queue(struct call_request *request)
+{
+    struct call_request *next = retry_queue_leave(&serve_of(request)->retry_queues, request);
+    if (next && next->stage == CALL_QUEUED)
+        set_timer(next, 0);
+}
+
+/* ---- ready, authenticate ---- */
+
+static enum err identify(struct call_request *request, struct request *who)
+{
+    struct call *call = request->call;
+    const struct auth *auth = call->node->machine.auth;
+    bool again = request->authenticated && auth_enabled(auth);
+    /* A password that came while authentication was disabled has not been verified. */
+    if (again && call->caller.basic && !call->caller.who)
+        return ERR_USER_EMPTY;
+    enum err e = login_of(call, who);
+    if (e != ERR_OK || !auth_enabled(auth))
+        return e;
+    bool is_user = auth_who(auth, who->author) != NULL;
+    /* Lists are filtered, so a caller that became invalid would get an empty one. */
+    if (again && (login_lost(call, who->author) || (request->was_user && !is_user)))
+        return ERR_AUTH_TOKEN;
+    if (again && !request->auth_enabled && !is_user)
+        return ERR_USER_EMPTY;
+    request->was_user = is_user;
+    return ERR_OK;
+}
+
+static enum err authenticate(struct call_request *request)
+{
+    struct call *call = request->call;
+    struct request who = { .type = REQUEST_TXN };
+    if (!cluster_has_state(call->node))
+        return ERR_UNHEALTHY;
+    enum err e = request->credential_error ? request->credential_error : identify(request, &who);
+    if (e != ERR_OK && !request->credential_optional)
+        return e;
+    if (e != ERR_OK)
+        who = (struct request){ .type = REQUEST_TXN };
+    if (!span_equal(request->user, who.author))
+        request->user = arena_copy(&call->arena, who.author);
+    request->auth_revision = who.auth_revision;
+    request->auth_enabled = auth_enabled(call->node->machine.auth);
+    request->credential_error = e;
+    request->authenticated = true;
+    return ERR_OK;
+}
+
+/* ---- route, read barrier ---- */
+
+static void route(struct call_request *request)
+{
+    struct call *call = request->call;
+    if (call->bounded && !request->writes && !call_fresh(call))
+        request->consistency = CALL_STRICT;
+}
+
+static bool is_cut_off(const struct node *n)
+{
+    int64_t since_ms = replica_cluster(n)->leaderless_ms;
+    return since_ms && loop_now_ms(n->loop) - since_ms >= LEADERLESS_MS;
+}
+
+static bool pass_barrier(struct call_request *request, enum call_consistency consistency,
+                         int64_t patience_ms)
+{
+    struct call *call = request->call;
+    struct node *n = call->node;
+    CHECK(request->stage == CALL_RUNNING);
+    if (consistency == CALL_LOCAL || call->current)
+        return true;
+    if (consistency == CALL_AVAILABLE && (request->barrier_skipped || is_cut_off(n)))
+        return true;
+    if (pump_may_read(n)) {
+        call->current = true;
+        return true;
+    }
+    if (consistency == CALL_STRICT && call_lacks_leader(call)) {
+        call_refuse(request, ERR_NO_LEADER);
+        return false;
+    }
+    request->stage = CALL_AT_BARRIER;
+    request->barrier = consistency;
+    if (consistency == CALL_AVAILABLE)
+        set_timer(request, patience_ms);
+    forward_gather(n, &call->ticket, 0);
+    return false;
+}
+
+bool call_read_barrier(struct call_request *request, enum call_consistency consistency)
+{
+    return pass_barrier(request, consistency, CALL_CONFIRM_MS);
+}
+
+/* ---- authorize, admit ---- */
+
+static enum err authorize(struct call_request *request)
+{
+    enum err e = request->ops->describe ? request->ops->describe(request) : ERR_OK;
+    for (size_t i = 0; e == ERR_OK && i < request->n_resources; i++)
+        e = call_authorize_item(request, request->resources[i]);
+    return e;
+}
+
+enum err call_admit(struct call_request *request)
+{
+    struct call *call = request->call;
+    if (call->admitted)
+        return ERR_OK;
+    struct span *keys = ARENA_ARRAY(&call->node->turn, struct span, request->n_resources + 1);
+    for (size_t i = 0; i < request->n_resources; i++)
+        keys[i] = request->resources[i].key;
+    enum err e = admit_keys(call, request->user, keys, request->n_resources);
+    call->admitted = e == ERR_OK;
+    return e;
+}
+
+enum err call_charge(struct call *call, size_t bytes)
+{
+    if (bytes <= call->answer_bytes + ANSWER_SMALL_BYTES)
+        return ERR_OK;
+    return admit_more(call, bytes - call->answer_bytes);
+}
+
+/* ---- the steps in their order ---- */
+
+static void advance(struct call_request *request)
+{
+    stop_waiting(request);
+    if (request->call->ended) /* An HTTP/2 call keeps its request until the stream closes. */
+        return;
+    request->call->audited = false;
+    enum err e = authenticate(request);
+    if (e == ERR_OK) {
+        route(request);
+        if (!pass_barrier(request, request->consistency,
+                          request->writes ? CALL_CONFIRM_MS : CALL_CATCH_UP_MS))
+            return;
+        e = authorize(request);
+    }
+    if (e == ERR_OK && !request->unmetered)
+        e = call_admit(request);
+    if (e == ERR_OK)
+        request->ops->run(request);
+    else
+        call_refuse(request, e);
+    if (request->stage != CALL_COMMITTING)
+        leave_retry_queue(request);
+}
+
+/* ---- commit ---- */
+
+static enum err check_write(struct node *n, const struct request *r)
+{
+    enum err e = request_check(r, &n->turn);
+    /* etcd's clients may not delete and put one key in a transaction, but the node may. */
+    return e == ERR_KEY_DUPLICATE && r->auth_revision == REQUEST_BY_NODE ? ERR_OK : e;
+}
+
+void call_commit(struct call_request *request, const struct request *r)
+{
+    struct call *call = request->call;
+    struct request write = *r;
+    CHECK(request->stage == CALL_RUNNING && call->work == &request->work);
+    if (r->auth_revision != REQUEST_BY_NODE)
+        write.auth_revision = request->auth_revision;
+    if (r->auth_revision != REQUEST_BY_NODE || request->user.len)
+        write.author = request->user;
+    if (r->type == REQUEST_TXN && r->txn.n_compares && !request->queue_next)
+        request->queue = hash_bytes(r->txn.compares[0].key, 0);
+    enum err e = check_write(call->node, &write);
+    if (e == ERR_OK)
+        e = machine_permits(&call->node->machine, &write);
+    request->stage = CALL_COMMITTING;
+    if (e == ERR_OK && r->type == REQUEST_LEASE_RENEW)
+        call_renew(call, r->lease.id);
+    else if (e == ERR_OK)
+        e = call_try_propose(call, &write);
+    if (e != ERR_OK)
+        call_refuse(request, e);
+}
+
+/* The write that won has been applied here, so the next plan sees it. Most conflicts end with the
+ * first retry, which therefore does not queue. */
+static void retry(struct call_request *request)
+{
+    if (++request->conflicts >= CALL_ATTEMPTS_MAX) {
+        call_refuse(request, ERR_TOO_MANY_REQUESTS);
+    } else if (request->conflicts == 1 ||
+               retry_queue_join(&serve_of(request)->retry_queues, request)) {
+        advance(request);
+    } else {
+        request->stage = CALL_QUEUED;
+        set_timer(request, REQUEST_TIMEOUT_MS);
+    }
+}
+
+static void on_reply(struct call *call, const struct reply *reply)
+{
+    struct call_request *request = (struct call_request *)call->work;
+    if (request->stage != CALL_COMMITTING)
+        return; /* The request above this one has left before its write came back. */
+    request->stage = CALL_RUNNING;
+    if (reply->err != ERR_OK) {
+        call_refuse(request, reply->err);
+    } else if (reply->type == REQUEST_TXN && !reply->txn.succeeded) {
+        call->audited = false;
+        retry(request);
+    } else {
+        call->audited = false;
+        leave_retry_queue(request);
+        request->ops->committed(request, reply);
+    }
+}
+
+/* ---- audit ---- */
+
+/* A write that was proposed has its line from audit_begin. */
+void call_refuse(struct call_request *request, enum err e)
+{
+    struct call *call = request->call;
+    CHECK(e != ERR_OK);
+    stop_waiting(request);
+    leave_retry_queue(request);
+    if (request->writes)
+        audit_refused_write(call, request->resources, request->n_resources, e);
+    if (request->ops->refused)
+        request->ops->refused(request, e);
+    else
+        call_end(call, e);
+}
+
+/* Evaluations, trials of a schema, acknowledgements and logins use POST, but write nothing. */
+static bool is_rest_write(const struct call *call)
+{
+    const struct rest_call *rest = call->rest;
+    const struct http_request *http = &call->http;
+    if (!rest || rest->route < 0 || rest->dry_run || span_is(http->method, "GET") ||
+        span_is(http->method, "HEAD"))
+        return false;
+    return !span_is(http->method, "POST") ||
+           !(rest->flag || rest->kind == REST_SAY || span_is(http->path, "/v1/login") ||
+             span_starts(http->path, SPAN("/v1/schemas/")));
+}
+
+void call_audit_refusal(struct call *call, enum err e)
+{
+    if (call->writes || is_rest_write(call))
+        audit_refused_write(call, NULL, 0, e);
+}
+
+/* ---- waiting ---- */
+
+static void on_read_index(struct call *call, enum err e)
+{
+    struct call_request *request = (struct call_request *)call->work;
+    CHECK(request->stage == CALL_AT_BARRIER);
+    request->stage = CALL_RUNNING;
+    request->barrier_skipped = !call->current;
+    if (call->current || request->barrier == CALL_AVAILABLE)
+        advance(request); /* It also finds a credential that the barrier has shown to be revoked. */
+    else
+        call_refuse(request, e);
+}
+
+static void on_timer(void *context)
+{
+    struct call_request *request = context;
+    request->barrier_skipped |= request->stage == CALL_AT_BARRIER;
+    if (request->stage == CALL_WAITING) {
+        request->timed_out = true;
+        request->call->current &= request->consistency != CALL_STRICT;
+    }
+    advance(request);
+}
+
+void call_wait(struct call_request *request, int64_t timeout_ms)
+{
+    struct serve *s = serve_of(request);
+    CHECK(request->stage == CALL_RUNNING);
+    request->stage = CALL_WAITING;
+    request->work.ops = &waiting_ops;
+    request->timed_out = false;
+    request->waiting_place = s->waiting.n;
+    VEC_PUSH(&s->waiting, &request->call->node->alloc, request);
+    if (timeout_ms)
+        set_timer(request, timeout_ms);
+}
+
+void call_resume(struct call_request *request)
+{
+    if (request->stage == CALL_RUNNING || request->stage == CALL_WAITING)
+        advance(request);
+}
+
+/* A request that is refused is replaced by the last one, which has been checked already. */
+void call_reauthorize_waiting(struct node *n)
+{
+    struct serve *s = n->state.serve;
+    for (size_t i = s->waiting.n; i-- > 0;) {
+        if (i >= s->waiting.n || s->waiting.items[i]->call->ended)
+            continue;
+        struct call_request *request = s->waiting.items[i];
+        enum err e = authenticate(request);
+        if (e == ERR_OK)
+            e = authorize(request);
+        if (e != ERR_OK)
+            call_refuse(request, e);
+    }
+}
+
+/* ---- entering and leaving ---- */
+
+static void release(struct call_request *request)
+{
+    stop_waiting(request);
+    leave_retry_queue(request);
+    if (request->ops->gone)
+        request->ops->gone(request);
+}
+
+static void on_gone(struct call *call)
+{
+    release((struct call_request *)call->work);
+}
+
+static const struct work_ops busy_ops = { .read = on_read_index,
+                                          .replied = on_reply,
+                                          .gone = on_gone };
+static const struct work_ops waiting_ops = { .replied = on_reply,
+                                             .gone = on_gone,
+                                             .endless = true };
+
+void call_accept(struct call *call, const struct http_request *http,
+                 const struct work_ops *protocol)
+{
+    call->door.ops = protocol;
+    if (http->body.len > (size_t)call->node->params.request_bytes_max + SLACK_BYTES) {
+        call_too_large(call);
+        return;
+    }
+    call->http = *http; /* Its spans live as long as the call. */
+    login_head(call, &call->http);
+    if (!login_waits(call))
+        call_known(call);
+}
+
+void call_known(struct call *call)
+{
+    const struct work_ops *protocol = call->door.ops;
+    if (!protocol->decode) {
+        protocol->known(call);
+        return;
+    }
+    enum err e = login_may_send(call, call->http.body.len);
+    if (e == ERR_OK)
+        protocol->decode(call);
+    else
+        call_end(call, e);
+}
+
+void call_submit(struct call *call, struct call_request *request)
+{
+    CHECK(request->ops && request->ops->run && !request->call);
+    request->call = call;
+    request->timer = (struct loop_timer){ .callback = on_timer, .context = request };
+    call->writes |= request->writes;
+    work_begin(call, &request->work, &busy_ops);
+    advance(request);
+}
+
+void call_leave(struct call_request *request)
+{
+    release(request);
+    work_end(request->call, &request->work);
+}

@@ -1,0 +1,14 @@
+/* retry_queue: lets writes that keep conflicting on one key retry one at a time.
+ *
+ * If n such writes all retried at once, one would win each round and the log would take n * n / 2
+ * entries. Each queue is a ring of requests, found by request->queue, the hash of the key. */
+#pragma once
+#include <stdbool.h>
+#include "base/map.h"
+
+struct call_request;
+
+/* Appends the request unless it is queued already. True: it is the first, and may retry now. */
+bool retry_queue_join(struct map *queues, struct call_request *request);
+/* Removes the request if it is queued. Returns the one that has become the first, or NULL. */
+struct call_request *retry_queue_leave(struct map *queues, struct call_request *request);
