@@ -85,6 +85,16 @@ static enum err authenticate(struct call_request *request)
     return ERR_OK;
 }
 
+void call_identify(struct call_request *request)
+{
+    CHECK(request->credential_optional && request->stage == CALL_RUNNING);
+    request->authenticated = false;
+    request->credential_error = ERR_OK;
+    enum err e = authenticate(request);
+    if (e != ERR_OK)
+        request->credential_error = e;
+}
+
 /* ---- route, read barrier ---- */
 
 static void route(struct call_request *request)
@@ -152,6 +162,15 @@ enum err call_admit(struct call_request *request)
     enum err e = admit_keys(call, request->user, keys, request->n_resources);
     call->admitted = e == ERR_OK;
     return e;
+}
+
+enum err call_admit_write(struct call_request *request, const struct request *r)
+{
+    /* The user was counted when the call was admitted, and no quota can have this name. */
+    static const uint8_t no_user[LIMIT_NAME_MAX + 1];
+    struct request write = *r;
+    write.author = span_of(no_user, sizeof(no_user));
+    return request->conflicts ? ERR_OK : admit_request(request->call, &write);
 }
 
 enum err call_charge(struct call *call, size_t bytes)

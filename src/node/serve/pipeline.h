@@ -151,6 +151,12 @@ void call_resume(struct call_request *request);
 /* Counts an unmetered request after all, as when a heartbeat turns out to change something.
  * ERR_RATE_LIMITED, ERR_TOO_MANY_REQUESTS. */
 enum err call_admit(struct call_request *request) MUST_CHECK;
+/* For a write whose keys were not known when the call was admitted: counts it, once, for the rates
+ * of their prefixes. The same errors. */
+enum err call_admit_write(struct call_request *request, const struct request *r) MUST_CHECK;
+/* For a protocol with credentials of its own, whose request is credential_optional: it has named
+ * the caller with login_as, and the request now takes that identity. */
+void call_identify(struct call_request *request);
 /* Charges --answer-bytes-max for an answer that has grown to `bytes` in total.
  * ERR_ANSWER_TOO_LARGE, ERR_ANSWERS_FULL. */
 enum err call_charge(struct call *call, size_t bytes) MUST_CHECK;
