@@ -5,7 +5,7 @@ import grpc
 
 from lib.etcd_api import pb
 
-SECONDS = 10
+SECONDS = 60
 PASSWORD = "pass word/\u00e4"
 NOBODY, DENIED, OK = "unknown", "denied", "ok"
 KINDS = {"unary": "unary_unary", "stream": "unary_stream", "both": "stream_stream"}

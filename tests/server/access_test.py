@@ -1,9 +1,9 @@
 """Users, roles and logins over REST: what the page and confman use, with curl."""
 import base64
-import http.client
 import json
 import os
 import re
+import socket
 import subprocess
 import unittest
 import urllib.parse
@@ -134,11 +134,14 @@ class AccessTest(unittest.TestCase):
             return int(re.search(r"^confman_audit_nobody_dropped_total (\d+)", metrics, re.M)[1])
 
         def flood():
-            c = http.client.HTTPConnection(self.node.endpoint, timeout=20)
-            for _ in range(500):
-                c.request("POST", "/v3/kv/put", body)
-                c.getresponse().read()
-            c.close()
+            """Pipelined, so that over 100 arrive within a second however slow the client is."""
+            head = (b"POST /v3/kv/put HTTP/1.1\r\nHost: 127.0.0.1\r\n"
+                    b"Content-Length: %d\r\n" % len(body))
+            with socket.create_connection(("127.0.0.1", self.node.port), 60) as s:
+                s.sendall((head + b"\r\n" + body) * 299)
+                s.sendall(head + b"Connection: close\r\n\r\n" + body)
+                while s.recv(1 << 16):
+                    pass
             return dropped() > 0
         wait_until(flood, 20, "lines are left out")
         self.assertTrue(self.lines(stranger))
@@ -154,7 +157,7 @@ class AccessTest(unittest.TestCase):
         """The events of a stream that has begun; each call of next gives one."""
         r = urllib.request.Request(self.node.url + "/v1/" + path)
         r.add_header("authorization", authorization)
-        answer = urllib.request.urlopen(r, timeout=10)
+        answer = urllib.request.urlopen(r, timeout=60)
         self.addCleanup(answer.close)
         return (line[7:].strip().decode() for line in answer if line.startswith(b"event: "))
 

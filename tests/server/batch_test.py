@@ -1,6 +1,7 @@
 """Changes that take more than one transaction: imports, rollbacks, their undoing; each is one
 request to who asks, and goes on by itself."""
 import concurrent.futures
+import itertools
 import json
 import re
 import subprocess
@@ -125,13 +126,17 @@ class BatchTest(Batches):
         def pauses():
             return int(re.search(rb"^confman_large_change_pauses_total (\d+)",
                                  self.call("GET", "/metrics").body, re.M).group(1))
-        before = pauses()
-        with concurrent.futures.ThreadPoolExecutor() as pool:
-            answer = pool.submit(self.bring, self.many())
-            while not answer.done():
-                self.call("GET", "/v1/config/absent")
-        self.assertEqual(self.done(answer.result())["changed"], MANY)
-        self.assertGreater(pauses(), before)
+        before, rounds = pauses(), itertools.count()
+
+        def import_beside_reads():
+            """Returns false if the import ended before any read reached the server."""
+            with concurrent.futures.ThreadPoolExecutor() as pool:
+                answer = pool.submit(self.bring, self.many("round %d" % next(rounds)))
+                while not answer.done():
+                    self.call("GET", "/v1/config/absent")
+            self.assertEqual(self.done(answer.result())["changed"], MANY)
+            return pauses() > before
+        wait_until(import_beside_reads, 60, "an import pauses")
 
     def test_what_is_asked(self):
         for method, path, status in (

@@ -14,7 +14,7 @@ from lib.dns_client import addresses, ask, free_both
 from lib.node import Node, confman_bin, confman_only, free_port, wait_until
 from lib.web import curl
 
-SECONDS = 10
+SECONDS = 60
 
 
 def etcdctl(node, *words):

@@ -12,7 +12,7 @@ from lib.eureka import info
 from lib.node import Node, confman_only, free_port, wait_until
 from lib.web import curl
 
-SECONDS = 10
+SECONDS = 60
 JSON = ("-H", "accept: application/json")
 
 

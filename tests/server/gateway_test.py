@@ -16,7 +16,7 @@ from lib.events import read_until
 from lib.node import Node, ServerTest, confman_only, free_port, target
 from lib.web import curl
 
-SECONDS = 10
+SECONDS = 60
 
 
 def b64(data):

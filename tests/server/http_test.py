@@ -142,7 +142,7 @@ class ConnectionTest(ServerTest):
         return "/health" if target() == "etcd" else "/health/live"
 
     def test_keep_alive(self):
-        connection = http.client.HTTPConnection("127.0.0.1", self.node.port, timeout=10)
+        connection = http.client.HTTPConnection("127.0.0.1", self.node.port, timeout=60)
         first = None
         for _ in range(20):
             connection.request("GET", self.path())

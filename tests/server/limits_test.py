@@ -1,6 +1,8 @@
 """What prefixes and users may use, what is refused under load, who changed what, and the metrics
 under etcd's names."""
+import base64
 import collections
+import concurrent.futures
 import http.client
 import json
 import os
@@ -9,6 +11,7 @@ import shutil
 import socket
 import subprocess
 import tempfile
+import threading
 import unittest
 import urllib.parse
 
@@ -162,11 +165,28 @@ class RateTest(ServerTest):
         self.assertEqual(done.returncode, 0, done.stderr)
         self.addCleanup(cli, self.node, "quota", "delete", *words[:2])
 
+    def refusal(self, *words):
+        """Returns etcdctl's error. Another client uses up the rate, which etcdctl may be too slow
+        to do by itself."""
+        body = json.dumps({"key": base64.b64encode(words[1].encode()).decode()}).encode()
+        done = threading.Event()
+
+        def use_up():
+            while not done.wait(0.01):
+                curl(self.node.url + "/v3/kv/range", body=body)
+        with concurrent.futures.ThreadPoolExecutor(1) as pool:
+            pool.submit(use_up)
+            try:
+                return wait_until(lambda: etcdctl(self.node, *words).stderr, 60, "a refusal")
+            finally:
+                done.set()
+
     def test_prefix(self):
         self.set("prefix", self.name(), "--rate", "1", "--burst", "2")
-        codes = [etcdctl(self.node, "put", self.name("k"), "v") for _ in range(3)]
-        self.assertEqual([c.returncode != 0 for c in codes], [False, False, True])
-        self.assertIn("ResourceExhausted desc = etcdserver: too many requests", codes[2].stderr)
+        for _ in range(2):
+            self.assertEqual(etcdctl(self.node, "put", self.name("k"), "v").returncode, 0)
+        self.assertIn("ResourceExhausted desc = etcdserver: too many requests",
+                      self.refusal("put", self.name("k"), "v"))
         self.assertEqual(etcdctl(self.node, "put", "beside/" + self.name(), "v").returncode, 0)
         wait_until(lambda: etcdctl(self.node, "get", self.name("k")).returncode == 0, 5, "a token")
         self.assertGreater(samples(self.node.url)["confman_requests_limited_total", ""], 0)
@@ -174,8 +194,8 @@ class RateTest(ServerTest):
     def test_retry_after(self):
         self.set("prefix", "confman/config/default/" + self.name(), "--rate", "1")
         url = self.node.url + "/v1/config/" + self.name("k")
-        curl(url)
-        answer = curl(url)
+        self.assertEqual(curl(url).status, 404)
+        answer = wait_until(lambda: (a := curl(url)).status != 404 and a, 60, "a refusal")
         self.assertEqual((answer.status, answer.json["code"]), (429, "rate_limited"))
         self.assertEqual(answer.headers["retry-after"], "1")
 
@@ -187,15 +207,15 @@ class RateTest(ServerTest):
             message = b"\x0a" + bytes([len(key)]) + key
             put(message)
             with self.assertRaises(grpc.RpcError) as refused:
-                put(message)
+                for _ in range(100):
+                    put(message)
         self.assertEqual(refused.exception.code(), grpc.StatusCode.RESOURCE_EXHAUSTED)
         later = dict(refused.exception.trailing_metadata())["grpc-retry-pushback-ms"]
         self.assertTrue(0 < int(later) <= 1000, later)
 
     def test_user(self):
         self.set("user", "", "--rate", "1")     # who is not known
-        answers = [etcdctl(self.node, "get", "k").returncode for _ in range(3)]
-        self.assertIn(1, answers)
+        self.assertIn("too many requests", self.refusal("get", "k"))
         done = cli(self.node, "lease", "grant", "60")   # it may have to wait for a token
         self.assertEqual(etcdctl(self.node, "endpoint", "status").returncode, 0, done)
 

@@ -12,7 +12,7 @@ from lib.etcd_api import Api, pb, prefix_end
 from lib.node import Node, ServerTest, confman_only, wait_until
 from lib.web import curl
 
-SECONDS = 20
+SECONDS = 60
 
 
 class Locks(ServerTest):

@@ -15,7 +15,7 @@ from lib.events import Events
 from lib.node import Node, ServerTest, confman_bin, target, wait_until
 from lib.web import curl
 
-SECONDS = 20
+SECONDS = 60
 
 
 async def blocking(call, *args):

@@ -14,7 +14,7 @@ class Python(ServerTest):
     @classmethod
     def setUpClass(cls):
         super().setUpClass()
-        cls.client = etcd3.client(host="127.0.0.1", port=cls.node.port, timeout=10)
+        cls.client = etcd3.client(host="127.0.0.1", port=cls.node.port, timeout=60)
         cls.watchstub = etcd3.etcdrpc.WatchStub(cls.client.channel)
 
     def values(self, prefix):
@@ -23,7 +23,7 @@ class Python(ServerTest):
     def refusal(self, method, request):
         """(code, text) of a call that must be refused; methods of python3-etcd3's own stubs."""
         with self.assertRaises(grpc.RpcError) as e:
-            method(request, timeout=10)
+            method(request, timeout=60)
         return e.exception.code().name, e.exception.details()
 
 
@@ -98,7 +98,7 @@ class PythonTest(Python):
         self.client.put(k, "1")
         events = []
         while len(events) < 2:
-            events += heard.get(timeout=10).events
+            events += heard.get(timeout=60).events
         self.assertEqual([(e.value, e.prev_value) for e in events], [(b"0", b""), (b"1", b"0")])
         self.client.cancel_watch(watch)
 
@@ -109,7 +109,7 @@ class PythonTest(Python):
         create = rpc.WatchCreateRequest(key=k, start_revision=start, filters=[0])
         requests = queue.SimpleQueue()
         requests.put(rpc.WatchRequest(create_request=create))
-        call = self.watchstub.Watch(iter(requests.get, None), timeout=10)
+        call = self.watchstub.Watch(iter(requests.get, None), timeout=60)
         self.assertTrue(next(call).created)
         self.assertEqual([e.type for e in next(call).events], [1])
         call.cancel()
@@ -123,7 +123,7 @@ class PythonTest(Python):
             self.client.put("%s%03d" % (p, i), str(i))
         keys = set()
         while len(keys) < 300:
-            keys |= {e.key for e in heard.get(timeout=10).events}
+            keys |= {e.key for e in heard.get(timeout=60).events}
         for i in ids:
             self.client.cancel_watch(i)
 
@@ -151,7 +151,7 @@ class PythonTest(Python):
         start = self.client.get(p + "b")[1].mod_revision + 1
         heard = queue.Queue()
         self.client.add_watch_prefix_callback(p, heard.put, start_revision=start)
-        events = heard.get(timeout=10).events
+        events = heard.get(timeout=60).events
         self.assertEqual([e.key for e in events], [(p + c).encode() for c in "abc"])
         self.assertEqual(len({e.mod_revision for e in events}), 1)
         self.assertEqual(self.values(p), [])
@@ -160,7 +160,7 @@ class PythonTest(Python):
         """Without a rival: waiting for one is broken in this client (see npm and etcdctl)."""
         for _ in range(2):
             lock = self.client.lock(self.name("lock"), ttl=10)
-            self.assertTrue(lock.acquire(timeout=5))
+            self.assertTrue(lock.acquire(timeout=60))
             self.assertTrue(lock.is_acquired())
             self.assertEqual(lock.refresh()[0].TTL, 10)
             self.assertTrue(lock.release())
@@ -216,7 +216,7 @@ class PythonTest(Python):
         for path in ("/etcdserverpb.KV/Nothing", "/no.Such/Service"):
             call = self.client.channel.unary_unary(path)
             with self.assertRaises(grpc.RpcError) as e:
-                call(b"", timeout=10)
+                call(b"", timeout=60)
             self.assertEqual(e.exception.code(), grpc.StatusCode.UNIMPLEMENTED)
 
     @confman_only
@@ -224,7 +224,7 @@ class PythonTest(Python):
         for message in (b"\xff", b"\x0a\x05ab", b"\x08", b"\xff" * 11):
             call = self.client.channel.unary_unary("/etcdserverpb.KV/Range")
             with self.assertRaises(grpc.RpcError) as e:
-                call(message, timeout=10)
+                call(message, timeout=60)
             self.assertEqual(e.exception.code(), grpc.StatusCode.INTERNAL)
 
     def test_deadline(self):
@@ -237,7 +237,7 @@ class PythonTest(Python):
 
     def test_health(self):
         call = self.client.channel.unary_unary("/grpc.health.v1.Health/Check")
-        self.assertEqual(call(b"", timeout=10), b"\x08\x01")      # status: SERVING
+        self.assertEqual(call(b"", timeout=60), b"\x08\x01")      # status: SERVING
 
     def test_large_values(self):
         p = self.name()

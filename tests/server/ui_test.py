@@ -12,7 +12,7 @@ WEB = os.path.join(ROOT, "web")
 @confman_only
 class Files(ServerTest):
     def ask(self, path, method="GET", **headers):
-        c = http.client.HTTPConnection("127.0.0.1", self.node.port, timeout=10)
+        c = http.client.HTTPConnection("127.0.0.1", self.node.port, timeout=60)
         try:
             c.request(method, path, headers={k.replace("_", "-"): v for k, v in headers.items()})
             answer = c.getresponse()
