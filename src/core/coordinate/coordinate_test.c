@@ -229,6 +229,20 @@ TEST(coordinate_lock_delay_outlives_a_deleted_key)
     EXPECT(end());
 }
 
+TEST(coordinate_lock_delay_survives_a_rewrite_of_the_key)
+{
+    static const enum coordinate_verb rewrites[] = { COORDINATE_SET, COORDINATE_LOCK };
+    for (size_t i = 0; i < sizeof(rewrites) / sizeof(rewrites[0]); i++) {
+        begin();
+        begin_session(A, true, 5000);
+        SAYS(one(COORDINATE_LOCK, "first", A, 0), "");
+        SAYS(one(rewrites[i], "second", A, 0), "");
+        EXPECT(kv_lease(kv_get(w.kv, SPAN("confman/kv/k"), 0)) == 7);
+        EXPECT(kv_lease(kv_get(w.kv, SPAN("confman/kv-about/k"), 0)) == 0);
+        EXPECT(end());
+    }
+}
+
 TEST(coordinate_transactions_see_their_own_writes)
 {
     begin();

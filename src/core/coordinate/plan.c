@@ -124,6 +124,7 @@ static struct slot *slot_of(struct plan *p, struct span key)
     s->entry.key = key;
     coordinate_about_get(p->kv, key, p->arena, &s->about);
     s->locked_by = s->about.session;
+    s->outlives = s->lease && s->about.delay_ms >= DELAY_MS_MIN;
     if (s->swept)
         remove_slot(s);
     return s;
