@@ -59,7 +59,7 @@ static bool has(const struct probe_words *w, const char *name)
 void probe_request(const struct probe_target *t, const struct probe_words *w, struct buf *out)
 {
     buf_span(out, w->method.len ? w->method : SPAN("GET"));
-    buf_text(out, " ");
+    buf_text(out, span_starts(t->path, SPAN("?")) ? " /" : " "); /* as in http://host?query */
     buf_span(out, t->path);
     buf_text(out, " HTTP/1.1\r\n");
     if (!has(w, "host")) {

@@ -83,6 +83,23 @@ static bool end(struct talk *w)
     return w->heap.used == 0;
 }
 
+TEST(probe_http_keeps_a_query_without_a_path)
+{
+    static const struct {
+        const char *target, *line;
+    } table[] = {
+        { "http://a?x=1", "GET /?x=1 HTTP/1.1\r\nHost: a\r\n" },
+        { "http://a:81?x=/y#z", "GET /?x=/y HTTP/1.1\r\nHost: a:81\r\n" },
+        { "http://a#z?x=1", "GET / HTTP/1.1\r\nHost: a\r\n" },
+    };
+    for (size_t i = 0; i < sizeof(table) / sizeof(table[0]); i++) {
+        struct talk w = { .judged = false };
+        EXPECT(judges(&w, PROBE_HTTP, table[i].target, SPAN_NONE, false, 1));
+        EXPECT(span_starts(buf_all(&w.out), span_text(table[i].line)));
+        EXPECT(end(&w));
+    }
+}
+
 TEST(probe_http_answers)
 {
     static const struct {

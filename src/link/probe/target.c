@@ -93,7 +93,6 @@ bool probe_target_read(enum probe_kind kind, struct span text, bool tls, struct 
     struct span rest = span_from(text, out->tls ? 8 : 7);
     size_t end = until(rest, "/?#"), fragment = until(rest, "#");
     out->port = out->tls ? 443 : 80;
-    out->path = end < rest.len && rest.data[end] == '/' ? span_of(rest.data + end, fragment - end)
-                                                        : SPAN("/");
+    out->path = end < fragment ? span_of(rest.data + end, fragment - end) : SPAN("/");
     return end > 0 && authority_read(span_of(rest.data, end), false, out);
 }
