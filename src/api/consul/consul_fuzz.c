@@ -9,13 +9,19 @@ static const char element[] =
     "{\"Node\":{\"Node\":\"n\",\"Meta\":{}},\"Service\":{\"ID\":\"web\",\"Service\":\"web\","
     "\"Tags\":[\"a\"],\"Port\":80,\"Meta\":{\"k\":\"v\"}},\"Checks\":[{\"Status\":\"passing\"}]}";
 
+/* A check either expects heartbeats or is run at an interval. */
+static bool is_complete(const struct catalog_check *check)
+{
+    return check->id.len && (check->ttl_ms > 0 || check->interval_ms > 0);
+}
+
 static void registers(const struct consul_call *c)
 {
     const struct catalog_record *r = &c->record;
     CHECK(r->name.len && r->name.len <= CATALOG_NAME_MAX && c->id.len);
     CHECK(r->n_checks <= CATALOG_CHECKS_MAX && r->n_meta <= CATALOG_META_MAX && r->passing > 0);
     for (size_t i = 0; i < r->n_checks; i++)
-        CHECK(r->checks[i].id.len && r->checks[i].ttl_ms > 0);
+        CHECK(is_complete(&r->checks[i]));
 }
 
 static void asked(const struct consul_call *c, struct arena *arena)
@@ -27,7 +33,7 @@ static void asked(const struct consul_call *c, struct arena *arena)
     if (c->op == CONSUL_SERVICE_REGISTER)
         registers(c);
     if (c->op == CONSUL_CHECK_REGISTER)
-        CHECK(c->check.id.len && c->check.ttl_ms > 0);
+        CHECK(is_complete(&c->check));
     CHECK(c->n_ops <= COORDINATE_OPS_MAX);
     for (size_t i = 0; i < c->n_ops; i++)
         CHECK(c->ops[i].verb < COORDINATE_VERBS && c->ops[i].value.len <= CONSUL_VALUE_MAX);
