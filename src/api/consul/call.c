@@ -262,17 +262,7 @@ static bool read_heartbeat(struct reading *r)
     c->status = c->op == CONSUL_CHECK_WARN   ? SPAN("warning")
                 : c->op == CONSUL_CHECK_FAIL ? SPAN("critical")
                                              : SPAN("passing");
-    if (!read_id(r) || (c->op == CONSUL_CHECK_UPDATE && !read_update(r)))
-        return false;
-    if (c->output.len <= CATALOG_OUTPUT_MAX)
-        return true;
-    struct buf b;
-    buf_open(&b, r->arena->alloc);
-    buf_span(&b, span_of(c->output.data, CATALOG_OUTPUT_MAX));
-    buf_format(&b, " ... (captured %d of %zu bytes)", CATALOG_OUTPUT_MAX, c->output.len);
-    c->output = arena_copy(r->arena, buf_all(&b));
-    buf_close(&b);
-    return true;
+    return read_id(r) && (c->op != CONSUL_CHECK_UPDATE || read_update(r));
 }
 
 static bool read_filter(struct reading *r, const struct filter_field *fields)

@@ -2,6 +2,7 @@
 #include <string.h>
 #include "api/mcp/mcp_int.h"
 #include "base/check.h"
+#include "base/utf8.h"
 
 enum place { PATH, QUERY, BODY };
 enum need { NO, YES };
@@ -121,7 +122,7 @@ static const char *explain(struct arena *arena, const char *before, struct span 
 {
     struct buf b;
     buf_open(&b, arena->alloc);
-    buf_format(&b, "%s \"%.*s\"%s", before, (int)(name.len < 100 ? name.len : 100),
+    buf_format(&b, "%s \"%.*s\"%s", before, (int)utf8_prefix(name, 100).len,
                (const char *)name.data, behind);
     const char *text = arena_text(arena, buf_all(&b));
     buf_close(&b);

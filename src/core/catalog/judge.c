@@ -2,6 +2,7 @@
  *
  * A check that fell DAMP_FALLS times in DAMP_WITHIN_MS has to pass for DAMP_MS before it counts as
  * passing, and for twice as long with every further fall. Only the way up is delayed. */
+#include "base/utf8.h"
 #include "core/catalog/catalog_int.h"
 
 enum {
@@ -19,16 +20,6 @@ bool catalog_is_open(const struct catalog_check *c)
 
 /* ---- what it was before ---- */
 
-/* As far as whole characters go. */
-static struct span front(struct span text, size_t max)
-{
-    if (text.len <= max)
-        return text;
-    while (max && (text.data[max] & 0xc0) == 0x80)
-        max--;
-    return span_of(text.data, max);
-}
-
 static void remember(const struct catalog_check *c, struct catalog_health *h, struct arena *arena)
 {
     size_t n = h->n_changes < CATALOG_CHANGES_MAX ? h->n_changes : CATALOG_CHANGES_MAX - 1;
@@ -36,7 +27,7 @@ static void remember(const struct catalog_check *c, struct catalog_health *h, st
     if (n)
         memcpy(all, h->changes + (h->n_changes - n), n * sizeof(*all));
     all[n] = (struct catalog_change){ .check = c->id,
-                                      .output = front(c->output, CATALOG_CHANGE_OUTPUT_MAX),
+                                      .output = utf8_prefix(c->output, CATALOG_CHANGE_OUTPUT_MAX),
                                       .status = c->status,
                                       .since_ms = c->since_ms };
     h->changes = all;

@@ -1,5 +1,6 @@
 #include "core/catalog/catalog_int.h"
 #include "base/check.h"
+#include "base/utf8.h"
 
 /* ---- transactions ---- */
 
@@ -471,11 +472,9 @@ enum err catalog_check_remove(const struct catalog_scope *x, struct span check, 
 struct span catalog_output(const struct catalog_scope *x, struct span output)
 {
     struct buf b;
-    size_t n = CATALOG_OUTPUT_MAX;
-    if (output.len <= CATALOG_OUTPUT_MAX)
+    size_t n = utf8_prefix(output, CATALOG_OUTPUT_MAX).len;
+    if (n == output.len)
         return output;
-    while (n && (output.data[n] & 0xc0) == 0x80)
-        n--;
     buf_open(&b, x->arena->alloc);
     buf_put(&b, output.data, n);
     buf_format(&b, " ... (captured %zu of %zu bytes)", n, output.len);

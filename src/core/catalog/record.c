@@ -2,6 +2,7 @@
 #include "base/number.h"
 #include "base/check.h"
 #include "wire/jdoc/jdoc.h"
+#include "wire/jdoc/lossy.h"
 
 static const char *const statuses[CATALOG_STATUSES] = { "passing", "warning", "critical",
                                                         "maintenance" };
@@ -325,6 +326,15 @@ static void text_put(struct out *o, const char *name, struct span v)
     }
 }
 
+/* A check's output may be any bytes, such as an HTTP body that is compressed or cut off. */
+static void output_put(struct out *o, struct span output)
+{
+    if (output.len) {
+        name_put(o, SPAN("output"));
+        jdoc_write_lossy(output, o->b);
+    }
+}
+
 static void number_put(struct out *o, const char *name, int64_t v, int64_t absent)
 {
     if (v != absent) {
@@ -468,7 +478,7 @@ static void found_put(struct out *o, const struct catalog_check *c)
     buf_u8(o->b, '{');
     struct out in = { .b = o->b };
     text_put(&in, "status", span_text(catalog_status_text(c->status)));
-    text_put(&in, "output", c->output);
+    output_put(&in, c->output);
     number_put(&in, "since_ms", c->since_ms, 0);
     number_put(&in, "failed", c->failed, 0);
     number_put(&in, "passed", c->passed, 0);
@@ -489,7 +499,7 @@ static void changes_put(struct out *o, const struct catalog_health *h)
         buf_text(o->b, i ? ",{" : "{");
         text_put(&in, "check", h->changes[i].check);
         text_put(&in, "status", span_text(catalog_status_text(h->changes[i].status)));
-        text_put(&in, "output", h->changes[i].output);
+        output_put(&in, h->changes[i].output);
         number_put(&in, "since_ms", h->changes[i].since_ms, 0);
         buf_u8(o->b, '}');
     }

@@ -3,6 +3,7 @@
 #include "base/hash.h"
 #include "base/map.h"
 #include "base/tree.h"
+#include "base/utf8.h"
 #include "core/delivery/delivery_int.h"
 
 /* ---- texts: copied into one piece of memory that a thing owns ---- */
@@ -296,7 +297,7 @@ void delivery_acknowledge(struct delivery_table *t, struct delivery_sub *sub, in
     if (revision < sub->revision || revision < sub->failed)
         return;
     if (error.len) {
-        size_t size = error.len < DELIVERY_ERROR_MAX ? error.len : DELIVERY_ERROR_MAX;
+        size_t size = utf8_prefix(error, DELIVERY_ERROR_MAX).len;
         forget(t->alloc, &sub->memory);
         sub->memory = get(t->alloc, size);
         memcpy(sub->memory.data, error.data, size);

@@ -260,6 +260,22 @@ TEST(delivery_a_client_that_moved_is_shown_where_it_is)
     EXPECT(drive_close(&a) && drive_close(&b));
 }
 
+TEST(delivery_cuts_an_error_between_characters)
+{
+    struct drive d;
+    uint8_t error[DELIVERY_ERROR_MAX + 1];
+    memset(error, 'x', sizeof(error));
+    memcpy(error + DELIVERY_ERROR_MAX - 1, "\xc3\xa4", 2);
+    drive_open(&d, 10, 1000);
+    struct one a = come(&d, "app", "1", "web/", 5);
+    a.scope->due = 9;
+    delivery_acknowledge(d.t, a.sub, 9, span_of(error, sizeof(error)), 20);
+    EXPECT(ask(&d, (struct delivery_query){ 0 }) == 1);
+    EXPECT(d.page.entries[0].items[0].error.len == DELIVERY_ERROR_MAX - 1);
+    go(&d, &a, 30);
+    EXPECT(drive_close(&d));
+}
+
 TEST(delivery_a_summary_changes_its_mark)
 {
     struct drive d;

@@ -1,4 +1,5 @@
 /* The state of a rollout: its stored form, and what people do to it. */
+#include "base/utf8.h"
 #include "core/rollout/rollout_int.h"
 
 const char *rollout_phase_name(enum rollout_phase phase)
@@ -117,7 +118,7 @@ static void log_event(struct rollout_state *s, struct rollout_event event)
         memmove(s->log + at, s->log + at + 1, (--s->n_log - at) * sizeof(*s->log));
     }
     event.wave = (int64_t)s->n_waves;
-    event.why.len = event.why.len < ROLLOUT_WHY_MAX ? event.why.len : ROLLOUT_WHY_MAX;
+    event.why = utf8_prefix(event.why, ROLLOUT_WHY_MAX);
     s->log[s->n_log++] = event;
 }
 
