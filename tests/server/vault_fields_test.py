@@ -47,6 +47,23 @@ class VaultFieldsTest(unittest.TestCase):
         self.root.write(tune, max_lease_ttl="system", listing_visibility="")
         self.assert_has(tune, max_lease_ttl=32 * 86400, listing_visibility="absent")
 
+    def test_body_may_repeat_the_names_in_the_path(self):
+        write = self.root.write
+        write("sys/mounts/team/keys", type="transit", mount_point="team/keys/")
+        write("team/keys/keys/k", name="k")
+        sealed = write("team/keys/encrypt/k", name="k", plaintext="bQ==")["ciphertext"]
+        self.assertEqual(write("team/keys/decrypt/k", name="k", ciphertext=sealed),
+                         dict(plaintext="bQ=="))
+        write("sys/auth/people", type="userpass", mount_point="people")
+        write("auth/people/users/Ann", username="Ann", mount_point="people", password="pw")
+        self.nobody.login("people/login/ann", username="ann", mount_point="people", password="pw")
+        write("sys/mounts/plain", type="kv")
+        write("plain/a", name="a", path="a")
+        self.assertEqual(self.root.read("plain/a"), dict(name="a", path="a"))
+        for field, value in (("name", "other"), ("name", "K"), ("mount_point", "k"), ("x", "k")):
+            self.refused(self.root, "team/keys/encrypt/k", field + " is not offered",
+                         plaintext="bQ==", **{field: value})
+
     def test_a_lowered_maximum_caps_renewals(self):
         def renewed(token):
             return token.write("auth/token/renew-self", increment="100h")["lease_duration"]

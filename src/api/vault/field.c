@@ -327,3 +327,30 @@ json_t *vault_parameters(const struct http_request *http, enum vault_method meth
     *why = "error parsing JSON: failed to parse JSON input: the body must be one JSON object";
     return NULL;
 }
+
+static bool repeats(const struct vault_route *route, json_t *given, const char *part)
+{
+    struct span value = span_of(json_string_value(given), json_string_length(given));
+    if (value.len && value.data[value.len - 1] == '/')
+        value.len--;
+    return value.len &&
+           (route->access & VAULT_FOLDS ? http_is_word(value, part) : span_is(value, part));
+}
+
+void vault_drop_path_names(json_t *parameters, const struct vault_route *route, const char *mount,
+                           const char *name)
+{
+    static const char *const members[] = { "mount_point", "name", "role_name", "username", "path" };
+    if (route->fields[0] == '*')
+        return;
+    if (route->engine == VAULT_ENGINE_SYS)
+        mount = name;
+    else if (span_starts(span_text(mount), SPAN("auth/")))
+        mount += strlen("auth/");
+    for (size_t i = 0; i < sizeof(members) / sizeof(members[0]); i++) {
+        struct field f;
+        if (repeats(route, json_object_get(parameters, members[i]), i ? name : mount) &&
+            !find_field(route->fields, span_text(members[i]), &f))
+            json_object_del(parameters, members[i]);
+    }
+}

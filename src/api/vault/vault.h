@@ -124,6 +124,10 @@ enum err vault_route_find(enum vault_engine engine, enum vault_method method, co
  * Secrets are read with jsonr_read_exact. NULL: *why. */
 json_t *vault_parameters(const struct http_request *http, enum vault_method method,
                          const struct vault_route *route, struct arena *arena, const char **why);
+/* Removes the members that only repeat the mount or the name in the request's path: node-vault
+ * sends all arguments of a call in the body too. parameters may be NULL. */
+void vault_drop_path_names(json_t *parameters, const struct vault_route *route, const char *mount,
+                           const char *name);
 
 /* Checks parameters against a list of "name:type", "name:type=default" and "old>name", and returns
  * them in one canonical form, since clients send numbers, lists and truth values as text too.

@@ -158,6 +158,7 @@ static bool serve(struct vault_work *w)
         return refuse_route(w, e);
     json_t *given = w->given =
         vault_own(w, vault_parameters(&w->call->http, w->request.method, w->route, w->arena, &why));
+    vault_drop_path_names(given, w->route, w->mount.path, w->names.name);
     w->in = given ? vault_own(w, vault_fields(w->route->fields, given, w->arena, &why)) : NULL;
     if (!w->judged && !vault_judge(w, given))
         return false;
