@@ -436,8 +436,9 @@ static int check_ownership(struct runner *r)
     if (!e)
         return EXIT_DONE;
     sink_fail(&t->fault, true,
-              "the target has configs or flags that this sink did not write, such as %.256s in "
-              "environment %.50s; overwrite replaces them, and confman import reads them",
+              "the target has configs or flags that this sink can no longer verify or did not "
+              "write, such as %.256s in environment %.50s; overwrite replaces them, and confman "
+              "import reads them",
               arena_text(&r->arena, e->key), arena_text(&r->arena, e->environment));
     return TARGET_FAILED;
 }

@@ -62,6 +62,16 @@ class ListedTarget(AnyTarget):
         self.sync(*BOTH, "--overwrite")
         self.assertEqual(values(self.target), dict(ours=2))
 
+    def test_own_row_that_was_outdated_at_the_last_position(self):
+        put(self.node, "left", 1, "prod")
+        self.sync(*BOTH)
+        put(self.node, "left", 2, "prod")
+        self.sync(*STAGE)
+        self.assertIn("can no longer verify or did not write, such as left in environment prod",
+                      self.sync(*BOTH, status=1))
+        self.sync(*BOTH, "--overwrite")
+        self.assertEqual(values(self.target), dict(left=2))
+
     def test_wider_scope_recognizes_its_own_outdated_data(self):
         for key in ("changed", "deleted"):
             put(self.node, key, 1, "stage")
