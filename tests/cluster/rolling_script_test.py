@@ -9,9 +9,22 @@ from lib.cluster import Cluster
 from lib.node import ROOT, confman_bin
 
 pytestmark = pytest.mark.check
+SCRIPT = os.path.join(ROOT, "contrib", "rolling-upgrade")
 
 
 class ScriptTest(unittest.TestCase):
+    def test_missing_program_stops_it_before_any_restart(self):
+        cluster = self.enterContext(Cluster(3, "confman"))
+        folder = cluster.members[1].folder
+        restarted = os.path.join(folder, "restarted")
+        for program in (os.path.join(folder, "missing"), cluster.members[1].log_path):
+            done = subprocess.run(
+                [SCRIPT, "--confman", program, "--endpoints", cluster.endpoints,
+                 "--restart", "touch %s; false" % restarted],
+                capture_output=True, text=True, check=False)
+            self.assertIn('cannot run "%s"' % program, done.stderr)
+            self.assertEqual((done.returncode, os.path.exists(restarted)), (2, False))
+
     def test_with_authentication(self):
         cluster = self.enterContext(Cluster(3, "confman"))
         cluster.etcdctl("user", "add", "root:a $b\"c")
@@ -20,7 +33,7 @@ class ScriptTest(unittest.TestCase):
         path = os.path.join(cluster.members[1].folder, "password")
         with open(path, "wb") as f:
             f.write(b"a $b\"c\r\n")
-        command = [os.path.join(ROOT, "contrib", "rolling-upgrade"), "--confman", confman_bin(),
+        command = [SCRIPT, "--confman", confman_bin(),
                    "--endpoints", cluster.endpoints, "--restart", "echo restart {name}"]
         refused = subprocess.run(command, capture_output=True, text=True, check=False)
         self.assertIn("give --user", refused.stderr)
