@@ -413,15 +413,22 @@ static void submit_here(struct node *n, size_t count)
 
 static void submit_there(struct node *n, size_t count)
 {
+    /* A proposal that another member forwarded is not forwarded again. */
+    struct proposal *refused = ARENA_ARRAY(&n->turn, struct proposal, count);
+    size_t n_refused = 0;
     for (size_t i = 0; i < count; i++) {
         struct proposal p = n->state.replica->submitted.items[i];
-        if (p.peer)
+        if (p.peer) {
+            refused[n_refused++] = p;
             continue;
+        }
         forward_command(n, command_at(n, i), p);
         n->state.replica->submitted.items[i].ticket = NULL;
         n->state.replica->submitted.items[i].note = NULL; /* they went with it */
     }
-    submitted_fail(n, count, ERR_NO_LEADER); /* those that only a leader may submit */
+    submitted_drop(n, count);
+    for (size_t i = 0; i < n_refused; i++)
+        proposal_failed(n, &refused[i], ERR_NO_LEADER);
 }
 
 /* Proposals wait for a leader or a fence, but not for ever. */
