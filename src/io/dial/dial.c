@@ -33,6 +33,8 @@ static int connect_datagrams(const struct tcp_address *a, char *why)
     int fd = -1;
     if (getaddrinfo(a->host, a->port, &hints, &found) == 0) {
         fd = socket(found->ai_family, SOCK_DGRAM | SOCK_NONBLOCK | SOCK_CLOEXEC, 0);
+        if (fd < 0)
+            snprintf(why, TCP_WHY_MAX, "%s", strerror(errno));
         if (fd >= 0 && connect(fd, found->ai_addr, found->ai_addrlen) != 0) {
             snprintf(why, TCP_WHY_MAX, "%s", strerror(errno));
             tcp_close(fd);
