@@ -84,16 +84,14 @@ enum err mesh_admit(struct mesh_call *c)
 
 enum err mesh_remove(struct mesh_call *c)
 {
-    struct request r = { .type = REQUEST_USER_DELETE,
-                         .author = c->who.author,
-                         .auth_revision = c->who.auth_revision };
+    struct request r = { .type = REQUEST_USER_DELETE };
     r.auth.user = mesh_name_text(MESH_USER, c->ask->name, &c->call->arena);
     if (c->stage++)
         return ERR_OK;
     if (!auth_who(c->node->machine.auth, r.auth.user))
         return http_refuse(&c->detail, ERR_NOT_FOUND, "the service is not admitted to the mesh");
     c->waits = true;
-    call_propose(c->call, &r);
+    call_commit(&c->request, &r);
     return ERR_OK;
 }
 

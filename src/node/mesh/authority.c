@@ -310,7 +310,7 @@ void mesh_authority_write(struct mesh_call *c)
     find_laggards(c->node, &l);
     for (size_t k = 0; k < l.n; k++) {
         const struct catalog_instance *i = l.items[k];
-        if (mesh_may_see(c->node, &c->who,
+        if (mesh_may_see(&c->request,
                          (struct mesh_name){ catalog_ns_of(i->agent), i->service->key }))
             jsonw_text(w, span_from(kv_key(i->record), strlen(CATALOG_SERVICES)));
     }

@@ -44,11 +44,9 @@ static const char *check_renewal(struct mesh_call *c)
 
 static const char *check_right(struct mesh_call *c)
 {
-    const struct auth *auth = c->node->machine.auth;
     struct span key =
         mesh_name_text(arena_text(&c->arena, keys_prefix(KEYS_IDENTITY)), c->ask->name, &c->arena);
-    if (!auth_enabled(auth) ||
-        auth_may(auth, c->who.author, c->who.auth_revision, AUTH_WRITE, key, SPAN_NONE) == ERR_OK)
+    if (mesh_may_write(&c->request, key))
         return NULL;
     return (const char *)mesh_format(
                &c->arena, "this certificate needs a join token, or the right to write the key %s",
@@ -59,14 +57,17 @@ static const char *check_right(struct mesh_call *c)
 static enum err prove(struct mesh_call *c, struct txn *t)
 {
     const struct mesh_ask *a = c->ask;
+    enum err anonymous = c->request.credential_error;
+    if (anonymous == ERR_OK)
+        anonymous = call_authorize_item(&c->request, call_key(CALL_USER, SPAN_NONE));
     if (a->chain.len)
         c->detail = check_renewal(c);
     else if (a->token.len)
         c->detail =
             mesh_is_join_token(a->token) ? mesh_check_join_token(c, t) : mesh_check_pod_token(c);
-    else if (c->who_err != ERR_OK)
+    else if (anonymous != ERR_OK)
         return http_refuse(
-            &c->detail, c->who_err,
+            &c->detail, anonymous,
             "a first certificate needs a join token from `confman mesh admit`, or a login");
     else
         c->detail = check_right(c);

@@ -10,26 +10,25 @@ void mesh_list(struct node *n, struct span prefix, struct kv_range_result *out)
     CHECK(e == ERR_OK);
 }
 
-static bool may_read(struct node *n, const struct request *who, struct span key, struct span end)
+bool mesh_may_see(const struct call_request *request, struct mesh_name name)
 {
-    struct request r = { .type = REQUEST_RANGE,
-                         .author = who->author,
-                         .auth_revision = who->auth_revision,
-                         .range = { .key = key, .range_end = end } };
-    return machine_permits(&n->machine, &r) == ERR_OK;
+    struct arena *turn = &request->call->node->turn;
+    struct span key =
+        mesh_format(turn, CATALOG_SERVICES "%.*s/%.*s/", MESH_ARG(name.ns), MESH_ARG(name.service));
+    return call_allows(request, call_prefix(CALL_READ, key, turn));
 }
 
-bool mesh_may_see(struct node *n, const struct request *who, struct mesh_name name)
+bool mesh_may_read(const struct call_request *request, struct span config)
 {
-    struct span key = mesh_format(&n->turn, CATALOG_SERVICES "%.*s/%.*s/", MESH_ARG(name.ns),
-                                  MESH_ARG(name.service));
-    return may_read(n, who, key, kv_prefix_end(key, &n->turn));
+    struct span key =
+        mesh_format(&request->call->node->turn, MESH_CONFIGS "%.*s", MESH_ARG(config));
+    return call_allows(request, call_key(CALL_READ, key));
 }
 
-bool mesh_may_read(struct node *n, const struct request *who, struct span config)
+bool mesh_may_write(const struct call_request *request, struct span key)
 {
-    return may_read(n, who, mesh_format(&n->turn, MESH_CONFIGS "%.*s", MESH_ARG(config)),
-                    SPAN_NONE);
+    return call_allows(request, call_key(CALL_PUT, key)) &&
+           call_allows(request, call_key(CALL_DELETE, key));
 }
 
 bool mesh_knows_instances(const struct node *n)

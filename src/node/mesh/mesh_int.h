@@ -14,7 +14,7 @@
 #include "node/mesh/mesh.h"
 #include "node/params/slog.h"
 #include "node/secrets/secrets.h"
-#include "node/serve/serve.h"
+#include "node/serve/pipeline.h"
 
 enum {
     MESH_LEVEL = 8,         /* from which only administrators can write the authority's keys */
@@ -33,8 +33,8 @@ struct mesh {
     unsigned logged; /* rejections, in this second */
 
     bool has_authority;
-    uint8_t level;              /* the cluster version when the authority was loaded */
-    struct authority authority; /* a copy of the stored one, in memory */
+    uint8_t level;                    /* the cluster version when the authority was loaded */
+    struct authority authority;       /* a copy of the stored one, in memory */
     struct authority_regions regions; /* likewise */
     uint64_t table;                   /* a hash of their names */
     struct authority_trust trust;
@@ -59,8 +59,9 @@ void mesh_list(struct node *n, struct span prefix, struct kv_range_result *out);
 /* The first fault of a stored config; empty: it is valid. */
 struct span mesh_config_fault(const struct kv_version *v, struct arena *arena);
 /* Whether who may read a service's instances; a config of the mesh. */
-bool mesh_may_see(struct node *n, const struct request *who, struct mesh_name name);
-bool mesh_may_read(struct node *n, const struct request *who, struct span config);
+bool mesh_may_see(const struct call_request *request, struct mesh_name name);
+bool mesh_may_read(const struct call_request *request, struct span config);
+bool mesh_may_write(const struct call_request *request, struct span key);
 bool mesh_knows_instances(const struct node *n); /* the catalogs of all regions are loaded */
 /* The healthy instances that calls from this region go to. */
 size_t mesh_healthy(struct node *n, struct mesh_name name, struct span tag);
@@ -68,7 +69,7 @@ size_t mesh_healthy(struct node *n, struct mesh_name name, struct span tag);
 /* ---- stream.c ---- */
 
 void mesh_push_soon(struct node *n);
-void mesh_streams_judge(struct node *n);
+void mesh_streams_judge(struct node *n); /* Permissions have changed. */
 void mesh_streams_facts(struct node *n, xds_visit *visit, void *context);
 
 /* ---- hosts.c: addresses of instances that are registered by a host name ---- */
@@ -81,18 +82,17 @@ size_t mesh_hosts_unknown(const struct node *n);
 /* ---- seen.c: what all members' clients use and reject ---- */
 
 void mesh_seen_sweep(struct node *n);
-void mesh_seen_write(struct node *n, const struct request *who, struct jsonw *w);
+void mesh_seen_write(const struct call_request *request, struct jsonw *w);
 
 /* ---- rest.c ---- */
 
 /* A verb's function runs again after each read or write that it began, until it answers. */
 struct mesh_call {
-    struct work work;
+    struct call_request request;
+    struct call_resource resource;
     struct call *call;
     struct node *node;
     const struct mesh_ask *ask;
-    struct request who;
-    enum err who_err;
     struct alloc wiping;
     struct arena arena; /* wiped at the end: keys and tokens pass through it */
     struct buf answer;
@@ -100,7 +100,7 @@ struct mesh_call {
     const char *detail;
     bool waits;      /* set by a verb: there is no answer yet */
     bool committing; /* when the write succeeds, the answer is sent as it stands */
-    unsigned stage, writes;
+    unsigned stage;
     struct span serial; /* of the certificate that is issued */
 };
 

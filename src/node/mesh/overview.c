@@ -20,7 +20,7 @@ static void write_route(struct mesh_call *c, const struct mesh_traffic *t,
         mesh_say(w, "service", mesh_name_text("", s->to, &c->arena));
         mesh_say(w, "subset", subset.name);
         mesh_say_number(w, "percent", s->percent);
-        if (mesh_may_see(c->node, &c->who, s->to))
+        if (mesh_may_see(&c->request, s->to))
             mesh_say_number(w, "healthy", (int64_t)mesh_healthy(c->node, s->to, subset.value));
         jsonw_object_end(w);
     }
@@ -35,7 +35,7 @@ static void write_config(struct mesh_call *c, const struct kv_version *v)
     struct mesh_traffic t;
     struct xds_source source;
     enum mesh_kind kind = mesh_key_read(key, &name);
-    if (kind == MESH_IS_OTHER || !mesh_may_read(c->node, &c->who, key))
+    if (kind == MESH_IS_OTHER || !mesh_may_read(&c->request, key))
         return;
     struct span fault = mesh_config_fault(v, &c->arena);
     jsonw_object(&c->w);
@@ -68,7 +68,7 @@ enum err mesh_overview(struct mesh_call *c)
     for (size_t i = 0; i < found.n; i++)
         write_config(c, found.items[i]);
     jsonw_array_end(&c->w);
-    mesh_seen_write(c->node, &c->who, &c->w);
+    mesh_seen_write(&c->request, &c->w);
     return ERR_OK;
 }
 
@@ -81,7 +81,7 @@ enum err mesh_explain(struct mesh_call *c)
     struct xds_source sources[MESH_LISTS];
     struct span method = a->method.len ? a->method : SPAN("GET"),
                 path = a->path.len ? a->path : SPAN("/");
-    if (!mesh_may_read(c->node, &c->who, mesh_callers_key(a->name, 0, &c->arena)))
+    if (!mesh_may_read(&c->request, mesh_callers_key(a->name, 0, &c->arena)))
         return ERR_PERMISSION_DENIED;
     xds_traffic(kv, a->name, &c->arena, &traffic, sources);
     if (traffic.protocol == MESH_TCP)

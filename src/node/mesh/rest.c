@@ -1,7 +1,5 @@
-/* Runs the requests below /v1/mesh: who may ask, waiting for the log, and the answer. */
+/* Passes the requests below /v1/mesh through the pipeline, and encodes their answers. */
 #include "node/mesh/mesh_int.h"
-
-enum { WRITES_MAX = 100 }; /* of one call, while others keep changing what it rests on */
 
 void mesh_say(struct jsonw *w, const char *name, struct span text)
 {
@@ -19,23 +17,6 @@ void mesh_say_time(struct jsonw *w, const char *name, int64_t at_s)
 {
     jsonw_name(w, name);
     jsonw_time(w, at_s * 1000);
-}
-
-static enum err permit(struct mesh_call *c)
-{
-    struct node *n = c->node;
-    enum mesh_verb verb = c->ask->verb;
-    if (!cluster_has_state(n))
-        return ERR_UNHEALTHY;
-    c->who = (struct request){ .type = REQUEST_TXN };
-    c->who_err = login_of(c->call, &c->who);
-    if (c->who_err == ERR_OK)
-        c->who_err = machine_permits(&n->machine, &c->who);
-    if (verb == MESH_TRUST || verb == MESH_CERTIFICATE)
-        return ERR_OK; /* public; brings its own proof */
-    if (c->who_err != ERR_OK || verb < MESH_INIT || !auth_enabled(n->machine.auth))
-        return c->who_err;
-    return auth_admin(n->machine.auth, c->who.author, c->who.auth_revision);
 }
 
 static void finish(struct mesh_call *c, enum err e)
@@ -64,7 +45,7 @@ static void finish(struct mesh_call *c, enum err e)
     call_answer_http(call, &a);
 }
 
-void mesh_resume(struct call *call, enum err e)
+static void run(struct call_request *request)
 {
     static enum err (*const verbs[])(struct mesh_call *) = {
         [MESH_OVERVIEW] = mesh_overview, [MESH_EXPLAIN] = mesh_explain,
@@ -73,66 +54,86 @@ void mesh_resume(struct call *call, enum err e)
         [MESH_REMOVE] = mesh_remove,     [MESH_REVOKE] = mesh_revoke,
         [MESH_ROTATE] = mesh_rotate,     [MESH_RENEW] = mesh_rotate,
     };
-    struct mesh_call *c = (struct mesh_call *)call->work;
+    struct mesh_call *c = request->context;
     enum mesh_verb verb = c->ask->verb;
     c->waits = c->committing = false;
     buf_reset(&c->answer);
     jsonw_open(&c->w, &c->answer);
     jsonw_object(&c->w);
-    if (e == ERR_OK)
-        e = permit(c);
-    if (e == ERR_OK && verb >= MESH_TRUST && verb != MESH_INIT &&
-        !c->node->state.mesh->has_authority)
-        e = ERR_MESH_NONE;
-    if (e == ERR_OK)
+    enum err e = ERR_MESH_NONE;
+    if (verb < MESH_TRUST || verb == MESH_INIT || c->node->state.mesh->has_authority)
         e = c->ask->local ? mesh_change_region(c) : verbs[verb](c);
-    if (!c->waits && !call->ended)
+    if (!c->waits && !c->call->ended)
         finish(c, e);
+}
+
+void mesh_resume(struct call *call, enum err e)
+{
+    struct call_request *request = (struct call_request *)call->work;
+    if (e == ERR_OK)
+        call_resume(request);
+    else
+        call_refuse(request, e);
 }
 
 /* The node writes, since a joining service has no rights yet; the audit log names who asked. */
 void mesh_commit(struct mesh_call *c, const struct txn *t)
 {
     struct request r = txn_request(t, true);
-    if (c->who_err == ERR_OK && c->who.author.len)
-        r.author = c->who.author;
     c->waits = c->committing = true;
-    call_propose(c->call, &r);
+    call_commit(&c->request, &r);
 }
 
-static void replied(struct call *call, const struct reply *reply)
+static void committed(struct call_request *request, const struct reply *reply)
 {
-    struct mesh_call *c = (struct mesh_call *)call->work;
-    if (reply->err != ERR_OK || (c->committing && reply->txn.succeeded))
-        finish(c, reply->err);
+    struct mesh_call *c = request->context;
+    (void)reply;
+    if (c->committing)
+        finish(c, ERR_OK);
     else
-        mesh_resume(call, ++c->writes < WRITES_MAX ? ERR_OK : ERR_CONFLICT);
+        call_resume(request);
 }
 
-static void gone(struct call *call)
+static void refused(struct call_request *request, enum err e)
 {
-    struct mesh_call *c = (struct mesh_call *)call->work;
+    finish(request->context, e);
+}
+
+static void gone(struct call_request *request)
+{
+    struct mesh_call *c = request->context;
     buf_close(&c->answer);
     arena_close(&c->arena);
 }
 
-static const struct work_ops ops = { .read = mesh_resume, .replied = replied, .gone = gone };
+static const struct call_ops ops = {
+    .run = run, .committed = committed, .refused = refused, .gone = gone
+};
 
+/* Roots are public, and a request for a certificate brings its own proof. Sidecars need both to
+ * stay in the mesh, so neither is rate limited, and a renewal needs no quorum. */
 void mesh_rest(struct call *call)
 {
     struct mesh_call *c = ARENA_NEW(&call->arena, struct mesh_call);
-    *c = (struct mesh_call){ .call = call, .node = call->node, .ask = call->rest->mesh };
+    const struct mesh_ask *ask = call->rest->mesh;
+    bool is_public = ask->verb == MESH_TRUST || ask->verb == MESH_CERTIFICATE;
+    bool administers = ask->verb >= MESH_INIT;
+    bool commits = administers || mesh_is_join_token(ask->token);
+    *c = (struct mesh_call){ .call = call, .node = call->node, .ask = ask };
     alloc_heap(&c->wiping);
     c->wiping.wipes = true;
     arena_open(&c->arena, &c->wiping);
     buf_open(&c->answer, &c->wiping);
-    work_begin(call, &c->work, &ops);
-    bool writes = c->ask->verb >= MESH_INIT || mesh_is_join_token(c->ask->token);
-    if (writes)
+    if (commits)
         conn_secret(call->conn);
-    enum err e = permit(c);
-    if (e == ERR_OK && writes && !pump_may_read(c->node))
-        forward_gather(c->node, &call->ticket, 0);
-    else
-        mesh_resume(call, e);
+    c->resource.verb = administers ? CALL_ADMIN : CALL_USER;
+    c->request = (struct call_request){ .ops = &ops,
+                                        .context = c,
+                                        .resources = &c->resource,
+                                        .n_resources = !is_public,
+                                        .consistency = commits ? CALL_STRICT : CALL_LOCAL,
+                                        .writes = administers,
+                                        .unmetered = is_public,
+                                        .credential_optional = is_public };
+    call_submit(call, &c->request);
 }

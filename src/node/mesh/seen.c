@@ -153,17 +153,18 @@ static void add_stored(struct sum *s, struct span value)
     }
 }
 
-static void write_line(struct node *n, const struct request *who, const struct seen_line *l,
+static void write_line(const struct call_request *request, const struct seen_line *l,
                        struct jsonw *w)
 {
+    struct node *n = request->call->node;
     struct span json = l->text, service = mesh_cut(&json, ' ');
     struct mesh_name name;
     struct jdoc *object;
     struct jdoc_fault fault;
-    if (!mesh_name_read(service, SPAN_NONE, &n->turn, &name) || !mesh_may_see(n, who, name) ||
+    if (!mesh_name_read(service, SPAN_NONE, &n->turn, &name) || !mesh_may_see(request, name) ||
         jdoc_read(json, &n->turn, &object, &fault) != ERR_OK || object->type != JDOC_OBJECT)
         return;
-    if (l->kind == XDS_CALLED && !mesh_may_read(n, who, mesh_callers_key(name, 0, &n->turn)))
+    if (l->kind == XDS_CALLED && !mesh_may_read(request, mesh_callers_key(name, 0, &n->turn)))
         return;
     jsonw_object(w);
     mesh_say(w, "service", service);
@@ -176,8 +177,9 @@ static void write_line(struct node *n, const struct request *who, const struct s
     jsonw_object_end(w);
 }
 
-void mesh_seen_write(struct node *n, const struct request *who, struct jsonw *w)
+void mesh_seen_write(const struct call_request *request, struct jsonw *w)
 {
+    struct node *n = request->call->node;
     const struct cluster *cluster = replica_cluster(n);
     struct tree_path path;
     struct sum s;
@@ -193,7 +195,7 @@ void mesh_seen_write(struct node *n, const struct request *who, struct jsonw *w)
         tree_path_open(&s.lines, &path);
         for (struct seen_line *l; (l = (void *)tree_path_next(&path)) != NULL;)
             if (l->kind == (int64_t)kind)
-                write_line(n, who, l, w);
+                write_line(request, l, w);
         jsonw_array_end(w);
     }
 }

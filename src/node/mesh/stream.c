@@ -11,20 +11,11 @@ enum {
 };
 
 struct mesh_stream {
-    struct work work;
+    struct call_request request; /* First, so that call->work leads to the stream. */
     struct call *call;
     struct mesh_stream *next, *prev;
     struct xds_session *session;
-    struct span user;
 };
-
-static struct request asker(const struct mesh_stream *s)
-{
-    return (struct request){ .type = REQUEST_TXN,
-                             .author = s->user,
-                             .auth_revision =
-                                 s->user.len ? auth_revision(s->call->node->machine.auth) : 0 };
-}
 
 static void send(void *context, struct span message)
 {
@@ -40,15 +31,12 @@ static bool may(void *context, struct mesh_name name, bool rules)
 {
     const struct mesh_stream *s = context;
     struct node *n = s->call->node;
-    struct request who = asker(s);
     if (!auth_enabled(n->machine.auth))
         return true;
     if (!rules)
-        return mesh_may_see(n, &who, name);
-    struct span key =
-        catalog_key(CATALOG_SERVICES, name.ns, name.service, SPAN_NONE, SPAN_NONE, &n->turn);
-    return auth_may(n->machine.auth, who.author, who.auth_revision, AUTH_WRITE, key, SPAN_NONE) ==
-           ERR_OK;
+        return mesh_may_see(&s->request, name);
+    return mesh_may_write(&s->request, catalog_key(CATALOG_SERVICES, name.ns, name.service,
+                                                   SPAN_NONE, SPAN_NONE, &n->turn));
 }
 
 static const struct xds_session_ops session_ops = { .send = send, .may = may };
@@ -94,10 +82,12 @@ void mesh_push_soon(struct node *n)
 
 /* ---- streams ---- */
 
-static void gone(struct call *call)
+static void gone(struct call_request *request)
 {
-    struct mesh_stream *s = (struct mesh_stream *)call->work;
-    struct mesh *m = call->node->state.mesh;
+    struct mesh_stream *s = request->context;
+    struct mesh *m = request->call->node->state.mesh;
+    if (!s->session)
+        return;
     if (m->cursor == s)
         m->cursor = s->next;
     *(s->prev ? &s->prev->next : &m->streams) = s->next;
@@ -107,44 +97,59 @@ static void gone(struct call *call)
     xds_session_close(s->session);
 }
 
-static const struct work_ops stream_ops = { .gone = gone, .endless = true };
-
-static enum err begin(struct call *call)
+/* Runs once. The stream then waits in the pipeline, which ends it with its credential. */
+static void open_session(struct call_request *request)
 {
-    struct node *n = call->node;
-    struct mesh *m = n->state.mesh;
-    struct request who = { .type = REQUEST_TXN };
-    enum err e = cluster_has_state(n) ? login_of(call, &who) : ERR_UNHEALTHY;
-    if (e == ERR_OK)
-        e = machine_permits(&n->machine, &who);
-    if (e == ERR_OK)
-        e = n->parts.doors->stream_admit(call);
-    if (e != ERR_OK)
-        return e;
-    struct mesh_stream *s = ARENA_NEW(&call->arena, struct mesh_stream);
+    struct mesh_stream *s = request->context;
+    struct call *call = s->call;
+    struct mesh *m = call->node->state.mesh;
+    enum err e = call->node->parts.doors->stream_admit(call);
+    if (e != ERR_OK) {
+        call_refuse(request, e);
+        return;
+    }
     bool delta = span_starts(span_text(call->method->name), SPAN("Delta"));
-    *s = (struct mesh_stream){ .call = call, .next = m->streams };
-    if (who.auth_revision)
-        s->user = arena_copy(&call->arena, who.author);
     s->session = xds_session_open(m->xds, delta, loop_random(), &session_ops, s);
+    s->next = m->streams;
     if (s->next)
         s->next->prev = s;
     m->streams = s;
     m->n_streams++;
-    work_begin(call, &s->work, &stream_ops);
     call_stand(call);
-    return ERR_OK;
+    call_wait(request, 0);
+}
+
+/* A user that was deleted has lost its permissions; no new token would help it. */
+static void refused(struct call_request *request, enum err e)
+{
+    struct call *call = request->call;
+    bool deleted = request->user.len && !auth_who(call->node->machine.auth, request->user);
+    call_end(call, e == ERR_AUTH_TOKEN && deleted ? ERR_PERMISSION_DENIED : e);
+}
+
+static void submit(struct call *call)
+{
+    static const struct call_ops ops = { .run = open_session, .refused = refused, .gone = gone };
+    static const struct call_resource any_user = { .verb = CALL_USER };
+    struct mesh_stream *s = ARENA_NEW(&call->arena, struct mesh_stream);
+    s->call = call;
+    s->request = (struct call_request){ .ops = &ops,
+                                        .context = s,
+                                        .resources = &any_user,
+                                        .n_resources = 1,
+                                        .consistency = CALL_LOCAL,
+                                        .unmetered = true };
+    call_submit(call, &s->request);
 }
 
 void mesh_xds_message(struct call *call, struct span message)
 {
     struct node *n = call->node;
     enum xds_type rejected;
-    enum err e = call->work == &call->door ? begin(call) : ERR_OK;
-    if (e != ERR_OK) {
-        call_end(call, e);
+    if (call->work == &call->door)
+        submit(call);
+    if (call->ended)
         return;
-    }
     struct xds_session *session = ((struct mesh_stream *)call->work)->session;
     const char *why = xds_session_take(session, message, &rejected);
     n->metrics.xds_rejected += rejected != XDS_TYPES;
@@ -160,16 +165,7 @@ void mesh_xds_message(struct call *call, struct span message)
 
 void mesh_streams_judge(struct node *n)
 {
-    struct mesh *m = n->state.mesh;
-    for (struct mesh_stream *s = m->streams, *next; s; s = next) {
-        struct request who = asker(s);
-        enum err e =
-            login_lost(s->call, s->user) ? ERR_AUTH_TOKEN : machine_permits(&n->machine, &who);
-        next = s->next;
-        if (e != ERR_OK)
-            call_end(s->call, e);
-    }
-    xds_touch_rights(m->xds);
+    xds_touch_rights(n->state.mesh->xds);
     mesh_push_soon(n);
 }
 

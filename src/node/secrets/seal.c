@@ -217,6 +217,12 @@ enum err seal_put_roots(struct node *n, struct txn *t, const uint8_t by[CIPHER_K
     return ERR_OK;
 }
 
+void seal_commit(struct call *call, const struct txn *t, bool by_node)
+{
+    struct request r = txn_request(t, by_node);
+    call_commit((struct call_request *)call->work, &r);
+}
+
 /* A seal that stands in the store is changed only by whoever asks for it (seal_init); that of a
  * file is the file's. */
 bool seal_make_root(struct call *call, enum err *e)
@@ -239,7 +245,7 @@ bool seal_make_root(struct call *call, enum err *e)
     *e = seal_put_roots(n, &t, s->keys[0]);
     if (*e != ERR_OK)
         return false;
-    call_write(call, &t, true);
+    seal_commit(call, &t, true);
     return true;
 }
 
@@ -264,7 +270,7 @@ enum err seal_rotate_root(struct call *call)
         keys_add(n, &keys, &roots, root, s->keys[by]);
         txn_if_same(&t, n->machine.kv, roots.at);
         keys_put(n, &t, roots.at, &keys);
-        call_write(call, &t, false);
+        seal_commit(call, &t, false);
     }
     cipher_wipe(root, sizeof(root));
     return e;
@@ -314,7 +320,7 @@ enum err ring_add(struct call *call, const struct ring *r, bool by_node)
         txn_if_same(&t, n->machine.kv, SPAN(SECRET_SEAL)); /* that root keeps its key */
         txn_if_same(&t, n->machine.kv, r->at);
         keys_put(n, &t, r->at, &out);
-        call_write(call, &t, by_node);
+        seal_commit(call, &t, by_node);
     }
     cipher_wipe(root, sizeof(root));
     return e;

@@ -6,9 +6,7 @@
 /* Asked before another server is: the transaction is judged again where it is applied. */
 static enum err may_change(struct call *call)
 {
-    struct request r = { .type = REQUEST_PUT, .put = { .key = SPAN(SECRET_SEAL_CONFIG) } };
-    enum err e = login_of(call, &r);
-    return e == ERR_OK ? machine_permits(&call->node->machine, &r) : e;
+    return call_authorize(call, call_key(CALL_PUT, SPAN(SECRET_SEAL_CONFIG)));
 }
 
 static enum err to_file(struct call *call, const char **detail)
@@ -32,7 +30,7 @@ static enum err to_file(struct call *call, const char **detail)
         return e;
     txn_if_same(&t, n->machine.kv, SPAN(SECRET_SEAL_CONFIG));
     txn_delete(&t, SPAN(SECRET_SEAL_CONFIG), SPAN_NONE);
-    call_write(call, &t, false);
+    seal_commit(call, &t, false);
     return ERR_OK;
 }
 
@@ -111,7 +109,7 @@ static enum err put_seal(struct call *call, const struct seal_job *j)
             return ERR_SEAL_MOVED;
     }
     put_config(n, &t, j);
-    call_write(call, &t, false);
+    seal_commit(call, &t, false);
     return ERR_OK;
 }
 

@@ -1,12 +1,12 @@
 #include "node/secrets/vault_int.h"
 #include "wire/json/json.h"
 
-enum step { STEP_READ, STEP_KEYS, STEP_WRITE };
+/* What the write under way stores: a missing key, or the change that was requested. */
+enum step { STEP_KEYS, STEP_WRITE };
 
 /* A call's. */
 struct secret_work {
     enum step step;
-    unsigned tries;
     struct secret secret; /* spans point into the store: valid for a turn */
     struct secret_settings settings;
     int64_t mod_revision; /* of what was read; 0: nothing was there */
@@ -148,12 +148,9 @@ enum err secrets_lend(struct call *call, const struct secret_ask *ask, struct sp
 {
     struct node *n = call->node;
     struct secret *s = ARENA_NEW(&n->turn, struct secret);
-    struct request r = { .type = REQUEST_RANGE };
-    r.range.key = secret_store_key(ask->name_space, ask->path, &n->turn);
-    enum err e = login_of(call, &r);
-    if (e == ERR_OK)
-        e = machine_permits(&n->machine, &r);
-    const struct kv_version *v = seal_stored(n, r.range.key);
+    struct span key = secret_store_key(ask->name_space, ask->path, &n->turn);
+    enum err e = call_authorize(call, call_key(CALL_READ, key));
+    const struct kv_version *v = seal_stored(n, key);
     struct secret_settings settings;
     if (e == ERR_OK)
         e = settings_of(n, ask->name_space, &settings);
@@ -226,7 +223,7 @@ static void write_record(struct call *call, struct secret_work *w)
     if (w->added.number)
         txn_if_same(&t, n->machine.kv, secret_seal_key(call->rest->secret->name_space, &n->turn));
     txn_put(&t, call->rest->request.range.key, &b);
-    call_write(call, &t, false);
+    seal_commit(call, &t, false);
 }
 
 /* What the patch makes of the newest version. */
@@ -285,7 +282,7 @@ static void put(struct call *call, struct secret_work *w)
         e = add_version(n, a, data, w);
     if (data.data != a->data.data)
         cipher_wipe((void *)(uintptr_t)data.data, data.len);
-    if (e == ERR_NOT_FOUND && w->tries < SECRET_TRIES_MAX) {
+    if (e == ERR_NOT_FOUND) {
         e = ring_add(call, &ring, true);
         if (e == ERR_OK)
             return;
@@ -347,7 +344,7 @@ static void change(struct call *call, struct secret_work *w)
         w->step = STEP_WRITE;
         txn_if(&t, call->rest->request.range.key, w->mod_revision);
         txn_delete(&t, call->rest->request.range.key, SPAN_NONE);
-        call_write(call, &t, false);
+        seal_commit(call, &t, false);
     } else {
         secret_change(&w->secret, a, loop_wall_ms(call->node->loop));
         write_record(call, w);
@@ -383,7 +380,7 @@ static void put_settings(struct call *call, struct secret_work *w)
     secret_settings_write(s, &b);
     txn_if_same(&t, n->machine.kv, at);
     txn_put(&t, at, &b);
-    call_write(call, &t, false);
+    seal_commit(call, &t, false);
 }
 
 /* ---- the seal ---- */
@@ -404,9 +401,7 @@ static void seal_up(struct call *call)
 {
     struct node *n = call->node;
     struct request r = { .type = REQUEST_PUT, .put = { .key = SPAN(SECRET_SEAL) } };
-    enum err e = login_of(call, &r);
-    if (e == ERR_OK)
-        e = machine_permits(&n->machine, &r);
+    enum err e = call_authorize_store(call, &r);
     if (e != ERR_OK) {
         refuse(call, e);
         return;
@@ -525,40 +520,88 @@ static void written(struct call *call, struct secret_work *w)
         cipher_wipe((void *)(uintptr_t)a.names[i].data, a.names[i].len);
 }
 
-void secrets_replied(struct call *call, const struct reply *reply)
+void secrets_run(struct call *call)
 {
     const struct secret_ask *a = call->rest->secret;
-    struct secret_work *w = call->secret, of_read;
-    conn_secret(call->conn);     /* it goes in another turn than it came */
-    if (a->verb == SECRET_GET) { /* it ends here, and the call's arena would have to be wiped */
-        w = &of_read;
-        w->step = STEP_READ;
-    }
-    if (!w)
-        w = call->secret = ARENA_NEW(&call->arena, struct secret_work);
+    struct secret_work of_read;
+    conn_secret(call->conn); /* The answer may leave in a later iteration than the request came. */
+    if (a->verb != SECRET_GET && !call->secret)
+        call->secret = ARENA_NEW(&call->arena, struct secret_work);
     if (a->verb == SECRET_STATUS)
         answer_status(call);
     else if (a->verb == SECRET_UNSEAL)
         unseal(call);
-    else if (a->verb != SECRET_INIT && a->verb != SECRET_LIST && w->step == STEP_READ &&
-             !seal_is_open(call->node))
-        refuse(call, ERR_SEALED); /* whatever is asked of secrets, but REST's names */
-    else if (a->verb == SECRET_LIST)
-        answer_list(call, &reply->range);
-    else if (w->step == STEP_WRITE && reply->txn.succeeded)
-        written(call, w);
-    else if (w->step != STEP_READ && ++w->tries > SECRET_TRIES_MAX)
-        refuse(call, ERR_TOO_MANY_REQUESTS);
-    else
-        begin(call, w);
+    else if (a->verb != SECRET_INIT && !seal_is_open(call->node))
+        refuse(call, ERR_SEALED);
+    else /* A read uses the stack, because the call's arena would have to be wiped. */
+        begin(call, a->verb == SECRET_GET ? &of_read : call->secret);
 }
 
-static void replied(struct call *call, const struct reply *reply)
+void secrets_committed(struct call_request *request)
 {
-    if (reply->err == ERR_OK)
-        secrets_replied(call, reply);
+    struct call *call = request->call;
+    conn_secret(call->conn);
+    if (call->secret->step == STEP_WRITE)
+        written(call, call->secret);
     else
-        call_answer_rest(call, reply);
+        call_resume(request);
 }
 
-const struct work_ops secrets_door = { .read = call_read, .replied = replied };
+/* ---- REST ---- */
+
+static void run_write(struct call_request *request)
+{
+    secrets_run(request->call);
+}
+
+static void committed(struct call_request *request, const struct reply *reply)
+{
+    (void)reply;
+    secrets_committed(request);
+}
+
+static void refused(struct call_request *request, enum err e)
+{
+    refuse(request->call, e);
+}
+
+static const struct call_ops write_ops = { .run = run_write,
+                                           .committed = committed,
+                                           .refused = refused };
+
+/* The permission to write is checked first, so that nobody else makes the server create keys. */
+static void submit_write(struct call *call)
+{
+    enum secret_verb verb = call->rest->secret->verb;
+    struct span key = call->rest->request.range.key;
+    struct call_request *request = ARENA_NEW(&call->arena, struct call_request);
+    struct call_resource *resources = ARENA_ARRAY(&call->arena, struct call_resource, 2);
+    resources[0] = call_key(CALL_READ, key);
+    resources[1] = call_key(verb == SECRET_REMOVE ? CALL_DELETE : CALL_PUT, key);
+    *request = (struct call_request){ .ops = &write_ops,
+                                      .resources = resources,
+                                      .n_resources = 2,
+                                      .consistency = CALL_LOCAL,
+                                      .writes = true,
+                                      .unmetered = true };
+    call_submit(call, request);
+}
+
+/* The read of the secret's key has passed the read barrier, and was authorized and admitted. */
+static void on_read(struct call *call, const struct reply *reply)
+{
+    enum secret_verb verb = call->rest->secret->verb;
+    bool writes = !call->head_only && !span_is(call->http.method, "GET") && verb != SECRET_UNSEAL;
+    if (reply->err != ERR_OK)
+        call_answer_rest(call, reply);
+    else if (cluster_awaits_state(call->node)) /* A status is read without a state. */
+        call_end(call, ERR_UNHEALTHY);
+    else if (verb == SECRET_LIST) /* Names are not sealed. */
+        answer_list(call, &reply->range);
+    else if (writes)
+        submit_write(call);
+    else
+        secrets_run(call);
+}
+
+const struct work_ops secrets_door = { .read = call_read, .replied = on_read };

@@ -7,17 +7,14 @@
 #include "io/cipher/cipher.h"
 #include "link/transit/transit.h"
 #include "node/secrets/secrets.h"
+#include "node/secrets/token_counts.h"
 #include "api/rest/rest.h"
 #include "base/vec.h"
 #include "node/config/config.h"
 #include "node/host/host.h"
 #include "node/params/slog.h"
 #include "node/replica/replica.h"
-#include "node/serve/serve.h"
-
-enum {
-    SECRET_TRIES_MAX = 8, /* writes of one call that others were quicker than */
-};
+#include "node/serve/pipeline.h"
 
 enum { SEAL_KEYS = 3 }; /* of the file, of the file before, and one of shares or another server */
 
@@ -45,6 +42,7 @@ struct secrets {
     struct seal *seal;
     struct rewrap rewrap;
     struct vault_state *vault; /* NULL until the first request of a Vault client */
+    struct token_counts tokens;
     struct prng prng; /* when to try again */
 };
 
@@ -84,6 +82,8 @@ enum err ring_key(struct node *n, const struct ring *r, int64_t *number,
 const struct kv_version *seal_stored(struct node *n, struct span key);
 int64_t seal_revision_of(const struct kv_version *v); /* of its last change; 0: it is not there */
 
+/* Commits for the request that is running on the call. by_node: the caller needs no permission. */
+void seal_commit(struct call *call, const struct txn *t, bool by_node);
 /* Puts all root keys, or the first one, as sealed by this key. */
 enum err seal_put_roots(struct node *n, struct txn *t, const uint8_t by[CIPHER_KEY]) MUST_CHECK;
 /* One more root key; those before stay until nothing is sealed by them (node/secrets/rewrap.c). */
@@ -192,8 +192,10 @@ enum err secrets_open_version(struct node *n, const struct secret_ask *a,
                               const struct secret_version *v, struct span *data) MUST_CHECK;
 enum err secrets_seal_version(struct node *n, const struct secret_ask *a, struct span data,
                               struct secret_version *v) MUST_CHECK;
-/* What the call waited for has come: of a call with call->rest->secret. */
-void secrets_replied(struct call *call, const struct reply *reply);
+/* Answers call->rest->secret from the current state, or commits for the running request. */
+void secrets_run(struct call *call);
+/* Answers after that commit, or runs the request again if only a missing key was stored. */
+void secrets_committed(struct call_request *request);
 
 /* ---- seal_change.c: from one kind of seal to another ---- */
 

@@ -35,8 +35,8 @@ extern const struct work_ops secrets_door; /* of calls with call->rest->secret *
 
 /* ---- lockbox.c: seals the private keys of the mesh's authority ---- */
 
-/* Makes the sealing key if there is none. True: a write is on its way; ask again when the call has
- * heard of it. Else *e: ERR_OK or ERR_SEALED. */
+/* Creates the sealing key if there is none. True: the call's running request has committed it, and
+ * should call this again afterwards. Else *e: ERR_OK or ERR_SEALED. */
 bool lockbox_prepare(struct call *call, enum err *e);
 /* Both append to out. bound: what must be the same to open the box. ERR_SEALED, ERR_CORRUPT. */
 enum err lockbox_seal(struct node *n, struct span bound, struct span plain,

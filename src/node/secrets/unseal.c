@@ -153,6 +153,7 @@ static bool turn(struct node *n)
 
 static void sweep(struct node *n)
 {
+    token_counts_tick(&n->state.secrets->tokens, n->machine.kv, BEARER_TOKENS_MAX, &n->turn);
     if (seal_of(n)->transit && !n->state.stopping)
         transit_sweep(n);
     rewrap_sweep(n);
@@ -399,7 +400,7 @@ enum err seal_init(struct call *call, const struct secret_ask *a, uint8_t made[C
     secret_seal_write(&config, &b);
     txn_if_same(&t, n->machine.kv, SPAN(SECRET_SEAL_CONFIG));
     txn_put(&t, SPAN(SECRET_SEAL_CONFIG), &b);
-    call_write(call, &t, false);
+    seal_commit(call, &t, false);
     return ERR_OK;
 }
 
@@ -427,6 +428,7 @@ static bool open(struct node *n)
     s->seal = cipher_pages(sizeof(*s->seal));
     rewrap_open(n);
     s->prng.state = loop_random();
+    token_counts_open(&s->tokens, &n->alloc, loop_random());
     if (n->params.vault_listen[0] || n->params.seal_transit_address[0] ||
         seal_configured(&n->params, SECRET_SEAL_KMS))
         guard_memory(n);
@@ -441,6 +443,7 @@ static void end(struct node *n)
     transit_close(n);
     vault_close(n);
     rewrap_close(n);
+    token_counts_close(&s->tokens);
     cipher_pages_close(s->seal, sizeof(*s->seal));
     mem_free(&n->alloc, s, sizeof(*s));
     n->state.secrets = NULL;
@@ -454,9 +457,30 @@ static void measure(struct node *n, struct gauges *g)
     g->seal_transit_token_seconds = (double)seal_token_s(n);
 }
 
+static void count_tokens(struct node *n, const struct machine_done *d)
+{
+    token_counts_changed(&n->state.secrets->tokens, d->own, d->n_own);
+}
+
+static void dropped(struct node *n)
+{
+    token_counts_forget(&n->state.secrets->tokens);
+}
+
+/* A command that is applied in steps reports its changes when it is complete. */
+static bool step(struct node *n)
+{
+    enum { TOKENS_PER_STEP = 1000 };
+    return !machine_at_work(&n->machine) &&
+           token_counts_step(&n->state.secrets->tokens, n->machine.kv, TOKENS_PER_STEP, &n->turn);
+}
+
 const struct part secrets_part = { .name = "secrets",
                                    .open = open,
                                    .end = end,
+                                   .changed = count_tokens,
+                                   .dropped = dropped,
+                                   .step = step,
                                    .turn = turn,
                                    .sweep = sweep,
                                    .measure = measure,

@@ -70,7 +70,7 @@ bool vault_root_ready(struct vault_work *w)
     enum err e;
     if (!seal_make_root(w->call, &e))
         return vault_check(w, e);
-    w->waits = w->writing = true;
+    w->waits = true;
     return vault_step(w, NULL);
 }
 
@@ -149,7 +149,9 @@ static bool serve(struct vault_work *w)
     enum err e = find_route(w);
     if (w->judged && (w->route != judged || strcmp(store, w->mount.store) != 0))
         return VAULT_FAIL(w, 503, "the mount was changed during the request");
-    if (!w->judged && !vault_admit(w))
+    /* An open route has no verdict that could change, and may have replaced the caller. */
+    bool authorizes = !w->judged || !(w->begun || w->route->access & VAULT_OPEN);
+    if (authorizes && !vault_admit(w))
         return false;
     /* Else a short session could get itself a long token, on a server without vault-listen too. */
     if (e == ERR_OK && w->request.native && w->route->access & (VAULT_OPEN | VAULT_USER))
@@ -160,7 +162,7 @@ static bool serve(struct vault_work *w)
         vault_own(w, vault_parameters(&w->call->http, w->request.method, w->route, w->arena, &why));
     vault_drop_path_names(given, w->route, w->mount.path, w->names.name);
     w->in = given ? vault_own(w, vault_fields(w->route->fields, given, w->arena, &why)) : NULL;
-    if (!w->judged && !vault_judge(w, given))
+    if (authorizes && !vault_judge(w, given))
         return false;
     if (!w->in)
         return VAULT_BAD(w, "%s", why);
@@ -178,10 +180,11 @@ static void send_answer(struct vault_work *w)
         call_answer_http(w->call, &w->answer);
 }
 
-static void send_error(struct vault_work *w)
+static void refused(struct call_request *request, enum err e)
 {
+    struct vault_work *w = request->context;
     if (!w->err_status) {
-        call_refuse_http(w->call, w->err, w->detail);
+        call_refuse_http(w->call, e, w->detail);
         return;
     }
     w->node->metrics.requests_refused++;
@@ -189,17 +192,22 @@ static void send_error(struct vault_work *w)
     call_answer_http(w->call, &w->answer);
 }
 
-/* The request was judged here, so the node writes, in the caller's name. */
-static void propose(struct vault_work *w, const struct txn *t)
+/* The audit log names the key, or else the path. An unknown path might contain a token. */
+static void send_error(struct vault_work *w)
+{
+    w->resource.key = span_text(w->key ? w->key : w->route ? w->request.path : "");
+    if (w->pipeline.call)
+        call_refuse(&w->pipeline, w->err_status == 403 ? ERR_PERMISSION_DENIED : w->err);
+    else
+        refused(&w->pipeline, w->err);
+}
+
+/* The request was authorized by Vault's rules, so the node writes in the caller's name. */
+static void commit(struct vault_work *w, const struct txn *t)
 {
     struct request r = txn_request(t, true);
-    r.author = w->call->caller.who ? principal_name(w->call->caller.who) : SPAN("vault");
-    w->writing = true;
-    enum err e = request_check(&r, &w->node->turn);
-    if (e == ERR_OK)
-        call_propose(w->call, &r);
-    else
-        call_end(w->call, e);
+    r.author = SPAN("vault");
+    call_commit(&w->pipeline, &r);
 }
 
 static void write_answer(struct vault_work *w)
@@ -224,10 +232,9 @@ void vault_pass(struct vault_work *w, bool (*handler)(struct vault_work *w))
     w->txn = &t;
     w->pool = json_array();
     w->out = (struct vault_answer){ 0 };
-    w->waits = w->writing = w->delegated = false;
+    w->waits = w->delegated = false;
     w->stepped = NULL;
     w->new_token = NULL;
-    w->call->caller.said = SPAN_NONE; /* it was kept for login_confirm */
     conn_secret(w->call->conn);
     handler(w);
     if (w->err == ERR_OK && !w->waits && !w->stepped && !w->delegated)
@@ -240,16 +247,11 @@ void vault_pass(struct vault_work *w, bool (*handler)(struct vault_work *w))
     if (w->err != ERR_OK)
         send_error(w);
     else if (w->delegated)
-        secrets_replied(w->call, &(struct reply){ .type = REQUEST_RANGE });
+        secrets_run(w->call);
     else if (t.n_ops)
-        propose(w, &t);
+        commit(w, &t);
     else
         send_answer(w);
-}
-
-void vault_continue(struct vault_work *w)
-{
-    vault_pass(w, serve);
 }
 
 /* A token ends with its place in the log, so that other members know what to wait for. */
@@ -263,28 +265,39 @@ static void complete_token(struct vault_work *w)
     w->node->metrics.vault_tokens_given++;
 }
 
-static void replied(struct call *call, const struct reply *reply)
+static void committed(struct call_request *request, const struct reply *reply)
 {
-    struct vault_work *w = call->vault;
-    if (reply->err != ERR_OK) {
-        call_end(call, reply->err);
-    } else if (w->delegated) {
-        secrets_replied(call, reply);
-    } else if (!w->writing || !reply->txn.succeeded) {
-        if (++w->tries > VAULT_TRIES_MAX)
-            call_end(call, ERR_TOO_MANY_REQUESTS);
-        else
-            vault_continue(w);
+    struct vault_work *w = request->context;
+    (void)reply;
+    if (w->delegated) {
+        secrets_committed(request);
     } else if (w->stepped) {
         *w->stepped = true;
-        vault_continue(w);
+        w->begun = w->judged;
+        call_resume(request);
     } else {
         if (w->new_token)
             complete_token(w);
-        conn_secret(call->conn);
+        conn_secret(w->call->conn);
         send_answer(w);
     }
 }
+
+/* A credential that the read barrier shows to be revoked counts as invalid from the start. */
+static void run(struct call_request *request)
+{
+    struct vault_work *w = request->context;
+    struct caller *c = &w->call->caller;
+    if (c->lost && !w->judged) {
+        w->unproven = ERR_AUTH_TOKEN;
+        principal_drop(c->who);
+        *c = (struct caller){ .ops = c->ops, .confirmed = true };
+        call_identify(request);
+    }
+    vault_pass(w, serve);
+}
+
+static const struct call_ops vault_ops = { .run = run, .committed = committed, .refused = refused };
 
 /* ---- calls ---- */
 
@@ -296,16 +309,36 @@ static bool is_local(struct vault_work *w)
            w->route->access & VAULT_LOCAL;
 }
 
-/* First the state is brought up to date, so that a token revoked elsewhere counts no more. */
+/* Outside the pipeline, so this must neither write nor wait. */
+static void answer_status(struct vault_work *w)
+{
+    w->pipeline.context = w;
+    vault_pass(w, serve);
+}
+
+/* The pipeline cannot tell who holds a Vault token, so vault_judge has the call admitted. */
+static void submit(struct vault_work *w, bool local)
+{
+    w->resource.verb = CALL_ANYONE;
+    w->pipeline = (struct call_request){ .ops = &vault_ops,
+                                         .context = w,
+                                         .resources = &w->resource,
+                                         .n_resources = 1,
+                                         .consistency = local ? CALL_LOCAL : CALL_STRICT,
+                                         .writes = w->request.method >= VAULT_POST,
+                                         .unmetered = true,
+                                         .credential_optional = true };
+    call_submit(w->call, &w->pipeline);
+}
+
 static void known(struct call *call)
 {
     struct vault_work *w = call->vault;
     struct caller *c = &call->caller;
-    if (w->started) { /* a password was compared */
-        vault_continue(w);
+    if (w->pipeline.call) { /* a password was compared */
+        call_resume(&w->pipeline);
         return;
     }
-    w->started = true;
     w->unproven = c->err;
     if (c->said.len && !c->basic)
         w->caller.text = c->said;
@@ -317,31 +350,17 @@ static void known(struct call *call)
     c->err = ERR_OK; /* open routes do not mind a bad token */
     if (!c->who)
         c->said = SPAN_NONE;
-    w->rest.request.type = REQUEST_AUTH_STATUS;
-    w->rest.request.serializable = is_local(w);
-    if (w->rest.request.serializable && w->route->op != VAULT_UNSEAL &&
-        !cluster_awaits_state(call->node))
-        vault_continue(w);
+    bool local = is_local(w);
+    /* A member reports its status before it has applied anything, unless it is joining. */
+    if (local && w->route->op != VAULT_UNSEAL && !cluster_awaits_state(call->node))
+        answer_status(w);
     else
-        call_take(call, &w->rest.request, SPAN_NONE);
+        submit(w, local);
 }
 
-/* A credential that turns out to be revoked is treated like one that was bad from the start. */
-static void caught_up(struct call *call, enum err e)
-{
-    struct caller *c = &call->caller;
-    if (e == ERR_AUTH_TOKEN) {
-        call->vault->unproven = e;
-        principal_drop(c->who);
-        *c = (struct caller){ .ops = c->ops, .confirmed = true };
-        e = ERR_OK;
-    }
-    call_read(call, e);
-}
-
-static const struct work_ops vault_door = {
-    .known = known, .read = caught_up, .replied = replied, .problem = vault_problem
-};
+static const struct work_ops vault_door = { .protocol = "vault",
+                                            .known = known,
+                                            .problem = vault_problem };
 
 static void begin(struct call *call, const struct http_request *r, bool native)
 {

@@ -59,6 +59,7 @@ static enum err identify(struct vault_work *w)
     struct bearer_token *t = &w->caller.token;
     struct span text = w->caller.text;
     bool enabled = auth_enabled(auth_of(w));
+    w->call->caller.granted = false;
     enum err e = login_of(w->call, &r);
     if (e != ERR_OK)
         return e;
@@ -75,6 +76,8 @@ static enum err identify(struct vault_work *w)
         return ERR_AUTH_TOKEN;
     if (enabled && w->unproven != ERR_OK)
         return w->unproven;
+    if (w->pipeline.credential_error != ERR_OK)
+        return w->pipeline.credential_error;
     *t = (struct bearer_token){ .user = arena_copy(w->arena, r.author),
                                 .path = SPAN("auth/confman"),
                                 .origin = w->origin };
@@ -91,7 +94,9 @@ void vault_name_caller(struct vault_work *w, const struct bearer_token *t)
         name =
             span_text(VAULT_TEXT(w, "vault:%s:%s", arena_text(w->arena, t->display),
                                  basename(arena_text(w->arena, t->role.len ? t->role : t->user))));
+    w->call->caller.said = SPAN_NONE;
     login_as(w->call, name, false);
+    call_identify(&w->pipeline);
 }
 
 /* A refused read of a secret gets its line in the audit log. */
@@ -118,12 +123,16 @@ bool vault_admit(struct vault_work *w)
         return true;
     if (!(access & VAULT_LOCAL))
         w->unproven = identify(w);
-    if (access & VAULT_OPEN)
+    if (access & VAULT_OPEN) {
+        /* A login by password would otherwise be remembered as the meaning of this credential. */
+        w->call->caller.said = SPAN_NONE;
         return w->call->http.body.len <= LOGIN_UNPROVEN_BYTES_MAX ||
                vault_check(w, ERR_BODY_TOO_LARGE);
+    }
     if (w->unproven != ERR_OK)
         return deny(w, w->unproven);
-    vault_name_caller(w, t);
+    if (w->caller.key.len)
+        vault_name_caller(w, t);
     if (!t->uses)
         return true;
     /* The use is written first, so that two requests cannot share the last one. */
@@ -291,18 +300,24 @@ static bool is_allowed(struct vault_work *w, json_t *given)
            (m.capabilities != POLICY_DENY && roles_allow_route(w, t, access, w->key, method));
 }
 
+/* As with leases, a client can always keep its token alive or give it up. */
+static bool is_metered(const struct vault_route *route)
+{
+    return !(route->access & VAULT_LOCAL) && route->op != VAULT_TOKEN_RENEW_SELF &&
+           route->op != VAULT_TOKEN_REVOKE_SELF;
+}
+
 bool vault_judge(struct vault_work *w, json_t *given)
 {
-    if (w->route->access & (VAULT_OPEN | VAULT_TOKEN))
-        return true;
-    if (vault_is_root(w, &w->caller.token))
-        w->by_policy = w->sudo = true;
-    else if (!is_allowed(w, given))
-        return deny(w, ERR_PERMISSION_DENIED);
-    if (!w->key)
-        return true;
-    struct request r = { .type = REQUEST_RANGE, .range = { .key = span_text(w->key) } };
-    return vault_check(w, login_of(w->call, &r)) && vault_check(w, admit_request(w->call, &r));
+    if (!(w->route->access & (VAULT_OPEN | VAULT_TOKEN))) {
+        if (vault_is_root(w, &w->caller.token))
+            w->by_policy = w->sudo = true;
+        else if (!is_allowed(w, given))
+            return deny(w, ERR_PERMISSION_DENIED);
+        call_identify(&w->pipeline); /* A policy may have granted what the user's roles do not. */
+    }
+    w->resource.key = w->key ? span_text(w->key) : SPAN_NONE;
+    return !is_metered(w->route) || vault_check(w, call_admit(&w->pipeline));
 }
 
 /* ---- sys/capabilities ---- */

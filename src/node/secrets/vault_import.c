@@ -151,7 +151,7 @@ static bool ready_namespace(struct vault_work *w, const struct vault_mount *m)
     txn_if_same(w->txn, w->node->machine.kv, ring.at);
     if (seal_stored(w->node, ring.at))
         return true;
-    w->waits = w->writing = vault_check(w, ring_add(w->call, &ring, true));
+    w->waits = vault_check(w, ring_add(w->call, &ring, true));
     return vault_step(w, NULL);
 }
 

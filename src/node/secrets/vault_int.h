@@ -1,6 +1,7 @@
 /* vault_int: what the files of the door for Vault's clients share.
  *
- * A request is served in passes. Each pass runs the route's handler on the state as it is. The
+ * A request is served in passes, one for each run of the pipeline (node/serve/pipeline.h). A pass
+ * checks the caller's token and policies, and runs the route's handler on the current state. The
  * handler fills in an answer, and a transaction if it writes; the answer is sent once that is
  * applied. When a compare fails, or the handler waited for a step or a job, the next pass starts
  * over. JSON values live for one pass, everything in the arena as long as the call.
@@ -14,7 +15,6 @@
 
 enum {
     VAULT_LEVEL = 8, /* of mounts, policies and the extended forms of tokens, roles and keys */
-    VAULT_TRIES_MAX = 300,           /* passes that lost against another write */
     VAULT_LIST_MAX = 100000,         /* names in one answer */
     VAULT_RECORD_MAX = 256 << 10,    /* bytes of a role, a mount or a config */
     VAULT_JOBS_MAX = 1000,           /* that wait for a thread */
@@ -58,6 +58,8 @@ struct vault_holder {
 };
 
 struct vault_work {
+    struct call_request pipeline;
+    struct call_resource resource; /* Only selects rate limits, and is named in the audit log. */
     struct call *call;
     struct node *node;
     struct arena *arena;
@@ -65,13 +67,13 @@ struct vault_work {
     struct rest_call rest;
     struct vault_holder caller;
     struct bearer_origin origin; /* of a caller without a Vault token who creates one */
-    enum err unproven; /* why caller is nobody */
-    bool started, judged, used;
+    enum err unproven;           /* why caller is nobody */
+    bool judged, used;
+    bool begun; /* It was authorized and has written a step, so the verdict holds to the end. */
     bool by_policy, sudo; /* the verdict; both hold for root */
-    bool writing, delegated;
+    bool delegated;
     bool *stepped; /* set when the write under way is applied; NULL: that write is the last */
     bool step_done;
-    unsigned tries;
     struct http_answer answer; /* sent when the last write is applied */
     const char *new_token;     /* in the answer; its final 0 becomes its place in the log */
     const char *wrapped_accessor;
@@ -88,7 +90,7 @@ struct vault_work {
     struct vault_mount mount;
     const struct vault_route *route;
     struct vault_names names;
-    const char *key; /* of what the path names: a secret, a role, a transit key */
+    const char *key;           /* of what the path names: a secret, a role, a transit key */
     json_t *pool, *given, *in; /* given: the parameters as they came; in: in canonical form */
     struct txn *txn;
     struct vault_answer out;
@@ -110,9 +112,9 @@ struct vault_work {
 /* ---- vault.c: passes ---- */
 
 void vault_fail(struct vault_work *w, int status, const char *text); /* unless the pass waits */
-bool vault_check(struct vault_work *w, enum err e); /* fails unless it is ERR_OK */
-bool vault_absent(struct vault_work *w);            /* fails with an empty 404 */
-bool vault_level(struct vault_work *w);             /* fails below VAULT_LEVEL */
+bool vault_check(struct vault_work *w, enum err e);                  /* fails unless it is ERR_OK */
+bool vault_absent(struct vault_work *w);                             /* fails with an empty 404 */
+bool vault_level(struct vault_work *w);                              /* fails below VAULT_LEVEL */
 void vault_warn(struct vault_work *w, const char *text);
 json_t *vault_own(struct vault_work *w, json_t *value); /* is released when the pass ends */
 bool vault_data(struct vault_work *w, json_t *data);    /* the answer; takes it */
@@ -121,7 +123,6 @@ bool vault_keys(struct vault_work *w, json_t *names);   /* the answer to a LIST 
 bool vault_step(struct vault_work *w, bool *done);
 bool vault_root_ready(struct vault_work *w); /* the root key exists, and this member has it */
 void vault_pass(struct vault_work *w, bool (*handler)(struct vault_work *w));
-void vault_continue(struct vault_work *w); /* the next pass, after w->waits */
 
 /* ---- vault_job.c ---- */
 

@@ -63,10 +63,10 @@ static void job_done(struct job *job)
     w->job_result = vault_keep(w->arena, &j->out);
     if (!call_back(w->call))
         return;
-    if (stopped || !cluster_has_state(w->node))
-        call_end(w->call, stopped ? ERR_STOPPED : ERR_UNHEALTHY);
+    if (stopped)
+        call_refuse(&w->pipeline, ERR_STOPPED);
     else
-        vault_continue(w);
+        call_resume(&w->pipeline);
 }
 
 static void do_nothing(void *arguments, struct buf *out)

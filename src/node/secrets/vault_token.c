@@ -130,15 +130,25 @@ void vault_token_remove(struct vault_work *w, struct span key)
     vault_remove_all(w, arena_text(w->arena, bearer_cubbyhole(key, w->arena)));
 }
 
+/* Root is exempt from the limit of one owner, so that it can still work when others are full. */
+static bool has_room_for(struct vault_work *w, const struct bearer_token *t)
+{
+    int64_t places = BEARER_TOKENS_MAX - vault_count(w, BEARER_TOKENS);
+    if (places > 0 && (vault_is_root(w, &w->caller.token) ||
+                       token_counts_allow(&w->node->state.secrets->tokens, t, places)))
+        return true;
+    w->node->metrics.vault_tokens_full++;
+    return VAULT_FAIL(w, 503, "%s: revoke some",
+                      places > 0 ? "this login has too many tokens" : "there are too many tokens");
+}
+
 bool vault_token_store(struct vault_work *w, struct vault_holder *h)
 {
     struct bearer_token *t = &h->token;
     const char *random = vault_base64(w, vault_random(w, BEARER_RANDOM), true);
     bool custom = h->text.len > 0;
-    if (vault_count(w, BEARER_TOKENS) >= BEARER_TOKENS_MAX) {
-        w->node->metrics.vault_tokens_full++;
-        return VAULT_FAIL(w, 503, "there are too many tokens: revoke some");
-    }
+    if (!has_room_for(w, t))
+        return false;
     if ((t->chosen || t->batch || t->networks.len || t->uses || t->period_ms || custom) &&
         !vault_level(w))
         return false;

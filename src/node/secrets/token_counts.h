@@ -1,0 +1,32 @@
+/* token_counts: how many Vault tokens each owner has, so that one cannot fill the token table.
+ *
+ * An owner is a user, or else an alias of an auth method. Tokens that record neither, such as
+ * wrapping tokens, share one owner. The counts are a member's own. They are taken page by page once
+ * the table is large, and then follow the changes of the store. */
+#pragma once
+#include "base/map.h"
+#include "core/bearer/bearer.h"
+#include "core/kv/kv.h"
+
+struct token_counts {
+    enum { TOKEN_COUNTS_IDLE, TOKEN_COUNTS_PARTIAL, TOKEN_COUNTS_COMPLETE } state;
+    struct map by_owner; /* From the hash of an owner to its count, cast to a pointer. */
+    struct buf next;     /* While the counts are partial, they cover the keys before this one. */
+    uint64_t seed;
+};
+
+void token_counts_open(struct token_counts *c, struct alloc *alloc, uint64_t seed);
+void token_counts_close(struct token_counts *c);
+void token_counts_forget(struct token_counts *c); /* The store is about to be replaced. */
+
+/* Begins to count if a quarter of the table's capacity is used. */
+void token_counts_tick(struct token_counts *c, const struct kv *kv, int64_t capacity,
+                       struct arena *scratch);
+/* Counts the next page of tokens, if any. Returns whether there are more. */
+bool token_counts_step(struct token_counts *c, const struct kv *kv, size_t page,
+                       struct arena *scratch);
+void token_counts_changed(struct token_counts *c, const struct kv_change *changes, size_t count);
+
+/* An owner gets a token only while it has fewer than the table has free places. So one owner takes
+ * at most half of the table, and the next at most half of the rest. */
+bool token_counts_allow(const struct token_counts *c, const struct bearer_token *t, int64_t places);
