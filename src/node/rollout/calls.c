@@ -3,72 +3,62 @@
  * A start takes several turns: judge the changes; count the clients and settle the waves; count
  * them again, by those waves; try the gates; judge once more, and write. */
 #include "node/rollout/rollout_int.h"
-
-enum { TRIES_MAX = 20 }; /* of a write that finds another state */
+#include "node/serve/pipeline.h"
 
 struct asking {
-    struct work work;
+    struct call_request request;
     struct call *call;
     struct rollout_ask *ask;
-    struct span author;
     struct census *census;
-    unsigned tries;
+    bool over_limit; /* There were ROLLOUT_CALLS_MAX calls when it came. */
     /* Of a start: */
     struct span asked;           /* the plan before its waves were settled */
     struct rollout_plan settled; /* and after */
     struct gate_ask gates[ROLLOUT_GATES_MAX];
     size_t gates_left;
+    bool gates_passed;
 };
 
-static void release(struct asking *a)
+static void gone(struct call_request *request)
 {
+    struct asking *a = request->context;
     a->call->node->state.rollouts->calls--;
     census_close(&a->census);
     for (size_t i = 0; i < ROLLOUT_GATES_MAX; i++)
         gate_forget(&a->gates[i]);
 }
 
-static void gone(struct call *call)
-{
-    release((struct asking *)call->work);
-}
-
+/* Leaves at once, because an HTTP/2 call outlives its answer and other gates may still reply. */
 static void answer(struct asking *a, const struct http_answer *out)
 {
     a->call->node->metrics.requests_refused += out->status >= 400;
-    release(a);
-    work_end(a->call, &a->work);
+    call_leave(&a->request);
     call_answer_http(a->call, out);
-}
-
-static void audit_refusal(struct asking *a, enum err e)
-{
-    if (e == ERR_PERMISSION_DENIED && a->ask->what >= ROLLOUTS_START)
-        audit_refused(a->call, &(struct request){ .type = REQUEST_TXN, .author = a->author }, e);
 }
 
 static bool refuse(struct asking *a, enum err e, const char *detail)
 {
     struct http_answer out;
-    audit_refusal(a, e);
     http_problem(e, detail, &a->call->arena, &out);
     answer(a, &out);
     return false;
 }
 
-/* The state may have been dropped while the call waited. False: the call is answered. */
-static bool has_state(struct asking *a)
+static void refused(struct call_request *request, enum err e)
 {
-    struct node *n = a->call->node;
-    return (cluster_has_state(n) && !transfer_loading(n)) || refuse(a, ERR_UNHEALTHY, NULL);
+    call_leave(request);
+    call_refuse_http(request->call, e, NULL);
+}
+
+static void resume(void *context)
+{
+    call_resume(&((struct asking *)context)->request);
 }
 
 /* NULL: the call is answered. */
 static const struct rollout *load(struct asking *a)
 {
     struct call *call = a->call;
-    if (!has_state(a))
-        return NULL;
     const struct rollout *r =
         rollout_set_find(rollout_now(config_rollouts(call->node)), a->ask->id);
     if (!r)
@@ -105,17 +95,14 @@ static bool judge(struct asking *a)
     struct rollout_start *s = &a->ask->start;
     struct http_answer out;
     struct outcome o;
-    if (!has_state(a))
-        return false;
     s->set->world = call->rest->world;
     rollout_start_judge(s, call->node->machine.kv, &call->arena, &o);
     if (o.kind != OUTCOME_WRITES) {
-        audit_refusal(a, o.err);
         rest_outcome(&o, call->node->machine.kv, &call->arena, &out);
         answer(a, &out);
         return false;
     }
-    if (s->rollout.plan.reporters && !a->author.len)
+    if (s->rollout.plan.reporters && !a->request.user.len)
         return refuse(a, ERR_ROLLOUT_INVALID, "reporters are users, and authentication is off");
     struct span text = rollout_plan_text(&s->rollout.plan, &call->arena);
     if (a->asked.len && !span_equal(a->asked, text))
@@ -131,20 +118,21 @@ static void write_start(struct asking *a)
     struct call *call = a->call;
     struct node *n = call->node;
     struct rollout *r = &a->ask->start.rollout;
-    struct request request = { .type = REQUEST_TXN, .author = a->author };
+    struct request request = { .type = REQUEST_TXN, .author = a->request.user };
     if (!judge(a))
         return;
     r->plan = a->settled;
-    r->author = a->author;
+    r->author = a->request.user;
     r->started_ms = loop_wall_ms(n->loop);
-    rollout_enter(&r->state, ROLLOUT_WAITING,
-                  (struct rollout_event){ .at_ms = r->started_ms,
-                                          .by = a->author.len ? a->author : SPAN("anonymous"),
-                                          .what = SPAN("started") });
+    rollout_enter(
+        &r->state, ROLLOUT_WAITING,
+        (struct rollout_event){ .at_ms = r->started_ms,
+                                .by = a->request.user.len ? a->request.user : SPAN("anonymous"),
+                                .what = SPAN("started") });
     const char *why = rollout_start_txn(&a->ask->start, n->machine.kv, &call->arena, &request.txn);
     enum err e = why ? ERR_ROLLOUT_INVALID : request_check(&request, &n->turn);
     if (e == ERR_OK)
-        e = admit_request(call, &request);
+        e = call_admit_write(&a->request, &request);
     request.auth_revision = REQUEST_BY_NODE;
     a->ask->id = r->id;
     if (e != ERR_OK)
@@ -152,7 +140,13 @@ static void write_start(struct asking *a)
     else if (call->rest->dry_run)
         tell(a, r, 200);
     else
-        call_propose(call, &request);
+        call_commit(&a->request, &request);
+}
+
+static void pass_gates(struct asking *a)
+{
+    a->gates_passed = true;
+    call_resume(&a->request);
 }
 
 /* A hook has to speak the protocol. A query has to be within its bounds already, unless it is about
@@ -167,7 +161,7 @@ static void tried(struct gate_ask *g, struct rollout_answer said)
                rollout_format(&a->call->arena, "%s %.*s: %s", rollout_gate_name(gate->kind),
                               ROLLOUT_TEXT(gate->text), said.why));
     else if (--a->gates_left == 0)
-        write_start(a);
+        pass_gates(a);
 }
 
 static void try_gates(void *context)
@@ -190,7 +184,7 @@ static void try_gates(void *context)
         a->gates_left++;
     }
     if (!a->gates_left)
-        write_start(a);
+        pass_gates(a);
 }
 
 static void settle(void *context)
@@ -198,8 +192,6 @@ static void settle(void *context)
     struct asking *a = context;
     struct call *call = a->call;
     const char *why;
-    if (!has_state(a))
-        return;
     enum err e = rollout_waves_settle(&a->settled, census_clients(a->census),
                                       regions_named(call->node, &call->arena), &call->arena, &why);
     if (e != ERR_OK) {
@@ -216,7 +208,7 @@ static void start(struct asking *a)
     call_lend(a->call); /* the level may have risen */
     if (!a->call->rest->world->rollouts)
         refuse(a, ERR_LEVEL, NULL);
-    else if (a->author.len > CONFIG_AUTHOR_MAX)
+    else if (a->request.user.len > CONFIG_AUTHOR_MAX)
         refuse(a, ERR_AUTHOR_LONG, NULL);
     else if (judge(a))
         a->census = census_open(a->call->node, 0, a->asked, settle, a);
@@ -231,7 +223,7 @@ static void command(struct asking *a)
     struct rollout_ask *ask = a->ask;
     const struct rollout *r = load(a);
     struct rollout_event event = { .at_ms = loop_wall_ms(call->node->loop),
-                                   .by = a->author,
+                                   .by = a->request.user,
                                    .why = ask->why };
     struct rollout_state next;
     struct request request;
@@ -244,16 +236,15 @@ static void command(struct asking *a)
     if (ask->verb == ROLLOUT_APPROVE || ask->verb == ROLLOUT_NEXT)
         ask->wave = (int64_t)r->state.n_waves;
     if (e == ERR_OK && !why)
-        why = rollout_request(call->node, r, &next, a->author, &call->arena, &request);
+        why = rollout_request(call->node, r, &next, a->request.user, &call->arena, &request);
     if (e != ERR_OK || why)
         refuse(a, why ? ERR_ROLLOUT_STATE : e, why);
     else
-        call_propose(call, &request);
+        call_commit(&a->request, &request);
 }
 
-static void look(void *context)
+static void look(struct asking *a)
 {
-    struct asking *a = context;
     const struct rollout *r = load(a);
     if (!r)
         return;
@@ -261,51 +252,46 @@ static void look(void *context)
     if (e != ERR_OK)
         refuse(a, e, NULL);
     else if (!a->census && r->state.phase < ROLLOUT_DONE)
-        a->census = census_open(a->call->node, r->id, r->text, look, a);
+        a->census = census_open(a->call->node, r->id, r->text, resume, a);
     else
         tell(a, r, 200);
 }
 
 /* ---- the call ---- */
 
-static void replied(struct call *call, const struct reply *reply)
+static void committed(struct call_request *request, const struct reply *reply)
 {
-    struct asking *a = (struct asking *)call->work;
-    bool starts = a->ask->what == ROLLOUTS_START;
-    if (reply->err != ERR_OK) {
-        refuse(a, reply->err, NULL);
-    } else if (reply->txn.succeeded) {
-        const struct rollout *r = load(a);
-        if (r)
-            tell(a, r, starts ? 201 : 200);
-    } else if (++a->tries == TRIES_MAX) {
-        refuse(a, ERR_CONFLICT, NULL);
-    } else if (starts) {
-        write_start(a);
-    } else {
-        command(a);
-    }
+    struct asking *a = request->context;
+    const struct rollout *r = load(a);
+    (void)reply;
+    if (r)
+        tell(a, r, a->ask->what == ROLLOUTS_START ? 201 : 200);
 }
 
-static void go_on(struct call *call, enum err e)
+static void run(struct call_request *request)
 {
-    struct asking *a = (struct asking *)call->work;
+    struct asking *a = request->context;
+    struct call *call = a->call;
     struct http_answer out;
-    if (e != ERR_OK) {
-        refuse(a, e, NULL);
+    if (a->over_limit) {
+        refuse(a, ERR_OVERLOADED, NULL);
+    } else if (a->gates_passed) {
+        write_start(a);
     } else if (a->ask->what == ROLLOUTS_START) {
         start(a);
     } else if (a->ask->what == ROLLOUTS_COMMAND) {
         command(a);
     } else if (a->ask->what != ROLLOUTS_LIST) {
         look(a);
-    } else if (has_state(a)) {
+    } else {
         rest_rollouts(call->rest, call->node->machine.kv, &call->arena, &out);
         answer(a, &out);
     }
 }
 
-static const struct work_ops asking_work = { .read = go_on, .replied = replied, .gone = gone };
+static const struct call_ops ops = {
+    .run = run, .committed = committed, .refused = refused, .gone = gone
+};
 
 /* Reads work without a quorum. The leader is asked only about a rollout that is not known here. */
 static bool needs_leader(struct node *n, const struct rollout_ask *ask)
@@ -314,29 +300,23 @@ static bool needs_leader(struct node *n, const struct rollout_ask *ask)
            (ask->id && !kv_get(n->machine.kv, rollout_key(KEYS_ROLLOUT, ask->id, "", &n->turn), 0));
 }
 
+/* Permissions on the keys of a rollout are checked when it has been loaded or planned. */
 void rollout_call_begin(struct call *call)
 {
+    static const struct call_resource any_user = { .verb = CALL_USER };
     struct node *n = call->node;
     struct rollout_ask *ask = call->rest->rollout;
-    struct request who = { .type = REQUEST_TXN }; /* of nothing: every known user may */
-    enum err e = cluster_has_state(n) ? login_of(call, &who) : ERR_UNHEALTHY;
-    if (e == ERR_OK)
-        e = machine_permits(&n->machine, &who);
-    if (e == ERR_OK && ask->what != ROLLOUTS_COMMAND &&
-        n->state.rollouts->calls >= ROLLOUT_CALLS_MAX)
-        e = ERR_OVERLOADED;
-    if (e != ERR_OK) {
-        call_refuse_http(call, e, NULL);
-        return;
-    }
     struct asking *a = ARENA_NEW(&call->arena, struct asking);
     a->call = call;
     a->ask = ask;
-    a->author = arena_copy(&call->arena, who.author);
+    a->over_limit = ask->what != ROLLOUTS_COMMAND && n->state.rollouts->calls >= ROLLOUT_CALLS_MAX;
     n->state.rollouts->calls++;
-    work_begin(call, &a->work, &asking_work);
-    if (needs_leader(n, ask) && !pump_may_read(n))
-        forward_gather(n, &call->ticket, 0);
-    else
-        go_on(call, ERR_OK);
+    a->request =
+        (struct call_request){ .ops = &ops,
+                               .context = a,
+                               .resources = &any_user,
+                               .n_resources = 1,
+                               .consistency = needs_leader(n, ask) ? CALL_STRICT : CALL_LOCAL,
+                               .writes = ask->what >= ROLLOUTS_START && !call->rest->dry_run };
+    call_submit(call, &a->request);
 }
