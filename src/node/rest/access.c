@@ -62,7 +62,9 @@ void access_now(struct call *call)
     };
     struct access_facts f = { .token = SPAN_NONE };
     enum access_verb verb = call->rest->access->verb;
-    if (call->caller.exchanged)
+    if (!cluster_has_state(call->node)) /* An empty state would say that no login is required. */
+        call_end(call, ERR_UNHEALTHY);
+    else if (call->caller.exchanged)
         come_back(call);
     else if (verb < sizeof(ways) / sizeof(ways[0]) && ways[verb])
         ways[verb](call);

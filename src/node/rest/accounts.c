@@ -6,10 +6,9 @@
 #include "node/rest/rest_int.h"
 #include "wire/json/json.h"
 
-enum { TRIES_MAX = 8 }; /* writes of one call that others were quicker than */
-
-static enum err propose(struct call *call, const struct account *a, int64_t revision)
+static void commit(struct call_request *request, const struct account *a, int64_t revision)
 {
+    struct call *call = request->call;
     struct node *n = call->node;
     struct access_ask *ask = call->rest->access;
     struct kv_compare *compare = ARENA_NEW(&n->turn, struct kv_compare);
@@ -29,10 +28,7 @@ static enum err propose(struct call *call, const struct account *a, int64_t revi
         buf_close(&b);
     }
     struct request r = { .type = REQUEST_TXN, .txn = { compare, write, NULL, 1, 1, 0 } };
-    enum err e = login_of(call, &r);
-    if (e == ERR_OK)
-        call_propose(call, &r);
-    return e;
+    call_commit(request, &r);
 }
 
 /* A new key behind the others; what has expired goes. */
@@ -82,8 +78,9 @@ static enum err drop_key(struct account *a, struct span id)
     return ERR_NOT_FOUND;
 }
 
-static enum err change(struct call *call)
+static void change(struct call_request *request)
 {
+    struct call *call = request->call;
     struct access_ask *ask = call->rest->access;
     struct account a;
     int64_t revision;
@@ -96,7 +93,10 @@ static enum err change(struct call *call)
         e = add_key(call->node, ask, &a);
     else if (e == ERR_OK && ask->verb == ACCESS_ACCOUNT_DROP)
         e = drop_key(&a, ask->key_id);
-    return e == ERR_OK ? propose(call, &a, revision) : e;
+    if (e == ERR_OK)
+        commit(request, &a, revision);
+    else
+        call_refuse(request, e);
 }
 
 static void reached(struct call *call, enum err e)
@@ -128,17 +128,35 @@ static bool see_to_user(struct call *call, enum err *e)
     return *e != ERR_OK;
 }
 
+static void committed(struct call_request *request, const struct reply *reply)
+{
+    call_leave(request);
+    call_answer(request->call, reply);
+}
+
+static void submit_change(struct call *call)
+{
+    static const struct call_ops ops = { .run = change, .committed = committed };
+    static const struct call_resource admin = { .verb = CALL_ADMIN };
+    struct call_request *request = ARENA_NEW(&call->arena, struct call_request);
+    *request = (struct call_request){ .ops = &ops,
+                                      .resources = &admin,
+                                      .n_resources = 1,
+                                      .consistency = CALL_LOCAL,
+                                      .writes = true,
+                                      .unmetered = true };
+    call_submit(call, request);
+}
+
 bool accounts_replied(struct call *call, const struct reply *reply)
 {
-    struct access_ask *ask = call->rest->access;
     enum err e = ERR_OK;
-    if (reply->type == REQUEST_USER_LIST || (reply->type == REQUEST_TXN && !reply->txn.succeeded)) {
-        e = ++ask->tries > TRIES_MAX ? ERR_TOO_MANY_REQUESTS : change(call);
-        if (e == ERR_OK)
-            return false;
-    } else if (reply->type == REQUEST_TXN && !see_to_user(call, &e)) {
+    if (reply->type == REQUEST_USER_LIST) { /* It has passed the read barrier. */
+        submit_change(call);
         return false;
     }
+    if (reply->type == REQUEST_TXN && !see_to_user(call, &e))
+        return false;
     if (e != ERR_OK)
         call_end(call, e);
     return e == ERR_OK;

@@ -19,8 +19,8 @@ struct counted {
 
 struct figures {
     struct counted before;
-    int64_t next_ms; /* when the step ends; 0: none has begun */
-    size_t n;        /* steps that have ended */
+    int64_t next_ms;             /* when the step ends; 0: none has begun */
+    size_t n;                    /* steps that have ended */
     double values[KEPT][SERIES]; /* a ring; NAN: nothing to tell */
 };
 
@@ -72,24 +72,16 @@ static void sweep(struct node *n)
     f->next_ms = now + STEP_MS;
 }
 
-static void answer(struct call *call)
+static void answer(struct call_request *request)
 {
+    struct call *call = request->call;
     struct node *n = call->node;
     const struct figures *f = n->state.figures;
-    struct request who = { .type = REQUEST_TXN }; /* of nothing: whoever is known may */
     struct http_answer a;
     double values[KEPT];
-    enum err e = login_of(call, &who);
-    if (e == ERR_OK)
-        e = machine_permits(&n->machine, &who);
-    if (e != ERR_OK) {
-        call_refuse_http(call, e, NULL);
-        return;
-    }
-    struct rest_figures *out =
-        rest_figures_begin(n->header.member_id, STEP_MS,
-                           loop_wall_ms(n->loop) - (loop_now_ms(n->loop) - (f->next_ms - STEP_MS)),
-                           &call->arena);
+    struct rest_figures *out = rest_figures_begin(
+        n->header.member_id, STEP_MS,
+        loop_wall_ms(n->loop) - (loop_now_ms(n->loop) - (f->next_ms - STEP_MS)), &call->arena);
     size_t kept = f->n < KEPT ? f->n : KEPT;
     for (int i = 0; i < SERIES; i++) {
         for (size_t k = 0; k < kept; k++)
@@ -98,6 +90,17 @@ static void answer(struct call *call)
     }
     rest_figures_end(out, &a);
     call_answer_http(call, &a);
+}
+
+static void submit(struct call *call)
+{
+    static const struct call_ops ops = { .run = answer };
+    static const struct call_resource any_user = { .verb = CALL_USER };
+    struct call_request *request = ARENA_NEW(&call->arena, struct call_request);
+    *request = (struct call_request){
+        .ops = &ops, .resources = &any_user, .n_resources = 1, .consistency = CALL_LOCAL
+    };
+    call_submit(call, request);
 }
 
 static bool open(struct node *n)
@@ -115,5 +118,5 @@ const struct part figures_part = { .name = "figures",
                                    .open = open,
                                    .close = close,
                                    .sweep = sweep,
-                                   .rest = answer,
+                                   .rest = submit,
                                    .rest_kind = REST_FIGURES };

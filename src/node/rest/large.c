@@ -187,7 +187,7 @@ static void write_at_once(struct large *x)
     c->gathers = c->large = false;
     work_end(call, &x->work);
     close_large(x);
-    transaction_plan(call);
+    call_resume((struct call_request *)call->work);
 }
 
 static void arrange_done(struct job *job)
@@ -530,71 +530,78 @@ static bool step(struct node *n)
 /* ---- GET /v1/batches ---- */
 
 /* Whoever has asked for it, and who may read what is stored of it; to go on with it, write. */
-static bool may_see(struct call *call, const struct request *who, const struct batch *b)
+static bool may_see(const struct call_request *request, const struct batch *b)
 {
-    struct node *n = call->node;
-    struct request r = { .type = REQUEST_RANGE, .range = { .key = kv_key(b->head) } };
-    if (call->rest->batch->verb == BATCHES_RESUME)
-        r = (struct request){ .type = REQUEST_PUT, .put = { .key = kv_key(b->head) } };
-    return (who->author.len && span_equal(who->author, kv_author(n->machine.kv, b->head))) ||
-           (login_of(call, &r) == ERR_OK && machine_permits(&n->machine, &r) == ERR_OK);
+    struct call *call = request->call;
+    enum call_verb verb = call->rest->batch->verb == BATCHES_RESUME ? CALL_PUT : CALL_READ;
+    return (request->user.len &&
+            span_equal(request->user, kv_author(call->node->machine.kv, b->head))) ||
+           call_allows(request, call_key(verb, kv_key(b->head)));
 }
 
 /* Who may not read such keys is not told whether there is one. */
-static enum err missing(struct call *call, int64_t id)
+static enum err missing(const struct call_request *request, int64_t id)
 {
-    struct request r = { .type = REQUEST_RANGE,
-                         .range = batch_range(BATCH_HEAD, id, &call->arena) };
-    enum err e = login_of(call, &r);
-    if (e == ERR_OK)
-        e = machine_permits(&call->node->machine, &r);
+    struct kv_range range = batch_range(BATCH_HEAD, id, &request->call->arena);
+    struct call_resource head = { CALL_READ, range.key, range.range_end };
+    enum err e = call_authorize_item(request, head);
     return e == ERR_OK ? ERR_BATCH_NOT_FOUND : e;
 }
 
-static void resume(struct call *call, const struct batch *b)
+/* The batch keeps its author, whose permissions the leader checks for each step. call_commit would
+ * make the caller the author. */
+static void resume(struct call_request *request, const struct batch *b)
 {
-    struct node *n = call->node;
+    struct call *call = request->call;
     struct batch next = *b;
     struct request r = { .type = REQUEST_TXN,
-                         .author = kv_author(n->machine.kv, b->head),
+                         .author = kv_author(call->node->machine.kv, b->head),
                          .auth_revision = REQUEST_BY_NODE };
     next.state = BATCH_RUNNING;
     next.why = SPAN_NONE;
     batch_put(&next, &call->arena, &r.txn);
+    call_leave(request);
     call_propose(call, &r);
 }
 
-static void batches(struct call *call)
+static void run_batches(struct call_request *request)
 {
+    struct call *call = request->call;
     struct node *n = call->node;
     const struct batch_ask *a = call->rest->batch;
-    struct request who = { .type = REQUEST_TXN }; /* of nothing: whoever is known may */
     struct batch *all = ARENA_ARRAY(&call->arena, struct batch, BATCHES_KEPT);
     struct http_answer answer;
     size_t found = 0, kept = 0;
-    pace_own_call(n);
-    enum err e = cluster_has_state(n) ? login_of(call, &who) : ERR_UNHEALTHY;
-    if (e == ERR_OK)
-        e = machine_permits(&n->machine, &who);
-    if (e != ERR_OK) {
-        call_refuse_http(call, e, NULL);
-        return;
-    }
     if (a->verb == BATCHES_LIST)
         found = batch_list(n->machine.kv, a->before, (size_t)a->limit, &call->arena, all);
     else
         found = batch_find(n->machine.kv, a->id, &call->arena, all);
     for (size_t i = 0; i < found; i++)
-        if (may_see(call, &who, &all[i]))
+        if (may_see(request, &all[i]))
             all[kept++] = all[i];
     if (a->verb != BATCHES_LIST && !kept) {
-        call_refuse_http(call, missing(call, a->id), NULL);
+        call_refuse(request, missing(request, a->id));
     } else if (a->verb == BATCHES_RESUME && all[0].state == BATCH_STOPPED) {
-        resume(call, &all[0]);
+        resume(request, &all[0]);
     } else {
         rest_batches(all, kept, a->verb == BATCHES_LIST, n->machine.kv, &call->arena, &answer);
         call_answer_http(call, &answer);
     }
+}
+
+static void batches(struct call *call)
+{
+    static const struct call_ops ops = { .run = run_batches };
+    static const struct call_resource any_user = { .verb = CALL_USER };
+    bool resumes = call->rest->batch->verb == BATCHES_RESUME;
+    struct call_request *request = ARENA_NEW(&call->arena, struct call_request);
+    pace_own_call(call->node);
+    *request = (struct call_request){ .ops = &ops,
+                                      .resources = &any_user,
+                                      .n_resources = 1,
+                                      .consistency = resumes ? CALL_STRICT : CALL_LOCAL,
+                                      .writes = resumes };
+    call_submit(call, request);
 }
 
 const struct part large_part = { .name = "large",

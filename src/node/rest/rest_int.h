@@ -8,7 +8,7 @@
 #include "node/host/host.h"
 #include "node/params/slog.h"
 #include "node/replica/replica.h"
-#include "node/serve/serve.h"
+#include "node/serve/pipeline.h"
 
 /* A step of a call about accounts has come, and went well. True: it is answered with what is in
  * call->rest->access; else it goes on, or is refused. */
@@ -17,4 +17,3 @@ bool accounts_replied(struct call *call, const struct reply *reply);
 enum { LARGE_TOLD = 1000 /* changes of one answer */ };
 /* The change of the call is more than one transaction takes, or may be. */
 void large_begin(struct call *call);
-void transaction_plan(struct call *call); /* the call has read: what it changes is made of that */

@@ -9,10 +9,8 @@ enum {
 };
 
 struct look {
-    struct work work;
-    struct call *call;
-    struct timeline *timeline;
-    struct request who; /* asks whether a key may be read */
+    struct call_request request;
+    struct timeline *timeline; /* NULL: the scan has not begun. */
 };
 
 struct looks {
@@ -22,72 +20,67 @@ struct looks {
 
 static bool may(void *context, struct span key)
 {
-    struct look *x = context;
-    x->who.range.key = key;
-    return machine_permits(&x->call->node->machine, &x->who) == ERR_OK;
+    const struct look *x = context;
+    return call_allows(&x->request, call_key(CALL_READ, key));
 }
 
-static void close_look(struct look *x)
+static void gone(struct call_request *request)
 {
-    struct node *n = x->call->node;
-    struct looks *all = n->state.looks;
+    struct look *x = request->context;
+    struct looks *all = request->call->node->state.looks;
     for (size_t i = 0; i < all->items.n; i++)
         if (all->items.items[i] == x)
             all->items.items[i] = all->items.items[--all->items.n];
-    timeline_close(x->timeline);
-    mem_free(&n->alloc, x, sizeof(*x));
-}
-
-static void gone(struct call *call)
-{
-    close_look((struct look *)call->work);
-}
-
-static const struct work_ops look_work = { .gone = gone };
-
-static void begin(struct call *call)
-{
-    struct node *n = call->node;
-    struct request who = { .type = REQUEST_TXN }; /* of nothing: whoever is known may */
-    enum err e = cluster_has_state(n) ? login_of(call, &who) : ERR_UNHEALTHY;
-    if (e == ERR_OK)
-        e = machine_permits(&n->machine, &who);
-    if (e == ERR_OK && n->state.looks->items.n >= ASKED_MAX)
-        e = ERR_TOO_MANY_REQUESTS;
-    if (e != ERR_OK) {
-        call_refuse_http(call, e, NULL);
-        return;
-    }
-    struct look *x = mem_zero(&n->alloc, sizeof(*x));
-    x->call = call;
-    x->who = (struct request){ .type = REQUEST_RANGE, .auth_revision = who.auth_revision };
-    x->who.author = arena_copy(&call->arena, who.author);
-    x->timeline = timeline_open(&n->alloc, call->rest->timeline);
-    work_begin(call, &x->work, &look_work);
-    VEC_PUSH(&n->state.looks->items, &n->alloc, x);
-    parts_again(n);
+    if (x->timeline)
+        timeline_close(x->timeline);
 }
 
 /* Users, roles and the like are for those who may read the audit log. */
 static void answer(struct look *x)
 {
-    struct call *call = x->call;
-    struct node *n = call->node;
+    struct call *call = x->request.call;
     struct http_answer a;
-    /* A user that was deleted during the scan gets an error instead of a shortened timeline. */
-    struct request who = x->who;
-    who.type = REQUEST_STATUS; /* Any user may ask for that. */
-    enum err e = machine_permits(&n->machine, &who);
     if (may(x, keys_prefix(KEYS_AUDIT)))
-        timeline_journal(x->timeline, n->machine.journal);
+        timeline_journal(x->timeline, call->node->machine.journal);
     rest_timeline(call->rest->timeline, x->timeline, &call->arena, &a);
     call->tells_age = true;
-    work_end(call, &x->work);
-    close_look(x);
-    if (e == ERR_OK)
-        call_answer_http(call, &a);
-    else
-        call_refuse_http(call, e, NULL);
+    call_leave(&x->request);
+    call_answer_http(call, &a);
+}
+
+/* Runs to begin the scan, and again when it is complete. */
+static void run(struct call_request *request)
+{
+    struct look *x = request->context;
+    struct node *n = request->call->node;
+    if (x->timeline) {
+        answer(x);
+    } else if (n->state.looks->items.n >= ASKED_MAX) {
+        call_refuse(request, ERR_TOO_MANY_REQUESTS);
+    } else {
+        x->timeline = timeline_open(&n->alloc, request->call->rest->timeline);
+        VEC_PUSH(&n->state.looks->items, &n->alloc, x);
+        parts_again(n);
+    }
+}
+
+static void refused(struct call_request *request, enum err e)
+{
+    call_leave(request);
+    call_end(request->call, e);
+}
+
+static void begin(struct call *call)
+{
+    static const struct call_ops ops = { .run = run, .refused = refused, .gone = gone };
+    static const struct call_resource any_user = { .verb = CALL_USER };
+    struct look *x = ARENA_NEW(&call->arena, struct look);
+    x->request = (struct call_request){ .ops = &ops,
+                                        .context = x,
+                                        .resources = &any_user,
+                                        .n_resources = 1,
+                                        .consistency = CALL_LOCAL };
+    call_submit(call, &x->request);
 }
 
 static bool step(struct node *n)
@@ -102,7 +95,7 @@ static bool step(struct node *n)
         bool more = timeline_step(x->timeline, n->machine.kv, &sight, &n->apply);
         arena_reset(&n->apply);
         if (!more)
-            answer(x);
+            call_resume(&x->request);
     } while (all->items.n && loop_left(n->loop));
     return all->items.n > 0;
 }

@@ -2,28 +2,32 @@
 #include "base/check.h"
 #include "node/rest/rest_int.h"
 
-enum { TRIES_MAX = 5 };
+struct transaction {
+    struct call_request request;
+    bool keys_counted; /* The request names its keys, so its first read has counted their rates. */
+};
 
-/* Who asks is looked at anew: rights may have been taken since. */
-static enum err permitted(struct call *call, struct request *r)
+static enum err authorize_write(struct call_request *request, struct request *r)
 {
-    struct node *n = call->node;
-    enum err e = login_of(call, r);
+    struct call *call = request->call;
+    const struct transaction *t = request->context;
+    enum err e = rest_author(call->rest, request->user);
+    r->author = request->user;
     if (e == ERR_OK)
-        e = rest_author(call->rest, r->author);
+        e = request_check(r, &call->node->turn);
     if (e == ERR_OK)
-        e = request_check(r, &n->turn);
-    if (e == ERR_OK)
-        e = machine_permits(&n->machine, r);
-    return e == ERR_OK ? admit_request(call, r) : e;
+        e = call_authorize_store(call, r);
+    return e == ERR_OK && !t->keys_counted ? call_admit_write(request, r) : e;
 }
 
-void transaction_plan(struct call *call)
+static void plan(struct call_request *request)
 {
+    struct call *call = request->call;
     struct node *n = call->node;
     struct rest_call *rest = call->rest;
     struct http_answer a;
     bool writes;
+    n->metrics.changes_repeated += request->conflicts > 0;
     if (rest->change->services)
         parts_of_rest(n, REST_SERVICES)->plans(call);
     rest_change(rest, n->machine.kv, &call->arena, &a, &writes);
@@ -36,41 +40,54 @@ void transaction_plan(struct call *call)
         call_answer_http(call, &a);
         return;
     }
-    call->changing++;
     struct request r = rest->request;
-    enum err e = permitted(call, &r);
+    enum err e = authorize_write(request, &r);
     if (e == ERR_OK) {
         rest->request = r;
         if (call_check(call))
-            call_propose(call, &rest->request);
+            call_commit(request, &rest->request);
         return;
     }
     /* For a dry run as a draft, the check asks for the right to propose instead. */
     if (e == ERR_PERMISSION_DENIED && rest->consent.as_draft && !call_check(call))
         return;
     audit_refused(call, &r, e);
-    call_end(call, e);
+    call_refuse(request, e);
 }
 
-static void replied(struct call *call, const struct reply *reply)
+static void committed(struct call_request *request, const struct reply *reply)
 {
-    struct node *n = call->node;
+    struct call *call = request->call;
     struct http_answer a;
+    call->node->metrics.changes_written++;
+    rest_changed(call->rest, call->node->machine.kv, reply, &call->arena, &a);
+    call_answer_http(call, &a);
+}
+
+static bool names_keys(const struct request *read)
+{
+    size_t count = read->type == REQUEST_TXN ? read->txn.n_success : 0;
+    for (size_t i = 0; i < count; i++)
+        if (read->txn.success[i].range.range_end.len)
+            return false;
+    return count > 0;
+}
+
+/* The first read has passed the read barrier, and was authorized and admitted. */
+static void on_read(struct call *call, const struct reply *reply)
+{
+    static const struct call_ops ops = { .run = plan, .committed = committed };
     CHECK(call->rest->change);
     if (reply->err != ERR_OK) {
         call_answer_rest(call, reply);
-    } else if (!call->changing) {
-        transaction_plan(call);
-    } else if (reply->txn.succeeded) {
-        n->metrics.changes_written++;
-        rest_changed(call->rest, n->machine.kv, reply, &call->arena, &a);
-        call_answer_http(call, &a);
-    } else if (call->changing < TRIES_MAX) {
-        n->metrics.changes_repeated++;
-        transaction_plan(call);
-    } else {
-        call_end(call, ERR_CONFLICT);
+        return;
     }
+    struct transaction *t = ARENA_NEW(&call->arena, struct transaction);
+    t->keys_counted = names_keys(&call->rest->request);
+    t->request = (struct call_request){
+        .ops = &ops, .context = t, .consistency = CALL_LOCAL, .unmetered = true
+    };
+    call_submit(call, &t->request);
 }
 
-const struct work_ops transaction_door = { .read = call_read, .replied = replied };
+const struct work_ops transaction_door = { .read = call_read, .replied = on_read };
