@@ -7,17 +7,15 @@ _Static_assert((int)RAFT_MEMBERS_MAX <= (int)DELIVERY_PAGES_MAX, "a page of each
 
 /* One request, in its call's arena. */
 struct gathering {
-    struct work work;
+    struct call_request request;
+    struct call_resource resource;
     struct call *call;
-    uint64_t id;
+    uint64_t id;       /* 0: no member has been asked yet. */
     size_t n, waiting; /* members, and those that have yet to answer */
     struct rest_delivery_member members[RAFT_MEMBERS_MAX];
     struct delivery_page pages[RAFT_MEMBERS_MAX];
     struct loop_timer timer;
 };
-
-static void gone(struct call *call);
-static const struct work_ops deliveries_work = { .gone = gone };
 
 static void answer(struct gathering *g)
 {
@@ -31,7 +29,7 @@ static void answer(struct gathering *g)
             answered[count++] = g->pages[i];
     delivery_merge(answered, count, call->rest->deliveries->limit, &call->arena, &page);
     rest_deliveries(&page, g->members, g->n, kv_revision(n->machine.kv), &call->arena, &a);
-    gone(call);
+    call_leave(&g->request);
     call_answer_http(call, &a);
 }
 
@@ -39,7 +37,7 @@ static void on_time(void *context)
 {
     struct gathering *g = context;
     g->call->node->metrics.deliveries_partial++;
-    answer(g);
+    call_resume(&g->request);
 }
 
 static void take(struct gathering *g, size_t i, struct span bytes)
@@ -73,19 +71,23 @@ static void add(struct gathering *g, uint64_t id, struct span name, struct span 
     buf_close(&b);
 }
 
-void deliveries_begin(struct call *call)
+/* Runs to ask the members, and again when they have answered or the time is up. */
+static void run(struct call_request *request)
 {
+    struct gathering *g = request->context;
+    struct call *call = g->call;
     struct node *n = call->node;
     struct buf own;
-    if (n->state.streams->gatherings.n >= DELIVERIES_ASKED_MAX) {
-        call_refuse_http(call, ERR_OVERLOADED, NULL);
+    if (g->id) {
+        answer(g);
         return;
     }
-    struct gathering *g = ARENA_NEW(&call->arena, struct gathering);
-    g->call = call;
+    if (n->state.streams->gatherings.n >= DELIVERIES_ASKED_MAX) {
+        call_refuse(request, ERR_OVERLOADED);
+        return;
+    }
     g->id = ++n->state.streams->gathering_id;
     g->timer = (struct loop_timer){ .callback = on_time, .context = g };
-    work_begin(call, &g->work, &deliveries_work);
     VEC_PUSH(&n->state.streams->gatherings, &n->alloc, g);
     buf_open(&own, &n->alloc);
     delivery_page_write(subscription_table(n), call->rest->deliveries, &own);
@@ -100,17 +102,39 @@ void deliveries_begin(struct call *call)
         answer(g);
 }
 
-static void gone(struct call *call)
+static void gone(struct call_request *request)
 {
-    struct node *n = call->node;
-    struct gathering *g = (struct gathering *)call->work;
+    struct gathering *g = request->context;
+    struct node *n = g->call->node;
+    if (!g->id)
+        return;
     loop_timer_clear(n->loop, &g->timer);
-    work_end(call, &g->work);
     size_t i = 0;
     while (n->state.streams->gatherings.items[i] != g)
         i++;
     n->state.streams->gatherings.items[i] =
         n->state.streams->gatherings.items[--n->state.streams->gatherings.n];
+}
+
+static void refused(struct call_request *request, enum err e)
+{
+    call_leave(request);
+    call_end(request->call, e);
+}
+
+void deliveries_begin(struct call *call)
+{
+    static const struct call_ops ops = { .run = run, .refused = refused, .gone = gone };
+    const struct kv_range *range = &call->rest->request.range;
+    struct gathering *g = ARENA_NEW(&call->arena, struct gathering);
+    g->call = call;
+    g->resource = (struct call_resource){ CALL_READ, range->key, range->range_end };
+    g->request = (struct call_request){ .ops = &ops,
+                                        .context = g,
+                                        .resources = &g->resource,
+                                        .n_resources = 1,
+                                        .consistency = CALL_LOCAL };
+    call_submit(call, &g->request);
 }
 
 static void asked(struct node *n, uint64_t from, const struct peer_deliveries *d)
@@ -143,7 +167,7 @@ static void answered(struct node *n, uint64_t from, const struct peer_delivered 
     if (!g)
         subscription_answered(n, from, d);
     else if (!g->waiting)
-        answer(g);
+        call_resume(&g->request);
 }
 
 void deliveries_frame(struct node *n, uint64_t from, const struct peer_frame *f)

@@ -11,6 +11,8 @@ struct contender {
     enum request_type type;
     enum step step;
     bool due, made_key, made_lease;
+    struct span user; /* See stream_user. */
+    enum err denied;  /* The caller has lost its credential or its permission. */
     int64_t lease;
     int64_t create_revision; /* of the key */
     int64_t revision;        /* to be answered; OBSERVE: of the value that was sent */
@@ -47,6 +49,7 @@ static struct contender *open_contender(struct call *call, const struct request 
     buf_span(&l->name, r->election.name);
     buf_span(&l->key, r->election.key);
     buf_span(&l->value, r->election.value);
+    stream_user(call, &l->user);
     l->next = n->state.streams->locks.first;
     if (l->next)
         l->next->prev = l;
@@ -130,9 +133,7 @@ static enum err may_look(struct call *call, struct span name, struct request *ra
     struct node *n = call->node;
     *range = (struct request){ .type = REQUEST_RANGE };
     below(name, &n->turn, &range->range);
-    enum err e = login_of(call, range);
-    if (e == ERR_OK)
-        e = machine_permits(&n->machine, range);
+    enum err e = call_authorize_store(call, range);
     return e == ERR_OK ? request_barred(&n->machine.alarms, range) : e;
 }
 
@@ -353,6 +354,10 @@ static void wait_on(struct contender *l)
 {
     struct node *n = l->call->node;
     const struct kv_version *own = kv_get(n->machine.kv, buf_all(&l->key), 0);
+    if (l->denied != ERR_OK) {
+        fail(l, l->denied);
+        return;
+    }
     if (!own || kv_create_revision(own) != l->create_revision) {
         fail(l, l->type == REQUEST_LOCK ? ERR_SESSION_EXPIRED : ERR_ELECTION_NOT_LEADER);
         return;
@@ -480,7 +485,7 @@ static void observe(struct contender *l)
     struct call *call = l->call;
     struct node *n = call->node;
     struct request r;
-    enum err e = may_look(call, buf_all(&l->name), &r);
+    enum err e = l->denied != ERR_OK ? l->denied : may_look(call, buf_all(&l->name), &r);
     if (e != ERR_OK) {
         call_end(call, e);
         return;
@@ -554,6 +559,27 @@ void locks_changed(struct node *n, const struct machine_done *d)
         set_due(batches[i].watcher->owner);
     if (n_batches)
         parts_again(n);
+}
+
+/* A contender that is denied leaves the queue when it is due, and one that is still writing its key
+ * when that is done. */
+void locks_reauthorize(struct node *n)
+{
+    if (!auth_enabled(n->machine.auth))
+        return;
+    for (struct contender *l = n->state.streams->locks.first; l; l = l->next) {
+        struct kv_range all;
+        if (l->step == STEP_LAST || !l->call->conn || l->call->ended || l->denied != ERR_OK)
+            continue;
+        below(buf_all(&l->name), &n->apply, &all);
+        l->denied =
+            call_authorize_user(n, stream_user(l->call, &l->user),
+                                (struct call_resource){ CALL_READ, all.key, all.range_end });
+        if (l->denied != ERR_OK && (l->step == STEP_WAIT || l->step == STEP_OBSERVE)) {
+            set_due(l);
+            parts_again(n);
+        }
+    }
 }
 
 void locks_installed(struct node *n)

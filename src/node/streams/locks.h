@@ -38,6 +38,8 @@ void locks_begin(struct call *call, const struct request *r); /* LOCK to RESIGN 
 void locks_read(struct call *call, const struct request *r);
 
 void locks_changed(struct node *n, const struct machine_done *d);
+/* Ends the waits of callers who have lost their credential or their permission. */
+void locks_reauthorize(struct node *n);
 void locks_installed(struct node *n); /* the state is another one: all look again */
 /* Lets those go on that something has happened to. */
 void locks_settle(struct node *n);

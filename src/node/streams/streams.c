@@ -57,6 +57,7 @@ static void judge(struct node *n)
 {
     watch_stream_judge(n);
     subscription_judge(n);
+    locks_reauthorize(n);
 }
 
 static void stop_all(struct node *n)

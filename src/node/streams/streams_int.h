@@ -8,7 +8,7 @@
 #include "node/host/host.h"
 #include "node/params/slog.h"
 #include "node/replica/replica.h"
-#include "node/serve/serve.h"
+#include "node/serve/pipeline.h"
 #include "node/streams/catch_up.h"
 #include "node/streams/locks.h"
 #include "node/streams/streams.h"
@@ -36,9 +36,9 @@ struct streams {
 /* ---- watch_stream.c ---- */
 
 void watch_stream_open_all(struct node *n); /* the hub is there */
-/* Fills in r for a watch by whoever stands behind a stream. What proved it once is not asked again:
- * a token may end before the watch does (etcd). user: kept in the call's arena; "": not proven. */
-void watch_stream_asker(struct call *call, struct span *user, struct request *r);
+/* The user behind a stream or a wait; empty if it is anonymous or its credential was revoked. As in
+ * etcd, a token may time out before the stream ends. *user keeps the name, in the call's arena. */
+struct span stream_user(struct call *call, struct span *user);
 void watch_stream_judge(struct node *n); /* auth has changed: ends what is not permitted any more */
 void watch_stream_deliver(struct node *n, const struct machine_done *d);
 /* Ends streams of flags that looked through an environment whose parent has changed. */
@@ -51,7 +51,7 @@ void watch_stream_no_leader(struct node *n); /* ends those that need one */
 void watch_stream_ahead(struct node *n);
 /* Whether the state has been the newest since then. */
 bool stream_is_older(struct node *n, int64_t since_ms);
-void watch_stream_stop_all(struct node *n);  /* ends every stream */
+void watch_stream_stop_all(struct node *n); /* ends every stream */
 
 /* ---- subscription.c ---- */
 

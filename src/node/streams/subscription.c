@@ -279,14 +279,11 @@ static struct subscription *find(struct push_stream *s, int64_t id)
 
 enum err push_permits(struct push_stream *s, const struct push_range *ranges, size_t count)
 {
-    struct request r;
+    struct span user = stream_user(s->call, &s->user);
     enum err e = ERR_OK;
-    watch_stream_asker(s->call, &s->user, &r);
-    for (size_t i = 0; i < count && e == ERR_OK; i++) {
-        r.watch.key = ranges[i].key;
-        r.watch.range_end = ranges[i].end;
-        e = machine_permits(&s->call->node->machine, &r);
-    }
+    for (size_t i = 0; i < count && e == ERR_OK; i++)
+        e = call_authorize_user(s->call->node, user,
+                                (struct call_resource){ CALL_READ, ranges[i].key, ranges[i].end });
     return e;
 }
 
@@ -410,7 +407,6 @@ static bool name_is_reserved(const struct push_stream *s, const struct push_mess
 static void hello(struct push_stream *s, const struct push_message *m)
 {
     struct node *n = s->call->node;
-    struct request asker;
     void *before;
     if (s->client || s->first) {
         push_refuse(s, PUSH_ERROR, NULL, ERR_CONFLICT,
@@ -424,7 +420,7 @@ static void hello(struct push_stream *s, const struct push_message *m)
     struct span shown =
         m->labels.len || !s->labels.len ? m->labels : rollout_labels_json(s->labels, &n->turn);
     s->named = true;
-    watch_stream_asker(s->call, &s->user, &asker);
+    stream_user(s->call, &s->user);
     if (name_is_reserved(s, m)) {
         push_refuse(s, PUSH_ERROR, NULL, ERR_CONFLICT,
                     "a reporter of a rollout is connected as this client and instance: changes "
@@ -649,7 +645,8 @@ void subscription_judge(struct node *n)
 {
     if (!auth_enabled(n->machine.auth))
         return;
-    for (struct push_stream *s = n->state.streams->subscriptions->streams; s; s = s->next) {
+    for (struct push_stream *s = n->state.streams->subscriptions->streams, *after; s; s = after) {
+        after = s->next;
         summary_judge(s);
         n->state.streams->subscriptions->services->judge(s);
         for (struct subscription *u = s->first, *next; u; u = next) {
@@ -662,5 +659,7 @@ void subscription_judge(struct node *n)
             subscription_drop(u);
             push_refuse(s, PUSH_DENIED, &id, e, NULL);
         }
+        if (!stream_user(s->call, &s->user).len && s->user.len) /* Its credential has ended. */
+            call_end(s->call, ERR_AUTH_TOKEN);
     }
 }

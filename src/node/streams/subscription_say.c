@@ -61,7 +61,6 @@ static enum err find_stream(struct call *call, struct push_stream **out, const c
     struct node *n = call->node;
     struct span name = call->rest->key;
     uint64_t member, number;
-    struct request owner;
     bool named = name.len == 2 * 16 && read_number(span_of(name.data, 16), &member) &&
                  read_number(span_from(name, 16), &number);
     if (!named)
@@ -71,8 +70,8 @@ static enum err find_stream(struct call *call, struct push_stream **out, const c
     *out = map_get(&n->state.streams->subscriptions->by_number, number);
     if (!*out)
         return ERR_STREAM_NOT_FOUND;
-    watch_stream_asker((*out)->call, &(*out)->user, &owner);
-    return span_equal(owner.author, call->rest->request.author) ? ERR_OK : ERR_PERMISSION_DENIED;
+    struct span owner = stream_user((*out)->call, &(*out)->user);
+    return span_equal(owner, call->rest->request.author) ? ERR_OK : ERR_PERMISSION_DENIED;
 }
 
 void subscription_say(struct call *call)

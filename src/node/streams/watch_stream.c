@@ -362,13 +362,20 @@ static void refuse(struct watch_stream *s, const char *why)
     call_message_end(s->call);
 }
 
+/* An empty key stands for the smallest one, as in watch_add. */
+static struct call_resource watched(struct span key, struct span range_end)
+{
+    return (struct call_resource){ CALL_READ, key.len ? key : SPAN("\0"), range_end };
+}
+
 /* Why it may not be; NULL: it may. etcd looks at a negative start first (v3rpc/watch.go). */
 static const char *refusal(struct watch_stream *s, const struct request *request, enum err e)
 {
     const struct watch_request *r = &request->watch;
     bool taken = r->id != 0 && map_get(&s->watchers, (uint64_t)r->id);
     if (e == ERR_OK)
-        e = machine_permits(&s->node->machine, request);
+        e = call_authorize_user(s->node, request->auth_revision ? request->author : SPAN_NONE,
+                                watched(r->key, r->range_end));
     if (e == ERR_OK || r->start_revision < 0)
         return etcd_watch_refusal(r, taken);
     s->node->metrics.watch_denied++;
@@ -451,13 +458,12 @@ void watch_stream_request(struct watch_stream *s, const struct request *r, enum 
 
 /* ---- permissions that were taken ---- */
 
-void watch_stream_asker(struct call *call, struct span *user, struct request *r)
+struct span stream_user(struct call *call, struct span *user)
 {
-    *r = (struct request){ .type = REQUEST_WATCH_ADD };
-    if (!user->len && login_of(call, r) == ERR_OK && r->auth_revision)
-        *user = arena_copy(&call->arena, r->author); /* auth was not enabled then */
-    r->author = login_lost(call, *user) ? SPAN_NONE : *user;
-    r->auth_revision = r->author.len ? auth_revision(call->node->machine.auth) : 0;
+    struct request r = { .type = REQUEST_WATCH_ADD };
+    if (!user->len && login_of(call, &r) == ERR_OK && r.auth_revision)
+        *user = arena_copy(&call->arena, r.author); /* auth was not enabled then */
+    return login_lost(call, *user) ? SPAN_NONE : *user;
 }
 
 static void end_denied(struct watch_stream *s, struct watcher *w, enum err e)
@@ -483,12 +489,11 @@ static void end_denied(struct watch_stream *s, struct watcher *w, enum err e)
 static void judge(struct watch_stream *s)
 {
     struct node *n = s->node;
-    struct request r;
-    watch_stream_asker(s->call, &s->user, &r);
+    struct span user = stream_user(s->call, &s->user), key, range_end;
     for (struct watcher *w = s->first, *next; w; w = next) {
         next = w->link[1];
-        watch_range(w, &r.watch.key, &r.watch.range_end);
-        enum err e = machine_permits(&n->machine, &r);
+        watch_range(w, &key, &range_end);
+        enum err e = call_authorize_user(n, user, watched(key, range_end));
         if (e == ERR_OK)
             continue;
         bool last = !s->etcd; /* the stream goes with it */
