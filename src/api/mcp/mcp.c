@@ -1,5 +1,6 @@
 #include "api/mcp/mcp.h"
 #include <string.h>
+#include "api/http/dry_run.h"
 #include "api/mcp/mcp_int.h"
 #include "base/version.h"
 
@@ -186,6 +187,12 @@ static bool call_tool(struct message *m, struct http_request *ask)
     const struct jdoc *arguments = m->params ? jdoc_member(m->params, SPAN("arguments")) : NULL;
     if (arguments && arguments->type != JDOC_OBJECT) {
         fail(m, 200, INVALID_PARAMS, "arguments must be an object", NULL);
+        return false;
+    }
+    const struct jdoc *dry_run = m->params ? jdoc_member(m->params, SPAN("dry_run")) : NULL;
+    if (dry_run || http_wants_dry_run(m->http, m->arena)) {
+        fail(m, 200, INVALID_PARAMS, "tools have no dry_run; propose_change only makes a draft",
+             NULL);
         return false;
     }
     *ask = *m->http;

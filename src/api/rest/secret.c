@@ -1,6 +1,9 @@
 /* Secrets over REST: what is asked, and the answers. The node does the rest: it has the keys. */
 #include "api/rest/rest_int.h"
 #include "base/check.h"
+#include "base/format.h"
+
+enum { SETTING_NAME_SHOWN_MAX = 100 };
 
 struct reading {
     const struct http_request *http;
@@ -119,13 +122,37 @@ static enum err take_custom(struct reading *r, const json_t *custom)
     return good ? ERR_OK : http_refuse(r->detail, ERR_BAD_REQUEST, "custom is 16384 bytes at most");
 }
 
+/* A misspelled setting that was skipped would leave a secret with less protection than was meant. */
+static enum err check_setting_names(struct reading *r, const json_t *body)
+{
+    const char *own = r->ask->verb == SECRET_CONFIGURE ? "custom" : "reason_required", *name;
+    json_t *value;
+    if (!json_is_object(body))
+        return http_refuse(r->detail, ERR_BAD_REQUEST, "the settings must be a JSON object");
+    json_object_foreach((json_t *)(uintptr_t)body, name, value)
+    {
+        if (!strcmp(name, "max_versions") || !strcmp(name, "delete_after_s") ||
+            !strcmp(name, "check_required") || !strcmp(name, own))
+            continue;
+        *r->detail = arena_format(r->arena,
+                                  "%s is not a setting of a %s; use max_versions, delete_after_s, "
+                                  "check_required or %s",
+                                  strlen(name) <= SETTING_NAME_SHOWN_MAX ? name : "a field",
+                                  r->ask->verb == SECRET_CONFIGURE ? "secret" : "namespace", own);
+        return ERR_BAD_REQUEST;
+    }
+    return ERR_OK;
+}
+
 static enum err take_settings(struct reading *r, const json_t *body)
 {
     struct secret_ask *a = r->ask;
     const json_t *custom = json_object_get(body, "custom");
-    enum err e =
-        take_whole(r, body, "max_versions", SECRET_VERSIONS_MAX,
-                   "max_versions is a number from 0 (the default, 10) to 100", &a->versions_max);
+    enum err e = check_setting_names(r, body);
+    if (e == ERR_OK)
+        e = take_whole(r, body, "max_versions", SECRET_VERSIONS_MAX,
+                       "max_versions is a number from 0 (the default, 10) to 100",
+                       &a->versions_max);
     if (e == ERR_OK)
         e = take_whole(r, body, "delete_after_s", SECRET_DELETE_AFTER_MAX_S,
                        "delete_after_s is a number from 0 (never) to 3153600000",
@@ -184,8 +211,8 @@ static enum err read_body(struct reading *r)
     char why[JSONR_WHY_MAX];
     json_t *body;
     bool data = r->ask->verb == SECRET_PUT || r->ask->verb == SECRET_PATCH;
-    enum err e = data ? jsonr_read_exact(r->http->body, &body, why)
-                      : jsonr_read(r->http->body, &body, why);
+    enum err e =
+        data ? jsonr_read_exact(r->http->body, &body, why) : jsonr_read(r->http->body, &body, why);
     if (e != ERR_OK)
         return e; /* why would quote what is secret */
     if (data)
@@ -193,7 +220,7 @@ static enum err read_body(struct reading *r)
     else if (r->ask->verb == SECRET_INIT || r->ask->verb == SECRET_UNSEAL ||
              r->ask->verb == SECRET_MIGRATE)
         e = take_seal(r, body);
-    else
+    else if (r->ask->verb == SECRET_CONFIGURE || r->ask->verb == SECRET_SETTINGS_PUT)
         e = take_settings(r, body);
     json_decref(body);
     return e;

@@ -1,4 +1,5 @@
 /* From an HTTP request to its route. */
+#include "api/http/dry_run.h"
 #include "api/vault/vault.h"
 #include "core/bearer/bearer.h"
 #include "core/policy/policy.h"
@@ -146,6 +147,16 @@ static enum err read_headers(const struct http_request *http, struct arena *aren
     return ERR_MEDIA_TYPE;
 }
 
+/* Unknown fields of a body are refused later, but the body of a DELETE is never parsed. */
+static bool wants_dry_run(const struct http_request *http, enum vault_method method,
+                          struct arena *arena)
+{
+    static const char field[] = "\"dry_run\"";
+    return http_wants_dry_run(http, arena) ||
+           (method == VAULT_DEL && http->body.len &&
+            memmem(http->body.data, http->body.len, field, sizeof(field) - 1));
+}
+
 enum err vault_request_read(const struct http_request *http, bool native, struct arena *arena,
                             struct vault_request *out, const char **detail)
 {
@@ -167,5 +178,8 @@ enum err vault_request_read(const struct http_request *http, bool native, struct
                            "a path has at most 2048 bytes, no NUL and no empty segment");
     if (path.len && out->path[path.len - 1] == '/')
         out->path[path.len - 1] = 0;
+    if (out->method >= VAULT_POST && wants_dry_run(http, out->method, arena))
+        return http_refuse(detail, ERR_BAD_REQUEST,
+                           "dry_run is not offered here; only sys/import takes it, in its body");
     return read_headers(http, arena, out, detail);
 }

@@ -1,4 +1,5 @@
 /* Calls of confman's own gRPC services: REST answers them (api/own). */
+#include "api/http/dry_run.h"
 #include "api/own/own.h"
 #include "node/serve/serve_int.h"
 
@@ -6,6 +7,8 @@
 void call_own_head(struct call *call, const struct http_request *head)
 {
     struct span client;
+    if (http_wants_dry_run(head, &call->arena))
+        call->http.query = SPAN("dry_run=true");
     if (!http_header_find(head, "x-confman-client", &client))
         return;
     struct http_header *kept = ARENA_ARRAY(&call->arena, struct http_header, 2);
@@ -19,6 +22,10 @@ void call_own_message(struct call *call, struct span message)
 {
     const char *detail;
     struct http_request head = call->http;
+    if (head.query.len) {
+        call_finish(call, err_grpc(ERR_BAD_REQUEST), "this API has no dry_run; REST has one");
+        return;
+    }
     enum err e = own_request(call->method, message, &call->arena, &call->http, &detail);
     if (head.header_count) {
         call->http.headers = head.headers;

@@ -1,0 +1,21 @@
+/* Finds dry_run in the query and the headers of a request. */
+#include "api/http/dry_run.h"
+
+static enum err note_dry_run(void *context, struct span name, struct span value)
+{
+    bool *wanted = context;
+    *wanted |= (span_is(name, "dry_run") || span_is(name, "dry-run")) &&
+               !http_is_word(value, "false") && !span_is(value, "0");
+    return ERR_OK;
+}
+
+bool http_wants_dry_run(const struct http_request *http, struct arena *arena)
+{
+    bool wanted = false;
+    for (size_t i = 0; i < http->header_count; i++)
+        note_dry_run(&wanted, http->headers[i].name, http->headers[i].value);
+    /* What follows a malformed escape was not decoded. */
+    if (http_query_each(http->query, arena, note_dry_run, &wanted) != ERR_OK)
+        return wanted || memmem(http->query.data, http->query.len, "dry", 3);
+    return wanted;
+}
