@@ -122,7 +122,7 @@ static enum err take_custom(struct reading *r, const json_t *custom)
     return good ? ERR_OK : http_refuse(r->detail, ERR_BAD_REQUEST, "custom is 16384 bytes at most");
 }
 
-/* A misspelled setting that was skipped would leave a secret with less protection than was meant. */
+/* Skipping a misspelled setting could leave a secret with less protection than was meant. */
 static enum err check_setting_names(struct reading *r, const json_t *body)
 {
     const char *own = r->ask->verb == SECRET_CONFIGURE ? "custom" : "reason_required", *name;

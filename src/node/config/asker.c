@@ -1,11 +1,12 @@
 /* Whoever a draft or a batch was begun by: the leader goes on with the rights that he has now. */
 #include "node/config/config_int.h"
-#include "node/serve/pipeline.h"
 
 enum err asker_permits_user(void *context, struct span user, struct request *r)
 {
     const struct asker *a = context;
-    return call_authorize_store_user(a->node, user, r);
+    r->author = user;
+    r->auth_revision = auth_revision(a->node->machine.auth);
+    return machine_permits(&a->node->machine, r);
 }
 
 enum err asker_permits(void *context, struct request *r)
