@@ -172,7 +172,7 @@ def decode_field(f, out):
     which += [f"            out->has_{f.name} = true;"] if f.has else []
     bad = "return ERR_MESSAGE_MALFORMED;"
     if f.kind == "string":
-        out += ["            if (!pb_utf8(f.bytes))", f"                {bad}"]
+        out += ["            if (!utf8_valid(f.bytes))", f"                {bad}"]
     if f.repeated and (f.message or f.kind in TEXTS):
         out += [
             f"            if (!out->{f.name})",

@@ -1,6 +1,7 @@
 #include "base/arena.h"
 #include <stdint.h>
 #include <string.h>
+#include "base/buf.h"
 #include "base/check.h"
 #include "base/poison.h"
 
@@ -119,4 +120,18 @@ char *arena_text(struct arena *a, struct span s)
         memcpy(p, s.data, s.len);
     p[s.len] = 0;
     return p;
+}
+
+struct span arena_take(struct arena *a, struct buf *b)
+{
+    struct span copy = arena_copy(a, buf_all(b));
+    buf_close(b);
+    return copy;
+}
+
+char *arena_take_text(struct arena *a, struct buf *b)
+{
+    char *copy = arena_text(a, buf_all(b));
+    buf_close(b);
+    return copy;
 }

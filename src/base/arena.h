@@ -5,6 +5,7 @@
 #include "base/span.h"
 
 struct arena_block;
+struct buf;
 
 struct arena {
     struct alloc *alloc;
@@ -22,6 +23,9 @@ void *arena_alloc(struct arena *a, size_t size); /* aligned to 16, not zeroed, n
 void *arena_zero(struct arena *a, size_t size);
 struct span arena_copy(struct arena *a, struct span s);
 char *arena_text(struct arena *a, struct span s); /* with a closing NUL */
+/* Both copy the contents of the buffer into the arena and close the buffer. */
+struct span arena_take(struct arena *a, struct buf *b);
+char *arena_take_text(struct arena *a, struct buf *b);
 
 #define ARENA_NEW(a, type) ((type *)arena_zero(a, sizeof(type)))
 #define ARENA_ARRAY(a, type, n) ((type *)arena_zero(a, sizeof(type) * (n)))

@@ -12,6 +12,8 @@ struct span {
 
 #define SPAN(literal) ((struct span){ (const uint8_t *)(literal), sizeof(literal) - 1 })
 #define SPAN_NONE ((struct span){ NULL, 0 })
+/* Expands to the two arguments that printf's "%.*s" requires. */
+#define SPAN_ARG(s) (int)(s).len, (s).len ? (const char *)(s).data : ""
 
 static inline struct span span_of(const void *data, size_t len)
 {

@@ -41,8 +41,8 @@ struct jdoc {
 };
 
 struct jdoc_fault {
-    const char *why; /* a constant */
-    size_t place;    /* bytes into the text */
+    const char *why;  /* a constant */
+    size_t place;     /* bytes into the text */
     struct span name; /* that comes twice; of the tree, or the text */
 };
 
@@ -57,6 +57,16 @@ enum err jdoc_read_large(struct span text, struct arena *arena, struct jdoc **ou
 const struct jdoc *jdoc_member(const struct jdoc *object, struct span name); /* or NULL */
 bool jdoc_is(const struct jdoc *v, enum jdoc_type type);
 
+/* Getters. The object may be NULL or not an object. A field that is missing or has another type
+ * reads as NULL, empty, false or the given default. */
+const struct jdoc *jdoc_get(const struct jdoc *object, const char *name);
+const struct jdoc *jdoc_get_typed(const struct jdoc *object, const char *name, enum jdoc_type type);
+struct span jdoc_get_text(const struct jdoc *object, const char *name);
+bool jdoc_get_bool(const struct jdoc *object, const char *name);
+int64_t jdoc_get_count(const struct jdoc *object, const char *name, int64_t otherwise);
+/* True if v is an integer of 0 or more; see jdoc_decimal_count. v may be NULL. */
+bool jdoc_count(const struct jdoc *v, int64_t *out);
+
 /* A total order in which equal means the same value: numbers by value, objects by members. Adds
  * to *steps what was looked at; beyond limit it stops and answers anything. */
 int jdoc_compare(const struct jdoc *a, const struct jdoc *b, uint64_t *steps, uint64_t limit);
@@ -70,7 +80,8 @@ struct jdoc *jdoc_at(struct jdoc *v, struct span pointer, struct arena *arena);
 
 /* As text, without blanks; depth is that of the tree, so JDOC_DEPTH_MAX. */
 void jdoc_write(const struct jdoc *v, struct buf *out);
-void jdoc_write_text(struct span s, struct buf *out); /* a string, quoted */
+struct span jdoc_serialize(const struct jdoc *v, struct arena *arena); /* the same, into an arena */
+void jdoc_write_text(struct span s, struct buf *out);                  /* a string, quoted */
 
 /* ---- numbers: 0.d1d2d3... * 10^exponent, exactly ---- */
 

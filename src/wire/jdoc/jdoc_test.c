@@ -164,3 +164,19 @@ TEST(jdoc_pointers_lead_there_and_back)
     arena_close(&arena);
     EXPECT(heap.used == 0);
 }
+
+TEST(jdoc_getters_accept_any_value)
+{
+    const char *text = "{\"s\":\"x\",\"n\":1.5e1,\"minus\":-1,\"half\":0.5,\"b\":true,\"a\":[1]}";
+    open_arena();
+    const struct jdoc *v = doc(text), *array = jdoc_get_typed(v, "a", JDOC_ARRAY);
+    EXPECT(array && array == jdoc_get(v, "a") && !jdoc_get_typed(v, "a", JDOC_OBJECT));
+    EXPECT(!jdoc_get(v, "none") && !jdoc_get(array, "a") && !jdoc_get(NULL, "a"));
+    EXPECT(span_is(jdoc_get_text(v, "s"), "x") && !jdoc_get_text(v, "n").data);
+    EXPECT(jdoc_get_bool(v, "b") && !jdoc_get_bool(v, "s") && !jdoc_get_bool(NULL, "b"));
+    EXPECT(jdoc_get_count(v, "n", 7) == 15 && jdoc_get_count(v, "s", 7) == 7);
+    EXPECT(jdoc_get_count(v, "minus", 7) == 7 && jdoc_get_count(v, "half", 7) == 7);
+    EXPECT(span_is(jdoc_serialize(v, &arena), text));
+    arena_close(&arena);
+    EXPECT(heap.used == 0);
+}

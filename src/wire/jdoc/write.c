@@ -13,8 +13,9 @@ void jdoc_write_text(struct span s, struct buf *out)
             buf_u8(out, '\\');
             buf_u8(out, c);
         } else if (c < 0x20) {
-            const uint8_t escape[] = { '\\', 'u', '0', '0', (uint8_t)hex[c >> 4],
-                                       (uint8_t)hex[c & 15] };
+            const uint8_t escape[] = {
+                '\\', 'u', '0', '0', (uint8_t)hex[c >> 4], (uint8_t)hex[c & 15]
+            };
             buf_put(out, escape, sizeof(escape));
         } else {
             buf_u8(out, c);
@@ -80,4 +81,12 @@ void jdoc_write(const struct jdoc *v, struct buf *out)
         buf_u8(out, v->type == JDOC_ARRAY ? ']' : '}');
         return;
     }
+}
+
+struct span jdoc_serialize(const struct jdoc *v, struct arena *arena)
+{
+    struct buf b;
+    buf_open(&b, arena->alloc);
+    jdoc_write(v, &b);
+    return arena_take(arena, &b);
 }

@@ -1,5 +1,6 @@
 #include "wire/json/json_int.h"
 #include "base/check.h"
+#include "base/time.h"
 
 static struct alloc *memory;
 const struct json_room json_room = { JSONR_BYTES_MAX, JSONR_VALUES_MAX };
@@ -159,27 +160,12 @@ void jsonw_array_end(struct jsonw *w)
     closes(w, ']');
 }
 
-/* Length of the well-formed UTF-8 sequence at s, 0 for none (Unicode 15, table 3-7). */
-static size_t sequence(struct span s)
-{
-    uint8_t c = s.data[0], low = 0x80, high = 0xbf;
-    size_t n = c < 0x80 ? 1 : c < 0xc2 ? 0 : c < 0xe0 ? 2 : c < 0xf0 ? 3 : c < 0xf5 ? 4 : 0;
-    if (n == 0 || s.len < n)
-        return 0;
-    low = c == 0xe0 ? 0xa0 : c == 0xf0 ? 0x90 : low;
-    high = c == 0xed ? 0x9f : c == 0xf4 ? 0x8f : high;
-    for (size_t i = 1; i < n; i++, low = 0x80, high = 0xbf)
-        if (s.data[i] < low || s.data[i] > high)
-            return 0;
-    return n;
-}
-
 /* One character that cannot be copied without a look; tells how many bytes it had. */
 static size_t quote_one(struct buf *out, struct span s)
 {
     static const char short_escapes[] = "\bb\ff\nn\rr\tt\"\"\\\\";
     uint8_t c = s.data[0];
-    size_t n = sequence(s);
+    size_t n = utf8_decode(s, NULL);
     for (size_t i = 0; i + 1 < sizeof(short_escapes); i += 2)
         if ((uint8_t)short_escapes[i] == c) {
             buf_u8(out, '\\');
@@ -272,127 +258,10 @@ void jsonw_raw(struct jsonw *w, struct span json)
     buf_span(w->out, json);
 }
 
-/* A day since 1970 as a date of the Gregorian calendar, without a loop: years are counted from
- * March, so that a leap day ends one, and in spans of 400 years, which are all as long. */
-static void date_of(int64_t days, int *year, int *month, int *day)
-{
-    enum { SPAN_DAYS = 146097, FIRST = 719468 /* from 1 March of the year 0 to 1970 */ };
-    int64_t spans = (days + FIRST) / SPAN_DAYS;
-    int left = (int)((days + FIRST) % SPAN_DAYS);
-    int of = (left - left / 1460 + left / 36524 - left / (SPAN_DAYS - 1)) / 365;
-    left -= 365 * of + of / 4 - of / 100;
-    int since_march = (5 * left + 2) / 153;
-    *day = left - (153 * since_march + 2) / 5 + 1;
-    *month = since_march < 10 ? since_march + 3 : since_march - 9;
-    *year = (int)(spans * 400) + of + (*month <= 2);
-}
-
-static uint8_t *put_digits(uint8_t *to, int count, int value, char behind)
-{
-    for (int i = count; i-- > 0; value /= 10)
-        to[i] = (uint8_t)('0' + value % 10);
-    to[count] = (uint8_t)behind;
-    return to + count + 1;
-}
-
-/* Not by buf_format: every config has several. */
 void jsonw_time(struct jsonw *w, int64_t ms)
 {
-    enum { DAY = 86400000 };
-    static const int64_t last = 253402300799999; /* of the year 9999 */
-    uint8_t text[27], *to = text;
-    int year, month, day;
-    ms = ms < 0 ? 0 : ms > last ? last : ms;
-    date_of(ms / DAY, &year, &month, &day);
-    int rest = (int)(ms % DAY);
-    *to++ = '"';
-    to = put_digits(to, 4, year, '-');
-    to = put_digits(to, 2, month, '-');
-    to = put_digits(to, 2, day, 'T');
-    to = put_digits(to, 2, rest / 3600000, ':');
-    to = put_digits(to, 2, rest / 60000 % 60, ':');
-    to = put_digits(to, 2, rest / 1000 % 60, '.');
-    to = put_digits(to, 3, rest % 1000, 'Z');
-    *to++ = '"';
-    jsonw_raw(w, span_of(text, (size_t)(to - text)));
-}
-
-/* ---- base64 ---- */
-
-static const char alphabets[2][65] = {
-    "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/",
-    "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_",
-};
-
-/* The last quantum of 3 bytes may be short; then it is padded, but not in the URL's alphabet. */
-void jsonw_base64(struct span s, bool url, struct buf *out)
-{
-    const char *alphabet = alphabets[url];
-    uint8_t *p = buf_room(out, (s.len + 2) / 3 * 4), *start = p;
-    for (size_t i = 0; i < s.len; i += 3) {
-        size_t left = s.len - i;
-        uint32_t v = (uint32_t)s.data[i] << 16 | (left > 1 ? (uint32_t)s.data[i + 1] << 8 : 0) |
-                     (left > 2 ? s.data[i + 2] : 0);
-        size_t n = left > 2 ? 4 : left + 1;
-        for (size_t k = 0; k < 4; k++)
-            if (k < n)
-                *p++ = (uint8_t)alphabet[v >> (18 - 6 * k) & 63];
-            else if (!url)
-                *p++ = '=';
-    }
-    out->len += (size_t)(p - start);
-}
-
-static int sextet(uint8_t c, bool url)
-{
-    if (c >= 'A' && c <= 'Z')
-        return c - 'A';
-    if (c >= 'a' && c <= 'z')
-        return c - 'a' + 26;
-    if (c >= '0' && c <= '9')
-        return c - '0' + 52;
-    return c == (url ? '-' : '+') ? 62 : c == (url ? '_' : '/') ? 63 : -1;
-}
-
-/* Without padding. Bits that are left over must be zero: one way to say it. */
-static bool unpadded(struct span s, bool url, struct buf *out)
-{
-    uint32_t bits = 0;
-    unsigned have = 0;
-    if (s.len % 4 == 1)
-        return false;
-    uint8_t *p = buf_room(out, s.len / 4 * 3 + 3), *start = p;
-    for (size_t i = 0; i < s.len; i++) {
-        int value = sextet(s.data[i], url);
-        if (value < 0)
-            return false;
-        bits = bits << 6 | (uint32_t)value;
-        have += 6;
-        if (have >= 8) {
-            have -= 8;
-            *p++ = (uint8_t)(bits >> have);
-        }
-    }
-    out->len += (size_t)(p - start);
-    return (bits & ((1u << have) - 1)) == 0;
-}
-
-static struct span without_padding(struct span s)
-{
-    for (int i = 0; i < 2 && s.len && s.data[s.len - 1] == '='; i++)
-        s.len--;
-    return s;
-}
-
-bool jsonr_base64(struct span s, bool url, struct buf *out)
-{
-    if (!url && s.len % 4)
-        return false;
-    return unpadded(url ? s : without_padding(s), url, out);
-}
-
-bool jsonr_base64_any(struct span s, struct buf *out)
-{
-    bool url = s.len && (memchr(s.data, '-', s.len) || memchr(s.data, '_', s.len));
-    return unpadded(s.len % 4 ? s : without_padding(s), url, out);
+    char text[RFC3339_BYTES + 2];
+    text[0] = text[RFC3339_BYTES + 1] = '"';
+    rfc3339_write(ms, text + 1);
+    jsonw_raw(w, span_of(text, sizeof(text)));
 }

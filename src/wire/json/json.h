@@ -1,14 +1,14 @@
 /* json: reading by jansson (strict: no repeated names, bounded depth and size), writing straight
- * into a buffer, and base64.
+ * into a buffer.
  *
  * jansson has one allocator for the whole process, and an allocator belongs to one thread: only
- * the thread that called jsonr_use may read JSON or touch a json_t. Writing and base64 are
- * anybody's. */
+ * the thread that called jsonr_use may read JSON or touch a json_t. Any thread may write. */
 #pragma once
 #include <jansson.h>
 #include "base/buf.h"
 #include "base/err.h"
 #include "base/span.h"
+#include "base/text.h"
 
 enum {
     JSONR_BYTES_MAX = 8 << 20,
@@ -55,6 +55,15 @@ void jsonw_indent(struct span json, size_t by, struct buf *out);
  * JSON, jsonr_read tells. */
 struct span jsonr_first(struct span *text);
 
+/* ---- getters: a value that is missing or has another type reads as empty, 0 or false ----
+ * The object may be NULL or not an object. Results point into the tree. */
+
+struct span jsonr_span(const json_t *string);
+struct span jsonr_get_text(const json_t *object, const char *name);
+const char *jsonr_get_string(const json_t *object, const char *name);
+long long jsonr_get_integer(const json_t *object, const char *name);
+bool jsonr_get_bool(const json_t *object, const char *name);
+
 /* ---- writing: commas and quotes are seen to; what opens must be closed ---- */
 
 struct jsonw {
@@ -68,16 +77,27 @@ void jsonw_array(struct jsonw *w);
 void jsonw_array_end(struct jsonw *w);
 void jsonw_name(struct jsonw *w, const char *name);
 void jsonw_key(struct jsonw *w, struct span name); /* a name that is no constant; as jsonw_text */
-void jsonw_text(struct jsonw *w, struct span s); /* what is not UTF-8 becomes U+FFFD */
+void jsonw_text(struct jsonw *w, struct span s);   /* what is not UTF-8 becomes U+FFFD */
 void jsonw_number(struct jsonw *w, int64_t v);
 void jsonw_bool(struct jsonw *w, bool v);
 void jsonw_raw(struct jsonw *w, struct span json); /* JSON text as it is */
 void jsonw_time(struct jsonw *w, int64_t ms);      /* since 1970: RFC 3339, UTC, milliseconds */
 
-/* ---- base64 (RFC 4648), strict; url: the alphabet of section 5, without padding ---- */
+/* Each writes one field: the name, then the value or the opening bracket. */
+void jsonw_put_text(struct jsonw *w, const char *name, struct span value);
+void jsonw_put_string(struct jsonw *w, const char *name, const char *value);
+void jsonw_put_number(struct jsonw *w, const char *name, int64_t value);
+void jsonw_put_bool(struct jsonw *w, const char *name, bool value);
+void jsonw_put_time(struct jsonw *w, const char *name, int64_t ms);
+void jsonw_put_raw(struct jsonw *w, const char *name, struct span json);
+void jsonw_put_object(struct jsonw *w, const char *name);
+void jsonw_put_array(struct jsonw *w, const char *name);
+/* These omit the field if the value is empty, NULL or 0, respectively. */
+void jsonw_put_text_if_set(struct jsonw *w, const char *name, struct span value);
+void jsonw_put_string_if_set(struct jsonw *w, const char *name, const char *value);
+void jsonw_put_number_if_set(struct jsonw *w, const char *name, int64_t value);
 
-void jsonw_base64(struct span s, bool url, struct buf *out);
-/* False: not base64, or not the one way to write those bytes; out may have got some of them. */
-bool jsonr_base64(struct span s, bool url, struct buf *out);
-/* As protobuf's JSON wants it read: either alphabet, with padding or without. */
-bool jsonr_base64_any(struct span s, struct buf *out);
+/* Former names of the functions in base/text.h. */
+#define jsonw_base64 base64_encode
+#define jsonr_base64 base64_decode
+#define jsonr_base64_any base64_decode_any

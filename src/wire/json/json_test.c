@@ -545,3 +545,41 @@ TEST(json_merge_patch)
     buf_close(&out);
     EXPECT(heap.used == 0);
 }
+
+TEST(json_getters_accept_any_value)
+{
+    json_t *v = read_text(SPAN("{\"s\":\"a\\u0000b\",\"n\":-5,\"b\":true}"));
+    EXPECT(span_equal(jsonr_get_text(v, "s"), SPAN("a\0b")) && !jsonr_get_text(v, "n").data);
+    EXPECT(strcmp(jsonr_get_string(v, "s"), "a") == 0 && !*jsonr_get_string(v, "n"));
+    EXPECT(jsonr_get_integer(v, "n") == -5 && jsonr_get_integer(v, "s") == 0);
+    EXPECT(jsonr_get_bool(v, "b") && !jsonr_get_bool(v, "n"));
+    EXPECT(!*jsonr_get_string(NULL, "s") && !jsonr_get_bool(NULL, "b") && !jsonr_span(v).len);
+    EXPECT(done(v));
+}
+
+TEST(json_writes_fields)
+{
+    struct buf b;
+    struct jsonw w;
+    alloc_heap(&heap);
+    buf_open(&b, &heap);
+    jsonw_open(&w, &b);
+    jsonw_object(&w);
+    jsonw_put_text_if_set(&w, "no", SPAN(""));
+    jsonw_put_string_if_set(&w, "no", NULL);
+    jsonw_put_number_if_set(&w, "no", 0);
+    jsonw_put_text_if_set(&w, "t", SPAN("\n"));
+    jsonw_put_string_if_set(&w, "s", "");
+    jsonw_put_number_if_set(&w, "n", -1);
+    jsonw_put_array(&w, "a");
+    jsonw_array_end(&w);
+    jsonw_put_object(&w, "o");
+    jsonw_put_bool(&w, "b", false);
+    jsonw_put_time(&w, "at", -1);
+    jsonw_put_raw(&w, "r", SPAN("null"));
+    jsonw_object_end(&w);
+    jsonw_object_end(&w);
+    EXPECT(span_is(buf_all(&b), "{\"t\":\"\\n\",\"s\":\"\",\"n\":-1,\"a\":[],\"o\":{\"b\":false,"
+                                "\"at\":\"1970-01-01T00:00:00.000Z\",\"r\":null}}"));
+    buf_close(&b);
+}

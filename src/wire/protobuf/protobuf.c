@@ -78,25 +78,3 @@ size_t pb_count(struct span in, uint32_t tag)
         n += f.tag == tag;
     return n;
 }
-
-/* Well-formed UTF-8 (Unicode 15, table 3-7): no overlong forms, no surrogates, up to U+10FFFF. */
-bool pb_utf8(struct span s)
-{
-    size_t i = 0;
-    while (i < s.len) {
-        uint8_t c = s.data[i++];
-        size_t more = c < 0x80 ? 0 : c < 0xc2 ? 4 : c < 0xe0 ? 1 : c < 0xf0 ? 2 : c < 0xf5 ? 3 : 4;
-        if (more == 4 || s.len - i < more)
-            return false;
-        if (more >= 2) {
-            uint8_t d = s.data[i];
-            if ((c == 0xe0 && d < 0xa0) || (c == 0xed && d > 0x9f) || (c == 0xf0 && d < 0x90) ||
-                (c == 0xf4 && d > 0x8f))
-                return false;
-        }
-        for (; more; more--, i++)
-            if ((s.data[i] & 0xc0) != 0x80)
-                return false;
-    }
-    return true;
-}

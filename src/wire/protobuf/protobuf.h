@@ -14,6 +14,7 @@
 #include "base/buf.h"
 #include "base/err.h"
 #include "base/span.h"
+#include "base/text.h"
 
 enum { PB_DEPTH_MAX = 64 };
 enum pb_wire {
@@ -36,7 +37,7 @@ bool pb_next(struct span *in, struct pb_field *out); /* false: malformed (in is 
 
 /* How many fields with this tag the rest holds, up to the first malformed one. */
 size_t pb_count(struct span in, uint32_t tag);
-bool pb_utf8(struct span text);
+#define pb_utf8 utf8_valid /* its former name */
 
 static inline size_t pb_varint_size(uint64_t v)
 {
