@@ -1,14 +1,11 @@
 /* Requests of the REST door, for the commands that speak to it. */
 #include <string.h>
+#include "base/text.h"
 #include "cli/cli_int.h"
 
 void path_add(struct buf *b, const char *text, const char *plain_too)
 {
-    static const char plain[] = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789-_.";
-    for (; *text; text++) {
-        bool as_is = strchr(plain, *text) || strchr(plain_too, *text);
-        buf_format(b, as_is ? "%c" : "%%%02X", (unsigned char)*text);
-    }
+    percent_encode(span_text(text), plain_too, b);
 }
 
 void path_query(struct buf *b, const char *name, const char *value)

@@ -6,13 +6,12 @@ enum { PATH_BYTES = 4096 };
 
 static bool path_of(const char *role, const char *action, char *out)
 {
-    static const char plain[] = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789-_.";
-    size_t n = (size_t)snprintf(out, PATH_BYTES, "/v1/roles/");
-    for (; *role && n + 24 < PATH_BYTES; role++)
-        n += (size_t)snprintf(out + n, PATH_BYTES - n, strchr(plain, *role) ? "%c" : "%%%02X",
-                              (unsigned char)*role);
-    snprintf(out + n, PATH_BYTES - n, "?action=%s", action);
-    return !*role;
+    struct buf name;
+    buf_open(&name, &cli_heap);
+    path_add(&name, role, "");
+    int n = snprintf(out, PATH_BYTES, "/v1/roles/%.*s?action=%s", SPAN_ARG(buf_all(&name)), action);
+    buf_close(&name);
+    return n < PATH_BYTES;
 }
 
 void cli_words(struct jsonw *w, const char *list)

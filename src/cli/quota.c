@@ -7,12 +7,12 @@ enum { PATH_BYTES = 4096 };
 /* The path's last word may be any bytes that a shell can give. */
 static bool path_of(const char *kind, const char *name, char *out)
 {
-    static const char plain[] = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789-_.";
-    size_t n = (size_t)snprintf(out, PATH_BYTES, "/v1/quotas/%s/", kind);
-    for (; *name && n + 4 < PATH_BYTES; name++)
-        n += (size_t)snprintf(out + n, PATH_BYTES - n, strchr(plain, *name) ? "%c" : "%%%02X",
-                              (unsigned char)*name);
-    return !*name;
+    struct buf word;
+    buf_open(&word, &cli_heap);
+    path_add(&word, name, "");
+    int n = snprintf(out, PATH_BYTES, "/v1/quotas/%s/%.*s", kind, SPAN_ARG(buf_all(&word)));
+    buf_close(&word);
+    return n < PATH_BYTES;
 }
 
 static void print_max(const json_t *quota, const char *name, const char *used)

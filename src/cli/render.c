@@ -5,6 +5,7 @@
 #include <sys/stat.h>
 #include <unistd.h>
 #include "base/check.h"
+#include "base/text.h"
 #include "cli/cli_int.h"
 #include "confman/confman.h"
 #include "io/file/file.h"
@@ -137,8 +138,6 @@ static int refuse_disk(const char *path)
                                     "/run or /dev/shm): a secret would stay on the disk", path);
 }
 
-static void put_path(struct buf *b, const char *text, size_t len);
-
 /* A config that refers to a secret has it in its value, perhaps by way of others. The server says
  * so of one that it is asked for alone. */
 static int check_file(const struct options *o, struct confman *c, const char *key,
@@ -152,9 +151,9 @@ static int check_file(const struct options *o, struct confman *c, const char *ke
         return EXIT_DONE;
     buf_open(&url, &cli_heap);
     buf_text(&url, "/v1/config/");
-    put_path(&url, key, strlen(key));
+    path_add(&url, key, "/");
     buf_text(&url, "?resolve=true&environment=");
-    put_path(&url, environment, strlen(environment));
+    path_add(&url, environment, "/");
     buf_u8(&url, 0);
     enum confman_code code =
         confman_request(c, "GET", (const char *)url.data, NULL, 0, 1, &answer, &e);
@@ -241,15 +240,6 @@ int render_configs(const struct options *o, struct confman *c, const struct conf
 
 /* ---- secrets ---- */
 
-static void put_path(struct buf *b, const char *text, size_t len)
-{
-    static const char plain[] =
-        "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789-_./";
-    for (size_t i = 0; i < len; i++)
-        buf_format(b, text[i] && strchr(plain, text[i]) ? "%c" : "%%%02X",
-                   (unsigned char)text[i]);
-}
-
 static int take_member(const char *body, size_t size, const char *spec, const char *member,
                        size_t member_len, const char *to, struct rendered *r)
 {
@@ -293,10 +283,9 @@ static int render_secret(const struct options *o, struct confman *c, const char 
         return refuse_disk(equals + 1);
     buf_open(&path, &cli_heap);
     buf_text(&path, "/v1/secrets/");
-    put_path(&path, spec, (size_t)(hash - spec));
+    percent_encode(span_of(spec, (size_t)(hash - spec)), "/", &path);
     buf_text(&path, "?reason=confman%20run&namespace=");
-    put_path(&path, o->name_space ? o->name_space : "secret",
-             strlen(o->name_space ? o->name_space : "secret"));
+    path_add(&path, o->name_space ? o->name_space : "secret", "/");
     buf_u8(&path, 0);
     enum confman_code code =
         confman_request(c, "GET", (const char *)path.data, NULL, 0, 1, &answer, &e);

@@ -2,6 +2,7 @@
 #include "cli/rollout.h"
 #include <string.h>
 #include <unistd.h>
+#include "base/text.h"
 
 enum {
     VALUE_SHOWN_MAX = 40, /* bytes */
@@ -38,8 +39,7 @@ static void print_value(const json_t *value, const char *otherwise)
     else
         buf_text(&b, otherwise);
     if (b.len > VALUE_SHOWN_MAX) {
-        for (b.len = VALUE_SHOWN_MAX; (b.data[b.len] & 0xc0) == 0x80;)
-            b.len--;
+        b.len = utf8_prefix(buf_all(&b), VALUE_SHOWN_MAX).len;
         buf_text(&b, "...");
     }
     write_name(buf_all(&b));

@@ -1,6 +1,7 @@
 /* `confman rollout start`: from its words and options to the request. */
 #include <string.h>
 #include "base/number.h"
+#include "base/time.h"
 #include "cli/rollout.h"
 #include "wire/http/http.h"
 #include "wire/jdoc/jdoc.h"
@@ -112,25 +113,20 @@ static int gates_put(struct jsonw *w, const struct rollout_options *r, struct ar
                                            "are numbers such as 0.01");
 }
 
-/* "90", "90s", "5m", "2h", "1d". */
+/* "90", "90s", "5m", "1h30m", "1d". */
 static int seconds_put(struct jsonw *w, const char *name, const char *text)
 {
-    static const struct {
-        const char *unit;
-        int64_t seconds;
-    } units[] = { { "", 1 }, { "s", 1 }, { "m", 60 }, { "h", 3600 }, { "d", 86400 } };
-    uint64_t number;
+    int64_t seconds, ms;
     if (!text)
         return EXIT_DONE;
-    size_t digits = number_digits(span_text(text), &number);
-    for (size_t i = 0; digits && number < INT32_MAX && i < sizeof(units) / sizeof(*units); i++)
-        if (http_is_word(span_text(text + digits), units[i].unit)) {
-            jsonw_name(w, name);
-            jsonw_number(w, (int64_t)number * units[i].seconds);
-            return EXIT_DONE;
-        }
-    return cli_complain(EXIT_USAGE, "rollout start: \"%s\" is not a time such as 30s, 5m or 2h",
-                        text);
+    if (!number_read(span_text(text), &seconds)) {
+        if (!duration_read_ms(span_text(text), DURATION_DAYS | DURATION_ANY_CASE, &ms) || ms % 1000)
+            return cli_complain(EXIT_USAGE,
+                                "rollout start: \"%s\" is not a time such as 30s, 5m or 2h", text);
+        seconds = ms / 1000;
+    }
+    jsonw_put_number(w, name, seconds);
+    return EXIT_DONE;
 }
 
 static int change_put(struct jsonw *w, const struct options *o, struct arena *arena)

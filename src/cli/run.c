@@ -2,6 +2,7 @@
 #include <signal.h>
 #include <string.h>
 #include <unistd.h>
+#include "base/backoff.h"
 #include "base/check.h"
 #include "cli/cli_int.h"
 #include "confman/confman.h"
@@ -126,8 +127,7 @@ static void stop_by(struct running *r, int number)
 static void restart(struct running *r)
 {
     int64_t now_ms = loop_clock_us() / 1000, calm = now_ms - r->started_ms;
-    r->gap_ms = calm > CALM_MS || !r->gap_ms ? GAP_MS : r->gap_ms * 2;
-    r->gap_ms = r->gap_ms > GAP_MAX_MS ? GAP_MAX_MS : r->gap_ms;
+    r->gap_ms = backoff_next(calm > CALM_MS ? 0 : r->gap_ms, GAP_MS, GAP_MAX_MS);
     r->stopping = true;
     stop_by(r, SIGTERM);
 }

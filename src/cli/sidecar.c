@@ -9,6 +9,7 @@
 #include <sys/mman.h>
 #include <sys/stat.h>
 #include <unistd.h>
+#include "base/backoff.h"
 #include "io/process/process.h"
 #include "io/tcp/tcp.h"
 
@@ -78,8 +79,7 @@ static void envoy_ended(struct supervisor *v, int status)
     if (v->stops)
         return;
     bool ran_long = loop_lasting_ms() - v->envoy_ms > RESTART_MAX_MS;
-    v->delay_ms = ran_long || !v->delay_ms ? RESTART_MIN_MS : 2 * v->delay_ms;
-    v->delay_ms = v->delay_ms < RESTART_MAX_MS ? v->delay_ms : RESTART_MAX_MS;
+    v->delay_ms = backoff_next(ran_long ? 0 : v->delay_ms, RESTART_MIN_MS, RESTART_MAX_MS);
     v->envoy_ms = loop_lasting_ms() + v->delay_ms;
     v->sidecar.shared->restarts++;
     SIDECAR_SAY("Envoy ended with status %d; %s", status,

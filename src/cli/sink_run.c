@@ -13,7 +13,9 @@
  * The target is called on a second thread, so that the lease is renewed while it blocks. */
 #include <inttypes.h>
 #include <unistd.h>
+#include "base/backoff.h"
 #include "base/crc.h"
+#include "base/format.h"
 #include "cli/sink_int.h"
 #include "io/cipher/cipher.h"
 #include "io/fetch/fetch.h"
@@ -659,8 +661,7 @@ static int step(struct runner *r)
 
 static void back_off(struct runner *r)
 {
-    r->delay_ms = r->delay_ms ? 2 * r->delay_ms : RETRY_MIN_MS;
-    r->delay_ms = r->delay_ms < RETRY_MAX_MS ? r->delay_ms : RETRY_MAX_MS;
+    r->delay_ms = backoff_next(r->delay_ms, RETRY_MIN_MS, RETRY_MAX_MS);
     rest(r, r->delay_ms / 2 + (int64_t)(loop_random() % (uint64_t)(r->delay_ms / 2)));
 }
 

@@ -2,6 +2,7 @@
 #include <stdarg.h>
 #include <stdio.h>
 #include <stdlib.h>
+#include "base/backoff.h"
 #include "confman/confman_int.h"
 #include "wire/protobuf/etcd_pb.h"
 
@@ -39,10 +40,7 @@ static int64_t jitter(struct confman *c, int64_t ms)
 
 static int64_t backoff(struct confman *c, int tries)
 {
-    int64_t ms = BACKOFF_MS;
-    for (int i = 1; i < tries && ms < BACKOFF_MAX_MS; i++)
-        ms *= 2;
-    return jitter(c, ms < BACKOFF_MAX_MS ? ms : BACKOFF_MAX_MS);
+    return jitter(c, backoff_after(tries - 1, BACKOFF_MS, BACKOFF_MAX_MS));
 }
 
 /* ---- calls ---- */

@@ -1,6 +1,7 @@
 /* What callers ask for and wait for: configs, and any request. */
 #include <stdio.h>
 #include <stdlib.h>
+#include "base/text.h"
 #include "base/version.h"
 #include "confman/confman_int.h"
 #include "wire/protobuf/protobuf.h"
@@ -331,20 +332,6 @@ struct writing {
 
 static const char *const type_names[] = { "string", "number", "boolean", "json", "bytes" };
 
-static void put_base64(struct span s, struct buf *out)
-{
-    static const char digits[] = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
-    for (size_t i = 0; i < s.len; i += 3) {
-        size_t left = s.len - i;
-        uint32_t bits = (uint32_t)s.data[i] << 16 | (left > 1 ? (uint32_t)s.data[i + 1] << 8 : 0) |
-                        (left > 2 ? s.data[i + 2] : 0);
-        buf_u8(out, (uint8_t)digits[bits >> 18]);
-        buf_u8(out, (uint8_t)digits[bits >> 12 & 63]);
-        buf_u8(out, left > 1 ? (uint8_t)digits[bits >> 6 & 63] : '=');
-        buf_u8(out, left > 2 ? (uint8_t)digits[bits & 63] : '=');
-    }
-}
-
 /* False: it is not of its type, and error says so. */
 static bool put_body(struct writing *p, struct buf *out)
 {
@@ -361,7 +348,7 @@ static bool put_body(struct writing *p, struct buf *out)
         jdoc_write_text(p->value, out);
     } else if (p->type == CONFMAN_BYTES) {
         buf_u8(out, '"');
-        put_base64(p->value, out);
+        base64_encode(p->value, false, out);
         buf_u8(out, '"');
     } else {
         ok = jdoc_read(p->value, &arena, &v, &fault) == ERR_OK &&

@@ -1,6 +1,8 @@
 /* Live copies: their beginning, their turns, what callers read of them, and their end. */
 #include <stdio.h>
 #include <stdlib.h>
+#include "base/backoff.h"
+#include "base/text.h"
 #include "confman/confman_int.h"
 #include "wire/protobuf/protobuf.h"
 
@@ -31,14 +33,11 @@ static void set_state(struct confman_copy *copy, enum confman_state state)
 void copy_failed(struct confman_copy *copy, const struct confman_error *error)
 {
     struct confman *c = copy->client;
-    int64_t ms = BACKOFF_MS;
     copy_ask_end(copy);
     follow_cancel(copy);
     copy->phase = COPY_LOAD;
-    for (int i = 0; i < copy->failures && ms < BACKOFF_MAX_MS; i++)
-        ms *= 2;
-    copy->failures++;
-    copy->not_before_ms = client_now(c) + ms;
+    copy->not_before_ms =
+        client_now(c) + backoff_after(copy->failures++, BACKOFF_MS, BACKOFF_MAX_MS);
     set_state(copy, copy->configs || copy->flags ? CONFMAN_STALE : CONFMAN_EMPTY);
     monitor_enter(c->monitor);
     copy->error = *error;
@@ -73,10 +72,8 @@ static bool same_flags(const struct part *a, const struct part *b)
 static void report(struct confman_copy *copy, int64_t revision, const char *problem)
 {
     if (problem) {
-        size_t n = strnlen(problem, PROBLEM_MAX);
-        while (problem[n] && (problem[n] & 0xc0) == 0x80)
-            n--; /* not in the middle of a character */
-        snprintf(copy->problem, sizeof(copy->problem), "%.*s", (int)n, problem);
+        struct span text = utf8_prefix(span_text(problem), PROBLEM_MAX);
+        snprintf(copy->problem, sizeof(copy->problem), "%.*s", SPAN_ARG(text));
     } else {
         copy->runs = revision;
     }

@@ -3,6 +3,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include "base/number.h"
+#include "base/text.h"
 #include "confman/confman_int.h"
 #include "core/mesh/mesh.h"
 
@@ -36,35 +37,13 @@ static struct span json_of(const struct jdoc *v, struct arena *arena)
     return out;
 }
 
-static int base64_digit(uint8_t c)
-{
-    static const char digits[] = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
-    const char *at = c ? strchr(digits, c) : NULL;
-    return at ? (int)(at - digits) : -1;
-}
-
 static bool base64_of(struct span s, struct arena *arena, struct span *out)
 {
-    uint8_t *p = arena_alloc(arena, s.len / 4 * 3 + 1);
-    size_t n = 0, pad = s.len && s.data[s.len - 1] == '=' ? 1 : 0;
-    pad += pad && s.len > 1 && s.data[s.len - 2] == '=' ? 1 : 0;
-    if (s.len % 4)
-        return false;
-    for (size_t i = 0; i < s.len; i += 4) {
-        uint32_t bits = 0;
-        for (size_t k = 0; k < 4; k++) {
-            bool padding = i + k >= s.len - pad;
-            int digit = padding ? 0 : base64_digit(s.data[i + k]);
-            if (digit < 0)
-                return false;
-            bits = bits << 6 | (uint32_t)digit;
-        }
-        p[n++] = (uint8_t)(bits >> 16);
-        p[n++] = (uint8_t)(bits >> 8);
-        p[n++] = (uint8_t)bits;
-    }
-    *out = span_of(p, n - pad);
-    return true;
+    struct buf b;
+    buf_open(&b, arena->alloc);
+    bool good = base64_decode(s, false, &b);
+    *out = arena_take(arena, &b);
+    return good;
 }
 
 static double number_of(struct span text)
@@ -321,9 +300,7 @@ static enum confman_code code_of(int http, struct span reason)
 /* Texts are cut to what there is room for, at a whole character. */
 static void take_text(char *out, size_t size, struct span s)
 {
-    size_t n = s.len < size - 1 ? s.len : size - 1;
-    while (n && n < s.len && (s.data[n] & 0xc0) == 0x80)
-        n--;
+    size_t n = utf8_prefix(s, size - 1).len;
     for (size_t i = 0; i < n; i++)
         out[i] = s.data[i] < 0x20 ? ' ' : (char)s.data[i];
     out[n] = 0;
@@ -350,10 +327,7 @@ void decode_problem(int http, struct span body, struct arena *arena, struct conf
 
 void path_escape(struct buf *b, const char *text)
 {
-    static const char plain[] =
-        "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789-_./";
-    for (; *text; text++)
-        buf_format(b, strchr(plain, *text) ? "%c" : "%%%02X", (unsigned char)*text);
+    percent_encode(span_text(text), "/", b);
 }
 
 /* ---- values that merge ---- */

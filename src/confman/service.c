@@ -2,6 +2,7 @@
 #include <stdatomic.h>
 #include <stdio.h>
 #include <stdlib.h>
+#include "base/backoff.h"
 #include "confman/service_int.h"
 #include "wire/protobuf/protobuf.h"
 
@@ -56,10 +57,7 @@ static void set_live(struct confman_service *s, bool live, const struct confman_
 
 static void refused(struct confman_service *s, const struct confman_error *error)
 {
-    int64_t ms = BACKOFF_MS;
-    for (int i = 0; i < s->failures && ms < BACKOFF_MAX_MS; i++)
-        ms *= 2;
-    s->failures++;
+    int64_t ms = backoff_after(s->failures++, BACKOFF_MS, BACKOFF_MAX_MS);
     s->watching = false;
     s->not_before_ms = client_now(s->client) + ms;
     set_live(s, false, error);

@@ -14,23 +14,13 @@ struct making {
     struct buf path, query, body;
 };
 
-static void escape(struct buf *b, struct span s)
-{
-    for (size_t i = 0; i < s.len; i++) {
-        uint8_t c = s.data[i];
-        bool plain = (c >= 'a' && c <= 'z') || (c >= 'A' && c <= 'Z') || (c >= '0' && c <= '9') ||
-                     c == '-' || c == '.' || c == '_' || c == '/';
-        buf_format(b, plain ? "%c" : "%%%02x", c);
-    }
-}
-
 /* What is empty is left out. */
 static void ask_text(struct making *m, const char *name, struct span value)
 {
     if (!value.len)
         return;
     buf_format(&m->query, "%s%s=", m->query.len ? "&" : "", name);
-    escape(&m->query, value);
+    percent_encode(value, "/", &m->query);
 }
 
 static void ask_number(struct making *m, const char *name, bool given, int64_t value)
@@ -56,7 +46,7 @@ static void ask(struct making *m, const char *method, const char *path, struct s
 {
     m->out->method = span_text(method);
     buf_text(&m->path, path);
-    escape(&m->path, part);
+    percent_encode(part, "/", &m->path);
 }
 
 static enum err refuse(struct making *m, const char *detail)

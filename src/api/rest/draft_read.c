@@ -1,80 +1,13 @@
 /* What is asked of drafts. */
 #include "api/rest/change.h"
 #include "base/check.h"
+#include "base/time.h"
 
 /* ---- times: RFC 3339, as jsonw_time has them, or milliseconds since 1970 ---- */
 
-static bool digits(struct span s, size_t at, size_t n, int64_t *out)
-{
-    return s.len >= at + n && number_read(span_of(s.data + at, n), out);
-}
-
-/* Days from 1970-01-01 on, of the Gregorian calendar: years begin in March. */
-static int64_t days_of(int64_t year, int64_t month, int64_t day)
-{
-    int64_t y = month > 2 ? year : year - 1, m = (month + 9) % 12;
-    return y * 365 + y / 4 - y / 100 + y / 400 + (m * 306 + 5) / 10 + day - 1 - 719468;
-}
-
-static bool zone(struct span s, int64_t *ms)
-{
-    int64_t hours, minutes;
-    *ms = 0;
-    if (s.len == 1 && (s.data[0] == 'Z' || s.data[0] == 'z'))
-        return true;
-    if (s.len != 6 || (s.data[0] != '+' && s.data[0] != '-') || s.data[3] != ':' ||
-        !digits(s, 1, 2, &hours) || !digits(s, 4, 2, &minutes) || hours > 23 || minutes > 59)
-        return false;
-    *ms = (hours * 60 + minutes) * 60000 * (s.data[0] == '-' ? -1 : 1);
-    return true;
-}
-
-/* Where each number of "2026-11-21T09:00:00" stands, and what it may be. */
-static const struct {
-    uint8_t at, digits;
-    int16_t low, high;
-} fields[] = { { 0, 4, 1970, 9999 }, { 5, 2, 1, 12 },  { 8, 2, 1, 31 },
-               { 11, 2, 0, 23 },     { 14, 2, 0, 59 }, { 17, 2, 0, 60 } };
-enum { YEAR, MONTH, DAY, HOUR, MINUTE, SECOND, FIELDS, TIME_BYTES = 19 };
-
-static bool fields_read(struct span s, int64_t *v)
-{
-    static const char form[] = "0000-00-00T00:00:00";
-    if (s.len < TIME_BYTES)
-        return false;
-    for (size_t i = 0; i < TIME_BYTES; i++)
-        if (form[i] != '0' && form[i] != s.data[i] && !(form[i] == 'T' && s.data[i] == 't'))
-            return false;
-    for (size_t i = 0; i < FIELDS; i++)
-        if (!digits(s, fields[i].at, fields[i].digits, &v[i]) || v[i] < fields[i].low ||
-            v[i] > fields[i].high)
-            return false;
-    return true;
-}
-
-static bool time_read(struct span s, int64_t *ms)
-{
-    static const int64_t lengths[] = { 31, 29, 31, 30, 31, 30, 31, 31, 30, 31, 30, 31 };
-    int64_t v[FIELDS], fraction = 0, offset, scale = 100;
-    size_t at = TIME_BYTES;
-    if (!fields_read(s, v) || v[DAY] > lengths[v[MONTH] - 1])
-        return false;
-    bool leap = v[YEAR] % 4 == 0 && (v[YEAR] % 100 != 0 || v[YEAR] % 400 == 0);
-    if (v[MONTH] == 2 && v[DAY] == 29 && !leap)
-        return false;
-    if (at < s.len && s.data[at] == '.')
-        for (at++; at < s.len && s.data[at] >= '0' && s.data[at] <= '9'; at++, scale /= 10)
-            fraction += (s.data[at] - '0') * scale;
-    if (!zone(span_from(s, at), &offset))
-        return false;
-    int64_t hours = days_of(v[YEAR], v[MONTH], v[DAY]) * 24 + v[HOUR];
-    *ms = (hours * 60 + v[MINUTE]) * 60000 + v[SECOND] * 1000 + fraction - offset;
-    return true;
-}
-
 bool moment_read(struct span s, int64_t *ms)
 {
-    return number_read(s, ms) ? *ms <= DRAFT_TIME_MAX : time_read(s, ms);
+    return number_read(s, ms) ? *ms <= DRAFT_TIME_MAX : rfc3339_read(s, ms);
 }
 
 static enum err read_at(const struct jdoc *body, struct draft_ask *d, const char **detail)

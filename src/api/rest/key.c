@@ -1,6 +1,7 @@
 /* Plain keys as people type them: the body is the value, whatever its bytes. What lies below
  * "confman/" is the server's own and has routes of its own. */
 #include "api/rest/rest_int.h"
+#include "base/text.h"
 #include "api/rest/item.h"
 #include "wire/protobuf/protobuf.h"
 
@@ -24,16 +25,11 @@ static const char *fault_of(struct span key)
 /* Hexadecimal, as the command line prints it; what is longer is the decimal number of /v3/lease. */
 static bool lease_read(struct span s, int64_t *out)
 {
-    uint64_t id = 0;
+    uint64_t id;
     if (s.len > 16)
         return number_read(s, out) && *out > 0;
-    for (size_t i = 0; i < s.len; i++) {
-        uint8_t c = s.data[i] | 0x20;
-        int digit = c >= '0' && c <= '9' ? c - '0' : c >= 'a' && c <= 'f' ? c - 'a' + 10 : -1;
-        if (digit < 0)
-            return false;
-        id = id << 4 | (uint64_t)digit;
-    }
+    if (!hex_number(s, &id))
+        return false;
     *out = (int64_t)id;
     return *out > 0;
 }

@@ -2,8 +2,9 @@
  *
  * A check that fell DAMP_FALLS times in DAMP_WITHIN_MS has to pass for DAMP_MS before it counts as
  * passing, and for twice as long with every further fall. Only the way up is delayed. */
-#include "base/utf8.h"
 #include "core/catalog/catalog_int.h"
+#include "base/backoff.h"
+#include "base/text.h"
 
 enum {
     DAMP_FALLS = 3,
@@ -75,12 +76,7 @@ static unsigned falls_of(const struct catalog_check *c, const struct catalog_hea
 
 static int64_t damping_ms(unsigned falls)
 {
-    int64_t ms = DAMP_MS;
-    if (falls < DAMP_FALLS)
-        return 0;
-    while (falls-- > DAMP_FALLS && ms < DAMP_MS_MAX)
-        ms *= 2;
-    return ms < DAMP_MS_MAX ? ms : DAMP_MS_MAX;
+    return falls < DAMP_FALLS ? 0 : backoff_after(falls - DAMP_FALLS, DAMP_MS, DAMP_MS_MAX);
 }
 
 /* Whether it has to pass for longer yet. A wall clock that went back does not make that longer. */

@@ -1,6 +1,7 @@
 #include "core/catalog/catalog_int.h"
 #include "base/check.h"
-#include "base/utf8.h"
+#include "base/format.h"
+#include "base/text.h"
 
 /* ---- transactions ---- */
 
@@ -471,16 +472,12 @@ enum err catalog_check_remove(const struct catalog_scope *x, struct span check, 
 /* What is too long is cut between characters, and says so, as Consul does. */
 struct span catalog_output(const struct catalog_scope *x, struct span output)
 {
-    struct buf b;
-    size_t n = utf8_prefix(output, CATALOG_OUTPUT_MAX).len;
-    if (n == output.len)
+    if (output.len <= CATALOG_OUTPUT_MAX)
         return output;
-    buf_open(&b, x->arena->alloc);
-    buf_put(&b, output.data, n);
-    buf_format(&b, " ... (captured %zu of %zu bytes)", n, output.len);
-    struct span out = arena_copy(x->arena, buf_all(&b));
-    buf_close(&b);
-    return out;
+    struct span kept = utf8_prefix(output, CATALOG_OUTPUT_MAX);
+    struct span note =
+        arena_format_span(x->arena, " ... (captured %zu of %zu bytes)", kept.len, output.len);
+    return ARENA_JOIN(x->arena, kept, note);
 }
 
 enum err catalog_check_found(const struct catalog_scope *x, struct span check,

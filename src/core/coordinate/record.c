@@ -1,5 +1,6 @@
 /* What stands in the values of sessions and beside keys. */
 #include "base/check.h"
+#include "base/text.h"
 #include "core/coordinate/coordinate_int.h"
 
 struct span coordinate_join(const char *prefix, struct span a, struct span b, struct arena *arena)
@@ -29,8 +30,7 @@ bool coordinate_uuid_good(struct span id)
     for (size_t i = 0; i < id.len && i < COORDINATE_UUID; i++) {
         uint8_t c = id.data[i];
         bool dash = i == 8 || i == 13 || i == 18 || i == 23;
-        bool hex = (c >= '0' && c <= '9') || (c >= 'a' && c <= 'f') || (c >= 'A' && c <= 'F');
-        if (dash ? c != '-' : !hex)
+        if (dash ? c != '-' : hex_digit(c) < 0)
             return false;
     }
     return id.len == COORDINATE_UUID;

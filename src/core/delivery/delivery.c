@@ -3,7 +3,7 @@
 #include "base/hash.h"
 #include "base/map.h"
 #include "base/tree.h"
-#include "base/utf8.h"
+#include "base/text.h"
 #include "core/delivery/delivery_int.h"
 
 /* ---- texts: copied into one piece of memory that a thing owns ---- */

@@ -1,6 +1,7 @@
 /* One flag: from its definition to something that answers. */
 #include "core/flag/flag_int.h"
 #include "base/check.h"
+#include "base/time.h"
 #include <stdarg.h>
 #include <stdio.h>
 
@@ -218,10 +219,7 @@ bool flag_time_read(const struct fval *v, int64_t *out)
         y < 1970 || mo < 1 || mo > 12 || d < 1 || d > 31 || h < 0 || h > 23 || mi < 0 || mi > 59 ||
         s < 0 || s > 60)
         return false;
-    int64_t year = mo <= 2 ? y - 1 : y, era = year / 400, of_era = year - era * 400;
-    int64_t day = (153 * (mo + (mo > 2 ? -3 : 9)) + 2) / 5 + d - 1;
-    int64_t days = era * 146097 + of_era * 365 + of_era / 4 - of_era / 100 + day - 719468;
-    *out = (((days * 24 + h) * 60 + mi) * 60 + s) * 1000;
+    *out = (((date_days(y, mo, d) * 24 + h) * 60 + mi) * 60 + s) * 1000;
     return true;
 }
 

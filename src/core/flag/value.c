@@ -1,5 +1,6 @@
 /* JSON values: reading into an arena, looking up, writing. */
 #include "core/flag/flag_int.h"
+#include "base/text.h"
 #include "wire/protobuf/protobuf.h"
 #include <stdlib.h>
 
@@ -25,41 +26,8 @@ static bool fail(struct reader *r, const char *why)
 
 static int hex4(const uint8_t *p)
 {
-    int out = 0;
-    for (int i = 0; i < 4; i++) {
-        int c = p[i], d = c >= '0' && c <= '9'   ? c - '0'
-                          : c >= 'a' && c <= 'f' ? c - 'a' + 10
-                          : c >= 'A' && c <= 'F' ? c - 'A' + 10
-                                                 : -1;
-        if (d < 0)
-            return -1;
-        out = out * 16 + d;
-    }
-    return out;
-}
-
-static size_t utf8_put(uint32_t c, uint8_t *out)
-{
-    if (c < 0x80) {
-        out[0] = (uint8_t)c;
-        return 1;
-    }
-    if (c < 0x800) {
-        out[0] = (uint8_t)(0xc0 | c >> 6);
-        out[1] = (uint8_t)(0x80 | (c & 63));
-        return 2;
-    }
-    if (c < 0x10000) {
-        out[0] = (uint8_t)(0xe0 | c >> 12);
-        out[1] = (uint8_t)(0x80 | (c >> 6 & 63));
-        out[2] = (uint8_t)(0x80 | (c & 63));
-        return 3;
-    }
-    out[0] = (uint8_t)(0xf0 | c >> 18);
-    out[1] = (uint8_t)(0x80 | (c >> 12 & 63));
-    out[2] = (uint8_t)(0x80 | (c >> 6 & 63));
-    out[3] = (uint8_t)(0x80 | (c & 63));
-    return 4;
+    uint64_t code;
+    return hex_number(span_of(p, 4), &code) ? (int)code : -1;
 }
 
 /* At the backslash; one escape, a pair of surrogates taken together. */
@@ -86,7 +54,7 @@ static bool read_escape(struct reader *r, uint8_t *out, size_t *n)
         full = 0x10000 + ((uint32_t)(c & 0x3ff) << 10) + (uint32_t)(low & 0x3ff);
         r->at += 6;
     }
-    *n += utf8_put(full, out + *n);
+    *n += utf8_encode(full, out + *n);
     return true;
 }
 

@@ -1,6 +1,7 @@
 /* Reads ACL policies. The result is a list of rules, each [pattern, body, capabilities]. */
 #include <stdio.h>
 #include "base/number.h"
+#include "base/time.h"
 #include "core/bearer/bearer.h"
 #include "core/policy/policy_int.h"
 #include "wire/hcl/hcl.h"
@@ -31,40 +32,14 @@ bool policy_refuse(char *why, const char *format, ...)
     return false;
 }
 
-static struct span take_run(struct span *text, char low, char high)
-{
-    size_t n = 0;
-    while (n < text->len && text->data[n] >= low && text->data[n] <= high)
-        n++;
-    struct span run = span_of(text->data, n);
-    *text = span_from(*text, n);
-    return run;
-}
-
 bool policy_duration(struct span text, int64_t *seconds)
 {
-    static const struct {
-        const char *name;
-        int64_t ms;
-    } units[] = { { "ms", 1 },      { "s", 1000 },     { "m", 60000 },
-                  { "h", 3600000 }, { "d", 86400000 }, { "", 1000 } };
-    const size_t n_units = sizeof(units) / sizeof(units[0]);
-    int64_t ms = 0, whole;
-    while (text.len) {
-        struct span digits = take_run(&text, '0', '9'), dot = take_run(&text, '.', '.');
-        struct span fraction = take_run(&text, '0', '9'), unit = take_run(&text, 'a', 'z');
-        size_t u = 0;
-        while (u < n_units && !span_is(unit, units[u].name))
-            u++;
-        if (u == n_units || dot.len > 1 || digits.len > 10 || !number_read(digits, &whole))
-            return false;
-        int64_t scale = units[u].ms;
-        ms += whole * scale;
-        for (size_t i = 0; i < fraction.len; i++)
-            ms += (fraction.data[i] - '0') * (scale /= 10);
-        if (ms > 100LL * 365 * 86400000)
-            return false;
-    }
+    int64_t ms = 0;
+    if (text.len &&
+        !duration_read_ms(text, DURATION_FRACTIONS | DURATION_DAYS | DURATION_SECONDS, &ms))
+        return false;
+    if (ms > 100LL * 365 * 86400000)
+        return false;
     *seconds = (ms + 999) / 1000;
     return true;
 }

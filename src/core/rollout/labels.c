@@ -1,5 +1,6 @@
 /* Labels: what a client says of itself. Packed, they are sized names and values by turns. */
 #include "core/rollout/rollout_int.h"
+#include "base/text.h"
 #include "wire/http/http.h"
 #include "wire/protobuf/protobuf.h"
 
@@ -140,6 +141,5 @@ void rollout_label_offer(struct span labels, struct span name, struct span value
         return;
     ++*count;
     buf_format(out, "; %.*s=", ROLLOUT_TEXT(name));
-    for (size_t i = 0; i < value.len; i++)
-        buf_format(out, is_plain(value.data[i]) ? "%c" : "%%%02X", value.data[i]);
+    percent_encode(value, "~/", out);
 }

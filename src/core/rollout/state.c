@@ -1,5 +1,5 @@
 /* The state of a rollout: its stored form, and what people do to it. */
-#include "base/utf8.h"
+#include "base/text.h"
 #include "core/rollout/rollout_int.h"
 
 const char *rollout_phase_name(enum rollout_phase phase)

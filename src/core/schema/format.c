@@ -1,5 +1,7 @@
 /* The formats that can be asserted (draft-bhutton-json-schema-validation-01, 7.3). */
 #include "base/check.h"
+#include "base/text.h"
+#include "base/time.h"
 #include "core/schema/schema_int.h"
 
 static bool digit(uint8_t c)
@@ -14,7 +16,7 @@ static bool letter(uint8_t c)
 
 static bool hex(uint8_t c)
 {
-    return digit(c) || ((c | 0x20) >= 'a' && (c | 0x20) <= 'f');
+    return hex_digit(c) >= 0;
 }
 
 /* n digits from the front as a number from low to high. */
@@ -45,13 +47,9 @@ static bool literal(struct span *s, const char *one_of)
 
 static bool full_date(struct span *s)
 {
-    static const int lengths[] = { 31, 29, 31, 30, 31, 30, 31, 31, 30, 31, 30, 31 };
     int year, month, day;
-    if (!number(s, 4, 0, 9999, &year) || !literal(s, "-") || !number(s, 2, 1, 12, &month) ||
-        !literal(s, "-") || !number(s, 2, 1, lengths[month - 1], &day))
-        return false;
-    bool leap = (year % 4 == 0 && year % 100 != 0) || year % 400 == 0;
-    return month != 2 || day < 29 || leap;
+    return number(s, 4, 0, 9999, &year) && literal(s, "-") && number(s, 2, 1, 12, &month) &&
+           literal(s, "-") && number(s, 2, 1, 31, &day) && date_exists(year, month, day);
 }
 
 static bool full_time(struct span *s)
@@ -276,7 +274,7 @@ static bool uri_chars(struct span s, const char *more, bool iri)
     for (size_t i = 0; i < s.len; i++) {
         uint8_t c = s.data[i];
         if (c == '%') {
-            if (s.len - i < 3 || !hex(s.data[i + 1]) || !hex(s.data[i + 2]))
+            if (percent_byte(span_from(s, i)) < 0)
                 return false;
             i += 2;
         } else if (!letter(c) && !digit(c) && !(c && strchr("-._~!$&'()*+,;=", c)) &&

@@ -1,6 +1,7 @@
 /* References between schemas. */
 #include "core/schema/schema_int.h"
 #include "base/check.h"
+#include "base/text.h"
 
 struct parts {
     struct span scheme, authority, path, query;
@@ -141,29 +142,11 @@ static struct span resolve(struct span base_text, struct span text, struct arena
     return whole;
 }
 
-static int hex_of(uint8_t c)
-{
-    uint8_t low = c | 0x20;
-    return c >= '0' && c <= '9' ? c - '0' : low >= 'a' && low <= 'f' ? low - 'a' + 10 : -1;
-}
-
 /* What is no escape stays as it is. */
 static struct span decode(struct span s, struct arena *arena)
 {
     uint8_t *out = arena_alloc(arena, s.len);
-    size_t n = 0;
-    for (size_t i = 0; i < s.len; i++) {
-        out[n] = s.data[i];
-        if (s.data[i] == '%' && s.len - i > 2) {
-            int high = hex_of(s.data[i + 1]), low = hex_of(s.data[i + 2]);
-            if (high >= 0 && low >= 0) {
-                out[n] = (uint8_t)(high * 16 + low);
-                i += 2;
-            }
-        }
-        n++;
-    }
-    return span_of(out, n);
+    return span_of(out, percent_decode(s, out));
 }
 
 struct uri uri_resolve(struct span base, struct span reference, struct arena *arena)

@@ -1,6 +1,7 @@
 /* Asking a compiled schema about a value. */
 #include "base/buf.h"
 #include "base/check.h"
+#include "base/text.h"
 #include "core/schema/schema_int.h"
 
 enum { SEEN_NONE = -1 };
@@ -110,15 +111,7 @@ __attribute__((format(printf, 5, 6))) static void wrong(struct asking *a, struct
 }
 
 /* For "%.*s": names and short values. */
-#define SHOWN(s) (int)((s).len < 100 ? (s).len : utf8_cut(s, 100)), (const char *)(s).data
-
-/* Not in the middle of a character. */
-static size_t utf8_cut(struct span s, size_t n)
-{
-    while (n && (s.data[n] & 0xc0) == 0x80)
-        n--;
-    return n;
-}
+#define SHOWN(s) (int)utf8_prefix(s, 100).len, (const char *)(s).data
 
 /* ---- what has been evaluated ---- */
 

@@ -12,6 +12,7 @@
 #include <sys/stat.h>
 #include <unistd.h>
 #include "base/check.h"
+#include "base/text.h"
 
 /* OpenSSL takes longer to look an algorithm up than to open a key's box, so it is asked once. */
 static struct algorithms {
@@ -105,18 +106,6 @@ void cipher_id(const uint8_t key[CIPHER_KEY], uint8_t id[CIPHER_ID])
 
 enum { FILE_MAX = 128, HEX = 2 * CIPHER_KEY, BASE64 = (CIPHER_KEY + 2) / 3 * 4 };
 
-static bool from_hex(const char *text, uint8_t *key)
-{
-    for (size_t i = 0; i < CIPHER_KEY; i++) {
-        unsigned v;
-        if (strspn(text + 2 * i, "0123456789abcdefABCDEF") < 2 ||
-            sscanf(text + 2 * i, "%2x", &v) != 1)
-            return false;
-        key[i] = (uint8_t)v;
-    }
-    return true;
-}
-
 static bool from_base64(const char *text, uint8_t *key)
 {
     uint8_t out[BASE64 / 4 * 3 + 1];
@@ -152,7 +141,7 @@ static const char *read_key(int fd, mode_t forbidden, uint8_t *key)
     else if (n > 0 && text[n - 1] == '\n')
         text[--n] = 0;
     if (!good && n == HEX)
-        good = from_hex(text, key);
+        good = hex_decode(span_of(text, HEX), key);
     else if (!good && n == BASE64)
         good = from_base64(text, key);
     cipher_wipe(text, sizeof(text));

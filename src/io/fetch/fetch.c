@@ -5,6 +5,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include "base/check.h"
+#include "base/text.h"
 #include "base/version.h"
 
 /* ---- memory: requests and answers pass through libcurl, and there are keys in them ---- */
@@ -166,12 +167,5 @@ enum err fetch_do(struct fetch *f)
 
 void fetch_escape(struct span text, struct buf *out)
 {
-    static const char plain[] =
-        "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789-._~";
-    for (size_t i = 0; i < text.len; i++) {
-        if (text.data[i] && strchr(plain, text.data[i]))
-            buf_u8(out, text.data[i]);
-        else
-            buf_format(out, "%%%02X", text.data[i]);
-    }
+    percent_encode(text, "~", out);
 }

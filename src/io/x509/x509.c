@@ -6,6 +6,7 @@
 #include <openssl/x509v3.h>
 #include <time.h>
 #include "base/check.h"
+#include "base/text.h"
 #include "io/tls/tls.h"
 
 enum { TEXT_MAX = 768, SIGNATURE_MAX = 128 };
@@ -207,9 +208,8 @@ bool x509_read(struct span chain, struct span signers, struct arena *arena, stru
         GENERAL_NAMES *names = X509_get_ext_d2i(cert, NID_subject_alt_name, NULL, NULL);
         const GENERAL_NAME *first = sk_GENERAL_NAME_value(names, 0);
         struct span serial = string_bytes(X509_get0_serialNumber(cert));
-        char *digits = arena_alloc(arena, 2 * serial.len + 1);
-        for (size_t i = 0; i < serial.len; i++)
-            snprintf(digits + 2 * i, 3, "%02x", serial.data[i]);
+        char *digits = arena_zero(arena, 2 * serial.len + 1);
+        hex_encode(serial, digits);
         out->serial = span_of(digits, 2 * serial.len);
         if (first && first->type == GEN_URI)
             out->uri = arena_copy(arena, string_bytes(first->d.uniformResourceIdentifier));

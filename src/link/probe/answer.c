@@ -1,5 +1,6 @@
 /* A request of HTTP/1.1, and its answer. */
 #include "link/probe/probe_int.h"
+#include "base/text.h"
 
 /* ---- asking ---- */
 
@@ -167,10 +168,10 @@ static void unchunk(struct span body, struct buf *out)
         struct span line = take_line(&body);
         size_t size = 0;
         for (size_t i = 0; i < line.len && size < PROBE_ANSWER_MAX; i++) {
-            uint8_t c = line.data[i] | 0x20;
-            if (!((c >= '0' && c <= '9') || (c >= 'a' && c <= 'f')))
+            int digit = hex_digit(line.data[i]);
+            if (digit < 0)
                 break;
-            size = size * 16 + (size_t)(c <= '9' ? c - '0' : c - 'a' + 10);
+            size = size * 16 + (size_t)digit;
         }
         if (!size)
             return;

@@ -165,17 +165,13 @@ static void put_row(const struct plan *p, struct buf *columns, const struct feed
                     struct arena *arena)
 {
     struct buf scratch;
-    struct span author = c->author;
     put_text(&columns[KEY], c->key);
     put_text(&columns[ENVIRONMENT], c->environment);
     if (p->deletions)
         return;
-    while (author.len > AUTHOR_BYTES ||
-           (author.len && author.len < c->author.len && (author.data[author.len] & 0xc0) == 0x80))
-        author.len--;
     put_number(&columns[VERSION], (uint64_t)c->version);
     put_time(&columns[UPDATED], c->updated_ms);
-    put_note(&columns[AUTHOR], author);
+    put_note(&columns[AUTHOR], utf8_prefix(c->author, AUTHOR_BYTES));
     buf_open(&scratch, arena->alloc);
     if (c->flag)
         put_flag(columns, c, &scratch, arena);

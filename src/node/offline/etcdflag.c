@@ -8,6 +8,7 @@
 #include <yaml.h>
 #include "base/check.h"
 #include "base/nearest.h"
+#include "base/time.h"
 #include "node/params/slog.h"
 
 const struct etcd_row etcd_rows[ETCD_FLAGS] = {
@@ -48,35 +49,8 @@ bool etcdflag_bool(const char *text, bool *out)
 
 bool etcdflag_duration(const char *text, int64_t *out_ms)
 {
-    static const struct {
-        const char *unit;
-        double ms;
-    } units[] = { { "ns", 1e-6 }, { "us", 1e-3 }, { "\xc2\xb5s", 1e-3 }, { "ms", 1 },
-                  { "s", 1e3 },   { "m", 6e4 },   { "h", 3.6e6 } };
-    double sum = 0;
-    *out_ms = 0;
-    if (strcmp(text, "0") == 0)
-        return true;
-    for (bool any = false; *text || !any; any = true) {
-        char *end;
-        if (!isdigit((unsigned char)*text) && *text != '.')
-            return false;
-        size_t digits = strspn(text, "0123456789.");
-        double number = strtod(text, &end);
-        if (end != text + digits)
-            return false;
-        size_t len = strcspn(end, "0123456789."), i = 0;
-        while (i < 7 && (strlen(units[i].unit) != len || strncmp(units[i].unit, end, len) != 0))
-            i++;
-        if (i == 7)
-            return false;
-        sum += number * units[i].ms;
-        text = end + len;
-    }
-    if (sum > 9e15)
-        return false;
-    *out_ms = (int64_t)sum;
-    return true;
+    const int64_t max_ms = 9000000000000000; /* so that it can be added to a time */
+    return duration_read_ms(span_text(text), DURATION_GO, out_ms) && *out_ms <= max_ms;
 }
 
 static bool is_number(const char *text)

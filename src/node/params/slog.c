@@ -8,6 +8,8 @@
 #include <time.h>
 #include <unistd.h>
 #include "base/check.h"
+#include "base/text.h"
+#include "base/time.h"
 
 enum { LINE_MAX_BYTES = 4096, QUOTES = 4, QUOTE_MAX = 512 };
 
@@ -106,28 +108,13 @@ void slog_reopen(void)
 
 /* ---- JSON ---- */
 
-/* Bytes of one character of UTF-8; 0: it is none. */
-static size_t character(const char *at)
-{
-    unsigned char c = (unsigned char)*at;
-    size_t n = c < 0x80                ? 1
-               : c >= 0xc2 && c < 0xe0 ? 2
-               : c >= 0xe0 && c < 0xf0 ? 3
-               : c == 0xf0             ? 4
-                                       : 0;
-    for (size_t i = 1; i < n; i++)
-        if (((unsigned char)at[i] & 0xc0) != 0x80)
-            return 0;
-    return n;
-}
-
 /* escaped: quotes and backslashes in it are so already, as slog_quote leaves them. */
 static size_t put_text(const char *from, size_t len, bool escaped, char *out)
 {
     size_t n = 0;
     out[n++] = '"';
     for (size_t i = 0; i < len;) {
-        size_t step = character(from + i);
+        size_t step = utf8_decode(span_of(from + i, len - i), NULL);
         bool special = from[i] == '"' || from[i] == '\\';
         if (escaped && special)
             step = from[i] == '\\' && i + 1 < len && (from[i + 1] == '"' || from[i + 1] == '\\')
@@ -135,7 +122,7 @@ static size_t put_text(const char *from, size_t len, bool escaped, char *out)
                        : 0;
         else if (special)
             out[n++] = '\\';
-        if (step == 0 || i + step > len || (unsigned char)from[i] < 0x20) {
+        if (step == 0 || (unsigned char)from[i] < 0x20) {
             out[n++] = '?';
             i++;
         } else {
@@ -239,12 +226,9 @@ void slog(enum slog_level level, const char *message, const char *format, ...)
     if (level < least_level)
         return;
     struct timespec now;
-    struct tm utc;
     clock_gettime(CLOCK_REALTIME, &now);
-    gmtime_r(&now.tv_sec, &utc);
-    char line[LINE_MAX_BYTES], fields[LINE_MAX_BYTES], seconds[32], when[48];
-    strftime(seconds, sizeof(seconds), "%Y-%m-%dT%H:%M:%S", &utc);
-    snprintf(when, sizeof(when), "%s.%03ldZ", seconds, now.tv_nsec / 1000000);
+    char line[LINE_MAX_BYTES], fields[LINE_MAX_BYTES], when[RFC3339_BYTES + 1] = "";
+    rfc3339_write(now.tv_sec * 1000 + now.tv_nsec / 1000000, when);
     va_list args;
     va_start(args, format);
     CHECK(vsnprintf(fields, sizeof(fields), format, args) >= 0); /* one that is too long is cut */

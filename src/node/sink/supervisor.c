@@ -1,5 +1,6 @@
 /* Keeps one child process for each file of the folder, and logs what the children print. */
 #include <stdio.h>
+#include "base/backoff.h"
 #include "core/sink/sink.h"
 #include "io/cipher/cipher.h"
 #include "io/file/file.h"
@@ -40,10 +41,8 @@ static void reap(struct child *c)
     n->metrics.sink_exits++;
     slog(SLOG_WARN, "a sink's process ended and will be restarted", "sink=%s status=%d", c->name,
          status);
-    if (!c->delay_ms || loop_now_ms(n->loop) - c->started_ms > RESTART_MAX_MS)
-        c->delay_ms = RESTART_MIN_MS;
-    else
-        c->delay_ms = 2 * c->delay_ms < RESTART_MAX_MS ? 2 * c->delay_ms : RESTART_MAX_MS;
+    bool ran_long = loop_now_ms(n->loop) - c->started_ms > RESTART_MAX_MS;
+    c->delay_ms = backoff_next(ran_long ? 0 : c->delay_ms, RESTART_MIN_MS, RESTART_MAX_MS);
 }
 
 /* The command line begins its errors with the program's name. */

@@ -2,6 +2,7 @@
 #include <zlib.h>
 #include "base/check.h"
 #include "base/number.h"
+#include "base/text.h"
 
 /* ---- heads ---- */
 
@@ -173,24 +174,10 @@ struct h2_stream *grpc_request_with(struct h2 *h, struct span authority, struct 
     return h2_request(h, headers, FIXED + n_more, false);
 }
 
-static int hex(uint8_t c)
-{
-    return c >= '0' && c <= '9'   ? c - '0'
-           : c >= 'A' && c <= 'F' ? c - 'A' + 10
-           : c >= 'a' && c <= 'f' ? c - 'a' + 10
-                                  : -1;
-}
-
 static void unescape(struct span v, struct buf *out)
 {
     buf_reset(out);
-    for (size_t i = 0; i < v.len; i++) {
-        bool escaped =
-            v.data[i] == '%' && v.len - i > 2 && hex(v.data[i + 1]) >= 0 && hex(v.data[i + 2]) >= 0;
-        int c = escaped ? hex(v.data[i + 1]) << 4 | hex(v.data[i + 2]) : v.data[i];
-        buf_u8(out, (uint8_t)c);
-        i += escaped ? 2 : 0;
-    }
+    out->len = percent_decode(v, buf_room(out, v.len));
 }
 
 int grpc_status(const struct http_header *headers, size_t n, struct buf *text)

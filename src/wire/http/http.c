@@ -1,5 +1,6 @@
 #include "wire/http/http.h"
 #include <string.h>
+#include "base/text.h"
 
 bool http_is_word(struct span s, const char *word)
 {
@@ -64,14 +65,6 @@ void http_target(struct span target, struct span *path, struct span *query)
     *query = mark ? span_from(target, n + 1) : SPAN_NONE;
 }
 
-static int hex(uint8_t c)
-{
-    return c >= '0' && c <= '9'   ? c - '0'
-           : c >= 'A' && c <= 'F' ? c - 'A' + 10
-           : c >= 'a' && c <= 'f' ? c - 'a' + 10
-                                  : -1;
-}
-
 enum err http_decode(struct span s, bool plus_is_space, struct arena *arena, struct span *out)
 {
     uint8_t *p = arena_alloc(arena, s.len);
@@ -79,9 +72,10 @@ enum err http_decode(struct span s, bool plus_is_space, struct arena *arena, str
     for (size_t i = 0; i < s.len; i++) {
         uint8_t c = s.data[i];
         if (c == '%') {
-            if (s.len - i < 3 || hex(s.data[i + 1]) < 0 || hex(s.data[i + 2]) < 0)
+            int byte = percent_byte(span_from(s, i));
+            if (byte < 0)
                 return ERR_BAD_REQUEST;
-            c = (uint8_t)(hex(s.data[i + 1]) << 4 | hex(s.data[i + 2]));
+            c = (uint8_t)byte;
             i += 2;
         } else if (c == '+' && plus_is_space) {
             c = ' ';

@@ -1,5 +1,6 @@
 #include "wire/http1/http1.h"
 #include "base/check.h"
+#include "base/text.h"
 #include "base/vec.h"
 
 enum state { HEAD, BODY, CHUNK_SIZE, CHUNK_DATA, CHUNK_CRLF, TRAILERS, COMPLETE, BROKEN };
@@ -345,8 +346,7 @@ static enum err read_chunk_size(struct http1 *h)
     struct span line = span_of(h->line.data, h->line.len - 2);
     size_t size = 0, i = 0;
     for (; i < line.len; i++) {
-        uint8_t c = http_lower(line.data[i]);
-        int digit = is_digit(c) ? c - '0' : c >= 'a' && c <= 'f' ? c - 'a' + 10 : -1;
+        int digit = hex_digit(line.data[i]);
         if (digit < 0)
             break;
         if (i == CHUNK_DIGITS_MAX)

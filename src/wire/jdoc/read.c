@@ -1,5 +1,6 @@
 /* From text to tree. */
 #include "base/check.h"
+#include "base/text.h"
 #include "base/vec.h"
 #include "wire/jdoc/jdoc.h"
 #include "wire/protobuf/protobuf.h"
@@ -43,36 +44,12 @@ static bool read_hex(struct reading *r, uint32_t *out)
 {
     *out = 0;
     for (int i = 0; i < 4; i++, r->at++) {
-        int c = peek(r), low = c | 0x20;
-        if (is_digit(c))
-            *out = *out * 16 + (uint32_t)(c - '0');
-        else if (c > 0 && low >= 'a' && low <= 'f')
-            *out = *out * 16 + (uint32_t)(low - 'a') + 10;
-        else
+        int digit = hex_digit(peek(r));
+        if (digit < 0)
             return bad(r, "\\u wants four hexadecimal digits");
+        *out = *out * 16 + (uint32_t)digit;
     }
     return true;
-}
-
-static uint8_t *put_utf8(uint8_t *out, uint32_t c)
-{
-    if (c < 0x80) {
-        *out++ = (uint8_t)c;
-        return out;
-    }
-    if (c < 0x800) {
-        *out++ = (uint8_t)(0xc0 | c >> 6);
-    } else {
-        if (c < 0x10000) {
-            *out++ = (uint8_t)(0xe0 | c >> 12);
-        } else {
-            *out++ = (uint8_t)(0xf0 | c >> 18);
-            *out++ = (uint8_t)(0x80 | (c >> 12 & 0x3f));
-        }
-        *out++ = (uint8_t)(0x80 | (c >> 6 & 0x3f));
-    }
-    *out++ = (uint8_t)(0x80 | (c & 0x3f));
-    return out;
 }
 
 static bool read_unicode(struct reading *r, uint8_t **out)
@@ -92,7 +69,7 @@ static bool read_unicode(struct reading *r, uint8_t **out)
             return bad(r, "a high surrogate stands alone");
         c = 0x10000 + ((c - 0xd800) << 10) + (low - 0xdc00);
     }
-    *out = put_utf8(*out, c);
+    *out += utf8_encode(c, *out);
     return true;
 }
 

@@ -1,7 +1,7 @@
 /* A tree as compact text: members as they stood, numbers as they were written. */
 #include "wire/jdoc/jdoc.h"
+#include "base/text.h"
 #include "wire/jdoc/lossy.h"
-#include "wire/protobuf/protobuf.h"
 
 void jdoc_write_text(struct span s, struct buf *out)
 {
@@ -24,21 +24,12 @@ void jdoc_write_text(struct span s, struct buf *out)
     buf_u8(out, '"');
 }
 
-/* The length of the character that s begins with, or 0 if it is not valid. */
-static size_t character_length(struct span s)
-{
-    for (size_t n = 1; n <= 4 && n <= s.len; n++)
-        if (pb_utf8(span_of(s.data, n)))
-            return n;
-    return 0;
-}
-
 void jdoc_write_lossy(struct span s, struct buf *out)
 {
     struct buf valid;
     buf_open(&valid, out->alloc);
     while (s.len) {
-        size_t n = character_length(s);
+        size_t n = utf8_decode(s, NULL);
         buf_span(&valid, n ? span_of(s.data, n) : SPAN("\xef\xbf\xbd"));
         s = span_from(s, n ? n : 1);
     }

@@ -1,4 +1,5 @@
 #include "wire/properties/properties.h"
+#include "base/text.h"
 
 #define BLANKS " \t\f"
 
@@ -24,19 +25,15 @@ static void join_lines(struct span *text)
 
 static bool take_hex(struct span *text, uint32_t *out)
 {
-    *out = 0;
-    for (int i = 0; i < 4; i++) {
-        uint8_t c;
-        if (!begins_with(*text, "0123456789abcdefABCDEF") || !span_u8(text, &c))
-            return false;
-        *out = *out << 4 | ((c & 15u) + (c > '9' ? 9 : 0));
-    }
-    return true;
+    struct span digits;
+    uint64_t code = 0;
+    bool good = span_take(text, 4, &digits) && hex_number(digits, &code);
+    *out = (uint32_t)code;
+    return good;
 }
 
 static bool take_unicode(struct span *text, struct buf *out)
 {
-    static const uint8_t first[] = { 0, 0xc0, 0xe0, 0xf0 };
     struct span mark;
     uint32_t code, low;
     if (!take_hex(text, &code))
@@ -47,10 +44,7 @@ static bool take_unicode(struct span *text, struct buf *out)
             return false;
         code = 0x10000 + ((code & 0x3ff) << 10 | (low & 0x3ff));
     }
-    int more = (code >= 0x80) + (code >= 0x800) + (code >= 0x10000);
-    buf_u8(out, (uint8_t)(first[more] | code >> (6 * more)));
-    while (more-- > 0)
-        buf_u8(out, (uint8_t)(0x80 | (code >> (6 * more) & 0x3f)));
+    out->len += utf8_encode(code, buf_room(out, UTF8_BYTES_MAX));
     return true;
 }
 

@@ -1,28 +1,15 @@
 #include "wire/text/text.h"
 #include <stdbool.h>
 #include <string.h>
+#include "base/text.h"
 
 /* ---- UTF-8 (RFC 3629) ---- */
-
-/* Length of the character at the front; 0: it is none. */
-static size_t character(struct span s)
-{
-    uint8_t a = s.data[0], b = s.len > 1 ? s.data[1] : 0;
-    size_t n = a < 0x80 ? 1 : a < 0xc2 ? 0 : a < 0xe0 ? 2 : a < 0xf0 ? 3 : a < 0xf5 ? 4 : 0;
-    if (n > s.len || (a == 0xe0 && b < 0xa0) || (a == 0xed && b > 0x9f) ||
-        (a == 0xf0 && b < 0x90) || (a == 0xf4 && b > 0x8f))
-        return 0;
-    for (size_t i = 1; i < n; i++)
-        if ((s.data[i] & 0xc0) != 0x80)
-            return 0;
-    return n;
-}
 
 static enum err check(struct span s, const char **why, size_t *line)
 {
     *line = 1;
     while (s.len) {
-        size_t n = character(s);
+        size_t n = utf8_decode(s, NULL);
         if (!n) {
             *why = "this is not UTF-8: save the file as UTF-8; it may be in a Windows code page";
             return ERR_BODY_NOT_JSON;
@@ -34,22 +21,6 @@ static enum err check(struct span s, const char **why, size_t *line)
 }
 
 /* ---- UTF-16 (RFC 2781) ---- */
-
-static void put_utf8(struct buf *out, uint32_t c)
-{
-    if (c < 0x80) {
-        buf_u8(out, (uint8_t)c);
-    } else if (c < 0x800) {
-        buf_u8(out, (uint8_t)(0xc0 | c >> 6));
-        buf_u8(out, (uint8_t)(0x80 | (c & 0x3f)));
-    } else {
-        buf_u8(out, (uint8_t)(c < 0x10000 ? 0xe0 | c >> 12 : 0xf0 | c >> 18));
-        if (c >= 0x10000)
-            buf_u8(out, (uint8_t)(0x80 | (c >> 12 & 0x3f)));
-        buf_u8(out, (uint8_t)(0x80 | (c >> 6 & 0x3f)));
-        buf_u8(out, (uint8_t)(0x80 | (c & 0x3f)));
-    }
-}
 
 static bool from_utf16(struct span s, bool big, struct buf *out, size_t *line)
 {
@@ -65,7 +36,8 @@ static bool from_utf16(struct span s, bool big, struct buf *out, size_t *line)
             high = unit;
             continue;
         }
-        put_utf8(out, low ? 0x10000 + ((high - 0xd800) << 10) + (unit - 0xdc00) : unit);
+        uint32_t code = low ? 0x10000 + ((high - 0xd800) << 10) + (unit - 0xdc00) : unit;
+        out->len += utf8_encode(code, buf_room(out, UTF8_BYTES_MAX));
         high = 0;
         *line += unit == '\n';
     }

@@ -140,9 +140,6 @@ enum err xml_json(struct span text, struct buf *json, char *why)
 
 /* ---- writing ---- */
 
-/* The smallest character of so many bytes: shorter ones are not written that long. */
-static const uint32_t smallest[] = { 0, 0, 0x80, 0x800, 0x10000 };
-
 /* Whether XML 1.0 can hold it. */
 static bool is_character(uint32_t c)
 {
@@ -154,17 +151,9 @@ static bool is_character(uint32_t c)
 /* Bytes of the character that begins there; 0: it is none, or it is no UTF-8. */
 static size_t character(struct span s)
 {
-    uint8_t first = s.data[0];
-    size_t n = first < 0x80 ? 1 : first < 0xc0 ? 0 : first < 0xe0 ? 2 : first < 0xf0 ? 3 : 4;
-    uint32_t c = n > 1 ? first & (0x7fU >> n) : first;
-    if (!n || s.len < n || first > 0xf7)
-        return 0;
-    for (size_t i = 1; i < n; i++) {
-        if ((s.data[i] & 0xc0) != 0x80)
-            return 0;
-        c = c << 6 | (s.data[i] & 0x3f);
-    }
-    return c >= smallest[n] && is_character(c) ? n : 0;
+    uint32_t c;
+    size_t n = utf8_decode(s, &c);
+    return n && is_character(c) ? n : 0;
 }
 
 void xml_text(struct span s, struct buf *out)

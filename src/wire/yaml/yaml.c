@@ -82,11 +82,8 @@ static bool write_based(struct reading *r, struct span s)
         return false;
     int64_t base = s.data[1] == 'x' ? 16 : 8;
     for (size_t i = 2; i < s.len; i++) {
-        int c = s.data[i], low = c | 0x20;
-        int64_t digit = c >= '0' && c <= '9'       ? c - '0'
-                        : low >= 'a' && low <= 'f' ? low - 'a' + 10
-                                                   : 16;
-        if (digit >= base || n > (INT64_MAX - digit) / base)
+        int64_t digit = hex_digit(s.data[i]);
+        if (digit < 0 || digit >= base || n > (INT64_MAX - digit) / base)
             return false;
         n = n * base + digit;
     }
