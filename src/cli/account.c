@@ -5,12 +5,6 @@
 
 enum { PATH_BYTES = 256 };
 
-static const char *text_of(const json_t *o, const char *name)
-{
-    const char *text = json_string_value(json_object_get(o, name));
-    return text ? text : "";
-}
-
 static void print_time(const json_t *key, const char *name)
 {
     const json_t *v = json_object_get(key, name);
@@ -26,9 +20,8 @@ static void print_account(const json_t *a, bool whole)
 {
     const json_t *v, *keys = json_object_get(a, "keys");
     size_t i;
-    printf("%-30s %-8s %2zu keys ", terminal_cell(text_of(a, "name")),
-           json_is_true(json_object_get(a, "disabled")) ? "disabled" : "enabled",
-           json_array_size(keys));
+    printf("%-30s %-8s %2zu keys ", terminal_cell(jsonr_get_string(a, "name")),
+           jsonr_get_bool(a, "disabled") ? "disabled" : "enabled", json_array_size(keys));
     json_array_foreach(json_object_get(a, "roles"), i, v)
     {
         printf(" %s", json_string_value(v));
@@ -40,7 +33,7 @@ static void print_account(const json_t *a, bool whole)
     {
         if (!whole)
             break;
-        printf("  %-8s", text_of(v, "id"));
+        printf("  %-8s", jsonr_get_string(v, "id"));
         print_time(v, "created_at_ms");
         print_time(v, "expires_at_ms");
         puts("");
@@ -54,8 +47,8 @@ static int print_answer(struct span answer, const char *verb)
     size_t i;
     if (jsonr_read(answer, &json, why) != ERR_OK)
         return cli_complain(EXIT_UNREACHABLE, "the answer makes no sense");
-    if (*text_of(json, "key"))
-        puts(text_of(json, "key")); /* this once */
+    if (*jsonr_get_string(json, "key"))
+        puts(jsonr_get_string(json, "key")); /* this once */
     else if (strcmp(verb, "list") == 0)
         json_array_foreach(json_object_get(json, "service_accounts"), i, a)
         {
@@ -87,11 +80,11 @@ static int read_account(const struct options *o, const char *name, json_t **out)
     buf_close(&path);
     if (status != EXIT_REFUSED)
         return status;
-    if (json_integer_value(json_object_get(*out, "status")) == 404)
+    if (jsonr_get_integer(*out, "status") == 404)
         status = EXIT_DONE;
     else
         cli_complain(status, "service account %s cannot be read%s%s", name, *out ? ": " : "",
-                     terminal_cell(text_of(*out, "detail")));
+                     terminal_cell(jsonr_get_string(*out, "detail")));
     json_decref(*out);
     *out = NULL;
     return status;
@@ -127,8 +120,8 @@ static int write_account(const struct options *o, const char *name, struct buf *
     const json_t *roles = json_object_get(stored, "roles");
     jsonw_open(&w, out);
     jsonw_object(&w);
-    jsonw_name(&w, "disabled");
-    jsonw_bool(&w, sets_disabled ? o->disabled : json_is_true(json_object_get(stored, "disabled")));
+    jsonw_put_bool(&w, "disabled",
+                   sets_disabled ? o->disabled : jsonr_get_bool(stored, "disabled"));
     jsonw_name(&w, "roles");
     if (o->roles) {
         cli_words(&w, o->roles);
@@ -136,7 +129,7 @@ static int write_account(const struct options *o, const char *name, struct buf *
         jsonw_array(&w);
         for (size_t i = 0; i < json_array_size(roles); i++) {
             const json_t *role = json_array_get(roles, i);
-            jsonw_text(&w, span_of(json_string_value(role), json_string_length(role)));
+            jsonw_text(&w, jsonr_span(role));
         }
         jsonw_array_end(&w);
     }
@@ -204,7 +197,7 @@ int run_account(const struct options *o, struct arena *arena)
     if (status == EXIT_DONE)
         status = c ? client_http(c, v->method, path, buf_all(&body), &answer) : EXIT_UNREACHABLE;
     if (status == EXIT_DONE && o->json)
-        printf("%.*s\n", (int)answer.len, (const char *)answer.data);
+        printf("%.*s\n", SPAN_ARG(answer));
     else if (status == EXIT_DONE)
         status = print_answer(answer, v->word);
     if (c)

@@ -30,29 +30,24 @@ static int body_of(const struct options *o, struct span file, struct buf *out)
     return EXIT_DONE;
 }
 
-static const char *text_in(const json_t *o, const char *name)
-{
-    const char *s = json_string_value(json_object_get(o, name));
-    return s ? s : "";
-}
-
 static void print_answer(const json_t *a)
 {
-    bool dry = json_is_true(json_object_get(a, "dry_run"));
+    bool dry = jsonr_get_bool(a, "dry_run");
     size_t i, services = 0;
     json_t *s;
     print_changes(a);
     json_array_foreach(json_object_get(a, "services"), i, s)
     {
-        if (!json_is_true(json_object_get(s, "changed")))
+        if (!jsonr_get_bool(s, "changed"))
             continue;
-        printf("%s %s\n", text_in(s, "kind"), terminal_cell(text_in(s, "instance_id")));
+        printf("%s %s\n", jsonr_get_string(s, "kind"),
+               terminal_cell(jsonr_get_string(s, "instance_id")));
         services++;
     }
     printf("%s: %lld", dry ? "would be changed" : "changed",
-           (long long)json_integer_value(json_object_get(a, "changed")) + (long long)services);
+           jsonr_get_integer(a, "changed") + (long long)services);
     if (!dry)
-        printf(", revision %lld", (long long)json_integer_value(json_object_get(a, "revision")));
+        printf(", revision %lld", jsonr_get_integer(a, "revision"));
     putchar('\n');
 }
 

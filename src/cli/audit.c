@@ -15,8 +15,7 @@ static void path_of(const struct options *o, struct buf *path)
 
 static const char *time_of(const void *item)
 {
-    const char *s = json_string_value(json_object_get(*(json_t *const *)item, "time"));
-    return s ? s : "";
+    return jsonr_get_string(*(json_t *const *)item, "time");
 }
 
 static int newer_first(const void *a, const void *b)

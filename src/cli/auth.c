@@ -58,8 +58,7 @@ static void print_names(const struct auth_call *c, const char *title, const stru
     buf_open(&b, &cli_heap);
     jsonw_open(&w, &b);
     jsonw_object(&w);
-    jsonw_name(&w, title);
-    jsonw_array(&w);
+    jsonw_put_array(&w, title);
     for (size_t i = 0; i < n; i++)
         jsonw_text(&w, names[i]);
     jsonw_array_end(&w);
@@ -261,8 +260,7 @@ static int role_list(struct auth_call *c)
 static void write_permission(struct jsonw *w, const struct pb_permission *p, const char *right)
 {
     jsonw_object(w);
-    jsonw_name(w, "right");
-    jsonw_text(w, span_text(right));
+    jsonw_put_string(w, "right", right);
     write_bytes_json(w, "key", p->key);
     write_bytes_json(w, "range_end", p->range_end);
     jsonw_object_end(w);
@@ -271,11 +269,11 @@ static void write_permission(struct jsonw *w, const struct pb_permission *p, con
 static void print_permission(const struct pb_permission *p, const char *right)
 {
     bool on = p->range_end.len == 1 && p->range_end.data[0] == 0;
-    printf("%-9s  %.*s", right, (int)p->key.len, (const char *)p->key.data);
+    printf("%-9s  %.*s", right, SPAN_ARG(p->key));
     if (on)
         printf("  and all keys behind it");
     else if (p->range_end.len)
-        printf("  to before  %.*s", (int)p->range_end.len, (const char *)p->range_end.data);
+        printf("  to before  %.*s", SPAN_ARG(p->range_end));
     putchar('\n');
 }
 
@@ -294,8 +292,7 @@ static int role_get(struct auth_call *c)
     buf_open(&b, &cli_heap);
     jsonw_open(&w, &b);
     jsonw_object(&w);
-    jsonw_name(&w, "permissions");
-    jsonw_array(&w);
+    jsonw_put_array(&w, "permissions");
     for (size_t i = 0; i < r.n_perm; i++) {
         int32_t type = r.perm[i].perm_type;
         const char *right = type >= 0 && type < 3 ? rights[type] : "unknown";
@@ -358,10 +355,8 @@ static void own_body(struct span old, struct span fresh, struct buf *b)
     struct jsonw w;
     jsonw_open(&w, b);
     jsonw_object(&w);
-    jsonw_name(&w, "old_password");
-    jsonw_text(&w, old);
-    jsonw_name(&w, "password");
-    jsonw_text(&w, fresh);
+    jsonw_put_text(&w, "old_password", old);
+    jsonw_put_text(&w, "password", fresh);
     jsonw_object_end(&w);
 }
 

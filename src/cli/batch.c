@@ -10,27 +10,17 @@ enum {
     SMALL_BYTES = 32 << 10, /* a file with so much is through at once */
 };
 
-static const char *text_in(const json_t *o, const char *name)
-{
-    const char *s = json_string_value(json_object_get(o, name));
-    return s ? s : "";
-}
-
-static long long number_in(const json_t *o, const char *name)
-{
-    return (long long)json_integer_value(json_object_get(o, name));
-}
-
 static void print_sum(const json_t *answer)
 {
-    long long n = number_in(answer, "changed"), same = number_in(answer, "unchanged");
-    long long batch = number_in(answer, json_object_get(answer, "id") ? "id" : "batch");
-    bool dry = json_is_true(json_object_get(answer, "dry_run"));
+    long long n = jsonr_get_integer(answer, "changed"),
+              same = jsonr_get_integer(answer, "unchanged");
+    long long batch = jsonr_get_integer(answer, json_object_get(answer, "id") ? "id" : "batch");
+    bool dry = jsonr_get_bool(answer, "dry_run");
     printf("%s: %lld", dry ? "would be changed" : "changed", n);
     if (same)
         printf(", the same already: %lld", same);
     if (!dry && n)
-        printf(", revision %lld", number_in(answer, "revision"));
+        printf(", revision %lld", jsonr_get_integer(answer, "revision"));
     if (batch)
         printf(", batch %lld", batch);
     putchar('\n');
@@ -52,11 +42,11 @@ static json_t *ask(const struct options *o, const char *method, long long id, co
 static int follow(const struct options *o, json_t **a)
 {
     const struct timespec pause = { .tv_nsec = LOOK_MS * 1000000L };
-    long long id = number_in(*a, "id");
+    long long id = jsonr_get_integer(*a, "id");
     int status = EXIT_DONE;
     for (int i = 1; status == EXIT_DONE && *a; i++) {
-        const char *state = text_in(*a, "state");
-        long long n = number_in(*a, "changed"), left = number_in(*a, "left");
+        const char *state = jsonr_get_string(*a, "state");
+        long long n = jsonr_get_integer(*a, "changed"), left = jsonr_get_integer(*a, "left");
         if (strcmp(state, "done") == 0 || strcmp(state, "stopped") == 0)
             break;
         if (i % TELL_LOOKS == 0 && isatty(STDERR_FILENO))
@@ -67,13 +57,13 @@ static int follow(const struct options *o, json_t **a)
     }
     if (status != EXIT_DONE)
         return cli_complain(status, "it goes on without us: see confman batch show %lld", id);
-    if (strcmp(text_in(*a, "state"), "stopped") != 0)
+    if (strcmp(jsonr_get_string(*a, "state"), "stopped") != 0)
         return EXIT_DONE;
     return cli_complain(EXIT_REFUSED,
                         "%s. %lld of %lld changes are written: confman batch resume %lld goes on, "
                         "batch undo %lld takes them back",
-                        text_in(*a, "why"), number_in(*a, "changed"),
-                        number_in(*a, "changed") + number_in(*a, "left"), id, id);
+                        jsonr_get_string(*a, "why"), jsonr_get_integer(*a, "changed"),
+                        jsonr_get_integer(*a, "changed") + jsonr_get_integer(*a, "left"), id, id);
 }
 
 int change_request(const struct options *o, struct buf *path, struct span body, bool waits,
@@ -113,14 +103,17 @@ int change_many(const struct options *o, struct buf *path, struct span body)
 
 static void print_batch(const json_t *b)
 {
-    long long n = number_in(b, "changed"), left = number_in(b, "left");
-    printf("%lld  %s  %s", number_in(b, "id"), text_in(b, "state"), text_in(b, "kind"));
-    if (number_in(b, "undoes"))
-        printf(" of %lld", number_in(b, "undoes"));
-    printf("  %s%s%s  %lld of %lld  %s  by %s", text_in(b, "environment"),
-           text_in(b, "prefix")[0] ? "/" : "", terminal_cell(text_in(b, "prefix")), n, n + left,
-           text_in(b, "began_at"), terminal_cell(text_in(b, "by")));
-    printf("%s%s\n", text_in(b, "why")[0] ? "  " : "", terminal_cell(text_in(b, "why")));
+    long long n = jsonr_get_integer(b, "changed"), left = jsonr_get_integer(b, "left");
+    printf("%lld  %s  %s", jsonr_get_integer(b, "id"), jsonr_get_string(b, "state"),
+           jsonr_get_string(b, "kind"));
+    if (jsonr_get_integer(b, "undoes"))
+        printf(" of %lld", jsonr_get_integer(b, "undoes"));
+    printf("  %s%s%s  %lld of %lld  %s  by %s", jsonr_get_string(b, "environment"),
+           jsonr_get_string(b, "prefix")[0] ? "/" : "",
+           terminal_cell(jsonr_get_string(b, "prefix")), n, n + left,
+           jsonr_get_string(b, "began_at"), terminal_cell(jsonr_get_string(b, "by")));
+    printf("%s%s\n", jsonr_get_string(b, "why")[0] ? "  " : "",
+           terminal_cell(jsonr_get_string(b, "why")));
 }
 
 static int list(const struct options *o)
@@ -152,12 +145,8 @@ static int undo(const struct options *o, int64_t id)
     path_query(&path, "force", o->force ? "true" : NULL);
     jsonw_open(&w, &body);
     jsonw_object(&w);
-    jsonw_name(&w, "batch");
-    jsonw_number(&w, id);
-    if (o->change_log) {
-        jsonw_name(&w, "change_log");
-        jsonw_text(&w, span_text(o->change_log));
-    }
+    jsonw_put_number(&w, "batch", id);
+    jsonw_put_string_if_set(&w, "change_log", o->change_log);
     jsonw_object_end(&w);
     int status = change_many(o, &path, buf_all(&body));
     buf_close(&path);

@@ -7,12 +7,6 @@
 
 /* ---- output ---- */
 
-static const char *text_in(const json_t *o, const char *name)
-{
-    const char *s = json_string_value(json_object_get(o, name));
-    return s ? s : "";
-}
-
 static void print_value(const json_t *value)
 {
     if (value)
@@ -23,7 +17,8 @@ static void print_value(const json_t *value)
 static void print_op(const json_t *op)
 {
     const json_t *from = json_object_get(op, "from"), *to = json_object_get(op, "to");
-    printf("  %s\n", text_in(op, "path")[0] ? text_in(op, "path") : "(all of it)");
+    printf("  %s\n",
+           jsonr_get_string(op, "path")[0] ? jsonr_get_string(op, "path") : "(all of it)");
     if (from) {
         fputs("  - ", stdout);
         print_value(from);
@@ -49,8 +44,9 @@ static void print_side(const json_t *item, const char *side, const char *sign)
 static void print_item(const json_t *item)
 {
     static const char *const signs[] = { "added", "+", "removed", "-", "changed", "~" };
-    const char *change = text_in(item, "change"), *environment = text_in(item, "environment");
-    const char *sign = "?", *kind = text_in(item, "kind");
+    const char *change = jsonr_get_string(item, "change"),
+               *environment = jsonr_get_string(item, "environment");
+    const char *sign = "?", *kind = jsonr_get_string(item, "kind");
     const json_t *ops = json_object_get(item, "diff"), *op;
     size_t i;
     for (size_t k = 0; k < sizeof(signs) / sizeof(signs[0]); k += 2)
@@ -58,9 +54,10 @@ static void print_item(const json_t *item)
             sign = signs[k + 1];
     printf("%s %s%s", sign, kind[0] && strcmp(kind, "config") != 0 ? kind : "",
            kind[0] && strcmp(kind, "config") != 0 ? " " : "");
-    printf("%s%s%s\n", environment, environment[0] ? "/" : "", terminal_cell(text_in(item, "key")));
+    printf("%s%s%s\n", environment, environment[0] ? "/" : "",
+           terminal_cell(jsonr_get_string(item, "key")));
     if (json_object_get(item, "text")) {
-        fputs(text_in(item, "text"), stdout);
+        fputs(jsonr_get_string(item, "text"), stdout);
     } else if (ops) {
         json_array_foreach(ops, i, op)
         {
@@ -75,7 +72,7 @@ static void print_item(const json_t *item)
 void print_changes(const json_t *answer)
 {
     size_t i, n = json_array_size(json_object_get(answer, "items"));
-    long long all = (long long)json_integer_value(json_object_get(answer, "changed"));
+    long long all = jsonr_get_integer(answer, "changed");
     json_t *item;
     json_array_foreach(json_object_get(answer, "items"), i, item)
     {
@@ -83,7 +80,7 @@ void print_changes(const json_t *answer)
     }
     if (all > (long long)n)
         printf("(and %lld more)\n", all - (long long)n);
-    else if (json_is_true(json_object_get(answer, "truncated")))
+    else if (jsonr_get_bool(answer, "truncated"))
         puts("(there is more than is told)");
 }
 
@@ -111,27 +108,18 @@ int run_diff(const struct options *o, struct arena *arena)
 
 /* ---- rollback ---- */
 
-static void body_text(struct jsonw *w, const char *name, const char *value)
-{
-    if (!value)
-        return;
-    jsonw_name(w, name);
-    jsonw_text(w, span_text(value));
-}
-
 /* A revision, a version as v3, or a time, which the server reads. */
 static bool rollback_target(struct jsonw *w, const char *word)
 {
     int64_t number;
     bool version = word[0] == 'v';
     if (strchr(word, '-')) {
-        body_text(w, "time", word);
+        jsonw_put_string_if_set(w, "time", word);
         return true;
     }
     if (!options_number(word + version, &number) || number < 1)
         return false;
-    jsonw_name(w, version ? "version" : "revision");
-    jsonw_number(w, number);
+    jsonw_put_number(w, version ? "version" : "revision", number);
     return true;
 }
 
@@ -142,18 +130,16 @@ static bool rollback_body(const struct options *o, struct buf *b)
     jsonw_object(&w);
     if (!rollback_target(&w, o->args[0]))
         return false;
-    body_text(&w, "environment", o->environment);
-    body_text(&w, "change_log", o->change_log);
+    jsonw_put_string_if_set(&w, "environment", o->environment);
+    jsonw_put_string_if_set(&w, "change_log", o->change_log);
     if (o->everything) {
-        jsonw_name(&w, "everything");
-        jsonw_bool(&w, true);
+        jsonw_put_bool(&w, "everything", true);
     } else if (o->prefix) {
-        body_text(&w, "prefix", o->n_args > 1 ? o->args[1] : "");
+        jsonw_put_string_if_set(&w, "prefix", o->n_args > 1 ? o->args[1] : "");
     } else if (o->n_args == 2) {
-        body_text(&w, "key", o->args[1]);
+        jsonw_put_string_if_set(&w, "key", o->args[1]);
     } else {
-        jsonw_name(&w, "keys");
-        jsonw_array(&w);
+        jsonw_put_array(&w, "keys");
         for (int i = 1; i < o->n_args; i++)
             jsonw_text(&w, span_text(o->args[i]));
         jsonw_array_end(&w);

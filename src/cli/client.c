@@ -550,7 +550,7 @@ static int complain_of_problem(int http, struct span *answer)
     json_t *json = NULL;
     if (jsonr_read(*answer, &json, why) != ERR_OK)
         return cli_complain(EXIT_REFUSED, "the server answered HTTP %d: %.*s", http,
-                            (int)answer->len, (const char *)answer->data);
+                            SPAN_ARG(*answer));
     const json_t *errors = json_object_get(json, "errors");
     const char *detail = json_string_value(json_object_get(json, "detail"));
     int status = EXIT_DONE;
@@ -562,7 +562,7 @@ static int complain_of_problem(int http, struct span *answer)
         *answer = SPAN("{}");
     else
         status = cli_complain(EXIT_REFUSED, "the server answered HTTP %d: %.*s", http,
-                              (int)answer->len, (const char *)answer->data);
+                              SPAN_ARG(*answer));
     if (detail) {
         complain_of_errors(errors, detail);
         cli_hint(detail);

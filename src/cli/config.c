@@ -31,7 +31,7 @@ static int ask(const struct options *o, const char *method, struct buf *path, st
 
 static struct span text_of(const struct jdoc *item, const char *name)
 {
-    const struct jdoc *v = jdoc_member(item, span_text(name));
+    const struct jdoc *v = jdoc_get(item, name);
     return v && (v->type == JDOC_STRING || v->type == JDOC_NUMBER) ? v->text : SPAN_NONE;
 }
 
@@ -68,7 +68,7 @@ static void put_line(const struct jdoc *item, bool history)
     else
         put_value(item, true);
     if (from.len)
-        printf("\t(from %.*s)", (int)from.len, (const char *)from.data);
+        printf("\t(from %.*s)", SPAN_ARG(from));
     if (text_of(item, "rollout").len) {
         fputs("\t(rollout ", stdout);
         put_text(item, "rollout", ")");
@@ -148,8 +148,7 @@ static int read_value(const char *word, struct arena *arena, const char **text)
     if (status == EXIT_DONE && b.len && memchr(b.data, 0, b.len))
         status = cli_complain(EXIT_USAGE, "config set: a value with a zero byte is no text: "
                                           "confman put takes it");
-    *text = arena_text(arena, buf_all(&b));
-    buf_close(&b);
+    *text = arena_take_text(arena, &b);
     return status;
 }
 
@@ -173,10 +172,8 @@ int cli_value_put(const struct options *o, struct jsonw *w, bool typed, struct a
         jsonw_text(w, span_text(text));
     else
         jsonw_raw(w, span_text(text));
-    if (typed) {
-        jsonw_name(w, "type");
-        jsonw_text(w, span_text(type));
-    }
+    if (typed)
+        jsonw_put_string(w, "type", type);
     return EXIT_DONE;
 }
 

@@ -32,7 +32,7 @@ static bool may_fall_short(const json_t *shares, const char *const *names, size_
 static json_t *split(struct convert *c, const json_t *flag, json_t *shares)
 {
     json_t *entries = json_array(), *share;
-    const char *by = convert_text(flag, "bucketingKey"), *name;
+    const char *by = jsonr_get_string(flag, "bucketingKey"), *name;
     size_t n = 0, count = json_object_size(shares);
     const char **names = mem_alloc(&cli_heap, (count + 1) * sizeof(*names));
     double sum = 0;
@@ -101,15 +101,14 @@ static void take_flag(struct convert *c, const char *name, const json_t *flag)
         convert_refuse(c, "a schedule or experiment is under way");
     json_array_foreach(json_object_get(flag, "targeting"), i, rule)
     {
-        if (json_is_true(json_object_get(rule, "disable")))
+        if (jsonr_get_bool(rule, "disable"))
             continue;
         json_array_append_new(chain, query_of(c, rule));
         json_array_append_new(chain, served(c, flag, rule));
     }
     json_array_append_new(chain, served(c, flag, json_object_get(flag, "defaultRule")));
-    json_object_set_new(
-        out, "state",
-        json_string(json_is_true(json_object_get(flag, "disable")) ? "DISABLED" : "ENABLED"));
+    json_object_set_new(out, "state",
+                        json_string(jsonr_get_bool(flag, "disable") ? "DISABLED" : "ENABLED"));
     json_object_set(out, "variants", json_object_get(flag, "variations"));
     json_object_set_new(out, "targeting", json_pack("{s:o}", "if", chain));
     if (json_is_object(json_object_get(flag, "metadata")))

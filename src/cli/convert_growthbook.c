@@ -25,16 +25,16 @@ static json_t *name_of(struct values *v, json_t *value)
 
 static const char *first_of(const json_t *rule, const char *a, const char *b, const char *c)
 {
-    const char *text = convert_text(rule, a);
+    const char *text = jsonr_get_string(rule, a);
     if (!*text && b)
-        text = convert_text(rule, b);
+        text = jsonr_get_string(rule, b);
     return *text ? text : c;
 }
 
 static void begin_split(struct convert *c, const json_t *rule, const char *seed, json_t *entries)
 {
     const json_t *version = json_object_get(rule, "hashVersion");
-    const char *attribute = convert_text(rule, "hashAttribute");
+    const char *attribute = jsonr_get_string(rule, "hashAttribute");
     json_int_t number = json_is_integer(version) ? json_integer_value(version) : 1;
     bool second = number == 2;
     if (number != 1 && number != 2)

@@ -25,8 +25,7 @@ void convert_pin(struct convert *c, const char *algorithm, const char *seed, con
 /* The flag is complete; takes definition. */
 void convert_done(struct convert *c, json_t *definition);
 
-const char *convert_text(const json_t *object, const char *name); /* "" when there is none */
-bool convert_has(const json_t *object, const char *name);         /* and it is not null */
+bool convert_has(const json_t *object, const char *name); /* and it is not null */
 /* What is looked at, by its whole name: "key" (as that system calls who is asked about) is
  * targetingKey. */
 json_t *convert_var(const char *attribute, const char *key);

@@ -13,14 +13,14 @@ static json_t *variant_of(struct convert *c, const json_t *number)
 
 static bool of_users(const json_t *v, const char *member)
 {
-    const char *kind = convert_text(v, member);
+    const char *kind = jsonr_get_string(v, member);
     return !*kind || strcmp(kind, "user") == 0;
 }
 
 static json_t *split(struct convert *c, const json_t *flag, const json_t *rollout)
 {
     json_t *entries = json_array(), *one, *shares = json_object_get(rollout, "variations");
-    const char *by = convert_text(rollout, "bucketBy");
+    const char *by = jsonr_get_string(rollout, "bucketBy");
     const json_t *seed = json_object_get(rollout, "seed");
     size_t i, n = json_array_size(shares);
     json_int_t sum = 0;
@@ -31,16 +31,17 @@ static json_t *split(struct convert *c, const json_t *flag, const json_t *rollou
     if (json_is_integer(seed))
         convert_pin(c, "launchdarkly", digits, "");
     else
-        convert_pin(c, "launchdarkly", convert_text(flag, "key"), convert_text(flag, "salt"));
+        convert_pin(c, "launchdarkly", jsonr_get_string(flag, "key"),
+                    jsonr_get_string(flag, "salt"));
     convert_only(c, rollout, "a rollout", "variations bucketBy seed contextKind kind");
     /* There, experiments do not look at bucketBy. */
-    bool by_key =
-        !*by || strcmp(by, "key") == 0 || strcmp(convert_text(rollout, "kind"), "experiment") == 0;
+    bool by_key = !*by || strcmp(by, "key") == 0 ||
+                  strcmp(jsonr_get_string(rollout, "kind"), "experiment") == 0;
     if (!by_key)
         json_array_append_new(entries, convert_var(by, "key"));
     json_array_foreach(shares, i, one)
     {
-        json_int_t weight = json_integer_value(json_object_get(one, "weight"));
+        json_int_t weight = jsonr_get_integer(one, "weight");
         sum += weight;
         if (i + 1 == n && sum < SHARES)
             weight += SHARES - sum; /* the last one gets what is left */
@@ -165,7 +166,7 @@ static json_t *path_of(struct convert *c, const char *reference)
  * there never does, negated or not. */
 static json_t *items_of(struct convert *c, const json_t *clause)
 {
-    const char *name = convert_text(clause, "attribute");
+    const char *name = jsonr_get_string(clause, "attribute");
     if (!*name)
         convert_refuse(c, "a clause has no attribute");
     if (strcmp(name, "kind") == 0) /* of the context: all are users here */
@@ -179,8 +180,9 @@ static json_t *items_of(struct convert *c, const json_t *clause)
 
 static json_t *clause_of(struct convert *c, const json_t *clause)
 {
-    const char *attribute = convert_text(clause, "attribute"), *op = convert_text(clause, "op");
-    bool negate = json_is_true(json_object_get(clause, "negate"));
+    const char *attribute = jsonr_get_string(clause, "attribute"),
+               *op = jsonr_get_string(clause, "op");
+    bool negate = jsonr_get_bool(clause, "negate");
     json_t *list = json_array(), *value;
     size_t i;
     convert_only(c, clause, "a clause", "contextKind attribute op values negate");
@@ -226,8 +228,7 @@ static void take_segment(struct convert *c, const char *name, const json_t *s)
     convert_only(c, s, "it",
                  "key version salt included excluded includedContexts excludedContexts rules "
                  "unbounded generation");
-    if (json_is_true(json_object_get(s, "unbounded")) ||
-        json_array_size(json_object_get(s, "includedContexts")) ||
+    if (jsonr_get_bool(s, "unbounded") || json_array_size(json_object_get(s, "includedContexts")) ||
         json_array_size(json_object_get(s, "excludedContexts")))
         convert_refuse(c, "it is kept elsewhere, or not of users");
     json_array_foreach(json_object_get(s, "rules"), i, rule)
@@ -255,10 +256,10 @@ static void needs_of(struct convert *c, const json_t *flag, json_t *out)
     size_t i;
     json_array_foreach(json_object_get(flag, "prerequisites"), i, one)
     {
-        const char *key = convert_text(one, "key");
+        const char *key = jsonr_get_string(one, "key");
         const json_t *other = json_object_get(json_object_get(c->file, "flags"), key);
         const json_t *wanted = json_object_get(one, "variation");
-        if (!json_is_true(json_object_get(other, "on")) &&
+        if (!jsonr_get_bool(other, "on") &&
             json_equal(json_object_get(other, "offVariation"), wanted))
             convert_refuse(c, "its prerequisite %s is off, and gives what is asked for", key);
         json_array_append_new(
@@ -292,7 +293,7 @@ static json_t *targeting_of(struct convert *c, const json_t *flag)
         json_array_append_new(chain, served(c, flag, one));
     }
     /* One that is off may say nothing of who would get what. */
-    if (convert_has(flag, "fallthrough") || json_is_true(json_object_get(flag, "on")))
+    if (convert_has(flag, "fallthrough") || jsonr_get_bool(flag, "on"))
         json_array_append_new(chain, served(c, flag, json_object_get(flag, "fallthrough")));
     else
         json_array_append_new(chain, json_null());
@@ -322,7 +323,7 @@ static void take_flag(struct convert *c, const char *name, const json_t *flag)
                             : json_null());
     needs_of(c, flag, out);
     json_object_set_new(out, "targeting", targeting_of(c, flag));
-    if (!json_is_true(json_object_get(flag, "on")))
+    if (!jsonr_get_bool(flag, "on"))
         json_object_set_new(out, "kill", json_true());
     convert_done(c, out);
 }

@@ -29,7 +29,7 @@ static double number_of(const json_t *object, const char *name)
 
 static json_t *rollout_of(struct convert *c, const json_t *p, const char *share, const char *sticky)
 {
-    const char *group = convert_text(p, "groupId");
+    const char *group = jsonr_get_string(p, "groupId");
     int percent = (int)number_of(p, share); /* users fall on whole ones */
     json_t *entries = json_array();
     bool anybody = !*sticky || strcmp(sticky, "default") == 0 || strcmp(sticky, "random") == 0;
@@ -60,19 +60,19 @@ static json_t *words_of(const char *text)
 
 static json_t *strategy_itself(struct convert *c, const json_t *s)
 {
-    const char *name = convert_text(s, "name");
+    const char *name = jsonr_get_string(s, "name");
     const json_t *p = json_object_get(s, "parameters");
     if (strcmp(name, "default") == 0)
         return json_true();
     if (strcmp(name, "flexibleRollout") == 0)
-        return rollout_of(c, p, "rollout", convert_text(p, "stickiness"));
+        return rollout_of(c, p, "rollout", jsonr_get_string(p, "stickiness"));
     if (strcmp(name, "gradualRolloutUserId") == 0)
         return rollout_of(c, p, "percentage", "userId");
     if (strcmp(name, "gradualRolloutSessionId") == 0)
         return rollout_of(c, p, "percentage", "sessionId");
     if (strcmp(name, "userWithId") == 0)
         return json_pack("{s:[o, o]}", "in", attribute_of("userId"),
-                         words_of(convert_text(p, "userIds")));
+                         words_of(jsonr_get_string(p, "userIds")));
     return convert_refuse(c, "the strategy \"%s\" is not known here", name);
 }
 
@@ -116,13 +116,13 @@ static json_t *one_value(struct convert *c, const char *op, json_t *left, json_t
 
 static json_t *constraint_of(struct convert *c, const json_t *k)
 {
-    const char *name = convert_text(k, "contextName"), *op = convert_text(k, "operator");
-    bool invert = json_is_true(json_object_get(k, "inverted"));
+    const char *name = jsonr_get_string(k, "contextName"), *op = jsonr_get_string(k, "operator");
+    bool invert = jsonr_get_bool(k, "inverted");
     json_t *values = json_object_get(k, "values"), *out, *value;
     size_t i;
     convert_only(c, k, "a constraint",
                  "contextName operator values value inverted caseInsensitive");
-    if (json_is_true(json_object_get(k, "caseInsensitive")))
+    if (jsonr_get_bool(k, "caseInsensitive"))
         convert_refuse(c, "a constraint does not look at upper and lower case");
     if (strcmp(op, "IN") == 0 || strcmp(op, "NOT_IN") == 0) {
         out = json_pack("{s:[o, O]}", "in", attribute_of(name), values ? values : json_array());
@@ -199,7 +199,7 @@ static json_t *those_of(const json_t *list, const char *member, const char *feat
     size_t i;
     json_array_foreach(list, i, one)
     {
-        if (strcmp(convert_text(one, member), feature) == 0)
+        if (strcmp(jsonr_get_string(one, member), feature) == 0)
             json_array_append(out, one);
     }
     return out;
@@ -210,7 +210,7 @@ static json_t *dependencies_of(const struct convert *c, const json_t *f)
 {
     json_t *own = json_object_get(f, "dependencies"), *one;
     json_t *beside =
-        those_of(json_object_get(c->file, "dependencies"), "feature", convert_text(f, "name"));
+        those_of(json_object_get(c->file, "dependencies"), "feature", jsonr_get_string(f, "name"));
     json_t *all = own ? json_copy(own) : json_array();
     size_t i;
     json_array_foreach(beside, i, one)
@@ -228,11 +228,11 @@ static json_t *needs_of(struct convert *c, const json_t *f)
     size_t i, k;
     json_array_foreach(all, i, one)
     {
-        const char *name = convert_text(one, "feature");
+        const char *name = jsonr_get_string(one, "feature");
         bool off = json_is_false(json_object_get(one, "enabled")), known = false;
         json_array_foreach(json_object_get(c->file, "features"), k, other)
         {
-            if (strcmp(convert_text(other, "name"), name) != 0)
+            if (strcmp(jsonr_get_string(other, "name"), name) != 0)
                 continue;
             known = true;
             json_t *its = dependencies_of(c, other);
@@ -254,7 +254,7 @@ static void take_feature(struct convert *c, const json_t *f)
 {
     json_t *chain = json_array(), *one, *strategies = json_object_get(f, "strategies");
     size_t i;
-    c->name = convert_text(f, "name");
+    c->name = jsonr_get_string(f, "name");
     convert_only(c, f, "it",
                  "name type description project enabled stale strategies variants dependencies "
                  "impressionData createdAt createdBy lastSeenAt archivedAt environments favorite "
@@ -266,7 +266,7 @@ static void take_feature(struct convert *c, const json_t *f)
     json_t *needs = needs_of(c, f);
     json_array_foreach(strategies, i, one)
     {
-        if (json_is_true(json_object_get(one, "disabled")))
+        if (jsonr_get_bool(one, "disabled"))
             continue;
         json_array_append_new(chain, strategy_of(c, one));
         json_array_append_new(chain, json_string("on"));
@@ -274,7 +274,7 @@ static void take_feature(struct convert *c, const json_t *f)
     json_array_append_new(chain, json_string(json_array_size(strategies) == 0 ? "on" : "off"));
     json_t *out = json_pack("{s:s, s:{s:b, s:b}, s:s, s:{s:o}}", "state", "ENABLED", "variants",
                             "on", 1, "off", 0, "defaultVariant", "off", "targeting", "if", chain);
-    if (!json_is_true(json_object_get(f, "enabled")))
+    if (!jsonr_get_bool(f, "enabled"))
         json_object_set_new(out, "kill", json_true());
     if (json_array_size(needs))
         json_object_set(out, "prerequisites", needs);
@@ -289,7 +289,7 @@ static void take_feature(struct convert *c, const json_t *f)
 static json_t *whole_feature(struct convert *c, const json_t *f)
 {
     json_t *out = json_copy((json_t *)(uintptr_t)f);
-    const char *name = convert_text(f, "name");
+    const char *name = jsonr_get_string(f, "name");
     json_t *where = those_of(json_object_get(c->file, "featureEnvironments"), "featureName", name);
     c->name = name;
     if (json_array_size(where) > 1)

@@ -18,14 +18,12 @@ static void print_subscription(const json_t *client, const json_t *s)
         printf("%-9lld ", (long long)json_integer_value(revision));
     else
         printf("%-9s ", "-");
-    printf("%-9lld %-25s ", (long long)json_integer_value(json_object_get(s, "wanted_revision")),
-           text_of(s, "revision_since"));
+    printf("%-9lld %-25s ", jsonr_get_integer(s, "wanted_revision"), text_of(s, "revision_since"));
     for (size_t i = 0; i < sizeof(kinds) / sizeof(kinds[0]); i++)
         if (json_object_get(s, kinds[i]))
             printf("%s:%s=%s", text_of(s, "environment"), kinds[i], text_of(s, kinds[i]));
     if (error)
-        printf("  (failed at %lld: %s)",
-               (long long)json_integer_value(json_object_get(s, "failed_revision")),
+        printf("  (failed at %lld: %s)", jsonr_get_integer(s, "failed_revision"),
                terminal_cell(json_string_value(error)));
     putchar('\n');
 }
@@ -49,7 +47,7 @@ static int print_page(struct span answer, struct arena *arena, const char **next
     *next = token ? arena_text(arena, span_text(token)) : NULL;
     json_array_foreach(json_object_get(json, "members"), i, member)
     {
-        if (!*next && !json_is_true(json_object_get(member, "answered")))
+        if (!*next && !jsonr_get_bool(member, "answered"))
             fprintf(stderr, "confman: %s did not answer: its clients are not told\n",
                     text_of(member, text_of(member, "name")[0] ? "name" : "id"));
     }
@@ -74,7 +72,7 @@ static int ask(const struct options *o, const char *query, struct arena *arena)
         next = NULL;
         status = client_http(c, "GET", arena_text(arena, buf_all(&path)), SPAN_NONE, &answer);
         if (status == EXIT_DONE && o->json)
-            printf("%.*s\n", (int)answer.len, (const char *)answer.data);
+            printf("%.*s\n", SPAN_ARG(answer));
         else if (status == EXIT_DONE)
             status = print_page(answer, arena, &next);
         if (o->limit)
@@ -96,7 +94,6 @@ int run_deliveries(const struct options *o, struct arena *arena)
     path_query(&path, "environment", o->environment);
     path_query(&path, "client", o->client);
     path_query(&path, "state", o->state);
-    int status = ask(o, arena_text(arena, buf_all(&path)), arena);
-    buf_close(&path);
+    int status = ask(o, arena_take_text(arena, &path), arena);
     return status;
 }

@@ -54,7 +54,7 @@ static int read_answer(const struct options *o, const char *method, struct buf *
     int status = request(o, method, path, body, &c, &answer);
     *out = NULL;
     if (status == EXIT_DONE && print)
-        printf("%.*s\n", (int)answer.len, (const char *)answer.data);
+        printf("%.*s\n", SPAN_ARG(answer));
     else if (status == EXIT_DONE && answer.len && jsonr_read_exact(answer, out, why) != ERR_OK)
         status = cli_complain(EXIT_UNREACHABLE, "the answer makes no sense");
     else if (status == EXIT_REFUSED && o->quiet && jsonr_read_exact(answer, out, why) != ERR_OK)

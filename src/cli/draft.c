@@ -4,19 +4,13 @@
 
 static const char *text_in(const json_t *o, const char *name)
 {
-    const char *s = json_string_value(json_object_get(o, name));
-    return s ? terminal_cell(s) : "";
-}
-
-static long long number_in(const json_t *o, const char *name)
-{
-    return (long long)json_integer_value(json_object_get(o, name));
+    return terminal_cell(jsonr_get_string(o, name));
 }
 
 static void print_line(const json_t *d)
 {
-    printf("%lld\t%s\t%s\t%lld changes\t%s\n", number_in(d, "id"), text_in(d, "state"),
-           text_in(d, "author"), number_in(d, "change_count"), text_in(d, "title"));
+    printf("%lld\t%s\t%s\t%lld changes\t%s\n", jsonr_get_integer(d, "id"), text_in(d, "state"),
+           text_in(d, "author"), jsonr_get_integer(d, "change_count"), text_in(d, "title"));
 }
 
 static void print_draft(const json_t *d)
@@ -26,20 +20,21 @@ static void print_draft(const json_t *d)
     const json_t *conflicts = json_object_get(d, "conflicts");
     size_t i;
     print_line(d);
-    printf("edit %lld, of revision %lld\n", number_in(d, "edit"), number_in(d, "revision"));
+    printf("edit %lld, of revision %lld\n", jsonr_get_integer(d, "edit"),
+           jsonr_get_integer(d, "revision"));
     if (text_in(d, "publish_at")[0])
         printf("to be published at %s, by %s\n", text_in(d, "publish_at"), text_in(d, "state_by"));
     if (text_in(d, "why")[0])
         printf("why: %s\n", text_in(d, "why"));
     if (text_in(d, "change_log")[0])
         printf("change log: %s\n", text_in(d, "change_log"));
-    if (number_in(approvals, "needed"))
+    if (jsonr_get_integer(approvals, "needed"))
         printf("approvals: %zu of %lld\n", json_array_size(json_object_get(approvals, "given")),
-               number_in(approvals, "needed"));
+               jsonr_get_integer(approvals, "needed"));
     json_array_foreach(reviews, i, r)
     {
-        printf("%s %s %s (edit %lld): %s\n", text_in(r, "at"), text_in(r, "by"),
-               text_in(r, "type"), number_in(r, "edit"), text_in(r, "text"));
+        printf("%s %s %s (edit %lld): %s\n", text_in(r, "at"), text_in(r, "by"), text_in(r, "type"),
+               jsonr_get_integer(r, "edit"), text_in(r, "text"));
     }
     json_array_foreach(conflicts, i, r)
     {
@@ -73,8 +68,7 @@ static void word_body(const char *name, const char *value, struct buf *b)
         return;
     jsonw_open(&w, b);
     jsonw_object(&w);
-    jsonw_name(&w, name);
-    jsonw_text(&w, span_text(value));
+    jsonw_put_string(&w, name, value);
     jsonw_object_end(&w);
 }
 

@@ -21,7 +21,7 @@ static void print(const json_t *answer)
     }
     if (!items)
         print_line(answer);
-    if (json_is_true(json_object_get(answer, "more")))
+    if (jsonr_get_bool(answer, "more"))
         fputs("confman: there are more environments than are listed\n", stderr);
 }
 
@@ -30,10 +30,7 @@ static void set_body(const struct options *o, struct buf *body)
     struct jsonw w;
     jsonw_open(&w, body);
     jsonw_object(&w);
-    if (o->parent) {
-        jsonw_name(&w, "parent");
-        jsonw_text(&w, span_text(o->parent));
-    }
+    jsonw_put_string_if_set(&w, "parent", o->parent);
     jsonw_object_end(&w);
 }
 

@@ -15,12 +15,6 @@ static void path_of(struct buf *path, const struct options *o, const char *name,
     path_query(path, "environment", o->environment);
 }
 
-static const char *text_of(const json_t *object, const char *name)
-{
-    const char *text = json_string_value(json_object_get(object, name));
-    return text ? text : "";
-}
-
 /* ---- reading and writing ---- */
 
 static int run_list(const struct options *o, struct arena *arena)
@@ -43,17 +37,16 @@ static int run_list(const struct options *o, struct arena *arena)
         json_array_foreach(json_object_get(page, "flags"), i, f)
         {
             const json_t *d = json_object_get(f, "definition");
-            const char *state = text_of(d, "state");
-            const char *shown = json_is_true(json_object_get(d, "kill")) ? "KILLED"
-                                : *state                                 ? state
-                                                                         : "ENABLED";
-            printf("%-32s %-8lld %-9s %s", terminal_cell(text_of(f, "name")),
-                   (long long)json_integer_value(json_object_get(f, "version")), shown,
-                   terminal_cell(text_of(d, "defaultVariant")));
-            printf(json_object_get(f, "from") ? "\t(from %s)\n" : "\n", text_of(f, "from"));
+            const char *state = jsonr_get_string(d, "state");
+            const char *shown = jsonr_get_bool(d, "kill") ? "KILLED" : *state ? state : "ENABLED";
+            printf("%-32s %-8lld %-9s %s", terminal_cell(jsonr_get_string(f, "name")),
+                   jsonr_get_integer(f, "version"), shown,
+                   terminal_cell(jsonr_get_string(d, "defaultVariant")));
+            printf(json_object_get(f, "from") ? "\t(from %s)\n" : "\n",
+                   jsonr_get_string(f, "from"));
         }
         if (json_object_get(page, "next"))
-            after = arena_text(arena, span_text(text_of(page, "next")));
+            after = arena_text(arena, span_text(jsonr_get_string(page, "next")));
         json_decref(page);
     } while (status == EXIT_DONE && after);
     return status;
@@ -65,8 +58,7 @@ static int read_stored(const struct options *o, struct arena *arena, json_t **ou
 {
     int status = EXIT_DONE;
     *out = NULL;
-    for (int again = 0; !again || (again == 1 && json_is_true(json_object_get(*out, "staged")));
-         again++) {
+    for (int again = 0; !again || (again == 1 && jsonr_get_bool(*out, "staged")); again++) {
         struct buf path;
         json_decref(*out);
         buf_open(&path, arena->alloc);
@@ -113,7 +105,7 @@ static int run_set(const struct options *o, struct arena *arena)
     if (status == EXIT_DONE)
         status = door_ask(o, "PUT", &path, buf_all(&body), &f);
     if (status == EXIT_DONE && f) {
-        printf("version %lld\n", (long long)json_integer_value(json_object_get(f, "version")));
+        printf("version %lld\n", jsonr_get_integer(f, "version"));
         json_decref(f);
     }
     buf_close(&path);
@@ -160,13 +152,13 @@ static int print_result(const json_t *r)
     size_t i;
     json_t *line, *value = json_object_get(r, "value");
     if (json_object_get(r, "errorCode"))
-        return cli_complain(EXIT_REFUSED, "%s: %s", text_of(r, "errorCode"),
-                            text_of(r, "errorDetails"));
+        return cli_complain(EXIT_REFUSED, "%s: %s", jsonr_get_string(r, "errorCode"),
+                            jsonr_get_string(r, "errorDetails"));
     if (value)
         door_print(value, false);
     else
         fputs("(the caller's own default)", stdout);
-    printf("\t%s\t%s\n", text_of(r, "variant"), text_of(r, "reason"));
+    printf("\t%s\t%s\n", jsonr_get_string(r, "variant"), jsonr_get_string(r, "reason"));
     json_array_foreach(json_object_get(r, "trace"), i, line)
     {
         printf("  %s\n", json_string_value(line));

@@ -70,12 +70,6 @@ void convert_done(struct convert *c, json_t *definition)
     c->refused = false;
 }
 
-const char *convert_text(const json_t *object, const char *name)
-{
-    const char *text = json_string_value(json_object_get(object, name));
-    return text ? text : "";
-}
-
 bool convert_has(const json_t *object, const char *name)
 {
     const json_t *v = json_object_get(object, name);
@@ -114,7 +108,7 @@ static void leave_out_heirs(struct convert *c)
             needed = NULL;
             json_array_foreach(needs, i, need)
             {
-                const char *one = convert_text(need, "flag");
+                const char *one = jsonr_get_string(need, "flag");
                 needed = json_object_get(c->gone, one) ? one : needed;
             }
             if (!needed)
@@ -201,7 +195,7 @@ static void convert_flagd(struct convert *c)
     }
     json_array_foreach(all, i, flag)
     {
-        take_flag(c, convert_text(flag, "key"), flag);
+        take_flag(c, jsonr_get_string(flag, "key"), flag);
     }
     if (json_object_size(rules))
         json_object_update(c->shared, (json_t *)(uintptr_t)rules);

@@ -33,9 +33,7 @@ static const char *flag_at(const char *pointer, struct arena *arena)
         buf_u8(&b, !escaped ? (uint8_t)at[0] : at[1] == '0' ? '~' : '/');
         at += escaped;
     }
-    const char *name = arena_text(arena, buf_all(&b));
-    buf_close(&b);
-    return name;
+    return arena_take_text(arena, &b);
 }
 
 static size_t take_out(const json_t *problem, json_t *flags, json_t *gone, struct arena *arena)
@@ -98,8 +96,7 @@ static void print_end(const struct options *o, const json_t *a, size_t n, bool s
     if (batch)
         printf(" as batch %lld: confman batch undo %lld takes them back", batch, batch);
     else if (!o->dry_run)
-        printf(" in 1 transaction, revision %lld",
-               (long long)json_integer_value(json_object_get(a, "revision")));
+        printf(" in 1 transaction, revision %lld", jsonr_get_integer(a, "revision"));
     putchar('\n');
 }
 

@@ -44,17 +44,19 @@ int cli_grant(const struct options *o)
     buf_open(&b, &cli_heap);
     jsonw_open(&w, &b);
     jsonw_object(&w);
-    jsonw_name(&w, o->environment ? "environment" : o->services ? "services" : "namespace");
-    jsonw_text(&w, span_text(place));
-    jsonw_name(&w, "prefix");
-    jsonw_text(&w, span_text(o->n_args == 3 ? o->args[2] : ""));
+    jsonw_put_string(&w,
+                     o->environment ? "environment"
+                     : o->services  ? "services"
+                                    : "namespace",
+                     place);
+    jsonw_put_string(&w, "prefix", o->n_args == 3 ? o->args[2] : "");
     jsonw_name(&w, "verbs");
     cli_words(&w, o->verbs);
     jsonw_object_end(&w);
     struct client *c = client_open(o);
     int status = c ? client_http(c, "POST", path, buf_all(&b), &answer) : EXIT_UNREACHABLE;
     if (status == EXIT_DONE && o->json)
-        printf("%.*s\n", (int)answer.len, (const char *)answer.data);
+        printf("%.*s\n", SPAN_ARG(answer));
     else if (status == EXIT_DONE)
         puts("OK");
     if (c)

@@ -1,5 +1,6 @@
 /* Collects what a reader finds, as the bodies of import requests. */
 #include <ctype.h>
+#include "base/format.h"
 #include "cli/import_int.h"
 #include "wire/protobuf/protobuf.h"
 
@@ -117,12 +118,12 @@ void harvest_bytes(struct harvest *h, struct span environment, struct span name,
 void harvest_text(struct harvest *h, struct span environment, struct span name, struct span value)
 {
     struct buf base64;
-    if (pb_utf8(value)) {
+    if (utf8_valid(value)) {
         harvest_tree(h, environment, name, &(struct jdoc){ .type = JDOC_STRING, .text = value });
         return;
     }
     buf_open(&base64, &cli_heap);
-    jsonw_base64(value, false, &base64);
+    base64_encode(value, false, &base64);
     harvest_bytes(h, environment, name, buf_all(&base64));
     buf_close(&base64);
 }
@@ -163,7 +164,7 @@ void harvest_write(json_t *unit, struct buf *out)
     json_object_foreach(unit, name, value)
     {
         jsonw_key(&w, span_text(name));
-        jsonw_raw(&w, span_of(json_string_value(value), json_string_length(value)));
+        jsonw_raw(&w, jsonr_span(value));
     }
     jsonw_object_end(&w);
 }

@@ -1,6 +1,7 @@
 /* Reads the systems that answer with JSON over HTTP: Consul's KV store, the Open API of Apollo's
  * portal, and Nacos (ConfigController for versions 1 and 2, ConfigControllerV3 for 3). */
 #include <ctype.h>
+#include "base/format.h"
 #include "base/number.h"
 #include "cli/import_int.h"
 #include "io/fetch/fetch.h"
@@ -17,7 +18,7 @@ static const struct jdoc nothing = { .type = JDOC_NULL };
 
 static const struct jdoc *member(const struct jdoc *v, const char *name)
 {
-    const struct jdoc *found = v->type == JDOC_OBJECT ? jdoc_member(v, span_text(name)) : NULL;
+    const struct jdoc *found = jdoc_get(v, name);
     return found ? found : &nothing;
 }
 
@@ -39,9 +40,7 @@ static const char *escaped(struct site *s, const char *text)
     struct buf b;
     buf_open(&b, &cli_heap);
     path_add(&b, text ? text : "", "/");
-    const char *out = arena_text(&s->h->arena, buf_all(&b));
-    buf_close(&b);
-    return out;
+    return arena_take_text(&s->h->arena, &b);
 }
 
 /* An empty answer and a failure are both JSON's null. */
@@ -110,7 +109,7 @@ void read_consul(struct harvest *h)
         buf_reset(&value);
         if (session->type == JDOC_STRING && session->text.len)
             harvest_note(h, key, "is left out, because it is a lock");
-        else if (base64->type == JDOC_STRING && !jsonr_base64_any(base64->text, &value))
+        else if (base64->type == JDOC_STRING && !base64_decode_any(base64->text, &value))
             harvest_refuse(h, key, "its value is not base64");
         else if (value.len || (key.len && key.data[key.len - 1] != '/')) /* not a folder */
             harvest_text(h, SPAN_NONE, key, buf_all(&value));
@@ -174,7 +173,7 @@ static void take_cluster(struct site *s, struct place *p)
 
 static void take_app(struct site *s, const char *app)
 {
-    struct span own = span_text(arena_format(&s->h->arena, "%s/", app));
+    struct span own = arena_format_span(&s->h->arena, "%s/", app);
     struct span prefix = span_text(s->h->o->source_prefix ? s->h->o->source_prefix : "");
     if (!span_starts(own, prefix) && !span_starts(prefix, own))
         return;

@@ -6,6 +6,7 @@
 #include <signal.h>
 #include <unistd.h>
 #include "base/crc.h"
+#include "base/format.h"
 #include "cli/import_int.h"
 #include "io/fetch/fetch.h"
 
@@ -112,7 +113,7 @@ static int send_unit(struct importing *m, const char *id, unsigned how, int64_t 
     buf_text(&body, flags ? "}" : "");
     int status = how & SHOW ? change_many(m->o, &path, buf_all(&body))
                             : change_request(m->o, &path, buf_all(&body), false, &answer);
-    *changed += json_integer_value(json_object_get(answer, "changed"));
+    *changed += jsonr_get_integer(answer, "changed");
     json_decref(answer);
     buf_close(&path);
     buf_close(&body);
@@ -158,7 +159,7 @@ static int inherit(struct importing *m, const char *environment)
     path_add(&path, environment, "");
     int status = door_read(&quiet, "GET", &path, SPAN_NONE, &record);
     const char *parent = json_string_value(json_object_get(record, "parent"));
-    if (status == EXIT_DONE || json_integer_value(json_object_get(record, "status")) == 404) {
+    if (status == EXIT_DONE || jsonr_get_integer(record, "status") == 404) {
         status = EXIT_DONE;
         if (!parent && !m->o->dry_run)
             status = door_read(&plain, "PUT", &path, SPAN("{\"parent\":\"default\"}"), &answer);
@@ -310,8 +311,7 @@ static int read_credentials(struct harvest *h, struct arena *arena)
         return EXIT_DONE;
     buf_open(&b, &cli_heap);
     int status = credentials_password(o->source_password_file, "the source's password", false, &b);
-    h->password = arena_text(arena, buf_all(&b));
-    buf_close(&b);
+    h->password = arena_take_text(arena, &b);
     return status;
 }
 

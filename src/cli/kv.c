@@ -23,9 +23,7 @@ static struct span read_input(struct arena *arena)
     buf_open(&b, arena->alloc);
     for (size_t n = 1; n > 0; b.len += n)
         n = fread(buf_room(&b, 4096), 1, 4096, stdin);
-    struct span out = arena_copy(arena, buf_all(&b));
-    buf_close(&b);
-    return out;
+    return arena_take(arena, &b);
 }
 
 /* ---- put ---- */
@@ -104,15 +102,12 @@ bool get_request(const struct options *o, struct span key, struct arena *arena,
 
 void write_range_json(struct jsonw *w, const struct pb_range_response *r, bool keys_only)
 {
-    jsonw_name(w, "kvs");
-    jsonw_array(w);
+    jsonw_put_array(w, "kvs");
     for (size_t i = 0; i < r->n_kvs; i++)
         write_pair_json(w, &r->kvs[i], !keys_only);
     jsonw_array_end(w);
-    jsonw_name(w, "count");
-    jsonw_number(w, r->count);
-    jsonw_name(w, "more");
-    jsonw_bool(w, r->more);
+    jsonw_put_number(w, "count", r->count);
+    jsonw_put_bool(w, "more", r->more);
 }
 
 void print_range(const struct options *o, const struct pb_range_response *r)
@@ -229,10 +224,8 @@ int run_del(const struct options *o, struct arena *arena)
         return EXIT_DONE;
     }
     BEGIN_JSON(w, b, r.header);
-    jsonw_name(&w, "deleted");
-    jsonw_number(&w, r.deleted);
-    jsonw_name(&w, "prev_kvs");
-    jsonw_array(&w);
+    jsonw_put_number(&w, "deleted", r.deleted);
+    jsonw_put_array(&w, "prev_kvs");
     for (size_t i = 0; i < r.n_prev_kvs; i++)
         write_pair_json(&w, &r.prev_kvs[i], true);
     jsonw_array_end(&w);

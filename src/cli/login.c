@@ -231,7 +231,7 @@ int run_whoami(const struct options *o, struct arena *arena)
         json_dump_callback(me, put_text, NULL, JSON_COMPACT);
         putchar('\n');
     } else if (status == EXIT_DONE) {
-        bool asked = json_is_true(json_object_get(me, "authentication"));
+        bool asked = jsonr_get_bool(me, "authentication");
         printf("user:  %s\n", user ? user : asked ? "-" : "- (authentication is not enabled)");
         json_array_foreach(json_object_get(me, "roles"), i, role)
         {

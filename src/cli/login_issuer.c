@@ -6,6 +6,7 @@
 #include <stdlib.h>
 #include <string.h>
 #include "base/check.h"
+#include "base/text.h"
 #include "cli/cli_int.h"
 #include "io/cipher/cipher.h"
 #include "io/fetch/fetch.h"
@@ -66,13 +67,13 @@ static void random_text(struct buf *out)
 {
     uint8_t bytes[32];
     cipher_random(bytes, sizeof(bytes));
-    jsonw_base64(span_of(bytes, sizeof(bytes)), true, out);
+    base64_encode(span_of(bytes, sizeof(bytes)), true, out);
 }
 
 static void pair(struct buf *out, const char *name, struct span value)
 {
     buf_format(out, "&%s=", name);
-    fetch_escape(value, out);
+    percent_encode(value, "~", out);
 }
 
 static void print_url(struct flow *f)
@@ -83,7 +84,7 @@ static void print_url(struct flow *f)
     CHECK(EVP_Digest(f->verifier.data, f->verifier.len, hash, NULL, EVP_sha256(), NULL) == 1);
     buf_open(&url, &cli_heap);
     buf_open(&challenge, &cli_heap);
-    jsonw_base64(span_of(hash, sizeof(hash)), true, &challenge);
+    base64_encode(span_of(hash, sizeof(hash)), true, &challenge);
     buf_span(&url, base);
     buf_text(&url,
              memchr(base.data, '?', base.len) ? "&response_type=code" : "?response_type=code");
@@ -94,7 +95,7 @@ static void print_url(struct flow *f)
     pair(&url, "nonce", buf_all(&f->state));
     pair(&url, "code_challenge", buf_all(&challenge));
     pair(&url, "code_challenge_method", SPAN("S256"));
-    fprintf(stderr, "Open this page to log in:\n%.*s\n", (int)url.len, (const char *)url.data);
+    fprintf(stderr, "Open this page to log in:\n%.*s\n", SPAN_ARG(url));
     fflush(stderr);
     buf_close(&url);
     buf_close(&challenge);
@@ -171,12 +172,6 @@ static int wait_for_code(struct flow *f, struct span *code)
     return cli_complain(EXIT_UNREACHABLE, "nobody came back from the issuer's page");
 }
 
-static void member(struct jsonw *w, const char *name, struct span value)
-{
-    jsonw_name(w, name);
-    jsonw_text(w, value);
-}
-
 /* Asks POST /v1/login as nobody. */
 static int ask_server(const struct options *o, struct buf *body, json_t **answer)
 {
@@ -215,10 +210,10 @@ static int exchange_by_server(struct flow *f, struct span code, struct span *tok
     buf_open(&body, &cli_heap);
     jsonw_open(&w, &body);
     jsonw_object(&w);
-    member(&w, "code", code);
-    member(&w, "code_verifier", buf_all(&f->verifier));
-    member(&w, "redirect_uri", buf_all(&f->back));
-    member(&w, "nonce", buf_all(&f->state));
+    jsonw_put_text(&w, "code", code);
+    jsonw_put_text(&w, "code_verifier", buf_all(&f->verifier));
+    jsonw_put_text(&w, "redirect_uri", buf_all(&f->back));
+    jsonw_put_text(&w, "nonce", buf_all(&f->state));
     jsonw_object_end(&w);
     int status = ask_server(f->o, &body, &answer);
     if (status == EXIT_DONE)
@@ -293,8 +288,8 @@ static int login_by_device(const struct options *o, struct arena *arena, struct 
     struct buf body;
     struct jsonw w;
     int status = begin_device(o, &device);
-    int64_t interval = json_integer_value(json_object_get(device, "interval")), waited = 0;
-    int64_t most = json_integer_value(json_object_get(device, "expires_in"));
+    int64_t interval = jsonr_get_integer(device, "interval"), waited = 0;
+    int64_t most = jsonr_get_integer(device, "expires_in");
     bool pending = status == EXIT_DONE;
     while (pending) {
         (void)poll(NULL, 0, (int)interval * 1000);
@@ -302,13 +297,13 @@ static int login_by_device(const struct options *o, struct arena *arena, struct 
         buf_open(&body, &cli_heap);
         jsonw_open(&w, &body);
         jsonw_object(&w);
-        member(&w, "device_code", span_text(text_in(device, "device_code")));
+        jsonw_put_string(&w, "device_code", text_in(device, "device_code"));
         jsonw_object_end(&w);
         json_decref(answer);
         answer = NULL;
         status = ask_server(o, &body, &answer);
-        pending = status == EXIT_DONE && json_is_true(json_object_get(answer, "pending"));
-        interval += json_is_true(json_object_get(answer, "slow_down")) ? 5 : 0;
+        pending = status == EXIT_DONE && jsonr_get_bool(answer, "pending");
+        interval += jsonr_get_bool(answer, "slow_down") ? 5 : 0;
         if (pending && waited > most) {
             status = cli_complain(EXIT_UNREACHABLE, "nobody has entered the code in time");
             pending = false;
@@ -347,7 +342,7 @@ int login_by_issuer(const struct options *o, const json_t *method, struct arena 
     const char *url = json_string_value(json_object_get(method, "login_url"));
     f.by_server = url != NULL; /* a server of level 4 leaves all of it to us */
     f.discovery.login_url = url ? span_text(url) : SPAN_NONE;
-    bool device = json_is_true(json_object_get(method, "device"));
+    bool device = jsonr_get_bool(method, "device");
     if (o->device && !device)
         return cli_complain(EXIT_REFUSED, "the issuer has no logins without a browser (RFC 8628)");
     if (o->device || (device && far_from_browsers()))

@@ -33,8 +33,7 @@ static void print_member(const struct pb_member *m)
     struct span client = first(m->client_urls, m->n_client_urls);
     printf("%-16llx %-12.*s %-8s %-24.*s %.*s\n", (unsigned long long)m->id,
            m->name.len ? (int)m->name.len : 1, m->name.len ? (const char *)m->name.data : "-",
-           m->is_learner ? "learner" : "voter", (int)peer.len, (const char *)peer.data,
-           (int)client.len, (const char *)client.data);
+           m->is_learner ? "learner" : "voter", SPAN_ARG(peer), SPAN_ARG(client));
 }
 
 static void write_member(struct jsonw *w, const struct pb_member *m)
@@ -42,16 +41,11 @@ static void write_member(struct jsonw *w, const struct pb_member *m)
     char id[20];
     snprintf(id, sizeof(id), "%llx", (unsigned long long)m->id);
     jsonw_object(w);
-    jsonw_name(w, "id");
-    jsonw_text(w, span_text(id));
-    jsonw_name(w, "name");
-    jsonw_text(w, m->name);
-    jsonw_name(w, "learner");
-    jsonw_bool(w, m->is_learner);
-    jsonw_name(w, "peer");
-    jsonw_text(w, first(m->peer_urls, m->n_peer_urls));
-    jsonw_name(w, "client");
-    jsonw_text(w, first(m->client_urls, m->n_client_urls));
+    jsonw_put_string(w, "id", id);
+    jsonw_put_text(w, "name", m->name);
+    jsonw_put_bool(w, "learner", m->is_learner);
+    jsonw_put_text(w, "peer", first(m->peer_urls, m->n_peer_urls));
+    jsonw_put_text(w, "client", first(m->client_urls, m->n_client_urls));
     jsonw_object_end(w);
 }
 
@@ -66,8 +60,7 @@ static int print_members(const struct member_call *c, const struct pb_member *me
     buf_open(&b, &cli_heap);
     jsonw_open(&w, &b);
     jsonw_object(&w);
-    jsonw_name(&w, "members");
-    jsonw_array(&w);
+    jsonw_put_array(&w, "members");
     for (size_t i = 0; i < n; i++)
         write_member(&w, &members[i]);
     jsonw_array_end(&w);
@@ -122,7 +115,7 @@ static int add(struct member_call *c, const char *name)
         struct span url = first(r.members[i].peer_urls, r.members[i].n_peer_urls);
         if (r.members[i].id == r.member->id)
             continue;
-        printf("%s%.*s", comma, (int)url.len, (const char *)url.data);
+        printf("%s%.*s", comma, SPAN_ARG(url));
         comma = ",";
     }
     puts("");

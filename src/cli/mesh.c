@@ -15,7 +15,7 @@ static void show(const char *template, const json_t *object)
         if (json_is_integer(v))
             printf("%lld", json_integer_value(v));
         else if (json_string_length(v))
-            write_name(span_of(json_string_value(v), json_string_length(v)));
+            write_name(jsonr_span(v));
     }
 }
 
@@ -62,9 +62,9 @@ static void show_region(const json_t *region)
     for (size_t i = 0; issuer && i < sizeof(issuers) / sizeof(*issuers); i++)
         if (strcmp(issuer, issuers[i][0]) == 0)
             fputs(issuers[i][1], stdout);
-    if (json_integer_value(json_object_get(region, "revoked_locally")))
+    if (jsonr_get_integer(region, "revoked_locally"))
         show("; {revoked_locally} revoked there that the home lacks", region);
-    puts(json_is_true(json_object_get(region, "behind")) ? "; the rotation waits for it" : "");
+    puts(jsonr_get_bool(region, "behind") ? "; the rotation waits for it" : "");
 }
 
 static int status(const struct options *o, struct buf *path, json_t **answer)
@@ -88,7 +88,7 @@ static int status(const struct options *o, struct buf *path, json_t **answer)
     for (size_t i = 0; i < json_array_size(waiting); i++) {
         const json_t *id = json_array_get(waiting, i);
         fputs("waits for ", stdout);
-        print_name(span_of(json_string_value(id), json_string_length(id)));
+        print_name(jsonr_span(id));
     }
     show_each("calls     {from} -> {service}\n", *answer, "dependencies");
     for (size_t i = 0; i < json_array_size(configs); i++)
@@ -156,7 +156,7 @@ static int explain(const struct options *o, struct buf *path, json_t **answer)
         fputs("try: ", stdout);
         show_verdict(trial);
     }
-    return json_is_true(json_object_get(allow, "allowed")) ? EXIT_DONE : EXIT_REFUSED;
+    return jsonr_get_bool(allow, "allowed") ? EXIT_DONE : EXIT_REFUSED;
 }
 
 /* ---- changes ---- */

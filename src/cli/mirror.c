@@ -209,8 +209,7 @@ static int del(struct mirror *m, struct span key)
 static void count(struct tally *t, struct span key)
 {
     if (!t->n++)
-        snprintf(t->example, sizeof(t->example), ", such as %.*s", (int)key.len,
-                 (const char *)key.data);
+        snprintf(t->example, sizeof(t->example), ", such as %.*s", SPAN_ARG(key));
 }
 
 /* Whether what the target stored at this revision is the mirror's: it was written with the mark,
@@ -406,8 +405,7 @@ static int take_message(struct mirror *m, struct span message, int64_t *open)
     if (r.canceled && r.compact_revision)
         return NOT_THERE;
     if (r.canceled)
-        return cli_complain(EXIT_REFUSED, "%.*s", (int)r.cancel_reason.len,
-                            (const char *)r.cancel_reason.data);
+        return cli_complain(EXIT_REFUSED, "%.*s", SPAN_ARG(r.cancel_reason));
     for (size_t i = 0; i < r.n_events && status == EXIT_DONE; i++)
         status = take_event(m, &r.events[i], open);
     if (status != EXIT_DONE)
@@ -540,17 +538,17 @@ static int read_mark(struct mirror *m, const struct pb_range_response *r, uint64
     if (!r->n_kvs)
         return flush(m, 0);
     struct span value = r->kvs[0].value;
-    snprintf(text, sizeof(text), "%.*s", (int)value.len, (const char *)value.data);
+    snprintf(text, sizeof(text), "%.*s", SPAN_ARG(value));
     char *scope = text + 17, *revision = strsep(&scope, " "); /* older marks have no scope */
     if (strncmp(text, expected, 17) != 0 || !options_number(revision, &m->done))
         return cli_complain(EXIT_REFUSED,
                             "the mark %.*s is of another source; delete it to begin anew",
-                            (int)m->mark.len, (const char *)m->mark.data);
+                            SPAN_ARG(m->mark));
     if (scope && strcmp(scope, strrchr(expected, ' ') + 1) != 0)
         return cli_complain(EXIT_REFUSED,
                             "the mark %.*s belongs to a mirror of other prefixes; give this one "
                             "its own with --mark",
-                            (int)m->mark.len, (const char *)m->mark.data);
+                            SPAN_ARG(m->mark));
     m->marked = m->done;
     return EXIT_DONE;
 }

@@ -5,24 +5,17 @@
 void write_bytes_json(struct jsonw *w, const char *name, struct span bytes)
 {
     jsonw_name(w, name);
-    if (pb_utf8(bytes)) {
+    if (utf8_valid(bytes)) {
         jsonw_text(w, bytes);
         return;
     }
     struct buf b;
     buf_open(&b, &cli_heap);
-    jsonw_base64(bytes, false, &b);
+    base64_encode(bytes, false, &b);
     jsonw_object(w);
-    jsonw_name(w, "base64");
-    jsonw_text(w, buf_all(&b));
+    jsonw_put_text(w, "base64", buf_all(&b));
     jsonw_object_end(w);
     buf_close(&b);
-}
-
-static void write_number(struct jsonw *w, const char *name, int64_t v)
-{
-    jsonw_name(w, name);
-    jsonw_number(w, v);
 }
 
 void write_pair_json(struct jsonw *w, const struct pb_key_value *kv, bool value)
@@ -31,10 +24,10 @@ void write_pair_json(struct jsonw *w, const struct pb_key_value *kv, bool value)
     write_bytes_json(w, "key", kv->key);
     if (value)
         write_bytes_json(w, "value", kv->value);
-    write_number(w, "create_revision", kv->create_revision);
-    write_number(w, "mod_revision", kv->mod_revision);
-    write_number(w, "version", kv->version);
-    write_number(w, "lease", kv->lease);
+    jsonw_put_number(w, "create_revision", kv->create_revision);
+    jsonw_put_number(w, "mod_revision", kv->mod_revision);
+    jsonw_put_number(w, "version", kv->version);
+    jsonw_put_number(w, "lease", kv->lease);
     jsonw_object_end(w);
 }
 
@@ -44,8 +37,7 @@ static void write_id(struct jsonw *w, const char *name, uint64_t id)
     struct buf b;
     buf_open(&b, &cli_heap);
     buf_format(&b, "%llx", (unsigned long long)id);
-    jsonw_name(w, name);
-    jsonw_text(w, buf_all(&b));
+    jsonw_put_text(w, name, buf_all(&b));
     buf_close(&b);
 }
 
@@ -53,12 +45,11 @@ void write_header_json(struct jsonw *w, const struct pb_response_header *h)
 {
     if (!h)
         return;
-    jsonw_name(w, "header");
-    jsonw_object(w);
+    jsonw_put_object(w, "header");
     write_id(w, "cluster_id", h->cluster_id);
     write_id(w, "member_id", h->member_id);
-    write_number(w, "revision", h->revision);
-    write_number(w, "raft_term", (int64_t)h->raft_term);
+    jsonw_put_number(w, "revision", h->revision);
+    jsonw_put_number(w, "raft_term", (int64_t)h->raft_term);
     jsonw_object_end(w);
 }
 

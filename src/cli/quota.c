@@ -17,7 +17,7 @@ static bool path_of(const char *kind, const char *name, char *out)
 
 static void print_max(const json_t *quota, const char *name, const char *used)
 {
-    long long max = json_integer_value(json_object_get(quota, name));
+    long long max = jsonr_get_integer(quota, name);
     char text[64] = "-";
     const json_t *now = used ? json_object_get(quota, used) : NULL;
     if (now && max)
@@ -66,7 +66,7 @@ static int ask(const struct options *o, const char *method, const char *path, st
     struct span answer = SPAN_NONE;
     int status = c ? client_http(c, method, path, body, &answer) : EXIT_UNREACHABLE;
     if (status == EXIT_DONE && o->json)
-        printf("%.*s\n", (int)answer.len, (const char *)answer.data);
+        printf("%.*s\n", SPAN_ARG(answer));
     else if (status == EXIT_DONE && list)
         status = print_list(answer);
     else if (status == EXIT_DONE)
@@ -94,7 +94,7 @@ static void warn_of_removed(const struct options *o, const json_t *stored)
         if (!name || strcmp(name, o->args[2]) != 0)
             continue;
         for (size_t k = 0; k < sizeof(limits) / sizeof(limits[0]); k++) {
-            long long was = json_integer_value(json_object_get(quota, limits[k].field));
+            long long was = jsonr_get_integer(quota, limits[k].field);
             if (was && !options_given(o, limits[k].option))
                 cli_complain(EXIT_DONE, "quota set replaces all limits: --%s %lld is removed",
                              limits[k].option, was);

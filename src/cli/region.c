@@ -4,13 +4,7 @@
 
 static const char *cell(const json_t *o, const char *name)
 {
-    const char *s = json_string_value(json_object_get(o, name));
-    return terminal_cell(s ? s : "");
-}
-
-static long long count(const json_t *o, const char *name)
-{
-    return (long long)json_integer_value(json_object_get(o, name));
+    return terminal_cell(jsonr_get_string(o, name));
 }
 
 static void print_each(const json_t *a, const char *list, void (*print)(const json_t *item))
@@ -26,11 +20,12 @@ static void print_region(const json_t *r)
 {
     printf("%-12s ", cell(r, "name"));
     printf("%-11s", cell(r, strcmp(cell(r, "state"), "up") == 0 ? "health" : "state"));
-    if (json_is_true(json_object_get(r, "self")))
+    if (jsonr_get_bool(r, "self"))
         puts(" (this region)");
     else
-        printf(" %7lld ms %7lld ms %8lld %11lld  %s\n", count(r, "round_trip_ms"),
-               count(r, "lag_ms"), count(r, "behind"), count(r, "unconfirmed"), cell(r, "error"));
+        printf(" %7lld ms %7lld ms %8lld %11lld  %s\n", jsonr_get_integer(r, "round_trip_ms"),
+               jsonr_get_integer(r, "lag_ms"), jsonr_get_integer(r, "behind"),
+               jsonr_get_integer(r, "unconfirmed"), cell(r, "error"));
 }
 
 static void print_word(const json_t *word)
@@ -58,7 +53,7 @@ static void print_alarm(const json_t *a)
 static void print_status(const json_t *a)
 {
     const json_t *pending = json_object_get(a, "pending");
-    if (!count(a, "epoch")) {
+    if (!jsonr_get_integer(a, "epoch")) {
         puts("This cluster is not a region. Name it with: confman region add NAME");
         return;
     }
@@ -66,17 +61,17 @@ static void print_status(const json_t *a)
     print_each(a, "regions", print_region);
     puts("\nPREFIX                   POLICY          HOME         REGIONS");
     print_each(a, "prefixes", print_prefix);
-    printf("\nepoch %lld%s, conflicts: %lld\n", count(a, "epoch"),
+    printf("\nepoch %lld%s, conflicts: %lld\n", jsonr_get_integer(a, "epoch"),
            json_is_true(pending) ? " (a change waits for other regions)" : "",
-           count(a, "conflicts"));
+           jsonr_get_integer(a, "conflicts"));
     print_each(a, "alarms", print_alarm);
 }
 
 static void print_done(const json_t *a)
 {
     if (json_object_get(a, "compared"))
-        printf("comparisons: %lld, entries repaired: %lld\n", count(a, "compared"),
-               count(a, "mended"));
+        printf("comparisons: %lld, entries repaired: %lld\n", jsonr_get_integer(a, "compared"),
+               jsonr_get_integer(a, "mended"));
     else
         puts(cell(a, "detail")[0] ? cell(a, "detail") : "OK");
 }
@@ -92,10 +87,11 @@ static void print_write(const json_t *w)
 static void print_exposure(const json_t *a)
 {
     print_each(a, "writes", print_write);
-    printf("transactions that only %s has: %lld", cell(a, "region"), count(a, "records"));
-    if (count(a, "age_ms"))
-        printf(", as of %lld ms ago; ask that region for the keys", count(a, "age_ms"));
-    else if (!json_is_true(json_object_get(a, "complete")))
+    printf("transactions that only %s has: %lld", cell(a, "region"),
+           jsonr_get_integer(a, "records"));
+    if (jsonr_get_integer(a, "age_ms"))
+        printf(", as of %lld ms ago; ask that region for the keys", jsonr_get_integer(a, "age_ms"));
+    else if (!jsonr_get_bool(a, "complete"))
         printf("; the list is incomplete, see --limit");
     putchar('\n');
 }
@@ -113,7 +109,7 @@ static void print_conflict(const json_t *c)
     printf("%s  ", cell(c, "key"));
     printf("(%s)\n", cell(c, "why"));
     print_side("lost", json_object_get(c, "lost"));
-    fputs(json_is_true(json_object_get(c, "deleted")) ? ": a deletion" : ": ", stdout);
+    fputs(jsonr_get_bool(c, "deleted") ? ": a deletion" : ": ", stdout);
     door_print(json_object_get(c, "value"), false);
     putchar('\n');
     if (json_object_get(c, "won")) {
@@ -138,8 +134,8 @@ static void print_candidate(const json_t *c)
 static void print_route(const json_t *a)
 {
     printf("goes to %s, by line %lld of the map, like all of its /%lld\n",
-           cell(a, "region")[0] ? cell(a, "region") : "no region", count(a, "line"),
-           count(a, "scope"));
+           cell(a, "region")[0] ? cell(a, "region") : "no region", jsonr_get_integer(a, "line"),
+           jsonr_get_integer(a, "scope"));
     print_each(a, "candidates", print_candidate);
 }
 
@@ -178,13 +174,10 @@ static void write_body(const struct options *o, const struct verb *v, struct buf
     struct jsonw w;
     jsonw_open(&w, out);
     jsonw_object(&w);
-    for (int i = 0; i < 2 && v->members[i] && i + 1 < o->n_args; i++) {
-        jsonw_name(&w, v->members[i]);
-        jsonw_text(&w, span_text(o->args[i + 1]));
-    }
+    for (int i = 0; i < 2 && v->members[i] && i + 1 < o->n_args; i++)
+        jsonw_put_string(&w, v->members[i], o->args[i + 1]);
     if (o->n_args > 3) {
-        jsonw_name(&w, "regions");
-        jsonw_array(&w);
+        jsonw_put_array(&w, "regions");
         for (int i = 3; i < o->n_args; i++)
             jsonw_text(&w, span_text(o->args[i]));
         jsonw_array_end(&w);
@@ -193,14 +186,8 @@ static void write_body(const struct options *o, const struct verb *v, struct buf
         jsonw_name(&w, "peers");
         cli_words(&w, o->peer);
     }
-    if (o->webhook) {
-        jsonw_name(&w, "webhook");
-        jsonw_text(&w, span_text(o->webhook));
-    }
-    if (o->region) {
-        jsonw_name(&w, "region");
-        jsonw_text(&w, span_text(o->region));
-    }
+    jsonw_put_string_if_set(&w, "webhook", o->webhook);
+    jsonw_put_string_if_set(&w, "region", o->region);
     jsonw_object_end(&w);
     if (span_is(buf_all(out), "{}"))
         buf_reset(out);

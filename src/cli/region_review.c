@@ -3,16 +3,11 @@
 #include <string.h>
 #include "cli/cli_int.h"
 
-static const char *text(const json_t *o, const char *name)
-{
-    const char *s = json_string_value(json_object_get(o, name));
-    return s ? s : "";
-}
-
 static bool in_review(const json_t *c, const char *region)
 {
-    return strcmp(text(json_object_get(c, "lost"), "region"), region) == 0 &&
-           (strcmp(text(c, "why"), "expelled") == 0 || strcmp(text(c, "why"), "moved") == 0);
+    return strcmp(jsonr_get_string(json_object_get(c, "lost"), "region"), region) == 0 &&
+           (strcmp(jsonr_get_string(c, "why"), "expelled") == 0 ||
+            strcmp(jsonr_get_string(c, "why"), "moved") == 0);
 }
 
 /* Appends them, oldest first and without their values. */
@@ -25,7 +20,7 @@ static int gather(const struct options *o, json_t *found)
         buf_open(&path, &cli_heap);
         buf_text(&path, "/v1/conflicts");
         path_query(&path, "prefix", o->n_args > 2 ? o->args[2] : NULL);
-        path_query(&path, "page_token", page ? text(page, "next_page_token") : NULL);
+        path_query(&path, "page_token", page ? jsonr_get_string(page, "next_page_token") : NULL);
         json_decref(page);
         status = door_read(o, "GET", &path, SPAN_NONE, &page);
         buf_close(&path);
@@ -37,7 +32,7 @@ static int gather(const struct options *o, json_t *found)
             if (in_review(c, o->args[1]))
                 json_array_append(found, c);
         }
-    } while (text(page, "next_page_token")[0]);
+    } while (jsonr_get_string(page, "next_page_token")[0]);
     json_decref(page);
     return status;
 }
@@ -48,7 +43,7 @@ static int settle(const struct options *o, const json_t *c, bool restore)
     json_t *answer;
     buf_open(&path, &cli_heap);
     buf_text(&path, "/v1/conflicts/");
-    path_add(&path, text(c, "id"), "");
+    path_add(&path, jsonr_get_string(c, "id"), "");
     buf_text(&path, restore ? ":restore" : "");
     path_query(&path, "force", restore && o->force ? "true" : NULL);
     int status = door_read(o, restore ? "POST" : "DELETE", &path, SPAN_NONE, &answer);
@@ -61,7 +56,7 @@ static int settle(const struct options *o, const json_t *c, bool restore)
 static bool replay(const struct options *o, const json_t *c, json_t *outcomes)
 {
     const json_t *key = json_object_get(c, "key");
-    if (!json_is_string(key) || strcmp(text(c, "kind"), "key") != 0)
+    if (!json_is_string(key) || strcmp(jsonr_get_string(c, "kind"), "key") != 0)
         return false;
     const json_t *earlier =
         json_object_getn(outcomes, json_string_value(key), json_string_length(key));
@@ -84,7 +79,7 @@ int run_region_review(const struct options *o, bool restore)
         const json_t *c = json_array_get(found, i);
         if (restore ? replay(o, c, outcomes) : settle(o, c, false) == 0)
             continue;
-        fprintf(stderr, "left for review: %s\n", terminal_cell(text(c, "key")));
+        fprintf(stderr, "left for review: %s\n", terminal_cell(jsonr_get_string(c, "key")));
         left++;
     }
     if (!status)

@@ -14,13 +14,7 @@ enum {
 
 static const char *cell(const json_t *o, const char *name)
 {
-    const json_t *v = json_object_get(o, name);
-    return json_is_string(v) ? terminal_cell(json_string_value(v)) : "";
-}
-
-static long long count(const json_t *o, const char *name)
-{
-    return json_integer_value(json_object_get(o, name));
+    return terminal_cell(jsonr_get_string(o, name));
 }
 
 static bool is_in(const json_t *r, const char *state)
@@ -54,9 +48,9 @@ static void print_what(const json_t *r)
         if (json_object_get(r, "dry_run"))
             fputs("dry run: ", stdout);
         else
-            printf("%lld: ", count(r, "id"));
+            printf("%lld: ", jsonr_get_integer(r, "id"));
         printf("%s ", cell(c, "key"));
-        print_value(json_object_get(c, "from"), count(c, "version") ? "..." : "(none)");
+        print_value(json_object_get(c, "from"), jsonr_get_integer(c, "version") ? "..." : "(none)");
         fputs(" -> ", stdout);
         print_value(json_object_get(c, "to"), strcmp(cell(c, "op"), "set") == 0 ? "..." : "(none)");
         printf(", in %s\n", cell(c, "environment"));
@@ -68,24 +62,29 @@ static void print_waves(const json_t *r)
     const json_t *waves = json_object_get(r, "waves"), *clients = json_object_get(r, "clients");
     for (size_t i = 0; i < json_array_size(waves); i++) {
         const json_t *w = json_array_get(waves, i);
-        long long units = count(w, "units"), ahead = (long long)i + 1 - count(r, "wave");
-        int full = units ? (int)(count(w, "running") * BAR / units) : ahead <= 0 ? BAR : 0;
+        long long units = jsonr_get_integer(w, "units"),
+                  ahead = (long long)i + 1 - jsonr_get_integer(r, "wave");
+        int full = units        ? (int)(jsonr_get_integer(w, "running") * BAR / units)
+                   : ahead <= 0 ? BAR
+                                : 0;
         printf("%c %2zu  [%.*s%.*s]  ", ahead ? ' ' : '>', i + 1, full, "##########", BAR - full,
                "..........");
         if (json_object_get(w, "units"))
-            printf("%-20s %lld of %lld\n", cell(w, "name"), count(w, "running"), units);
+            printf("%-20s %lld of %lld\n", cell(w, "name"), jsonr_get_integer(w, "running"), units);
         else
             puts(cell(w, "name"));
     }
     for (size_t i = 0; i < json_array_size(json_object_get(r, "regions")); i++) {
         const json_t *g = json_array_get(json_object_get(r, "regions"), i);
         printf("in region %s, %lld of %lld units have it, %lld run it\n", cell(g, "name"),
-               count(g, "in"), count(g, "units"), count(g, "running"));
+               jsonr_get_integer(g, "in"), jsonr_get_integer(g, "units"),
+               jsonr_get_integer(g, "running"));
     }
     if (json_object_get(r, "stopped_here"))
         puts("this region has gone back to the old values");
-    if (count(clients, "units") && count(clients, "others"))
-        printf("clients without labels, which come last: %lld\n", count(clients, "others"));
+    if (jsonr_get_integer(clients, "units") && jsonr_get_integer(clients, "others"))
+        printf("clients without labels, which come last: %lld\n",
+               jsonr_get_integer(clients, "others"));
     if (*cell(clients, "silent_member"))
         printf("member %s does not answer: its clients are not counted\n",
                cell(clients, "silent_member"));
@@ -94,15 +93,16 @@ static void print_waves(const json_t *r)
 static void print_state(const json_t *r)
 {
     const json_t *clients = json_object_get(r, "clients");
-    long long left_s = (count(r, "bake_left_ms") + 999) / 1000;
+    long long left_s = (jsonr_get_integer(r, "bake_left_ms") + 999) / 1000;
     fputs(is_in(r, "undone") ? "rolled back" : cell(r, "state"), stdout);
-    if (count(r, "wave") && !is_in(r, "done"))
-        printf(" in wave %lld of %lld", count(r, "wave"), count(r, "wave_count"));
+    if (jsonr_get_integer(r, "wave") && !is_in(r, "done"))
+        printf(" in wave %lld of %lld", jsonr_get_integer(r, "wave"),
+               jsonr_get_integer(r, "wave_count"));
     if (*cell(r, "why"))
         printf(": %s", cell(r, "why"));
-    if (count(clients, "units"))
-        printf("; %lld of %lld units have it, %lld run it", count(clients, "in"),
-               count(clients, "units"), count(clients, "running"));
+    if (jsonr_get_integer(clients, "units"))
+        printf("; %lld of %lld units have it, %lld run it", jsonr_get_integer(clients, "in"),
+               jsonr_get_integer(clients, "units"), jsonr_get_integer(clients, "running"));
     if (left_s)
         printf("; baking, %lld:%02lld left", left_s / 60, left_s % 60);
     putchar('\n');
@@ -112,7 +112,7 @@ static void print_event(const json_t *e)
 {
     printf("%s  %s", cell(e, "time"), cell(e, "what"));
     if (strcmp(cell(e, "what"), "wave") == 0)
-        printf(" %lld", count(e, "wave"));
+        printf(" %lld", jsonr_get_integer(e, "wave"));
     if (*cell(e, "by"))
         printf(" by %s", cell(e, "by"));
     printf("%s%s\n", *cell(e, "why") ? ": " : "", cell(e, "why"));
@@ -143,8 +143,8 @@ static void print_list(const json_t *answer)
     for (size_t i = 0; i < json_array_size(items); i++) {
         const json_t *r = json_array_get(items, i), *changes = json_object_get(r, "changes");
         const json_t *first = json_array_get(changes, 0);
-        printf("%lld\t%s\twave %lld of %lld\t", count(r, "id"), cell(r, "state"), count(r, "wave"),
-               count(r, "wave_count"));
+        printf("%lld\t%s\twave %lld of %lld\t", jsonr_get_integer(r, "id"), cell(r, "state"),
+               jsonr_get_integer(r, "wave"), jsonr_get_integer(r, "wave_count"));
         printf("%s/%s", cell(first, "environment"), cell(first, "key"));
         if (json_array_size(changes) > 1)
             printf(" and %zu more", json_array_size(changes) - 1);
@@ -161,8 +161,9 @@ static void print_clients(const json_t *answer)
             printf("%s\t", cell(json_array_get(items, i), columns[k]));
         puts(cell(json_array_get(items, i), "error"));
     }
-    if (count(answer, "total") > (long long)json_array_size(items))
-        printf("and %lld more\n", count(answer, "total") - (long long)json_array_size(items));
+    if (jsonr_get_integer(answer, "total") > (long long)json_array_size(items))
+        printf("and %lld more\n",
+               jsonr_get_integer(answer, "total") - (long long)json_array_size(items));
 }
 
 /* ---- requests ---- */
@@ -231,7 +232,7 @@ static int start(const struct options *o, struct buf *path, struct buf *body, st
         print_waves(r);
     }
     if (r && waits)
-        status = follow(o, count(r, "id"), path);
+        status = follow(o, jsonr_get_integer(r, "id"), path);
     json_decref(r);
     return status;
 }
@@ -273,8 +274,7 @@ static int of_one(const struct options *o, struct buf *path, struct buf *body)
     }
     buf_format(path, ":%s", verb);
     jsonw_object(&w);
-    jsonw_name(&w, "why");
-    jsonw_text(&w, o->n_args > 2 ? span_text(o->args[2]) : SPAN_NONE);
+    jsonw_put_text(&w, "why", o->n_args > 2 ? span_text(o->args[2]) : SPAN_NONE);
     jsonw_object_end(&w);
     return ask(o, path, buf_all(body), print_step);
 }

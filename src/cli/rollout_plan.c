@@ -13,30 +13,12 @@ static bool is_json(const char *text, enum jdoc_type type, struct arena *arena)
     return jdoc_read(span_text(text), arena, &v, &fault) == ERR_OK && v->type == type;
 }
 
-static void text_put(struct jsonw *w, const char *name, const char *text)
-{
-    if (text) {
-        jsonw_name(w, name);
-        jsonw_text(w, span_text(text));
-    }
-}
-
 /* False: the text is not a number. */
 static bool number_put(struct jsonw *w, const char *name, const char *text, struct arena *arena)
 {
-    if (text) {
-        jsonw_name(w, name);
-        jsonw_raw(w, span_text(text));
-    }
+    if (text)
+        jsonw_put_raw(w, name, span_text(text));
     return !text || is_json(text, JDOC_NUMBER, arena);
-}
-
-static void whole_put(struct jsonw *w, const char *name, int64_t number)
-{
-    if (number) {
-        jsonw_name(w, name);
-        jsonw_number(w, number);
-    }
 }
 
 /* ---- waves: "1,10%,zone=a,50%@zone=b,zone,all" ---- */
@@ -55,21 +37,19 @@ static bool wave_put(struct jsonw *w, char *word, struct arena *arena)
         return true;
     const char *label = strsep(&word, "=");
     if (word) {
-        jsonw_name(w, "where");
-        jsonw_object(w);
+        jsonw_put_object(w, "where");
         jsonw_key(w, span_text(label));
         jsonw_text(w, span_text(word));
         jsonw_object_end(w);
     } else {
-        text_put(w, "each", label);
+        jsonw_put_string_if_set(w, "each", label);
     }
     return *label != 0;
 }
 
 static int waves_put(struct jsonw *w, const char *list, struct arena *arena)
 {
-    jsonw_name(w, "waves");
-    jsonw_array(w);
+    jsonw_put_array(w, "waves");
     for (char *rest = arena_text(arena, span_text(list)); rest;) {
         const char *word = strsep(&rest, ",");
         jsonw_object(w);
@@ -89,22 +69,21 @@ static int waves_put(struct jsonw *w, const char *list, struct arena *arena)
 static int gates_put(struct jsonw *w, const struct rollout_options *r, struct arena *arena)
 {
     bool good = !r->query == (!r->min && !r->max);
-    jsonw_name(w, "gates");
-    jsonw_array(w);
+    jsonw_put_array(w, "gates");
     if (r->query) {
         jsonw_object(w);
-        text_put(w, "query", r->query);
+        jsonw_put_string_if_set(w, "query", r->query);
         good = good && number_put(w, "min", r->min, arena) && number_put(w, "max", r->max, arena);
         jsonw_object_end(w);
     }
     for (int i = 0; i < r->hook.n; i++) {
         jsonw_object(w);
-        text_put(w, "hook", r->hook.items[i]);
+        jsonw_put_string_if_set(w, "hook", r->hook.items[i]);
         jsonw_object_end(w);
     }
     if (r->approvals) {
         jsonw_object(w);
-        whole_put(w, "person", r->approvals);
+        jsonw_put_number_if_set(w, "person", r->approvals);
         jsonw_object_end(w);
     }
     jsonw_array_end(w);
@@ -133,11 +112,10 @@ static int change_put(struct jsonw *w, const struct options *o, struct arena *ar
 {
     struct options typed = *o;
     typed.type = o->flags ? "json" : o->type;
-    jsonw_name(w, "changes");
-    jsonw_array(w);
+    jsonw_put_array(w, "changes");
     jsonw_object(w);
-    text_put(w, "kind", o->flags ? "flag" : "config");
-    text_put(w, "key", o->args[1]);
+    jsonw_put_string_if_set(w, "kind", o->flags ? "flag" : "config");
+    jsonw_put_string_if_set(w, "key", o->args[1]);
     int status = cli_value_put(&typed, w, !o->flags, arena);
     jsonw_object_end(w);
     jsonw_array_end(w);
@@ -154,15 +132,13 @@ int rollout_body(const struct options *o, struct arena *arena, struct buf *out)
         return cli_complain(EXIT_USAGE, "rollout start: a draft names its own environments; "
                                         "leave out --environment");
     jsonw_object(&w);
-    whole_put(&w, "draft", r->draft);
-    whole_put(&w, "errors_max", r->errors_max);
-    whole_put(&w, "restarts_percent", r->restarts_percent);
-    text_put(&w, "change_log", o->change_log);
-    text_put(&w, "hours", r->hours);
-    if (r->beside) {
-        jsonw_name(&w, "beside");
-        jsonw_bool(&w, true);
-    }
+    jsonw_put_number_if_set(&w, "draft", r->draft);
+    jsonw_put_number_if_set(&w, "errors_max", r->errors_max);
+    jsonw_put_number_if_set(&w, "restarts_percent", r->restarts_percent);
+    jsonw_put_string_if_set(&w, "change_log", o->change_log);
+    jsonw_put_string_if_set(&w, "hours", r->hours);
+    if (r->beside)
+        jsonw_put_bool(&w, "beside", true);
     if (o->by) {
         jsonw_name(&w, "by");
         cli_words(&w, o->by);

@@ -51,7 +51,7 @@ static int list(const struct options *o, const struct rule_kind *kind)
         const json_t *whole = json_object_get(one, kind->member);
         printf("%s\tversion %lld\t%s\t%s",
                terminal_cell(json_string_value(json_object_get(one, "key"))),
-               (long long)json_integer_value(json_object_get(one, "version")),
+               jsonr_get_integer(one, "version"),
                json_string_value(json_object_get(one, "updated_at")),
                terminal_cell(json_string_value(json_object_get(one, "updated_by"))));
         if (whole) {
@@ -79,9 +79,8 @@ static void print_values(const json_t *values)
 {
     size_t i;
     json_t *one;
-    printf("%lld of %lld values are not so%s\n",
-           (long long)json_integer_value(json_object_get(values, "broken")),
-           (long long)json_integer_value(json_object_get(values, "checked")),
+    printf("%lld of %lld values are not so%s\n", jsonr_get_integer(values, "broken"),
+           jsonr_get_integer(values, "checked"),
            json_is_false(json_object_get(values, "complete")) ? "; there are more, not looked at"
                                                               : "");
     json_array_foreach(json_object_get(values, "errors"), i, one)

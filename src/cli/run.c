@@ -358,9 +358,7 @@ static const char *labels_of(const struct running *r, struct arena *arena)
     buf_text(&b, r->action == ACTION_RESTART ? "restarts=true"
                  : r->action == ACTION_NONE  ? "passive=true"
                                              : "");
-    const char *out = arena_text(arena, buf_all(&b));
-    buf_close(&b);
-    return out;
+    return arena_take_text(arena, &b);
 }
 
 int run_run(const struct options *o, struct arena *arena)

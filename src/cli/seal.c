@@ -7,17 +7,16 @@
 static void print_status(const json_t *a)
 {
     const json_t *waiting = json_object_get(a, "rewrap_waiting");
-    printf("sealed       %s\n", json_is_true(json_object_get(a, "sealed")) ? "yes" : "no");
-    printf("initialized  %s\n", json_is_true(json_object_get(a, "initialized")) ? "yes" : "no");
+    printf("sealed       %s\n", jsonr_get_bool(a, "sealed") ? "yes" : "no");
+    printf("initialized  %s\n", jsonr_get_bool(a, "initialized") ? "yes" : "no");
     printf("type         %s\n", json_string_value(json_object_get(a, "type")));
-    if (json_integer_value(json_object_get(a, "shares")))
+    if (jsonr_get_integer(a, "shares"))
         printf("shares       %lld of %lld open it, %lld have come\n",
-               (long long)json_integer_value(json_object_get(a, "threshold")),
-               (long long)json_integer_value(json_object_get(a, "shares")),
-               (long long)json_integer_value(json_object_get(a, "progress")));
+               jsonr_get_integer(a, "threshold"), jsonr_get_integer(a, "shares"),
+               jsonr_get_integer(a, "progress"));
     if (json_object_get(a, "transit_key_version"))
         printf("transit      sealed by version %lld of its key\n",
-               (long long)json_integer_value(json_object_get(a, "transit_key_version")));
+               jsonr_get_integer(a, "transit_key_version"));
     if (json_object_get(a, "waits_for"))
         printf("waits for    %s\n", json_string_value(json_object_get(a, "waits_for")));
     if (json_integer_value(waiting))
@@ -58,10 +57,8 @@ static int share_body(const struct options *o, struct buf *body)
     if (status == EXIT_DONE) {
         jsonw_open(&w, body);
         jsonw_object(&w);
-        if (share.len) {
-            jsonw_name(&w, "share");
-            jsonw_text(&w, buf_all(&share));
-        }
+        if (share.len)
+            jsonw_put_text(&w, "share", buf_all(&share));
         jsonw_object_end(&w);
     }
     if (share.data)

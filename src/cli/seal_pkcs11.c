@@ -36,12 +36,12 @@ int cli_pkcs11(int argc, char **argv)
     buf_open(&out, &cli_heap);
     const char *fault = cipher_text_file(argv[4], pin, sizeof(pin), why) == ERR_OK ? NULL : why;
     if (!fault && (door_file("-", &text) != EXIT_DONE || !text.len ||
-                   !jsonr_base64(span_of(text.data, text.len - 1), false, &in)))
+                   !base64_decode(span_of(text.data, text.len - 1), false, &in)))
         fault = "the input is not a line of base64";
     if (!fault)
         fault = convert(&p, strcmp(argv[0], "unwrap") == 0, buf_all(&in), &out, &arena);
     buf_reset(&text);
-    jsonw_base64(buf_all(&out), false, &text);
+    base64_encode(buf_all(&out), false, &text);
     if (fault)
         fprintf(stderr, "%s\n", fault);
     else

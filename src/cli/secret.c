@@ -130,11 +130,11 @@ static void print_versions(const json_t *answer)
     printf("%-8s %-14s %s\n", "VERSION", "CREATED (MS)", "STATE");
     json_array_foreach(json_object_get(answer, "versions"), i, v)
     {
-        const char *state = json_is_true(json_object_get(v, "destroyed")) ? "destroyed"
-                            : json_object_get(v, "deleted_at_ms")         ? "deleted"
-                                                                          : "";
-        printf("%-8lld %-14lld %s\n", (long long)json_integer_value(json_object_get(v, "version")),
-               (long long)json_integer_value(json_object_get(v, "created_at_ms")), state);
+        const char *state = jsonr_get_bool(v, "destroyed")        ? "destroyed"
+                            : json_object_get(v, "deleted_at_ms") ? "deleted"
+                                                                  : "";
+        printf("%-8lld %-14lld %s\n", jsonr_get_integer(v, "version"),
+               jsonr_get_integer(v, "created_at_ms"), state);
     }
 }
 
@@ -152,7 +152,7 @@ static void print_answer(const char *verb, const json_t *answer)
             puts(terminal_cell(json_string_value(name)));
         }
     } else if (takes_data(verb)) {
-        printf("version %lld\n", (long long)json_integer_value(json_object_get(answer, "version")));
+        printf("version %lld\n", jsonr_get_integer(answer, "version"));
     } else {
         puts("OK");
     }

@@ -4,6 +4,7 @@
  * what is the same is left alone. */
 #include <stdlib.h>
 #include <unistd.h>
+#include "base/format.h"
 #include "cli/cli_int.h"
 #include "core/policy/policy.h"
 #include "io/fetch/fetch.h"
@@ -30,25 +31,7 @@ struct import {
     size_t batch_bytes;
 };
 
-__attribute__((format(printf, 2, 3))) static const char *text(struct import *im, const char *format,
-                                                              ...)
-{
-    struct buf b;
-    va_list args;
-    buf_open(&b, &cli_heap);
-    va_start(args, format);
-    buf_vformat(&b, format, args);
-    va_end(args);
-    const char *out = arena_text(im->arena, buf_all(&b));
-    buf_close(&b);
-    return out;
-}
-
-static const char *member(const json_t *object, const char *name)
-{
-    const char *value = json_string_value(json_object_get(object, name));
-    return value ? value : "";
-}
+#define TEXT(im, ...) arena_format((im)->arena, __VA_ARGS__)
 
 /* ---- the two servers ---- */
 
@@ -61,8 +44,8 @@ static json_t *data_of(struct import *im, bool good, struct span body)
     json_t *data = json_object_get(all, "data");
     const char *error = json_string_value(json_array_get(json_object_get(all, "errors"), 0));
     const char *last = error ? strrchr(error, '\t') : NULL; /* "1 error occurred:\n\t* why\n\n" */
-    error = last ? last + strspn(last, "\t* ") : error ? error : member(all, "detail");
-    im->why = read ? text(im, "%.*s", (int)strcspn(error, "\n"), error) : "the answer is not JSON";
+    error = last ? last + strspn(last, "\t* ") : error ? error : jsonr_get_string(all, "detail");
+    im->why = read ? TEXT(im, "%.*s", (int)strcspn(error, "\n"), error) : "the answer is not JSON";
     data = !good || !read ? NULL : json_is_object(data) ? json_incref(data) : json_object();
     json_decref(all);
     return data;
@@ -74,7 +57,7 @@ static const char *escaped(struct import *im, const char *before, const char *pa
     struct buf b;
     buf_open(&b, &cli_heap);
     path_add(&b, path, "/");
-    const char *out = text(im, "%s%.*s%s", before, (int)b.len, (const char *)b.data, query);
+    const char *out = TEXT(im, "%s%.*s%s", before, SPAN_ARG(b), query);
     buf_close(&b);
     return out;
 }
@@ -98,7 +81,7 @@ static json_t *from_vault(struct import *im, const char *path, const char *query
     }
     json_t *data = data_of(im, f->status == 200, buf_all(f->body));
     if (!data && (im->why[0] || f->status != 404))
-        im->why = text(im, "Vault answers %d: %s", f->status,
+        im->why = TEXT(im, "Vault answers %d: %s", f->status,
                        f->status == 307 ? "name the active node" : im->why);
     return data;
 }
@@ -153,15 +136,14 @@ static void report(struct import *im)
     json_object_foreach(im->counts, name, value)
     {
         printf("%s: %lld created, %lld updated, %lld unchanged\n", name,
-               json_integer_value(json_object_get(value, "created")),
-               json_integer_value(json_object_get(value, "updated")),
-               json_integer_value(json_object_get(value, "unchanged")));
+               jsonr_get_integer(value, "created"), jsonr_get_integer(value, "updated"),
+               jsonr_get_integer(value, "unchanged"));
     }
     if (json_object_size(im->left))
         printf("Left behind (%zu):\n", json_object_size(im->left));
     json_object_foreach(im->left, name, value)
     {
-        print_name(span_text(text(im, "  %s: %s", name, json_string_value(value))));
+        print_name(span_text(TEXT(im, "  %s: %s", name, json_string_value(value))));
     }
     if (im->options.dry_run)
         puts("This was a dry run: nothing was written.");
@@ -236,7 +218,7 @@ static void each_in(struct import *im, const char *folder,
         const char *name = json_string_value(json_array_get(names, i));
         arena_open(im->arena = &scratch, &cli_heap);
         if (name && name[0])
-            each(im, text(im, "%s%s", folder, name));
+            each(im, TEXT(im, "%s%s", folder, name));
         arena_close(&scratch);
         im->arena = outer;
         im->why = "";
@@ -249,10 +231,11 @@ static void copy_policy(struct import *im, const char *path)
     char why[POLICY_WHY_MAX];
     bool acl = strncmp(path, "sys/policies/acl/", strlen("sys/policies/acl/")) == 0;
     json_t *there = strcmp(path, "sys/policies/acl/root") ? read_or_leave(im, path) : NULL;
-    json_t *rules =
-        (acl ? policy_read : policy_password_read)(span_text(member(there, "policy")), why);
+    json_t *rules = (acl ? policy_read
+                         : policy_password_read)(span_text(jsonr_get_string(there, "policy")), why);
     if (there && rules)
-        settle(im, "policies", path, json_pack("{ss}", "policy", member(there, "policy")));
+        settle(im, "policies", path,
+               json_pack("{ss}", "policy", jsonr_get_string(there, "policy")));
     else if (there)
         leave(im, path, why);
     json_decref(rules);
@@ -262,8 +245,9 @@ static void copy_policy(struct import *im, const char *path)
 static void copy_role(struct import *im, const char *path)
 {
     json_t *there = read_or_leave(im, path);
-    if (!strcmp(member(there, "role_type"), "oidc") || member(there, "groups_claim")[0] ||
-        member(there, "bound_service_account_namespace_selector")[0])
+    if (!strcmp(jsonr_get_string(there, "role_type"), "oidc") ||
+        jsonr_get_string(there, "groups_claim")[0] ||
+        jsonr_get_string(there, "bound_service_account_namespace_selector")[0])
         leave(im, path, "browser logins, groups and namespace selectors are not offered");
     else if (there)
         settle(im, "roles", path, json_incref(there));
@@ -272,12 +256,12 @@ static void copy_role(struct import *im, const char *path)
 
 static void copy_approle(struct import *im, const char *path)
 {
-    json_t *there = read_or_leave(im, path), *id = read_or_leave(im, text(im, "%s/role-id", path));
-    json_t *secret_ids = from_vault(im, text(im, "%s/secret-id", path), "?list=true");
+    json_t *there = read_or_leave(im, path), *id = read_or_leave(im, TEXT(im, "%s/role-id", path));
+    json_t *secret_ids = from_vault(im, TEXT(im, "%s/secret-id", path), "?list=true");
     if (json_object_update(there, id) == 0)
         settle(im, "roles", path, json_incref(there));
     if (secret_ids)
-        leave(im, text(im, "%s/secret-id", path),
+        leave(im, TEXT(im, "%s/secret-id", path),
               "Vault does not give out secret IDs; register "
               "those in use at custom-secret-id, or make new ones");
     json_decref(secret_ids);
@@ -296,13 +280,13 @@ static void copy_key(struct import *im, const char *path)
     json_t *there = read_or_leave(im, path), *here = ask_confman(im, path, NULL);
     if (there && here && !im->options.overwrite) {
         leave(im, path, "confman has a key of this name; --overwrite replaces it");
-    } else if (json_is_true(json_object_get(there, "exportable")) &&
-               json_is_true(json_object_get(there, "allow_plaintext_backup"))) {
+    } else if (jsonr_get_bool(there, "exportable") &&
+               jsonr_get_bool(there, "allow_plaintext_backup")) {
         json_t *backup = im->options.dry_run
                              ? json_object()
-                             : read_or_leave(im, text(im, "%sbackup/%s", im->mount, name));
+                             : read_or_leave(im, TEXT(im, "%sbackup/%s", im->mount, name));
         if (json_object_set_new(backup, "force", json_boolean(here)) == 0)
-            store(im, "transit keys", text(im, "%srestore/%s", im->mount, name), backup, !here);
+            store(im, "transit keys", TEXT(im, "%srestore/%s", im->mount, name), backup, !here);
     } else if (there) {
         leave(im, path,
               "Vault gives out a key only if it has exportable and allow_plaintext_backup");
@@ -321,16 +305,16 @@ static void send_batch(struct import *im)
         return;
     json_t *body = json_pack("{sOsbsb}", "secrets", im->batch, "dry_run", im->options.dry_run,
                              "overwrite", im->options.overwrite);
-    json_t *outcomes = ask_confman(im, text(im, "sys/import/%s", im->mount), body);
+    json_t *outcomes = ask_confman(im, TEXT(im, "sys/import/%s", im->mount), body);
     if (!outcomes && im->status == EXIT_DONE)
         im->status =
             cli_complain(EXIT_REFUSED, "confman takes no secrets for %s: %s", im->mount, im->why);
     json_object_foreach(outcomes, path, value)
     {
-        if (strchr(member(outcomes, path), ' '))
-            leave(im, text(im, "%s%s", im->mount, path), member(outcomes, path));
+        if (strchr(jsonr_get_string(outcomes, path), ' '))
+            leave(im, TEXT(im, "%s%s", im->mount, path), jsonr_get_string(outcomes, path));
         else
-            count(im, "secrets", member(outcomes, path));
+            count(im, "secrets", jsonr_get_string(outcomes, path));
     }
     json_decref(outcomes);
     json_decref(body);
@@ -342,7 +326,7 @@ static void add_secret(struct import *im, const char *name, json_t *secret)
 {
     size_t bytes = json_dumpb(secret, NULL, 0, JSON_COMPACT);
     if (bytes > SECRET_BYTES_MAX) {
-        leave(im, text(im, "%s%s", im->mount, name), "its versions have more than 1 MiB together");
+        leave(im, TEXT(im, "%s%s", im->mount, name), "its versions have more than 1 MiB together");
         return;
     }
     json_object_set(im->batch, name, secret);
@@ -380,15 +364,15 @@ static void copy_versioned(struct import *im, const char *path)
     bool whole = secret != NULL;
     json_object_foreach(json_object_get(secret, "versions"), number, version)
     {
-        if (!whole || json_is_true(json_object_get(version, "destroyed")))
+        if (!whole || jsonr_get_bool(version, "destroyed"))
             continue;
-        json_t *read = from_vault(im, text(im, "%sdata/%s", im->mount, name),
+        json_t *read = from_vault(im, TEXT(im, "%sdata/%s", im->mount, name),
                                   escaped(im, "?version=", number, ""));
         whole = read || !im->why[0];
         if (!whole)
-            leave(im, text(im, "%s%s", im->mount, name), im->why);
+            leave(im, TEXT(im, "%s%s", im->mount, name), im->why);
         else if (!read)
-            leave(im, text(im, "%s%s, version %s", im->mount, name, number),
+            leave(im, TEXT(im, "%s%s, version %s", im->mount, name, number),
                   "it is deleted, so Vault does not give out its data; it arrives as destroyed");
         json_object_set(version, "data", json_object_get(read, "data"));
         json_decref(read);
@@ -402,10 +386,11 @@ static void copy_versioned(struct import *im, const char *path)
 
 static const char *kind_of(const json_t *mount)
 {
-    const char *type = member(mount, "type");
+    const char *type = jsonr_get_string(mount, "type");
     if (strcmp(type, "kv") != 0 && strcmp(type, "generic") != 0)
         return type + (strncmp(type, "ns_", 3) == 0 ? 3 : 0);
-    return strcmp(member(json_object_get(mount, "options"), "version"), "2") ? "kv-v1" : "kv-v2";
+    return strcmp(jsonr_get_string(json_object_get(mount, "options"), "version"), "2") ? "kv-v1"
+                                                                                       : "kv-v2";
 }
 
 /* The built-in secret/ gives way to another kind of mount while it is empty. */
@@ -414,7 +399,7 @@ static bool copy_mount(struct import *im, const char *path, const json_t *there,
     json_t *config = json_pack("{snsnsnsn}", "default_lease_ttl", "max_lease_ttl", "token_type",
                                "listing_visibility");
     json_t *body = json_pack("{ssssso}", "type", kind_of(there), "description",
-                             member(there, "description"), "config", config);
+                             jsonr_get_string(there, "description"), "config", config);
     bool same = !strcmp(kind_of(here), kind_of(there));
     json_object_update_existing(config, json_object_get(there, "config"));
     if (!here || (!same && !strcmp(path, "sys/mounts/secret/")))
@@ -423,13 +408,13 @@ static bool copy_mount(struct import *im, const char *path, const json_t *there,
     if (same)
         count(im, "mounts", "unchanged");
     else
-        leave(im, im->mount, text(im, "confman has a mount of type %s there", kind_of(here)));
+        leave(im, im->mount, TEXT(im, "confman has a mount of type %s there", kind_of(here)));
     return same;
 }
 
 static void copy_config(struct import *im, bool is_auth)
 {
-    const char *path = text(im, "%sconfig", im->mount);
+    const char *path = TEXT(im, "%sconfig", im->mount);
     json_t *there = is_auth ? NULL : read_or_leave(im, path);
     if (there)
         settle(im, "settings", path, there);
@@ -464,17 +449,17 @@ static void copy_engine(struct import *im, bool auth, const char *name, const js
     const struct engine *e = engines;
     while (e->kind && (strcmp(e->kind, kind_of(there)) != 0 || e->auth != auth))
         e++;
-    im->mount = text(im, "%s%s", auth ? "auth/" : "", name);
+    im->mount = TEXT(im, "%s%s", auth ? "auth/" : "", name);
     if (!e->kind)
         leave(im, im->mount,
-              text(im, "confman has no %s of type %s", auth ? "auth method" : "secrets engine",
+              TEXT(im, "confman has no %s of type %s", auth ? "auth method" : "secrets engine",
                    kind_of(there)));
     if (!e->folder ||
-        !copy_mount(im, text(im, "sys/%s/%s", auth ? "auth" : "mounts", name), there, here))
+        !copy_mount(im, TEXT(im, "sys/%s/%s", auth ? "auth" : "mounts", name), there, here))
         return;
     if (e->config)
         copy_config(im, auth);
-    each_in(im, text(im, "%s%s", im->mount, e->folder), e->each);
+    each_in(im, TEXT(im, "%s%s", im->mount, e->folder), e->each);
     send_batch(im);
 }
 
@@ -502,7 +487,7 @@ static bool add_header(struct import *im, const char *name, const char *value)
 {
     if (value && value[0])
         im->source.headers[im->source.n_headers++] =
-            text(im, "%s: %.*s", name, (int)strcspn(value, "\r\n"), value);
+            TEXT(im, "%s: %.*s", name, (int)strcspn(value, "\r\n"), value);
     return value && value[0];
 }
 
@@ -519,7 +504,7 @@ static int open_source(struct import *im)
                             "set VAULT_TOKEN to a token that may read all of that Vault");
     add_header(im, "X-Vault-Namespace", getenv("VAULT_NAMESPACE"));
     o->from_vault =
-        text(im, "%.*s/v1/", (int)(len - (o->from_vault[len - 1] == '/')), o->from_vault);
+        TEXT(im, "%.*s/v1/", (int)(len - (o->from_vault[len - 1] == '/')), o->from_vault);
     im->source.ca_file = getenv("VAULT_CACERT");
     im->source.timeout_ms = 60000;
     im->source.bytes_max = JSONR_FILE_BYTES_MAX;

@@ -4,20 +4,10 @@
 
 /* ---- what is said ---- */
 
-static void member(struct jsonw *w, const char *name, const char *value)
-{
-    if (!value)
-        return;
-    jsonw_name(w, name);
-    jsonw_text(w, span_text(value));
-}
-
 static int metadata(const struct options *o, struct jsonw *w)
 {
-    if (o->metadata.n) {
-        jsonw_name(w, "metadata");
-        jsonw_object(w);
-    }
+    if (o->metadata.n)
+        jsonw_put_object(w, "metadata");
     for (int i = 0; i < o->metadata.n; i++) {
         const char *one = o->metadata.items[i], *equals = strchr(one, '=');
         if (!equals || equals == one)
@@ -42,16 +32,12 @@ static int register_body(const struct options *o, struct jsonw *w)
         host = span_of(host.data + 1, host.len - 2);
     if (!options_number(port, &number))
         return cli_complain(EXIT_USAGE, "service register: wants [HOST:]PORT, not \"%s\"", place);
-    member(w, "service", o->args[1]);
-    if (host.len) {
-        jsonw_name(w, "host");
-        jsonw_text(w, host);
-    }
-    jsonw_name(w, "port");
-    jsonw_number(w, number);
-    member(w, "ns", o->ns);
-    member(w, "id", o->service_id);
-    member(w, "zone", o->zone);
+    jsonw_put_string_if_set(w, "service", o->args[1]);
+    jsonw_put_text_if_set(w, "host", host);
+    jsonw_put_number(w, "port", number);
+    jsonw_put_string_if_set(w, "ns", o->ns);
+    jsonw_put_string_if_set(w, "id", o->service_id);
+    jsonw_put_string_if_set(w, "zone", o->zone);
     if (o->tags) {
         jsonw_name(w, "tags");
         cli_words(w, o->tags);
@@ -63,7 +49,7 @@ static int register_body(const struct options *o, struct jsonw *w)
 
 static int deregister_body(const struct options *o, struct jsonw *w)
 {
-    member(w, "instance_id", o->args[1]);
+    jsonw_put_string_if_set(w, "instance_id", o->args[1]);
     return EXIT_DONE;
 }
 
@@ -73,20 +59,13 @@ static int maintenance_body(const struct options *o, struct jsonw *w)
     if (!on && strcmp(o->args[2], "off") != 0)
         return cli_complain(EXIT_USAGE, "service maintenance: wants on or off, not \"%s\"",
                             o->args[2]);
-    member(w, "instance_id", o->args[1]);
-    jsonw_name(w, "on");
-    jsonw_bool(w, on);
-    member(w, "reason", o->reason);
+    jsonw_put_string_if_set(w, "instance_id", o->args[1]);
+    jsonw_put_bool(w, "on", on);
+    jsonw_put_string_if_set(w, "reason", o->reason);
     return EXIT_DONE;
 }
 
 /* ---- what is told ---- */
-
-static const char *text(const json_t *item, const char *name)
-{
-    const char *value = json_string_value(json_object_get(item, name));
-    return value ? value : "";
-}
 
 static void print_cell(const char *value)
 {
@@ -101,9 +80,9 @@ static void print_names(const json_t *answer)
     size_t i;
     json_array_foreach(answer, i, item)
     {
-        print_cell(text(item, "name"));
+        print_cell(jsonr_get_string(item, "name"));
         for (size_t k = 0; k < sizeof(columns) / sizeof(columns[0]); k++) {
-            json_int_t n = json_integer_value(json_object_get(item, columns[k]));
+            json_int_t n = jsonr_get_integer(item, columns[k]);
             if (n)
                 printf("\t%lld %s", (long long)n, columns[k]);
         }
@@ -113,19 +92,18 @@ static void print_names(const json_t *answer)
 
 void service_print(const json_t *instance)
 {
-    const char *host = text(instance, "host");
+    const char *host = jsonr_get_string(instance, "host");
     bool v6 = strchr(host, ':') != NULL;
     fputs(v6 ? "[" : "", stdout);
     print_cell(host);
-    printf("%s:%lld\t%s\t", v6 ? "]" : "",
-           (long long)json_integer_value(json_object_get(instance, "port")),
-           text(instance, "health"));
-    const char *notice = text(instance, "notice");
+    printf("%s:%lld\t%s\t", v6 ? "]" : "", jsonr_get_integer(instance, "port"),
+           jsonr_get_string(instance, "health"));
+    const char *notice = jsonr_get_string(instance, "notice");
     if (notice[0]) {
-        print_cell(text(instance, "id"));
+        print_cell(jsonr_get_string(instance, "id"));
         putchar('\t');
     }
-    print_name(span_text(notice[0] ? notice : text(instance, "id")));
+    print_name(span_text(notice[0] ? notice : jsonr_get_string(instance, "id")));
 }
 
 static void print_instances(const json_t *answer)
@@ -145,10 +123,10 @@ static void print_past(const json_t *changes)
     size_t i;
     json_array_foreach(changes, i, item)
     {
-        printf("\t%s\t", text(item, "since"));
-        print_cell(text(item, "check"));
-        printf("\t%s\t", text(item, "status"));
-        print_name(span_text(text(item, "output")));
+        printf("\t%s\t", jsonr_get_string(item, "since"));
+        print_cell(jsonr_get_string(item, "check"));
+        printf("\t%s\t", jsonr_get_string(item, "status"));
+        print_name(span_text(jsonr_get_string(item, "output")));
     }
 }
 
@@ -158,16 +136,16 @@ static void print_reasons(const json_t *answer)
     size_t i;
     json_array_foreach(answer, i, item)
     {
-        print_cell(text(item, "id"));
+        print_cell(jsonr_get_string(item, "id"));
         putchar('\t');
-        print_name(span_text(text(item, "why")));
+        print_name(span_text(jsonr_get_string(item, "why")));
         print_past(json_object_get(item, "changes"));
     }
 }
 
 static void print_registered(const json_t *answer)
 {
-    print_name(span_text(text(answer, "instance_id")));
+    print_name(span_text(jsonr_get_string(answer, "instance_id")));
 }
 
 /* ---- verbs ---- */

@@ -31,10 +31,9 @@ static int take_message(struct watching *w, struct span text)
     json_t *message;
     w->told = true;
     if (w->o->json) {
-        printf("%.*s\n", (int)text.len, (const char *)text.data);
+        printf("%.*s\n", SPAN_ARG(text));
     } else if (jsonr_read(text, &message, why) == ERR_OK) {
-        if (json_is_true(json_object_get(message, "full")) &&
-            !json_array_size(json_object_get(message, "up")))
+        if (jsonr_get_bool(message, "full") && !json_array_size(json_object_get(message, "up")))
             puts("none");
         print_list("up", json_object_get(message, "up"));
         print_list("changed", json_object_get(message, "changed"));

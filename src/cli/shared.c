@@ -30,7 +30,7 @@ void region_session_hear(const struct options *o, const struct http_header *head
     if (!http_header_find(&answer, "x-confman-session", &token) || token.len > SESSION_BYTES_MAX ||
         span_is(token, session))
         return;
-    snprintf(session, sizeof(session), "%.*s", (int)token.len, (const char *)token.data);
+    snprintf(session, sizeof(session), "%.*s", SPAN_ARG(token));
     if (o->session && !cli_replace_file(o->session, token))
         cli_complain(EXIT_DONE, "the session token cannot be written to %s", o->session);
 }

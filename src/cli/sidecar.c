@@ -10,6 +10,7 @@
 #include <sys/stat.h>
 #include <unistd.h>
 #include "base/backoff.h"
+#include "base/format.h"
 #include "io/process/process.h"
 #include "io/tcp/tcp.h"
 
@@ -53,8 +54,8 @@ static int become_envoy(void *context)
         return EXIT_REFUSED;
     execlp(name, name, "--config-path", "envoy.json", "--mode",
            v->validating ? "validate" : "serve", "--base-id",
-           SIDECAR_TEXT(s->arena, "%u", v->base_id), "--restart-epoch",
-           SIDECAR_TEXT(s->arena, "%u", v->restart), "--concurrency", threads ? threads : "2",
+           arena_format(s->arena, "%u", v->base_id), "--restart-epoch",
+           arena_format(s->arena, "%u", v->restart), "--concurrency", threads ? threads : "2",
            "--log-level", "warning", "--component-log-level", "main:error", "--drain-time-s", "30",
            "--drain-strategy", "immediate", "--parent-shutdown-time-s", "45",
            "--file-flush-interval-msec", "500", (char *)NULL);
@@ -248,7 +249,7 @@ static void stop(struct supervisor *v)
     end_process(v, &v->old_envoy);
     end_process(v, &v->envoy);
     end_process(v, &v->relay);
-    shm_unlink(SIDECAR_TEXT(s->arena, "/envoy_shared_memory_%u0", v->base_id));
+    shm_unlink(arena_format(s->arena, "/envoy_shared_memory_%u0", v->base_id));
 }
 
 /* ---- starting ---- */
@@ -280,8 +281,8 @@ static int open_channels(struct sidecar *s)
     s->callers_fd = openat(dir, "callers.fifo", O_RDWR | O_NONBLOCK | O_CLOEXEC);
     if (s->callers_fd < 0)
         return cli_complain(EXIT_USAGE, "--dir %s: %s", s->keeper.dir, strerror(errno));
-    s->admin = SIDECAR_TEXT(s->arena, "unix:/proc/self/fd/%d/admin.sock", dir);
-    return relay_prepare(s, SIDECAR_TEXT(s->arena, "/proc/self/fd/%d", dir));
+    s->admin = arena_format(s->arena, "unix:/proc/self/fd/%d/admin.sock", dir);
+    return relay_prepare(s, arena_format(s->arena, "/proc/self/fd/%d", dir));
 }
 
 int run_sidecar(const struct options *o, struct arena *arena)

@@ -4,13 +4,13 @@
  * Its children are Envoy, the program, and the relay: an event loop that stands between Envoy and
  * the members, so that Envoy knows one unix socket and no key passes through a member. */
 #pragma once
+#include "base/format.h"
 #include "api/xds/message.h"
 #include "cli/cli_int.h"
 #include "core/mesh/mesh.h"
 #include "io/loop/loop.h"
 
 #define SIDECAR_SAY(...) cli_complain(EXIT_DONE, "mesh: " __VA_ARGS__)
-#define SIDECAR_TEXT(arena, ...) ((const char *)mesh_format(arena, __VA_ARGS__).data)
 
 /* ---- sidecar_files.c ---- */
 

@@ -4,6 +4,7 @@
 #include <limits.h>
 #include <stdlib.h>
 #include <unistd.h>
+#include "base/format.h"
 #include "base/hash.h"
 #include "base/number.h"
 #include "cli/sidecar.h"
@@ -21,12 +22,12 @@ static const char *absolute(const char *path, struct arena *arena)
     char here[PATH_MAX];
     return !path || path[0] == '/' || !getcwd(here, sizeof(here))
                ? path
-               : SIDECAR_TEXT(arena, "%s/%s", here, path);
+               : arena_format(arena, "%s/%s", here, path);
 }
 
 static const char *address_text(const struct tcp_address *a, struct arena *arena)
 {
-    return SIDECAR_TEXT(arena, strchr(a->host, ':') ? "[%s]:%s" : "%s:%s", a->host, a->port);
+    return arena_format(arena, strchr(a->host, ':') ? "[%s]:%s" : "%s:%s", a->host, a->port);
 }
 
 static bool is_ip(const char *host)
@@ -40,7 +41,7 @@ static json_t *node_of(const struct keeper *k, const char *id, json_t *settings,
 {
     char host[HOST_NAME_MAX + 1] = "";
     gethostname(host, sizeof(host) - 1);
-    return json_pack("{s:s,s:s,s:{s:s*},s:{s:o}}", "id", SIDECAR_TEXT(arena, "%s@%s", id, host),
+    return json_pack("{s:s,s:s,s:{s:s*},s:{s:o}}", "id", arena_format(arena, "%s@%s", id, host),
                      "cluster", mesh_name_text("", k->name, arena).data, "locality", "zone",
                      k->options->zone, "metadata", "confman", settings);
 }
@@ -70,7 +71,7 @@ int sidecar_grpc_bootstrap(const struct keeper *k, struct arena *arena)
     uint64_t hash;
     buf_open(&uri, &cli_heap);
     buf_text(&uri, "unix://");
-    path_add(&uri, SIDECAR_TEXT(arena, "%s/xds.sock", k->dir), "/");
+    path_add(&uri, arena_format(arena, "%s/xds.sock", k->dir), "/");
     json_t *server = json_pack("{s:s%,s:[{s:s}],s:[s]}", "server_uri", uri.data, uri.len,
                                "channel_creds", "type", "insecure", "server_features", "xds_v3");
     buf_close(&uri);
@@ -79,7 +80,7 @@ int sidecar_grpc_bootstrap(const struct keeper *k, struct arena *arena)
     json_t *files =
         json_pack("{s:s,s:s,s:s,s:s}", "certificate_file", k->chain_file, "private_key_file",
                   k->key_file, "ca_certificate_file",
-                  SIDECAR_TEXT(arena, "%s/now/roots.pem", k->dir), "refresh_interval", "2s");
+                  arena_format(arena, "%s/now/roots.pem", k->dir), "refresh_interval", "2s");
     json_t *provider = json_pack("{s:s,s:o}", "plugin_name", "file_watcher", "config", files);
     return write_json(k->dir, "grpc.json",
                       json_pack("{s:[o],s:o,s:{s:o},s:s}", "xds_servers", server, "node", node,
@@ -99,7 +100,7 @@ struct ports { /* held until all are chosen */
 static const char *reserve(struct sidecar *s, struct ports *held, const char *purpose,
                            struct tcp_address *a)
 {
-    const char *file = SIDECAR_TEXT(s->arena, "port.%s", purpose);
+    const char *file = arena_format(s->arena, "port.%s", purpose);
     char why[TCP_WHY_MAX];
     bool fixed = atoi(a->port) > 0;
     int64_t port = 0;
@@ -149,8 +150,8 @@ static int add_upstream(struct sidecar *s, struct ports *held, const char *optio
     if (!tcp_is_loopback(&a))
         SIDECAR_SAY("--upstream %s: whoever reaches this address calls as this service", option);
     const char *word = variable_of(s, name),
-               *variable = SIDECAR_TEXT(s->arena, "CONFMAN_UPSTREAM_%s", word);
-    struct span set = mesh_format(s->arena, "%s=", variable);
+               *variable = arena_format(s->arena, "CONFMAN_UPSTREAM_%s", word);
+    struct span set = arena_format_span(s->arena, "%s=", variable);
     if (memmem(s->variables.variables.data, s->variables.variables.len, set.data, set.len))
         return cli_complain(EXIT_USAGE, "--upstream %s: another upstream is %s already", option,
                             variable);
@@ -160,7 +161,7 @@ static int add_upstream(struct sidecar *s, struct ports *held, const char *optio
     json_object_set_new(all, (const char *)mesh_name_text("", name, s->arena).data,
                         json_string(address));
     export(s, variable, address);
-    SIDECAR_SAY("%.*s is at %s", MESH_ARG(service), address);
+    SIDECAR_SAY("%.*s is at %s", SPAN_ARG(service), address);
     return EXIT_DONE;
 }
 
@@ -176,7 +177,7 @@ static int choose_ports(struct sidecar *s, struct ports *held, json_t *upstreams
     snprintf(inbound.host, sizeof(inbound.host), "%s", o->host ? o->host : "0.0.0.0");
     snprintf(inbound.port, sizeof(inbound.port), "%u", (uint16_t)o->mesh_port);
     if (o->port) {
-        s->app = SIDECAR_TEXT(s->arena, "127.0.0.1:%lld", (long long)o->port);
+        s->app = arena_format(s->arena, "127.0.0.1:%lld", (long long)o->port);
         s->inbound = reserve(s, held, "mesh", &inbound);
         s->mesh_port = atoi(inbound.port);
         status = s->inbound ? EXIT_DONE : EXIT_USAGE;
@@ -192,8 +193,8 @@ static int choose_ports(struct sidecar *s, struct ports *held, json_t *upstreams
 static void export_proxy(struct sidecar *s)
 {
     const char *before = getenv("no_proxy") ? getenv("no_proxy") : getenv("NO_PROXY");
-    const char *url = SIDECAR_TEXT(s->arena, "http://%s", s->proxy);
-    const char *direct = SIDECAR_TEXT(s->arena, "localhost,127.0.0.1,::1%s%s", before ? "," : "",
+    const char *url = arena_format(s->arena, "http://%s", s->proxy);
+    const char *direct = arena_format(s->arena, "localhost,127.0.0.1,::1%s%s", before ? "," : "",
                                       before ? before : "");
     SIDECAR_SAY("http_proxy=%s%s", url,
                 getenv("http_proxy") ? ", in place of the one that was set" : "");
@@ -266,7 +267,7 @@ int sidecar_prepare(struct sidecar *s)
     if (s->proxy)
         export_proxy(s);
     s->id = o->service_id ? o->service_id
-                          : SIDECAR_TEXT(s->arena, "%.*s-%lld", MESH_ARG(s->keeper.name.service),
+                          : arena_format(s->arena, "%.*s-%lld", SPAN_ARG(s->keeper.name.service),
                                          (long long)o->port);
     if (status == EXIT_DONE)
         status = write_json(s->keeper.dir, "envoy.json", envoy_bootstrap(s, upstreams, &otlp),

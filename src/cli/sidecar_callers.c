@@ -1,6 +1,7 @@
 /* Counts who calls the program, from a log that Envoy writes into a pipe. Each line is
  * "URI TRY METHOD PATH DETAILS" (api/xds/listener.c). */
 #include <unistd.h>
+#include "base/format.h"
 #include "cli/sidecar.h"
 
 enum { NEWS_MS = 1000, COUNTS_MS = 10000, READ_BYTES = 65536 };
@@ -43,8 +44,8 @@ static void take_line(struct relay *r, struct span line)
         return;
     if (result == allowed)
         method = path = SPAN_NONE;
-    snprintf(what, sizeof(what), "%.*s/%.*s %.*s %.*s", MESH_ARG(from.ns), MESH_ARG(from.service),
-             MESH_ARG(method), MESH_ARG(path));
+    snprintf(what, sizeof(what), "%.*s/%.*s %.*s %.*s", SPAN_ARG(from.ns), SPAN_ARG(from.service),
+             SPAN_ARG(method), SPAN_ARG(path));
     count(r, result, what);
 }
 
@@ -65,7 +66,8 @@ struct span relay_callers_report(struct relay *r)
     struct xds_request report = { .type = XDS_CALLERS };
     r->report_ms = 0;
     for (const struct caller_count *c = r->callers; c < r->callers + r->n_callers; c++)
-        xds_append(&r->turn, &report.names,
-                   mesh_format(&r->turn, "%s %lld %s", c->result, (long long)c->count, c->what));
+        xds_append(
+            &r->turn, &report.names,
+            arena_format_span(&r->turn, "%s %lld %s", c->result, (long long)c->count, c->what));
     return xds_request_write(&report, &r->turn);
 }

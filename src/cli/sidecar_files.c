@@ -3,6 +3,7 @@
 #include <errno.h>
 #include <limits.h>
 #include <unistd.h>
+#include "base/format.h"
 #include "base/number.h"
 #include "cli/sidecar.h"
 #include "io/file/file.h"
@@ -15,7 +16,7 @@ enum { FILES = sizeof(names) / sizeof(*names) };
 
 struct span sidecar_read(const char *dir, const char *name, struct arena *arena)
 {
-    const char *path = SIDECAR_TEXT(arena, "%s/%s", dir, name);
+    const char *path = arena_format(arena, "%s/%s", dir, name);
     struct span out = SPAN_NONE;
     struct buf b;
     buf_open(&b, arena->alloc);
@@ -66,7 +67,7 @@ bool sidecar_write(const char *dir, const char *name, struct span data)
 
 static const char *folder_of(const char *dir, int64_t generation, struct arena *arena)
 {
-    return SIDECAR_TEXT(arena, "%s/now.%lld", dir, (long long)generation);
+    return arena_format(arena, "%s/now.%lld", dir, (long long)generation);
 }
 
 bool credentials_load(const char *dir, struct arena *arena, struct credentials *out)
@@ -96,25 +97,25 @@ bool credentials_load(const char *dir, struct arena *arena, struct credentials *
 bool credentials_store(const char *dir, const struct credentials *c, struct arena *arena)
 {
     const struct span texts[FILES] = { c->chain, c->key, c->roots, c->crl,
-                                       mesh_format(arena, "%lld %lld %lld\n",
-                                                   (long long)c->generation, (long long)c->version,
-                                                   (long long)c->epoch) };
+                                       arena_format_span(
+                                           arena, "%lld %lld %lld\n", (long long)c->generation,
+                                           (long long)c->version, (long long)c->epoch) };
     const char *folder = folder_of(dir, c->generation, arena),
-               *link = SIDECAR_TEXT(arena, "%s/now.new", dir);
+               *link = arena_format(arena, "%s/now.new", dir);
     bool good = file_make_dir(folder) == ERR_OK;
     for (size_t i = 0; good && i < FILES; i++)
         good = sidecar_write(folder, names[i], texts[i]);
     if (good)
         unlink(link);
     if (!good || file_sync_dir(folder) != ERR_OK || symlink(strrchr(folder, '/') + 1, link) != 0 ||
-        file_rename(link, SIDECAR_TEXT(arena, "%s/now", dir)) != ERR_OK ||
+        file_rename(link, arena_format(arena, "%s/now", dir)) != ERR_OK ||
         file_sync_dir(dir) != ERR_OK) {
         SIDECAR_SAY("cannot store the certificate in %s: %s", dir, strerror(errno));
         return false;
     }
     folder = folder_of(dir, c->generation - 2, arena); /* somebody may still read the last one */
     for (size_t i = 0; i < FILES; i++)
-        unlink(SIDECAR_TEXT(arena, "%s/%s", folder, names[i]));
+        unlink(arena_format(arena, "%s/%s", folder, names[i]));
     rmdir(folder);
     return true;
 }

@@ -3,6 +3,7 @@
 #include <stdlib.h>
 #include <sys/stat.h>
 #include <unistd.h>
+#include "base/format.h"
 #include "cli/sidecar.h"
 #include "core/authority/authority.h"
 #include "io/file/file.h"
@@ -17,17 +18,6 @@ enum {
     WARN_MS = 60000,
     SKEW_WARN_S = 60
 };
-
-static struct span text_of(const json_t *object, const char *name)
-{
-    const json_t *v = json_object_get(object, name);
-    return span_of(json_string_value(v), json_string_length(v));
-}
-
-static int64_t number_of(const json_t *object, const char *name)
-{
-    return json_integer_value(json_object_get(object, name));
-}
 
 /* ---- asking ---- */
 
@@ -78,10 +68,10 @@ static int ask_member(struct keeper *k, bool as_service, const char *path, struc
         *answer = NULL;
     if (status == EXIT_DONE)
         return status;
-    struct span detail = text_of(*answer, "detail");
+    struct span detail = jsonr_get_text(*answer, "detail");
     if (detail.len)
-        snprintf(k->why, sizeof(k->why), "%.*s", MESH_ARG(detail));
-    if (number_of(*answer, "status") >= 500)
+        snprintf(k->why, sizeof(k->why), "%.*s", SPAN_ARG(detail));
+    if (jsonr_get_integer(*answer, "status") >= 500)
         status = EXIT_UNREACHABLE;
     json_decref(*answer);
     *answer = NULL;
@@ -120,7 +110,7 @@ int keeper_ask(struct keeper *k, const char *path, json_t *body, json_t **answer
 
 static void check_clock(const json_t *answer)
 {
-    long long ahead_s = loop_wall_now_ms() / 1000 - number_of(answer, "now_s");
+    long long ahead_s = loop_wall_now_ms() / 1000 - jsonr_get_integer(answer, "now_s");
     if (llabs(ahead_s) > SKEW_WARN_S)
         SIDECAR_SAY("this host's clock is %lld minutes %s the server's%s",
                     (llabs(ahead_s) + 30) / 60, ahead_s > 0 ? "ahead of" : "behind",
@@ -135,15 +125,15 @@ static bool keep(struct keeper *k, const json_t *answer)
     struct credentials next = k->held;
     next.generation++;
     if (json_object_get(answer, "chain")) {
-        next.chain = text_of(answer, "chain");
+        next.chain = jsonr_get_text(answer, "chain");
         next.key = k->next_key;
-        next.epoch = number_of(answer, "epoch");
+        next.epoch = jsonr_get_integer(answer, "epoch");
     }
-    if (number_of(answer, "version") >= next.version || next.epoch != k->held.epoch ||
-        !span_equal(next.roots, text_of(answer, "roots"))) {
-        next.version = number_of(answer, "version");
-        next.roots = text_of(answer, "roots");
-        next.crl = text_of(answer, "crl");
+    if (jsonr_get_integer(answer, "version") >= next.version || next.epoch != k->held.epoch ||
+        !span_equal(next.roots, jsonr_get_text(answer, "roots"))) {
+        next.version = jsonr_get_integer(answer, "version");
+        next.roots = jsonr_get_text(answer, "roots");
+        next.crl = jsonr_get_text(answer, "crl");
     }
     snprintf(k->why, sizeof(k->why), "it cannot be stored");
     if (!next.roots.len || !credentials_store(k->dir, &next, &k->scratch))
@@ -169,7 +159,7 @@ static int by_old_certificate(struct keeper *k, json_t **answer)
 {
     struct buf signature;
     buf_open(&signature, &cli_heap);
-    jsonw_base64(x509_sign(k->held.key, k->request, &k->scratch), false, &signature);
+    base64_encode(x509_sign(k->held.key, k->request, &k->scratch), false, &signature);
     json_t *old = json_pack("{s:s%,s:s%}", "chain", k->held.chain.data, k->held.chain.len,
                             "signature", signature.data, signature.len);
     int status = ask_certificate(k, keeper_valid(k), "old", old, answer);
@@ -217,14 +207,14 @@ int keeper_renew(struct keeper *k)
     }
     int status = k->held.chain.len ? by_old_certificate(k, &answer) : EXIT_REFUSED;
     if (status == EXIT_REFUSED && k->held.chain.len)
-        before = SIDECAR_TEXT(&k->scratch, "%s; and ", k->why);
+        before = arena_format(&k->scratch, "%s; and ", k->why);
     if (status == EXIT_REFUSED)
         status = by_joining(k, &answer);
     if (status == EXIT_DONE && !keep(k, answer))
         status = EXIT_REFUSED;
     if (status == EXIT_DONE) {
         check_clock(answer);
-        k->renew_ms = loop_lasting_ms() + 1000 * number_of(answer, "renew_after_s");
+        k->renew_ms = loop_lasting_ms() + 1000 * jsonr_get_integer(answer, "renew_after_s");
     } else {
         complain(k, before);
         k->renew_ms = loop_lasting_ms() + (k->away ? RETRY_MS : REFUSED_MS) +
@@ -239,7 +229,7 @@ static void poll_trust(struct keeper *k)
 {
     json_t *answer;
     const char *path =
-        SIDECAR_TEXT(&k->scratch, "/v1/mesh/trust?after=%lld", (long long)k->held.version);
+        arena_format(&k->scratch, "/v1/mesh/trust?after=%lld", (long long)k->held.version);
     if (loop_random() % POLLS_A_MEMBER == 0) { /* one that is cut off has no news */
         keeper_disconnect(k);
         k->member = (k->member + 1) % k->n_members;
@@ -251,7 +241,7 @@ static void poll_trust(struct keeper *k)
             k->renew_ms = 0; /* the certificate may have been revoked */
     }
     if (status == EXIT_DONE && json_object_get(answer, "roots")) {
-        if (number_of(answer, "epoch") > k->held.epoch)
+        if (jsonr_get_integer(answer, "epoch") > k->held.epoch)
             k->renew_ms = 0;
         keep(k, answer);
     }
@@ -273,8 +263,8 @@ static const char *default_dir(const struct keeper *k, struct arena *arena)
 {
     const char *state = getenv("XDG_STATE_HOME"), *home = getenv("HOME");
     if (!state || !state[0])
-        state = SIDECAR_TEXT(arena, "%s/.local/state", home ? home : ".");
-    return SIDECAR_TEXT(arena, "%s/confman/mesh/%s.%lld", state,
+        state = arena_format(arena, "%s/.local/state", home ? home : ".");
+    return arena_format(arena, "%s/confman/mesh/%s.%lld", state,
                         mesh_name_text("", k->name, arena).data, (long long)k->options->port);
 }
 
@@ -292,9 +282,9 @@ static int open_dir(struct keeper *k, struct arena *arena)
             "--dir: %s must be yours, and not writable by others; name a new folder inside it",
             dir);
     k->dir = absolute;
-    k->chain_file = SIDECAR_TEXT(arena, "%s/now/identity.pem", absolute);
-    k->key_file = SIDECAR_TEXT(arena, "%s/now/identity.key", absolute);
-    enum err e = file_open(SIDECAR_TEXT(arena, "%s/lock", absolute), FILE_LOCK, &k->lock);
+    k->chain_file = arena_format(arena, "%s/now/identity.pem", absolute);
+    k->key_file = arena_format(arena, "%s/now/identity.key", absolute);
+    enum err e = file_open(arena_format(arena, "%s/lock", absolute), FILE_LOCK, &k->lock);
     if (e == ERR_OK)
         return EXIT_DONE;
     k->lock = NULL;
@@ -330,7 +320,7 @@ int keeper_open(struct keeper *k, const struct options *o, struct arena *arena)
         return status;
     if (!mesh_uri_read(k->held.uri, &domain, &held) || !mesh_name_equal(held, k->name))
         return cli_complain(EXIT_USAGE, "--dir %s holds the certificate of %.*s", k->dir,
-                            MESH_ARG(k->held.uri));
+                            SPAN_ARG(k->held.uri));
     /* A start with a valid certificate does not wait for the members, but soon renews it. */
     k->renew_ms = keeper_valid(k) ? k->poll_ms : 0;
     return EXIT_DONE;

@@ -4,6 +4,7 @@
 #include <sys/mman.h>
 #include <sys/stat.h>
 #include "base/check.h"
+#include "base/format.h"
 #include "base/hash.h"
 #include "cli/sidecar.h"
 #include "io/dial/dial.h"
@@ -112,7 +113,7 @@ static void side_close(struct side *s)
 
 static struct span secrets_nonce(struct relay *r)
 {
-    return mesh_format(&r->turn, "%lld", (long long)r->credentials.generation);
+    return arena_format_span(&r->turn, "%lld", (long long)r->credentials.generation);
 }
 
 static void note_answer(struct link *l, const struct xds_request *q)
@@ -221,7 +222,7 @@ static void on_trailers(void *context, struct h2_stream *s, const struct http_he
     (void)s;
     buf_open(&text, &cli_heap);
     if (grpc_status(headers, n, &text) > 0)
-        snprintf(l->why, sizeof(l->why), "%.*s", MESH_ARG(text));
+        snprintf(l->why, sizeof(l->why), "%.*s", SPAN_ARG(text));
     buf_close(&text);
 }
 
@@ -557,7 +558,7 @@ int relay_prepare(struct sidecar *s, const char *dir)
         mmap(NULL, sizeof(*s->shared), PROT_READ | PROT_WRITE, MAP_SHARED | MAP_ANONYMOUS, -1, 0);
     CHECK(s->shared != MAP_FAILED);
     mode_t before = umask(0077);
-    int status = listen_at(SIDECAR_TEXT(s->arena, "unix:%s/xds.sock", dir), &s->xds_fd);
+    int status = listen_at(arena_format(s->arena, "unix:%s/xds.sock", dir), &s->xds_fd);
     umask(before);
     return status == EXIT_DONE && s->options->status ? listen_at(s->options->status, &s->status_fd)
                                                      : status;

@@ -71,8 +71,7 @@ struct runner {
 
 void position_set(char position[POSITION_MAX], struct span text)
 {
-    snprintf(position, POSITION_MAX, "%.*s", (int)text.len,
-             text.len ? (const char *)text.data : "");
+    snprintf(position, POSITION_MAX, "%.*s", SPAN_ARG(text));
 }
 
 bool target_moved(struct target *t)

@@ -2,6 +2,8 @@
 #include <inttypes.h>
 #include <unistd.h>
 #include "base/crc.h"
+#include "base/format.h"
+#include "base/text.h"
 #include "cli/sink_int.h"
 #include "io/fetch/fetch.h"
 #include "io/loop/loop.h"
@@ -71,7 +73,7 @@ static int malformed(void)
 
 static struct span key_of(struct session *s, const char *suffix)
 {
-    return span_text(arena_format(&s->arena, FEED_SINKS "%s%s", s->name, suffix));
+    return arena_format_span(&s->arena, FEED_SINKS "%s%s", s->name, suffix);
 }
 
 /* Runs the operation if the runner key is on that lease; 0: if there is no runner. */
@@ -139,8 +141,7 @@ static void take_report(struct session *s, struct span text)
         strcmp(target, s->shown) == 0 && (!path || strcmp(path, path_checksum(s)) == 0)) {
         position_set(s->report.position, span_text(position));
         for (size_t i = 0; i < NUMBERS; i++)
-            *number_at(&s->report, i) =
-                json_integer_value(json_object_get(report, numbers[i].name));
+            *number_at(&s->report, i) = jsonr_get_integer(report, numbers[i].name);
     }
     json_decref(report);
 }
@@ -250,14 +251,10 @@ int session_report(struct session *s)
     buf_open(&b, &cli_heap);
     jsonw_open(&w, &b);
     jsonw_object(&w);
-    for (size_t i = 0; i < sizeof(texts) / sizeof(*texts); i++) {
-        jsonw_name(&w, texts[i][0]);
-        jsonw_text(&w, span_text(texts[i][1]));
-    }
-    for (size_t i = 0; i < NUMBERS; i++) {
-        jsonw_name(&w, numbers[i].name);
-        jsonw_number(&w, *number_at(&s->report, i));
-    }
+    for (size_t i = 0; i < sizeof(texts) / sizeof(*texts); i++)
+        jsonw_put_string(&w, texts[i][0], texts[i][1]);
+    for (size_t i = 0; i < NUMBERS; i++)
+        jsonw_put_number(&w, numbers[i].name, *number_at(&s->report, i));
     jsonw_object_end(&w);
     struct pb_put_request put = { .key = key_of(s, FEED_STATUS), .value = buf_all(&b) };
     struct pb_request_op op = { .which_request = FIELD_PUT, .request_put = &put };
@@ -303,7 +300,7 @@ int session_page(struct session *s, const struct feed_cursor *cursor, const stru
     }
     if (from) {
         buf_text(&path, "&from=");
-        fetch_escape(*from, &path);
+        percent_encode(*from, "~", &path);
     }
     buf_u8(&path, 0);
     int status = client_http(s->client, "GET", (const char *)path.data, SPAN_NONE, &answer);

@@ -2,6 +2,7 @@
 #include <openssl/hmac.h>
 #include <openssl/sha.h>
 #include "base/check.h"
+#include "base/format.h"
 #include "cli/sink_int.h"
 #include "io/fetch/fetch.h"
 
@@ -17,10 +18,10 @@ static bool sign(struct target *t, struct span body, struct fetch *f)
     buf_open(&key, &t->heap);
     buf_open(&text, &t->heap);
     secret = span_from(secret, span_starts(secret, SPAN("whsec_")) ? strlen("whsec_") : 0);
-    bool good = jsonr_base64_any(secret, &key) && key.len >= SECRET_MIN;
+    bool good = base64_decode_any(secret, &key) && key.len >= SECRET_MIN;
     if (good) {
         buf_text(&text, "msg_");
-        jsonw_base64(span_of(SHA256(body.data, body.len, digest), ID_BYTES), true, &text);
+        base64_encode(span_of(SHA256(body.data, body.len, digest), ID_BYTES), true, &text);
         f->headers[f->n_headers++] =
             arena_format(&t->scratch, "webhook-id: %.*s", (int)text.len, (char *)text.data);
         f->headers[f->n_headers++] = arena_format(&t->scratch, "webhook-timestamp: %lld", now_s);
@@ -29,7 +30,7 @@ static bool sign(struct target *t, struct span body, struct fetch *f)
         CHECK(HMAC(EVP_sha256(), key.data, (int)key.len, text.data, text.len, digest, NULL));
         buf_reset(&text);
         buf_text(&text, "webhook-signature: v1,");
-        jsonw_base64(span_of(digest, sizeof(digest)), false, &text);
+        base64_encode(span_of(digest, sizeof(digest)), false, &text);
         f->headers[f->n_headers++] = arena_text(&t->scratch, buf_all(&text));
     }
     buf_close(&key);
@@ -54,8 +55,7 @@ static bool post(struct target *t, const char *body, struct span *answer)
         return false;
     buf_open(&received, &t->heap);
     enum err e = fetch_do(&f);
-    *answer = arena_copy(&t->scratch, buf_all(&received));
-    buf_close(&received);
+    *answer = arena_take(&t->scratch, &received);
     if (e == ERR_BAD_REQUEST)
         return sink_fail(&t->fault, true, "a webhook needs https://, unless it is on this machine");
     if (e != ERR_OK)

@@ -28,14 +28,13 @@ static int one(const struct options *o, struct arena *arena)
                  { "live_bytes", r.db_size_in_use } };
     size_t n = sizeof(rows) / sizeof(rows[0]);
     if (!o->json) {
-        printf("%-20s %.*s\n%-20s %llx\n%-20s %llx\n", "version", (int)r.version.len,
-               (const char *)r.version.data, "member",
+        printf("%-20s %.*s\n%-20s %llx\n%-20s %llx\n", "version", SPAN_ARG(r.version), "member",
                (unsigned long long)(r.header ? r.header->member_id : 0), "leader",
                (unsigned long long)r.leader);
         for (size_t i = 0; i < n; i++)
             printf("%-20s %lld\n", rows[i].name, (long long)rows[i].value);
         for (size_t i = 0; i < r.n_errors; i++)
-            printf("%-20s %.*s\n", "error", (int)r.errors[i].len, (const char *)r.errors[i].data);
+            printf("%-20s %.*s\n", "error", SPAN_ARG(r.errors[i]));
         return EXIT_DONE;
     }
     buf_open(&b, &cli_heap);
@@ -43,10 +42,8 @@ static int one(const struct options *o, struct arena *arena)
     jsonw_object(&w);
     write_header_json(&w, r.header);
     write_bytes_json(&w, "version", r.version);
-    for (size_t i = 0; i < n; i++) {
-        jsonw_name(&w, rows[i].name);
-        jsonw_number(&w, rows[i].value);
-    }
+    for (size_t i = 0; i < n; i++)
+        jsonw_put_number(&w, rows[i].name, rows[i].value);
     jsonw_object_end(&w);
     print_json(&b);
     return EXIT_DONE;
@@ -74,17 +71,6 @@ static json_t *ask(const struct options *o, const char *endpoint, const char *pa
     return answer;
 }
 
-static const char *text(const json_t *object, const char *name)
-{
-    const char *value = json_string_value(json_object_get(object, name));
-    return value ? value : "";
-}
-
-static long long number(const json_t *object, const char *name)
-{
-    return json_integer_value(json_object_get(object, name));
-}
-
 /* The leader knows how far each member is; NULL: it is not asked for, or does not answer. */
 static json_t *ask_leader(const struct options *o, const json_t *seen)
 {
@@ -92,10 +78,9 @@ static json_t *ask_leader(const struct options *o, const json_t *seen)
     const json_t *m;
     json_array_foreach(json_object_get(seen, "members"), i, m)
     {
-        if (strcmp(text(m, "role"), "leader") == 0)
-            return json_is_true(json_object_get(m, "self"))
-                       ? NULL
-                       : ask(o, text(m, "client"), "/v1/cluster");
+        if (strcmp(jsonr_get_string(m, "role"), "leader") == 0)
+            return jsonr_get_bool(m, "self") ? NULL
+                                             : ask(o, jsonr_get_string(m, "client"), "/v1/cluster");
     }
     return NULL;
 }
@@ -103,12 +88,14 @@ static json_t *ask_leader(const struct options *o, const json_t *seen)
 static bool print_member(const struct options *o, const json_t *m)
 {
     char behind[32] = "-";
-    json_t *version = text(m, "client")[0] ? ask(o, text(m, "client"), "/version") : NULL;
+    json_t *version =
+        jsonr_get_string(m, "client")[0] ? ask(o, jsonr_get_string(m, "client"), "/version") : NULL;
     if (version && json_object_get(m, "lag"))
-        snprintf(behind, sizeof(behind), "%lld", number(m, "lag"));
-    printf("%-12s %-8s %-7s %-8s %-8s %s\n", terminal_cell(text(m, "name")), text(m, "role"),
-           version ? "up" : "away", behind, version ? text(version, "confman") : "-",
-           terminal_cell(text(m, "client")));
+        snprintf(behind, sizeof(behind), "%lld", jsonr_get_integer(m, "lag"));
+    printf("%-12s %-8s %-7s %-8s %-8s %s\n", terminal_cell(jsonr_get_string(m, "name")),
+           jsonr_get_string(m, "role"), version ? "up" : "away", behind,
+           version ? jsonr_get_string(version, "confman") : "-",
+           terminal_cell(jsonr_get_string(m, "client")));
     bool up = version != NULL;
     json_decref(version);
     return up;
@@ -125,9 +112,10 @@ static bool all(const struct options *o)
         terminal_heading("NAME         ROLE     STATE   BEHIND   CONFMAN  CLIENTS");
         json_array_foreach(members, i, m) up += print_member(o, m);
         printf("\n%zu of %zu members are up%s; revision %lld, %.1f MB stored%s\n", up, n,
-               text(seen, "leader")[0] ? "" : ", and none leads", number(store, "revision"),
-               (double)number(store, "store_bytes") / 1e6,
-               json_is_true(json_object_get(store, "nospace")) ? "; NO SPACE LEFT" : "");
+               jsonr_get_string(seen, "leader")[0] ? "" : ", and none leads",
+               jsonr_get_integer(store, "revision"),
+               (double)jsonr_get_integer(store, "store_bytes") / 1e6,
+               jsonr_get_bool(store, "nospace") ? "; NO SPACE LEFT" : "");
     }
     bool told = store && n;
     json_decref(seen);

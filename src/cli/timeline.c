@@ -6,12 +6,6 @@
 
 enum { DAY_S = 24 * 3600 };
 
-static const char *text_in(const json_t *o, const char *name)
-{
-    const char *s = json_string_value(json_object_get(o, name));
-    return s ? s : "";
-}
-
 /* "03:12" or "03:12:30": when this machine's clock showed that last. Others as they are. */
 static const char *moment(const char *said, char *out, size_t size)
 {
@@ -59,15 +53,15 @@ static void print_time(const char *utc)
 
 static void print_change(const json_t *c)
 {
-    const char *scope = text_in(c, "environment"), *about = text_in(c, "about");
+    const char *scope = jsonr_get_string(c, "environment"), *about = jsonr_get_string(c, "about");
     json_t *version = json_object_get(c, "version");
-    scope = scope[0] ? scope : text_in(c, "namespace");
-    printf("%s ", text_in(c, "kind"));
+    scope = scope[0] ? scope : jsonr_get_string(c, "namespace");
+    printf("%s ", jsonr_get_string(c, "kind"));
     if (scope[0])
         printf("%s/", terminal_cell(scope));
-    if (text_in(c, "name")[0])
-        printf("%s ", terminal_cell(text_in(c, "name")));
-    fputs(text_in(c, "action"), stdout);
+    if (jsonr_get_string(c, "name")[0])
+        printf("%s ", terminal_cell(jsonr_get_string(c, "name")));
+    fputs(jsonr_get_string(c, "action"), stdout);
     if (about[0])
         printf(": %s", terminal_cell(about));
     if (version)
@@ -108,31 +102,30 @@ static void print_undo(const json_t *undo)
     const json_t *keys = json_object_get(undo, "keys");
     size_t i;
     json_t *key;
-    if (!undo || strcmp(text_in(undo, "kind"), "config") != 0 || !can_be_typed(keys))
+    if (!undo || strcmp(jsonr_get_string(undo, "kind"), "config") != 0 || !can_be_typed(keys))
         return;
-    printf("%21sundo: confman rollback %lld", "",
-           (long long)json_integer_value(json_object_get(undo, "revision")));
+    printf("%21sundo: confman rollback %lld", "", jsonr_get_integer(undo, "revision"));
     json_array_foreach(keys, i, key)
     {
         putchar(' ');
         print_word(json_string_value(key));
     }
-    if (strcmp(text_in(undo, "environment"), "default") != 0) {
+    if (strcmp(jsonr_get_string(undo, "environment"), "default") != 0) {
         printf(" --environment ");
-        print_word(text_in(undo, "environment"));
+        print_word(jsonr_get_string(undo, "environment"));
     }
     putchar('\n');
 }
 
 static void print_event(const json_t *e)
 {
-    const char *by = text_in(e, "by"), *why = text_in(e, "change_log");
+    const char *by = jsonr_get_string(e, "by"), *why = jsonr_get_string(e, "change_log");
     json_t *c;
     size_t i;
     json_array_foreach(json_object_get(e, "changes"), i, c)
     {
         if (i == 0)
-            print_time(text_in(e, "time"));
+            print_time(jsonr_get_string(e, "time"));
         printf(i ? "%21s" : "%2s", "");
         print_change(c);
         if (i == 0 && by[0])
@@ -142,8 +135,7 @@ static void print_event(const json_t *e)
         putchar('\n');
     }
     if (json_object_get(e, "more"))
-        printf("%21sand %lld more\n", "",
-               (long long)json_integer_value(json_object_get(e, "more")));
+        printf("%21sand %lld more\n", "", jsonr_get_integer(e, "more"));
     print_undo(json_object_get(e, "undo"));
 }
 

@@ -201,11 +201,9 @@ static void write_response(struct jsonw *w, const struct pb_response_op *r)
     if (r->which_response == 1) {
         write_range_json(w, r->response_range, false);
     } else if (r->which_response == 2) {
-        jsonw_name(w, "put");
-        jsonw_bool(w, true);
+        jsonw_put_bool(w, "put", true);
     } else if (r->which_response == 3) {
-        jsonw_name(w, "deleted");
-        jsonw_number(w, r->response_delete_range->deleted);
+        jsonw_put_number(w, "deleted", r->response_delete_range->deleted);
     }
     jsonw_object_end(w);
 }
@@ -224,10 +222,8 @@ static void show(const struct options *o, const struct pb_txn_response *r)
     jsonw_open(&w, &b);
     jsonw_object(&w);
     write_header_json(&w, r->header);
-    jsonw_name(&w, "succeeded");
-    jsonw_bool(&w, r->succeeded);
-    jsonw_name(&w, "responses");
-    jsonw_array(&w);
+    jsonw_put_bool(&w, "succeeded", r->succeeded);
+    jsonw_put_array(&w, "responses");
     for (size_t i = 0; i < r->n_responses; i++)
         write_response(&w, &r->responses[i]);
     jsonw_array_end(&w);

@@ -27,10 +27,8 @@ static void print_event(const struct pb_event *e, bool json)
     buf_open(&b, &cli_heap);
     jsonw_open(&w, &b);
     jsonw_object(&w);
-    jsonw_name(&w, "type");
-    jsonw_text(&w, deleted ? SPAN("delete") : SPAN("put"));
-    jsonw_name(&w, "revision");
-    jsonw_number(&w, e->kv->mod_revision);
+    jsonw_put_text(&w, "type", deleted ? SPAN("delete") : SPAN("put"));
+    jsonw_put_number(&w, "revision", e->kv->mod_revision);
     jsonw_name(&w, "kv");
     write_pair_json(&w, e->kv, !deleted);
     if (e->prev_kv) {
@@ -68,8 +66,7 @@ static int follow(const struct options *o, struct client *c, int64_t *next)
                                         "revision %lld is compacted; the oldest that "
                                         "can be watched is %lld",
                                         (long long)*next, (long long)r.compact_revision)
-                         : cli_complain(EXIT_REFUSED, "%.*s", (int)r.cancel_reason.len,
-                                        (const char *)r.cancel_reason.data);
+                         : cli_complain(EXIT_REFUSED, "%.*s", SPAN_ARG(r.cancel_reason));
             break;
         }
         for (size_t i = 0; i < r.n_events; i++)

@@ -74,15 +74,11 @@ static bool take_flags(const struct jdoc *list, struct arena *arena, struct cach
     struct known *flags = ARENA_ARRAY(arena, struct known, list->n + 1);
     for (uint32_t i = 0; i < list->n; i++) {
         const struct jdoc *one = &list->items[i];
-        const struct jdoc *name = jdoc_is(one, JDOC_OBJECT) ? jdoc_member(one, SPAN("name")) : NULL;
+        const struct jdoc *name = jdoc_get(one, "name");
         const struct jdoc *json = name ? jdoc_member(one, SPAN("definition")) : NULL;
-        struct buf b;
         if (!jdoc_is(name, JDOC_STRING) || !json)
             return false;
-        buf_open(&b, arena->alloc);
-        jdoc_write(json, &b);
-        flags[i] = (struct known){ name->text, arena_copy(arena, buf_all(&b)) };
-        buf_close(&b);
+        flags[i] = (struct known){ name->text, jdoc_serialize(json, arena) };
     }
     out->flags = flags;
     out->n_flags = list->n;
@@ -91,13 +87,9 @@ static bool take_flags(const struct jdoc *list, struct arena *arena, struct cach
 
 static bool take_shared(const struct jdoc *shared, struct arena *arena, struct cached *out)
 {
-    struct buf b;
     if (!shared || jdoc_is(shared, JDOC_NULL))
         return true;
-    buf_open(&b, arena->alloc);
-    jdoc_write(shared, &b);
-    out->shared = arena_copy(arena, buf_all(&b));
-    buf_close(&b);
+    out->shared = jdoc_serialize(shared, arena);
     return true;
 }
 

@@ -344,7 +344,7 @@ static bool put_body(struct writing *p, struct buf *out)
     bool ok = true;
     buf_text(out, "{\"value\":");
     if (p->type == CONFMAN_STRING) {
-        ok = pb_utf8(p->value);
+        ok = utf8_valid(p->value);
         jdoc_write_text(p->value, out);
     } else if (p->type == CONFMAN_BYTES) {
         buf_u8(out, '"');

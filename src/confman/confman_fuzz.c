@@ -16,7 +16,7 @@ static void fuzz_cache(struct span text, struct arena *arena)
     struct known flag = { text, text };
     whole.flags = &flag;
     whole.n_flags = 1;
-    if (pb_utf8(text)) {
+    if (utf8_valid(text)) {
         cache_write(&whole, &b);
         if (text.len < JDOC_BYTES_MAX / 16) {
             CHECK(cache_read(buf_all(&b), arena, &one, why));

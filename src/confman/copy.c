@@ -439,7 +439,7 @@ enum confman_code confman_report(struct confman_copy *copy, int64_t revision, co
 {
     if (!copy || revision <= 0)
         return CONFMAN_MISUSE;
-    if (problem && (!problem[0] || !pb_utf8(span_text(problem))))
+    if (problem && (!problem[0] || !utf8_valid(span_text(problem))))
         return CONFMAN_INVALID;
     struct confman *c = copy->client;
     monitor_enter(c->monitor);

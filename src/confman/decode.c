@@ -9,32 +9,22 @@
 
 static bool text_of(const struct jdoc *object, const char *name, struct span *out)
 {
-    const struct jdoc *v = jdoc_member(object, span_text(name));
+    const struct jdoc *v = jdoc_get(object, name);
     *out = jdoc_is(v, JDOC_STRING) ? v->text : SPAN_NONE;
     return out->data != NULL || jdoc_is(v, JDOC_STRING);
 }
 
 static bool count_of(const struct jdoc *object, const char *name, int64_t *out)
 {
-    const struct jdoc *v = jdoc_member(object, span_text(name));
+    const struct jdoc *v = jdoc_get(object, name);
     *out = 0;
-    return jdoc_is(v, JDOC_NUMBER) && jdoc_decimal_count(jdoc_decimal(v->text), out);
+    return jdoc_count(v, out);
 }
 
 static bool read_tree(struct span body, struct arena *arena, struct jdoc **out)
 {
     struct jdoc_fault fault;
     return jdoc_read(body, arena, out, &fault) == ERR_OK && jdoc_is(*out, JDOC_OBJECT);
-}
-
-static struct span json_of(const struct jdoc *v, struct arena *arena)
-{
-    struct buf b;
-    buf_open(&b, arena->alloc);
-    jdoc_write(v, &b);
-    struct span out = arena_copy(arena, buf_all(&b));
-    buf_close(&b);
-    return out;
 }
 
 static bool base64_of(struct span s, struct arena *arena, struct span *out)
@@ -78,7 +68,7 @@ static bool take_value(const struct jdoc *v, struct span type, struct arena *are
         out->type = CONFMAN_BOOLEAN;
         out->truth = v->truth;
     }
-    out->value = json_of(v, arena);
+    out->value = jdoc_serialize(v, arena);
     return true;
 }
 
@@ -98,7 +88,7 @@ bool decode_item(const struct jdoc *v, struct arena *arena, struct item *out)
     (void)text_of(v, "updated_at", &out->updated_at);
     (void)text_of(v, "updated_by", &out->updated_by);
     (void)text_of(v, "unresolved", &out->unresolved);
-    out->json = json_of(v, arena);
+    out->json = jdoc_serialize(v, arena);
     return take_value(value, type, arena, out);
 }
 
@@ -141,11 +131,10 @@ bool decode_flags(struct span body, struct arena *arena, struct flag_page *out)
     struct known *list = ARENA_ARRAY(arena, struct known, flags->n + 1);
     for (uint32_t i = 0; i < flags->n; i++) {
         const struct jdoc *x = &flags->items[i];
-        const struct jdoc *definition =
-            jdoc_is(x, JDOC_OBJECT) ? jdoc_member(x, SPAN("definition")) : NULL;
+        const struct jdoc *definition = jdoc_get(x, "definition");
         if (!definition || !text_of(x, "name", &list[i].name))
             return false;
-        list[i].json = json_of(definition, arena);
+        list[i].json = jdoc_serialize(definition, arena);
     }
     out->items = list;
     out->n = flags->n;
@@ -156,8 +145,7 @@ bool decode_flags(struct span body, struct arena *arena, struct flag_page *out)
     buf_text(&b, "{\"$evaluators\":");
     jdoc_write(shared, &b);
     buf_text(&b, "}");
-    out->shared = arena_copy(arena, buf_all(&b));
-    buf_close(&b);
+    out->shared = arena_take(arena, &b);
     return true;
 }
 
@@ -201,7 +189,7 @@ bool decode_change(const struct jdoc *v, struct arena *arena, struct told_change
         const struct jdoc *definition = jdoc_member(v, SPAN("definition"));
         if (!definition)
             return false;
-        out->json = json_of(definition, arena);
+        out->json = jdoc_serialize(definition, arena);
     }
     if (out->flag)
         return true;
@@ -232,7 +220,7 @@ bool decode_instance(const struct jdoc *v, struct arena *arena, struct told_inst
         number_read(text, &port) && port <= UINT16_MAX)
         out->mesh_port = (int)port;
     out->weight = (uint32_t)weight;
-    out->json = json_of(v, arena);
+    out->json = jdoc_serialize(v, arena);
     return ok;
 }
 
@@ -388,10 +376,10 @@ static bool read_part(const struct jdoc *v, enum confman_merging type, struct ar
         out->text = v->type == JDOC_STRING ? arena_text(arena, v->text) : NULL;
         return out->text != NULL;
     }
-    const struct jdoc *value = v->type == JDOC_OBJECT ? jdoc_member(v, SPAN("value")) : NULL;
+    const struct jdoc *value = jdoc_get(v, "value");
     if (!value || !text_of(v, "id", &id) || !text_of(v, "region", &region))
         return false;
-    out->text = arena_text(arena, json_of(value, arena));
+    out->text = arena_text(arena, jdoc_serialize(value, arena));
     out->region = arena_text(arena, region);
     out->id = arena_text(arena, id);
     return true;

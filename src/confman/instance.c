@@ -230,7 +230,7 @@ struct opening {
 
 static bool is_text(const char *s)
 {
-    return !s || pb_utf8(span_text(s));
+    return !s || utf8_valid(span_text(s));
 }
 
 static void do_open(void *context)

@@ -8,11 +8,11 @@ static const char plain[] = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXY
 static bool add(struct buf *header, struct span name, struct span value)
 {
     char text[NAME_MAX_BYTES + 1] = "";
-    if (!name.len || name.len > NAME_MAX_BYTES || value.len > NAME_MAX_BYTES || !pb_utf8(value) ||
-        strspn((const char *)name.data, plain) < name.len)
+    if (!name.len || name.len > NAME_MAX_BYTES || value.len > NAME_MAX_BYTES ||
+        !utf8_valid(value) || strspn((const char *)name.data, plain) < name.len)
         return false;
     memcpy(text, value.data, value.len);
-    buf_format(header, "; %.*s=", (int)name.len, (const char *)name.data);
+    buf_format(header, "; %.*s=", SPAN_ARG(name));
     path_escape(header, text);
     return true;
 }

@@ -123,7 +123,7 @@ static bool has_its_type(struct merging *m)
 
 static bool put_text(const char *text, struct buf *body)
 {
-    if (!text || !pb_utf8(span_text(text)))
+    if (!text || !utf8_valid(span_text(text)))
         return false;
     jdoc_write_text(span_text(text), body);
     return true;

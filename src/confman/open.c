@@ -112,7 +112,7 @@ static bool take_names(struct opening *p)
         snprintf(c->instance, sizeof(c->instance), "%s", instance);
     bool whole = (!client || strlen(client) <= NAME_MAX_BYTES) &&
                  (!instance || strlen(instance) <= NAME_MAX_BYTES);
-    if (!whole || !pb_utf8(span_text(c->name)) || !pb_utf8(span_text(c->instance)))
+    if (!whole || !utf8_valid(span_text(c->name)) || !utf8_valid(span_text(c->instance)))
         error_set(p->error, CONFMAN_INVALID, "client and instance have at most 128 bytes of UTF-8");
     const char *why = labels_make(c, HAS(o, labels) ? o->labels : NULL, host);
     if (why)

@@ -213,8 +213,8 @@ static bool is_good(const struct confman_service_options *o)
     bool good = o->service && o->service[0] && o->way >= CONFMAN_LEAST && o->way <= CONFMAN_HASH &&
                 o->calls_max >= 0 && (!o->cache_file || strlen(o->cache_file) <= 4000);
     for (size_t i = 0; i < sizeof(texts) / sizeof(texts[0]); i++)
-        good =
-            good && (!texts[i] || (strlen(texts[i]) <= NAME_MOST && pb_utf8(span_text(texts[i]))));
+        good = good &&
+               (!texts[i] || (strlen(texts[i]) <= NAME_MOST && utf8_valid(span_text(texts[i]))));
     return good;
 }
 

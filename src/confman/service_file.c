@@ -9,7 +9,7 @@ static void write_body(const struct confman_service *s, struct buf *b)
     buf_text(b, ",\"ns\":");
     jdoc_write_text(span_text(s->ns), b);
     if (s->policy->json.len)
-        buf_format(b, ",\"mesh\":%.*s", MESH_ARG(s->policy->json));
+        buf_format(b, ",\"mesh\":%.*s", SPAN_ARG(s->policy->json));
     buf_text(b, ",\"full\":true,\"down\":[],\"changed\":[],\"up\":[");
     for (size_t i = 0; i < s->seats.n; i++) {
         buf_text(b, i ? ",\n" : "\n");
@@ -38,7 +38,7 @@ void service_save(struct confman_service *s)
 
 static bool is_ours(const struct confman_service *s, const struct jdoc *v)
 {
-    const struct jdoc *service = jdoc_is(v, JDOC_OBJECT) ? jdoc_member(v, SPAN("service")) : NULL;
+    const struct jdoc *service = jdoc_get(v, "service");
     const struct jdoc *ns = service ? jdoc_member(v, SPAN("ns")) : NULL;
     return jdoc_is(service, JDOC_STRING) && span_is(service->text, s->service) &&
            jdoc_is(ns, JDOC_STRING) && span_is(ns->text, s->ns);

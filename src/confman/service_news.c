@@ -62,8 +62,7 @@ static void resolve(struct confman_service *s, struct seat *seat)
 {
     struct tcp_address name, found;
     char why[TCP_WHY_MAX];
-    snprintf(name.host, sizeof(name.host), "%.*s", (int)seat->host.len,
-             (const char *)seat->host.data);
+    snprintf(name.host, sizeof(name.host), "%.*s", SPAN_ARG(seat->host));
     snprintf(name.port, sizeof(name.port), "%d", seat->port);
     bool ok = tcp_resolve(&name, &found, 1, why) && strlen(found.host) < ADDRESS_BYTES;
     if (ok)

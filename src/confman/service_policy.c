@@ -3,7 +3,7 @@
 
 static struct span text_in(const struct jdoc *told, const char *name, struct arena *arena)
 {
-    const struct jdoc *v = told ? jdoc_member(told, span_text(name)) : NULL;
+    const struct jdoc *v = jdoc_get(told, name);
     return jdoc_is(v, JDOC_STRING) ? arena_copy(arena, v->text) : SPAN_NONE;
 }
 
@@ -20,8 +20,7 @@ static struct policy *read_policy(struct confman_service *s, const struct jdoc *
     buf_open(&json, &s->alloc);
     if (told)
         jdoc_write(told, &json);
-    p->json = arena_copy(arena, buf_all(&json));
-    buf_close(&json);
+    p->json = arena_take(arena, &json);
     p->domain = text_in(told, "domain", arena);
     struct span traffic = text_in(told, "traffic", arena),
                 callers = text_in(told, "callers", arena);

@@ -22,8 +22,7 @@ static void remember(struct confman *c, struct span token)
     while (strlen(c->session) + token.len + 2 > sizeof(c->session))
         forget(c, c->session_start + strcspn(c->session, ",") + 1);
     size_t used = strlen(c->session);
-    snprintf(c->session + used, sizeof(c->session) - used, "%.*s,", (int)token.len,
-             (const char *)token.data);
+    snprintf(c->session + used, sizeof(c->session) - used, "%.*s,", SPAN_ARG(token));
 }
 
 static bool is_token(struct span s)
@@ -56,8 +55,7 @@ void session_hear(struct channel *k, const struct rpc *call, const struct http_h
     } else if (span_is(h->name, "x-confman-region") && k == c->home && !call->writes &&
                h->value.len < sizeof(c->region) && !span_is(h->value, c->region)) {
         c->moved = c->region[0] != 0;
-        snprintf(c->region, sizeof(c->region), "%.*s", (int)h->value.len,
-                 (const char *)h->value.data);
+        snprintf(c->region, sizeof(c->region), "%.*s", SPAN_ARG(h->value));
     }
 }
 

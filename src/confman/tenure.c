@@ -274,7 +274,8 @@ static void do_open(void *context)
     struct opening *p = context;
     struct tenure *t = p->tenure;
     struct confman *c = p->work.c;
-    bool named = t->kind == TENURE_LEASE || (p->name && p->name[0] && pb_utf8(span_text(p->name)));
+    bool named =
+        t->kind == TENURE_LEASE || (p->name && p->name[0] && utf8_valid(span_text(p->name)));
     if (!named || p->ttl_ms < 0 || p->ttl_ms > TENURE_TTL_MAX_S * INT64_C(1000)) {
         error_set(p->work.error, CONFMAN_INVALID, "it wants a name, and a time of up to a day");
         return;

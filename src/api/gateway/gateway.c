@@ -163,24 +163,17 @@ void gateway_error(int code, const char *text, bool stream, struct buf *out)
     jsonw_open(&w, out);
     jsonw_object(&w);
     if (stream) {
-        jsonw_name(&w, "error");
-        jsonw_object(&w);
+        jsonw_put_object(&w, "error");
         jsonw_name(&w, "grpc_code"); /* as grpc-gateway 1 named them */
         jsonw_number(&w, code);
-        jsonw_name(&w, "http_code");
-        jsonw_number(&w, gateway_http(code));
-        jsonw_name(&w, "http_status");
-        jsonw_text(&w, span_text(http_status_text(gateway_http(code))));
+        jsonw_put_number(&w, "http_code", gateway_http(code));
+        jsonw_put_string(&w, "http_status", http_status_text(gateway_http(code)));
     } else {
-        jsonw_name(&w, "error");
-        jsonw_text(&w, span_text(text));
+        jsonw_put_string(&w, "error", text);
     }
-    jsonw_name(&w, "message");
-    jsonw_text(&w, span_text(text));
-    jsonw_name(&w, "code");
-    jsonw_number(&w, code);
-    jsonw_name(&w, "details");
-    jsonw_array(&w);
+    jsonw_put_string(&w, "message", text);
+    jsonw_put_number(&w, "code", code);
+    jsonw_put_array(&w, "details");
     jsonw_array_end(&w);
     jsonw_object_end(&w);
     if (stream)

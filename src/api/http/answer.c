@@ -32,14 +32,10 @@ void http_problem_begin(struct jsonw *w, struct buf *b, enum err e, const char *
     buf_format(&urn, "urn:confman:error:%s", err_code(e));
     jsonw_open(w, b);
     jsonw_object(w);
-    jsonw_name(w, "type");
-    jsonw_text(w, buf_all(&urn));
-    jsonw_name(w, "title");
-    jsonw_text(w, span_text(http_status_text(err_http(e))));
-    jsonw_name(w, "status");
-    jsonw_number(w, err_http(e));
-    jsonw_name(w, "code");
-    jsonw_text(w, span_text(err_code(e)));
+    jsonw_put_text(w, "type", buf_all(&urn));
+    jsonw_put_string(w, "title", http_status_text(err_http(e)));
+    jsonw_put_number(w, "status", err_http(e));
+    jsonw_put_string(w, "code", err_code(e));
     jsonw_name(w, "detail");
     if (!detail && e == ERR_COMPACTED)
         detail = "what was there at that revision is no longer kept";
@@ -73,7 +69,6 @@ void http_problem_version(enum err e, const char *detail, int64_t version, struc
     struct buf b;
     struct jsonw w;
     http_problem_begin(&w, &b, e, detail, arena);
-    jsonw_name(&w, "version");
-    jsonw_number(&w, version);
+    jsonw_put_number(&w, "version", version);
     http_problem_end(&w, &b, e, detail, arena, out);
 }

@@ -66,16 +66,16 @@ static bool is_json(struct making *m, struct span text, bool object)
 
 static enum err put_value(struct making *m, struct jsonw *w, struct span value, struct span type)
 {
-    bool text = !type.len ? pb_utf8(value) : span_is(type, "string");
+    bool text = !type.len ? utf8_valid(value) : span_is(type, "string");
     jsonw_name(w, "value");
-    if (text && !pb_utf8(value))
+    if (text && !utf8_valid(value))
         return refuse(m, "value: is no string, for it is not UTF-8");
     if (text) {
         jsonw_text(w, value);
     } else if (!type.len || span_is(type, "bytes")) {
         struct buf b;
         buf_open(&b, m->arena->alloc);
-        jsonw_base64(value, false, &b);
+        base64_encode(value, false, &b);
         jsonw_text(w, buf_all(&b));
         buf_close(&b);
     } else if (is_json(m, value, false)) {
@@ -83,8 +83,7 @@ static enum err put_value(struct making *m, struct jsonw *w, struct span value, 
     } else {
         return refuse(m, "value: is not JSON, as its type says");
     }
-    jsonw_name(w, "type");
-    jsonw_text(w, text ? SPAN("string") : type.len ? type : SPAN("bytes"));
+    jsonw_put_text(w, "type", text ? SPAN("string") : type.len ? type : SPAN("bytes"));
     return ERR_OK;
 }
 
@@ -290,7 +289,7 @@ static void copy_value(struct jsonw *w, const struct jdoc *value, const struct j
         buf_span(&plain, value->text);
     else
         jdoc_write(value, &plain);
-    jsonw_base64(buf_all(&plain), false, &text);
+    base64_encode(buf_all(&plain), false, &text);
     jsonw_text(w, buf_all(&text));
     buf_close(&plain);
     buf_close(&text);

@@ -15,7 +15,7 @@ struct reading {
 
 static struct span copy(const struct reading *r, const json_t *text)
 {
-    return arena_copy(r->arena, span_of(json_string_value(text), json_string_length(text)));
+    return arena_copy(r->arena, jsonr_span(text));
 }
 
 /* ---- what a body says ---- */
@@ -50,8 +50,7 @@ static bool read_key(struct reading *r, const json_t *value, struct span *out)
         return true;
     }
     buf_open(&b, r->arena->alloc);
-    bool ok = json_is_string(text) &&
-              jsonr_base64(span_of(json_string_value(text), json_string_length(text)), false, &b);
+    bool ok = json_is_string(text) && base64_decode(jsonr_span(text), false, &b);
     if (ok)
         *out = arena_copy(r->arena, buf_all(&b));
     buf_close(&b);
@@ -95,8 +94,7 @@ static void name_services(struct reading *r, struct grant *g)
     buf_span(&b, catalog_name_key(name, r->arena));
     buf_text(&b, alone ? "/" : "");
     g->place = catalog_name_key(g->place, r->arena);
-    g->prefix = arena_copy(r->arena, buf_all(&b));
-    buf_close(&b);
+    g->prefix = arena_take(r->arena, &b);
 }
 
 /* {"environment", "namespace" or "services", "prefix", "verbs": [...]} */
@@ -213,10 +211,10 @@ static enum err read_login(struct reading *r, const json_t *body)
     const json_t *device = json_object_get(body, "device_code");
     if (json_object_get(body, "code"))
         return read_code(r, body);
-    if (device || json_is_true(json_object_get(body, "device")))
+    if (device || jsonr_get_bool(body, "device"))
         return read_device(r, device);
     const json_t *user = json_object_get(body, "user"), *word = json_object_get(body, "password");
-    r->ask->cookie = json_is_true(json_object_get(body, "cookie"));
+    r->ask->cookie = jsonr_get_bool(body, "cookie");
     if (!json_is_string(user) || !json_is_string(word))
         return http_refuse(r->detail, ERR_BAD_REQUEST,
                            "the body wants {\"user\": ..., \"password\": ...}");
@@ -349,7 +347,7 @@ static enum err read_name(struct reading *r, const struct rest_call *c)
     if (e != ERR_OK)
         return http_refuse(r->detail, ERR_BAD_REQUEST, "a percent escape is not valid");
     a->name = arena_copy(r->arena, a->name);
-    if (!a->name.len || a->name.len > AUTH_NAME_MAX || !pb_utf8(a->name))
+    if (!a->name.len || a->name.len > AUTH_NAME_MAX || !utf8_valid(a->name))
         return http_refuse(r->detail, ERR_BAD_REQUEST, "a name has 1 to 1024 bytes, in UTF-8");
     if (route == ROUTE_ACCOUNT && !account_name_good(a->name))
         return http_refuse(r->detail, ERR_BAD_REQUEST,
@@ -431,15 +429,14 @@ static void key_write(struct jsonw *w, const char *name, struct span key)
 {
     struct buf b;
     jsonw_name(w, name);
-    if (pb_utf8(key)) {
+    if (utf8_valid(key)) {
         jsonw_text(w, key);
         return;
     }
     buf_open(&b, w->out->alloc);
-    jsonw_base64(key, false, &b);
+    base64_encode(key, false, &b);
     jsonw_object(w);
-    jsonw_name(w, "base64");
-    jsonw_text(w, buf_all(&b));
+    jsonw_put_text(w, "base64", buf_all(&b));
     jsonw_object_end(w);
     buf_close(&b);
 }
@@ -448,8 +445,7 @@ static void permission_write(struct jsonw *w, const struct auth_permission *p, s
 {
     bool known = p->right >= 0 && p->right < AUTH_RIGHTS;
     jsonw_object(w);
-    jsonw_name(w, "right");
-    jsonw_text(w, span_text(known ? rights[p->right] : "unknown"));
+    jsonw_put_string(w, "right", known ? rights[p->right] : "unknown");
     if (p->range_end.len && span_equal(p->range_end, kv_prefix_end(p->key, arena))) {
         key_write(w, "prefix", p->key);
     } else {
@@ -465,13 +461,11 @@ static void permissions_write(struct jsonw *w, const struct auth *auth, struct s
 {
     struct auth_permissions list = { NULL, 0 };
     bool ok = auth_role_permissions(auth, role, arena, &list) == ERR_OK;
-    jsonw_name(w, "permissions");
-    jsonw_array(w);
+    jsonw_put_array(w, "permissions");
     for (size_t i = 0; ok && i < list.n; i++)
         permission_write(w, &list.items[i], arena);
     jsonw_array_end(w);
-    jsonw_name(w, "grants");
-    jsonw_array(w);
+    jsonw_put_array(w, "grants");
     for (size_t i = 0; ok && i < list.n; i++)
         grant_write(w, &list.items[i], arena);
     jsonw_array_end(w);
@@ -481,8 +475,7 @@ static void role_write(struct jsonw *w, const struct auth *auth, struct span rol
                        struct arena *arena)
 {
     jsonw_object(w);
-    jsonw_name(w, "name");
-    jsonw_text(w, role);
+    jsonw_put_text(w, "name", role);
     permissions_write(w, auth, role, arena);
     jsonw_object_end(w);
 }
@@ -492,8 +485,7 @@ static void roles_of(struct jsonw *w, const struct auth *auth, struct span user,
 {
     struct auth_names roles = { NULL, 0 };
     bool ok = auth_user_roles(auth, user, arena, &roles) == ERR_OK;
-    jsonw_name(w, "roles");
-    jsonw_array(w);
+    jsonw_put_array(w, "roles");
     for (size_t i = 0; ok && i < roles.n; i++)
         jsonw_text(w, roles.items[i]);
     jsonw_array_end(w);
@@ -503,8 +495,7 @@ static void user_write(struct jsonw *w, const struct auth *auth, struct span use
                        struct arena *arena)
 {
     jsonw_object(w);
-    jsonw_name(w, "name");
-    jsonw_text(w, user);
+    jsonw_put_text(w, "name", user);
     roles_of(w, auth, user, arena);
     jsonw_object_end(w);
 }
@@ -517,8 +508,7 @@ static void list_write(struct jsonw *w, const struct auth *auth, bool users, str
     else
         auth_roles(auth, arena, &names);
     jsonw_object(w);
-    jsonw_name(w, users ? "users" : "roles");
-    jsonw_array(w);
+    jsonw_put_array(w, users ? "users" : "roles");
     for (size_t i = 0; i < names.n; i++)
         (users ? user_write : role_write)(w, auth, names.items[i], arena);
     jsonw_array_end(w);
@@ -531,17 +521,15 @@ static void me_write(struct jsonw *w, const struct access_facts *f, struct arena
     struct auth_names roles = { NULL, 0 };
     bool known = f->author.len && auth_user_roles(f->auth, f->author, arena, &roles) == ERR_OK;
     jsonw_object(w);
-    jsonw_name(w, "authentication");
-    jsonw_bool(w, auth_enabled(f->auth));
+    jsonw_put_bool(w, "authentication", auth_enabled(f->auth));
     jsonw_name(w, "user");
     if (f->author.len)
         jsonw_text(w, f->author);
     else
         jsonw_raw(w, SPAN("null"));
-    jsonw_name(w, "admin");
-    jsonw_bool(w, !auth_enabled(f->auth) || auth_has_role(f->auth, f->author, AUTH_ROOT));
-    jsonw_name(w, "roles");
-    jsonw_array(w);
+    jsonw_put_bool(w, "admin",
+                   !auth_enabled(f->auth) || auth_has_role(f->auth, f->author, AUTH_ROOT));
+    jsonw_put_array(w, "roles");
     for (size_t i = 0; known && i < roles.n; i++)
         role_write(w, f->auth, roles.items[i], arena);
     jsonw_array_end(w);
@@ -551,35 +539,23 @@ static void me_write(struct jsonw *w, const struct access_facts *f, struct arena
 static void issuer_write(struct jsonw *w, const struct access_facts *f)
 {
     jsonw_object(w);
-    jsonw_name(w, "type");
-    jsonw_text(w, SPAN("oidc"));
-    jsonw_name(w, "url");
-    jsonw_text(w, SPAN("/v1/login/oidc"));
-    jsonw_name(w, "issuer");
-    jsonw_text(w, f->issuer);
-    jsonw_name(w, "client_id");
-    jsonw_text(w, f->client);
-    jsonw_name(w, "scopes");
-    jsonw_text(w, f->scopes);
-    if (f->login_url.len) {
-        jsonw_name(w, "login_url");
-        jsonw_text(w, f->login_url);
-    }
-    jsonw_name(w, "device");
-    jsonw_bool(w, f->device);
+    jsonw_put_text(w, "type", SPAN("oidc"));
+    jsonw_put_text(w, "url", SPAN("/v1/login/oidc"));
+    jsonw_put_text(w, "issuer", f->issuer);
+    jsonw_put_text(w, "client_id", f->client);
+    jsonw_put_text(w, "scopes", f->scopes);
+    jsonw_put_text_if_set(w, "login_url", f->login_url);
+    jsonw_put_bool(w, "device", f->device);
     jsonw_object_end(w);
 }
 
 static void logins_write(struct jsonw *w, const struct access_facts *f)
 {
     jsonw_object(w);
-    jsonw_name(w, "required");
-    jsonw_bool(w, auth_enabled(f->auth));
-    jsonw_name(w, "methods");
-    jsonw_array(w);
+    jsonw_put_bool(w, "required", auth_enabled(f->auth));
+    jsonw_put_array(w, "methods");
     jsonw_object(w);
-    jsonw_name(w, "type");
-    jsonw_text(w, SPAN("password"));
+    jsonw_put_text(w, "type", SPAN("password"));
     jsonw_object_end(w);
     if (f->issuer.len)
         issuer_write(w, f);
@@ -601,42 +577,32 @@ void rest_cookies(struct span token, bool secure, struct arena *arena, struct ht
         buf_span(&b, token);
         buf_format(&b, "; Path=%s; HttpOnly; SameSite=Strict%s%s", paths[i],
                    secure ? "; Secure" : "", token.len ? "" : "; Max-Age=0");
-        http_answer_header(out, "set-cookie", arena_copy(arena, buf_all(&b)));
-        buf_close(&b);
+        http_answer_header(out, "set-cookie", arena_take(arena, &b));
     }
 }
 
 static void session_write(struct jsonw *w, const struct access_ask *a, const struct access_facts *f)
 {
     jsonw_object(w);
-    jsonw_name(w, "user");
-    jsonw_text(w, a->name);
-    if (!a->cookie) {
-        jsonw_name(w, "token");
-        jsonw_text(w, f->token);
-    }
-    jsonw_name(w, "ttl_s");
-    jsonw_number(w, f->ttl_ms / 1000);
+    jsonw_put_text(w, "user", a->name);
+    if (!a->cookie)
+        jsonw_put_text(w, "token", f->token);
+    jsonw_put_number(w, "ttl_s", f->ttl_ms / 1000);
     jsonw_object_end(w);
 }
 
 static void done_write(struct jsonw *w, const char *what)
 {
     jsonw_object(w);
-    jsonw_name(w, what);
-    jsonw_bool(w, true);
+    jsonw_put_bool(w, what, true);
     jsonw_object_end(w);
 }
 
 static void logout_write(struct jsonw *w, const struct access_facts *f)
 {
     jsonw_object(w);
-    jsonw_name(w, "logged_out");
-    jsonw_bool(w, true);
-    if (f->logout_url.len) {
-        jsonw_name(w, "issuer_logout_url");
-        jsonw_text(w, f->logout_url);
-    }
+    jsonw_put_bool(w, "logged_out", true);
+    jsonw_put_text_if_set(w, "issuer_logout_url", f->logout_url);
     jsonw_object_end(w);
 }
 
@@ -686,8 +652,7 @@ void rest_access(const struct rest_call *call, const struct access_facts *f, str
         UNREACHABLE("service accounts are answered from their records");
     case ACCESS_ACCOUNT_KEY:
         jsonw_object(&w);
-        jsonw_name(&w, "key");
-        jsonw_text(&w, span_text(a->key));
+        jsonw_put_string(&w, "key", a->key);
         jsonw_object_end(&w);
         break;
     case ACCESS_ACCOUNT_SET:

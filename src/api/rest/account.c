@@ -47,12 +47,6 @@ void account_request(const struct access_ask *a, struct arena *arena, struct req
         out->range.range_end = kv_prefix_end(key, arena);
 }
 
-static void write_number(struct jsonw *w, const char *name, int64_t v)
-{
-    jsonw_name(w, name);
-    jsonw_number(w, v);
-}
-
 static void write_account(struct jsonw *w, const struct kv_version *v, const struct auth *auth,
                           struct arena *arena)
 {
@@ -63,26 +57,19 @@ static void write_account(struct jsonw *w, const struct kv_version *v, const str
     bool good = account_read(kv_value(v), arena, &a) == ERR_OK;
     bool known = auth_user_roles(auth, user, arena, &roles) == ERR_OK;
     jsonw_object(w);
-    jsonw_name(w, "name");
-    jsonw_text(w, name);
-    jsonw_name(w, "user");
-    jsonw_text(w, user);
-    jsonw_name(w, "disabled");
-    jsonw_bool(w, !good || a.disabled);
-    jsonw_name(w, "roles");
-    jsonw_array(w);
+    jsonw_put_text(w, "name", name);
+    jsonw_put_text(w, "user", user);
+    jsonw_put_bool(w, "disabled", !good || a.disabled);
+    jsonw_put_array(w, "roles");
     for (size_t i = 0; known && i < roles.n; i++)
         jsonw_text(w, roles.items[i]);
     jsonw_array_end(w);
-    jsonw_name(w, "keys");
-    jsonw_array(w);
+    jsonw_put_array(w, "keys");
     for (size_t i = 0; good && i < a.n; i++) {
         jsonw_object(w);
-        jsonw_name(w, "id");
-        jsonw_text(w, span_of(a.keys[i].id, ACCOUNT_ID));
-        write_number(w, "created_at_ms", a.keys[i].created_ms);
-        if (a.keys[i].expires_ms)
-            write_number(w, "expires_at_ms", a.keys[i].expires_ms);
+        jsonw_put_text(w, "id", span_of(a.keys[i].id, ACCOUNT_ID));
+        jsonw_put_number(w, "created_at_ms", a.keys[i].created_ms);
+        jsonw_put_number_if_set(w, "expires_at_ms", a.keys[i].expires_ms);
         jsonw_object_end(w);
     }
     jsonw_array_end(w);
@@ -105,8 +92,7 @@ void rest_accounts(const struct rest_call *call, const struct kv_range_result *f
         write_account(&w, found->items[0], auth, arena);
     } else {
         jsonw_object(&w);
-        jsonw_name(&w, "service_accounts");
-        jsonw_array(&w);
+        jsonw_put_array(&w, "service_accounts");
         for (size_t i = 0; i < found->n; i++)
             write_account(&w, found->items[i], auth, arena);
         jsonw_array_end(&w);

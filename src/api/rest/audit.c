@@ -74,8 +74,7 @@ enum err rest_read_audit(const struct http_request *http, struct arena *arena, s
 
 static void write_lines(struct jsonw *w, struct span lines)
 {
-    jsonw_name(w, "items");
-    jsonw_array(w);
+    jsonw_put_array(w, "items");
     while (lines.len) {
         const uint8_t *end = memchr(lines.data, '\n', lines.len);
         CHECK(end);
@@ -99,13 +98,10 @@ void rest_audit(const struct audit_ask *ask, struct span lines, bool more, struc
     }
     jsonw_open(&w, &b);
     jsonw_object(&w);
-    jsonw_name(&w, "member");
-    jsonw_text(&w, member);
+    jsonw_put_text(&w, "member", member);
     write_lines(&w, lines);
-    if (more) {
-        jsonw_name(&w, "next_until");
-        jsonw_text(&w, last);
-    }
+    if (more)
+        jsonw_put_text(&w, "next_until", last);
     jsonw_object_end(&w);
     http_answer_body(out, 200, "application/json", &b, arena);
 }

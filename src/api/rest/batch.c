@@ -46,20 +46,6 @@ enum err rest_read_batch(const struct http_request *http, struct arena *arena, s
 
 /* ---- answers ---- */
 
-static void number(struct jsonw *w, const char *name, int64_t v)
-{
-    jsonw_name(w, name);
-    jsonw_number(w, v);
-}
-
-static void text(struct jsonw *w, const char *name, struct span s)
-{
-    if (!s.len)
-        return;
-    jsonw_name(w, name);
-    jsonw_text(w, s);
-}
-
 static void one(struct jsonw *w, const struct batch *b, const struct kv *kv, struct arena *arena)
 {
     const struct kv_version *first = kv_get(kv, kv_key(b->head), kv_create_revision(b->head));
@@ -68,25 +54,22 @@ static void one(struct jsonw *w, const struct batch *b, const struct kv *kv, str
     if (b->state == BATCH_STORING)
         left = b->changes;
     jsonw_object(w);
-    number(w, "id", b->id);
-    text(w, "state", batch_name(b->state));
-    text(w, "kind", b->kind);
-    text(w, "environment", b->environment);
-    text(w, "prefix", b->prefix);
-    number(w, "changed", b->changes - left);
-    number(w, "left", left);
-    number(w, "unchanged", b->unchanged);
-    if (b->undoes)
-        number(w, "undoes", b->undoes);
-    text(w, "change_log", b->log);
-    text(w, "why", b->why);
-    text(w, "by", by.len ? by : SPAN("anonymous"));
-    if (first) {
-        jsonw_name(w, "began_at");
-        jsonw_time(w, kv_updated_ms(first));
-    }
+    jsonw_put_number(w, "id", b->id);
+    jsonw_put_text_if_set(w, "state", batch_name(b->state));
+    jsonw_put_text_if_set(w, "kind", b->kind);
+    jsonw_put_text_if_set(w, "environment", b->environment);
+    jsonw_put_text_if_set(w, "prefix", b->prefix);
+    jsonw_put_number(w, "changed", b->changes - left);
+    jsonw_put_number(w, "left", left);
+    jsonw_put_number(w, "unchanged", b->unchanged);
+    jsonw_put_number_if_set(w, "undoes", b->undoes);
+    jsonw_put_text_if_set(w, "change_log", b->log);
+    jsonw_put_text_if_set(w, "why", b->why);
+    jsonw_put_text_if_set(w, "by", by.len ? by : SPAN("anonymous"));
+    if (first)
+        jsonw_put_time(w, "began_at", kv_updated_ms(first));
     if (b->state == BATCH_DONE)
-        number(w, "revision", b->head->mod_revision);
+        jsonw_put_number(w, "revision", b->head->mod_revision);
     jsonw_object_end(w);
 }
 
@@ -99,8 +82,7 @@ void rest_batches(const struct batch *items, size_t n, bool list, const struct k
     jsonw_open(&w, &b);
     if (list) {
         jsonw_object(&w);
-        jsonw_name(&w, "items");
-        jsonw_array(&w);
+        jsonw_put_array(&w, "items");
     }
     for (size_t i = 0; i < n; i++)
         one(&w, &items[i], kv, arena);

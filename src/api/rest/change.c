@@ -2,12 +2,6 @@
 #include "api/rest/change.h"
 #include "base/check.h"
 
-static void number(struct jsonw *w, const char *name, int64_t v)
-{
-    jsonw_name(w, name);
-    jsonw_number(w, v);
-}
-
 static const char *word_of(const struct change *x)
 {
     return x->deletes ? "removed" : x->there ? "changed" : "added";
@@ -17,8 +11,7 @@ static void begin_item(struct jsonw *w, const struct change *x)
 {
     jsonw_object(w);
     change_name_write(w, x->key);
-    jsonw_name(w, "change");
-    jsonw_text(w, span_text(word_of(x)));
+    jsonw_put_string(w, "change", word_of(x));
 }
 
 static void sides_write(struct jsonw *w, const struct change *x, size_t *ops_left,
@@ -28,16 +21,14 @@ static void sides_write(struct jsonw *w, const struct change *x, size_t *ops_lef
     if (x->before) {
         from.value = kv_value(x->before);
         from.type = x->before->type;
-        jsonw_name(w, "from");
-        jsonw_object(w);
+        jsonw_put_object(w, "from");
         config_value_write(w, from.value, from.type);
-        number(w, "version", kv_number(x->before));
-        number(w, "revision", x->before->mod_revision);
+        jsonw_put_number(w, "version", kv_number(x->before));
+        jsonw_put_number(w, "revision", x->before->mod_revision);
         jsonw_object_end(w);
     }
     if (!x->deletes) {
-        jsonw_name(w, "to");
-        jsonw_object(w);
+        jsonw_put_object(w, "to");
         config_value_write(w, to.value, to.type);
         jsonw_object_end(w);
     }
@@ -51,21 +42,16 @@ static void counts_write(struct jsonw *w, const struct change_set *c, int64_t re
         removed += c->items[i].deletes;
         added += !c->items[i].deletes && !c->items[i].there;
     }
-    number(w, "revision", revision);
-    jsonw_name(w, "dry_run");
-    jsonw_bool(w, c->dry_run);
-    number(w, "changed", (int64_t)c->n);
-    number(w, "unchanged", (int64_t)c->unchanged);
-    number(w, "added", added);
-    number(w, "removed", removed);
+    jsonw_put_number(w, "revision", revision);
+    jsonw_put_bool(w, "dry_run", c->dry_run);
+    jsonw_put_number(w, "changed", (int64_t)c->n);
+    jsonw_put_number(w, "unchanged", (int64_t)c->unchanged);
+    jsonw_put_number(w, "added", added);
+    jsonw_put_number(w, "removed", removed);
     if (c->partial)
-        number(w, "left", 0);
-    if (c->batch)
-        number(w, "batch", c->batch);
-    if (c->log.len) {
-        jsonw_name(w, "change_log");
-        jsonw_text(w, c->log);
-    }
+        jsonw_put_number(w, "left", 0);
+    jsonw_put_number_if_set(w, "batch", c->batch);
+    jsonw_put_text_if_set(w, "change_log", c->log);
 }
 
 static size_t told(const struct change_set *c)
@@ -77,8 +63,7 @@ void change_write(struct jsonw *w, const struct change_set *c, struct arena *are
 {
     size_t ops_left = CHANGE_OPS_TOLD_MAX, start = w->out->len, n = told(c);
     bool whole = true;
-    jsonw_name(w, "items");
-    jsonw_array(w);
+    jsonw_put_array(w, "items");
     for (size_t i = 0; i < n; i++) {
         begin_item(w, &c->items[i]);
         whole = whole && w->out->len - start < CHANGE_ANSWER_BYTES_MAX;
@@ -87,10 +72,8 @@ void change_write(struct jsonw *w, const struct change_set *c, struct arena *are
         jsonw_object_end(w);
     }
     jsonw_array_end(w);
-    if (!whole || n < c->n) {
-        jsonw_name(w, "truncated");
-        jsonw_bool(w, true);
-    }
+    if (!whole || n < c->n)
+        jsonw_put_bool(w, "truncated", true);
 }
 
 void change_plan_answer(const struct change_set *c, const struct kv *kv, struct arena *arena,
@@ -103,8 +86,7 @@ void change_plan_answer(const struct change_set *c, const struct kv *kv, struct 
     jsonw_object(&w);
     counts_write(&w, c, kv_revision(kv));
     int64_t approvals = c->consent && c->consent->as_draft ? draft_need(c, kv, arena).approvals : 0;
-    if (approvals)
-        number(&w, "approvals_needed", approvals);
+    jsonw_put_number_if_set(&w, "approvals_needed", approvals);
     change_write(&w, c, arena);
     service_changes_write(&w, c, arena);
     jsonw_object_end(&w);
@@ -121,20 +103,17 @@ void change_answer(const struct rest_call *call, const struct kv *kv, const stru
     jsonw_open(&w, &b);
     jsonw_object(&w);
     counts_write(&w, c, reply->revision);
-    jsonw_name(&w, "items");
-    jsonw_array(&w);
+    jsonw_put_array(&w, "items");
     for (size_t i = 0; i < told(c); i++) {
         const struct kv_version *v = kv_get(kv, c->items[i].key, reply->revision);
         begin_item(&w, &c->items[i]);
         if (v)
-            number(&w, "version", kv_number(v));
+            jsonw_put_number(&w, "version", kv_number(v));
         jsonw_object_end(&w);
     }
     jsonw_array_end(&w);
-    if (told(c) < c->n) {
-        jsonw_name(&w, "truncated");
-        jsonw_bool(&w, true);
-    }
+    if (told(c) < c->n)
+        jsonw_put_bool(&w, "truncated", true);
     service_changes_write(&w, c, arena);
     jsonw_object_end(&w);
     http_answer_body(out, 200, "application/json", &b, arena);
@@ -149,19 +128,15 @@ void change_problem(const struct change_set *c, struct arena *arena, struct http
     buf_open(&b, arena->alloc);
     buf_span(&b, first->pointer);
     buf_format(&b, "%s%s", first->pointer.len ? ": " : "", first->detail);
-    const char *detail = arena_text(arena, buf_all(&b));
-    buf_close(&b);
+    const char *detail = arena_take_text(arena, &b);
     http_problem_begin(&w, &b, first->err, detail, arena);
-    jsonw_name(&w, "errors");
-    jsonw_array(&w);
+    jsonw_put_array(&w, "errors");
     for (size_t i = 0; i < c->n_faults; i++) {
         jsonw_object(&w);
-        jsonw_name(&w, "pointer");
-        jsonw_text(&w, c->faults[i].pointer);
-        jsonw_name(&w, "detail");
-        jsonw_text(&w, span_text(c->faults[i].detail));
+        jsonw_put_text(&w, "pointer", c->faults[i].pointer);
+        jsonw_put_string(&w, "detail", c->faults[i].detail);
         if (c->faults[i].version >= 0)
-            number(&w, "version", c->faults[i].version);
+            jsonw_put_number(&w, "version", c->faults[i].version);
         jsonw_object_end(&w);
     }
     jsonw_array_end(&w);

@@ -1,32 +1,18 @@
 /* What is asked of the routes that change several keys. */
 #include "api/rest/change.h"
 #include "base/check.h"
+#include "base/format.h"
 
 /* ---- bodies ---- */
-
-static const char *told(struct arena *arena, const char *before, const char *name,
-                        const char *after)
-{
-    struct buf b;
-    buf_open(&b, arena->alloc);
-    buf_format(&b, "%s%s%s", before, name, after);
-    const char *out = arena_text(arena, buf_all(&b));
-    buf_close(&b);
-    return out;
-}
 
 enum err change_body(struct span body, struct arena *arena, struct jdoc **out, const char **detail)
 {
     struct jdoc_fault fault;
-    struct buf b;
     enum err e = jdoc_read(body, arena, out, &fault);
     *detail = NULL;
     if (e != ERR_BODY_NOT_JSON)
         return e;
-    buf_open(&b, arena->alloc);
-    buf_format(&b, "%s, at byte %zu", fault.why, fault.place);
-    *detail = arena_text(arena, buf_all(&b));
-    buf_close(&b);
+    *detail = arena_format(arena, "%s, at byte %zu", fault.why, fault.place);
     return e;
 }
 
@@ -48,8 +34,7 @@ enum err change_members(const struct jdoc *object, const char *const *names, str
         buf_text(&b, ": unknown member; known are");
         for (k = 0; names[k]; k++)
             buf_format(&b, " %s", names[k]);
-        *detail = arena_text(arena, buf_all(&b));
-        buf_close(&b);
+        *detail = arena_take_text(arena, &b);
         return ERR_BAD_REQUEST;
     }
     return ERR_OK;
@@ -58,35 +43,33 @@ enum err change_members(const struct jdoc *object, const char *const *names, str
 enum err change_text(const struct jdoc *object, const char *name, size_t max, struct arena *arena,
                      struct span *out, const char **detail)
 {
-    const struct jdoc *v = jdoc_member(object, span_text(name));
+    const struct jdoc *v = jdoc_get(object, name);
     if (!v)
         return ERR_OK;
     *out = v->type == JDOC_STRING ? v->text : SPAN_NONE;
-    *detail = told(arena, "/", name, ": must be a string, and not too long");
+    *detail = arena_format(arena, "/%s: must be a string, and not too long", name);
     return v->type == JDOC_STRING && v->text.len <= max ? ERR_OK : ERR_BAD_REQUEST;
 }
 
 enum err change_yes(const struct jdoc *object, const char *name, struct arena *arena, bool *out,
                     const char **detail)
 {
-    const struct jdoc *v = jdoc_member(object, span_text(name));
+    const struct jdoc *v = jdoc_get(object, name);
     if (!v)
         return ERR_OK;
     *out = v->type == JDOC_BOOL && v->truth;
-    *detail = told(arena, "/", name, ": must be true or false");
+    *detail = arena_format(arena, "/%s: must be true or false", name);
     return v->type == JDOC_BOOL ? ERR_OK : ERR_BAD_REQUEST;
 }
 
 enum err change_count(const struct jdoc *object, const char *name, struct arena *arena,
                       int64_t *out, const char **detail)
 {
-    const struct jdoc *v = jdoc_member(object, span_text(name));
+    const struct jdoc *v = jdoc_get(object, name);
     if (!v)
         return ERR_OK;
-    *detail = told(arena, "/", name, ": must be a whole number, 0 or more");
-    return v->type == JDOC_NUMBER && jdoc_decimal_count(jdoc_decimal(v->text), out)
-               ? ERR_OK
-               : ERR_BAD_REQUEST;
+    *detail = arena_format(arena, "/%s: must be a whole number, 0 or more", name);
+    return jdoc_count(v, out) ? ERR_OK : ERR_BAD_REQUEST;
 }
 
 /* ---- the routes ---- */

@@ -35,23 +35,19 @@ static void fault_write(struct jsonw *w, const struct config_fault *f)
     for (size_t i = 0; i < sizeof(members) / sizeof(members[0]); i++) {
         if (!members[i].there)
             continue;
-        jsonw_name(w, members[i].name);
-        jsonw_text(w, members[i].text);
+        jsonw_put_text(w, members[i].name, members[i].text);
     }
     jsonw_object_end(w);
 }
 
 void faults_write(struct jsonw *w, const struct config_faults *faults)
 {
-    jsonw_name(w, "errors");
-    jsonw_array(w);
+    jsonw_put_array(w, "errors");
     for (size_t i = 0; i < faults->n; i++)
         fault_write(w, &faults->items[i]);
     jsonw_array_end(w);
-    if (faults->more) {
-        jsonw_name(w, "more");
-        jsonw_bool(w, true);
-    }
+    if (faults->more)
+        jsonw_put_bool(w, "more", true);
 }
 
 void faults_answer(enum err e, const char *detail, const struct config_faults *faults,
@@ -131,14 +127,10 @@ void schema_report_write(const struct rest_call *call, const struct kv *kv, stru
 {
     struct schema_survey s;
     schema_survey(call->world, kv, call->key, text, arena, &s);
-    jsonw_name(w, "values");
-    jsonw_object(w);
-    jsonw_name(w, "checked");
-    jsonw_number(w, (int64_t)s.looked);
-    jsonw_name(w, "broken");
-    jsonw_number(w, (int64_t)s.broken);
-    jsonw_name(w, "complete");
-    jsonw_bool(w, s.complete);
+    jsonw_put_object(w, "values");
+    jsonw_put_number(w, "checked", (int64_t)s.looked);
+    jsonw_put_number(w, "broken", (int64_t)s.broken);
+    jsonw_put_bool(w, "complete", s.complete);
     faults_write(w, &s.faults);
     jsonw_object_end(w);
 }

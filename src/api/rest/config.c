@@ -137,8 +137,7 @@ static void resolved_answer(const struct rest_call *call, const struct kv *kv,
     jsonw_open(&w, &b);
     item_put(&w, &item);
     buf_format(&tag, "\"%016llx\"", (unsigned long long)hash_bytes(buf_all(&b), 0));
-    struct span etag = arena_copy(arena, buf_all(&tag));
-    buf_close(&tag);
+    struct span etag = arena_take(arena, &tag);
     if (call->has_tag && !r.revealed && span_equal(call->tag, etag)) {
         buf_close(&b);
         *out = (struct http_answer){ .status = 304 };

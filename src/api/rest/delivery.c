@@ -148,7 +148,7 @@ static bool read_token(struct asking *a, struct span token)
     struct span client, instance;
     uint64_t n = 0;
     buf_open(&b, a->arena->alloc);
-    bool ok = token.len < 1000 && jsonr_base64(token, true, &b);
+    bool ok = token.len < 1000 && base64_decode(token, true, &b);
     struct span s = buf_all(&b);
     ok = ok && span_varint(&s, &n) && n <= DELIVERY_NAME_MAX && span_take(&s, (size_t)n, &client) &&
          s.len <= DELIVERY_NAME_MAX;
@@ -170,7 +170,7 @@ static struct span make_token(const struct delivery_entry *last, struct arena *a
     buf_varint(&b, last->client.len);
     buf_span(&b, last->client);
     buf_span(&b, last->instance);
-    jsonw_base64(buf_all(&b), true, &text);
+    base64_encode(buf_all(&b), true, &text);
     struct span out = arena_copy(arena, buf_all(&text));
     buf_close(&b);
     buf_close(&text);
@@ -299,29 +299,19 @@ static void item_of(struct jsonw *w, const struct delivery_item *i)
         [DELIVERY_KEY] = "key", [DELIVERY_PREFIX] = "prefix", [DELIVERY_FLAGS] = "flags"
     };
     jsonw_object(w);
-    jsonw_name(w, "environment");
-    jsonw_text(w, i->environment);
-    jsonw_name(w, kinds[i->kind]);
-    jsonw_text(w, i->text);
-    if (i->own) {
-        jsonw_name(w, "own");
-        jsonw_bool(w, true);
-    }
-    jsonw_name(w, "state");
-    jsonw_text(w, span_text(delivery_state_name(i->state)));
-    jsonw_name(w, "wanted_revision");
-    jsonw_number(w, i->due);
+    jsonw_put_text(w, "environment", i->environment);
+    jsonw_put_text(w, kinds[i->kind], i->text);
+    if (i->own)
+        jsonw_put_bool(w, "own", true);
+    jsonw_put_string(w, "state", delivery_state_name(i->state));
+    jsonw_put_number(w, "wanted_revision", i->due);
     if (i->revision_ms) {
-        jsonw_name(w, "revision");
-        jsonw_number(w, i->revision);
-        jsonw_name(w, "revision_since");
-        jsonw_time(w, i->revision_ms);
+        jsonw_put_number(w, "revision", i->revision);
+        jsonw_put_time(w, "revision_since", i->revision_ms);
     }
     if (i->error.len) {
-        jsonw_name(w, "failed_revision");
-        jsonw_number(w, i->failed);
-        jsonw_name(w, "error");
-        jsonw_text(w, i->error);
+        jsonw_put_number(w, "failed_revision", i->failed);
+        jsonw_put_text(w, "error", i->error);
     }
     jsonw_object_end(w);
 }
@@ -329,21 +319,14 @@ static void item_of(struct jsonw *w, const struct delivery_item *i)
 static void entry_write(struct jsonw *w, const struct delivery_entry *e)
 {
     jsonw_object(w);
-    jsonw_name(w, "client");
-    jsonw_text(w, e->client);
-    jsonw_name(w, "instance");
-    jsonw_text(w, e->instance);
-    if (e->labels.len) {
-        jsonw_name(w, "labels");
-        jsonw_raw(w, e->labels);
-    }
+    jsonw_put_text(w, "client", e->client);
+    jsonw_put_text(w, "instance", e->instance);
+    if (e->labels.len)
+        jsonw_put_raw(w, "labels", e->labels);
     write_id(w, "member", e->member);
-    jsonw_name(w, "connected");
-    jsonw_bool(w, e->connected);
-    jsonw_name(w, e->connected ? "connected_at" : "gone_at");
-    jsonw_time(w, e->since_ms);
-    jsonw_name(w, "subscriptions");
-    jsonw_array(w);
+    jsonw_put_bool(w, "connected", e->connected);
+    jsonw_put_time(w, e->connected ? "connected_at" : "gone_at", e->since_ms);
+    jsonw_put_array(w, "subscriptions");
     for (size_t i = 0; i < e->n; i++)
         item_of(w, &e->items[i]);
     jsonw_array_end(w);
@@ -353,31 +336,24 @@ static void entry_write(struct jsonw *w, const struct delivery_entry *e)
 static void members_write(struct jsonw *w, const struct rest_delivery_member *members, size_t n)
 {
     bool all = true;
-    jsonw_name(w, "members");
-    jsonw_array(w);
+    jsonw_put_array(w, "members");
     for (size_t i = 0; i < n; i++) {
         jsonw_object(w);
         write_id(w, "id", members[i].id);
-        jsonw_name(w, "name");
-        jsonw_text(w, members[i].name);
-        jsonw_name(w, "answered");
-        jsonw_bool(w, members[i].answered);
+        jsonw_put_text(w, "name", members[i].name);
+        jsonw_put_bool(w, "answered", members[i].answered);
         jsonw_object_end(w);
         all = all && members[i].answered;
     }
     jsonw_array_end(w);
-    jsonw_name(w, "complete");
-    jsonw_bool(w, all);
+    jsonw_put_bool(w, "complete", all);
 }
 
 static void counts_write(struct jsonw *w, const struct delivery_page *page)
 {
-    jsonw_name(w, "counts");
-    jsonw_object(w);
-    for (unsigned i = 0; i < DELIVERY_GONE; i++) {
-        jsonw_name(w, delivery_state_name(i));
-        jsonw_number(w, page->counts[i]);
-    }
+    jsonw_put_object(w, "counts");
+    for (unsigned i = 0; i < DELIVERY_GONE; i++)
+        jsonw_put_number(w, delivery_state_name(i), page->counts[i]);
     jsonw_object_end(w);
 }
 
@@ -401,19 +377,15 @@ void rest_deliveries(const struct delivery_page *page, const struct rest_deliver
     buf_open(&b, arena->alloc);
     jsonw_open(&w, &b);
     jsonw_object(&w);
-    jsonw_name(&w, "clients");
-    jsonw_array(&w);
+    jsonw_put_array(&w, "clients");
     for (size_t i = 0; i < page->n; i++)
         entry_write(&w, &page->entries[i]);
     jsonw_array_end(&w);
     counts_write(&w, page);
     members_write(&w, members, n);
-    jsonw_name(&w, "revision");
-    jsonw_number(&w, revision);
-    if (page->more && page->n) {
-        jsonw_name(&w, "next_page_token");
-        jsonw_text(&w, make_token(&page->entries[page->n - 1], arena));
-    }
+    jsonw_put_number(&w, "revision", revision);
+    if (page->more && page->n)
+        jsonw_put_text(&w, "next_page_token", make_token(&page->entries[page->n - 1], arena));
     jsonw_object_end(&w);
     http_answer_body(out, 200, "application/json", &b, arena);
 }

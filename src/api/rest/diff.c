@@ -146,29 +146,17 @@ struct writing {
     bool truncated;
 };
 
-static void number(struct jsonw *w, const char *name, int64_t v)
-{
-    jsonw_name(w, name);
-    jsonw_number(w, v);
-}
-
 static void version_write(struct writing *g, const char *name, const struct kv_version *v)
 {
     struct jsonw *w = &g->w;
     struct span by = kv_author(g->kv, v), why = change_log_of(g->kv, v);
-    jsonw_name(w, name);
-    jsonw_object(w);
+    jsonw_put_object(w, name);
     config_value_write(w, kv_value(v), v->type);
-    number(w, "version", kv_number(v));
-    number(w, "revision", v->mod_revision);
-    jsonw_name(w, "updated_at");
-    jsonw_time(w, kv_updated_ms(v));
-    jsonw_name(w, "updated_by");
-    jsonw_text(w, by.len ? by : SPAN("anonymous"));
-    if (why.len) {
-        jsonw_name(w, "change_log");
-        jsonw_text(w, why);
-    }
+    jsonw_put_number(w, "version", kv_number(v));
+    jsonw_put_number(w, "revision", v->mod_revision);
+    jsonw_put_time(w, "updated_at", kv_updated_ms(v));
+    jsonw_put_text(w, "updated_by", by.len ? by : SPAN("anonymous"));
+    jsonw_put_text_if_set(w, "change_log", why);
     jsonw_object_end(w);
 }
 
@@ -194,10 +182,8 @@ static void item(void *context, struct span rest, const struct kv_version *from,
     }
     config_split(kv_key(from ? from : to), &environment, &key);
     jsonw_object(w);
-    jsonw_name(w, "key");
-    jsonw_text(w, key);
-    jsonw_name(w, "change");
-    jsonw_text(w, !from ? SPAN("added") : !to ? SPAN("removed") : SPAN("changed"));
+    jsonw_put_text(w, "key", key);
+    jsonw_put_text(w, "change", !from ? SPAN("added") : !to ? SPAN("removed") : SPAN("changed"));
     if (from)
         version_write(g, "from", from);
     if (to)
@@ -208,11 +194,9 @@ static void item(void *context, struct span rest, const struct kv_version *from,
 
 static void side_write(struct jsonw *w, const char *name, const struct diff_side *s, int64_t newest)
 {
-    jsonw_name(w, name);
-    jsonw_object(w);
-    jsonw_name(w, "environment");
-    jsonw_text(w, s->environment);
-    number(w, "revision", s->revision ? s->revision : newest);
+    jsonw_put_object(w, name);
+    jsonw_put_text(w, "environment", s->environment);
+    jsonw_put_number(w, "revision", s->revision ? s->revision : newest);
     jsonw_object_end(w);
 }
 
@@ -252,15 +236,12 @@ void rest_answer_diff(const struct rest_call *call, const struct kv *kv, const s
     jsonw_object(&g.w);
     side_write(&g.w, "from", &d->from, kv_revision(kv));
     side_write(&g.w, "to", &d->to, kv_revision(kv));
-    jsonw_name(&g.w, "items");
-    jsonw_array(&g.w);
+    jsonw_put_array(&g.w, "items");
     g.start = b.len;
     enum err e = items_write(&g);
     jsonw_array_end(&g.w);
-    if (g.truncated) {
-        jsonw_name(&g.w, "truncated");
-        jsonw_bool(&g.w, true);
-    }
+    if (g.truncated)
+        jsonw_put_bool(&g.w, "truncated", true);
     jsonw_object_end(&g.w);
     if (e == ERR_OK) {
         http_answer_body(out, 200, "application/json", &b, arena);

@@ -13,8 +13,7 @@ static const struct jdoc *tree_of(const struct change_side *s, struct arena *are
     buf_open(&b, arena->alloc);
     jsonw_open(&w, &b);
     config_plain_write(&w, s->value, s->type);
-    struct span text = arena_copy(arena, buf_all(&b));
-    buf_close(&b);
+    struct span text = arena_take(arena, &b);
     return jdoc_read(text, arena, &v, &fault) == ERR_OK ? v : NULL;
 }
 
@@ -24,10 +23,8 @@ static void op_write(struct jsonw *w, const struct diff_op *o)
         [DIFF_ADD] = "add", [DIFF_REMOVE] = "remove", [DIFF_REPLACE] = "replace"
     };
     jsonw_object(w);
-    jsonw_name(w, "op");
-    jsonw_text(w, span_text(names[o->kind]));
-    jsonw_name(w, "path");
-    jsonw_text(w, o->path);
+    jsonw_put_string(w, "op", names[o->kind]);
+    jsonw_put_text(w, "path", o->path);
     if (o->from) {
         jsonw_name(w, "from");
         config_json(w, o->from);
@@ -45,15 +42,12 @@ static void json_diff(struct jsonw *w, const struct jdoc *from, const struct jdo
     struct diff d;
     diff_json(from, to, *ops_left, arena, &d);
     *ops_left -= d.n;
-    jsonw_name(w, "diff");
-    jsonw_array(w);
+    jsonw_put_array(w, "diff");
     for (size_t i = 0; i < d.n; i++)
         op_write(w, &d.ops[i]);
     jsonw_array_end(w);
-    if (d.more) {
-        jsonw_name(w, "truncated");
-        jsonw_bool(w, true);
-    }
+    if (d.more)
+        jsonw_put_bool(w, "truncated", true);
 }
 
 static bool has_lines(struct span s)
@@ -72,8 +66,7 @@ void change_diff(struct jsonw *w, const struct change_side *from, const struct c
         struct buf b;
         buf_open(&b, w->out->alloc);
         diff_text(from->value, to->value, arena, &b);
-        jsonw_name(w, "text");
-        jsonw_text(w, buf_all(&b));
+        jsonw_put_text(w, "text", buf_all(&b));
         buf_close(&b);
         return;
     }
@@ -108,12 +101,7 @@ void change_name_write(struct jsonw *w, struct span key)
             rest = span_from(rest, environment.len + 1);
         }
     }
-    jsonw_name(w, "kind");
-    jsonw_text(w, span_text(kind));
-    if (environment.len) {
-        jsonw_name(w, "environment");
-        jsonw_text(w, environment);
-    }
-    jsonw_name(w, "key");
-    jsonw_text(w, rest);
+    jsonw_put_string(w, "kind", kind);
+    jsonw_put_text_if_set(w, "environment", environment);
+    jsonw_put_text(w, "key", rest);
 }

@@ -2,61 +2,41 @@
 #include "api/rest/change.h"
 #include "base/check.h"
 
-static void number(struct jsonw *w, const char *name, int64_t v)
-{
-    jsonw_name(w, name);
-    jsonw_number(w, v);
-}
-
-static void text(struct jsonw *w, const char *name, struct span s)
-{
-    jsonw_name(w, name);
-    jsonw_text(w, s);
-}
-
-static void time_of(struct jsonw *w, const char *name, int64_t ms)
-{
-    jsonw_name(w, name);
-    jsonw_time(w, ms);
-}
-
 /* What a list has of it too. */
 static void head_write(struct jsonw *w, const struct kv *kv, const struct draft *d)
 {
-    number(w, "id", d->id);
-    text(w, "title", d->title);
-    text(w, "change_log", d->log);
-    text(w, "author", draft_author(kv, d->record));
-    number(w, "edit", kv_version(d->record));
-    number(w, "revision", d->record->mod_revision);
-    time_of(w, "updated_at", kv_updated_ms(d->record));
-    text(w, "environment", d->environment);
-    number(w, "change_count", d->changes->n);
-    text(w, "state", draft_state_name(d->state));
+    jsonw_put_number(w, "id", d->id);
+    jsonw_put_text(w, "title", d->title);
+    jsonw_put_text(w, "change_log", d->log);
+    jsonw_put_text(w, "author", draft_author(kv, d->record));
+    jsonw_put_number(w, "edit", kv_version(d->record));
+    jsonw_put_number(w, "revision", d->record->mod_revision);
+    jsonw_put_time(w, "updated_at", kv_updated_ms(d->record));
+    jsonw_put_text(w, "environment", d->environment);
+    jsonw_put_number(w, "change_count", d->changes->n);
+    jsonw_put_text(w, "state", draft_state_name(d->state));
     if (d->state_key) {
-        text(w, "state_by", draft_author(kv, d->state_key));
-        time_of(w, "state_at", kv_updated_ms(d->state_key));
+        jsonw_put_text(w, "state_by", draft_author(kv, d->state_key));
+        jsonw_put_time(w, "state_at", kv_updated_ms(d->state_key));
     }
     if (d->state == DRAFT_PUBLISHED)
-        number(w, "published_revision", d->state_key->mod_revision);
+        jsonw_put_number(w, "published_revision", d->state_key->mod_revision);
     if (d->state == DRAFT_SCHEDULED)
-        time_of(w, "publish_at", d->at_ms);
-    if (d->why.len)
-        text(w, "why", d->why);
+        jsonw_put_time(w, "publish_at", d->at_ms);
+    jsonw_put_text_if_set(w, "why", d->why);
 }
 
 static void events_write(struct jsonw *w, const struct draft *d)
 {
-    jsonw_name(w, "reviews");
-    jsonw_array(w);
+    jsonw_put_array(w, "reviews");
     for (size_t i = 0; i < d->n_events; i++) {
         const struct draft_event *v = &d->events[i];
         jsonw_object(w);
-        text(w, "type", v->type);
-        text(w, "by", v->by);
-        time_of(w, "at", v->at_ms);
-        number(w, "edit", v->edit);
-        text(w, "text", v->text);
+        jsonw_put_text(w, "type", v->type);
+        jsonw_put_text(w, "by", v->by);
+        jsonw_put_time(w, "at", v->at_ms);
+        jsonw_put_number(w, "edit", v->edit);
+        jsonw_put_text(w, "text", v->text);
         jsonw_object_end(w);
     }
     jsonw_array_end(w);
@@ -69,13 +49,10 @@ static void approvals_write(struct jsonw *w, const struct change_set *c, const s
     struct draft_need g = draft_need(c, kv, arena);
     bool author_too = g.author_too || !g.approvals;
     size_t n = draft_approvals(c, kv, d, author_too, given);
-    jsonw_name(w, "approvals");
-    jsonw_object(w);
-    number(w, "needed", g.approvals);
-    jsonw_name(w, "author_may_approve");
-    jsonw_bool(w, author_too);
-    jsonw_name(w, "given");
-    jsonw_array(w);
+    jsonw_put_object(w, "approvals");
+    jsonw_put_number(w, "needed", g.approvals);
+    jsonw_put_bool(w, "author_may_approve", author_too);
+    jsonw_put_array(w, "given");
     for (size_t i = 0; i < n; i++)
         jsonw_text(w, given[i]->by);
     jsonw_array_end(w);
@@ -85,14 +62,13 @@ static void approvals_write(struct jsonw *w, const struct change_set *c, const s
 static void conflicts_write(struct jsonw *w, const struct change_set *c, const struct kv *kv,
                             const struct draft *d)
 {
-    jsonw_name(w, "conflicts");
-    jsonw_array(w);
+    jsonw_put_array(w, "conflicts");
     for (size_t i = 0; i < c->n && i < d->base->n && d->state != DRAFT_PUBLISHED; i++) {
         if (!draft_moved(d, i, kv, &c->items[i]))
             continue;
         jsonw_object(w);
         change_name_write(w, c->items[i].key);
-        text(w, "pointer", c->items[i].pointer);
+        jsonw_put_text(w, "pointer", c->items[i].pointer);
         jsonw_object_end(w);
     }
     jsonw_array_end(w);
@@ -184,8 +160,7 @@ static void list(const struct rest_call *call, const struct kv *kv, struct arena
     buf_open(&b, arena->alloc);
     jsonw_open(&w, &b);
     jsonw_object(&w);
-    jsonw_name(&w, "items");
-    jsonw_array(&w);
+    jsonw_put_array(&w, "items");
     struct arena scratch;
     arena_open(&scratch, arena->alloc);
     size_t i = found.n;
@@ -208,7 +183,7 @@ static void list(const struct rest_call *call, const struct kv *kv, struct arena
     arena_close(&scratch);
     jsonw_array_end(&w);
     if (i > 0 && last)
-        number(&w, "next_before", last);
+        jsonw_put_number(&w, "next_before", last);
     jsonw_object_end(&w);
     http_answer_body(out, 200, "application/json", &b, arena);
 }

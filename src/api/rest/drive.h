@@ -97,7 +97,7 @@ static inline void drive_take_event(void *context, struct span text)
 
 static inline void drive_take_message(void *context, struct span text)
 {
-    CHECK(context && pb_utf8(text));
+    CHECK(context && utf8_valid(text));
     drive_json(text);
 }
 

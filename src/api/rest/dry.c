@@ -22,17 +22,14 @@ static void sides_write(struct jsonw *w, const struct kv_op *op, const struct kv
     size_t ops = DRY_OPS_MAX;
     if (now) {
         from = (struct change_side){ kv_value(now), now->type, true };
-        jsonw_name(w, "from");
-        jsonw_object(w);
+        jsonw_put_object(w, "from");
         config_value_write(w, from.value, from.type);
-        jsonw_name(w, "version");
-        jsonw_number(w, kv_number(now));
+        jsonw_put_number(w, "version", kv_number(now));
         jsonw_object_end(w);
     }
     if (to.there) {
         to = (struct change_side){ op->put.value, op->put.type, true };
-        jsonw_name(w, "to");
-        jsonw_object(w);
+        jsonw_put_object(w, "to");
         config_value_write(w, to.value, to.type);
         jsonw_object_end(w);
     }
@@ -47,8 +44,7 @@ static void heirs_write(struct jsonw *w, const struct rest_call *call, const str
     all.range_end = kv_prefix_end(all.key, arena);
     enum err e = kv_range(kv, &all, arena, &r);
     CHECK(e == ERR_OK);
-    jsonw_name(w, "inherited_by");
-    jsonw_array(w);
+    jsonw_put_array(w, "inherited_by");
     for (size_t i = 0; i < r.n; i++) {
         struct span name = span_from(kv_key(r.items[i]), keys_prefix(KEYS_ENV).len);
         if (environment_inherits(kv, name, call->environment, call->key, arena))
@@ -60,11 +56,10 @@ static void heirs_write(struct jsonw *w, const struct rest_call *call, const str
 static void write_config(struct jsonw *w, const struct rest_call *call, const struct kv *kv,
                          struct span key, struct arena *arena)
 {
-    jsonw_name(w, "environment");
-    jsonw_text(w, call->environment);
+    jsonw_put_text(w, "environment", call->environment);
     heirs_write(w, call, kv, arena);
-    jsonw_name(w, "watchers_here");
-    jsonw_number(w, call->world->watchers ? call->world->watchers(call->world->context, key) : 0);
+    jsonw_put_number(w, "watchers_here",
+                     call->world->watchers ? call->world->watchers(call->world->context, key) : 0);
 }
 
 void dry_answer(const struct rest_call *call, const struct kv *kv, struct arena *arena,
@@ -89,12 +84,9 @@ void dry_answer(const struct rest_call *call, const struct kv *kv, struct arena 
     buf_open(&b, arena->alloc);
     jsonw_open(&w, &b);
     jsonw_object(&w);
-    jsonw_name(&w, "dry_run");
-    jsonw_bool(&w, true);
-    jsonw_name(&w, "key");
-    jsonw_text(&w, call->key);
-    jsonw_name(&w, "change");
-    jsonw_text(&w, !puts ? SPAN("removed") : now ? SPAN("changed") : SPAN("added"));
+    jsonw_put_bool(&w, "dry_run", true);
+    jsonw_put_text(&w, "key", call->key);
+    jsonw_put_text(&w, "change", !puts ? SPAN("removed") : now ? SPAN("changed") : SPAN("added"));
     sides_write(&w, op, now, arena);
     if (call->route == ROUTE_CONFIG)
         write_config(&w, call, kv, key, arena);

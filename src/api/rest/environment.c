@@ -19,7 +19,7 @@ static enum err read_body(struct span body, struct arena *arena, struct rest_cal
     e = json_is_object(json) ? ERR_OK : ERR_BAD_REQUEST;
     json_object_foreach(json, member, value)
     {
-        struct span name = span_of(json_string_value(value), json_string_length(value));
+        struct span name = jsonr_span(value);
         if (strcmp(member, "parent") != 0)
             e = member_fault(&call->faults, member, "is not known; known is parent", arena, detail);
         else if (json_is_string(value) && environment_name(name))
@@ -85,17 +85,14 @@ static void record_write(struct jsonw *w, const struct kv_version *v, struct are
 {
     struct span parent = environment_parent(kv_value(v), arena);
     jsonw_object(w);
-    jsonw_name(w, "name");
-    jsonw_text(w, span_from(kv_key(v), keys_prefix(KEYS_ENV).len));
+    jsonw_put_text(w, "name", span_from(kv_key(v), keys_prefix(KEYS_ENV).len));
     jsonw_name(w, "parent");
     if (parent.len)
         jsonw_text(w, parent);
     else
         jsonw_raw(w, SPAN("null"));
-    jsonw_name(w, "version");
-    jsonw_number(w, kv_number(v));
-    jsonw_name(w, "revision");
-    jsonw_number(w, v->mod_revision);
+    jsonw_put_number(w, "version", kv_number(v));
+    jsonw_put_number(w, "revision", v->mod_revision);
     jsonw_object_end(w);
 }
 
@@ -111,10 +108,8 @@ static bool others_write(struct jsonw *w, const struct kv *kv, struct arena *are
         if (!environment_name(name) || kv_get(kv, environment_key(arena, name), 0))
             continue;
         jsonw_object(w);
-        jsonw_name(w, "name");
-        jsonw_text(w, name);
-        jsonw_name(w, "parent");
-        jsonw_raw(w, SPAN("null"));
+        jsonw_put_text(w, "name", name);
+        jsonw_put_raw(w, "parent", SPAN("null"));
         jsonw_object_end(w);
     }
     return true;
@@ -130,16 +125,13 @@ void rest_answer_environments(const struct rest_call *call, const struct kv *kv,
     buf_open(&b, arena->alloc);
     jsonw_open(&w, &b);
     jsonw_object(&w);
-    jsonw_name(&w, "items");
-    jsonw_array(&w);
+    jsonw_put_array(&w, "items");
     for (size_t i = 0; i < reply->range.n; i++)
         record_write(&w, reply->range.items[i], arena);
     bool all = others_write(&w, kv, arena);
     jsonw_array_end(&w);
-    if (!all) {
-        jsonw_name(&w, "more");
-        jsonw_bool(&w, true);
-    }
+    if (!all)
+        jsonw_put_bool(&w, "more", true);
     jsonw_object_end(&w);
     http_answer_body(out, 200, "application/json", &b, arena);
 }

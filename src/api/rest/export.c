@@ -87,15 +87,14 @@ enum err rest_read_export(const struct http_request *http, struct arena *arena, 
 static void json_value(struct jsonw *w, const struct kv_version *v)
 {
     struct span value = kv_value(v);
-    if (v->type == KV_STRING || (v->type == KV_BYTES && pb_utf8(value))) {
+    if (v->type == KV_STRING || (v->type == KV_BYTES && utf8_valid(value))) {
         jsonw_text(w, value);
     } else if (v->type == KV_BYTES) {
         struct buf b;
         buf_open(&b, w->out->alloc);
-        jsonw_base64(value, false, &b);
+        base64_encode(value, false, &b);
         jsonw_object(w);
-        jsonw_name(w, "$bytes");
-        jsonw_text(w, buf_all(&b));
+        jsonw_put_text(w, "$bytes", buf_all(&b));
         jsonw_object_end(w);
         buf_close(&b);
     } else {
@@ -200,9 +199,9 @@ static void write_yaml(const struct rest_call *c, const struct kv_version *v, st
     buf_u8(out, ':');
     if (v->type == KV_JSON && jdoc_read(kv_value(v), arena, &tree, &fault) == ERR_OK) {
         yaml_value(out, tree, 1);
-    } else if (v->type == KV_BYTES && !pb_utf8(kv_value(v))) {
+    } else if (v->type == KV_BYTES && !utf8_valid(kv_value(v))) {
         buf_text(out, " !!binary ");
-        jsonw_base64(kv_value(v), false, out);
+        base64_encode(kv_value(v), false, out);
     } else {
         buf_u8(out, ' ');
         json_value(&w, v);
@@ -275,7 +274,7 @@ static enum err check_env(struct rest_export *x, struct span key, struct span va
                           struct arena *arena)
 {
     const char *why = NULL;
-    if (!pb_utf8(value) || (value.len && memchr(value.data, 0, value.len)))
+    if (!utf8_valid(value) || (value.len && memchr(value.data, 0, value.len)))
         why = "a value that is not text has no place in a file of NAME=value lines";
     else if (!add_hash(&x->names, &x->n_names, hash_bytes(env_name(key, arena), 0)))
         why = "another key would have the same name: choose a prefix, or another format";

@@ -28,22 +28,17 @@ struct rest_figures *rest_figures_begin(uint64_t member, int64_t step_ms, int64_
     buf_open(&f->out, arena->alloc);
     jsonw_open(&f->w, &f->out);
     jsonw_object(&f->w);
-    jsonw_name(&f->w, "member");
-    jsonw_text(&f->w, span_text(id));
-    jsonw_name(&f->w, "step_ms");
-    jsonw_number(&f->w, step_ms);
-    jsonw_name(&f->w, "until");
-    jsonw_time(&f->w, until_ms);
-    jsonw_name(&f->w, "series");
-    jsonw_object(&f->w);
+    jsonw_put_string(&f->w, "member", id);
+    jsonw_put_number(&f->w, "step_ms", step_ms);
+    jsonw_put_time(&f->w, "until", until_ms);
+    jsonw_put_object(&f->w, "series");
     return f;
 }
 
 void rest_figures_add(struct rest_figures *f, const char *name, const double *values, size_t n)
 {
     char text[40];
-    jsonw_name(&f->w, name);
-    jsonw_array(&f->w);
+    jsonw_put_array(&f->w, name);
     for (size_t i = 0; i < n; i++) {
         snprintf(text, sizeof(text), "%.6g", values[i]);
         jsonw_raw(&f->w, isnan(values[i]) ? SPAN("null") : span_text(text));

@@ -1,6 +1,7 @@
 /* Flags: definitions as keys, evaluation, and OFREP (OpenFeature's remote evaluation, 0.3). */
 #include "api/rest/rest_int.h"
 #include "base/check.h"
+#include "base/format.h"
 #include "base/hash.h"
 #include "core/flagset/flagset.h"
 #include "wire/protobuf/protobuf.h"
@@ -84,7 +85,7 @@ static bool is_name(struct span s, size_t max)
     for (size_t i = 0; i < s.len; i++)
         if (s.data[i] <= 0x20 || s.data[i] == 0x7f || s.data[i] == '/')
             return false;
-    return pb_utf8(s);
+    return utf8_valid(s);
 }
 
 static enum err read_environment(struct asking *a)
@@ -422,12 +423,9 @@ static void ofrep_missing(struct answering *a, struct http_answer *out)
     struct buf b;
     struct jsonw w;
     open_body(&b, &w, a->arena);
-    jsonw_name(&w, "key");
-    jsonw_text(&w, a->flag->name);
-    jsonw_name(&w, "errorCode");
-    jsonw_text(&w, SPAN("FLAG_NOT_FOUND"));
-    jsonw_name(&w, "errorDetails");
-    jsonw_text(&w, span_text(err_text(ERR_FLAG_NOT_FOUND)));
+    jsonw_put_text(&w, "key", a->flag->name);
+    jsonw_put_text(&w, "errorCode", SPAN("FLAG_NOT_FOUND"));
+    jsonw_put_string(&w, "errorDetails", err_text(ERR_FLAG_NOT_FOUND));
     jsonw_object_end(&w);
     http_answer_body(out, 404, "application/json", &b, a->arena);
 }
@@ -441,14 +439,10 @@ bool flag_refusal(const struct flag_call *f, enum err e, const char *detail, str
     if (f->ask < OFREP_ONE || err_http(e) != 400)
         return false;
     open_body(&b, &w, arena);
-    if (f->name.len) {
-        jsonw_name(&w, "key");
-        jsonw_text(&w, f->name);
-    }
-    jsonw_name(&w, "errorCode");
-    jsonw_text(&w, e == ERR_BODY_NOT_JSON ? SPAN("PARSE_ERROR") : SPAN("INVALID_CONTEXT"));
-    jsonw_name(&w, "errorDetails");
-    jsonw_text(&w, span_text(detail ? detail : err_text(e)));
+    jsonw_put_text_if_set(&w, "key", f->name);
+    jsonw_put_text(&w, "errorCode",
+                   e == ERR_BODY_NOT_JSON ? SPAN("PARSE_ERROR") : SPAN("INVALID_CONTEXT"));
+    jsonw_put_string(&w, "errorDetails", detail ? detail : err_text(e));
     jsonw_object_end(&w);
     http_answer_body(out, 400, "application/json", &b, arena);
     return true;
@@ -456,8 +450,7 @@ bool flag_refusal(const struct flag_call *f, enum err e, const char *detail, str
 
 static void trace_write(struct jsonw *w, struct span lines)
 {
-    jsonw_name(w, "trace");
-    jsonw_array(w);
+    jsonw_put_array(w, "trace");
     while (lines.len) {
         const uint8_t *end = memchr(lines.data, '\n', lines.len);
         CHECK(end);
@@ -480,8 +473,7 @@ static void from_write(struct jsonw *w, struct span from)
 {
     if (!from.len)
         return;
-    jsonw_name(w, "from");
-    jsonw_text(w, from);
+    jsonw_put_text(w, "from", from);
 }
 
 static void one_answer(struct answering *a, const struct kv_range_result *r,
@@ -509,8 +501,7 @@ static void one_answer(struct answering *a, const struct kv_range_result *r,
     flag_result_write(&w, a->flag->name, &result);
     if (!ofrep) {
         from_write(&w, from_of(a, r->items[0]));
-        jsonw_name(&w, "revision");
-        jsonw_number(&w, r->items[0]->mod_revision);
+        jsonw_put_number(&w, "revision", r->items[0]->mod_revision);
     }
     if (a->context.explain)
         trace_write(&w, buf_all(&trace));
@@ -580,32 +571,21 @@ static struct span with_ticket(struct span body, struct span ticket, struct aren
 {
     static const char tail[] = "\"}}]}";
     size_t keep = body.len - (sizeof(tail) - 1);
-    struct buf b;
     CHECK(body.len > sizeof(tail) && memcmp(body.data + keep, tail, sizeof(tail) - 1) == 0);
-    buf_open(&b, arena->alloc);
-    buf_span(&b, span_of(body.data, keep));
-    buf_text(&b, "&access=");
-    buf_span(&b, ticket);
-    buf_text(&b, tail);
-    struct span out = arena_copy(arena, buf_all(&b));
-    buf_close(&b);
-    return out;
+    return ARENA_JOIN(arena, span_of(body.data, keep), SPAN("&access="), ticket, span_text(tail));
 }
 
 /* The tag is of what was answered, so times and other flags that took part count too. */
 void rest_values_answer(const struct rest_call *call, struct span body, struct arena *arena,
                         struct http_answer *out)
 {
-    struct buf tag;
     if (!body.len) {
         http_problem(ERR_ANSWER_TOO_LARGE, NULL, arena, out);
         return;
     }
     uint64_t seed = call->ticket.len ? hash_bytes(call->ticket, 0) : 0;
-    buf_open(&tag, arena->alloc);
-    buf_format(&tag, "\"%016llx\"", (unsigned long long)hash_bytes(body, seed));
-    struct span etag = arena_copy(arena, buf_all(&tag));
-    buf_close(&tag);
+    struct span etag =
+        arena_format_span(arena, "\"%016llx\"", (unsigned long long)hash_bytes(body, seed));
     *out = (struct http_answer){ .status = 304 };
     if (!span_equal(etag, call->flag->tag)) {
         if (call->ticket.len)
@@ -642,12 +622,9 @@ void flag_definition_write(struct jsonw *w, const struct kv *kv, const struct ro
     struct arena arena;
     struct fval any;
     mark_write(w, rollout_mark(view, v));
-    jsonw_name(w, "revision");
-    jsonw_number(w, v->mod_revision);
-    jsonw_name(w, "updated_at");
-    jsonw_time(w, kv_updated_ms(v));
-    jsonw_name(w, "updated_by");
-    jsonw_text(w, by.len ? by : SPAN("anonymous"));
+    jsonw_put_number(w, "revision", v->mod_revision);
+    jsonw_put_time(w, "updated_at", kv_updated_ms(v));
+    jsonw_put_text(w, "updated_by", by.len ? by : SPAN("anonymous"));
     jsonw_name(w, "definition");
     arena_open(&arena, w->out->alloc);
     bool json = fval_read(kv_value(v), &arena, &any, why) == ERR_OK;
@@ -668,8 +645,7 @@ static struct span name_of(const struct kv_version *v)
 
 static void definition_write(const struct answering *a, struct jsonw *w, const struct kv_version *v)
 {
-    jsonw_name(w, "name");
-    jsonw_text(w, name_of(v));
+    jsonw_put_text(w, "name", name_of(v));
     from_write(w, from_of(a, v));
     flag_definition_write(w, a->kv, a->view, rollout_serve(a->view, kv_key(v), v));
 }
@@ -696,18 +672,13 @@ static void history_answer(struct answering *a, struct http_answer *out)
     struct buf b;
     struct jsonw w;
     open_body(&b, &w, a->arena);
-    jsonw_name(&w, "items");
-    jsonw_array(&w);
+    jsonw_put_array(&w, "items");
     for (size_t i = 0; i < n && b.len < FLAG_HISTORY_BYTES; i++) {
         struct span why = change_log_of(a->kv, items[i]);
         jsonw_object(&w);
         flag_definition_write(&w, a->kv, NULL, items[i]);
-        jsonw_name(&w, "deleted");
-        jsonw_bool(&w, items[i]->tombstone);
-        if (why.len) {
-            jsonw_name(&w, "change_log");
-            jsonw_text(&w, why);
-        }
+        jsonw_put_bool(&w, "deleted", items[i]->tombstone);
+        jsonw_put_text_if_set(&w, "change_log", why);
         jsonw_object_end(&w);
     }
     jsonw_array_end(&w);
@@ -722,15 +693,11 @@ static void usage_write(struct answering *a, struct jsonw *w, struct span name)
         open_answering(a);
     if (!flagset_usage(a->set, name, a->call->now_ms, &u))
         return;
-    jsonw_name(w, "usage");
-    jsonw_object(w);
-    jsonw_name(w, "since");
-    jsonw_time(w, u.since_ms);
+    jsonw_put_object(w, "usage");
+    jsonw_put_time(w, "since", u.since_ms);
     if (u.last_ms) {
-        jsonw_name(w, "last");
-        jsonw_time(w, u.last_ms);
-        jsonw_name(w, "hours");
-        jsonw_array(w);
+        jsonw_put_time(w, "last", u.last_ms);
+        jsonw_put_array(w, "hours");
         for (size_t i = 0; i < FLAGSET_USAGE_HOURS; i++)
             jsonw_number(w, u.hours[i]);
         jsonw_array_end(w);
@@ -759,12 +726,9 @@ static void written(struct answering *a, const struct kv_txn_result *t, int64_t 
         return;
     }
     open_body(&b, &w, a->arena);
-    jsonw_name(&w, "name");
-    jsonw_text(&w, a->flag->name);
-    jsonw_name(&w, "revision");
-    jsonw_number(&w, revision);
-    jsonw_name(&w, "deleted");
-    jsonw_bool(&w, true);
+    jsonw_put_text(&w, "name", a->flag->name);
+    jsonw_put_number(&w, "revision", revision);
+    jsonw_put_bool(&w, "deleted", true);
     jsonw_object_end(&w);
     http_answer_body(out, 200, "application/json", &b, a->arena);
 }
@@ -795,8 +759,7 @@ static void list(struct answering *a, const struct reply *reply, struct http_ans
         for (n = 0; n < reply->txn.n_ops; n++)
             levels[n] = &reply->txn.ops[n].range;
     open_body(&b, &w, a->arena);
-    jsonw_name(&w, "flags");
-    jsonw_array(&w);
+    jsonw_put_array(&w, "flags");
     while ((v = next_flag(levels, at, n)) != NULL && told++ < FLAG_LIST_MAX) {
         jsonw_object(&w);
         definition_write(a, &w, v);
@@ -806,12 +769,9 @@ static void list(struct answering *a, const struct reply *reply, struct http_ans
         last = v;
     }
     jsonw_array_end(&w);
-    jsonw_name(&w, "revision");
-    jsonw_number(&w, reply->revision);
-    if (v) {
-        jsonw_name(&w, "next");
-        jsonw_text(&w, name_of(last));
-    }
+    jsonw_put_number(&w, "revision", reply->revision);
+    if (v)
+        jsonw_put_text(&w, "next", name_of(last));
     if (!a->flag->own && !a->flag->after.len && !a->flag->prefix.len) {
         open_answering(a);
         jsonw_name(&w, "$evaluators");
@@ -849,11 +809,7 @@ void rest_answer_flag(const struct rest_call *call, const struct kv *kv, const s
 
 struct span flag_refetch(int64_t revision, struct arena *arena)
 {
-    struct buf b;
-    buf_open(&b, arena->alloc);
-    buf_format(&b, "id: %lld\nevent: message\ndata: {\"type\":\"refetchEvaluation\"}\n\n",
-               (long long)revision);
-    struct span out = arena_copy(arena, buf_all(&b));
-    buf_close(&b);
-    return out;
+    return arena_format_span(arena,
+                             "id: %lld\nevent: message\ndata: {\"type\":\"refetchEvaluation\"}\n\n",
+                             (long long)revision);
 }

@@ -6,13 +6,10 @@ enum { RESULT_BYTES = 128 }; /* without its texts */
 
 void flag_result_write(struct jsonw *w, struct span name, const struct flag_result *r)
 {
-    jsonw_name(w, "key");
-    jsonw_text(w, name);
+    jsonw_put_text(w, "key", name);
     if (r->reason == FLAG_FAILED) {
-        jsonw_name(w, "errorCode");
-        jsonw_text(w, span_text(flag_error_text(r->error)));
-        jsonw_name(w, "errorDetails");
-        jsonw_text(w, span_text(r->detail));
+        jsonw_put_string(w, "errorCode", flag_error_text(r->error));
+        jsonw_put_string(w, "errorDetails", r->detail);
         return;
     }
     /* Names and reasons need no quoting, and an answer may have 10,000 of these. */
@@ -25,10 +22,8 @@ void flag_result_write(struct jsonw *w, struct span name, const struct flag_resu
         w->comma = false;
         jsonw_text(w, r->variant);
     }
-    if (r->metadata.len) {
-        jsonw_name(w, "metadata");
-        jsonw_raw(w, r->metadata);
-    }
+    if (r->metadata.len)
+        jsonw_put_raw(w, "metadata", r->metadata);
 }
 
 struct later_result {

@@ -126,8 +126,7 @@ static bool expand(const struct grant *g, const struct place *at, struct arena *
         buf_u8(&b, '/');
     if (at->by_prefix)
         buf_span(&b, g->prefix);
-    p.key = arena_copy(arena, buf_all(&b));
-    buf_close(&b);
+    p.key = arena_take(arena, &b);
     if (!at->by_place || at->by_prefix)
         p.range_end = kv_prefix_end(p.key, arena);
     return grants_add(out, p);
@@ -179,12 +178,9 @@ void grant_write(struct jsonw *w, const struct auth_permission *p, struct arena 
             continue;
         size_t len = (size_t)(slash - rest.data);
         jsonw_object(w);
-        jsonw_name(w, shown[i].place);
-        jsonw_text(w, span_of(rest.data, len));
-        jsonw_name(w, "prefix");
-        jsonw_text(w, span_from(rest, len + 1));
-        jsonw_name(w, "verbs");
-        jsonw_raw(w, span_text(verbs));
+        jsonw_put_text(w, shown[i].place, span_of(rest.data, len));
+        jsonw_put_text(w, "prefix", span_from(rest, len + 1));
+        jsonw_put_raw(w, "verbs", span_text(verbs));
         jsonw_object_end(w);
     }
 }

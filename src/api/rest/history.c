@@ -26,22 +26,13 @@ static void deletion_write(struct jsonw *w, const struct kv *kv, const struct kv
     struct span by = kv_author(kv, v), why = change_log_of(kv, v), environment, key;
     config_split(kv_key(v), &environment, &key);
     jsonw_object(w);
-    jsonw_name(w, "key");
-    jsonw_text(w, key);
-    jsonw_name(w, "environment");
-    jsonw_text(w, environment);
-    jsonw_name(w, "deleted");
-    jsonw_bool(w, true);
-    jsonw_name(w, "revision");
-    jsonw_number(w, v->mod_revision);
-    jsonw_name(w, "updated_at");
-    jsonw_time(w, kv_updated_ms(v));
-    jsonw_name(w, "updated_by");
-    jsonw_text(w, by.len ? by : SPAN("anonymous"));
-    if (why.len) {
-        jsonw_name(w, "change_log");
-        jsonw_text(w, why);
-    }
+    jsonw_put_text(w, "key", key);
+    jsonw_put_text(w, "environment", environment);
+    jsonw_put_bool(w, "deleted", true);
+    jsonw_put_number(w, "revision", v->mod_revision);
+    jsonw_put_time(w, "updated_at", kv_updated_ms(v));
+    jsonw_put_text(w, "updated_by", by.len ? by : SPAN("anonymous"));
+    jsonw_put_text_if_set(w, "change_log", why);
     jsonw_object_end(w);
 }
 
@@ -62,8 +53,7 @@ void rest_answer_history(const struct rest_call *call, const struct kv *kv,
     buf_open(&b, arena->alloc);
     jsonw_open(&w, &b);
     jsonw_object(&w);
-    jsonw_name(&w, "items");
-    jsonw_array(&w);
+    jsonw_put_array(&w, "items");
     for (size_t i = 0; i < end; i++) {
         if (items[i]->tombstone)
             deletion_write(&w, kv, items[i]);
@@ -71,12 +61,10 @@ void rest_answer_history(const struct rest_call *call, const struct kv *kv,
             item_write(&w, kv, NULL, items[i], SPAN_NONE);
     }
     jsonw_array_end(&w);
-    jsonw_name(&w, "compact_revision");
-    jsonw_number(&w, kv_compact_revision(kv) < 0 ? 0 : kv_compact_revision(kv));
-    if (end < n) {
-        jsonw_name(&w, "next_revision");
-        jsonw_number(&w, items[end]->mod_revision);
-    }
+    jsonw_put_number(&w, "compact_revision",
+                     kv_compact_revision(kv) < 0 ? 0 : kv_compact_revision(kv));
+    if (end < n)
+        jsonw_put_number(&w, "next_revision", items[end]->mod_revision);
     jsonw_object_end(&w);
     http_answer_body(out, 200, "application/json", &b, arena);
 }

@@ -118,8 +118,7 @@ static enum err at_line(size_t line, const char *why, struct span name, struct a
         buf_text(&b, ": ");
         buf_span(&b, name);
     }
-    *detail = arena_text(arena, buf_all(&b));
-    buf_close(&b);
+    *detail = arena_take_text(arena, &b);
     return ERR_BODY_NOT_JSON;
 }
 

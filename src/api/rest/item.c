@@ -28,13 +28,10 @@ void item_gather(const struct kv *kv, const struct rollout_view *view, const str
 
 void mark_write(struct jsonw *w, struct rollout_mark mark)
 {
-    jsonw_name(w, "version");
-    jsonw_number(w, mark.number);
+    jsonw_put_number(w, "version", mark.number);
     if (mark.id) {
-        jsonw_name(w, "rollout");
-        jsonw_number(w, mark.id);
-        jsonw_name(w, "staged");
-        jsonw_bool(w, mark.staged);
+        jsonw_put_number(w, "rollout", mark.id);
+        jsonw_put_bool(w, "staged", mark.staged);
     }
 }
 
@@ -43,36 +40,21 @@ void item_put(struct jsonw *w, const struct config_item *i)
     struct span own, key;
     config_split(i->mark.key, &own, &key);
     jsonw_object(w);
-    jsonw_name(w, "key");
-    jsonw_text(w, key);
-    jsonw_name(w, "environment");
-    jsonw_text(w, i->environment.len ? i->environment : own);
-    if (i->environment.len && !span_equal(i->environment, own)) {
-        jsonw_name(w, "from");
-        jsonw_text(w, own);
-    }
+    jsonw_put_text(w, "key", key);
+    jsonw_put_text(w, "environment", i->environment.len ? i->environment : own);
+    if (i->environment.len && !span_equal(i->environment, own))
+        jsonw_put_text(w, "from", own);
     config_value_write(w, i->value, i->type);
-    if (i->unresolved) {
-        jsonw_name(w, "unresolved");
-        jsonw_text(w, span_text(i->unresolved));
-    }
+    jsonw_put_string_if_set(w, "unresolved", i->unresolved);
     mark_write(w, i->mark);
-    jsonw_name(w, "revision");
-    jsonw_number(w, i->revision);
-    jsonw_name(w, "updated_at");
-    jsonw_time(w, i->updated_ms);
-    jsonw_name(w, "updated_by");
-    jsonw_text(w, i->updated_by.len ? i->updated_by : SPAN("anonymous"));
+    jsonw_put_number(w, "revision", i->revision);
+    jsonw_put_time(w, "updated_at", i->updated_ms);
+    jsonw_put_text(w, "updated_by", i->updated_by.len ? i->updated_by : SPAN("anonymous"));
     if (i->has_birth) {
-        jsonw_name(w, "created_at");
-        jsonw_time(w, i->created_ms);
-        jsonw_name(w, "created_by");
-        jsonw_text(w, i->created_by.len ? i->created_by : SPAN("anonymous"));
+        jsonw_put_time(w, "created_at", i->created_ms);
+        jsonw_put_text(w, "created_by", i->created_by.len ? i->created_by : SPAN("anonymous"));
     }
-    if (i->why.len) {
-        jsonw_name(w, "change_log");
-        jsonw_text(w, i->why);
-    }
+    jsonw_put_text_if_set(w, "change_log", i->why);
     jsonw_object_end(w);
 }
 
@@ -99,17 +81,12 @@ static void write_items(const struct deferred *d, struct arena *scratch, struct 
         return;
     }
     jsonw_object(&w);
-    jsonw_name(&w, "items");
-    jsonw_array(&w);
+    jsonw_put_array(&w, "items");
     for (size_t i = 0; i < x->n && out->len - start <= x->bytes_max; i++)
         item_put(&w, &x->items[i]);
     jsonw_array_end(&w);
-    jsonw_name(&w, "revision");
-    jsonw_number(&w, x->revision);
-    if (x->next_page_token.len) {
-        jsonw_name(&w, "next_page_token");
-        jsonw_text(&w, x->next_page_token);
-    }
+    jsonw_put_number(&w, "revision", x->revision);
+    jsonw_put_text_if_set(&w, "next_page_token", x->next_page_token);
     jsonw_object_end(&w);
 }
 

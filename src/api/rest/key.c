@@ -1,6 +1,7 @@
 /* Plain keys as people type them: the body is the value, whatever its bytes. What lies below
  * "confman/" is the server's own and has routes of its own. */
 #include "api/rest/rest_int.h"
+#include "base/format.h"
 #include "base/text.h"
 #include "api/rest/item.h"
 #include "wire/protobuf/protobuf.h"
@@ -19,7 +20,7 @@ static const char *fault_of(struct span key)
     for (size_t i = 0; i < key.len; i++)
         if (key.data[i] < 0x20 || key.data[i] == 0x7f)
             return "the key has a control character: /v3/kv takes any bytes";
-    return pb_utf8(key) ? NULL : "the key is not UTF-8: /v3/kv takes any bytes";
+    return utf8_valid(key) ? NULL : "the key is not UTF-8: /v3/kv takes any bytes";
 }
 
 /* Hexadecimal, as the command line prints it; what is longer is the decimal number of /v3/lease. */
@@ -132,16 +133,12 @@ enum err rest_read_keys(const struct http_request *http, struct arena *arena, st
 static void about_write(struct jsonw *w, const struct kv *kv, const struct kv_version *v)
 {
     struct span by = kv_author(kv, v);
-    jsonw_name(w, "version");
-    jsonw_number(w, kv_version(v));
-    jsonw_name(w, "revision");
-    jsonw_number(w, v->mod_revision);
+    jsonw_put_number(w, "version", kv_version(v));
+    jsonw_put_number(w, "revision", v->mod_revision);
     if (kv_lease(v))
         write_id(w, "lease", (uint64_t)kv_lease(v));
-    jsonw_name(w, "updated_at");
-    jsonw_time(w, kv_updated_ms(v));
-    jsonw_name(w, "updated_by");
-    jsonw_text(w, by.len ? by : SPAN("anonymous"));
+    jsonw_put_time(w, "updated_at", kv_updated_ms(v));
+    jsonw_put_text(w, "updated_by", by.len ? by : SPAN("anonymous"));
 }
 
 static void written_answer(const struct rest_call *call, const struct kv *kv,
@@ -167,8 +164,7 @@ static void written_answer(const struct rest_call *call, const struct kv *kv,
     buf_open(&b, arena->alloc);
     jsonw_open(&w, &b);
     jsonw_object(&w);
-    jsonw_name(&w, "key");
-    jsonw_text(&w, call->key);
+    jsonw_put_text(&w, "key", call->key);
     if (v->type != KV_BYTES) /* the body was an operation on a typed key: this is its result */
         config_value_write(&w, kv_value(v), v->type);
     about_write(&w, kv, v);
@@ -179,12 +175,7 @@ static void written_answer(const struct rest_call *call, const struct kv *kv,
 
 static struct span decimal(int64_t v, struct arena *arena)
 {
-    struct buf b;
-    buf_open(&b, arena->alloc);
-    buf_format(&b, "%lld", (long long)v);
-    struct span out = arena_copy(arena, buf_all(&b));
-    buf_close(&b);
-    return out;
+    return arena_format_span(arena, "%lld", (long long)v);
 }
 
 void rest_answer_key(const struct rest_call *call, const struct kv *kv, const struct reply *reply,
@@ -208,8 +199,8 @@ void rest_answer_key(const struct rest_call *call, const struct kv *kv, const st
         return;
     out->body = arena_copy(arena, kv_value(v));
     http_answer_header(out, "content-type",
-                       pb_utf8(out->body) ? SPAN("text/plain; charset=utf-8")
-                                          : SPAN("application/octet-stream"));
+                       utf8_valid(out->body) ? SPAN("text/plain; charset=utf-8")
+                                             : SPAN("application/octet-stream"));
 }
 
 void rest_answer_keys(const struct rest_call *call, const struct kv *kv, const struct reply *reply,
@@ -224,16 +215,14 @@ void rest_answer_keys(const struct rest_call *call, const struct kv *kv, const s
     buf_open(&b, arena->alloc);
     jsonw_open(&w, &b);
     jsonw_object(&w);
-    jsonw_name(&w, "items");
-    jsonw_array(&w);
+    jsonw_put_array(&w, "items");
     for (size_t i = 0; i < t->n_ops; i++) {
         const struct kv_range_result *r = &t->ops[i].range;
         for (size_t k = 0; k < r->n && told < call->limit && b.len <= call->answer_bytes_max;
              k++, told++) {
             last = r->items[k];
             jsonw_object(&w);
-            jsonw_name(&w, "key");
-            jsonw_text(&w, kv_key(last));
+            jsonw_put_text(&w, "key", kv_key(last));
             config_value_write(&w, kv_value(last), last->type);
             about_write(&w, kv, last);
             jsonw_object_end(&w);
@@ -241,12 +230,9 @@ void rest_answer_keys(const struct rest_call *call, const struct kv *kv, const s
         more = more || r->more || (r->n && last != r->items[r->n - 1]);
     }
     jsonw_array_end(&w);
-    jsonw_name(&w, "revision");
-    jsonw_number(&w, revision);
-    if (more && last) {
-        jsonw_name(&w, "next_page_token");
-        jsonw_text(&w, page_token(revision, kv_key(last), arena));
-    }
+    jsonw_put_number(&w, "revision", revision);
+    if (more && last)
+        jsonw_put_text(&w, "next_page_token", page_token(revision, kv_key(last), arena));
     jsonw_object_end(&w);
     page_answer_within(call, &b, arena, out);
 }

@@ -4,6 +4,7 @@
 #include "api/rest/change.h"
 #include "api/rest/rest_int.h"
 #include "base/check.h"
+#include "base/format.h"
 #include "base/number.h"
 #include "core/authority/authority.h"
 
@@ -51,8 +52,7 @@ struct reading {
 };
 
 #define REFUSE(r, ...)                                                                             \
-    http_refuse((r)->detail, ERR_BAD_REQUEST,                                                      \
-                (const char *)mesh_format((r)->arena, __VA_ARGS__).data)
+    http_refuse((r)->detail, ERR_BAD_REQUEST, arena_format((r)->arena, __VA_ARGS__))
 
 static enum err take_value(struct reading *r, const struct member *m, const struct jdoc *v)
 {
@@ -104,7 +104,7 @@ static enum err take_body(struct reading *r, const struct http_request *http)
         bool old = span_is(v->name, "old") && v->type == JDOC_OBJECT;
         e = old ? ERR_OK : take(r, v->name, v);
         for (uint32_t k = 0; old && e == ERR_OK && k < v->n; k++)
-            e = take(r, mesh_format(r->arena, "old.%.*s", MESH_ARG(v->items[k].name)),
+            e = take(r, arena_format_span(r->arena, "old.%.*s", SPAN_ARG(v->items[k].name)),
                      &v->items[k]);
     }
     return e;
@@ -129,9 +129,8 @@ static enum err read_proof(struct reading *r)
     struct mesh_ask *a = r->ask;
     struct buf b;
     buf_open(&b, r->arena->alloc);
-    bool good = jsonr_base64_any(a->signature, &b) && !b.len == !a->chain.len;
-    a->signature = arena_copy(r->arena, buf_all(&b));
-    buf_close(&b);
+    bool good = base64_decode_any(a->signature, &b) && !b.len == !a->chain.len;
+    a->signature = arena_take(r->arena, &b);
     if (!good)
         return REFUSE(r, "old needs chain, and signature in base64");
     if (a->chain.len && a->token.len)
@@ -151,7 +150,7 @@ static enum err plan_role(struct reading *r)
 {
     struct mesh_ask *a = r->ask;
     struct grants *all = ARENA_NEW(r->arena, struct grants);
-    struct span own = mesh_format(r->arena, "%.*s/", MESH_ARG(a->name.service));
+    struct span own = arena_format_span(r->arena, "%.*s/", SPAN_ARG(a->name.service));
     struct span secrets = a->secrets, space = mesh_cut(&secrets, '/');
     bool plain = span_is(a->name.ns, "default");
     if (a->secrets.len && (!space.len || space.len == a->secrets.len))

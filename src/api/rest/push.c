@@ -4,6 +4,7 @@
 #include "api/rest/change.h"
 #include "api/rest/rollout.h"
 #include "base/check.h"
+#include "base/format.h"
 #include "base/hash.h"
 
 /* ---- what a client says ---- */
@@ -51,18 +52,14 @@ static bool lists(const char *members, const char *word, bool *must)
 
 static enum err wrong_member(struct reading *r, const char *name, const char *why)
 {
-    struct buf b;
-    buf_open(&b, r->arena->alloc);
-    buf_format(&b, "/%.100s: %s; a %s has: %s", name, why, asks[r->out->ask].name,
-               asks[r->out->ask].members);
-    *r->detail = arena_text(r->arena, buf_all(&b));
-    buf_close(&b);
+    *r->detail = arena_format(r->arena, "/%.100s: %s; a %s has: %s", name, why,
+                              asks[r->out->ask].name, asks[r->out->ask].members);
     return ERR_BAD_REQUEST;
 }
 
 static struct span text_of(struct reading *r, const json_t *value)
 {
-    return arena_copy(r->arena, span_of(json_string_value(value), json_string_length(value)));
+    return arena_copy(r->arena, jsonr_span(value));
 }
 
 static enum err take_number(struct reading *r, const char *name, const json_t *value, bool *has,
@@ -77,7 +74,7 @@ static enum err take_number(struct reading *r, const char *name, const json_t *v
 /* A subscription may also resume from "REGION:REVISION". */
 static enum err take_revision(struct reading *r, struct push_message *m, const json_t *value)
 {
-    struct span text = span_of(json_string_value(value), json_string_length(value));
+    struct span text = jsonr_span(value);
     m->has_revision = m->ask == PUSH_SUBSCRIBE && text.len &&
                       watch_token_read(arena_copy(r->arena, text), &m->region, &m->revision) &&
                       m->region.len;
@@ -306,15 +303,7 @@ enum err rest_push_read(struct span text, struct arena *arena, struct push_messa
 static struct span join(struct arena *arena, enum keys_name keys, struct span environment,
                         const char *slash, struct span text)
 {
-    struct buf b;
-    buf_open(&b, arena->alloc);
-    buf_span(&b, keys_prefix(keys));
-    buf_span(&b, environment);
-    buf_text(&b, slash);
-    buf_span(&b, text);
-    struct span out = arena_copy(arena, buf_all(&b));
-    buf_close(&b);
-    return out;
+    return ARENA_JOIN(arena, keys_prefix(keys), environment, span_text(slash), text);
 }
 
 size_t rest_push_levels(const struct kv *kv, const struct delivery_scope *s, int64_t revision,
@@ -407,12 +396,9 @@ static void gone_write(struct jsonw *w, const char *member, struct span name,
                        struct span environment)
 {
     jsonw_object(w);
-    jsonw_name(w, member);
-    jsonw_text(w, name);
-    jsonw_name(w, "environment");
-    jsonw_text(w, environment);
-    jsonw_name(w, "deleted");
-    jsonw_bool(w, true);
+    jsonw_put_text(w, member, name);
+    jsonw_put_text(w, "environment", environment);
+    jsonw_put_bool(w, "deleted", true);
     jsonw_object_end(w);
 }
 
@@ -436,14 +422,10 @@ static void flag_write(struct jsonw *w, const struct kv *kv, const struct rollou
                        const struct kv_version *v)
 {
     jsonw_object(w);
-    jsonw_name(w, "flag");
-    jsonw_text(w, name);
-    jsonw_name(w, "environment");
-    jsonw_text(w, s->environment);
-    if (from) {
-        jsonw_name(w, "from");
-        jsonw_text(w, s->levels[from]);
-    }
+    jsonw_put_text(w, "flag", name);
+    jsonw_put_text(w, "environment", s->environment);
+    if (from)
+        jsonw_put_text(w, "from", s->levels[from]);
     flag_definition_write(w, kv, view, v);
     jsonw_object_end(w);
 }
@@ -478,12 +460,9 @@ static bool draft_change(struct jsonw *w, const struct kv_version *now, int64_t 
         return false;
     *before = id;
     jsonw_object(w);
-    jsonw_name(w, "draft");
-    jsonw_number(w, id);
-    if (now->tombstone && !slash) {
-        jsonw_name(w, "deleted");
-        jsonw_bool(w, true);
-    }
+    jsonw_put_number(w, "draft", id);
+    if (now->tombstone && !slash)
+        jsonw_put_bool(w, "deleted", true);
     jsonw_object_end(w);
     return true;
 }
@@ -627,12 +606,9 @@ static void open_tell(struct jsonw *w, enum push_tell tell, const int64_t *id, s
 {
     jsonw_open(w, out);
     jsonw_object(w);
-    jsonw_name(w, "type");
-    jsonw_text(w, span_text(tells[tell]));
-    if (id) {
-        jsonw_name(w, "id");
-        jsonw_number(w, *id);
-    }
+    jsonw_put_string(w, "type", tells[tell]);
+    if (id)
+        jsonw_put_number(w, "id", *id);
 }
 
 const char *rest_push_name(enum push_tell tell)
@@ -645,10 +621,8 @@ void rest_push_tell(enum push_tell tell, const int64_t *id, const int64_t *revis
 {
     struct jsonw w;
     open_tell(&w, tell, id, out);
-    if (revision) {
-        jsonw_name(&w, "revision");
-        jsonw_number(&w, *revision);
-    }
+    if (revision)
+        jsonw_put_number(&w, "revision", *revision);
     jsonw_object_end(&w);
 }
 
@@ -657,21 +631,16 @@ void rest_push_refused(enum push_tell tell, const int64_t *id, enum err e, const
 {
     struct jsonw w;
     open_tell(&w, tell, id, out);
-    if (tell == PUSH_ERROR) {
-        jsonw_name(&w, "code");
-        jsonw_text(&w, span_text(err_code(e)));
-    }
-    jsonw_name(&w, "detail");
-    jsonw_text(&w, span_text(detail ? detail : err_text(e)));
+    if (tell == PUSH_ERROR)
+        jsonw_put_string(&w, "code", err_code(e));
+    jsonw_put_string(&w, "detail", detail ? detail : err_text(e));
     jsonw_object_end(&w);
 }
 
 static void places_write(struct jsonw *w, const struct push_place *p)
 {
-    jsonw_name(w, "reconnect_ms");
-    jsonw_number(w, p->reconnect_ms);
-    jsonw_name(w, "endpoints");
-    jsonw_array(w);
+    jsonw_put_number(w, "reconnect_ms", p->reconnect_ms);
+    jsonw_put_array(w, "endpoints");
     for (size_t i = 0; i < p->n; i++)
         jsonw_text(w, p->endpoints[i]);
     jsonw_array_end(w);
@@ -682,21 +651,12 @@ void rest_push_welcome(int64_t revision, uint64_t member, const char *stream, in
 {
     struct jsonw w;
     open_tell(&w, PUSH_WELCOME, NULL, out);
-    jsonw_name(&w, "revision");
-    jsonw_number(&w, revision);
+    jsonw_put_number(&w, "revision", revision);
     write_id(&w, "member", member);
-    if (stream) {
-        jsonw_name(&w, "stream");
-        jsonw_text(&w, span_text(stream));
-    }
-    jsonw_name(&w, "ping_ms");
-    jsonw_number(&w, ping_ms);
-    jsonw_name(&w, "waves");
-    jsonw_bool(&w, true);
-    if (labels.len) {
-        jsonw_name(&w, "labels");
-        jsonw_text(&w, labels);
-    }
+    jsonw_put_string_if_set(&w, "stream", stream);
+    jsonw_put_number(&w, "ping_ms", ping_ms);
+    jsonw_put_bool(&w, "waves", true);
+    jsonw_put_text_if_set(&w, "labels", labels);
     places_write(&w, p);
     jsonw_object_end(&w);
 }

@@ -37,8 +37,7 @@ static enum err refuse_unknown(struct reading *r)
     buf_text(&b, "unknown query parameter; known are:");
     for (size_t i = 0; i < sizeof(known) / sizeof(known[0]); i++)
         buf_format(&b, " %s", known[i]);
-    const char *detail = arena_text(r->arena, buf_all(&b));
-    buf_close(&b);
+    const char *detail = arena_take_text(r->arena, &b);
     return http_refuse(r->detail, ERR_BAD_REQUEST, detail);
 }
 

@@ -103,38 +103,33 @@ enum err rest_read_quota_user(const struct http_request *http, struct arena *are
 static void rule_write(struct jsonw *w, const struct limit_rule *r)
 {
     jsonw_name(w, r->kind == LIMIT_USER ? "user" : "prefix");
-    if (pb_utf8(r->name)) {
+    if (utf8_valid(r->name)) {
         jsonw_text(w, r->name);
     } else {
         struct buf b;
         buf_open(&b, w->out->alloc);
-        jsonw_base64(r->name, false, &b);
+        base64_encode(r->name, false, &b);
         jsonw_object(w);
-        jsonw_name(w, "base64");
-        jsonw_text(w, buf_all(&b));
+        jsonw_put_text(w, "base64", buf_all(&b));
         jsonw_object_end(w);
         buf_close(&b);
     }
     for (size_t i = r->kind == LIMIT_USER ? 2 : 0; i < MEMBERS; i++) {
         const uint8_t *at = (const uint8_t *)r + members[i].offset;
-        jsonw_name(w, members[i].name);
-        jsonw_number(w, *(const int64_t *)(const void *)at);
+        jsonw_put_number(w, members[i].name, *(const int64_t *)(const void *)at);
     }
 }
 
 static void list_write(struct jsonw *w, const struct limit_table *limits)
 {
-    jsonw_name(w, "quotas");
-    jsonw_array(w);
+    jsonw_put_array(w, "quotas");
     for (size_t i = 0; i < limit_count(limits); i++) {
         const struct limit *l = limit_at(limits, i);
         jsonw_object(w);
         rule_write(w, &l->rule);
         if (l->rule.kind == LIMIT_PREFIX) {
-            jsonw_name(w, "keys");
-            jsonw_number(w, l->keys);
-            jsonw_name(w, "bytes");
-            jsonw_number(w, l->bytes);
+            jsonw_put_number(w, "keys", l->keys);
+            jsonw_put_number(w, "bytes", l->bytes);
         }
         jsonw_object_end(w);
     }
@@ -156,8 +151,7 @@ void rest_answer_quota(const struct rest_call *call, const struct kv *kv, const 
         rule_write(&w, &call->request.limit);
     } else {
         CHECK(reply->type == REQUEST_LIMIT_DELETE);
-        jsonw_name(&w, "deleted");
-        jsonw_bool(&w, true);
+        jsonw_put_bool(&w, "deleted", true);
     }
     jsonw_object_end(&w);
     http_answer_body(out, 200, "application/json", &b, arena);

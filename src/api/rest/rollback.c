@@ -1,18 +1,11 @@
 /* Rollback: what is asked. */
 #include "api/rest/change.h"
+#include "base/format.h"
 
 static struct span scope(struct arena *arena, enum keys_name root, struct span environment,
                          struct span rest)
 {
-    struct buf b;
-    buf_open(&b, arena->alloc);
-    buf_span(&b, keys_prefix(root));
-    buf_span(&b, environment);
-    buf_u8(&b, '/');
-    buf_span(&b, rest);
-    struct span out = arena_copy(arena, buf_all(&b));
-    buf_close(&b);
-    return out;
+    return ARENA_JOIN(arena, keys_prefix(root), environment, SPAN("/"), rest);
 }
 
 static enum err read_keys(struct change_set *c, const struct jdoc *keys, enum keys_name root,

@@ -30,30 +30,24 @@ static struct jsonw *named(struct writing *x, const char *name)
     return &x->w;
 }
 
-static void text(struct writing *x, const char *name, struct span s)
-{
-    if (s.len)
-        jsonw_text(named(x, name), s);
-}
-
 /* ---- one rollout ---- */
 
 static void head_write(struct writing *x, const struct rollout *r, int64_t now_ms)
 {
     const struct rollout_state *s = &r->state;
-    jsonw_number(named(x, "id"), r->id);
-    text(x, "state", span_text(rollout_phase_name(s->phase)));
-    text(x, "why", s->why);
-    text(x, "gate", s->gate);
-    jsonw_time(named(x, "since"), s->since_ms);
+    jsonw_put_number(&x->w, "id", r->id);
+    jsonw_put_text_if_set(&x->w, "state", span_text(rollout_phase_name(s->phase)));
+    jsonw_put_text_if_set(&x->w, "why", s->why);
+    jsonw_put_text_if_set(&x->w, "gate", s->gate);
+    jsonw_put_time(&x->w, "since", s->since_ms);
     if (rollout_standing_ms(s, now_ms) >= ROLLOUT_OVERDUE_MS)
-        jsonw_bool(named(x, "overdue"), true);
+        jsonw_put_bool(&x->w, "overdue", true);
     if (r->stopped)
-        jsonw_bool(named(x, "stopped_here"), true);
-    jsonw_number(named(x, "wave"), (int64_t)s->n_waves);
-    jsonw_number(named(x, "wave_count"), (int64_t)r->plan.n_waves);
-    jsonw_time(named(x, "started_at"), r->started_ms);
-    text(x, "started_by", r->author.len ? r->author : SPAN("anonymous"));
+        jsonw_put_bool(&x->w, "stopped_here", true);
+    jsonw_put_number(&x->w, "wave", (int64_t)s->n_waves);
+    jsonw_put_number(&x->w, "wave_count", (int64_t)r->plan.n_waves);
+    jsonw_put_time(&x->w, "started_at", r->started_ms);
+    jsonw_put_text_if_set(&x->w, "started_by", r->author.len ? r->author : SPAN("anonymous"));
     rollout_settings_write(&x->w, &r->plan);
 }
 
@@ -83,13 +77,13 @@ static void values_write(struct writing *x, const struct rollout *r, const struc
 static void changes_write(struct writing *x, const struct rollout *r, const struct change *unstored,
                           const struct kv *kv)
 {
-    jsonw_array(named(x, "changes"));
+    jsonw_put_array(&x->w, "changes");
     for (size_t i = 0; i < r->plan.n_changes; i++) {
         const struct rollout_change *c = &r->plan.changes[i];
         jsonw_object(&x->w);
         change_name_write(&x->w, c->key);
-        text(x, "op", c->deletes ? SPAN("delete") : SPAN("set"));
-        jsonw_number(named(x, "version"), c->version);
+        jsonw_put_text_if_set(&x->w, "op", c->deletes ? SPAN("delete") : SPAN("set"));
+        jsonw_put_number(&x->w, "version", c->version);
         if (kv)
             values_write(x, r, c, unstored ? &unstored[i] : NULL, kv);
         jsonw_object_end(&x->w);
@@ -99,10 +93,10 @@ static void changes_write(struct writing *x, const struct rollout *r, const stru
 
 static void tally_write(struct writing *x, const struct rollout_tally *t)
 {
-    jsonw_number(named(x, "units"), t->units);
-    jsonw_number(named(x, "in"), t->in);
-    jsonw_number(named(x, "running"), t->running);
-    jsonw_number(named(x, "failed"), t->failed);
+    jsonw_put_number(&x->w, "units", t->units);
+    jsonw_put_number(&x->w, "in", t->in);
+    jsonw_put_number(&x->w, "running", t->running);
+    jsonw_put_number(&x->w, "failed", t->failed);
 }
 
 static void waves_write(struct writing *x, const struct rollout *r, const struct rollout_census *c)
@@ -110,10 +104,11 @@ static void waves_write(struct writing *x, const struct rollout *r, const struct
     struct rollout_tally tallies[ROLLOUT_ALL_WAVES_MAX];
     if (c)
         rollout_forecast(&r->plan, &r->state, c, tallies);
-    jsonw_array(named(x, "waves"));
+    jsonw_put_array(&x->w, "waves");
     for (size_t i = 0; i < r->plan.n_waves; i++) {
         jsonw_object(&x->w);
-        text(x, "name", span_text(rollout_wave_name(&r->plan.waves[i], x->arena)));
+        jsonw_put_text_if_set(&x->w, "name",
+                              span_text(rollout_wave_name(&r->plan.waves[i], x->arena)));
         rollout_wave_write(&x->w, &r->plan.waves[i]);
         if (c && !r->plan.waves[i].flags)
             tally_write(x, &tallies[i]);
@@ -128,17 +123,17 @@ static void clients_write(struct writing *x, const struct rollout *r,
     struct rollout_counts k = rollout_count(&r->state, c);
     struct rollout_tally zones[ZONES_TOLD_MAX];
     size_t n = rollout_zones(&r->state, c, zones, ZONES_TOLD_MAX);
-    jsonw_object(named(x, "clients"));
+    jsonw_put_object(&x->w, "clients");
     tally_write(x, &(struct rollout_tally){ SPAN_NONE, k.units, k.in, k.running, k.failed });
-    jsonw_number(named(x, "silent"), k.silent);
-    jsonw_number(named(x, "away"), k.away);
-    jsonw_number(named(x, "others"), k.unnamed);
-    text(x, "silent_member", c->silent);
+    jsonw_put_number(&x->w, "silent", k.silent);
+    jsonw_put_number(&x->w, "away", k.away);
+    jsonw_put_number(&x->w, "others", k.unnamed);
+    jsonw_put_text_if_set(&x->w, "silent_member", c->silent);
     jsonw_object_end(&x->w);
-    jsonw_array(named(x, "zones"));
+    jsonw_put_array(&x->w, "zones");
     for (size_t i = 0; i < n && n <= ZONES_TOLD_MAX; i++) {
         jsonw_object(&x->w);
-        text(x, "name", zones[i].name);
+        jsonw_put_text_if_set(&x->w, "name", zones[i].name);
         tally_write(x, &zones[i]);
         jsonw_object_end(&x->w);
     }
@@ -147,12 +142,12 @@ static void clients_write(struct writing *x, const struct rollout *r,
 
 static void regions_write(struct writing *x, const struct rollout_told *told)
 {
-    jsonw_array(named(x, "regions"));
+    jsonw_put_array(&x->w, "regions");
     for (size_t i = 0; i < told->n_regions; i++) {
         if (!told->regions[i].revision)
             continue;
         jsonw_object(&x->w);
-        text(x, "name", told->regions[i].tally.name);
+        jsonw_put_text_if_set(&x->w, "name", told->regions[i].tally.name);
         tally_write(x, &told->regions[i].tally);
         jsonw_object_end(&x->w);
     }
@@ -161,7 +156,7 @@ static void regions_write(struct writing *x, const struct rollout_told *told)
 
 static void copy_member(struct writing *x, const struct jdoc *o, const char *name)
 {
-    const struct jdoc *v = jdoc_is(o, JDOC_OBJECT) ? jdoc_member(o, span_text(name)) : NULL;
+    const struct jdoc *v = jdoc_get(o, name);
     if (v)
         config_json(named(x, name), v);
 }
@@ -175,13 +170,13 @@ static void gates_write(struct writing *x, const struct rollout *r, struct span 
         copy_member(x, doc, "bake_left_ms");
         answers = jdoc_member(doc, SPAN("gates"));
     }
-    jsonw_array(named(x, "gates"));
+    jsonw_put_array(&x->w, "gates");
     for (size_t i = 0; i < ROLLOUT_OWN_GATES + r->plan.n_gates; i++) {
         struct rollout_gate g = { .kind = (enum rollout_gate_kind)i };
         if (i >= ROLLOUT_OWN_GATES)
             g = r->plan.gates[i - ROLLOUT_OWN_GATES];
         jsonw_object(&x->w);
-        text(x, "gate", span_text(rollout_gate_name(g.kind)));
+        jsonw_put_text_if_set(&x->w, "gate", span_text(rollout_gate_name(g.kind)));
         rollout_gate_write(&x->w, &g);
         if (jdoc_is(answers, JDOC_ARRAY) && i < answers->n) {
             copy_member(x, &answers->items[i], "verdict");
@@ -194,14 +189,14 @@ static void gates_write(struct writing *x, const struct rollout *r, struct span 
 
 static void log_write(struct writing *x, const struct rollout_state *s)
 {
-    jsonw_array(named(x, "log"));
+    jsonw_put_array(&x->w, "log");
     for (const struct rollout_event *e = s->log; e < s->log + s->n_log; e++) {
         jsonw_object(&x->w);
-        jsonw_time(named(x, "time"), e->at_ms);
-        jsonw_number(named(x, "wave"), e->wave);
-        text(x, "what", e->what);
-        text(x, "by", e->by);
-        text(x, "why", e->why);
+        jsonw_put_time(&x->w, "time", e->at_ms);
+        jsonw_put_number(&x->w, "wave", e->wave);
+        jsonw_put_text_if_set(&x->w, "what", e->what);
+        jsonw_put_text_if_set(&x->w, "by", e->by);
+        jsonw_put_text_if_set(&x->w, "why", e->why);
         jsonw_object_end(&x->w);
     }
     jsonw_array_end(&x->w);
@@ -215,14 +210,14 @@ void rest_rollout(const struct rest_call *call, const struct rollout *r,
     struct writing x;
     begin(&x, arena);
     if (rollout_may_see(r, call->world, arena) != ERR_OK) {
-        jsonw_number(named(&x, "id"), r->id);
-        text(&x, "state", span_text(rollout_phase_name(r->state.phase)));
+        jsonw_put_number(&x.w, "id", r->id);
+        jsonw_put_text_if_set(&x.w, "state", span_text(rollout_phase_name(r->state.phase)));
         end(&x, told->status, out);
         return;
     }
     head_write(&x, r, call->now_ms);
     if (call->dry_run)
-        jsonw_bool(named(&x, "dry_run"), true);
+        jsonw_put_bool(&x.w, "dry_run", true);
     changes_write(&x, r, call->dry_run ? call->rollout->start.set->items : NULL, kv);
     waves_write(&x, r, told->census);
     if (told->census)
@@ -247,7 +242,7 @@ void rest_rollouts(const struct rest_call *call, const struct kv *kv, struct are
     size_t bytes = 0;
     begin(&x, arena);
     arena_open(&scratch, arena->alloc);
-    jsonw_array(named(&x, "items"));
+    jsonw_put_array(&x.w, "items");
     while (all.n && told < ask->limit && bytes < DRAFT_PAGE_BYTES) {
         const struct kv_version *state = all.items[--all.n];
         id = rollout_id_of(state);
@@ -268,7 +263,7 @@ void rest_rollouts(const struct rest_call *call, const struct kv *kv, struct are
     }
     jsonw_array_end(&x.w);
     if (all.n)
-        jsonw_number(named(&x, "next_before"), id);
+        jsonw_put_number(&x.w, "next_before", id);
     arena_close(&scratch);
     end(&x, 200, out);
 }
@@ -289,26 +284,26 @@ void rest_rollout_clients(const struct rollout_ask *ask, const struct rollout *r
 {
     struct writing x;
     begin(&x, arena);
-    jsonw_array(named(&x, "items"));
+    jsonw_put_array(&x.w, "items");
     for (int64_t i = ask->offset; i < (int64_t)census->n && i < ask->offset + ask->limit; i++) {
         const struct rollout_client *c = &census->clients[i];
         size_t wave = rollout_reached(&r->state, c->place);
         jsonw_object(&x.w);
-        text(&x, "client", c->client);
-        text(&x, "instance", c->instance);
-        text(&x, "host", c->host);
-        text(&x, "zone", c->zone);
-        text(&x, "has", c->flags & ROLLOUT_HAS ? SPAN("new") : SPAN("old"));
-        text(&x, "state", span_text(client_state(c->flags)));
-        text(&x, "error", c->error);
-        text(&x, "reporter", c->user);
+        jsonw_put_text_if_set(&x.w, "client", c->client);
+        jsonw_put_text_if_set(&x.w, "instance", c->instance);
+        jsonw_put_text_if_set(&x.w, "host", c->host);
+        jsonw_put_text_if_set(&x.w, "zone", c->zone);
+        jsonw_put_text_if_set(&x.w, "has", c->flags & ROLLOUT_HAS ? SPAN("new") : SPAN("old"));
+        jsonw_put_text_if_set(&x.w, "state", span_text(client_state(c->flags)));
+        jsonw_put_text_if_set(&x.w, "error", c->error);
+        jsonw_put_text_if_set(&x.w, "reporter", c->user);
         if (wave)
-            jsonw_number(named(&x, "wave"), (int64_t)wave);
-        jsonw_bool(named(&x, "connected"), !(c->flags & ROLLOUT_IS_GONE));
+            jsonw_put_number(&x.w, "wave", (int64_t)wave);
+        jsonw_put_bool(&x.w, "connected", !(c->flags & ROLLOUT_IS_GONE));
         jsonw_object_end(&x.w);
     }
     jsonw_array_end(&x.w);
-    jsonw_number(named(&x, "total"), (int64_t)census->n);
-    text(&x, "silent_member", census->silent);
+    jsonw_put_number(&x.w, "total", (int64_t)census->n);
+    jsonw_put_text_if_set(&x.w, "silent_member", census->silent);
     end(&x, 200, out);
 }

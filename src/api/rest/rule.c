@@ -93,23 +93,17 @@ static void item(struct jsonw *w, const struct rule_kind *kind, const struct kv 
     struct jdoc *any;
     struct jdoc_fault fault;
     jsonw_object(w);
-    jsonw_name(w, "key");
-    jsonw_text(w, span_from(kv_key(v), keys_prefix(kind->keys).len));
+    jsonw_put_text(w, "key", span_from(kv_key(v), keys_prefix(kind->keys).len));
     if (whole) { /* another door may have put anything there */
         arena_open(&arena, w->out->alloc);
         bool good = jdoc_read(kv_value(v), &arena, &any, &fault) == ERR_OK;
         arena_close(&arena);
-        jsonw_name(w, kind->member);
-        jsonw_raw(w, good ? kv_value(v) : SPAN("null"));
+        jsonw_put_raw(w, kind->member, good ? kv_value(v) : SPAN("null"));
     }
-    jsonw_name(w, "version");
-    jsonw_number(w, kv_number(v));
-    jsonw_name(w, "revision");
-    jsonw_number(w, v->mod_revision);
-    jsonw_name(w, "updated_at");
-    jsonw_time(w, kv_updated_ms(v));
-    jsonw_name(w, "updated_by");
-    jsonw_text(w, by.len ? by : SPAN("anonymous"));
+    jsonw_put_number(w, "version", kv_number(v));
+    jsonw_put_number(w, "revision", v->mod_revision);
+    jsonw_put_time(w, "updated_at", kv_updated_ms(v));
+    jsonw_put_text(w, "updated_by", by.len ? by : SPAN("anonymous"));
 }
 
 void rest_answer_rules(const struct rest_call *call, const struct kv *kv, const struct reply *reply,
@@ -121,15 +115,13 @@ void rest_answer_rules(const struct rest_call *call, const struct kv *kv, const 
     buf_open(&b, arena->alloc);
     jsonw_open(&w, &b);
     jsonw_object(&w);
-    jsonw_name(&w, "items");
-    jsonw_array(&w);
+    jsonw_put_array(&w, "items");
     for (size_t i = 0; i < reply->range.n; i++) {
         item(&w, kind, kv, reply->range.items[i], kind->brief);
         jsonw_object_end(&w);
     }
     jsonw_array_end(&w);
-    jsonw_name(&w, "revision");
-    jsonw_number(&w, reply->revision);
+    jsonw_put_number(&w, "revision", reply->revision);
     jsonw_object_end(&w);
     http_answer_body(out, 200, "application/json", &b, arena);
 }

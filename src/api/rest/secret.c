@@ -117,8 +117,7 @@ static enum err take_custom(struct reading *r, const json_t *custom)
     buf_open(&b, r->arena->alloc);
     jsonr_write(custom, &b);
     good = b.len <= SECRET_CUSTOM_MAX;
-    r->ask->custom = arena_copy(r->arena, buf_all(&b));
-    buf_close(&b);
+    r->ask->custom = arena_take(r->arena, &b);
     return good ? ERR_OK : http_refuse(r->detail, ERR_BAD_REQUEST, "custom is 16384 bytes at most");
 }
 
@@ -186,19 +185,18 @@ static enum err take_seal(struct reading *r, const json_t *body)
 {
     struct secret_ask *a = r->ask;
     const json_t *share = json_object_get(body, "share");
-    a->renew = json_is_true(json_object_get(body, "renew"));
-    a->reset = json_is_true(json_object_get(body, "reset"));
+    a->renew = jsonr_get_bool(body, "renew");
+    a->reset = jsonr_get_bool(body, "reset");
     if (share && !json_is_string(share))
         return http_refuse(r->detail, ERR_BAD_REQUEST, "share is a text");
     if (share)
-        a->data =
-            arena_copy(r->arena, span_of(json_string_value(share), json_string_length(share)));
+        a->data = arena_copy(r->arena, jsonr_span(share));
     if (a->verb == SECRET_MIGRATE && take_kind(r, body) != ERR_OK)
         return ERR_BAD_REQUEST;
     if (a->verb != SECRET_INIT)
         return ERR_OK;
-    a->shares = json_integer_value(json_object_get(body, "shares"));
-    a->threshold = json_integer_value(json_object_get(body, "threshold"));
+    a->shares = jsonr_get_integer(body, "shares");
+    a->threshold = jsonr_get_integer(body, "threshold");
     return secret_shares_good(a)
                ? ERR_OK
                : http_refuse(r->detail, ERR_BAD_REQUEST,
@@ -452,47 +450,36 @@ bool rest_secret_free(const struct rest_call *call, struct arena *arena, struct 
 
 /* ---- answers ---- */
 
-static void number(struct jsonw *w, const char *name, int64_t v)
-{
-    jsonw_name(w, name);
-    jsonw_number(w, v);
-}
-
 static void name_of(struct jsonw *w, const struct secret_ask *a)
 {
-    jsonw_name(w, "namespace");
-    jsonw_text(w, a->name_space);
-    jsonw_name(w, "path");
-    jsonw_text(w, a->path);
+    jsonw_put_text(w, "namespace", a->name_space);
+    jsonw_put_text(w, "path", a->path);
 }
 
 static void write_version(struct jsonw *w, const struct secret_version *v, int64_t now_ms)
 {
-    number(w, "version", v->number);
-    number(w, "created_at_ms", v->created_ms);
+    jsonw_put_number(w, "version", v->number);
+    jsonw_put_number(w, "created_at_ms", v->created_ms);
     if (v->deleted_ms)
-        number(w, secret_deleted(v, now_ms) ? "deleted_at_ms" : "deletes_at_ms", v->deleted_ms);
-    jsonw_name(w, "destroyed");
-    jsonw_bool(w, v->destroyed);
-    number(w, "key_version", v->key);
+        jsonw_put_number(w, secret_deleted(v, now_ms) ? "deleted_at_ms" : "deletes_at_ms",
+                         v->deleted_ms);
+    jsonw_put_bool(w, "destroyed", v->destroyed);
+    jsonw_put_number(w, "key_version", v->key);
 }
 
 static void write_versions(struct jsonw *w, const struct secret *s, int64_t now_ms)
 {
-    number(w, "current_version", s->current);
-    number(w, "max_versions", s->versions_max ? s->versions_max : SECRET_VERSIONS_DEFAULT);
-    jsonw_name(w, "check_required");
-    jsonw_bool(w, s->check_required);
+    jsonw_put_number(w, "current_version", s->current);
+    jsonw_put_number(w, "max_versions",
+                     s->versions_max ? s->versions_max : SECRET_VERSIONS_DEFAULT);
+    jsonw_put_bool(w, "check_required", s->check_required);
     if (s->delete_after_ms)
-        number(w, "delete_after_s", s->delete_after_ms / 1000);
-    if (s->custom.len) {
-        jsonw_name(w, "custom");
-        jsonw_raw(w, s->custom);
-    }
-    number(w, "created_at_ms", s->created_ms);
-    number(w, "updated_at_ms", s->updated_ms);
-    jsonw_name(w, "versions");
-    jsonw_array(w);
+        jsonw_put_number(w, "delete_after_s", s->delete_after_ms / 1000);
+    if (s->custom.len)
+        jsonw_put_raw(w, "custom", s->custom);
+    jsonw_put_number(w, "created_at_ms", s->created_ms);
+    jsonw_put_number(w, "updated_at_ms", s->updated_ms);
+    jsonw_put_array(w, "versions");
     for (size_t i = 0; i < s->n; i++) {
         jsonw_object(w);
         write_version(w, &s->versions[i], now_ms);
@@ -504,55 +491,40 @@ static void write_versions(struct jsonw *w, const struct secret *s, int64_t now_
 static void write_settings(struct jsonw *w, const struct secret_answer *a)
 {
     const struct secret_settings *s = a->settings;
-    jsonw_name(w, "namespace");
-    jsonw_text(w, a->ask->name_space);
-    number(w, "max_versions", s->versions_max ? s->versions_max : SECRET_VERSIONS_DEFAULT);
-    number(w, "delete_after_s", s->delete_after_ms / 1000);
-    jsonw_name(w, "check_required");
-    jsonw_bool(w, s->check_required);
-    jsonw_name(w, "reason_required");
-    jsonw_bool(w, s->reason_required);
+    jsonw_put_text(w, "namespace", a->ask->name_space);
+    jsonw_put_number(w, "max_versions",
+                     s->versions_max ? s->versions_max : SECRET_VERSIONS_DEFAULT);
+    jsonw_put_number(w, "delete_after_s", s->delete_after_ms / 1000);
+    jsonw_put_bool(w, "check_required", s->check_required);
+    jsonw_put_bool(w, "reason_required", s->reason_required);
 }
 
 static void write_names(struct jsonw *w, const struct secret_answer *a)
 {
-    jsonw_name(w, "names");
-    jsonw_array(w);
+    jsonw_put_array(w, "names");
     for (size_t i = 0; i < a->n_names; i++)
         jsonw_text(w, a->names[i]);
     jsonw_array_end(w);
-    jsonw_name(w, "more");
-    jsonw_bool(w, a->more);
+    jsonw_put_bool(w, "more", a->more);
 }
 
 static void write_status(struct jsonw *w, const struct secret_answer *a)
 {
-    jsonw_name(w, "sealed");
-    jsonw_bool(w, a->sealed);
-    jsonw_name(w, "initialized");
-    jsonw_bool(w, a->initialized);
-    jsonw_name(w, "type");
-    jsonw_text(w, span_text(a->seal_type));
-    number(w, "shares", a->shares);
-    number(w, "threshold", a->threshold);
-    number(w, "progress", a->progress);
-    number(w, "root_keys", a->root_keys);
-    number(w, "rewrap_waiting", (int64_t)a->n_waiting);
-    if (a->transit_key)
-        number(w, "transit_key_version", a->transit_key);
-    if (a->waits_for.len) {
-        jsonw_name(w, "waits_for");
-        jsonw_text(w, a->waits_for);
-    }
-    if (a->working_on.len) {
-        jsonw_name(w, "rewrapping");
-        jsonw_text(w, a->working_on);
-    }
-    number(w, "rewrapped", (int64_t)a->rewrapped);
+    jsonw_put_bool(w, "sealed", a->sealed);
+    jsonw_put_bool(w, "initialized", a->initialized);
+    jsonw_put_string(w, "type", a->seal_type);
+    jsonw_put_number(w, "shares", a->shares);
+    jsonw_put_number(w, "threshold", a->threshold);
+    jsonw_put_number(w, "progress", a->progress);
+    jsonw_put_number(w, "root_keys", a->root_keys);
+    jsonw_put_number(w, "rewrap_waiting", (int64_t)a->n_waiting);
+    jsonw_put_number_if_set(w, "transit_key_version", a->transit_key);
+    jsonw_put_text_if_set(w, "waits_for", a->waits_for);
+    jsonw_put_text_if_set(w, "rewrapping", a->working_on);
+    jsonw_put_number(w, "rewrapped", (int64_t)a->rewrapped);
     if (a->ask->verb != SECRET_INIT)
         return;
-    jsonw_name(w, "keys");
-    jsonw_array(w);
+    jsonw_put_array(w, "keys");
     for (size_t i = 0; i < a->n_names; i++)
         jsonw_text(w, a->names[i]);
     jsonw_array_end(w);
@@ -579,23 +551,19 @@ static void write_answer(struct jsonw *w, const struct secret_answer *a)
         write_settings(w, a);
         break;
     case SECRET_ROTATE:
-        jsonw_name(w, "namespace");
-        jsonw_text(w, a->ask->name_space);
-        number(w, "key_version", a->key);
+        jsonw_put_text(w, "namespace", a->ask->name_space);
+        jsonw_put_number(w, "key_version", a->key);
         break;
     case SECRET_REMOVE:
-        jsonw_name(w, "removed");
-        jsonw_bool(w, true);
+        jsonw_put_bool(w, "removed", true);
         break;
     case SECRET_GET:
     case SECRET_PUT:
     case SECRET_PATCH:
         name_of(w, a->ask);
         write_version(w, a->version, a->now_ms);
-        if (a->ask->verb == SECRET_GET) {
-            jsonw_name(w, "data");
-            jsonw_raw(w, a->data);
-        }
+        if (a->ask->verb == SECRET_GET)
+            jsonw_put_raw(w, "data", a->data);
         break;
     case SECRET_SUBKEYS: /* these are asked for by another door alone */
     case SECRET_VERSIONS:

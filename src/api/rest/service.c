@@ -3,6 +3,7 @@
 #include "api/rest/service_check.h"
 #include <stdio.h>
 #include "base/check.h"
+#include "base/format.h"
 
 struct reading {
     struct arena *arena;
@@ -35,7 +36,7 @@ static bool take_text(const struct jdoc *v, struct span *out)
 
 static bool take_number(const struct jdoc *v, int64_t max, int64_t *out)
 {
-    return v->type == JDOC_NUMBER && jdoc_decimal_count(jdoc_decimal(v->text), out) && *out <= max;
+    return jdoc_count(v, out) && *out <= max;
 }
 
 static bool take_service(struct reading *r, const struct jdoc *v)
@@ -162,14 +163,9 @@ static bool take_instance(struct reading *r, const struct jdoc *v)
 static bool take_instance_id(struct reading *r, const struct jdoc *v)
 {
     struct catalog_place p;
-    struct buf b;
     if (v->type != JDOC_STRING)
         return false;
-    buf_open(&b, r->arena->alloc);
-    buf_text(&b, CATALOG_SERVICES);
-    buf_span(&b, v->text);
-    struct span key = arena_copy(r->arena, buf_all(&b));
-    buf_close(&b);
+    struct span key = ARENA_JOIN(r->arena, span_text(CATALOG_SERVICES), v->text);
     if (!catalog_key_read(key, CATALOG_SERVICES, &p) || !p.id.len)
         return false;
     r->ask->agent = p.agent;
@@ -244,9 +240,7 @@ static const char *known(struct reading *r)
             buf_format(&b, "%s%s", before, members[i].name);
             before = ", ";
         }
-    const char *text = arena_text(r->arena, buf_all(&b));
-    buf_close(&b);
-    return text;
+    return arena_take_text(r->arena, &b);
 }
 
 /* Null is what a client sends for what it has not. */
@@ -440,14 +434,7 @@ enum err rest_read_sd_prometheus(const struct http_request *http, struct arena *
 static struct span written(struct arena *arena, const char *before, struct span text,
                            const char *behind)
 {
-    struct buf b;
-    buf_open(&b, arena->alloc);
-    buf_text(&b, before);
-    buf_span(&b, text);
-    buf_text(&b, behind);
-    struct span out = arena_copy(arena, buf_all(&b));
-    buf_close(&b);
-    return out;
+    return ARENA_JOIN(arena, span_text(before), text, span_text(behind));
 }
 
 /* One caller may register many hosts, so an ID that nobody chose has host and port. */
@@ -460,9 +447,7 @@ static struct span own_id(const struct service_ask *a, struct arena *arena)
     buf_text(&b, "-");
     buf_span(&b, host);
     buf_format(&b, "-%u", a->record.port);
-    struct span out = arena_copy(arena, buf_all(&b));
-    buf_close(&b);
-    return out;
+    return arena_take(arena, &b);
 }
 
 static void name_checks(struct service_ask *a, struct arena *arena)

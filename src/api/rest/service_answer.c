@@ -10,18 +10,6 @@ struct telling {
     struct jsonw w;
 };
 
-static void text(struct jsonw *w, const char *name, struct span value)
-{
-    jsonw_name(w, name);
-    jsonw_text(w, value);
-}
-
-static void number(struct jsonw *w, const char *name, int64_t value)
-{
-    jsonw_name(w, name);
-    jsonw_number(w, value);
-}
-
 /* ---- what is looked for ---- */
 
 /* Members have no record: they are Consul's matter alone. */
@@ -66,8 +54,7 @@ static struct span host_of(const struct catalog_instance *i, const struct catalo
 static void write_pairs(struct jsonw *w, const char *name, const struct catalog_pair *pairs,
                         size_t n)
 {
-    jsonw_name(w, name);
-    jsonw_object(w);
+    jsonw_put_object(w, name);
     for (size_t i = 0; i < n; i++) {
         jsonw_key(w, pairs[i].name);
         jsonw_text(w, pairs[i].value);
@@ -77,8 +64,7 @@ static void write_pairs(struct jsonw *w, const char *name, const struct catalog_
 
 static void write_tags(struct jsonw *w, const struct span *tags, size_t n)
 {
-    jsonw_name(w, "tags");
-    jsonw_array(w);
+    jsonw_put_array(w, "tags");
     for (size_t i = 0; i < n; i++)
         jsonw_text(w, tags[i]);
     jsonw_array_end(w);
@@ -106,9 +92,7 @@ static struct span notice_of(const struct catalog_instance *i, const struct cata
         else if (c->held)
             buf_text(&b, ": it passes again, but fell so often that it has to pass for longer");
     }
-    struct span out = arena_copy(arena, buf_all(&b));
-    buf_close(&b);
-    return out;
+    return arena_take(arena, &b);
 }
 
 static void write_instance(struct jsonw *w, const struct catalog_instance *i,
@@ -116,28 +100,22 @@ static void write_instance(struct jsonw *w, const struct catalog_instance *i,
                            struct arena *arena)
 {
     struct span notice = notice_of(i, r, arena);
-    text(w, "id", id_of(i, from->name, arena));
-    if (from->name.len)
-        text(w, "region", from->name);
+    jsonw_put_text(w, "id", id_of(i, from->name, arena));
+    jsonw_put_text_if_set(w, "region", from->name);
     if (from->age_ms > CATALOG_AWAY_MS)
-        number(w, "age_ms", from->age_ms);
-    text(w, "host", host_of(i, r));
-    number(w, "port", i->port);
-    text(w, "health", span_text(catalog_status_text(catalog_status_of(i))));
-    number(w, "weight", catalog_weight(i));
+        jsonw_put_number(w, "age_ms", from->age_ms);
+    jsonw_put_text(w, "host", host_of(i, r));
+    jsonw_put_number(w, "port", i->port);
+    jsonw_put_string(w, "health", catalog_status_text(catalog_status_of(i)));
+    jsonw_put_number(w, "weight", catalog_weight(i));
     write_tags(w, r->tags, r->n_tags);
     write_pairs(w, "metadata", r->meta, r->n_meta);
-    text(w, "zone", r->zone);
-    if (catalog_is_provisional(i)) {
-        jsonw_name(w, "provisional");
-        jsonw_bool(w, true);
-    }
-    if (notice.len)
-        text(w, "notice", notice);
-    if (r->client.len)
-        text(w, "client", r->client);
-    if (r->instance.len)
-        text(w, "instance", r->instance);
+    jsonw_put_text(w, "zone", r->zone);
+    if (catalog_is_provisional(i))
+        jsonw_put_bool(w, "provisional", true);
+    jsonw_put_text_if_set(w, "notice", notice);
+    jsonw_put_text_if_set(w, "client", r->client);
+    jsonw_put_text_if_set(w, "instance", r->instance);
 }
 
 void service_instance_write(struct jsonw *w, const struct catalog_instance *i, struct span region,
@@ -153,30 +131,25 @@ void service_instance_write(struct jsonw *w, const struct catalog_instance *i, s
 static void write_check(struct jsonw *w, const struct catalog_check *c, bool of_host)
 {
     jsonw_object(w);
-    text(w, "id", c->id);
-    text(w, "name", c->name);
-    text(w, "type", c->type);
-    text(w, "status", span_text(catalog_status_text(c->status)));
-    if (c->output.len)
-        text(w, "output", c->output);
-    if (c->since_ms) {
-        jsonw_name(w, "since");
-        jsonw_time(w, c->since_ms);
-    }
+    jsonw_put_text(w, "id", c->id);
+    jsonw_put_text(w, "name", c->name);
+    jsonw_put_text(w, "type", c->type);
+    jsonw_put_string(w, "status", catalog_status_text(c->status));
+    jsonw_put_text_if_set(w, "output", c->output);
+    if (c->since_ms)
+        jsonw_put_time(w, "since", c->since_ms);
     if (c->ttl_ms)
-        number(w, "ttl_s", c->ttl_ms / 1000);
+        jsonw_put_number(w, "ttl_s", c->ttl_ms / 1000);
     if (c->target.len) {
-        text(w, "target", c->target);
-        number(w, "interval_s", c->interval_ms / 1000);
-        number(w, "failed", c->failed);
-        number(w, "failures", c->failures ? c->failures : 1);
+        jsonw_put_text(w, "target", c->target);
+        jsonw_put_number(w, "interval_s", c->interval_ms / 1000);
+        jsonw_put_number(w, "failed", c->failed);
+        jsonw_put_number(w, "failures", c->failures ? c->failures : 1);
     }
     if (c->held)
-        text(w, "held", span_text(catalog_held_text(c->held)));
-    if (of_host) {
-        jsonw_name(w, "of_host");
-        jsonw_bool(w, true);
-    }
+        jsonw_put_string(w, "held", catalog_held_text(c->held));
+    if (of_host)
+        jsonw_put_bool(w, "of_host", true);
     jsonw_object_end(w);
 }
 
@@ -206,8 +179,7 @@ static struct span why(struct telling *t, const struct catalog_instance *i,
         buf_text(&b, i->hidden                        ? "out, and hidden until it is heard again: "
                      : bad->status == CATALOG_WARNING ? "in, with a warning: "
                                                       : "out: ");
-        buf_format(&b, "the check %.*s is %s", (int)bad->id.len, (const char *)bad->id.data,
-                   catalog_status_text(bad->status));
+        buf_format(&b, "the check %.*s is %s", SPAN_ARG(bad->id), catalog_status_text(bad->status));
         reason = bad->output;
     } else {
         buf_text(&b, r->n_checks ? "in: all its checks pass" : "in: it has no checks");
@@ -219,9 +191,7 @@ static struct span why(struct telling *t, const struct catalog_instance *i,
     }
     if (catalog_is_provisional(i))
         buf_text(&b, " (provisional: not committed yet, so other members may differ)");
-    struct span out = arena_copy(t->arena, buf_all(&b));
-    buf_close(&b);
-    return out;
+    return arena_take(t->arena, &b);
 }
 
 /* What its checks were before, the newest last; what they are now stands in the checks. */
@@ -230,15 +200,14 @@ static void write_changes(struct telling *t, const struct catalog_instance *i)
     struct jsonw *w = &t->w;
     const struct catalog_change *changes;
     size_t n = catalog_changes(i, t->arena, &changes);
-    jsonw_name(w, "changes");
-    jsonw_array(w);
+    jsonw_put_array(w, "changes");
     for (size_t k = 0; k < n; k++) {
         jsonw_object(w);
-        text(w, "check", changes[k].check);
-        text(w, "status", span_text(catalog_status_text(changes[k].status)));
-        text(w, "output", changes[k].output);
-        jsonw_name(w, "since");
-        jsonw_time(w, changes[k].since_ms ? changes[k].since_ms : kv_updated_ms(i->record));
+        jsonw_put_text(w, "check", changes[k].check);
+        jsonw_put_string(w, "status", catalog_status_text(changes[k].status));
+        jsonw_put_text(w, "output", changes[k].output);
+        jsonw_put_time(w, "since",
+                       changes[k].since_ms ? changes[k].since_ms : kv_updated_ms(i->record));
         jsonw_object_end(w);
     }
     jsonw_array_end(w);
@@ -254,12 +223,10 @@ static void explain(struct telling *t, const struct catalog_instance *i)
         catalog_read(itself, t->arena, &host);
     jsonw_object(w);
     write_instance(w, i, &r, &t->from, t->arena);
-    text(w, "why", why(t, i, &r, &host));
-    jsonw_name(w, "hidden");
-    jsonw_bool(w, i->hidden);
-    number(w, "registered_revision", catalog_modified(i));
-    jsonw_name(w, "checks");
-    jsonw_array(w);
+    jsonw_put_text(w, "why", why(t, i, &r, &host));
+    jsonw_put_bool(w, "hidden", i->hidden);
+    jsonw_put_number(w, "registered_revision", catalog_modified(i));
+    jsonw_put_array(w, "checks");
     for (size_t k = 0; k < r.n_checks; k++)
         write_check(w, &r.checks[k], false);
     for (size_t k = 0; k < host.n_checks; k++)
@@ -332,22 +299,15 @@ static void tell_name(struct telling *t, const struct catalog_service *s)
         return;
     }
     jsonw_object(&t->w);
-    text(&t->w, "name", name);
-    if (t->from.name.len)
-        text(&t->w, "region", t->from.name);
-    number(&t->w, "instances", (int64_t)n);
+    jsonw_put_text(&t->w, "name", name);
+    jsonw_put_text_if_set(&t->w, "region", t->from.name);
+    jsonw_put_number(&t->w, "instances", (int64_t)n);
     for (int i = 0; i < CATALOG_STATUSES; i++)
-        number(&t->w, catalog_status_text((enum catalog_status)i), (int64_t)by_health[i]);
+        jsonw_put_number(&t->w, catalog_status_text((enum catalog_status)i), (int64_t)by_health[i]);
     jsonw_object_end(&t->w);
 }
 
 /* ---- Prometheus: a target each, with what relabelling may want as labels ---- */
-
-static void label(struct jsonw *w, const char *name, struct span value)
-{
-    if (value.len)
-        text(w, name, value);
-}
 
 static bool is_word(uint8_t c)
 {
@@ -377,7 +337,7 @@ static void tags_label(struct telling *t, const struct catalog_record *r)
         buf_span(&b, r->tags[i]);
     }
     buf_text(&b, r->n_tags ? "," : "");
-    label(&t->w, "__meta_confman_tags", buf_all(&b));
+    jsonw_put_text_if_set(&t->w, "__meta_confman_tags", buf_all(&b));
     buf_close(&b);
 }
 
@@ -390,21 +350,19 @@ static void tell_target(struct telling *t, const struct catalog_instance *i)
     struct span host = host_of(i, &r);
     bool v6 = memchr(host.data, ':', host.len) != NULL;
     buf_open(&b, t->arena->alloc);
-    buf_format(&b, v6 ? "[%.*s]:%u" : "%.*s:%u", (int)host.len, (const char *)host.data, i->port);
+    buf_format(&b, v6 ? "[%.*s]:%u" : "%.*s:%u", SPAN_ARG(host), i->port);
     jsonw_object(w);
-    jsonw_name(w, "targets");
-    jsonw_array(w);
+    jsonw_put_array(w, "targets");
     jsonw_text(w, buf_all(&b));
     jsonw_array_end(w);
     buf_close(&b);
-    jsonw_name(w, "labels");
-    jsonw_object(w);
-    text(w, "__meta_confman_service", r.name);
-    text(w, "__meta_confman_ns", catalog_ns_of(i->agent));
-    text(w, "__meta_confman_id", id_of(i, t->from.name, t->arena));
-    text(w, "__meta_confman_health", span_text(catalog_status_text(catalog_status_of(i))));
-    label(w, "__meta_confman_zone", r.zone);
-    label(w, "__meta_confman_region", t->from.name);
+    jsonw_put_object(w, "labels");
+    jsonw_put_text(w, "__meta_confman_service", r.name);
+    jsonw_put_text(w, "__meta_confman_ns", catalog_ns_of(i->agent));
+    jsonw_put_text(w, "__meta_confman_id", id_of(i, t->from.name, t->arena));
+    jsonw_put_string(w, "__meta_confman_health", catalog_status_text(catalog_status_of(i)));
+    jsonw_put_text_if_set(w, "__meta_confman_zone", r.zone);
+    jsonw_put_text_if_set(w, "__meta_confman_region", t->from.name);
     tags_label(t, &r);
     for (size_t k = 0; k < r.n_meta; k++)
         pair_label(t, &r.meta[k]);
@@ -482,9 +440,9 @@ void rest_service_registered(const struct service_ask *ask, struct arena *arena,
     buf_open(&b, arena->alloc);
     jsonw_open(&w, &b);
     jsonw_object(&w);
-    text(&w, "instance_id", id);
-    text(&w, "lease_id", id);
-    number(&w, "ttl_s", ask->check.ttl_ms / 1000);
+    jsonw_put_text(&w, "instance_id", id);
+    jsonw_put_text(&w, "lease_id", id);
+    jsonw_put_number(&w, "ttl_s", ask->check.ttl_ms / 1000);
     jsonw_object_end(&w);
     http_answer_body(out, 200, "application/json", &b, arena);
 }

@@ -73,20 +73,16 @@ void service_changes_write(struct jsonw *w, const struct change_set *c, struct a
     const struct service_changes *s = c->services;
     if (!s)
         return;
-    jsonw_name(w, "services");
-    jsonw_array(w);
+    jsonw_put_array(w, "services");
     for (size_t i = 0; i < s->n; i++) {
         const struct service_ask *a = s->items[i].ask;
         size_t k = 0;
         while (kinds[k].verb != a->verb)
             k++;
         jsonw_object(w);
-        jsonw_name(w, "kind");
-        jsonw_text(w, span_text(kinds[k].kind));
-        jsonw_name(w, "instance_id");
-        jsonw_text(w, rest_service_id(a, arena));
-        jsonw_name(w, "changed");
-        jsonw_bool(w, s->items[i].changes);
+        jsonw_put_string(w, "kind", kinds[k].kind);
+        jsonw_put_text(w, "instance_id", rest_service_id(a, arena));
+        jsonw_put_bool(w, "changed", s->items[i].changes);
         jsonw_object_end(w);
     }
     jsonw_array_end(w);

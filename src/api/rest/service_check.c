@@ -1,5 +1,6 @@
 /* Checks of a registration: what a member asks of the instance, and how. */
 #include "api/rest/rest_int.h"
+#include "base/format.h"
 #include "api/rest/service_check.h"
 
 enum { FAILURES = 3, ALIAS_INTERVAL_S = 1 };
@@ -33,15 +34,9 @@ static bool take_headers(const struct jdoc *v, struct given *g)
     if (v->type != JDOC_OBJECT)
         return false;
     for (uint32_t i = 0; i < v->n; i++) {
-        struct buf b;
         if (v->items[i].type != JDOC_STRING)
             return false;
-        buf_open(&b, g->arena->alloc);
-        buf_span(&b, v->items[i].name);
-        buf_text(&b, ": ");
-        buf_span(&b, v->items[i].text);
-        lines[i] = arena_copy(g->arena, buf_all(&b));
-        buf_close(&b);
+        lines[i] = ARENA_JOIN(g->arena, v->items[i].name, SPAN(": "), v->items[i].text);
     }
     g->check->headers = lines;
     g->check->n_headers = v->n;
@@ -68,9 +63,8 @@ static const char *take_number(const struct jdoc *v, struct given *g)
     for (size_t i = 0; i < sizeof(numbers) / sizeof(numbers[0]); i++) {
         if (!span_is(v->name, numbers[i].name))
             continue;
-        bool ok = v->type == JDOC_NUMBER &&
-                  jdoc_decimal_count(jdoc_decimal(v->text), numbers[i].out) &&
-                  *numbers[i].out >= numbers[i].least && *numbers[i].out <= numbers[i].most;
+        bool ok = jdoc_count(v, numbers[i].out) && *numbers[i].out >= numbers[i].least &&
+                  *numbers[i].out <= numbers[i].most;
         return ok ? NULL : numbers[i].rule;
     }
     return "a check has one of http, tcp, udp, grpc, h2ping, script or alias, and maybe "

@@ -103,8 +103,7 @@ static uint64_t hash_out(const struct out_zone *zones, size_t n)
 
 static void write_out(struct jsonw *w, const struct out_zone *zones, size_t n)
 {
-    jsonw_name(w, "out");
-    jsonw_object(w);
+    jsonw_put_object(w, "out");
     for (size_t i = 0; i < n; i++) {
         jsonw_key(w, zones[i].name);
         jsonw_number(w, zones[i].n);
@@ -115,8 +114,7 @@ static void write_out(struct jsonw *w, const struct out_zone *zones, size_t n)
 static void write_news(struct jsonw *w, const char *name, enum news news, const struct line *lines,
                        size_t n, struct span region, struct arena *scratch)
 {
-    jsonw_name(w, name);
-    jsonw_array(w);
+    jsonw_put_array(w, name);
     for (size_t i = 0; i < n; i++)
         if (lines[i].news == news)
             write_one(lines[i].instance, region, scratch, w);
@@ -168,11 +166,9 @@ bool rest_push_service(const struct catalog *c, const struct service_topic *t, i
     buf_format(out, "\"revision\":%lld,\"service\":", (long long)revision);
     jsonw_open(&w, out);
     jsonw_text(&w, t->service);
-    jsonw_name(&w, "full");
-    jsonw_bool(&w, !before);
+    jsonw_put_bool(&w, "full", !before);
     write_news(&w, "up", NEWS_UP, lines, now->n, region, scratch);
-    jsonw_name(&w, "down");
-    jsonw_array(&w);
+    jsonw_put_array(&w, "down");
     write_gone(&w, service_id_prefix(region, scratch), ns, key, before, now, scratch);
     jsonw_array_end(&w);
     write_news(&w, "changed", NEWS_CHANGED, lines, now->n, region, scratch);

@@ -86,9 +86,8 @@ static bool token_read(struct span text, struct arena *arena, struct session_tok
     struct buf b;
     uint32_t crc;
     buf_open(&b, arena->alloc);
-    bool good = jsonr_base64(text, true, &b);
-    struct span bytes = arena_copy(arena, buf_all(&b));
-    buf_close(&b);
+    bool good = base64_decode(text, true, &b);
+    struct span bytes = arena_take(arena, &b);
     struct take f = { .rest = bytes };
     good = good && take_byte(&f, TOKEN_VERSION) == TOKEN_VERSION;
     out->region = take_bytes(&f, REGION_NAME_MAX);
@@ -133,7 +132,7 @@ struct span session_text(const struct session *s, struct arena *arena)
         region_vector_encode(&t->seen, &bytes);
         buf_u32(&bytes, crc32c(0, bytes.data, bytes.len));
         buf_text(&text, i ? "," : "");
-        jsonw_base64(buf_all(&bytes), true, &text);
+        base64_encode(buf_all(&bytes), true, &text);
     }
     struct span out = arena_copy(arena, buf_all(&text));
     buf_close(&bytes);

@@ -28,7 +28,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     round_trip(span_of(data, size), &arena);
     buf_put(&bytes, data, size);
     buf_u32(&bytes, crc32c(0, data, size));
-    jsonw_base64(buf_all(&bytes), true, &text);
+    base64_encode(buf_all(&bytes), true, &text);
     round_trip(buf_all(&text), &arena);
     buf_close(&bytes);
     buf_close(&text);

@@ -101,12 +101,9 @@ static void write_status(struct jsonw *w, const struct sink_status *s)
     static const char *const reported[] = { "type",    "target",  "revision",  "error",
                                             "changes", "retries", "snapshots", "skipped" };
     jsonw_object(w);
-    jsonw_name(w, "name");
-    jsonw_text(w, s->name);
-    jsonw_name(w, "state");
-    jsonw_text(w, s->state);
-    jsonw_name(w, "runner");
-    jsonw_text(w, s->runner);
+    jsonw_put_text(w, "name", s->name);
+    jsonw_put_text(w, "state", s->state);
+    jsonw_put_text(w, "runner", s->runner);
     for (size_t i = 0; i < sizeof(reported) / sizeof(*reported); i++) {
         const struct jdoc *v = jdoc_member(s->report, span_text(reported[i]));
         if (v) {
@@ -114,14 +111,10 @@ static void write_status(struct jsonw *w, const struct sink_status *s)
             config_json(w, v);
         }
     }
-    jsonw_name(w, "lag_revisions");
-    jsonw_number(w, s->lag_revisions);
-    jsonw_name(w, "lag_ms");
-    jsonw_number(w, s->lag_ms);
-    jsonw_name(w, "needs_snapshot");
-    jsonw_bool(w, s->lost);
-    jsonw_name(w, "reported_at");
-    jsonw_time(w, s->reported_ms);
+    jsonw_put_number(w, "lag_revisions", s->lag_revisions);
+    jsonw_put_number(w, "lag_ms", s->lag_ms);
+    jsonw_put_bool(w, "needs_snapshot", s->lost);
+    jsonw_put_time(w, "reported_at", s->reported_ms);
     jsonw_object_end(w);
 }
 
@@ -135,10 +128,8 @@ void rest_answer_sinks(const struct rest_call *c, const struct kv *kv, const str
     buf_open(&b, arena->alloc);
     jsonw_open(&w, &b);
     jsonw_object(&w);
-    jsonw_name(&w, "revision");
-    jsonw_number(&w, reply->revision);
-    jsonw_name(&w, "items");
-    jsonw_array(&w);
+    jsonw_put_number(&w, "revision", reply->revision);
+    jsonw_put_array(&w, "items");
     for (size_t i = 0; i < n; i++)
         write_status(&w, &all[i]);
     jsonw_array_end(&w);

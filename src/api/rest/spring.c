@@ -258,12 +258,12 @@ static void property(struct writing *x, struct span key, struct span value, uint
         }
     } else if (type == KV_NUMBER || type == KV_BOOLEAN) {
         raw(x, value);
-    } else if (pb_utf8(value)) {
+    } else if (utf8_valid(value)) {
         text(x, value);
     } else {
         struct buf b;
         buf_open(&b, x->arena->alloc);
-        jsonw_base64(value, false, &b);
+        base64_encode(value, false, &b);
         text(x, buf_all(&b));
         buf_close(&b);
     }
@@ -332,17 +332,14 @@ void rest_answer_spring(const struct rest_call *c, const struct kv *kv, const st
     buf_open(&x.name, arena->alloc);
     jsonw_open(&w, &b);
     jsonw_object(&w);
-    jsonw_name(&w, "name");
-    jsonw_text(&w, a->name);
+    jsonw_put_text(&w, "name", a->name);
     jsonw_name(&w, "profiles");
     names_write(&w, a->profiles, a->n_profiles);
     jsonw_name(&w, "label");
     a->label.len ? jsonw_text(&w, a->label) : jsonw_raw(&w, SPAN("null"));
     buf_format(&name, "%lld", (long long)(c->revision ? c->revision : reply->revision));
-    jsonw_name(&w, "version");
-    jsonw_text(&w, buf_all(&name));
-    jsonw_name(&w, "propertySources");
-    jsonw_array(&w);
+    jsonw_put_text(&w, "version", buf_all(&name));
+    jsonw_put_array(&w, "propertySources");
     for (size_t i = 0; i < a->n_sources; i++) {
         buf_reset(&name);
         buf_text(&name, "confman:");
@@ -350,10 +347,8 @@ void rest_answer_spring(const struct rest_call *c, const struct kv *kv, const st
         buf_text(&name, "/");
         buf_span(&name, a->sources[i].application);
         jsonw_object(&w);
-        jsonw_name(&w, "name");
-        jsonw_text(&w, buf_all(&name));
-        jsonw_name(&w, "source");
-        jsonw_object(&w);
+        jsonw_put_text(&w, "name", buf_all(&name));
+        jsonw_put_object(&w, "source");
         revealed = source_write(c, &a->sources[i], kv, &found, &x, arena) || revealed;
         jsonw_object_end(&w);
         jsonw_object_end(&w);

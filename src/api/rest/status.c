@@ -61,16 +61,11 @@ void rest_answer_status(const struct rest_call *call, const struct kv *kv,
     buf_open(&b, arena->alloc);
     jsonw_open(&w, &b);
     jsonw_object(&w);
-    jsonw_name(&w, "etcd_version");
-    jsonw_text(&w, span_text(reply->status.version));
-    for (size_t i = 0; i < sizeof(numbers) / sizeof(numbers[0]); i++) {
-        jsonw_name(&w, numbers[i].name);
-        jsonw_number(&w, numbers[i].value);
-    }
-    jsonw_name(&w, "has_leader");
-    jsonw_bool(&w, reply->status.leader != 0);
-    jsonw_name(&w, "nospace");
-    jsonw_bool(&w, reply->status.nospace);
+    jsonw_put_string(&w, "etcd_version", reply->status.version);
+    for (size_t i = 0; i < sizeof(numbers) / sizeof(numbers[0]); i++)
+        jsonw_put_number(&w, numbers[i].name, numbers[i].value);
+    jsonw_put_bool(&w, "has_leader", reply->status.leader != 0);
+    jsonw_put_bool(&w, "nospace", reply->status.nospace);
     jsonw_object_end(&w);
     http_answer_body(out, 200, "application/json", &b, arena);
 }
@@ -97,27 +92,19 @@ static void member_write(struct jsonw *w, const struct reply *reply, const struc
     bool leads = m->id == reply->members.leader, self = m->id == reply->members.self;
     jsonw_object(w);
     write_id(w, "id", m->id);
-    for (size_t i = 0; i < sizeof(texts) / sizeof(texts[0]); i++) {
-        jsonw_name(w, texts[i].name);
-        jsonw_text(w, texts[i].value);
-    }
-    jsonw_name(w, "role");
-    jsonw_text(w, leads ? SPAN("leader") : m->learner ? SPAN("learner") : SPAN("voter"));
-    jsonw_name(w, "self");
-    jsonw_bool(w, self);
-    jsonw_name(w, "connected");
-    jsonw_bool(w, m->connected || self);
-    if (m->version) {
-        jsonw_name(w, "version");
-        jsonw_number(w, m->version);
-    }
+    for (size_t i = 0; i < sizeof(texts) / sizeof(texts[0]); i++)
+        jsonw_put_text(w, texts[i].name, texts[i].value);
+    jsonw_put_text(w, "role",
+                   leads        ? SPAN("leader")
+                   : m->learner ? SPAN("learner")
+                                : SPAN("voter"));
+    jsonw_put_bool(w, "self", self);
+    jsonw_put_bool(w, "connected", m->connected || self);
+    jsonw_put_number_if_set(w, "version", m->version);
     if (m->tracked) {
-        jsonw_name(w, "match_index");
-        jsonw_number(w, (int64_t)m->match_index);
-        jsonw_name(w, "lag");
-        jsonw_number(w, (int64_t)(reply->members.last_index - m->match_index));
-        jsonw_name(w, "heard_ms_ago");
-        jsonw_number(w, m->heard_ms_ago);
+        jsonw_put_number(w, "match_index", (int64_t)m->match_index);
+        jsonw_put_number(w, "lag", (int64_t)(reply->members.last_index - m->match_index));
+        jsonw_put_number(w, "heard_ms_ago", m->heard_ms_ago);
     }
     jsonw_object_end(w);
 }
@@ -141,12 +128,9 @@ void rest_answer_cluster(const struct rest_call *call, const struct kv *kv,
     jsonw_object(&w);
     write_id(&w, "cluster", reply->members.cluster);
     write_id(&w, "leader", reply->members.leader);
-    for (size_t i = 0; i < sizeof(numbers) / sizeof(numbers[0]); i++) {
-        jsonw_name(&w, numbers[i].name);
-        jsonw_number(&w, (int64_t)numbers[i].value);
-    }
-    jsonw_name(&w, "members");
-    jsonw_array(&w);
+    for (size_t i = 0; i < sizeof(numbers) / sizeof(numbers[0]); i++)
+        jsonw_put_number(&w, numbers[i].name, (int64_t)numbers[i].value);
+    jsonw_put_array(&w, "members");
     for (size_t i = 0; i < reply->members.n; i++)
         member_write(&w, reply, &reply->members.items[i]);
     jsonw_array_end(&w);

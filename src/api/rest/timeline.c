@@ -107,14 +107,6 @@ enum err rest_read_timeline(const struct http_request *http, struct arena *arena
 
 /* ---- the answer ---- */
 
-static void text(struct jsonw *w, const char *name, struct span s)
-{
-    if (!s.len)
-        return;
-    jsonw_name(w, name);
-    jsonw_text(w, s);
-}
-
 static const char *scope_name(const struct timeline_change *c)
 {
     return !c->line && c->row == KEYS_SECRET ? "namespace" : "environment";
@@ -123,15 +115,12 @@ static const char *scope_name(const struct timeline_change *c)
 static void write_change(struct jsonw *w, const struct timeline_change *c)
 {
     jsonw_object(w);
-    text(w, "kind", span_text(timeline_kind(c)));
-    text(w, "action", span_text(timeline_action(c)));
-    text(w, scope_name(c), c->scope);
-    text(w, "name", c->name);
-    text(w, "about", c->more);
-    if (c->version) {
-        jsonw_name(w, "version");
-        jsonw_number(w, c->version);
-    }
+    jsonw_put_text_if_set(w, "kind", span_text(timeline_kind(c)));
+    jsonw_put_text_if_set(w, "action", span_text(timeline_action(c)));
+    jsonw_put_text_if_set(w, scope_name(c), c->scope);
+    jsonw_put_text_if_set(w, "name", c->name);
+    jsonw_put_text_if_set(w, "about", c->more);
+    jsonw_put_number_if_set(w, "version", c->version);
     jsonw_object_end(w);
 }
 
@@ -148,14 +137,11 @@ static bool undoable(const struct timeline_change *c, size_t n)
 
 static void write_undo(struct jsonw *w, const struct timeline_change *c, size_t n)
 {
-    jsonw_name(w, "undo");
-    jsonw_object(w);
-    text(w, "kind", span_text(timeline_kind(c)));
-    text(w, "environment", c->scope);
-    jsonw_name(w, "revision");
-    jsonw_number(w, c->place.revision - 1);
-    jsonw_name(w, "keys");
-    jsonw_array(w);
+    jsonw_put_object(w, "undo");
+    jsonw_put_text_if_set(w, "kind", span_text(timeline_kind(c)));
+    jsonw_put_text_if_set(w, "environment", c->scope);
+    jsonw_put_number(w, "revision", c->place.revision - 1);
+    jsonw_put_array(w, "keys");
     for (size_t i = 0; i < n; i++)
         jsonw_text(w, c[i].name);
     jsonw_array_end(w);
@@ -165,23 +151,16 @@ static void write_undo(struct jsonw *w, const struct timeline_change *c, size_t 
 static void write_event(struct jsonw *w, const struct timeline_change *c, size_t n)
 {
     jsonw_object(w);
-    jsonw_name(w, "time");
-    jsonw_time(w, c->place.at_ms);
-    if (c->place.revision) {
-        jsonw_name(w, "revision");
-        jsonw_number(w, c->place.revision);
-    }
-    text(w, "by", c->by);
-    text(w, "change_log", c->why);
-    jsonw_name(w, "changes");
-    jsonw_array(w);
+    jsonw_put_time(w, "time", c->place.at_ms);
+    jsonw_put_number_if_set(w, "revision", c->place.revision);
+    jsonw_put_text_if_set(w, "by", c->by);
+    jsonw_put_text_if_set(w, "change_log", c->why);
+    jsonw_put_array(w, "changes");
     for (size_t i = n; i-- > 0 && n - i <= CHANGES_TOLD;) /* as they were made */
         write_change(w, &c[i]);
     jsonw_array_end(w);
-    if (n > CHANGES_TOLD) {
-        jsonw_name(w, "more");
-        jsonw_number(w, (int64_t)(n - CHANGES_TOLD));
-    }
+    if (n > CHANGES_TOLD)
+        jsonw_put_number(w, "more", (int64_t)(n - CHANGES_TOLD));
     if (undoable(c, n))
         write_undo(w, c, n);
     jsonw_object_end(w);
@@ -208,8 +187,7 @@ void rest_timeline(const struct timeline_ask *ask, struct timeline *t, struct ar
     buf_open(&b, arena->alloc);
     jsonw_open(&w, &b);
     jsonw_object(&w);
-    jsonw_name(&w, "items");
-    jsonw_array(&w);
+    jsonw_put_array(&w, "items");
     for (size_t size; at < n && told < (size_t)ask->limit; at += size, told++) {
         size = event_size(c + at, n - at);
         if (cut && told && at + size == n)
@@ -222,7 +200,7 @@ void rest_timeline(const struct timeline_ask *ask, struct timeline *t, struct ar
         CHECK(at > 0);
         snprintf(next, sizeof(next), "%lld-%lld", (long long)c[at - 1].place.at_ms,
                  (long long)c[at - 1].place.revision);
-        text(&w, "next_before", span_text(next));
+        jsonw_put_text_if_set(&w, "next_before", span_text(next));
     }
     jsonw_object_end(&w);
     http_answer_body(out, 200, "application/json", &b, arena);

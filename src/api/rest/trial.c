@@ -12,7 +12,6 @@ static enum err read_members(const struct jdoc *body, struct arena *arena, struc
                              const char **detail)
 {
     struct trial *t = call->trial;
-    struct buf b;
     const char *member, *why;
     bool object = jdoc_is(body, JDOC_OBJECT);
     const struct jdoc *schema = object ? jdoc_member(body, SPAN("schema")) : NULL;
@@ -20,10 +19,7 @@ static enum err read_members(const struct jdoc *body, struct arena *arena, struc
     *detail = "the body is {\"schema\": ..., \"value\": ...}, with \"type\" or without";
     if (!schema || !value)
         return ERR_BAD_REQUEST;
-    buf_open(&b, arena->alloc);
-    jdoc_write(schema, &b);
-    t->schema = arena_copy(arena, buf_all(&b));
-    buf_close(&b);
+    t->schema = jdoc_serialize(schema, arena);
     const struct jdoc *type = jdoc_member(body, SPAN("type"));
     if (config_value(value, type, arena, &t->value, &t->type, &member, &why))
         return ERR_OK;
@@ -87,8 +83,7 @@ void trial_answer(const struct rest_call *call, struct arena *arena, struct http
     buf_open(&b, arena->alloc);
     jsonw_open(&w, &b);
     jsonw_object(&w);
-    jsonw_name(&w, "valid");
-    jsonw_bool(&w, true);
+    jsonw_put_bool(&w, "valid", true);
     jsonw_object_end(&w);
     http_answer_body(out, 200, "application/json", &b, arena);
 }

@@ -2,6 +2,7 @@
 #include "api/rest/change.h"
 #include "api/rest/rest_int.h"
 #include "base/check.h"
+#include "base/format.h"
 #include "wire/protobuf/protobuf.h"
 
 static bool known(struct span name)
@@ -75,9 +76,7 @@ struct span version_tag(int64_t version, struct span from, struct arena *arena)
         buf_u8(&b, ':');
     jsonw_number(&w, version);
     buf_u8(&b, '"');
-    struct span out = arena_copy(arena, buf_all(&b));
-    buf_close(&b);
-    return out;
+    return arena_take(arena, &b);
 }
 
 struct span served_tag(struct rollout_mark mark, struct span from, struct arena *arena)
@@ -86,7 +85,7 @@ struct span served_tag(struct rollout_mark mark, struct span from, struct arena 
     if (!mark.staged)
         return tag;
     tag.len--; /* its closing quote */
-    return span_text(rollout_format(arena, "%.*s/%lld\"", ROLLOUT_TEXT(tag), (long long)mark.id));
+    return arena_format_span(arena, "%.*s/%lld\"", SPAN_ARG(tag), (long long)mark.id);
 }
 
 void deletion_answer(struct span key, int64_t revision, struct arena *arena,
@@ -97,12 +96,9 @@ void deletion_answer(struct span key, int64_t revision, struct arena *arena,
     buf_open(&b, arena->alloc);
     jsonw_open(&w, &b);
     jsonw_object(&w);
-    jsonw_name(&w, "key");
-    jsonw_text(&w, key);
-    jsonw_name(&w, "revision");
-    jsonw_number(&w, revision);
-    jsonw_name(&w, "deleted");
-    jsonw_bool(&w, true);
+    jsonw_put_text(&w, "key", key);
+    jsonw_put_number(&w, "revision", revision);
+    jsonw_put_bool(&w, "deleted", true);
     jsonw_object_end(&w);
     http_answer_body(out, 200, "application/json", &b, arena);
 }
@@ -118,7 +114,7 @@ struct span page_token(int64_t revision, struct span last_key, struct arena *are
     buf_open(&text, arena->alloc);
     buf_u64(&b, (uint64_t)revision);
     buf_span(&b, last_key);
-    jsonw_base64(buf_all(&b), true, &text);
+    base64_encode(buf_all(&b), true, &text);
     struct span out = arena_copy(arena, buf_all(&text));
     buf_close(&b);
     buf_close(&text);
@@ -130,7 +126,7 @@ bool page_token_read(struct span token, struct arena *arena, int64_t *revision, 
     struct buf b;
     uint64_t number = 0;
     buf_open(&b, arena->alloc);
-    bool ok = token.len < PAGE_TOKEN_MAX && jsonr_base64(token, true, &b);
+    bool ok = token.len < PAGE_TOKEN_MAX && base64_decode(token, true, &b);
     struct span s = buf_all(&b);
     ok = ok && span_u64(&s, &number) && s.len > 0 && number > 0 && number < INT64_MAX;
     *revision = (int64_t)number;

@@ -50,10 +50,8 @@ static struct span event_text(const char *type, int64_t revision, const struct k
     jsonw_open(&w, &b);
     jsonw_object(&w);
     if (form == REST_WEBSOCKET) {
-        jsonw_name(&w, "type");
-        jsonw_text(&w, span_text(type));
-        jsonw_name(&w, "revision");
-        jsonw_number(&w, revision);
+        jsonw_put_string(&w, "type", type);
+        jsonw_put_number(&w, "revision", revision);
     }
     if (v) {
         if (form == REST_WEBSOCKET)
@@ -64,27 +62,21 @@ static struct span event_text(const char *type, int64_t revision, const struct k
             struct span environment, key;
             config_split(kv_key(v), &environment, &key);
             jsonw_object(&w);
-            jsonw_name(&w, "key");
-            jsonw_text(&w, key);
-            jsonw_name(&w, "environment");
-            jsonw_text(&w, environment);
-            jsonw_name(&w, "revision");
-            jsonw_number(&w, revision);
+            jsonw_put_text(&w, "key", key);
+            jsonw_put_text(&w, "environment", environment);
+            jsonw_put_number(&w, "revision", revision);
             jsonw_object_end(&w);
         } else {
             item_write(&w, kv, NULL, v, SPAN_NONE);
         }
     } else if (form == REST_SSE) {
-        jsonw_name(&w, "revision");
-        jsonw_number(&w, revision);
+        jsonw_put_number(&w, "revision", revision);
     }
     if (!v || form == REST_WEBSOCKET)
         jsonw_object_end(&w);
     if (form == REST_SSE)
         buf_text(&b, "\n\n");
-    struct span out = arena_copy(arena, buf_all(&b));
-    buf_close(&b);
-    return out;
+    return arena_take(arena, &b);
 }
 
 void rest_watch_events(const struct kv *kv, const struct watch_batch *batch,

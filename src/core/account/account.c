@@ -1,5 +1,6 @@
 #include "core/account/account.h"
 #include "base/check.h"
+#include "base/format.h"
 #include "wire/json/json.h"
 
 bool account_name_good(struct span name)
@@ -15,13 +16,7 @@ bool account_name_good(struct span name)
 
 static struct span joined(const char *front, struct span name, struct arena *arena)
 {
-    struct buf b;
-    buf_open(&b, arena->alloc);
-    buf_text(&b, front);
-    buf_span(&b, name);
-    struct span out = arena_copy(arena, buf_all(&b));
-    buf_close(&b);
-    return out;
+    return ARENA_JOIN(arena, span_text(front), name);
 }
 
 struct span account_place(struct span name, struct arena *arena)
@@ -36,26 +31,20 @@ struct span account_user(struct span name, struct arena *arena)
 
 /* ---- the record ---- */
 
-static struct span text_of(const json_t *object, const char *name)
-{
-    const json_t *v = json_object_get(object, name);
-    return json_is_string(v) ? span_of(json_string_value(v), json_string_length(v)) : SPAN_NONE;
-}
-
 static bool read_key(const json_t *v, struct arena *arena, struct account_key *out)
 {
-    struct span id = text_of(v, "id");
+    struct span id = jsonr_get_text(v, "id");
     struct buf hash;
     buf_open(&hash, arena->alloc);
-    bool ok = id.len == ACCOUNT_ID && jsonr_base64(text_of(v, "sha256"), true, &hash) &&
+    bool ok = id.len == ACCOUNT_ID && base64_decode(jsonr_get_text(v, "sha256"), true, &hash) &&
               hash.len == ACCOUNT_HASH;
     if (ok) {
         memcpy(out->id, id.data, ACCOUNT_ID);
         memcpy(out->hash, hash.data, ACCOUNT_HASH);
     }
     buf_close(&hash);
-    out->created_ms = json_integer_value(json_object_get(v, "created_ms"));
-    out->expires_ms = json_integer_value(json_object_get(v, "expires_ms"));
+    out->created_ms = jsonr_get_integer(v, "created_ms");
+    out->expires_ms = jsonr_get_integer(v, "expires_ms");
     return ok && out->created_ms >= 0 && out->expires_ms >= 0;
 }
 
@@ -82,23 +71,17 @@ void account_write(const struct account *a, struct buf *out)
     buf_open(&hash, out->alloc);
     jsonw_open(&w, out);
     jsonw_object(&w);
-    jsonw_name(&w, "disabled");
-    jsonw_bool(&w, a->disabled);
-    jsonw_name(&w, "keys");
-    jsonw_array(&w);
+    jsonw_put_bool(&w, "disabled", a->disabled);
+    jsonw_put_array(&w, "keys");
     for (size_t i = 0; i < a->n; i++) {
         const struct account_key *k = &a->keys[i];
         buf_reset(&hash);
-        jsonw_base64(span_of(k->hash, ACCOUNT_HASH), true, &hash);
+        base64_encode(span_of(k->hash, ACCOUNT_HASH), true, &hash);
         jsonw_object(&w);
-        jsonw_name(&w, "id");
-        jsonw_text(&w, span_of(k->id, ACCOUNT_ID));
-        jsonw_name(&w, "sha256");
-        jsonw_text(&w, buf_all(&hash));
-        jsonw_name(&w, "created_ms");
-        jsonw_number(&w, k->created_ms);
-        jsonw_name(&w, "expires_ms");
-        jsonw_number(&w, k->expires_ms);
+        jsonw_put_text(&w, "id", span_of(k->id, ACCOUNT_ID));
+        jsonw_put_text(&w, "sha256", buf_all(&hash));
+        jsonw_put_number(&w, "created_ms", k->created_ms);
+        jsonw_put_number(&w, "expires_ms", k->expires_ms);
         jsonw_object_end(&w);
     }
     jsonw_array_end(&w);

@@ -88,9 +88,7 @@ static struct span written(const struct catalog_scope *x, const struct draft *d,
         catalog_record_write(&d->r, &b);
     else
         catalog_health_write(&d->r, &d->h, &b);
-    struct span out = arena_copy(x->arena, buf_all(&b));
-    buf_close(&b);
-    return out;
+    return arena_take(x->arena, &b);
 }
 
 static bool says(const struct kv_version *was, struct span now)
@@ -392,9 +390,7 @@ static struct span maintenance_value(const struct catalog_scope *x, bool on, str
         return SPAN(CATALOG_NOT_MAINTAINED);
     buf_open(&b, x->arena->alloc);
     catalog_maintenance_write(reason, &b);
-    struct span out = arena_copy(x->arena, buf_all(&b));
-    buf_close(&b);
-    return out;
+    return arena_take(x->arena, &b);
 }
 
 enum err catalog_maintain(const struct catalog_scope *x, struct span id, bool on,

@@ -33,21 +33,16 @@ bool catalog_status_read(struct span text, enum catalog_status *out)
 
 /* ---- reading: what is absent has its default, what has another type is refused ---- */
 
-static const struct jdoc *member(const struct jdoc *object, const char *name)
-{
-    return jdoc_member(object, span_text(name));
-}
-
 static bool text_of(const struct jdoc *object, const char *name, struct span *out)
 {
-    const struct jdoc *v = member(object, name);
+    const struct jdoc *v = jdoc_get(object, name);
     *out = v && v->type == JDOC_STRING ? v->text : SPAN_NONE;
     return !v || v->type == JDOC_STRING;
 }
 
 static bool bool_of(const struct jdoc *object, const char *name, bool *out)
 {
-    const struct jdoc *v = member(object, name);
+    const struct jdoc *v = jdoc_get(object, name);
     *out = v && v->type == JDOC_BOOL && v->truth;
     return !v || v->type == JDOC_BOOL;
 }
@@ -55,10 +50,9 @@ static bool bool_of(const struct jdoc *object, const char *name, bool *out)
 static bool number_of(const struct jdoc *object, const char *name, int64_t absent, int64_t max,
                       int64_t *out)
 {
-    const struct jdoc *v = member(object, name);
+    const struct jdoc *v = jdoc_get(object, name);
     *out = absent;
-    return !v || (v->type == JDOC_NUMBER && jdoc_decimal_count(jdoc_decimal(v->text), out) &&
-                  *out <= max);
+    return !v || (jdoc_count(v, out) && *out <= max);
 }
 
 /* A record written through etcd's API may hold any number. Times are capped at about 4,000 years,
@@ -82,7 +76,7 @@ static bool small_of(const struct jdoc *object, const char *name, uint16_t absen
 
 static bool status_of(const struct jdoc *object, const char *name, enum catalog_status *out)
 {
-    const struct jdoc *v = member(object, name);
+    const struct jdoc *v = jdoc_get(object, name);
     return v && v->type == JDOC_STRING && catalog_status_read(v->text, out);
 }
 
@@ -90,7 +84,7 @@ static bool status_of(const struct jdoc *object, const char *name, enum catalog_
 static bool children(const struct jdoc *object, const char *name, enum jdoc_type type,
                      const struct jdoc **out, size_t *n)
 {
-    const struct jdoc *v = member(object, name);
+    const struct jdoc *v = jdoc_get(object, name);
     *out = v && v->type == type ? v->items : NULL;
     *n = v && v->type == type ? v->n : 0;
     return !v || v->type == type;
@@ -161,7 +155,7 @@ static bool read_check(const struct jdoc *v, struct arena *arena, struct catalog
               time_of(v, "interval_ms", &out->interval_ms) &&
               time_of(v, "timeout_ms", &out->timeout_ms) && time_of(v, "ttl_ms", &out->ttl_ms) &&
               time_of(v, "hide_after_ms", &out->hide_after_ms) &&
-              (!member(v, "initial") || status_of(v, "initial", &out->initial)) &&
+              (!jdoc_get(v, "initial") || status_of(v, "initial", &out->initial)) &&
               read_way(v, arena, out);
     out->status = out->initial;
     return ok;
@@ -219,9 +213,9 @@ bool catalog_record_read(struct span value, struct arena *arena, struct catalog_
 {
     const struct jdoc *v = object_of(value, arena), *weights;
     *out = (struct catalog_record){ .passing = 1, .warning = 1 };
-    if (!v || member(v, "gone"))
+    if (!v || jdoc_get(v, "gone"))
         return false;
-    weights = member(v, "weights");
+    weights = jdoc_get(v, "weights");
     return text_of(v, "name", &out->name) && text_of(v, "address", &out->address) &&
            text_of(v, "kind", &out->kind) && text_of(v, "zone", &out->zone) &&
            text_of(v, "client", &out->client) && text_of(v, "instance", &out->instance) &&
@@ -245,7 +239,7 @@ static void found_of(const struct jdoc *v, struct catalog_check *c)
         c->since_ms = 0;
     (void)small_of(v, "failed", 0, &c->failed);
     (void)small_of(v, "passed", 0, &c->passed);
-    const struct jdoc *held = member(v, "held"), *second = member(v, "second");
+    const struct jdoc *held = jdoc_get(v, "held"), *second = jdoc_get(v, "second");
     for (int i = 1; held && held->type == JDOC_STRING && i < CATALOG_HELDS; i++)
         if (span_is(held->text, helds[i]))
             c->held = (enum catalog_held)i;

@@ -158,8 +158,7 @@ static void write_list(const struct catalog_ns *ns, struct txn *out)
     buf_text(&key, CATALOG_LISTS);
     buf_span(&key, ns->name);
     buf_format(&value, "%llu", (unsigned long long)ns->listed);
-    txn_put(out, arena_copy(out->arena, buf_all(&key)), &value);
-    buf_close(&key);
+    txn_put(out, arena_take(out->arena, &key), &value);
 }
 
 void catalog_write_lists(struct catalog *c, struct txn *out)

@@ -24,9 +24,7 @@ static struct span key_of(enum batch_place place, int64_t id, int64_t step, stru
         buf_format(&b, "%0*lld%s", ID_DIGITS, (long long)id, place == BATCH_HEAD ? "" : "/");
     if (step >= 0)
         buf_format(&b, "%0*lld", STEP_DIGITS, (long long)step);
-    struct span out = arena_copy(arena, buf_all(&b));
-    buf_close(&b);
-    return out;
+    return arena_take(arena, &b);
 }
 
 struct kv_range batch_range(enum batch_place place, int64_t id, struct arena *arena)
@@ -54,19 +52,6 @@ struct span batch_name(enum batch_state state)
     return span_text(names[state]);
 }
 
-static struct span text_in(const struct jdoc *head, const char *name)
-{
-    const struct jdoc *v = jdoc_member(head, span_text(name));
-    return jdoc_is(v, JDOC_STRING) ? v->text : SPAN_NONE;
-}
-
-static int64_t number_in(const struct jdoc *head, const char *name)
-{
-    const struct jdoc *v = jdoc_member(head, span_text(name));
-    int64_t n;
-    return jdoc_is(v, JDOC_NUMBER) && jdoc_decimal_count(jdoc_decimal(v->text), &n) ? n : 0;
-}
-
 /* False: somebody has put something else there. */
 static bool read_head(const struct kv_version *v, struct arena *arena, struct batch *out)
 {
@@ -78,17 +63,17 @@ static bool read_head(const struct kv_version *v, struct arena *arena, struct ba
         return false;
     *out = (struct batch){ .id = id,
                            .state = BATCH_STATES,
-                           .kind = text_in(head, "kind"),
-                           .environment = text_in(head, "environment"),
-                           .prefix = text_in(head, "prefix"),
-                           .log = text_in(head, "change_log"),
-                           .why = text_in(head, "why"),
-                           .changes = number_in(head, "changes"),
-                           .unchanged = number_in(head, "unchanged"),
-                           .undoes = number_in(head, "undoes"),
+                           .kind = jdoc_get_text(head, "kind"),
+                           .environment = jdoc_get_text(head, "environment"),
+                           .prefix = jdoc_get_text(head, "prefix"),
+                           .log = jdoc_get_text(head, "change_log"),
+                           .why = jdoc_get_text(head, "why"),
+                           .changes = jdoc_get_count(head, "changes", 0),
+                           .unchanged = jdoc_get_count(head, "unchanged", 0),
+                           .undoes = jdoc_get_count(head, "undoes", 0),
                            .head = v };
     for (enum batch_state s = BATCH_STORING; s < BATCH_STATES; s++)
-        if (span_equal(text_in(head, "state"), batch_name(s)))
+        if (span_equal(jdoc_get_text(head, "state"), batch_name(s)))
             out->state = s;
     return out->state != BATCH_STATES;
 }
@@ -124,20 +109,6 @@ int64_t batch_next_id(const struct kv *kv, struct arena *arena)
     return id;
 }
 
-static void write_text(struct jsonw *w, const char *name, struct span s)
-{
-    if (!s.len)
-        return;
-    jsonw_name(w, name);
-    jsonw_text(w, s);
-}
-
-static void write_number(struct jsonw *w, const char *name, int64_t v)
-{
-    jsonw_name(w, name);
-    jsonw_number(w, v);
-}
-
 static struct span head_text(const struct batch *b, struct arena *arena)
 {
     struct buf text;
@@ -145,20 +116,17 @@ static struct span head_text(const struct batch *b, struct arena *arena)
     buf_open(&text, arena->alloc);
     jsonw_open(&w, &text);
     jsonw_object(&w);
-    write_text(&w, "state", batch_name(b->state));
-    write_text(&w, "kind", b->kind);
-    write_text(&w, "environment", b->environment);
-    write_text(&w, "prefix", b->prefix);
-    write_text(&w, "change_log", b->log);
-    write_text(&w, "why", b->why);
-    write_number(&w, "changes", b->changes);
-    write_number(&w, "unchanged", b->unchanged);
-    if (b->undoes)
-        write_number(&w, "undoes", b->undoes);
+    jsonw_put_text_if_set(&w, "state", batch_name(b->state));
+    jsonw_put_text_if_set(&w, "kind", b->kind);
+    jsonw_put_text_if_set(&w, "environment", b->environment);
+    jsonw_put_text_if_set(&w, "prefix", b->prefix);
+    jsonw_put_text_if_set(&w, "change_log", b->log);
+    jsonw_put_text_if_set(&w, "why", b->why);
+    jsonw_put_number(&w, "changes", b->changes);
+    jsonw_put_number(&w, "unchanged", b->unchanged);
+    jsonw_put_number_if_set(&w, "undoes", b->undoes);
     jsonw_object_end(&w);
-    struct span out = arena_copy(arena, buf_all(&text));
-    buf_close(&text);
-    return out;
+    return arena_take(arena, &text);
 }
 
 static struct kv_compare is_at(struct span key, int64_t revision)
@@ -227,8 +195,7 @@ size_t batch_store(const struct batch *b, int64_t revision, int64_t step,
     }
     *op = (struct kv_op){ .type = KV_OP_PUT,
                           .put = { .key = key_of(BATCH_OPEN, b->id, step, arena),
-                                   .value = arena_copy(arena, buf_all(&data)) } };
-    buf_close(&data);
+                                   .value = arena_take(arena, &data) } };
     make(arena, is_at(key_of(BATCH_HEAD, b->id, -1, arena), revision), op, 1, out);
     return n;
 }
@@ -320,8 +287,7 @@ bool batch_step(const struct batch *b, const struct kv_version *next, const stru
     ops[n_ops++] = (struct kv_op){ .type = KV_OP_DELETE, .del = { .key = key } };
     ops[n_ops++] = (struct kv_op){ .type = KV_OP_PUT,
                                    .put = { .key = span_of(other, key.len),
-                                            .value = arena_copy(arena, buf_all(&done)) } };
-    buf_close(&done);
+                                            .value = arena_take(arena, &done) } };
     make(arena, is_at(key, next->mod_revision), ops, n_ops, out);
     return good;
 }

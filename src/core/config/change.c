@@ -1,5 +1,6 @@
 /* Several keys that one transaction changes: what it would come to, and the transaction. */
 #include "base/check.h"
+#include "base/format.h"
 #include "core/config/config_int.h"
 
 void change_open(struct change_set *c, struct arena *arena)
@@ -39,12 +40,8 @@ void change_fault(struct change_set *c, enum err e, struct span pointer, const c
 struct span change_pointer(const struct change_set *c, size_t at, const char *member,
                            struct arena *arena)
 {
-    struct buf b;
-    buf_open(&b, arena->alloc);
-    buf_format(&b, "%s/%zu%s%s", c->list_at, at, member ? "/" : "", member ? member : "");
-    struct span out = arena_copy(arena, buf_all(&b));
-    buf_close(&b);
-    return out;
+    return arena_format_span(arena, "%s/%zu%s%s", c->list_at, at, member ? "/" : "",
+                             member ? member : "");
 }
 
 /* ---- reasons ---- */
@@ -170,13 +167,9 @@ void outcome_refuse(struct outcome *out, enum err e, const char *detail)
 
 static const char *too_many(const struct change_set *c, struct arena *arena)
 {
-    struct buf b;
-    buf_open(&b, arena->alloc);
-    buf_format(&b, "these are %zu changes; one transaction takes %d, or %d with a change_log", c->n,
-               CHANGES_MAX, CHANGES_MAX / 2);
-    const char *out = arena_text(arena, buf_all(&b));
-    buf_close(&b);
-    return out;
+    return arena_format(arena,
+                        "these are %zu changes; one transaction takes %d, or %d with a change_log",
+                        c->n, CHANGES_MAX, CHANGES_MAX / 2);
 }
 
 size_t change_ops(const struct change_set *c, const struct change *x, struct arena *arena,

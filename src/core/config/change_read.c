@@ -18,15 +18,10 @@ static void fault(struct reading *r, const char *member, const char *detail)
     change_fault(r->c, ERR_BAD_REQUEST, change_pointer(r->c, r->at, member, r->arena), detail);
 }
 
-static const struct jdoc *member(const struct reading *r, const char *name)
-{
-    return jdoc_member(r->item, span_text(name));
-}
-
 /* The member as a string; otherwise: the default when it is missing. */
 static struct span text_of(struct reading *r, const char *name, struct span otherwise)
 {
-    const struct jdoc *v = member(r, name);
+    const struct jdoc *v = jdoc_get(r->item, name);
     if (v && v->type != JDOC_STRING)
         fault(r, name, "must be a string");
     return v && v->type == JDOC_STRING ? v->text : otherwise;
@@ -34,12 +29,12 @@ static struct span text_of(struct reading *r, const char *name, struct span othe
 
 static void read_config(struct reading *r)
 {
-    const struct jdoc *value = member(r, "value");
+    const struct jdoc *value = jdoc_get(r->item, "value");
     const char *at, *detail;
     if (!value)
         fault(r, "value", "is missing");
-    else if (!config_value(value, member(r, "type"), r->arena, &r->x->value, &r->x->type, &at,
-                           &detail))
+    else if (!config_value(value, jdoc_get(r->item, "type"), r->arena, &r->x->value, &r->x->type,
+                           &at, &detail))
         fault(r, at, detail);
 }
 
@@ -76,14 +71,14 @@ const char *flagset_fault(struct span text, struct arena *arena)
 
 static void read_flag(struct reading *r)
 {
-    const char *detail = change_flag(r->name, member(r, "value"), r->arena, r->x);
+    const char *detail = change_flag(r->name, jdoc_get(r->item, "value"), r->arena, r->x);
     if (detail)
         fault(r, "value", detail);
 }
 
 static void read_flagset(struct reading *r)
 {
-    const struct jdoc *value = member(r, "value");
+    const struct jdoc *value = jdoc_get(r->item, "value");
     const char *at, *detail = "is missing";
     if (value && config_value(value, NULL, r->arena, &r->x->value, &r->x->type, &at, &detail))
         detail = flagset_fault(r->x->value, r->arena);
@@ -138,9 +133,7 @@ struct span flag_key(enum keys_name keys, struct span environment, struct span n
         buf_u8(&b, '/');
         buf_span(&b, name);
     }
-    struct span out = arena_copy(arena, buf_all(&b));
-    buf_close(&b);
-    return out;
+    return arena_take(arena, &b);
 }
 
 static const char *const of_any[] = { "op", "kind", "key", "environment", "if_version" };
@@ -168,7 +161,7 @@ static bool is_known(const struct kind *k, struct span name, bool deletes)
 
 static void read_version(struct reading *r)
 {
-    const struct jdoc *v = member(r, "if_version");
+    const struct jdoc *v = jdoc_get(r->item, "if_version");
     if (!v)
         return;
     r->x->has_version = true;
@@ -215,10 +208,9 @@ static void read_item(struct reading *r)
 
 bool change_is_service(const struct jdoc *item)
 {
-    const struct jdoc *kind = jdoc_is(item, JDOC_OBJECT) ? jdoc_member(item, SPAN("kind")) : NULL;
-    return jdoc_is(kind, JDOC_STRING) &&
-           (span_is(kind->text, CHANGE_REGISTER) || span_is(kind->text, CHANGE_DEREGISTER) ||
-            span_is(kind->text, CHANGE_MAINTENANCE));
+    struct span kind = jdoc_get_text(item, "kind");
+    return span_is(kind, CHANGE_REGISTER) || span_is(kind, CHANGE_DEREGISTER) ||
+           span_is(kind, CHANGE_MAINTENANCE);
 }
 
 void change_items_read(struct change_set *c, struct arena *arena)

@@ -1,6 +1,7 @@
 /* Checks a transaction before it is written: configs against schemas, guards and references, and
  * new schemas and guards for being valid. It looks at the operations, whichever route made them. */
 #include "base/check.h"
+#include "base/format.h"
 #include "core/config/config_int.h"
 #include "core/flagset/flagset.h"
 #include "core/rollout/rollout.h"
@@ -110,16 +111,15 @@ static bool check_cycles(struct checking *c, const struct config *config)
     enum err e = cycles_find(c->cycles, config->environment, config->key, &by);
     if (e == ERR_OK)
         return true;
-    struct buf b;
-    buf_open(&b, c->scratch->alloc);
-    buf_text(&b, e == ERR_CYCLE ? "it would lead back to itself, as environment "
-                                : "its references are too many to follow, as environment ");
-    buf_span(&b, by);
-    buf_text(&b, " sees it");
-    struct config_fault f = { .environment = config->environment,
-                              .key = config->key,
-                              .message = arena_copy(c->arena, buf_all(&b)) };
-    buf_close(&b);
+    struct config_fault f = {
+        .environment = config->environment,
+        .key = config->key,
+        .message = ARENA_JOIN(
+            c->arena,
+            span_text(e == ERR_CYCLE ? "it would lead back to itself, as environment "
+                                     : "its references are too many to follow, as environment "),
+            by, SPAN(" sees it"))
+    };
     add_fault(c, e, &f);
     return false;
 }
@@ -364,8 +364,7 @@ static void check_under_way(struct checking *c, const struct kv_op *op, struct s
                flagset_kills(op->put.value, c->scratch)))
         return;
     rollout_split(key, &f.environment, &f.key);
-    f.message =
-        span_text(rollout_format(c->arena, "rollout %lld is changing it", (long long)r->id));
+    f.message = arena_format_span(c->arena, "rollout %lld is changing it", (long long)r->id);
     add_fault(c, ERR_ROLLOUT_UNDER_WAY, &f);
 }
 

@@ -1,5 +1,6 @@
 /* Drafts: what stands there, and what is done to them. */
 #include "base/check.h"
+#include "base/format.h"
 #include "base/number.h"
 #include "core/config/config_int.h"
 #include "core/rollout/rollout.h"
@@ -12,9 +13,7 @@ struct span draft_key(struct arena *arena, int64_t id, const char *below)
     buf_open(&b, arena->alloc);
     buf_span(&b, keys_prefix(KEYS_DRAFT));
     buf_format(&b, "%016lld%s", (long long)id, below);
-    struct span out = arena_copy(arena, buf_all(&b));
-    buf_close(&b);
-    return out;
+    return arena_take(arena, &b);
 }
 
 static struct span event_key(struct arena *arena, int64_t id, int64_t revision)
@@ -23,9 +22,7 @@ static struct span event_key(struct arena *arena, int64_t id, int64_t revision)
     buf_open(&b, arena->alloc);
     buf_span(&b, keys_prefix(KEYS_DRAFT));
     buf_format(&b, "%016lld/%016lld", (long long)id, (long long)revision);
-    struct span out = arena_copy(arena, buf_all(&b));
-    buf_close(&b);
-    return out;
+    return arena_take(arena, &b);
 }
 
 static struct span due_key(struct arena *arena, int64_t at_ms, int64_t id)
@@ -34,9 +31,7 @@ static struct span due_key(struct arena *arena, int64_t at_ms, int64_t id)
     buf_open(&b, arena->alloc);
     buf_span(&b, keys_prefix(KEYS_DRAFT_DUE));
     buf_format(&b, "%016lld/%016lld", (long long)at_ms, (long long)id);
-    struct span out = arena_copy(arena, buf_all(&b));
-    buf_close(&b);
-    return out;
+    return arena_take(arena, &b);
 }
 
 #define NUMBER_END INT64_C(9000000000000000) /* ids have 16 digits */
@@ -61,19 +56,6 @@ static struct jdoc *tree(const struct kv_version *v, struct arena *arena)
     return good && out->type == JDOC_OBJECT ? out : NULL;
 }
 
-static struct span text_in(const struct jdoc *o, const char *name)
-{
-    const struct jdoc *v = jdoc_member(o, span_text(name));
-    return jdoc_is(v, JDOC_STRING) ? v->text : SPAN_NONE;
-}
-
-static int64_t number_in(const struct jdoc *o, const char *name)
-{
-    const struct jdoc *v = jdoc_member(o, span_text(name));
-    int64_t out = 0;
-    return jdoc_is(v, JDOC_NUMBER) && jdoc_decimal_count(jdoc_decimal(v->text), &out) ? out : 0;
-}
-
 /* Clients can write these keys through other doors, so a record that makes no sense is no draft. */
 bool draft_find(const struct kv *kv, int64_t id, struct arena *arena, struct draft *out)
 {
@@ -82,20 +64,20 @@ bool draft_find(const struct kv *kv, int64_t id, struct arena *arena, struct dra
     const struct jdoc *record = tree(out->record, arena);
     if (!record)
         return false;
-    out->title = text_in(record, "title");
-    out->log = text_in(record, "change_log");
-    out->environment = text_in(record, "environment");
+    out->title = jdoc_get_text(record, "title");
+    out->log = jdoc_get_text(record, "change_log");
+    out->environment = jdoc_get_text(record, "environment");
     out->changes = jdoc_member(record, SPAN("changes"));
     out->base = jdoc_member(record, SPAN("base"));
     out->marks = jdoc_member(record, SPAN("marks"));
     out->state_key = kv_get(kv, draft_key(arena, id, "/state"), 0);
     state = tree(out->state_key, arena);
     for (enum draft_state s = DRAFT_OPEN; state && s <= DRAFT_FAILED; s++)
-        if (span_is(text_in(state, "state"), state_names[s]))
+        if (span_is(jdoc_get_text(state, "state"), state_names[s]))
             out->state = s;
     if (state) {
-        out->at_ms = number_in(state, "at_ms");
-        out->why = text_in(state, "why");
+        out->at_ms = jdoc_get_count(state, "at_ms", 0);
+        out->why = jdoc_get_text(state, "why");
     }
     return jdoc_is(out->changes, JDOC_ARRAY) && jdoc_is(out->base, JDOC_ARRAY) &&
            out->base->n == out->changes->n && out->changes->n <= CHANGES_MAX &&
@@ -123,10 +105,10 @@ void draft_events(const struct kv *kv, struct draft *d, struct arena *arena)
         if (!o)
             continue;
         d->events[d->n_events++] = (struct draft_event){ .stands = found.items[i],
-                                                         .type = text_in(o, "type"),
-                                                         .text = text_in(o, "text"),
+                                                         .type = jdoc_get_text(o, "type"),
+                                                         .text = jdoc_get_text(o, "text"),
                                                          .by = draft_author(kv, found.items[i]),
-                                                         .edit = number_in(o, "edit"),
+                                                         .edit = jdoc_get_count(o, "edit", 0),
                                                          .at_ms = kv_updated_ms(found.items[i]) };
     }
 }
@@ -203,7 +185,7 @@ bool draft_moved(const struct draft *d, size_t i, const struct kv *kv, const str
         return !jdoc_is(d->marks, JDOC_ARRAY) || i >= d->marks->n ||
                !jdoc_is(&d->marks->items[i], JDOC_STRING) ||
                !span_equal(d->marks->items[i].text, mark_of(now, mark));
-    bool known = base->type == JDOC_NUMBER && jdoc_decimal_count(jdoc_decimal(base->text), &then);
+    bool known = jdoc_count(base, &then);
     return !known || then != (now ? now->mod_revision : 0);
 }
 
@@ -251,16 +233,9 @@ static void put_state(struct change_set *c, const struct draft *d, enum draft_st
     buf_open(&b, arena->alloc);
     jsonw_open(&w, &b);
     jsonw_object(&w);
-    jsonw_name(&w, "state");
-    jsonw_text(&w, draft_state_name(state));
-    if (at_ms) {
-        jsonw_name(&w, "at_ms");
-        jsonw_number(&w, at_ms);
-    }
-    if (why.len) {
-        jsonw_name(&w, "why");
-        jsonw_text(&w, why);
-    }
+    jsonw_put_text(&w, "state", draft_state_name(state));
+    jsonw_put_number_if_set(&w, "at_ms", at_ms);
+    jsonw_put_text_if_set(&w, "why", why);
     jsonw_object_end(&w);
     if (d->state == DRAFT_SCHEDULED)
         add_delete(c, due_key(arena, d->at_ms, d->id));
@@ -276,12 +251,9 @@ static void put_event(struct change_set *c, const struct draft *d, const struct 
     buf_open(&b, arena->alloc);
     jsonw_open(&w, &b);
     jsonw_object(&w);
-    jsonw_name(&w, "type");
-    jsonw_text(&w, span_text(type));
-    jsonw_name(&w, "edit");
-    jsonw_number(&w, kv_version(d->record));
-    jsonw_name(&w, "text");
-    jsonw_text(&w, text);
+    jsonw_put_string(&w, "type", type);
+    jsonw_put_number(&w, "edit", kv_version(d->record));
+    jsonw_put_text(&w, "text", text);
     jsonw_object_end(&w);
     add_guard(c, key, NULL);
     add_put(c, key, &b, arena);
@@ -295,23 +267,18 @@ static void put_record(struct change_set *c, int64_t id, const struct kv *kv, st
     buf_open(&b, arena->alloc);
     jsonw_open(&w, &b);
     jsonw_object(&w);
-    jsonw_name(&w, "title");
-    jsonw_text(&w, c->draft->title);
-    jsonw_name(&w, "change_log");
-    jsonw_text(&w, c->log);
-    jsonw_name(&w, "environment");
-    jsonw_text(&w, c->environment);
+    jsonw_put_text(&w, "title", c->draft->title);
+    jsonw_put_text(&w, "change_log", c->log);
+    jsonw_put_text(&w, "environment", c->environment);
     jsonw_name(&w, "changes");
     config_json(&w, c->list);
-    jsonw_name(&w, "marks");
-    jsonw_array(&w);
+    jsonw_put_array(&w, "marks");
     for (size_t i = 0; i < c->n; i++) {
         char mark[2 * NUMBER_TEXT_MAX];
         jsonw_text(&w, mark_of(kv_get(kv, c->items[i].key, 0), mark));
     }
     jsonw_array_end(&w);
-    jsonw_name(&w, "base");
-    jsonw_array(&w);
+    jsonw_put_array(&w, "base");
     for (size_t i = 0; i < c->n; i++) {
         const struct kv_version *v = kv_get(kv, c->items[i].key, 0);
         jsonw_number(&w, v ? v->mod_revision : 0);
@@ -417,12 +384,9 @@ static void propose(struct change_set *c, const struct draft *old, const struct 
 static void approvals_fault(struct change_set *c, size_t given, const struct draft_need *g,
                             struct arena *arena)
 {
-    struct buf b;
-    buf_open(&b, arena->alloc);
-    buf_format(&b, "it has %zu of %lld approvals%s", given, (long long)g->approvals,
-               g->author_too ? "" : "; its author's own does not count");
-    fault(c, ERR_DRAFT_STATE, arena_text(arena, buf_all(&b)));
-    buf_close(&b);
+    fault(c, ERR_DRAFT_STATE,
+          arena_format(arena, "it has %zu of %lld approvals%s", given, (long long)g->approvals,
+                       g->author_too ? "" : "; its author's own does not count"));
 }
 
 /* The approvals must still stand when the transaction is applied. The author of the text must have
@@ -475,8 +439,8 @@ void draft_roll(struct change_set *c, struct draft *d, const struct kv *kv, int6
     if (d->state == DRAFT_ROLLING)
         fault(c, ERR_DRAFT_STATE, "it is being rolled out already");
     guard_draft(c, d, arena);
-    put_state(c, d, DRAFT_ROLLING, 0,
-              span_text(rollout_format(arena, "rollout %lld", (long long)rollout)), arena);
+    put_state(c, d, DRAFT_ROLLING, 0, arena_format_span(arena, "rollout %lld", (long long)rollout),
+              arena);
 }
 
 void draft_rolled(struct change_set *c, const struct kv *kv, int64_t id, bool done, struct span why,

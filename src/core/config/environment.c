@@ -1,5 +1,6 @@
 /* Environments: where a config is looked for, and which one an environment inherits from. */
 #include "base/check.h"
+#include "base/format.h"
 #include "core/config/config_int.h"
 
 enum {
@@ -36,15 +37,7 @@ const char *config_key_fault(struct span key)
 static struct span join(struct arena *arena, struct span root, struct span environment,
                         const char *slash, struct span key)
 {
-    struct buf b;
-    buf_open(&b, arena->alloc);
-    buf_span(&b, root);
-    buf_span(&b, environment);
-    buf_text(&b, slash);
-    buf_span(&b, key);
-    struct span out = arena_copy(arena, buf_all(&b));
-    buf_close(&b);
-    return out;
+    return ARENA_JOIN(arena, root, environment, span_text(slash), key);
 }
 
 struct span config_key(struct arena *arena, struct span environment, struct span key)
@@ -77,7 +70,7 @@ struct span environment_parent(struct span record, struct arena *arena)
     if (record.len > RECORD_BYTES_MAX || jsonr_read(record, &json, why) != ERR_OK)
         return out;
     const json_t *parent = json_object_get(json, "parent");
-    struct span name = span_of(json_string_value(parent), json_string_length(parent));
+    struct span name = jsonr_span(parent);
     if (parent && json_is_string(parent) && environment_name(name))
         out = arena_copy(arena, name);
     json_decref(json);
@@ -225,10 +218,7 @@ enum err environment_put(const struct kv *kv, struct span name, struct span pare
     buf_open(&b, arena->alloc);
     jsonw_open(&w, &b);
     jsonw_object(&w);
-    if (parent.len) {
-        jsonw_name(&w, "parent");
-        jsonw_text(&w, parent);
-    }
+    jsonw_put_text_if_set(&w, "parent", parent);
     jsonw_object_end(&w);
     struct kv_op *ops = ARENA_ARRAY(arena, struct kv_op, 2);
     ops[0] = (struct kv_op){ .type = KV_OP_PUT, .put = { .key = key, .type = KV_JSON } };

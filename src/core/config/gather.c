@@ -184,8 +184,8 @@ static void conflict(struct gather *g, struct span key)
     if (!known || !name.len)
         name = key;
     snprintf(text, sizeof(text), "%s%.*s%s%.*s was changed since: force=true takes that back too",
-             known && kind == LINK_FLAG ? "flag " : "", (int)name.len, (const char *)name.data,
-             known ? " in " : "", (int)environment.len, (const char *)environment.data);
+             known && kind == LINK_FLAG ? "flag " : "", SPAN_ARG(name), known ? " in " : "",
+             SPAN_ARG(environment));
     change_fault(g->c, ERR_CONFLICT, SPAN_NONE, arena_text(g->arena, span_text(text)));
 }
 

@@ -17,8 +17,7 @@ static void wrong(struct reading *r, const struct jdoc *at, const char *why)
     buf_open(&b, r->arena->alloc);
     jdoc_pointer(at, &b);
     r->good = false;
-    r->wrong(r->context, arena_copy(r->arena, buf_all(&b)), why);
-    buf_close(&b);
+    r->wrong(r->context, arena_take(r->arena, &b), why);
 }
 
 /* ---- members ---- */

@@ -1,5 +1,6 @@
 /* Import: a tree of names and values, as changes of an environment's configs. */
 #include "base/check.h"
+#include "base/format.h"
 #include "core/config/config_int.h"
 
 struct importing {
@@ -62,9 +63,7 @@ static struct span pointer_of(const struct importing *i, const struct jdoc *v)
     struct buf b;
     buf_open(&b, i->arena->alloc);
     jdoc_pointer(v, &b);
-    struct span out = arena_copy(i->arena, buf_all(&b));
-    buf_close(&b);
-    return out;
+    return arena_take(i->arena, &b);
 }
 
 static void take_value(struct importing *i, const struct jdoc *v)
@@ -132,9 +131,8 @@ static void take_shared(struct importing *i, const struct jdoc *v, struct arena 
     jsonw_object_end(&w);
     *x = (struct change){ .key = flag_key(KEYS_FLAGSET, i->c->environment, SPAN_NONE, i->arena),
                           .pointer = pointer_of(i, v),
-                          .value = arena_copy(i->arena, buf_all(&b)),
+                          .value = arena_take(i->arena, &b),
                           .type = KV_JSON };
-    buf_close(&b);
     const char *detail = flagset_fault(x->value, scratch);
     if (detail)
         change_fault(i->c, ERR_BAD_REQUEST, x->pointer, arena_text(i->arena, span_text(detail)));
@@ -164,15 +162,9 @@ static void take_flags(struct importing *i)
 
 struct span import_scope(const struct change_set *c, struct arena *arena)
 {
-    struct buf b;
     if (!c->import->flags)
         return config_key(arena, c->environment, c->import->prefix);
-    buf_open(&b, arena->alloc);
-    buf_span(&b, flag_key(KEYS_FLAG, c->environment, SPAN_NONE, arena));
-    buf_u8(&b, '/');
-    struct span out = arena_copy(arena, buf_all(&b));
-    buf_close(&b);
-    return out;
+    return ARENA_JOIN(arena, flag_key(KEYS_FLAG, c->environment, SPAN_NONE, arena), SPAN("/"));
 }
 
 void import_items(struct change_set *c, struct arena *arena)

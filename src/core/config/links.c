@@ -144,9 +144,7 @@ static struct span link_name(enum link_kind kind, bool exactly, struct span plac
     buf_span(&b, place);
     buf_u8(&b, '/');
     buf_span(&b, name);
-    struct span out = arena_copy(arena, buf_all(&b));
-    buf_close(&b);
-    return out;
+    return arena_take(arena, &b);
 }
 
 struct looking {

@@ -83,7 +83,7 @@ void references_each(struct span value, uint8_t type, struct arena *arena,
     if (!resolve_wanted(value))
         return;
     arena_open(&tree, arena->alloc);
-    if (type == KV_STRING || (type == KV_BYTES && pb_utf8(value)))
+    if (type == KV_STRING || (type == KV_BYTES && utf8_valid(value)))
         each_in_text(&e, value);
     else if (type == KV_JSON && jdoc_read(value, &tree, &doc, &fault) == ERR_OK)
         each_in_tree(&e, doc);

@@ -43,9 +43,7 @@ static struct span key_of(enum link_kind kind, struct span environment, struct s
         buf_u8(&b, '/');
         buf_span(&b, name);
     }
-    struct span out = arena_copy(arena, buf_all(&b));
-    buf_close(&b);
-    return out;
+    return arena_take(arena, &b);
 }
 
 /* Parses each text once, because it is searched for every rule that the write removes. */
@@ -239,8 +237,7 @@ void dangling_fault(const struct config_world *world, enum link_kind kind, struc
     out->by = "referred_by";
     out->name = arena_copy(arena, buf_all(&b));
     buf_text(&b, " refers to it");
-    out->message = arena_copy(arena, buf_all(&b));
-    buf_close(&b);
+    out->message = arena_take(arena, &b);
 }
 
 static bool tell_of_secret(void *context, struct span key)

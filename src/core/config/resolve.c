@@ -5,6 +5,7 @@
  * so a config that is inherited sees what its heirs have of their own. In JSON a text that is one
  * reference and nothing else becomes the value, of whatever type; else everything becomes text. */
 #include "base/check.h"
+#include "base/format.h"
 #include "core/config/config_int.h"
 #include "core/rollout/rollout.h"
 #include "wire/protobuf/protobuf.h"
@@ -43,8 +44,7 @@ static bool refuse(struct resolving *r, enum err e, const char *why, struct span
     buf_span(&b, reference);
     buf_format(&b, "} %s", why);
     r->err = e;
-    r->detail = arena_text(r->arena, buf_all(&b));
-    buf_close(&b);
+    r->detail = arena_take_text(r->arena, &b);
     return false;
 }
 
@@ -71,8 +71,7 @@ static bool is_cycle(struct resolving *r, const struct place *at, struct span ke
     name_places(&b, at, p);
     name_place(&b, key);
     r->err = ERR_CYCLE;
-    r->detail = arena_text(r->arena, buf_all(&b));
-    buf_close(&b);
+    r->detail = arena_take_text(r->arena, &b);
     return true;
 }
 
@@ -232,13 +231,7 @@ static bool take_secret(struct resolving *r, const struct reference *ref, struct
 {
     struct span data, reference = ref->text;
     if (!r->secrets) { /* as it stands */
-        struct buf b;
-        buf_open(&b, r->arena->alloc);
-        buf_text(&b, "${");
-        buf_span(&b, reference);
-        buf_u8(&b, '}');
-        *out = (struct found){ arena_copy(r->arena, buf_all(&b)), KV_STRING };
-        buf_close(&b);
+        *out = (struct found){ ARENA_JOIN(r->arena, SPAN("${"), reference, SPAN("}")), KV_STRING };
         return true;
     }
     const char *why = NULL;
@@ -344,7 +337,7 @@ static bool expand_text(struct resolving *r, const struct place *at, struct span
             continue;
         if (!reference_at(r, text, &reference) || !take(r, at, reference, &found))
             return false;
-        if (found.type == KV_BYTES && !pb_utf8(found.value))
+        if (found.type == KV_BYTES && !utf8_valid(found.value))
             return refuse(r, ERR_REFERENCE_INVALID, "is not text", reference);
         if (!put(r, out, found.value.data, found.value.len, reference))
             return false;
@@ -406,8 +399,7 @@ static bool expand_json(struct resolving *r, const struct place *at, const struc
             struct buf b;
             buf_open(&b, r->arena->alloc);
             jdoc_pointer(v, &b);
-            r->pointer = arena_copy(r->arena, buf_all(&b));
-            buf_close(&b);
+            r->pointer = arena_take(r->arena, &b);
         }
     } else if (v->type == JDOC_ARRAY) {
         jsonw_array(w);
@@ -444,7 +436,7 @@ static bool expand_value(struct resolving *r, const struct place *at, struct fou
 {
     struct buf b;
     struct jsonw w;
-    bool text = in.type == KV_STRING || (in.type == KV_BYTES && pb_utf8(in.value)), good = false;
+    bool text = in.type == KV_STRING || (in.type == KV_BYTES && utf8_valid(in.value)), good = false;
     *out = in;
     if (!resolve_wanted(in.value) || (!text && in.type != KV_JSON))
         return true;
@@ -489,7 +481,5 @@ const char *resolve_failure(const struct resolving *r, struct span key, struct s
     buf_text(&b, " in environment ");
     buf_span(&b, environment);
     buf_format(&b, " cannot be resolved: %s", r->detail);
-    const char *text = arena_text(arena, buf_all(&b));
-    buf_close(&b);
-    return text;
+    return arena_take_text(arena, &b);
 }

@@ -1,5 +1,6 @@
 #include "core/config/rollout.h"
 #include "base/check.h"
+#include "base/format.h"
 #include "core/config/config_int.h"
 
 _Static_assert((int)ROLLOUT_CHANGES_MAX == (int)CHANGES_MAX, "a rollout ends as one transaction");
@@ -32,7 +33,7 @@ static const char *about(struct span key, const char *why, struct arena *arena)
 {
     struct span environment, name;
     rollout_split(key, &environment, &name);
-    return rollout_format(arena, "%.*s: %s", ROLLOUT_TEXT(name), why);
+    return arena_format(arena, "%.*s: %s", SPAN_ARG(name), why);
 }
 
 /* ---- rights ---- */
@@ -150,7 +151,7 @@ static bool plan_changes(struct rollout_start *s, struct arena *arena, struct ou
             return refuse(
                 out, ERR_ROLLOUT_OVERLAPS,
                 about(x->key,
-                      rollout_format(arena, "rollout %lld is changing it", (long long)other->id),
+                      arena_format(arena, "rollout %lld is changing it", (long long)other->id),
                       arena));
         p->changes[p->n_changes++] =
             (struct rollout_change){ x->key, x->deletes, flag, x->before ? kv_number(x->before) : 0,
@@ -311,9 +312,8 @@ static const char *finish(const struct rollout *r, struct change_set *c, const s
     enum err e = config_check(c->world, &consent, kv, txn, arena, &guards, &out.faults);
     if (e == ERR_OK || !out.faults.n)
         return e == ERR_OK ? NULL : err_text(e);
-    return rollout_format(arena, "%.*s cannot be written: %.*s",
-                          ROLLOUT_TEXT(out.faults.items->key),
-                          ROLLOUT_TEXT(out.faults.items->message));
+    return arena_format(arena, "%.*s cannot be written: %.*s", SPAN_ARG(out.faults.items->key),
+                        SPAN_ARG(out.faults.items->message));
 }
 
 static const char *add_mixes(const struct rollout *r, const struct rollout_state *next,

@@ -57,11 +57,10 @@ bool config_value(const struct jdoc *value, const struct jdoc *type, struct aren
     if (*kind == KV_STRING)
         buf_span(&b, value->text);
     else if (*kind == KV_BYTES)
-        good = jsonr_base64(value->text, false, &b);
+        good = base64_decode(value->text, false, &b);
     else
         config_json(&w, value);
-    *out = arena_copy(arena, buf_all(&b));
-    buf_close(&b);
+    *out = arena_take(arena, &b);
     return good;
 }
 
@@ -73,12 +72,11 @@ enum err config_tree(struct span value, uint8_t type, struct arena *arena, struc
     struct jdoc *text = ARENA_NEW(arena, struct jdoc);
     text->type = JDOC_STRING;
     text->text = value;
-    if (!pb_utf8(value)) { /* as it is shown */
+    if (!utf8_valid(value)) { /* as it is shown */
         struct buf b;
         buf_open(&b, arena->alloc);
-        jsonw_base64(value, false, &b);
-        text->text = arena_copy(arena, buf_all(&b));
-        buf_close(&b);
+        base64_encode(value, false, &b);
+        text->text = arena_take(arena, &b);
     }
     *out = text;
     return ERR_OK;
@@ -121,7 +119,7 @@ void config_json(struct jsonw *w, const struct jdoc *v)
 
 bool config_is_text(struct span value, uint8_t type)
 {
-    return type == KV_STRING || (type == KV_BYTES && pb_utf8(value));
+    return type == KV_STRING || (type == KV_BYTES && utf8_valid(value));
 }
 
 void config_plain_write(struct jsonw *w, struct span value, uint8_t type)
@@ -131,7 +129,7 @@ void config_plain_write(struct jsonw *w, struct span value, uint8_t type)
     } else if (type == KV_BYTES) {
         struct buf b;
         buf_open(&b, w->out->alloc);
-        jsonw_base64(value, false, &b);
+        base64_encode(value, false, &b);
         jsonw_text(w, buf_all(&b));
         buf_close(&b);
     } else {
@@ -144,6 +142,6 @@ void config_value_write(struct jsonw *w, struct span value, uint8_t type)
     CHECK(type < KV_TYPE_COUNT);
     jsonw_name(w, "value");
     config_plain_write(w, value, type);
-    jsonw_name(w, "type");
-    jsonw_text(w, config_is_text(value, type) ? SPAN("string") : span_text(type_names[type]));
+    jsonw_put_text(w, "type",
+                   config_is_text(value, type) ? SPAN("string") : span_text(type_names[type]));
 }

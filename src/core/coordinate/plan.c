@@ -1,6 +1,7 @@
 /* Operations are tried one after the other on copies of the keys that they are about; what has
  * changed at the end is written, behind compares with what was there. */
 #include "base/check.h"
+#include "base/format.h"
 #include "core/coordinate/coordinate_int.h"
 
 /* What is shorter ends before the next one could lock it. */
@@ -39,19 +40,13 @@ struct plan {
 
 __attribute__((format(printf, 2, 3))) static bool fail(struct plan *p, const char *format, ...)
 {
-    struct buf b;
     va_list args;
-    buf_open(&b, p->arena->alloc);
     va_start(args, format);
-    buf_vformat(&b, format, args);
+    const char *what = (const char *)arena_vformat(p->arena, format, args).data;
     va_end(args);
-    p->faults[p->out->n_faults++] =
-        (struct coordinate_fault){ .op = p->op, .what = arena_text(p->arena, buf_all(&b)) };
-    buf_close(&b);
+    p->faults[p->out->n_faults++] = (struct coordinate_fault){ .op = p->op, .what = what };
     return false;
 }
-
-#define SHOWN(s) (int)(s).len, (const char *)(s).data
 
 size_t coordinate_entry_bytes(struct span key, size_t value_bytes)
 {
@@ -165,7 +160,7 @@ static bool find_session(struct plan *p, struct span id, struct coordinate_sessi
         return fail(p, "missing session");
     if (coordinate_session_get(p->kv, id, p->arena, out))
         return true;
-    fail(p, "invalid session \"%.*s\"", SHOWN(id));
+    fail(p, "invalid session \"%.*s\"", SPAN_ARG(id));
     p->faults[p->out->n_faults - 1].unknown_session = true;
     return false;
 }
@@ -178,7 +173,7 @@ static bool lock(struct plan *p, struct slot *s, const struct coordinate_op *op)
     bool ours = span_equal(s->entry.session, op->session);
     bury_lock(p, s);
     if (!ours && (s->entry.session.len || s->about.free_ms > p->now_ms))
-        return fail(p, "failed to lock key \"%.*s\", lock is already held", SHOWN(op->key));
+        return fail(p, "failed to lock key \"%.*s\", lock is already held", SPAN_ARG(op->key));
     write_slot(s, op);
     if (ours)
         return true;
@@ -201,7 +196,7 @@ static bool unlock(struct plan *p, struct slot *s, const struct coordinate_op *o
     if (!s->there || !span_equal(s->entry.session, op->session))
         return fail(p,
                     "failed to unlock key \"%.*s\", lock isn't held, or is held by another session",
-                    SHOWN(op->key));
+                    SPAN_ARG(op->key));
     write_slot(s, op);
     s->dirty = true;
     s->entry.modified = 0;
@@ -235,13 +230,13 @@ static bool set_if(struct plan *p, struct slot *s, const struct coordinate_op *o
 {
     bool fits = op->index ? has_index(s, op->index) : !s->there;
     if (!fits)
-        return fail(p, "failed to set key \"%.*s\", index is stale", SHOWN(op->key));
+        return fail(p, "failed to set key \"%.*s\", index is stale", SPAN_ARG(op->key));
     return set(p, s, op);
 }
 
 static bool get(struct plan *p, struct slot *s, const struct coordinate_op *op)
 {
-    return s->there || fail(p, "key \"%.*s\" doesn't exist", SHOWN(op->key));
+    return s->there || fail(p, "key \"%.*s\" doesn't exist", SPAN_ARG(op->key));
 }
 
 static bool get_any(struct plan *p, struct slot *s, const struct coordinate_op *op)
@@ -257,7 +252,7 @@ static bool check_index(struct plan *p, struct slot *s, const struct coordinate_
     int64_t index = s->entry.modified ? s->entry.modified : kv_revision(p->kv) + 1;
     return has_index(s, op->index) ||
            fail(p, "failed index check for key \"%.*s\", current modify index %lld != %llu",
-                SHOWN(op->key), (long long)index, (unsigned long long)op->index);
+                SPAN_ARG(op->key), (long long)index, (unsigned long long)op->index);
 }
 
 static bool check_session(struct plan *p, struct slot *s, const struct coordinate_op *op)
@@ -266,12 +261,12 @@ static bool check_session(struct plan *p, struct slot *s, const struct coordinat
         return false;
     return span_equal(s->entry.session, op->session) ||
            fail(p, "failed session check for key \"%.*s\", current session \"%.*s\" != \"%.*s\"",
-                SHOWN(op->key), SHOWN(s->entry.session), SHOWN(op->session));
+                SPAN_ARG(op->key), SPAN_ARG(s->entry.session), SPAN_ARG(op->session));
 }
 
 static bool check_none(struct plan *p, struct slot *s, const struct coordinate_op *op)
 {
-    return !s->there || fail(p, "key \"%.*s\" exists", SHOWN(op->key));
+    return !s->there || fail(p, "key \"%.*s\" exists", SPAN_ARG(op->key));
 }
 
 static bool remove_key(struct plan *p, struct slot *s, const struct coordinate_op *op)
@@ -284,7 +279,7 @@ static bool remove_key(struct plan *p, struct slot *s, const struct coordinate_o
 static bool remove_if(struct plan *p, struct slot *s, const struct coordinate_op *op)
 {
     if (s->there && !has_index(s, op->index))
-        return fail(p, "failed to delete key \"%.*s\", index is stale", SHOWN(op->key));
+        return fail(p, "failed to delete key \"%.*s\", index is stale", SPAN_ARG(op->key));
     remove_slot(s);
     return true;
 }
@@ -490,8 +485,7 @@ static bool write_about(struct plan *p, const struct slot *s)
         return s->swept || !kv_get(p->kv, place, 0) || drop(p, place, SPAN_NONE);
     buf_open(&b, p->arena->alloc);
     coordinate_about_write(&s->about, &b);
-    struct span value = arena_copy(p->arena, buf_all(&b));
-    buf_close(&b);
+    struct span value = arena_take(p->arena, &b);
     return put(p, place, value, s->outlives ? 0 : s->lease);
 }
 

@@ -38,16 +38,10 @@ bool coordinate_uuid_good(struct span id)
 
 /* ---- reading ---- */
 
-static struct span text_of(const struct jdoc *object, const char *name)
-{
-    const struct jdoc *v = jdoc_member(object, span_text(name));
-    return v && v->type == JDOC_STRING ? v->text : SPAN_NONE;
-}
-
 /* Whole numbers of 64 bits, which semaphores use as flags. */
 static uint64_t number_of(const struct jdoc *object, const char *name)
 {
-    const struct jdoc *v = jdoc_member(object, span_text(name));
+    const struct jdoc *v = jdoc_get(object, name);
     struct span s = v && v->type == JDOC_NUMBER ? v->text : SPAN_NONE;
     uint64_t n = 0;
     for (size_t i = 0; i < s.len && s.data[i] >= '0' && s.data[i] <= '9'; i++)
@@ -81,7 +75,7 @@ void coordinate_about_get(const struct kv *kv, struct span key, struct arena *ar
         return;
     out->flags = number_of(doc, "flags");
     out->lock_index = number_of(doc, "lock_index");
-    out->session = text_of(doc, "session");
+    out->session = jdoc_get_text(doc, "session");
     out->delay_ms = time_of(doc, "delay_ms");
     out->free_ms = time_of(doc, "free_ms");
 }
@@ -89,7 +83,7 @@ void coordinate_about_get(const struct kv *kv, struct span key, struct arena *ar
 static const struct span *texts_of(const struct jdoc *object, const char *name, struct arena *arena,
                                    size_t *n)
 {
-    const struct jdoc *v = jdoc_member(object, span_text(name));
+    const struct jdoc *v = jdoc_get(object, name);
     *n = v && v->type == JDOC_ARRAY ? v->n : 0;
     struct span *list = *n ? ARENA_ARRAY(arena, struct span, *n) : NULL;
     for (size_t i = 0; i < *n; i++)
@@ -106,11 +100,11 @@ bool coordinate_session_read(const struct kv_version *v, struct arena *arena,
         return false;
     *out = (struct coordinate_session){
         .id = span_from(kv_key(v), sizeof(COORDINATE_SESSIONS) - 1),
-        .name = text_of(doc, "name"),
-        .agent = text_of(doc, "agent"),
-        .deletes = span_is(text_of(doc, "behavior"), "delete"),
+        .name = jdoc_get_text(doc, "name"),
+        .agent = jdoc_get_text(doc, "agent"),
+        .deletes = span_is(jdoc_get_text(doc, "behavior"), "delete"),
         .lock_delay_ms = time_of(doc, "lock_delay_ms"),
-        .ttl = text_of(doc, "ttl"),
+        .ttl = jdoc_get_text(doc, "ttl"),
         .lease = kv_lease(v), /* not the field: its writer could name any lease */
         .created = kv_create_revision(v),
         .modified = v->mod_revision,

@@ -511,8 +511,7 @@ static bool needs_met(const struct flag *f, const struct flag_context *c, int de
             return false;
         }
         if (!other || !span_equal(theirs.variant, need->variant)) {
-            tell(c, "the prerequisite %.*s is not met", (int)need->flag.len,
-                 (const char *)need->flag.data);
+            tell(c, "the prerequisite %.*s is not met", SPAN_ARG(need->flag));
             give(f, f->first, FLAG_DEFAULT, out);
             return false;
         }

@@ -247,7 +247,7 @@ enum err fval_read(struct span text, struct arena *arena, struct fval *out, char
         why_put(why, "there is nothing", 0);
         return ERR_BODY_NOT_JSON;
     }
-    if (!pb_utf8(text)) {
+    if (!utf8_valid(text)) {
         why_put(why, "it is not UTF-8", -1);
         return ERR_BODY_NOT_JSON;
     }

@@ -38,8 +38,7 @@ static bool read_side(struct span text, struct arena *arena, struct side *s)
         return false;
     buf_open(&b, arena->alloc);
     flagset_plain_write(&s->stored, &b);
-    enum err e = fval_read(arena_copy(arena, buf_all(&b)), arena, &s->plain, why);
-    buf_close(&b);
+    enum err e = fval_read(arena_take(arena, &b), arena, &s->plain, why);
     if (e != ERR_OK)
         return false;
     const struct fval *first = fval_find(&s->plain, SPAN("defaultVariant"));

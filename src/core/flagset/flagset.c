@@ -15,7 +15,7 @@ bool flagset_key_split(struct span key, struct span *environment, struct span *n
         return false;
     *environment = span_of(rest.data, (size_t)(slash - rest.data));
     *name = span_from(rest, environment->len + 1);
-    return pb_utf8(*name);
+    return utf8_valid(*name);
 }
 
 static struct span joined(struct arena *arena, struct span root, struct span environment,
@@ -227,7 +227,7 @@ static void take_flags(struct flagset *s, struct span environment)
     VEC_RESERVE(&s->entries, f->alloc, n + r.n);
     for (size_t i = 0; i < r.n; i++) {
         struct span name = span_from(kv_key(r.items[i]), root.len);
-        if (!pb_utf8(name))
+        if (!utf8_valid(name))
             continue; /* by another door; JSON cannot say it */
         while (at < n && span_compare(nearer[at]->name, name) < 0)
             s->entries.items[s->entries.n++] = nearer[at++];

@@ -1,16 +1,10 @@
 #include "core/machine/tell.h"
 #include "base/check.h"
+#include "base/format.h"
 
 struct tell_before tell_before(const struct machine *m)
 {
     return (struct tell_before){ .alarms = m->alarms.n, .level = m->level };
-}
-
-static struct span written(struct buf *b, struct arena *arena)
-{
-    struct span out = arena_copy(arena, buf_all(b));
-    buf_close(b);
-    return out;
 }
 
 /* "write app" for one key, "write app*" for a prefix, "write app to b" for another range. */
@@ -29,7 +23,7 @@ static struct span permission(const struct auth_permission *p, bool with_right, 
         buf_text(&b, " to ");
         buf_span(&b, p->range_end);
     }
-    return written(&b, arena);
+    return arena_take(arena, &b);
 }
 
 static struct span quota(const struct limit_rule *r, struct arena *arena)
@@ -44,23 +38,17 @@ static struct span quota(const struct limit_rule *r, struct arena *arena)
         if (bounds[i].value)
             buf_format(&b, "%s%lld %s", b.len ? ", " : "", (long long)bounds[i].value,
                        bounds[i].text);
-    return written(&b, arena);
+    return arena_take(arena, &b);
 }
 
 static struct span member(uint64_t id, struct arena *arena)
 {
-    struct buf b;
-    buf_open(&b, arena->alloc);
-    buf_format(&b, "member %llx", (unsigned long long)id);
-    return written(&b, arena);
+    return arena_format_span(arena, "member %llx", (unsigned long long)id);
 }
 
 static struct span level(const struct machine *m, struct arena *arena)
 {
-    struct buf b;
-    buf_open(&b, arena->alloc);
-    buf_format(&b, "%u", m->level);
-    return written(&b, arena);
+    return arena_format_span(arena, "%u", m->level);
 }
 
 /* Users and roles: their commands have the order of their lines. */

@@ -32,7 +32,7 @@ static size_t read_texts(struct mesh_reader *r, const struct jdoc *v, struct spa
 static void read_rule(struct mesh_reader *r, const struct jdoc *v, struct span ns, bool tcp,
                       struct mesh_rule *out)
 {
-    const struct jdoc *from = mesh_member(v, "from");
+    const struct jdoc *from = jdoc_get(v, "from");
     mesh_object(r, v, MESH_WORDS("from", "methods", "paths"));
     if (!from)
         MESH_FAULT(r, v, "needs the callers: {\"from\": [\"web\"]}");
@@ -40,8 +40,8 @@ static void read_rule(struct mesh_reader *r, const struct jdoc *v, struct span n
     out->from = ARENA_ARRAY(r->arena, struct mesh_name, out->n_from + 1);
     for (size_t i = 0; i < out->n_from; i++)
         out->from[i] = read_caller(r, &from->items[i], ns);
-    out->n_methods = read_texts(r, mesh_member(v, "methods"), &out->methods, read_method);
-    out->n_paths = read_texts(r, mesh_member(v, "paths"), &out->paths, mesh_path);
+    out->n_methods = read_texts(r, jdoc_get(v, "methods"), &out->methods, read_method);
+    out->n_paths = read_texts(r, jdoc_get(v, "paths"), &out->paths, mesh_path);
     if (tcp && (out->n_methods || out->n_paths))
         MESH_FAULT(r, v, "the service's protocol is tcp, which has no methods or paths");
 }
@@ -53,7 +53,7 @@ bool mesh_callers_read(struct mesh_reader *r, struct span text, struct span ns, 
     const struct jdoc *root = mesh_document(r, text);
     mesh_object(r, root, names);
     for (int k = 0; k < MESH_LISTS; k++) {
-        const struct jdoc *v = mesh_member(root, names[k]);
+        const struct jdoc *v = jdoc_get(root, names[k]);
         struct mesh_rules *list = &out->lists[k];
         list->given = v != NULL;
         list->n = mesh_children(r, v, JDOC_ARRAY, 0, MESH_LIST_MAX);

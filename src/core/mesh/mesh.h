@@ -8,6 +8,7 @@
 #include <stdbool.h>
 #include <stdint.h>
 #include "base/arena.h"
+#include "base/format.h"
 #include "base/span.h"
 
 #define MESH_ENVIRONMENT "mesh"
@@ -26,11 +27,9 @@ enum {
     MESH_LIST_MAX = 256, /* rules of a config; callers, methods or paths of a rule */
 };
 
-/* For "%.*s". */
-#define MESH_ARG(s) (int)(s).len, (s).len ? (const char *)(s).data : ""
-/* A NUL follows the result. */
-__attribute__((format(printf, 2, 3))) struct span mesh_format(struct arena *arena,
-                                                              const char *format, ...);
+/* Former names. */
+#define MESH_ARG SPAN_ARG
+#define mesh_format arena_format_span
 /* Returns what precedes the first separator and leaves the rest; without one, takes all. */
 struct span mesh_cut(struct span *text, char separator);
 

@@ -1,14 +1,14 @@
 /* mesh_int: reading JSON values while reporting every fault. A NULL value is a member left out. */
 #pragma once
+#include "base/format.h"
 #include "core/mesh/mesh.h"
 #include "wire/jdoc/jdoc.h"
 
 void mesh_report(struct mesh_reader *r, const struct jdoc *at, struct span message, bool nowhere);
-#define MESH_FAULT(r, at, ...) mesh_report(r, at, mesh_format((r)->arena, __VA_ARGS__), false)
+#define MESH_FAULT(r, at, ...) mesh_report(r, at, arena_format_span((r)->arena, __VA_ARGS__), false)
 #define MESH_WORDS(...) ((const char *const[]){ __VA_ARGS__, NULL })
 
 const struct jdoc *mesh_document(struct mesh_reader *r, struct span text);
-const struct jdoc *mesh_member(const struct jdoc *object, const char *name);
 void mesh_object(struct mesh_reader *r, const struct jdoc *v, const char *const *members);
 /* How many children an array or object has; 0 after a fault. */
 size_t mesh_children(struct mesh_reader *r, const struct jdoc *v, enum jdoc_type type, size_t min,

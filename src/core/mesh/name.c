@@ -1,19 +1,7 @@
 /* Names of services, their identities, and patterns. */
 #include "base/buf.h"
+#include "base/format.h"
 #include "core/mesh/mesh_int.h"
-
-struct span mesh_format(struct arena *arena, const char *format, ...)
-{
-    struct buf b;
-    va_list args;
-    buf_open(&b, arena->alloc);
-    va_start(args, format);
-    buf_vformat(&b, format, args);
-    va_end(args);
-    struct span out = span_of(arena_text(arena, buf_all(&b)), b.len);
-    buf_close(&b);
-    return out;
-}
 
 struct span mesh_cut(struct span *text, char separator)
 {
@@ -64,13 +52,14 @@ bool mesh_name_equal(struct mesh_name a, struct mesh_name b)
 
 struct span mesh_name_text(const char *prefix, struct mesh_name name, struct arena *arena)
 {
-    return mesh_format(arena, "%s%.*s/%.*s", prefix, MESH_ARG(name.ns), MESH_ARG(name.service));
+    return arena_format_span(arena, "%s%.*s/%.*s", prefix, SPAN_ARG(name.ns),
+                             SPAN_ARG(name.service));
 }
 
 struct span mesh_uri(struct span domain, struct mesh_name name, struct arena *arena)
 {
-    return mesh_format(arena, "spiffe://%.*s/ns/%.*s/svc/%.*s", MESH_ARG(domain), MESH_ARG(name.ns),
-                       MESH_ARG(name.service));
+    return arena_format_span(arena, "spiffe://%.*s/ns/%.*s/svc/%.*s", SPAN_ARG(domain),
+                             SPAN_ARG(name.ns), SPAN_ARG(name.service));
 }
 
 bool mesh_uri_read(struct span uri, struct span *domain, struct mesh_name *out)

@@ -1,5 +1,6 @@
 /* Reads the values of a mesh config and reports each fault with its JSON Pointer. */
 #include "core/mesh/mesh_int.h"
+#include "base/format.h"
 
 void mesh_report(struct mesh_reader *r, const struct jdoc *at, struct span message, bool nowhere)
 {
@@ -8,8 +9,8 @@ void mesh_report(struct mesh_reader *r, const struct jdoc *at, struct span messa
     if (at)
         jdoc_pointer(at, &b);
     if (!r->first.len)
-        r->first =
-            mesh_format(r->arena, "%.*s%s%.*s", MESH_ARG(b), b.len ? ": " : "", MESH_ARG(message));
+        r->first = arena_format_span(r->arena, "%.*s%s%.*s", SPAN_ARG(b), b.len ? ": " : "",
+                                     SPAN_ARG(message));
     if (r->fault)
         r->fault(r->context, buf_all(&b), message, nowhere);
     buf_close(&b);
@@ -30,11 +31,6 @@ const struct jdoc *mesh_document(struct mesh_reader *r, struct span text)
     return NULL;
 }
 
-const struct jdoc *mesh_member(const struct jdoc *object, const char *name)
-{
-    return object && object->type == JDOC_OBJECT ? jdoc_member(object, span_text(name)) : NULL;
-}
-
 static unsigned one_of(struct mesh_reader *r, const struct jdoc *at, struct span word,
                        const char *const *words, const char *complaint)
 {
@@ -43,7 +39,7 @@ static unsigned one_of(struct mesh_reader *r, const struct jdoc *at, struct span
             return i;
     struct span text = span_text(complaint);
     for (size_t i = 0; words[i]; i++)
-        text = mesh_format(r->arena, "%.*s%s %s", MESH_ARG(text), i ? "," : "", words[i]);
+        text = arena_format_span(r->arena, "%.*s%s %s", SPAN_ARG(text), i ? "," : "", words[i]);
     mesh_report(r, at, text, false);
     return 0;
 }
@@ -75,8 +71,7 @@ uint32_t mesh_number(struct mesh_reader *r, const struct jdoc *v, uint32_t min, 
     int64_t n;
     if (!v)
         return otherwise;
-    if (v->type == JDOC_NUMBER && jdoc_decimal_count(jdoc_decimal(v->text), &n) && n >= min &&
-        n <= max)
+    if (jdoc_count(v, &n) && n >= min && n <= max)
         return (uint32_t)n;
     MESH_FAULT(r, v, "must be a whole number from %u to %u", min, max);
     return otherwise;

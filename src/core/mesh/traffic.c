@@ -1,5 +1,6 @@
 /* The config mesh/traffic/NS/SERVICE: subsets, routes, retries, breaker and ejection. */
 #include "base/check.h"
+#include "base/format.h"
 #include "core/mesh/mesh_int.h"
 
 enum {
@@ -23,7 +24,7 @@ static void read_subsets(struct mesh_reader *r, const struct jdoc *v, struct mes
     t->n_subsets = mesh_children(r, v, JDOC_OBJECT, 0, MESH_SUBSETS_MAX);
     t->subsets = ARENA_ARRAY(r->arena, struct mesh_pair, t->n_subsets + 1);
     for (size_t i = 0; i < t->n_subsets; i++) {
-        const struct jdoc *one = &v->items[i], *tag = mesh_member(one, "tag");
+        const struct jdoc *one = &v->items[i], *tag = jdoc_get(one, "tag");
         mesh_object(r, one, MESH_WORDS("tag"));
         if (!mesh_word(one->name))
             MESH_FAULT(r, one, "a subset's name consists of a-z 0-9 . _ -");
@@ -40,12 +41,13 @@ static void check_target(struct mesh_reader *r, const struct jdoc *at, const str
     if (!s->percent || !r->registered || r->registered(r->context, s->to, tag))
         return;
     struct span name = mesh_name_text("", s->to, r->arena);
-    mesh_report(
-        r, at,
-        tag.len
-            ? mesh_format(r->arena, "no instance of %s has the tag %.*s", name.data, MESH_ARG(tag))
-            : mesh_format(r->arena, "is not a subset, and no service %s is registered", name.data),
-        true);
+    mesh_report(r, at,
+                tag.len ? arena_format_span(r->arena, "no instance of %s has the tag %.*s",
+                                            name.data, SPAN_ARG(tag))
+                        : arena_format_span(r->arena,
+                                            "is not a subset, and no service %s is registered",
+                                            name.data),
+                true);
 }
 
 static size_t read_shares(struct mesh_reader *r, const struct jdoc *v, struct mesh_name of,
@@ -79,18 +81,18 @@ static struct span header_name(struct mesh_reader *r, const struct jdoc *at, str
 static void read_route(struct mesh_reader *r, const struct jdoc *v, struct mesh_name of,
                        const struct mesh_traffic *t, struct mesh_route *out)
 {
-    const struct jdoc *headers = mesh_member(v, "headers"), *to = mesh_member(v, "to");
+    const struct jdoc *headers = jdoc_get(v, "headers"), *to = jdoc_get(v, "to");
     uint32_t sum = 0;
     mesh_object(r, v, MESH_WORDS("path", "headers", "to", "timeout_ms", "mirror"));
-    out->path = mesh_path(r, mesh_member(v, "path"));
-    out->timeout_ms = mesh_number(r, mesh_member(v, "timeout_ms"), 1, DAY_MS, 0);
+    out->path = mesh_path(r, jdoc_get(v, "path"));
+    out->timeout_ms = mesh_number(r, jdoc_get(v, "timeout_ms"), 1, DAY_MS, 0);
     out->n_headers = mesh_children(r, headers, JDOC_OBJECT, 0, MESH_SUBSETS_MAX);
     out->headers = ARENA_ARRAY(r->arena, struct mesh_pair, out->n_headers + 1);
     for (size_t i = 0; i < out->n_headers; i++) {
         out->headers[i].name = header_name(r, &headers->items[i], headers->items[i].name);
         out->headers[i].value = mesh_string(r, &headers->items[i]);
     }
-    out->n_mirrors = read_shares(r, mesh_member(v, "mirror"), of, t, &out->mirrors);
+    out->n_mirrors = read_shares(r, jdoc_get(v, "mirror"), of, t, &out->mirrors);
     out->n_shares = read_shares(r, to, of, t, &out->shares);
     if (!out->n_shares)
         out->shares[out->n_shares++] = (struct mesh_share){ of, -1, 100 };
@@ -124,56 +126,56 @@ static void read_routes(struct mesh_reader *r, const struct jdoc *v, struct mesh
 
 static void read_resilience(struct mesh_reader *r, const struct jdoc *root, struct mesh_traffic *t)
 {
-    const struct jdoc *v = mesh_member(root, "retries"), *on = mesh_member(v, "on");
+    const struct jdoc *v = jdoc_get(root, "retries"), *on = jdoc_get(v, "on");
     mesh_object(r, v, MESH_WORDS("on", "max", "budget_percent"));
     size_t n = mesh_children(r, on, JDOC_ARRAY, 0, MESH_RETRIES);
     t->retry_on = on ? 0 : 1U << MESH_ON_CONNECT | 1U << MESH_ON_REFUSED | 1U << MESH_ON_RESET;
     for (size_t i = 0; i < n; i++)
         t->retry_on |=
             1U << mesh_choice(r, &on->items[i], MESH_WORDS("connect", "refused", "reset", "5xx"));
-    t->retries = mesh_number(r, mesh_member(v, "max"), 0, RETRIES_MAX, 2);
+    t->retries = mesh_number(r, jdoc_get(v, "max"), 0, RETRIES_MAX, 2);
     if (!t->retry_on)
         t->retries = 0;
-    t->budget_percent = mesh_number(r, mesh_member(v, "budget_percent"), 0, 100, 20);
+    t->budget_percent = mesh_number(r, jdoc_get(v, "budget_percent"), 0, 100, 20);
 
-    v = mesh_member(root, "breaker");
+    v = jdoc_get(root, "breaker");
     mesh_object(r, v, MESH_WORDS("connections", "requests", "pending"));
-    t->connections = mesh_number(r, mesh_member(v, "connections"), 1, COUNT_MAX, 1024);
-    t->requests = mesh_number(r, mesh_member(v, "requests"), 1, COUNT_MAX, 1024);
-    t->pending = mesh_number(r, mesh_member(v, "pending"), 1, COUNT_MAX, 256);
+    t->connections = mesh_number(r, jdoc_get(v, "connections"), 1, COUNT_MAX, 1024);
+    t->requests = mesh_number(r, jdoc_get(v, "requests"), 1, COUNT_MAX, 1024);
+    t->pending = mesh_number(r, jdoc_get(v, "pending"), 1, COUNT_MAX, 256);
 
-    v = mesh_member(root, "eject");
+    v = jdoc_get(root, "eject");
     mesh_object(r, v, MESH_WORDS("failures", "for_ms", "max_percent"));
-    t->eject_failures = mesh_number(r, mesh_member(v, "failures"), 1, COUNT_MAX, 5);
-    t->eject_ms = mesh_number(r, mesh_member(v, "for_ms"), 1, DAY_MS, 30000);
-    t->eject_percent = mesh_number(r, mesh_member(v, "max_percent"), 0, 99, 50);
+    t->eject_failures = mesh_number(r, jdoc_get(v, "failures"), 1, COUNT_MAX, 5);
+    t->eject_ms = mesh_number(r, jdoc_get(v, "for_ms"), 1, DAY_MS, 30000);
+    t->eject_percent = mesh_number(r, jdoc_get(v, "max_percent"), 0, 99, 50);
 }
 
 bool mesh_traffic_read(struct mesh_reader *r, struct span text, struct mesh_name of,
                        struct mesh_traffic *out)
 {
-    const struct jdoc *v = mesh_document(r, text), *hash = mesh_member(v, "hash_header");
+    const struct jdoc *v = mesh_document(r, text), *hash = jdoc_get(v, "hash_header");
     mesh_object(r, v,
                 MESH_WORDS("protocol", "subsets", "routes", "retries", "breaker", "eject", "zones",
                            "pick", "hash_header", "tls", "connection_ms"));
-    const struct jdoc *newer = mesh_member(v, mesh_member(v, "tls") ? "tls" : "connection_ms");
+    const struct jdoc *newer = jdoc_get(v, jdoc_get(v, "tls") ? "tls" : "connection_ms");
     if (newer && r->before_9)
         MESH_FAULT(r, newer, "needs level 9: upgrade all members first");
     out->protocol =
-        mesh_choice(r, mesh_member(v, "protocol"), MESH_WORDS("http", "http2", "grpc", "tcp"));
-    out->zones = mesh_choice(r, mesh_member(v, "zones"), MESH_WORDS("prefer", "only", "ignore"));
-    out->pick = mesh_choice(r, mesh_member(v, "pick"), MESH_WORDS("least", "round", "hash"));
-    out->tls_only = mesh_choice(r, mesh_member(v, "tls"), MESH_WORDS("prefer", "only"));
+        mesh_choice(r, jdoc_get(v, "protocol"), MESH_WORDS("http", "http2", "grpc", "tcp"));
+    out->zones = mesh_choice(r, jdoc_get(v, "zones"), MESH_WORDS("prefer", "only", "ignore"));
+    out->pick = mesh_choice(r, jdoc_get(v, "pick"), MESH_WORDS("least", "round", "hash"));
+    out->tls_only = mesh_choice(r, jdoc_get(v, "tls"), MESH_WORDS("prefer", "only"));
     /* HTTP moves to a new connection between requests; a TCP connection would be cut. */
-    out->connection_ms = mesh_number(r, mesh_member(v, "connection_ms"), SECOND_MS, DAY_MS,
+    out->connection_ms = mesh_number(r, jdoc_get(v, "connection_ms"), SECOND_MS, DAY_MS,
                                      out->protocol == MESH_TCP ? 0 : HOUR_MS);
     out->hash_header = hash ? header_name(r, hash, mesh_string(r, hash)) : SPAN("x-hash-key");
     if (hash && out->pick != MESH_PICK_HASH)
         MESH_FAULT(r, hash, "needs \"pick\": \"hash\"");
     if (out->protocol == MESH_TCP && out->pick == MESH_PICK_HASH)
-        MESH_FAULT(r, mesh_member(v, "pick"), "protocol tcp has no header to hash");
-    read_subsets(r, mesh_member(v, "subsets"), out);
-    read_routes(r, mesh_member(v, "routes"), of, out);
+        MESH_FAULT(r, jdoc_get(v, "pick"), "protocol tcp has no header to hash");
+    read_subsets(r, jdoc_get(v, "subsets"), out);
+    read_routes(r, jdoc_get(v, "routes"), of, out);
     read_resilience(r, v, out);
     return !r->first.len;
 }

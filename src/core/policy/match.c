@@ -95,8 +95,7 @@ static bool fill_in(const struct policy_match *m, const char *text, bool denies,
         buf_text(&b, good ? value : "");
     }
     buf_text(&b, text);
-    *out = arena_copy(m->arena, buf_all(&b));
-    buf_close(&b);
+    *out = arena_take(m->arena, &b);
     return good;
 }
 
@@ -140,9 +139,7 @@ static const char *as_text(struct arena *arena, json_t *value)
         return json_string_value(value);
     buf_open(&b, arena->alloc);
     jsonr_write(value, &b);
-    const char *text = arena_text(arena, buf_all(&b));
-    buf_close(&b);
-    return text;
+    return arena_take_text(arena, &b);
 }
 
 /* In a parameter's value, "*" is a wildcard only at either end of a longer text. */
@@ -267,7 +264,7 @@ static int64_t lowest(const struct policy_match *m, const char *key)
 {
     int64_t low = 0;
     for (const struct policy_rule *r = m->rules; r; r = r->next) {
-        int64_t one = json_integer_value(json_object_get(r->body, key));
+        int64_t one = jsonr_get_integer(r->body, key);
         low = one && (!low || one < low) ? one : low;
     }
     return low;

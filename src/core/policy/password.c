@@ -39,7 +39,7 @@ json_t *policy_password_read(struct span text, char *why)
 {
     json_t *root = policy_parse(text, "length rule", why);
     json_t *rules = json_array(), *all = json_object(), *positions = json_array();
-    int64_t length = json_integer_value(json_object_get(root, "length"));
+    int64_t length = jsonr_get_integer(root, "length");
     bool good = root && policy_blocks(json_object_get(root, "rule"), rules, why);
     if (good && (length < 4 || length > POLICY_PASSWORD_MAX || !json_array_size(rules)))
         good = policy_refuse(why, "it needs a length from 4 to %d and a charset rule",

@@ -9,35 +9,20 @@ static void write_hex(struct jsonw *w, const char *name, uint64_t v)
 {
     char text[17];
     snprintf(text, sizeof(text), "%016" PRIx64, v);
-    jsonw_name(w, name);
-    jsonw_text(w, span_text(text));
-}
-
-static void write_number(struct jsonw *w, const char *name, int64_t v)
-{
-    jsonw_name(w, name);
-    jsonw_number(w, v);
-}
-
-static void write_text(struct jsonw *w, const char *name, struct span text)
-{
-    jsonw_name(w, name);
-    jsonw_text(w, text);
+    jsonw_put_string(w, name, text);
 }
 
 static void write_writer(const struct region_state *s, struct jsonw *w, const char *name,
                          const struct entry *e)
 {
-    jsonw_name(w, name);
-    jsonw_object(w);
+    jsonw_put_object(w, name);
     write_hex(w, "hlc", e->hlc);
     write_hex(w, "origin", e->origin);
-    write_number(w, "number", (int64_t)e->number);
-    write_number(w, "time_ms", e->time_ms);
-    write_text(w, "region", region_origin_name(state_table(s), e->origin));
-    write_text(w, "author", e->author);
-    jsonw_name(w, "deleted");
-    jsonw_bool(w, e->there != THERE_VALUE);
+    jsonw_put_number(w, "number", (int64_t)e->number);
+    jsonw_put_number(w, "time_ms", e->time_ms);
+    jsonw_put_text(w, "region", region_origin_name(state_table(s), e->origin));
+    jsonw_put_text(w, "author", e->author);
+    jsonw_put_bool(w, "deleted", e->there != THERE_VALUE);
     jsonw_object_end(w);
 }
 
@@ -79,13 +64,13 @@ void conflict_add(struct region_state *s, uint32_t group, const struct entry *lo
     buf_open(&body, s->alloc);
     jsonw_open(&w, &body);
     jsonw_object(&w);
-    write_text(&w, "key", lost->key);
-    jsonw_base64(lost->key, false, &name);
-    write_text(&w, "key_base64", buf_all(&name));
-    write_number(&w, "space", lost->space);
-    write_number(&w, "group", group);
-    write_text(&w, "why", span_text(why));
-    write_number(&w, "type", lost->type);
+    jsonw_put_text(&w, "key", lost->key);
+    base64_encode(lost->key, false, &name);
+    jsonw_put_text(&w, "key_base64", buf_all(&name));
+    jsonw_put_number(&w, "space", lost->space);
+    jsonw_put_number(&w, "group", group);
+    jsonw_put_string(&w, "why", why);
+    jsonw_put_number(&w, "type", lost->type);
     write_writer(s, &w, "lost", lost);
     write_writer(s, &w, "won", won);
     jsonw_object_end(&w);
@@ -108,13 +93,7 @@ void conflict_add(struct region_state *s, uint32_t group, const struct entry *lo
 
 static struct span text_of(const json_t *object, const char *name, struct arena *arena)
 {
-    const json_t *v = json_object_get(object, name);
-    return arena_copy(arena, span_of(json_string_value(v), json_string_length(v)));
-}
-
-static int64_t number_of(const json_t *object, const char *name)
-{
-    return json_integer_value(json_object_get(object, name));
+    return arena_copy(arena, jsonr_get_text(object, name));
 }
 
 static bool hex_of(const json_t *object, const char *name, uint64_t *out)
@@ -128,11 +107,11 @@ static bool hex_of(const json_t *object, const char *name, uint64_t *out)
 
 static bool read_writer(const json_t *object, struct arena *arena, struct region_writer *out)
 {
-    out->number = (uint64_t)number_of(object, "number");
-    out->time_ms = number_of(object, "time_ms");
+    out->number = (uint64_t)jsonr_get_integer(object, "number");
+    out->time_ms = jsonr_get_integer(object, "time_ms");
     out->region = text_of(object, "region", arena);
     out->author = text_of(object, "author", arena);
-    out->deleted = json_is_true(json_object_get(object, "deleted"));
+    out->deleted = jsonr_get_bool(object, "deleted");
     return hex_of(object, "hlc", &out->hlc) && hex_of(object, "origin", &out->origin);
 }
 
@@ -147,17 +126,16 @@ enum err region_conflict_decode(struct span bytes, struct arena *arena, struct r
     if (!len || jsonr_read(span_of(bytes.data, len), &line, why) != ERR_OK)
         return ERR_CORRUPT;
     buf_open(&key, arena->alloc);
-    out->space = (uint8_t)number_of(line, "space");
-    out->group = (uint32_t)number_of(line, "group");
-    out->type = (uint8_t)number_of(line, "type");
+    out->space = (uint8_t)jsonr_get_integer(line, "space");
+    out->group = (uint32_t)jsonr_get_integer(line, "group");
+    out->type = (uint8_t)jsonr_get_integer(line, "type");
     out->why = text_of(line, "why", arena);
     out->value = span_from(bytes, len + 1);
-    bool good = jsonr_base64(text_of(line, "key_base64", arena), false, &key) && key.len &&
+    bool good = base64_decode(text_of(line, "key_base64", arena), false, &key) && key.len &&
                 read_writer(json_object_get(line, "lost"), arena, &out->lost) &&
                 read_writer(json_object_get(line, "won"), arena, &out->won) &&
                 out->space < REGION_PART && out->type < KV_TYPE_COUNT;
-    out->key = arena_copy(arena, buf_all(&key));
-    buf_close(&key);
+    out->key = arena_take(arena, &key);
     json_decref(line);
     return good ? ERR_OK : ERR_CORRUPT;
 }

@@ -300,8 +300,7 @@ static void confirm(struct region_quorum *q, int64_t now_ms)
     q->newest_ms = region_hlc_ms(region_last_hlc(s));
     if (!rests_on_entry(q, &heads))
         own_heads(s, q->group, &heads);
-    q->heads = arena_copy(&q->arena, buf_all(&heads));
-    buf_close(&heads);
+    q->heads = arena_take(&q->arena, &heads);
     for (struct ballot *b = q->ballots; b < q->ballots + REGIONS_MAX; b++)
         *b = (struct ballot){ .counts = b->counts && heads_cover(b->heads, q->heads) };
     begin_round(q, CONFIRMS, now_ms);

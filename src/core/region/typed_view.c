@@ -54,10 +54,8 @@ static bool write_bounded(const struct typed *t, struct jsonw *w)
     int64_t value;
     bool exists = count(t, &value);
     jsonw_object(w);
-    jsonw_name(w, "value");
-    jsonw_number(w, value);
-    jsonw_name(w, "shares");
-    jsonw_object(w);
+    jsonw_put_number(w, "value", value);
+    jsonw_put_object(w, "shares");
     for (size_t i = 0; i < t->n; i++) {
         size_t first = 0;
         while (!span_equal(t->parts[first].region, t->parts[i].region))
@@ -84,12 +82,9 @@ struct span typed_sibling_id(const struct typed *t, const struct typed_part *p)
 static void write_sibling(const struct typed *t, const struct typed_part *p, struct jsonw *w)
 {
     jsonw_object(w);
-    jsonw_name(w, "id");
-    jsonw_text(w, typed_sibling_id(t, p));
-    jsonw_name(w, "region");
-    jsonw_text(w, p->region);
-    jsonw_name(w, "value");
-    jsonw_raw(w, p->value);
+    jsonw_put_text(w, "id", typed_sibling_id(t, p));
+    jsonw_put_text(w, "region", p->region);
+    jsonw_put_raw(w, "value", p->value);
     jsonw_object_end(w);
 }
 
@@ -195,16 +190,14 @@ static void write_loss(const struct typed_part *p, int64_t kept, bool exact, str
     jsonw_object(w);
     if (p->tag == TAG_TOTAL) {
         /* Two branches of one origin do not tell how much they have in common. */
-        jsonw_name(w, exact ? "add" : "total_of_lost_branch");
-        jsonw_number(w, (int64_t)((uint64_t)p->amount - (exact ? (uint64_t)kept : 0)));
+        jsonw_put_number(w, exact ? "add" : "total_of_lost_branch",
+                         (int64_t)((uint64_t)p->amount - (exact ? (uint64_t)kept : 0)));
     } else if (p->tag == TAG_MEMBER) {
-        jsonw_name(w, p->gone ? "remove" : "add");
-        jsonw_array(w);
+        jsonw_put_array(w, p->gone ? "remove" : "add");
         jsonw_text(w, p->text);
         jsonw_array_end(w);
     } else {
-        jsonw_name(w, "value");
-        jsonw_raw(w, p->value);
+        jsonw_put_raw(w, "value", p->value);
     }
     jsonw_object_end(w);
 }

@@ -12,11 +12,6 @@ struct operation {
     struct typed_part fresh; /* the name of a part that is written once */
 };
 
-static const struct jdoc *member(const struct operation *o, const char *name)
-{
-    return jdoc_member(o->body, span_text(name));
-}
-
 static bool amount_of(const struct jdoc *v, int64_t *out)
 {
     return jdoc_is(v, JDOC_NUMBER) && typed_integer(v->text, out);
@@ -41,7 +36,7 @@ static enum err raise_by(struct typed_part *p, int64_t amount)
 static enum err plan_count(struct operation *o)
 {
     int64_t amount;
-    if (o->body->n != 1 || !amount_of(member(o, "add"), &amount))
+    if (o->body->n != 1 || !amount_of(jdoc_get(o->body, "add"), &amount))
         return ERR_REGION_TYPE;
     if (o->t->type == REGION_TYPE_BOUNDED && amount < 0 &&
         typed_share(o->t, o->fresh.region) < -amount)
@@ -82,13 +77,13 @@ static bool may_reclaim(const struct region_state *s, uint32_t group, struct spa
 static enum err plan_bounded(struct operation *o)
 {
     uint32_t group = table_rule(o->s->table, o->t->key)->group;
-    bool reclaims = member(o, "reclaim") != NULL;
-    const struct jdoc *other = member(o, reclaims ? "from" : "to");
+    bool reclaims = jdoc_get(o->body, "reclaim") != NULL;
+    const struct jdoc *other = jdoc_get(o->body, reclaims ? "from" : "to");
     int64_t amount;
     if (!other)
         return plan_count(o);
     if (o->body->n != 2 || other->type != JDOC_STRING || !region_name_good(other->text) ||
-        !amount_of(member(o, reclaims ? "reclaim" : "give"), &amount) || amount < 1)
+        !amount_of(jdoc_get(o->body, reclaims ? "reclaim" : "give"), &amount) || amount < 1)
         return ERR_REGION_TYPE;
     if (reclaims)
         return may_reclaim(o->s, group, other->text) ? give(o, other->text, o->fresh.region, amount)
@@ -136,7 +131,7 @@ static size_t elements(const struct typed *t)
 
 static enum err plan_set(struct operation *o)
 {
-    const struct jdoc *add = member(o, "add"), *remove = member(o, "remove");
+    const struct jdoc *add = jdoc_get(o->body, "add"), *remove = jdoc_get(o->body, "remove");
     struct typed *t = o->t;
     enum err err = check_texts(add) ? check_texts(add) : check_texts(remove);
     if (err || !o->body->n || o->body->n != (uint32_t)((add != NULL) + (remove != NULL)))
@@ -159,7 +154,8 @@ static enum err plan_set(struct operation *o)
 
 static enum err plan_siblings(struct operation *o)
 {
-    const struct jdoc *value = member(o, "value"), *replaces = member(o, "replaces");
+    const struct jdoc *value = jdoc_get(o->body, "value"),
+                      *replaces = jdoc_get(o->body, "replaces");
     if (!value || check_texts(replaces) || o->body->n != 1U + (replaces != NULL))
         return ERR_REGION_TYPE;
     for (size_t i = 0; i < o->t->n; i++) {

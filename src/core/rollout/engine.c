@@ -4,6 +4,7 @@
  * the next when all gates are good. A gate that breaks undoes the rollout at any of these moments.
  */
 #include "core/rollout/rollout_int.h"
+#include "base/format.h"
 
 struct stepping {
     const struct rollout *r;
@@ -79,8 +80,8 @@ static const char *reason(const struct stepping *x, size_t i)
     struct span name =
         kind == ROLLOUT_HOOK ? x->r->plan.gates[i - ROLLOUT_OWN_GATES].text : SPAN_NONE;
     const char *why = x->m->gates[i].why;
-    return rollout_format(x->arena, "%s%s%.*s: %s", rollout_gate_name(kind), name.len ? " " : "",
-                          ROLLOUT_TEXT(name), why[0] ? why : "no answer yet");
+    return arena_format(x->arena, "%s%s%.*s: %s", rollout_gate_name(kind), name.len ? " " : "",
+                        SPAN_ARG(name), why[0] ? why : "no answer yet");
 }
 
 /* NULL, or why it has to be undone. */
@@ -89,7 +90,7 @@ static const char *broken(const struct stepping *x, struct span *gate)
     struct span environment, name;
     if (x->r->overtaken.len) {
         rollout_split(x->r->overtaken, &environment, &name);
-        return rollout_format(x->arena, "%.*s was written for everybody", ROLLOUT_TEXT(name));
+        return arena_format(x->arena, "%.*s was written for everybody", SPAN_ARG(name));
     }
     for (size_t i = 0; i < ROLLOUT_OWN_GATES + x->r->plan.n_gates; i++)
         if (x->m->gates[i].verdict == ROLLOUT_BREAKS) {
@@ -97,7 +98,7 @@ static const char *broken(const struct stepping *x, struct span *gate)
             return reason(x, i);
         }
     if (rollout_standing_ms(x->s, x->f->wall_ms) >= ROLLOUT_ABANDONED_MS)
-        return rollout_format(x->arena, "it was %s for a week", rollout_phase_name(x->s->phase));
+        return arena_format(x->arena, "it was %s for a week", rollout_phase_name(x->s->phase));
     return NULL;
 }
 
@@ -197,7 +198,7 @@ static bool advance(struct stepping *x)
     struct rollout_state *s = x->s;
     bool full = !s->n_waves || rollout_newest_bound(s) >= s->goal, writes;
     if (x->f->ahead && !s->skip)
-        return wait_for(x, rollout_format(x->arena, "for rollout %lld", (long long)x->f->ahead));
+        return wait_for(x, arena_format(x->arena, "for rollout %lld", (long long)x->f->ahead));
     if (full && !x->m->baking_ms && x->m->gates[ROLLOUT_CLIENTS].verdict == ROLLOUT_GOOD)
         x->m->baking_ms = x->f->now_ms;
     bool baked = full && (s->skip || x->f->now_ms >= baked_ms(x->r, x->m));
@@ -210,7 +211,7 @@ static bool advance(struct stepping *x)
     if (s->n_waves == p->n_waves)
         return enter(x, ROLLOUT_DONE, "done", "");
     if (!s->skip && !rollout_in_hours(p->hours, x->f->wall_ms))
-        return wait_for(x, rollout_format(x->arena, "for %.*s UTC", ROLLOUT_TEXT(p->hours)));
+        return wait_for(x, arena_format(x->arena, "for %.*s UTC", SPAN_ARG(p->hours)));
     return open_wave(x);
 }
 
@@ -239,19 +240,16 @@ struct span rollout_report(const struct rollout *r, const struct rollout_memory 
     struct jsonw w = { &b, false };
     buf_open(&b, arena->alloc);
     jsonw_object(&w);
-    if (m->baking_ms && m->n_waves == r->state.n_waves && m->n_waves) {
-        jsonw_name(&w, "bake_left_ms");
-        jsonw_number(&w, baked_ms(r, m) > now_ms ? baked_ms(r, m) - now_ms : 0);
-    }
-    jsonw_name(&w, "gates");
-    jsonw_array(&w);
+    if (m->baking_ms && m->n_waves == r->state.n_waves && m->n_waves)
+        jsonw_put_number(&w, "bake_left_ms", baked_ms(r, m) > now_ms ? baked_ms(r, m) - now_ms : 0);
+    jsonw_put_array(&w, "gates");
     for (size_t i = 0; i < ROLLOUT_OWN_GATES + r->plan.n_gates; i++) {
         jsonw_object(&w);
-        rollout_text_put(&w, "verdict", span_text(rollout_verdict_name(m->gates[i].verdict)));
-        rollout_text_put(&w, "why", span_text(m->gates[i].why));
+        jsonw_put_text_if_set(&w, "verdict", span_text(rollout_verdict_name(m->gates[i].verdict)));
+        jsonw_put_text_if_set(&w, "why", span_text(m->gates[i].why));
         jsonw_object_end(&w);
     }
     jsonw_array_end(&w);
     jsonw_object_end(&w);
-    return rollout_keep(&b, arena);
+    return arena_take(arena, &b);
 }

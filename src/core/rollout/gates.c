@@ -26,7 +26,7 @@ struct rollout_answer rollout_answer(enum rollout_verdict verdict, const char *f
 /* ---- clients, health, persons ---- */
 
 #define WHO "%.*s (%.*s)"
-#define WHO_OF(c) ROLLOUT_TEXT((c)->client), ROLLOUT_TEXT((c)->instance)
+#define WHO_OF(c) SPAN_ARG((c)->client), SPAN_ARG((c)->instance)
 
 /* For how long a condition has held without a break; -1: it does not hold. */
 static int64_t lasted(int64_t *since_ms, bool holds, int64_t now_ms)
@@ -45,8 +45,8 @@ static bool is_losing(const struct rollout_state *s, const struct rollout_counts
 static struct rollout_answer reported(const struct rollout_client *c)
 {
     return rollout_answer(ROLLOUT_BREAKS, "%s%.*s%s" WHO " reports: %.*s",
-                          c->user.len ? "user " : "", ROLLOUT_TEXT(c->user),
-                          c->user.len ? ", " : "", WHO_OF(c), ROLLOUT_TEXT(c->error));
+                          c->user.len ? "user " : "", SPAN_ARG(c->user), c->user.len ? ", " : "",
+                          WHO_OF(c), SPAN_ARG(c->error));
 }
 
 static struct rollout_answer judge_clients(const struct rollout *r, struct rollout_memory *m,
@@ -63,7 +63,7 @@ static struct rollout_answer judge_clients(const struct rollout *r, struct rollo
         return reported(k->a_failed);
     if (silent.len)
         return rollout_answer(ROLLOUT_HOLDS, "member %.*s does not report its clients",
-                              ROLLOUT_TEXT(silent));
+                              SPAN_ARG(silent));
     if (losing >= 0 || (away >= 0 && (away < limit_ms || !k->in)))
         return rollout_answer(losing >= limit_ms ? ROLLOUT_BREAKS : ROLLOUT_PENDING,
                               "%lld of %lld units with the new values have disconnected",
@@ -220,14 +220,14 @@ static struct rollout_answer judge_samples(const struct rollout_gate *g, const s
 static struct rollout_answer read_query(const struct rollout_gate *g, int status,
                                         const struct jdoc *o)
 {
-    const struct jdoc *data = o ? jdoc_member(o, SPAN("data")) : NULL;
-    struct span type = rollout_text_in(data, "resultType"), error = rollout_text_in(o, "error");
-    if (status != 200 || !span_is(rollout_text_in(o, "status"), "success"))
+    const struct jdoc *data = jdoc_get(o, "data");
+    struct span type = jdoc_get_text(data, "resultType"), error = jdoc_get_text(o, "error");
+    if (status != 200 || !span_is(jdoc_get_text(o, "status"), "success"))
         return rollout_answer(ROLLOUT_HOLDS, "the metrics server answers %d: %.*s", status,
-                              ROLLOUT_TEXT(error.len ? error : SPAN("not the result of a query")));
+                              SPAN_ARG(error.len ? error : SPAN("not the result of a query")));
     if (!span_is(type, "vector") && !span_is(type, "scalar"))
         return rollout_answer(ROLLOUT_HOLDS, "the query gives a %.*s, not a vector or a scalar",
-                              ROLLOUT_TEXT(type));
+                              SPAN_ARG(type));
     struct rollout_answer a =
         judge_samples(g, rollout_list_in(data, "result"), span_is(type, "scalar"));
     a.understood = true;
@@ -238,8 +238,8 @@ static struct rollout_answer read_query(const struct rollout_gate *g, int status
 
 static struct rollout_answer read_hook(int status, const struct jdoc *o)
 {
-    const struct jdoc *go = o ? jdoc_member(o, SPAN("go")) : NULL;
-    struct span why = rollout_text_in(o, "why");
+    const struct jdoc *go = jdoc_get(o, "go");
+    struct span why = jdoc_get_text(o, "why");
     if (status / 100 != 2)
         return rollout_answer(ROLLOUT_HOLDS, "the hook answers with status %d", status);
     struct rollout_answer a = !jdoc_is(go, JDOC_BOOL)
@@ -247,7 +247,7 @@ static struct rollout_answer read_hook(int status, const struct jdoc *o)
                               : go->truth ? rollout_answer(ROLLOUT_GOOD, "the hook says go")
                                           : rollout_answer(ROLLOUT_BREAKS, "the hook says no");
     if (why.len)
-        a = rollout_answer(a.verdict, "%.*s", ROLLOUT_TEXT(why));
+        a = rollout_answer(a.verdict, "%.*s", SPAN_ARG(why));
     a.understood = o != NULL;
     return a;
 }

@@ -66,7 +66,7 @@ static const char *read_pair(struct span name, struct span raw, struct arena *ar
         return "X-Confman-Client: the name of a label has 1 to 128 letters, digits and ._~/-";
     if (http_decode(raw, false, arena, &value) != ERR_OK)
         return "X-Confman-Client: a percent escape is not valid";
-    if (value.len > ROLLOUT_LABEL_MAX || !pb_utf8(value))
+    if (value.len > ROLLOUT_LABEL_MAX || !utf8_valid(value))
         return "X-Confman-Client: a value has at most 128 bytes of UTF-8";
     add(b, name, value);
     return NULL;
@@ -91,7 +91,7 @@ const char *rollout_labels_read(struct span header, struct arena *arena, struct 
             why = read_pair(http_trim(name), name.len == pair.len ? SPAN("true") : http_trim(value),
                             arena, &b);
     }
-    *out = rollout_keep(&b, arena);
+    *out = arena_take(arena, &b);
     return why;
 }
 
@@ -110,7 +110,7 @@ struct span rollout_labels_make(struct span client, struct span instance, struct
             v->text.len <= ROLLOUT_LABEL_MAX)
             add(&b, v->name, v->text);
     }
-    return rollout_keep(&b, arena);
+    return arena_take(arena, &b);
 }
 
 struct span rollout_labels_json(struct span labels, struct arena *arena)
@@ -128,7 +128,7 @@ struct span rollout_labels_json(struct span labels, struct arena *arena)
         jsonw_text(&w, value);
     }
     jsonw_object_end(&w);
-    return rollout_keep(&b, arena);
+    return arena_take(arena, &b);
 }
 
 void rollout_label_offer(struct span labels, struct span name, struct span value, size_t *count,
@@ -140,6 +140,6 @@ void rollout_label_offer(struct span labels, struct span name, struct span value
         longest > ROLLOUT_HEADER_MAX)
         return;
     ++*count;
-    buf_format(out, "; %.*s=", ROLLOUT_TEXT(name));
+    buf_format(out, "; %.*s=", SPAN_ARG(name));
     percent_encode(value, "~/", out);
 }

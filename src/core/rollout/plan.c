@@ -1,6 +1,7 @@
 /* The plan of a rollout: as it is asked for, and as it is stored. */
 #include <stddef.h>
 #include "base/crc.h"
+#include "base/format.h"
 #include "base/number.h"
 #include "core/rollout/rollout_int.h"
 
@@ -47,7 +48,7 @@ static bool must(struct reading *r, bool good, const struct jdoc *at, const char
         return good;
     buf_open(&b, r->arena->alloc);
     jdoc_pointer(at, &b);
-    r->why = rollout_format(r->arena, "%.*s: %s", ROLLOUT_TEXT(buf_all(&b)), why);
+    r->why = arena_format(r->arena, "%.*s: %s", SPAN_ARG(buf_all(&b)), why);
     buf_close(&b);
     return false;
 }
@@ -122,7 +123,7 @@ static void take_waves(struct reading *r, const struct jdoc *list)
 
 static struct span take_bound(struct reading *r, const struct jdoc *o, const char *name)
 {
-    const struct jdoc *v = jdoc_member(o, span_text(name));
+    const struct jdoc *v = jdoc_get(o, name);
     bool good = v && must(r, v->type == JDOC_NUMBER && v->text.len < NUMBER_TEXT_MAX, v,
                           "must be a number");
     return good ? v->text : SPAN_NONE;
@@ -130,7 +131,7 @@ static struct span take_bound(struct reading *r, const struct jdoc *o, const cha
 
 static void take_query(struct reading *r, const struct jdoc *o, struct rollout_gate *g)
 {
-    *g = (struct rollout_gate){ .kind = ROLLOUT_QUERY, .text = rollout_text_in(o, "query") };
+    *g = (struct rollout_gate){ .kind = ROLLOUT_QUERY, .text = jdoc_get_text(o, "query") };
     g->min = take_bound(r, o, "min");
     g->max = take_bound(r, o, "max");
     must(r, g->text.len && g->text.len <= ROLLOUT_QUERY_MAX, o, "a query has 1 to 2000 bytes");
@@ -147,7 +148,7 @@ static void take_gate(struct reading *r, const struct jdoc *o, struct rollout_ga
     if (o->type == JDOC_OBJECT && jdoc_member(o, SPAN("query"))) {
         take_query(r, o, g);
     } else if (only && span_is(only->name, "hook")) {
-        *g = (struct rollout_gate){ .kind = ROLLOUT_HOOK, .text = rollout_text_in(o, "hook") };
+        *g = (struct rollout_gate){ .kind = ROLLOUT_HOOK, .text = jdoc_get_text(o, "hook") };
         must(r, rollout_label_name(g->text), only,
              "must be a name from the server's rollout-hooks, not an address");
     } else if (only && span_is(only->name, "person")) {
@@ -222,8 +223,8 @@ static bool take(struct reading *r, const struct jdoc *v)
             continue;
         if (!rollout_whole(v, s->min, s->max, setting_in(r->plan, s)))
             must(r, false, v,
-                 rollout_format(r->arena, "must be a whole number from %lld to %lld",
-                                (long long)s->min, (long long)s->max));
+                 arena_format(r->arena, "must be a whole number from %lld to %lld",
+                              (long long)s->min, (long long)s->max));
         return true;
     }
     return false;
@@ -247,10 +248,10 @@ static bool read_changes(const struct jdoc *list, struct arena *arena, struct ro
     for (; p->n_changes < list->n; p->n_changes++) {
         const struct jdoc *o = &list->items[p->n_changes];
         struct rollout_change *c = &p->changes[p->n_changes];
-        struct span key = rollout_text_in(o, "key");
-        c->key = span_text(rollout_format(arena, ROLLOUT_ROOT "%.*s", ROLLOUT_TEXT(key)));
+        struct span key = jdoc_get_text(o, "key");
+        c->key = arena_format_span(arena, ROLLOUT_ROOT "%.*s", SPAN_ARG(key));
         c->flag = span_starts(c->key, keys_prefix(KEYS_FLAG));
-        c->deletes = span_is(rollout_text_in(o, "op"), "delete");
+        c->deletes = span_is(jdoc_get_text(o, "op"), "delete");
         c->version = rollout_number_in(o, "version");
         c->crc = rollout_number_in(o, "crc");
         bool known =
@@ -268,13 +269,13 @@ bool rollout_plan_read(struct span text, struct arena *arena, struct rollout_pla
     rollout_plan_defaults(out);
     for (uint32_t i = 0; o && i < o->n; i++)
         take(&r, &o->items[i]);
-    out->seed = rollout_text_in(o, "seed");
-    out->change_log = rollout_text_in(o, "change_log");
+    out->seed = jdoc_get_text(o, "seed");
+    out->change_log = jdoc_get_text(o, "change_log");
     out->draft = rollout_number_in(o, "draft");
     out->approvals = rollout_number_in(o, "approvals");
-    out->guarded = rollout_true_in(o, "guarded");
-    out->confirmed = rollout_true_in(o, "confirmed");
-    out->forced = rollout_true_in(o, "forced");
+    out->guarded = jdoc_get_bool(o, "guarded");
+    out->confirmed = jdoc_get_bool(o, "confirmed");
+    out->forced = jdoc_get_bool(o, "forced");
     return !r.why && out->seed.len <= KEY_MAX &&
            read_changes(rollout_list_in(o, "changes"), arena, out);
 }
@@ -283,10 +284,8 @@ bool rollout_plan_read(struct span text, struct arena *arena, struct rollout_pla
 
 static void raw_put(struct jsonw *w, const char *name, struct span json)
 {
-    if (json.len) {
-        jsonw_name(w, name);
-        jsonw_raw(w, json);
-    }
+    if (json.len)
+        jsonw_put_raw(w, name, json);
 }
 
 void rollout_wave_write(struct jsonw *w, const struct rollout_wave *wave)
@@ -296,44 +295,40 @@ void rollout_wave_write(struct jsonw *w, const struct rollout_wave *wave)
     buf_open(&where, w->out->alloc);
     if (wave->where)
         jdoc_write(wave->where, &where);
-    rollout_number_put(w, "count", wave->count);
+    jsonw_put_number_if_set(w, "count", wave->count);
     if (wave->share)
         raw_put(w, "percent", span_of(percent, number_text((double)wave->share / 100, percent)));
     raw_put(w, "where", buf_all(&where));
-    rollout_text_put(w, "each", wave->each);
+    jsonw_put_text_if_set(w, "each", wave->each);
     rollout_true_put(w, "flags", wave->flags);
     buf_close(&where);
 }
 
 void rollout_gate_write(struct jsonw *w, const struct rollout_gate *g)
 {
-    rollout_text_put(w, rollout_gate_name(g->kind), g->text);
+    jsonw_put_text_if_set(w, rollout_gate_name(g->kind), g->text);
     raw_put(w, "min", g->min);
     raw_put(w, "max", g->max);
-    rollout_number_put(w, "person", g->persons);
+    jsonw_put_number_if_set(w, "person", g->persons);
 }
 
 void rollout_settings_write(struct jsonw *w, const struct rollout_plan *p)
 {
-    rollout_number_put(w, "draft", p->draft);
-    rollout_text_put(w, "change_log", p->change_log);
-    jsonw_name(w, "by");
-    jsonw_array(w);
+    jsonw_put_number_if_set(w, "draft", p->draft);
+    jsonw_put_text_if_set(w, "change_log", p->change_log);
+    jsonw_put_array(w, "by");
     for (size_t i = 0; i < p->n_by; i++)
         jsonw_text(w, p->by[i]);
     jsonw_array_end(w);
-    for (const struct setting *s = settings; s < settings + SETTINGS; s++) {
-        jsonw_name(w, s->name);
-        jsonw_number(w, *(const int64_t *)(const void *)((const char *)p + s->offset));
-    }
+    for (const struct setting *s = settings; s < settings + SETTINGS; s++)
+        jsonw_put_number(w, s->name, *(const int64_t *)(const void *)((const char *)p + s->offset));
     if (p->reporters) {
-        jsonw_name(w, "reporters");
-        jsonw_array(w);
+        jsonw_put_array(w, "reporters");
         for (uint32_t i = 0; i < p->reporters->n; i++)
             jsonw_text(w, p->reporters->items[i].text);
         jsonw_array_end(w);
     }
-    rollout_text_put(w, "hours", p->hours);
+    jsonw_put_text_if_set(w, "hours", p->hours);
     rollout_true_put(w, "beside", p->beside);
     rollout_true_put(w, "guarded", p->guarded);
 }
@@ -344,32 +339,29 @@ struct span rollout_plan_text(const struct rollout_plan *p, struct arena *arena)
     struct jsonw w = { &b, false };
     buf_open(&b, arena->alloc);
     jsonw_object(&w);
-    rollout_text_put(&w, "seed", p->seed);
+    jsonw_put_text_if_set(&w, "seed", p->seed);
     rollout_settings_write(&w, p);
-    rollout_number_put(&w, "approvals", p->approvals);
+    jsonw_put_number_if_set(&w, "approvals", p->approvals);
     rollout_true_put(&w, "confirmed", p->confirmed);
     rollout_true_put(&w, "forced", p->forced);
-    jsonw_name(&w, "changes");
-    jsonw_array(&w);
+    jsonw_put_array(&w, "changes");
     for (const struct rollout_change *c = p->changes; c < p->changes + p->n_changes; c++) {
         jsonw_object(&w);
-        rollout_text_put(&w, "key", span_from(c->key, SPAN(ROLLOUT_ROOT).len));
-        rollout_text_put(&w, "op", c->deletes ? SPAN("delete") : SPAN("set"));
-        rollout_number_put(&w, "version", c->version);
-        rollout_number_put(&w, "crc", c->crc);
+        jsonw_put_text_if_set(&w, "key", span_from(c->key, SPAN(ROLLOUT_ROOT).len));
+        jsonw_put_text_if_set(&w, "op", c->deletes ? SPAN("delete") : SPAN("set"));
+        jsonw_put_number_if_set(&w, "version", c->version);
+        jsonw_put_number_if_set(&w, "crc", c->crc);
         jsonw_object_end(&w);
     }
     jsonw_array_end(&w);
-    jsonw_name(&w, "waves");
-    jsonw_array(&w);
+    jsonw_put_array(&w, "waves");
     for (size_t i = 0; i < p->n_waves; i++) {
         jsonw_object(&w);
         rollout_wave_write(&w, &p->waves[i]);
         jsonw_object_end(&w);
     }
     jsonw_array_end(&w);
-    jsonw_name(&w, "gates");
-    jsonw_array(&w);
+    jsonw_put_array(&w, "gates");
     for (size_t i = 0; i < p->n_gates; i++) {
         jsonw_object(&w);
         rollout_gate_write(&w, &p->gates[i]);
@@ -377,7 +369,7 @@ struct span rollout_plan_text(const struct rollout_plan *p, struct arena *arena)
     }
     jsonw_array_end(&w);
     jsonw_object_end(&w);
-    return rollout_keep(&b, arena);
+    return arena_take(arena, &b);
 }
 
 /* ---- questions ---- */
@@ -403,9 +395,9 @@ static void where_name(const struct jdoc *where, struct buf *out)
 {
     for (uint32_t i = 0; i < where->n; i++) {
         const struct jdoc *v = &where->items[i], *values = v->type == JDOC_ARRAY ? v->items : v;
-        buf_format(out, "%s%.*s", i ? ", " : "", ROLLOUT_TEXT(v->name));
+        buf_format(out, "%s%.*s", i ? ", " : "", SPAN_ARG(v->name));
         for (uint32_t k = 0; k < (values == v ? 1 : v->n); k++)
-            buf_format(out, "%s %.*s", k ? " or" : "", ROLLOUT_TEXT(values[k].text));
+            buf_format(out, "%s %.*s", k ? " or" : "", SPAN_ARG(values[k].text));
     }
 }
 
@@ -425,8 +417,7 @@ const char *rollout_wave_name(const struct rollout_wave *w, struct arena *arena)
         buf_text(&b, w->where ? "users with " : "users");
     if (w->where)
         where_name(w->where, &b);
-    buf_u8(&b, 0);
-    return (const char *)rollout_keep(&b, arena).data;
+    return arena_take_text(arena, &b);
 }
 
 struct span rollout_zone_label(const struct rollout_plan *p)

@@ -2,12 +2,12 @@
  * clients and writes what it sees; when a gate breaks there, that region goes back at once, even if
  * it cannot reach the home. */
 #include "core/rollout/rollout_int.h"
+#include "base/format.h"
 
 struct span rollout_seen_key(struct span region, int64_t id, struct arena *arena)
 {
-    return span_text(rollout_format(arena, "%.*s%.*s/%016lld",
-                                    ROLLOUT_TEXT(keys_prefix(KEYS_ROLLOUT_SEEN)),
-                                    ROLLOUT_TEXT(region), (long long)id));
+    return arena_format_span(arena, "%.*s%.*s/%016lld", SPAN_ARG(keys_prefix(KEYS_ROLLOUT_SEEN)),
+                             SPAN_ARG(region), (long long)id);
 }
 
 static int64_t count_in(const struct jdoc *o, const char *name)
@@ -30,12 +30,12 @@ struct rollout_seen rollout_seen_load(const struct kv *kv, struct span region, i
         .goal = rollout_number_in(o, "next_goal") % (ROLLOUT_FULL + 1),
         .units = count_in(o, "units_then"),
         .others = count_in(o, "others_then"),
-        .why = rollout_text_in(o, "why"),
+        .why = jdoc_get_text(o, "why"),
     };
     for (enum rollout_verdict i = 0; i < ROLLOUT_BREAKS; i++)
-        if (span_is(rollout_text_in(o, "verdict"), rollout_verdict_name(i)))
+        if (span_is(jdoc_get_text(o, "verdict"), rollout_verdict_name(i)))
             s.verdict = i;
-    if (rollout_true_in(o, "stop"))
+    if (jdoc_get_bool(o, "stop"))
         s.verdict = ROLLOUT_BREAKS;
     return s;
 }
@@ -93,21 +93,21 @@ struct span rollout_seen_next(const struct rollout *shared, const struct rollout
     rollout_worsen(&worst, m->gates[ROLLOUT_HEALTH]);
     buf_open(&b, arena->alloc);
     jsonw_object(&w);
-    rollout_number_put(&w, "wave", (int64_t)s->n_waves);
-    rollout_number_put(&w, "bound", rollout_newest_bound(s));
-    rollout_number_put(&w, "units", k.units);
-    rollout_number_put(&w, "in", k.in);
-    rollout_number_put(&w, "running", k.running);
-    rollout_number_put(&w, "failed", k.failed);
-    rollout_number_put(&w, "units_then", s->units);
-    rollout_number_put(&w, "others_then", s->others);
+    jsonw_put_number_if_set(&w, "wave", (int64_t)s->n_waves);
+    jsonw_put_number_if_set(&w, "bound", rollout_newest_bound(s));
+    jsonw_put_number_if_set(&w, "units", k.units);
+    jsonw_put_number_if_set(&w, "in", k.in);
+    jsonw_put_number_if_set(&w, "running", k.running);
+    jsonw_put_number_if_set(&w, "failed", k.failed);
+    jsonw_put_number_if_set(&w, "units_then", s->units);
+    jsonw_put_number_if_set(&w, "others_then", s->others);
     if (s->n_waves < r->plan.n_waves)
-        rollout_number_put(&w, "next_goal", rollout_goal(&r->plan, s, f->census));
-    rollout_text_put(&w, "verdict", span_text(rollout_verdict_name(worst.verdict)));
-    rollout_text_put(&w, "why", span_text(worst.why));
+        jsonw_put_number_if_set(&w, "next_goal", rollout_goal(&r->plan, s, f->census));
+    jsonw_put_text_if_set(&w, "verdict", span_text(rollout_verdict_name(worst.verdict)));
+    jsonw_put_text_if_set(&w, "why", span_text(worst.why));
     rollout_true_put(&w, "stop", worst.verdict == ROLLOUT_BREAKS);
     jsonw_object_end(&w);
-    return rollout_keep(&b, arena);
+    return arena_take(arena, &b);
 }
 
 struct rollout_answer rollout_regions_judge(const struct rollout *r, const struct rollout_facts *f,
@@ -119,14 +119,14 @@ struct rollout_answer rollout_regions_judge(const struct rollout *r, const struc
         struct span name = seen->tally.name;
         failed += seen->tally.failed;
         if (seen->silent)
-            rollout_worsen(
-                &all, rollout_answer(ROLLOUT_HOLDS, "region %.*s is silent", ROLLOUT_TEXT(name)));
+            rollout_worsen(&all,
+                           rollout_answer(ROLLOUT_HOLDS, "region %.*s is silent", SPAN_ARG(name)));
         if (!is_current(seen, &r->state))
             rollout_worsen(&all, rollout_answer(ROLLOUT_PENDING,
                                                 "region %.*s has not reported on this wave",
-                                                ROLLOUT_TEXT(name)));
-        rollout_worsen(&all, rollout_answer(seen->verdict, "region %.*s: %.*s", ROLLOUT_TEXT(name),
-                                            ROLLOUT_TEXT(seen->why)));
+                                                SPAN_ARG(name)));
+        rollout_worsen(&all, rollout_answer(seen->verdict, "region %.*s: %.*s", SPAN_ARG(name),
+                                            SPAN_ARG(seen->why)));
     }
     if (failed > r->plan.errors_max)
         rollout_worsen(&all,

@@ -16,7 +16,7 @@ static void note(struct rollout_registry *g, const struct kv_version *v, bool th
         return;
     arena_open(&scratch, g->records.alloc);
     const struct jdoc *o = rollout_object(kv_value(v), &scratch);
-    uint64_t hash = hash_of(rollout_text_in(o, "client"), rollout_text_in(o, "instance"));
+    uint64_t hash = hash_of(jdoc_get_text(o, "client"), jdoc_get_text(o, "instance"));
     if (there)
         map_set(&g->records, hash, (void *)(uintptr_t)v);
     else if (map_get(&g->records, hash) == v)
@@ -68,9 +68,9 @@ struct span rollout_labels_missing(struct rollout_index *x, const struct kv *kv,
     size_t count = rollout_labels_count(labels);
     struct buf b;
     buf_open(&b, arena->alloc);
-    rollout_label_offer(labels, SPAN("zone"), rollout_text_in(record, "zone"), &count, &b);
+    rollout_label_offer(labels, SPAN("zone"), jdoc_get_text(record, "zone"), &count, &b);
     for (uint32_t i = 0; jdoc_is(meta, JDOC_OBJECT) && i < meta->n; i++)
         if (meta->items[i].type == JDOC_STRING)
             rollout_label_offer(labels, meta->items[i].name, meta->items[i].text, &count, &b);
-    return rollout_keep(&b, arena);
+    return arena_take(arena, &b);
 }

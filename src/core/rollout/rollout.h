@@ -24,6 +24,7 @@
 #pragma once
 #include "base/arena.h"
 #include "base/buf.h"
+#include "base/format.h"
 #include "base/map.h"
 #include "core/keys/keys.h"
 #include "core/kv/kv.h"
@@ -57,10 +58,9 @@ enum {
 #define ROLLOUT_FULL (INT64_C(1) << 32) /* the bound above all buckets */
 #define ROLLOUT_HEADER "x-confman-client"
 
-/* Formats into the arena; the text ends with a NUL. */
-__attribute__((format(printf, 2, 3))) const char *rollout_format(struct arena *arena,
-                                                                 const char *format, ...);
-#define ROLLOUT_TEXT(s) (int)(s).len, (s).len ? (const char *)(s).data : "" /* for %.*s */
+/* Former names. */
+#define rollout_format arena_format
+#define ROLLOUT_TEXT SPAN_ARG
 
 /* ---- labels: who a client says it is; names and values, packed into one span ---- */
 

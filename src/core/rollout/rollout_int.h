@@ -10,15 +10,10 @@
 const struct jdoc *rollout_object(struct span text, struct arena *arena); /* NULL: it is none */
 bool rollout_whole(const struct jdoc *v, int64_t min, int64_t max, int64_t *out);
 /* A member that is missing, or of another type, reads as empty, 0, false. */
-struct span rollout_text_in(const struct jdoc *o, const char *name);
 int64_t rollout_number_in(const struct jdoc *o, const char *name);
-bool rollout_true_in(const struct jdoc *o, const char *name);
 const struct jdoc *rollout_list_in(const struct jdoc *o, const char *name);
 /* These leave such values out. */
-void rollout_text_put(struct jsonw *w, const char *name, struct span text);
-void rollout_number_put(struct jsonw *w, const char *name, int64_t number);
 void rollout_true_put(struct jsonw *w, const char *name, bool truth);
-struct span rollout_keep(struct buf *b, struct arena *arena); /* a copy; closes b */
 /* Cuts off what stands before the next separator, or all. */
 struct span rollout_cut(struct span *rest, uint8_t separator);
 double rollout_double(struct span number); /* NaN: it is none */

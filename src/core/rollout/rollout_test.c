@@ -1,3 +1,4 @@
+#include "base/format.h"
 #include "base/test.h"
 #include "core/flagset/flagset.h"
 #include "core/rollout/rollout_int.h"
@@ -30,19 +31,19 @@ static void begin(const char *members, int units)
     memory = (struct rollout_memory){ 0 };
     census = (struct rollout_census){ 0 };
     facts = (struct rollout_facts){ .census = &census, .now_ms = 1, .wall_ms = MONDAY_MS };
-    const char *text = rollout_format(
-        &arena, "{\"seed\":\"s\",\"changes\":[{\"key\":\"config/p/a\"}],%s}", members);
+    const char *text =
+        arena_format(&arena, "{\"seed\":\"s\",\"changes\":[{\"key\":\"config/p/a\"}],%s}", members);
     CHECK(rollout_plan_read(span_text(text), &arena, &r.plan));
     buf_open(&b, &heap);
     for (int i = 0; i < units; i++) {
-        struct span who = labels(rollout_format(&arena, "shop; host=h%d", i));
+        struct span who = labels(arena_format(&arena, "shop; host=h%d", i));
         struct rollout_client c = { .client = SPAN("shop"),
                                     .host = rollout_label(who, SPAN("host")),
                                     .place = rollout_place(&r.plan, who, SPAN_NONE),
                                     .flags = ROLLOUT_IS_UNIT };
         rollout_client_write(&c, &b);
     }
-    CHECK(rollout_census_add(&census, rollout_keep(&b, &arena), &arena));
+    CHECK(rollout_census_add(&census, arena_take(&arena, &b), &arena));
     rollout_census_sort(&census, &arena);
 }
 
@@ -70,12 +71,12 @@ TEST(rollout_labels_and_their_hash)
     EXPECT(span_is(rollout_label(who, SPAN("restarts")), "true"));
     EXPECT(rollout_place(&r.plan, who, SPAN_NONE).bucket == flag_murmur3(SPAN("sbill ing/n3"), 0));
     EXPECT(!labels("").len && !labels("zone=a").len && !labels("a; b=%f").len);
-    EXPECT(!labels("a; b=%ff").len && !labels(rollout_format(&arena, "a; b=%0129d", 0)).len);
-    EXPECT(!labels(rollout_format(&arena, "a;%2048s", "")).len);
+    EXPECT(!labels("a; b=%ff").len && !labels(arena_format(&arena, "a; b=%0129d", 0)).len);
+    EXPECT(!labels(arena_format(&arena, "a;%2048s", "")).len);
     const char *many = "a";
     for (int i = 1; i <= ROLLOUT_LABELS_MAX; i++) {
         EXPECT(labels(many).len);
-        many = rollout_format(&arena, "%s;l%d", many, i);
+        many = arena_format(&arena, "%s;l%d", many, i);
     }
     EXPECT(!labels(many).len);
 }
@@ -193,7 +194,7 @@ TEST(rollout_hosts_stay_inside_the_string_of_a_query)
     census.clients[0].flags |= ROLLOUT_HAS;
     buf_open(&b, &heap);
     bool filled = rollout_query_fill(SPAN("$in $index $out"), &census, &b);
-    struct span query = rollout_keep(&b, &arena);
+    struct span query = arena_take(&arena, &b);
     EXPECT(filled && span_starts(query, SPAN("(a[.]b.....) $index (h")));
     for (size_t i = 0; i < query.len; i++)
         bars += query.data[i] == '|';
@@ -207,7 +208,7 @@ static struct span variant_of(struct span definition, int user)
     const struct flag *flag;
     struct fval values;
     struct flag_result result;
-    const char *context = rollout_format(&arena, "{\"targetingKey\":\"u%d\",\"n\":%d}", user, user);
+    const char *context = arena_format(&arena, "{\"targetingKey\":\"u%d\",\"n\":%d}", user, user);
     CHECK(flag_compile(SPAN("f"), definition, NULL, &arena, &flag, why) == ERR_OK);
     CHECK(fval_read(span_text(context), &arena, &values, why) == ERR_OK);
     flag_evaluate(flag, &(struct flag_context){ .values = &values, .scratch = scratch }, &result);
@@ -238,7 +239,7 @@ TEST(rollout_a_mixed_flag_is_one_side_for_each_user)
         step(1);
         EXPECT(!rollout_mix(&r.plan, &r.state, sides[0], sides[1], &arena, &mix));
         for (int user = 0; user < 16; user++) {
-            bool in = flag_murmur3(span_text(rollout_format(&arena, "su%d", user)), 0) < 1U << 31;
+            bool in = flag_murmur3(arena_format_span(&arena, "su%d", user), 0) < 1U << 31;
             EXPECT(span_equal(variant_of(mix, user), variant_of(sides[in], user)));
         }
     }

@@ -28,9 +28,9 @@ static bool read_lists(const struct jdoc *o, struct rollout_state *s)
         const struct jdoc *e = &log->items[s->n_log];
         s->log[s->n_log] = (struct rollout_event){ .at_ms = rollout_number_in(e, "at_ms"),
                                                    .wave = rollout_number_in(e, "wave"),
-                                                   .by = rollout_text_in(e, "by"),
-                                                   .what = rollout_text_in(e, "what"),
-                                                   .why = rollout_text_in(e, "why") };
+                                                   .by = jdoc_get_text(e, "by"),
+                                                   .what = jdoc_get_text(e, "what"),
+                                                   .why = jdoc_get_text(e, "why") };
     }
     return true;
 }
@@ -42,11 +42,11 @@ bool rollout_state_read(struct span text, struct arena *arena, struct rollout_st
                                    .units = rollout_number_in(o, "units"),
                                    .others = rollout_number_in(o, "others"),
                                    .since_ms = rollout_number_in(o, "since_ms"),
-                                   .why = rollout_text_in(o, "why"),
-                                   .gate = rollout_text_in(o, "gate"),
-                                   .skip = rollout_true_in(o, "skip") };
+                                   .why = jdoc_get_text(o, "why"),
+                                   .gate = jdoc_get_text(o, "gate"),
+                                   .skip = jdoc_get_bool(o, "skip") };
     while (out->phase < ROLLOUT_PHASES &&
-           !span_is(rollout_text_in(o, "state"), rollout_phase_name(out->phase)))
+           !span_is(jdoc_get_text(o, "state"), rollout_phase_name(out->phase)))
         out->phase++;
     return out->phase < ROLLOUT_PHASES && out->goal <= ROLLOUT_FULL && out->units <= INT32_MAX &&
            out->others <= INT32_MAX && read_lists(o, out);
@@ -58,38 +58,36 @@ struct span rollout_state_text(const struct rollout_state *s, struct arena *aren
     struct jsonw w = { &b, false };
     buf_open(&b, arena->alloc);
     jsonw_object(&w);
-    rollout_text_put(&w, "state", span_text(rollout_phase_name(s->phase))); /* it stands first */
-    jsonw_name(&w, "bounds");
-    jsonw_array(&w);
+    jsonw_put_text_if_set(&w, "state",
+                          span_text(rollout_phase_name(s->phase))); /* it stands first */
+    jsonw_put_array(&w, "bounds");
     for (size_t i = 0; i < s->n_waves; i++)
         jsonw_number(&w, s->bounds[i]);
     jsonw_array_end(&w);
-    rollout_number_put(&w, "goal", s->goal);
-    rollout_number_put(&w, "units", s->units);
-    rollout_number_put(&w, "others", s->others);
-    rollout_number_put(&w, "since_ms", s->since_ms);
-    rollout_text_put(&w, "why", s->why);
-    rollout_text_put(&w, "gate", s->gate);
+    jsonw_put_number_if_set(&w, "goal", s->goal);
+    jsonw_put_number_if_set(&w, "units", s->units);
+    jsonw_put_number_if_set(&w, "others", s->others);
+    jsonw_put_number_if_set(&w, "since_ms", s->since_ms);
+    jsonw_put_text_if_set(&w, "why", s->why);
+    jsonw_put_text_if_set(&w, "gate", s->gate);
     rollout_true_put(&w, "skip", s->skip);
-    jsonw_name(&w, "approvals");
-    jsonw_array(&w);
+    jsonw_put_array(&w, "approvals");
     for (size_t i = 0; i < s->n_approvals; i++)
         jsonw_text(&w, s->approvals[i]);
     jsonw_array_end(&w);
-    jsonw_name(&w, "log");
-    jsonw_array(&w);
+    jsonw_put_array(&w, "log");
     for (const struct rollout_event *e = s->log; e < s->log + s->n_log; e++) {
         jsonw_object(&w);
-        rollout_number_put(&w, "at_ms", e->at_ms);
-        rollout_number_put(&w, "wave", e->wave);
-        rollout_text_put(&w, "by", e->by);
-        rollout_text_put(&w, "what", e->what);
-        rollout_text_put(&w, "why", e->why);
+        jsonw_put_number_if_set(&w, "at_ms", e->at_ms);
+        jsonw_put_number_if_set(&w, "wave", e->wave);
+        jsonw_put_text_if_set(&w, "by", e->by);
+        jsonw_put_text_if_set(&w, "what", e->what);
+        jsonw_put_text_if_set(&w, "why", e->why);
         jsonw_object_end(&w);
     }
     jsonw_array_end(&w);
     jsonw_object_end(&w);
-    return rollout_keep(&b, arena);
+    return arena_take(arena, &b);
 }
 
 bool rollout_text_ended(struct span state)

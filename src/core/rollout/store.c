@@ -1,5 +1,6 @@
 /* Rollouts in the store: their keys, the set of those under way, and the index that keeps it. */
 #include <stdio.h>
+#include "base/format.h"
 #include "base/number.h"
 #include "core/rollout/rollout_int.h"
 
@@ -7,16 +8,16 @@
 
 struct span rollout_key(enum keys_name row, int64_t id, const char *below, struct arena *arena)
 {
-    return span_text(rollout_format(arena, "%.*s%016lld%s", ROLLOUT_TEXT(keys_prefix(row)),
-                                    (long long)id, below));
+    return arena_format_span(arena, "%.*s%016lld%s", SPAN_ARG(keys_prefix(row)), (long long)id,
+                             below);
 }
 
 struct span rollout_staged_key(int64_t id, bool mix, struct span key, struct keys_room *room)
 {
     struct span rest = span_from(key, SPAN(ROLLOUT_ROOT).len);
     int len = snprintf((char *)room->bytes, KEYS_ROOM, "%.*s%016lld/%s/%.*s",
-                       ROLLOUT_TEXT(keys_prefix(KEYS_ROLLOUT)), (long long)id, mix ? "mix" : "new",
-                       ROLLOUT_TEXT(rest));
+                       SPAN_ARG(keys_prefix(KEYS_ROLLOUT)), (long long)id, mix ? "mix" : "new",
+                       SPAN_ARG(rest));
     CHECK(len > 0 && len < KEYS_ROOM);
     return room->key = span_of(room->bytes, (size_t)len);
 }

@@ -247,7 +247,7 @@ const char *rollout_mix(const struct rollout_plan *p, const struct rollout_state
             buf_u8(&rule, ',');
         }
     buf_text(&rule, "false]}");
-    const char *why = flagset_blend(before, after, rollout_keep(&rule, arena), arena, &mix);
-    *out = rollout_keep(&mix, arena);
+    const char *why = flagset_blend(before, after, arena_take(arena, &rule), arena, &mix);
+    *out = arena_take(arena, &mix);
     return why;
 }

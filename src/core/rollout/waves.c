@@ -2,6 +2,7 @@
  *
  * Percentages are counted, not left to the hash: by chance alone, 10% of ten units would be nobody
  * in a third of all cases. */
+#include "base/format.h"
 #include "base/hash.h"
 #include "core/rollout/rollout_int.h"
 
@@ -131,7 +132,7 @@ static void add_zones(struct settling *x, struct rollout_wave w)
         jsonw_key(&json, x->label);
         jsonw_text(&json, x->zones[i].name);
         jsonw_object_end(&json);
-        w.where = rollout_object(rollout_keep(&b, x->arena), x->arena);
+        w.where = rollout_object(arena_take(x->arena, &b), x->arena);
         CHECK(w.where);
         add(x, w);
     }
@@ -152,16 +153,16 @@ static void add_defaults(struct settling *x, int64_t units)
 static const char *nobody(const struct settling *x, int64_t unnamed)
 {
     if (x->census->silent.len)
-        return rollout_format(x->arena, "no client is known, and member %.*s does not answer",
-                              ROLLOUT_TEXT(x->census->silent));
+        return arena_format(x->arena, "no client is known, and member %.*s does not answer",
+                            SPAN_ARG(x->census->silent));
     if (!unnamed && x->asked->reporters)
         return "no client that is logged in as one of the reporters subscribes to these keys";
     if (!unnamed)
         return "no connected client subscribes to these keys";
-    return rollout_format(x->arena,
-                          "none of the %lld clients that subscribe to these keys sends "
-                          "X-Confman-Client, so all would change at once",
-                          (long long)unnamed);
+    return arena_format(x->arena,
+                        "none of the %lld clients that subscribe to these keys sends "
+                        "X-Confman-Client, so all would change at once",
+                        (long long)unnamed);
 }
 
 /* With several regions the default waves go region by region, the home first. */
@@ -181,7 +182,7 @@ static void find_zones(struct settling *x)
 /* The clients of other regions are not known before the start. */
 static bool may_match_elsewhere(const struct settling *x, const struct rollout_wave *w)
 {
-    const struct jdoc *want = w->where ? jdoc_member(w->where, SPAN("region")) : NULL;
+    const struct jdoc *want = jdoc_get(w->where, "region");
     for (size_t i = 1; i < x->regions.n; i++)
         if (!want || rollout_wants(want, x->regions.names[i]))
             return true;
@@ -201,11 +202,11 @@ static const char *add_for_configs(struct settling *x)
     for (size_t i = 0; i < x->asked->n_waves; i++) {
         const struct rollout_wave *w = &x->asked->waves[i];
         if (w->each.len && !x->n_zones)
-            return rollout_format(x->arena, "wave %zu: no connected client has the label %.*s",
-                                  i + 1, ROLLOUT_TEXT(w->each));
+            return arena_format(x->arena, "wave %zu: no connected client has the label %.*s", i + 1,
+                                SPAN_ARG(w->each));
         if (!matching(x->census, i) && !may_match_elsewhere(x, w))
-            return rollout_format(x->arena, "wave %zu (%s) matches no connected client", i + 1,
-                                  rollout_wave_name(w, x->arena));
+            return arena_format(x->arena, "wave %zu (%s) matches no connected client", i + 1,
+                                rollout_wave_name(w, x->arena));
         if (w->each.len)
             add_zones(x, *w);
         else if (!rollout_wave_is_all(w))

@@ -66,10 +66,8 @@ void schema_wrong(struct compiling *c, const struct jdoc *at, const char *format
     va_start(list, format);
     buf_vformat(&message, format, list);
     va_end(list);
-    r->items[r->n++] = (struct schema_error){ .pointer = arena_copy(r->arena, buf_all(&pointer)),
-                                              .message = arena_copy(r->arena, buf_all(&message)) };
-    buf_close(&pointer);
-    buf_close(&message);
+    r->items[r->n++] = (struct schema_error){ .pointer = arena_take(r->arena, &pointer),
+                                              .message = arena_take(r->arena, &message) };
 }
 
 /* ---- finding schemas ---- */
@@ -89,7 +87,7 @@ enum keyword schema_keyword(struct span name, const struct resource *r)
 
 static const struct jdoc *text_member(struct compiling *c, const struct jdoc *v, const char *name)
 {
-    const struct jdoc *m = jdoc_member(v, span_text(name));
+    const struct jdoc *m = jdoc_get(v, name);
     if (m && m->type != JDOC_STRING) {
         schema_wrong(c, m, "%s must be a string", name);
         return NULL;

@@ -29,8 +29,7 @@ static void add_scope(struct sink_query *q, enum keys_name kind, struct span env
         buf_u8(&b, '/');
         buf_span(&b, kind == KEYS_CONFIG ? q->prefix : SPAN_NONE);
     }
-    struct span scope = arena_copy(arena, buf_all(&b));
-    buf_close(&b);
+    struct span scope = arena_take(arena, &b);
     while (at < q->n_scopes && span_compare(q->scopes[at], scope) < 0)
         at++;
     if (at < q->n_scopes && span_equal(q->scopes[at], scope))
@@ -66,7 +65,7 @@ static bool is_name(struct span name)
     while (i < name.len && (uint8_t)(name.data[i] - ' ') <= '~' - ' ')
         i++;
     return (i && i == name.len && i <= CONFIG_KEY_MAX) ||
-           (!config_key_fault(name) && pb_utf8(name));
+           (!config_key_fault(name) && utf8_valid(name));
 }
 
 /* False: an etcd client wrote a key that the other doors would have refused. */

@@ -1,5 +1,6 @@
 #include "core/timeline/timeline.h"
 #include "base/check.h"
+#include "base/format.h"
 #include "core/rollout/rollout.h"
 #include "core/secret/secret.h"
 
@@ -243,9 +244,8 @@ static void take_rollout(struct timeline *t, const struct rollout *r,
         c.by = e->by.len ? e->by : SPAN("rollout");
         c.why = c.sub ? e->why : r->plan.change_log;
         const char *wave =
-            rollout_format(arena, ", wave %lld of %zu", (long long)e->wave, r->plan.n_waves);
-        c.more = span_text(
-            rollout_format(arena, "rollout %lld%s", (long long)r->id, e->wave ? wave : ""));
+            arena_format(arena, ", wave %lld of %zu", (long long)e->wave, r->plan.n_waves);
+        c.more = arena_format_span(arena, "rollout %lld%s", (long long)r->id, e->wave ? wave : "");
         for (c.action = 0; c.action < ROLLOUT_ACTIONS; c.action++)
             if (span_is(e->what, rollout_actions[c.action].what) && in_time(t->ask, c.place) &&
                 (!t->ask->has_by || span_equal(c.by, t->ask->by)))
@@ -284,8 +284,7 @@ static struct span range_of(const struct timeline *t, const struct source *s, st
     }
     if (!s->scoped || t->ask->has_scope)
         buf_span(&b, t->ask->prefix);
-    struct span from = arena_copy(arena, buf_all(&b));
-    buf_close(&b);
+    struct span from = arena_take(arena, &b);
     *end = kv_prefix_end(from, arena);
     return t->from.len ? arena_copy(arena, buf_all(&t->from)) : from;
 }

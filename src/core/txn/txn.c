@@ -20,8 +20,7 @@ void txn_put(struct txn *t, struct span key, struct buf *value)
     CHECK(t->n_ops < TXN_MAX);
     t->ops[t->n_ops++] =
         (struct kv_op){ .type = KV_OP_PUT,
-                        .put = { .key = key, .value = arena_copy(t->arena, buf_all(value)) } };
-    buf_close(value);
+                        .put = { .key = key, .value = arena_take(t->arena, value) } };
 }
 
 void txn_delete(struct txn *t, struct span key, struct span range_end)

@@ -87,8 +87,7 @@ bool redis_next(struct redis *r, struct resp_item *out)
             return sink_fail(r->fault, true, "what answers at that address is not Redis");
         if (result == RESP_TAKEN)
             return out->type != RESP_ERROR ||
-                   sink_fail(r->fault, is_refusal(out->text), "%.*s", (int)out->text.len,
-                             (const char *)out->text.data);
+                   sink_fail(r->fault, is_refusal(out->text), "%.*s", SPAN_ARG(out->text));
         if (!flush(r) || !receive(r))
             return false;
     }
@@ -165,8 +164,7 @@ static bool take_text(struct redis *r, char *out, size_t room)
     struct resp_item item;
     if (!redis_next(r, &item))
         return false;
-    snprintf(out, room, "%.*s", (int)item.text.len,
-             item.text.len ? (const char *)item.text.data : "");
+    snprintf(out, room, "%.*s", SPAN_ARG(item.text));
     return true;
 }
 

@@ -19,25 +19,15 @@ const char *provider_path_fault(struct span path)
     return NULL;
 }
 
-static const struct jdoc *member(const struct jdoc *object, const char *name, enum jdoc_type type)
-{
-    const struct jdoc *v = object ? jdoc_member(object, span_text(name)) : NULL;
-    return jdoc_is(v, type) ? v : NULL;
-}
-
 static struct span data_of(const struct jdoc *answer, struct arena *arena)
 {
-    const struct jdoc *data = member(answer, "data", JDOC_OBJECT);
-    struct buf b;
-    if (member(member(data, "metadata", JDOC_OBJECT), "version", JDOC_NUMBER) && data->n == 2)
-        data = member(data, "data", JDOC_OBJECT);
+    const struct jdoc *data = jdoc_get_typed(answer, "data", JDOC_OBJECT);
+    if (jdoc_get_typed(jdoc_get_typed(data, "metadata", JDOC_OBJECT), "version", JDOC_NUMBER) &&
+        data->n == 2)
+        data = jdoc_get_typed(data, "data", JDOC_OBJECT);
     if (!data)
         return SPAN_NONE;
-    buf_open(&b, arena->alloc);
-    jdoc_write(data, &b);
-    struct span text = arena_copy(arena, buf_all(&b));
-    buf_close(&b);
-    return text;
+    return jdoc_serialize(data, arena);
 }
 
 bool provider_read(struct span body, struct arena *arena, struct provider_answer *out)
@@ -46,10 +36,11 @@ bool provider_read(struct span body, struct arena *arena, struct provider_answer
     struct jdoc_fault fault;
     if (jdoc_read(body, arena, &answer, &fault) != ERR_OK || answer->type != JDOC_OBJECT)
         return false;
-    const struct jdoc *auth = member(answer, "auth", JDOC_OBJECT), *lease = auth ? auth : answer;
-    const struct jdoc *id = member(lease, "lease_id", JDOC_STRING);
-    const struct jdoc *seconds = member(lease, "lease_duration", JDOC_NUMBER);
-    const struct jdoc *renewable = member(lease, "renewable", JDOC_BOOL);
+    const struct jdoc *auth = jdoc_get_typed(answer, "auth", JDOC_OBJECT),
+                      *lease = auth ? auth : answer;
+    const struct jdoc *id = jdoc_get_typed(lease, "lease_id", JDOC_STRING);
+    const struct jdoc *seconds = jdoc_get_typed(lease, "lease_duration", JDOC_NUMBER);
+    const struct jdoc *renewable = jdoc_get_typed(lease, "renewable", JDOC_BOOL);
     *out = (struct provider_answer){ .data = data_of(answer, arena),
                                      .lease_id = id ? id->text : SPAN_NONE,
                                      .renewable = renewable && renewable->truth };

@@ -8,7 +8,7 @@ void sink_settle_type(struct feed_change *c, struct arena *arena)
 {
     struct jdoc *doc;
     struct jdoc_fault fault;
-    if (c->type != FEED_BYTES || !pb_utf8(c->value))
+    if (c->type != FEED_BYTES || !utf8_valid(c->value))
         return;
     bool json = c->flag && jdoc_read(c->value, arena, &doc, &fault) == ERR_OK;
     c->type = json ? FEED_JSON : FEED_STRING;
@@ -40,7 +40,7 @@ static void add_value(const struct feed_change *c, struct buf *out)
         add_text(out, SPAN_NONE, c->value);
     } else if (c->type == FEED_BYTES) {
         buf_u8(out, '"');
-        jsonw_base64(c->value, false, out);
+        base64_encode(c->value, false, out);
         buf_u8(out, '"');
     } else {
         buf_span(out, c->value);

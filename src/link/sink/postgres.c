@@ -77,7 +77,7 @@ static void put_note(struct buf *b, struct span s)
         put_big_endian(b, UINT32_MAX, 4);
         return;
     }
-    bool utf8 = pb_utf8(s);
+    bool utf8 = utf8_valid(s);
     put_text(b, s);
     for (uint8_t *at = b->data + b->len - s.len; at < b->data + b->len; at++)
         if (!*at || (!utf8 && *at >= 0x80))
@@ -88,17 +88,11 @@ static void put_config(struct buf *columns, const struct feed_change *c, struct 
 {
     bool bytes = c->type == FEED_BYTES || (c->value.len && memchr(c->value.data, 0, c->value.len));
     if (bytes)
-        jsonw_base64(c->value, false, scratch);
+        base64_encode(c->value, false, scratch);
     put_text(&columns[VALUE], bytes ? buf_all(scratch) : c->value);
     put_text(&columns[TYPE], span_text(sink_value_type(bytes ? FEED_BYTES : c->type)));
     put_note(&columns[REASON], c->reason);
     put_time(&columns[CREATED], c->created_ms);
-}
-
-static const struct jdoc *member(const struct jdoc *flag, const char *name, enum jdoc_type type)
-{
-    const struct jdoc *v = jdoc_is(flag, JDOC_OBJECT) ? jdoc_member(flag, span_text(name)) : NULL;
-    return jdoc_is(v, type) ? v : NULL;
 }
 
 static void write_users(const struct jdoc *users, struct buf *out)
@@ -122,7 +116,7 @@ static void write_users(const struct jdoc *users, struct buf *out)
 /* Rounded down. A flag that is just switched on has 100. One that has rules has none. */
 static void write_percentage(const struct jdoc *flag, struct buf *out)
 {
-    const struct jdoc *given = member(flag, "percentage", JDOC_NUMBER);
+    const struct jdoc *given = jdoc_get_typed(flag, "percentage", JDOC_NUMBER);
     if (given) {
         struct jdoc_decimal d = jdoc_decimal(given->text);
         int whole = 0;
@@ -131,9 +125,10 @@ static void write_percentage(const struct jdoc *flag, struct buf *out)
             whole = 10 * whole + (at < d.digits.len ? d.digits.data[at] - '0' : 0);
         }
         buf_format(out, "%d", d.negative ? 0 : whole < 100 ? whole : 100);
-    } else if (member(flag, "target_users", JDOC_ARRAY)) {
+    } else if (jdoc_get_typed(flag, "target_users", JDOC_ARRAY)) {
         buf_text(out, "0");
-    } else if (member(flag, "enabled", JDOC_BOOL) && !member(flag, "targeting", JDOC_OBJECT)) {
+    } else if (jdoc_get_typed(flag, "enabled", JDOC_BOOL) &&
+               !jdoc_get_typed(flag, "targeting", JDOC_OBJECT)) {
         buf_text(out, "100");
     }
 }
@@ -145,10 +140,10 @@ static void put_flag(struct buf *columns, const struct feed_change *c, struct bu
     struct jdoc_fault fault;
     if (jdoc_read(c->value, arena, &flag, &fault) != ERR_OK)
         flag = NULL;
-    const struct jdoc *state = member(flag, "state", JDOC_STRING);
-    const struct jdoc *enabled = member(flag, "enabled", JDOC_BOOL);
-    const struct jdoc *kill = member(flag, "kill", JDOC_BOOL);
-    const struct jdoc *users = member(flag, "target_users", JDOC_ARRAY);
+    const struct jdoc *state = jdoc_get_typed(flag, "state", JDOC_STRING);
+    const struct jdoc *enabled = jdoc_get_typed(flag, "enabled", JDOC_BOOL);
+    const struct jdoc *kill = jdoc_get_typed(flag, "kill", JDOC_BOOL);
+    const struct jdoc *users = jdoc_get_typed(flag, "target_users", JDOC_ARRAY);
     bool off = !flag || (state && span_is(state->text, "DISABLED")) ||
                (enabled && !enabled->truth) || (kill && kill->truth);
     put_text(&columns[ENABLED], off ? SPAN("f") : SPAN("t"));

@@ -105,19 +105,13 @@ bool transit_posts(enum transit_op op)
     return ops[op].posts;
 }
 
-static void member(struct jsonw *w, const char *name, struct span text)
-{
-    jsonw_name(w, name);
-    jsonw_text(w, text);
-}
-
 /* Its memory was sized before, so that no part of the key is left behind by one that grew. */
 static void plaintext(struct jsonw *w, struct span key)
 {
     struct buf text;
     buf_open(&text, w->out->alloc);
-    jsonw_base64(key, false, &text);
-    member(w, "plaintext", buf_all(&text));
+    base64_encode(key, false, &text);
+    jsonw_put_text(w, "plaintext", buf_all(&text));
     mem_wipe(text.data, text.cap);
     buf_close(&text);
 }
@@ -131,10 +125,10 @@ void transit_body(enum transit_op op, struct span first, struct span second, str
     if (op == TRANSIT_ENCRYPT)
         plaintext(&w, first);
     else if (op == TRANSIT_DECRYPT)
-        member(&w, "ciphertext", first);
+        jsonw_put_text(&w, "ciphertext", first);
     if (op == TRANSIT_LOGIN) {
-        member(&w, "role_id", first);
-        member(&w, "secret_id", second);
+        jsonw_put_text(&w, "role_id", first);
+        jsonw_put_text(&w, "secret_id", second);
     }
     jsonw_object_end(&w);
 }
@@ -172,7 +166,7 @@ enum { WORDS_MAX = 160 };
 /* The first of its errors, in characters that leave a line a line; "": none. */
 static void words_of(const struct jdoc *root, char out[WORDS_MAX + 1])
 {
-    const struct jdoc *errors = root ? jdoc_member(root, SPAN("errors")) : NULL;
+    const struct jdoc *errors = jdoc_get(root, "errors");
     size_t n = 0;
     if (errors && jdoc_is(errors, JDOC_ARRAY) && errors->n &&
         jdoc_is(&errors->items[0], JDOC_STRING)) {
@@ -205,27 +199,12 @@ static enum err wrong(enum transit_op op, const char *what, char *why)
     return ERR_TRANSIT;
 }
 
-static struct span text_at(const struct jdoc *object, const char *name)
-{
-    const struct jdoc *v = object ? jdoc_member(object, span_text(name)) : NULL;
-    return v && jdoc_is(v, JDOC_STRING) ? v->text : SPAN_NONE;
-}
-
-/* -1: it is not there, or no whole number. */
-static int64_t number_at(const struct jdoc *object, const char *name)
-{
-    int64_t out;
-    const struct jdoc *v = object ? jdoc_member(object, span_text(name)) : NULL;
-    return v && jdoc_is(v, JDOC_NUMBER) && jdoc_decimal_count(jdoc_decimal(v->text), &out) ? out
-                                                                                           : -1;
-}
-
 static enum err take_key(struct span text, struct arena *arena, struct transit_answer *out,
                          char *why)
 {
     struct buf b;
     buf_open(&b, arena->alloc);
-    bool good = jsonr_base64(text, false, &b) && b.len == TRANSIT_KEY_BYTES;
+    bool good = base64_decode(text, false, &b) && b.len == TRANSIT_KEY_BYTES;
     if (good)
         memcpy(out->key, b.data, TRANSIT_KEY_BYTES);
     mem_wipe(b.data, b.cap);
@@ -236,9 +215,8 @@ static enum err take_key(struct span text, struct arena *arena, struct transit_a
 static enum err take_token(enum transit_op op, const struct jdoc *object, const char *ttl,
                            struct transit_answer *out, char *why)
 {
-    const struct jdoc *renewable = object ? jdoc_member(object, SPAN("renewable")) : NULL;
-    out->ttl_s = number_at(object, ttl);
-    out->renewable = renewable && jdoc_is(renewable, JDOC_BOOL) && renewable->truth;
+    out->ttl_s = jdoc_get_count(object, ttl, -1);
+    out->renewable = jdoc_get_bool(object, "renewable");
     return out->ttl_s >= 0 ? ERR_OK : wrong(op, "it does not say how long the token lasts", why);
 }
 
@@ -262,14 +240,14 @@ enum err transit_read(enum transit_op op, int status, struct span body, struct a
     auth = auth && jdoc_is(auth, JDOC_OBJECT) ? auth : NULL;
     switch (op) {
     case TRANSIT_ENCRYPT:
-        out->text = text_at(data, "ciphertext");
+        out->text = jdoc_get_text(data, "ciphertext");
         return transit_ciphertext_good(out->text)
                    ? ERR_OK
                    : wrong(op, "it gave no ciphertext (vault:v1:...)", why);
     case TRANSIT_DECRYPT:
-        return take_key(text_at(data, "plaintext"), arena, out, why);
+        return take_key(jdoc_get_text(data, "plaintext"), arena, out, why);
     case TRANSIT_LOGIN:
-        out->text = text_at(auth, "client_token");
+        out->text = jdoc_get_text(auth, "client_token");
         return transit_token_good(out->text) ? ERR_OK : wrong(op, "it gave no token", why);
     case TRANSIT_LOOKUP:
         return take_token(op, data, "ttl", out, why);

@@ -47,17 +47,15 @@ static void print_members(const struct machine *m, struct buf *out)
         n = 0;
     for (size_t i = 0; i < n; i++)
         if (peer_info_decode(members[i].info, &info) == ERR_OK)
-            buf_format(out, "%s%.*s=%.*s", i ? "," : "", (int)info.name.len,
-                       (const char *)info.name.data, (int)info.peer_url.len,
-                       (const char *)info.peer_url.data);
+            buf_format(out, "%s%.*s=%.*s", i ? "," : "", SPAN_ARG(info.name),
+                       SPAN_ARG(info.peer_url));
 }
 
 static void print(struct jsonw *w, bool json, const char *name, struct span text)
 {
-    jsonw_name(w, name);
-    jsonw_text(w, text);
+    jsonw_put_text(w, name, text);
     if (!json)
-        printf("%-17s %.*s\n", name, (int)text.len, (const char *)text.data);
+        printf("%-17s %.*s\n", name, SPAN_ARG(text));
 }
 
 static void print_numbers(struct jsonw *w, const struct machine *m,
@@ -76,8 +74,7 @@ static void print_numbers(struct jsonw *w, const struct machine *m,
                     { "leases", lease_count(m->lease) },
                     { "size_bytes", (int64_t)info->size_bytes } };
     for (size_t i = 0; i < sizeof(numbers) / sizeof(numbers[0]); i++) {
-        jsonw_name(w, numbers[i].name);
-        jsonw_number(w, numbers[i].value);
+        jsonw_put_number(w, numbers[i].name, numbers[i].value);
         if (!json)
             printf("%-17s %lld\n", numbers[i].name, (long long)numbers[i].value);
     }
@@ -112,7 +109,7 @@ static void print_status(const struct machine *m, const struct snapshot_info *in
     print(&w, json, "form", info->pieces ? SPAN("confman") : SPAN("etcd"));
     jsonw_object_end(&w);
     if (json)
-        printf("%.*s\n", (int)out.len, (const char *)out.data);
+        printf("%.*s\n", SPAN_ARG(out));
     buf_close(&members);
     buf_close(&out);
 }

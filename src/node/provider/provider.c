@@ -44,8 +44,7 @@ static enum err lend_variable(struct node *n, struct span name, struct span *dat
         return ERR_REFERENCE_UNKNOWN;
     buf_open(&b, &n->alloc);
     jdoc_write_text(span_text(value), &b);
-    *data = arena_copy(&n->turn, buf_all(&b));
-    buf_close(&b);
+    *data = arena_take(&n->turn, &b);
     return ERR_OK;
 }
 

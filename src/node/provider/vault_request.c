@@ -1,5 +1,6 @@
 /* One request to the outside Vault. Its error texts are not passed on: they may quote a secret. */
 #include "base/format.h"
+#include "base/text.h"
 #include "io/cipher/cipher.h"
 #include "link/transit/transit.h"
 #include "node/provider/provider_int.h"
@@ -72,7 +73,7 @@ struct vault_request *vault_request_open(struct node *n, struct span path, struc
         if (path.data[i] == '/')
             buf_u8(&url, '/');
         else
-            fetch_escape(span_of(path.data + i, 1), &url);
+            percent_encode(span_of(path.data + i, 1), "~", &url);
     }
     r->url = arena_text(&r->arena, buf_all(&url));
     r->body = body.len ? arena_text(&r->arena, body) : NULL;

@@ -34,7 +34,7 @@ void alarms_raise(struct region *r, enum alarm_kind kind, struct span region, co
     if (is_new) {
         a = mem_alloc(&r->n->alloc, sizeof(*a));
         *a = (struct raised){ .kind = kind, .since_ms = loop_wall_ms(r->n->loop) };
-        snprintf(a->region, sizeof(a->region), "%.*s", SPAN_ARGS(region));
+        snprintf(a->region, sizeof(a->region), "%.*s", SPAN_ARG(region));
         buf_open(&a->text, &r->n->alloc);
         VEC_PUSH(&r->alarms.all, &r->n->alloc, a);
     }
@@ -86,7 +86,7 @@ static bool recent(const struct region *r, int64_t at_ms)
 static void check_health(struct region *r, struct span name, const struct verdict *v)
 {
     if (v->served && v->standing.health != REGION_IS_UP)
-        alarms_raise(r, TROUBLE_HEALTH, name, "%.*s is %s: %s", SPAN_ARGS(name),
+        alarms_raise(r, TROUBLE_HEALTH, name, "%.*s is %s: %s", SPAN_ARG(name),
                      region_health_name(v->standing.health), v->standing.reason);
 }
 
@@ -153,7 +153,7 @@ static void check_homes(struct region *r, const struct region_table *t)
     if (users.len)
         alarms_raise(r, TROUBLE_TRUST, users,
                      "%.*s, the home of users and roles, has been silent beyond --region-trust",
-                     SPAN_ARGS(users));
+                     SPAN_ARG(users));
     for (size_t i = 0; i < t->n_rules; i++) {
         struct span home = room_writer(r, &t->rules[i]), prefix = t->rules[i].prefix;
         if (t->rules[i].kind == REGION_HOME &&
@@ -161,7 +161,7 @@ static void check_homes(struct region *r, const struct region_table *t)
             (region_find(t, home) < 0 || region_silent_ms(r->n, home) > REGION_AWAY_MS))
             alarms_raise(r, TROUBLE_HOME_AWAY, home,
                          "%.*s is away and is the home of %.*s, so %s cannot be changed",
-                         SPAN_ARGS(home), SPAN_ARGS(prefix),
+                         SPAN_ARG(home), SPAN_ARG(prefix),
                          span_is(prefix, "confman/") ? "configs, flags and secrets" : "those keys");
     }
 }
@@ -176,7 +176,7 @@ static void check_proposal(struct region *r)
         if (awaited >> i & 1 && room_now(r) - r->alarms.proposed_ms > PENDING_MS)
             alarms_raise(r, TROUBLE_PENDING, next->regions[i].name,
                          "A change of the region table waits for %.*s",
-                         SPAN_ARGS(next->regions[i].name));
+                         SPAN_ARG(next->regions[i].name));
 }
 
 static void check_self(struct region *r)

@@ -3,7 +3,7 @@
 
 void channel_add(struct region *r, struct channel *c, struct span name)
 {
-    snprintf(c->name, sizeof(c->name), "%.*s", SPAN_ARGS(name));
+    snprintf(c->name, sizeof(c->name), "%.*s", SPAN_ARG(name));
     buf_open(&c->word, &r->n->alloc);
     VEC_PUSH(&r->channels, &r->n->alloc, c);
 }

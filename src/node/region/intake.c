@@ -367,7 +367,7 @@ static void raise_for(struct region *r, const struct intake *in)
         snprintf(what, sizeof(what), "is stamped %lld s ahead of the clock here",
                  (long long)(region_hlc_ms(number) - loop_wall_ms(r->n->loop)) / 1000);
     alarms_raise(r, in->trouble, name, "The stream of %.*s is paused: record %llu %s",
-                 SPAN_ARGS(name), (unsigned long long)in->logged + 1, what);
+                 SPAN_ARG(name), (unsigned long long)in->logged + 1, what);
 }
 
 void intakes_raise(struct region *r)

@@ -83,7 +83,7 @@ static void sync_count(struct region *r)
     if (s.comparisons > r->synced.comparisons)
         slog(SLOG_INFO, "caught up by comparison", "region=%s", r->sync_source);
     if (s.source.len)
-        snprintf(r->sync_source, sizeof(r->sync_source), "%.*s", SPAN_ARGS(s.source));
+        snprintf(r->sync_source, sizeof(r->sync_source), "%.*s", SPAN_ARG(s.source));
     r->synced = s;
 }
 

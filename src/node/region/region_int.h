@@ -18,8 +18,6 @@ enum {
     DETAIL_BYTES = 800,
 };
 
-#define SPAN_ARGS(s) (int)(s).len, (s).len ? (const char *)(s).data : ""
-
 enum alarm_kind {
     TROUBLE_NONE,
 #define ALARM(NAME, name, advice) TROUBLE_##NAME,

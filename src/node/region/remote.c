@@ -68,7 +68,7 @@ static const struct region_info *info_of(const struct region *r, struct span nam
 static void call(struct region *r, struct remote *x, struct span url)
 {
     struct channel *c = &x->channel;
-    snprintf(x->url, sizeof(x->url), "%.*s", SPAN_ARGS(url));
+    snprintf(x->url, sizeof(x->url), "%.*s", SPAN_ARG(url));
     if (!lines_possible(r->n))
         snprintf(x->error, sizeof(x->error), "this member was started without --listen-peers");
     else if (c->line ? !line_move(c->line, x->url) : !(c->line = line_open(r->n, x->url, c)))

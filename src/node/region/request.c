@@ -85,7 +85,7 @@ struct region_forwarding *region_forward(struct node *n, struct span region,
                                      .deadline_ms = room_now(r) + timeout_ms,
                                      .done = done,
                                      .context = context };
-    snprintf(f->region, sizeof(f->region), "%.*s", SPAN_ARGS(region));
+    snprintf(f->region, sizeof(f->region), "%.*s", SPAN_ARG(region));
     buf_open(&f->frame, &n->alloc);
     VEC_PUSH(&r->forwardings, &n->alloc, f);
     if (!fits(q) || r->forwardings.n > FORWARDINGS_MAX) {

@@ -117,12 +117,12 @@ void status_series(struct node *n, struct buf *out)
                                 o->round_trip_us < 0 ? 0 : (double)o->round_trip_us / 1e6,
                                 (double)o->clock_offset_ms / 1e3 };
             if (!o->self)
-                buf_format(out, "%s{peer=\"%.*s\"} %.15g\n", series[k][0], SPAN_ARGS(o->name),
+                buf_format(out, "%s{peer=\"%.*s\"} %.15g\n", series[k][0], SPAN_ARG(o->name),
                            values[k]);
         }
     }
     metric_head(out, "confman_region_alarm", "1 for each alarm of confman region status", "gauge");
     for (size_t i = 0; i < s.n_alarms; i++)
         buf_format(out, "confman_region_alarm{kind=\"%s\",peer=\"%.*s\"} 1\n", s.alarms[i].kind,
-                   SPAN_ARGS(s.alarms[i].region));
+                   SPAN_ARG(s.alarms[i].region));
 }

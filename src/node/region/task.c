@@ -162,7 +162,7 @@ static void change_confirm(struct region *r, struct region_running *t)
     } else if (regions_proposed(table) || t->task.change.kind == REGION_CHANGE_REJOIN) {
         name_awaited(r, t);
     } else if (refused != ERR_OK) {
-        EXPLAIN(t, "%.*s has refused: %s", SPAN_ARGS(by), err_text(refused));
+        EXPLAIN(t, "%.*s has refused: %s", SPAN_ARG(by), err_text(refused));
         end(t, refused);
     } else if (epoch_of(r) > t->epoch) { /* another region's change came first */
         go_on(r, t, change_begin);
@@ -188,7 +188,7 @@ static bool name_key(void *task, struct span key, const struct kv_version *v)
     (void)v;
     if (span_starts(key, t->task.change.prefix))
         EXPLAIN(t, "%.*s has the key %.*s; declare the type for another prefix",
-                SPAN_ARGS(t->task.change.prefix), SPAN_ARGS(key));
+                SPAN_ARG(t->task.change.prefix), SPAN_ARG(key));
     return false;
 }
 
@@ -202,7 +202,7 @@ static void explain_rule(struct region *r, struct region_running *t, enum err e)
     for (size_t i = 0; e == ERR_REGION_INSIDE && table && i < table->n_rules; i++) {
         const struct region_rule *rule = &table->rules[i];
         if (span_starts(prefix, rule->prefix) || span_starts(rule->prefix, prefix)) {
-            EXPLAIN(t, "%.*s has the policy %s, and keeps it", SPAN_ARGS(rule->prefix),
+            EXPLAIN(t, "%.*s has the policy %s, and keeps it", SPAN_ARG(rule->prefix),
                     rule->kind == REGION_HOME ? "home" : region_type_name(rule->type));
             return;
         }
@@ -269,7 +269,7 @@ static void change_check(struct region *r, struct region_running *t)
     for (size_t i = 0; i < c->n_urls; i++)
         if (tcp_parse(arena_text(&t->arena, c->urls[i]), &a, NULL) != ERR_OK || !a.host[0] ||
             strcmp(a.host, "0.0.0.0") == 0 || strcmp(a.host, "::") == 0) {
-            EXPLAIN(t, "other regions cannot call \"%.*s\": give host:port", SPAN_ARGS(c->urls[i]));
+            EXPLAIN(t, "other regions cannot call \"%.*s\": give host:port", SPAN_ARG(c->urls[i]));
             end(t, ERR_REGION_URLS);
         }
 }
@@ -382,7 +382,7 @@ static void home_wait(struct region *r, struct region_running *t)
     if (span_equal(home.region, t->task.region) && !home.handed.len)
         end(t, ERR_OK);
     else
-        EXPLAIN(t, "%.*s has not taken the home yet", SPAN_ARGS(t->task.region));
+        EXPLAIN(t, "%.*s has not taken the home yet", SPAN_ARG(t->task.region));
 }
 
 static void home_begin(struct region *r, struct region_running *t)
@@ -485,11 +485,11 @@ static void drill_report(struct region *r, struct region_running *t)
     EXPLAIN(t,
             "%.*s was cut off for %lld s and caught up in %.1f s. Writes that only it had: %llu; "
             "requests that it refused: %llu; new conflicts: %llu%.*s",
-            SPAN_ARGS(room_self(r)), (long long)t->task.drill_ms / 1000,
+            SPAN_ARG(room_self(r)), (long long)t->task.drill_ms / 1000,
             (double)(room_now(r) - t->step_ms) / 1000, (unsigned long long)t->exposed,
             (unsigned long long)(r->refused + r->refused_by_followers - t->refused),
             (unsigned long long)(region_counts(r->n->machine.region).conflicts - t->conflicts),
-            SPAN_ARGS(t->homes));
+            SPAN_ARG(t->homes));
     slog(SLOG_INFO, "the drill is over", "report=%s", slog_quote(t->detail));
     end(t, ERR_OK);
 }

@@ -70,7 +70,7 @@ static void take_lost_homes(struct region *r, const struct region_table *t)
         struct region_move m = { .kind = REGION_MOVE_FORCE, .prefix = rule->prefix };
         if (room_move(r, &m, NULL) == ERR_OK)
             slog(SLOG_WARN, "this region takes over a home that is lost", "prefix=%s from=%.*s",
-                 slog_quote(arena_text(&r->n->turn, rule->prefix)), SPAN_ARGS(home));
+                 slog_quote(arena_text(&r->n->turn, rule->prefix)), SPAN_ARG(home));
     }
 }
 

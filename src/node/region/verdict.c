@@ -115,7 +115,7 @@ static void follow(struct region *r, struct verdict *v, struct span name, struct
     verdict_follow(v, s, room_now(r));
     if (before.served && v->standing.health != before.standing.health)
         slog(SLOG_WARN, "the health of a region has changed", "region=%.*s health=%s reason=%s",
-             SPAN_ARGS(name), names[v->standing.health], slog_quote(v->standing.reason));
+             SPAN_ARG(name), names[v->standing.health], slog_quote(v->standing.reason));
 }
 
 /* A region that has served and is told of a new prefix is joining that, and goes on serving. */

@@ -324,7 +324,7 @@ static enum err read_all(struct span text, size_t values_max, struct arena *aren
     struct reading r = { .text = text, .arena = arena, .fault = fault, .values_max = values_max };
     struct jdoc *root = ARENA_NEW(arena, struct jdoc);
     *fault = (struct jdoc_fault){ .why = "" };
-    if (!pb_utf8(text)) {
+    if (!utf8_valid(text)) {
         fault->why = "it is not UTF-8";
         return ERR_BODY_NOT_JSON;
     }

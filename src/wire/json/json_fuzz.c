@@ -78,14 +78,14 @@ static void base64(struct span in, bool url, struct alloc *heap)
     struct buf bytes, text;
     buf_open(&bytes, heap);
     buf_open(&text, heap);
-    if (jsonr_base64(in, url, &bytes)) {
-        jsonw_base64(buf_all(&bytes), url, &text);
+    if (base64_decode(in, url, &bytes)) {
+        base64_encode(buf_all(&bytes), url, &text);
         CHECK(span_equal(buf_all(&text), in));
     }
     buf_reset(&bytes);
     buf_reset(&text);
-    jsonw_base64(in, url, &text);
-    CHECK(jsonr_base64(buf_all(&text), url, &bytes) && span_equal(buf_all(&bytes), in));
+    base64_encode(in, url, &text);
+    CHECK(base64_decode(buf_all(&text), url, &bytes) && span_equal(buf_all(&bytes), in));
     buf_close(&bytes);
     buf_close(&text);
 }

@@ -373,10 +373,10 @@ TEST(json_base64_known_answers)
         for (int url = 0; url < 2; url++) {
             const char *text = url ? table[i].url : table[i].text;
             buf_reset(&out);
-            jsonw_base64(span_text(table[i].bytes), url, &out);
+            base64_encode(span_text(table[i].bytes), url, &out);
             EXPECT(span_is(buf_all(&out), text));
             buf_reset(&out);
-            EXPECT(jsonr_base64(span_text(text), url, &out));
+            EXPECT(base64_decode(span_text(text), url, &out));
             EXPECT(span_is(buf_all(&out), table[i].bytes));
         }
     buf_close(&out);
@@ -400,8 +400,8 @@ TEST(json_base64_refused)
     alloc_heap(&heap);
     buf_open(&out, &heap);
     for (size_t i = 0; i < sizeof(table) / sizeof(table[0]); i++)
-        EXPECT(!jsonr_base64(span_text(table[i].text), table[i].url, &out));
-    EXPECT(!jsonr_base64(SPAN("Zm\0v"), false, &out));
+        EXPECT(!base64_decode(span_text(table[i].text), table[i].url, &out));
+    EXPECT(!base64_decode(SPAN("Zm\0v"), false, &out));
     buf_close(&out);
 }
 
@@ -416,8 +416,8 @@ TEST(json_base64_round_trip)
     for (size_t n = 0; n < 200; n++) {
         buf_reset(&text);
         buf_reset(&back);
-        jsonw_base64(buf_all(&in), n % 2, &text);
-        EXPECT(jsonr_base64(buf_all(&text), n % 2, &back));
+        base64_encode(buf_all(&in), n % 2, &text);
+        EXPECT(base64_decode(buf_all(&text), n % 2, &back));
         EXPECT(span_equal(buf_all(&back), buf_all(&in)));
         buf_u8(&in, (uint8_t)prng_next(&prng));
     }

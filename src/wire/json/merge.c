@@ -36,7 +36,7 @@ static void write(const json_t *value, struct jsonw *w)
         }
         jsonw_array_end(w);
     } else if (json_is_string(value)) {
-        jsonw_text(w, span_of(json_string_value(value), json_string_length(value)));
+        jsonw_text(w, jsonr_span(value));
     } else if (json_is_integer(value)) {
         jsonw_number(w, json_integer_value(value));
     } else if (json_is_real(value)) {

@@ -17,7 +17,7 @@ static bool decode(struct span text, struct arena *arena, struct span *out)
 {
     struct buf b;
     buf_open(&b, arena->alloc);
-    bool ok = jsonr_base64(text, true, &b);
+    bool ok = base64_decode(text, true, &b);
     if (ok)
         *out = arena_copy(arena, buf_all(&b));
     buf_close(&b);
@@ -41,7 +41,7 @@ static bool copy_text(const json_t *object, const char *name, struct arena *aren
     const json_t *v = json_object_get(object, name);
     if (!json_is_string(v))
         return false;
-    *out = arena_copy(arena, span_of(json_string_value(v), json_string_length(v)));
+    *out = arena_copy(arena, jsonr_span(v));
     return true;
 }
 
@@ -115,7 +115,7 @@ int64_t jwt_expires_s(struct span text)
 
 static void write_object(struct buf *json, struct buf *out)
 {
-    jsonw_base64(buf_all(json), true, out);
+    base64_encode(buf_all(json), true, out);
     buf_reset(json);
 }
 
@@ -127,21 +127,16 @@ void jwt_write(const char *alg, const struct jwt_claims *c, struct buf *out)
     buf_open(&json, out->alloc);
     jsonw_open(&w, &json);
     jsonw_object(&w);
-    jsonw_name(&w, "alg");
-    jsonw_text(&w, span_text(alg));
-    jsonw_name(&w, "typ");
-    jsonw_text(&w, SPAN("JWT"));
+    jsonw_put_string(&w, "alg", alg);
+    jsonw_put_text(&w, "typ", SPAN("JWT"));
     jsonw_object_end(&w);
     write_object(&json, out);
     buf_u8(out, '.');
     jsonw_open(&w, &json);
     jsonw_object(&w);
-    jsonw_name(&w, "exp");
-    jsonw_number(&w, c->expires_s);
-    jsonw_name(&w, "revision");
-    jsonw_number(&w, (int64_t)c->revision);
-    jsonw_name(&w, "username");
-    jsonw_text(&w, c->user);
+    jsonw_put_number(&w, "exp", c->expires_s);
+    jsonw_put_number(&w, "revision", (int64_t)c->revision);
+    jsonw_put_text(&w, "username", c->user);
     jsonw_object_end(&w);
     write_object(&json, out);
     buf_close(&json);
@@ -150,5 +145,5 @@ void jwt_write(const char *alg, const struct jwt_claims *c, struct buf *out)
 void jwt_write_signature(struct span signature, struct buf *out)
 {
     buf_u8(out, '.');
-    jsonw_base64(signature, true, out);
+    base64_encode(signature, true, out);
 }

@@ -189,7 +189,5 @@ const char *oidc_fault_text(enum oidc_fault f, const struct oidc_claims *c,
     CHECK(f > OIDC_FINE && f <= OIDC_KIND);
     buf_open(&b, arena->alloc);
     say(&b, f, c, w);
-    const char *out = arena_text(arena, buf_all(&b));
-    buf_close(&b);
-    return out;
+    return arena_take_text(arena, &b);
 }

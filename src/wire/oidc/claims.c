@@ -91,10 +91,10 @@ static bool says(const json_t *v, struct span value)
 {
     bool any = span_is(value, "*");
     if (json_is_string(v))
-        return json_string_length(v) > 0 && (any || is_value(oidc_text(v), value));
+        return json_string_length(v) > 0 && (any || is_value(jsonr_span(v), value));
     for (size_t i = 0; i < json_array_size(v); i++) {
         const json_t *one = json_array_get(v, i);
-        if (json_is_string(one) && (any || is_value(oidc_text(one), value)))
+        if (json_is_string(one) && (any || is_value(jsonr_span(one), value)))
             return true;
     }
     return false;
@@ -124,7 +124,7 @@ static bool take_audiences(const json_t *v, struct arena *arena, struct oidc_cla
     out->n_audiences = n;
     for (size_t i = 0; i < n; i++)
         out->audiences[i] =
-            arena_copy(arena, oidc_text(json_is_string(v) ? v : json_array_get(v, i)));
+            arena_copy(arena, jsonr_span(json_is_string(v) ? v : json_array_get(v, i)));
     return true;
 }
 
@@ -143,7 +143,7 @@ static const json_t *told(const struct sources *s, struct span name, const json_
 /* Some issuers write it as a text or a number. */
 static bool is_yes(const json_t *v)
 {
-    struct span text = oidc_text(v);
+    struct span text = jsonr_span(v);
     return json_is_true(v) || json_integer_value(v) == 1 || span_is(text, "true") ||
            span_is(text, "1");
 }
@@ -153,7 +153,7 @@ static void take_user(const struct sources *s, struct span name, struct arena *a
 {
     const json_t *by;
     out->user_claim = name;
-    out->user = arena_copy(arena, oidc_text(told(s, name, &by)));
+    out->user = arena_copy(arena, jsonr_span(told(s, name, &by)));
     /* xms_edov: Azure AD's word for it, an optional claim. */
     out->email_unproven = span_is(name, "email") && out->user.len &&
                           !is_yes(json_object_get(by, "email_verified")) &&
@@ -194,8 +194,7 @@ enum err oidc_claims_read(struct span json, struct span info, struct span user_c
     out->subject = oidc_member(v, "sub", arena);
     out->session = oidc_member(v, "sid", arena);
     out->has_expiry = json_object_get(v, "exp") != NULL;
-    bool same =
-        out->subject.len && span_equal(oidc_text(json_object_get(more, "sub")), out->subject);
+    bool same = out->subject.len && span_equal(jsonr_get_text(more, "sub"), out->subject);
     struct sources s = { v, same ? more : NULL };
     take_user(&s, user_claim, arena, out);
     take_rules(&s, rules, n_rules, arena, out);

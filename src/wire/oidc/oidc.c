@@ -1,5 +1,6 @@
 /* Documents of the issuer. */
 #include "wire/oidc/oidc_int.h"
+#include "base/format.h"
 
 json_t *oidc_object(struct span text)
 {
@@ -13,14 +14,9 @@ json_t *oidc_object(struct span text)
     return NULL;
 }
 
-struct span oidc_text(const json_t *v)
-{
-    return json_is_string(v) ? span_of(json_string_value(v), json_string_length(v)) : SPAN_NONE;
-}
-
 struct span oidc_member(const json_t *object, const char *name, struct arena *arena)
 {
-    return arena_copy(arena, oidc_text(json_object_get(object, name)));
+    return arena_copy(arena, jsonr_get_text(object, name));
 }
 
 /* ---- what an issuer tells of itself ---- */
@@ -28,7 +24,7 @@ struct span oidc_member(const json_t *object, const char *name, struct arena *ar
 static bool lists_text(const json_t *list, const char *text)
 {
     for (size_t i = 0; i < json_array_size(list); i++)
-        if (span_is(oidc_text(json_array_get(list, i)), text))
+        if (span_is(jsonr_span(json_array_get(list, i)), text))
             return true;
     return false;
 }
@@ -48,7 +44,7 @@ enum err oidc_discovery_read(struct span text, struct arena *arena, struct oidc_
     out->device_url = oidc_member(v, "device_authorization_endpoint", arena);
     const json_t *ways = json_object_get(v, "token_endpoint_auth_methods_supported");
     out->secret_in_head = ways && !lists_text(ways, "client_secret_post");
-    out->tells_of_logouts = json_is_true(json_object_get(v, "backchannel_logout_supported"));
+    out->tells_of_logouts = jsonr_get_bool(v, "backchannel_logout_supported");
     json_decref(v);
     return out->issuer.len && out->keys_url.len ? ERR_OK : ERR_BAD_REQUEST;
 }
@@ -57,7 +53,7 @@ static bool number(const json_t *object, const char *name, struct arena *arena, 
 {
     struct buf b;
     buf_open(&b, arena->alloc);
-    bool ok = jsonr_base64(oidc_text(json_object_get(object, name)), true, &b) && b.len > 0;
+    bool ok = base64_decode(jsonr_get_text(object, name), true, &b) && b.len > 0;
     if (ok)
         *out = arena_copy(arena, buf_all(&b));
     buf_close(&b);
@@ -67,7 +63,7 @@ static bool number(const json_t *object, const char *name, struct arena *arena, 
 /* False: of another kind, or for another use. */
 static bool read_key(const json_t *v, struct arena *arena, struct oidc_key *out)
 {
-    struct span use = oidc_text(json_object_get(v, "use"));
+    struct span use = jsonr_get_text(v, "use");
     *out = (struct oidc_key){ .id = oidc_member(v, "kid", arena),
                               .alg = oidc_member(v, "alg", arena),
                               .issuer = oidc_member(v, "issuer", arena),
@@ -116,13 +112,9 @@ struct span oidc_error_read(struct span text, struct arena *arena, struct span *
     json_t *v = oidc_object(text);
     struct span code = v ? oidc_member(v, "error", arena) : SPAN_NONE;
     struct span more = v ? oidc_member(v, "error_description", arena) : SPAN_NONE;
-    struct buf b;
-    buf_open(&b, arena->alloc);
-    buf_span(&b, span_of(code.data, code.len < 100 ? code.len : 100));
-    buf_text(&b, more.len ? ": " : "");
-    buf_span(&b, span_of(more.data, more.len < 198 ? more.len : 198));
-    *told = arena_copy(arena, buf_all(&b));
-    buf_close(&b);
+    *told = ARENA_JOIN(arena, span_of(code.data, code.len < 100 ? code.len : 100),
+                       span_text(more.len ? ": " : ""),
+                       span_of(more.data, more.len < 198 ? more.len : 198));
     json_decref(v);
     return code;
 }

@@ -5,7 +5,6 @@
 #include "wire/oidc/oidc.h"
 
 json_t *oidc_object(struct span text); /* NULL: it is no JSON object */
-struct span oidc_text(const json_t *v); /* of a string; none: empty */
 /* A member that is a text, copied; none: empty. */
 struct span oidc_member(const json_t *object, const char *name, struct arena *arena);
 

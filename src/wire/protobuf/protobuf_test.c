@@ -147,7 +147,8 @@ TEST(protobuf_depth_is_bounded)
 
 TEST(protobuf_utf8)
 {
-    EXPECT(pb_utf8(SPAN("a\xc3\xa9\xe2\x82\xac\xf0\x9f\x98\x80")));
-    EXPECT(!pb_utf8(SPAN("\xc0\xaf")) && !pb_utf8(SPAN("\xed\xa0\x80")) && !pb_utf8(SPAN("\x80")));
-    EXPECT(!pb_utf8(SPAN("\xf4\x90\x80\x80")) && !pb_utf8(SPAN("\xe2\x82")));
+    EXPECT(utf8_valid(SPAN("a\xc3\xa9\xe2\x82\xac\xf0\x9f\x98\x80")));
+    EXPECT(!utf8_valid(SPAN("\xc0\xaf")) && !utf8_valid(SPAN("\xed\xa0\x80")) &&
+           !utf8_valid(SPAN("\x80")));
+    EXPECT(!utf8_valid(SPAN("\xf4\x90\x80\x80")) && !utf8_valid(SPAN("\xe2\x82")));
 }

@@ -136,7 +136,7 @@ static enum err read_message(struct reading *r, const struct pb_shape *shape, js
 static enum err read_bytes(struct reading *r, const struct pb_shape_field *f, json_t *v)
 {
     size_t start = begin_bytes(r, f);
-    struct span text = span_of(json_string_value(v), json_string_length(v));
+    struct span text = jsonr_span(v);
     if (f->type == PB_IS_MESSAGE) {
         enum err e = read_message(r, f->message, v);
         if (e != ERR_OK)
@@ -145,7 +145,7 @@ static enum err read_bytes(struct reading *r, const struct pb_shape_field *f, js
         return refuse(r, f->name, "must be a string");
     } else if (f->type == PB_IS_STRING) {
         buf_span(r->out, text);
-    } else if (!jsonr_base64_any(text, r->out)) {
+    } else if (!base64_decode_any(text, r->out)) {
         return refuse(r, f->name, "must be bytes in base64");
     }
     end_bytes(r, start);
@@ -340,7 +340,7 @@ static void write_one(struct jsonw *w, const struct pb_shape_field *f, uint64_t 
         return;
     case PB_IS_BYTES:
         jsonw_raw(w, SPAN("\""));
-        jsonw_base64(bytes, false, w->out);
+        base64_encode(bytes, false, w->out);
         buf_u8(w->out, '"');
         return;
     case PB_IS_STRING:

@@ -120,10 +120,9 @@ static enum err write_bytes(struct reading *r, const yaml_event_t *event, struct
     for (size_t i = 0; i < s.len; i++)
         if (s.data[i] > ' ')
             buf_u8(&clean, s.data[i]);
-    bool good = jsonr_base64(buf_all(&clean), false, &bytes);
+    bool good = base64_decode(buf_all(&clean), false, &bytes);
     jsonw_object(&r->w);
-    jsonw_name(&r->w, "$bytes");
-    jsonw_text(&r->w, buf_all(&clean));
+    jsonw_put_text(&r->w, "$bytes", buf_all(&clean));
     jsonw_object_end(&r->w);
     buf_close(&clean);
     buf_close(&bytes);

@@ -119,7 +119,7 @@ static void ask(const char *line, const char *who, const char *body)
 
 static const char *command(const char *verb)
 {
-    return rollout_format(&memory, "POST /v1/rollouts/%lld:%s", (long long)observed.id, verb);
+    return arena_format(&memory, "POST /v1/rollouts/%lld:%s", (long long)observed.id, verb);
 }
 
 #define CHANGE(key, value) "{\"key\":\"" key "\",\"value\":\"" value "\"}"
@@ -134,10 +134,10 @@ static void start(const char *more_gates)
         "\"waves\":[{\"percent\":10,\"where\":{\"zone\":\"a\"}},{\"where\":{\"zone\":\"b\"}}],"
     };
     const char *body =
-        rollout_format(&memory,
-                       "{%s\"bake_s\":%d,\"away_s\":20,\"unhealthy_s\":2,\"changes\":%s,"
-                       "\"gates\":[{\"query\":\"errors\",\"max\":1},{\"hook\":\"smoke\"}%s]}",
-                       waves[world_below(3)], BAKE_S, CHANGES("new"), more_gates);
+        arena_format(&memory,
+                     "{%s\"bake_s\":%d,\"away_s\":20,\"unhealthy_s\":2,\"changes\":%s,"
+                     "\"gates\":[{\"query\":\"errors\",\"max\":1},{\"hook\":\"smoke\"}%s]}",
+                     waves[world_below(3)], BAKE_S, CHANGES("new"), more_gates);
     cable_open(&second, &hosts[world_below(MEMBERS)], "POST /v1/rollouts", NULL, body);
     ask("POST /v1/rollouts", NULL, body);
     if (cable_wait(&second) == 201 && request.status == 201)

@@ -43,7 +43,7 @@ void observe_gate(bool good)
 
 static struct span key_of(int k)
 {
-    return span_text(rollout_format(&memory, "confman/config/default/%c", 'a' + k));
+    return span_text(arena_format(&memory, "confman/config/default/%c", 'a' + k));
 }
 
 static bool is_new(const struct kv_version *v)
@@ -102,7 +102,7 @@ static void take_revision(struct node *n, int64_t revision)
     bool done = s->phase == ROLLOUT_DONE, ends = s->phase >= ROLLOUT_DONE && !observed.ended_us;
     bool back = check_keys(n->machine.kv, revision, done) || s->phase == ROLLOUT_UNDONE;
     trace("revision %lld: %s, wave %zu, programs %03x %.*s", (long long)revision,
-          rollout_phase_name(s->phase), s->n_waves, in, ROLLOUT_TEXT(s->why));
+          rollout_phase_name(s->phase), s->n_waves, in, SPAN_ARG(s->why));
     if ((observed.ended_us && s->phase != observed.phase) || (back && in))
         violated("f: it goes on after its end, at revision %lld", (long long)revision);
     if ((!back && observed.in & ~in) || (done && observed.in != EVERYBODY))

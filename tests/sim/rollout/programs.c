@@ -13,8 +13,8 @@ void program_acknowledge(struct program *p)
         return;
     p->runs = fails ? p->runs : p->seen;
     p->ran = p->ran || (p->has[0] && !fails);
-    cable_say(&p->line, rollout_format(&memory, "{\"type\":\"ack\",\"revision\":%lld%s}",
-                                       (long long)p->seen, fails ? ",\"error\":\"no good\"" : ""));
+    cable_say(&p->line, arena_format(&memory, "{\"type\":\"ack\",\"revision\":%lld%s}",
+                                     (long long)p->seen, fails ? ",\"error\":\"no good\"" : ""));
 }
 
 static void restart(struct program *p)
@@ -50,10 +50,10 @@ static void on_message(struct cable *l, const struct jdoc *m)
     struct span type = text_at(m, "type");
     p->heard_us = world_us;
     if (span_is(type, "welcome"))
-        cable_say(l, rollout_format(&memory,
-                                    "{\"type\":\"subscribe\",\"id\":1,\"prefix\":\"\","
-                                    "\"revision\":%lld,\"runs\":%lld}",
-                                    (long long)p->seen, (long long)p->runs));
+        cable_say(l, arena_format(&memory,
+                                  "{\"type\":\"subscribe\",\"id\":1,\"prefix\":\"\","
+                                  "\"revision\":%lld,\"runs\":%lld}",
+                                  (long long)p->seen, (long long)p->runs));
     else if (span_is(type, "subscribed"))
         program_acknowledge(p);
     else if (span_is(type, "changes"))
@@ -87,9 +87,9 @@ void programs_begin(int64_t revision, enum reaction how)
     for (int i = 0; i < PROGRAMS; i++) {
         programs[i] = (struct program){
             .line = { .message = on_message },
-            .who = rollout_format(&memory, "shop; instance=i%d; host=h%u; zone=%c%s", i,
-                                  (unsigned)world_random(), "abb"[i % 3],
-                                  how == RESTARTS ? "; restarts" : ""),
+            .who = arena_format(&memory, "shop; instance=i%d; host=h%u; zone=%c%s", i,
+                                (unsigned)world_random(), "abb"[i % 3],
+                                how == RESTARTS ? "; restarts" : ""),
             .seen = revision,
             .runs = revision,
             .fails = how == REPORTS_ERROR,
