@@ -36,23 +36,26 @@ static json_t *split(struct convert *c, const json_t *flag, json_t *shares)
     size_t n = 0, count = json_object_size(shares);
     const char **names = mem_alloc(&cli_heap, (count + 1) * sizeof(*names));
     double sum = 0;
+    bool in_range = true;
     convert_pin(c, "goff", c->name, "");
     if (*by)
         json_array_append_new(entries, convert_var(by, "targetingKey"));
     json_object_foreach(shares, name, share)
     {
         names[n++] = name;
-        sum += json_number_value(share);
+        double percent = json_number_value(share);
+        in_range = in_range && percent >= 0 && percent <= 100.001;
+        sum += percent;
     }
     qsort(names, n, sizeof(*names), last_first);
     double end = 0;
-    for (size_t i = 0; i < n; i++) { /* there, each share ends at a whole number */
+    for (size_t i = 0; i < n && in_range; i++) { /* there, each share ends at a whole number */
         json_int_t begin = (json_int_t)end;
         end += json_number_value(json_object_get(shares, names[i])) * SHARES;
         json_array_append_new(entries,
                               json_pack("[s, I]", names[i], (json_int_t)end - begin));
     }
-    if (sum < 99.999 || sum > 100.001 || n > 31)
+    if (!in_range || sum < 99.999 || sum > 100.001 || n > 31)
         convert_refuse(c, "its percentages do not add up to 100");
     else if (may_fall_short(shares, names, n, (1U << n) - 1, 0))
         convert_refuse(c, "its percentages are less than 100 in floating point, so that it gives "

@@ -30,12 +30,14 @@ static double number_of(const json_t *object, const char *name)
 static json_t *rollout_of(struct convert *c, const json_t *p, const char *share, const char *sticky)
 {
     const char *group = jsonr_get_string(p, "groupId");
-    int percent = (int)number_of(p, share); /* users fall on whole ones */
+    double given = number_of(p, share);
+    int percent = given >= 100 ? 100 : 0; /* also for a negative number and for NaN */
+    if (given > 0 && given < 100)
+        percent = (int)given; /* users fall on whole ones */
     json_t *entries = json_array();
     bool anybody = !*sticky || strcmp(sticky, "default") == 0 || strcmp(sticky, "random") == 0;
     if (percent >= 100 && anybody)
         return json_decref(entries), json_true();
-    percent = percent < 100 ? percent : 100; /* of those who have what it sticks to */
     convert_pin(c, "unleash", *group ? group : c->name, "");
     add_sticky(c, sticky, entries);
     json_array_append_new(entries, json_pack("[b, i]", 1, percent));
@@ -125,7 +127,8 @@ static json_t *constraint_of(struct convert *c, const json_t *k)
     if (jsonr_get_bool(k, "caseInsensitive"))
         convert_refuse(c, "a constraint does not look at upper and lower case");
     if (strcmp(op, "IN") == 0 || strcmp(op, "NOT_IN") == 0) {
-        out = json_pack("{s:[o, O]}", "in", attribute_of(name), values ? values : json_array());
+        out = json_pack("{s:[o, o]}", "in", attribute_of(name),
+                        values ? json_incref(values) : json_array());
         invert = invert != (op[0] == 'N');
     } else {
         json_t *list = json_array();

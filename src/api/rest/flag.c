@@ -181,9 +181,8 @@ static enum err write_txn(struct asking *a, struct kv_op write, struct span key)
  * only resolved at evaluation, as the shared rules may change. */
 static enum err put(struct asking *a, struct span key)
 {
-    const struct flag *flag;
     char *why = arena_alloc(a->arena, FLAG_WHY_MAX);
-    enum err e = flag_compile(a->flag->name, a->http->body, NULL, a->arena, &flag, why);
+    enum err e = flag_validate(a->flag->name, a->http->body, a->arena, why);
     if (e != ERR_OK)
         return http_refuse(a->detail, e, e == ERR_BODY_TOO_LARGE ? NULL : why);
     struct kv_op write = { .type = KV_OP_PUT,

@@ -41,13 +41,12 @@ static void read_config(struct reading *r)
 const char *change_flag(struct span name, const struct jdoc *value, struct arena *arena,
                         struct change *x)
 {
-    const struct flag *flag;
     const char *at, *detail = "is missing";
     if (!value || !config_value(value, NULL, arena, &x->value, &x->type, &at, &detail))
         return detail;
     char *why = arena_alloc(arena, FLAG_WHY_MAX);
     x->type = KV_JSON;
-    enum err e = flag_compile(name, x->value, NULL, arena, &flag, why);
+    enum err e = flag_validate(name, x->value, arena, why);
     return e == ERR_OK ? NULL : e == ERR_BODY_TOO_LARGE ? err_text(e) : why;
 }
 

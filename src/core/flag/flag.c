@@ -27,6 +27,7 @@ struct flag {
     const struct need *needs;
     uint32_t n_needs;
     int64_t from_ms, until_ms;
+    bool impossible_date; /* such as February 30, in the schedule */
     size_t bytes; /* of its definition */
 };
 
@@ -231,6 +232,9 @@ static enum err take_schedule(struct making *m, const struct fval_member *v)
         (from && !flag_time_read(from, &m->flag->from_ms)) ||
         (until && !flag_time_read(until, &m->flag->until_ms)))
         return refuse(m, "/schedule: from and until, as \"2030-01-31T12:00:00Z\"");
+    int64_t ms;
+    m->flag->impossible_date = (from && !rfc3339_read(fval_span(from), &ms)) ||
+                               (until && !rfc3339_read(fval_span(until), &ms));
     return ERR_OK;
 }
 
@@ -356,6 +360,16 @@ enum err flag_compile(struct span name, struct span json, struct shared_rules *s
         e = finish(&m, &def);
     arena_close(&values);
     return e;
+}
+
+enum err flag_validate(struct span name, struct span json, struct arena *arena, char *why)
+{
+    const struct flag *flag;
+    enum err e = flag_compile(name, json, NULL, arena, &flag, why);
+    if (e != ERR_OK || !flag->impossible_date)
+        return e;
+    snprintf(why, FLAG_WHY_MAX, "/schedule: from or until is not a date of the calendar");
+    return ERR_FLAG_INVALID;
 }
 
 /* ---- evaluating ---- */

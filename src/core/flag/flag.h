@@ -115,6 +115,10 @@ struct flag; /* compiled; lives in the arena it was given */
  * what and where. */
 enum err flag_compile(struct span name, struct span json, struct shared_rules *shared,
                       struct arena *arena, const struct flag **out, char *why) MUST_CHECK;
+/* Validates a definition that is about to be written. Unlike flag_compile, which must accept what
+ * earlier releases stored, it refuses dates such as February 30. */
+enum err flag_validate(struct span name, struct span json, struct arena *arena,
+                       char *why) MUST_CHECK;
 
 struct flag_context {
     const struct fval *values; /* an object, or NULL */

@@ -409,3 +409,14 @@ TEST(flag_json_that_is_refused)
     EXPECT(span_is(fval_span(&v), "\xf0\x9f\x98\x80\n"));
     EXPECT(close_all(&t));
 }
+
+TEST(flag_impossible_date_is_refused_but_still_loads)
+{
+    struct span json = SPAN("{\"enabled\":true,\"schedule\":{\"from\":\"2027-02-29T00:00:00Z\"}}");
+    const struct flag *flag;
+    struct bench t;
+    open_all(&t);
+    EXPECT(flag_compile(SPAN("f"), json, NULL, &t.arena, &flag, t.why) == ERR_OK);
+    EXPECT(flag_validate(SPAN("f"), json, &t.arena, t.why) == ERR_FLAG_INVALID);
+    EXPECT(close_all(&t));
+}

@@ -27,6 +27,8 @@ TEST(slog_json_is_always_whole)
 {
     EXPECT(strcmp(json_of("a=1 long=\"0123456789\" b=2", 24), ",\"a\":1") == 0);
     EXPECT(strcmp(json_of("a=\"\xc3\xa4\xff\xe2\x82\"", 512), ",\"a\":\"\xc3\xa4???\"") == 0);
+    EXPECT(strcmp(json_of("a=\xed\xa0\x80\xe0\x80\x80", 512), ",\"a\":\"??????\"") == 0);
+    EXPECT(strcmp(json_of("a=\xf3\xa0\x81\xa7", 512), ",\"a\":\"\xf3\xa0\x81\xa7\"") == 0);
     EXPECT(strcmp(json_of("a=\"not ended", 512), ",\"a\":\"not ended\"") == 0);
     EXPECT(strcmp(json_of("no field here", 512), "") == 0);
 }
