@@ -100,6 +100,7 @@ struct coordinate_told {
     struct coordinate_entry entry;
     bool with_value;
     bool absent; /* get-or-empty found no key: its indexes are 0 */
+    bool unguarded; /* get-tree found it, and no compare notices if it is deleted. */
 };
 
 struct coordinate_fault {
@@ -133,6 +134,13 @@ struct coordinate_budget {
 enum err coordinate_plan(const struct kv *kv, int64_t now_ms, const struct coordinate_op *ops,
                          size_t n, const struct coordinate_budget *budget, struct arena *arena,
                          struct coordinate_plan *out) MUST_CHECK;
+
+/* The plan as one transaction. Operations beyond KV_OPS_MAX are nested. */
+struct kv_txn coordinate_txn(const struct coordinate_plan *plan, struct arena *arena);
+/* Call this right after the transaction was applied with that result. It removes the entries of
+ * get-tree that were deleted between planning and applying. */
+void coordinate_applied(struct coordinate_plan *plan, const struct kv *kv,
+                        const struct kv_txn_result *result, struct arena *arena);
 
 /* The session that held the lock of this key is gone: releases it, for those who wait to hear of
  * it. When the key went with it, its delay is left, until *free_ms, and hangs on a lease that is

@@ -269,3 +269,48 @@ TEST(coordinate_transactions_see_their_own_writes)
     EXPECT(entry("d/a").modified == -1);
     EXPECT(end());
 }
+
+static bool holds(const struct coordinate_plan *plan)
+{
+    struct kv_txn txn = coordinate_txn(plan, &w.arena);
+    return kv_compares_hold(w.kv, &txn);
+}
+
+TEST(coordinate_plain_writes_conflict_only_with_locks_and_deletions)
+{
+    begin();
+    struct coordinate_op set = { .verb = COORDINATE_SET, .key = SPAN("k"), .value = SPAN("mine") };
+    struct coordinate_op cas = { .verb = COORDINATE_CAS, .key = SPAN("k"), .value = SPAN("mine") };
+    struct coordinate_plan plain, conditional;
+    SAYS(one(COORDINATE_SET, "1", "", 0), "");
+    cas.index = (uint64_t)entry("k").modified;
+    EXPECT(coordinate_plan(w.kv, w.now_ms, &set, 1, NULL, &w.arena, &plain) == ERR_OK);
+    EXPECT(coordinate_plan(w.kv, w.now_ms, &cas, 1, NULL, &w.arena, &conditional) == ERR_OK);
+    SAYS(one(COORDINATE_SET, "2", "", 0), "");
+    EXPECT(holds(&plain) && !holds(&conditional));
+    begin_session("s", false, 0);
+    SAYS(one(COORDINATE_LOCK, "3", "s", 0), "");
+    EXPECT(!holds(&plain));
+    SAYS(one(COORDINATE_DELETE, "", "", 0), "");
+    EXPECT(!holds(&plain));
+    EXPECT(end());
+}
+
+TEST(coordinate_get_tree_omits_a_key_deleted_before_the_commit)
+{
+    begin();
+    const struct coordinate_op take[] = { { .verb = COORDINATE_GET_TREE },
+                                          { .verb = COORDINATE_DELETE_TREE } };
+    const struct coordinate_op other = { .verb = COORDINATE_SET, .key = SPAN("other") };
+    struct kv_op_result deleted = { .type = KV_OP_DELETE, .del = { .deleted = 1 } };
+    struct coordinate_plan plan;
+    SAYS(one(COORDINATE_SET, "1", "", 0), "");
+    SAYS(run(&other, 1), "");
+    EXPECT(coordinate_plan(w.kv, w.now_ms, take, 2, NULL, &w.arena, &plan) == ERR_OK);
+    SAYS(one(COORDINATE_DELETE, "", "", 0), "");
+    EXPECT(plan.n_told == 2 && holds(&plan));
+    write_ops(plan.ops, plan.n_ops);
+    coordinate_applied(&plan, w.kv, &(struct kv_txn_result){ true, &deleted, 1 }, &w.arena);
+    EXPECT(plan.n_told == 1 && span_is(plan.told[0].entry.key, "other"));
+    EXPECT(end());
+}

@@ -10,6 +10,12 @@ enum { DELAY_MS_MIN = 100 };
 enum {
     ENTRY_BYTES = 256, /* The JSON around the key and value of an entry. */
     TREE_PAGE = 1000,  /* Keys that get-tree fetches at a time. */
+    WRITES_PER_OP = 5, /* Deletes and puts its key, its flags, and the old and the new lock. */
+    COMPARES_PER_OP = 4,
+    NESTED_OPS_MAX = 32,
+    /* These two leave room for nested operations in KV_OPS_MAX. */
+    BLIND_SLOTS_MAX = 8,
+    SESSION_GUARDS_MAX = 16,
 };
 
 /* A key as it is after the operations so far. */
@@ -21,6 +27,7 @@ struct slot {
     int64_t lease;            /* that it hangs on */
     bool there, dirty, swept; /* swept: a range was deleted with it */
     bool removed;             /* A later write creates the key anew. */
+    bool read;                /* An operation depends on its value or index. */
     bool outlives;            /* what is known about it stays when its lease ends */
 };
 
@@ -31,9 +38,10 @@ struct plan {
     struct arena *arena;
     struct coordinate_plan *out;
     struct slot *slots[COORDINATE_OPS_MAX + 1];
-    size_t n_slots, n_trees;
+    size_t n_slots, n_trees, n_session_guards;
     struct span trees[COORDINATE_OPS_MAX];
     struct coordinate_fault *faults;
+    size_t ops_max; /* of out->ops */
     size_t room; /* of out->told */
     size_t op;   /* that is tried */
 };
@@ -318,7 +326,7 @@ enum coordinate_verb coordinate_verb_read(struct span text)
 
 /* The slots below a prefix in key order, for merging with the stored keys. */
 struct overlay {
-    const struct slot *items[COORDINATE_OPS_MAX];
+    struct slot *items[COORDINATE_OPS_MAX];
     size_t n, next;
 };
 
@@ -338,7 +346,8 @@ static void overlay_open(const struct plan *p, struct span prefix, struct overla
 
 static enum err tell_next_slot(struct plan *p, struct overlay *o)
 {
-    const struct slot *s = o->items[o->next++];
+    struct slot *s = o->items[o->next++];
+    s->read = true;
     struct coordinate_told t = { .entry = s->entry, .with_value = true };
     return s->there ? tell(p, &t) : ERR_OK;
 }
@@ -357,6 +366,7 @@ static enum err tell_stored(struct plan *p, struct overlay *o, const struct kv_v
     if (is_swept(p, key))
         return charge(p, ENTRY_BYTES); /* Skipping keys is work, too. */
     coordinate_read(p->kv, v, p->arena, &t.entry);
+    t.unguarded = true;
     return tell(p, &t);
 }
 
@@ -414,6 +424,7 @@ static enum err run(struct plan *p, const struct coordinate_op *op)
         return ERR_OK;
     }
     struct slot *s = slot_of(p, op->key);
+    s->read |= op->verb != COORDINATE_SET && op->verb != COORDINATE_DELETE;
     if (!verbs[op->verb].run(p, s, op) || verbs[op->verb].told == TOLD_NOTHING)
         return ERR_OK;
     return tell(p, &(struct coordinate_told){ .entry = s->entry,
@@ -425,7 +436,7 @@ static enum err run(struct plan *p, const struct coordinate_op *op)
 
 static struct kv_op *add_op(struct plan *p)
 {
-    return p->out->n_ops < KV_OPS_MAX ? &p->out->ops[p->out->n_ops++] : NULL;
+    return p->out->n_ops < p->ops_max ? &p->out->ops[p->out->n_ops++] : NULL;
 }
 
 static bool put(struct plan *p, struct span key, struct span value, int64_t lease)
@@ -454,6 +465,39 @@ static void guard(struct plan *p, struct span key, const struct kv_version *was)
                              .number = was ? was->mod_revision : 0 };
 }
 
+/* A key that is only overwritten or deleted may get other values meanwhile, so concurrent plain
+ * writes do not conflict. It must still be the same key, with the same lease, flags and lock. */
+static void guard_slot(struct plan *p, const struct slot *s, struct span key)
+{
+    if (s->read || !s->dirty || p->n_slots > BLIND_SLOTS_MAX) {
+        guard(p, key, s->was);
+        return;
+    }
+    struct span place = coordinate_join(COORDINATE_ABOUT, s->entry.key, SPAN_NONE, p->arena);
+    const struct kv_version *about = kv_get(p->kv, place, 0);
+    struct kv_compare *c = p->out->compares + p->out->n_compares;
+    p->out->n_compares += 3;
+    c[0] = (struct kv_compare){ .key = key, .target = KV_IF_CREATE, .result = KV_IF_EQUAL };
+    c[1] = (struct kv_compare){ .key = key, .target = KV_IF_LEASE, .result = KV_IF_EQUAL };
+    c[2] = (struct kv_compare){ .key = place, .target = KV_IF_MOD, .result = KV_IF_EQUAL };
+    if (s->was) {
+        c[0].number = kv_create_revision(s->was);
+        c[1].number = kv_lease(s->was);
+    }
+    if (about) {
+        c[2].target = KV_IF_VALUE;
+        c[2].value = kv_value(about);
+    }
+}
+
+/* A session that is not guarded fails the transaction all the same, because its lease is gone. */
+static void guard_session(struct plan *p, struct span id)
+{
+    struct span place = coordinate_session_key(id, p->arena);
+    if (p->n_session_guards++ < SESSION_GUARDS_MAX)
+        guard(p, place, kv_get(p->kv, place, 0));
+}
+
 /* What a session's end has to release stands beside its lease. */
 static bool write_lock(struct plan *p, const struct slot *s)
 {
@@ -470,8 +514,7 @@ static bool write_lock(struct plan *p, const struct slot *s)
     if (!s->about.session.len ||
         !coordinate_session_get(p->kv, s->about.session, p->arena, &session))
         return true;
-    struct span place = coordinate_session_key(session.id, p->arena);
-    guard(p, place, kv_get(p->kv, place, 0));
+    guard_session(p, session.id);
     struct span now = coordinate_join(COORDINATE_LOCKS, session.id, slash, p->arena);
     return put(p, coordinate_join("", now, key, p->arena), SPAN_NONE, session.lease);
 }
@@ -502,7 +545,7 @@ static bool write_all(struct plan *p)
     for (size_t i = 0; i < p->n_slots; i++) {
         struct slot *s = p->slots[i];
         struct span key = coordinate_key(s->entry.key, p->arena);
-        guard(p, key, s->was);
+        guard_slot(p, s, key);
         if (!s->dirty)
             continue;
         if (s->was && s->removed && !s->swept && !drop(p, key, SPAN_NONE))
@@ -526,13 +569,14 @@ static void copy_results(struct plan *p)
     }
 }
 
-static void begin(struct plan *p, const struct kv *kv, int64_t now_ms, struct arena *arena,
-                  struct coordinate_plan *out)
+static void begin(struct plan *p, const struct kv *kv, int64_t now_ms, size_t n_ops,
+                  struct arena *arena, struct coordinate_plan *out)
 {
     *p = (struct plan){ .kv = kv, .now_ms = now_ms, .arena = arena, .out = out };
+    p->ops_max = WRITES_PER_OP * n_ops;
     *out = (struct coordinate_plan){ .n_ops = 0 };
-    out->compares = ARENA_ARRAY(arena, struct kv_compare, 2 * COORDINATE_OPS_MAX + 2);
-    out->ops = ARENA_ARRAY(arena, struct kv_op, KV_OPS_MAX);
+    out->compares = ARENA_ARRAY(arena, struct kv_compare, COMPARES_PER_OP * n_ops + 1);
+    out->ops = ARENA_ARRAY(arena, struct kv_op, p->ops_max + 1);
     out->faults = p->faults = ARENA_ARRAY(arena, struct coordinate_fault, COORDINATE_OPS_MAX);
 }
 
@@ -545,8 +589,11 @@ static void only_buried(struct plan *p)
     for (size_t i = 0; i < n; i++)
         keys[i] = p->slots[i]->entry.key;
     p->n_slots = p->n_trees = p->out->n_compares = p->out->n_told = 0;
-    for (size_t i = 0; i < n; i++)
-        bury_lock(p, slot_of(p, keys[i]));
+    for (size_t i = 0; i < n; i++) {
+        struct slot *s = slot_of(p, keys[i]);
+        s->read = true;
+        bury_lock(p, s);
+    }
 }
 
 enum err coordinate_plan(const struct kv *kv, int64_t now_ms, const struct coordinate_op *ops,
@@ -555,7 +602,7 @@ enum err coordinate_plan(const struct kv *kv, int64_t now_ms, const struct coord
 {
     struct plan p;
     CHECK(n <= COORDINATE_OPS_MAX);
-    begin(&p, kv, now_ms, arena, out);
+    begin(&p, kv, now_ms, n, arena, out);
     p.budget = budget;
     for (p.op = 0; p.op < n; p.op++) {
         enum err e = run(&p, &ops[p.op]);
@@ -571,12 +618,60 @@ enum err coordinate_plan(const struct kv *kv, int64_t now_ms, const struct coord
     return ERR_OK;
 }
 
+struct kv_txn coordinate_txn(const struct coordinate_plan *plan, struct arena *arena)
+{
+    struct kv_txn txn = { .compares = plan->compares,
+                          .n_compares = plan->n_compares,
+                          .success = plan->ops,
+                          .n_success = plan->n_ops };
+    if (plan->n_ops <= KV_OPS_MAX)
+        return txn;
+    CHECK(plan->n_compares + NESTED_OPS_MAX <= KV_OPS_MAX);
+    size_t count = (plan->n_ops + NESTED_OPS_MAX - 1) / NESTED_OPS_MAX;
+    struct kv_txn *inner = ARENA_ARRAY(arena, struct kv_txn, count);
+    struct kv_op *ops = ARENA_ARRAY(arena, struct kv_op, count);
+    for (size_t i = 0; i < count; i++) {
+        size_t first = i * NESTED_OPS_MAX, left = plan->n_ops - first;
+        inner[i] = (struct kv_txn){ .success = plan->ops + first,
+                                    .n_success = left < NESTED_OPS_MAX ? left : NESTED_OPS_MAX };
+        ops[i] = (struct kv_op){ .type = KV_OP_TXN, .txn = &inner[i] };
+    }
+    txn.success = ops;
+    txn.n_success = count;
+    return txn;
+}
+
+static bool changes_something(const struct kv_txn_result *result)
+{
+    for (size_t i = 0; i < result->n_ops; i++) {
+        const struct kv_op_result *op = &result->ops[i];
+        if (op->type == KV_OP_PUT || (op->type == KV_OP_DELETE && op->del.deleted) ||
+            (op->type == KV_OP_TXN && changes_something(op->txn)))
+            return true;
+    }
+    return false;
+}
+
+void coordinate_applied(struct coordinate_plan *plan, const struct kv *kv,
+                        const struct kv_txn_result *result, struct arena *arena)
+{
+    int64_t before = kv_revision(kv) - changes_something(result);
+    size_t kept = 0;
+    for (size_t i = 0; i < plan->n_told; i++) {
+        const struct coordinate_told *t = &plan->told[i];
+        if (!t->unguarded || kv_get(kv, coordinate_key(t->entry.key, arena), before))
+            plan->told[kept++] = *t;
+    }
+    plan->n_told = kept;
+}
+
 enum err coordinate_release(const struct kv *kv, int64_t now_ms, struct span key, int64_t lease,
                             struct arena *arena, struct coordinate_plan *out, int64_t *free_ms)
 {
     struct plan p;
-    begin(&p, kv, now_ms, arena, out);
+    begin(&p, kv, now_ms, 1, arena, out);
     struct slot *s = slot_of(&p, key);
+    s->read = true;
     bury_lock(&p, s);
     *free_ms = s->there ? 0 : s->about.free_ms;
     if (*free_ms > now_ms) {

@@ -197,6 +197,8 @@ static void tell_outcome(struct consul_query *q, int64_t revision)
 
 static void ops_written(struct consul_query *q, const struct reply *reply)
 {
+    struct node *n = q->owner->node;
+    coordinate_applied(&q->plan, n->machine.kv, &reply->txn, &n->turn);
     tell_outcome(q, reply->revision);
 }
 
@@ -229,11 +231,7 @@ static void plan_ops(struct consul_query *q)
     if (e != ERR_OK) {
         consul_refuse(call, e);
     } else if (p->n_ops) {
-        struct request r = { .type = REQUEST_TXN };
-        r.txn = (struct kv_txn){ .compares = p->compares,
-                                 .n_compares = p->n_compares,
-                                 .success = p->ops,
-                                 .n_success = p->n_ops };
+        struct request r = { .type = REQUEST_TXN, .txn = coordinate_txn(p, &call->arena) };
         consul_propose(q, &r, ops_written);
     } else {
         tell_outcome(q, kv_revision(n->machine.kv));
