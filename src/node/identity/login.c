@@ -527,12 +527,15 @@ static uint64_t revision_for(const struct call *call)
     return auth_revision(call->node->machine.auth) | (etcd ? 0 : NEVER_OUT_OF_DATE);
 }
 
+/* The follower has confirmed the credential on an up-to-date state, but may have stamped the
+ * request before it caught up. So a revision from before this leader's start is no reason to
+ * refuse it. */
 enum err login_check_forwarded(struct node *n, const struct request *r)
 {
-    bool valid = r->auth_revision < NEVER_OUT_OF_DATE ||
-                 user_ages_stands(&n->state.identity->logins.ages, r->author,
-                                  r->auth_revision - NEVER_OUT_OF_DATE);
-    return valid ? ERR_OK : ERR_AUTH_TOKEN;
+    bool revoked = r->auth_revision >= NEVER_OUT_OF_DATE &&
+                   user_ages_has_changed(&n->state.identity->logins.ages, r->author,
+                                         r->auth_revision - NEVER_OUT_OF_DATE);
+    return revoked ? ERR_AUTH_TOKEN : ERR_OK;
 }
 
 enum err login_of(struct call *call, struct request *r)

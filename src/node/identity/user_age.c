@@ -27,8 +27,13 @@ void user_ages_changed(struct user_ages *a, struct span user, uint64_t revision)
     map_set(&a->changed, hash_bytes(user, 0), (void *)(uintptr_t)revision);
 }
 
+bool user_ages_has_changed(const struct user_ages *a, struct span user, uint64_t revision)
+{
+    return revision < (uintptr_t)map_get(&a->changed, hash_bytes(user, 0));
+}
+
 /* Two names of one hash: a token ends too early, and its owner logs in again. */
 bool user_ages_stands(const struct user_ages *a, struct span user, uint64_t revision)
 {
-    return revision >= a->since && revision >= (uintptr_t)map_get(&a->changed, hash_bytes(user, 0));
+    return revision >= a->since && !user_ages_has_changed(a, user, revision);
 }

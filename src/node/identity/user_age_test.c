@@ -10,7 +10,9 @@ TEST(user_age_ends_tokens_of_whom_it_concerns)
     user_ages_open(&a, &heap);
     user_ages_restart(&a, 5);
     EXPECT(user_ages_stands(&a, SPAN("ann"), 5) && !user_ages_stands(&a, SPAN("ann"), 4));
+    EXPECT(!user_ages_has_changed(&a, SPAN("ann"), 4));
     user_ages_changed(&a, SPAN("ann"), 8);
+    EXPECT(user_ages_has_changed(&a, SPAN("ann"), 7) && !user_ages_has_changed(&a, SPAN("ann"), 8));
     EXPECT(!user_ages_stands(&a, SPAN("ann"), 7) && user_ages_stands(&a, SPAN("ann"), 8));
     EXPECT(user_ages_stands(&a, SPAN("bob"), 5));
     for (uint64_t i = 0; i < USER_AGES_MAX; i++) {
