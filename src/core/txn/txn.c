@@ -35,6 +35,6 @@ struct request txn_request(const struct txn *t, bool by_node)
     struct request r = { .type = REQUEST_TXN,
                          .txn = { t->compares, t->ops, NULL, t->n_compares, t->n_ops, 0 } };
     if (by_node)
-        r.author = SPAN("seal"), r.auth_revision = REQUEST_BY_NODE;
+        r.author = SPAN("server"), r.auth_revision = REQUEST_BY_NODE;
     return r;
 }
