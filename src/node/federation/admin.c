@@ -12,11 +12,14 @@ struct task {
     struct region_running *running;
 };
 
+/* The URL of a webhook may contain credentials, so a body that has one is left out. */
 static void audit(struct call *call, enum err e)
 {
-    static const char *const names[] = { "method", "path", "query", "body" };
+    const struct region_ask *a = call->rest->regions;
     const struct http_request *r = &call->http;
-    const struct span values[] = { r->method, r->path, r->query, r->body };
+    const char *const names[] = { "method", "path", "query", a->webhook.len ? "prefix" : "body" };
+    const struct span values[] = { r->method, r->path, r->query,
+                                   a->webhook.len ? a->prefix : r->body };
     audit_read(call, "region", names, values, sizeof(names) / sizeof(*names), e);
 }
 
@@ -148,34 +151,26 @@ static void dispatch(struct call *call)
         forward_call(x, actor, x->reads ? ASK_MS : a->wait_ms + ASK_MS, answered);
 }
 
-static enum err check(struct call *call)
+static bool has_valid_peers(struct call *call)
 {
     const struct region_ask *a = call->rest->regions;
-    const struct machine *m = &call->node->machine;
-    struct request who = { .type = REQUEST_TXN }; /* of nothing: any user may */
     struct tcp_address address;
-    enum err e = cluster_has_state(call->node) ? login_of(call, &who) : ERR_UNHEALTHY;
-    if (e == ERR_OK)
-        e = machine_permits(m, &who);
-    if (e == ERR_OK && a->verb >= REGIONS_WHAT_IF_LOST && auth_enabled(m->auth))
-        e = auth_admin(m->auth, who.author, who.auth_revision);
-    for (size_t i = 0; e == ERR_OK && a->verb == REGIONS_ADD && i < a->n_list; i++)
+    for (size_t i = 0; a->verb == REGIONS_ADD && i < a->n_list; i++)
         if (tcp_parse(arena_text(&call->arena, a->list[i]), &address, NULL) != ERR_OK ||
             !address.host[0] || !address.port[0])
-            e = ERR_REGION_URLS;
-    return e;
+            return false;
+    return true;
 }
 
-void admin_begin(struct call *call)
+static void run(struct call_request *request)
 {
+    struct call *call = request->call;
     enum region_verb verb = call->rest->regions->verb;
-    enum err e = verb == REGIONS_HEALTH ? ERR_OK : check(call);
-    if (e != ERR_OK)
-        call_end(call, e);
+    call_leave(request); /* Forwarding and tasks do their own waiting. */
+    if (!has_valid_peers(call))
+        call_end(call, ERR_REGION_URLS);
     else if (!merging_allows(call->rest->regions->webhook, &call->arena))
         call_refuse_http(call, ERR_BAD_REQUEST, "/webhook: must be https, or http to this machine");
-    else if (verb == REGIONS_HEALTH)
-        traffic_health(call);
     else if (verb == REGIONS_EXPLAIN && call->node->machine.regions)
         traffic_explain(call);
     else if (verb >= REGIONS_CONFLICTS && verb <= REGIONS_DISCARD)
@@ -186,4 +181,25 @@ void admin_begin(struct call *call)
         run_here(call);
     else
         call_end(call, ERR_REGION_NONE);
+}
+
+/* Operators need these routes most when a region is in trouble, so they need no quorum, and only
+ * conflicts and explanations are counted. A restore is counted as the write that it makes. */
+void admin_begin(struct call *call)
+{
+    static const struct call_ops ops = { .run = run };
+    static const struct call_resource user = { .verb = CALL_USER }, admin = { .verb = CALL_ADMIN };
+    enum region_verb verb = call->rest->regions->verb;
+    if (verb == REGIONS_HEALTH) {
+        traffic_health(call);
+        return;
+    }
+    struct call_request *request = ARENA_NEW(&call->arena, struct call_request);
+    request->ops = &ops;
+    request->resources = verb >= REGIONS_WHAT_IF_LOST ? &admin : &user;
+    request->n_resources = 1;
+    request->consistency = CALL_LOCAL;
+    request->unmetered = verb != REGIONS_CONFLICTS && verb != REGIONS_CONFLICT &&
+                         verb != REGIONS_DISCARD && verb != REGIONS_EXPLAIN;
+    call_submit(call, request);
 }

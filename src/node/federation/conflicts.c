@@ -27,15 +27,8 @@ static struct span name_of(struct call *call, struct span id)
 
 static enum err permits(struct call *call, const struct region_conflict *c, bool writes)
 {
-    const struct machine *m = &call->node->machine;
-    struct request r = { .type = REQUEST_RANGE, .range = { .key = c->key } };
-    if (writes)
-        r = (struct request){ .type = REQUEST_PUT, .put = { .key = c->key } };
-    enum err e = login_of(call, &r);
-    if (e != ERR_OK || !auth_enabled(m->auth))
-        return e;
-    return c->space == REGION_KEY ? machine_permits(m, &r)
-                                  : auth_admin(m->auth, r.author, r.auth_revision);
+    enum call_verb verb = writes ? CALL_PUT : CALL_READ;
+    return call_authorize(call, call_key(c->space == REGION_KEY ? verb : CALL_ADMIN, c->key));
 }
 
 /* Whether the key still has what won. A tombstone may have been dropped since. */

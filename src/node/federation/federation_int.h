@@ -4,6 +4,7 @@
 #include "base/check.h"
 #include "node/federation/federation.h"
 #include "node/region/region.h"
+#include "node/serve/pipeline.h"
 
 enum {
     SESSION_WAIT_MS = 2000,   /* for the records that a session has seen */

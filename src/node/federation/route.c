@@ -72,6 +72,15 @@ static bool home_settled(struct regional *x)
     return !x->forwardable || (may != REGION_MOVING && may != REGION_JOINING);
 }
 
+static void forward_home(struct regional *x, struct span home, int64_t timeout_ms)
+{
+    enum err e = call_admit_forwarded(x->call);
+    if (e == ERR_OK)
+        forward_call(x, home, timeout_ms, home_answered);
+    else
+        call_end(x->call, e);
+}
+
 static void route(struct regional *x)
 {
     struct call *call = x->call;
@@ -83,7 +92,7 @@ static void route(struct regional *x)
     else if (!home_settled(x))
         call_end(call, place.may == REGION_MOVING ? ERR_REGION_MOVING : ERR_REGION_JOINING);
     else if (!x->go_on || (x->forwardable && place.may == REGION_ELSEWHERE))
-        forward_call(x, place.home, is_long ? FORWARD_LONG_MS : FORWARD_MS, home_answered);
+        forward_home(x, place.home, is_long ? FORWARD_LONG_MS : FORWARD_MS);
     else
         regional_wait(x, session_covered, SESSION_WAIT_MS, run_here);
 }
@@ -91,8 +100,7 @@ static void route(struct regional *x)
 /* Callers who are not logged in learn nothing about regions; the door refuses them. */
 static bool is_known(struct call *call)
 {
-    struct request who = { .type = REQUEST_TXN };
-    return login_of(call, &who) == ERR_OK && machine_permits(&call->node->machine, &who) == ERR_OK;
+    return call_authorize_store(call, &(struct request){ .type = REQUEST_TXN }) == ERR_OK;
 }
 
 /* ---- the hooks ---- */
@@ -345,7 +353,7 @@ static bool propose(struct call *call, struct request *r)
     if (call->vault) /* its clients can confirm deletions only by a header */
         head(call, &call->http);
     session_touch(x, request_of_auth(r->type) ? HOME_KEY : v.key, SPAN_NONE);
-    if ((e != ERR_OK || v.deletions) && machine_permits(m, r) != ERR_OK)
+    if ((e != ERR_OK || v.deletions) && !call_would_allow(call, r))
         return false; /* the log refuses it, and does not tell how many keys there are */
     /* A range that will be deleted in steps is confirmed as a whole. */
     bool steps = e == ERR_REGION_MANY && r->type == REQUEST_DELETE;

@@ -10,10 +10,7 @@ static enum err may_read(struct call *call, struct span service)
         catalog_key(CATALOG_SERVICES, SPAN(CATALOG_NS), catalog_name_key(service, &call->arena),
                     SPAN(""), SPAN(""), &call->arena);
     key.len--; /* the slash behind the agent */
-    struct request r = { .type = REQUEST_RANGE,
-                         .range = { .key = key, .range_end = kv_prefix_end(key, &call->arena) } };
-    enum err e = login_of(call, &r);
-    return e == ERR_OK ? machine_permits(&call->node->machine, &r) : e;
+    return call_authorize(call, call_prefix(CALL_READ, key, &call->arena));
 }
 
 void traffic_explain(struct call *call)

@@ -98,18 +98,22 @@ static bool visits_too_many(const struct call *call, const struct request *r)
     return v.compared > max || !long_range_takes(call, r); /* that one reads in steps */
 }
 
-enum err admit_keys(struct call *call, struct span user, const struct span *keys, size_t n_keys)
+enum err admit_rate(struct call *call, struct span user, const struct span *keys, size_t n_keys)
 {
     struct node *n = call->node;
-    if (replica_waits_long(n)) {
-        n->metrics.requests_overloaded++;
-        return ERR_TOO_MANY_REQUESTS;
-    }
     if (!limit_rates(n->machine.limit))
         return ERR_OK;
     call->retry_ms = limit_take(n->machine.limit, user, keys, n_keys, loop_now_ms(n->loop));
     n->metrics.requests_limited += call->retry_ms > 0;
     return call->retry_ms ? ERR_RATE_LIMITED : ERR_OK;
+}
+
+enum err admit_keys(struct call *call, struct span user, const struct span *keys, size_t n_keys)
+{
+    if (!replica_waits_long(call->node))
+        return admit_rate(call, user, keys, n_keys);
+    call->node->metrics.requests_overloaded++;
+    return ERR_TOO_MANY_REQUESTS;
 }
 
 enum err admit_request(struct call *call, const struct request *r)

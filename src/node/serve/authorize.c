@@ -43,7 +43,8 @@ enum err call_authorize_item(const struct call_request *request, struct call_res
     struct request r = equivalent(item);
     r.author = request->user;
     r.auth_revision = request->auth_revision;
-    return machine_permits(m, &r);
+    enum err e = machine_permits(m, &r);
+    return e == ERR_USER_NOT_FOUND ? ERR_PERMISSION_DENIED : e;
 }
 
 bool call_allows(const struct call_request *request, struct call_resource item)
@@ -55,6 +56,11 @@ enum err call_authorize_store(struct call *call, struct request *r)
 {
     enum err e = login_of(call, r);
     return e == ERR_OK ? machine_permits(&call->node->machine, r) : e;
+}
+
+bool call_would_allow(const struct call *call, const struct request *r)
+{
+    return machine_permits(&call->node->machine, r) == ERR_OK;
 }
 
 enum err call_authorize(struct call *call, struct call_resource resource)

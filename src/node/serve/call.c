@@ -481,6 +481,11 @@ static void compaction_gone(struct call *call)
 
 static const struct work_ops compaction = { .replied = compacted, .gone = compaction_gone };
 
+void call_physical_begin(struct call *call)
+{
+    work_begin(call, &ARENA_NEW(&call->arena, struct compaction)->work, &compaction);
+}
+
 void call_physical_settle(struct node *n)
 {
     while (n->state.serve->physical.n) {
@@ -499,67 +504,7 @@ bool call_lacks_leader(const struct call *call)
     return ticket_lacks_leader(call->node, &call->ticket);
 }
 
-/* The alarm stands, or could not be raised. */
-static void alarmed(struct call *call, const struct reply *reply)
-{
-    (void)reply;
-    call_end(call, ERR_NOSPACE);
-}
-
-static const struct work_ops alarm_work = { .replied = alarmed };
-
-/* etcd v3rpc/quota.go: what no longer fits raises the alarm, and is told so once that is done.
- * False: it fits, or nothing is to be said of it here. */
-static bool over_quota(struct call *call, const struct request *r)
-{
-    struct node *n = call->node;
-    struct kv_stats stats;
-    int64_t cost = request_cost(r), quota = n->params.quota_backend_bytes;
-    struct alarm which = { n->header.member_id, ALARM_NOSPACE };
-    struct request raise = { .type = REQUEST_ALARM,
-                             .author = SPAN("quota"),
-                             .auth_revision = REQUEST_BY_NODE,
-                             .alarm = { .which = which } };
-    if (!quota || !cost)
-        return false;
-    kv_stats(n->machine.kv, &stats);
-    if ((int64_t)stats.used_bytes + cost < quota)
-        return false;
-    n->metrics.quota_refused++;
-    if (!alarm_is(&n->machine.alarms, which) &&
-        pump_propose(n, &raise, &call->ticket, 0) == ERR_OK) {
-        work_begin(call, ARENA_NEW(&call->arena, struct work), &alarm_work);
-    } else {
-        call_end(call, ERR_NOSPACE);
-    }
-    return true;
-}
-
-enum err call_try_propose(struct call *call, const struct request *r)
-{
-    struct node *n = call->node;
-    struct request shared;
-    if (n->machine.regions) {
-        shared = *r;
-        r = &shared;
-        if (n->parts.doors->regions->propose(call, &shared))
-            return ERR_OK;
-    }
-    if (over_quota(call, r))
-        return ERR_OK;
-    if (r->type == REQUEST_COMPACT && r->compact.physical)
-        work_begin(call, &ARENA_NEW(&call->arena, struct compaction)->work, &compaction);
-    return call_lacks_leader(call) ? ERR_NO_LEADER : pump_propose(n, r, &call->ticket, 0);
-}
-
-void call_propose(struct call *call, const struct request *r)
-{
-    enum err e = call_try_propose(call, r);
-    if (e != ERR_OK)
-        call_end(call, e);
-}
-
-static void read_now(struct call *call, const struct request *r, struct span message)
+void call_read_now(struct call *call, const struct request *r, struct span message)
 {
     struct reply reply;
     struct node *n = call->node;
@@ -600,91 +545,6 @@ static void read_now(struct call *call, const struct request *r, struct span mes
     }
     hear(call, &reply);
     arena_reset(&n->apply);
-}
-
-static bool reads_state(const struct request *r)
-{
-    return (!request_writes(r) && r->type < REQUEST_LEASE_RENEW) || r->type == REQUEST_LEADER ||
-           r->type == REQUEST_OBSERVE;
-}
-
-/* Kept until the read index comes: the message; what was read of a REST request stays anyway. */
-static void hold(struct call *call, struct span message)
-{
-    if (!call->rest) {
-        buf_reset(&call->body);
-        buf_span(&call->body, message);
-    }
-    forward_gather(call->node, &call->ticket, 0);
-}
-
-static void read_request(struct call *call, const struct request *r, struct span message)
-{
-    struct node *n = call->node;
-    bool look_there = r->type == REQUEST_LEASE_LOOK && !replica_leads(n);
-    if (!look_there && (r->serializable || pump_may_read(n)))
-        read_now(call, r, message);
-    else if (call_lacks_leader(call))
-        call_end(call, ERR_NO_LEADER);
-    else
-        hold(call, message);
-}
-
-enum err call_held(struct call *call, struct request *r)
-{
-    struct node *n = call->node;
-    if (call->rest) {
-        const char *detail;
-        enum err e = rest_plan(call->rest, n->machine.kv, &call->arena, &detail);
-        if (e != ERR_OK)
-            return e;
-        *r = call->rest->request;
-    } else {
-        enum err e = etcd_decode(call->method, buf_all(&call->body), &n->turn, r);
-        CHECK(e == ERR_OK); /* it was read before */
-    }
-    return login_of(call, r);
-}
-
-static bool changes_members(const struct request *r)
-{
-    return r->type >= REQUEST_MEMBER_ADD && r->type <= REQUEST_MOVE_LEADER;
-}
-
-/* These changes are not proposed with the call's ticket, so the credential is confirmed first. */
-static void change_members(struct call *call, const struct request *r, struct span message)
-{
-    if (!login_unconfirmed(call)) {
-        audit_refused(call, r, ERR_OK); /* as it was asked */
-        call_change_members(call, r);
-    } else if (call_lacks_leader(call)) {
-        call_end(call, ERR_NO_LEADER);
-    } else {
-        hold(call, message);
-    }
-}
-
-void call_read(struct call *call, enum err e)
-{
-    struct node *n = call->node;
-    struct request r;
-    if (e == ERR_OK)
-        e = call_held(call, &r);
-    if (e == ERR_OK && changes_members(&r)) { /* The caller may have lost its role meanwhile. */
-        e = machine_permits(&n->machine, &r);
-        if (e != ERR_OK)
-            audit_refused(call, &r, e);
-    }
-    if (e != ERR_OK)
-        call_fail(call, e);
-    else if (changes_members(&r))
-        change_members(call, &r, SPAN_NONE);
-    else if (r.type != REQUEST_LEASE_LOOK || replica_leads(n))
-        read_now(call, &r, buf_all(&call->body));
-    else if (forward_possible(n))
-        forward_look(n, &call->ticket, r.lease.id);
-    else
-        call_fail(call, ERR_NO_LEADER);
 }
 
 /* ---- what the replica answers ---- */
@@ -767,7 +627,7 @@ static void looked(struct ticket *t, enum err e, int64_t ttl_ms)
     call->looked_ms = e == ERR_OK ? ttl_ms : -1;
     e = call_held(call, &r);
     if (e == ERR_OK)
-        read_now(call, &r, buf_all(&call->body));
+        call_read_now(call, &r, buf_all(&call->body));
     else
         call_fail(call, e);
 }
@@ -797,109 +657,6 @@ static const struct ticket_ops ticket_ops = { .replied = replied,
                                               .note = note,
                                               .unconfirmed = unconfirmed,
                                               .confirm = confirm };
-
-/* ---- requests ---- */
-
-static bool is_watch(const struct request *r)
-{
-    return r->type == REQUEST_WATCH_ADD || r->type == REQUEST_WATCH_REMOVE ||
-           r->type == REQUEST_WATCH_PROGRESS;
-}
-
-static bool is_lock(const struct request *r)
-{
-    return r->type >= REQUEST_LOCK && r->type <= REQUEST_RESIGN;
-}
-
-/* What is wrong with it, and whether who asks may. What is read or applied is judged there, at the
- * state that it meets; but nobody unknown gets that far, and who is alone knows at once. etcd looks
- * at keys before it asks who it is, at all else after. */
-static enum err may_take(struct call *call, const struct request *r)
-{
-    struct node *n = call->node;
-    bool later = request_writes(r)
-                     ? !replica_cluster(n)->alone && !(r->plain && machine_trusts_door(r))
-                     : reads_state(r);
-    bool keys = r->type == REQUEST_RANGE || r->type == REQUEST_PUT || r->type == REQUEST_DELETE ||
-                r->type == REQUEST_TXN;
-    enum err e = keys ? request_check(r, &n->turn) : ERR_OK;
-    if (e == ERR_OK && call->rest)
-        e = rest_author(call->rest, r->author);
-    if (e == ERR_OK && !(later && r->auth_revision))
-        e = machine_permits(&n->machine, r);
-    if (e == ERR_OK && r->type == REQUEST_AUTH_DISABLE && n->state.serve->auth_needed)
-        e = ERR_OPEN_ADDRESS; /* as the next start would be refused */
-    return e == ERR_OK && !keys ? request_check(r, &n->turn) : e;
-}
-
-/* What is not answered from here waits for a leader. */
-static bool may_answer(const struct node *n, const struct request *r)
-{
-    if (r->type == REQUEST_STATUS || r->type == REQUEST_HEALTH)
-        return true;
-    if (cluster_awaits_state(n))
-        return false;
-    return r->serializable || is_watch(r) ? cluster_has_state(n) : cluster_has_rights(n);
-}
-
-void call_renew(struct call *call, int64_t lease)
-{
-    struct node *n = call->node;
-    if (replica_cluster(n)->alone && replica_counts(n))
-        leasing_renew(n, &call->ticket, lease);
-    else if (call_lacks_leader(call))
-        call_end(call, ERR_NO_LEADER);
-    else
-        forward_gather(n, &call->ticket, lease);
-}
-
-/* One decoded request of any door; message: its bytes, if it is gRPC's. */
-void call_take(struct call *call, struct request *r, struct span message)
-{
-    struct node *n = call->node;
-    if (r->type == REQUEST_NONE)
-        return;
-    enum err e = call_judge_age(call, r);
-    if (e != ERR_OK) {
-        call_end(call, e);
-        return;
-    }
-    if (!may_answer(n, r)) {
-        call_end(call, ERR_UNHEALTHY); /* there is no state now to answer from */
-        return;
-    }
-    e = login_of(call, r);
-    r->plain = !call->rest;
-    if (is_watch(r)) {
-        n->parts.doors->watch_request(call->watch, r, e);
-        return;
-    }
-    if (e == ERR_OK)
-        e = may_take(call, r);
-    if (e == ERR_OK)
-        e = admit_request(call, r);
-    if (e != ERR_OK) {
-        audit_refused(call, r, e);
-        call_end(call, e);
-    } else if (r->type == REQUEST_LEASE_RENEW) {
-        call_renew(call, r->lease.id);
-    } else if (changes_members(r)) {
-        change_members(call, r, message);
-    } else if (login_wants(r)) {
-        login_begin(call, r);
-    } else if (is_lock(r)) {
-        n->parts.doors->lock(call, r);
-    } else if (request_writes(r)) {
-        if (call_check(call))
-            call_propose(call, r);
-    } else if (reads_state(r) || (r->type == REQUEST_MEMBERS && !r->serializable)) {
-        read_request(call, r, message);
-    } else if (r->type == REQUEST_HEALTH) {
-        call_answer_health(call, r);
-    } else {
-        call_answer_own(call, r);
-    }
-}
 
 /* ---- calls of methods, as gRPC or as JSON ---- */
 

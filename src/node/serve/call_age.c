@@ -56,7 +56,8 @@ bool call_fresh(struct call *call)
 
 enum err call_judge_age(struct call *call, struct request *r)
 {
-    bool reads = !request_writes(r);
+    bool reads =
+        !request_writes(r) && !(call->rest && call->rest->secret); /* Secrets are strict. */
     if (call->consistency && reads)
         r->serializable = call->consistency == CONSISTENCY_SERIALIZABLE;
     if (call->bounded && reads) {

@@ -7,23 +7,31 @@
 
 static enum err permits(void *context, struct request *r)
 {
-    struct call *call = context;
-    enum err e = login_of(call, r);
-    return e == ERR_OK ? machine_permits(&call->node->machine, r) : e;
+    return call_authorize_store(context, r);
 }
 
 static enum err permits_user(void *context, struct span user, struct request *r)
 {
     struct call *call = context;
-    r->author = user;
-    r->auth_revision = auth_revision(call->node->machine.auth);
-    return machine_permits(&call->node->machine, r);
+    return call_authorize_store_user(call->node, user, r);
 }
 
 static enum err would(void *context, const struct request *r)
 {
     struct call *call = context;
     return pump_would(call->node, r);
+}
+
+/* A member that lags may not know that the caller's credential or permission is gone, so it reveals
+ * no secret before a read barrier. call_answer_rest then discards the answer and waits. */
+static bool withholds_secret(struct call *call)
+{
+    struct node *n = call->node;
+    struct serve *s = n->state.serve;
+    bool withholds = s->answering == call && !call->current && !replica_cluster(n)->alone &&
+                     auth_enabled(n->machine.auth);
+    s->secret_withheld |= withholds;
+    return withholds;
 }
 
 static enum err secret(void *context, struct span name_space, struct span path, struct span *data)
@@ -33,6 +41,8 @@ static enum err secret(void *context, struct span name_space, struct span path, 
                               .name_space = name_space,
                               .path = path,
                               .reason = SPAN("a reference in a config") };
+    if (withholds_secret(call))
+        return ERR_NO_LEADER;
     return call->node->parts.doors->secret_lend(call, &ask, data);
 }
 
@@ -46,6 +56,10 @@ static enum err provided(void *context, struct span name, struct span path, stru
                          const char **why)
 {
     struct call *call = context;
+    if (withholds_secret(call)) {
+        *why = "needs a read index";
+        return ERR_NO_LEADER;
+    }
     return call->node->parts.doors->provided(call, name, path, data, why);
 }
 

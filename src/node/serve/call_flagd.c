@@ -8,18 +8,13 @@ static struct flagset *set_of(struct call *call)
     return flagsets_get(config_flags(n), n->machine.kv, call->flagd->environment);
 }
 
-static enum err permitted(struct call *call, struct request *r)
-{
-    enum err e = login_of(call, r);
-    return e == ERR_OK ? machine_permits(&call->node->machine, r) : e;
-}
-
 /* Everything that could refuse it is asked before the stream begins. */
 static void open_stream(struct call *call)
 {
     struct flagd_call *f = call->flagd;
     struct span document;
-    enum err e = cluster_has_state(call->node) ? permitted(call, &f->request) : ERR_UNHEALTHY;
+    enum err e =
+        cluster_has_state(call->node) ? call_authorize_store(call, &f->request) : ERR_UNHEALTHY;
     if (e == ERR_OK && f->ask == FLAGD_SYNC)
         e = flagset_document(set_of(call), f->hash, &document);
     if (e != ERR_OK) {
@@ -31,7 +26,7 @@ static void open_stream(struct call *call)
     call->watch = doors->watch_open(call);
     doors->watch_request(call->watch, &f->request, ERR_OK);
     for (size_t i = 0; i < f->n_also; i++)
-        if (permitted(call, &f->also[i]) == ERR_OK)
+        if (call_authorize_store(call, &f->also[i]) == ERR_OK)
             doors->watch_request(call->watch, &f->also[i], ERR_OK);
 }
 

@@ -2,6 +2,7 @@
  * answers. */
 #include "api/eureka/eureka.h"
 #include "api/mcp/mcp.h"
+#include "api/rest/region.h"
 #include "api/vault/vault.h"
 #include "node/serve/serve_int.h"
 #include "node/serve/page.h"
@@ -152,9 +153,7 @@ static enum err may_stream(struct call *call)
     struct request *r = &call->rest->request;
     if (call->rest->kind == REST_UNARY)
         return ERR_OK; /* call_take asks */
-    enum err e = cluster_has_state(n) ? login_of(call, r) : ERR_UNHEALTHY;
-    if (e == ERR_OK)
-        e = machine_permits(&n->machine, r);
+    enum err e = cluster_has_state(n) ? call_authorize_store(call, r) : ERR_UNHEALTHY;
     bool stands = call->rest->kind == REST_WATCH || call->rest->kind == REST_PUSH;
     return e == ERR_OK && stands ? n->parts.doors->stream_admit(call) : e;
 }
@@ -258,7 +257,7 @@ static void open_watch(struct call *call)
     call_take(call, &call->rest->request, SPAN_NONE);
     for (size_t i = 0; i < call->rest->n_also; i++) {
         struct request *r = &call->rest->also[i];
-        if (login_of(call, r) == ERR_OK && machine_permits(&call->node->machine, r) == ERR_OK)
+        if (call_authorize_store(call, r) == ERR_OK)
             call_take(call, r, SPAN_NONE);
     }
 }
@@ -289,6 +288,11 @@ static void refuse_rest(struct call *call, enum err e, const char *detail)
 
 /* ---- doors ---- */
 
+static void read_again(struct call *call)
+{
+    call_read(call, ERR_OK);
+}
+
 /* What is answered by looking at the state, or by what was written. */
 void call_answer_rest(struct call *call, const struct reply *reply)
 {
@@ -303,8 +307,15 @@ void call_answer_rest(struct call *call, const struct reply *reply)
     const struct work *before = call->work;
     call->rest->outbound = call_outbound(call);
     call->rest->outbound_bytes_max = admit_room(call);
+    n->state.serve->answering = call;
+    n->state.serve->secret_withheld = false;
     rest_answer(call->rest, n->machine.kv, reply, &call->arena, &a);
+    n->state.serve->answering = NULL;
     call->rest->outbound = NULL;
+    if (n->state.serve->secret_withheld) {
+        call_catch_up(call, CALL_STRICT, read_again);
+        return;
+    }
     if (call->work != before)
         return; /* a reference waits for an outside Vault; then the request is made again */
     audit_export(call, reply->err);
@@ -366,7 +377,7 @@ void call_rest_known(struct call *call)
         rest_parsed(call);
 }
 
-static void rest_parsed(struct call *call)
+static void plan_rest(struct call *call)
 {
     const struct http_request *r = &call->http;
     const struct doors *doors = call->node->parts.doors;
@@ -396,6 +407,33 @@ static void rest_parsed(struct call *call)
     } else {
         call_take(call, &call->rest->request, SPAN_NONE);
     }
+}
+
+/* Schemas, guards and references must be checked against every write that the caller has seen
+ * acknowledged. A leader has them all. Routes that others answer have a barrier of their own, and
+ * a change of members is cancelled when there is no quorum. */
+static bool validates_on_old_state(const struct call *call)
+{
+    const struct rest_call *rest = call->rest;
+    const struct node *n = call->node;
+    return !replica_cluster(n)->alone && !call->current && call->door.ops == &call_http_door &&
+           rest->kind == REST_UNARY && !fence_needless(n) && cluster_has_state(n) &&
+           rest_modifies(rest, &call->http) && rest->request.type != REQUEST_MEMBER_CANCEL;
+}
+
+static void plan_rest_caught_up(struct call *call)
+{
+    call_lend(call);
+    plan_rest(call);
+}
+
+static void rest_parsed(struct call *call)
+{
+    if (validates_on_old_state(call))
+        call_catch_up(call, call->rest->dry_run ? CALL_AVAILABLE : CALL_STRICT,
+                      plan_rest_caught_up);
+    else
+        plan_rest(call);
 }
 
 void call_download_end(struct call *call, enum err e)

@@ -1,4 +1,6 @@
-/* The request pipeline. pipeline.h states its rules; advance() lists its steps. */
+/* The request pipeline; pipeline.h states its rules. advance() lists the steps for a request that a
+ * protocol has described. call_take(), at the end, lists them for a plain request to the store. */
+#include "api/rest/region.h"
 #include "base/check.h"
 #include "base/hash.h"
 #include "node/serve/retry_queue.h"
@@ -173,6 +175,17 @@ enum err call_admit_write(struct call_request *request, const struct request *r)
     return request->conflicts ? ERR_OK : admit_request(request->call, &write);
 }
 
+/* Overload is not checked, since forwarding must work while this region has no leader. */
+enum err call_admit_forwarded(struct call *call)
+{
+    struct request who = { .type = REQUEST_TXN };
+    enum err e = login_of(call, &who);
+    if (e == ERR_OK && !call->admitted)
+        e = admit_rate(call, who.author, NULL, 0);
+    call->admitted = e == ERR_OK;
+    return e;
+}
+
 enum err call_charge(struct call *call, size_t bytes)
 {
     if (bytes <= call->answer_bytes + ANSWER_SMALL_BYTES)
@@ -189,6 +202,9 @@ static void advance(struct call_request *request)
         return;
     request->call->audited = false;
     enum err e = authenticate(request);
+    /* No newer state could give an anonymous caller a permission, so it need not wait for one. */
+    if (e == ERR_OK && request->auth_enabled && !request->user.len && !request->ops->describe)
+        e = authorize(request);
     if (e == ERR_OK) {
         route(request);
         if (!pass_barrier(request, request->consistency,
@@ -207,6 +223,74 @@ static void advance(struct call_request *request)
 }
 
 /* ---- commit ---- */
+
+static void on_alarm_raised(struct call *call, const struct reply *reply)
+{
+    (void)reply;
+    call_end(call, ERR_NOSPACE);
+}
+
+/* As in etcd's v3rpc/quota.go, a write that does not fit raises the alarm and is refused after that
+ * has been applied. True if the write does not fit. */
+static bool refuse_over_quota(struct call *call, const struct request *r)
+{
+    static const struct work_ops raising = { .replied = on_alarm_raised };
+    struct node *n = call->node;
+    struct kv_stats stats;
+    int64_t cost = request_cost(r), quota = n->params.quota_backend_bytes;
+    if (!quota || !cost)
+        return false;
+    kv_stats(n->machine.kv, &stats);
+    if ((int64_t)stats.used_bytes + cost < quota)
+        return false;
+    struct alarm which = { n->header.member_id, ALARM_NOSPACE };
+    struct request raise = { .type = REQUEST_ALARM,
+                             .author = SPAN("quota"),
+                             .auth_revision = REQUEST_BY_NODE,
+                             .alarm = { .which = which } };
+    n->metrics.quota_refused++;
+    if (!alarm_is(&n->machine.alarms, which) && pump_propose(n, &raise, &call->ticket, 0) == ERR_OK)
+        work_begin(call, ARENA_NEW(&call->arena, struct work), &raising);
+    else
+        call_end(call, ERR_NOSPACE);
+    return true;
+}
+
+/* ERR_OK also if the call was taken over by another region, or refused for the quota. */
+static enum err propose(struct call *call, const struct request *r)
+{
+    struct node *n = call->node;
+    struct request shared;
+    if (n->machine.regions) {
+        shared = *r;
+        r = &shared;
+        if (n->parts.doors->regions->propose(call, &shared))
+            return ERR_OK;
+    }
+    if (refuse_over_quota(call, r))
+        return ERR_OK;
+    if (r->type == REQUEST_COMPACT && r->compact.physical)
+        call_physical_begin(call);
+    return call_lacks_leader(call) ? ERR_NO_LEADER : pump_propose(n, r, &call->ticket, 0);
+}
+
+void call_propose(struct call *call, const struct request *r)
+{
+    enum err e = propose(call, r);
+    if (e != ERR_OK)
+        call_end(call, e);
+}
+
+static void renew(struct call *call, int64_t lease)
+{
+    struct node *n = call->node;
+    if (replica_cluster(n)->alone && replica_counts(n))
+        leasing_renew(n, &call->ticket, lease);
+    else if (call_lacks_leader(call))
+        call_end(call, ERR_NO_LEADER);
+    else
+        forward_gather(n, &call->ticket, lease);
+}
 
 static enum err check_write(struct node *n, const struct request *r)
 {
@@ -231,9 +315,9 @@ void call_commit(struct call_request *request, const struct request *r)
         e = machine_permits(&call->node->machine, &write);
     request->stage = CALL_COMMITTING;
     if (e == ERR_OK && r->type == REQUEST_LEASE_RENEW)
-        call_renew(call, r->lease.id);
+        renew(call, r->lease.id);
     else if (e == ERR_OK)
-        e = call_try_propose(call, &write);
+        e = propose(call, &write);
     if (e != ERR_OK)
         call_refuse(request, e);
 }
@@ -288,17 +372,12 @@ void call_refuse(struct call_request *request, enum err e)
         call_end(call, e);
 }
 
-/* Evaluations, trials of a schema, acknowledgements and logins use POST, but write nothing. */
+/* Acknowledgements and logins use POST too, but write nothing for the caller. */
 static bool is_rest_write(const struct call *call)
 {
     const struct rest_call *rest = call->rest;
-    const struct http_request *http = &call->http;
-    if (!rest || rest->route < 0 || rest->dry_run || span_is(http->method, "GET") ||
-        span_is(http->method, "HEAD"))
-        return false;
-    return !span_is(http->method, "POST") ||
-           !(rest->flag || rest->kind == REST_SAY || span_is(http->path, "/v1/login") ||
-             span_starts(http->path, SPAN("/v1/schemas/")));
+    return rest && rest->route >= 0 && rest_modifies(rest, &call->http) && !rest->dry_run &&
+           rest->kind != REST_SAY && !span_is(call->http.path, "/v1/login");
 }
 
 void call_audit_refusal(struct call *call, enum err e)
@@ -422,6 +501,8 @@ void call_submit(struct call *call, struct call_request *request)
     CHECK(request->ops && request->ops->run && !request->call);
     request->call = call;
     request->timer = (struct loop_timer){ .callback = on_timer, .context = request };
+    if (call->work->ops == &busy_ops) /* One call gives up on its read index only once. */
+        request->barrier_skipped = ((struct call_request *)call->work)->barrier_skipped;
     call->writes |= request->writes;
     work_begin(call, &request->work, &busy_ops);
     advance(request);
@@ -431,4 +512,209 @@ void call_leave(struct call_request *request)
 {
     release(request);
     work_end(request->call, &request->work);
+}
+
+struct catch_up {
+    struct call_request request;
+    void (*resume)(struct call *call);
+};
+
+static void caught_up(struct call_request *request)
+{
+    call_leave(request);
+    ((struct catch_up *)request)->resume(request->call);
+}
+
+void call_catch_up(struct call *call, enum call_consistency consistency,
+                   void (*resume)(struct call *call))
+{
+    static const struct call_ops ops = { .run = caught_up };
+    static const struct call_resource user = { .verb = CALL_USER };
+    struct catch_up *c = ARENA_NEW(&call->arena, struct catch_up);
+    c->resume = resume;
+    c->request = (struct call_request){ .ops = &ops,
+                                        .resources = &user,
+                                        .n_resources = 1,
+                                        .consistency = consistency,
+                                        .unmetered = true };
+    call_submit(call, &c->request);
+}
+
+/* ---- requests to the store ----
+ *
+ * etcd's API, and most routes of REST, gRPC, OFREP and flagd, decode to a struct request. That is
+ * its own description: it names its keys and its consistency, and the state machine authorizes it
+ * on the state that it reads or changes. These requests are the hot path, so they take the steps
+ * without a call_request. etcd's clients rely on the order of the errors. */
+
+static bool is_watch(const struct request *r)
+{
+    return r->type == REQUEST_WATCH_ADD || r->type == REQUEST_WATCH_REMOVE ||
+           r->type == REQUEST_WATCH_PROGRESS;
+}
+
+static bool is_lock(const struct request *r)
+{
+    return r->type >= REQUEST_LOCK && r->type <= REQUEST_RESIGN;
+}
+
+static bool changes_members(const struct request *r)
+{
+    return r->type >= REQUEST_MEMBER_ADD && r->type <= REQUEST_MOVE_LEADER;
+}
+
+static bool reads_state(const struct request *r)
+{
+    return (!request_writes(r) && r->type < REQUEST_LEASE_RENEW) || r->type == REQUEST_LEADER ||
+           r->type == REQUEST_OBSERVE;
+}
+
+/* A request that waits for the leader anyway does not need the whole state yet. */
+static bool store_is_ready(const struct node *n, const struct request *r)
+{
+    if (r->type == REQUEST_STATUS || r->type == REQUEST_HEALTH)
+        return true;
+    if (cluster_awaits_state(n))
+        return false;
+    return r->serializable || is_watch(r) ? cluster_has_state(n) : cluster_has_rights(n);
+}
+
+/* A user's request is authorized later, when it is read or applied. Anonymous requests, and writes
+ * to a single server, are refused here already. etcd validates keys before it authorizes, and
+ * everything else afterwards. */
+static enum err store_authorize(struct call *call, const struct request *r)
+{
+    struct node *n = call->node;
+    bool later = request_writes(r)
+                     ? !replica_cluster(n)->alone && !(r->plain && machine_trusts_door(r))
+                     : reads_state(r);
+    bool keys = r->type == REQUEST_RANGE || r->type == REQUEST_PUT || r->type == REQUEST_DELETE ||
+                r->type == REQUEST_TXN;
+    enum err e = keys ? request_check(r, &n->turn) : ERR_OK;
+    if (e == ERR_OK && call->rest)
+        e = rest_author(call->rest, r->author);
+    if (e == ERR_OK && !(later && r->auth_revision))
+        e = machine_permits(&n->machine, r);
+    if (e == ERR_OK && r->type == REQUEST_AUTH_DISABLE && n->state.serve->auth_needed)
+        e = ERR_OPEN_ADDRESS; /* The next start would be refused. */
+    return e == ERR_OK && !keys ? request_check(r, &n->turn) : e;
+}
+
+/* Waits for a read index, and continues in call_read. A gRPC message is kept until then. */
+static void store_barrier(struct call *call, struct span message)
+{
+    if (call_lacks_leader(call)) {
+        call_end(call, ERR_NO_LEADER);
+        return;
+    }
+    if (!call->rest) {
+        buf_reset(&call->body);
+        buf_span(&call->body, message);
+    }
+    forward_gather(call->node, &call->ticket, 0);
+}
+
+static void store_read(struct call *call, const struct request *r, struct span message)
+{
+    struct node *n = call->node;
+    bool leader_knows = r->type == REQUEST_LEASE_LOOK && !replica_leads(n);
+    if (!leader_knows && (r->serializable || pump_may_read(n)))
+        call_read_now(call, r, message);
+    else
+        store_barrier(call, message);
+}
+
+/* These changes are not proposed with the call's ticket, so the credential is confirmed first. */
+static void change_members(struct call *call, const struct request *r, struct span message)
+{
+    if (login_unconfirmed(call)) {
+        store_barrier(call, message);
+        return;
+    }
+    audit_refused(call, r, ERR_OK); /* Its result is "asked". */
+    call_change_members(call, r);
+}
+
+enum err call_held(struct call *call, struct request *r)
+{
+    struct node *n = call->node;
+    if (call->rest) {
+        const char *detail;
+        enum err e = rest_plan(call->rest, n->machine.kv, &call->arena, &detail);
+        if (e != ERR_OK)
+            return e;
+        *r = call->rest->request;
+    } else {
+        enum err e = etcd_decode(call->method, buf_all(&call->body), &n->turn, r);
+        CHECK(e == ERR_OK); /* It was decoded before. */
+    }
+    return login_of(call, r);
+}
+
+void call_read(struct call *call, enum err e)
+{
+    struct node *n = call->node;
+    struct request r;
+    if (e == ERR_OK)
+        e = call_held(call, &r);
+    if (e == ERR_OK && changes_members(&r)) { /* The caller may have lost its role meanwhile. */
+        e = machine_permits(&n->machine, &r);
+        if (e != ERR_OK)
+            audit_refused(call, &r, e);
+    }
+    if (e != ERR_OK)
+        call_fail(call, e);
+    else if (changes_members(&r))
+        change_members(call, &r, SPAN_NONE);
+    else if (r.type != REQUEST_LEASE_LOOK || replica_leads(n))
+        call_read_now(call, &r, buf_all(&call->body));
+    else if (forward_possible(n))
+        forward_look(n, &call->ticket, r.lease.id);
+    else
+        call_fail(call, ERR_NO_LEADER);
+}
+
+void call_take(struct call *call, struct request *r, struct span message)
+{
+    struct node *n = call->node;
+    if (r->type == REQUEST_NONE)
+        return;
+    enum err e = call_judge_age(call, r);
+    if (e == ERR_OK && !store_is_ready(n, r))
+        e = ERR_UNHEALTHY;
+    if (e != ERR_OK) {
+        call_end(call, e);
+        return;
+    }
+    e = login_of(call, r);
+    r->plain = !call->rest;
+    if (is_watch(r)) {
+        n->parts.doors->watch_request(call->watch, r, e);
+        return;
+    }
+    if (e == ERR_OK)
+        e = store_authorize(call, r);
+    if (e == ERR_OK)
+        e = admit_request(call, r);
+    if (e != ERR_OK) {
+        audit_refused(call, r, e);
+        call_end(call, e);
+    } else if (r->type == REQUEST_LEASE_RENEW) {
+        renew(call, r->lease.id);
+    } else if (changes_members(r)) {
+        change_members(call, r, message);
+    } else if (login_wants(r)) {
+        login_begin(call, r);
+    } else if (is_lock(r)) {
+        n->parts.doors->lock(call, r);
+    } else if (request_writes(r)) {
+        if (call_check(call))
+            call_propose(call, r);
+    } else if (reads_state(r) || (r->type == REQUEST_MEMBERS && !r->serializable)) {
+        store_read(call, r, message);
+    } else if (r->type == REQUEST_HEALTH) {
+        call_answer_health(call, r);
+    } else {
+        call_answer_own(call, r);
+    }
 }

@@ -102,12 +102,13 @@ struct call_request {
     bool auth_enabled;         /* If false, everything is allowed. */
     enum err credential_error; /* With credential_optional: why the caller is anonymous. */
     bool timed_out;            /* The time limit of the last call_wait has passed. */
+    bool barrier_skipped;      /* It is available, and gave up waiting for a read index. */
     unsigned conflicts;        /* Commits whose compares have failed. */
 
     /* Private. */
     enum call_stage stage;
     enum call_consistency barrier; /* Of the read barrier that it waits for. */
-    bool authenticated, was_user, barrier_skipped;
+    bool authenticated, was_user;
     uint64_t auth_revision;
     struct loop_timer timer;
     size_t waiting_place;
@@ -157,6 +158,8 @@ enum err call_admit_write(struct call_request *request, const struct request *r)
 /* For a protocol with credentials of its own, whose request is credential_optional: it has named
  * the caller with login_as, and the request now takes that identity. */
 void call_identify(struct call_request *request);
+/* Counts a call that is forwarded to another region against its user's rate. ERR_RATE_LIMITED. */
+enum err call_admit_forwarded(struct call *call) MUST_CHECK;
 /* Charges --answer-bytes-max for an answer that has grown to `bytes` in total.
  * ERR_ANSWER_TOO_LARGE, ERR_ANSWERS_FULL. */
 enum err call_charge(struct call *call, size_t bytes) MUST_CHECK;
@@ -172,6 +175,8 @@ enum err call_authorize_item(const struct call_request *request,
 enum err call_authorize(struct call *call, struct call_resource resource) MUST_CHECK;
 /* The same for a request to the store. Fills in its author. */
 enum err call_authorize_store(struct call *call, struct request *r) MUST_CHECK;
+/* Whether a request whose author is filled in would be allowed if it were applied now. */
+bool call_would_allow(const struct call *call, const struct request *r);
 /* These two use the current permissions of a user who has no call, such as --dns-user or the author
  * of a scheduled draft. */
 enum err call_authorize_user(const struct node *n, struct span user,

@@ -67,6 +67,9 @@ struct serve {
     char body_limit[200];                  /* in words */
     struct ws_limits ws_limits, gate_ws_limits;
     struct gateway_access access;
+    /* The read whose answer is being encoded, and whether a secret was withheld from it. */
+    struct call *answering;
+    bool secret_withheld;
     bool told_ready;
     struct net_date date;
     int64_t age_ms; /* whose text age is */
@@ -160,12 +163,22 @@ void call_gone(struct call *call);         /* its connection or stream is no mor
 void call_health_settle(struct node *n);   /* tells a change to those who watch it */
 void call_stop_all(struct node *n);        /* ends those that would stand for ever */
 
-/* As call_propose, but an error is returned and does not end the call. */
-enum err call_try_propose(struct call *call, const struct request *r) MUST_CHECK;
-void call_renew(struct call *call, int64_t lease);
+/* A compaction is answered only when its memory is free. */
+void call_physical_begin(struct call *call);
+/* Answers an authorized read of the store from the current state. */
+void call_read_now(struct call *call, const struct request *r, struct span message);
+
+/* ---- admit.c ---- */
+
+/* As admit_keys, without the check for overload. */
+enum err admit_rate(struct call *call, struct span user, const struct span *keys,
+                    size_t n_keys) MUST_CHECK;
 
 /* ---- pipeline.c ---- */
 
+/* Passes the read barrier for a call that is no call_request, and then calls resume. */
+void call_catch_up(struct call *call, enum call_consistency consistency,
+                   void (*resume)(struct call *call));
 /* Refuses the requests in call_wait whose credential or permissions are gone. */
 void call_reauthorize_waiting(struct node *n);
 /* The call is being answered with an error. If it is a write, the audit log gets a line. */
