@@ -53,7 +53,7 @@ struct zone_view {
     const uint8_t *from;                   /* with it: the sender's address, 16 bytes */
     int64_t revision;              /* the SOA's serial */
     struct arena *arena;           /* scratch: nobody else's, and empty after each answer */
-    /* Whether the service may be shown; NULL: all may. */
+    /* Whether a service may be shown, or the records of hosts if s is NULL. NULL: all may. */
     bool (*may)(void *context, const struct catalog_service *s);
     void *context;
     bool closed; /* nothing may be shown: REFUSED */

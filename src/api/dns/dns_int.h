@@ -69,3 +69,5 @@ struct span zone_node(const struct domain *d, const struct catalog_agent *a,
 void zone_put_soa(const struct lookup *l);
 void zone_put_servers(const struct lookup *l, enum dns_section section);
 enum dns_code zone_reverse(struct lookup *l);
+/* A host is shown if it runs a member or a visible service, or if its own record is readable. */
+bool zone_shows_host(const struct lookup *l, const struct catalog_agent *a);

@@ -308,7 +308,7 @@ TEST(zone_leaves_out_service_in_other_domains)
 
 static bool may(void *context, const struct catalog_service *s)
 {
-    return span_is(s->key, context);
+    return s && span_is(s->key, context);
 }
 
 TEST(zone_shows_what_may_be_shown)
@@ -320,6 +320,8 @@ TEST(zone_shows_what_may_be_shown)
     w.view.context = six;
     EXPECT(strcmp(ask_with(&w, DNS_A, "web.service.consul", SPAN_NONE), UNKNOWN) == 0);
     EXPECT(strncmp(ask_with(&w, DNS_AAAA, "six.service.consul", SPAN_NONE), "0 aa; an", 8) == 0);
+    EXPECT(strncmp(ask_with(&w, DNS_A, "ip-10-0-0-5.node.consul", SPAN_NONE), "0 aa; an", 8) == 0);
+    EXPECT(strcmp(ask_with(&w, DNS_A, "ip-10-0-0-6.node.consul", SPAN_NONE), UNKNOWN) == 0);
     w.view.closed = true;
     EXPECT(strcmp(ask_with(&w, DNS_AAAA, "six.service.consul", SPAN_NONE), "5") == 0);
     w.view.closed = false;

@@ -152,6 +152,8 @@ enum dns_code zone_reverse(struct lookup *l)
         agent ? NULL : catalog_at_address(l->view->catalog, SPAN(CATALOG_NS), &a);
     if (i && !i->service)
         agent = i->agent;
+    if (agent && !zone_shows_host(l, agent))
+        return DNS_REFUSED;
     if (!agent && (!i || (l->view->may && !l->view->may(l->view->context, i->service))))
         return DNS_REFUSED;
     struct span name =

@@ -106,12 +106,23 @@ struct span zone_text(const struct lookup *l, size_t n, char out[DNS_NAME_MAX])
     return span_of(out, len);
 }
 
+bool zone_shows_host(const struct lookup *l, const struct catalog_agent *a)
+{
+    const struct zone_view *v = l->view;
+    if (!v->may || a->member || v->may(v->context, NULL))
+        return true;
+    for (uint32_t i = 0; i < a->instances.n; i++)
+        if (a->instances.items[i]->service && v->may(v->context, a->instances.items[i]->service))
+            return true;
+    return false;
+}
+
 static enum dns_code node(struct lookup *l, size_t n)
 {
     char text[DNS_NAME_MAX];
     const struct catalog_agent *a =
         catalog_node(l->catalog, SPAN(CATALOG_NS), zone_text(l, n, text));
-    if (!a)
+    if (!a || !zone_shows_host(l, a))
         return DNS_NXDOMAIN;
     if (a->address.host != CATALOG_HOST_NAME)
         zone_put_address(l, l->owner, &a->address);

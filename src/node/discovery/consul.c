@@ -29,9 +29,7 @@ void consul_refuse(struct call *call, enum err e)
 static bool may_read(void *context, struct span ns, struct span service)
 {
     const struct consul_query *q = context;
-    struct node *n = q->owner->node;
-    struct span escaped = catalog_name_key(ns, &n->turn);
-    return call_allows(&q->request, discovery_service(CALL_READ, escaped, service, &n->turn));
+    return discovery_may_read(&q->request, catalog_name_key(ns, &q->owner->node->turn), service);
 }
 
 enum err consul_charge(void *query, size_t bytes)
@@ -162,11 +160,16 @@ bool consul_is_new(const struct consul_query *q, const struct catalog *c)
     return c && (q->call.kind != CONSUL_STATE || consul_index(&q->call, c) != q->call.index);
 }
 
+static bool names_service(enum consul_op op)
+{
+    return op == CONSUL_HEALTH_SERVICE || op == CONSUL_HEALTH_CHECKS ||
+           op == CONSUL_CATALOG_SERVICE;
+}
+
 static void wait_for_change(struct consul_query *q, int64_t wait_ms)
 {
     enum consul_op op = q->call.op;
-    bool service =
-        op == CONSUL_HEALTH_SERVICE || op == CONSUL_HEALTH_CHECKS || op == CONSUL_CATALOG_SERVICE;
+    bool service = names_service(op);
     struct arena *turn = &q->owner->node->turn;
     consul_wait(q,
                 service                         ? CONSUL_OF_SERVICE
@@ -280,21 +283,36 @@ static enum call_consistency consistency_of(const struct consul_call *c)
     return c->blocks ? CALL_LOCAL : CALL_AVAILABLE;
 }
 
+static struct call_resource service_key(struct consul_query *q, struct span name)
+{
+    struct arena *arena = &q->owner->arena;
+    return discovery_service(CALL_ANYONE, catalog_name_key(q->call.name_space, arena),
+                             catalog_name_key(name, arena), arena);
+}
+
 /* Lookups need no permission, because they are filtered by service. */
 static void describe_lookup(struct consul_query *q)
 {
     enum consul_op op = q->call.op;
     bool servers =
         op == CONSUL_AGENT_SELF || op == CONSUL_AGENT_MEMBERS || op == CONSUL_AGENT_VERSION;
-    q->resource = call_key(servers ? CALL_USER : CALL_ANYONE, SPAN(CATALOG_SERVICES));
+    if (names_service(op))
+        q->resource = service_key(q, q->call.name);
+    else
+        q->resource = call_key(servers ? CALL_USER : CALL_ANYONE, SPAN(CATALOG_SERVICES));
     q->request.unmetered = servers || op == CONSUL_STATUS_LEADER || op == CONSUL_STATUS_PEERS;
 }
 
-/* discovery_write authorizes and counts the write to each instance. */
+/* discovery_write authorizes and counts the write to each instance. catalog/register writes the
+ * node first, so its service is counted here. */
 static void describe_registration(struct consul_query *q)
 {
-    q->request.n_resources = 0;
-    q->request.writes = q->request.unmetered = true;
+    bool service = q->call.entry && q->call.entry->has_service;
+    if (service)
+        q->resource = service_key(q, q->call.record.name);
+    q->request.n_resources = service;
+    q->request.writes = true;
+    q->request.unmetered = !service;
     q->request.consistency = q->call.entry ? CALL_STRICT : CALL_LOCAL;
 }
 

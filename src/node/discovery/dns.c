@@ -17,10 +17,9 @@ static bool refuse(const char *parameter, const char *why)
 static bool may_show(void *context, const struct catalog_service *s)
 {
     struct node *n = context;
-    const struct auth *auth = n->machine.auth;
-    struct kv_range r = discovery_service_range(SPAN(CATALOG_NS), s->key, &n->turn);
-    return auth_may(auth, span_text(n->params.dns_user), auth_revision(auth), AUTH_READ, r.key,
-                    r.range_end) == ERR_OK;
+    struct call_resource service =
+        discovery_service(CALL_READ, SPAN(CATALOG_NS), s ? s->key : SPAN_NONE, &n->turn);
+    return call_authorize_user(n, span_text(n->params.dns_user), service) == ERR_OK;
 }
 
 static bool has_user(const struct node *n)

@@ -9,48 +9,10 @@ void eureka_refuse(struct eureka_query *q, enum err e, const char *detail)
     call_refuse_http(q->owner, e, detail);
 }
 
-/* ---- who asks ---- */
-
-static bool may_read(void *context, struct span ns, struct span service)
+void eureka_not_found(struct eureka_query *q)
 {
-    const struct eureka_query *q = context;
-    return discovery_may_read(q->owner->node, &q->who, ns, service) == ERR_OK;
-}
-
-/* Before it is looked for: who may not write it is not told whether it is there. */
-static enum err permits_write(struct eureka_query *q)
-{
-    struct node *n = q->owner->node;
-    struct request r = q->who;
-    r.type = REQUEST_PUT;
-    r.put.key =
-        catalog_key(CATALOG_SERVICES, SPAN(CATALOG_NS), catalog_name_key(q->call.app, &n->turn),
-                    q->agent, q->call.id, &n->turn);
-    return machine_permits(&n->machine, &r);
-}
-
-/* Whoever is known may ask for lists: those that he may read are told. */
-static enum err permits(struct eureka_query *q)
-{
-    struct node *n = q->owner->node;
-    struct request r = q->who;
-    if (q->call.op >= EUREKA_REGISTER)
-        return permits_write(q);
-    r.type = REQUEST_MEMBERS;
-    return q->call.app.len ? discovery_may_read(n, &q->who, SPAN(CATALOG_NS),
-                                                catalog_name_key(q->call.app, &n->turn))
-                           : machine_permits(&n->machine, &r);
-}
-
-static enum err admit(struct eureka_query *q)
-{
-    struct request r = q->who;
-    enum err e = permits(q);
-    if (e != ERR_OK || q->call.op >= EUREKA_REGISTER)
-        return e;
-    r.type = REQUEST_RANGE;
-    r.range = (struct kv_range){ .key = SPAN(CATALOG_SERVICES) };
-    return admit_request(q->owner, &r);
+    if (call_read_barrier(&q->request, CALL_AVAILABLE))
+        eureka_refuse(q, ERR_INSTANCE_NOT_FOUND, NULL);
 }
 
 /* ---- lookups ---- */
@@ -66,11 +28,17 @@ static void give(struct eureka_query *q, struct span body, bool zipped)
     call_answer_http(q->owner, &a);
 }
 
+static bool may_read(void *context, struct span ns, struct span service)
+{
+    const struct eureka_query *q = context;
+    return discovery_may_read(&q->request, ns, service);
+}
+
 static bool charge(void *context, size_t bytes)
 {
     struct eureka_query *q = context;
     if (q->refused == ERR_OK)
-        q->refused = discovery_charge(q->owner, bytes);
+        q->refused = call_charge(q->owner, bytes);
     return q->refused == ERR_OK;
 }
 
@@ -83,7 +51,7 @@ static struct eureka_view view_of(struct eureka_query *q, const struct catalog *
                                  .since = d->n_marks == EUREKA_MARKS
                                               ? d->marks[EUREKA_MARKS - 1].revision
                                               : 0,
-                                 .may_read = q->open ? NULL : may_read,
+                                 .may_read = q->request.auth_enabled ? may_read : NULL,
                                  .charge = charge,
                                  .context = q };
 }
@@ -95,10 +63,8 @@ static void look_at_one(struct eureka_query *q, const struct catalog *c)
     buf_open(&body, &q->owner->node->alloc);
     if (eureka_answer(&q->call, &view, &q->owner->arena, &body))
         give(q, buf_all(&body), false);
-    else if (!q->asked_leader)
-        eureka_ask_leader(q); /* it may have been registered elsewhere */
     else
-        eureka_refuse(q, ERR_INSTANCE_NOT_FOUND, NULL);
+        eureka_not_found(q);
     buf_close(&body);
 }
 
@@ -106,10 +72,10 @@ static void look_at_one(struct eureka_query *q, const struct catalog *c)
 static void question_of(const struct eureka_query *q, struct buf *out)
 {
     eureka_question(&q->call, out);
-    if (q->open)
+    if (!q->request.auth_enabled)
         return;
     buf_u64(out, auth_revision(q->owner->node->machine.auth));
-    buf_span(out, q->who.author);
+    buf_span(out, q->request.user);
 }
 
 /* Of which state a list of all services is told. */
@@ -163,8 +129,11 @@ static void look_at_list(struct eureka_query *q, const struct catalog *c)
         eureka_refuse(q, ERR_NOT_FOUND, "no instance of this app is registered");
 }
 
-static void begin(struct eureka_query *q)
+/* ---- calls ---- */
+
+static void run(struct call_request *request)
 {
+    struct eureka_query *q = request->context;
     const struct catalog *c = discovery_catalog(q->owner->node);
     if (!c)
         eureka_refuse(q, ERR_UNHEALTHY, "the list of services is being read");
@@ -176,99 +145,45 @@ static void begin(struct eureka_query *q)
         look_at_list(q, c);
 }
 
-/* ---- the leader's word ---- */
-
-static void stop_asking(struct eureka_query *q)
+/* A write is authorized before its instance is looked up, so a refusal does not reveal whether it
+ * exists. discovery_write counts it, and waits for the read index of a heartbeat. */
+static void decode(struct call *call)
 {
-    loop_timer_clear(q->owner->node->loop, &q->timer);
-    work_end(q->owner, &q->wait);
-}
-
-static void begin_after_wait(struct eureka_query *q)
-{
-    enum err e = discovery_reauthenticate(q->owner, &q->who, q->was_user);
-    if (e == ERR_OK) {
-        q->open = !auth_enabled(q->owner->node->machine.auth);
-        e = permits(q);
-    }
-    if (e == ERR_OK)
-        begin(q);
-    else
-        eureka_refuse(q, e, NULL);
-}
-
-static void asked(struct call *call, enum err e)
-{
-    (void)e; /* then it goes on with what is here */
-    stop_asking(eureka_of(call));
-    begin_after_wait(eureka_of(call));
-}
-
-static void gone(struct call *call)
-{
-    loop_timer_clear(call->node->loop, &eureka_of(call)->timer);
-}
-
-static const struct work_ops asking = { .read = asked, .gone = gone };
-
-static void without_leader(void *context)
-{
-    struct eureka_query *q = context;
-    stop_asking(q);
-    begin_after_wait(q);
-}
-
-void eureka_ask_leader(struct eureka_query *q)
-{
-    struct node *n = q->owner->node;
-    q->asked_leader = true;
-    if (pump_may_read(n)) {
-        begin(q);
+    static const struct call_ops ops = { .run = run };
+    struct eureka_query *q = eureka_of(call);
+    const struct eureka_call *c = &q->call;
+    const char *detail = NULL;
+    enum err e = eureka_call(&call->http, &call->arena, &q->call, &detail);
+    if (e != ERR_OK) {
+        eureka_refuse(q, e, detail);
         return;
     }
-    q->was_user = discovery_is_user(n, &q->who);
-    work_begin(q->owner, &q->wait, &asking);
-    q->timer = (struct loop_timer){ .callback = without_leader, .context = q };
-    loop_timer_set(n->loop, &q->timer, loop_now_ms(n->loop) + EUREKA_CATCH_UP_MS);
-    forward_gather(n, &q->owner->ticket, 0);
-}
-
-/* ---- calls ---- */
-
-static void known(struct call *call)
-{
-    struct eureka_query *q = eureka_of(call);
-    struct node *n = call->node;
-    const char *detail = NULL;
-    enum err e = login_may_send(call, call->http.body.len);
-    if (e == ERR_OK)
-        e = eureka_call(&call->http, &call->arena, &q->call, &detail);
-    if (e == ERR_OK)
-        e = cluster_has_state(n) ? login_of(call, &q->who) : ERR_UNHEALTHY;
-    if (e == ERR_OK) {
-        q->open = !auth_enabled(n->machine.auth);
-        q->agent = discovery_agent(call, &call->http);
-        e = admit(q);
-    }
-    if (e == ERR_OK)
-        begin(q);
+    bool writes = c->op >= EUREKA_REGISTER;
+    q->agent = discovery_agent(call, &call->http);
+    if (writes)
+        q->resource = discovery_instance(SPAN(CATALOG_NS), c->app, q->agent, c->id, &call->arena);
     else
-        eureka_refuse(q, e, detail);
+        q->resource = discovery_lookup(SPAN(CATALOG_NS), c->app, &call->arena);
+    q->request = (struct call_request){
+        .ops = &ops,
+        .context = q,
+        .resources = &q->resource,
+        .n_resources = 1,
+        .consistency = writes && c->op != EUREKA_RENEW ? CALL_AVAILABLE : CALL_LOCAL,
+        .writes = writes,
+        .unmetered = writes,
+    };
+    call_submit(call, &q->request);
 }
-
-static const struct work_ops door = { .known = known };
 
 void eureka_open(struct call *call, const struct http_request *r)
 {
+    static const struct work_ops protocol = { .protocol = "eureka", .decode = decode };
     struct eureka_query *q = ARENA_NEW(&call->arena, struct eureka_query);
     call->protocol = q;
-    call->door.ops = &door;
     q->owner = call;
     q->zips = http_header_lists(r, "accept-encoding", "gzip");
-    call->http = *r; /* its spans live as long as the call */
-    login_head(call, r);
-    if (!login_waits(call))
-        known(call);
+    call_accept(call, r, &protocol);
 }
 
 /* ---- life ---- */

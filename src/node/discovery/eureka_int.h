@@ -3,10 +3,9 @@
 #include "api/eureka/eureka.h"
 #include "node/discovery/discovery_int.h"
 #include "node/discovery/shares.h"
-#include "node/serve/serve.h"
+#include "node/serve/pipeline.h"
 
 enum {
-    EUREKA_CATCH_UP_MS = 1000,   /* before an instance is called unknown */
     EUREKA_MARK_MS = 10 * 1000,  /* between two marks, by which changes have an age */
     EUREKA_LONG_BYTES = 4 << 20, /* a longer list of all services */
     EUREKA_REST = 20,            /* stays as it is for so many times as long as it took to write */
@@ -29,14 +28,10 @@ struct eureka_door {
 struct eureka_query {
     struct eureka_call call;
     struct call *owner;
-    struct span agent;  /* the host that asks */
-    struct request who; /* with the state's rights */
-    bool open;          /* no rights are asked for */
-    bool was_user;      /* see discovery_reauthenticate */
-    bool zips;          /* the client takes gzip */
-    struct work wait;   /* on top of the door, while the leader is asked */
-    struct loop_timer timer;
-    bool asked_leader;
+    struct call_request request;
+    struct call_resource resource;
+    struct span agent; /* the host that asks */
+    bool zips;         /* the client takes gzip */
     enum err refused; /* by the answer budget */
     /* Writes: */
     struct catalog_record record;
@@ -50,9 +45,9 @@ static inline struct eureka_query *eureka_of(const struct call *call)
 }
 
 void eureka_refuse(struct eureka_query *q, enum err e, const char *detail);
-/* The leader is asked for its newest state, once; then `again`. */
-void eureka_ask_leader(struct eureka_query *q);
+/* Refuses with "not found", after a read barrier: it may just have been registered elsewhere. */
+void eureka_not_found(struct eureka_query *q);
 
 /* ---- eureka_write.c ---- */
 
-void eureka_write(struct eureka_query *q); /* also after eureka_ask_leader */
+void eureka_write(struct eureka_query *q);

@@ -154,10 +154,8 @@ void eureka_write(struct eureka_query *q)
         return;
     }
     const struct catalog_instance *i = target(q);
-    if (!i && !q->asked_leader) {
-        eureka_ask_leader(q);
-    } else if (!i) {
-        eureka_refuse(q, ERR_INSTANCE_NOT_FOUND, NULL);
+    if (!i) {
+        eureka_not_found(q);
     } else if (q->call.op == EUREKA_RENEW) {
         renew(q, i);
     } else if (q->call.op == EUREKA_CANCEL) {

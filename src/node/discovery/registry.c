@@ -1,23 +1,42 @@
 /* Writes to the registry: planned from this member's state, and proposed so that they fail when it
  * was not new enough. One that finds no quorum in time becomes provisional (partition.h). */
 #include "node/discovery/partition.h"
+#include "node/serve/pipeline.h"
 
-enum { REGISTRY_TRIES_MAX = 5 };
-
-/* On top of the door while the write is under way; in the call's arena. */
+/* In the call's arena. */
 struct registry_work {
-    struct work work;
     struct call *call;
+    struct call_request commit, provisional; /* The second takes over from the first. */
+    struct call_request *request;            /* Which of them runs. */
+    struct call_resource instance;
     struct catalog_write ask;
-    struct catalog_place place; /* of the last plan; not of heartbeats */
+    struct catalog_place place; /* of the last plan */
     discovery_done *done;
     struct loop_timer timer;
     struct journal_wait stored;
-    int64_t accepted_ms, stamp;
-    unsigned tries;
-    bool fresh; /* the state is as new as the leader's was when it was asked */
-    enum { WAITS_NOT, WAITS_FOR_INDEX, WAITS_FOR_LOG } waits;
+    int64_t began_ms, accepted_ms, stamp;
 };
+
+/* The key only selects the rate limits, because an unknown instance has no service to authorize.
+ * A write is authorized by what it changes, and by authorize_instance if it changes nothing. */
+static enum err describe(struct call_request *request)
+{
+    struct registry_work *w = request->context;
+    const struct catalog *c = discovery_catalog(w->call->node);
+    struct arena *arena = &w->call->arena;
+    if (!c)
+        return ERR_UNHEALTHY;
+    const struct catalog_place *p = &w->place;
+    w->place = catalog_write_place(c, &w->ask, arena);
+    w->instance = call_key(
+        CALL_ANYONE, catalog_key(CATALOG_SERVICES, p->ns, p->service, p->agent, p->id, arena));
+    return ERR_OK;
+}
+
+static enum err authorize_instance(const struct registry_work *w)
+{
+    return call_authorize_item(w->request, call_key(CALL_PUT, w->instance.key));
+}
 
 static enum err plan(struct registry_work *w, struct txn *out)
 {
@@ -28,38 +47,7 @@ static enum err plan(struct registry_work *w, struct txn *out)
                                .agent = w->ask.agent,
                                .now_ms = loop_wall_ms(n->loop),
                                .arena = &w->call->arena };
-    if (!x.catalog)
-        return ERR_UNHEALTHY;
-    if (w->ask.op != CATALOG_FOUND)
-        w->place = catalog_write_place(x.catalog, &w->ask, x.arena);
     return catalog_plan(&x, &w->ask, out);
-}
-
-static struct registry_work *work_of(struct call *call)
-{
-    return (struct registry_work *)call->work;
-}
-
-static enum err admit(struct call *call, const struct txn *t, struct request *r)
-{
-    *r = txn_request(t, false);
-    enum err e = login_of(call, r);
-    if (e == ERR_OK)
-        e = request_check(r, &call->node->turn);
-    if (e == ERR_OK)
-        e = machine_permits(&call->node->machine, r);
-    return e == ERR_OK ? admit_request(call, r) : e;
-}
-
-/* Who asks is also judged when there is nothing to write. */
-static enum err permitted(struct registry_work *w, struct request *r)
-{
-    struct node *n = w->call->node;
-    struct catalog_place p = catalog_write_place(discovery_catalog(n), &w->ask, &n->turn);
-    *r = (struct request){ .type = REQUEST_PUT };
-    r->put.key = catalog_key(CATALOG_SERVICES, p.ns, p.service, p.agent, p.id, &n->turn);
-    enum err e = login_of(w->call, r);
-    return e == ERR_OK ? machine_permits(&n->machine, r) : e;
 }
 
 /* The write itself, or an unchanged status, is a sign of life. */
@@ -75,16 +63,16 @@ static void hear(struct node *n, const struct catalog_write *a)
             heartbeat_heard(n, i, t->at);
 }
 
-static void gone(struct call *call)
+static void gone(struct call_request *request)
 {
-    loop_timer_clear(call->node->loop, &work_of(call)->timer);
-    registry_journal_leave(&work_of(call)->stored);
+    struct registry_work *w = request->context;
+    loop_timer_clear(w->call->node->loop, &w->timer);
+    registry_journal_leave(&w->stored);
 }
 
 static void finish(struct registry_work *w, enum err e)
 {
-    gone(w->call);
-    work_end(w->call, &w->work);
+    call_leave(w->request);
     if (e == ERR_OK)
         hear(w->call->node, &w->ask);
     w->done(w->call, e);
@@ -97,18 +85,19 @@ static void stored(struct journal_wait *wait, enum err e)
     struct registry_work *w =
         (struct registry_work *)((char *)wait - offsetof(struct registry_work, stored));
     struct metrics *m = &w->call->node->metrics;
-    *(e == ERR_OK ? &m->provisional_writes : &m->provisional_refused) += 1;
+    m->provisional_writes += e == ERR_OK;
+    m->provisional_refused += e != ERR_OK;
     finish(w, e);
 }
 
-static void journal(struct registry_work *w, const struct request *r)
+static void journal(struct registry_work *w)
 {
     static const char *const names[] = { "key" };
     struct node *n = w->call->node;
-    struct provisional_origin origin = { r->author, w->accepted_ms, w->stamp };
+    struct provisional_origin origin = { w->request->user, w->accepted_ms, w->stamp };
     enum err e = provisional_add(partition_change(n), &w->ask, &origin);
     partition_publish(n);
-    audit_read(w->call, "provisional", names, &r->put.key, 1, e);
+    audit_read(w->call, "provisional", names, &w->instance.key, 1, e);
     w->stored.stored = stored;
     if (e == ERR_OK)
         registry_journal_wait(n, &w->stored);
@@ -116,28 +105,71 @@ static void journal(struct registry_work *w, const struct request *r)
         stored(&w->stored, e);
 }
 
-/* What changes nothing here is entered too: the other side may have changed the instance. */
-static void accept_provisionally(void *context)
+/* The checks that the write would meet in the log. */
+static enum err check_provisional(struct registry_work *w, const struct txn *t)
 {
-    struct registry_work *w = context;
-    struct request r;
+    struct node *n = w->call->node;
+    struct request r = txn_request(t, false);
+    enum err e = request_check(&r, &n->turn);
+    if (e == ERR_OK)
+        e = call_authorize_store(w->call, &r);
+    if (e == ERR_OK)
+        e = call_admit(w->request);
+    return e == ERR_OK ? machine_would(&n->machine, &r, &n->turn) : e;
+}
+
+/* What changes nothing here is entered too: the other side may have changed the instance. */
+static void run_provisional(struct call_request *request)
+{
+    struct registry_work *w = request->context;
     struct txn t;
-    loop_timer_clear(w->call->node->loop, &w->timer);
-    w->waits = WAITS_NOT;
-    w->call->provisional = true;
     enum err e = plan(w, &t);
     if (e == ERR_INSTANCE_NOT_FOUND && w->ask.op == CATALOG_DEREGISTER && w->ask.service.len)
         e = ERR_OK;
-    if (e == ERR_OK && t.n_ops)
-        e = admit(w->call, &t, &r);
-    if (e == ERR_OK && t.n_ops)
-        e = machine_would(&w->call->node->machine, &r, &w->call->node->turn);
-    if (e == ERR_OK)
-        e = permitted(w, &r);
-    if (e == ERR_OK && (t.n_ops || w->ask.op != CATALOG_FOUND))
-        journal(w, &r);
-    else
+    if (e != ERR_OK) {
         finish(w, e);
+        return;
+    }
+    e = t.n_ops ? check_provisional(w, &t) : ERR_OK;
+    if (e == ERR_OK)
+        e = authorize_instance(w);
+    if (e != ERR_OK)
+        call_refuse(request, e);
+    else if (t.n_ops || w->ask.op != CATALOG_FOUND)
+        journal(w);
+    else
+        finish(w, ERR_OK);
+}
+
+static void provisional_refused(struct call_request *request, enum err e)
+{
+    finish(request->context, e);
+}
+
+static void submit(struct registry_work *w, struct call_request *request,
+                   const struct call_ops *ops, enum call_consistency consistency)
+{
+    *request = (struct call_request){ .ops = ops,
+                                      .context = w,
+                                      .resources = &w->instance,
+                                      .n_resources = 1,
+                                      .consistency = consistency,
+                                      .writes = true,
+                                      .unmetered = w->ask.op == CATALOG_FOUND };
+    w->request = request;
+    call_submit(w->call, request);
+}
+
+/* A proposal that is under way may still be committed; the merge then finds nothing to do. */
+static void accept_provisionally(void *context)
+{
+    static const struct call_ops ops = {
+        .describe = describe, .run = run_provisional, .refused = provisional_refused, .gone = gone
+    };
+    struct registry_work *w = context;
+    call_leave(&w->commit);
+    w->call->provisional = true;
+    submit(w, &w->provisional, &ops, CALL_LOCAL);
 }
 
 static bool may_be_provisional(const struct registry_work *w)
@@ -150,12 +182,13 @@ static bool must_be_provisional(const struct registry_work *w)
 {
     struct node *n = w->call->node;
     return may_be_provisional(w) &&
-           (w->call->provisional || partition_cut_off(n) ||
+           (w->call->provisional || w->commit.barrier_skipped || partition_cut_off(n) ||
             (!partition_is_empty(n) && provisional_has(partition_entries(n), &w->ask)));
 }
 
-static void fail(struct registry_work *w, enum err e)
+static void refused(struct call_request *request, enum err e)
 {
+    struct registry_work *w = request->context;
     if (may_be_provisional(w) && (e == ERR_NO_LEADER || e == ERR_TIMEOUT ||
                                   e == ERR_LEADER_FAILED || e == ERR_LEADER_CHANGED))
         accept_provisionally(w);
@@ -173,87 +206,78 @@ static void succeed(struct registry_work *w, bool repeat)
     finish(w, ERR_OK);
 }
 
-static void propose(struct registry_work *w, const struct txn *t)
+static void committed(struct call_request *request, const struct reply *reply)
+{
+    (void)reply;
+    succeed(request->context, false);
+}
+
+static void commit(struct registry_work *w, const struct txn *t)
 {
     struct node *n = w->call->node;
-    struct request r;
-    enum err e = admit(w->call, t, &r);
-    if (e == ERR_OK)
-        e = pump_propose(n, &r, &w->call->ticket, 0);
-    w->tries++;
-    w->waits = WAITS_FOR_LOG;
+    struct request r = txn_request(t, false);
+    enum err e = call_admit(&w->commit);
+    if (e != ERR_OK) {
+        call_refuse(&w->commit, e);
+        return;
+    }
+    if (may_be_provisional(w))
+        loop_timer_set(n->loop, &w->timer, w->began_ms + PARTITION_WAIT_MS);
     w->stamp = loop_wall_ms(n->loop);
-    if (e != ERR_OK)
-        fail(w, e);
+    call_commit(&w->commit, &r);
 }
 
-static void step(struct registry_work *w)
+/* A heartbeat counts at once, but another member may have changed the status that it repeats. Most
+ * heartbeats repeat "passing", and a leader that is up to date spares them the read index. */
+static bool heartbeat_is_current(struct registry_work *w)
 {
     struct node *n = w->call->node;
-    struct request r;
+    if (w->call->current || (w->ask.status == CATALOG_PASSING && fence_needless(n)))
+        return true;
+    if (authorize_instance(w) == ERR_OK)
+        hear(n, &w->ask);
+    return call_read_barrier(&w->commit, CALL_AVAILABLE);
+}
+
+static void run(struct call_request *request)
+{
+    struct registry_work *w = request->context;
+    bool heartbeat = w->ask.op == CATALOG_FOUND;
     struct txn t;
+    if (heartbeat && !heartbeat_is_current(w))
+        return;
     enum err e = plan(w, &t);
-    bool writes = e == ERR_OK && t.n_ops;
-    if (e == ERR_UNHEALTHY || (e == ERR_OK && !writes && w->ask.op == CATALOG_FOUND)) {
-        finish(w, e == ERR_OK ? permitted(w, &r) : e);
-        return;
-    }
-    if (!w->accepted_ms && partition_possible(n))
-        w->accepted_ms = loop_lasting_ms();
-    if (!w->timer.place && may_be_provisional(w))
-        loop_timer_set(n->loop, &w->timer, loop_now_ms(n->loop) + PARTITION_WAIT_MS);
-    if (must_be_provisional(w)) {
+    bool repeats_status = heartbeat && e == ERR_OK && !t.n_ops;
+    if (!repeats_status && must_be_provisional(w))
         accept_provisionally(w);
-    } else if (writes) {
-        propose(w, &t);
-    } else if (!w->fresh && !pump_may_read(n)) {
-        w->waits = WAITS_FOR_INDEX;
-        forward_gather(n, &w->call->ticket, 0); /* another member may have been told otherwise */
-    } else if (e == ERR_OK && (e = permitted(w, &r)) == ERR_OK) {
-        succeed(w, true);
-    } else {
+    else if (e != ERR_OK)
         finish(w, e);
-    }
-}
-
-/* Both may come after the call has stopped waiting for them. */
-static void read(struct call *call, enum err e)
-{
-    struct registry_work *w = work_of(call);
-    if (w->waits != WAITS_FOR_INDEX)
-        return;
-    w->fresh = true;
-    if (e == ERR_OK)
-        step(w);
+    else if (t.n_ops)
+        commit(w, &t);
+    else if ((e = authorize_instance(w)) != ERR_OK)
+        call_refuse(request, e);
     else
-        fail(w, e);
+        succeed(w, true);
 }
 
-/* What refused the write is applied here, so the next plan is of a newer state. */
-static void replied(struct call *call, const struct reply *reply)
+static enum call_consistency consistency_of(const struct registry_work *w)
 {
-    struct registry_work *w = work_of(call);
-    if (w->waits != WAITS_FOR_LOG)
-        return;
-    if (reply->err != ERR_OK)
-        fail(w, reply->err);
-    else if (reply->txn.succeeded)
-        succeed(w, false);
-    else if (w->tries < REGISTRY_TRIES_MAX)
-        step(w);
-    else
-        finish(w, ERR_CONFLICT);
+    if (w->ask.op == CATALOG_FOUND || (discovery_catalog(w->call->node) && must_be_provisional(w)))
+        return CALL_LOCAL;
+    return may_be_provisional(w) ? CALL_AVAILABLE : CALL_STRICT;
 }
-
-static const struct work_ops registry_work = { .read = read, .replied = replied, .gone = gone };
 
 void discovery_write(struct call *call, const struct catalog_write *ask, discovery_done *done)
 {
+    static const struct call_ops ops = {
+        .describe = describe, .run = run, .committed = committed, .refused = refused, .gone = gone
+    };
     struct registry_work *w = ARENA_NEW(&call->arena, struct registry_work);
     w->call = call;
     w->ask = *ask;
     w->done = done;
     w->timer = (struct loop_timer){ .callback = accept_provisionally, .context = w };
-    work_begin(call, &w->work, &registry_work);
-    step(w);
+    w->began_ms = loop_now_ms(call->node->loop);
+    w->accepted_ms = loop_lasting_ms();
+    submit(w, &w->commit, &ops, consistency_of(w));
 }

@@ -3,51 +3,18 @@
 #include "base/check.h"
 #include "node/discovery/access.h"
 #include "node/discovery/partition.h"
-#include "node/serve/serve.h"
 
-enum { SERVICES_CATCH_UP_MS = 250 }; /* how long a read waits for the leader's word */
-
-/* On top of the door while it waits for that; in the call's arena. */
-struct services_look {
-    struct work work;
-    struct loop_timer timer;
-    struct call *call;
-    struct request who;
-    bool was_user;
+/* In the call's arena. */
+struct services_request {
+    struct call_request request;
+    struct call_resource resource;
 };
-
-/* ---- who may ---- */
-
-static bool may_read(void *context, struct span ns, struct span service)
-{
-    const struct services_look *l = context;
-    return discovery_may_read(l->call->node, &l->who, ns, service) == ERR_OK;
-}
-
-/* Before it is looked for: who may not write it is not told whether it is there. */
-static enum err permits_write(struct call *call, const struct request *who)
-{
-    const struct service_ask *a = call->rest->service;
-    struct arena *turn = &call->node->turn;
-    struct request r = *who;
-    r.type = REQUEST_PUT;
-    r.put.key = catalog_key(CATALOG_SERVICES, catalog_name_key(a->ns, turn),
-                            catalog_name_key(a->name, turn), a->agent, a->id, turn);
-    return machine_permits(&call->node->machine, &r);
-}
 
 /* ---- reading ---- */
 
-/* Any user may list services, and gets those that it may read. */
-static enum err may_look(struct call *call, const struct request *who)
+static bool may_read(void *request, struct span ns, struct span service)
 {
-    struct node *n = call->node;
-    const struct service_ask *a = call->rest->service;
-    struct request r = *who;
-    r.type = REQUEST_MEMBERS;
-    return a->name.len ? discovery_may_read(n, who, catalog_name_key(a->ns, &n->turn),
-                                            catalog_name_key(a->name, &n->turn))
-                       : machine_permits(&n->machine, &r);
+    return discovery_may_read(request, ns, service);
 }
 
 static size_t host_bytes(const struct catalog_list *list)
@@ -71,16 +38,16 @@ static enum err charge_explanation(struct call *call, const struct catalog *c)
     const struct service_ask *a = call->rest->service;
     const struct catalog_service *s =
         a->verb == SERVICE_EXPLAIN ? catalog_service(c, a->ns, a->name) : NULL;
-    return s ? discovery_charge(call, host_bytes(&s->instances) + host_bytes(&s->hidden)) : ERR_OK;
+    return s ? call_charge(call, host_bytes(&s->instances) + host_bytes(&s->hidden)) : ERR_OK;
 }
 
-static void look(struct services_look *l)
+static void look(struct call_request *request)
 {
-    struct call *call = l->call;
+    struct call *call = request->call;
     struct service_view view = { .catalog = discovery_catalog(call->node),
                                  .may_read = may_read,
                                  .regions = discovery_regions(call->node),
-                                 .context = l };
+                                 .context = request };
     struct http_answer a;
     if (!view.catalog) {
         call_refuse_http(call, ERR_UNHEALTHY, "the list of services is being read");
@@ -92,73 +59,8 @@ static void look(struct services_look *l)
         return;
     }
     rest_services(call->rest->service, &view, &call->arena, &a);
-    call->tells_age = !call->rest->service->linearizable;
+    call->tells_age = request->consistency != CALL_STRICT;
     call_answer_http(call, &a);
-}
-
-static void look_after_wait(struct services_look *l)
-{
-    enum err e = discovery_reauthenticate(l->call, &l->who, l->was_user);
-    if (e == ERR_OK)
-        e = may_look(l->call, &l->who);
-    if (e == ERR_OK)
-        look(l);
-    else
-        call_refuse_http(l->call, e, NULL);
-}
-
-static void told(struct call *call, enum err e)
-{
-    struct services_look *l = (struct services_look *)call->work;
-    loop_timer_clear(call->node->loop, &l->timer);
-    work_end(call, &l->work);
-    if (e != ERR_OK && call->rest->service->linearizable)
-        call_refuse_http(call, e, NULL);
-    else
-        look_after_wait(l);
-}
-
-static void gone(struct call *call)
-{
-    loop_timer_clear(call->node->loop, &((struct services_look *)call->work)->timer);
-}
-
-static const struct work_ops looking = { .read = told, .gone = gone };
-
-/* It goes on with what is here. */
-static void without_leader(void *context)
-{
-    struct services_look *l = context;
-    work_end(l->call, &l->work);
-    look_after_wait(l);
-}
-
-/* Lookups go on when there is no leader, but for those that say that they want its word. */
-static void read_begin(struct call *call, struct services_look *l)
-{
-    struct node *n = call->node;
-    struct service_ask *a = call->rest->service;
-    struct request r = l->who;
-    r.type = REQUEST_RANGE;
-    r.range = (struct kv_range){ .key = SPAN(CATALOG_SERVICES) };
-    enum err e = may_look(call, &l->who);
-    if (e == ERR_OK)
-        e = admit_request(call, &r);
-    if (e != ERR_OK) {
-        call_refuse_http(call, e, NULL);
-        return;
-    }
-    a->linearizable = a->linearizable || (call->bounded && !call_fresh(call));
-    if (pump_may_read(n) || (!a->linearizable && partition_cut_off(n))) {
-        look(l);
-        return;
-    }
-    l->was_user = discovery_is_user(n, &l->who);
-    work_begin(call, &l->work, &looking);
-    l->timer = (struct loop_timer){ .callback = without_leader, .context = l };
-    if (!a->linearizable)
-        loop_timer_set(n->loop, &l->timer, loop_now_ms(n->loop) + SERVICES_CATCH_UP_MS);
-    forward_gather(n, &call->ticket, 0);
 }
 
 /* ---- writing ---- */
@@ -243,8 +145,9 @@ static bool is_free(struct call *call)
     return i && !catalog_maintained(i, &call->arena, &reason);
 }
 
-static void write_begin(struct call *call)
+static void write_begin(struct call_request *request)
 {
+    struct call *call = request->call;
     static const enum catalog_op ops[] = { [SERVICE_REGISTER] = CATALOG_REGISTER,
                                            [SERVICE_HEARTBEAT] = CATALOG_FOUND,
                                            [SERVICE_DEREGISTER] = CATALOG_DEREGISTER,
@@ -268,26 +171,44 @@ static void write_begin(struct call *call)
 
 /* ---- calls ---- */
 
+static void refused(struct call_request *request, enum err e)
+{
+    call_refuse_http(request->call, e, NULL);
+}
+
+static const struct call_ops read_ops = { .run = look, .refused = refused };
+static const struct call_ops write_ops = { .run = write_begin, .refused = refused };
+
+/* Completes a registration with the caller's address. Returns why it is invalid, or NULL. */
+static const char *complete_registration(struct call *call, struct service_ask *s)
+{
+    const char *why = rest_service_from(s, discovery_agent(call, &call->http), &call->arena);
+    return why ? why : checks_fault(call->node, &s->record);
+}
+
+/* A write is authorized before its instance is looked up, so a refusal does not reveal whether it
+ * exists. discovery_write counts it, and waits for the read index of a heartbeat. */
 static void begin(struct call *call)
 {
     struct service_ask *s = call->rest->service;
-    struct services_look *l = ARENA_NEW(&call->arena, struct services_look);
-    const char *why = NULL;
-    *l = (struct services_look){ .call = call };
-    enum err e = cluster_has_state(call->node) ? login_of(call, &l->who) : ERR_UNHEALTHY;
-    if (e == ERR_OK && s->verb == SERVICE_REGISTER) {
-        why = rest_service_from(s, discovery_agent(call, &call->http), &call->arena);
-        why = why ? why : checks_fault(call->node, &s->record);
-        e = why ? ERR_BAD_REQUEST : ERR_OK;
+    struct services_request *x = ARENA_NEW(&call->arena, struct services_request);
+    const char *why = s->verb == SERVICE_REGISTER ? complete_registration(call, s) : NULL;
+    if (why) {
+        call_refuse_http(call, ERR_BAD_REQUEST, why);
+        return;
     }
-    if (e == ERR_OK && s->verb < SERVICE_NAMES)
-        e = permits_write(call, &l->who);
-    if (e != ERR_OK)
-        call_refuse_http(call, e, why);
-    else if (s->verb < SERVICE_NAMES)
-        write_begin(call);
-    else
-        read_begin(call, l);
+    x->request = (struct call_request){ .resources = &x->resource, .n_resources = 1 };
+    if (s->verb < SERVICE_NAMES) {
+        x->resource = discovery_instance(s->ns, s->name, s->agent, s->id, &call->arena);
+        x->request.ops = &write_ops;
+        x->request.writes = x->request.unmetered = true;
+        x->request.consistency = s->verb == SERVICE_HEARTBEAT ? CALL_LOCAL : CALL_AVAILABLE;
+    } else {
+        x->resource = discovery_lookup(s->ns, s->name, &call->arena);
+        x->request.ops = &read_ops;
+        x->request.consistency = s->linearizable ? CALL_STRICT : CALL_AVAILABLE;
+    }
+    call_submit(call, &x->request);
 }
 
 /* ---- how many there are: counted some at a time, so figures are a moment old ---- */

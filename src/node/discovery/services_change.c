@@ -2,8 +2,8 @@
  * state as it is. The transaction fails when that has changed, and is planned anew. */
 #include "api/rest/rest.h"
 #include "base/check.h"
+#include "node/discovery/access.h"
 #include "node/discovery/discovery_int.h"
-#include "node/serve/serve.h"
 
 static void refuse(struct service_change *x, enum err e, const char *detail)
 {
@@ -26,11 +26,7 @@ static const char *settle(struct call *call, struct service_ask *s)
 static enum err permitted(struct call *call, const struct service_ask *s)
 {
     struct arena *turn = &call->node->turn;
-    struct request r = { .type = REQUEST_PUT };
-    r.put.key = catalog_key(CATALOG_SERVICES, catalog_name_key(s->ns, turn),
-                            catalog_name_key(s->name, turn), s->agent, s->id, turn);
-    enum err e = login_of(call, &r);
-    return e == ERR_OK ? machine_permits(&call->node->machine, &r) : e;
+    return call_authorize(call, discovery_instance(s->ns, s->name, s->agent, s->id, turn));
 }
 
 static const struct catalog_instance *find(const struct catalog_scope *x, struct span id)

@@ -1,0 +1,90 @@
+"""A follower that lags validates a request against everything that was acknowledged before it."""
+import contextlib
+import os
+import tempfile
+import unittest
+
+from lib.cluster import Cluster
+from lib.discovery import SECONDS, Request
+from lib.node import free_port, wait_until
+
+
+class LaggingFollowerTest(unittest.TestCase):
+    @classmethod
+    def setUpClass(cls):
+        key = os.path.join(cls.enterClassContext(tempfile.TemporaryDirectory()), "key")
+        with open(os.open(key, os.O_CREAT | os.O_WRONLY, 0o600), "w") as f:
+            f.write(os.urandom(32).hex())
+        cls.cluster = Cluster(3, proxied=True, args=["--bcrypt-cost", "4", "--seal-key-file", key,
+                                                     "--election-timeout-ms", "2000"])
+        for member in cls.cluster.members.values():
+            member.consul_port = free_port()
+            member.args = [*member.args, "--listen-consul", "127.0.0.1:%d" % member.consul_port]
+        cls.enterClassContext(cls.cluster)
+        cls.leader, cls.follower = cls.cluster.leader(), cls.cluster.followers()[0]
+        port = cls.leader.port
+        for path, body in (("role/add", {"name": "root"}),
+                           ("user/add", {"name": "root", "password": "pw"}),
+                           ("user/grant", {"user": "root", "role": "root"}), ("enable", {})):
+            Request(port, "POST", "/v3/auth/" + path, body).result()
+        login = Request(port, "POST", "/v1/login", {"user": "root", "password": "pw"})
+        cls.root = login.result()[1]["token"]
+
+    def send(self, member, method, path, body=None, token=None):
+        """Paths that begin with a slash go to the REST API, others to the Consul API."""
+        if path.startswith("/"):
+            return Request(member.port, method, path, body, token or self.root)
+        return Request(member.consul_port, method, "/v1/" + path, body, token or self.root)
+
+    def must(self, method, path, body=None):
+        status, answer = self.send(self.leader, method, path, body).result()
+        self.assertLess(status, 300, (path, answer))
+        return answer
+
+    def catch_up(self):
+        wait_until(lambda: self.send(self.follower, "GET", "kv/none").result()[0] == 404, SECONDS,
+                   "the follower answers a strict read")
+
+    @contextlib.contextmanager
+    def lagging(self):
+        """The follower learns of the block's writes only after it has read the block's requests."""
+        self.catch_up()
+        self.cluster.cut([self.leader.number], [self.follower.number])
+        try:
+            yield
+            self.send(self.follower, "GET", "/health/live").result()
+        finally:
+            self.cluster.proxy.tell("heal")
+
+    def test_configs(self):
+        self.must("PUT", "/v1/schemas/port", {"type": "integer"})
+        with self.lagging():
+            self.must("PUT", "/v1/config/host", {"value": "db"})
+            self.must("DELETE", "/v1/schemas/port")
+            writes = [self.send(self.follower, "PUT", "/v1/config/url", {"value": "${host}"}),
+                      self.send(self.follower, "PUT", "/v1/config/port", {"value": "any"})]
+        self.assertEqual([write.result()[0] for write in writes], [201, 201])
+
+    def test_a_heartbeat_that_repeats_a_status_asks_for_a_read_index(self):
+        self.must("PUT", "agent/service/register", {"Name": "web", "Check": {"TTL": "1h"}})
+        self.catch_up()
+        metric = "confman_forwarded_reads_total"
+        before = self.follower.metrics()[metric]
+        heartbeat = self.send(self.follower, "PUT", "agent/check/fail/service:web")
+        self.assertEqual(heartbeat.result()[0], 200)
+        self.assertGreater(self.follower.metrics()[metric], before)
+
+    def test_a_secret_in_a_config_is_not_revealed_to_a_revoked_key(self):
+        self.must("PUT", "/v1/secrets/db", {"data": {"password": "hunter2"}})
+        self.must("PUT", "/v1/config/dsn", {"value": "${secret:default/db#password}"})
+        self.must("PUT", "/v1/service-accounts/ci", {"roles": ["root"]})
+        key = self.must("POST", "/v1/service-accounts/ci?action=rotate", {})["key"]
+
+        def read():
+            return self.send(self.follower, "GET", "/v1/config/dsn?resolve=true", token=key)
+        wait_until(lambda: "hunter2" in str(read().result()), SECONDS, "the follower resolves it")
+        with self.lagging():
+            self.must("PUT", "/v1/service-accounts/ci", {"roles": ["root"], "disabled": True})
+            late = read()
+        status, answer = late.result()
+        self.assertGreaterEqual(status, 400, answer)

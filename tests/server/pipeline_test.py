@@ -1,0 +1,142 @@
+"""Rate limits, the audit log and the commit loop hold for the APIs of service discovery too."""
+import base64
+import json
+import os
+import tempfile
+
+from lib.discovery import SECONDS, DiscoveryTest, b64
+from lib.node import wait_until
+
+EUREKA = {"instance": {"app": "PAY", "instanceId": "p1", "hostName": "h", "ipAddr": "127.0.0.1",
+                       "status": "UP", "dataCenterInfo": {"name": "MyOwn"}}}
+WRITES = [
+    ("consul", "PUT", "kv/a", b"1"),
+    ("consul", "DELETE", "kv/a", None),
+    ("consul", "PUT", "txn", [{"KV": {"Verb": "set", "Key": "a", "Value": b64("2")}}]),
+    ("consul", "PUT", "session/create", None),
+    ("consul", "PUT", "event/fire/deploy", b"1"),
+    ("consul", "PUT", "agent/service/register", {"Name": "pay"}),
+    ("consul", "PUT", "catalog/register",
+     {"Node": "db", "Address": "10.0.0.1", "Service": {"Service": "db"}}),
+    ("eureka", "POST", "/eureka/apps/PAY", EUREKA),
+    ("rest", "POST", "/v1/register", {"service": "pay", "port": 80}),
+    ("rest", "PUT", "/v1/config/a", {"value": 1}),
+]
+READS = ["kv/a", "kv/?keys", "session/list", "event/list", "health/service/pay", "catalog/services",
+         "agent/services", "/eureka/apps", "/v1/services", "/v1/conflicts"]
+
+
+class AuditTest(DiscoveryTest):
+    def setUp(self):
+        self.log = os.path.join(self.enterContext(tempfile.TemporaryDirectory()), "audit.log")
+        self.args = ("--audit-log", self.log)
+        super().setUp()
+
+    def refusals(self):
+        """The lines of all refusals so far. A last write shows that the file is up to date."""
+        revision = self.must("POST", "/v3/kv/put", {"key": b64("end")})["header"]["revision"]
+
+        def text():
+            with open(self.log) as f:
+                return f.read()
+        wait_until(lambda: '"revision":%s,"put":["end"]}\n' % revision in text(), SECONDS, "audit")
+        return [line for line in map(json.loads, text().splitlines()) if line["result"] != "ok"]
+
+    def test_each_denied_write_has_one_line(self):
+        self.enable_auth()
+        token = self.add_reader("ann", "confman/")
+        more = [("rest", "PUT", "/v1/users/ann", {"roles": ["root"]}),
+                ("rest", "PUT", "/v1/regions/west", {"peers": ["127.0.0.1:1"]})]
+        for _, method, path, body in WRITES + more:
+            self.assertEqual(self.call(method, path, body, token)[0], 403, path)
+        self.assertEqual(self.call("GET", "/v1/users/root", token=token)[0], 403)
+        lines = self.refusals()
+        self.assertEqual([(line["door"], line["user"], line["result"]) for line in lines],
+                         [(write[0], "ann", "permission_denied") for write in WRITES + more])
+        self.assertEqual(lines[0]["asked"], ["confman/kv/a"])
+
+    def test_writes_that_fail_validation_have_a_line(self):
+        self.must("PUT", "/v1/schemas/port", {"type": "integer"})
+        self.assertEqual(self.call("PUT", "/v1/config/port", {"value": "x"})[0], 422)
+        self.assertEqual(self.call("PUT", "/v1/config/port?dry_run=true", {"value": "x"})[0], 422)
+        self.assertEqual(self.call("POST", "/v1/flags/none:evaluate", {})[0], 404)
+        self.assertEqual([(line["method"], line["path"]) for line in self.refusals()],
+                         [("PUT", "/v1/config/port")])
+
+
+class RateTest(DiscoveryTest):
+    def assert_limited(self, method, path, body=None, token=None):
+        wait_until(lambda: self.call(method, path, body, token)[0] == 429, SECONDS, path)
+
+    def test_the_rate_of_a_user(self):
+        self.enable_auth()
+        self.must("PUT", "agent/service/register", {"Name": "web", "Check": {"TTL": "1h"}})
+        self.must("PUT", "agent/check/pass/service:web")
+        session = self.must("PUT", "session/create", {"TTL": "1h"})["ID"]
+        self.must("PUT", "/v1/quotas/user/root", {"rate": 1, "burst": 1})
+        for _, method, path, body in WRITES:
+            self.assert_limited(method, path, body)
+        for path in READS:
+            self.assert_limited("GET", path)
+        for _ in range(5):
+            self.must("PUT", "agent/check/pass/service:web")
+            self.must("PUT", "session/renew/" + session)
+            self.must("GET", "status/leader")
+
+    def test_the_rate_of_a_prefix(self):
+        for prefix in ("confman/kv/slow/", "confman/service/default/slow/"):
+            self.must("PUT", "/v1/quotas/prefix/" + prefix, {"rate": 1, "burst": 1})
+        self.assert_limited("PUT", "kv/slow/a", b"1")
+        self.assert_limited("GET", "health/service/slow")
+        self.assert_limited("PUT", "agent/service/register", {"Name": "slow"})
+        for _ in range(5):
+            self.must("PUT", "kv/fast/a", b"1")
+            self.must("GET", "health/service/fast")
+
+
+class CommitTest(DiscoveryTest):
+    def at_once(self, requests):
+        results = [r.result() for r in [self.send(*request) for request in requests]]
+        self.assertEqual({status for status, _ in results}, {200})
+        return [answer for _, answer in results]
+
+    def test_concurrent_writes_never_conflict(self):
+        self.at_once([("PUT", "kv/a", b"%d" % i) for i in range(48)])
+        self.at_once([("PUT", "kv/a?flags=%d" % i, b"%d" % i) for i in range(48)])
+        entry = self.must("GET", "kv/a")[0]
+        self.assertEqual(int(base64.b64decode(entry["Value"])), entry["Flags"])
+        won = self.at_once([("PUT", "kv/a?cas=%d" % entry["ModifyIndex"], b"x%d" % i)
+                            for i in range(16)])
+        self.assertEqual(won.count(True), 1)
+
+    def test_the_newest_events_are_listed(self):
+        for _ in range(6):
+            self.at_once([("PUT", "event/fire/e", b"old")] * 32)
+        fired = []
+        for _ in range(8):
+            fired += self.at_once([("PUT", "event/fire/e", b"new")] * 32)
+        self.assertEqual({event["ID"] for event in self.must("GET", "event/list")},
+                         {event["ID"] for event in fired})
+
+    def test_each_key_of_a_tree_is_taken_once(self):
+        self.at_once([("PUT", "kv/jobs/%d" % i, b"1") for i in range(8)])
+        take = [{"KV": {"Verb": verb, "Key": "jobs/"}} for verb in ("get-tree", "delete-tree")]
+        answers = self.at_once([("PUT", "txn", take)] * 16)
+        self.assertEqual(sorted(r["KV"]["Key"] for a in answers for r in a["Results"] or []),
+                         ["jobs/%d" % i for i in range(8)])
+
+    def test_a_transaction_of_64_locks(self):
+        sessions = [self.must("PUT", "session/create")["ID"] for _ in range(64)]
+        for verb, holders in (("lock", sessions), ("unlock", [None] * 64)):
+            self.must("PUT", "txn", [{"KV": {"Verb": verb, "Key": "l/%02d" % i, "Session": s}}
+                                     for i, s in enumerate(sessions)])
+            self.assertEqual([e.get("Session") for e in self.must("GET", "kv/l/?recurse")], holders)
+
+    def test_a_lock_of_another_user_does_not_stop_renewals(self):
+        self.enable_auth()
+        token = self.add_reader("ann")
+        self.must("PUT", "/v1/roles/ann",
+                  {"permissions": [{"right": "readwrite", "prefix": "confman/session/"}]})
+        session = self.must("PUT", "session/create", {"TTL": "1h"}, token)["ID"]
+        self.must("PUT", "kv/theirs?acquire=" + session, b"1")
+        self.must("PUT", "session/renew/" + session, token=token)
