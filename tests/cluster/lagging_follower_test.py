@@ -76,7 +76,7 @@ class LaggingFollowerTest(unittest.TestCase):
 
     def test_a_secret_in_a_config_is_not_revealed_to_a_revoked_key(self):
         self.must("PUT", "/v1/secrets/db", {"data": {"password": "hunter2"}})
-        self.must("PUT", "/v1/config/dsn", {"value": "${secret:default/db#password}"})
+        self.must("PUT", "/v1/config/dsn", {"value": "${secret:secret/db#password}"})
         self.must("PUT", "/v1/service-accounts/ci", {"roles": ["root"]})
         key = self.must("POST", "/v1/service-accounts/ci?action=rotate", {})["key"]
 

@@ -353,7 +353,7 @@ static bool propose(struct call *call, struct request *r)
     if (call->vault) /* its clients can confirm deletions only by a header */
         head(call, &call->http);
     session_touch(x, request_of_auth(r->type) ? HOME_KEY : v.key, SPAN_NONE);
-    if ((e != ERR_OK || v.deletions) && !call_would_allow(call, r))
+    if ((e != ERR_OK || v.deletions) && call_reauthorize_store(call, r) != ERR_OK)
         return false; /* the log refuses it, and does not tell how many keys there are */
     /* A range that will be deleted in steps is confirmed as a whole. */
     bool steps = e == ERR_REGION_MANY && r->type == REQUEST_DELETE;

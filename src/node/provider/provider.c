@@ -7,7 +7,7 @@
 #include "node/config/config.h"
 #include "node/params/slog.h"
 #include "node/provider/provider_int.h"
-#include "node/serve/serve.h"
+#include "node/serve/pipeline.h"
 #include "wire/jdoc/jdoc.h"
 
 bool provider_exists(const struct node *n, struct span name)
@@ -56,11 +56,8 @@ enum err provider_lend(struct call *call, struct span name, struct span path, st
     const char *key =
         arena_format(&n->turn, "%s%s/%s", (const char *)keys_prefix(KEYS_OUTSIDE).data,
                      arena_text(&n->turn, name), arena_text(&n->turn, path));
-    struct request r = { .type = REQUEST_RANGE, .range.key = span_text(key) };
     bool waits = false;
-    enum err e = login_of(call, &r);
-    if (e == ERR_OK)
-        e = machine_permits(&n->machine, &r);
+    enum err e = call_authorize(call, call_key(CALL_READ, span_text(key)));
     if (e != ERR_OK)
         *why = arena_format(&n->turn, "needs the right to read %s", key);
     else if (span_is(name, "env"))

@@ -58,9 +58,9 @@ enum err call_authorize_store(struct call *call, struct request *r)
     return e == ERR_OK ? machine_permits(&call->node->machine, r) : e;
 }
 
-bool call_would_allow(const struct call *call, const struct request *r)
+enum err call_reauthorize_store(const struct call *call, const struct request *r)
 {
-    return machine_permits(&call->node->machine, r) == ERR_OK;
+    return machine_permits(&call->node->machine, r);
 }
 
 enum err call_authorize(struct call *call, struct call_resource resource)

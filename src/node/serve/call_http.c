@@ -410,15 +410,16 @@ static void plan_rest(struct call *call)
 }
 
 /* Schemas, guards and references must be checked against every write that the caller has seen
- * acknowledged. A leader has them all. Routes that others answer have a barrier of their own, and
- * a change of members is cancelled when there is no quorum. */
+ * acknowledged. A leader has them all. Routes that others answer have a barrier of their own, plain
+ * keys are not validated, and a change of members is cancelled when there is no quorum. */
 static bool validates_on_old_state(const struct call *call)
 {
     const struct rest_call *rest = call->rest;
     const struct node *n = call->node;
     return !replica_cluster(n)->alone && !call->current && call->door.ops == &call_http_door &&
            rest->kind == REST_UNARY && !fence_needless(n) && cluster_has_state(n) &&
-           rest_modifies(rest, &call->http) && rest->request.type != REQUEST_MEMBER_CANCEL;
+           rest_modifies(rest, &call->http) && !rest_uses_keys(rest) &&
+           rest->request.type != REQUEST_MEMBER_CANCEL;
 }
 
 static void plan_rest_caught_up(struct call *call)

@@ -110,7 +110,7 @@ static enum err open_parts(struct long_range *x, const struct request *r)
     struct node *n = x->call->node;
     const struct kv_op one = { .type = KV_OP_RANGE, .range = r->range }, *ops = &one;
     size_t count = 1;
-    enum err e = machine_permits(&n->machine, r);
+    enum err e = call_reauthorize_store(x->call, r);
     if (e == ERR_OK)
         e = request_barred(&n->machine.alarms, r);
     x->txn = r->type == REQUEST_TXN;

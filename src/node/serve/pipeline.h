@@ -175,8 +175,8 @@ enum err call_authorize_item(const struct call_request *request,
 enum err call_authorize(struct call *call, struct call_resource resource) MUST_CHECK;
 /* The same for a request to the store. Fills in its author. */
 enum err call_authorize_store(struct call *call, struct request *r) MUST_CHECK;
-/* Whether a request whose author is filled in would be allowed if it were applied now. */
-bool call_would_allow(const struct call *call, const struct request *r);
+/* Authorizes a request to the store whose author is filled in, on the current state. */
+enum err call_reauthorize_store(const struct call *call, const struct request *r) MUST_CHECK;
 /* These two use the current permissions of a user who has no call, such as --dns-user or the author
  * of a scheduled draft. */
 enum err call_authorize_user(const struct node *n, struct span user,

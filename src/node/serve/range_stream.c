@@ -135,7 +135,7 @@ void range_stream_begin(struct call *call, const struct request *r)
     struct request count = *r;
     struct reply reply;
     count.range.count_only = true;
-    enum err e = machine_permits(&n->machine, r);
+    enum err e = call_reauthorize_store(call, r);
     if (e != ERR_OK) {
         call_end(call, e);
         return;
