@@ -10,7 +10,7 @@ failed=0
 for folder in tests tools contrib web .ci src/base src/core src/node/params src/node/server; do
     mkdir -p "$copy/$folder"
 done
-cp tools/tidy.sh tools/layers tools/pure "$copy/tools/"
+cp tools/tidy.sh tools/layers tools/pure tools/pipeline_exceptions "$copy/tools/"
 cp src/base/span.[ch] "$copy/src/base/"
 empty=$copy/empty.o
 gcc -c -x c -o "$empty" /dev/null
@@ -56,6 +56,16 @@ refuses 'a private header' 'broken.c:1: core/kv/kv_tree.h is private to core/kv'
 
 mkdir -p "$copy/src/core/broken" && echo 'int x;' >"$copy/src/core/broken/broken.c"
 refuses 'a folder nobody knows' 'folder core/broken has no line in tools/layers'
+
+protocol=$copy/src/node/server/notes.c
+printf '    %s\n' 'machine_permits(m, r);' 'admit_request(call, r);' \
+    'pump_propose(n, r, &call->ticket, 0);' >"$protocol"
+refuses 'a permission check of its own' 'notes.c:1: machine_permits bypasses the request pipeline'
+refuses 'a rate limit of its own' 'notes.c:2: admit_request bypasses'
+refuses 'a proposal of its own' 'notes.c:3: pump_propose bypasses'
+echo 'server/notes.c limit_take' >>"$copy/tools/pipeline_exceptions"
+refuses 'an exception that is not needed' 'remove src/node/server/notes.c limit_take'
+rm "$protocol"
 
 broken '#include <time.h>' 'long broken_now(void);' 'long broken_now(void)' '{' \
     '    return time(NULL);' '}'
