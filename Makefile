@@ -10,7 +10,7 @@
 # make cluster     clusters of processes: faults, restarts, lost disks; T=chaos runs the tests named so
 # make fuzz        fuzz every decoder for SECONDS=60 each; T=http1 runs one
 # make sim         whole clusters in a false world for SECONDS=60; SEED=7 replays one, step by step
-# make mutants     puts known bugs into Raft and regions, one at a time: a simulator has to find each
+# make mutants     puts known bugs into the code, one at a time: a simulator has to find each
 # make race        unit tests and the black-box suite under ThreadSanitizer
 # make page        the page at /ui/ in Chromium: main paths, accessibility; PICTURES=docs/ui makes new ones
 # make conformance the black-box suite, and those of packaged clients, on Debian's etcd and ./confman
@@ -221,9 +221,9 @@ sim:
 		--seconds $(or $(SECONDS),60))
 mutants:
 	@tools/deps.sh build
-	@tests/sim/raft/mutants.py $(T)
-	@tests/sim/world/mutants.py --region $(T)
-	@tests/sim/world/mutants.py --partition $(T)
+	@tests/py tests/sim/raft/mutants.py $(T)
+	@for sim in world region partition service rollout; do \
+		tests/py tests/sim/world/mutants.py --$$sim $(T) || exit 1; done
 race: libconfman
 	@tools/deps.sh check
 	+@$(MAKE) --no-print-directory $(JOBS) MODE=tsan build/tsan/unit build/tsan/confman \

@@ -93,6 +93,7 @@ analyses() {
     step tidy tools/tidy.sh build/asan
     step tidy_test tests/tidy_test.sh
     step deps tests/py tools/deps_check.py
+    step mutants tests/py tests/sim/mutant_table.py
     step build_clang $make MODE=syntax CC=clang-14 objects
     step lint tools/lint.sh --quick
 }

@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 """Puts each bug of the table `mutants` into a copy of src/core/raft, and runs the simulator until
 it finds it: mutants.py [--seeds N] [--markdown] [NAME...]. Prints how many seeds that took."""
 import concurrent.futures
@@ -10,29 +9,12 @@ import subprocess
 import sys
 import tempfile
 
+from sim.mutant_table import Mismatch, mutate, read_table
+
 HERE = pathlib.Path(__file__).resolve().parent
 ROOT = HERE.parents[2]
 RAFT = ROOT / 'src/core/raft'
 FLAGS = ['-std=c11', '-D_GNU_SOURCE', '-O1', '-w']
-
-
-def read_table():
-    mutants, place = [], None
-    for line in (HERE / 'mutants').read_text().splitlines():
-        if line.startswith(('mutant ', 'hard ')): # hard: it may well not be found
-            kind, name, what = line.split(' ', 2)
-            mutants.append((name, what, [], kind == 'hard'))
-        elif line.startswith('in '):
-            place = (line[3:], [], [])
-            mutants[-1][2].append(place)
-        elif line.startswith('- '):
-            if place[2]: # another change of the same file
-                place = (place[0], [], [])
-                mutants[-1][2].append(place)
-            place[1].append(line[2:])
-        elif line.startswith('+ '):
-            place[2].append(line[2:])
-    return mutants
 
 
 def run(command):
@@ -54,25 +36,17 @@ def no_tests(folder):
     return sorted(p for p in folder.glob('*.c') if not re.search('_(test|fuzz)[.]c$', p.name))
 
 
-def break_it(copy, places):
-    for name, old, new in places:
-        path = copy / 'core/raft' / name
-        text = path.read_text()
-        old, new = '\n'.join(old) + '\n', ''.join(line + '\n' for line in new)
-        if ('\n' + text).count('\n' + old) != 1:
-            return f'{name} has not exactly one place with:\n{old}'
-        path.write_text(('\n' + text).replace('\n' + old, '\n' + new)[1:])
-    return None
-
-
 def try_one(work, common, mutant, seeds):
     """The seeds that it took, 0: not found; or a text: why it could not be tried."""
-    name, _, places, _ = mutant
+    name = mutant.name
+    try:
+        texts = mutate(mutant)
+    except Mismatch as e:
+        return str(e)
     copy = work / name
     shutil.copytree(RAFT, copy / 'core/raft')
-    wrong = break_it(copy, places)
-    if wrong:
-        return wrong
+    for path, text in texts.items():
+        (copy / 'core/raft' / path.name).write_text(text)
     includes = [f'-I{copy}', '-Isrc']
     objects = compile_to(copy, no_tests(copy / 'core/raft'), includes)
     binary = str(copy / 'sim_raft')
@@ -99,7 +73,7 @@ def main():
         del arguments[at:at + 2]
     markdown = '--markdown' in arguments
     names = [a for a in arguments if not a.startswith('--')]
-    table = [m for m in read_table() if not names or m[0] in names]
+    table = [m for m in read_table('raft') if not names or m[0] in names]
     good = bad = 0
     with tempfile.TemporaryDirectory() as folder:
         work = pathlib.Path(folder)

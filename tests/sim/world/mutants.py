@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 """Puts each bug of the table `mutants` into a copy of its source file, and runs the simulator until
 it finds it: mutants.py [--service] [--seeds N] [--markdown] [NAME...]. Prints how many seeds that
 took. --service, --partition, --region, --rollout: that simulator, and its table."""
@@ -10,29 +9,14 @@ import subprocess
 import sys
 import tempfile
 
+from sim.mutant_table import Mismatch, mutate, read_table
+
 HERE = pathlib.Path(__file__).resolve().parent
 ROOT = HERE.parents[2]
 OUT = pathlib.Path(os.environ.get('O', 'build/release'))
 WHICH = next((w for w in ('service', 'partition', 'rollout', 'region') if '--' + w in sys.argv),
              'world')
 SIM = 'sim_' + WHICH
-TABLE = HERE.parent / WHICH / 'mutants'
-
-
-def read_table():
-    mutants, place = [], None
-    for line in TABLE.read_text().splitlines():
-        if line.startswith('mutant '):
-            _, name, what = line.split(' ', 2)
-            mutants.append((name, what, []))
-        elif line.startswith('in '):
-            place = (line[3:], [], [])
-            mutants[-1][2].append(place)
-        elif line.startswith('- '):
-            place[1].append(line[2:])
-        elif line.startswith('+ '):
-            place[2].append(line[2:])
-    return mutants
 
 
 def run(*command, **more):
@@ -47,28 +31,19 @@ def link_line():
     if done.returncode:
         raise SystemExit(done.stdout)
     done = run('make', '-n', '-W', 'src/base/alloc.c', '--no-print-directory', 'MODE=release',
-               f'O={OUT}', f'{OUT}/{SIM}')
+               'V=1', f'O={OUT}', f'{OUT}/{SIM}')
     return [line for line in done.stdout.splitlines() if f'-o {OUT}/{SIM}' in line][-1].split()
-
-
-def break_it(texts, places):
-    for name, old, new in places:
-        text = '\n' + texts.setdefault(name, (ROOT / 'src' / name).read_text())
-        old, new = '\n'.join(old) + '\n', ''.join(line + '\n' for line in new)
-        if text.count('\n' + old) != 1:
-            return f'{name} has not exactly one place with:\n{old}'
-        texts[name] = text.replace('\n' + old, '\n' + new)[1:]
-    return None
 
 
 def try_one(work, link, mutant, seeds):
     """(the run that found it, what was seen), 0: not found; or a text: why it was not tried."""
-    name, _, places = mutant
-    texts, words = {}, list(link)
-    wrong = break_it(texts, places)
-    if wrong:
-        return wrong
+    name, words = mutant.name, list(link)
+    try:
+        texts = mutate(mutant)
+    except Mismatch as e:
+        return str(e)
     for path, text in texts.items():
+        path = str(path.relative_to(ROOT))
         source = work / f'{name}_{path.replace("/", "_")}'
         source.write_text(text)
         made = str(source)[:-2] + '.o'
@@ -76,7 +51,7 @@ def try_one(work, link, mutant, seeds):
                    '-o', made, str(source))
         if done.returncode:
             return done.stdout
-        words[words.index(f'{OUT}/src/{path[:-2]}.o')] = made
+        words[words.index(f'{OUT}/{path[:-2]}.o')] = made
     binary = str(work / name)
     words[words.index('-o') + 1] = binary
     done = run(*[w for w in words if not w.startswith('-M')])
@@ -104,13 +79,13 @@ def main():
         del arguments[at:at + 2]
     markdown = '--markdown' in arguments
     names = [a for a in arguments if not a.startswith('--')]
-    table = [m for m in read_table() if not names or m[0] in names]
+    table = [m for m in read_table(WHICH) if not names or m[0] in names]
     good = bad = 0
     link = link_line()
     with tempfile.TemporaryDirectory() as folder:
         with concurrent.futures.ThreadPoolExecutor(os.cpu_count()) as pool:
             jobs = [pool.submit(try_one, pathlib.Path(folder), link, m, seeds) for m in table]
-            for (name, what, _), job in zip(table, jobs):
+            for (name, what, _, _), job in zip(table, jobs):
                 result = job.result()
                 if isinstance(result, tuple):
                     good += 1
