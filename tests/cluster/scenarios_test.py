@@ -44,6 +44,7 @@ SOAK = [
     "cluster/push.py --storm",
     "cluster/corrupt.py",
     "cluster/upgrade.py",
+    "cluster/vault_upgrade.py",
     "cluster/services.py --kills 9",
     "cluster/health.py",
     "cluster/failover.py --rounds 20",

@@ -1,7 +1,9 @@
-"""Vault's clients through a rolling upgrade to level 8: vault_upgrade.py OLD_BINARY.
+"""Vault's clients through a rolling upgrade from cluster version 7: vault_upgrade.py [OLD_BINARY].
 
 Tokens, AppRoles, secrets and ciphertexts that any member made work at every member at each step,
-and what an old member could not read is refused until the last one is gone.
+and what a member of version 7 could not read is refused until the version rises. The cluster is
+held at 7 until all are restarted, so OLD_BINARY may be any later release. Its default is the
+program under test.
 """
 import os
 import sys
@@ -11,6 +13,7 @@ from lib.node import confman_bin, free_port, wait_until
 from lib.seal import make_key
 from lib.vault_servers import Client
 
+HOLD = ["--hold-level", "7"]
 NEW_THINGS = (("sys/policy/p", dict(policy='path "secret/*" { policy = "read" }')),
               ("sys/mounts/old", dict(type="kv")), ("transit/keys/ed", dict(type="ed25519")),
               ("auth/token/create", dict(num_uses=1)), ("auth/approle/role/p", dict(policies="p")))
@@ -34,6 +37,17 @@ def make(door, name):
     return use
 
 
+def restart(member):
+    member.stop()
+    member.start().wait_ready()
+
+
+def release_hold(members):
+    for m in members:
+        del m.args[-len(HOLD):]
+        restart(m)
+
+
 def upgrade(cluster, ports, new):
     members = list(cluster.members.values())
     native = Client(members[0].port)
@@ -43,16 +57,17 @@ def upgrade(cluster, ports, new):
     root = Client(ports[0]).login("userpass/login/root", password="pw")
     made = [make(root, "before")]
     os.environ["CONFMAN_BIN"] = new
-    for m in members:
-        m.stop()
-        m.start().wait_ready()
-        last = m is members[-1]
+    for m in [*members, None]:
+        last = m is None
         if last:
+            release_hold(members)
             wait_until(lambda: root.ask("PUT", *NEW_THINGS[0])[0] == 204, 60, "the level rises")
+        else:
+            restart(m)
         for request in NEW_THINGS:
             status, answer = root.ask("PUT", *request)
             assert status < 300 if last else status == 503, (request, answer)
-        made += [make(Client(port, root.token), "m%d-%d" % (m.number, port)) for port in ports]
+        made += [make(Client(port, root.token), "m%d-%d" % (len(made), port)) for port in ports]
         for use in made:
             for port in ports:
                 use(port)
@@ -65,11 +80,12 @@ def upgrade(cluster, ports, new):
 
 def main():
     new = confman_bin()
-    os.environ["CONFMAN_BIN"] = os.path.abspath(sys.argv[1])
+    if len(sys.argv) > 1:
+        os.environ["CONFMAN_BIN"] = os.path.abspath(sys.argv[1])
     cluster = Cluster(3)
     key, ports = make_key(cluster.members[1].folder), [free_port() for _ in range(3)]
     for m, port in zip(cluster.members.values(), ports):
-        m.args += ["--seal-key-file", key, "--vault-listen", "127.0.0.1:%d" % port]
+        m.args += ["--seal-key-file", key, "--vault-listen", "127.0.0.1:%d" % port, *HOLD]
     with cluster:
         upgrade(cluster, ports, new)
     print("1 passed, 0 failed")
