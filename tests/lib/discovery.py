@@ -6,7 +6,7 @@ import unittest
 
 from lib.consul import consul_node
 from lib.dns_client import free_both
-from lib.node import wait_until
+from lib.node import confman_only, wait_until
 
 SECONDS = 60
 
@@ -39,6 +39,7 @@ class Request:
         return response.status, json.loads(body) if is_json else body.decode()
 
 
+@confman_only
 class DiscoveryTest(unittest.TestCase):
     """Each test has its own server. Requests are made as root once authentication is enabled."""
     args = ()

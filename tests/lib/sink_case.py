@@ -2,7 +2,7 @@
 import base64
 import unittest
 
-from lib.node import wait_until
+from lib.node import confman_only, wait_until
 from lib.sink_targets import SECONDS, Postgres, Receiver, ask, cli, files_with, put, status_of
 from lib.vault import vault_node
 
@@ -20,6 +20,7 @@ def values(target):
     return {name[2]: value for name, (_, value) in target.content().items()}
 
 
+@confman_only
 class SinkCase(unittest.TestCase):
     def setUp(self):
         self.node = self.enterContext(vault_node())

@@ -7,7 +7,7 @@ import re
 import subprocess
 import unittest
 
-from lib.node import Node, confman_bin, wait_until
+from lib.node import Node, confman_bin, confman_only, wait_until
 from lib.rest import Rest
 
 MANY = 1000
@@ -148,6 +148,7 @@ class BatchTest(Batches):
                      "batch_not_found")
 
 
+@confman_only
 class KilledTest(unittest.TestCase):
     def test_it_goes_on(self):
         """The process dies in the middle of it; the next one ends what it had begun."""

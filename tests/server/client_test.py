@@ -664,6 +664,7 @@ class MeshTest(unittest.TestCase):
             self.assertEqual(d.ask("may", peer, "GET", path), "CONFMAN_DENIED")
 
 
+@confman_only
 class OwnNodeTest(unittest.TestCase):
     def start(self, **how):
         node = Node(**how).start()

@@ -7,7 +7,7 @@ import socket
 import grpc
 
 from lib.etcd_api import Api, pb
-from lib.node import Node, ServerTest
+from lib.node import Node, ServerTest, confman_only
 from lib.web import curl
 
 KEYS, VALUE = 9000, b"v" * 100
@@ -139,6 +139,7 @@ class LongTest(ServerTest):
             api.Compact(pb.CompactionRequest(revision=after, physical=True))  # memory is free again
 
 
+@confman_only
 class BoundTest(ServerTest):
     def test_answers_of_every_door(self):
         """What an answer is made into counts, whichever door makes it."""
@@ -164,6 +165,7 @@ class BoundTest(ServerTest):
             self.assertEqual(api.Range(pb.RangeRequest(key=b"large")).kvs[0].value, b"small")
 
 
+@confman_only
 class FlagsTest(ServerTest):
     """All flags of a large environment, for many clients."""
     FLAGS = 1000

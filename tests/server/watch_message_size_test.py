@@ -5,9 +5,10 @@ import unittest
 import grpc
 
 from lib.etcd_api import pb
-from lib.node import Node
+from lib.node import Node, confman_only
 
 
+@confman_only
 class WatchMessageSizeTest(unittest.TestCase):
     def test_large_message_without_a_request_is_skipped(self):
         unknown_field = b"\x7a\x80\x10" + bytes(2048)
