@@ -282,6 +282,7 @@ def main():
     options = parser.parse_args()
     if not program("kube-apiserver") or not program("kube-controller-manager"):
         print("kubernetes: skipped, kube-apiserver and kube-controller-manager are not there")
+        print("0 passed, 0 failed, 1 skipped")
         return 0
     with Cluster(3, "confman", args=PROGRESS) as cluster:
         plane = ControlPlane([m.endpoint for m in cluster.members.values()])

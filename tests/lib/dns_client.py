@@ -13,6 +13,7 @@ import dns.rcode
 import dns.rdatatype
 
 from lib.node import free_port, wait_until
+from lib.web import curl
 
 HOST = "127.0.0.1"
 SECONDS = 10
@@ -84,3 +85,8 @@ def answers(port):
 def connects(port):
     with socket.socket() as s:
         return s.connect_ex((HOST, port)) == 0
+
+
+def prometheus_ready(port):
+    """Prometheus listens early, and answers 503 until its storage is open."""
+    return connects(port) and curl("http://%s:%d/-/ready" % (HOST, port)).status == 200

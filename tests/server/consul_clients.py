@@ -11,7 +11,7 @@ import subprocess
 import unittest
 
 from lib.consul import consul_node
-from lib.dns_client import Daemon, connects
+from lib.dns_client import Daemon, connects, prometheus_ready
 from lib.node import ROOT, free_port, wait_until
 from lib.npm import install
 from lib.setups import Backend, setup
@@ -130,7 +130,7 @@ class ClientTest(unittest.TestCase):
             return {int(t["discoveredLabels"]["__meta_consul_service_port"])
                     for t in found["data"]["activeTargets"]}
 
-        with Daemon(command, dict(conf=conf), lambda _: connects(port)):
+        with Daemon(command, dict(conf=conf), lambda _: prometheus_ready(port)):
             self.story(targets)
 
     def test_vault_keeps_its_data_here(self):

@@ -5,7 +5,7 @@ tools/clients.sh installs what Debian does not have; spring.py has Java's client
 """
 import os
 
-from lib.dns_client import Daemon, connects
+from lib.dns_client import Daemon, prometheus_ready
 from lib.eureka_story import StoryTest
 from lib.node import ROOT, free_port
 from lib.npm import install
@@ -42,7 +42,7 @@ class EurekaTest(StoryTest):
             return sorted(int(t["discoveredLabels"]["__address__"].rsplit(":")[-1])
                           for t in found["data"]["activeTargets"])
 
-        with Daemon(command, dict(conf=conf), lambda _: connects(port)):
+        with Daemon(command, dict(conf=conf), lambda _: prometheus_ready(port)):
             self.story(targets)
 
     def test_prometheus_by_eureka(self):

@@ -195,17 +195,19 @@ def json_logic(_, folder):
 
 
 def main():
-    suite, failed = os.environ.get("FLAG_SUITE", ""), 0
+    suite, results = os.environ.get("FLAG_SUITE", ""), []   # passed, failed, or None: skipped
     with Node(kind="confman") as node:
-        failed += not flag_vendors.goff(node)
+        results.append(flag_vendors.goff(node))
         for name, run in (("flagd-testbed", testbed), ("flagd-schemas", schemas),
                           ("json-logic", json_logic)) + flag_vendors.VENDORS:
             folder = os.path.join(suite, name)
             if suite and os.path.isdir(folder):
-                failed += not run(node, folder)
+                results.append(bool(run(node, folder)))
             else:
                 print("%s: skipped, FLAG_SUITE has no such folder" % name)
-    sys.exit(1 if failed else 0)
+                results.append(None)
+    print("%d passed, %d failed, %d skipped" % tuple(map(results.count, (True, False, None))))
+    sys.exit(1 if False in results else 0)
 
 
 if __name__ == "__main__":

@@ -204,7 +204,7 @@ def goff(node):
     c = Counted("goff", node)
     if not shutil.which("go"):
         print("goff: skipped, there is no go")
-        return True
+        return None
     done = subprocess.run(["go", "run", "."], cwd=os.path.join(ROOT, "tests", "server", "goff"),
                           stdout=subprocess.PIPE, check=True, timeout=600)
     suite = json.loads(done.stdout)

@@ -136,6 +136,7 @@ def main():
         alone()
     elif not os.path.exists(NOMAD) or os.getuid() or not shutil.which("unshare"):
         print("nomad: left out; it takes root, unshare and tools/clients.sh")
+        print("0 passed, 0 failed, 1 skipped")
     else:
         command = ["unshare", "--net", "--mount", sys.executable, __file__, "--alone"]
         sys.exit(subprocess.run(command, check=False).returncode)

@@ -57,7 +57,7 @@ class Manager:
 
 def main():
     if not os.path.isdir(SOURCE):
-        print("hvac's source is not installed: 0 passed, 0 failed")
+        print("hvac's source is not installed\n0 passed, 0 failed, 1 skipped")
         return 0
     from tests.utils import get_vault_version_string, hvac_integration_test_case
     get_vault_version_string.cache = "2.0.1"    # decides which tests are skipped
