@@ -39,7 +39,9 @@ def curl(url, *args, body=None, seconds=20, partial=False):
     code, complaint, heads, content = ask(url, args, body, seconds)
     if code and not (partial and code == 28):
         raise subprocess.CalledProcessError(code, ["curl", *args, url], b"", complaint)
-    last = heads.decode("latin-1").replace("\r\n", "\n").strip().split("\n\n")[-1].splitlines()
+    blocks = heads.decode("latin-1").replace("\r\n", "\n").strip().split("\n\n")
+    # Interim responses precede the final head, and trailers may follow it.
+    last = next((block for block in reversed(blocks) if block.startswith("HTTP/")), "").splitlines()
     version, status = last[0][len("HTTP/"):].split()[:2] if last else ("0", "0")
     headers = {}
     for line in last[1:]:

@@ -53,6 +53,7 @@ class LongTest(ServerTest):
                 return kvs
             key = page.kvs[-1].key + b"\0"
 
+    @confman_only
     def test_alike_in_pages(self):
         want = self.pages()
         self.assertEqual(len(want), KEYS)
@@ -116,6 +117,7 @@ class LongTest(ServerTest):
                            str(kv.mod_revision)) for kv in want.kvs])
         self.assertEqual(got["header"]["revision"], str(want.header.revision))
 
+    @confman_only
     def test_what_goes_on_meanwhile(self):
         """A client that does not read its answer gets the state as it was when it asked."""
         with Node() as node:
