@@ -148,9 +148,23 @@ static struct head read_head(struct span answer)
     return h;
 }
 
-bool probe_answer_whole(struct span answer, bool head)
+/* Skips interim responses (RFC 9110 15.2). 101 is final, because no HTTP follows it. */
+static struct head final_head(struct span answer)
 {
     struct head h = read_head(answer);
+    while (h.whole && h.status.data[0] == '1' && !span_starts(h.status, SPAN("101"))) {
+        struct head next = read_head(h.body);
+        if (next.status.len)
+            h = next;
+        else
+            h.whole = false;
+    }
+    return h;
+}
+
+bool probe_answer_whole(struct span answer, bool head)
+{
+    struct head h = final_head(answer);
     if (!h.whole)
         return false;
     if (head || span_starts(h.status, SPAN("204")) || span_starts(h.status, SPAN("304")))
@@ -194,7 +208,7 @@ static bool redirects(struct span status)
 enum probe_verdict probe_answer(struct span answer, struct span *status, struct span *location,
                                 struct buf *output)
 {
-    struct head h = read_head(answer);
+    struct head h = final_head(answer);
     *status = h.status;
     *location = redirects(h.status) ? h.location : SPAN_NONE;
     if (!h.status.len)

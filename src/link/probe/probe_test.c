@@ -118,6 +118,14 @@ TEST(probe_http_answers)
         { "HTTP/1.1 200 OK\r\ntransfer-Encoding: chunked\r\n\r\n3\r\nabc\r\nA;x\r\n0123456789\r\n"
           "0\r\n\r\n",
           "200 OK Output: abc0123456789", PROBE_PASSES, false },
+        { "HTTP/1.1 100 Continue\r\nContent-Length: 0\r\n\r\nHTTP/1.1 103 Early Hints\r\n"
+          "Link: </a>\r\n\r\nHTTP/1.1 200 OK\r\nContent-Length: 4\r\n\r\nfine",
+          "200 OK Output: fine", PROBE_PASSES, false },
+        { "HTTP/1.1 103 Hints\r\n\r\nHTTP/1.1 503 Down\r\n\r\n", "503 Down Output: ", PROBE_FAILS,
+          true },
+        { "HTTP/1.1 103 Hints\r\n\r\n", "103 Hints Output: ", PROBE_FAILS, true },
+        { "HTTP/1.1 101 Up\r\n\r\nHTTP/1.1 200 OK", "101 Up Output: HTTP/1.1 200 OK", PROBE_FAILS,
+          true },
         { "SSH-2.0-x\r\n", "the answer is not HTTP", PROBE_FAILS, true },
     };
     for (size_t i = 0; i < sizeof(table) / sizeof(table[0]); i++)
