@@ -117,10 +117,10 @@ class Xds(ServerTest):
         self.assertEqual(ports(s.take(ENDPOINTS)["default/zoned"]), [2])
 
     def test_host_names(self):
-        """Both names are settled without asking a name server."""
+        """All names are settled without asking a name server."""
         for port, host in ((1, "localhost"), (2, "127.0.0.1"), (3, "x" * 64)):
             self.api.register("named", port, host=host)
-        self.api.register("named", 2, host="localhost", id="twin")
+        self.api.register("named", 2, host="127.1", id="twin")
         got = self.stream().fetch(ENDPOINTS, "default/named")["default/named"]
         self.assertEqual((ports(got), set(values(got, 2, 2, 1, 1, 1, 2))), ([1, 2], {b"127.0.0.1"}))
         with urllib.request.urlopen(self.node.url + "/metrics") as answer:

@@ -23,6 +23,11 @@ const struct catalog *discovery_catalog(const struct node *n)
     return d->state && catalog_ready(d->catalog) ? d->catalog : NULL;
 }
 
+struct resolver *discovery_resolver(const struct node *n)
+{
+    return n->state.discovery->resolver;
+}
+
 static void changed(struct node *n, const struct machine_done *d)
 {
     heartbeat_tick(n);
@@ -43,7 +48,8 @@ static bool address_of(struct node *n, struct span url, struct arena *arena,
     char text[CATALOG_ADDRESS_TEXT];
     if (tcp_parse(arena_text(arena, url), &a, NULL) != ERR_OK)
         return false;
-    if (!a.port[0] || !hosts_find(n, a.host, &ip))
+    if (!a.port[0] || resolver_find(discovery_resolver(n), RESOLVER_MEMBERS, span_text(a.host),
+                                    &ip) != RESOLVER_FOUND)
         return false;
     out->address = arena_copy(arena, span_of(text, catalog_address_text(&ip, text)));
     out->port = (uint16_t)atoi(a.port);
@@ -71,7 +77,7 @@ static void follow_members(struct node *n)
 
 static void sweep(struct node *n)
 {
-    hosts_sweep(n);
+    resolver_sweep(discovery_resolver(n), loop_now_ms(n->loop));
     if (n->state.discovery->state)
         follow_members(n);
     heartbeat_sweep(n);
@@ -115,7 +121,7 @@ static bool open(struct node *n)
     d->prng.state = loop_random();
     d->catalog = catalog_open(&d->alloc);
     n->state.discovery = d;
-    hosts_open(n);
+    d->resolver = resolver_open(&n->alloc, n->loop, tcp_resolve);
     heartbeat_open(n);
     probers_open(n);
     buf_open(&d->retired, &n->alloc);
@@ -133,18 +139,12 @@ static bool begin(struct node *n)
     return true;
 }
 
-static void end(struct node *n)
-{
-    probe_end_all(n);
-    hosts_end(n);
-}
-
 static void close(struct node *n)
 {
     struct discovery *d = n->state.discovery;
     heartbeat_close(n);
     probers_close(n);
-    hosts_close(n);
+    resolver_close(d->resolver);
     buf_close(&d->retired);
     catalog_close(d->catalog);
     CHECK(d->alloc.used == 0);
@@ -159,7 +159,7 @@ static bool frame(struct node *n, uint64_t from, const struct peer_frame *f)
 const struct part discovery_part = { .name = "discovery",
                                      .open = open,
                                      .begin = begin,
-                                     .end = end,
+                                     .end = probe_end_all,
                                      .close = close,
                                      .changed = changed,
                                      .ours_alone = true,

@@ -14,12 +14,14 @@ struct node;
 struct call;
 struct http_request;
 struct part;
+struct resolver;
 
 /* NULL: there is no state, or its index is being made: 503, SERVFAIL. */
 const struct catalog *discovery_catalog(const struct node *n);
 /* Those of the other regions. NULL: this is no region, or they are being loaded. */
 const struct catalog_regions *discovery_regions(const struct node *n);
 const struct geo *discovery_geo(const struct node *n); /* NULL: there is no geo-map */
+struct resolver *discovery_resolver(const struct node *n);
 
 /* Subscribers get these services in full again, with their settings in the mesh; "*": any. */
 void discovery_retell(struct node *n, struct span ns, struct span service);
@@ -38,5 +40,5 @@ struct span discovery_agent(struct call *call, const struct http_request *r);
 
 extern const struct part discovery_part, dns_part; /* the second stands behind the first */
 extern const struct part remote_catalogs_part, geo_part;
-extern const struct part services_part;            /* requests of the native door */
-extern const struct part partition_part;           /* right after discovery_part */
+extern const struct part services_part;  /* requests of the native door */
+extern const struct part partition_part; /* right after discovery_part */

@@ -9,6 +9,7 @@
 #include "node/host/host.h"
 #include "node/params/slog.h"
 #include "node/replica/replica.h"
+#include "node/resolver/resolver.h"
 #include "node/serve/serve.h"
 
 enum {
@@ -63,16 +64,6 @@ void heartbeat_heard(struct node *n, const struct catalog_instance *i, size_t at
 
 void services_plan(struct call *call);
 
-/* ---- hosts.c ---- */
-
-struct hosts;
-void hosts_open(struct node *n);
-void hosts_end(struct node *n);
-void hosts_close(struct node *n);
-void hosts_sweep(struct node *n);
-/* The IP address of a name, or the text itself. False: it is not known, or not yet. */
-bool hosts_find(struct node *n, const char *name, struct catalog_address *out);
-
 /* ---- check.c: why members cannot make a check, as a sentence; NULL: they can ---- */
 
 const char *check_fault(struct node *n, const struct catalog_check *c);
@@ -85,8 +76,9 @@ enum { PROBES_MAX = 1000 }; /* under way */
 struct probe;
 struct tls_context;
 /* look: only whether its port takes connections. The outcome comes to probers_found, maybe at once.
- * Not when PROBES_MAX are under way. */
-void probe_begin(struct node *n, const struct catalog_instance *i, size_t at, bool look);
+ * Not when PROBES_MAX are under way. Returns false, with no outcome, while the first lookup of the
+ * target's host name is running; a look needs no lookup. */
+bool probe_begin(struct node *n, const struct catalog_instance *i, size_t at, bool look);
 void probe_end_all(struct node *n);
 void probe_close_tls(struct node *n);
 
@@ -148,7 +140,7 @@ struct discovery {
     struct heartbeats heartbeats;
     struct prng prng; /* how long clients wait */
     struct partition *partition;
-    struct hosts *hosts;
+    struct resolver *resolver;
     struct probe *probes; /* under way */
     size_t n_probes;
     struct probers probers;

@@ -218,7 +218,7 @@ static bool read_target(struct probe *p, const struct catalog_instance *i)
            probe_target_read(kind, p->check->target, p->check->tls, &p->target);
 }
 
-static void start(struct probe *p, const struct catalog_instance *i)
+static bool start(struct probe *p, const struct catalog_instance *i)
 {
     const char *why = NULL;
     if (!read_target(p, i))
@@ -227,15 +227,21 @@ static void start(struct probe *p, const struct catalog_instance *i)
         why = script_begin(p, i);
     else if (p->target.kind != PROBE_ALIAS)
         why = probe_where(p, i);
+    if (p->resolving) {
+        close_probe(p);
+        return false;
+    }
+    p->node->metrics.probes++;
     if (why)
         fail(p, false, why);
     else if (p->target.kind == PROBE_ALIAS)
         judge_alias(p, i);
     else if (p->target.kind != PROBE_SCRIPT)
         dial(p);
+    return true;
 }
 
-void probe_begin(struct node *n, const struct catalog_instance *i, size_t at, bool look)
+bool probe_begin(struct node *n, const struct catalog_instance *i, size_t at, bool look)
 {
     struct discovery *d = n->state.discovery;
     CHECK(d->n_probes < PROBES_MAX);
@@ -251,7 +257,6 @@ void probe_begin(struct node *n, const struct catalog_instance *i, size_t at, bo
         p->next->prev = p;
     d->probes = p;
     d->n_probes++;
-    n->metrics.probes++;
     struct catalog_record r;
     catalog_read(i, &n->turn, &r);
     int64_t timeout = look                      ? PROBE_LOOK_MS
@@ -261,5 +266,5 @@ void probe_begin(struct node *n, const struct catalog_instance *i, size_t at, bo
     loop_timer_set(n->loop, &p->timer,
                    loop_now_ms(n->loop) +
                        (timeout < PROBE_TIMEOUT_MS_MIN ? PROBE_TIMEOUT_MS_MIN : timeout));
-    start(p, i);
+    return start(p, i);
 }

@@ -21,6 +21,7 @@ struct probe {
     struct probe_talk *talk; /* NULL: it has not begun */
     struct script *script;   /* NULL: none runs */
     unsigned moves;          /* redirections that were followed */
+    bool resolving;          /* the first lookup of the target's host name is running */
 };
 
 /* Ends the probe, and tells. says: why, or what was answered. */

@@ -49,16 +49,19 @@ bool probe_own_address(const struct catalog_address *home, const struct catalog_
 }
 
 /* An address or a name that the operator lets be asked. NULL; else why it may not. */
-static const char *allowed(struct node *n, struct span host, struct catalog_address *out)
+static const char *allowed(struct probe *p, struct catalog_address *out)
 {
-    const struct networks *networks = &n->state.discovery->probed;
-    char name[256];
+    const struct networks *networks = &p->node->state.discovery->probed;
     uint8_t bytes[16];
-    snprintf(name, sizeof(name), "%.*s", (int)host.len, (const char *)host.data);
-    if (!networks->n || host.len >= sizeof(name))
+    if (!networks->n)
         return "members ask nobody but the instance itself (see probe-allow)";
-    if (!hosts_find(n, name, out))
-        return "the address of this host is not known yet";
+    enum resolver_status status =
+        resolver_find(discovery_resolver(p->node), RESOLVER_CHECKS, p->target.host, out);
+    p->resolving = status == RESOLVER_PENDING || status == RESOLVER_SLOW;
+    if (status == RESOLVER_FULL)
+        return "the checks of this member use too many host names; use an IP address";
+    if (status != RESOLVER_FOUND)
+        return "cannot look up the host name";
     networks_bytes(out, bytes);
     return networks_have(networks, bytes) ? NULL : "probe-allow does not name this address";
 }
@@ -80,7 +83,7 @@ const char *probe_where(struct probe *p, const struct catalog_instance *i)
                                                                                   : i->address;
     else if (!probe_own_address(home, &i->address, p->record.address, p->target.host, &a) ||
              !may_be(i, &a))
-        why = allowed(p->node, p->target.host, &a);
+        why = allowed(p, &a);
     if (!why && p->found.look && !may_be(i, &a))
         why = "members do not look at such an address";
     if (!why && is_members(p->node, &a, p->target.port))

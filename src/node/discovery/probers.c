@@ -15,7 +15,7 @@ enum {
     PROBERS_BYTES = 1 << 20,   /* of one frame */
     PROBERS_TAKE_STEP = 2000,  /* instances looked at in one step, when they change hands */
     PROBERS_HIDDEN_MS = 60000, /* between two checks of one that is hidden */
-    PROBERS_AGAIN_MS = 1000,   /* too many are under way */
+    PROBERS_AGAIN_MS = 1000,   /* too many are under way, or a name is being looked up */
     PROBERS_MOVES_MAX = 100,   /* instances of a host that has another address, at once */
 };
 
@@ -62,7 +62,10 @@ static void ask(struct node *n, struct catalog_ttl *t)
         catalog_ask_later(c, t);
     if (ours && n->state.discovery->n_probes < PROBES_MAX) {
         t->busy = true;
-        probe_begin(n, t->instance, t->at, false);
+        if (!probe_begin(n, t->instance, t->at, false)) {
+            t->busy = false;
+            catalog_put_off(c, t, now + PROBERS_AGAIN_MS);
+        }
     }
 }
 
@@ -247,7 +250,8 @@ static bool is_there(struct node *n, uint64_t id)
     if (id == n->header.member_id)
         return true;
     bool knows = peers_version(n, id) >= peer_since(PEER_PROBED);
-    if (!replica_progress(n, id, &progress) || now - progress.heard_ms > PROBERS_SILENT_MS) {
+    if (!replica_progress(n, id, &progress) ||
+        loop_lasting_ms() - progress.heard_ms > PROBERS_SILENT_MS) {
         c->since_ms = 0;
         return false;
     }

@@ -2,6 +2,7 @@
 #include "base/check.h"
 #include "base/hash.h"
 #include "node/mesh/mesh_int.h"
+#include "node/resolver/resolver.h"
 
 void mesh_list(struct node *n, struct span prefix, struct kv_range_result *out)
 {
@@ -118,6 +119,13 @@ static void instances_changed(struct node *n)
             mesh_push_soon(n);
 }
 
+static void hosts_changed(void *context)
+{
+    struct node *n = context;
+    xds_touch_hosts(n->state.mesh->xds);
+    mesh_push_soon(n);
+}
+
 /* Which region is the nearest changes without a write. */
 static void follow_regions(struct node *n)
 {
@@ -184,7 +192,6 @@ static void sweep(struct node *n)
 {
     n->state.mesh->logged = 0;
     follow_regions(n);
-    mesh_hosts_sweep(n);
     mesh_push_soon(n); /* for these, and for streams that had no room */
     if (!cluster_has_state(n) || !discovery_catalog(n) || n->machine.level < MESH_LEVEL)
         return;
@@ -200,7 +207,7 @@ static void measure(struct node *n, struct gauges *g)
 {
     const struct mesh *m = n->state.mesh;
     g->xds_streams = (double)m->n_streams;
-    g->xds_hosts_unknown = (double)mesh_hosts_unknown(n);
+    g->xds_hosts_unknown = (double)resolver_unresolved(discovery_resolver(n), RESOLVER_XDS);
     g->mesh_invalid = (double)m->invalid.n;
     g->mesh_issuer_end =
         m->has_authority ? (double)authority_active(&m->authority)->issuer_until_s : 0;
@@ -210,6 +217,7 @@ static bool open(struct node *n)
 {
     struct mesh *m = n->state.mesh = mem_zero(&n->alloc, sizeof(*m));
     m->xds = xds_open(&n->alloc);
+    resolver_watch(discovery_resolver(n), RESOLVER_XDS, hosts_changed, n);
     arena_open_small(&m->memory, &n->alloc);
     map_open(&m->invalid, &n->alloc);
     return true;
@@ -219,7 +227,7 @@ static void end(struct node *n)
 {
     if (!n->state.mesh)
         return;
-    mesh_hosts_end(n);
+    resolver_watch(discovery_resolver(n), RESOLVER_XDS, NULL, NULL);
     if (n->state.mesh->push.place)
         loop_timer_clear(n->loop, &n->state.mesh->push);
 }

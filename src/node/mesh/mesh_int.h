@@ -45,8 +45,7 @@ struct mesh {
     int64_t seen_ms;
     struct map invalid; /* configs, by a hash of their key */
 
-    struct mesh_hosts *hosts; /* NULL: no host name was asked for yet */
-    uint64_t ranking;         /* a hash of the other regions, nearest first */
+    uint64_t ranking; /* a hash of the other regions, nearest first */
 };
 
 /* ---- mesh.c ---- */
@@ -71,13 +70,6 @@ size_t mesh_healthy(struct node *n, struct mesh_name name, struct span tag);
 void mesh_push_soon(struct node *n);
 void mesh_streams_judge(struct node *n); /* Permissions have changed. */
 void mesh_streams_facts(struct node *n, xds_visit *visit, void *context);
-
-/* ---- hosts.c: addresses of instances that are registered by a host name ---- */
-
-enum xds_host mesh_resolve(void *node, struct span name, struct catalog_address *out);
-void mesh_hosts_sweep(struct node *n);
-void mesh_hosts_end(struct node *n);
-size_t mesh_hosts_unknown(const struct node *n);
 
 /* ---- seen.c: what all members' clients use and reject ---- */
 

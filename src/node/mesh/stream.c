@@ -1,6 +1,7 @@
 /* ADS streams. Requests and changes only mark work; a push then walks all streams, a few
  * milliseconds a turn. Changes that come faster than pushes are sent together. */
 #include "node/mesh/mesh_int.h"
+#include "node/resolver/resolver.h"
 
 enum {
     PUSH_GAP_MS = 10, /* between the starts of two pushes */
@@ -43,6 +44,15 @@ static const struct xds_session_ops session_ops = { .send = send, .may = may };
 
 /* ---- pushing ---- */
 
+/* A new client waits for a pending name, but not for a slow one. */
+static enum xds_host find_host(void *node, struct span name, struct catalog_address *out)
+{
+    enum resolver_status status = resolver_find(discovery_resolver(node), RESOLVER_XDS, name, out);
+    if (status == RESOLVER_FOUND)
+        return XDS_HOST_FOUND;
+    return status == RESOLVER_PENDING ? XDS_HOST_PENDING : XDS_HOST_UNKNOWN;
+}
+
 static void push(void *context)
 {
     struct node *n = context;
@@ -51,7 +61,7 @@ static void push(void *context)
                                .catalog = discovery_catalog(n),
                                .domain = m->authority.domain,
                                .regions = discovery_regions(n),
-                               .resolve = mesh_resolve,
+                               .resolve = find_host,
                                .context = n };
     int64_t began_us = loop_clock_us();
     if (!cluster_has_state(n) || !mesh_knows_instances(n))

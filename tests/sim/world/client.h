@@ -66,6 +66,6 @@ void lessees_open(void);
 void lessees_close(void);
 void lessees_stop(void);
 
-void resolver_open(void);
-void resolver_close(void);
-bool resolver_knows(int64_t revision); /* of every node: it has told so new a one */
+void dns_client_open(void);
+void dns_client_close(void);
+bool dns_client_knows(int64_t revision); /* of every node: it has told so new a one */

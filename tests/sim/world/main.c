@@ -102,7 +102,7 @@ static bool leases_gone(void)
 
 static bool resolved(void)
 {
-    return resolver_knows(kv_revision(hosts[0].node->machine.kv));
+    return dns_client_knows(kv_revision(hosts[0].node->machine.kv));
 }
 
 static void save_history(const char *path)
@@ -155,7 +155,7 @@ static void stop_all(void)
     clients_close();
     watchers_close();
     lessees_close();
-    resolver_close();
+    dns_client_close();
     operator_close();
     faults_end();
     for (int i = 0; i < n_nodes; i++)
@@ -184,7 +184,7 @@ static void run(const struct options *o, uint64_t seed)
     clients_open();
     watchers_open();
     lessees_open();
-    resolver_open();
+    dns_client_open();
     plan.replace = plan.replace && n_nodes > 1;
     operator_open();
     faults_open();

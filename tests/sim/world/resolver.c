@@ -51,7 +51,7 @@ static void ask(void *context, uint64_t life)
     world_call(world_us + world_between(ASK_MIN_US, ASK_MAX_US), ask, &r, life);
 }
 
-void resolver_open(void)
+void dns_client_open(void)
 {
     r.host = host_add(false, "dns");
     r.fd = datagram_open(r.host, take, &r);
@@ -60,13 +60,13 @@ void resolver_open(void)
     ask(&r, ++r.life);
 }
 
-void resolver_close(void)
+void dns_client_close(void)
 {
     r.life++;
     datagram_close(r.fd);
 }
 
-bool resolver_knows(int64_t revision)
+bool dns_client_knows(int64_t revision)
 {
     for (int i = 0; i < n_nodes; i++)
         if (r.serials[i] < revision)
