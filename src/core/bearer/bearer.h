@@ -20,6 +20,10 @@
 #define BEARER_MOUNTS "confman/vault/accessor/" /* one key for each enabled auth method */
 #define BEARER_REVOKED "confman/revoked/" /* of tokens that were ended before their time */
 #define BEARER_REVOKED_END "confman/revoked0"
+/* Revocation markers. A token is revoked if it was stored before the last write of a marker that
+ * applies to it. Both revisions are those of one region, so no clock is involved. */
+#define BEARER_MOUNT_MARKERS "confman/vault/revoked-mount/"     /* then a built-in mount's store */
+#define BEARER_ACCOUNT_MARKERS "confman/vault/revoked-account/" /* then the account's user */
 #define BEARER_MADE "auth/token/create" /* the path of tokens that another one made */
 #define BEARER_PREFIX "hvs." /* of a token's text: the letters, a dot, and its place in the log */
 

@@ -1,6 +1,7 @@
 /* Tokens of Vault's clients (core/bearer): which of them count. */
 #include "core/txn/txn.h"
 #include "io/cipher/cipher.h"
+#include "node/identity/deleted_users.h"
 #include "node/identity/login_int.h"
 
 enum { SWEEP_KEYS = 2000 /* tokens looked at in one sweep */ };
@@ -10,35 +11,68 @@ void login_secret_hash(struct span text, uint8_t hash[BEARER_HASH])
     cipher_hash(text, hash);
 }
 
-static bool mount_is_gone(struct node *n, struct span accessor)
+static const struct kv_version *stored(struct node *n, struct span root, struct span name)
 {
-    struct span root = SPAN(BEARER_MOUNTS);
-    uint8_t *key = arena_alloc(&n->turn, root.len + accessor.len);
+    uint8_t *key = arena_alloc(&n->turn, root.len + name.len);
     memcpy(key, root.data, root.len);
-    memcpy(key + root.len, accessor.data, accessor.len);
-    return !kv_get(n->machine.kv, span_of(key, root.len + accessor.len), 0);
+    memcpy(key + root.len, name.data, name.len);
+    return kv_get(n->machine.kv, span_of(key, root.len + name.len), 0);
 }
 
-/* Also when its user is gone: the sweep takes it away, so that it is not good again for whoever
- * gets that name later. Where nobody is asked who it is, there need be no such user. */
-static bool has_ended_alone(struct node *n, const struct bearer_token *t)
+static bool is_marked_since(struct node *n, struct span root, struct span name, int64_t revision)
+{
+    const struct kv_version *marker = stored(n, root, name);
+    return marker && marker->mod_revision > revision;
+}
+
+/* The store of the built-in auth method that issued the token, if one did. A confman user's login
+ * by password belongs to none: like Vault's root token, it outlasts every auth method. */
+static struct span built_in_store(const struct bearer_token *t)
+{
+    if (span_starts(t->role, SPAN(BEARER_ROLES)) ||
+        (!t->role.len && span_is(t->path, "auth/approle/login")))
+        return SPAN("auth:approle");
+    return span_starts(t->role, SPAN("confman/vault/data/auth:userpass/")) ? SPAN("auth:userpass")
+                                                                           : SPAN_NONE;
+}
+
+static bool mount_was_disabled(struct node *n, const struct bearer_token *t, int64_t created)
+{
+    struct span store = built_in_store(t);
+    return (t->mount.len && !stored(n, SPAN(BEARER_MOUNTS), t->mount)) ||
+           (store.len && is_marked_since(n, SPAN(BEARER_MOUNT_MARKERS), store, created));
+}
+
+/* While authentication is disabled, the user need not exist. */
+static bool user_was_revoked(struct node *n, struct span user, int64_t created)
 {
     const struct auth *auth = n->machine.auth;
+    if (span_starts(user, SPAN(ACCOUNT_USER_PREFIX)) &&
+        is_marked_since(n, SPAN(BEARER_ACCOUNT_MARKERS), user, created))
+        return true;
+    return user.len && auth_enabled(auth) &&
+           (!auth_who(auth, user) || deleted_users_since(n, user, created));
+}
+
+/* t is the token that v holds. */
+static bool has_ended_alone(struct node *n, const struct kv_version *v,
+                            const struct bearer_token *t)
+{
+    int64_t created = kv_create_revision(v);
     return (t->expires_ms && t->expires_ms <= loop_wall_ms(n->loop)) ||
-           (t->mount.len && mount_is_gone(n, t->mount)) ||
-           (t->user.len && auth_enabled(auth) && !auth_who(auth, t->user));
+           mount_was_disabled(n, t, created) || user_was_revoked(n, t->user, created);
 }
 
 /* A token ends with its ancestors, and with the credential that created the first of them. */
-static bool has_ended(struct node *n, const struct bearer_token *t)
+static bool has_ended(struct node *n, const struct kv_version *v, const struct bearer_token *t)
 {
     struct bearer_token above = *t;
     struct span parent;
-    bool ended = has_ended_alone(n, t);
+    bool ended = has_ended_alone(n, v, t);
     for (int i = 0; !ended && (parent = bearer_parent(&above, &n->turn)).len; i++) {
-        const struct kv_version *v = kv_get(n->machine.kv, parent, 0);
+        v = kv_get(n->machine.kv, parent, 0);
         ended = i == CLIENT_TOKEN_GENERATIONS_MAX || !v ||
-                bearer_token_read(kv_value(v), &above) != ERR_OK || has_ended_alone(n, &above);
+                bearer_token_read(kv_value(v), &above) != ERR_OK || has_ended_alone(n, v, &above);
     }
     int64_t end_ms = ended ? BEARER_ENDED : credential_end_ms(n, &above);
     return end_ms && end_ms <= loop_wall_ms(n->loop);
@@ -48,7 +82,7 @@ enum err client_token_at(struct node *n, struct span key, struct bearer_token *o
 {
     const struct kv_version *v = kv_get(n->machine.kv, key, 0);
     enum err e = v ? bearer_token_read(kv_value(v), out) : ERR_AUTH_TOKEN;
-    if (e == ERR_OK && (has_ended(n, out) || !credential_is_trusted(n, &out->origin)))
+    if (e == ERR_OK && (has_ended(n, v, out) || !credential_is_trusted(n, &out->origin)))
         e = ERR_AUTH_TOKEN;
     return e;
 }
@@ -148,7 +182,7 @@ static void sweep_token(struct node *n, const struct kv_version *v, struct txn *
     struct bearer_token t;
     if (bearer_token_read(kv_value(v), &t) != ERR_OK)
         return;
-    if (has_ended(n, &t)) {
+    if (has_ended(n, v, &t)) {
         struct span own = bearer_cubbyhole(key, &n->turn);
         txn_if(txn, key, v->mod_revision);
         txn_delete(txn, key, SPAN_NONE);

@@ -1,5 +1,6 @@
 /* The part of a node that this room is. */
 #include "core/txn/txn.h"
+#include "node/identity/deleted_users.h"
 #include "node/identity/login_int.h"
 #include "node/identity/oidc.h"
 #include "node/identity/revoke.h"
@@ -10,6 +11,7 @@ static bool open(struct node *n)
     struct identity *i = n->state.identity = mem_zero(&n->alloc, sizeof(*i));
     buf_open(&i->revoked_swept, &n->alloc);
     buf_open(&i->clients_swept, &n->alloc);
+    map_open(&i->deleted_users, &n->alloc);
     if (login_open(n, why) && oidc_open(n, why))
         return true;
     slog(SLOG_ERROR, "who asks could not be told", "error=%s", slog_quote(why));
@@ -19,6 +21,7 @@ static bool open(struct node *n)
 static bool begin(struct node *n)
 {
     user_ages_restart(&n->state.identity->logins.ages, auth_revision(n->machine.auth));
+    deleted_users_load(n);
     replica_check_authors(n, login_check_forwarded);
     return true;
 }
@@ -34,7 +37,20 @@ static void close(struct node *n)
     struct identity *i = n->state.identity;
     buf_close(&i->revoked_swept);
     buf_close(&i->clients_swept);
+    map_close(&i->deleted_users);
     mem_free(&n->alloc, i, sizeof(*i));
+}
+
+static void authorized(struct node *n, const struct reply *reply)
+{
+    deleted_users_applied(n, reply);
+    login_applied(n, reply);
+}
+
+static void installed(struct node *n)
+{
+    deleted_users_load(n);
+    login_forget(n);
 }
 
 static void changed(struct node *n, const struct machine_done *d)
@@ -63,10 +79,10 @@ const struct part identity_part = { .name = "identity",
                                     .begin = begin,
                                     .end = end,
                                     .close = close,
-                                    .authorized = login_applied,
+                                    .authorized = authorized,
                                     .changed = changed,
                                     .ours_alone = true,
-                                    .installed = login_forget,
+                                    .installed = installed,
                                     .turn = login_turn,
                                     .sweep = sweep,
                                     .measure = measure };

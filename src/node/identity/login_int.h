@@ -43,6 +43,7 @@ struct identity {
     struct logins logins;
     struct oidc *oidc;                      /* NULL: no issuer is named */
     struct oidc *issuers[OIDC_ISSUERS_MAX]; /* that one, then those of oidc-issuers-file */
+    struct map deleted_users;               /* hash of the name -> store revision */
     /* Where the sweeps of tokens go on. */
     struct buf revoked_swept, clients_swept;
     /* The revisions at which the current and the last complete sweep of Vault tokens began. */

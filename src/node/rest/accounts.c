@@ -1,10 +1,32 @@
 /* Calls of REST that make and change service accounts (core/account). */
 #include <stdio.h>
 #include "base/check.h"
+#include "base/format.h"
 #include "core/account/account.h"
 #include "io/cipher/cipher.h"
 #include "node/rest/rest_int.h"
 #include "wire/json/json.h"
+
+/* Enabling an account writes its revocation marker, so that the Vault tokens from before stay
+ * revoked. Returns false if the change does not concern the marker. */
+static bool plan_marker(struct node *n, const struct access_ask *ask, struct kv_op *op)
+{
+    struct account before;
+    int64_t revision;
+    struct span key =
+        span_text(arena_format(&n->turn, BEARER_ACCOUNT_MARKERS ACCOUNT_USER_PREFIX "%s",
+                               arena_text(&n->turn, ask->name)));
+    if (ask->verb == ACCESS_ACCOUNT_DELETE) {
+        *op = (struct kv_op){ .type = KV_OP_DELETE, .del = { .key = key } };
+        return kv_get(n->machine.kv, key, 0) != NULL;
+    }
+    if (ask->verb != ACCESS_ACCOUNT_SET || ask->disabled ||
+        account_stored(n, ask->name, &before, &revision) != ERR_OK || !before.disabled)
+        return false;
+    *op = (struct kv_op){ .type = KV_OP_PUT, .put = { .key = key } };
+    op->put.value = span_text(arena_format(&n->turn, "%lld", (long long)revision));
+    return true;
+}
 
 static void commit(struct call_request *request, const struct account *a, int64_t revision)
 {
@@ -12,7 +34,7 @@ static void commit(struct call_request *request, const struct account *a, int64_
     struct node *n = call->node;
     struct access_ask *ask = call->rest->access;
     struct kv_compare *compare = ARENA_NEW(&n->turn, struct kv_compare);
-    struct kv_op *write = ARENA_NEW(&n->turn, struct kv_op);
+    struct kv_op *write = ARENA_ARRAY(&n->turn, struct kv_op, 2);
     struct span place = account_place(ask->name, &n->turn);
     *compare = (struct kv_compare){
         .key = place, .target = KV_IF_MOD, .result = KV_IF_EQUAL, .number = revision
@@ -27,7 +49,8 @@ static void commit(struct call_request *request, const struct account *a, int64_
         write->put.value = arena_copy(&n->turn, buf_all(&b));
         buf_close(&b);
     }
-    struct request r = { .type = REQUEST_TXN, .txn = { compare, write, NULL, 1, 1, 0 } };
+    size_t n_writes = 1 + plan_marker(n, ask, &write[1]);
+    struct request r = { .type = REQUEST_TXN, .txn = { compare, write, NULL, 1, n_writes, 0 } };
     call_commit(request, &r);
 }
 

@@ -106,10 +106,18 @@ static void give_policies(struct vault_work *w, const struct vault_login *l, str
     t->role = span_text(l->role_key);
     t->alias = span_text(l->alias);
     t->alias_meta = t->meta;
-    if (w->mount.record)
-        t->mount = span_text(vault_mount_accessor(w, &w->mount));
     if (json_object_update_missing(l->meta, more) == 0)
         t->alias_meta = vault_dump(w, l->meta);
+}
+
+/* The guard repeats a login that a disabling overtakes. A transaction on local keys cannot compare
+ * a key that regions share. */
+static void bind_to_mount(struct vault_work *w, struct bearer_token *t)
+{
+    if (w->mount.record)
+        t->mount = span_text(vault_mount_accessor(w, &w->mount));
+    else if (!w->node->machine.regions)
+        vault_guard(w, VAULT_TEXT(w, BEARER_MOUNT_MARKERS "%s", w->mount.store));
 }
 
 bool vault_login(struct vault_work *w, const struct vault_login *l)
@@ -142,6 +150,8 @@ bool vault_login(struct vault_work *w, const struct vault_login *l)
     } else {
         give_policies(w, l, t);
     }
+    if (!l->by_password)
+        bind_to_mount(w, t);
     vault_name_caller(w, t);
     w->node->metrics.logins += w->mount.engine != VAULT_ENGINE_USERPASS; /* counted by identity */
     return issue(w, &h, vault_number(role, "token_ttl"), vault_number(role, "token_max_ttl"));

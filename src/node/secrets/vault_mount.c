@@ -423,6 +423,10 @@ static bool disable(struct vault_work *w, const struct vault_mount *m)
         vault_remove_all(w, VAULT_TEXT(w, SECRET_TRANSIT "~%s/", m->store));
         vault_remove(w, VAULT_TEXT(w, BEARER_MOUNTS "%s", vault_mount_accessor(w, m)));
     }
+    /* A built-in auth method needs no record, so its tokens may lack an accessor to end with. */
+    if (!strcmp(m->store, "auth:approle") || !strcmp(m->store, "auth:userpass"))
+        vault_put(w, VAULT_TEXT(w, BEARER_MOUNT_MARKERS "%s", m->store),
+                  span_text(vault_uuid(w, NULL)));
     vault_remove(w, VAULT_TEXT(w, STORES "%s", m->store));
     vault_remove(w, record_key(w, m->path));
     return true;
@@ -433,13 +437,13 @@ bool vault_on_mount(struct vault_work *w)
     bool auth = w->route->op == VAULT_AUTH;
     const char *path = VAULT_TEXT(w, "%s%s", auth ? "auth/" : "", w->names.name);
     struct vault_mount m;
-    bool there = find_exactly(w, path, &m) && vault_mount_exists(w, &m);
+    bool found = find_exactly(w, path, &m), there = found && vault_mount_exists(w, &m);
     if (w->request.method != VAULT_GET && auth != is_auth(path))
         return VAULT_BAD(w, "auth methods are enabled and disabled at sys/auth");
     if (w->request.method == VAULT_POST)
         return enable(w, path);
-    if (w->request.method == VAULT_DEL)
-        return !there || disable(w, &m);
+    if (w->request.method == VAULT_DEL) /* tokens outlive the last role of an auth method */
+        return !(auth ? found : there) || disable(w, &m);
     w->out.repeated = true;
     return there ? vault_data(w, describe(w, &m, false))
                  : VAULT_BAD(w, "No %s at %s/", auth ? "auth engine" : "secret engine mount",

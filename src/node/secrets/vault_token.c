@@ -373,9 +373,28 @@ static bool orphan_children(struct vault_work *w, const struct vault_holder *h)
     return w->txn->n_ops ? vault_step(w, NULL) : scan_is_complete(w, &s);
 }
 
+/* Revoking an unknown token succeeds, so the other credentials that this API accepts are told
+ * apart by their form. Returns NULL, or how to revoke this one. */
+static const char *other_credential(struct span text)
+{
+    const uint8_t *dot = text.len ? memchr(text.data, '.', text.len) : NULL;
+    if (span_starts(text, SPAN(ACCOUNT_TOKEN_PREFIX)))
+        return "this is the key of a service account, not a Vault token: revoke it with "
+               "`confman service-account key revoke`";
+    if (dot &&
+        (size_t)(dot - text.data) >= strlen(BEARER_PREFIX)) /* Vault's prefixes are shorter */
+        return "this is not a Vault token: end a session with `confman logout` or "
+               "POST /v1/logout, or change the user's password";
+    return NULL;
+}
+
 bool vault_on_token_revoke(struct vault_work *w)
 {
     struct vault_holder h;
+    struct span text = span_text(vault_string(w->in, "token"));
+    const char *how = other_credential(text);
+    if (how && !vault_stored(w, arena_text(w->arena, vault_token_key(w, text))))
+        return VAULT_BAD(w, "%s", how);
     if (!find_named(w, &h))
         return w->route->op != VAULT_REVOKE_ORPHAN || VAULT_BAD(w, "token to revoke not found");
     if (!h.key.len)

@@ -21,8 +21,24 @@ static bool serves_confman_users(const struct vault_work *w)
            strcmp(w->mount.path, "auth/userpass") == 0;
 }
 
+/* The name in the path is in lower case, and that of a confman user need not be. */
+static bool names_confman_user(struct vault_work *w)
+{
+    struct auth_names users;
+    if (!serves_confman_users(w) || vault_stored(w, w->key))
+        return false;
+    auth_users(w->node->machine.auth, w->arena, &users);
+    for (size_t i = 0; i < users.n; i++)
+        if (http_is_word(users.items[i], w->names.name))
+            return true;
+    return false;
+}
+
 bool vault_on_user(struct vault_work *w)
 {
+    if (w->request.method == VAULT_DEL && names_confman_user(w))
+        return VAULT_BAD(w, "this is a confman user, not a user of this auth method: delete it "
+                            "with `confman user delete`");
     json_t *user = vault_edit(w, VAULT_TOKEN_FIELDS);
     struct span password = span_text(vault_string(w->in, "password"));
     bool is_new = !vault_has(user, "hash");

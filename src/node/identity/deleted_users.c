@@ -1,0 +1,61 @@
+#include "node/identity/deleted_users.h"
+#include "base/hash.h"
+#include "node/identity/login_int.h"
+
+enum { DELETED_USERS_MAX = 2 * JOURNAL_LINES_MAX }; /* then only the journal's are kept */
+
+static int64_t deleted_at(const struct node *n, struct span user)
+{
+    return (intptr_t)map_get(&n->state.identity->deleted_users, hash_bytes(user, 0));
+}
+
+static void record(struct node *n, struct span user, int64_t revision)
+{
+    if (revision > deleted_at(n, user))
+        map_set(&n->state.identity->deleted_users, hash_bytes(user, 0), (void *)(intptr_t)revision);
+}
+
+/* Adding the name again counts too: a login that was under way can follow the deletion. */
+static void record_line(struct node *n, size_t i)
+{
+    struct journal_line line = journal_at(n->machine.journal, i);
+    if (line.what == JOURNAL_USER_DELETE ||
+        (line.what == JOURNAL_USER_ADD && deleted_at(n, line.name)))
+        record(n, line.name, line.revision);
+}
+
+void deleted_users_load(struct node *n)
+{
+    for (size_t i = 0; i < journal_count(n->machine.journal); i++)
+        record_line(n, i);
+}
+
+/* Another region's deletion leaves no line in the journal, and is reported as a new password. */
+static bool is_deletion(const struct node *n, const struct reply *reply)
+{
+    struct span hash;
+    bool no_password;
+    if (reply->type != REQUEST_USER_DELETE && reply->type != REQUEST_USER_PASSWORD)
+        return false;
+    return !auth_user_secret(n->machine.auth, reply->login.user, &hash, &no_password);
+}
+
+void deleted_users_applied(struct node *n, const struct reply *reply)
+{
+    struct map *users = &n->state.identity->deleted_users;
+    size_t lines = journal_count(n->machine.journal);
+    if (users->n >= DELETED_USERS_MAX) {
+        map_close(users);
+        map_open(users, &n->alloc);
+        deleted_users_load(n);
+    }
+    if (is_deletion(n, reply))
+        record(n, reply->login.user, kv_revision(n->machine.kv));
+    else if (reply->type == REQUEST_USER_ADD && lines)
+        record_line(n, lines - 1);
+}
+
+bool deleted_users_since(const struct node *n, struct span user, int64_t revision)
+{
+    return deleted_at(n, user) >= revision;
+}
