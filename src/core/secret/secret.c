@@ -278,16 +278,26 @@ static void drop_oldest(struct secret *s, size_t keep)
     s->n -= gone;
 }
 
+static size_t sealed_bytes(const struct secret *s)
+{
+    size_t bytes = 0;
+    for (size_t i = 0; i < s->n; i++)
+        bytes += s->versions[i].sealed.len;
+    return bytes;
+}
+
 enum err secret_add(struct secret *s, const struct secret_settings *all,
                     const struct secret_version *v)
 {
-    int64_t keep = s->versions_max ? s->versions_max : all->versions_max;
-    size_t bytes = v->sealed.len;
+    int64_t own = s->versions_max ? s->versions_max : all->versions_max;
+    size_t keep = (size_t)(own ? own : SECRET_VERSIONS_DEFAULT);
+    bool more = s->vault_retention && (size_t)all->versions_max > keep;
     CHECK(v->number == s->current + 1);
-    drop_oldest(s, (size_t)(keep ? keep : SECRET_VERSIONS_DEFAULT) - 1);
-    for (size_t i = 0; i < s->n; i++)
-        bytes += s->versions[i].sealed.len;
-    if (bytes > SECRET_RECORD_MAX)
+    drop_oldest(s, (more ? (size_t)all->versions_max : keep) - 1);
+    /* Versions beyond the secret's own maximum give way, rather than make the write fail. */
+    while (s->n >= keep && sealed_bytes(s) + v->sealed.len > SECRET_RECORD_MAX)
+        drop_oldest(s, s->n - 1);
+    if (sealed_bytes(s) + v->sealed.len > SECRET_RECORD_MAX)
         return ERR_SECRET_FULL;
     s->versions[s->n++] = *v;
     s->current = v->number;
@@ -319,7 +329,7 @@ static void configure(struct secret *s, const struct secret_ask *a)
         s->delete_after_ms = a->delete_after_ms;
     if (a->custom.data)
         s->custom = a->custom;
-    if (s->versions_max)
+    if (a->versions_max > 0 && !s->vault_retention)
         drop_oldest(s, (size_t)s->versions_max);
 }
 

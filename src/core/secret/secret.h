@@ -71,6 +71,9 @@ struct secret {
     struct span custom;      /* what its users say of it: a JSON object of texts; "": nothing */
     struct secret_version versions[SECRET_VERSIONS_MAX]; /* oldest first */
     size_t n;
+    /* Not stored. As in Vault, the larger of its own and the namespace's versions_max applies,
+     * and only a new version removes old ones. */
+    bool vault_retention;
 };
 
 void secret_write(const struct secret *s, struct buf *out);

@@ -16,6 +16,13 @@ struct arrival {
     struct span data[SECRET_VERSIONS_MAX]; /* of its versions, in clear */
 };
 
+bool vault_was_imported(struct node *n, const struct secret_ask *a)
+{
+    const char *mark = vault_format(&n->turn, IMPORTED, arena_text(&n->turn, a->name_space),
+                                    arena_text(&n->turn, a->path));
+    return seal_stored(n, span_text(mark)) != NULL;
+}
+
 static bool read_time(json_t *object, const char *name, int64_t *ms)
 {
     *ms = 0;

@@ -242,6 +242,7 @@ bool vault_role_good(struct vault_work *w, json_t *role); /* its VAULT_TOKEN_FIE
 
 bool vault_wrap_answer(struct vault_work *w); /* replaces w->answer by a wrapping token */
 void vault_secret_ids_sweep(struct node *n);
+bool vault_was_imported(struct node *n, const struct secret_ask *a); /* the secret of a */
 /* Hands the request to secret.c, which ends it with one of the two functions below. */
 bool vault_delegate(struct vault_work *w, struct secret_ask *ask);
 void vault_secret_answered(struct call *call, struct secret_answer *a);
