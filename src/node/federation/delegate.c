@@ -4,6 +4,7 @@
  * the result has been replicated back, and then writes the local part.
  *
  * The answer's body is the code of an error, which is "precondition" if the compares failed. */
+#include "core/keys/keys.h"
 #include "node/federation/federation_int.h"
 
 static struct span command_of(struct call *call, const struct request *r)
@@ -135,6 +136,24 @@ static void applied(struct call *call, const struct reply *reply)
 
 static const struct work_ops command_door = { .replied = applied, .problem = tell_code };
 
+/* Undoes by_value for the seal's keys: every writer of a secret may compare their revision, but
+ * comparing their value takes the right to read them. */
+static void seal_by_revision(struct call *call, struct kv_txn *t)
+{
+    struct kv_compare *compares = ARENA_ARRAY(&call->arena, struct kv_compare, t->n_compares);
+    for (size_t i = 0; i < t->n_compares; i++) {
+        struct kv_compare c = compares[i] = t->compares[i];
+        if (c.target != KV_IF_VALUE || !span_starts(c.key, keys_prefix(KEYS_SEAL)))
+            continue;
+        const struct kv_version *v = kv_get(call->node->machine.kv, c.key, 0);
+        bool same = v && span_equal(kv_value(v), c.value);
+        compares[i] = (struct kv_compare){ .key = c.key,
+                                           .target = KV_IF_MOD,
+                                           .number = same ? v->mod_revision : -1 };
+    }
+    t->compares = compares;
+}
+
 void delegate_run(struct call *call, enum err refusal)
 {
     struct request r;
@@ -144,6 +163,8 @@ void delegate_run(struct call *call, enum err refusal)
         e = federation_hooks.head(call, &call->http);
     if (e == ERR_OK && r.type != REQUEST_TXN && !is_of_users(&r))
         e = ERR_BAD_REQUEST;
+    if (e == ERR_OK && r.type == REQUEST_TXN)
+        seal_by_revision(call, &r.txn);
     /* Another region's auth revision means nothing here. This one is never out of date. */
     if (e == ERR_OK && r.auth_revision && r.auth_revision != REQUEST_BY_NODE)
         r.auth_revision = REQUEST_BY_NODE - 1;
