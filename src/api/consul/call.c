@@ -156,11 +156,38 @@ static void take_node_meta(struct reading *r, struct span s)
         (struct catalog_pair){ span_of(s.data, len), span_from(s, colon ? len + 1 : len) };
 }
 
+static bool is_default(struct span name)
+{
+    return !name.len || span_is(name, "default");
+}
+
+/* Notes a parameter that narrows the call, or asks for a guarantee, and is not implemented. */
+static void note_unsupported(struct reading *r, struct span name, struct span value)
+{
+    static const struct {
+        const char *name;
+        enum consul_op op; /* CONSUL_OPS: every route */
+    } rows[] = {
+        { "partition", CONSUL_OPS },      { "ap", CONSUL_OPS },
+        { "peer", CONSUL_OPS },           { "sameness-group", CONSUL_OPS },
+        { "consistency", CONSUL_OPS },    { "node", CONSUL_EVENT_FIRE },
+        { "service", CONSUL_EVENT_FIRE }, { "tag", CONSUL_EVENT_FIRE },
+        { "filter", CONSUL_EVENT_LIST },  { "filter", CONSUL_AGENT_MEMBERS },
+    };
+    bool partition = span_is(name, "partition") || span_is(name, "ap");
+    if (!value.len || (partition && is_default(value)))
+        return;
+    for (size_t i = 0; i < sizeof(rows) / sizeof(rows[0]); i++)
+        if (span_is(name, rows[i].name) && (rows[i].op == CONSUL_OPS || rows[i].op == r->call->op))
+            r->unsupported = rows[i].name;
+}
+
 static enum err take_pair(void *context, struct span name, struct span value)
 {
     struct reading *r = context;
     struct consul_call *c = r->call;
     take_plain(r, name, value);
+    note_unsupported(r, name, value);
     if (span_is(name, "wait")) {
         r->wait = value;
         r->has_wait = value.len > 0;
@@ -172,7 +199,7 @@ static enum err take_pair(void *context, struct span name, struct span value)
         if (c->n_node_meta == CONSUL_TAGS_MAX)
             return ERR_TOO_MANY_OPS;
         take_node_meta(r, value);
-    } else if (span_is(name, "ns") && value.len) {
+    } else if (span_is(name, "ns") && !c->name_space.len) {
         c->name_space = value;
     } else if (span_is(name, "format")) {
         c->text = span_is(value, "text");
@@ -201,10 +228,32 @@ static bool read_waiting(struct reading *r)
     return true;
 }
 
+/* A call that ignored one of these would reach more than its caller meant. */
+static bool read_scope(struct reading *r)
+{
+    struct consul_call *c = r->call;
+    struct span header;
+    if (!c->name_space.len)
+        c->name_space = http_header_find(r->http, "x-consul-namespace", &header) && header.len
+                            ? header
+                            : SPAN("default");
+    if (http_header_find(r->http, "x-consul-partition", &header) && !is_default(header))
+        return refuse(r, 400,
+                      "Invalid header \"X-Consul-Partition\": partitions are not offered here");
+    if (r->unsupported)
+        return refuse(r, 400, "Invalid query parameter: \"%s\" is not offered here",
+                      r->unsupported);
+    if (c->kind == CONSUL_KEYS && !is_default(c->name_space))
+        return refuse(r, 400,
+                      "Invalid namespace: keys, sessions and events have only the namespace "
+                      "\"default\"; remove ?ns= and X-Consul-Namespace, and use a key prefix");
+    return !span_is(c->name_space, "*") ||
+           refuse(r, 400, "Invalid namespace: \"*\" is not offered here; name one namespace");
+}
+
 static bool read_query(struct reading *r)
 {
     struct consul_call *c = r->call;
-    c->name_space = SPAN("default");
     enum err e = http_query_each(r->http->query, r->arena, take_pair, r);
     if (e == ERR_TOO_MANY_OPS)
         return refuse(r, 400, "a query has at most %d tag and %d node-meta parameters",
@@ -217,7 +266,7 @@ static bool read_query(struct reading *r)
     struct catalog_pair *pairs = ARENA_ARRAY(r->arena, struct catalog_pair, c->n_node_meta + 1);
     memcpy(pairs, r->node_meta, c->n_node_meta * sizeof(*pairs));
     c->node_meta = pairs;
-    if (!read_waiting(r))
+    if (!read_scope(r) || !read_waiting(r))
         return false;
     if (r->stale && r->consistent)
         return refuse(r, 400, "Cannot specify ?stale with ?consistent, conflicting semantics.");

@@ -17,6 +17,7 @@ struct reading {
     struct span cas, flags, acquire, release;
     struct span tags[CONSUL_TAGS_MAX];
     struct catalog_pair node_meta[CONSUL_TAGS_MAX];
+    const char *unsupported; /* the name of a query parameter that is refused */
     bool stale, consistent, has_wait, has_index, has_passing, has_enable;
     bool has_cas, has_flags, has_acquire, has_release;
 };

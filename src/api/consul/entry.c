@@ -171,7 +171,8 @@ static bool take_datacenter(struct reading *r, const struct jdoc *v, void *into)
     (void)into;
     if (v->type != JDOC_STRING)
         return bad_type(r, v, "Datacenter", "string");
-    r->call->datacenter = v->text;
+    if (v->text.len) /* Go's client always sends the field, also beside ?dc= */
+        r->call->datacenter = v->text;
     return true;
 }
 

@@ -52,17 +52,23 @@ static const struct member session_members[] = {
     { NULL, SHAPE_EMPTY, 0, NULL },
 };
 
+static const struct member service_check_members[] = {
+    { "ID", SHAPE_TEXT, 0, NULL },
+    { "Namespace", SHAPE_EMPTY, 0, NULL },
+    { NULL, SHAPE_EMPTY, 0, NULL },
+};
+
 /* [{"ID": "check"}] */
 static bool take_service_checks(struct reading *r, const struct jdoc *v,
                                 struct coordinate_session *s)
 {
     struct span *list = v && v->n ? ARENA_ARRAY(r->arena, struct span, v->n) : NULL;
     for (uint32_t i = 0; v && i < v->n; i++) {
-        const struct jdoc *id =
-            v->items[i].type == JDOC_OBJECT ? jdoc_member(&v->items[i], SPAN("ID")) : NULL;
-        if (!id || id->type != JDOC_STRING)
+        list[i] = SPAN_NONE;
+        if (!take_object(r, &v->items[i], "ServiceChecks", service_check_members, &list[i]))
+            return false;
+        if (!list[i].len)
             return refuse(r, 400, "Request decode failed: ServiceChecks: an ID is missing");
-        list[i] = id->text;
     }
     s->service_checks = list;
     s->n_service_checks = v ? v->n : 0;

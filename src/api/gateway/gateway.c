@@ -84,10 +84,31 @@ static bool token_of(const struct http_header *h, struct arena *arena, struct ht
     return true;
 }
 
+/* The query parameters that REST has for the same metadata. Each is taken once. Their values need
+ * no escapes, so they are not decoded: a value with one is refused as the metadata would be. */
+static const char *const query_metadata[] = { "consistency", "max_staleness_ms",
+                                              "confirm_deletions" };
+enum { QUERY_METADATA = sizeof(query_metadata) / sizeof(query_metadata[0]) };
+
+static bool find_parameter(struct span query, struct span name, struct span *value)
+{
+    while (query.len) {
+        const uint8_t *next = memchr(query.data, '&', query.len);
+        struct span pair = span_of(query.data, next ? (size_t)(next - query.data) : query.len);
+        if (pair.len > name.len && pair.data[name.len] == '=' && span_starts(pair, name)) {
+            *value = span_from(pair, name.len + 1);
+            return true;
+        }
+        query = span_from(query, pair.len + (next != NULL));
+    }
+    return false;
+}
+
 void gateway_head(const struct http_request *http, const struct grpc_method *method,
                   struct arena *arena, struct http_request *out)
 {
-    struct http_header *headers = ARENA_ARRAY(arena, struct http_header, http->header_count + 1);
+    struct http_header *headers =
+        ARENA_ARRAY(arena, struct http_header, http->header_count + QUERY_METADATA);
     *out = (struct http_request){ .method = SPAN("POST"),
                                   .path = span_text(method->path),
                                   .authority = arena_copy(arena, http->authority),
@@ -97,9 +118,15 @@ void gateway_head(const struct http_request *http, const struct grpc_method *met
         if (token_of(&http->headers[i], arena, &headers[out->header_count]))
             out->header_count++;
         else if (name.len)
-            headers[out->header_count++] = (struct http_header){
-                arena_copy(arena, name), arena_copy(arena, http->headers[i].value)
-            };
+            headers[out->header_count++] =
+                (struct http_header){ arena_copy(arena, name),
+                                      arena_copy(arena, http->headers[i].value) };
+    }
+    for (size_t i = 0; i < QUERY_METADATA; i++) {
+        struct span name = span_text(query_metadata[i]), value, header;
+        if (find_parameter(http->query, name, &value) &&
+            !http_header_find(out, query_metadata[i], &header))
+            headers[out->header_count++] = (struct http_header){ name, arena_copy(arena, value) };
     }
 }
 

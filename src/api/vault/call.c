@@ -105,6 +105,8 @@ static enum err take_query(void *context, struct span name, struct span value)
     bool yes = http_is_word(value, "true") || span_is(value, "1");
     if (span_is(name, "list") && yes && r->method == VAULT_GET)
         r->method = VAULT_LIST;
+    if (span_is(name, "consistency"))
+        return ERR_CONSISTENCY;
     r->help = r->help || (span_is(name, "help") && yes);
     return ERR_OK;
 }
@@ -168,8 +170,11 @@ enum err vault_request_read(const struct http_request *http, bool native, struct
         out->method++;
     if (!span_starts(http->path, root))
         return http_refuse(detail, ERR_NOT_FOUND, "");
-    if (http_decode(span_from(http->path, root.len), false, arena, &path) != ERR_OK ||
-        http_query_each(http->query, arena, take_query, out) != ERR_OK)
+    enum err e = http_query_each(http->query, arena, take_query, out);
+    if (e == ERR_CONSISTENCY)
+        return http_refuse(detail, ERR_BAD_REQUEST,
+                           "consistency is not offered by Vault's API: use /v1/secrets");
+    if (e != ERR_OK || http_decode(span_from(http->path, root.len), false, arena, &path) != ERR_OK)
         return http_refuse(detail, ERR_BAD_REQUEST, "a percent escape in the URL is not valid");
     /* One spelling for each path, so that no other spelling escapes a policy. */
     out->path = arena_text(arena, path);

@@ -130,16 +130,22 @@ void consul_add_state(struct consul_query *q, uint64_t index, struct http_answer
     http_answer_header(a, "x-consul-index", decimal(q->owner, index));
     http_answer_header(a, "x-consul-knownleader", replica_leader(n) ? SPAN("true") : SPAN("false"));
     http_answer_header(a, "x-consul-lastcontact", decimal(q->owner, (uint64_t)age_ms));
-    if (q->call.kind == CONSUL_STATE)
+    if (q->call.kind == CONSUL_STATE) /* another region's catalog is a copy */
         http_answer_header(a, "x-consul-effective-consistency",
-                           span_text(words[q->call.consistency]));
+                           span_text(words[is_remote(q) ? CONSUL_STALE : q->call.consistency]));
 }
 
 static void tell_state(struct consul_query *q, const struct catalog *c)
 {
     struct http_answer a;
-    bool zipped;
-    consul_share(q, c, &a, &zipped);
+    bool zipped = false;
+    if (q->call.consistency == CONSUL_CONSISTENT && region_of(q) &&
+        region_of(q)->age_ms > CATALOG_AWAY_MS)
+        consul_text(
+            500, SPAN("No path to datacenter: remove ?consistent to read its last known catalog"),
+            &a);
+    else
+        consul_share(q, c, &a, &zipped);
     if (a.status != 200) {
         consul_give(q->owner, &a);
         return;
