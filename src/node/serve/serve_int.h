@@ -266,7 +266,6 @@ enum err call_judge_age(struct call *call, struct request *r) MUST_CHECK;
 
 /* ---- call_check.c: what a write over REST must hold ---- */
 
-enum { CALL_CHECKS_MAX = 8 }; /* of one write, when rules change meanwhile again and again */
 /* True: the reply is not for the caller: what was judged by has changed, and it is done anew. */
 bool call_again(struct call *call, const struct reply *reply);
 
