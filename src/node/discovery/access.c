@@ -31,3 +31,8 @@ bool discovery_may_read(const struct call_request *request, struct span ns, stru
     return !request->auth_enabled ||
            call_allows(request, discovery_service(CALL_READ, ns, service, turn));
 }
+
+enum call_consistency discovery_write_consistency(const struct node *n)
+{
+    return auth_enabled(n->machine.auth) ? CALL_AVAILABLE : CALL_LOCAL;
+}

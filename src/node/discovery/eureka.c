@@ -169,7 +169,8 @@ static void decode(struct call *call)
         .context = q,
         .resources = &q->resource,
         .n_resources = 1,
-        .consistency = writes && c->op != EUREKA_RENEW ? CALL_AVAILABLE : CALL_LOCAL,
+        .consistency =
+            writes && c->op != EUREKA_RENEW ? discovery_write_consistency(call->node) : CALL_LOCAL,
         .writes = writes,
         .unmetered = writes,
     };

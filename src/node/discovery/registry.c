@@ -1,7 +1,7 @@
 /* Writes to the registry: planned from this member's state, and proposed so that they fail when it
  * was not new enough. One that finds no quorum in time becomes provisional (partition.h). */
+#include "node/discovery/access.h"
 #include "node/discovery/partition.h"
-#include "node/serve/pipeline.h"
 
 /* In the call's arena. */
 struct registry_work {
@@ -248,12 +248,20 @@ static void run(struct call_request *request)
         return;
     enum err e = plan(w, &t);
     bool repeats_status = heartbeat && e == ERR_OK && !t.n_ops;
-    if (!repeats_status && must_be_provisional(w))
+    if (!repeats_status && must_be_provisional(w)) {
         accept_provisionally(w);
-    else if (e != ERR_OK)
-        finish(w, e);
-    else if (t.n_ops)
+        return;
+    }
+    if (e == ERR_OK && t.n_ops) {
         commit(w, &t);
+        return;
+    }
+    /* No compare guards an answer that writes nothing. */
+    if (!heartbeat &&
+        !call_read_barrier(request, may_be_provisional(w) ? CALL_AVAILABLE : CALL_STRICT))
+        return;
+    if (e != ERR_OK)
+        finish(w, e);
     else if ((e = authorize_instance(w)) != ERR_OK)
         call_refuse(request, e);
     else
@@ -264,7 +272,7 @@ static enum call_consistency consistency_of(const struct registry_work *w)
 {
     if (w->ask.op == CATALOG_FOUND || (discovery_catalog(w->call->node) && must_be_provisional(w)))
         return CALL_LOCAL;
-    return may_be_provisional(w) ? CALL_AVAILABLE : CALL_STRICT;
+    return may_be_provisional(w) ? discovery_write_consistency(w->call->node) : CALL_STRICT;
 }
 
 void discovery_write(struct call *call, const struct catalog_write *ask, discovery_done *done)

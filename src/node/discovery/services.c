@@ -202,7 +202,8 @@ static void begin(struct call *call)
         x->resource = discovery_instance(s->ns, s->name, s->agent, s->id, &call->arena);
         x->request.ops = &write_ops;
         x->request.writes = x->request.unmetered = true;
-        x->request.consistency = s->verb == SERVICE_HEARTBEAT ? CALL_LOCAL : CALL_AVAILABLE;
+        x->request.consistency =
+            s->verb == SERVICE_HEARTBEAT ? CALL_LOCAL : discovery_write_consistency(call->node);
     } else {
         x->resource = discovery_lookup(s->ns, s->name, &call->arena);
         x->request.ops = &read_ops;
