@@ -2,6 +2,7 @@
 #include <stdio.h>
 #include "api/consul/element.h"
 #include "base/check.h"
+#include "base/format.h"
 #include "base/hash.h"
 
 enum { INDEX_SHIFT = 8 };
@@ -75,8 +76,7 @@ static void answer_agent_service(struct telling *t)
     struct shown s;
     const struct catalog_instance *i = find_mine(t);
     if (!i) {
-        consul_say(t->arena, 404, t->out, "unknown service ID: %.*s", (int)t->call->name.len,
-                   (const char *)t->call->name.data);
+        consul_say(t->arena, 404, t->out, "unknown service ID: %.*s", SPAN_ARG(t->call->name));
         return;
     }
     show(t, i, &s);
@@ -124,8 +124,7 @@ static void health_unknown(struct telling *t, const char *kind, const char *foun
                        ? '?'
                        : t->call->name.data[i]);
     buf_text(&b, found);
-    struct span reason = arena_copy(t->arena, buf_all(&b));
-    buf_close(&b);
+    struct span reason = arena_take(t->arena, &b);
     t->out->status = 404;
     http_answer_header(t->out, "x-consul-reason", reason);
     t->w.out->len = 0;
@@ -247,8 +246,7 @@ static void flat(struct telling *t, const struct shown *s)
     tell_weights(t, "ServiceWeights", r);
     tell_meta(t, "ServiceMeta", r);
     tell_number(t, "ServicePort", r->port);
-    jsonw_name(&t->w, "ServiceEnableTagOverride");
-    jsonw_bool(&t->w, r->tag_override);
+    jsonw_put_bool(&t->w, "ServiceEnableTagOverride", r->tag_override);
     tell_indexes(t, s->created, s->modified);
     jsonw_object_end(&t->w);
 }
@@ -485,14 +483,9 @@ static void answer_health_state(struct telling *t)
 
 static struct span place(struct telling *t, const struct consul_member *m)
 {
-    struct buf b;
     bool v6 = memchr(m->place.address.data, ':', m->place.address.len) != NULL;
-    buf_open(&b, t->arena->alloc);
-    buf_format(&b, v6 ? "[%.*s]:%u" : "%.*s:%u", (int)m->place.address.len,
-               (const char *)m->place.address.data, m->place.port);
-    struct span out = arena_copy(t->arena, buf_all(&b));
-    buf_close(&b);
-    return out;
+    return arena_format_span(t->arena, v6 ? "[%.*s]:%u" : "%.*s:%u", SPAN_ARG(m->place.address),
+                             m->place.port);
 }
 
 static void answer_leader(struct telling *t)
@@ -527,8 +520,7 @@ static void member(struct telling *t, const struct consul_member *m)
     tell_text(t, "Name", m->place.name);
     tell_text(t, "Addr", m->place.address);
     tell_number(t, "Port", m->place.port);
-    jsonw_name(&t->w, "Tags");
-    jsonw_object(&t->w);
+    jsonw_put_object(&t->w, "Tags");
     tell_text(t, "role", SPAN("consul"));
     tell_text(t, "dc", t->view->datacenter);
     tell_text(t, "build", SPAN(CONSUL_VERSION ":"));
@@ -556,19 +548,16 @@ static void answer_self(struct telling *t)
 {
     const struct consul_member *m = &t->view->members[t->view->self];
     jsonw_object(&t->w);
-    jsonw_name(&t->w, "Config");
-    jsonw_object(&t->w);
+    jsonw_put_object(&t->w, "Config");
     tell_text(t, "Datacenter", t->view->datacenter);
     tell_text(t, "PrimaryDatacenter", t->view->datacenter);
     tell_text(t, "NodeName", m->place.name);
     tell_node_id(t, "NodeID", m->place.address);
     tell_text(t, "Revision", SPAN("confman"));
-    jsonw_name(&t->w, "Server");
-    jsonw_bool(&t->w, true);
+    jsonw_put_bool(&t->w, "Server", true);
     tell_text(t, "Version", SPAN(CONSUL_VERSION));
     jsonw_object_end(&t->w);
-    jsonw_name(&t->w, "DebugConfig");
-    jsonw_object(&t->w);
+    jsonw_put_object(&t->w, "DebugConfig");
     tell_text(t, "SessionTTLMin", SPAN("0s"));
     tell_text(t, "SerfAdvertiseAddrLAN", place(t, m));
     jsonw_object_end(&t->w);

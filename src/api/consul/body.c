@@ -178,8 +178,7 @@ static bool check_meta(struct reading *r, const struct given_service *s)
         if (why)
             return refuse(r, 400,
                           "Invalid Service Meta: Couldn't load metadata pair ('%.*s', '%.*s'): %s",
-                          (int)key.len, (const char *)key.data, (int)value.len,
-                          (const char *)value.data, why);
+                          SPAN_ARG(key), SPAN_ARG(value), why);
     }
     return true;
 }
@@ -211,9 +210,7 @@ static struct span named_after(struct reading *r, const char *front, struct span
     buf_text(&b, back);
     if (n)
         buf_format(&b, "%zu", n);
-    struct span out = arena_copy(r->arena, buf_all(&b));
-    buf_close(&b);
-    return out;
+    return arena_take(r->arena, &b);
 }
 
 static bool take_checks(struct reading *r, const struct given_service *s, size_t n,
@@ -347,8 +344,7 @@ bool read_update(struct reading *r)
     if (!read_body(r, &doc) || !take_object(r, doc, "update", update_members, &u))
         return false;
     if (!u.status.len || !good_status(u.status))
-        return refuse(r, 400, "Invalid check status: '%.*s'", (int)u.status.len,
-                      (const char *)u.status.data);
+        return refuse(r, 400, "Invalid check status: '%.*s'", SPAN_ARG(u.status));
     r->call->status = u.status;
     r->call->output = u.output;
     return true;

@@ -1,6 +1,7 @@
 /* JSON of checks: agent/structs/check_type.go and check_definition.go have their members. */
 #include "api/consul/check.h"
 #include "base/check.h"
+#include "base/format.h"
 
 enum { ALIAS_INTERVAL_MS = 1000 };
 
@@ -32,15 +33,9 @@ static bool take_headers(struct reading *r, const struct jdoc *v, void *into)
     for (uint32_t i = 0; i < v->n; i++)
         for (uint32_t k = 0; k < v->items[i].n; k++) {
             const struct jdoc *value = &v->items[i].items[k];
-            struct buf b;
             if (v->items[i].type != JDOC_ARRAY || value->type != JDOC_STRING)
                 return bad_type(r, value, "Header", "string");
-            buf_open(&b, r->arena->alloc);
-            buf_span(&b, v->items[i].name);
-            buf_text(&b, ": ");
-            buf_span(&b, value->text);
-            lines[n++] = arena_copy(r->arena, buf_all(&b));
-            buf_close(&b);
+            lines[n++] = ARENA_JOIN(r->arena, v->items[i].name, SPAN(": "), value->text);
         }
     *out = (struct texts){ lines, n, true };
     return true;

@@ -3,6 +3,7 @@
 #include <stdio.h>
 #include "api/consul/element.h"
 #include "base/check.h"
+#include "base/format.h"
 #include "base/hash.h"
 
 enum { UUID_TEXT = 36 };
@@ -34,14 +35,12 @@ bool telling_goes_on(struct telling *t)
 
 void tell_text(struct telling *t, const char *name, struct span value)
 {
-    jsonw_name(&t->w, name);
-    jsonw_text(&t->w, value);
+    jsonw_put_text(&t->w, name, value);
 }
 
 void tell_number(struct telling *t, const char *name, int64_t value)
 {
-    jsonw_name(&t->w, name);
-    jsonw_number(&t->w, value);
+    jsonw_put_number(&t->w, name, value);
 }
 
 bool telling_may_read(const struct telling *t, struct span service)
@@ -97,8 +96,7 @@ static void node_addresses(struct telling *t, const struct catalog_agent *a,
 {
     static const char *const names[][4] = { { "lan", "lan_ipv4", "wan", "wan_ipv4" },
                                             { "lan", "lan_ipv6", "wan", "wan_ipv6" } };
-    jsonw_name(&t->w, "TaggedAddresses");
-    jsonw_object(&t->w);
+    jsonw_put_object(&t->w, "TaggedAddresses");
     for (size_t i = 0; i < r->n_tagged; i++) {
         jsonw_key(&t->w, r->tagged[i].name);
         jsonw_text(&t->w, r->tagged[i].address);
@@ -113,8 +111,7 @@ static void node_addresses(struct telling *t, const struct catalog_agent *a,
 
 void tell_nothing(struct telling *t, const char *name)
 {
-    jsonw_name(&t->w, name);
-    jsonw_object(&t->w);
+    jsonw_put_object(&t->w, name);
     jsonw_object_end(&t->w);
 }
 
@@ -221,8 +218,7 @@ void show(struct telling *t, const struct catalog_instance *i, struct shown *out
 
 void tell_tags(struct telling *t, const char *name, const struct catalog_record *r)
 {
-    jsonw_name(&t->w, name);
-    jsonw_array(&t->w);
+    jsonw_put_array(&t->w, name);
     for (size_t i = 0; i < r->n_tags; i++)
         jsonw_text(&t->w, r->tags[i]);
     jsonw_array_end(&t->w);
@@ -230,8 +226,7 @@ void tell_tags(struct telling *t, const char *name, const struct catalog_record 
 
 void tell_meta(struct telling *t, const char *name, const struct catalog_record *r)
 {
-    jsonw_name(&t->w, name);
-    jsonw_object(&t->w);
+    jsonw_put_object(&t->w, name);
     for (size_t i = 0; i < r->n_meta; i++) {
         jsonw_key(&t->w, r->meta[i].name);
         jsonw_text(&t->w, r->meta[i].value);
@@ -255,8 +250,7 @@ void tell_tagged(struct telling *t, const char *name, const struct catalog_recor
                                             { "lan_ipv6", "wan_ipv6" } };
     struct catalog_address a;
     bool known = catalog_address_read(r->address, &a);
-    jsonw_name(&t->w, name);
-    jsonw_object(&t->w);
+    jsonw_put_object(&t->w, name);
     for (size_t i = 0; i < r->n_tagged; i++)
         one_address(t, r->tagged[i].name, r->tagged[i].address, r->tagged[i].port);
     for (int i = 0; known && i < 2; i++) {
@@ -269,8 +263,7 @@ void tell_tagged(struct telling *t, const char *name, const struct catalog_recor
 
 void tell_weights(struct telling *t, const char *name, const struct catalog_record *r)
 {
-    jsonw_name(&t->w, name);
-    jsonw_object(&t->w);
+    jsonw_put_object(&t->w, name);
     tell_number(t, "Passing", r->passing);
     tell_number(t, "Warning", r->warning);
     jsonw_object_end(&t->w);
@@ -291,8 +284,7 @@ void tell_service_members(struct telling *t, const struct shown *s, bool registe
     tell_text(t, "Address", r->address.len || registered ? r->address : s->agent->text);
     tell_tagged(t, "TaggedAddresses", r);
     tell_weights(t, "Weights", r);
-    jsonw_name(&t->w, "EnableTagOverride");
-    jsonw_bool(&t->w, r->tag_override);
+    jsonw_put_bool(&t->w, "EnableTagOverride", r->tag_override);
     if (registered)
         tell_text(t, "Datacenter", t->view->datacenter);
     else
@@ -369,12 +361,7 @@ static void maintenance_check(struct telling *t, const struct shown *s)
                       : SPAN("Maintenance mode is enabled for this node, but no reason was "
                              "provided. This is a default message.");
     if (own) {
-        struct buf b;
-        buf_open(&b, t->arena->alloc);
-        buf_text(&b, "_service_maintenance:");
-        buf_span(&b, s->id);
-        c.id = arena_copy(&t->own, buf_all(&b));
-        buf_close(&b);
+        c.id = ARENA_JOIN(&t->own, SPAN("_service_maintenance:"), s->id);
         c.name = SPAN("Service Maintenance Mode");
     }
     tell_check(t, s, &c);
@@ -415,8 +402,7 @@ void tell_agent_checks(struct telling *t, const struct catalog_agent *a, bool se
 
 void tell_checks(struct telling *t, const struct shown *s, bool serf)
 {
-    jsonw_name(&t->w, "Checks");
-    jsonw_array(&t->w);
+    jsonw_put_array(&t->w, "Checks");
     tell_agent_checks(t, s->agent, serf);
     tell_own_checks(t, s);
     jsonw_array_end(&t->w);

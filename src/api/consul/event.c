@@ -16,32 +16,23 @@ bool read_event(struct reading *r)
     return true;
 }
 
-static void text(struct jsonw *w, const char *name, struct span value)
-{
-    jsonw_name(w, name);
-    jsonw_text(w, value);
-}
-
 void consul_event(struct span id, struct span name, struct span payload, struct buf *out)
 {
     struct jsonw w;
     jsonw_open(&w, out);
     jsonw_object(&w);
-    text(&w, "ID", id);
-    text(&w, "Name", name);
-    jsonw_name(&w, "Payload");
-    jsonw_raw(&w, payload.len ? SPAN("\"") : SPAN("null"));
+    jsonw_put_text(&w, "ID", id);
+    jsonw_put_text(&w, "Name", name);
+    jsonw_put_raw(&w, "Payload", payload.len ? SPAN("\"") : SPAN("null"));
     if (payload.len) {
-        jsonw_base64(payload, false, out);
+        base64_encode(payload, false, out);
         buf_u8(out, '"');
     }
-    text(&w, "NodeFilter", SPAN_NONE);
-    text(&w, "ServiceFilter", SPAN_NONE);
-    text(&w, "TagFilter", SPAN_NONE);
-    jsonw_name(&w, "Version");
-    jsonw_number(&w, 1);
-    jsonw_name(&w, "LTime");
-    jsonw_number(&w, 0);
+    jsonw_put_text(&w, "NodeFilter", SPAN_NONE);
+    jsonw_put_text(&w, "ServiceFilter", SPAN_NONE);
+    jsonw_put_text(&w, "TagFilter", SPAN_NONE);
+    jsonw_put_number(&w, "Version", 1);
+    jsonw_put_number(&w, "LTime", 0);
     jsonw_object_end(&w);
 }
 

@@ -6,6 +6,7 @@
 #include <stdio.h>
 #include "base/buf.h"
 #include "base/check.h"
+#include "base/format.h"
 
 enum kind { NODE_AND, NODE_OR, NODE_NOT, NODE_MATCH };
 
@@ -57,20 +58,6 @@ struct parser {
     unsigned wanted; /* and what would have gone on from there */
     unsigned depth, matches;
 };
-
-__attribute__((format(printf, 2, 3))) static const char *told(struct arena *arena,
-                                                              const char *format, ...)
-{
-    struct buf b;
-    va_list args;
-    buf_open(&b, arena->alloc);
-    va_start(args, format);
-    buf_vformat(&b, format, args);
-    va_end(args);
-    const char *out = arena_text(arena, buf_all(&b));
-    buf_close(&b);
-    return out;
-}
 
 /* ---- letters ---- */
 
@@ -457,8 +444,6 @@ static bool refuse(struct meaning *m, const char *why)
     return false;
 }
 
-#define SHOWN(s) (int)(s).len, (const char *)(s).data
-
 static struct span selector_text(const struct meaning *m, const struct filter *f, size_t n)
 {
     return joined(m->arena, f->path, n);
@@ -484,8 +469,8 @@ static bool find_field(struct meaning *m, struct filter *f, enum filter_type *ty
             while (fields && fields->name && !span_is(f->path[i], fields->name))
                 fields++;
             if (!fields || !fields->name)
-                return refuse(m, told(m->arena, "Selector \"%.*s\" is not valid",
-                                      SHOWN(selector_text(m, f, i + 1))));
+                return refuse(m, arena_format(m->arena, "Selector \"%.*s\" is not valid",
+                                              SPAN_ARG(selector_text(m, f, i + 1))));
             *type = fields->type;
             fields = fields->fields;
         }
@@ -578,8 +563,8 @@ static bool compile_pattern(struct meaning *m, struct filter *f)
     }
     if (pcre2_get_error_message(code, (uint8_t *)reason, sizeof(reason)) < 0)
         reason[0] = 0;
-    return refuse(m, told(m->arena, "Failed to compile regular expression \"%.*s\": %s",
-                          SHOWN(f->value), reason));
+    return refuse(m, arena_format(m->arena, "Failed to compile regular expression \"%.*s\": %s",
+                                  SPAN_ARG(f->value), reason));
 }
 
 static bool check_match(struct meaning *m, struct filter *f)
@@ -594,18 +579,19 @@ static bool check_match(struct meaning *m, struct filter *f)
     f->type = type;
     struct span path = selector_text(m, f, f->n_path);
     if (!may_match(type, f->match))
-        return refuse(m, told(m->arena, "Invalid match operator \"%s\" for selector \"%.*s\"",
-                              names[f->match][f->negated], SHOWN(path)));
+        return refuse(m,
+                      arena_format(m->arena, "Invalid match operator \"%s\" for selector \"%.*s\"",
+                                   names[f->match][f->negated], SPAN_ARG(path)));
     if (type == FILTER_NUMBER && !read_number(f->value, &f->number))
-        return refuse(m, told(m->arena,
-                              "Failed to coerce value \"%.*s\" for selector \"%.*s\": "
-                              "strconv.ParseInt: parsing \"%.*s\": invalid syntax",
-                              SHOWN(f->value), SHOWN(path), SHOWN(f->value)));
+        return refuse(m, arena_format(m->arena,
+                                      "Failed to coerce value \"%.*s\" for selector \"%.*s\": "
+                                      "strconv.ParseInt: parsing \"%.*s\": invalid syntax",
+                                      SPAN_ARG(f->value), SPAN_ARG(path), SPAN_ARG(f->value)));
     if (type == FILTER_BOOL && !read_bool(f->value, &f->number))
-        return refuse(m, told(m->arena,
-                              "Failed to coerce value \"%.*s\" for selector \"%.*s\": "
-                              "strconv.ParseBool: parsing \"%.*s\": invalid syntax",
-                              SHOWN(f->value), SHOWN(path), SHOWN(f->value)));
+        return refuse(m, arena_format(m->arena,
+                                      "Failed to coerce value \"%.*s\" for selector \"%.*s\": "
+                                      "strconv.ParseBool: parsing \"%.*s\": invalid syntax",
+                                      SPAN_ARG(f->value), SPAN_ARG(path), SPAN_ARG(f->value)));
     return f->match != MATCH_PATTERN || compile_pattern(m, f);
 }
 
@@ -642,9 +628,7 @@ static const char *wanted(const struct parser *p)
         buf_text(&b, !b.len ? "" : left ? ", " : " or ");
         buf_text(&b, names[i]);
     }
-    const char *out = arena_text(p->arena, buf_all(&b));
-    buf_close(&b);
-    return out;
+    return arena_take_text(p->arena, &b);
 }
 
 /* "1:5 (4): ...": line, column, bytes before it. */
@@ -657,9 +641,9 @@ static const char *placed(const struct parser *p)
         column = end ? 1 : column + 1;
     }
     if (p->why)
-        return told(p->arena, "%zu:%zu (%zu): %s", line, column, at, p->why);
-    return told(p->arena, "%zu:%zu (%zu): no match found, expected: %s", line, column, at,
-                wanted(p));
+        return arena_format(p->arena, "%zu:%zu (%zu): %s", line, column, at, p->why);
+    return arena_format(p->arena, "%zu:%zu (%zu): no match found, expected: %s", line, column, at,
+                        wanted(p));
 }
 
 const struct filter *filter_compile(struct span text, const struct filter_field *fields,

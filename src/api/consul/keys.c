@@ -15,8 +15,7 @@ static bool too_large(struct reading *r, size_t bytes)
 static bool read_number(struct reading *r, struct span text, uint64_t *out)
 {
     return read_whole(text, out) ||
-           refuse(r, 500, "strconv.ParseUint: parsing \"%.*s\": invalid syntax", (int)text.len,
-                  (const char *)text.data);
+           refuse(r, 500, "strconv.ParseUint: parsing \"%.*s\": invalid syntax", SPAN_ARG(text));
 }
 
 static bool read_put(struct reading *r, struct coordinate_op *op)
@@ -27,8 +26,7 @@ static bool read_put(struct reading *r, struct coordinate_op *op)
     if (r->has_flags && !read_number(r, r->flags, &op->flags))
         return false;
     if (r->has_cas && (r->has_acquire || r->has_release))
-        return refuse(r, 400, "Conflicting flags: %.*s", (int)r->http->query.len,
-                      (const char *)r->http->query.data);
+        return refuse(r, 400, "Conflicting flags: %.*s", SPAN_ARG(r->http->query));
     if (r->has_cas) {
         op->verb = COORDINATE_CAS;
         return read_number(r, r->cas, &op->index);
@@ -46,8 +44,7 @@ static bool read_put(struct reading *r, struct coordinate_op *op)
 static bool read_delete(struct reading *r, struct coordinate_op *op)
 {
     if (r->call->recurse && r->has_cas)
-        return refuse(r, 400, "Conflicting flags: %.*s", (int)r->http->query.len,
-                      (const char *)r->http->query.data);
+        return refuse(r, 400, "Conflicting flags: %.*s", SPAN_ARG(r->http->query));
     op->verb = r->call->recurse ? COORDINATE_DELETE_TREE
                : r->has_cas     ? COORDINATE_DELETE_CAS
                                 : COORDINATE_DELETE;
@@ -121,9 +118,8 @@ static bool decode_value(struct reading *r, struct span text, struct span *out)
 {
     struct buf b;
     buf_open(&b, r->arena->alloc);
-    bool good = jsonr_base64(text, false, &b);
-    *out = arena_copy(r->arena, buf_all(&b));
-    buf_close(&b);
+    bool good = base64_decode(text, false, &b);
+    *out = arena_take(r->arena, &b);
     if (!good)
         return refuse(r, 400, "Failed to parse body: illegal base64 data");
     return out->len <= CONSUL_VALUE_MAX || too_large(r, out->len);
@@ -181,16 +177,14 @@ void consul_json(struct span body, struct http_answer *out)
 
 static void take_body(struct buf *b, struct arena *arena, struct http_answer *out)
 {
-    consul_json(arena_copy(arena, buf_all(b)), out);
-    buf_close(b);
+    consul_json(arena_take(arena, b), out);
 }
 
 static void big_number(struct jsonw *w, const char *name, uint64_t value)
 {
     char text[24];
     int n = snprintf(text, sizeof(text), "%llu", (unsigned long long)value);
-    jsonw_name(w, name);
-    jsonw_raw(w, span_of(text, (size_t)n));
+    jsonw_put_raw(w, name, span_of(text, (size_t)n));
 }
 
 static void write_entry(struct jsonw *w, const struct coordinate_entry *e, bool with_value,
@@ -198,23 +192,16 @@ static void write_entry(struct jsonw *w, const struct coordinate_entry *e, bool 
 {
     jsonw_object(w);
     big_number(w, "LockIndex", e->lock_index);
-    jsonw_name(w, "Key");
-    jsonw_text(w, e->key);
+    jsonw_put_text(w, "Key", e->key);
     big_number(w, "Flags", e->flags);
-    jsonw_name(w, "Value");
-    jsonw_raw(w, with_value && e->value.len ? SPAN("\"") : SPAN("null"));
+    jsonw_put_raw(w, "Value", with_value && e->value.len ? SPAN("\"") : SPAN("null"));
     if (with_value && e->value.len) {
-        jsonw_base64(e->value, false, w->out);
+        base64_encode(e->value, false, w->out);
         buf_u8(w->out, '"');
     }
-    if (e->session.len) {
-        jsonw_name(w, "Session");
-        jsonw_text(w, e->session);
-    }
-    jsonw_name(w, "CreateIndex");
-    jsonw_number(w, e->created ? e->created : revision);
-    jsonw_name(w, "ModifyIndex");
-    jsonw_number(w, e->modified ? e->modified : revision);
+    jsonw_put_text_if_set(w, "Session", e->session);
+    jsonw_put_number(w, "CreateIndex", e->created ? e->created : revision);
+    jsonw_put_number(w, "ModifyIndex", e->modified ? e->modified : revision);
     jsonw_object_end(w);
 }
 
@@ -289,10 +276,8 @@ void consul_txn(const struct coordinate_plan *plan, int64_t revision, struct are
         jsonw_array(&w);
     for (size_t i = 0; i < plan->n_faults; i++) {
         jsonw_object(&w);
-        jsonw_name(&w, "OpIndex");
-        jsonw_number(&w, (int64_t)plan->faults[i].op);
-        jsonw_name(&w, "What");
-        jsonw_text(&w, span_text(plan->faults[i].what));
+        jsonw_put_number(&w, "OpIndex", (int64_t)plan->faults[i].op);
+        jsonw_put_string(&w, "What", plan->faults[i].what);
         jsonw_object_end(&w);
     }
     if (plan->n_faults)

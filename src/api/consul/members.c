@@ -39,7 +39,7 @@ static bool take_duration(struct reading *r, const struct jdoc *v, const char *n
     }
     if (v->type == JDOC_STRING && !consul_duration(v->text, &ns))
         return refuse(r, 400, "Request decode failed: time: invalid duration \"%.*s\"",
-                      (int)v->text.len, (const char *)v->text.data);
+                      SPAN_ARG(v->text));
     if (v->type != JDOC_STRING && !take_whole(r, v, name, &ns))
         return false;
     *ms = ns / NS_PER_MS + (ns % NS_PER_MS > 0);
@@ -138,7 +138,7 @@ bool take_object(struct reading *r, const struct jdoc *v, const char *name,
             m++;
         if (!m->name)
             return refuse(r, 400, "Request decode failed: json: unknown field \"%.*s\"",
-                          (int)item->name.len, (const char *)item->name.data);
+                          SPAN_ARG(item->name));
         if (!take_member(r, m, item, into))
             return false;
     }

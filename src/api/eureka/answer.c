@@ -30,8 +30,7 @@ static void object(struct telling *t, const char *name)
         tag(t, name, false);
         return;
     }
-    jsonw_name(&t->w, name);
-    jsonw_object(&t->w);
+    jsonw_put_object(&t->w, name);
 }
 
 /* Of a list, which is in XML what stands beside each other. */
@@ -53,10 +52,8 @@ static void object_end(struct telling *t, const char *name)
 
 static void list(struct telling *t, const char *name)
 {
-    if (t->call->json) {
-        jsonw_name(&t->w, name);
-        jsonw_array(&t->w);
-    }
+    if (t->call->json)
+        jsonw_put_array(&t->w, name);
 }
 
 static void list_end(struct telling *t)
@@ -68,8 +65,7 @@ static void list_end(struct telling *t)
 static void text(struct telling *t, const char *name, struct span value)
 {
     if (t->call->json) {
-        jsonw_name(&t->w, name);
-        jsonw_text(&t->w, value);
+        jsonw_put_text(&t->w, name, value);
         return;
     }
     tag(t, name, false);
@@ -90,8 +86,7 @@ static void number(struct telling *t, const char *name, int64_t value)
         text(t, name, decimal(t, value));
         return;
     }
-    jsonw_name(&t->w, name);
-    jsonw_number(&t->w, value);
+    jsonw_put_number(&t->w, name, value);
 }
 
 static void port(struct telling *t, const char *name, uint16_t value, bool on)
@@ -101,12 +96,9 @@ static void port(struct telling *t, const char *name, uint16_t value, bool on)
         buf_format(t->b, "<%s enabled=\"%s\">%u</%s>", name, enabled, value, name);
         return;
     }
-    jsonw_name(&t->w, name);
-    jsonw_object(&t->w);
-    jsonw_name(&t->w, "$");
-    jsonw_number(&t->w, value);
-    jsonw_name(&t->w, "@enabled");
-    jsonw_text(&t->w, span_text(enabled));
+    jsonw_put_object(&t->w, name);
+    jsonw_put_number(&t->w, "$", value);
+    jsonw_put_string(&t->w, "@enabled", enabled);
     jsonw_object_end(&t->w);
 }
 

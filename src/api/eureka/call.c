@@ -80,9 +80,7 @@ static const char *listed(struct buf *methods, struct arena *arena)
             buf_text(&b, ", ");
         else
             buf_u8(&b, methods->data[i]);
-    const char *text = arena_text(arena, buf_all(&b));
-    buf_close(&b);
-    return text;
+    return arena_take_text(arena, &b);
 }
 
 static enum err read_path(const struct http_request *http, struct arena *arena,

@@ -1,6 +1,7 @@
 /* Between an InstanceInfo and the record that the catalog keeps. */
 #include "api/eureka/eureka_int.h"
 #include "base/check.h"
+#include "base/format.h"
 
 static const char *const statuses[EUREKA_STATUSES] = { "DOWN", "OUT_OF_SERVICE", "STARTING",
                                                        "UNKNOWN", "UP" };
@@ -85,13 +86,9 @@ static void save(struct saving *s, const char *name, struct span value)
 
 static void save_number(struct saving *s, const char *name, int64_t value, int64_t usual)
 {
-    struct buf b;
     if (value == usual)
         return;
-    buf_open(&b, s->arena->alloc);
-    buf_format(&b, "%lld", (long long)value);
-    save(s, name, arena_copy(s->arena, buf_all(&b)));
-    buf_close(&b);
+    save(s, name, arena_format_span(s->arena, "%lld", (long long)value));
 }
 
 #define CENTER_META "dataCenter."
@@ -99,13 +96,9 @@ static void save_number(struct saving *s, const char *name, int64_t value, int64
 static void save_center(struct saving *s, const struct eureka_info *info)
 {
     for (size_t i = 0; i < info->n_center_meta; i++) {
-        struct buf b;
-        buf_open(&b, s->arena->alloc);
-        buf_text(&b, CENTER_META);
-        buf_span(&b, info->center_meta[i].name);
-        s->pairs[s->n++] =
-            (struct catalog_pair){ arena_copy(s->arena, buf_all(&b)), info->center_meta[i].value };
-        buf_close(&b);
+        s->pairs[s->n++] = (struct catalog_pair){ ARENA_JOIN(s->arena, span_text(CENTER_META),
+                                                             info->center_meta[i].name),
+                                                  info->center_meta[i].value };
     }
 }
 

@@ -1,6 +1,7 @@
 /* An InstanceInfo as clients register it, in JSON or XML. */
 #include "api/eureka/eureka_int.h"
 #include "base/check.h"
+#include "base/format.h"
 #include "wire/jdoc/jdoc.h"
 #include "wire/xml/xml.h"
 
@@ -29,11 +30,7 @@ struct reading {
 
 static enum err refuse(struct reading *r, const char *name, const char *why)
 {
-    struct buf b;
-    buf_open(&b, r->arena->alloc);
-    buf_format(&b, "%s %s", name, why);
-    *r->detail = arena_text(r->arena, buf_all(&b));
-    buf_close(&b);
+    *r->detail = arena_format(r->arena, "%s %s", name, why);
     return ERR_BAD_REQUEST;
 }
 
@@ -63,11 +60,6 @@ static bool number_of(const struct jdoc *v, int64_t max, int64_t *out)
     return n <= max;
 }
 
-static const struct jdoc *member(const struct jdoc *object, const char *name)
-{
-    return jdoc_member(object, span_text(name));
-}
-
 /* {"$": 8080, "@enabled": "true"}, or the number alone. */
 static bool read_port(const struct jdoc *v, uint16_t *port, bool *on)
 {
@@ -75,8 +67,8 @@ static bool read_port(const struct jdoc *v, uint16_t *port, bool *on)
     struct span enabled = SPAN_NONE;
     const struct jdoc *number = v, *truth = NULL;
     if (v->type == JDOC_OBJECT) {
-        number = member(v, "$");
-        truth = member(v, "@enabled");
+        number = jdoc_get(v, "$");
+        truth = jdoc_get(v, "@enabled");
     }
     if ((number && !number_of(number, UINT16_MAX, &n)) || (truth && !text_of(truth, &enabled)))
         return false;
@@ -107,8 +99,8 @@ static bool read_pairs(struct reading *r, const struct jdoc *v, const struct cat
 
 static enum err read_lease(struct reading *r, const struct jdoc *v)
 {
-    const struct jdoc *renew = member(v, "renewalIntervalInSecs");
-    const struct jdoc *ttl = member(v, "durationInSecs");
+    const struct jdoc *renew = jdoc_get(v, "renewalIntervalInSecs");
+    const struct jdoc *ttl = jdoc_get(v, "durationInSecs");
     if ((renew && !number_of(renew, EUREKA_TTL_MAX_S, &r->info->renew_s)) ||
         (ttl && !number_of(ttl, EUREKA_TTL_MAX_S, &r->info->ttl_s)))
         return refuse(r, "leaseInfo", "must have numbers of seconds up to 86400");
@@ -119,7 +111,7 @@ static enum err read_lease(struct reading *r, const struct jdoc *v)
 
 static enum err read_center(struct reading *r, const struct jdoc *v)
 {
-    const struct jdoc *name = member(v, "name"), *meta = member(v, "metadata");
+    const struct jdoc *name = jdoc_get(v, "name"), *meta = jdoc_get(v, "metadata");
     if (name && !text_of(name, &r->info->center))
         return refuse(r, "dataCenterInfo", "must have a name: MyOwn, Netflix or Amazon");
     if (meta && !read_pairs(r, meta, &r->info->center_meta, &r->info->n_center_meta))
@@ -193,8 +185,7 @@ static enum err read_document(const struct http_request *http, struct arena *are
     if (type.len >= 3 && memmem(type.data, type.len, "xml", 3)) {
         buf_open(&json, arena->alloc);
         e = xml_json(text, &json, why);
-        text = arena_copy(arena, buf_all(&json));
-        buf_close(&json);
+        text = arena_take(arena, &json);
         if (e == ERR_BAD_REQUEST)
             *detail = arena_text(arena, span_text(why));
     } else if (!http_is_json(http)) {
@@ -224,7 +215,7 @@ enum err eureka_read_info(const struct http_request *http, struct arena *arena,
     enum err e = read_document(http, arena, &doc, detail);
     if (e != ERR_OK)
         return e;
-    const struct jdoc *v = jdoc_is(doc, JDOC_OBJECT) ? member(doc, "instance") : NULL;
+    const struct jdoc *v = jdoc_is(doc, JDOC_OBJECT) ? jdoc_get(doc, "instance") : NULL;
     *detail = "the body must be {\"instance\": {...}}";
     if (!jdoc_is(v, JDOC_OBJECT))
         return ERR_BAD_REQUEST;
@@ -232,6 +223,6 @@ enum err eureka_read_info(const struct http_request *http, struct arena *arena,
         e = read_member(&r, &v->items[i]);
     if (e != ERR_OK)
         return e;
-    *detail = missing(out, jdoc_is(member(v, "dataCenterInfo"), JDOC_OBJECT));
+    *detail = missing(out, jdoc_is(jdoc_get(v, "dataCenterInfo"), JDOC_OBJECT));
     return *detail ? ERR_BAD_REQUEST : ERR_OK;
 }

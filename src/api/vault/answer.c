@@ -32,13 +32,10 @@ static void write_envelope(const struct vault_answer *a, struct buf *b)
     struct jsonw w;
     jsonw_open(&w, b);
     jsonw_object(&w);
-    jsonw_name(&w, "request_id");
-    jsonw_text(&w, span_text(a->request_id));
+    jsonw_put_string(&w, "request_id", a->request_id);
     buf_text(b, ",\"lease_id\":\"\",\"renewable\":false");
-    jsonw_name(&w, "lease_duration");
-    jsonw_number(&w, a->lease_s);
-    jsonw_name(&w, "mount_type");
-    jsonw_text(&w, span_text(a->mount_type));
+    jsonw_put_number(&w, "lease_duration", a->lease_s);
+    jsonw_put_string(&w, "mount_type", a->mount_type);
     json_object_foreach(repeated, name, value)
     {
         if (http_method_is(own, span_text(name)))

@@ -121,18 +121,6 @@ const char *vault_kv_ask(enum vault_op op, enum vault_method method, json_t *in,
 
 /* ---- answers ---- */
 
-static void number(struct jsonw *w, const char *name, int64_t v)
-{
-    jsonw_name(w, name);
-    jsonw_number(w, v);
-}
-
-static void whether(struct jsonw *w, const char *name, bool v)
-{
-    jsonw_name(w, name);
-    jsonw_bool(w, v);
-}
-
 static void time_or_none(struct jsonw *w, const char *name, int64_t ms)
 {
     jsonw_name(w, name);
@@ -144,32 +132,31 @@ static void time_or_none(struct jsonw *w, const char *name, int64_t ms)
 
 static void write_custom(struct jsonw *w, struct span custom)
 {
-    jsonw_name(w, "custom_metadata");
-    jsonw_raw(w, custom.len ? custom : SPAN("null"));
+    jsonw_put_raw(w, "custom_metadata", custom.len ? custom : SPAN("null"));
 }
 
 static void write_version(struct jsonw *w, const struct secret_version *v)
 {
     time_or_none(w, "created_time", v->created_ms);
     time_or_none(w, "deletion_time", v->deleted_ms);
-    whether(w, "destroyed", v->destroyed);
+    jsonw_put_bool(w, "destroyed", v->destroyed);
 }
 
 static void write_metadata(struct jsonw *w, const struct secret_answer *a)
 {
     jsonw_object(w);
     write_version(w, a->version);
-    number(w, "version", a->version->number);
+    jsonw_put_number(w, "version", a->version->number);
     write_custom(w, a->secret->custom);
     jsonw_object_end(w);
 }
 
 static void write_settings(struct jsonw *w, const struct secret_settings *s, struct arena *arena)
 {
-    whether(w, "cas_required", s->check_required);
-    jsonw_name(w, "delete_version_after");
-    jsonw_text(w, span_text(vault_duration_text(s->delete_after_ms / 1000, false, arena)));
-    number(w, "max_versions", s->versions_max);
+    jsonw_put_bool(w, "cas_required", s->check_required);
+    jsonw_put_string(w, "delete_version_after",
+                     vault_duration_text(s->delete_after_ms / 1000, false, arena));
+    jsonw_put_number(w, "max_versions", s->versions_max);
 }
 
 static void write_versions(struct jsonw *w, const struct secret *s, struct arena *arena)
@@ -177,15 +164,14 @@ static void write_versions(struct jsonw *w, const struct secret *s, struct arena
     struct secret_settings own = { s->versions_max, s->delete_after_ms, s->check_required, false };
     write_settings(w, &own, arena);
     time_or_none(w, "created_time", s->created_ms);
-    number(w, "current_version", s->current);
+    jsonw_put_number(w, "current_version", s->current);
     write_custom(w, s->custom);
-    number(w, "oldest_version", s->n && s->versions[0].number > 1 ? s->versions[0].number : 0);
+    jsonw_put_number(w, "oldest_version",
+                     s->n && s->versions[0].number > 1 ? s->versions[0].number : 0);
     time_or_none(w, "updated_time", s->updated_ms);
-    jsonw_name(w, "versions");
-    jsonw_object(w);
+    jsonw_put_object(w, "versions");
     for (size_t i = 0; i < s->n; i++) {
-        jsonw_name(w, vault_format(arena, "%lld", (long long)s->versions[i].number));
-        jsonw_object(w);
+        jsonw_put_object(w, vault_format(arena, "%lld", (long long)s->versions[i].number));
         write_version(w, &s->versions[i]);
         jsonw_object_end(w);
     }
@@ -215,8 +201,7 @@ static void write_subkeys(struct jsonw *w, const struct secret_answer *a)
     CHECK(e == ERR_OK); /* it was JSON when it was sealed */
     json_t *keys = keys_of(data, a->ask->depth ? a->ask->depth : JSONR_DEPTH_MAX);
     jsonr_write_exact(keys, &b);
-    jsonw_name(w, "subkeys");
-    jsonw_raw(w, a->data.len ? buf_all(&b) : SPAN("null"));
+    jsonw_put_raw(w, "subkeys", a->data.len ? buf_all(&b) : SPAN("null"));
     json_decref(keys);
     json_decref(data);
     buf_close(&b);
@@ -236,8 +221,7 @@ void vault_kv_data(const struct secret_answer *a, struct arena *arena, struct bu
         if (verb == SECRET_SUBKEYS) {
             write_subkeys(&w, a);
         } else {
-            jsonw_name(&w, "data");
-            jsonw_raw(&w, a->data.len ? a->data : SPAN("null"));
+            jsonw_put_raw(&w, "data", a->data.len ? a->data : SPAN("null"));
         }
         jsonw_name(&w, "metadata");
         write_metadata(&w, a);

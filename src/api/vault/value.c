@@ -15,7 +15,7 @@ const char *vault_item(json_t *list, size_t i)
 
 int64_t vault_number(json_t *object, const char *name)
 {
-    return json_integer_value(json_object_get(object, name));
+    return jsonr_get_integer(object, name);
 }
 
 bool vault_flag(json_t *object, const char *name)

@@ -1,5 +1,6 @@
 /* Cluster: how a client connects to a service, picks an instance, and protects itself. */
 #include "api/xds/xds_int.h"
+#include "base/format.h"
 
 enum { TYPE_EDS = 3 };
 enum { ROUND_ROBIN = 0, LEAST_REQUEST = 1, RING_HASH = 2, CLUSTER_PROVIDED = 6 };
@@ -25,9 +26,9 @@ struct span xds_cluster_name(struct xds_maker *m, const struct xds_service *v,
 {
     struct span subset = WHEN(share->subset >= 0, v->traffic.subsets[share->subset].name);
     bool tls = m->client->grpc && m->client->identity && xds_lookup(m, share->to, true)->meshed;
-    return mesh_format(m->arena, "%.*s/%.*s%s%.*s%s", MESH_ARG(share->to.ns),
-                       MESH_ARG(share->to.service), subset.len ? "#" : "", MESH_ARG(subset),
-                       tls ? "@tls" : "");
+    return arena_format_span(m->arena, "%.*s/%.*s%s%.*s%s", SPAN_ARG(share->to.ns),
+                             SPAN_ARG(share->to.service), subset.len ? "#" : "", SPAN_ARG(subset),
+                             tls ? "@tls" : "");
 }
 
 void xds_cluster_names(struct xds_maker *m, struct xds_list *out)

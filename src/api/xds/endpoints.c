@@ -1,5 +1,6 @@
 /* ClusterLoadAssignment: the instances of a service as one client is to use them. */
 #include "api/xds/xds_int.h"
+#include "base/format.h"
 #include "base/hash.h"
 
 enum {
@@ -122,7 +123,7 @@ static struct span localities(struct arena *a, const struct choice *c)
         while (k < c->n && c->items[k]->weight == first->weight &&
                span_equal(c->items[k]->zone, first->zone))
             xds_append(a, &endpoints, endpoint(a, c, c->items[k++]));
-        struct span sub_zone = mesh_format(a, "weight-%u", first->weight);
+        struct span sub_zone = arena_format_span(a, "weight-%u", first->weight);
         xds_append(a, &all,
                    MSG(endpoints, 2,
                        MSG(locality, 1, BYTES(zone, 2, first->zone), BYTES(sub_zone, 3, sub_zone)),

@@ -1,6 +1,7 @@
 /* Mutual TLS and the rules for callers. Envoy gets its certificates as secrets from its sidecar,
  * gRPC from the provider "confman" of its bootstrap. */
 #include "api/xds/xds_int.h"
+#include "base/format.h"
 
 enum { TLS_1_3 = 4, SAN_URI = 3 };
 
@@ -65,7 +66,7 @@ static struct span principal(struct xds_maker *m, struct mesh_name from)
     struct arena *a = m->arena;
     struct span domain = m->world->domain;
     struct span pattern = span_is(from.ns, "*")
-                              ? mesh_format(a, "spiffe://%.*s/*", MESH_ARG(domain))
+                              ? arena_format_span(a, "spiffe://%.*s/*", SPAN_ARG(domain))
                               : mesh_uri(domain, from, a);
     return MSG(principals, 2,
                MSG(authenticated, 4, MSG(principal_name, 2, xds_matcher(a, pattern))));
@@ -107,7 +108,7 @@ static struct span policies(struct xds_maker *m, const struct mesh_rules *rules,
     for (size_t i = 0; i < rules->n; i++)
         if (!tcp || (!rules->items[i].n_methods && !rules->items[i].n_paths))
             xds_append(a, &all,
-                       MSG(policies, 2, BYTES(key, 1, mesh_format(a, "rule-%zu", i)),
+                       MSG(policies, 2, BYTES(key, 1, arena_format_span(a, "rule-%zu", i)),
                            MSG(value, 2, policy(m, &rules->items[i]))));
     return LIST(all);
 }

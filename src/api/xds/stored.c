@@ -1,6 +1,7 @@
 /* Finds the mesh configs in force. Writes through etcd's API are not checked, so they are judged
  * again here. Falling back on history, not on memory, gives the same answer at every member. */
 #include "api/xds/xds_int.h"
+#include "base/format.h"
 
 /* *exists: there is such a config, valid or not. */
 static const struct kv_version *last_valid(const struct kv *kv, struct span key,
@@ -8,7 +9,7 @@ static const struct kv_version *last_valid(const struct kv *kv, struct span key,
 {
     struct arena scratch;
     arena_open(&scratch, alloc);
-    struct span full = mesh_format(&scratch, MESH_CONFIGS "%.*s", MESH_ARG(key));
+    struct span full = arena_format_span(&scratch, MESH_CONFIGS "%.*s", SPAN_ARG(key));
     const struct kv_version *v = kv_get(kv, full, 0);
     *exists = v != NULL;
     for (int tries = 1; v; tries++) {

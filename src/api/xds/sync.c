@@ -2,6 +2,7 @@
  * listeners, routes, and only then the removal of clusters that no route leads to any more. */
 #include <stdio.h>
 #include "api/xds/xds_int.h"
+#include "base/format.h"
 #include "base/hash.h"
 
 /* ---- the services that a session uses ---- */
@@ -168,8 +169,8 @@ static void add_entry(struct xds_maker *m, struct xds_entry *e, struct response 
     bytes = MSG(resource, 2, TEXT(type_url, 1, xds_type_url(m->type)), BYTES(value, 2, bytes));
     if (delta)
         bytes = MSG(resources, 2,
-                    BYTES(version, 1, mesh_format(a, "%llu", (unsigned long long)e->hash)), bytes,
-                    BYTES(name, 3, name));
+                    BYTES(version, 1, arena_format_span(a, "%llu", (unsigned long long)e->hash)),
+                    bytes, BYTES(name, 3, name));
     xds_append(a, &r->fields, bytes);
 }
 
@@ -179,10 +180,10 @@ static void send(struct xds_maker *m, struct response *r)
     struct xds_session *s = m->session;
     struct xds_watch *w = &s->watches[m->type];
     snprintf(w->nonce, sizeof(w->nonce), "%llx", (unsigned long long)++s->nonce);
-    xds_append(
-        a, &r->fields,
-        ALL(BYTES(version_info, 1, mesh_format(a, "%lld", (long long)kv_revision(m->world->kv))),
-            TEXT(type_url, 4, xds_type_url(m->type)), TEXT(nonce, 5, w->nonce)));
+    xds_append(a, &r->fields,
+               ALL(BYTES(version_info, 1,
+                         arena_format_span(a, "%lld", (long long)kv_revision(m->world->kv))),
+                   TEXT(type_url, 4, xds_type_url(m->type)), TEXT(nonce, 5, w->nonce)));
     w->in_flight = w->answered = true;
     s->ops->send(s->context, LIST(r->fields));
 }

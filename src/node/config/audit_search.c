@@ -30,12 +30,6 @@ struct audit_search {
 
 /* ---- one line ---- */
 
-static struct span text_in(const struct jdoc *o, const char *name)
-{
-    const struct jdoc *v = jdoc_member(o, span_text(name));
-    return jdoc_is(v, JDOC_STRING) ? v->text : SPAN_NONE;
-}
-
 static bool any_starts(const struct jdoc *list, struct span prefix)
 {
     bool any = false;
@@ -46,9 +40,9 @@ static bool any_starts(const struct jdoc *list, struct span prefix)
 
 static bool matches(const struct audit_ask *q, const struct jdoc *line)
 {
-    if (q->has_user && !span_equal(text_in(line, "user"), q->user))
+    if (q->has_user && !span_equal(jdoc_get_text(line, "user"), q->user))
         return false;
-    return !q->prefix.len || span_starts(text_in(line, "key"), q->prefix) ||
+    return !q->prefix.len || span_starts(jdoc_get_text(line, "key"), q->prefix) ||
            any_starts(jdoc_member(line, SPAN("put")), q->prefix) ||
            any_starts(jdoc_member(line, SPAN("deleted")), q->prefix);
 }
@@ -64,7 +58,7 @@ static const struct jdoc *read_line(struct audit_search *s, struct span line)
 
 static void keep_time(char out[32], struct span time)
 {
-    snprintf(out, 32, "%.*s", (int)time.len, (const char *)time.data);
+    snprintf(out, 32, "%.*s", SPAN_ARG(time));
 }
 
 /* There is more behind this time: what has the same one has been looked at. */
@@ -79,7 +73,7 @@ static void look_at(struct audit_search *s, struct span line)
 {
     const struct audit_ask *q = s->ask;
     const struct jdoc *v = read_line(s, line);
-    struct span time = v ? text_in(v, "time") : SPAN_NONE;
+    struct span time = v ? jdoc_get_text(v, "time") : SPAN_NONE;
     if (!time.len || (q->until.len && span_compare(time, q->until) >= 0))
         return;
     if (q->since.len && span_compare(time, q->since) < 0) {
@@ -141,7 +135,7 @@ static enum err skip_newer(struct audit_search *s, struct file *f, uint64_t *end
         const uint8_t *behind = rest.len ? memchr(rest.data, '\n', rest.len) : NULL;
         const struct jdoc *v =
             behind ? read_line(s, span_of(rest.data, (size_t)(behind - rest.data))) : NULL;
-        struct span time = v ? text_in(v, "time") : SPAN_NONE;
+        struct span time = v ? jdoc_get_text(v, "time") : SPAN_NONE;
         if (!time.len)
             return ERR_OK; /* then the slow way */
         if (span_compare(time, s->ask->until) >= 0)

@@ -91,9 +91,8 @@ static const char *said(struct node *n, const struct outcome *out)
     if (!out->faults.n)
         return err_text(out->err);
     const struct config_fault *f = &out->faults.items[0];
-    snprintf(text, sizeof(text), "%.*s in %.*s: %.*s", (int)f->key.len, (const char *)f->key.data,
-             (int)f->environment.len, (const char *)f->environment.data, (int)f->message.len,
-             (const char *)f->message.data);
+    snprintf(text, sizeof(text), "%.*s in %.*s: %.*s", SPAN_ARG(f->key), SPAN_ARG(f->environment),
+             SPAN_ARG(f->message));
     return arena_text(&n->turn, span_text(text));
 }
 

@@ -30,7 +30,7 @@ static struct span key_of(struct node *n, struct span region, uint64_t member)
 {
     char text[160];
     int len = snprintf(text, sizeof(text), CATALOG_PIECES "%.*s/round-trips:%016llx",
-                       (int)region.len, (const char *)region.data, (unsigned long long)member);
+                       SPAN_ARG(region), (unsigned long long)member);
     return arena_copy(&n->turn, span_of(text, (size_t)len - (member ? 0 : 16)));
 }
 

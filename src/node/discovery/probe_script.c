@@ -20,8 +20,7 @@ static const char *path_of(const struct probe *p, char *out, size_t size)
     struct stat s;
     if (!folder[0])
         return "this member runs no scripts (see check-scripts)";
-    int len = snprintf(out, size, "%s/%.*s", folder, (int)p->target.path.len,
-                       (const char *)p->target.path.data);
+    int len = snprintf(out, size, "%s/%.*s", folder, SPAN_ARG(p->target.path));
     if (len < 0 || (size_t)len >= size || stat(out, &s) != 0 || !S_ISREG(s.st_mode))
         return "this member has no such script";
     return NULL;
@@ -89,11 +88,9 @@ const char *script_begin(struct probe *p, const struct catalog_instance *i)
     if (wrong)
         return wrong;
     snprintf(words[0], SCRIPT_WORD_MAX, "PATH=/usr/local/bin:/usr/bin:/bin");
-    snprintf(words[1], SCRIPT_WORD_MAX, "CONFMAN_SERVICE=%.*s", (int)p->record.name.len,
-             (const char *)p->record.name.data);
-    snprintf(words[2], SCRIPT_WORD_MAX, "CONFMAN_ID=%.*s", (int)id.len, (const char *)id.data);
-    snprintf(words[3], SCRIPT_WORD_MAX, "CONFMAN_HOST=%.*s", (int)host.len,
-             (const char *)host.data);
+    snprintf(words[1], SCRIPT_WORD_MAX, "CONFMAN_SERVICE=%.*s", SPAN_ARG(p->record.name));
+    snprintf(words[2], SCRIPT_WORD_MAX, "CONFMAN_ID=%.*s", SPAN_ARG(id));
+    snprintf(words[3], SCRIPT_WORD_MAX, "CONFMAN_HOST=%.*s", SPAN_ARG(host));
     snprintf(words[4], SCRIPT_WORD_MAX, "CONFMAN_PORT=%u", i->port);
     for (int k = 0; k < 5; k++)
         environment[k] = words[k];

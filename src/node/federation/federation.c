@@ -70,8 +70,7 @@ void regional_refuse(struct call *call, enum err e, const char *format, ...)
     buf_vformat(&b, format, args);
     va_end(args);
     buf_text(&b, ")");
-    const char *text = arena_text(&call->arena, buf_all(&b));
-    buf_close(&b);
+    const char *text = arena_take_text(&call->arena, &b);
     if (call->method)
         call_finish(call, err_grpc(e), text);
     else
@@ -96,26 +95,22 @@ void answer_end(struct call *call, struct json_answer *a)
 
 void answer_text(struct jsonw *w, const char *name, struct span value)
 {
-    jsonw_name(w, name);
-    jsonw_text(w, value);
+    jsonw_put_text(w, name, value);
 }
 
 void answer_bool(struct jsonw *w, const char *name, bool value)
 {
-    jsonw_name(w, name);
-    jsonw_bool(w, value);
+    jsonw_put_bool(w, name, value);
 }
 
 void answer_number(struct jsonw *w, const char *name, int64_t value)
 {
-    jsonw_name(w, name);
-    jsonw_number(w, value);
+    jsonw_put_number(w, name, value);
 }
 
 void answer_time(struct jsonw *w, const char *name, int64_t ms)
 {
-    jsonw_name(w, name);
-    jsonw_time(w, ms);
+    jsonw_put_time(w, name, ms);
 }
 
 /* ---- life ---- */

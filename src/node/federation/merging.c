@@ -101,13 +101,12 @@ static void submit(struct merging *m, struct span url)
     jsonw_object_end(&w);
     buf_reset(&m->answer);
     m->fetch = (struct fetch){ .url = arena_text(&m->arena, url),
-                               .json = arena_text(&m->arena, buf_all(&b)),
+                               .json = arena_take_text(&m->arena, &b),
                                .stop = &m->stop,
                                .ca_file = "",
                                .timeout_ms = WEBHOOK_MS,
                                .bytes_max = REGION_SIBLING_MAX,
                                .body = &m->answer };
-    buf_close(&b);
     thread_submit(m->worker, &m->job);
 }
 

@@ -27,8 +27,7 @@ static void write_region(struct jsonw *w, const struct regions *regions,
     answer_number(w, "lag_ms", r->lag_ms);
     if (r->compared_ms)
         answer_time(w, "compared_at", r->compared_ms);
-    jsonw_name(w, "peers");
-    jsonw_array(w);
+    jsonw_put_array(w, "peers");
     for (size_t i = 0; at >= 0 && i < t->regions[at].n_urls; i++)
         jsonw_text(w, t->regions[at].urls[i]);
     jsonw_array_end(w);
@@ -53,8 +52,7 @@ static void write_prefix(struct jsonw *w, const struct regions *regions,
         answer_text(w, "home", home.region);
     if (home.handed.len)
         answer_text(w, "moving_to", home.handed);
-    jsonw_name(w, "regions");
-    jsonw_array(w);
+    jsonw_put_array(w, "regions");
     for (size_t i = 0; i < t->n_regions; i++)
         if (region_in_group(t, t->regions[i].name, rule->group))
             jsonw_text(w, t->regions[i].name);
@@ -67,8 +65,7 @@ static void write_group(struct jsonw *w, uint32_t id, const struct region_vector
     char origin[20];
     jsonw_object(w);
     answer_number(w, "id", id);
-    jsonw_name(w, "vector");
-    jsonw_object(w);
+    jsonw_put_object(w, "vector");
     for (size_t i = 0; i < v->n; i++) {
         snprintf(origin, sizeof(origin), "%016llx", (unsigned long long)v->items[i].origin);
         answer_number(w, origin, (int64_t)v->items[i].number);
@@ -90,8 +87,7 @@ static void write_alarm(struct jsonw *w, const struct region_alarm *a)
 static void next_list(struct jsonw *w, const char *name)
 {
     jsonw_array_end(w);
-    jsonw_name(w, name);
-    jsonw_array(w);
+    jsonw_put_array(w, name);
 }
 
 void status_answer(struct call *call)
@@ -112,8 +108,7 @@ void status_answer(struct call *call)
                   kv_count(m->kv, conflicts, kv_prefix_end(conflicts, &call->arena)));
     answer_number(w, "tombstones", (int64_t)s.tombstones);
     answer_number(w, "outbox_bytes", (int64_t)s.outbox_bytes);
-    jsonw_name(w, "regions");
-    jsonw_array(w);
+    jsonw_put_array(w, "regions");
     for (size_t i = 0; i < s.n_regions; i++)
         write_region(w, m->regions, &s.regions[i]);
     next_list(w, "prefixes");
@@ -167,8 +162,7 @@ static void told(void *context, const struct region_exposure *x)
     answer_number(w, "records", (int64_t)x->records);
     answer_number(w, "age_ms", x->age_ms);
     answer_bool(w, "complete", x->complete);
-    jsonw_name(w, "writes");
-    jsonw_array(w);
+    jsonw_put_array(w, "writes");
     for (size_t i = 0; i < x->n_writes; i++)
         write_exposed(w, &x->writes[i]);
     jsonw_array_end(w);

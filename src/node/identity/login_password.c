@@ -3,6 +3,7 @@
 #include <stdio.h>
 #include <unistd.h>
 #include "base/check.h"
+#include "base/format.h"
 #include "io/password/password.h"
 #include "io/thread/thread.h"
 #include "wire/jwt/jwt.h"
@@ -378,14 +379,9 @@ bool login_replied(struct call *call, const struct reply *reply, struct reply *o
         enqueue(l);
         return false;
     }
-    if (reply->err == ERR_OK) {
-        struct buf token;
-        buf_open(&token, &l->alloc);
-        buf_format(&token, "%s.%llu", l->letters,
-                   (unsigned long long)l->node->machine.applied_index);
-        out->login.token = arena_copy(&call->arena, buf_all(&token));
-        buf_close(&token);
-    }
+    if (reply->err == ERR_OK)
+        out->login.token = arena_format_span(&call->arena, "%s.%llu", l->letters,
+                                             (unsigned long long)l->node->machine.applied_index);
     let_go(l);
     return true;
 }

@@ -52,9 +52,7 @@ struct span oidc_user(const struct oidc *o, const struct oidc_claims *c, struct 
     buf_span(&b, c->user);
     if (many)
         buf_u8(&b, '@'), buf_span(&b, c->tenant);
-    struct span out = arena_copy(arena, buf_all(&b));
-    buf_close(&b);
-    return out;
+    return arena_take(arena, &b);
 }
 
 /* What a token that was found right is to be remembered by, while its user is seen to. */

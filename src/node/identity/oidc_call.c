@@ -137,12 +137,6 @@ static void answer_json(struct call *call, int status, struct buf *b)
     call->caller.ops->answer_http(call, &a);
 }
 
-static void member(struct jsonw *w, const char *name, struct span value)
-{
-    jsonw_name(w, name);
-    jsonw_text(w, value);
-}
-
 static void device_shown(struct oidc_exchange *x)
 {
     struct oidc_code *c = (struct oidc_code *)x;
@@ -163,15 +157,12 @@ static void device_shown(struct oidc_exchange *x)
         buf_open(&b, call->arena.alloc);
         jsonw_open(&w, &b);
         jsonw_object(&w);
-        member(&w, "device_code", d.code);
-        member(&w, "user_code", d.user_code);
-        member(&w, "verification_uri", d.url);
-        if (d.whole_url.len)
-            member(&w, "verification_uri_complete", d.whole_url);
-        jsonw_name(&w, "expires_in");
-        jsonw_number(&w, d.expires_s);
-        jsonw_name(&w, "interval");
-        jsonw_number(&w, d.interval_s);
+        jsonw_put_text(&w, "device_code", d.code);
+        jsonw_put_text(&w, "user_code", d.user_code);
+        jsonw_put_text(&w, "verification_uri", d.url);
+        jsonw_put_text_if_set(&w, "verification_uri_complete", d.whole_url);
+        jsonw_put_number(&w, "expires_in", d.expires_s);
+        jsonw_put_number(&w, "interval", d.interval_s);
         jsonw_object_end(&w);
         answer_json(call, 200, &b);
     }
@@ -194,7 +185,7 @@ void oidc_login_device(struct call *call)
     }
     begin_login(call);
     buf_text(&c->x.wanted, "scope=");
-    fetch_escape(span_text(call->node->params.oidc_scopes), &c->x.wanted);
+    percent_encode(span_text(call->node->params.oidc_scopes), "~", &c->x.wanted);
     oidc_exchange_device(&c->x);
 }
 

@@ -9,7 +9,7 @@
 void oidc_pair(struct buf *out, const char *name, struct span value)
 {
     buf_format(out, "&%s=", name);
-    fetch_escape(value, out);
+    percent_encode(value, "~", out);
 }
 
 void oidc_exchange_open(struct oidc_exchange *x, struct node *n,
@@ -61,11 +61,11 @@ static void say_basic(const struct oidc *o, struct span client, struct buf *out)
 {
     struct buf plain;
     buf_open(&plain, &o->node->alloc);
-    fetch_escape(client, &plain);
+    percent_encode(client, "~", &plain);
     buf_u8(&plain, ':');
-    fetch_escape(buf_all(&o->secret), &plain);
+    percent_encode(buf_all(&o->secret), "~", &plain);
     buf_text(out, "Authorization: Basic ");
-    jsonw_base64(buf_all(&plain), false, out);
+    base64_encode(buf_all(&plain), false, out);
     wipe(&plain);
 }
 
@@ -107,11 +107,10 @@ static void fail(struct oidc_exchange *x, const char *what)
     else
         buf_text(&b, what);
     if (told.len)
-        buf_format(&b, ": %.*s", (int)told.len, (const char *)told.data);
+        buf_format(&b, ": %.*s", SPAN_ARG(told));
     else
         buf_format(&b, ": %s", j->fetch.why);
-    x->why = arena_text(&x->arena, buf_all(&b));
-    buf_close(&b);
+    x->why = arena_take_text(&x->arena, &b);
 }
 
 /* Which of both ways a client has to take is registered there, and not always what the issuer tells

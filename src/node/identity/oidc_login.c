@@ -4,6 +4,7 @@
  * tabs may log in at once, and nothing is kept here. */
 #include <openssl/evp.h>
 #include "base/check.h"
+#include "base/format.h"
 #include "io/cipher/cipher.h"
 #include "node/identity/oidc_int.h"
 #include "wire/json/json.h"
@@ -36,23 +37,17 @@ static void random_text(struct buf *out)
 {
     uint8_t bytes[RANDOM_BYTES];
     cipher_random(bytes, sizeof(bytes));
-    jsonw_base64(span_of(bytes, sizeof(bytes)), true, out);
+    base64_encode(span_of(bytes, sizeof(bytes)), true, out);
 }
 
 /* Where the issuer is to send the browser: the same text when it comes back. */
 static struct span back_url(struct call *call)
 {
     const char *told = call->node->params.oidc_redirect_url;
-    struct buf b;
     if (told[0])
         return span_text(told);
-    buf_open(&b, call->arena.alloc);
-    buf_text(&b, call->from->tls ? "https://" : "http://");
-    buf_span(&b, call->http.authority);
-    buf_text(&b, BACK_PATH);
-    struct span out = arena_copy(&call->arena, buf_all(&b));
-    buf_close(&b);
-    return out;
+    return ARENA_JOIN(&call->arena, span_text(call->from->tls ? "https://" : "http://"),
+                      call->http.authority, span_text(BACK_PATH));
 }
 
 static bool is_secure(const struct call *call)
@@ -74,7 +69,7 @@ static void challenge(struct buf *out, struct span verifier)
     struct buf text;
     CHECK(EVP_Digest(verifier.data, verifier.len, hash, NULL, EVP_sha256(), NULL) == 1);
     buf_open(&text, out->alloc);
-    jsonw_base64(span_of(hash, sizeof(hash)), true, &text);
+    base64_encode(span_of(hash, sizeof(hash)), true, &text);
     oidc_pair(out, "code_challenge", buf_all(&text));
     oidc_pair(out, "code_challenge_method", SPAN("S256"));
     buf_close(&text);
@@ -91,8 +86,7 @@ static void cookie_header(struct call *call, struct span name, struct span value
     /* Lax: it has to come along when the issuer sends the browser back. */
     buf_format(&b, "; Path=/v1/login; HttpOnly; SameSite=Lax; Max-Age=%d%s",
                value.len ? COOKIE_SECONDS : 0, is_secure(call) ? "; Secure" : "");
-    http_answer_header(a, "set-cookie", arena_copy(&call->arena, buf_all(&b)));
-    buf_close(&b);
+    http_answer_header(a, "set-cookie", arena_take(&call->arena, &b));
 }
 
 static struct span cookie_name(struct call *call, struct span state)
@@ -101,9 +95,7 @@ static struct span cookie_name(struct call *call, struct span state)
     buf_open(&b, call->arena.alloc);
     buf_text(&b, LOGIN_COOKIE "_");
     buf_put(&b, state.data, state.len < COOKIE_LETTERS ? state.len : COOKIE_LETTERS);
-    struct span out = arena_copy(&call->arena, buf_all(&b));
-    buf_close(&b);
-    return out;
+    return arena_take(&call->arena, &b);
 }
 
 /* Logins that nobody has ended leave their cookies: browsers send the oldest first (RFC 6265
@@ -145,8 +137,7 @@ static bool begin_there(struct call *call)
     buf_open(&b, call->arena.alloc);
     buf_put(&b, there.data, (size_t)(path - there.data));
     buf_text(&b, "/v1/login/oidc?moved=1");
-    redirect(call, arena_copy(&call->arena, buf_all(&b)), &a);
-    buf_close(&b);
+    redirect(call, arena_take(&call->arena, &b), &a);
     return true;
 }
 
@@ -245,9 +236,7 @@ static const char *told_error(struct call *call)
             buf_format(&b, " %.*s", (int)(value.len < 500 ? value.len : 500),
                        (const char *)value.data);
     }
-    const char *out = arena_text(&call->arena, buf_all(&b));
-    buf_close(&b);
-    return out;
+    return arena_take_text(&call->arena, &b);
 }
 
 void oidc_login_back(struct call *call)

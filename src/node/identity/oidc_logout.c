@@ -2,6 +2,8 @@
  * (OpenID Connect RP-Initiated Logout 1.0), and the issuer calls when somebody has signed out there
  * (Back-Channel Logout 1.0). */
 #include "base/check.h"
+#include "base/format.h"
+#include "base/text.h"
 #include "core/txn/txn.h"
 #include "node/identity/oidc_int.h"
 
@@ -37,8 +39,7 @@ void oidc_session_name(struct call *call, const struct oidc_claims *c)
     buf_open(&b, call->arena.alloc);
     add_name(&b, c->issuer, c->subject);
     add_name(&b, c->issuer, c->session);
-    call->caller.session = arena_copy(&call->arena, buf_all(&b));
-    buf_close(&b);
+    call->caller.session = arena_take(&call->arena, &b);
 }
 
 /* ---- the issuer calls ---- */
@@ -75,8 +76,7 @@ static void find_sessions(struct call *call, const struct oidc_claims *c, struct
     size_t subject = b.len;
     if (c->session.len)
         add_name(&b, c->issuer, c->session);
-    struct span all = arena_copy(&call->arena, buf_all(&b));
-    buf_close(&b);
+    struct span all = arena_take(&call->arena, &b);
     *out = (struct revoke_find){ .prefix = c->subject.len ? all : SPAN_NONE,
                                  .part = c->subject.len ? SPAN_NONE : span_from(all, subject) };
 }
@@ -138,16 +138,13 @@ enum { HINT_MAX = 3800 }; /* browsers drop cookies above 4,096 bytes */
 void oidc_hint(struct call *call, bool secure, struct http_answer *out)
 {
     struct span token = call->caller.said;
-    struct buf b;
     if (!call->node->state.identity->oidc->discovery.logout_url.len || token.len > HINT_MAX)
         return;
-    buf_open(&b, call->arena.alloc);
-    buf_text(&b, HINT_COOKIE "=");
-    buf_span(&b, token);
-    buf_text(&b, "; Path=" OIDC_LOGOUT_PATH "; HttpOnly; SameSite=Strict");
-    buf_text(&b, secure ? "; Secure" : "");
-    http_answer_header(out, "set-cookie", arena_copy(&call->arena, buf_all(&b)));
-    buf_close(&b);
+    http_answer_header(
+        out, "set-cookie",
+        ARENA_JOIN(&call->arena, span_text(HINT_COOKIE "="), token,
+                   span_text("; Path=" OIDC_LOGOUT_PATH "; HttpOnly; SameSite=Strict"),
+                   span_text(secure ? "; Secure" : "")));
 }
 
 void oidc_logout_url(struct node *n, struct span hint, struct arena *arena, struct span *out)
@@ -162,13 +159,12 @@ void oidc_logout_url(struct node *n, struct span hint, struct arena *arena, stru
     buf_open(&b, arena->alloc);
     buf_span(&b, base);
     buf_text(&b, memchr(base.data, '?', base.len) ? "&client_id=" : "?client_id=");
-    fetch_escape(span_text(n->params.oidc_client_id), &b);
+    percent_encode(span_text(n->params.oidc_client_id), "~", &b);
     if (hint.len)
         oidc_pair(&b, "id_token_hint", hint);
     if (back[0])
         oidc_pair(&b, "post_logout_redirect_uri", span_text(back));
-    *out = arena_copy(arena, buf_all(&b));
-    buf_close(&b);
+    *out = arena_take(arena, &b);
 }
 
 void oidc_logout_there(struct call *call)

@@ -1,4 +1,5 @@
 #include "base/check.h"
+#include "base/format.h"
 #include "base/number.h"
 #include "core/bearer/bearer.h"
 #include "core/txn/txn.h"
@@ -76,13 +77,7 @@ void revoke_extend(struct node *n, struct span token, int64_t from_ms, int64_t e
 
 static struct span vouch_key(struct node *n, struct span user)
 {
-    struct buf b;
-    buf_open(&b, n->turn.alloc);
-    buf_span(&b, root);
-    buf_span(&b, user);
-    struct span out = arena_copy(&n->turn, buf_all(&b));
-    buf_close(&b);
-    return out;
+    return ARENA_JOIN(&n->turn, root, user);
 }
 
 int64_t revoke_vouched(struct node *n, struct span user)
@@ -111,13 +106,7 @@ void revoke_vouch(struct node *n, struct span user, int64_t until_ms)
 
 static struct span join(struct span a, struct span b, struct arena *arena)
 {
-    struct buf out;
-    buf_open(&out, arena->alloc);
-    buf_span(&out, a);
-    buf_span(&out, b);
-    struct span all = arena_copy(arena, buf_all(&out));
-    buf_close(&out);
-    return all;
+    return ARENA_JOIN(arena, a, b);
 }
 
 /* The token's hash stands behind the name. */

@@ -40,7 +40,7 @@ static void append_origin(struct call *call, int64_t end_s, struct buf *ticket)
     buf_open(&bytes, call->arena.alloc);
     bearer_origin_write(&o, &bytes);
     buf_u8(ticket, '.');
-    jsonw_base64(buf_all(&bytes), true, ticket);
+    base64_encode(buf_all(&bytes), true, ticket);
     buf_close(&bytes);
 }
 
@@ -57,12 +57,12 @@ struct span ticket_make(struct call *call, struct span environment)
     buf_open(&b, call->arena.alloc);
     int64_t end_s = (loop_wall_ms(n->loop) / 1000 / DAY_S + 2) * DAY_S;
     buf_format(&b, "%lld.", (long long)end_s);
-    jsonw_base64(r.author, true, &b);
+    base64_encode(r.author, true, &b);
     if (n->machine.level >= MACHINE_LEVEL_TOKEN_ORIGIN)
         append_origin(call, end_s, &b);
     if (sign(n, environment, buf_all(&b), mac)) {
         buf_u8(&b, '.');
-        jsonw_base64(span_of(mac, MAC), true, &b);
+        base64_encode(span_of(mac, MAC), true, &b);
         out = arena_copy(&call->arena, buf_all(&b));
     }
     buf_close(&b);
@@ -73,9 +73,8 @@ static bool decode(struct arena *arena, struct span text, struct span *out)
 {
     struct buf b;
     buf_open(&b, arena->alloc);
-    bool good = jsonr_base64(text, true, &b);
-    *out = arena_copy(arena, buf_all(&b));
-    buf_close(&b);
+    bool good = base64_decode(text, true, &b);
+    *out = arena_take(arena, &b);
     return good;
 }
 

@@ -1,5 +1,6 @@
 /* The authority across regions. Each region's leader keeps the region's own issuer and revocation
  * list in confman/mesh/ca/REGION; the home's leader takes over what regions have revoked. */
+#include "base/format.h"
 #include "base/hash.h"
 #include "node/mesh/mesh_int.h"
 
@@ -8,7 +9,7 @@ _Static_assert(AUTHORITY_KNOWN_MAX >= 2 * REGIONS_MAX, "two issuers of each regi
 static struct span key_of(struct node *n, struct span region)
 {
     struct span prefix = keys_prefix(KEYS_MESH_CA);
-    return mesh_format(&n->turn, "%.*s%.*s", MESH_ARG(prefix), MESH_ARG(region));
+    return arena_format_span(&n->turn, "%.*s%.*s", SPAN_ARG(prefix), SPAN_ARG(region));
 }
 
 static const struct region_table *table_of(const struct node *n)
@@ -237,16 +238,14 @@ static const char *issuer_state(const struct authority *a, const struct authorit
 void mesh_regions_write(struct mesh_call *c)
 {
     const struct mesh *m = c->node->state.mesh;
-    jsonw_name(&c->w, "regions");
-    jsonw_array(&c->w);
+    jsonw_put_array(&c->w, "regions");
     for (const struct authority_region *r = m->regions.items; r < m->regions.items + m->regions.n;
          r++) {
         jsonw_object(&c->w);
         mesh_say(&c->w, "region", r->name);
         mesh_say(&c->w, "issuer", span_text(issuer_state(&m->authority, r, mesh_now_s(c->node))));
         mesh_say_number(&c->w, "revoked_locally", (int64_t)r->n_revoked);
-        jsonw_name(&c->w, "behind");
-        jsonw_bool(&c->w, authority_region_behind(&m->authority, r));
+        jsonw_put_bool(&c->w, "behind", authority_region_behind(&m->authority, r));
         jsonw_object_end(&c->w);
     }
     jsonw_array_end(&c->w);

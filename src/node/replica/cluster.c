@@ -181,9 +181,8 @@ static void take_about(struct node *n, uint64_t id, const struct peer_about *a)
     if (t->incarnation != a->incarnation)
         return;
     t->about = true;
-    snprintf(t->name, sizeof(t->name), "%.*s", (int)a->name.len, (const char *)a->name.data);
-    snprintf(t->client_url, sizeof(t->client_url), "%.*s", (int)a->client_url.len,
-             (const char *)a->client_url.data);
+    snprintf(t->name, sizeof(t->name), "%.*s", SPAN_ARG(a->name));
+    snprintf(t->client_url, sizeof(t->client_url), "%.*s", SPAN_ARG(a->client_url));
     n->state.replica->cluster.news = true;
 }
 

@@ -128,7 +128,7 @@ static bool same_place(const struct tcp_address *a, struct span url)
 {
     char text[PEER_URL_MAX + 1];
     struct tcp_address b;
-    snprintf(text, sizeof(text), "%.*s", (int)url.len, (const char *)url.data);
+    snprintf(text, sizeof(text), "%.*s", SPAN_ARG(url));
     return tcp_parse(text, &b, NULL) == ERR_OK && strcmp(a->host, b.host) == 0 &&
            strcmp(a->port, b.port) == 0;
 }

@@ -1,5 +1,6 @@
 /* Calling other members, again and again, and what they answer. */
 #include <stdio.h>
+#include "base/backoff.h"
 #include "base/check.h"
 #include "node/host/certificate.h"
 #include "node/replica/replica_int.h"
@@ -116,9 +117,7 @@ static void call_later(struct peer_out *o)
     struct node *n = o->p->n;
     uint64_t less = prng_below(&n->state.replica->prng, (uint64_t)o->again_ms / 2 + 1);
     call_at(o, loop_now_ms(n->loop) + o->again_ms - (int64_t)less);
-    o->again_ms *= 2;
-    if (o->again_ms > o->p->o.again_max_ms)
-        o->again_ms = o->p->o.again_max_ms;
+    o->again_ms = backoff_after(1, o->again_ms, o->p->o.again_max_ms);
 }
 
 static void tell_lost(struct peer_out *o, bool refused)

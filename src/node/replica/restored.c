@@ -42,7 +42,7 @@ static const struct peer_info *fresh_self(const struct raft_start *start, uint64
 static bool parse_address(struct span url, struct tcp_address *out)
 {
     char text[PEER_URL_MAX + 1];
-    snprintf(text, sizeof(text), "%.*s", (int)url.len, url.len ? (const char *)url.data : "");
+    snprintf(text, sizeof(text), "%.*s", SPAN_ARG(url));
     return tcp_parse(text, out, NULL) == ERR_OK;
 }
 

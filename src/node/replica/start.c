@@ -69,8 +69,7 @@ static void find_peer_url(struct node *n, const struct raft_member *members, siz
     if (p->advertise_peer[0])
         snprintf(r->peer_url, sizeof(r->peer_url), "%.*s", PEER_URL_MAX, p->advertise_peer);
     else if (info.peer_url.len)
-        snprintf(r->peer_url, sizeof(r->peer_url), "%.*s", (int)info.peer_url.len,
-                 (const char *)info.peer_url.data);
+        snprintf(r->peer_url, sizeof(r->peer_url), "%.*s", SPAN_ARG(info.peer_url));
     else
         snprintf(r->peer_url, sizeof(r->peer_url), "%.*s", PEER_URL_MAX, p->listen_peers);
     if (!p->listen_peers[0])

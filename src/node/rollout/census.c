@@ -1,5 +1,6 @@
 /* A census: the clients of all members that a rollout concerns, gathered page by page. */
 #include "node/rollout/rollout_int.h"
+#include "base/format.h"
 
 struct census {
     struct census *next;
@@ -110,7 +111,7 @@ struct census *census_open(struct node *n, int64_t id, struct span plan,
         a->id = m->id;
         a->name = m->info.name.len
                       ? arena_copy(&c->arena, m->info.name)
-                      : span_text(rollout_format(&c->arena, "%llx", (unsigned long long)m->id));
+                      : span_text(arena_format(&c->arena, "%llx", (unsigned long long)m->id));
         ask(c, a, SPAN_NONE);
     }
     loop_timer_set(n->loop, &c->timer, c->heard_ms + 1);

@@ -2,6 +2,8 @@
  *
  * Addresses come from the server's parameters and never from a plan: otherwise whoever writes
  * configs could make the members call anything. They may hold passwords, and are never told. */
+#include "base/format.h"
+#include "base/text.h"
 #include "io/fetch/fetch.h"
 #include "node/rollout/rollout_int.h"
 
@@ -132,8 +134,8 @@ static bool make_query(struct gate_job *j, struct span url, const struct rollout
     buf_open(&form, &j->alloc);
     bool hosts = rollout_query_fill(g->text, clients, &query);
     buf_text(&form, "query=");
-    fetch_escape(buf_all(&query), &form);
-    j->fetch.url = rollout_format(&j->arena, "%.*s/api/v1/query", ROLLOUT_TEXT(url));
+    percent_encode(buf_all(&query), "~", &form);
+    j->fetch.url = arena_format(&j->arena, "%.*s/api/v1/query", SPAN_ARG(url));
     j->fetch.form = arena_text(&j->arena, buf_all(&form));
     j->gate.min = arena_copy(&j->arena, g->min);
     j->gate.max = arena_copy(&j->arena, g->max);
@@ -179,8 +181,8 @@ struct rollout_answer gate_ask(struct node *n, struct gate_ask *a, const struct 
     arena_open(&j->arena, &j->alloc);
     if (g->kind == ROLLOUT_HOOK) {
         j->fetch.url = arena_text(&j->arena, url);
-        j->fetch.json = rollout_format(&j->arena, "{\"rollout\":%lld,\"wave\":%zu}",
-                                       trial ? 0 : (long long)r->id, r->state.n_waves);
+        j->fetch.json = arena_format(&j->arena, "{\"rollout\":%lld,\"wave\":%zu}",
+                                     trial ? 0 : (long long)r->id, r->state.n_waves);
     } else if (!make_query(j, url, g, clients) && !trial) {
         job_free(j);
         return without_hosts(r, clients);

@@ -79,14 +79,14 @@ static enum err unwrap(struct seal_job *j, struct buf *text, struct buf *key)
     buf_reset(text);
     buf_text(text, j->sealed);
     enum err e = run_command(j, "unwrap", text);
-    if (e == ERR_OK && (!jsonr_base64_any(buf_all(text), key) || key->len != CIPHER_KEY))
+    if (e == ERR_OK && (!base64_decode_any(buf_all(text), key) || key->len != CIPHER_KEY))
         return fail(j, "unwrap", "it must print the 32 bytes of the key in base64");
     return e;
 }
 
 static enum err wrap(struct seal_job *j, struct buf *text, struct buf *scratch)
 {
-    jsonw_base64(span_of(j->key, CIPHER_KEY), false, scratch);
+    base64_encode(span_of(j->key, CIPHER_KEY), false, scratch);
     buf_span(text, buf_all(scratch));
     enum err e = run_command(j, "wrap", text);
     if (e != ERR_OK)
@@ -98,7 +98,7 @@ static enum err wrap(struct seal_job *j, struct buf *text, struct buf *scratch)
         return fail(j, "wrap", "it must print ASCII text, such as base64");
     if (memmem(text->data, text->len, scratch->data, scratch->len))
         return fail(j, "wrap", "it printed the key without encrypting it");
-    snprintf(j->sealed, sizeof(j->sealed), "%.*s", (int)text->len, (const char *)text->data);
+    snprintf(j->sealed, sizeof(j->sealed), "%.*s", SPAN_ARG(*text));
     buf_reset(scratch);
     return ERR_OK;
 }

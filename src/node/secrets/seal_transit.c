@@ -3,6 +3,7 @@
  * secrets stay open while the other server is away. */
 #include <stdio.h>
 #include <stdlib.h>
+#include "base/backoff.h"
 #include "base/prng.h"
 #include "io/fetch/fetch.h"
 #include "io/thread/thread.h"
@@ -128,8 +129,7 @@ static enum err come_to_token(struct exchange *x)
     if (e == ERR_OK && is_approle(p)) {
         e = ask(x, TRANSIT_LOGIN, span_text(p->seal_transit_role_id), span_text(x->token));
         if (e == ERR_OK)
-            snprintf(x->token, sizeof(x->token), "%.*s", (int)x->a.text.len,
-                     (const char *)x->a.text.data);
+            snprintf(x->token, sizeof(x->token), "%.*s", SPAN_ARG(x->a.text));
     }
     return e;
 }
@@ -149,8 +149,7 @@ static enum err encrypt(struct exchange *x)
     uint8_t again[CIPHER_KEY];
     enum err e = ask(x, TRANSIT_ENCRYPT, span_of(j->key, CIPHER_KEY), SPAN_NONE);
     if (e == ERR_OK) {
-        snprintf(j->sealed, sizeof(j->sealed), "%.*s", (int)x->a.text.len,
-                 (const char *)x->a.text.data);
+        snprintf(j->sealed, sizeof(j->sealed), "%.*s", SPAN_ARG(x->a.text));
         e = decrypt(x, again);
     }
     if (e == ERR_OK && memcmp(again, j->key, CIPHER_KEY) != 0) {
@@ -246,7 +245,7 @@ static void failed(struct node *n, const struct seal_job *j)
     int64_t half = t->delay_ms / 2;
     t->next_ms =
         loop_now_ms(n->loop) + half + (int64_t)prng_below(&n->state.secrets->prng, (uint64_t)half);
-    t->delay_ms = t->delay_ms * 2 < SEAL_RETRY_MAX_MS ? t->delay_ms * 2 : SEAL_RETRY_MAX_MS;
+    t->delay_ms = backoff_after(1, t->delay_ms, SEAL_RETRY_MAX_MS);
     bool same = strcmp(t->why, j->why) == 0;
     memcpy(t->why, j->why, sizeof(t->why));
     if (kms_refused_pin(j)) /* a few more tries would lock the token */
@@ -354,8 +353,7 @@ static bool wants(struct node *n, enum seal_task *task)
     *task = SEAL_OPEN;
     t->own.type = config.type;
     if (e == ERR_OK && seal_configured(&n->params, config.type) && !seal_is_open(n)) {
-        snprintf(t->own.sealed, sizeof(t->own.sealed), "%.*s", (int)config.sealed.len,
-                 (const char *)config.sealed.data);
+        snprintf(t->own.sealed, sizeof(t->own.sealed), "%.*s", SPAN_ARG(config.sealed));
         return true;
     }
     *task = SEAL_MAKE;

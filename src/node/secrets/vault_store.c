@@ -1,5 +1,6 @@
 /* The door's records in the key space, and the texts that go into them. */
 #include "node/secrets/vault_int.h"
+#include "base/text.h"
 
 int64_t vault_now_ms(const struct vault_work *w)
 {
@@ -192,8 +193,7 @@ json_t *vault_edit(struct vault_work *w, const char *shown_fields)
 const char *vault_hex(struct vault_work *w, struct span bytes)
 {
     char *text = arena_zero(w->arena, 2 * bytes.len + 1);
-    for (size_t i = 0; i < 2 * bytes.len; i++)
-        text[i] = "0123456789abcdef"[bytes.data[i / 2] >> (i % 2 ? 0 : 4) & 15];
+    hex_encode(bytes, text);
     return text;
 }
 
@@ -217,7 +217,7 @@ const char *vault_base64(struct vault_work *w, struct span bytes, bool url)
 {
     struct buf b;
     buf_open(&b, w->arena->alloc);
-    jsonw_base64(bytes, url, &b);
+    base64_encode(bytes, url, &b);
     return (const char *)vault_keep(w->arena, &b).data;
 }
 
@@ -233,7 +233,7 @@ const char *vault_unbase64(struct vault_work *w, const char *text, struct span *
         if (*c != '\r' && *c != '\n')
             joined[len++] = (uint8_t)*c;
     buf_open(&b, w->arena->alloc);
-    bool good = jsonr_base64(span_of(joined, len), false, &b);
+    bool good = base64_decode(span_of(joined, len), false, &b);
     *out = vault_keep(w->arena, &b);
     return good ? NULL
                 : VAULT_TEXT(w, "illegal base64 data at input byte %zu", strspn(text, alphabet));

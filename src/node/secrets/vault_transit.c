@@ -191,7 +191,7 @@ static const char *prepare_proof(struct vault_work *w, const struct vault_key *k
     while (text.len && memchr("\r\n", text.data[text.len - 1], 2)) /* as it comes from a file */
         text.len--;
     buf_open(&b, w->arena->alloc);
-    bool good = jsonr_base64_any(text, &b);
+    bool good = base64_decode_any(text, &b);
     it->proof = vault_keep(w->arena, &b);
     return good ? prepare_use(w, k, in, it->by_hmac, &it->reads)
                 : VAULT_TEXT(w, "invalid %s: could not decode base64", field);

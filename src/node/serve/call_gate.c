@@ -118,8 +118,7 @@ static void refuse(struct call *call, enum err e, int code)
     struct http_answer a;
     buf_open(&b, &call->node->alloc);
     gateway_error(code, err_text(e), false, &b);
-    json_answer(&a, err_http(e), arena_copy(&call->arena, buf_all(&b)));
-    buf_close(&b);
+    json_answer(&a, err_http(e), arena_take(&call->arena, &b));
     if (e == ERR_METHOD_NOT_ALLOWED)
         a.headers[a.header_count++] = (struct http_header){ SPAN("allow"), SPAN("POST, OPTIONS") };
     call->node->metrics.requests_refused++;

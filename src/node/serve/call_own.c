@@ -84,7 +84,7 @@ void call_stop_all(struct node *n)
 static struct span as_url(struct node *n, struct span given)
 {
     char text[PEER_URL_MAX + 1], url[PEER_URL_MAX + 16];
-    snprintf(text, sizeof(text), "%.*s", (int)given.len, (const char *)given.data);
+    snprintf(text, sizeof(text), "%.*s", SPAN_ARG(given));
     if (!given.len || strstr(text, "://") || strncmp(text, "unix:", 5) == 0)
         return given;
     bool tls = n->params.peer_cert_file[0] || n->params.peer_auto_tls;

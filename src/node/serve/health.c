@@ -149,10 +149,8 @@ static void tell_health(struct call *call, const struct probe *p, enum err read)
     buf_open(&b, &call->node->alloc);
     jsonw_open(&w, &b);
     jsonw_object(&w);
-    jsonw_name(&w, "health");
-    jsonw_text(&w, *why ? SPAN("false") : SPAN("true"));
-    jsonw_name(&w, "reason");
-    jsonw_text(&w, span_text(why));
+    jsonw_put_text(&w, "health", *why ? SPAN("false") : SPAN("true"));
+    jsonw_put_string(&w, "reason", why);
     jsonw_object_end(&w);
     tell(call, !*why, "application/json", &b);
 }

@@ -39,13 +39,6 @@ static void plain(struct http_answer *out, int status, const char *type, struct 
     out->header_count = 2;
 }
 
-static struct span text_of(struct arena *arena, struct buf *b)
-{
-    struct span out = arena_copy(arena, buf_all(b));
-    buf_close(b);
-    return out;
-}
-
 static void metrics(struct node *n, struct arena *arena, struct http_answer *out)
 {
     struct buf b;
@@ -55,7 +48,7 @@ static void metrics(struct node *n, struct arena *arena, struct http_answer *out
     bool extensive = strcmp(n->params.metrics, "extensive") == 0;
     metric_text(&n->metrics, &g, n->header.member_id, extensive, &b);
     parts_series(n, &b);
-    plain(out, 200, "text/plain; version=0.0.4; charset=utf-8", text_of(arena, &b));
+    plain(out, 200, "text/plain; version=0.0.4; charset=utf-8", arena_take(arena, &b));
 }
 
 static void live(struct node *n, struct arena *arena, struct http_answer *out)
@@ -75,7 +68,7 @@ static void ready(struct node *n, struct arena *arena, struct http_answer *out)
                (unsigned long long)replica_leader(n), (unsigned long long)n->header.member_id,
                replica_cluster(n)->n, peers_connections(n), (unsigned long long)lag(n));
     parts_health(n, &b);
-    plain(out, ok ? 200 : 503, "text/plain; charset=utf-8", text_of(arena, &b));
+    plain(out, ok ? 200 : 503, "text/plain; charset=utf-8", arena_take(arena, &b));
 }
 
 /* For a load balancer that sends writes where they need no second hop. */
@@ -95,7 +88,7 @@ static void leader(struct node *n, struct arena *arena, struct http_answer *out)
         buf_span(&b, m->info.client_url);
     }
     buf_text(&b, "\n");
-    plain(out, 503, "text/plain; charset=utf-8", text_of(arena, &b));
+    plain(out, 503, "text/plain; charset=utf-8", arena_take(arena, &b));
 }
 
 static void version(struct node *n, struct arena *arena, struct http_answer *out)
