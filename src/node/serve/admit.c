@@ -32,6 +32,11 @@ static size_t keys_of(const struct request *r, struct span *keys)
         keys[n++] = r->put.key;
     } else if (r->type == REQUEST_DELETE) {
         keys[n++] = r->del.key;
+    } else if (r->type == REQUEST_LOCK || r->type == REQUEST_CAMPAIGN ||
+               r->type == REQUEST_LEADER) {
+        keys[n++] = r->election.name;
+    } else if (r->type == REQUEST_PROCLAIM) {
+        keys[n++] = r->election.key;
     }
     return n;
 }
@@ -42,6 +47,8 @@ static bool is_bounded(const struct request *r)
         [REQUEST_RANGE] = true,      [REQUEST_PUT] = true,         [REQUEST_DELETE] = true,
         [REQUEST_TXN] = true,        [REQUEST_LEASE_GRANT] = true, [REQUEST_LEASE_LOOK] = true,
         [REQUEST_LEASE_LIST] = true, [REQUEST_HASH] = true,        [REQUEST_COMPACT] = true,
+        [REQUEST_HASH_ALL] = true,   [REQUEST_LOCK] = true,        [REQUEST_CAMPAIGN] = true,
+        [REQUEST_PROCLAIM] = true,   [REQUEST_LEADER] = true,
     };
     return bounded[r->type];
 }

@@ -297,6 +297,8 @@ void locks_begin(struct call *call, const struct request *r)
     struct request grant = { .type = REQUEST_LEASE_GRANT, .lease = { .ttl_s = LOCKS_TTL_S } };
     enum err e = may_begin(call, r);
     if (e != ERR_OK) {
+        struct span key = r->election.name.len ? r->election.name : r->election.key;
+        audit_refused_write(call, &(struct call_resource){ .verb = CALL_PUT, .key = key }, 1, e);
         call_end(call, e);
         return;
     }
