@@ -1,58 +1,46 @@
-"""Who may ask what: every route and method of every door, as users with one right to one prefix,
-and whether the store changed by it. Prints the table.
+"""A request for every route and method of every protocol, and what the server owes each.
 
-A row is a request that root may make; its `may` says who else. Where it speaks of a thing, that is
-one below the prefix `app.` first, then one elsewhere, and one elsewhere that is not there: nobody
-but root may that, and he is told the same of both. Who is refused has changed nothing and seen
-nothing. A route or method of route.def, path.def and the .proto texts that has no row fails.
+A row is a request that root is allowed to make, and `may` lists who else is. By default a row is
+a write unless its method is GET, HEAD or LIST, counts against rate limits, needs a member that has
+caught up, and fails without a quorum. The selections at the end of this file list the exceptions.
 """
-import base64
 import collections
-import http.client
-import json
 import os
 import re
-import subprocess
-import sys
-import tempfile
-import unittest
 
-import grpc
-import pytest
+from lib.node import ROOT
+from lib.protocols import b64
 
-from lib.node import ROOT, confman_only, free_port, wait_until
-from lib.vault import vault_node
-
-pytestmark = pytest.mark.check
-
+# Each of these users has one verb on configs and one on secrets, below the prefix "app.".
 VERBS = {"read": ("read", "reveal"), "propose": ("propose", None), "approve": ("approve", None),
          "write": ("write", "write")}
-USERS = ("nobody", "none", "taken", *VERBS, "root")     # taken: had write until the request came
 READ, WRITE, SHOW = tuple(VERBS), ("write",), ("read", "write")
 DRAFT, REVIEW = ("propose", "approve", "write"), ("approve", "write")
-KNOWN = ("none", "taken", *VERBS)
-ANY, ROOT_ONLY = ("nobody", *KNOWN), ()
-YES, NO, WHO = "yes", "-", "who?"
-HIDDEN = "not-for-you"      # in whatever stands elsewhere
+KNOWN = ("none", *VERBS)    # "none" has no role
+ANY, ROOT_ONLY = ("nobody", *KNOWN), ()     # "nobody" sends no credential
 FLAG = dict(state="ENABLED", variants=dict(on=True, off=False), defaultVariant="on")
 E = "environment=prod"
-SETTLE_SECONDS = 10
 
-# first: what root asks before each request, (method, path, body).
-Row = collections.namedtuple("Row", "door route method path body may first")
-
-
-def row(door, route, method, path, body, may, *first):
-    return Row(door, route, method, path, body, may, first)
+# `protocol` is the name in the audit log. `first` holds the (method, path, body) of the requests
+# by which root prepares for the row.
+Row = collections.namedtuple("Row", "protocol route method path body may first")
 
 
-def base64_of(text):
-    return base64.b64encode(text.encode()).decode()
+def row(protocol, route, method, path, body, may, *first):
+    return Row(protocol, route, method, path, body, may, first)
 
 
-# In paths and bodies: {t} the thing, {p} its prefix, {k} its key in base64, {lock} a name for locks
-# below the prefix; {n} a new number, {r} the revision before `first`, and of the answers to that
-# {id}, {lease}, {held}, {leader}, {token}.
+def table(path, pattern):
+    """The matches of a pattern in a source file."""
+    with open(os.path.join(ROOT, path), encoding="utf-8") as f:
+        found = re.findall(pattern, f.read(), re.M)
+    assert found, path
+    return found
+
+
+# Placeholders in paths and bodies: {t} is the name of the resource, {p} its prefix, {k} its key in
+# base64, {lock} a lock below the prefix, {n} a new number and {r} the revision before `first`.
+# {id}, {lease}, {held}, {leader} and {token} come from the answers to `first`.
 
 CONFIG = ("PUT", "/v1/config/{t}?" + E, dict(value="v{n}"))
 PLAIN = ("PUT", "/v1/keys/{t}", "v{n}")
@@ -64,9 +52,10 @@ ONE = "/v1/drafts/{id}"
 ROLL = ("POST", "/v1/rollouts?" + E, dict(changes=[
     dict(kind="flag", key="{t}", value=dict(FLAG, defaultVariant="off"))]))
 ROLLED = (FLAG_PUT, ROLL, ("POST", "/v1/rollouts/{id}:abort", {}))    # the leader writes no more
-REGISTER = ("POST", "/v1/register", dict(service="{t}", port=80, id="i", ttl_s=86400))
+REGISTER = ("POST", "/v1/register", dict(service="{t}", port=80, id="i-{t}", ttl_s=86400))
 JOINT = dict(service="{t}", port=80, id="of-{t}", ttl_s=86400)
-INSTANCE = dict(instance_id="default/{t}/127.0.0.1/i")
+ADMIT = ("POST", "/v1/mesh/admit", dict(service="a"))
+INSTANCE = dict(instance_id="default/{t}/127.0.0.1/i-{t}")
 
 
 def of_rest(route, methods, path, body, may, *first):
@@ -76,6 +65,7 @@ def of_rest(route, methods, path, body, may, *first):
 REST = [
     *of_rest("CONFIG_LIST", "GET HEAD", "/v1/config?prefix={p}&" + E, None, READ),
     *of_rest("CONFIG", "GET HEAD", "/v1/config/{t}?" + E, None, READ),
+    *of_rest("CONFIG", "GET", "/v1/config/{t}?consistency=linearizable&" + E, None, READ),
     *of_rest("CONFIG", "PUT", CONFIG[1], CONFIG[2], WRITE),
     *of_rest("CONFIG", "DELETE", "/v1/config/{t}?" + E, None, WRITE, CONFIG),
     *of_rest("KEYS", "GET HEAD", "/v1/keys?prefix={p}", None, SHOW),
@@ -84,7 +74,7 @@ REST = [
     *of_rest("KEY", "DELETE", "/v1/keys/{t}", None, WRITE, PLAIN),
     *of_rest("SINKS", "GET HEAD", "/v1/sinks", None, ROOT_ONLY),
     *of_rest("SINK", "DELETE", "/v1/sinks/old", None, ROOT_ONLY,
-             ("POST", "/v3/kv/put", dict(key=base64_of("confman/sink/old/status")))),
+             ("POST", "/v3/kv/put", dict(key=b64("confman/sink/old/status")))),
     *of_rest("SINK_FEED", "GET", "/v1/changes?flags=false&prefix={p}&" + E, None, READ),
     *of_rest("ENVIRONMENTS", "GET HEAD", "/v1/environments", None, READ),
     *of_rest("ENVIRONMENT", "GET HEAD", "/v1/environments/prod", None, READ),
@@ -110,7 +100,8 @@ REST = [
     *of_rest("GUARD", "PUT", "/v1/guards/new{n}", {}, ROOT_ONLY),
     *of_rest("GUARD", "DELETE", "/v1/guards/old", None, ROOT_ONLY, ("PUT", "/v1/guards/old", {})),
     *of_rest("IMPORT", "POST", "/v1/import?format=json&prefix={p}&" + E, {"i{n}": 1}, WRITE),
-    *of_rest("IMPORT", "POST", "/v1/import?format=flags&" + E, dict(flags={"{t}": FLAG}), WRITE),
+    *of_rest("IMPORT", "POST", "/v1/import?format=flags&" + E,
+             dict(flags={"{t}": dict(FLAG, variants=dict(on="v{n}", off=""))}), WRITE),
     *of_rest("IMPORT", "POST", "/v1/import?format=flags&replace=true&" + E,
              dict(flags={"{t}": FLAG}), ROOT_ONLY),
     *of_rest("BATCHES", "GET HEAD", "/v1/batches", None, KNOWN),
@@ -156,10 +147,10 @@ REST = [
     *of_rest("MESH_EXPLAIN", "GET HEAD", "/v1/mesh/explain?from=a&service=b", None, ROOT_ONLY),
     *of_rest("MESH_TRUST", "GET HEAD", "/v1/mesh/trust", None, ANY),
     *of_rest("MESH_INIT", "POST", "/v1/mesh/init", {}, ROOT_ONLY),
-    *of_rest("MESH_ADMIT", "POST", "/v1/mesh/admit", dict(service="a"), ROOT_ONLY),
+    *of_rest("MESH_ADMIT", *ADMIT, ROOT_ONLY),
     *of_rest("MESH_CERTIFICATE", "POST", "/v1/mesh/certificate", dict(service="a", csr="x"),
-             ROOT_ONLY),
-    *of_rest("MESH_REMOVE", "POST", "/v1/mesh/remove", dict(service="a"), ROOT_ONLY),
+             ROOT_ONLY, ADMIT),
+    *of_rest("MESH_REMOVE", "POST", "/v1/mesh/remove", dict(service="a"), ROOT_ONLY, ADMIT),
     *of_rest("MESH_REVOKE", "POST", "/v1/mesh/revoke", dict(serial="4" * 32), ROOT_ONLY),
     *of_rest("MESH_ROTATE", "POST", "/v1/mesh/rotate", {}, ROOT_ONLY),
     *of_rest("MESH_RENEW", "POST", "/v1/mesh/renew", {}, ROOT_ONLY),
@@ -197,7 +188,7 @@ REST = [
     *of_rest("SECRET", "DELETE", "/v1/secrets/{t}?namespace=team", None, WRITE, SECRET),
     *of_rest("ME", "GET HEAD", "/v1/me", None, KNOWN),
     *of_rest("LOGIN", "GET HEAD", "/v1/login", None, ANY),
-    *of_rest("LOGIN", "POST", "/v1/login", dict(user="none", password="pw"), ANY),
+    *of_rest("LOGIN", "POST", "/v1/login", dict(user="person", password="pw"), ANY),
     *of_rest("LOGIN_OIDC", "GET", "/v1/login/oidc", None, ANY),
     *of_rest("LOGIN_BACK", "GET", "/v1/login/callback", None, ANY),
     *of_rest("LOGOUT", "POST", "/v1/logout", None, ANY),
@@ -229,6 +220,7 @@ REST = [
     *of_rest("MAINTENANCE", "PUT", "/v1/maintenance", INSTANCE, WRITE, REGISTER),
     *of_rest("SERVICES", "GET HEAD", "/v1/services", None, KNOWN),
     *of_rest("SERVICE", "GET HEAD", "/v1/services/{t}", None, SHOW),
+    *of_rest("SERVICE", "GET", "/v1/services/{t}?consistency=linearizable", None, SHOW),
     *of_rest("SERVICE_EXPLAIN", "GET HEAD", "/v1/services/{t}:explain", None, SHOW),
     *of_rest("SD_PROMETHEUS", "GET HEAD", "/sd/prometheus?service={t}", None, SHOW),
     *of_rest("STATUS", "GET HEAD", "/v1/status", None, KNOWN),
@@ -239,20 +231,20 @@ def of_gateway(path, body, may, *first):
     return row("gateway", path, "POST", "/v3" + path, body, may, *first)
 
 
-KEY, END, USER = "{k}", "{e}", dict(name="some")
-LEASE = dict(ID="{n}", TTL="600")
+KEY, USER = "{k}", dict(name="some")
 HANG = ("POST", "/v3/kv/put", dict(key=KEY, value="dg==", lease="{lease}"))
-GRANTED = ("POST", "/v3/lease/grant", dict(TTL="600"))
+GRANTED = ("POST", "/v3/lease/grant", dict(TTL="86400"))
 NAME = dict(name="{lock}")
 GATEWAY = [
     of_gateway("/kv/range", dict(key=KEY), READ),
     of_gateway("/kv/put", dict(key=KEY, value="dg=="), WRITE),
     of_gateway("/kv/deleterange", dict(key=KEY), WRITE, CONFIG),
     of_gateway("/kv/txn", dict(compare=[dict(key=KEY, target="VERSION", version="0",
-                                             result="GREATER")]), READ),
+                                             result="GREATER")],
+                               success=[dict(request_range=dict(key=KEY))]), READ),
     of_gateway("/kv/compaction", dict(revision="2"), ROOT_ONLY),
     of_gateway("/watch", dict(create_request=dict(key=KEY)), READ),
-    of_gateway("/lease/grant", dict(TTL="600"), KNOWN),
+    of_gateway("/lease/grant", dict(TTL="86400"), KNOWN),
     of_gateway("/lease/revoke", dict(ID="{lease}"), WRITE, GRANTED, HANG),
     of_gateway("/kv/lease/revoke", dict(ID="{lease}"), WRITE, GRANTED, HANG),
     of_gateway("/lease/keepalive", dict(ID="{lease}"), WRITE, GRANTED, HANG),
@@ -276,7 +268,7 @@ GATEWAY = [
     of_gateway("/maintenance/downgrade", dict(action="VALIDATE", version="3.5.0"), ROOT_ONLY),
     of_gateway("/auth/enable", {}, ROOT_ONLY),
     of_gateway("/auth/status", {}, ANY),
-    of_gateway("/auth/authenticate", dict(name="none", password="pw"), ANY),
+    of_gateway("/auth/authenticate", dict(name="person", password="pw"), ANY),
     of_gateway("/auth/user/add", dict(name="new{n}", password="x"), ROOT_ONLY),
     of_gateway("/auth/user/get", USER, ROOT_ONLY),
     of_gateway("/auth/user/list", {}, ROOT_ONLY),
@@ -306,6 +298,10 @@ GATEWAY = [
                ("POST", "/v3/election/campaign", dict(NAME, value="dg=="))),
     of_gateway("/auth/disable", {}, ROOT_ONLY),
 ]
+GRPC_OF_PATH = dict(table("src/api/gateway/path.def", r'^PATH\("([^"]*)", "([^"]*)"\)'))
+ETCD = [*(one._replace(protocol="etcd", path=GRPC_OF_PATH[one.route]) for one in GATEWAY
+          if not one.route.startswith("/kv/lease/")),
+        row("etcd", "/kv/rangestream", "POST", "/etcdserverpb.KV/RangeStream", dict(key=KEY), READ)]
 
 
 def of_vault(op, method, path, body, may, *first):
@@ -411,8 +407,8 @@ VAULT = [
     of_vault("MOUNT", "GET", "sys/mounts/team", None, ROOT_ONLY),
     of_vault("MOUNT", "POST", "sys/mounts/new{n}", dict(type="kv", options=dict(version="2")),
              ROOT_ONLY),
-    of_vault("MOUNT", "DELETE", "sys/mounts/old", None, ROOT_ONLY,
-             ("POST", "/v1/sys/mounts/old", dict(type="kv", options=dict(version="2")))),
+    of_vault("MOUNT", "DELETE", "sys/mounts/old{n}", None, ROOT_ONLY,
+             ("POST", "/v1/sys/mounts/old{n}", dict(type="kv", options=dict(version="2")))),
     of_vault("UI_MOUNT", "GET", "sys/internal/ui/mounts/team", None, SHOW),
     of_vault("TOKEN_SELF", "GET", "auth/token/lookup-self", None, KNOWN),
     of_vault("TOKEN_SELF", "POST", "auth/token/lookup-self", None, KNOWN),
@@ -437,7 +433,7 @@ VAULT = [
              dict(secret_id="x"), ROOT_ONLY, ROLE),
     of_vault("APPROLE_BY_ACCESSOR", "POST",
              "auth/approle/role/r/secret-id-accessor/destroy", ACCESSOR, ROOT_ONLY, ROLE),
-    of_vault("USERPASS_LOGIN", "POST", "auth/userpass/login/none", dict(password="pw"), ANY),
+    of_vault("USERPASS_LOGIN", "POST", "auth/userpass/login/person", dict(password="pw"), ANY),
     of_vault("TRANSIT_KEYS", "LIST", "transit/keys", None, ROOT_ONLY, TRANSIT),
     of_vault("TRANSIT_KEY", "GET", "transit/keys/app", None, ROOT_ONLY, TRANSIT),
     of_vault("TRANSIT_KEY", "POST", "transit/keys/new{n}", {}, ROOT_ONLY),
@@ -519,12 +515,14 @@ CONSUL = [
     *of_consul("CATALOG_NODE", "GET", "catalog/node/confman", None, ANY),
     *of_consul("CATALOG_NODE_SERVICES", "GET", "catalog/node-services/confman", None, ANY),
     *of_consul("HEALTH_SERVICE", "GET", "health/service/hid.k", None, ANY),
+    *of_consul("HEALTH_SERVICE", "GET", "health/service/hid.k?consistent", None, ANY),
     *of_consul("HEALTH_NODE", "GET", "health/node/confman", None, ANY),
     *of_consul("HEALTH_CHECKS", "GET", "health/checks/hid.k", None, ANY),
     *of_consul("HEALTH_STATE", "GET", "health/state/any", None, ANY),
     *of_consul("STATUS_LEADER", "GET", "status/leader", None, ANY),
     *of_consul("STATUS_PEERS", "GET", "status/peers", None, ANY),
     *of_consul("KV", "GET", "kv/{t}", None, SHOW, CONSUL_KEY),
+    *of_consul("KV", "GET", "kv/{t}?stale", None, SHOW, CONSUL_KEY),
     *of_consul("KV", "GET", "kv/?recurse", None, ANY),
     *of_consul("KV", "PUT", CONSUL_KEY[1][4:], CONSUL_KEY[2], WRITE),
     *of_consul("KV", "DELETE", "kv/{t}", None, WRITE, CONSUL_KEY),
@@ -566,381 +564,176 @@ EUREKA = [
 ]
 
 
-def of_grpc(path, may, message=b"", *first):
-    return row("grpc", path, "", path, message, may, *first)
+def of_grpc(protocol, path, may, message=b"", *first):
+    """`message` is bytes, or a function that makes them from the name of the resource."""
+    return row(protocol, path.split("/", 1)[1].split(".")[-1], "POST", path, message, may, *first)
 
 
-def text(number, value):
-    """A field of a message."""
+def field(number, value):
+    """A string field of a protobuf message."""
     return bytes([number << 3 | 2, len(value)]) + value.encode()
 
 
-def named(flag):
-    return text(1, flag)
+def of_own(path, may, scope, more=b"", *first):
+    """A request about one resource, or for List about its prefix."""
+    return of_grpc("grpc", "/confman.v1." + path, may, lambda name: field(
+        1, name[:4] if path.endswith("List") else name) + field(2, scope) + more, *first)
 
 
-def of_own(path, may, field, place, more=b"", *first):
-    """Of confman's own services: a thing, or with field "prefix" all below it, of a place."""
-    return of_grpc("/confman.v1." + path, may, lambda name: named(
-        name[:4] if field == "prefix" else name) + text(2, place) + more, *first)
-
-
-# etcd's own are asked by the JSON door above, and over gRPC by auth_test.py.
+ADS = "/envoy.service.discovery.v3.AggregatedDiscoveryService/"
+CLUSTERS = "type.googleapis.com/envoy.config.cluster.v3.Cluster"
 GRPC = [
-    *(of_grpc("/flagd.evaluation.v%d.Service/Resolve%s" % (v, kind), READ, named)
+    *(of_grpc("flagd", "/flagd.evaluation.v%d.Service/Resolve%s" % (v, kind), READ,
+              lambda name: field(1, name))
       for v in (1, 2) for kind in ("Boolean", "String", "Float", "Int", "Object")),
-    *(of_grpc("/flagd." + path, ROOT_ONLY) for path in (
+    *(of_grpc("flagd", "/flagd." + path, ROOT_ONLY) for path in (
         "evaluation.v1.Service/ResolveAll", "evaluation.v1.Service/EventStream",
         "evaluation.v2.Service/EventStream", "sync.v1.FlagSyncService/SyncFlags",
         "sync.v1.FlagSyncService/FetchAllFlags", "sync.v1.FlagSyncService/GetMetadata")),
-    of_grpc("/etcdserverpb.KV/RangeStream", READ,
-            lambda flag: named("confman/config/prod/" + flag)),
-    of_own("Configs/Get", READ, "key", "prod"),
-    of_own("Configs/List", READ, "prefix", "prod"),
-    of_own("Configs/Set", WRITE, "key", "prod", text(3, "by gRPC")),
-    of_own("Configs/Delete", WRITE, "key", "prod", b"", CONFIG),
-    of_grpc("/confman.v1.Configs/Watch", READ, lambda name: named(name) + text(3, "prod")),
-    of_own("Secrets/Get", SHOW, "path", "team"),
-    of_own("Secrets/List", SHOW, "prefix", "team"),
-    of_own("Secrets/Set", WRITE, "path", "team", text(3, '{"a": "b"}')),
-    of_own("Secrets/Delete", WRITE, "path", "team", b"", SECRET),
-    of_grpc("/grpc.health.v1.Health/Check", ANY),
-    of_grpc("/grpc.health.v1.Health/Watch", ANY),
-    of_grpc("/grpc.reflection.v1.ServerReflection/ServerReflectionInfo", ANY, named("")),
-    of_grpc("/grpc.reflection.v1alpha.ServerReflection/ServerReflectionInfo", ANY, named("")),
+    of_own("Configs/Get", READ, "prod"),
+    of_own("Configs/List", READ, "prod"),
+    of_own("Configs/Set", WRITE, "prod", field(3, "by gRPC")),
+    of_own("Configs/Delete", WRITE, "prod", b"", CONFIG),
+    of_grpc("grpc", "/confman.v1.Configs/Watch", READ,
+            lambda name: field(1, name) + field(3, "prod")),
+    of_own("Secrets/Get", SHOW, "team", b"", SECRET),
+    of_own("Secrets/List", SHOW, "team"),
+    of_own("Secrets/Set", WRITE, "team", field(3, '{"a": "b"}')),
+    of_own("Secrets/Delete", WRITE, "team", b"", SECRET),
+    of_grpc("health", "/grpc.health.v1.Health/Check", ANY),
+    of_grpc("health", "/grpc.health.v1.Health/Watch", ANY),
+    *(of_grpc("health", "/grpc.reflection.%s.ServerReflection/ServerReflectionInfo" % version, ANY,
+              field(1, "")) for version in ("v1", "v1alpha")),
+    of_grpc("xds", ADS + "StreamAggregatedResources", KNOWN, field(4, CLUSTERS)),
+    of_grpc("xds", ADS + "DeltaAggregatedResources", KNOWN, field(2, CLUSTERS)),
 ]
-STREAMS = ("WATCH", "SUBSCRIBE", "OFREP_EVENTS", "SNAPSHOT", "/watch", "/election/observe",
-           "/maintenance/snapshot")
 
 
-class Door:
-    """A connection for each user and port, which stays: a right is taken from under it."""
-
-    def __init__(self, node):
-        self.node, self.held, self.tokens = node, {}, {}
-        self.channel = grpc.insecure_channel(node.endpoint)
-
-    def ask(self, user, port, method, path, body=None, stream=False):
-        """(status, body); of a stream what comes first."""
-        head = {"Authorization": "Basic " + base64_of(user + ":pw")} if user != "nobody" else {}
-        if body is not None:
-            head["Content-Type"] = "application/%sjson" % ("merge-patch+" * (method == "PATCH"))
-        c = self.held.pop((user, port), None) or \
-            http.client.HTTPConnection("127.0.0.1", port, timeout=20)
-        c.request(method, path, None if body is None else json.dumps(body), head)
-        answer = c.getresponse()
-        if stream and answer.status == 200:
-            told = answer.read1(4096)
-            while told.startswith(b"retry:") and told.count(b"event: ") < 2:
-                told += answer.read1(4096)
-            answer.close()
-            c.close()
-        else:
-            told = answer.read()
-            self.held[user, port] = c
-        return answer.status, told.decode("utf-8", "replace")
-
-    def call(self, user, path, message):
-        """The same over gRPC: by a token, as its clients do."""
-        if user != "nobody" and user not in self.tokens:
-            told = self.ask("nobody", self.node.port, "POST", "/v1/login",
-                            dict(user=user, password="pw"))
-            self.tokens[user] = json.loads(told[1])["token"]
-        proof = [("token", self.tokens[user])] if user != "nobody" else []
-        answers = self.channel.stream_stream(path, lambda m: m, lambda m: m)(
-            iter([message]), metadata=[("x-confman-environment", "prod"), *proof], timeout=20)
-        try:
-            told = next(answers, b"")
-            answers.cancel()
-            return 200, told.decode("latin-1")
-        except grpc.RpcError as e:
-            return 400, e.details()
-
-    def close(self):
-        self.channel.close()
-        for c in self.held.values():
-            c.close()
+def of_mcp(tool, may, *first, **arguments):
+    return row("mcp", tool, "POST", "/mcp", dict(
+        jsonrpc="2.0", id=1, method="tools/call", params=dict(name=tool, arguments=arguments)),
+        may, *first)
 
 
-UNKNOWN = re.compile(r"nknown (service|check) ID|associated TTL|^ServiceID .* does not exist")
+MCP = [
+    of_mcp("find_configs", READ, prefix="{p}", environment="prod"),
+    of_mcp("read_config", READ, CONFIG, key="{t}", environment="prod"),
+    of_mcp("config_history", READ, key="{t}", environment="prod"),
+    of_mcp("compare_configs", READ, key="{t}", environment="prod", **{"from": 2}),
+    of_mcp("list_environments", READ),
+    of_mcp("find_flags", ROOT_ONLY, environment="prod"),
+    of_mcp("explain_flag", READ, FLAG_PUT, name="{t}", environment="prod"),
+    of_mcp("who_runs", READ, key="{t}", environment="prod"),
+    of_mcp("who_changed", ROOT_ONLY, limit=1),
+    of_mcp("list_services", KNOWN),
+    of_mcp("explain_service", SHOW, name="{t}"),
+    of_mcp("list_secrets", SHOW, prefix="{p}", namespace="team"),
+    of_mcp("list_drafts", KNOWN),
+    of_mcp("read_draft", READ, PROPOSE, id="{id}"),
+    of_mcp("propose_change", DRAFT, title="t", changes=[CHANGE]),
+    of_mcp("publish_draft", WRITE, PROPOSE, id="{id}"),
+]
+
+ROWS = [*REST, *GATEWAY, *ETCD, *VAULT, *CONSUL, *EUREKA, *GRPC, *MCP]
+
+# DNS has no route table and no credentials: the server's --dns-user asks. These are the forms of
+# names that reveal a service called {t} with the address 10.0.0.{a}.
+DNS = [("{t}.service.consul", "A"), ("{t}.svc", "SRV"), ("{t}.svc", "TXT"),
+       ("blue.{t}.service.consul", "A"), ("_{t}._tcp.service.consul", "SRV"),
+       ("{t}-host.node.consul", "A"), ("{a}.0.0.10.in-addr.arpa", "PTR")]
 
 
-def outcome(status, told):
-    if status == 401 or "user name is empty" in told:
-        return WHO
-    refused = (status == 403 or UNKNOWN.search(told) or "permission denied" in told or
-               "permission_denied" in told)
-    return NO if refused else YES
+def label(one):
+    name = one.route if one.protocol in ("mcp", "etcd") else one.path
+    return "%s %s %s" % (one.protocol, one.method, name)
 
 
-@confman_only
-class RightsTest(unittest.TestCase):
-    ready = words = before = None
+class Selection:
+    """Rows, given by protocol as patterns of "ROUTE" or "ROUTE:METHOD". `etcd` covers the gateway
+    too, and GET covers HEAD."""
 
-    @classmethod
-    def setUpClass(cls):
-        cls.node = vault_node(args=["--bcrypt-cost", "4", "--audit-log", "/dev/null"])
-        cls.ports = dict(vault=cls.node.vault_port, consul=free_port())
-        cls.node.args += ["--listen-consul", "127.0.0.1:%d" % cls.ports["consul"]]
-        cls.number, cls.table = 100, []
-        try:
-            cls.node.start()
-            cls.door = Door(cls.node)
-            cls.fill()
-        except BaseException:
-            cls.node.close()
-            raise
+    def __init__(self, **patterns):
+        self.labels = set()
+        for protocol, words in patterns.items():
+            for word in words.split():
+                route, _, method = word.partition(":")
+                found = {label(one) for one in ROWS
+                         if one.protocol.replace("gateway", "etcd") == protocol and
+                         re.fullmatch(route, one.route) and
+                         re.fullmatch(method or ".*", one.method.replace("HEAD", "GET"))}
+                assert found, "no row matches %s %s" % (protocol, word)
+                self.labels |= found
 
-    @classmethod
-    def tearDownClass(cls):
-        line = "%-72s" + " %-7s" * len(USERS)
-        print(line % ("", *USERS))
-        for name, got in cls.table:
-            print(line % (name[:72], *(got[u] for u in USERS)))
-        cls.door.close()
-        cls.node.close()
-
-    @classmethod
-    def root(cls, method, path, body=None, port=None):
-        status, told = cls.door.ask("root", port or cls.node.port, method, path, body)
-        assert status < 300, (method, path, status, told)
-        return json.loads(told) if told else {}
-
-    @classmethod
-    def fill(cls):
-        for verb, (of_configs, of_secrets) in VERBS.items():
-            grants = [dict(environment="prod", prefix="app.", verbs=[of_configs])]
-            if of_secrets:
-                grants.append(dict(namespace="team", prefix="app.", verbs=[of_secrets]))
-            if of_configs in ("read", "write"):
-                grants.append(dict(services="default", prefix="app.", verbs=[of_configs]))
-            cls.root("PUT", "/v1/roles/" + verb, dict(grants=grants))
-            cls.root("PUT", "/v1/users/" + verb, dict(roles=[verb]))
-        for user, roles in (("root", ["root"]), ("none", []), ("taken", []), ("some", [])):
-            cls.root("PUT", "/v1/users/" + user, dict(roles=roles))
-        for user in USERS[1:]:
-            cls.root("POST", "/v1/users/%s?action=password" % user, dict(password="pw"))
-        for path, body in (("roles/some", {}), ("environments/prod", {}), ("schemas/s", {}),
-                           ("guards/g", {}), ("service-accounts/ci", dict(roles=[]))):
-            cls.root("PUT", "/v1/" + path, body)
-        for name, value in (("app.k", "yours"), ("hid.k", HIDDEN)):
-            cls.root("PUT", "/v1/config/%s?%s" % (name, E), dict(value=value))
-            cls.root("PUT", "/v1/flags/%s?%s" % (name, E),
-                     dict(FLAG, variants=dict(on=value, off="")))
-            cls.root("PUT", "/v1/secrets/%s?namespace=team" % name, dict(data=dict(a=value)))
-            cls.root("POST", "/v1/drafts", dict(title=value, changes=[
-                dict(key=name, environment="prod", value=value + "!")]))
-        for role, right in (("read", "READ"), ("write", "READWRITE")):      # plain keys
-            cls.root("POST", "/v3/auth/role/grant", dict(name=role, perm=dict(
-                permType=right, key=base64_of("app."), range_end=base64_of("app/"))))
-        cls.root("POST", "/v1/import?format=json&environment=many",
-                 dict(("k%d" % i, HIDDEN) for i in range(121)))
-        cls.fill_consul()
-        cls.fill_services()
-        cls.root("POST", "/v3/auth/enable", {})
-
-    @classmethod
-    def fill_consul(cls):
-        """What stands in Consul's words; its rights are those to the keys."""
-        for name, value in (("app.k", "yours"), ("hid.k", HIDDEN)):
-            cls.root("PUT", "/v1/agent/service/register", dict(
-                Name=name, Meta=dict(a=value), Check=dict(TTL="1h", Notes=value)),
-                     cls.ports["consul"])
-            cls.root("PUT", "/v1/kv/" + name, value, cls.ports["consul"])
-        for place in ("service/default/", "health/default/", "maintenance/default/", "kv/",
-                      "event/"):
-            key = "confman/%sapp" % place
-            for role, right in (("read", "READ"), ("write", "READWRITE")):
-                cls.root("POST", "/v3/auth/role/grant", dict(name=role, perm=dict(
-                    permType=right, key=base64_of(key + "."), range_end=base64_of(key + "/"))))
-
-    @classmethod
-    def fill_services(cls):
-        """Each has an instance that stays, so no row changes the list of services, which the leader
-        writes behind them."""
-        words = dict(app="yours", hid=HIDDEN)
-        for name in ("app.k", "hid.k", "hid.none"):     # the last one is new
-            cls.root("POST", "/v1/register", dict(service=name, host="10.0.0.6", port=80, ttl_s=0,
-                                                  metadata=dict(word=words[name[:3]])))
-        last = dict(key=base64_of("confman/service/default/"), sort_target="MOD",
-                    range_end=base64_of("confman/service/default0"), sort_order="DESCEND", limit=1)
-        names = dict(key=base64_of("confman/services/default"))
-
-        def listed():
-            written = [cls.root("POST", "/v3/kv/range", ask).get("kvs", [{}])[0].get("mod_revision")
-                       for ask in (last, names)]
-            return written[1] and int(written[1]) > int(written[0])
-        wait_until(listed, SETTLE_SECONDS, "the list of services")
-        probes = dict(key=base64_of("confman/probes"))      # the leader writes it a moment later
-        wait_until(lambda: cls.root("POST", "/v3/kv/range", probes).get("kvs"), SETTLE_SECONDS,
-                   "who probes")
-
-    def keys(self):
-        """Those of confman with their revisions, but what the leader writes a moment later."""
-        found = self.root("POST", "/v3/kv/range", dict(
-            key=base64_of("confman/"), range_end=base64_of("confman0"), keys_only=True))["kvs"]
-        return [(kv["key"], kv["mod_revision"]) for kv in found
-                if not base64.b64decode(kv["key"]).startswith(b"confman/services/")]
-
-    def stands(self, services=False):
-        """All that is replicated, in short: keys have revisions, users and roles one of theirs."""
-        auth = self.root("POST", "/v3/auth/status", {})
-        leases = self.root("POST", "/v3/lease/leases", {}).get("leases", [])
-        quotas = self.root("GET", "/v1/quotas")["quotas"]
-        revision = self.keys() if services else int(auth["header"]["revision"])
-        return (revision, auth["authRevision"],
-                sorted(one["ID"] for one in leases),
-                [(q.get("prefix"), q.get("user"), q.get("rate"), q.get("max_keys"))
-                 for q in quotas])
-
-    def filled(self, value, words):
-        text = json.dumps(value)
-        for name, word in words.items():
-            if name in ("r", "leader") or (name == "n" and '"Port"' in text) or '"Flags"' in text:
-                text = text.replace('"{%s}"' % name, json.dumps(word))
-            text = text.replace("{%s}" % name, str(word))
-        return json.loads(text)
-
-    def prepare(self, one, name):
-        """What root does first; the words of the row."""
-        self.__class__.number += 1
-        place = "confman/config/prod/"
-        words = dict(t=name, p=name[:4], n=self.number, k=base64_of(place + name),
-                     lock=base64_of("%s%s%d" % (place, name[:4], self.number)))
-        if one.route == "ROLLBACK":
-            words["r"] = self.stands()[0]
-        for method, path, body in one.first:
-            port = None if path.startswith("/v3/") else self.ports.get(one.door)
-            told = self.root(method, self.filled(path, words), self.filled(body, words), port)
-            told = told if isinstance(told, dict) else {}
-            words.update({word: told[of] for word, of in (
-                ("id", "id"), ("id", "ID"), ("held", "key"), ("lease", "ID"), ("leader", "leader"))
-                if of in told})
-            words["token"] = (told.get("auth") or {}).get("client_token")
-        return words
-
-    def ask(self, one, user, name):
-        """What the user is told when he asks this of that thing; if it is no, nothing changed."""
-        if self.ready != (one, name):       # else nothing has changed since
-            self.words, self.before = self.prepare(one, name), None
-        words, self.ready = self.words, (one, name)
-        if user == "taken":     # the connection and the password were good for it a moment ago
-            self.root("PUT", "/v1/users/taken", dict(roles=["write"]))
-            self.door.ask(user, self.node.port, "GET", "/v1/me")
-            self.root("PUT", "/v1/users/taken", dict(roles=[]))
-            self.before = None
-        services = one.door == "consul"
-        self.before = before = self.before or self.stands(services)
-        if one.door == "grpc":
-            body = one.body(name) if callable(one.body) else one.body
-            status, told = self.door.call(user, one.path, body)
-        else:
-            port = self.ports.get(one.door, self.node.port)
-            status, told = self.door.ask(user, port, one.method, self.filled(one.path, words),
-                                         self.filled(one.body, words), one.route in STREAMS)
-        if one.route == "/auth/disable" and user == "root":
-            self.root("POST", "/v3/auth/enable", {})
-        if user != "root":
-            self.assertNotIn(HIDDEN, told, (user, one))
-        if outcome(status, told) != YES:    # a lock's lease is taken back behind the answer
-            wait_until(lambda: self.stands(services) == before, SETTLE_SECONDS,
-                       "%s changed nothing by %s" % (user, (one,)))
-        elif one.method not in ("GET", "HEAD") or one.door == "consul":   # there a GET may write
-            self.ready = None
-        told = re.sub(r"(?s)^retry:.*?\n\n", "", told)     # of a stream: who answers
-        return outcome(status, told), told.replace(name, "{t}")
-
-    def revoke_leases(self):
-        """That of a lock lasts a minute. Its end would be taken for the doing of a later row."""
-        for lease in self.root("POST", "/v3/lease/leases", {}).get("leases", []):
-            if int(self.root("POST", "/v3/lease/timetolive", lease).get("grantedTTL", 0)) <= 600:
-                self.root("POST", "/v3/lease/revoke", lease)
-        self.ready = None
-
-    def check(self, rows):
-        wrong = []
-        for one in rows:
-            if one.door == "gateway":
-                self.revoke_leases()
-            label = "%s %s" % (one.method, one.path)
-            got = {user: self.ask(one, user, "app.k")[0] for user in USERS}
-            self.table.append((label.strip(), got))
-            want = {u: YES if u == "root" or u in one.may else NO for u in USERS}
-            if got["nobody"] == WHO:
-                want["nobody"] = WHO
-            if got != want:
-                wrong.append("%s: seen %s, right is %s" % (
-                    label, *(" ".join(of[u] for u in USERS) for of in (got, want))))
-            if not callable(one.body) and not re.search(r"\{(t|p|k|lock)\}", repr(one)):
-                continue
-            for user in VERBS:
-                elsewhere = self.ask(one, user, "hid.k")
-                if elsewhere[0] != NO:
-                    wrong.append("%s: %s may elsewhere: %s" % (label, user, elsewhere[1][:200]))
-            if self.ask(one, user, "hid.none") != elsewhere:
-                wrong.append("%s: who may not is told whether it is there" % label)
-        self.assertFalse(wrong, "\n" + "\n".join(wrong))
-
-    def test_rest(self):
-        self.check(REST)
-
-    def test_gateway(self):
-        self.check(GATEWAY)
-        self.revoke_leases()
-
-    def test_vault(self):
-        for path in ("mounts/kv", "auth/jwt", "auth/kubernetes"):
-            self.root("POST", "/v1/sys/" + path, dict(type=path.split("/")[1]), self.ports["vault"])
-        self.check(VAULT)
-
-    def test_consul(self):
-        self.check(CONSUL)
-
-    def test_eureka(self):
-        self.check(EUREKA)
-
-    def test_grpc(self):
-        self.check(GRPC)
+    def __contains__(self, one):
+        return label(one) in self.labels
 
 
-@confman_only
-class TableTest(unittest.TestCase):
-    """Every route and method has a row."""
+# The row of ROLLOUTS is a dry run. Renewals of leases and sessions do not enter the log.
+READS_BY_POST = Selection(
+    rest="SCHEMA:POST FLAG_EVALUATE FLAG_EXPLAIN OFREP_.* SAY ROLLOUTS:POST",
+    etcd="/kv/range.* /kv/txn /watch .*/(keepalive|timetolive|leases|list|get|status) "
+         "/maintenance/(defragment|hash.*|snapshot|downgrade) /election/(leader|observe)",
+    vault="AUDIT_HASH .*RANDOM .*HASH CAPABILITIES.* TOKEN_SELF .*LOOKUP "
+          "TRANSIT_(DECRYPT|HMAC|SIGN|VERIFY)",
+    consul="SESSION_RENEW", flagd=".*", xds=".*", health=".*", grpc=".*/(Get|List|Watch)",
+    mcp="(?!propose_change|publish_draft).*")
+WRITES_BY_GET = Selection(consul=".*_DEREGISTER CHECK_(PASS|WARN|FAIL)")
 
-    def listed(self, path, pattern):
-        with open(os.path.join(ROOT, path), encoding="utf-8") as f:
-            found = re.findall(pattern, f.read(), re.M)
-        self.assertTrue(found)
-        return found
 
-    def test_rest(self):
-        routes = self.listed("src/api/rest/route.def", r'^ROUTE\((\w+), "([^"]*)"')
-        self.assertEqual({(name, m) for name, methods in routes for m in methods.split(", ")},
-                         {(one.route, one.method) for one in REST})
+def writes(one):
+    if one.route == "/maintenance/alarm":
+        return bool(one.body)
+    return one in WRITES_BY_GET or not (one.method in ("GET", "HEAD", "LIST") or
+                                        one in READS_BY_POST)
 
-    def test_vault(self):
-        paths = self.listed("src/api/vault/path.def", r'^VAULT\((\w+), "([^"]*)"')
-        self.assertEqual({(name, m) for name, methods in paths for m in methods.split()},
-                         {(one.route, one.method) for one in VAULT})
 
-    def test_consul(self):
-        paths = self.listed("src/api/consul/route.def", r'^CONSUL\((\w+), "([^"]+)"')
-        self.assertEqual({(name, m) for name, methods in paths for m in methods.split()},
-                         {(one.route, one.method) for one in CONSUL})
+# Removing what does not exist succeeds for every caller.
+IDEMPOTENT = Selection(consul="CATALOG_DEREGISTER")
 
-    def test_eureka(self):
-        paths = self.listed("src/api/eureka/route.def", r'^EUREKA\((\w+), "([^"]+)"')
-        self.assertEqual({(name, m) for name, methods in paths for m in methods.split()},
-                         {(one.route, one.method) for one in EUREKA})
+# The answer stays open, and carries changes.
+STREAMS = Selection(rest="WATCH SUBSCRIBE OFREP_EVENTS", etcd="/watch /election/observe",
+                    grpc="Configs/Watch", flagd=".*/(EventStream|SyncFlags)", xds=".*")
+DOWNLOADS = Selection(rest="SNAPSHOT", etcd="/maintenance/snapshot")
+# The request waits while another caller holds the lock.
+LOCKS = Selection(etcd="/lock/lock /election/campaign")
 
-    def test_gateway_and_grpc(self):
-        paths = dict(self.listed("src/api/gateway/path.def", r'^PATH\("([^"]*)", "([^"]*)"\)'))
-        self.assertEqual(set(paths), {one.route for one in GATEWAY})
-        methods = set()
-        for name in ("etcd", "confman", "flagd"):
-            with tempfile.TemporaryDirectory() as made:
-                subprocess.run([sys.executable, os.path.join(ROOT, "tools", "protogen.py"),
-                                os.path.join(ROOT, "proto", name + ".proto"), made], check=True)
-                methods |= set(self.listed(os.path.join(made, name + "_methods.def"),
-                                           r'^PB_METHOD\("([^"]*)"'))
-        self.assertEqual(methods, set(paths.values()) | {one.route for one in GRPC})
+# Rate limits leave out what keeps clients and the cluster alive, and what an operator needs to end
+# an overload: watches, renewals, status, health, logins, members, regions, users and quotas.
+NOT_RATE_LIMITED = Selection(
+    rest="WATCH SUBSCRIBE OFREP_EVENTS SAY HEARTBEAT STATUS CLUSTER.* QUOTA.* LOG(IN|OUT).* "
+         "SEAL:GET USERS? ROLES? ME ACCOUNT:(PUT|POST|DELETE) SNAPSHOT "
+         "MESH_(TRUST|CERTIFICATE) REGIONS? REGIONS_ACTION:POST",
+    etcd="/watch .*/lease/(revoke|keepalive) /cluster/.* /auth/.* /lock/unlock "
+         "/election/(observe|resign) "
+         "/maintenance/(alarm|status|defragment|snapshot|transfer-leadership|downgrade)",
+    vault="HEALTH SEAL_STATUS LEADER UNSEAL TOKEN_(RENEW|REVOKE)_SELF",
+    consul="CHECK_(PASS|WARN|FAIL|UPDATE) SESSION_(RENEW|DESTROY) STATUS_.* "
+           "AGENT_(SELF|MEMBERS|VERSION)",
+    eureka="RENEW",
+    grpc="Configs/Watch", flagd=".*/(EventStream|SyncFlags)", xds=".*", health=".*")
+
+# These are counted only if they change the status of a check.
+HEARTBEATS = Selection(consul="CHECK_(PASS|WARN|FAIL|UPDATE)")
+
+# A member answers these before it has caught up, because they are about the member itself.
+STATELESS = Selection(health=".*", etcd="/maintenance/status", rest="STATUS")
+
+# Discovery works without a quorum (partitions.md). So do streams, a member's status, and reads of
+# everything but secrets, users and Consul's keys, which are served from the member's own state.
+WITHOUT_QUORUM = Selection(
+    rest="REGISTER HEARTBEAT DEREGISTER MAINTENANCE SD_PROMETHEUS SAY OFREP_.* FLAG_.* LOGOUT.* "
+         "MESH_CERTIFICATE SCHEMA:POST (?!SECRET|USER|ROLE|ACCOUNT|SINK).*:GET "
+         "REGION.* CONFLICT",   # refused at once, since the cluster is not a region
+    etcd="/watch /maintenance/(status|snapshot|defragment|hash|hashkv|downgrade) "
+         "/cluster/member/list",
+    vault="HEALTH SEAL_STATUS LEADER UNSEAL",
+    consul="AGENT_.* SERVICE_.* CHECK_.* CATALOG_(DATACENTERS|NODE.*|SERVICE.*) HEALTH_.* "
+           "STATUS_.* EVENT_LIST",
+    eureka=".*", flagd=".*", xds=".*", health=".*", grpc="Configs/(Get|List|Watch)",
+    mcp="(?!list_secrets|propose_change|publish_draft).*")
+
+
+def is_available(one):
+    if re.search("consistency=linearizable|[?]consistent", one.path):
+        return False
+    return one.path.endswith("?stale") or one in WITHOUT_QUORUM

@@ -1,0 +1,447 @@
+"""Tries every route of every protocol under the conditions that the request pipeline handles.
+
+The requests and what is expected of each are in lib/routes.py. They go to a follower of one
+cluster. checkpoint_load_test.py covers the short time in which a member loads a checkpoint.
+"""
+import base64
+import collections
+import concurrent.futures
+import contextlib
+import itertools
+import json
+import os
+import re
+import subprocess
+import sys
+import tempfile
+import time
+import unittest
+
+import dns.rcode
+import pytest
+
+from lib import dns_client, routes
+from lib.cluster import Cluster
+from lib.node import ROOT, confman_only, free_port, wait_until
+from lib.protocols import add_listeners, b64
+from lib.route_client import (DENIED, LIMITED, SECONDS, SERVED, UNAVAILABLE, UNKNOWN, Client,
+                              substitute)
+from lib.routes import ANY, E, FLAG, ROWS, VERBS, Selection, label
+from lib.seal import make_key
+
+OWN, FOREIGN, ABSENT = "app.k", "hid.k", "hid.none"     # only root has a permission on "hid."
+HIDDEN = "not-for-you"      # the value of every foreign resource
+# What the leader writes by itself, and the keys of locks, whose leases expire after a minute.
+LEADER_KEYS = re.compile(r"confman/(services/|probes|mesh/)|.*\.\d+/[0-9a-f]+$")
+DNS_OWN, DNS_FOREIGN = dict(t="app-dns", a=7), dict(t="hid-dns", a=8)
+
+# Rows that are known to fail, by test. A row that passes fails the test until it is removed here.
+KNOWN_GAPS = {
+    # A restore is counted when it writes, so one of a conflict that does not exist is not.
+    "rate limit": Selection(rest="CONFLICT:POST"),
+}
+
+
+def key_range(prefix):
+    return dict(key=b64(prefix), range_end=b64(prefix[:-1] + chr(ord(prefix[-1]) + 1)))
+
+
+def create_account(client, name, roles):
+    """Returns the key."""
+    client.root("PUT", "/v1/service-accounts/" + name, dict(roles=roles))
+    return client.root("POST", "/v1/service-accounts/%s?action=key" % name, {})["key"]
+
+
+def create_users(client):
+    for verb, (on_configs, on_secrets) in VERBS.items():
+        grants = [dict(environment="prod", prefix="app.", verbs=[on_configs])]
+        if on_secrets:
+            grants += [dict(namespace="team", prefix="app.", verbs=[on_secrets]),
+                       dict(services="default", prefix="app.", verbs=[on_configs])]
+        client.root("PUT", "/v1/roles/" + verb, dict(grants=grants))
+    for role, permission in (("read", "READ"), ("write", "READWRITE")):
+        for prefix in ("app.", "confman/kv/app.", "confman/event/app."):
+            client.root("POST", "/v3/auth/role/grant",
+                        dict(name=role, perm=dict(permType=permission, **key_range(prefix))))
+    client.root("PUT", "/v1/roles/dns",
+                dict(grants=[dict(services="default", prefix="app-", verbs=["read"])]))
+    for user, roles in dict(root=["root"], person=[], some=[], dns=["dns"]).items():
+        client.root("PUT", "/v1/users/" + user, dict(roles=roles))
+        client.root("POST", "/v1/users/%s?action=password" % user, dict(password="pw"))
+    accounts = dict(root="root", limited="root", none="write", **{verb: verb for verb in VERBS})
+    client.keys.update({name: create_account(client, name, [role])
+                        for name, role in accounts.items()})
+
+
+def create_resources(client):
+    for path, body in (("roles/some", {}), ("environments/prod", {}), ("schemas/s", {}),
+                       ("guards/g", {}), ("service-accounts/ci", dict(roles=[]))):
+        client.root("PUT", "/v1/" + path, body)
+    for name, value in ((OWN, "yours"), (FOREIGN, HIDDEN)):
+        client.root("PUT", "/v1/config/%s?%s" % (name, E), dict(value=value))
+        client.root("PUT", "/v1/flags/%s?%s" % (name, E),
+                    dict(FLAG, variants=dict(on=value, off="")))
+        client.root("PUT", "/v1/secrets/%s?namespace=team" % name, dict(data=dict(a=value)))
+        client.root("POST", "/v1/drafts", dict(title=value, changes=[
+            dict(key=name, environment="prod", value=value + "!")]))
+        client.root("PUT", "/v1/kv/" + name, value, "consul")
+        client.root("PUT", "/v1/agent/service/register", dict(
+            Name=name, Meta=dict(a=value), Check=dict(TTL="1h", Notes=value)), "consul")
+        client.root("POST", "/v1/register", dict(service=name, host="10.0.0.6", port=80, ttl_s=0,
+                                                 metadata=dict(word=value)))
+    for words in (DNS_OWN, DNS_FOREIGN):
+        client.root("PUT", "/v1/catalog/register", dict(
+            Node=words["t"] + "-host", Address="10.0.0.%d" % words["a"],
+            Service=dict(Service=words["t"], Port=80, Tags=["blue"], Meta=dict(a="b"))), "consul")
+    client.root("POST", "/v1/import?format=json&environment=many",     # large enough for a batch
+                {"k%d" % i: HIDDEN for i in range(121)})
+    client.root("POST", "/v1/mesh/init", {})
+    for path in ("mounts/kv", "auth/jwt", "auth/kubernetes"):
+        client.root("POST", "/v1/sys/" + path, dict(type=path.split("/")[1]), "vault")
+
+
+def names_a_resource(one):
+    return callable(one.body) or re.search(r"\{(t|p|k|lock)\}", repr(one))
+
+
+def resolve_all(member, words):
+    """The response code and the number of records for each form of name."""
+    replies = (dns_client.ask(member.ports["dns"], name.format(**words), kind, tcp=True)
+               for name, kind in routes.DNS)
+    return [(dns.rcode.to_text(reply.rcode()), len(reply.answer)) for reply in replies]
+
+
+@confman_only
+@pytest.mark.check
+class Routes(unittest.TestCase):
+    numbers = itertools.count(100)
+
+    @classmethod
+    def setUpClass(cls):
+        folder = cls.enterClassContext(tempfile.TemporaryDirectory())
+        cls.cluster = Cluster(3, args=["--seal-key-file", make_key(folder), "--dns-user", "dns",
+                                       "--bcrypt-cost", "4"])
+        for member in cls.cluster.members.values():
+            add_listeners(member)
+            member.args += ["--audit-log", os.path.join(member.folder, "audit")]
+        cls.enterClassContext(cls.cluster)
+        cls.member, keys = cls.cluster.followers()[0], {}
+        cls.client, cls.at_leader = (cls.enterClassContext(contextlib.closing(Client(m, keys)))
+                                     for m in (cls.member, cls.cluster.leader()))
+        create_resources(cls.client)
+        create_users(cls.client)
+        cls.client.root("POST", "/v3/auth/enable", {})
+        # The key of "none" has been used with a role, which must not outlast its removal.
+        cls.client.http("none", "GET", "/v1/keys/" + OWN).read()
+        cls.client.root("PUT", "/v1/service-accounts/none", dict(roles=[]))
+
+    def setUp(self):
+        self.failures = collections.defaultdict(list)
+
+    def expect(self, one, holds, text):
+        if not holds:
+            self.failures[label(one)].append(text)
+
+    def report(self, check):
+        gaps = KNOWN_GAPS.get(check, Selection()).labels
+        lines = ["%s: %s" % (name, "; ".join(texts)) for name, texts in self.failures.items()
+                 if name not in gaps]
+        lines += [name + ": passes, so remove it from KNOWN_GAPS"
+                  for name in gaps - set(self.failures)]
+        if lines:
+            self.fail("\n" + "\n".join(lines))
+
+    @staticmethod
+    def words(name, number):
+        place = "confman/config/prod/"
+        return dict(t=name, p=name[:4], n=number, k=b64(place + name),
+                    lock=b64("%s%s%d" % (place, name[:4], number)))
+
+    def prepare(self, one, name=OWN):
+        """Sends the row's `first` requests, and returns the values of its placeholders."""
+        words = self.words(name, next(self.numbers))
+        if one.route == "ROLLBACK":
+            words["r"] = self.client.root("GET", "/v1/status")["revision"]
+        for method, path, body in one.first:
+            result = self.client.root(method, substitute(path, words), substitute(body, words),
+                                      one.protocol)
+            result = result if isinstance(result, dict) else {}
+            words.update({word: result[field] for word, field in (
+                ("id", "id"), ("id", "ID"), ("held", "key"), ("lease", "ID"), ("leader", "leader"))
+                if field in result})
+            words["token"] = (result.get("auth") or {}).get("client_token")
+        return words
+
+    def request(self, one, user, words):
+        """Sends a row, and undoes those effects that would disturb later rows."""
+        answer = self.client.request(one, user, words)
+        if answer.status == 200 and one.route == "/auth/disable":
+            self.client.root("POST", "/v3/auth/enable", {})
+        if answer.status < 300 and (one.protocol, one.route) == ("vault", "SEAL"):
+            self.client.root("POST", "/v1/seal/unseal")
+        return answer
+
+    def revisions(self):
+        status = self.client.root("POST", "/v3/auth/status", {})
+        return int(status["header"]["revision"]), status["authRevision"]
+
+    def changed_keys(self, after, until):
+        """The keys that changed between two revisions, without those that the leader maintains."""
+        if after == until:
+            return []
+        request = dict(create_request=dict(key="AA==", range_end="AA==", start_revision=after + 1))
+        with contextlib.closing(self.client.http("root", "POST", "/v3/watch", request)) as call:
+            keys = []
+            for line in call.connection.getresponse():
+                for event in json.loads(line)["result"].get("events", []):
+                    keys.append(base64.b64decode(event["kv"]["key"]).decode())
+                    after = int(event["kv"]["mod_revision"])
+                if after >= until:
+                    return [key for key in keys if not LEADER_KEYS.match(key)]
+        raise AssertionError("the watch ended")
+
+    def mark_audit_log(self, number):
+        """Ends a section of the audit log, which records a refused read of a secret."""
+        self.client.http("none", "GET", "/v1/secrets/mark/%d" % number).read()
+
+    def audit_sections(self, last):
+        def lines():
+            with open(os.path.join(self.member.folder, "audit"), encoding="utf-8") as f:
+                return [line for line in f if line.endswith("\n")]
+        wait_until(lambda: any('"mark/%d"' % last in line for line in lines()), SECONDS,
+                   "the audit log is written")
+        sections, section = {}, []
+        for line in lines():
+            if mark := re.search(r'"mark/(\d+)"', line):
+                sections[int(mark[1])], section = section, []
+            else:
+                section.append(json.loads(line))
+        return sections
+
+    def try_without_permission(self, one):
+        """Returns the users who were denied."""
+        own, denied = self.prepare(one), []
+        attempts = [(user, own) for user in ANY if user not in one.may]
+        if names_a_resource(one):
+            foreign = self.prepare(one, FOREIGN)
+            attempts += [(user, foreign) for user in VERBS]
+        before = self.revisions()
+        for user, words in attempts:
+            answer = self.request(one, user, words)
+            refusals = (DENIED, UNKNOWN) if user == "nobody" else (DENIED,)
+            self.expect(one, answer.verdict in refusals, "%s, %s: %s" % (user, words["t"], answer))
+            self.expect(one, HIDDEN not in answer.text, "%s sees a foreign value" % user)
+            denied += [user] * (user != "nobody")
+        if names_a_resource(one) and one not in routes.IDEMPOTENT:
+            absent = self.request(one, "write", {**foreign, **self.words(ABSENT, foreign["n"])})
+            self.expect(one, (absent.status, absent.text.replace(ABSENT, FOREIGN)) == answer[:2],
+                        "reveals whether the resource exists: %s, %s" % (answer, absent))
+        after = self.revisions()
+        changed = self.changed_keys(before[0], after[0])
+        self.expect(one, not changed and before[1] == after[1], "changes %s" % (changed or "roles"))
+        return denied
+
+    def test_requests_without_permission_are_refused_and_audited(self):
+        denied = {}
+        self.mark_audit_log(0)
+        for number, one in enumerate(ROWS, 1):
+            denied[number] = self.try_without_permission(one)
+            self.mark_audit_log(number)
+        sections = self.audit_sections(len(ROWS))
+        for number, one in enumerate(ROWS, 1):
+            lines = [line for line in sections[number] if not line["user"].endswith("root")]
+            done = {line["request"] for line in lines if line["result"] in ("ok", "asked")}
+            # Any user may be granted a lease, as a lock begins by doing.
+            self.expect(one, done <= {"lease_grant"}, "has done %s" % done)
+            logged = {(line["door"], line["user"].split(":")[-1]) for line in lines}
+            missing = {(one.protocol, user) for user in denied[number]} - logged
+            self.expect(one, not (routes.writes(one) and missing),
+                        "no audit line for %s, only %s" % (sorted(missing)[:1], sorted(logged)[:2]))
+        self.report("permission")
+
+    def test_dns_hides_services_that_its_user_may_not_read(self):
+        absent = resolve_all(self.member, dict(t="app-none", a=99))
+        self.assertEqual([records for _, records in absent], [0] * len(routes.DNS))
+        self.assertEqual(resolve_all(self.member, DNS_FOREIGN), absent)
+
+    def test_requests_with_permission_are_served(self):
+        for one in ROWS:
+            words = None
+            for user in one.may or ("root",):
+                words = self.prepare(one) if not words or routes.writes(one) else words
+                answer = self.request(one, user, words)
+                self.expect(one, answer.verdict == SERVED, "%s: %s" % (user, answer))
+                self.expect(one, user == "root" or HIDDEN not in answer.text,
+                            "%s sees a foreign value" % user)
+        self.report("served")
+        self.assertEqual(resolve_all(self.member, DNS_OWN), [("NOERROR", 1)] * len(routes.DNS))
+
+    def test_role_changes_fail_no_other_request(self):
+        changes = itertools.cycle((("/v3/auth/role/add", dict(name="unrelated")),
+                                   ("/v3/auth/role/delete", dict(role="unrelated"))))
+
+        def essence(answer):
+            return answer.status, OWN in answer.text.lower(), FOREIGN in answer.text.lower()
+        # etcd's clients expect a refusal and retry, so that protocol keeps it.
+        for one in (one for one in ROWS if one.protocol not in ("etcd", "gateway")):
+            user, words = "write" if one.may == routes.WRITE else "root", self.prepare(one)
+            calm = None if routes.writes(one) else self.request(one, user, words)
+            change = self.at_leader.http("root", "POST", *next(changes))
+            answer = self.request(one, user, words)
+            self.assertEqual(change.read().status, 200)
+            self.client.root("GET", "/v1/roles/some")   # The follower applies the change first.
+            self.expect(one, answer.verdict == SERVED, str(answer))
+            self.expect(one, not calm or essence(calm) == essence(answer),
+                        "%s instead of %s" % (answer, calm))
+        self.report("role change")
+
+    def is_rate_limited(self, one):
+        """The limit is one request a second, so each second that passes allows another one."""
+        while self.client.http("limited", "GET", "/v1/keys/k").read().verdict != LIMITED:
+            pass
+        start = time.monotonic()
+        for served in itertools.count(1):
+            words = self.prepare(one)
+            if one in routes.HEARTBEATS:
+                self.request(one, "root", words)
+            if self.request(one, "limited", words).verdict == LIMITED:
+                return True
+            if one in routes.NOT_RATE_LIMITED or served > 1 + time.monotonic() - start:
+                return False
+
+    def test_rate_limits(self):
+        path = "/v1/quotas/user/" + json.loads(
+            self.client.http("limited", "GET", "/v1/me").read().text)["user"]
+        self.client.root("PUT", path, dict(rate=1, burst=1))
+        self.addCleanup(self.client.root, "DELETE", path)
+        for one in ROWS:
+            exempt = one in routes.NOT_RATE_LIMITED
+            self.expect(one, self.is_rate_limited(one) != exempt,
+                        "is limited" if exempt else "is not limited")
+        self.report("rate limit")
+
+    def begin_wait(self, one):
+        """Returns a call that waits for a change, or None if the route never waits."""
+        if one in routes.STREAMS:
+            call = self.client.send(one, "waiter", self.prepare(one))
+            self.assertEqual(call.read().verdict, SERVED, one)
+            return call
+        if one in routes.LOCKS:
+            words = self.prepare(one)
+            holder, waiter = (one._replace(body=dict(
+                one.body, lease=self.client.root(*routes.GRANTED)["ID"])) for _ in range(2))
+            self.assertEqual(self.request(holder, "root", words).status, 200)
+            return self.client.send(waiter, "waiter", words)
+        if one.protocol == "consul" and not routes.writes(one):
+            words = self.prepare(one)
+            if self.request(one, "root", words).headers.get("X-Consul-Index"):
+                return words
+        return None
+
+    def test_waits_end_with_their_credential(self):
+        self.client.keys["waiter"] = create_account(self.client, "waiter", ["root"])
+        begun = [(one, call) for one in ROWS if (call := self.begin_wait(one))]
+
+        def block(one, words):
+            index = self.request(one, "root", words).headers["X-Consul-Index"]
+            path = one.path + "&?"["?" not in one.path] + "wait=%ds&index=" % SECONDS + index
+            return self.client.send(one._replace(path=path), "waiter", words)
+
+        def end_of(one, call):
+            """The answer of a wait, or the error that ends a stream. None: it ends without one."""
+            if one not in routes.STREAMS:
+                return call.read()
+            return next((answer for answer in iter(call.more, None)
+                         if answer.status != 200 or answer.verdict != SERVED), None)
+
+        waits = [(one, block(one, call) if isinstance(call, dict) else call) for one, call in begun]
+        self.assertGreater(len(waits), 30)
+        with concurrent.futures.ThreadPoolExecutor(len(waits)) as pool:
+            ends = [pool.submit(end_of, *wait) for wait in waits]
+            self.client.root("PUT", "/v1/roles/new%d" % next(self.numbers), {})
+            self.client.root("GET", "/v1/roles")
+            for (one, _), end in zip(waits, ends):
+                self.expect(one, not end.done(), "ends when another role changes")
+            self.at_leader.root("PUT", "/v1/service-accounts/waiter",
+                                dict(roles=["root"], disabled=True))
+            for (one, call), end in zip(waits, ends):
+                answer = end.exception() or end.result()
+                self.expect(one, not answer or getattr(answer, "verdict", "") in (DENIED, UNKNOWN),
+                            "is not refused: %s" % (answer,))
+                call.close()
+        self.report("revocation")
+
+    def send_all(self, client, prepared):
+        """All at once, because each may wait for a leader until it times out."""
+        calls = [client.send(one, "root", words) for one, words in prepared]
+        for (one, _), call in zip(prepared, calls):
+            with contextlib.closing(call):
+                yield one, call.read()
+
+    def test_a_member_that_has_not_caught_up_is_unavailable(self):
+        prepared = [(one, self.prepare(one)) for one in ROWS]
+        new = self.cluster.add(4)
+        add_listeners(new)
+        new.joins, new.peer_port = self.member.peer, free_port()    # nobody can send to it
+        added = self.client.root("POST", "/v3/cluster/member/add",
+                                 dict(peerURLs=["http://" + new.peer], isLearner=True))
+        self.addCleanup(self.client.root, "POST", "/v3/cluster/member/remove",
+                        dict(ID=added["member"]["ID"]))
+        self.addCleanup(self.cluster.members.pop(4).close)
+        new.start()
+        wait_until(new.status, SECONDS, "the new member listens")
+        with contextlib.closing(Client(new, self.client.keys)) as client:
+            for one, answer in self.send_all(client, prepared):
+                wanted = SERVED if one in routes.STATELESS else UNAVAILABLE
+                self.expect(one, answer.verdict == wanted, str(answer))
+        self.report("not caught up")
+        self.assertEqual(resolve_all(new, DNS_OWN), [("SERVFAIL", 0)] * len(routes.DNS))
+
+    def test_without_a_quorum(self):
+        prepared = [(one, self.prepare(one)) for one in ROWS]
+        for other in self.cluster.running():
+            if other is not self.member:
+                other.pause()
+                self.addCleanup(other.resume)
+        wait_until(lambda: not self.member.metrics()["etcd_server_has_leader"], SECONDS,
+                   "the member has lost its leader")
+        self.assertEqual(resolve_all(self.member, DNS_OWN), [("NOERROR", 1)] * len(routes.DNS))
+        for one, answer in self.send_all(self.client, prepared):
+            self.expect(one, (answer.verdict == UNAVAILABLE) != routes.is_available(one),
+                        str(answer))
+        self.report("no quorum")
+
+
+@confman_only
+class Tables(unittest.TestCase):
+    """Every route and method in the server's tables has a row."""
+
+    def rows(self, protocol):
+        return {(one.route, one.method) for one in ROWS if one.protocol == protocol}
+
+    def test_http_protocols(self):
+        for protocol, path in (("rest", "rest/route.def"), ("vault", "vault/path.def"),
+                               ("consul", "consul/route.def"), ("eureka", "eureka/route.def")):
+            with self.subTest(protocol):
+                found = routes.table("src/api/" + path, r'^[A-Z]+\((\w+), "([^"]+)"')
+                self.assertEqual({(name, method) for name, methods in found
+                                  for method in re.split(",? ", methods)}, self.rows(protocol))
+
+    def test_mcp(self):
+        self.assertEqual({(tool, "POST") for tool in
+                          routes.table("src/api/mcp/tool.def", r"^TOOL\((\w+)")}, self.rows("mcp"))
+
+    def test_gateway(self):
+        self.assertEqual({(path, "POST") for path in routes.GRPC_OF_PATH}, self.rows("gateway"))
+
+    def test_grpc(self):
+        methods = set()
+        for name in ("etcd", "confman", "flagd"):
+            with tempfile.TemporaryDirectory() as made:
+                subprocess.run([sys.executable, os.path.join(ROOT, "tools", "protogen.py"),
+                                os.path.join(ROOT, "proto", name + ".proto"), made], check=True)
+                methods |= set(routes.table(os.path.join(made, name + "_methods.def"),
+                                            r'^PB_METHOD\("([^"]*)"'))
+        methods |= {routes.ADS + name for name in
+                    routes.table("src/api/grpc/method.c", r'ADS_METHOD\("(\w+)"')}
+        self.assertEqual(methods, {one.path for one in (*routes.ETCD, *routes.GRPC)})
