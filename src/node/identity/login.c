@@ -8,6 +8,7 @@
 #include "wire/json/json.h"
 #include "node/identity/revoke.h"
 #include "node/identity/ticket.h"
+#include "node/replica/reconfigure.h"
 #include "wire/jwt/jwt.h"
 #include "wire/oidc/oidc.h"
 
@@ -560,6 +561,8 @@ enum err login_of(struct call *call, struct request *r)
     }
     if (!c->who && c->err == ERR_OK)
         r->author = certified(call);
+    if (reconfigure_takes_back(n, r) && fence_needless(n)) /* a read index would never come */
+        c->confirmed = true;
     if (r->author.len)
         r->auth_revision = c->granted ? REQUEST_BY_NODE : revision_for(call);
     return n->machine.regions && is_distrusted(n, r) ? ERR_REGION_DISTRUST : ERR_OK;

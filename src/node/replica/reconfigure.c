@@ -232,6 +232,19 @@ static enum err take_back(struct node *n, struct reconfigure *x)
     return e;
 }
 
+bool reconfigure_takes_back(const struct node *n, const struct request *r)
+{
+    size_t count;
+    const struct raft_member *before = raft_members_before(n->state.replica->raft, &count);
+    if (!before || r->type != REQUEST_MEMBER_REMOVE)
+        return before && r->type == REQUEST_MEMBER_CANCEL;
+    for (size_t i = 0; i < count; i++)
+        if (before[i].id == r->member.id && (before[i].votes & RAFT_VOTER))
+            return false;
+    const struct member *m = cluster_member(n, r->member.id);
+    return m && (m->votes & RAFT_VOTER);
+}
+
 static enum err change(struct node *n, struct reconfigure *x)
 {
     enum request_type type = x->request.type;

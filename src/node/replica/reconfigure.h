@@ -50,3 +50,7 @@ void reconfigure_close(struct node *n);   /* nobody is there any more to be answ
  * strict check (server/etcdserver/server.go, mayAddMember and mayRemoveMember). Who is added counts
  * as away; one member may always grow to two. True when no vote moves. */
 bool reconfigure_is_safe(const struct node *n, const struct raft_member *members, size_t count);
+
+/* Whether r undoes this leader's uncommitted change: it cancels it, or removes a member that it
+ * gave a vote. No read index may be required for that, because the change has no quorum. */
+bool reconfigure_takes_back(const struct node *n, const struct request *r);
