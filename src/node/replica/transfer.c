@@ -318,7 +318,9 @@ void transfer_sweep(struct node *n)
         struct sending *s = &n->state.replica->transfer->sending[i];
         bool quiet = now - s->heard_ms > TRANSFER_QUIET_MS && s->phase != SEND_CHECKPOINT &&
                      s->phase != SEND_WAITING;
-        if (s->peer && !s->ended && (quiet || n->state.replica->update.role != RAFT_LEADER))
+        if (!s->peer || s->ended)
+            continue;
+        if (quiet || n->state.replica->update.role != RAFT_LEADER || !cluster_member(n, s->peer))
             end_sending(n, s, 0);
     }
     receive_sweep(n);
