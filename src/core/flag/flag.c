@@ -366,7 +366,8 @@ enum err flag_validate(struct span name, struct span json, struct arena *arena, 
 {
     const struct flag *flag;
     enum err e = flag_compile(name, json, NULL, arena, &flag, why);
-    if (e != ERR_OK || !flag->impossible_date)
+    /* Older releases stored such dates, and switching a flag off writes its definition again. */
+    if (e != ERR_OK || !flag->impossible_date || flag->disabled || flag->killed)
         return e;
     snprintf(why, FLAG_WHY_MAX, "/schedule: from or until is not a date of the calendar");
     return ERR_FLAG_INVALID;

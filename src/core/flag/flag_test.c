@@ -418,5 +418,7 @@ TEST(flag_impossible_date_is_refused_but_still_loads)
     open_all(&t);
     EXPECT(flag_compile(SPAN("f"), json, NULL, &t.arena, &flag, t.why) == ERR_OK);
     EXPECT(flag_validate(SPAN("f"), json, &t.arena, t.why) == ERR_FLAG_INVALID);
+    json = SPAN("{\"enabled\":false,\"schedule\":{\"from\":\"2027-02-29T00:00:00Z\"}}");
+    EXPECT(flag_validate(SPAN("f"), json, &t.arena, t.why) == ERR_OK);
     EXPECT(close_all(&t));
 }
