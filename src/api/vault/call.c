@@ -105,7 +105,8 @@ static enum err take_query(void *context, struct span name, struct span value)
     bool yes = http_is_word(value, "true") || span_is(value, "1");
     if (span_is(name, "list") && yes && r->method == VAULT_GET)
         r->method = VAULT_LIST;
-    if (span_is(name, "consistency"))
+    /* The command line adds its --consistency to every request, also to the native routes. */
+    if (span_is(name, "consistency") && (!r->native || http_is_word(value, "global_quorum")))
         return ERR_CONSISTENCY;
     r->help = r->help || (span_is(name, "help") && yes);
     return ERR_OK;
