@@ -1,5 +1,6 @@
 /* The entries of a member, by instance. */
 #include "base/check.h"
+#include "base/text.h"
 #include "core/catalog/provisional_int.h"
 
 static int compare(const void *key, const struct tree_node *node)
@@ -206,6 +207,8 @@ enum err provisional_add(struct provisional *p, const struct catalog_write *w,
 {
     struct provisional_body b = { *w, catalog_write_place(p->catalog, w, &p->scratch), o->author };
     const struct catalog_instance *i = catalog_at(p->catalog, &b.place);
+    if (w->op == CATALOG_FOUND) /* longer output would only fill the journal */
+        b.write.text = utf8_prefix(w->text, CATALOG_OUTPUT_MAX);
     if (w->op == CATALOG_REGISTER) /* it can end only a maintenance that it knew of */
         b.write.on = i && i->own == CATALOG_MAINTENANCE;
     return add(p, (struct provisional_entry){ .accepted_ms = o->accepted_ms, .stamp = o->stamp },
