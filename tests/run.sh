@@ -66,7 +66,7 @@ stage_test() {
         export TMPDIR=/dev/shm
     fi
     {
-        priority=19 # these only compute, and get the time that the servers leave
+        priority=5 # behind the servers; at 19, other busy processes would starve these steps
         step docs tests/docs_fresh.sh
         simulate quick unit
         simulate quick story
