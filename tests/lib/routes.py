@@ -702,7 +702,7 @@ LOCKS = Selection(etcd="/lock/lock /election/campaign")
 NOT_RATE_LIMITED = Selection(
     rest="WATCH SUBSCRIBE OFREP_EVENTS SAY HEARTBEAT STATUS CLUSTER.* QUOTA.* LOG(IN|OUT).* "
          "SEAL:GET USERS? ROLES? ME ACCOUNT:(PUT|POST|DELETE) SNAPSHOT "
-         "MESH_(TRUST|CERTIFICATE) REGIONS? REGIONS_ACTION:POST",
+         "MESH_(TRUST|CERTIFICATE) REGIONS? REGIONS_ACTION:POST ROLLOUT:POST",
     etcd="/watch .*/lease/(revoke|keepalive) /cluster/.* /auth/.* /lock/unlock "
          "/election/(observe|resign) "
          "/maintenance/(alarm|status|defragment|snapshot|transfer-leadership|downgrade)",

@@ -317,6 +317,8 @@ void rollout_call_begin(struct call *call)
                                .resources = &any_user,
                                .n_resources = 1,
                                .consistency = needs_leader(n, ask) ? CALL_STRICT : CALL_LOCAL,
+                               /* A user who has used up their rate can still stop it. */
+                               .unmetered = ask->what == ROLLOUTS_COMMAND,
                                .writes = ask->what >= ROLLOUTS_START && !call->rest->dry_run };
     call_submit(call, &a->request);
 }
