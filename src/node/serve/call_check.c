@@ -117,7 +117,7 @@ bool call_again(struct call *call, const struct reply *reply)
     if (!rest || !rest_again(rest, n->machine.kv, reply))
         return false;
     n->metrics.checks_again++;
-    enum err e = ++rest->tries < CALL_ATTEMPTS_MAX ? ERR_OK : ERR_TOO_MANY_REQUESTS;
+    enum err e = call_may_retry(call, ++rest->tries) ? ERR_OK : ERR_TOO_MANY_REQUESTS;
     if (e == ERR_OK)
         e = rest_plan(rest, n->machine.kv, &call->arena, &detail);
     if (e == ERR_OK)

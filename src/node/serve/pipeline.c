@@ -322,11 +322,18 @@ void call_commit(struct call_request *request, const struct request *r)
         call_refuse(request, e);
 }
 
+/* Each attempt takes memory of the call and space in the log, so large writes get fewer. */
+bool call_may_retry(const struct call *call, unsigned attempts)
+{
+    return attempts < CALL_ATTEMPTS_MIN ||
+           (attempts < CALL_ATTEMPTS_MAX && attempts * call->http.body.len <= CALL_RETRY_BYTES_MAX);
+}
+
 /* The write that won has been applied here, so the next plan sees it. Most conflicts end with the
  * first retry, which therefore does not queue. */
 static void retry(struct call_request *request)
 {
-    if (++request->conflicts >= CALL_ATTEMPTS_MAX) {
+    if (!call_may_retry(request->call, ++request->conflicts)) {
         call_refuse(request, ERR_TOO_MANY_REQUESTS);
     } else if (request->conflicts == 1 ||
                retry_queue_join(&serve_of(request)->retry_queues, request)) {

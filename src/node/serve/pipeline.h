@@ -35,7 +35,12 @@ enum {
     CALL_CATCH_UP_MS = 250,  /* An available read waits this long for its read index. */
     CALL_CONFIRM_MS = 1000,  /* An available write or call_read_barrier waits this long. */
     CALL_ATTEMPTS_MAX = 200, /* A write that loses this many races gets ERR_TOO_MANY_REQUESTS. */
+    CALL_ATTEMPTS_MIN = 8,   /* Further attempts must stay within CALL_RETRY_BYTES_MAX. */
+    CALL_RETRY_BYTES_MAX = 16 << 20,
 };
+
+/* True if a write that has lost that many races may be planned again. */
+bool call_may_retry(const struct call *call, unsigned attempts);
 
 /* ---- describing a request ---- */
 
