@@ -1,4 +1,4 @@
-/* What is told of the catalog, by route. */
+/* Writes the responses of Consul's agent, catalog, health and status read endpoints. */
 #include <stdio.h>
 #include "api/consul/element.h"
 #include "base/check.h"
@@ -7,17 +7,18 @@
 
 enum { INDEX_SHIFT = 8 };
 
-#define CONSUL_VERSION "1.20.0" /* Nomad asks for at least 1.8 */
+#define CONSUL_VERSION "1.20.0" /* Nomad requires at least 1.8 */
 
-/* ---- the agent: what the caller registered ---- */
+/* ---- agent endpoints: the instances that the caller's host registered ---- */
 
-/* Not what a member is by itself, nor what is hidden. */
-static bool is_told(const struct telling *t, const struct catalog_instance *i)
+/* Excludes a member's built-in instance, hidden instances, and services that the caller is not
+ * allowed to read. */
+static bool is_visible(const struct telling *t, const struct catalog_instance *i)
 {
     return i->record && !i->hidden && telling_may_read(t, i->service->key);
 }
 
-static const struct catalog_agent *mine(const struct telling *t)
+static const struct catalog_agent *caller_agent(const struct telling *t)
 {
     return catalog_agent(t->view->catalog, t->call->name_space, t->view->agent);
 }
@@ -25,10 +26,10 @@ static const struct catalog_agent *mine(const struct telling *t)
 static void answer_agent_services(struct telling *t)
 {
     struct shown s;
-    const struct catalog_agent *a = mine(t);
+    const struct catalog_agent *a = caller_agent(t);
     jsonw_object(&t->w);
     for (uint32_t i = 0; a && i < a->instances.n && telling_goes_on(t); i++) {
-        if (!is_told(t, a->instances.items[i]))
+        if (!is_visible(t, a->instances.items[i]))
             continue;
         show(t, a->instances.items[i], &s);
         struct mark mark = element_begin(t);
@@ -42,13 +43,13 @@ static void answer_agent_services(struct telling *t)
 static void answer_agent_checks(struct telling *t)
 {
     struct shown s;
-    const struct catalog_agent *a = mine(t);
+    const struct catalog_agent *a = caller_agent(t);
     t->named = t->filters = true;
     jsonw_object(&t->w);
     if (a && telling_may_read(t, SPAN_NONE))
         tell_agent_checks(t, a, false);
     for (uint32_t i = 0; a && i < a->instances.n && telling_goes_on(t); i++) {
-        if (!is_told(t, a->instances.items[i]))
+        if (!is_visible(t, a->instances.items[i]))
             continue;
         show(t, a->instances.items[i], &s);
         tell_own_checks(t, &s);
@@ -56,12 +57,13 @@ static void answer_agent_checks(struct telling *t)
     jsonw_object_end(&t->w);
 }
 
-/* The caller's instance of this ID; one that may not be told of is as if it were not there. */
-static const struct catalog_instance *find_mine(const struct telling *t)
+/* Returns the caller's instance with the requested ID. An instance that is not visible to the
+ * caller counts as absent. */
+static const struct catalog_instance *find_caller_instance(const struct telling *t)
 {
-    const struct catalog_agent *a = mine(t);
+    const struct catalog_agent *a = caller_agent(t);
     const struct catalog_instance *i = a ? catalog_instance(a, t->call->name) : NULL;
-    return i && is_told(t, i) ? i : NULL;
+    return i && is_visible(t, i) ? i : NULL;
 }
 
 static struct span hex(struct telling *t, uint64_t value)
@@ -74,7 +76,7 @@ static struct span hex(struct telling *t, uint64_t value)
 static void answer_agent_service(struct telling *t)
 {
     struct shown s;
-    const struct catalog_instance *i = find_mine(t);
+    const struct catalog_instance *i = find_caller_instance(t);
     if (!i) {
         consul_say(t->arena, 404, t->out, "unknown service ID: %.*s", SPAN_ARG(t->call->name));
         return;
@@ -89,7 +91,7 @@ static void answer_agent_service(struct telling *t)
     http_answer_header(t->out, "x-consul-contenthash", hash);
 }
 
-static void health_of(struct telling *t, const struct catalog_instance *i)
+static void write_instance_health(struct telling *t, const struct catalog_instance *i)
 {
     struct shown s;
     show(t, i, &s);
@@ -101,7 +103,7 @@ static void health_of(struct telling *t, const struct catalog_instance *i)
     jsonw_object_end(&t->w);
 }
 
-static void health_status(struct telling *t, enum catalog_status status)
+static void set_health_status(struct telling *t, enum catalog_status status)
 {
     static const int codes[CATALOG_STATUSES] = { 200, 429, 503, 503 };
     struct span reason = span_text(catalog_status_text(status));
@@ -114,12 +116,12 @@ static void health_status(struct telling *t, enum catalog_status status)
     buf_span(t->w.out, reason);
 }
 
-static void health_unknown(struct telling *t, const char *kind, const char *found)
+static void set_health_not_found(struct telling *t, const char *kind, const char *found)
 {
     struct buf b;
     buf_open(&b, t->arena->alloc);
     buf_format(&b, "Service%s ", kind);
-    for (size_t i = 0; i < t->call->name.len; i++) /* no control character in a header */
+    for (size_t i = 0; i < t->call->name.len; i++) /* headers must not contain control characters */
         buf_u8(&b, t->call->name.data[i] < ' ' || t->call->name.data[i] > '~'
                        ? '?'
                        : t->call->name.data[i]);
@@ -141,19 +143,19 @@ static void health_unknown(struct telling *t, const char *kind, const char *foun
 
 static void answer_health_id(struct telling *t)
 {
-    const struct catalog_instance *i = find_mine(t);
+    const struct catalog_instance *i = find_caller_instance(t);
     t->untyped = true;
     if (!i) {
-        health_unknown(t, "Id", " not found");
+        set_health_not_found(t, "Id", " not found");
         return;
     }
-    health_of(t, i);
-    health_status(t, catalog_status_of(i));
+    write_instance_health(t, i);
+    set_health_status(t, catalog_status_of(i));
 }
 
 static void answer_health_name(struct telling *t)
 {
-    const struct catalog_agent *a = mine(t);
+    const struct catalog_agent *a = caller_agent(t);
     const struct catalog_service *s =
         catalog_service(t->view->catalog, t->call->name_space, t->call->name);
     enum catalog_status worst = CATALOG_PASSING;
@@ -165,35 +167,37 @@ static void answer_health_name(struct telling *t)
         const struct catalog_instance *one = a->instances.items[i];
         if (one->service != s || one->hidden)
             continue;
-        health_of(t, one);
+        write_instance_health(t, one);
         worst = catalog_status_of(one) > worst ? catalog_status_of(one) : worst;
         n++;
     }
     jsonw_array_end(&t->w);
     if (n)
-        health_status(t, worst);
+        set_health_status(t, worst);
     else
-        health_unknown(t, "Name", " Not Found");
+        set_health_not_found(t, "Name", " Not Found");
 }
 
 /* ---- services ---- */
 
-/* Instances of the service that is asked for, one after the other. */
-struct each {
-    const struct catalog_service *service; /* NULL: there is none, or it may not be told of */
+/* An iterator over the instances of the requested service. */
+struct instance_iterator {
+    /* NULL if the service is unknown or the caller cannot read it. */
+    const struct catalog_service *service;
     size_t next;
 };
 
-static struct each each_instance(const struct telling *t)
+static struct instance_iterator each_instance(const struct telling *t)
 {
     const struct consul_call *c = t->call;
-    struct each e = { .service = catalog_service(t->view->catalog, c->name_space, c->name) };
+    struct instance_iterator e = { .service =
+                                       catalog_service(t->view->catalog, c->name_space, c->name) };
     if (e.service && !telling_may_read(t, e.service->key))
         e.service = NULL;
     return e;
 }
 
-static bool wanted(struct telling *t, const struct catalog_instance *i)
+static bool matches_query(struct telling *t, const struct catalog_instance *i)
 {
     bool has = node_fits(t, i->agent);
     for (size_t k = 0; has && k < t->call->n_tags; k++)
@@ -201,11 +205,11 @@ static bool wanted(struct telling *t, const struct catalog_instance *i)
     return has && (!t->call->passing || catalog_status_of(i) == CATALOG_PASSING);
 }
 
-static bool next_instance(struct telling *t, struct each *e, struct shown *out)
+static bool next_instance(struct telling *t, struct instance_iterator *e, struct shown *out)
 {
     while (e->service && e->next < e->service->instances.n && telling_goes_on(t)) {
         const struct catalog_instance *i = e->service->instances.items[e->next++];
-        if (!wanted(t, i))
+        if (!matches_query(t, i))
             continue;
         show(t, i, out);
         return true;
@@ -216,7 +220,7 @@ static bool next_instance(struct telling *t, struct each *e, struct shown *out)
 static void answer_health_service(struct telling *t)
 {
     struct shown s;
-    struct each e = each_instance(t);
+    struct instance_iterator e = each_instance(t);
     jsonw_array(&t->w);
     while (next_instance(t, &e, &s)) {
         struct mark mark = element_begin(t);
@@ -232,7 +236,7 @@ static void answer_health_service(struct telling *t)
     jsonw_array_end(&t->w);
 }
 
-static void flat(struct telling *t, const struct shown *s)
+static void write_catalog_service(struct telling *t, const struct shown *s)
 {
     const struct catalog_record *r = &s->record;
     jsonw_object(&t->w);
@@ -254,11 +258,11 @@ static void flat(struct telling *t, const struct shown *s)
 static void answer_catalog_service(struct telling *t)
 {
     struct shown s;
-    struct each e = each_instance(t);
+    struct instance_iterator e = each_instance(t);
     jsonw_array(&t->w);
     while (next_instance(t, &e, &s)) {
         struct mark mark = element_begin(t);
-        flat(t, &s);
+        write_catalog_service(t, &s);
         (void)element_end(t, mark, false);
     }
     jsonw_array_end(&t->w);
@@ -267,7 +271,7 @@ static void answer_catalog_service(struct telling *t)
 static void answer_health_checks(struct telling *t)
 {
     struct shown s;
-    struct each e = each_instance(t);
+    struct instance_iterator e = each_instance(t);
     t->filters = true;
     jsonw_array(&t->w);
     while (next_instance(t, &e, &s))
@@ -277,13 +281,13 @@ static void answer_health_checks(struct telling *t)
 
 /* ---- the list of services ---- */
 
-/* Each tag of a service once: a table of those that were told, by their hash. */
-struct seen {
+/* A hash set of the tags already written, so that each tag appears once. */
+struct tag_set {
     struct span *slots;
     size_t size; /* a power of two */
 };
 
-static bool first_seen(struct seen *s, struct span tag)
+static bool first_seen(struct tag_set *s, struct span tag)
 {
     size_t at = hash_bytes(tag, 0) & (s->size - 1);
     while (s->slots[at].data) {
@@ -295,10 +299,11 @@ static bool first_seen(struct seen *s, struct span tag)
     return true;
 }
 
-/* Instances that share a set of tags, as most do, stand for one of them. */
-static void tags_of_all(struct telling *t, const struct catalog_service *s)
+/* Writes the union of the instances' tags. Consecutive instances usually share one tag set, which
+ * is then scanned only once. */
+static void write_all_tags(struct telling *t, const struct catalog_service *s)
 {
-    struct seen seen = { .size = 8 };
+    struct tag_set seen = { .size = 8 };
     const struct catalog_tags *last = NULL;
     size_t n = 0;
     for (uint32_t i = 0; i < s->instances.n; i++) {
@@ -322,8 +327,8 @@ static void tags_of_all(struct telling *t, const struct catalog_service *s)
     jsonw_array_end(&t->w);
 }
 
-/* Whether the filter, and the metadata of nodes, leave an instance of it. */
-static bool has_some(struct telling *t, const struct catalog_service *s)
+/* True if at least one instance of the service passes the filter and the node metadata query. */
+static bool has_matching_instance(struct telling *t, const struct catalog_service *s)
 {
     struct shown one;
     bool all = !t->call->filter && !t->call->n_node_meta;
@@ -334,7 +339,7 @@ static bool has_some(struct telling *t, const struct catalog_service *s)
             return true;
         show(t, s->instances.items[i], &one);
         struct mark mark = element_begin(t);
-        flat(t, &one);
+        write_catalog_service(t, &one);
         bool fit = element_end(t, mark, false);
         t->w.out->len = mark.at;
         t->w.comma = mark.comma;
@@ -351,18 +356,18 @@ static void answer_services(struct telling *t)
     jsonw_object(&t->w);
     catalog_services(t->view->catalog, t->call->name_space, &walk);
     while (telling_goes_on(t) && (s = catalog_next_service(&walk)) != NULL) {
-        if (!telling_may_read(t, s->key) || !has_some(t, s))
+        if (!telling_may_read(t, s->key) || !has_matching_instance(t, s))
             continue;
         arena_reset(&t->record);
         jsonw_key(&t->w, catalog_service_name(s, &t->record));
-        tags_of_all(t, s);
+        write_all_tags(t, s);
     }
     jsonw_object_end(&t->w);
 }
 
 /* ---- nodes ---- */
 
-static bool may_see(const struct telling *t, const struct catalog_agent *a)
+static bool can_read_node(const struct telling *t, const struct catalog_agent *a)
 {
     const struct catalog_service *last = NULL;
     if (!t->view->may_read || telling_may_read(t, SPAN_NONE))
@@ -376,7 +381,7 @@ static bool may_see(const struct telling *t, const struct catalog_agent *a)
     return false;
 }
 
-static bool is_shown(const struct catalog_agent *a)
+static bool node_has_content(const struct catalog_agent *a)
 {
     for (uint32_t i = 0; i < a->instances.n; i++)
         if (!a->instances.items[i]->hidden)
@@ -389,7 +394,7 @@ static const struct catalog_agent *next_node(struct telling *t, struct catalog_w
     const struct catalog_agent *a;
     do
         a = telling_goes_on(t) ? catalog_next_agent(walk) : NULL;
-    while (a && !(is_shown(a) && may_see(t, a) && node_fits(t, a)));
+    while (a && !(node_has_content(a) && can_read_node(t, a) && node_fits(t, a)));
     return a;
 }
 
@@ -411,7 +416,7 @@ static const struct catalog_agent *find_node(struct telling *t)
 {
     const struct catalog_agent *a =
         catalog_node(t->view->catalog, t->call->name_space, t->call->name);
-    return a && is_shown(a) && may_see(t, a) ? a : NULL;
+    return a && node_has_content(a) && can_read_node(t, a) ? a : NULL;
 }
 
 static void answer_catalog_node(struct telling *t)
@@ -443,7 +448,7 @@ static void answer_catalog_node(struct telling *t)
     jsonw_object_end(&t->w);
 }
 
-static void checks_of_node(struct telling *t, const struct catalog_agent *a)
+static void write_node_checks(struct telling *t, const struct catalog_agent *a)
 {
     struct shown s;
     tell_agent_checks(t, a, true);
@@ -462,7 +467,7 @@ static void answer_health_node(struct telling *t)
     t->filters = true;
     jsonw_array(&t->w);
     if (a)
-        checks_of_node(t, a);
+        write_node_checks(t, a);
     jsonw_array_end(&t->w);
 }
 
@@ -475,13 +480,13 @@ static void answer_health_state(struct telling *t)
     jsonw_array(&t->w);
     catalog_agents(t->view->catalog, t->call->name_space, &walk);
     while ((a = next_node(t, &walk)) != NULL)
-        checks_of_node(t, a);
+        write_node_checks(t, a);
     jsonw_array_end(&t->w);
 }
 
-/* ---- the servers ---- */
+/* ---- cluster members ---- */
 
-static struct span place(struct telling *t, const struct consul_member *m)
+static struct span member_address(struct telling *t, const struct consul_member *m)
 {
     bool v6 = memchr(m->place.address.data, ':', m->place.address.len) != NULL;
     return arena_format_span(t->arena, v6 ? "[%.*s]:%u" : "%.*s:%u", SPAN_ARG(m->place.address),
@@ -493,7 +498,7 @@ static void answer_leader(struct telling *t)
     struct span leader = SPAN_NONE;
     for (size_t i = 0; i < t->view->n_members; i++)
         if (t->view->members[i].leads)
-            leader = place(t, &t->view->members[i]);
+            leader = member_address(t, &t->view->members[i]);
     jsonw_text(&t->w, leader);
 }
 
@@ -501,7 +506,7 @@ static void answer_peers(struct telling *t)
 {
     jsonw_array(&t->w);
     for (size_t i = 0; i < t->view->n_members; i++)
-        jsonw_text(&t->w, place(t, &t->view->members[i]));
+        jsonw_text(&t->w, member_address(t, &t->view->members[i]));
     jsonw_array_end(&t->w);
 }
 
@@ -514,7 +519,7 @@ static void answer_datacenters(struct telling *t)
     jsonw_array_end(&t->w);
 }
 
-static void member(struct telling *t, const struct consul_member *m)
+static void write_member(struct telling *t, const struct consul_member *m)
 {
     jsonw_object(&t->w);
     tell_text(t, "Name", m->place.name);
@@ -526,7 +531,7 @@ static void member(struct telling *t, const struct consul_member *m)
     tell_text(t, "build", SPAN(CONSUL_VERSION ":"));
     tell_node_id(t, "id", m->place.address);
     jsonw_object_end(&t->w);
-    tell_number(t, "Status", m->alive ? 1 : 4); /* serf: alive, failed */
+    tell_number(t, "Status", m->alive ? 1 : 4); /* Serf status: alive or failed */
     for (int i = 0; i < 6; i++) {
         static const char *const versions[] = { "ProtocolMin", "ProtocolMax", "ProtocolCur",
                                                 "DelegateMin", "DelegateMax", "DelegateCur" };
@@ -540,7 +545,7 @@ static void answer_members(struct telling *t)
 {
     jsonw_array(&t->w);
     for (size_t i = 0; i < t->view->n_members; i++)
-        member(t, &t->view->members[i]);
+        write_member(t, &t->view->members[i]);
     jsonw_array_end(&t->w);
 }
 
@@ -559,10 +564,10 @@ static void answer_self(struct telling *t)
     jsonw_object_end(&t->w);
     jsonw_put_object(&t->w, "DebugConfig");
     tell_text(t, "SessionTTLMin", SPAN("0s"));
-    tell_text(t, "SerfAdvertiseAddrLAN", place(t, m));
+    tell_text(t, "SerfAdvertiseAddrLAN", member_address(t, m));
     jsonw_object_end(&t->w);
     jsonw_name(&t->w, "Member");
-    member(t, m);
+    write_member(t, m);
     tell_nothing(t, "Stats");
     tell_nothing(t, "Meta");
     jsonw_object_end(&t->w);
@@ -578,12 +583,12 @@ static void answer_version(struct telling *t)
     jsonw_object_end(&t->w);
 }
 
-/* ---- all of them ---- */
+/* ---- dispatch ---- */
 
 static void answer_nothing(struct telling *t)
 {
     (void)t;
-    CHECK(false); /* writes and what is not offered have no such answer */
+    CHECK(false); /* Writes and unsupported routes never get here. */
 }
 
 static void (*const answers[])(struct telling *t) = {

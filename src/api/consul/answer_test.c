@@ -1,7 +1,8 @@
 #include "api/consul/consul_int.h"
 #include "base/test.h"
 
-/* Two hosts: a member with two instances of "Web" and a check of its own, and another one. */
+/* Tests the responses of Consul's read endpoints. The fixture has two hosts, each with an instance
+ * of "Web": a cluster member, and a host with its own check. */
 static struct {
     struct alloc heap;
     struct kv *kv;
@@ -11,7 +12,7 @@ static struct {
     struct consul_call call;
     struct http_answer answer;
     struct consul_view view;
-    const char *hidden; /* a service that may not be read */
+    const char *hidden; /* a service that the caller cannot read */
 } w;
 
 static bool may_read(void *context, struct span ns, struct span service)
@@ -36,7 +37,7 @@ static void put(const char *key, const char *value)
 #define ROOT "confman/service/default/"
 #define HEALTH "confman/health/default/"
 
-static void begin(void)
+static void setup(void)
 {
     static const struct consul_member members[] = {
         { .place = { SPAN("n1"), SPAN("10.0.0.1"), 2380 }, .alive = true, .leads = true },
@@ -64,7 +65,7 @@ static void begin(void)
     put(ROOT "/10.0.0.5/", "{\"checks\":[{\"id\":\"disk\",\"initial\":\"warning\"}]}");
 }
 
-static bool end(void)
+static bool teardown(void)
 {
     buf_close(&w.body);
     catalog_close(w.catalog);
@@ -73,7 +74,7 @@ static bool end(void)
     return w.heap.used == 0;
 }
 
-/* The answer's body; the status is in w.answer. */
+/* Sends a GET and returns the response body. The status is in w.answer. */
 static struct span get(const char *target)
 {
     struct http_request r = { .method = SPAN("GET") };
@@ -85,7 +86,7 @@ static struct span get(const char *target)
     return w.answer.body;
 }
 
-static bool is(const char *target, const char *want)
+static bool body_is(const char *target, const char *want)
 {
     struct span got = get(target);
     if (span_is(got, want))
@@ -104,38 +105,40 @@ static size_t count(struct span text, const char *part)
 
 TEST(consul_answer_of_health)
 {
-    begin();
-    EXPECT(is("/v1/health/service/WEB?tag=B",
-              "[{\"Node\":{\"ID\":\"f5047344-122f-0dee-9974-ba6761e61c6b\",\"Node\":\"n1\","
-              "\"Address\":\"10.0.0.1\",\"Datacenter\":\"dc1\",\"TaggedAddresses\":{\"lan\":"
-              "\"10.0.0.1\",\"lan_ipv4\":\"10.0.0.1\",\"wan\":\"10.0.0.1\",\"wan_ipv4\":"
-              "\"10.0.0.1\"},\"Meta\":{},\"CreateIndex\":1,\"ModifyIndex\":1},"
-              "\"Service\":{\"ID\":\"web-1\",\"Service\":\"Web\",\"Tags\":[\"v1\",\"b\"],"
-              "\"Meta\":{\"k\":\"v\"},\"Port\":80,\"Address\":\"10.1.1.1\",\"TaggedAddresses\":"
-              "{\"lan_ipv4\":{\"Address\":\"10.1.1.1\",\"Port\":80},\"wan_ipv4\":{\"Address\":"
-              "\"10.1.1.1\",\"Port\":80}},\"Weights\":{\"Passing\":1,\"Warning\":1},"
-              "\"EnableTagOverride\":false,\"CreateIndex\":2,\"ModifyIndex\":2},"
-              "\"Checks\":[{\"Node\":\"n1\",\"CheckID\":\"serfHealth\",\"Name\":"
-              "\"Serf Health Status\",\"Status\":\"passing\",\"Notes\":\"\",\"Output\":"
-              "\"Agent alive and reachable\",\"ServiceID\":\"\",\"ServiceName\":\"\","
-              "\"ServiceTags\":[],\"Type\":\"\",\"CreateIndex\":1,\"ModifyIndex\":1},"
-              "{\"Node\":\"n1\",\"CheckID\":\"service:web-1\",\"Name\":\"c\",\"Status\":"
-              "\"passing\",\"Notes\":\"\",\"Output\":\"\",\"ServiceID\":\"web-1\",\"ServiceName\":"
-              "\"Web\",\"ServiceTags\":[\"v1\",\"b\"],\"Type\":\"ttl\",\"CreateIndex\":2,"
-              "\"ModifyIndex\":2}]}]"));
+    setup();
+    EXPECT(body_is(
+        "/v1/health/service/WEB?tag=B",
+        "[{\"Node\":{\"ID\":\"f5047344-122f-0dee-9974-ba6761e61c6b\",\"Node\":\"n1\","
+        "\"Address\":\"10.0.0.1\",\"Datacenter\":\"dc1\",\"TaggedAddresses\":{\"lan\":"
+        "\"10.0.0.1\",\"lan_ipv4\":\"10.0.0.1\",\"wan\":\"10.0.0.1\",\"wan_ipv4\":"
+        "\"10.0.0.1\"},\"Meta\":{},\"CreateIndex\":1,\"ModifyIndex\":1},"
+        "\"Service\":{\"ID\":\"web-1\",\"Service\":\"Web\",\"Tags\":[\"v1\",\"b\"],"
+        "\"Meta\":{\"k\":\"v\"},\"Port\":80,\"Address\":\"10.1.1.1\",\"TaggedAddresses\":"
+        "{\"lan_ipv4\":{\"Address\":\"10.1.1.1\",\"Port\":80},\"wan_ipv4\":{\"Address\":"
+        "\"10.1.1.1\",\"Port\":80}},\"Weights\":{\"Passing\":1,\"Warning\":1},"
+        "\"EnableTagOverride\":false,\"CreateIndex\":2,\"ModifyIndex\":2},"
+        "\"Checks\":[{\"Node\":\"n1\",\"CheckID\":\"serfHealth\",\"Name\":"
+        "\"Serf Health Status\",\"Status\":\"passing\",\"Notes\":\"\",\"Output\":"
+        "\"Agent alive and reachable\",\"ServiceID\":\"\",\"ServiceName\":\"\","
+        "\"ServiceTags\":[],\"Type\":\"\",\"CreateIndex\":1,\"ModifyIndex\":1},"
+        "{\"Node\":\"n1\",\"CheckID\":\"service:web-1\",\"Name\":\"c\",\"Status\":"
+        "\"passing\",\"Notes\":\"\",\"Output\":\"\",\"ServiceID\":\"web-1\",\"ServiceName\":"
+        "\"Web\",\"ServiceTags\":[\"v1\",\"b\"],\"Type\":\"ttl\",\"CreateIndex\":2,"
+        "\"ModifyIndex\":2}]}]"));
     EXPECT(count(get("/v1/health/service/web"), "\"Node\":{") == 2);
-    /* The other host warns, which is not passing. */
+    /* The other host's check is a warning, which does not count as passing. */
     EXPECT(count(get("/v1/health/service/web?passing"), "\"Node\":{") == 1);
     EXPECT(count(get("/v1/health/service/web"), "\"CheckID\":\"disk\"") == 1);
     EXPECT(count(get("/v1/health/service/web?filter=Service.Port==81"), "\"Node\":{") == 1);
     EXPECT(count(get("/v1/health/service/web?filter=Checks.Status==warning"), "ip-10-0-0-5") == 3);
-    EXPECT(is("/v1/health/service/none", "[]") && is("/v1/health/service/web?node-meta=a:b", "[]"));
+    EXPECT(body_is("/v1/health/service/none", "[]") &&
+           body_is("/v1/health/service/web?node-meta=a:b", "[]"));
     EXPECT(count(get("/v1/health/service/consul"), "\"Service\":{") == 2);
     EXPECT(count(get("/v1/health/state/any"), "\"CheckID\":") == 5);
     EXPECT(count(get("/v1/health/state/passing?filter=ServiceName==Web"), "\"CheckID\":") == 1);
     EXPECT(count(get("/v1/health/node/ip-10-0-0-5"), "\"CheckID\":") == 2);
     EXPECT(count(get("/v1/health/checks/web"), "\"CheckID\":") == 1);
-    EXPECT(end());
+    EXPECT(teardown());
 }
 
 TEST(consul_filter_takes_an_omitted_field_as_its_zero_value)
@@ -157,38 +160,38 @@ TEST(consul_filter_takes_an_omitted_field_as_its_zero_value)
         { "Service.TaggedAddresses.none.Port==0", 0 },
     };
     char target[200];
-    begin();
+    setup();
     for (size_t i = 0; i < sizeof(rows) / sizeof(rows[0]); i++) {
         (void)snprintf(target, sizeof(target), "/v1/health/service/web?filter=%s", rows[i].filter);
         EXPECT(count(get(target), "\"Node\":{") == rows[i].found && w.answer.status == 200);
     }
     EXPECT(count(get("/v1/catalog/service/web?filter=ServiceConnect.Native==false"),
                  "\"ServiceID\"") == 2);
-    EXPECT(end());
+    EXPECT(teardown());
 }
 
 TEST(consul_answer_of_the_catalog)
 {
-    begin();
-    EXPECT(is("/v1/catalog/services", "{\"consul\":[],\"db\":[],\"Web\":[\"v1\",\"b\"]}"));
-    EXPECT(is("/v1/catalog/services?filter=ServicePort==81", "{\"Web\":[\"v1\",\"b\"]}"));
+    setup();
+    EXPECT(body_is("/v1/catalog/services", "{\"consul\":[],\"db\":[],\"Web\":[\"v1\",\"b\"]}"));
+    EXPECT(body_is("/v1/catalog/services?filter=ServicePort==81", "{\"Web\":[\"v1\",\"b\"]}"));
     EXPECT(count(get("/v1/catalog/service/web"), "\"ServiceAddress\":\"10.0.0.5\"") == 1);
     EXPECT(count(get("/v1/catalog/nodes"), "\"Address\":") == 3);
     EXPECT(count(get("/v1/catalog/nodes?filter=Node==n2"), "\"lan_ipv6\":\"fd00::2\"") == 1);
     EXPECT(count(get("/v1/catalog/node/n1"), "\"Service\":") == 2);
     EXPECT(count(get("/v1/catalog/node/ip-10-0-0-5?filter=Service==db"), "\"Service\":") == 1);
-    EXPECT(is("/v1/catalog/node/none", "null"));
-    EXPECT(is("/v1/catalog/node-services/none", "{\"Node\":null,\"Services\":null}"));
-    EXPECT(is("/v1/catalog/datacenters", "[\"dc1\"]"));
-    EXPECT(is("/v1/status/leader", "\"10.0.0.1:2380\""));
-    EXPECT(is("/v1/status/peers", "[\"10.0.0.1:2380\",\"[fd00::2]:2380\"]"));
+    EXPECT(body_is("/v1/catalog/node/none", "null"));
+    EXPECT(body_is("/v1/catalog/node-services/none", "{\"Node\":null,\"Services\":null}"));
+    EXPECT(body_is("/v1/catalog/datacenters", "[\"dc1\"]"));
+    EXPECT(body_is("/v1/status/leader", "\"10.0.0.1:2380\""));
+    EXPECT(body_is("/v1/status/peers", "[\"10.0.0.1:2380\",\"[fd00::2]:2380\"]"));
     w.hidden = "web";
     w.view.may_read = may_read;
-    EXPECT(is("/v1/catalog/services", "{\"consul\":[],\"db\":[]}"));
-    EXPECT(is("/v1/health/service/web", "[]") && is("/v1/agent/services", "{}"));
+    EXPECT(body_is("/v1/catalog/services", "{\"consul\":[],\"db\":[]}"));
+    EXPECT(body_is("/v1/health/service/web", "[]") && body_is("/v1/agent/services", "{}"));
     get("/v1/agent/service/web-1");
     EXPECT(w.answer.status == 404);
-    EXPECT(end());
+    EXPECT(teardown());
 }
 
 static struct span header(const char *name)
@@ -201,51 +204,51 @@ static struct span header(const char *name)
 
 TEST(consul_answer_of_the_agent)
 {
-    begin();
-    /* As it was registered, so that Nomad finds nothing to register again. */
+    setup();
+    /* Instances are returned exactly as registered, so that Nomad does not register them again. */
     EXPECT(count(get("/v1/agent/services"), "\"web-1\":{\"ID\":\"web-1\"") == 1);
     EXPECT(count(get("/v1/agent/checks"), "\"service:web-1\":{") == 1);
-    EXPECT(is("/v1/agent/checks?filter=Status==critical", "{}"));
-    EXPECT(is("/v1/agent/services?filter=Port==81", "{}"));
+    EXPECT(body_is("/v1/agent/checks?filter=Status==critical", "{}"));
+    EXPECT(body_is("/v1/agent/services?filter=Port==81", "{}"));
     get("/v1/agent/service/web-1");
     EXPECT(header("x-consul-contenthash").len == 16);
-    EXPECT(is("/v1/agent/service/db", "unknown service ID: db") && w.answer.status == 404);
-    EXPECT(is("/v1/agent/health/service/id/web-1?format=text", "passing"));
-    EXPECT(is("/v1/agent/health/service/id/db",
-              "{\"AggregatedStatus\":\"critical\",\"Service\":null,\"Checks\":null}"));
+    EXPECT(body_is("/v1/agent/service/db", "unknown service ID: db") && w.answer.status == 404);
+    EXPECT(body_is("/v1/agent/health/service/id/web-1?format=text", "passing"));
+    EXPECT(body_is("/v1/agent/health/service/id/db",
+                   "{\"AggregatedStatus\":\"critical\",\"Service\":null,\"Checks\":null}"));
     EXPECT(w.answer.status == 404 && span_is(header("x-consul-reason"), "ServiceId db not found"));
     put(HEALTH "web/10.0.0.1/web-1",
         "{\"checks\":{\"service:web-1\":{\"status\":\"warning\",\"output\":\"slow\"}}}");
     EXPECT(count(get("/v1/agent/health/service/name/web"), "\"Output\":\"slow\"") == 1);
     EXPECT(w.answer.status == 429);
     put("confman/maintenance/default/web/10.0.0.1/web-1", "{\"on\":true}");
-    EXPECT(is("/v1/agent/health/service/name/web?format=text", "maintenance"));
+    EXPECT(body_is("/v1/agent/health/service/name/web?format=text", "maintenance"));
     EXPECT(w.answer.status == 503);
     struct span checks = get("/v1/health/checks/web");
     EXPECT(count(checks, "\"CheckID\":\"_service_maintenance:web-1\"") == 1);
     EXPECT(count(checks, "\"Name\":\"Service Maintenance Mode\",\"Status\":\"critical\"") == 1);
-    EXPECT(is("/v1/agent/health/service/name/none", "[]") && w.answer.status == 404);
+    EXPECT(body_is("/v1/agent/health/service/name/none", "[]") && w.answer.status == 404);
     w.view.agent = SPAN("10.0.0.9");
-    EXPECT(is("/v1/agent/services", "{}") && is("/v1/agent/checks", "{}"));
+    EXPECT(body_is("/v1/agent/services", "{}") && body_is("/v1/agent/checks", "{}"));
     EXPECT(count(get("/v1/agent/self"), "\"NodeName\":\"n1\"") == 1);
     EXPECT(count(get("/v1/agent/members"), "\"Status\":4") == 1);
-    EXPECT(end());
+    EXPECT(teardown());
 }
 
 TEST(consul_indents_for_people)
 {
-    begin();
+    setup();
     consul_indent(SPAN("{\"a\":[],\"b\":[1,{\"c\":\"x\\\",{\"}],\"d\":{}}"), &w.body);
     EXPECT(span_is(buf_all(&w.body), "{\n    \"a\": [],\n    \"b\": [\n        1,\n        {\n"
                                      "            \"c\": \"x\\\",{\"\n        }\n    ],\n"
                                      "    \"d\": {}\n}\n"));
-    EXPECT(end());
+    EXPECT(teardown());
 }
 
-/* What changes one service moves its index, and that of nobody else. */
+/* A change to one service raises only that service's index. */
 TEST(consul_index_moves_with_its_answer)
 {
-    begin();
+    setup();
     get("/v1/health/service/db");
     struct consul_call db = w.call;
     uint64_t before = consul_index(&db, w.catalog);
@@ -254,5 +257,5 @@ TEST(consul_index_moves_with_its_answer)
     put(HEALTH "web/10.0.0.1/web-1", "{\"checks\":{\"service:web-1\":{\"status\":\"critical\"}}}");
     EXPECT(consul_index(&w.call, w.catalog) > web && consul_index(&db, w.catalog) == before);
     EXPECT((before & 255) == 0 && before > 0);
-    EXPECT(end());
+    EXPECT(teardown());
 }

@@ -1,8 +1,8 @@
-/* JSON bodies: registrations of services and checks, updates of a check. */
+/* Parses the JSON bodies that register services and checks, and that update a check. */
 #include "api/consul/check.h"
 #include "base/check.h"
 
-/* As they are read, before numbers are known to fit. */
+/* Fields as parsed, before the numbers are range-checked. */
 
 struct given_address {
     struct span address;
@@ -17,12 +17,13 @@ struct given_service {
     const struct catalog_pair *meta;
     const struct catalog_tagged *tagged;
     size_t n_meta, n_tagged;
-    const struct jdoc *check, *checks; /* "Checks" come first, whatever their order was */
+    /* "Checks" precede "Check", whatever their order in the body. */
+    const struct jdoc *check, *checks;
 };
 
 /* ---- services ---- */
 
-static bool take_meta(struct reading *r, const struct jdoc *v, void *into)
+static bool read_meta(struct reading *r, const struct jdoc *v, void *into)
 {
     struct given_service *s = into;
     struct catalog_pair *pairs = NULL;
@@ -40,7 +41,7 @@ static bool take_meta(struct reading *r, const struct jdoc *v, void *into)
     return true;
 }
 
-static bool good_port(struct reading *r, int64_t port)
+static bool check_port(struct reading *r, int64_t port)
 {
     return (port >= 0 && port <= UINT16_MAX) ||
            refuse(r, 400, "Invalid service port: it is a number from 0 to 65535");
@@ -52,7 +53,7 @@ static const struct member address_members[] = {
     { NULL, SHAPE_EMPTY, 0, NULL },
 };
 
-static bool take_tagged(struct reading *r, const struct jdoc *v, void *into)
+static bool read_tagged_addresses(struct reading *r, const struct jdoc *v, void *into)
 {
     struct given_service *s = into;
     struct catalog_tagged *list = NULL;
@@ -63,7 +64,7 @@ static bool take_tagged(struct reading *r, const struct jdoc *v, void *into)
     for (uint32_t i = 0; i < v->n; i++) {
         struct given_address a = { SPAN_NONE, 0 };
         if (!take_object(r, &v->items[i], "TaggedAddresses", address_members, &a) ||
-            !good_port(r, a.port))
+            !check_port(r, a.port))
             return false;
         list[i] = (struct catalog_tagged){ v->items[i].name, a.address, (uint16_t)a.port };
     }
@@ -78,14 +79,14 @@ static const struct member weight_members[] = {
     { NULL, SHAPE_EMPTY, 0, NULL },
 };
 
-static bool take_weights(struct reading *r, const struct jdoc *v, void *into)
+static bool read_weights(struct reading *r, const struct jdoc *v, void *into)
 {
     struct given_service *s = into;
     s->passing = s->warning = 0;
     return take_object(r, v, "Weights", weight_members, into);
 }
 
-static bool keep_check(struct reading *r, const struct jdoc *v, void *into)
+static bool save_check(struct reading *r, const struct jdoc *v, void *into)
 {
     (void)r;
     if (!is_empty(v))
@@ -93,7 +94,7 @@ static bool keep_check(struct reading *r, const struct jdoc *v, void *into)
     return true;
 }
 
-static bool keep_checks(struct reading *r, const struct jdoc *v, void *into)
+static bool save_checks(struct reading *r, const struct jdoc *v, void *into)
 {
     if (v->type != JDOC_ARRAY)
         return bad_type(r, v, "Checks", "array");
@@ -103,8 +104,8 @@ static bool keep_checks(struct reading *r, const struct jdoc *v, void *into)
 
 #define SERVICE_AT(field) offsetof(struct given_service, field)
 
-/* {"SidecarService": {}} asks for one, though it says nothing of it. */
-static bool refuse_connect(struct reading *r, const struct jdoc *v, void *into)
+/* {"SidecarService": {}} requests a sidecar even though it is empty. */
+static bool reject_connect(struct reading *r, const struct jdoc *v, void *into)
 {
     const struct jdoc *sidecar = jdoc_member(v, SPAN("SidecarService"));
     (void)into;
@@ -112,28 +113,29 @@ static bool refuse_connect(struct reading *r, const struct jdoc *v, void *into)
            refuse(r, 400, "Invalid Connect: the service mesh is not offered here");
 }
 
-/* What answers have beside it, which clients send back. */
-#define TOLD(name)                                                                                 \
+/* A field that appears only in responses. It is ignored, because clients send it back. */
+#define IGNORED(name)                                                                              \
     {                                                                                              \
         name, SHAPE_PASSED, 0, NULL                                                                \
     }
 
 static const struct member service_members[] = {
     { "Name", SHAPE_TEXT, SERVICE_AT(name), NULL },
-    { "Service", SHAPE_TEXT, SERVICE_AT(name), NULL }, /* as answers and the catalog call it */
+    /* The name used in responses and the catalog API. */
+    { "Service", SHAPE_TEXT, SERVICE_AT(name), NULL },
     { "ID", SHAPE_TEXT, SERVICE_AT(id), NULL },
     { "Tags", SHAPE_TEXTS, SERVICE_AT(tags), NULL },
     { "Address", SHAPE_TEXT, SERVICE_AT(address), NULL },
     { "Port", SHAPE_WHOLE, SERVICE_AT(port), NULL },
-    { "Meta", SHAPE_OWN, 0, take_meta },
-    { "TaggedAddresses", SHAPE_OWN, 0, take_tagged },
-    { "Weights", SHAPE_OWN, 0, take_weights },
+    { "Meta", SHAPE_OWN, 0, read_meta },
+    { "TaggedAddresses", SHAPE_OWN, 0, read_tagged_addresses },
+    { "Weights", SHAPE_OWN, 0, read_weights },
     { "EnableTagOverride", SHAPE_TRUTH, SERVICE_AT(tag_override), NULL },
     { "Kind", SHAPE_TEXT, SERVICE_AT(kind), NULL },
-    { "Check", SHAPE_OWN, 0, keep_check },
-    { "Checks", SHAPE_OWN, 0, keep_checks },
+    { "Check", SHAPE_OWN, 0, save_check },
+    { "Checks", SHAPE_OWN, 0, save_checks },
     { "Token", SHAPE_PASSED, 0, NULL },
-    { "Connect", SHAPE_OWN, 0, refuse_connect },
+    { "Connect", SHAPE_OWN, 0, reject_connect },
     { "Proxy", SHAPE_EMPTY, 0, NULL },
     { "Namespace", SHAPE_EMPTY, 0, NULL },
     { "Partition", SHAPE_EMPTY, 0, NULL },
@@ -141,14 +143,14 @@ static const struct member service_members[] = {
     { "SocketPath", SHAPE_EMPTY, 0, NULL },
     { "Ports", SHAPE_EMPTY, 0, NULL },
     { "PeerName", SHAPE_EMPTY, 0, NULL },
-    TOLD("Datacenter"),
-    TOLD("ContentHash"),
-    TOLD("CreateIndex"),
-    TOLD("ModifyIndex"),
+    IGNORED("Datacenter"),
+    IGNORED("ContentHash"),
+    IGNORED("CreateIndex"),
+    IGNORED("ModifyIndex"),
     { NULL, SHAPE_EMPTY, 0, NULL },
 };
 
-static bool good_key(struct span key)
+static bool is_valid_meta_key(struct span key)
 {
     for (size_t i = 0; i < key.len; i++) {
         uint8_t c = http_lower(key.data[i]);
@@ -169,7 +171,7 @@ static bool check_meta(struct reading *r, const struct given_service *s)
         struct span key = s->meta[i].name, value = s->meta[i].value;
         const char *why =
             !key.len                          ? "Key cannot be blank"
-            : !good_key(key)                  ? "Key contains invalid characters"
+            : !is_valid_meta_key(key)         ? "Key contains invalid characters"
             : key.len > CATALOG_META_NAME_MAX ? "Key is too long (limit: 128 characters)"
             : span_starts(key, SPAN("consul-"))
                 ? "Key prefix 'consul-' is reserved for internal use"
@@ -193,15 +195,16 @@ static bool check_weights(struct reading *r, const struct given_service *s)
     return !why || refuse(r, 400, "Invalid Weights: %s", why);
 }
 
-/* Every way to say "any address". */
-static bool is_any(struct span address)
+/* True for each spelling of the wildcard address. */
+static bool is_wildcard_address(struct span address)
 {
     return span_is(address, "0.0.0.0") || span_is(address, "::") || span_is(address, "[::]");
 }
 
-/* What Consul calls a check that has no name of its own; n: behind it, but 0. */
-static struct span named_after(struct reading *r, const char *front, struct span service,
-                               const char *back, size_t n)
+/* Builds Consul's default ID or name for a check from `front`, `service` and `back`, followed by n
+ * unless n is 0. */
+static struct span default_name(struct reading *r, const char *front, struct span service,
+                                const char *back, size_t n)
 {
     struct buf b;
     buf_open(&b, r->arena->alloc);
@@ -213,7 +216,7 @@ static struct span named_after(struct reading *r, const char *front, struct span
     return arena_take(r->arena, &b);
 }
 
-static bool take_checks(struct reading *r, const struct given_service *s, size_t n,
+static bool read_checks(struct reading *r, const struct given_service *s, size_t n,
                         struct given_check *list)
 {
     size_t many = s->checks ? s->checks->n : 0;
@@ -234,7 +237,8 @@ static bool check_checks(struct reading *r, const struct given_check *list, size
     return true;
 }
 
-/* Their IDs are "service:ID", or "service:ID:1" and so on. */
+/* Converts the checks and fills in default names and IDs: "service:ID", or "service:ID:1" and so on
+ * if there are several. */
 static void name_checks(struct reading *r, const struct given_service *s,
                         const struct given_check *list, size_t n)
 {
@@ -245,9 +249,9 @@ static void name_checks(struct reading *r, const struct given_service *s,
         struct catalog_check *c = &record->checks[i];
         *c = check_taken(&list[i]);
         if (!c->id.len)
-            c->id = named_after(r, "service:", s->id, n > 1 ? ":" : "", n > 1 ? i + 1 : 0);
+            c->id = default_name(r, "service:", s->id, n > 1 ? ":" : "", n > 1 ? i + 1 : 0);
         if (!c->name.len)
-            c->name = named_after(r, "Service '", s->name, "' check", 0);
+            c->name = default_name(r, "Service '", s->name, "' check", 0);
     }
 }
 
@@ -260,9 +264,9 @@ static bool check_service(struct reading *r, const struct given_service *s)
     if (s->name.len > CATALOG_NAME_MAX || s->id.len > CATALOG_ID_MAX)
         return refuse(r, 400, "Invalid service: a name has at most %d bytes, an ID %d",
                       CATALOG_NAME_MAX, CATALOG_ID_MAX);
-    if (is_any(s->address))
+    if (is_wildcard_address(s->address))
         return refuse(r, 400, "Invalid service address");
-    return good_port(r, s->port) && check_weights(r, s) && check_meta(r, s);
+    return check_port(r, s->port) && check_weights(r, s) && check_meta(r, s);
 }
 
 bool take_service(struct reading *r, const struct jdoc *doc)
@@ -272,13 +276,13 @@ bool take_service(struct reading *r, const struct jdoc *doc)
     if (!take_object(r, doc, "service", service_members, &s))
         return false;
     if (r->call->op != CONSUL_SERVICE_REGISTER && !s.passing && !s.warning)
-        s.passing = s.warning = 1; /* Go's client sends them so when they were not given */
+        s.passing = s.warning = 1; /* Go's client sends zeros when no weights were given. */
     size_t n = (s.checks ? s.checks->n : 0) + (s.check != NULL);
     if (n > CATALOG_CHECKS_MAX)
         return refuse(r, 400, "Invalid check: a service has at most %d checks", CATALOG_CHECKS_MAX);
     if (n)
         checks = ARENA_ARRAY(r->arena, struct given_check, n);
-    if (!take_checks(r, &s, n, checks) || !check_service(r, &s) || !check_checks(r, checks, n))
+    if (!read_checks(r, &s, n, checks) || !check_service(r, &s) || !check_checks(r, checks, n))
         return false;
     if (!s.id.len)
         s.id = s.name;

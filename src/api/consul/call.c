@@ -1,4 +1,5 @@
-/* From an HTTP request to what it asks: the path's row in route.def, the query, the body. */
+/* Parses an HTTP request into a struct consul_call: its route in route.def, its query and its
+ * body. */
 #include <stdio.h>
 #include "api/consul/consul_int.h"
 #include "base/check.h"
@@ -16,7 +17,7 @@ bool refuse(struct reading *r, int status, const char *format, ...)
     return false;
 }
 
-/* ---- numbers and times ---- */
+/* ---- numbers and durations ---- */
 
 static bool is_digit(struct span s, size_t i)
 {
@@ -38,7 +39,7 @@ bool read_whole(struct span s, uint64_t *out)
     return true;
 }
 
-static bool take_unit(struct span *s, int64_t *ns)
+static bool read_duration_unit(struct span *s, int64_t *ns)
 {
     static const struct {
         const char *name;
@@ -55,8 +56,9 @@ static bool take_unit(struct span *s, int64_t *ns)
     return false;
 }
 
-/* One "1.5h"; what is smaller than a nanosecond is dropped. */
-static bool take_part(struct span *s, int64_t *ns)
+/* Parses one duration component, such as "1.5h", and adds it to *ns. Fractions of a nanosecond are
+ * dropped. */
+static bool read_duration_component(struct span *s, int64_t *ns)
 {
     int64_t whole = 0, part = 0, scale = 1, unit;
     size_t i = 0, digits = 0;
@@ -72,7 +74,7 @@ static bool take_part(struct span *s, int64_t *ns)
                 scale *= 10;
             }
     *s = span_from(*s, i);
-    if (!digits || !take_unit(s, &unit))
+    if (!digits || !read_duration_unit(s, &unit))
         return false;
     __int128 sum = (__int128)whole * unit + (__int128)part * unit / scale + *ns;
     *ns = (int64_t)sum;
@@ -89,14 +91,14 @@ bool consul_duration(struct span s, int64_t *ns)
     if (!s.len)
         return false;
     while (s.len)
-        if (!take_part(&s, ns))
+        if (!read_duration_component(&s, ns))
             return false;
     *ns = minus ? -*ns : *ns;
     return true;
 }
 
-/* strconv.ParseBool */
-static bool read_truth(struct span s, bool *out)
+/* Accepts the same spellings as Go's strconv.ParseBool. */
+static bool read_bool(struct span s, bool *out)
 {
     *out = span_is(s, "1") || span_is(s, "t") || span_is(s, "T") || span_is(s, "true") ||
            span_is(s, "True") || span_is(s, "TRUE");
@@ -106,8 +108,8 @@ static bool read_truth(struct span s, bool *out)
 
 /* ---- the query ---- */
 
-/* Parameters that are there or not, and those that are kept as they are. */
-static void take_plain(struct reading *r, struct span name, struct span value)
+/* Handles the parameters that are plain flags or whose value is stored unparsed. */
+static void read_plain_parameter(struct reading *r, struct span name, struct span value)
 {
     struct consul_call *c = r->call;
     const struct {
@@ -147,8 +149,8 @@ static void take_plain(struct reading *r, struct span name, struct span value)
     }
 }
 
-/* "name:value"; as Consul, which takes a name alone for one with an empty value. */
-static void take_node_meta(struct reading *r, struct span s)
+/* Parses "name:value". As in Consul, a name without a colon has an empty value. */
+static void read_node_meta(struct reading *r, struct span s)
 {
     const uint8_t *colon = s.len ? memchr(s.data, ':', s.len) : NULL;
     size_t len = colon ? (size_t)(colon - s.data) : s.len;
@@ -182,11 +184,11 @@ static void note_unsupported(struct reading *r, struct span name, struct span va
             r->unsupported = rows[i].name;
 }
 
-static enum err take_pair(void *context, struct span name, struct span value)
+static enum err read_parameter(void *context, struct span name, struct span value)
 {
     struct reading *r = context;
     struct consul_call *c = r->call;
-    take_plain(r, name, value);
+    read_plain_parameter(r, name, value);
     note_unsupported(r, name, value);
     if (span_is(name, "wait")) {
         r->wait = value;
@@ -198,7 +200,7 @@ static enum err take_pair(void *context, struct span name, struct span value)
     } else if (span_is(name, "node-meta")) {
         if (c->n_node_meta == CONSUL_TAGS_MAX)
             return ERR_TOO_MANY_OPS;
-        take_node_meta(r, value);
+        read_node_meta(r, value);
     } else if (span_is(name, "ns") && !c->name_space.len) {
         c->name_space = value;
     } else if (span_is(name, "format")) {
@@ -206,10 +208,10 @@ static enum err take_pair(void *context, struct span name, struct span value)
     } else if (span_is(name, "replace-existing-checks")) {
         c->replaces_checks = !span_is(value, "false") && !span_is(value, "0");
     }
-    return ERR_OK; /* as Consul, which passes over what it does not know */
+    return ERR_OK; /* Unknown parameters are ignored, as in Consul. */
 }
 
-static bool read_waiting(struct reading *r)
+static bool read_blocking_parameters(struct reading *r)
 {
     struct consul_call *c = r->call;
     int64_t ns;
@@ -254,7 +256,7 @@ static bool read_scope(struct reading *r)
 static bool read_query(struct reading *r)
 {
     struct consul_call *c = r->call;
-    enum err e = http_query_each(r->http->query, r->arena, take_pair, r);
+    enum err e = http_query_each(r->http->query, r->arena, read_parameter, r);
     if (e == ERR_TOO_MANY_OPS)
         return refuse(r, 400, "a query has at most %d tag and %d node-meta parameters",
                       CONSUL_TAGS_MAX, CONSUL_TAGS_MAX);
@@ -266,7 +268,7 @@ static bool read_query(struct reading *r)
     struct catalog_pair *pairs = ARENA_ARRAY(r->arena, struct catalog_pair, c->n_node_meta + 1);
     memcpy(pairs, r->node_meta, c->n_node_meta * sizeof(*pairs));
     c->node_meta = pairs;
-    if (!read_scope(r) || !read_waiting(r))
+    if (!read_scope(r) || !read_blocking_parameters(r))
         return false;
     if (r->stale && r->consistent)
         return refuse(r, 400, "Cannot specify ?stale with ?consistent, conflicting semantics.");
@@ -274,11 +276,11 @@ static bool read_query(struct reading *r)
     if (!r->has_passing)
         return true;
     c->passing = true;
-    return !r->passing.len || read_truth(r->passing, &c->passing) ||
+    return !r->passing.len || read_bool(r->passing, &c->passing) ||
            refuse(r, 400, "Invalid value for ?passing");
 }
 
-/* ---- what rows read ---- */
+/* ---- the read functions of route.def ---- */
 
 static bool read_nothing(struct reading *r)
 {
@@ -300,7 +302,7 @@ static bool read_maintenance(struct reading *r)
         return refuse(r, 400, "Missing service ID");
     if (!r->has_enable || !r->enable.len)
         return refuse(r, 400, "Missing value for enable");
-    return read_truth(r->enable, &c->enable) ||
+    return read_bool(r->enable, &c->enable) ||
            refuse(r, 400, "Invalid value for enable: \"%.*s\"", (int)r->enable.len,
                   (const char *)r->enable.data);
 }
@@ -325,8 +327,9 @@ static bool read_filter(struct reading *r, const struct filter_field *fields)
            refuse(r, 500, "Failed to create boolean expression evaluator: %s", why);
 }
 
-/* what: that the path has to name; NULL: nothing. */
-static bool named(struct reading *r, const char *what)
+/* Rejects the request if the path lacks its final name. `what` describes that name for the error
+ * message, or is NULL if no name is required. */
+static bool require_name(struct reading *r, const char *what)
 {
     return !what || r->call->name.len > 0 || refuse(r, 400, "Missing %s", what);
 }
@@ -334,7 +337,7 @@ static bool named(struct reading *r, const char *what)
 #define READ_FILTERED(name, missing, fields)                                                       \
     static bool read_##name(struct reading *r)                                                     \
     {                                                                                              \
-        return named(r, missing) && read_filter(r, fields);                                        \
+        return require_name(r, missing) && read_filter(r, fields);                                 \
     }
 READ_FILTERED(agent_services, NULL, consul_instance_fields)
 READ_FILTERED(agent_checks, NULL, consul_check_fields)
@@ -349,12 +352,12 @@ READ_FILTERED(health_state, "check state", consul_check_fields)
 
 static bool read_health_id(struct reading *r)
 {
-    return named(r, "serviceID");
+    return require_name(r, "serviceID");
 }
 
 static bool read_health_name(struct reading *r)
 {
-    return named(r, "service Name");
+    return require_name(r, "service Name");
 }
 
 /* ---- paths ---- */
@@ -370,8 +373,9 @@ static const struct {
 #undef CONSUL
 };
 
-/* A pattern's "{*}" takes the rest of the path. */
-static bool fits(const char *row, struct span path, struct span *name)
+/* Matches a path against a route. "{*}" matches the rest of the path, which is returned in
+ * *name. */
+static bool route_matches(const char *row, struct span path, struct span *name)
 {
     struct span pattern = span_text(row);
     bool open = pattern.len >= 3 && span_is(span_from(pattern, pattern.len - 3), "{*}");
@@ -403,7 +407,7 @@ static bool refuse_method(struct reading *r, const char *methods)
     return false;
 }
 
-/* Go's mux leads to the clean path. */
+/* Redirects to the path without doubled slashes, as Go's ServeMux does. */
 static bool redirect(struct reading *r)
 {
     struct buf b;
@@ -433,7 +437,7 @@ static bool read_path(struct reading *r)
     if (http_decode(span_from(path, 4), false, r->arena, &path) != ERR_OK)
         return refuse(r, 400, "a percent escape in the path is not valid");
     for (c->op = 0; c->op < CONSUL_OPS; c->op++)
-        if (fits(rows[c->op].path, path, &c->name))
+        if (route_matches(rows[c->op].path, path, &c->name))
             break;
     if (c->op == CONSUL_OPS)
         return refuse(r, 404, "Invalid URL path: not a recognized HTTP API endpoint");
@@ -445,7 +449,7 @@ static bool read_path(struct reading *r)
     return http_method_is(methods, r->http->method) || refuse_method(r, methods);
 }
 
-static void add_part(struct buf *out, struct span s)
+static void append_sized(struct buf *out, struct span s)
 {
     buf_varint(out, s.len);
     buf_span(out, s);
@@ -455,15 +459,15 @@ void consul_question(const struct consul_call *c, struct buf *out)
 {
     buf_u8(out, (uint8_t)c->op);
     buf_u8(out, (uint8_t)(c->passing | c->pretty << 1 | c->text << 2));
-    add_part(out, c->name_space);
-    add_part(out, c->name);
-    add_part(out, c->filter_text);
+    append_sized(out, c->name_space);
+    append_sized(out, c->name);
+    append_sized(out, c->filter_text);
     buf_varint(out, c->n_tags);
     for (size_t i = 0; i < c->n_tags; i++)
-        add_part(out, c->tags[i]);
+        append_sized(out, c->tags[i]);
     for (size_t i = 0; i < c->n_node_meta; i++) {
-        add_part(out, c->node_meta[i].name);
-        add_part(out, c->node_meta[i].value);
+        append_sized(out, c->node_meta[i].name);
+        append_sized(out, c->node_meta[i].value);
     }
 }
 
@@ -475,7 +479,7 @@ bool consul_call(const struct http_request *http, struct arena *arena, struct co
     return read_path(&r) && read_query(&r) && rows[out->op].read(&r);
 }
 
-/* ---- texts ---- */
+/* ---- plain text responses ---- */
 
 void consul_text(int status, struct span text, struct http_answer *out)
 {

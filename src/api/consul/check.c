@@ -1,4 +1,5 @@
-/* JSON of checks: agent/structs/check_type.go and check_definition.go have their members. */
+/* Parses and validates check definitions. The fields follow Consul's agent/structs/check_type.go
+ * and check_definition.go. */
 #include "api/consul/check.h"
 #include "base/check.h"
 #include "base/format.h"
@@ -10,17 +11,17 @@ enum { ALIAS_INTERVAL_MS = 1000 };
     {                                                                                              \
         name, SHAPE_TEXT, AT(field), NULL                                                          \
     }
-#define FOREIGN(name)                                                                              \
+#define UNSUPPORTED(name)                                                                          \
     {                                                                                              \
         name, SHAPE_TARGET, AT(foreign), NULL                                                      \
     }
-#define PASSED(name)                                                                               \
+#define IGNORED(name)                                                                              \
     {                                                                                              \
         name, SHAPE_PASSED, 0, NULL                                                                \
     }
 
-/* {"Name": ["value", ...]} as "Name: value". */
-static bool take_headers(struct reading *r, const struct jdoc *v, void *into)
+/* Converts {"Name": ["value", ...]} to lines of the form "Name: value". */
+static bool read_headers(struct reading *r, const struct jdoc *v, void *into)
 {
     struct texts *out = &((struct given_check *)into)->headers;
     size_t n = 0;
@@ -41,8 +42,8 @@ static bool take_headers(struct reading *r, const struct jdoc *v, void *into)
     return true;
 }
 
-/* It is true unless it is given. */
-static bool take_h2ping_tls(struct reading *r, const struct jdoc *v, void *into)
+/* H2PingUseTLS defaults to true, so an absent field must be distinguished from false. */
+static bool read_h2ping_tls(struct reading *r, const struct jdoc *v, void *into)
 {
     if (v->type != JDOC_BOOL)
         return bad_type(r, v, "H2PingUseTLS", "bool");
@@ -71,26 +72,26 @@ static const struct member members[] = {
     { "ScriptArgs", SHAPE_TEXTS, AT(args), NULL },
     TEXT("AliasService", alias),
     TEXT("AliasNode", alias_node),
-    FOREIGN("DockerContainerID"),
-    FOREIGN("OSService"),
+    UNSUPPORTED("DockerContainerID"),
+    UNSUPPORTED("OSService"),
     TEXT("Method", method),
     TEXT("Body", body),
-    { "Header", SHAPE_OWN, 0, take_headers },
+    { "Header", SHAPE_OWN, 0, read_headers },
     { "GRPCUseTLS", SHAPE_TRUTH, AT(grpc_tls), NULL },
     { "TCPUseTLS", SHAPE_TRUTH, AT(tcp_tls), NULL },
-    { "H2PingUseTLS", SHAPE_OWN, 0, take_h2ping_tls },
+    { "H2PingUseTLS", SHAPE_OWN, 0, read_h2ping_tls },
     TEXT("TLSServerName", server_name),
     { "TLSSkipVerify", SHAPE_TRUTH, AT(skip_verify), NULL },
     { "SuccessBeforePassing", SHAPE_WHOLE, AT(successes), NULL },
     { "FailuresBeforeWarning", SHAPE_WHOLE, AT(warnings), NULL },
     { "FailuresBeforeCritical", SHAPE_WHOLE, AT(failures), NULL },
-    /* Of no effect. */
-    PASSED("DisableRedirects"),
-    PASSED("Shell"),
-    PASSED("OutputMaxSize"),
-    PASSED("ProxyHTTP"),
-    PASSED("ProxyGRPC"),
-    PASSED("Token"),
+    /* Accepted but ignored. */
+    IGNORED("DisableRedirects"),
+    IGNORED("Shell"),
+    IGNORED("OutputMaxSize"),
+    IGNORED("ProxyHTTP"),
+    IGNORED("ProxyGRPC"),
+    IGNORED("Token"),
     { "Namespace", SHAPE_EMPTY, 0, NULL },
     { "Partition", SHAPE_EMPTY, 0, NULL },
     { NULL, SHAPE_EMPTY, 0, NULL },
@@ -111,7 +112,7 @@ bool good_status(struct span s)
     return !s.len || span_is(s, "passing") || span_is(s, "warning") || span_is(s, "critical");
 }
 
-/* ---- which kind it is ---- */
+/* ---- the type of a check ---- */
 
 static const struct kind {
     const char *type;
@@ -140,7 +141,7 @@ static bool is_count(int64_t n)
     return n >= 0 && n <= UINT16_MAX;
 }
 
-static const char *not_offered(const struct given_check *c)
+static const char *unsupported_error(const struct given_check *c)
 {
     if (c->alias_node.len)
         return "AliasNode is not offered here: AliasService names another service of the same host";
@@ -151,7 +152,7 @@ static const char *not_offered(const struct given_check *c)
                : "a number of results in a row is from 0 to 65535";
 }
 
-/* Consul's CheckType.Validate, then what is not offered. */
+/* Applies the rules of Consul's CheckType.Validate, then rejects unsupported features. */
 bool check_kind(struct reading *r, const struct given_check *c)
 {
     const char *why = NULL, *type;
@@ -166,7 +167,7 @@ bool check_kind(struct reading *r, const struct given_check *c)
     else if (!asks && !alias && c->ttl_ms <= 0)
         why = "TTL must be > 0 for TTL checks";
     else
-        why = not_offered(c);
+        why = unsupported_error(c);
     if (why)
         return refuse(r, 400, "Invalid check: %s", why);
     return !c->foreign ||

@@ -1,10 +1,10 @@
-/* consul: HashiCorp Consul's HTTP API for services and their health, as pure translation: a request
- * becomes a struct consul_call, the state its answer (consul_answer), a refusal Consul's status and
- * text, which clients compare.
+/* consul: translates HashiCorp Consul's HTTP API, without I/O. A request becomes a struct
+ * consul_call, and consul_answer writes the response from the state. Errors use Consul's status
+ * codes and texts, because clients compare them.
  *
- * What is answered stands in route.def. Names in JSON are taken in any case and with underscores;
- * members that no Consul knows are refused, as there. Sources: HashiCorp's documentation of the API
- * (developer.hashicorp.com/consul/api-docs) and Consul's agent/http_register.go. */
+ * The routes are listed in route.def. JSON field names are accepted in any case and with
+ * underscores. Fields unknown to Consul are rejected, as Consul does. Sources: HashiCorp's API
+ * documentation (developer.hashicorp.com/consul/api-docs) and Consul's agent/http_register.go. */
 #pragma once
 #include <stdbool.h>
 #include <stdint.h>
@@ -17,15 +17,15 @@
 #include "wire/http/http.h"
 
 enum {
-    CONSUL_TAGS_MAX = 32,           /* parameters "tag" of one request, and "node-meta" */
-    CONSUL_WAIT_MS = 5 * 60 * 1000, /* when the request does not say */
+    CONSUL_TAGS_MAX = 32,           /* "tag" parameters per request; also "node-meta" */
+    CONSUL_WAIT_MS = 5 * 60 * 1000, /* default wait of a blocking query */
     CONSUL_WAIT_MAX_MS = 10 * 60 * 1000,
-    CONSUL_HIDE_MIN_MS = 60 * 1000, /* DeregisterCriticalServiceAfter is at least this */
+    CONSUL_HIDE_MIN_MS = 60 * 1000, /* minimum DeregisterCriticalServiceAfter */
     CONSUL_VALUE_MAX = 512 << 10,
-    CONSUL_TTL_MIN_MS = 10 * 1000, /* of sessions */
+    CONSUL_TTL_MIN_MS = 10 * 1000, /* minimum session TTL */
     CONSUL_TTL_MAX_MS = 24 * 3600 * 1000,
     CONSUL_LOCK_DELAY_MS = 15 * 1000,
-    CONSUL_EVENT_MAX = 64 << 10, /* bytes of a payload */
+    CONSUL_EVENT_MAX = 64 << 10, /* bytes in an event's payload */
 };
 
 enum consul_op {
@@ -36,8 +36,8 @@ enum consul_op {
 };
 
 enum consul_kind {
-    CONSUL_LOCAL, /* of the agent: answered at once, without an index */
-    CONSUL_STATE, /* of the catalog: has an index, and may wait for the next one */
+    CONSUL_LOCAL, /* answered immediately, without an index */
+    CONSUL_STATE, /* a catalog read; has an index and supports blocking queries */
     CONSUL_WRITE,
     CONSUL_KEYS, /* keys and sessions (core/coordinate) */
     CONSUL_ABSENT,
@@ -47,121 +47,128 @@ enum consul_consistency { CONSUL_DEFAULT, CONSUL_STALE, CONSUL_CONSISTENT };
 
 struct filter;
 
-/* What a client says of a host that does not call itself. */
+/* A check that a client registers on behalf of another host, through the catalog API. */
 struct consul_told_check {
     struct catalog_check check;
-    struct span service_id; /* empty: it is the node's */
+    struct span service_id; /* empty for a node check */
 };
 struct consul_entry {
     struct span node;
     bool skips_node, has_service;
-    struct catalog_record facts; /* of the node; CONSUL_NODE_ID is among "more" */
+    struct catalog_record facts; /* the node's record; its CONSUL_NODE_ID is in "more" */
     struct consul_told_check *checks;
     size_t n_checks;
-    struct span service_id, check_id; /* to be deregistered; neither: all of the node */
+    struct span service_id, check_id; /* What to deregister. If both are empty, the whole node. */
 };
 #define CONSUL_NODE_ID "node-id"
 
-/* Spans point into the arena. */
+/* A parsed request. The spans point into the arena. */
 struct consul_call {
     enum consul_op op;
     enum consul_kind kind;
-    struct span name;       /* what the path names: a service, a node, an ID, a status */
-    struct span name_space; /* "default" */
-    struct span datacenter; /* empty: not said */
-    bool blocks;            /* an index was given that is not 0 */
+    struct span name;       /* from the path: a service, a node, an ID or a status */
+    struct span name_space; /* "default" unless ?ns is given */
+    struct span datacenter; /* empty if not given */
+    bool blocks;            /* true if a nonzero ?index was given */
     uint64_t index;
     int64_t wait_ms;
     enum consul_consistency consistency;
-    const struct span *tags; /* all must hold, without regard to case */
+    const struct span *tags; /* instances must have all these tags, ignoring case */
     size_t n_tags;
-    const struct catalog_pair *node_meta; /* nodes must have all of these */
+    const struct catalog_pair *node_meta; /* nodes must have all these pairs */
     size_t n_node_meta;
     bool passing, pretty, text, cached;
-    struct span hash;            /* of agent/service/:id: what the client has */
-    const struct filter *filter; /* NULL: none */
+    struct span hash;            /* for agent/service/:id, the client's last content hash */
+    const struct filter *filter; /* NULL if there is no filter */
     struct span filter_text;
-    /* writes */
+    /* Fields for writes. */
     bool enable;
     struct span reason;
-    struct span status, output;   /* of a heartbeat */
-    struct span id;               /* of the instance that is registered, */
-    struct catalog_record record; /* as it was told; its checks have IDs */
-    bool replaces_checks;         /* those that it does not name go */
-    struct catalog_check check;   /* one that is registered by itself, */
-    struct span service_id;       /* with this instance; empty: with the agent */
-    struct consul_entry *entry;   /* of the catalog alone */
-    /* keys and sessions */
-    const struct coordinate_op *ops; /* none: what is read is below name */
+    struct span status, output;   /* for a heartbeat */
+    struct span id;               /* ID of the instance to register */
+    struct catalog_record record; /* the registration; all its checks have IDs */
+    bool replaces_checks;         /* remove existing checks that the record omits */
+    struct catalog_check check;   /* a check that is registered on its own */
+    struct span service_id;       /* that check's instance; empty for an agent check */
+    struct consul_entry *entry;   /* only for catalog/register and catalog/deregister */
+    /* Fields for keys and sessions. */
+    const struct coordinate_op *ops; /* none for a GET, which reads the key or prefix in name */
     size_t n_ops;
-    bool recurse, keys, raw; /* of GET kv */
-    struct span separator;   /* keys end behind it */
+    bool recurse, keys, raw; /* for GET kv */
+    struct span separator;   /* listed keys are cut after this separator */
     struct coordinate_session session;
-    struct span node;  /* that the session is of; empty: the caller's */
-    struct span event; /* of GET event/list: its name; empty: all */
+    struct span node;  /* the session's node; empty for the caller's host */
+    struct span event; /* for GET event/list, the event name; empty for all */
 };
 
-/* False: *refusal says no, in Consul's words. */
+/* Parses a request. On error, returns false and sets *refusal to the response that Consul would
+ * send. */
 bool consul_call(const struct http_request *http, struct arena *arena, struct consul_call *out,
                  struct http_answer *refusal) MUST_CHECK;
 
-/* ---- answers ---- */
+/* ---- responses ---- */
 
 struct consul_member {
     struct catalog_member place;
     bool alive, leads;
 };
 
-/* What the node lends to an answer. */
+/* The server state from which a response is built. */
 struct consul_view {
     const struct catalog *catalog;
-    struct span agent; /* the caller's: its address */
+    struct span agent; /* the caller's IP address */
     struct span datacenter;
     const struct catalog_regions *regions; /* the other datacenters; may be NULL */
     const struct consul_member *members;
     size_t n_members, self;
-    /* Whether who asks may read a service (as in keys; "": the agents' own checks). NULL: all. */
+    /* True if the caller is allowed to read the service. service is in its key form; "" stands for
+     * the agents' own checks. If NULL, everything is allowed. */
     bool (*may_read)(void *context, struct span ns, struct span service);
-    /* Called as the answer grows, with its size so far. An error ends it. NULL: no limit. */
+    /* Called with the size of the response as it grows. An error aborts the response. If NULL,
+     * there is no limit. */
     enum err (*charge)(void *context, size_t bytes);
     void *context;
 };
 
-/* X-Consul-Index of an answer: another one as soon as the answer may be another. */
+/* Returns the X-Consul-Index of a response. It changes whenever the response may have changed. */
 uint64_t consul_index(const struct consul_call *c, const struct catalog *catalog);
-/* body: where it is written to; the answer points into it. */
+/* Writes the response to a read into body. *out points into body. */
 void consul_answer(const struct consul_call *c, const struct consul_view *view, struct buf *body,
                    struct arena *arena, struct http_answer *out);
-void consul_indent(struct span json, struct buf *out); /* for people: ?pretty */
-/* Appends what tells questions apart that have different answers of one state. */
+void consul_indent(struct span json, struct buf *out); /* indents JSON for ?pretty */
+/* Appends a cache key. Requests with equal keys get the same response from the same state. */
 void consul_question(const struct consul_call *c, struct buf *out);
 
 /* ---- keys and sessions ---- */
 
-/* revision: of the transaction that wrote what was just written. */
+/* Builds the response to GET kv. */
 void consul_entries(const struct consul_call *c, const struct coordinate_entry *entries, size_t n,
                     struct arena *arena, struct http_answer *out);
+/* Builds a transaction's response. revision is the index reported for the keys that it wrote. */
 void consul_txn(const struct coordinate_plan *plan, int64_t revision, struct arena *arena,
                 struct http_answer *out);
-/* node: the name of each one's. */
+/* Builds a list of sessions. nodes[i] is the node name of sessions[i]. */
 void consul_sessions(const struct coordinate_session *sessions, const struct span *nodes, size_t n,
                      struct arena *arena, struct http_answer *out);
-void consul_json(struct span body, struct http_answer *out); /* 200 */
-/* A user event, as it is kept and told. */
+void consul_json(struct span body, struct http_answer *out); /* a 200 response with a JSON body */
+/* Encodes a user event. The same JSON is stored and returned to clients. */
 void consul_event(struct span id, struct span name, struct span payload, struct buf *out);
-/* False for a value that something other than event/fire has stored, and that is no event. */
+/* False for a stored value that is not an event, which happens if it was not written by
+ * event/fire. */
 bool consul_event_is_valid(struct span event, struct alloc *alloc);
-uint64_t consul_event_index(struct span event); /* of a list whose newest it is */
+/* Returns the index of an event list whose newest event is this one. */
+uint64_t consul_event_index(struct span event);
 
-/* As Go has them: "1h30m", "1.5s", "-2ms"; false: it is none. */
+/* Parses a Go duration, such as "1h30m", "1.5s" or "-2ms". Returns false if it is invalid. */
 bool consul_duration(struct span s, int64_t *ns) MUST_CHECK;
 
-/* ---- answers that need no state ---- */
+/* ---- responses that need no state ---- */
 
-/* text/plain. */
+/* Builds a text/plain response. */
 void consul_text(int status, struct span text, struct http_answer *out);
 __attribute__((format(printf, 4, 5))) void
 consul_say(struct arena *arena, int status, struct http_answer *out, const char *format, ...);
-/* What went wrong elsewhere, in Consul's words where it has some. */
+/* Builds the response for an internal error code, with Consul's text where Consul has an
+ * equivalent. */
 void consul_problem(enum err e, const char *detail, struct arena *arena, struct http_answer *out);
-void consul_done(struct http_answer *out); /* an empty 200 */
+void consul_done(struct http_answer *out); /* an empty 200 response */

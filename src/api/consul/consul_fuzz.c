@@ -1,5 +1,6 @@
-/* Any request at the door for Consul's clients: "METHOD target" on a line, then the body. It is
- * refused with a status and a text, or means something; filters are tried on what is told. */
+/* Fuzzes Consul request parsing. The input is a line "METHOD target", then the body. A request must
+ * either be rejected with a status and a text, or yield a valid call. Filters are run on a sample
+ * element. */
 #include "api/consul/consul_int.h"
 #include "base/check.h"
 
@@ -15,7 +16,7 @@ static bool is_complete(const struct catalog_check *check)
     return check->id.len && (check->ttl_ms > 0 || check->interval_ms > 0);
 }
 
-static void registers(const struct consul_call *c)
+static void check_registration(const struct consul_call *c)
 {
     const struct catalog_record *r = &c->record;
     CHECK(r->name.len && r->name.len <= CATALOG_NAME_MAX && c->id.len);
@@ -24,14 +25,14 @@ static void registers(const struct consul_call *c)
         CHECK(is_complete(&r->checks[i]));
 }
 
-static void asked(const struct consul_call *c, struct arena *arena)
+static void check_call(const struct consul_call *c, struct arena *arena)
 {
     struct jdoc *doc;
     struct jdoc_fault fault;
     CHECK(c->op < CONSUL_OPS && c->kind != CONSUL_ABSENT && c->name_space.len);
     CHECK(c->wait_ms > 0 && c->wait_ms <= CONSUL_WAIT_MAX_MS && c->n_tags <= CONSUL_TAGS_MAX);
     if (c->op == CONSUL_SERVICE_REGISTER)
-        registers(c);
+        check_registration(c);
     if (c->op == CONSUL_CHECK_REGISTER)
         CHECK(is_complete(&c->check));
     CHECK(c->n_ops <= COORDINATE_OPS_MAX);
@@ -65,7 +66,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     r.method = span_of(line.data, space ? (size_t)(space - line.data) : line.len);
     http_target(span_from(line, r.method.len + (space != NULL)), &r.path, &r.query);
     if (consul_call(&r, &arena, &call, &refusal))
-        asked(&call, &arena);
+        check_call(&call, &arena);
     else
         CHECK(refusal.status >= 300 && refusal.status < 600 && refusal.body.len);
     arena_close(&arena);

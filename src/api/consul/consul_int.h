@@ -1,4 +1,4 @@
-/* consul_int: what the files of this folder share. */
+/* consul_int: internal declarations shared by the files of this folder. */
 #pragma once
 #include "api/consul/consul.h"
 #include "api/consul/filter.h"
@@ -7,7 +7,8 @@ struct jdoc;
 
 /* ---- call.c ---- */
 
-/* What a request is read with. Functions that read answer false when they have refused. */
+/* The state of parsing one request. The read functions return false after storing an error response
+ * in refusal. */
 struct reading {
     const struct http_request *http;
     struct arena *arena;
@@ -24,9 +25,10 @@ struct reading {
 
 __attribute__((format(printf, 3, 4))) bool refuse(struct reading *r, int status, const char *format,
                                                   ...);
+/* Parses an unsigned decimal integer. */
 bool read_whole(struct span s, uint64_t *out) MUST_CHECK;
 
-/* ---- body.c: what stands in JSON ---- */
+/* ---- body.c: JSON bodies ---- */
 
 bool read_service(struct reading *r) MUST_CHECK;
 bool take_service(struct reading *r, const struct jdoc *doc) MUST_CHECK;

@@ -1,16 +1,17 @@
+/* Tests filter expressions, request parsing and durations against Consul's behavior. */
 #include "api/consul/consul_int.h"
 #include "base/test.h"
 
 static struct alloc heap;
 static struct arena arena;
 
-static void begin(void)
+static void setup(void)
 {
     alloc_heap(&heap);
     arena_open(&arena, &heap);
 }
 
-static bool end(void)
+static bool teardown(void)
 {
     arena_close(&arena);
     return heap.used == 0;
@@ -27,7 +28,8 @@ static const char entry[] =
     "\"Checks\":[{\"Status\":\"passing\",\"ServiceTags\":[]},"
     "{\"Status\":\"critical\",\"ServiceTags\":[\"t\"]}]}";
 
-/* 1 or 0: whether it fits; -1: it is refused, and why begins so. */
+/* Returns 1 if the filter matches the sample entry and 0 if not. Returns -1 if it is rejected with
+ * an error that starts with `refused`. */
 static int fits(const char *text, const char *refused)
 {
     const char *why;
@@ -90,12 +92,12 @@ TEST(consul_filter_selects)
         { "  Service.Port == 80  ", 1 },
     };
     for (size_t i = 0; i < sizeof(rows) / sizeof(rows[0]); i++) {
-        begin();
+        setup();
         int got = fits(rows[i].text, NULL);
         if (got != rows[i].fits)
             printf("%s: %d\n", rows[i].text, got);
         EXPECT(got == rows[i].fits);
-        EXPECT(end());
+        EXPECT(teardown());
     }
 }
 
@@ -126,18 +128,18 @@ TEST(consul_filter_says_what_is_wrong)
         { "a.b.c.d.e.f.g.h.i == 1", "1:16 (15): the selector has too many parts" },
     };
     for (size_t i = 0; i < sizeof(rows) / sizeof(rows[0]); i++) {
-        begin();
+        setup();
         EXPECT(fits(rows[i][0], rows[i][1]) == -1);
-        EXPECT(end());
+        EXPECT(teardown());
     }
 }
 
-/* Each bound is reached, and none by what people write. */
+/* Each limit is enforced, and ordinary filters stay within all of them. */
 TEST(consul_filter_is_bounded)
 {
     struct buf b;
     const char *why;
-    begin();
+    setup();
     buf_open(&b, &heap);
     for (int i = 0; i <= FILTER_DEPTH_MAX; i++)
         buf_text(&b, "(");
@@ -159,7 +161,7 @@ TEST(consul_filter_is_bounded)
     EXPECT(!filter_compile(buf_all(&b), consul_entry_fields, &arena, &why));
     EXPECT(strstr(why, "Failed to compile"));
     buf_close(&b);
-    EXPECT(end());
+    EXPECT(teardown());
 }
 
 /* ---- requests ---- */
@@ -167,8 +169,8 @@ TEST(consul_filter_is_bounded)
 static struct consul_call call;
 static struct http_answer refusal;
 
-/* "METHOD target", and a body. */
-static bool ask(const char *line, const char *body)
+/* Parses a request given as "METHOD target" and a body. */
+static bool parse_request(const char *line, const char *body)
 {
     struct http_request r = { .body = span_text(body) };
     const char *space = strchr(line, ' ');
@@ -179,14 +181,15 @@ static bool ask(const char *line, const char *body)
 
 TEST(consul_call_reads_a_registration)
 {
-    begin();
-    EXPECT(ask("PUT /v1/agent/service/register",
-               "{\"Name\":\"Web\",\"ID\":\"web-1\",\"Port\":80,\"Address\":\"10.0.0.5\","
-               "\"Tags\":[\"v1\",\"v2\"],\"Meta\":{\"k\":\"v\"},\"Connect\":null,\"Proxy\":{},"
-               "\"Weights\":{\"Passing\":5,\"Warning\":2},\"Namespace\":\"\","
-               "\"TaggedAddresses\":{\"wan\":{\"Address\":\"1.2.3.4\",\"Port\":81}},"
-               "\"Check\":{\"TTL\":\"1m30s\",\"DeregisterCriticalServiceAfter\":\"90m\"},"
-               "\"Checks\":[{\"ttl\":1500000,\"status\":\"passing\",\"check_id\":\"c\"}]}"));
+    setup();
+    EXPECT(parse_request(
+        "PUT /v1/agent/service/register",
+        "{\"Name\":\"Web\",\"ID\":\"web-1\",\"Port\":80,\"Address\":\"10.0.0.5\","
+        "\"Tags\":[\"v1\",\"v2\"],\"Meta\":{\"k\":\"v\"},\"Connect\":null,\"Proxy\":{},"
+        "\"Weights\":{\"Passing\":5,\"Warning\":2},\"Namespace\":\"\","
+        "\"TaggedAddresses\":{\"wan\":{\"Address\":\"1.2.3.4\",\"Port\":81}},"
+        "\"Check\":{\"TTL\":\"1m30s\",\"DeregisterCriticalServiceAfter\":\"90m\"},"
+        "\"Checks\":[{\"ttl\":1500000,\"status\":\"passing\",\"check_id\":\"c\"}]}"));
     const struct catalog_record *s = &call.record;
     EXPECT(call.op == CONSUL_SERVICE_REGISTER && call.kind == CONSUL_WRITE);
     EXPECT(span_is(s->name, "Web") && span_is(call.id, "web-1") && s->port == 80);
@@ -197,13 +200,14 @@ TEST(consul_call_reads_a_registration)
     EXPECT(span_is(s->checks[1].id, "service:web-1:2"));
     EXPECT(span_is(s->checks[1].name, "Service 'Web' check"));
     EXPECT(s->checks[0].initial == CATALOG_PASSING && s->checks[1].initial == CATALOG_CRITICAL);
-    /* as python-consul writes it, and with what Windows' editors begin a file with */
-    EXPECT(ask("PUT /v1/agent/service/register",
-               "\xef\xbb\xbf{\"name\":\"web\",\"enable_tag_override\":true,\"tags\":null,"
-               "\"check\":{},\"tagged_addresses\":null}\r\n"));
+    /* The body as python-consul writes it, preceded by a byte order mark as from Windows
+     * editors. */
+    EXPECT(parse_request("PUT /v1/agent/service/register",
+                         "\xef\xbb\xbf{\"name\":\"web\",\"enable_tag_override\":true,\"tags\":null,"
+                         "\"check\":{},\"tagged_addresses\":null}\r\n"));
     EXPECT(span_is(call.id, "web") && call.record.tag_override);
     EXPECT(call.record.n_checks == 0 && call.record.passing == 1);
-    EXPECT(end());
+    EXPECT(teardown());
 }
 
 static const struct {
@@ -267,34 +271,34 @@ static const struct {
 TEST(consul_call_refuses_as_consul_does)
 {
     for (size_t i = 0; i < sizeof(refusals) / sizeof(refusals[0]); i++) {
-        begin();
-        bool taken = ask(refusals[i].line, refusals[i].body);
+        setup();
+        bool taken = parse_request(refusals[i].line, refusals[i].body);
         bool right = !taken && refusal.status == refusals[i].status &&
                      span_starts(refusal.body, span_text(refusals[i].text));
         if (!right)
             printf("%s %s: %d %.*s\n", refusals[i].line, refusals[i].body, refusal.status,
                    (int)refusal.body.len, (const char *)refusal.body.data);
         EXPECT(right);
-        EXPECT(end());
+        EXPECT(teardown());
     }
 }
 
 TEST(consul_call_reads_queries)
 {
-    begin();
-    EXPECT(
-        ask("GET /v1/health/service/a%2Fb?index=7&wait=1m30s&stale&tag=A&tag=b&passing&x=y", ""));
+    setup();
+    EXPECT(parse_request(
+        "GET /v1/health/service/a%2Fb?index=7&wait=1m30s&stale&tag=A&tag=b&passing&x=y", ""));
     EXPECT(call.op == CONSUL_HEALTH_SERVICE && span_is(call.name, "a/b") && call.passing);
     EXPECT(call.blocks && call.index == 7 && call.wait_ms == 90000 && call.n_tags == 2);
     EXPECT(call.consistency == CONSUL_STALE && span_is(call.tags[1], "b"));
-    EXPECT(ask("GET /v1/catalog/services?index=0&wait=1h", ""));
+    EXPECT(parse_request("GET /v1/catalog/services?index=0&wait=1h", ""));
     EXPECT(!call.blocks && call.wait_ms == CONSUL_WAIT_MAX_MS);
-    EXPECT(ask("GET /v1/agent/check/pass/service:web:1?note=fine", ""));
+    EXPECT(parse_request("GET /v1/agent/check/pass/service:web:1?note=fine", ""));
     EXPECT(span_is(call.name, "service:web:1") && span_is(call.status, "passing"));
     EXPECT(span_is(call.output, "fine"));
-    EXPECT(ask("PUT /v1/agent/service/maintenance/a/b?enable=1&reason=disk%20full", ""));
+    EXPECT(parse_request("PUT /v1/agent/service/maintenance/a/b?enable=1&reason=disk%20full", ""));
     EXPECT(call.enable && span_is(call.name, "a/b") && span_is(call.reason, "disk full"));
-    EXPECT(end());
+    EXPECT(teardown());
 }
 
 TEST(consul_durations_are_gos)

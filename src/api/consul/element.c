@@ -1,4 +1,5 @@
-/* Members of objects are those of Consul's api package for Go; lists are never null. */
+/* Writes nodes, instances and checks as JSON. The fields follow Consul's Go api package, and lists
+ * are never null. */
 #include <openssl/evp.h>
 #include <stdio.h>
 #include "api/consul/element.h"
@@ -56,7 +57,8 @@ static const struct catalog_record *node_record(struct telling *t, const struct 
     if (t->node == a)
         return &t->node_record;
     size_t stored = a->itself ? stored_bytes(a->itself) : 0;
-    bool repeats = t->call->op == CONSUL_CATALOG_SERVICES; /* It reads a node for each service. */
+    /* This route reads a node again for each service. */
+    bool repeats = t->call->op == CONSUL_CATALOG_SERVICES;
     grant_steps(t, repeats ? 0 : stored);
     (void)filter_spend(&t->run, stored);
     arena_reset(&t->node_arena);
@@ -65,7 +67,7 @@ static const struct catalog_record *node_record(struct telling *t, const struct 
     return &t->node_record;
 }
 
-/* The first half of the SHA-256 of the address, written as a UUID. */
+/* Writes a node ID: the first half of the address's SHA-256, formatted as a UUID. */
 void tell_node_id(struct telling *t, const char *name, struct span address)
 {
     uint8_t hash[EVP_MAX_MD_SIZE];
@@ -76,7 +78,7 @@ void tell_node_id(struct telling *t, const char *name, struct span address)
     tell_text(t, name, span_of(id, UUID_TEXT));
 }
 
-static void node_name(struct telling *t, const struct catalog_agent *a)
+static void write_node_name(struct telling *t, const struct catalog_agent *a)
 {
     char name[CATALOG_NODE_NAME];
     tell_text(t, "Node", catalog_node_name(a, name));
@@ -90,9 +92,10 @@ static bool has_tagged(const struct catalog_record *r, const char *name)
     return false;
 }
 
-/* Those that a client gave it, and for hosts that call themselves what Consul's agents say. */
-static void node_addresses(struct telling *t, const struct catalog_agent *a,
-                           const struct catalog_record *r)
+/* Writes the registered tagged addresses. Hosts that register themselves also get the defaults of a
+ * Consul agent. */
+static void write_node_addresses(struct telling *t, const struct catalog_agent *a,
+                                 const struct catalog_record *r)
 {
     static const char *const names[][4] = { { "lan", "lan_ipv4", "wan", "wan_ipv4" },
                                             { "lan", "lan_ipv6", "wan", "wan_ipv6" } };
@@ -132,10 +135,10 @@ void tell_node_facts(struct telling *t, const struct catalog_agent *a, const cha
         tell_text(t, "ID", id);
     else
         tell_node_id(t, "ID", a->text);
-    node_name(t, a);
+    write_node_name(t, a);
     tell_text(t, "Address", r.address);
     tell_text(t, "Datacenter", t->view->datacenter);
-    node_addresses(t, a, &r);
+    write_node_addresses(t, a, &r);
     tell_meta(t, meta, &r);
 }
 
@@ -160,14 +163,14 @@ void tell_node(struct telling *t, const struct catalog_agent *a)
     jsonw_object_end(&t->w);
 }
 
-/* ---- elements that a filter may leave out ---- */
+/* ---- filtering elements ---- */
 
 struct mark element_begin(const struct telling *t)
 {
     return (struct mark){ t->w.out->len, t->w.comma };
 }
 
-static bool fits(struct telling *t, struct span element, bool named)
+static bool passes_filter(struct telling *t, struct span element, bool named)
 {
     struct jdoc_fault fault;
     struct jdoc *doc;
@@ -187,10 +190,11 @@ static bool fits(struct telling *t, struct span element, bool named)
     return out;
 }
 
-/* What was written since the mark is one element, or named: a member of an object. */
+/* The output since the mark is one array element or, if named is set, one field of an object. */
 bool element_end(struct telling *t, struct mark mark, bool named)
 {
-    if (!t->call->filter || fits(t, span_from(buf_all(t->w.out), mark.at + mark.comma), named))
+    if (!t->call->filter ||
+        passes_filter(t, span_from(buf_all(t->w.out), mark.at + mark.comma), named))
         return true;
     t->w.out->len = mark.at;
     t->w.comma = mark.comma;
@@ -234,7 +238,8 @@ void tell_meta(struct telling *t, const char *name, const struct catalog_record 
     jsonw_object_end(&t->w);
 }
 
-static void one_address(struct telling *t, struct span name, struct span address, int64_t port)
+static void write_tagged_address(struct telling *t, struct span name, struct span address,
+                                 int64_t port)
 {
     jsonw_key(&t->w, name);
     jsonw_object(&t->w);
@@ -243,7 +248,8 @@ static void one_address(struct telling *t, struct span name, struct span address
     jsonw_object_end(&t->w);
 }
 
-/* Consul adds "lan_ipv4" and "wan_ipv4" (or 6) to what was registered with an address. */
+/* Consul adds "lan_ipv4" and "wan_ipv4" (or their IPv6 forms) to an instance that was registered
+ * with an IP address. */
 void tell_tagged(struct telling *t, const char *name, const struct catalog_record *r)
 {
     static const char *const added[][2] = { { "lan_ipv4", "wan_ipv4" },
@@ -252,11 +258,11 @@ void tell_tagged(struct telling *t, const char *name, const struct catalog_recor
     bool known = catalog_address_read(r->address, &a);
     jsonw_put_object(&t->w, name);
     for (size_t i = 0; i < r->n_tagged; i++)
-        one_address(t, r->tagged[i].name, r->tagged[i].address, r->tagged[i].port);
+        write_tagged_address(t, r->tagged[i].name, r->tagged[i].address, r->tagged[i].port);
     for (int i = 0; known && i < 2; i++) {
         const char *missing = added[a.host == CATALOG_IPV6][i];
         if (!has_tagged(r, missing))
-            one_address(t, span_text(missing), r->address, r->port);
+            write_tagged_address(t, span_text(missing), r->address, r->port);
     }
     jsonw_object_end(&t->w);
 }
@@ -269,8 +275,7 @@ void tell_weights(struct telling *t, const char *name, const struct catalog_reco
     jsonw_object_end(&t->w);
 }
 
-/* AgentService of the api package. registered: as the client told it, which compares; else the
- * address is always there. */
+/* Writes the fields of AgentService in Consul's api package. */
 void tell_service_members(struct telling *t, const struct shown *s, bool registered)
 {
     const struct catalog_record *r = &s->record;
@@ -300,7 +305,7 @@ void tell_service(struct telling *t, const struct shown *s, bool registered)
 
 /* ---- checks ---- */
 
-struct told_check {
+struct check_fields {
     struct span id, name, notes, output, type;
     enum catalog_status status;
     int64_t modified;
@@ -311,12 +316,13 @@ static struct span status_text(enum catalog_status s)
     return span_text(catalog_status_text(s == CATALOG_MAINTENANCE ? CATALOG_CRITICAL : s));
 }
 
-static void check(struct telling *t, const struct shown *s, const struct told_check *c)
+static void write_check_object(struct telling *t, const struct shown *s,
+                               const struct check_fields *c)
 {
     static const struct catalog_record none;
     bool own = s->instance && s->instance->service;
     jsonw_object(&t->w);
-    node_name(t, s->agent);
+    write_node_name(t, s->agent);
     tell_text(t, "CheckID", c->id);
     tell_text(t, "Name", c->name);
     tell_text(t, "Status", status_text(c->status));
@@ -330,31 +336,31 @@ static void check(struct telling *t, const struct shown *s, const struct told_ch
     jsonw_object_end(&t->w);
 }
 
-static void tell_check(struct telling *t, const struct shown *s, const struct told_check *c)
+static void write_check(struct telling *t, const struct shown *s, const struct check_fields *c)
 {
     if (t->state.len && !span_equal(t->state, status_text(c->status)))
         return;
     struct mark mark = element_begin(t);
     if (t->named)
         jsonw_key(&t->w, c->id);
-    check(t, s, c);
+    write_check_object(t, s, c);
     if (t->filters)
         (void)element_end(t, mark, t->named);
 }
 
-static void maintenance_check(struct telling *t, const struct shown *s)
+static void write_maintenance_check(struct telling *t, const struct shown *s)
 {
     struct span reason;
     bool own = s->instance->service != NULL;
     arena_reset(&t->own);
     if (!catalog_maintained(s->instance, &t->own, &reason))
         return;
-    struct told_check c = { .id = SPAN("_node_maintenance"),
-                            .name = SPAN("Node Maintenance Mode"),
-                            .notes = reason,
-                            .type = SPAN("maintenance"),
-                            .status = CATALOG_MAINTENANCE,
-                            .modified = s->instance->maintenance->mod_revision };
+    struct check_fields c = { .id = SPAN("_node_maintenance"),
+                              .name = SPAN("Node Maintenance Mode"),
+                              .notes = reason,
+                              .type = SPAN("maintenance"),
+                              .status = CATALOG_MAINTENANCE,
+                              .modified = s->instance->maintenance->mod_revision };
     if (!reason.len)
         c.notes = own ? SPAN("Maintenance mode is enabled for this service, but no reason was "
                              "provided. This is a default message.")
@@ -364,35 +370,35 @@ static void maintenance_check(struct telling *t, const struct shown *s)
         c.id = ARENA_JOIN(&t->own, SPAN("_service_maintenance:"), s->id);
         c.name = SPAN("Service Maintenance Mode");
     }
-    tell_check(t, s, &c);
+    write_check(t, s, &c);
 }
 
 void tell_own_checks(struct telling *t, const struct shown *s)
 {
     const struct kv_version *health = s->instance->health;
-    maintenance_check(t, s);
+    write_maintenance_check(t, s);
     for (size_t i = 0; i < s->record.n_checks; i++) {
         const struct catalog_check *from = &s->record.checks[i];
-        struct told_check c = { .id = from->id,
-                                .name = from->name,
-                                .notes = from->notes,
-                                .output = from->output,
-                                .type = from->type,
-                                .status = from->status,
-                                .modified = health ? health->mod_revision : s->modified };
-        tell_check(t, s, &c);
+        struct check_fields c = { .id = from->id,
+                                  .name = from->name,
+                                  .notes = from->notes,
+                                  .output = from->output,
+                                  .type = from->type,
+                                  .status = from->status,
+                                  .modified = health ? health->mod_revision : s->modified };
+        write_check(t, s, &c);
     }
 }
 
 void tell_agent_checks(struct telling *t, const struct catalog_agent *a, bool serf)
 {
     struct shown s = { .agent = a, .created = 1 };
-    struct told_check alive = { .id = SPAN("serfHealth"),
-                                .name = SPAN("Serf Health Status"),
-                                .output = SPAN("Agent alive and reachable"),
-                                .modified = 1 };
+    struct check_fields alive = { .id = SPAN("serfHealth"),
+                                  .name = SPAN("Serf Health Status"),
+                                  .output = SPAN("Agent alive and reachable"),
+                                  .modified = 1 };
     if (serf && !a->named)
-        tell_check(t, &s, &alive);
+        write_check(t, &s, &alive);
     if (!a->itself)
         return;
     describe(a->itself, &s);

@@ -1,26 +1,30 @@
-/* element: what answers are made of: nodes, instances, checks, written as members of a JSON text.
- * Elements that the request's filter does not fit are taken back. */
+/* element: writes the nodes, instances and checks of a response as JSON. An element that fails the
+ * request's filter is removed from the output again. */
 #pragma once
 #include "api/consul/consul_int.h"
 #include "wire/json/json.h"
 
+/* The state of writing one response. */
 struct telling {
     const struct consul_call *call;
     const struct consul_view *view;
     struct arena *arena;
-    struct arena record, own, parse; /* of one instance, short-lived, of one filter */
-    /* The record of the agent that was read last. Its instances are listed one after another. */
+    /* Scratch arenas for the current instance, for short-lived values, and for filtering one
+     * element. */
+    struct arena record, own, parse;
+    /* Caches the record of the agent that was read last, because an agent's instances are listed
+     * consecutively. */
     const struct catalog_agent *node;
     struct catalog_record node_record;
     struct arena node_arena;
     struct filter_run run;
-    enum err err; /* The answer budget has refused more. */
+    enum err err; /* set if the response exceeds its budget */
     struct jsonw w;
     struct http_answer *out;
-    bool named;        /* checks are members of an object, by ID */
-    bool filters;      /* checks are what the filter is about */
-    bool untyped;      /* "Type" is "", as in agent/health */
-    struct span state; /* only checks with this status; empty: any */
+    bool named;        /* write checks as fields of an object, keyed by ID */
+    bool filters;      /* the filter applies to checks */
+    bool untyped;      /* write an empty "Type", as agent/health does */
+    struct span state; /* write only checks with this status; empty for all */
 };
 
 struct mark {
@@ -28,47 +32,50 @@ struct mark {
     bool comma;
 };
 
-/* An instance with what is known of it. */
+/* An instance with its parsed record. */
 struct shown {
-    const struct catalog_instance *instance; /* NULL: none: what follows is of the agent */
+    const struct catalog_instance *instance; /* if NULL, the other fields describe the agent */
     const struct catalog_agent *agent;
     struct catalog_record record;
     struct span id;
     int64_t created, modified;
 };
 
-/* False when the answer is too large or its filter too expensive: the caller stops its loop. */
+/* Returns false if the response is too large or its filter too expensive. The caller must then stop
+ * its loop. */
 bool telling_goes_on(struct telling *t);
 
-/* ---- parts ---- */
+/* ---- fields and elements ---- */
 
 void tell_text(struct telling *t, const char *name, struct span value);
 void tell_number(struct telling *t, const char *name, int64_t value);
 void tell_indexes(struct telling *t, int64_t create, int64_t modify);
-/* As in keys; "": checks of agents themselves. */
+/* True if the caller is allowed to read the service. service is in its key form; "" stands for the
+ * agents' own checks. */
 bool telling_may_read(const struct telling *t, struct span service);
 void tell_node_id(struct telling *t, const char *name, struct span address);
 void tell_nothing(struct telling *t, const char *name);
-/* Whether it has the metadata that are asked for. */
+/* True if the node has all the metadata pairs in the query. */
 bool node_fits(struct telling *t, const struct catalog_agent *a);
 void tell_node_facts(struct telling *t, const struct catalog_agent *a, const char *meta);
 void tell_node(struct telling *t, const struct catalog_agent *a);
-/* What is written between these is one element, or named: a member of an object. False: it did not
- * fit, and nothing of it is left. */
+/* These two functions enclose one array element or, if named is set, one field of an object. If it
+ * fails the filter, element_end removes it and returns false. */
 struct mark element_begin(const struct telling *t);
 bool element_end(struct telling *t, struct mark mark, bool named);
-/* Its record stays until the next one is shown. */
+/* Parses an instance's record into *out. The record is valid until the next call. */
 void show(struct telling *t, const struct catalog_instance *i, struct shown *out);
 void tell_tags(struct telling *t, const char *name, const struct catalog_record *r);
 void tell_meta(struct telling *t, const char *name, const struct catalog_record *r);
 void tell_tagged(struct telling *t, const char *name, const struct catalog_record *r);
 void tell_weights(struct telling *t, const char *name, const struct catalog_record *r);
 void tell_service_members(struct telling *t, const struct shown *s, bool registered);
-/* registered: as the client told it, which compares; else the address is always there. */
+/* Writes an instance. If registered is set, writes it exactly as registered, because clients
+ * compare the two. Otherwise an empty address is replaced by the agent's. */
 void tell_service(struct telling *t, const struct shown *s, bool registered);
-/* Those that it was registered with, and its maintenance. */
+/* Writes the instance's own checks, and a maintenance check if it is in maintenance. */
 void tell_own_checks(struct telling *t, const struct shown *s);
-/* Those of its host, which count for all that runs there; serf: that it is reachable, too. */
+/* Writes the host's checks, which apply to all its instances. serf adds the "serfHealth" check. */
 void tell_agent_checks(struct telling *t, const struct catalog_agent *a, bool serf);
-/* Both, as "Checks". */
+/* Writes the field "Checks" with the host's and the instance's checks. */
 void tell_checks(struct telling *t, const struct shown *s, bool serf);

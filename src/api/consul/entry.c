@@ -1,9 +1,9 @@
-/* What a client says of other hosts: catalog/register and catalog/deregister. */
+/* Parses catalog/register and catalog/deregister, with which a client registers other hosts. */
 #include "api/consul/check.h"
 #include "base/check.h"
 
-/* Nobody but who registered such a check tells how it is: it is not forgotten. */
-#define FOR_EVER_MS (INT64_C(100) * 365 * 24 * 3600 * 1000)
+/* Only the registering client updates such a check, so its instance is never hidden. */
+#define NEVER_HIDE_MS (INT64_C(100) * 365 * 24 * 3600 * 1000)
 
 struct given_entry {
     struct span id, node, address, service_id, check_id;
@@ -12,7 +12,7 @@ struct given_entry {
     bool skips_node;
 };
 
-struct told_check {
+struct external_check {
     struct given_check is;
     struct span output;
     const struct jdoc *definition;
@@ -20,7 +20,7 @@ struct told_check {
 
 /* ---- the node ---- */
 
-static bool take_pairs(struct reading *r, const struct jdoc *v, const char *name,
+static bool read_pairs(struct reading *r, const struct jdoc *v, const char *name,
                        const struct catalog_pair **out, size_t *n)
 {
     if (v->type != JDOC_OBJECT)
@@ -36,17 +36,17 @@ static bool take_pairs(struct reading *r, const struct jdoc *v, const char *name
     return true;
 }
 
-static bool take_meta(struct reading *r, const struct jdoc *v, void *into)
+static bool read_node_meta(struct reading *r, const struct jdoc *v, void *into)
 {
     struct catalog_record *facts = &((struct given_entry *)into)->facts;
-    return take_pairs(r, v, "NodeMeta", &facts->meta, &facts->n_meta);
+    return read_pairs(r, v, "NodeMeta", &facts->meta, &facts->n_meta);
 }
 
-static bool take_addresses(struct reading *r, const struct jdoc *v, void *into)
+static bool read_tagged_addresses(struct reading *r, const struct jdoc *v, void *into)
 {
     struct catalog_record *facts = &((struct given_entry *)into)->facts;
     const struct catalog_pair *pairs;
-    if (!take_pairs(r, v, "TaggedAddresses", &pairs, &facts->n_tagged))
+    if (!read_pairs(r, v, "TaggedAddresses", &pairs, &facts->n_tagged))
         return false;
     struct catalog_tagged *tagged =
         ARENA_ARRAY(r->arena, struct catalog_tagged, facts->n_tagged + 1);
@@ -58,15 +58,15 @@ static bool take_addresses(struct reading *r, const struct jdoc *v, void *into)
 
 /* ---- checks ---- */
 
-static bool keep_definition(struct reading *r, const struct jdoc *v, void *into)
+static bool save_definition(struct reading *r, const struct jdoc *v, void *into)
 {
     (void)r;
-    ((struct told_check *)into)->definition = v;
+    ((struct external_check *)into)->definition = v;
     return true;
 }
 
-#define CHECK_AT(field) offsetof(struct told_check, field)
-#define TOLD(name)                                                                                 \
+#define CHECK_AT(field) offsetof(struct external_check, field)
+#define IGNORED(name)                                                                              \
     {                                                                                              \
         name, SHAPE_PASSED, 0, NULL                                                                \
     }
@@ -78,26 +78,27 @@ static const struct member check_members[] = {
     { "Notes", SHAPE_TEXT, CHECK_AT(is.notes), NULL },
     { "Output", SHAPE_TEXT, CHECK_AT(output), NULL },
     { "ServiceID", SHAPE_TEXT, CHECK_AT(is.service_id), NULL },
-    { "Definition", SHAPE_OWN, 0, keep_definition },
+    { "Definition", SHAPE_OWN, 0, save_definition },
     { "Namespace", SHAPE_EMPTY, 0, NULL },
     { "Partition", SHAPE_EMPTY, 0, NULL },
     { "PeerName", SHAPE_EMPTY, 0, NULL },
-    TOLD("Node"),
-    TOLD("ServiceName"),
-    TOLD("ServiceTags"),
-    TOLD("Type"),
-    TOLD("Interval"),
-    TOLD("Timeout"),
-    TOLD("ExposedPort"),
-    TOLD("CreateIndex"),
-    TOLD("ModifyIndex"),
+    IGNORED("Node"),
+    IGNORED("ServiceName"),
+    IGNORED("ServiceTags"),
+    IGNORED("Type"),
+    IGNORED("Interval"),
+    IGNORED("Timeout"),
+    IGNORED("ExposedPort"),
+    IGNORED("CreateIndex"),
+    IGNORED("ModifyIndex"),
     { NULL, SHAPE_EMPTY, 0, NULL },
 };
 
-/* A definition that says what to look at makes it a check of the members. */
-static bool take_told(struct reading *r, const struct jdoc *v, struct consul_told_check *out)
+/* Parses one check. If its Definition has a target, the cluster's members probe it. */
+static bool read_external_check(struct reading *r, const struct jdoc *v,
+                                struct consul_told_check *out)
 {
-    struct told_check c = { .definition = NULL };
+    struct external_check c = { .definition = NULL };
     struct given_check how;
     if (!take_object(r, v, "Check", check_members, &c))
         return false;
@@ -108,7 +109,7 @@ static bool take_told(struct reading *r, const struct jdoc *v, struct consul_tol
         return refuse(r, 400, "Bad check status");
     out->check = check_taken(&c.is);
     out->check.type = SPAN_NONE;
-    out->check.hide_after_ms = FOR_EVER_MS;
+    out->check.hide_after_ms = NEVER_HIDE_MS;
     if (c.definition && !is_empty(c.definition)) {
         if (!take_check(r, c.definition, &how))
             return false;
@@ -127,7 +128,7 @@ static bool take_told(struct reading *r, const struct jdoc *v, struct consul_tol
     return true;
 }
 
-static bool take_checks(struct reading *r, const struct given_entry *g, struct consul_entry *out)
+static bool read_checks(struct reading *r, const struct given_entry *g, struct consul_entry *out)
 {
     size_t many = g->checks ? g->checks->n : 0, n = many + (g->check != NULL);
     if (n > CATALOG_CHECKS_MAX)
@@ -135,38 +136,38 @@ static bool take_checks(struct reading *r, const struct given_entry *g, struct c
     out->checks = ARENA_ARRAY(r->arena, struct consul_told_check, n + 1);
     out->n_checks = n;
     for (size_t i = 0; i < n; i++)
-        if (!take_told(r, i < many ? &g->checks->items[i] : g->check, &out->checks[i]))
+        if (!read_external_check(r, i < many ? &g->checks->items[i] : g->check, &out->checks[i]))
             return false;
     return true;
 }
 
 /* ---- bodies ---- */
 
-static bool keep(struct reading *r, const struct jdoc *v, const struct jdoc **out)
+static bool save_value(struct reading *r, const struct jdoc *v, const struct jdoc **out)
 {
     (void)r;
     *out = v;
     return true;
 }
 
-static bool keep_service(struct reading *r, const struct jdoc *v, void *into)
+static bool save_service(struct reading *r, const struct jdoc *v, void *into)
 {
-    return keep(r, v, &((struct given_entry *)into)->service);
+    return save_value(r, v, &((struct given_entry *)into)->service);
 }
 
-static bool keep_check(struct reading *r, const struct jdoc *v, void *into)
+static bool save_check(struct reading *r, const struct jdoc *v, void *into)
 {
-    return keep(r, v, &((struct given_entry *)into)->check);
+    return save_value(r, v, &((struct given_entry *)into)->check);
 }
 
-static bool keep_checks(struct reading *r, const struct jdoc *v, void *into)
+static bool save_checks(struct reading *r, const struct jdoc *v, void *into)
 {
     if (v->type != JDOC_ARRAY)
         return bad_type(r, v, "Checks", "array");
-    return keep(r, v, &((struct given_entry *)into)->checks);
+    return save_value(r, v, &((struct given_entry *)into)->checks);
 }
 
-static bool take_datacenter(struct reading *r, const struct jdoc *v, void *into)
+static bool read_datacenter(struct reading *r, const struct jdoc *v, void *into)
 {
     (void)into;
     if (v->type != JDOC_STRING)
@@ -182,15 +183,15 @@ static const struct member entry_members[] = {
     { "ID", SHAPE_TEXT, ENTRY_AT(id), NULL },
     { "Node", SHAPE_TEXT, ENTRY_AT(node), NULL },
     { "Address", SHAPE_TEXT, ENTRY_AT(address), NULL },
-    { "Datacenter", SHAPE_OWN, 0, take_datacenter },
-    { "TaggedAddresses", SHAPE_OWN, 0, take_addresses },
-    { "NodeMeta", SHAPE_OWN, 0, take_meta },
-    { "Service", SHAPE_OWN, 0, keep_service },
-    { "Check", SHAPE_OWN, 0, keep_check },
-    { "Checks", SHAPE_OWN, 0, keep_checks },
+    { "Datacenter", SHAPE_OWN, 0, read_datacenter },
+    { "TaggedAddresses", SHAPE_OWN, 0, read_tagged_addresses },
+    { "NodeMeta", SHAPE_OWN, 0, read_node_meta },
+    { "Service", SHAPE_OWN, 0, save_service },
+    { "Check", SHAPE_OWN, 0, save_check },
+    { "Checks", SHAPE_OWN, 0, save_checks },
     { "SkipNodeUpdate", SHAPE_TRUTH, ENTRY_AT(skips_node), NULL },
-    { "ServiceID", SHAPE_TEXT, ENTRY_AT(service_id), NULL }, /* deregister */
-    { "CheckID", SHAPE_TEXT, ENTRY_AT(check_id), NULL },     /* deregister */
+    { "ServiceID", SHAPE_TEXT, ENTRY_AT(service_id), NULL }, /* for deregister */
+    { "CheckID", SHAPE_TEXT, ENTRY_AT(check_id), NULL },     /* for deregister */
     { "Namespace", SHAPE_EMPTY, 0, NULL },
     { "Partition", SHAPE_EMPTY, 0, NULL },
     { "PeerName", SHAPE_EMPTY, 0, NULL },
@@ -198,8 +199,8 @@ static const struct member entry_members[] = {
     { NULL, SHAPE_EMPTY, 0, NULL },
 };
 
-/* It stands in keys as it is. */
-static bool good_name(struct reading *r, struct span node)
+/* Validates a node name, which is stored in keys without escaping. */
+static bool check_node_name(struct reading *r, struct span node)
 {
     bool good = node.len <= CATALOG_NAME_MAX;
     if (!node.len)
@@ -214,7 +215,7 @@ static bool read_entry(struct reading *r, struct given_entry *g, struct consul_e
 {
     const struct jdoc *doc = NULL;
     if (!read_body(r, &doc) || !take_object(r, doc, "registration", entry_members, g) ||
-        !good_name(r, g->node))
+        !check_node_name(r, g->node))
         return false;
     *out = ARENA_NEW(r->arena, struct consul_entry);
     r->call->entry = *out;
@@ -222,7 +223,7 @@ static bool read_entry(struct reading *r, struct given_entry *g, struct consul_e
     return true;
 }
 
-static bool take_register(struct reading *r, struct given_entry *g, struct consul_entry *out)
+static bool read_registration(struct reading *r, struct given_entry *g, struct consul_entry *out)
 {
     if (!g->address.len && !g->skips_node)
         return refuse(r, 500, "Must provide address if SkipNodeUpdate is not set");
@@ -240,14 +241,14 @@ static bool take_register(struct reading *r, struct given_entry *g, struct consu
     if (fault)
         return refuse(r, 400, "Invalid node: %s", fault);
     out->has_service = g->service && g->service->type != JDOC_NULL;
-    return (!out->has_service || take_service(r, g->service)) && take_checks(r, g, out);
+    return (!out->has_service || take_service(r, g->service)) && read_checks(r, g, out);
 }
 
 bool read_entry_register(struct reading *r)
 {
     struct given_entry g = { .skips_node = false };
     struct consul_entry *out;
-    return read_entry(r, &g, &out) && take_register(r, &g, out);
+    return read_entry(r, &g, &out) && read_registration(r, &g, out);
 }
 
 bool read_entry_deregister(struct reading *r)

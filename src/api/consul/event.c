@@ -1,4 +1,4 @@
-/* User events: a name and a payload, kept for those who ask. */
+/* Consul's user events: a name and a payload, stored for clients that list them. */
 #include <stdio.h>
 #include "api/consul/members.h"
 #include "base/check.h"
@@ -49,7 +49,8 @@ bool consul_event_is_valid(struct span event, struct alloc *alloc)
     return valid;
 }
 
-/* As clients reckon it (IDToIndex of Consul's api package): the halves of the newest one's UUID. */
+/* Computes the index as clients do (IDToIndex in Consul's api package): the XOR of the two halves
+ * of the event's UUID. */
 uint64_t consul_event_index(struct span event)
 {
     uint64_t halves[2] = { 0, 0 };

@@ -1,4 +1,4 @@
-/* What ?filter= may select of each kind of element. */
+/* The fields that ?filter= can select, for each kind of element. */
 #include "api/consul/consul_int.h"
 
 #define END                                                                                        \

@@ -1,5 +1,5 @@
-/* Reads a filter by recursive descent. What it means for a type of element is checked afterwards,
- * so that errors come in the order in which Consul tells them. */
+/* Compiles and evaluates filter expressions. A recursive descent parser runs first and type
+ * checking afterwards, so that errors are reported in the same order as in Consul. */
 #define PCRE2_CODE_UNIT_WIDTH 8
 #include "api/consul/filter.h"
 #include <pcre2.h>
@@ -15,22 +15,24 @@ enum match { MATCH_EQUAL, MATCH_IN, MATCH_EMPTY, MATCH_PATTERN, MATCH_COUNT };
 struct filter {
     enum kind kind;
     const struct filter *left, *right;
-    /* NODE_MATCH */
+    /* The remaining fields apply to NODE_MATCH. */
     enum match match;
     bool negated;
     struct span path[FILTER_PARTS_MAX];
     size_t n_path;
-    enum filter_type type; /* of the selected field */
-    size_t through_key;    /* How many parts lead up to and include a map's key; 0: no map. */
-    size_t through_list;   /* The same for a list of objects that the selector looks into. */
+    enum filter_type type; /* type of the selected field */
+    /* Number of selector components up to and including a map key; 0 if there is no map. */
+    size_t through_key;
+    /* Number of components up to a list of objects that the selector descends into. */
+    size_t through_list;
     struct span value;
-    int64_t number; /* the value of a NUMBER or BOOL */
+    int64_t number; /* the parsed value for a NUMBER or BOOL field */
     const pcre2_code *pattern;
     size_t item_steps; /* The cost of trying one item of the pattern. */
     size_t item_reach; /* How many bytes one item may compare before it fails. */
 };
 
-/* What may stand at a place, in the order in which they are listed. */
+/* The tokens that a syntax error can list as expected, in the order of that list. */
 enum token {
     TOKEN_NOT_EQUAL = 1,
     TOKEN_OPEN = 2,
@@ -53,13 +55,13 @@ struct parser {
     struct span text;
     size_t at;
     struct arena *arena;
-    const char *why; /* a fault that ends it */
-    size_t far;      /* how far anything was understood, */
-    unsigned wanted; /* and what would have gone on from there */
+    const char *why; /* a fatal error */
+    size_t far;      /* the furthest position that parsing reached */
+    unsigned wanted; /* the tokens that were expected at that position */
     unsigned depth, matches;
 };
 
-/* ---- letters ---- */
+/* ---- scanning ---- */
 
 static int peek(const struct parser *p)
 {
@@ -76,7 +78,7 @@ static bool is_digit(int c)
     return c >= '0' && c <= '9';
 }
 
-static bool blanks(struct parser *p)
+static bool skip_whitespace(struct parser *p)
 {
     size_t from = p->at;
     while (peek(p) == ' ' || peek(p) == '\t' || peek(p) == '\r' || peek(p) == '\n')
@@ -84,7 +86,7 @@ static bool blanks(struct parser *p)
     return p->at > from;
 }
 
-static bool want(struct parser *p, enum token token)
+static bool note_expected(struct parser *p, enum token token)
 {
     if (p->at > p->far) {
         p->far = p->at;
@@ -95,20 +97,20 @@ static bool want(struct parser *p, enum token token)
     return false;
 }
 
-static bool take(struct parser *p, const char *sign, enum token token)
+static bool accept_token(struct parser *p, const char *sign, enum token token)
 {
     struct span s = span_text(sign);
     if (!span_starts(span_from(p->text, p->at), s))
-        return want(p, token);
+        return note_expected(p, token);
     p->at += s.len;
     return true;
 }
 
-/* A word with blanks around it; otherwise nothing is taken. */
-static bool take_word(struct parser *p, const char *word, enum token token)
+/* Consumes a keyword with whitespace on both sides. Consumes nothing if it does not match. */
+static bool accept_keyword(struct parser *p, const char *word, enum token token)
 {
     size_t from = p->at;
-    if (blanks(p) && take(p, word, token) && blanks(p))
+    if (skip_whitespace(p) && accept_token(p, word, token) && skip_whitespace(p))
         return true;
     p->at = from;
     return false;
@@ -133,12 +135,12 @@ static uint8_t unescaped(uint8_t c)
     return at ? (uint8_t)to[at - from] : c;
 }
 
-/* "..." as Go has it, or `...`. */
+/* Parses a Go string literal, in double quotes or backquotes. */
 static bool string(struct parser *p, struct span *out)
 {
     int quote = peek(p);
     if (quote != '"' && quote != '`')
-        return want(p, TOKEN_STRING);
+        return note_expected(p, TOKEN_STRING);
     size_t from = ++p->at, n = 0;
     uint8_t *to = arena_alloc(p->arena, p->text.len - from + 1);
     for (; peek(p) >= 0 && peek(p) != quote; p->at++) {
@@ -155,15 +157,15 @@ static bool string(struct parser *p, struct span *out)
     return true;
 }
 
-static bool index_of(struct parser *p, struct span *out)
+static bool parse_index(struct parser *p, struct span *out)
 {
     p->at++;
-    blanks(p);
+    skip_whitespace(p);
     if (!string(p, out)) {
         p->why = p->why ? p->why : "Invalid index";
         return false;
     }
-    blanks(p);
+    skip_whitespace(p);
     if (peek(p) != ']') {
         p->why = "Unclosed index expression";
         return false;
@@ -177,7 +179,7 @@ static size_t selector(struct parser *p, struct span path[FILTER_PARTS_MAX])
     size_t n = 1;
     path[0] = identifier(p);
     if (!path[0].len) {
-        want(p, TOKEN_SELECTOR);
+        note_expected(p, TOKEN_SELECTOR);
         return 0;
     }
     while (peek(p) == '.' || peek(p) == '[') {
@@ -186,13 +188,13 @@ static size_t selector(struct parser *p, struct span path[FILTER_PARTS_MAX])
             return 0;
         }
         if (peek(p) == '[') {
-            if (!index_of(p, &path[n]))
+            if (!parse_index(p, &path[n]))
                 return 0;
         } else {
             p->at++;
             path[n] = identifier(p);
             if (!path[n].len) {
-                want(p, TOKEN_SELECTOR);
+                note_expected(p, TOKEN_SELECTOR);
                 return 0;
             }
         }
@@ -226,7 +228,7 @@ static bool number(struct parser *p, struct span *out)
         p->at++;
     if (p->at == digits) {
         p->at = from;
-        return want(p, TOKEN_NUMBER);
+        return note_expected(p, TOKEN_NUMBER);
     }
     if (peek(p) == '.' && p->at + 1 < p->text.len && is_digit(p->text.data[p->at + 1]))
         for (p->at++; is_digit(peek(p));)
@@ -251,35 +253,35 @@ static bool value(struct parser *p, struct span *out)
     if (n)
         *out = joined(p->arena, path, n);
     else if (!p->why)
-        want(p, TOKEN_NUMBER | TOKEN_STRING);
+        note_expected(p, TOKEN_NUMBER | TOKEN_STRING);
     return n > 0;
 }
 
-/* ---- matches ---- */
+/* ---- match operators ---- */
 
 static bool sign(struct parser *p, const char *text, enum token token)
 {
     size_t from = p->at;
-    blanks(p);
-    if (take(p, text, token)) {
-        blanks(p);
+    skip_whitespace(p);
+    if (accept_token(p, text, token)) {
+        skip_whitespace(p);
         return true;
     }
     p->at = from;
     return false;
 }
 
-/* " is empty" */
-static bool emptiness(struct parser *p, struct filter *f)
+/* Parses " is empty" or " is not empty". */
+static bool parse_is_empty(struct parser *p, struct filter *f)
 {
     size_t from = p->at;
-    if (!take_word(p, "is", TOKEN_IS))
+    if (!accept_keyword(p, "is", TOKEN_IS))
         return false;
-    p->at--; /* the blank is wanted again */
-    f->negated = take_word(p, "not", TOKEN_NOT);
+    p->at--; /* the next keyword needs a leading space */
+    f->negated = accept_keyword(p, "not", TOKEN_NOT);
     if (f->negated)
         p->at--;
-    blanks(p);
+    skip_whitespace(p);
     if (span_starts(span_from(p->text, p->at), SPAN("empty"))) {
         p->at += 5;
         f->match = MATCH_EMPTY;
@@ -289,32 +291,32 @@ static bool emptiness(struct parser *p, struct filter *f)
     return false;
 }
 
-/* " contains ", " matches ", both also with "not" before them. */
-static bool word_match(struct parser *p, struct filter *f)
+/* Parses " contains " or " matches ", optionally preceded by "not". */
+static bool parse_keyword_operator(struct parser *p, struct filter *f)
 {
     size_t from = p->at;
-    f->negated = take_word(p, "not", TOKEN_NOT);
+    f->negated = accept_keyword(p, "not", TOKEN_NOT);
     if (f->negated)
         p->at--;
     f->match = MATCH_IN;
-    if (take_word(p, "contains", TOKEN_CONTAINS))
+    if (accept_keyword(p, "contains", TOKEN_CONTAINS))
         return true;
     f->match = MATCH_PATTERN;
-    if (take_word(p, "matches", TOKEN_MATCHES))
+    if (accept_keyword(p, "matches", TOKEN_MATCHES))
         return true;
     p->at = from;
     return false;
 }
 
-static bool value_in(struct parser *p, struct filter *f)
+static bool parse_value_in(struct parser *p, struct filter *f)
 {
     f->match = MATCH_IN;
     if (!value(p, &f->value))
         return false;
-    f->negated = take_word(p, "not", TOKEN_NOT);
+    f->negated = accept_keyword(p, "not", TOKEN_NOT);
     if (f->negated)
         p->at--;
-    if (!take_word(p, "in", TOKEN_IN))
+    if (!accept_keyword(p, "in", TOKEN_IN))
         return false;
     f->n_path = selector(p, f->path);
     if (!f->n_path && !p->why)
@@ -338,20 +340,20 @@ static const struct filter *match(struct parser *p)
             f->negated = true;
             return value(p, &f->value) ? f : NULL;
         }
-        if (emptiness(p, f))
+        if (parse_is_empty(p, f))
             return f;
-        if (word_match(p, f))
+        if (parse_keyword_operator(p, f))
             return value(p, &f->value) ? f : NULL;
     }
     if (p->why)
         return NULL;
     p->at = from;
-    return value_in(p, f) ? f : NULL;
+    return parse_value_in(p, f) ? f : NULL;
 }
 
 /* ---- expressions ---- */
 
-static const struct filter *either(struct parser *p);
+static const struct filter *parse_or(struct parser *p);
 
 static const struct filter *join(struct parser *p, enum kind kind, const struct filter *left,
                                  const struct filter *right)
@@ -361,23 +363,23 @@ static const struct filter *join(struct parser *p, enum kind kind, const struct 
     return right ? f : NULL;
 }
 
-static const struct filter *group(struct parser *p)
+static const struct filter *parse_group(struct parser *p)
 {
     p->at++;
-    blanks(p);
-    const struct filter *f = either(p);
+    skip_whitespace(p);
+    const struct filter *f = parse_or(p);
     if (!f)
         return NULL;
-    blanks(p);
+    skip_whitespace(p);
     if (peek(p) != ')') {
-        want(p, TOKEN_CLOSE);
+        note_expected(p, TOKEN_CLOSE);
         return NULL;
     }
     p->at++;
     return f;
 }
 
-static const struct filter *term(struct parser *p)
+static const struct filter *parse_term(struct parser *p)
 {
     const struct filter *f;
     if (p->depth == FILTER_DEPTH_MAX) {
@@ -386,37 +388,37 @@ static const struct filter *term(struct parser *p)
     }
     p->depth++;
     size_t from = p->at;
-    if (take(p, "not", TOKEN_NOT) && blanks(p)) {
-        f = join(p, NODE_NOT, NULL, term(p));
+    if (accept_token(p, "not", TOKEN_NOT) && skip_whitespace(p)) {
+        f = join(p, NODE_NOT, NULL, parse_term(p));
     } else {
         p->at = from;
-        f = peek(p) == '(' ? group(p) : match(p);
+        f = peek(p) == '(' ? parse_group(p) : match(p);
         if (!f)
-            want(p, p->at == from ? TOKEN_OPEN : 0);
+            note_expected(p, p->at == from ? TOKEN_OPEN : 0);
     }
     p->depth--;
     return f;
 }
 
-static const struct filter *both(struct parser *p)
+static const struct filter *parse_and(struct parser *p)
 {
-    const struct filter *f = term(p);
-    while (f && take_word(p, "and", TOKEN_AND))
-        f = join(p, NODE_AND, f, term(p));
+    const struct filter *f = parse_term(p);
+    while (f && accept_keyword(p, "and", TOKEN_AND))
+        f = join(p, NODE_AND, f, parse_term(p));
     return f;
 }
 
-static const struct filter *either(struct parser *p)
+static const struct filter *parse_or(struct parser *p)
 {
-    const struct filter *f = both(p);
-    while (f && take_word(p, "or", TOKEN_OR))
-        f = join(p, NODE_OR, f, both(p));
+    const struct filter *f = parse_and(p);
+    while (f && accept_keyword(p, "or", TOKEN_OR))
+        f = join(p, NODE_OR, f, parse_and(p));
     return f;
 }
 
-/* ---- what it means for a type ---- */
+/* ---- type checking ---- */
 
-struct meaning {
+struct type_checker {
     const struct filter_field *fields;
     struct arena *arena;
     const char *why;
@@ -424,36 +426,36 @@ struct meaning {
     size_t pattern_bytes;
 };
 
-static void *take_memory(size_t size, void *context)
+static void *pattern_alloc(size_t size, void *context)
 {
-    struct meaning *m = context;
+    struct type_checker *m = context;
     if (m->pattern_bytes + size > FILTER_PATTERN_BYTES_MAX)
         return NULL;
     m->pattern_bytes += size;
     return arena_alloc(m->arena, size);
 }
 
-static void give_back(void *block, void *context)
+static void pattern_free(void *block, void *context)
 {
-    (void)block, (void)context; /* the arena goes as a whole */
+    (void)block, (void)context; /* The arena is freed as a whole. */
 }
 
-static bool refuse(struct meaning *m, const char *why)
+static bool set_error(struct type_checker *m, const char *why)
 {
     m->why = why;
     return false;
 }
 
-static struct span selector_text(const struct meaning *m, const struct filter *f, size_t n)
+static struct span selector_text(const struct type_checker *m, const struct filter *f, size_t n)
 {
     return joined(m->arena, f->path, n);
 }
 
-/* The field that the whole selector leads to; NULL: *type is what a map of texts has. */
-static bool find_field(struct meaning *m, struct filter *f, enum filter_type *type)
+/* Resolves the selector against the field tables and sets *type to the selected type. */
+static bool find_field(struct type_checker *m, struct filter *f, enum filter_type *type)
 {
     const struct filter_field *fields = m->fields;
-    bool any = false; /* what comes next is the key of a map */
+    bool any = false; /* the next component is a map key */
     *type = FILTER_OBJECT;
     for (size_t i = 0; i < f->n_path; i++) {
         if (any)
@@ -469,8 +471,8 @@ static bool find_field(struct meaning *m, struct filter *f, enum filter_type *ty
             while (fields && fields->name && !span_is(f->path[i], fields->name))
                 fields++;
             if (!fields || !fields->name)
-                return refuse(m, arena_format(m->arena, "Selector \"%.*s\" is not valid",
-                                              SPAN_ARG(selector_text(m, f, i + 1))));
+                return set_error(m, arena_format(m->arena, "Selector \"%.*s\" is not valid",
+                                                 SPAN_ARG(selector_text(m, f, i + 1))));
             *type = fields->type;
             fields = fields->fields;
         }
@@ -479,7 +481,7 @@ static bool find_field(struct meaning *m, struct filter *f, enum filter_type *ty
     return true;
 }
 
-static bool may_match(enum filter_type type, enum match match)
+static bool operator_applies(enum filter_type type, enum match match)
 {
     static const bool may[][MATCH_COUNT] = {
         [FILTER_TEXT] = { [MATCH_EQUAL] = true, [MATCH_IN] = true, [MATCH_PATTERN] = true },
@@ -510,7 +512,7 @@ static bool read_number(struct span s, int64_t *out)
     return true;
 }
 
-/* strconv.ParseBool */
+/* Accepts the same spellings as Go's strconv.ParseBool. */
 static bool read_bool(struct span s, int64_t *out)
 {
     static const char *const words[] = { "0", "f", "F", "false", "False", "FALSE",
@@ -523,8 +525,9 @@ static bool read_bool(struct span s, int64_t *out)
     return false;
 }
 
-/* Backtracking copies a frame for each item. An item that fails leaves no trace of how far it
- * read, which is far only for a counted repetition or a back reference. */
+/* Estimates the cost of one pattern item. Backtracking copies a frame for each item. PCRE2 does not
+ * report how far a failing item read, but only a counted repetition or a back reference can read
+ * far. */
 static void estimate_cost(struct filter *f)
 {
     size_t frame_bytes = 0, count = 0;
@@ -542,16 +545,16 @@ static void estimate_cost(struct filter *f)
     }
 }
 
-static bool compile_pattern(struct meaning *m, struct filter *f)
+static bool compile_pattern(struct type_checker *m, struct filter *f)
 {
     int code;
     size_t place;
     char reason[120];
     if (!m->patterns)
-        m->patterns = pcre2_general_context_create(take_memory, give_back, m);
+        m->patterns = pcre2_general_context_create(pattern_alloc, pattern_free, m);
     pcre2_compile_context *c = m->patterns ? pcre2_compile_context_create(m->patterns) : NULL;
     if (!c)
-        return refuse(m, "the patterns of the filter take too much memory");
+        return set_error(m, "the patterns of the filter take too much memory");
     pcre2_set_parens_nest_limit(c, FILTER_DEPTH_MAX);
     f->pattern = pcre2_compile(f->value.len ? f->value.data : (const uint8_t *)"", f->value.len,
                                PCRE2_NEVER_BACKSLASH_C | PCRE2_NEVER_UTF | PCRE2_NEVER_UCP |
@@ -563,11 +566,11 @@ static bool compile_pattern(struct meaning *m, struct filter *f)
     }
     if (pcre2_get_error_message(code, (uint8_t *)reason, sizeof(reason)) < 0)
         reason[0] = 0;
-    return refuse(m, arena_format(m->arena, "Failed to compile regular expression \"%.*s\": %s",
-                                  SPAN_ARG(f->value), reason));
+    return set_error(m, arena_format(m->arena, "Failed to compile regular expression \"%.*s\": %s",
+                                     SPAN_ARG(f->value), reason));
 }
 
-static bool check_match(struct meaning *m, struct filter *f)
+static bool check_match(struct type_checker *m, struct filter *f)
 {
     static const char *const names[][2] = { [MATCH_EQUAL] = { "Equal", "Not Equal" },
                                             [MATCH_IN] = { "In", "Not In" },
@@ -578,40 +581,41 @@ static bool check_match(struct meaning *m, struct filter *f)
         return false;
     f->type = type;
     struct span path = selector_text(m, f, f->n_path);
-    if (!may_match(type, f->match))
-        return refuse(m,
-                      arena_format(m->arena, "Invalid match operator \"%s\" for selector \"%.*s\"",
-                                   names[f->match][f->negated], SPAN_ARG(path)));
+    if (!operator_applies(type, f->match))
+        return set_error(m, arena_format(m->arena,
+                                         "Invalid match operator \"%s\" for selector \"%.*s\"",
+                                         names[f->match][f->negated], SPAN_ARG(path)));
     if (type == FILTER_NUMBER && !read_number(f->value, &f->number))
-        return refuse(m, arena_format(m->arena,
-                                      "Failed to coerce value \"%.*s\" for selector \"%.*s\": "
-                                      "strconv.ParseInt: parsing \"%.*s\": invalid syntax",
-                                      SPAN_ARG(f->value), SPAN_ARG(path), SPAN_ARG(f->value)));
+        return set_error(m, arena_format(m->arena,
+                                         "Failed to coerce value \"%.*s\" for selector \"%.*s\": "
+                                         "strconv.ParseInt: parsing \"%.*s\": invalid syntax",
+                                         SPAN_ARG(f->value), SPAN_ARG(path), SPAN_ARG(f->value)));
     if (type == FILTER_BOOL && !read_bool(f->value, &f->number))
-        return refuse(m, arena_format(m->arena,
-                                      "Failed to coerce value \"%.*s\" for selector \"%.*s\": "
-                                      "strconv.ParseBool: parsing \"%.*s\": invalid syntax",
-                                      SPAN_ARG(f->value), SPAN_ARG(path), SPAN_ARG(f->value)));
+        return set_error(m, arena_format(m->arena,
+                                         "Failed to coerce value \"%.*s\" for selector \"%.*s\": "
+                                         "strconv.ParseBool: parsing \"%.*s\": invalid syntax",
+                                         SPAN_ARG(f->value), SPAN_ARG(path), SPAN_ARG(f->value)));
     return f->match != MATCH_PATTERN || compile_pattern(m, f);
 }
 
-/* The tree is ours until it is given out. */
-static struct filter *own(const struct filter *f)
+/* Casts away const, which is safe until filter_compile returns the tree. */
+static struct filter *mutable_node(const struct filter *f)
 {
     return (struct filter *)(uintptr_t)f;
 }
 
-static bool check_all(struct meaning *m, const struct filter *f)
+static bool check_all(struct type_checker *m, const struct filter *f)
 {
     if (!f)
         return true;
     if (f->kind == NODE_MATCH)
-        return check_match(m, own(f));
+        return check_match(m, mutable_node(f));
     return check_all(m, f->left) && check_all(m, f->right);
 }
 
 /* ---- errors ---- */
 
+/* Formats the list of expected tokens for a syntax error. */
 static const char *wanted(const struct parser *p)
 {
     static const char *const names[] = { "\"!=\"",      "\"(\"",        "\")\"",  "\"==\"",
@@ -631,8 +635,8 @@ static const char *wanted(const struct parser *p)
     return arena_take_text(p->arena, &b);
 }
 
-/* "1:5 (4): ...": line, column, bytes before it. */
-static const char *placed(const struct parser *p)
+/* Formats the syntax error as "1:5 (4): ...", with line, column and byte offset. */
+static const char *syntax_error(const struct parser *p)
 {
     size_t at = p->why ? p->at : p->far, line = 1, column = 1;
     for (size_t i = 0; i < at; i++) {
@@ -650,42 +654,42 @@ const struct filter *filter_compile(struct span text, const struct filter_field 
                                     struct arena *arena, const char **why)
 {
     struct parser p = { .text = text, .arena = arena };
-    struct meaning m = { .fields = fields, .arena = arena };
+    struct type_checker m = { .fields = fields, .arena = arena };
     *why = NULL;
     if (text.len > FILTER_BYTES_MAX) {
         *why = "the filter is too long";
         return NULL;
     }
-    blanks(&p);
-    const struct filter *f = either(&p);
+    skip_whitespace(&p);
+    const struct filter *f = parse_or(&p);
     if (f)
-        blanks(&p);
+        skip_whitespace(&p);
     if (f && p.at < text.len) {
-        want(&p, TOKEN_END);
+        note_expected(&p, TOKEN_END);
         f = NULL;
     }
     if (!f)
-        *why = placed(&p);
+        *why = syntax_error(&p);
     else if (!check_all(&m, f))
         *why = m.why;
     return *why ? NULL : f;
 }
 
-/* ---- elements ---- */
+/* ---- evaluation ---- */
 
 enum {
     HEAP_KIB = 16 << 10,     /* for backtracking */
-    SCAN_BYTES_PER_STEP = 4, /* of a plain search or comparison */
-    MATCH_STEPS = 8,         /* to start a match */
+    SCAN_BYTES_PER_STEP = 4, /* for a plain search or comparison */
+    MATCH_STEPS = 8,         /* cost of starting a match */
 };
 
-/* PCRE2's own limit counts anew at each position of each text. So it calls count_item before each
- * item of a pattern, which charges the run. */
+/* PCRE2's own match limit restarts at each position of each text. Instead, PCRE2 calls count_item
+ * before each pattern item, which charges the run's budget. */
 struct filter_matcher {
     pcre2_general_context *memory;
     pcre2_match_context *context;
     pcre2_match_data *data;
-    size_t item_steps, position; /* of the current match */
+    size_t item_steps, position; /* state of the current match */
 };
 
 bool filter_spend(struct filter_run *run, size_t steps)
@@ -745,7 +749,7 @@ void filter_run_close(struct filter_run *run)
     mem_free(run->alloc, m, sizeof(*m));
 }
 
-static bool fits_pattern(const struct filter *f, struct span text, struct filter_run *run)
+static bool matches_pattern(const struct filter *f, struct span text, struct filter_run *run)
 {
     struct filter_matcher *m = matcher_of(run);
     size_t reach = f->item_reach < text.len ? f->item_reach : text.len;
@@ -760,15 +764,15 @@ static bool fits_pattern(const struct filter *f, struct span text, struct filter
     return found >= 0;
 }
 
-static bool holds(struct span text, struct span part)
+static bool contains_text(struct span text, struct span part)
 {
     return !part.len || (text.len && memmem(text.data, text.len, part.data, part.len) != NULL);
 }
 
-static bool has(const struct jdoc *v, struct span value)
+static bool contains_value(const struct jdoc *v, struct span value)
 {
     if (v->type == JDOC_STRING)
-        return holds(v->text, value);
+        return contains_text(v->text, value);
     if (v->type == JDOC_OBJECT)
         return jdoc_member(v, value) != NULL;
     for (uint32_t i = 0; v->type == JDOC_ARRAY && i < v->n; i++)
@@ -787,7 +791,7 @@ static bool equals(const struct filter *f, const struct jdoc *v)
     return v->type == JDOC_STRING && span_equal(v->text, f->value);
 }
 
-static bool fits_value(const struct filter *f, const struct jdoc *v, struct filter_run *run)
+static bool matches_value(const struct filter *f, const struct jdoc *v, struct filter_run *run)
 {
     bool found = false;
     bool scans = f->match == MATCH_IN || f->match == MATCH_PATTERN;
@@ -799,13 +803,13 @@ static bool fits_value(const struct filter *f, const struct jdoc *v, struct filt
         found = equals(f, v);
         break;
     case MATCH_IN:
-        found = has(v, f->value);
+        found = contains_value(v, f->value);
         break;
     case MATCH_EMPTY:
         found = v->type == JDOC_NULL || v->n == 0;
         break;
     case MATCH_PATTERN:
-        found = v->type == JDOC_STRING && fits_pattern(f, v->text, run);
+        found = v->type == JDOC_STRING && matches_pattern(f, v->text, run);
         break;
     case MATCH_COUNT:
         break;
@@ -813,45 +817,45 @@ static bool fits_value(const struct filter *f, const struct jdoc *v, struct filt
     return found != f->negated;
 }
 
-/* go-bexpr's rule for a key that is not there. */
-static bool without(const struct filter *f)
+/* Returns go-bexpr's result for a missing map key. */
+static bool missing_key_result(const struct filter *f)
 {
     return f->match == MATCH_EMPTY ? !f->negated : f->negated;
 }
 
-/* The element lacks this part of the selector. An omitted field has its type's zero value, so an
- * omitted map has no keys and an omitted list has no items. */
-static bool fits_omitted(const struct filter *f, size_t part, struct filter_run *run)
+/* Evaluates a match whose selector component is missing from the element. An omitted field has its
+ * type's zero value, so an omitted map has no keys and an omitted list has no items. */
+static bool matches_omitted(const struct filter *f, size_t part, struct filter_run *run)
 {
     struct jdoc zero = { .type = JDOC_NULL };
     if (part < f->through_list)
         return false;
     if (part < f->through_key)
-        return without(f);
+        return missing_key_result(f);
     if (f->type == FILTER_TEXT)
         zero = (struct jdoc){ .type = JDOC_STRING, .text = SPAN("") };
     else if (f->type == FILTER_NUMBER)
         zero = (struct jdoc){ .type = JDOC_NUMBER, .text = SPAN("0") };
     else if (f->type == FILTER_BOOL)
         zero = (struct jdoc){ .type = JDOC_BOOL, .truth = false };
-    return fits_value(f, &zero, run);
+    return matches_value(f, &zero, run);
 }
 
-static bool fits_from(const struct filter *f, const struct jdoc *v, size_t part,
-                      struct filter_run *run)
+static bool matches_from(const struct filter *f, const struct jdoc *v, size_t part,
+                         struct filter_run *run)
 {
     for (; part < f->n_path; part++) {
         if (v->type == JDOC_ARRAY) {
             for (uint32_t i = 0; i < v->n; i++)
-                if (fits_from(f, &v->items[i], part, run))
+                if (matches_from(f, &v->items[i], part, run))
                     return true;
             return false;
         }
         v = v->type == JDOC_OBJECT ? jdoc_member(v, f->path[part]) : NULL;
         if (!v)
-            return fits_omitted(f, part, run);
+            return matches_omitted(f, part, run);
     }
-    return fits_value(f, v, run);
+    return matches_value(f, v, run);
 }
 
 bool filter_fits(const struct filter *f, const struct jdoc *element, struct filter_run *run)
@@ -866,5 +870,5 @@ bool filter_fits(const struct filter *f, const struct jdoc *element, struct filt
     case NODE_MATCH:
         break;
     }
-    return fits_from(f, element, 0, run);
+    return matches_from(f, element, 0, run);
 }

@@ -1,4 +1,4 @@
-/* Keys and transactions. */
+/* Parses the requests and writes the responses of Consul's kv and txn endpoints. */
 #include <stdio.h>
 #include "api/consul/members.h"
 #include "base/check.h"
@@ -74,42 +74,42 @@ struct given_op {
     const struct jdoc *kv;
 };
 
-/* Of 64 bits. */
-static bool take_big(struct reading *r, const struct jdoc *v, const char *name, uint64_t *out)
+/* Reads an unsigned 64-bit integer. */
+static bool read_uint64(struct reading *r, const struct jdoc *v, const char *name, uint64_t *out)
 {
     return (v->type == JDOC_NUMBER && read_whole(v->text, out)) || bad_type(r, v, name, "uint64");
 }
 
-static bool take_flags(struct reading *r, const struct jdoc *v, void *into)
+static bool read_flags(struct reading *r, const struct jdoc *v, void *into)
 {
-    return take_big(r, v, "Flags", &((struct given_op *)into)->flags);
+    return read_uint64(r, v, "Flags", &((struct given_op *)into)->flags);
 }
 
-static bool take_index(struct reading *r, const struct jdoc *v, void *into)
+static bool read_index_field(struct reading *r, const struct jdoc *v, void *into)
 {
-    return take_big(r, v, "Index", &((struct given_op *)into)->index);
+    return read_uint64(r, v, "Index", &((struct given_op *)into)->index);
 }
 
 static const struct member kv_members[] = {
     { "Verb", SHAPE_TEXT, offsetof(struct given_op, verb), NULL },
     { "Key", SHAPE_TEXT, offsetof(struct given_op, key), NULL },
     { "Value", SHAPE_TEXT, offsetof(struct given_op, value), NULL },
-    { "Flags", SHAPE_OWN, 0, take_flags },
-    { "Index", SHAPE_OWN, 0, take_index },
+    { "Flags", SHAPE_OWN, 0, read_flags },
+    { "Index", SHAPE_OWN, 0, read_index_field },
     { "Session", SHAPE_TEXT, offsetof(struct given_op, session), NULL },
     { "Namespace", SHAPE_EMPTY, 0, NULL },
     { "Partition", SHAPE_EMPTY, 0, NULL },
     { NULL, SHAPE_EMPTY, 0, NULL },
 };
 
-static bool take_kv(struct reading *r, const struct jdoc *v, void *into)
+static bool read_kv_op(struct reading *r, const struct jdoc *v, void *into)
 {
     ((struct given_op *)into)->kv = v;
     return take_object(r, v, "KV", kv_members, into);
 }
 
 static const struct member op_members[] = {
-    { "KV", SHAPE_OWN, 0, take_kv },     { "Node", SHAPE_EMPTY, 0, NULL },
+    { "KV", SHAPE_OWN, 0, read_kv_op },  { "Node", SHAPE_EMPTY, 0, NULL },
     { "Service", SHAPE_EMPTY, 0, NULL }, { "Check", SHAPE_EMPTY, 0, NULL },
     { "Session", SHAPE_EMPTY, 0, NULL }, { NULL, SHAPE_EMPTY, 0, NULL },
 };
@@ -167,7 +167,7 @@ bool read_txn(struct reading *r)
     return true;
 }
 
-/* ---- answers ---- */
+/* ---- responses ---- */
 
 void consul_json(struct span body, struct http_answer *out)
 {
@@ -175,12 +175,12 @@ void consul_json(struct span body, struct http_answer *out)
     out->headers[0].value = SPAN("application/json");
 }
 
-static void take_body(struct buf *b, struct arena *arena, struct http_answer *out)
+static void finish_json(struct buf *b, struct arena *arena, struct http_answer *out)
 {
     consul_json(arena_take(arena, b), out);
 }
 
-static void big_number(struct jsonw *w, const char *name, uint64_t value)
+static void write_uint64(struct jsonw *w, const char *name, uint64_t value)
 {
     char text[24];
     int n = snprintf(text, sizeof(text), "%llu", (unsigned long long)value);
@@ -191,9 +191,9 @@ static void write_entry(struct jsonw *w, const struct coordinate_entry *e, bool 
                         int64_t revision)
 {
     jsonw_object(w);
-    big_number(w, "LockIndex", e->lock_index);
+    write_uint64(w, "LockIndex", e->lock_index);
     jsonw_put_text(w, "Key", e->key);
-    big_number(w, "Flags", e->flags);
+    write_uint64(w, "Flags", e->flags);
     jsonw_put_raw(w, "Value", with_value && e->value.len ? SPAN("\"") : SPAN("null"));
     if (with_value && e->value.len) {
         base64_encode(e->value, false, w->out);
@@ -205,7 +205,8 @@ static void write_entry(struct jsonw *w, const struct coordinate_entry *e, bool 
     jsonw_object_end(w);
 }
 
-/* Names alone, each up to the separator behind what all begin with, once. */
+/* Writes only the key names. Each is cut after the first separator that follows the prefix, and
+ * duplicates are dropped. */
 static void write_names(struct jsonw *w, const struct consul_call *c,
                         const struct coordinate_entry *entries, size_t n)
 {
@@ -244,7 +245,7 @@ void consul_entries(const struct consul_call *c, const struct coordinate_entry *
     for (size_t i = 0; !c->keys && i < n; i++)
         write_entry(&w, &entries[i], true, 0);
     jsonw_array_end(&w);
-    take_body(&b, arena, out);
+    finish_json(&b, arena, out);
 }
 
 void consul_txn(const struct coordinate_plan *plan, int64_t revision, struct arena *arena,
@@ -283,6 +284,6 @@ void consul_txn(const struct coordinate_plan *plan, int64_t revision, struct are
     if (plan->n_faults)
         jsonw_array_end(&w);
     jsonw_object_end(&w);
-    take_body(&b, arena, out);
+    finish_json(&b, arena, out);
     out->status = plan->n_faults ? 409 : 200;
 }

@@ -1,3 +1,4 @@
+/* Tests the requests and responses of Consul's kv, txn and session endpoints. */
 #include "api/consul/consul_int.h"
 #include "base/test.h"
 
@@ -6,19 +7,19 @@ static struct arena arena;
 static struct consul_call call;
 static struct http_answer answer;
 
-static void begin(void)
+static void setup(void)
 {
     alloc_heap(&heap);
     arena_open(&arena, &heap);
 }
 
-static bool end(void)
+static bool teardown(void)
 {
     arena_close(&arena);
     return heap.used == 0;
 }
 
-static bool ask(const char *line, const char *body)
+static bool parse_request(const char *line, const char *body)
 {
     struct http_request r = { .body = span_text(body) };
     const char *space = strchr(line, ' ');
@@ -44,21 +45,22 @@ TEST(consul_keys_become_operations)
         { "DELETE /v1/kv/a/b?cas=7", "", COORDINATE_DELETE_CAS, 7 },
         { "DELETE /v1/kv/a/b?recurse", "", COORDINATE_DELETE_TREE, 0 },
     };
-    begin();
+    setup();
     for (size_t i = 0; i < sizeof(rows) / sizeof(rows[0]); i++) {
-        EXPECT(ask(rows[i].line, rows[i].body) && call.n_ops == 1);
+        EXPECT(parse_request(rows[i].line, rows[i].body) && call.n_ops == 1);
         EXPECT(call.ops->verb == rows[i].verb && call.ops->index == rows[i].index);
         EXPECT(span_is(call.ops->key, "a/b") && span_is(call.ops->value, rows[i].body));
         EXPECT(call.ops->flags == (i ? 0 : 42));
     }
-    EXPECT(ask("PUT /v1/txn",
-               "[{\"KV\":{\"Verb\":\"set\",\"Key\":\"k\",\"Value\":\"eA==\",\"Flags\":"
-               "16210313421097356768}},{\"KV\":{\"Verb\":\"check-index\",\"Key\":\"k\",\"Index\":"
-               "3}}]"));
+    EXPECT(parse_request(
+        "PUT /v1/txn",
+        "[{\"KV\":{\"Verb\":\"set\",\"Key\":\"k\",\"Value\":\"eA==\",\"Flags\":"
+        "16210313421097356768}},{\"KV\":{\"Verb\":\"check-index\",\"Key\":\"k\",\"Index\":"
+        "3}}]"));
     EXPECT(call.n_ops == 2 && span_is(call.ops[0].value, "x") && call.ops[1].index == 3);
     EXPECT(call.ops[0].flags == 0xe0f69a2baa414de0);
-    EXPECT(ask("PUT /v1/txn", "[]") && call.n_ops == 0);
-    EXPECT(end());
+    EXPECT(parse_request("PUT /v1/txn", "[]") && call.n_ops == 0);
+    EXPECT(teardown());
 }
 
 TEST(consul_keys_are_refused_as_there)
@@ -89,38 +91,43 @@ TEST(consul_keys_are_refused_as_there)
         { "GET /v1/session/info/x", "", 500, "failed session lookup: " },
     };
     for (size_t i = 0; i < sizeof(rows) / sizeof(rows[0]); i++) {
-        begin();
-        bool right = !ask(rows[i].line, rows[i].body) && answer.status == rows[i].status &&
+        setup();
+        bool right = !parse_request(rows[i].line, rows[i].body) &&
+                     answer.status == rows[i].status &&
                      span_starts(answer.body, span_text(rows[i].text));
         if (!right)
             printf("%s: %d %.*s\n", rows[i].line, answer.status, (int)answer.body.len,
                    (const char *)answer.body.data);
         EXPECT(right);
-        EXPECT(end());
+        EXPECT(teardown());
     }
 }
 
 TEST(consul_sessions_are_read)
 {
     const struct coordinate_session *s = &call.session;
-    begin();
-    EXPECT(ask("PUT /v1/session/create", "") && s->lock_delay_ms == 15000 && !s->deletes);
+    setup();
+    EXPECT(parse_request("PUT /v1/session/create", "") && s->lock_delay_ms == 15000 && !s->deletes);
     EXPECT(s->n_node_checks == 1 && span_is(s->node_checks[0], "serfHealth") && !s->ttl.len);
-    EXPECT(ask("PUT /v1/session/create",
-               "{\"Name\":\"n\",\"TTL\":\"10s\",\"LockDelay\":\"0.001s\",\"Behavior\":\"delete\","
-               "\"Checks\":[],\"ServiceChecks\":[{\"ID\":\"web\"}]}"));
+    EXPECT(parse_request(
+        "PUT /v1/session/create",
+        "{\"Name\":\"n\",\"TTL\":\"10s\",\"LockDelay\":\"0.001s\",\"Behavior\":\"delete\","
+        "\"Checks\":[],\"ServiceChecks\":[{\"ID\":\"web\"}]}"));
     EXPECT(s->lock_delay_ms == 1 && s->deletes && span_is(s->ttl, "10s") && !s->n_node_checks);
     EXPECT(s->n_service_checks == 1 && span_is(s->service_checks[0], "web"));
-    EXPECT(ask("PUT /v1/session/create", "{\"LockDelay\":15}") && s->lock_delay_ms == 15000);
-    EXPECT(ask("PUT /v1/session/create", "{\"LockDelay\":999}") && s->lock_delay_ms == 999000);
-    EXPECT(ask("PUT /v1/session/create", "{\"LockDelay\":1000}") && s->lock_delay_ms == 1);
-    EXPECT(ask("PUT /v1/session/create", "{\"TTL\":\"24h\"}") && span_is(s->ttl, "24h"));
-    EXPECT(ask("PUT /v1/session/create", "{\"TTL\":\"10s\"}"));
-    EXPECT(!ask("PUT /v1/session/create", "{\"TTL\":\"24h0m0.001s\"}"));
-    EXPECT(!ask("PUT /v1/session/create", "{\"TTL\":\"9.999s\"}"));
-    EXPECT(ask("PUT /v1/session/create", "{\"LockDelay\":15000000000}"));
+    EXPECT(parse_request("PUT /v1/session/create", "{\"LockDelay\":15}") &&
+           s->lock_delay_ms == 15000);
+    EXPECT(parse_request("PUT /v1/session/create", "{\"LockDelay\":999}") &&
+           s->lock_delay_ms == 999000);
+    EXPECT(parse_request("PUT /v1/session/create", "{\"LockDelay\":1000}") &&
+           s->lock_delay_ms == 1);
+    EXPECT(parse_request("PUT /v1/session/create", "{\"TTL\":\"24h\"}") && span_is(s->ttl, "24h"));
+    EXPECT(parse_request("PUT /v1/session/create", "{\"TTL\":\"10s\"}"));
+    EXPECT(!parse_request("PUT /v1/session/create", "{\"TTL\":\"24h0m0.001s\"}"));
+    EXPECT(!parse_request("PUT /v1/session/create", "{\"TTL\":\"9.999s\"}"));
+    EXPECT(parse_request("PUT /v1/session/create", "{\"LockDelay\":15000000000}"));
     EXPECT(s->lock_delay_ms == 15000);
-    EXPECT(end());
+    EXPECT(teardown());
 }
 
 TEST(consul_entries_as_clients_want_them)
@@ -139,21 +146,21 @@ TEST(consul_entries_as_clients_want_them)
         { .key = SPAN("a/b/d") },
         { .key = SPAN("a/e") },
     };
-    begin();
-    EXPECT(ask("GET /v1/kv/a?recurse", ""));
+    setup();
+    EXPECT(parse_request("GET /v1/kv/a?recurse", ""));
     consul_entries(&call, list, 2, &arena, &answer);
     EXPECT(span_is(answer.body,
                    "[{\"LockIndex\":0,\"Key\":\"a/b\",\"Flags\":18446744073709551615,"
                    "\"Value\":\"b25l\",\"CreateIndex\":3,\"ModifyIndex\":4},"
                    "{\"LockIndex\":1,\"Key\":\"a/b/c\",\"Flags\":0,\"Value\":null,\"Session\":"
                    "\"" UUID "\",\"CreateIndex\":5,\"ModifyIndex\":5}]"));
-    EXPECT(ask("GET /v1/kv/a/?keys&separator=/", ""));
+    EXPECT(parse_request("GET /v1/kv/a/?keys&separator=/", ""));
     consul_entries(&call, list, 4, &arena, &answer);
     EXPECT(span_is(answer.body, "[\"a/b\",\"a/b/\",\"a/e\"]"));
-    EXPECT(ask("GET /v1/kv/a/b?raw", ""));
+    EXPECT(parse_request("GET /v1/kv/a/b?raw", ""));
     consul_entries(&call, list, 1, &arena, &answer);
     EXPECT(span_is(answer.body, "one"));
     consul_entries(&call, list, 0, &arena, &answer);
     EXPECT(answer.status == 404 && !answer.body.len);
-    EXPECT(end());
+    EXPECT(teardown());
 }

@@ -1,4 +1,4 @@
-/* Members of JSON objects, by tables. */
+/* Decodes the fields of JSON objects, driven by tables. */
 #include "api/consul/members.h"
 #include "base/check.h"
 
@@ -30,7 +30,7 @@ bool take_whole(struct reading *r, const struct jdoc *v, const char *name, int64
     return true;
 }
 
-static bool take_duration(struct reading *r, const struct jdoc *v, const char *name, int64_t *ms)
+static bool read_duration(struct reading *r, const struct jdoc *v, const char *name, int64_t *ms)
 {
     int64_t ns = 0;
     if (v->type == JDOC_STRING && !v->text.len) {
@@ -46,7 +46,7 @@ static bool take_duration(struct reading *r, const struct jdoc *v, const char *n
     return true;
 }
 
-static bool take_texts(struct reading *r, const struct jdoc *v, const char *name, struct texts *out)
+static bool read_texts(struct reading *r, const struct jdoc *v, const char *name, struct texts *out)
 {
     struct span *list = NULL;
     if (v->type != JDOC_ARRAY)
@@ -62,7 +62,6 @@ static bool take_texts(struct reading *r, const struct jdoc *v, const char *name
     return true;
 }
 
-/* null, false, 0, "", [] and {}, and objects of such. */
 bool is_empty(const struct jdoc *v)
 {
     if (v->type == JDOC_BOOL)
@@ -77,7 +76,7 @@ bool is_empty(const struct jdoc *v)
     return true;
 }
 
-static bool take_member(struct reading *r, const struct member *m, const struct jdoc *v, void *into)
+static bool read_field(struct reading *r, const struct member *m, const struct jdoc *v, void *into)
 {
     void *at = (uint8_t *)into + m->at;
     if (v->type == JDOC_NULL)
@@ -96,9 +95,9 @@ static bool take_member(struct reading *r, const struct member *m, const struct 
         *(bool *)at = v->truth;
         return true;
     case SHAPE_TEXTS:
-        return take_texts(r, v, m->name, at);
+        return read_texts(r, v, m->name, at);
     case SHAPE_DURATION:
-        return take_duration(r, v, m->name, at);
+        return read_duration(r, v, m->name, at);
     case SHAPE_TARGET:
         if (!is_empty(v))
             *(const char **)at = m->name;
@@ -113,8 +112,8 @@ static bool take_member(struct reading *r, const struct member *m, const struct 
     return m->take(r, v, into);
 }
 
-/* In any case, and with underscores anywhere. */
-static bool is_named(struct span given, const char *name)
+/* Compares a field name, ignoring case and underscores. */
+static bool name_matches(struct span given, const char *name)
 {
     size_t i = 0;
     for (; *name; name++, i++) {
@@ -134,12 +133,12 @@ bool take_object(struct reading *r, const struct jdoc *v, const char *name,
     for (uint32_t i = 0; i < v->n; i++) {
         const struct jdoc *item = &v->items[i];
         const struct member *m = members;
-        while (m->name && !is_named(item->name, m->name))
+        while (m->name && !name_matches(item->name, m->name))
             m++;
         if (!m->name)
             return refuse(r, 400, "Request decode failed: json: unknown field \"%.*s\"",
                           SPAN_ARG(item->name));
-        if (!take_member(r, m, item, into))
+        if (!read_field(r, m, item, into))
             return false;
     }
     return true;
@@ -150,7 +149,8 @@ bool read_body(struct reading *r, const struct jdoc **out)
     struct jdoc_fault fault;
     struct jdoc *doc;
     struct span body = r->http->body;
-    if (span_starts(body, SPAN("\xef\xbb\xbf"))) /* what some editors begin a file with */
+    /* A UTF-8 byte order mark, as some editors write. */
+    if (span_starts(body, SPAN("\xef\xbb\xbf")))
         body = span_from(body, 3);
     if (!http_trim(body).len)
         return refuse(r, 400, "Request decode failed: EOF");

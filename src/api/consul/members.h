@@ -1,5 +1,5 @@
-/* members: JSON bodies as Go's decoder takes them: by tables of members, whose names may be written
- * in any case and with underscores. */
+/* decode: decodes JSON bodies like Go's decoder, driven by tables of fields. Field names match in
+ * any case and with underscores. */
 #pragma once
 #include "api/consul/consul_int.h"
 #include "wire/jdoc/jdoc.h"
@@ -7,35 +7,37 @@
 struct texts {
     const struct span *items;
     size_t n;
-    bool given; /* even if it is empty */
+    bool given; /* true if the field was present, even if empty */
 };
 
-/* What a member is taken as. */
+/* How a field is decoded. */
 enum shape {
     SHAPE_TEXT,
     SHAPE_WHOLE,
     SHAPE_TRUTH,
     SHAPE_TEXTS,
-    SHAPE_DURATION, /* into milliseconds */
-    SHAPE_TARGET,   /* what an active check looks at: its name is kept */
-    SHAPE_EMPTY,    /* known, but only as good as not given */
-    SHAPE_PASSED,   /* known, and without a meaning here */
-    SHAPE_OWN,      /* take does it */
+    SHAPE_DURATION, /* stored as milliseconds */
+    SHAPE_TARGET,   /* an unsupported check target; the field's name is stored */
+    SHAPE_EMPTY,    /* a known field that must be empty */
+    SHAPE_PASSED,   /* a known field that is ignored */
+    SHAPE_OWN,      /* decoded by the take callback */
 };
 
 struct member {
-    const char *name; /* as Consul's documentation has it */
+    const char *name; /* as in Consul's documentation */
     enum shape shape;
-    size_t at; /* in what is filled */
+    size_t at; /* offset in the destination struct */
     bool (*take)(struct reading *r, const struct jdoc *v, void *into);
 };
 
-/* Fills into from v as the table says; it ends with a member without a name. False: r has refused,
- * as below. */
+/* Decodes the object v into the struct at `into`, using a table that ends with a NULL name. Like
+ * the other functions that take r, returns false after storing an error response in r. */
 bool take_object(struct reading *r, const struct jdoc *v, const char *name,
                  const struct member *members, void *into) MUST_CHECK;
+/* Reads a signed integer. */
 bool take_whole(struct reading *r, const struct jdoc *v, const char *name, int64_t *out) MUST_CHECK;
 bool bad_type(struct reading *r, const struct jdoc *v, const char *name, const char *type);
-/* null, false, 0, "", [] and {}, and objects of such. */
+/* True for null, false, 0, "" and "default", and for arrays and objects that hold only such
+ * values. */
 bool is_empty(const struct jdoc *v);
 bool read_body(struct reading *r, const struct jdoc **out) MUST_CHECK;

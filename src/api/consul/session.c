@@ -1,4 +1,4 @@
-/* Sessions. */
+/* Parses the requests and writes the responses of Consul's session endpoints. */
 #include <stdio.h>
 #include "api/consul/members.h"
 #include "base/check.h"
@@ -13,8 +13,9 @@ struct given_session {
     const struct jdoc *service_checks;
 };
 
-/* A text is a duration; a number below 1000 is in seconds, from there on in nanoseconds. */
-static bool take_delay(struct reading *r, const struct jdoc *v, void *into)
+/* Reads LockDelay. A string is a duration. A number below 1000 means seconds, and any larger number
+ * nanoseconds. */
+static bool read_lock_delay(struct reading *r, const struct jdoc *v, void *into)
 {
     int64_t ns = 0;
     if (v->type == JDOC_STRING && v->text.len && !consul_duration(v->text, &ns))
@@ -29,7 +30,7 @@ static bool take_delay(struct reading *r, const struct jdoc *v, void *into)
     return true;
 }
 
-static bool keep_service_checks(struct reading *r, const struct jdoc *v, void *into)
+static bool save_service_checks(struct reading *r, const struct jdoc *v, void *into)
 {
     if (v->type != JDOC_ARRAY)
         return bad_type(r, v, "ServiceChecks", "array");
@@ -42,10 +43,10 @@ static const struct member session_members[] = {
     { "Node", SHAPE_TEXT, offsetof(struct given_session, node), NULL },
     { "Behavior", SHAPE_TEXT, offsetof(struct given_session, behavior), NULL },
     { "TTL", SHAPE_TEXT, offsetof(struct given_session, ttl), NULL },
-    { "LockDelay", SHAPE_OWN, 0, take_delay },
+    { "LockDelay", SHAPE_OWN, 0, read_lock_delay },
     { "Checks", SHAPE_TEXTS, offsetof(struct given_session, checks), NULL },
     { "NodeChecks", SHAPE_TEXTS, offsetof(struct given_session, node_checks), NULL },
-    { "ServiceChecks", SHAPE_OWN, 0, keep_service_checks },
+    { "ServiceChecks", SHAPE_OWN, 0, save_service_checks },
     { "ID", SHAPE_PASSED, 0, NULL },
     { "Namespace", SHAPE_EMPTY, 0, NULL },
     { "Partition", SHAPE_EMPTY, 0, NULL },
@@ -58,8 +59,8 @@ static const struct member service_check_members[] = {
     { NULL, SHAPE_EMPTY, 0, NULL },
 };
 
-/* [{"ID": "check"}] */
-static bool take_service_checks(struct reading *r, const struct jdoc *v,
+/* Reads a list of the form [{"ID": "check"}]. */
+static bool read_service_checks(struct reading *r, const struct jdoc *v,
                                 struct coordinate_session *s)
 {
     struct span *list = v && v->n ? ARENA_ARRAY(r->arena, struct span, v->n) : NULL;
@@ -117,7 +118,7 @@ bool read_session(struct reading *r)
                                                     .node_checks = checks.items,
                                                     .n_node_checks = checks.n };
     r->call->node = g.node;
-    return take_service_checks(r, g.service_checks, &r->call->session);
+    return read_service_checks(r, g.service_checks, &r->call->session);
 }
 
 bool read_session_id(struct reading *r)
@@ -134,9 +135,9 @@ bool read_session_node(struct reading *r)
     return r->call->name.len > 0 || refuse(r, 400, "Missing node name");
 }
 
-/* ---- answers ---- */
+/* ---- responses ---- */
 
-static void text(struct jsonw *w, const char *name, struct span value)
+static void write_text(struct jsonw *w, const char *name, struct span value)
 {
     jsonw_name(w, name);
     jsonw_text(w, value);
@@ -145,13 +146,13 @@ static void text(struct jsonw *w, const char *name, struct span value)
 static void write_session(struct jsonw *w, const struct coordinate_session *s, struct span node)
 {
     jsonw_object(w);
-    text(w, "ID", s->id);
-    text(w, "Name", s->name);
-    text(w, "Node", node);
+    write_text(w, "ID", s->id);
+    write_text(w, "Name", s->name);
+    write_text(w, "Node", node);
     jsonw_name(w, "LockDelay");
     jsonw_number(w, s->lock_delay_ms * NS_PER_MS);
-    text(w, "Behavior", s->deletes ? SPAN("delete") : SPAN("release"));
-    text(w, "TTL", s->ttl);
+    write_text(w, "Behavior", s->deletes ? SPAN("delete") : SPAN("release"));
+    write_text(w, "TTL", s->ttl);
     jsonw_name(w, "NodeChecks");
     jsonw_array(w);
     for (size_t i = 0; i < s->n_node_checks; i++)
@@ -161,11 +162,11 @@ static void write_session(struct jsonw *w, const struct coordinate_session *s, s
     if (s->n_service_checks)
         jsonw_array(w);
     else
-        jsonw_raw(w, SPAN("null")); /* as there: clients compare */
+        jsonw_raw(w, SPAN("null")); /* Consul sends null here, and clients compare it. */
     for (size_t i = 0; i < s->n_service_checks; i++) {
         jsonw_object(w);
-        text(w, "ID", s->service_checks[i]);
-        text(w, "Namespace", SPAN_NONE);
+        write_text(w, "ID", s->service_checks[i]);
+        write_text(w, "Namespace", SPAN_NONE);
         jsonw_object_end(w);
     }
     if (s->n_service_checks)
