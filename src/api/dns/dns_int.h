@@ -1,19 +1,19 @@
-/* dns_int: what the files of api/dns share. */
+/* dns_int: internal declarations shared by the files of api/dns. */
 #pragma once
 #include "api/dns/dns.h"
 #include "base/prng.h"
 
 enum {
-    SEEN_SLOTS = 8192,           /* twice the address records that fit into the longest answer */
-    SRV_MAX = 1500,              /* SRV records that do */
-    TARGET_BYTES = DNS_NAME_MAX, /* of a name that is made here */
+    SEEN_SLOTS = 8192,           /* twice the address records that fit into the largest response */
+    SRV_MAX = 1500,              /* SRV records that fit into the largest response */
+    TARGET_BYTES = DNS_NAME_MAX, /* size of a generated name */
 };
 
 struct domain {
-    uint8_t name[ZONE_DOMAIN_BYTES]; /* on the wire, in lower case, with the root */
+    uint8_t name[ZONE_DOMAIN_BYTES]; /* wire format, lower case, including the root label */
     size_t len, labels;
-    bool brief;                  /* "service" may be left out */
-    uint8_t below[TARGET_BYTES]; /* "dc1.consul" on the wire, with the root */
+    bool brief;                  /* the label "service" is optional */
+    uint8_t below[TARGET_BYTES]; /* "dc1.consul" in wire format, including the root label */
     size_t below_len;
 };
 
@@ -24,14 +24,14 @@ struct zone {
     size_t n_domains;
     struct span datacenter;
     char datacenter_text[DNS_LABEL_MAX + 1];
-    uint16_t seen[SEEN_SLOTS]; /* where the address records of an answer have their data */
+    uint16_t seen[SEEN_SLOTS]; /* hash set: offsets of the addresses already in the response */
     struct {
         const struct catalog_instance *instance;
-        size_t target; /* where it stands */
+        size_t target; /* offset of the target name in the response */
     } srv[SRV_MAX];
 };
 
-/* One name that is being looked up; a CNAME leads to another. */
+/* The lookup of one name. Following a CNAME starts another lookup. */
 struct lookup {
     struct zone *zone;
     const struct zone_view *view;
@@ -39,31 +39,34 @@ struct lookup {
     unsigned type;
     struct dns_ref owner;
     struct dns_name name;
-    const struct domain *domain; /* that it is in */
-    size_t n;                    /* its labels before that */
-    const struct catalog *catalog; /* of the region that it names, else ours */
-    bool pinned;                   /* it names one */
-    unsigned cnames;             /* that led here */
+    const struct domain *domain;   /* the domain that contains the name */
+    size_t n;                      /* number of labels before the domain */
+    const struct catalog *catalog; /* the named region's catalog, or the local catalog */
+    bool pinned;                   /* the name includes a region */
+    unsigned cnames;               /* CNAMEs followed so far */
 };
 
-/* zone.c: looks up l->name, and writes what it has. */
+/* zone.c: looks up l->name and writes its records. */
 enum dns_code zone_look(struct lookup *l);
 bool zone_find_domain(struct lookup *l);
-bool zone_wants(const struct lookup *l, enum dns_type type); /* it, or ANY */
-/* Labels [0, n) with their dots. */
+/* True if the query asks for this type or for ANY. */
+bool zone_wants(const struct lookup *l, enum dns_type type);
+/* Joins the name's first n labels with dots. */
 struct span zone_text(const struct lookup *l, size_t n, char out[DNS_NAME_MAX]);
 
-/* service.c: labels [0, n) are "tag.name", or "_name._tag". */
+/* service.c: looks up a service. The first n labels are "tag.name" or "_name._tag". */
 enum dns_code zone_service(struct lookup *l, size_t n);
-enum dns_code zone_geo(struct lookup *l, size_t n); /* the same, in the client's region */
+/* Like zone_service, but in the best region for the client. */
+enum dns_code zone_geo(struct lookup *l, size_t n);
 
 /* record.c */
 bool zone_put_address(const struct lookup *l, struct dns_ref owner,
                       const struct catalog_address *a);
-/* "0a000005.addr.dc1.consul" on the wire. */
+/* Builds "0a000005.addr.dc1.consul" in wire format. */
 struct span zone_target(const struct domain *d, const struct catalog_address *a,
                         uint8_t out[TARGET_BYTES]);
-/* "ip-10-0-0-5.node.dc1.consul"; a name that is no label is told by its address. */
+/* Builds "ip-10-0-0-5.node.dc1.consul". Uses the addr form if the node's name is not a valid
+ * label. */
 struct span zone_node(const struct domain *d, const struct catalog_agent *a,
                       uint8_t out[TARGET_BYTES]);
 void zone_put_soa(const struct lookup *l);

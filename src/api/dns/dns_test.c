@@ -5,8 +5,9 @@
 
 enum { PARTS_MAX = 5000 };
 
-/* A store with some services, and the zone that answers from it. */
-struct world {
+/* Tests DNS responses. The fixture holds a store with a few services, and a zone that serves
+ * them. */
+struct fixture {
     struct alloc heap;
     struct kv *kv;
     struct catalog *c;
@@ -14,13 +15,13 @@ struct world {
     struct zone *zone;
     struct zone_view view;
     struct zone_asked asked;
-    size_t most; /* of an answer; over UDP when it is below DNS_TCP_BYTES */
+    size_t most; /* maximum response size; a value below DNS_TCP_BYTES selects UDP */
 };
 
 static struct dns_text text;
 static uint8_t room[DNS_TCP_BYTES];
 
-static void put(struct world *w, const char *key, const char *value)
+static void put(struct fixture *w, const char *key, const char *value)
 {
     char whole[400];
     const struct kv_change *changes;
@@ -55,12 +56,12 @@ static const char *const records[][2] = {
     { S "short/10.0.0.5/s", "{\"name\":\"short\"," CHECKED("critical") "}" },
 };
 
-static void begin(struct world *w)
+static void setup(struct fixture *w)
 {
     static const struct catalog_member members[] = { { SPAN("one"), SPAN("10.0.0.1"), 2380 },
                                                      { SPAN("two.far"), SPAN("fd00::2"), 2380 } };
     const char *why;
-    *w = (struct world){ .most = DNS_UDP_BYTES };
+    *w = (struct fixture){ .most = DNS_UDP_BYTES };
     alloc_heap(&w->heap);
     w->kv = kv_open(&w->heap);
     w->c = catalog_open(&w->heap);
@@ -72,7 +73,7 @@ static void begin(struct world *w)
     catalog_members(w->c, members, 2);
 }
 
-static bool end(struct world *w)
+static bool teardown(struct fixture *w)
 {
     zone_close(w->zone);
     catalog_close(w->c);
@@ -86,8 +87,9 @@ static int by_text(const void *a, const void *b)
     return strcmp(*(char *const *)a, *(char *const *)b);
 }
 
-/* The answer as drive.h shows it, without the question, records in order of their text. */
-static const char *ask_with(struct world *w, unsigned type, const char *name, struct span opt)
+/* Sends a query. Returns the response in drive.h's text form, without the question and with the
+ * records sorted. */
+static const char *query(struct fixture *w, unsigned type, const char *name, struct span opt)
 {
     static char sorted[sizeof(text.text)];
     static char *parts[PARTS_MAX];
@@ -118,10 +120,10 @@ struct row {
     const char *name, *want;
 };
 
-static bool all_give(struct world *w, const struct row *rows, size_t n)
+static bool check_rows(struct fixture *w, const struct row *rows, size_t n)
 {
     for (size_t i = 0; i < n; i++) {
-        const char *got = ask_with(w, rows[i].type, rows[i].name, SPAN_NONE);
+        const char *got = query(w, rows[i].type, rows[i].name, SPAN_NONE);
         if (strcmp(got, rows[i].want) != 0) {
             printf("%s %s: [%s], not [%s]\n", dns_type_name(rows[i].type), rows[i].name, got,
                    rows[i].want);
@@ -130,7 +132,7 @@ static bool all_give(struct world *w, const struct row *rows, size_t n)
     }
     return true;
 }
-#define ALL_GIVE(w, rows) EXPECT(all_give(w, rows, sizeof(rows) / sizeof((rows)[0])))
+#define EXPECT_ROWS(w, rows) EXPECT(check_rows(w, rows, sizeof(rows) / sizeof((rows)[0])))
 
 #define SOA(domain) "; ns " domain " SOA ns." domain " hostmaster." domain " 57 3600 600 86400 0"
 #define NONE "0 aa" SOA("consul")
@@ -171,10 +173,10 @@ TEST(zone_answers_for_services)
           "0 aa; ad fd000000000000000000000000000001.addr.dc1.consul AAAA fd00::1; "
           "an six.service.consul SRV 1 1 6 fd000000000000000000000000000001.addr.dc1.consul" },
     };
-    struct world w;
-    begin(&w);
-    ALL_GIVE(&w, rows);
-    EXPECT(end(&w));
+    struct fixture w;
+    setup(&w);
+    EXPECT_ROWS(&w, rows);
+    EXPECT(teardown(&w));
 }
 
 TEST(zone_answers_for_host_names)
@@ -196,10 +198,10 @@ TEST(zone_answers_for_host_names)
         { DNS_A, "odd.service.consul", NONE },
         { DNS_SRV, "odd.service.consul", NONE },
     };
-    struct world w;
-    begin(&w);
-    ALL_GIVE(&w, rows);
-    EXPECT(end(&w));
+    struct fixture w;
+    setup(&w);
+    EXPECT_ROWS(&w, rows);
+    EXPECT(teardown(&w));
 }
 
 #define SERVERS(domain)                                                                            \
@@ -246,26 +248,26 @@ TEST(zone_answers_for_nodes_and_itself)
         { DNS_A, "", "5" },
         { DNS_AXFR, "consul", "4" },
     };
-    struct world w;
-    begin(&w);
-    ALL_GIVE(&w, rows);
-    EXPECT(end(&w));
+    struct fixture w;
+    setup(&w);
+    EXPECT_ROWS(&w, rows);
+    EXPECT(teardown(&w));
 }
 
-/* 256 and letters are no octets, also where 0 is somebody. */
+/* Letters and numbers above 255 are not octets, even if the address ending in 0 exists. */
 TEST(zone_reads_octets)
 {
-    struct world w;
+    struct fixture w;
     char name[40];
-    begin(&w);
+    setup(&w);
     put(&w, S "zero/10.0.0.0/z", "{\"name\":\"zero\",\"port\":1}");
     for (int i = 0; i < 1000; i++) {
         bool there = i < 2 || (i >= 5 && i <= 7);
         (void)snprintf(name, sizeof(name), "%d.0.0.10.in-addr.arpa", i);
-        EXPECT((strcmp(ask_with(&w, DNS_PTR, name, SPAN_NONE), "5") != 0) == there);
+        EXPECT((strcmp(query(&w, DNS_PTR, name, SPAN_NONE), "5") != 0) == there);
     }
-    EXPECT(strcmp(ask_with(&w, DNS_PTR, "x.0.0.10.in-addr.arpa", SPAN_NONE), "5") == 0);
-    EXPECT(end(&w));
+    EXPECT(strcmp(query(&w, DNS_PTR, "x.0.0.10.in-addr.arpa", SPAN_NONE), "5") == 0);
+    EXPECT(teardown(&w));
 }
 
 TEST(zone_finds_a_named_node_by_its_address)
@@ -279,14 +281,14 @@ TEST(zone_finds_a_named_node_by_its_address)
         { DNS_PTR, "4.0.7.10.in-addr.arpa",
           "0 aa; an 4.0.7.10.in-addr.arpa PTR bare.node.dc1.consul" },
     };
-    struct world w;
-    begin(&w);
+    struct fixture w;
+    setup(&w);
     put(&w, S "/db/", "{\"address\":\"10.7.0.1\"}");
     put(&w, S "pg/db/pg", "{\"name\":\"pg\",\"address\":\"10.7.0.2\"}");
     put(&w, S "/bare/", "{\"address\":\"10.7.0.3\"}");
     put(&w, S "/bare/", "{\"address\":\"10.7.0.4\"}");
-    ALL_GIVE(&w, rows);
-    EXPECT(end(&w));
+    EXPECT_ROWS(&w, rows);
+    EXPECT(teardown(&w));
 }
 
 TEST(zone_leaves_out_service_in_other_domains)
@@ -300,34 +302,34 @@ TEST(zone_leaves_out_service_in_other_domains)
         { DNS_A, "service.svc", "0 aa" SOA("svc") },
         { DNS_A, "nope.a.svc", "3 aa" SOA("a.svc") },
     };
-    struct world w;
-    begin(&w);
-    ALL_GIVE(&w, rows);
-    EXPECT(end(&w));
+    struct fixture w;
+    setup(&w);
+    EXPECT_ROWS(&w, rows);
+    EXPECT(teardown(&w));
 }
 
-static bool may(void *context, const struct catalog_service *s)
+static bool is_visible(void *context, const struct catalog_service *s)
 {
     return s && span_is(s->key, context);
 }
 
 TEST(zone_shows_what_may_be_shown)
 {
-    struct world w;
+    struct fixture w;
     char six[] = "six";
-    begin(&w);
-    w.view.may = may;
+    setup(&w);
+    w.view.may = is_visible;
     w.view.context = six;
-    EXPECT(strcmp(ask_with(&w, DNS_A, "web.service.consul", SPAN_NONE), UNKNOWN) == 0);
-    EXPECT(strncmp(ask_with(&w, DNS_AAAA, "six.service.consul", SPAN_NONE), "0 aa; an", 8) == 0);
-    EXPECT(strncmp(ask_with(&w, DNS_A, "ip-10-0-0-5.node.consul", SPAN_NONE), "0 aa; an", 8) == 0);
-    EXPECT(strcmp(ask_with(&w, DNS_A, "ip-10-0-0-6.node.consul", SPAN_NONE), UNKNOWN) == 0);
+    EXPECT(strcmp(query(&w, DNS_A, "web.service.consul", SPAN_NONE), UNKNOWN) == 0);
+    EXPECT(strncmp(query(&w, DNS_AAAA, "six.service.consul", SPAN_NONE), "0 aa; an", 8) == 0);
+    EXPECT(strncmp(query(&w, DNS_A, "ip-10-0-0-5.node.consul", SPAN_NONE), "0 aa; an", 8) == 0);
+    EXPECT(strcmp(query(&w, DNS_A, "ip-10-0-0-6.node.consul", SPAN_NONE), UNKNOWN) == 0);
     w.view.closed = true;
-    EXPECT(strcmp(ask_with(&w, DNS_AAAA, "six.service.consul", SPAN_NONE), "5") == 0);
+    EXPECT(strcmp(query(&w, DNS_AAAA, "six.service.consul", SPAN_NONE), "5") == 0);
     w.view.closed = false;
     w.view.catalog = NULL;
-    EXPECT(strcmp(ask_with(&w, DNS_A, "web.service.consul", SPAN_NONE), "2") == 0);
-    EXPECT(end(&w));
+    EXPECT(strcmp(query(&w, DNS_A, "web.service.consul", SPAN_NONE), "2") == 0);
+    EXPECT(teardown(&w));
 }
 
 static int records_of(const char *shown, const char *section)
@@ -340,38 +342,38 @@ static int records_of(const char *shown, const char *section)
 
 TEST(zone_cuts_large_services)
 {
-    struct world w;
+    struct fixture w;
     char key[100], value[100];
-    begin(&w);
+    setup(&w);
     for (int i = 0; i < 300; i++) {
         snprintf(key, sizeof(key), S "big/10.0.%d.%d/x", i / 200, i % 200);
         snprintf(value, sizeof(value), "{\"name\":\"big\",\"port\":%d}", i + 1);
         put(&w, key, value);
     }
-    const char *got = ask_with(&w, DNS_A, "big.service.consul", SPAN_NONE);
+    const char *got = query(&w, DNS_A, "big.service.consul", SPAN_NONE);
     EXPECT(strncmp(got, "0 aa tc", 7) == 0 && records_of(got, "; an") == (512 - 12 - 24) / 16);
-    got = ask_with(&w, DNS_SRV, "big.service.consul", SPAN_NONE);
+    got = query(&w, DNS_SRV, "big.service.consul", SPAN_NONE);
     EXPECT(w.asked.cut && records_of(got, "; an") == records_of(got, "; ad") &&
            records_of(got, "; an") == (512 - 12 - 24) / (45 + 16));
     w.most = 8192;
-    got = ask_with(&w, DNS_SRV, "big.service.consul", DNS_EDNS("\x20", "\0"));
+    got = query(&w, DNS_SRV, "big.service.consul", DNS_EDNS("\x20", "\0"));
     EXPECT(w.asked.cut && records_of(got, "; an") > 120);
     w.most = DNS_TCP_BYTES;
-    got = ask_with(&w, DNS_A, "big.service.consul", SPAN_NONE);
+    got = query(&w, DNS_A, "big.service.consul", SPAN_NONE);
     EXPECT(!w.asked.cut && records_of(got, "; an") == 300);
     for (int i = 0; i < ZONE_HOSTS_MAX + 9; i++) {
         snprintf(key, sizeof(key), S "hosts/10.0.%d.%d/x", i / 200, i % 200);
         put(&w, key, "{\"name\":\"hosts\",\"address\":\"a.b\"}");
     }
-    got = ask_with(&w, DNS_SRV, "hosts.service.consul", SPAN_NONE);
+    got = query(&w, DNS_SRV, "hosts.service.consul", SPAN_NONE);
     EXPECT(!w.asked.cut && records_of(got, "; an") == ZONE_HOSTS_MAX);
     int first[2] = { 0 };
-    for (int i = 0; i < 1000; i++) { /* each of two comes first as often */
-        ask_with(&w, DNS_A, "web.service.consul", SPAN_NONE);
+    for (int i = 0; i < 1000; i++) { /* both addresses often come first */
+        query(&w, DNS_A, "web.service.consul", SPAN_NONE);
         first[room[12 + 24 + 15] == 5]++;
     }
-    EXPECT(first[0] > 250 && first[1] > 400); /* .5 has two of three instances */
-    EXPECT(end(&w));
+    EXPECT(first[0] > 250 && first[1] > 400); /* 10.0.0.5 has two of the three instances */
+    EXPECT(teardown(&w));
 }
 
 TEST(zone_opens_with_sound_domains)

@@ -1,4 +1,4 @@
-/* Records of names other than a service's: addresses, SOA, NS, PTR. */
+/* Writes address, SOA, NS and PTR records, and builds the names that they point to. */
 #include "api/dns/dns_int.h"
 #include "base/check.h"
 
@@ -28,9 +28,9 @@ struct span zone_target(const struct domain *d, const struct catalog_address *a,
     return span_of(out, len + 5 + d->below_len);
 }
 
-/* "web.service.dc1.consul"; kind: the second label on the wire. */
-static struct span named(const struct domain *d, struct span name, const char *kind,
-                         const struct catalog_address *a, uint8_t out[TARGET_BYTES])
+/* Builds a name such as "web.service.dc1.consul". kind is the second label, in wire format. */
+static struct span build_name(const struct domain *d, struct span name, const char *kind,
+                              const struct catalog_address *a, uint8_t out[TARGET_BYTES])
 {
     size_t len = 0, more = strlen(kind);
     if (memchr(name.data, '.', name.len) || !dns_labels(name, out, DNS_LABEL_MAX + 1, &len) ||
@@ -45,21 +45,22 @@ struct span zone_node(const struct domain *d, const struct catalog_agent *a,
                       uint8_t out[TARGET_BYTES])
 {
     char text[CATALOG_NODE_NAME];
-    return named(d, catalog_node_name(a, text), "\4node", &a->address, out);
+    return build_name(d, catalog_node_name(a, text), "\4node", &a->address, out);
 }
 
-/* Where the domain stands in the question. */
+/* Returns a compression pointer to the domain within the question. */
 static struct dns_ref domain_of(const struct lookup *l)
 {
     return (struct dns_ref){ SPAN_NONE, (size_t)DNS_QUESTION_AT + l->name.at[l->n] };
 }
 
-static struct dns_ref whole_name(struct span name)
+static struct dns_ref uncompressed_name(struct span name)
 {
     return (struct dns_ref){ span_of(name.data, name.len - 1), 0 };
 }
 
-/* An empty answer has it as authority (RFC 2308 2.1), with nothing to be kept. */
+/* An empty answer carries the SOA in its authority section (RFC 2308 2.1), with a negative caching
+ * TTL of 0. */
 void zone_put_soa(const struct lookup *l)
 {
     struct dns_ref owner = domain_of(l);
@@ -90,7 +91,7 @@ void zone_put_servers(const struct lookup *l, enum dns_section section)
     dns_section(l->answer, section);
     for (uint32_t i = 0; i < n; i++) {
         names[i] = zone_node(l->domain, s->instances.items[i]->agent, bytes[i]);
-        places[i] = dns_put_name(l->answer, domain_of(l), DNS_NS, whole_name(names[i]));
+        places[i] = dns_put_name(l->answer, domain_of(l), DNS_NS, uncompressed_name(names[i]));
     }
     dns_section(l->answer, DNS_ADDITIONALS);
     for (uint32_t i = 0; i < n; i++) {
@@ -113,7 +114,8 @@ static bool read_byte(struct span label, uint8_t *out)
     return label.len > 0 && label.len <= 3 && v < 256;
 }
 
-/* "5.0.0.10.in-addr.arpa", and 32 digits before "ip6.arpa" (RFC 1035 3.5, 3596 2.5). */
+/* Parses "5.0.0.10.in-addr.arpa", or 32 hex digits before "ip6.arpa" (RFC 1035 3.5, RFC 3596
+ * 2.5). */
 static bool read_reverse(const struct dns_name *name, struct catalog_address *out)
 {
     *out = (struct catalog_address){ .host = CATALOG_IPV4 };
@@ -137,7 +139,8 @@ static bool read_reverse(const struct dns_name *name, struct catalog_address *ou
     return good && name->n == 34 && span_is(kind, "ip6");
 }
 
-/* Addresses that nobody here has are not ours to speak of. */
+/* An address that is not in the catalog gets REFUSED, because this server is not authoritative for
+ * it. */
 enum dns_code zone_reverse(struct lookup *l)
 {
     char text[CATALOG_ADDRESS_TEXT];
@@ -157,7 +160,7 @@ enum dns_code zone_reverse(struct lookup *l)
     if (!agent && (!i || (l->view->may && !l->view->may(l->view->context, i->service))))
         return DNS_REFUSED;
     struct span name =
-        agent ? zone_node(d, agent, bytes) : named(d, i->service->key, "\7service", &a, bytes);
-    dns_put_name(l->answer, l->owner, DNS_PTR, whole_name(name));
+        agent ? zone_node(d, agent, bytes) : build_name(d, i->service->key, "\7service", &a, bytes);
+    dns_put_name(l->answer, l->owner, DNS_PTR, uncompressed_name(name));
     return DNS_OK;
 }

@@ -1,21 +1,21 @@
-/* What a service's name has: instances that pass or warn, in random order. */
+/* Writes the records for a service name: its passing and warning instances, in random order. */
 #include "api/dns/dns_int.h"
 #include "base/check.h"
 #include "base/hash.h"
 
-enum { ADDRESS_RECORD = 12 }; /* bytes of an additional record without the address */
+enum { ADDRESS_RECORD = 12 }; /* size of an additional record without its address */
 
-/* Goes over a list from anywhere in steps that have no common divisor with its length: each comes
- * once, and who stands behind one that is left out is another one each time. */
+/* Visits a list from a random start, with a stride coprime to its length. Each instance comes up
+ * once, and the successor of a skipped instance varies between responses. */
 struct walk {
     const struct catalog_list *list;
-    struct span tag; /* "": any */
+    struct span tag; /* empty matches any */
     uint32_t at, step, left;
-    enum catalog_status worst; /* that is still given */
+    enum catalog_status worst; /* the worst status to include */
 };
 
-static void begin(struct lookup *l, const struct catalog_service *s, struct span tag,
-                  struct walk *out)
+static void walk_open(struct lookup *l, const struct catalog_service *s, struct span tag,
+                      struct walk *out)
 {
     static const uint32_t primes[] = { 1000003, 1000033, 1000037, 1000039, 1000081, 1000099,
                                        1000117, 1000121, 1000133, 1000151, 1000159, 1000171 };
@@ -31,7 +31,7 @@ static void begin(struct lookup *l, const struct catalog_service *s, struct span
                           CATALOG_WARNING };
 }
 
-static const struct catalog_instance *next(struct walk *w)
+static const struct catalog_instance *walk_next(struct walk *w)
 {
     while (w->left > 0) {
         const struct catalog_instance *i = w->list->items[w->at];
@@ -49,7 +49,7 @@ static size_t address_bytes(const struct catalog_address *a)
     return a->host == CATALOG_IPV4 ? 4 : a->host == CATALOG_IPV6 ? 16 : 0;
 }
 
-/* ---- equal addresses once ---- */
+/* ---- removing duplicate addresses ---- */
 
 static uint32_t clear_seen(struct zone *z, uint32_t n)
 {
@@ -60,9 +60,10 @@ static uint32_t clear_seen(struct zone *z, uint32_t n)
     return slots;
 }
 
-/* Where to note the address's place in the message; NULL: it is there. At most half of the slots
- * are used. Before a record's data stands their length. */
-static uint16_t *unseen(struct lookup *l, uint32_t slots, struct span address)
+/* Returns the slot in which to store the address's offset in the message, or NULL if the address is
+ * already there. At most half of the slots are used. In the message, a record's data is preceded by
+ * its length. */
+static uint16_t *find_free_slot(struct lookup *l, uint32_t slots, struct span address)
 {
     uint16_t *seen = l->zone->seen;
     size_t at = hash_bytes(address, 0) & (slots - 1);
@@ -81,13 +82,14 @@ static bool wants_address(const struct lookup *l, const struct catalog_address *
            (a->host == CATALOG_IPV6 && zone_wants(l, DNS_AAAA));
 }
 
-/* *other: one that has a host name, if no instance has an address. */
-static void addresses(struct lookup *l, struct walk *w, const struct catalog_instance **other)
+/* Writes A and AAAA records. If no instance has an IP address, sets *other to an instance with a
+ * host name. */
+static void put_addresses(struct lookup *l, struct walk *w, const struct catalog_instance **other)
 {
     const struct catalog_instance *i;
     uint32_t slots = clear_seen(l->zone, w->left);
     bool any = false;
-    while (!l->answer->cut && (i = next(w)) != NULL) {
+    while (!l->answer->cut && (i = walk_next(w)) != NULL) {
         const struct catalog_address *a = &i->address;
         any = any || a->host != CATALOG_HOST_NAME;
         if (a->host == CATALOG_HOST_NAME)
@@ -95,7 +97,7 @@ static void addresses(struct lookup *l, struct walk *w, const struct catalog_ins
         if (!wants_address(l, a))
             continue;
         struct span bytes = span_of(a->bytes, address_bytes(a));
-        uint16_t *place = unseen(l, slots, bytes);
+        uint16_t *place = find_free_slot(l, slots, bytes);
         if (place)
             *place = (uint16_t)dns_put(l->answer, l->owner,
                                        a->host == CATALOG_IPV4 ? DNS_A : DNS_AAAA, bytes);
@@ -104,7 +106,8 @@ static void addresses(struct lookup *l, struct walk *w, const struct catalog_ins
         *other = NULL;
 }
 
-/* The host name that an instance was registered with, on the wire. Empty: it is no name. */
+/* Returns the instance's registered host name in wire format, or an empty span if it is not a valid
+ * name. */
 static struct span host_name(const struct lookup *l, const struct catalog_instance *i,
                              uint8_t out[DNS_NAME_MAX])
 {
@@ -121,8 +124,9 @@ static struct span host_name(const struct lookup *l, const struct catalog_instan
     return span_of(out, len + 1);
 }
 
-/* What the name leads to is in the same answer, when it is ours: stubs ask no further. */
-static void alias(struct lookup *l, const struct catalog_instance *i)
+/* Writes a CNAME. If its target is in one of our domains, adds the target's records too, because
+ * stub resolvers do not follow CNAMEs. */
+static void put_cname(struct lookup *l, const struct catalog_instance *i)
 {
     uint8_t bytes[DNS_NAME_MAX];
     struct span name = host_name(l, i, bytes);
@@ -134,10 +138,10 @@ static void alias(struct lookup *l, const struct catalog_instance *i)
     dns_split(name, &further.name);
     further.owner = dns_again(place, name);
     if (zone_find_domain(&further) && further.n)
-        (void)zone_look(&further); /* what is missing is missing there */
+        (void)zone_look(&further); /* A missing target does not change the response code. */
 }
 
-/* An SRV record is given only if the address of its target has room, too. */
+/* Writes an SRV record only if the address record of its target will also fit. */
 static size_t put_srv(struct lookup *l, const struct catalog_instance *i, size_t reserved)
 {
     uint8_t bytes[TARGET_BYTES];
@@ -154,13 +158,13 @@ static size_t put_srv(struct lookup *l, const struct catalog_instance *i, size_t
     return place;
 }
 
-static void ports(struct lookup *l, struct walk *w)
+static void put_srv_records(struct lookup *l, struct walk *w)
 {
     const struct catalog_instance *i;
     struct dns_answer *a = l->answer;
     uint8_t bytes[TARGET_BYTES];
     size_t n = 0, reserved = 0, hosts = 0;
-    while (n < SRV_MAX && !a->cut && (i = next(w)) != NULL) {
+    while (n < SRV_MAX && !a->cut && (i = walk_next(w)) != NULL) {
         if (i->address.host == CATALOG_HOST_NAME && hosts++ >= ZONE_HOSTS_MAX)
             continue;
         size_t len = address_bytes(&i->address), more = len ? ADDRESS_RECORD + len : 0;
@@ -178,7 +182,7 @@ static void ports(struct lookup *l, struct walk *w)
     for (size_t k = 0; k < n; k++) {
         const struct catalog_address *address = &l->zone->srv[k].instance->address;
         struct span data = span_of(address->bytes, address_bytes(address));
-        uint16_t *place = unseen(l, slots, data);
+        uint16_t *place = find_free_slot(l, slots, data);
         struct span target = zone_target(l->domain, address, bytes);
         if (place)
             *place = (uint16_t)dns_put(a, dns_again(l->zone->srv[k].target, target),
@@ -186,14 +190,14 @@ static void ports(struct lookup *l, struct walk *w)
     }
 }
 
-/* Metadata as RFC 1464 has it, "name=value"; those of all instances alike once. */
-static void texts(struct lookup *l, struct walk *w)
+/* Writes metadata as "name=value" TXT records (RFC 1464), without duplicates. */
+static void put_txt_records(struct lookup *l, struct walk *w)
 {
     const struct catalog_instance *i;
     struct arena *arena = l->view->arena;
     struct span told[ZONE_TEXTS_MAX * 4];
     size_t n = 0;
-    for (int looked = 0; looked < ZONE_TEXTS_MAX && (i = next(w)) != NULL; looked++) {
+    for (int looked = 0; looked < ZONE_TEXTS_MAX && (i = walk_next(w)) != NULL; looked++) {
         struct catalog_record r;
         catalog_read(i, arena, &r);
         for (size_t k = 0; k < r.n_meta && n < sizeof(told) / sizeof(told[0]); k++) {
@@ -216,8 +220,9 @@ static void texts(struct lookup *l, struct walk *w)
 
 /* ---- names ---- */
 
-/* Somebody has a tag "v1.2", and "2.web.service" is asked for on the way there. */
-static bool leads_to_tag(const struct catalog_service *s, struct span tag)
+/* True if tag is a dotted suffix of a real tag. For a tag "v1.2", resolvers first query
+ * "2.web.service". */
+static bool is_tag_suffix(const struct catalog_service *s, struct span tag)
 {
     for (uint32_t i = 0; i < s->instances.n; i++)
         for (uint32_t k = 0; k < s->instances.items[i]->tags->n; k++) {
@@ -240,7 +245,7 @@ static bool has_tag(const struct catalog_service *s, struct span tag)
     return has;
 }
 
-/* Splits "tag.of.web" and "_web._tag"; the bytes of *tag are out's. */
+/* Splits "tag.of.web" or "_web._tag" into name and tag. *tag may point into out. */
 static void split(const struct lookup *l, size_t n, struct span *name, struct span *tag,
                   char out[DNS_NAME_MAX])
 {
@@ -260,16 +265,16 @@ static void put_records(struct lookup *l, const struct catalog_service *s, struc
 {
     const struct catalog_instance *other = NULL;
     struct walk w;
-    begin(l, s, tag, &w);
+    walk_open(l, s, tag, &w);
     w.worst = worst;
     if (l->type == DNS_SRV) {
-        ports(l, &w);
+        put_srv_records(l, &w);
     } else if (l->type == DNS_TXT) {
-        texts(l, &w);
+        put_txt_records(l, &w);
     } else if (zone_wants(l, DNS_A) || l->type == DNS_AAAA || l->type == DNS_CNAME) {
-        addresses(l, &w, &other);
+        put_addresses(l, &w, &other);
         if (other)
-            alias(l, other);
+            put_cname(l, other);
     }
 }
 
@@ -278,7 +283,7 @@ enum dns_code zone_service(struct lookup *l, size_t n)
     char room[DNS_NAME_MAX];
     struct span name, tag;
     if (n == 1 && dns_label(&l->name, 0).data[0] == '_')
-        return DNS_OK; /* "_tcp.service": others are below it */
+        return DNS_OK; /* "_tcp.service" has other names below it */
     split(l, n, &name, &tag, room);
     const struct catalog_region *other = catalog_failover(
         l->catalog, l->pinned ? NULL : l->view->regions, SPAN(CATALOG_NS), name, &tag, tag.len > 0);
@@ -289,12 +294,13 @@ enum dns_code zone_service(struct lookup *l, size_t n)
     l->answer->ttl_s = l->view->regions && l->view->regions->degraded ? ZONE_GEO_SHORT_TTL_S : 0;
     put_records(l, s, tag, CATALOG_WARNING);
     l->answer->ttl_s = 0;
-    if (l->answer->counts[DNS_ANSWERS] || !tag.len || has_tag(s, tag) || leads_to_tag(s, tag))
+    if (l->answer->counts[DNS_ANSWERS] || !tag.len || has_tag(s, tag) || is_tag_suffix(s, tag))
         return DNS_OK;
     return DNS_NXDOMAIN;
 }
 
-/* The regions for the client's subnet if it sent one, else for the sender (RFC 7871 7.2.1). */
+/* Finds the regions for the client subnet if the query has one, otherwise for the sender (RFC 7871
+ * 7.2.1). */
 static struct geo_answer locate(struct lookup *l)
 {
     uint8_t address[16];
@@ -321,7 +327,7 @@ enum dns_code zone_geo(struct lookup *l, size_t n)
         return DNS_NXDOMAIN;
     bool calm = !wish.regions->unsettled && c.fit == CATALOG_FIT;
     l->answer->ttl_s = calm ? ZONE_GEO_TTL_S : ZONE_GEO_SHORT_TTL_S;
-    /* A failing instance is a better answer than none: the checks may be what fails. */
+    /* A failing instance is better than no answer, because the checks themselves may be broken. */
     put_records(l, c.service, wish.tag,
                 c.fit == CATALOG_FIT_FAILING ? CATALOG_MAINTENANCE : CATALOG_WARNING);
     l->answer->ttl_s = 0;

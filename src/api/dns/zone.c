@@ -1,3 +1,4 @@
+/* Sets up the served domains and dispatches each query by the labels of its name. */
 #include "api/dns/dns_int.h"
 #include "base/check.h"
 
@@ -88,7 +89,7 @@ bool zone_wants(const struct lookup *l, enum dns_type type)
 
 /* ---- names ---- */
 
-static bool is(const struct lookup *l, size_t i, const char *text)
+static bool label_is(const struct lookup *l, size_t i, const char *text)
 {
     return span_is(dns_label(&l->name, i), text);
 }
@@ -117,7 +118,7 @@ bool zone_shows_host(const struct lookup *l, const struct catalog_agent *a)
     return false;
 }
 
-static enum dns_code node(struct lookup *l, size_t n)
+static enum dns_code lookup_node(struct lookup *l, size_t n)
 {
     char text[DNS_NAME_MAX];
     const struct catalog_agent *a =
@@ -134,7 +135,7 @@ static int digit(uint8_t c)
     return c >= '0' && c <= '9' ? c - '0' : c >= 'a' && c <= 'f' ? c - 'a' + 10 : -1;
 }
 
-static enum dns_code address(struct lookup *l, size_t n)
+static enum dns_code lookup_address(struct lookup *l, size_t n)
 {
     struct catalog_address a = { .host = CATALOG_IPV4 };
     struct span label = dns_label(&l->name, n - 1);
@@ -154,15 +155,15 @@ static enum dns_code address(struct lookup *l, size_t n)
 static const struct kind {
     const char *label;
     enum dns_code (*look)(struct lookup *l, size_t n);
-} kinds[] = { { "service", zone_service }, { "node", node }, { "addr", address } };
+} kinds[] = { { "service", zone_service }, { "node", lookup_node }, { "addr", lookup_address } };
 
 static const struct kind *kind_of(const struct lookup *l, size_t i)
 {
     static const struct kind geo = { "geo", zone_geo };
-    if (l->view->geo && !l->pinned && is(l, i, geo.label))
+    if (l->view->geo && !l->pinned && label_is(l, i, geo.label))
         return &geo;
     for (size_t k = 0; k < sizeof(kinds) / sizeof(kinds[0]); k++)
-        if (is(l, i, kinds[k].label))
+        if (label_is(l, i, kinds[k].label))
             return &kinds[k];
     return NULL;
 }
@@ -182,7 +183,7 @@ static enum dns_code below(struct lookup *l)
     l->pinned = other || span_equal(last, l->zone->datacenter) ||
                 (regions && span_equal(last, regions->self));
     if (l->pinned && --n == 0)
-        return DNS_OK; /* others are below it */
+        return DNS_OK; /* a region's name has other names below it */
     const struct kind *kind = kind_of(l, n - 1);
     if (kind && n > 1)
         return kind->look(l, n - 1);
@@ -193,7 +194,7 @@ static enum dns_code below(struct lookup *l)
     return code == DNS_NXDOMAIN && between ? DNS_OK : code;
 }
 
-static enum dns_code apex(struct lookup *l)
+static enum dns_code lookup_apex(struct lookup *l)
 {
     if (zone_wants(l, DNS_SOA))
         zone_put_soa(l);
@@ -206,7 +207,7 @@ static enum dns_code apex(struct lookup *l)
 
 enum dns_code zone_look(struct lookup *l)
 {
-    return l->n ? below(l) : apex(l);
+    return l->n ? below(l) : lookup_apex(l);
 }
 
 /* ---- messages ---- */

@@ -1,5 +1,5 @@
-/* Any bytes as a question to a small catalog: whatever is answered can be read, and keeps to its
- * bound. */
+/* Fuzzes queries against a small catalog. Every response must be parseable and within its size
+ * limit. */
 #include "api/dns/dns.h"
 #include "wire/dns/drive.h"
 
@@ -20,11 +20,11 @@ static void put(struct kv *kv, struct catalog *c, const char *key, const char *v
     catalog_changed(c, kv, changes, n);
 }
 
-static struct zone *open_world(struct alloc *heap, struct zone_view *view)
+static struct zone *open_fixture(struct alloc *heap, struct zone_view *view)
 {
     static const struct catalog_member members[] = { { SPAN("one"), SPAN("10.0.0.1"), 2380 } };
     const char *why;
-    static struct kv *kv; /* stays: the catalog points into it */
+    static struct kv *kv; /* never freed, because the catalog points into it */
     kv = kv_open(heap);
     struct catalog *c = catalog_open(heap);
     put(kv, c, "confman/service/default/web/10.0.0.5/a",
@@ -47,7 +47,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     struct zone_asked asked;
     if (!zone) {
         alloc_heap(&heap);
-        zone = open_world(&heap, &view);
+        zone = open_fixture(&heap, &view);
     }
     arena_open(&arena, &heap);
     view.arena = &arena;
