@@ -1,7 +1,8 @@
-/* Answers that a network thread encodes. The lists of versions are copied, not the versions. */
+/* Deferred etcd responses, which a network thread encodes. The arrays of version pointers are
+ * copied, but the versions themselves stay in the store. */
 #include "api/etcd/etcd_int.h"
 
-enum { FRAME_BYTES = 64 }; /* of a message, beside its pairs */
+enum { FRAME_BYTES = 64 }; /* estimated size of a message without its key-value pairs */
 
 static void *copy(struct arena *arena, const void *from, size_t n, size_t size)
 {
@@ -10,7 +11,7 @@ static void *copy(struct arena *arena, const void *from, size_t n, size_t size)
 
 /* ---- KV ---- */
 
-struct later_reply {
+struct deferred_reply {
     struct deferred deferred;
     const struct grpc_method *method;
     struct etcd_header header;
@@ -19,7 +20,7 @@ struct later_reply {
 
 static struct kv_txn_result *copy_txn(const struct kv_txn_result *from, struct arena *arena);
 
-/* From now on it points into the arena and the store alone. */
+/* Copies the result's arrays, so that it points only into the arena and the store. */
 static void detach(struct kv_op_result *r, struct arena *arena)
 {
     if (r->type == KV_OP_RANGE)
@@ -41,7 +42,7 @@ static struct kv_txn_result *copy_txn(const struct kv_txn_result *from, struct a
 
 static void write_reply(const struct deferred *d, struct arena *scratch, struct buf *out)
 {
-    const struct later_reply *x = (const struct later_reply *)d;
+    const struct deferred_reply *x = (const struct deferred_reply *)d;
     struct reply reply = { .revision = x->result.revision };
     if (x->result.type == KV_OP_RANGE)
         reply.range = x->result.range;
@@ -72,8 +73,8 @@ const struct deferred *etcd_defer(const struct grpc_method *method,
     } else if (type != REQUEST_TXN) {
         return NULL;
     }
-    struct later_reply *x = arena_alloc(arena, sizeof(*x));
-    *x = (struct later_reply){ { write_reply, FRAME_BYTES + pairs_bytes }, method, *header, r };
+    struct deferred_reply *x = arena_alloc(arena, sizeof(*x));
+    *x = (struct deferred_reply){ { write_reply, FRAME_BYTES + pairs_bytes }, method, *header, r };
     detach(&x->result, arena);
     if (type == REQUEST_TXN) {
         x->result.type = KV_OP_TXN;
@@ -82,9 +83,9 @@ const struct deferred *etcd_defer(const struct grpc_method *method,
     return &x->deferred;
 }
 
-/* ---- long ranges ---- */
+/* ---- large ranges ---- */
 
-struct later_piece {
+struct deferred_piece {
     struct deferred deferred;
     struct etcd_header header;
     struct etcd_range_piece piece;
@@ -92,22 +93,22 @@ struct later_piece {
 
 static void write_piece(const struct deferred *d, struct arena *scratch, struct buf *out)
 {
-    const struct later_piece *x = (const struct later_piece *)d;
+    const struct deferred_piece *x = (const struct deferred_piece *)d;
     etcd_range_piece(&x->header, &x->piece, scratch, out);
 }
 
 static void write_pairs(const struct deferred *d, struct arena *scratch, struct buf *out)
 {
-    const struct etcd_range_piece *p = &((const struct later_piece *)d)->piece;
+    const struct etcd_range_piece *p = &((const struct deferred_piece *)d)->piece;
     (void)scratch;
     etcd_pairs(p->items, p->n, p->keys_only, out);
 }
 
-static struct later_piece *later_piece(const struct etcd_range_piece *piece, size_t pairs_bytes,
-                                       struct arena *arena)
+static struct deferred_piece *new_deferred_piece(const struct etcd_range_piece *piece,
+                                                 size_t pairs_bytes, struct arena *arena)
 {
-    struct later_piece *x = arena_alloc(arena, sizeof(*x));
-    *x = (struct later_piece){ .deferred = { write_pairs, pairs_bytes }, .piece = *piece };
+    struct deferred_piece *x = arena_alloc(arena, sizeof(*x));
+    *x = (struct deferred_piece){ .deferred = { write_pairs, pairs_bytes }, .piece = *piece };
     x->piece.items = copy(arena, piece->items, piece->n, sizeof(*piece->items));
     return x;
 }
@@ -115,14 +116,14 @@ static struct later_piece *later_piece(const struct etcd_range_piece *piece, siz
 const struct deferred *etcd_defer_pairs(const struct etcd_range_piece *piece, size_t pairs_bytes,
                                         struct arena *arena)
 {
-    return &later_piece(piece, pairs_bytes, arena)->deferred;
+    return &new_deferred_piece(piece, pairs_bytes, arena)->deferred;
 }
 
 const struct deferred *etcd_defer_piece(const struct etcd_header *header,
                                         const struct etcd_range_piece *piece, size_t pairs_bytes,
                                         struct arena *arena)
 {
-    struct later_piece *x = later_piece(piece, FRAME_BYTES + pairs_bytes, arena);
+    struct deferred_piece *x = new_deferred_piece(piece, FRAME_BYTES + pairs_bytes, arena);
     x->deferred.write = write_piece;
     x->header = *header;
     return &x->deferred;
@@ -130,7 +131,7 @@ const struct deferred *etcd_defer_piece(const struct etcd_header *header,
 
 /* ---- events ---- */
 
-struct later_events {
+struct deferred_events {
     struct deferred deferred;
     struct etcd_header header;
     int64_t revision, id;
@@ -141,7 +142,7 @@ struct later_events {
 
 static void write_events(const struct deferred *d, struct arena *scratch, struct buf *out)
 {
-    const struct later_events *x = (const struct later_events *)d;
+    const struct deferred_events *x = (const struct deferred_events *)d;
     struct watcher watcher = { .id = x->id, .prev_kv = x->prev_kv };
     const struct kv_change **changes = arena_alloc(scratch, x->n * sizeof(*changes));
     size_t next = 0;
@@ -155,13 +156,13 @@ const struct deferred *etcd_defer_events(const struct etcd_header *header, int64
                                          const struct watch_batch *batch, size_t pairs_bytes,
                                          struct arena *arena)
 {
-    struct later_events *x = arena_alloc(arena, sizeof(*x) + batch->n * sizeof(x->changes[0]));
-    *x = (struct later_events){ .deferred = { write_events, FRAME_BYTES + pairs_bytes },
-                                .header = *header,
-                                .revision = revision,
-                                .id = batch->watcher->id,
-                                .prev_kv = batch->watcher->prev_kv,
-                                .n = batch->n };
+    struct deferred_events *x = arena_alloc(arena, sizeof(*x) + batch->n * sizeof(x->changes[0]));
+    *x = (struct deferred_events){ .deferred = { write_events, FRAME_BYTES + pairs_bytes },
+                                   .header = *header,
+                                   .revision = revision,
+                                   .id = batch->watcher->id,
+                                   .prev_kv = batch->watcher->prev_kv,
+                                   .n = batch->n };
     for (size_t i = 0; i < batch->n; i++)
         x->changes[i] = *batch->changes[i];
     return &x->deferred;

@@ -1,4 +1,4 @@
-/* Answers to long ranges, in parts. */
+/* Encodes the response to a large range request incrementally: head, key-value pairs and tail. */
 #include "api/etcd/etcd_int.h"
 #include "base/check.h"
 
