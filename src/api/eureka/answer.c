@@ -1,30 +1,31 @@
-/* What is told: apps and their instances, in JSON or XML, whole or in part. */
+/* Writes Eureka's responses: applications and instances, in JSON or XML, full or as a delta. */
 #include "api/eureka/eureka_int.h"
 #include "base/check.h"
 #include "wire/json/json.h"
 #include "wire/xml/xml.h"
 
-struct telling {
+struct response_writer {
     const struct eureka_call *call;
     const struct eureka_view *view;
     struct arena *arena;
-    struct arena scratch; /* of one instance */
+    struct arena scratch; /* reset for each instance */
     struct buf *b;
     struct jsonw w;
-    size_t counts[EUREKA_STATUSES]; /* of all that are told, or of all there are */
-    bool open;                      /* an application */
+    /* Instances per status: those written or, for a delta, all that exist. */
+    size_t counts[EUREKA_STATUSES];
+    bool open; /* an application element is open */
 };
 
-/* ---- the same in both forms ---- */
+/* ---- writing either JSON or XML ---- */
 
-static void tag(struct telling *t, const char *name, bool end)
+static void tag(struct response_writer *t, const char *name, bool end)
 {
     buf_text(t->b, end ? "</" : "<");
     buf_text(t->b, name);
     buf_u8(t->b, '>');
 }
 
-static void object(struct telling *t, const char *name)
+static void object(struct response_writer *t, const char *name)
 {
     if (!t->call->json) {
         tag(t, name, false);
@@ -33,8 +34,8 @@ static void object(struct telling *t, const char *name)
     jsonw_put_object(&t->w, name);
 }
 
-/* Of a list, which is in XML what stands beside each other. */
-static void item(struct telling *t, const char *name)
+/* Starts a list item. In XML a list is just a series of sibling elements. */
+static void item(struct response_writer *t, const char *name)
 {
     if (t->call->json)
         jsonw_object(&t->w);
@@ -42,7 +43,7 @@ static void item(struct telling *t, const char *name)
         tag(t, name, false);
 }
 
-static void object_end(struct telling *t, const char *name)
+static void object_end(struct response_writer *t, const char *name)
 {
     if (t->call->json)
         jsonw_object_end(&t->w);
@@ -50,19 +51,19 @@ static void object_end(struct telling *t, const char *name)
         tag(t, name, true);
 }
 
-static void list(struct telling *t, const char *name)
+static void list(struct response_writer *t, const char *name)
 {
     if (t->call->json)
         jsonw_put_array(&t->w, name);
 }
 
-static void list_end(struct telling *t)
+static void list_end(struct response_writer *t)
 {
     if (t->call->json)
         jsonw_array_end(&t->w);
 }
 
-static void text(struct telling *t, const char *name, struct span value)
+static void text(struct response_writer *t, const char *name, struct span value)
 {
     if (t->call->json) {
         jsonw_put_text(&t->w, name, value);
@@ -73,14 +74,14 @@ static void text(struct telling *t, const char *name, struct span value)
     tag(t, name, true);
 }
 
-static struct span decimal(struct telling *t, int64_t value)
+static struct span decimal(struct response_writer *t, int64_t value)
 {
     char out[24];
     int n = snprintf(out, sizeof(out), "%lld", (long long)value);
     return arena_copy(&t->scratch, span_of(out, (size_t)n));
 }
 
-static void number(struct telling *t, const char *name, int64_t value)
+static void number(struct response_writer *t, const char *name, int64_t value)
 {
     if (!t->call->json) {
         text(t, name, decimal(t, value));
@@ -89,7 +90,7 @@ static void number(struct telling *t, const char *name, int64_t value)
     jsonw_put_number(&t->w, name, value);
 }
 
-static void port(struct telling *t, const char *name, uint16_t value, bool on)
+static void port(struct response_writer *t, const char *name, uint16_t value, bool on)
 {
     const char *enabled = on ? "true" : "false";
     if (!t->call->json) {
@@ -102,8 +103,8 @@ static void port(struct telling *t, const char *name, uint16_t value, bool on)
     jsonw_object_end(&t->w);
 }
 
-/* An object that names the class which Java's clients make of it. */
-static void classed(struct telling *t, const char *name, const char *class)
+/* Starts an object that names the Java class into which clients decode it. */
+static void object_with_class(struct response_writer *t, const char *name, const char *class)
 {
     if (!t->call->json) {
         buf_format(t->b, "<%s class=\"%s\">", name, class);
@@ -113,12 +114,12 @@ static void classed(struct telling *t, const char *name, const char *class)
     text(t, "@class", span_text(class));
 }
 
-static void pairs(struct telling *t, const struct catalog_pair *list_of, size_t n)
+static void write_metadata(struct response_writer *t, const struct catalog_pair *list_of, size_t n)
 {
     if (n)
         object(t, "metadata");
     else
-        classed(t, "metadata", "java.util.Collections$EmptyMap");
+        object_with_class(t, "metadata", "java.util.Collections$EmptyMap");
     for (size_t i = 0; i < n; i++) {
         if (t->call->json) {
             jsonw_key(&t->w, list_of[i].name);
@@ -138,19 +139,19 @@ static void pairs(struct telling *t, const struct catalog_pair *list_of, size_t 
 
 /* ---- an instance ---- */
 
-static void center(struct telling *t, const struct eureka_info *info)
+static void write_data_center(struct response_writer *t, const struct eureka_info *info)
 {
     bool amazon = span_is(info->center, "Amazon");
-    classed(t, "dataCenterInfo",
-            amazon ? "com.netflix.appinfo.AmazonInfo"
-                   : "com.netflix.appinfo.InstanceInfo$DefaultDataCenterInfo");
+    object_with_class(t, "dataCenterInfo",
+                      amazon ? "com.netflix.appinfo.AmazonInfo"
+                             : "com.netflix.appinfo.InstanceInfo$DefaultDataCenterInfo");
     text(t, "name", info->center);
     if (amazon)
-        pairs(t, info->center_meta, info->n_center_meta);
+        write_metadata(t, info->center_meta, info->n_center_meta);
     object_end(t, "dataCenterInfo");
 }
 
-static void lease(struct telling *t, const struct eureka_info *info)
+static void write_lease(struct response_writer *t, const struct eureka_info *info)
 {
     object(t, "leaseInfo");
     number(t, "renewalIntervalInSecs", info->renew_s);
@@ -162,27 +163,27 @@ static void lease(struct telling *t, const struct eureka_info *info)
     object_end(t, "leaseInfo");
 }
 
-static void texts(struct telling *t, const struct eureka_info *info, int from, int to)
+static void texts(struct response_writer *t, const struct eureka_info *info, int from, int to)
 {
     for (int i = from; i <= to; i++)
         if (info->texts[i].len)
             text(t, eureka_text_names[i], info->texts[i]);
 }
 
-/* X-Eureka-Accept: compact */
-static void write_short(struct telling *t, const struct eureka_info *info)
+/* Writes the form requested by "X-Eureka-Accept: compact". */
+static void write_compact(struct response_writer *t, const struct eureka_info *info)
 {
     texts(t, info, EUREKA_ID, EUREKA_IP);
     text(t, "status", span_text(eureka_status_text(info->status)));
     texts(t, info, EUREKA_VIP_NAME, EUREKA_SVIP_NAME);
     port(t, "port", info->port, info->port_on);
     port(t, "securePort", info->secure_port, info->secure_on);
-    center(t, info);
+    write_data_center(t, info);
     number(t, "lastUpdatedTimestamp", info->updated_ms);
     text(t, "actionType", span_text(info->action));
 }
 
-static void write_whole(struct telling *t, const struct eureka_info *info)
+static void write_full(struct response_writer *t, const struct eureka_info *info)
 {
     texts(t, info, EUREKA_ID, EUREKA_SID);
     text(t, "status", span_text(eureka_status_text(info->status)));
@@ -191,9 +192,9 @@ static void write_whole(struct telling *t, const struct eureka_info *info)
     port(t, "port", info->port, info->port_on);
     port(t, "securePort", info->secure_port, info->secure_on);
     number(t, "countryId", info->country);
-    center(t, info);
-    lease(t, info);
-    pairs(t, info->meta, info->n_meta);
+    write_data_center(t, info);
+    write_lease(t, info);
+    write_metadata(t, info->meta, info->n_meta);
     texts(t, info, EUREKA_GROUP, EUREKA_COORDINATES);
     text(t, "lastUpdatedTimestamp", decimal(t, info->updated_ms));
     text(t, "lastDirtyTimestamp", decimal(t, info->dirty_ms));
@@ -201,18 +202,18 @@ static void write_whole(struct telling *t, const struct eureka_info *info)
     texts(t, info, EUREKA_ASG, EUREKA_ASG);
 }
 
-/* One that is asked for by itself is always told whole, as there. */
-static void write_members(struct telling *t, const struct eureka_info *info)
+/* A request for a single instance always gets the full form, as in Eureka. */
+static void write_fields(struct response_writer *t, const struct eureka_info *info)
 {
     if (t->call->compact && t->call->op != EUREKA_INSTANCE && t->call->op != EUREKA_ANY_APP)
-        write_short(t, info);
+        write_compact(t, info);
     else
-        write_whole(t, info);
+        write_full(t, info);
 }
 
 /* ---- applications ---- */
 
-static void begin_app(struct telling *t, struct span name)
+static void begin_app(struct response_writer *t, struct span name)
 {
     if (!t->open)
         text(t, "name", name);
@@ -221,7 +222,7 @@ static void begin_app(struct telling *t, struct span name)
     t->open = true;
 }
 
-/* Several stand in one text, with commas between. */
+/* An instance's VIP addresses are one comma-separated string. */
 static bool has_vip(const struct eureka_call *c, const struct eureka_info *info)
 {
     struct span all = info->texts[c->op == EUREKA_VIP ? EUREKA_VIP_NAME : EUREKA_SVIP_NAME];
@@ -235,17 +236,18 @@ static bool has_vip(const struct eureka_call *c, const struct eureka_info *info)
     return false;
 }
 
-/* Whether its record may have that VIP address: most have not, and need not be read. */
+/* A cheap test on the raw record, so that most records without the VIP address need not be
+ * parsed. */
 static bool may_have_vip(const struct eureka_call *c, const struct catalog_instance *i)
 {
     struct span record = kv_value(i->record);
     for (size_t k = 0; k < c->id.len; k++)
         if (c->id.data[k] <= ' ' || c->id.data[k] >= 0x7f || strchr("\\\"/<>&", c->id.data[k]))
-            return true; /* JSON may write it in another way */
+            return true; /* JSON may escape this character */
     return !c->id.len || memmem(record.data, record.len, c->id.data, c->id.len) != NULL;
 }
 
-static int64_t changed(const struct catalog_instance *i)
+static int64_t last_revision(const struct catalog_instance *i)
 {
     const struct catalog_instance *host = i->agent->itself;
     const struct kv_version *all[] = { i->record,
@@ -261,25 +263,27 @@ static int64_t changed(const struct catalog_instance *i)
     return last;
 }
 
-static bool has_room(const struct telling *t)
+static bool within_budget(const struct response_writer *t)
 {
     return !t->view->charge || t->view->charge(t->view->context, t->b->len);
 }
 
-/* An application is opened by its first instance. */
-static void tell_instance(struct telling *t, const struct catalog_instance *i, bool deleted)
+/* Writes an instance if it matches the request. The first instance opens its application
+ * element. */
+static void write_instance(struct response_writer *t, const struct catalog_instance *i,
+                           bool deleted)
 {
     bool vips = t->call->op == EUREKA_VIP || t->call->op == EUREKA_SVIP;
     struct eureka_info info;
     enum eureka_status status;
-    if (!has_room(t))
+    if (!within_budget(t))
         return;
     arena_reset(&t->scratch);
     bool there = eureka_status_of(i, &t->scratch, &status);
     bool delta = t->call->op == EUREKA_DELTA;
     if (delta && there && !deleted)
         t->counts[status]++;
-    if (!i->record || there == deleted || (delta && changed(i) <= t->view->since) ||
+    if (!i->record || there == deleted || (delta && last_revision(i) <= t->view->since) ||
         (vips && !may_have_vip(t->call, i)))
         return;
     eureka_info(i, &t->scratch, &info);
@@ -293,11 +297,11 @@ static void tell_instance(struct telling *t, const struct catalog_instance *i, b
         item(t, "application");
     begin_app(t, info.texts[EUREKA_APP_NAME]);
     item(t, "instance");
-    write_members(t, &info);
+    write_fields(t, &info);
     object_end(t, "instance");
 }
 
-static void end_app(struct telling *t)
+static void end_app(struct response_writer *t)
 {
     if (!t->open)
         return;
@@ -306,24 +310,25 @@ static void end_app(struct telling *t)
     t->open = false;
 }
 
-/* What is gone comes first, as an app of its own: Java's clients take over an app that they do not
- * know as a whole, and those of npm know instances by host and port, which a new one may have. */
-static void tell_service(struct telling *t, const struct catalog_service *s)
+/* Deleted instances come first, as a separate application. Java clients adopt an unknown
+ * application as a whole, and npm clients identify instances by host and port, which a new instance
+ * may reuse. */
+static void write_service(struct response_writer *t, const struct catalog_service *s)
 {
     if (t->call->op == EUREKA_DELTA && s->revision > t->view->since) {
         for (uint32_t i = 0; i < s->instances.n; i++)
-            tell_instance(t, s->instances.items[i], true);
+            write_instance(t, s->instances.items[i], true);
         for (uint32_t i = 0; i < s->hidden.n; i++)
-            tell_instance(t, s->hidden.items[i], true);
+            write_instance(t, s->hidden.items[i], true);
         end_app(t);
     }
     for (uint32_t i = 0; i < s->instances.n; i++)
-        tell_instance(t, s->instances.items[i], false);
+        write_instance(t, s->instances.items[i], false);
 }
 
-/* ---- what is gone ---- */
+/* ---- deregistered instances ---- */
 
-static void write_gone(struct telling *t, struct eureka_info *info)
+static void write_deleted(struct response_writer *t, struct eureka_info *info)
 {
     enum eureka_status status;
     struct catalog_record r;
@@ -331,19 +336,19 @@ static void write_gone(struct telling *t, struct eureka_info *info)
         eureka_find(t->view->catalog, info->texts[EUREKA_APP_NAME], info->texts[EUREKA_ID],
                     SPAN_NONE, &t->scratch, &r);
     if (i && eureka_status_of(i, &t->scratch, &status))
-        return; /* it is there again, from another host */
+        return; /* it was registered again from another host */
     info->action = "DELETED";
     item(t, "application");
     begin_app(t, info->texts[EUREKA_APP_NAME]);
     item(t, "instance");
-    write_members(t, info);
+    write_fields(t, info);
     object_end(t, "instance");
     end_app(t);
 }
 
-/* Its last record is compacted away: it is told by its place, under each ID by which clients may
- * know it, and they pass over those that they do not. */
-static void guess_gone(struct telling *t, const struct catalog_place *p)
+/* Reports a deletion whose last record has been compacted. It is built from the key and written
+ * under each ID by which clients may know it; clients ignore unknown IDs. */
+static void write_deleted_from_key(struct response_writer *t, const struct catalog_place *p)
 {
     struct catalog_record plain = { .name = p->service };
     struct eureka_info info;
@@ -351,47 +356,47 @@ static void guess_gone(struct telling *t, const struct catalog_place *p)
     if (http_decode(p->service, false, &t->scratch, &plain.name) != ERR_OK)
         return;
     eureka_info_of(&plain, p->agent, p->id, &t->scratch, &info);
-    write_gone(t, &info);
+    write_deleted(t, &info);
     info.texts[EUREKA_ID] = p->id;
-    write_gone(t, &info);
+    write_deleted(t, &info);
     if (span_starts(p->id, p->service) && p->id.len > front && p->id.data[front - 1] == ':') {
         info.texts[EUREKA_ID] = span_from(p->id, front);
-        write_gone(t, &info);
+        write_deleted(t, &info);
     }
 }
 
-static void tell_gone(void *context, const struct catalog_place *p,
-                      const struct kv_version *tombstone)
+static void visit_tombstone(void *context, const struct catalog_place *p,
+                            const struct kv_version *tombstone)
 {
-    struct telling *t = context;
+    struct response_writer *t = context;
     struct catalog_record last;
     struct eureka_info info;
-    if (!has_room(t) ||
+    if (!within_budget(t) ||
         (t->view->may_read && !t->view->may_read(t->view->context, p->ns, p->service)))
         return;
     arena_reset(&t->scratch);
     const struct kv_version *before =
         kv_get(t->view->kv, kv_key(tombstone), tombstone->mod_revision - 1);
     if (!before || !catalog_record_read(kv_value(before), &t->scratch, &last)) {
-        guess_gone(t, p);
+        write_deleted_from_key(t, p);
         return;
     }
     eureka_info_of(&last, p->agent, p->id, &t->scratch, &info);
     info.updated_ms = kv_updated_ms(tombstone);
-    write_gone(t, &info);
+    write_deleted(t, &info);
 }
 
-/* ---- answers ---- */
+/* ---- responses ---- */
 
-static bool may_read(const struct telling *t, const struct catalog_service *s)
+static bool may_read(const struct response_writer *t, const struct catalog_service *s)
 {
     return !t->view->may_read ||
            t->view->may_read(t->view->context, catalog_name_key(SPAN(CATALOG_NS), t->arena),
                              s->key);
 }
 
-/* "DOWN_1_UP_3_": by it clients notice that they have missed something. */
-static void tell_counts(struct telling *t)
+/* Writes apps__hashcode, such as "DOWN_1_UP_3_", by which clients detect a missed change. */
+static void write_hashcode(struct response_writer *t)
 {
     struct buf b;
     buf_open(&b, t->arena->alloc);
@@ -403,40 +408,40 @@ static void tell_counts(struct telling *t)
     buf_close(&b);
 }
 
-static void tell_apps(struct telling *t)
+static void write_apps(struct response_writer *t)
 {
     const struct catalog_service *s;
     struct catalog_walk walk;
     object(t, "applications");
     list(t, "application");
     if (t->call->op == EUREKA_DELTA)
-        catalog_gone_since(t->view->catalog, SPAN(CATALOG_NS), t->view->since, tell_gone, t);
+        catalog_gone_since(t->view->catalog, SPAN(CATALOG_NS), t->view->since, visit_tombstone, t);
     catalog_services(t->view->catalog, SPAN(CATALOG_NS), &walk);
     while ((s = catalog_next_service(&walk)) != NULL)
         if (may_read(t, s)) {
-            tell_service(t, s);
+            write_service(t, s);
             end_app(t);
         }
     list_end(t);
-    tell_counts(t);
+    write_hashcode(t);
     object_end(t, "applications");
 }
 
-static bool tell_app(struct telling *t)
+static bool write_app(struct response_writer *t)
 {
     const struct catalog_service *s =
         catalog_service(t->view->catalog, SPAN(CATALOG_NS), t->call->app);
     size_t n = 0;
     object(t, "application");
     if (s)
-        tell_service(t, s);
+        write_service(t, s);
     end_app(t);
     for (int i = 0; i < EUREKA_STATUSES; i++)
         n += t->counts[i];
     return n > 0;
 }
 
-static const struct catalog_instance *find_anywhere(const struct telling *t)
+static const struct catalog_instance *find_anywhere(const struct response_writer *t)
 {
     const struct catalog_service *s;
     const struct catalog_instance *i = NULL;
@@ -450,7 +455,7 @@ static const struct catalog_instance *find_anywhere(const struct telling *t)
     return i;
 }
 
-static bool tell_one(struct telling *t)
+static bool write_single_instance(struct response_writer *t)
 {
     const struct eureka_call *c = t->call;
     struct catalog_record r;
@@ -464,7 +469,7 @@ static bool tell_one(struct telling *t)
         return false;
     eureka_info(i, t->arena, &info);
     object(t, "instance");
-    write_members(t, &info);
+    write_fields(t, &info);
     object_end(t, "instance");
     return true;
 }
@@ -472,18 +477,18 @@ static bool tell_one(struct telling *t)
 bool eureka_answer(const struct eureka_call *c, const struct eureka_view *view, struct arena *arena,
                    struct buf *body)
 {
-    struct telling t = { .call = c, .view = view, .arena = arena, .b = body };
+    struct response_writer t = { .call = c, .view = view, .arena = arena, .b = body };
     bool found = true;
     arena_open(&t.scratch, arena->alloc);
     jsonw_open(&t.w, body);
     if (c->json)
         jsonw_object(&t.w);
     if (c->op == EUREKA_APP)
-        found = tell_app(&t);
+        found = write_app(&t);
     else if (c->op == EUREKA_INSTANCE || c->op == EUREKA_ANY_APP)
-        found = tell_one(&t);
+        found = write_single_instance(&t);
     else
-        tell_apps(&t);
+        write_apps(&t);
     if (c->json && found)
         jsonw_object_end(&t.w);
     arena_close(&t.scratch);

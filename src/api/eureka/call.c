@@ -1,4 +1,4 @@
-/* From an HTTP request to what it asks: path, query, the form of the answer. */
+/* Parses an HTTP request into a struct eureka_call: its path, query and response format. */
 #include "api/eureka/eureka_int.h"
 #include "base/check.h"
 
@@ -20,7 +20,8 @@ bool eureka_takes(struct span path)
     return span_starts(path, front) && (path.len == front.len || path.data[front.len] == '/');
 }
 
-/* Up to the next slash; slashes before it do not count, as clients join addresses carelessly. */
+/* Returns the next path segment. Extra slashes are skipped, because clients join URLs
+ * carelessly. */
 static struct span next_segment(struct span *path)
 {
     while (path->len && path->data[0] == '/')
@@ -33,7 +34,8 @@ static struct span next_segment(struct span *path)
     return s;
 }
 
-/* Netflix's own server has its version in the path, Spring's does not. */
+/* Splits the path into segments and drops the API version, which Netflix's server has in its paths
+ * and Spring's does not. */
 static size_t split(struct span path, struct span out[SEGMENTS_MAX + 1])
 {
     size_t n = 0;
@@ -44,7 +46,7 @@ static size_t split(struct span path, struct span out[SEGMENTS_MAX + 1])
     return n;
 }
 
-static bool fits(const char *pattern, const struct span *segments, size_t n)
+static bool route_matches(const char *pattern, const struct span *segments, size_t n)
 {
     struct span rest = span_text(pattern), part;
     size_t i = 0;
@@ -56,12 +58,13 @@ static bool fits(const char *pattern, const struct span *segments, size_t n)
     return i == n;
 }
 
-/* EUREKA_OPS: none; then *allow has the methods of those that fit but for theirs, or "". */
+/* Returns the matching route, or EUREKA_OPS. In that case *allow lists the methods that the path
+ * supports, if any. */
 static enum eureka_op route_of(struct span method, const struct span *segments, size_t n,
                                struct buf *allow)
 {
     for (int op = 0; op < EUREKA_OPS; op++) {
-        if (!fits(routes[op].path, segments, n))
+        if (!route_matches(routes[op].path, segments, n))
             continue;
         if (http_method_is(routes[op].methods, method))
             return (enum eureka_op)op;
@@ -70,8 +73,8 @@ static enum eureka_op route_of(struct span method, const struct span *segments, 
     return EUREKA_OPS;
 }
 
-/* "GET HEAD POST" as the header has it. */
-static const char *listed(struct buf *methods, struct arena *arena)
+/* Formats "GET HEAD POST" for the Allow header. */
+static const char *format_allow(struct buf *methods, struct arena *arena)
 {
     struct buf b;
     buf_open(&b, arena->alloc);
@@ -92,7 +95,7 @@ static enum err read_path(const struct http_request *http, struct arena *arena,
     buf_open(&allow, arena->alloc);
     c->op = n <= SEGMENTS_MAX ? route_of(http->method, segments, n, &allow) : EUREKA_OPS;
     bool method = allow.len > 0;
-    *detail = method ? listed(&allow, arena)
+    *detail = method ? format_allow(&allow, arena)
                      : "Eureka's API has no such path here: see apps, instances, vips and svips";
     buf_close(&allow);
     if (c->op == EUREKA_OPS)
@@ -124,11 +127,11 @@ struct query {
     struct arena *arena;
     struct eureka_call *call;
     const char **detail;
-    struct catalog_pair *pairs; /* METADATA */
+    struct catalog_pair *pairs; /* for EUREKA_METADATA */
     bool has_status;
 };
 
-static enum err take_pair(void *context, struct span name, struct span value)
+static enum err read_parameter(void *context, struct span name, struct span value)
 {
     struct query *q = context;
     struct eureka_call *c = q->call;
@@ -145,7 +148,7 @@ static enum err take_pair(void *context, struct span name, struct span value)
         q->has_status = eureka_status_read(value, &c->status);
         return q->has_status ? ERR_OK : ERR_BAD_REQUEST;
     }
-    return ERR_OK; /* others, as "regions", speak of what is not here */
+    return ERR_OK; /* Other parameters, such as "regions", concern unsupported features. */
 }
 
 static enum err read_query(const struct http_request *http, struct arena *arena,
@@ -155,7 +158,7 @@ static enum err read_query(const struct http_request *http, struct arena *arena,
     if (c->op == EUREKA_METADATA)
         c->pairs = q.pairs = ARENA_ARRAY(arena, struct catalog_pair, EUREKA_META_MAX);
     *detail = "a percent escape in the query is not valid";
-    enum err e = http_query_each(http->query, arena, take_pair, &q);
+    enum err e = http_query_each(http->query, arena, read_parameter, &q);
     if (e == ERR_OK && c->op == EUREKA_OVERRIDE && !q.has_status) {
         *detail = "?value= is missing: the status that shall count";
         e = ERR_BAD_REQUEST;
@@ -163,7 +166,7 @@ static enum err read_query(const struct http_request *http, struct arena *arena,
     return e;
 }
 
-/* ---- the whole ---- */
+/* ---- the request ---- */
 
 static bool has_word(struct span s, const char *word)
 {

@@ -1,11 +1,12 @@
-/* eureka: the REST operations of Netflix's Eureka (v2), as its own clients and Spring Cloud's send
- * them, as pure translation: a request becomes a struct eureka_call, an instance of the catalog an
- * InstanceInfo, in JSON or XML.
+/* eureka: translates the REST API of Netflix Eureka (v2), as used by its own clients and by Spring
+ * Cloud, without I/O. A request becomes a struct eureka_call, and a catalog instance becomes an
+ * InstanceInfo in JSON or XML.
  *
- * What the catalog has no place for (URLs, the VIP addresses, the secure port...) stands in the
- * record's `more`, so it comes back as it was told. Instances that came by other doors are told as
- * far as they are known. Sources: Netflix/eureka (eureka-core's resources and registry,
- * eureka-client's EurekaJacksonCodec), and what the server of Spring Cloud Netflix 5.1 answers. */
+ * Fields that the catalog lacks (URLs, VIP addresses, the secure port and others) are stored in the
+ * record's `more`, so they are returned as registered. Instances registered through other APIs are
+ * returned with the fields that are known. Sources: Netflix/eureka (eureka-core's resources and
+ * registry, eureka-client's EurekaJacksonCodec), and the responses of the Spring Cloud Netflix 5.1
+ * server. */
 #pragma once
 #include <stdbool.h>
 #include <stdint.h>
@@ -18,11 +19,11 @@
 #include "wire/http/http.h"
 
 enum {
-    EUREKA_RENEW_S = 30, /* when a client does not say: between its heartbeats, */
-    EUREKA_TTL_S = 90,   /* and how long it may be silent */
+    EUREKA_RENEW_S = 30, /* default heartbeat interval */
+    EUREKA_TTL_S = 90,   /* default lease duration */
     EUREKA_TTL_MAX_S = 86400,
-    EUREKA_META_MAX = 256,        /* pairs of metadata; bytes: as the record allows */
-    EUREKA_DELTA_MS = 180 * 1000, /* changes are told for so long */
+    EUREKA_META_MAX = 256,        /* metadata pairs; only the record's size limits their bytes */
+    EUREKA_DELTA_MS = 180 * 1000, /* a delta covers the changes of this period */
 };
 
 enum eureka_op {
@@ -32,7 +33,7 @@ enum eureka_op {
     EUREKA_OPS,
 };
 
-/* In the order of their names, as apps__hashcode has them. */
+/* In alphabetical order, as apps__hashcode lists them. */
 enum eureka_status {
     EUREKA_DOWN,
     EUREKA_OUT_OF_SERVICE,
@@ -42,9 +43,9 @@ enum eureka_status {
     EUREKA_STATUSES,
 };
 const char *eureka_status_text(enum eureka_status s);
-bool eureka_status_read(struct span text, enum eureka_status *out); /* in any letter case */
+bool eureka_status_read(struct span text, enum eureka_status *out); /* case-insensitive */
 
-/* Members of an InstanceInfo that are texts, under the names that they have there. */
+/* The string fields of an InstanceInfo. eureka_text_names has their names. */
 enum eureka_text {
     EUREKA_ID,
     EUREKA_HOST,
@@ -65,78 +66,84 @@ enum eureka_text {
 
 struct eureka_info {
     struct span texts[EUREKA_TEXTS];
-    enum eureka_status status;     /* told by the client; in answers: what counts */
-    enum eureka_status overridden; /* UNKNOWN: it is not */
+    enum eureka_status status; /* as reported by the client; in responses, the effective status */
+    enum eureka_status overridden; /* UNKNOWN if there is no override */
     uint16_t port, secure_port;
     bool port_on, secure_on;
     int64_t country, renew_s, ttl_s;
     int64_t dirty_ms;   /* lastDirtyTimestamp */
-    struct span center; /* "MyOwn", "Netflix", "Amazon"; empty: not told */
+    struct span center; /* "MyOwn", "Netflix" or "Amazon"; empty if not given */
     const struct catalog_pair *meta, *center_meta;
     size_t n_meta, n_center_meta;
-    /* In answers: */
+    /* Only in responses. */
     int64_t registered_ms, updated_ms, up_ms;
     const char *action;
 };
 
-/* Spans point into the request or the arena. */
+/* A parsed request. The spans point into the HTTP request or the arena. */
 struct eureka_call {
     enum eureka_op op;
-    struct span app, id; /* id: also a VIP address */
+    struct span app, id; /* id is an instance ID or a VIP address */
     bool json, compact;
     enum eureka_status status;        /* OVERRIDE */
-    int64_t dirty_ms;                 /* RENEW; 0: not told */
+    int64_t dirty_ms;                 /* RENEW; 0 if not given */
     struct eureka_info info;          /* REGISTER */
     const struct catalog_pair *pairs; /* METADATA */
     size_t n_pairs;
 };
 
-/* Whether the path is below "/eureka". */
+/* True if the path is "/eureka" or below it. */
 bool eureka_takes(struct span path);
-/* ERR_NOT_FOUND, ERR_METHOD_NOT_ALLOWED, ERR_BAD_REQUEST, ERR_BODY_NOT_JSON, ERR_MEDIA_TYPE,
- * ERR_BODY_TOO_LARGE; then *detail (may be NULL) says what is wrong. */
+/* Parses a request. Returns ERR_NOT_FOUND, ERR_METHOD_NOT_ALLOWED, ERR_BAD_REQUEST,
+ * ERR_BODY_NOT_JSON, ERR_MEDIA_TYPE or ERR_BODY_TOO_LARGE on error, and sets *detail to a message
+ * or NULL. */
 enum err eureka_call(const struct http_request *http, struct arena *arena, struct eureka_call *out,
                      const char **detail) MUST_CHECK;
 
 /* ---- instances ---- */
 
-/* The record of a registration, which passes at once if its status is UP; *id: its ID there. What
- * is wrong with it, or NULL. */
+/* Converts a registration to a catalog record, which starts out passing if the status is UP. Sets
+ * *id to its catalog ID. Returns an error message, or NULL. */
 const char *eureka_record(const struct eureka_info *info, struct arena *arena,
                           struct catalog_record *out, struct span *id);
 void eureka_info(const struct catalog_instance *i, struct arena *arena, struct eureka_info *out);
-/* By which ID the client calls it, and what it says of itself, whatever counts. */
+/* Returns the ID by which Eureka clients know the instance. */
 struct span eureka_name(const struct eureka_info *info);
+/* Returns the status that the instance's client reported, ignoring overrides and checks. */
 enum eureka_status eureka_told(const struct catalog_instance *i, struct arena *arena);
-/* False: the client has a newer version of it (by lastDirtyTimestamp). *check: its heartbeat, in
- * the arena; empty: it has none. r: its record. */
+/* Returns false if the client has a newer version than the record r, judging by lastDirtyTimestamp.
+ * Sets *check to the ID of the heartbeat check, allocated in the arena, or to an empty span. */
 bool eureka_is_as_told(const struct catalog_record *r, int64_t dirty_ms, struct arena *arena,
                        struct span *check);
-/* Its record with other metadata. What is wrong with it, or NULL. */
+/* Sets *out to the instance's record with the request's metadata merged in. Returns an error
+ * message, or NULL. */
 const char *eureka_change(const struct catalog_instance *i, const struct eureka_call *c,
                           struct arena *arena, struct catalog_record *out);
-/* The instance that clients know by that name, hidden or not. agent: the host that asks, which is
- * looked at first. record: gets what the catalog has of it. NULL: there is none. */
+/* Finds an instance, even a hidden one, by its Eureka ID and sets *record. The requesting host,
+ * agent, is searched first. Returns NULL if there is no such instance. */
 const struct catalog_instance *eureka_find(const struct catalog *c, struct span app, struct span id,
                                            struct span agent, struct arena *arena,
                                            struct catalog_record *record);
 
-/* ---- answers ---- */
+/* ---- responses ---- */
 
 struct eureka_view {
     const struct catalog *catalog;
-    const struct kv *kv; /* DELTA: what it is made of */
-    struct span agent;   /* the host that asks */
-    int64_t since;     /* DELTA: what has changed after that revision */
-    /* Whether who asks may read a service (as in keys). NULL: all. */
+    const struct kv *kv; /* DELTA: the store, for the records of deleted instances */
+    struct span agent;   /* the caller's IP address */
+    int64_t since;       /* DELTA: report the changes after this revision */
+    /* True if the caller is allowed to read the service, given in its key form. If NULL, everything
+     * is allowed. */
     bool (*may_read)(void *context, struct span ns, struct span service);
-    /* Called as the answer grows, with its size so far. False ends it, incomplete. May be NULL. */
+    /* Called with the size of the response as it grows. Returning false leaves the response
+     * incomplete. May be NULL. */
     bool (*charge)(void *context, size_t bytes);
     void *context;
 };
 
-/* False: there is nothing of that name. */
+/* Writes the response to a read. Returns false if the requested application or instance does not
+ * exist. */
 bool eureka_answer(const struct eureka_call *c, const struct eureka_view *view, struct arena *arena,
                    struct buf *body);
-/* Appends what tells questions apart that have different answers of one state. */
+/* Appends a cache key. Requests with equal keys get the same response from the same state. */
 void eureka_question(const struct eureka_call *c, struct buf *out);

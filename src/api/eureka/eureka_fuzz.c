@@ -1,5 +1,5 @@
-/* Any request at the door for Eureka's clients: "METHOD target" on a line, then the body. What is
- * registered goes into a catalog, and comes out of every answer, in both forms. */
+/* Fuzzes Eureka requests. The input is a line "METHOD target", then the body. An accepted
+ * registration is stored, and every response about it must be valid JSON and XML. */
 #include "api/eureka/eureka.h"
 #include "base/check.h"
 #include "wire/jdoc/jdoc.h"
@@ -7,14 +7,14 @@
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
 
-struct world {
+struct fixture {
     struct alloc heap;
     struct arena arena;
     struct kv *kv;
     struct catalog *c;
 };
 
-static bool add(struct world *w, struct span id, const struct catalog_record *r)
+static bool add(struct fixture *w, struct span id, const struct catalog_record *r)
 {
     struct catalog_scope x = { .catalog = w->c,
                                .kv = w->kv,
@@ -27,7 +27,7 @@ static bool add(struct world *w, struct span id, const struct catalog_record *r)
     struct txn plan;
     size_t n;
     if (catalog_register_anew(&x, id, r, &plan) != ERR_OK)
-        return false; /* too large, or no UTF-8 */
+        return false; /* too large, or not UTF-8 */
     struct kv_txn txn = { .compares = plan.compares,
                           .n_compares = plan.n_compares,
                           .success = plan.ops,
@@ -40,7 +40,7 @@ static bool add(struct world *w, struct span id, const struct catalog_record *r)
     return true;
 }
 
-static void tell(struct world *w, struct eureka_call *c, enum eureka_op op, bool json)
+static void check_response(struct fixture *w, struct eureka_call *c, enum eureka_op op, bool json)
 {
     struct eureka_view view = { .catalog = w->c, .kv = w->kv };
     char why[XML_WHY_MAX];
@@ -60,7 +60,7 @@ static void tell(struct world *w, struct eureka_call *c, enum eureka_op op, bool
     buf_close(&other);
 }
 
-static void registers(struct world *w, struct eureka_call *c)
+static void check_registration(struct fixture *w, struct eureka_call *c)
 {
     struct catalog_record r;
     struct span id;
@@ -69,10 +69,10 @@ static void registers(struct world *w, struct eureka_call *c)
     c->id = eureka_name(&c->info);
     CHECK(eureka_find(w->c, c->app, c->id, SPAN_NONE, &w->arena, &r));
     for (int json = 0; json < 2; json++) {
-        tell(w, c, EUREKA_APPS, json);
-        tell(w, c, EUREKA_DELTA, json);
-        tell(w, c, EUREKA_APP, json);
-        tell(w, c, EUREKA_INSTANCE, json);
+        check_response(w, c, EUREKA_APPS, json);
+        check_response(w, c, EUREKA_DELTA, json);
+        check_response(w, c, EUREKA_APP, json);
+        check_response(w, c, EUREKA_INSTANCE, json);
         c->compact = !c->compact;
     }
 }
@@ -84,7 +84,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     const uint8_t *end = size ? memchr(data, '\n', size) : NULL;
     const char *detail;
     struct eureka_call call;
-    struct world w;
+    struct fixture w;
     alloc_heap(&w.heap);
     arena_open(&w.arena, &w.heap);
     w.kv = kv_open(&w.heap);
@@ -103,7 +103,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     http_target(span_from(line, r.method.len + (space != NULL)), &r.path, &r.query);
     if (eureka_takes(r.path) && eureka_call(&r, &w.arena, &call, &detail) == ERR_OK &&
         call.op == EUREKA_REGISTER)
-        registers(&w, &call);
+        check_registration(&w, &call);
     catalog_close(w.c);
     kv_close(w.kv);
     arena_close(&w.arena);

@@ -1,4 +1,4 @@
-/* Between an InstanceInfo and the record that the catalog keeps. */
+/* Converts between Eureka's InstanceInfo and a catalog record. */
 #include "api/eureka/eureka_int.h"
 #include "base/check.h"
 #include "base/format.h"
@@ -48,9 +48,10 @@ static struct span joined(struct span a, struct span b, struct arena *arena)
     return span_of(out, a.len + 1 + b.len);
 }
 
-/* ---- the ID: an agent has each one once, Eureka has it once for each app ---- */
+/* ---- IDs: unique per agent in the catalog, but only per app in Eureka ---- */
 
-/* Whether one of its parts between colons is the app's name, as in Spring's "host:app:port". */
+/* True if a colon-separated component of the ID is the app's name, as in Spring's
+ * "host:app:port". */
 static bool names_app(struct span id, struct span app)
 {
     for (size_t from = 0, i = 0; i <= id.len; i++) {
@@ -68,23 +69,23 @@ static struct span catalog_id_of(struct span app, struct span id, struct arena *
     return names_app(id, app) ? id : joined(catalog_name_key(app, arena), id, arena);
 }
 
-/* ---- what the catalog has no place for, as pairs ---- */
+/* ---- fields that the catalog lacks, stored as pairs in `more` ---- */
 
 enum { MORE_MAX = EUREKA_TEXTS + 16 };
 
-struct saving {
+struct pair_list {
     struct catalog_pair *pairs;
     size_t n;
     struct arena *arena;
 };
 
-static void save(struct saving *s, const char *name, struct span value)
+static void save(struct pair_list *s, const char *name, struct span value)
 {
     if (value.len)
         s->pairs[s->n++] = (struct catalog_pair){ span_text(name), value };
 }
 
-static void save_number(struct saving *s, const char *name, int64_t value, int64_t usual)
+static void save_number(struct pair_list *s, const char *name, int64_t value, int64_t usual)
 {
     if (value == usual)
         return;
@@ -93,7 +94,7 @@ static void save_number(struct saving *s, const char *name, int64_t value, int64
 
 #define CENTER_META "dataCenter."
 
-static void save_center(struct saving *s, const struct eureka_info *info)
+static void save_center(struct pair_list *s, const struct eureka_info *info)
 {
     for (size_t i = 0; i < info->n_center_meta; i++) {
         s->pairs[s->n++] = (struct catalog_pair){ ARENA_JOIN(s->arena, span_text(CENTER_META),
@@ -102,11 +103,11 @@ static void save_center(struct saving *s, const struct eureka_info *info)
     }
 }
 
-/* id: the catalog's; told: the client's. */
+/* `id` is the catalog's ID for the instance, and `told` is the client's. */
 static void save_more(const struct eureka_info *info, struct span id, struct span told,
                       struct arena *arena, struct catalog_record *out)
 {
-    struct saving s = { .arena = arena };
+    struct pair_list s = { .arena = arena };
     s.pairs = ARENA_ARRAY(arena, struct catalog_pair, MORE_MAX + info->n_center_meta);
     for (int i = 0; i < EUREKA_TEXTS; i++)
         if (i != EUREKA_ID && i != EUREKA_APP_NAME && i != EUREKA_IP &&
@@ -131,9 +132,9 @@ static void save_more(const struct eureka_info *info, struct span id, struct spa
     out->n_more = s.n;
 }
 
-/* ---- a registration ---- */
+/* ---- from registration to record ---- */
 
-static struct span found(const struct catalog_pair *pairs, size_t n, const char *name)
+static struct span find_pair(const struct catalog_pair *pairs, size_t n, const char *name)
 {
     for (size_t i = 0; i < n; i++)
         if (span_is(pairs[i].name, name))
@@ -141,7 +142,8 @@ static struct span found(const struct catalog_pair *pairs, size_t n, const char 
     return SPAN_NONE;
 }
 
-/* The heartbeat; and, while the client says that it is not UP, a check that says so. */
+/* Creates the heartbeat check and, while the client reports a status other than UP, a second,
+ * critical check. */
 static void make_checks(const struct eureka_info *info, struct span id, struct arena *arena,
                         struct catalog_record *out)
 {
@@ -163,13 +165,13 @@ static void make_checks(const struct eureka_info *info, struct span id, struct a
     out->n_checks = up ? 1 : 2;
 }
 
-static const char *fault_of(const struct eureka_info *info, const struct catalog_record *r,
-                            struct span id)
+static const char *validate_record(const struct eureka_info *info, const struct catalog_record *r,
+                                   struct span id)
 {
     struct catalog_record plain = *r;
     struct span host = info->texts[EUREKA_IP];
     struct catalog_address a;
-    plain.n_meta = 0; /* Java's clients have names with dots, and long values */
+    plain.n_meta = 0; /* Skip metadata validation: Java clients use dotted names and long values. */
     for (size_t i = 0; i < host.len && !catalog_address_read(host, &a); i++)
         if (host.data[i] <= ' ' || strchr(":/@\x7f", host.data[i]))
             return "ipAddr must be an IP address, or a host name";
@@ -178,7 +180,7 @@ static const char *fault_of(const struct eureka_info *info, const struct catalog
 
 struct span eureka_name(const struct eureka_info *info)
 {
-    struct span amazon = found(info->center_meta, info->n_center_meta, "instance-id");
+    struct span amazon = find_pair(info->center_meta, info->n_center_meta, "instance-id");
     return info->texts[EUREKA_ID].len ? info->texts[EUREKA_ID]
            : amazon.len               ? amazon
                                       : info->texts[EUREKA_HOST];
@@ -195,17 +197,17 @@ const char *eureka_record(const struct eureka_info *info, struct arena *arena,
                                     .port = info->port_on     ? info->port
                                             : info->secure_on ? info->secure_port
                                                               : 0,
-                                    .zone = found(info->meta, info->n_meta, "zone"),
+                                    .zone = find_pair(info->meta, info->n_meta, "zone"),
                                     .passing = 1,
                                     .warning = 1,
                                     .meta = info->meta,
                                     .n_meta = info->n_meta };
     save_more(info, *id, told, arena, out);
     make_checks(info, *id, arena, out);
-    return fault_of(info, out, *id);
+    return validate_record(info, out, *id);
 }
 
-/* ---- back ---- */
+/* ---- from record to InstanceInfo ---- */
 
 static int64_t number_of(struct span s, int64_t absent)
 {
@@ -225,7 +227,7 @@ static void load_center(const struct catalog_record *r, struct arena *arena,
             pairs[out->n_center_meta++] =
                 (struct catalog_pair){ span_from(r->more[i].name, front.len), r->more[i].value };
     out->center_meta = pairs;
-    struct span name = found(r->more, r->n_more, "dataCenter");
+    struct span name = find_pair(r->more, r->n_more, "dataCenter");
     out->center = name.len ? name : SPAN("MyOwn");
 }
 
@@ -233,19 +235,20 @@ static void load_more(const struct catalog_record *r, struct arena *arena, struc
 {
     for (int i = 0; i < EUREKA_TEXTS; i++)
         if (i != EUREKA_ID && i != EUREKA_APP_NAME && i != EUREKA_IP)
-            out->texts[i] = found(r->more, r->n_more, eureka_text_names[i]);
-    struct span off = found(r->more, r->n_more, "port");
+            out->texts[i] = find_pair(r->more, r->n_more, eureka_text_names[i]);
+    struct span off = find_pair(r->more, r->n_more, "port");
     out->port_on = !off.len;
     out->port = off.len ? (uint16_t)number_of(off, 0) : r->port;
-    out->secure_port = (uint16_t)number_of(found(r->more, r->n_more, "securePort"), 0);
-    out->secure_on = found(r->more, r->n_more, "secure").len > 0;
-    out->country = number_of(found(r->more, r->n_more, "countryId"), 1);
-    out->renew_s = number_of(found(r->more, r->n_more, "renewalIntervalInSecs"), EUREKA_RENEW_S);
-    out->dirty_ms = number_of(found(r->more, r->n_more, "lastDirtyTimestamp"), 0);
+    out->secure_port = (uint16_t)number_of(find_pair(r->more, r->n_more, "securePort"), 0);
+    out->secure_on = find_pair(r->more, r->n_more, "secure").len > 0;
+    out->country = number_of(find_pair(r->more, r->n_more, "countryId"), 1);
+    out->renew_s =
+        number_of(find_pair(r->more, r->n_more, "renewalIntervalInSecs"), EUREKA_RENEW_S);
+    out->dirty_ms = number_of(find_pair(r->more, r->n_more, "lastDirtyTimestamp"), 0);
     load_center(r, arena, out);
 }
 
-/* One that came by another door. */
+/* Fills in defaults for an instance that was registered through another API. */
 static void load_plain(const struct catalog_record *r, struct eureka_info *out)
 {
     out->texts[EUREKA_HOST] = out->texts[EUREKA_IP];
@@ -258,17 +261,18 @@ static void load_plain(const struct catalog_record *r, struct eureka_info *out)
     out->renew_s = EUREKA_RENEW_S;
 }
 
-static bool is_eurekas(const struct catalog_record *r)
+static bool registered_via_eureka(const struct catalog_record *r)
 {
-    return found(r->more, r->n_more, "hostName").len > 0;
+    return find_pair(r->more, r->n_more, "hostName").len > 0;
 }
 
-/* As clients know it: Consul's call every instance after its service, so the host is added. */
+/* Returns the ID that Eureka clients see. Consul clients name every instance after its service, so
+ * the host is added to IDs from other APIs. */
 static struct span name_of(const struct catalog_record *r, struct span agent, struct span id,
                            struct arena *arena)
 {
-    struct span told = found(r->more, r->n_more, eureka_text_names[EUREKA_ID]);
-    return !is_eurekas(r) ? joined(agent, id, arena) : told.len ? told : id;
+    struct span told = find_pair(r->more, r->n_more, eureka_text_names[EUREKA_ID]);
+    return !registered_via_eureka(r) ? joined(agent, id, arena) : told.len ? told : id;
 }
 
 static void load_times(const struct catalog_instance *i, struct eureka_info *out)
@@ -285,14 +289,15 @@ static void load_times(const struct catalog_instance *i, struct eureka_info *out
     out->action = last->mod_revision == i->record->mod_revision ? "ADDED" : "MODIFIED";
 }
 
-/* The record alone, for longer than the store has it. */
-static void read_kept(const struct catalog_instance *i, struct arena *arena,
-                      struct catalog_record *out)
+/* Parses a copy of the record, without check results, so that the result outlives the store's
+ * version. */
+static void read_record_copy(const struct catalog_instance *i, struct arena *arena,
+                             struct catalog_record *out)
 {
     CHECK(catalog_record_read(arena_copy(arena, kv_value(i->record)), arena, out));
 }
 
-/* What an operator, or a client by this API, has put before the client's own word. */
+/* Returns the status override that an operator or a client has set, or UNKNOWN if there is none. */
 static enum eureka_status overridden(const struct catalog_instance *i,
                                      const struct catalog_record *r, struct arena *arena)
 {
@@ -302,11 +307,11 @@ static enum eureka_status overridden(const struct catalog_instance *i,
         (void)eureka_status_read(reason, &s);
         return s;
     }
-    return found(r->more, r->n_more, "overriddenStatus").len ? EUREKA_UP : EUREKA_UNKNOWN;
+    return find_pair(r->more, r->n_more, "overriddenStatus").len ? EUREKA_UP : EUREKA_UNKNOWN;
 }
 
-/* An instance whose heartbeat is missing was evicted, as there. */
-static bool is_silent(const struct catalog_instance *i)
+/* An instance whose heartbeat is overdue counts as evicted, as in Eureka. */
+static bool is_evicted(const struct catalog_instance *i)
 {
     for (unsigned k = 0; k < i->n_checks; k++)
         if (i->ttls >> k & 1 && catalog_check_status(i, k) == CATALOG_CRITICAL)
@@ -314,19 +319,19 @@ static bool is_silent(const struct catalog_instance *i)
     return i->hidden;
 }
 
-/* DownOrStartingRule, OverrideExistsRule; then what is known of it here. */
+/* Applies Eureka's DownOrStartingRule and OverrideExistsRule, then the catalog's health status. */
 static enum eureka_status status_of(const struct catalog_instance *i,
                                     const struct catalog_record *r, struct arena *arena)
 {
     enum eureka_status own = EUREKA_UP, over = overridden(i, r, arena);
     enum catalog_status now = catalog_status_of(i);
     struct span reason;
-    (void)eureka_status_read(found(r->more, r->n_more, "status"), &own);
+    (void)eureka_status_read(find_pair(r->more, r->n_more, "status"), &own);
     if (own == EUREKA_DOWN || own == EUREKA_STARTING)
         return own;
     if (catalog_maintained(i, arena, &reason))
         return over;
-    if (now == CATALOG_MAINTENANCE) /* its host's */
+    if (now == CATALOG_MAINTENANCE) /* the host is in maintenance */
         return EUREKA_OUT_OF_SERVICE;
     if (now <= CATALOG_WARNING)
         return EUREKA_UP;
@@ -338,10 +343,10 @@ bool eureka_status_of(const struct catalog_instance *i, struct arena *arena,
 {
     struct catalog_record r;
     *out = EUREKA_UP;
-    if (!i->record || is_silent(i))
+    if (!i->record || is_evicted(i))
         return false;
     if (catalog_status_of(i) <= CATALOG_WARNING)
-        return true; /* nearly all: the record need not be read */
+        return true; /* the common case, which needs no record parsing */
     catalog_read(i, arena, &r);
     *out = status_of(i, &r, arena);
     return true;
@@ -352,7 +357,7 @@ void eureka_info_of(const struct catalog_record *r, struct span agent, struct sp
 {
     *out = (struct eureka_info){ .meta = r->meta, .n_meta = r->n_meta, .ttl_s = EUREKA_TTL_S };
     out->texts[EUREKA_IP] = r->address.len ? r->address : arena_copy(arena, agent);
-    if (is_eurekas(r))
+    if (registered_via_eureka(r))
         load_more(r, arena, out);
     else
         load_plain(r, out);
@@ -368,21 +373,21 @@ void eureka_info_of(const struct catalog_record *r, struct span agent, struct sp
 void eureka_info(const struct catalog_instance *i, struct arena *arena, struct eureka_info *out)
 {
     struct catalog_record r;
-    read_kept(i, arena, &r);
+    read_record_copy(i, arena, &r);
     eureka_info_of(&r, i->agent->text, catalog_id(i), arena, out);
     out->status = status_of(i, &r, arena);
     out->overridden = overridden(i, &r, arena);
     load_times(i, out);
 }
 
-/* ---- what is asked of one that is there ---- */
+/* ---- operations on a registered instance ---- */
 
 enum eureka_status eureka_told(const struct catalog_instance *i, struct arena *arena)
 {
     enum eureka_status s = EUREKA_UP;
     struct catalog_record r;
     catalog_read(i, arena, &r);
-    (void)eureka_status_read(found(r.more, r.n_more, "status"), &s);
+    (void)eureka_status_read(find_pair(r.more, r.n_more, "status"), &s);
     return s;
 }
 
@@ -393,14 +398,14 @@ bool eureka_is_as_told(const struct catalog_record *r, int64_t dirty_ms, struct 
     for (size_t k = 0; k < r->n_checks && !check->len; k++)
         if (r->checks[k].ttl_ms)
             *check = arena_copy(arena, r->checks[k].id);
-    return !is_eurekas(r) ||
-           dirty_ms <= number_of(found(r->more, r->n_more, "lastDirtyTimestamp"), 0);
+    return !registered_via_eureka(r) ||
+           dirty_ms <= number_of(find_pair(r->more, r->n_more, "lastDirtyTimestamp"), 0);
 }
 
 const char *eureka_change(const struct catalog_instance *i, const struct eureka_call *c,
                           struct arena *arena, struct catalog_record *out)
 {
-    read_kept(i, arena, out);
+    read_record_copy(i, arena, out);
     struct catalog_pair *all = ARENA_ARRAY(arena, struct catalog_pair, out->n_meta + c->n_pairs);
     size_t n = out->n_meta;
     if (n)
@@ -417,9 +422,9 @@ const char *eureka_change(const struct catalog_instance *i, const struct eureka_
     return n > EUREKA_META_MAX ? "metadata must be an object of up to 256 texts" : NULL;
 }
 
-/* ---- by name ---- */
+/* ---- lookup by Eureka ID ---- */
 
-/* Whether clients know it by that ID. */
+/* True if Eureka clients know the instance by this ID. Sets *r to its record. */
 static bool has_name(const struct catalog_instance *i, struct span id, struct arena *arena,
                      struct catalog_record *r)
 {
@@ -430,7 +435,7 @@ static bool has_name(const struct catalog_instance *i, struct span id, struct ar
 }
 
 /* Rules out most instances without parsing their records. Clients know an instance by its own ID,
- * by that ID without the "app:" in front, or as "agent:ID". */
+ * by that ID without the "app:" prefix, or as "agent:ID". */
 static bool may_have_name(const struct catalog_instance *i, struct span id)
 {
     struct span own = catalog_id(i), agent = i->agent->text;
@@ -440,9 +445,9 @@ static bool may_have_name(const struct catalog_instance *i, struct span id)
            span_equal(span_from(id, agent.len + 1), own);
 }
 
-/* Of several the newest: they are one that has moved. */
-static const struct catalog_instance *look_in(const struct catalog_list *l, struct span id,
-                                              struct arena *arena, struct catalog_record *out)
+/* Returns the newest match, because several matches are one instance that has moved. */
+static const struct catalog_instance *find_in_list(const struct catalog_list *l, struct span id,
+                                                   struct arena *arena, struct catalog_record *out)
 {
     const struct catalog_instance *best = NULL;
     struct catalog_record r;
@@ -470,6 +475,6 @@ const struct catalog_instance *eureka_find(const struct catalog *c, struct span 
     const struct catalog_service *s = catalog_service(c, ns, app);
     if (!s)
         return NULL;
-    i = look_in(&s->instances, id, arena, record);
-    return i ? i : look_in(&s->hidden, id, arena, record);
+    i = find_in_list(&s->instances, id, arena, record);
+    return i ? i : find_in_list(&s->hidden, id, arena, record);
 }

@@ -1,4 +1,4 @@
-/* An InstanceInfo as clients register it, in JSON or XML. */
+/* Parses the InstanceInfo of a registration, in JSON or XML. */
 #include "api/eureka/eureka_int.h"
 #include "base/check.h"
 #include "base/format.h"
@@ -22,19 +22,20 @@ const char *const eureka_text_names[EUREKA_TEXTS] = {
     [EUREKA_ASG] = "asgName",
 };
 
-struct reading {
+struct info_reader {
     struct arena *arena;
     struct eureka_info *info;
     const char **detail;
 };
 
-static enum err refuse(struct reading *r, const char *name, const char *why)
+static enum err field_error(struct info_reader *r, const char *name, const char *why)
 {
     *r->detail = arena_format(r->arena, "%s %s", name, why);
     return ERR_BAD_REQUEST;
 }
 
-/* Numbers and truths come as themselves or as texts. Null is what a client has not. */
+/* Reads a scalar as text, because numbers and booleans may also arrive as strings. Null gives an
+ * empty text. */
 static bool text_of(const struct jdoc *v, struct span *out)
 {
     *out = SPAN_NONE;
@@ -60,7 +61,7 @@ static bool number_of(const struct jdoc *v, int64_t max, int64_t *out)
     return n <= max;
 }
 
-/* {"$": 8080, "@enabled": "true"}, or the number alone. */
+/* Reads {"$": 8080, "@enabled": "true"}, or a plain number. */
 static bool read_port(const struct jdoc *v, uint16_t *port, bool *on)
 {
     int64_t n = *port;
@@ -78,8 +79,8 @@ static bool read_port(const struct jdoc *v, uint16_t *port, bool *on)
     return true;
 }
 
-/* An object of texts, without the class that Java's clients name. */
-static bool read_pairs(struct reading *r, const struct jdoc *v, const struct catalog_pair **out,
+/* Reads an object of strings, skipping the "@class" field that Java clients add. */
+static bool read_pairs(struct info_reader *r, const struct jdoc *v, const struct catalog_pair **out,
                        size_t *n)
 {
     if (v->type != JDOC_OBJECT)
@@ -97,30 +98,30 @@ static bool read_pairs(struct reading *r, const struct jdoc *v, const struct cat
     return *n <= EUREKA_META_MAX;
 }
 
-static enum err read_lease(struct reading *r, const struct jdoc *v)
+static enum err read_lease(struct info_reader *r, const struct jdoc *v)
 {
     const struct jdoc *renew = jdoc_get(v, "renewalIntervalInSecs");
     const struct jdoc *ttl = jdoc_get(v, "durationInSecs");
     if ((renew && !number_of(renew, EUREKA_TTL_MAX_S, &r->info->renew_s)) ||
         (ttl && !number_of(ttl, EUREKA_TTL_MAX_S, &r->info->ttl_s)))
-        return refuse(r, "leaseInfo", "must have numbers of seconds up to 86400");
-    if (r->info->ttl_s < 1) /* as there: the lease has its default length */
+        return field_error(r, "leaseInfo", "must have numbers of seconds up to 86400");
+    if (r->info->ttl_s < 1) /* use the default lease duration, as Eureka does */
         r->info->ttl_s = EUREKA_TTL_S;
     return ERR_OK;
 }
 
-static enum err read_center(struct reading *r, const struct jdoc *v)
+static enum err read_data_center(struct info_reader *r, const struct jdoc *v)
 {
     const struct jdoc *name = jdoc_get(v, "name"), *meta = jdoc_get(v, "metadata");
     if (name && !text_of(name, &r->info->center))
-        return refuse(r, "dataCenterInfo", "must have a name: MyOwn, Netflix or Amazon");
+        return field_error(r, "dataCenterInfo", "must have a name: MyOwn, Netflix or Amazon");
     if (meta && !read_pairs(r, meta, &r->info->center_meta, &r->info->n_center_meta))
-        return refuse(r, "dataCenterInfo", "must have metadata of texts");
+        return field_error(r, "dataCenterInfo", "must have metadata of texts");
     return ERR_OK;
 }
 
-/* What is none counts as UNKNOWN (InstanceStatus.toEnum). */
-static void read_status(struct reading *r, const struct jdoc *v)
+/* An unrecognized status counts as UNKNOWN, as in InstanceStatus.toEnum. */
+static void read_status(struct info_reader *r, const struct jdoc *v)
 {
     bool own = span_is(v->name, "status");
     bool over = span_is(v->name, "overriddenstatus") || span_is(v->name, "overriddenStatus");
@@ -130,39 +131,39 @@ static void read_status(struct reading *r, const struct jdoc *v)
         *to = EUREKA_UNKNOWN;
 }
 
-static enum err read_others(struct reading *r, const struct jdoc *v)
+static enum err read_others(struct info_reader *r, const struct jdoc *v)
 {
     struct eureka_info *info = r->info;
     if (span_is(v->name, "port") && !read_port(v, &info->port, &info->port_on))
-        return refuse(r, "port", "must be a number from 0 to 65535");
+        return field_error(r, "port", "must be a number from 0 to 65535");
     if (span_is(v->name, "securePort") && !read_port(v, &info->secure_port, &info->secure_on))
-        return refuse(r, "securePort", "must be a number from 0 to 65535");
+        return field_error(r, "securePort", "must be a number from 0 to 65535");
     if (span_is(v->name, "countryId") && !number_of(v, INT32_MAX, &info->country))
-        return refuse(r, "countryId", "must be a number");
+        return field_error(r, "countryId", "must be a number");
     if (span_is(v->name, "lastDirtyTimestamp") && !number_of(v, INT64_MAX, &info->dirty_ms))
-        return refuse(r, "lastDirtyTimestamp", "must be a number of milliseconds");
+        return field_error(r, "lastDirtyTimestamp", "must be a number of milliseconds");
     if (span_is(v->name, "leaseInfo") && v->type == JDOC_OBJECT)
         return read_lease(r, v);
     if (span_is(v->name, "dataCenterInfo") && v->type == JDOC_OBJECT)
-        return read_center(r, v);
+        return read_data_center(r, v);
     if (span_is(v->name, "metadata") && !read_pairs(r, v, &info->meta, &info->n_meta))
-        return refuse(r, "metadata", "must be an object of up to 256 texts");
+        return field_error(r, "metadata", "must be an object of up to 256 texts");
     read_status(r, v);
     return ERR_OK;
 }
 
-static enum err read_member(struct reading *r, const struct jdoc *v)
+static enum err read_field(struct info_reader *r, const struct jdoc *v)
 {
     for (int i = 0; i < EUREKA_TEXTS; i++)
         if (span_is(v->name, eureka_text_names[i]))
             return text_of(v, &r->info->texts[i])
                        ? ERR_OK
-                       : refuse(r, eureka_text_names[i], "must be a text");
+                       : field_error(r, eureka_text_names[i], "must be a text");
     return read_others(r, v);
 }
 
-/* What the server there refuses, in its words. */
-static const char *missing(const struct eureka_info *info, bool center)
+/* Returns Eureka's own error text for a missing required field, or NULL. */
+static const char *missing_field_error(const struct eureka_info *info, bool center)
 {
     return !info->texts[EUREKA_HOST].len       ? "Missing hostname"
            : !info->texts[EUREKA_IP].len       ? "Missing ip address"
@@ -202,11 +203,12 @@ static enum err read_document(const struct http_request *http, struct arena *are
 enum err eureka_read_info(const struct http_request *http, struct arena *arena,
                           struct eureka_info *out, const char **detail)
 {
-    struct reading r = { .arena = arena, .info = out, .detail = detail };
+    struct info_reader r = { .arena = arena, .info = out, .detail = detail };
     struct jdoc *doc = NULL;
     *out = (struct eureka_info){ .status = EUREKA_UP,
                                  .overridden = EUREKA_UNKNOWN,
-                                 .port = 7001, /* InstanceInfo.DEFAULT_PORT and its like */
+                                 /* The defaults of InstanceInfo, such as DEFAULT_PORT. */
+                                 .port = 7001,
                                  .secure_port = 7002,
                                  .port_on = true,
                                  .country = 1,
@@ -220,9 +222,9 @@ enum err eureka_read_info(const struct http_request *http, struct arena *arena,
     if (!jdoc_is(v, JDOC_OBJECT))
         return ERR_BAD_REQUEST;
     for (uint32_t i = 0; i < v->n && e == ERR_OK; i++)
-        e = read_member(&r, &v->items[i]);
+        e = read_field(&r, &v->items[i]);
     if (e != ERR_OK)
         return e;
-    *detail = missing(out, jdoc_is(jdoc_get(v, "dataCenterInfo"), JDOC_OBJECT));
+    *detail = missing_field_error(out, jdoc_is(jdoc_get(v, "dataCenterInfo"), JDOC_OBJECT));
     return *detail ? ERR_BAD_REQUEST : ERR_OK;
 }
