@@ -1,4 +1,4 @@
-/* The table of methods. Those of etcd are unary, but for the streams named here. */
+/* The table of gRPC methods. etcd's methods are unary unless they are listed in `streams`. */
 #include "api/grpc/grpc.h"
 
 static struct grpc_method table[] = {
@@ -11,7 +11,10 @@ static struct grpc_method table[] = {
 #include "wire/protobuf/confman_methods.def"
 #undef PB_METHOD
 #define ADS "envoy.service.discovery.v3.AggregatedDiscoveryService"
-#define ADS_METHOD(name) { "/" ADS "/" name, ADS, name, GRPC_XDS, GRPC_DISCOVERY, 0 }
+#define ADS_METHOD(name)                                                                           \
+    {                                                                                              \
+        "/" ADS "/" name, ADS, name, GRPC_XDS, GRPC_DISCOVERY, 0                                   \
+    }
     ADS_METHOD("StreamAggregatedResources"),
     ADS_METHOD("DeltaAggregatedResources"),
 #define PB_METHOD(path, service, name, request, response, ins, outs)                               \
@@ -35,8 +38,8 @@ static const struct {
     { "/grpc.reflection.v1alpha.ServerReflection/ServerReflectionInfo", GRPC_REFLECTION },
 };
 
-/* Filled in once, before main: afterwards it is only read. */
-__attribute__((constructor)) static void fill(void)
+/* Runs once before main. The table is read-only afterwards. */
+__attribute__((constructor)) static void init_table(void)
 {
     for (int i = 0; i < COUNT; i++) {
         table[i].number = i;
