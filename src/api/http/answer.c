@@ -1,4 +1,4 @@
-/* Answers and problems. */
+/* Builds HTTP responses, including RFC 9457 problem+json errors. */
 #include "api/http/http.h"
 #include "base/check.h"
 
@@ -49,7 +49,7 @@ void http_problem_end(struct jsonw *w, struct buf *b, enum err e, const char *de
     jsonw_object_end(w);
     http_answer_body(out, err_http(e), "application/problem+json", b, arena);
     out->problem = e;
-    if (err_http(e) == 401) /* RFC 9110 15.5.2 asks for it */
+    if (err_http(e) == 401) /* required by RFC 9110 15.5.2 */
         http_answer_header(out, "www-authenticate", SPAN("Basic realm=\"confman\", Bearer"));
     if (e == ERR_METHOD_NOT_ALLOWED && detail)
         http_answer_header(out, "allow", span_text(detail));

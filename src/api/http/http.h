@@ -1,7 +1,7 @@
-/* http: what all doors over HTTP share: answers, problems, and whom a request is for.
+/* http: code shared by all HTTP APIs: responses, error bodies and route matching.
  *
- * An answer is a status, headers and a whole body; the node sends it over HTTP/1.1 or HTTP/2.
- * Errors are RFC 9457 problem+json with a stable "code" (base/err.def). */
+ * A response is a status, headers and a complete body, which the node sends over HTTP/1.1 or
+ * HTTP/2. Errors are RFC 9457 problem+json with a stable "code" (base/err.def). */
 #pragma once
 #include <stdbool.h>
 #include <stdint.h>
@@ -17,29 +17,29 @@ enum { HTTP_ANSWER_HEADERS_MAX = 12 };
 
 struct http_answer {
     int status;
-    enum err problem; /* The error that http_problem reported, otherwise ERR_OK. */
-    struct http_header headers[HTTP_ANSWER_HEADERS_MAX]; /* spans into the arena, or constants */
+    enum err problem; /* the error that http_problem reported, otherwise ERR_OK */
+    struct http_header headers[HTTP_ANSWER_HEADERS_MAX]; /* point into the arena or to constants */
     size_t header_count;
-    struct span body;                /* in the arena */
-    const struct deferred *deferred; /* in its place; only for a caller that has allowed it */
+    struct span body;                /* allocated in the arena */
+    const struct deferred *deferred; /* replaces body; only if the caller allows deferring */
 };
 
 void http_answer_header(struct http_answer *a, const char *name, struct span value);
-/* The answer whose body was written into b; b's memory is given back. */
+/* Builds a response with a copy of b as its body, and closes b. */
 void http_answer_body(struct http_answer *a, int status, const char *type, struct buf *b,
                       struct arena *arena);
 void http_answer_deferred(struct http_answer *a, int status, const char *type,
                           const struct deferred *body);
 
-/* ---- problems ---- */
+/* ---- error responses ---- */
 
-/* detail: what is wrong, for people; NULL: the error's own text. Of ERR_METHOD_NOT_ALLOWED it is
- * the list of methods that are allowed. */
+/* Builds an error response. detail is a human-readable message, or NULL for the error's default
+ * text. For ERR_METHOD_NOT_ALLOWED it is the list of allowed methods. */
 void http_problem(enum err e, const char *detail, struct arena *arena, struct http_answer *out);
-/* The same, with the version that the thing has now. */
+/* Like http_problem, and adds the resource's current version. */
 void http_problem_version(enum err e, const char *detail, int64_t version, struct arena *arena,
                           struct http_answer *out);
-/* One with further members: the caller writes them in between. */
+/* Like http_problem, but the caller can write extra fields between the two calls. */
 void http_problem_begin(struct jsonw *w, struct buf *b, enum err e, const char *detail,
                         struct arena *arena);
 void http_problem_end(struct jsonw *w, struct buf *b, enum err e, const char *detail,
@@ -47,29 +47,29 @@ void http_problem_end(struct jsonw *w, struct buf *b, enum err e, const char *de
 
 /* ---- requests ---- */
 
-/* For whoever reads one: the error, and for people what is wrong. */
+/* Helper for request parsers: sets *detail to the message and returns the error. */
 static inline enum err http_refuse(const char **detail, enum err e, const char *why)
 {
     *detail = why;
     return e;
 }
 
-/* The form of a path: "/v1/status", or with one variable part such as "/v1/config/{key}" or
- * "/v1/flags/{name}:evaluate". It is taken apart once, for tables of routes. */
+/* A path pattern, parsed once for a route table. It is either fixed, like "/v1/status", or has one
+ * parameter, like "/v1/config/{key}" or "/v1/flags/{name}:evaluate". */
 struct http_form {
-    struct span before, behind; /* the variable part */
+    struct span before, behind; /* the fixed text around the parameter */
     bool variable;
 };
 struct http_form http_form_of(const char *text);
-/* Whether the path is of that form. *part is the variable part, still percent-encoded; it may be
- * empty at the end of a path alone. */
+/* True if the path matches the pattern. *part is the parameter, still percent-encoded. It can be
+ * empty only at the end of the path. */
 bool http_form_fits(const struct http_form *form, struct span path, struct span *part);
-/* Whether the method is one of the list "GET, HEAD". */
+/* True if the method is in a list such as "GET, HEAD". */
 bool http_method_is(const char *methods, struct span method);
 
-/* Whether the body is JSON by its content-type. curl says that a body is a form's unless it is told
- * otherwise, so that is taken of a PUT, which no page's form can send. */
+/* True if the Content-Type is JSON or absent. curl sends the form type by default, so that is
+ * accepted too for PUT, which an HTML form cannot send. */
 bool http_is_json(const struct http_request *r);
-/* Whether any page may send such a body unasked (HTML 4.10.21, Fetch 2.2.2): its type is that of a
- * form, or there is none. */
+/* True if the body has a form's Content-Type or none, so that any web page could send it without a
+ * CORS preflight (HTML 4.10.21, Fetch 2.2.2). */
 bool http_is_form(const struct http_request *r);

@@ -1,3 +1,4 @@
+/* Tests path patterns, method lists, content types and error responses. */
 #include "api/http/http.h"
 #include "base/test.h"
 

@@ -1,4 +1,4 @@
-/* Which route a request is for, and what its body is. */
+/* Matches a request's path and method against a route, and classifies its content type. */
 #include "api/http/http.h"
 
 struct http_form http_form_of(const char *text)
@@ -15,7 +15,8 @@ bool http_form_fits(const struct http_form *f, struct span path, struct span *pa
     *part = SPAN_NONE;
     if (!f->variable)
         return span_equal(path, f->before);
-    size_t last = f->before.len - 1; /* forms begin alike: their ends tell most of them apart */
+    /* Patterns share their start, so compare the last byte first. */
+    size_t last = f->before.len - 1;
     if (path.len < fixed + (f->behind.len > 0) || path.data[last] != f->before.data[last] ||
         !span_starts(path, f->before))
         return false;
@@ -35,7 +36,7 @@ bool http_method_is(const char *methods, struct span method)
     return false;
 }
 
-/* Whether a content-type is of that kind, whatever parameters it has. */
+/* True if a Content-Type has this media type, ignoring its parameters. */
 static bool is_type(struct span type, const char *name)
 {
     size_t n = 0;
