@@ -1,3 +1,4 @@
+/* The JSON-RPC layer of the MCP endpoint: parses messages and encodes results and errors. */
 #include "api/mcp/mcp.h"
 #include <string.h>
 #include "api/http/dry_run.h"
@@ -7,7 +8,7 @@
 #define NEWEST "2026-07-28"
 #define LEGACY "2025-11-25"
 
-/* JSON-RPC's, and from -32020 on the protocol's own (basic/index, "Error Codes"). */
+/* JSON-RPC error codes; those from -32020 on are defined by MCP (basic/index, "Error Codes"). */
 enum {
     PARSE_ERROR = -32700,
     INVALID_REQUEST = -32600,
@@ -21,7 +22,7 @@ static const char instructions[] =
     "confman keeps this team's configs, feature flags, secrets and services. Read with the tools "
     "that find, read, compare and explain. To change something, propose it: a person publishes it.";
 
-/* One message and its answer. */
+/* A request being handled, and its response. */
 struct message {
     const struct http_request *http;
     struct arena *arena;
@@ -36,9 +37,9 @@ bool mcp_takes(struct span path)
     return span_is(path, "/mcp");
 }
 
-/* ---- answers ---- */
+/* ---- responses ---- */
 
-static void begin(const struct mcp_call *c, struct arena *arena, struct buf *b)
+static void response_open(const struct mcp_call *c, struct arena *arena, struct buf *b)
 {
     buf_open(b, arena->alloc);
     buf_text(b, "{\"jsonrpc\":\"2.0\"");
@@ -48,21 +49,22 @@ static void begin(const struct mcp_call *c, struct arena *arena, struct buf *b)
     }
 }
 
-static void fail(const struct message *m, int status, int code, const char *why, const char *data)
+static void respond_error(const struct message *m, int status, int code, const char *why,
+                          const char *data)
 {
     struct buf b;
-    begin(m->call, m->arena, &b);
+    response_open(m->call, m->arena, &b);
     buf_format(&b, ",\"error\":{\"code\":%d,\"message\":", code);
     jdoc_write_text(span_text(why), &b);
     buf_format(&b, "%s%s}}", data ? ",\"data\":" : "", data ? data : "");
     http_answer_body(m->out, status, "application/json", &b, m->arena);
 }
 
-/* result: members of the result. */
-static void succeed(const struct message *m, struct span result)
+/* Writes a success response. result is the JSON text of the result object's fields. */
+static void respond_result(const struct message *m, struct span result)
 {
     struct buf b;
-    begin(m->call, m->arena, &b);
+    response_open(m->call, m->arena, &b);
     buf_text(&b, ",\"result\":{");
     buf_text(&b, m->call->modern ? "\"resultType\":\"complete\"" : "");
     buf_text(&b, m->call->modern && result.len ? "," : "");
@@ -73,7 +75,7 @@ static void succeed(const struct message *m, struct span result)
 
 #define SERVER_INFO "{\"name\":\"confman\",\"version\":\"" CONFMAN_VERSION "\"}"
 
-static void say_instructions(struct buf *b)
+static void write_instructions(struct buf *b)
 {
     buf_text(b, ",\"instructions\":");
     jdoc_write_text(span_text(instructions), b);
@@ -91,8 +93,8 @@ static void initialize(const struct message *m)
     buf_open(&b, m->arena->alloc);
     buf_format(&b, "\"protocolVersion\":\"%s\",\"capabilities\":{\"tools\":{}},\"serverInfo\":%s",
                version, SERVER_INFO);
-    say_instructions(&b);
-    succeed(m, buf_all(&b));
+    write_instructions(&b);
+    respond_result(m, buf_all(&b));
     buf_close(&b);
 }
 
@@ -103,8 +105,8 @@ static void discover(const struct message *m)
     buf_text(&b, "\"supportedVersions\":[\"" NEWEST "\"],\"capabilities\":{\"tools\":{}},"
                  "\"_meta\":{\"io.modelcontextprotocol/serverInfo\":" SERVER_INFO "},"
                  "\"ttlMs\":3600000,\"cacheScope\":\"public\"");
-    say_instructions(&b);
-    succeed(m, buf_all(&b));
+    write_instructions(&b);
+    respond_result(m, buf_all(&b));
     buf_close(&b);
 }
 
@@ -114,16 +116,16 @@ static void list_tools(const struct message *m)
     buf_open(&b, m->arena->alloc);
     mcp_tools_write(&b);
     buf_text(&b, m->call->modern ? ",\"ttlMs\":3600000,\"cacheScope\":\"public\"" : "");
-    succeed(m, buf_all(&b));
+    respond_result(m, buf_all(&b));
     buf_close(&b);
 }
 
 static void ping(const struct message *m)
 {
-    succeed(m, SPAN_NONE);
+    respond_result(m, SPAN_NONE);
 }
 
-/* ---- what is asked ---- */
+/* ---- requests ---- */
 
 static const struct jdoc *member(const struct jdoc *of, const char *name, enum jdoc_type type)
 {
@@ -137,8 +139,9 @@ static struct span text_of(const struct jdoc *of, const char *name)
     return v ? v->text : SPAN_NONE;
 }
 
-/* "=?base64?...?=" is what is no plain header (streamable-http, "Value Encoding"). */
-static struct span plain_header(struct span value, struct arena *arena)
+/* Decodes a header value of the form "=?base64?...?=" (streamable-http, "Value Encoding"). Other
+ * values are returned unchanged. */
+static struct span decode_header(struct span value, struct arena *arena)
 {
     struct span first = SPAN("=?base64?"), out = SPAN_NONE;
     struct buf b;
@@ -155,27 +158,29 @@ static bool header_is(const struct message *m, const char *name, struct span wan
 {
     struct span value;
     return http_header_find(m->http, name, &value) &&
-           span_equal(plain_header(value, m->arena), wanted);
+           span_equal(decode_header(value, m->arena), wanted);
 }
 
-/* The newest revision: each request says in itself what it speaks, and in its head once more. */
+/* In the newest MCP revision, each request states its version and capabilities in the body, and its
+ * headers must match the body. */
 static bool check_modern(const struct message *m, struct span version)
 {
     if (!member(m->meta, "io.modelcontextprotocol/clientCapabilities", JDOC_OBJECT)) {
-        fail(m, 400, INVALID_PARAMS,
-             "params._meta lacks io.modelcontextprotocol/clientCapabilities", NULL);
+        respond_error(m, 400, INVALID_PARAMS,
+                      "params._meta lacks io.modelcontextprotocol/clientCapabilities", NULL);
         return false;
     }
     bool calls = span_is(m->method, "tools/call");
     if (!header_is(m, "mcp-protocol-version", version) || !header_is(m, "mcp-method", m->method) ||
         (calls && !header_is(m, "mcp-name", text_of(m->params, "name")))) {
-        fail(m, 400, HEADER_MISMATCH,
-             "MCP-Protocol-Version, Mcp-Method and Mcp-Name must say what the message says", NULL);
+        respond_error(
+            m, 400, HEADER_MISMATCH,
+            "MCP-Protocol-Version, Mcp-Method and Mcp-Name must say what the message says", NULL);
         return false;
     }
     if (!span_is(version, NEWEST)) {
-        fail(m, 400, UNSUPPORTED_VERSION, "Unsupported protocol version",
-             "{\"supported\":[\"" NEWEST "\"]}");
+        respond_error(m, 400, UNSUPPORTED_VERSION, "Unsupported protocol version",
+                      "{\"supported\":[\"" NEWEST "\"]}");
         return false;
     }
     return true;
@@ -186,23 +191,23 @@ static bool call_tool(struct message *m, struct http_request *ask)
     const char *why;
     const struct jdoc *arguments = m->params ? jdoc_member(m->params, SPAN("arguments")) : NULL;
     if (arguments && arguments->type != JDOC_OBJECT) {
-        fail(m, 200, INVALID_PARAMS, "arguments must be an object", NULL);
+        respond_error(m, 200, INVALID_PARAMS, "arguments must be an object", NULL);
         return false;
     }
     const struct jdoc *dry_run = m->params ? jdoc_member(m->params, SPAN("dry_run")) : NULL;
     if (dry_run || http_wants_dry_run(m->http, m->arena)) {
-        fail(m, 200, INVALID_PARAMS, "tools have no dry_run; propose_change only makes a draft",
-             NULL);
+        respond_error(m, 200, INVALID_PARAMS,
+                      "tools have no dry_run; propose_change only makes a draft", NULL);
         return false;
     }
     *ask = *m->http;
     if (mcp_tool_ask(text_of(m->params, "name"), arguments, m->arena, m->call, ask, &why))
         return true;
-    fail(m, 200, INVALID_PARAMS, why, NULL);
+    respond_error(m, 200, INVALID_PARAMS, why, NULL);
     return false;
 }
 
-static bool take_request(struct message *m, struct http_request *ask)
+static bool dispatch_request(struct message *m, struct http_request *ask)
 {
     static const struct {
         const char *name;
@@ -224,12 +229,12 @@ static bool take_request(struct message *m, struct http_request *ask)
             methods[i].answer(m);
             return false;
         }
-    fail(m, m->call->modern ? 404 : 200, METHOD_NOT_FOUND, "Method not found", NULL);
+    respond_error(m, m->call->modern ? 404 : 200, METHOD_NOT_FOUND, "Method not found", NULL);
     return false;
 }
 
-/* An id is a text or a whole number; a message without one is a notification. */
-static bool take_id(const struct message *m, const struct jdoc *root, bool *notifies)
+/* Reads the id, which must be a string or a number. A message without an id is a notification. */
+static bool parse_id(const struct message *m, const struct jdoc *root, bool *notifies)
 {
     const struct jdoc *id = jdoc_member(root, SPAN("id"));
     struct buf b;
@@ -253,24 +258,26 @@ bool mcp_read(const struct http_request *http, struct arena *arena, struct mcp_c
     struct jdoc *root;
     bool notifies = false;
     *call = (struct mcp_call){ .tool = NULL };
-    if (!span_is(http->method, "POST")) { /* there are no streams, and no sessions to end */
+    if (!span_is(http->method, "POST")) { /* no SSE streams (GET) or sessions (DELETE) */
         http_problem(ERR_METHOD_NOT_ALLOWED, "POST", arena, out);
         return false;
     }
     if (jdoc_read(http->body, arena, &root, &fault) != ERR_OK) {
-        fail(&m, 400, PARSE_ERROR, fault.why ? fault.why : "the message is too large", NULL);
+        respond_error(&m, 400, PARSE_ERROR, fault.why ? fault.why : "the message is too large",
+                      NULL);
         return false;
     }
     m.method = text_of(root, "method");
     m.params = member(root, "params", JDOC_OBJECT);
     m.meta = member(m.params, "_meta", JDOC_OBJECT);
     if (!m.method.len || !span_is(text_of(root, "jsonrpc"), "2.0") ||
-        !take_id(&m, root, &notifies)) {
-        fail(&m, 400, INVALID_REQUEST, "a message has jsonrpc: \"2.0\", method, and an id", NULL);
+        !parse_id(&m, root, &notifies)) {
+        respond_error(&m, 400, INVALID_REQUEST, "a message has jsonrpc: \"2.0\", method, and an id",
+                      NULL);
         return false;
     }
     if (!notifies)
-        return take_request(&m, ask);
+        return dispatch_request(&m, ask);
     *out = (struct http_answer){ .status = 202 };
     return false;
 }
@@ -300,12 +307,13 @@ void mcp_result(const struct mcp_call *call, const struct http_answer *said, str
 {
     struct message m = { .arena = arena, .call = (struct mcp_call *)(uintptr_t)call, .out = out };
     struct buf b;
-    if (said->status == 401) { /* the client is to log in, not the model */
+    /* Pass it through: the MCP client must authenticate, not the model. */
+    if (said->status == 401) {
         *out = *said;
         return;
     }
     buf_open(&b, arena->alloc);
     result_write(said, arena, &b);
-    succeed(&m, buf_all(&b));
+    respond_result(&m, buf_all(&b));
     buf_close(&b);
 }

@@ -1,28 +1,31 @@
-/* mcp: the Model Context Protocol, by which assistants find, read, compare and propose. Pure.
+/* mcp: the Model Context Protocol, through which AI assistants search, read, compare and propose
+ * changes. Pure.
  *
- * One path, POST /mcp, with one message of JSON-RPC; nothing is remembered between two of them. A
- * tool is a request of the native door (tool.def): the node lets that one go its way, with its
- * rights and checks, and gives the answer back to be wrapped. Written by the specification's
- * revisions 2026-07-28, where each request says what it speaks, and 2025-11-25, where the client
- * begins with `initialize` (modelcontextprotocol.io/specification). */
+ * There is one stateless endpoint, POST /mcp, which accepts one JSON-RPC message. Each tool maps to
+ * a request of the native REST API (tool.def). The node runs that request with the usual
+ * permissions and checks, and passes the response back to be wrapped. Two revisions of the
+ * specification (modelcontextprotocol.io/specification) are supported: 2026-07-28, in which each
+ * request states its version, and 2025-11-25, in which the client starts with `initialize`. */
 #pragma once
 #include <stdbool.h>
 #include "api/http/http.h"
 
-enum { MCP_ANSWER_MAX = 256 << 10 /* bytes of a tool's answer: it has to be read by a model */ };
+enum {
+    MCP_ANSWER_MAX = 256 << 10 /* bytes per tool result, so that it fits in a model's context */
+};
 
 struct mcp_call {
-    struct span id;   /* of the message, as JSON */
-    const char *tool; /* its name; NULL: none was called */
-    bool modern;      /* it speaks the newest revision */
+    struct span id;   /* the JSON-RPC id, as JSON text */
+    const char *tool; /* name of the called tool, or NULL */
+    bool modern;      /* the client uses the newest protocol revision */
 };
 
 bool mcp_takes(struct span path);
 
-/* True: *ask is what the native door is asked for a tool; its spans are in the arena. False: *out
- * is the answer. */
+/* Parses a message. Returns true for a tool call, with the REST request to run in *ask, allocated
+ * in the arena. Otherwise returns false, with the response in *out. */
 bool mcp_read(const struct http_request *http, struct arena *arena, struct mcp_call *call,
               struct http_request *ask, struct http_answer *out);
-/* What the native door has answered to it, as the tool's result. */
+/* Wraps the REST response to a tool's request as the tool's result. */
 void mcp_result(const struct mcp_call *call, const struct http_answer *said, struct arena *arena,
                 struct http_answer *out);

@@ -1,5 +1,6 @@
-/* Any message of an assistant, and any answer of the native door to it: "METHOD" on a line, then
- * the body. What is asked is a path that the native door may take, and what goes back is JSON. */
+/* Fuzzes MCP messages and the REST responses to them. The input's first line is skipped and the
+ * rest is the body. A generated request must have a /v1/ path, and every response must be valid
+ * JSON. */
 #include "api/mcp/mcp.h"
 #include "base/check.h"
 #include "wire/jdoc/jdoc.h"
@@ -21,16 +22,18 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
                                                   { SPAN("mcp-method"), SPAN("tools/call") },
                                                   { SPAN("mcp-name"), SPAN("read_config") } };
     const uint8_t *line = size ? memchr(data, '\n', size) : NULL;
-    struct http_request r = { .method = SPAN("POST"), .path = SPAN("/mcp"), .headers = headers,
-                              .header_count = size % 4 }, ask;
+    struct http_request r = { .method = SPAN("POST"),
+                              .path = SPAN("/mcp"),
+                              .headers = headers,
+                              .header_count = size % 4 },
+                        ask;
     struct http_answer out;
     struct mcp_call call;
     struct alloc heap;
     struct arena arena;
     if (r.header_count > 3)
         r.header_count = 3;
-    r.body = line ? span_from(span_of(data, size), (size_t)(line - data) + 1)
-                  : span_of(data, size);
+    r.body = line ? span_from(span_of(data, size), (size_t)(line - data) + 1) : span_of(data, size);
     alloc_heap(&heap);
     arena_open(&arena, &heap);
     if (mcp_read(&r, &arena, &call, &ask, &out)) {

@@ -1,10 +1,10 @@
-/* mcp_int: what the files of api/mcp share. */
+/* mcp_int: declarations shared by the files of api/mcp. */
 #pragma once
 #include "api/mcp/mcp.h"
 #include "wire/jdoc/jdoc.h"
 
-/* The member "tools" of a list, as JSON. */
+/* Writes the "tools" field of a tools/list result. */
 void mcp_tools_write(struct buf *out);
-/* The request that a tool is with these arguments (NULL: none). False: *why says what is wrong. */
+/* Builds the REST request for a tool call; arguments may be NULL. On failure, sets *why. */
 bool mcp_tool_ask(struct span name, const struct jdoc *arguments, struct arena *arena,
                   struct mcp_call *call, struct http_request *ask, const char **why);

@@ -1,4 +1,4 @@
-/* Tools: their descriptions, and the requests that they are. */
+/* MCP tools: writes their descriptions, and translates tool calls into REST requests. */
 #include <string.h>
 #include "api/mcp/mcp_int.h"
 #include "base/check.h"
@@ -46,7 +46,7 @@ enum { ARGUMENTS = sizeof(arguments) / sizeof(arguments[0]) };
 
 /* ---- descriptions ---- */
 
-static void quoted(struct buf *out, const char *name, const char *text)
+static void write_string_field(struct buf *out, const char *name, const char *text)
 {
     buf_format(out, "\"%s\":", name);
     jdoc_write_text(span_text(text), out);
@@ -61,7 +61,7 @@ static void write_arguments(const struct tool *t, struct buf *out)
         if (strcmp(a->tool, t->name) != 0)
             continue;
         buf_format(out, "%s\"%s\":{%s,", comma, a->name, a->schema);
-        quoted(out, "description", a->text);
+        write_string_field(out, "description", a->text);
         buf_text(out, "}");
         comma = ",";
     }
@@ -81,9 +81,9 @@ void mcp_tools_write(struct buf *out)
     for (int i = 0; i < TOOLS; i++) {
         const struct tool *t = &tools[i];
         buf_format(out, "%s{\"name\":\"%s\",", i ? "," : "", t->name);
-        quoted(out, "title", t->title);
+        write_string_field(out, "title", t->title);
         buf_text(out, ",");
-        quoted(out, "description", t->text);
+        write_string_field(out, "description", t->text);
         buf_text(out, ",");
         write_arguments(t, out);
         buf_format(out, ",\"annotations\":{\"readOnlyHint\":%s,\"openWorldHint\":false}}",
@@ -94,7 +94,7 @@ void mcp_tools_write(struct buf *out)
 
 /* ---- requests ---- */
 
-/* As RFC 3986 has it: all but unreserved characters, and slashes where plain_slash. */
+/* Percent-encodes all but the unreserved characters of RFC 3986. Keeps slashes if plain_slash. */
 static void escape(struct span s, bool plain_slash, struct buf *out)
 {
     for (size_t i = 0; i < s.len; i++) {
@@ -116,9 +116,9 @@ static const struct argument *argument_of(const struct tool *t, struct span name
     return NULL;
 }
 
-/* before "name"behind */
-static const char *explain(struct arena *arena, const char *before, struct span name,
-                           const char *behind)
+/* Formats an error message from `before`, the name in quotes, and `behind`. */
+static const char *error_message(struct arena *arena, const char *before, struct span name,
+                                 const char *behind)
 {
     struct buf b;
     buf_open(&b, arena->alloc);
@@ -129,24 +129,24 @@ static const char *explain(struct arena *arena, const char *before, struct span 
     return text;
 }
 
-/* False: *why says what is wrong with them. */
+/* Validates the arguments. Returns false and sets *why if they are invalid. */
 static bool check_arguments(const struct tool *t, const struct jdoc *given, struct arena *arena,
                             const char **why)
 {
     for (uint32_t i = 0; given && i < given->n; i++) {
         const struct jdoc *v = &given->items[i];
         const struct argument *a = argument_of(t, v->name);
-        *why = explain(arena, "there is no argument", v->name, "");
+        *why = error_message(arena, "there is no argument", v->name, "");
         if (!a)
             return false;
         bool plain = v->type == JDOC_STRING || v->type == JDOC_NUMBER;
-        *why = explain(arena, "the argument", v->name, " must be a text or a number");
+        *why = error_message(arena, "the argument", v->name, " must be a text or a number");
         if (a->place != BODY && !plain)
             return false;
     }
     for (int i = 0; i < ARGUMENTS; i++) {
         struct span name = span_text(arguments[i].name);
-        *why = explain(arena, "the argument", name, " is missing");
+        *why = error_message(arena, "the argument", name, " is missing");
         if (strcmp(arguments[i].tool, t->name) == 0 && arguments[i].needed == YES &&
             (!given || !jdoc_member(given, name)))
             return false;
@@ -195,9 +195,9 @@ static void write_body(const struct tool *t, const struct jdoc *given, struct bu
     buf_text(out, "}");
 }
 
-static struct span made(const struct tool *t, const struct jdoc *given, struct arena *arena,
-                        void (*write)(const struct tool *t, const struct jdoc *given,
-                                      struct buf *out))
+static struct span
+write_to_arena(const struct tool *t, const struct jdoc *given, struct arena *arena,
+               void (*write)(const struct tool *t, const struct jdoc *given, struct buf *out))
 {
     struct buf b;
     buf_open(&b, arena->alloc);
@@ -213,13 +213,14 @@ bool mcp_tool_ask(struct span name, const struct jdoc *given, struct arena *aren
     const struct tool *t = tools;
     while (t < tools + TOOLS && !span_is(name, t->name))
         t++;
-    *why = explain(arena, "there is no tool", name, "");
+    *why = error_message(arena, "there is no tool", name, "");
     if (t == tools + TOOLS || !check_arguments(t, given, arena, why))
         return false;
     call->tool = t->name;
     ask->method = span_text(t->method);
-    ask->path = made(t, given, arena, write_path);
-    ask->query = made(t, given, arena, write_query);
-    ask->body = strcmp(t->method, "GET") == 0 ? SPAN_NONE : made(t, given, arena, write_body);
+    ask->path = write_to_arena(t, given, arena, write_path);
+    ask->query = write_to_arena(t, given, arena, write_query);
+    ask->body =
+        strcmp(t->method, "GET") == 0 ? SPAN_NONE : write_to_arena(t, given, arena, write_body);
     return true;
 }
