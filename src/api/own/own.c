@@ -1,3 +1,4 @@
+/* Translates confman's gRPC requests into REST requests, and REST responses into gRPC messages. */
 #include "api/own/own.h"
 #include "base/check.h"
 #include "wire/jdoc/jdoc.h"
@@ -5,17 +6,17 @@
 #include "wire/protobuf/confman_pb.h"
 #include "wire/protojson/protojson.h"
 
-/* ---- a request of REST, piece by piece ---- */
+/* ---- building a REST request ---- */
 
-struct making {
+struct request_builder {
     struct arena *arena;
     struct http_request *out;
     const char **detail;
     struct buf path, query, body;
 };
 
-/* What is empty is left out. */
-static void ask_text(struct making *m, const char *name, struct span value)
+/* Adds a query parameter, unless its value is empty. */
+static void add_text_param(struct request_builder *m, const char *name, struct span value)
 {
     if (!value.len)
         return;
@@ -23,40 +24,42 @@ static void ask_text(struct making *m, const char *name, struct span value)
     percent_encode(value, "/", &m->query);
 }
 
-static void ask_number(struct making *m, const char *name, bool given, int64_t value)
+static void add_number_param(struct request_builder *m, const char *name, bool given, int64_t value)
 {
     if (given)
         buf_format(&m->query, "%s%s=%lld", m->query.len ? "&" : "", name, (long long)value);
 }
 
-static void ask_yes(struct making *m, const char *name, bool yes)
+static void add_bool_param(struct request_builder *m, const char *name, bool yes)
 {
-    ask_text(m, name, yes ? SPAN("true") : SPAN_NONE);
+    add_text_param(m, name, yes ? SPAN("true") : SPAN_NONE);
 }
 
-static void ask_read(struct making *m, int64_t revision, bool linearizable, bool resolve, bool own)
+static void add_read_params(struct request_builder *m, int64_t revision, bool linearizable,
+                            bool resolve, bool own)
 {
-    ask_number(m, "revision", revision != 0, revision);
-    ask_text(m, "consistency", linearizable ? SPAN("linearizable") : SPAN_NONE);
-    ask_yes(m, "resolve", resolve);
-    ask_yes(m, "own", own);
+    add_number_param(m, "revision", revision != 0, revision);
+    add_text_param(m, "consistency", linearizable ? SPAN("linearizable") : SPAN_NONE);
+    add_bool_param(m, "resolve", resolve);
+    add_bool_param(m, "own", own);
 }
 
-static void ask(struct making *m, const char *method, const char *path, struct span part)
+static void set_route(struct request_builder *m, const char *method, const char *path,
+                      struct span part)
 {
     m->out->method = span_text(method);
     buf_text(&m->path, path);
     percent_encode(part, "/", &m->path);
 }
 
-static enum err refuse(struct making *m, const char *detail)
+static enum err refuse(struct request_builder *m, const char *detail)
 {
     *m->detail = detail;
     return ERR_BAD_REQUEST;
 }
 
-/* JSON in a field must be one value: nothing can be said behind it. */
-static bool is_json(struct making *m, struct span text, bool object)
+/* JSON in a field must be exactly one value, so that it cannot inject more fields into the body. */
+static bool is_json(struct request_builder *m, struct span text, bool object)
 {
     struct jdoc *doc;
     struct jdoc_fault fault;
@@ -64,7 +67,8 @@ static bool is_json(struct making *m, struct span text, bool object)
            (!object || doc->type == JDOC_OBJECT);
 }
 
-static enum err put_value(struct making *m, struct jsonw *w, struct span value, struct span type)
+static enum err put_value(struct request_builder *m, struct jsonw *w, struct span value,
+                          struct span type)
 {
     bool text = !type.len ? utf8_valid(value) : span_is(type, "string");
     jsonw_name(w, "value");
@@ -89,44 +93,44 @@ static enum err put_value(struct making *m, struct jsonw *w, struct span value, 
 
 /* ---- methods ---- */
 
-static enum err get_config(struct making *m, struct span message)
+static enum err get_config(struct request_builder *m, struct span message)
 {
     struct pb_get_config_request r;
     enum err e = pb_get_config_request_decode(message, m->arena, &r);
     if (e != ERR_OK)
         return e;
-    ask(m, "GET", "/v1/config/", r.key);
-    ask_text(m, "environment", r.environment);
-    ask_read(m, r.revision, r.linearizable, r.resolve, r.own);
+    set_route(m, "GET", "/v1/config/", r.key);
+    add_text_param(m, "environment", r.environment);
+    add_read_params(m, r.revision, r.linearizable, r.resolve, r.own);
     return ERR_OK;
 }
 
-static enum err list_configs(struct making *m, struct span message)
+static enum err list_configs(struct request_builder *m, struct span message)
 {
     struct pb_list_configs_request r;
     enum err e = pb_list_configs_request_decode(message, m->arena, &r);
     if (e != ERR_OK)
         return e;
-    ask(m, "GET", "/v1/config", SPAN_NONE);
-    ask_text(m, "environment", r.environment);
-    ask_text(m, "prefix", r.prefix);
-    ask_text(m, "page_token", r.page_token);
-    ask_number(m, "limit", r.limit != 0, r.limit);
-    ask_read(m, r.revision, r.linearizable, r.resolve, r.own);
+    set_route(m, "GET", "/v1/config", SPAN_NONE);
+    add_text_param(m, "environment", r.environment);
+    add_text_param(m, "prefix", r.prefix);
+    add_text_param(m, "page_token", r.page_token);
+    add_number_param(m, "limit", r.limit != 0, r.limit);
+    add_read_params(m, r.revision, r.linearizable, r.resolve, r.own);
     return ERR_OK;
 }
 
-static enum err set_config(struct making *m, struct span message)
+static enum err set_config(struct request_builder *m, struct span message)
 {
     struct pb_set_config_request r;
     struct jsonw w;
     enum err e = pb_set_config_request_decode(message, m->arena, &r);
     if (e != ERR_OK)
         return e;
-    ask(m, "PUT", "/v1/config/", r.key);
-    ask_text(m, "environment", r.environment);
-    ask_text(m, "change_log", r.change_log);
-    ask_number(m, "version", r.has_if_version, r.if_version);
+    set_route(m, "PUT", "/v1/config/", r.key);
+    add_text_param(m, "environment", r.environment);
+    add_text_param(m, "change_log", r.change_log);
+    add_number_param(m, "version", r.has_if_version, r.if_version);
     jsonw_open(&w, &m->body);
     jsonw_object(&w);
     e = put_value(m, &w, r.value, r.type);
@@ -134,70 +138,70 @@ static enum err set_config(struct making *m, struct span message)
     return e;
 }
 
-static enum err delete_config(struct making *m, struct span message)
+static enum err delete_config(struct request_builder *m, struct span message)
 {
     struct pb_delete_config_request r;
     enum err e = pb_delete_config_request_decode(message, m->arena, &r);
     if (e != ERR_OK)
         return e;
-    ask(m, "DELETE", "/v1/config/", r.key);
-    ask_text(m, "environment", r.environment);
-    ask_text(m, "change_log", r.change_log);
-    ask_number(m, "version", r.has_if_version, r.if_version);
+    set_route(m, "DELETE", "/v1/config/", r.key);
+    add_text_param(m, "environment", r.environment);
+    add_text_param(m, "change_log", r.change_log);
+    add_number_param(m, "version", r.has_if_version, r.if_version);
     return ERR_OK;
 }
 
-static enum err watch_configs(struct making *m, struct span message)
+static enum err watch_configs(struct request_builder *m, struct span message)
 {
     struct pb_watch_configs_request r;
     enum err e = pb_watch_configs_request_decode(message, m->arena, &r);
     if (e != ERR_OK)
         return e;
-    ask(m, "GET", "/v1/watch", SPAN_NONE);
-    ask_text(m, "environment", r.environment);
-    ask_text(m, "key", r.key);
-    ask_text(m, "prefix", r.prefix);
+    set_route(m, "GET", "/v1/watch", SPAN_NONE);
+    add_text_param(m, "environment", r.environment);
+    add_text_param(m, "key", r.key);
+    add_text_param(m, "prefix", r.prefix);
     if (!r.key.len && !r.prefix.len)
         buf_format(&m->query, "%sprefix=", m->query.len ? "&" : "");
-    ask_number(m, "revision", r.revision != 0, r.revision);
+    add_number_param(m, "revision", r.revision != 0, r.revision);
     return ERR_OK;
 }
 
-static enum err get_secret(struct making *m, struct span message)
+static enum err get_secret(struct request_builder *m, struct span message)
 {
     struct pb_get_secret_request r;
     enum err e = pb_get_secret_request_decode(message, m->arena, &r);
     if (e != ERR_OK)
         return e;
-    ask(m, "GET", "/v1/secrets/", r.path);
-    ask_text(m, "namespace", r.namespace);
-    ask_text(m, "reason", r.reason);
-    ask_number(m, "version", r.version != 0, r.version);
+    set_route(m, "GET", "/v1/secrets/", r.path);
+    add_text_param(m, "namespace", r.namespace);
+    add_text_param(m, "reason", r.reason);
+    add_number_param(m, "version", r.version != 0, r.version);
     return ERR_OK;
 }
 
-static enum err list_secrets(struct making *m, struct span message)
+static enum err list_secrets(struct request_builder *m, struct span message)
 {
     struct pb_list_secrets_request r;
     enum err e = pb_list_secrets_request_decode(message, m->arena, &r);
     if (e != ERR_OK)
         return e;
-    ask(m, "GET", "/v1/secrets", SPAN_NONE);
-    ask_text(m, "namespace", r.namespace);
-    ask_text(m, "prefix", r.prefix);
+    set_route(m, "GET", "/v1/secrets", SPAN_NONE);
+    add_text_param(m, "namespace", r.namespace);
+    add_text_param(m, "prefix", r.prefix);
     return ERR_OK;
 }
 
-static enum err set_secret(struct making *m, struct span message)
+static enum err set_secret(struct request_builder *m, struct span message)
 {
     struct pb_set_secret_request r;
     enum err e = pb_set_secret_request_decode(message, m->arena, &r);
     if (e != ERR_OK)
         return e;
-    ask(m, "PUT", "/v1/secrets/", r.path);
-    ask_text(m, "namespace", r.namespace);
-    ask_text(m, "reason", r.reason);
-    ask_number(m, "version", r.has_if_version, r.if_version);
+    set_route(m, "PUT", "/v1/secrets/", r.path);
+    add_text_param(m, "namespace", r.namespace);
+    add_text_param(m, "reason", r.reason);
+    add_number_param(m, "version", r.has_if_version, r.if_version);
     if (!is_json(m, r.data, true))
         return refuse(m, "data: must be a JSON object");
     buf_text(&m->body, "{\"data\":");
@@ -206,22 +210,22 @@ static enum err set_secret(struct making *m, struct span message)
     return ERR_OK;
 }
 
-static enum err delete_secret(struct making *m, struct span message)
+static enum err delete_secret(struct request_builder *m, struct span message)
 {
     struct pb_delete_secret_request r;
     enum err e = pb_delete_secret_request_decode(message, m->arena, &r);
     if (e != ERR_OK)
         return e;
-    ask(m, "DELETE", "/v1/secrets/", r.path);
-    ask_text(m, "namespace", r.namespace);
-    ask_text(m, "reason", r.reason);
-    ask_yes(m, "all", r.all);
+    set_route(m, "DELETE", "/v1/secrets/", r.path);
+    add_text_param(m, "namespace", r.namespace);
+    add_text_param(m, "reason", r.reason);
+    add_bool_param(m, "all", r.all);
     return ERR_OK;
 }
 
 static const struct own_method {
     const char *path;
-    enum err (*read)(struct making *m, struct span message);
+    enum err (*read)(struct request_builder *m, struct span message);
     const struct pb_shape *response;
 } methods[] = {
     { "/confman.v1.Configs/Get", get_config, &pb_config_shape },
@@ -243,8 +247,8 @@ static const struct own_method *method_of(const struct grpc_method *method)
     UNREACHABLE("a method of confman's own");
 }
 
-/* What may have had a secret in it is wiped. */
-static struct span taken(struct buf *b, struct arena *arena)
+/* Moves the buffer's contents to the arena. The buffer is wiped, because it may hold a secret. */
+static struct span move_to_arena(struct buf *b, struct arena *arena)
 {
     struct span out = arena_copy(arena, buf_all(b));
     if (b->len)
@@ -256,7 +260,7 @@ static struct span taken(struct buf *b, struct arena *arena)
 enum err own_request(const struct grpc_method *method, struct span message, struct arena *arena,
                      struct http_request *out, const char **detail)
 {
-    struct making m = { .arena = arena, .out = out, .detail = detail };
+    struct request_builder m = { .arena = arena, .out = out, .detail = detail };
     struct http_header *json = ARENA_NEW(arena, struct http_header);
     *json = (struct http_header){ SPAN("content-type"), SPAN("application/json") };
     *out = (struct http_request){ .headers = json, .header_count = 1 };
@@ -265,17 +269,17 @@ enum err own_request(const struct grpc_method *method, struct span message, stru
     buf_open(&m.query, arena->alloc);
     buf_open(&m.body, arena->alloc);
     enum err e = method_of(method)->read(&m, message);
-    out->path = taken(&m.path, arena);
-    out->query = taken(&m.query, arena);
-    out->body = taken(&m.body, arena);
+    out->path = move_to_arena(&m.path, arena);
+    out->query = move_to_arena(&m.query, arena);
+    out->body = move_to_arena(&m.body, arena);
     return e;
 }
 
-/* ---- answers ---- */
+/* ---- responses ---- */
 
 static void copy(struct jsonw *w, const struct jdoc *v);
 
-/* The bytes that a config's value stands for, as protobuf's JSON has them. */
+/* Writes a config's value as its stored bytes, in base64 as protobuf's JSON mapping requires. */
 static void copy_value(struct jsonw *w, const struct jdoc *value, const struct jdoc *type)
 {
     struct buf plain, text;
@@ -362,7 +366,8 @@ bool own_response(const struct grpc_method *method, struct span json, struct are
     return e == ERR_OK;
 }
 
-/* "code" names the error; one that has no such body is known by its status alone. */
+/* Returns the gRPC code for the error named by "code" or, without that field, for the HTTP
+ * status. */
 static int code_of(int status, const struct jdoc *code)
 {
     for (int e = ERR_OK + 1; code && e < ERR_COUNT; e++)

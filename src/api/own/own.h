@@ -1,9 +1,9 @@
-/* own: confman's own gRPC services (proto/confman.proto), as pure translation: a message becomes
- * the REST request that says the same, and the answer's JSON becomes a message. So rights, schemas,
- * guards, reasons and errors are REST's.
+/* own: confman's own gRPC services (proto/confman.proto), implemented as a pure translation. A
+ * request message becomes the equivalent REST request, and the JSON response becomes a message.
+ * Permissions, schemas, guards, change logs and errors are therefore the same as in REST.
  *
- * Members have the names that they have in JSON, but for what would not fit: a config's value is
- * its bytes, a secret's data are text, and "from" is "inherited_from". */
+ * Fields are named as in the JSON, with these differences: a config's value is its raw bytes, a
+ * secret's data is a JSON string, and "from" is called "inherited_from". */
 #pragma once
 #include <stdbool.h>
 #include "api/grpc/grpc.h"
@@ -13,14 +13,16 @@
 #include "base/span.h"
 #include "wire/http/http.h"
 
-/* Into the arena. ERR_MESSAGE_MALFORMED, ERR_BAD_REQUEST: then *detail says what. */
+/* Translates a request message, allocating in the arena. Returns ERR_MESSAGE_MALFORMED, or
+ * ERR_BAD_REQUEST with *detail set. */
 enum err own_request(const struct grpc_method *method, struct span message, struct arena *arena,
                      struct http_request *out, const char **detail) MUST_CHECK;
 
-/* The response of an answer that went well, or a message of a stream, appended to out; false: it is
- * none of ours, which is a bug. What it wrote on the way is wiped. */
+/* Translates the JSON of a successful response or stream event into a message, appended to out.
+ * Returns false if the JSON does not match the message type, which is a bug. Wipes its temporary
+ * buffers. */
 bool own_response(const struct grpc_method *method, struct span json, struct arena *arena,
                   struct buf *out);
 
-/* The gRPC code of a refusal, and its words, in the arena. */
+/* Returns the gRPC status code for a REST error response, and sets *text to its message. */
 int own_refusal(int status, struct span problem, struct arena *arena, const char **text);

@@ -1,5 +1,5 @@
-/* Any message to any of our own methods becomes one request of REST, or is refused; any JSON that
- * comes back becomes a message of its shape, or none. */
+/* Fuzzes the gRPC-to-REST translation. Any message must become one REST request or be rejected, and
+ * any JSON response must become a valid message or be rejected. */
 #include <stdlib.h>
 #include "api/own/own.h"
 #include "wire/json/json.h"
@@ -16,7 +16,7 @@ static const struct grpc_method *method_of(unsigned n)
     return grpc_method_at(first + (int)n % count);
 }
 
-/* What a message says cannot leave its place in the path or the query. */
+/* Checks that no field of the message can break out of its place in the path or the query. */
 static void check(const struct http_request *r)
 {
     for (size_t i = 0; i < r->path.len; i++)
