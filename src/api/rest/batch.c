@@ -1,7 +1,8 @@
-/* Batches: imports and rollbacks that take more than one transaction, and how far they are. */
+/* REST API for batches, the imports and rollbacks that need several transactions: progress and
+ * resume. */
 #include "api/rest/rest_int.h"
 
-static enum err take_pair(void *context, struct span name, struct span value)
+static enum err parse_query_param(void *context, struct span name, struct span value)
 {
     struct batch_ask *a = context;
     if (span_is(name, "limit"))
@@ -20,7 +21,7 @@ enum err rest_read_batches(const struct http_request *http, struct arena *arena,
     c->kind = REST_BATCHES;
     a->limit = BATCHES_KEPT;
     *detail = "known are limit, from 1 to 100, and before, the number of a batch";
-    return http_query_each(http->query, arena, take_pair, a);
+    return http_query_each(http->query, arena, parse_query_param, a);
 }
 
 enum err rest_read_batch(const struct http_request *http, struct arena *arena, struct rest_call *c,
@@ -44,9 +45,10 @@ enum err rest_read_batch(const struct http_request *http, struct arena *arena, s
     return !http->query.len && number_read(id, &a->id) && a->id > 0 ? ERR_OK : ERR_BAD_REQUEST;
 }
 
-/* ---- answers ---- */
+/* ---- responses ---- */
 
-static void one(struct jsonw *w, const struct batch *b, const struct kv *kv, struct arena *arena)
+static void write_batch(struct jsonw *w, const struct batch *b, const struct kv *kv,
+                        struct arena *arena)
 {
     const struct kv_version *first = kv_get(kv, kv_key(b->head), kv_create_revision(b->head));
     struct span by = kv_author(kv, b->head);
@@ -85,7 +87,7 @@ void rest_batches(const struct batch *items, size_t n, bool list, const struct k
         jsonw_put_array(&w, "items");
     }
     for (size_t i = 0; i < n; i++)
-        one(&w, &items[i], kv, arena);
+        write_batch(&w, &items[i], kv, arena);
     if (list) {
         jsonw_array_end(&w);
         jsonw_object_end(&w);
@@ -93,7 +95,7 @@ void rest_batches(const struct batch *items, size_t n, bool list, const struct k
     http_answer_body(out, 200, "application/json", &b, arena);
 }
 
-/* One that goes on. */
+/* Writes the response to a request that resumes a batch. */
 void rest_answer_batch(const struct rest_call *call, const struct kv *kv, const struct reply *reply,
                        struct arena *arena, struct http_answer *out)
 {

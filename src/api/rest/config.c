@@ -1,10 +1,11 @@
-/* One config: what is asked, where it is looked for, and the answer. */
+/* REST API for a single config: parsing the request, finding the config, and writing the
+ * response. */
 #include "api/rest/item.h"
 #include "api/rest/change.h"
 #include "base/check.h"
 #include "base/hash.h"
 
-/* ---- what is asked ---- */
+/* ---- requests ---- */
 
 static enum err read_put(const struct http_request *http, struct arena *arena, struct rest_call *c,
                          struct span key, const char **detail)
@@ -61,7 +62,7 @@ enum err rest_read_config(const struct http_request *http, struct arena *arena, 
     return labels_read(http, arena, c, detail);
 }
 
-/* ---- where it is ---- */
+/* ---- lookup with inheritance ---- */
 
 size_t config_levels(struct rest_call *c, const struct kv *kv, struct arena *arena)
 {
@@ -69,9 +70,9 @@ size_t config_levels(struct rest_call *c, const struct kv *kv, struct arena *are
     return c->own ? 1 : environment_chain(kv, c->environment, c->revision, arena, c->chain);
 }
 
-/* The config is read from the nearest environment that has it, or from its own one when none has,
- * so that the core answers "not found". When the history of a level is compacted, so does the read.
- * */
+/* Reads from the nearest environment that has the config. If none has it, reads from the requested
+ * environment, so that the result is "not found". If an environment's history at that revision is
+ * compacted, the read fails as compacted. */
 enum err rest_plan_config(struct rest_call *c, const struct kv *kv, struct arena *arena,
                           const char **detail)
 {
@@ -98,7 +99,7 @@ enum err rest_plan_config(struct rest_call *c, const struct kv *kv, struct arena
     return ERR_OK;
 }
 
-/* ---- answers ---- */
+/* ---- responses ---- */
 
 static void item_answer(const struct rest_call *call, const struct kv *kv,
                         const struct rollout_view *view, const struct kv_version *v,
@@ -111,8 +112,8 @@ static void item_answer(const struct rest_call *call, const struct kv *kv,
     http_answer_header(out, "etag", tag);
 }
 
-/* The value depends on other configs, so the ETag is a hash of the answer, not a version. An answer
- * with a secret in it has none. */
+/* The value depends on other configs, so the ETag is a hash of the response instead of a version. A
+ * response that contains a secret has no ETag. */
 static void resolved_answer(const struct rest_call *call, const struct kv *kv,
                             const struct rollout_view *view, const struct kv_version *v,
                             struct arena *arena, struct http_answer *out)
@@ -178,13 +179,13 @@ static void read_answer(const struct rest_call *call, const struct kv *kv,
     item_answer(call, kv, view, v, call->environment, tag, 200, arena, out);
 }
 
-/* A condition did not hold; the key as it is now tells which one. */
+/* Responds to a failed precondition. The key's current state shows which one failed. */
 static void refused_answer(const struct rest_call *call, const struct kv_range_result *now,
                            struct arena *arena, struct http_answer *out)
 {
     int64_t version = now->n ? kv_number(now->items[0]) : 0;
     bool asked = call->has_version || call->must_exist || call->create_only;
-    if (!asked) { /* a delete without conditions */
+    if (!asked) { /* an unconditional delete of a missing key */
         http_problem(ERR_CONFIG_NOT_FOUND, NULL, arena, out);
         return;
     }

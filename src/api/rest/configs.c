@@ -1,4 +1,5 @@
-/* Lists of configs, with what is inherited: a page of each environment, merged. */
+/* REST API for listing configs, including inherited ones, by merging a page from each
+ * environment. */
 #include "api/rest/item.h"
 #include "api/rest/change.h"
 #include "base/check.h"
@@ -26,7 +27,7 @@ static struct kv_range list_of(const struct rest_call *c, struct span environmen
                                struct arena *arena)
 {
     struct span prefix = config_key(arena, environment, c->prefix), from = prefix;
-    if (c->after.len) { /* the first key behind it */
+    if (c->after.len) { /* start at the first key after it */
         struct span after = config_key(arena, environment, c->after);
         uint8_t *next = arena_alloc(arena, after.len + 1);
         memcpy(next, after.data, after.len);
@@ -41,8 +42,8 @@ static struct kv_range list_of(const struct rest_call *c, struct span environmen
                               .kept = true };
 }
 
-/* One range for each level of inheritance. The merged page is complete, because no level can add
- * more than a page to it. */
+/* Plans one range read per environment in the chain. The merged page is complete, because no
+ * environment can contribute more than one page to it. */
 enum err rest_plan_configs(struct rest_call *c, const struct kv *kv, struct arena *arena,
                            const char **detail)
 {
@@ -56,7 +57,7 @@ enum err rest_plan_configs(struct rest_call *c, const struct kv *kv, struct aren
     for (size_t i = 0; i < c->levels; i++) {
         ops[i].type = KV_OP_RANGE;
         ops[i].range = list_of(c, c->chain[i], arena);
-        ops[i].range.limit += merges; /* whether there is more is seen by one more */
+        ops[i].range.limit += merges; /* one extra item shows whether more follow */
         ops[i].range.limit += (int64_t)rollout_deletions(view);
     }
     if (!merges) {
@@ -69,7 +70,7 @@ enum err rest_plan_configs(struct rest_call *c, const struct kv *kv, struct aren
     return ERR_OK;
 }
 
-/* ---- answers ---- */
+/* ---- responses ---- */
 
 static struct span own_key(const struct kv_version *v)
 {
@@ -120,7 +121,7 @@ struct kv_txn_result configs_served(const struct rest_call *call, const struct r
     return out;
 }
 
-/* The configs that a list's reply has, those of several environments merged. */
+/* Returns the configs in the reply to a list request, merged across environments. */
 const struct kv_range_result *configs_found(const struct rest_call *call, const struct reply *reply,
                                             struct arena *arena)
 {
@@ -131,7 +132,8 @@ const struct kv_range_result *configs_found(const struct rest_call *call, const 
     return merged;
 }
 
-/* A page of resolved configs ends after this much work (resolve_restart), even below its limit. */
+/* A page of resolved configs ends after this much work, even if it is not full.
+ * The work is measured by resolve_restart. */
 enum { RESOLVED_PAGE_BYTES = 4 << 20 };
 
 struct list_failure {
@@ -139,9 +141,9 @@ struct list_failure {
     const char *detail;
 };
 
-/* Fills in the items and sets page->n. Returns true if a secret is in them. The whole list fails if
- * an outside Vault has failed, so that clients keep what they have, and on any failure to resolve
- * if the answer has no way to mark an item. */
+/* Fills in the items and sets page->n. Returns true if they contain a secret. The whole list fails
+ * if an external Vault fails, so that clients keep their current values. It also fails on any
+ * resolution error if the response format cannot mark a single item. */
 static bool items_gather(const struct rest_call *call, const struct kv *kv,
                          const struct rollout_view *view, const struct kv_range_result *range,
                          struct arena *arena, struct config_items *page,

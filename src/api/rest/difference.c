@@ -1,9 +1,9 @@
-/* What differs between two values, and what a key is, as JSON. */
+/* Writes the diff of two values, and the kind and name of a key, as JSON. */
 #include "api/rest/change.h"
 #include "base/check.h"
 #include "core/diff/diff.h"
 
-/* NULL: not JSON of ours. */
+/* Parses one side's value. Returns NULL if our JSON parser rejects it. */
 static const struct jdoc *tree_of(const struct change_side *s, struct arena *arena)
 {
     struct jdoc *v;
@@ -59,7 +59,7 @@ void change_diff(struct jsonw *w, const struct change_side *from, const struct c
                  size_t *ops_left, struct arena *arena)
 {
     if (!from->there || !to->there)
-        return; /* all of it came, or went: the values tell */
+        return; /* created or deleted: the values say it all */
     bool lines = config_is_text(from->value, from->type) && config_is_text(to->value, to->type) &&
                  (has_lines(from->value) || has_lines(to->value));
     if (lines) {
@@ -80,7 +80,7 @@ void change_diff(struct jsonw *w, const struct change_side *from, const struct c
 static const struct {
     enum keys_name keys;
     const char *kind;
-    bool environment; /* its name comes first */
+    bool environment; /* the key starts with an environment name */
 } kinds[] = { { KEYS_CONFIG, "config", true },
               { KEYS_FLAG, "flag", true },
               { KEYS_FLAGSET, "flagset", false },

@@ -1,4 +1,4 @@
-/* The figures of a member's last hour: /v1/figures. */
+/* Encodes /v1/figures, the time series of a member's metrics over the last hour. */
 #include <math.h>
 #include <stdio.h>
 #include "api/rest/rest_int.h"

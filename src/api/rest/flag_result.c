@@ -1,8 +1,8 @@
-/* What a flag evaluates to, as JSON. */
+/* Encodes the result of a flag evaluation as JSON. */
 #include "api/rest/rest_int.h"
 #include "core/flag/flag.h"
 
-enum { RESULT_BYTES = 128 }; /* without its texts */
+enum { RESULT_BYTES = 128 }; /* size of an encoded result, excluding its strings */
 
 void flag_result_write(struct jsonw *w, struct span name, const struct flag_result *r)
 {
@@ -12,7 +12,8 @@ void flag_result_write(struct jsonw *w, struct span name, const struct flag_resu
         jsonw_put_string(w, "errorDetails", r->detail);
         return;
     }
-    /* Names and reasons need no quoting, and an answer may have 10,000 of these. */
+    /* Written directly for speed: names and reasons need no escaping, and a response can have
+     * 10,000 results. */
     buf_span(w->out, SPAN(",\"reason\":\""));
     buf_text(w->out, flag_reason_text(r->reason));
     buf_span(w->out, r->value.len ? SPAN("\",\"value\":") : SPAN("\""));
@@ -26,7 +27,7 @@ void flag_result_write(struct jsonw *w, struct span name, const struct flag_resu
         jsonw_put_raw(w, "metadata", r->metadata);
 }
 
-struct later_result {
+struct deferred_result {
     struct deferred deferred;
     struct span name;
     struct flag_result result;
@@ -35,7 +36,7 @@ struct later_result {
 
 static void write_result(const struct deferred *d, struct arena *scratch, struct buf *out)
 {
-    const struct later_result *x = (const struct later_result *)d;
+    const struct deferred_result *x = (const struct deferred_result *)d;
     struct jsonw w;
     (void)scratch;
     buf_room(out, d->bytes);
@@ -45,7 +46,8 @@ static void write_result(const struct deferred *d, struct arena *scratch, struct
     jsonw_object_end(&w);
 }
 
-/* Compiled flags may be dropped at any time, so their texts are copied. */
+/* Defers the encoding to a network thread; returns false if that is not possible. The strings are
+ * copied, because a compiled flag can be freed at any time. */
 bool flag_result_defer(const struct rest_call *call, struct span name, const struct flag_result *r,
                        struct http_answer *out)
 {
@@ -53,8 +55,8 @@ bool flag_result_defer(const struct rest_call *call, struct span name, const str
     if (!call->outbound || r->reason == FLAG_FAILED ||
         RESULT_BYTES + bytes > call->outbound_bytes_max)
         return false;
-    struct later_result *x = arena_alloc(call->outbound, sizeof(*x) + bytes);
-    *x = (struct later_result){ { write_result, RESULT_BYTES + bytes }, name, *r };
+    struct deferred_result *x = arena_alloc(call->outbound, sizeof(*x) + bytes);
+    *x = (struct deferred_result){ { write_result, RESULT_BYTES + bytes }, name, *r };
     struct span *texts[] = { &x->name, &x->result.variant, &x->result.value, &x->result.metadata };
     uint8_t *to = x->texts;
     for (size_t i = 0; i < sizeof(texts) / sizeof(texts[0]); to += texts[i++]->len)

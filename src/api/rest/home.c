@@ -1,4 +1,4 @@
-/* Which requests belong to the home region of configs, and how they are put to it. */
+/* Decides which REST requests belong to the home region, and rewrites them for forwarding. */
 #include "api/rest/change.h"
 #include "api/rest/mesh.h"
 #include "api/rest/region.h"
@@ -17,7 +17,7 @@ bool rest_uses_home(const struct rest_call *c)
                (c->secret->verb != SECRET_STATUS && c->secret->verb < SECRET_INIT);
     if (c->mesh) /* each region issues certificates and join tokens itself */
         return c->mesh->verb >= MESH_INIT && c->mesh->verb != MESH_ADMIT && !c->mesh->local;
-    if (c->change) /* the registry of services is local */
+    if (c->change) /* the service registry is local to each region */
         return !c->change->services;
     for (size_t i = 0; i < sizeof(routes) / sizeof(*routes); i++)
         if (c->route == (int)routes[i])
@@ -44,7 +44,8 @@ bool rest_modifies(const struct rest_call *c, const struct http_request *http)
     return !http_method_is("GET, HEAD, LIST", http->method);
 }
 
-/* ?revision= of a draft becomes If-Match with the number of its edit. */
+/* Converts a draft's ?revision= to If-Match with its edit number, which is the same in all
+ * regions. */
 static enum err draft_by_edit(const struct draft_ask *d, const struct kv *kv, struct arena *arena,
                               struct http_request *http, const char **detail)
 {
@@ -64,11 +65,11 @@ static enum err draft_by_edit(const struct draft_ask *d, const struct kv *kv, st
     return ERR_OK;
 }
 
-/* A time at which the named keys were as at the revision, which holds in every region; 0: their
- * history does not give one. */
+/* Returns a time at which the keys had the same values as at the target revision. Unlike a
+ * revision, a time is valid in every region. Returns 0 if the history yields no such time. */
 static int64_t time_of_revision(const struct change_set *c, const struct kv *kv)
 {
-    enum { VERSIONS_MAX = 100 }; /* of a key, since that revision */
+    enum { VERSIONS_MAX = 100 }; /* versions examined per key */
     const struct kv_version *v[VERSIONS_MAX];
     int64_t before = 0, after = INT64_MAX;
     for (size_t i = 0; i < c->n_keys; i++) {
@@ -85,8 +86,8 @@ static int64_t time_of_revision(const struct change_set *c, const struct kv *kv)
     return after == INT64_MAX ? before : after - 1;
 }
 
-/* Answers to forwarded writes have the home's revisions and reads have ours, so the caller has to
- * say which it means. */
+/* Converts a rollback's revision to a time. Responses to forwarded writes carry the home region's
+ * revisions while reads carry local ones, so the caller must say which kind it means. */
 static enum err rollback_by_time(const struct rest_call *c, const struct kv *kv,
                                  struct arena *arena, struct http_request *http,
                                  const char **detail)

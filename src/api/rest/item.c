@@ -1,12 +1,12 @@
-/* A config as JSON. What the store knows of it is gathered first, so that a network thread can
- * write it without the store's index. */
+/* Encodes a config as JSON. Its metadata is collected first, so that a network thread can encode it
+ * without accessing the store's index. */
 #include "api/rest/item.h"
 #include "base/check.h"
 
 enum {
-    ITEM_BYTES = 320,  /* at most, without its texts and its value */
-    PAGE_BYTES = 96,   /* likewise */
-    ESCAPED_BYTES = 6, /* that one byte of a text can become */
+    ITEM_BYTES = 320,  /* maximum size of an encoded item, excluding its strings and value */
+    PAGE_BYTES = 96,   /* the same for the fields around a page of items */
+    ESCAPED_BYTES = 6, /* maximum size of one byte after JSON escaping */
 };
 
 void item_gather(const struct kv *kv, const struct rollout_view *view, const struct kv_version *v,
@@ -66,7 +66,7 @@ void item_write(struct jsonw *w, const struct kv *kv, const struct rollout_view 
     item_put(w, &item);
 }
 
-/* ---- answers ---- */
+/* ---- responses ---- */
 
 static void write_items(const struct deferred *d, struct arena *scratch, struct buf *out)
 {
@@ -90,23 +90,24 @@ static void write_items(const struct deferred *d, struct arena *scratch, struct 
     jsonw_object_end(&w);
 }
 
-/* Resolved values are not the store's, and may be secrets. */
-static struct arena *outbound(const struct rest_call *call)
+/* Returns the arena for a deferred response, or NULL. Resolved values are never deferred, because
+ * they do not live in the store and may contain secrets. */
+static struct arena *deferred_arena(const struct rest_call *call)
 {
     return call->resolve ? NULL : call->outbound;
 }
 
 struct config_items *items_open(const struct rest_call *call, size_t n, struct arena *arena)
 {
-    struct config_items *x =
-        arena_alloc(outbound(call) ? outbound(call) : arena, sizeof(*x) + n * sizeof(x->items[0]));
+    struct config_items *x = arena_alloc(deferred_arena(call) ? deferred_arena(call) : arena,
+                                         sizeof(*x) + n * sizeof(x->items[0]));
     *x = (struct config_items){ .deferred = { .write = write_items },
                                 .bytes_max = SIZE_MAX,
                                 .n = n };
     return x;
 }
 
-static size_t most_bytes(const struct config_item *i)
+static size_t max_encoded_size(const struct config_item *i)
 {
     size_t texts = i->mark.key.len + i->updated_by.len + i->created_by.len + i->why.len;
     bool escaped = i->type == KV_STRING || i->type == KV_BYTES;
@@ -114,7 +115,8 @@ static size_t most_bytes(const struct config_item *i)
            (escaped ? ESCAPED_BYTES : 1) * i->value.len;
 }
 
-/* From now on it points into that arena and the store alone. All items have one environment. */
+/* Copies whatever x references outside the store into the arena. All items share one
+ * environment. */
 static void detach(struct config_items *x, struct arena *arena)
 {
     struct span environment = x->n ? arena_copy(arena, x->items[0].environment) : SPAN_NONE;
@@ -123,9 +125,9 @@ static void detach(struct config_items *x, struct arena *arena)
     x->deferred.bytes = PAGE_BYTES + x->next_page_token.len;
     for (struct config_item *i = x->items; i < x->items + x->n; i++) {
         i->environment = environment;
-        if (i->mark.staged) /* the key stands in the rollout's plan */
+        if (i->mark.staged) /* the key points into the rollout's plan */
             i->mark.key = arena_copy(arena, i->mark.key);
-        x->deferred.bytes += most_bytes(i);
+        x->deferred.bytes += max_encoded_size(i);
     }
 }
 
@@ -143,9 +145,9 @@ void page_answer_within(const struct rest_call *call, struct buf *body, struct a
 void items_answer(const struct rest_call *call, struct config_items *x, int status,
                   struct arena *arena, struct http_answer *out)
 {
-    if (outbound(call))
-        detach(x, outbound(call));
-    if (outbound(call) && x->deferred.bytes <= call->outbound_bytes_max) {
+    if (deferred_arena(call))
+        detach(x, deferred_arena(call));
+    if (deferred_arena(call) && x->deferred.bytes <= call->outbound_bytes_max) {
         http_answer_deferred(out, status, "application/json", &x->deferred);
         return;
     }

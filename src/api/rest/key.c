@@ -1,21 +1,21 @@
-/* Plain keys as people type them: the body is the value, whatever its bytes. What lies below
- * "confman/" is the server's own and has routes of its own. */
+/* REST API for plain keys, where the request body is the raw value. Keys under "confman/" are
+ * reserved for the server and have their own routes. */
 #include "api/rest/rest_int.h"
 #include "base/format.h"
 #include "base/text.h"
 #include "api/rest/item.h"
 #include "wire/protobuf/protobuf.h"
 
-#define OWN "confman/"
-#define OWN_END "confman0" /* the first key behind those */
+#define RESERVED "confman/"
+#define RESERVED_END "confman0" /* the first key after the reserved prefix */
 
-/* ---- what is asked ---- */
+/* ---- requests ---- */
 
-static const char *fault_of(struct span key)
+static const char *key_error(struct span key)
 {
     if (!key.len)
         return "the key is empty";
-    if (span_starts(key, SPAN(OWN)))
+    if (span_starts(key, SPAN(RESERVED)))
         return "keys below confman/ are the server's own: they have routes such as /v1/config";
     for (size_t i = 0; i < key.len; i++)
         if (key.data[i] < 0x20 || key.data[i] == 0x7f)
@@ -23,7 +23,8 @@ static const char *fault_of(struct span key)
     return utf8_valid(key) ? NULL : "the key is not UTF-8: /v3/kv takes any bytes";
 }
 
-/* Hexadecimal, as the command line prints it; what is longer is the decimal number of /v3/lease. */
+/* Parses a lease ID: hexadecimal as the CLI prints it or, beyond 16 digits, decimal as in
+ * /v3/lease. */
 static bool lease_read(struct span s, int64_t *out)
 {
     uint64_t id;
@@ -35,8 +36,8 @@ static bool lease_read(struct span s, int64_t *out)
     return *out > 0;
 }
 
-static enum err read_write(const struct http_request *http, const struct query *q,
-                           struct rest_call *c, struct arena *arena, const char **detail)
+static enum err read_put_or_delete(const struct http_request *http, const struct query *q,
+                                   struct rest_call *c, struct arena *arena, const char **detail)
 {
     struct kv_op op = { .type = KV_OP_DELETE, .del = { .key = c->key } };
     enum err e = conditions_read(http, c, detail);
@@ -52,7 +53,7 @@ static enum err read_write(const struct http_request *http, const struct query *
     return ERR_OK;
 }
 
-/* Keys have no environment, and nothing to be resolved. */
+/* Plain keys have no environment and no references, so those parameters are rejected. */
 static enum err read_query(const struct http_request *http, struct arena *arena,
                            struct rest_call *c, struct query *q, const char **detail)
 {
@@ -69,21 +70,21 @@ enum err rest_read_key(const struct http_request *http, struct arena *arena, str
     enum err e = read_query(http, arena, c, &q, detail);
     if (e == ERR_OK)
         e = part_read(c, arena, &c->key, detail);
-    if (e == ERR_OK && (*detail = fault_of(c->key)) != NULL)
+    if (e == ERR_OK && (*detail = key_error(c->key)) != NULL)
         e = ERR_BAD_REQUEST;
     if (e != ERR_OK)
         return e;
     if (c->writes || c->deletes)
-        return read_write(http, &q, c, arena, detail);
+        return read_put_or_delete(http, &q, c, arena, detail);
     c->has_tag = http_header_find(http, "if-none-match", &c->tag);
     c->request.type = REQUEST_RANGE;
     c->request.range = (struct kv_range){ .key = c->key, .revision = q.revision };
     return ERR_OK;
 }
 
-/* ---- lists: the server's own keys are stepped over ---- */
+/* ---- lists, which skip the reserved keys ---- */
 
-static struct kv_op list_of(const struct rest_call *c, struct span from, struct span end)
+static struct kv_op range_op(const struct rest_call *c, struct span from, struct span end)
 {
     struct kv_range r = {
         .key = from, .range_end = end, .limit = c->limit, .revision = c->revision, .page = true
@@ -91,7 +92,7 @@ static struct kv_op list_of(const struct rest_call *c, struct span from, struct 
     return (struct kv_op){ .type = KV_OP_RANGE, .range = r };
 }
 
-static struct span after(struct span key, struct arena *arena)
+static struct span next_key(struct span key, struct arena *arena)
 {
     uint8_t *next = arena_alloc(arena, key.len + 1);
     memcpy(next, key.data, key.len);
@@ -114,23 +115,26 @@ enum err rest_read_keys(const struct http_request *http, struct arena *arena, st
                              !span_starts(c->after, q.prefix)))
         return http_refuse(detail, ERR_BAD_REQUEST,
                            "page_token is not one that was given out for this list");
-    if (span_starts(q.prefix, SPAN(OWN)))
-        return http_refuse(detail, ERR_BAD_REQUEST, fault_of(q.prefix));
+    if (span_starts(q.prefix, SPAN(RESERVED)))
+        return http_refuse(detail, ERR_BAD_REQUEST, key_error(q.prefix));
     struct span end = q.prefix.len ? kv_prefix_end(q.prefix, arena) : SPAN("\0");
-    struct span from = c->after.len ? after(c->after, arena) : q.prefix.len ? q.prefix : SPAN("\0");
-    bool around = span_starts(SPAN(OWN), q.prefix);
-    if (!around || span_compare(from, SPAN(OWN)) < 0)
-        ops[n++] = list_of(c, from, around ? SPAN(OWN) : end);
+    struct span from = c->after.len   ? next_key(c->after, arena)
+                       : q.prefix.len ? q.prefix
+                                      : SPAN("\0");
+    bool around = span_starts(SPAN(RESERVED), q.prefix);
+    if (!around || span_compare(from, SPAN(RESERVED)) < 0)
+        ops[n++] = range_op(c, from, around ? SPAN(RESERVED) : end);
     if (around)
-        ops[n++] = list_of(c, span_compare(from, SPAN(OWN_END)) > 0 ? from : SPAN(OWN_END), end);
+        ops[n++] = range_op(
+            c, span_compare(from, SPAN(RESERVED_END)) > 0 ? from : SPAN(RESERVED_END), end);
     c->request.type = REQUEST_TXN;
     c->request.txn = (struct kv_txn){ .success = ops, .n_success = n };
     return ERR_OK;
 }
 
-/* ---- answers ---- */
+/* ---- responses ---- */
 
-static void about_write(struct jsonw *w, const struct kv *kv, const struct kv_version *v)
+static void write_metadata(struct jsonw *w, const struct kv *kv, const struct kv_version *v)
 {
     struct span by = kv_author(kv, v);
     jsonw_put_number(w, "version", kv_version(v));
@@ -165,9 +169,9 @@ static void written_answer(const struct rest_call *call, const struct kv *kv,
     jsonw_open(&w, &b);
     jsonw_object(&w);
     jsonw_put_text(&w, "key", call->key);
-    if (v->type != KV_BYTES) /* the body was an operation on a typed key: this is its result */
+    if (v->type != KV_BYTES) /* the body was an operation on a typed key; return its result */
         config_value_write(&w, kv_value(v), v->type);
-    about_write(&w, kv, v);
+    write_metadata(&w, kv, v);
     jsonw_object_end(&w);
     http_answer_body(out, kv_version(v) == 1 ? 201 : 200, "application/json", &b, arena);
     http_answer_header(out, "etag", version_tag(kv_version(v), SPAN_NONE, arena));
@@ -224,7 +228,7 @@ void rest_answer_keys(const struct rest_call *call, const struct kv *kv, const s
             jsonw_object(&w);
             jsonw_put_text(&w, "key", kv_key(last));
             config_value_write(&w, kv_value(last), last->type);
-            about_write(&w, kv, last);
+            write_metadata(&w, kv, last);
             jsonw_object_end(&w);
         }
         more = more || r->more || (r->n && last != r->items[r->n - 1]);

@@ -1,4 +1,4 @@
-/* Reads the requests below /v1/mesh. */
+/* Parses the requests under /v1/mesh. */
 #include "api/rest/mesh.h"
 #include <stddef.h>
 #include "api/rest/change.h"
@@ -11,41 +11,43 @@
 _Static_assert(ROUTE_MESH_RENEW - ROUTE_MESH == MESH_RENEW, "a verb for each route");
 
 enum { SERIAL_DIGITS = 32 };
-#define OF(verb) (1U << MESH_##verb)
-#define NAMED (OF(EXPLAIN) | OF(CERTIFICATE) | OF(ADMIT) | OF(REMOVE))
-#define AT(member) offsetof(struct mesh_ask, member)
+#define VERB_BIT(verb) (1U << MESH_##verb)
+#define VERBS_WITH_SERVICE                                                                         \
+    (VERB_BIT(EXPLAIN) | VERB_BIT(CERTIFICATE) | VERB_BIT(ADMIT) | VERB_BIT(REMOVE))
+#define FIELD_OFFSET(member) offsetof(struct mesh_ask, member)
 
-static const struct member {
+static const struct field {
     const char *name;
     size_t at;
     enum jdoc_type type;
     unsigned verbs;
     int64_t max;
 } members[] = {
-    { "service", AT(service), JDOC_STRING, NAMED, 0 },
-    { "ns", AT(ns), JDOC_STRING, NAMED, 0 },
-    { "from", AT(from), JDOC_STRING, OF(EXPLAIN), 0 },
-    { "method", AT(method), JDOC_STRING, OF(EXPLAIN), 0 },
-    { "path", AT(path), JDOC_STRING, OF(EXPLAIN), 0 },
-    { "after", AT(after), JDOC_STRING, OF(TRUST), 0 },
-    { "csr", AT(csr), JDOC_STRING, OF(CERTIFICATE), 0 },
-    { "token", AT(token), JDOC_STRING, OF(CERTIFICATE), 0 },
-    { "old.chain", AT(chain), JDOC_STRING, OF(CERTIFICATE), 0 },
-    { "old.signature", AT(signature), JDOC_STRING, OF(CERTIFICATE), 0 },
-    { "domain", AT(domain), JDOC_STRING, OF(INIT), 0 },
-    { "root_key", AT(root_key), JDOC_STRING, OF(RENEW), 0 },
-    { "serial", AT(serial), JDOC_STRING, OF(REVOKE), 0 },
-    { "environment", AT(environment), JDOC_STRING, OF(ADMIT), 0 },
-    { "configs", AT(configs), JDOC_STRING, OF(ADMIT), 0 },
-    { "secrets", AT(secrets), JDOC_STRING, OF(ADMIT), 0 },
-    { "ttl_s", AT(ttl_s), JDOC_NUMBER, OF(INIT) | OF(RENEW) | OF(ADMIT), AUTHORITY_TTL_MAX_S },
-    { "uses", AT(uses), JDOC_NUMBER, OF(ADMIT), AUTHORITY_JOINS_MAX },
-    { "export_root", AT(export_root), JDOC_BOOL, OF(INIT) | OF(ROTATE), 0 },
-    { "local", AT(local), JDOC_BOOL, OF(REVOKE) | OF(RENEW), 0 },
-    { "force", AT(force), JDOC_BOOL, OF(ROTATE), 0 },
+    { "service", FIELD_OFFSET(service), JDOC_STRING, VERBS_WITH_SERVICE, 0 },
+    { "ns", FIELD_OFFSET(ns), JDOC_STRING, VERBS_WITH_SERVICE, 0 },
+    { "from", FIELD_OFFSET(from), JDOC_STRING, VERB_BIT(EXPLAIN), 0 },
+    { "method", FIELD_OFFSET(method), JDOC_STRING, VERB_BIT(EXPLAIN), 0 },
+    { "path", FIELD_OFFSET(path), JDOC_STRING, VERB_BIT(EXPLAIN), 0 },
+    { "after", FIELD_OFFSET(after), JDOC_STRING, VERB_BIT(TRUST), 0 },
+    { "csr", FIELD_OFFSET(csr), JDOC_STRING, VERB_BIT(CERTIFICATE), 0 },
+    { "token", FIELD_OFFSET(token), JDOC_STRING, VERB_BIT(CERTIFICATE), 0 },
+    { "old.chain", FIELD_OFFSET(chain), JDOC_STRING, VERB_BIT(CERTIFICATE), 0 },
+    { "old.signature", FIELD_OFFSET(signature), JDOC_STRING, VERB_BIT(CERTIFICATE), 0 },
+    { "domain", FIELD_OFFSET(domain), JDOC_STRING, VERB_BIT(INIT), 0 },
+    { "root_key", FIELD_OFFSET(root_key), JDOC_STRING, VERB_BIT(RENEW), 0 },
+    { "serial", FIELD_OFFSET(serial), JDOC_STRING, VERB_BIT(REVOKE), 0 },
+    { "environment", FIELD_OFFSET(environment), JDOC_STRING, VERB_BIT(ADMIT), 0 },
+    { "configs", FIELD_OFFSET(configs), JDOC_STRING, VERB_BIT(ADMIT), 0 },
+    { "secrets", FIELD_OFFSET(secrets), JDOC_STRING, VERB_BIT(ADMIT), 0 },
+    { "ttl_s", FIELD_OFFSET(ttl_s), JDOC_NUMBER, VERB_BIT(INIT) | VERB_BIT(RENEW) | VERB_BIT(ADMIT),
+      AUTHORITY_TTL_MAX_S },
+    { "uses", FIELD_OFFSET(uses), JDOC_NUMBER, VERB_BIT(ADMIT), AUTHORITY_JOINS_MAX },
+    { "export_root", FIELD_OFFSET(export_root), JDOC_BOOL, VERB_BIT(INIT) | VERB_BIT(ROTATE), 0 },
+    { "local", FIELD_OFFSET(local), JDOC_BOOL, VERB_BIT(REVOKE) | VERB_BIT(RENEW), 0 },
+    { "force", FIELD_OFFSET(force), JDOC_BOOL, VERB_BIT(ROTATE), 0 },
 };
 
-struct reading {
+struct request_parser {
     struct mesh_ask *ask;
     struct arena *arena;
     const char **detail;
@@ -54,7 +56,7 @@ struct reading {
 #define REFUSE(r, ...)                                                                             \
     http_refuse((r)->detail, ERR_BAD_REQUEST, arena_format((r)->arena, __VA_ARGS__))
 
-static enum err take_value(struct reading *r, const struct member *m, const struct jdoc *v)
+static enum err parse_value(struct request_parser *r, const struct field *m, const struct jdoc *v)
 {
     void *to = (char *)r->ask + m->at;
     int64_t n;
@@ -76,20 +78,20 @@ static enum err take_value(struct reading *r, const struct member *m, const stru
     return ERR_OK;
 }
 
-static enum err take(struct reading *r, struct span name, const struct jdoc *v)
+static enum err parse_field(struct request_parser *r, struct span name, const struct jdoc *v)
 {
     for (size_t i = 0; i < sizeof(members) / sizeof(*members); i++)
         if (span_is(name, members[i].name) && (members[i].verbs >> r->ask->verb & 1))
-            return take_value(r, &members[i], v);
+            return parse_value(r, &members[i], v);
     return REFUSE(r, "this request takes no \"%.64s\"", arena_text(r->arena, name));
 }
 
-static enum err take_pair(void *context, struct span name, struct span value)
+static enum err parse_query_param(void *context, struct span name, struct span value)
 {
-    return take(context, name, &(struct jdoc){ .type = JDOC_STRING, .text = value });
+    return parse_field(context, name, &(struct jdoc){ .type = JDOC_STRING, .text = value });
 }
 
-static enum err take_body(struct reading *r, const struct http_request *http)
+static enum err parse_body(struct request_parser *r, const struct http_request *http)
 {
     struct jdoc *body;
     if (http->query.len)
@@ -102,16 +104,16 @@ static enum err take_body(struct reading *r, const struct http_request *http)
     for (uint32_t i = 0; e == ERR_OK && i < body->n; i++) {
         const struct jdoc *v = &body->items[i];
         bool old = span_is(v->name, "old") && v->type == JDOC_OBJECT;
-        e = old ? ERR_OK : take(r, v->name, v);
+        e = old ? ERR_OK : parse_field(r, v->name, v);
         for (uint32_t k = 0; old && e == ERR_OK && k < v->n; k++)
-            e = take(r, arena_format_span(r->arena, "old.%.*s", SPAN_ARG(v->items[k].name)),
-                     &v->items[k]);
+            e = parse_field(r, arena_format_span(r->arena, "old.%.*s", SPAN_ARG(v->items[k].name)),
+                            &v->items[k]);
     }
     return e;
 }
 
-/* As Envoy logs it or as OpenSSL prints it. */
-static enum err read_serial(struct reading *r)
+/* Normalizes a certificate serial number given in Envoy's log format or in OpenSSL's. */
+static enum err read_serial(struct request_parser *r)
 {
     char *digits = arena_text(r->arena, r->ask->serial);
     size_t n = 0;
@@ -124,7 +126,7 @@ static enum err read_serial(struct reading *r)
     return ERR_OK;
 }
 
-static enum err read_proof(struct reading *r)
+static enum err read_proof(struct request_parser *r)
 {
     struct mesh_ask *a = r->ask;
     struct buf b;
@@ -138,15 +140,16 @@ static enum err read_proof(struct reading *r)
     return a->csr.len ? ERR_OK : REFUSE(r, "csr is missing");
 }
 
-static void grant(struct reading *r, struct grant g, const char *verb, struct grants *out)
+static void grant(struct request_parser *r, struct grant g, const char *verb, struct grants *out)
 {
     bool good = !grant_verb(&g, verb) && grant_expand(&g, r->arena, out);
     CHECK(good);
 }
 
-/* Outside the default namespace a service gets no configs or secrets unless they are named: two
- * services of one name would share them. */
-static enum err plan_role(struct reading *r)
+/* Builds the role of an admitted service. Outside the default namespace it gets no configs or
+ * secrets unless the request names them, since services with the same name would otherwise share
+ * them. */
+static enum err plan_role(struct request_parser *r)
 {
     struct mesh_ask *a = r->ask;
     struct grants *all = ARENA_NEW(r->arena, struct grants);
@@ -192,10 +195,11 @@ static bool is_domain(struct span text)
     return mesh_word(text) && mesh_is_host(text) && text.data[text.len - 1] > '9';
 }
 
-static enum err complete(struct reading *r)
+static enum err validate_request(struct request_parser *r)
 {
     struct mesh_ask *a = r->ask;
-    if (((NAMED >> a->verb & 1) && !mesh_name_read(a->service, a->ns, r->arena, &a->name)) ||
+    if (((VERBS_WITH_SERVICE >> a->verb & 1) &&
+         !mesh_name_read(a->service, a->ns, r->arena, &a->name)) ||
         (a->verb == MESH_EXPLAIN && !mesh_name_read(a->from, a->name.ns, r->arena, &a->caller)))
         return REFUSE(r, "a service in the mesh is [NAMESPACE/]NAME, each 1 to %d of a-z 0-9 . _ -",
                       MESH_NAME_MAX);
@@ -219,11 +223,12 @@ static enum err complete(struct reading *r)
 enum err rest_read_mesh(const struct http_request *http, struct arena *arena, struct rest_call *c,
                         const char **detail)
 {
-    struct reading r = { ARENA_NEW(arena, struct mesh_ask), arena, detail };
+    struct request_parser r = { ARENA_NEW(arena, struct mesh_ask), arena, detail };
     c->kind = REST_MESH;
     c->mesh = r.ask;
     r.ask->verb = (enum mesh_verb)(c->route - ROUTE_MESH);
-    enum err e = r.ask->verb < MESH_CERTIFICATE ? http_query_each(http->query, arena, take_pair, &r)
-                                                : take_body(&r, http);
-    return e == ERR_OK ? complete(&r) : e;
+    enum err e = r.ask->verb < MESH_CERTIFICATE
+                     ? http_query_each(http->query, arena, parse_query_param, &r)
+                     : parse_body(&r, http);
+    return e == ERR_OK ? validate_request(&r) : e;
 }

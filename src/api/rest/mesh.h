@@ -1,9 +1,9 @@
-/* mesh: the requests below /v1/mesh, which node/mesh answers. */
+/* mesh: the parsed requests under /v1/mesh, which node/mesh handles. */
 #pragma once
 #include "core/auth/auth.h"
 #include "core/mesh/mesh.h"
 
-/* In the order of route.def. From MESH_INIT on they are an administrator's. */
+/* In the same order as in route.def. MESH_INIT and the verbs after it are for administrators. */
 enum mesh_verb {
     MESH_OVERVIEW,
     MESH_EXPLAIN,
@@ -17,18 +17,18 @@ enum mesh_verb {
     MESH_RENEW
 };
 
-enum { MESH_TEXT_MAX = 8192 }; /* bytes of any text in a request */
+enum { MESH_TEXT_MAX = 8192 }; /* maximum length of any string in a request */
 
-/* What was left out is empty or 0. */
+/* A parsed request. Omitted fields are empty or 0. */
 struct mesh_ask {
     enum mesh_verb verb;
-    struct mesh_name name, caller; /* of service and from */
+    struct mesh_name name, caller; /* parsed from `service` and `from` */
     struct span ns, service, from, method, path, after;
-    struct span csr, token, chain, signature; /* signature: decoded */
-    struct span domain, root_key, serial;     /* serial: lower case, digits alone */
+    struct span csr, token, chain, signature; /* signature is already base64-decoded */
+    struct span domain, root_key, serial;     /* serial is lower-case hex without colons */
     struct span environment, configs, secrets;
-    int64_t ttl_s, uses, version; /* version: of after */
+    int64_t ttl_s, uses, version; /* version is `after` parsed as a number */
     bool export_root, force;
-    bool local;            /* REVOKE, RENEW: of this region's own issuer, without the home */
-    struct auth_goal role; /* ADMIT: what the service may do */
+    bool local;            /* REVOKE, RENEW: act on this region's issuer without the home region */
+    struct auth_goal role; /* ADMIT: the service's permissions */
 };

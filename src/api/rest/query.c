@@ -1,8 +1,8 @@
-/* What most routes take in their query, and preconditions. */
+/* Parses the query parameters and preconditions that most REST routes share. */
 #include "api/rest/rest_int.h"
 #include "base/check.h"
 
-struct reading {
+struct query_parser {
     struct arena *arena;
     struct rest_call *call;
     struct query *query;
@@ -10,16 +10,16 @@ struct reading {
     struct span consistency;
 };
 
-/* ---- the query ---- */
+/* ---- query parameters ---- */
 
-static const char *const known[] = { "prefix",      "key",        "environment", "own",
-                                     "consistency", "revision",   "limit",       "version",
-                                     "page_token",  "confirm",    "resolve",     "dry_run",
-                                     "force",       "change_log", "lease",       "stable",
-                                     "now" };
+static const char *const known_params[] = { "prefix",      "key",        "environment", "own",
+                                            "consistency", "revision",   "limit",       "version",
+                                            "page_token",  "confirm",    "resolve",     "dry_run",
+                                            "force",       "change_log", "lease",       "stable",
+                                            "now" };
 
-/* The switch of that name; NULL: it is another parameter. */
-static bool *yes_of(struct rest_call *c, struct span name)
+/* Returns the field for a boolean parameter, or NULL if the name is not one. */
+static bool *bool_param(struct rest_call *c, struct span name)
 {
     return span_is(name, "own")       ? &c->own
            : span_is(name, "resolve") ? &c->resolve
@@ -30,41 +30,41 @@ static bool *yes_of(struct rest_call *c, struct span name)
                                       : NULL;
 }
 
-static enum err refuse_unknown(struct reading *r)
+static enum err refuse_unknown(struct query_parser *r)
 {
     struct buf b;
     buf_open(&b, r->arena->alloc);
     buf_text(&b, "unknown query parameter; known are:");
-    for (size_t i = 0; i < sizeof(known) / sizeof(known[0]); i++)
-        buf_format(&b, " %s", known[i]);
+    for (size_t i = 0; i < sizeof(known_params) / sizeof(known_params[0]); i++)
+        buf_format(&b, " %s", known_params[i]);
     const char *detail = arena_take_text(r->arena, &b);
     return http_refuse(r->detail, ERR_BAD_REQUEST, detail);
 }
 
-static enum err take_number(struct reading *r, struct span value, int64_t low, int64_t high,
-                            int64_t *out, const char *detail)
+static enum err parse_number(struct query_parser *r, struct span value, int64_t low, int64_t high,
+                             int64_t *out, const char *detail)
 {
     return number_read(value, out) && *out >= low && *out <= high
                ? ERR_OK
                : http_refuse(r->detail, ERR_BAD_REQUEST, detail);
 }
 
-static enum err take_revision(struct reading *r, struct span value)
+static enum err parse_revision(struct query_parser *r, struct span value)
 {
     struct query *q = r->query;
     q->has_revision = true;
     if (r->call->route == ROUTE_WATCH &&
         watch_token_read(value, &r->call->token_region, &q->revision))
         return ERR_OK;
-    return take_number(r, value, 0, INT64_MAX - 1, &q->revision,
-                       "revision must be a whole number, 0 or more");
+    return parse_number(r, value, 0, INT64_MAX - 1, &q->revision,
+                        "revision must be a whole number, 0 or more");
 }
 
-static enum err take_pair(void *context, struct span name, struct span value)
+static enum err parse_query_param(void *context, struct span name, struct span value)
 {
-    struct reading *r = context;
+    struct query_parser *r = context;
     struct query *q = r->query;
-    bool *yes = yes_of(r->call, name);
+    bool *yes = bool_param(r->call, name);
     if (yes) {
         *yes = span_is(value, "true");
         return *yes || span_is(value, "false")
@@ -95,21 +95,21 @@ static enum err take_pair(void *context, struct span name, struct span value)
     } else if (span_is(name, "page_token")) {
         q->page_token = value;
     } else if (span_is(name, "revision")) {
-        return take_revision(r, value);
+        return parse_revision(r, value);
     } else if (span_is(name, "limit")) {
-        return take_number(r, value, 1, REST_PAGE_MAX, &q->limit,
-                           "limit must be a number from 1 to 1000");
+        return parse_number(r, value, 1, REST_PAGE_MAX, &q->limit,
+                            "limit must be a number from 1 to 1000");
     } else if (span_is(name, "version")) {
         r->call->has_version = true;
-        return take_number(r, value, 0, INT64_MAX, &r->call->version,
-                           "version must be a whole number, 0 or more");
+        return parse_number(r, value, 0, INT64_MAX, &r->call->version,
+                            "version must be a whole number, 0 or more");
     } else {
         return refuse_unknown(r);
     }
     return ERR_OK;
 }
 
-/* Refuses a parameter that looks like a condition or a scope of a write, but would be ignored. */
+/* Rejects a parameter that looks like a condition or scope of a write but would be ignored. */
 static enum err check_write(const struct rest_call *c, const struct query *q, const char **detail)
 {
     bool rule = c->route == ROUTE_SCHEMA || c->route == ROUTE_GUARD;
@@ -131,11 +131,11 @@ static enum err check_write(const struct rest_call *c, const struct query *q, co
 enum err query_read(const struct http_request *http, struct arena *arena, struct rest_call *call,
                     struct query *out, const char **detail)
 {
-    struct reading r = { .arena = arena, .call = call, .query = out, .detail = detail };
+    struct query_parser r = { .arena = arena, .call = call, .query = out, .detail = detail };
     *out = (struct query){ .limit = 0 };
     call->environment = SPAN("default");
     *detail = "a percent escape in the query is not valid";
-    enum err e = http_query_each(http->query, arena, take_pair, &r);
+    enum err e = http_query_each(http->query, arena, parse_query_param, &r);
     if (e == ERR_OK && (call->writes || call->deletes))
         e = check_write(call, out, detail);
     if (e != ERR_OK)
@@ -168,7 +168,7 @@ enum err part_read(const struct rest_call *call, struct arena *arena, struct spa
     return e;
 }
 
-/* ---- preconditions: they become compares, so they hold at the moment of the write ---- */
+/* ---- preconditions: they become compares, so they are atomic with the write ---- */
 
 enum err conditions_read(const struct http_request *http, struct rest_call *c, const char **detail)
 {

@@ -1,19 +1,19 @@
-/* Reads requests to /v1/regions and /v1/conflicts. The node answers them. */
+/* Parses requests to /v1/regions and /v1/conflicts, which the node then handles. */
 #include "api/rest/region.h"
 #include "api/rest/change.h"
 
-struct reading {
+struct request_parser {
     struct region_ask *ask;
     struct arena *arena;
     const char **detail;
 };
 
-/* What a method means with the word behind the colon of a path. */
+/* Maps a route, an HTTP method and the ":action" suffix of the path to a verb. */
 static const struct action {
     enum rest_route route;
-    const char *methods, *word;
+    const char *methods, *suffix;
     enum region_verb verb;
-    const char *members[5]; /* of the body */
+    const char *members[5]; /* fields allowed in the body */
 } actions[] = {
     { ROUTE_REGIONS, "GET, HEAD", "", REGIONS_STATUS, { NULL } },
     { ROUTE_REGIONS_ACTION, "GET, HEAD", "health", REGIONS_HEALTH, { NULL } },
@@ -45,22 +45,22 @@ static const struct action *action_of(const struct rest_call *c, struct span met
                                       struct span *name)
 {
     const uint8_t *colon = name->len ? memchr(name->data, ':', name->len) : NULL;
-    struct span word = SPAN_NONE;
+    struct span suffix = SPAN_NONE;
     if (c->route == ROUTE_REGIONS_ACTION) {
-        word = *name;
+        suffix = *name;
         name->len = 0;
     } else if (colon) {
-        word = span_from(*name, (size_t)(colon - name->data) + 1);
-        name->len -= word.len + 1;
+        suffix = span_from(*name, (size_t)(colon - name->data) + 1);
+        name->len -= suffix.len + 1;
     }
     for (size_t i = 0; i < sizeof(actions) / sizeof(*actions); i++)
-        if ((int)actions[i].route == c->route && span_is(word, actions[i].word) &&
+        if ((int)actions[i].route == c->route && span_is(suffix, actions[i].suffix) &&
             http_method_is(actions[i].methods, method))
             return &actions[i];
     return NULL;
 }
 
-/* ---- the query ---- */
+/* ---- query parameters ---- */
 
 static bool read_policy(struct span value, struct region_ask *a)
 {
@@ -73,18 +73,19 @@ static bool read_policy(struct span value, struct region_ask *a)
     return span_is(value, "siblings") || span_is(value, "first-writer");
 }
 
-static enum err take_number(const struct reading *r, struct span value, int64_t max, int64_t *out,
-                            const char *rule)
+static enum err parse_number(const struct request_parser *r, struct span value, int64_t max,
+                             int64_t *out, const char *rule)
 {
     *r->detail = rule;
     return number_read(value, out) && *out >= 1 && *out <= max ? ERR_OK : ERR_BAD_REQUEST;
 }
 
-static enum err take_of_list(const struct reading *r, struct span name, struct span value)
+static enum err parse_conflicts_param(const struct request_parser *r, struct span name,
+                                      struct span value)
 {
     struct region_ask *a = r->ask;
     if (span_is(name, "limit"))
-        return take_number(r, value, REST_PAGE_MAX, &a->limit, "limit must be from 1 to 1000");
+        return parse_number(r, value, REST_PAGE_MAX, &a->limit, "limit must be from 1 to 1000");
     *r->detail = "preview must be first-writer, siblings or home:REGION";
     if (span_is(name, "preview"))
         return read_policy(value, a) ? ERR_OK : ERR_BAD_REQUEST;
@@ -98,25 +99,25 @@ static enum err take_of_list(const struct reading *r, struct span name, struct s
     return ERR_OK;
 }
 
-static enum err take_pair(void *context, struct span name, struct span value)
+static enum err parse_query_param(void *context, struct span name, struct span value)
 {
-    const struct reading *r = context;
+    const struct request_parser *r = context;
     struct region_ask *a = r->ask;
     bool forces =
         a->verb == REGIONS_REMOVE || a->verb == REGIONS_RESTORE || a->verb == REGIONS_HOME;
     if (a->verb == REGIONS_CONFLICTS)
-        return take_of_list(r, name, value);
+        return parse_conflicts_param(r, name, value);
     if (a->verb == REGIONS_EXPLAIN && (span_is(name, "address") || span_is(name, "service"))) {
         *(span_is(name, "address") ? &a->address : &a->service) = value;
         return ERR_OK;
     }
     if (span_is(name, "limit") && a->verb == REGIONS_WHAT_IF_LOST)
-        return take_number(r, value, REGIONS_WRITES_MAX, &a->limit, "limit must be 1 to 100000");
+        return parse_number(r, value, REGIONS_WRITES_MAX, &a->limit, "limit must be 1 to 100000");
     if (span_is(name, "seconds") && a->verb == REGIONS_DRILL)
-        return take_number(r, value, REGIONS_DRILL_MAX_S, &a->drill_s, "seconds must be 1 to 300");
+        return parse_number(r, value, REGIONS_DRILL_MAX_S, &a->drill_s, "seconds must be 1 to 300");
     if (span_is(name, "wait_ms") && a->verb >= REGIONS_ADD)
-        return take_number(r, value, REGIONS_WAIT_MAX_MS, &a->wait_ms,
-                           "wait_ms must be 1 to 600000");
+        return parse_number(r, value, REGIONS_WAIT_MAX_MS, &a->wait_ms,
+                            "wait_ms must be 1 to 600000");
     if (!span_is(name, "force") || !forces)
         return http_refuse(r->detail, ERR_BAD_REQUEST, "this action does not take that parameter");
     *r->detail = "force must be true or false";
@@ -126,7 +127,8 @@ static enum err take_pair(void *context, struct span name, struct span value)
 
 /* ---- the body ---- */
 
-static bool read_list(const struct reading *r, const struct jdoc *list, size_t max, size_t len_max)
+static bool read_list(const struct request_parser *r, const struct jdoc *list, size_t max,
+                      size_t len_max)
 {
     if (!list)
         return true;
@@ -152,7 +154,7 @@ static bool read_sharing(struct span policy, struct region_ask *a)
     return a->type < REGION_TYPES;
 }
 
-static enum err read_members(const struct reading *r, const struct jdoc *body)
+static enum err read_body_fields(const struct request_parser *r, const struct jdoc *body)
 {
     struct region_ask *a = r->ask;
     struct span policy = SPAN("home");
@@ -187,7 +189,7 @@ enum err rest_read_regions(const struct http_request *http, struct arena *arena,
                            struct rest_call *c, const char **detail)
 {
     struct region_ask *a = c->regions = ARENA_NEW(arena, struct region_ask);
-    struct reading r = { a, arena, detail };
+    struct request_parser r = { a, arena, detail };
     struct jdoc *body;
     c->kind = REST_REGIONS;
     enum err e = part_read(c, arena, &a->name, detail);
@@ -201,13 +203,14 @@ enum err rest_read_regions(const struct http_request *http, struct arena *arena,
     a->wait_ms = REGIONS_WAIT_MS;
     a->drill_s = a->verb == REGIONS_DRILL ? REGIONS_DRILL_S : 0;
     *detail = NULL;
-    e = http_is_json(http) ? http_query_each(http->query, arena, take_pair, &r) : ERR_MEDIA_TYPE;
+    e = http_is_json(http) ? http_query_each(http->query, arena, parse_query_param, &r)
+                           : ERR_MEDIA_TYPE;
     if (e == ERR_OK)
         e = change_body(http->body.len ? http->body : SPAN("{}"), arena, &body, detail);
     if (e == ERR_OK)
         e = change_members(body, action->members, arena, detail);
     if (e == ERR_OK)
-        e = read_members(&r, body);
+        e = read_body_fields(&r, body);
     if (e != ERR_OK)
         return e;
     *detail = NULL;

@@ -1,4 +1,4 @@
-/* rollout: the routes of /v1/rollouts, and what rollouts mean for subscriptions. */
+/* rollout: the routes of /v1/rollouts, and the effect of rollouts on subscriptions. */
 #pragma once
 #include "api/rest/rest.h"
 #include "core/config/rollout.h"
@@ -6,25 +6,26 @@
 struct rollout_ask {
     enum { ROLLOUTS_LIST, ROLLOUTS_GET, ROLLOUTS_CLIENTS, ROLLOUTS_START, ROLLOUTS_COMMAND } what;
     int64_t id, before, limit, offset;
-    unsigned phases;        /* LIST: a bit for each enum rollout_phase */
-    enum rollout_verb verb; /* COMMAND */
-    int64_t wave;           /* only while so many waves have begun; -1: in whichever */
+    unsigned phases;        /* LIST: bit mask of enum rollout_phase */
+    enum rollout_verb verb; /* used by COMMAND */
+    int64_t wave;           /* precondition on the number of started waves; -1 for none */
     struct span why;
     struct rollout_start start;
 };
 
-/* What is known of a rollout besides its keys. */
+/* Runtime status of a rollout that is not stored in its keys. */
 struct rollout_told {
-    const struct rollout_census *census; /* NULL: clients were not counted */
-    struct span report;                  /* of the leader: see rollout_report. May be empty */
-    const struct rollout_seen *regions;  /* the others */
+    const struct rollout_census *census; /* NULL if the clients were not counted */
+    struct span report;                  /* the leader's rollout_report; may be empty */
+    const struct rollout_seen *regions;  /* reports of the other regions */
     size_t n_regions;
     int status;
 };
+/* Responds with the details of one rollout. */
 void rest_rollout(const struct rest_call *call, const struct rollout *r,
                   const struct rollout_told *told, const struct kv *kv, struct arena *arena,
                   struct http_answer *out);
-/* Those that the caller may see. */
+/* Responds with the list of rollouts that the caller is allowed to see. */
 void rest_rollouts(const struct rest_call *call, const struct kv *kv, struct arena *arena,
                    struct http_answer *out);
 void rest_rollout_clients(const struct rollout_ask *ask, const struct rollout *r,
@@ -33,10 +34,11 @@ void rest_rollout_clients(const struct rollout_ask *ask, const struct rollout *r
 
 /* ---- subscriptions ---- */
 
-/* Whether a rollout of the set changes a key that the scope looks at. */
+/* True if a rollout in the set changes a key within the subscription's scope. */
 bool rest_push_rolled(const struct delivery_scope *s, const struct rollout_set *set);
-/* As rest_push_changes, for one subscriber: what differs for it between two revisions, of these
- * changes and of the keys of rollouts. anew: tell those keys also when they do not differ. */
+/* Input of rest_push_step, which is rest_push_changes for a single subscriber. It encodes what
+ * differs for that subscriber between two revisions, among these changes and the keys of rollouts.
+ * If anew is set, the keys of rollouts are sent even if they are unchanged. */
 struct push_step {
     struct rollout_view before, after;
     const struct kv_change *const *changes;

@@ -1,10 +1,10 @@
-/* /v1/rollouts: what is asked. And who a reader of configs is. */
+/* Parses requests to /v1/rollouts, and the client labels that decide which values a reader gets. */
 #include "api/rest/change.h"
 #include "api/rest/rollout.h"
 
 enum { ALL_PHASES = (1 << ROLLOUT_PHASES) - 1, ACTIVE_PHASES = (1 << ROLLOUT_DONE) - 1 };
 
-struct asking {
+struct request_parser {
     struct rest_call *call;
     struct rollout_ask *ask;
     const char **detail;
@@ -12,12 +12,12 @@ struct asking {
 
 /* ---- queries ---- */
 
-static enum err must(struct asking *a, bool good, const char *why)
+static enum err require(struct request_parser *a, bool good, const char *why)
 {
     return good ? ERR_OK : http_refuse(a->detail, ERR_BAD_REQUEST, why);
 }
 
-static enum err take_of_start(struct asking *a, struct span name, struct span value)
+static enum err parse_start_param(struct request_parser *a, struct span name, struct span value)
 {
     bool *yes = span_is(name, "dry_run")   ? &a->call->dry_run
                 : span_is(name, "confirm") ? &a->call->consent.confirmed
@@ -25,48 +25,48 @@ static enum err take_of_start(struct asking *a, struct span name, struct span va
                                            : NULL;
     if (span_is(name, "environment")) {
         a->call->environment = value;
-        return must(a, environment_name(value), ENVIRONMENT_RULE);
+        return require(a, environment_name(value), ENVIRONMENT_RULE);
     }
     if (yes)
         *yes = span_is(value, "true");
-    return must(a, yes && (*yes || span_is(value, "false")),
-                "the query takes environment, and dry_run, confirm and force as true or false");
+    return require(a, yes && (*yes || span_is(value, "false")),
+                   "the query takes environment, and dry_run, confirm and force as true or false");
 }
 
-static enum err take_state(struct asking *a, struct span value)
+static enum err parse_state_filter(struct request_parser *a, struct span value)
 {
     a->ask->phases = span_is(value, "active") ? ACTIVE_PHASES : 0;
     for (enum rollout_phase p = 0; p < ROLLOUT_PHASES; p++)
         a->ask->phases |= (unsigned)span_is(value, rollout_phase_name(p)) << p;
-    return must(a, a->ask->phases,
-                "state must be active, waiting, going, held, paused, done or undone");
+    return require(a, a->ask->phases,
+                   "state must be active, waiting, going, held, paused, done or undone");
 }
 
-static enum err take_pair(void *context, struct span name, struct span value)
+static enum err parse_query_param(void *context, struct span name, struct span value)
 {
-    struct asking *a = context;
+    struct request_parser *a = context;
     struct rollout_ask *k = a->ask;
     bool list = k->what == ROLLOUTS_LIST, clients = k->what == ROLLOUTS_CLIENTS;
     if (k->what == ROLLOUTS_START)
-        return take_of_start(a, name, value);
+        return parse_start_param(a, name, value);
     if ((list || clients) && span_is(name, "limit"))
-        return must(a, number_read(value, &k->limit) && k->limit && k->limit <= REST_PAGE_MAX,
-                    "limit must be a number from 1 to 1000");
+        return require(a, number_read(value, &k->limit) && k->limit && k->limit <= REST_PAGE_MAX,
+                       "limit must be a number from 1 to 1000");
     if (clients && span_is(name, "offset"))
-        return must(a, number_read(value, &k->offset), "offset must be a whole number");
+        return require(a, number_read(value, &k->offset), "offset must be a whole number");
     if (list && span_is(name, "before"))
-        return must(a, number_read(value, &k->before), "before must be the id of a rollout");
+        return require(a, number_read(value, &k->before), "before must be the id of a rollout");
     if (list && span_is(name, "state"))
-        return take_state(a, value);
-    return must(a, false,
-                "unknown query parameter; a list of rollouts takes state, limit and before, "
-                "one of clients limit and offset");
+        return parse_state_filter(a, value);
+    return require(a, false,
+                   "unknown query parameter; a list of rollouts takes state, limit and before, "
+                   "one of clients limit and offset");
 }
 
 /* ---- bodies ---- */
 
-/* The members of the plan are read with the state at hand, because guards may set them. */
-static enum err read_start(struct asking *a, const struct jdoc *body, struct arena *arena)
+/* The plan's fields are parsed later, when the store is available, because guards can set them. */
+static enum err read_start(struct request_parser *a, const struct jdoc *body, struct arena *arena)
 {
     struct rollout_start *s = &a->ask->start;
     struct change_set *c = s->set = ARENA_NEW(arena, struct change_set);
@@ -82,15 +82,15 @@ static enum err read_start(struct asking *a, const struct jdoc *body, struct are
     if (e == ERR_OK)
         e = change_text(body, "change_log", CHANGE_LOG_MAX, arena, &c->log, a->detail);
     if (e == ERR_OK)
-        e = must(a, s->draft ? !c->list && !c->log.len : jdoc_is(c->list, JDOC_ARRAY),
-                 "give either changes, as for /v1/txn and with a change_log, or a draft");
+        e = require(a, s->draft ? !c->list && !c->log.len : jdoc_is(c->list, JDOC_ARRAY),
+                    "give either changes, as for /v1/txn and with a change_log, or a draft");
     if (e == ERR_OK && c->list && c->list->n > CHANGES_MAX)
         e = http_refuse(a->detail, ERR_CHANGES,
                         "a rollout takes 120 changes, or 60 with a change_log");
     return e;
 }
 
-static enum err read_command(struct asking *a, const struct jdoc *body, struct arena *arena)
+static enum err read_command(struct request_parser *a, const struct jdoc *body, struct arena *arena)
 {
     static const char *const members[] = { "why", "wave", NULL };
     enum err e = change_members(body, members, arena, a->detail);
@@ -99,11 +99,12 @@ static enum err read_command(struct asking *a, const struct jdoc *body, struct a
     return e == ERR_OK ? change_count(body, "wave", arena, &a->ask->wave, a->detail) : e;
 }
 
-static enum err read_rest(const struct http_request *http, struct arena *arena, struct asking *a)
+static enum err read_query_and_body(const struct http_request *http, struct arena *arena,
+                                    struct request_parser *a)
 {
     struct jdoc *body;
     *a->detail = "a percent escape in the query is not valid";
-    enum err e = http_query_each(http->query, arena, take_pair, a);
+    enum err e = http_query_each(http->query, arena, parse_query_param, a);
     if (e != ERR_OK || a->ask->what < ROLLOUTS_START)
         return e;
     if (!http_is_json(http))
@@ -111,7 +112,7 @@ static enum err read_rest(const struct http_request *http, struct arena *arena, 
     e = change_body(http->body.len ? arena_copy(arena, http->body) : SPAN("{}"), arena, &body,
                     a->detail);
     if (e == ERR_OK)
-        e = must(a, body->type == JDOC_OBJECT, "the body must be an object");
+        e = require(a, body->type == JDOC_OBJECT, "the body must be an object");
     if (e != ERR_OK)
         return e;
     return a->ask->what == ROLLOUTS_START ? read_start(a, body, arena)
@@ -120,7 +121,8 @@ static enum err read_rest(const struct http_request *http, struct arena *arena, 
 
 /* ---- routes ---- */
 
-static struct asking begin(struct rest_call *c, struct arena *arena, const char **detail)
+static struct request_parser parser_open(struct rest_call *c, struct arena *arena,
+                                         const char **detail)
 {
     struct rollout_ask *k = c->rollout = ARENA_NEW(arena, struct rollout_ask);
     c->kind = REST_ROLLOUTS;
@@ -129,22 +131,22 @@ static struct asking begin(struct rest_call *c, struct arena *arena, const char 
     k->before = INT64_MAX;
     k->phases = ALL_PHASES;
     k->wave = -1;
-    return (struct asking){ c, k, detail };
+    return (struct request_parser){ c, k, detail };
 }
 
 enum err rest_read_rollouts(const struct http_request *http, struct arena *arena,
                             struct rest_call *c, const char **detail)
 {
-    struct asking a = begin(c, arena, detail);
+    struct request_parser a = parser_open(c, arena, detail);
     a.ask->what = span_is(http->method, "POST") ? ROLLOUTS_START : ROLLOUTS_LIST;
-    return read_rest(http, arena, &a);
+    return read_query_and_body(http, arena, &a);
 }
 
 enum err rest_read_rollout(const struct http_request *http, struct arena *arena,
                            struct rest_call *c, const char **detail)
 {
     static const char *const verbs[] = { ":pause", ":resume", ":approve", ":next", ":abort" };
-    struct asking a = begin(c, arena, detail);
+    struct request_parser a = parser_open(c, arena, detail);
     struct rollout_ask *k = a.ask;
     uint64_t id;
     size_t digits = number_digits(c->part, &id);
@@ -162,10 +164,10 @@ enum err rest_read_rollout(const struct http_request *http, struct arena *arena,
                            "a rollout has :pause, :resume, :approve, :next and :abort");
     if (span_is(http->method, "POST") != (verb.len > 0))
         return http_refuse(detail, ERR_METHOD_NOT_ALLOWED, verb.len ? "POST" : "GET, HEAD");
-    return read_rest(http, arena, &a);
+    return read_query_and_body(http, arena, &a);
 }
 
-/* ---- readers ---- */
+/* ---- config readers ---- */
 
 enum err labels_read(const struct http_request *http, struct arena *arena, struct rest_call *c,
                      const char **detail)

@@ -1,16 +1,16 @@
-/* /v1/rollouts: the answers. */
+/* Encodes the responses of /v1/rollouts. */
 #include "api/rest/change.h"
 #include "api/rest/rollout.h"
 
-enum { ZONES_TOLD_MAX = 64 };
+enum { ZONES_LISTED_MAX = 64 };
 
-struct writing {
+struct response_writer {
     struct buf b;
     struct jsonw w;
     struct arena *arena;
 };
 
-static void begin(struct writing *x, struct arena *arena)
+static void response_open(struct response_writer *x, struct arena *arena)
 {
     x->arena = arena;
     buf_open(&x->b, arena->alloc);
@@ -18,13 +18,13 @@ static void begin(struct writing *x, struct arena *arena)
     jsonw_object(&x->w);
 }
 
-static void end(struct writing *x, int status, struct http_answer *out)
+static void response_close(struct response_writer *x, int status, struct http_answer *out)
 {
     jsonw_object_end(&x->w);
     http_answer_body(out, status, "application/json", &x->b, x->arena);
 }
 
-static struct jsonw *named(struct writing *x, const char *name)
+static struct jsonw *field(struct response_writer *x, const char *name)
 {
     jsonw_name(&x->w, name);
     return &x->w;
@@ -32,7 +32,7 @@ static struct jsonw *named(struct writing *x, const char *name)
 
 /* ---- one rollout ---- */
 
-static void head_write(struct writing *x, const struct rollout *r, int64_t now_ms)
+static void head_write(struct response_writer *x, const struct rollout *r, int64_t now_ms)
 {
     const struct rollout_state *s = &r->state;
     jsonw_put_number(&x->w, "id", r->id);
@@ -51,15 +51,18 @@ static void head_write(struct writing *x, const struct rollout *r, int64_t now_m
     rollout_settings_write(&x->w, &r->plan);
 }
 
-static void value_write(struct writing *x, const char *name, struct span value, uint8_t type)
+static void value_write(struct response_writer *x, const char *name, struct span value,
+                        uint8_t type)
 {
     if (x->b.len + value.len <= CHANGE_ANSWER_BYTES_MAX)
-        config_plain_write(named(x, name), value, type);
+        config_plain_write(field(x, name), value, type);
 }
 
-/* The old value is told for as long as the key's history has it. unstored: of a dry run. */
-static void values_write(struct writing *x, const struct rollout *r, const struct rollout_change *c,
-                         const struct change *unstored, const struct kv *kv)
+/* Writes the old and new values; the old one only while the key's history has it. For a dry run,
+ * `unstored` holds the new value. */
+static void values_write(struct response_writer *x, const struct rollout *r,
+                         const struct rollout_change *c, const struct change *unstored,
+                         const struct kv *kv)
 {
     struct keys_room room;
     const struct kv_version *v = NULL;
@@ -73,9 +76,9 @@ static void values_write(struct writing *x, const struct rollout *r, const struc
         value_write(x, "to", kv_value(v), v->type);
 }
 
-/* kv: NULL, without values. */
-static void changes_write(struct writing *x, const struct rollout *r, const struct change *unstored,
-                          const struct kv *kv)
+/* If kv is NULL, the values are omitted. */
+static void changes_write(struct response_writer *x, const struct rollout *r,
+                          const struct change *unstored, const struct kv *kv)
 {
     jsonw_put_array(&x->w, "changes");
     for (size_t i = 0; i < r->plan.n_changes; i++) {
@@ -91,7 +94,7 @@ static void changes_write(struct writing *x, const struct rollout *r, const stru
     jsonw_array_end(&x->w);
 }
 
-static void tally_write(struct writing *x, const struct rollout_tally *t)
+static void tally_write(struct response_writer *x, const struct rollout_tally *t)
 {
     jsonw_put_number(&x->w, "units", t->units);
     jsonw_put_number(&x->w, "in", t->in);
@@ -99,7 +102,8 @@ static void tally_write(struct writing *x, const struct rollout_tally *t)
     jsonw_put_number(&x->w, "failed", t->failed);
 }
 
-static void waves_write(struct writing *x, const struct rollout *r, const struct rollout_census *c)
+static void waves_write(struct response_writer *x, const struct rollout *r,
+                        const struct rollout_census *c)
 {
     struct rollout_tally tallies[ROLLOUT_ALL_WAVES_MAX];
     if (c)
@@ -117,12 +121,12 @@ static void waves_write(struct writing *x, const struct rollout *r, const struct
     jsonw_array_end(&x->w);
 }
 
-static void clients_write(struct writing *x, const struct rollout *r,
+static void clients_write(struct response_writer *x, const struct rollout *r,
                           const struct rollout_census *c)
 {
     struct rollout_counts k = rollout_count(&r->state, c);
-    struct rollout_tally zones[ZONES_TOLD_MAX];
-    size_t n = rollout_zones(&r->state, c, zones, ZONES_TOLD_MAX);
+    struct rollout_tally zones[ZONES_LISTED_MAX];
+    size_t n = rollout_zones(&r->state, c, zones, ZONES_LISTED_MAX);
     jsonw_put_object(&x->w, "clients");
     tally_write(x, &(struct rollout_tally){ SPAN_NONE, k.units, k.in, k.running, k.failed });
     jsonw_put_number(&x->w, "silent", k.silent);
@@ -131,7 +135,7 @@ static void clients_write(struct writing *x, const struct rollout *r,
     jsonw_put_text_if_set(&x->w, "silent_member", c->silent);
     jsonw_object_end(&x->w);
     jsonw_put_array(&x->w, "zones");
-    for (size_t i = 0; i < n && n <= ZONES_TOLD_MAX; i++) {
+    for (size_t i = 0; i < n && n <= ZONES_LISTED_MAX; i++) {
         jsonw_object(&x->w);
         jsonw_put_text_if_set(&x->w, "name", zones[i].name);
         tally_write(x, &zones[i]);
@@ -140,7 +144,7 @@ static void clients_write(struct writing *x, const struct rollout *r,
     jsonw_array_end(&x->w);
 }
 
-static void regions_write(struct writing *x, const struct rollout_told *told)
+static void regions_write(struct response_writer *x, const struct rollout_told *told)
 {
     jsonw_put_array(&x->w, "regions");
     for (size_t i = 0; i < told->n_regions; i++) {
@@ -154,14 +158,14 @@ static void regions_write(struct writing *x, const struct rollout_told *told)
     jsonw_array_end(&x->w);
 }
 
-static void copy_member(struct writing *x, const struct jdoc *o, const char *name)
+static void copy_member(struct response_writer *x, const struct jdoc *o, const char *name)
 {
     const struct jdoc *v = jdoc_get(o, name);
     if (v)
-        config_json(named(x, name), v);
+        config_json(field(x, name), v);
 }
 
-static void gates_write(struct writing *x, const struct rollout *r, struct span report)
+static void gates_write(struct response_writer *x, const struct rollout *r, struct span report)
 {
     struct jdoc *doc;
     struct jdoc_fault fault;
@@ -187,7 +191,7 @@ static void gates_write(struct writing *x, const struct rollout *r, struct span 
     jsonw_array_end(&x->w);
 }
 
-static void log_write(struct writing *x, const struct rollout_state *s)
+static void log_write(struct response_writer *x, const struct rollout_state *s)
 {
     jsonw_put_array(&x->w, "log");
     for (const struct rollout_event *e = s->log; e < s->log + s->n_log; e++) {
@@ -202,17 +206,17 @@ static void log_write(struct writing *x, const struct rollout_state *s)
     jsonw_array_end(&x->w);
 }
 
-/* Who may stop a rollout, but not read all its keys, is told only its state. */
+/* A caller who can stop a rollout but cannot read all its keys gets only its id and state. */
 void rest_rollout(const struct rest_call *call, const struct rollout *r,
                   const struct rollout_told *told, const struct kv *kv, struct arena *arena,
                   struct http_answer *out)
 {
-    struct writing x;
-    begin(&x, arena);
+    struct response_writer x;
+    response_open(&x, arena);
     if (rollout_may_see(r, call->world, arena) != ERR_OK) {
         jsonw_put_number(&x.w, "id", r->id);
         jsonw_put_text_if_set(&x.w, "state", span_text(rollout_phase_name(r->state.phase)));
-        end(&x, told->status, out);
+        response_close(&x, told->status, out);
         return;
     }
     head_write(&x, r, call->now_ms);
@@ -226,7 +230,7 @@ void rest_rollout(const struct rest_call *call, const struct rollout *r,
         regions_write(&x, told);
     gates_write(&x, r, told->report);
     log_write(&x, &r->state);
-    end(&x, told->status, out);
+    response_close(&x, told->status, out);
 }
 
 /* ---- lists ---- */
@@ -237,10 +241,10 @@ void rest_rollouts(const struct rest_call *call, const struct kv *kv, struct are
     const struct rollout_ask *ask = call->rollout;
     struct kv_range_result all = rollout_states(kv, 0, arena);
     struct arena scratch;
-    struct writing x;
+    struct response_writer x;
     int64_t told = 0, id = 0;
     size_t bytes = 0;
-    begin(&x, arena);
+    response_open(&x, arena);
     arena_open(&scratch, arena->alloc);
     jsonw_put_array(&x.w, "items");
     while (all.n && told < ask->limit && bytes < DRAFT_PAGE_BYTES) {
@@ -265,7 +269,7 @@ void rest_rollouts(const struct rest_call *call, const struct kv *kv, struct are
     if (all.n)
         jsonw_put_number(&x.w, "next_before", id);
     arena_close(&scratch);
-    end(&x, 200, out);
+    response_close(&x, 200, out);
 }
 
 static const char *client_state(uint32_t flags)
@@ -282,8 +286,8 @@ void rest_rollout_clients(const struct rollout_ask *ask, const struct rollout *r
                           const struct rollout_census *census, struct arena *arena,
                           struct http_answer *out)
 {
-    struct writing x;
-    begin(&x, arena);
+    struct response_writer x;
+    response_open(&x, arena);
     jsonw_put_array(&x.w, "items");
     for (int64_t i = ask->offset; i < (int64_t)census->n && i < ask->offset + ask->limit; i++) {
         const struct rollout_client *c = &census->clients[i];
@@ -305,5 +309,5 @@ void rest_rollout_clients(const struct rollout_ask *ask, const struct rollout *r
     jsonw_array_end(&x.w);
     jsonw_put_number(&x.w, "total", (int64_t)census->n);
     jsonw_put_text_if_set(&x.w, "silent_member", census->silent);
-    end(&x, 200, out);
+    response_close(&x, 200, out);
 }

@@ -1,10 +1,10 @@
-/* The routes of the native door: which one a request is for, and what its row in route.def says. */
+/* Routing of the native REST API: finds a request's row in route.def and calls its handlers. */
 #include "api/rest/rest_int.h"
 #include "api/rest/region.h"
 #include "base/check.h"
 #include "wire/jdoc/jdoc.h"
 
-enum { NO, YES }; /* of route.def */
+enum { NO, YES }; /* used in route.def */
 
 static const struct route {
     const char *methods, *path;
@@ -23,16 +23,16 @@ static const struct route {
 };
 enum { ROUTES = sizeof(routes) / sizeof(routes[0]) };
 
-/* The byte behind "/v1/", which tells most paths apart at a glance. */
-enum { MARK = 4 };
+/* Offset of the first byte after "/v1/". Comparing it rules out most routes quickly. */
+enum { DISPATCH_OFFSET = 4 };
 static struct http_form forms[ROUTES];
 
-/* Filled in once, before main: afterwards it is only read. */
-__attribute__((constructor)) static void fill(void)
+/* Runs once before main. The table is read-only afterwards. */
+__attribute__((constructor)) static void init_forms(void)
 {
     for (size_t i = 0; i < ROUTES; i++) {
         forms[i] = http_form_of(routes[i].path);
-        CHECK(forms[i].before.len > MARK);
+        CHECK(forms[i].before.len > DISPATCH_OFFSET);
     }
 }
 
@@ -43,13 +43,13 @@ bool rest_takes(struct span path)
            span_starts(path, SPAN("/spring/"));
 }
 
-/* Of all forms that fit the path, the one with the shortest variable part; -1: none fits. */
+/* Returns the matching route with the shortest path parameter, or -1 if none matches. */
 static int route_of(struct span path, struct span *part)
 {
     int found = -1;
-    for (int i = 0; i < (int)ROUTES && path.len > MARK; i++) {
+    for (int i = 0; i < (int)ROUTES && path.len > DISPATCH_OFFSET; i++) {
         struct span rest;
-        if (forms[i].before.data[MARK] != path.data[MARK])
+        if (forms[i].before.data[DISPATCH_OFFSET] != path.data[DISPATCH_OFFSET])
             continue;
         if (!http_form_fits(&forms[i], path, &rest) || (found >= 0 && rest.len >= part->len))
             continue;
@@ -59,7 +59,8 @@ static int route_of(struct span path, struct span *part)
     return found;
 }
 
-/* The readers of these routes must not use jansson (wire/json), and get no secrets. */
+/* Network threads parse these routes, so their parsers must not use jansson (wire/json) or handle
+ * secrets. */
 bool rest_is_frequent(struct span path)
 {
     static const bool frequent[ROUTES] = {
@@ -74,9 +75,9 @@ bool rest_is_frequent(struct span path)
     return route >= 0 && frequent[route];
 }
 
-/* Ignoring a precondition would overwrite what somebody else has written, so a route that does not
- * know them refuses the request. */
-static enum err check_guards(const struct http_request *http, const char **detail)
+/* A route that does not support preconditions rejects them, because ignoring one could overwrite
+ * another client's write. */
+static enum err reject_preconditions(const struct http_request *http, const char **detail)
 {
     struct span value;
     *detail = "this route does not take if-match";
@@ -86,8 +87,9 @@ static enum err check_guards(const struct http_request *http, const char **detai
     return http_header_find(http, "if-none-match", &value) ? ERR_BAD_REQUEST : ERR_OK;
 }
 
-/* dry_run is a query parameter. Some routes skip unknown fields or the whole body, and would write
- * in spite of it. Routes whose body is the user's own document may have a field of that name. */
+/* Rejects "dry_run" in the body; it is a query parameter. Some routes skip unknown fields or the
+ * whole body, and would write anyway. A body that is the user's own document may have such a
+ * field. */
 static enum err check_body_dry_run(const struct http_request *http, const struct rest_call *c,
                                    struct arena *arena, const char **detail)
 {
@@ -128,10 +130,10 @@ bool query_take(struct span *query, const char *name, struct arena *arena, struc
     return false;
 }
 
-/* Some parameters mean the same for all routes, so they are taken out of the query here. The two
- * levels of consistency within a cluster stay in it: routes differ in what they offer. */
-static enum err take_common(struct http_request *http, struct arena *arena, struct rest_call *out,
-                            const char **detail)
+/* Parses and removes the query parameters that are common to all routes. The consistency values
+ * "linearizable" and "serializable" stay in the query, because routes differ in supporting them. */
+static enum err extract_common_params(struct http_request *http, struct arena *arena,
+                                      struct rest_call *out, const char **detail)
 {
     struct span value;
     out->bounded = query_take(&http->query, "max_staleness_ms", arena, &value);
@@ -157,7 +159,8 @@ static enum err take_common(struct http_request *http, struct arena *arena, stru
     return e == ERR_CONSISTENCY ? ERR_BAD_REQUEST : e;
 }
 
-/* These levels are linearizable within the region that answers. */
+/* The session, home and global consistency levels are also linearizable within the serving
+ * region. */
 static void apply_consistency(struct rest_call *c)
 {
     if (c->consistency < CONSISTENCY_LINEARIZABLE || c->consistency == CONSISTENCY_BOUNDED)
@@ -167,7 +170,7 @@ static void apply_consistency(struct rest_call *c)
         c->service->linearizable = true;
 }
 
-/* A read of one's own state may be bounded; what always has the leader's word is fresh. */
+/* A staleness bound applies only to reads of local state. Reads that use a read index are fresh. */
 static enum err check_staleness(struct rest_call *c, bool reads, const char **detail)
 {
     bool one = c->kind == REST_UNARY || c->kind == REST_SERVICES;
@@ -195,13 +198,13 @@ enum err rest_call(const struct http_request *http, struct arena *arena, struct 
     out->writes = span_is(http->method, "PUT");
     out->deletes = span_is(http->method, "DELETE");
     bool reads = out->head || span_is(http->method, "GET");
-    enum err e = reads || r->if_match ? ERR_OK : check_guards(http, detail);
+    enum err e = reads || r->if_match ? ERR_OK : reject_preconditions(http, detail);
     if (e == ERR_OK && !reads)
         e = check_body_dry_run(http, out, arena, detail);
     if (e != ERR_OK)
         return e;
     struct http_request asked = *http;
-    e = asked.query.len ? take_common(&asked, arena, out, detail) : ERR_OK;
+    e = asked.query.len ? extract_common_params(&asked, arena, out, detail) : ERR_OK;
     if (e != ERR_OK)
         return e;
     *detail = NULL;
@@ -211,8 +214,8 @@ enum err rest_call(const struct http_request *http, struct arena *arena, struct 
     return e == ERR_OK && out->bounded ? check_staleness(out, reads || evaluates, detail) : e;
 }
 
-/* Clients of REST compare our version numbers (kv_number): etcd's begin at 1 again when a key is
- * deleted and put anew. */
+/* REST clients compare confman's version numbers (kv_number), because etcd's versions restart at 1
+ * when a key is deleted and recreated. */
 static void plan_versions(struct rest_call *c, const struct kv *kv, struct arena *arena)
 {
     struct kv_txn *t = &c->request.txn;
@@ -246,7 +249,7 @@ void rest_answer(const struct rest_call *call, const struct kv *kv, const struct
         routes[call->route].answer(call, kv, reply, arena, out);
 }
 
-/* ---- for rows that need no function ---- */
+/* ---- placeholders for routes without a plan or response handler ---- */
 
 enum err rest_plan_nothing(struct rest_call *c, const struct kv *kv, struct arena *arena,
                            const char **detail)

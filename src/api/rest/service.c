@@ -1,20 +1,21 @@
-/* Services over REST: what is asked of the registry. The node does it: see struct service_ask. */
+/* Parses REST requests to the service registry into a struct service_ask, which the node
+ * executes. */
 #include "api/rest/change.h"
 #include "api/rest/service_check.h"
 #include <stdio.h>
 #include "base/check.h"
 #include "base/format.h"
 
-struct reading {
+struct request_parser {
     struct arena *arena;
     struct rest_call *call;
     struct service_ask *ask;
     const char **detail;
-    const char *why; /* a member is wrong, more exactly than its rule says; NULL: see there */
-    bool in_change; /* a change of a transaction, which has a kind */
+    const char *why; /* a more specific error than the field's rule, or NULL */
+    bool in_change;  /* parsing a change of a transaction, which has a "kind" field */
 };
 
-static struct service_ask *begin(struct reading *r, enum service_verb verb)
+static struct service_ask *new_request(struct request_parser *r, enum service_verb verb)
 {
     struct service_ask *a = ARENA_NEW(r->arena, struct service_ask);
     *a = (struct service_ask){ .verb = verb, .ns = SPAN(CATALOG_NS), .on = true };
@@ -26,29 +27,30 @@ static struct service_ask *begin(struct reading *r, enum service_verb verb)
     return a;
 }
 
-/* ---- members of bodies ---- */
+/* ---- body fields ---- */
 
-static bool take_text(const struct jdoc *v, struct span *out)
+static bool parse_text(const struct jdoc *v, struct span *out)
 {
     *out = v->type == JDOC_STRING ? v->text : SPAN_NONE;
     return v->type == JDOC_STRING;
 }
 
-static bool take_number(const struct jdoc *v, int64_t max, int64_t *out)
+static bool parse_number(const struct jdoc *v, int64_t max, int64_t *out)
 {
     return jdoc_count(v, out) && *out <= max;
 }
 
-static bool take_service(struct reading *r, const struct jdoc *v)
+static bool parse_service(struct request_parser *r, const struct jdoc *v)
 {
-    return take_text(v, &r->ask->record.name) && v->text.len > 0 && v->text.len <= CATALOG_NAME_MAX;
+    return parse_text(v, &r->ask->record.name) && v->text.len > 0 &&
+           v->text.len <= CATALOG_NAME_MAX;
 }
 
-/* Neither "http://10.0.0.5" nor "10.0.0.5:80", which nobody could call. */
-static bool take_host(struct reading *r, const struct jdoc *v)
+/* Rejects values that are not a usable host, such as "http://10.0.0.5" or "10.0.0.5:80". */
+static bool parse_host(struct request_parser *r, const struct jdoc *v)
 {
     struct catalog_address a;
-    if (!take_text(v, &r->ask->record.address) || v->text.len > SERVICE_HOST_MAX)
+    if (!parse_text(v, &r->ask->record.address) || v->text.len > SERVICE_HOST_MAX)
         return false;
     if (!v->text.len || catalog_address_read(v->text, &a))
         return !span_is(v->text, "0.0.0.0") && !span_is(v->text, "::");
@@ -60,22 +62,22 @@ static bool take_host(struct reading *r, const struct jdoc *v)
     return true;
 }
 
-static bool take_port(struct reading *r, const struct jdoc *v)
+static bool parse_port(struct request_parser *r, const struct jdoc *v)
 {
     int64_t port = 0;
-    bool ok = take_number(v, UINT16_MAX, &port);
+    bool ok = parse_number(v, UINT16_MAX, &port);
     r->ask->record.port = (uint16_t)port;
     return ok;
 }
 
-static bool take_metadata(struct reading *r, const struct jdoc *v)
+static bool parse_metadata(struct request_parser *r, const struct jdoc *v)
 {
     struct catalog_pair *pairs = ARENA_ARRAY(r->arena, struct catalog_pair, v->n + 1);
     if (v->type != JDOC_OBJECT)
         return false;
     for (uint32_t i = 0; i < v->n; i++) {
         pairs[i].name = v->items[i].name;
-        if (!take_text(&v->items[i], &pairs[i].value))
+        if (!parse_text(&v->items[i], &pairs[i].value))
             return false;
     }
     r->ask->record.meta = pairs;
@@ -83,20 +85,20 @@ static bool take_metadata(struct reading *r, const struct jdoc *v)
     return true;
 }
 
-static bool take_tags(struct reading *r, const struct jdoc *v)
+static bool parse_tags(struct request_parser *r, const struct jdoc *v)
 {
     struct span *tags = ARENA_ARRAY(r->arena, struct span, v->n + 1);
     if (v->type != JDOC_ARRAY)
         return false;
     for (uint32_t i = 0; i < v->n; i++)
-        if (!take_text(&v->items[i], &tags[i]) || !tags[i].len)
+        if (!parse_text(&v->items[i], &tags[i]) || !tags[i].len)
             return false;
     r->ask->record.tags = tags;
     r->ask->record.n_tags = v->n;
     return true;
 }
 
-static bool take_weights(struct reading *r, const struct jdoc *v)
+static bool parse_weights(struct request_parser *r, const struct jdoc *v)
 {
     int64_t passing = 1, warning = 1;
     if (v->type != JDOC_OBJECT)
@@ -105,7 +107,7 @@ static bool take_weights(struct reading *r, const struct jdoc *v)
         bool first = span_is(v->items[i].name, "passing");
         if (!first && !span_is(v->items[i].name, "warning"))
             return false;
-        if (!take_number(&v->items[i], UINT16_MAX, first ? &passing : &warning))
+        if (!parse_number(&v->items[i], UINT16_MAX, first ? &passing : &warning))
             return false;
     }
     r->ask->record.passing = (uint16_t)passing;
@@ -113,31 +115,31 @@ static bool take_weights(struct reading *r, const struct jdoc *v)
     return passing > 0;
 }
 
-static bool take_zone(struct reading *r, const struct jdoc *v)
+static bool parse_zone(struct request_parser *r, const struct jdoc *v)
 {
-    return take_text(v, &r->ask->record.zone);
+    return parse_text(v, &r->ask->record.zone);
 }
 
-static bool take_ns(struct reading *r, const struct jdoc *v)
+static bool parse_ns(struct request_parser *r, const struct jdoc *v)
 {
-    return take_text(v, &r->ask->ns) && v->text.len > 0 && v->text.len <= CATALOG_NAME_MAX;
+    return parse_text(v, &r->ask->ns) && v->text.len > 0 && v->text.len <= CATALOG_NAME_MAX;
 }
 
-static bool take_id(struct reading *r, const struct jdoc *v)
+static bool parse_id(struct request_parser *r, const struct jdoc *v)
 {
-    return take_text(v, &r->ask->id) && v->text.len > 0 && v->text.len <= CATALOG_ID_MAX;
+    return parse_text(v, &r->ask->id) && v->text.len > 0 && v->text.len <= CATALOG_ID_MAX;
 }
 
-static bool take_ttl(struct reading *r, const struct jdoc *v)
+static bool parse_ttl(struct request_parser *r, const struct jdoc *v)
 {
     int64_t ttl_s = 0;
-    bool ok = take_number(v, SERVICE_TTL_MAX_S, &ttl_s);
+    bool ok = parse_number(v, SERVICE_TTL_MAX_S, &ttl_s);
     r->ask->check.ttl_ms = ttl_s * 1000;
     r->ask->has_ttl = true;
     return ok;
 }
 
-static bool take_checks(struct reading *r, const struct jdoc *v)
+static bool parse_checks(struct request_parser *r, const struct jdoc *v)
 {
     struct service_ask *a = r->ask;
     if (v->type != JDOC_ARRAY || v->n >= CATALOG_CHECKS_MAX)
@@ -149,18 +151,18 @@ static bool take_checks(struct reading *r, const struct jdoc *v)
     return !r->why;
 }
 
-static bool take_client(struct reading *r, const struct jdoc *v)
+static bool parse_client(struct request_parser *r, const struct jdoc *v)
 {
-    return take_text(v, &r->ask->record.client);
+    return parse_text(v, &r->ask->record.client);
 }
 
-static bool take_instance(struct reading *r, const struct jdoc *v)
+static bool parse_instance(struct request_parser *r, const struct jdoc *v)
 {
-    return take_text(v, &r->ask->record.instance);
+    return parse_text(v, &r->ask->record.instance);
 }
 
-/* "default/web/10.0.0.5/web-1": as a key, without the prefix. */
-static bool take_instance_id(struct reading *r, const struct jdoc *v)
+/* An instance id such as "default/web/10.0.0.5/web-1" is the instance's key without the prefix. */
+static bool parse_instance_id(struct request_parser *r, const struct jdoc *v)
 {
     struct catalog_place p;
     if (v->type != JDOC_STRING)
@@ -174,112 +176,113 @@ static bool take_instance_id(struct reading *r, const struct jdoc *v)
            http_decode(p.service, false, r->arena, &r->ask->name) == ERR_OK;
 }
 
-static bool take_status(struct reading *r, const struct jdoc *v)
+static bool parse_status(struct request_parser *r, const struct jdoc *v)
 {
     return v->type == JDOC_STRING && catalog_status_read(v->text, &r->ask->status);
 }
 
-static bool take_words(struct reading *r, const struct jdoc *v)
+static bool parse_message(struct request_parser *r, const struct jdoc *v)
 {
-    return take_text(v, &r->ask->text);
+    return parse_text(v, &r->ask->text);
 }
 
-static bool take_on(struct reading *r, const struct jdoc *v)
+static bool parse_on(struct request_parser *r, const struct jdoc *v)
 {
     r->ask->on = v->truth;
     return v->type == JDOC_BOOL;
 }
 
 #define BIT(verb) (1U << SERVICE_##verb)
-#define OF_ONE (BIT(HEARTBEAT) | BIT(DEREGISTER) | BIT(MAINTAIN))
+#define INSTANCE_VERBS (BIT(HEARTBEAT) | BIT(DEREGISTER) | BIT(MAINTAIN))
 
-static const struct member {
+static const struct field {
     const char *name;
-    unsigned of, wanted; /* bits of verbs */
-    bool (*take)(struct reading *r, const struct jdoc *v);
+    unsigned allowed,
+        required; /* bit masks of the verbs that allow the field and that require it */
+    bool (*parse)(struct request_parser *r, const struct jdoc *v);
     const char *rule;
 } members[] = {
-    { "service", BIT(REGISTER), BIT(REGISTER), take_service, "must be a name of 1 to 256 bytes" },
-    { "host", BIT(REGISTER), 0, take_host,
+    { "service", BIT(REGISTER), BIT(REGISTER), parse_service, "must be a name of 1 to 256 bytes" },
+    { "host", BIT(REGISTER), 0, parse_host,
       "must be an IP address or a host name by which others reach it, without scheme and port" },
-    { "port", BIT(REGISTER), BIT(REGISTER), take_port, "must be a number from 0 to 65535" },
-    { "metadata", BIT(REGISTER), 0, take_metadata, "must be an object of texts" },
-    { "tags", BIT(REGISTER), 0, take_tags, "must be an array of texts" },
-    { "zone", BIT(REGISTER), 0, take_zone, "must be a text" },
-    { "weights", BIT(REGISTER), 0, take_weights,
+    { "port", BIT(REGISTER), BIT(REGISTER), parse_port, "must be a number from 0 to 65535" },
+    { "metadata", BIT(REGISTER), 0, parse_metadata, "must be an object of texts" },
+    { "tags", BIT(REGISTER), 0, parse_tags, "must be an array of texts" },
+    { "zone", BIT(REGISTER), 0, parse_zone, "must be a text" },
+    { "weights", BIT(REGISTER), 0, parse_weights,
       "must be {\"passing\": 1, \"warning\": 1}, numbers up to 65535; passing is at least 1" },
-    { "ns", BIT(REGISTER), 0, take_ns, "must be a name of 1 to 256 bytes" },
-    { "id", BIT(REGISTER), 0, take_id, "must be a text of 1 to 1024 bytes" },
-    { "ttl_s", BIT(REGISTER), 0, take_ttl,
+    { "ns", BIT(REGISTER), 0, parse_ns, "must be a name of 1 to 256 bytes" },
+    { "id", BIT(REGISTER), 0, parse_id, "must be a text of 1 to 1024 bytes" },
+    { "ttl_s", BIT(REGISTER), 0, parse_ttl,
       "must be a number from 1 to 86400: seconds that it may be silent; 0: it has no heartbeat" },
-    { "checks", BIT(REGISTER), 0, take_checks,
+    { "checks", BIT(REGISTER), 0, parse_checks,
       "must be an array of up to 31 checks such as {\"http\": \"http://10.0.0.5:8080/health\"}" },
-    { "client", BIT(REGISTER), 0, take_client, "must be a text" },
-    { "instance", BIT(REGISTER), 0, take_instance, "must be a text" },
-    { "instance_id", OF_ONE, OF_ONE, take_instance_id,
+    { "client", BIT(REGISTER), 0, parse_client, "must be a text" },
+    { "instance", BIT(REGISTER), 0, parse_instance, "must be a text" },
+    { "instance_id", INSTANCE_VERBS, INSTANCE_VERBS, parse_instance_id,
       "must be what registering answered, such as default/web/10.0.0.5/web-1" },
-    { "status", BIT(HEARTBEAT), 0, take_status, "must be passing, warning or critical" },
-    { "output", BIT(HEARTBEAT), 0, take_words, "must be a text" },
-    { "on", BIT(MAINTAIN), 0, take_on, "must be true or false" },
-    { "reason", BIT(MAINTAIN), 0, take_words, "must be a text" },
+    { "status", BIT(HEARTBEAT), 0, parse_status, "must be passing, warning or critical" },
+    { "output", BIT(HEARTBEAT), 0, parse_message, "must be a text" },
+    { "on", BIT(MAINTAIN), 0, parse_on, "must be true or false" },
+    { "reason", BIT(MAINTAIN), 0, parse_message, "must be a text" },
 };
 enum { MEMBERS = sizeof(members) / sizeof(members[0]) };
 
-static enum err fault(struct reading *r, const char *name, const char *why)
+static enum err field_error(struct request_parser *r, const char *name, const char *why)
 {
     return member_fault(&r->call->faults, name, why, r->arena, r->detail);
 }
 
-static const char *known(struct reading *r)
+static const char *unknown_field_message(struct request_parser *r)
 {
     struct buf b;
     const char *before = "unknown member; known are ";
     buf_open(&b, r->arena->alloc);
     for (size_t i = 0; i < MEMBERS; i++)
-        if (members[i].of >> r->ask->verb & 1) {
+        if (members[i].allowed >> r->ask->verb & 1) {
             buf_format(&b, "%s%s", before, members[i].name);
             before = ", ";
         }
     return arena_take_text(r->arena, &b);
 }
 
-/* Null is what a client sends for what it has not. */
-static enum err read_member(struct reading *r, const struct jdoc *v, unsigned *seen)
+/* A null field counts as absent, since clients send null for unset values. */
+static enum err read_field(struct request_parser *r, const struct jdoc *v, unsigned *seen)
 {
     for (size_t i = 0; i < MEMBERS; i++) {
-        const struct member *m = &members[i];
-        if (!(m->of >> r->ask->verb & 1) || !span_is(v->name, m->name))
+        const struct field *m = &members[i];
+        if (!(m->allowed >> r->ask->verb & 1) || !span_is(v->name, m->name))
             continue;
         if (v->type == JDOC_NULL)
             return ERR_OK;
         *seen |= 1U << i;
-        return m->take(r, v) ? ERR_OK : fault(r, m->name, r->why ? r->why : m->rule);
+        return m->parse(r, v) ? ERR_OK : field_error(r, m->name, r->why ? r->why : m->rule);
     }
-    return fault(r, arena_text(r->arena, v->name), known(r));
+    return field_error(r, arena_text(r->arena, v->name), unknown_field_message(r));
 }
 
-static enum err read_members(struct reading *r, const struct jdoc *object)
+static enum err read_fields(struct request_parser *r, const struct jdoc *object)
 {
     unsigned seen = 0;
     enum err e = ERR_OK;
     for (uint32_t i = 0; i < object->n; i++) {
         if (r->in_change && span_is(object->items[i].name, "kind"))
             continue;
-        enum err wrong = read_member(r, &object->items[i], &seen);
+        enum err wrong = read_field(r, &object->items[i], &seen);
         e = e == ERR_OK ? wrong : e;
     }
     for (size_t i = 0; i < MEMBERS; i++)
-        if (members[i].wanted >> r->ask->verb & 1 && !(seen >> i & 1))
-            e = fault(r, members[i].name, "is missing");
+        if (members[i].required >> r->ask->verb & 1 && !(seen >> i & 1))
+            e = field_error(r, members[i].name, "is missing");
     return e;
 }
 
 static enum err read_body(const struct http_request *http, struct arena *arena, struct rest_call *c,
                           enum service_verb verb, const char **detail)
 {
-    struct reading r = { .arena = arena, .call = c, .detail = detail };
+    struct request_parser r = { .arena = arena, .call = c, .detail = detail };
     struct jdoc *body;
-    begin(&r, verb);
+    new_request(&r, verb);
     *detail = "this route takes no query: what it wants stands in the body";
     if (http->query.len)
         return ERR_BAD_REQUEST;
@@ -291,7 +294,7 @@ static enum err read_body(const struct http_request *http, struct arena *arena, 
     *detail = "the body must be a JSON object";
     if (body->type != JDOC_OBJECT)
         return ERR_BAD_REQUEST;
-    e = read_members(&r, body);
+    e = read_fields(&r, body);
     if (e == ERR_OK)
         *detail = NULL;
     return e;
@@ -302,9 +305,11 @@ struct service_ask *service_change_read(const struct jdoc *item, enum service_ve
 {
     struct rest_call *call = ARENA_NEW(arena, struct rest_call);
     const char *detail;
-    struct reading r = { .arena = arena, .call = call, .detail = &detail, .in_change = true };
-    begin(&r, verb);
-    enum err e = read_members(&r, item);
+    struct request_parser r = {
+        .arena = arena, .call = call, .detail = &detail, .in_change = true
+    };
+    new_request(&r, verb);
+    enum err e = read_fields(&r, item);
     CHECK(e == ERR_OK || call->faults.n);
     *faults = call->faults;
     return r.ask;
@@ -316,7 +321,8 @@ enum err rest_read_register(const struct http_request *http, struct arena *arena
     enum err e = read_body(http, arena, c, SERVICE_REGISTER, detail);
     if (e != ERR_OK || c->service->record.client.len || c->service->record.instance.len)
         return e;
-    e = labels_read(http, arena, c, detail); /* it tells rollouts whose health this is */
+    /* The labels link the instance's health to a rollout client. */
+    e = labels_read(http, arena, c, detail);
     c->service->record.client = rollout_label(c->labels, SPAN("client"));
     c->service->record.instance = rollout_label(c->labels, SPAN("instance"));
     return e;
@@ -342,16 +348,16 @@ enum err rest_read_maintenance(const struct http_request *http, struct arena *ar
 
 /* ---- queries ---- */
 
-static struct span *text_of(struct service_ask *a, struct span name)
+static struct span *string_param(struct service_ask *a, struct span name)
 {
     return span_is(name, "ns") ? &a->ns : span_is(name, "region") ? &a->region : NULL;
 }
 
-static enum err take_pair(void *context, struct span name, struct span value)
+static enum err parse_query_param(void *context, struct span name, struct span value)
 {
-    struct reading *r = context;
+    struct request_parser *r = context;
     struct service_ask *a = r->ask;
-    struct span *text = text_of(a, name);
+    struct span *text = string_param(a, name);
     if (text && value.len) {
         *text = value;
     } else if (span_is(name, "tag")) {
@@ -389,10 +395,10 @@ static enum err take_pair(void *context, struct span name, struct span value)
 static enum err read_query(const struct http_request *http, struct arena *arena,
                            struct rest_call *c, enum service_verb verb, const char **detail)
 {
-    struct reading r = { .arena = arena, .call = c, .detail = detail };
-    struct service_ask *a = begin(&r, verb);
+    struct request_parser r = { .arena = arena, .call = c, .detail = detail };
+    struct service_ask *a = new_request(&r, verb);
     *detail = "a percent escape in the query is not valid";
-    enum err e = http_query_each(http->query, arena, take_pair, &r);
+    enum err e = http_query_each(http->query, arena, parse_query_param, &r);
     if (e == ERR_OK && verb != SERVICE_NAMES && verb != SERVICE_TARGETS) {
         e = part_read(c, arena, &a->name, detail);
         if (e == ERR_OK && !a->name.len) {
@@ -431,14 +437,14 @@ enum err rest_read_sd_prometheus(const struct http_request *http, struct arena *
 
 /* ---- registrations ---- */
 
-static struct span written(struct arena *arena, const char *before, struct span text,
-                           const char *behind)
+static struct span concat(struct arena *arena, const char *before, struct span text,
+                          const char *behind)
 {
     return ARENA_JOIN(arena, span_text(before), text, span_text(behind));
 }
 
-/* One caller may register many hosts, so an ID that nobody chose has host and port. */
-static struct span own_id(const struct service_ask *a, struct arena *arena)
+/* Generates an ID that includes host and port, because one caller can register many hosts. */
+static struct span default_id(const struct service_ask *a, struct arena *arena)
 {
     struct span host = a->record.address.len ? a->record.address : a->agent;
     struct buf b;
@@ -458,7 +464,7 @@ static void name_checks(struct service_ask *a, struct arena *arena)
         a->checks = ARENA_NEW(arena, struct catalog_check);
     for (size_t i = 0; i < n; i++) {
         snprintf(behind, sizeof(behind), ":%zu", i + 1);
-        a->checks[i].id = written(arena, "service:", a->id, behind);
+        a->checks[i].id = concat(arena, "service:", a->id, behind);
         a->checks[i].name = a->checks[i].target;
     }
     if (a->check.ttl_ms)
@@ -473,11 +479,11 @@ const char *rest_service_from(struct service_ask *a, struct span agent, struct a
     a->agent = agent;
     a->name = a->record.name;
     if (!a->id.len)
-        a->id = own_id(a, arena);
-    a->check.id = written(arena, "service:", a->id, "");
-    a->check.name = written(arena, "Service '", a->name, "' check");
+        a->id = default_id(a, arena);
+    a->check.id = concat(arena, "service:", a->id, "");
+    a->check.name = concat(arena, "Service '", a->name, "' check");
     if (a->n_checks && !a->has_ttl)
-        a->check.ttl_ms = 0; /* members look after it */
+        a->check.ttl_ms = 0; /* cluster members run the checks, so no heartbeat is needed */
     name_checks(a, arena);
     return catalog_record_fault(&a->record, a->id);
 }

@@ -1,19 +1,22 @@
-/* What is told of services: names, instances, why one is in or out, and Prometheus' targets. */
+/* Encodes REST responses about services: names, instances, health explanations and Prometheus
+ * targets. */
 #include "api/rest/rest_int.h"
 #include "base/check.h"
 
-struct telling {
+struct response_writer {
     const struct service_ask *ask;
     const struct service_view *view;
     struct arena *arena;
-    struct catalog_region from; /* whose instances are told; without a name: ours */
+    /* The region being listed; its name is empty for the local region. */
+    struct catalog_region from;
     struct jsonw w;
 };
 
-/* ---- what is looked for ---- */
+/* ---- filtering ---- */
 
-/* Members have no record: they are Consul's matter alone. */
-static bool is_asked(const struct service_ask *a, const struct catalog_instance *i)
+/* True if the instance matches the query. Cluster members have no record and appear only in
+ * Consul's API. */
+static bool matches_query(const struct service_ask *a, const struct catalog_instance *i)
 {
     bool yes = i->record &&
                (a->any || a->verb != SERVICE_INSTANCES || catalog_status_of(i) <= CATALOG_WARNING);
@@ -22,7 +25,7 @@ static bool is_asked(const struct service_ask *a, const struct catalog_instance 
     return yes;
 }
 
-static bool may_read(const struct telling *t, const struct catalog_service *s)
+static bool may_read(const struct response_writer *t, const struct catalog_service *s)
 {
     struct span ns = catalog_name_key(t->ask->ns, t->arena);
     return !t->view->may_read || t->view->may_read(t->view->context, ns, s->key);
@@ -34,9 +37,9 @@ const char *service_id_prefix(struct span region, struct arena *arena)
 {
     if (!region.len)
         return "";
-    char *text = memcpy(arena_zero(arena, region.len + 2), region.data, region.len);
-    text[region.len] = ':';
-    return text;
+    char *write_text = memcpy(arena_zero(arena, region.len + 2), region.data, region.len);
+    write_text[region.len] = ':';
+    return write_text;
 }
 
 static struct span id_of(const struct catalog_instance *i, struct span region, struct arena *arena)
@@ -45,7 +48,7 @@ static struct span id_of(const struct catalog_instance *i, struct span region, s
                        i->agent->text, catalog_id(i), arena);
 }
 
-/* As it was told; where nothing was, the host that registered it. */
+/* Returns the registered address or, if there is none, the host that registered the instance. */
 static struct span host_of(const struct catalog_instance *i, const struct catalog_record *r)
 {
     return r->address.len ? r->address : i->agent->text;
@@ -70,7 +73,7 @@ static void write_tags(struct jsonw *w, const struct span *tags, size_t n)
     jsonw_array_end(w);
 }
 
-/* What is not settled about its checks, for people: "service:web:1: 1 of 3 failed". */
+/* Describes checks whose status is about to change, such as "service:web:1: 1 of 3 failed". */
 static struct span notice_of(const struct catalog_instance *i, const struct catalog_record *r,
                              struct arena *arena)
 {
@@ -126,7 +129,7 @@ void service_instance_write(struct jsonw *w, const struct catalog_instance *i, s
     write_instance(w, i, &r, &(struct catalog_region){ .name = region }, arena);
 }
 
-/* ---- why ---- */
+/* ---- explaining health ---- */
 
 static void write_check(struct jsonw *w, const struct catalog_check *c, bool of_host)
 {
@@ -153,8 +156,8 @@ static void write_check(struct jsonw *w, const struct catalog_check *c, bool of_
     jsonw_object_end(w);
 }
 
-static const struct catalog_check *worst(const struct catalog_record *r,
-                                         const struct catalog_check *found)
+static const struct catalog_check *worst_check(const struct catalog_record *r,
+                                               const struct catalog_check *found)
 {
     for (size_t i = 0; i < r->n_checks; i++)
         if (r->checks[i].status > (found ? found->status : CATALOG_PASSING))
@@ -162,12 +165,12 @@ static const struct catalog_check *worst(const struct catalog_record *r,
     return found;
 }
 
-/* One sentence for people. */
-static struct span why(struct telling *t, const struct catalog_instance *i,
-                       const struct catalog_record *r, const struct catalog_record *host)
+/* Returns one sentence that explains why the instance is in or out of service. */
+static struct span explanation(struct response_writer *t, const struct catalog_instance *i,
+                               const struct catalog_record *r, const struct catalog_record *host)
 {
     const struct catalog_instance *itself = i->agent->itself;
-    const struct catalog_check *bad = worst(host, worst(r, NULL));
+    const struct catalog_check *bad = worst_check(host, worst_check(r, NULL));
     struct span reason;
     struct buf b;
     buf_open(&b, t->arena->alloc);
@@ -194,8 +197,9 @@ static struct span why(struct telling *t, const struct catalog_instance *i,
     return arena_take(t->arena, &b);
 }
 
-/* What its checks were before, the newest last; what they are now stands in the checks. */
-static void write_changes(struct telling *t, const struct catalog_instance *i)
+/* Writes the earlier states of the instance's checks, oldest first. "checks" has the current
+ * ones. */
+static void write_changes(struct response_writer *t, const struct catalog_instance *i)
 {
     struct jsonw *w = &t->w;
     const struct catalog_change *changes;
@@ -213,7 +217,7 @@ static void write_changes(struct telling *t, const struct catalog_instance *i)
     jsonw_array_end(w);
 }
 
-static void explain(struct telling *t, const struct catalog_instance *i)
+static void explain(struct response_writer *t, const struct catalog_instance *i)
 {
     const struct catalog_instance *itself = i->agent->itself;
     struct catalog_record r, host = { .n_checks = 0 };
@@ -223,7 +227,7 @@ static void explain(struct telling *t, const struct catalog_instance *i)
         catalog_read(itself, t->arena, &host);
     jsonw_object(w);
     write_instance(w, i, &r, &t->from, t->arena);
-    jsonw_put_text(w, "why", why(t, i, &r, &host));
+    jsonw_put_text(w, "why", explanation(t, i, &r, &host));
     jsonw_put_bool(w, "hidden", i->hidden);
     jsonw_put_number(w, "registered_revision", catalog_modified(i));
     jsonw_put_array(w, "checks");
@@ -236,15 +240,15 @@ static void explain(struct telling *t, const struct catalog_instance *i)
     jsonw_object_end(w);
 }
 
-/* ---- answers ---- */
+/* ---- responses ---- */
 
-static void tell_instances(struct telling *t, const struct catalog_service *s)
+static void write_instances(struct response_writer *t, const struct catalog_service *s)
 {
     bool explains = t->ask->verb == SERVICE_EXPLAIN;
     for (uint32_t i = 0; s && i < s->instances.n; i++) {
         const struct catalog_instance *one = s->instances.items[i];
         struct catalog_record r;
-        if (!is_asked(t->ask, one))
+        if (!matches_query(t->ask, one))
             continue;
         if (explains) {
             explain(t, one);
@@ -256,36 +260,37 @@ static void tell_instances(struct telling *t, const struct catalog_service *s)
         jsonw_object_end(&t->w);
     }
     for (uint32_t i = 0; s && explains && i < s->hidden.n; i++)
-        if (is_asked(t->ask, s->hidden.items[i]))
+        if (matches_query(t->ask, s->hidden.items[i]))
             explain(t, s->hidden.items[i]);
 }
 
-static bool has_asked(const struct telling *t, const struct catalog *c, struct span name)
+static bool has_match(const struct response_writer *t, const struct catalog *c, struct span name)
 {
     const struct catalog_service *s = catalog_service(c, t->ask->ns, name);
     for (uint32_t i = 0; s && i < s->instances.n; i++)
-        if (is_asked(t->ask, s->instances.items[i]))
+        if (matches_query(t->ask, s->instances.items[i]))
             return true;
     return false;
 }
 
-/* In the list of all regions' names, each comes once. */
-static bool listed_before(const struct telling *t, struct span name)
+/* True if an earlier region already listed this name, so that a list of all regions has it only
+ * once. */
+static bool listed_before(const struct response_writer *t, struct span name)
 {
     const struct catalog *c = t->view->catalog;
     for (size_t i = 0; span_is(t->ask->region, "*") && c != t->from.catalog; i++) {
-        if (has_asked(t, c, name))
+        if (has_match(t, c, name))
             return true;
         c = t->view->regions->items[i].catalog;
     }
     return false;
 }
 
-static void tell_name(struct telling *t, const struct catalog_service *s)
+static void write_name(struct response_writer *t, const struct catalog_service *s)
 {
     size_t by_health[CATALOG_STATUSES] = { 0 }, n = 0;
     for (uint32_t i = 0; i < s->instances.n; i++) {
-        if (!is_asked(t->ask, s->instances.items[i]))
+        if (!matches_query(t->ask, s->instances.items[i]))
             continue;
         by_health[catalog_status_of(s->instances.items[i])]++;
         n++;
@@ -307,28 +312,28 @@ static void tell_name(struct telling *t, const struct catalog_service *s)
     jsonw_object_end(&t->w);
 }
 
-/* ---- Prometheus: a target each, with what relabelling may want as labels ---- */
+/* ---- Prometheus service discovery: one target per instance, with labels for relabeling ---- */
 
-static bool is_word(uint8_t c)
+static bool is_alphanumeric(uint8_t c)
 {
     return (c >= 'a' && c <= 'z') || (c >= 'A' && c <= 'Z') || (c >= '0' && c <= '9');
 }
 
-/* Names of labels have letters, digits and underscores. */
-static void pair_label(struct telling *t, const struct catalog_pair *p)
+/* Prometheus label names allow only letters, digits and underscores. */
+static void pair_label(struct response_writer *t, const struct catalog_pair *p)
 {
     struct buf b;
     buf_open(&b, t->arena->alloc);
     buf_text(&b, "__meta_confman_metadata_");
     for (size_t i = 0; i < p->name.len; i++)
-        buf_u8(&b, is_word(p->name.data[i]) ? p->name.data[i] : '_');
+        buf_u8(&b, is_alphanumeric(p->name.data[i]) ? p->name.data[i] : '_');
     jsonw_key(&t->w, buf_all(&b));
     jsonw_text(&t->w, p->value);
     buf_close(&b);
 }
 
-/* ",a,b,": so that a pattern can look for ",a,". */
-static void tags_label(struct telling *t, const struct catalog_record *r)
+/* Joins the tags as ",a,b,", so that a regex can match ",a,". */
+static void tags_label(struct response_writer *t, const struct catalog_record *r)
 {
     struct buf b;
     buf_open(&b, t->arena->alloc);
@@ -341,7 +346,7 @@ static void tags_label(struct telling *t, const struct catalog_record *r)
     buf_close(&b);
 }
 
-static void tell_target(struct telling *t, const struct catalog_instance *i)
+static void write_target(struct response_writer *t, const struct catalog_instance *i)
 {
     struct jsonw *w = &t->w;
     struct catalog_record r;
@@ -370,32 +375,33 @@ static void tell_target(struct telling *t, const struct catalog_instance *i)
     jsonw_object_end(w);
 }
 
-static void tell_targets(struct telling *t, const struct catalog_service *s)
+static void write_targets(struct response_writer *t, const struct catalog_service *s)
 {
     for (uint32_t i = 0; s && i < s->instances.n; i++)
-        if (s->instances.items[i]->port && is_asked(t->ask, s->instances.items[i]))
-            tell_target(t, s->instances.items[i]);
+        if (s->instances.items[i]->port && matches_query(t->ask, s->instances.items[i]))
+            write_target(t, s->instances.items[i]);
 }
 
 /* ---- all services ---- */
 
-static void tell_all(struct telling *t,
-                     void (*tell)(struct telling *t, const struct catalog_service *s))
+static void write_services(struct response_writer *t,
+                           void (*write_service)(struct response_writer *t,
+                                                 const struct catalog_service *s))
 {
     const struct catalog_service *s;
     struct catalog_walk walk;
     if (t->ask->name.len) {
-        tell(t, catalog_service(t->from.catalog, t->ask->ns, t->ask->name));
+        write_service(t, catalog_service(t->from.catalog, t->ask->ns, t->ask->name));
         return;
     }
     catalog_services(t->from.catalog, t->ask->ns, &walk);
     while ((s = catalog_next_service(&walk)) != NULL)
         if (may_read(t, s))
-            tell(t, s);
+            write_service(t, s);
 }
 
-/* False: no region has the name that is asked for. */
-static bool choose_region(struct telling *t)
+/* Selects the region to list. Returns false if the requested region does not exist. */
+static bool choose_region(struct response_writer *t)
 {
     const struct service_ask *a = t->ask;
     const struct catalog_regions *all = t->view->regions;
@@ -410,7 +416,7 @@ static bool choose_region(struct telling *t)
 void rest_services(const struct service_ask *ask, const struct service_view *view,
                    struct arena *arena, struct http_answer *out)
 {
-    struct telling t = { .ask = ask, .view = view, .arena = arena };
+    struct response_writer t = { .ask = ask, .view = view, .arena = arena };
     struct buf b;
     size_t others = view->regions && span_is(ask->region, "*") ? view->regions->n : 0;
     if (!choose_region(&t)) {
@@ -423,9 +429,9 @@ void rest_services(const struct service_ask *ask, const struct service_view *vie
     for (size_t i = 0; i <= others; i++) {
         if (i)
             t.from = view->regions->items[i - 1];
-        tell_all(&t, ask->verb == SERVICE_NAMES     ? tell_name
-                     : ask->verb == SERVICE_TARGETS ? tell_targets
-                                                    : tell_instances);
+        write_services(&t, ask->verb == SERVICE_NAMES     ? write_name
+                           : ask->verb == SERVICE_TARGETS ? write_targets
+                                                          : write_instances);
     }
     jsonw_array_end(&t.w);
     http_answer_body(out, 200, "application/json", &b, arena);

@@ -1,6 +1,6 @@
-/* Services in a transaction: changes of kind register, deregister and maintenance, with the members
- * of those routes' bodies. The node says what they come to (node/discovery), as it knows where who
- * asks is. */
+/* Service registry changes in a transaction: the kinds register, deregister and maintenance, with
+ * the same fields as those routes. node/discovery plans them, because it knows the caller's
+ * address. */
 #include "api/rest/change.h"
 #include "base/check.h"
 
@@ -20,13 +20,14 @@ static enum service_verb verb_of(const struct jdoc *item)
     return kinds[i].verb;
 }
 
-/* What is wrong is told with the faults of all changes. */
-static void keep_faults(struct change_set *c, size_t at, const struct config_faults *faults,
+/* Saves the validation errors, to be reported together with those of the other changes. */
+static void save_errors(struct change_set *c, size_t at, const struct config_faults *faults,
                         struct arena *arena)
 {
     struct service_changes *s = c->services;
     for (size_t i = 0; i < faults->n && s->n_faults < CHANGE_FAULTS_MAX; i++) {
-        const char *member = arena_text(arena, span_from(faults->items[i].pointer, 1)); /* "/x" */
+        /* Skips the leading slash. */
+        const char *member = arena_text(arena, span_from(faults->items[i].pointer, 1));
         s->faults[s->n_faults++] =
             (struct change_fault){ ERR_BAD_REQUEST, change_pointer(c, at, member, arena),
                                    arena_text(arena, faults->items[i].message), -1 };
@@ -64,7 +65,7 @@ void service_changes_read(struct change_set *c, struct arena *arena)
         s->items[s->n++] = (struct service_change){ .ask = service_change_read(item, verb_of(item),
                                                                                arena, &faults),
                                                     .pointer = change_pointer(c, i, NULL, arena) };
-        keep_faults(c, i, &faults, arena);
+        save_errors(c, i, &faults, arena);
     }
 }
 

@@ -1,17 +1,18 @@
-/* Checks of a registration: what a member asks of the instance, and how. */
+/* Parses the health checks of a service registration, which cluster members run against the
+ * instance. */
 #include "api/rest/rest_int.h"
 #include "base/format.h"
 #include "api/rest/service_check.h"
 
-enum { FAILURES = 3, ALIAS_INTERVAL_S = 1 };
+enum { DEFAULT_FAILURES = 3, ALIAS_INTERVAL_S = 1 };
 
-struct given {
+struct check_parser {
     struct catalog_check *check;
     int64_t interval_s, timeout_s, failures, warnings, successes;
     struct arena *arena;
 };
 
-static bool text(const struct jdoc *v, struct span *out)
+static bool parse_text(const struct jdoc *v, struct span *out)
 {
     *out = v->type == JDOC_STRING ? v->text : SPAN_NONE;
     return v->type == JDOC_STRING;
@@ -27,8 +28,8 @@ static bool is_kind(struct span name)
     return false;
 }
 
-/* {"Name": "value"} as "Name: value". */
-static bool take_headers(const struct jdoc *v, struct given *g)
+/* Converts {"Name": "value"} to lines of the form "Name: value". */
+static bool parse_headers(const struct jdoc *v, struct check_parser *g)
 {
     struct span *lines = ARENA_ARRAY(g->arena, struct span, v->n + 1);
     if (v->type != JDOC_OBJECT)
@@ -43,7 +44,7 @@ static bool take_headers(const struct jdoc *v, struct given *g)
     return true;
 }
 
-static const char *take_number(const struct jdoc *v, struct given *g)
+static const char *parse_number_field(const struct jdoc *v, struct check_parser *g)
 {
     const struct {
         const char *name, *rule;
@@ -73,7 +74,7 @@ static const char *take_number(const struct jdoc *v, struct given *g)
            "skip_verify";
 }
 
-static const char *take_member(const struct jdoc *v, struct given *g)
+static const char *parse_field(const struct jdoc *v, struct check_parser *g)
 {
     struct catalog_check *c = g->check;
     if (v->type == JDOC_NULL)
@@ -82,35 +83,36 @@ static const char *take_member(const struct jdoc *v, struct given *g)
         if (c->target.len)
             return "a check asks one thing: make two of it";
         c->type = v->name;
-        return text(v, &c->target) && c->target.len ? NULL : "the target of a check must be a text";
+        return parse_text(v, &c->target) && c->target.len ? NULL
+                                                          : "the target of a check must be a text";
     }
     if (span_is(v->name, "method"))
-        return text(v, &c->method) ? NULL : "method must be a text such as HEAD";
+        return parse_text(v, &c->method) ? NULL : "method must be a text such as HEAD";
     if (span_is(v->name, "body"))
-        return text(v, &c->body) ? NULL : "body must be a text";
+        return parse_text(v, &c->body) ? NULL : "body must be a text";
     if (span_is(v->name, "server_name"))
-        return text(v, &c->server_name) ? NULL : "server_name must be a text";
+        return parse_text(v, &c->server_name) ? NULL : "server_name must be a text";
     if (span_is(v->name, "headers"))
-        return take_headers(v, g) ? NULL : "headers must be an object of texts";
+        return parse_headers(v, g) ? NULL : "headers must be an object of texts";
     bool tls = span_is(v->name, "tls");
     if (!tls && !span_is(v->name, "skip_verify"))
-        return take_number(v, g);
+        return parse_number_field(v, g);
     *(tls ? &c->tls : &c->skip_verify) = v->truth;
     return v->type == JDOC_BOOL ? NULL : "tls and skip_verify must be true or false";
 }
 
 const char *service_check_read(const struct jdoc *v, struct arena *arena, struct catalog_check *c)
 {
-    struct given g = { .check = c,
-                       .timeout_s = SERVICE_TIMEOUT_S,
-                       .failures = FAILURES,
-                       .successes = 1,
-                       .arena = arena };
+    struct check_parser g = { .check = c,
+                              .timeout_s = SERVICE_TIMEOUT_S,
+                              .failures = DEFAULT_FAILURES,
+                              .successes = 1,
+                              .arena = arena };
     *c = (struct catalog_check){ .initial = CATALOG_CRITICAL };
     if (v->type != JDOC_OBJECT)
         return "a check must be an object such as {\"http\": \"http://10.0.0.5:8080/health\"}";
     for (uint32_t i = 0; i < v->n; i++) {
-        const char *why = take_member(&v->items[i], &g);
+        const char *why = parse_field(&v->items[i], &g);
         if (why)
             return why;
     }

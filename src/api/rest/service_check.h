@@ -1,7 +1,7 @@
-/* service_check: one check of a registration over REST. */
+/* service_check: parses one health check of a REST service registration. */
 #pragma once
 #include "core/catalog/catalog.h"
 #include "wire/jdoc/jdoc.h"
 
-/* NULL; else what is wrong, as a sentence. */
+/* Returns an error message, or NULL on success. */
 const char *service_check_read(const struct jdoc *v, struct arena *arena, struct catalog_check *c);

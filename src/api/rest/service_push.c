@@ -1,15 +1,15 @@
-/* What a subscription to a service tells: all its instances that can be called, then what comes,
- * goes and changes. */
+/* Encodes the messages of a service subscription: first all healthy instances, then those that are
+ * added, removed or changed. */
 #include "api/rest/rest_int.h"
 #include "base/check.h"
 #include "base/hash.h"
 
-enum { ZONES_TOLD_MAX = 64 };
-enum news { NEWS_NONE, NEWS_UP, NEWS_CHANGED };
+enum { ZONES_LISTED_MAX = 64 };
+enum change_kind { INSTANCE_SAME, INSTANCE_ADDED, INSTANCE_CHANGED };
 
-struct line {
+struct instance_change {
     const struct catalog_instance *instance;
-    enum news news;
+    enum change_kind news;
 };
 
 static int compare(const struct service_line *a, const struct service_line *b)
@@ -18,8 +18,8 @@ static int compare(const struct service_line *a, const struct service_line *b)
     return c ? c : span_compare(a->id, b->id);
 }
 
-static void write_one(const struct catalog_instance *i, struct span region, struct arena *arena,
-                      struct jsonw *w)
+static void write_instance(const struct catalog_instance *i, struct span region,
+                           struct arena *arena, struct jsonw *w)
 {
     jsonw_object(w);
     service_instance_write(w, i, region, arena);
@@ -32,16 +32,17 @@ static uint64_t hash_of(const struct catalog_instance *i, struct arena *scratch)
     struct buf b;
     buf_open(&b, scratch->alloc);
     jsonw_open(&w, &b);
-    write_one(i, SPAN_NONE, scratch, &w);
+    write_instance(i, SPAN_NONE, scratch, &w);
     uint64_t hash = hash_bytes(buf_all(&b), 1);
     buf_close(&b);
     return hash;
 }
 
-/* Both lists are in one order, the catalog's. */
-static size_t look(const struct catalog_service *s, const struct service_told *before,
-                   struct arena *scratch, struct arena *arena, struct service_told *now,
-                   struct line *lines)
+/* Compares the healthy instances with those sent before, and returns how many are new or changed.
+ * Both lists are in catalog order. */
+static size_t diff_instances(const struct catalog_service *s, const struct service_told *before,
+                             struct arena *scratch, struct arena *arena, struct service_told *now,
+                             struct instance_change *lines)
 {
     size_t n = s ? s->instances.n : 0, at = 0, news = 0;
     now->items = ARENA_ARRAY(arena, struct service_line, n + 1);
@@ -56,24 +57,24 @@ static size_t look(const struct catalog_service *s, const struct service_told *b
         while (before && at < before->n && compare(&before->items[at], l) < 0)
             at++;
         bool was = before && at < before->n && compare(&before->items[at], l) == 0;
-        enum news is = !was                                 ? NEWS_UP
-                       : before->items[at].hash != l->hash ? NEWS_CHANGED
-                                                            : NEWS_NONE;
-        lines[now->n++] = (struct line){ one, is };
-        news += is != NEWS_NONE;
+        enum change_kind is = !was                                ? INSTANCE_ADDED
+                              : before->items[at].hash != l->hash ? INSTANCE_CHANGED
+                                                                  : INSTANCE_SAME;
+        lines[now->n++] = (struct instance_change){ one, is };
+        news += is != INSTANCE_SAME;
     }
     return news;
 }
 
-/* ---- who knows how many its zone has can judge how many of them are well ---- */
+/* ---- unhealthy instances per zone, from which clients compute the healthy share ---- */
 
-struct out_zone {
+struct unhealthy_zone {
     struct span name;
     int64_t n;
 };
 
-static size_t count_out(const struct catalog_service *s, struct arena *scratch,
-                        struct out_zone zones[ZONES_TOLD_MAX])
+static size_t count_unhealthy(const struct catalog_service *s, struct arena *scratch,
+                              struct unhealthy_zone zones[ZONES_LISTED_MAX])
 {
     size_t n = 0;
     for (size_t i = 0; s && i < s->instances.n; i++) {
@@ -85,15 +86,15 @@ static size_t count_out(const struct catalog_service *s, struct arena *scratch,
         catalog_read(one, scratch, &r);
         while (at < n && !span_equal(zones[at].name, r.zone))
             at++;
-        if (at == n && n < ZONES_TOLD_MAX)
-            zones[n++] = (struct out_zone){ r.zone, 0 };
+        if (at == n && n < ZONES_LISTED_MAX)
+            zones[n++] = (struct unhealthy_zone){ r.zone, 0 };
         if (at < n)
             zones[at].n++;
     }
     return n;
 }
 
-static uint64_t hash_out(const struct out_zone *zones, size_t n)
+static uint64_t hash_unhealthy(const struct unhealthy_zone *zones, size_t n)
 {
     uint64_t hash = 0;
     for (size_t i = 0; i < n; i++)
@@ -101,7 +102,7 @@ static uint64_t hash_out(const struct out_zone *zones, size_t n)
     return hash;
 }
 
-static void write_out(struct jsonw *w, const struct out_zone *zones, size_t n)
+static void write_unhealthy(struct jsonw *w, const struct unhealthy_zone *zones, size_t n)
 {
     jsonw_put_object(w, "out");
     for (size_t i = 0; i < n; i++) {
@@ -111,17 +112,18 @@ static void write_out(struct jsonw *w, const struct out_zone *zones, size_t n)
     jsonw_object_end(w);
 }
 
-static void write_news(struct jsonw *w, const char *name, enum news news, const struct line *lines,
-                       size_t n, struct span region, struct arena *scratch)
+static void write_changes(struct jsonw *w, const char *name, enum change_kind news,
+                          const struct instance_change *lines, size_t n, struct span region,
+                          struct arena *scratch)
 {
     jsonw_put_array(w, name);
     for (size_t i = 0; i < n; i++)
         if (lines[i].news == news)
-            write_one(lines[i].instance, region, scratch, w);
+            write_instance(lines[i].instance, region, scratch, w);
     jsonw_array_end(w);
 }
 
-/* Those that were told and are not there any more; how many. */
+/* Writes (unless w is NULL) and counts the instances that were sent before but are now gone. */
 static size_t write_gone(struct jsonw *w, const char *prefix, struct span ns, struct span service,
                          const struct service_told *before, const struct service_told *now,
                          struct arena *scratch)
@@ -149,30 +151,32 @@ bool rest_push_service(const struct catalog *c, const struct service_topic *t, i
     struct span region = other ? other->name : SPAN_NONE;
     now->region = other ? hash_bytes(region, 1) : 0;
     if (before && before->region != now->region)
-        before = NULL; /* another region's instances replace all that were told */
+        before = NULL; /* failover to another region replaces the whole list */
     const struct catalog_service *s =
         catalog_service(other ? other->catalog : c, t->ns, t->service);
-    struct line *lines = ARENA_ARRAY(scratch, struct line, (s ? s->instances.n : 0) + 1);
+    struct instance_change *lines =
+        ARENA_ARRAY(scratch, struct instance_change, (s ? s->instances.n : 0) + 1);
     struct span ns = catalog_name_key(t->ns, scratch), key = catalog_name_key(t->service, scratch);
-    struct out_zone out_zones[ZONES_TOLD_MAX];
+    struct unhealthy_zone out_zones[ZONES_LISTED_MAX];
     struct jsonw w;
-    size_t n_out = count_out(s, scratch, out_zones);
-    size_t news = look(s, before, scratch, arena, now, lines);
-    now->out = hash_out(out_zones, n_out);
+    size_t n_out = count_unhealthy(s, scratch, out_zones);
+    size_t news = diff_instances(s, before, scratch, arena, now, lines);
+    now->out = hash_unhealthy(out_zones, n_out);
     news += write_gone(NULL, "", ns, key, before, now, scratch);
     news += before && before->out != now->out;
-    if (before && !news && t->service.len) /* of all services only that something has changed */
+    /* A subscription to all services is notified of every change. */
+    if (before && !news && t->service.len)
         return false;
     buf_format(out, "\"revision\":%lld,\"service\":", (long long)revision);
     jsonw_open(&w, out);
     jsonw_text(&w, t->service);
     jsonw_put_bool(&w, "full", !before);
-    write_news(&w, "up", NEWS_UP, lines, now->n, region, scratch);
+    write_changes(&w, "up", INSTANCE_ADDED, lines, now->n, region, scratch);
     jsonw_put_array(&w, "down");
     write_gone(&w, service_id_prefix(region, scratch), ns, key, before, now, scratch);
     jsonw_array_end(&w);
-    write_news(&w, "changed", NEWS_CHANGED, lines, now->n, region, scratch);
-    write_out(&w, out_zones, n_out);
+    write_changes(&w, "changed", INSTANCE_CHANGED, lines, now->n, region, scratch);
+    write_unhealthy(&w, out_zones, n_out);
     buf_text(out, "}");
     return true;
 }

@@ -1,7 +1,7 @@
-/* Consistency levels and the tokens that clients carry from region to region.
+/* Consistency levels, and the session tokens that clients carry between regions.
  *
- * A session token is base64url of: version (a byte), region, revision, group, epoch, the version
- * vector, and the CRC-32C of all that. The format is for ever. */
+ * A session token is the base64url encoding of: a version byte, region, revision, group, epoch, the
+ * version vector, and a CRC-32C of all of these. The format must never change. */
 #include "api/rest/region.h"
 #include "api/rest/rest_int.h"
 #include "base/crc.h"
@@ -45,7 +45,7 @@ bool watch_token_read(struct span text, struct span *region, int64_t *revision)
 
 /* ---- session tokens ---- */
 
-/* The higher number for each origin. */
+/* Merges two version vectors, keeping the higher number for each origin. */
 static struct region_vector merged(const struct region_vector *a, const struct region_vector *b,
                                    struct arena *arena)
 {

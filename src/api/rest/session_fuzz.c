@@ -1,5 +1,5 @@
-/* Any bytes as session tokens: refused, or written again in a form that reads back the same. The
- * bytes are also tried behind a correct checksum, which a fuzzer would not find. */
+/* Fuzzes session tokens: input is either rejected or survives a round trip. Each input is also
+ * tried with a correct checksum appended, which the fuzzer would not find on its own. */
 #include "api/rest/region.h"
 #include "base/check.h"
 #include "base/crc.h"

@@ -1,10 +1,10 @@
-/* Sinks: /v1/sinks, and the changes that they read at /v1/changes. */
+/* REST API for sinks: /v1/sinks, and the change feed that sinks read at /v1/changes. */
 #include "core/sink/sink.h"
 #include "api/rest/rest_int.h"
 
-/* ---- changes ---- */
+/* ---- the change feed ---- */
 
-struct reading {
+struct query_parser {
     struct sink_query *query;
     struct span environments[FEED_ENVIRONMENTS_MAX];
     size_t n_environments;
@@ -12,9 +12,9 @@ struct reading {
     const char **detail;
 };
 
-static enum err take_parameter(void *context, struct span name, struct span value)
+static enum err parse_query_param(void *context, struct span name, struct span value)
 {
-    struct reading *r = context;
+    struct query_parser *r = context;
     bool good = false;
     *r->detail = "known parameters are after, at, from, environment, prefix, flags and created";
     if (span_is(name, "after") || span_is(name, "at")) {
@@ -42,28 +42,29 @@ static enum err take_parameter(void *context, struct span name, struct span valu
     return good ? ERR_OK : ERR_BAD_REQUEST;
 }
 
-static struct kv_range count_below(struct span prefix, struct arena *arena)
+static struct kv_range count_range(struct span prefix, struct arena *arena)
 {
     return (struct kv_range){ .key = prefix,
                               .range_end = kv_prefix_end(prefix, arena),
                               .count_only = true };
 }
 
-/* The request counts each scope: that checks the caller's rights, and waits for a read index. */
+/* The request is a count of each scope, which checks the caller's permissions and gets a read
+ * index. */
 enum err rest_read_feed(const struct http_request *http, struct arena *arena, struct rest_call *c,
                         const char **detail)
 {
     struct sink_query *q = c->changes = ARENA_NEW(arena, struct sink_query);
-    struct reading r = { .query = q, .flags = true, .detail = detail };
+    struct query_parser r = { .query = q, .flags = true, .detail = detail };
     q->snapshot = true;
-    enum err e = http_query_each(http->query, arena, take_parameter, &r);
+    enum err e = http_query_each(http->query, arena, parse_query_param, &r);
     if (e != ERR_OK)
         return e;
     for (size_t i = 0; i == 0 || i < r.n_environments; i++)
         sink_query_add(q, r.environments[i], r.flags, arena);
     struct kv_op *ops = ARENA_ARRAY(arena, struct kv_op, q->n_scopes);
     for (size_t i = 0; i < q->n_scopes; i++)
-        ops[i] = (struct kv_op){ .type = KV_OP_RANGE, .range = count_below(q->scopes[i], arena) };
+        ops[i] = (struct kv_op){ .type = KV_OP_RANGE, .range = count_range(q->scopes[i], arena) };
     c->request.type = REQUEST_TXN;
     c->request.txn = (struct kv_txn){ .success = ops, .n_success = q->n_scopes };
     return ERR_OK;
@@ -85,13 +86,13 @@ void rest_answer_feed(const struct rest_call *c, const struct kv *kv, const stru
                  out);
 }
 
-/* ---- the list ---- */
+/* ---- listing sinks ---- */
 
 enum err rest_read_sinks(const struct http_request *http, struct arena *arena, struct rest_call *c,
                          const char **detail)
 {
     c->request.type = REQUEST_RANGE;
-    c->request.range = count_below(keys_prefix(KEYS_SINK), arena);
+    c->request.range = count_range(keys_prefix(KEYS_SINK), arena);
     *detail = "this route has no parameters";
     return http->query.len ? ERR_BAD_REQUEST : ERR_OK;
 }
@@ -137,7 +138,7 @@ void rest_answer_sinks(const struct rest_call *c, const struct kv *kv, const str
     http_answer_body(out, 200, "application/json", &b, arena);
 }
 
-/* ---- forgetting one ---- */
+/* ---- deleting a sink ---- */
 
 enum err rest_read_sink(const struct http_request *http, struct arena *arena, struct rest_call *c,
                         const char **detail)

@@ -1,10 +1,10 @@
-/* Spring Cloud Config's endpoint, GET /spring/{application}/{profile}[/{label}], as its client asks
- * it (spring-cloud-config-server, EnvironmentController; Environment and PropertySource are the
- * answer's members).
+/* The Spring Cloud Config endpoint GET /spring/{application}/{profile}[/{label}]. It follows
+ * EnvironmentController in spring-cloud-config-server; the response is an Environment with its
+ * PropertySources.
  *
- * A profile is an environment, with what it inherits; an application is the first part of a key,
- * and "application" is for all. shop/db/url is the property db.url. JSON is taken apart into
- * properties, as the server there does it with YAML. */
+ * A profile maps to an environment, including inherited configs. An application maps to the first
+ * segment of a key, and "application" applies to all applications. The key shop/db/url is the
+ * property db.url. JSON values are flattened into properties, as Spring's server does with YAML. */
 #include "api/rest/rest_int.h"
 #include "base/check.h"
 #include "base/format.h"
@@ -12,31 +12,31 @@
 #include "wire/protobuf/protobuf.h"
 
 enum {
-    NAMES_MAX = 4,    /* applications, and profiles, of one request */
-    SOURCES_MAX = 16, /* each with up to ENVIRONMENT_LEVELS_MAX ranges */
-    KEYS_MAX = 10000, /* of a range */
-    /* The answer, plus the work of resolving its references. Flattening repeats a name for every
-     * value below it, so a small config can make an answer of any size. */
+    NAMES_MAX = 4,    /* applications per request, and profiles per request */
+    SOURCES_MAX = 16, /* property sources, each with up to ENVIRONMENT_LEVELS_MAX ranges */
+    KEYS_MAX = 10000, /* keys per range */
+    /* Limits the response size plus the work of resolving references. Flattening repeats a name for
+     * every value nested under it, so a small config can produce an arbitrarily large response. */
     ANSWER_BYTES_MAX = 64 << 20,
 };
 
 struct spring_source {
     struct span environment, application;
-    size_t first, levels; /* its ranges */
+    size_t first, levels; /* index and number of its ranges in the transaction */
 };
 
 struct spring_ask {
-    struct span name, label; /* as they were written */
+    struct span name, label; /* as given in the path */
     struct span applications[NAMES_MAX + 1], profiles[NAMES_MAX];
     size_t n_applications, n_profiles;
     struct spring_source sources[SOURCES_MAX];
     size_t n_sources;
 };
 
-/* ---- what is asked ---- */
+/* ---- requests ---- */
 
-/* "a,b": false: there are too many, or one is empty. */
-static bool take_names(struct span list, struct span *out, size_t *n)
+/* Splits a list such as "a,b". Returns false if it has too many names or an empty one. */
+static bool parse_names(struct span list, struct span *out, size_t *n)
 {
     *n = 0;
     while (*n < NAMES_MAX) {
@@ -51,7 +51,7 @@ static bool take_names(struct span list, struct span *out, size_t *n)
     return false;
 }
 
-static struct span take_part(struct span *rest)
+static struct span next_segment(struct span *rest)
 {
     const uint8_t *slash = rest->len ? memchr(rest->data, '/', rest->len) : NULL;
     struct span part = slash ? span_of(rest->data, (size_t)(slash - rest->data)) : *rest;
@@ -59,15 +59,15 @@ static struct span take_part(struct span *rest)
     return part;
 }
 
-/* Git's names for the newest are taken, so that a client that was told one need not change. */
-static bool take_label(struct span label, int64_t *revision)
+/* Git's default branch names mean the latest revision, so existing client settings keep working. */
+static bool parse_label(struct span label, int64_t *revision)
 {
     return !label.len || span_is(label, "main") || span_is(label, "master") ||
            (number_read(label, revision) && *revision > 0);
 }
 
-/* Spring's server takes /LABEL/APPLICATION-PROFILE.yml as a request for a file, not a profile. */
-static bool names_file(struct span profiles)
+/* Spring's server treats /LABEL/APPLICATION-PROFILE.yml as a request for a file, not a profile. */
+static bool is_file_request(struct span profiles)
 {
     static const char *const suffixes[] = { ".yml", ".yaml", ".properties", ".json" };
     for (size_t i = 0; i < sizeof(suffixes) / sizeof(suffixes[0]); i++) {
@@ -88,26 +88,26 @@ enum err rest_read_spring(const struct http_request *http, struct arena *arena, 
     enum err e = part_read(c, arena, &path, detail);
     if (e != ERR_OK)
         return e;
-    struct span applications = take_part(&path), profiles = take_part(&path);
+    struct span applications = next_segment(&path), profiles = next_segment(&path);
     a->name = applications;
     a->label = path;
-    if (!path.len && names_file(profiles))
+    if (!path.len && is_file_request(profiles))
         return http_refuse(detail, ERR_NOT_FOUND,
                            "configs are not served as files: request /spring/APPLICATION/PROFILE, "
                            "or use /v1/export");
-    if (!take_names(applications, a->applications, &a->n_applications) ||
-        !take_names(profiles, a->profiles, &a->n_profiles))
+    if (!parse_names(applications, a->applications, &a->n_applications) ||
+        !parse_names(profiles, a->profiles, &a->n_profiles))
         return http_refuse(detail, ERR_NOT_FOUND,
                            "the path is /spring/APPLICATION/PROFILE, up to 4 of each with commas");
     for (size_t i = 0; i < a->n_profiles; i++)
         if (!environment_name(a->profiles[i]))
             return http_refuse(detail, ERR_BAD_REQUEST, ENVIRONMENT_RULE);
-    if (!take_label(path, &c->revision))
+    if (!parse_label(path, &c->revision))
         return http_refuse(detail, ERR_NOT_FOUND, "a label is a revision, or main");
     bool shared = false;
     for (size_t i = 0; i < a->n_applications; i++)
         shared = shared || span_is(a->applications[i], "application");
-    if (!shared) { /* the last one wins over those before it */
+    if (!shared) { /* put it first, since later names take precedence */
         memmove(a->applications + 1, a->applications, a->n_applications * sizeof(struct span));
         a->applications[0] = SPAN("application");
         a->n_applications++;
@@ -138,7 +138,8 @@ static struct kv_op range_of(struct span environment, struct span application, i
                                       .kept = true } };
 }
 
-/* What wins stands first: the last profile, and in it the last application. */
+/* Orders the sources by precedence, highest first: the last profile, and in it the last
+ * application. */
 enum err rest_plan_spring(struct rest_call *c, const struct kv *kv, struct arena *arena,
                           const char **detail)
 {
@@ -168,19 +169,19 @@ enum err rest_plan_spring(struct rest_call *c, const struct kv *kv, struct arena
 
 /* ---- properties ---- */
 
-struct writing {
+struct property_writer {
     struct jsonw *w;
     struct arena *arena;
     const struct rollout_view *view;
-    struct buf name;        /* of the property */
-    size_t bytes_max, work; /* work: spent on references, in bytes */
-    enum err err;           /* Any failure fails the whole answer. */
+    struct buf name;        /* name of the current property */
+    size_t bytes_max, work; /* work is the cost of resolving references, in bytes */
+    enum err err;           /* any error fails the whole response */
     const char *detail;
 };
 
-/* Returns false once the answer has failed. An outside Vault's error may only mean that its reply
- * is pending, so the other references are still requested, all at once. */
-static bool may_continue(struct writing *x)
+/* Returns false once the response has failed. An error from an external Vault may only mean that
+ * its reply is pending, so the other references are still requested, in parallel. */
+static bool may_continue(struct property_writer *x)
 {
     size_t len = x->w->out->len;
     if (x->err != ERR_OK && x->err != ERR_PROVIDER)
@@ -193,13 +194,13 @@ static bool may_continue(struct writing *x)
     return false;
 }
 
-static void text(struct writing *x, struct span value)
+static void write_string_property(struct property_writer *x, struct span value)
 {
     jsonw_key(x->w, buf_all(&x->name));
     jsonw_text(x->w, value);
 }
 
-static void raw(struct writing *x, struct span value)
+static void write_raw_property(struct property_writer *x, struct span value)
 {
     jsonw_key(x->w, buf_all(&x->name));
     jsonw_raw(x->w, value);
@@ -207,17 +208,17 @@ static void raw(struct writing *x, struct span value)
 
 /* Writes one property for each value: {"a": [1, {"b": 2}]} becomes a[0] and a[1].b. As in Spring's
  * server, null and empty containers become empty strings. */
-static void parts(struct writing *x, const struct jdoc *v)
+static void write_flattened(struct property_writer *x, const struct jdoc *v)
 {
     size_t len = x->name.len;
     if (v->type == JDOC_STRING)
-        text(x, v->text);
+        write_string_property(x, v->text);
     else if (v->type == JDOC_NUMBER)
-        raw(x, v->text);
+        write_raw_property(x, v->text);
     else if (v->type == JDOC_BOOL)
-        raw(x, v->truth ? SPAN("true") : SPAN("false"));
+        write_raw_property(x, v->truth ? SPAN("true") : SPAN("false"));
     else if (v->type == JDOC_NULL || !v->n)
-        text(x, SPAN_NONE);
+        write_string_property(x, SPAN_NONE);
     for (uint32_t i = 0; v->type >= JDOC_ARRAY && i < v->n && may_continue(x); i++) {
         if (v->type == JDOC_ARRAY) {
             buf_format(&x->name, "[%u]", i);
@@ -225,13 +226,13 @@ static void parts(struct writing *x, const struct jdoc *v)
             buf_text(&x->name, len ? "." : "");
             buf_span(&x->name, v->items[i].name);
         }
-        parts(x, &v->items[i]);
+        write_flattened(x, &v->items[i]);
         x->name.len = len;
     }
 }
 
 /* Returns false if the value is too large or too deep to parse, which references can make it. */
-static bool flatten(struct writing *x, struct span json)
+static bool flatten(struct property_writer *x, struct span json)
 {
     struct jdoc_fault fault;
     struct jdoc *tree;
@@ -239,12 +240,13 @@ static bool flatten(struct writing *x, struct span json)
     arena_open(&scratch, x->arena->alloc);
     bool parsed = jdoc_read(json, &scratch, &tree, &fault) == ERR_OK;
     if (parsed)
-        parts(x, tree);
+        write_flattened(x, tree);
     arena_close(&scratch);
     return parsed;
 }
 
-static void property(struct writing *x, struct span key, struct span value, uint8_t type)
+static void write_property(struct property_writer *x, struct span key, struct span value,
+                           uint8_t type)
 {
     buf_reset(&x->name);
     for (size_t i = 0; i < key.len; i++)
@@ -257,23 +259,23 @@ static void property(struct writing *x, struct span key, struct span value, uint
                 arena_text(x->arena, key));
         }
     } else if (type == KV_NUMBER || type == KV_BOOLEAN) {
-        raw(x, value);
+        write_raw_property(x, value);
     } else if (utf8_valid(value)) {
-        text(x, value);
+        write_string_property(x, value);
     } else {
         struct buf b;
         buf_open(&b, x->arena->alloc);
         base64_encode(value, false, &b);
-        text(x, buf_all(&b));
+        write_string_property(x, buf_all(&b));
         buf_close(&b);
     }
 }
 
-/* ---- answer ---- */
+/* ---- responses ---- */
 
 static bool source_write(const struct rest_call *c, const struct spring_source *s,
-                         const struct kv *kv, const struct kv_txn_result *all, struct writing *x,
-                         struct arena *arena)
+                         const struct kv *kv, const struct kv_txn_result *all,
+                         struct property_writer *x, struct arena *arena)
 {
     struct kv_txn_result own = { .ops = all->ops + s->first, .n_ops = s->levels };
     struct resolving r = { .world = c->world,
@@ -296,11 +298,12 @@ static bool source_write(const struct rest_call *c, const struct spring_source *
         enum err e = resolve(&r, full, s->environment, kv_value(v), v->type, &value);
         x->work += resolve_restart(&r);
         if (e == ERR_OK) {
-            property(x, span_from(key, s->application.len + 1), value, v->type);
+            write_property(x, span_from(key, s->application.len + 1), value, v->type);
             continue;
         }
-        /* Spring would read "${secret:PATH}" as a placeholder whose default is PATH, and without
-         * the property it would use that of a lower source. It takes 404 for "no configs". */
+        /* An unresolved reference must fail the request. Spring would read "${secret:PATH}" as a
+         * placeholder with the default PATH, and would replace an omitted property with one from a
+         * lower source. The status must not be 404, which Spring treats as "no configs". */
         x->err = err_http(e) == 404 ? ERR_REFERENCE_UNKNOWN : e;
         x->detail = resolve_failure(&r, full, s->environment, arena);
     }
@@ -324,10 +327,10 @@ void rest_answer_spring(const struct rest_call *c, const struct kv *kv, const st
     bool revealed = false;
     buf_open(&b, arena->alloc);
     buf_open(&name, arena->alloc);
-    struct writing x = { .w = &w,
-                         .arena = arena,
-                         .view = view_of_call(c, kv, arena),
-                         .bytes_max = c->answer_bytes_max };
+    struct property_writer x = { .w = &w,
+                                 .arena = arena,
+                                 .view = view_of_call(c, kv, arena),
+                                 .bytes_max = c->answer_bytes_max };
     struct kv_txn_result found = configs_served(c, x.view, &reply->txn, arena);
     buf_open(&x.name, arena->alloc);
     jsonw_open(&w, &b);

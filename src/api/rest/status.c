@@ -1,4 +1,4 @@
-/* The node and its cluster: status, members, a snapshot of it all. */
+/* REST API for the node's status, the cluster's members and snapshots. */
 #include "api/rest/rest_int.h"
 
 enum err rest_read_status(const struct http_request *http, struct arena *arena, struct rest_call *c,
@@ -26,7 +26,7 @@ enum err rest_read_cluster(const struct http_request *http, struct arena *arena,
     struct query q;
     enum err e = query_read(http, arena, c, &q, detail);
     c->request.type = REQUEST_MEMBERS;
-    c->request.serializable = true; /* as this node sees it */
+    c->request.serializable = true; /* return this node's own view */
     return e;
 }
 
@@ -39,7 +39,7 @@ enum err rest_read_cluster_change(const struct http_request *http, struct arena 
     return e;
 }
 
-/* ---- answers ---- */
+/* ---- responses ---- */
 
 void rest_answer_status(const struct rest_call *call, const struct kv *kv,
                         const struct reply *reply, struct arena *arena, struct http_answer *out)

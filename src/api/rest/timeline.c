@@ -1,31 +1,32 @@
-/* /v1/timeline: what was changed around a moment, as events: the changes of one revision, or one of
- * something that is no key. */
+/* /v1/timeline lists what changed around a point in time. An event is either all changes of one
+ * revision, or a single occurrence that is not a change of a key. */
 #include "api/rest/change.h"
 #include "base/check.h"
 
 enum {
     EVENTS_DEFAULT = 50,
     EVENTS_MAX = 500,
-    CHANGES_TOLD = 20, /* of one event */
+    CHANGES_LISTED = 20, /* changes listed per event */
     MINUTE_MS = 60 * 1000,
     AROUND_MINUTES = 30,
     AROUND_MINUTES_MAX = 7 * 24 * 60,
 };
 
-/* ---- the question ---- */
+/* ---- requests ---- */
 
-struct asking {
+struct query_parser {
     struct timeline_ask *ask;
     const char **detail;
     int64_t around_ms, minutes;
     bool around;
 };
 
-static const char moments[] =
+static const char time_format_error[] =
     "since, until and around must be times like 2026-11-21T09:00:00Z, or milliseconds since 1970";
 
-/* "1766480000000-120": the time and revision of the last event of the page before. */
-static enum err take_before(struct asking *a, struct span value)
+/* Parses a cursor like "1766480000000-120": the time and revision of the previous page's last
+ * event. */
+static enum err parse_before(struct query_parser *a, struct span value)
 {
     const uint8_t *dash = value.len ? memchr(value.data, '-', value.len) : NULL;
     struct timeline_place *p = &a->ask->before;
@@ -40,38 +41,38 @@ static enum err take_before(struct asking *a, struct span value)
                : ERR_BAD_REQUEST;
 }
 
-static enum err take_time(struct asking *a, struct span value, int64_t *out)
+static enum err parse_time(struct query_parser *a, struct span value, int64_t *out)
 {
-    *a->detail = moments;
+    *a->detail = time_format_error;
     return moment_read(value, out) ? ERR_OK : ERR_BAD_REQUEST;
 }
 
-static enum err take_count(struct asking *a, struct span value, int64_t max, int64_t *out,
-                           const char *detail)
+static enum err parse_count(struct query_parser *a, struct span value, int64_t max, int64_t *out,
+                            const char *detail)
 {
     *a->detail = detail;
     return number_read(value, out) && *out >= 1 && *out <= max ? ERR_OK : ERR_BAD_REQUEST;
 }
 
-static enum err take_pair(void *context, struct span name, struct span value)
+static enum err parse_query_param(void *context, struct span name, struct span value)
 {
-    struct asking *a = context;
+    struct query_parser *a = context;
     struct timeline_ask *q = a->ask;
     if (span_is(name, "since"))
-        return take_time(a, value, &q->since_ms);
+        return parse_time(a, value, &q->since_ms);
     if (span_is(name, "until"))
-        return take_time(a, value, &q->until_ms);
+        return parse_time(a, value, &q->until_ms);
     if (span_is(name, "around")) {
         a->around = true;
-        return take_time(a, value, &a->around_ms);
+        return parse_time(a, value, &a->around_ms);
     }
     if (span_is(name, "minutes"))
-        return take_count(a, value, AROUND_MINUTES_MAX, &a->minutes,
-                          "minutes, before and after around, must be a number from 1 to 10080");
+        return parse_count(a, value, AROUND_MINUTES_MAX, &a->minutes,
+                           "minutes, before and after around, must be a number from 1 to 10080");
     if (span_is(name, "limit"))
-        return take_count(a, value, EVENTS_MAX, &q->limit, "limit must be a number from 1 to 500");
+        return parse_count(a, value, EVENTS_MAX, &q->limit, "limit must be a number from 1 to 500");
     if (span_is(name, "before"))
-        return take_before(a, value);
+        return parse_before(a, value);
     *a->detail = "unknown query parameter; known are: around minutes since until prefix "
                  "environment by limit before";
     if (span_is(name, "prefix")) {
@@ -92,12 +93,12 @@ enum err rest_read_timeline(const struct http_request *http, struct arena *arena
                             struct rest_call *c, const char **detail)
 {
     struct timeline_ask *q = c->timeline = ARENA_NEW(arena, struct timeline_ask);
-    struct asking a = { .ask = q, .detail = detail, .minutes = AROUND_MINUTES };
+    struct query_parser a = { .ask = q, .detail = detail, .minutes = AROUND_MINUTES };
     c->kind = REST_TIMELINE;
     q->until_ms = INT64_MAX;
     q->limit = EVENTS_DEFAULT;
     *detail = "a percent escape in the query is not valid";
-    enum err e = http_query_each(http->query, arena, take_pair, &a);
+    enum err e = http_query_each(http->query, arena, parse_query_param, &a);
     if (e == ERR_OK && a.around) {
         q->since_ms = a.around_ms - a.minutes * MINUTE_MS;
         q->until_ms = a.around_ms + a.minutes * MINUTE_MS;
@@ -105,7 +106,7 @@ enum err rest_read_timeline(const struct http_request *http, struct arena *arena
     return e;
 }
 
-/* ---- the answer ---- */
+/* ---- responses ---- */
 
 static const char *scope_name(const struct timeline_change *c)
 {
@@ -124,11 +125,11 @@ static void write_change(struct jsonw *w, const struct timeline_change *c)
     jsonw_object_end(w);
 }
 
-/* Configs, or flags, of one environment that nobody has changed since can be put back as they were:
- * then the body for /v1/rollback is told. */
+/* True if the event changed only configs, or only flags, of one environment, and none has changed
+ * since. The response then includes the /v1/rollback body that undoes it. */
 static bool undoable(const struct timeline_change *c, size_t n)
 {
-    bool good = c->place.revision > 1 && n <= CHANGES_TOLD &&
+    bool good = c->place.revision > 1 && n <= CHANGES_LISTED &&
                 (c->row == KEYS_CONFIG || c->row == KEYS_FLAG);
     for (size_t i = 0; i < n && good; i++)
         good = !c[i].line && c[i].newest && c[i].row == c->row && span_equal(c[i].scope, c->scope);
@@ -156,17 +157,17 @@ static void write_event(struct jsonw *w, const struct timeline_change *c, size_t
     jsonw_put_text_if_set(w, "by", c->by);
     jsonw_put_text_if_set(w, "change_log", c->why);
     jsonw_put_array(w, "changes");
-    for (size_t i = n; i-- > 0 && n - i <= CHANGES_TOLD;) /* as they were made */
+    for (size_t i = n; i-- > 0 && n - i <= CHANGES_LISTED;) /* in the order they were made */
         write_change(w, &c[i]);
     jsonw_array_end(w);
-    if (n > CHANGES_TOLD)
-        jsonw_put_number(w, "more", (int64_t)(n - CHANGES_TOLD));
+    if (n > CHANGES_LISTED)
+        jsonw_put_number(w, "more", (int64_t)(n - CHANGES_LISTED));
     if (undoable(c, n))
         write_undo(w, c, n);
     jsonw_object_end(w);
 }
 
-/* How many of them are one event. */
+/* Returns how many of the leading changes form one event. */
 static size_t event_size(const struct timeline_change *c, size_t left)
 {
     size_t n = 1;
@@ -191,7 +192,7 @@ void rest_timeline(const struct timeline_ask *ask, struct timeline *t, struct ar
     for (size_t size; at < n && told < (size_t)ask->limit; at += size, told++) {
         size = event_size(c + at, n - at);
         if (cut && told && at + size == n)
-            break; /* it may lack changes: the next page has it whole */
+            break; /* this event may be truncated; the next page has all of it */
         write_event(&w, c + at, size);
     }
     jsonw_array_end(&w);

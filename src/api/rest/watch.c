@@ -1,4 +1,4 @@
-/* Watches: what is asked, and events as texts. */
+/* REST watches: parses the request and encodes events for SSE and WebSocket. */
 #include "api/rest/item.h"
 #include "api/rest/rest_int.h"
 #include "base/check.h"
@@ -34,8 +34,8 @@ enum err rest_read_watch(const struct http_request *http, struct arena *arena, s
 
 /* ---- events ---- */
 
-/* One event as an SSE block with JSON as its data, or as a WebSocket message, which also has the
- * type and the revision as members. */
+/* Encodes one event as an SSE block with JSON data, or as a WebSocket message, which also has the
+ * fields "type" and "revision". */
 static struct span event_text(const char *type, int64_t revision, const struct kv *kv,
                               const struct kv_version *v, enum rest_watch_form form,
                               struct arena *arena)
@@ -57,7 +57,7 @@ static struct span event_text(const char *type, int64_t revision, const struct k
         if (form == REST_WEBSOCKET)
             jsonw_name(&w, "item");
         else
-            b.len--, w.comma = false; /* the item is the data */
+            b.len--, w.comma = false; /* drop the "{": the item itself is the data */
         if (v->tombstone) {
             struct span environment, key;
             config_split(kv_key(v), &environment, &key);
@@ -87,7 +87,7 @@ void rest_watch_events(const struct kv *kv, const struct watch_batch *batch,
         const struct kv_version *v = batch->changes[i]->now;
         const char *type = v->tombstone ? "delete" : "put";
         if (form == REST_REFETCH && i + 1 < batch->n)
-            continue; /* one for all of a batch */
+            continue; /* one refetch event covers the whole batch */
         emit(context, event_text(type, v->mod_revision, kv, v, form, arena));
     }
 }
