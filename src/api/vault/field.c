@@ -1,17 +1,18 @@
-/* The fields of a request: which are offered, and their values in one form. */
+/* Validates the fields of a Vault request against those its route supports, and normalizes their
+ * values. */
 #include "api/vault/vault.h"
 #include "base/number.h"
 #include "core/bearer/bearer.h"
 #include "core/policy/policy.h"
 
-enum { NAME_TOLD_MAX = 200, MAP_MAX = 64, MAP_KEY_MAX = 128, MAP_VALUE_MAX = 512 };
+enum { NAME_QUOTED_MAX = 200, MAP_MAX = 64, MAP_KEY_MAX = 128, MAP_VALUE_MAX = 512 };
 
 struct field {
     struct span name, alias_of, values;
     uint8_t type;
 };
 
-struct reading {
+struct field_parser {
     struct arena *arena;
     const char *why;
 };
@@ -46,7 +47,7 @@ bool vault_asks_nothing(json_t *value)
         if (!vault_asks_nothing(inner))
             return false;
     }
-    /* Terraform sends [""] for a list that the user left out. */
+    /* Terraform sends [""] for a list that the user omitted. */
     for (size_t i = 0; i < json_array_size(value); i++) {
         inner = json_array_get(value, i);
         if (!json_is_null(inner) && (!json_is_string(inner) || json_string_length(inner)))
@@ -57,15 +58,15 @@ bool vault_asks_nothing(json_t *value)
 
 /* ---- values ---- */
 
-static json_t *wrong(struct reading *r, json_t *partial, const char *why)
+static json_t *fail(struct field_parser *r, json_t *partial, const char *why)
 {
     json_decref(partial);
     r->why = r->why ? r->why : why;
     return NULL;
 }
 
-/* A string, a number or a truth value as text; NULL: it is none of these. */
-static const char *scalar(struct reading *r, json_t *value)
+/* Returns a string, number or boolean as text, or NULL for any other value. */
+static const char *scalar_text(struct field_parser *r, json_t *value)
 {
     const char *text = json_string_value(value);
     struct buf b;
@@ -78,40 +79,40 @@ static const char *scalar(struct reading *r, json_t *value)
     return (const char *)vault_keep(r->arena, &b).data;
 }
 
-static json_t *read_truth(struct reading *r, struct span s)
+static json_t *read_bool(struct field_parser *r, struct span s)
 {
     if (http_is_word(s, "true") || http_is_word(s, "t") || span_is(s, "1"))
         return json_true();
     if (http_is_word(s, "false") || http_is_word(s, "f") || span_is(s, "0") || !s.len)
         return json_false();
-    return wrong(r, NULL, "expected true or false");
+    return fail(r, NULL, "expected true or false");
 }
 
-static json_t *read_duration(struct reading *r, const char *text, bool may_be_negative)
+static json_t *read_duration(struct field_parser *r, const char *text, bool may_be_negative)
 {
     bool negative = text[0] == '-';
     int64_t s = 0;
     if (strcmp(text, "system") != 0 && !policy_duration(span_text(text + negative), &s))
-        return wrong(r, NULL, vault_format(r->arena, "time: invalid duration \"%.100s\"", text));
+        return fail(r, NULL, vault_format(r->arena, "time: invalid duration \"%.100s\"", text));
     if (negative && !may_be_negative)
-        return wrong(r, NULL,
-                     vault_format(r->arena, "cannot provide negative value '-%lld'", (long long)s));
+        return fail(r, NULL,
+                    vault_format(r->arena, "cannot provide negative value '-%lld'", (long long)s));
     return json_integer(negative ? -1 : s);
 }
 
-static json_t *read_scalar(struct reading *r, const struct field *f, const char *text)
+static json_t *read_scalar(struct field_parser *r, const struct field *f, const char *text)
 {
     struct span s = span_text(text), choices = f->values;
     int64_t n = 0;
     if (f->type == 'b')
-        return read_truth(r, s);
+        return read_bool(r, s);
     if (f->type == 't' && !s.len)
         return json_null();
     if (strchr("dtw", f->type))
         return read_duration(r, text, f->type == 'w');
     if (f->type == 'i')
         return !s.len || number_read(s, &n) ? json_integer(n)
-                                            : wrong(r, NULL, "expected a whole number from 0");
+                                            : fail(r, NULL, "expected a whole number from 0");
     if (!choices.len)
         return vault_json(s);
     if (!s.len && choices.data[0] != '|')
@@ -119,54 +120,53 @@ static json_t *read_scalar(struct reading *r, const struct field *f, const char 
     while (choices.len)
         if (span_equal(bearer_next(&choices, '|'), s))
             return vault_json(s);
-    return wrong(
-        r, NULL,
-        vault_format(r->arena, "offered here only as %s",
-                     arena_text(r->arena, span_from(f->values, f->values.data[0] == '|'))));
+    return fail(r, NULL,
+                vault_format(r->arena, "offered here only as %s",
+                             arena_text(r->arena, span_from(f->values, f->values.data[0] == '|'))));
 }
 
-static void add_item(struct reading *r, uint8_t type, json_t *list, struct span item)
+static void add_item(struct field_parser *r, uint8_t type, json_t *list, struct span item)
 {
     item = http_trim(item);
     if (!item.len)
         return;
     if (json_array_size(list) == VAULT_BATCH_MAX)
-        wrong(r, NULL, "a list has at most 1000 items");
+        fail(r, NULL, "a list has at most 1000 items");
     else if (type == 'c' && !bearer_networks_have(item, item))
-        wrong(r, NULL, "expected IP addresses or CIDR blocks such as 10.0.0.0/8");
+        fail(r, NULL, "expected IP addresses or CIDR blocks such as 10.0.0.0/8");
     else if (type == 'p' && (memchr(item.data, ',', item.len) || item.len > BEARER_NAME_MAX))
-        wrong(r, NULL, "a policy name has at most 128 bytes and no comma");
+        fail(r, NULL, "a policy name has at most 128 bytes and no comma");
     else if (type == 'p')
         vault_insert(list, span_text(vault_lower(arena_text(r->arena, item))));
     else
         json_array_append_new(list, vault_json(item));
 }
 
-static json_t *read_list(struct reading *r, uint8_t type, json_t *value)
+static json_t *read_list(struct field_parser *r, uint8_t type, json_t *value)
 {
     json_t *list = json_array();
-    const char *text = json_is_array(value) ? "" : scalar(r, value);
+    const char *text = json_is_array(value) ? "" : scalar_text(r, value);
     for (struct span rest = span_text(text ? text : ""); rest.len && !r->why;)
         add_item(r, type, list, bearer_next(&rest, ','));
     for (size_t i = 0; text && !r->why && i < json_array_size(value); i++)
-        if ((text = scalar(r, json_array_get(value, i))))
+        if ((text = scalar_text(r, json_array_get(value, i))))
             add_item(r, type, list, span_text(text));
-    return text && !r->why ? list : wrong(r, list, "expected a list of strings");
+    return text && !r->why ? list : fail(r, list, "expected a list of strings");
 }
 
-static void add_pair(struct reading *r, json_t *map, const char *key, const char *text)
+static void add_pair(struct field_parser *r, json_t *map, const char *key, const char *text)
 {
     if (!text || !key[0] || strlen(key) > MAP_KEY_MAX || strlen(text) > MAP_VALUE_MAX ||
         json_object_size(map) == MAP_MAX)
-        wrong(r, NULL,
-              "expected at most 64 keys of 1 to 128 bytes, each with a string of at most "
-              "512 bytes");
+        fail(r, NULL,
+             "expected at most 64 keys of 1 to 128 bytes, each with a string of at most "
+             "512 bytes");
     else
         vault_set(map, key, text);
 }
 
-/* An object, the same as JSON text, or key=value pairs. */
-static json_t *read_map(struct reading *r, json_t *value)
+/* Accepts an object, a string that contains a JSON object, or key=value pairs. */
+static json_t *read_map(struct field_parser *r, json_t *value)
 {
     char unused[JSONR_WHY_MAX];
     const char *key, *text = json_string_value(value);
@@ -176,38 +176,38 @@ static json_t *read_map(struct reading *r, json_t *value)
     else if (!text || text[0] != '{')
         from = read_list(r, 'l', value);
     else if (jsonr_read(span_text(text), &from, unused) != ERR_OK)
-        return wrong(r, map, "expected a JSON object");
+        return fail(r, map, "expected a JSON object");
     json_object_foreach(from, key, one)
     {
-        add_pair(r, map, key, json_is_null(one) ? "" : scalar(r, one));
+        add_pair(r, map, key, json_is_null(one) ? "" : scalar_text(r, one));
     }
     for (size_t i = 0; i < json_array_size(from); i++) {
         struct span pair = span_text(vault_item(from, i)), name = bearer_next(&pair, '=');
         add_pair(r, map, arena_text(r->arena, name), pair.len ? (const char *)pair.data : NULL);
     }
     json_decref(from);
-    return r->why ? wrong(r, map, NULL) : map;
+    return r->why ? fail(r, map, NULL) : map;
 }
 
-static json_t *read_value(struct reading *r, const struct field *f, json_t *value)
+static json_t *read_value(struct field_parser *r, const struct field *f, json_t *value)
 {
     if (f->type == 'a' || json_is_null(value) || (f->type == 'o' && json_is_object(value)))
         return json_incref(value);
     if (f->type == 'o')
-        return wrong(r, NULL,
-                     json_is_string(value) ? "'' expected a map, got 'string'"
-                                           : "'' expected a map");
+        return fail(r, NULL,
+                    json_is_string(value) ? "'' expected a map, got 'string'"
+                                          : "'' expected a map");
     if (f->type == 'm')
         return read_map(r, value);
     if (f->type == 'l' || f->type == 'p' || f->type == 'c')
         return read_list(r, f->type, value);
-    const char *text = scalar(r, value);
-    return text ? read_scalar(r, f, text) : wrong(r, NULL, "expected a single value without NUL");
+    const char *text = scalar_text(r, value);
+    return text ? read_scalar(r, f, text) : fail(r, NULL, "expected a single value without NUL");
 }
 
 json_t *vault_fields(const char *fields, json_t *parameters, struct arena *arena, const char **why)
 {
-    struct reading r = { arena, NULL };
+    struct field_parser r = { arena, NULL };
     const char *name;
     json_t *given;
     if (fields[0] == '*')
@@ -223,12 +223,13 @@ json_t *vault_fields(const char *fields, json_t *parameters, struct arena *arena
         if (!value) {
             *why = known ? vault_format(arena, "error converting input for field \"%s\": %s", name,
                                         r.why)
-                   : strlen(name) > NAME_TOLD_MAX
+                   : strlen(name) > NAME_QUOTED_MAX
                        ? "the body has a member that is not offered here"
                        : vault_format(arena, "%s is not offered here", name);
-            return wrong(&r, out, NULL);
+            return fail(&r, out, NULL);
         }
-        /* Of an old and a new name for one field, one that asks for nothing does not count. */
+        /* If both the old and the new name of a field are given, an empty or zero value is
+         * ignored. */
         json_t *before = json_object_getn(out, (const char *)f.name.data, f.name.len);
         if (!json_is_null(value) && (!before || vault_asks_nothing(before) ||
                                      (span_is(f.name, name) && !vault_asks_nothing(value))))
@@ -295,7 +296,7 @@ struct query {
     json_t *out;
 };
 
-static enum err take_query(void *context, struct span name, struct span value)
+static enum err add_query_param(void *context, struct span name, struct span value)
 {
     struct query *q = context;
     struct field f;
@@ -307,7 +308,7 @@ static enum err take_query(void *context, struct span name, struct span value)
 json_t *vault_parameters(const struct http_request *http, enum vault_method method,
                          const struct vault_route *route, struct arena *arena, const char **why)
 {
-    char unused[JSONR_WHY_MAX]; /* it would quote what is secret */
+    char unused[JSONR_WHY_MAX]; /* never shown, because the message could quote a secret */
     struct span text = http_trim(http->body);
     struct query q = { route->fields, NULL };
     bool exact = route->fields[0] == '*' || route->op == VAULT_DATA;
@@ -315,7 +316,7 @@ json_t *vault_parameters(const struct http_request *http, enum vault_method meth
     text = span_from(text, span_starts(text, SPAN("\xef\xbb\xbf")) ? 3 : 0);
     if (method != VAULT_POST && method != VAULT_PATCH) {
         q.out = json_object();
-        e = http_query_each(http->query, arena, take_query, &q);
+        e = http_query_each(http->query, arena, add_query_param, &q);
     } else if (text.len) {
         e = (exact ? jsonr_read_exact : jsonr_read)(text, &q.out, unused);
     }

@@ -1,11 +1,11 @@
-/* Requests and answers of the key-value engine. */
+/* Parses the requests and encodes the responses of Vault's KV secrets engine. */
 #include "api/vault/vault.h"
 #include "base/check.h"
 #include "base/number.h"
 
 /* ---- requests ---- */
 
-static const char *take_versions(json_t *list, struct secret_ask *a)
+static const char *parse_versions(json_t *list, struct secret_ask *a)
 {
     if (!json_array_size(list))
         return a->verb == SECRET_DESTROY ? "no version number provided"
@@ -18,7 +18,7 @@ static const char *take_versions(json_t *list, struct secret_ask *a)
     return NULL;
 }
 
-static const char *take_options(json_t *given, struct arena *arena, struct secret_ask *a)
+static const char *parse_options(json_t *given, struct arena *arena, struct secret_ask *a)
 {
     const char *why = NULL;
     json_t *options = vault_fields("cas:s", given, arena, &why);
@@ -33,7 +33,7 @@ static const char *take_options(json_t *given, struct arena *arena, struct secre
     return why;
 }
 
-static const char *take_data(json_t *data, struct arena *arena, struct secret_ask *a)
+static const char *parse_data(json_t *data, struct arena *arena, struct secret_ask *a)
 {
     struct buf b;
     if (!data)
@@ -45,7 +45,7 @@ static const char *take_data(json_t *data, struct arena *arena, struct secret_as
 }
 
 /* In a patch, null removes a key. */
-static const char *take_custom(json_t *custom, struct arena *arena, struct secret_ask *a)
+static const char *parse_custom_metadata(json_t *custom, struct arena *arena, struct secret_ask *a)
 {
     const char *why = NULL, *name;
     json_t *given = json_pack("{sO}", "custom_metadata", custom), *value;
@@ -66,7 +66,7 @@ static const char *take_custom(json_t *custom, struct arena *arena, struct secre
     return a->custom.len > SECRET_CUSTOM_MAX ? "custom_metadata has at most 16384 bytes" : why;
 }
 
-static const char *take_settings(json_t *in, struct arena *arena, struct secret_ask *a)
+static const char *parse_settings(json_t *in, struct arena *arena, struct secret_ask *a)
 {
     json_t *custom = json_object_get(in, "custom_metadata");
     if (vault_has(in, "max_versions"))
@@ -77,7 +77,7 @@ static const char *take_settings(json_t *in, struct arena *arena, struct secret_
         a->check_required = vault_flag(in, "cas_required");
     if (a->versions_max > SECRET_VERSIONS_MAX)
         return "max_versions is at most 100 here";
-    return custom ? take_custom(custom, arena, a) : NULL;
+    return custom ? parse_custom_metadata(custom, arena, a) : NULL;
 }
 
 const char *vault_kv_ask(enum vault_op op, enum vault_method method, json_t *in,
@@ -110,18 +110,18 @@ const char *vault_kv_ask(enum vault_op op, enum vault_method method, json_t *in,
     if (method != VAULT_POST && method != VAULT_PATCH)
         return NULL;
     if (op == VAULT_KV1)
-        return json_object_size(in) ? take_data(in, arena, a) : "missing data fields";
+        return json_object_size(in) ? parse_data(in, arena, a) : "missing data fields";
     if (op == VAULT_METADATA || op == VAULT_CONFIG)
-        return take_settings(in, arena, a);
+        return parse_settings(in, arena, a);
     if (op != VAULT_DATA)
-        return take_versions(json_object_get(in, "versions"), a);
-    const char *why = take_data(json_object_get(in, "data"), arena, a);
-    return why ? why : take_options(json_object_get(in, "options"), arena, a);
+        return parse_versions(json_object_get(in, "versions"), a);
+    const char *why = parse_data(json_object_get(in, "data"), arena, a);
+    return why ? why : parse_options(json_object_get(in, "options"), arena, a);
 }
 
-/* ---- answers ---- */
+/* ---- responses ---- */
 
-static void time_or_none(struct jsonw *w, const char *name, int64_t ms)
+static void write_optional_time(struct jsonw *w, const char *name, int64_t ms)
 {
     jsonw_name(w, name);
     if (ms)
@@ -137,8 +137,8 @@ static void write_custom(struct jsonw *w, struct span custom)
 
 static void write_version(struct jsonw *w, const struct secret_version *v)
 {
-    time_or_none(w, "created_time", v->created_ms);
-    time_or_none(w, "deletion_time", v->deleted_ms);
+    write_optional_time(w, "created_time", v->created_ms);
+    write_optional_time(w, "deletion_time", v->deleted_ms);
     jsonw_put_bool(w, "destroyed", v->destroyed);
 }
 
@@ -163,12 +163,12 @@ static void write_versions(struct jsonw *w, const struct secret *s, struct arena
 {
     struct secret_settings own = { s->versions_max, s->delete_after_ms, s->check_required, false };
     write_settings(w, &own, arena);
-    time_or_none(w, "created_time", s->created_ms);
+    write_optional_time(w, "created_time", s->created_ms);
     jsonw_put_number(w, "current_version", s->current);
     write_custom(w, s->custom);
     jsonw_put_number(w, "oldest_version",
                      s->n && s->versions[0].number > 1 ? s->versions[0].number : 0);
-    time_or_none(w, "updated_time", s->updated_ms);
+    write_optional_time(w, "updated_time", s->updated_ms);
     jsonw_put_object(w, "versions");
     for (size_t i = 0; i < s->n; i++) {
         jsonw_put_object(w, vault_format(arena, "%lld", (long long)s->versions[i].number));
@@ -178,7 +178,7 @@ static void write_versions(struct jsonw *w, const struct secret *s, struct arena
     jsonw_object_end(w);
 }
 
-/* Names alone, objects as deep as they are asked for; what is deeper is told by nothing. */
+/* Returns the key structure of a value down to `depth`. Values and deeper objects become null. */
 static json_t *keys_of(json_t *value, int64_t depth)
 {
     const char *name;
@@ -198,7 +198,7 @@ static void write_subkeys(struct jsonw *w, const struct secret_answer *a)
     struct buf b;
     buf_open(&b, w->out->alloc);
     enum err e = jsonr_read_exact(a->data.len ? a->data : SPAN("{}"), &data, why);
-    CHECK(e == ERR_OK); /* it was JSON when it was sealed */
+    CHECK(e == ERR_OK); /* it was valid JSON when it was encrypted */
     json_t *keys = keys_of(data, a->ask->depth ? a->ask->depth : JSONR_DEPTH_MAX);
     jsonr_write_exact(keys, &b);
     jsonw_put_raw(w, "subkeys", a->data.len ? buf_all(&b) : SPAN("null"));

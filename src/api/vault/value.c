@@ -1,4 +1,4 @@
-/* Small tools for JSON values and texts. */
+/* JSON and string helpers for the Vault API. */
 #include "api/vault/vault.h"
 
 const char *vault_string(json_t *object, const char *name)
