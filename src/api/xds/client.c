@@ -1,9 +1,9 @@
-/* What a client says of itself in its first request: config.core.v3.Node. */
+/* Parses config.core.v3.Node, with which a client describes itself in its first request. */
 #include "api/xds/xds_int.h"
 #include "base/number.h"
 #include "wire/protobuf/protobuf.h"
 
-enum { VALUE_STRING = 3, VALUE_STRUCT = 5 }; /* google.protobuf.Value */
+enum { VALUE_STRING = 3, VALUE_STRUCT = 5 }; /* field numbers of google.protobuf.Value */
 
 struct span xds_address(struct arena *a, struct span text)
 {
@@ -21,8 +21,8 @@ struct span xds_address(struct arena *a, struct span text)
                                                      INT(port_value, 3, (uint64_t)port)));
 }
 
-/* Takes the next member off a google.protobuf.Struct. */
-static bool next_member(struct span *object, struct span *name, struct span *value)
+/* Reads the next field of a google.protobuf.Struct and advances *object. */
+static bool next_field(struct span *object, struct span *name, struct span *value)
 {
     struct pb_field f;
     if (!object->len || !pb_next(object, &f) || f.tag != (1 << 3 | PB_BYTES))
@@ -38,7 +38,7 @@ static const char *read_upstreams(struct span object, struct arena *arena, struc
     if (n > XDS_UPSTREAMS_MAX || c->upstreams)
         return "node.metadata.confman.upstreams has more than 1024 services";
     c->upstreams = ARENA_ARRAY(arena, struct xds_upstream, n + 1);
-    for (struct span name, value; next_member(&object, &name, &value);) {
+    for (struct span name, value; next_field(&object, &name, &value);) {
         struct xds_upstream u = { .address = arena_copy(arena, xds_field(value, VALUE_STRING)) };
         if (!mesh_name_read(name, c->name.ns, arena, &u.name) || !xds_address(arena, u.address).len)
             return "node.metadata.confman.upstreams must map [NAMESPACE/]SERVICE to \"IP:PORT\"";
@@ -84,7 +84,7 @@ static const char *read_setting(struct span name, struct span value, struct aren
     return "node.metadata.confman has an unknown member: see docs/xds.md";
 }
 
-static struct span keep(struct arena *arena, struct span text)
+static struct span copy_truncated(struct arena *arena, struct span text)
 {
     return arena_copy(arena, span_of(text.data, text.len < XDS_NAME_MAX ? text.len : XDS_NAME_MAX));
 }
@@ -93,17 +93,18 @@ const char *xds_client_read(struct span node, struct arena *arena, struct xds_cl
 {
     struct span metadata = xds_field(node, 3), ours = SPAN_NONE, name, value;
     const char *why = NULL;
-    out->id = keep(arena, xds_field(node, 1));
-    out->zone = keep(arena, xds_field(xds_field(node, 4), 2));
-    out->agent = keep(arena, xds_field(node, 6));
+    out->id = copy_truncated(arena, xds_field(node, 1));
+    out->zone = copy_truncated(arena, xds_field(xds_field(node, 4), 2));
+    out->agent = copy_truncated(arena, xds_field(node, 6));
     out->grpc = span_starts(out->agent, SPAN("gRPC"));
-    bool named = mesh_name_read(keep(arena, xds_field(node, 2)), SPAN_NONE, arena, &out->name);
+    bool named =
+        mesh_name_read(copy_truncated(arena, xds_field(node, 2)), SPAN_NONE, arena, &out->name);
     if (!named)
         out->name = (struct mesh_name){ SPAN("default"), SPAN("unnamed") };
-    while (next_member(&metadata, &name, &value))
+    while (next_field(&metadata, &name, &value))
         if (span_is(name, "confman"))
             ours = xds_field(value, VALUE_STRUCT);
-    while (!why && next_member(&ours, &name, &value))
+    while (!why && next_field(&ours, &name, &value))
         why = read_setting(name, value, arena, out);
     if (!why && out->identity && !named)
         why = "with an identity, node.cluster must be the client's own [NAMESPACE/]SERVICE";

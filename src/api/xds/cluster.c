@@ -1,12 +1,13 @@
-/* Cluster: how a client connects to a service, picks an instance, and protects itself. */
+/* Builds Cluster resources, which configure connections, load balancing, circuit breaking and
+ * ejection for a service. */
 #include "api/xds/xds_int.h"
 #include "base/format.h"
 
 enum { TYPE_EDS = 3 };
 enum { ROUND_ROBIN = 0, LEAST_REQUEST = 1, RING_HASH = 2, CLUSTER_PROVIDED = 6 };
 enum { CONNECT_MS = 2000, EJECT_INTERVAL_MS = 1000, DNS_V4_PREFERRED = 3 };
-/* Below the 2 s after which some servers close an idle connection: a request that meets such a
- * close fails and is not safe to retry. */
+/* Shorter than the 2 s after which some servers close an idle connection. A request that races with
+ * such a close fails and is not safe to retry. */
 enum { APP_IDLE_MS = 1000 };
 #define HTTP_OPTIONS "extensions.upstreams.http.v3.HttpProtocolOptions"
 
@@ -20,7 +21,8 @@ bool xds_target_read(struct span text, struct xds_target *out)
            (!out->subset.len || mesh_word(out->subset));
 }
 
-/* gRPC cannot mix TLS and plain endpoints in a cluster, so it moves between two clusters. */
+/* gRPC cannot mix TLS and plaintext endpoints in one cluster, so it switches between two
+ * clusters. */
 struct span xds_cluster_name(struct xds_maker *m, const struct xds_service *v,
                              const struct mesh_share *share)
 {
@@ -39,7 +41,7 @@ void xds_cluster_names(struct xds_maker *m, struct xds_list *out)
         xds_append(m->arena, out, SPAN(XDS_OUTSIDE));
     for (size_t i = 0; i < m->client->n_upstreams; i++) {
         const struct xds_service *v = xds_lookup(m, m->client->upstreams[i].name, true);
-        /* The whole service's cluster always stays, and with it its requests under way. */
+        /* The cluster for the whole service is always kept, so its requests in flight survive. */
         xds_append(m->arena, out, mesh_name_text("", v->name, m->arena));
         for (size_t r = 0; r < v->traffic.n_routes; r++) {
             const struct mesh_route *route = &v->traffic.routes[r];
@@ -83,7 +85,7 @@ static struct span breaker(struct arena *a, const struct mesh_traffic *t)
                    MSG(retry_budget, 8, PERCENT(budget_percent, 1, t->budget_percent))));
 }
 
-/* gRPC does not count failures in a row; it ejects by the share of failures in an interval. */
+/* gRPC does not count consecutive failures; it ejects by the failure percentage in an interval. */
 static struct span ejection(struct arena *a, const struct mesh_traffic *t, bool grpc)
 {
     struct span when = WRAPPED(consecutive_5xx, 1, t->eject_failures);
@@ -110,7 +112,7 @@ static struct span app_cluster(struct xds_maker *m)
                http_options(a, t->protocol, true));
 }
 
-/* With http_proxy set, a program's calls to hosts outside the mesh pass through Envoy too. */
+/* With http_proxy set, an application's calls to hosts outside the mesh also pass through Envoy. */
 static struct span outside_cluster(struct arena *a)
 {
     return ALL(

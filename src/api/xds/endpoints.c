@@ -1,4 +1,4 @@
-/* ClusterLoadAssignment: the instances of a service as one client is to use them. */
+/* Builds ClusterLoadAssignment resources: a service's endpoints, weighted for one client. */
 #include "api/xds/xds_int.h"
 #include "base/format.h"
 #include "base/hash.h"
@@ -17,34 +17,36 @@ struct xds_assignment {
     uint64_t hash;
 };
 
-struct choice {
+struct selection {
     enum ports ports;
-    struct span zone; /* the client's; empty: zones do not count */
+    struct span zone; /* the client's zone; empty if zones are ignored */
     const struct xds_instance **items;
     size_t n;
-    uint64_t weights[2];   /* of those away, and of those at home */
-    uint64_t home_percent; /* of the calls */
+    uint64_t weights[2];   /* total weight in [0] other zones and [1] the client's zone */
+    uint64_t home_percent; /* percentage of calls for the client's zone */
 };
 
-static uint16_t port_of(const struct choice *c, const struct xds_instance *i)
+static uint16_t port_of(const struct selection *c, const struct xds_instance *i)
 {
     return c->ports == MESH_PORTS || (c->ports == EITHER_PORT && i->mesh_port) ? i->mesh_port
                                                                                : i->port;
 }
 
-static bool at_home(const struct choice *c, const struct xds_instance *i)
+static bool in_client_zone(const struct selection *c, const struct xds_instance *i)
 {
     return c->zone.len && span_equal(c->zone, i->zone);
 }
 
-static uint64_t address_hash(const struct choice *c, const struct xds_instance *i)
+static uint64_t address_hash(const struct selection *c, const struct xds_instance *i)
 {
     return hash_bytes(span_of(i->address.bytes, i->address.host == CATALOG_IPV4 ? 4 : 16),
                       port_of(c, i));
 }
 
-/* gRPC rejects all endpoints if one address stands twice: the newest registration counts. */
-static void choose(struct choice *c, struct xds_service *v, unsigned subset, struct arena *a)
+/* Selects the instances to use. gRPC rejects all endpoints if an address appears twice, so a
+ * healthy instance wins, then the newest registration. */
+static void select_instances(struct selection *c, struct xds_service *v, unsigned subset,
+                             struct arena *a)
 {
     struct map newest;
     bool only = v->traffic.zones == MESH_ZONES_ONLY && c->zone.len;
@@ -58,15 +60,16 @@ static void choose(struct choice *c, struct xds_service *v, unsigned subset, str
     for (size_t k = 0; k < v->n; k++) {
         const struct xds_instance *i = &v->instances[k];
         if (i->address.host != CATALOG_HOST_NAME && port_of(c, i) &&
-            (i->subsets & subset) == subset && (!only || at_home(c, i)) &&
+            (i->subsets & subset) == subset && (!only || in_client_zone(c, i)) &&
             map_get(&newest, address_hash(c, i)) == i)
             c->items[c->n++] = i;
     }
     map_close(&newest);
 }
 
-/* If no instance is healthy, all stay: the checks are then more likely wrong than all of them. */
-static void keep_healthy(struct choice *c)
+/* Drops unhealthy instances. If none is healthy, keeps all, because the checks are then more likely
+ * to be wrong. */
+static void keep_healthy(struct selection *c)
 {
     size_t kept = 0, home = 0, home_kept = 0;
     bool any = false;
@@ -74,11 +77,11 @@ static void keep_healthy(struct choice *c)
         any |= c->items[k]->healthy;
     for (size_t k = 0; k < c->n; k++) {
         const struct xds_instance *i = c->items[k];
-        home += at_home(c, i);
+        home += in_client_zone(c, i);
         if (any && !i->healthy)
             continue;
-        home_kept += at_home(c, i);
-        c->weights[at_home(c, i)] += i->weight;
+        home_kept += in_client_zone(c, i);
+        c->weights[in_client_zone(c, i)] += i->weight;
         c->items[kept++] = i;
     }
     c->n = kept;
@@ -86,9 +89,9 @@ static void keep_healthy(struct choice *c)
 }
 
 /* gRPC does not spill over between priorities, so a partial spill is expressed by weights. */
-static uint64_t weight_of(const struct choice *c, const struct xds_instance *i)
+static uint64_t weight_of(const struct selection *c, const struct xds_instance *i)
 {
-    bool home = at_home(c, i), spills = c->home_percent && c->home_percent < 100;
+    bool home = in_client_zone(c, i), spills = c->home_percent && c->home_percent < 100;
     uint64_t total = c->weights[0] + c->weights[1];
     if (!spills)
         return total < INT32_MAX ? i->weight : i->weight / (total / INT32_MAX + 1) + 1;
@@ -97,7 +100,8 @@ static uint64_t weight_of(const struct choice *c, const struct xds_instance *i)
            1;
 }
 
-static struct span endpoint(struct arena *a, const struct choice *c, const struct xds_instance *i)
+static struct span endpoint(struct arena *a, const struct selection *c,
+                            const struct xds_instance *i)
 {
     char text[CATALOG_ADDRESS_TEXT];
     struct span ip = span_of(text, catalog_address_text(&i->address, text));
@@ -113,8 +117,9 @@ static struct span endpoint(struct arena *a, const struct choice *c, const struc
                WRAPPED(load_balancing_weight, 4, weight_of(c, i)));
 }
 
-/* gRPC weighs localities and Envoy endpoints, so instances of one weight form a locality. */
-static struct span localities(struct arena *a, const struct choice *c)
+/* gRPC weights localities while Envoy weights endpoints, so instances of equal weight form a
+ * locality. */
+static struct span localities(struct arena *a, const struct selection *c)
 {
     struct xds_list all = { 0 };
     for (size_t k = 0; k < c->n;) {
@@ -129,7 +134,7 @@ static struct span localities(struct arena *a, const struct choice *c)
                        MSG(locality, 1, BYTES(zone, 2, first->zone), BYTES(sub_zone, 3, sub_zone)),
                        LIST(endpoints),
                        WRAPPED(load_balancing_weight, 3, endpoints.n * weight_of(c, first)),
-                       INT(priority, 5, c->home_percent >= 100 && !at_home(c, first))));
+                       INT(priority, 5, c->home_percent >= 100 && !in_client_zone(c, first))));
     }
     return LIST(all);
 }
@@ -142,8 +147,8 @@ struct span xds_endpoints(struct xds_maker *m, struct span name)
     if (!xds_target_read(name, &t))
         return SPAN_NONE;
     struct xds_service *v = xds_lookup(m, t.name, true);
-    struct choice c = { .ports = t.tls ? MESH_PORTS : PLAIN_PORTS,
-                        .zone = WHEN(v->traffic.zones != MESH_ZONES_IGNORE, m->client->zone) };
+    struct selection c = { .ports = t.tls ? MESH_PORTS : PLAIN_PORTS,
+                           .zone = WHEN(v->traffic.zones != MESH_ZONES_IGNORE, m->client->zone) };
     if (m->client->identity && !m->client->grpc)
         c.ports = EITHER_PORT;
     for (const struct xds_assignment *old = v->assignments; old; old = old->next, kept++)
@@ -151,12 +156,12 @@ struct span xds_endpoints(struct xds_maker *m, struct span name)
             m->hash = old->hash;
             return old->bytes;
         }
-    /* A subset that is empty or gone stands for the whole service: calls that a route still sends
-     * there must not fail. */
+    /* An empty or removed subset falls back to the whole service, so that calls still routed to it
+     * do not fail. */
     int subset = mesh_subset(&v->traffic, t.subset);
-    choose(&c, v, subset < 0 ? 0 : v->live & 1U << subset, a);
+    select_instances(&c, v, subset < 0 ? 0 : v->live & 1U << subset, a);
     if (!c.n && v->resolving)
-        choose(&c, v, 0, a);
+        select_instances(&c, v, 0, a);
     keep_healthy(&c);
     struct span bytes = ALL(BYTES(cluster_name, 1, name), localities(a, &c));
     m->hash = hash_bytes(bytes, 0) | 2;

@@ -1,16 +1,19 @@
-/* field: protobuf messages written as nested expressions.
+/* field: macros that write protobuf messages as nested expressions.
  *
- * Each macro gives the bytes of one field, in the arena named `a`. Its first argument is the
- * field's name in the .proto file and is there for the reader; the second is its number. */
+ * Each macro returns the bytes of one field, allocated in the arena named `a`. The first argument
+ * is the field's name in the .proto file and serves only as documentation. The second is the
+ * field's number. */
 #pragma once
 #include "api/xds/message.h"
 
-/* Joins n parts, or those before one of length SIZE_MAX. number 0: without a tag in front. */
+/* Concatenates n spans, stopping early at a span of length SIZE_MAX. Prepends a tag and a length
+ * unless number is 0. */
 struct span xds_join(struct arena *a, uint32_t number, const struct span *parts, size_t n);
 struct span xds_varint(struct arena *a, uint32_t number, uint64_t value);
 struct span xds_double(struct arena *a, uint32_t number, double value);
 struct span xds_duration(struct arena *a, uint32_t number, uint64_t ms);
-struct span xds_field(struct span message, uint32_t number); /* the last one; empty: none */
+/* Returns the last length-delimited field with this number, or an empty span. */
+struct span xds_field(struct span message, uint32_t number);
 const char *xds_type_url(enum xds_type type);
 
 #define MSG(name, number, ...)                                                                     \

@@ -1,4 +1,4 @@
-/* Listener: Envoy's ports, inbound and outbound, and their counterparts in gRPC. */
+/* Builds Listener resources: Envoy's inbound and outbound ports, and their gRPC counterparts. */
 #include "api/xds/xds_int.h"
 
 enum { INBOUND = 1, OUTBOUND = 2 };
@@ -56,7 +56,7 @@ static struct span file_log(struct arena *a, bool tcp, struct span path, struct 
                    BYTES(path, 1, path), MSG(log_format, 5, format)));
 }
 
-/* The sidecar reads the second log to tell who has called. */
+/* The sidecar reads the second log to report the service's callers. */
 static struct span logs(struct xds_maker *m, bool tcp, bool inbound)
 {
     struct arena *a = m->arena;
@@ -71,7 +71,7 @@ static struct span logs(struct xds_maker *m, bool tcp, bool inbound)
              file_log(a, tcp, c->callers_log, text_format(a, line))));
 }
 
-/* The cluster "otlp" is in the bootstrap. */
+/* The cluster "otlp" is defined in the bootstrap config. */
 static struct span tracing(struct xds_maker *m)
 {
     struct arena *a = m->arena;
@@ -84,7 +84,8 @@ static struct span tracing(struct xds_maker *m)
 
 /* ---- filters ---- */
 
-/* more: filters that precede the router, and further settings. */
+/* Builds an HttpConnectionManager. `more` holds the filters that precede the router, and further
+ * settings. */
 static struct span manager(struct arena *a, struct span routes, struct span more)
 {
     return ALL(BYTES(stat_prefix, 2, routes),
@@ -116,7 +117,8 @@ static struct span tcp_filter(struct xds_maker *m, struct span name, struct span
                    BYTES(stat_prefix, 1, name), to, logs(m, true, span_is(name, XDS_INBOUND))));
 }
 
-/* A refusal says who was refused what. */
+/* Makes a 403 name the caller, method and path, and marks connection failures with
+ * XDS_UNREACHED. */
 static struct span local_replies(struct arena *a)
 {
     struct span is_403 =
@@ -132,8 +134,8 @@ static struct span local_replies(struct arena *a)
                        MSG(header, 1, TEXT(key, 1, XDS_UNREACHED), TEXT(value, 2, "1")))));
 }
 
-/* The filter refuses everything that the route's rules do not allow. Paths are normalized first,
- * or "/v1/../admin" would pass a rule for "/v1/". */
+/* The RBAC filter denies everything that the route's rules do not allow. Paths are normalized
+ * first, or "/v1/../admin" would pass a rule for "/v1/". */
 static struct span inbound_http(struct xds_maker *m, uint32_t connection_ms)
 {
     struct arena *a = m->arena;
@@ -152,7 +154,8 @@ static struct span inbound_http(struct xds_maker *m, uint32_t connection_ms)
     return http_filter(m, SPAN(XDS_INBOUND), more);
 }
 
-/* Envoy checks a certificate once for each connection: a revoked one works until that ends. */
+/* Envoy verifies a certificate once per connection, so a revoked certificate works until the
+ * connection ends. */
 static struct span inbound_chain(struct xds_maker *m)
 {
     struct arena *a = m->arena;
@@ -195,7 +198,7 @@ static struct span proxy_chain(struct xds_maker *m)
 
 /* ---- listeners ---- */
 
-/* Without SO_REUSEPORT, so that two sidecars cannot share a port by mistake. */
+/* SO_REUSEPORT is off, so that two sidecars cannot share a port by mistake. */
 static struct span listener(struct arena *a, struct span name, struct span at, unsigned direction,
                             struct span chain)
 {
@@ -205,8 +208,8 @@ static struct span listener(struct arena *a, struct span name, struct span at, u
                     INT(traffic_direction, 16, direction), WRAPPED(enable_reuse_port, 29, false)));
 }
 
-/* A service that nobody has registered is served all the same: without a listener, calls hang for
- * 15 s, and some clients never recover. */
+/* A service without instances still gets a listener. Otherwise calls hang for 15 s, and some
+ * clients never recover. */
 static struct span grpc_listener(struct xds_maker *m, struct span name)
 {
     struct arena *a = m->arena;

@@ -1,4 +1,5 @@
-/* Fields, requests and responses as bytes (envoy/service/discovery/v3/discovery.proto). */
+/* Encodes and decodes protobuf fields and xDS messages
+ * (envoy/service/discovery/v3/discovery.proto). */
 #include "api/xds/field.h"
 #include "wire/protobuf/protobuf.h"
 
@@ -37,7 +38,7 @@ struct span xds_duration(struct arena *a, uint32_t number, uint64_t ms)
 
 void xds_append(struct arena *a, struct xds_list *list, struct span item)
 {
-    if (!(list->n & (list->n - 1))) { /* full at each power of two */
+    if (!(list->n & (list->n - 1))) { /* the array is full at each power of two */
         struct span *more = arena_alloc(a, (2 * list->n + 1) * sizeof(*more));
         if (list->n)
             memcpy(more, list->items, list->n * sizeof(*more));

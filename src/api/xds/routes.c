@@ -1,7 +1,8 @@
-/* RouteConfiguration: matches, splits, time-outs and retries; and the inbound route. */
+/* Builds RouteConfiguration resources: matches, traffic splits, timeouts and retries, and the
+ * inbound route. */
 #include "api/xds/xds_int.h"
 
-enum { HOST_PICKS = 5 }; /* for a retry, to find another instance */
+enum { HOST_PICKS = 5 }; /* attempts to pick a different instance for a retry */
 
 static bool gets_calls(const struct xds_service *v, const struct mesh_share *s)
 {
@@ -21,7 +22,7 @@ struct span xds_weighted(struct xds_maker *m, const struct xds_service *v,
             xds_append(a, &clusters,
                        MSG(clusters, 1, BYTES(name, 1, xds_cluster_name(m, v, s)),
                            tcp ? INT(weight, 2, s->percent) : WRAPPED(weight, 2, s->percent)));
-    /* Older releases of gRPC insist on the total; Envoy warns of it. */
+    /* Older gRPC releases require the total weight, but Envoy warns about it. */
     return ALL(LIST(clusters),
                WHEN(m->client->grpc, WRAPPED(total_weight, 3, total ? total : 100)));
 }
@@ -34,7 +35,7 @@ static struct span retry_policy(struct xds_maker *m, const struct mesh_traffic *
     struct span on = SPAN_NONE;
     if (!t->retries)
         return SPAN_NONE;
-    if (m->client->grpc) /* it knows only status codes */
+    if (m->client->grpc) /* gRPC retries only on status codes */
         return MSG(retry_policy, 9, TEXT(retry_on, 1, "unavailable"),
                    WRAPPED(num_retries, 2, t->retries));
     for (int i = 0; i < MESH_RETRIES; i++)
@@ -74,7 +75,7 @@ static struct span action(struct xds_maker *m, const struct xds_service *v,
     if (t->pick == MESH_PICK_HASH)
         xds_append(a, &more,
                    MSG(hash_policy, 15, MSG(header, 1, BYTES(header_name, 1, t->hash_header))));
-    if (!m->client->grpc) /* 0 turns Envoy's own 15 s off */
+    if (!m->client->grpc) /* 0 disables Envoy's default timeout of 15 s */
         xds_append(a, &more, DURATION(timeout, 8, route->timeout_ms));
     else if (route->timeout_ms)
         xds_append(
@@ -93,7 +94,8 @@ static struct span action(struct xds_maker *m, const struct xds_service *v,
                retry_policy(m, t), LIST(more));
 }
 
-/* XDS_UNREACHED is removed: a program that passed it on would make its own callers retry. */
+/* The XDS_UNREACHED header is removed, because an application that passed it on would make its own
+ * callers retry. */
 static struct span virtual_host(struct xds_maker *m, struct mesh_name name, struct span domains)
 {
     struct arena *a = m->arena;
@@ -107,7 +109,8 @@ static struct span virtual_host(struct xds_maker *m, struct mesh_name name, stru
                TEXT(response_headers_to_remove, 11, XDS_UNREACHED));
 }
 
-/* Envoy rejects a table that has a domain twice, and names may contain dots: the first one wins. */
+/* Envoy rejects a duplicate domain, and names with dots can collide. The first service to claim a
+ * domain keeps it. */
 static struct span domain(struct arena *a, struct tree *taken, struct span host)
 {
     if (tree_find(taken, &host))
@@ -118,7 +121,8 @@ static struct span domain(struct arena *a, struct tree *taken, struct span host)
     return BYTES(domains, 2, host);
 }
 
-/* For http_proxy: upstreams by host name, and everything else as if there were no proxy. */
+/* Builds the routes for http_proxy. Upstreams are matched by host name, and all other requests are
+ * forwarded unchanged. */
 static struct span proxy_routes(struct xds_maker *m)
 {
     struct arena *a = m->arena;
@@ -145,7 +149,8 @@ static struct span proxy_routes(struct xds_maker *m)
                    MSG(routes, 3, MSG(match, 1, TEXT(prefix, 1, "/")), MSG(route, 2, outside))));
 }
 
-/* The rules stand here and not in the listener, so that a change holds on open connections. */
+/* The RBAC rules are in the route rather than the listener, so that a change applies to open
+ * connections. */
 static struct span inbound_routes(struct xds_maker *m)
 {
     struct arena *a = m->arena;

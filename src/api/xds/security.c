@@ -1,5 +1,5 @@
-/* Mutual TLS and the rules for callers. Envoy gets its certificates as secrets from its sidecar,
- * gRPC from the provider "confman" of its bootstrap. */
+/* Builds the mutual TLS settings and the RBAC rules for callers. Envoy gets its certificates as
+ * secrets from its sidecar; gRPC gets them from the provider "confman" in its bootstrap config. */
 #include "api/xds/xds_int.h"
 #include "base/format.h"
 
@@ -11,8 +11,9 @@ struct span xds_matcher(struct arena *a, struct span pattern)
     return mesh_pattern(pattern, &text) ? BYTES(prefix, 2, text) : BYTES(exact, 1, text);
 }
 
-/* peer: a StringMatcher for the other side's URI; empty: any of the mesh. gRPC silently ignores
- * typed names and would then trust every service, so it gets the older field. */
+/* peer is a StringMatcher for the peer's URI; if empty, any mesh identity is accepted. gRPC
+ * silently ignores typed SAN matchers and would then trust every service, so it gets the older
+ * field. */
 static struct span common_tls(struct xds_maker *m, struct span peer, struct span protocols)
 {
     struct arena *a = m->arena;
@@ -35,7 +36,7 @@ static struct span common_tls(struct xds_maker *m, struct span peer, struct span
                        BY_ADS(sds_config, 2))));
 }
 
-/* Sessions are not resumed: that would skip the check of expiry and revocation. */
+/* TLS sessions are not resumed, because resumption skips the expiry and revocation checks. */
 struct span xds_client_tls(struct xds_maker *m, struct mesh_name server,
                            enum mesh_protocol protocol)
 {
@@ -59,7 +60,7 @@ struct span xds_server_tls(struct xds_maker *m, bool tcp)
                    INT(disable_stateless_session_resumption, 7, true)));
 }
 
-/* ---- rules ---- */
+/* ---- RBAC rules ---- */
 
 static struct span principal(struct xds_maker *m, struct mesh_name from)
 {
@@ -100,7 +101,7 @@ static struct span policy(struct xds_maker *m, const struct mesh_rule *rule)
     return ALL(MSG(permissions, 1, MSG(and_rules, 1, all)), LIST(principals));
 }
 
-/* Over plain TCP a rule with methods or paths lets nobody in. */
+/* Over plain TCP, a rule with methods or paths allows no caller. */
 static struct span policies(struct xds_maker *m, const struct mesh_rules *rules, bool tcp)
 {
     struct arena *a = m->arena;
@@ -122,7 +123,7 @@ struct span xds_rbac(struct xds_maker *m, bool tcp)
     struct xds_source sources[MESH_LISTS];
     xds_lookup(m, m->client->name, false);
     if (!m->use || !m->use->permitted_rules)
-        return EMPTY(rules, 1); /* refuses everybody */
+        return EMPTY(rules, 1); /* denies all callers */
     xds_callers(m->world->kv, m->client->name, a, &callers, sources);
     m->config_version = sources[MESH_ALLOW].version;
     if (!callers.lists[MESH_ALLOW].given)

@@ -1,4 +1,5 @@
-/* The services that clients use: their traffic settings and instances, read once for all. */
+/* Caches the traffic settings and instances of the services that clients use. All sessions share
+ * this cache. */
 #include "api/xds/xds_int.h"
 #include "base/check.h"
 #include "base/hash.h"
@@ -116,7 +117,7 @@ struct sorted {
     struct xds_instance instance;
 };
 
-/* Never 0: equal ones stay in the catalog's order. */
+/* Never returns 0, so that equal instances keep the catalog's order. */
 static int compare_locality(const void *key, const struct tree_node *node)
 {
     const struct xds_instance *i = key, *k = &((const struct sorted *)node)->instance;
@@ -144,10 +145,11 @@ static void read_record(const struct catalog_instance *i, const struct map *befo
             out->mesh_port = (uint16_t)port;
 }
 
-/* A host name would make clients reject all endpoints of the service. False: it has no address. */
-static bool locate(struct xds_service *v, const struct xds_world *world,
-                   const struct catalog_instance *i, struct arena *scratch,
-                   struct catalog_address *out)
+/* Gets an instance's IP address, resolving a host name, which would make clients reject all
+ * endpoints of the service. Returns false if the instance has no address. */
+static bool resolve_address(struct xds_service *v, const struct xds_world *world,
+                            const struct catalog_instance *i, struct arena *scratch,
+                            struct catalog_address *out)
 {
     struct catalog_record record;
     *out = i->address;
@@ -164,8 +166,8 @@ static bool locate(struct xds_service *v, const struct xds_world *world,
     return found != XDS_HOST_UNKNOWN;
 }
 
-static void gather(struct xds *x, struct xds_service *v, const struct xds_world *world,
-                   const struct catalog_list *list, struct tree *out)
+static void collect_instances(struct xds *x, struct xds_service *v, const struct xds_world *world,
+                              const struct catalog_list *list, struct tree *out)
 {
     struct map before;
     map_open(&before, x->alloc);
@@ -176,7 +178,7 @@ static void gather(struct xds *x, struct xds_service *v, const struct xds_world 
         enum catalog_status status = catalog_status_of(i);
         struct catalog_address address;
         if (!i->record || status == CATALOG_MAINTENANCE ||
-            !locate(v, world, i, &x->scratch, &address))
+            !resolve_address(v, world, i, &x->scratch, &address))
             continue;
         struct sorted *one = ARENA_NEW(&x->scratch, struct sorted);
         bool healthy = status <= CATALOG_WARNING && catalog_weight(i);
@@ -195,7 +197,8 @@ static void gather(struct xds *x, struct xds_service *v, const struct xds_world 
     map_close(&before);
 }
 
-/* Those of this region; if none of them is healthy, those of the nearest region that has some. */
+/* Loads the local instances or, if none is healthy, those of the nearest region that has a healthy
+ * instance. */
 static void read_instances(struct xds *x, struct xds_service *v, const struct xds_world *world)
 {
     static const struct tree_type by_locality = { .compare = compare_locality };
@@ -209,7 +212,7 @@ static void read_instances(struct xds *x, struct xds_service *v, const struct xd
     size_t meshed = 0;
     v->has_hosts = v->resolving = false;
     if (found)
-        gather(x, v, world, &found->instances, &sorted);
+        collect_instances(x, v, world, &found->instances, &sorted);
     arena_open_small(&v->memory, x->alloc);
     v->instances = ARENA_ARRAY(&v->memory, struct xds_instance, found ? found->instances.n : 1);
     v->n = v->live = 0;

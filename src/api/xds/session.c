@@ -1,4 +1,5 @@
-/* One stream's subscriptions: what its requests ask for, acknowledge and reject. */
+/* Tracks one stream's subscriptions, and the responses that its client has acknowledged or
+ * rejected. */
 #include "api/xds/xds_int.h"
 #include "base/number.h"
 
@@ -52,7 +53,7 @@ struct xds_entry *xds_entry_of(struct xds_session *s, enum xds_type type, struct
     return e ? e : xds_named_add(&w->entries, name, sizeof(*e), s->xds->alloc);
 }
 
-/* Forgets what the client neither wants nor has. */
+/* Removes the entries that the client neither wants nor has. */
 void xds_entries_prune(struct xds_session *s, enum xds_type type)
 {
     struct xds_watch *w = &s->watches[type];
@@ -74,14 +75,15 @@ void xds_entries_prune(struct xds_session *s, enum xds_type type)
 static void subscribe(struct xds_watch *w, struct xds_entry *e, bool wanted)
 {
     e->subscribed = wanted;
-    e->owed = wanted || w->wildcard; /* the client cannot know whether the wildcard covers it */
+    /* The client cannot know whether the wildcard covers this name. */
+    e->owed = wanted || w->wildcard;
     if (!e->owed)
         e->hash = 0;
     w->dirty = true;
 }
 
-/* State of the world: each request lists all names. */
-static void take_names(struct xds_session *s, const struct xds_request *r)
+/* Updates the subscriptions in state-of-the-world mode, where each request lists all names. */
+static void set_subscriptions(struct xds_session *s, const struct xds_request *r)
 {
     struct xds_watch *w = &s->watches[r->type];
     struct xds_entry *e;
@@ -103,8 +105,8 @@ static void take_names(struct xds_session *s, const struct xds_request *r)
     }
 }
 
-static void take_list(struct xds_session *s, enum xds_type type, const struct xds_list *names,
-                      bool wanted)
+static void update_subscriptions(struct xds_session *s, enum xds_type type,
+                                 const struct xds_list *names, bool wanted)
 {
     struct xds_watch *w = &s->watches[type];
     for (size_t i = 0; i < names->n; i++) {
@@ -116,33 +118,35 @@ static void take_list(struct xds_session *s, enum xds_type type, const struct xd
     }
 }
 
-/* Versions are hashes of the bytes, so a client that comes from another member gets only news. */
-static void take_changes(struct xds_session *s, const struct xds_request *r)
+/* Updates the subscriptions in delta mode. Versions are content hashes, so a client that moves from
+ * another member receives only what has changed. */
+static void apply_delta_request(struct xds_session *s, const struct xds_request *r)
 {
     struct xds_watch *w = &s->watches[r->type];
     if (!w->asked && !r->names.n)
         w->wildcard = xds_lists_all(r->type);
-    take_list(s, r->type, &r->dropped, false);
-    take_list(s, r->type, &r->names, true);
+    update_subscriptions(s, r->type, &r->dropped, false);
+    update_subscriptions(s, r->type, &r->names, true);
     for (size_t i = 0; i < r->initial.n && !w->asked; i++) {
         struct xds_entry *e = xds_entry_of(s, r->type, xds_field(r->initial.items[i], 1));
         if (!number_digits(xds_field(r->initial.items[i], 2), &e->hash) || !e->hash)
             e->hash = 1;
-        /* A cluster may have been warming when the last stream broke, and waits for endpoints. */
+        /* A cluster may have been warming when the last stream broke, and still waits for its
+         * endpoints. */
         e->owed = r->type == XDS_ENDPOINTS;
     }
 }
 
-static bool names_entry(struct span reason, const struct xds_entry *e)
+static bool reason_mentions(struct span reason, const struct xds_entry *e)
 {
     struct span name = e->named.name;
     return reason.len && name.len > strlen(XDS_APP) &&
            memmem(reason.data, reason.len, name.data, name.len);
 }
 
-/* A rejection is of a whole response. It is laid on the resources that its reason names, or else
- * on all that the response changed. */
-static void take_answer(struct xds_session *s, const struct xds_request *r)
+/* Handles an ACK or NACK. A NACK covers a whole response. It is attributed to the resources named
+ * in its error text or, if it names none, to all that the response changed. */
+static void on_ack_or_nack(struct xds_session *s, const struct xds_request *r)
 {
     struct xds_watch *w = &s->watches[r->type];
     struct span reason =
@@ -155,21 +159,22 @@ static void take_answer(struct xds_session *s, const struct xds_request *r)
         buf_reset(&w->reason);
         buf_span(&w->reason, reason);
         XDS_EACH (e, path, w) {
-            named |= (e->in_flight || all) && names_entry(reason, e);
+            named |= (e->in_flight || all) && reason_mentions(reason, e);
         }
     }
     XDS_EACH (e, path, w) {
         bool was = e->rejected;
         if (e->in_flight || all)
-            e->rejected = r->rejects && (named ? names_entry(reason, e) : e->in_flight || was);
+            e->rejected = r->rejects && (named ? reason_mentions(reason, e) : e->in_flight || was);
+        /* It may have been dropped together with the rejected resource. */
         if (e->in_flight && r->rejects && !e->rejected && !all)
-            e->owed = w->dirty = true; /* it may have been dropped together with the faulty one */
+            e->owed = w->dirty = true;
         s->xds->facts += was || e->rejected;
         e->in_flight = false;
     }
 }
 
-static void take_callers(struct xds_session *s, const struct xds_list *lines)
+static void save_callers(struct xds_session *s, const struct xds_list *lines)
 {
     buf_reset(&s->callers);
     for (size_t i = 0; i < lines->n && i < XDS_CALLERS_MAX; i++)
@@ -177,26 +182,27 @@ static void take_callers(struct xds_session *s, const struct xds_list *lines)
     s->xds->facts++;
 }
 
-static const char *take(struct xds_session *s, const struct xds_request *r, enum xds_type *rejected)
+static const char *handle_request(struct xds_session *s, const struct xds_request *r,
+                                  enum xds_type *rejected)
 {
     const char *why = s->known ? NULL : xds_client_read(r->node, &s->memory, &s->client);
     s->known = true;
     if (r->type == XDS_CALLERS)
-        take_callers(s, &r->names);
-    if (why || r->type >= XDS_SECRET) /* the protocol's way to say "not served" is silence */
+        save_callers(s, &r->names);
+    if (why || r->type >= XDS_SECRET) /* In xDS, a type that is not served gets no response. */
         return why;
     struct xds_watch *w = &s->watches[r->type];
     bool current = span_is(r->nonce, w->nonce);
     if (current && w->in_flight) {
-        take_answer(s, r);
+        on_ack_or_nack(s, r);
         *rejected = r->rejects ? r->type : XDS_TYPES;
     }
     if (!r->nonce.len && !s->delta)
-        w->in_flight = false; /* the client has dropped its state of this type and begins anew */
+        w->in_flight = false; /* The client has dropped its state for this type and starts over. */
     if (s->delta)
-        take_changes(s, r);
+        apply_delta_request(s, r);
     else
-        take_names(s, r);
+        set_subscriptions(s, r);
     w->dirty |= !w->asked;
     w->asked = true;
     if (w->dirty)
@@ -210,13 +216,13 @@ const char *xds_session_take(struct xds_session *s, struct span message, enum xd
     *rejected = XDS_TYPES;
     const char *why =
         xds_request_read(message, s->delta, &s->xds->scratch, &r)
-            ? take(s, &r, rejected)
+            ? handle_request(s, &r, rejected)
             : "the request is malformed, or has over 8192 names or a name over 512 bytes";
     arena_reset(&s->xds->scratch);
     return why;
 }
 
-/* ---- facts ---- */
+/* ---- status reporting ---- */
 
 const struct xds_client *xds_session_client(const struct xds_session *s)
 {

@@ -1,9 +1,11 @@
-/* Finds the mesh configs in force. Writes through etcd's API are not checked, so they are judged
- * again here. Falling back on history, not on memory, gives the same answer at every member. */
+/* Finds the effective mesh configs. Writes through etcd's API are not validated, so configs are
+ * validated again here. Falling back on the stored history rather than on cached values gives the
+ * same result on every member. */
 #include "api/xds/xds_int.h"
 #include "base/format.h"
 
-/* *exists: there is such a config, valid or not. */
+/* Returns the config's newest valid version, or NULL. Sets *exists if the config exists, valid or
+ * not. */
 static const struct kv_version *last_valid(const struct kv *kv, struct span key,
                                            struct alloc *alloc, bool *exists)
 {

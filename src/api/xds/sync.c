@@ -1,5 +1,5 @@
-/* Brings a client up to date, in the order of make before break: new clusters, their endpoints,
- * listeners, routes, and only then the removal of clusters that no route leads to any more. */
+/* Brings a client up to date in make-before-break order: new clusters, their endpoints, listeners,
+ * routes, and only then the removal of clusters that no route uses any more. */
 #include <stdio.h>
 #include "api/xds/xds_int.h"
 #include "base/format.h"
@@ -7,8 +7,8 @@
 
 /* ---- the services that a session uses ---- */
 
-/* True: the verdict has changed. */
-static bool judge(struct xds_session *s, struct xds_use *u)
+/* Re-evaluates the client's permissions on the service. Returns true if they changed. */
+static bool update_permissions(struct xds_session *s, struct xds_use *u)
 {
     struct mesh_name name = u->service->name;
     struct xds_use was = *u;
@@ -30,7 +30,7 @@ static struct xds_use *use_of(struct xds_maker *m, struct mesh_name name)
     xds_service_refresh(s->xds, v, m->world);
     u = mem_alloc(s->xds->alloc, sizeof(*u));
     *u = (struct xds_use){ .service = v, .version = v->version, .shape = v->shape };
-    judge(s, u);
+    update_permissions(s, u);
     map_set(&s->use_of, (uintptr_t)v, u);
     VEC_PUSH(&s->uses, s->xds->alloc, u);
     return u;
@@ -56,15 +56,15 @@ struct xds_service *xds_lookup(struct xds_maker *m, struct mesh_name name, bool 
     return none;
 }
 
-static void notice_changes(struct xds_session *s, const struct xds_world *world)
+static void refresh_services(struct xds_session *s, const struct xds_world *world)
 {
     bool reshaped = false;
     for (size_t i = 0; i < s->uses.n; i++) {
         struct xds_use *u = s->uses.items[i];
         xds_service_refresh(s->xds, u->service, world);
-        if (s->epoch != s->xds->epoch && judge(s, u)) {
+        if (s->epoch != s->xds->epoch && update_permissions(s, u)) {
             reshaped = true;
-            u->service->version++; /* its endpoints are looked at again */
+            u->service->version++; /* forces its endpoints to be rebuilt */
             s->xds->facts++;
         }
         s->watches[XDS_ENDPOINTS].dirty |= u->version != u->service->version;
@@ -93,12 +93,12 @@ static void drop_unused(struct xds_session *s)
 
 struct response {
     struct xds_list fields;
-    size_t bytes; /* of the resources that were made for it */
+    size_t bytes; /* total size of the resources built for it */
     bool news;
 };
 
-/* keep: routes may still lead to the clusters that the client has. After a reconnect without
- * delta, only its subscriptions to endpoints tell which those are. */
+/* If keep is set, keeps the clusters that the client has, because routes may still use them. After
+ * a reconnect without delta, only the client's endpoint subscriptions reveal those clusters. */
 static void expand_wildcard(struct xds_maker *m, bool keep)
 {
     struct xds_session *s = m->session;
@@ -123,8 +123,9 @@ static void expand_wildcard(struct xds_maker *m, bool keep)
     }
 }
 
-/* Envoy warms a changed cluster until its endpoints come again, changed or not. */
-static void owe_endpoints(struct xds_session *s, struct span name)
+/* Envoy keeps a changed cluster warming until it receives the endpoints again, even if they are
+ * unchanged. */
+static void resend_endpoints(struct xds_session *s, struct span name)
 {
     struct xds_watch *w = &s->watches[XDS_ENDPOINTS];
     struct xds_entry *e = (void *)tree_find(&w->entries, &name);
@@ -132,7 +133,7 @@ static void owe_endpoints(struct xds_session *s, struct span name)
         e->owed = w->dirty = true;
 }
 
-static struct span make(struct xds_maker *m, struct xds_entry *e)
+static struct span build_resource(struct xds_maker *m, struct xds_entry *e)
 {
     static struct span (*const makers[XDS_SERVED])(
         struct xds_maker *, struct span) = { xds_cluster, xds_endpoints, xds_listener, xds_routes };
@@ -150,7 +151,7 @@ static void add_entry(struct xds_maker *m, struct xds_entry *e, struct response 
 {
     struct arena *a = m->arena;
     bool delta = m->session->delta, all = !delta && xds_lists_all(m->type);
-    struct span bytes = make(m, e), name = e->named.name;
+    struct span bytes = build_resource(m, e), name = e->named.name;
     bool news = e->owed || e->hash != m->hash;
     r->bytes += bytes.len;
     e->owed = false;
@@ -165,7 +166,7 @@ static void add_entry(struct xds_maker *m, struct xds_entry *e, struct response 
     if (!bytes.len || !(news || all))
         return;
     if (news && m->type == XDS_CLUSTER)
-        owe_endpoints(m->session, name);
+        resend_endpoints(m->session, name);
     bytes = MSG(resource, 2, TEXT(type_url, 1, xds_type_url(m->type)), BYTES(value, 2, bytes));
     if (delta)
         bytes = MSG(resources, 2,
@@ -188,8 +189,8 @@ static void send(struct xds_maker *m, struct response *r)
     s->ops->send(s->context, LIST(r->fields));
 }
 
-/* A client that comes from another member must not lose instances while their names are looked up
- * here. */
+/* A client that moves from another member must not lose instances while this member is still
+ * resolving their host names. */
 static bool is_resolving(struct xds_maker *m, const struct xds_entry *e)
 {
     struct xds_target t;
@@ -197,9 +198,9 @@ static bool is_resolving(struct xds_maker *m, const struct xds_entry *e)
            xds_lookup(m, t.name, true)->resolving;
 }
 
-/* Endpoints are only made again when their service has changed. What does not fit this response
- * goes into the next. */
-static bool endpoints_wait(struct xds_watch *w, const struct xds_entry *e, const struct response *r)
+/* True if the entry should be skipped. Endpoints are rebuilt only when their service has changed,
+ * and those that do not fit wait for the next response. */
+static bool skip_endpoints(struct xds_watch *w, const struct xds_entry *e, const struct response *r)
 {
     if (e->use && !e->owed && e->version == e->use->version)
         return true;
@@ -225,7 +226,7 @@ static void respond(struct xds_maker *m, enum xds_type type, bool keep)
     if (xds_lists_all(type))
         expand_wildcard(m, keep);
     XDS_EACH (e, path, w) {
-        if (type != XDS_ENDPOINTS || !(endpoints_wait(w, e, &r) || is_resolving(m, e)))
+        if (type != XDS_ENDPOINTS || !(skip_endpoints(w, e, &r) || is_resolving(m, e)))
             add_entry(m, e, &r);
         else if (e->use)
             e->use->types |= bit;
@@ -239,14 +240,14 @@ static void respond(struct xds_maker *m, enum xds_type type, bool keep)
     arena_reset(m->arena);
 }
 
-/* ---- the order ---- */
+/* ---- ordering of responses ---- */
 
-static bool settled(const struct xds_watch *w)
+static bool is_acknowledged(const struct xds_watch *w)
 {
     return !w->asked || (!w->dirty && !w->in_flight);
 }
 
-/* A client that rejected a listener or a route goes on with the one before. */
+/* A client that rejected a listener or a route keeps using the previous one. */
 static bool has_rejected(const struct xds_watch *w)
 {
     struct xds_entry *e;
@@ -266,16 +267,16 @@ void xds_session_sync(struct xds_session *s, const struct xds_world *world)
     struct xds_watch *clusters = &s->watches[XDS_CLUSTER], *listeners = &s->watches[XDS_LISTENER],
                      *routes = &s->watches[XDS_ROUTES];
     if (s->touches != s->xds->touches)
-        notice_changes(s, world);
+        refresh_services(s, world);
     respond(&m, XDS_CLUSTER, true);
     respond(&m, XDS_ENDPOINTS, false);
-    /* Envoy acknowledges clusters when they are warm. gRPC asks for them after it has the route. */
-    if (!clusters->wildcard || settled(clusters)) {
+    /* Envoy acknowledges clusters once they are warm. gRPC requests them after it has the route. */
+    if (!clusters->wildcard || is_acknowledged(clusters)) {
         respond(&m, XDS_LISTENER, false);
         respond(&m, XDS_ROUTES, false);
     }
-    if (s->lingering && settled(clusters) && settled(listeners) && settled(routes) &&
-        !has_rejected(listeners) && !has_rejected(routes)) {
+    if (s->lingering && is_acknowledged(clusters) && is_acknowledged(listeners) &&
+        is_acknowledged(routes) && !has_rejected(listeners) && !has_rejected(routes)) {
         s->lingering = false;
         clusters->dirty = true;
         respond(&m, XDS_CLUSTER, false);

@@ -1,5 +1,5 @@
-/* Any bytes as a stream's requests and as the configs of a service, with changes in between. The
- * input is a mode byte, then pieces: a kind, and bytes behind their length. */
+/* Fuzzes a stream's requests, interleaved with changes to a service's configs and instances. The
+ * input is a mode byte followed by chunks, each a kind byte and length-prefixed data. */
 #include "api/xds/xds.h"
 #include "base/check.h"
 
@@ -11,7 +11,7 @@ static void send(void *context, struct span message)
     CHECK(xds_response_read(message, context, &r) && r.nonce.len);
 }
 
-static bool may(void *context, struct mesh_name name, bool rules)
+static bool is_allowed(void *context, struct mesh_name name, bool rules)
 {
     (void)context, (void)rules;
     return name.service.data[0] != 'x';
@@ -49,7 +49,7 @@ static void store(struct kv *kv, struct catalog *catalog, unsigned kind, struct 
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
 {
-    static const struct xds_session_ops ops = { send, may };
+    static const struct xds_session_ops ops = { send, is_allowed };
     struct span in = span_of(data, size), piece;
     struct alloc heap;
     struct arena arena;

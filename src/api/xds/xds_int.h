@@ -1,39 +1,40 @@
-/* xds_int: services as all sessions share them, sessions, and the makers of resources. */
+/* xds_int: the shared service cache, session state, and the resource builders. */
 #pragma once
 #include "api/xds/field.h"
 #include "api/xds/xds.h"
 #include "base/map.h"
 #include "base/vec.h"
 
-/* Names of resources that belong to no upstream. Those of upstreams contain a slash. */
+/* Names of the resources that belong to no upstream. Upstream resource names contain a slash. */
 #define XDS_INBOUND "in"
 #define XDS_APP "app"
 #define XDS_PROXY "proxy"
 #define XDS_OUTSIDE "outside"
-/* A sidecar sets this header when it cannot connect to its program: the caller may safely retry. */
+/* A sidecar sets this header when it cannot connect to its application, so the caller can safely
+ * retry. */
 #define XDS_UNREACHED "x-confman-unreached"
 
-enum { XDS_ASSIGNMENTS_MAX = 128 }; /* encodings of one service that are kept for other clients */
+enum { XDS_ASSIGNMENTS_MAX = 128 }; /* cached endpoint encodings per service */
 
-/* The first member of what is kept in a tree by name. */
+/* The first field of any struct that is stored in a tree by name. */
 struct xds_named {
     struct tree_node node;
     struct span name;
 };
 extern const struct tree_type xds_by_name;
-void *xds_named_add(struct tree *t, struct span name, size_t size,
-                    struct alloc *alloc); /* zeroed */
+/* Allocates a zeroed struct of the given size and inserts it under name. */
+void *xds_named_add(struct tree *t, struct span name, size_t size, struct alloc *alloc);
 void xds_named_remove(struct tree *t, struct xds_named *n, size_t size, struct alloc *alloc);
 
 /* ---- service.c ---- */
 
 struct xds_instance {
-    struct catalog_address address; /* CATALOG_HOST_NAME: it is being looked up */
+    struct catalog_address address; /* CATALOG_HOST_NAME while being resolved */
     uint16_t port, mesh_port, weight;
-    uint16_t subsets; /* a bit for each */
+    uint16_t subsets; /* one bit per subset */
     bool healthy;
     struct span zone;
-    uint64_t record; /* a hash: an unchanged record is not parsed again */
+    uint64_t record; /* hash of the record, to avoid parsing it again if unchanged */
     int64_t modified;
 };
 
@@ -42,16 +43,16 @@ struct xds_service {
     struct mesh_name name;
     size_t users;
     bool stale, config_stale;
-    uint64_t version; /* counts every change */
-    uint64_t shape;   /* counts those that reach beyond endpoints */
+    uint64_t version; /* incremented on every change */
+    uint64_t shape;   /* incremented on changes that affect more than endpoints */
     struct arena config_memory, memory;
     struct mesh_traffic traffic;
     struct xds_source source;
-    struct xds_instance *instances; /* by zone and weight */
+    struct xds_instance *instances; /* sorted by zone and weight */
     size_t n;
-    uint16_t live; /* the subsets that have a healthy instance */
-    bool meshed;   /* at least half of the instances speak mutual TLS */
-    bool has_hosts, resolving; /* an instance has a host name; whose address is pending */
+    uint16_t live;             /* bitmap of the subsets that have a healthy instance */
+    bool meshed;               /* at least half of the instances use mutual TLS */
+    bool has_hosts, resolving; /* some instance has a host name; some lookup is pending */
     struct xds_assignment *assignments;
 };
 
@@ -59,7 +60,7 @@ struct xds {
     struct alloc *alloc;
     struct tree services;
     struct arena scratch;
-    uint64_t touches, epoch, facts; /* epoch: counts xds_touch_rights */
+    uint64_t touches, epoch, facts; /* epoch counts the calls of xds_touch_rights */
 };
 
 struct xds_service *xds_service_hold(struct xds *x, struct span name);
@@ -70,22 +71,22 @@ void xds_service_refresh(struct xds *x, struct xds_service *v, const struct xds_
 
 struct xds_use {
     struct xds_service *service;
-    uint64_t version, shape; /* as last seen */
+    uint64_t version, shape; /* as last seen by this session */
     bool permitted, permitted_rules;
-    uint8_t types; /* a bit for each type of resource that was made of it */
-    bool calls;    /* it is an upstream, not only the client's own service */
+    uint8_t types; /* one bit per resource type that was built from the service */
+    bool calls;    /* the service is an upstream, not only the client's own service */
 };
 
 struct xds_entry {
     struct xds_named named;
-    struct xds_use *use; /* what it was made of; NULL: no service */
-    uint64_t version;    /* of that service, then */
-    uint64_t hash;       /* of what the client has; 0: nothing */
+    struct xds_use *use; /* the service that the resource was built from, or NULL */
+    uint64_t version;    /* that service's version at the time */
+    uint64_t hash;       /* hash of the client's copy; 0 if it has none */
     int64_t config_version;
-    bool subscribed, implied; /* by name; by the wildcard */
-    bool owed;                /* is sent even if unchanged */
+    bool subscribed, implied; /* subscribed by name; implied by the wildcard */
+    bool owed;                /* must be sent even if unchanged */
     bool in_flight, rejected;
-    bool listed; /* scratch of one request */
+    bool listed; /* temporary mark while handling one request */
 };
 
 struct xds_watch {
@@ -93,21 +94,22 @@ struct xds_watch {
     size_t n;
     bool asked, answered, wildcard, named, dirty, in_flight;
     char nonce[24];
-    struct buf reason; /* of the last rejection */
+    struct buf reason; /* message of the last NACK */
 };
 
 struct xds_session {
     struct xds *xds;
     const struct xds_session_ops *ops;
     void *context;
-    bool delta, known, lingering; /* lingering: it has clusters that routes may still lead to */
+    /* lingering: the client has old clusters that routes may still use. */
+    bool delta, known, lingering;
     uint64_t nonce, touches, epoch;
     struct arena memory;
     struct xds_client client;
     struct xds_watch watches[XDS_SERVED];
-    struct map use_of; /* by the address of the service */
+    struct map use_of; /* keyed by the service's pointer */
     VEC(struct xds_use *) uses;
-    struct buf callers; /* the last report, as sized texts */
+    struct buf callers; /* the last caller report, as length-prefixed strings */
 };
 
 struct xds_entry *xds_entry_of(struct xds_session *s, enum xds_type type, struct span name);
@@ -118,10 +120,10 @@ void xds_use_free(struct xds_session *s, struct xds_use *u);
          ((e) = (void *)tree_path_next(&(path))) != NULL;)
 
 const char *xds_client_read(struct span node, struct arena *arena, struct xds_client *out);
-/* "IP:PORT" as an Address; empty: it is none. */
+/* Encodes "IP:PORT" as an Address message. Returns an empty span if the text is invalid. */
 struct span xds_address(struct arena *a, struct span text);
 
-/* ---- making resources; each function returns an empty span for a name that is not served ---- */
+/* ---- building resources; each builder returns an empty span for a name that is not served ---- */
 
 struct xds_maker {
     struct xds_session *session;
@@ -129,15 +131,17 @@ struct xds_maker {
     const struct xds_world *world;
     struct arena *arena;
     enum xds_type type;
-    struct xds_use *use;    /* the first one that was looked up */
-    int64_t config_version; /* of what the resource is made of */
-    uint64_t hash;          /* of the resource, if its maker knows it already */
+    struct xds_use *use;    /* the first service that was looked up */
+    int64_t config_version; /* version of the config behind the resource */
+    uint64_t hash;          /* the resource's hash, if its builder already knows it */
 };
 
-/* A service that the client may not read appears to have no instances and no config. */
+/* Looks up a service and records that the session uses it. A service that the client is not allowed
+ * to read appears to have no instances and no config. */
 struct xds_service *xds_lookup(struct xds_maker *m, struct mesh_name name, bool calls);
 
-/* "NS/SERVICE", "#SUBSET" if there is one, and for gRPC "@tls" if it is to speak mutual TLS. */
+/* A parsed cluster name: "NS/SERVICE", then an optional "#SUBSET", then "@tls" if a gRPC client
+ * must use mutual TLS. */
 struct xds_target {
     struct mesh_name name;
     struct span subset;
@@ -147,21 +151,23 @@ bool xds_target_read(struct span text, struct xds_target *out);
 struct span xds_cluster_name(struct xds_maker *m, const struct xds_service *v,
                              const struct mesh_share *share);
 
-void xds_cluster_names(struct xds_maker *m, struct xds_list *out); /* for the wildcard */
+/* Lists the names that a wildcard subscription covers. */
+void xds_cluster_names(struct xds_maker *m, struct xds_list *out);
 void xds_listener_names(struct xds_maker *m, struct xds_list *out);
 struct span xds_cluster(struct xds_maker *m, struct span name);
 struct span xds_endpoints(struct xds_maker *m, struct span name);
 struct span xds_listener(struct xds_maker *m, struct span name);
 struct span xds_routes(struct xds_maker *m, struct span name);
 
-/* The shares of a route that get traffic now, as the fields of a WeightedCluster. */
+/* Encodes the route's shares that currently get traffic, as the fields of a WeightedCluster. */
 struct span xds_weighted(struct xds_maker *m, const struct xds_service *v,
                          const struct mesh_route *route, bool tcp);
-struct span xds_matcher(struct arena *a, struct span pattern); /* a StringMatcher */
+struct span xds_matcher(struct arena *a, struct span pattern); /* encodes a StringMatcher */
 struct span xds_dns_cache(struct arena *a);
-struct span xds_plain_mark(struct arena *a); /* metadata of an endpoint outside the mesh */
+/* Encodes the metadata that marks an endpoint without mutual TLS. */
+struct span xds_plain_mark(struct arena *a);
 
-/* security.c: the fields of a TransportSocket, and of an RBAC filter. */
+/* security.c: encode the fields of a TransportSocket, and of an RBAC filter. */
 struct span xds_client_tls(struct xds_maker *m, struct mesh_name server,
                            enum mesh_protocol protocol);
 struct span xds_server_tls(struct xds_maker *m, bool tcp);
