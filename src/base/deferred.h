@@ -1,10 +1,10 @@
-/* deferred: bytes that are written later, perhaps by another thread. It is the first member of a
- * struct that holds all that they are made of. */
+/* deferred: output that is encoded later, possibly on another thread. A struct deferred is the
+ * first member of a larger struct that holds the data to encode. */
 #pragma once
 #include "base/arena.h"
 #include "base/buf.h"
 
 struct deferred {
     void (*write)(const struct deferred *d, struct arena *scratch, struct buf *out);
-    size_t bytes; /* an estimate, for bounds on memory */
+    size_t bytes; /* estimated output size, used for memory limits */
 };

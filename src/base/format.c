@@ -1,3 +1,4 @@
+/* Formats a string into an arena, like printf. */
 #include "base/format.h"
 #include <stdio.h>
 #include "base/check.h"

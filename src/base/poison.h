@@ -1,5 +1,5 @@
-/* poison: marks memory inside our own allocators as not addressable, for AddressSanitizer. In other
- * builds it does nothing, and needs none of the sanitizer's headers. */
+/* poison: marks memory inside our own allocators as unaddressable for AddressSanitizer. In other
+ * builds the macros do nothing and need no sanitizer headers. */
 #pragma once
 
 #if defined(__SANITIZE_ADDRESS__)

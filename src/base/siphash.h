@@ -1,5 +1,5 @@
-/* siphash: SipHash-2-4 (Aumasson and Bernstein, 2012), 64 bits, of two spans as if they were one.
- * Unlike base/hash its results may be stored and sent: they never change. */
+/* siphash: 64-bit SipHash-2-4 (Aumasson and Bernstein, 2012) of two concatenated spans. Unlike
+ * those of base/hash, its results are stable and can be stored or sent. */
 #pragma once
 #include <stdint.h>
 #include "base/span.h"

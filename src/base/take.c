@@ -1,3 +1,4 @@
+/* A strict decoder with a sticky error flag, for binary data written with the buf functions. */
 #include "base/take.h"
 #include "base/check.h"
 
@@ -17,7 +18,7 @@ uint64_t take_id(struct take *f)
     return v;
 }
 
-/* What one means is said in one way. */
+/* Rejects varints with padding, so that each value has exactly one encoding. */
 uint64_t take_number(struct take *f)
 {
     uint64_t v = 0;

@@ -1,5 +1,5 @@
-/* take: strict reading of what buf writes, one after the other. The first fault makes it bad, and
- * all that follows reads as nothing; so whoever reads asks once, at the end. */
+/* take: strict sequential decoding of data written with the buf functions. The first error sets
+ * `bad`, and all later reads return zero or empty, so the caller checks only once, at the end. */
 #pragma once
 #include <stdbool.h>
 #include <stdint.h>
@@ -9,17 +9,18 @@
 
 struct take {
     struct span rest;
-    struct arena *arena; /* for what needs room of its own; may be NULL */
+    struct arena *arena; /* for decoders that allocate; may be NULL */
     bool bad;
 };
 
 uint8_t take_byte(struct take *f, uint8_t max);
-uint64_t take_id(struct take *f);                   /* buf_u64 */
-uint64_t take_number(struct take *f);               /* buf_varint, in its shortest form alone */
-struct span take_bytes(struct take *f, size_t max); /* buf_sized */
-/* How many items follow, of at least so many bytes each; no more than there can be. */
+uint64_t take_id(struct take *f);     /* Reads what buf_u64 wrote. */
+uint64_t take_number(struct take *f); /* Reads a varint, which must be in its shortest form. */
+struct span take_bytes(struct take *f, size_t max); /* Reads what buf_sized wrote. */
+/* Reads an item count. Fails if it exceeds max, or if the remaining input cannot hold that many
+ * items of at least bytes_each bytes. */
 size_t take_count(struct take *f, size_t max, size_t bytes_each);
-bool take_over(const struct take *f); /* all of it was read, without a fault */
+bool take_over(const struct take *f); /* True if all input was consumed without error. */
 
-/* As buf_sized; longer ones are a bug. */
+/* Like buf_sized, but asserts that s has at most max bytes. */
 void put_bytes(struct buf *out, struct span s, size_t max);
