@@ -1,11 +1,11 @@
-/* `confman apply`: configs, flags and services that a file changes together, as of /v1/txn. */
+/* `confman apply`: sends the config, flag and service changes in a file as one /v1/txn request. */
 #include <string.h>
 #include "cli/cli_int.h"
 #include "wire/text/text.h"
 
-/* The file's text stays as it is, so that numbers keep their digits; a reason is written before
- * what it has. */
-static int body_of(const struct options *o, struct span file, struct buf *out)
+/* Builds the request body. The file's text is copied verbatim, so that numbers keep their exact
+ * digits. The change_log field is inserted before the file's own fields. */
+static int build_body(const struct options *o, struct span file, struct buf *out)
 {
     struct span rest = file;
     while (rest.len && strchr(" \t\n", rest.data[0]))
@@ -51,7 +51,7 @@ static void print_answer(const json_t *a)
     putchar('\n');
 }
 
-static int send(const struct options *o, struct span body, struct arena *arena)
+static int send_txn(const struct options *o, struct span body, struct arena *arena)
 {
     struct buf path;
     json_t *a;
@@ -82,9 +82,9 @@ int run_apply(const struct options *o, struct arena *arena)
     if (status == EXIT_DONE && text_read(buf_all(&file), &room, &text, &why, &line) != ERR_OK)
         status = cli_complain(EXIT_USAGE, "apply: %s, line %zu: %s", o->args[0], line, why);
     if (status == EXIT_DONE)
-        status = body_of(o, text, &body);
+        status = build_body(o, text, &body);
     if (status == EXIT_DONE)
-        status = send(o, buf_all(&body), arena);
+        status = send_txn(o, buf_all(&body), arena);
     buf_close(&file);
     buf_close(&room);
     buf_close(&body);

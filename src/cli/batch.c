@@ -1,16 +1,16 @@
-/* Imports and rollbacks of any size, as they go on; and `confman batch`. */
+/* Follows the progress of imports and rollbacks of any size, and implements `confman batch`. */
 #include <string.h>
 #include <time.h>
 #include <unistd.h>
 #include "cli/cli_int.h"
 
 enum {
-    LOOK_MS = 200,
-    TELL_LOOKS = 10,        /* between two lines about how far it is */
-    SMALL_BYTES = 32 << 10, /* a file with so much is through at once */
+    POLL_MS = 200,
+    POLLS_PER_REPORT = 10,  /* polls between two progress lines */
+    SMALL_BYTES = 32 << 10, /* a file up to this size is imported without polling */
 };
 
-static void print_sum(const json_t *answer)
+static void print_summary(const json_t *answer)
 {
     long long n = jsonr_get_integer(answer, "changed"),
               same = jsonr_get_integer(answer, "unchanged");
@@ -26,8 +26,8 @@ static void print_sum(const json_t *answer)
     putchar('\n');
 }
 
-static json_t *ask(const struct options *o, const char *method, long long id, const char *verb,
-                   int *status)
+static json_t *request_batch(const struct options *o, const char *method, long long id,
+                             const char *verb, int *status)
 {
     struct buf path;
     json_t *a;
@@ -38,10 +38,11 @@ static json_t *ask(const struct options *o, const char *method, long long id, co
     return a;
 }
 
-/* Until it has ended; *a: its state, then and now. */
-static int follow(const struct options *o, json_t **a)
+/* Polls a batch until it is done or stopped. *a holds the batch's state, and is replaced at each
+ * poll. */
+static int wait_for_batch(const struct options *o, json_t **a)
 {
-    const struct timespec pause = { .tv_nsec = LOOK_MS * 1000000L };
+    const struct timespec pause = { .tv_nsec = POLL_MS * 1000000L };
     long long id = jsonr_get_integer(*a, "id");
     int status = EXIT_DONE;
     for (int i = 1; status == EXIT_DONE && *a; i++) {
@@ -49,11 +50,11 @@ static int follow(const struct options *o, json_t **a)
         long long n = jsonr_get_integer(*a, "changed"), left = jsonr_get_integer(*a, "left");
         if (strcmp(state, "done") == 0 || strcmp(state, "stopped") == 0)
             break;
-        if (i % TELL_LOOKS == 0 && isatty(STDERR_FILENO))
+        if (i % POLLS_PER_REPORT == 0 && isatty(STDERR_FILENO))
             fprintf(stderr, "%lld of %lld changes are written\n", n, n + left);
         nanosleep(&pause, NULL);
         json_decref(*a);
-        *a = ask(o, "GET", id, "", &status);
+        *a = request_batch(o, "GET", id, "", &status);
     }
     if (status != EXIT_DONE)
         return cli_complain(status, "it goes on without us: see confman batch show %lld", id);
@@ -73,10 +74,10 @@ int change_request(const struct options *o, struct buf *path, struct span body, 
     patient.patient = true;
     path_query(path, "wait", waits || body.len > SMALL_BYTES ? "false" : NULL);
     int status = door_read(&patient, "POST", path, body, out);
-    return status == EXIT_DONE && json_object_get(*out, "state") ? follow(o, out) : status;
+    return status == EXIT_DONE && json_object_get(*out, "state") ? wait_for_batch(o, out) : status;
 }
 
-static void print_end(const struct options *o, const json_t *a)
+static void print_result(const struct options *o, const json_t *a)
 {
     if (o->json) {
         door_print(a, false);
@@ -85,7 +86,7 @@ static void print_end(const struct options *o, const json_t *a)
     }
     if (!json_object_get(a, "state"))
         print_changes(a);
-    print_sum(a);
+    print_summary(a);
 }
 
 int change_many(const struct options *o, struct buf *path, struct span body)
@@ -94,7 +95,7 @@ int change_many(const struct options *o, struct buf *path, struct span body)
     int status =
         change_request(o, path, body, o->prefix || o->everything || o->of->run == run_batch, &a);
     if (status == EXIT_DONE && a)
-        print_end(o, a);
+        print_result(o, a);
     json_decref(a);
     return status;
 }
@@ -116,7 +117,7 @@ static void print_batch(const json_t *b)
            terminal_cell(jsonr_get_string(b, "why")));
 }
 
-static int list(const struct options *o)
+static int list_batches(const struct options *o)
 {
     struct buf path;
     json_t *a, *b;
@@ -133,7 +134,7 @@ static int list(const struct options *o)
     return status;
 }
 
-static int undo(const struct options *o, int64_t id)
+static int undo_batch(const struct options *o, int64_t id)
 {
     struct buf path, body;
     struct jsonw w;
@@ -161,19 +162,19 @@ int run_batch(const struct options *o, struct arena *arena)
     int status;
     (void)arena;
     if (strcmp(verb, "list") == 0 && o->n_args == 1)
-        return list(o);
+        return list_batches(o);
     if (o->n_args != 2 || !options_number(o->args[1], &id) || id < 1)
         return cli_usage(o);
     if (strcmp(verb, "undo") == 0)
-        return undo(o, id);
+        return undo_batch(o, id);
     bool resume = strcmp(verb, "resume") == 0;
     if (!resume && strcmp(verb, "show") != 0)
         return cli_usage(o);
-    json_t *a = ask(o, resume ? "POST" : "GET", id, resume ? ":resume" : "", &status);
+    json_t *a = request_batch(o, resume ? "POST" : "GET", id, resume ? ":resume" : "", &status);
     if (status == EXIT_DONE && a && resume)
-        status = follow(o, &a);
+        status = wait_for_batch(o, &a);
     if (status == EXIT_DONE && a && (resume || o->json))
-        print_end(o, a);
+        print_result(o, a);
     else if (status == EXIT_DONE && a)
         print_batch(a);
     json_decref(a);

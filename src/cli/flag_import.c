@@ -1,15 +1,15 @@
-/* `confman flag import`: all flags of a file as one request, whatever their number. */
+/* `confman flag import`: imports all flags of a file in one request, however many there are. */
 #include <string.h>
 #include "cli/cli_int.h"
 
-static void path_of(struct buf *path, const struct options *o, bool dry_run)
+static void build_path(struct buf *path, const struct options *o, bool dry_run)
 {
     buf_text(path, "/v1/import?format=flags");
     path_query(path, "environment", o->environment);
     path_query(path, "dry_run", dry_run ? "true" : NULL);
 }
 
-static void body_of(json_t *flags, const json_t *shared, struct buf *out)
+static void build_body(json_t *flags, const json_t *shared, struct buf *out)
 {
     json_t *file = json_object();
     json_object_set(file, "flags", flags);
@@ -18,10 +18,10 @@ static void body_of(json_t *flags, const json_t *shared, struct buf *out)
     json_decref(file);
 }
 
-/* ---- flags that the server refuses ---- */
+/* ---- flags that the server rejects ---- */
 
-/* The flag that "/flags/NAME/..." is about, or NULL; in the arena. */
-static const char *flag_at(const char *pointer, struct arena *arena)
+/* Returns the flag name in the JSON pointer "/flags/NAME/...", allocated in the arena, or NULL. */
+static const char *flag_in_pointer(const char *pointer, struct arena *arena)
 {
     static const char flags[] = "/flags/";
     struct buf b;
@@ -36,13 +36,15 @@ static const char *flag_at(const char *pointer, struct arena *arena)
     return arena_take_text(arena, &b);
 }
 
-static size_t take_out(const json_t *problem, json_t *flags, json_t *gone, struct arena *arena)
+static size_t remove_named_flags(const json_t *problem, json_t *flags, json_t *gone,
+                                 struct arena *arena)
 {
     const json_t *fault;
     size_t i, n = 0;
     json_array_foreach(json_object_get(problem, "errors"), i, fault)
     {
-        const char *name = flag_at(json_string_value(json_object_get(fault, "pointer")), arena);
+        const char *name =
+            flag_in_pointer(json_string_value(json_object_get(fault, "pointer")), arena);
         const char *why = json_string_value(json_object_get(fault, "detail"));
         json_t *flag = name ? json_object_get(flags, name) : NULL;
         if (!flag)
@@ -56,10 +58,10 @@ static size_t take_out(const json_t *problem, json_t *flags, json_t *gone, struc
     return n;
 }
 
-/* An answer names some of them; so it is asked until it names none. What else may be wrong is told
- * when they are written. */
-static void leave_out_refused(const struct options *o, struct arena *arena, json_t *flags,
-                              const json_t *shared, json_t *gone)
+/* Moves the flags that the server rejects into gone. A response names only some of them, so the dry
+ * run is repeated until it names none. Other errors are reported by the real write. */
+static void drop_rejected_flags(const struct options *o, struct arena *arena, json_t *flags,
+                                const json_t *shared, json_t *gone)
 {
     struct options quiet = *o;
     int status;
@@ -70,19 +72,19 @@ static void leave_out_refused(const struct options *o, struct arena *arena, json
         struct buf path, body;
         buf_open(&path, arena->alloc);
         buf_open(&body, arena->alloc);
-        path_of(&path, o, true);
-        body_of(flags, shared, &body);
+        build_path(&path, o, true);
+        build_body(flags, shared, &body);
         status = door_read(&quiet, "POST", &path, buf_all(&body), &problem);
-        n = status == EXIT_REFUSED ? take_out(problem, flags, gone, arena) : 0;
+        n = status == EXIT_REFUSED ? remove_named_flags(problem, flags, gone, arena) : 0;
         json_decref(problem);
         buf_close(&path);
         buf_close(&body);
     } while (n);
 }
 
-/* ---- the file ---- */
+/* ---- importing the file ---- */
 
-static void print_end(const struct options *o, const json_t *a, size_t n, bool shared)
+static void print_result(const struct options *o, const json_t *a, size_t n, bool shared)
 {
     const json_t *id = json_object_get(a, "id");
     long long batch = json_integer_value(id ? id : json_object_get(a, "batch"));
@@ -106,13 +108,13 @@ static int write_flags(const struct options *o, json_t *flags, const json_t *sha
     json_t *a;
     buf_open(&path, &cli_heap);
     buf_open(&body, &cli_heap);
-    path_of(&path, o, o->dry_run);
-    body_of(flags, shared, &body);
+    build_path(&path, o, o->dry_run);
+    build_body(flags, shared, &body);
     int status = o->dry_run ? EXIT_DONE : environment_check(o);
     if (status == EXIT_DONE)
         status = change_request(o, &path, buf_all(&body), false, &a);
     if (status == EXIT_DONE) {
-        print_end(o, a, json_object_size(flags), shared != NULL);
+        print_result(o, a, json_object_size(flags), shared != NULL);
         json_decref(a);
     }
     buf_close(&path);
@@ -127,7 +129,7 @@ static int import(const struct options *o, struct arena *arena, const json_t *fi
     int left_out = flag_convert(format, file, flags, &shared);
     int status = left_out < 0 ? EXIT_USAGE : EXIT_DONE;
     if (status == EXIT_DONE) {
-        leave_out_refused(o, arena, flags, shared, gone);
+        drop_rejected_flags(o, arena, flags, shared, gone);
         left_out += (int)json_object_size(gone) + flag_heirs(flags, gone);
         status = write_flags(o, flags, shared);
     }
@@ -139,7 +141,8 @@ static int import(const struct options *o, struct arena *arena, const json_t *fi
     return status;
 }
 
-/* Other systems' formats are worked out from their numbers; flagd's is taken as it stands. */
+/* Numbers in flagd files keep their exact text. Numbers in other systems' formats are parsed,
+ * because the conversion computes with them. */
 int flag_import(const struct options *o, struct arena *arena)
 {
     const char *name = o->n_args > 1 ? o->args[1] : "-", *format = o->format ? o->format : "flagd";

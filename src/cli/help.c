@@ -1,10 +1,11 @@
-/* Help: the commands in groups, one command, one of its verbs; and the same as reference pages. */
+/* Prints help: the overview of all commands, the help for one command or verb, and the same content
+ * as a Markdown reference and a man page. */
 #include <string.h>
 #include "cli/cli_int.h"
 
-/* ---- the tables ---- */
+/* ---- the overview table ---- */
 
-/* In the order of the overview; a row without a text begins a group. */
+/* The commands in the order of the overview. A row without text is a group heading. */
 static const struct {
     const char *name, *text;
 } overview[] = {
@@ -73,7 +74,8 @@ static const struct {
 
 /* ---- layout ---- */
 
-/* text in lines that fit, all but the first indented; it begins at a column of its own. */
+/* Prints text wrapped to the terminal width. The cursor is at column `at`; continuation lines are
+ * indented by `indent`. */
 static void wrap(const char *text, size_t at, size_t indent)
 {
     size_t width = terminal_width();
@@ -93,8 +95,8 @@ static void wrap(const char *text, size_t at, size_t indent)
     putchar('\n');
 }
 
-/* "  name   text", the texts below one another; a long name has a line of its own. */
-static void row(const char *name, const char *text, size_t column)
+/* Prints a name and its text, with the text aligned at `column`. A long name gets its own line. */
+static void print_row(const char *name, const char *text, size_t column)
 {
     size_t len = strlen(name) + 2;
     if (len + 2 > column)
@@ -115,7 +117,7 @@ int cli_help(void)
          "  confman config get app/timeout");
     for (size_t i = 0; i < sizeof(overview) / sizeof(overview[0]); i++) {
         if (overview[i].text) {
-            row(overview[i].name, overview[i].text, COLUMN);
+            print_row(overview[i].name, overview[i].text, COLUMN);
             continue;
         }
         putchar('\n');
@@ -174,7 +176,8 @@ bool help_wants_file(const char *command, const char *verb)
     return false;
 }
 
-/* "set, list: ...": an option of these verbs; any other text: of all. */
+/* True if an option's help text applies to the verb. A text that starts with a verb list, as in
+ * "set, list: ...", applies only to those verbs; any other text applies to all verbs. */
 static bool applies(const char *text, const char *command, const char *verb)
 {
     char word[32];
@@ -196,8 +199,9 @@ static bool applies(const char *text, const char *command, const char *verb)
     return true;
 }
 
-/* Whether any row of the verb takes the option; verb NULL: any row of the command. */
-static bool is_taken(const char *command, const char *verb, const char *option)
+/* True if any row of the verb accepts the option. If verb is NULL, all rows of the command
+ * count. */
+static bool accepts_option(const char *command, const char *verb, const char *option)
 {
     for (size_t i = 0; verb_at(i); i++)
         if (is_verb(i, command, verb) && verb_takes(verb_at(i), option))
@@ -205,7 +209,8 @@ static bool is_taken(const char *command, const char *verb, const char *option)
     return !help_has(command, NULL);
 }
 
-/* For a whole command: the text, preceded by the verbs that take the option if others refuse it. */
+/* Returns an option's help text for a whole command. If some verbs reject the option, the text is
+ * prefixed with the verbs that accept it. */
 static const char *with_verbs(const char *command, const char *option, const char *text)
 {
     static char line[512];
@@ -219,8 +224,8 @@ static const char *with_verbs(const char *command, const char *option, const cha
             continue;
         memcpy(previous, verb, sizeof(verb));
         if (!applies(text, command, verb))
-            return text; /* it names its verbs already */
-        if (is_taken(command, verb, option))
+            return text; /* the text already lists its verbs */
+        if (accepts_option(command, verb, option))
             n += (size_t)snprintf(line + n, sizeof(line) - n, "%s%s", n ? ", " : "", verb);
         else
             refused = true;
@@ -231,7 +236,7 @@ static const char *with_verbs(const char *command, const char *option, const cha
     return line;
 }
 
-static void put_options(const struct command *c, const char *verb, bool common)
+static void print_options(const struct command *c, const char *verb, bool common)
 {
     enum { COLUMN = 30 };
     const char *name, *value, *text;
@@ -239,13 +244,13 @@ static void put_options(const struct command *c, const char *verb, bool common)
     bool any = false;
     for (int i = 0; options_at(i, c, &name, &value, &text); i++) {
         if (!name || options_common(i) != common || !applies(text, c->name, verb) ||
-            !is_taken(c->name, verb, name))
+            !accepts_option(c->name, verb, name))
             continue;
         if (!any)
             terminal_heading(common ? "Options of every command" : "Options");
         any = true;
         snprintf(left, sizeof(left), "--%s%s%s", name, value[0] ? " " : "", value);
-        row(left, verb ? text : with_verbs(c->name, name, text), COLUMN);
+        print_row(left, verb ? text : with_verbs(c->name, name, text), COLUMN);
     }
     if (any)
         putchar('\n');
@@ -279,14 +284,14 @@ void help_command(const struct command *c, const char *verb)
         terminal_heading("Verbs");
         for (size_t i = 0; verb_at(i); i++)
             if (is_verb(i, c->name, verb))
-                row(verb_at(i)->usage, verb_at(i)->text, COLUMN);
+                print_row(verb_at(i)->usage, verb_at(i)->text, COLUMN);
         putchar('\n');
     }
-    put_options(c, verb, false);
-    put_options(c, verb, true);
+    print_options(c, verb, false);
+    print_options(c, verb, true);
 }
 
-/* ---- pages ---- */
+/* ---- reference pages ---- */
 
 static void page_options(const struct command *c, bool common)
 {
@@ -334,8 +339,8 @@ int cli_docs(void)
     return EXIT_DONE;
 }
 
-/* Text of a manual page: hyphens that are typed, and no requests (man(7)). */
-static void roff(const char *text)
+/* Prints text for a man page, escaping hyphens and backslashes (man(7)). */
+static void print_roff(const char *text)
 {
     for (; *text; text++) {
         if (*text == '-')
@@ -353,9 +358,9 @@ int cli_man(void)
     printf(".SH COMMANDS\nEach tells its options by \\fB\\-\\-help\\fR.\n");
     for (int i = 0; (c = cli_command(i)) != NULL; i++) {
         printf(".TP\n\\fBconfman %s\\fR ", c->name);
-        roff(c->arguments);
+        print_roff(c->arguments);
         putchar('\n');
-        roff(c->text);
+        print_roff(c->text);
         printf(".\n");
     }
     return EXIT_DONE;

@@ -1,10 +1,10 @@
-/* Hints: what to do next, by what a server or the system said. */
+/* Maps error messages from the server or the operating system to hints on what to do next. */
 #include <string.h>
 #include "base/err.h"
 #include "cli/cli_int.h"
 
 static const struct {
-    enum err err; /* the server's text; ERR_OK: said has it */
+    enum err err; /* matched by its text; ERR_OK: `said` is matched instead */
     const char *said, *hint;
 } hints[] = {
     { ERR_OK, "Connection refused",

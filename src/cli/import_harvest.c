@@ -1,4 +1,4 @@
-/* Collects what a reader finds, as the bodies of import requests. */
+/* Collects the values that an import reader finds, grouped into the bodies of import requests. */
 #include <ctype.h>
 #include "base/format.h"
 #include "cli/import_int.h"
@@ -31,9 +31,10 @@ static bool is_wanted(const struct harvest *h, struct span *environment, struct 
            (!chosen || span_is(*environment, chosen));
 }
 
-/* Closes the value. Redis may tell of a key twice, so the same value may come again. */
-static void add(struct harvest *h, const char *format, struct span environment, struct span name,
-                struct buf *value)
+/* Adds a value to its unit and closes the value buffer. A Redis SCAN may return a key twice, so a
+ * duplicate with the same value is accepted. */
+static void add_value(struct harvest *h, const char *format, struct span environment,
+                      struct span name, struct buf *value)
 {
     if (is_wanted(h, &environment, name)) {
         const char *id =
@@ -90,7 +91,7 @@ void harvest_tree(struct harvest *h, struct span environment, struct span name,
     struct buf b;
     buf_open(&b, &cli_heap);
     write_value(value, &b);
-    add(h, "json", environment, name, &b);
+    add_value(h, "json", environment, name, &b);
 }
 
 void harvest_json(struct harvest *h, struct span environment, struct span name, struct span json)
@@ -112,7 +113,7 @@ void harvest_bytes(struct harvest *h, struct span environment, struct span name,
     buf_text(&b, "{\"$bytes\":");
     jdoc_write_text(base64, &b);
     buf_u8(&b, '}');
-    add(h, "json", environment, name, &b);
+    add_value(h, "json", environment, name, &b);
 }
 
 void harvest_text(struct harvest *h, struct span environment, struct span name, struct span value)
@@ -143,7 +144,7 @@ void harvest_secret(struct harvest *h, struct span environment, struct span name
                               "is encrypted; give it with: confman secret put %s value=-", path));
     buf_open(&b, &cli_heap);
     buf_format(&b, "\"${secret:secret/%s#value}\"", path);
-    add(h, "json", environment, name, &b);
+    add_value(h, "json", environment, name, &b);
 }
 
 void harvest_flag(struct harvest *h, struct span environment, struct span name, struct span json)
@@ -151,7 +152,7 @@ void harvest_flag(struct harvest *h, struct span environment, struct span name, 
     struct buf b;
     buf_open(&b, &cli_heap);
     buf_span(&b, json);
-    add(h, "flags", environment, name, &b);
+    add_value(h, "flags", environment, name, &b);
 }
 
 void harvest_write(json_t *unit, struct buf *out)

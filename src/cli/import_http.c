@@ -1,5 +1,5 @@
-/* Reads the systems that answer with JSON over HTTP: Consul's KV store, the Open API of Apollo's
- * portal, and Nacos (ConfigController for versions 1 and 2, ConfigControllerV3 for 3). */
+/* Import readers for systems that serve JSON over HTTP: Consul's KV store, the Open API of the
+ * Apollo portal, and Nacos (ConfigController for versions 1 and 2, ConfigControllerV3 for 3). */
 #include <ctype.h>
 #include "base/format.h"
 #include "base/number.h"
@@ -8,34 +8,35 @@
 
 enum { NACOS_PAGE = 200, NACOS_CONFIGS_MAX = 500000 };
 
-struct site {
+struct http_source {
     struct harvest *h;
-    const char *header; /* with the credentials; NULL: none */
-    int status;         /* of the last answer */
+    const char *header; /* HTTP header with the credentials, or NULL */
+    int status;         /* HTTP status of the last response */
 };
 
-static const struct jdoc nothing = { .type = JDOC_NULL };
+static const struct jdoc null_value = { .type = JDOC_NULL };
 
-static const struct jdoc *member(const struct jdoc *v, const char *name)
+static const struct jdoc *field(const struct jdoc *v, const char *name)
 {
     const struct jdoc *found = jdoc_get(v, name);
-    return found ? found : &nothing;
+    return found ? found : &null_value;
 }
 
-/* What is missing is a fault and never an empty list: a follower would delete its configs. */
-static bool expect(struct site *s, const struct jdoc *v, enum jdoc_type type)
+/* Checks the type of a JSON value. A missing value is an error, never an empty list: otherwise
+ * `import --follow` would delete the imported configs. */
+static bool expect(struct http_source *s, const struct jdoc *v, enum jdoc_type type)
 {
     return !s->h->fault.why[0] &&
            (v->type == type || harvest_refuse(s->h, SPAN("the source"),
                                               "its answer has another form; is the URL right?"));
 }
 
-static const char *text_of(struct site *s, const struct jdoc *v)
+static const char *text_of(struct http_source *s, const struct jdoc *v)
 {
     return expect(s, v, JDOC_STRING) ? arena_text(&s->h->arena, v->text) : "";
 }
 
-static const char *escaped(struct site *s, const char *text)
+static const char *escaped(struct http_source *s, const char *text)
 {
     struct buf b;
     buf_open(&b, &cli_heap);
@@ -43,8 +44,8 @@ static const char *escaped(struct site *s, const char *text)
     return arena_take_text(&s->h->arena, &b);
 }
 
-/* An empty answer and a failure are both JSON's null. */
-static const struct jdoc *request(struct site *s, const char *path, const char *form)
+/* Sends a request and parses the response. Returns JSON null for an empty response or a failure. */
+static const struct jdoc *request(struct http_source *s, const char *path, const char *form)
 {
     struct harvest *h = s->h;
     size_t len = strlen(h->address);
@@ -66,7 +67,7 @@ static const struct jdoc *request(struct site *s, const char *path, const char *
     if (s->header && strpbrk(s->header, "\r\n"))
         harvest_refuse(h, SPAN("the token"), "it has a line break");
     if (h->fault.why[0])
-        return &nothing;
+        return &null_value;
     buf_open(&body, &cli_heap);
     if (fetch_do(&f) != ERR_OK)
         sink_fail(&h->fault, false, "%s", f.why);
@@ -77,13 +78,13 @@ static const struct jdoc *request(struct site *s, const char *path, const char *
                                          &fault) != ERR_OK)
         harvest_refuse(h, SPAN("the source"), "its answer is not JSON, or is too large");
     buf_close(&body);
-    return doc && !h->fault.why[0] ? doc : &nothing;
+    return doc && !h->fault.why[0] ? doc : &null_value;
 }
 
 #define GET(s, ...) request(s, arena_format(&(s)->h->arena, __VA_ARGS__), NULL)
 
-/* Whether the last request was for what does not exist; that is then no fault. */
-static bool was_missing(struct site *s)
+/* True if the last request returned 404 or 410. In that case the recorded error is cleared. */
+static bool was_missing(struct http_source *s)
 {
     bool missing = s->status == 404 || s->status == 410;
     if (missing)
@@ -95,7 +96,7 @@ static bool was_missing(struct site *s)
 
 void read_consul(struct harvest *h)
 {
-    struct site s = { h, arena_format(&h->arena, "X-Consul-Token: %s", h->password), 0 };
+    struct http_source s = { h, arena_format(&h->arena, "X-Consul-Token: %s", h->password), 0 };
     const struct jdoc *all =
         GET(&s, "/v1/kv/%s?recurse&consistent", escaped(&s, h->o->source_prefix));
     struct buf value;
@@ -103,9 +104,9 @@ void read_consul(struct harvest *h)
         return;
     buf_open(&value, &cli_heap);
     for (uint32_t i = 0; expect(&s, all, JDOC_ARRAY) && i < all->n; i++) {
-        struct span key = span_text(text_of(&s, member(&all->items[i], "Key")));
-        const struct jdoc *base64 = member(&all->items[i], "Value");
-        const struct jdoc *session = member(&all->items[i], "Session");
+        struct span key = span_text(text_of(&s, field(&all->items[i], "Key")));
+        const struct jdoc *base64 = field(&all->items[i], "Value");
+        const struct jdoc *session = field(&all->items[i], "Session");
         buf_reset(&value);
         if (session->type == JDOC_STRING && session->text.len)
             harvest_note(h, key, "is left out, because it is a lock");
@@ -119,32 +120,34 @@ void read_consul(struct harvest *h)
 
 /* ---- Apollo ---- */
 
-struct place {
+struct apollo_cluster {
     const char *app, *env, *cluster;
-    struct span environment; /* ours */
+    struct span environment; /* the confman environment to import into */
 };
 
-static const char *namespaces_path(struct site *s, const struct place *p, const char *cluster)
+static const char *namespaces_path(struct http_source *s, const struct apollo_cluster *p,
+                                   const char *cluster)
 {
     return arena_format(&s->h->arena, "/openapi/v1/envs/%s/apps/%s/clusters/%s/namespaces",
                         escaped(s, p->env), escaped(s, p->app), escaped(s, cluster));
 }
 
-/* What clients get: the latest release, not unpublished edits; in a cluster that has no release,
- * that of the default cluster. */
-static void take_namespace(struct site *s, const struct place *p, const struct jdoc *about)
+/* Imports what Apollo's clients get: the latest release, without unpublished edits. A cluster that
+ * has no release uses the release of the default cluster. */
+static void import_namespace(struct http_source *s, const struct apollo_cluster *p,
+                             const struct jdoc *about)
 {
     struct harvest *h = s->h;
-    const char *name = text_of(s, member(about, "namespaceName"));
-    bool is_file = strcmp(text_of(s, member(about, "format")), "properties") != 0;
+    const char *name = text_of(s, field(about, "namespaceName"));
+    bool is_file = strcmp(text_of(s, field(about, "format")), "properties") != 0;
     const char *clusters[] = { p->cluster, "default" };
-    const struct jdoc *release = &nothing;
+    const struct jdoc *release = &null_value;
     for (size_t i = strcmp(p->cluster, "default") == 0; i < 2 && release->type == JDOC_NULL; i++)
         release =
             GET(s, "%s/%s/releases/latest", namespaces_path(s, p, clusters[i]), escaped(s, name));
     if (release->type == JDOC_NULL)
         return;
-    const struct jdoc *values = member(release, "configurations");
+    const struct jdoc *values = field(release, "configurations");
     const char *base =
         strcmp(name, "application") == 0 ? p->app : arena_format(&h->arena, "%s/%s", p->app, name);
     for (uint32_t i = 0; expect(s, values, JDOC_OBJECT) && i < values->n; i++) {
@@ -155,7 +158,7 @@ static void take_namespace(struct site *s, const struct place *p, const struct j
     }
 }
 
-static void take_cluster(struct site *s, struct place *p)
+static void import_cluster(struct http_source *s, struct apollo_cluster *p)
 {
     const char *chosen = s->h->o->environment;
     char *environment = arena_format(&s->h->arena, "%s.%s", p->env, p->cluster);
@@ -168,10 +171,10 @@ static void take_cluster(struct site *s, struct place *p)
     p->environment = span_text(environment);
     const struct jdoc *all = request(s, namespaces_path(s, p, p->cluster), NULL);
     for (uint32_t i = 0; expect(s, all, JDOC_ARRAY) && i < all->n; i++)
-        take_namespace(s, p, &all->items[i]);
+        import_namespace(s, p, &all->items[i]);
 }
 
-static void take_app(struct site *s, const char *app)
+static void import_app(struct http_source *s, const char *app)
 {
     struct span own = arena_format_span(&s->h->arena, "%s/", app);
     struct span prefix = span_text(s->h->o->source_prefix ? s->h->o->source_prefix : "");
@@ -179,11 +182,11 @@ static void take_app(struct site *s, const char *app)
         return;
     const struct jdoc *envs = GET(s, "/openapi/v1/apps/%s/envclusters", escaped(s, app));
     for (uint32_t i = 0; expect(s, envs, JDOC_ARRAY) && i < envs->n; i++) {
-        const struct jdoc *clusters = member(&envs->items[i], "clusters");
-        struct place p = { .app = app, .env = text_of(s, member(&envs->items[i], "env")) };
+        const struct jdoc *clusters = field(&envs->items[i], "clusters");
+        struct apollo_cluster p = { .app = app, .env = text_of(s, field(&envs->items[i], "env")) };
         for (uint32_t k = 0; expect(s, clusters, JDOC_ARRAY) && k < clusters->n; k++) {
             p.cluster = text_of(s, &clusters->items[k]);
-            take_cluster(s, &p);
+            import_cluster(s, &p);
         }
     }
 }
@@ -191,15 +194,16 @@ static void take_app(struct site *s, const char *app)
 void read_apollo(struct harvest *h)
 {
     const char *scheme = span_starts(span_text(h->password), SPAN("apollo_pat_")) ? "Bearer " : "";
-    struct site s = { h, arena_format(&h->arena, "Authorization: %s%s", scheme, h->password), 0 };
+    struct http_source s = { h, arena_format(&h->arena, "Authorization: %s%s", scheme, h->password),
+                             0 };
     const struct jdoc *apps = request(&s, "/openapi/v1/apps", NULL);
     for (uint32_t i = 0; expect(&s, apps, JDOC_ARRAY) && i < apps->n; i++)
-        take_app(&s, text_of(&s, member(&apps->items[i], "appId")));
+        import_app(&s, text_of(&s, field(&apps->items[i], "appId")));
 }
 
 /* ---- Nacos ---- */
 
-static void nacos_log_in(struct site *s)
+static void nacos_log_in(struct http_source *s)
 {
     struct harvest *h = s->h;
     const char *form = arena_format(&h->arena, "username=%s&password=%s", escaped(s, h->user),
@@ -208,10 +212,10 @@ static void nacos_log_in(struct site *s)
     if (was_missing(s))
         answer = request(s, "/v3/auth/user/login", form);
     s->header = arena_format(&h->arena, "Authorization: Bearer %s",
-                             text_of(s, member(answer, "accessToken")));
+                             text_of(s, field(answer, "accessToken")));
 }
 
-static const struct jdoc *nacos_page(struct site *s, const char *tenant, int page, bool *v3)
+static const struct jdoc *nacos_page(struct http_source *s, const char *tenant, int page, bool *v3)
 {
     if (!*v3) {
         const struct jdoc *answer =
@@ -221,36 +225,39 @@ static const struct jdoc *nacos_page(struct site *s, const char *tenant, int pag
         if (!*v3)
             return answer;
     }
-    return member(GET(s,
-                      "/v3/admin/cs/config/list?dataId=&groupName=&namespaceId=%s&pageNo=%d"
-                      "&pageSize=%d",
-                      tenant, page, NACOS_PAGE),
-                  "data");
+    return field(GET(s,
+                     "/v3/admin/cs/config/list?dataId=&groupName=&namespaceId=%s&pageNo=%d"
+                     "&pageSize=%d",
+                     tenant, page, NACOS_PAGE),
+                 "data");
 }
 
-/* Returns its name. Nacos keeps the content of a data id that begins with "cipher-" encrypted. */
-static const char *nacos_take(struct site *s, const char *tenant, const struct jdoc *item, bool v3)
+/* Imports one config and returns its name. Nacos encrypts the content of a data id that starts with
+ * "cipher-". */
+static const char *nacos_import_config(struct http_source *s, const char *tenant,
+                                       const struct jdoc *item, bool v3)
 {
-    const char *id = text_of(s, member(item, "dataId"));
-    const char *group = text_of(s, member(item, v3 ? "groupName" : "group"));
+    const char *id = text_of(s, field(item, "dataId"));
+    const char *group = text_of(s, field(item, v3 ? "groupName" : "group"));
     const char *name = arena_format(&s->h->arena, "%s/%s", group, id);
     if (span_starts(span_text(id), SPAN("cipher-"))) {
         harvest_secret(s->h, SPAN_NONE, span_text(name));
         return name;
     }
     if (v3)
-        item = member(GET(s, "/v3/admin/cs/config?dataId=%s&groupName=%s&namespaceId=%s",
-                          escaped(s, id), escaped(s, group), tenant),
-                      "data");
-    if (expect(s, member(item, "content"), JDOC_STRING))
-        harvest_tree(s->h, SPAN_NONE, span_text(name), member(item, "content"));
+        item = field(GET(s, "/v3/admin/cs/config?dataId=%s&groupName=%s&namespaceId=%s",
+                         escaped(s, id), escaped(s, group), tenant),
+                     "data");
+    if (expect(s, field(item, "content"), JDOC_STRING))
+        harvest_tree(s->h, SPAN_NONE, span_text(name), field(item, "content"));
     return name;
 }
 
-/* Pages shift when somebody writes meanwhile, so the names that came are counted. */
+/* Pages shift if Nacos is written to during the read, so the distinct names received are counted
+ * and compared with the total. */
 void read_nacos(struct harvest *h)
 {
-    struct site s = { .h = h };
+    struct http_source s = { .h = h };
     const char *tenant = escaped(&s, h->o->name_space);
     json_t *names = json_object();
     int64_t total = 1, now;
@@ -260,13 +267,14 @@ void read_nacos(struct harvest *h)
         nacos_log_in(&s);
     for (int i = 0; (int64_t)i * NACOS_PAGE < total && total <= NACOS_CONFIGS_MAX; i++) {
         const struct jdoc *page = nacos_page(&s, tenant, i + 1, &v3);
-        const struct jdoc *items = member(page, "pageItems"), *count = member(page, "totalCount");
+        const struct jdoc *items = field(page, "pageItems"), *count = field(page, "totalCount");
         if (!expect(&s, count, JDOC_NUMBER) || !number_read(count->text, &now) ||
             (i && now != total))
             break;
         total = now;
         for (uint32_t k = 0; expect(&s, items, JDOC_ARRAY) && k < items->n; k++)
-            json_object_set_new(names, nacos_take(&s, tenant, &items->items[k], v3), json_true());
+            json_object_set_new(names, nacos_import_config(&s, tenant, &items->items[k], v3),
+                                json_true());
     }
     if (total > NACOS_CONFIGS_MAX)
         harvest_refuse(h, SPAN("the source"), "it has more than 500,000 configs");

@@ -1,4 +1,5 @@
-/* Reads the tables that docs/sinks.md describes, or the rows of a query, in one snapshot. */
+/* Import reader for PostgreSQL. It reads the tables described in docs/sinks.md, or the rows of a
+ * user's query, in one snapshot. */
 #include "cli/import_int.h"
 #include "wire/http/http.h"
 
@@ -6,7 +7,7 @@ static const char newest_configs[] =
     "SELECT DISTINCT ON (key, environment) key, value, environment, value_type "
     "FROM configurations ORDER BY key, environment, version DESC";
 
-/* to_json reads the column "definition" only if there is one. */
+/* The column "definition" is read through to_json, because the table may not have it. */
 static const char newest_flags[] =
     "SELECT DISTINCT ON (flag_name, environment) flag_name, "
     "coalesce((to_json(f) ->> 'definition')::json, json_strip_nulls(json_build_object("
@@ -14,7 +15,7 @@ static const char newest_flags[] =
     "  'target_users', nullif(target_users, '{}')))), environment "
     "FROM feature_flags f ORDER BY flag_name, environment, version DESC";
 
-static void take_config(void *context, const struct span *columns, size_t n)
+static void on_config_row(void *context, const struct span *columns, size_t n)
 {
     struct harvest *h = context;
     if (n < 2 || n > 4) {
@@ -36,7 +37,7 @@ static void take_config(void *context, const struct span *columns, size_t n)
         harvest_refuse(h, name, "its type is none of string, number, boolean, json and bytes");
 }
 
-static void take_flag(void *context, const struct span *columns, size_t n)
+static void on_flag_row(void *context, const struct span *columns, size_t n)
 {
     (void)n;
     harvest_flag(context, columns[2], columns[0], columns[1]);
@@ -51,12 +52,12 @@ void read_postgres(struct harvest *h)
                                         "BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY; "
                                         "SELECT WHERE to_regclass('feature_flags') IS NOT NULL" };
     struct postgres_query q = { .sql = o->source_query ? o->source_query : newest_configs,
-                                .row = take_config,
+                                .row = on_config_row,
                                 .context = h };
     if (!p)
         return;
     if (postgres_run(p, &begin) && postgres_run(p, &q) && begin.rows && !o->source_query) {
-        q = (struct postgres_query){ .sql = newest_flags, .row = take_flag, .context = h };
+        q = (struct postgres_query){ .sql = newest_flags, .row = on_flag_row, .context = h };
         if (o->source_prefix || o->below)
             harvest_note(h, SPAN("feature_flags"), "is left out, because flags have no prefix");
         else

@@ -1,14 +1,15 @@
-/* Reads the strings and hashes of a Redis; with --format cache, the keys of docs/sinks.md. */
+/* Import reader for Redis. It reads strings and hashes or, with --format cache, the keys described
+ * in docs/sinks.md. */
 #include "base/vec.h"
 #include "cli/import_int.h"
 
 struct scan {
     struct harvest *h;
     struct redis *redis;
-    VEC(struct span) others; /* keys that are no strings */
+    VEC(struct span) others; /* keys whose values are not strings */
 };
 
-static void take_plain(void *context, struct span key, struct span value)
+static void on_plain_key(void *context, struct span key, struct span value)
 {
     struct scan *s = context;
     if (value.data)
@@ -17,7 +18,7 @@ static void take_plain(void *context, struct span key, struct span value)
         VEC_PUSH(&s->others, &cli_heap, arena_copy(&s->h->arena, key));
 }
 
-static void take_cached(void *context, struct span key, struct span text)
+static void on_cache_key(void *context, struct span key, struct span text)
 {
     struct harvest *h = context;
     struct feed_change c;
@@ -39,8 +40,9 @@ static void take_cached(void *context, struct span key, struct span text)
         harvest_tree(h, c.environment, c.key, value);
 }
 
-/* Each field becomes the config KEY/FIELD. A key that was deleted meanwhile has none. */
-static bool take_hash(struct scan *s, struct span key)
+/* Imports each field of a hash as the config KEY/FIELD. A key deleted since the scan has no
+ * fields. */
+static bool import_hash(struct scan *s, struct span key)
 {
     struct harvest *h = s->h;
     struct resp_item head = { 0 }, item;
@@ -77,16 +79,16 @@ void read_redis(struct harvest *h)
                                  &cli_heap, &h->fault);
     if (!s.redis)
         return;
-    h->fault.why[0] = 0; /* of a host that was tried before */
+    h->fault.why[0] = 0; /* clears the error from a host that was tried earlier */
     if (redis_is_cluster(s.redis))
         harvest_refuse(h, SPAN("the source"), "importing from Redis Cluster is not supported");
     else if (o->format)
-        (void)redis_scan(s.redis, SPAN("config:"), take_cached, h);
+        (void)redis_scan(s.redis, SPAN("config:"), on_cache_key, h);
     else
-        (void)redis_scan(s.redis, span_text(o->source_prefix ? o->source_prefix : ""), take_plain,
+        (void)redis_scan(s.redis, span_text(o->source_prefix ? o->source_prefix : ""), on_plain_key,
                          &s);
     for (size_t i = 0; i < s.others.n && !h->fault.why[0]; i++)
-        (void)take_hash(&s, s.others.items[i]);
+        (void)import_hash(&s, s.others.items[i]);
     VEC_CLOSE(&s.others, &cli_heap);
     redis_close(s.redis);
 }

@@ -1,4 +1,5 @@
-/* Reads a checkout of a Spring Cloud Config repository into the keys that /spring serves. */
+/* Import reader for a checkout of a Spring Cloud Config repository. It produces the keys that
+ * /spring serves. */
 #include <stdlib.h>
 #include <sys/stat.h>
 #include "base/vec.h"
@@ -10,21 +11,22 @@
 
 #define SHARED "application"
 enum { FILES_MAX = 20000, DEPTH_MAX = 8 };
-enum extension { YAML, YML, PROPERTIES, OTHER }; /* a later one overrides an earlier one */
+enum extension { YAML, YML, PROPERTIES, OTHER }; /* in increasing order of precedence */
 
 struct source_file {
-    const char *path, *folder;                /* below the root; its last folder, or NULL */
-    const char *stem, *application, *profile; /* profile NULL: none */
+    const char *path, *folder; /* path relative to the root; innermost folder, or NULL */
+    const char *stem, *application, *profile; /* profile is NULL if the file has none */
     enum extension extension;
 };
 
 struct repository {
     struct harvest *h;
-    const char *at, *folder; /* that is being listed */
+    const char *at, *folder; /* path and name of the folder being listed */
     int depth;
     VEC(struct source_file) files;
-    json_t *stems, *profiles; /* sets */
-    json_t *values;           /* by profile, application and property: strings that hold JSON */
+    json_t *stems, *profiles; /* JSON objects used as sets */
+    /* Keyed by profile, application and property; the values are strings that contain JSON. */
+    json_t *values;
 };
 
 static json_t *object_at(json_t *parent, const char *name)
@@ -34,7 +36,7 @@ static json_t *object_at(json_t *parent, const char *name)
     return json_object_get(parent, name);
 }
 
-/* ---- which file is whose ---- */
+/* ---- mapping files to applications and profiles ---- */
 
 static void list_folder(struct repository *r);
 
@@ -85,8 +87,9 @@ static void list_folder(struct repository *r)
     r->depth--;
 }
 
-/* "order-service" may be an application, or the profile "service" of "order". Unless the profiles
- * are named, what follows the name of another file is one. */
+/* Finds the profile names. "order-service" may be an application, or the profile "service" of the
+ * application "order". Unless --source-profiles lists the profiles, a suffix counts as a profile if
+ * the text before it is the name of another file. */
 static void find_profiles(struct repository *r)
 {
     const char *named = r->h->o->tags;
@@ -107,8 +110,9 @@ static void find_profiles(struct repository *r)
     }
 }
 
-/* A folder is named after a profile, or after the application of its application.yml. */
-static void assign(struct repository *r, struct source_file *f)
+/* Sets a file's application and profile. The file's folder may name either the profile or, for an
+ * application.yml, the application. */
+static void classify_file(struct repository *r, struct source_file *f)
 {
     const char *dash = strchr(f->stem, '-');
     while (dash && !json_object_get(r->profiles, dash + 1))
@@ -151,7 +155,8 @@ static void set_property(json_t *document, struct span name, const struct jdoc *
     buf_close(&b);
 }
 
-/* A list stays one value, because a profile replaces it whole. */
+/* Flattens nested objects into dotted property names. A list stays one value, because a profile
+ * replaces a list as a whole. */
 static void flatten(const struct jdoc *object, struct buf *name, json_t *document)
 {
     size_t len = name->len;
@@ -167,8 +172,9 @@ static void flatten(const struct jdoc *object, struct buf *name, json_t *documen
     }
 }
 
-/* NULL, or what is wrong. */
-static const char *parse(struct span text, bool yaml, json_t *document, struct arena *arena)
+/* Parses one document into properties. Returns NULL, or an error message. */
+static const char *parse_document(struct span text, bool yaml, json_t *document,
+                                  struct arena *arena)
 {
     char why[YAML_WHY_MAX] = "it is too large";
     const char *fault = NULL;
@@ -197,7 +203,8 @@ static const char *parse(struct span text, bool yaml, json_t *document, struct a
 }
 
 /* Adds a document to each profile that activates it. */
-static const char *activate(struct repository *r, const struct source_file *f, json_t *document)
+static const char *add_to_profiles(struct repository *r, const struct source_file *f,
+                                   json_t *document)
 {
     static const char *const conditions[] = { "spring.config.activate.on-profile",
                                               "spring.profiles" };
@@ -220,7 +227,7 @@ static const char *activate(struct repository *r, const struct source_file *f, j
     return NULL;
 }
 
-/* Takes the text up to the next separator line off the front; the separator stays. */
+/* Removes and returns the text before the next document separator. The separator stays in *text. */
 static struct span next_document(struct span *text, bool yaml)
 {
     size_t at = 1;
@@ -236,7 +243,7 @@ static struct span next_document(struct span *text, bool yaml)
     return document;
 }
 
-static void take_file(struct repository *r, const struct source_file *f)
+static void import_file(struct repository *r, const struct source_file *f)
 {
     struct harvest *h = r->h;
     const char *fault = NULL, *why;
@@ -252,9 +259,9 @@ static void take_file(struct repository *r, const struct source_file *f)
         fault = arena_format(&h->scratch, "line %zu: %s", line, why);
     for (int n = 1; text.len && !fault; n++) {
         json_t *document = json_object();
-        fault = parse(next_document(&text, yaml), yaml, document, &h->scratch);
+        fault = parse_document(next_document(&text, yaml), yaml, document, &h->scratch);
         if (!fault)
-            fault = activate(r, f, document);
+            fault = add_to_profiles(r, f, document);
         if (fault && n > 1)
             fault = arena_format(&h->scratch, "document %d: %s", n, fault);
         json_decref(document);
@@ -270,10 +277,11 @@ static void take_file(struct repository *r, const struct source_file *f)
     arena_reset(&h->scratch);
 }
 
-/* ---- as configs ---- */
+/* ---- converting properties to configs ---- */
 
-/* In Spring a shared value of a profile beats an application's value without a profile. Here the
- * application would inherit its own and win, so it is given the shared one. */
+/* In Spring, a profile's shared value overrides an application's value that has no profile. In
+ * confman the application would inherit its own value instead, so the shared value is copied to
+ * it. */
 static void apply_shared(json_t *applications, json_t *defaults)
 {
     const char *application, *name;
@@ -289,10 +297,11 @@ static void apply_shared(json_t *applications, json_t *defaults)
     }
 }
 
-/* /spring turns the slashes of a key into dots. Properties whose names have slashes therefore stay
- * together, in one object under the key "APPLICATION/". */
-static void emit(struct harvest *h, const char *profile, const char *application, json_t *own,
-                 json_t *inherited)
+/* Adds an application's properties as configs. /spring turns the slashes in a key into dots, so
+ * properties whose names contain slashes are stored together in one object, under the key
+ * "APPLICATION/". */
+static void add_configs(struct harvest *h, const char *profile, const char *application,
+                        json_t *own, json_t *inherited)
 {
     const char *name;
     json_t *value, *slashed = json_object();
@@ -337,17 +346,17 @@ void read_spring(struct harvest *h)
     list_folder(&r);
     find_profiles(&r);
     for (size_t i = 0; i < r.files.n; i++)
-        assign(&r, &r.files.items[i]);
+        classify_file(&r, &r.files.items[i]);
     if (r.files.n)
         qsort(r.files.items, r.files.n, sizeof(*r.files.items), by_rank);
     for (size_t i = 0; i < r.files.n && !h->fault.why[0]; i++)
-        take_file(&r, &r.files.items[i]);
+        import_file(&r, &r.files.items[i]);
     json_object_foreach(r.values, profile, applications)
     {
         apply_shared(applications, defaults);
         json_object_foreach(applications, application, own)
         {
-            emit(h, profile, application, own, json_object_get(defaults, application));
+            add_configs(h, profile, application, own, json_object_get(defaults, application));
         }
     }
     VEC_CLOSE(&r.files, &cli_heap);

@@ -1,8 +1,10 @@
-/* `confman import KIND SOURCE`: configs of another system, once or until cut-over.
+/* `confman import KIND SOURCE`: imports configs from another system, once or continuously until
+ * cut-over.
  *
- * The source is read whole, and each environment becomes one request to /v1/import, which writes
- * only what differs. All requests are tried dry before the first is made. To follow is to do that
- * again and again, deletions too; a mark remembers which environments were taken over. */
+ * The whole source is read, and each environment becomes one /v1/import request (a "unit"), which
+ * writes only the differences. All requests pass a dry run before the first real one is sent.
+ * --follow repeats this, and also applies deletions. A marker key on the server records which
+ * environments the import has taken over. */
 #include <signal.h>
 #include <unistd.h>
 #include "base/crc.h"
@@ -10,11 +12,12 @@
 #include "cli/import_int.h"
 #include "io/fetch/fetch.h"
 
-enum { PAUSE_MIN_MS = 1000, PAUSE_TIMES = 4, TRIES = 10 };
+enum { PAUSE_MIN_MS = 1000, PAUSE_FACTOR = 4, CATCH_UP_PASSES_MAX = 10 };
 enum { DRY = 1, REPLACE = 2, SHOW = 4 };
 
 static const struct kind {
-    const char *name, *scheme, *example, *options; /* options: those that only some kinds take */
+    /* options: the kind-specific options that this kind accepts. */
+    const char *name, *scheme, *example, *options;
     void (*read)(struct harvest *h);
 } kinds[] = {
     { "postgres", "postgres", "postgres://USER@HOST/DATABASE",
@@ -30,19 +33,19 @@ static const struct kind {
     { "spring", NULL, NULL, "--source-profiles", read_spring },
 };
 
-struct importing {
+struct import_state {
     const struct options *o;
     const struct kind *kind;
     struct harvest h;
     const char *below, *mark, *reason;
     bool mirrors;
-    json_t *owned;   /* the mark: units in which the source alone decides */
-    json_t *written; /* the units as they were last imported; NULL: never */
+    json_t *owned;   /* value of the marker key: the units that mirror the source exactly */
+    json_t *written; /* the units as last imported, or NULL */
 };
 
-/* ---- the mark ---- */
+/* ---- the marker key ---- */
 
-static int read_mark(struct importing *m)
+static int read_marker(struct import_state *m)
 {
     char why[JSONR_WHY_MAX];
     struct pb_range_response r;
@@ -62,7 +65,7 @@ static int read_mark(struct importing *m)
     return good ? EXIT_DONE : cli_complain(EXIT_REFUSED, "%s is not an import's mark", m->mark);
 }
 
-static int write_mark(struct importing *m, const char *id)
+static int write_marker(struct import_state *m, const char *id)
 {
     struct buf value, request;
     struct span answer;
@@ -80,7 +83,7 @@ static int write_mark(struct importing *m, const char *id)
     return status;
 }
 
-/* ---- one unit ---- */
+/* ---- importing one unit ---- */
 
 static const char *environment_of(const char *id)
 {
@@ -92,8 +95,8 @@ static bool has_flags(const char *id)
     return span_starts(span_text(id), SPAN("flags/"));
 }
 
-/* Adds to *changed, unless the answer is shown. */
-static int send_unit(struct importing *m, const char *id, unsigned how, int64_t *changed)
+/* Sends one unit to /v1/import. Adds the number of changes to *changed, unless SHOW is set. */
+static int send_unit(struct import_state *m, const char *id, unsigned how, int64_t *changed)
 {
     struct buf path, body;
     json_t *answer = NULL;
@@ -121,16 +124,16 @@ static int send_unit(struct importing *m, const char *id, unsigned how, int64_t 
     return status;
 }
 
-static unsigned manner(const struct importing *m)
+static unsigned replace_mode(const struct import_state *m)
 {
     return m->mirrors || m->o->replace ? REPLACE : 0;
 }
 
-static int try_unit(struct importing *m, const char *id, int64_t *changed)
+static int dry_run_unit(struct import_state *m, const char *id, int64_t *changed)
 {
     int64_t all = 0, puts = 0;
     bool guarded = m->mirrors && !m->o->overwrite && !json_object_get(m->owned, id);
-    int status = send_unit(m, id, DRY | manner(m), &all);
+    int status = send_unit(m, id, DRY | replace_mode(m), &all);
     *changed += all;
     if (status == EXIT_REFUSED)
         cli_complain(status, "that is about the environment %s", terminal_cell(environment_of(id)));
@@ -146,8 +149,9 @@ static int try_unit(struct importing *m, const char *id, int64_t *changed)
                         has_flags(id) ? "flags" : "configs");
 }
 
-/* A profile of Spring adds to the properties that have no profile. */
-static int inherit(struct importing *m, const char *environment)
+/* Makes "default" the parent of an environment, because a Spring profile adds to the properties
+ * that have no profile. */
+static int set_default_parent(struct import_state *m, const char *environment)
 {
     struct options quiet = *m->o, plain = *m->o;
     struct buf path;
@@ -176,26 +180,26 @@ static int inherit(struct importing *m, const char *environment)
     return status;
 }
 
-static int import_unit(struct importing *m, const char *id, int64_t *changed)
+static int import_unit(struct import_state *m, const char *id, int64_t *changed)
 {
     const char *environment = environment_of(id);
     int status = EXIT_DONE;
     if (m->mirrors && !m->o->dry_run && !json_object_get(m->owned, id))
-        status = write_mark(m, id);
+        status = write_marker(m, id);
     if (status == EXIT_DONE && m->kind->read == read_spring && strcmp(environment, "default") != 0)
-        status = inherit(m, environment);
+        status = set_default_parent(m, environment);
     if (status != EXIT_DONE)
         return status;
     if (!m->o->json)
         printf("%s of %s:\n", has_flags(id) ? "flags" : "configs", terminal_cell(environment));
-    return send_unit(m, id, SHOW | manner(m) | (m->o->dry_run ? DRY : 0), changed);
+    return send_unit(m, id, SHOW | replace_mode(m) | (m->o->dry_run ? DRY : 0), changed);
 }
 
-/* ---- all units ---- */
+/* ---- importing all units ---- */
 
-/* A follower skips what has not changed at the source. */
-static int each_unit(struct importing *m, int (*act)(struct importing *, const char *, int64_t *),
-                     int64_t *changed)
+/* Calls act for each unit. With --follow, units that have not changed at the source are skipped. */
+static int each_unit(struct import_state *m,
+                     int (*act)(struct import_state *, const char *, int64_t *), int64_t *changed)
 {
     const char *id;
     json_t *unit;
@@ -208,8 +212,9 @@ static int each_unit(struct importing *m, int (*act)(struct importing *, const c
     return status;
 }
 
-/* A source that is empty has more likely lost its data, or our rights, than been emptied. */
-static int read_source(struct importing *m)
+/* Reads the whole source. An empty source is an error: lost data or lost permissions are more
+ * likely than a deliberate deletion of everything. */
+static int read_source(struct import_state *m)
 {
     struct harvest *h = &m->h;
     json_decref(h->units);
@@ -229,12 +234,12 @@ static int read_source(struct importing *m)
     return EXIT_DONE;
 }
 
-static int one_pass(struct importing *m, int64_t *changed)
+static int run_pass(struct import_state *m, int64_t *changed)
 {
     *changed = 0;
     int status = read_source(m);
     if (status == EXIT_DONE && !m->o->dry_run)
-        status = each_unit(m, try_unit, changed);
+        status = each_unit(m, dry_run_unit, changed);
     if (status == EXIT_DONE && (*changed || !m->h.quiet))
         status = each_unit(m, import_unit, changed);
     m->h.quiet = true;
@@ -249,25 +254,25 @@ static void on_interrupt(int number)
     _exit(EXIT_DONE); /* the server finishes an import that it has accepted */
 }
 
-/* After a good first pass, a follower reports failures and tries again. */
-static int run(struct importing *m)
+/* Runs the import. Once the first pass has succeeded, --follow reports failures and retries. */
+static int run(struct import_state *m)
 {
     int64_t changed;
-    int status = one_pass(m, &changed);
+    int status = run_pass(m, &changed);
     if (status != EXIT_DONE || !m->mirrors || m->o->dry_run)
         return status;
     if (!m->o->until_caught_up) {
         signal(SIGINT, on_interrupt);
         signal(SIGTERM, on_interrupt);
         fputs("following the source until interrupted\n", stderr);
-        for (int64_t pause_ms = 0;; pause_ms = PAUSE_TIMES * (loop_lasting_ms() - pause_ms)) {
+        for (int64_t pause_ms = 0;; pause_ms = PAUSE_FACTOR * (loop_lasting_ms() - pause_ms)) {
             sleep((unsigned)((pause_ms + PAUSE_MIN_MS) / 1000));
             pause_ms = loop_lasting_ms();
-            (void)one_pass(m, &changed);
+            (void)run_pass(m, &changed);
         }
     }
-    for (int i = 0; i < TRIES && status == EXIT_DONE && changed; i++)
-        status = one_pass(m, &changed);
+    for (int i = 0; i < CATCH_UP_PASSES_MAX && status == EXIT_DONE && changed; i++)
+        status = run_pass(m, &changed);
     if (status == EXIT_DONE && changed)
         return cli_complain(EXIT_REFUSED, "%lld values differed again; somebody is still writing",
                             (long long)changed);
@@ -278,7 +283,7 @@ static int run(struct importing *m)
 
 /* ---- options ---- */
 
-static const char *foreign_option(const struct options *o, const char *allowed)
+static const char *unsupported_option(const struct options *o, const char *allowed)
 {
     const struct {
         const char *name;
@@ -315,7 +320,7 @@ static int read_credentials(struct harvest *h, struct arena *arena)
     return status;
 }
 
-static int prepare(struct importing *m, struct arena *arena)
+static int prepare(struct import_state *m, struct arena *arena)
 {
     const struct options *o = m->o;
     for (size_t i = 0; i < sizeof(kinds) / sizeof(*kinds); i++)
@@ -325,7 +330,7 @@ static int prepare(struct importing *m, struct arena *arena)
         return cli_complain(EXIT_USAGE,
                             "import: wants one FILE; or, for --follow and its like, postgres, "
                             "redis, consul, apollo, nacos or spring, and where that is");
-    const char *scheme = m->kind->scheme, *foreign = foreign_option(o, m->kind->options);
+    const char *scheme = m->kind->scheme, *foreign = unsupported_option(o, m->kind->options);
     if (foreign)
         return cli_complain(EXIT_USAGE, "import %s does not take %s", m->kind->name, foreign);
     if (scheme && (!sink_url_read(o->args[1], arena, &m->h.url) ||
@@ -353,14 +358,14 @@ bool import_is_system(const struct options *o)
 
 int import_system(const struct options *o, struct arena *arena)
 {
-    struct importing m = { .o = o, .h = { .o = o, .address = o->args[1] } };
+    struct import_state m = { .o = o, .h = { .o = o, .address = o->args[1] } };
     int status = prepare(&m, arena);
     if (status != EXIT_DONE)
         return status;
     fetch_prepare();
     arena_open(&m.h.arena, &cli_heap);
     arena_open(&m.h.scratch, &cli_heap);
-    status = m.mirrors ? read_mark(&m) : EXIT_DONE;
+    status = m.mirrors ? read_marker(&m) : EXIT_DONE;
     if (status == EXIT_DONE)
         status = run(&m);
     json_decref(m.owned);

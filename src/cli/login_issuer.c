@@ -1,6 +1,6 @@
-/* `confman login` by an issuer: the authorization code flow of a native program, with PKCE and an
- * address of this machine to come back to (RFC 8252); or, where there is no browser, by a code that
- * is entered on another device (RFC 8628). */
+/* `confman login` through an OIDC issuer. It uses the authorization code flow for native
+ * applications, with PKCE and a loopback redirect (RFC 8252). Without a local browser it uses the
+ * device flow, in which the user enters a code on another device (RFC 8628). */
 #include <openssl/evp.h>
 #include <poll.h>
 #include <stdlib.h>
@@ -15,7 +15,7 @@
 #include "wire/oidc/oidc.h"
 
 enum {
-    LOGIN_WAIT_MS = 300 * 1000, /* for the browser to come back */
+    LOGIN_WAIT_MS = 300 * 1000, /* timeout for the browser's redirect */
     HEAD_BYTES_MAX = 16384,
     DOCUMENT_BYTES_MAX = 256 << 10,
 };
@@ -23,15 +23,15 @@ enum {
 struct flow {
     const struct options *o;
     struct arena *arena;
-    const char *issuer, *client, *scopes; /* as the server tells */
+    const char *issuer, *client, *scopes; /* as reported by the server */
     struct oidc_discovery discovery;
-    bool by_server; /* which redeems the code, too */
+    bool by_server; /* the server did the discovery, and also redeems the code */
     struct buf state, verifier, back;
     int listener;
-    bool refused; /* the issuer has sent the browser back without a code */
+    bool refused; /* the issuer redirected the browser with an error instead of a code */
 };
 
-static int ask_issuer(const char *url, const char *form, struct buf *body)
+static int request_issuer(const char *url, const char *form, struct buf *body)
 {
     struct fetch f = {
         .url = url, .form = form, .timeout_ms = 10000, .bytes_max = DOCUMENT_BYTES_MAX, .body = body
@@ -53,7 +53,7 @@ static int discover(struct flow *f)
     buf_put(&url, f->issuer, len && f->issuer[len - 1] == '/' ? len - 1 : len);
     buf_text(&url, "/.well-known/openid-configuration");
     buf_u8(&url, 0);
-    int status = ask_issuer((const char *)url.data, NULL, &body);
+    int status = request_issuer((const char *)url.data, NULL, &body);
     if (status == EXIT_DONE &&
         (oidc_discovery_read(buf_all(&body), f->arena, &f->discovery) != ERR_OK ||
          !f->discovery.login_url.len || !f->discovery.token_url.len))
@@ -70,7 +70,7 @@ static void random_text(struct buf *out)
     base64_encode(span_of(bytes, sizeof(bytes)), true, out);
 }
 
-static void pair(struct buf *out, const char *name, struct span value)
+static void add_parameter(struct buf *out, const char *name, struct span value)
 {
     buf_format(out, "&%s=", name);
     percent_encode(value, "~", out);
@@ -88,21 +88,21 @@ static void print_url(struct flow *f)
     buf_span(&url, base);
     buf_text(&url,
              memchr(base.data, '?', base.len) ? "&response_type=code" : "?response_type=code");
-    pair(&url, "client_id", span_text(f->client));
-    pair(&url, "redirect_uri", buf_all(&f->back));
-    pair(&url, "scope", span_text(f->scopes));
-    pair(&url, "state", buf_all(&f->state));
-    pair(&url, "nonce", buf_all(&f->state));
-    pair(&url, "code_challenge", buf_all(&challenge));
-    pair(&url, "code_challenge_method", SPAN("S256"));
+    add_parameter(&url, "client_id", span_text(f->client));
+    add_parameter(&url, "redirect_uri", buf_all(&f->back));
+    add_parameter(&url, "scope", span_text(f->scopes));
+    add_parameter(&url, "state", buf_all(&f->state));
+    add_parameter(&url, "nonce", buf_all(&f->state));
+    add_parameter(&url, "code_challenge", buf_all(&challenge));
+    add_parameter(&url, "code_challenge_method", SPAN("S256"));
     fprintf(stderr, "Open this page to log in:\n%.*s\n", SPAN_ARG(url));
     fflush(stderr);
     buf_close(&url);
     buf_close(&challenge);
 }
 
-/* What the issuer says instead of a code (RFC 6749 4.1.2.1), and so ends the wait. */
-static void read_refusal(struct flow *f, struct span query)
+/* Reports an error response of the issuer (RFC 6749 4.1.2.1), which ends the wait for a code. */
+static void report_issuer_error(struct flow *f, struct span query)
 {
     struct span error = SPAN_NONE, more = SPAN_NONE;
     bool has_error = false, has_more = false;
@@ -115,7 +115,8 @@ static void read_refusal(struct flow *f, struct span query)
                        terminal_cell(arena_text(f->arena, more)));
 }
 
-/* The code in "GET /callback?code=...&state=... HTTP/1.1"; false: it is something else. */
+/* Extracts the code from "GET /callback?code=...&state=... HTTP/1.1". Returns false for any other
+ * request. */
 static bool read_code(struct flow *f, struct span head, struct span *code)
 {
     struct span path, query, state;
@@ -129,12 +130,12 @@ static bool read_code(struct flow *f, struct span head, struct span *code)
                 http_query(query, "state", f->arena, &state, &has_state) == ERR_OK && has_state &&
                 span_equal(state, buf_all(&f->state));
     if (ours && !has_code)
-        read_refusal(f, query);
+        report_issuer_error(f, query);
     return ours && has_code;
 }
 
-/* One connection of a browser. True: it brought the code. */
-static bool serve_one(struct flow *f, int fd, struct span *code)
+/* Serves one connection from the browser. Returns true if the request carried the code. */
+static bool serve_callback(struct flow *f, int fd, struct span *code)
 {
     char head[HEAD_BYTES_MAX];
     size_t len = 0;
@@ -164,7 +165,7 @@ static int wait_for_code(struct flow *f, struct span *code)
     struct pollfd p = { .fd = f->listener, .events = POLLIN };
     while (poll(&p, 1, LOGIN_WAIT_MS) > 0) {
         int fd = tcp_accept(f->listener);
-        if (fd >= 0 && serve_one(f, fd, code))
+        if (fd >= 0 && serve_callback(f, fd, code))
             return EXIT_DONE;
         if (f->refused)
             return EXIT_REFUSED;
@@ -172,8 +173,8 @@ static int wait_for_code(struct flow *f, struct span *code)
     return cli_complain(EXIT_UNREACHABLE, "nobody came back from the issuer's page");
 }
 
-/* Asks POST /v1/login as nobody. */
-static int ask_server(const struct options *o, struct buf *body, json_t **answer)
+/* Sends POST /v1/login without credentials, and closes body. */
+static int post_login(const struct options *o, struct buf *body, json_t **answer)
 {
     struct options nobody = *o;
     struct buf path;
@@ -187,21 +188,21 @@ static int ask_server(const struct options *o, struct buf *body, json_t **answer
     return status;
 }
 
-static const char *text_in(const json_t *object, const char *name)
+static const char *string_field(const json_t *object, const char *name)
 {
     return json_string_value(json_object_get(object, name));
 }
 
-static int take_token(const json_t *answer, struct arena *arena, struct span *token)
+static int read_token(const json_t *answer, struct arena *arena, struct span *token)
 {
-    const char *text = text_in(answer, "token");
+    const char *text = string_field(answer, "token");
     if (!text)
         return cli_complain(EXIT_UNREACHABLE, "the answer makes no sense");
     *token = arena_copy(arena, span_text(text));
     return EXIT_DONE;
 }
 
-/* It has the client's secret, and knows the issuer's authority. */
+/* Lets the server redeem the code, because the server has the client secret and the issuer's CA. */
 static int exchange_by_server(struct flow *f, struct span code, struct span *token)
 {
     struct buf body;
@@ -215,9 +216,9 @@ static int exchange_by_server(struct flow *f, struct span code, struct span *tok
     jsonw_put_text(&w, "redirect_uri", buf_all(&f->back));
     jsonw_put_text(&w, "nonce", buf_all(&f->state));
     jsonw_object_end(&w);
-    int status = ask_server(f->o, &body, &answer);
+    int status = post_login(f->o, &body, &answer);
     if (status == EXIT_DONE)
-        status = take_token(answer, f->arena, token);
+        status = read_token(answer, f->arena, token);
     json_decref(answer);
     return status;
 }
@@ -229,13 +230,13 @@ static int exchange(struct flow *f, struct span code, struct span *token)
     buf_open(&form, &cli_heap);
     buf_open(&body, &cli_heap);
     buf_text(&form, "grant_type=authorization_code");
-    pair(&form, "code", code);
-    pair(&form, "redirect_uri", buf_all(&f->back));
-    pair(&form, "client_id", span_text(f->client));
-    pair(&form, "code_verifier", buf_all(&f->verifier));
+    add_parameter(&form, "code", code);
+    add_parameter(&form, "redirect_uri", buf_all(&f->back));
+    add_parameter(&form, "client_id", span_text(f->client));
+    add_parameter(&form, "code_verifier", buf_all(&f->verifier));
     buf_u8(&form, 0);
-    int status =
-        ask_issuer(arena_text(f->arena, f->discovery.token_url), (const char *)form.data, &body);
+    int status = request_issuer(arena_text(f->arena, f->discovery.token_url),
+                                (const char *)form.data, &body);
     if (status == EXIT_DONE && oidc_answer_read(buf_all(&body), f->arena, &answer) != ERR_OK)
         status = cli_complain(EXIT_REFUSED, "the issuer gave no id_token");
     *token = status == EXIT_DONE ? answer.token : SPAN_NONE;
@@ -260,19 +261,20 @@ static int begin_flow(struct flow *f)
     return EXIT_DONE;
 }
 
-/* ---- without a browser here (RFC 8628) ---- */
+/* ---- device flow (RFC 8628) ---- */
 
 static int begin_device(const struct options *o, json_t **device)
 {
     struct buf body;
     buf_open(&body, &cli_heap);
     buf_text(&body, "{\"device\":true}");
-    int status = ask_server(o, &body, device);
-    const char *url = text_in(*device, "verification_uri"), *code = text_in(*device, "user_code");
-    const char *whole = text_in(*device, "verification_uri_complete");
+    int status = post_login(o, &body, device);
+    const char *url = string_field(*device, "verification_uri"),
+               *code = string_field(*device, "user_code");
+    const char *whole = string_field(*device, "verification_uri_complete");
     if (status != EXIT_DONE)
         return status;
-    if (!url || !code || !text_in(*device, "device_code"))
+    if (!url || !code || !string_field(*device, "device_code"))
         return cli_complain(EXIT_UNREACHABLE, "the answer makes no sense");
     fprintf(stderr, "Open this page on any device, and enter the code %s:\n", terminal_cell(code));
     fprintf(stderr, "%s\n", terminal_cell(url));
@@ -297,11 +299,11 @@ static int login_by_device(const struct options *o, struct arena *arena, struct 
         buf_open(&body, &cli_heap);
         jsonw_open(&w, &body);
         jsonw_object(&w);
-        jsonw_put_string(&w, "device_code", text_in(device, "device_code"));
+        jsonw_put_string(&w, "device_code", string_field(device, "device_code"));
         jsonw_object_end(&w);
         json_decref(answer);
         answer = NULL;
-        status = ask_server(o, &body, &answer);
+        status = post_login(o, &body, &answer);
         pending = status == EXIT_DONE && jsonr_get_bool(answer, "pending");
         interval += jsonr_get_bool(answer, "slow_down") ? 5 : 0;
         if (pending && waited > most) {
@@ -310,15 +312,15 @@ static int login_by_device(const struct options *o, struct arena *arena, struct 
         }
     }
     if (status == EXIT_DONE)
-        status = take_token(answer, arena, token);
+        status = read_token(answer, arena, token);
     json_decref(device);
     json_decref(answer);
     return status;
 }
 
-/* A browser could not come back to this machine: somebody is logged in from another one, and there
- * is no screen. */
-static bool far_from_browsers(void)
+/* True in an SSH session without a display, where a browser's redirect cannot reach this
+ * machine. */
+static bool is_headless_ssh(void)
 {
     static const char *const screens[] = { "DISPLAY", "WAYLAND_DISPLAY", "BROWSER" };
     for (size_t i = 0; i < sizeof(screens) / sizeof(screens[0]); i++)
@@ -327,7 +329,7 @@ static bool far_from_browsers(void)
     return getenv("SSH_CONNECTION") != NULL;
 }
 
-/* ---- either way ---- */
+/* ---- choosing the flow ---- */
 
 int login_by_issuer(const struct options *o, const json_t *method, struct arena *arena,
                     struct span *token)
@@ -340,12 +342,13 @@ int login_by_issuer(const struct options *o, const json_t *method, struct arena 
     if (!f.issuer || !f.client || !f.scopes)
         return cli_complain(EXIT_UNREACHABLE, "the answer makes no sense");
     const char *url = json_string_value(json_object_get(method, "login_url"));
-    f.by_server = url != NULL; /* a server of level 4 leaves all of it to us */
+    /* A server at cluster version 4 leaves the whole flow to the client. */
+    f.by_server = url != NULL;
     f.discovery.login_url = url ? span_text(url) : SPAN_NONE;
     bool device = jsonr_get_bool(method, "device");
     if (o->device && !device)
         return cli_complain(EXIT_REFUSED, "the issuer has no logins without a browser (RFC 8628)");
-    if (o->device || (device && far_from_browsers()))
+    if (o->device || (device && is_headless_ssh()))
         return login_by_device(o, arena, token);
     fetch_prepare();
     buf_open(&f.state, &cli_heap);

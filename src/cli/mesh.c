@@ -1,11 +1,12 @@
-/* `confman mesh`: the certificate authority, admission, and why a call is allowed. */
+/* `confman mesh`: manages the certificate authority, admits services, and explains why a call is
+ * allowed or denied. */
 #include <errno.h>
 #include <fcntl.h>
 #include <unistd.h>
 #include "cli/sidecar.h"
 
-/* Prints a template in which {name} stands for a member. Clients wrote some of these texts, so
- * they are made safe for a terminal. */
+/* Prints a template in which {name} stands for a field of the object. Some of the values come from
+ * clients, so they are sanitized for the terminal. */
 static void show(const char *template, const json_t *object)
 {
     for (struct span rest = span_text(template); rest.len;) {
@@ -67,7 +68,7 @@ static void show_region(const json_t *region)
     puts(jsonr_get_bool(region, "behind") ? "; the rotation waits for it" : "");
 }
 
-static int status(const struct options *o, struct buf *path, json_t **answer)
+static int show_status(const struct options *o, struct buf *path, json_t **answer)
 {
     int result = door_ask(o, "GET", path, SPAN_NONE, answer);
     const json_t *a = json_object_get(*answer, "authority"),
@@ -99,7 +100,8 @@ static int status(const struct options *o, struct buf *path, json_t **answer)
     return result;
 }
 
-static int callers(const struct options *o, struct buf *path, struct arena *arena, json_t **answer)
+static int show_callers(const struct options *o, struct buf *path, struct arena *arena,
+                        json_t **answer)
 {
     struct mesh_name name;
     if (!mesh_name_read(span_text(o->args[1]), span_text(o->ns ? o->ns : ""), arena, &name))
@@ -159,9 +161,10 @@ static int explain(const struct options *o, struct buf *path, json_t **answer)
     return jsonr_get_bool(allow, "allowed") ? EXIT_DONE : EXIT_REFUSED;
 }
 
-/* ---- changes ---- */
+/* ---- verbs that write ---- */
 
-/* Every option that was given is sent: the server refuses those that the verb does not take. */
+/* Builds the request body. Every given option is sent; the server rejects those that the verb does
+ * not accept. */
 static int write_body(const struct options *o, struct arena *arena, struct buf *out)
 {
     struct span key = SPAN_NONE;
@@ -196,8 +199,8 @@ static int save_root_key(const char *name, int fd, json_t *answer, int result)
     return result;
 }
 
-static int change(const struct options *o, const char *done, struct buf *path, struct arena *arena,
-                  json_t **answer)
+static int send_change(const struct options *o, const char *done, struct buf *path,
+                       struct arena *arena, json_t **answer)
 {
     struct buf body;
     int fd = o->root_key_out
@@ -246,11 +249,11 @@ int run_mesh(const struct options *o, struct arena *arena)
     buf_open(&path, arena->alloc);
     buf_text(&path, "/v1/mesh");
     if (done)
-        result = change(o, done, &path, arena, &answer);
+        result = send_change(o, done, &path, arena, &answer);
     else if (span_is(verb, "status") && o->n_args == 1)
-        result = status(o, &path, &answer);
+        result = show_status(o, &path, &answer);
     else if (span_is(verb, "callers") && o->n_args == 2)
-        result = callers(o, &path, arena, &answer);
+        result = show_callers(o, &path, arena, &answer);
     else if (span_is(verb, "explain") && o->n_args >= 3)
         result = explain(o, &path, &answer);
     else

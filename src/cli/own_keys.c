@@ -1,12 +1,13 @@
-/* Keeps a deletion of a range away from secrets and the keys of the seal, which no rollback
- * restores. */
+/* Prevents a range deletion from removing secrets and the seal's keys, which a rollback cannot
+ * restore. */
 #include "cli/cli_int.h"
 
-/* These are adjacent: confman/seal, confman/seal-config, confman/secret/. */
+/* The protected keys are adjacent: confman/seal, confman/seal-config, confman/secret/. */
 #define SEALED_START SPAN("confman/seal")
 #define SEALED_END SPAN("confman/secret0")
 
-/* A caller who is not allowed to read the range counts 0; the server authorizes the deletion. */
+/* Counts the keys in a range. The count is 0 if the caller lacks read permission; the server still
+ * authorizes the deletion itself. */
 static int count_keys(const struct options *o, struct span key, struct span end,
                       struct arena *arena, int64_t *count)
 {

@@ -14,7 +14,7 @@ static void print_each(const json_t *a, const char *list, void (*print)(const js
         print(json_array_get(items, i));
 }
 
-/* ---- answers ---- */
+/* ---- printing responses ---- */
 
 static void print_region(const json_t *r)
 {
@@ -143,9 +143,10 @@ static void print_route(const json_t *a)
 
 static const struct verb {
     const char *name, *method;
-    const char *path, *behind; /* behind the first argument; NULL: it is not in the path */
+    /* behind: suffix after the first argument; NULL if that argument is not in the path. */
+    const char *path, *behind;
     int args_min, args_max;
-    const char *members[2]; /* of the body or the query, for the arguments */
+    const char *members[2]; /* names of the body fields or query parameters for the arguments */
     void (*print)(const json_t *answer);
 } verbs[] = {
     { "status", "GET", "/v1/regions", NULL, 0, 0, { NULL }, print_status },
@@ -168,7 +169,8 @@ static const struct verb {
     { "discard", "DELETE", "/v1/conflicts/", "", 1, 1, { NULL }, print_done },
 };
 
-/* Options that do not go with the verb are sent too, and the server refuses them. */
+/* Builds the request body. Options that do not apply to the verb are sent too; the server rejects
+ * them. */
 static void write_body(const struct options *o, const struct verb *v, struct buf *out)
 {
     struct jsonw w;
@@ -193,9 +195,10 @@ static void write_body(const struct options *o, const struct verb *v, struct buf
         buf_reset(out);
 }
 
-/* *page: the token of the page to ask for, and then of the next; NULL: the first, none. */
-static int ask(const struct options *o, const struct verb *v, struct arena *arena,
-               const char **page)
+/* Sends the verb's request and prints the response. On entry *page is the page token, or NULL for
+ * the first page. On return it is the next page's token, or NULL after the last page. */
+static int send_verb(const struct options *o, const struct verb *v, struct arena *arena,
+                     const char **page)
 {
     struct options patient = *o;
     struct buf path, body;
@@ -244,7 +247,7 @@ int run_region(const struct options *o, struct arena *arena)
             o->n_args > v->args_max + 1)
             continue;
         do
-            status = ask(o, v, arena, &page);
+            status = send_verb(o, v, arena, &page);
         while (page);
         return status;
     }

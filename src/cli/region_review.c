@@ -1,5 +1,5 @@
-/* `confman region restore-all` and `discard-all`: the writes of one region that went to review,
- * because it was expelled or had lost its home. */
+/* `confman region restore-all` and `discard-all`: resolve the writes of one region that were set
+ * aside for review, because the region was expelled or was no longer their home region. */
 #include <string.h>
 #include "cli/cli_int.h"
 
@@ -10,8 +10,8 @@ static bool in_review(const json_t *c, const char *region)
             strcmp(jsonr_get_string(c, "why"), "moved") == 0);
 }
 
-/* Appends them, oldest first and without their values. */
-static int gather(const struct options *o, json_t *found)
+/* Appends the region's conflicts under review to found, oldest first and without their values. */
+static int fetch_conflicts(const struct options *o, json_t *found)
 {
     json_t *page = NULL;
     int status;
@@ -37,7 +37,7 @@ static int gather(const struct options *o, json_t *found)
     return status;
 }
 
-static int settle(const struct options *o, const json_t *c, bool restore)
+static int resolve_conflict(const struct options *o, const json_t *c, bool restore)
 {
     struct buf path;
     json_t *answer;
@@ -52,8 +52,9 @@ static int settle(const struct options *o, const json_t *c, bool restore)
     return status;
 }
 
-/* Later writes to a key follow the first: they go over it, or stay in review with it. */
-static bool replay(const struct options *o, const json_t *c, json_t *outcomes)
+/* Restores one write. Later writes to a key share the outcome of the first: they overwrite it if it
+ * was restored, and stay in review if it was not. */
+static bool restore_write(const struct options *o, const json_t *c, json_t *outcomes)
 {
     const json_t *key = json_object_get(c, "key");
     if (!json_is_string(key) || strcmp(jsonr_get_string(c, "kind"), "key") != 0)
@@ -62,7 +63,7 @@ static bool replay(const struct options *o, const json_t *c, json_t *outcomes)
         json_object_getn(outcomes, json_string_value(key), json_string_length(key));
     struct options again = *o;
     again.force |= json_is_true(earlier);
-    bool done = !json_is_false(earlier) && settle(&again, c, true) == 0;
+    bool done = !json_is_false(earlier) && resolve_conflict(&again, c, true) == 0;
     json_object_setn_new(outcomes, json_string_value(key), json_string_length(key),
                          json_boolean(done));
     return done;
@@ -73,11 +74,11 @@ int run_region_review(const struct options *o, bool restore)
     if (o->n_args < 2 || o->n_args > 3)
         return cli_usage(o);
     json_t *found = json_array(), *outcomes = json_object();
-    int status = gather(o, found);
+    int status = fetch_conflicts(o, found);
     size_t left = 0, all = json_array_size(found);
     for (size_t i = 0; !status && i < all; i++) {
         const json_t *c = json_array_get(found, i);
-        if (restore ? replay(o, c, outcomes) : settle(o, c, false) == 0)
+        if (restore ? restore_write(o, c, outcomes) : resolve_conflict(o, c, false) == 0)
             continue;
         fprintf(stderr, "left for review: %s\n", terminal_cell(jsonr_get_string(c, "key")));
         left++;

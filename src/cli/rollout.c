@@ -1,4 +1,4 @@
-/* `confman rollout`: starts rollouts, shows them and steers them, over the REST door. */
+/* `confman rollout`: starts, shows and controls rollouts through the REST API. */
 #include "cli/rollout.h"
 #include <string.h>
 #include <unistd.h>
@@ -6,9 +6,9 @@
 
 enum {
     VALUE_SHOWN_MAX = 40, /* bytes */
-    BAR = 10,             /* characters */
+    BAR_WIDTH = 10,       /* width of a progress bar, in characters */
     POLL_US = 250000,
-    POLL_FAILURES_MAX = 120, /* in a row, as while a leader is elected */
+    POLL_FAILURES_MAX = 120, /* consecutive failures, e.g. during a leader election */
     PAGE = 1000,
 };
 
@@ -17,7 +17,7 @@ static const char *cell(const json_t *o, const char *name)
     return terminal_cell(jsonr_get_string(o, name));
 }
 
-static bool is_in(const json_t *r, const char *state)
+static bool has_state(const json_t *r, const char *state)
 {
     return strcmp(cell(r, "state"), state) == 0;
 }
@@ -40,7 +40,7 @@ static void print_value(const json_t *value, const char *otherwise)
     buf_close(&b);
 }
 
-static void print_what(const json_t *r)
+static void print_changed_values(const json_t *r)
 {
     const json_t *changes = json_object_get(r, "changes");
     for (size_t i = 0; i < json_array_size(changes); i++) {
@@ -64,11 +64,11 @@ static void print_waves(const json_t *r)
         const json_t *w = json_array_get(waves, i);
         long long units = jsonr_get_integer(w, "units"),
                   ahead = (long long)i + 1 - jsonr_get_integer(r, "wave");
-        int full = units        ? (int)(jsonr_get_integer(w, "running") * BAR / units)
-                   : ahead <= 0 ? BAR
+        int full = units        ? (int)(jsonr_get_integer(w, "running") * BAR_WIDTH / units)
+                   : ahead <= 0 ? BAR_WIDTH
                                 : 0;
-        printf("%c %2zu  [%.*s%.*s]  ", ahead ? ' ' : '>', i + 1, full, "##########", BAR - full,
-               "..........");
+        printf("%c %2zu  [%.*s%.*s]  ", ahead ? ' ' : '>', i + 1, full, "##########",
+               BAR_WIDTH - full, "..........");
         if (json_object_get(w, "units"))
             printf("%-20s %lld of %lld\n", cell(w, "name"), jsonr_get_integer(w, "running"), units);
         else
@@ -94,8 +94,8 @@ static void print_state(const json_t *r)
 {
     const json_t *clients = json_object_get(r, "clients");
     long long left_s = (jsonr_get_integer(r, "bake_left_ms") + 999) / 1000;
-    fputs(is_in(r, "undone") ? "rolled back" : cell(r, "state"), stdout);
-    if (jsonr_get_integer(r, "wave") && !is_in(r, "done"))
+    fputs(has_state(r, "undone") ? "rolled back" : cell(r, "state"), stdout);
+    if (jsonr_get_integer(r, "wave") && !has_state(r, "done"))
         printf(" in wave %lld of %lld", jsonr_get_integer(r, "wave"),
                jsonr_get_integer(r, "wave_count"));
     if (*cell(r, "why"))
@@ -121,9 +121,9 @@ static void print_event(const json_t *e)
 static void print_status(const json_t *r)
 {
     const json_t *gates = json_object_get(r, "gates"), *log = json_object_get(r, "log");
-    print_what(r);
+    print_changed_values(r);
     print_state(r);
-    if (is_in(r, "done") || is_in(r, "undone")) {
+    if (has_state(r, "done") || has_state(r, "undone")) {
         for (size_t i = 0; i < json_array_size(log); i++)
             print_event(json_array_get(log, i));
         return;
@@ -168,8 +168,8 @@ static void print_clients(const json_t *answer)
 
 /* ---- requests ---- */
 
-/* Those behind *last, which becomes the newest. */
-static void print_news(const json_t *r, json_t **last)
+/* Prints the log events after *last, and sets *last to the newest event. */
+static void print_new_events(const json_t *r, json_t **last)
 {
     const json_t *log = json_object_get(r, "log");
     size_t from = json_array_size(log);
@@ -178,7 +178,7 @@ static void print_news(const json_t *r, json_t **last)
     if (!from && *last && json_array_size(log) &&
         strcmp(cell(json_array_get(log, json_array_size(log) - 1), "time"), cell(*last, "time")) <=
             0)
-        return; /* a member that is behind has answered */
+        return; /* the response came from a lagging member */
     for (; from < json_array_size(log); from++) {
         json_decref(*last);
         print_event(*last = json_incref(json_array_get(log, from)));
@@ -186,12 +186,12 @@ static void print_news(const json_t *r, json_t **last)
     fflush(stdout);
 }
 
-/* Until it has ended; the exit status tells how. */
-static int follow(const struct options *o, long long id, struct buf *path)
+/* Polls a rollout until it ends. Returns EXIT_REFUSED if it was rolled back. */
+static int wait_for_rollout(const struct options *o, long long id, struct buf *path)
 {
     json_t *r = NULL, *last = NULL;
     int status = EXIT_DONE, failures = POLL_FAILURES_MAX;
-    while (failures <= POLL_FAILURES_MAX && !is_in(r, "done") && !is_in(r, "undone")) {
+    while (failures <= POLL_FAILURES_MAX && !has_state(r, "done") && !has_state(r, "undone")) {
         if (r || status != EXIT_DONE)
             usleep(POLL_US);
         json_decref(r);
@@ -201,14 +201,14 @@ static int follow(const struct options *o, long long id, struct buf *path)
         status = door_read(o, "GET", path, SPAN_NONE, &r);
         failures = status == EXIT_DONE ? 0 : failures + 1;
         if (r && !o->json)
-            print_news(r, &last);
+            print_new_events(r, &last);
     }
     cli_hush(false);
     if (r && o->json) {
         door_print(r, false);
         putchar('\n');
     }
-    status = is_in(r, "undone") ? EXIT_REFUSED : status;
+    status = has_state(r, "undone") ? EXIT_REFUSED : status;
     json_decref(last);
     json_decref(r);
     return status;
@@ -216,7 +216,7 @@ static int follow(const struct options *o, long long id, struct buf *path)
 
 static int start(const struct options *o, struct buf *path, struct buf *body, struct arena *arena)
 {
-    struct options patient = *o; /* clients are counted, and gates are tried */
+    struct options patient = *o; /* a start is slow: the server counts clients and tests gates */
     bool waits = o->rollout.wait && !o->dry_run;
     json_t *r = NULL;
     patient.patient = true;
@@ -228,17 +228,17 @@ static int start(const struct options *o, struct buf *path, struct buf *body, st
     if (status == EXIT_DONE)
         status = (waits ? door_read : door_ask)(&patient, "POST", path, buf_all(body), &r);
     if (r && !o->json) {
-        print_what(r);
+        print_changed_values(r);
         print_waves(r);
     }
     if (r && waits)
-        status = follow(o, jsonr_get_integer(r, "id"), path);
+        status = wait_for_rollout(o, jsonr_get_integer(r, "id"), path);
     json_decref(r);
     return status;
 }
 
-static int ask(const struct options *o, struct buf *path, struct span body,
-               void (*print)(const json_t *answer))
+static int request_and_print(const struct options *o, struct buf *path, struct span body,
+                             void (*print)(const json_t *answer))
 {
     json_t *answer;
     int status = door_ask(o, body.len ? "POST" : "GET", path, body, &answer);
@@ -257,7 +257,7 @@ static void print_step(const json_t *r)
         print_state(r);
 }
 
-static int of_one(const struct options *o, struct buf *path, struct buf *body)
+static int run_verb_on_id(const struct options *o, struct buf *path, struct buf *body)
 {
     const char *verb = o->args[0];
     struct jsonw w = { body, false };
@@ -267,16 +267,17 @@ static int of_one(const struct options *o, struct buf *path, struct buf *body)
                             o->args[1]);
     buf_format(path, "/%lld", (long long)id);
     if (strcmp(verb, "status") == 0)
-        return o->rollout.wait ? follow(o, id, path) : ask(o, path, SPAN_NONE, print_status);
+        return o->rollout.wait ? wait_for_rollout(o, id, path)
+                               : request_and_print(o, path, SPAN_NONE, print_status);
     if (strcmp(verb, "clients") == 0) {
         buf_format(path, "/clients?limit=%lld", o->limit ? (long long)o->limit : PAGE);
-        return ask(o, path, SPAN_NONE, print_clients);
+        return request_and_print(o, path, SPAN_NONE, print_clients);
     }
     buf_format(path, ":%s", verb);
     jsonw_object(&w);
     jsonw_put_text(&w, "why", o->n_args > 2 ? span_text(o->args[2]) : SPAN_NONE);
     jsonw_object_end(&w);
-    return ask(o, path, buf_all(body), print_step);
+    return request_and_print(o, path, buf_all(body), print_step);
 }
 
 int run_rollout(const struct options *o, struct arena *arena)
@@ -293,10 +294,10 @@ int run_rollout(const struct options *o, struct arena *arena)
     } else if ((lists || shows) && o->n_args == 1 && !o->rollout.wait) {
         path_query(&path, "state", shows ? "active" : o->state);
         path_number(&path, "limit", o->limit);
-        status = ask(o, &path, SPAN_NONE, print_list);
+        status = request_and_print(o, &path, SPAN_NONE, print_list);
     } else {
         bool known = !lists && o->n_args > 1 && help_has("rollout", verb);
-        status = known ? of_one(o, &path, &body) : cli_usage(o);
+        status = known ? run_verb_on_id(o, &path, &body) : cli_usage(o);
     }
     buf_close(&path);
     buf_close(&body);

@@ -1,6 +1,7 @@
-/* rollout: what the files of `confman rollout` share. */
+/* rollout: declarations shared by the files of `confman rollout`. */
 #pragma once
 #include "cli/cli_int.h"
 
-/* rollout_plan.c: the body of a start, from the options. EXIT_USAGE, told. */
+/* Builds the request body of `rollout start` from the options (rollout_plan.c). On invalid options,
+ * prints an error and returns EXIT_USAGE. */
 int rollout_body(const struct options *o, struct arena *arena, struct buf *out);

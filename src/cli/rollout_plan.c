@@ -1,4 +1,4 @@
-/* `confman rollout start`: from its words and options to the request. */
+/* Translates the arguments and options of `confman rollout start` into the request body. */
 #include <string.h>
 #include "base/number.h"
 #include "base/time.h"
@@ -13,7 +13,7 @@ static bool is_json(const char *text, enum jdoc_type type, struct arena *arena)
     return jdoc_read(span_text(text), arena, &v, &fault) == ERR_OK && v->type == type;
 }
 
-/* False: the text is not a number. */
+/* Writes a number field unless text is NULL. Returns false if text is not a number. */
 static bool number_put(struct jsonw *w, const char *name, const char *text, struct arena *arena)
 {
     if (text)

@@ -1,13 +1,12 @@
-/* `confman run --service`: one look at whether the program is well: a connection, an HTTP request,
- * or a command. */
+/* The health probe of `confman run --service`: a TCP connection, an HTTP request or a command. */
 #include <stdio.h>
 #include <string.h>
 #include <unistd.h>
 #include "cli/run_check.h"
 
 enum {
-    LOOK_MS = 1500,       /* that a connection and an answer may take */
-    LOOK_EXEC_MS = 10000, /* that a command may */
+    PROBE_TIMEOUT_MS = 1500, /* timeout for connecting and getting a response */
+    EXEC_TIMEOUT_MS = 10000, /* timeout for a command */
     READ_BYTES = 4096,
 };
 
@@ -58,24 +57,24 @@ void look_end(struct look *l)
     l->child = 0;
 }
 
-static void found(struct look *l, enum confman_health health, const char *why)
+static void finish_probe(struct look *l, enum confman_health health, const char *why)
 {
     look_end(l);
     l->done(l->context, health, why);
 }
 
-static void on_late(void *context)
+static void on_timeout(void *context)
 {
     struct look *l = context;
-    found(l, CONFMAN_CRITICAL,
-          l->command ? "the check's command does not end"
-          : l->asked ? "it does not answer the check in time"
-                     : "it takes no connections on its port");
+    finish_probe(l, CONFMAN_CRITICAL,
+                 l->command ? "the check's command does not end"
+                 : l->asked ? "it does not answer the check in time"
+                            : "it takes no connections on its port");
 }
 
-/* ---- HTTP: "HTTP/1.1 200 OK" ---- */
+/* ---- TCP and HTTP probes ---- */
 
-static void on_answer(void *context, int fd, int events)
+static void on_response(void *context, int fd, int events)
 {
     struct look *l = context;
     char why[64];
@@ -86,19 +85,19 @@ static void on_answer(void *context, int fd, int events)
         return;
     l->n += n > 0 ? (size_t)n : 0;
     if (n > 0 && l->n < sizeof("HTTP/1.1 200") - 1)
-        return; /* more will come */
+        return; /* the status line is still incomplete */
     int status = 0;
     l->answer[l->n] = 0;
     if (sscanf(l->answer, "HTTP/1.%*1[01] %3d", &status) != 1) {
-        found(l, CONFMAN_CRITICAL, "it does not answer the check by HTTP");
+        finish_probe(l, CONFMAN_CRITICAL, "it does not answer the check by HTTP");
         return;
     }
     snprintf(why, sizeof(why), "HTTP status %d", status);
-    found(l,
-          status >= 200 && status < 300 ? CONFMAN_PASSING
-          : status == 429               ? CONFMAN_WARNING
-                                        : CONFMAN_CRITICAL,
-          why);
+    finish_probe(l,
+                 status >= 200 && status < 300 ? CONFMAN_PASSING
+                 : status == 429               ? CONFMAN_WARNING
+                                               : CONFMAN_CRITICAL,
+                 why);
 }
 
 static void on_connected(void *context, int fd, int events)
@@ -108,31 +107,31 @@ static void on_connected(void *context, int fd, int events)
     bool refused;
     (void)events;
     if (tcp_connect_done(fd, &refused, why) != ERR_OK) {
-        found(l, CONFMAN_CRITICAL, "it takes no connections on its port");
+        finish_probe(l, CONFMAN_CRITICAL, "it takes no connections on its port");
         return;
     }
     if (!l->request[0]) {
-        found(l, CONFMAN_PASSING, NULL);
+        finish_probe(l, CONFMAN_PASSING, NULL);
         return;
     }
-    l->asked = true; /* it fits into any socket's buffer */
+    l->asked = true; /* the request fits into any socket buffer, so one write is enough */
     if (tcp_write(fd, span_text(l->request)) != (long)strlen(l->request)) {
-        found(l, CONFMAN_CRITICAL, "the connection for the check broke");
+        finish_probe(l, CONFMAN_CRITICAL, "the connection for the check broke");
         return;
     }
     loop_unwatch(l->loop, fd);
-    loop_watch(l->loop, fd, LOOP_READ, on_answer, l);
+    loop_watch(l->loop, fd, LOOP_READ, on_response, l);
 }
 
-/* ---- commands ---- */
+/* ---- command probes ---- */
 
-static void start(struct look *l)
+static void spawn_command(struct look *l)
 {
     char *words[] = { (char[]){ "sh" }, (char[]){ "-c" }, (char *)(uintptr_t)l->command, NULL };
     if (process_spawn(words, environ, &l->child) == ERR_OK)
         return;
     l->child = 0;
-    found(l, CONFMAN_CRITICAL, "no process can be started for the check");
+    finish_probe(l, CONFMAN_CRITICAL, "no process can be started for the check");
 }
 
 void look_reaped(struct look *l, int id, int status)
@@ -142,7 +141,7 @@ void look_reaped(struct look *l, int id, int status)
         return;
     l->child = 0;
     snprintf(why, sizeof(why), "the check's command ended with status %d", status);
-    found(l, status ? CONFMAN_CRITICAL : CONFMAN_PASSING, status ? why : NULL);
+    finish_probe(l, status ? CONFMAN_CRITICAL : CONFMAN_PASSING, status ? why : NULL);
 }
 
 void look_begin(struct look *l)
@@ -151,16 +150,16 @@ void look_begin(struct look *l)
     bool refused;
     l->n = 0;
     l->asked = false;
-    l->late = (struct loop_timer){ .callback = on_late, .context = l };
+    l->late = (struct loop_timer){ .callback = on_timeout, .context = l };
     loop_timer_set(l->loop, &l->late,
-                   loop_clock_us() / 1000 + (l->command ? LOOK_EXEC_MS : LOOK_MS));
+                   loop_clock_us() / 1000 + (l->command ? EXEC_TIMEOUT_MS : PROBE_TIMEOUT_MS));
     if (l->command) {
-        start(l);
+        spawn_command(l);
         return;
     }
     if (tcp_connect_start(&l->place, &l->fd, &refused, why) != ERR_OK) {
         l->fd = -1;
-        found(l, CONFMAN_CRITICAL, "it takes no connections on its port");
+        finish_probe(l, CONFMAN_CRITICAL, "it takes no connections on its port");
         return;
     }
     loop_watch(l->loop, l->fd, LOOP_WRITE, on_connected, l);

@@ -1,4 +1,4 @@
-/* run_check: one look at whether a program that is run is well. */
+/* run_check: the health probe for a process started by `confman run --service`. */
 #pragma once
 #include "cli/cli_int.h"
 #include "confman/confman.h"
@@ -8,17 +8,18 @@
 
 enum { LOOK_PATH_MAX = 1000 };
 
+/* A health check, and the state of its current probe. */
 struct look {
     struct loop *loop;
-    /* why: NULL or a text for people. Called once for each look_begin that look_end does not
-     * interrupt, maybe in it. */
+    /* Reports the result; why is NULL or a human-readable reason. Called once for each look_begin,
+     * possibly before that returns, unless look_end cancels the probe. */
     void (*done)(void *context, enum confman_health health, const char *why);
     void *context;
-    /* of look_read: */
+    /* Set by look_read: */
     struct tcp_address place;
-    const char *command;             /* NULL: a connection */
-    char request[2 * LOOK_PATH_MAX]; /* "": the connection alone will do */
-    /* while it looks: */
+    const char *command;             /* NULL for a TCP or HTTP probe */
+    char request[2 * LOOK_PATH_MAX]; /* HTTP request; "" if connecting is enough */
+    /* State of the probe in progress: */
     struct loop_timer late;
     int fd, child;
     bool asked;
@@ -26,8 +27,9 @@ struct look {
     size_t n;
 };
 
-/* text: what --check says; NULL: nothing. EXIT_USAGE, told. */
+/* Configures the probe from the value of --check, which may be NULL. On an invalid value, prints an
+ * error and returns EXIT_USAGE. */
 int look_read(struct look *l, const char *text, int64_t port);
 void look_begin(struct look *l);
 void look_end(struct look *l);
-void look_reaped(struct look *l, int id, int status); /* some process has ended */
+void look_reaped(struct look *l, int id, int status); /* call when any child process exits */

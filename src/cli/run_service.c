@@ -1,25 +1,28 @@
-/* `confman run --service`: the program in the registry of services, as long as it is well. */
+/* `confman run --service`: registers the child process as a service instance and reports its
+ * health. */
 #include <string.h>
 #include "base/check.h"
 #include "cli/run_check.h"
 
 enum {
-    SERVED_SOON_MS = 200,   /* between two looks, until it is well */
-    SERVED_AGAIN_MS = 2000, /* and afterwards */
-    SERVED_FAILURES = 3,    /* in a row, and nobody is sent there any more */
-    SERVED_LATE_MS = 30000, /* a restart has failed after so long, plus twice the slowest start */
+    UNHEALTHY_INTERVAL_MS = 200, /* probe interval while the process is unhealthy */
+    HEALTHY_INTERVAL_MS = 2000,  /* probe interval while it is healthy */
+    FAILURES_MAX = 3,            /* consecutive failed probes before it is reported as critical */
+    START_TIMEOUT_MS =
+        30000, /* a restart has failed after this time plus twice the slowest start */
 };
 
 struct served {
     const struct options *o;
     struct confman *client;
     struct loop *loop;
-    struct confman_instance *instance; /* NULL: it is not registered */
+    struct confman_instance *instance; /* NULL while not registered */
     struct look look;
     struct loop_timer timer;
     int failures;
-    int64_t begun_ms, slowest_ms; /* begun_ms: of a start that is neither well nor late yet, or 0 */
-    served_ready *ready;          /* NULL: nobody waits for it */
+    /* begun_ms: time of a start that is not yet healthy or timed out, else 0. */
+    int64_t begun_ms, slowest_ms;
+    served_ready *ready; /* NULL if no caller is waiting for readiness */
     void *context;
 };
 
@@ -36,7 +39,7 @@ int served_check(const struct options *o)
 
 /* ---- registering ---- */
 
-static void join(struct served *s)
+static void register_instance(struct served *s)
 {
     struct confman_instance_options what = CONFMAN_INSTANCE_OPTIONS;
     struct confman_error e;
@@ -50,23 +53,23 @@ static void join(struct served *s)
         cli_complain(EXIT_REFUSED, "run: it is not registered: %s", e.text);
 }
 
-static void tell(struct served *s, enum confman_health health, const char *why)
+static void report_health(struct served *s, enum confman_health health, const char *why)
 {
     if (confman_instance_health(s->instance, health, why) != CONFMAN_OK)
         cli_complain(EXIT_REFUSED, "run: its health cannot be told");
 }
 
-/* ---- looking whether it is well ---- */
+/* ---- health probes ---- */
 
 static void look(void *context)
 {
     look_begin(&((struct served *)context)->look);
 }
 
-static void judge_start(struct served *s, bool well)
+static void evaluate_start(struct served *s, bool well)
 {
     int64_t took_ms = s->begun_ms ? loop_clock_us() / 1000 - s->begun_ms : 0;
-    if (!well && (!s->ready || took_ms < SERVED_LATE_MS + 2 * s->slowest_ms))
+    if (!well && (!s->ready || took_ms < START_TIMEOUT_MS + 2 * s->slowest_ms))
         return;
     if (s->ready)
         s->ready(s->context, well);
@@ -77,21 +80,21 @@ static void judge_start(struct served *s, bool well)
     }
 }
 
-static void looked(void *context, enum confman_health health, const char *why)
+static void on_probe_done(void *context, enum confman_health health, const char *why)
 {
     struct served *s = context;
     bool bad = health == CONFMAN_CRITICAL;
     s->failures = bad ? s->failures + 1 : 0;
     if (!bad && !s->instance)
-        join(s);
-    if (s->instance && (!bad || s->failures >= SERVED_FAILURES))
-        tell(s, health, why);
-    judge_start(s, !bad);
+        register_instance(s);
+    if (s->instance && (!bad || s->failures >= FAILURES_MAX))
+        report_health(s, health, why);
+    evaluate_start(s, !bad);
     loop_timer_set(s->loop, &s->timer,
-                   loop_clock_us() / 1000 + (bad ? SERVED_SOON_MS : SERVED_AGAIN_MS));
+                   loop_clock_us() / 1000 + (bad ? UNHEALTHY_INTERVAL_MS : HEALTHY_INTERVAL_MS));
 }
 
-/* ---- from beginning to end ---- */
+/* ---- lifecycle ---- */
 
 struct served *served_open(const struct options *o, struct confman *client, struct loop *loop)
 {
@@ -100,9 +103,9 @@ struct served *served_open(const struct options *o, struct confman *client, stru
     struct served *s = mem_zero(&cli_heap, sizeof(*s));
     *s = (struct served){ .o = o, .client = client, .loop = loop };
     s->timer = (struct loop_timer){ .callback = look, .context = s };
-    s->look = (struct look){ .loop = loop, .done = looked, .context = s };
+    s->look = (struct look){ .loop = loop, .done = on_probe_done, .context = s };
     int status = look_read(&s->look, o->run_check, o->port);
-    CHECK(status == EXIT_DONE); /* served_check has looked */
+    CHECK(status == EXIT_DONE); /* served_check has validated the option */
     return s;
 }
 
@@ -111,7 +114,7 @@ void served_begin(struct served *s)
     if (!s)
         return;
     s->begun_ms = loop_clock_us() / 1000;
-    loop_timer_set(s->loop, &s->timer, s->begun_ms + SERVED_SOON_MS / 4);
+    loop_timer_set(s->loop, &s->timer, s->begun_ms + UNHEALTHY_INTERVAL_MS / 4);
 }
 
 void served_when_ready(struct served *s, served_ready *ready, void *context)

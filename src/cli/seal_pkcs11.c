@@ -1,15 +1,16 @@
-/* `confman __pkcs11 wrap|unwrap MODULE TOKEN KEY PIN_FILE`: the seal command that a server starts
- * for a hardware module. A wrapped key names the label of the key that wrapped it, so the server
- * can be given a new label before `confman seal rewrap`. */
+/* `confman __pkcs11 wrap|unwrap MODULE TOKEN KEY PIN_FILE`: the seal command that a server runs for
+ * a hardware security module. A wrapped key includes the label of its wrapping key, so the server
+ * can be configured with a new label before `confman seal rewrap`. */
 #include "cli/cli_int.h"
 #include "io/cipher/cipher.h"
 #include "io/pkcs11/pkcs11.h"
 
 enum { PIN_MAX = 256, LABEL_MAX = 1024 };
 
-/* The wrapped form is the base64 of: the label behind its length, then the module's output. */
-static const char *convert(struct pkcs11 *p, bool unwraps, struct span in, struct buf *out,
-                           struct arena *arena)
+/* Wraps or unwraps a key; returns NULL or an error message. The wrapped form, before base64
+ * encoding, is the length-prefixed label followed by the module's output. */
+static const char *wrap_or_unwrap(struct pkcs11 *p, bool unwraps, struct span in, struct buf *out,
+                                  struct arena *arena)
 {
     struct span label = span_text(p->key);
     if (!unwraps)
@@ -39,7 +40,7 @@ int cli_pkcs11(int argc, char **argv)
                    !base64_decode(span_of(text.data, text.len - 1), false, &in)))
         fault = "the input is not a line of base64";
     if (!fault)
-        fault = convert(&p, strcmp(argv[0], "unwrap") == 0, buf_all(&in), &out, &arena);
+        fault = wrap_or_unwrap(&p, strcmp(argv[0], "unwrap") == 0, buf_all(&in), &out, &arena);
     buf_reset(&text);
     base64_encode(buf_all(&out), false, &text);
     if (fault)

@@ -1,7 +1,8 @@
-/* `confman secret import --from-vault URL`: copies what a running Vault gives out over its API.
+/* `confman secret import --from-vault URL`: copies everything that a running Vault exposes through
+ * its API.
  *
- * Whatever cannot come is reported with its reason, and the import goes on. It can be repeated:
- * what is the same is left alone. */
+ * An item that cannot be copied is reported with the reason, and the import continues. The import
+ * can be repeated: identical items are not written again. */
 #include <stdlib.h>
 #include <unistd.h>
 #include "base/format.h"
@@ -10,32 +11,34 @@
 #include "io/fetch/fetch.h"
 
 enum {
-    BATCH_SECRETS = 15,            /* that sys/import takes at once */
-    BATCH_BYTES = 256 << 10,       /* a batch is sent when it has grown so large */
-    SECRET_BYTES_MAX = 1100 << 10, /* of one secret with its versions, as JSON */
+    BATCH_SECRETS = 15,            /* most secrets that sys/import accepts in one request */
+    BATCH_BYTES = 256 << 10,       /* a batch is sent once it exceeds this size */
+    SECRET_BYTES_MAX = 1100 << 10, /* limit for one secret with all its versions, as JSON */
     FETCH_TRIES = 5,
     PATH_BYTES_MAX = 1200,
 };
 
 struct import {
-    struct options options; /* quiet: refusals go into the report */
+    struct options options; /* quiet is set, because rejections go into the report */
     struct arena *arena;
     struct client *client;
     struct fetch source;
     struct buf answer;
-    const char *why; /* of the last request that returned NULL; "": there is nothing at that path */
-    int status;      /* not EXIT_DONE: a server is gone */
+    /* Error of the last request that returned NULL; "" if the path was not found. */
+    const char *why;
+    int status; /* anything but EXIT_DONE aborts the import, e.g. if a server is unreachable */
     json_t *counts, *left;
-    const char *mount; /* under way, with its final slash */
+    const char *mount; /* the mount being copied, with its trailing slash */
     json_t *batch;
     size_t batch_bytes;
 };
 
 #define TEXT(im, ...) arena_format((im)->arena, __VA_ARGS__)
 
-/* ---- the two servers ---- */
+/* ---- requests to Vault and confman ---- */
 
-/* The "data" of an answer, for json_decref; NULL: im->why. */
+/* Returns the "data" field of a response, which the caller must json_decref. On failure, returns
+ * NULL with the reason in im->why. */
 static json_t *data_of(struct import *im, bool good, struct span body)
 {
     char why[JSONR_WHY_MAX];
@@ -43,7 +46,8 @@ static json_t *data_of(struct import *im, bool good, struct span body)
     bool read = !body.len || jsonr_read_file(body, true, &all, why) == ERR_OK;
     json_t *data = json_object_get(all, "data");
     const char *error = json_string_value(json_array_get(json_object_get(all, "errors"), 0));
-    const char *last = error ? strrchr(error, '\t') : NULL; /* "1 error occurred:\n\t* why\n\n" */
+    /* Vault puts the reason after a tab and "* ". */
+    const char *last = error ? strrchr(error, '\t') : NULL;
     error = last ? last + strspn(last, "\t* ") : error ? error : jsonr_get_string(all, "detail");
     im->why = read ? TEXT(im, "%.*s", (int)strcspn(error, "\n"), error) : "the answer is not JSON";
     data = !good || !read ? NULL : json_is_object(data) ? json_incref(data) : json_object();
@@ -62,7 +66,7 @@ static const char *escaped(struct import *im, const char *before, const char *pa
     return out;
 }
 
-static json_t *from_vault(struct import *im, const char *path, const char *query)
+static json_t *request_vault(struct import *im, const char *path, const char *query)
 {
     struct fetch *f = &im->source;
     enum err e = ERR_IO;
@@ -86,8 +90,8 @@ static json_t *from_vault(struct import *im, const char *path, const char *query
     return data;
 }
 
-/* body NULL: a GET. */
-static json_t *ask_confman(struct import *im, const char *path, const json_t *body)
+/* Sends a PUT to confman's Vault API, or a GET if body is NULL. */
+static json_t *request_confman(struct import *im, const char *path, const json_t *body)
 {
     struct span answer = SPAN_NONE;
     struct buf b;
@@ -106,7 +110,7 @@ static json_t *ask_confman(struct import *im, const char *path, const json_t *bo
 
 /* ---- the report ---- */
 
-static void leave(struct import *im, const char *what, const char *why)
+static void report_skipped(struct import *im, const char *what, const char *why)
 {
     if (im->status == EXIT_DONE)
         json_object_set_new_nocheck(im->left, what,
@@ -151,15 +155,16 @@ static void report(struct import *im)
 
 /* ---- settings, policies and roles ---- */
 
-/* Takes body. False: it was refused, and that is reported. */
+/* Writes body to confman and releases it. Returns false if the write was rejected; the rejection is
+ * added to the report. */
 static bool store(struct import *im, const char *kind, const char *path, json_t *body, bool is_new)
 {
-    json_t *answer = im->options.dry_run ? json_object() : ask_confman(im, path, body);
+    json_t *answer = im->options.dry_run ? json_object() : request_confman(im, path, body);
     bool done = answer != NULL;
     if (done)
         count(im, kind, is_new ? "created" : "updated");
     else
-        leave(im, path, im->why);
+        report_skipped(im, path, im->why);
     json_decref(answer);
     json_decref(body);
     return done;
@@ -173,10 +178,11 @@ static bool is_unset(const json_t *v)
                    !json_object_size(v);
 }
 
-/* Takes there. What was set differently in confman stays, unless it is to be overwritten. */
-static void settle(struct import *im, const char *kind, const char *path, json_t *there)
+/* Copies Vault's settings (`there`) to confman and releases them. Settings that differ in confman
+ * are kept, unless --overwrite is given. */
+static void sync_settings(struct import *im, const char *kind, const char *path, json_t *there)
 {
-    json_t *here = ask_confman(im, path, NULL), *value;
+    json_t *here = request_confman(im, path, NULL), *value;
     bool is_new = !here, differs = false, untouched = true;
     const char *name;
     json_object_foreach(here, name, value)
@@ -193,26 +199,27 @@ static void settle(struct import *im, const char *kind, const char *path, json_t
     else if (untouched || im->options.overwrite)
         store(im, kind, path, json_incref(there), is_new);
     else
-        leave(im, path, "it differs in confman; --overwrite replaces it");
+        report_skipped(im, path, "it differs in confman; --overwrite replaces it");
     json_decref(here);
     json_decref(there);
 }
 
-static json_t *read_or_leave(struct import *im, const char *path)
+static json_t *read_or_skip(struct import *im, const char *path)
 {
-    json_t *data = from_vault(im, path, "");
+    json_t *data = request_vault(im, path, "");
     if (!data)
-        leave(im, path, im->why);
+        report_skipped(im, path, im->why);
     return data;
 }
 
-/* Calls back with the path of each name in a folder. */
+/* Lists a Vault folder and calls `each` with the path of every entry. */
 static void each_in(struct import *im, const char *folder,
                     void (*each)(struct import *im, const char *path))
 {
-    json_t *listed = from_vault(im, folder, "?list=true"), *names = json_object_get(listed, "keys");
+    json_t *listed = request_vault(im, folder, "?list=true"),
+           *names = json_object_get(listed, "keys");
     if (!listed && im->why[0])
-        leave(im, folder, im->why);
+        report_skipped(im, folder, im->why);
     for (size_t i = 0; i < json_array_size(names) && im->status == EXIT_DONE; i++) {
         struct arena scratch, *outer = im->arena;
         const char *name = json_string_value(json_array_get(names, i));
@@ -230,66 +237,66 @@ static void copy_policy(struct import *im, const char *path)
 {
     char why[POLICY_WHY_MAX];
     bool acl = strncmp(path, "sys/policies/acl/", strlen("sys/policies/acl/")) == 0;
-    json_t *there = strcmp(path, "sys/policies/acl/root") ? read_or_leave(im, path) : NULL;
+    json_t *there = strcmp(path, "sys/policies/acl/root") ? read_or_skip(im, path) : NULL;
     json_t *rules = (acl ? policy_read
                          : policy_password_read)(span_text(jsonr_get_string(there, "policy")), why);
     if (there && rules)
-        settle(im, "policies", path,
-               json_pack("{ss}", "policy", jsonr_get_string(there, "policy")));
+        sync_settings(im, "policies", path,
+                      json_pack("{ss}", "policy", jsonr_get_string(there, "policy")));
     else if (there)
-        leave(im, path, why);
+        report_skipped(im, path, why);
     json_decref(rules);
     json_decref(there);
 }
 
 static void copy_role(struct import *im, const char *path)
 {
-    json_t *there = read_or_leave(im, path);
+    json_t *there = read_or_skip(im, path);
     if (!strcmp(jsonr_get_string(there, "role_type"), "oidc") ||
         jsonr_get_string(there, "groups_claim")[0] ||
         jsonr_get_string(there, "bound_service_account_namespace_selector")[0])
-        leave(im, path, "browser logins, groups and namespace selectors are not offered");
+        report_skipped(im, path, "browser logins, groups and namespace selectors are not offered");
     else if (there)
-        settle(im, "roles", path, json_incref(there));
+        sync_settings(im, "roles", path, json_incref(there));
     json_decref(there);
 }
 
 static void copy_approle(struct import *im, const char *path)
 {
-    json_t *there = read_or_leave(im, path), *id = read_or_leave(im, TEXT(im, "%s/role-id", path));
-    json_t *secret_ids = from_vault(im, TEXT(im, "%s/secret-id", path), "?list=true");
+    json_t *there = read_or_skip(im, path), *id = read_or_skip(im, TEXT(im, "%s/role-id", path));
+    json_t *secret_ids = request_vault(im, TEXT(im, "%s/secret-id", path), "?list=true");
     if (json_object_update(there, id) == 0)
-        settle(im, "roles", path, json_incref(there));
+        sync_settings(im, "roles", path, json_incref(there));
     if (secret_ids)
-        leave(im, TEXT(im, "%s/secret-id", path),
-              "Vault does not give out secret IDs; register "
-              "those in use at custom-secret-id, or make new ones");
+        report_skipped(im, TEXT(im, "%s/secret-id", path),
+                       "Vault does not give out secret IDs; register "
+                       "those in use at custom-secret-id, or make new ones");
     json_decref(secret_ids);
     json_decref(there);
     json_decref(id);
 }
 
-static void leave_user(struct import *im, const char *path)
+static void skip_user(struct import *im, const char *path)
 {
-    leave(im, path, "Vault does not give out passwords");
+    report_skipped(im, path, "Vault does not give out passwords");
 }
 
 static void copy_key(struct import *im, const char *path)
 {
     const char *name = strrchr(path, '/') + 1;
-    json_t *there = read_or_leave(im, path), *here = ask_confman(im, path, NULL);
+    json_t *there = read_or_skip(im, path), *here = request_confman(im, path, NULL);
     if (there && here && !im->options.overwrite) {
-        leave(im, path, "confman has a key of this name; --overwrite replaces it");
+        report_skipped(im, path, "confman has a key of this name; --overwrite replaces it");
     } else if (jsonr_get_bool(there, "exportable") &&
                jsonr_get_bool(there, "allow_plaintext_backup")) {
         json_t *backup = im->options.dry_run
                              ? json_object()
-                             : read_or_leave(im, TEXT(im, "%sbackup/%s", im->mount, name));
+                             : read_or_skip(im, TEXT(im, "%sbackup/%s", im->mount, name));
         if (json_object_set_new(backup, "force", json_boolean(here)) == 0)
             store(im, "transit keys", TEXT(im, "%srestore/%s", im->mount, name), backup, !here);
     } else if (there) {
-        leave(im, path,
-              "Vault gives out a key only if it has exportable and allow_plaintext_backup");
+        report_skipped(
+            im, path, "Vault gives out a key only if it has exportable and allow_plaintext_backup");
     }
     json_decref(there);
     json_decref(here);
@@ -305,14 +312,14 @@ static void send_batch(struct import *im)
         return;
     json_t *body = json_pack("{sOsbsb}", "secrets", im->batch, "dry_run", im->options.dry_run,
                              "overwrite", im->options.overwrite);
-    json_t *outcomes = ask_confman(im, TEXT(im, "sys/import/%s", im->mount), body);
+    json_t *outcomes = request_confman(im, TEXT(im, "sys/import/%s", im->mount), body);
     if (!outcomes && im->status == EXIT_DONE)
         im->status =
             cli_complain(EXIT_REFUSED, "confman takes no secrets for %s: %s", im->mount, im->why);
     json_object_foreach(outcomes, path, value)
     {
         if (strchr(jsonr_get_string(outcomes, path), ' '))
-            leave(im, TEXT(im, "%s%s", im->mount, path), jsonr_get_string(outcomes, path));
+            report_skipped(im, TEXT(im, "%s%s", im->mount, path), jsonr_get_string(outcomes, path));
         else
             count(im, "secrets", jsonr_get_string(outcomes, path));
     }
@@ -326,7 +333,8 @@ static void add_secret(struct import *im, const char *name, json_t *secret)
 {
     size_t bytes = json_dumpb(secret, NULL, 0, JSON_COMPACT);
     if (bytes > SECRET_BYTES_MAX) {
-        leave(im, TEXT(im, "%s%s", im->mount, name), "its versions have more than 1 MiB together");
+        report_skipped(im, TEXT(im, "%s%s", im->mount, name),
+                       "its versions have more than 1 MiB together");
         return;
     }
     json_object_set(im->batch, name, secret);
@@ -340,7 +348,7 @@ static bool descend(struct import *im, const char *path,
 {
     size_t len = strlen(path);
     if (path[len - 1] == '/' && len > PATH_BYTES_MAX)
-        leave(im, path, "the path is too long");
+        report_skipped(im, path, "the path is too long");
     else if (path[len - 1] == '/')
         each_in(im, path, each);
     return path[len - 1] == '/';
@@ -348,7 +356,7 @@ static bool descend(struct import *im, const char *path,
 
 static void copy_unversioned(struct import *im, const char *path)
 {
-    json_t *data = descend(im, path, copy_unversioned) ? NULL : read_or_leave(im, path);
+    json_t *data = descend(im, path, copy_unversioned) ? NULL : read_or_skip(im, path);
     json_t *secret =
         data ? json_pack("{sis{s{so}}}", "current_version", 1, "versions", "1", "data", data)
              : NULL;
@@ -360,20 +368,21 @@ static void copy_unversioned(struct import *im, const char *path)
 static void copy_versioned(struct import *im, const char *path)
 {
     const char *name = path + strlen(im->mount) + strlen("metadata/"), *number;
-    json_t *secret = descend(im, path, copy_versioned) ? NULL : read_or_leave(im, path), *version;
+    json_t *secret = descend(im, path, copy_versioned) ? NULL : read_or_skip(im, path), *version;
     bool whole = secret != NULL;
     json_object_foreach(json_object_get(secret, "versions"), number, version)
     {
         if (!whole || jsonr_get_bool(version, "destroyed"))
             continue;
-        json_t *read = from_vault(im, TEXT(im, "%sdata/%s", im->mount, name),
-                                  escaped(im, "?version=", number, ""));
+        json_t *read = request_vault(im, TEXT(im, "%sdata/%s", im->mount, name),
+                                     escaped(im, "?version=", number, ""));
         whole = read || !im->why[0];
         if (!whole)
-            leave(im, TEXT(im, "%s%s", im->mount, name), im->why);
+            report_skipped(im, TEXT(im, "%s%s", im->mount, name), im->why);
         else if (!read)
-            leave(im, TEXT(im, "%s%s, version %s", im->mount, name, number),
-                  "it is deleted, so Vault does not give out its data; it arrives as destroyed");
+            report_skipped(
+                im, TEXT(im, "%s%s, version %s", im->mount, name, number),
+                "it is deleted, so Vault does not give out its data; it arrives as destroyed");
         json_object_set(version, "data", json_object_get(read, "data"));
         json_decref(read);
     }
@@ -393,7 +402,8 @@ static const char *kind_of(const json_t *mount)
                                                                                        : "kv-v2";
 }
 
-/* The built-in secret/ gives way to another kind of mount while it is empty. */
+/* Creates a mount if needed, and returns true if its content can be copied. The built-in secret/
+ * mount may be replaced by another kind of mount while it is empty. */
 static bool copy_mount(struct import *im, const char *path, const json_t *there, const json_t *here)
 {
     json_t *config = json_pack("{snsnsnsn}", "default_lease_ttl", "max_lease_ttl", "token_type",
@@ -408,22 +418,24 @@ static bool copy_mount(struct import *im, const char *path, const json_t *there,
     if (same)
         count(im, "mounts", "unchanged");
     else
-        leave(im, im->mount, TEXT(im, "confman has a mount of type %s there", kind_of(here)));
+        report_skipped(im, im->mount,
+                       TEXT(im, "confman has a mount of type %s there", kind_of(here)));
     return same;
 }
 
 static void copy_config(struct import *im, bool is_auth)
 {
     const char *path = TEXT(im, "%sconfig", im->mount);
-    json_t *there = is_auth ? NULL : read_or_leave(im, path);
+    json_t *there = is_auth ? NULL : read_or_skip(im, path);
     if (there)
-        settle(im, "settings", path, there);
+        sync_settings(im, "settings", path, there);
     if (is_auth)
-        leave(im, path, "write it again: it may hold credentials that Vault does not give out");
+        report_skipped(im, path,
+                       "write it again: it may hold credentials that Vault does not give out");
 }
 
 static const struct engine {
-    const char *kind, *folder; /* folder NULL: every Vault has it, and it holds nothing to copy */
+    const char *kind, *folder; /* folder is NULL for built-in engines with nothing to copy */
     void (*each)(struct import *im, const char *path);
     bool auth, config;
 } engines[] = {
@@ -432,7 +444,7 @@ static const struct engine {
     { "transit", "keys/", copy_key, false, false },
     { "token", "roles/", copy_role, true, false },
     { "approle", "role/", copy_approle, true, false },
-    { "userpass", "users/", leave_user, true, false },
+    { "userpass", "users/", skip_user, true, false },
     { "jwt", "role/", copy_role, true, true },
     { "oidc", "role/", copy_role, true, true },
     { "kubernetes", "role/", copy_role, true, true },
@@ -451,9 +463,9 @@ static void copy_engine(struct import *im, bool auth, const char *name, const js
         e++;
     im->mount = TEXT(im, "%s%s", auth ? "auth/" : "", name);
     if (!e->kind)
-        leave(im, im->mount,
-              TEXT(im, "confman has no %s of type %s", auth ? "auth method" : "secrets engine",
-                   kind_of(there)));
+        report_skipped(im, im->mount,
+                       TEXT(im, "confman has no %s of type %s",
+                            auth ? "auth method" : "secrets engine", kind_of(there)));
     if (!e->folder ||
         !copy_mount(im, TEXT(im, "sys/%s/%s", auth ? "auth" : "mounts", name), there, here))
         return;
@@ -466,10 +478,10 @@ static void copy_engine(struct import *im, bool auth, const char *name, const js
 static void copy_engines(struct import *im, bool auth)
 {
     const char *table = auth ? "sys/auth" : "sys/mounts", *name;
-    json_t *here = ask_confman(im, table, NULL), *there = here ? from_vault(im, table, "") : NULL,
-           *mount;
+    json_t *here = request_confman(im, table, NULL),
+           *there = here ? request_vault(im, table, "") : NULL, *mount;
     if (!there && auth)
-        leave(im, table, im->why);
+        report_skipped(im, table, im->why);
     else if (!there && im->status == EXIT_DONE)
         im->status = cli_complain(EXIT_REFUSED, "cannot list the mounts of %s: %s",
                                   here ? "Vault" : "confman", im->why);
@@ -530,10 +542,10 @@ int secret_import(const struct options *o, struct arena *arena)
     each_in(&im, "sys/policies/acl/", copy_policy);
     each_in(&im, "sys/policies/password/", copy_policy);
     copy_engines(&im, true);
-    json_t *groups = from_vault(&im, "identity/group/name", "?list=true");
+    json_t *groups = request_vault(&im, "identity/group/name", "?list=true");
     if (groups)
-        leave(&im, "identity/group",
-              "confman has no identity groups; give their policies to roles");
+        report_skipped(&im, "identity/group",
+                       "confman has no identity groups; give their policies to roles");
     report(&im);
     status = im.status != EXIT_DONE      ? im.status
              : json_object_size(im.left) ? EXIT_REFUSED

@@ -1,8 +1,8 @@
-/* `confman service`: instances of services, registered and looked up. */
+/* `confman service`: registers and looks up service instances. */
 #include <string.h>
 #include "cli/cli_int.h"
 
-/* ---- what is said ---- */
+/* ---- request bodies ---- */
 
 static int metadata(const struct options *o, struct jsonw *w)
 {
@@ -21,7 +21,8 @@ static int metadata(const struct options *o, struct jsonw *w)
     return EXIT_DONE;
 }
 
-/* "web 10.0.0.5:8080": an address of IPv6 in brackets; without one, the caller's. */
+/* Builds the body for arguments such as "web 10.0.0.5:8080". An IPv6 address is written in
+ * brackets. Without a host, the server uses the caller's address. */
 static int register_body(const struct options *o, struct jsonw *w)
 {
     const char *place = o->args[2], *colon = strrchr(place, ':');
@@ -42,7 +43,7 @@ static int register_body(const struct options *o, struct jsonw *w)
         jsonw_name(w, "tags");
         cli_words(w, o->tags);
     }
-    jsonw_name(w, "ttl_s"); /* nobody sends heartbeats for it, unless they are asked for */
+    jsonw_name(w, "ttl_s"); /* 0 unless --ttl is given, because this command sends no heartbeats */
     jsonw_number(w, o->ttl);
     return metadata(o, w);
 }
@@ -65,7 +66,7 @@ static int maintenance_body(const struct options *o, struct jsonw *w)
     return EXIT_DONE;
 }
 
-/* ---- what is told ---- */
+/* ---- printing responses ---- */
 
 static void print_cell(const char *value)
 {
@@ -116,8 +117,8 @@ static void print_instances(const json_t *answer)
     }
 }
 
-/* What its checks were, the oldest first. */
-static void print_past(const json_t *changes)
+/* Prints the history of an instance's checks, oldest first. */
+static void print_check_history(const json_t *changes)
 {
     json_t *item;
     size_t i;
@@ -139,7 +140,7 @@ static void print_reasons(const json_t *answer)
         print_cell(jsonr_get_string(item, "id"));
         putchar('\t');
         print_name(span_text(jsonr_get_string(item, "why")));
-        print_past(json_object_get(item, "changes"));
+        print_check_history(json_object_get(item, "changes"));
     }
 }
 
@@ -152,9 +153,9 @@ static void print_registered(const json_t *answer)
 
 static const struct verb {
     const char *name, *method, *path;
-    int words; /* this one too */
+    int words; /* number of arguments, including the verb */
     int (*body)(const struct options *o, struct jsonw *w);
-    void (*print)(const json_t *answer); /* NULL: "OK" */
+    void (*print)(const json_t *answer); /* if NULL, "OK" is printed */
 } verbs[] = {
     { "register", "POST", "/v1/register", 3, register_body, print_registered },
     { "deregister", "POST", "/v1/deregister", 2, deregister_body, NULL },
@@ -165,7 +166,7 @@ static const struct verb {
     { "explain", "GET", "/v1/services/", 2, NULL, print_reasons },
 };
 
-static void path_of(const struct options *o, const struct verb *v, struct buf *path)
+static void build_path(const struct options *o, const struct verb *v, struct buf *path)
 {
     buf_text(path, v->path);
     if (v->body)
@@ -196,8 +197,8 @@ static bool has_sidecar_options(const struct options *o)
            o->join_file || o->exec || o->once;
 }
 
-/* The verbs that are not one request. */
-static int run_lasting(const struct options *o, struct arena *arena)
+/* Dispatches the long-running verbs, which are more than a single request. */
+static int run_long_verb(const struct options *o, struct arena *arena)
 {
     if (strcmp(o->args[0], "watch") == 0 && o->n_args == 2)
         return service_watch(o, arena);
@@ -217,13 +218,15 @@ int run_service(const struct options *o, struct arena *arena)
     while (v < end && (strcmp(v->name, o->args[0]) != 0 || o->n_args != v->words))
         v++;
     if (v == end)
-        return run_lasting(o, arena);
+        return run_long_verb(o, arena);
     if (has_sidecar_options(o))
-        return cli_complain(EXIT_USAGE, "service %s: an option belongs to sidecar or certificate; "
-                                        "see confman service %s --help", v->name, v->name);
+        return cli_complain(EXIT_USAGE,
+                            "service %s: an option belongs to sidecar or certificate; "
+                            "see confman service %s --help",
+                            v->name, v->name);
     buf_open(&path, arena->alloc);
     buf_open(&body, arena->alloc);
-    path_of(o, v, &path);
+    build_path(o, v, &path);
     int status = EXIT_DONE;
     if (v->body) {
         jsonw_open(&w, &body);
@@ -239,8 +242,10 @@ int run_service(const struct options *o, struct arena *arena)
         puts("OK");
     if (status == EXIT_DONE && v->print == print_instances && json_is_array(answer) &&
         !json_array_size(answer))
-        status = cli_complain(EXIT_REFUSED, "no instance of %s can be called; see confman service "
-                                            "explain %s", o->args[1], o->args[1]);
+        status = cli_complain(EXIT_REFUSED,
+                              "no instance of %s can be called; see confman service "
+                              "explain %s",
+                              o->args[1], o->args[1]);
     json_decref(answer);
     buf_close(&path);
     buf_close(&body);

@@ -1,13 +1,14 @@
-/* `confman service watch`: which instances come, go and change, until interrupted. */
+/* `confman service watch`: prints instances as they are added, removed or changed, until
+ * interrupted. */
 #include <string.h>
 #include <time.h>
 #include "cli/cli_int.h"
 
-struct watching {
+struct watch_state {
     const struct options *o;
-    struct buf text; /* that came and is no whole line yet */
-    bool services;   /* the event whose data comes next is one */
-    bool told;
+    struct buf text; /* received bytes of an incomplete line */
+    bool services;   /* the current server-sent event has the type "services" */
+    bool received_any;
 };
 
 static void print_list(const char *word, const json_t *list)
@@ -25,11 +26,11 @@ static void print_list(const char *word, const json_t *list)
     }
 }
 
-static int take_message(struct watching *w, struct span text)
+static int print_message(struct watch_state *w, struct span text)
 {
     char why[JSONR_WHY_MAX];
     json_t *message;
-    w->told = true;
+    w->received_any = true;
     if (w->o->json) {
         printf("%.*s\n", SPAN_ARG(text));
     } else if (jsonr_read(text, &message, why) == ERR_OK) {
@@ -43,26 +44,26 @@ static int take_message(struct watching *w, struct span text)
     return fflush(stdout) == 0 ? EXIT_DONE : EXIT_REFUSED;
 }
 
-static int take_line(struct watching *w, struct span line)
+static int handle_line(struct watch_state *w, struct span line)
 {
     struct span event = SPAN("event: "), data = SPAN("data: ");
     if (span_starts(line, event))
         w->services = span_is(span_from(line, event.len), "services");
     else if (w->services && span_starts(line, data))
-        return take_message(w, span_from(line, data.len));
+        return print_message(w, span_from(line, data.len));
     return EXIT_DONE;
 }
 
-static int take(void *context, struct span bytes)
+static int on_data(void *context, struct span bytes)
 {
-    struct watching *w = context;
+    struct watch_state *w = context;
     int status = EXIT_DONE;
     const uint8_t *end;
     buf_span(&w->text, bytes);
     while (status == EXIT_DONE && w->text.len &&
            (end = memchr(w->text.data, '\n', w->text.len)) != NULL) {
         size_t len = (size_t)(end - w->text.data);
-        status = take_line(w, span_of(w->text.data, len));
+        status = handle_line(w, span_of(w->text.data, len));
         buf_consume(&w->text, len + 1);
     }
     return status;
@@ -70,7 +71,7 @@ static int take(void *context, struct span bytes)
 
 int service_watch(const struct options *o, struct arena *arena)
 {
-    struct watching w = { .o = o };
+    struct watch_state w = { .o = o };
     struct buf path;
     int status;
     buf_open(&path, arena->alloc);
@@ -78,17 +79,17 @@ int service_watch(const struct options *o, struct arena *arena)
     path_query(&path, "service", o->args[1]);
     path_query(&path, "ns", o->ns);
     buf_u8(&path, 0);
-    do { /* a server that stops, or is lost, is not the end: another may answer */
+    do { /* reconnects when a server stops or fails, since another may respond */
         struct client *c = client_open(o);
         w.services = false;
         buf_open(&w.text, arena->alloc);
-        status = c ? client_follow(c, (const char *)path.data, take, &w) : EXIT_UNREACHABLE;
+        status = c ? client_follow(c, (const char *)path.data, on_data, &w) : EXIT_UNREACHABLE;
         buf_close(&w.text);
         if (c)
             client_close(c);
-        if (w.told && status != EXIT_REFUSED)
+        if (w.received_any && status != EXIT_REFUSED)
             nanosleep(&(struct timespec){ 1, 0 }, NULL);
-    } while (w.told && status != EXIT_REFUSED);
+    } while (w.received_any && status != EXIT_REFUSED);
     buf_close(&path);
     return status;
 }

@@ -1,14 +1,15 @@
-/* What commands need for keys that regions share: the session token, and deleting in steps. */
+/* Support for keys that are replicated between regions: the session token, and range deletion in
+ * several steps. */
 #include <string.h>
 #include "cli/cli_int.h"
 #include "wire/http/http.h"
 
 enum {
     SESSION_BYTES_MAX = 16 << 10,
-    DELETE_STEP_KEYS = 5000, /* half of what one transaction may write, as others add keys */
+    DELETE_STEP_KEYS = 5000, /* half of a transaction's limit, since other clients may add keys */
 };
 
-/* ---- the session: from request to request, and through --session from command to command ---- */
+/* ---- the session token: kept between requests, and between commands with --session ---- */
 
 static char session[SESSION_BYTES_MAX + 1];
 
@@ -52,9 +53,9 @@ static int delete_once(struct client *c, const struct pb_delete_range_request *m
     return status;
 }
 
-/* Shortens the range to one step; *more: something is left behind it. */
-static int cut_step(struct client *c, struct pb_delete_range_request *m, struct arena *arena,
-                    bool *more)
+/* Shortens the range to one step. Sets *more if keys remain after the shortened range. */
+static int limit_to_step(struct client *c, struct pb_delete_range_request *m, struct arena *arena,
+                         bool *more)
 {
     struct pb_range_request range = {
         .key = m->key, .range_end = m->range_end, .limit = DELETE_STEP_KEYS, .keys_only = true
@@ -82,7 +83,7 @@ static int delete_in_steps(struct client *c, struct pb_delete_range_request rest
     int64_t deleted = 0;
     for (bool more = true; more;) {
         struct pb_delete_range_request step = rest;
-        int status = cut_step(c, &step, arena, &more);
+        int status = limit_to_step(c, &step, arena, &more);
         if (status == EXIT_DONE)
             status = delete_once(c, &step, arena, out);
         if (status != EXIT_DONE)

@@ -1,4 +1,5 @@
-/* The supervisor of `confman service sidecar`: the order of start and stop, and restarts. */
+/* The supervisor process of `confman service sidecar`. It starts, restarts and stops Envoy, the
+ * relay and the application in the right order. */
 #include "cli/sidecar.h"
 #include <errno.h>
 #include <fcntl.h>
@@ -19,26 +20,26 @@ enum {
     START_MS = 5000,
     RESTART_MIN_MS = 100,
     RESTART_MAX_MS = 10000,
-    SPREAD_MS = 1000, /* for callers to hear of the deregistration */
-    DRAIN_MS = 2000,  /* for them to close their connections */
-    STOP_MS = 30000,  /* for requests under way, and then for a process to end */
+    PROPAGATE_MS = 1000, /* time for the deregistration to reach callers */
+    DRAIN_MS = 2000,     /* time for callers to close their connections */
+    STOP_MS = 30000,     /* timeout for requests in flight, and then for each process to exit */
     EXIT_NO_ENVOY = 127,
 };
 
 struct supervisor {
     struct sidecar sidecar;
     int signals;
-    int relay, envoy, old_envoy, validator, program; /* processes; 0: none */
-    int verdict, status;                             /* of the validator; to exit with */
+    int relay, envoy, old_envoy, validator, program; /* process IDs; 0 if not running */
+    int verdict, status; /* the validator's exit status; the supervisor's own exit status */
     bool validating, serving, started, reload;
-    int stops;                 /* how often it was asked to */
-    unsigned base_id, restart; /* Envoy's hot restart */
+    int stops;                 /* number of stop requests received */
+    unsigned base_id, restart; /* base ID and epoch for Envoy's hot restart */
     int64_t envoy_ms, delay_ms;
 };
 
 /* ---- processes ---- */
 
-static int become_envoy(void *context)
+static int exec_envoy(void *context)
 {
     struct supervisor *v = context;
     struct sidecar *s = &v->sidecar;
@@ -71,9 +72,9 @@ static int spawn(int (*run)(void *), void *context)
     return process_fork(run, context, &id) == ERR_OK ? id : 0;
 }
 
-static void envoy_ended(struct supervisor *v, int status)
+static void on_envoy_exit(struct supervisor *v, int status)
 {
-    v->envoy = v->old_envoy; /* after a hot restart that failed */
+    v->envoy = v->old_envoy; /* falls back to the old Envoy after a failed hot restart */
     v->old_envoy = 0;
     v->restart = v->envoy ? v->restart - 1 : 0;
     v->serving = false;
@@ -91,7 +92,7 @@ static void reap(struct supervisor *v)
 {
     for (int id, status; process_reap(&id, &status);) {
         if (id == v->envoy) {
-            envoy_ended(v, status);
+            on_envoy_exit(v, status);
         } else if (id == v->old_envoy) {
             v->old_envoy = 0;
         } else if (id == v->relay) {
@@ -107,8 +108,8 @@ static void reap(struct supervisor *v)
     }
 }
 
-/* Waits a moment for signals and for processes that end. */
-static void attend(struct supervisor *v)
+/* Waits up to STEP_MS, then handles pending signals and reaps child processes. */
+static void poll_events(struct supervisor *v)
 {
     struct pollfd p = { .fd = v->signals, .events = POLLIN };
     bool typed, ended;
@@ -122,15 +123,15 @@ static void attend(struct supervisor *v)
     reap(v);
 }
 
-/* Envoy itself says whether its version takes the bootstrap. */
+/* Runs Envoy in validate mode to check that the installed version accepts the bootstrap file. */
 static int validate(struct supervisor *v)
 {
     v->verdict = EXIT_REFUSED;
     v->validating = true;
-    v->validator = spawn(become_envoy, v);
+    v->validator = spawn(exec_envoy, v);
     v->validating = false;
     while (v->validator && !v->stops)
-        attend(v);
+        poll_events(v);
     if (v->verdict && v->verdict != EXIT_NO_ENVOY && !v->stops)
         SIDECAR_SAY("this Envoy does not take %s/envoy.json", v->sidecar.keeper.dir);
     return v->verdict;
@@ -144,9 +145,9 @@ static void hot_restart(struct supervisor *v)
     SIDECAR_SAY("a new Envoy takes over");
     v->old_envoy = v->envoy;
     v->restart++;
-    v->envoy = spawn(become_envoy, v);
+    v->envoy = spawn(exec_envoy, v);
     if (!v->envoy)
-        envoy_ended(v, EXIT_REFUSED);
+        on_envoy_exit(v, EXIT_REFUSED);
 }
 
 /* ---- running ---- */
@@ -165,7 +166,7 @@ static void start_program(struct supervisor *v)
     process_notify("READY=1");
 }
 
-/* Envoy calls itself ready even if it has rejected its listeners. */
+/* Also tests a listener, because Envoy reports ready even if it has rejected its listeners. */
 static bool envoy_listens(const struct sidecar *s)
 {
     return sidecar_http(s->admin, "GET", "/ready", NULL) == 200 &&
@@ -177,7 +178,7 @@ static void step(struct supervisor *v)
     struct sidecar *s = &v->sidecar;
     relay_keep_running(s, &v->relay);
     if (!v->envoy && loop_lasting_ms() >= v->envoy_ms) {
-        v->envoy = spawn(become_envoy, v);
+        v->envoy = spawn(exec_envoy, v);
         v->envoy_ms = loop_lasting_ms();
     }
     if (v->envoy && !v->serving)
@@ -193,8 +194,8 @@ static void step(struct supervisor *v)
 static void supervise(struct supervisor *v)
 {
     struct keeper *k = &v->sidecar.keeper;
-    for (; !v->stops; attend(v)) {
-        /* Members that are slow to answer must not hold up a start of Envoy. */
+    for (; !v->stops; poll_events(v)) {
+        /* Slow members must not delay the start of Envoy. */
         bool starting = !v->serving && loop_lasting_ms() - v->envoy_ms < START_MS;
         int status = starting && keeper_valid(k) ? EXIT_DONE : keeper_step(k);
         if (keeper_valid(k) || v->started) {
@@ -208,10 +209,10 @@ static void supervise(struct supervisor *v)
 
 /* ---- stopping; a second signal skips the waiting ---- */
 
-static void linger(struct supervisor *v, int64_t ms)
+static void wait_unless_forced(struct supervisor *v, int64_t ms)
 {
     for (int64_t until = loop_lasting_ms() + ms; v->stops < 2 && loop_lasting_ms() < until;)
-        attend(v);
+        poll_events(v);
 }
 
 static bool has_requests(const struct sidecar *s)
@@ -228,22 +229,22 @@ static void end_process(struct supervisor *v, const int *id)
 {
     if (*id)
         process_end(*id);
-    for (int64_t until = loop_lasting_ms() + STOP_MS; *id; attend(v))
+    for (int64_t until = loop_lasting_ms() + STOP_MS; *id; poll_events(v))
         if (loop_lasting_ms() > until || v->stops > 2)
             process_kill(*id);
 }
 
-/* The program ends before Envoy, so it can call others to the last. */
+/* Stops the application before Envoy, so that it can call other services until it exits. */
 static void stop(struct supervisor *v)
 {
     struct sidecar *s = &v->sidecar;
     if (sidecar_withdraw(s)) {
-        linger(v, SPREAD_MS);
+        wait_unless_forced(v, PROPAGATE_MS);
         sidecar_http(s->admin, "POST", "/drain_listeners?inboundonly&graceful&skip_exit", NULL);
-        linger(v, DRAIN_MS);
+        wait_unless_forced(v, DRAIN_MS);
         for (int64_t until = loop_lasting_ms() + STOP_MS;
              v->stops < 2 && loop_lasting_ms() < until && has_requests(s);)
-            attend(v);
+            poll_events(v);
     }
     end_process(v, &v->program);
     end_process(v, &v->old_envoy);
@@ -273,7 +274,8 @@ static int check_options(const struct options *o)
     return EXIT_DONE;
 }
 
-/* A socket's path has at most 107 bytes, so DIR is reached through its descriptor. */
+/* Opens the pipe and the sockets in DIR. A socket path is limited to 107 bytes, so DIR is addressed
+ * through its file descriptor. */
 static int open_channels(struct sidecar *s)
 {
     int dir = open(s->keeper.dir, O_RDONLY | O_DIRECTORY | O_CLOEXEC);
@@ -300,7 +302,7 @@ int run_sidecar(const struct options *o, struct arena *arena)
         status = open_channels(s);
     if (status == EXIT_DONE)
         status = sidecar_prepare(s);
-    if (status == EXIT_DONE) /* before a join token is used up */
+    if (status == EXIT_DONE) /* validates first, so that a failure does not use up a join token */
         status = validate(&v);
     if (status == EXIT_DONE) {
         supervise(&v);

@@ -1,4 +1,5 @@
-/* What Envoy, gRPC and the program are started with: ports, bootstraps and variables. */
+/* Prepares the startup settings of Envoy, gRPC and the application: ports, bootstrap files and
+ * environment variables. */
 #include <arpa/inet.h>
 #include <ctype.h>
 #include <limits.h>
@@ -14,7 +15,7 @@ enum {
     PORT_FIRST = 20000,
     PORTS = 10000,
     PORT_TRIES = 100
-}; /* below those of outgoing connections */
+}; /* the range lies below the ephemeral ports */
 #define HTTP_OPTIONS "envoy.extensions.upstreams.http.v3.HttpProtocolOptions"
 
 static const char *absolute(const char *path, struct arena *arena)
@@ -91,14 +92,15 @@ int sidecar_grpc_bootstrap(const struct keeper *k, struct arena *arena)
 
 /* ---- ports ---- */
 
-struct ports { /* held until all are chosen */
+struct ports { /* listening sockets, held open until all ports are chosen */
     int fds[OPTIONS_LIST_MAX + 2];
     size_t n;
 };
 
-/* Without a port in *a: the one of the last start if it is free, else any. NULL: told why not. */
-static const char *reserve(struct sidecar *s, struct ports *held, const char *purpose,
-                           struct tcp_address *a)
+/* Reserves a port and returns the address. If *a has no port, reuses the port of the last start if
+ * it is free, else picks a random one. On failure, prints the reason and returns NULL. */
+static const char *reserve_port(struct sidecar *s, struct ports *held, const char *purpose,
+                                struct tcp_address *a)
 {
     const char *file = arena_format(s->arena, "port.%s", purpose);
     char why[TCP_WHY_MAX];
@@ -121,13 +123,14 @@ static const char *reserve(struct sidecar *s, struct ports *held, const char *pu
     return NULL;
 }
 
-static void export(struct sidecar *s, const char *name, const char *value)
+static void export_variable(struct sidecar *s, const char *name, const char *value)
 {
     buf_format(&s->variables.variables, "%s=%s%c", name, value, 0);
     s->variables.n_variables++;
 }
 
-/* "shop/pay-v2" as SHOP_PAY_V2; without the namespace if it is the program's own. */
+/* Converts "shop/pay-v2" to SHOP_PAY_V2. The namespace is omitted if it is the application's
+ * own. */
 static const char *variable_of(struct sidecar *s, struct mesh_name name)
 {
     char *text = arena_text(s->arena, span_equal(name.ns, s->keeper.name.ns)
@@ -155,12 +158,12 @@ static int add_upstream(struct sidecar *s, struct ports *held, const char *optio
     if (memmem(s->variables.variables.data, s->variables.variables.len, set.data, set.len))
         return cli_complain(EXIT_USAGE, "--upstream %s: another upstream is %s already", option,
                             variable);
-    const char *address = reserve(s, held, word, &a);
+    const char *address = reserve_port(s, held, word, &a);
     if (!address)
         return EXIT_USAGE;
     json_object_set_new(all, (const char *)mesh_name_text("", name, s->arena).data,
                         json_string(address));
-    export(s, variable, address);
+    export_variable(s, variable, address);
     SIDECAR_SAY("%.*s is at %s", SPAN_ARG(service), address);
     return EXIT_DONE;
 }
@@ -178,7 +181,7 @@ static int choose_ports(struct sidecar *s, struct ports *held, json_t *upstreams
     snprintf(inbound.port, sizeof(inbound.port), "%u", (uint16_t)o->mesh_port);
     if (o->port) {
         s->app = arena_format(s->arena, "127.0.0.1:%lld", (long long)o->port);
-        s->inbound = reserve(s, held, "mesh", &inbound);
+        s->inbound = reserve_port(s, held, "mesh", &inbound);
         s->mesh_port = atoi(inbound.port);
         status = s->inbound ? EXIT_DONE : EXIT_USAGE;
     }
@@ -186,7 +189,7 @@ static int choose_ports(struct sidecar *s, struct ports *held, json_t *upstreams
         status = add_upstream(s, held, o->upstream.items[i], upstreams);
     if (status != EXIT_DONE || !o->upstream.n)
         return status;
-    s->proxy = reserve(s, held, "proxy", &proxy);
+    s->proxy = reserve_port(s, held, "proxy", &proxy);
     return s->proxy ? EXIT_DONE : EXIT_USAGE;
 }
 
@@ -198,13 +201,13 @@ static void export_proxy(struct sidecar *s)
                                       before ? before : "");
     SIDECAR_SAY("http_proxy=%s%s", url,
                 getenv("http_proxy") ? ", in place of the one that was set" : "");
-    export(s, "http_proxy", url);
-    export(s, "HTTP_PROXY", url);
-    export(s, "no_proxy", direct);
-    export(s, "NO_PROXY", direct);
+    export_variable(s, "http_proxy", url);
+    export_variable(s, "HTTP_PROXY", url);
+    export_variable(s, "no_proxy", direct);
+    export_variable(s, "NO_PROXY", direct);
 }
 
-/* ---- Envoy; it runs in DIR, which keeps the paths of sockets short ---- */
+/* ---- Envoy; it runs in DIR to keep socket paths short ---- */
 
 static json_t *grpc_cluster(const char *name, const char *type, json_t *address)
 {
@@ -259,8 +262,8 @@ int sidecar_prepare(struct sidecar *s)
     if (o->otlp && (tcp_parse(o->otlp, &otlp, &tls) != ERR_OK || tls || !otlp.port[0]))
         return cli_complain(EXIT_USAGE, "--otlp must be the HOST:PORT of a collector without TLS");
     json_t *upstreams = json_object();
-    export(s, "CONFMAN_MESH_DIR", s->keeper.dir);
-    export(s, "CONFMAN_MESH_JOIN", ""); /* the program has no use for the token */
+    export_variable(s, "CONFMAN_MESH_DIR", s->keeper.dir);
+    export_variable(s, "CONFMAN_MESH_JOIN", ""); /* hides the join token from the application */
     int status = choose_ports(s, &held, upstreams);
     while (held.n)
         tcp_unlisten(held.fds[--held.n]);

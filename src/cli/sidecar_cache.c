@@ -1,5 +1,6 @@
-/* The configuration that Envoy has acknowledged, kept so that it can start while no member
- * answers. The file's checksum is seeded by the bootstrap: other options make it void. */
+/* Caches the configuration that Envoy has acknowledged, so that Envoy can start while no member is
+ * reachable. The file's checksum is seeded with the hash of the bootstrap, so a change of options
+ * invalidates the cache. */
 #include "base/hash.h"
 #include "base/map.h"
 #include "cli/sidecar.h"
@@ -39,9 +40,10 @@ void relay_cache_save(struct relay *r)
     buf_close(&file);
 }
 
-/* A response with the resources of these names: from news if it has them, else from the cache. */
-static struct span merged(struct relay *r, const struct xds_response *news,
-                          const struct xds_list *names)
+/* Builds a response with the named resources, taking each from `news` if it is there, else from the
+ * cache. */
+static struct span merge_with_cache(struct relay *r, const struct xds_response *news,
+                                    const struct xds_list *names)
 {
     struct xds_response old,
         out = { .type = news->type, .version = SPAN("cached"), .nonce = SPAN("cached") };
@@ -67,7 +69,7 @@ static struct span merged(struct relay *r, const struct xds_response *news,
 void relay_cache_keep(struct relay *r, const struct xds_response *news,
                       const struct xds_list *names)
 {
-    struct span all = merged(r, news, names);
+    struct span all = merge_with_cache(r, news, names);
     buf_reset(&r->cache[news->type]);
     buf_span(&r->cache[news->type], all);
     if (!r->save_ms)
@@ -79,5 +81,5 @@ struct span relay_cache_answer(struct relay *r, const struct xds_request *reques
     struct span all = buf_all(&r->cache[request->type]);
     if (!all.len || xds_lists_all(request->type))
         return all;
-    return merged(r, &(struct xds_response){ .type = request->type }, &request->names);
+    return merge_with_cache(r, &(struct xds_response){ .type = request->type }, &request->names);
 }

@@ -1,18 +1,18 @@
-/* Counts who calls the program, from a log that Envoy writes into a pipe. Each line is
+/* Counts the application's callers from an access log that Envoy writes to a pipe. Each line is
  * "URI TRY METHOD PATH DETAILS" (api/xds/listener.c). */
 #include <unistd.h>
 #include "base/format.h"
 #include "cli/sidecar.h"
 
-enum { NEWS_MS = 1000, COUNTS_MS = 10000, READ_BYTES = 65536 };
+enum { REPORT_NEW_MS = 1000, REPORT_COUNTS_MS = 10000, READ_BYTES = 65536 };
 
 static const char allowed[] = "allowed", refused[] = "refused", would_refuse[] = "would_refuse";
 
-/* When the table is full, the entry that was seen longest ago makes room. */
-static void count(struct relay *r, const char *result, const char *what)
+/* Records one call. When the table is full, the least recently seen entry is evicted. */
+static void count_call(struct relay *r, const char *result, const char *what)
 {
     struct caller_count *c = r->callers, *oldest = c, *end = c + r->n_callers;
-    int64_t now = loop_now_ms(r->loop), due = now + COUNTS_MS;
+    int64_t now = loop_now_ms(r->loop), due = now + REPORT_COUNTS_MS;
     for (; c < end && (c->result != result || strcmp(c->what, what) != 0); c++)
         oldest = c->seen_ms < oldest->seen_ms ? c : oldest;
     bool known = c < end;
@@ -21,15 +21,16 @@ static void count(struct relay *r, const char *result, const char *what)
         c = full ? oldest : &r->callers[r->n_callers++];
         *c = (struct caller_count){ .result = result };
         memcpy(c->what, what, strlen(what) + 1);
-        due = full ? due : now + NEWS_MS;
+        due = full ? due : now + REPORT_NEW_MS;
     }
     c->seen_ms = now;
-    c->count += result != allowed; /* steady traffic must not cause steady writes */
+    /* allowed calls are not counted, so that steady traffic causes no writes. */
+    c->count += result != allowed;
     if ((!known || result != allowed) && (!r->report_ms || due < r->report_ms))
         r->report_ms = due;
 }
 
-static void take_line(struct relay *r, struct span line)
+static void parse_log_line(struct relay *r, struct span line)
 {
     char what[sizeof(r->callers->what)];
     struct span uri = mesh_cut(&line, ' '), trial = mesh_cut(&line, ' ');
@@ -39,14 +40,14 @@ static void take_line(struct relay *r, struct span line)
     if (span_starts(line, SPAN("rbac_access_denied")))
         result = refused;
     else if (!span_is(method, "-") && !span_is(line, "via_upstream") && result == allowed)
-        return; /* it ended before the rules were asked, or the program did not answer */
+        return; /* the call ended before authorization, or the application did not respond */
     if (!mesh_uri_read(uri, &domain, &from))
         return;
     if (result == allowed)
         method = path = SPAN_NONE;
     snprintf(what, sizeof(what), "%.*s/%.*s %.*s %.*s", SPAN_ARG(from.ns), SPAN_ARG(from.service),
              SPAN_ARG(method), SPAN_ARG(path));
-    count(r, result, what);
+    count_call(r, result, what);
 }
 
 void relay_callers_read(void *relay, int fd, int events)
@@ -57,7 +58,7 @@ void relay_callers_read(void *relay, int fd, int events)
     r->log.len += n > 0 ? (size_t)n : 0;
     struct span rest = buf_all(&r->log);
     while (memchr(rest.data, '\n', rest.len) || rest.len > READ_BYTES)
-        take_line(r, mesh_cut(&rest, '\n'));
+        parse_log_line(r, mesh_cut(&rest, '\n'));
     buf_consume(&r->log, r->log.len - rest.len);
 }
 

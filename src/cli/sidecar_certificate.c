@@ -1,5 +1,6 @@
-/* `confman service certificate`: the mesh's identity as files, for programs without Envoy.
- * It runs the relay too: gRPC by itself stays with a dead member, and in Node.js cannot log in. */
+/* `confman service certificate`: writes the mesh identity to files, for applications without Envoy.
+ * It also runs the relay, because gRPC's xDS client does not fail over from a dead member, and
+ * cannot log in under Node.js. */
 #include <poll.h>
 #include <unistd.h>
 #include "cli/sidecar.h"
@@ -7,8 +8,8 @@
 
 enum { STEP_MS = 500 };
 
-/* Returns the process, or 0. */
-static int notify(struct keeper *k)
+/* Starts the --exec command. Returns its process ID, or 0. */
+static int start_exec_hook(struct keeper *k)
 {
     char shell[] = "/bin/sh", option[] = "-c";
     int id;
@@ -18,7 +19,7 @@ static int notify(struct keeper *k)
     return process_spawn(argv, environ, &id) == ERR_OK ? id : 0;
 }
 
-static int follow(struct sidecar *s, int *relay)
+static int renew_until_stopped(struct sidecar *s, int *relay)
 {
     struct keeper *k = &s->keeper;
     struct pollfd signals = { .fd = process_signals(), .events = POLLIN };
@@ -32,7 +33,7 @@ static int follow(struct sidecar *s, int *relay)
             relay_keep_running(s, relay);
         if (keeper_valid(k) && told != k->held.generation && !running) {
             told = k->held.generation;
-            running = notify(k);
+            running = start_exec_hook(k);
             process_notify("READY=1");
         }
         poll(&signals, 1, STEP_MS);
@@ -64,10 +65,10 @@ int run_certificate(const struct options *o, struct arena *arena)
     if (status == EXIT_DONE && !o->dir)
         SIDECAR_SAY("the files are in %s", k->dir);
     if (status == EXIT_DONE)
-        status = o->once ? keeper_renew(k) : follow(&s, &relay);
-    if (status == EXIT_DONE && o->once && notify(k))
+        status = o->once ? keeper_renew(k) : renew_until_stopped(&s, &relay);
+    if (status == EXIT_DONE && o->once && start_exec_hook(k))
         process_wait(&status);
-    if (relay) { /* it shares the lock on the folder */
+    if (relay) { /* the relay must exit too, because it shares the lock on the folder */
         process_kill(relay);
         process_wait(&ignored);
     }

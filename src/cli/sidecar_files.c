@@ -1,5 +1,5 @@
-/* The files of a sidecar. Key and certificate change together: each generation is a folder, and
- * the link "now" is renamed onto the newest. */
+/* Reads and writes a sidecar's files. The key and the certificate change atomically: each
+ * generation is a folder, and the symlink "now" is switched to the newest by a rename. */
 #include <errno.h>
 #include <limits.h>
 #include <unistd.h>
@@ -113,7 +113,8 @@ bool credentials_store(const char *dir, const struct credentials *c, struct aren
         SIDECAR_SAY("cannot store the certificate in %s: %s", dir, strerror(errno));
         return false;
     }
-    folder = folder_of(dir, c->generation - 2, arena); /* somebody may still read the last one */
+    /* Keeps the previous generation, which may still be in use. */
+    folder = folder_of(dir, c->generation - 2, arena);
     for (size_t i = 0; i < FILES; i++)
         unlink(arena_format(arena, "%s/%s", folder, names[i]));
     rmdir(folder);

@@ -1,4 +1,5 @@
-/* The sidecar's entry in the registry: health checks, registration and heartbeats. */
+/* Maintains the sidecar's instance in the service registry: health checks, registration and
+ * heartbeats. */
 #include <stdlib.h>
 #include "cli/sidecar.h"
 #include "io/tcp/tcp.h"
@@ -6,15 +7,15 @@
 enum {
     CHECK_MS = 1000,
     FIRST_CHECK_MS = 100,
-    BEAT_MS = 5000,
+    HEARTBEAT_MS = 5000,
     TTL_S = 30,
     HTTP_MS = 3000,
     READ_BYTES = 65536,
     ANSWER_MAX = 64 << 20
 };
 
-/* Of Envoy's admin interface, which sends text in chunks. */
-static void take_body(const struct buf *answer, struct buf *body)
+/* Decodes a chunked response body, as sent by Envoy's admin interface. */
+static void read_chunked_body(const struct buf *answer, struct buf *body)
 {
     const char *at = strstr((const char *)answer->data, "\r\n\r\n");
     const char *end = (const char *)answer->data + answer->len;
@@ -50,7 +51,7 @@ int sidecar_http(const char *address, const char *method, const char *path, stru
     if (b.len > code_at && span_starts(buf_all(&b), SPAN("HTTP/1.")))
         status = atoi((const char *)b.data + code_at);
     if (body && status == 200)
-        take_body(&b, body);
+        read_chunked_body(&b, body);
     buf_close(&b);
     tcp_close(fd);
     return status;
@@ -77,7 +78,7 @@ static json_t *registration(struct sidecar *s, int64_t epoch)
                      "metadata", metadata, "tags", tags);
 }
 
-static int enter(struct sidecar *s)
+static int register_instance(struct sidecar *s)
 {
     int64_t epoch = s->shared->epoch;
     json_t *answer;
@@ -96,18 +97,18 @@ static int enter(struct sidecar *s)
     return status;
 }
 
-static int beat(struct sidecar *s, const char *fault)
+static int send_heartbeat(struct sidecar *s, const char *fault)
 {
     json_t *answer, *body = json_pack("{s:s,s:s,s:s*}", "instance_id", s->instance, "status",
                                       fault ? "critical" : "passing", "output", fault);
     int status = keeper_ask(&s->keeper, "/v1/heartbeat", body, &answer);
     json_decref(answer);
-    if (status == EXIT_REFUSED) /* it was deregistered meanwhile */
+    if (status == EXIT_REFUSED) /* the instance was deregistered in the meantime */
         s->instance[0] = 0;
     return status;
 }
 
-static const char *find_fault(struct sidecar *s, bool envoy_runs)
+static const char *unhealthy_reason(struct sidecar *s, bool envoy_runs)
 {
     const char *path = s->options->health;
     if (!envoy_runs)
@@ -124,16 +125,16 @@ void sidecar_announce(struct sidecar *s, bool envoy_runs)
 {
     if (loop_lasting_ms() < s->check_ms)
         return;
-    const char *fault = find_fault(s, envoy_runs);
+    const char *fault = unhealthy_reason(s, envoy_runs);
     if (fault && s->healthy)
         SIDECAR_SAY("not healthy: %s", fault);
     if (s->healthy != !fault)
         s->beat_ms = 0;
     s->healthy = !fault;
     if (s->app && !fault && (!s->instance[0] || s->told_epoch != s->shared->epoch))
-        s->beat_ms = enter(s) == EXIT_DONE ? 0 : s->beat_ms;
-    if (s->instance[0] && loop_lasting_ms() >= s->beat_ms && beat(s, fault) == EXIT_DONE)
-        s->beat_ms = loop_lasting_ms() + BEAT_MS;
+        s->beat_ms = register_instance(s) == EXIT_DONE ? 0 : s->beat_ms;
+    if (s->instance[0] && loop_lasting_ms() >= s->beat_ms && send_heartbeat(s, fault) == EXIT_DONE)
+        s->beat_ms = loop_lasting_ms() + HEARTBEAT_MS;
     s->shared->ready = !fault && (!s->app || s->instance[0] || s->keeper.away);
     s->check_ms = loop_lasting_ms() + (fault && !s->instance[0] ? FIRST_CHECK_MS : CHECK_MS);
 }

@@ -1,4 +1,5 @@
-/* Gets a service's certificate, renews it, and follows the roots and revocation lists. */
+/* Obtains and renews a service's certificate, and keeps the roots and revocation lists up to
+ * date. */
 #include <limits.h>
 #include <stdlib.h>
 #include <sys/stat.h>
@@ -12,14 +13,14 @@
 
 enum {
     POLL_MS = 3000,
-    POLLS_A_MEMBER = 20,
+    POLLS_PER_MEMBER = 20,
     RETRY_MS = 1000,
     REFUSED_MS = 10000,
     WARN_MS = 60000,
     SKEW_WARN_S = 60
 };
 
-/* ---- asking ---- */
+/* ---- requests to members ---- */
 
 bool keeper_valid(const struct keeper *k)
 {
@@ -41,9 +42,10 @@ void keeper_disconnect(struct keeper *k)
     k->client = NULL;
 }
 
-/* as_service: over TLS the certificate is the login; otherwise it is what the options say. */
-static int ask_member(struct keeper *k, bool as_service, const char *path, struct span body,
-                      json_t **answer)
+/* Sends a request to the current member. If as_service is set and the connection uses TLS, the
+ * service's certificate authenticates it; otherwise the credentials in the options do. */
+static int request_member(struct keeper *k, bool as_service, const char *path, struct span body,
+                          json_t **answer)
 {
     char why[JSONR_WHY_MAX];
     struct span text = SPAN_NONE;
@@ -58,7 +60,8 @@ static int ask_member(struct keeper *k, bool as_service, const char *path, struc
         k->asking.key = k->key_file;
         k->asking.token = "";
     }
-    cli_hush(k->away || k->client); /* said already; or a connection that has only grown old */
+    /* Hides the error if it was already printed, or if a reused connection is merely stale. */
+    cli_hush(k->away || k->client);
     if (!k->client)
         k->client = client_open(&k->asking);
     int status = k->client ? client_http(k->client, body.len ? "POST" : "GET", path, body, &text)
@@ -79,7 +82,8 @@ static int ask_member(struct keeper *k, bool as_service, const char *path, struc
     return status;
 }
 
-static int ask(struct keeper *k, bool as_service, const char *path, json_t *body, json_t **answer)
+static int request_any_member(struct keeper *k, bool as_service, const char *path, json_t *body,
+                              json_t **answer)
 {
     struct buf text;
     int status = EXIT_UNREACHABLE;
@@ -89,10 +93,10 @@ static int ask(struct keeper *k, bool as_service, const char *path, json_t *body
         jsonr_write(body, &text);
     json_decref(body);
     snprintf(k->why, sizeof(k->why), "no member answers");
-    /* While all are away, one try is enough: the caller has processes to look after. */
+    /* While all members are unreachable, try only one: the caller has processes to supervise. */
     for (size_t tries = k->away && keeper_valid(k) ? 1 : k->n_members + (k->client != NULL);
          tries && status == EXIT_UNREACHABLE; tries--) {
-        status = ask_member(k, as_service, path, buf_all(&text), answer);
+        status = request_member(k, as_service, path, buf_all(&text), answer);
         if (status == EXIT_UNREACHABLE)
             k->member = (k->member + 1) % k->n_members;
     }
@@ -103,7 +107,7 @@ static int ask(struct keeper *k, bool as_service, const char *path, json_t *body
 
 int keeper_ask(struct keeper *k, const char *path, json_t *body, json_t **answer)
 {
-    return ask(k, keeper_valid(k), path, body, answer);
+    return request_any_member(k, keeper_valid(k), path, body, answer);
 }
 
 /* ---- certificates ---- */
@@ -119,8 +123,9 @@ static void check_clock(const json_t *answer)
                         : "");
 }
 
-/* An answer from a member that is behind must not bring an older revocation list back. */
-static bool keep(struct keeper *k, const json_t *answer)
+/* Stores the credentials in a response as a new generation. A response from a lagging member must
+ * not bring back an older revocation list. */
+static bool store_credentials(struct keeper *k, const json_t *answer)
 {
     struct credentials next = k->held;
     next.generation++;
@@ -144,33 +149,34 @@ static bool keep(struct keeper *k, const json_t *answer)
     return credentials_load(k->dir, &k->memory, &k->held);
 }
 
-static int ask_certificate(struct keeper *k, bool as_service, const char *proof, json_t *value,
-                           json_t **answer)
+static int request_certificate(struct keeper *k, bool as_service, const char *proof, json_t *value,
+                               json_t **answer)
 {
     json_t *body = json_pack("{s:s,s:s%}", "service", mesh_name_text("", k->name, &k->scratch).data,
                              "csr", k->request.data, k->request.len);
     if (value)
         json_object_set(body, proof, value);
-    return ask(k, as_service, "/v1/mesh/certificate", body, answer);
+    return request_any_member(k, as_service, "/v1/mesh/certificate", body, answer);
 }
 
-/* A listener may demand a certificate, or refuse ours as revoked: both ways are tried. */
-static int by_old_certificate(struct keeper *k, json_t **answer)
+/* Renews with the old certificate as proof. A listener may require a client certificate, or reject
+ * this one as revoked, so the request is tried both with and without it. */
+static int renew_with_old_cert(struct keeper *k, json_t **answer)
 {
     struct buf signature;
     buf_open(&signature, &cli_heap);
     base64_encode(x509_sign(k->held.key, k->request, &k->scratch), false, &signature);
     json_t *old = json_pack("{s:s%,s:s%}", "chain", k->held.chain.data, k->held.chain.len,
                             "signature", signature.data, signature.len);
-    int status = ask_certificate(k, keeper_valid(k), "old", old, answer);
+    int status = request_certificate(k, keeper_valid(k), "old", old, answer);
     if (status == EXIT_UNREACHABLE && keeper_valid(k))
-        status = ask_certificate(k, false, "old", old, answer);
+        status = request_certificate(k, false, "old", old, answer);
     json_decref(old);
     buf_close(&signature);
     return status;
 }
 
-static int by_joining(struct keeper *k, json_t **answer)
+static int request_with_join_token(struct keeper *k, json_t **answer)
 {
     const char *variable = getenv("CONFMAN_MESH_JOIN");
     struct span text = span_text(variable ? variable : "");
@@ -179,12 +185,12 @@ static int by_joining(struct keeper *k, json_t **answer)
         sidecar_read_text(k->options->join_file, &k->scratch, &text) != EXIT_DONE)
         return EXIT_USAGE;
     json_t *token = text.len ? json_stringn((const char *)text.data, text.len) : NULL;
-    int status = ask_certificate(k, false, "token", token, answer);
+    int status = request_certificate(k, false, "token", token, answer);
     json_decref(token);
     return status;
 }
 
-static void complain(struct keeper *k, const char *before)
+static void log_renewal_failure(struct keeper *k, const char *before)
 {
     int64_t left_s = k->held.until_s - loop_wall_now_ms() / 1000;
     if (k->away && loop_lasting_ms() < k->warn_ms)
@@ -205,18 +211,18 @@ int keeper_renew(struct keeper *k)
         k->next_key = x509_key(&k->memory);
         k->request = x509_request(k->next_key, &k->memory);
     }
-    int status = k->held.chain.len ? by_old_certificate(k, &answer) : EXIT_REFUSED;
+    int status = k->held.chain.len ? renew_with_old_cert(k, &answer) : EXIT_REFUSED;
     if (status == EXIT_REFUSED && k->held.chain.len)
         before = arena_format(&k->scratch, "%s; and ", k->why);
     if (status == EXIT_REFUSED)
-        status = by_joining(k, &answer);
-    if (status == EXIT_DONE && !keep(k, answer))
+        status = request_with_join_token(k, &answer);
+    if (status == EXIT_DONE && !store_credentials(k, answer))
         status = EXIT_REFUSED;
     if (status == EXIT_DONE) {
         check_clock(answer);
         k->renew_ms = loop_lasting_ms() + 1000 * jsonr_get_integer(answer, "renew_after_s");
     } else {
-        complain(k, before);
+        log_renewal_failure(k, before);
         k->renew_ms = loop_lasting_ms() + (k->away ? RETRY_MS : REFUSED_MS) +
                       (int64_t)(loop_random() % RETRY_MS);
     }
@@ -224,26 +230,27 @@ int keeper_renew(struct keeper *k)
     return status;
 }
 
-/* Each step of a rotation brings a new certificate. */
+/* Polls for new roots and revocation lists. Each step of a CA rotation triggers a renewal. */
 static void poll_trust(struct keeper *k)
 {
     json_t *answer;
     const char *path =
         arena_format(&k->scratch, "/v1/mesh/trust?after=%lld", (long long)k->held.version);
-    if (loop_random() % POLLS_A_MEMBER == 0) { /* one that is cut off has no news */
+    /* Switches members now and then, since a partitioned member has no updates. */
+    if (loop_random() % POLLS_PER_MEMBER == 0) {
         keeper_disconnect(k);
         k->member = (k->member + 1) % k->n_members;
     }
     int status = keeper_ask(k, path, NULL, &answer);
     if (status == EXIT_UNREACHABLE && keeper_valid(k)) {
-        status = ask(k, false, path, NULL, &answer);
+        status = request_any_member(k, false, path, NULL, &answer);
         if (status == EXIT_DONE && json_object_get(answer, "roots"))
             k->renew_ms = 0; /* the certificate may have been revoked */
     }
     if (status == EXIT_DONE && json_object_get(answer, "roots")) {
         if (jsonr_get_integer(answer, "epoch") > k->held.epoch)
             k->renew_ms = 0;
-        keep(k, answer);
+        store_credentials(k, answer);
     }
     json_decref(answer);
     k->poll_ms = loop_lasting_ms() + POLL_MS;
@@ -275,7 +282,7 @@ static int open_dir(struct keeper *k, struct arena *arena)
     struct stat s;
     if (file_make_dir(dir) != ERR_OK || !realpath(dir, absolute))
         return cli_complain(EXIT_USAGE, "--dir: %s", file_why());
-    /* Whoever reaches the relay's socket gets the key. */
+    /* The folder must be private: any process that can reach the relay's socket can get the key. */
     if (stat(absolute, &s) != 0 || s.st_uid != geteuid() || (s.st_mode & (S_IWGRP | S_IWOTH)))
         return cli_complain(
             EXIT_USAGE,
@@ -321,7 +328,7 @@ int keeper_open(struct keeper *k, const struct options *o, struct arena *arena)
     if (!mesh_uri_read(k->held.uri, &domain, &held) || !mesh_name_equal(held, k->name))
         return cli_complain(EXIT_USAGE, "--dir %s holds the certificate of %.*s", k->dir,
                             SPAN_ARG(k->held.uri));
-    /* A start with a valid certificate does not wait for the members, but soon renews it. */
+    /* With a valid certificate, startup does not wait for the members, but renews soon after. */
     k->renew_ms = keeper_valid(k) ? k->poll_ms : 0;
     return EXIT_DONE;
 }

@@ -1,6 +1,6 @@
-/* Relays the ADS streams of Envoy or gRPC to a member, and to the next one when that fails, without
- * the client noticing. Envoy's secrets are answered here; so is everything else that it asks while
- * no member answers. */
+/* Relays the ADS streams of Envoy or gRPC to a member, and fails over to the next member without
+ * the client noticing. The relay serves Envoy's secrets itself. While no member responds, it serves
+ * all other resources from its cache. */
 #include <sys/mman.h>
 #include <sys/stat.h>
 #include "base/check.h"
@@ -15,12 +15,13 @@
 
 enum {
     TICK_MS = 200,
-    CONNECT_MS = 3000, /* until the first response */
+    CONNECT_MS = 3000, /* timeout for a member's first response */
     PING_MS = 10000,
     SILENCE_MS = 15000,
-    RETRY_MS = 1000,       /* when all members have failed; and up to as much again */
-    PATIENCE_MS = 3000,    /* then a starting Envoy gets the cached configuration */
-    LEADERLESS_MS = 30000, /* then a member with a leader is looked for again */
+    RETRY_MS = 1000,          /* delay after all members have failed, plus up to as much jitter */
+    CACHE_FALLBACK_MS = 3000, /* after this time a starting Envoy gets the cached configuration */
+    /* After this time the relay looks again for a member that has a leader. */
+    LEADERLESS_MS = 30000,
     GRPC_UNIMPLEMENTED = 12,
     MESSAGE_MAX = 64 << 20,
     READ_BYTES = 16384,
@@ -36,7 +37,7 @@ struct guest {
     bool broken;
 };
 
-/* One end of a link; the user of its stream. */
+/* One end of a link. It is the user data of its HTTP/2 stream. */
 struct side {
     struct link *link;
     struct h2_stream *stream;
@@ -45,9 +46,9 @@ struct side {
 };
 
 struct subscription {
-    struct buf request;  /* the client's last one */
-    struct buf response; /* the member's last one, until the client answers it */
-    uint64_t names;      /* a hash of them */
+    struct buf request;  /* the client's last request */
+    struct buf response; /* the member's last response, until the client ACKs or NACKs it */
+    uint64_t names;      /* hash of the subscribed resource names */
     bool owed;           /* the client waits for a response */
 };
 
@@ -56,18 +57,18 @@ struct link {
     struct link *next;
     struct relay *relay;
     struct side client, member;
-    struct h2 *h2; /* towards the member */
+    struct h2 *h2; /* connection to the member */
     struct buf node;
     struct subscription subscriptions[XDS_SECRET + 1];
     struct dial *dial;
     struct tls_context *tls;
-    size_t at, failures; /* which member; how many have failed in a row */
-    bool live;           /* it has responded */
+    size_t at, failures; /* index of the member; number of consecutive failures */
+    bool live;           /* the member has responded */
     int64_t began_ms, dial_ms, heard_ms, ping_ms, leave_ms;
     char why[TCP_WHY_MAX];
 };
 
-static void put(struct side *to, struct span message)
+static void send_message(struct side *to, struct span message)
 {
     if (!to->stream || to->broken)
         return;
@@ -116,7 +117,7 @@ static struct span secrets_nonce(struct relay *r)
     return arena_format_span(&r->turn, "%lld", (long long)r->credentials.generation);
 }
 
-static void note_answer(struct link *l, const struct xds_request *q)
+static void handle_ack(struct link *l, const struct xds_request *q)
 {
     struct relay *r = l->relay;
     struct buf *sent = &l->subscriptions[q->type].response;
@@ -129,7 +130,7 @@ static void note_answer(struct link *l, const struct xds_request *q)
         r->sidecar->shared->until_s = r->credentials.until_s;
     } else if (xds_response_read(buf_all(sent), &r->turn, &response) &&
                span_equal(response.nonce, q->nonce)) {
-        if (r->sidecar->admin) /* of Envoy; gRPC has several streams that differ */
+        if (r->sidecar->admin) /* caches only for Envoy; gRPC has several streams that differ */
             relay_cache_keep(r, &response, &q->names);
         buf_reset(sent);
     }
@@ -148,10 +149,10 @@ static void from_client(struct link *l, struct span message)
         names += hash_bytes(q.names.items[i], 0);
     s->owed |= names != s->names;
     s->names = names;
-    note_answer(l, &q);
+    handle_ack(l, &q);
     replace(&s->request, message);
     if (q.type != XDS_SECRET)
-        put(&l->member, message);
+        send_message(&l->member, message);
 }
 
 static void from_member(struct link *l, struct span message)
@@ -165,10 +166,10 @@ static void from_member(struct link *l, struct span message)
     l->failures = 0;
     l->subscriptions[response.type].owed = false;
     replace(&l->subscriptions[response.type].response, message);
-    put(&l->client, message);
+    send_message(&l->client, message);
 }
 
-static struct span secrets(struct relay *r, const struct xds_request *q)
+static struct span secrets_response(struct relay *r, const struct xds_request *q)
 {
     const struct credentials *c = &r->credentials;
     struct xds_response response = { .type = XDS_SECRET,
@@ -182,20 +183,21 @@ static struct span secrets(struct relay *r, const struct xds_request *q)
     return response.resources.n ? xds_response_write(&response, &r->turn) : SPAN_NONE;
 }
 
-static void answer_here(struct link *l)
+static void respond_locally(struct link *l)
 {
     struct relay *r = l->relay;
     bool alone = !l->live && (l->failures >= r->sidecar->keeper.n_members ||
-                              loop_now_ms(r->loop) - l->began_ms > PATIENCE_MS);
+                              loop_now_ms(r->loop) - l->began_ms > CACHE_FALLBACK_MS);
     for (int type = alone ? 0 : XDS_SECRET; type <= XDS_SECRET; type++) {
         struct subscription *s = &l->subscriptions[type];
         struct xds_request q;
         if (!s->owed || !xds_request_read(buf_all(&s->request), false, &r->turn, &q))
             continue;
-        struct span message = type == XDS_SECRET ? secrets(r, &q) : relay_cache_answer(r, &q);
+        struct span message =
+            type == XDS_SECRET ? secrets_response(r, &q) : relay_cache_answer(r, &q);
         s->owed = false;
         if (message.len)
-            put(&l->client, message);
+            send_message(&l->client, message);
     }
 }
 
@@ -254,9 +256,10 @@ static const struct h2_events events = {
     NULL, on_response, on_data, on_trailers, on_end, on_close
 };
 
-/* ---- the member ---- */
+/* ---- the connection to the member ---- */
 
-/* A member with a leader is preferred, since one that is cut off hears of no changes. */
+/* Opens the ADS stream and replays the client's subscriptions. A member that has a leader is
+ * preferred, because a partitioned member receives no changes. */
 static void subscribe(struct link *l)
 {
     struct relay *r = l->relay;
@@ -282,7 +285,8 @@ static void subscribe(struct link *l)
         struct span last = buf_all(&l->subscriptions[type].request);
         if (!last.len || !xds_request_read(last, false, &r->turn, &q))
             continue;
-        put(&l->member,
+        send_message(
+            &l->member,
             xds_request_write(
                 &(struct xds_request){ .type = q.type, .node = node, .names = q.names }, &r->turn));
         node = SPAN_NONE;
@@ -291,7 +295,7 @@ static void subscribe(struct link *l)
         r->report_ms = loop_now_ms(r->loop);
 }
 
-static void hear_member(void *context, const struct dial_news *news)
+static void on_member_event(void *context, const struct dial_news *news)
 {
     struct link *l = context;
     l->heard_ms = loop_now_ms(l->relay->loop);
@@ -330,11 +334,11 @@ static bool dial_member(struct link *l)
                               .tls = l->tls,
                               .name = named.port[0] ? named.host : "localhost" };
     l->heard_ms = l->ping_ms = loop_now_ms(l->relay->loop);
-    l->dial = dial_open(&cli_heap, l->relay->loop, &o, hear_member, l, &refused, l->why);
+    l->dial = dial_open(&cli_heap, l->relay->loop, &o, on_member_event, l, &refused, l->why);
     return l->dial != NULL;
 }
 
-static void hang_up(struct link *l)
+static void disconnect_member(struct link *l)
 {
     side_close(&l->member);
     if (l->h2)
@@ -353,7 +357,7 @@ static void next_member(struct link *l)
 {
     size_t rounds = 2 * l->relay->sidecar->keeper.n_members;
     l->failures += !l->live;
-    hang_up(l);
+    disconnect_member(l);
     l->at++;
     if (l->failures == rounds)
         SIDECAR_SAY("no member sends the configuration, so the last one stays: %s", l->why);
@@ -361,7 +365,7 @@ static void next_member(struct link *l)
                  (l->failures >= rounds ? RETRY_MS + (int64_t)(loop_random() % RETRY_MS) : 1);
 }
 
-static void tend_member(struct link *l)
+static void maintain_member(struct link *l)
 {
     int64_t now = loop_now_ms(l->relay->loop);
     struct side *m = &l->member;
@@ -410,7 +414,7 @@ static void link_open(void *context, struct h2_stream *s, const struct http_requ
 
 static void link_close(struct link *l)
 {
-    hang_up(l);
+    disconnect_member(l);
     side_close(&l->client);
     buf_close(&l->node);
     for (int type = 0; type <= XDS_SECRET; type++) {
@@ -420,12 +424,12 @@ static void link_close(struct link *l)
     mem_free(&cli_heap, l, sizeof(*l));
 }
 
-static void hear_guest(void *context, int fd, int ready)
+static void on_guest_ready(void *context, int fd, int ready)
 {
     struct guest *g = context;
     uint8_t bytes[READ_BYTES];
     long n = (ready & LOOP_READ) ? tcp_read(fd, bytes, sizeof(bytes)) : TCP_AGAIN;
-    h2_second(g->h2); /* it is our own program, and may reset as many streams as it likes */
+    h2_second(g->h2); /* resets the rate limit: the local client may reset any number of streams */
     if (n != TCP_AGAIN && (n <= 0 || h2_feed(g->h2, span_of(bytes, (size_t)n)) != ERR_OK))
         g->broken = true;
 }
@@ -446,10 +450,10 @@ static void guest_open(void *context, int listener, int ready)
     };
     r->guests = g;
     buf_open(&g->out, &cli_heap);
-    loop_watch(r->loop, fd, LOOP_READ, hear_guest, g);
+    loop_watch(r->loop, fd, LOOP_READ, on_guest_ready, g);
 }
 
-static void tend_guests(struct relay *r)
+static void flush_guests(struct relay *r)
 {
     for (struct guest **at = &r->guests, *g; (g = *at) != NULL;) {
         h2_output(g->h2, &g->out, SIZE_MAX);
@@ -470,9 +474,9 @@ static void tend_guests(struct relay *r)
     }
 }
 
-/* ---- the process ---- */
+/* ---- the relay process ---- */
 
-static bool turn(void *context)
+static bool on_iteration(void *context)
 {
     struct relay *r = context;
     for (struct link **at = &r->links, *l; (l = *at) != NULL;) {
@@ -481,11 +485,11 @@ static bool turn(void *context)
             link_close(l);
             continue;
         }
-        tend_member(l);
-        answer_here(l);
+        maintain_member(l);
+        respond_locally(l);
         at = &l->next;
     }
-    tend_guests(r);
+    flush_guests(r);
     arena_reset(&r->turn);
     return false;
 }
@@ -503,7 +507,7 @@ static void tick(void *context)
     if (r->save_ms && now >= r->save_ms)
         relay_cache_save(r);
     if (r->report_ms && now >= r->report_ms && r->links && r->links->live)
-        put(&r->links->member, relay_callers_report(r));
+        send_message(&r->links->member, relay_callers_report(r));
     loop_timer_set(r->loop, &r->tick, now + TICK_MS);
 }
 
@@ -536,12 +540,12 @@ static int relay_run(void *sidecar)
     if (s->options->status)
         loop_watch(r.loop, s->status_fd, LOOP_READ, relay_status_accept, &r);
     tick(&r);
-    loop_run(r.loop, turn, &r, 0);
+    loop_run(r.loop, on_iteration, &r, 0);
     relay_cache_save(&r);
     return EXIT_DONE;
 }
 
-/* ---- for the supervisor ---- */
+/* ---- functions called by the supervisor ---- */
 
 static int listen_at(const char *address, int *fd)
 {

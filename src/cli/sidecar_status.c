@@ -1,13 +1,14 @@
-/* --status: /ready and /metrics. Envoy's admin interface itself stays on its unix socket. */
+/* Serves /ready and /metrics on the --status address. Envoy's admin interface is not exposed; it
+ * stays on its unix socket. */
 #include "cli/sidecar.h"
 #include "io/tcp/tcp.h"
 
-enum { VISITORS_MAX = 64, VISIT_MS = 10000, HEAD_MAX = 8192 };
+enum { CONNS_MAX = 64, CONN_TIMEOUT_MS = 10000, HEAD_MAX = 8192 };
 
-struct visitor {
+struct status_conn {
     struct relay *relay;
     int fd;
-    struct buf bytes; /* the request; then the answer */
+    struct buf bytes; /* holds the request, and later the response */
     bool answered;
     struct loop_timer deadline;
 };
@@ -20,7 +21,7 @@ static void metric(struct buf *out, const char *name, const char *help, int64_t 
         name, help, name, strstr(name, "_total") ? "counter" : "gauge", name, (long long)value);
 }
 
-static const char *page(struct relay *r, struct span request, struct buf *out)
+static const char *write_page(struct relay *r, struct span request, struct buf *out)
 {
     const struct sidecar_shared *shared = r->sidecar->shared;
     int64_t now_s = loop_wall_ms(r->loop) / 1000;
@@ -44,9 +45,9 @@ static const char *page(struct relay *r, struct span request, struct buf *out)
     return "200 OK";
 }
 
-static void leave(void *context)
+static void close_conn(void *context)
 {
-    struct visitor *v = context;
+    struct status_conn *v = context;
     loop_timer_clear(v->relay->loop, &v->deadline);
     loop_unwatch(v->relay->loop, v->fd);
     tcp_close(v->fd);
@@ -55,11 +56,11 @@ static void leave(void *context)
     mem_free(&cli_heap, v, sizeof(*v));
 }
 
-static void answer(struct visitor *v)
+static void respond(struct status_conn *v)
 {
     struct buf body;
     buf_open(&body, &cli_heap);
-    const char *status = page(v->relay, buf_all(&v->bytes), &body);
+    const char *status = write_page(v->relay, buf_all(&v->bytes), &body);
     buf_reset(&v->bytes);
     buf_format(&v->bytes,
                "HTTP/1.1 %s\r\ncontent-type: text/plain; version=0.0.4\r\ncontent-length: "
@@ -71,9 +72,9 @@ static void answer(struct visitor *v)
     loop_change(v->relay->loop, v->fd, LOOP_WRITE);
 }
 
-static void serve(void *context, int fd, int events)
+static void on_ready(void *context, int fd, int events)
 {
-    struct visitor *v = context;
+    struct status_conn *v = context;
     struct buf *b = &v->bytes;
     long n =
         v->answered ? tcp_write(fd, buf_all(b)) : tcp_read(fd, buf_room(b, HEAD_MAX), HEAD_MAX);
@@ -81,13 +82,13 @@ static void serve(void *context, int fd, int events)
     if (n == TCP_AGAIN)
         return;
     if (n <= 0 || (v->answered ? (size_t)n == b->len : b->len > HEAD_MAX)) {
-        leave(v);
+        close_conn(v);
     } else if (v->answered) {
         buf_consume(b, (size_t)n);
     } else {
         b->len += (size_t)n;
         if (memmem(b->data, b->len, "\r\n\r\n", 4))
-            answer(v);
+            respond(v);
     }
 }
 
@@ -98,13 +99,13 @@ void relay_status_accept(void *relay, int fd, int events)
     (void)events;
     if (accepted < 0)
         return;
-    struct visitor *v = mem_zero(&cli_heap, sizeof(*v));
-    *v = (struct visitor){ .relay = r,
-                           .fd = accepted,
-                           .deadline = { .callback = leave, .context = v } };
+    struct status_conn *v = mem_zero(&cli_heap, sizeof(*v));
+    *v = (struct status_conn){ .relay = r,
+                               .fd = accepted,
+                               .deadline = { .callback = close_conn, .context = v } };
     buf_open(&v->bytes, &cli_heap);
-    loop_watch(r->loop, accepted, LOOP_READ, serve, v);
-    loop_timer_set(r->loop, &v->deadline, loop_now_ms(r->loop) + VISIT_MS);
-    if (++r->n_visitors > VISITORS_MAX)
-        leave(v);
+    loop_watch(r->loop, accepted, LOOP_READ, on_ready, v);
+    loop_timer_set(r->loop, &v->deadline, loop_now_ms(r->loop) + CONN_TIMEOUT_MS);
+    if (++r->n_visitors > CONNS_MAX)
+        close_conn(v);
 }

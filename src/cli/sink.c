@@ -1,4 +1,5 @@
-/* `confman sink`: its verbs, and where a sink's settings come from. */
+/* `confman sink`: implements the verbs, and reads a sink's settings from its file and the
+ * options. */
 #include "cli/sink_int.h"
 #include "wire/text/text.h"
 #include "wire/yaml/yaml.h"

@@ -1,23 +1,24 @@
-/* Kafka as a target: one transaction for each batch, with the position in the topic TOPIC.position.
- * The broker fences earlier runners, which takes the place of comparing positions. */
+/* The Kafka sink target. Each batch is one transaction, which also writes the position to the topic
+ * TOPIC.position. The broker fences earlier runners, so positions need not be compared. */
 #include "cli/sink_int.h"
 
 enum {
     TAIL_OFFSETS = 1000,
-    YOUNG_OFFSETS = 100000, /* a topic with more is too costly to read at each connection */
+    GAP_CHECK_OFFSETS_MAX =
+        100000, /* a topic with more offsets is too costly to read at each connect */
 };
 
-struct search {
+struct position_search {
     struct target *target;
     struct span barrier;
     bool reached, foreign;
 };
 
 /* The key of a position is "position:" and the sink's name. */
-static void take_position(void *context, struct span key, struct span value)
+static void on_position_record(void *context, struct span key, struct span value)
 {
     const struct span prefix = SPAN("position:");
-    struct search *s = context;
+    struct position_search *s = context;
     if (span_starts(key, prefix)) {
         position_set(s->target->position, value);
         s->foreign = !span_is(span_from(key, prefix.len), s->target->name);
@@ -25,27 +26,27 @@ static void take_position(void *context, struct span key, struct span value)
     s->reached = s->reached || span_equal(value, s->barrier);
 }
 
-static bool may_use_topic(struct target *t, const struct search *s)
+static bool may_use_topic(struct target *t, const struct position_search *s)
 {
     return !s->foreign || t->settings->overwrite ||
            sink_fail(&t->fault, true, "the topic belongs to another sink; overwrite takes it over");
 }
 
-/* Starting transactions fences the topic's owner, so a sink that will be refused must find that
- * out first. The position that is read here may be old. */
+/* Starting transactions fences the topic's current owner, so a sink must first find out whether it
+ * will be rejected. The position read here may be stale. */
 static bool check_owner(struct target *t)
 {
-    struct search s = { .target = t };
-    return kafka_read(t->connection, KAFKA_POSITION, TAIL_OFFSETS, take_position, &s) &&
+    struct position_search s = { .target = t };
+    return kafka_read(t->connection, KAFKA_POSITION, TAIL_OFFSETS, on_position_record, &s) &&
            may_use_topic(t, &s) && target_may_use(t, t->position);
 }
 
-/* A broker may show an end of the partition that lies before the last commit. So we commit a
- * barrier, and believe the position only when we have read up to that. */
+/* A broker may report a partition end that lies before the last commit. This function therefore
+ * commits a barrier record, and trusts the position only after reading up to that barrier. */
 static bool read_position(struct target *t)
 {
     const char *barrier = arena_format(&t->scratch, "%llx", (unsigned long long)loop_random());
-    struct search s = { .target = t, .barrier = span_text(barrier) };
+    struct position_search s = { .target = t, .barrier = span_text(barrier) };
     struct kafka *k = t->connection;
     if (!kafka_begin(k) ||
         !kafka_produce(k, KAFKA_POSITION, SPAN("barrier"), s.barrier, SPAN_NONE) ||
@@ -55,10 +56,10 @@ static bool read_position(struct target *t)
         if (loop_lasting_ms() > end_ms)
             return sink_fail(&t->fault, false, "an open transaction hides the position");
         t->position[0] = 0;
-        if (!kafka_read(k, KAFKA_POSITION, TAIL_OFFSETS, take_position, &s))
+        if (!kafka_read(k, KAFKA_POSITION, TAIL_OFFSETS, on_position_record, &s))
             return false;
     }
-    if (!t->position[0] && !kafka_read(k, KAFKA_POSITION, 0, take_position, &s))
+    if (!t->position[0] && !kafka_read(k, KAFKA_POSITION, 0, on_position_record, &s))
         return false;
     return may_use_topic(t, &s);
 }
@@ -81,8 +82,8 @@ static bool open_kafka(struct target *t)
         return false;
     if (t->position[0] && !kafka_offsets(t->connection, &first, &end))
         return false;
-    /* The topic may have been deleted and created again. What retention removes is not a gap. */
-    t->may_have_gaps = first == 0 && end <= YOUNG_OFFSETS;
+    /* The topic may have been deleted and recreated. Records removed by retention are not a gap. */
+    t->may_have_gaps = first == 0 && end <= GAP_CHECK_OFFSETS_MAX;
     return true;
 }
 
@@ -114,7 +115,7 @@ static bool write_kafka(struct target *t)
     return good && kafka_commit(k);
 }
 
-static void take_record(void *context, struct span key, struct span value)
+static void on_data_record(void *context, struct span key, struct span value)
 {
     struct feed_change c;
     if (!sink_id_read(key, &c))
@@ -124,10 +125,12 @@ static void take_record(void *context, struct span key, struct span value)
     (void)sink_set_note(context, &c);
 }
 
-/* The barrier's transaction can begin only when the one before is visible in all partitions. */
+/* Calls read_position first, because its barrier transaction can begin only once the previous
+ * transaction is visible in all partitions. */
 static bool list_kafka(struct target *t)
 {
-    return read_position(t) && kafka_read(t->connection, KAFKA_DATA, 0, take_record, &t->content);
+    return read_position(t) &&
+           kafka_read(t->connection, KAFKA_DATA, 0, on_data_record, &t->content);
 }
 
 static bool check_kafka(struct target *t)

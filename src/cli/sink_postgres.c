@@ -1,4 +1,4 @@
-/* PostgreSQL as a target: one transaction for each batch, which also moves the position. */
+/* The PostgreSQL sink target. Each batch is one transaction, which also updates the position. */
 #include "base/number.h"
 #include "cli/sink_int.h"
 
@@ -6,7 +6,7 @@
     "id BIGSERIAL PRIMARY KEY, key VARCHAR(256) NOT NULL, environment VARCHAR(50) NOT NULL, "      \
     "version INTEGER NOT NULL, value TEXT NOT NULL, value_type VARCHAR(20) DEFAULT 'string', "     \
     "updated_at TIMESTAMPTZ NOT NULL DEFAULT now(), updated_by VARCHAR(100), change_log TEXT, "
-/* CREATE TABLE IF NOT EXISTS would need the right to create tables that exist. */
+/* CREATE TABLE IF NOT EXISTS would require the CREATE privilege even if the table exists. */
 #define UNLESS(table, more)                                                                        \
     "IF to_regclass('" table "') IS NULL THEN CREATE TABLE " table more "; END IF; "
 
@@ -26,7 +26,8 @@ static const char create_tables[] =
     "END $$";
 /* clang-format on */
 
-/* Rows say what is too small. Missing columns, constraints and rights show in the trial write. */
+/* Returns a row for each column or encoding that cannot hold the data. Missing columns, constraints
+ * and privileges are detected by the trial write. */
 static const char find_misfits[] =
     "SELECT format('%s.%s is %s, but must hold %s', attrelid::regclass, attname, "
     "  format_type(atttypid, atttypmod), CASE WHEN size = 0 THEN 'an integer of 32 bits' "
@@ -40,22 +41,23 @@ static const char find_misfits[] =
     "UNION ALL SELECT 'the encoding of the database is ' || e || ', but must be UTF8' "
     "FROM current_setting('server_encoding') AS e WHERE e NOT IN ('UTF8', 'SQL_ASCII')";
 
-static bool run(struct target *t, const char *sql)
+static bool run_sql(struct target *t, const char *sql)
 {
     return postgres_run(t->connection, &(struct postgres_query){ .sql = sql });
 }
 
-/* Deletions have to use the index, also while statistics say that a table is empty. The timeouts
- * keep a runner that hangs from locking its successor out. */
-static bool begin(struct target *t)
+/* Begins a transaction. Deletions must use the index, even while the statistics say that a table is
+ * empty. The timeouts keep a hung runner from locking out its successor. */
+static bool begin_txn(struct target *t)
 {
     long long ms = (long long)t->settings->timeout_s * 1000;
-    return run(t, arena_format(&t->scratch,
-                               "BEGIN; SET LOCAL enable_hashjoin = off; SET LOCAL jit = off; "
-                               "SET LOCAL enable_mergejoin = off; SET LOCAL enable_seqscan = off; "
-                               "SET LOCAL statement_timeout = %lld; "
-                               "SET LOCAL idle_in_transaction_session_timeout = %lld",
-                               ms, ms));
+    return run_sql(t,
+                   arena_format(&t->scratch,
+                                "BEGIN; SET LOCAL enable_hashjoin = off; SET LOCAL jit = off; "
+                                "SET LOCAL enable_mergejoin = off; SET LOCAL enable_seqscan = off; "
+                                "SET LOCAL statement_timeout = %lld; "
+                                "SET LOCAL idle_in_transaction_session_timeout = %lld",
+                                ms, ms));
 }
 
 static bool apply(struct target *t, const struct feed_change *changes, size_t n)
@@ -72,18 +74,18 @@ static bool apply(struct target *t, const struct feed_change *changes, size_t n)
     return true;
 }
 
-static void take_misfit(void *context, const struct span *columns, size_t n)
+static void on_misfit_row(void *context, const struct span *columns, size_t n)
 {
     struct target *t = context;
     (void)n;
     sink_fail(&t->fault, true, "%s", arena_text(&t->scratch, columns[0]));
 }
 
-/* Writes a config and a flag, and takes them back. */
+/* Checks the tables by writing a config and a flag, and rolling both back. */
 static bool try_tables(struct target *t)
 {
     const struct sink_settings *s = t->settings;
-    struct postgres_query misfits = { .sql = find_misfits, .row = take_misfit, .context = t };
+    struct postgres_query misfits = { .sql = find_misfits, .row = on_misfit_row, .context = t };
     struct postgres_query definition = {
         .sql = "SELECT FROM pg_attribute WHERE attrelid = 'feature_flags'::regclass "
                "AND attname = 'definition'"
@@ -101,11 +103,11 @@ static bool try_tables(struct target *t)
         !postgres_run(t->connection, &definition))
         return false;
     t->definitions = definition.rows > 0;
-    return run(t, "SAVEPOINT trial") && apply(t, trial, s->flags ? 2 : 1) &&
-           run(t, "ROLLBACK TO trial");
+    return run_sql(t, "SAVEPOINT trial") && apply(t, trial, s->flags ? 2 : 1) &&
+           run_sql(t, "ROLLBACK TO trial");
 }
 
-static void take_position(void *context, const struct span *columns, size_t n)
+static void on_position_row(void *context, const struct span *columns, size_t n)
 {
     (void)n;
     position_set(context, columns[0]);
@@ -114,7 +116,7 @@ static void take_position(void *context, const struct span *columns, size_t n)
 static bool read_position(struct target *t, const char *sql, char position[POSITION_MAX])
 {
     struct span name = span_text(t->name);
-    struct postgres_query q = { sql, &name, 1, take_position, position, 0 };
+    struct postgres_query q = { sql, &name, 1, on_position_row, position, 0 };
     return postgres_run(t->connection, &q);
 }
 
@@ -123,18 +125,18 @@ static bool open_postgres(struct target *t)
     const struct postgres_options o = { t->settings->to, t->password, t->settings->timeout_s,
                                         true };
     t->connection = postgres_open(&o, &t->heap, &t->fault);
-    if (!t->connection || !begin(t) || !run(t, create_tables))
+    if (!t->connection || !begin_txn(t) || !run_sql(t, create_tables))
         return false;
     if (!try_tables(t))
         return t->fault.refused &&
                sink_fail(&t->fault, true, "the tables cannot hold the data: %s", t->fault.why);
     t->may_have_gaps = true; /* a table may have been dropped or truncated */
-    /* The update waits for a predecessor's transaction that is still committing. */
+    /* The upsert waits for a previous runner's transaction that is still committing. */
     return read_position(t,
                          "INSERT INTO confman_sink (name, position) VALUES ($1::text, '') "
                          "ON CONFLICT (name) DO UPDATE SET name = excluded.name RETURNING position",
                          t->position) &&
-           run(t, "COMMIT");
+           run_sql(t, "COMMIT");
 }
 
 static bool write_postgres(struct target *t)
@@ -145,11 +147,11 @@ static bool write_postgres(struct target *t)
                                        "WHERE name = $1::text AND position = $2::text RETURNING 1",
                                 .parameters = move,
                                 .n = 3 };
-    return begin(t) && postgres_run(t->connection, &q) && (q.rows == 1 || target_moved(t)) &&
-           apply(t, t->batch.changes, t->batch.n) && run(t, "COMMIT");
+    return begin_txn(t) && postgres_run(t->connection, &q) && (q.rows == 1 || target_moved(t)) &&
+           apply(t, t->batch.changes, t->batch.n) && run_sql(t, "COMMIT");
 }
 
-static void take_row(void *context, const struct span *columns, size_t n)
+static void on_content_row(void *context, const struct span *columns, size_t n)
 {
     struct feed_change c = { .flag = span_is(columns[0], "t"),
                              .environment = columns[1],
@@ -167,7 +169,7 @@ static bool list_postgres(struct target *t)
                                        " FROM configurations UNION ALL "
                                        "SELECT true, environment, flag_name, " TAG
                                        " FROM feature_flags",
-                                .row = take_row,
+                                .row = on_content_row,
                                 .context = &t->content };
     return postgres_run(t->connection, &q);
 }

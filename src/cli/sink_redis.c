@@ -1,4 +1,5 @@
-/* Redis as a target: one MULTI for each batch, behind a WATCH of the position. */
+/* The Redis sink target. Each batch is one MULTI transaction, guarded by a WATCH on the
+ * position. */
 #include "cli/sink_int.h"
 
 struct redis *redis_open_url(const struct sink_url *url, const char *password, const char *ca_file,
@@ -54,11 +55,12 @@ static bool open_redis(struct target *t)
     return redis_follow(t->connection, position_key(t)) && watch_position(t, t->position);
 }
 
-/* A former master that is cut off from the sentinels goes on taking writes. */
+/* Checks with the sentinels, because a former master that is cut off from them still accepts
+ * writes. */
 static bool is_master(struct target *t)
 {
-    enum { ASK_MS = 1000 };
-    if (loop_lasting_ms() - t->asked_ms < ASK_MS)
+    enum { RECHECK_MS = 1000 };
+    if (loop_lasting_ms() - t->asked_ms < RECHECK_MS)
         return true;
     bool still = redis_still_master(t->connection);
     t->asked_ms = loop_lasting_ms();
@@ -95,7 +97,7 @@ static bool refresh_redis(struct target *t)
     return transact(t, false);
 }
 
-static void take_key(void *context, struct span key, struct span value)
+static void on_key(void *context, struct span key, struct span value)
 {
     struct target *t = context;
     struct span prefix = span_text(t->settings->key_prefix);
@@ -110,7 +112,7 @@ static void take_key(void *context, struct span key, struct span value)
 static bool list_below(struct target *t, const char *kind)
 {
     const char *prefix = arena_format(&t->scratch, "%s%s:", t->settings->key_prefix, kind);
-    return redis_scan(t->connection, span_text(prefix), take_key, t);
+    return redis_scan(t->connection, span_text(prefix), on_key, t);
 }
 
 static bool list_redis(struct target *t)

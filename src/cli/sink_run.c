@@ -1,16 +1,19 @@
 /* `confman sink run`: reads pages of changes and writes each to the target, with its position.
  *
- * The target's position is the only truth: after any failure it is read again. A write needs
- * the position that it expects, so a second runner does no harm; the lease only saves work.
+ * The position stored at the target is authoritative, and is read again after any failure. Each
+ * write is conditional on the expected position, so a second runner does no harm; the lease only
+ * avoids duplicate work.
  *
  * A position is "CLUSTER:SCOPE:CURSOR". Without a usable cursor the runner takes a snapshot: it
- * lists what the target has, writes what differs, and deletes the rest. Meanwhile the cursor is
- * "snapshot-RANDOM", so a snapshot that was interrupted is taken again, and repeats nothing.
+ * lists the target's content, writes what differs, and deletes the rest. During a snapshot the
+ * cursor is "snapshot-RANDOM", so an interrupted snapshot is restarted, without repeating the
+ * writes that it has made.
  *
- * A position shows that the sink owns the data of that cluster and scope at the target. Without
- * one, a snapshot needs "overwrite", or evidence that the target holds only copies of this cluster.
+ * A position proves that the sink owns the target's data for that cluster and scope. Without a
+ * position, a snapshot needs "overwrite", or evidence that the target holds only copies of this
+ * cluster's data.
  *
- * The target is called on a second thread, so that the lease is renewed while it blocks. */
+ * Target operations run on a second thread, so that the lease is renewed while they block. */
 #include <inttypes.h>
 #include <unistd.h>
 #include "base/backoff.h"
@@ -25,46 +28,46 @@
 enum {
     TICK_MS = 250,
     REPORT_MS = 1000,
-    CHECK_MS = 1000,      /* an idle target is asked for its position */
-    CHECKPOINT_MS = 5000, /* a position that moved without changes is written */
+    CHECK_MS = 1000,      /* interval for verifying an idle target's position */
+    CHECKPOINT_MS = 5000, /* interval for saving a position that advanced without changes */
     RETRY_MIN_MS = 100,
     RETRY_MAX_MS = 5000,
-    YIELD_MS = 60000, /* of failing, before another runner gets its chance */
-    STOP_MS = 3000,   /* for the target to finish, after a signal */
+    YIELD_MS = 60000, /* after failing for this long, the runner releases its lease */
+    STOP_MS = 3000,   /* time for the target to finish after a signal */
     LARGE_BATCH_PAGES = 8,
-    /* Outcomes of a step, besides exit statuses and SESSION_COMPACTED: */
+    /* Results of a step, in addition to exit statuses and SESSION_COMPACTED: */
     TARGET_FAILED = SESSION_COMPACTED + 1,
     CAUGHT_UP,
 };
 
 enum stage { CLOSED, SEEKS_GAPS, SNAPSHOT_BEGINS, SNAPSHOT_COPIES, SNAPSHOT_DELETES, FOLLOWS };
 
-/* Who wrote a position, from the least to the most closely related. */
+/* The writer of a position, ordered from least to most closely related to this sink. */
 enum origin { NO_POSITION, OTHER_CLUSTER, OTHER_SCOPE, THIS_SINK };
 
-/* Takes the place of the position in the status while the target belongs to an earlier cluster
- * that had the same ID. */
+/* Replaces the position in the status key while the target belongs to an earlier cluster that had
+ * the same ID. */
 #define POSITION_DISOWNED "disowned"
 
 struct runner {
     struct job job;
     target_op *op;
-    bool busy, good; /* of the job */
+    bool busy, good; /* the job is running; the job succeeded */
     struct loop *loop;
     struct worker *worker;
     const struct target_ops *ops;
     struct target target;
     struct session session;
     enum stage stage;
-    struct arena arena; /* of the page */
-    /* The changes behind the cursor; of a backlog they are read while the target writes. */
+    struct arena arena; /* backs the current page */
+    /* The changes after the cursor. With a backlog, they are read while the target is writing. */
     struct feed_page ahead;
     struct arena ahead_arena;
     bool has_ahead, reads_ahead;
     struct feed_cursor cursor;
-    struct buf from;           /* where a snapshot or a refresh goes on */
-    struct sink_entry *orphan; /* the next that a snapshot may have to delete */
-    bool permitted, started;   /* it has read changes; it has written to the target */
+    struct buf from;           /* where the next page of a snapshot or refresh starts */
+    struct sink_entry *orphan; /* the next entry that a snapshot may have to delete */
+    bool permitted, started;   /* the runner has read changes; has written to the target */
     bool resync, waiting, unsaved, unreported;
     int64_t stop_ms, saved_ms, checked_ms, reported_ms, refresh_ms, failing_ms, delay_ms;
 };
@@ -102,7 +105,7 @@ static int read_ahead(struct runner *r)
                           all->changes, size * all->n);
     for (int i = 1; i < LARGE_BATCH_PAGES && all->more; i++) {
         if (session_page(&r->session, &all->cursor, NULL, arena, &page) != EXIT_DONE)
-            break; /* the next read meets the same failure */
+            break; /* the next read will report the same failure */
         memcpy(all->changes + all->n, page.changes, size * page.n);
         page.changes = all->changes;
         page.n += all->n;
@@ -115,7 +118,7 @@ static int read_ahead(struct runner *r)
 
 /* ---- waiting ---- */
 
-static bool no_turn(void *context)
+static bool no_iteration_work(void *context)
 {
     (void)context;
     return false;
@@ -131,12 +134,12 @@ static void on_signal(void *context, int number)
 
 static void tick(struct runner *r, int64_t ms)
 {
-    loop_turn(r->loop, no_turn, r, ms < TICK_MS ? ms : TICK_MS);
+    loop_turn(r->loop, no_iteration_work, r, ms < TICK_MS ? ms : TICK_MS);
     if (session_renew(&r->session) != EXIT_DONE)
         cli_hush(true);
 }
 
-static void rest(struct runner *r, int64_t ms)
+static void sleep_ms(struct runner *r, int64_t ms)
 {
     for (int64_t end = loop_lasting_ms() + ms; ms > 0 && !r->stop_ms; ms = end - loop_lasting_ms())
         tick(r, ms);
@@ -154,7 +157,7 @@ static void job_done(struct job *job)
     ((struct runner *)job)->busy = false;
 }
 
-static int perform(struct runner *r, target_op *op)
+static int run_target_op(struct runner *r, target_op *op)
 {
     if (!op)
         return EXIT_DONE;
@@ -177,8 +180,9 @@ static int perform(struct runner *r, target_op *op)
 
 /* ---- positions and reports ---- */
 
-/* A sink whose scope was changed needs a snapshot, so the scope's checksum is in the position. */
-static void position_begin(const struct runner *r, struct buf *out)
+/* Opens `out` and writes "CLUSTER:SCOPE:". SCOPE is a checksum of the sink's scope, because a
+ * change of scope requires a snapshot. */
+static void position_write_prefix(const struct runner *r, struct buf *out)
 {
     const struct sink_settings *s = r->target.settings;
     uint32_t scope = crc32c(s->flags, s->prefix, strlen(s->prefix));
@@ -188,13 +192,14 @@ static void position_begin(const struct runner *r, struct buf *out)
     buf_format(out, "%s%08" PRIx32 ":", r->target.cluster, scope);
 }
 
-/* The cursor's revision is 0 if the position has no cursor into this cluster's history. */
+/* Parses a position. The cursor's revision is 0 if the position has no cursor into this cluster's
+ * history. */
 static enum origin position_read(const struct runner *r, const char *text,
                                  struct feed_cursor *cursor)
 {
     struct span position = span_text(text);
     struct buf ours;
-    position_begin(r, &ours);
+    position_write_prefix(r, &ours);
     enum origin origin = position.len ? OTHER_CLUSTER : NO_POSITION;
     if (position.len >= ours.len && span_starts(position, span_text(r->target.cluster)))
         origin = span_starts(position, buf_all(&ours)) ? THIS_SINK : OTHER_SCOPE;
@@ -220,7 +225,8 @@ static void set_state(struct runner *r, const char *state, const char *error)
     fflush(stdout);
 }
 
-/* The server may refuse writes when it is full. The sink goes on: catching up frees history. */
+/* Writes the status key. A full server may reject the write; the sink continues anyway, because
+ * catching up lets the server compact its history. */
 static void report(struct runner *r, bool now)
 {
     if (!r->session.holds || !r->unreported ||
@@ -244,7 +250,7 @@ static int write_batch(struct runner *r, enum sink_phase phase, const struct fee
     struct target *t = &r->target;
     struct buf position;
     bool at_cursor = phase == PHASE_CHANGES || phase == PHASE_SNAPSHOT_END;
-    position_begin(r, &position);
+    position_write_prefix(r, &position);
     if (at_cursor)
         feed_cursor_write(&r->cursor, &position);
     else
@@ -252,7 +258,7 @@ static int write_batch(struct runner *r, enum sink_phase phase, const struct fee
     t->batch = (struct sink_batch){ .phase = phase, .changes = changes, .n = n };
     position_set(t->batch.position, buf_all(&position));
     buf_close(&position);
-    if (perform(r, r->ops->write) != EXIT_DONE)
+    if (run_target_op(r, r->ops->write) != EXIT_DONE)
         return TARGET_FAILED;
     memcpy(t->position, t->batch.position, POSITION_MAX);
     note_position(r, at_cursor);
@@ -276,7 +282,7 @@ static void forget_content(struct runner *r)
 static void close_target(struct runner *r)
 {
     if (r->target.connection)
-        (void)perform(r, r->ops->close);
+        (void)run_target_op(r, r->ops->close);
     r->target.connection = NULL;
     arena_reset(&r->target.arena);
     forget_content(r);
@@ -284,15 +290,15 @@ static void close_target(struct runner *r)
     r->stage = CLOSED;
 }
 
-static int refuse(struct runner *r, const char *why)
+static int fail_permanently(struct runner *r, const char *why)
 {
     sink_fail(&r->target.fault, true, "%s", why);
     return TARGET_FAILED;
 }
 
-/* A cluster that is created again with the same members has the same ID. It is recognized because
- * it has no record of the sink and has not reached the position's revision. The result is kept in
- * the status, because the new cluster reaches that revision in time. */
+/* A cluster that is recreated with the same members has the same ID. The new cluster is recognized
+ * by having no record of the sink and not having reached the position's revision. The result is
+ * stored in the status key, because the new cluster will eventually reach that revision. */
 static bool is_from_earlier_cluster(struct runner *r)
 {
     char *recorded = r->session.report.position;
@@ -308,10 +314,10 @@ static int open_target(struct runner *r)
     const char *file = s->secret_file ? s->secret_file : s->password_file;
     char why[CIPHER_WHY_MAX];
     if (file && cipher_text_file(file, t->password, sizeof(t->password), why) != ERR_OK)
-        return refuse(r, why);
+        return fail_permanently(r, why);
     t->position[0] = 0;
     snprintf(t->cluster, sizeof(t->cluster), "%016" PRIx64 ":", r->session.cluster);
-    if (perform(r, r->ops->open) != EXIT_DONE)
+    if (run_target_op(r, r->ops->open) != EXIT_DONE)
         return TARGET_FAILED;
     if (t->forgets)
         memcpy(t->position, r->session.report.position, POSITION_MAX);
@@ -319,8 +325,8 @@ static int open_target(struct runner *r)
     if (!(t->forgets && r->resync) && !target_may_use(t, t->position))
         return TARGET_FAILED;
     if (!s->overwrite && !t->forgets && is_from_earlier_cluster(r))
-        return refuse(r, "the target is filled by another cluster that had the same ID; "
-                         "overwrite takes it over");
+        return fail_permanently(r, "the target is filled by another cluster that had the same ID; "
+                                   "overwrite takes it over");
     r->stage = SNAPSHOT_BEGINS;
     if (origin == THIS_SINK && r->cursor.revision && !r->resync) {
         note_position(r, true);
@@ -331,9 +337,9 @@ static int open_target(struct runner *r)
     return EXIT_DONE;
 }
 
-/* ---- a snapshot ---- */
+/* ---- snapshots ---- */
 
-/* Without a TTL there is one refresh for each connection, which removes an earlier TTL. */
+/* Without a TTL there is only one refresh per connection, which removes any earlier TTL. */
 static int64_t next_refresh_ms(const struct runner *r)
 {
     int64_t ttl_s = r->target.settings->ttl_s;
@@ -351,7 +357,7 @@ static struct feed_change deletion_of(const struct runner *r, const struct sink_
                                  .updated_ms = loop_wall_ms(r->loop) };
 }
 
-/* The first from e on that the target has within the sink's scope. */
+/* Returns the first entry, starting at e, that is present at the target and in the sink's scope. */
 static struct sink_entry *next_covered(const struct runner *r, struct sink_entry *e)
 {
     for (; e; e = e->next) {
@@ -379,8 +385,9 @@ static bool is_copy(const struct sink_entry *e, const struct feed_change *c)
     return e && e->present && e->version == c->version && e->updated_ms == c->updated_ms;
 }
 
-/* Compares the listed content with the cluster at the cursor; revision 0 becomes the newest. Marks
- * the entries that are copies, and sets gaps if the target lacks a config or flag. */
+/* Compares the target's listed content with the cluster at the cursor; a cursor at revision 0 is
+ * set to the newest revision. Marks the entries that are exact copies, and sets *gaps if the target
+ * lacks a config or flag. */
 static int compare(struct runner *r, bool *gaps)
 {
     const struct sink_set *content = &r->target.content;
@@ -415,8 +422,8 @@ static const struct sink_entry *first_unverified(const struct runner *r)
     return e;
 }
 
-/* Refuses a snapshot that would replace or delete data of another writer. After a change of scope,
- * or the loss of the target's position, the sink's own data is recognized by its content: it is
+/* Rejects a snapshot that would replace or delete another writer's data. After a change of scope or
+ * the loss of the target's position, the sink's own data is recognized by its content: it equals
  * what the cluster had at the last position, or has now. */
 static int check_ownership(struct runner *r)
 {
@@ -447,11 +454,11 @@ static int check_ownership(struct runner *r)
 static int list_target(struct runner *r)
 {
     forget_content(r);
-    return perform(r, r->ops->list);
+    return run_target_op(r, r->ops->list);
 }
 
-/* Starts to copy the state at the cursor; revision 0 is the newest. This write fails if another
- * runner has written since the listing. */
+/* Starts copying the state at the cursor (revision 0 means the newest). The write fails if another
+ * runner has written since the target was listed. */
 static int start_copying(struct runner *r)
 {
     r->refresh_ms = next_covered(r, r->target.content.first) ? 0 : next_refresh_ms(r);
@@ -462,8 +469,8 @@ static int start_copying(struct runner *r)
 }
 
 /* A table or topic can be lost while the position survives. The snapshot that repairs it is taken
- * at the cursor, so that the changes after it still arrive one by one. */
-static int seek_gaps(struct runner *r)
+ * at the cursor, so that later changes still arrive one by one. */
+static int check_for_gaps(struct runner *r)
 {
     bool gaps = false;
     int status = list_target(r);
@@ -481,8 +488,8 @@ static int seek_gaps(struct runner *r)
     return start_copying(r);
 }
 
-/* A receiver that keeps no position may hold the data of another cluster, and an empty snapshot
- * would tell it to delete all of that. So a new sink with nothing to send starts with changes. */
+/* A receiver that stores no position may hold another cluster's data, and an empty snapshot would
+ * make it delete all of that data. A new sink with nothing to send therefore skips the snapshot. */
 static int begin_snapshot(struct runner *r)
 {
     struct target *t = &r->target;
@@ -522,7 +529,7 @@ static int copy_page(struct runner *r)
         if (r->resync || !is_copy(e, c))
             page.changes[n++] = *c;
         if (e)
-            e->present = false; /* what is still present at the end is deleted */
+            e->present = false; /* entries still marked present at the end are deleted */
     }
     if (!page.more) {
         r->stage = SNAPSHOT_DELETES;
@@ -562,7 +569,8 @@ static bool refresh_due(const struct runner *r)
            (r->from.len || loop_lasting_ms() >= r->refresh_ms);
 }
 
-/* Each page is read at the cursor, so it is exactly what the target ought to have. */
+/* Rewrites one page at the target. The page is read at the cursor, so it is exactly what the target
+ * should contain. */
 static int refresh_page(struct runner *r)
 {
     struct feed_page page;
@@ -573,10 +581,10 @@ static int refresh_page(struct runner *r)
     if (first)
         r->refresh_ms = next_refresh_ms(r);
     r->target.batch = (struct sink_batch){ .changes = page.changes, .n = page.n };
-    return page.n ? perform(r, r->ops->refresh) : EXIT_DONE;
+    return page.n ? run_target_op(r, r->ops->refresh) : EXIT_DONE;
 }
 
-static struct feed_page take_ahead(struct runner *r)
+static struct feed_page use_read_ahead(struct runner *r)
 {
     struct feed_page page = r->ahead;
     struct arena spare = r->arena;
@@ -596,11 +604,11 @@ static int follow(struct runner *r)
     int status = r->has_ahead ? EXIT_DONE : read_ahead(r);
     if (status != EXIT_DONE)
         return status;
-    struct feed_page page = take_ahead(r);
+    struct feed_page page = use_read_ahead(r);
     if (page.n || (r->unsaved && (once || now_ms - r->saved_ms >= CHECKPOINT_MS)))
         status = write_batch(r, PHASE_CHANGES, page.changes, page.n);
     else if (now_ms - r->checked_ms >= CHECK_MS)
-        status = perform(r, r->ops->check);
+        status = run_target_op(r, r->ops->check);
     if (status == EXIT_DONE && refresh_due(r))
         status = refresh_page(r);
     if (status != EXIT_DONE)
@@ -614,13 +622,14 @@ static int follow(struct runner *r)
     if (once)
         return CAUGHT_UP;
     report(r, false);
-    rest(r, now_ms + r->target.settings->interval_ms - loop_lasting_ms());
+    sleep_ms(r, now_ms + r->target.settings->interval_ms - loop_lasting_ms());
     return EXIT_DONE;
 }
 
 /* ---- the runner ---- */
 
-/* A sink that may not read its scope is refused before it touches the target. */
+/* Acquires the lease. A sink without read permission on its scope fails before it touches the
+ * target. */
 static int acquire(struct runner *r)
 {
     struct feed_page page;
@@ -638,15 +647,15 @@ static int acquire(struct runner *r)
         puts("standing by: another runner has the lease");
     fflush(stdout);
     r->waiting = !r->session.holds;
-    rest(r, r->waiting ? TICK_MS : 0);
+    sleep_ms(r, r->waiting ? TICK_MS : 0);
     return EXIT_DONE;
 }
 
 static int step(struct runner *r)
 {
-    static int (*const stages[])(struct runner *) = { open_target, seek_gaps,      begin_snapshot,
+    static int (*const stages[])(struct runner *) = { open_target, check_for_gaps, begin_snapshot,
                                                       copy_page,   delete_orphans, follow };
-    loop_turn(r->loop, no_turn, r, 0);
+    loop_turn(r->loop, no_iteration_work, r, 0);
     int status = session_renew(&r->session);
     if (status == EXIT_DONE)
         status = r->session.holds ? stages[r->stage](r) : acquire(r);
@@ -661,7 +670,7 @@ static int step(struct runner *r)
 static void back_off(struct runner *r)
 {
     r->delay_ms = backoff_next(r->delay_ms, RETRY_MIN_MS, RETRY_MAX_MS);
-    rest(r, r->delay_ms / 2 + (int64_t)(loop_random() % (uint64_t)(r->delay_ms / 2)));
+    sleep_ms(r, r->delay_ms / 2 + (int64_t)(loop_random() % (uint64_t)(r->delay_ms / 2)));
 }
 
 static void target_failed(struct runner *r)
@@ -679,8 +688,8 @@ static void target_failed(struct runner *r)
     }
 }
 
-/* Whoever typed the command is told at once what cannot work. A member's child keeps trying, and
- * has the reason in its status. */
+/* The main loop. A sink started by a user exits at once on a permanent error. A sink started by a
+ * member keeps retrying, and reports the error in its status. */
 static int run(struct runner *r)
 {
     bool typed = strcmp(r->session.endpoints, CLIENT_PARENT) != 0;
@@ -702,7 +711,8 @@ static int run(struct runner *r)
         else if (status != EXIT_DONE && gives_up && !r->waiting &&
                  (status != EXIT_UNREACHABLE || !r->permitted))
             return status;
-        cli_hush(status != EXIT_DONE && status != TARGET_FAILED); /* one line for an outage */
+        /* Prints only one line per outage. */
+        cli_hush(status != EXIT_DONE && status != TARGET_FAILED);
         if (status != EXIT_DONE)
             back_off(r);
     }

@@ -1,4 +1,5 @@
-/* A sink's side of the server: its lease, its status key, and the pages that it reads. */
+/* A sink's session with the server: its lease, its status key, and the pages of changes it
+ * reads. */
 #include <inttypes.h>
 #include <unistd.h>
 #include "base/crc.h"
@@ -8,7 +9,7 @@
 #include "io/fetch/fetch.h"
 #include "io/loop/loop.h"
 
-enum { FIELD_RANGE = 1, FIELD_PUT = 2, FIELD_LEASE = 8 }; /* of protobuf's unions */
+enum { FIELD_RANGE = 1, FIELD_PUT = 2, FIELD_LEASE = 8 }; /* field numbers in protobuf oneofs */
 
 static const struct {
     const char *name;
@@ -27,7 +28,7 @@ static int64_t *number_at(struct sink_report *r, size_t i)
 
 /* ---- calls ---- */
 
-static bool connected(struct session *s)
+static bool ensure_connected(struct session *s)
 {
     s->options.endpoint = s->endpoints;
     if (!s->client)
@@ -35,14 +36,16 @@ static bool connected(struct session *s)
     return s->client != NULL;
 }
 
-/* After a failure the next call logs in again, and tries another member first. */
-static int settle(struct session *s, int status)
+/* Returns status. After a failure it drops the connection, so that the next call logs in again and
+ * tries another member first. */
+static int finish_call(struct session *s, int status)
 {
     if (status == EXIT_DONE || status == SESSION_COMPACTED || !s->client)
         return status;
     if (strcmp(s->endpoints, CLIENT_PARENT) == 0) {
+        /* The parent member has exited, or will restart this process. */
         if (!client_answered(s->client))
-            _exit(EXIT_UNREACHABLE); /* the member is gone, or starts us again */
+            _exit(EXIT_UNREACHABLE);
         return status;
     }
     client_close(s->client);
@@ -56,14 +59,15 @@ static int settle(struct session *s, int status)
     return status;
 }
 
-/* Closes the request. */
+/* Makes a gRPC call, and closes the request buffer. */
 static int call(struct session *s, const char *path, struct buf *request, struct span *answer)
 {
-    int status = connected(s) ? client_call(s->client, path, request, answer) : EXIT_UNREACHABLE;
+    int status =
+        ensure_connected(s) ? client_call(s->client, path, request, answer) : EXIT_UNREACHABLE;
     buf_close(request);
     if (status == EXIT_DONE)
         *answer = arena_copy(&s->arena, *answer);
-    return settle(s, status);
+    return finish_call(s, status);
 }
 
 static int malformed(void)
@@ -76,9 +80,10 @@ static struct span key_of(struct session *s, const char *suffix)
     return arena_format_span(&s->arena, FEED_SINKS "%s%s", s->name, suffix);
 }
 
-/* Runs the operation if the runner key is on that lease; 0: if there is no runner. */
-static int if_lease(struct session *s, int64_t lease, struct pb_request_op *op,
-                    struct pb_txn_response *out)
+/* Runs op in a transaction if the runner key is attached to `lease`. Lease 0 matches if there is no
+ * runner. */
+static int txn_if_lease(struct session *s, int64_t lease, struct pb_request_op *op,
+                        struct pb_txn_response *out)
 {
     struct pb_compare holder = { .which_target_union = FIELD_LEASE,
                                  .target = PB_COMPARE_LEASE,
@@ -116,8 +121,8 @@ static int grant(struct session *s)
     return call(s, "/etcdserverpb.Lease/LeaseGrant", &request, &answer);
 }
 
-/* Tells apart webhooks on one host. Their path and query may hold a token, so only a checksum of
- * them is stored. */
+/* Distinguishes webhooks on the same host. Their path and query may contain a token, so only a
+ * checksum is stored. */
 static const char *path_checksum(struct session *s)
 {
     const struct sink_url *url = &s->settings->url;
@@ -127,9 +132,9 @@ static const char *path_checksum(struct session *s)
     return arena_format(&s->arena, "%08" PRIx32, crc32c(0, path, strlen(path)));
 }
 
-/* A report about another target says nothing about this one. Reports of older versions have no
- * path_checksum. */
-static void take_report(struct session *s, struct span text)
+/* Loads the stored status report, unless it describes another target. Reports from older versions
+ * have no path_checksum. */
+static void load_report(struct session *s, struct span text)
 {
     char why[JSONR_WHY_MAX];
     const char *target, *position, *path = NULL;
@@ -151,24 +156,24 @@ static int read_report(struct session *s)
     struct pb_range_request range = { .key = key_of(s, FEED_STATUS) };
     struct pb_request_op op = { .which_request = FIELD_RANGE, .request_range = &range };
     struct pb_txn_response r;
-    int status = if_lease(s, s->lease, &op, &r);
+    int status = txn_if_lease(s, s->lease, &op, &r);
     s->holds = status == EXIT_DONE && r.succeeded;
     s->report = (struct sink_report){ .state = "starting" };
     const struct pb_range_response *found = r.n_responses ? r.responses[0].response_range : NULL;
     if (s->holds && found && found->n_kvs)
-        take_report(s, found->kvs[0].value);
+        load_report(s, found->kvs[0].value);
     return status;
 }
 
-/* Who may not list sinks cannot be told that there are too many. */
-static int check_room(struct session *s)
+/* Enforces the limit on sinks. The check is skipped if the user is not allowed to list sinks. */
+static int check_sink_limit(struct session *s)
 {
     char why[JSONR_WHY_MAX];
     struct span answer;
     json_t *list;
     int status = client_http(s->client, "GET", "/v1/sinks", SPAN_NONE, &answer);
     if (status == EXIT_UNREACHABLE)
-        return settle(s, status);
+        return finish_call(s, status);
     if (status != EXIT_DONE || jsonr_read(answer, &list, why) != ERR_OK)
         return EXIT_DONE;
     const json_t *items = json_object_get(list, "items");
@@ -187,10 +192,11 @@ int session_acquire(struct session *s)
 {
     struct pb_txn_response r;
     arena_reset(&s->arena);
-    int status = if_lease(s, 0, NULL, &r); /* a read: waiting costs no writes */
+    /* read-only, so that a standby runner causes no writes. */
+    int status = txn_if_lease(s, 0, NULL, &r);
     if (status != EXIT_DONE || !r.succeeded)
         return status;
-    status = check_room(s);
+    status = check_sink_limit(s);
     if (status == EXIT_DONE)
         status = grant(s);
     struct pb_put_request put = { .key = key_of(s, FEED_RUNNER),
@@ -198,7 +204,7 @@ int session_acquire(struct session *s)
                                   .lease = s->lease };
     struct pb_request_op op = { .which_request = FIELD_PUT, .request_put = &put };
     if (status == EXIT_DONE)
-        status = if_lease(s, 0, &op, &r);
+        status = txn_if_lease(s, 0, &op, &r);
     return status == EXIT_DONE && r.succeeded ? read_report(s) : status;
 }
 
@@ -233,7 +239,8 @@ void session_release(struct session *s)
     s->holds = false;
     buf_open(&request, &cli_heap);
     pb_lease_revoke_request_encode(&(struct pb_lease_revoke_request){ .id = s->lease }, &request);
-    (void)call(s, "/etcdserverpb.Lease/LeaseRevoke", &request, &answer); /* else it expires */
+    /* On failure the lease expires. */
+    (void)call(s, "/etcdserverpb.Lease/LeaseRevoke", &request, &answer);
 }
 
 int session_report(struct session *s)
@@ -258,7 +265,7 @@ int session_report(struct session *s)
     jsonw_object_end(&w);
     struct pb_put_request put = { .key = key_of(s, FEED_STATUS), .value = buf_all(&b) };
     struct pb_request_op op = { .which_request = FIELD_PUT, .request_put = &put };
-    int status = if_lease(s, s->lease, &op, &r);
+    int status = txn_if_lease(s, s->lease, &op, &r);
     buf_close(&b);
     s->holds = s->holds && (status != EXIT_DONE || r.succeeded);
     return status;
@@ -266,7 +273,7 @@ int session_report(struct session *s)
 
 /* ---- pages ---- */
 
-static int page_refused(struct span answer)
+static int page_error_status(struct span answer)
 {
     char why[JSONR_WHY_MAX];
     const char *detail = "the answer is malformed";
@@ -286,7 +293,7 @@ int session_page(struct session *s, const struct feed_cursor *cursor, const stru
 {
     struct buf path;
     struct span answer = SPAN_NONE;
-    if (!connected(s))
+    if (!ensure_connected(s))
         return EXIT_UNREACHABLE;
     buf_open(&path, &cli_heap);
     buf_format(&path, "/v1/changes?flags=%s", s->settings->flags ? "true" : "false");
@@ -306,10 +313,10 @@ int session_page(struct session *s, const struct feed_cursor *cursor, const stru
     int status = client_http(s->client, "GET", (const char *)path.data, SPAN_NONE, &answer);
     buf_close(&path);
     if (status == EXIT_REFUSED && answer.len)
-        status = page_refused(answer);
+        status = page_error_status(answer);
     if (status == EXIT_DONE && !feed_read(arena_copy(arena, answer), arena, out))
         status = malformed();
     for (size_t i = 0; status == EXIT_DONE && i < out->n; i++)
         sink_settle_type(&out->changes[i], arena);
-    return settle(s, status);
+    return finish_call(s, status);
 }

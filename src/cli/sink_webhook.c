@@ -1,4 +1,4 @@
-/* A webhook as a target: one POST for each batch, signed as Standard Webhooks 1.0 describes. */
+/* The webhook sink target. Each batch is one POST, signed according to Standard Webhooks 1.0. */
 #include <openssl/hmac.h>
 #include <openssl/sha.h>
 #include "base/check.h"
@@ -8,7 +8,8 @@
 
 enum { SECRET_MIN = 24, ID_BYTES = 18, ANSWER_MAX = 1 << 20 };
 
-/* Adds the three headers. The id is a hash of the body, so a repeated request has the same. */
+/* Adds the id, timestamp and signature headers. The id is a hash of the body, so a retry has the
+ * same id. */
 static bool sign(struct target *t, struct span body, struct fetch *f)
 {
     uint8_t digest[SHA256_DIGEST_LENGTH];
@@ -67,7 +68,8 @@ static bool post(struct target *t, const char *body, struct span *answer)
                      "the receiver answered HTTP %d", f.status);
 }
 
-/* A receiver that keeps the position answers with it. The nonce gives each question a new id. */
+/* Queries the receiver's position, which it returns if it stores one. The nonce gives each query a
+ * new webhook id. */
 static bool open_webhook(struct target *t)
 {
     struct span answer;

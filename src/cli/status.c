@@ -1,10 +1,10 @@
-/* `confman status`: the asked server, as any etcd tells it; at a terminal all members of a confman
- * cluster as a table. */
+/* `confman status`: prints the status of one server, which may be any etcd server. On a terminal it
+ * prints a table of all members of a confman cluster instead. */
 #include <string.h>
 #include "cli/cli_int.h"
 
-/* The asked server alone, by etcd's call: any etcd answers it. */
-static int one(const struct options *o, struct arena *arena)
+/* Prints one server's status using etcd's Status call, which any etcd server supports. */
+static int print_server_status(const struct options *o, struct arena *arena)
 {
     struct pb_status_response r;
     struct buf nothing, b;
@@ -51,7 +51,7 @@ static int one(const struct options *o, struct arena *arena)
 
 /* ---- all members ---- */
 
-static json_t *ask(const struct options *o, const char *endpoint, const char *path)
+static json_t *get_json(const struct options *o, const char *endpoint, const char *path)
 {
     struct options there = *o;
     struct buf b;
@@ -60,7 +60,7 @@ static json_t *ask(const struct options *o, const char *endpoint, const char *pa
     there.quiet = true;
     buf_open(&b, &cli_heap);
     buf_text(&b, path);
-    cli_hush(true); /* who is away is told in the table */
+    cli_hush(true); /* unreachable members are shown in the table instead */
     int status = door_read(&there, "GET", &b, SPAN_NONE, &answer);
     cli_hush(false);
     if (status != EXIT_DONE) {
@@ -71,16 +71,18 @@ static json_t *ask(const struct options *o, const char *endpoint, const char *pa
     return answer;
 }
 
-/* The leader knows how far each member is; NULL: it is not asked for, or does not answer. */
-static json_t *ask_leader(const struct options *o, const json_t *seen)
+/* Fetches the leader's view of the cluster, which includes each member's lag. Returns NULL if this
+ * server is the leader, or if no leader responds. */
+static json_t *get_leader_view(const struct options *o, const json_t *seen)
 {
     size_t i;
     const json_t *m;
     json_array_foreach(json_object_get(seen, "members"), i, m)
     {
         if (strcmp(jsonr_get_string(m, "role"), "leader") == 0)
-            return jsonr_get_bool(m, "self") ? NULL
-                                             : ask(o, jsonr_get_string(m, "client"), "/v1/cluster");
+            return jsonr_get_bool(m, "self")
+                       ? NULL
+                       : get_json(o, jsonr_get_string(m, "client"), "/v1/cluster");
     }
     return NULL;
 }
@@ -88,8 +90,9 @@ static json_t *ask_leader(const struct options *o, const json_t *seen)
 static bool print_member(const struct options *o, const json_t *m)
 {
     char behind[32] = "-";
-    json_t *version =
-        jsonr_get_string(m, "client")[0] ? ask(o, jsonr_get_string(m, "client"), "/version") : NULL;
+    json_t *version = jsonr_get_string(m, "client")[0]
+                          ? get_json(o, jsonr_get_string(m, "client"), "/version")
+                          : NULL;
     if (version && json_object_get(m, "lag"))
         snprintf(behind, sizeof(behind), "%lld", jsonr_get_integer(m, "lag"));
     printf("%-12s %-8s %-7s %-8s %-8s %s\n", terminal_cell(jsonr_get_string(m, "name")),
@@ -101,11 +104,12 @@ static bool print_member(const struct options *o, const json_t *m)
     return up;
 }
 
-/* False: it is no confman, or does not tell. */
-static bool all(const struct options *o)
+/* Prints the table of members. Returns false if the server is not confman or withholds the data. */
+static bool print_cluster_table(const struct options *o)
 {
-    json_t *seen = ask(o, o->endpoint, "/v1/cluster"), *leader = seen ? ask_leader(o, seen) : NULL;
-    json_t *store = seen ? ask(o, o->endpoint, "/v1/status") : NULL;
+    json_t *seen = get_json(o, o->endpoint, "/v1/cluster"),
+           *leader = seen ? get_leader_view(o, seen) : NULL;
+    json_t *store = seen ? get_json(o, o->endpoint, "/v1/status") : NULL;
     const json_t *members = json_object_get(leader ? leader : seen, "members"), *m;
     size_t i, up = 0, n = json_array_size(members);
     if (store && n) {
@@ -126,5 +130,7 @@ static bool all(const struct options *o)
 
 int run_status(const struct options *o, struct arena *arena)
 {
-    return !o->json && terminal_is_shown() && all(o) ? EXIT_DONE : one(o, arena);
+    return !o->json && terminal_is_shown() && print_cluster_table(o)
+               ? EXIT_DONE
+               : print_server_status(o, arena);
 }

@@ -1,4 +1,4 @@
-/* `confman timeline`: everything that was changed around a moment, newest first. */
+/* `confman timeline`: lists all changes around a point in time, newest first. */
 #include <stdio.h>
 #include <string.h>
 #include <time.h>
@@ -6,8 +6,9 @@
 
 enum { DAY_S = 24 * 3600 };
 
-/* "03:12" or "03:12:30": when this machine's clock showed that last. Others as they are. */
-static const char *moment(const char *said, char *out, size_t size)
+/* Converts "03:12" or "03:12:30" to the most recent such local time, in Unix milliseconds. Any
+ * other text is returned unchanged. */
+static const char *resolve_time_of_day(const char *said, char *out, size_t size)
 {
     int hour, minute, second = 0, end = 0, longer = 0;
     time_t now = time(NULL), at;
@@ -32,7 +33,7 @@ static const char *moment(const char *said, char *out, size_t size)
     return out;
 }
 
-/* As this machine's clock shows it; what cannot be read, as it came. */
+/* Prints a UTC timestamp as local time. Text that cannot be parsed is printed unchanged. */
 static void print_time(const char *utc)
 {
     struct tm t = { .tm_isdst = 0 };
@@ -68,8 +69,8 @@ static void print_change(const json_t *c)
         printf(", version %lld", (long long)json_integer_value(version));
 }
 
-/* In single quotes, where a shell would make something else of it. */
-static void print_word(const char *text)
+/* Prints a shell argument, in single quotes if a shell would otherwise interpret it. */
+static void print_shell_word(const char *text)
 {
     static const char plain[] = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789"
                                 "-_./:@%+=,";
@@ -86,7 +87,7 @@ static void print_word(const char *text)
     putchar('\'');
 }
 
-/* Names with control characters are no words to be copied from a terminal. */
+/* False if a key contains control characters, which cannot be copied from a terminal. */
 static bool can_be_typed(const json_t *keys)
 {
     size_t i;
@@ -108,11 +109,11 @@ static void print_undo(const json_t *undo)
     json_array_foreach(keys, i, key)
     {
         putchar(' ');
-        print_word(json_string_value(key));
+        print_shell_word(json_string_value(key));
     }
     if (strcmp(jsonr_get_string(undo, "environment"), "default") != 0) {
         printf(" --environment ");
-        print_word(jsonr_get_string(undo, "environment"));
+        print_shell_word(jsonr_get_string(undo, "environment"));
     }
     putchar('\n');
 }
@@ -150,10 +151,10 @@ int run_timeline(const struct options *o, struct arena *arena)
     path_query(&path, "prefix", o->n_args ? o->args[0] : NULL);
     path_query(&path, "environment", o->environment);
     path_query(&path, "by", o->by);
-    path_query(&path, "around", moment(o->around, around, sizeof(around)));
+    path_query(&path, "around", resolve_time_of_day(o->around, around, sizeof(around)));
     path_number(&path, "minutes", o->minutes);
-    path_query(&path, "since", moment(o->since, since, sizeof(since)));
-    path_query(&path, "until", moment(o->until, until, sizeof(until)));
+    path_query(&path, "since", resolve_time_of_day(o->since, since, sizeof(since)));
+    path_query(&path, "until", resolve_time_of_day(o->until, until, sizeof(until)));
     path_number(&path, "limit", o->limit);
     int status = door_read(o, "GET", &path, SPAN_NONE, &a);
     buf_close(&path);

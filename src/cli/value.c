@@ -1,14 +1,15 @@
-/* `confman value`: operations on counters, sets and siblings that regions share. */
+/* `confman value`: operations on the counters, sets and siblings that are replicated between
+ * regions. */
 #include <string.h>
 #include "base/number.h"
 #include "cli/cli_int.h"
 #include "wire/jdoc/jdoc.h"
 
 static const struct verb {
-    const char *name, *policies; /* between blanks */
-    const char *member, *second; /* of the operation */
+    const char *name, *policies; /* policies: space-separated, with a space at each end */
+    const char *member, *second; /* names of the operation's JSON fields */
     enum { READS, NUMBER, NEGATIVE, TEXTS, JSON } takes;
-    int args_min, args_max; /* behind the key */
+    int args_min, args_max; /* number of arguments after the key */
 } verbs[] = {
     { "get", " counter bounded-counter set siblings max min ", NULL, NULL, READS, 0, 0 },
     { "increase", " counter bounded-counter ", "add", NULL, NUMBER, 0, 1 },
@@ -59,7 +60,8 @@ static int write_operation(const struct options *o, const struct verb *v, struct
     return EXIT_DONE;
 }
 
-/* A plain key would take the operation as its new value. */
+/* Checks that the key's policy supports the verb. A plain key would store the operation as its new
+ * value. */
 static int check_policy(const struct options *o, const struct verb *v, struct buf *path)
 {
     char policy[32] = " local ";

@@ -1,4 +1,4 @@
-/* The table of verbs, and the check that a verb implements the options that guard its write. */
+/* The table of verbs, and the check that a verb supports the options that restrict its write. */
 #include <string.h>
 #include "cli/cli_int.h"
 
@@ -9,9 +9,9 @@ static const struct cli_verb verbs[] = {
 };
 enum { VERBS = sizeof(verbs) / sizeof(verbs[0]) };
 
-/* A verb that ignored one of these options would write or delete something else than the user
- * asked for. A command without verbs declares them in its own list of options. */
-static const char guarding[] =
+/* A verb that ignored one of these options would write or delete something other than what the user
+ * requested. A command without verbs declares them in its own option list. */
+static const char restricting_options[] =
     "dry-run preview revision version versions limit "
     "environment namespace services region from prefix from-key range-end "
     "verbs roles disabled ttl key-ttl grace parent max-keys max-bytes rate burst "
@@ -27,7 +27,7 @@ static bool is_literal(const char *word)
     return *word >= 'a' && *word <= 'z';
 }
 
-/* Whether the arguments begin with the literal words of the usage, such as "key add". */
+/* True if the arguments start with the literal words of the usage, such as "key add". */
 static bool matches(const char *usage, const struct options *o)
 {
     for (int i = 0; is_literal(usage); i++) {
@@ -55,12 +55,12 @@ const struct cli_verb *verb_find(const struct options *o)
 
 bool verb_takes(const struct cli_verb *v, const char *option)
 {
-    return !options_listed(guarding, option) || options_listed(v->takes, option);
+    return !options_listed(restricting_options, option) || options_listed(v->takes, option);
 }
 
 int verb_check_option(const struct options *o, const char *option)
 {
-    if (!options_listed(guarding, option) || !help_has(o->of->name, NULL))
+    if (!options_listed(restricting_options, option) || !help_has(o->of->name, NULL))
         return EXIT_DONE;
     const struct cli_verb *v = verb_find(o);
     if (!v)

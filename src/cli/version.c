@@ -1,4 +1,4 @@
-/* `confman version`. It has a file of its own because every commit compiles it again. */
+/* `confman version`. This is a separate file because it is recompiled for every commit. */
 #include <stdio.h>
 #include "base/version.h"
 #include "cli/cli_int.h"
