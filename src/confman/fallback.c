@@ -1,5 +1,6 @@
-/* Endpoints behind a semicolon are used only while none before it answers. Meanwhile a second
- * connection, the scout, finds out when one of the preferred endpoints is ready again. */
+/* Fallback endpoints. The endpoints after a semicolon in the list are used only while all preferred
+ * endpoints, those before it, are down. Meanwhile a second connection, the scout, probes the
+ * preferred endpoints to detect when one is ready again. */
 #include "confman/confman_int.h"
 
 bool fallback_allows(const struct confman *c, int endpoint)
@@ -10,8 +11,9 @@ bool fallback_allows(const struct confman *c, int endpoint)
     return true;
 }
 
-/* Leases and locks belong to their region, and a write would lose its answer. */
-static bool may_return(const struct confman *c)
+/* True if the client can switch back to a preferred endpoint now. Leases and locks are bound to
+ * their region, and a write in flight would lose its response. */
+static bool can_switch_back(const struct confman *c)
 {
     for (const struct rpc *call = c->flying; call; call = call->next)
         if (call->writes)
@@ -19,7 +21,7 @@ static bool may_return(const struct confman *c)
     return !c->tenures;
 }
 
-static void scouted(struct confman *c, struct rpc *call)
+static void on_probe_done(struct confman *c, struct rpc *call)
 {
     if (c->scout && call->error.code == CONFMAN_OK) {
         c->endpoints[c->scout->endpoint].down = false;
@@ -31,12 +33,12 @@ static void scouted(struct confman *c, struct rpc *call)
     rpc_free(call);
 }
 
-static void ask_ready(struct confman *c)
+static void send_ready_probe(struct confman *c)
 {
     struct rpc *call = rpc_new("GET");
     CHECK(call != NULL);
     buf_text(&call->path, "/health/ready");
-    call->on_done = scouted;
+    call->on_done = on_probe_done;
     c->scout->probed_ms = client_now(c);
     if (!channel_send(c->scout, call)) {
         rpc_free(call);
@@ -50,7 +52,7 @@ void fallback_turn(struct confman *c)
 {
     bool away = c->home && c->home->endpoint >= c->n_preferred;
     if (away && !fallback_allows(c, c->home->endpoint)) {
-        c->home->broken = c->home->broken || may_return(c);
+        c->home->broken = c->home->broken || can_switch_back(c);
     } else if (away && !c->scout && client_now(c) >= c->scout_ms) {
         c->scouted = (c->scouted + 1) % c->n_preferred;
         c->scout_ms = client_now(c) + PROBE_MS;
@@ -59,5 +61,5 @@ void fallback_turn(struct confman *c)
     if (c->scout && client_now(c) >= c->scout_ms)
         c->scout->broken = true;
     else if (c->scout && c->scout->state == CHANNEL_READY && !c->scout->probed_ms)
-        ask_ready(c);
+        send_ready_probe(c);
 }

@@ -1,5 +1,5 @@
-/* This program as an instance of a service: registered, kept alive by heartbeats, and registered
- * again when a server does not know it any more. */
+/* Registers the application as a service instance, keeps the instance alive with heartbeats, and
+ * registers it again if the server no longer knows it. */
 #include <stddef.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -10,8 +10,8 @@
 enum {
     INSTANCE_TTL_MS = 30000,
     INSTANCE_TTL_MAX_MS = 86400000,
-    INSTANCE_RETRY_MS = 1000,     /* after a failure */
-    INSTANCE_REFUSED_MS = 10000,  /* after a refusal, which may be mended there */
+    INSTANCE_RETRY_MS = 1000,    /* retry delay after a failure */
+    INSTANCE_REFUSED_MS = 10000, /* retry delay after a rejection, which an operator may fix */
     INSTANCE_OUTPUT_MAX = 4096,
     INSTANCE_ID_MAX = 4096,
 };
@@ -20,22 +20,22 @@ struct confman_instance {
     struct confman *client;
     struct confman_instance *next;
     struct alloc alloc;
-    struct buf body; /* of its registration */
+    struct buf body; /* body of the registration request */
     int64_t ttl_ms;
-    /* under the lock: */
+    /* Protected by the client's lock: */
     bool closing, closed, registered;
-    struct confman_error error; /* of the last try */
+    struct confman_error error; /* result of the last request */
     enum confman_health health;
     char output[INSTANCE_OUTPUT_MAX + 1];
-    bool news; /* health was told, and no server knows */
-    /* the client's thread's: */
-    char id[INSTANCE_ID_MAX + 1]; /* as the server said; "": it is not registered */
-    struct rpc *asking;
+    bool health_unsent; /* the health changed, and has not been sent yet */
+    /* Used only by the client thread: */
+    char id[INSTANCE_ID_MAX + 1]; /* assigned by the server; "" if not registered */
+    struct rpc *in_flight;
     int64_t due_ms;
-    bool leaving; /* asked for its end */
+    bool leaving; /* the deregistration has been sent */
 };
 
-/* ---- what is said ---- */
+/* ---- request bodies ---- */
 
 static void member(struct buf *b, const char *name, const char *value)
 {
@@ -89,14 +89,14 @@ static void write_heartbeat(struct confman_instance *i, struct buf *b)
     monitor_enter(c->monitor);
     member(b, "status", words[i->health]);
     member(b, "output", i->output[0] ? i->output : NULL);
-    i->news = false;
+    i->health_unsent = false;
     monitor_leave(c->monitor);
     buf_text(b, "}");
 }
 
-/* ---- the client's thread ---- */
+/* ---- the client thread ---- */
 
-/* "instance_id" of the answer. */
+/* Reads "instance_id" from the response. */
 static bool read_id(const struct rpc *call, char out[INSTANCE_ID_MAX + 1])
 {
     struct arena arena;
@@ -118,35 +118,36 @@ static bool read_id(const struct rpc *call, char out[INSTANCE_ID_MAX + 1])
     return ok;
 }
 
-static void on_answer(struct confman *c, struct rpc *call)
+static void on_response(struct confman *c, struct rpc *call)
 {
     struct confman_instance *i = call->owner;
     struct confman_error error = call->error;
     bool was = i->id[0] != 0, ok = error.code == CONFMAN_OK;
-    int64_t wait_ms = ok ? i->ttl_ms / 3 : error_refuses(error.code) ? INSTANCE_REFUSED_MS
-                                                                  : INSTANCE_RETRY_MS;
+    int64_t wait_ms = ok                          ? i->ttl_ms / 3
+                      : error_refuses(error.code) ? INSTANCE_REFUSED_MS
+                                                  : INSTANCE_RETRY_MS;
     if (ok && !was && !read_id(call, i->id))
         error_set(&error, CONFMAN_PROTOCOL, "the answer makes no sense: is it a confman server?");
     if (was && error.code == CONFMAN_NOT_FOUND) {
-        i->id[0] = 0; /* it was deregistered: it lives, so it comes back */
+        i->id[0] = 0; /* deregistered while still alive, so it registers again */
         wait_ms = 0;
     }
-    i->asking = NULL;
+    i->in_flight = NULL;
     i->due_ms = client_now(c) + wait_ms;
     rpc_free(call);
     monitor_enter(c->monitor);
     i->registered = i->id[0] != 0;
     i->error = error;
-    i->news = i->news || (ok && !was && i->health != CONFMAN_PASSING);
+    i->health_unsent = i->health_unsent || (ok && !was && i->health != CONFMAN_PASSING);
     monitor_wake(c->monitor);
     monitor_leave(c->monitor);
 }
 
-static void say(struct confman_instance *i, const char *path)
+static void send_request(struct confman_instance *i, const char *path)
 {
     struct rpc *call = rpc_new("POST");
     CHECK(call != NULL);
-    call->on_done = on_answer;
+    call->on_done = on_response;
     call->owner = i;
     call->deadline_ms = client_now(i->client) + i->client->timeout_ms;
     buf_text(&call->path, path);
@@ -158,26 +159,26 @@ static void say(struct confman_instance *i, const char *path)
     } else {
         buf_span(&call->body, buf_all(&i->body));
     }
-    i->asking = call;
+    i->in_flight = call;
     rpc_start(i->client, call);
 }
 
-/* True: it has ended. */
+/* Sends the next request if one is due. Returns true once the instance has finished closing. */
 static bool step(struct confman_instance *i)
 {
     struct confman *c = i->client;
     monitor_enter(c->monitor);
-    bool closing = i->closing, news = i->news;
+    bool closing = i->closing, health_unsent = i->health_unsent;
     monitor_leave(c->monitor);
-    if (i->asking)
+    if (i->in_flight)
         return false;
     if (closing && (i->leaving || !i->id[0]))
         return true;
     if (closing) {
         i->leaving = true;
-        say(i, "/v1/deregister");
-    } else if (i->due_ms <= client_now(c) || (news && i->id[0])) {
-        say(i, i->id[0] ? "/v1/heartbeat" : "/v1/register");
+        send_request(i, "/v1/deregister");
+    } else if (i->due_ms <= client_now(c) || (health_unsent && i->id[0])) {
+        send_request(i, i->id[0] ? "/v1/heartbeat" : "/v1/register");
     }
     return false;
 }
@@ -212,17 +213,17 @@ int64_t instance_wait_ms(const struct confman *c, int64_t ms)
 {
     int64_t now_ms = client_now((struct confman *)(uintptr_t)c);
     for (const struct confman_instance *i = c->instances; i; i = i->next)
-        if (!i->asking && i->due_ms - now_ms < ms)
+        if (!i->in_flight && i->due_ms - now_ms < ms)
             ms = i->due_ms > now_ms ? i->due_ms - now_ms : 1;
     return ms;
 }
 
-/* ---- callers ---- */
+/* ---- public API ---- */
 
 #define HAS(o, member)                                                                             \
     ((o)->size >= offsetof(struct confman_instance_options, member) + sizeof((o)->member))
 
-struct opening {
+struct open_args {
     struct work work;
     const struct confman_instance_options *o;
     struct confman_instance *instance;
@@ -235,13 +236,13 @@ static bool is_text(const char *s)
 
 static void do_open(void *context)
 {
-    struct opening *p = context;
+    struct open_args *p = context;
     const struct confman_instance_options *o = p->o;
     struct confman_instance *i = p->instance;
     struct confman *c = p->work.c;
     const char *texts[] = { o->service, o->host, o->ns, o->id, o->zone, o->tags, o->metadata };
-    bool good = o->service && o->service[0] && o->port >= 0 && o->port <= 65535 &&
-                o->ttl_ms >= 0 && o->ttl_ms <= INSTANCE_TTL_MAX_MS;
+    bool good = o->service && o->service[0] && o->port >= 0 && o->port <= 65535 && o->ttl_ms >= 0 &&
+                o->ttl_ms <= INSTANCE_TTL_MAX_MS;
     for (size_t k = 0; k < sizeof(texts) / sizeof(texts[0]); k++)
         good = good && is_text(texts[k]);
     if (!good) {
@@ -270,7 +271,7 @@ enum confman_code confman_instance_open(struct confman *c,
                                         const struct confman_instance_options *options,
                                         struct confman_instance **out, struct confman_error *error)
 {
-    struct opening p = { .o = options };
+    struct open_args p = { .o = options };
     if (!out || !options || !HAS(options, ttl_ms))
         return error_set(error, CONFMAN_MISUSE, "out or options is NULL");
     *out = NULL;
@@ -299,7 +300,7 @@ static void do_close(void *context)
         (void)client_wait(c, loop_clock_us() + 1000000);
     bool closed = i->closed;
     monitor_leave(c->monitor);
-    if (closed) /* else the thread has stopped in the middle of it */
+    if (closed) /* otherwise the client thread broke while still using the instance */
         free_instance(i);
 }
 
@@ -343,7 +344,7 @@ enum confman_code confman_instance_health(struct confman_instance *i, enum confm
         return CONFMAN_INVALID;
     struct confman *c = i->client;
     monitor_enter(c->monitor);
-    i->news = i->news || i->health != health;
+    i->health_unsent = i->health_unsent || i->health != health;
     i->health = health;
     snprintf(i->output, sizeof(i->output), "%s", output ? output : "");
     if (!c->broken)

@@ -1,11 +1,12 @@
-/* X-Confman-Client: who this client is, for the waves of rollouts. Every request has it. */
+/* Builds the X-Confman-Client header, which identifies this client for the waves of rollouts. It is
+ * sent with every request. */
 #include <stdlib.h>
 #include "confman/confman_int.h"
 #include "wire/protobuf/protobuf.h"
 
 static const char plain[] = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789-_./~";
 
-static bool add(struct buf *header, struct span name, struct span value)
+static bool add_label(struct buf *header, struct span name, struct span value)
 {
     char text[NAME_MAX_BYTES + 1] = "";
     if (!name.len || name.len > NAME_MAX_BYTES || value.len > NAME_MAX_BYTES ||
@@ -17,7 +18,7 @@ static bool add(struct buf *header, struct span name, struct span value)
     return true;
 }
 
-/* "zone=a,tier=canary"; lines do as well as commas. */
+/* Adds a list such as "zone=a,tier=canary". Newlines separate labels just as commas do. */
 static bool add_list(struct buf *header, const char *list)
 {
     for (size_t len; list && *list; list += len + (list[len] != 0)) {
@@ -25,8 +26,8 @@ static bool add_list(struct buf *header, const char *list)
         len = strcspn(list, ",\r\n");
         if (!http_trim(span_of(list, len)).len)
             continue;
-        if (equals == len || !add(header, http_trim(span_of(list, equals)),
-                                  http_trim(span_of(list + equals + 1, len - equals - 1))))
+        if (equals == len || !add_label(header, http_trim(span_of(list, equals)),
+                                        http_trim(span_of(list + equals + 1, len - equals - 1))))
             return false;
     }
     return true;
@@ -40,18 +41,18 @@ static bool fits(struct span header)
     return labels <= LABELS_MAX && header.len <= LABELS_BYTES_MAX;
 }
 
-/* Of two labels of one name the server takes the first. */
+/* The order matters: if two labels have the same name, the server uses the first. */
 const char *labels_make(struct confman *c, const char *given, const char *host)
 {
     path_escape(&c->labels, c->name[0] ? c->name : "program");
-    add(&c->labels, SPAN("instance"), span_text(c->instance));
+    add_label(&c->labels, SPAN("instance"), span_text(c->instance));
     if (!add_list(&c->labels, given))
         return "labels must be NAME=VALUE,...; a name has letters, digits and ._~/-, a value at "
                "most 128 bytes of UTF-8";
     if (!add_list(&c->labels, secure_getenv("CONFMAN_LABELS")))
         return "CONFMAN_LABELS must be NAME=VALUE,...; a name has letters, digits and ._~/-, a "
                "value at most 128 bytes of UTF-8";
-    add(&c->labels, SPAN("host"), span_text(host));
+    add_label(&c->labels, SPAN("host"), span_text(host));
     return fits(buf_all(&c->labels)) ? NULL
                                      : "there are more than 29 labels, or 2048 bytes of them";
 }

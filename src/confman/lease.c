@@ -1,15 +1,16 @@
-/* Leases, locks and elections, as callers see them: each is a tenure. */
+/* The public API for leases, locks and elections. Each of them is implemented by a struct
+ * tenure. */
 #include "confman/tenure.h"
 
-static struct tenure *of(const void *what)
+static struct tenure *as_tenure(const void *what)
 {
     return (struct tenure *)(uintptr_t)what;
 }
 
-/* Opens it and waits for it; what was not to be had in time is closed again. */
-static enum confman_code open_now(struct confman *c, enum tenure_kind kind, const char *name,
-                                  int64_t ttl_ms, int64_t wait_ms, struct tenure **out,
-                                  struct confman_error *error)
+/* Opens a lease or lock and waits until it is acquired. Closes it again on failure or timeout. */
+static enum confman_code open_and_wait(struct confman *c, enum tenure_kind kind, const char *name,
+                                       int64_t ttl_ms, int64_t wait_ms, struct tenure **out,
+                                       struct confman_error *error)
 {
     enum confman_code code = tenure_open(c, kind, name, NULL, ttl_ms, out, error);
     if (code != CONFMAN_OK)
@@ -29,19 +30,19 @@ enum confman_code confman_lease_open(struct confman *c, int64_t ttl_ms, struct c
     struct tenure *t = NULL;
     if (!out)
         return error_set(error, CONFMAN_MISUSE, "out is NULL");
-    enum confman_code code = open_now(c, TENURE_LEASE, NULL, ttl_ms, wait_ms, &t, error);
+    enum confman_code code = open_and_wait(c, TENURE_LEASE, NULL, ttl_ms, wait_ms, &t, error);
     *out = (struct confman_lease *)t;
     return code;
 }
 
 void confman_lease_close(struct confman_lease *lease)
 {
-    tenure_close(of(lease));
+    tenure_close(as_tenure(lease));
 }
 
 int64_t confman_lease_id(const struct confman_lease *lease)
 {
-    struct tenure *t = of(lease);
+    struct tenure *t = as_tenure(lease);
     if (!t)
         return 0;
     monitor_enter(t->client->monitor);
@@ -52,7 +53,7 @@ int64_t confman_lease_id(const struct confman_lease *lease)
 
 int64_t confman_lease_left_ms(struct confman_lease *lease)
 {
-    return tenure_left_ms(of(lease));
+    return tenure_left_ms(as_tenure(lease));
 }
 
 enum confman_code confman_lock_open(struct confman *c, const char *name, int64_t ttl_ms,
@@ -62,25 +63,25 @@ enum confman_code confman_lock_open(struct confman *c, const char *name, int64_t
     struct tenure *t = NULL;
     if (!out)
         return error_set(error, CONFMAN_MISUSE, "out is NULL");
-    enum confman_code code = open_now(c, TENURE_LOCK, name, ttl_ms, wait_ms, &t, error);
+    enum confman_code code = open_and_wait(c, TENURE_LOCK, name, ttl_ms, wait_ms, &t, error);
     *out = (struct confman_lock *)t;
     return code;
 }
 
 void confman_lock_close(struct confman_lock *lock)
 {
-    tenure_close(of(lock));
+    tenure_close(as_tenure(lock));
 }
 
 int64_t confman_lock_left_ms(struct confman_lock *lock)
 {
-    return tenure_left_ms(of(lock));
+    return tenure_left_ms(as_tenure(lock));
 }
 
-/* It does not change while the lock is open. */
+/* The key does not change while the lock is open, so it is read without the client's lock. */
 const char *confman_lock_key(const struct confman_lock *lock)
 {
-    return lock ? (const char *)of(lock)->key.data : "";
+    return lock ? (const char *)as_tenure(lock)->key.data : "";
 }
 
 enum confman_code confman_election_open(struct confman *c, const char *name, const char *value,
@@ -97,16 +98,16 @@ enum confman_code confman_election_open(struct confman *c, const char *name, con
 
 void confman_election_close(struct confman_election *election)
 {
-    tenure_close(of(election));
+    tenure_close(as_tenure(election));
 }
 
 enum confman_code confman_election_wait(struct confman_election *election, int64_t timeout_ms,
                                         struct confman_error *error)
 {
-    return tenure_wait(of(election), timeout_ms, error);
+    return tenure_wait(as_tenure(election), timeout_ms, error);
 }
 
 int64_t confman_election_left_ms(struct confman_election *election)
 {
-    return tenure_left_ms(of(election));
+    return tenure_left_ms(as_tenure(election));
 }

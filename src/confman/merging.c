@@ -1,7 +1,8 @@
-/* Values that merge between regions: a put of /v1/keys/KEY is an operation (docs/merging.md).
+/* Values that merge between regions (CRDTs). For these, a PUT to /v1/keys/KEY is an operation on
+ * the value (docs/merging.md).
  *
- * A key of another policy would store the operation as its value, so the policy is looked up first.
- * A prefix keeps its type for good, which lets the client remember it. */
+ * A key with another policy would store the operation as its value, so the policy is looked up
+ * first. The type of a prefix never changes, so the client can cache it. */
 #include <stdlib.h>
 #include "confman/confman_int.h"
 #include "wire/protobuf/protobuf.h"
@@ -9,9 +10,9 @@
 enum { ID_MAX = 128, ANY_TYPE = (1 << MERGING_TYPES) - 1 };
 #define TYPE(name) (1U << CONFMAN_##name)
 
-/* What callers get, with the memory that it stands in. */
-struct kept {
-    struct confman_value value; /* first */
+/* The value returned to the caller, together with the memory that backs it. */
+struct owned_value {
+    struct confman_value value; /* must be the first field */
     struct alloc alloc;
     struct arena arena;
 };
@@ -19,8 +20,8 @@ struct kept {
 struct merging {
     struct work work;
     const char *key;
-    unsigned types; /* that the key may have, a bit each */
-    bool (*write)(const struct merging *m, struct buf *body); /* NULL: a read */
+    unsigned types; /* bit mask of the types that the key may have */
+    bool (*write)(const struct merging *m, struct buf *body); /* NULL for a read */
     const char *verb, *text, *id;
     const char *const *list;
     size_t count;
@@ -31,7 +32,7 @@ struct merging {
 
 void confman_value_free(struct confman_value *value)
 {
-    struct kept *k = (struct kept *)(void *)value;
+    struct owned_value *k = (struct owned_value *)(void *)value;
     if (!k)
         return;
     arena_close(&k->arena);
@@ -49,8 +50,9 @@ static struct rpc *request(const char *method, const char *path, const char *key
     return call;
 }
 
-/* True: the answer is in call, which is the caller's to free; else it is gone. */
-static bool answered(struct merging *m, struct rpc *call)
+/* Sends the call and waits for the response. On success, returns true and the caller must free the
+ * call. On failure, the call is no longer valid. */
+static bool call_succeeded(struct merging *m, struct rpc *call)
 {
     if (!rpc_wait(m->work.c, call, m->work.error))
         return false;
@@ -61,7 +63,7 @@ static bool answered(struct merging *m, struct rpc *call)
 
 /* ---- the type of a key ---- */
 
-static bool recall_type(struct merging *m)
+static bool find_cached_type(struct merging *m)
 {
     struct confman *c = m->work.c;
     bool found = false;
@@ -74,8 +76,8 @@ static bool recall_type(struct merging *m)
     return found;
 }
 
-/* When there is no room, all others are forgotten. */
-static void remember_type(struct merging *m, size_t prefix_len)
+/* Caches the type of a prefix. If the cache is full, it is emptied first. */
+static void cache_type(struct merging *m, size_t prefix_len)
 {
     struct confman *c = m->work.c;
     if (prefix_len + 2 > sizeof(c->typed))
@@ -96,7 +98,7 @@ static void look_up_type(struct merging *m)
     struct rpc *call = request("GET", "/v1/regions", "");
     struct arena arena;
     struct span prefix;
-    if (!answered(m, call))
+    if (!call_succeeded(m, call))
         return;
     arena_open(&arena, &call->alloc);
     if (!decode_policy(buf_all(&call->in), span_text(m->key), &arena, &prefix, &m->type))
@@ -105,21 +107,21 @@ static void look_up_type(struct merging *m)
         error_set(m->work.error, CONFMAN_TYPE,
                   "the key is below no prefix whose values merge: see confman region share");
     else
-        remember_type(m, prefix.len);
+        cache_type(m, prefix.len);
     arena_close(&arena);
     rpc_free(call);
 }
 
-static bool has_its_type(struct merging *m)
+static bool check_type(struct merging *m)
 {
-    if (!recall_type(m))
+    if (!find_cached_type(m))
         look_up_type(m);
     if (m->work.error->code == CONFMAN_OK && !(m->types >> m->type & 1))
         error_set(m->work.error, CONFMAN_TYPE, "the key has the policy %s", merging_name(m->type));
     return m->work.error->code == CONFMAN_OK;
 }
 
-/* ---- operations as JSON; false: a text is NULL or not UTF-8, or the value is not JSON ---- */
+/* ---- encoding operations; these fail on NULL, invalid UTF-8 or invalid JSON ---- */
 
 static bool put_text(const char *text, struct buf *body)
 {
@@ -174,12 +176,12 @@ static bool write_number(const struct merging *m, struct buf *body)
     return true;
 }
 
-/* ---- one call ---- */
+/* ---- executing a call ---- */
 
-static void take_value(struct merging *m, struct rpc *call)
+static void decode_value(struct merging *m, struct rpc *call)
 {
     if (m->out) {
-        struct kept *k = calloc(1, sizeof(*k));
+        struct owned_value *k = calloc(1, sizeof(*k));
         CHECK(k != NULL);
         alloc_heap(&k->alloc);
         arena_open(&k->arena, &k->alloc);
@@ -197,11 +199,12 @@ static void take_value(struct merging *m, struct rpc *call)
 static void read_value(struct merging *m)
 {
     struct rpc *call = request("GET", "/v1/keys/", m->key);
-    if (answered(m, call))
-        take_value(m, call);
+    if (call_succeeded(m, call))
+        decode_value(m, call);
 }
 
-/* An earlier try has counted. Whatever becomes of the read, the caller must not add again. */
+/* Reads the value after the server reported that an earlier attempt was already applied. Even if
+ * the read fails, the caller must not repeat the operation. */
 static void read_after_repetition(struct merging *m)
 {
     struct confman_error *error = m->work.error;
@@ -224,10 +227,11 @@ static void write_value(struct merging *m)
     }
     buf_text(&call->id, m->id ? m->id : "");
     call->writes = true;
-    /* Only the region that has applied a write knows its id. */
+    /* Only the region that applied a write knows its id, so with fallback endpoints an id does not
+     * make a retry safe. */
     call->repeats = m->write == write_number || (m->id && c->n_preferred == c->n_endpoints);
-    if (answered(m, call))
-        take_value(m, call);
+    if (call_succeeded(m, call))
+        decode_value(m, call);
     else if (strcmp(m->work.error->reason, "region_repeated") == 0)
         read_after_repetition(m);
 }
@@ -235,7 +239,7 @@ static void write_value(struct merging *m)
 static void do_merging(void *context)
 {
     struct merging *m = context;
-    if (!has_its_type(m))
+    if (!check_type(m))
         return;
     if (m->write)
         write_value(m);
@@ -265,7 +269,7 @@ static enum confman_code run(struct confman *c, const char *key, struct merging 
     return work_run(&m.work, c, error, do_merging);
 }
 
-/* ---- callers ---- */
+/* ---- public API ---- */
 
 enum confman_code confman_value_get(struct confman *c, const char *key, struct confman_value **out,
                                     struct confman_error *error)
@@ -296,7 +300,7 @@ enum confman_code confman_counter_give(struct confman *c, const char *key, int64
     return run(c, key, m, out, error);
 }
 
-static struct merging of_set(const char *verb, const char *const *elements, size_t count)
+static struct merging set_operation(const char *verb, const char *const *elements, size_t count)
 {
     return (struct merging){
         .types = TYPE(SET), .write = write_list, .verb = verb, .list = elements, .count = count
@@ -307,14 +311,14 @@ enum confman_code confman_set_add(struct confman *c, const char *key, const char
                                   size_t count, struct confman_value **out,
                                   struct confman_error *error)
 {
-    return run(c, key, of_set("add", elements, count), out, error);
+    return run(c, key, set_operation("add", elements, count), out, error);
 }
 
 enum confman_code confman_set_remove(struct confman *c, const char *key,
                                      const char *const *elements, size_t count,
                                      struct confman_value **out, struct confman_error *error)
 {
-    return run(c, key, of_set("remove", elements, count), out, error);
+    return run(c, key, set_operation("remove", elements, count), out, error);
 }
 
 enum confman_code confman_sibling_write(struct confman *c, const char *key, const char *json,

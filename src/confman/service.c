@@ -1,4 +1,4 @@
-/* Live copies of services: their beginning, their turns, and their end. */
+/* Opens, updates and closes the client's live copies of services. */
 #include <stdatomic.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -6,9 +6,9 @@
 #include "confman/service_int.h"
 #include "wire/protobuf/protobuf.h"
 
-enum { SAVE_MS = 1000, NAME_MOST = 255 };
+enum { SAVE_MS = 1000, SERVICE_NAME_MAX = 255 };
 
-/* ---- the stream (copy_follow.c) ---- */
+/* ---- the subscription stream (copy_follow.c) ---- */
 
 static int64_t id_of(const struct confman_service *s)
 {
@@ -55,7 +55,7 @@ static void set_live(struct confman_service *s, bool live, const struct confman_
     monitor_leave(s->client->monitor);
 }
 
-static void refused(struct confman_service *s, const struct confman_error *error)
+static void back_off(struct confman_service *s, const struct confman_error *error)
 {
     int64_t ms = backoff_after(s->failures++, BACKOFF_MS, BACKOFF_MAX_MS);
     s->watching = false;
@@ -67,7 +67,7 @@ void service_refused(struct confman *c, int64_t id, const struct confman_error *
 {
     struct confman_service *s = service_of(c, id);
     if (s)
-        refused(s, error);
+        back_off(s, error);
 }
 
 bool service_told(struct confman *c, const struct told *t, struct arena *arena)
@@ -79,7 +79,7 @@ bool service_told(struct confman *c, const struct told *t, struct arena *arena)
     if (t->kind == TOLD_DENIED) {
         error_set(&error, CONFMAN_DENIED, "%.*s", (int)(t->detail.len < 200 ? t->detail.len : 200),
                   (const char *)t->detail.data);
-        refused(s, &error);
+        back_off(s, &error);
         return true;
     }
     if (t->kind != TOLD_SERVICES)
@@ -94,7 +94,8 @@ bool service_told(struct confman *c, const struct told *t, struct arena *arena)
     return true;
 }
 
-/* One that has too many instances must not end what others are told on the same stream. */
+/* Handles an oversized message. A service with too many instances must not break the other
+ * subscriptions on the same stream. */
 bool service_overflows(struct confman *c, struct span line)
 {
     static const char head[] = "data: {\"type\":\"services\",\"id\":";
@@ -107,10 +108,10 @@ bool service_overflows(struct confman *c, struct span line)
     if (!s)
         return true;
     VEC_PUSH(&c->leaving, &c->alloc, id_of(s));
-    s->failures = 10; /* so not at once again */
+    s->failures = 10; /* forces a long backoff */
     error_set(&error, CONFMAN_PROTOCOL, "%.150s has too many instances for one message",
               s->service);
-    refused(s, &error);
+    back_off(s, &error);
     return true;
 }
 
@@ -122,9 +123,9 @@ void service_unheard(struct confman *c, const struct confman_error *error)
     }
 }
 
-/* ---- the client's thread ---- */
+/* ---- the client thread ---- */
 
-static void end(struct confman_service *s)
+static void finish_close(struct confman_service *s)
 {
     struct confman *c = s->client;
     if (s->watching && c->stream.len)
@@ -172,7 +173,7 @@ void service_turn(struct confman *c)
         monitor_leave(c->monitor);
         if (closing) {
             *at = s->next;
-            end(s);
+            finish_close(s);
             continue;
         }
         step(s);
@@ -185,7 +186,7 @@ void service_all_end(struct confman *c)
     while (c->services) {
         struct confman_service *s = c->services;
         c->services = s->next;
-        end(s);
+        finish_close(s);
     }
 }
 
@@ -196,25 +197,25 @@ int64_t service_wait_ms(const struct confman *c, int64_t ms)
     return ms;
 }
 
-/* ---- callers ---- */
+/* ---- public API ---- */
 
 #define HAS(o, member)                                                                             \
     ((o)->size >= offsetof(struct confman_service_options, member) + sizeof((o)->member))
 
-struct opening {
+struct open_args {
     struct work work;
     const struct confman_service_options *o;
     struct confman_service *service;
 };
 
-static bool is_good(const struct confman_service_options *o)
+static bool options_valid(const struct confman_service_options *o)
 {
     const char *texts[] = { o->service, o->ns, o->tag, o->zone };
     bool good = o->service && o->service[0] && o->way >= CONFMAN_LEAST && o->way <= CONFMAN_HASH &&
                 o->calls_max >= 0 && (!o->cache_file || strlen(o->cache_file) <= 4000);
     for (size_t i = 0; i < sizeof(texts) / sizeof(texts[0]); i++)
-        good = good &&
-               (!texts[i] || (strlen(texts[i]) <= NAME_MOST && utf8_valid(span_text(texts[i]))));
+        good = good && (!texts[i] ||
+                        (strlen(texts[i]) <= SERVICE_NAME_MAX && utf8_valid(span_text(texts[i]))));
     return good;
 }
 
@@ -225,7 +226,7 @@ static char *copy_of(const char *text, bool *ok)
     return copy;
 }
 
-static bool take_options(struct confman_service *s, const struct confman_service_options *o)
+static bool copy_options(struct confman_service *s, const struct confman_service_options *o)
 {
     bool ok = true;
     s->service = copy_of(o->service, &ok);
@@ -241,15 +242,15 @@ static bool take_options(struct confman_service *s, const struct confman_service
 
 static void do_open(void *context)
 {
-    struct opening *p = context;
+    struct open_args *p = context;
     struct confman_service *s = p->service;
     struct confman *c = p->work.c;
-    if (!is_good(p->o)) {
+    if (!options_valid(p->o)) {
         error_set(p->work.error, CONFMAN_INVALID,
                   "a service has a name; all names have up to 255 bytes of UTF-8");
         return;
     }
-    if (!take_options(s, p->o)) {
+    if (!copy_options(s, p->o)) {
         error_set(p->work.error, CONFMAN_NO_MEMORY, "no memory");
         return;
     }
@@ -290,7 +291,7 @@ enum confman_code confman_service_open(struct confman *c,
                                        const struct confman_service_options *options,
                                        struct confman_service **out, struct confman_error *error)
 {
-    struct opening p = { .o = options };
+    struct open_args p = { .o = options };
     if (!out || !options || !HAS(options, calls_max))
         return error_set(error, CONFMAN_MISUSE, "out or options is NULL");
     *out = NULL;
@@ -305,7 +306,7 @@ enum confman_code confman_service_open(struct confman *c,
         *out = p.service;
         return CONFMAN_OK;
     }
-    if (code != CONFMAN_BUG) /* else it is as the bug has left it */
+    if (code != CONFMAN_BUG) /* after a failed CHECK the state is unknown, so it is leaked */
         free_service(p.service);
     return code;
 }
@@ -322,7 +323,7 @@ static void do_close(void *context)
         (void)client_wait(c, loop_clock_us() + 1000000);
     bool closed = s->closed;
     monitor_leave(c->monitor);
-    if (closed) /* else the thread has stopped in the middle of it */
+    if (closed) /* otherwise the client thread broke while still using the service */
         free_service(s);
 }
 

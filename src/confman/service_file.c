@@ -1,4 +1,5 @@
-/* A service's file: the last known good, as a server would tell it. */
+/* A service's cache file. It holds the last known good instances, in the format of a server
+ * message. */
 #include <stdio.h>
 #include "confman/service_int.h"
 
@@ -36,7 +37,7 @@ void service_save(struct confman_service *s)
     buf_close(&b);
 }
 
-static bool is_ours(const struct confman_service *s, const struct jdoc *v)
+static bool is_same_service(const struct confman_service *s, const struct jdoc *v)
 {
     const struct jdoc *service = jdoc_get(v, "service");
     const struct jdoc *ns = service ? jdoc_member(v, SPAN("ns")) : NULL;
@@ -55,7 +56,7 @@ bool service_restore(struct confman_service *s, struct confman_error *error)
     bool ok = kept_read(s->cache_file, &arena, &text, why);
     if (ok && text.data) {
         ok = cache_body(text, &body, why);
-        if (ok && (jdoc_read(body, &arena, &v, &fault) != ERR_OK || !is_ours(s, v) ||
+        if (ok && (jdoc_read(body, &arena, &v, &fault) != ERR_OK || !is_same_service(s, v) ||
                    !service_news(s, v, &arena))) {
             snprintf(why, sizeof(why), "it is of another service");
             ok = false;

@@ -1,4 +1,5 @@
-/* What servers tell of a service, as seats: who has which place, weight and zone. */
+/* Applies the server's messages about a service to its list of instances (struct seat), each with
+ * an address, a weight and a zone. */
 #include <stdio.h>
 #include <stdlib.h>
 #include <strings.h>
@@ -6,11 +7,12 @@
 #include "confman/service_int.h"
 
 enum {
-    RESOLVE_MS = 30000,      /* how often a name is looked up */
-    RESOLVE_AGAIN_MS = 5000, /* when it had no address */
+    RESOLVE_MS = 30000,      /* interval between lookups of a host name */
+    RESOLVE_RETRY_MS = 5000, /* interval after a failed lookup */
 };
 
-/* Also for who opens a service, on his thread. */
+/* Reads the clock directly, because the caller may be an application thread that is opening a
+ * service. */
 static int64_t clock_ms(void)
 {
     return loop_clock_us() / 1000;
@@ -18,7 +20,7 @@ static int64_t clock_ms(void)
 
 /* ---- targets ---- */
 
-static void leave(struct confman_service *s, struct seat *seat)
+static void retire_target(struct confman_service *s, struct seat *seat)
 {
     if (seat->target) {
         seat->target->next = s->gone;
@@ -28,14 +30,15 @@ static void leave(struct confman_service *s, struct seat *seat)
     s->changed = true;
 }
 
-/* Calls that are under way stay with the target before. */
-static void settle(struct confman_service *s, struct seat *seat, const char *address)
+/* Gives an instance a new target if its address changed. Calls in flight stay with the old
+ * target. */
+static void set_target(struct confman_service *s, struct seat *seat, const char *address)
 {
     struct target *t = seat->target;
     if (t && t->port == seat->port && t->identity == seat->identity &&
         strcmp(t->address, address) == 0)
         return;
-    leave(s, seat);
+    retire_target(s, seat);
     t = aligned_alloc(BALANCE_LINE, (sizeof(*t) + BALANCE_LINE - 1) / BALANCE_LINE * BALANCE_LINE);
     CHECK(t != NULL);
     *t = (struct target){ .port = seat->port, .identity = seat->identity };
@@ -45,7 +48,7 @@ static void settle(struct confman_service *s, struct seat *seat, const char *add
     seat->target = t;
 }
 
-/* ---- names: what is no address has to be looked up ---- */
+/* ---- resolving host names ---- */
 
 static bool is_address(struct span host)
 {
@@ -66,8 +69,8 @@ static void resolve(struct confman_service *s, struct seat *seat)
     snprintf(name.port, sizeof(name.port), "%d", seat->port);
     bool ok = tcp_resolve(&name, &found, 1, why) && strlen(found.host) < ADDRESS_BYTES;
     if (ok)
-        settle(s, seat, found.host);
-    seat->resolve_ms = clock_ms() + (ok ? RESOLVE_MS : RESOLVE_AGAIN_MS);
+        set_target(s, seat, found.host);
+    seat->resolve_ms = clock_ms() + (ok ? RESOLVE_MS : RESOLVE_RETRY_MS);
 }
 
 int64_t service_resolve(struct confman_service *s, int64_t ms)
@@ -88,18 +91,18 @@ int64_t service_resolve(struct confman_service *s, int64_t ms)
     return ms;
 }
 
-/* ---- seats ---- */
+/* ---- instances ---- */
 
 static void free_seat(struct confman_service *s, struct seat *seat)
 {
     struct span texts[] = { seat->id, seat->host, seat->json };
-    leave(s, seat);
+    retire_target(s, seat);
     for (size_t i = 0; i < sizeof(texts) / sizeof(texts[0]); i++)
         mem_free(&s->alloc, (void *)(uintptr_t)texts[i].data, texts[i].len + 1);
     mem_free(&s->alloc, seat, sizeof(*seat));
 }
 
-static struct span keep(struct confman_service *s, struct span text)
+static struct span copy_text(struct confman_service *s, struct span text)
 {
     uint8_t *p = mem_alloc(&s->alloc, text.len + 1);
     if (text.len)
@@ -108,13 +111,13 @@ static struct span keep(struct confman_service *s, struct span text)
     return span_of(p, text.len);
 }
 
-static void change(struct confman_service *s, struct span *text, struct span to)
+static void replace_text(struct confman_service *s, struct span *text, struct span to)
 {
     if (span_equal(*text, to) && text->data)
         return;
     if (text->data)
         mem_free(&s->alloc, (void *)(uintptr_t)text->data, text->len + 1);
-    *text = keep(s, to);
+    *text = copy_text(s, to);
 }
 
 static void remove_seat(struct confman_service *s, uint64_t key)
@@ -131,13 +134,13 @@ static bool has_tag(const struct jdoc *tags, struct span tag)
 {
     for (uint32_t i = 0; i < tags->n; i++)
         if (tags->items[i].text.len == tag.len &&
-            strncasecmp((const char *)tags->items[i].text.data, (const char *)tag.data,
-                        tag.len) == 0)
+            strncasecmp((const char *)tags->items[i].text.data, (const char *)tag.data, tag.len) ==
+                0)
             return true;
     return false;
 }
 
-static void take_subsets(struct confman_service *s, struct seat *seat, const struct jdoc *tags)
+static void update_subsets(struct confman_service *s, struct seat *seat, const struct jdoc *tags)
 {
     const struct mesh_traffic *t = &s->policy->traffic;
     uint32_t subsets = 0;
@@ -147,7 +150,7 @@ static void take_subsets(struct confman_service *s, struct seat *seat, const str
     seat->subsets = subsets;
 }
 
-static void take(struct confman_service *s, const struct told_instance *told)
+static void update_instance(struct confman_service *s, const struct told_instance *told)
 {
     uint64_t key = hash_bytes(told->id, 0);
     const char *identity = told->mesh_port ? s->identity : NULL;
@@ -161,7 +164,7 @@ static void take(struct confman_service *s, const struct told_instance *told)
     if (!seat) {
         seat = mem_zero(&s->alloc, sizeof(*seat));
         seat->key = key;
-        seat->id = keep(s, told->id);
+        seat->id = copy_text(s, told->id);
         map_set(&s->by_id, key, seat);
         VEC_PUSH(&s->seats, &s->alloc, seat);
     }
@@ -173,16 +176,16 @@ static void take(struct confman_service *s, const struct told_instance *told)
     seat->home = home;
     seat->port = port;
     seat->identity = identity;
-    take_subsets(s, seat, told->tags);
+    update_subsets(s, seat, told->tags);
     seat->seen = true;
-    change(s, &seat->host, told->host);
-    change(s, &seat->json, told->json);
+    replace_text(s, &seat->host, told->host);
+    replace_text(s, &seat->json, told->json);
     if (!moved)
         return;
     char *address = (char *)(uintptr_t)seat->host.data;
     seat->resolve_ms = is_address(seat->host) ? 0 : clock_ms();
     if (!seat->resolve_ms)
-        settle(s, seat, address);
+        set_target(s, seat, address);
 }
 
 void service_forget(struct confman_service *s)
@@ -196,7 +199,8 @@ void service_forget(struct confman_service *s)
 
 /* ---- messages ---- */
 
-static bool take_all(struct confman_service *s, const struct jdoc *list, struct arena *arena)
+static bool update_instances(struct confman_service *s, const struct jdoc *list,
+                             struct arena *arena)
 {
     struct told_instance one;
     if (!jdoc_is(list, JDOC_ARRAY) || list->n + s->seats.n > 2 * (size_t)INSTANCES_MAX)
@@ -204,7 +208,7 @@ static bool take_all(struct confman_service *s, const struct jdoc *list, struct 
     for (uint32_t i = 0; i < list->n; i++) {
         if (!decode_instance(&list->items[i], arena, &one))
             return false;
-        take(s, &one);
+        update_instance(s, &one);
     }
     return true;
 }
@@ -221,8 +225,9 @@ static void drop_unseen(struct confman_service *s)
     }
 }
 
-/* Servers before this was told have no "out": then all of the zone are well. */
-static void take_out(struct confman_service *s, const struct jdoc *out)
+/* Reads how many instances in the client's zone are unavailable. Older servers send no "out" field;
+ * then all count as healthy. */
+static void update_unavailable(struct confman_service *s, const struct jdoc *out)
 {
     const struct jdoc *home =
         s->zone && jdoc_is(out, JDOC_OBJECT) ? jdoc_member(out, span_text(s->zone)) : NULL;
@@ -248,12 +253,12 @@ bool service_news(struct confman_service *s, const struct jdoc *told, struct are
     for (uint32_t i = 0; i < down->n; i++)
         if (jdoc_is(&down->items[i], JDOC_STRING))
             remove_seat(s, hash_bytes(down->items[i].text, 0));
-    if (!take_all(s, jdoc_member(told, SPAN("up")), arena) ||
-        !take_all(s, jdoc_member(told, SPAN("changed")), arena))
+    if (!update_instances(s, jdoc_member(told, SPAN("up")), arena) ||
+        !update_instances(s, jdoc_member(told, SPAN("changed")), arena))
         return false;
     if (all)
         drop_unseen(s);
-    take_out(s, jdoc_member(told, SPAN("out")));
+    update_unavailable(s, jdoc_member(told, SPAN("out")));
     s->changed = s->changed || !s->known;
     s->known = true;
     return true;

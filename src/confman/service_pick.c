@@ -1,14 +1,17 @@
-/* What callers' threads do for each call. Nothing here waits.
+/* Picks targets and records the outcome of calls, on the application's threads. Nothing here
+ * blocks.
  *
- * A table is read between two writes to the thread's stripe. Whoever has put another table in its
- * place frees the old one when it has seen each stripe empty since: who came in later has seen the
- * new one. All of it is sequentially consistent, for that is an argument about one order. */
+ * A thread increments its stripe's `inside` counter before it reads the table, and decrements it
+ * afterwards. After replacing a table, the client thread frees the old one once it has seen each
+ * stripe at zero: a thread that entered later has loaded the new table. This argument needs a
+ * single total order, so these operations are sequentially consistent. */
 #include <stdatomic.h>
 #include "confman/service_int.h"
 
 enum {
-    STRIPE_MOST = 4, /* that one keeps to itself of a count */
-    AGAIN = 15,      /* the lowest bits of confman_target.inside: tries before this one */
+    STRIPE_FLUSH_AT = 4, /* a stripe flushes its count to the shared total at this size */
+    TRIES_MASK =
+        15, /* mask for the low bits of confman_target.inside: the number of earlier tries */
 };
 
 static struct stripe *stripe_of(struct confman_service *s)
@@ -16,7 +19,7 @@ static struct stripe *stripe_of(struct confman_service *s)
     return &s->stripes[monitor_thread_place() % STRIPES];
 }
 
-/* Any numbers will do; two threads of one stripe may get the same. */
+/* A xorshift generator. Two threads on one stripe may get the same number, which is harmless. */
 static uint64_t next_random(struct stripe *me)
 {
     uint64_t x = atomic_load_explicit(&me->random, memory_order_relaxed);
@@ -27,19 +30,20 @@ static uint64_t next_random(struct stripe *me)
     return x * UINT64_C(0x2545f4914f6cdd1d);
 }
 
-/* ---- how many calls are under way ---- */
+/* ---- counting calls in flight ---- */
 
-/* Most of it stays in the stripe, so that threads do not write to one place. */
-static void count(struct confman_service *s, struct stripe *me, int32_t by)
+/* Adjusts the number of calls in flight. Small changes stay in the stripe, so that threads do not
+ * contend for one counter. */
+static void add_in_flight(struct confman_service *s, struct stripe *me, int32_t by)
 {
     int32_t now = atomic_fetch_add_explicit(&me->calls, by, memory_order_relaxed) + by;
-    if (now < STRIPE_MOST && now > -STRIPE_MOST)
+    if (now < STRIPE_FLUSH_AT && now > -STRIPE_FLUSH_AT)
         return;
     atomic_fetch_add_explicit(&s->calls, now, memory_order_relaxed);
     atomic_fetch_sub_explicit(&me->calls, now, memory_order_relaxed);
 }
 
-static int32_t count_all(struct confman_service *s, int32_t *again)
+static int32_t sum_in_flight(struct confman_service *s, int32_t *again)
 {
     int32_t calls = atomic_load_explicit(&s->calls, memory_order_relaxed);
     *again = 0;
@@ -53,7 +57,8 @@ static int32_t count_all(struct confman_service *s, int32_t *again)
 static bool is_full(struct confman_service *s, int32_t about)
 {
     int32_t again;
-    return about >= s->calls_max - STRIPES * STRIPE_MOST && count_all(s, &again) >= s->calls_max;
+    return about >= s->calls_max - STRIPES * STRIPE_FLUSH_AT &&
+           sum_in_flight(s, &again) >= s->calls_max;
 }
 
 /* ---- picking ---- */
@@ -77,7 +82,7 @@ static enum confman_code pick(struct confman_service *s, struct stripe *me,
     atomic_fetch_sub(&me->inside, 1);
     if (!t)
         return table ? CONFMAN_NOT_FOUND : CONFMAN_UNAVAILABLE;
-    count(s, me, 1);
+    add_in_flight(s, me, 1);
     out->address = t->address;
     out->port = t->port;
     out->identity = t->identity;
@@ -96,38 +101,39 @@ enum confman_code confman_pick(struct confman_service *s, uint64_t hash, struct 
 
 /* ---- reporting ---- */
 
-static void failed(struct confman_service *s, struct target *t)
+static void record_failure(struct confman_service *s, struct target *t)
 {
     uint32_t failures = atomic_fetch_add_explicit(&t->load.failures, 1, memory_order_relaxed) + 1;
     if (failures >= s->eject_failures && !atomic_exchange(&s->alarm, true))
         loop_wake(s->client->loop);
 }
 
-static void went_well(const struct confman_service *s, struct target *t)
+static void record_success(const struct confman_service *s, struct target *t)
 {
     uint32_t failures = atomic_load_explicit(&t->load.failures, memory_order_relaxed);
-    if (failures && failures < s->eject_failures) /* else it is being judged */
+    /* Otherwise ejection is pending, so the count is kept. */
+    if (failures && failures < s->eject_failures)
         atomic_store_explicit(&t->load.failures, 0, memory_order_relaxed);
 }
 
-/* The target may be gone when its calls have been counted down. */
+/* The target may be freed as soon as its call count has been decremented, so that comes last. */
 void confman_done(struct confman_service *s, const struct confman_target *t,
                   enum confman_outcome outcome, int64_t us)
 {
     if (!s || !t || !t->inside)
         return;
     uintptr_t inside = (uintptr_t)t->inside;
-    struct target *target = (struct target *)(inside & ~(uintptr_t)AGAIN);
+    struct target *target = (struct target *)(inside & ~(uintptr_t)TRIES_MASK);
     struct stripe *me = stripe_of(s);
     if (outcome == CONFMAN_FAILED)
-        failed(s, target);
+        record_failure(s, target);
     else if (outcome == CONFMAN_WELL)
-        went_well(s, target);
+        record_success(s, target);
     if (s->way == BALANCE_FASTEST && outcome != CONFMAN_QUIT && us >= 0)
         balance_heard(&target->load, us, monitor_clock_ms(), outcome == CONFMAN_FAILED);
-    if (inside & AGAIN)
+    if (inside & TRIES_MASK)
         atomic_fetch_sub_explicit(&me->again, 1, memory_order_relaxed);
-    count(s, me, -1);
+    add_in_flight(s, me, -1);
     atomic_fetch_sub_explicit(&target->load.calls, 1, memory_order_release);
 }
 
@@ -138,17 +144,17 @@ enum confman_code confman_pick_again(struct confman_service *s, struct confman_t
     if (!s || !t || !t->inside)
         return CONFMAN_MISUSE;
     struct stripe *me = stripe_of(s);
-    uintptr_t tries = (uintptr_t)t->inside & AGAIN;
-    /* Only compared, so it may be gone already. */
-    draw.avoid = (struct balance_target *)((uintptr_t)t->inside & ~(uintptr_t)AGAIN);
+    uintptr_t tries = (uintptr_t)t->inside & TRIES_MASK;
+    /* The pointer is only compared, so the target may already be freed. */
+    draw.avoid = (struct balance_target *)((uintptr_t)t->inside & ~(uintptr_t)TRIES_MASK);
     draw.hash = next_random(me);
     confman_done(s, t, CONFMAN_FAILED, -1);
     *t = (struct confman_target){ .address = NULL };
-    int32_t most = count_all(s, &again) * s->again_percent / 100;
+    int32_t most = sum_in_flight(s, &again) * s->again_percent / 100;
     if (tries >= s->tries_max || again >= (most > BALANCE_AGAIN_MIN ? most : BALANCE_AGAIN_MIN))
         return CONFMAN_BUSY;
     atomic_fetch_add_explicit(&me->again, 1, memory_order_relaxed);
-    enum confman_code code = pick(s, me, &draw, tries + (tries < AGAIN), t);
+    enum confman_code code = pick(s, me, &draw, tries + (tries < TRIES_MASK), t);
     if (code != CONFMAN_OK)
         atomic_fetch_sub_explicit(&me->again, 1, memory_order_relaxed);
     return code;

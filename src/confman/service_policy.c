@@ -1,13 +1,15 @@
-/* A service's settings in the mesh, which come with its instances: traffic, identity, callers. */
+/* A service's mesh settings, which arrive with its instances: traffic policy, identity and allowed
+ * callers. */
 #include "confman/service_int.h"
 
-static struct span text_in(const struct jdoc *told, const char *name, struct arena *arena)
+static struct span string_field(const struct jdoc *told, const char *name, struct arena *arena)
 {
     const struct jdoc *v = jdoc_get(told, name);
     return jdoc_is(v, JDOC_STRING) ? arena_copy(arena, v->text) : SPAN_NONE;
 }
 
-/* A config that this release cannot read means default traffic, and no known callers. */
+/* Parses the settings. A config that this release cannot parse results in the default traffic
+ * policy, and in no known callers. */
 static struct policy *read_policy(struct confman_service *s, const struct jdoc *told)
 {
     struct policy *p = mem_zero(&s->alloc, sizeof(*p));
@@ -21,9 +23,9 @@ static struct policy *read_policy(struct confman_service *s, const struct jdoc *
     if (told)
         jdoc_write(told, &json);
     p->json = arena_take(arena, &json);
-    p->domain = text_in(told, "domain", arena);
-    struct span traffic = text_in(told, "traffic", arena),
-                callers = text_in(told, "callers", arena);
+    p->domain = string_field(told, "domain", arena);
+    struct span traffic = string_field(told, "traffic", arena),
+                callers = string_field(told, "callers", arena);
     p->has_traffic = traffic.len && mesh_traffic_read(&(struct mesh_reader){ .arena = arena },
                                                       traffic, p->name, &p->traffic);
     if (!p->has_traffic)
@@ -43,12 +45,13 @@ void service_policy_close(struct policy *p)
     mem_free(alloc, p, sizeof(*p));
 }
 
-/* What the program's options say counts before the config. */
+/* The application's options take precedence over the config. */
 void service_policy(struct confman_service *s, const struct jdoc *told)
 {
     static const enum balance_way ways[] = { [MESH_PICK_LEAST] = BALANCE_LEAST,
                                              [MESH_PICK_ROUND] = BALANCE_ROUND,
-                                             /* only the program knows whether it passes a hash */
+                                             /* only the application knows whether it passes a
+                                              * hash */
                                              [MESH_PICK_HASH] = BALANCE_LEAST };
     struct policy *old = s->policy, *p = read_policy(s, told);
     const struct mesh_traffic *t = &p->traffic;
@@ -66,15 +69,15 @@ void service_policy(struct confman_service *s, const struct jdoc *told)
     service_policy_close(old);
 }
 
-struct question {
+struct call_check {
     struct confman_service *service;
     struct span peer, method, path;
     enum confman_code code;
 };
 
-static void judge(void *context)
+static void authorize_call(void *context)
 {
-    struct question *q = context;
+    struct call_check *q = context;
     struct mesh_name from;
     struct span domain;
     int rule;
@@ -96,8 +99,8 @@ enum confman_code confman_may_call(struct confman_service *s, const char *peer, 
     struct check_catch bug;
     if (!s || !peer || s->client->process != monitor_process())
         return CONFMAN_MISUSE;
-    struct question q = { s, span_text(peer), span_text(method ? method : ""),
-                          span_text(path ? path : ""), CONFMAN_BUG };
-    (void)check_caught(judge, &q, &bug);
+    struct call_check q = { s, span_text(peer), span_text(method ? method : ""),
+                            span_text(path ? path : ""), CONFMAN_BUG };
+    (void)check_caught(authorize_call, &q, &bug);
     return q.code;
 }

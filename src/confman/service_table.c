@@ -1,11 +1,12 @@
-/* From seats to the table that calls are picked from, and the end of what was before. */
+/* Builds the load-balancing table from a service's instances, and frees replaced tables and targets
+ * once they are unused. */
 #include <stdatomic.h>
 #include <stdlib.h>
 #include "confman/service_int.h"
 
-enum { RETIRED_MAX = 8 }; /* tables that wait for their end, before another one is built */
+enum { RETIRED_MAX = 8 }; /* no table is built while this many wait to be freed */
 
-/* ---- what was ---- */
+/* ---- freeing old tables and targets ---- */
 
 static uint64_t empty_stripes(struct confman_service *s)
 {
@@ -15,7 +16,7 @@ static uint64_t empty_stripes(struct confman_service *s)
     return out;
 }
 
-/* Those that no table has and no call hangs on. */
+/* Frees the removed targets that have no calls in flight. No table may refer to them any more. */
 static void clear_targets(struct confman_service *s)
 {
     struct target **at = &s->gone;
@@ -64,9 +65,9 @@ void service_clear_all(struct confman_service *s)
     }
 }
 
-/* ---- what is ---- */
+/* ---- building the current table ---- */
 
-/* subset: its bit; 0: all. */
+/* Collects the usable targets in a subset. `subset` is the subset's bit, or 0 for all instances. */
 static size_t targets_of(struct confman_service *s, uint32_t subset, struct balance_target **out)
 {
     size_t n = 0;
@@ -92,8 +93,8 @@ static struct balance_table *table_of(struct confman_service *s, uint32_t subset
     return balance_build(targets, n, zoned ? home : 0, s->way, &s->alloc);
 }
 
-/* A pick knows no path or headers, so the last route counts. The shares of empty subsets and of
- * other services go to the rest. */
+/* Builds the table from the last route, because a pick has no path or headers to match. The traffic
+ * shares of empty subsets and of other services are redistributed to the remaining subsets. */
 static struct balance_table *build(struct confman_service *s, struct balance_target **targets)
 {
     const struct mesh_traffic *t = &s->policy->traffic;

@@ -1,13 +1,14 @@
-/* The client's session across regions, and which region it talks to.
+/* Tracks the client's cross-region session token, and which region the client is connected to.
  *
- * Tokens are opaque. An answer's token covers all that its request carried, so it replaces those.
- * Tokens of requests that ran at the same time are sent side by side until an answer covers
+ * Tokens are opaque. The token in a response covers all tokens that its request carried, so it
+ * replaces them. Tokens from concurrent requests are all sent together, until a response covers
  * them. */
 #include <stdio.h>
 #include "confman/confman_int.h"
 
-/* Inside the lock. Drops the tokens that came before a position in the sequence of all bytes. */
-static void forget(struct confman *c, uint64_t position)
+/* Drops the tokens before `position`, an offset into all token bytes ever stored. The caller holds
+ * the lock. */
+static void drop_tokens_before(struct confman *c, uint64_t position)
 {
     if (position <= c->session_start)
         return;
@@ -16,11 +17,12 @@ static void forget(struct confman *c, uint64_t position)
     c->session_start = position;
 }
 
-/* Inside the lock. Each token ends with a comma. When there is no room the oldest ones go. */
-static void remember(struct confman *c, struct span token)
+/* Appends a token and a comma, dropping the oldest tokens if the buffer is full. The caller holds
+ * the lock. */
+static void append_token(struct confman *c, struct span token)
 {
     while (strlen(c->session) + token.len + 2 > sizeof(c->session))
-        forget(c, c->session_start + strcspn(c->session, ",") + 1);
+        drop_tokens_before(c, c->session_start + strcspn(c->session, ",") + 1);
     size_t used = strlen(c->session);
     snprintf(c->session + used, sizeof(c->session) - used, "%.*s,", SPAN_ARG(token));
 }
@@ -48,9 +50,10 @@ void session_hear(struct channel *k, const struct rpc *call, const struct http_h
     struct confman *c = k->client;
     if (span_is(h->name, "x-confman-session") && h->value.len && is_token(h->value)) {
         monitor_enter(c->monitor);
-        forget(c, call->session_end);
-        if (call->session_end >= c->session_set) /* else it would bring the old session back */
-            remember(c, h->value);
+        drop_tokens_before(c, call->session_end);
+        /* An older request would restore the replaced session. */
+        if (call->session_end >= c->session_set)
+            append_token(c, h->value);
         monitor_leave(c->monitor);
     } else if (span_is(h->name, "x-confman-region") && k == c->home && !call->writes &&
                h->value.len < sizeof(c->region) && !span_is(h->value, c->region)) {
@@ -81,10 +84,10 @@ enum confman_code confman_session_set(struct confman *c, const char *token,
     if (!is_token(text))
         return error_set(error, CONFMAN_INVALID, "this is not a session token");
     monitor_enter(c->monitor);
-    forget(c, c->session_start + strlen(c->session));
+    drop_tokens_before(c, c->session_start + strlen(c->session));
     c->session_set = ++c->session_start;
     if (text.len)
-        remember(c, text);
+        append_token(c, text);
     monitor_leave(c->monitor);
     return CONFMAN_OK;
 }

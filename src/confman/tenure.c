@@ -1,7 +1,7 @@
-/* Leases that are kept alive by the client's thread, with what hangs on them. A lease is asked for,
- * renewed three times in its life, and given back. A lock or an office is asked for with it, in one
- * call that the server answers when it is our turn (as etcd's recipe has it, so it may be asked for
- * again with the same lease). */
+/* Keeps leases alive on the client thread, along with the lock or leadership attached to them. A
+ * lease is granted, renewed three times per TTL, and finally revoked. A lock or leadership is
+ * requested with the lease, in one call that the server completes when the client acquires it. As
+ * in etcd's recipe, that call can be retried with the same lease. */
 #include <stdlib.h>
 #include "confman/tenure.h"
 #include "wire/protobuf/etcd_pb.h"
@@ -10,30 +10,30 @@
 enum {
     TENURE_TTL_S = 30,
     TENURE_TTL_MAX_S = 86400,
-    TENURE_RETRY_MS = 500,     /* after a failure */
-    TENURE_REFUSED_MS = 10000, /* after a refusal, which may be mended there */
+    TENURE_RETRY_MS = 500,     /* retry delay after a failure */
+    TENURE_REFUSED_MS = 10000, /* retry delay after a rejection, which an operator may fix */
 };
 #define FOREVER_MS (INT64_C(100) * 365 * 86400 * 1000)
 
-static void ignored(struct confman *c, struct rpc *call)
+static void discard_result(struct confman *c, struct rpc *call)
 {
     (void)c;
     rpc_free(call);
 }
 
-/* Wherever it is: nobody hears of its end. */
+/* Cancels a call in any state. Its result is discarded. */
 static void abandon(struct rpc **call)
 {
     if (!*call)
         return;
-    (*call)->on_done = ignored;
+    (*call)->on_done = discard_result;
     (*call)->owner = NULL;
     (*call)->deadline_ms = 1;
     *call = NULL;
 }
 
-static struct rpc *ask(struct tenure *t, const char *path, int64_t timeout_ms,
-                       void (*on_done)(struct confman *c, struct rpc *call))
+static struct rpc *new_call(struct tenure *t, const char *path, int64_t timeout_ms,
+                            void (*on_done)(struct confman *c, struct rpc *call))
 {
     struct rpc *call = rpc_new("POST");
     CHECK(call != NULL);
@@ -45,7 +45,7 @@ static struct rpc *ask(struct tenure *t, const char *path, int64_t timeout_ms,
     return call;
 }
 
-static void put_off(struct tenure *t, const struct confman_error *error)
+static void schedule_retry(struct tenure *t, const struct confman_error *error)
 {
     t->due_ms =
         client_now(t->client) + (error_refuses(error->code) ? TENURE_REFUSED_MS : TENURE_RETRY_MS);
@@ -55,9 +55,9 @@ static void put_off(struct tenure *t, const struct confman_error *error)
     monitor_leave(t->client->monitor);
 }
 
-/* ---- the lock or office ---- */
+/* ---- the lock or leadership ---- */
 
-static void taken(struct confman *c, struct rpc *call)
+static void on_acquired(struct confman *c, struct rpc *call)
 {
     struct tenure *t = call->owner;
     struct pb_lock_response lock = { .key = SPAN_NONE };
@@ -83,17 +83,17 @@ static void taken(struct confman *c, struct rpc *call)
     } else {
         if (call->error.code == CONFMAN_OK)
             error_set(&call->error, CONFMAN_PROTOCOL, "the answer makes no sense");
-        put_off(t, &call->error);
+        schedule_retry(t, &call->error);
     }
     arena_close(&arena);
     rpc_free(call);
 }
 
-static void take(struct tenure *t)
+static void start_acquire(struct tenure *t)
 {
     bool lock = t->kind == TENURE_LOCK;
-    t->taking =
-        ask(t, lock ? "/v3lockpb.Lock/Lock" : "/v3electionpb.Election/Campaign", FOREVER_MS, taken);
+    t->taking = new_call(t, lock ? "/v3lockpb.Lock/Lock" : "/v3electionpb.Election/Campaign",
+                         FOREVER_MS, on_acquired);
     struct pb_lock_request l = { .name = buf_all(&t->name), .lease = t->lease };
     struct pb_campaign_request e = { .name = l.name,
                                      .lease = t->lease,
@@ -107,8 +107,9 @@ static void take(struct tenure *t)
 
 /* ---- the lease ---- */
 
-/* ttl_s 0: it has ended, and so has all that hung on it. An election begins anew. */
-static void lives(struct tenure *t, int64_t lease, int64_t ttl_s)
+/* Records the lease's new TTL. If ttl_s is 0, the lease has expired and the lock or leadership is
+ * lost; an election then starts again. */
+static void update_lease(struct tenure *t, int64_t lease, int64_t ttl_s)
 {
     struct confman *c = t->client;
     bool ended = ttl_s <= 0;
@@ -124,7 +125,7 @@ static void lives(struct tenure *t, int64_t lease, int64_t ttl_s)
     t->due_ms = client_now(c) + (ended ? 0 : ttl_s * 1000 / 3);
 }
 
-static void granted(struct confman *c, struct rpc *call)
+static void on_granted(struct confman *c, struct rpc *call)
 {
     struct tenure *t = call->owner;
     struct pb_lease_grant_response r;
@@ -137,14 +138,14 @@ static void granted(struct confman *c, struct rpc *call)
          pb_lease_grant_response_decode(message, &arena, &r) != ERR_OK || !r.id || r.ttl <= 0))
         error_set(&call->error, CONFMAN_PROTOCOL, "the answer makes no sense");
     if (call->error.code == CONFMAN_OK)
-        lives(t, r.id, r.ttl);
+        update_lease(t, r.id, r.ttl);
     else
-        put_off(t, &call->error);
+        schedule_retry(t, &call->error);
     arena_close(&arena);
     rpc_free(call);
 }
 
-static void renewed(struct confman *c, struct rpc *call)
+static void on_renewed(struct confman *c, struct rpc *call)
 {
     struct tenure *t = call->owner;
     struct pb_lease_keep_alive_response r = { .ttl = 0 };
@@ -155,14 +156,14 @@ static void renewed(struct confman *c, struct rpc *call)
     bool ok = call->error.code == CONFMAN_OK && rpc_message(call, &message) &&
               pb_lease_keep_alive_response_decode(message, &arena, &r) == ERR_OK;
     if (ok || call->error.code == CONFMAN_NOT_FOUND)
-        lives(t, t->lease, r.ttl);
+        update_lease(t, t->lease, r.ttl);
     else
         t->due_ms = client_now(c) + TENURE_RETRY_MS;
     arena_close(&arena);
     rpc_free(call);
 }
 
-static void revoked(struct confman *c, struct rpc *call)
+static void on_revoked(struct confman *c, struct rpc *call)
 {
     struct tenure *t = call->owner;
     (void)c;
@@ -170,7 +171,7 @@ static void revoked(struct confman *c, struct rpc *call)
     rpc_free(call);
 }
 
-static void see_to_lease(struct tenure *t)
+static void send_lease_request(struct tenure *t)
 {
     struct pb_lease_grant_request grant = { .ttl = t->ttl_s };
     struct pb_lease_keep_alive_request keep = { .id = t->lease };
@@ -178,24 +179,25 @@ static void see_to_lease(struct tenure *t)
     int64_t timeout_ms = t->client->timeout_ms;
     t->asked_ms = loop_lasting_ms();
     if (t->leaving) {
-        t->asking = ask(t, "/etcdserverpb.Lease/LeaseRevoke", timeout_ms, revoked);
+        t->asking = new_call(t, "/etcdserverpb.Lease/LeaseRevoke", timeout_ms, on_revoked);
         pb_lease_revoke_request_encode(&revoke, &t->asking->body);
     } else if (t->lease) {
-        /* Not longer than it may take: the time that counts is that of the first try. */
-        t->asking =
-            ask(t, "/etcdserverpb.Lease/LeaseKeepAlive",
-                t->ttl_s * 1000 / 3 < timeout_ms ? t->ttl_s * 1000 / 3 : timeout_ms, renewed);
+        /* The timeout is at most a third of the TTL, because the renewed TTL is counted from the
+         * first attempt. */
+        t->asking = new_call(t, "/etcdserverpb.Lease/LeaseKeepAlive",
+                             t->ttl_s * 1000 / 3 < timeout_ms ? t->ttl_s * 1000 / 3 : timeout_ms,
+                             on_renewed);
         pb_lease_keep_alive_request_encode(&keep, &t->asking->body);
     } else {
-        t->asking = ask(t, "/etcdserverpb.Lease/LeaseGrant", timeout_ms, granted);
+        t->asking = new_call(t, "/etcdserverpb.Lease/LeaseGrant", timeout_ms, on_granted);
         pb_lease_grant_request_encode(&grant, &t->asking->body);
     }
     rpc_start(t->client, t->asking);
 }
 
-/* ---- turns ---- */
+/* ---- the client thread ---- */
 
-/* True: it has ended. */
+/* Sends the requests that are due. Returns true once closing has finished. */
 static bool step(struct tenure *t)
 {
     struct confman *c = t->client;
@@ -206,22 +208,22 @@ static bool step(struct tenure *t)
     if (closing) {
         abandon(&t->taking);
         if (t->lease && !t->leaving)
-            abandon(&t->asking); /* to renew it */
+            abandon(&t->asking); /* cancels a renewal in flight */
         if (t->asking)
             return false;
         if (!t->lease || t->leaving)
             return true;
         t->leaving = true;
-        see_to_lease(t);
+        send_lease_request(t);
         return false;
     }
     if (t->over)
         return false;
     if (!t->asking && due)
-        see_to_lease(t);
+        send_lease_request(t);
     if (t->lease && t->kind != TENURE_LEASE && !t->held && !t->taking &&
         (due || t->error.code == CONFMAN_OK))
-        take(t);
+        start_acquire(t);
     return false;
 }
 
@@ -260,9 +262,9 @@ int64_t tenure_wait_ms(const struct confman *c, int64_t ms)
     return ms;
 }
 
-/* ---- callers ---- */
+/* ---- functions called by application threads ---- */
 
-struct opening {
+struct open_args {
     struct work work;
     struct tenure *tenure;
     const char *name, *value;
@@ -271,7 +273,7 @@ struct opening {
 
 static void do_open(void *context)
 {
-    struct opening *p = context;
+    struct open_args *p = context;
     struct tenure *t = p->tenure;
     struct confman *c = p->work.c;
     bool named =
@@ -304,7 +306,7 @@ enum confman_code tenure_open(struct confman *c, enum tenure_kind kind, const ch
                               const char *value, int64_t ttl_ms, struct tenure **out,
                               struct confman_error *error)
 {
-    struct opening p = { .name = name, .value = value, .ttl_ms = ttl_ms };
+    struct open_args p = { .name = name, .value = value, .ttl_ms = ttl_ms };
     p.tenure = calloc(1, sizeof(*p.tenure));
     if (!p.tenure)
         return error_set(error, CONFMAN_NO_MEMORY, "no memory");
@@ -333,7 +335,7 @@ static void do_close(void *context)
         (void)client_wait(c, loop_clock_us() + 1000000);
     bool closed = t->closed;
     monitor_leave(c->monitor);
-    if (closed) /* else the thread has stopped in the middle of it */
+    if (closed) /* otherwise the client thread broke while still using the struct */
         free_tenure(t);
 }
 
@@ -344,7 +346,7 @@ void tenure_close(struct tenure *t)
         (void)check_caught(do_close, t, &bug);
 }
 
-static bool has_it(const struct tenure *t)
+static bool is_acquired(const struct tenure *t)
 {
     return t->lease && (t->kind == TENURE_LEASE || t->held);
 }
@@ -361,9 +363,9 @@ enum confman_code tenure_wait(struct tenure *t, int64_t timeout_ms, struct confm
         return e->code;
     bool in_time = true;
     monitor_enter(c->monitor);
-    while (!has_it(t) && !t->over && !c->broken && !error_refuses(t->error.code) && in_time)
+    while (!is_acquired(t) && !t->over && !c->broken && !error_refuses(t->error.code) && in_time)
         in_time = client_wait(c, until_us);
-    if (!has_it(t)) {
+    if (!is_acquired(t)) {
         *e = t->error;
         if (t->over)
             error_set(e, CONFMAN_NOT_FOUND, "its lease has ended");
@@ -381,7 +383,7 @@ int64_t tenure_left_ms(struct tenure *t)
     if (!t)
         return 0;
     monitor_enter(t->client->monitor);
-    int64_t left_ms = has_it(t) ? t->until_ms - loop_lasting_ms() : 0;
+    int64_t left_ms = is_acquired(t) ? t->until_ms - loop_lasting_ms() : 0;
     monitor_leave(t->client->monitor);
     return left_ms > 0 ? left_ms : 0;
 }

@@ -1,4 +1,4 @@
-/* tenure: a lease that is kept alive, and the lock or the office that hangs on it. */
+/* tenure: a lease that the client keeps alive, and the lock or leadership attached to it. */
 #pragma once
 #include "confman/confman_int.h"
 
@@ -11,26 +11,30 @@ struct tenure {
     struct alloc alloc;
     struct buf name, value;
     int64_t ttl_s;
-    /* under the lock: */
+    /* Protected by the client's lock: */
     bool closing, closed;
-    bool held;        /* a lock or office is ours, as far as the servers have told */
-    bool over;        /* its lease has ended: it never comes back */
-    int64_t lease;    /* 0: none */
-    int64_t until_ms; /* of loop_lasting_ms: the lease lives until then at least */
-    struct buf key;   /* of a lock */
+    bool held;        /* the server has confirmed the lock or leadership */
+    bool over;        /* the lease has expired, and will not be replaced */
+    int64_t lease;    /* lease ID, or 0 */
+    int64_t until_ms; /* the lease lasts at least until this loop_lasting_ms time */
+    struct buf key;   /* the lock's key */
     struct confman_error error;
-    /* the client's thread's: */
-    struct rpc *asking; /* for the lease */
-    struct rpc *taking; /* for the lock or office; waits for as long as others have it */
+    /* Used only by the client thread: */
+    struct rpc *asking; /* the grant, renewal or revocation in flight */
+    /* The lock or campaign request; pending while another client is the holder. */
+    struct rpc *taking;
     int64_t asked_ms, due_ms;
     bool leaving;
 };
 
-/* Checks what a caller gave, and hands it to the client's thread. name, value: NULL is none. */
+/* Validates the arguments and hands the new tenure to the client thread. name and value may be
+ * NULL. */
 enum confman_code tenure_open(struct confman *c, enum tenure_kind kind, const char *name,
                               const char *value, int64_t ttl_ms, struct tenure **out,
                               struct confman_error *error);
 void tenure_close(struct tenure *t);
-/* Until it has what it wants. CONFMAN_BUSY, CONFMAN_UNAVAILABLE, or what the server refuses. */
+/* Waits until the lease, lock or leadership is acquired. Fails with CONFMAN_BUSY,
+ * CONFMAN_UNAVAILABLE, or the server's error. */
 enum confman_code tenure_wait(struct tenure *t, int64_t timeout_ms, struct confman_error *error);
+/* Returns how long the lease, lock or leadership is certain to last; 0 if it is not held. */
 int64_t tenure_left_ms(struct tenure *t);

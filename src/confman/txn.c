@@ -1,4 +1,5 @@
-/* Transactions of keys: conditions, then, otherwise. */
+/* Key-value transactions (conditions, "then" and "otherwise" operations), and the query for an
+ * election's leader. */
 #include <stdio.h>
 #include <stdlib.h>
 #include "confman/confman_int.h"
@@ -7,36 +8,37 @@
 
 enum { OPERATIONS_MAX = 10000 };
 
-/* What callers get, with the memory that it stands in. */
-struct kept {
-    struct confman_result result; /* first */
+/* The result returned to the caller, together with the memory that backs it. */
+struct owned_result {
+    struct confman_result result; /* must be the first field */
     struct alloc alloc;
     struct arena arena;
 };
 
 void confman_result_free(struct confman_result *result)
 {
-    struct kept *k = (struct kept *)(void *)result;
+    struct owned_result *k = (struct owned_result *)(void *)result;
     if (!k)
         return;
     arena_close(&k->arena);
     free(k);
 }
 
-static struct kept *keep_open(void)
+static struct owned_result *new_result(void)
 {
-    struct kept *k = calloc(1, sizeof(*k));
+    struct owned_result *k = calloc(1, sizeof(*k));
     CHECK(k != NULL); /* caught by work_run */
     alloc_heap(&k->alloc);
     arena_open(&k->arena, &k->alloc);
     return k;
 }
 
-/* ---- what is asked for ---- */
+/* ---- encoding the request ---- */
 
 static bool write_condition(const struct confman_condition *c, struct pb_compare *out)
 {
-    static const uint32_t fields[] = { 4, 5, 6, 7, 8 }; /* of target_union, by property */
+    /* target_union field number for each property. */
+    static const uint32_t fields[] = { 4, 5, 6, 7, 8 };
     if (!c->key || !c->key[0] || (unsigned)c->property > CONFMAN_KEY_LEASE ||
         (unsigned)c->relation > CONFMAN_NOT_EQUAL ||
         (c->property == CONFMAN_KEY_VALUE && c->value_size && !c->value))
@@ -53,8 +55,9 @@ static bool write_condition(const struct confman_condition *c, struct pb_compare
     return true;
 }
 
-/* The first key that does not begin so; "\0": there is none, up to the end. */
-static struct span end_of(struct span prefix, struct arena *arena)
+/* Returns the first key after all keys with the prefix, or "\0" (no upper limit) if there is
+ * none. */
+static struct span prefix_end(struct span prefix, struct arena *arena)
 {
     struct span end = arena_copy(arena, prefix);
     uint8_t *bytes = (uint8_t *)(uintptr_t)end.data;
@@ -70,12 +73,12 @@ static bool write_operation(const struct confman_operation *o, struct arena *are
                             struct pb_request_op *out)
 {
     struct span key = o->key ? span_text(o->key) : SPAN_NONE;
-    struct span end = o->prefix ? end_of(key, arena) : SPAN_NONE;
+    struct span end = o->prefix ? prefix_end(key, arena) : SPAN_NONE;
     if (!o->key || (!key.len && !o->prefix) || (o->verb == CONFMAN_WRITE && o->prefix) ||
         (o->value_size && !o->value))
         return false;
     if (!key.len)
-        key = span_of("", 1); /* all */
+        key = span_of("", 1); /* all keys */
     if (o->verb == CONFMAN_READ) {
         out->request_range = ARENA_NEW(arena, struct pb_range_request);
         *out->request_range = (struct pb_range_request){ .key = key, .range_end = end };
@@ -123,9 +126,9 @@ static bool write_txn(const struct confman_txn *txn, struct arena *arena, struct
     return ok;
 }
 
-/* ---- what is answered ---- */
+/* ---- decoding the response ---- */
 
-static void take_key(const struct pb_key_value *kv, struct arena *arena, struct confman_key *out)
+static void copy_key(const struct pb_key_value *kv, struct arena *arena, struct confman_key *out)
 {
     *out = (struct confman_key){ .key = arena_text(arena, kv->key),
                                  .value = arena_text(arena, kv->value),
@@ -136,7 +139,7 @@ static void take_key(const struct pb_key_value *kv, struct arena *arena, struct 
                                  .lease = kv->lease };
 }
 
-static void take_effect(const struct pb_response_op *r, struct arena *arena,
+static void copy_effect(const struct pb_response_op *r, struct arena *arena,
                         struct confman_effect *out)
 {
     if (r->which_response == 3 && r->response_delete_range)
@@ -147,21 +150,22 @@ static void take_effect(const struct pb_response_op *r, struct arena *arena,
         return;
     struct confman_key *keys = ARENA_ARRAY(arena, struct confman_key, r->response_range->n_kvs + 1);
     for (size_t i = 0; i < r->response_range->n_kvs; i++)
-        take_key(&r->response_range->kvs[i], arena, &keys[i]);
+        copy_key(&r->response_range->kvs[i], arena, &keys[i]);
     out->count = r->response_range->n_kvs;
     out->keys = keys;
 }
 
-static bool take_result(struct span message, struct arena *scratch, struct confman_result **out)
+static bool read_txn_response(struct span message, struct arena *scratch,
+                              struct confman_result **out)
 {
     struct pb_txn_response r;
     if (pb_txn_response_decode(message, scratch, &r) != ERR_OK)
         return false;
-    struct kept *k = keep_open();
+    struct owned_result *k = new_result();
     struct confman_effect *effects =
         ARENA_ARRAY(&k->arena, struct confman_effect, r.n_responses + 1);
     for (size_t i = 0; i < r.n_responses; i++)
-        take_effect(&r.responses[i], &k->arena, &effects[i]);
+        copy_effect(&r.responses[i], &k->arena, &effects[i]);
     k->result = (struct confman_result){ .held = r.succeeded,
                                          .revision = r.header ? r.header->revision : 0,
                                          .count = r.n_responses,
@@ -170,33 +174,34 @@ static bool take_result(struct span message, struct arena *scratch, struct confm
     return true;
 }
 
-static bool take_leader(struct span message, struct arena *scratch, struct confman_result **out)
+static bool read_leader_response(struct span message, struct arena *scratch,
+                                 struct confman_result **out)
 {
     struct pb_leader_response r;
     if (pb_leader_response_decode(message, scratch, &r) != ERR_OK || !r.kv)
         return false;
-    struct kept *k = keep_open();
+    struct owned_result *k = new_result();
     struct confman_effect *effect = ARENA_NEW(&k->arena, struct confman_effect);
     struct confman_key *key = ARENA_NEW(&k->arena, struct confman_key);
-    take_key(r.kv, &k->arena, key);
+    copy_key(r.kv, &k->arena, key);
     *effect = (struct confman_effect){ 1, key };
     k->result = (struct confman_result){ 1, r.header ? r.header->revision : 0, 1, effect };
     *out = &k->result;
     return true;
 }
 
-/* ---- callers ---- */
+/* ---- public API ---- */
 
-struct asking {
+struct call_args {
     struct work work;
     const struct confman_txn *txn;
     const char *name;
     struct confman_result **out;
 };
 
-static void ask(struct asking *a, const char *path, const struct buf *body, bool writes,
-                bool (*take)(struct span message, struct arena *scratch,
-                             struct confman_result **out))
+static void call_grpc(struct call_args *a, const char *path, const struct buf *body, bool writes,
+                      bool (*take)(struct span message, struct arena *scratch,
+                                   struct confman_result **out))
 {
     struct confman_error *error = a->work.error;
     struct arena scratch;
@@ -219,7 +224,7 @@ static void ask(struct asking *a, const char *path, const struct buf *body, bool
 
 static void do_txn(void *context)
 {
-    struct asking *a = context;
+    struct call_args *a = context;
     struct arena arena;
     struct alloc alloc;
     struct buf body;
@@ -228,7 +233,7 @@ static void do_txn(void *context)
     arena_open(&arena, &alloc);
     buf_open(&body, &alloc);
     if (write_txn(a->txn, &arena, &body, &writes))
-        ask(a, "/etcdserverpb.KV/Txn", &body, writes, take_result);
+        call_grpc(a, "/etcdserverpb.KV/Txn", &body, writes, read_txn_response);
     else
         error_set(a->work.error, CONFMAN_INVALID,
                   "a condition or an operation without a key, or of no known kind");
@@ -239,7 +244,7 @@ static void do_txn(void *context)
 enum confman_code confman_txn(struct confman *c, const struct confman_txn *txn,
                               struct confman_result **result, struct confman_error *error)
 {
-    struct asking a = { .txn = txn, .out = result };
+    struct call_args a = { .txn = txn, .out = result };
     if (result)
         *result = NULL;
     if (!txn || txn->size < offsetof(struct confman_txn, otherwise_count) + sizeof(size_t))
@@ -249,15 +254,16 @@ enum confman_code confman_txn(struct confman *c, const struct confman_txn *txn,
 
 static void do_leader(void *context)
 {
-    struct asking *a = context;
+    struct call_args *a = context;
     struct pb_leader_request m = { .name = span_text(a->name) };
     struct alloc alloc;
     struct buf body;
     alloc_heap(&alloc);
     buf_open(&body, &alloc);
     pb_leader_request_encode(&m, &body);
-    ask(a, "/v3electionpb.Election/Leader", &body, false, take_leader);
-    if (strcmp(a->work.error->text, "election: no leader") == 0) /* it has no code of its own */
+    call_grpc(a, "/v3electionpb.Election/Leader", &body, false, read_leader_response);
+    /* This error has no code of its own. */
+    if (strcmp(a->work.error->text, "election: no leader") == 0)
         a->work.error->code = CONFMAN_NOT_FOUND;
     buf_close(&body);
 }
@@ -265,7 +271,7 @@ static void do_leader(void *context)
 enum confman_code confman_leader(struct confman *c, const char *name, struct confman_result **out,
                                  struct confman_error *error)
 {
-    struct asking a = { .name = name, .out = out };
+    struct call_args a = { .name = name, .out = out };
     if (!out || !name || !name[0])
         return error_set(error, CONFMAN_MISUSE, "out is NULL, or there is no name");
     *out = NULL;
