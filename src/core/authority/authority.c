@@ -1,4 +1,4 @@
-/* The shared record of the authority, and its steps. */
+/* Encodes the shared record of the certificate authority (CA) and advances its rotation. */
 #include "core/authority/authority_int.h"
 
 static void layout(struct codec *c, struct authority *a)
@@ -68,7 +68,7 @@ void authority_join_write(const struct authority_join *j, struct buf *out)
     join_layout(&(struct codec){ .out = out }, &copy);
 }
 
-/* ---- steps ---- */
+/* ---- rotation steps ---- */
 
 size_t authority_signers(const struct authority *a)
 {
@@ -104,7 +104,7 @@ void authority_trust(const struct authority *a, struct arena *arena, struct auth
 enum authority_task authority_due(const struct authority *a, int64_t now_s)
 {
     const struct authority_signer *s = &a->signers[0];
-    if (a->step != AUTHORITY_STEADY) /* no certificate outlasts its issuer */
+    if (a->step != AUTHORITY_STEADY) /* No certificate outlives its issuer. */
         return now_s >= a->step_until_s || now_s >= s->issuer_until_s ? AUTHORITY_ADVANCE
                                                                       : AUTHORITY_WAIT;
     if (!s->root_key.len)
@@ -118,7 +118,8 @@ enum authority_task authority_due(const struct authority *a, int64_t now_s)
 void authority_advance(struct authority *a, int64_t now_s, bool forced)
 {
     a->epoch++;
-    if (a->step_until_s < now_s + a->ttl_s) /* else older certificates had a longer life */
+    /* Keep a later deadline: older certificates may have a longer TTL. */
+    if (a->step_until_s < now_s + a->ttl_s)
         a->step_until_s = now_s + a->ttl_s;
     if (a->step++ < AUTHORITY_SWITCHED)
         return;

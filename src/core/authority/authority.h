@@ -1,13 +1,16 @@
-/* authority: the stored state of the mesh's certificate authority, and when it moves on.
+/* authority: the stored state of the mesh's certificate authority (CA), and its rotation schedule.
  *
- * One record holds all of it, so each step is one write. A root or an issuer is replaced in steps:
- * the new one is announced; it signs; the old one goes. Each step lasts as long as a certificate,
- * and every certificate comes with the roots and revocation lists of its day. So whoever holds a
- * valid certificate already trusts what the next step brings.
+ * One record holds the whole state, so each step is one write. A root or an issuer is rotated in
+ * three steps: the new one is announced, it starts signing, and the old one is removed. Each step
+ * lasts one certificate lifetime, and every certificate is delivered with the current roots and
+ * revocation lists. The holder of a valid certificate therefore already trusts the signer of the
+ * next step.
  *
- * With regions that record is the home's, and each region has one more: see "regions" below.
+ * With regions, the home region owns that record, and each region has an additional record; see
+ * "regions" below.
  *
- * Certificates are PEM, private keys are sealed, times are seconds since 1970. Pure. */
+ * Certificates are PEM, private keys are sealed, and times are Unix seconds. This module does no
+ * I/O. */
 #pragma once
 #include "base/arena.h"
 #include "base/buf.h"
@@ -15,23 +18,25 @@
 enum {
     AUTHORITY_DAY_S = 86400,
     AUTHORITY_ROOT_S = 3650 * AUTHORITY_DAY_S,
-    AUTHORITY_ROOT_LEFT_S = 730 * AUTHORITY_DAY_S, /* then it is replaced */
-    AUTHORITY_ISSUER_S = 365 * AUTHORITY_DAY_S,    /* replaced at half */
+    /* A root is rotated when less than this lifetime remains. */
+    AUTHORITY_ROOT_LEFT_S = 730 * AUTHORITY_DAY_S,
+    AUTHORITY_ISSUER_S = 365 * AUTHORITY_DAY_S, /* rotated after half its lifetime */
     AUTHORITY_WARN_S = 60 * AUTHORITY_DAY_S,
     AUTHORITY_TTL_MIN_S = 10,
     AUTHORITY_TTL_MAX_S = 30 * AUTHORITY_DAY_S,
-    AUTHORITY_SKEW_S = 600,                  /* certificates are valid from so long ago */
-    AUTHORITY_GRACE_S = 7 * AUTHORITY_DAY_S, /* an expired one still renews itself */
+    AUTHORITY_SKEW_S = 600, /* certificates are backdated by this much */
+    /* An expired certificate can still be renewed for this long. */
+    AUTHORITY_GRACE_S = 7 * AUTHORITY_DAY_S,
     AUTHORITY_REVOKED_MAX = 1000,
     AUTHORITY_JOIN_S = 600,
-    AUTHORITY_JOIN_KEPT_S = 3600, /* after its end, to say why it is refused */
-    AUTHORITY_JOINS_MAX = 10000,  /* tokens; also the uses of one */
+    AUTHORITY_JOIN_KEPT_S = 3600, /* an expired join token is kept this long, to explain refusals */
+    AUTHORITY_JOINS_MAX = 10000,  /* limit on join tokens, and on the uses of one token */
 };
 
 enum authority_step { AUTHORITY_STEADY, AUTHORITY_ANNOUNCED, AUTHORITY_SWITCHED };
 
 struct authority_signer {
-    struct span root, root_key; /* root_key empty: the operator keeps it */
+    struct span root, root_key; /* root_key is empty if the operator holds the key */
     struct span issuer, issuer_key, revocations;
     int64_t root_until_s, issuer_until_s;
 };
@@ -39,13 +44,13 @@ struct authority_signer {
 struct authority {
     struct span domain;
     int64_t ttl_s;
-    int64_t version; /* counts every change */
-    int64_t epoch;   /* counts steps */
+    int64_t version; /* incremented on every change */
+    int64_t epoch;   /* incremented on every rotation step */
     int64_t step;    /* enum authority_step */
     int64_t step_until_s;
-    struct authority_signer signers[2]; /* the second one is the new one, unless STEADY */
-    struct span retired;                /* the last issuer: its certificates may still renew */
-    struct span *revoked;               /* serials; room for AUTHORITY_REVOKED_MAX */
+    struct authority_signer signers[2]; /* during a rotation, [1] is the new signer */
+    struct span retired;  /* the previous issuer, whose certificates can still be renewed */
+    struct span *revoked; /* serial numbers; capacity AUTHORITY_REVOKED_MAX */
     int64_t *revoked_until_s;
     size_t n_revoked;
 };
@@ -53,106 +58,116 @@ struct authority {
 bool authority_read(struct span value, struct arena *arena, struct authority *out);
 void authority_write(const struct authority *a, struct buf *out);
 
-size_t authority_signers(const struct authority *a); /* how many count: 1 or 2 */
+/* Returns the number of signers in use: 1, or 2 during a rotation. */
+size_t authority_signers(const struct authority *a);
 const struct authority_signer *authority_active(const struct authority *a);
 struct authority_trust {
     struct span roots, revocations, issuers;
-    struct span renewers; /* issuers and the retired one */
-    int64_t version;      /* rises when they change */
+    struct span renewers; /* issuers accepted for renewal, including the retired issuer */
+    int64_t version;      /* increases when the other fields change */
 };
 void authority_trust(const struct authority *a, struct arena *arena, struct authority_trust *out);
 
 enum authority_task { AUTHORITY_WAIT, AUTHORITY_ADVANCE, AUTHORITY_NEW_ISSUER, AUTHORITY_NEW_ROOT };
 enum authority_task authority_due(const struct authority *a, int64_t now_s);
-/* The next step; from STEADY, signers[1] must be filled in. forced: the old issuer may be in the
- * wrong hands, so its certificates do not renew once it has gone. */
+/* Moves to the next rotation step. When leaving STEADY, signers[1] must be filled in. forced means
+ * that the old issuer may be compromised, so its certificates cannot be renewed once it is
+ * removed. */
 void authority_advance(struct authority *a, int64_t now_s, bool forced);
 
 bool authority_is_revoked(const struct authority *a, struct span serial);
-/* Also forgets serials that have expired anyway. False: AUTHORITY_REVOKED_MAX. */
+/* Revokes a serial, and drops the serials of certificates that have expired. Returns false if
+ * AUTHORITY_REVOKED_MAX is reached. */
 bool authority_revoke(struct authority *a, struct span serial, int64_t now_s);
 
 /* A join token's record. */
 struct authority_join {
     struct span service; /* "NS/SERVICE" */
     int64_t uses, until_s;
-    struct span last; /* a hash of the request that used it last, which may be repeated */
+    struct span last; /* hash of the last request that used the token, which may be retried */
 };
 bool authority_join_read(struct span value, struct authority_join *out);
 void authority_join_write(const struct authority_join *j, struct buf *out);
 
 /* ---- regions ----
  *
- * Beside each shared issuer a region has one of its own, under the same root. It counts and goes
- * with the shared one, so one rotation replaces all. Envoy refuses the certificates of an issuer
- * whose revocation list it lacks. So a new issuer signs only when every region has been handing out
- * its list for the life of a certificate; until then the shared one does. */
+ * For each shared issuer, a region has its own issuer under the same root. The regional issuer is
+ * trusted and removed together with the shared one, so one rotation replaces all of them. Envoy
+ * rejects the certificates of an issuer whose revocation list it lacks. A new regional issuer
+ * therefore signs only after every region has distributed its list for one certificate lifetime.
+ * Until then the shared issuer signs. */
 
 enum {
-    AUTHORITY_ISSUERS_MAX = 3, /* of a region: beside both signers and the retired issuer */
+    AUTHORITY_ISSUERS_MAX = 3, /* per region: one for each signer and for the retired issuer */
     AUTHORITY_KNOWN_MAX = 64,
     AUTHORITY_REGION_REVOKED_MAX = 100,
 };
 
 struct authority_issuer {
-    int64_t parent; /* a hash of the shared issuer */
+    int64_t parent; /* hash of the shared issuer */
     struct span certificate, key, revocations;
-    int64_t from_s; /* when it may sign; 0: some region does not know it yet */
+    int64_t from_s; /* when it may start signing; 0 while some region does not know it */
 };
 
-/* Marks are hashes. */
+/* A region's own CA record. The fields named "mark" are hashes. */
 struct authority_region {
     struct span name;
-    bool stored;                  /* false: it has no record, as with an older release */
-    int64_t version;              /* rises with lists_mark */
-    int64_t lists_mark;           /* of all regions' revocation lists, as this one hands them out */
-    int64_t serials_mark;         /* of the serials on its own lists */
-    int64_t epoch, epoch_until_s; /* the step that it knows; when its older certificates end */
-    int64_t done_epoch;           /* the step that all its sidecars have */
+    bool stored;          /* false if the region has no record, as with an older release */
+    int64_t version;      /* increases when lists_mark changes */
+    int64_t lists_mark;   /* hash of all the revocation lists that this region distributes */
+    int64_t serials_mark; /* hash of the serials on this region's own lists */
+    /* The latest step seen here, and when this region's certificates from earlier steps expire. */
+    int64_t epoch, epoch_until_s;
+    int64_t done_epoch; /* the latest step that all sidecars of the region have received */
     struct authority_issuer issuers[AUTHORITY_ISSUERS_MAX];
-    int64_t known[AUTHORITY_KNOWN_MAX]; /* marks of the issuers whose lists it hands out */
-    struct span revoked[AUTHORITY_REGION_REVOKED_MAX]; /* here, until the home has them */
+    /* Hashes of the issuers whose revocation lists this region distributes. */
+    int64_t known[AUTHORITY_KNOWN_MAX];
+    /* Serials revoked here that the home region has not stored yet. */
+    struct span revoked[AUTHORITY_REGION_REVOKED_MAX];
     size_t n_issuers, n_known, n_revoked;
 };
 struct authority_regions {
-    struct authority_region *items; /* this region first */
-    size_t n;                       /* 0: this is no region */
+    struct authority_region *items; /* the local region comes first */
+    size_t n;                       /* 0 if regions are not in use */
 };
 
-bool authority_region_read(struct span value, struct authority_region *out); /* keeps the name */
+/* Parses a region's record. Leaves out->name unchanged. */
+bool authority_region_read(struct span value, struct authority_region *out);
 void authority_region_write(const struct authority_region *r, struct buf *out);
 
-/* NULL: the region has none beside this shared issuer. */
+/* Returns the regional issuer that belongs to this shared issuer, or NULL. */
 const struct authority_issuer *authority_issuer_beside(const struct authority_region *r,
                                                        struct span shared);
-/* After authority_region_prune there is room. */
+/* Adds a regional issuer. Call authority_region_prune first to guarantee a free slot. */
 void authority_issuer_add(struct authority_region *r, struct span shared,
                           const struct authority_signer *own);
-/* What signs in this region now. NULL: the shared issuer. */
+/* Returns the regional issuer that signs now, or NULL if the shared issuer signs. */
 const struct authority_issuer *authority_region_signer(const struct authority *a,
                                                        const struct authority_regions *all,
                                                        int64_t now_s);
-/* Adds the regions' issuers and lists to what authority_trust gave. */
+/* Adds the regional issuers and their revocation lists to the result of authority_trust. */
 void authority_regions_trust(const struct authority *a, const struct authority_regions *all,
                              struct arena *arena, struct authority_trust *trust);
 
-bool authority_region_revoke(struct authority_region *r, struct span serial); /* false: no room */
+/* Returns false if the region's list of revoked serials is full. */
+bool authority_region_revoke(struct authority_region *r, struct span serial);
 bool authority_regions_revoked(const struct authority *a, const struct authority_regions *all,
                                struct span serial);
 struct authority_serials {
-    struct span *items; /* revoked anywhere, each once */
+    struct span *items; /* revoked in any region, without duplicates */
     size_t n;
-    int64_t mark; /* the same in any order */
+    int64_t mark; /* hash of the serials, independent of their order */
 };
 struct authority_serials authority_regions_serials(const struct authority *a,
                                                    const struct authority_regions *all,
                                                    struct arena *arena);
 
-/* Drops issuers whose shared one is gone, and serials that the home has taken over. */
+/* Drops the issuers whose shared issuer is gone, and the serials that the home region has
+ * stored. */
 void authority_region_prune(const struct authority *a, struct authority_region *own);
-/* Brings the first record up to date with the others. True: the step is done here, unless a
- * sidecar lacks it. */
+/* Updates the local region's record from the shared record and the other regions. Returns true if
+ * the current step can be marked done here, provided that all sidecars have received it. */
 bool authority_region_follow(const struct authority *a, struct authority_regions *all,
                              int64_t now_s);
-bool authority_region_behind(const struct authority *a,
-                             const struct authority_region *r); /* a rotation waits for it */
+/* True if a rotation is waiting for this region. */
+bool authority_region_behind(const struct authority *a, const struct authority_region *r);

@@ -1,4 +1,5 @@
-/* Any bytes as the authority's record, which must stay readable through its next step. */
+/* Fuzzes the records of the certificate authority. A record must stay readable after its next
+ * rotation step. */
 #include "base/check.h"
 #include "core/authority/authority.h"
 

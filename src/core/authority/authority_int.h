@@ -1,13 +1,13 @@
-/* authority_int: how records are stored: a format byte, then varints and sized texts. */
+/* authority_int: the record encoding, a format byte followed by varints and sized strings. */
 #pragma once
 #include "core/authority/authority.h"
 
 enum { AUTHORITY_FORMAT = 1, AUTHORITY_TEXT_MAX = 1 << 20 };
 
-/* One description of a layout serves both directions. */
+/* Lets one layout function both encode and decode a record. */
 struct codec {
     struct span in;
-    struct buf *out; /* NULL: reading */
+    struct buf *out; /* NULL when decoding */
     bool bad;
 };
 
@@ -34,5 +34,5 @@ static inline void format(struct codec *c)
     c->bad |= v != AUTHORITY_FORMAT;
 }
 
-/* One behind the other; once if they are equal. */
+/* Concatenates two PEM texts, or returns one copy if they are equal. */
 struct span authority_both(struct span first, struct span second, struct arena *arena);

@@ -1,7 +1,10 @@
+/* Tests the rotation schedule of the certificate authority, revocation limits and regional
+ * issuers. */
 #include "core/authority/authority.h"
 #include "base/test.h"
 
-/* Twenty years by the hour: whoever signs has long to live, and was announced a day before. */
+/* Simulates twenty years in hourly steps. The active signer must never be close to expiry, and must
+ * have been announced a day earlier. */
 TEST(authority_renews_itself_in_time)
 {
     struct authority a = { .ttl_s = AUTHORITY_DAY_S };
@@ -53,8 +56,8 @@ static void give_issuer(struct authority_region *r, struct span shared, const ch
         &(struct authority_signer){ .issuer = span_text(name), .revocations = span_text(name) });
 }
 
-/* The other region's leader does its upkeep. */
-static void other_follows(const struct authority *a, int64_t now_s)
+/* Runs the periodic update of the other region's leader. */
+static void update_other_region(const struct authority *a, int64_t now_s)
 {
     struct authority_region swapped[2] = { two[1], two[0] };
     authority_region_follow(a, &(struct authority_regions){ swapped, 2 }, now_s);
@@ -68,14 +71,14 @@ TEST(authority_region_signs_when_all_have_its_list)
     give_issuer(&two[0], SPAN("S"), "eu");
     authority_region_follow(&a, &regions, 1000);
     EXPECT(two[0].version == 1000 && !authority_region_signer(&a, &regions, 5000));
-    other_follows(&a, 5000);
+    update_other_region(&a, 5000);
     authority_region_follow(&a, &regions, 5000);
     EXPECT(two[0].version == 1000 && !authority_region_signer(&a, &regions, 5099));
     EXPECT(authority_region_signer(&a, &regions, 5100) == two[0].issuers);
     give_issuer(&two[1], SPAN("S"), "us");
-    authority_region_follow(&a, &regions, 900); /* a clock that was set back */
+    authority_region_follow(&a, &regions, 900); /* the clock was set back */
     EXPECT(two[0].version == 1001);
-    two[1] = (struct authority_region){ 0 }; /* a new region, which knows nothing */
+    two[1] = (struct authority_region){ 0 }; /* a new region that knows no issuer yet */
     EXPECT(!authority_region_signer(&a, &regions, 5100));
 }
 

@@ -1,10 +1,10 @@
-/* The issuers of regions: their records, which of them count, and from when one signs. */
+/* Regional issuers: their records, which of them are trusted, and when they may start signing. */
 #include "base/check.h"
 #include "base/hash.h"
 #include "core/authority/authority_int.h"
 
-/* Small enough for a stored number, and never 0. */
-static int64_t mark_of(struct span bytes)
+/* Returns a nonzero hash that is small enough for the record encoding. */
+static int64_t hash_of(struct span bytes)
 {
     return (int64_t)(hash_bytes(bytes, 0) >> 13 | 1);
 }
@@ -64,7 +64,7 @@ const struct authority_issuer *authority_issuer_beside(const struct authority_re
                                                        struct span shared)
 {
     for (size_t i = 0; shared.len && i < r->n_issuers; i++)
-        if (r->issuers[i].parent == mark_of(shared))
+        if (r->issuers[i].parent == hash_of(shared))
             return &r->issuers[i];
     return NULL;
 }
@@ -73,13 +73,13 @@ void authority_issuer_add(struct authority_region *r, struct span shared,
                           const struct authority_signer *own)
 {
     CHECK(r->n_issuers < AUTHORITY_ISSUERS_MAX && !authority_issuer_beside(r, shared));
-    r->issuers[r->n_issuers++] = (struct authority_issuer){ mark_of(shared), own->issuer,
+    r->issuers[r->n_issuers++] = (struct authority_issuer){ hash_of(shared), own->issuer,
                                                             own->issuer_key, own->revocations, 0 };
 }
 
 static bool others_know(const struct authority_regions *all, const struct authority_issuer *issuer)
 {
-    int64_t mark = mark_of(issuer->certificate);
+    int64_t mark = hash_of(issuer->certificate);
     for (const struct authority_region *r = all->items + 1; r < all->items + all->n; r++) {
         bool knows = false;
         for (size_t i = 0; i < r->n_known; i++)
@@ -115,7 +115,7 @@ void authority_regions_trust(const struct authority *a, const struct authority_r
             trust->revocations = authority_both(trust->revocations, one->revocations, arena);
         }
     }
-    /* The region's own come first: most certificates are theirs. */
+    /* Regional issuers come first, because they sign most certificates. */
     trust->issuers = authority_both(issuers, trust->issuers, arena);
     trust->renewers =
         authority_both(authority_both(issuers, trust->renewers, arena), retired, arena);
@@ -124,7 +124,7 @@ void authority_regions_trust(const struct authority *a, const struct authority_r
 
 /* ---- revoked serials ---- */
 
-static bool lists(const struct authority_region *r, struct span serial)
+static bool has_revoked(const struct authority_region *r, struct span serial)
 {
     for (size_t i = 0; i < r->n_revoked; i++)
         if (span_equal(r->revoked[i], serial))
@@ -136,14 +136,14 @@ bool authority_regions_revoked(const struct authority *a, const struct authority
                                struct span serial)
 {
     for (size_t i = 0; i < all->n; i++)
-        if (lists(&all->items[i], serial))
+        if (has_revoked(&all->items[i], serial))
             return true;
     return authority_is_revoked(a, serial);
 }
 
 bool authority_region_revoke(struct authority_region *r, struct span serial)
 {
-    if (lists(r, serial))
+    if (has_revoked(r, serial))
         return true;
     if (r->n_revoked == AUTHORITY_REGION_REVOKED_MAX)
         return false;
@@ -168,11 +168,11 @@ struct authority_serials authority_regions_serials(const struct authority *a,
                 out.items[out.n++] = r->revoked[i];
     }
     for (size_t i = 0; i < out.n; i++)
-        out.mark = (out.mark + mark_of(out.items[i])) % (INT64_MAX / 4096);
+        out.mark = (out.mark + hash_of(out.items[i])) % (INT64_MAX / 4096);
     return out;
 }
 
-/* ---- what a region's leader keeps up to date ---- */
+/* ---- periodic updates by a region's leader ---- */
 
 void authority_region_prune(const struct authority *a, struct authority_region *own)
 {
@@ -202,10 +202,11 @@ static void note_issuers(const struct authority *a, struct authority_regions *al
             const struct authority_issuer *one = authority_issuer_beside(r, a->signers[s].issuer);
             if (!one || own->n_known == AUTHORITY_KNOWN_MAX)
                 continue;
-            own->known[own->n_known++] = mark_of(one->certificate);
-            mark ^= mark_of(one->revocations);
+            own->known[own->n_known++] = hash_of(one->certificate);
+            mark ^= hash_of(one->revocations);
         }
-    /* By the clock, so that it also rises for a region that has lost its record. */
+    /* The version follows the clock, so that it increases even if the region has lost its
+     * record. */
     if (mark != own->lists_mark)
         own->version = own->version < now_s ? now_s : own->version + 1;
     own->lists_mark = mark;
