@@ -1,12 +1,11 @@
-/* balance: to which instance of a service a call goes.
+/* balance: client-side load balancing, which picks the instance of a service for each call.
  *
- * A target is an instance; calls count themselves in it, on any thread. A table says which targets
- * there are, with what weight, and never changes: whoever knows that something has changed builds
- * another one. A pick looks at a table and at the loads of two targets, so it takes the same time
- * whether there are 3 or 10,000.
+ * A target is an instance. Calls update its counters from any thread. A table lists the targets
+ * with their weights and is immutable; after a change the caller builds a new table. A pick reads
+ * one table and the load of two targets, so it takes the same time for 3 targets as for 10,000.
  *
- * Pure: time, randomness and memory come in as arguments. The rules are Envoy's (outlier
- * detection, priority levels by health, power of two choices, ring hash with bounded loads). */
+ * Time, randomness and memory are passed in as arguments. The algorithms follow Envoy: outlier
+ * detection, priority levels by health, power of two choices, and ring hash with bounded loads. */
 #pragma once
 #include <stdbool.h>
 #include <stdint.h>
@@ -16,68 +15,71 @@
 enum balance_way { BALANCE_LEAST, BALANCE_ROUND, BALANCE_FASTEST, BALANCE_HASH, BALANCE_WAYS };
 
 enum {
-    BALANCE_LINE = 64, /* bytes of a cache line: what is written by many has its own */
+    BALANCE_LINE = 64, /* cache line size; data that many threads write gets its own line */
     BALANCE_WEIGHT_MAX = 65535,
-    BALANCE_EJECT_FAILURES = 5, /* in a row, and a target is out */
-    BALANCE_EJECT_MS = 30000,   /* times how often it was */
+    BALANCE_EJECT_FAILURES = 5, /* consecutive failures that eject a target */
+    BALANCE_EJECT_MS = 30000,   /* multiplied by the number of recent ejections */
     BALANCE_EJECT_MAX_MS = 300000,
-    BALANCE_FORGET_MS = 10000,  /* in for so long: it was out once less */
-    BALANCE_DECAY_MS = 10000,   /* over which a mean time forgets */
-    BALANCE_AGAIN_MIN = 3, /* second tries that may be under way, whatever the budget */
+    /* Each such period without ejection lowers the ejection count by 1. */
+    BALANCE_FORGET_MS = 10000,
+    BALANCE_DECAY_MS = 10000, /* decay period of the mean latency */
+    BALANCE_AGAIN_MIN = 3,    /* concurrent retries that are allowed regardless of the budget */
 };
 
 struct balance_target {
-    /* Calls write these. */
-    _Atomic int32_t calls;     /* under way */
-    _Atomic uint32_t failures; /* in a row; enough of them wait for balance_eject */
-    _Atomic uint32_t mean_us;  /* of an answer; 0: not known */
-    _Atomic uint32_t heard_ms; /* when it answered last; wraps */
-    /* Whoever builds tables writes these. */
-    uint64_t name;      /* a hash of what tells it from others, the same everywhere */
+    /* Written by calls, on any thread. */
+    _Atomic int32_t calls;     /* in flight */
+    _Atomic uint32_t failures; /* consecutive failures; evaluated by balance_eject */
+    _Atomic uint32_t mean_us;  /* mean latency; 0 if unknown */
+    _Atomic uint32_t heard_ms; /* time of the last response; wraps around */
+    /* Written by the thread that builds tables. */
+    uint64_t name;      /* hash of the target's identity, the same in every process */
     uint32_t weight;    /* 1 to BALANCE_WEIGHT_MAX */
-    uint32_t ejections; /* how often it was out lately */
-    bool home;          /* of the caller's own zone */
-    bool out;           /* ejected, until: */
-    int64_t turn_ms;    /* out: until then; in: since then */
+    uint32_t ejections; /* number of recent ejections */
+    bool home;          /* in the caller's zone */
+    bool out;           /* currently ejected */
+    int64_t turn_ms;    /* if ejected, when the ejection ends; otherwise when it ended */
 };
 
 struct balance_ejection {
-    uint32_t failures; /* in a row */
-    uint32_t ms;       /* times how often it was out lately */
-    uint32_t percent;  /* of the targets may be out; below 100 */
+    uint32_t failures; /* consecutive failures that eject a target */
+    uint32_t ms;       /* base duration, multiplied by the number of recent ejections */
+    uint32_t percent;  /* maximum percentage of ejected targets; below 100 */
 };
 
-/* Takes targets out that have failed, and back in when their time has come.
- * True: somebody went or came, so a new table is due. *next_ms: when to look again. */
+/* Ejects failing targets and restores those whose ejection has ended. Returns true if any target
+ * changed state, so that a new table is needed. Sets *next_ms to the time of the next call. */
 bool balance_eject(struct balance_target *const *targets, size_t n,
                    const struct balance_ejection *rules, int64_t now_ms, int64_t *next_ms);
 
-/* Mean times of targets that were not called lately fall, so that they are tried again. */
+/* Decays the mean latency of idle targets, so that they are tried again. */
 void balance_forget(struct balance_target *const *targets, size_t n, int64_t now_ms);
 
 struct balance_table;
 
-/* home_known: how many instances the caller's zone has, whether they can be called or not. Home
- * gets min(100%, 1.4 times its healthy share) of the calls, the others the rest; with none at home
- * that are known (0) all are alike. Targets are not owned, and live longer. */
+/* Builds a table. home_known is the number of instances in the caller's zone, healthy or not. That
+ * zone gets min(100%, 1.4 times its healthy fraction) of the calls, and the other zones get the
+ * rest. If home_known is 0, zones are ignored. The targets are borrowed and must outlive the
+ * table. */
 struct balance_table *balance_build(struct balance_target *const *targets, size_t n,
                                     size_t home_known, enum balance_way way, struct alloc *alloc);
-/* A table that first picks one of several others by their shares. It takes them over. Those that
- * have no target are left out; NULL: none has. */
+/* Builds a table that first picks one of several tables by their shares, and takes ownership of
+ * them. Tables without targets are dropped. Returns NULL if none remains. */
 struct balance_table *balance_split(struct balance_table *const *parts, const uint32_t *shares,
                                     size_t n, struct alloc *alloc);
 void balance_close(struct balance_table *t);
 
 struct balance_draw {
     uint64_t random;
-    uint64_t hash;                      /* of BALANCE_HASH */
-    uint32_t turn;                      /* of BALANCE_ROUND: one more each time */
-    int32_t calls;                      /* of BALANCE_HASH: under way to all, about */
-    const struct balance_target *avoid; /* when there is another one; or NULL */
+    uint64_t hash; /* for BALANCE_HASH */
+    uint32_t turn; /* for BALANCE_ROUND: a counter that increases with each pick */
+    int32_t calls; /* for BALANCE_HASH: approximate calls in flight to all targets */
+    const struct balance_target *avoid; /* a target to skip if another exists; may be NULL */
 };
-/* NULL: the table has none. */
+/* Returns NULL if the table has no targets. */
 struct balance_target *balance_pick(const struct balance_table *t, const struct balance_draw *d);
 
-/* An answer took so long; now_ms: any clock that goes on. slow: it counts only if it was slower
- * than usual, for who fails at once is not fast. */
+/* Records a response that took `us` microseconds. now_ms is any monotonic clock. If `slow` is set,
+ * the sample counts only if it exceeds the mean, so that a target that fails quickly does not look
+ * fast. */
 void balance_heard(struct balance_target *t, int64_t us, uint32_t now_ms, bool slow);

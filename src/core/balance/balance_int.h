@@ -1,19 +1,21 @@
-/* balance_int: what a table is made of. */
+/* balance_int: the internal layout of a table. */
 #pragma once
 #include "base/arena.h"
 #include "core/balance/balance.h"
 
-/* A hash counts as the start of its sector of the ring, so a large ring can list the owner of each
- * sector: one read of 512 KB in place of two of 3 MB, which miss the processor's cache. */
+/* A hash is rounded down to the start of its sector of the ring, so a large ring can list the owner
+ * of each sector. A pick then reads one 512 KB array instead of two with 3 MB, which miss the CPU
+ * cache. */
 enum { BALANCE_SECTOR_BITS = 18 };
 
 struct balance_slot {
     struct balance_target *target;
-    uint32_t share;            /* of all calls, in relation to the others' */
-    uint32_t threshold, other; /* alias method: below it this one, else the other slot */
+    uint32_t share; /* relative share of all calls */
+    /* Alias method: pick this slot below `threshold`, else slot `other`. */
+    uint32_t threshold, other;
 };
 
-struct balance_point { /* of the ring, or of a round */
+struct balance_point { /* a position on the hash ring or in the round-robin cycle */
     uint32_t at, slot;
 };
 
@@ -22,16 +24,17 @@ struct balance_table {
     enum balance_way way;
     uint32_t n, n_points;
     struct balance_slot *slots;
-    struct balance_point *points; /* of BALANCE_HASH and BALANCE_ROUND, sorted */
-    uint32_t *first; /* of BALANCE_HASH: the first point at or behind each part of the ring */
-    int part_bits;   /* of a place on the ring: which part */
-    uint16_t *owners; /* of a large ring: the slot of each sector; else NULL */
-    struct balance_table *parts, *next_part; /* of a split, which has no slots itself */
+    struct balance_point *points; /* sorted; for BALANCE_HASH and BALANCE_ROUND */
+    /* For BALANCE_HASH: the first point at or after the start of each bucket of the ring. */
+    uint32_t *first;
+    int part_bits;    /* number of high bits of a position that select its bucket */
+    uint16_t *owners; /* the slot of each sector; NULL unless the ring is large */
+    struct balance_table *parts, *next_part; /* the child tables of a split, which has no slots */
     uint32_t part_share;
-    uint64_t shares;              /* all of them */
+    uint64_t shares; /* sum of all shares */
 };
 
-/* So that numbers that are close, such as users' IDs, are far apart on the ring. */
+/* Spreads similar numbers, such as user IDs, far apart on the ring. */
 static inline uint64_t balance_mix(uint64_t x)
 {
     x ^= x >> 30;

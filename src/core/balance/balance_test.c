@@ -1,3 +1,4 @@
+/* Tests the distribution of picks for each policy, zone preference, and ejection. */
 #include "base/prng.h"
 #include "base/test.h"
 #include "core/balance/balance.h"
@@ -9,7 +10,7 @@ static struct balance_target targets[N], *all[N];
 static int picked[N];
 static struct prng prng;
 
-static void begin(size_t n)
+static void setup(size_t n)
 {
     alloc_heap(&heap);
     prng.state = 7;
@@ -39,7 +40,7 @@ static bool is_about(int n, double wanted)
 TEST(balance_none)
 {
     struct balance_draw d = { 0 };
-    begin(0);
+    setup(0);
     for (int way = 0; way < BALANCE_WAYS; way++) {
         struct balance_table *t = balance_build(all, 0, 0, (enum balance_way)way, &heap);
         EXPECT(!balance_pick(t, &d));
@@ -52,7 +53,7 @@ TEST(balance_weights_hold)
 {
     static const enum balance_way ways[] = { BALANCE_LEAST, BALANCE_ROUND };
     for (int i = 0; i < 2; i++) {
-        begin(4);
+        setup(4);
         for (uint32_t k = 0; k < 4; k++)
             targets[k].weight = 1000 * (k + 1);
         struct balance_table *t = balance_build(all, 4, 0, ways[i], &heap);
@@ -66,7 +67,7 @@ TEST(balance_weights_hold)
 
 TEST(balance_extreme_weights)
 {
-    begin(N);
+    setup(N);
     targets[3].weight = BALANCE_WEIGHT_MAX;
     for (int way = 0; way < BALANCE_WAYS; way++) {
         struct balance_table *t = balance_build(all, N, 0, (enum balance_way)way, &heap);
@@ -79,7 +80,7 @@ TEST(balance_extreme_weights)
 
 TEST(balance_round_is_even)
 {
-    begin(3);
+    setup(3);
     targets[2].weight = 2;
     struct balance_table *t = balance_build(all, 3, 0, BALANCE_ROUND, &heap);
     pick_many(t, 4);
@@ -90,11 +91,11 @@ TEST(balance_round_is_even)
     balance_close(t);
 }
 
-/* Of two the less loaded one always, of many nearly: with 1,000 calls under way none has more than
- * a few above the mean, where chance alone would give 130. */
+/* With two targets the less loaded one is always picked. With many targets and 1,000 calls in
+ * flight, none is more than a few above the mean, where random picks would reach 130. */
 TEST(balance_least_levels)
 {
-    begin(2);
+    setup(2);
     struct balance_table *t = balance_build(all, 2, 0, BALANCE_LEAST, &heap);
     for (int i = 0; i < 1000; i++) {
         struct balance_draw d = { .random = prng_next(&prng) };
@@ -104,7 +105,7 @@ TEST(balance_least_levels)
     struct balance_draw d = { .random = prng_next(&prng), .avoid = &targets[1] };
     EXPECT(balance_pick(t, &d) == &targets[0]);
     balance_close(t);
-    begin(N);
+    setup(N);
     t = balance_build(all, N, 0, BALANCE_LEAST, &heap);
     for (int i = 0; i < 1000; i++) {
         d = (struct balance_draw){ .random = prng_next(&prng) };
@@ -117,17 +118,17 @@ TEST(balance_least_levels)
 
 TEST(balance_fastest)
 {
-    begin(3);
+    setup(3);
     struct balance_table *t = balance_build(all, 3, 0, BALANCE_FASTEST, &heap);
     for (int i = 0; i < 3; i++)
         balance_heard(&targets[i], i == 1 ? 1000 : 10000, 100, false);
     pick_many(t, PICKS);
-    EXPECT(picked[1] > PICKS * 0.5);               /* whenever it is one of the two */
-    balance_heard(&targets[1], 50000, 200, false); /* at once */
+    EXPECT(picked[1] > PICKS * 0.5);               /* it wins whenever it is a candidate */
+    balance_heard(&targets[1], 50000, 200, false); /* the mean rises at once */
     EXPECT(targets[1].mean_us == 50000);
-    balance_heard(&targets[1], 100, 300, true); /* a quick failure is not fast */
+    balance_heard(&targets[1], 100, 300, true); /* a quick failure does not lower it */
     EXPECT(targets[1].mean_us == 50000);
-    balance_heard(&targets[1], 1000, 5200, false); /* slowly back */
+    balance_heard(&targets[1], 1000, 5200, false); /* the mean falls slowly */
     EXPECT(targets[1].mean_us == 25500);
     balance_forget(all, 3, 10200);
     EXPECT(targets[1].mean_us == 12750 && targets[0].mean_us == 1);
@@ -139,7 +140,7 @@ TEST(balance_ring_keeps_its_place)
     enum { KEYS = 20000 };
     static int before[KEYS];
     int moved = 0;
-    begin(N);
+    setup(N);
     struct balance_table *t = balance_build(all, N, 0, BALANCE_HASH, &heap);
     for (int i = 0; i < KEYS; i++) {
         struct balance_draw d = { .hash = (uint64_t)i * 0x9e3779b97f4a7c15 };
@@ -158,10 +159,11 @@ TEST(balance_ring_keeps_its_place)
     balance_close(t);
 }
 
-/* A weight of 400 makes a ring that lists its owners; without that target it is a small one. */
+/* A weight of 400 makes the ring large enough for an owner list. Without that target the ring is
+ * small. */
 TEST(balance_large_ring_agrees_with_small_one)
 {
-    begin(N);
+    setup(N);
     targets[N - 1].weight = 400;
     struct balance_table *large = balance_build(all, N, 0, BALANCE_HASH, &heap);
     struct balance_table *small = balance_build(all, N - 1, 0, BALANCE_HASH, &heap);
@@ -178,10 +180,10 @@ TEST(balance_large_ring_agrees_with_small_one)
     balance_close(small);
 }
 
-/* One key that everybody asks for: nobody gets more than 1.25 times the mean. */
+/* With a single hot key, no target gets more than 1.25 times the mean load. */
 TEST(balance_ring_is_bounded)
 {
-    begin(N);
+    setup(N);
     struct balance_table *t = balance_build(all, N, 0, BALANCE_HASH, &heap);
     for (int i = 0; i < 1000; i++) {
         struct balance_draw d = { .hash = 42, .calls = i };
@@ -192,7 +194,7 @@ TEST(balance_ring_is_bounded)
     balance_close(t);
 }
 
-/* Half of the home zone is gone: 70% stay, 30% go next door. */
+/* If half of the caller's zone is down, 70% of the calls stay and 30% go to other zones. */
 TEST(balance_zones)
 {
     static const struct {
@@ -202,7 +204,7 @@ TEST(balance_zones)
                   { 0, 4, 0 }, { 4, 0, 0.4 }, { N, N, 1 } };
     for (size_t i = 0; i < sizeof(cases) / sizeof(cases[0]); i++) {
         int home = 0;
-        begin(N);
+        setup(N);
         for (size_t k = 0; k < cases[i].home; k++)
             targets[k].home = true;
         struct balance_table *t = balance_build(all, N, cases[i].known, BALANCE_LEAST, &heap);
@@ -224,23 +226,23 @@ static const struct balance_ejection usual = { BALANCE_EJECT_FAILURES, BALANCE_E
 TEST(balance_ejects)
 {
     int64_t next_ms;
-    begin(3);
+    setup(3);
     fail(&targets[1], 4);
     EXPECT(!balance_eject(all, 3, &usual, 1000, &next_ms) && next_ms == INT64_MAX);
     fail(&targets[1], 1);
     EXPECT(balance_eject(all, 3, &usual, 1000, &next_ms) && next_ms == 31000);
     EXPECT(targets[1].out);
-    fail(&targets[0], 9); /* two of three are too many */
+    fail(&targets[0], 9); /* ejecting two of three would exceed the limit */
     EXPECT(!balance_eject(all, 3, &usual, 2000, &next_ms) && !targets[0].out &&
            !targets[0].failures);
     EXPECT(balance_eject(all, 3, &usual, 31000, &next_ms) && !targets[1].out);
-    fail(&targets[1], 5); /* again: twice as long */
+    fail(&targets[1], 5); /* the second ejection lasts twice as long */
     EXPECT(balance_eject(all, 3, &usual, 32000, &next_ms) && next_ms == 32000 + 60000);
     EXPECT(balance_eject(all, 3, &usual, 92000, &next_ms));
-    fail(&targets[1], 5); /* it went well for 20 s */
+    fail(&targets[1], 5); /* after 20 s without ejection */
     EXPECT(balance_eject(all, 3, &usual, 112000, &next_ms) && next_ms == 112000 + 30000);
     EXPECT(balance_eject(&all[1], 1, &usual, 113000, &next_ms) &&
-           !targets[1].out); /* the only one left */
+           !targets[1].out); /* the last remaining target is restored */
     fail(&targets[1], 50);
     EXPECT(!balance_eject(&all[1], 1, &usual, 113000, &next_ms));
 }

@@ -1,4 +1,4 @@
-/* One pick from a table. */
+/* Picks a target from a table. */
 #include <stdatomic.h>
 #include "core/balance/balance_int.h"
 
@@ -8,20 +8,20 @@ static uint32_t calls_of(const struct balance_slot *s)
     return calls > 0 ? (uint32_t)calls : 0;
 }
 
-static uint32_t by_weight(const struct balance_table *t, uint64_t random)
+static uint32_t pick_by_weight(const struct balance_table *t, uint64_t random)
 {
     uint32_t at = (uint32_t)((random >> 32) * t->n >> 32);
     return (uint32_t)random < t->slots[at].threshold ? at : t->slots[at].other;
 }
 
-/* For its weight b would have less to do even with this call. So weights hold exactly as long as
- * there is nothing to do. */
+/* True if b, relative to its weight, would be no more loaded than a even with this call. Idle
+ * targets are therefore picked exactly by weight. */
 static bool is_less_loaded(const struct balance_slot *b, const struct balance_slot *a)
 {
     return (uint64_t)(calls_of(b) + 1) * a->share <= (uint64_t)calls_of(a) * b->share;
 }
 
-/* Who has not answered yet gets one call, and no second one before that. */
+/* A target without a measured latency gets one call, and no more until it has responded. */
 static uint64_t cost_of(const struct balance_slot *s)
 {
     uint64_t mean = atomic_load_explicit(&s->target->mean_us, memory_order_relaxed);
@@ -29,10 +29,10 @@ static uint64_t cost_of(const struct balance_slot *s)
     return mean || !calls ? mean * (calls + 1) : UINT32_MAX * calls;
 }
 
-static uint32_t of_two(const struct balance_table *t, const struct balance_draw *d)
+static uint32_t pick_best_of_two(const struct balance_table *t, const struct balance_draw *d)
 {
-    uint32_t a = by_weight(t, d->random);
-    uint32_t b = by_weight(t, (d->random ^ d->random >> 29) * UINT64_C(0x9e3779b97f4a7c15));
+    uint32_t a = pick_by_weight(t, d->random);
+    uint32_t b = pick_by_weight(t, (d->random ^ d->random >> 29) * UINT64_C(0x9e3779b97f4a7c15));
     if (a == b)
         b = a + 1 < t->n ? a + 1 : 0;
     const struct balance_slot *one = &t->slots[a], *two = &t->slots[b];
@@ -43,7 +43,7 @@ static uint32_t of_two(const struct balance_table *t, const struct balance_draw 
     return second ? b : a;
 }
 
-static uint32_t in_turn(const struct balance_table *t, const struct balance_draw *d)
+static uint32_t pick_round_robin(const struct balance_table *t, const struct balance_draw *d)
 {
     uint32_t at = d->turn % t->n_points;
     for (uint32_t i = 0; i < t->n_points; i++) {
@@ -54,20 +54,20 @@ static uint32_t in_turn(const struct balance_table *t, const struct balance_draw
     return t->points[at].slot;
 }
 
-/* It has less than 1.25 times its share of the calls, rounded up (Mirrokni and others: consistent
- * hashing with bounded loads). */
-static bool has_room(const struct balance_table *t, uint32_t slot, const struct balance_draw *d)
+/* True if the target has less than 1.25 times its share of the calls, rounded up. See Mirrokni et
+ * al., "Consistent Hashing with Bounded Loads". */
+static bool has_capacity(const struct balance_table *t, uint32_t slot, const struct balance_draw *d)
 {
     const struct balance_slot *s = &t->slots[slot];
     uint64_t all = 5 * (uint64_t)(d->calls > 0 ? d->calls + 1 : 1);
     return s->target != d->avoid && (uint64_t)calls_of(s) * 4 * t->shares < all * s->share;
 }
 
-/* The first point behind the hash whose target has room. */
-static uint32_t on_ring(const struct balance_table *t, const struct balance_draw *d)
+/* Returns the slot of the first point after the hash whose target has spare capacity. */
+static uint32_t pick_on_ring(const struct balance_table *t, const struct balance_draw *d)
 {
     uint32_t sector = (uint32_t)(balance_mix(d->hash) >> (64 - BALANCE_SECTOR_BITS));
-    if (t->owners && has_room(t, t->owners[sector], d))
+    if (t->owners && has_capacity(t, t->owners[sector], d))
         return t->owners[sector];
     uint32_t hash = sector << (32 - BALANCE_SECTOR_BITS);
     uint32_t low = t->first[hash >> (32 - t->part_bits)];
@@ -75,15 +75,16 @@ static uint32_t on_ring(const struct balance_table *t, const struct balance_draw
         low++;
     for (uint32_t i = 0; i < t->n_points; i++) {
         uint32_t slot = t->points[(low + i) % t->n_points].slot;
-        if (has_room(t, slot, d))
+        if (has_capacity(t, slot, d))
             return slot;
     }
     return t->points[low % t->n_points].slot;
 }
 
-/* The same hash stays in the same part. A second try leaves a part whose only target failed. */
-static const struct balance_table *part_of(const struct balance_table *t,
-                                           const struct balance_draw *d)
+/* Picks a child table of a split. The same hash always gets the same table. A retry skips a table
+ * whose only target just failed. */
+static const struct balance_table *pick_child_table(const struct balance_table *t,
+                                                    const struct balance_draw *d)
 {
     uint64_t lot = (uint32_t)balance_mix(t->way == BALANCE_HASH ? d->hash : d->random);
     const struct balance_table *part = t->parts;
@@ -97,11 +98,11 @@ static const struct balance_table *part_of(const struct balance_table *t,
 struct balance_target *balance_pick(const struct balance_table *t, const struct balance_draw *d)
 {
     if (t->parts)
-        t = part_of(t, d);
+        t = pick_child_table(t, d);
     if (!t->n)
         return NULL;
-    uint32_t slot = t->way == BALANCE_HASH    ? on_ring(t, d)
-                    : t->way == BALANCE_ROUND ? in_turn(t, d)
-                                              : of_two(t, d);
+    uint32_t slot = t->way == BALANCE_HASH    ? pick_on_ring(t, d)
+                    : t->way == BALANCE_ROUND ? pick_round_robin(t, d)
+                                              : pick_best_of_two(t, d);
     return t->slots[slot].target;
 }

@@ -1,23 +1,23 @@
-/* A table: shares by weight and zone, and what the ways of picking need. */
+/* Builds a table: the shares by weight and zone, and the lookup structures of each policy. */
 #include "base/check.h"
 #include "core/balance/balance_int.h"
 
 enum {
-    RING_POINTS = 100,       /* a weight of 1 */
-    POINTS_MAX = 1 << 18,    /* of a ring or a round: beyond it they are fewer for each */
-    POINTS_CACHED = 1 << 15, /* a ring of so many is smaller than its list of owners */
+    RING_POINTS = 100,       /* ring points per unit of weight */
+    POINTS_MAX = 1 << 18,    /* per ring or cycle; beyond this, each target gets fewer */
+    POINTS_CACHED = 1 << 15, /* up to this many points, a ring is smaller than its owner list */
     SHARE_ONE = 1 << 16,
-    SPILL_TENTHS = 14, /* home is full as long as 1 / 1.4 of it can be called */
+    SPILL_TENTHS = 14, /* the caller's zone gets all calls while 1 / 1.4 of it is healthy */
 };
 
 /* ---- zones ---- */
 
-/* What a weight counts at home and elsewhere, in parts of SHARE_ONE. */
+/* Weight multipliers for the caller's zone and for other zones. SHARE_ONE means 1. */
 struct zones {
     uint64_t home, away;
 };
 
-static struct zones judge_zones(struct balance_target *const *targets, size_t n, size_t known)
+static struct zones zone_multipliers(struct balance_target *const *targets, size_t n, size_t known)
 {
     uint64_t home = 0, away = 0, well = 0;
     for (size_t i = 0; i < n; i++) {
@@ -30,7 +30,7 @@ static struct zones judge_zones(struct balance_target *const *targets, size_t n,
     uint64_t part = well * SPILL_TENTHS * SHARE_ONE / (10 * (known > well ? known : well));
     if (part >= SHARE_ONE)
         return (struct zones){ SHARE_ONE, 0 };
-    /* part / home for a weight at home, (1 - part) / away for one elsewhere; the larger is one. */
+    /* The multipliers are part / home and (1 - part) / away, scaled so that the larger is 1. */
     double h = (double)part * (double)away, a = (double)(SHARE_ONE - part) * (double)home;
     uint64_t less = (uint64_t)((h < a ? h / a : a / h) * SHARE_ONE);
     less = less ? less : 1;
@@ -41,7 +41,8 @@ static struct zones judge_zones(struct balance_target *const *targets, size_t n,
 
 static void make_alias(struct balance_table *t, struct alloc *alloc)
 {
-    uint64_t *left = mem_alloc(alloc, t->n * sizeof(*left)); /* of each share, times n */
+    /* Remaining share of each slot, times n. */
+    uint64_t *left = mem_alloc(alloc, t->n * sizeof(*left));
     uint32_t *work = mem_alloc(alloc, t->n * sizeof(*work));
     uint32_t small = 0, large = t->n; /* two stacks in one array */
     for (uint32_t i = 0; i < t->n; i++) {
@@ -58,7 +59,7 @@ static void make_alias(struct balance_table *t, struct alloc *alloc)
             work[small++] = high;
         }
     }
-    while (small) /* what rounding has left is whole */
+    while (small) /* slots left over by rounding need no alias */
         t->slots[work[--small]].threshold = UINT32_MAX;
     for (; large < t->n; large++)
         t->slots[work[large]].threshold = UINT32_MAX;
@@ -68,7 +69,7 @@ static void make_alias(struct balance_table *t, struct alloc *alloc)
 
 /* ---- points ---- */
 
-/* Byte by byte; those of one place keep their order. */
+/* Sorts the points by position, with a stable radix sort. */
 static void sort_points(struct balance_table *t, struct alloc *alloc)
 {
     size_t size = t->n_points * sizeof(*t->points);
@@ -85,11 +86,11 @@ static void sort_points(struct balance_table *t, struct alloc *alloc)
         from = to;
         to = swap;
     }
-    CHECK(from == t->points); /* four passes */
+    CHECK(from == t->points); /* after four passes the result is back in t->points */
     mem_free(alloc, spare, size);
 }
 
-static uint64_t divisor(uint64_t a, uint64_t b)
+static uint64_t gcd(uint64_t a, uint64_t b)
 {
     while (b) {
         uint64_t rest = a % b;
@@ -99,8 +100,9 @@ static uint64_t divisor(uint64_t a, uint64_t b)
     return a;
 }
 
-/* How many points a share gets: on the ring always the same, so that those of others stay where
- * they are; in a round as few as say it exactly. */
+/* Returns the number of points for a share. On the ring it does not depend on the other shares, so
+ * other targets keep their points. For round robin it is the smallest number that gives the exact
+ * ratio. */
 static uint64_t points_of(const struct balance_table *t, uint32_t share, uint64_t unit,
                           uint64_t sum)
 {
@@ -116,7 +118,7 @@ static void make_points(struct balance_table *t, struct alloc *alloc)
 {
     uint64_t unit = 0, sum = 0, n = 0;
     for (uint32_t i = 0; i < t->n; i++)
-        unit = divisor(t->slots[i].share, unit);
+        unit = gcd(t->slots[i].share, unit);
     for (uint32_t i = 0; i < t->n; i++)
         sum += points_of(t, t->slots[i].share, unit, 0);
     for (uint32_t i = 0; i < t->n; i++)
@@ -133,8 +135,8 @@ static void make_points(struct balance_table *t, struct alloc *alloc)
     sort_points(t, alloc);
 }
 
-/* About a point for each part, so that one look leads to the place. */
-static void make_parts(struct balance_table *t)
+/* Divides the ring into buckets of about one point each, so that one lookup finds a position. */
+static void make_buckets(struct balance_table *t)
 {
     uint32_t at = 0;
     t->part_bits = 1;
@@ -160,13 +162,13 @@ static void make_owners(struct balance_table *t)
     }
 }
 
-/* ---- all of it ---- */
+/* ---- building and freeing tables ---- */
 
 struct balance_table *balance_build(struct balance_target *const *targets, size_t n,
                                     size_t home_known, enum balance_way way, struct alloc *alloc)
 {
     struct balance_table *t = mem_zero(alloc, sizeof(*t));
-    struct zones zones = judge_zones(targets, n, home_known);
+    struct zones zones = zone_multipliers(targets, n, home_known);
     arena_open(&t->arena, alloc);
     t->way = way;
     t->slots = ARENA_ARRAY(&t->arena, struct balance_slot, n + 1);
@@ -184,7 +186,7 @@ struct balance_table *balance_build(struct balance_target *const *targets, size_
     if (t->n && (way == BALANCE_HASH || way == BALANCE_ROUND))
         make_points(t, alloc);
     if (t->n && way == BALANCE_HASH)
-        make_parts(t);
+        make_buckets(t);
     if (way == BALANCE_HASH && t->n_points > POINTS_CACHED && t->n <= UINT16_MAX)
         make_owners(t);
     return t;
