@@ -1,3 +1,4 @@
+/* Read-only queries on the catalog index: lookups by name, iterators, and revisions. */
 #include <stdio.h>
 #include "core/catalog/catalog_int.h"
 #include "base/check.h"
@@ -34,7 +35,7 @@ static uint8_t lower(uint8_t c)
     return c >= 'A' && c <= 'Z' ? (uint8_t)(c + 'a' - 'A') : c;
 }
 
-static bool alike(struct span a, struct span b)
+static bool equal_ignoring_case(struct span a, struct span b)
 {
     bool same = a.len == b.len;
     for (size_t i = 0; same && i < a.len; i++)
@@ -46,7 +47,7 @@ bool catalog_has_tag(const struct catalog_instance *i, struct span tag)
 {
     bool has = false;
     for (uint32_t k = 0; !has && k < i->tags->n; k++)
-        has = alike(i->tags->items[k], tag);
+        has = equal_ignoring_case(i->tags->items[k], tag);
     return has;
 }
 
@@ -86,16 +87,16 @@ bool catalog_maintained(const struct catalog_instance *i, struct arena *arena, s
     return i->maintenance && catalog_maintenance_read(kv_value(i->maintenance), arena, reason);
 }
 
-/* ---- names ---- */
+/* ---- lookups by name ---- */
 
 static const struct catalog_ns *ns_of(const struct catalog *c, struct span name)
 {
     return (const struct catalog_ns *)tree_find(&c->namespaces, &name);
 }
 
-/* Most names are in keys as they are asked for: no arena is needed for a question. */
+/* The maximum size of an escaped name. Lookups escape on the stack, so they need no arena. */
 enum { KEY_BYTES = CATALOG_NAME_MAX * 3 };
-static bool key_of(struct span name, uint8_t out[KEY_BYTES], struct span *key)
+static bool escape_name(struct span name, uint8_t out[KEY_BYTES], struct span *key)
 {
     *key = span_of(out, name.len > CATALOG_NAME_MAX ? 0 : catalog_escape(name, out));
     return key->len > 0;
@@ -105,7 +106,7 @@ static const struct catalog_ns *named_ns(const struct catalog *c, struct span na
 {
     uint8_t bytes[KEY_BYTES];
     struct span key;
-    return key_of(name, bytes, &key) ? ns_of(c, key) : NULL;
+    return escape_name(name, bytes, &key) ? ns_of(c, key) : NULL;
 }
 
 const struct catalog_ns *catalog_ns_named(const struct catalog *c, struct span name)
@@ -119,7 +120,7 @@ const struct catalog_service *catalog_service(const struct catalog *c, struct sp
     uint8_t bytes[KEY_BYTES];
     struct span key;
     const struct catalog_ns *in = named_ns(c, ns);
-    if (!in || !key_of(name, bytes, &key))
+    if (!in || !escape_name(name, bytes, &key))
         return NULL;
     const struct catalog_service *s =
         (const struct catalog_service *)tree_find(&in->services, &key);
@@ -171,12 +172,13 @@ struct span catalog_node_name(const struct catalog_agent *a, char out[CATALOG_NO
     return span_of(out, (size_t)n);
 }
 
-/* The address that the name of a node was made of. */
+/* Parses the address out of a generated node name, such as "ip-10-0-0-5". */
 bool catalog_node_address(struct span name, struct catalog_address *out)
 {
     char text[CATALOG_ADDRESS_TEXT];
     size_t dashes = 0;
-    if (name.len < 4 || name.len >= 3 + sizeof(text) || !alike(span_of(name.data, 3), SPAN("ip-")))
+    if (name.len < 4 || name.len >= 3 + sizeof(text) ||
+        !equal_ignoring_case(span_of(name.data, 3), SPAN("ip-")))
         return false;
     for (size_t i = 3; i < name.len; i++)
         dashes += name.data[i] == '-';
@@ -190,7 +192,7 @@ const struct catalog_agent *catalog_node(const struct catalog *c, struct span ns
     char text[CATALOG_ADDRESS_TEXT];
     struct catalog_address address;
     for (size_t i = 0; i < c->n_members; i++)
-        if (c->members[i].agent && alike(c->members[i].member.name, name))
+        if (c->members[i].agent && equal_ignoring_case(c->members[i].member.name, name))
             return catalog_agent(c, ns, c->members[i].member.address);
     if (!catalog_node_address(name, &address)) {
         const struct catalog_agent *other = catalog_agent(c, ns, name);
@@ -244,9 +246,9 @@ const struct catalog_instance *catalog_at(const struct catalog *c, const struct 
     return NULL;
 }
 
-/* ---- lists ---- */
+/* ---- iterators ---- */
 
-static void begin(const struct tree *t, struct catalog_walk *out)
+static void open_walk(const struct tree *t, struct catalog_walk *out)
 {
     static const struct tree_type none;
     static const struct tree empty = { .type = &none };
@@ -256,7 +258,7 @@ static void begin(const struct tree *t, struct catalog_walk *out)
 void catalog_services(const struct catalog *c, struct span ns, struct catalog_walk *out)
 {
     const struct catalog_ns *in = named_ns(c, ns);
-    begin(in ? &in->services : NULL, out);
+    open_walk(in ? &in->services : NULL, out);
 }
 
 const struct catalog_service *catalog_next_service(struct catalog_walk *w)
@@ -271,7 +273,7 @@ const struct catalog_service *catalog_next_service(struct catalog_walk *w)
 void catalog_agents(const struct catalog *c, struct span ns, struct catalog_walk *out)
 {
     const struct catalog_ns *in = named_ns(c, ns);
-    begin(in ? &in->agents : NULL, out);
+    open_walk(in ? &in->agents : NULL, out);
 }
 
 const struct catalog_agent *catalog_next_agent(struct catalog_walk *w)
@@ -279,7 +281,7 @@ const struct catalog_agent *catalog_next_agent(struct catalog_walk *w)
     return (const struct catalog_agent *)tree_path_next(&w->path);
 }
 
-/* ---- revisions; 1 is that of an empty store ---- */
+/* ---- revisions; an empty store is at revision 1 ---- */
 
 static int64_t at_least_one(int64_t revision)
 {

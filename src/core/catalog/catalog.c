@@ -1,7 +1,9 @@
+/* Maintains the in-memory index of services, agents and instances as the store changes, and
+ * rebuilds it from the store. */
 #include "core/catalog/catalog_int.h"
 #include "base/check.h"
 
-/* ---- what stands in order ---- */
+/* ---- trees of namespaces, services, agents and tombstones ---- */
 
 static int compare_ns(const void *key, const struct tree_node *node)
 {
@@ -27,7 +29,7 @@ static const struct tree_type services = { .compare = compare_service };
 static const struct tree_type agents = { .compare = compare_agent };
 static const struct tree_type tombstones = { .compare = compare_tombstone };
 
-/* A new thing with a copy of its name behind it. */
+/* Allocates a zeroed struct of the given size, followed by a copy of name. */
 static void *new_named(struct catalog *c, size_t size, struct span name, struct span *copy)
 {
     uint8_t *p = mem_zero(c->alloc, size + name.len);
@@ -101,7 +103,7 @@ void catalog_agent_drop(struct catalog *c, struct catalog_agent *a)
     mem_free(c->alloc, a, sizeof(*a) + a->text.len);
 }
 
-/* ---- who has to hear of a change ---- */
+/* ---- change notifications ---- */
 
 static struct catalog_touch *touch(struct catalog *c, struct span ns, struct span service)
 {
@@ -111,7 +113,7 @@ static struct catalog_touch *touch(struct catalog *c, struct span ns, struct spa
     return &c->touched.items[c->touched.n - 1];
 }
 
-/* Of the namespace as a whole. */
+/* Returns the notification entry for the whole namespace, adding it if needed. */
 static struct catalog_touch *touch_ns(struct catalog *c, struct catalog_ns *ns)
 {
     for (size_t i = 0; i < c->touched.n; i++)
@@ -148,13 +150,13 @@ static void touch_missing(struct catalog *c, struct catalog_ns *ns, int64_t revi
 
 /* ---- one instance ---- */
 
-struct look {
+struct instance_versions {
     const struct kv_version *record, *health, *maintenance;
-    int64_t revision; /* the newest of them */
+    int64_t revision; /* the highest revision of the three keys */
 };
 
-static struct catalog_instance *find(const struct catalog_agent *a, struct span service,
-                                     struct span id)
+static struct catalog_instance *find_instance(const struct catalog_agent *a, struct span service,
+                                              struct span id)
 {
     if (!id.len)
         return a->itself;
@@ -202,8 +204,8 @@ void catalog_instance_remove(struct catalog *c, struct catalog_instance *i)
     free_instance(c, i);
 }
 
-static void take_record(struct catalog *c, struct catalog_instance *i,
-                        const struct catalog_record *r, bool heard)
+static void index_record(struct catalog *c, struct catalog_instance *i,
+                         const struct catalog_record *r, bool heard)
 {
     catalog_ttls_set(c, i, r, heard);
     const struct catalog_tags *before = i->tags;
@@ -249,14 +251,14 @@ static void place_instance(struct catalog *c, struct catalog_instance *i, struct
     catalog_list_add(hidden ? &s->hidden : &s->instances, c->alloc, i, catalog_by_agent);
 }
 
-/* As the store has it now. */
-static void set_instance(struct catalog *c, const struct catalog_place *p, const struct look *l,
-                         struct catalog_record *r)
+/* Creates or updates the indexed instance from the current versions of its keys. */
+static void set_instance(struct catalog *c, const struct catalog_place *p,
+                         const struct instance_versions *l, struct catalog_record *r)
 {
     struct catalog_ns *ns = catalog_ns_get(c, p->ns);
     struct catalog_agent *a = catalog_agent_get(c, ns, p->agent);
     struct catalog_service *s = p->id.len ? catalog_service_get(c, ns, p->service) : NULL;
-    struct catalog_instance *i = find(a, p->service, p->id);
+    struct catalog_instance *i = find_instance(a, p->service, p->id);
     struct catalog_health h = { .hidden = false };
     bool fresh = !i;
     if (l->health)
@@ -272,7 +274,7 @@ static void set_instance(struct catalog *c, const struct catalog_place *p, const
     i->record = l->record;
     i->health = l->health;
     i->maintenance = l->maintenance;
-    take_record(c, i, r, heard);
+    index_record(c, i, r, heard);
     if (!s) {
         a->itself = i;
         catalog_agent_told(a, r);
@@ -289,7 +291,8 @@ static void set_instance(struct catalog *c, const struct catalog_place *p, const
 
 /* ---- tombstones ---- */
 
-static void bury(struct catalog *c, const struct catalog_place *p, const struct kv_version *record)
+static void add_tombstone(struct catalog *c, const struct catalog_place *p,
+                          const struct kv_version *record)
 {
     struct catalog_ns *ns = catalog_ns_get(c, p->ns);
     if (tree_find(&c->tombstones, record))
@@ -309,8 +312,8 @@ static void bury(struct catalog *c, const struct catalog_place *p, const struct 
     touch_missing(c, ns, record->mod_revision);
 }
 
-/* True: it was one. */
-static bool unbury(struct catalog *c, const struct kv_version *record)
+/* Removes the record's tombstone from the index. Returns false if the record is not a tombstone. */
+static bool remove_tombstone(struct catalog *c, const struct kv_version *record)
 {
     struct catalog_tombstone *t =
         (struct catalog_tombstone *)(record ? tree_remove(&c->tombstones, record) : NULL);
@@ -341,10 +344,11 @@ static void touch_all(struct catalog *c, const struct catalog_place *p, int64_t 
         touch_service(c, a->instances.items[i]->service, revision);
 }
 
-/* Revisions and tombstones come from the store alone, so they are the same at every member. */
-static const struct kv_version *look_at(struct catalog *c, const struct kv *kv,
-                                        enum catalog_key_kind kind, const struct catalog_place *p,
-                                        int64_t *revision)
+/* Returns one key of an instance as seen through the overlay. Revisions and tombstones come from
+ * the store alone, so they are the same on every member. */
+static const struct kv_version *read_version(struct catalog *c, const struct kv *kv,
+                                             enum catalog_key_kind kind,
+                                             const struct catalog_place *p, int64_t *revision)
 {
     struct span key =
         catalog_key(catalog_prefixes[kind], p->ns, p->service, p->agent, p->id, &c->spare);
@@ -352,22 +356,23 @@ static const struct kv_version *look_at(struct catalog *c, const struct kv *kv,
     if (v && v->mod_revision > *revision)
         *revision = v->mod_revision;
     if (v && kind == CATALOG_KEY_RECORD && catalog_gone(kv_value(v)))
-        bury(c, p, v);
+        add_tombstone(c, p, v);
     return c->overlay.shadows.root ? catalog_get(c, kv, key) : v;
 }
 
-/* revision: of a change that the store's newest versions do not tell, as a deletion. */
+/* Re-indexes one instance. revision is the revision of a change that the store's current versions
+ * do not reveal, such as a deletion. */
 static void refresh(struct catalog *c, const struct kv *kv, const struct catalog_place *p,
                     int64_t revision)
 {
-    struct look l = { .revision = revision };
+    struct instance_versions l = { .revision = revision };
     struct catalog_record r;
-    l.record = look_at(c, kv, CATALOG_KEY_RECORD, p, &l.revision);
-    l.health = look_at(c, kv, CATALOG_KEY_HEALTH, p, &l.revision);
-    l.maintenance = look_at(c, kv, CATALOG_KEY_MAINTENANCE, p, &l.revision);
+    l.record = read_version(c, kv, CATALOG_KEY_RECORD, p, &l.revision);
+    l.health = read_version(c, kv, CATALOG_KEY_HEALTH, p, &l.revision);
+    l.maintenance = read_version(c, kv, CATALOG_KEY_MAINTENANCE, p, &l.revision);
     const struct catalog_ns *ns = ns_find(c, p->ns);
     struct catalog_agent *a = ns ? (struct catalog_agent *)tree_find(&ns->agents, &p->agent) : NULL;
-    struct catalog_instance *i = a ? find(a, p->service, p->id) : NULL;
+    struct catalog_instance *i = a ? find_instance(a, p->service, p->id) : NULL;
     if (i && i->record == l.record && i->health == l.health && i->maintenance == l.maintenance)
         return;
     if (l.record && catalog_record_read(kv_value(l.record), &c->spare, &r)) {
@@ -419,9 +424,9 @@ void catalog_changed(struct catalog *c, const struct kv *kv, const struct kv_cha
         enum catalog_key_kind kind = catalog_key_kind(key, &p);
         if (kind == CATALOG_KEY_KINDS)
             continue;
-        if (kind == CATALOG_KEY_RECORD && unbury(c, changes[i].replaced) &&
+        if (kind == CATALOG_KEY_RECORD && remove_tombstone(c, changes[i].replaced) &&
             changes[i].now->tombstone)
-            continue; /* nobody has to hear of that */
+            continue; /* Purging a tombstone changes no response. */
         refresh(c, kv, &p, changes[i].now->mod_revision);
         arena_reset(&c->spare);
     }
@@ -433,7 +438,7 @@ size_t catalog_touched(const struct catalog *c, const struct catalog_touch **out
     return c->touched.n;
 }
 
-/* ---- life ---- */
+/* ---- open and close ---- */
 
 struct catalog *catalog_open(struct alloc *alloc)
 {
@@ -486,7 +491,7 @@ static void free_ns(struct tree_node *node, void *context)
     mem_free(c->alloc, ns, sizeof(*ns) + ns->name.len);
 }
 
-/* The store's versions may be gone already: none of them is looked at. */
+/* Empties the index. It must not dereference store versions, which may already be freed. */
 static void clear(struct catalog *c)
 {
     tree_walk(&c->tombstones, free_tombstone, c);
@@ -531,7 +536,7 @@ bool catalog_ready(const struct catalog *c)
     return c->ready;
 }
 
-/* Records, and the lists of services, which stand right behind them. */
+/* Scans the instance records and the service list hashes, whose keys sort right after them. */
 bool catalog_rebuild_step(struct catalog *c, const struct kv *kv, size_t budget)
 {
     struct span end = kv_prefix_end(SPAN(CATALOG_LISTS), &c->spare), lists = SPAN(CATALOG_LISTS);

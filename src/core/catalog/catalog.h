@@ -1,23 +1,22 @@
-/* catalog: the registry of services: which instances there are, where, and how they are.
+/* catalog: the service registry, with the address and health of every instance.
  *
- * Keys (core/keys): "confman/service/NS/SERVICE/AGENT/ID" is what a client registered,
- * "confman/health/..." what the members found of it, "confman/maintenance/..." whether it is taken
- * out by hand. NS and SERVICE are in lower case, other bytes than a-z0-9._- as %XX. AGENT is the IP
- * address of the host that registered; ID is the rest. The empty SERVICE and ID stand for the agent
- * itself: checks and maintenance of a whole host.
+ * Each instance has up to three keys (see core/keys). "confman/service/NS/SERVICE/AGENT/ID" holds
+ * the client's registration, "confman/health/..." the check results, and "confman/maintenance/..."
+ * the manual maintenance flag. NS and SERVICE are lower case, with bytes outside a-z0-9._- escaped
+ * as %XX. AGENT is the IP address of the host that registered, and ID is the rest of the key. An
+ * empty SERVICE and ID denote the agent itself: the checks and maintenance of a whole host.
  *
- * The index is told of every change before anybody else hears of it. It keeps no copy of a record
- * but points at the store's newest versions. What is asked often (address, port, status, tags)
- * stands in struct catalog_instance; the rest is read from the record when it is asked for
- * (catalog_read).
- * Records that make no sense are left out, and so is what is hidden.
+ * The index is updated before any other subsystem learns of a change. It does not copy records but
+ * points at the store's newest versions. Frequently used fields (address, port, status, tags) are
+ * cached in struct catalog_instance; catalog_read parses the rest on demand. Malformed records are
+ * ignored, and hidden instances are left out of service lookups.
  *
- * Members of the cluster are agents of the namespace "default", each with an instance of the
- * service "consul", because Consul's clients wait for that. They have no keys.
+ * Cluster members appear as agents in the namespace "default", each with an instance of the service
+ * "consul", because Consul clients wait for that service. These instances have no keys.
  *
- * All that is given out is valid until the next catalog_changed or catalog_rebuild.
+ * Returned pointers are valid until the next catalog_changed or catalog_rebuild.
  *
- * Pure. Not for more than one thread. */
+ * This module does no I/O and is not thread-safe. */
 #pragma once
 #include <stdbool.h>
 #include <stdint.h>
@@ -34,23 +33,23 @@
 #define CATALOG_HEALTH "confman/health/"
 #define CATALOG_MAINTENANCES "confman/maintenance/"
 #define CATALOG_LISTS "confman/services/"
-#define CATALOG_NS "default"     /* the namespace of who names none */
-#define CATALOG_MEMBERS "consul" /* the service whose instances the members are, and its ID */
+#define CATALOG_NS "default"     /* used when a client names no namespace */
+#define CATALOG_MEMBERS "consul" /* the service name and instance ID of cluster members */
 
 enum {
-    CATALOG_NAME_MAX = 256,      /* bytes of a service's name, and of a namespace */
-    CATALOG_ID_MAX = 1024,       /* of an instance's or a check's ID */
-    CATALOG_RECORD_MAX = 65536,  /* of a record */
-    CATALOG_CHECKS_MAX = 32,     /* of an instance, or of an agent itself */
-    CATALOG_META_MAX = 64,       /* pairs */
+    CATALOG_NAME_MAX = 256,      /* bytes in a service or namespace name */
+    CATALOG_ID_MAX = 1024,       /* bytes in an instance or check ID */
+    CATALOG_RECORD_MAX = 65536,  /* bytes in an encoded record */
+    CATALOG_CHECKS_MAX = 32,     /* checks per instance or agent */
+    CATALOG_META_MAX = 64,       /* metadata pairs per record */
     CATALOG_META_NAME_MAX = 128, /* bytes */
     CATALOG_META_VALUE_MAX = 512,
     CATALOG_OUTPUT_MAX = 4096,
-    CATALOG_CHANGES_MAX = 20,        /* that a health record remembers */
-    CATALOG_CHANGE_OUTPUT_MAX = 200, /* bytes of each */
+    CATALOG_CHANGES_MAX = 20,        /* past statuses kept in a health record */
+    CATALOG_CHANGE_OUTPUT_MAX = 200, /* bytes of output kept per past status */
 };
 
-/* From best to worst: an instance is as its worst check. */
+/* Ordered from best to worst. An instance has the status of its worst check. */
 enum catalog_status {
     CATALOG_PASSING,
     CATALOG_WARNING,
@@ -58,72 +57,74 @@ enum catalog_status {
     CATALOG_MAINTENANCE,
     CATALOG_STATUSES
 };
-const char *catalog_status_text(enum catalog_status s); /* "passing" */
-/* False: it is none that a check can have. */
+const char *catalog_status_text(enum catalog_status s); /* for example "passing" */
+/* Parses "passing", "warning" or "critical". Returns false for any other text. */
 bool catalog_status_read(struct span text, enum catalog_status *out);
 
-/* Where its keys stand: as they have it. */
+/* The components of an instance's keys, in their stored (escaped) form. */
 struct catalog_place {
     struct span ns, service, agent, id;
 };
 
-/* ---- what a client registered, and what was found of it ---- */
+/* ---- registrations and check results ---- */
 
 struct catalog_pair {
     struct span name, value;
 };
-struct catalog_tagged { /* a further address, by its name */
+struct catalog_tagged { /* a named additional address */
     struct span name, address;
     uint16_t port;
 };
-/* Why a check is not what was found last. */
+/* The reason why a check's status does not follow its latest result yet. */
 enum catalog_held {
     CATALOG_FREE,
-    CATALOG_UNCONFIRMED, /* many fail at once: another member has to find the same */
-    CATALOG_DAMPED,      /* it fell again and again: it has to pass for a while */
+    CATALOG_UNCONFIRMED, /* mass failure: a second member must confirm the result */
+    CATALOG_DAMPED,      /* flapping: the check must keep passing for a while */
     CATALOG_HELDS
 };
-const char *catalog_held_text(enum catalog_held h); /* "unconfirmed" */
+const char *catalog_held_text(enum catalog_held h); /* for example "unconfirmed" */
 
 struct catalog_check {
-    struct span id, name, notes, type; /* type: "ttl", or one of link/probe's kinds */
-    struct span target;                /* what a member asks, as link/probe reads it; "": nothing */
-    struct span method, body, server_name; /* server_name: that TLS has to show; "": the target's */
-    const struct span *headers;            /* "Name: value" */
+    struct span id, name, notes, type; /* type is "ttl" or a probe kind of link/probe */
+    struct span target; /* the probe target in link/probe's syntax; empty if not probed */
+    /* server_name is the TLS name to verify; if empty, the target's host is used. */
+    struct span method, body, server_name;
+    const struct span *headers; /* "Name: value" */
     size_t n_headers;
-    bool tls, skip_verify;                  /* tls: of kinds whose target does not tell */
-    uint16_t failures, warnings, successes; /* in a row, before it is critical, a warning, passing;
-                                             * 0: at once, none, at once */
-    int64_t interval_ms, timeout_ms;        /* of what a member asks */
-    int64_t ttl_ms, hide_after_ms;          /* 0: none; the default */
+    bool tls, skip_verify; /* tls applies to probe kinds whose target has no URL scheme */
+    /* Consecutive results needed to become critical, warning and passing. 0 means immediately for
+     * failures and successes, and never for warnings. */
+    uint16_t failures, warnings, successes;
+    int64_t interval_ms, timeout_ms; /* for checks that members probe */
+    int64_t ttl_ms, hide_after_ms;   /* 0 means no TTL, and the default delay before hiding */
     enum catalog_status initial;
-    /* From the health record; catalog_read fills them in: */
+    /* catalog_read fills in the remaining fields from the health record. */
     enum catalog_status status;
     struct span output;
-    int64_t since_ms;        /* wall clock since 1970; 0: since it was registered */
-    uint16_t failed, passed; /* in a row, when that has not changed the status yet */
+    int64_t since_ms; /* Unix time of the last status change; 0 if unchanged since registration */
+    uint16_t failed, passed; /* consecutive results that have not changed the status yet */
     enum catalog_held held;
-    int64_t held_ms; /* since then */
-    uint64_t second; /* UNCONFIRMED: the member that has to look */
+    int64_t held_ms; /* Unix time at which the hold began */
+    uint64_t second; /* if UNCONFIRMED, the member that must confirm the failure */
 };
-struct catalog_change { /* what a check was before */
+struct catalog_change { /* a past status of a check */
     struct span check, output;
     enum catalog_status status;
-    int64_t since_ms; /* 0: since it was registered */
+    int64_t since_ms; /* when that status began; 0 means at registration */
 };
 struct catalog_record {
-    struct span name;    /* as it was told: "Web" */
-    struct span address; /* "": the agent's */
+    struct span name;    /* in the client's spelling, such as "Web" */
+    struct span address; /* empty means the agent's address */
     struct span kind, zone;
-    struct span client, instance; /* as in X-Confman-Client */
-    uint16_t port;                /* 0: none */
+    struct span client, instance; /* as in the X-Confman-Client header */
+    uint16_t port;                /* 0 if the instance has no port */
     uint16_t passing, warning;    /* weights; 1 by default */
     bool tag_override;
     const struct span *tags;
     const struct catalog_pair *meta;
     const struct catalog_tagged *tagged;
     struct catalog_check *checks;
-    const struct catalog_pair *more; /* what one door alone knows of it, in its own words */
+    const struct catalog_pair *more; /* opaque fields that only one API interprets */
     size_t n_tags, n_meta, n_tagged, n_checks, n_more;
 };
 
@@ -131,7 +132,7 @@ struct catalog_record {
 
 struct catalog;
 
-struct catalog_tags { /* shared by all that have the same */
+struct catalog_tags { /* shared by all instances with the same tags */
     uint32_t refs, n;
     uint64_t hash, seen;
     struct catalog_tags *next;
@@ -140,30 +141,31 @@ struct catalog_tags { /* shared by all that have the same */
 
 enum catalog_host { CATALOG_HOST_NAME, CATALOG_IPV4, CATALOG_IPV6 };
 struct catalog_address {
-    uint8_t bytes[16]; /* the first 4 of an IPv4 address */
-    uint8_t host;      /* enum catalog_host; NAME: see catalog_read */
+    uint8_t bytes[16]; /* IPv4 uses the first 4 bytes */
+    uint8_t host;      /* enum catalog_host; use catalog_read to get a host name */
 };
 
 struct catalog_instance {
-    struct catalog_service *service; /* NULL: it is the agent itself */
+    struct catalog_service *service; /* NULL for the agent's own record */
     struct catalog_agent *agent;
-    const struct kv_version *record;               /* the store's; NULL: a member's own */
-    const struct kv_version *health, *maintenance; /* NULL: there is none */
+    const struct kv_version *record; /* owned by the store; NULL for a member's built-in instance */
+    const struct kv_version *health, *maintenance; /* NULL if the key is absent */
     struct catalog_tags *tags;
-    uint64_t statuses;              /* of each check, two bits, the first lowest */
-    uint32_t ttls;                  /* which checks are heartbeats: a bit each */
-    uint32_t open;                  /* whose next result counts though it be the same: a bit each */
-    struct catalog_address address; /* the agent's where none was told */
-    uint8_t own;                    /* the worst of its own checks; see catalog_status_of */
+    uint64_t statuses; /* two bits per check, starting at the lowest bits */
+    uint32_t ttls;     /* bitmap of the checks that have a TTL */
+    /* Bitmap of the checks whose next result must be stored even if it equals the status. */
+    uint32_t open;
+    struct catalog_address address; /* the agent's address if none was registered */
+    uint8_t own;                    /* the worst status of its own checks; see catalog_status_of */
     uint8_t n_checks;
     bool hidden;
-    uint8_t held;                    /* enum catalog_held: the highest of its checks */
-    bool plain;                      /* its only check has the ID "service:ID" */
-    struct catalog_ttl *ttl;         /* of its checks that have one, linked */
-    uint16_t port, passing, warning; /* weights */
+    uint8_t held;                    /* the highest enum catalog_held among its checks */
+    bool plain;                      /* true if its only check has the ID "service:ID" */
+    struct catalog_ttl *ttl;         /* linked list of the timers of its checks */
+    uint16_t port, passing, warning; /* passing and warning are weights */
 };
 
-struct catalog_list { /* in order of agent and ID; an agent's in order of ID */
+struct catalog_list { /* sorted by agent and ID; an agent's own list is sorted by ID */
     struct catalog_instance **items;
     uint32_t n, cap;
 };
@@ -171,13 +173,13 @@ struct catalog_list { /* in order of agent and ID; an agent's in order of ID */
 struct catalog_service {
     struct tree_node node;
     struct catalog_ns *ns;
-    struct span key;               /* as in keys: lower case, escaped */
-    struct catalog_list instances; /* those that are not hidden: may be none */
+    struct span key;               /* the name as stored in keys: lower case, escaped */
+    struct catalog_list instances; /* visible instances; may be empty */
     struct catalog_list hidden;
     int64_t revision;
-    uint64_t touched;      /* the catalog's own */
-    uint32_t n_tombstones; /* of what was deregistered lately */
-    bool stale;            /* so is what it adds to the hash of the list */
+    uint64_t touched;      /* internal: avoids reporting the service twice for one change */
+    uint32_t n_tombstones; /* recently deregistered instances */
+    bool stale;            /* true if `listed`, its share of the service list hash, is outdated */
     uint64_t listed;
     int64_t buried; /* revision of its newest tombstone */
 };
@@ -185,98 +187,108 @@ struct catalog_service {
 struct catalog_agent {
     struct tree_node node;
     struct catalog_ns *ns;
-    struct span text; /* its IP address; named: its name, which a client gave it */
+    struct span text; /* the IP address or, if `named` is set, the node name that a client chose */
     bool named;
     struct catalog_address address;
-    struct catalog_list instances;       /* hidden ones too, but not itself */
-    struct catalog_instance *itself;     /* its own checks and maintenance; NULL: it has none */
-    const struct catalog_member *member; /* that runs there; NULL: none does */
+    struct catalog_list instances; /* includes hidden instances, but not the agent's own record */
+    /* The agent's own checks and maintenance; NULL if it has none. */
+    struct catalog_instance *itself;
+    const struct catalog_member *member; /* the cluster member on this host, or NULL */
 };
 
 struct catalog_member {
-    struct span name, address; /* address: an IP address, canonical */
-    uint16_t port;             /* where other members call it */
+    struct span name, address; /* address is an IP address in canonical form */
+    uint16_t port;             /* the peer port */
 };
 
 struct catalog *catalog_open(struct alloc *alloc);
 void catalog_close(struct catalog *c);
 
-/* Right after they were applied: the newest state of kv is the one after them. */
+/* Updates the index. Call it right after the changes are applied, before kv changes again. */
 void catalog_changed(struct catalog *c, const struct kv *kv, const struct kv_change *changes,
                      size_t n);
-/* The store has become another one: empty until catalog_rebuild_step has looked at all records,
- * about budget of them at a time; true: there is more to do. */
+/* Empties the index after the store was replaced. Each catalog_rebuild_step then scans about
+ * `budget` records and returns true while more remain. */
 void catalog_rebuild(struct catalog *c);
 bool catalog_rebuild_step(struct catalog *c, const struct kv *kv, size_t budget);
 bool catalog_ready(const struct catalog *c);
 
-/* All members, in any order; of several at one address the first counts. */
+/* Sets the list of cluster members, in any order. If several share an address, the first is
+ * used. */
 void catalog_members(struct catalog *c, const struct catalog_member *members, size_t n);
 
-/* Whose answers the last catalog_changed may have changed. */
+/* Describes responses that the last catalog_changed may have changed. */
 struct catalog_touch {
-    struct span ns, service; /* as in keys; service "": see lists, nodes */
-    bool lists;              /* the list of services of that namespace */
-    bool nodes;              /* its nodes, and lists of checks */
-    bool missing;            /* services that do not exist */
+    struct span ns, service; /* as stored in keys; if service is empty, the flags below apply */
+    bool lists;              /* the namespace's list of services */
+    bool nodes;              /* the namespace's nodes and lists of checks */
+    bool missing;            /* responses for services that do not exist */
 };
 size_t catalog_touched(const struct catalog *c, const struct catalog_touch **out);
-void catalog_untouch(struct catalog *c); /* begins a new list, for changes by provisional.h */
+/* Clears the list that catalog_touched returns. Call it before provisional changes. */
+void catalog_untouch(struct catalog *c);
 
-/* ---- questions; names in any letter case, as clients write them ---- */
+/* ---- queries; service and namespace names are unescaped and case-insensitive ---- */
 
-/* NULL: it has no instance that is not hidden. */
+/* Returns NULL if the service has no visible instance. */
 const struct catalog_service *catalog_service(const struct catalog *c, struct span ns,
                                               struct span name);
-struct span catalog_service_name(const struct catalog_service *s, struct arena *arena); /* "Web" */
+/* Returns the name in the client's spelling, such as "Web". */
+struct span catalog_service_name(const struct catalog_service *s, struct arena *arena);
 struct span catalog_id(const struct catalog_instance *i);
-int64_t catalog_created(const struct catalog_instance *i); /* revisions of its record */
+int64_t catalog_created(const struct catalog_instance *i); /* the record's create revision */
 int64_t catalog_modified(const struct catalog_instance *i);
-enum catalog_status catalog_status_of(const struct catalog_instance *i); /* its agent's too */
-bool catalog_is_provisional(const struct catalog_instance *i); /* some of it is not committed */
+/* Returns the worse of the instance's own status and its agent's status. */
+enum catalog_status catalog_status_of(const struct catalog_instance *i);
+/* True if any key of the instance has an uncommitted value. */
+bool catalog_is_provisional(const struct catalog_instance *i);
 bool catalog_has_tag(const struct catalog_instance *i, struct span tag);
-uint16_t catalog_weight(const struct catalog_instance *i); /* by its status */
-/* All that is known of it. Spans point into the store or the arena. */
+uint16_t catalog_weight(const struct catalog_instance *i); /* the weight for its current status */
+/* Parses the instance's record and check results. The spans point into the store or the arena. */
 void catalog_read(const struct catalog_instance *i, struct arena *arena,
                   struct catalog_record *out);
-/* What its checks were before, the newest last; how many. */
+/* Sets *out to the past statuses of the instance's checks, oldest first, and returns their
+ * count. */
 size_t catalog_changes(const struct catalog_instance *i, struct arena *arena,
                        const struct catalog_change **out);
-/* In maintenance by its own key; *reason: what for. */
+/* True if the instance itself, rather than its agent, is in maintenance. Sets *reason. */
 bool catalog_maintained(const struct catalog_instance *i, struct arena *arena, struct span *reason);
 
 struct catalog_walk {
     struct tree_path path;
 };
-/* Services that have an instance, in order of their keys; NULL: no more. */
+/* Iterates in key order over the services with a visible instance. catalog_next_service returns
+ * NULL at the end. */
 void catalog_services(const struct catalog *c, struct span ns, struct catalog_walk *out);
 const struct catalog_service *catalog_next_service(struct catalog_walk *w);
-/* Agents that have an instance, or checks or maintenance of their own. */
+/* Iterates over the agents that have an instance, or checks or maintenance of their own. */
 void catalog_agents(const struct catalog *c, struct span ns, struct catalog_walk *out);
 const struct catalog_agent *catalog_next_agent(struct catalog_walk *w);
 
 const struct catalog_agent *catalog_agent(const struct catalog *c, struct span ns,
                                           struct span address);
-struct span catalog_ns_of(const struct catalog_agent *a); /* as it stands in keys */
-/* A node's name is that of the member there, or made of its address: "ip-10-0-0-5". */
+struct span catalog_ns_of(const struct catalog_agent *a); /* the namespace as stored in keys */
+/* A node is named after the cluster member on that host, or after its address: "ip-10-0-0-5". */
 enum { CATALOG_NODE_NAME = 256 };
 struct span catalog_node_name(const struct catalog_agent *a, char out[CATALOG_NODE_NAME]);
 const struct catalog_agent *catalog_node(const struct catalog *c, struct span ns, struct span name);
-/* The agent that a node of this name has, or would have; name: without a slash. */
+/* Returns the AGENT key component for a node name, whether or not the node exists. The name must
+ * not contain a slash. */
 struct span catalog_node_agent(const struct catalog *c, struct span ns, struct span name,
                                struct arena *arena);
-/* What is known of the host itself: address, metadata, further addresses, checks. */
+/* Reads the host's own record: address, metadata, tagged addresses and checks. */
 void catalog_agent_read(const struct catalog_agent *a, struct arena *arena,
                         struct catalog_record *out);
-/* An agent's instance, hidden or not; of several the newest. NULL: none. */
+/* Returns the agent's newest instance with this ID, even if it is hidden, or NULL. */
 const struct catalog_instance *catalog_instance(const struct catalog_agent *a, struct span id);
 
-/* Any instance at that address, wherever its agent is; NULL: there is none. */
+/* Returns any instance with this address, whichever agent registered it, or NULL. */
 const struct catalog_instance *catalog_at_address(const struct catalog *c, struct span ns,
                                                   const struct catalog_address *address);
-/* By its place in keys. */
+/* Returns the instance with these key components, or NULL. */
 const struct catalog_instance *catalog_at(const struct catalog *c, const struct catalog_place *p);
-/* An agent's check, of itself or of any of its instances; *at: which one. NULL: there is none. */
+/* Finds a check by ID among the agent's own checks and those of its instances. Returns the check's
+ * owner and sets *at to the check's index, or returns NULL. */
 const struct catalog_instance *catalog_check_find(const struct catalog *c,
                                                   const struct catalog_agent *a, struct span id,
                                                   size_t *at, struct arena *arena);
@@ -285,250 +297,268 @@ static inline enum catalog_status catalog_check_status(const struct catalog_inst
     return (enum catalog_status)(i->statuses >> 2 * at & 3);
 }
 
-/* ---- signs of life: not part of the state, each member knows its own ----
+/* ---- heartbeats: tracked locally by each member, not replicated ----
  *
- * Times are the caller's clock in ms, which never goes back: catalog_clock tells it. A record that
- * is written is a sign of life for all its checks. What stands at the last place of `via` is up to
- * the caller; 0: only its record was seen. */
+ * Times are milliseconds on the caller's monotonic clock, set by catalog_clock. Writing a record
+ * counts as a heartbeat for all its checks. The caller defines the values of `via`, the source of
+ * the last heartbeat; 0 means that only the record was seen. */
 
 struct catalog_ttl {
     struct catalog_ttl *next;
     struct catalog_instance *instance;
     int64_t heard_ms, due_ms;
     uint32_t ttl_ms;
-    uint32_t place; /* among those that are waited for, from 1; 0: it is not */
-    uint32_t hash;  /* of its ID */
-    uint8_t at;     /* which check of the instance */
+    uint32_t place; /* 1-based position in the timer heap; 0 if not scheduled */
+    uint32_t hash;  /* hash of the check's ID */
+    uint8_t at;     /* index of the check in its instance */
     uint8_t via;
-    bool active; /* members ask: see probers */
-    bool soon;   /* and this one asks before it is due, as what it found is not written yet */
-    bool busy;   /* the caller's: it is being asked */
+    bool active; /* true if members probe the check, false if it waits for heartbeats */
+    bool soon;   /* an early probe is scheduled because the last result is not stored yet */
+    bool busy;   /* set by the caller while a probe is in flight */
 };
 
 void catalog_clock(struct catalog *c, int64_t now_ms);
-void catalog_wall(struct catalog *c, int64_t wall_ms); /* since 1970, at the same moment */
-/* What changes is from before: a record is no sign of life. */
+/* Sets the Unix time that corresponds to the last catalog_clock. */
+void catalog_wall(struct catalog *c, int64_t wall_ms);
+/* While `replays` is true, changes come from log replay and records do not count as heartbeats. */
 void catalog_replays(struct catalog *c, bool replays);
-/* The check was heard of so long ago; nothing happens when a newer sign is known, or when it has no
- * TTL. */
+/* Records a heartbeat, received `ms_ago`, for the instance's check at index `at`. Does nothing if a
+ * newer heartbeat is known or the check has no TTL. */
 void catalog_heard(struct catalog *c, const struct catalog_instance *i, size_t at, int64_t ms_ago,
                    uint8_t via);
-/* A check that was never heard of counts as heard then. */
+/* Sets the time of the last heartbeat to assume for checks that have never received one. */
 void catalog_heard_unknown(struct catalog *c, int64_t at_ms);
-/* When the first one may be due; INT64_MAX: none is waited for. */
+/* Returns the earliest time at which a TTL may expire, or INT64_MAX if no TTL is scheduled. */
 int64_t catalog_next_due(const struct catalog *c);
-/* A check whose TTL has passed, or NULL: then ask again at catalog_next_due, which may be now: only
- * some are looked at in one call. It has to be put off, or forgotten until it is heard again. */
+/* Returns a check whose TTL has expired, which the caller must pass to catalog_put_off or
+ * catalog_give_up (until its next heartbeat). After NULL, call again at catalog_next_due. That time
+ * may be now, because one call examines a limited number of timers. */
 struct catalog_ttl *catalog_overdue(struct catalog *c);
 void catalog_put_off(struct catalog *c, struct catalog_ttl *t, int64_t until_ms);
 void catalog_give_up(struct catalog *c, struct catalog_ttl *t);
 
-/* ---- who asks ----
+/* ---- assignment of probes to members ----
  *
- * The checks that members make are shared among them. A key of the leader's lists the members that
- * ask; each instance belongs to one of them (rendezvous hashing), so when one goes, only what it
- * had moves. The revision of that key is the number of the assignment: what was found under an
- * older one is refused when it is written. */
+ * Members share the work of active checks. The leader writes a key that lists the probing members.
+ * Rendezvous hashing assigns each instance to one of them, so when a member leaves, only its
+ * instances move. The key's revision identifies the assignment: a result that was obtained under an
+ * older assignment fails to commit. */
 
 #define CATALOG_PROBERS "confman/probes"
 enum {
     CATALOG_PROBERS_MAX = 32,
-    CATALOG_GAP_MS = 5000, /* in which nobody may have asked, while a check changed hands */
+    CATALOG_GAP_MS = 5000, /* how long a check may go unprobed while it moves between members */
     CATALOG_MEMBER_TEXT = 17,
 };
 
 struct catalog_prober {
     uint64_t id;
     bool asks;
-    struct catalog_address address; /* where its own registrations are; CATALOG_HOST_NAME: not
-                                     * known */
+    /* The agent address of the member's own registrations; CATALOG_HOST_NAME if unknown. */
+    struct catalog_address address;
 };
 struct catalog_probers {
-    int64_t revision; /* 0: there is no such key, and the leader alone asks */
+    int64_t revision; /* 0 if the key is absent; then only the leader probes */
     size_t n;
     struct catalog_prober items[CATALOG_PROBERS_MAX];
 };
 
 const struct catalog_probers *catalog_probers(const struct catalog *c);
 void catalog_probers_write(const struct catalog_probers *p, struct buf *out);
-void catalog_self(struct catalog *c, uint64_t member); /* who we are */
-/* Whose instance it is; 0: the leader's. */
+void catalog_self(struct catalog *c, uint64_t member); /* sets this member's ID */
+/* Returns the ID of the member that probes the instance; 0 means the leader. */
 uint64_t catalog_prober_of(const struct catalog *c, const struct catalog_instance *i);
-/* It was another's before the newest assignment, and is ours now. */
+/* True if the latest assignment moved the instance from another member to this member. */
 bool catalog_is_new_here(const struct catalog *c, const struct catalog_instance *i);
-/* Asks soon where the last time may have been missed, or where it failed. */
+/* Schedules an early probe for each check of a newly assigned instance that is failing or whose
+ * last probe may have been missed. */
 void catalog_taken_over(struct catalog *c, const struct catalog_instance *i);
-/* Some instance was registered, so there is something to share. */
+/* True if any instance has been registered, so that there is probing work to assign. */
 bool catalog_has_records(const struct catalog *c);
 
-/* When the first check is to be made; INT64_MAX: there is none. */
+/* Returns the time of the next probe, or INT64_MAX if none is scheduled. */
 int64_t catalog_next_ask(const struct catalog *c);
-/* One that is to be made now; NULL: none. One of the next two has to be called for it. */
+/* Returns a check that is due for a probe, or NULL. The caller must reschedule the check with
+ * catalog_ask_later or catalog_ask_again. */
 struct catalog_ttl *catalog_ask_due(struct catalog *c);
-void catalog_ask_later(struct catalog *c, struct catalog_ttl *t); /* at its next time */
-void catalog_ask_again(struct catalog *c, struct catalog_ttl *t); /* soon */
-/* Whether a result is to be written, or counts in a row. */
+/* Schedules the check's next regular probe. */
+void catalog_ask_later(struct catalog *c, struct catalog_ttl *t);
+/* Schedules a probe within 2 seconds. */
+void catalog_ask_again(struct catalog *c, struct catalog_ttl *t);
+/* True if a result must be stored, because it changes the check's status or counters. */
 bool catalog_matters(const struct catalog_instance *i, size_t at, enum catalog_status found);
 
-/* Who has to look again at what the first found silent: another one that asks, or the first itself
- * when there is no other. */
+/* Returns the member that must confirm a timeout reported by member `first`. That is another
+ * probing member, or `first` itself if there is no other. */
 uint64_t catalog_second_of(const struct catalog *c, const struct catalog_instance *i,
                            uint64_t first);
 bool catalog_asks(const struct catalog *c, uint64_t member);
 
-/* What a member found of one check; spans are the reader's. */
+/* A member's probe result for one check. When decoded, the spans point into the input. */
 struct catalog_found {
-    struct span key;  /* of the instance's record */
-    size_t at;        /* which of its checks */
-    int64_t revision; /* of that record */
+    struct span key;  /* key of the instance's record */
+    size_t at;        /* index of the check */
+    int64_t revision; /* revision of the record */
     enum catalog_status status;
     struct span output;
     uint32_t
-        seen;    /* catalog_seen of the check when it was found: counted once, though told twice */
-    bool silent; /* it fails without an answer */
-    bool look;   /* a second look, at the port of an instance whose heartbeat is missing */
+        seen; /* catalog_seen at the time of the probe, so that a resent result counts only once */
+    bool silent; /* the probe failed without any response */
+    bool look;   /* a port probe of an instance whose heartbeat is overdue */
 };
+/* Packs the check's status, hold and counters into one number, for comparison. */
 uint32_t catalog_seen(const struct catalog_check *c);
 void catalog_found_write(const struct catalog_found *f, struct buf *out);
-/* Takes one off the front. False: there is none, or it makes no sense. */
+/* Decodes one result and advances *in. Returns false if the input is empty or malformed. */
 bool catalog_found_read(struct span *in, struct catalog_found *f);
 
-/* ---- the guard against mass loss: see guard.c ---- */
+/* ---- protection against mass failure; see guard.c ---- */
 
 struct catalog_guard;
 struct catalog_guard *catalog_guard_open(struct alloc *alloc);
 void catalog_guard_close(struct catalog_guard *g);
-void catalog_guard_clock(struct catalog_guard *g, int64_t now_ms); /* now and then */
-/* Whether an instance that is silent may go out on one member's word; it counts from then on. */
+void catalog_guard_clock(struct catalog_guard *g, int64_t now_ms); /* call periodically */
+/* True if one member's result is enough to mark this unresponsive instance critical. The instance
+ * then counts against its service's limit. */
 bool catalog_guard_lets(struct catalog_guard *g, const struct catalog_instance *i, int64_t now_ms,
                         int64_t wall_ms);
-/* Whether less than half of the service would be kept out by damping. */
+/* True if damping this instance would keep at most half of the service's instances damped. */
 bool catalog_may_damp(const struct catalog_instance *i);
 
 struct span catalog_member_text(uint64_t id, char out[CATALOG_MEMBER_TEXT]); /* in hexadecimal */
-uint64_t catalog_member_read(struct span text);                              /* 0: it is none */
+uint64_t catalog_member_read(struct span text); /* returns 0 if the text is invalid */
 
-/* As members tell each other: ms_ago of one check. */
+/* Encodes, for other members, the age of the last heartbeat of the check at index `at`. */
 void catalog_heartbeat_write(const struct catalog_instance *i, size_t at, int64_t ms_ago,
                              struct buf *out);
-/* Takes one off the front. False: there is none, or it makes no sense. */
+/* Decodes one heartbeat and advances *in. Returns false if the input is empty or malformed. */
 bool catalog_heartbeat_read(struct span *in, struct catalog_place *place, size_t *at,
                             int64_t *ms_ago);
 
-/* All instances, hidden ones and agents themselves too, some at a time. The cursor begins with an
- * empty buffer; what comes or goes meanwhile may be passed over. True: there is more. */
+/* catalog_each visits up to budget instances per call, including hidden ones and agents' own
+ * records, and returns true while more remain. Start with an empty cursor. Instances that are added
+ * or removed between calls may be skipped. */
 typedef void catalog_visit(void *context, const struct catalog_instance *i);
 bool catalog_each(const struct catalog *c, struct buf *cursor, size_t budget, catalog_visit *visit,
                   void *context);
 
-/* What was deregistered after that revision, oldest first, as long as it is remembered
- * (CATALOG_TOMBSTONE_MS); ns in any letter case. */
+/* catalog_gone_since visits the instances deregistered after the revision, oldest first, as long as
+ * their tombstones are kept (CATALOG_TOMBSTONE_MS). ns is case-insensitive. */
 typedef void catalog_mourn(void *context, const struct catalog_place *gone,
                            const struct kv_version *tombstone);
 void catalog_gone_since(const struct catalog *c, struct span ns, int64_t revision,
                         catalog_mourn *visit, void *context);
 
-/* ---- of which revision an answer is: a function of the state ---- */
+/* ---- revisions of responses; they depend only on the replicated state ---- */
 
 int64_t catalog_revision(const struct catalog *c, struct span ns, struct span service);
 int64_t catalog_revision_list(const struct catalog *c, struct span ns);
-int64_t catalog_revision_nodes(const struct catalog *c, struct span ns); /* and lists of checks */
-/* 0, or the index of an answer that differs from the committed one: revision << 8 | member.
- * An empty service stands for the whole namespace. */
+/* Also for lists of checks. */
+int64_t catalog_revision_nodes(const struct catalog *c, struct span ns);
+/* Returns the index (revision << 8 | member number) for a response that includes provisional
+ * writes, or 0 if it includes none. An empty service means the whole namespace. */
 uint64_t catalog_own_index(const struct catalog *c, struct span ns, struct span service);
 
 /* ---- keys ---- */
 
-/* "Web" as it stands in keys: "web". */
+/* Returns a name in the form used in keys: lower case and escaped. */
 struct span catalog_name_key(struct span name, struct arena *arena);
-/* prefix: one of the first three above. */
+/* Builds a key. prefix is CATALOG_SERVICES, CATALOG_HEALTH or CATALOG_MAINTENANCES. */
 struct span catalog_key(const char *prefix, struct span ns, struct span service, struct span agent,
                         struct span id, struct arena *arena);
 bool catalog_key_read(struct span key, const char *prefix, struct catalog_place *out);
-/* An address as clients may write it; IPv4 inside IPv6 is IPv4. False: it is a name, or nothing. */
+/* Parses an IP address; an IPv4-mapped IPv6 address becomes IPv4. Returns false for a host name or
+ * empty text. */
 bool catalog_address_read(struct span text, struct catalog_address *out);
 enum { CATALOG_ADDRESS_TEXT = 40 };
 size_t catalog_address_text(const struct catalog_address *a, char out[CATALOG_ADDRESS_TEXT]);
 
 /* ---- records ---- */
 
-/* False: it makes no sense, or it is a tombstone. */
+/* Parses a stored record. Returns false if it is malformed or a tombstone. */
 bool catalog_record_read(struct span value, struct arena *arena, struct catalog_record *out);
 void catalog_record_write(const struct catalog_record *r, struct buf *out);
-/* What is wrong with a registration, as a sentence; NULL: nothing. The ID of an agent itself is
- * empty. */
+/* Validates a registration. Returns an error message, or NULL if it is valid. The ID is empty for
+ * an agent's own record. */
 const char *catalog_record_fault(const struct catalog_record *r, struct span id);
 
-/* ---- writing: plans ----
+/* ---- planning writes ----
  *
- * Each looks at the state as it is and makes a transaction of it that fails when what it rests on
- * has changed; then it is to be planned anew. One without operations: all is so already. */
+ * Each function reads the current state and builds a transaction that fails if that state has
+ * changed; the caller must then plan again. A transaction without operations means that nothing
+ * needs to change. */
 
 struct catalog_scope {
     const struct catalog *catalog;
     const struct kv *kv;
-    struct span ns;      /* as it stands in keys */
-    struct span agent;   /* canonical */
+    struct span ns;      /* as stored in keys */
+    struct span agent;   /* in canonical form */
     int64_t now_ms;      /* wall clock */
-    struct arena *arena; /* of the plan */
+    struct arena *arena; /* holds the planned transaction */
 };
 
-/* Registers, or registers again: what it has of checks that r does not name stays, unless replace,
- * which also ends its maintenance; so do status and output of each check by its ID. The same ID
- * under another service, and the same check of another instance, go. ERR_BAD_REQUEST: it is larger
- * than CATALOG_RECORD_MAX, has more than CATALOG_CHECKS_MAX checks, or text that is no UTF-8.
- * ERR_CHANGES: too much would change at once. Both hold for all plans. */
+/* Registers or re-registers an instance. Existing checks that r omits are kept unless replace is
+ * set, which also ends maintenance. Checks keep their status and output, matched by ID. The agent's
+ * instance with the same ID under another service is deregistered, and a check with the same ID is
+ * removed from any other instance.
+ *
+ * Like all planning functions, returns ERR_BAD_REQUEST if the record exceeds CATALOG_RECORD_MAX or
+ * CATALOG_CHECKS_MAX or is not valid UTF-8, and ERR_CHANGES if the transaction would be too
+ * large. */
 enum err catalog_register(const struct catalog_scope *x, struct span id,
                           const struct catalog_record *r, bool replace, struct txn *out) MUST_CHECK;
-/* The same for who knows all of it: nothing stays of the old record, its checks have the
- * status that r has, which is news where it was another; maintenance stays. */
+/* Like catalog_register, but r replaces the old record completely. Checks get the status given in
+ * r, and a difference is recorded as a status change. Maintenance is kept. */
 enum err catalog_register_anew(const struct catalog_scope *x, struct span id,
                                const struct catalog_record *r, struct txn *out) MUST_CHECK;
-/* As who describes other hosts wants it: r, or what stands there if it is NULL, with the checks
- * that it has and these, which are as they come. An empty id is the agent itself. */
+/* Registers on behalf of another host, as Consul's catalog API does. Stores r, or keeps the current
+ * record if r is NULL. Existing checks stay, and the given checks are added or replaced with their
+ * given status. An empty id means the agent itself. */
 enum err catalog_put(const struct catalog_scope *x, struct span id, const struct catalog_record *r,
                      const struct catalog_check *checks, size_t n, struct txn *out) MUST_CHECK;
-/* ERR_INSTANCE_NOT_FOUND, here and below; an empty id is the agent itself. */
+/* This and the next two functions return ERR_INSTANCE_NOT_FOUND for an unknown id. An empty id
+ * means the agent itself. */
 enum err catalog_deregister(const struct catalog_scope *x, struct span id,
                             struct txn *out) MUST_CHECK;
 enum err catalog_maintain(const struct catalog_scope *x, struct span id, bool on,
                           struct span reason, struct txn *out) MUST_CHECK;
-/* One more check, or another definition of it. */
+/* Adds a check, or replaces the definition of the check with the same ID. */
 enum err catalog_check_add(const struct catalog_scope *x, struct span id,
                            const struct catalog_check *check, struct txn *out) MUST_CHECK;
-/* ERR_CHECK_NOT_FOUND, here and below. */
+/* This and the next two functions return ERR_CHECK_NOT_FOUND for an unknown check. */
 enum err catalog_check_remove(const struct catalog_scope *x, struct span check,
                               struct txn *out) MUST_CHECK;
-/* What was found. An output is kept together with a change of status alone. alive: it is a sign of
- * life, and whatever was hidden shows again. */
+/* Sets a check's status. The output is stored only if the status changes. If alive is set, the
+ * update counts as a heartbeat and makes a hidden instance visible again. */
 enum err catalog_check_found(const struct catalog_scope *x, struct span check,
                              enum catalog_status status, struct span output, bool alive,
                              struct txn *out) MUST_CHECK;
-/* What a member found when it asked. */
+/* The result of a member's probe. */
 struct catalog_result {
     struct span check;
     enum catalog_status status;
     struct span output;
-    uint64_t second; /* it fails by silence, and so do too many: this member has to find the same
-                      * before it counts; 0: it counts */
-    bool damps;      /* one that fell again and again may be kept out for a while */
-    struct span assignment; /* "": none; else the key that has to be as it is now */
-    int64_t assigned;       /* its revision */
+    /* If too many instances are unresponsive, the member that must confirm this failure. 0 if the
+     * result counts at once. */
+    uint64_t second;
+    bool damps;             /* true if the recovery of a flapping check may be delayed */
+    struct span assignment; /* if not empty, a key that must be unchanged at commit */
+    int64_t assigned;       /* the expected revision of the assignment key */
 };
-/* Counts it by the check's own thresholds. */
+/* Applies a probe result, subject to the check's thresholds. */
 enum err catalog_check_probed(const struct catalog_scope *x, const struct catalog_result *r,
                               struct txn *out) MUST_CHECK;
-/* All that is known of an instance goes to another address of its host, unless it was registered
- * there, too. */
+/* Moves all keys of an instance to another agent address of its host. If the instance is already
+ * registered there, only deletes the old keys. */
 enum err catalog_move(const struct catalog_scope *x, const struct catalog_instance *i,
                       struct span agent, struct txn *out) MUST_CHECK;
 /* Hides an instance that has been critical for too long. */
 enum err catalog_hide(const struct catalog_scope *x, const struct catalog_instance *i,
                       struct txn *out) MUST_CHECK;
 
-/* ---- a client's write, whichever door it came through ---- */
+/* ---- a client's write, independent of the API ---- */
 
-/* The numbers stand in journals: append only. */
+/* These values are stored in journals, so add new ones only at the end. */
 enum catalog_op {
     CATALOG_REGISTER,
     CATALOG_PUT, /* see catalog_put */
@@ -536,27 +566,30 @@ enum catalog_op {
     CATALOG_MAINTAIN,
     CATALOG_CHECK_ADD,
     CATALOG_CHECK_REMOVE,
-    CATALOG_FOUND, /* what a client says of its check: a heartbeat, if nothing has changed */
+    /* A client reports its check's status; only a heartbeat if the status is unchanged. */
+    CATALOG_FOUND,
 };
 
 struct catalog_write {
     enum catalog_op op;
-    struct span ns, agent; /* ns: as clients write it */
-    struct span id;        /* REGISTER to CHECK_ADD: the instance; empty: the agent itself */
-    struct span check_id;  /* CHECK_REMOVE, FOUND */
-    const struct catalog_record *record; /* REGISTER: catalog_record_fault says nothing; PUT */
-    const struct catalog_check *check;   /* CHECK_ADD; PUT: so many */
+    struct span ns, agent; /* ns is in the client's spelling */
+    struct span id;        /* REGISTER to CHECK_ADD: the instance ID; empty for the agent itself */
+    struct span check_id;  /* CHECK_REMOVE, CHECK_UPDATE */
+    /* PUT, and REGISTER, for which it must pass catalog_record_fault. */
+    const struct catalog_record *record;
+    const struct catalog_check *check; /* CHECK_ADD: one check; PUT: n_checks checks */
     size_t n_checks;
-    struct span service;        /* DEREGISTER: its name, if the client told it */
-    bool strict;                /* it needs a quorum, and is never provisional */
+    struct span service;        /* DEREGISTER: the service name, if the client gave it */
+    bool strict;                /* the write needs a quorum and is never provisional */
     bool replace;               /* REGISTER: see catalog_register */
-    bool anew;                  /* REGISTER: catalog_register_anew instead */
+    bool anew;                  /* REGISTER: use catalog_register_anew */
     bool on;                    /* MAINTAIN */
-    enum catalog_status status; /* FOUND */
-    struct span text;           /* MAINTAIN: the reason; FOUND: the output */
+    enum catalog_status status; /* CHECK_UPDATE */
+    struct span text;           /* MAINTAIN: the reason; CHECK_UPDATE: the output */
 };
 
-/* The instance that it is about, or NULL; *at: the check, for CHECK_REMOVE and FOUND. */
+/* Returns the instance that the write refers to, or NULL. For CHECK_REMOVE and CHECK_UPDATE, sets
+ * *at to the check's index. */
 const struct catalog_instance *catalog_target(const struct catalog *c,
                                               const struct catalog_write *w, size_t *at,
                                               struct arena *arena);
@@ -565,19 +598,20 @@ struct catalog_place catalog_write_place(const struct catalog *c, const struct c
 enum err catalog_plan(const struct catalog_scope *x, const struct catalog_write *w,
                       struct txn *out) MUST_CHECK;
 
-/* ---- what a leader does now and then ---- */
+/* ---- periodic cleanup on the leader ---- */
 
 enum {
-    CATALOG_HIDE_MS = 24 * 3600 * 1000, /* critical for so long: hidden, unless a check tells */
+    CATALOG_HIDE_MS = 24 * 3600 * 1000, /* default time from critical to hidden */
     CATALOG_HIDE_MS_MIN = 60 * 1000,
 };
-#define CATALOG_FORGET_MS (INT64_C(7) * 24 * 3600 * 1000) /* hidden for so long: deregistered */
-#define CATALOG_TOMBSTONE_MS (INT64_C(3600) * 1000)       /* after that it may go */
+#define CATALOG_FORGET_MS (INT64_C(7) * 24 * 3600 * 1000) /* time from hidden to deregistered */
+#define CATALOG_TOMBSTONE_MS (INT64_C(3600) * 1000)       /* minimum lifetime of a tombstone */
 
-/* Hides or deregisters an instance whose time has come; else without operations. */
+/* Hides an instance that has been critical for too long, or deregisters one that has been hidden
+ * for too long. Otherwise the transaction is empty. */
 enum err catalog_retire(const struct catalog_scope *x, const struct catalog_instance *i,
                         struct txn *out) MUST_CHECK;
-/* Deletes old tombstones, some at a time; those stay whose revision an answer needs. */
+/* Deletes a batch of old tombstones. Keeps those that determine the revision of a response. */
 void catalog_clear(const struct catalog_scope *x, struct txn *out);
-/* Adds the hashes of lists of services that are others than the store says. */
+/* Adds a write to the transaction for each namespace whose stored service list hash is outdated. */
 void catalog_write_lists(struct catalog *c, struct txn *out);

@@ -1,5 +1,5 @@
-/* Any bytes as a record, as what was found of it, and as keys. What is read is written and read the
- * same, and the index takes whatever stands in the store: told of it, or rebuilt. */
+/* Fuzzes records, health records and keys. A parsed record must survive a round trip, and the index
+ * must accept any stored value, both incrementally and when rebuilt. */
 #include "base/check.h"
 #include "core/catalog/catalog.h"
 
@@ -46,8 +46,8 @@ static size_t count(const struct catalog *c, struct arena *arena)
     return n;
 }
 
-/* The input is a value, its key's tail, and what stands below the other two keys, with zeros
- * between them. */
+/* The input has four fields separated by zero bytes: the record, the key suffix, the health value
+ * and the maintenance value. */
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
 {
     static const char *const roots[] = { "confman/service/default/", "confman/health/default/",

@@ -1,8 +1,9 @@
 #include "base/test.h"
 #include "core/catalog/catalog.h"
 
-/* A store, the index beside it, and what was told of a change. */
-struct world {
+/* Tests that the index follows the store. The fixture holds a store, its index, and the
+ * notifications of the last change. */
+struct fixture {
     struct alloc heap;
     struct kv *kv;
     struct catalog *c;
@@ -11,7 +12,7 @@ struct world {
     size_t n_touched;
 };
 
-static void begin(struct world *w)
+static void setup(struct fixture *w)
 {
     alloc_heap(&w->heap);
     w->kv = kv_open(&w->heap);
@@ -19,7 +20,7 @@ static void begin(struct world *w)
     arena_open(&w->arena, &w->heap);
 }
 
-static int end(struct world *w)
+static int teardown(struct fixture *w)
 {
     catalog_close(w->c);
     kv_close(w->kv);
@@ -27,7 +28,7 @@ static int end(struct world *w)
     return w->heap.used == 0;
 }
 
-static void told(struct world *w)
+static void apply_changes(struct fixture *w)
 {
     const struct kv_change *changes;
     size_t n;
@@ -36,25 +37,25 @@ static void told(struct world *w)
     w->n_touched = catalog_touched(w->c, &w->touched);
 }
 
-static void put(struct world *w, const char *key, const char *value)
+static void put(struct fixture *w, const char *key, const char *value)
 {
     struct kv_put p = { .key = span_text(key), .value = span_text(value) };
     struct kv_put_result result;
     kv_begin(w->kv, 1, SPAN_NONE);
     if (kv_put(w->kv, &p, &result) == ERR_OK)
-        told(w);
+        apply_changes(w);
 }
 
-static void drop(struct world *w, const char *key)
+static void delete_key(struct fixture *w, const char *key)
 {
     struct kv_delete d = { .key = span_text(key) };
     struct kv_delete_result result;
     kv_begin(w->kv, 1, SPAN_NONE);
     if (kv_delete(w->kv, &d, &w->arena, &result) == ERR_OK)
-        told(w);
+        apply_changes(w);
 }
 
-static bool woke(const struct world *w, const char *service)
+static bool was_touched(const struct fixture *w, const char *service)
 {
     bool did = false;
     for (size_t i = 0; i < w->n_touched; i++)
@@ -62,7 +63,7 @@ static bool woke(const struct world *w, const char *service)
     return did;
 }
 
-static const struct catalog_service *service(const struct world *w, const char *name)
+static const struct catalog_service *service(const struct fixture *w, const char *name)
 {
     return catalog_service(w->c, SPAN("default"), span_text(name));
 }
@@ -72,13 +73,13 @@ static const struct catalog_service *service(const struct world *w, const char *
 
 TEST(catalog_finds_instances)
 {
-    struct world w;
-    begin(&w);
+    struct fixture w;
+    setup(&w);
     put(&w, ROOT "web/10.0.0.5/web-1",
         "{\"name\":\"Web\",\"port\":80,\"tags\":[\"v1\",\"Blue\"],\"meta\":{\"a\":\"b\"}}");
     put(&w, ROOT "web/10.0.0.5/a/b", "{\"name\":\"web\",\"address\":\"::ffff:1.2.3.4\"}");
     const struct catalog_service *s = service(&w, "WEB");
-    EXPECT(s && s->instances.n == 2 && woke(&w, "web") && !woke(&w, "other"));
+    EXPECT(s && s->instances.n == 2 && was_touched(&w, "web") && !was_touched(&w, "other"));
     const struct catalog_instance *i = s->instances.items[1];
     EXPECT(span_is(catalog_id(i), "web-1") && i->port == 80 && i->passing == 1);
     EXPECT(i->address.host == CATALOG_IPV4 && i->address.bytes[0] == 10);
@@ -98,16 +99,16 @@ TEST(catalog_finds_instances)
     const struct catalog_agent *a = catalog_agent(w.c, SPAN("default"), SPAN("10.0.0.5"));
     EXPECT(a && catalog_instance(a, SPAN("a/b")) == s->instances.items[0]);
     EXPECT(!catalog_instance(a, SPAN("none")));
-    drop(&w, ROOT "web/10.0.0.5/a/b");
-    drop(&w, ROOT "web/10.0.0.5/web-1");
+    delete_key(&w, ROOT "web/10.0.0.5/a/b");
+    delete_key(&w, ROOT "web/10.0.0.5/web-1");
     EXPECT(!service(&w, "web") && !catalog_agent(w.c, SPAN("default"), SPAN("10.0.0.5")));
-    EXPECT(end(&w));
+    EXPECT(teardown(&w));
 }
 
 TEST(catalog_leaves_nonsense_out)
 {
-    struct world w;
-    begin(&w);
+    struct fixture w;
+    setup(&w);
     put(&w, ROOT "web/10.0.0.5/1", "{\"port\":\"80\"}");
     put(&w, ROOT "web/10.0.0.5/2", "no JSON");
     put(&w, ROOT "web/10.0.0.5/3", "{\"port\":65536}");
@@ -117,28 +118,28 @@ TEST(catalog_leaves_nonsense_out)
     EXPECT(!service(&w, "web"));
     put(&w, ROOT "web/10.0.0.5/2", "{}");
     EXPECT(service(&w, "web")->instances.n == 1);
-    EXPECT(end(&w));
+    EXPECT(teardown(&w));
 }
 
 TEST(catalog_status_is_the_worst)
 {
-    struct world w;
-    begin(&w);
+    struct fixture w;
+    setup(&w);
     put(&w, ROOT "web/10.0.0.5/1", "{\"checks\":[{\"id\":\"a\"},{\"id\":\"b\"}]}");
     const struct catalog_instance *i = service(&w, "web")->instances.items[0];
     EXPECT(catalog_status_of(i) == CATALOG_CRITICAL);
     put(&w, HEALTH "web/10.0.0.5/1",
         "{\"checks\":{\"a\":{\"status\":\"passing\"},\"b\":{\"status\":\"warning\"}}}");
-    EXPECT(catalog_status_of(i) == CATALOG_WARNING && i->statuses == 4 && woke(&w, "web"));
+    EXPECT(catalog_status_of(i) == CATALOG_WARNING && i->statuses == 4 && was_touched(&w, "web"));
     put(&w, ROOT "/10.0.0.5/", "{\"checks\":[{\"id\":\"disk\"}]}");
-    EXPECT(catalog_status_of(i) == CATALOG_CRITICAL && woke(&w, "web"));
+    EXPECT(catalog_status_of(i) == CATALOG_CRITICAL && was_touched(&w, "web"));
     EXPECT(catalog_revision(w.c, SPAN("default"), SPAN("web")) == kv_revision(w.kv));
     put(&w, ROOT "web/10.0.0.5/1", "{\"weights\":{\"passing\":9,\"warning\":2}}");
     put(&w, HEALTH "/10.0.0.5/", "{\"checks\":{\"disk\":{\"status\":\"passing\"}}}");
     EXPECT(catalog_weight(service(&w, "web")->instances.items[0]) == 9);
     put(&w, HEALTH "/10.0.0.5/", "{\"checks\":{\"disk\":{\"status\":\"warning\"}}}");
     i = service(&w, "web")->instances.items[0];
-    EXPECT(catalog_weight(i) == 2); /* the agent's state is that of all on it */
+    EXPECT(catalog_weight(i) == 2); /* The agent's status applies to all its instances. */
     put(&w, "confman/maintenance/default/web/10.0.0.5/1", "{\"on\":true,\"reason\":\"rack\"}");
     struct span reason;
     EXPECT(catalog_status_of(i) == CATALOG_MAINTENANCE);
@@ -146,13 +147,13 @@ TEST(catalog_status_is_the_worst)
     put(&w, HEALTH "web/10.0.0.5/1", "{\"hidden\":true}");
     EXPECT(!service(&w, "web"));
     EXPECT(catalog_revision(w.c, SPAN("default"), SPAN("web")) == kv_revision(w.kv));
-    EXPECT(end(&w));
+    EXPECT(teardown(&w));
 }
 
 TEST(catalog_rebuilt_is_the_same)
 {
-    struct world w;
-    begin(&w);
+    struct fixture w;
+    setup(&w);
     char key[100];
     for (int i = 0; i < 500; i++) {
         snprintf(key, sizeof(key), ROOT "s%d/10.0.0.%d/%d", i % 7, i % 11, i);
@@ -183,13 +184,13 @@ TEST(catalog_rebuilt_is_the_same)
     for (const struct catalog_service *s; (s = catalog_next_service(&walk)); n++)
         instances += s->instances.n;
     EXPECT(n == 7 && instances == 400);
-    EXPECT(end(&w));
+    EXPECT(teardown(&w));
 }
 
 TEST(catalog_members_are_nodes)
 {
-    struct world w;
-    begin(&w);
+    struct fixture w;
+    setup(&w);
     struct catalog_member members[] = { { SPAN("m1"), SPAN("10.0.0.1"), 2380 },
                                         { SPAN("m2"), SPAN("10.0.0.1"), 2381 },
                                         { SPAN("m3"), SPAN("fe80::1"), 2380 } };
@@ -216,43 +217,43 @@ TEST(catalog_members_are_nodes)
     catalog_members(w.c, members, 1);
     EXPECT(service(&w, "consul")->instances.n == 1);
     EXPECT(!catalog_agent(w.c, ns, SPAN("fe80::1")));
-    EXPECT(end(&w));
+    EXPECT(teardown(&w));
 }
 
 TEST(catalog_address_index_forgets_instances_of_named_nodes)
 {
-    struct world w;
+    struct fixture w;
     struct catalog_address at;
-    begin(&w);
+    setup(&w);
     put(&w, ROOT "/db/", "{\"address\":\"10.0.0.7\"}");
     put(&w, ROOT "pg/db/pg", "{\"name\":\"pg\"}");
     EXPECT(catalog_address_read(SPAN("10.0.0.7"), &at));
     EXPECT(catalog_at_address(w.c, SPAN("default"), &at));
-    drop(&w, ROOT "pg/db/pg");
+    delete_key(&w, ROOT "pg/db/pg");
     const struct catalog_instance *node = catalog_at_address(w.c, SPAN("default"), &at);
     EXPECT(node && !node->service);
-    drop(&w, ROOT "/db/");
+    delete_key(&w, ROOT "/db/");
     EXPECT(!catalog_at_address(w.c, SPAN("default"), &at));
-    EXPECT(end(&w));
+    EXPECT(teardown(&w));
 }
 
 TEST(catalog_registration_replaces_the_instance_of_a_member)
 {
-    struct world w;
+    struct fixture w;
     struct catalog_member m = { SPAN("n1"), SPAN("10.0.0.1"), 2380 };
     const char *key = ROOT "consul/10.0.0.1/consul";
-    begin(&w);
+    setup(&w);
     catalog_members(w.c, &m, 1);
     put(&w, key, "{\"name\":\"consul\",\"port\":1}");
     m.port++;
     catalog_members(w.c, &m, 1);
     const struct catalog_service *s = service(&w, "consul");
     EXPECT(s && s->instances.n == 1 && s->instances.items[0]->port == 1);
-    drop(&w, key);
+    delete_key(&w, key);
     put(&w, HEALTH "consul/10.0.0.1/consul", "{}");
     s = service(&w, "consul");
     EXPECT(s && s->instances.n == 1 && s->instances.items[0]->port == m.port);
     catalog_members(w.c, NULL, 0);
     EXPECT(!service(&w, "consul"));
-    EXPECT(end(&w));
+    EXPECT(teardown(&w));
 }

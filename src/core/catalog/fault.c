@@ -1,6 +1,7 @@
+/* Validates a registration against the catalog's limits. */
 #include "core/catalog/catalog_int.h"
 
-static bool meta_name_good(struct span name)
+static bool is_valid_meta_name(struct span name)
 {
     for (size_t i = 0; i < name.len; i++) {
         uint8_t c = name.data[i];
@@ -11,12 +12,12 @@ static bool meta_name_good(struct span name)
     return name.len > 0;
 }
 
-static const char *meta_fault(const struct catalog_record *r)
+static const char *meta_error(const struct catalog_record *r)
 {
     if (r->n_meta > CATALOG_META_MAX)
         return "metadata has at most 64 pairs";
     for (size_t i = 0; i < r->n_meta; i++) {
-        if (!meta_name_good(r->meta[i].name))
+        if (!is_valid_meta_name(r->meta[i].name))
             return "names of metadata have letters, digits, - and _";
         if (r->meta[i].name.len > CATALOG_META_NAME_MAX)
             return "a name of metadata has at most 128 bytes";
@@ -26,7 +27,7 @@ static const char *meta_fault(const struct catalog_record *r)
     return NULL;
 }
 
-static const char *checks_fault(const struct catalog_record *r)
+static const char *checks_error(const struct catalog_record *r)
 {
     if (r->n_checks > CATALOG_CHECKS_MAX)
         return "an instance has at most 32 checks";
@@ -45,9 +46,9 @@ static const char *checks_fault(const struct catalog_record *r)
 
 const char *catalog_record_fault(const struct catalog_record *r, struct span id)
 {
-    const char *why = checks_fault(r);
+    const char *why = checks_error(r);
     if (!why)
-        why = meta_fault(r);
+        why = meta_error(r);
     if (!id.len)
         return why;
     if (!r->name.len || r->name.len > CATALOG_NAME_MAX)

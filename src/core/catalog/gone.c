@@ -1,17 +1,17 @@
 #include "core/catalog/catalog_int.h"
 #include "base/check.h"
 
-/* What was deregistered lately. */
+/* Iterates over the tombstones of recently deregistered instances. */
 
-struct mourning {
+struct tombstone_query {
     const struct catalog_ns *ns;
     int64_t revision;
     catalog_mourn *visit;
     void *context;
 };
 
-/* The tree is in order of revisions: what is too old is passed over whole. */
-static void walk(const struct tree_node *node, const struct mourning *m)
+/* The tree is ordered by revision, so subtrees that are too old are skipped. */
+static void walk(const struct tree_node *node, const struct tombstone_query *m)
 {
     const struct catalog_tombstone *t = (const struct catalog_tombstone *)node;
     struct catalog_place place;
@@ -30,7 +30,7 @@ static void walk(const struct tree_node *node, const struct mourning *m)
 void catalog_gone_since(const struct catalog *c, struct span ns, int64_t revision,
                         catalog_mourn *visit, void *context)
 {
-    struct mourning m = { catalog_ns_named(c, ns), revision, visit, context };
+    struct tombstone_query m = { catalog_ns_named(c, ns), revision, visit, context };
     if (m.ns)
         walk(c->tombstones.root, &m);
 }

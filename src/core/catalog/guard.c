@@ -1,18 +1,18 @@
-/* The guard against mass loss: a fault of the network looks as if many had died at once.
+/* Protects against mass failure, because a network problem looks like many instances dying at once.
  *
- * Who refuses a connection or answers badly is out at once. Of those that are merely silent, a
- * fifth of a service may go out on one member's word in one burst, at least one and never the last;
- * the others have to be found silent by a second member. */
+ * An instance that refuses the connection or returns an error fails immediately. For instances that
+ * do not respond at all, one member's result may fail a fifth of a service per burst: at least one
+ * instance, but never the last. A second member must confirm any further failures. */
 #include "core/catalog/catalog_int.h"
 #include "base/check.h"
 
-enum { BURST_MS = 60 * 1000, SHARE = 5 };
+enum { BURST_MS = 60 * 1000, FAILURE_DIVISOR = 5 };
 
-struct burst { /* of one service */
+struct burst { /* a series of timeouts in one service */
     struct burst *next;
     uint64_t service;
-    int64_t last_ms; /* somebody was silent */
-    size_t passed;   /* at its beginning */
+    int64_t last_ms; /* when an instance last failed to respond */
+    size_t passed;   /* healthy instances at the start of the burst */
     VEC(uint64_t) out;
 };
 
@@ -30,7 +30,7 @@ struct catalog_guard *catalog_guard_open(struct alloc *alloc)
     return g;
 }
 
-/* Those that ended before. */
+/* Frees the bursts whose last timeout was before before_ms. */
 static void end_bursts(struct catalog_guard *g, int64_t before_ms)
 {
     for (struct burst **at = &g->first, *b; (b = *at) != NULL;) {
@@ -57,8 +57,8 @@ void catalog_guard_clock(struct catalog_guard *g, int64_t now_ms)
     end_bursts(g, now_ms - BURST_MS);
 }
 
-/* A check of its own has failed since then. */
-static bool fell(const struct catalog_instance *i, int64_t since_ms, struct arena *arena)
+/* True if one of the instance's own checks became critical at or after since_ms. */
+static bool failed_since(const struct catalog_instance *i, int64_t since_ms, struct arena *arena)
 {
     struct catalog_record r;
     if (i->own != CATALOG_CRITICAL || !i->record)
@@ -71,15 +71,15 @@ static bool fell(const struct catalog_instance *i, int64_t since_ms, struct aren
     return false;
 }
 
-/* A new leader does not know the burst, but sees who fell lately. */
-static void count(struct catalog_guard *g, const struct catalog_service *s, int64_t wall_ms,
-                  struct burst *b)
+/* Initializes a burst from the stored recent failures, because a new leader has no burst state. */
+static void count_recent_failures(struct catalog_guard *g, const struct catalog_service *s,
+                                  int64_t wall_ms, struct burst *b)
 {
     struct arena arena;
     arena_open_small(&arena, g->alloc);
     for (uint32_t i = 0; i < s->instances.n; i++) {
         const struct catalog_instance *one = s->instances.items[i];
-        bool lately = fell(one, wall_ms - BURST_MS, &arena);
+        bool lately = failed_since(one, wall_ms - BURST_MS, &arena);
         b->passed += lately || catalog_status_of(one) < CATALOG_CRITICAL;
         if (lately)
             VEC_PUSH(&b->out, g->alloc, catalog_hash(kv_key(one->record), 0));
@@ -97,7 +97,7 @@ static struct burst *burst_of(struct catalog_guard *g, const struct catalog_serv
         return b;
     b = mem_zero(g->alloc, sizeof(*b));
     *b = (struct burst){ .next = g->first, .service = key };
-    count(g, s, wall_ms, b);
+    count_recent_failures(g, s, wall_ms, b);
     g->first = b;
     map_set(&g->bursts, key, b);
     return b;
@@ -110,7 +110,7 @@ bool catalog_guard_lets(struct catalog_guard *g, const struct catalog_instance *
         return true;
     struct burst *b = burst_of(g, i->service, wall_ms);
     uint64_t who = catalog_hash(kv_key(i->record), 0);
-    size_t most = b->passed / SHARE > 1 ? b->passed / SHARE : 1;
+    size_t most = b->passed / FAILURE_DIVISOR > 1 ? b->passed / FAILURE_DIVISOR : 1;
     b->last_ms = now_ms;
     for (size_t k = 0; k < b->out.n; k++)
         if (b->out.items[k] == who)

@@ -1,44 +1,46 @@
+/* Timers for TTL checks and probes, the encoding of heartbeats between members, and incremental
+ * iteration over all instances. */
 #include "core/catalog/catalog_int.h"
 #include "base/check.h"
 #include "base/hash.h"
 
 enum {
-    LOOKS_MAX = 1000, /* of one catalog_overdue */
+    TIMERS_PER_CALL = 1000, /* timers examined per call of catalog_overdue */
     SPREAD_MS = 2000,
 };
 
-/* ---- those that are waited for, the first due first ----
+/* ---- min-heap of timers ----
  *
- * A sign of life does not move its check: when its turn comes, it is put off. So a heartbeat costs
- * one write to memory. */
+ * A heartbeat does not move its timer; the timer is postponed when it comes due. A heartbeat
+ * therefore costs only one memory write. */
 
-static void set(struct catalog_heap *h, size_t at, struct catalog_ttl *t)
+static void heap_set(struct catalog_heap *h, size_t at, struct catalog_ttl *t)
 {
     h->v.items[at] = t;
     t->place = (uint32_t)at + 1;
 }
 
-static void rise(struct catalog_heap *h, size_t at, struct catalog_ttl *t)
+static void sift_up(struct catalog_heap *h, size_t at, struct catalog_ttl *t)
 {
     for (; at > 0 && h->v.items[(at - 1) / 2]->due_ms > t->due_ms; at = (at - 1) / 2)
-        set(h, at, h->v.items[(at - 1) / 2]);
-    set(h, at, t);
+        heap_set(h, at, h->v.items[(at - 1) / 2]);
+    heap_set(h, at, t);
 }
 
-static void sink(struct catalog_heap *h, size_t at, struct catalog_ttl *t)
+static void sift_down(struct catalog_heap *h, size_t at, struct catalog_ttl *t)
 {
     for (size_t child; (child = 2 * at + 1) < h->v.n; at = child) {
         if (child + 1 < h->v.n && h->v.items[child + 1]->due_ms < h->v.items[child]->due_ms)
             child++;
         if (h->v.items[child]->due_ms >= t->due_ms)
             break;
-        set(h, at, h->v.items[child]);
+        heap_set(h, at, h->v.items[child]);
     }
-    set(h, at, t);
+    heap_set(h, at, t);
 }
 
-/* Also one that is not waited for yet. */
-static void wait_until(struct catalog *c, struct catalog_ttl *t, int64_t due_ms)
+/* Sets the timer's due time, and inserts the timer if it is not scheduled. */
+static void schedule(struct catalog *c, struct catalog_ttl *t, int64_t due_ms)
 {
     struct catalog_heap *h = &c->dues[t->active];
     int64_t before = t->place ? t->due_ms : INT64_MAX;
@@ -48,9 +50,9 @@ static void wait_until(struct catalog *c, struct catalog_ttl *t, int64_t due_ms)
         t->place = (uint32_t)h->v.n;
     }
     if (due_ms < before)
-        rise(h, t->place - 1, t);
+        sift_up(h, t->place - 1, t);
     else
-        sink(h, t->place - 1, t);
+        sift_down(h, t->place - 1, t);
 }
 
 void catalog_give_up(struct catalog *c, struct catalog_ttl *t)
@@ -63,19 +65,19 @@ void catalog_give_up(struct catalog *c, struct catalog_ttl *t)
     t->place = 0;
     if (last == t)
         return;
-    sink(h, at, last);
-    rise(h, last->place - 1, last);
+    sift_down(h, at, last);
+    sift_up(h, last->place - 1, last);
 }
 
 void catalog_put_off(struct catalog *c, struct catalog_ttl *t, int64_t until_ms)
 {
-    wait_until(c, t, until_ms);
+    schedule(c, t, until_ms);
 }
 
-/* ---- checks that members make: each at its own time of the interval ---- */
+/* ---- probes: each check has a fixed phase within its interval ---- */
 
-/* How long ago that time was. It is taken from the wall clock, so that whoever takes a check over
- * goes on where the other left off. */
+/* Returns the time since the check's last scheduled probe. The phase is based on the wall clock, so
+ * a member that takes over the check keeps the same schedule. */
 static int64_t phase_ago(const struct catalog *c, const struct catalog_ttl *t)
 {
     uint64_t phase = (catalog_hash(kv_key(t->instance->record), t->hash) >> 16) % t->ttl_ms;
@@ -86,28 +88,29 @@ static int64_t phase_ago(const struct catalog *c, const struct catalog_ttl *t)
 void catalog_ask_later(struct catalog *c, struct catalog_ttl *t)
 {
     t->soon = false;
-    wait_until(c, t, c->now_ms + t->ttl_ms - phase_ago(c, t));
+    schedule(c, t, c->now_ms + t->ttl_ms - phase_ago(c, t));
 }
 
 void catalog_ask_again(struct catalog *c, struct catalog_ttl *t)
 {
     t->soon = true;
-    wait_until(c, t, c->now_ms + (t->ttl_ms < SPREAD_MS ? t->ttl_ms : SPREAD_MS));
+    schedule(c, t, c->now_ms + (t->ttl_ms < SPREAD_MS ? t->ttl_ms : SPREAD_MS));
 }
 
-/* Those that begin together do not all ask at once. */
-static void ask_soon(struct catalog *c, struct catalog_ttl *t)
+/* Schedules an early probe, with jitter so that checks that start together do not run at once. */
+static void probe_soon(struct catalog *c, struct catalog_ttl *t)
 {
     uint64_t hash = catalog_hash(kv_key(t->instance->record), t->hash) >> 16;
-    wait_until(c, t, c->now_ms + (int64_t)(hash % (t->ttl_ms < SPREAD_MS ? t->ttl_ms : SPREAD_MS)));
+    schedule(c, t, c->now_ms + (int64_t)(hash % (t->ttl_ms < SPREAD_MS ? t->ttl_ms : SPREAD_MS)));
 }
 
-static void set_ask(struct catalog *c, struct catalog_ttl *t, const struct catalog_check *check)
+static void set_probe_timer(struct catalog *c, struct catalog_ttl *t,
+                            const struct catalog_check *check)
 {
     if (check->second && check->second == c->self)
-        wait_until(c, t, c->now_ms); /* another has found it silent: what do we find? */
+        schedule(c, t, c->now_ms); /* This member must confirm another member's timeout. */
     else if (!t->place && (check->status != CATALOG_PASSING || check->failed))
-        ask_soon(c, t);
+        probe_soon(c, t);
     else if (!t->place || t->soon)
         catalog_ask_later(c, t);
 }
@@ -117,7 +120,7 @@ void catalog_taken_over(struct catalog *c, const struct catalog_instance *i)
     for (struct catalog_ttl *t = i->ttl; t; t = t->next)
         if (t->active && (catalog_check_status(i, t->at) == CATALOG_CRITICAL || i->open ||
                           phase_ago(c, t) < CATALOG_GAP_MS))
-            ask_soon(c, t);
+            probe_soon(c, t);
 }
 
 int64_t catalog_next_ask(const struct catalog *c)
@@ -131,9 +134,9 @@ struct catalog_ttl *catalog_ask_due(struct catalog *c)
     return catalog_next_ask(c) <= c->now_ms ? c->dues[true].v.items[0] : NULL;
 }
 
-/* ---- checks come and go with their instance ---- */
+/* ---- creating and freeing an instance's timers ---- */
 
-static struct catalog_ttl *take(struct catalog_instance *i, uint32_t hash)
+static struct catalog_ttl *unlink_timer(struct catalog_instance *i, uint32_t hash)
 {
     struct catalog_ttl **at = &i->ttl;
     while (*at && (*at)->hash != hash)
@@ -144,7 +147,7 @@ static struct catalog_ttl *take(struct catalog_instance *i, uint32_t hash)
     return t;
 }
 
-/* heard: its record was written now, and not only read. */
+/* `heard` is true if the record was just written, which counts as a heartbeat. */
 void catalog_ttls_set(struct catalog *c, struct catalog_instance *i, const struct catalog_record *r,
                       bool heard)
 {
@@ -156,7 +159,7 @@ void catalog_ttls_set(struct catalog *c, struct catalog_instance *i, const struc
         if (every <= 0)
             continue;
         uint32_t hash = (uint32_t)hash_bytes(check->id, 0);
-        struct catalog_ttl *t = take(i, hash);
+        struct catalog_ttl *t = unlink_timer(i, hash);
         if (!t) {
             t = mem_zero(c->alloc, sizeof(*t));
             t->hash = hash;
@@ -164,19 +167,20 @@ void catalog_ttls_set(struct catalog *c, struct catalog_instance *i, const struc
         }
         t->next = first;
         first = t;
-        t->busy = t->busy && t->at == k && !heard; /* what was asked was another check */
+        /* A probe in flight may belong to an older definition of the check. */
+        t->busy = t->busy && t->at == k && !heard;
         t->at = (uint8_t)k;
         t->ttl_ms = every < UINT32_MAX ? (uint32_t)every : UINT32_MAX;
         if (t->active != active)
             catalog_give_up(c, t);
         t->active = active;
         if (active) {
-            set_ask(c, t, check);
+            set_probe_timer(c, t, check);
             continue;
         }
         t->heard_ms = heard ? c->now_ms : t->heard_ms;
         if (heard || !t->place)
-            wait_until(c, t, t->heard_ms + t->ttl_ms);
+            schedule(c, t, t->heard_ms + t->ttl_ms);
     }
     catalog_ttls_drop(c, i);
     i->ttl = first;
@@ -192,7 +196,7 @@ void catalog_ttls_drop(struct catalog *c, struct catalog_instance *i)
     i->ttl = NULL;
 }
 
-/* ---- signs ---- */
+/* ---- heartbeats ---- */
 
 void catalog_clock(struct catalog *c, int64_t now_ms)
 {
@@ -222,7 +226,7 @@ void catalog_heard(struct catalog *c, const struct catalog_instance *i, size_t a
     t->heard_ms = at_ms;
     t->via = via;
     if (!t->place)
-        wait_until(c, t, at_ms + t->ttl_ms);
+        schedule(c, t, at_ms + t->ttl_ms);
 }
 
 void catalog_heard_unknown(struct catalog *c, int64_t at_ms)
@@ -238,17 +242,17 @@ int64_t catalog_next_due(const struct catalog *c)
 
 struct catalog_ttl *catalog_overdue(struct catalog *c)
 {
-    for (int i = 0; i < LOOKS_MAX && catalog_next_due(c) <= c->now_ms; i++) {
+    for (int i = 0; i < TIMERS_PER_CALL && catalog_next_due(c) <= c->now_ms; i++) {
         struct catalog_ttl *t = c->dues[false].v.items[0];
         int64_t heard = t->heard_ms ? t->heard_ms : c->floor_ms;
         if (heard + t->ttl_ms <= c->now_ms)
             return t;
-        wait_until(c, t, heard + t->ttl_ms);
+        schedule(c, t, heard + t->ttl_ms);
     }
     return NULL;
 }
 
-/* ---- what members tell each other ---- */
+/* ---- heartbeat messages between members ---- */
 
 void catalog_heartbeat_write(const struct catalog_instance *i, size_t at, int64_t ms_ago,
                              struct buf *out)
@@ -279,10 +283,10 @@ bool catalog_heartbeat_read(struct span *in, struct catalog_place *place, size_t
     return catalog_key_read(key, "", place);
 }
 
-/* ---- all instances, some at a time ---- */
+/* ---- incremental iteration over all instances ---- */
 
-/* The first node that is not before the name. */
-static struct tree_node *from(const struct tree *t, struct span name)
+/* Returns the first node whose name is greater than or equal to name. */
+static struct tree_node *lower_bound(const struct tree *t, struct span name)
 {
     struct tree_node *n = t->root, *found = NULL;
     while (n) {
@@ -293,7 +297,7 @@ static struct tree_node *from(const struct tree *t, struct span name)
     return found;
 }
 
-static struct tree_node *after(const struct tree *t, struct span name)
+static struct tree_node *upper_bound(const struct tree *t, struct span name)
 {
     struct tree_node *n = t->root, *found = NULL;
     while (n) {
@@ -310,7 +314,7 @@ struct visit {
     size_t left;
 };
 
-static uint32_t place_behind(const struct catalog_agent *a, const struct catalog_place *p)
+static uint32_t index_after(const struct catalog_agent *a, const struct catalog_place *p)
 {
     uint32_t low = 0, high = a->instances.n;
     while (low < high) {
@@ -326,12 +330,12 @@ static uint32_t place_behind(const struct catalog_agent *a, const struct catalog
     return low;
 }
 
-/* behind: go on behind this instance; NULL: begin with the agent itself. *last: who was visited
- * last. */
+/* Visits the agent's instances after `behind`, or starts with the agent's own record if `behind` is
+ * NULL. Sets *last to the last instance visited. */
 static void visit_agent(struct visit *v, const struct catalog_agent *a,
                         const struct catalog_place *behind, const struct catalog_instance **last)
 {
-    uint32_t i = behind ? place_behind(a, behind) : 0;
+    uint32_t i = behind ? index_after(a, behind) : 0;
     if (!behind && a->itself) {
         v->visit(v->context, a->itself);
         v->left--;
@@ -342,8 +346,8 @@ static void visit_agent(struct visit *v, const struct catalog_agent *a,
     }
 }
 
-static void keep(struct buf *cursor, const struct catalog_agent *a,
-                 const struct catalog_instance *last)
+static void save_cursor(struct buf *cursor, const struct catalog_agent *a,
+                        const struct catalog_instance *last)
 {
     struct buf now;
     buf_open(&now, cursor->alloc);
@@ -367,17 +371,17 @@ bool catalog_each(const struct catalog *c, struct buf *cursor, size_t budget, ca
     struct visit v = { visit, context, budget };
     CHECK(budget > 0);
     bool begun = cursor->len > 0 && catalog_key_read(buf_all(cursor), "", &p);
-    struct catalog_ns *ns = (struct catalog_ns *)from(&c->namespaces, p.ns);
+    struct catalog_ns *ns = (struct catalog_ns *)lower_bound(&c->namespaces, p.ns);
     bool here = begun && ns && span_equal(ns->name, p.ns);
-    for (; ns; ns = (struct catalog_ns *)after(&c->namespaces, ns->name), here = false) {
+    for (; ns; ns = (struct catalog_ns *)upper_bound(&c->namespaces, ns->name), here = false) {
         struct catalog_agent *a =
-            (struct catalog_agent *)from(&ns->agents, here ? p.agent : SPAN_NONE);
-        for (; a; a = (struct catalog_agent *)after(&ns->agents, a->text)) {
+            (struct catalog_agent *)lower_bound(&ns->agents, here ? p.agent : SPAN_NONE);
+        for (; a; a = (struct catalog_agent *)upper_bound(&ns->agents, a->text)) {
             const struct catalog_instance *last = NULL;
             bool same = here && span_equal(a->text, p.agent);
             visit_agent(&v, a, same ? &p : NULL, &last);
             if (!v.left) {
-                keep(cursor, a, last);
+                save_cursor(cursor, a, last);
                 return true;
             }
         }

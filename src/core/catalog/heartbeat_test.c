@@ -1,15 +1,15 @@
 #include "base/test.h"
 #include "core/catalog/catalog.h"
 
-/* Instances with checks of a TTL, and a clock. */
-struct world {
+/* Tests TTL timers and incremental iteration, with a simulated clock. */
+struct fixture {
     struct alloc heap;
     struct kv *kv;
     struct catalog *c;
     struct arena arena;
 };
 
-static void begin(struct world *w)
+static void setup(struct fixture *w)
 {
     alloc_heap(&w->heap);
     w->kv = kv_open(&w->heap);
@@ -17,7 +17,7 @@ static void begin(struct world *w)
     arena_open(&w->arena, &w->heap);
 }
 
-static int end(struct world *w)
+static int teardown(struct fixture *w)
 {
     catalog_close(w->c);
     kv_close(w->kv);
@@ -25,7 +25,7 @@ static int end(struct world *w)
     return w->heap.used == 0;
 }
 
-static const struct catalog_instance *add(struct world *w, const char *id, int ttl_ms)
+static const struct catalog_instance *add(struct fixture *w, const char *id, int ttl_ms)
 {
     char key[100], value[200];
     struct kv_put_result result;
@@ -44,8 +44,8 @@ static const struct catalog_instance *add(struct world *w, const char *id, int t
     return catalog_key_read(p.key, CATALOG_SERVICES, &place) ? catalog_at(w->c, &place) : NULL;
 }
 
-/* Which one is overdue at that time, and given up. */
-static const struct catalog_instance *silent(struct world *w, int64_t now_ms)
+/* Returns an instance whose TTL has expired at now_ms, and cancels its timer. */
+static const struct catalog_instance *expired_at(struct fixture *w, int64_t now_ms)
 {
     catalog_clock(w->c, now_ms);
     struct catalog_ttl *t = catalog_overdue(w->c);
@@ -56,36 +56,36 @@ static const struct catalog_instance *silent(struct world *w, int64_t now_ms)
 
 TEST(catalog_ttl_runs_out)
 {
-    struct world w;
-    begin(&w);
+    struct fixture w;
+    setup(&w);
     catalog_clock(w.c, 1000);
     const struct catalog_instance *one = add(&w, "1", 100), *two = add(&w, "2", 300);
     EXPECT(one && one->ttl && one->ttl->at == 1 && !one->ttl->next && one->ttls == 2);
-    EXPECT(catalog_next_due(w.c) == 1100 && !silent(&w, 1099));
+    EXPECT(catalog_next_due(w.c) == 1100 && !expired_at(&w, 1099));
     catalog_heard(w.c, one, 1, 0, 1);
-    catalog_heard(w.c, one, 0, 0, 1); /* it has no TTL */
-    EXPECT(!silent(&w, 1198) && silent(&w, 1199) == one && !silent(&w, 1250));
-    /* An old sign changes nothing, a new one begins anew. */
+    catalog_heard(w.c, one, 0, 0, 1); /* check 0 has no TTL */
+    EXPECT(!expired_at(&w, 1198) && expired_at(&w, 1199) == one && !expired_at(&w, 1250));
+    /* An old heartbeat is ignored; a new heartbeat restarts the TTL. */
     catalog_heard(w.c, one, 1, 500, 1);
-    EXPECT(!silent(&w, 1299) && silent(&w, 1300) == two && !silent(&w, 9000));
+    EXPECT(!expired_at(&w, 1299) && expired_at(&w, 1300) == two && !expired_at(&w, 9000));
     catalog_heard(w.c, one, 1, 0, 1);
-    EXPECT(!silent(&w, 9099) && silent(&w, 9100) == one);
-    /* So does its record. */
+    EXPECT(!expired_at(&w, 9099) && expired_at(&w, 9100) == one);
+    /* Writing the record also restarts the TTL. */
     add(&w, "1", 50);
-    EXPECT(!silent(&w, 9149) && silent(&w, 9150) == one);
-    /* After a restart nothing is known. */
+    EXPECT(!expired_at(&w, 9149) && expired_at(&w, 9150) == one);
+    /* After a restart no heartbeats are known. */
     catalog_rebuild(w.c);
     while (catalog_rebuild_step(w.c, w.kv, 10))
         ;
     catalog_heard_unknown(w.c, 9140);
-    EXPECT(!silent(&w, 9189) && silent(&w, 9190)->ttl->ttl_ms == 50);
-    EXPECT(end(&w));
+    EXPECT(!expired_at(&w, 9189) && expired_at(&w, 9190)->ttl->ttl_ms == 50);
+    EXPECT(teardown(&w));
 }
 
 TEST(catalog_ttls_of_many_in_order)
 {
-    struct world w;
-    begin(&w);
+    struct fixture w;
+    setup(&w);
     catalog_clock(w.c, 1);
     char id[16];
     for (int i = 0; i < 1500; i++) {
@@ -107,7 +107,7 @@ TEST(catalog_ttls_of_many_in_order)
         }
     }
     EXPECT(found == 1500 && looks >= 1500 && catalog_next_due(w.c) == INT64_MAX);
-    EXPECT(end(&w));
+    EXPECT(teardown(&w));
 }
 
 static void count(void *context, const struct catalog_instance *i)
@@ -117,11 +117,11 @@ static void count(void *context, const struct catalog_instance *i)
 
 TEST(catalog_each_once)
 {
-    struct world w;
+    struct fixture w;
     struct buf cursor;
     char id[16];
     int sum = 0, seen = 0, steps = 1;
-    begin(&w);
+    setup(&w);
     buf_open(&cursor, &w.heap);
     EXPECT(!catalog_each(w.c, &cursor, 7, count, &seen));
     for (int i = 1; i < 300; i++) {
@@ -133,5 +133,5 @@ TEST(catalog_each_once)
         steps++;
     EXPECT(seen == sum && steps == 299 / 7 + 1);
     buf_close(&cursor);
-    EXPECT(end(&w));
+    EXPECT(teardown(&w));
 }

@@ -1,7 +1,7 @@
-/* How what was found changes a check: by its thresholds, and damped when it falls again and again.
+/* Applies probe results to a check, with thresholds and flap damping.
  *
- * A check that fell DAMP_FALLS times in DAMP_WITHIN_MS has to pass for DAMP_MS before it counts as
- * passing, and for twice as long with every further fall. Only the way up is delayed. */
+ * A check that became critical DAMP_FALLS times within DAMP_WITHIN_MS must pass for DAMP_MS before
+ * it counts as passing. The delay doubles with each further failure. Only recovery is delayed. */
 #include "core/catalog/catalog_int.h"
 #include "base/backoff.h"
 #include "base/text.h"
@@ -19,9 +19,10 @@ bool catalog_is_open(const struct catalog_check *c)
     return c->failed || c->passed || c->held || unexplained;
 }
 
-/* ---- what it was before ---- */
+/* ---- status history ---- */
 
-static void remember(const struct catalog_check *c, struct catalog_health *h, struct arena *arena)
+static void append_history(const struct catalog_check *c, struct catalog_health *h,
+                           struct arena *arena)
 {
     size_t n = h->n_changes < CATALOG_CHANGES_MAX ? h->n_changes : CATALOG_CHANGES_MAX - 1;
     struct catalog_change *all = ARENA_ARRAY(arena, struct catalog_change, n + 1);
@@ -35,7 +36,7 @@ static void remember(const struct catalog_check *c, struct catalog_health *h, st
     h->n_changes = n + 1;
 }
 
-static void settle(struct catalog_check *c)
+static void reset_pending(struct catalog_check *c)
 {
     c->failed = c->passed = 0;
     c->held = CATALOG_FREE;
@@ -46,9 +47,10 @@ static void settle(struct catalog_check *c)
 void catalog_turn(struct catalog_check *c, struct catalog_health *h, enum catalog_status status,
                   struct span output, int64_t now_ms, struct arena *arena)
 {
-    if (c->since_ms || c->status < CATALOG_CRITICAL) /* it was registered so */
-        remember(c, h, arena);
-    settle(c);
+    /* An initial critical status is not recorded in the history. */
+    if (c->since_ms || c->status < CATALOG_CRITICAL)
+        append_history(c, h, arena);
+    reset_pending(c);
     c->status = status;
     c->output = output;
     c->since_ms = now_ms;
@@ -56,9 +58,10 @@ void catalog_turn(struct catalog_check *c, struct catalog_health *h, enum catalo
 
 /* ---- damping ---- */
 
-/* The last one is what it is now. */
-static unsigned falls_of(const struct catalog_check *c, const struct catalog_health *h,
-                         int64_t now_ms)
+/* Counts the check's recent transitions to critical. The current status acts as the last entry of
+ * the history. */
+static unsigned count_recent_failures(const struct catalog_check *c, const struct catalog_health *h,
+                                      int64_t now_ms)
 {
     enum catalog_status before = CATALOG_CRITICAL;
     unsigned falls = 0;
@@ -79,10 +82,11 @@ static int64_t damping_ms(unsigned falls)
     return falls < DAMP_FALLS ? 0 : backoff_after(falls - DAMP_FALLS, DAMP_MS, DAMP_MS_MAX);
 }
 
-/* Whether it has to pass for longer yet. A wall clock that went back does not make that longer. */
-static bool damps(struct catalog_check *c, const struct catalog_health *h, int64_t now_ms)
+/* True if the check must keep passing before it recovers. A wall clock that jumps back does not
+ * extend the delay. */
+static bool delay_recovery(struct catalog_check *c, const struct catalog_health *h, int64_t now_ms)
 {
-    int64_t ms = damping_ms(falls_of(c, h, now_ms));
+    int64_t ms = damping_ms(count_recent_failures(c, h, now_ms));
     if (!ms)
         return false;
     if (c->held != CATALOG_DAMPED || c->held_ms > now_ms) {
@@ -94,25 +98,25 @@ static bool damps(struct catalog_check *c, const struct catalog_health *h, int64
 
 /* ---- results ---- */
 
-static void count(uint16_t *in_a_row, uint16_t enough)
+static void increment_up_to(uint16_t *in_a_row, uint16_t enough)
 {
     if (*in_a_row < enough)
         ++*in_a_row;
 }
 
-static void fail(struct catalog_check *c, struct catalog_health *h, const struct catalog_result *r,
-                 int64_t now_ms, struct arena *arena)
+static void apply_failure(struct catalog_check *c, struct catalog_health *h,
+                          const struct catalog_result *r, int64_t now_ms, struct arena *arena)
 {
     uint16_t enough = c->failures ? c->failures : 1;
     c->passed = 0;
     if (c->held == CATALOG_DAMPED)
-        settle(c);
+        reset_pending(c);
     if (c->status == CATALOG_CRITICAL) {
         if (!c->since_ms)
             catalog_turn(c, h, CATALOG_CRITICAL, r->output, now_ms, arena);
         return;
     }
-    count(&c->failed, enough);
+    increment_up_to(&c->failed, enough);
     if (c->failed < enough) {
         uint16_t failed = c->failed;
         if (c->warnings && failed >= c->warnings && c->status == CATALOG_PASSING)
@@ -131,18 +135,18 @@ void catalog_judge(struct catalog_check *c, struct catalog_health *h,
                    const struct catalog_result *r, int64_t now_ms, struct arena *arena)
 {
     if (r->status == CATALOG_CRITICAL) {
-        fail(c, h, r, now_ms, arena);
+        apply_failure(c, h, r, now_ms, arena);
         return;
     }
     c->failed = 0;
     if (c->held == CATALOG_UNCONFIRMED || c->status == r->status)
-        settle(c);
+        reset_pending(c);
     if (c->status == r->status)
         return;
     if (r->status < c->status && c->since_ms) {
-        count(&c->passed, c->successes);
+        increment_up_to(&c->passed, c->successes);
         if (c->passed < c->successes ||
-            (c->status == CATALOG_CRITICAL && r->damps && damps(c, h, now_ms)))
+            (c->status == CATALOG_CRITICAL && r->damps && delay_recovery(c, h, now_ms)))
             return;
     }
     catalog_turn(c, h, r->status, r->output, now_ms, arena);

@@ -1,24 +1,26 @@
 #include "base/test.h"
 #include "core/catalog/catalog_int.h"
 
-/* One check, its history, and a clock. */
-struct one {
+/* Tests thresholds, confirmation and flap damping. The fixture holds one check, its history and a
+ * clock. */
+struct fixture {
     struct arena arena;
     struct catalog_check c;
     struct catalog_health h;
     int64_t now_ms;
 };
 
-static struct one begin(void)
+static struct fixture setup(void)
 {
-    struct one o = { .now_ms = 1000000 };
+    struct fixture o = { .now_ms = 1000000 };
     o.c =
         (struct catalog_check){ .id = SPAN("c"), .target = SPAN("x"), .initial = CATALOG_CRITICAL };
     o.c.status = CATALOG_CRITICAL;
     return o;
 }
 
-static enum catalog_status found(struct one *o, enum catalog_status status, uint64_t second)
+static enum catalog_status apply_result(struct fixture *o, enum catalog_status status,
+                                        uint64_t second)
 {
     struct catalog_result r = {
         .status = status, .output = SPAN("so it is"), .second = second, .damps = true
@@ -28,13 +30,13 @@ static enum catalog_status found(struct one *o, enum catalog_status status, uint
     return o->c.status;
 }
 
-#define PASS(o) found(o, CATALOG_PASSING, 0)
-#define WARN(o) found(o, CATALOG_WARNING, 0)
-#define FAIL(o) found(o, CATALOG_CRITICAL, 0)
+#define PASS(o) apply_result(o, CATALOG_PASSING, 0)
+#define WARN(o) apply_result(o, CATALOG_WARNING, 0)
+#define FAIL(o) apply_result(o, CATALOG_CRITICAL, 0)
 
 TEST(catalog_judge_counts_in_a_row)
 {
-    struct one o = begin();
+    struct fixture o = setup();
     struct alloc heap;
     alloc_heap(&heap);
     arena_open(&o.arena, &heap);
@@ -51,9 +53,9 @@ TEST(catalog_judge_counts_in_a_row)
     EXPECT(PASS(&o) == CATALOG_PASSING && o.c.failed == 0);
     EXPECT(FAIL(&o) == CATALOG_PASSING && FAIL(&o) == CATALOG_WARNING && o.c.failed == 2);
     EXPECT(FAIL(&o) == CATALOG_CRITICAL && o.c.failed == 0 && span_is(o.c.output, "so it is"));
-    /* Without thresholds all counts at once, and the first result does in any case. */
+    /* Without a threshold every result counts at once. The first result always does. */
     arena_close(&o.arena);
-    o = begin();
+    o = setup();
     arena_open(&o.arena, &heap);
     o.c.successes = 5;
     EXPECT(PASS(&o) == CATALOG_PASSING && FAIL(&o) == CATALOG_CRITICAL);
@@ -65,26 +67,28 @@ TEST(catalog_judge_counts_in_a_row)
 
 TEST(catalog_judge_holds_until_a_second_look)
 {
-    struct one o = begin();
+    struct fixture o = setup();
     struct alloc heap;
     alloc_heap(&heap);
     arena_open(&o.arena, &heap);
     EXPECT(PASS(&o) == CATALOG_PASSING);
-    EXPECT(found(&o, CATALOG_CRITICAL, 7) == CATALOG_PASSING);
+    EXPECT(apply_result(&o, CATALOG_CRITICAL, 7) == CATALOG_PASSING);
     EXPECT(o.c.held == CATALOG_UNCONFIRMED && o.c.second == 7 && o.c.held_ms == o.now_ms);
     int64_t since_ms = o.now_ms;
-    EXPECT(found(&o, CATALOG_CRITICAL, 8) == CATALOG_PASSING && o.c.held_ms == since_ms);
+    EXPECT(apply_result(&o, CATALOG_CRITICAL, 8) == CATALOG_PASSING && o.c.held_ms == since_ms);
     EXPECT(PASS(&o) == CATALOG_PASSING && !o.c.held && !catalog_is_open(&o.c));
-    EXPECT(found(&o, CATALOG_CRITICAL, 7) == CATALOG_PASSING && FAIL(&o) == CATALOG_CRITICAL);
+    EXPECT(apply_result(&o, CATALOG_CRITICAL, 7) == CATALOG_PASSING &&
+           FAIL(&o) == CATALOG_CRITICAL);
     EXPECT(!o.c.held && !o.c.second);
     arena_close(&o.arena);
     EXPECT(heap.used == 0);
 }
 
-/* The third fall in ten minutes costs 30 s of passing, the fourth 60. */
+/* After the third failure in ten minutes the check must pass for 30 s, after the fourth for 60
+ * s. */
 TEST(catalog_judge_damps_the_way_up)
 {
-    struct one o = begin();
+    struct fixture o = setup();
     struct alloc heap;
     alloc_heap(&heap);
     arena_open(&o.arena, &heap);
@@ -95,12 +99,12 @@ TEST(catalog_judge_damps_the_way_up)
     EXPECT(PASS(&o) == CATALOG_CRITICAL && PASS(&o) == CATALOG_CRITICAL);
     EXPECT(PASS(&o) == CATALOG_PASSING && !o.c.held);
     EXPECT(FAIL(&o) == CATALOG_CRITICAL && PASS(&o) == CATALOG_CRITICAL);
-    EXPECT(FAIL(&o) == CATALOG_CRITICAL && !o.c.held); /* in a row */
+    EXPECT(FAIL(&o) == CATALOG_CRITICAL && !o.c.held); /* a failure restarts the delay */
     for (int i = 0; i < 6; i++)
         EXPECT(PASS(&o) == CATALOG_CRITICAL);
     EXPECT(PASS(&o) == CATALOG_PASSING);
     EXPECT(o.h.n_changes <= CATALOG_CHANGES_MAX);
-    /* After ten quiet minutes a fall is one again. */
+    /* After ten quiet minutes, a failure is no longer damped. */
     o.now_ms += 600000;
     EXPECT(FAIL(&o) == CATALOG_CRITICAL && PASS(&o) == CATALOG_PASSING);
     arena_close(&o.arena);
@@ -109,7 +113,7 @@ TEST(catalog_judge_damps_the_way_up)
 
 TEST(catalog_health_keeps_what_is_counted)
 {
-    struct one o = begin();
+    struct fixture o = setup();
     struct alloc heap;
     struct buf first, again;
     alloc_heap(&heap);
@@ -124,7 +128,7 @@ TEST(catalog_health_keeps_what_is_counted)
     }
     o.now_ms += 600000;
     PASS(&o);
-    EXPECT(found(&o, CATALOG_CRITICAL, 0xabc) == CATALOG_PASSING && o.c.failed == 1);
+    EXPECT(apply_result(&o, CATALOG_CRITICAL, 0xabc) == CATALOG_PASSING && o.c.failed == 1);
     o.c.held = CATALOG_UNCONFIRMED;
     o.c.second = 0xabc;
     struct catalog_record r = { .checks = &o.c, .n_checks = 1 };

@@ -1,9 +1,10 @@
+/* Builds and parses the catalog's keys and IP addresses. */
 #include <arpa/inet.h>
 #include <stdio.h>
 #include "core/catalog/catalog_int.h"
 #include "base/check.h"
 
-static bool plain(uint8_t c)
+static bool is_unescaped(uint8_t c)
 {
     return (c >= 'a' && c <= 'z') || (c >= '0' && c <= '9') || c == '.' || c == '_' || c == '-';
 }
@@ -16,7 +17,7 @@ size_t catalog_escape(struct span name, uint8_t *out)
         uint8_t c = name.data[i];
         if (c >= 'A' && c <= 'Z')
             c = (uint8_t)(c + 'a' - 'A');
-        if (plain(c)) {
+        if (is_unescaped(c)) {
             out[n++] = c;
             continue;
         }
@@ -52,7 +53,7 @@ struct span catalog_key(const char *prefix, struct span ns, struct span service,
     return span_of(out, len);
 }
 
-static bool cut(struct span *rest, struct span *out)
+static bool take_segment(struct span *rest, struct span *out)
 {
     const uint8_t *slash = rest->len ? memchr(rest->data, '/', rest->len) : NULL;
     if (!slash)
@@ -68,8 +69,9 @@ bool catalog_key_read(struct span key, const char *prefix, struct catalog_place 
     if (!span_starts(key, front))
         return false;
     out->id = span_from(key, front.len);
-    return cut(&out->id, &out->ns) && cut(&out->id, &out->service) && cut(&out->id, &out->agent) &&
-           out->ns.len > 0 && out->agent.len > 0 && !out->service.len == !out->id.len;
+    return take_segment(&out->id, &out->ns) && take_segment(&out->id, &out->service) &&
+           take_segment(&out->id, &out->agent) && out->ns.len > 0 && out->agent.len > 0 &&
+           !out->service.len == !out->id.len;
 }
 
 /* ---- addresses ---- */

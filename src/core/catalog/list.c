@@ -1,8 +1,9 @@
+/* Sorted lists of instances, and reference-counted tag sets. */
 #include "core/catalog/catalog_int.h"
 #include "base/check.h"
 #include "base/hash.h"
 
-/* ---- instances in order ---- */
+/* ---- sorted lists of instances ---- */
 
 int catalog_by_agent(const struct catalog_instance *a, const struct catalog_instance *b)
 {
@@ -16,9 +17,10 @@ int catalog_by_id(const struct catalog_instance *a, const struct catalog_instanc
     return c || a->service == b->service ? c : span_compare(a->service->key, b->service->key);
 }
 
-/* The first place that is not before i. What comes in order comes last: look there first. */
-static uint32_t place_of(const struct catalog_list *l, const struct catalog_instance *i,
-                         catalog_order *order)
+/* Returns the first index whose item is not less than i. Checks the end first, because instances
+ * often arrive in order. */
+static uint32_t lower_bound(const struct catalog_list *l, const struct catalog_instance *i,
+                            catalog_order *order)
 {
     uint32_t low = 0, high = l->n;
     if (l->n && order(l->items[l->n - 1], i) < 0)
@@ -42,7 +44,7 @@ static void resize(struct catalog_list *l, struct alloc *alloc, uint32_t cap)
 void catalog_list_add(struct catalog_list *l, struct alloc *alloc, struct catalog_instance *i,
                       catalog_order *order)
 {
-    uint32_t at = place_of(l, i, order);
+    uint32_t at = lower_bound(l, i, order);
     if (l->n == l->cap)
         resize(l, alloc, l->cap < 4 ? l->cap + 1 : l->cap + l->cap / 2);
     memmove(l->items + at + 1, l->items + at, (l->n - at) * sizeof(*l->items));
@@ -53,7 +55,7 @@ void catalog_list_add(struct catalog_list *l, struct alloc *alloc, struct catalo
 void catalog_list_remove(struct catalog_list *l, struct alloc *alloc, struct catalog_instance *i,
                          catalog_order *order)
 {
-    uint32_t at = place_of(l, i, order);
+    uint32_t at = lower_bound(l, i, order);
     CHECK(at < l->n && l->items[at] == i);
     l->n--;
     memmove(l->items + at, l->items + at + 1, (l->n - at) * sizeof(*l->items));
@@ -67,7 +69,7 @@ void catalog_list_close(struct catalog_list *l, struct alloc *alloc)
     *l = (struct catalog_list){ .items = NULL };
 }
 
-/* ---- tags: instances of a service mostly have the same ---- */
+/* ---- tag sets are shared, because the instances of a service usually have the same tags ---- */
 
 static uint64_t hash_of(const struct span *tags, size_t n)
 {
@@ -77,7 +79,8 @@ static uint64_t hash_of(const struct span *tags, size_t n)
     return hash;
 }
 
-static bool same(const struct catalog_tags *t, uint64_t hash, const struct span *tags, size_t n)
+static bool tags_equal(const struct catalog_tags *t, uint64_t hash, const struct span *tags,
+                       size_t n)
 {
     bool equal = t->hash == hash && t->n == n;
     for (size_t i = 0; equal && i < n; i++)
@@ -114,7 +117,7 @@ struct catalog_tags *catalog_tags_get(struct catalog *c, const struct span *tags
     if (c->n_tags >= c->cap_tags)
         grow(c);
     struct catalog_tags **slot = &c->tags[hash & (c->cap_tags - 1)], *t = *slot;
-    while (t && !same(t, hash, tags, n))
+    while (t && !tags_equal(t, hash, tags, n))
         t = t->next;
     if (!t) {
         t = mem_alloc(c->alloc, size_of(tags, n));

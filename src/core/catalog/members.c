@@ -1,8 +1,9 @@
 #include "core/catalog/catalog_int.h"
 
-/* Members as nodes, each with an instance that has no key. */
+/* Presents cluster members as nodes, each with a built-in instance that has no key. */
 
-static bool same(const struct catalog *c, const struct catalog_member *members, size_t n)
+static bool members_unchanged(const struct catalog *c, const struct catalog_member *members,
+                              size_t n)
 {
     bool equal = n == c->n_members;
     for (size_t i = 0; equal && i < n; i++) {
@@ -45,7 +46,7 @@ void catalog_member_instance_add(struct catalog *c, struct catalog_agent *a)
     catalog_list_add(&s->instances, c->alloc, i, catalog_by_agent);
 }
 
-static void place(struct catalog *c, struct catalog_known *m)
+static void index_member(struct catalog *c, struct catalog_known *m)
 {
     struct catalog_ns *ns = catalog_ns_get(c, SPAN(CATALOG_NS));
     struct catalog_agent *a = catalog_agent_get(c, ns, m->member.address);
@@ -59,7 +60,7 @@ static void place(struct catalog *c, struct catalog_known *m)
 void catalog_members_place(struct catalog *c)
 {
     for (size_t i = 0; i < c->n_members; i++)
-        place(c, &c->members[i]);
+        index_member(c, &c->members[i]);
 }
 
 void catalog_members_close(struct catalog *c)
@@ -76,7 +77,7 @@ void catalog_members_close(struct catalog *c)
 
 void catalog_members(struct catalog *c, const struct catalog_member *members, size_t n)
 {
-    if (same(c, members, n))
+    if (members_unchanged(c, members, n))
         return;
     for (size_t i = 0; i < c->n_members; i++) {
         struct catalog_agent *a = c->members[i].agent;

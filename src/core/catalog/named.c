@@ -1,12 +1,13 @@
 #include "core/catalog/catalog_int.h"
 #include "base/hash.h"
 
-/* Checks by agent and ID, and instances by address. Most checks are called "service:ID" after their
- * instance, and most instances are at their agent's address: these need no index. */
+/* Secondary indexes: checks by agent and ID, and instances by address. Most checks have the ID
+ * "service:ID" of their instance, and most instances have their agent's address; these need no
+ * entry. */
 
 struct catalog_named {
     struct catalog_instance *instance;
-    struct catalog_named *next; /* of the same hash */
+    struct catalog_named *next; /* next entry with the same hash */
 };
 
 static uint64_t hash_of(const struct catalog_agent *a, struct span id)
@@ -14,18 +15,18 @@ static uint64_t hash_of(const struct catalog_agent *a, struct span id)
     return hash_bytes(id, hash_bytes(a->text, hash_bytes(a->ns->name, 0)));
 }
 
-/* The instance's ID in "service:ID"; false: it begins otherwise. */
-static bool after_instance(struct span check, struct span *id)
+/* Extracts the instance ID from "service:ID". Returns false if the check ID has another form. */
+static bool parse_instance_id(struct span check, struct span *id)
 {
     struct span front = SPAN("service:");
     *id = span_starts(check, front) ? span_from(check, front.len) : SPAN_NONE;
     return id->len > 0;
 }
 
-/* Also "service:ID:2", as Consul's clients are told of several. */
-static bool after_several(struct span check, struct span *id)
+/* Extracts the instance ID from "service:ID:2", Consul's form for instances with several checks. */
+static bool parse_numbered_id(struct span check, struct span *id)
 {
-    if (!after_instance(check, id))
+    if (!parse_instance_id(check, id))
         return false;
     size_t n = id->len;
     while (n && id->data[n - 1] >= '0' && id->data[n - 1] <= '9')
@@ -35,14 +36,14 @@ static bool after_several(struct span check, struct span *id)
     return has;
 }
 
-static bool is_named(const struct catalog_instance *i, struct span check)
+static bool needs_index_entry(const struct catalog_instance *i, struct span check)
 {
     struct span id;
-    return !(after_instance(check, &id) && span_equal(id, catalog_id(i))) &&
-           !(after_several(check, &id) && span_equal(id, catalog_id(i)));
+    return !(parse_instance_id(check, &id) && span_equal(id, catalog_id(i))) &&
+           !(parse_numbered_id(check, &id) && span_equal(id, catalog_id(i)));
 }
 
-static void remember(struct catalog *c, uint64_t hash, struct catalog_instance *i)
+static void index_add(struct catalog *c, uint64_t hash, struct catalog_instance *i)
 {
     struct catalog_named *n = mem_alloc(c->alloc, sizeof(*n));
     *n = (struct catalog_named){ .instance = i, .next = map_get(&c->named, hash) };
@@ -53,15 +54,15 @@ void catalog_named_add(struct catalog *c, struct catalog_instance *i,
                        const struct catalog_record *r)
 {
     struct span id;
-    i->plain =
-        r->n_checks == 1 && after_instance(r->checks[0].id, &id) && span_equal(id, catalog_id(i));
+    i->plain = r->n_checks == 1 && parse_instance_id(r->checks[0].id, &id) &&
+               span_equal(id, catalog_id(i));
     for (size_t k = 0; k < r->n_checks; k++) {
-        if (is_named(i, r->checks[k].id))
-            remember(c, hash_of(i->agent, r->checks[k].id), i);
+        if (needs_index_entry(i, r->checks[k].id))
+            index_add(c, hash_of(i->agent, r->checks[k].id), i);
     }
 }
 
-static void forget(struct catalog *c, uint64_t hash, const struct catalog_instance *i)
+static void index_remove(struct catalog *c, uint64_t hash, const struct catalog_instance *i)
 {
     struct catalog_named *first = map_get(&c->named, hash), **at = &first;
     while (*at && (*at)->instance != i)
@@ -87,7 +88,7 @@ static uint64_t hash_of_address(struct span ns, const struct catalog_address *a)
     return hash_bytes(span_of(a->bytes, sizeof(a->bytes)), hash_bytes(ns, a->host));
 }
 
-static bool is_elsewhere(const struct catalog_instance *i)
+static bool needs_address_entry(const struct catalog_instance *i)
 {
     return i->address.host != CATALOG_HOST_NAME &&
            (i->agent->named || (i->service && !same_address(&i->address, &i->agent->address)));
@@ -96,11 +97,11 @@ static bool is_elsewhere(const struct catalog_instance *i)
 void catalog_address_set(struct catalog *c, struct catalog_instance *i,
                          const struct catalog_address *address)
 {
-    if (is_elsewhere(i))
-        forget(c, hash_of_address(i->agent->ns->name, &i->address), i);
+    if (needs_address_entry(i))
+        index_remove(c, hash_of_address(i->agent->ns->name, &i->address), i);
     i->address = *address;
-    if (is_elsewhere(i))
-        remember(c, hash_of_address(i->agent->ns->name, &i->address), i);
+    if (needs_address_entry(i))
+        index_add(c, hash_of_address(i->agent->ns->name, &i->address), i);
 }
 
 const struct catalog_instance *catalog_at_address(const struct catalog *c, struct span ns,
@@ -129,8 +130,8 @@ const struct catalog_instance *catalog_at_address(const struct catalog *c, struc
     return found;
 }
 
-static bool succeeds(const struct catalog_instance *other, const struct catalog_instance *i,
-                     int64_t revision)
+static bool is_successor(const struct catalog_instance *other, const struct catalog_instance *i,
+                         int64_t revision)
 {
     return other != i && other->agent->ns == i->agent->ns && other->port == i->port &&
            same_address(&other->address, &i->address) && catalog_created(other) > revision;
@@ -146,23 +147,23 @@ bool catalog_has_successor(const struct catalog *c, const struct catalog_instanc
     const struct catalog_agent *a =
         catalog_agent_in(c, ns, span_of(text, catalog_address_text(&i->address, text)));
     for (uint32_t k = 0; a && k < a->instances.n; k++)
-        if (succeeds(a->instances.items[k], i, revision))
+        if (is_successor(a->instances.items[k], i, revision))
             return true;
     const struct catalog_named *n = map_get(&c->named, hash_of_address(ns, &i->address));
-    while (n && !succeeds(n->instance, i, revision))
+    while (n && !is_successor(n->instance, i, revision))
         n = n->next;
     return n != NULL;
 }
 
-/* As its record was when it was added: that is still there. */
+/* Finds the index entries by parsing i->record, which must still be the record that was indexed. */
 void catalog_named_remove(struct catalog *c, struct catalog_instance *i)
 {
     struct catalog_record r;
     if (!i->n_checks || i->plain || !catalog_record_read(kv_value(i->record), &c->spare, &r))
         return;
     for (size_t k = 0; k < r.n_checks; k++)
-        if (is_named(i, r.checks[k].id))
-            forget(c, hash_of(i->agent, r.checks[k].id), i);
+        if (needs_index_entry(i, r.checks[k].id))
+            index_remove(c, hash_of(i->agent, r.checks[k].id), i);
 }
 
 void catalog_named_close(struct catalog *c)
@@ -175,7 +176,7 @@ void catalog_named_close(struct catalog *c)
     map_close(&c->named);
 }
 
-/* ---- questions ---- */
+/* ---- queries ---- */
 
 static bool has(const struct catalog_instance *i, struct span id, size_t *at, struct arena *arena)
 {
@@ -194,13 +195,13 @@ const struct catalog_instance *catalog_check_find(const struct catalog *c,
                                                   size_t *at, struct arena *arena)
 {
     struct span of;
-    const struct catalog_instance *i = after_instance(id, &of) ? catalog_instance(a, of) : NULL;
+    const struct catalog_instance *i = parse_instance_id(id, &of) ? catalog_instance(a, of) : NULL;
     *at = 0;
     if (i && i->plain)
         return i;
     if (has(i, id, at, arena))
         return i;
-    i = after_several(id, &of) ? catalog_instance(a, of) : NULL;
+    i = parse_numbered_id(id, &of) ? catalog_instance(a, of) : NULL;
     if (has(i, id, at, arena))
         return i;
     const struct catalog_named *n = map_get(&c->named, hash_of(a, id));

@@ -1,6 +1,7 @@
 #include "core/catalog/catalog_int.h"
 
-/* Nodes that a client describes: of hosts that do not call themselves. Their agent is a name. */
+/* External nodes, which a client registers on behalf of another host. Their agent is identified by
+ * a name instead of an IP address. */
 
 struct span catalog_node_agent(const struct catalog *c, struct span ns, struct span name,
                                struct arena *arena)
@@ -25,14 +26,14 @@ void catalog_agent_read(const struct catalog_agent *a, struct arena *arena,
         out->address = a->text;
 }
 
-/* The address of a node stands in a record of its own. */
+/* A named node gets its address from its own record. */
 void catalog_agent_told(struct catalog_agent *a, const struct catalog_record *r)
 {
     if (a->named && !(r && catalog_address_read(r->address, &a->address)))
         a->address = (struct catalog_address){ .host = CATALOG_HOST_NAME };
 }
 
-static struct catalog_check *find(struct catalog_record *r, struct span id)
+static struct catalog_check *find_check(struct catalog_record *r, struct span id)
 {
     for (size_t i = 0; i < r->n_checks; i++)
         if (span_equal(r->checks[i].id, id))
@@ -43,7 +44,7 @@ static struct catalog_check *find(struct catalog_record *r, struct span id)
 static void put_check(const struct catalog_scope *x, struct catalog_record *r,
                       const struct catalog_check *check)
 {
-    struct catalog_check *old = find(r, check->id), c = *check;
+    struct catalog_check *old = find_check(r, check->id), c = *check;
     c.output = catalog_output(x, c.output);
     bool same = old && old->status == c.status && span_equal(old->output, c.output);
     c.since_ms = same ? old->since_ms : x->now_ms;

@@ -1,10 +1,12 @@
-/* The overlay: uncommitted values that the index and all plans see in place of the store's.
+/* The overlay holds uncommitted values (shadows) that the index and all planning functions see in
+ * place of the store's values.
  *
- * A plan that rests on one compares a revision that no key has, so it cannot commit. */
+ * A transaction that depends on a shadow compares against an impossible revision, so it cannot
+ * commit. */
 #include "base/check.h"
 #include "core/catalog/catalog_int.h"
 
-/* A service, or a namespace as a whole, whose answers differ from the committed ones. */
+/* Marks a service or a whole namespace whose responses differ from the committed state. */
 struct mark {
     size_t shadows;
     uint64_t changed;
@@ -44,9 +46,9 @@ bool catalog_is_provisional(const struct catalog_instance *i)
     return kv_is_detached(i->record) || kv_is_detached(i->health) || kv_is_detached(i->maintenance);
 }
 
-/* ---- which answers differ ---- */
+/* ---- tracking which responses differ ---- */
 
-#define WHOLE SPAN("/") /* no service has this key */
+#define ALL_SERVICES SPAN("/") /* stands for the whole namespace; no service has this key */
 
 static uint64_t mark_key(struct span ns, struct span service)
 {
@@ -57,7 +59,7 @@ static void mark(struct catalog *c, struct span key, int more)
 {
     struct catalog_place p;
     CHECK(catalog_key_kind(key, &p) != CATALOG_KEY_KINDS);
-    const uint64_t keys[] = { mark_key(p.ns, p.service), mark_key(p.ns, WHOLE) };
+    const uint64_t keys[] = { mark_key(p.ns, p.service), mark_key(p.ns, ALL_SERVICES) };
     c->overlay.changes++;
     for (int i = 0; i < 2; i++) {
         struct mark *m = map_get(&c->overlay.marks, keys[i]);
@@ -76,15 +78,15 @@ uint64_t catalog_own_index(const struct catalog *c, struct span ns, struct span 
     const struct catalog_ns *in = c->overlay.marks.n ? catalog_ns_named(c, ns) : NULL;
     if (!in || service.len > CATALOG_NAME_MAX)
         return 0;
-    /* An agent's own check or maintenance may concern any service. */
+    /* An agent's own checks or maintenance can affect any service. */
     bool whole = !service.len || map_get(&c->overlay.marks, mark_key(in->name, SPAN_NONE));
-    struct span key = whole ? WHOLE : span_of(bytes, catalog_escape(service, bytes));
+    struct span key = whole ? ALL_SERVICES : span_of(bytes, catalog_escape(service, bytes));
     const struct mark *m = map_get(&c->overlay.marks, mark_key(in->name, key));
     int64_t revision = in->newest > in->list ? in->newest : in->list;
     return m ? ((uint64_t)revision + 1 + m->changed) << 8 | c->overlay.place : 0;
 }
 
-/* ---- changing it ---- */
+/* ---- changing the overlay ---- */
 
 struct catalog_shadow *catalog_shadow_set(struct catalog *c, const struct catalog_scope *x,
                                           struct catalog_shadow **list, struct span key,

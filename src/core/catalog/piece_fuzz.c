@@ -1,4 +1,4 @@
-/* Any bytes as a piece of another region's catalog: its instances appear, and go with it. */
+/* Fuzzes a piece of another region's catalog. Deleting the piece must remove all its instances. */
 #include "base/check.h"
 #include "core/catalog/regions.h"
 

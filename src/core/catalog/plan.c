@@ -1,3 +1,4 @@
+/* Builds the guarded transactions that register, deregister and update instances and checks. */
 #include "core/catalog/catalog_int.h"
 #include "base/check.h"
 #include "base/format.h"
@@ -5,7 +6,7 @@
 
 /* ---- transactions ---- */
 
-static void guard(struct txn *t, struct span key, const struct kv_version *now)
+static void guard_key(struct txn *t, struct span key, const struct kv_version *now)
 {
     txn_if(t, key, kv_is_detached(now) ? INT64_MAX : now ? now->mod_revision : 0);
 }
@@ -18,14 +19,14 @@ static void put(struct txn *t, struct span key, struct span value)
     txn_put(t, key, &b);
 }
 
-static void drop(struct txn *t, struct span key, const struct kv_version *now)
+static void delete_if_present(struct txn *t, struct span key, const struct kv_version *now)
 {
     if (now)
         txn_delete(t, key, SPAN_NONE);
 }
 
-/* For one more instance, of which each step compares and writes three keys at most. */
-static bool has_room(const struct txn *t)
+/* True if one more instance and the final step fit. Each compares and writes at most three keys. */
+static bool txn_has_capacity(const struct txn *t)
 {
     return t->n_ops + 6 <= TXN_MAX && t->n_compares + 6 <= TXN_MAX;
 }
@@ -35,7 +36,7 @@ static bool has_room(const struct txn *t)
 struct draft {
     struct span key[3]; /* record, health, maintenance */
     const struct kv_version *was[3];
-    bool there; /* registered */
+    bool there; /* true if the instance is registered */
     struct catalog_record r;
     struct catalog_health h;
 };
@@ -54,7 +55,7 @@ static void open_draft(const struct catalog_scope *x, struct span service, struc
         catalog_health_read(kv_value(d->was[HEALTH]), x->arena, &d->r, &d->h);
 }
 
-/* With room for some checks more. */
+/* Loads the instance into the draft, with capacity for one more check. */
 static void open_instance(const struct catalog_scope *x, const struct catalog_instance *i,
                           struct draft *d)
 {
@@ -72,15 +73,15 @@ static bool maintained(const struct catalog_scope *x, const struct draft *d)
            catalog_maintenance_read(kv_value(d->was[MAINTENANCE]), x->arena, NULL);
 }
 
-static void bury(struct txn *p, const struct draft *d)
+static void write_tombstone(struct txn *p, const struct draft *d)
 {
-    guard(p, d->key[RECORD], d->was[RECORD]);
+    guard_key(p, d->key[RECORD], d->was[RECORD]);
     put(p, d->key[RECORD], SPAN(CATALOG_GONE));
-    drop(p, d->key[HEALTH], d->was[HEALTH]);
-    drop(p, d->key[MAINTENANCE], d->was[MAINTENANCE]);
+    delete_if_present(p, d->key[HEALTH], d->was[HEALTH]);
+    delete_if_present(p, d->key[MAINTENANCE], d->was[MAINTENANCE]);
 }
 
-static struct span written(const struct catalog_scope *x, const struct draft *d, int which)
+static struct span encode_draft(const struct catalog_scope *x, const struct draft *d, int which)
 {
     struct buf b;
     buf_open(&b, x->arena->alloc);
@@ -91,25 +92,27 @@ static struct span written(const struct catalog_scope *x, const struct draft *d,
     return arena_take(x->arena, &b);
 }
 
-static bool says(const struct kv_version *was, struct span now)
+static bool stored_equals(const struct kv_version *was, struct span now)
 {
     return was && catalog_says(kv_value(was), now);
 }
 
-/* Writes what has changed. Both keys are guarded: each was planned by what the other said. */
+/* Writes the keys that changed. Both the record and the health key are guarded, because each new
+ * value depends on both. */
 static enum err save(const struct catalog_scope *x, const struct draft *d, struct txn *p)
 {
-    struct span record = written(x, d, RECORD), health = written(x, d, HEALTH);
+    struct span record = encode_draft(x, d, RECORD), health = encode_draft(x, d, HEALTH);
     struct catalog_record back;
-    bool same = says(d->was[RECORD], record);
-    bool same_health = d->was[HEALTH] ? says(d->was[HEALTH], health) : span_is(health, "{}");
+    bool same = stored_equals(d->was[RECORD], record);
+    bool same_health =
+        d->was[HEALTH] ? stored_equals(d->was[HEALTH], health) : span_is(health, "{}");
     if (same && same_health)
         return ERR_OK;
     if (d->r.n_checks > CATALOG_CHECKS_MAX || record.len > CATALOG_RECORD_MAX ||
         !catalog_record_read(record, x->arena, &back))
         return ERR_BAD_REQUEST;
-    guard(p, d->key[RECORD], d->was[RECORD]);
-    guard(p, d->key[HEALTH], d->was[HEALTH]);
+    guard_key(p, d->key[RECORD], d->was[RECORD]);
+    guard_key(p, d->key[HEALTH], d->was[HEALTH]);
     if (!same)
         put(p, d->key[RECORD], record);
     if (!same_health)
@@ -117,7 +120,7 @@ static enum err save(const struct catalog_scope *x, const struct draft *d, struc
     return ERR_OK;
 }
 
-/* ---- checks of the same agent: each ID is there once ---- */
+/* ---- check IDs are unique per agent ---- */
 
 static struct catalog_check *check_of(struct catalog_record *r, struct span id)
 {
@@ -127,7 +130,7 @@ static struct catalog_check *check_of(struct catalog_record *r, struct span id)
     return NULL;
 }
 
-static void take_found(struct catalog_check *to, const struct catalog_check *from)
+static void copy_results(struct catalog_check *to, const struct catalog_check *from)
 {
     to->status = from->status;
     to->output = from->output;
@@ -147,24 +150,24 @@ static void remove_check(struct catalog_record *r, const struct catalog_check *c
     memmove(r->checks + at, r->checks + at + 1, (r->n_checks - at) * sizeof(*r->checks));
 }
 
-static bool says_something(const struct catalog_record *r)
+static bool has_content(const struct catalog_record *r)
 {
     return r->n_checks || r->address.len || r->n_meta || r->n_more;
 }
 
-/* An agent has a record of its own only while that says something. */
+/* An agent's own record is deleted once it has no content. */
 static enum err save_instance(const struct catalog_scope *x, const struct catalog_instance *i,
                               const struct draft *d, struct txn *p)
 {
-    if (i->service || says_something(&d->r) || maintained(x, d))
+    if (i->service || has_content(&d->r) || maintained(x, d))
         return save(x, d, p);
-    bury(p, d);
+    write_tombstone(p, d);
     return ERR_OK;
 }
 
-/* The instance that has this check now, unless it is the one with this ID. */
-static const struct catalog_instance *other_with(const struct catalog_scope *x, struct span check,
-                                                 struct span id)
+/* Returns the instance that owns the check, or NULL if there is none or its ID is id. */
+static const struct catalog_instance *other_check_owner(const struct catalog_scope *x,
+                                                        struct span check, struct span id)
 {
     size_t at;
     const struct catalog_agent *a = catalog_agent_in(x->catalog, x->ns, x->agent);
@@ -173,35 +176,37 @@ static const struct catalog_instance *other_with(const struct catalog_scope *x, 
     return i && !span_equal(catalog_id(i), id) ? i : NULL;
 }
 
-/* Other instances that have checks which are registered here now. */
-struct others {
+/* The instances that lose a check to the instance being registered. */
+struct previous_owners {
     const struct catalog_instance *items[CATALOG_CHECKS_MAX + 1];
     size_t n;
 };
 
-/* What was found of the check elsewhere goes along. */
-static void move_here(const struct catalog_scope *x, struct span id, struct catalog_check *c,
-                      struct others *others)
+/* If another instance owns the check, copies the check's results and adds that instance to
+ * others. */
+static void adopt_check(const struct catalog_scope *x, struct span id, struct catalog_check *c,
+                        struct previous_owners *others)
 {
-    const struct catalog_instance *i = other_with(x, c->id, id);
+    const struct catalog_instance *i = other_check_owner(x, c->id, id);
     struct catalog_record r;
     if (!i || others->n > CATALOG_CHECKS_MAX)
         return;
     catalog_read(i, x->arena, &r);
-    take_found(c, check_of(&r, c->id));
+    copy_results(c, check_of(&r, c->id));
     for (size_t k = 0; k < others->n; k++)
         if (others->items[k] == i)
             return;
     others->items[others->n++] = i;
 }
 
-static enum err take_from(const struct catalog_scope *x, const struct others *others,
-                          struct catalog_record *r, struct txn *p)
+static enum err remove_adopted_checks(const struct catalog_scope *x,
+                                      const struct previous_owners *others,
+                                      struct catalog_record *r, struct txn *p)
 {
     struct draft d;
     enum err e = ERR_OK;
     for (size_t i = 0; i < others->n && e == ERR_OK; i++) {
-        if (!has_room(p))
+        if (!txn_has_capacity(p))
             return ERR_CHANGES;
         open_instance(x, others->items[i], &d);
         for (size_t k = d.r.n_checks; k-- > 0;)
@@ -212,11 +217,11 @@ static enum err take_from(const struct catalog_scope *x, const struct others *ot
     return e;
 }
 
-/* ---- plans ---- */
+/* ---- planning functions ---- */
 
-/* The agent's instances of this ID under other services. */
-static enum err bury_others(const struct catalog_scope *x, struct span service, struct span id,
-                            struct txn *p)
+/* Deregisters the agent's instances that have the same ID under other services. */
+static enum err deregister_duplicates(const struct catalog_scope *x, struct span service,
+                                      struct span id, struct txn *p)
 {
     struct draft d;
     const struct catalog_agent *a = catalog_agent_in(x->catalog, x->ns, x->agent);
@@ -225,20 +230,20 @@ static enum err bury_others(const struct catalog_scope *x, struct span service, 
     for (size_t i = 0; i < n; i++) {
         if (!all[i]->record || span_equal(all[i]->service->key, service))
             continue;
-        if (!has_room(p))
+        if (!txn_has_capacity(p))
             return ERR_CHANGES;
         open_draft(x, all[i]->service->key, id, &d);
-        bury(p, &d);
+        write_tombstone(p, &d);
     }
     return ERR_OK;
 }
 
-/* The new record with what stays of the old one. */
+/* Combines the new record with the checks and results that are kept from the old record. */
 static enum err merge(const struct catalog_scope *x, struct span id, const struct catalog_record *r,
                       bool replace, struct draft *d, struct txn *p)
 {
     struct catalog_record old = d->r;
-    struct others others = { .n = 0 };
+    struct previous_owners others = { .n = 0 };
     size_t n = r->n_checks + old.n_checks;
     d->r = *r;
     d->r.checks = ARENA_ARRAY(x->arena, struct catalog_check, n + 1);
@@ -249,19 +254,19 @@ static enum err merge(const struct catalog_scope *x, struct span id, const struc
         c->output = SPAN_NONE;
         c->since_ms = 0;
         if (before)
-            take_found(c, before);
+            copy_results(c, before);
         else
-            move_here(x, id, c, &others);
+            adopt_check(x, id, c, &others);
     }
     for (size_t i = 0; i < old.n_checks && !replace; i++)
         if (!check_of(&d->r, old.checks[i].id))
             d->r.checks[d->r.n_checks++] = old.checks[i];
-    return take_from(x, &others, &d->r, p);
+    return remove_adopted_checks(x, &others, &d->r, p);
 }
 
 /* An instance has both a service name and an ID; an agent's own record has neither. A stored record
  * that is registered again may break this rule if it was written through etcd's API. */
-static bool is_place(struct span service, struct span id)
+static bool is_valid_name_and_id(struct span service, struct span id)
 {
     return !service.len == !id.len;
 }
@@ -272,10 +277,10 @@ enum err catalog_register(const struct catalog_scope *x, struct span id,
     struct span service = catalog_name_key(r->name, x->arena);
     struct draft d;
     *out = (struct txn){ .arena = x->arena };
-    if (!is_place(service, id))
+    if (!is_valid_name_and_id(service, id))
         return ERR_BAD_REQUEST;
     open_draft(x, service, id, &d);
-    enum err e = bury_others(x, service, id, out);
+    enum err e = deregister_duplicates(x, service, id, out);
     if (e == ERR_OK)
         e = merge(x, id, r, replace, &d, out);
     d.h.hidden = false;
@@ -283,21 +288,23 @@ enum err catalog_register(const struct catalog_scope *x, struct span id,
     if (e == ERR_OK)
         e = save(x, &d, out);
     if (e == ERR_OK && replace && maintained(x, &d)) {
-        guard(out, d.key[MAINTENANCE], d.was[MAINTENANCE]);
+        guard_key(out, d.key[MAINTENANCE], d.was[MAINTENANCE]);
         put(out, d.key[MAINTENANCE], SPAN(CATALOG_NOT_MAINTAINED));
     }
     return e;
 }
 
-/* What r says of its checks is news of those that were there. */
-static void turn_checks(const struct catalog_scope *x, struct catalog_record *old, struct draft *d)
+/* Applies the statuses in the new record to the existing checks, recording each difference as a
+ * status change. */
+static void apply_statuses(const struct catalog_scope *x, struct catalog_record *old,
+                           struct draft *d)
 {
     struct catalog_check *checks = ARENA_ARRAY(x->arena, struct catalog_check, d->r.n_checks + 1);
     for (size_t i = 0; i < d->r.n_checks; i++) {
         const struct catalog_check *told = &d->r.checks[i], *before = check_of(old, told->id);
         checks[i] = *told;
         if (before)
-            take_found(&checks[i], before);
+            copy_results(&checks[i], before);
         if (before && before->status != told->status)
             catalog_turn(&checks[i], &d->h, told->status, told->output, x->now_ms, x->arena);
     }
@@ -308,28 +315,29 @@ enum err catalog_register_anew(const struct catalog_scope *x, struct span id,
                                const struct catalog_record *r, struct txn *out)
 {
     struct span service = catalog_name_key(r->name, x->arena);
-    struct others others = { .n = 0 };
+    struct previous_owners others = { .n = 0 };
     struct draft d;
     *out = (struct txn){ .arena = x->arena };
-    if (!is_place(service, id))
+    if (!is_valid_name_and_id(service, id))
         return ERR_BAD_REQUEST;
     open_draft(x, service, id, &d);
     struct catalog_record old = d.r;
     d.r = *r;
     d.h.hidden = false;
     d.h.alive = 0;
-    turn_checks(x, &old, &d);
-    enum err e = bury_others(x, service, id, out);
+    apply_statuses(x, &old, &d);
+    enum err e = deregister_duplicates(x, service, id, out);
     for (size_t i = 0; i < r->n_checks; i++) {
-        struct catalog_check found = r->checks[i]; /* elsewhere: of no interest */
-        move_here(x, id, &found, &others);
+        /* A copy: the previous owner's results are discarded. */
+        struct catalog_check found = r->checks[i];
+        adopt_check(x, id, &found, &others);
     }
     if (e == ERR_OK)
-        e = take_from(x, &others, &d.r, out);
+        e = remove_adopted_checks(x, &others, &d.r, out);
     return e == ERR_OK ? save(x, &d, out) : e;
 }
 
-static const struct catalog_instance *find(const struct catalog_scope *x, struct span id)
+static const struct catalog_instance *find_instance(const struct catalog_scope *x, struct span id)
 {
     const struct catalog_agent *a = catalog_agent_in(x->catalog, x->ns, x->agent);
     const struct catalog_instance *i = !a ? NULL : id.len ? catalog_instance(a, id) : a->itself;
@@ -338,13 +346,13 @@ static const struct catalog_instance *find(const struct catalog_scope *x, struct
 
 enum err catalog_deregister(const struct catalog_scope *x, struct span id, struct txn *out)
 {
-    const struct catalog_instance *i = find(x, id);
+    const struct catalog_instance *i = find_instance(x, id);
     struct draft d;
     *out = (struct txn){ .arena = x->arena };
     if (!i)
         return ERR_INSTANCE_NOT_FOUND;
     open_instance(x, i, &d);
-    bury(out, &d);
+    write_tombstone(out, &d);
     return ERR_OK;
 }
 
@@ -359,19 +367,20 @@ enum err catalog_move(const struct catalog_scope *x, const struct catalog_instan
     open_draft(x, service, catalog_id(i), &from);
     open_draft(&there, service, catalog_id(i), &to);
     for (int k = 0; k < 3; k++) {
-        guard(out, from.key[k], from.was[k]);
-        guard(out, to.key[k], to.was[k]);
-        if (from.was[k] && !to.there) /* who has registered there already is newer */
+        guard_key(out, from.key[k], from.was[k]);
+        guard_key(out, to.key[k], to.was[k]);
+        if (from.was[k] && !to.there) /* A registration at the new address is newer, so it stays. */
             put(out, to.key[k], kv_value(from.was[k]));
-        drop(out, from.key[k], from.was[k]);
+        delete_if_present(out, from.key[k], from.was[k]);
     }
     return ERR_OK;
 }
 
-/* The agent itself gets a record when there is something to say of it. */
+/* Loads the instance into the draft. For the agent itself, starts an empty record if none
+ * exists. */
 static enum err open_target(const struct catalog_scope *x, struct span id, struct draft *d)
 {
-    const struct catalog_instance *i = find(x, id);
+    const struct catalog_instance *i = find_instance(x, id);
     if (i)
         open_instance(x, i, d);
     else if (!id.len)
@@ -400,18 +409,18 @@ enum err catalog_maintain(const struct catalog_scope *x, struct span id, bool on
     struct span value = maintenance_value(x, on, reason), why;
     *out = (struct txn){ .arena = x->arena };
     enum err e = open_target(x, id, &d);
-    if (e != ERR_OK || (!on && !maintained(x, &d)) || says(d.was[MAINTENANCE], value))
+    if (e != ERR_OK || (!on && !maintained(x, &d)) || stored_equals(d.was[MAINTENANCE], value))
         return e;
     if (value.len > CATALOG_RECORD_MAX || (on && !catalog_maintenance_read(value, x->arena, &why)))
         return ERR_BAD_REQUEST;
-    if (!on && !id.len && !says_something(&d.r)) {
-        bury(out, &d);
+    if (!on && !id.len && !has_content(&d.r)) {
+        write_tombstone(out, &d);
         return ERR_OK;
     }
-    guard(out, d.key[RECORD], d.was[RECORD]);
-    guard(out, d.key[MAINTENANCE], d.was[MAINTENANCE]);
+    guard_key(out, d.key[RECORD], d.was[RECORD]);
+    guard_key(out, d.key[MAINTENANCE], d.was[MAINTENANCE]);
     if (!d.there)
-        put(out, d.key[RECORD], written(x, &d, RECORD));
+        put(out, d.key[RECORD], encode_draft(x, &d, RECORD));
     put(out, d.key[MAINTENANCE], value);
     return ERR_OK;
 }
@@ -419,7 +428,7 @@ enum err catalog_maintain(const struct catalog_scope *x, struct span id, bool on
 enum err catalog_check_add(const struct catalog_scope *x, struct span id,
                            const struct catalog_check *check, struct txn *out)
 {
-    struct others others = { .n = 0 };
+    struct previous_owners others = { .n = 0 };
     struct draft d;
     *out = (struct txn){ .arena = x->arena };
     enum err e = open_target(x, id, &d);
@@ -430,15 +439,15 @@ enum err catalog_check_add(const struct catalog_scope *x, struct span id,
     c.output = SPAN_NONE;
     c.since_ms = 0;
     if (before)
-        take_found(&c, before);
+        copy_results(&c, before);
     else
-        move_here(x, id, &c, &others);
+        adopt_check(x, id, &c, &others);
     *(before ? before : &d.r.checks[d.r.n_checks++]) = c;
-    e = take_from(x, &others, &d.r, out);
+    e = remove_adopted_checks(x, &others, &d.r, out);
     return e == ERR_OK ? save(x, &d, out) : e;
 }
 
-/* The instance with this check; false: there is none. */
+/* Loads the instance that owns the check. Returns false if the check is unknown. */
 static bool open_check(const struct catalog_scope *x, struct span check, struct draft *d,
                        const struct catalog_instance **of, struct catalog_check **out)
 {
@@ -465,7 +474,7 @@ enum err catalog_check_remove(const struct catalog_scope *x, struct span check, 
     return save_instance(x, i, &d, out);
 }
 
-/* What is too long is cut between characters, and says so, as Consul does. */
+/* Truncates at a UTF-8 character boundary and appends a note, as Consul does. */
 struct span catalog_output(const struct catalog_scope *x, struct span output)
 {
     if (output.len <= CATALOG_OUTPUT_MAX)
@@ -512,7 +521,7 @@ enum err catalog_check_probed(const struct catalog_scope *x, const struct catalo
     bool fails = r->status == CATALOG_CRITICAL, was_out = c->status == CATALOG_CRITICAL;
     int64_t alive = d.h.alive ? d.h.alive : catalog_modified(i);
     if (d.h.hidden && was_out && !fails && catalog_has_successor(x->catalog, i, alive)) {
-        bury(out, &d); /* what answered is the new owner of its address */
+        write_tombstone(out, &d); /* The response came from the new owner of the address. */
         return ERR_OK;
     }
     catalog_judge(c, &d.h, &found, x->now_ms, x->arena);

@@ -1,18 +1,18 @@
 #include "base/test.h"
 #include "core/catalog/catalog.h"
 
-/* Plans, and what becomes of a store when they are done. */
-struct world {
+/* Tests the planning functions by applying their transactions to a store. */
+struct fixture {
     struct alloc heap;
     struct kv *kv;
     struct catalog *c;
     struct arena arena;
     struct catalog_scope x;
     struct txn plan;
-    enum err err; /* of the last plan */
+    enum err err; /* result of the last plan */
 };
 
-static void begin(struct world *w)
+static void setup(struct fixture *w)
 {
     alloc_heap(&w->heap);
     w->kv = kv_open(&w->heap);
@@ -26,7 +26,7 @@ static void begin(struct world *w)
                                    .arena = &w->arena };
 }
 
-static int end(struct world *w)
+static int teardown(struct fixture *w)
 {
     catalog_close(w->c);
     kv_close(w->kv);
@@ -34,8 +34,8 @@ static int end(struct world *w)
     return w->heap.used == 0;
 }
 
-/* True: it was written. Nothing is when there is nothing to write. */
-static bool done(struct world *w, enum err e)
+/* Applies the planned transaction. Returns true if it had operations and succeeded. */
+static bool commit(struct fixture *w, enum err e)
 {
     const struct kv_change *changes;
     struct kv_txn_result result;
@@ -56,7 +56,7 @@ static bool done(struct world *w, enum err e)
     return w->err == ERR_OK && result.succeeded;
 }
 
-static bool add(struct world *w, const char *name, const char *id, const char *check)
+static bool add(struct fixture *w, const char *name, const char *id, const char *check)
 {
     struct catalog_check checks[] = { { .id = span_text(check),
                                         .type = SPAN("ttl"),
@@ -68,22 +68,22 @@ static bool add(struct world *w, const char *name, const char *id, const char *c
                                 .warning = 1,
                                 .checks = checks,
                                 .n_checks = check[0] != 0 };
-    return done(w, catalog_register(&w->x, span_text(id), &r, false, &w->plan));
+    return commit(w, catalog_register(&w->x, span_text(id), &r, false, &w->plan));
 }
 
-static bool found(struct world *w, const char *check, enum catalog_status status)
+static bool update_check(struct fixture *w, const char *check, enum catalog_status status)
 {
-    return done(
+    return commit(
         w, catalog_check_found(&w->x, span_text(check), status, SPAN("words"), true, &w->plan));
 }
 
-static const struct catalog_instance *get(const struct world *w, const char *id)
+static const struct catalog_instance *get(const struct fixture *w, const char *id)
 {
     const struct catalog_agent *a = catalog_agent(w->c, SPAN("default"), w->x.agent);
     return !a ? NULL : *id ? catalog_instance(a, span_text(id)) : a->itself;
 }
 
-static struct catalog_check check_at(struct world *w, const char *id, size_t at)
+static struct catalog_check check_at(struct fixture *w, const char *id, size_t at)
 {
     struct catalog_record r;
     catalog_read(get(w, id), &w->arena, &r);
@@ -92,98 +92,98 @@ static struct catalog_check check_at(struct world *w, const char *id, size_t at)
 
 TEST(catalog_registers_again_without_a_write)
 {
-    struct world w;
-    begin(&w);
+    struct fixture w;
+    setup(&w);
     EXPECT(add(&w, "Web", "web-1", "service:web-1"));
     EXPECT(!add(&w, "Web", "web-1", "service:web-1") && w.err == ERR_OK);
-    EXPECT(found(&w, "service:web-1", CATALOG_PASSING));
-    EXPECT(!found(&w, "service:web-1", CATALOG_PASSING) && w.err == ERR_OK);
+    EXPECT(update_check(&w, "service:web-1", CATALOG_PASSING));
+    EXPECT(!update_check(&w, "service:web-1", CATALOG_PASSING) && w.err == ERR_OK);
     EXPECT(!add(&w, "Web", "web-1", "service:web-1") && w.err == ERR_OK);
     EXPECT(catalog_status_of(get(&w, "web-1")) == CATALOG_PASSING);
     struct catalog_check c = check_at(&w, "web-1", 0);
     EXPECT(span_is(c.output, "words") && c.since_ms == 1000 && c.ttl_ms == 30000);
-    /* A check that is not named any more stays, unless all are replaced. */
+    /* A check that a new registration omits is kept, unless replace is set. */
     EXPECT(add(&w, "Web", "web-1", "more") && get(&w, "web-1")->n_checks == 2);
     struct catalog_record r = { .name = SPAN("Web"), .passing = 1, .warning = 1 };
-    EXPECT(done(&w, catalog_maintain(&w.x, SPAN("web-1"), true, SPAN("rack"), &w.plan)));
+    EXPECT(commit(&w, catalog_maintain(&w.x, SPAN("web-1"), true, SPAN("rack"), &w.plan)));
     EXPECT(catalog_status_of(get(&w, "web-1")) == CATALOG_MAINTENANCE);
-    EXPECT(done(&w, catalog_register(&w.x, SPAN("web-1"), &r, true, &w.plan)));
+    EXPECT(commit(&w, catalog_register(&w.x, SPAN("web-1"), &r, true, &w.plan)));
     EXPECT(get(&w, "web-1")->n_checks == 0);
     EXPECT(catalog_status_of(get(&w, "web-1")) == CATALOG_PASSING);
-    EXPECT(end(&w));
+    EXPECT(teardown(&w));
 }
 
 TEST(catalog_moves_an_id_to_another_service)
 {
-    struct world w;
-    begin(&w);
+    struct fixture w;
+    setup(&w);
     EXPECT(add(&w, "web", "1", "") && add(&w, "shop", "1", ""));
     EXPECT(!catalog_service(w.c, SPAN("default"), SPAN("web")));
     EXPECT(span_is(get(&w, "1")->service->key, "shop"));
-    /* So does a check, with what was found of it. */
-    EXPECT(add(&w, "web", "2", "disk") && found(&w, "disk", CATALOG_WARNING));
+    /* A check moves to another instance too, together with its results. */
+    EXPECT(add(&w, "web", "2", "disk") && update_check(&w, "disk", CATALOG_WARNING));
     EXPECT(add(&w, "web", "3", "disk") && get(&w, "2")->n_checks == 0);
     EXPECT(catalog_status_of(get(&w, "3")) == CATALOG_WARNING);
     EXPECT(add(&w, "web", "3", "cpu"));
     struct catalog_check two[] = { { .id = SPAN("cpu") }, { .id = SPAN("disk") } };
     struct catalog_record r = { .name = SPAN("web"), .passing = 1, .warning = 1, .checks = two };
     r.n_checks = 2;
-    EXPECT(done(&w, catalog_register(&w.x, SPAN("4"), &r, false, &w.plan)));
+    EXPECT(commit(&w, catalog_register(&w.x, SPAN("4"), &r, false, &w.plan)));
     EXPECT(get(&w, "3")->n_checks == 0 && get(&w, "4")->n_checks == 2);
-    EXPECT(end(&w));
+    EXPECT(teardown(&w));
 }
 
 TEST(catalog_deregisters)
 {
-    struct world w;
-    begin(&w);
-    EXPECT(!done(&w, catalog_deregister(&w.x, SPAN("1"), &w.plan)));
+    struct fixture w;
+    setup(&w);
+    EXPECT(!commit(&w, catalog_deregister(&w.x, SPAN("1"), &w.plan)));
     EXPECT(w.err == ERR_INSTANCE_NOT_FOUND);
-    EXPECT(add(&w, "web", "1", "a") && found(&w, "a", CATALOG_PASSING));
-    /* A registration that was planned before, and comes after. */
+    EXPECT(add(&w, "web", "1", "a") && update_check(&w, "a", CATALOG_PASSING));
+    /* A registration that is planned before the deregistration but applied after it must fail. */
     struct catalog_record r = { .name = SPAN("web"), .port = 81, .passing = 1, .warning = 1 };
     struct txn late;
     EXPECT(catalog_register(&w.x, SPAN("1"), &r, false, &late) == ERR_OK && late.n_ops);
-    EXPECT(done(&w, catalog_deregister(&w.x, SPAN("1"), &w.plan)) && !get(&w, "1"));
+    EXPECT(commit(&w, catalog_deregister(&w.x, SPAN("1"), &w.plan)) && !get(&w, "1"));
     w.plan = late;
-    EXPECT(!done(&w, ERR_OK) && !get(&w, "1"));
+    EXPECT(!commit(&w, ERR_OK) && !get(&w, "1"));
     EXPECT(kv_get(w.kv, SPAN("confman/service/default/web/10.0.0.5/1"), 0));
     EXPECT(!kv_get(w.kv, SPAN("confman/health/default/web/10.0.0.5/1"), 0));
     EXPECT(add(&w, "web", "1", "a") && catalog_status_of(get(&w, "1")) == CATALOG_CRITICAL);
-    EXPECT(end(&w));
+    EXPECT(teardown(&w));
 }
 
 TEST(catalog_checks_of_an_agent_itself)
 {
-    struct world w;
-    begin(&w);
+    struct fixture w;
+    setup(&w);
     struct catalog_check disk = { .id = SPAN("disk"), .ttl_ms = 1000, .initial = CATALOG_PASSING };
     EXPECT(add(&w, "web", "1", ""));
-    EXPECT(done(&w, catalog_check_add(&w.x, SPAN_NONE, &disk, &w.plan)));
-    EXPECT(found(&w, "disk", CATALOG_CRITICAL) && get(&w, "")->ttls == 1);
+    EXPECT(commit(&w, catalog_check_add(&w.x, SPAN_NONE, &disk, &w.plan)));
+    EXPECT(update_check(&w, "disk", CATALOG_CRITICAL) && get(&w, "")->ttls == 1);
     EXPECT(catalog_status_of(get(&w, "1")) == CATALOG_CRITICAL);
-    EXPECT(done(&w, catalog_check_remove(&w.x, SPAN("disk"), &w.plan)) && !get(&w, ""));
-    EXPECT(!done(&w, catalog_check_remove(&w.x, SPAN("disk"), &w.plan)));
+    EXPECT(commit(&w, catalog_check_remove(&w.x, SPAN("disk"), &w.plan)) && !get(&w, ""));
+    EXPECT(!commit(&w, catalog_check_remove(&w.x, SPAN("disk"), &w.plan)));
     EXPECT(w.err == ERR_CHECK_NOT_FOUND);
-    EXPECT(done(&w, catalog_maintain(&w.x, SPAN_NONE, true, SPAN_NONE, &w.plan)));
+    EXPECT(commit(&w, catalog_maintain(&w.x, SPAN_NONE, true, SPAN_NONE, &w.plan)));
     EXPECT(catalog_status_of(get(&w, "1")) == CATALOG_MAINTENANCE);
-    EXPECT(done(&w, catalog_maintain(&w.x, SPAN_NONE, false, SPAN_NONE, &w.plan)));
+    EXPECT(commit(&w, catalog_maintain(&w.x, SPAN_NONE, false, SPAN_NONE, &w.plan)));
     EXPECT(!get(&w, "") && catalog_status_of(get(&w, "1")) == CATALOG_PASSING);
-    EXPECT(!done(&w, catalog_maintain(&w.x, SPAN_NONE, false, SPAN_NONE, &w.plan)) && !w.err);
-    EXPECT(end(&w));
+    EXPECT(!commit(&w, catalog_maintain(&w.x, SPAN_NONE, false, SPAN_NONE, &w.plan)) && !w.err);
+    EXPECT(teardown(&w));
 }
 
 TEST(catalog_hides_until_a_sign_of_life)
 {
-    struct world w;
-    begin(&w);
+    struct fixture w;
+    setup(&w);
     EXPECT(add(&w, "web", "1", "a"));
-    EXPECT(done(&w, catalog_hide(&w.x, get(&w, "1"), &w.plan)));
+    EXPECT(commit(&w, catalog_hide(&w.x, get(&w, "1"), &w.plan)));
     EXPECT(!catalog_service(w.c, SPAN("default"), SPAN("web")) && get(&w, "1"));
-    EXPECT(found(&w, "a", CATALOG_CRITICAL) && !get(&w, "1")->hidden);
-    EXPECT(done(&w, catalog_hide(&w.x, get(&w, "1"), &w.plan)));
+    EXPECT(update_check(&w, "a", CATALOG_CRITICAL) && !get(&w, "1")->hidden);
+    EXPECT(commit(&w, catalog_hide(&w.x, get(&w, "1"), &w.plan)));
     EXPECT(add(&w, "web", "1", "a") && !get(&w, "1")->hidden);
-    EXPECT(end(&w));
+    EXPECT(teardown(&w));
 }
 
 TEST(catalog_hidden_instance_goes_when_its_address_has_a_new_owner)
@@ -191,23 +191,23 @@ TEST(catalog_hidden_instance_goes_when_its_address_has_a_new_owner)
     struct catalog_result good = { .check = SPAN("a"), .status = CATALOG_PASSING };
     struct catalog_result bad = { .check = SPAN("a"), .status = CATALOG_CRITICAL };
     for (int taken_over = 0; taken_over < 2; taken_over++) {
-        struct world w;
-        begin(&w);
+        struct fixture w;
+        setup(&w);
         EXPECT(add(&w, "web", "1", "a") && add(&w, "same-process", "2", ""));
-        EXPECT(done(&w, catalog_check_probed(&w.x, &good, &w.plan)));
-        EXPECT(done(&w, catalog_check_probed(&w.x, &bad, &w.plan)));
-        EXPECT(done(&w, catalog_hide(&w.x, get(&w, "1"), &w.plan)));
+        EXPECT(commit(&w, catalog_check_probed(&w.x, &good, &w.plan)));
+        EXPECT(commit(&w, catalog_check_probed(&w.x, &bad, &w.plan)));
+        EXPECT(commit(&w, catalog_hide(&w.x, get(&w, "1"), &w.plan)));
         EXPECT(!taken_over || add(&w, "shop", "3", ""));
-        EXPECT(done(&w, catalog_check_probed(&w.x, &good, &w.plan)));
+        EXPECT(commit(&w, catalog_check_probed(&w.x, &good, &w.plan)));
         EXPECT(taken_over ? !get(&w, "1") : !get(&w, "1")->hidden);
-        EXPECT(end(&w));
+        EXPECT(teardown(&w));
     }
 }
 
 TEST(catalog_refuses_what_is_too_much)
 {
-    struct world w;
-    begin(&w);
+    struct fixture w;
+    setup(&w);
     static uint8_t many[CATALOG_RECORD_MAX];
     memset(many, 'a', sizeof(many));
     struct catalog_record r = { .name = SPAN("web"), .passing = 1, .warning = 1 };
@@ -228,7 +228,7 @@ TEST(catalog_refuses_what_is_too_much)
     EXPECT(catalog_record_fault(&r, SPAN("1")));
     r.n_checks--;
     EXPECT(!catalog_record_fault(&r, SPAN("1")));
-    EXPECT(done(&w, catalog_register(&w.x, SPAN("1"), &r, false, &w.plan)));
+    EXPECT(commit(&w, catalog_register(&w.x, SPAN("1"), &r, false, &w.plan)));
     EXPECT(catalog_check_add(&w.x, SPAN("1"), &checks[CATALOG_CHECKS_MAX], &w.plan) ==
            ERR_BAD_REQUEST);
     checks[1].id = checks[0].id;
@@ -247,113 +247,119 @@ TEST(catalog_refuses_what_is_too_much)
     EXPECT(catalog_record_fault(&r, SPAN("1")));
     meta[0] = (struct catalog_pair){ SPAN("a"), span_of(many, CATALOG_META_VALUE_MAX + 1) };
     EXPECT(catalog_record_fault(&r, SPAN("1")));
-    /* An output is cut between characters. */
+    /* Output is truncated at a character boundary. */
     memset(many, 0xc3, sizeof(many));
     for (size_t i = 2; i < sizeof(many); i += 2)
         many[i] = 0xa4;
     many[0] = 'a';
-    EXPECT(done(&w, catalog_check_found(&w.x, SPAN("00"), CATALOG_WARNING, span_of(many, 5001),
-                                        true, &w.plan)));
+    EXPECT(commit(&w, catalog_check_found(&w.x, SPAN("00"), CATALOG_WARNING, span_of(many, 5001),
+                                          true, &w.plan)));
     EXPECT(check_at(&w, "1", 0).output.len > CATALOG_OUTPUT_MAX - 2);
-    EXPECT(end(&w));
+    EXPECT(teardown(&w));
 }
 
-/* The value of the list's key after a leader has looked; "": it was right. */
-static struct span list(struct world *w)
+/* Updates the service list hash as the leader does. Returns the new value, or an empty span if the
+ * hash was up to date. */
+static struct span update_list_hash(struct fixture *w)
 {
     struct txn t = { .arena = &w->arena };
     catalog_write_lists(w->c, &t);
     struct span value = t.n_ops ? t.ops[0].put.value : SPAN_NONE;
     w->plan = t;
-    (void)done(w, ERR_OK);
+    (void)commit(w, ERR_OK);
     return value;
 }
 
 TEST(catalog_hash_of_a_list)
 {
-    struct world w;
+    struct fixture w;
     struct span tags[] = { SPAN("a"), SPAN("b"), SPAN("b") };
     struct catalog_record r = { .name = SPAN("web"), .passing = 1, .warning = 1, .tags = tags };
-    begin(&w);
-    EXPECT(!list(&w).len && add(&w, "web", "1", ""));
-    struct span one = list(&w);
-    EXPECT(one.len && !list(&w).len && add(&w, "web", "2", "c") && !list(&w).len);
-    EXPECT(found(&w, "c", CATALOG_PASSING) && !list(&w).len);
+    setup(&w);
+    EXPECT(!update_list_hash(&w).len && add(&w, "web", "1", ""));
+    struct span one = update_list_hash(&w);
+    EXPECT(one.len && !update_list_hash(&w).len && add(&w, "web", "2", "c") &&
+           !update_list_hash(&w).len);
+    EXPECT(update_check(&w, "c", CATALOG_PASSING) && !update_list_hash(&w).len);
     r.n_tags = 2;
-    EXPECT(done(&w, catalog_register(&w.x, SPAN("2"), &r, false, &w.plan)));
-    struct span two = list(&w);
+    EXPECT(commit(&w, catalog_register(&w.x, SPAN("2"), &r, false, &w.plan)));
+    struct span two = update_list_hash(&w);
     EXPECT(two.len && !span_equal(one, two));
     r.n_tags = 3;
-    EXPECT(done(&w, catalog_register(&w.x, SPAN("2"), &r, false, &w.plan)) && !list(&w).len);
+    EXPECT(commit(&w, catalog_register(&w.x, SPAN("2"), &r, false, &w.plan)) &&
+           !update_list_hash(&w).len);
     r.tags = tags + 1;
     r.n_tags = 1;
-    EXPECT(done(&w, catalog_register(&w.x, SPAN("2"), &r, false, &w.plan)) && list(&w).len);
-    EXPECT(done(&w, catalog_deregister(&w.x, SPAN("2"), &w.plan)));
-    EXPECT(span_equal(list(&w), one));
+    EXPECT(commit(&w, catalog_register(&w.x, SPAN("2"), &r, false, &w.plan)) &&
+           update_list_hash(&w).len);
+    EXPECT(commit(&w, catalog_deregister(&w.x, SPAN("2"), &w.plan)));
+    EXPECT(span_equal(update_list_hash(&w), one));
     catalog_rebuild(w.c);
     while (catalog_rebuild_step(w.c, w.kv, 10))
         ;
-    EXPECT(!list(&w).len);
-    EXPECT(done(&w, catalog_deregister(&w.x, SPAN("1"), &w.plan)) && span_is(list(&w), "0"));
-    EXPECT(end(&w));
+    EXPECT(!update_list_hash(&w).len);
+    EXPECT(commit(&w, catalog_deregister(&w.x, SPAN("1"), &w.plan)) &&
+           span_is(update_list_hash(&w), "0"));
+    EXPECT(teardown(&w));
 }
 
 TEST(catalog_keeps_a_critical_instance_of_unknown_age)
 {
-    struct world w;
-    begin(&w);
+    struct fixture w;
+    setup(&w);
     w.x.now_ms = 0;
     EXPECT(add(&w, "web", "1", "a"));
     w.x.now_ms = CATALOG_HIDE_MS + 1000;
-    EXPECT(!done(&w, catalog_retire(&w.x, get(&w, "1"), &w.plan)) && !w.err && !w.plan.n_ops);
+    EXPECT(!commit(&w, catalog_retire(&w.x, get(&w, "1"), &w.plan)) && !w.err && !w.plan.n_ops);
     EXPECT(!get(&w, "1")->hidden);
-    EXPECT(end(&w));
+    EXPECT(teardown(&w));
 }
 
 TEST(catalog_retires)
 {
-    struct world w;
-    begin(&w);
+    struct fixture w;
+    setup(&w);
     EXPECT(add(&w, "web", "1", "a") && add(&w, "web", "2", "b") && add(&w, "web", "3", "c"));
-    EXPECT(found(&w, "b", CATALOG_PASSING));
+    EXPECT(update_check(&w, "b", CATALOG_PASSING));
     w.x.now_ms = 1000 + CATALOG_HIDE_MS - 1;
-    EXPECT(!done(&w, catalog_retire(&w.x, get(&w, "1"), &w.plan)) && !w.err);
+    EXPECT(!commit(&w, catalog_retire(&w.x, get(&w, "1"), &w.plan)) && !w.err);
     w.x.now_ms++;
-    EXPECT(!done(&w, catalog_retire(&w.x, get(&w, "2"), &w.plan)) && !w.err);
-    EXPECT(done(&w, catalog_retire(&w.x, get(&w, "1"), &w.plan)) && get(&w, "1")->hidden);
-    EXPECT(!done(&w, catalog_retire(&w.x, get(&w, "1"), &w.plan)) && !w.err);
+    EXPECT(!commit(&w, catalog_retire(&w.x, get(&w, "2"), &w.plan)) && !w.err);
+    EXPECT(commit(&w, catalog_retire(&w.x, get(&w, "1"), &w.plan)) && get(&w, "1")->hidden);
+    EXPECT(!commit(&w, catalog_retire(&w.x, get(&w, "1"), &w.plan)) && !w.err);
     w.x.now_ms += CATALOG_FORGET_MS;
-    EXPECT(done(&w, catalog_retire(&w.x, get(&w, "1"), &w.plan)) && !get(&w, "1"));
-    /* Of tombstones the newest of a service that there is, and the newest of all, stay. */
-    EXPECT(done(&w, catalog_deregister(&w.x, SPAN("3"), &w.plan)));
-    EXPECT(add(&w, "shop", "4", "") && done(&w, catalog_deregister(&w.x, SPAN("4"), &w.plan)));
+    EXPECT(commit(&w, catalog_retire(&w.x, get(&w, "1"), &w.plan)) && !get(&w, "1"));
+    /* The newest tombstone of each existing service is kept, and so is the newest tombstone
+     * overall. */
+    EXPECT(commit(&w, catalog_deregister(&w.x, SPAN("3"), &w.plan)));
+    EXPECT(add(&w, "shop", "4", "") && commit(&w, catalog_deregister(&w.x, SPAN("4"), &w.plan)));
     int64_t revision = catalog_revision(w.c, SPAN("default"), SPAN("web"));
     w.x.now_ms += CATALOG_TOMBSTONE_MS - 1;
     catalog_clear(&w.x, &w.plan);
     EXPECT(!w.plan.n_ops);
     w.x.now_ms++;
     catalog_clear(&w.x, &w.plan);
-    EXPECT(w.plan.n_ops == 1 && done(&w, ERR_OK));
+    EXPECT(w.plan.n_ops == 1 && commit(&w, ERR_OK));
     EXPECT(!kv_get(w.kv, SPAN("confman/service/default/web/10.0.0.5/1"), 0));
     EXPECT(kv_get(w.kv, SPAN("confman/service/default/web/10.0.0.5/3"), 0));
     catalog_clear(&w.x, &w.plan);
     EXPECT(!w.plan.n_ops);
     EXPECT(catalog_revision(w.c, SPAN("default"), SPAN("web")) == revision);
-    EXPECT(end(&w));
+    EXPECT(teardown(&w));
 }
 
-static void count(void *context, const struct catalog_place *gone,
-                  const struct kv_version *tombstone)
+static void save_id_length(void *context, const struct catalog_place *gone,
+                           const struct kv_version *tombstone)
 {
     (void)tombstone;
     struct span *last = context;
-    last->len = gone->id.len; /* of the newest: 2 for "w2" */
+    last->len = gone->id.len; /* the newest ID's length: 2 for "w2" */
 }
 
 TEST(catalog_registers_anew)
 {
-    struct world w;
-    begin(&w);
+    struct fixture w;
+    setup(&w);
     struct catalog_pair more = { SPAN("hostName"), SPAN("h") };
     struct catalog_check c = { .id = SPAN("service:w2"),
                                .ttl_ms = 1000,
@@ -365,8 +371,8 @@ TEST(catalog_registers_anew)
     r.more = &more;
     r.n_more = 1;
     EXPECT(add(&w, "web", "w2", "service:w2") && add(&w, "web", "w2", "other"));
-    EXPECT(done(&w, catalog_maintain(&w.x, SPAN("w2"), true, SPAN("rack"), &w.plan)));
-    EXPECT(done(&w, catalog_register_anew(&w.x, SPAN("w2"), &r, &w.plan)));
+    EXPECT(commit(&w, catalog_maintain(&w.x, SPAN("w2"), true, SPAN("rack"), &w.plan)));
+    EXPECT(commit(&w, catalog_register_anew(&w.x, SPAN("w2"), &r, &w.plan)));
     struct catalog_check now = check_at(&w, "w2", 0);
     EXPECT(get(&w, "w2")->n_checks == 1 && now.status == CATALOG_WARNING);
     EXPECT(span_is(now.output, "said so") && now.since_ms == 1000);
@@ -374,23 +380,23 @@ TEST(catalog_registers_anew)
     struct catalog_record back;
     catalog_read(get(&w, "w2"), &w.arena, &back);
     EXPECT(back.n_more == 1 && span_is(back.more[0].value, "h"));
-    EXPECT(!done(&w, catalog_register_anew(&w.x, SPAN("w2"), &r, &w.plan)) && w.err == ERR_OK);
-    /* What is gone is told by revision. */
+    EXPECT(!commit(&w, catalog_register_anew(&w.x, SPAN("w2"), &r, &w.plan)) && w.err == ERR_OK);
+    /* Deregistrations can be listed by revision. */
     int64_t before = kv_revision(w.kv);
     struct span last = SPAN_NONE;
-    EXPECT(done(&w, catalog_deregister(&w.x, SPAN("w2"), &w.plan)));
-    catalog_gone_since(w.c, SPAN("default"), before + 1, count, &last);
+    EXPECT(commit(&w, catalog_deregister(&w.x, SPAN("w2"), &w.plan)));
+    catalog_gone_since(w.c, SPAN("default"), before + 1, save_id_length, &last);
     EXPECT(last.len == 0);
-    catalog_gone_since(w.c, SPAN("default"), before, count, &last);
+    catalog_gone_since(w.c, SPAN("default"), before, save_id_length, &last);
     EXPECT(last.len == 2);
-    EXPECT(end(&w));
+    EXPECT(teardown(&w));
 }
 
 TEST(catalog_nodes_by_name)
 {
-    struct world w;
+    struct fixture w;
     struct catalog_address at;
-    begin(&w);
+    setup(&w);
     struct catalog_pair rack = { SPAN("rack"), SPAN("r1") };
     struct catalog_check up = { .id = SPAN("up"), .status = CATALOG_CRITICAL };
     struct catalog_record host = {
@@ -404,24 +410,24 @@ TEST(catalog_nodes_by_name)
     EXPECT(span_is(catalog_node_agent(w.c, w.x.ns, SPAN("far"), &w.arena), "far"));
     w.x.agent = SPAN("far");
     EXPECT(catalog_put(&w.x, SPAN("w1"), NULL, &up, 1, &w.plan) == ERR_INSTANCE_NOT_FOUND);
-    EXPECT(done(&w, catalog_put(&w.x, SPAN("w1"), &r, NULL, 0, &w.plan)));
-    EXPECT(done(&w, catalog_put(&w.x, SPAN_NONE, &host, NULL, 0, &w.plan)));
+    EXPECT(commit(&w, catalog_put(&w.x, SPAN("w1"), &r, NULL, 0, &w.plan)));
+    EXPECT(commit(&w, catalog_put(&w.x, SPAN_NONE, &host, NULL, 0, &w.plan)));
     const struct catalog_agent *a = catalog_node(w.c, w.x.ns, SPAN("far"));
     EXPECT(a && a->named && memcmp(&a->address, &at, sizeof(at)) == 0);
     const struct catalog_instance *i = catalog_at_address(w.c, w.x.ns, &at);
     EXPECT(i && i->service && catalog_status_of(i) == CATALOG_PASSING);
-    /* A check of the host counts for all that runs there; it stays when the rest is told anew. */
-    EXPECT(done(&w, catalog_put(&w.x, SPAN_NONE, NULL, &up, 1, &w.plan)));
+    /* A host's check applies to all its instances, and survives a re-registration of the host. */
+    EXPECT(commit(&w, catalog_put(&w.x, SPAN_NONE, NULL, &up, 1, &w.plan)));
     EXPECT(catalog_status_of(i) == CATALOG_CRITICAL);
     host.address = SPAN("far.example");
-    EXPECT(done(&w, catalog_put(&w.x, SPAN_NONE, &host, NULL, 0, &w.plan)));
+    EXPECT(commit(&w, catalog_put(&w.x, SPAN_NONE, &host, NULL, 0, &w.plan)));
     EXPECT(a->address.host == CATALOG_HOST_NAME && catalog_status_of(i) == CATALOG_CRITICAL);
-    EXPECT(!done(&w, catalog_put(&w.x, SPAN_NONE, &host, &up, 1, &w.plan)) && w.err == ERR_OK);
-    EXPECT(done(&w, catalog_check_remove(&w.x, SPAN("up"), &w.plan)));
+    EXPECT(!commit(&w, catalog_put(&w.x, SPAN_NONE, &host, &up, 1, &w.plan)) && w.err == ERR_OK);
+    EXPECT(commit(&w, catalog_check_remove(&w.x, SPAN("up"), &w.plan)));
     catalog_agent_read(a, &w.arena, &r);
     EXPECT(r.n_checks == 0 && r.n_meta == 1 && span_is(r.address, "far.example"));
-    EXPECT(done(&w, catalog_deregister(&w.x, SPAN("w1"), &w.plan)));
-    EXPECT(done(&w, catalog_deregister(&w.x, SPAN_NONE, &w.plan)));
+    EXPECT(commit(&w, catalog_deregister(&w.x, SPAN("w1"), &w.plan)));
+    EXPECT(commit(&w, catalog_deregister(&w.x, SPAN_NONE, &w.plan)));
     EXPECT(!catalog_node(w.c, w.x.ns, SPAN("far")) && !catalog_at_address(w.c, w.x.ns, &at));
-    EXPECT(end(&w));
+    EXPECT(teardown(&w));
 }

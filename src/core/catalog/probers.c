@@ -1,4 +1,4 @@
-/* Which member makes whose checks. */
+/* Assigns active checks to members, and encodes the results that members send to the leader. */
 #include "core/catalog/catalog_int.h"
 #include <stdio.h>
 #include "wire/jdoc/jdoc.h"
@@ -41,7 +41,7 @@ void catalog_probers_write(const struct catalog_probers *p, struct buf *out)
     buf_text(out, "]}");
 }
 
-static void read_one(const struct jdoc *v, struct catalog_probers *out)
+static void read_prober(const struct jdoc *v, struct catalog_probers *out)
 {
     const struct jdoc *id = jdoc_member(v, SPAN("id")), *asks = jdoc_member(v, SPAN("asks")),
                       *address = jdoc_member(v, SPAN("address"));
@@ -53,7 +53,7 @@ static void read_one(const struct jdoc *v, struct catalog_probers *out)
         out->items[out->n++] = m;
 }
 
-static void read_all(struct span value, struct arena *arena, struct catalog_probers *out)
+static void read_probers(struct span value, struct arena *arena, struct catalog_probers *out)
 {
     struct jdoc_fault fault;
     struct jdoc *v;
@@ -62,7 +62,7 @@ static void read_all(struct span value, struct arena *arena, struct catalog_prob
     const struct jdoc *members = jdoc_member(v, SPAN("members"));
     for (uint32_t i = 0; members && members->type == JDOC_ARRAY && i < members->n; i++)
         if (members->items[i].type == JDOC_OBJECT)
-            read_one(&members->items[i], out);
+            read_prober(&members->items[i], out);
 }
 
 void catalog_probers_changed(struct catalog *c, const struct kv *kv)
@@ -73,7 +73,7 @@ void catalog_probers_changed(struct catalog *c, const struct kv *kv)
     c->before = c->probers;
     c->probers = (struct catalog_probers){ .revision = v ? v->mod_revision : 0 };
     if (v)
-        read_all(kv_value(v), &c->spare, &c->probers);
+        read_probers(kv_value(v), &c->spare, &c->probers);
 }
 
 const struct catalog_probers *catalog_probers(const struct catalog *c)
@@ -86,9 +86,9 @@ void catalog_self(struct catalog *c, uint64_t member)
     c->self = member;
 }
 
-/* ---- whose ---- */
+/* ---- assignment ---- */
 
-/* splitmix64's last steps: near ids give far numbers. */
+/* The finalizer of splitmix64, which maps similar IDs to very different numbers. */
 static uint64_t mix(uint64_t x)
 {
     x = (x ^ x >> 30) * UINT64_C(0xbf58476d1ce4e5b9);
@@ -136,7 +136,7 @@ bool catalog_has_records(const struct catalog *c)
     return false;
 }
 
-/* ---- a second opinion ---- */
+/* ---- confirmation by a second member ---- */
 
 uint64_t catalog_second_of(const struct catalog *c, const struct catalog_instance *i,
                            uint64_t first)
@@ -156,7 +156,7 @@ bool catalog_asks(const struct catalog *c, uint64_t member)
     return false;
 }
 
-/* ---- what members tell the leader ---- */
+/* ---- results that members send to the leader ---- */
 
 uint32_t catalog_seen(const struct catalog_check *c)
 {

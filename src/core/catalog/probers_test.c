@@ -1,15 +1,16 @@
 #include "base/test.h"
 #include "core/catalog/catalog_int.h"
 
-/* Instances with a check by HTTP each 10 s, three members that ask, and a clock. */
-struct world {
+/* Tests probe assignment, probe scheduling and the mass failure guard. Instances have an HTTP check
+ * every 10 s, and three members probe. */
+struct fixture {
     struct alloc heap;
     struct kv *kv;
     struct catalog *c;
     struct arena arena;
 };
 
-static void put(struct world *w, const char *key, const char *value)
+static void put(struct fixture *w, const char *key, const char *value)
 {
     struct kv_put_result result;
     const struct kv_change *changes;
@@ -22,7 +23,7 @@ static void put(struct world *w, const char *key, const char *value)
         catalog_changed(w->c, w->kv, changes, n);
 }
 
-static void begin(struct world *w, int instances, const char *status)
+static void setup(struct fixture *w, int instances, const char *status)
 {
     char key[100], value[200];
     alloc_heap(&w->heap);
@@ -42,7 +43,7 @@ static void begin(struct world *w, int instances, const char *status)
     }
 }
 
-static bool end(struct world *w)
+static bool teardown(struct fixture *w)
 {
     catalog_close(w->c);
     kv_close(w->kv);
@@ -50,7 +51,7 @@ static bool end(struct world *w)
     return w->heap.used == 0;
 }
 
-static void assign(struct world *w, bool a, bool b, bool c)
+static void assign(struct fixture *w, bool a, bool b, bool c)
 {
     struct catalog_probers p = {
         .n = 3,
@@ -64,14 +65,15 @@ static void assign(struct world *w, bool a, bool b, bool c)
     buf_close(&value);
 }
 
-/* Each has about a third, and what one leaves goes to both others; nothing else moves. */
+/* Each member gets about a third. When one leaves, its instances are split between the other two
+ * and no other instance moves. */
 TEST(catalog_probers_share)
 {
     enum { N = 900 };
-    struct world w;
+    struct fixture w;
     uint64_t before[N];
     size_t count[4] = { 0 }, moved = 0, more[4] = { 0 };
-    begin(&w, N, "passing");
+    setup(&w, N, "passing");
     const struct catalog_service *s = catalog_service(w.c, SPAN("default"), SPAN("web"));
     EXPECT(catalog_prober_of(w.c, s->instances.items[0]) == 0 && !catalog_probers(w.c)->revision);
     catalog_self(w.c, 2);
@@ -95,18 +97,18 @@ TEST(catalog_probers_share)
     }
     EXPECT(moved == count[3] && more[1] > moved / 3 && more[2] > moved / 3);
     assign(&w, false, true, false);
-    EXPECT(catalog_second_of(w.c, s->instances.items[0], 2) == 2); /* there is no other */
-    EXPECT(end(&w));
+    EXPECT(catalog_second_of(w.c, s->instances.items[0], 2) == 2); /* No other member probes. */
+    EXPECT(teardown(&w));
 }
 
-/* Passing checks have their own times, the same wherever they are made; others begin at once. */
+/* Passing checks run at fixed times, whichever member probes them. Other checks start at once. */
 TEST(catalog_asks_at_fixed_times)
 {
     enum { N = 1000 };
-    struct world w;
+    struct fixture w;
     int64_t now = 100000, first = 0;
     int in_second[10] = { 0 }, asked = 0;
-    begin(&w, N, "passing");
+    setup(&w, N, "passing");
     struct catalog_ttl *one = NULL;
     for (; now < 110000; now += 10) {
         catalog_clock(w.c, now);
@@ -125,34 +127,35 @@ TEST(catalog_asks_at_fixed_times)
     catalog_ask_again(w.c, one);
     EXPECT(one->due_ms <= now + 2000);
     put(&w, "confman/health/default/web/10.0.0.1/web", "{}");
-    EXPECT(end(&w));
-    begin(&w, N, "critical");
+    EXPECT(teardown(&w));
+    setup(&w, N, "critical");
     catalog_clock(w.c, 102000);
     for (asked = 0; catalog_ask_due(w.c); asked++)
         catalog_ask_later(w.c, catalog_ask_due(w.c));
     EXPECT(asked == N);
-    EXPECT(end(&w));
+    EXPECT(teardown(&w));
 }
 
 TEST(catalog_guard_lets_a_fifth_go)
 {
-    struct world w;
-    begin(&w, 20, "passing");
+    struct fixture w;
+    setup(&w, 20, "passing");
     const struct catalog_service *s = catalog_service(w.c, SPAN("default"), SPAN("web"));
     struct catalog_guard *g = catalog_guard_open(&w.heap);
     int out = 0;
     for (uint32_t i = 0; i < 20; i++)
         out += catalog_guard_lets(g, s->instances.items[i], 1000, 9000000);
     EXPECT(out == 4);
-    EXPECT(catalog_guard_lets(g, s->instances.items[0], 50000, 9000000)); /* it was let go before */
+    /* This instance was already allowed to fail. */
+    EXPECT(catalog_guard_lets(g, s->instances.items[0], 50000, 9000000));
     catalog_guard_clock(g, 110000);
     EXPECT(!catalog_guard_lets(g, s->instances.items[10], 110000, 9000000));
-    catalog_guard_clock(g, 170001); /* a minute without anybody silent */
+    catalog_guard_clock(g, 170001); /* a minute without timeouts */
     EXPECT(catalog_guard_lets(g, s->instances.items[10], 170001, 9000000));
     catalog_guard_close(g);
-    EXPECT(end(&w));
-    for (int n = 1; n < 4; n++) { /* one may go, but never the last */
-        begin(&w, n, "passing");
+    EXPECT(teardown(&w));
+    for (int n = 1; n < 4; n++) { /* one instance may fail, but never the last */
+        setup(&w, n, "passing");
         s = catalog_service(w.c, SPAN("default"), SPAN("web"));
         g = catalog_guard_open(&w.heap);
         out = 0;
@@ -160,7 +163,7 @@ TEST(catalog_guard_lets_a_fifth_go)
             out += catalog_guard_lets(g, s->instances.items[i], 1000, 9000000);
         EXPECT(out == (n > 1));
         catalog_guard_close(g);
-        EXPECT(end(&w));
+        EXPECT(teardown(&w));
     }
 }
 

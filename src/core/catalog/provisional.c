@@ -1,4 +1,4 @@
-/* The entries of a member, by instance. */
+/* Stores a member's provisional entries, grouped by instance. */
 #include "base/check.h"
 #include "base/text.h"
 #include "core/catalog/provisional_int.h"
@@ -110,8 +110,9 @@ static int64_t period_of(const struct catalog_write *w)
     return most < UINT32_MAX ? most : UINT32_MAX;
 }
 
-/* Removes what the entry at that place makes needless. The first registration stays, since entries
- * after it need the instance. So does a stamped entry, whose proposal may still commit. */
+/* Removes the older entries that are superseded by the entry at index `at`. The first registration
+ * stays, because later entries need the instance. A stamped entry also stays, because its proposal
+ * may still commit. */
 static void supersede(struct provisional *p, struct provisional_group *g, size_t at)
 {
     const struct provisional_entry *e = g->entries.items[at];
@@ -136,7 +137,8 @@ static bool is_full(const struct provisional *p, const struct provisional_group 
     return p->stats.entries >= PROVISIONAL_ENTRIES_MAX || p->stats.bytes >= PROVISIONAL_BYTES_MAX;
 }
 
-/* Whether a copy brings nothing new. Its age may be better than the estimate here. */
+/* True if the group already has this entry. If only the local copy's age is an estimate, removes
+ * that copy and returns false. */
 static bool is_known(struct provisional *p, struct provisional_group *g,
                      const struct provisional_entry *head)
 {
@@ -209,7 +211,8 @@ enum err provisional_add(struct provisional *p, const struct catalog_write *w,
     const struct catalog_instance *i = catalog_at(p->catalog, &b.place);
     if (w->op == CATALOG_FOUND) /* longer output would only fill the journal */
         b.write.text = utf8_prefix(w->text, CATALOG_OUTPUT_MAX);
-    if (w->op == CATALOG_REGISTER) /* it can end only a maintenance that it knew of */
+    /* A registration ends only a maintenance that was visible when it was accepted. */
+    if (w->op == CATALOG_REGISTER)
         b.write.on = i && i->own == CATALOG_MAINTENANCE;
     return add(p, (struct provisional_entry){ .accepted_ms = o->accepted_ms, .stamp = o->stamp },
                &b);
@@ -221,7 +224,7 @@ bool provisional_has(struct provisional *p, const struct catalog_write *w)
     return provisional_group(p, &at) != NULL;
 }
 
-/* ---- signs of life and verdicts ---- */
+/* ---- heartbeats and local probe results (verdicts) ---- */
 
 static struct catalog_place place_of(const struct catalog_instance *i)
 {
@@ -237,12 +240,12 @@ void provisional_alive(struct provisional *p, const struct catalog_instance *i)
     if (!g)
         return;
     g->alive_ms = p->now.clock_ms;
-    for (size_t k = g->entries.n; k-- > 0;) /* a heartbeat outweighs a look at the port */
+    for (size_t k = g->entries.n; k-- > 0;) /* A heartbeat overrides a port probe. */
         if (g->entries.items[k]->verdict && provisional_body(p, g->entries.items[k]).write.on)
             provisional_remove(p, g, k);
 }
 
-static bool is_last(const struct catalog_instance *i)
+static bool is_last_healthy(const struct catalog_instance *i)
 {
     for (uint32_t k = 0; i->service && k < i->service->instances.n; k++) {
         const struct catalog_instance *other = i->service->instances.items[k];
@@ -277,7 +280,8 @@ void provisional_verdict(struct provisional *p, const struct catalog_instance *i
     struct provisional_group *g = provisional_group(p, &b.place);
     const struct provisional_entry *old = find_verdict(g, slot_of(&b.write), &at);
     struct provisional_entry head = { .verdict = true, .accepted_ms = p->now.clock_ms };
-    bool open_port = f->look && f->status != CATALOG_CRITICAL; /* no substitute for a heartbeat */
+    /* An open port does not replace a heartbeat. */
+    bool open_port = f->look && f->status != CATALOG_CRITICAL;
     if (open_port || f->status == c->status) {
         if (old && (open_port || old->failures))
             provisional_remove(p, g, at);
@@ -285,12 +289,12 @@ void provisional_verdict(struct provisional *p, const struct catalog_instance *i
     }
     if (f->status == CATALOG_CRITICAL) {
         int failures = old ? old->failures + (old->failures < UINT16_MAX) : 1;
-        bool counts = trusted && failures >= 2 && failures >= c->failures && !is_last(i);
+        bool counts = trusted && failures >= 2 && failures >= c->failures && !is_last_healthy(i);
         head.failures = counts ? 0 : (uint16_t)failures;
         b.write.status = counts ? f->status : c->status;
     }
     enum err full = add(p, head, &b);
-    (void)full; /* then the last known status stays */
+    (void)full; /* If the journal is full, the last known status stays. */
 }
 
 /* ---- all groups ---- */
@@ -316,7 +320,7 @@ void provisional_show(struct provisional *p, bool has_leader)
     VEC_CLOSE(&stale, p->alloc);
 }
 
-static void unshow(struct tree_node *node, void *context)
+static void drop_shadows(struct tree_node *node, void *context)
 {
     struct provisional_group *g = (struct provisional_group *)node;
     catalog_shadows_drop(context, NULL, &g->shadows);
@@ -325,13 +329,13 @@ static void unshow(struct tree_node *node, void *context)
 
 void provisional_rebuild(struct provisional *p)
 {
-    tree_walk(&p->groups, unshow, p->catalog);
+    tree_walk(&p->groups, drop_shadows, p->catalog);
     map_close(&p->arrivals);
     map_open(&p->arrivals, p->alloc);
     p->round_at = p->round.len;
 }
 
-/* ---- life ---- */
+/* ---- open and close ---- */
 
 struct provisional *provisional_open(struct catalog *c, uint64_t random)
 {
@@ -340,7 +344,8 @@ struct provisional *provisional_open(struct catalog *c, uint64_t random)
     p->alloc = c->alloc;
     p->groups.type = &groups;
     p->prng.state = random;
-    c->overlay.changes = prng_below(&p->prng, 1 << 20); /* other indexes than before a restart */
+    /* A random start avoids repeating the response indexes from before a restart. */
+    c->overlay.changes = prng_below(&p->prng, 1 << 20);
     map_open(&p->arrivals, p->alloc);
     buf_open(&p->round, p->alloc);
     arena_open(&p->scratch, p->alloc);

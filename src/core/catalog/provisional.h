@@ -1,18 +1,20 @@
 /* provisional: registry writes that a member accepted without a quorum, and how they are merged.
  *
  * An entry is one client write. The entries of one instance (namespace, agent, ID) form a group.
- * The catalog shows the committed state with each group's entries replayed on top, oldest first.
- * A merge replays only the entries that win and commits the difference in one guarded transaction.
- * Members copy each other's entries and each merges all it has: a second merge changes nothing.
+ * The catalog shows the committed state with each group's entries replayed on top, oldest first. A
+ * merge replays only the entries that win and commits the difference in one guarded transaction.
+ * Members copy each other's entries, and each member merges all the entries that it has; a second
+ * merge changes nothing.
  *
- * Members exchange ages, never clock readings. The rules: docs/partitions.md. Pure. */
+ * Members exchange ages, never clock readings. See docs/partitions.md for the rules. This module
+ * does no I/O. */
 #pragma once
 #include "core/catalog/catalog.h"
 
 enum {
     PROVISIONAL_ENTRIES_MAX = 50000,
     PROVISIONAL_BYTES_MAX = 32 << 20,
-    PROVISIONAL_GROUP_MAX = 80,  /* entries of one instance */
+    PROVISIONAL_GROUP_MAX = 80,  /* entries per instance */
     PROVISIONAL_ROUND_MAX = 500, /* entries merged in one round */
 };
 
@@ -20,69 +22,77 @@ struct provisional;
 
 struct provisional_now {
     const struct kv *kv; /* NULL while the catalog is not ready */
-    int64_t clock_ms;    /* monotonic, and running during suspend */
+    int64_t clock_ms;    /* monotonic, and keeps running during suspend */
     int64_t wall_ms;
 };
 
-/* Close it before the catalog. */
+/* The returned object must be closed before the catalog. */
 struct provisional *provisional_open(struct catalog *c, uint64_t random);
 void provisional_close(struct provisional *p);
-/* Precedes any other call. */
+/* Sets the store and the clocks. Call it before any other function. */
 void provisional_at(struct provisional *p, struct provisional_now now);
-void provisional_place(struct provisional *p, uint8_t place); /* among the members, from 1 */
+/* Sets this member's 1-based position in the member list. */
+void provisional_place(struct provisional *p, uint8_t place);
 
 struct provisional_stats {
-    size_t entries, bytes; /* without verdicts */
+    size_t entries, bytes; /* excluding verdicts (local probe results) */
     size_t groups;
     uint64_t newest; /* number of the entry added last */
-    uint64_t merges; /* groups whose entries were removed */
+    uint64_t merges; /* number of group merges completed */
 };
 const struct provisional_stats *provisional_stats(const struct provisional *p);
 
-/* ---- accepting ---- */
+/* ---- accepting writes ---- */
 
 struct provisional_origin {
     struct span author;
-    int64_t accepted_ms; /* by clock_ms */
-    int64_t stamp;       /* wall clock in the command that proposed the same write; 0: none did */
+    int64_t accepted_ms; /* on the same clock as clock_ms */
+    int64_t stamp; /* wall clock time of the command that proposed this write; 0 if not proposed */
 };
-/* ERR_JOURNAL_FULL. */
+/* Adds a client write. Returns ERR_JOURNAL_FULL if a limit is reached. */
 enum err provisional_add(struct provisional *p, const struct catalog_write *w,
                          const struct provisional_origin *o) MUST_CHECK;
-bool provisional_has(struct provisional *p, const struct catalog_write *w); /* for its instance */
-/* A heartbeat, or a check that passed. Leaves the index as it is. */
+/* True if the write's instance already has entries. */
+bool provisional_has(struct provisional *p, const struct catalog_write *w);
+/* Records a heartbeat or a passed check for the instance. Does not update the index. */
 void provisional_alive(struct provisional *p, const struct catalog_instance *i);
-/* A cut-off member's own probe result: shown here, never stored, copied or merged. A failure counts
- * from the second in a row, and only if trusted. */
+/* Records a verdict: a probe result of a member without a leader. A verdict is visible locally but
+ * never stored, copied or merged. A failure counts only from the second consecutive one, and only
+ * if trusted is set. */
 void provisional_verdict(struct provisional *p, const struct catalog_instance *i,
                          const struct catalog_found *f, bool trusted);
 
-/* ---- following the state ---- */
+/* ---- tracking the committed state ---- */
 
-/* After catalog_changed. fresh: the command was committed just now, not replayed. Appends the
- * ages that only this member knows, for the others. */
+/* Call after catalog_changed. `fresh` is true if the command was just committed rather than
+ * replayed. Appends to `ages` the write ages that only this member knows, to be sent to the
+ * others. */
 void provisional_changed(struct provisional *p, const struct kv_change *changes, size_t n,
                          bool fresh, struct buf *ages);
-void provisional_rebuild(struct provisional *p); /* after catalog_rebuild */
-/* Brings the catalog up to date with the entries. With a leader, verdicts are dropped. */
+void provisional_rebuild(struct provisional *p); /* call after catalog_rebuild */
+/* Updates the catalog to reflect the entries. Drops all verdicts if there is a leader. */
 void provisional_show(struct provisional *p, bool has_leader);
 
-/* ---- entries as bytes, for the journal and for other members ---- */
+/* ---- encoding of entries, for the journal and for other members ---- */
 
-/* Appends the entries after that number, about max_bytes at most; returns where to go on. */
+/* Appends the entries numbered above `after`, up to about max_bytes. Returns the value of `after`
+ * for the next call. */
 uint64_t provisional_save(const struct provisional *p, uint64_t after, size_t max_bytes,
                           struct buf *out);
-/* Adds those that are new here. since_ms: how long ago they were saved. estimated: that comes
- * from a wall clock. ERR_CORRUPT, ERR_JOURNAL_FULL: the entries before the fault stay. */
+/* Adds the encoded entries that are not known yet. since_ms is the time since they were saved, and
+ * estimated is true if that time comes from a wall clock. On ERR_CORRUPT or ERR_JOURNAL_FULL, the
+ * entries before the error are kept. */
 enum err provisional_load(struct provisional *p, struct span in, int64_t since_ms,
                           bool estimated) MUST_CHECK;
 
 /* ---- ages of committed versions ---- */
 
-/* The write is committed, or changed nothing. Appends its age for other members, if out is set. */
+/* Records when a write was accepted that has now committed or changed nothing. If out is not NULL,
+ * appends the write's age for other members. */
 void provisional_confirm(struct provisional *p, enum catalog_op op, const struct catalog_place *at,
                          int64_t accepted_ms, struct buf *out);
-/* Begins a round of merges: appends the versions that its entries compete with. */
+/* Starts a round of merges. Appends a request for the ages of the committed versions that the
+ * round's entries compete with. */
 void provisional_ages_ask(struct provisional *p, struct buf *out);
 void provisional_ages_answer(const struct provisional *p, struct span question, struct buf *out);
 void provisional_ages_take(struct provisional *p, struct span answer);
@@ -91,12 +101,12 @@ void provisional_ages_take(struct provisional *p, struct span answer);
 
 struct provisional_merge {
     struct span group, author;
-    uint64_t newest; /* the group's entries up to this number are decided */
+    uint64_t newest; /* the merge covers the group's entries up to this number */
     size_t losers;
-    struct txn txn; /* without operations: nothing is to be written */
+    struct txn txn; /* has no operations if nothing needs to be written */
 };
-/* Plans the round's next group into the arena; false: there is none. */
+/* Plans the merge of the round's next group in the arena. Returns false if no group is left. */
 bool provisional_merge_next(struct provisional *p, struct arena *arena,
                             struct provisional_merge *out);
-/* Its transaction is applied, or was empty. */
+/* Removes the merged entries. Call it after the transaction was applied, or if it was empty. */
 void provisional_merged(struct provisional *p, struct span group, uint64_t newest);

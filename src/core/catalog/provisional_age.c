@@ -1,28 +1,29 @@
-/* When the client said what a committed version holds.
+/* Tracks when the client write behind each committed version was accepted.
  *
- * A member that applies a fresh command takes that moment, less the version's late_ms. The member
- * that accepted the write knows better, because a proposal may commit long after it was made; its
- * word is exact. It also notes writes that changed nothing: they make the version younger. */
+ * A member that applies a fresh command uses the current time minus the version's late_ms. That is
+ * an estimate, because a proposal may commit long after it was made. Only the member that accepted
+ * the write has the exact time. That member also records writes that changed nothing, which make
+ * the version younger. */
 #include "base/take.h"
 #include "core/catalog/provisional_int.h"
 
-#define BIAS (INT64_C(1) << 56) /* a time is stored in place of a pointer, and must not be NULL */
+#define BIAS (INT64_C(1) << 56) /* Times are stored as map pointers, which must not be NULL. */
 
 static uint64_t version_id(struct span key, int64_t revision)
 {
     return catalog_hash(key, (uint64_t)revision * UINT64_C(0x9e3779b97f4a7c15));
 }
 
-static struct provisional_arrival get(const struct provisional *p, uint64_t id)
+static struct provisional_arrival get_arrival(const struct provisional *p, uint64_t id)
 {
     uintptr_t packed = (uintptr_t)map_get(&p->arrivals, id);
     return (struct provisional_arrival){ packed ? (int64_t)(packed >> 1) - BIAS : PROVISIONAL_NEVER,
                                          packed & 1 };
 }
 
-static void note(struct provisional *p, uint64_t id, struct provisional_arrival a)
+static void note_arrival(struct provisional *p, uint64_t id, struct provisional_arrival a)
 {
-    struct provisional_arrival old = get(p, id);
+    struct provisional_arrival old = get_arrival(p, id);
     bool better =
         old.at_ms == PROVISIONAL_NEVER || (a.exact && (!old.exact || a.at_ms > old.at_ms));
     if (better && a.at_ms != PROVISIONAL_NEVER)
@@ -32,14 +33,14 @@ static void note(struct provisional *p, uint64_t id, struct provisional_arrival 
 struct provisional_arrival provisional_arrival(const struct provisional *p, struct span key,
                                                int64_t revision)
 {
-    return get(p, version_id(key, revision));
+    return get_arrival(p, version_id(key, revision));
 }
 
-/* ---- what members tell each other ---- */
+/* ---- exchanging ages between members ---- */
 
-static void tell(const struct provisional *p, uint64_t id, struct buf *out)
+static void write_age(const struct provisional *p, uint64_t id, struct buf *out)
 {
-    struct provisional_arrival a = get(p, id);
+    struct provisional_arrival a = get_arrival(p, id);
     if (a.at_ms == PROVISIONAL_NEVER)
         return;
     buf_u64(out, id);
@@ -54,9 +55,9 @@ void provisional_confirm(struct provisional *p, enum catalog_op op, const struct
         return;
     struct span key = provisional_key(op, at, &p->scratch);
     uint64_t id = version_id(key, provisional_revision(p, key));
-    note(p, id, (struct provisional_arrival){ accepted_ms, true });
+    note_arrival(p, id, (struct provisional_arrival){ accepted_ms, true });
     if (out)
-        tell(p, id, out);
+        write_age(p, id, out);
 }
 
 void provisional_ages_ask(struct provisional *p, struct buf *out)
@@ -83,7 +84,7 @@ void provisional_ages_ask(struct provisional *p, struct buf *out)
 void provisional_ages_answer(const struct provisional *p, struct span question, struct buf *out)
 {
     for (uint64_t id; span_u64(&question, &id);)
-        tell(p, id, out);
+        write_age(p, id, out);
 }
 
 void provisional_ages_take(struct provisional *p, struct span answer)
@@ -94,7 +95,7 @@ void provisional_ages_take(struct provisional *p, struct span answer)
         bool exact = take_byte(&t, 1);
         if (t.bad || age > CATALOG_AGE_MS_MAX)
             return;
-        note(p, id, (struct provisional_arrival){ p->now.clock_ms - (int64_t)age, exact });
+        note_arrival(p, id, (struct provisional_arrival){ p->now.clock_ms - (int64_t)age, exact });
     }
 }
 
@@ -119,10 +120,10 @@ static bool same_but_checks(struct provisional *p, const struct kv_change *c)
     return same;
 }
 
-/* If the version is an entry's own first proposal, that entry is done, and the entries after it
- * have in effect seen this version. */
-static void recognize(struct provisional *p, struct provisional_group *g,
-                      const struct kv_version *v, struct provisional_arrival *a)
+/* If the version results from an entry's original proposal, removes that entry and treats the later
+ * entries as having seen this version. */
+static void match_own_proposal(struct provisional *p, struct provisional_group *g,
+                               const struct kv_version *v, struct provisional_arrival *a)
 {
     size_t done = SIZE_MAX;
     for (size_t i = 0; i < g->entries.n; i++) {
@@ -143,25 +144,25 @@ static void recognize(struct provisional *p, struct provisional_group *g,
     p->stats.merges++;
 }
 
-static void arrive(struct provisional *p, struct provisional_group *g, const struct kv_change *c,
-                   bool is_record, bool fresh, struct buf *ages)
+static void on_new_version(struct provisional *p, struct provisional_group *g,
+                           const struct kv_change *c, bool is_record, bool fresh, struct buf *ages)
 {
     struct span key = kv_key(c->now), rest;
     uint64_t old = version_id(key, c->replaced ? c->replaced->mod_revision : 0);
     int64_t late_ms = catalog_late_ms(kv_value(c->now), &rest);
     struct provisional_arrival a = { fresh ? p->now.clock_ms - late_ms : PROVISIONAL_NEVER, false };
     if (is_record && c->replaced && !late_ms && same_but_checks(p, c))
-        a = get(p, old);
+        a = get_arrival(p, old);
     map_remove(&p->arrivals, old);
     if (c->now->tombstone)
         return;
     if (g && late_ms && g->merge_stamp == kv_updated_ms(c->now))
         a = (struct provisional_arrival){ g->merged_ms - late_ms, true };
     else if (g)
-        recognize(p, g, c->now, &a);
-    note(p, version_id(key, c->now->mod_revision), a);
+        match_own_proposal(p, g, c->now, &a);
+    note_arrival(p, version_id(key, c->now->mod_revision), a);
     if (g && a.exact)
-        tell(p, version_id(key, c->now->mod_revision), ages);
+        write_age(p, version_id(key, c->now->mod_revision), ages);
 }
 
 void provisional_changed(struct provisional *p, const struct kv_change *changes, size_t n,
@@ -174,7 +175,7 @@ void provisional_changed(struct provisional *p, const struct kv_change *changes,
             continue;
         struct provisional_group *g = provisional_group(p, &at);
         if (kind != CATALOG_KEY_HEALTH)
-            arrive(p, g, &changes[i], kind == CATALOG_KEY_RECORD, fresh, ages);
+            on_new_version(p, g, &changes[i], kind == CATALOG_KEY_RECORD, fresh, ages);
         if (kind == CATALOG_KEY_RECORD && changes[i].now->tombstone)
             map_remove(&p->arrivals,
                        version_id(provisional_key(CATALOG_MAINTAIN, &at, &p->scratch), 0));

@@ -1,4 +1,4 @@
-/* Entries as bytes: docs/formats/disk.md, "The journal of provisional writes". */
+/* Encodes and decodes entries. See docs/formats/disk.md, "The journal of provisional writes". */
 #include "base/check.h"
 #include "base/take.h"
 #include "core/catalog/provisional_int.h"
@@ -56,7 +56,7 @@ static bool read_record(struct take *t, struct provisional_body *b)
     return b->place.id.len && span_equal(catalog_name_key(r->name, t->arena), b->place.service);
 }
 
-static bool is_place(const struct catalog_place *at, struct arena *arena)
+static bool is_valid_key(const struct catalog_place *at, struct arena *arena)
 {
     struct catalog_place back;
     return catalog_key_read(catalog_key("", at->ns, at->service, at->agent, at->id, arena), "",
@@ -82,7 +82,7 @@ bool provisional_body_read(struct span in, struct arena *arena, struct provision
     w->id = out->place.id;
     if ((w->op == CATALOG_REGISTER || w->op == CATALOG_CHECK_ADD) && !read_record(&t, out))
         return false;
-    return take_over(&t) && w->op != CATALOG_PUT && is_place(&out->place, arena);
+    return take_over(&t) && w->op != CATALOG_PUT && is_valid_key(&out->place, arena);
 }
 
 struct provisional_body provisional_body(struct provisional *p, const struct provisional_entry *e)

@@ -1,4 +1,4 @@
-/* Journals and ages from a disk or a member: whatever is taken can be shown, saved and merged. */
+/* Fuzzes journals and age messages. Any accepted entry must be safe to replay, save and merge. */
 #include "base/check.h"
 #include "core/catalog/provisional.h"
 

@@ -9,19 +9,19 @@
 enum provisional_fate { PROVISIONAL_WINS, PROVISIONAL_LOSES, PROVISIONAL_WAITS };
 
 struct provisional_entry {
-    struct provisional_entry *before, *after; /* all but verdicts, by number */
-    uint64_t id;                              /* the same at every member */
-    uint64_t number;                          /* this member's own count */
-    uint64_t slot;       /* a younger entry with the same slot makes it needless */
-    int64_t accepted_ms; /* by this member's clock */
-    int64_t seen;        /* the revision that its key had then */
+    struct provisional_entry *before, *after; /* list by number of all entries except verdicts */
+    uint64_t id;                              /* the same on every member */
+    uint64_t number;                          /* sequence number, local to this member */
+    uint64_t slot;       /* a newer entry with the same slot supersedes this entry */
+    int64_t accepted_ms; /* on this member's clock */
+    int64_t seen;        /* revision of the entry's key when the write was accepted */
     int64_t stamp;
     int64_t period_ms; /* REGISTER: the longest TTL or interval of its checks */
     enum catalog_op op;
     enum provisional_fate fate;
-    bool estimated; /* its age was carried over a restart by a wall clock */
+    bool estimated; /* the age is based on the wall clock, because of a restart */
     bool verdict;
-    uint16_t failures; /* of a verdict that does not count yet */
+    uint16_t failures; /* consecutive failures of a verdict that does not count yet */
     size_t size;
     uint8_t body[];
 };
@@ -36,10 +36,11 @@ struct provisional_group {
     struct tree_node node;
     VEC(struct provisional_entry *) entries; /* oldest first */
     struct catalog_shadow *shadows;
-    int64_t alive_ms;               /* the last sign of life */
-    int64_t waiting_ms;             /* since when its merge has waited for one */
-    int64_t merge_stamp, merged_ms; /* both clocks when its last merge was planned */
-    bool stale;                     /* the catalog does not show it as it is */
+    int64_t alive_ms;   /* time of the last heartbeat or passed check */
+    int64_t waiting_ms; /* when the merge started to wait for a heartbeat */
+    /* Wall and monotonic time at which the last merge was planned. */
+    int64_t merge_stamp, merged_ms;
+    bool stale; /* the catalog does not reflect the current entries */
     size_t size;
     uint8_t name[];
 };
@@ -51,11 +52,11 @@ struct provisional {
     struct provisional_stats stats;
     struct tree groups;
     struct provisional_entry *last;
-    struct map arrivals; /* provisional_age.c */
+    struct map arrivals; /* see provisional_age.c */
     struct buf round;    /* names of the groups to merge */
     size_t round_at;
     struct prng prng;
-    struct arena scratch; /* of one public call */
+    struct arena scratch; /* valid during one public call */
 };
 
 /* provisional.c */
@@ -64,12 +65,15 @@ struct provisional_group *provisional_group(struct provisional *p, const struct 
 enum err provisional_insert(struct provisional *p, struct provisional_entry head,
                             struct span body) MUST_CHECK;
 void provisional_remove(struct provisional *p, struct provisional_group *g, size_t at);
-void provisional_show_group(struct provisional *p, struct provisional_group *g); /* may free it */
-/* The key that a write competes for. */
+/* Updates the catalog to reflect the group. Frees the group if it is empty. */
+void provisional_show_group(struct provisional *p, struct provisional_group *g);
+/* Returns the key that a write competes for. */
 struct span provisional_key(enum catalog_op op, const struct catalog_place *at,
                             struct arena *arena);
-int64_t provisional_revision(const struct provisional *p, struct span key); /* 0: absent */
-/* Whether the younger of two such writes wins. The others edit whatever record is there. */
+/* Returns the key's committed revision, or 0 if the key is absent. */
+int64_t provisional_revision(const struct provisional *p, struct span key);
+/* True for operations that are resolved by last-writer-wins. The other operations edit whichever
+ * record exists. */
 bool provisional_competes(enum catalog_op op);
 
 /* provisional_codec.c */
@@ -79,13 +83,13 @@ struct provisional_body provisional_body(struct provisional *p, const struct pro
 
 /* provisional_age.c */
 struct provisional_arrival {
-    int64_t at_ms; /* PROVISIONAL_NEVER: not known */
-    bool exact;    /* from the member that accepted the write */
+    int64_t at_ms; /* PROVISIONAL_NEVER if unknown */
+    bool exact;    /* true if the time comes from the member that accepted the write */
 };
 struct provisional_arrival provisional_arrival(const struct provisional *p, struct span key,
                                                int64_t revision);
 
-/* provisional_merge.c: puts the group's entries into the overlay; merging: the winners alone */
+/* provisional_merge.c: applies the group's entries to the overlay; only the winners if merging. */
 void provisional_replay(struct provisional *p, struct provisional_group *g, bool merging);
-/* False while its merge waits for a sign of life. */
+/* True if the group can be merged; false while it waits for a heartbeat or passed check. */
 bool provisional_is_due(const struct provisional *p, const struct provisional_group *g);

@@ -1,14 +1,15 @@
-/* Which entries win against the committed state, and what they make of it. */
+/* Decides which provisional entries win against the committed state, and builds the transactions
+ * that merge them. */
 #include "base/check.h"
 #include "core/catalog/provisional_int.h"
 
-enum { GRACE_MS = 5000 }; /* beyond two periods, for a sign of life */
+enum { GRACE_MS = 5000 }; /* added to two check periods when waiting for a heartbeat */
 
 /* ---- the rules ---- */
 
-static enum provisional_fate by_sign_of_life(const struct provisional *p,
-                                             const struct provisional_group *g,
-                                             const struct provisional_entry *e)
+static enum provisional_fate fate_by_heartbeat(const struct provisional *p,
+                                               const struct provisional_group *g,
+                                               const struct provisional_entry *e)
 {
     if (g->waiting_ms == PROVISIONAL_NEVER)
         return PROVISIONAL_WAITS;
@@ -18,7 +19,8 @@ static enum provisional_fate by_sign_of_life(const struct provisional *p,
     return over ? PROVISIONAL_LOSES : PROVISIONAL_WAITS;
 }
 
-/* *sure: no age that another member may tell would save a loser. */
+/* Decides the entry's fate against the committed version of key. Sets *sure if the entry loses
+ * whatever age another member may report. */
 static enum provisional_fate compete(const struct provisional *p, const struct provisional_group *g,
                                      const struct provisional_entry *e, struct span key, bool *sure)
 {
@@ -34,11 +36,12 @@ static enum provisional_fate compete(const struct provisional *p, const struct p
     if (revision && !e->estimated && a.at_ms != PROVISIONAL_NEVER)
         return PROVISIONAL_WINS;
     if (e->period_ms)
-        return by_sign_of_life(p, g, e);
+        return fate_by_heartbeat(p, g, e);
     return unchanged ? PROVISIONAL_WINS : PROVISIONAL_LOSES;
 }
 
-/* Until the merge, an entry is shown unless it is known to have lost. True: one waits. */
+/* Decides the fate of all entries and returns true if the group must wait for a heartbeat. Before
+ * the merge, an entry stays visible unless it has certainly lost. */
 static bool decide(struct provisional *p, struct provisional_group *g, bool merging)
 {
     bool registered = false, waits = false, sure;
@@ -71,7 +74,7 @@ bool provisional_is_due(const struct provisional *p, const struct provisional_gr
     for (size_t i = g->entries.n; i-- > 0;) {
         const struct provisional_entry *e = g->entries.items[i];
         if (e->op == CATALOG_REGISTER || e->op == CATALOG_DEREGISTER)
-            return e->fate != PROVISIONAL_WAITS || by_sign_of_life(p, g, e) != PROVISIONAL_WAITS;
+            return e->fate != PROVISIONAL_WAITS || fate_by_heartbeat(p, g, e) != PROVISIONAL_WAITS;
     }
     return true;
 }
@@ -89,10 +92,11 @@ static struct catalog_scope scope_of(struct provisional *p, const struct provisi
                                    .arena = &p->scratch };
 }
 
-/* A group changes only the keys of its own instance. */
-static void overlay(struct provisional *p, struct provisional_group *g,
-                    const struct catalog_scope *x, const struct catalog_write *w,
-                    const struct txn *t)
+/* Copies the transaction's writes into the overlay. A group changes only its own instance's
+ * keys. */
+static void apply_to_overlay(struct provisional *p, struct provisional_group *g,
+                             const struct catalog_scope *x, const struct catalog_write *w,
+                             const struct txn *t)
 {
     for (size_t i = 0; i < t->n_ops; i++) {
         const struct kv_op *op = &t->ops[i];
@@ -106,9 +110,11 @@ static void overlay(struct provisional *p, struct provisional_group *g,
     }
 }
 
-/* A winner is written even if it changes nothing, so that older entries elsewhere lose to it. */
-static void claim(struct provisional *p, struct provisional_group *g, const struct catalog_scope *x,
-                  const struct provisional_entry *e, struct span key)
+/* Rewrites a winner's key even if the value is unchanged, so that older entries on other members
+ * lose to it. */
+static void rewrite_winner(struct provisional *p, struct provisional_group *g,
+                           const struct catalog_scope *x, const struct provisional_entry *e,
+                           struct span key)
 {
     const struct kv_version *v = catalog_get(p->catalog, x->kv, key);
     struct span value = v                           ? kv_value(v)
@@ -129,13 +135,14 @@ static void apply(struct provisional *p, struct provisional_group *g,
                                              !e->verdict || w->status != CATALOG_CRITICAL, &t)
                        : catalog_plan(&x, w, &t);
     if (err == ERR_OK)
-        overlay(p, g, &x, w, &t);
+        apply_to_overlay(p, g, &x, w, &t);
     if (provisional_competes(e->op) && (err == ERR_OK || e->op == CATALOG_DEREGISTER))
-        claim(p, g, &x, e, provisional_key(e->op, &b->place, x.arena));
+        rewrite_winner(p, g, &x, e, provisional_key(e->op, &b->place, x.arena));
     catalog_shadows_show(p->catalog, x.kv, g->shadows);
 }
 
-/* A registration that waits for a sign of life stays where a heartbeat can find it, but hidden. */
+/* Hides a registration that waits for a heartbeat. It stays in the index so that a heartbeat can
+ * find it. */
 static void hide(struct provisional *p, struct provisional_group *g,
                  const struct provisional_entry *e)
 {
@@ -144,7 +151,7 @@ static void hide(struct provisional *p, struct provisional_group *g,
     const struct catalog_instance *i = catalog_at(p->catalog, &b.place);
     struct txn t;
     if (i && i->record && catalog_hide(&x, i, &t) == ERR_OK)
-        overlay(p, g, &x, &b.write, &t);
+        apply_to_overlay(p, g, &x, &b.write, &t);
     catalog_shadows_show(p->catalog, x.kv, g->shadows);
 }
 
@@ -172,7 +179,7 @@ void provisional_replay(struct provisional *p, struct provisional_group *g, bool
 
 /* ---- merging ---- */
 
-static bool guard(const struct provisional *p, struct span key, struct txn *t)
+static bool guard_key(const struct provisional *p, struct span key, struct txn *t)
 {
     for (size_t i = 0; i < t->n_compares; i++)
         if (span_equal(t->compares[i].key, key))
@@ -183,7 +190,7 @@ static bool guard(const struct provisional *p, struct span key, struct txn *t)
     return true;
 }
 
-/* False: it does not fit into one transaction. */
+/* Returns false if the write does not fit into the transaction. */
 static bool write_shadow(const struct provisional *p, const struct catalog_shadow *s, struct txn *t)
 {
     struct span key = arena_copy(t->arena, kv_key(s->version)), rest;
@@ -191,9 +198,9 @@ static bool write_shadow(const struct provisional *p, const struct catalog_shado
     struct buf value;
     CHECK(catalog_key_kind(key, &at) != CATALOG_KEY_KINDS);
     for (int k = 0; k < CATALOG_KEY_KINDS; k++)
-        if (!guard(p,
-                   catalog_key(catalog_prefixes[k], at.ns, at.service, at.agent, at.id, t->arena),
-                   t))
+        if (!guard_key(
+                p, catalog_key(catalog_prefixes[k], at.ns, at.service, at.agent, at.id, t->arena),
+                t))
             return false;
     if (!s->version->value_size) {
         txn_delete(t, key, SPAN_NONE);

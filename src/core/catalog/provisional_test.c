@@ -1,9 +1,10 @@
-/* The bounds of the journal. Its histories are told in tests/sim/partition. */
+/* Tests the journal's limits. Partition scenarios are tested in tests/sim/partition. */
 #include <stdio.h>
 #include "base/test.h"
 #include "core/catalog/provisional.h"
 
-/* How many of so many writes are taken. step: 0, or 1 for another instance each time. */
+/* Attempts the given number of writes and returns how many were accepted. With step 0 all go to one
+ * instance; with step 1 each goes to a new instance. */
 static size_t fill(size_t writes, size_t step, size_t text_bytes, int64_t stamp)
 {
     static const uint8_t text[1 << 20];

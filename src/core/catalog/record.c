@@ -1,3 +1,4 @@
+/* Reads and writes the JSON values of the record, health and maintenance keys. */
 #include "core/catalog/catalog_int.h"
 #include "base/number.h"
 #include "base/check.h"
@@ -31,7 +32,7 @@ bool catalog_status_read(struct span text, enum catalog_status *out)
     return false;
 }
 
-/* ---- reading: what is absent has its default, what has another type is refused ---- */
+/* ---- reading: a missing field gets its default; a field of the wrong type is an error ---- */
 
 static bool text_of(const struct jdoc *object, const char *name, struct span *out)
 {
@@ -66,7 +67,7 @@ static bool time_of(const struct jdoc *object, const char *name, int64_t *out)
     return ok;
 }
 
-static bool small_of(const struct jdoc *object, const char *name, uint16_t absent, uint16_t *out)
+static bool uint16_of(const struct jdoc *object, const char *name, uint16_t absent, uint16_t *out)
 {
     int64_t v;
     bool ok = number_of(object, name, absent, UINT16_MAX, &v);
@@ -80,8 +81,8 @@ static bool status_of(const struct jdoc *object, const char *name, enum catalog_
     return v && v->type == JDOC_STRING && catalog_status_read(v->text, out);
 }
 
-/* How many children it has; false: it is there and of another type. */
-static bool children(const struct jdoc *object, const char *name, enum jdoc_type type,
+/* Gets the items of an array or object field. Returns false if the field has another type. */
+static bool items_of(const struct jdoc *object, const char *name, enum jdoc_type type,
                      const struct jdoc **out, size_t *n)
 {
     const struct jdoc *v = jdoc_get(object, name);
@@ -94,7 +95,7 @@ static bool texts_of(const struct jdoc *v, const char *name, struct arena *arena
                      const struct span **out, size_t *n)
 {
     const struct jdoc *items;
-    bool ok = children(v, name, JDOC_ARRAY, &items, n);
+    bool ok = items_of(v, name, JDOC_ARRAY, &items, n);
     struct span *texts = ARENA_ARRAY(arena, struct span, *n);
     for (size_t i = 0; i < *n; i++) {
         ok = ok && items[i].type == JDOC_STRING;
@@ -104,12 +105,12 @@ static bool texts_of(const struct jdoc *v, const char *name, struct arena *arena
     return ok;
 }
 
-/* An object of texts. */
+/* Reads an object whose values are strings. */
 static bool read_pairs(const struct jdoc *v, const char *name, struct arena *arena,
                        const struct catalog_pair **out, size_t *n)
 {
     const struct jdoc *items;
-    bool ok = children(v, name, JDOC_OBJECT, &items, n);
+    bool ok = items_of(v, name, JDOC_OBJECT, &items, n);
     struct catalog_pair *pairs = ARENA_ARRAY(arena, struct catalog_pair, *n);
     for (size_t i = 0; i < *n; i++) {
         ok = ok && items[i].type == JDOC_STRING;
@@ -122,27 +123,27 @@ static bool read_pairs(const struct jdoc *v, const char *name, struct arena *are
 static bool read_tagged(const struct jdoc *v, struct arena *arena, struct catalog_record *out)
 {
     const struct jdoc *items;
-    bool ok = children(v, "tagged_addresses", JDOC_OBJECT, &items, &out->n_tagged);
+    bool ok = items_of(v, "tagged_addresses", JDOC_OBJECT, &items, &out->n_tagged);
     struct catalog_tagged *tagged = ARENA_ARRAY(arena, struct catalog_tagged, out->n_tagged);
     for (size_t i = 0; i < out->n_tagged; i++) {
         tagged[i].name = items[i].name;
         ok = ok && items[i].type == JDOC_OBJECT &&
              text_of(&items[i], "address", &tagged[i].address) &&
-             small_of(&items[i], "port", 0, &tagged[i].port);
+             uint16_of(&items[i], "port", 0, &tagged[i].port);
     }
     out->tagged = tagged;
     return ok;
 }
 
-/* How a member asks. */
-static bool read_way(const struct jdoc *v, struct arena *arena, struct catalog_check *out)
+/* Reads the options that control how a member probes the check. */
+static bool read_probe_options(const struct jdoc *v, struct arena *arena, struct catalog_check *out)
 {
     return text_of(v, "method", &out->method) && text_of(v, "body", &out->body) &&
            text_of(v, "server_name", &out->server_name) && bool_of(v, "tls", &out->tls) &&
            bool_of(v, "skip_verify", &out->skip_verify) &&
-           small_of(v, "failures", 0, &out->failures) &&
-           small_of(v, "warnings", 0, &out->warnings) &&
-           small_of(v, "successes", 0, &out->successes) &&
+           uint16_of(v, "failures", 0, &out->failures) &&
+           uint16_of(v, "warnings", 0, &out->warnings) &&
+           uint16_of(v, "successes", 0, &out->successes) &&
            texts_of(v, "headers", arena, &out->headers, &out->n_headers);
 }
 
@@ -156,7 +157,7 @@ static bool read_check(const struct jdoc *v, struct arena *arena, struct catalog
               time_of(v, "timeout_ms", &out->timeout_ms) && time_of(v, "ttl_ms", &out->ttl_ms) &&
               time_of(v, "hide_after_ms", &out->hide_after_ms) &&
               (!jdoc_get(v, "initial") || status_of(v, "initial", &out->initial)) &&
-              read_way(v, arena, out);
+              read_probe_options(v, arena, out);
     out->status = out->initial;
     return ok;
 }
@@ -164,7 +165,7 @@ static bool read_check(const struct jdoc *v, struct arena *arena, struct catalog
 static bool read_checks(const struct jdoc *v, struct arena *arena, struct catalog_record *out)
 {
     const struct jdoc *items;
-    bool ok = children(v, "checks", JDOC_ARRAY, &items, &out->n_checks) &&
+    bool ok = items_of(v, "checks", JDOC_ARRAY, &items, &out->n_checks) &&
               out->n_checks <= CATALOG_CHECKS_MAX;
     out->n_checks = ok ? out->n_checks : 0;
     out->checks = ARENA_ARRAY(arena, struct catalog_check, out->n_checks);
@@ -219,17 +220,17 @@ bool catalog_record_read(struct span value, struct arena *arena, struct catalog_
     return text_of(v, "name", &out->name) && text_of(v, "address", &out->address) &&
            text_of(v, "kind", &out->kind) && text_of(v, "zone", &out->zone) &&
            text_of(v, "client", &out->client) && text_of(v, "instance", &out->instance) &&
-           small_of(v, "port", 0, &out->port) && bool_of(v, "tag_override", &out->tag_override) &&
+           uint16_of(v, "port", 0, &out->port) && bool_of(v, "tag_override", &out->tag_override) &&
            (!weights ||
-            (weights->type == JDOC_OBJECT && small_of(weights, "passing", 1, &out->passing) &&
-             small_of(weights, "warning", 1, &out->warning))) &&
+            (weights->type == JDOC_OBJECT && uint16_of(weights, "passing", 1, &out->passing) &&
+             uint16_of(weights, "warning", 1, &out->warning))) &&
            texts_of(v, "tags", arena, &out->tags, &out->n_tags) &&
            read_pairs(v, "meta", arena, &out->meta, &out->n_meta) &&
            read_pairs(v, "more", arena, &out->more, &out->n_more) && read_tagged(v, arena, out) &&
            read_checks(v, arena, out);
 }
 
-static void found_of(const struct jdoc *v, struct catalog_check *c)
+static void read_results(const struct jdoc *v, struct catalog_check *c)
 {
     enum catalog_status status;
     if (v->type != JDOC_OBJECT || !status_of(v, "status", &status))
@@ -237,8 +238,8 @@ static void found_of(const struct jdoc *v, struct catalog_check *c)
     c->status = status;
     if (!text_of(v, "output", &c->output) || !time_of(v, "since_ms", &c->since_ms))
         c->since_ms = 0;
-    (void)small_of(v, "failed", 0, &c->failed);
-    (void)small_of(v, "passed", 0, &c->passed);
+    (void)uint16_of(v, "failed", 0, &c->failed);
+    (void)uint16_of(v, "passed", 0, &c->passed);
     const struct jdoc *held = jdoc_get(v, "held"), *second = jdoc_get(v, "second");
     for (int i = 1; held && held->type == JDOC_STRING && i < CATALOG_HELDS; i++)
         if (span_is(held->text, helds[i]))
@@ -248,11 +249,11 @@ static void found_of(const struct jdoc *v, struct catalog_check *c)
     c->second = second && second->type == JDOC_STRING ? catalog_member_read(second->text) : 0;
 }
 
-static void changes_of(const struct jdoc *v, struct arena *arena, struct catalog_health *out)
+static void read_history(const struct jdoc *v, struct arena *arena, struct catalog_health *out)
 {
     const struct jdoc *items;
     size_t n;
-    if (!children(v, "changes", JDOC_ARRAY, &items, &n) || n > CATALOG_CHANGES_MAX)
+    if (!items_of(v, "changes", JDOC_ARRAY, &items, &n) || n > CATALOG_CHANGES_MAX)
         return;
     struct catalog_change *all = ARENA_ARRAY(arena, struct catalog_change, n);
     for (size_t i = 0; i < n; i++) {
@@ -273,15 +274,15 @@ void catalog_health_read(struct span value, struct arena *arena, struct catalog_
     size_t n;
     *out = (struct catalog_health){ .alive = 0 };
     if (v)
-        changes_of(v, arena, out);
+        read_history(v, arena, out);
     if (!v || !bool_of(v, "hidden", &out->hidden) ||
         !number_of(v, "alive", 0, INT64_MAX, &out->alive) ||
-        !children(v, "checks", JDOC_OBJECT, &found, &n))
+        !items_of(v, "checks", JDOC_OBJECT, &found, &n))
         return;
     for (size_t i = 0; i < n; i++)
         for (size_t k = 0; k < r->n_checks; k++)
             if (span_equal(found[i].name, r->checks[k].id))
-                found_of(&found[i], &r->checks[k]);
+                read_results(&found[i], &r->checks[k]);
 }
 
 bool catalog_maintenance_read(struct span value, struct arena *arena, struct span *reason)
@@ -296,14 +297,14 @@ bool catalog_maintenance_read(struct span value, struct arena *arena, struct spa
     return on;
 }
 
-/* ---- writing: what has its default is left out ---- */
+/* ---- writing: fields with their default value are omitted ---- */
 
-struct out {
+struct writer {
     struct buf *b;
     bool comma;
 };
 
-static void name_put(struct out *o, struct span name)
+static void name_put(struct writer *o, struct span name)
 {
     if (o->comma)
         buf_u8(o->b, ',');
@@ -312,7 +313,7 @@ static void name_put(struct out *o, struct span name)
     buf_u8(o->b, ':');
 }
 
-static void text_put(struct out *o, const char *name, struct span v)
+static void text_put(struct writer *o, const char *name, struct span v)
 {
     if (v.len) {
         name_put(o, span_text(name));
@@ -321,7 +322,7 @@ static void text_put(struct out *o, const char *name, struct span v)
 }
 
 /* A check's output may be any bytes, such as an HTTP body that is compressed or cut off. */
-static void output_put(struct out *o, struct span output)
+static void output_put(struct writer *o, struct span output)
 {
     if (output.len) {
         name_put(o, SPAN("output"));
@@ -329,7 +330,7 @@ static void output_put(struct out *o, struct span output)
     }
 }
 
-static void number_put(struct out *o, const char *name, int64_t v, int64_t absent)
+static void number_put(struct writer *o, const char *name, int64_t v, int64_t absent)
 {
     if (v != absent) {
         name_put(o, span_text(name));
@@ -337,14 +338,14 @@ static void number_put(struct out *o, const char *name, int64_t v, int64_t absen
     }
 }
 
-static struct out begin(struct out *o, const char *name, char opens)
+static struct writer open_field(struct writer *o, const char *name, char opens)
 {
     name_put(o, span_text(name));
     buf_u8(o->b, (uint8_t)opens);
-    return (struct out){ .b = o->b };
+    return (struct writer){ .b = o->b };
 }
 
-static void truth_put(struct out *o, const char *name, bool v)
+static void bool_put(struct writer *o, const char *name, bool v)
 {
     if (v) {
         name_put(o, span_text(name));
@@ -352,11 +353,11 @@ static void truth_put(struct out *o, const char *name, bool v)
     }
 }
 
-static void texts_put(struct out *o, const char *name, const struct span *texts, size_t n)
+static void texts_put(struct writer *o, const char *name, const struct span *texts, size_t n)
 {
     if (!n)
         return;
-    begin(o, name, '[');
+    open_field(o, name, '[');
     for (size_t i = 0; i < n; i++) {
         if (i)
             buf_u8(o->b, ',');
@@ -365,26 +366,26 @@ static void texts_put(struct out *o, const char *name, const struct span *texts,
     buf_u8(o->b, ']');
 }
 
-static void way_put(struct out *o, const struct catalog_check *c)
+static void probe_options_put(struct writer *o, const struct catalog_check *c)
 {
     text_put(o, "method", c->method);
     text_put(o, "body", c->body);
     text_put(o, "server_name", c->server_name);
     texts_put(o, "headers", c->headers, c->n_headers);
-    truth_put(o, "tls", c->tls);
-    truth_put(o, "skip_verify", c->skip_verify);
+    bool_put(o, "tls", c->tls);
+    bool_put(o, "skip_verify", c->skip_verify);
     number_put(o, "failures", c->failures, 0);
     number_put(o, "warnings", c->warnings, 0);
     number_put(o, "successes", c->successes, 0);
 }
 
-static void check_put(struct out *o, const struct catalog_check *c)
+static void check_put(struct writer *o, const struct catalog_check *c)
 {
     if (o->comma)
         buf_u8(o->b, ',');
     o->comma = true;
     buf_u8(o->b, '{');
-    struct out in = { .b = o->b };
+    struct writer in = { .b = o->b };
     text_put(&in, "id", c->id);
     text_put(&in, "name", c->name);
     text_put(&in, "notes", c->notes);
@@ -396,15 +397,16 @@ static void check_put(struct out *o, const struct catalog_check *c)
     if (c->initial != CATALOG_CRITICAL)
         text_put(&in, "initial", span_text(catalog_status_text(c->initial)));
     number_put(&in, "hide_after_ms", c->hide_after_ms, 0);
-    way_put(&in, c);
+    probe_options_put(&in, c);
     buf_u8(o->b, '}');
 }
 
-static void pairs_put(struct out *o, const char *name, const struct catalog_pair *pairs, size_t n)
+static void pairs_put(struct writer *o, const char *name, const struct catalog_pair *pairs,
+                      size_t n)
 {
     if (!n)
         return;
-    struct out in = begin(o, name, '{');
+    struct writer in = open_field(o, name, '{');
     for (size_t i = 0; i < n; i++) {
         name_put(&in, pairs[i].name);
         jdoc_write_text(pairs[i].value, o->b);
@@ -412,16 +414,16 @@ static void pairs_put(struct out *o, const char *name, const struct catalog_pair
     buf_u8(o->b, '}');
 }
 
-static void lists_put(struct out *o, const struct catalog_record *r)
+static void lists_put(struct writer *o, const struct catalog_record *r)
 {
     texts_put(o, "tags", r->tags, r->n_tags);
     pairs_put(o, "meta", r->meta, r->n_meta);
     if (r->n_tagged) {
-        struct out in = begin(o, "tagged_addresses", '{');
+        struct writer in = open_field(o, "tagged_addresses", '{');
         for (size_t i = 0; i < r->n_tagged; i++) {
             name_put(&in, r->tagged[i].name);
             buf_u8(o->b, '{');
-            struct out one = { .b = o->b };
+            struct writer one = { .b = o->b };
             text_put(&one, "address", r->tagged[i].address);
             number_put(&one, "port", r->tagged[i].port, 0);
             buf_u8(o->b, '}');
@@ -432,13 +434,13 @@ static void lists_put(struct out *o, const struct catalog_record *r)
 
 void catalog_record_write(const struct catalog_record *r, struct buf *out)
 {
-    struct out o = { .b = out };
+    struct writer o = { .b = out };
     buf_u8(out, '{');
     text_put(&o, "name", r->name);
     text_put(&o, "address", r->address);
     number_put(&o, "port", r->port, 0);
     if (r->passing != 1 || r->warning != 1) {
-        struct out in = begin(&o, "weights", '{');
+        struct writer in = open_field(&o, "weights", '{');
         number_put(&in, "passing", r->passing, 1);
         number_put(&in, "warning", r->warning, 1);
         buf_u8(out, '}');
@@ -447,10 +449,10 @@ void catalog_record_write(const struct catalog_record *r, struct buf *out)
     text_put(&o, "zone", r->zone);
     text_put(&o, "client", r->client);
     text_put(&o, "instance", r->instance);
-    truth_put(&o, "tag_override", r->tag_override);
+    bool_put(&o, "tag_override", r->tag_override);
     lists_put(&o, r);
     if (r->n_checks) {
-        struct out in = begin(&o, "checks", '[');
+        struct writer in = open_field(&o, "checks", '[');
         for (size_t i = 0; i < r->n_checks; i++)
             check_put(&in, &r->checks[i]);
         buf_u8(out, ']');
@@ -459,18 +461,18 @@ void catalog_record_write(const struct catalog_record *r, struct buf *out)
     buf_u8(out, '}');
 }
 
-/* Whether it is as the record alone says. */
-static bool as_registered(const struct catalog_check *c)
+/* True if the check has no results beyond its initial status. */
+static bool is_initial(const struct catalog_check *c)
 {
     return c->status == c->initial && !c->output.len && !c->since_ms && !c->failed && !c->passed &&
            !c->held;
 }
 
-static void found_put(struct out *o, const struct catalog_check *c)
+static void results_put(struct writer *o, const struct catalog_check *c)
 {
     name_put(o, c->id);
     buf_u8(o->b, '{');
-    struct out in = { .b = o->b };
+    struct writer in = { .b = o->b };
     text_put(&in, "status", span_text(catalog_status_text(c->status)));
     output_put(&in, c->output);
     number_put(&in, "since_ms", c->since_ms, 0);
@@ -485,11 +487,11 @@ static void found_put(struct out *o, const struct catalog_check *c)
     buf_u8(o->b, '}');
 }
 
-static void changes_put(struct out *o, const struct catalog_health *h)
+static void history_put(struct writer *o, const struct catalog_health *h)
 {
-    begin(o, "changes", '[');
+    open_field(o, "changes", '[');
     for (size_t i = 0; i < h->n_changes; i++) {
-        struct out in = { .b = o->b };
+        struct writer in = { .b = o->b };
         buf_text(o->b, i ? ",{" : "{");
         text_put(&in, "check", h->changes[i].check);
         text_put(&in, "status", span_text(catalog_status_text(h->changes[i].status)));
@@ -503,27 +505,27 @@ static void changes_put(struct out *o, const struct catalog_health *h)
 void catalog_health_write(const struct catalog_record *r, const struct catalog_health *h,
                           struct buf *out)
 {
-    struct out o = { .b = out }, in = { .b = NULL };
+    struct writer o = { .b = out }, in = { .b = NULL };
     buf_u8(out, '{');
     for (size_t i = 0; i < r->n_checks; i++) {
-        if (as_registered(&r->checks[i]))
+        if (is_initial(&r->checks[i]))
             continue;
         if (!in.b)
-            in = begin(&o, "checks", '{');
-        found_put(&in, &r->checks[i]);
+            in = open_field(&o, "checks", '{');
+        results_put(&in, &r->checks[i]);
     }
     if (in.b)
         buf_u8(out, '}');
     number_put(&o, "alive", h->alive, 0);
-    truth_put(&o, "hidden", h->hidden);
+    bool_put(&o, "hidden", h->hidden);
     if (h->n_changes)
-        changes_put(&o, h);
+        history_put(&o, h);
     buf_u8(out, '}');
 }
 
 void catalog_maintenance_write(struct span reason, struct buf *out)
 {
-    struct out o = { .b = out };
+    struct writer o = { .b = out };
     buf_u8(out, '{');
     name_put(&o, SPAN("on"));
     buf_text(out, "true");

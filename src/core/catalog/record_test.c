@@ -1,11 +1,11 @@
-/* Records made by chance: what is written is read again, member by member. */
+/* Tests that random records survive a write and a read, field by field. */
 #include "core/catalog/catalog_int.h"
 #include "base/prng.h"
 #include "base/test.h"
 
 enum { MANY = 3, ROUNDS = 300 };
 
-static struct span word(struct prng *p, const char *kind)
+static struct span random_text(struct prng *p, const char *kind)
 {
     static char room[64][24];
     static unsigned next;
@@ -16,7 +16,7 @@ static struct span word(struct prng *p, const char *kind)
     return span_of(text, (size_t)n);
 }
 
-static int64_t number(struct prng *p, int64_t most)
+static int64_t random_number(struct prng *p, int64_t most)
 {
     return prng_below(p, 3) == 0 ? 0 : 1 + (int64_t)prng_below(p, (uint64_t)most);
 }
@@ -27,32 +27,32 @@ static void make_check(struct prng *p, int i, struct catalog_check *c)
     static const struct span headers[2] = { SPAN("Host: x"), SPAN("X-Y: \"1\"") };
     *c = (struct catalog_check){
         .id = ids[i],
-        .name = word(p, "n"),
-        .notes = word(p, "notes"),
-        .type = word(p, "t"),
-        .target = word(p, "http"),
-        .interval_ms = number(p, 100000),
-        .timeout_ms = number(p, 100000),
-        .ttl_ms = number(p, 100000),
-        .hide_after_ms = number(p, 100000),
+        .name = random_text(p, "n"),
+        .notes = random_text(p, "notes"),
+        .type = random_text(p, "t"),
+        .target = random_text(p, "http"),
+        .interval_ms = random_number(p, 100000),
+        .timeout_ms = random_number(p, 100000),
+        .ttl_ms = random_number(p, 100000),
+        .hide_after_ms = random_number(p, 100000),
         .initial = (enum catalog_status)prng_below(p, 3),
-        .output = word(p, "out"),
-        .since_ms = number(p, 1700000000000),
-        .method = word(p, "POST"),
-        .body = word(p, "body"),
-        .server_name = word(p, "sni"),
+        .output = random_text(p, "out"),
+        .since_ms = random_number(p, 1700000000000),
+        .method = random_text(p, "POST"),
+        .body = random_text(p, "body"),
+        .server_name = random_text(p, "sni"),
         .headers = headers,
         .n_headers = prng_below(p, 3),
         .tls = prng_below(p, 2) == 1,
         .skip_verify = prng_below(p, 2) == 1,
-        .failures = (uint16_t)number(p, 9),
-        .warnings = (uint16_t)number(p, 9),
-        .successes = (uint16_t)number(p, 9),
+        .failures = (uint16_t)random_number(p, 9),
+        .warnings = (uint16_t)random_number(p, 9),
+        .successes = (uint16_t)random_number(p, 9),
     };
     c->status = (enum catalog_status)prng_below(p, 3);
 }
 
-static bool same_way(const struct catalog_check *a, const struct catalog_check *b)
+static bool same_probe_options(const struct catalog_check *a, const struct catalog_check *b)
 {
     bool same = span_equal(a->method, b->method) && span_equal(a->body, b->body) &&
                 span_equal(a->server_name, b->server_name) && a->n_headers == b->n_headers &&
@@ -66,7 +66,7 @@ static bool same_way(const struct catalog_check *a, const struct catalog_check *
 
 static bool same_check(const struct catalog_check *a, const struct catalog_check *b)
 {
-    return same_way(a, b) && span_equal(a->id, b->id) && span_equal(a->name, b->name) &&
+    return same_probe_options(a, b) && span_equal(a->id, b->id) && span_equal(a->name, b->name) &&
            span_equal(a->notes, b->notes) && span_equal(a->type, b->type) &&
            span_equal(a->target, b->target) && a->interval_ms == b->interval_ms &&
            a->timeout_ms == b->timeout_ms && a->ttl_ms == b->ttl_ms &&
@@ -101,25 +101,25 @@ static bool same_record(const struct catalog_record *a, const struct catalog_rec
            a->tag_override == b->tag_override && same_lists(a, b);
 }
 
-static bool comes_back(struct prng *p, struct arena *arena)
+static bool round_trips(struct prng *p, struct arena *arena)
 {
     static const struct span names[MANY] = { SPAN("lan"), SPAN("wan"), SPAN("x \"y\"") };
     struct catalog_pair meta[MANY];
     struct catalog_tagged tagged[MANY];
     struct catalog_check checks[MANY];
     for (int i = 0; i < MANY; i++) {
-        meta[i] = (struct catalog_pair){ names[i], word(p, "m") };
-        tagged[i] =
-            (struct catalog_tagged){ names[i], word(p, "10.0.0.1"), (uint16_t)number(p, 65535) };
+        meta[i] = (struct catalog_pair){ names[i], random_text(p, "m") };
+        tagged[i] = (struct catalog_tagged){ names[i], random_text(p, "10.0.0.1"),
+                                             (uint16_t)random_number(p, 65535) };
         make_check(p, i, &checks[i]);
     }
-    struct catalog_record r = { .name = word(p, "Web"),
-                                .address = word(p, "10.0.0.2"),
-                                .kind = word(p, "k"),
-                                .zone = word(p, "z"),
-                                .client = word(p, "c"),
-                                .instance = word(p, "i"),
-                                .port = (uint16_t)number(p, 65535),
+    struct catalog_record r = { .name = random_text(p, "Web"),
+                                .address = random_text(p, "10.0.0.2"),
+                                .kind = random_text(p, "k"),
+                                .zone = random_text(p, "z"),
+                                .client = random_text(p, "c"),
+                                .instance = random_text(p, "i"),
+                                .port = (uint16_t)random_number(p, 65535),
                                 .passing = (uint16_t)(1 + prng_below(p, 3)),
                                 .warning = (uint16_t)(1 + prng_below(p, 3)),
                                 .tag_override = prng_below(p, 2) == 1,
@@ -131,7 +131,8 @@ static bool comes_back(struct prng *p, struct arena *arena)
                                 .n_meta = prng_below(p, MANY + 1),
                                 .n_tagged = prng_below(p, MANY + 1),
                                 .n_checks = prng_below(p, MANY + 1) };
-    struct catalog_health h = { .alive = number(p, 1000), .hidden = prng_below(p, 2) == 1 }, health;
+    struct catalog_health h = { .alive = random_number(p, 1000), .hidden = prng_below(p, 2) == 1 },
+                          health;
     struct catalog_record back;
     struct buf record, found;
     buf_open(&record, arena->alloc);
@@ -155,7 +156,7 @@ TEST(catalog_records_come_back_whole)
     alloc_heap(&heap);
     arena_open(&arena, &heap);
     for (int i = 0; i < ROUNDS; i++) {
-        EXPECT(comes_back(&p, &arena));
+        EXPECT(round_trips(&p, &arena));
         arena_reset(&arena);
     }
     arena_close(&arena);

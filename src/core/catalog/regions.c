@@ -1,3 +1,5 @@
+/* Publishes this region's services as pieces, mirrors the pieces of other regions, and chooses a
+ * region for failover. */
 #include "core/catalog/regions.h"
 #include "base/check.h"
 #include "base/crc.h"
@@ -9,7 +11,7 @@ enum { PIECE_VERSION = 1 };
 
 /* ---- keys ---- */
 
-static bool take_part(struct span *key, struct span *out)
+static bool take_segment(struct span *key, struct span *out)
 {
     const uint8_t *slash = key->len ? memchr(key->data, '/', key->len) : NULL;
     if (!slash)
@@ -25,8 +27,8 @@ bool catalog_piece_key_read(struct span key, struct catalog_piece *out)
     if (!span_starts(key, SPAN(CATALOG_PIECES)))
         return false;
     key = span_from(key, sizeof(CATALOG_PIECES) - 1);
-    if (!take_part(&key, &out->region) || !take_part(&key, &out->ns) ||
-        !take_part(&key, &out->service) || !number_read(key, &number))
+    if (!take_segment(&key, &out->region) || !take_segment(&key, &out->ns) ||
+        !take_segment(&key, &out->service) || !number_read(key, &number))
         return false;
     out->number = (uint32_t)number;
     return number < CATALOG_PIECES_MAX;
@@ -47,7 +49,7 @@ static void write_instance(const struct catalog_instance *i, struct arena *scrat
     struct buf record;
     catalog_read(i, scratch, &r);
     r.n_checks = 0;
-    if (!r.address.len && i->agent->named) { /* other regions do not know the node's address */
+    if (!r.address.len && i->agent->named) { /* Other regions do not know the node's address. */
         catalog_agent_read(i->agent, scratch, &host);
         r.address = host.address;
     }
@@ -60,8 +62,9 @@ static void write_instance(const struct catalog_instance *i, struct arena *scrat
     buf_close(&record);
 }
 
-/* A power of two that does not shrink while the service lives; 0: it has no instance. So instances
- * only move to higher pieces, which are written first, and none is ever missing in between. */
+/* Returns the number of pieces, or 0 if the service has no instance. It is a power of two and never
+ * shrinks while the service exists. Instances therefore move only to higher pieces, which are
+ * written first, so no instance is ever missing in between. */
 static uint32_t count_pieces(const struct catalog_service *s, const struct kv *kv,
                              const struct catalog_piece *of, struct arena *arena)
 {
@@ -143,7 +146,7 @@ void catalog_mirror_close(struct catalog_mirror *m)
 }
 
 struct entry {
-    struct span key, record; /* key: in the mirror's store */
+    struct span key, record; /* key is the record's key in the mirror's store */
     uint8_t status;
 };
 
@@ -162,8 +165,8 @@ static bool next_entry(struct take *f, const struct catalog_piece *p, struct ent
     return !f->bad && id.len;
 }
 
-/* One check stands for the verdict of the instance's own region. The lease field remembers which
- * piece brought the instance. */
+/* Stores an instance with a single check that carries its health in its own region. The key's lease
+ * field is reused to record which piece delivered the instance. */
 static void put_entry(struct kv *kv, const struct entry *e, int64_t piece, struct arena *arena)
 {
     struct catalog_check check = { .id = SPAN("region"), .name = SPAN("Health in its region") };
@@ -223,7 +226,8 @@ const struct catalog_region *catalog_region_named(const struct catalog_regions *
     return NULL;
 }
 
-static bool can_call(const struct catalog_service *s, const struct span *tags, size_t n_tags)
+static bool has_healthy_instance(const struct catalog_service *s, const struct span *tags,
+                                 size_t n_tags)
 {
     for (uint32_t i = 0; s && i < s->instances.n; i++) {
         bool fits = catalog_status_of(s->instances.items[i]) <= CATALOG_WARNING;
@@ -240,10 +244,10 @@ const struct catalog_region *catalog_failover(const struct catalog *here,
                                               struct span name, const struct span *tags,
                                               size_t n_tags)
 {
-    if (!r || can_call(catalog_service(here, ns, name), tags, n_tags))
+    if (!r || has_healthy_instance(catalog_service(here, ns, name), tags, n_tags))
         return NULL;
     for (size_t i = 0; i < r->n; i++)
-        if (can_call(catalog_service(r->items[i].catalog, ns, name), tags, n_tags))
+        if (has_healthy_instance(catalog_service(r->items[i].catalog, ns, name), tags, n_tags))
             return &r->items[i];
     return NULL;
 }
@@ -255,7 +259,7 @@ static struct catalog_choice fit_of(const struct catalog_wish *w, struct span na
     if (!other && !span_equal(name, w->regions->self))
         return c;
     c.service = catalog_service(other ? other->catalog : w->here, SPAN(CATALOG_NS), w->service);
-    if (!w->service.len || can_call(c.service, &w->tag, w->tag.len > 0))
+    if (!w->service.len || has_healthy_instance(c.service, &w->tag, w->tag.len > 0))
         c.fit = (other ? other->avoided : w->regions->avoided) ? CATALOG_FIT_AVOIDED : CATALOG_FIT;
     else
         c.fit = c.service ? CATALOG_FIT_FAILING : CATALOG_FIT_EMPTY;

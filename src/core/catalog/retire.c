@@ -1,21 +1,23 @@
 #include "core/catalog/catalog_int.h"
 #include "base/check.h"
 
-/* What goes by itself, and the hash by which those who wait for a list of services are woken. */
+/* Expires instances and tombstones, and maintains the service list hash whose changes wake blocking
+ * queries on the list of services. */
 
-enum { CLEARS_MAX = 20, CLEAR_LOOKS_MAX = 10000 };
+enum { PURGE_BATCH_MAX = 20, PURGE_SCAN_MAX = 10000 };
 
 /* ---- instances ---- */
 
-/* A check has been critical for longer than it may. */
-static bool is_over(const struct catalog_instance *i, const struct catalog_record *r, int64_t now)
+/* True if a check has been critical long enough for the instance to be hidden. */
+static bool should_hide(const struct catalog_instance *i, const struct catalog_record *r,
+                        int64_t now)
 {
     for (size_t k = 0; k < r->n_checks; k++) {
         const struct catalog_check *c = &r->checks[k];
         int64_t after = c->hide_after_ms ? c->hide_after_ms : CATALOG_HIDE_MS;
         int64_t since = c->since_ms ? c->since_ms : kv_updated_ms(i->record);
         after = after < CATALOG_HIDE_MS_MIN ? CATALOG_HIDE_MS_MIN : after;
-        /* A backup in etcd's form has no times: then it is unknown how long it has been. */
+        /* A restored etcd-format backup has no timestamps, so the duration is unknown. */
         if (c->status == CATALOG_CRITICAL && since && now - since >= after)
             return true;
     }
@@ -36,7 +38,7 @@ enum err catalog_retire(const struct catalog_scope *x, const struct catalog_inst
     if (i->own < CATALOG_CRITICAL)
         return ERR_OK;
     catalog_read(i, x->arena, &r);
-    return is_over(i, &r, x->now_ms) ? catalog_hide(x, i, out) : ERR_OK;
+    return should_hide(i, &r, x->now_ms) ? catalog_hide(x, i, out) : ERR_OK;
 }
 
 /* ---- tombstones ---- */
@@ -54,7 +56,7 @@ void catalog_clear(const struct catalog_scope *x, struct txn *out)
     const struct catalog_tombstone *t;
     *out = (struct txn){ .arena = x->arena };
     tree_path_open(&x->catalog->tombstones, &path);
-    for (int looks = 0; looks < CLEAR_LOOKS_MAX && out->n_ops < CLEARS_MAX; looks++) {
+    for (int looks = 0; looks < PURGE_SCAN_MAX && out->n_ops < PURGE_BATCH_MAX; looks++) {
         t = (const struct catalog_tombstone *)tree_path_next(&path);
         if (!t || x->now_ms - kv_updated_ms(t->record) < CATALOG_TOMBSTONE_MS)
             return;
@@ -66,7 +68,7 @@ void catalog_clear(const struct catalog_scope *x, struct txn *out)
     }
 }
 
-/* ---- lists of services: the sum of a hash for each ---- */
+/* ---- the service list hash: the sum of one hash per service ---- */
 
 /* FNV-1a */
 uint64_t catalog_hash(struct span s, uint64_t hash)
@@ -76,20 +78,21 @@ uint64_t catalog_hash(struct span s, uint64_t hash)
     return hash;
 }
 
-/* A set of hashes in the arena: whether this one is new. */
+/* A set of hashes, allocated in an arena. */
 struct set {
     uint64_t *slots;
     size_t n, cap;
 };
 
-static bool add(struct set *set, struct arena *arena, uint64_t hash)
+/* Adds a hash to the set. Returns true if it was not yet present. */
+static bool set_add(struct set *set, struct arena *arena, uint64_t hash)
 {
     if (set->n * 2 >= set->cap) {
         struct set more = { .cap = set->cap ? set->cap * 2 : 16 };
         more.slots = ARENA_ARRAY(arena, uint64_t, more.cap);
         for (size_t i = 0; i < set->cap; i++)
             if (set->slots[i])
-                (void)add(&more, arena, set->slots[i]);
+                (void)set_add(&more, arena, set->slots[i]);
         *set = more;
     }
     size_t at = hash & (set->cap - 1);
@@ -101,9 +104,9 @@ static bool add(struct set *set, struct arena *arena, uint64_t hash)
     return is_new;
 }
 
-/* Of its name and all its tags, whichever instances have them. 0: there is none but members, who
- * come and go without a write. */
-static uint64_t listed(struct catalog *c, const struct catalog_service *s)
+/* Hashes the service's name and the union of its instances' tags. Returns 0 if it has only built-in
+ * member instances, because those change without a write. */
+static uint64_t service_hash(struct catalog *c, const struct catalog_service *s)
 {
     uint64_t name = catalog_hash(s->key, UINT64_C(0xcbf29ce484222325)), sum = name | 1;
     struct set set = { .n = 0 };
@@ -117,7 +120,7 @@ static uint64_t listed(struct catalog *c, const struct catalog_service *s)
         t->seen = c->looks;
         for (uint32_t k = 0; k < t->n; k++) {
             uint64_t hash = catalog_hash(t->items[k], name ^ 1) | 1;
-            sum += add(&set, &c->spare, hash) ? hash : 0;
+            sum += set_add(&set, &c->spare, hash) ? hash : 0;
         }
     }
     arena_reset(&c->spare);
@@ -166,7 +169,7 @@ void catalog_write_lists(struct catalog *c, struct txn *out)
     struct tree_path path;
     for (; c->stale.n; c->stale.n--) {
         struct catalog_service *s = c->stale.items[c->stale.n - 1];
-        uint64_t now = listed(c, s);
+        uint64_t now = service_hash(c, s);
         s->ns->listed += now - s->listed;
         s->listed = now;
         s->stale = false;

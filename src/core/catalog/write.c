@@ -1,4 +1,4 @@
-/* Plans a client's write, whichever door it came through. */
+/* Plans a client's write, independent of the API that received it. */
 #include "base/check.h"
 #include "core/catalog/catalog_int.h"
 
@@ -31,9 +31,9 @@ struct catalog_place catalog_write_place(const struct catalog *c, const struct c
     return p;
 }
 
-/* Nearly all heartbeats change nothing, and cost no look at the record. */
-static enum err plan_found(const struct catalog_scope *x, const struct catalog_write *w,
-                           struct txn *out)
+/* Most heartbeats change nothing, so they are handled without parsing the record. */
+static enum err plan_check_update(const struct catalog_scope *x, const struct catalog_write *w,
+                                  struct txn *out)
 {
     size_t at = 0;
     const struct catalog_instance *i = catalog_target(x->catalog, w, &at, x->arena);
@@ -62,7 +62,7 @@ enum err catalog_plan(const struct catalog_scope *x, const struct catalog_write 
     case CATALOG_CHECK_REMOVE:
         return catalog_check_remove(x, w->check_id, out);
     case CATALOG_FOUND:
-        return plan_found(x, w, out);
+        return plan_check_update(x, w, out);
     }
     UNREACHABLE("an operation of the registry");
 }
