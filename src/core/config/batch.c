@@ -1,9 +1,9 @@
-/* Batches as they are stored: heads, steps that are to be written, and what was written. */
+/* Storage of batches: the head record, the pending steps and the record of completed steps. */
 #include <stdio.h>
 #include "base/check.h"
 #include "core/config/config_int.h"
 
-/* A transaction could take more, and others would wait longer for it. */
+/* A transaction could hold more changes, but it would delay other requests for longer. */
 enum { STEP_CHANGES = 40 };
 enum { FORMAT = 1, DELETES = 0xff, ID_DIGITS = 10, STEP_DIGITS = 6 };
 
@@ -13,7 +13,7 @@ static const char *const places[] = {
     [BATCH_HEAD] = "head/", [BATCH_OPEN] = "open/", [BATCH_DONE_KEYS] = "done/"
 };
 
-/* step < 0: the key ends with the id, and of steps with a slash. */
+/* If step < 0, the key ends with the id, followed by a slash unless it is a head key. */
 static struct span key_of(enum batch_place place, int64_t id, int64_t step, struct arena *arena)
 {
     struct buf b;
@@ -52,7 +52,7 @@ struct span batch_name(enum batch_state state)
     return span_text(names[state]);
 }
 
-/* False: somebody has put something else there. */
+/* Returns false if the key holds something other than a valid batch head. */
 static bool read_head(const struct kv_version *v, struct arena *arena, struct batch *out)
 {
     struct jdoc *head;
@@ -104,7 +104,8 @@ int64_t batch_next_id(const struct kv *kv, struct arena *arena)
 {
     struct batch newest;
     int64_t id = batch_list(kv, 0, 1, arena, &newest) ? newest.id + 1 : 1;
-    while (kv_get(kv, key_of(BATCH_HEAD, id, -1, arena), 0)) /* there, but not readable */
+    /* Skips heads that exist but cannot be parsed. */
+    while (kv_get(kv, key_of(BATCH_HEAD, id, -1, arena), 0))
         id++;
     return id;
 }
@@ -129,15 +130,15 @@ static struct span head_text(const struct batch *b, struct arena *arena)
     return arena_take(arena, &text);
 }
 
-static struct kv_compare is_at(struct span key, int64_t revision)
+static struct kv_compare mod_revision_equals(struct span key, int64_t revision)
 {
     return (struct kv_compare){
         .key = key, .target = KV_IF_MOD, .result = KV_IF_EQUAL, .number = revision
     };
 }
 
-static void make(struct arena *arena, struct kv_compare compare, const struct kv_op *ops, size_t n,
-                 struct kv_txn *out)
+static void build_txn(struct arena *arena, struct kv_compare compare, const struct kv_op *ops,
+                      size_t n, struct kv_txn *out)
 {
     struct kv_compare *one = ARENA_NEW(arena, struct kv_compare);
     *one = compare;
@@ -150,7 +151,7 @@ void batch_put(const struct batch *b, struct arena *arena, struct kv_txn *out)
     struct span key = key_of(BATCH_HEAD, b->id, -1, arena);
     *op = (struct kv_op){ .type = KV_OP_PUT,
                           .put = { .key = key, .value = head_text(b, arena), .type = KV_JSON } };
-    make(arena, is_at(key, b->head ? b->head->mod_revision : 0), op, 1, out);
+    build_txn(arena, mod_revision_equals(key, b->head ? b->head->mod_revision : 0), op, 1, out);
 }
 
 void batch_remove(const struct batch *b, struct arena *arena, struct kv_txn *out)
@@ -161,13 +162,13 @@ void batch_remove(const struct batch *b, struct arena *arena, struct kv_txn *out
         ops[p] = (struct kv_op){ .type = KV_OP_DELETE,
                                  .del = { .key = r.key, .range_end = r.range_end } };
     }
-    make(arena, is_at(ops[0].del.key, b->head->mod_revision), ops, 3, out);
+    build_txn(arena, mod_revision_equals(ops[0].del.key, b->head->mod_revision), ops, 3, out);
 }
 
 /* ---- steps ---- */
 
-/* Of so many changes, how many the next step takes. */
-static size_t cut(const struct change *items, size_t n)
+/* Returns how many of the n changes fit in the next step. */
+static size_t step_size(const struct change *items, size_t n)
 {
     size_t bytes = 0, i = 0;
     for (; i < n && i < STEP_CHANGES; i++) {
@@ -183,7 +184,7 @@ size_t batch_store(const struct batch *b, int64_t revision, int64_t step,
 {
     struct kv_op *op = ARENA_NEW(arena, struct kv_op);
     struct buf data;
-    n = cut(items, n);
+    n = step_size(items, n);
     buf_open(&data, arena->alloc);
     buf_u8(&data, FORMAT);
     buf_varint(&data, n);
@@ -196,12 +197,13 @@ size_t batch_store(const struct batch *b, int64_t revision, int64_t step,
     *op = (struct kv_op){ .type = KV_OP_PUT,
                           .put = { .key = key_of(BATCH_OPEN, b->id, step, arena),
                                    .value = arena_take(arena, &data) } };
-    make(arena, is_at(key_of(BATCH_HEAD, b->id, -1, arena), revision), op, 1, out);
+    build_txn(arena, mod_revision_equals(key_of(BATCH_HEAD, b->id, -1, arena), revision), op, 1,
+              out);
     return n;
 }
 
-/* How many changes a stored step has; data: behind that. */
-static bool begins(struct span *data, size_t *n)
+/* Reads the format and the number of changes of a stored step, and advances data past them. */
+static bool read_step_header(struct span *data, size_t *n)
 {
     uint8_t format;
     uint64_t count;
@@ -236,14 +238,14 @@ int64_t batch_left(const struct kv *kv, int64_t id, struct arena *arena)
     for (size_t i = 0; i < r.n; i++) {
         struct span data = kv_value(r.items[i]);
         size_t n = 0;
-        if (begins(&data, &n))
+        if (read_step_header(&data, &n))
             left += (int64_t)n;
     }
     return left;
 }
 
-/* Nothing but configs, flags and environments, whoever has put it there. */
-static bool may_write(struct span key)
+/* A step may only write configs, flags and environments, regardless of who stored it. */
+static bool is_batch_writable(struct span key)
 {
     return span_starts(key, keys_prefix(KEYS_CONFIG)) || span_starts(key, keys_prefix(KEYS_FLAG)) ||
            span_starts(key, keys_prefix(KEYS_FLAGSET)) || span_starts(key, keys_prefix(KEYS_ENV));
@@ -252,7 +254,8 @@ static bool may_write(struct span key)
 static bool read_change(struct span *data, struct change *x)
 {
     *x = (struct change){ .deletes = false };
-    if (!span_u8(data, &x->type) || !span_sized(data, data->len, &x->key) || !may_write(x->key))
+    if (!span_u8(data, &x->type) || !span_sized(data, data->len, &x->key) ||
+        !is_batch_writable(x->key))
         return false;
     x->deletes = x->type == DELETES;
     return x->deletes || (x->type < KV_TYPE_COUNT && span_sized(data, data->len, &x->value));
@@ -266,7 +269,7 @@ bool batch_step(const struct batch *b, const struct kv_version *next, const stru
     struct change_set c = { .log = b->log };
     size_t n, n_ops = 0;
     struct buf done;
-    if (!span_equal(kv_author(kv, next), kv_author(kv, b->head)) || !begins(&data, &n))
+    if (!span_equal(kv_author(kv, next), kv_author(kv, b->head)) || !read_step_header(&data, &n))
         return false;
     buf_open(&done, arena->alloc);
     buf_u8(&done, FORMAT);
@@ -281,28 +284,29 @@ bool batch_step(const struct batch *b, const struct kv_version *next, const stru
         buf_u8(&done, x.deletes);
         buf_sized(&done, x.key);
     }
-    uint8_t *other = arena_alloc(arena, key.len); /* the same step's "done" */
+    uint8_t *other = arena_alloc(arena, key.len); /* the "done" key of the same step */
     memcpy(other, key.data, key.len);
     memcpy(other + all.len, places[BATCH_DONE_KEYS], strlen(places[BATCH_DONE_KEYS]));
     ops[n_ops++] = (struct kv_op){ .type = KV_OP_DELETE, .del = { .key = key } };
     ops[n_ops++] = (struct kv_op){ .type = KV_OP_PUT,
                                    .put = { .key = span_of(other, key.len),
                                             .value = arena_take(arena, &done) } };
-    make(arena, is_at(key, next->mod_revision), ops, n_ops, out);
+    build_txn(arena, mod_revision_equals(key, next->mod_revision), ops, n_ops, out);
     return good;
 }
 
 bool batch_done_keys(const struct kv_version *done,
-                     void (*tell)(void *context, struct span key, bool deleted), void *context)
+                     void (*visit)(void *context, struct span key, bool deleted), void *context)
 {
     struct span data = kv_value(done), key;
     size_t n;
     uint8_t deleted;
-    bool good = begins(&data, &n);
+    bool good = read_step_header(&data, &n);
     for (size_t i = 0; good && i < n; i++) {
-        good = span_u8(&data, &deleted) && span_sized(&data, data.len, &key) && may_write(key);
+        good =
+            span_u8(&data, &deleted) && span_sized(&data, data.len, &key) && is_batch_writable(key);
         if (good)
-            tell(context, key, deleted);
+            visit(context, key, deleted);
     }
     return good;
 }

@@ -1,3 +1,4 @@
+/* Tests that a batch is stored and then applied step by step, each step exactly once. */
 #include "base/test.h"
 #include "core/config/config_int.h"
 
@@ -5,21 +6,21 @@ static struct alloc heap;
 static struct arena arena;
 static struct kv *kv;
 
-static void begin(void)
+static void setup(void)
 {
     alloc_heap(&heap);
     arena_open(&arena, &heap);
     kv = kv_open(&heap);
 }
 
-static bool end(void)
+static bool teardown(void)
 {
     kv_close(kv);
     arena_close(&arena);
     return heap.used == 0;
 }
 
-/* Whether it was written. */
+/* Applies the transaction and returns true if it succeeded. */
 static bool write(const struct kv_txn *txn, const char *author)
 {
     const struct kv_change *changes;
@@ -43,7 +44,7 @@ static struct span key_at(int i)
 
 enum { MANY = 500 };
 
-/* Stores a batch that sets so many configs, or deletes them. */
+/* Stores a batch that sets or deletes MANY configs. */
 static bool store(struct batch *b, bool deletes)
 {
     struct change *items = ARENA_ARRAY(&arena, struct change, MANY);
@@ -72,12 +73,12 @@ TEST(batch_is_written_step_by_step)
     struct kv_txn txn;
     const struct kv_version *next;
     int steps = 0;
-    begin();
+    setup();
     EXPECT(store(&b, false) && b.id == 1 && b.state == BATCH_STORING && b.changes == MANY);
     while (batch_steps(kv, b.id, SPAN_NONE, 1, &arena, &next)) {
         EXPECT(batch_step(&b, next, kv, &arena, &txn) && txn.n_success <= KV_OPS_MAX);
         EXPECT(write(&txn, "ann"));
-        EXPECT(!write(&txn, "ann")); /* never twice */
+        EXPECT(!write(&txn, "ann")); /* a step cannot be applied twice */
         steps++;
     }
     EXPECT(steps > MANY / CHANGES_MAX);
@@ -85,16 +86,16 @@ TEST(batch_is_written_step_by_step)
     EXPECT(kv_count(kv, key_at(0), key_at(MANY)) == MANY && batch_next_id(kv, &arena) == 2);
     batch_remove(&b, &arena, &txn);
     EXPECT(write(&txn, "ann") && !batch_find(kv, 1, &arena, &b));
-    EXPECT(end());
+    EXPECT(teardown());
 }
 
-/* Nobody writes in another's name by putting steps beside his. */
+/* A user cannot write under another user's name by adding steps to that user's batch. */
 TEST(batch_step_of_another)
 {
     struct batch b;
     struct kv_txn txn;
     const struct kv_version *next;
-    begin();
+    setup();
     EXPECT(store(&b, true));
     EXPECT(batch_steps(kv, b.id, SPAN_NONE, 1, &arena, &next) == 1);
     struct kv_op op = { .type = KV_OP_PUT,
@@ -106,6 +107,6 @@ TEST(batch_step_of_another)
                         "users\x01x");
     EXPECT(write(&(struct kv_txn){ .success = &op, .n_success = 1 }, "ann"));
     EXPECT(batch_steps(kv, b.id, SPAN_NONE, 1, &arena, &next) == 1);
-    EXPECT(!batch_step(&b, next, kv, &arena, &txn)); /* no key that a batch may write */
-    EXPECT(end());
+    EXPECT(!batch_step(&b, next, kv, &arena, &txn)); /* batches are not allowed to write this key */
+    EXPECT(teardown());
 }

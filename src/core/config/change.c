@@ -1,4 +1,4 @@
-/* Several keys that one transaction changes: what it would come to, and the transaction. */
+/* Change sets: plans a change of several keys and builds the transaction that applies it. */
 #include "base/check.h"
 #include "base/format.h"
 #include "core/config/config_int.h"
@@ -22,7 +22,7 @@ struct change *change_add(struct change_set *c, struct arena *arena)
     return &c->items[c->n++];
 }
 
-static struct change_fault *fault_add(struct change_set *c, enum err e, struct span pointer,
+static struct change_fault *add_error(struct change_set *c, enum err e, struct span pointer,
                                       const char *detail)
 {
     struct change_fault *f = c->n_faults < CHANGE_FAULTS_MAX ? &c->faults[c->n_faults++] : NULL;
@@ -34,7 +34,7 @@ static struct change_fault *fault_add(struct change_set *c, enum err e, struct s
 
 void change_fault(struct change_set *c, enum err e, struct span pointer, const char *detail)
 {
-    (void)fault_add(c, e, pointer, detail);
+    (void)add_error(c, e, pointer, detail);
 }
 
 struct span change_pointer(const struct change_set *c, size_t at, const char *member,
@@ -44,7 +44,7 @@ struct span change_pointer(const struct change_set *c, size_t at, const char *me
                              member ? member : "");
 }
 
-/* ---- reasons ---- */
+/* ---- change logs ---- */
 
 static struct span log_key(struct span key, struct arena *arena)
 {
@@ -65,7 +65,7 @@ struct kv_op change_log_put(struct span key, struct span why, struct arena *aren
     return (struct kv_op){ .type = KV_OP_PUT, .put = log };
 }
 
-/* Keys that are too long for a name of ours never had one. */
+/* A key that exceeds KEYS_ROOM is too long to be one of ours, so it never had a change log. */
 struct span change_log_of(const struct kv *kv, const struct kv_version *v)
 {
     uint8_t room[KEYS_ROOM];
@@ -80,7 +80,7 @@ struct span change_log_of(const struct kv *kv, const struct kv_version *v)
     return known && log && log->mod_revision == v->mod_revision ? kv_value(log) : SPAN_NONE;
 }
 
-/* ---- against the state ---- */
+/* ---- comparison with the current state ---- */
 
 static void merge(const struct change *from, size_t low, size_t mid, size_t high, struct change *to)
 {
@@ -90,7 +90,7 @@ static void merge(const struct change *from, size_t low, size_t mid, size_t high
     }
 }
 
-/* Items usually come in order; then one pass is enough. */
+/* Merge sort. Items usually arrive sorted, which a single pass detects. */
 void change_sort(struct change_set *c, struct arena *arena)
 {
     bool sorted = true;
@@ -113,7 +113,7 @@ void change_sort(struct change_set *c, struct arena *arena)
     c->items = from;
 }
 
-static bool same(const struct change *x)
+static bool is_unchanged(const struct change *x)
 {
     const struct kv_version *v = x->before;
     if (x->deletes || !v)
@@ -128,7 +128,7 @@ static void check_version(struct change_set *c, const struct change *x)
         return;
     if (x->has_version && x->version == version)
         return;
-    struct change_fault *f = fault_add(c, ERR_PRECONDITION, x->pointer,
+    struct change_fault *f = add_error(c, ERR_PRECONDITION, x->pointer,
                                        x->has_version ? "it has another version than if_version"
                                                       : "it is not there to be deleted");
     if (f)
@@ -151,7 +151,7 @@ void change_settle(struct change_set *c, const struct kv *kv, struct arena *aren
         check_version(c, x);
     }
     for (size_t i = 0; i < c->n && !c->n_faults; i++)
-        if (same(&c->items[i]))
+        if (is_unchanged(&c->items[i]))
             c->unchanged++;
         else
             c->items[kept++] = c->items[i];
@@ -165,7 +165,7 @@ void outcome_refuse(struct outcome *out, enum err e, const char *detail)
     *out = (struct outcome){ .kind = OUTCOME_REFUSED, .err = e, .detail = detail, .version = -1 };
 }
 
-static const char *too_many(const struct change_set *c, struct arena *arena)
+static const char *too_many_changes_message(const struct change_set *c, struct arena *arena)
 {
     return arena_format(arena,
                         "these are %zu changes; one transaction takes %d, or %d with a change_log",
@@ -186,7 +186,7 @@ size_t change_ops(const struct change_set *c, const struct change *x, struct are
     return n;
 }
 
-/* All changes, if every key still has the version that the plan saw. */
+/* Builds a transaction that applies all changes if no key was modified since planning. */
 static void make_txn(struct change_set *c, struct arena *arena)
 {
     size_t n = c->n;
@@ -217,8 +217,9 @@ static void make_txn(struct change_set *c, struct arena *arena)
                               .n_success = n_ops + more->n_success };
 }
 
-/* For the registry's changes too; rules of configs add compares of their own. */
-static bool has_room(const struct change_set *c)
+/* True if the service registry changes fit in the transaction too, leaving space for the compares
+ * that config_check adds for schemas and guards. */
+static bool fits_in_txn(const struct change_set *c)
 {
     size_t ops = c->n * (c->log.len ? 2 : 1) + c->n_ops + c->more.n_success;
     size_t compares = c->n + c->n_guards + c->more.n_compares + CONFIG_RULE_GUARDS;
@@ -233,7 +234,7 @@ bool change_is_large(const struct change_set *c)
     return c->n > (c->log.len ? CHANGES_MAX / 2 : CHANGES_MAX) || bytes > CHANGE_BYTES_MAX;
 }
 
-/* A dry run makes the same transaction, and ends in config_judge. */
+/* A dry run builds the same transaction; config_judge then stops it from being written. */
 void change_decide(struct change_set *c, struct arena *arena, struct outcome *out)
 {
     size_t max = c->log.len ? CHANGES_MAX / 2 : CHANGES_MAX;
@@ -245,8 +246,8 @@ void change_decide(struct change_set *c, struct arena *arena, struct outcome *ou
     } else if (c->gathers && change_is_large(c)) {
         out->kind = OUTCOME_LARGE;
     } else if (c->n > max) {
-        outcome_refuse(out, ERR_CHANGES, too_many(c, arena));
-    } else if (!has_room(c)) {
+        outcome_refuse(out, ERR_CHANGES, too_many_changes_message(c, arena));
+    } else if (!fits_in_txn(c)) {
         outcome_refuse(out, ERR_CHANGES,
                        "one transaction has no room for so many changes with "
                        "those of services among them, which count double");

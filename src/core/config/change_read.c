@@ -1,10 +1,10 @@
-/* One change after the other, as they are asked for: of a transaction, or of a draft. */
+/* Parses the list of changes in a transaction request or a draft. */
 #include "base/check.h"
 #include "core/config/config_int.h"
 #include "core/flag/flag.h"
 #include "core/secret/secret.h"
 
-struct reading {
+struct change_parser {
     struct change_set *c;
     struct arena *arena;
     const struct jdoc *item;
@@ -13,29 +13,29 @@ struct reading {
     struct span environment, name;
 };
 
-static void fault(struct reading *r, const char *member, const char *detail)
+static void add_field_error(struct change_parser *r, const char *member, const char *detail)
 {
     change_fault(r->c, ERR_BAD_REQUEST, change_pointer(r->c, r->at, member, r->arena), detail);
 }
 
-/* The member as a string; otherwise: the default when it is missing. */
-static struct span text_of(struct reading *r, const char *name, struct span otherwise)
+/* Returns a string field, or `otherwise` if the field is missing or is not a string. */
+static struct span string_field(struct change_parser *r, const char *name, struct span otherwise)
 {
     const struct jdoc *v = jdoc_get(r->item, name);
     if (v && v->type != JDOC_STRING)
-        fault(r, name, "must be a string");
+        add_field_error(r, name, "must be a string");
     return v && v->type == JDOC_STRING ? v->text : otherwise;
 }
 
-static void read_config(struct reading *r)
+static void read_config(struct change_parser *r)
 {
     const struct jdoc *value = jdoc_get(r->item, "value");
     const char *at, *detail;
     if (!value)
-        fault(r, "value", "is missing");
+        add_field_error(r, "value", "is missing");
     else if (!config_value(value, jdoc_get(r->item, "type"), r->arena, &r->x->value, &r->x->type,
                            &at, &detail))
-        fault(r, at, detail);
+        add_field_error(r, at, detail);
 }
 
 const char *change_flag(struct span name, const struct jdoc *value, struct arena *arena,
@@ -68,14 +68,14 @@ const char *flagset_fault(struct span text, struct arena *arena)
     return NULL;
 }
 
-static void read_flag(struct reading *r)
+static void read_flag(struct change_parser *r)
 {
     const char *detail = change_flag(r->name, jdoc_get(r->item, "value"), r->arena, r->x);
     if (detail)
-        fault(r, "value", detail);
+        add_field_error(r, "value", detail);
 }
 
-static void read_flagset(struct reading *r)
+static void read_flagset(struct change_parser *r)
 {
     const struct jdoc *value = jdoc_get(r->item, "value");
     const char *at, *detail = "is missing";
@@ -83,21 +83,22 @@ static void read_flagset(struct reading *r)
         detail = flagset_fault(r->x->value, r->arena);
     r->x->type = KV_JSON;
     if (detail)
-        fault(r, "value", detail);
+        add_field_error(r, "value", detail);
 }
 
 /* A config whose value is a reference to a field of a secret. */
-static void read_reference(struct reading *r)
+static void read_reference(struct change_parser *r)
 {
-    struct span name_space = text_of(r, "namespace", SPAN("secret"));
-    struct span path = text_of(r, "path", SPAN_NONE), field = text_of(r, "field", SPAN_NONE);
+    struct span name_space = string_field(r, "namespace", SPAN("secret"));
+    struct span path = string_field(r, "path", SPAN_NONE),
+                field = string_field(r, "field", SPAN_NONE);
     struct buf b;
     if (!secret_namespace_good(name_space))
-        fault(r, "namespace", "is not the name of a namespace");
+        add_field_error(r, "namespace", "is not the name of a namespace");
     if (!secret_path_good(path))
-        fault(r, "path", "is not the path of a secret");
+        add_field_error(r, "path", "is not the path of a secret");
     if (!field.len || memchr(field.data, '}', field.len))
-        fault(r, "field", "must name a field of the secret");
+        add_field_error(r, "field", "must name a field of the secret");
     buf_open(&b, r->arena->alloc);
     buf_text(&b, "${secret:");
     buf_span(&b, name_space);
@@ -135,10 +136,10 @@ struct span flag_key(enum keys_name keys, struct span environment, struct span n
     return arena_take(arena, &b);
 }
 
-static const char *const of_any[] = { "op", "kind", "key", "environment", "if_version" };
+static const char *const common_fields[] = { "op", "kind", "key", "environment", "if_version" };
 static const struct kind {
     const char *name;
-    void (*read)(struct reading *r);
+    void (*read)(struct change_parser *r);
     bool flag, flagset;
     const char *members[4];
 } kinds[] = {
@@ -148,29 +149,30 @@ static const struct kind {
     { "secret_reference", read_reference, false, false, { "namespace", "path", "field" } }
 };
 
-static bool is_known(const struct kind *k, struct span name, bool deletes)
+static bool is_known_field(const struct kind *k, struct span name, bool deletes)
 {
     bool known = false;
-    for (size_t i = 0; i < sizeof(of_any) / sizeof(of_any[0]); i++)
-        known = known || span_is(name, of_any[i]);
+    for (size_t i = 0; i < sizeof(common_fields) / sizeof(common_fields[0]); i++)
+        known = known || span_is(name, common_fields[i]);
     for (size_t i = 0; i < sizeof(k->members) / sizeof(k->members[0]) && !deletes; i++)
         known = known || (k->members[i] && span_is(name, k->members[i]));
     return known;
 }
 
-static void read_version(struct reading *r)
+static void read_version(struct change_parser *r)
 {
     const struct jdoc *v = jdoc_get(r->item, "if_version");
     if (!v)
         return;
     r->x->has_version = true;
     if (v->type != JDOC_NUMBER || !jdoc_decimal_count(jdoc_decimal(v->text), &r->x->version))
-        fault(r, "if_version", "must be a whole number; 0: there must be none");
+        add_field_error(r, "if_version", "must be a whole number; 0: there must be none");
 }
 
-static void read_item(struct reading *r)
+static void read_item(struct change_parser *r)
 {
-    struct span op = text_of(r, "op", SPAN("set")), kind = text_of(r, "kind", SPAN("config"));
+    struct span op = string_field(r, "op", SPAN("set")),
+                kind = string_field(r, "kind", SPAN("config"));
     const struct kind *k = NULL;
     const char *detail;
     r->x->pointer = change_pointer(r->c, r->at, NULL, r->arena);
@@ -180,23 +182,23 @@ static void read_item(struct reading *r)
         if (span_is(kind, kinds[i].name))
             k = &kinds[i];
     if (!r->x->deletes && !span_is(op, "set"))
-        fault(r, "op", "must be set or delete");
+        add_field_error(r, "op", "must be set or delete");
     if (!k) {
-        fault(r, "kind",
-              "must be config, flag, flagset or secret_reference; in a transaction also "
-              "register, deregister or maintenance");
+        add_field_error(r, "kind",
+                        "must be config, flag, flagset or secret_reference; in a transaction also "
+                        "register, deregister or maintenance");
         return;
     }
     for (uint32_t i = 0; i < r->item->n; i++)
-        if (!is_known(k, r->item->items[i].name, r->x->deletes))
-            fault(r, arena_text(r->arena, r->item->items[i].name), "unknown member");
-    r->environment = text_of(r, "environment", r->c->environment);
-    r->name = text_of(r, "key", SPAN_NONE);
+        if (!is_known_field(k, r->item->items[i].name, r->x->deletes))
+            add_field_error(r, arena_text(r->arena, r->item->items[i].name), "unknown member");
+    r->environment = string_field(r, "environment", r->c->environment);
+    r->name = string_field(r, "key", SPAN_NONE);
     if (!environment_name(r->environment))
-        fault(r, "environment", ENVIRONMENT_RULE);
+        add_field_error(r, "environment", ENVIRONMENT_RULE);
     detail = k->flagset ? NULL : k->flag ? flag_name_fault(r->name) : config_key_fault(r->name);
     if (detail)
-        fault(r, "key", detail);
+        add_field_error(r, "key", detail);
     r->x->key = k->flagset ? flag_key(KEYS_FLAGSET, r->environment, SPAN_NONE, r->arena)
                 : k->flag  ? flag_key(KEYS_FLAG, r->environment, r->name, r->arena)
                            : config_key(r->arena, r->environment, r->name);
@@ -217,11 +219,11 @@ void change_items_read(struct change_set *c, struct arena *arena)
     c->n = 0;
     c->n_faults = 0;
     for (size_t i = 0; i < c->list->n; i++) {
-        struct reading r = { .c = c, .arena = arena, .item = &c->list->items[i], .at = i };
+        struct change_parser r = { .c = c, .arena = arena, .item = &c->list->items[i], .at = i };
         if (c->services && change_is_service(r.item))
             continue;
         if (r.item->type != JDOC_OBJECT) {
-            fault(&r, NULL, "must be an object");
+            add_field_error(&r, NULL, "must be an object");
             continue;
         }
         r.x = change_add(c, arena);

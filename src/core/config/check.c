@@ -1,5 +1,6 @@
-/* Checks a transaction before it is written: configs against schemas, guards and references, and
- * new schemas and guards for being valid. It looks at the operations, whichever route made them. */
+/* Validates a transaction before it is written: configs against schemas, guards and references, and
+ * new schemas and guards for being well-formed. It inspects the operations, so it works for any
+ * route that produced them. */
 #include "base/check.h"
 #include "base/format.h"
 #include "core/config/config_int.h"
@@ -7,25 +8,25 @@
 #include "core/rollout/rollout.h"
 #include "wire/protobuf/protobuf.h"
 
-struct checking {
+struct validator {
     const struct config_world *world;
     const struct config_consent *consent;
     const struct kv *kv;
-    struct arena *arena; /* of the request: what is told */
+    struct arena *arena; /* the request's arena; holds the reported errors */
     struct arena *scratch;
     struct config_faults *faults;
-    uint64_t steps;       /* of schemas, so far */
-    enum err err;         /* the first */
-    bool schemas, guards; /* there are some */
+    uint64_t steps;       /* schema validation steps used so far */
+    enum err err;         /* the first error */
+    bool schemas, guards; /* true if any schemas or guards exist */
     struct guard_counts deleted;
     struct resolving resolving;
-    struct read_set seen; /* by references */
-    struct arena kept;    /* of rounds, which are opened when they are needed */
+    struct read_set seen; /* keys read while resolving references */
+    struct arena kept;    /* memory for `cycles`, which is opened on first use */
     struct cycles *cycles;
     struct dangling dangling;
 };
 
-/* ---- faults ---- */
+/* ---- validation errors ---- */
 
 void config_fault_add(struct config_faults *f, const struct config_fault *fault,
                       struct arena *arena)
@@ -37,22 +38,22 @@ void config_fault_add(struct config_faults *f, const struct config_fault *fault,
         f->items[f->n++] = *fault;
 }
 
-static void add_fault(struct checking *c, enum err e, const struct config_fault *fault)
+static void add_error(struct validator *c, enum err e, const struct config_fault *fault)
 {
     c->err = c->err == ERR_OK ? e : c->err;
     config_fault_add(c->faults, fault, c->arena);
 }
 
-/* ---- values by their schemas ---- */
+/* ---- validating values against schemas ---- */
 
 struct config {
-    struct span full, environment, key; /* full: in the store */
+    struct span full, environment, key; /* full is the complete key in the store */
     struct span value;
     uint8_t type;
-    struct jdoc *tree; /* NULL: not read yet */
+    struct jdoc *tree; /* NULL until the value is parsed */
 };
 
-static bool read_tree(struct checking *c, struct config *config)
+static bool read_tree(struct validator *c, struct config *config)
 {
     struct jdoc_fault fault = { .why = "it is too large" };
     if (config->tree)
@@ -62,13 +63,14 @@ static bool read_tree(struct checking *c, struct config *config)
     struct config_fault f = { .environment = config->environment,
                               .key = config->key,
                               .message = span_text(fault.why) };
-    add_fault(c, ERR_SCHEMA_VIOLATED, &f);
+    add_error(c, ERR_SCHEMA_VIOLATED, &f);
     return false;
 }
 
-/* False: the answer has room for no more faults, or the steps are used up. */
-static bool check_one(struct checking *c, struct config *config, struct span name,
-                      const struct schema *schema)
+/* Validates a config against one schema. Returns false if validation should stop: the value cannot
+ * be parsed, the error list is full or the step budget is used up. */
+static bool check_schema_match(struct validator *c, struct config *config, struct span name,
+                               const struct schema *schema)
 {
     struct config_fault f = { .environment = config->environment,
                               .key = config->key,
@@ -76,7 +78,7 @@ static bool check_one(struct checking *c, struct config *config, struct span nam
                               .name = name,
                               .message = SPAN("what stands under this name is not a schema") };
     if (!schema) {
-        add_fault(c, ERR_SCHEMA_INVALID, &f);
+        add_error(c, ERR_SCHEMA_INVALID, &f);
         return true;
     }
     if (!read_tree(c, config))
@@ -90,20 +92,21 @@ static bool check_one(struct checking *c, struct config *config, struct span nam
         f.pointer = report->items[i].pointer;
         f.schema_pointer = report->items[i].schema_pointer;
         f.message = report->items[i].message;
-        add_fault(c, e, &f);
+        add_error(c, e, &f);
     }
     c->faults->more = c->faults->more || report->more;
     if (e == ERR_SCHEMA_STEPS) {
         c->err = e;
         f.pointer = f.schema_pointer = SPAN_NONE;
         f.message = span_text(err_text(e));
-        add_fault(c, e, &f);
+        add_error(c, e, &f);
     }
     return e != ERR_SCHEMA_STEPS && !c->faults->more;
 }
 
-/* A config may lead back to itself only as an environment that inherits it sees it. */
-static bool check_cycles(struct checking *c, const struct config *config)
+/* A reference cycle may exist only in an environment that inherits the config, so those are checked
+ * too. */
+static bool check_cycles(struct validator *c, const struct config *config)
 {
     struct span by;
     if (!c->cycles)
@@ -120,12 +123,13 @@ static bool check_cycles(struct checking *c, const struct config *config)
                                      : "its references are too many to follow, as environment "),
             by, SPAN(" sees it"))
     };
-    add_fault(c, e, &f);
+    add_error(c, e, &f);
     return false;
 }
 
-/* Schemas judge the value that readers get, so its references are resolved; secrets stay closed. */
-static bool check_references(struct checking *c, struct config *config)
+/* Resolves references, because schemas validate the value that readers get. Secrets are not
+ * decrypted. */
+static bool check_references(struct validator *c, struct config *config)
 {
     struct resolving *r = &c->resolving;
     r->arena = c->scratch;
@@ -140,22 +144,22 @@ static bool check_references(struct checking *c, struct config *config)
                               .key = config->key,
                               .pointer = arena_copy(c->arena, r->pointer),
                               .message = arena_copy(c->arena, span_text(r->detail)) };
-    add_fault(c, e, &f);
+    add_error(c, e, &f);
     return false;
 }
 
-static void tell_missed(void *context, enum link_kind kind, struct span key,
-                        struct span environment, struct span name)
+static void on_dangling_reference(void *context, enum link_kind kind, struct span key,
+                                  struct span environment, struct span name)
 {
-    struct checking *c = context;
+    struct validator *c = context;
     struct config_fault f = { .environment = c->dangling.environment,
                               .key = arena_copy(c->arena, c->dangling.name) };
     dangling_fault(c->world, kind, key, environment, name, c->arena, &f);
-    add_fault(c, ERR_REFERRED, &f);
+    add_error(c, ERR_REFERRED, &f);
 }
 
-/* Deleting what others refer to is a fault, unless the caller insists. */
-static void check_taken(struct checking *c, struct span key, struct span after)
+/* Deleting something that is still referenced is an error, unless the caller forces it. */
+static void check_still_referenced(struct validator *c, struct span key, struct span after)
 {
     const struct kv_version *now = kv_get(c->kv, key, 0);
     enum link_kind kind;
@@ -169,10 +173,10 @@ static void check_taken(struct checking *c, struct span key, struct span after)
     if (kind != LINK_RULE)
         dangling_look(&c->dangling, kind, environment, name);
     else if (!dangling_rules(&c->dangling, environment, kv_value(now), after))
-        add_fault(c, ERR_REFERENCE_LIMIT, &f);
+        add_error(c, ERR_REFERENCE_LIMIT, &f);
 }
 
-static bool check_config(struct checking *c, struct config *config)
+static bool check_config(struct validator *c, struct config *config)
 {
     struct rule_walk walk = { .key = config->key };
     enum err e = config_check_mesh(&c->resolving, c->consent->forced || c->consent->judged,
@@ -181,25 +185,25 @@ static bool check_config(struct checking *c, struct config *config)
     if (c->consent->judged && resolve_wanted(config->value))
         return true;
     if (!check_references(c, config))
-        return true; /* the others may still be told */
+        return true; /* continue, to report errors in other configs */
     while (c->schemas && rule_next(&walk)) {
         const struct kv_version *v = rule_at(c->kv, KEYS_SCHEMA, walk.name, c->scratch);
-        if (v && !check_one(c, config, walk.name, schemas_get(c->world->schemas, v)))
+        if (v && !check_schema_match(c, config, walk.name, schemas_get(c->world->schemas, v)))
             return false;
     }
     return true;
 }
 
-/* ---- what becomes a rule ---- */
+/* ---- validating new schemas and guards ---- */
 
-static void check_count(struct checking *c, enum keys_name rules, struct span key)
+static void check_count(struct validator *c, enum keys_name rules, struct span key)
 {
     struct config_fault f = { .message = span_text(err_text(ERR_RULES_TOO_MANY)) };
     if (!kv_get(c->kv, key, 0) && rule_count(c->kv, rules, c->scratch) >= RULES_MAX)
-        add_fault(c, ERR_RULES_TOO_MANY, &f);
+        add_error(c, ERR_RULES_TOO_MANY, &f);
 }
 
-static void check_schema(struct checking *c, const struct kv_put *put)
+static void check_schema(struct validator *c, const struct kv_put *put)
 {
     struct schema_report *report = ARENA_NEW(c->scratch, struct schema_report);
     report->arena = c->arena;
@@ -208,38 +212,38 @@ static void check_schema(struct checking *c, const struct kv_put *put)
     for (size_t i = 0; i < report->n; i++) {
         struct config_fault f = { .pointer = report->items[i].pointer,
                                   .message = report->items[i].message };
-        add_fault(c, e, &f);
+        add_error(c, e, &f);
     }
     c->faults->more = c->faults->more || report->more;
     c->err = c->err == ERR_OK ? e : c->err;
 }
 
-static void tell_guard(void *context, struct span pointer, const char *why)
+static void on_guard_error(void *context, struct span pointer, const char *why)
 {
     struct config_fault f = { .pointer = pointer, .message = span_text(why) };
-    add_fault(context, ERR_GUARD_INVALID, &f);
+    add_error(context, ERR_GUARD_INVALID, &f);
 }
 
-static void check_guard(struct checking *c, const struct kv_put *put)
+static void check_guard(struct validator *c, const struct kv_put *put)
 {
     struct guard any;
     check_count(c, KEYS_GUARD, put->key);
-    if (!guard_read(put->value, c->arena, &any, tell_guard, c))
+    if (!guard_read(put->value, c->arena, &any, on_guard_error, c))
         CHECK(c->err != ERR_OK);
     else if ((!c->world->rollouts && any.names_rollout) ||
              (!c->world->reporters && any.names_reporters))
-        add_fault(c, ERR_LEVEL,
+        add_error(c, ERR_LEVEL,
                   &(struct config_fault){ .message = span_text(err_text(ERR_LEVEL)) });
 }
 
-/* ---- configs by their guards ---- */
+/* ---- enforcing guards on configs ---- */
 
-static void not_a_guard(void *context, struct span pointer, const char *why)
+static void ignore_guard_error(void *context, struct span pointer, const char *why)
 {
     (void)context, (void)pointer, (void)why;
 }
 
-static void require_rollout(struct checking *c, struct span key, struct config_fault f)
+static void require_rollout(struct validator *c, struct span key, struct config_fault f)
 {
     if (c->consent->rollout || c->consent->as_draft || c->consent->judged ||
         (c->consent->now && draft_may_approve_key(c->world, key)))
@@ -247,47 +251,47 @@ static void require_rollout(struct checking *c, struct span key, struct config_f
     f.message = c->consent->now
                     ? SPAN("a guard requires a rollout; now=true needs the verb approve")
                     : span_text(err_text(ERR_GUARD_ROLLOUT));
-    add_fault(c, ERR_GUARD_ROLLOUT, &f);
+    add_error(c, ERR_GUARD_ROLLOUT, &f);
 }
 
-static void guard_one(struct checking *c, const struct config *config, bool deletes,
-                      struct span name, const struct kv_version *v)
+static void enforce_guard(struct validator *c, const struct config *config, bool deletes,
+                          struct span name, const struct kv_version *v)
 {
     struct guard g;
     struct config_fault f = { .environment = config->environment,
                               .key = config->key,
                               .by = "guard",
                               .name = arena_copy(c->arena, name) };
-    if (!guard_read(kv_value(v), c->scratch, &g, not_a_guard, NULL)) {
+    if (!guard_read(kv_value(v), c->scratch, &g, ignore_guard_error, NULL)) {
         f.message = SPAN("what stands under this name is not a guard");
-        add_fault(c, ERR_GUARD_INVALID, &f);
+        add_error(c, ERR_GUARD_INVALID, &f);
         return;
     }
     if (!guard_is_of(&g, config->environment))
         return;
     f.message = span_text(err_text(ERR_GUARD_SIZE));
     if (!deletes && g.value_bytes_max >= 0 && (int64_t)config->value.len > g.value_bytes_max)
-        add_fault(c, ERR_GUARD_SIZE, &f);
+        add_error(c, ERR_GUARD_SIZE, &f);
     f.message = span_text(err_text(ERR_GUARD_APPROVALS));
     if (g.approvals > c->consent->approvals && !c->consent->as_draft)
-        add_fault(c, ERR_GUARD_APPROVALS, &f);
+        add_error(c, ERR_GUARD_APPROVALS, &f);
     if (g.rollout)
         require_rollout(c, config->full, f);
     if (deletes && g.deleted_percent_max >= 0 && !c->consent->confirmed)
         guard_deletes(&c->deleted, &g, config->environment, f.name, c->arena);
 }
 
-static void guard_config(struct checking *c, const struct config *config, bool deletes)
+static void enforce_guards(struct validator *c, const struct config *config, bool deletes)
 {
     struct rule_walk walk = { .key = config->key };
     while (rule_next(&walk)) {
         const struct kv_version *v = rule_at(c->kv, KEYS_GUARD, walk.name, c->scratch);
         if (v)
-            guard_one(c, config, deletes, walk.name, v);
+            enforce_guard(c, config, deletes, walk.name, v);
     }
 }
 
-static void check_deleted(struct checking *c)
+static void check_deleted(struct validator *c)
 {
     for (size_t i = 0; i < c->deleted.n; i++) {
         struct config_fault f = { .by = "guard" };
@@ -295,15 +299,16 @@ static void check_deleted(struct checking *c)
         if (!guard_exceeded(&c->deleted, i, c->kv, c->arena, &f.environment, &f.name, &why))
             continue;
         f.message = span_text(why);
-        add_fault(c, ERR_GUARD_DELETES, &f);
+        add_error(c, ERR_GUARD_DELETES, &f);
     }
 }
 
-/* ---- a transaction ---- */
+/* ---- transactions ---- */
 
-/* Fails when any rule of that kind was written after this state. One compare covers the whole
- * prefix, so that it notices new rules too; RULES_MAX bounds its cost. */
-static struct kv_compare unchanged(const struct kv *kv, enum keys_name rules, struct arena *arena)
+/* Returns a compare that fails if any rule of this kind is written after the current revision. It
+ * covers the whole prefix, so it detects new rules too; RULES_MAX limits its cost. */
+static struct kv_compare rules_unchanged_compare(const struct kv *kv, enum keys_name rules,
+                                                 struct arena *arena)
 {
     struct kv_compare out = { .key = keys_prefix(rules),
                               .target = KV_IF_MOD,
@@ -313,7 +318,7 @@ static struct kv_compare unchanged(const struct kv *kv, enum keys_name rules, st
     return out;
 }
 
-static enum err add_guards(struct checking *c, struct kv_txn *txn, struct kv_txn *guards)
+static enum err add_compares(struct validator *c, struct kv_txn *txn, struct kv_txn *guards)
 {
     size_t n = txn->n_compares, more = 0;
     if (n + CONFIG_RULE_GUARDS > KV_OPS_MAX)
@@ -324,13 +329,13 @@ static enum err add_guards(struct checking *c, struct kv_txn *txn, struct kv_txn
         ARENA_ARRAY(c->arena, struct kv_compare, n + CONFIG_RULE_GUARDS + room);
     if (n)
         memcpy(all, txn->compares, n * sizeof(*all));
-    all[n] = unchanged(c->kv, KEYS_SCHEMA, c->arena);
-    all[n + 1] = unchanged(c->kv, KEYS_GUARD, c->arena);
+    all[n] = rules_unchanged_compare(c->kv, KEYS_SCHEMA, c->arena);
+    all[n + 1] = rules_unchanged_compare(c->kv, KEYS_GUARD, c->arena);
     if (!read_set_guards(&c->seen, c->world, c->kv, all + n + CONFIG_RULE_GUARDS, room, &more)) {
         struct config_fault f = { .message =
                                       SPAN("what it refers to is too much to be watched while "
                                            "it is written: write fewer configs at once") };
-        add_fault(c, ERR_REFERENCE_LIMIT, &f);
+        add_error(c, ERR_REFERENCE_LIMIT, &f);
         return c->err;
     }
     *guards = (struct kv_txn){ .compares = &all[n], .n_compares = CONFIG_RULE_GUARDS + more };
@@ -339,21 +344,23 @@ static enum err add_guards(struct checking *c, struct kv_txn *txn, struct kv_txn
     return ERR_OK;
 }
 
-/* Routes delete configs one by one, never by range. False: the check ends here. */
-static bool check_change(struct checking *c, struct span key, struct span value, uint8_t type,
+/* Checks one put or delete; routes never delete configs by range. Returns false to stop
+ * checking. */
+static bool check_change(struct validator *c, struct span key, struct span value, uint8_t type,
                          bool deletes)
 {
     struct config config = { .full = key, .value = value, .type = type };
     config_split(key, &config.environment, &config.key);
     if (c->guards)
-        guard_config(c, &config, deletes);
+        enforce_guards(c, &config, deletes);
     if (deletes && !c->consent->forced)
-        (void)check_cycles(c, &config); /* of what stands above */
+        (void)check_cycles(c, &config); /* deleting exposes the parent environment's config */
     return deletes || check_config(c, &config);
 }
 
-/* A write of a key under way ends its rollout, so it must be meant. A kill switch always is. */
-static void check_under_way(struct checking *c, const struct kv_op *op, struct span key)
+/* Writing a key that is being rolled out ends the rollout, so the caller must confirm it. A flag's
+ * kill switch needs no confirmation. */
+static void check_active_rollout(struct validator *c, const struct kv_op *op, struct span key)
 {
     const struct config_consent *meant = c->consent;
     struct config_fault f = { .by = NULL };
@@ -365,19 +372,19 @@ static void check_under_way(struct checking *c, const struct kv_op *op, struct s
         return;
     rollout_split(key, &f.environment, &f.key);
     f.message = arena_format_span(c->arena, "rollout %lld is changing it", (long long)r->id);
-    add_fault(c, ERR_ROLLOUT_UNDER_WAY, &f);
+    add_error(c, ERR_ROLLOUT_UNDER_WAY, &f);
 }
 
-/* *configs is set when the operation changes a config. */
-static bool check_op(struct checking *c, const struct kv_op *op, bool *configs)
+/* Sets *configs if the operation changes a config. Returns false to stop checking. */
+static bool check_op(struct validator *c, const struct kv_op *op, bool *configs)
 {
     bool deletes = op->type == KV_OP_DELETE;
     struct span key = deletes ? op->del.key : op->put.key;
     if (op->type != KV_OP_PUT && !deletes)
         return true;
-    check_under_way(c, op, key);
+    check_active_rollout(c, op, key);
     if (deletes || span_starts(key, keys_prefix(KEYS_FLAGSET)))
-        check_taken(c, key, deletes ? SPAN_NONE : op->put.value);
+        check_still_referenced(c, key, deletes ? SPAN_NONE : op->put.value);
     if (span_starts(key, keys_prefix(KEYS_SCHEMA)) && !deletes)
         check_schema(c, &op->put);
     if (span_starts(key, keys_prefix(KEYS_GUARD)) && !deletes)
@@ -389,14 +396,14 @@ static bool check_op(struct checking *c, const struct kv_op *op, bool *configs)
                         deletes);
 }
 
-static void begin(struct checking *c, const struct kv *kv, const struct kv_txn *txn,
-                  struct arena *scratch)
+static void validator_open(struct validator *c, const struct kv *kv, const struct kv_txn *txn,
+                           struct arena *scratch)
 {
     c->kv = kv;
     c->scratch = scratch;
     c->seen = (struct read_set){ .arena = c->arena };
     c->dangling = (struct dangling){
-        .world = c->world, .kv = kv, .txn = txn, .tell = tell_missed, .context = c
+        .world = c->world, .kv = kv, .txn = txn, .tell = on_dangling_reference, .context = c
     };
     c->resolving = (struct resolving){ .world = c->world, .kv = kv, .txn = txn, .seen = &c->seen };
     c->cycles = NULL;
@@ -407,7 +414,7 @@ static void begin(struct checking *c, const struct kv *kv, const struct kv_txn *
     c->guards = rule_count(kv, KEYS_GUARD, scratch) > 0;
 }
 
-static void end(struct checking *c)
+static void validator_close(struct validator *c)
 {
     arena_close(c->scratch);
     arena_close(&c->kept);
@@ -418,22 +425,22 @@ enum err config_check(const struct config_world *world, const struct config_cons
                       struct kv_txn *guards, struct config_faults *faults)
 {
     struct arena scratch;
-    struct checking c = { .world = world, .consent = consent, .arena = arena, .faults = faults };
+    struct validator c = { .world = world, .consent = consent, .arena = arena, .faults = faults };
     bool configs = false, go_on = true;
-    begin(&c, kv, txn, &scratch);
+    validator_open(&c, kv, txn, &scratch);
     for (size_t i = 0; i < txn->n_success && go_on; i++) {
         go_on = check_op(&c, &txn->success[i], &configs);
         arena_reset(&scratch);
     }
     check_deleted(&c);
-    end(&c);
-    return c.err == ERR_OK && configs && guards ? add_guards(&c, txn, guards) : c.err;
+    validator_close(&c);
+    return c.err == ERR_OK && configs && guards ? add_compares(&c, txn, guards) : c.err;
 }
 
-/* ---- in steps ---- */
+/* ---- incremental checks ---- */
 
 struct review {
-    struct checking checking;
+    struct validator checking;
     const struct kv_txn *all;
     size_t at;
 };
@@ -444,18 +451,18 @@ struct review *review_open(const struct config_world *world, const struct config
 {
     struct review *r = ARENA_NEW(arena, struct review);
     r->checking =
-        (struct checking){ .world = world, .consent = consent, .arena = arena, .faults = faults };
+        (struct validator){ .world = world, .consent = consent, .arena = arena, .faults = faults };
     r->all = all;
     return r;
 }
 
 enum err review_step(struct review *r, const struct kv *kv, size_t budget, bool *more)
 {
-    struct checking *c = &r->checking;
+    struct validator *c = &r->checking;
     struct arena scratch;
     bool configs, go_on = true;
-    begin(c, kv, r->all, &scratch);
-    c->resolving.seen = NULL; /* nothing is guarded by it */
+    validator_open(c, kv, r->all, &scratch);
+    c->resolving.seen = NULL; /* no compares are built from the keys read */
     for (; budget && r->at < r->all->n_success && go_on; budget--, r->at++) {
         go_on = check_op(c, &r->all->success[r->at], &configs);
         arena_reset(&scratch);
@@ -463,13 +470,13 @@ enum err review_step(struct review *r, const struct kv *kv, size_t budget, bool 
     *more = go_on && r->at < r->all->n_success;
     if (!*more)
         check_deleted(c);
-    end(c);
+    validator_close(c);
     return c->err == ERR_OK || *more ? ERR_OK : c->err;
 }
 
 void review_close(struct review *r)
 {
-    CHECK(r->at <= r->all->n_success); /* its memory is the arena's */
+    CHECK(r->at <= r->all->n_success); /* the arena owns its memory */
 }
 
 void config_judge(const struct config_world *world, const struct config_consent *consent,
@@ -487,37 +494,38 @@ void config_judge(const struct config_world *world, const struct config_consent 
         may = world->would(world->context, r);
     if (may == ERR_PERMISSION_DENIED && consent->as_draft && set)
         may = draft_may_propose(set, SPAN_NONE);
-    out->kind = may != ERR_OK ? OUTCOME_REFUSED /* then nothing is told about schemas */
+    out->kind = may != ERR_OK ? OUTCOME_REFUSED /* reveals nothing about schemas */
                 : e != ERR_OK ? OUTCOME_BROKEN
                               : OUTCOME_PLANNED;
     out->err = may != ERR_OK ? may : e;
 }
 
-/* ---- what a new schema finds ---- */
+/* ---- checking existing configs against a new schema ---- */
 
 enum {
-    REPORT_VALUES_MAX = 1000, /* looked at */
+    REPORT_VALUES_MAX = 1000, /* values examined */
     REPORT_ENVIRONMENTS_MAX = 200,
-    REPORT_BYTES_MAX = 4 << 20, /* of values */
+    REPORT_BYTES_MAX = 4 << 20, /* total size of those values */
     REPORT_EXAMPLES_MAX = 10,
 };
 
-struct finding {
-    struct checking checking;
+struct survey_state {
+    struct validator checking;
     struct span name;
     size_t looked, broken, bytes;
     bool complete;
 };
 
-static bool may_read(struct checking *c, const struct kv_range *range)
+static bool may_read(struct validator *c, const struct kv_range *range)
 {
     struct request r = { .type = REQUEST_RANGE, .range = *range };
     return !c->world->permits || c->world->permits(c->world->context, &r) == ERR_OK;
 }
 
-static void look_at(struct finding *f, const struct kv_version *v, const struct schema *schema)
+static void survey_value(struct survey_state *f, const struct kv_version *v,
+                         const struct schema *schema)
 {
-    struct checking *c = &f->checking;
+    struct validator *c = &f->checking;
     struct config_faults *faults = c->faults;
     struct config config = { .value = kv_value(v), .type = v->type };
     size_t before = faults->n;
@@ -525,7 +533,7 @@ static void look_at(struct finding *f, const struct kv_version *v, const struct 
     c->err = ERR_OK;
     f->looked++;
     f->bytes += v->value_size;
-    if (!check_one(c, &config, f->name, schema) && c->err == ERR_SCHEMA_STEPS)
+    if (!check_schema_match(c, &config, f->name, schema) && c->err == ERR_SCHEMA_STEPS)
         f->complete = false;
     f->broken += c->err != ERR_OK;
     faults->n = c->err == ERR_OK || before == REPORT_EXAMPLES_MAX ? before : before + 1;
@@ -533,9 +541,10 @@ static void look_at(struct finding *f, const struct kv_version *v, const struct 
     arena_reset(c->scratch);
 }
 
-static void look_in(struct finding *f, struct span environment, const struct schema *schema)
+static void survey_environment(struct survey_state *f, struct span environment,
+                               const struct schema *schema)
 {
-    struct checking *c = &f->checking;
+    struct validator *c = &f->checking;
     bool prefix = !f->name.len || f->name.data[f->name.len - 1] == '/';
     struct kv_range range = { .key = config_key(c->arena, environment, f->name),
                               .limit = (int64_t)(REPORT_VALUES_MAX - f->looked) + 1 };
@@ -552,20 +561,20 @@ static void look_in(struct finding *f, struct span environment, const struct sch
         if (f->looked == REPORT_VALUES_MAX || f->bytes > REPORT_BYTES_MAX)
             f->complete = false;
         else
-            look_at(f, found.items[i], schema);
+            survey_value(f, found.items[i], schema);
     }
 }
 
-/* From one environment that has configs to the next. */
-static void look_around(struct finding *f, const struct schema *schema)
+/* Examines every environment that has configs. */
+static void survey_all_environments(struct survey_state *f, const struct schema *schema)
 {
-    struct checking *c = &f->checking;
+    struct validator *c = &f->checking;
     struct span environment, from = SPAN_NONE;
     for (int i = 0; f->complete && environment_next(c->kv, &from, c->arena, &environment); i++) {
         if (i == REPORT_ENVIRONMENTS_MAX)
             f->complete = false;
         else
-            look_in(f, environment, schema);
+            survey_environment(f, environment, schema);
     }
 }
 
@@ -573,18 +582,18 @@ void schema_survey(const struct config_world *world, const struct kv *kv, struct
                    struct span text, struct arena *arena, struct schema_survey *out)
 {
     struct arena scratch;
-    struct finding f = { .checking = { .world = world,
-                                       .kv = kv,
-                                       .arena = arena,
-                                       .scratch = &scratch,
-                                       .faults = &out->faults },
-                         .name = name,
-                         .complete = true };
+    struct survey_state f = { .checking = { .world = world,
+                                            .kv = kv,
+                                            .arena = arena,
+                                            .scratch = &scratch,
+                                            .faults = &out->faults },
+                              .name = name,
+                              .complete = true };
     out->faults = (struct config_faults){ 0 };
     arena_open(&scratch, arena->alloc);
     struct schema *schema = schemas_make(world->schemas, text);
     if (schema)
-        look_around(&f, schema);
+        survey_all_environments(&f, schema);
     schema_free(schema);
     arena_close(&scratch);
     out->looked = f.looked;

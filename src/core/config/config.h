@@ -1,12 +1,12 @@
-/* config: configs of environments: what an environment inherits, what configs refer to, the rules
- * that they must hold; and changes of several keys: transactions, rollbacks, imports, drafts.
+/* config: configs and their environments: inheritance, references, schemas and guards, and
+ * multi-key changes (transactions, rollbacks, imports and drafts).
  *
- * A config is the key "confman/config/<environment>/<key>" of the one key space (core/keys), its
- * value the plain bytes; the type stands beside it (enum kv_type). A config that an environment
- * does not have is looked for in its parents. Nothing here is written: what is to be written comes
- * out as a transaction, with compares that fail when what it rests on has changed.
+ * A config is stored under "confman/config/<environment>/<key>" in the shared key space
+ * (core/keys). The value is the raw bytes, and the type is stored next to it (enum kv_type). A
+ * config that an environment lacks is looked up in its parents. This module writes nothing itself.
+ * It returns transactions whose compares fail if the state they were built from has changed.
  *
- * Pure. What only the caller knows (rights, secrets, room) is asked of struct config_world. */
+ * The module is pure. It gets permissions, secrets and quotas through struct config_world. */
 #pragma once
 #include <stdbool.h>
 #include <stdint.h>
@@ -23,72 +23,81 @@
 struct mesh_name;
 
 enum {
-    /* Bytes. The columns of a relational copy of it all: key, environment, updated_by. */
+    /* Limits in bytes. They match the columns key, environment and updated_by of a relational
+     * copy. */
     CONFIG_KEY_MAX = 256,
     ENVIRONMENT_NAME_MAX = 50,
     CONFIG_AUTHOR_MAX = 100,
-    ENVIRONMENT_LEVELS_MAX = 8, /* in a chain of parents, the environment itself too */
-    ENVIRONMENTS_MAX = 200,     /* records of environments */
+    /* Length of an inheritance chain, including the environment itself. */
+    ENVIRONMENT_LEVELS_MAX = 8,
+    ENVIRONMENTS_MAX = 200, /* environment records */
 };
 
 /* ---- keys and values ---- */
 
-const char *config_key_fault(struct span key); /* what is wrong with it; NULL: nothing */
+const char *config_key_fault(struct span key); /* Returns why the key is invalid, or NULL. */
 struct span config_key(struct arena *arena, struct span environment, struct span key);
+/* Splits a full store key into the environment and the config's key. */
 void config_split(struct span full, struct span *environment, struct span *key);
 
 #define CONFIG_TYPE_RULE "must be string, number, boolean, json or bytes"
-/* The type of that name; false: there is none. */
+/* Parses a type name. Returns false if there is no such type. */
 bool config_type(const struct jdoc *name, uint8_t *type);
 bool config_is_text(struct span value, uint8_t type);
-/* The bytes to store for a value of JSON, and their type; false: detail says why, and member
- * whether "value" or "type" is wrong. type: NULL, as the value is. */
+/* Converts a JSON value to the bytes and the type to store. If type is NULL, it is inferred from
+ * the value. On failure, *member names the bad field ("value" or "type") and *detail says why. */
 bool config_value(const struct jdoc *value, const struct jdoc *type, struct arena *arena,
                   struct span *out, uint8_t *kind, const char **member, const char **detail);
-void config_json(struct jsonw *w, const struct jdoc *v); /* a tree as JSON */
-/* A stored value as JSON; bytes that are no text in base64. */
+void config_json(struct jsonw *w, const struct jdoc *v); /* Writes a parsed tree as JSON. */
+/* Writes a stored value as JSON. Bytes that are not valid UTF-8 are written in base64. */
 void config_plain_write(struct jsonw *w, struct span value, uint8_t type);
-/* "value": ..., "type": "..." */
+/* Writes the two fields "value" and "type". */
 void config_value_write(struct jsonw *w, struct span value, uint8_t type);
-/* A value as schemas see it, in the arena. ERR_BODY_NOT_JSON, ERR_BODY_TOO_LARGE. */
+/* Parses a stored value into the tree that schemas validate, allocated in the arena. Errors:
+ * ERR_BODY_NOT_JSON, ERR_BODY_TOO_LARGE. */
 enum err config_tree(struct span value, uint8_t type, struct arena *arena, struct jdoc **out,
                      struct jdoc_fault *fault) MUST_CHECK;
 
 /* ---- environments ----
  *
- * The record of one is the key "confman/env/<name>", a JSON object with the parent's name; one
- * without a record inherits nothing. */
+ * An environment's record is the key "confman/env/<name>", a JSON object that names its parent. An
+ * environment without a record inherits nothing. */
 
 #define ENVIRONMENT_RULE                                                                           \
     "the environment's name must be 1 to 50 letters, digits, dots, hyphens and underscores"
 bool environment_name(struct span s);
-/* An environment and those it inherits from, nearest first, as of a revision (0: now), into
- * ENVIRONMENT_LEVELS_MAX places; how many. */
+/* Fills out with the environment and its ancestors, nearest first, as of a revision (0 for the
+ * current one). out must hold ENVIRONMENT_LEVELS_MAX entries. Returns their number. */
 size_t environment_chain(const struct kv *kv, struct span name, int64_t revision,
                          struct arena *arena, struct span *out);
-/* Whether it is still known what they inherited at that revision. */
+/* Returns false if the chain's environment records at that revision have been compacted. */
 bool environment_chain_known(const struct kv *kv, int64_t revision, struct arena *arena,
                              const struct span *chain, size_t n);
-/* The same as environment_chain, now: for core/flagset. */
+/* environment_chain at the current revision, in the form that core/flagset needs. */
 size_t environment_levels(const struct kv *kv, struct span name, struct arena *arena,
                           struct span out[ENVIRONMENT_LEVELS_MAX]);
-/* Whether it gets the config from that other environment, because nearer ones do not have it. */
+/* True if environment `name` inherits the key from its ancestor `from`, that is, no nearer
+ * environment defines the key. */
 bool environment_inherits(const struct kv *kv, struct span name, struct span from, struct span key,
                           struct arena *arena);
-struct span environment_key(struct arena *arena, struct span name);      /* of its record */
-struct span environment_parent(struct span record, struct arena *arena); /* NONE: it has none */
+/* Returns the key of the environment's record. */
+struct span environment_key(struct arena *arena, struct span name);
+/* Returns SPAN_NONE if the record names no parent. */
+struct span environment_parent(struct span record, struct arena *arena);
 struct kv_range environment_records(struct arena *arena);
-/* The next environment that has configs; from: where the walk is, empty at its begin. */
+/* Iterates over the environments that have configs. *from is the cursor and starts empty. */
 bool environment_next(const struct kv *kv, struct span *from, struct arena *arena,
                       struct span *name);
-/* What gives an environment this parent (empty: none). ERR_ENVIRONMENTS, ERR_CYCLE. */
+/* Builds the transaction that sets an environment's parent (empty for none). Errors:
+ * ERR_ENVIRONMENTS, ERR_CYCLE. */
 enum err environment_put(const struct kv *kv, struct span name, struct span parent,
                          struct arena *arena, struct kv_txn *out, const char **detail) MUST_CHECK;
-/* What takes its record away. ERR_REFERRED: others inherit from it, and it is not forced. */
+/* Builds the transaction that deletes an environment's record. Returns ERR_REFERRED if other
+ * environments inherit from it and forced is false. */
 enum err environment_delete(const struct kv *kv, struct span name, bool forced, struct arena *arena,
                             struct kv_txn *out, const char **detail) MUST_CHECK;
 
-/* ---- what the caller lends, and what he has agreed to ---- */
+/* ---- callbacks and options supplied by the caller ---- */
 
 struct schemas;
 struct links;
@@ -96,65 +105,73 @@ struct rollout_index;
 struct rollout_view;
 struct config_world {
     struct schemas *schemas;
-    const struct links *links; /* NULL: nobody refers to anything */
-    const struct rollout_index *rollouts; /* NULL: the level of the cluster has none yet */
-    bool reporters;                       /* the level lets a plan name them */
-    bool mesh_before_9;                   /* see struct mesh_reader */
-    /* Whether who asks may do this; NULL: everybody may do all. */
+    const struct links *links; /* index of references; NULL is treated as empty */
+    /* NULL if the cluster version does not support rollouts yet. */
+    const struct rollout_index *rollouts;
+    bool reporters;     /* true if the cluster version allows "reporters" in a rollout plan */
+    bool mesh_before_9; /* see struct mesh_reader */
+    /* Authorizes a request for the caller. If NULL, everything is allowed. */
     enum err (*permits)(void *context, struct request *r);
-    /* The same of another user, by the rights that he has now; there when permits is. */
+    /* Authorizes a request against another user's current permissions. Set whenever permits is. */
     enum err (*permits_user)(void *context, struct span user, struct request *r);
-    /* What else would keep a write from being done: room, quotas, alarms. NULL: nothing. */
+    /* Returns any other error that the write would hit: capacity, quotas or alarms. May be NULL. */
     enum err (*would)(void *context, const struct request *r);
-    /* The newest version of a secret, in memory of the turn, to be wiped by who has used it. NULL:
-     * there are none here. Also what permits says; ERR_SECRET_NOT_FOUND, ERR_SEALED. */
+    /* Returns the latest version of a secret, valid for this event loop iteration. The caller must
+     * wipe it after use. NULL if secrets are unavailable. Errors: those of permits,
+     * ERR_SECRET_NOT_FOUND, ERR_SEALED. */
     enum err (*secret)(void *context, struct span name_space, struct span path, struct span *data);
-    /* Whether the service has an instance; with that tag, unless it is empty. NULL: assume so. */
+    /* True if the service has an instance with this tag (any instance if the tag is empty). If the
+     * callback is NULL, the service is assumed to have one. */
     bool (*registered)(void *context, const struct mesh_name *name, struct span tag);
-    /* References to outside providers. provides: whether "${name:...}" is one on this member; NULL:
-     * none is. provided: as secret; it is an object of "vault", and a JSON string of "env". */
+    /* References to external providers. provides returns true if "${name:...}" names a provider on
+     * this member; it is NULL if there are none. provided works like secret, and returns a JSON
+     * object for "vault" and a JSON string for "env". */
     bool (*provides)(void *context, struct span name);
     enum err (*provided)(void *context, struct span name, struct span path, struct span *data,
                          const char **why);
-    /* How many watch this key of the store on this node; NULL: nobody. */
+    /* Returns the number of watchers of this store key on this node. NULL means zero. */
     int64_t (*watchers)(void *context, struct span key);
     void *context;
 };
 
 struct config_consent {
-    bool judged;       /* as a part of a batch: references may lead to what is yet to come */
-    bool confirmed;    /* deleting so much is meant */
-    bool forced;       /* so is deleting what others refer to */
-    bool as_draft;     /* nothing is written: no approvals, and the right to propose is enough */
-    bool now;          /* so is writing past a rollout, or past a guard that requires one */
-    bool rollout;      /* it is written by a rollout */
-    int64_t approvals; /* of the draft that this is */
+    /* Already validated as a batch, so references may point to steps not yet written. */
+    bool judged;
+    bool confirmed; /* the caller confirmed a mass deletion */
+    bool forced;    /* the caller allows deleting keys that are still referenced */
+    bool as_draft;  /* checking a draft: needs no approvals, and only the permission to propose */
+    bool now;       /* the caller bypasses an active rollout, or a guard that requires one */
+    bool rollout;   /* the write comes from a rollout */
+    int64_t approvals; /* approvals of the draft being published */
 };
 
-/* ---- what is wrong with a write ---- */
+/* ---- validation errors ---- */
 
-enum { CONFIG_FAULTS_MAX = 50 /* told of one request */ };
+enum { CONFIG_FAULTS_MAX = 50 /* errors reported per request */ };
 
-/* One thing that is wrong with what was to be written. Spans live in the request's arena. */
+/* One validation error of a write. The spans are allocated in the request's arena. */
 struct config_fault {
-    struct span environment, key; /* of the config; empty: it is the only one, or the body */
-    struct span pointer;          /* JSON Pointer to what is wrong */
-    const char *by;               /* NULL, "schema" or "guard": what says so, and its name */
+    /* The config; empty if it is the only one, or the error is in the body. */
+    struct span environment, key;
+    struct span pointer; /* JSON Pointer to the invalid part */
+    /* Kind of rule that was violated ("schema" or "guard"), or NULL; name is its name. */
+    const char *by;
     struct span name;
-    struct span schema_pointer; /* the rule in the schema */
+    struct span schema_pointer; /* JSON Pointer to the violated keyword in the schema */
     struct span message;
 };
 struct config_faults {
-    struct config_fault *items; /* room for CONFIG_FAULTS_MAX, once there is one */
+    struct config_fault *items; /* CONFIG_FAULTS_MAX entries, allocated with the first error */
     size_t n;
     bool more;
 };
 void config_fault_add(struct config_faults *faults, const struct config_fault *fault,
                       struct arena *arena);
 
-/* ---- schemas of configs, compiled when they are first asked for ---- */
+/* ---- config schemas, compiled on first use ---- */
 
-enum { SCHEMAS_MAX = 256, SCHEMAS_BYTES_MAX = 64 << 20 }; /* kept compiled, and their memory */
+/* Limits of the cache of compiled schemas. */
+enum { SCHEMAS_MAX = 256, SCHEMAS_BYTES_MAX = 64 << 20 };
 struct schemas *schemas_open(struct alloc *alloc);
 void schemas_close(struct schemas *s);
 struct schemas_stats {
@@ -162,120 +179,125 @@ struct schemas_stats {
     uint64_t compiled, evicted;
 };
 void schemas_stats(const struct schemas *s, struct schemas_stats *out);
-/* Whether a text may become one: as schema_compile. */
+/* Checks that the text is a valid schema. Returns the errors of schema_compile. */
 enum err schemas_check(struct schemas *s, struct span text,
                        struct schema_report *report) MUST_CHECK;
-/* One that is not kept, for schema_free; NULL: the text is none. */
+/* Compiles a schema without caching it; free it with schema_free. Returns NULL if it is invalid. */
 struct schema *schemas_make(struct schemas *s, struct span text);
 
-/* What a schema finds in the configs of its name that stand already. */
+/* The result of validating the existing configs that a schema would apply to. */
 struct schema_survey {
     size_t looked, broken;
-    bool complete;               /* all of them were looked at */
-    struct config_faults faults; /* examples */
+    bool complete;               /* true if every matching config was examined */
+    struct config_faults faults; /* a sample of the errors */
 };
 void schema_survey(const struct config_world *world, const struct kv *kv, struct span name,
                    struct span text, struct arena *arena, struct schema_survey *out);
 
 /* ---- rules: schemas and guards ----
  *
- * They stand under "confman/schema/<name>" and "confman/guard/<name>". A name is a config's key, or
- * a prefix of keys that ends with a slash, or empty: then it is of all of them. What holds for a
- * config is what stands under any of its names; all of it must hold. */
+ * Rules are stored under "confman/schema/<name>" and "confman/guard/<name>". A name is a config
+ * key, a key prefix that ends with a slash, or empty, which matches all configs. A config must
+ * satisfy every rule whose name matches it. */
 
-enum { RULES_MAX = 1000 /* schemas, and guards */ };
+enum { RULES_MAX = 1000 /* for schemas and for guards, each */ };
 struct span rule_key(enum keys_name kind, struct span name, struct arena *arena);
 
 /* ---- references ----
  *
- * "${key}", "${environment:key}" and "${secret:namespace/path#member}" in the texts of configs
- * stand for what is found there; "$${" for "${" itself. */
+ * In the text of a config, "${key}", "${environment:key}" and "${secret:namespace/path#member}" are
+ * replaced by the value they name. "$${" is an escaped "${". */
 
 struct read_set;
 struct resolving {
     const struct config_world *world;
     const struct kv *kv;
     struct arena *arena;
-    int64_t revision;         /* of configs; secrets are read as they are now */
-    const struct kv_txn *txn; /* judged before it is written: what it puts counts; or NULL */
-    struct read_set *seen;    /* told of what was looked at; or NULL */
-    const struct rollout_view *view; /* what rollouts give this reader; or NULL */
-    bool secrets;             /* they are opened; else their references stay as they are */
-    /* so far, and what came of it */
+    int64_t revision;         /* revision at which configs are read; secrets are always current */
+    const struct kv_txn *txn; /* pending transaction whose writes count as applied, or NULL */
+    struct read_set *seen;    /* records the keys that were read; may be NULL */
+    const struct rollout_view *view; /* the rollout values that this reader gets, or NULL */
+    bool secrets; /* true to decrypt secrets, false to leave their references unresolved */
+    /* Running totals and results. */
     size_t n, bytes;
-    size_t parsed; /* bytes of JSON in the configs and secrets that were referred to */
-    bool revealed; /* a secret was opened */
+    size_t parsed; /* bytes of JSON parsed in referenced configs and secrets */
+    bool revealed; /* true if a secret was decrypted */
     enum err err;
-    struct span pointer; /* into the JSON value, to the text that is wrong */
+    struct span pointer; /* JSON Pointer to the string that could not be resolved */
     const char *detail;
 };
-/* Whether a value has anything that could be a reference. */
+/* True if the value contains anything that could be a reference. */
 bool resolve_wanted(struct span value);
-/* The value of the store's key, as environment sees it. ERR_REFERENCE_INVALID,
- * ERR_REFERENCE_UNKNOWN, ERR_REFERENCE_LIMIT, ERR_CYCLE, ERR_PERMISSION_DENIED, and what opening a
- * secret answers. */
+/* Resolves the references in the value of a store key, as seen from the environment. Errors:
+ * ERR_REFERENCE_INVALID, ERR_REFERENCE_UNKNOWN, ERR_REFERENCE_LIMIT, ERR_CYCLE,
+ * ERR_PERMISSION_DENIED, and those of reading a secret. */
 enum err resolve(struct resolving *r, struct span key, struct span environment, struct span value,
                  uint8_t type, struct span *out) MUST_CHECK;
-/* Gives the next config of an answer its own limits. Returns the work done since the last call, in
- * bytes, so that the caller can limit the answer as a whole. */
+/* Resets the limits for the next config of a response. Returns the work done since the last call,
+ * in bytes, so that the caller can limit the response as a whole. */
 size_t resolve_restart(struct resolving *r);
 /* Returns "config KEY in environment NAME cannot be resolved: ..." for the last failure. */
 const char *resolve_failure(const struct resolving *r, struct span key, struct span environment,
                             struct arena *arena);
 
-/* Who refers to what: configs to configs and secrets, flags to flags and to what they share. Kept
- * in memory; whoever applies changes tells them here. */
+/* An in-memory index of references: from configs to configs and secrets, and from flags to flags
+ * and shared rules. Every applied change must be passed to links_changed. */
 struct links *links_open(struct alloc *alloc);
 void links_close(struct links *l);
-/* Anew, from all that the store has: once it was loaded. Costs a look at each config and flag. */
+/* Rebuilds the index after the store is loaded. Scans every config and flag. */
 void links_begin(struct links *l, const struct kv *kv);
 void links_changed(struct links *l, const struct kv_change *changes, size_t n);
 size_t links_count(const struct links *l);
-/* Those who refer to a secret, as faults of taking it away. */
+/* Returns one error for each config that refers to the secret and would break if it were
+ * deleted. */
 void links_of_secret(const struct config_world *world, struct span name_space, struct span path,
                      struct arena *arena, struct config_faults *out);
 
-/* ---- changes of several keys ----
+/* ---- multi-key changes ----
  *
- * First the keys are read, so that the state is new enough and who asks may read them; then the
- * plan is made of that state, in which each key is guarded by the version that was seen. When that
- * finds another version, it is made anew.
+ * The keys are read first, which ensures that the state is recent enough and that the caller is
+ * allowed to read them. A plan is then built from that state, with a compare on the version of each
+ * key. If a compare fails, the plan is rebuilt.
  *
- * Why something was changed stands beside it: the reason of "confman/X" is the key "confman/log/X",
- * written in the same transaction. It counts for the version of the same revision alone. */
+ * The change log (the reason for a change) of "confman/X" is the key "confman/log/X", written in
+ * the same transaction. It applies only to the version that has the same revision. */
 
 enum {
     GUARD_APPROVALS_MAX = 10,
-    /* Of one transaction: KV_OPS_MAX less what guards it. With a reason each takes two places. */
+    /* Changes per transaction: KV_OPS_MAX minus a reserve for compares and extra operations. With a
+     * change log, each change counts twice. */
     CHANGES_MAX = KV_OPS_MAX - 8,
-    CHANGE_BYTES_MAX = 24 << 20, /* of values; an import or rollback of more becomes a batch */
-    CHANGE_LOG_MAX = 1000,        /* bytes of a reason */
-    CHANGE_FAULTS_MAX = 20,       /* told in one answer */
-    CHANGE_KEYS_LOOK_MAX = 10000, /* keys below a prefix, at either revision */
+    /* Total size of values; a larger import or rollback becomes a batch. */
+    CHANGE_BYTES_MAX = 24 << 20,
+    CHANGE_LOG_MAX = 1000,        /* bytes of a change log */
+    CHANGE_FAULTS_MAX = 20,       /* errors reported per response */
+    CHANGE_KEYS_LOOK_MAX = 10000, /* keys scanned under a prefix, at each of the two revisions */
     CHANGE_EXTRA_MAX = 4,
     CHANGE_GUARDS_MAX = CHANGE_EXTRA_MAX + GUARD_APPROVALS_MAX,
     CHANGE_SCOPES_MAX = 4,
 };
 
 struct change {
-    struct span key;     /* in the store */
-    struct span pointer; /* JSON Pointer to it in the request; "": it has none */
+    struct span key;     /* full key in the store */
+    struct span pointer; /* JSON Pointer to this change in the request, or empty */
     struct span value;
     uint8_t type; /* enum kv_type */
     bool deletes;
-    bool must_exist, has_version; /* what it is asked for: if_version */
+    /* Preconditions from the request; has_version means if_version was given. */
+    bool must_exist, has_version;
     int64_t version;
-    bool there;                      /* something is, or was before it was written */
-    bool same;                       /* it is so already */
-    const struct kv_version *before; /* that; valid until the plan's turn ends */
+    bool there; /* true if the key existed before the write */
+    bool same;  /* true if the key already has this value */
+    /* The current version; valid only in the event loop iteration that made the plan. */
+    const struct kv_version *before;
 };
 
-/* One thing that is wrong with a request, or that is not as it asked. */
+/* A validation error or a failed precondition in a change request. */
 struct change_fault {
     enum err err;
     struct span pointer;
     const char *detail;
-    int64_t version; /* that the key has; < 0: not told */
+    int64_t version; /* the key's current version; negative if not reported */
 };
 
 struct draft_ask;
@@ -284,101 +306,108 @@ struct service_changes;
 struct change_set {
     const struct config_world *world;
     struct config_consent *consent;
-    int64_t now_ms;       /* since 1970 */
-    struct change *items; /* by key once they are settled */
+    int64_t now_ms;       /* Unix time */
+    struct change *items; /* sorted by key after change_settle */
     size_t n, cap;
-    size_t unchanged;           /* asked for, but so already */
-    const struct change *given; /* what was gathered, when that fits one transaction */
+    size_t unchanged;           /* requested changes that would have no effect */
+    const struct change *given; /* the result of gather_step, if it fits in one transaction */
     size_t n_given;
-    size_t so_before; /* of them, those that were left out before they were planned */
-    struct span log;  /* why; "": not said */
+    size_t so_before; /* no-op changes that were dropped from `given` before planning */
+    struct span log;  /* change log; empty if none was given */
     bool dry_run;
-    bool partial; /* asked for what is left: nothing ever is */
-    bool gathers; /* however many they are: see "batches" */
-    bool large;   /* so it is known at once that they may be too many: they are not planned */
+    bool partial; /* the request asks for the unapplied remainder, which is always empty */
+    bool gathers; /* any number of changes is accepted; see "batches" */
+    bool large;   /* the changes may be too many for one transaction, so planning is skipped */
     struct change_fault faults[CHANGE_FAULTS_MAX];
     size_t n_faults;
-    /* Makes items of what is asked; ERR_COMPACTED, ERR_REVISION_FUTURE, ERR_HISTORY_WIDE. */
+    /* Fills in items from the request. Errors: ERR_COMPACTED, ERR_REVISION_FUTURE,
+     * ERR_HISTORY_WIDE. */
     enum err (*plan)(struct change_set *c, const struct kv *kv, struct arena *arena);
-    /* rollback: what of the store it is about: the keys, or all below the prefixes */
+    /* The keys that a rollback covers: everything under the prefixes in scopes, or those in
+     * keys. */
     struct span scopes[CHANGE_SCOPES_MAX];
     size_t n_scopes;
     struct span *keys;
     size_t n_keys;
-    int64_t revision;           /* rollback: where to */
-    bool has_time, has_version; /* it follows from one of these, and the state */
-    int64_t at_ms, version;     /* version: of the one key */
-    int64_t undoes;             /* the id of a batch that is taken back; 0: none is */
-    int64_t batch;              /* the id of the one that it was written as; 0: none */
-    const struct jdoc *list;    /* changes_plan, drafts: the changes as they are asked for */
-    const char *list_at;        /* JSON Pointer to it */
-    struct span environment;    /* of those that name none */
-    struct import *import;      /* of imports, else NULL */
-    struct draft_ask *draft;    /* of drafts, else NULL */
-    /* Changes of the registry among them, which others read (api/rest) and plan: what they come to
-     * stands in more. NULL: there are none, and none are taken. */
+    int64_t revision;           /* target revision of a rollback */
+    bool has_time, has_version; /* the target revision is looked up from at_ms or from version */
+    int64_t at_ms, version;     /* version refers to the single key being rolled back */
+    int64_t undoes;             /* id of the batch being undone, or 0 */
+    int64_t batch;              /* id of the batch that this set was stored as, or 0 */
+    const struct jdoc *list; /* the changes as given in the request, for changes_plan and drafts */
+    const char *list_at;     /* JSON Pointer to `list` */
+    struct span environment; /* default for changes that name no environment */
+    struct import *import;   /* NULL unless this is an import */
+    struct draft_ask *draft; /* NULL unless this is a draft request */
+    /* Service registry changes in the list. They are parsed (api/rest) and planned elsewhere, and
+     * their operations end up in `more`. NULL if the request has none or accepts none. */
     struct service_changes *services;
     struct kv_txn more;
-    struct kv_op *ops;          /* written besides, at most CHANGE_EXTRA_MAX */
-    struct kv_compare *guards;  /* at most CHANGE_GUARDS_MAX */
+    struct kv_op *ops;         /* extra operations, at most CHANGE_EXTRA_MAX */
+    struct kv_compare *guards; /* extra compares, at most CHANGE_GUARDS_MAX */
     size_t n_ops, n_guards;
-    struct kv_txn txn; /* what is to be written, when the outcome says so */
+    struct kv_txn txn; /* the transaction to write, if the outcome is OUTCOME_WRITES */
 };
 
-/* What becomes of a plan. */
+/* The result of planning a change set. */
 struct outcome {
     enum {
-        OUTCOME_WRITES,  /* the set's txn is to be written */
-        OUTCOME_LARGE,   /* it takes more than one transaction: see "batches" */
-        OUTCOME_PLANNED, /* nothing is to be written: it was a dry run, or it is all so already */
-        OUTCOME_FAULTY,  /* the set has faults */
-        OUTCOME_BROKEN,  /* a schema, a guard or a reference is: faults says which */
-        OUTCOME_REFUSED, /* err and detail say why */
+        OUTCOME_WRITES,  /* the set's txn must be written */
+        OUTCOME_LARGE,   /* too large for one transaction; see "batches" */
+        OUTCOME_PLANNED, /* nothing to write: a dry run, or no change has an effect */
+        OUTCOME_FAULTY,  /* the set has errors, listed in set->faults */
+        OUTCOME_BROKEN,  /* a schema, guard or reference is violated; see faults */
+        OUTCOME_REFUSED, /* rejected; see err and detail */
     } kind;
     enum err err;
     const char *detail; /* may be NULL */
-    int64_t version;    /* REFUSED: that it has now; < 0: not told */
+    int64_t version;    /* for OUTCOME_REFUSED, the current version; negative if not reported */
     struct config_faults faults;
-    const struct change_set *set; /* PLANNED, FAULTY: whose plan or faults are meant; else NULL */
+    /* The change set, for OUTCOME_PLANNED and OUTCOME_FAULTY; otherwise may be NULL. */
+    const struct change_set *set;
 };
 
 void change_open(struct change_set *c, struct arena *arena);
-/* More than CHANGE_FAULTS_MAX are not kept. */
+/* Records an error. Errors beyond CHANGE_FAULTS_MAX are dropped. */
 void change_fault(struct change_set *c, enum err e, struct span pointer, const char *detail);
-/* "list_at/at/member"; member: NULL, none. */
+/* Returns the JSON Pointer "<list_at>/<at>/<member>". The last part is omitted if member is
+ * NULL. */
 struct span change_pointer(const struct change_set *c, size_t at, const char *member,
                            struct arena *arena);
-/* c->list as items. What is wrong with one of them is a fault, told once the keys were read. */
+/* Parses c->list into items. Invalid items are recorded as errors, which are reported after the
+ * keys have been read. */
 void change_items_read(struct change_set *c, struct arena *arena);
-/* Whether it is one of the registry's, by its kind. */
+/* The values of "kind" that change the service registry; change_is_service tests for them. */
 #define CHANGE_REGISTER "register"
 #define CHANGE_DEREGISTER "deregister"
 #define CHANGE_MAINTENANCE "maintenance"
 bool change_is_service(const struct jdoc *item);
 enum err changes_plan(struct change_set *c, const struct kv *kv, struct arena *arena) MUST_CHECK;
 enum err rollback_plan(struct change_set *c, const struct kv *kv, struct arena *arena) MUST_CHECK;
-/* Looks up what is there, drops what would change nothing, and sorts by key. Faults: a version that
- * is not the one asked for; a key that comes twice. */
+/* Looks up the current versions, drops changes that have no effect, and sorts by key. Records an
+ * error for a version mismatch and for a duplicate key. */
 void change_settle(struct change_set *c, const struct kv *kv, struct arena *arena);
-/* Whether the changes are too many, or too large, for one transaction. */
+/* True if the changes are too many or too large for one transaction. */
 bool change_is_large(const struct change_set *c);
-/* The whole of it: plans (drafts: does what is asked of them), settles, and makes the transaction.
- * */
+/* Runs all stages: plans the changes (or performs the draft action), drops those that have no
+ * effect, and builds the transaction. */
 void change_make(struct change_set *c, const struct kv *kv, struct arena *arena,
                  struct outcome *out);
 
-/* The reason of this version; "": it was not said. */
+/* Returns the change log of this version, or an empty span if none was given. */
 struct span change_log_of(const struct kv *kv, const struct kv_version *v);
-/* What notes it, in the transaction that changes the key: one of confman's own. */
+/* Returns the put that records a change log. It belongs in the transaction that changes the key,
+ * which must start with "confman/". */
 struct kv_op change_log_put(struct span key, struct span why, struct arena *arena);
 
-/* Two walks through keys that begin alike, at two revisions or in two places: calls each for every
- * key that is in one of them, by what stands behind the prefixes. ERR_HISTORY_WIDE: more than
- * CHANGE_KEYS_LOOK_MAX keys; also as kv_page. */
+/* One side of a merged scan over two sets of keys, at two revisions or under two prefixes.
+ * change_walk_both calls `each` for every key on either side, matching keys by the part after the
+ * prefix. It returns ERR_HISTORY_WIDE beyond CHANGE_KEYS_LOOK_MAX keys, or an error of kv_page. */
 struct change_walk {
-    struct span prefixes[ENVIRONMENT_LEVELS_MAX]; /* of equal names, the first one's counts */
+    /* If a name exists under several prefixes, the first prefix wins. */
+    struct span prefixes[ENVIRONMENT_LEVELS_MAX];
     size_t n;
-    int64_t revision; /* 0: newest */
+    int64_t revision; /* 0 for the current revision */
 };
 enum err change_walk_both(const struct kv *kv, const struct change_walk *a,
                           const struct change_walk *b, struct arena *arena,
@@ -386,118 +415,125 @@ enum err change_walk_both(const struct kv *kv, const struct change_walk *a,
                                        const struct kv_version *y),
                           void *context) MUST_CHECK;
 
-/* A file of names and values, as changes of an environment's configs; or of its flags, as
- * {"flags": {name: definition}, "$evaluators": {name: rule}}. What is in the store already is not
- * written. */
+/* An import of a file of names and values into an environment's configs, or into its flags if the
+ * file is {"flags": {name: definition}, "$evaluators": {name: rule}}. Values that are already in
+ * the store are not rewritten. */
 struct import {
     struct span prefix;
     bool flags;
     bool nested, replace;
-    bool texts;                  /* the file's format knows texts alone */
-    const struct jdoc *document; /* NULL: it is yet to be read */
+    bool texts;                  /* the file format has only string values */
+    const struct jdoc *document; /* NULL until the file is parsed */
 };
 enum err import_plan(struct change_set *c, const struct kv *kv, struct arena *arena) MUST_CHECK;
-/* Where in the store they stand: "replace" deletes the others of it. */
+/* Returns the store prefix of the import. "replace" deletes the keys under it that the file
+ * lacks. */
 struct span import_scope(const struct change_set *c, struct arena *arena);
-/* The names and values alone, as items in order of their keys; looks at no state. */
+/* Converts the file to items sorted by key, without reading the store. */
 void import_items(struct change_set *c, struct arena *arena);
 
 /* ---- batches ----
  *
- * An import, a rollback or the undoing of one that takes more than a transaction. It is worked out
- * and judged as one, in steps that leave others their time (struct gather). Then it is stored, and
- * from there on the leader writes it, whatever becomes of who asked:
+ * A batch is an import, a rollback or an undo that needs more than one transaction. It is planned
+ * and validated as a unit, in small steps so that other requests are not delayed (struct gather).
+ * It is then stored, and the leader applies it even if the client disconnects:
  *
- *   confman/batch/head/<id>         what it is, as JSON; the author of the key is who asked
- *   confman/batch/open/<id>/<step>  changes that are yet to be written
- *   confman/batch/done/<id>/<step>  the keys of those that are
+ *   confman/batch/head/<id>         JSON description; the key's author is the requester
+ *   confman/batch/open/<id>/<step>  changes still to be written
+ *   confman/batch/done/<id>/<step>  keys that have been written
  *
- * A step is one transaction, which writes its changes, takes its "open" away and puts its "done":
- * so none is lost or written twice, whoever leads, and the revision of "done" tells how the keys
- * were before. Readers see each step whole, one after the other. Who writes one of the keys
- * meanwhile is overwritten if its step is yet to come, and else has the last word. Each step is
- * asked for in the name of who asked for all, with the rights that he has then, and is held to the
- * schemas and guards of that moment; one that is refused stops the batch, which then tells why and
- * how much is left. It can be gone on with, or undone. */
+ * Each step is one transaction that writes its changes, deletes its "open" key and puts its "done"
+ * key. No step is lost or applied twice across leader changes, and the revision of the "done" key
+ * locates the previous values. Readers see the steps in order, each atomically. A concurrent write
+ * to one of the keys is overwritten if that key's step is still pending, and wins otherwise. Each
+ * step runs as the requester and is checked against the permissions, schemas and guards in force at
+ * that time. A rejected step stops the batch, which then reports the reason and the remaining work.
+ * A stopped batch can be resumed or undone. */
 
 enum {
     BATCH_CHANGES_MAX = 500000,
-    BATCH_FILE_MAX = 64 << 20,    /* bytes of a file to import */
-    BATCH_BYTES_MAX = 256 << 20,  /* of all keys and values */
-    BATCH_STEP_BYTES = 128 << 10, /* a step ends when it has so many; a large value stands alone */
-    BATCHES_KEPT = 100,           /* that have ended */
-    BATCH_NOW_BYTES = 64 << 10,   /* a smaller file is read at once */
-    BATCH_NOW_KEYS = 1000,        /* so are as many keys, or fewer */
+    BATCH_FILE_MAX = 64 << 20,    /* size of an import file in bytes */
+    BATCH_BYTES_MAX = 256 << 20,  /* total size of all keys and values */
+    BATCH_STEP_BYTES = 128 << 10, /* size limit of a step; a larger value gets a step of its own */
+    BATCHES_KEPT = 100,           /* finished batches that are retained */
+    BATCH_NOW_BYTES = 64 << 10,   /* files up to this size are parsed immediately */
+    BATCH_NOW_KEYS = 1000,        /* changes of up to this many keys are planned immediately */
 };
 
 enum batch_state { BATCH_STORING, BATCH_RUNNING, BATCH_DONE, BATCH_STOPPED, BATCH_STATES };
 struct batch {
     int64_t id;
     enum batch_state state;
-    struct span kind; /* import, rollback, undo */
+    struct span kind; /* "import", "rollback" or "undo" */
     struct span environment, prefix, log;
-    struct span why; /* stopped: this */
+    struct span why; /* the reason, if the batch is stopped */
     int64_t changes, unchanged;
-    int64_t undoes;                /* that batch; 0: none */
-    const struct kv_version *head; /* as it stands */
+    int64_t undoes;                /* id of the batch that this one undoes, or 0 */
+    const struct kv_version *head; /* the stored head record */
 };
-/* Of all heads, or of all that is stored of one batch in that place. */
+/* The three kinds of keys of a batch. batch_range returns the range of one kind for one batch, or
+ * the range of all heads for BATCH_HEAD with id 0. */
 enum batch_place { BATCH_HEAD, BATCH_OPEN, BATCH_DONE_KEYS };
 struct kv_range batch_range(enum batch_place place, int64_t id, struct arena *arena);
 bool batch_find(const struct kv *kv, int64_t id, struct arena *arena, struct batch *out);
-/* Newest first: those with an id below before (0: all), at most limit; how many. */
+/* Lists up to limit batches with an id below `before` (0 for all), newest first. Returns the
+ * count. */
 size_t batch_list(const struct kv *kv, int64_t before, size_t limit, struct arena *arena,
                   struct batch *out);
 int64_t batch_next_id(const struct kv *kv, struct arena *arena);
-/* How many changes are yet to be written. */
+/* Returns the number of changes still to be written. */
 int64_t batch_left(const struct kv *kv, int64_t id, struct arena *arena);
 struct span batch_name(enum batch_state state);
 
-/* What writes its head anew: b as it shall be, if the head is still b->head (NULL: there is none
- * of that id). */
+/* Builds the transaction that stores b as the batch's head, provided that the stored head is still
+ * b->head (or does not exist, if b->head is NULL). */
 void batch_put(const struct batch *b, struct arena *arena, struct kv_txn *out);
-/* What stores its next step, of the first of so many changes; how many it takes. It fails when the
- * head is not the one of that revision any more. */
+/* Builds the transaction that stores the next step from the start of items, and returns how many
+ * items it used. The transaction fails if the head is no longer at `revision`. */
 size_t batch_store(const struct batch *b, int64_t revision, int64_t step,
                    const struct change *items, size_t n, struct arena *arena, struct kv_txn *out);
-/* The steps that are to be written, from that key on (empty: the first), at most max; how many. */
+/* Lists up to max pending steps, starting at key `from` (empty for the first). Returns the
+ * count. */
 size_t batch_steps(const struct kv *kv, int64_t id, struct span from, size_t max,
                    struct arena *arena, const struct kv_version **out);
-/* What writes a step; false: it is none that was stored for this batch. */
+/* Builds the transaction that applies a step. Returns false if the step is malformed or was not
+ * stored by the batch's author. */
 bool batch_step(const struct batch *b, const struct kv_version *next, const struct kv *kv,
                 struct arena *arena, struct kv_txn *out);
-/* What takes away a batch with all that is stored of it. */
+/* Builds the transaction that deletes a batch and all its keys. */
 void batch_remove(const struct batch *b, struct arena *arena, struct kv_txn *out);
 
-/* A plan of any size. c: its arena and world must last; items of an import are there already. What
- * is found lives in the arena, nothing of the state. */
+/* An incremental planner for a change set of any size. The arena and callbacks of c must outlive
+ * it, and an import's items must already be filled in. Results are copied into the arena and never
+ * point into the store. */
 struct gather;
 struct gather *gather_open(struct change_set *c, struct arena *arena);
-/* Looks at the state, for about budget keys; *more: there is more to look at. Errors: as plan of a
- * change_set; ERR_CHANGES: they are more than BATCH_CHANGES_MAX; ERR_CONFLICT: what is undone was
- * changed since, and it is not forced; c's faults say what. */
+/* Plans about `budget` more keys and sets *more if work remains. Errors: those of change_set.plan;
+ * ERR_CHANGES beyond BATCH_CHANGES_MAX changes; ERR_CONFLICT if a key to undo was changed since and
+ * the undo is not forced. The details are in the change set's faults. */
 enum err gather_step(struct gather *g, const struct kv *kv, size_t budget, bool *more) MUST_CHECK;
-/* Brings c's items in order; looks at no state, and takes long: for another thread. */
+/* Sorts the items. This is slow but does not read the store, so it can run on another thread. */
 void gather_arrange(struct gather *g);
-/* Judges so many more of them, all in view of all; *more: there are others. Errors and faults as of
- * config_check, and what permits says. */
+/* Validates `budget` more items, each as if the whole set were applied, and sets *more if items
+ * remain. Returns the errors of config_check and of the permits callback. */
 enum err gather_judge(struct gather *g, const struct kv *kv, size_t budget,
                       struct config_faults *faults, bool *more) MUST_CHECK;
 void gather_close(struct gather *g);
 
-/* ---- judging a write ---- */
+/* ---- validating a write ---- */
 
-/* Looks at what a transaction would put at the top level of its success branch, by the state as it
- * is, and adds compares that fail when what was looked at is no longer so, KV_OPS_MAX in all
- * (guards: where they stand, in the arena; may be NULL). ERR_SCHEMA_VIOLATED, ERR_SCHEMA_STEPS,
- * ERR_SCHEMA_INVALID, ERR_GUARD_INVALID, ERR_RULES_TOO_MANY, ERR_BODY_NOT_JSON, ERR_BODY_TOO_LARGE,
- * ERR_GUARD_SIZE, ERR_GUARD_DELETES, ERR_GUARD_APPROVALS, ERR_REFERRED, those of references; faults
- * says what. */
+/* Validates the top-level operations of the success branch against the current state. Adds
+ * compares, up to KV_OPS_MAX in total, that fail if the state it read has changed. *guards is set
+ * to the added compares, which live in the arena; if guards is NULL, none are added.
+ *
+ * Errors: ERR_SCHEMA_VIOLATED, ERR_SCHEMA_STEPS, ERR_SCHEMA_INVALID, ERR_GUARD_INVALID,
+ * ERR_RULES_TOO_MANY, ERR_BODY_NOT_JSON, ERR_BODY_TOO_LARGE, ERR_GUARD_SIZE, ERR_GUARD_DELETES,
+ * ERR_GUARD_APPROVALS, ERR_REFERRED, and reference errors. The details are in faults. */
 enum err config_check(const struct config_world *world, const struct config_consent *consent,
                       const struct kv *kv, struct kv_txn *txn, struct arena *arena,
                       struct kv_txn *guards, struct config_faults *faults) MUST_CHECK;
-/* The same for a whole request, before it is proposed; set: that it is of, or NULL. Of a dry run it
- * also asks whether it might be written. */
+/* Runs config_check on a request before it is proposed. set is the request's change set, or NULL.
+ * For a dry run it also checks permissions and quotas. */
 void config_judge(const struct config_world *world, const struct config_consent *consent,
                   const struct change_set *set, bool dry_run, const struct kv *kv,
                   struct request *r, struct arena *arena, struct kv_txn *guards,
@@ -505,21 +541,23 @@ void config_judge(const struct config_world *world, const struct config_consent 
 
 /* ---- drafts ----
  *
- * Changes that are proposed, talked about, approved, and published as one transaction, now or at a
- * time. A draft is the key "confman/draft/<id>": what is to be changed, and the revisions that the
- * keys had when it was proposed. Its author is who wrote that key last, its edit that key's
- * version. Below it stand "/state" (published, rejected, scheduled, failed; none: open) and a key
- * for each comment and review, whose author is who wrote it: so nobody can speak for another, by
- * whatever door. An approval counts for the text that it was given to. What is scheduled has a key
- * below "confman/draft-due/", in order of time, which the leader looks at. */
+ * A draft is a set of changes that is proposed, discussed, approved and then published as one
+ * transaction, immediately or at a scheduled time. The key "confman/draft/<id>" holds the changes
+ * and the revisions that their keys had when proposed. The draft's author is the last writer of
+ * that key, and its edit number is the key's version.
+ *
+ * Under it are "/state" (published, rejected, scheduled or failed; absent while open) and one key
+ * per comment or review. Authorship comes from the writer of each key, so no API can be used to
+ * impersonate another user. An approval is valid only for the edit it was given to. A scheduled
+ * draft also has a key under "confman/draft-due/", sorted by time, which the leader polls. */
 
 enum {
-    DRAFT_KEYS_MAX = 10000, /* of all drafts together: records, states, comments */
-    DRAFT_EVENTS_MAX = 200, /* comments and reviews of one */
-    DRAFT_TEXT_MAX = 4000,  /* bytes of a comment */
+    DRAFT_KEYS_MAX = 10000, /* total over all drafts: records, states and comments */
+    DRAFT_EVENTS_MAX = 200, /* comments and reviews per draft */
+    DRAFT_TEXT_MAX = 4000,  /* bytes per comment */
     DRAFT_TITLE_MAX = 200,
 };
-#define DRAFT_TIME_MAX 9999999999999 /* ms since 1970: the year 2286 */
+#define DRAFT_TIME_MAX 9999999999999 /* Unix time in ms: the year 2286 */
 
 enum draft_verb {
     DRAFT_LIST,
@@ -547,9 +585,9 @@ struct draft_ask {
     enum draft_verb verb;
     int64_t id, at_ms;
     struct span title, text;
-    struct span state; /* list: only these; "" all */
+    struct span state; /* state filter for listing; empty for all */
     int64_t before, limit;
-    int64_t edit, revision; /* only if the draft is still this one; 0: whichever it is */
+    int64_t edit, revision; /* preconditions on the draft's edit number and revision; 0 for none */
 };
 
 struct draft_event {
@@ -560,56 +598,59 @@ struct draft_event {
 
 struct draft {
     int64_t id;
-    const struct kv_version *record, *state_key; /* state_key: NULL, it is open */
+    const struct kv_version *record, *state_key; /* state_key is NULL while the draft is open */
     struct span title, log, environment, why;
-    const struct jdoc *marks; /* like base, for keys that regions share; may be missing */
+    const struct jdoc *marks; /* like base, but for keys replicated between regions; may be NULL */
     const struct jdoc *changes, *base;
     enum draft_state state;
-    int64_t at_ms;              /* scheduled for */
-    struct draft_event *events; /* draft_events fills them in */
+    int64_t at_ms;              /* scheduled publication time */
+    struct draft_event *events; /* filled in by draft_events */
     size_t n_events;
 };
 
-bool draft_is_later(const struct kv_version *a, const struct kv_version *b); /* a was written */
+/* True if a was written after b. */
+bool draft_is_later(const struct kv_version *a, const struct kv_version *b);
 struct span draft_key(struct arena *arena, int64_t id, const char *below);
 bool draft_find(const struct kv *kv, int64_t id, struct arena *arena, struct draft *out);
-/* The draft that is asked for; false: out says why it is not told. */
+/* Finds the requested draft and checks its preconditions. On false, out holds the error. */
 bool draft_look(const struct change_set *c, const struct kv *kv, struct arena *arena,
                 struct draft *found, struct outcome *out);
-/* Comments and reviews, oldest first. */
+/* Loads the draft's comments and reviews, oldest first. */
 void draft_events(const struct kv *kv, struct draft *d, struct arena *arena);
 struct span draft_author(const struct kv *kv, const struct kv_version *v);
 struct span draft_state_name(enum draft_state s);
-/* The draft's changes as items, in the order they were asked for. */
+/* Parses the draft's changes into c's items, in their original order. */
 void draft_items(struct change_set *c, const struct draft *d, struct arena *arena);
-/* Whether the key was changed since it was proposed. */
+/* True if the key of change i was modified after the draft was proposed. */
 bool draft_moved(const struct draft *d, size_t i, const struct kv *kv, const struct change *x);
-/* What is said of a draft that is not there: no more than of one that may not be seen, but to those
- * who may read the keys of drafts anyway. */
+/* Returns the error for a missing draft. Callers who cannot read draft keys get the same error as
+ * for a draft they are not allowed to see, so that its existence is not revealed. */
 enum err draft_missing(const struct change_set *c, struct arena *arena) MUST_CHECK;
-/* Whether who asks might read all that the draft changes: ERR_OK, or why not, as machine_permits.
- * */
+/* Checks that the caller can read every key that the draft changes. Errors as for
+ * machine_permits. */
 enum err draft_may_see(const struct change_set *c, const struct draft *d,
                        struct arena *arena) MUST_CHECK;
-/* The approvals that its configs need, and those that count, one of each who might give it still.
- * c: its items. given: room for DRAFT_EVENTS_MAX; how many. */
+/* The approvals that a draft's configs require; c must hold the draft's items. draft_approvals
+ * collects the valid approvals, one per reviewer who still has the permission, into `given`
+ * (DRAFT_EVENTS_MAX entries) and returns their number. */
 struct draft_need {
     int64_t approvals;
-    bool author_too; /* who wrote it may approve it */
+    bool author_too; /* true if the author's own approval counts */
 };
 struct draft_need draft_need(const struct change_set *c, const struct kv *kv, struct arena *arena);
 size_t draft_approvals(const struct change_set *c, const struct kv *kv, const struct draft *d,
                        bool author_too, const struct draft_event **given);
 
-/* A draft that was scheduled: due is a key below "confman/draft-due/", whose time draft_due_at
- * tells. NULL: c->txn publishes it, as what author asks. Else why not, and draft_due_failed makes
- * of c->txn what says so. */
-int64_t draft_due_at(const struct kv_version *due); /* ms since 1970; 0: it is none */
+/* Scheduled drafts. `due` is a key under "confman/draft-due/", and draft_due_at returns its time.
+ * draft_due returns NULL if c->txn publishes the draft, to be submitted as *author.
+ * Otherwise it returns the reason, and draft_due_failed builds a c->txn that records the
+ * failure. */
+int64_t draft_due_at(const struct kv_version *due); /* Unix time in ms; 0 if the key is malformed */
 const char *draft_due(struct change_set *c, const struct kv *kv, const struct kv_version *due,
                       struct arena *arena, struct span *author);
 void draft_due_failed(struct change_set *c, const struct kv *kv, const struct kv_version *due,
                       const char *why, struct arena *arena);
-/* What removes drafts that are done (published, rejected) and beyond the newest so many, or were
- * done before that time: max transactions at most; how many. */
+/* Builds up to max transactions that delete published or rejected drafts: those beyond the newest
+ * `keep`, and those finished before before_ms. Returns the number of transactions. */
 size_t drafts_old(const struct kv *kv, int64_t before_ms, size_t keep, struct arena *arena,
                   struct request *out, size_t max);

@@ -1,4 +1,4 @@
-/* Drafts: what stands there, and what is done to them. */
+/* Drafts: their stored form, and the actions on them (propose, review, schedule, publish). */
 #include "base/check.h"
 #include "base/format.h"
 #include "base/number.h"
@@ -36,7 +36,7 @@ static struct span due_key(struct arena *arena, int64_t at_ms, int64_t id)
 
 #define NUMBER_END INT64_C(9000000000000000) /* ids have 16 digits */
 
-/* ---- what stands there ---- */
+/* ---- reading stored drafts ---- */
 
 static const char *const state_names[] = {
     [DRAFT_OPEN] = "open",           [DRAFT_SCHEDULED] = "scheduled", [DRAFT_ROLLING] = "rolling",
@@ -48,20 +48,20 @@ struct span draft_state_name(enum draft_state s)
     return span_text(state_names[s]);
 }
 
-static struct jdoc *tree(const struct kv_version *v, struct arena *arena)
+static struct jdoc *parse_object(const struct kv_version *v, struct arena *arena)
 {
     struct jdoc *out;
-    struct jdoc_fault fault;
-    bool good = v && jdoc_read(kv_value(v), arena, &out, &fault) == ERR_OK;
+    struct jdoc_fault add_error;
+    bool good = v && jdoc_read(kv_value(v), arena, &out, &add_error) == ERR_OK;
     return good && out->type == JDOC_OBJECT ? out : NULL;
 }
 
-/* Clients can write these keys through other doors, so a record that makes no sense is no draft. */
+/* Clients can write these keys through other APIs, so a malformed record is treated as missing. */
 bool draft_find(const struct kv *kv, int64_t id, struct arena *arena, struct draft *out)
 {
     const struct jdoc *state;
     *out = (struct draft){ .id = id, .record = kv_get(kv, draft_key(arena, id, ""), 0) };
-    const struct jdoc *record = tree(out->record, arena);
+    const struct jdoc *record = parse_object(out->record, arena);
     if (!record)
         return false;
     out->title = jdoc_get_text(record, "title");
@@ -71,7 +71,7 @@ bool draft_find(const struct kv *kv, int64_t id, struct arena *arena, struct dra
     out->base = jdoc_member(record, SPAN("base"));
     out->marks = jdoc_member(record, SPAN("marks"));
     out->state_key = kv_get(kv, draft_key(arena, id, "/state"), 0);
-    state = tree(out->state_key, arena);
+    state = parse_object(out->state_key, arena);
     for (enum draft_state s = DRAFT_OPEN; state && s <= DRAFT_FAILED; s++)
         if (span_is(jdoc_get_text(state, "state"), state_names[s]))
             out->state = s;
@@ -90,7 +90,6 @@ struct span draft_author(const struct kv *kv, const struct kv_version *v)
     return by.len ? by : SPAN("anonymous");
 }
 
-/* Comments and reviews, oldest first. */
 void draft_events(const struct kv *kv, struct draft *d, struct arena *arena)
 {
     struct kv_range r = { .key = draft_key(arena, d->id, "/0"),
@@ -101,7 +100,7 @@ void draft_events(const struct kv *kv, struct draft *d, struct arena *arena)
     CHECK(e == ERR_OK);
     d->events = ARENA_ARRAY(arena, struct draft_event, found.n);
     for (size_t i = 0; i < found.n; i++) {
-        const struct jdoc *o = tree(found.items[i], arena);
+        const struct jdoc *o = parse_object(found.items[i], arena);
         if (!o)
             continue;
         d->events[d->n_events++] = (struct draft_event){ .stands = found.items[i],
@@ -113,7 +112,7 @@ void draft_events(const struct kv *kv, struct draft *d, struct arena *arena)
     }
 }
 
-/* The strictest of the guards of all its configs. */
+/* Returns the strictest requirement among the guards of all the draft's configs. */
 struct draft_need draft_need(const struct change_set *c, const struct kv *kv, struct arena *arena)
 {
     struct draft_need all = { 0 };
@@ -132,7 +131,6 @@ struct draft_need draft_need(const struct change_set *c, const struct kv *kv, st
     return all;
 }
 
-/* The draft's changes as items, in the order they were asked for. */
 void draft_items(struct change_set *c, const struct draft *d, struct arena *arena)
 {
     c->list = d->changes;
@@ -142,15 +140,16 @@ void draft_items(struct change_set *c, const struct draft *d, struct arena *aren
     change_items_read(c, arena);
 }
 
-/* Identifies a version in every region, also after it was written again to be shared. */
-static struct span mark_of(const struct kv_version *v, char out[2 * NUMBER_TEXT_MAX])
+/* Returns "<version>@<time>", which identifies a version in every region, even after it is
+ * rewritten for replication. */
+static struct span version_mark(const struct kv_version *v, char out[2 * NUMBER_TEXT_MAX])
 {
     size_t n = number_text(v ? (double)kv_number(v) : 0, out);
     out[n++] = '@';
     return span_of(out, n + number_text(v ? (double)kv_updated_ms(v) : 0, out + n));
 }
 
-/* Copies of shared keys may arrive in any order, so their stamps tell. */
+/* Keys replicated between regions can arrive in any order, so their HLC stamps decide. */
 bool draft_is_later(const struct kv_version *a, const struct kv_version *b)
 {
     struct kv_stamp of_a, of_b;
@@ -159,8 +158,9 @@ bool draft_is_later(const struct kv_version *a, const struct kv_version *b)
     return a->mod_revision > b->mod_revision;
 }
 
-/* The next revision; or, after the home has moved to a region with lower revisions, the number
- * behind the highest id of a draft (draft 0), or of that draft's events. */
+/* Returns a new draft id (if draft is 0) or a new event number for that draft. This is normally the
+ * next revision. After the home moves to a region with lower revisions, it is the highest existing
+ * number plus one. */
 static int64_t next_number(const struct kv *kv, int64_t draft, struct arena *arena)
 {
     struct span end = draft ? draft_key(arena, draft, "/:") : draft_key(arena, NUMBER_END, "");
@@ -174,7 +174,7 @@ static int64_t next_number(const struct kv *kv, int64_t draft, struct arena *are
     return low;
 }
 
-/* The record has the revision and the mark that each key had when the draft was proposed. */
+/* The record holds the revision and the mark (see version_mark) that each key had when proposed. */
 bool draft_moved(const struct draft *d, size_t i, const struct kv *kv, const struct change *x)
 {
     const struct kv_version *now = kv_get(kv, x->key, 0);
@@ -184,7 +184,7 @@ bool draft_moved(const struct draft *d, size_t i, const struct kv *kv, const str
     if (now && now->stamped)
         return !jdoc_is(d->marks, JDOC_ARRAY) || i >= d->marks->n ||
                !jdoc_is(&d->marks->items[i], JDOC_STRING) ||
-               !span_equal(d->marks->items[i].text, mark_of(now, mark));
+               !span_equal(d->marks->items[i].text, version_mark(now, mark));
     bool known = jdoc_count(base, &then);
     return !known || then != (now ? now->mod_revision : 0);
 }
@@ -209,7 +209,7 @@ static void add_delete(struct change_set *c, struct span key)
     add_op(c, (struct kv_op){ .type = KV_OP_DELETE, .del = { .key = key } });
 }
 
-static void add_guard(struct change_set *c, struct span key, const struct kv_version *seen)
+static void add_compare(struct change_set *c, struct span key, const struct kv_version *seen)
 {
     CHECK(c->n_guards < CHANGE_GUARDS_MAX);
     c->guards[c->n_guards++] = (struct kv_compare){ .key = key,
@@ -218,11 +218,12 @@ static void add_guard(struct change_set *c, struct span key, const struct kv_ver
                                                     .number = seen ? seen->mod_revision : 0 };
 }
 
-/* The write fails when the draft or its state was written meanwhile. */
-static void guard_draft(struct change_set *c, const struct draft *d, struct arena *arena)
+/* Makes the transaction fail if the draft or its state is written concurrently. */
+static void require_draft_unchanged(struct change_set *c, const struct draft *d,
+                                    struct arena *arena)
 {
-    add_guard(c, draft_key(arena, d->id, ""), d->record);
-    add_guard(c, draft_key(arena, d->id, "/state"), d->state_key);
+    add_compare(c, draft_key(arena, d->id, ""), d->record);
+    add_compare(c, draft_key(arena, d->id, "/state"), d->state_key);
 }
 
 static void put_state(struct change_set *c, const struct draft *d, enum draft_state state,
@@ -255,11 +256,11 @@ static void put_event(struct change_set *c, const struct draft *d, const struct 
     jsonw_put_number(&w, "edit", kv_version(d->record));
     jsonw_put_text(&w, "text", text);
     jsonw_object_end(&w);
-    add_guard(c, key, NULL);
+    add_compare(c, key, NULL);
     add_put(c, key, &b, arena);
 }
 
-/* The record has the changes, and the revisions of the keys that they are based on. */
+/* Writes the draft's record: its changes, and the revisions of the keys that they are based on. */
 static void put_record(struct change_set *c, int64_t id, const struct kv *kv, struct arena *arena)
 {
     struct buf b;
@@ -275,7 +276,7 @@ static void put_record(struct change_set *c, int64_t id, const struct kv *kv, st
     jsonw_put_array(&w, "marks");
     for (size_t i = 0; i < c->n; i++) {
         char mark[2 * NUMBER_TEXT_MAX];
-        jsonw_text(&w, mark_of(kv_get(kv, c->items[i].key, 0), mark));
+        jsonw_text(&w, version_mark(kv_get(kv, c->items[i].key, 0), mark));
     }
     jsonw_array_end(&w);
     jsonw_put_array(&w, "base");
@@ -288,7 +289,7 @@ static void put_record(struct change_set *c, int64_t id, const struct kv *kv, st
     add_put(c, draft_key(arena, id, ""), &b, arena);
 }
 
-/* ---- what is asked ---- */
+/* ---- actions ---- */
 
 bool draft_look(const struct change_set *c, const struct kv *kv, struct arena *arena,
                 struct draft *d, struct outcome *out)
@@ -301,7 +302,7 @@ bool draft_look(const struct change_set *c, const struct kv *kv, struct arena *a
     int64_t edit = kv_version(d->record), revision = d->record->mod_revision;
     if ((!ask->edit || ask->edit == edit) && (!ask->revision || ask->revision == revision))
         return true;
-    enum err e = draft_may_see(c, d, arena); /* it is not the text that who asks has seen */
+    enum err e = draft_may_see(c, d, arena); /* the caller saw a different edit */
     outcome_refuse(out, e, NULL);
     if (e == ERR_OK) {
         outcome_refuse(out, ERR_PRECONDITION,
@@ -311,20 +312,20 @@ bool draft_look(const struct change_set *c, const struct kv *kv, struct arena *a
     return false;
 }
 
-static void fault(struct change_set *c, enum err e, const char *why)
+static void add_error(struct change_set *c, enum err e, const char *why)
 {
     change_fault(c, e, SPAN_NONE, why);
 }
 
-static void must(struct change_set *c, enum err e)
+static void add_error_if_failed(struct change_set *c, enum err e)
 {
     if (e != ERR_OK)
-        fault(c, e, err_text(e));
+        add_error(c, e, err_text(e));
 }
 
 /* Schemas and guards are checked now, so that a draft can be published once it is approved. */
-static bool would_pass(const struct change_set *c, const struct kv *kv, struct arena *arena,
-                       struct outcome *out)
+static bool validate_proposal(const struct change_set *c, const struct kv *kv, struct arena *arena,
+                              struct outcome *out)
 {
     struct change_set *tried = ARENA_NEW(arena, struct change_set);
     struct config_consent consent = *c->consent;
@@ -352,25 +353,25 @@ static void propose(struct change_set *c, const struct draft *old, const struct 
     int64_t id = old ? old->id : next_number(kv, 0, arena);
     all.range_end = kv_prefix_end(all.key, arena);
     change_items_read(c, arena);
-    must(c, draft_may_propose(c, SPAN_NONE));
+    add_error_if_failed(c, draft_may_propose(c, SPAN_NONE));
     if (!c->n && !c->n_faults)
-        fault(c, ERR_BAD_REQUEST, "a draft wants something to change");
+        add_error(c, ERR_BAD_REQUEST, "a draft wants something to change");
     enum err e = kv_range(kv, &all, arena, &r);
     CHECK(e == ERR_OK);
     if (!old && r.count >= DRAFT_KEYS_MAX)
-        fault(c, ERR_DRAFTS, err_text(ERR_DRAFTS));
+        add_error(c, ERR_DRAFTS, err_text(ERR_DRAFTS));
     if (old)
-        must(c, draft_may_alter(c, kv, old, arena));
+        add_error_if_failed(c, draft_may_alter(c, kv, old, arena));
     if (old && old->state == DRAFT_PUBLISHED)
-        fault(c, ERR_DRAFT_STATE, "it is published: propose a new one");
-    if (!c->n_faults && !would_pass(c, kv, arena, out))
+        add_error(c, ERR_DRAFT_STATE, "it is published: propose a new one");
+    if (!c->n_faults && !validate_proposal(c, kv, arena, out))
         return;
     if (!c->n_faults) {
         put_record(c, id, kv, arena);
         if (old)
-            guard_draft(c, old, arena);
+            require_draft_unchanged(c, old, arena);
         else
-            add_guard(c, draft_key(arena, id, ""), NULL);
+            add_compare(c, draft_key(arena, id, ""), NULL);
         if (old && old->state == DRAFT_SCHEDULED)
             add_delete(c, due_key(arena, old->at_ms, id));
         if (old && old->state_key)
@@ -381,19 +382,19 @@ static void propose(struct change_set *c, const struct draft *old, const struct 
     change_decide(c, arena, out);
 }
 
-static void approvals_fault(struct change_set *c, size_t given, const struct draft_need *g,
-                            struct arena *arena)
+static void add_approvals_error(struct change_set *c, size_t given, const struct draft_need *g,
+                                struct arena *arena)
 {
-    fault(c, ERR_DRAFT_STATE,
-          arena_format(arena, "it has %zu of %lld approvals%s", given, (long long)g->approvals,
-                       g->author_too ? "" : "; its author's own does not count"));
+    add_error(c, ERR_DRAFT_STATE,
+              arena_format(arena, "it has %zu of %lld approvals%s", given, (long long)g->approvals,
+                           g->author_too ? "" : "; its author's own does not count"));
 }
 
-/* The approvals must still stand when the transaction is applied. The author of the text must have
- * the right to propose it: otherwise somebody without rights could submit a reviewer's text as
- * their own, and that reviewer's approval would count. */
-static void look_at_approvals(struct change_set *c, struct draft *d, const struct kv *kv,
-                              struct arena *arena)
+/* Checks the approvals, and adds compares so that they still exist when the transaction is applied.
+ * The draft's author must have permission to propose it. Otherwise an unprivileged user could
+ * submit a reviewer's text as their own, and that reviewer's approval would count. */
+static void check_approvals(struct change_set *c, struct draft *d, const struct kv *kv,
+                            struct arena *arena)
 {
     const struct draft_event *approvals[DRAFT_EVENTS_MAX];
     struct draft_need g = draft_need(c, kv, arena);
@@ -401,44 +402,46 @@ static void look_at_approvals(struct change_set *c, struct draft *d, const struc
     size_t given = draft_approvals(c, kv, d, g.author_too, approvals);
     c->consent->approvals = (int64_t)given;
     if ((int64_t)given < g.approvals)
-        approvals_fault(c, given, &g, arena);
+        add_approvals_error(c, given, &g, arena);
     else if (g.approvals && !g.author_too &&
              (draft_may_read(c, author, arena) != ERR_OK || draft_may_propose(c, author) != ERR_OK))
-        fault(c, ERR_DRAFT_STATE, "who wrote it may not propose it (any more): propose it anew");
+        add_error(c, ERR_DRAFT_STATE,
+                  "who wrote it may not propose it (any more): propose it anew");
     for (int64_t i = 0; i < g.approvals && i < (int64_t)given; i++)
-        add_guard(c, arena_copy(arena, kv_key(approvals[i]->stands)), approvals[i]->stands);
+        add_compare(c, arena_copy(arena, kv_key(approvals[i]->stands)), approvals[i]->stands);
 }
 
-/* Reads the items, and adds a fault for everything that keeps the draft from being published. */
-static void look_at(struct change_set *c, struct draft *d, const struct kv *kv, struct arena *arena)
+/* Parses the items, and records an error for everything that prevents publishing the draft. */
+static void check_publishable(struct change_set *c, struct draft *d, const struct kv *kv,
+                              struct arena *arena)
 {
     draft_items(c, d, arena);
     draft_events(kv, d, arena);
-    must(c, draft_may_publish(c));
+    add_error_if_failed(c, draft_may_publish(c));
     if (d->state == DRAFT_PUBLISHED || d->state == DRAFT_REJECTED)
-        fault(c, ERR_DRAFT_STATE, "it is published, or rejected: it can be proposed anew");
+        add_error(c, ERR_DRAFT_STATE, "it is published, or rejected: it can be proposed anew");
     for (size_t i = 0; i < c->n && i < d->base->n; i++)
         if (draft_moved(d, i, kv, &c->items[i]))
             change_fault(c, ERR_CONFLICT, c->items[i].pointer,
                          "it was changed since this was proposed");
-    look_at_approvals(c, d, kv, arena);
+    check_approvals(c, d, kv, arena);
 }
 
 static void publish(struct change_set *c, struct draft *d, const struct kv *kv, struct arena *arena)
 {
-    look_at(c, d, kv, arena);
+    check_publishable(c, d, kv, arena);
     change_settle(c, kv, arena);
-    guard_draft(c, d, arena);
+    require_draft_unchanged(c, d, arena);
     put_state(c, d, DRAFT_PUBLISHED, 0, SPAN_NONE, arena);
 }
 
 void draft_roll(struct change_set *c, struct draft *d, const struct kv *kv, int64_t rollout,
                 struct arena *arena)
 {
-    look_at(c, d, kv, arena);
+    check_publishable(c, d, kv, arena);
     if (d->state == DRAFT_ROLLING)
-        fault(c, ERR_DRAFT_STATE, "it is being rolled out already");
-    guard_draft(c, d, arena);
+        add_error(c, ERR_DRAFT_STATE, "it is being rolled out already");
+    require_draft_unchanged(c, d, arena);
     put_state(c, d, DRAFT_ROLLING, 0, arena_format_span(arena, "rollout %lld", (long long)rollout),
               arena);
 }
@@ -455,16 +458,16 @@ static void schedule(struct change_set *c, struct draft *d, const struct kv *kv,
                      struct arena *arena)
 {
     struct buf b;
-    look_at(c, d, kv, arena);
+    check_publishable(c, d, kv, arena);
     c->n = 0;
     if (c->draft->at_ms <= c->now_ms)
         change_fault(c, ERR_BAD_REQUEST, SPAN("/at"), "must be later than now");
-    guard_draft(c, d, arena);
+    require_draft_unchanged(c, d, arena);
     put_state(c, d, DRAFT_SCHEDULED, c->draft->at_ms, SPAN_NONE, arena);
     buf_open(&b, arena->alloc);
     buf_text(&b, "{}");
     if (d->state == DRAFT_SCHEDULED && d->at_ms == c->draft->at_ms) {
-        c->n_ops = 0; /* so it is already */
+        c->n_ops = 0; /* already scheduled for this time */
         buf_close(&b);
         return;
     }
@@ -476,10 +479,10 @@ static void review(struct change_set *c, struct draft *d, const struct kv *kv, b
 {
     draft_items(c, d, arena);
     if (d->state != DRAFT_OPEN && d->state != DRAFT_FAILED && d->state != DRAFT_SCHEDULED)
-        fault(c, ERR_DRAFT_STATE, "it is published or rejected already");
-    must(c, draft_may_review(c, SPAN_NONE));
+        add_error(c, ERR_DRAFT_STATE, "it is published or rejected already");
+    add_error_if_failed(c, draft_may_review(c, SPAN_NONE));
     c->n = 0;
-    guard_draft(c, d, arena);
+    require_draft_unchanged(c, d, arena);
     put_event(c, d, kv, good ? "approve" : "reject", c->draft->text, arena);
     if (!good)
         put_state(c, d, DRAFT_REJECTED, 0, SPAN_NONE, arena);
@@ -488,17 +491,17 @@ static void review(struct change_set *c, struct draft *d, const struct kv *kv, b
 static void comment(struct change_set *c, struct draft *d, struct arena *arena)
 {
     draft_items(c, d, arena);
-    must(c, draft_may_read(c, SPAN_NONE, arena));
+    add_error_if_failed(c, draft_may_read(c, SPAN_NONE, arena));
     c->n = 0;
 }
 
 static void cancel(struct change_set *c, const struct draft *d, struct arena *arena)
 {
     if (d->state != DRAFT_SCHEDULED) {
-        fault(c, ERR_DRAFT_STATE, "it is not scheduled");
+        add_error(c, ERR_DRAFT_STATE, "it is not scheduled");
         return;
     }
-    guard_draft(c, d, arena);
+    require_draft_unchanged(c, d, arena);
     add_delete(c, due_key(arena, d->at_ms, d->id));
     add_delete(c, draft_key(arena, d->id, "/state"));
 }
@@ -507,8 +510,8 @@ static void remove_draft(struct change_set *c, const struct draft *d, struct are
 {
     struct kv_op all = { .type = KV_OP_DELETE };
     all.del.key = draft_key(arena, d->id, "");
-    all.del.range_end = draft_key(arena, d->id, "0"); /* behind all with a slash */
-    guard_draft(c, d, arena);
+    all.del.range_end = draft_key(arena, d->id, "0"); /* '0' sorts right after '/' */
+    require_draft_unchanged(c, d, arena);
     add_op(c, all);
     if (d->state == DRAFT_SCHEDULED)
         add_delete(c, due_key(arena, d->at_ms, d->id));
@@ -523,7 +526,7 @@ static void change_draft(struct change_set *c, struct draft *d, const struct kv 
         comment(c, d, arena);
         draft_events(kv, d, arena);
         events = d->n_events;
-        guard_draft(c, d, arena);
+        require_draft_unchanged(c, d, arena);
         put_event(c, d, kv, "comment", c->draft->text, arena);
         break;
     case DRAFT_APPROVE:
@@ -539,11 +542,11 @@ static void change_draft(struct change_set *c, struct draft *d, const struct kv 
         schedule(c, d, kv, arena);
         break;
     case DRAFT_CANCEL:
-        must(c, draft_may_alter(c, kv, d, arena));
+        add_error_if_failed(c, draft_may_alter(c, kv, d, arena));
         cancel(c, d, arena);
         break;
     case DRAFT_DELETE:
-        must(c, draft_may_alter(c, kv, d, arena));
+        add_error_if_failed(c, draft_may_alter(c, kv, d, arena));
         remove_draft(c, d, arena);
         break;
     case DRAFT_LIST:
@@ -553,7 +556,7 @@ static void change_draft(struct change_set *c, struct draft *d, const struct kv 
         UNREACHABLE("not a change of one that is there");
     }
     if (events >= DRAFT_EVENTS_MAX)
-        fault(c, ERR_DRAFT_STATE, "it has 200 comments and reviews, which is all it can have");
+        add_error(c, ERR_DRAFT_STATE, "it has 200 comments and reviews, which is all it can have");
     change_decide(c, arena, out);
 }
 
@@ -583,7 +586,7 @@ void draft_make(struct change_set *c, const struct kv *kv, struct arena *arena, 
         change_draft(c, &d, kv, arena, out);
 }
 
-/* ---- at its time ---- */
+/* ---- scheduled publication ---- */
 
 static bool due_read(struct span key, int64_t *at_ms, int64_t *id)
 {
@@ -609,7 +612,7 @@ const char *draft_due(struct change_set *c, const struct kv *kv, const struct kv
         d.state != DRAFT_SCHEDULED || d.at_ms != at_ms)
         return "there is no draft that is scheduled for this time";
     /* Edits through this API reset the state. A record that is newer than its state was written
-     * through another door, and whoever scheduled the draft has not seen it. */
+     * through another API, so the user who scheduled the draft has not seen it. */
     if (draft_is_later(d.record, d.state_key))
         return "it was edited after it was scheduled";
     *author = kv_author(kv, d.state_key);
@@ -628,7 +631,7 @@ void draft_due_failed(struct change_set *c, const struct kv *kv, const struct kv
     int64_t at_ms, id;
     if (due_read(kv_key(due), &at_ms, &id) && draft_find(kv, id, arena, &d) &&
         d.state == DRAFT_SCHEDULED && d.at_ms == at_ms) {
-        guard_draft(c, &d, arena);
+        require_draft_unchanged(c, &d, arena);
         put_state(c, &d, DRAFT_FAILED, 0, span_text(why), arena);
     } else {
         add_delete(c, kv_key(due));

@@ -2,7 +2,7 @@
 #include "base/check.h"
 #include "core/config/config_int.h"
 
-/* The draft's number in "confman/draft/<id>/state"; 0: it is another key. */
+/* Returns the id in "confman/draft/<id>/state", or 0 for any other key. */
 static int64_t id_of_state(struct span key)
 {
     struct span rest = span_from(key, keys_prefix(KEYS_DRAFT).len), state = SPAN("/state");
@@ -36,7 +36,7 @@ static void remove_txn(const struct kv_version *state, struct arena *arena, stru
                                  .number = state->mod_revision };
     all->type = KV_OP_DELETE;
     all->del.key = draft_key(arena, id, "");
-    all->del.range_end = draft_key(arena, id, "0"); /* behind all with a slash */
+    all->del.range_end = draft_key(arena, id, "0"); /* '0' sorts right after '/' */
     *out = (struct request){ .type = REQUEST_TXN };
     out->txn = (struct kv_txn){ .compares = same, .success = all, .n_compares = 1, .n_success = 1 };
 }
@@ -54,7 +54,7 @@ size_t drafts_old(const struct kv *kv, int64_t before_ms, size_t keep, struct ar
     for (size_t i = 0; i < found.n; i++)
         if (id_of_state(kv_key(found.items[i])) && is_done(found.items[i], arena))
             done[n_done++] = found.items[i];
-    for (size_t i = 0; i < n_done && n < max; i++) /* those proposed first come first */
+    for (size_t i = 0; i < n_done && n < max; i++) /* oldest proposal first */
         if (n_done - i > keep || kv_updated_ms(done[i]) < before_ms)
             remove_txn(done[i], arena, &out[n++]);
     return n;

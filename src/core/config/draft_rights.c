@@ -1,9 +1,9 @@
-/* Rights to drafts follow from the rights to the keys that a draft would change. Clients can write
- * the keys of drafts through any door, so what stands there gives nobody a right. */
+/* Permissions on drafts derive from permissions on the keys that a draft would change. Clients can
+ * write draft keys through any API, so the contents of those keys never grant a permission. */
 #include "base/check.h"
 #include "core/config/config_int.h"
 
-/* as: a user; empty: the caller. */
+/* Authorizes r for user `as`, or for the caller if `as` is empty. */
 static enum err permits(const struct config_world *w, struct span as, struct request *r)
 {
     if (!w->permits)
@@ -32,8 +32,8 @@ static bool may_delete(const struct change_set *c, struct span as, struct span k
     return permits(c->world, as, &r) == ERR_OK;
 }
 
-static bool has_right(const struct change_set *c, struct span as, struct span key,
-                      enum keys_name right)
+static bool has_permission(const struct change_set *c, struct span as, struct span key,
+                           enum keys_name right)
 {
     struct keys_room from, to;
     return keys_right(right, key, SPAN_NONE, UINT32_MAX, &from, &to) && may_put(c, as, from.key);
@@ -41,45 +41,45 @@ static bool has_right(const struct change_set *c, struct span as, struct span ke
 
 bool draft_may_approve_key(const struct config_world *world, struct span key)
 {
-    return has_right(&(struct change_set){ .world = world }, SPAN_NONE, key, KEYS_APPROVE);
+    return has_permission(&(struct change_set){ .world = world }, SPAN_NONE, key, KEYS_APPROVE);
 }
 
-static enum err may_all(const struct change_set *c, struct span as, enum keys_name right)
+static enum err authorize_all_keys(const struct change_set *c, struct span as, enum keys_name right)
 {
     bool may = true;
     for (size_t i = 0; i < c->n && may; i++) {
         struct span key = c->items[i].key;
-        may = (may_put(c, as, key) && may_delete(c, as, key)) || has_right(c, as, key, right);
+        may = (may_put(c, as, key) && may_delete(c, as, key)) || has_permission(c, as, key, right);
     }
     return may ? ERR_OK : ERR_PERMISSION_DENIED;
 }
 
 enum err draft_may_review(const struct change_set *c, struct span as)
 {
-    return may_all(c, as, KEYS_APPROVE);
+    return authorize_all_keys(c, as, KEYS_APPROVE);
 }
 
 enum err draft_may_publish(const struct change_set *c)
 {
-    return may_all(c, SPAN_NONE, KEYS_PUBLISH);
+    return authorize_all_keys(c, SPAN_NONE, KEYS_PUBLISH);
 }
 
 enum err draft_may_propose(const struct change_set *c, struct span as)
 {
     static const enum keys_name rights[] = { KEYS_PROPOSE, KEYS_APPROVE, KEYS_PUBLISH };
     struct span drafts = keys_prefix(KEYS_DRAFT);
-    drafts.len--; /* without its slash */
+    drafts.len--; /* drops the trailing slash */
     bool may = true, any = may_put(c, as, drafts);
     for (size_t i = 0; i < c->n && may && !any; i++) {
         struct span key = c->items[i].key;
         may = may_put(c, as, key) || may_delete(c, as, key);
         for (size_t k = 0; k < sizeof(rights) / sizeof(rights[0]) && !may; k++)
-            may = has_right(c, as, key, rights[k]);
+            may = has_permission(c, as, key, rights[k]);
     }
     return may ? ERR_OK : ERR_PERMISSION_DENIED;
 }
 
-/* A copy of the set with the draft's items instead of its own. */
+/* Returns a copy of the set that holds the draft's items instead of its own. */
 static struct change_set items_of(const struct change_set *set, const struct draft *d,
                                   struct arena *arena)
 {
@@ -108,17 +108,17 @@ enum err draft_may_alter(const struct change_set *c, const struct kv *kv, const 
                          struct arena *arena)
 {
     struct request who = { .type = REQUEST_TXN };
-    enum err e = permits(c->world, SPAN_NONE, &who); /* also tells who it is */
+    enum err e = permits(c->world, SPAN_NONE, &who); /* also fills in who.author */
     if (e != ERR_OK || (who.author.len && span_equal(who.author, kv_author(kv, d->record))))
         return e;
     struct change_set items = items_of(c, d, arena);
     return draft_may_review(&items, SPAN_NONE);
 }
 
-/* An approval counts for the edit that the reviewer saw. The number of the edit is not enough: it
- * begins at 1 again when another door deletes the key and puts it anew. So the approval must also
- * be newer than the record. */
-static bool is_of(const struct draft_event *v, const struct draft *d)
+/* An approval is valid only for the edit that the reviewer saw. Comparing edit numbers is not
+ * enough, because they restart at 1 if the key is deleted and recreated through another API. So the
+ * approval must also be newer than the record. */
+static bool is_for_current_edit(const struct draft_event *v, const struct draft *d)
 {
     return v->edit == kv_version(d->record) && draft_is_later(v->stands, d->record);
 }
@@ -130,7 +130,7 @@ size_t draft_approvals(const struct change_set *c, const struct kv *kv, const st
     struct span author = draft_author(kv, d->record);
     for (size_t i = 0; i < d->n_events; i++) {
         const struct draft_event *v = &d->events[i];
-        bool counts = span_is(v->type, "approve") && is_of(v, d) &&
+        bool counts = span_is(v->type, "approve") && is_for_current_edit(v, d) &&
                       (author_too || !span_equal(v->by, author));
         for (size_t k = 0; k < n && counts; k++)
             counts = !span_equal(given[k]->by, v->by);

@@ -1,11 +1,12 @@
-/* Environments: where a config is looked for, and which one an environment inherits from. */
+/* Environments: the keys of their configs and records, and inheritance between them. */
 #include "base/check.h"
 #include "base/format.h"
 #include "core/config/config_int.h"
 
 enum {
-    HEIRS_TOLD_MAX = 20,
-    RECORD_BYTES_MAX = 4096, /* A record is parsed for each read and each reference. */
+    CHILDREN_LISTED_MAX = 20,
+    /* Kept small, because a record is parsed for each read and each reference. */
+    RECORD_BYTES_MAX = 4096,
 };
 
 /* ---- keys ---- */
@@ -61,7 +62,7 @@ struct span environment_key(struct arena *arena, struct span name)
 
 /* ---- parents ---- */
 
-/* Clients can write this key through other doors; a record that makes no sense names no parent. */
+/* Clients can write this key through other APIs, so a malformed record means no parent. */
 struct span environment_parent(struct span record, struct arena *arena)
 {
     char why[JSONR_WHY_MAX];
@@ -164,7 +165,7 @@ bool environment_next(const struct kv *kv, struct span *from, struct arena *aren
 
 /* ---- records ---- */
 
-/* Whether the chain that begins at from would be a cycle or too long, if name had this parent. */
+/* True if the chain starting at `from` would be cyclic or too long if `name` had this parent. */
 static bool too_deep(const struct kv *kv, struct span from, struct span name, struct span parent,
                      struct arena *arena)
 {
@@ -181,9 +182,9 @@ struct kv_range environment_records(struct arena *arena)
     return all;
 }
 
-/* Fails when any record was written after this state. */
-static struct kv_compare *unchanged(const struct kv *kv, const struct kv_range *all,
-                                    struct arena *arena)
+/* Returns a compare that fails if any environment record is written after the current revision. */
+static struct kv_compare *records_unchanged_compare(const struct kv *kv, const struct kv_range *all,
+                                                    struct arena *arena)
 {
     struct kv_compare *guard = ARENA_NEW(arena, struct kv_compare);
     *guard = (struct kv_compare){ .key = all->key,
@@ -194,7 +195,7 @@ static struct kv_compare *unchanged(const struct kv *kv, const struct kv_range *
     return guard;
 }
 
-/* The depth was checked against all records, so none of them may have changed. */
+/* The depth is checked against all records, so the transaction requires that none has changed. */
 enum err environment_put(const struct kv *kv, struct span name, struct span parent,
                          struct arena *arena, struct kv_txn *out, const char **detail)
 {
@@ -224,15 +225,17 @@ enum err environment_put(const struct kv *kv, struct span name, struct span pare
     ops[0] = (struct kv_op){ .type = KV_OP_PUT, .put = { .key = key, .type = KV_JSON } };
     ops[0].put.value = arena_copy(arena, buf_all(&b));
     ops[1] = (struct kv_op){ .type = KV_OP_RANGE, .range = { .key = key } };
-    *out = (struct kv_txn){
-        .compares = unchanged(kv, &all, arena), .success = ops, .n_compares = 1, .n_success = 2
-    };
+    *out = (struct kv_txn){ .compares = records_unchanged_compare(kv, &all, arena),
+                            .success = ops,
+                            .n_compares = 1,
+                            .n_success = 2 };
     buf_close(&b);
     return ERR_OK;
 }
 
-/* Names the environments whose parent it is; NULL: there are none. */
-static const char *heirs_of(struct span name, const struct kv_range_result *r, struct arena *arena)
+/* Returns an error message that lists the environment's children, or NULL if it has none. */
+static const char *children_message(struct span name, const struct kv_range_result *r,
+                                    struct arena *arena)
 {
     struct buf b;
     size_t n = 0;
@@ -240,13 +243,13 @@ static const char *heirs_of(struct span name, const struct kv_range_result *r, s
     for (size_t i = 0; i < r->n; i++) {
         if (!span_equal(environment_parent(kv_value(r->items[i]), arena), name))
             continue;
-        if (n++ < HEIRS_TOLD_MAX) {
+        if (n++ < CHILDREN_LISTED_MAX) {
             buf_text(&b, n > 1 ? ", " : "");
             buf_span(&b, span_from(kv_key(r->items[i]), keys_prefix(KEYS_ENV).len));
         }
     }
-    if (n > HEIRS_TOLD_MAX)
-        buf_format(&b, " and %zu more", n - HEIRS_TOLD_MAX);
+    if (n > CHILDREN_LISTED_MAX)
+        buf_format(&b, " and %zu more", n - CHILDREN_LISTED_MAX);
     buf_text(&b, n == 1 ? " inherits from it" : " inherit from it");
     buf_text(&b, "; ?force=true takes it away all the same");
     const char *out = n ? arena_text(arena, buf_all(&b)) : NULL;
@@ -263,12 +266,13 @@ enum err environment_delete(const struct kv *kv, struct span name, bool forced, 
     enum err e = kv_range(kv, &all, arena, &r);
     CHECK(e == ERR_OK);
     bool there = kv_get(kv, environment_key(arena, name), 0) != NULL;
-    *detail = there && !forced ? heirs_of(name, &r, arena) : NULL;
+    *detail = there && !forced ? children_message(name, &r, arena) : NULL;
     if (*detail)
         return ERR_REFERRED;
     *ops = (struct kv_op){ .type = KV_OP_DELETE, .del = { .key = environment_key(arena, name) } };
-    *out = (struct kv_txn){
-        .compares = unchanged(kv, &all, arena), .success = ops, .n_compares = 1, .n_success = 1
-    };
+    *out = (struct kv_txn){ .compares = records_unchanged_compare(kv, &all, arena),
+                            .success = ops,
+                            .n_compares = 1,
+                            .n_success = 1 };
     return ERR_OK;
 }

@@ -1,3 +1,4 @@
+/* Tests environment names and the inheritance of configs. */
 #include "base/check.h"
 #include "base/test.h"
 #include "core/config/config_int.h"
@@ -23,7 +24,8 @@ static void put(struct kv *kv, struct span key, const char *value)
     kv_end(kv, &changes, &n);
 }
 
-/* From the nearest above that has it, and from nobody when it has one of its own. */
+/* A config is inherited from the nearest ancestor that has it, unless the environment has its
+ * own. */
 TEST(environment_inherits_from_the_nearest)
 {
     static const char *const chain[] = { "a", "b", "c", "d" };
@@ -39,7 +41,8 @@ TEST(environment_inherits_from_the_nearest)
         (void)snprintf(parent, sizeof(parent), "{\"parent\":\"%s\"}", chain[i + 1]);
         put(kv, environment_key(&arena, span_text(chain[i])), parent);
     }
-    for (int nearest = 3; nearest >= 0; nearest--) { /* one more of them has it each time */
+    /* Each pass adds the config to a nearer environment. */
+    for (int nearest = 3; nearest >= 0; nearest--) {
         put(kv, config_key(&arena, span_text(chain[nearest]), SPAN("k")), "1");
         for (int from = 0; from < 4; from++)
             EXPECT(environment_inherits(kv, SPAN("a"), span_text(chain[from]), SPAN("k"), &arena) ==

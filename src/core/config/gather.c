@@ -1,24 +1,24 @@
-/* What a change of any size comes to, worked out and judged in steps: the state may change between
- * two of them, so nothing of it is kept, and each step goes on from a key. */
+/* Plans and validates a change set of any size incrementally. The store can change between steps,
+ * so no pointers into it are kept, and each step resumes from a key. */
 #include <stdio.h>
 #include "base/check.h"
 #include "core/config/config_int.h"
 
-enum { PAGE_KEYS = 500, SAID_MAX = 500 };
+enum { PAGE_KEYS = 500, MESSAGE_MAX = 500 };
 
 struct gather {
     struct change_set *c;
     struct arena *arena, scratch;
-    size_t at;        /* of the items of a file, the scopes, or the steps that are undone */
-    struct span from; /* the walk goes on there; empty: at its begin */
-    struct buf place; /* where from stands */
-    bool walks;       /* a file was compared; now, what it does not have */
-    size_t n_given;   /* items of the file */
+    size_t at;        /* index of the next import item or rollback scope */
+    struct span from; /* key at which the scan resumes; empty at the start */
+    struct buf place; /* storage for `from` */
+    bool walks;       /* the file has been compared; now scanning for keys that it lacks */
+    size_t n_given;   /* number of items in the file */
     size_t bytes;
-    struct kv_txn all; /* all of it, as one transaction that is never written */
+    struct kv_txn all; /* all changes as one transaction, used only for validation */
     struct review *review;
-    int64_t undone_revision; /* of the step that is looked at */
-    const struct kv *kv;     /* of this step */
+    int64_t undone_revision; /* revision of the batch step being undone */
+    const struct kv *kv;     /* valid only during the current step */
     enum err err;
 };
 
@@ -42,14 +42,14 @@ void gather_close(struct gather *g)
     buf_close(&g->place);
 }
 
-static void goes_on(struct gather *g, struct span key)
+static void set_cursor(struct gather *g, struct span key)
 {
     buf_reset(&g->place);
     buf_span(&g->place, key);
     g->from = buf_all(&g->place);
 }
 
-static void add(struct gather *g, struct span key, const struct kv_version *was, bool there)
+static void add_change(struct gather *g, struct span key, const struct kv_version *was, bool there)
 {
     struct change *x = change_add(g->c, g->arena);
     x->key = arena_copy(g->arena, key);
@@ -67,9 +67,9 @@ static bool equal(const struct kv_version *a, const struct kv_version *b)
     return a == b || (a && b && a->type == b->type && span_equal(kv_value(a), kv_value(b)));
 }
 
-/* ---- a file ---- */
+/* ---- imports ---- */
 
-static bool compare_some(struct gather *g, size_t budget)
+static bool compare_file_step(struct gather *g, size_t budget)
 {
     struct change_set *c = g->c;
     for (; g->at < g->n_given && budget; g->at++, budget--) {
@@ -86,8 +86,8 @@ static bool compare_some(struct gather *g, size_t budget)
     return g->at < g->n_given;
 }
 
-/* The place of the first item of the file that is not before the key. */
-static size_t given_at(const struct gather *g, struct span key)
+/* Returns the index of the first item of the file whose key is not less than `key`. */
+static size_t find_file_item(const struct gather *g, struct span key)
 {
     size_t low = 0, high = g->n_given;
     while (low < high) {
@@ -100,7 +100,7 @@ static size_t given_at(const struct gather *g, struct span key)
     return low;
 }
 
-static bool remove_some(struct gather *g)
+static bool remove_missing_step(struct gather *g)
 {
     struct span all = import_scope(g->c, &g->scratch);
     struct kv_page page;
@@ -108,31 +108,31 @@ static bool remove_some(struct gather *g)
                      kv_revision(g->kv), PAGE_KEYS, &g->scratch, &page);
     if (g->err != ERR_OK)
         return false;
-    size_t at = page.n ? given_at(g, kv_key(page.items[0])) : 0;
+    size_t at = page.n ? find_file_item(g, kv_key(page.items[0])) : 0;
     for (size_t i = 0; i < page.n; i++) {
         struct span key = kv_key(page.items[i]);
         while (at < g->n_given && span_compare(g->c->items[at].key, key) < 0)
             at++;
         if (at == g->n_given || !span_equal(g->c->items[at].key, key))
-            add(g, key, NULL, true);
+            add_change(g, key, NULL, true);
     }
-    goes_on(g, page.next);
+    set_cursor(g, page.next);
     return !page.over;
 }
 
-static bool import_some(struct gather *g, size_t budget)
+static bool import_step(struct gather *g, size_t budget)
 {
-    if (!g->walks && compare_some(g, budget))
+    if (!g->walks && compare_file_step(g, budget))
         return true;
     bool first = !g->walks;
     g->walks = true;
-    return g->c->import->replace && (first || remove_some(g));
+    return g->c->import->replace && (first || remove_missing_step(g));
 }
 
-/* ---- back to a revision ---- */
+/* ---- rollback to a revision ---- */
 
-static void differ(struct gather *g, const struct kv_page *then, const struct kv_page *now,
-                   struct span until)
+static void diff_pages(struct gather *g, const struct kv_page *then, const struct kv_page *now,
+                       struct span until)
 {
     for (size_t i = 0, k = 0; i < then->n || k < now->n;) {
         const struct kv_version *x = i < then->n ? then->items[i] : NULL;
@@ -142,14 +142,14 @@ static void differ(struct gather *g, const struct kv_page *then, const struct kv
         if (span_compare(key, until) >= 0)
             break;
         if (!equal(order <= 0 ? x : NULL, order >= 0 ? y : NULL))
-            add(g, key, order <= 0 ? x : NULL, order >= 0);
+            add_change(g, key, order <= 0 ? x : NULL, order >= 0);
         i += order <= 0;
         k += order >= 0;
     }
 }
 
-/* Two pages, of then and now; what lies before the end of both can be compared. */
-static bool rollback_some(struct gather *g)
+/* Reads one page of old keys and one of current keys, and compares the range that both cover. */
+static bool rollback_step(struct gather *g)
 {
     struct change_set *c = g->c;
     struct span scope = c->scopes[g->at], end = kv_prefix_end(scope, &g->scratch);
@@ -164,22 +164,22 @@ static bool rollback_some(struct gather *g)
         until = then.next;
     if (!now.over && span_compare(now.next, until) < 0)
         until = now.next;
-    differ(g, &then, &now, until);
+    diff_pages(g, &then, &now, until);
     if (!then.over || !now.over) {
-        goes_on(g, until);
+        set_cursor(g, until);
         return true;
     }
     g->from = SPAN_NONE;
     return ++g->at < c->n_scopes;
 }
 
-/* ---- back to before a batch ---- */
+/* ---- undoing a batch ---- */
 
-static void conflict(struct gather *g, struct span key)
+static void add_conflict_error(struct gather *g, struct span key)
 {
     struct span environment = SPAN_NONE, name;
     enum link_kind kind = LINK_CONFIG;
-    char text[SAID_MAX];
+    char text[MESSAGE_MAX];
     bool known = link_of_key(key, &kind, &environment, &name);
     if (!known || !name.len)
         name = key;
@@ -200,9 +200,9 @@ static void undo_key(void *context, struct span key, bool deleted)
         return;
     bool own = deleted ? !now : now && now->mod_revision == g->undone_revision;
     if (!own && !g->c->consent->forced)
-        conflict(g, key);
+        add_conflict_error(g, key);
     else
-        add(g, key, was, now != NULL);
+        add_change(g, key, was, now != NULL);
 }
 
 static bool may_undo(struct gather *g)
@@ -217,7 +217,7 @@ static bool may_undo(struct gather *g)
     return g->err == ERR_OK && !g->c->n_faults;
 }
 
-static bool undo_some(struct gather *g)
+static bool undo_step(struct gather *g)
 {
     struct kv_range all = batch_range(BATCH_DONE_KEYS, g->c->undoes, &g->scratch);
     struct kv_page page;
@@ -232,18 +232,18 @@ static bool undo_some(struct gather *g)
     }
     if (g->err != ERR_OK)
         return false;
-    goes_on(g, page.next);
+    set_cursor(g, page.next);
     return !page.over;
 }
 
-/* ---- all of it ---- */
+/* ---- running the steps ---- */
 
 enum err gather_step(struct gather *g, const struct kv *kv, size_t budget, bool *more)
 {
     const struct change_set *c = g->c;
     g->kv = kv;
     g->err = ERR_OK;
-    *more = c->import ? import_some(g, budget) : c->undoes ? undo_some(g) : rollback_some(g);
+    *more = c->import ? import_step(g, budget) : c->undoes ? undo_step(g) : rollback_step(g);
     arena_reset(&g->scratch);
     if (g->err == ERR_OK && c->n_faults == CHANGE_FAULTS_MAX)
         *more = false;
@@ -254,7 +254,8 @@ enum err gather_step(struct gather *g, const struct kv *kv, size_t budget, bool 
 void gather_arrange(struct gather *g)
 {
     struct change_set *c = g->c;
-    const struct change_set plain = { .n = 0 }; /* reasons are not judged */
+    /* Has no change log, since those are not validated. */
+    const struct change_set plain = { .n = 0 };
     size_t kept = 0;
     for (size_t i = 0; i < c->n; i++)
         if (!c->items[i].same)
@@ -268,9 +269,10 @@ void gather_arrange(struct gather *g)
     g->at = 0;
 }
 
-/* Rights first: who may not write learns nothing of schemas. A plan tells what flags were, which
- * nobody has asked for yet: see rest_read_import. */
-static enum err may_write(const struct gather *g, size_t budget)
+/* Permissions are checked first, so that an unauthorized caller learns nothing about schemas. The
+ * plan of a flag import reveals the old flags, and read permission for them has not been checked
+ * yet (see rest_read_import). */
+static enum err authorize_step(const struct gather *g, size_t budget)
 {
     const struct config_world *world = g->c->world;
     size_t left = g->all.n_success - g->at, n = left < budget ? left : budget;
@@ -291,7 +293,7 @@ static enum err may_write(const struct gather *g, size_t budget)
 enum err gather_judge(struct gather *g, const struct kv *kv, size_t budget,
                       struct config_faults *faults, bool *more)
 {
-    enum err e = may_write(g, budget);
+    enum err e = authorize_step(g, budget);
     *more = false;
     if (e != ERR_OK)
         return e;

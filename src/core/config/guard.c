@@ -1,122 +1,126 @@
-/* Guards: how large a value may be, how many configs one transaction may delete, and who has to
- * agree before any is changed. */
+/* Guards: rules that limit the size of a value and the share of configs that one transaction can
+ * delete, and that require approvals or a rollout for a change. */
 #include "base/check.h"
 #include "core/config/config_int.h"
 #include "core/rollout/rollout.h"
 
-struct reading {
+struct guard_parser {
     struct arena *arena;
-    void (*wrong)(void *context, struct span pointer, const char *why);
+    void (*report_error)(void *context, struct span pointer, const char *why);
     void *context;
     bool good;
 };
 
-static void wrong(struct reading *r, const struct jdoc *at, const char *why)
+static void report_error(struct guard_parser *r, const struct jdoc *at, const char *why)
 {
     struct buf b;
     buf_open(&b, r->arena->alloc);
     jdoc_pointer(at, &b);
     r->good = false;
-    r->wrong(r->context, arena_take(r->arena, &b), why);
+    r->report_error(r->context, arena_take(r->arena, &b), why);
 }
 
-/* ---- members ---- */
+/* ---- parsing ---- */
 
-static void take_number(struct reading *r, const struct jdoc *v, int64_t max, int64_t *out,
-                        const char *why)
+static void parse_number(struct guard_parser *r, const struct jdoc *v, int64_t max, int64_t *out,
+                         const char *why)
 {
     if (v->type != JDOC_NUMBER || !jdoc_decimal_count(jdoc_decimal(v->text), out) || *out > max)
-        wrong(r, v, why);
+        report_error(r, v, why);
 }
 
-static void take_bytes(struct reading *r, const struct jdoc *v, struct guard *out)
+static void parse_max_bytes(struct guard_parser *r, const struct jdoc *v, struct guard *out)
 {
-    take_number(r, v, INT32_MAX, &out->value_bytes_max, "must be a number of bytes, 0 or more");
+    parse_number(r, v, INT32_MAX, &out->value_bytes_max, "must be a number of bytes, 0 or more");
 }
 
-static void take_percent(struct reading *r, const struct jdoc *v, struct guard *out)
+static void parse_max_percent(struct guard_parser *r, const struct jdoc *v, struct guard *out)
 {
-    take_number(r, v, 100, &out->deleted_percent_max, "must be a whole number from 0 to 100");
+    parse_number(r, v, 100, &out->deleted_percent_max, "must be a whole number from 0 to 100");
 }
 
-static void take_approvals(struct reading *r, const struct jdoc *v, struct guard *out)
+static void parse_approvals(struct guard_parser *r, const struct jdoc *v, struct guard *out)
 {
-    take_number(r, v, GUARD_APPROVALS_MAX, &out->approvals, "must be a number from 0 to 10");
+    parse_number(r, v, GUARD_APPROVALS_MAX, &out->approvals, "must be a number from 0 to 10");
 }
 
-static void take_author(struct reading *r, const struct jdoc *v, struct guard *out)
+static void parse_author_may_approve(struct guard_parser *r, const struct jdoc *v,
+                                     struct guard *out)
 {
     out->author_may_approve = v->truth;
     if (v->type != JDOC_BOOL)
-        wrong(r, v, "must be true or false");
+        report_error(r, v, "must be true or false");
 }
 
-static void take_environments(struct reading *r, const struct jdoc *v, struct guard *out)
+static void parse_environments(struct guard_parser *r, const struct jdoc *v, struct guard *out)
 {
     out->environments = v;
     if (v->type != JDOC_ARRAY || !v->n) {
-        wrong(r, v, "must be a list of names of environments");
+        report_error(r, v, "must be a list of names of environments");
         return;
     }
     for (uint32_t i = 0; i < v->n; i++)
         if (v->items[i].type != JDOC_STRING || !environment_name(v->items[i].text))
-            wrong(r, &v->items[i], ENVIRONMENT_RULE);
+            report_error(r, &v->items[i], ENVIRONMENT_RULE);
 }
 
-static void take_rollout(struct reading *r, const struct jdoc *v, struct guard *out)
+static void parse_rollout(struct guard_parser *r, const struct jdoc *v, struct guard *out)
 {
     struct rollout_plan plan;
     rollout_plan_defaults(&plan);
     out->names_rollout = true;
     out->rollout = v->type == JDOC_OBJECT || v->truth ? v : NULL;
     if (v->type != JDOC_OBJECT && v->type != JDOC_BOOL)
-        wrong(r, v, "must be true, false or the plan of a rollout");
+        report_error(r, v, "must be true, false or the plan of a rollout");
     for (uint32_t i = 0; v->type == JDOC_OBJECT && i < v->n; i++) {
         const char *why = rollout_plan_take(&plan, &v->items[i], r->arena);
         if (why)
-            wrong(r, &v->items[i], why);
+            report_error(r, &v->items[i], why);
     }
     out->names_reporters = plan.reporters != NULL;
 }
 
 static const struct {
     const char *name;
-    void (*take)(struct reading *r, const struct jdoc *v, struct guard *out);
-} members[] = { { "max_value_bytes", take_bytes }, { "max_deleted_percent", take_percent },
-                { "approvals", take_approvals },   { "author_may_approve", take_author },
-                { "rollout", take_rollout },       { "environments", take_environments } };
+    void (*parse)(struct guard_parser *r, const struct jdoc *v, struct guard *out);
+} members[] = {
+    { "max_value_bytes", parse_max_bytes }, { "max_deleted_percent", parse_max_percent },
+    { "approvals", parse_approvals },       { "author_may_approve", parse_author_may_approve },
+    { "rollout", parse_rollout },           { "environments", parse_environments }
+};
 
-static void take_member(struct reading *r, const struct jdoc *v, struct guard *out)
+static void parse_field(struct guard_parser *r, const struct jdoc *v, struct guard *out)
 {
     for (size_t i = 0; i < sizeof(members) / sizeof(members[0]); i++)
         if (span_is(v->name, members[i].name)) {
-            members[i].take(r, v, out);
+            members[i].parse(r, v, out);
             return;
         }
-    wrong(r, v,
-          "is not known; known are max_value_bytes, max_deleted_percent, approvals, "
-          "author_may_approve, rollout and environments");
+    report_error(r, v,
+                 "is not known; known are max_value_bytes, max_deleted_percent, approvals, "
+                 "author_may_approve, rollout and environments");
 }
 
 bool guard_read(struct span text, struct arena *arena, struct guard *out,
-                void (*tell)(void *context, struct span pointer, const char *why), void *context)
+                void (*on_error)(void *context, struct span pointer, const char *why),
+                void *context)
 {
-    struct reading r = { arena, tell, context, true };
+    struct guard_parser r = { arena, on_error, context, true };
     struct jdoc_fault fault;
     struct jdoc *doc;
     *out = guard_none;
     if (text.len > GUARD_BYTES_MAX || jdoc_read(text, arena, &doc, &fault) != ERR_OK) {
-        tell(context, SPAN_NONE, "must be JSON of 4096 bytes at most");
+        on_error(context, SPAN_NONE, "must be JSON of 4096 bytes at most");
         return false;
     }
     if (doc->type != JDOC_OBJECT)
-        wrong(&r, doc, "must be an object");
+        report_error(&r, doc, "must be an object");
     for (uint32_t i = 0; doc->type == JDOC_OBJECT && i < doc->n; i++)
-        take_member(&r, &doc->items[i], out);
+        parse_field(&r, &doc->items[i], out);
     return r.good;
 }
 
-/* ---- of a config ---- */
+/* ---- the guards of a config ---- */
 
 const struct guard guard_none = { .value_bytes_max = -1, .deleted_percent_max = -1 };
 
@@ -128,7 +132,7 @@ bool guard_is_of(const struct guard *g, struct span environment)
     return listed;
 }
 
-static void nobody(void *context, struct span pointer, const char *why)
+static void ignore_error(void *context, struct span pointer, const char *why)
 {
     (void)context, (void)pointer, (void)why;
 }
@@ -141,7 +145,7 @@ void guard_find(const struct kv *kv, struct span environment, struct span key, s
     while (rule_next(&walk)) {
         struct guard g;
         const struct kv_version *v = rule_at(kv, KEYS_GUARD, walk.name, arena);
-        if (!v || !guard_read(kv_value(v), arena, &g, nobody, NULL) ||
+        if (!v || !guard_read(kv_value(v), arena, &g, ignore_error, NULL) ||
             !guard_is_of(&g, environment) || !g.approvals)
             continue;
         out->author_may_approve =
@@ -159,14 +163,14 @@ const struct jdoc *guard_rollout(const struct kv *kv, struct span full, struct a
     while (!jdoc_is(found, JDOC_OBJECT) && rule_next(&walk)) {
         struct guard g;
         const struct kv_version *v = rule_at(kv, KEYS_GUARD, walk.name, arena);
-        if (v && guard_read(arena_copy(arena, kv_value(v)), arena, &g, nobody, NULL) &&
+        if (v && guard_read(arena_copy(arena, kv_value(v)), arena, &g, ignore_error, NULL) &&
             guard_is_of(&g, environment) && g.rollout)
             found = g.rollout;
     }
     return found;
 }
 
-/* ---- what one transaction deletes ---- */
+/* ---- deletion limits ---- */
 
 struct guard_count {
     struct span environment, name;

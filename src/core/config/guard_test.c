@@ -1,3 +1,4 @@
+/* Tests the parsing of guards and how several guards of one config combine. */
 #include "base/check.h"
 #include "base/test.h"
 #include "core/config/config_int.h"
@@ -14,7 +15,8 @@ static void put(struct kv *kv, struct arena *arena, const char *name, const char
     kv_end(kv, &changes, &n);
 }
 
-/* All guards of a config hold together: the most approvals, and the author only if all let him. */
+/* Guards combine: the highest approval count wins, and the author counts only if all guards allow
+ * it. */
 TEST(guard_strictest_of_all_holds)
 {
     struct alloc heap;
@@ -41,13 +43,13 @@ TEST(guard_strictest_of_all_holds)
     EXPECT(heap.used == 0);
 }
 
-static void told(void *context, struct span pointer, const char *why)
+static void count_error(void *context, struct span pointer, const char *why)
 {
     (void)pointer, (void)why;
     ++*(int *)context;
 }
 
-/* The largest number that each member takes, and the next one. */
+/* Each numeric field accepts its maximum and rejects the maximum plus one. */
 TEST(guard_numbers_have_bounds)
 {
     static const struct {
@@ -67,7 +69,7 @@ TEST(guard_numbers_have_bounds)
             int faults = 0;
             (void)snprintf(text, sizeof(text), "{\"%s\":%lld}", table[i].name,
                            (long long)table[i].most + more);
-            EXPECT(guard_read(span_text(text), &arena, &g, told, &faults) == !more);
+            EXPECT(guard_read(span_text(text), &arena, &g, count_error, &faults) == !more);
             EXPECT(faults == more);
         }
     arena_close(&arena);

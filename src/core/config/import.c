@@ -1,16 +1,18 @@
-/* Import: a tree of names and values, as changes of an environment's configs. */
+/* Converts an imported document of names and values into changes to an environment's configs or
+ * flags. */
 #include "base/check.h"
 #include "base/format.h"
 #include "core/config/config_int.h"
 
-struct importing {
+struct importer {
     struct change_set *c;
     const struct import *m;
     struct arena *arena;
     struct buf name;
 };
 
-/* Exports write binary values as {"$bytes": "base64"}. NULL: it is another value. */
+/* Exports write binary values as {"$bytes": "base64"}. Returns the string, or NULL for other
+ * values. */
 static const struct jdoc *bytes_in(const struct jdoc *v)
 {
     const struct jdoc *inner =
@@ -30,8 +32,8 @@ static bool is_text(uint8_t type)
     return type == KV_STRING || type == KV_BYTES;
 }
 
-/* Whether a text, read as JSON (NULL: it is none), is of that type. */
-static bool fits(uint8_t type, const struct jdoc *given)
+/* True if `given`, a string parsed as JSON (NULL if that failed), is a valid value of this type. */
+static bool matches_type(uint8_t type, const struct jdoc *given)
 {
     return given && (type == KV_JSON || (type == KV_NUMBER && given->type == JDOC_NUMBER) ||
                      (type == KV_BOOLEAN && given->type == JDOC_BOOL));
@@ -53,12 +55,12 @@ void import_keep(const struct import *m, const struct kv *kv, struct change *x, 
             return;
         x->value = arena_copy(arena, is);
         x->type = now->type;
-    } else if (!text && m->texts && fits(now->type, tree_of(x->value, arena))) {
+    } else if (!text && m->texts && matches_type(now->type, tree_of(x->value, arena))) {
         x->type = now->type;
     }
 }
 
-static struct span pointer_of(const struct importing *i, const struct jdoc *v)
+static struct span pointer_of(const struct importer *i, const struct jdoc *v)
 {
     struct buf b;
     buf_open(&b, i->arena->alloc);
@@ -66,7 +68,7 @@ static struct span pointer_of(const struct importing *i, const struct jdoc *v)
     return arena_take(i->arena, &b);
 }
 
-static void take_value(struct importing *i, const struct jdoc *v)
+static void import_value(struct importer *i, const struct jdoc *v)
 {
     static const struct jdoc of_bytes = { .type = JDOC_STRING,
                                           .text = { (const uint8_t *)"bytes", 5 } };
@@ -74,7 +76,7 @@ static void take_value(struct importing *i, const struct jdoc *v)
     const struct jdoc *bytes = bytes_in(v);
     struct change *x = change_add(c, i->arena);
     const char *at, *detail = config_key_fault(buf_all(&i->name));
-    /* A name that is too long is cut: every value below it would hold a copy. */
+    /* An overlong name is truncated, because every value nested under it would hold a copy. */
     struct span name =
         span_of(i->name.data, i->name.len > CONFIG_KEY_MAX ? CONFIG_KEY_MAX : i->name.len);
     x->pointer = pointer_of(i, v);
@@ -86,8 +88,8 @@ static void take_value(struct importing *i, const struct jdoc *v)
     x->key = config_key(i->arena, c->environment, name);
 }
 
-/* With "nested", the names of nested objects joined by slashes make the key. */
-static void take_members(struct importing *i, const struct jdoc *object)
+/* With "nested", the key is the names of the nested objects joined by slashes. */
+static void import_object(struct importer *i, const struct jdoc *object)
 {
     size_t at = i->name.len;
     for (uint32_t k = 0; k < object->n && i->c->n_faults < CHANGE_FAULTS_MAX; k++) {
@@ -95,9 +97,9 @@ static void take_members(struct importing *i, const struct jdoc *object)
         buf_span(&i->name, v->name);
         if (i->m->nested && v->type == JDOC_OBJECT && v->n && !bytes_in(v)) {
             buf_u8(&i->name, '/');
-            take_members(i, v);
+            import_object(i, v);
         } else {
-            take_value(i, v);
+            import_value(i, v);
         }
         i->name.len = at;
     }
@@ -105,7 +107,7 @@ static void take_members(struct importing *i, const struct jdoc *object)
 
 /* ---- flags ---- */
 
-static void take_flag(struct importing *i, const struct jdoc *v, struct arena *scratch)
+static void import_flag(struct importer *i, const struct jdoc *v, struct arena *scratch)
 {
     struct change *x = change_add(i->c, i->arena);
     const char *detail = flag_name_fault(v->name);
@@ -118,7 +120,7 @@ static void take_flag(struct importing *i, const struct jdoc *v, struct arena *s
         change_fault(i->c, ERR_BAD_REQUEST, x->pointer, arena_text(i->arena, span_text(detail)));
 }
 
-static void take_shared(struct importing *i, const struct jdoc *v, struct arena *scratch)
+static void import_shared_rules(struct importer *i, const struct jdoc *v, struct arena *scratch)
 {
     struct change *x = change_add(i->c, i->arena);
     struct jsonw w;
@@ -138,7 +140,7 @@ static void take_shared(struct importing *i, const struct jdoc *v, struct arena 
         change_fault(i->c, ERR_BAD_REQUEST, x->pointer, arena_text(i->arena, span_text(detail)));
 }
 
-static void take_flags(struct importing *i)
+static void import_flags(struct importer *i)
 {
     const struct jdoc *file = i->m->document, *flags = jdoc_member(file, SPAN("flags"));
     const struct jdoc *shared = jdoc_member(file, SPAN("$evaluators"));
@@ -150,15 +152,15 @@ static void take_flags(struct importing *i)
     }
     arena_open(&scratch, i->arena->alloc);
     for (uint32_t k = 0; k < flags->n; k++) {
-        take_flag(i, &flags->items[k], &scratch);
+        import_flag(i, &flags->items[k], &scratch);
         arena_reset(&scratch);
     }
     if (shared)
-        take_shared(i, shared, &scratch);
+        import_shared_rules(i, shared, &scratch);
     arena_close(&scratch);
 }
 
-/* ---- a file ---- */
+/* ---- whole files ---- */
 
 struct span import_scope(const struct change_set *c, struct arena *arena)
 {
@@ -169,32 +171,32 @@ struct span import_scope(const struct change_set *c, struct arena *arena)
 
 void import_items(struct change_set *c, struct arena *arena)
 {
-    struct importing i = { .c = c, .m = c->import, .arena = arena };
+    struct importer i = { .c = c, .m = c->import, .arena = arena };
     CHECK(i.m->document);
     c->n = c->n_faults = 0;
     if (i.m->flags) {
-        take_flags(&i);
+        import_flags(&i);
         change_sort(c, arena);
         return;
     }
     buf_open(&i.name, arena->alloc);
     buf_span(&i.name, i.m->prefix);
-    take_members(&i, i.m->document);
+    import_object(&i, i.m->document);
     buf_close(&i.name);
     change_sort(c, arena);
 }
 
-struct removing {
+struct removal_scan {
     struct change_set *c;
     struct arena *arena;
-    size_t at; /* of the items, which are in order as the keys are */
+    size_t at; /* cursor into the items, which are sorted like the scanned keys */
     size_t n;
 };
 
 static void remove_missing(void *context, struct span rest, const struct kv_version *v,
                            const struct kv_version *same)
 {
-    struct removing *r = context;
+    struct removal_scan *r = context;
     struct change_set *c = r->c;
     (void)rest, (void)same;
     while (r->at < r->n && span_compare(c->items[r->at].key, kv_key(v)) < 0)
@@ -215,6 +217,6 @@ enum err import_plan(struct change_set *c, const struct kv *kv, struct arena *ar
     if (!m->replace || c->n_faults)
         return ERR_OK;
     struct change_walk all = { .prefixes = { import_scope(c, arena) }, .n = 1 };
-    struct removing r = { .c = c, .arena = arena, .n = c->n };
+    struct removal_scan r = { .c = c, .arena = arena, .n = c->n };
     return change_walk_both(kv, &all, &all, arena, remove_missing, &r);
 }

@@ -6,7 +6,9 @@
 #include "core/config/config_int.h"
 #include "core/flag/flag.h"
 
-enum { LINKS_OF_ONE_MAX = RESOLVE_REFERENCES_MAX /* what a key refers to beyond is not kept */ };
+enum {
+    LINKS_PER_KEY_MAX = RESOLVE_REFERENCES_MAX /* further references of a key are not indexed */
+};
 
 struct source;
 struct target;
@@ -14,27 +16,27 @@ struct target;
 /* Each end of a link knows its index at the other end, so that removing it needs no search. */
 struct inbound {
     struct source *source;
-    size_t index; /* in source->to */
+    size_t index; /* index in source->to */
 };
 struct outbound {
     struct target *target;
-    size_t index; /* in target->from */
+    size_t index; /* index in target->from */
 };
 
 struct target {
     struct tree_node node;
-    struct span name; /* behind this struct */
+    struct span name; /* stored right after this struct */
     VEC(struct inbound) from;
 };
 struct source {
     struct tree_node node;
-    struct span key; /* behind this struct */
+    struct span key; /* stored right after this struct */
     VEC(struct outbound) to;
 };
 
 struct links {
     struct alloc *alloc;
-    struct arena arena; /* of one value, while it is looked at */
+    struct arena arena; /* scratch memory for parsing one value */
     struct tree targets, sources;
     size_t n;
 };
@@ -77,7 +79,7 @@ size_t links_count(const struct links *l)
     return l->n;
 }
 
-/* ---- one source ---- */
+/* ---- adding and removing links ---- */
 
 static void target_drop(struct links *l, struct outbound link)
 {
@@ -130,8 +132,8 @@ static struct target *target_at(struct links *l, struct span name)
     return t;
 }
 
-/* The name of a target in the index: a letter for its kind, its environment or namespace, a slash,
- * its own name. */
+/* Returns a target's name in the index: "<letter for the kind><environment or
+ * namespace>/<name>". */
 static struct span link_name(enum link_kind kind, bool exactly, struct span place, struct span name,
                              struct arena *arena)
 {
@@ -147,20 +149,20 @@ static struct span link_name(enum link_kind kind, bool exactly, struct span plac
     return arena_take(arena, &b);
 }
 
-struct looking {
+struct link_scan {
     struct links *l;
     struct span key, environment;
 };
 
-static void link_add(const struct looking *g, enum link_kind kind, bool exactly, struct span place,
-                     struct span name)
+static void link_add(const struct link_scan *g, enum link_kind kind, bool exactly,
+                     struct span place, struct span name)
 {
     struct links *l = g->l;
     struct source *s = source_at(l, g->key);
-    if (s->to.n == LINKS_OF_ONE_MAX)
+    if (s->to.n == LINKS_PER_KEY_MAX)
         return;
     struct target *t = target_at(l, link_name(kind, exactly, place, name, &l->arena));
-    /* The links of a source are added together, so a repeated one is the target's last. */
+    /* A source's links are added together, so a duplicate can only be the target's last link. */
     if (t->from.n && t->from.items[t->from.n - 1].source == s)
         return;
     struct outbound to = { t, t->from.n };
@@ -170,11 +172,11 @@ static void link_add(const struct looking *g, enum link_kind kind, bool exactly,
     l->n++;
 }
 
-/* ---- what a value refers to ---- */
+/* ---- extracting references from a value ---- */
 
-static void take_reference(void *context, const struct reference *r)
+static void index_reference(void *context, const struct reference *r)
 {
-    const struct looking *g = context;
+    const struct link_scan *g = context;
     if (r->secret)
         link_add(g, LINK_SECRET, false, r->name_space, r->key);
     else
@@ -182,30 +184,30 @@ static void take_reference(void *context, const struct reference *r)
                  r->environment.len ? r->environment : g->environment, r->key);
 }
 
-static void take_rules(const struct looking *g, const struct fval *v)
+static void index_rule_references(const struct link_scan *g, const struct fval *v)
 {
     for (uint32_t i = 0; v->type == FVAL_LIST && i < v->n; i++)
-        take_rules(g, &v->items[i]);
+        index_rule_references(g, &v->items[i]);
     for (uint32_t i = 0; v->type == FVAL_OBJECT && i < v->n; i++) {
         const struct fval *x = &v->members[i].value;
         if (span_is(v->members[i].name, "$ref") && x->type == FVAL_TEXT)
             link_add(g, LINK_RULE, false, g->environment, fval_span(x));
         else
-            take_rules(g, x);
+            index_rule_references(g, x);
     }
 }
 
-static bool has(struct span value, const char *text)
+static bool contains(struct span value, const char *text)
 {
     return value.len && memmem(value.data, value.len, text, strlen(text)) != NULL;
 }
 
-/* The references of a flag, or of the rules that flags share. */
-static void take_flag(const struct looking *g, struct span value)
+/* Indexes the references of a flag or of a set of shared rules. */
+static void index_flag(const struct link_scan *g, struct span value)
 {
     struct fval all;
     char why[FLAG_WHY_MAX];
-    if (!has(value, "ref\"") && !has(value, "prerequisites\""))
+    if (!contains(value, "ref\"") && !contains(value, "prerequisites\""))
         return;
     if (fval_read(value, &g->l->arena, &all, why) != ERR_OK || all.type != FVAL_OBJECT)
         return;
@@ -216,7 +218,7 @@ static void take_flag(const struct looking *g, struct span value)
         if (flag && flag->type == FVAL_TEXT)
             link_add(g, LINK_FLAG, false, g->environment, fval_span(flag));
     }
-    take_rules(g, &all);
+    index_rule_references(g, &all);
 }
 
 bool link_of_key(struct span key, enum link_kind *kind, struct span *environment, struct span *name)
@@ -241,9 +243,9 @@ bool link_of_key(struct span key, enum link_kind *kind, struct span *environment
     return false;
 }
 
-static void look_at(struct links *l, struct span key, const struct kv_version *now)
+static void index_key(struct links *l, struct span key, const struct kv_version *now)
 {
-    struct looking g = { .l = l, .key = key };
+    struct link_scan g = { .l = l, .key = key };
     enum link_kind kind;
     struct span name;
     if (!link_of_key(key, &kind, &g.environment, &name))
@@ -252,21 +254,21 @@ static void look_at(struct links *l, struct span key, const struct kv_version *n
     if (now->tombstone)
         return;
     if (kind == LINK_CONFIG)
-        references_each(kv_value(now), now->type, &l->arena, take_reference, &g);
+        references_each(kv_value(now), now->type, &l->arena, index_reference, &g);
     else
-        take_flag(&g, kv_value(now));
+        index_flag(&g, kv_value(now));
     arena_reset(&l->arena);
 }
 
-/* ---- all of them ---- */
+/* ---- maintaining the index ---- */
 
 void links_changed(struct links *l, const struct kv_change *changes, size_t n)
 {
     for (size_t i = 0; i < n; i++)
-        look_at(l, kv_key(changes[i].now), changes[i].now);
+        index_key(l, kv_key(changes[i].now), changes[i].now);
 }
 
-static void forget(struct links *l)
+static void clear_index(struct links *l)
 {
     while (l->sources.root)
         source_drop(l, source_of(l->sources.root)->key);
@@ -277,12 +279,12 @@ void links_close(struct links *l)
 {
     if (!l)
         return;
-    forget(l);
+    clear_index(l);
     arena_close(&l->arena);
     mem_free(l->alloc, l, sizeof(*l));
 }
 
-static void look_below(struct links *l, const struct kv *kv, enum keys_name keys)
+static void index_prefix(struct links *l, const struct kv *kv, enum keys_name keys)
 {
     enum { PAGE = 1000 };
     struct kv_range r = { .key = keys_prefix(keys), .limit = PAGE };
@@ -296,8 +298,8 @@ static void look_below(struct links *l, const struct kv *kv, enum keys_name keys
         enum err e = kv_range(kv, &r, &page, &found);
         CHECK(e == ERR_OK);
         for (size_t i = 0; i < found.n; i++)
-            look_at(l, kv_key(found.items[i]), found.items[i]);
-        if (found.more) { /* the first key behind the last */
+            index_key(l, kv_key(found.items[i]), found.items[i]);
+        if (found.more) { /* resume at the first key after this page */
             buf_reset(&next);
             buf_span(&next, kv_key(found.items[found.n - 1]));
             buf_u8(&next, 0);
@@ -312,21 +314,21 @@ static void look_below(struct links *l, const struct kv *kv, enum keys_name keys
 
 void links_begin(struct links *l, const struct kv *kv)
 {
-    forget(l);
-    look_below(l, kv, KEYS_CONFIG);
-    look_below(l, kv, KEYS_FLAG);
-    look_below(l, kv, KEYS_FLAGSET);
+    clear_index(l);
+    index_prefix(l, kv, KEYS_CONFIG);
+    index_prefix(l, kv, KEYS_FLAG);
+    index_prefix(l, kv, KEYS_FLAGSET);
 }
 
 size_t links_each(const struct links *l, enum link_kind kind, bool exactly, struct span place,
                   struct span name, struct arena *arena,
-                  bool (*tell)(void *context, struct span key), void *context)
+                  bool (*visit)(void *context, struct span key), void *context)
 {
     struct span full = link_name(kind, exactly, place, name, arena);
     struct tree_node *node = tree_find(&l->targets, &full);
     const struct target *t = node ? target_of(node) : NULL;
     size_t i = 0;
-    while (t && i < t->from.n && tell(context, t->from.items[i].source->key))
+    while (t && i < t->from.n && visit(context, t->from.items[i].source->key))
         i++;
     return i;
 }

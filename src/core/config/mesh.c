@@ -1,8 +1,8 @@
-/* The built-in schema of the configs that steer the mesh (core/mesh). */
+/* Built-in validation of the configs that control the service mesh (core/mesh). */
 #include "core/mesh/mesh.h"
 #include "core/config/config_int.h"
 
-struct judging {
+struct mesh_validator {
     const struct config_world *world;
     struct config_faults *faults;
     struct arena *arena;
@@ -10,9 +10,9 @@ struct judging {
     enum err err;
 };
 
-static void add_fault(void *context, struct span pointer, struct span message, bool nowhere)
+static void add_error(void *context, struct span pointer, struct span message, bool nowhere)
 {
-    struct judging *j = context;
+    struct mesh_validator *j = context;
     struct config_fault f = { .environment = SPAN(MESH_ENVIRONMENT), .key = j->key };
     if (j->faults->n < CONFIG_FAULTS_MAX) {
         f.pointer = arena_copy(j->arena, pointer);
@@ -25,11 +25,11 @@ static void add_fault(void *context, struct span pointer, struct span message, b
 
 static bool registered(void *context, struct mesh_name name, struct span tag)
 {
-    const struct judging *j = context;
+    const struct mesh_validator *j = context;
     return j->world->registered(j->world->context, &name, tag);
 }
 
-/* By the service's traffic config as it will be after the transaction. */
+/* True if the service's traffic config, as it will be after the transaction, selects TCP. */
 static bool speaks_tcp(const struct resolving *scope, struct mesh_name name, struct arena *arena)
 {
     struct span key = mesh_name_text(MESH_CONFIGS MESH_TRAFFIC, name, arena);
@@ -54,9 +54,9 @@ enum err config_check_mesh(const struct resolving *scope, bool forced, struct sp
     struct mesh_name name;
     if (!span_starts(key, SPAN(MESH_CONFIGS)))
         return ERR_OK;
-    struct judging j = { scope->world, faults, arena, span_from(key, strlen(MESH_CONFIGS)),
-                         ERR_OK };
-    struct mesh_reader r = { .arena = &scratch, .fault = add_fault, .context = &j };
+    struct mesh_validator j = { scope->world, faults, arena, span_from(key, strlen(MESH_CONFIGS)),
+                                ERR_OK };
+    struct mesh_reader r = { .arena = &scratch, .fault = add_error, .context = &j };
     r.before_9 = scope->world->mesh_before_9;
     if (!forced && scope->world->registered)
         r.registered = registered;

@@ -1,20 +1,22 @@
-/* References in configs: parsing them, finding those of a value, and finding cycles.
+/* References in configs: parsing them, listing those in a value, and detecting cycles.
  *
- * Two writes may make a cycle only together. So a write is guarded by all keys that its check has
- * read (read_set_guards): the later one finds a key changed, and is checked anew. */
+ * Two concurrent writes can form a cycle that neither forms alone. So each write carries compares
+ * on all keys that its check read (read_set_guards). The later write then fails and is checked
+ * again. */
 #include "base/check.h"
 #include "base/hash.h"
 #include "core/config/config_int.h"
 #include "wire/protobuf/protobuf.h"
 
 enum {
-    WALK_REFERENCES_MAX = 5000, /* looked at for one request, and the bytes they stand in */
+    /* References followed per request; the next limit is on the values that contain them. */
+    WALK_REFERENCES_MAX = 5000,
     WALK_BYTES_MAX = 16 << 20,
-    SEEN_MAX = 1024,          /* keys that a write is guarded by, before they are too many */
-    SEEN_BETWEEN_MAX = 10000, /* keys in one compare for all of them */
+    SEEN_MAX = 1024,          /* keys in the read set of one write */
+    SEEN_BETWEEN_MAX = 10000, /* keys that the fallback range compare can span */
 };
 
-/* ---- one reference ---- */
+/* ---- parsing ---- */
 
 bool reference_read(struct span text, struct reference *out)
 {
@@ -23,7 +25,8 @@ bool reference_read(struct span text, struct reference *out)
     struct span rest = colon ? span_from(text, n + 1) : text;
     *out = (struct reference){ .text = text };
     if (!colon || !span_is(span_of(text.data, n), "secret")) {
-        out->environment = n ? span_of(text.data, n) : SPAN_NONE; /* "${:a:b}": a colon in it */
+        /* "${:a:b}" names a key with a colon. */
+        out->environment = n ? span_of(text.data, n) : SPAN_NONE;
         out->key = rest;
         return rest.len && rest.len <= CONFIG_KEY_MAX && (!n || environment_name(out->environment));
     }
@@ -41,13 +44,13 @@ bool reference_read(struct span text, struct reference *out)
     return secret_namespace_good(out->name_space) && secret_path_good(out->key);
 }
 
-struct each {
-    void (*tell)(void *context, const struct reference *r);
+struct reference_visitor {
+    void (*visit)(void *context, const struct reference *r);
     void *context;
 };
 
 /* Must find the same references as expand_text in resolve.c. */
-static void each_in_text(const struct each *e, struct span text)
+static void each_in_text(const struct reference_visitor *e, struct span text)
 {
     const uint8_t *dollar, *end;
     while (text.len && (dollar = memmem(text.data, text.len, "${", 2)) != NULL) {
@@ -60,12 +63,12 @@ static void each_in_text(const struct each *e, struct span text)
         if (!end)
             return;
         if (reference_read(span_of(text.data, (size_t)(end - text.data)), &r))
-            e->tell(e->context, &r);
+            e->visit(e->context, &r);
         text = span_from(text, (size_t)(end - text.data) + 1);
     }
 }
 
-static void each_in_tree(const struct each *e, const struct jdoc *v)
+static void each_in_tree(const struct reference_visitor *e, const struct jdoc *v)
 {
     if (v->type == JDOC_STRING)
         each_in_text(e, v->text);
@@ -74,9 +77,9 @@ static void each_in_tree(const struct each *e, const struct jdoc *v)
 }
 
 void references_each(struct span value, uint8_t type, struct arena *arena,
-                     void (*tell)(void *context, const struct reference *r), void *context)
+                     void (*visit)(void *context, const struct reference *r), void *context)
 {
-    struct each e = { tell, context };
+    struct reference_visitor e = { visit, context };
     struct jdoc *doc;
     struct jdoc_fault fault;
     struct arena tree;
@@ -90,7 +93,7 @@ void references_each(struct span value, uint8_t type, struct arena *arena,
     arena_close(&tree);
 }
 
-/* ---- what was seen ---- */
+/* ---- read sets ---- */
 
 void read_set_add(struct read_set *s, struct span key, int64_t mod_revision)
 {
@@ -101,7 +104,8 @@ void read_set_add(struct read_set *s, struct span key, int64_t mod_revision)
     s->over = s->over || s->n == SEEN_MAX;
     if (s->n == SEEN_MAX)
         return;
-    if ((s->n & (s->n - 1)) == 0) { /* full at each power of two; most writes read a key or two */
+    /* The array is full at each power of two; most writes read only a key or two. */
+    if ((s->n & (s->n - 1)) == 0) {
         struct read_key *more = ARENA_ARRAY(s->arena, struct read_key, s->n ? 2 * s->n : 1);
         if (s->n)
             memcpy(more, s->items, s->n * sizeof(*more));
@@ -110,16 +114,16 @@ void read_set_add(struct read_set *s, struct span key, int64_t mod_revision)
     s->items[s->n++] = (struct read_key){ arena_copy(s->arena, key), mod_revision, hash };
 }
 
-/* One compare for all keys, when they are too many: nothing between the first and the last may have
- * been put. */
-static bool guard_all(const struct read_set *s, const struct kv *kv, struct kv_compare *out)
+/* Fallback for too many keys: one range compare, which fails if any key from the first to the last
+ * is put. */
+static bool range_compare(const struct read_set *s, const struct kv *kv, struct kv_compare *out)
 {
     struct span first = s->items[0].key, last = first;
     for (size_t i = 1; i < s->n; i++) {
         first = span_compare(s->items[i].key, first) < 0 ? s->items[i].key : first;
         last = span_compare(s->items[i].key, last) > 0 ? s->items[i].key : last;
     }
-    uint8_t *end = arena_zero(s->arena, last.len + 1); /* the first key behind it */
+    uint8_t *end = arena_zero(s->arena, last.len + 1); /* the smallest key after `last` */
     memcpy(end, last.data, last.len);
     *out = (struct kv_compare){ .key = first,
                                 .range_end = span_of(end, last.len + 1),
@@ -129,7 +133,7 @@ static bool guard_all(const struct read_set *s, const struct kv *kv, struct kv_c
     return !s->over && kv_count(kv, first, out->range_end) <= SEEN_BETWEEN_MAX;
 }
 
-/* A compare tells whether a key has changed, so the caller needs the right to read it. */
+/* A compare reveals whether a key has changed, so the caller needs read permission on it. */
 static bool may_compare(const struct config_world *world, const struct kv_compare *c)
 {
     struct request r = { .type = REQUEST_RANGE,
@@ -143,7 +147,7 @@ bool read_set_guards(const struct read_set *s, const struct config_world *world,
     *n = 0;
     if (s->n > room || s->over) {
         *n = 1;
-        return room > 0 && guard_all(s, kv, out) && may_compare(world, out);
+        return room > 0 && range_compare(s, kv, out) && may_compare(world, out);
     }
     for (size_t i = 0; i < s->n; i++) {
         out[*n] = (struct kv_compare){ .key = s->items[i].key,
@@ -157,11 +161,11 @@ bool read_set_guards(const struct read_set *s, const struct config_world *world,
 
 /* ---- cycles ----
  *
- * A config was already resolved as its own environment sees it. An environment that inherits it may
- * have other configs of its own, and see a cycle where there was none. Only names are followed
- * here; the caller is told nothing of the values on the way. */
+ * At this point the config has been resolved in its own environment. An environment that inherits
+ * it can override other configs and thereby form a new cycle. Only names are followed here, and no
+ * values are revealed to the caller. */
 
-struct place {
+struct visited_config {
     struct span environment, full;
     struct found found;
     uint64_t hash;
@@ -180,10 +184,11 @@ struct cycles {
     struct arena *arena;
     struct read_set *seen;
     struct chain *chains;
-    struct place *places; /* room for WALK_REFERENCES_MAX; the first is where it began */
+    struct visited_config
+        *places; /* visited configs, up to WALK_REFERENCES_MAX; the first is the start */
     size_t n;
-    const struct place *at;
-    size_t references, bytes; /* so far, of all that one request asked */
+    const struct visited_config *at;
+    size_t references, bytes; /* running totals for the whole request */
     bool back;
 };
 
@@ -209,8 +214,9 @@ static const struct chain *chain_of(struct cycles *r, struct span environment)
     return r->chains = c;
 }
 
-/* The config that an environment sees under a key; false: none. */
-static bool find(struct cycles *r, struct span environment, struct span key, struct place *out)
+/* Finds the config that an environment sees under a key. Returns false if there is none. */
+static bool find_config(struct cycles *r, struct span environment, struct span key,
+                        struct visited_config *out)
 {
     const struct chain *c = chain_of(r, environment);
     bool fresh, there = false;
@@ -223,16 +229,16 @@ static bool find(struct cycles *r, struct span environment, struct span key, str
     return there;
 }
 
-static void follow(void *context, const struct reference *ref)
+static void follow_reference(void *context, const struct reference *ref)
 {
     struct cycles *r = context;
     struct span environment = ref->environment.len ? ref->environment : r->at->environment;
-    struct place next;
+    struct visited_config next;
     if (r->back || ++r->references > WALK_REFERENCES_MAX || ref->secret ||
-        !find(r, environment, ref->key, &next))
+        !find_config(r, environment, ref->key, &next))
         return;
     for (size_t i = 0; i < r->n; i++) {
-        const struct place *p = &r->places[i];
+        const struct visited_config *p = &r->places[i];
         if (p->hash != next.hash || !span_equal(p->full, next.full) ||
             !span_equal(p->environment, next.environment))
             continue;
@@ -242,13 +248,13 @@ static void follow(void *context, const struct reference *ref)
     r->places[r->n++] = next;
 }
 
-/* Whether the references of a config lead back to it. */
-static bool leads_back(struct cycles *r, const struct place *start)
+/* True if following the references of a config leads back to that config. */
+static bool leads_back(struct cycles *r, const struct visited_config *start)
 {
     if (!resolve_wanted(start->found.value))
         return false;
     if (!r->places)
-        r->places = ARENA_ARRAY(r->arena, struct place, WALK_REFERENCES_MAX + 1);
+        r->places = ARENA_ARRAY(r->arena, struct visited_config, WALK_REFERENCES_MAX + 1);
     r->back = false;
     r->places[0] = *start;
     r->n = 1;
@@ -257,7 +263,7 @@ static bool leads_back(struct cycles *r, const struct place *start)
         r->bytes += resolve_wanted(r->at->found.value) ? r->at->found.value.len : 0;
         if (r->bytes > WALK_BYTES_MAX || r->references > WALK_REFERENCES_MAX)
             return false;
-        references_each(r->at->found.value, r->at->found.type, r->arena, follow, r);
+        references_each(r->at->found.value, r->at->found.type, r->arena, follow_reference, r);
     }
     return r->back;
 }
@@ -270,14 +276,15 @@ enum err cycles_find(struct cycles *r, struct span environment, struct span key,
     all.range_end = kv_prefix_end(all.key, r->arena);
     enum err e = kv_range(r->kv, &all, r->arena, &found);
     CHECK(e == ERR_OK);
-    for (size_t i = 0; i <= found.n; i++) { /* itself, which may have no record, and its heirs */
+    /* The environment itself, which may have no record, and then its descendants. */
+    for (size_t i = 0; i <= found.n; i++) {
         struct span name = i ? span_from(kv_key(found.items[i - 1]), all.key.len) : environment;
         const struct chain *c = chain_of(r, name);
-        struct place start;
+        struct visited_config start;
         bool heir = false;
         for (size_t k = 0; k < c->n; k++)
             heir = heir || span_equal(c->levels[k], environment);
-        if (!heir || (i && span_equal(name, environment)) || !find(r, name, key, &start))
+        if (!heir || (i && span_equal(name, environment)) || !find_config(r, name, key, &start))
             continue;
         *seen_by = name;
         if (leads_back(r, &start))

@@ -1,9 +1,10 @@
+/* Tests finding the references in a value, and the compares built from a read set. */
 #include "base/check.h"
 #include "base/test.h"
 #include "core/config/config_int.h"
 #include <stdio.h>
 
-static void tell(void *context, const struct reference *r)
+static void append_reference(void *context, const struct reference *r)
 {
     struct buf *b = context;
     buf_u8(b, '[');
@@ -41,7 +42,7 @@ TEST(reference_is_found_where_it_is_resolved)
     for (size_t i = 0; i < sizeof(table) / sizeof(table[0]); i++) {
         struct buf b;
         buf_open(&b, &heap);
-        references_each(span_text(table[i].value), table[i].type, &arena, tell, &b);
+        references_each(span_text(table[i].value), table[i].type, &arena, append_reference, &b);
         EXPECT(span_is(buf_all(&b), table[i].found));
         buf_close(&b);
     }
@@ -78,14 +79,14 @@ TEST(reference_guards_are_few_or_one)
         snprintf(key, sizeof(key), CONFIGS "g%d", i);
         put(kv, key);
         read_set_add(&s, span_text(key), kv_get(kv, span_text(key), 0)->mod_revision);
-        read_set_add(&s, span_text(key), 0); /* known already */
+        read_set_add(&s, span_text(key), 0); /* duplicate, ignored */
     }
     read_set_add(&s, SPAN(CONFIGS "none"), 0);
     EXPECT(s.n == 5);
     EXPECT(read_set_guards(&s, &world, kv, out, 8, &n) && n == 5);
     EXPECT(read_set_guards(&s, &world, kv, out, 4, &n) && n == 1 && out[0].range_end.len);
     EXPECT(!read_set_guards(&s, &world, kv, out, 0, &n));
-    put(kv, CONFIGS "h"); /* between the last two */
+    put(kv, CONFIGS "h"); /* sorts between the last two keys of the set */
     struct kv_txn one = { .compares = out, .n_compares = 1 };
     EXPECT(!kv_compares_hold(kv, &one));
     EXPECT(read_set_guards(&s, &world, kv, out, 4, &n) && kv_compares_hold(kv, &one));

@@ -1,32 +1,34 @@
-/* References that a write would leave dangling, because it deletes their target. A target that a
- * parent environment still has is not missed. */
+/* Finds references that a write would leave dangling by deleting their target. A reference does not
+ * dangle if a parent environment still provides the target. */
 #include "base/check.h"
 #include "core/config/config_int.h"
 #include "core/flag/flag.h"
 
 enum {
-    LOOKED_MAX = 10000,       /* referring keys looked at for one request */
-    RULE_CHECKS_MAX = 100000, /* shared rules that one write removes, times the environments */
+    REFERRERS_EXAMINED_MAX = 10000, /* referring keys examined per request */
+    /* Shared rules removed by one write, times the number of environments. */
+    RULE_CHECKS_MAX = 100000,
 };
 
 struct parsed_flagset {
     struct span text;
-    const struct fval *named; /* its $evaluators; NULL: it has none */
+    const struct fval *named; /* the "$evaluators" object, or NULL */
     const struct shared_rules *rules;
     struct parsed_flagset *next;
 };
 
-struct level {
+struct environment_presence {
     struct span environment;
-    bool before, after; /* it has what is taken */
-    struct level *next;
+    bool before, after; /* whether the environment has the target before and after the write */
+    struct environment_presence *next;
 };
 
-struct taken {
+struct deleted_target {
     struct dangling *m;
     enum link_kind kind;
-    struct level *levels;
-    const struct span *chain; /* of the environment that loses it, and where in it we are */
+    struct environment_presence *levels;
+    /* Inheritance chain of the affected environment; `at` is the current index. */
+    const struct span *chain;
     size_t at;
 };
 
@@ -69,8 +71,9 @@ static bool rule_in(struct dangling *m, struct span flagset, struct span name)
     return shared_rules_find(parse_flagset(m, flagset)->rules, name) >= 0;
 }
 
-/* Whether the environment itself has the target, before or after the transaction. */
-static bool has(const struct taken *t, struct span environment, const struct kv_txn *txn)
+/* True if the environment itself defines the target: after txn, or now if txn is NULL. */
+static bool defines_target(const struct deleted_target *t, struct span environment,
+                           const struct kv_txn *txn)
 {
     struct dangling *m = t->m;
     struct span key = key_of(t->kind, environment, m->name, m->scratch);
@@ -79,16 +82,17 @@ static bool has(const struct taken *t, struct span environment, const struct kv_
     return there && (t->kind != LINK_RULE || rule_in(m, found.value, m->name));
 }
 
-static const struct level *level_of(struct taken *t, struct span environment)
+static const struct environment_presence *presence_in(struct deleted_target *t,
+                                                      struct span environment)
 {
-    struct level *v = t->levels;
+    struct environment_presence *v = t->levels;
     while (v && !span_equal(v->environment, environment))
         v = v->next;
     if (v)
         return v;
-    v = ARENA_NEW(t->m->scratch, struct level);
-    *v = (struct level){ environment, has(t, environment, NULL), has(t, environment, t->m->txn),
-                         t->levels };
+    v = ARENA_NEW(t->m->scratch, struct environment_presence);
+    *v = (struct environment_presence){ environment, defines_target(t, environment, NULL),
+                                        defines_target(t, environment, t->m->txn), t->levels };
     return t->levels = v;
 }
 
@@ -100,8 +104,8 @@ static bool written_too(const struct dangling *m, struct span key)
     return fresh;
 }
 
-/* A referrer in a parent does not matter to an environment that has its own config of that name. */
-static bool stands_behind(const struct taken *t, enum link_kind kind, struct span name)
+/* True if a nearer environment overrides the referrer, which makes its reference irrelevant. */
+static bool is_overridden(const struct deleted_target *t, enum link_kind kind, struct span name)
 {
     for (size_t i = 0; i < t->at; i++) {
         struct found any;
@@ -113,26 +117,26 @@ static bool stands_behind(const struct taken *t, enum link_kind kind, struct spa
     return false;
 }
 
-static bool tell(void *context, struct span key)
+static bool report_referrer(void *context, struct span key)
 {
-    const struct taken *t = context;
+    const struct deleted_target *t = context;
     struct dangling *m = t->m;
     enum link_kind kind;
     struct span environment, name;
-    if (++m->looked > LOOKED_MAX || m->n_told == CONFIG_FAULTS_MAX)
+    if (++m->looked > REFERRERS_EXAMINED_MAX || m->n_told == CONFIG_FAULTS_MAX)
         return false;
     for (size_t i = 0; i < m->n_told; i++)
         if (span_equal(m->told[i], key))
             return true;
     CHECK(link_of_key(key, &kind, &environment, &name));
-    if (written_too(m, key) || (t->chain && stands_behind(t, kind, name)))
+    if (written_too(m, key) || (t->chain && is_overridden(t, kind, name)))
         return true;
     m->told[m->n_told++] = key;
     m->tell(m->context, kind, key, environment, name);
     return true;
 }
 
-static void look_from(struct taken *t, struct span environment)
+static void check_environment(struct deleted_target *t, struct span environment)
 {
     struct dangling *m = t->m;
     struct span chain[ENVIRONMENT_LEVELS_MAX];
@@ -140,23 +144,25 @@ static void look_from(struct taken *t, struct span environment)
     bool concerned = false, before = false, after = false;
     for (size_t i = 0; i < n; i++) {
         concerned = concerned || span_equal(chain[i], m->environment);
-        before = before || level_of(t, chain[i])->before;
-        after = after || level_of(t, chain[i])->after;
+        before = before || presence_in(t, chain[i])->before;
+        after = after || presence_in(t, chain[i])->after;
     }
     if (!concerned || !before || after)
         return;
     t->chain = chain;
     for (t->at = 0; t->at < n; t->at++)
-        links_each(m->world->links, t->kind, false, chain[t->at], m->name, m->scratch, tell, t);
+        links_each(m->world->links, t->kind, false, chain[t->at], m->name, m->scratch,
+                   report_referrer, t);
     t->chain = NULL;
     if (t->kind == LINK_CONFIG)
-        links_each(m->world->links, t->kind, true, environment, m->name, m->scratch, tell, t);
+        links_each(m->world->links, t->kind, true, environment, m->name, m->scratch,
+                   report_referrer, t);
 }
 
 void dangling_look(struct dangling *m, enum link_kind kind, struct span environment,
                    struct span name)
 {
-    struct taken t = { .m = m, .kind = kind };
+    struct deleted_target t = { .m = m, .kind = kind };
     struct kv_range all = { .key = keys_prefix(KEYS_ENV), .limit = ENVIRONMENTS_MAX };
     struct kv_range_result r;
     if (!m->world->links || !links_count(m->world->links))
@@ -167,11 +173,11 @@ void dangling_look(struct dangling *m, enum link_kind kind, struct span environm
     all.range_end = kv_prefix_end(all.key, m->scratch);
     enum err e = kv_range(m->kv, &all, m->scratch, &r);
     CHECK(e == ERR_OK);
-    look_from(&t, environment);
-    for (size_t i = 0; i < r.n && m->looked <= LOOKED_MAX; i++) {
+    check_environment(&t, environment);
+    for (size_t i = 0; i < r.n && m->looked <= REFERRERS_EXAMINED_MAX; i++) {
         struct span heir = span_from(kv_key(r.items[i]), all.key.len);
         if (!span_equal(heir, environment))
-            look_from(&t, heir);
+            check_environment(&t, heir);
     }
 }
 
@@ -201,15 +207,15 @@ bool dangling_rules(struct dangling *m, struct span environment, struct span bef
     return checks <= RULE_CHECKS_MAX;
 }
 
-/* ---- secrets, which the node takes away ---- */
+/* ---- references to secrets, which the node deletes ---- */
 
-struct leaving {
+struct secret_referrers {
     const struct config_world *world;
     struct arena *arena;
     struct config_faults faults;
 };
 
-static const char *link_word(enum link_kind kind)
+static const char *link_kind_name(enum link_kind kind)
 {
     static const char *const words[] = { [LINK_CONFIG] = "config",
                                          [LINK_FLAG] = "flag",
@@ -227,7 +233,7 @@ void dangling_fault(const struct config_world *world, enum link_kind kind, struc
     struct buf b;
     buf_open(&b, arena->alloc);
     if (may) {
-        buf_format(&b, "%s ", link_word(kind));
+        buf_format(&b, "%s ", link_kind_name(kind));
         buf_span(&b, environment);
         buf_text(&b, name.len ? ":" : "");
         buf_span(&b, name);
@@ -240,9 +246,9 @@ void dangling_fault(const struct config_world *world, enum link_kind kind, struc
     out->message = arena_take(arena, &b);
 }
 
-static bool tell_of_secret(void *context, struct span key)
+static bool report_secret_referrer(void *context, struct span key)
 {
-    struct leaving *l = context;
+    struct secret_referrers *l = context;
     struct config_fault f = { 0 };
     enum link_kind kind;
     struct span environment, name;
@@ -255,8 +261,9 @@ static bool tell_of_secret(void *context, struct span key)
 void links_of_secret(const struct config_world *world, struct span name_space, struct span path,
                      struct arena *arena, struct config_faults *out)
 {
-    struct leaving l = { .world = world, .arena = arena };
+    struct secret_referrers l = { .world = world, .arena = arena };
     if (world->links)
-        links_each(world->links, LINK_SECRET, false, name_space, path, arena, tell_of_secret, &l);
+        links_each(world->links, LINK_SECRET, false, name_space, path, arena,
+                   report_secret_referrer, &l);
     *out = l.faults;
 }

@@ -1,9 +1,10 @@
-/* References: "${key}", "${environment:key}" and "${secret:namespace/path#member}" in the texts of
- * configs stand for what is found there; "$${" for "${" itself.
+/* Resolves references. In the text of a config, "${key}", "${environment:key}" and
+ * "${secret:namespace/path#member}" are replaced by the value they name. "$${" is an escaped "${".
  *
- * A key is looked for as a config is: in the environment that is asked for, then in its parents;
- * so a config that is inherited sees what its heirs have of their own. In JSON a text that is one
- * reference and nothing else becomes the value, of whatever type; else everything becomes text. */
+ * A key is looked up like any config: in the requested environment, then in its parents. An
+ * inherited config therefore sees the overrides of the inheriting environment. In JSON, a string
+ * that consists of a single reference is replaced by the value with its own type. Everywhere else
+ * the value is inserted as text. */
 #include "base/check.h"
 #include "base/format.h"
 #include "core/config/config_int.h"
@@ -11,13 +12,13 @@
 #include "wire/protobuf/protobuf.h"
 
 /* The config that is being expanded, and the environment that it is seen from. */
-struct place {
+struct frame {
     struct span key, environment;
-    const struct place *outer;
+    const struct frame *outer;
     unsigned depth;
 };
 
-static bool expand_value(struct resolving *r, const struct place *at, struct found in,
+static bool expand_value(struct resolving *r, const struct frame *at, struct found in,
                          struct found *out);
 
 bool resolve_wanted(struct span value)
@@ -25,9 +26,9 @@ bool resolve_wanted(struct span value)
     return value.len > 2 && memmem(value.data, value.len, "${", 2) != NULL;
 }
 
-/* ---- what is wrong ---- */
+/* ---- errors ---- */
 
-static void name_place(struct buf *b, struct span key)
+static void write_config_name(struct buf *b, struct span key)
 {
     struct span environment, own;
     config_split(key, &environment, &own);
@@ -36,7 +37,7 @@ static void name_place(struct buf *b, struct span key)
     buf_span(b, own);
 }
 
-static bool refuse(struct resolving *r, enum err e, const char *why, struct span reference)
+static bool fail_reference(struct resolving *r, enum err e, const char *why, struct span reference)
 {
     struct buf b;
     buf_open(&b, r->arena->alloc);
@@ -48,19 +49,19 @@ static bool refuse(struct resolving *r, enum err e, const char *why, struct span
     return false;
 }
 
-static void name_places(struct buf *b, const struct place *at, const struct place *from)
+static void write_cycle_path(struct buf *b, const struct frame *at, const struct frame *from)
 {
     if (at != from)
-        name_places(b, at->outer, from);
-    name_place(b, at->key);
+        write_cycle_path(b, at->outer, from);
+    write_config_name(b, at->key);
     buf_text(b, " -> ");
 }
 
-/* Whether the config is being expanded already; then the detail tells the whole cycle. */
-static bool is_cycle(struct resolving *r, const struct place *at, struct span key,
+/* True if the config is already being expanded. The error detail then lists the whole cycle. */
+static bool is_cycle(struct resolving *r, const struct frame *at, struct span key,
                      struct span environment)
 {
-    const struct place *p = at;
+    const struct frame *p = at;
     while (p && !(span_equal(p->key, key) && span_equal(p->environment, environment)))
         p = p->outer;
     if (!p)
@@ -68,20 +69,21 @@ static bool is_cycle(struct resolving *r, const struct place *at, struct span ke
     struct buf b;
     buf_open(&b, r->arena->alloc);
     buf_text(&b, "it would lead back to itself: ");
-    name_places(&b, at, p);
-    name_place(&b, key);
+    write_cycle_path(&b, at, p);
+    write_config_name(&b, key);
     r->err = ERR_CYCLE;
     r->detail = arena_take_text(r->arena, &b);
     return true;
 }
 
-/* Charges JSON before it is parsed: a small config can refer to a large one many times. */
-static bool may_parse(struct resolving *r, struct span json, struct span reference)
+/* Counts JSON against the limit before parsing it: a small config can refer to a large one many
+ * times. */
+static bool charge_parse(struct resolving *r, struct span json, struct span reference)
 {
     r->parsed += json.len;
     return r->parsed <= RESOLVE_PARSED_MAX ||
-           refuse(r, ERR_REFERENCE_LIMIT, "exceeds the limit of 16 MiB of referenced JSON",
-                  reference);
+           fail_reference(r, ERR_REFERENCE_LIMIT, "exceeds the limit of 16 MiB of referenced JSON",
+                          reference);
 }
 
 /* ---- configs ---- */
@@ -91,8 +93,9 @@ static struct span key_of(const struct kv_op *op)
     return op->type == KV_OP_DELETE ? op->del.key : op->put.key;
 }
 
-/* Where to look for the key. What no transaction could hold is a batch: there they are in order. */
-static size_t begin_at(const struct kv_txn *txn, struct span key)
+/* Returns the index at which to start searching for the key. More than KV_OPS_MAX operations means
+ * a batch, which is sorted and can be binary searched. */
+static size_t search_start(const struct kv_txn *txn, struct span key)
 {
     size_t low = 0, high = txn->n_success;
     while (txn->n_success > KV_OPS_MAX && low < high) {
@@ -105,10 +108,11 @@ static size_t begin_at(const struct kv_txn *txn, struct span key)
     return low;
 }
 
-/* The key as the transaction would leave it; false: the transaction does not touch it. */
+/* Looks up the key's value after the transaction. Returns false if the transaction does not touch
+ * it. */
 static bool in_txn(const struct kv_txn *txn, struct span key, bool *there, struct found *out)
 {
-    size_t from = txn ? begin_at(txn, key) : 0, end = txn ? txn->n_success : 0;
+    size_t from = txn ? search_start(txn, key) : 0, end = txn ? txn->n_success : 0;
     if (end > KV_OPS_MAX)
         end = from < end ? from + 1 : end;
     for (size_t i = from; i < end; i++) {
@@ -157,8 +161,8 @@ static const char *why_missing(struct span environment)
     return "is no config here; $${ stands for ${ itself";
 }
 
-static bool take_config(struct resolving *r, const struct place *at, struct span environment,
-                        struct span key, struct span reference, struct found *out)
+static bool resolve_config(struct resolving *r, const struct frame *at, struct span environment,
+                           struct span key, struct span reference, struct found *out)
 {
     struct span chain[ENVIRONMENT_LEVELS_MAX], full = SPAN_NONE;
     struct found found;
@@ -175,43 +179,43 @@ static bool take_config(struct resolving *r, const struct place *at, struct span
             found = (struct found){ kv_value(served), served->type };
     }
     if (!known)
-        return refuse(r, ERR_COMPACTED, "is not known any more as it was at that revision",
-                      reference);
-    if (!there) { /* who may not read it is not told that */
+        return fail_reference(r, ERR_COMPACTED, "is not known any more as it was at that revision",
+                              reference);
+    if (!there) { /* only callers with read permission learn that the key is missing */
         full = config_key(r->arena, environment, key);
         fresh = false;
     }
     if (!fresh && !may_read(r, full))
-        return refuse(r, ERR_PERMISSION_DENIED, "may not be read by who asks", reference);
+        return fail_reference(r, ERR_PERMISSION_DENIED, "may not be read by who asks", reference);
     if (!there)
-        return refuse(r, ERR_REFERENCE_UNKNOWN, why_missing(environment), reference);
+        return fail_reference(r, ERR_REFERENCE_UNKNOWN, why_missing(environment), reference);
     if (is_cycle(r, at, full, environment))
         return false;
-    struct place place = { full, environment, at, at->depth + 1 };
+    struct frame place = { full, environment, at, at->depth + 1 };
     if (place.depth > RESOLVE_DEPTH_MAX)
-        return refuse(r, ERR_REFERENCE_LIMIT, "leads too deep", reference);
+        return fail_reference(r, ERR_REFERENCE_LIMIT, "leads too deep", reference);
     if (found.type == KV_JSON && resolve_wanted(found.value) &&
-        !may_parse(r, found.value, reference))
+        !charge_parse(r, found.value, reference))
         return false;
     return expand_value(r, &place, found, out);
 }
 
 /* ---- secrets ---- */
 
-static bool take_member(struct resolving *r, struct span data, struct span member,
-                        struct span reference, struct arena *scratch, struct found *out)
+static bool extract_field(struct resolving *r, struct span data, struct span member,
+                          struct span reference, struct arena *scratch, struct found *out)
 {
     struct jdoc *doc;
     struct jdoc_fault fault;
     struct buf b;
     struct jsonw w;
-    if (!may_parse(r, data, reference))
+    if (!charge_parse(r, data, reference))
         return false;
     if (jdoc_read(data, scratch, &doc, &fault) != ERR_OK)
-        return refuse(r, ERR_REFERENCE_UNKNOWN, "is not JSON", reference);
+        return fail_reference(r, ERR_REFERENCE_UNKNOWN, "is not JSON", reference);
     const struct jdoc *v = member.len ? jdoc_member(doc, member) : doc;
     if (!v)
-        return refuse(r, ERR_REFERENCE_UNKNOWN, "has no such member", reference);
+        return fail_reference(r, ERR_REFERENCE_UNKNOWN, "has no such member", reference);
     buf_open(&b, r->arena->alloc);
     if (v->type == JDOC_STRING) {
         buf_span(&b, v->text);
@@ -226,11 +230,11 @@ static bool take_member(struct resolving *r, struct span data, struct span membe
     return true;
 }
 
-/* Without a member, the reference stands for the whole secret. */
-static bool take_secret(struct resolving *r, const struct reference *ref, struct found *out)
+/* Resolves a secret reference. Without "#member" it yields the whole secret. */
+static bool resolve_secret(struct resolving *r, const struct reference *ref, struct found *out)
 {
     struct span data, reference = ref->text;
-    if (!r->secrets) { /* as it stands */
+    if (!r->secrets) { /* leave the reference unresolved */
         *out = (struct found){ ARENA_JOIN(r->arena, SPAN("${"), reference, SPAN("}")), KV_STRING };
         return true;
     }
@@ -241,19 +245,19 @@ static bool take_secret(struct resolving *r, const struct reference *ref, struct
     else if (r->world->secret)
         e = r->world->secret(r->world->context, ref->name_space, ref->key, &data);
     if (e != ERR_OK)
-        return refuse(r, e, why ? why : err_text(e), reference);
+        return fail_reference(r, e, why ? why : err_text(e), reference);
     r->revealed = true;
     struct arena scratch;
     arena_open(&scratch, r->arena->alloc);
-    bool good = take_member(r, data, ref->member, reference, &scratch, out);
+    bool good = extract_field(r, data, ref->member, reference, &scratch, out);
     arena_close(&scratch);
     mem_wipe((void *)(uintptr_t)data.data, data.len);
     return good;
 }
 
-/* "${vault:path#field}" and "${env:NAME}" count as secrets. On a member that has no such provider
- * they name an environment, like any other word. */
-static bool take_provided(struct resolving *r, struct reference *ref, struct found *out)
+/* "${vault:path#field}" and "${env:NAME}" are treated as secrets. On a member without such a
+ * provider, "vault" and "env" are ordinary environment names. */
+static bool resolve_external(struct resolving *r, struct reference *ref, struct found *out)
 {
     const uint8_t *hash = memrchr(ref->key.data, '#', ref->key.len);
     if (hash) {
@@ -262,62 +266,65 @@ static bool take_provided(struct resolving *r, struct reference *ref, struct fou
     }
     if (config_key_fault(ref->key) || (hash && !ref->member.len) ||
         (hash && span_is(ref->environment, "env")))
-        return refuse(r, ERR_REFERENCE_INVALID, "is neither ${vault:path#field} nor ${env:NAME}",
-                      ref->text);
-    return take_secret(r, ref, out);
+        return fail_reference(r, ERR_REFERENCE_INVALID,
+                              "is neither ${vault:path#field} nor ${env:NAME}", ref->text);
+    return resolve_secret(r, ref, out);
 }
 
-/* ---- texts ---- */
+/* ---- text ---- */
 
-static bool take(struct resolving *r, const struct place *at, struct span text, struct found *out)
+static bool resolve_reference(struct resolving *r, const struct frame *at, struct span text,
+                              struct found *out)
 {
     struct reference ref;
     bool good = reference_read(text, &ref);
     if (++r->n > RESOLVE_REFERENCES_MAX)
-        return refuse(r, ERR_REFERENCE_LIMIT, "exceeds the limit of 1000 references", text);
+        return fail_reference(r, ERR_REFERENCE_LIMIT, "exceeds the limit of 1000 references", text);
     if (!good && ref.secret)
-        return refuse(r, ERR_REFERENCE_INVALID, "is not ${secret:namespace/path#member}", text);
+        return fail_reference(r, ERR_REFERENCE_INVALID, "is not ${secret:namespace/path#member}",
+                              text);
     if (!good)
-        return refuse(r, ERR_REFERENCE_INVALID,
-                      "is none of ${key}, ${environment:key}, ${secret:namespace/path#member}; "
-                      "$${ stands for ${ itself",
-                      text);
+        return fail_reference(
+            r, ERR_REFERENCE_INVALID,
+            "is none of ${key}, ${environment:key}, ${secret:namespace/path#member}; "
+            "$${ stands for ${ itself",
+            text);
     if (ref.secret)
-        return take_secret(r, &ref, out);
+        return resolve_secret(r, &ref, out);
     if (r->world->provides && r->world->provides(r->world->context, ref.environment))
-        return take_provided(r, &ref, out);
-    return take_config(r, at, ref.environment.len ? ref.environment : at->environment, ref.key,
-                       text, out);
+        return resolve_external(r, &ref, out);
+    return resolve_config(r, at, ref.environment.len ? ref.environment : at->environment, ref.key,
+                          text, out);
 }
 
-/* The reference at the beginning of text, without its braces. */
+/* Extracts the reference at the start of text, without its braces. */
 static bool reference_at(struct resolving *r, struct span text, struct span *out)
 {
     const uint8_t *end = memchr(text.data, '}', text.len);
     if (!end)
-        return refuse(r, ERR_REFERENCE_INVALID, "has no end; $${ stands for ${ itself",
-                      span_of(text.data + 2, text.len - 2 > 40 ? 40 : text.len - 2));
+        return fail_reference(r, ERR_REFERENCE_INVALID, "has no end; $${ stands for ${ itself",
+                              span_of(text.data + 2, text.len - 2 > 40 ? 40 : text.len - 2));
     *out = span_of(text.data + 2, (size_t)(end - text.data) - 2);
     return true;
 }
 
-static bool count(struct resolving *r, size_t n, struct span reference)
+static bool charge_output(struct resolving *r, size_t n, struct span reference)
 {
     r->bytes += n;
     return r->bytes <= RESOLVE_BYTES_MAX ||
-           refuse(r, ERR_REFERENCE_LIMIT, "makes it too large", reference);
+           fail_reference(r, ERR_REFERENCE_LIMIT, "makes it too large", reference);
 }
 
-static bool put(struct resolving *r, struct buf *out, const void *data, size_t n,
-                struct span reference)
+static bool append_output(struct resolving *r, struct buf *out, const void *data, size_t n,
+                          struct span reference)
 {
-    if (!count(r, n, reference))
+    if (!charge_output(r, n, reference))
         return false;
     buf_put(out, data, n);
     return true;
 }
 
-static bool expand_text(struct resolving *r, const struct place *at, struct span text,
+static bool expand_text(struct resolving *r, const struct frame *at, struct span text,
                         struct buf *out)
 {
     while (text.len) {
@@ -326,20 +333,20 @@ static bool expand_text(struct resolving *r, const struct place *at, struct span
         bool escaped = dollar && n && dollar[-1] == '$';
         struct span reference = SPAN_NONE;
         struct found found;
-        if (!put(r, out, text.data, n - escaped, SPAN_NONE))
+        if (!append_output(r, out, text.data, n - escaped, SPAN_NONE))
             return false;
         text = span_from(text, n);
-        if (escaped && !put(r, out, "${", 2, SPAN_NONE))
+        if (escaped && !append_output(r, out, "${", 2, SPAN_NONE))
             return false;
         if (escaped)
             text = span_from(text, 2);
         if (!dollar || escaped)
             continue;
-        if (!reference_at(r, text, &reference) || !take(r, at, reference, &found))
+        if (!reference_at(r, text, &reference) || !resolve_reference(r, at, reference, &found))
             return false;
         if (found.type == KV_BYTES && !utf8_valid(found.value))
-            return refuse(r, ERR_REFERENCE_INVALID, "is not text", reference);
-        if (!put(r, out, found.value.data, found.value.len, reference))
+            return fail_reference(r, ERR_REFERENCE_INVALID, "is not text", reference);
+        if (!append_output(r, out, found.value.data, found.value.len, reference))
             return false;
         text = span_from(text, reference.len + 3);
     }
@@ -348,23 +355,24 @@ static bool expand_text(struct resolving *r, const struct place *at, struct span
 
 /* ---- JSON ---- */
 
-static bool expand_json(struct resolving *r, const struct place *at, const struct jdoc *v,
+static bool expand_json(struct resolving *r, const struct frame *at, const struct jdoc *v,
                         struct jsonw *w);
 
-static bool is_one(struct span text)
+static bool is_single_reference(struct span text)
 {
     const uint8_t *end = span_starts(text, SPAN("${")) ? memchr(text.data, '}', text.len) : NULL;
     return end == text.data + text.len - 1 && end;
 }
 
-static bool expand_string(struct resolving *r, const struct place *at, struct span text,
+static bool expand_string(struct resolving *r, const struct frame *at, struct span text,
                           struct jsonw *w)
 {
     struct buf b;
     struct found found;
-    if (is_one(text)) {
+    if (is_single_reference(text)) {
         struct span reference = span_of(text.data + 2, text.len - 3);
-        if (!take(r, at, reference, &found) || !count(r, found.value.len, reference))
+        if (!resolve_reference(r, at, reference, &found) ||
+            !charge_output(r, found.value.len, reference))
             return false;
         config_plain_write(w, found.value, found.type);
         return true;
@@ -377,7 +385,7 @@ static bool expand_string(struct resolving *r, const struct place *at, struct sp
     return good;
 }
 
-static bool expand_children(struct resolving *r, const struct place *at, const struct jdoc *v,
+static bool expand_children(struct resolving *r, const struct frame *at, const struct jdoc *v,
                             struct jsonw *w)
 {
     bool good = true;
@@ -389,7 +397,7 @@ static bool expand_children(struct resolving *r, const struct place *at, const s
     return good;
 }
 
-static bool expand_json(struct resolving *r, const struct place *at, const struct jdoc *v,
+static bool expand_json(struct resolving *r, const struct frame *at, const struct jdoc *v,
                         struct jsonw *w)
 {
     bool good = true;
@@ -415,8 +423,8 @@ static bool expand_json(struct resolving *r, const struct place *at, const struc
     return good;
 }
 
-/* The tree is many times larger than its text, so it does not stay in the request's arena. */
-static bool expand_document(struct resolving *r, const struct place *at, struct span json,
+/* The parsed tree is many times larger than its text, so it is kept out of the request's arena. */
+static bool expand_document(struct resolving *r, const struct frame *at, struct span json,
                             struct jsonw *w)
 {
     struct arena scratch;
@@ -425,13 +433,13 @@ static bool expand_document(struct resolving *r, const struct place *at, struct 
     arena_open(&scratch, r->arena->alloc);
     bool good = jdoc_read(json, &scratch, &doc, &fault) == ERR_OK
                     ? expand_json(r, at, doc, w)
-                    : refuse(r, ERR_REFERENCE_LIMIT, "stands in what is too large or too deep",
-                             SPAN("..."));
+                    : fail_reference(r, ERR_REFERENCE_LIMIT,
+                                     "stands in what is too large or too deep", SPAN("..."));
     arena_close(&scratch);
     return good;
 }
 
-static bool expand_value(struct resolving *r, const struct place *at, struct found in,
+static bool expand_value(struct resolving *r, const struct frame *at, struct found in,
                          struct found *out)
 {
     struct buf b;
@@ -453,7 +461,7 @@ static bool expand_value(struct resolving *r, const struct place *at, struct fou
 enum err resolve(struct resolving *r, struct span key, struct span environment, struct span value,
                  uint8_t type, struct span *out)
 {
-    struct place at = { .key = key, .environment = environment };
+    struct frame at = { .key = key, .environment = environment };
     struct found found = { value, type };
     r->err = ERR_OK;
     bool good = expand_value(r, &at, found, &found);

@@ -1,36 +1,36 @@
-/* Rollback: keys as they were at a revision, written anew in one transaction; and the walk through
- * two states that it, comparisons and imports are made of. */
+/* Rollback rewrites keys with the values that they had at an earlier revision, in one transaction.
+ * This file also has the merged scan of two states that rollbacks, diffs and imports use. */
 #include "base/check.h"
 #include "core/config/config_int.h"
 
-/* ---- two states side by side ---- */
+/* ---- merged scan of two states ---- */
 
 enum { PAGE_KEYS = 1000, PAGES_MAX = 32 };
 
-struct side {
+struct scan_cursor {
     const struct kv *kv;
     struct arena *arena;
-    struct span from, end; /* where the next page begins */
+    struct span from, end; /* the range still to be read */
     size_t skip, seen, pages;
     int64_t revision;
     struct kv_page page;
     size_t at;
 };
 
-static void side_open(struct side *s, const struct kv *kv, const struct change_walk *w,
-                      size_t level, struct arena *arena)
+static void cursor_open(struct scan_cursor *s, const struct kv *kv, const struct change_walk *w,
+                        size_t level, struct arena *arena)
 {
     int64_t revision = w->revision > 0 ? w->revision : kv_revision(kv);
-    *s = (struct side){ .kv = kv,
-                        .arena = arena,
-                        .from = w->prefixes[level],
-                        .end = kv_prefix_end(w->prefixes[level], arena),
-                        .skip = w->prefixes[level].len,
-                        .revision = revision };
+    *s = (struct scan_cursor){ .kv = kv,
+                               .arena = arena,
+                               .from = w->prefixes[level],
+                               .end = kv_prefix_end(w->prefixes[level], arena),
+                               .skip = w->prefixes[level].len,
+                               .revision = revision };
 }
 
-/* Whether there is one; pages come as they are needed. */
-static enum err side_now(struct side *s, const struct kv_version **out)
+/* Returns the current version, or NULL at the end. Reads the next page when needed. */
+static enum err cursor_peek(struct scan_cursor *s, const struct kv_version **out)
 {
     while (s->at == s->page.n && !s->page.over) {
         if (s->seen > CHANGE_KEYS_LOOK_MAX || s->pages++ == PAGES_MAX)
@@ -47,17 +47,18 @@ static enum err side_now(struct side *s, const struct kv_version **out)
     return ERR_OK;
 }
 
-static struct span rest_of(const struct side *s)
+static struct span cursor_key_suffix(const struct scan_cursor *s)
 {
     return span_from(kv_key(s->page.items[s->at]), s->skip);
 }
 
-/* Steps over that name in all levels, and returns the nearest version of it, or NULL. */
-static const struct kv_version *levels_take(struct side *levels, size_t n, struct span rest)
+/* Advances all inheritance levels past this name, and returns its nearest version or NULL. */
+static const struct kv_version *advance_levels(struct scan_cursor *levels, size_t n,
+                                               struct span rest)
 {
     const struct kv_version *nearest = NULL;
     while (n--)
-        if (levels[n].at < levels[n].page.n && span_equal(rest_of(&levels[n]), rest))
+        if (levels[n].at < levels[n].page.n && span_equal(cursor_key_suffix(&levels[n]), rest))
             nearest = levels[n].page.items[levels[n].at++];
     return nearest;
 }
@@ -68,37 +69,40 @@ enum err change_walk_both(const struct kv *kv, const struct change_walk *a,
                                        const struct kv_version *y),
                           void *context)
 {
-    struct side *sides = ARENA_ARRAY(arena, struct side, a->n + b->n);
+    struct scan_cursor *sides = ARENA_ARRAY(arena, struct scan_cursor, a->n + b->n);
     for (size_t i = 0; i < a->n; i++)
-        side_open(&sides[i], kv, a, i, arena);
+        cursor_open(&sides[i], kv, a, i, arena);
     for (size_t i = 0; i < b->n; i++)
-        side_open(&sides[a->n + i], kv, b, i, arena);
+        cursor_open(&sides[a->n + i], kv, b, i, arena);
     for (;;) {
-        const struct side *first = NULL;
+        const struct scan_cursor *first = NULL;
         for (size_t i = 0; i < a->n + b->n; i++) {
             const struct kv_version *v;
-            enum err e = side_now(&sides[i], &v);
+            enum err e = cursor_peek(&sides[i], &v);
             if (e != ERR_OK)
                 return e;
-            if (v && (!first || span_compare(rest_of(&sides[i]), rest_of(first)) < 0))
+            if (v && (!first ||
+                      span_compare(cursor_key_suffix(&sides[i]), cursor_key_suffix(first)) < 0))
                 first = &sides[i];
         }
         if (!first)
             return ERR_OK;
-        struct span rest = rest_of(first);
-        each(context, rest, levels_take(sides, a->n, rest), levels_take(sides + a->n, b->n, rest));
+        struct span rest = cursor_key_suffix(first);
+        each(context, rest, advance_levels(sides, a->n, rest),
+             advance_levels(sides + a->n, b->n, rest));
     }
 }
 
 /* ---- rollback ---- */
 
-struct undoing {
+struct rollback_context {
     struct change_set *c;
     struct arena *arena;
 };
 
-/* was: at that revision; is: now. */
-static void undo(struct undoing *u, struct span key, const struct kv_version *was,
+/* Adds the change that restores `was`, the version at the target revision. `is` is the current
+ * one. */
+static void undo(struct rollback_context *u, struct span key, const struct kv_version *was,
                  const struct kv_version *is)
 {
     bool same = was == is ||
@@ -108,7 +112,7 @@ static void undo(struct undoing *u, struct span key, const struct kv_version *wa
     struct change *x = change_add(u->c, u->arena);
     x->key = arena_copy(u->arena, key);
     x->deletes = was == NULL;
-    if (was) { /* the write that comes of it is made before anything is compacted */
+    if (was) { /* no copy needed: the transaction is built before any compaction can run */
         x->value = kv_value(was);
         x->type = was->type;
     }
@@ -121,7 +125,7 @@ static void undo_each(void *context, struct span rest, const struct kv_version *
     undo(context, kv_key(was ? was : is), was, is);
 }
 
-static enum err undo_keys(struct undoing *u, const struct kv *kv)
+static enum err undo_keys(struct rollback_context *u, const struct kv *kv)
 {
     enum err e = ERR_OK;
     for (size_t i = 0; i < u->c->n_keys && e == ERR_OK; i++) {
@@ -133,8 +137,8 @@ static enum err undo_keys(struct undoing *u, const struct kv *kv)
     return e;
 }
 
-/* The revision that a time or a version means. At a time: the newest write until then of all that
- * is gone back to. Nothing was written so early: the beginning, if that is still known. */
+/* Converts a target time or version to a revision. For a time, this is the latest write up to then
+ * among all affected keys. If there is none, it is revision 1, which may have been compacted. */
 static enum err find_revision(struct change_set *c, const struct kv *kv, struct arena *arena)
 {
     if (c->has_version) {
@@ -155,7 +159,7 @@ static enum err find_revision(struct change_set *c, const struct kv *kv, struct 
 
 enum err rollback_plan(struct change_set *c, const struct kv *kv, struct arena *arena)
 {
-    struct undoing u = { c, arena };
+    struct rollback_context u = { c, arena };
     c->n = 0;
     enum err e = find_revision(c, kv, arena);
     if (e == ERR_OK && c->n_keys)

@@ -1,10 +1,11 @@
+/* Builds and authorizes the transactions that start, advance and finish rollouts. */
 #include "core/config/rollout.h"
 #include "base/check.h"
 #include "base/format.h"
 #include "core/config/config_int.h"
 
 _Static_assert((int)ROLLOUT_CHANGES_MAX == (int)CHANGES_MAX, "a rollout ends as one transaction");
-enum { TIDY_MAX = 32, REFERRERS_LOOK_MAX = 10000 };
+enum { PRUNE_MAX = 32, REFERRERS_SCAN_MAX = 10000 };
 
 static struct kv_op put_op(struct span key, struct span value, uint8_t type)
 {
@@ -29,16 +30,16 @@ static struct span staged_key(int64_t id, bool mix, struct span key, struct aren
     return rollout_staged_key(id, mix, key, ARENA_NEW(arena, struct keys_room));
 }
 
-static const char *about(struct span key, const char *why, struct arena *arena)
+static const char *key_error_message(struct span key, const char *why, struct arena *arena)
 {
     struct span environment, name;
     rollout_split(key, &environment, &name);
     return arena_format(arena, "%.*s: %s", SPAN_ARG(name), why);
 }
 
-/* ---- rights ---- */
+/* ---- permissions ---- */
 
-/* Its changes as items, without values. */
+/* Returns the rollout's changes as a change set, without their values. */
 static struct change_set *items_of(const struct rollout *r, const struct config_world *world,
                                    struct arena *arena)
 {
@@ -51,7 +52,7 @@ static struct change_set *items_of(const struct rollout *r, const struct config_
     return c;
 }
 
-static enum err may_write(const struct change_set *c, bool draft, struct arena *arena)
+static enum err authorize_write(const struct change_set *c, bool draft, struct arena *arena)
 {
     struct kv_op *ops = ARENA_ARRAY(arena, struct kv_op, 2 * c->n + 1);
     struct request r = { .type = REQUEST_TXN, .txn = { .success = ops } };
@@ -68,12 +69,12 @@ enum err rollout_may_see(const struct rollout *r, const struct config_world *wor
     return draft_may_read(items_of(r, world, arena), SPAN_NONE, arena);
 }
 
-/* Stopping is for whoever may write or approve any one of the keys. */
-static enum err may_stop(const struct change_set *all, bool draft, struct arena *arena)
+/* Any user who can write or approve at least one of the keys can stop the rollout. */
+static enum err authorize_stop(const struct change_set *all, bool draft, struct arena *arena)
 {
     struct change_set one = *all;
     for (one.n = 1; one.items < all->items + all->n; one.items++)
-        if (may_write(&one, false, arena) == ERR_OK ||
+        if (authorize_write(&one, false, arena) == ERR_OK ||
             draft_may_review(&one, SPAN_NONE) == ERR_OK ||
             (draft && draft_may_publish(&one) == ERR_OK))
             return ERR_OK;
@@ -85,16 +86,16 @@ enum err rollout_may(const struct rollout *r, enum rollout_verb verb,
 {
     const struct change_set *c = items_of(r, world, arena);
     if (verb == ROLLOUT_PAUSE || verb == ROLLOUT_ABORT)
-        return may_stop(c, r->plan.draft > 0, arena);
+        return authorize_stop(c, r->plan.draft > 0, arena);
     if (verb == ROLLOUT_APPROVE)
         return draft_may_review(c, SPAN_NONE);
     for (size_t i = 0; verb == ROLLOUT_NEXT && r->plan.guarded && i < c->n; i++)
         if (!draft_may_approve_key(world, c->items[i].key))
             return ERR_PERMISSION_DENIED;
-    return may_write(c, r->plan.draft > 0, arena);
+    return authorize_write(c, r->plan.draft > 0, arena);
 }
 
-/* ---- the start ---- */
+/* ---- starting a rollout ---- */
 
 static bool refuse(struct outcome *out, enum err e, const char *why)
 {
@@ -121,7 +122,7 @@ static bool read_items(struct rollout_start *s, const struct kv *kv, struct aren
     }
     enum err e = c->n_faults && !s->draft ? ERR_OK : draft_may_read(c, SPAN_NONE, arena);
     if (e == ERR_OK && !c->n_faults)
-        e = may_write(c, s->draft > 0, arena);
+        e = authorize_write(c, s->draft > 0, arena);
     if (e != ERR_OK)
         return refuse(out, e, NULL);
     change_settle(c, kv, arena);
@@ -143,16 +144,17 @@ static bool plan_changes(struct rollout_start *s, struct arena *arena, struct ou
             return refuse(out, ERR_ROLLOUT_INVALID, "rules that flags share cannot be rolled out");
         if (flag && (x->deletes || !x->before))
             return refuse(out, ERR_ROLLOUT_INVALID,
-                          about(x->key,
-                                "a rollout cannot create or delete a flag; create it switched off "
-                                "in this environment first",
-                                arena));
+                          key_error_message(
+                              x->key,
+                              "a rollout cannot create or delete a flag; create it switched off "
+                              "in this environment first",
+                              arena));
         if (other)
-            return refuse(
-                out, ERR_ROLLOUT_OVERLAPS,
-                about(x->key,
-                      arena_format(arena, "rollout %lld is changing it", (long long)other->id),
-                      arena));
+            return refuse(out, ERR_ROLLOUT_OVERLAPS,
+                          key_error_message(x->key,
+                                            arena_format(arena, "rollout %lld is changing it",
+                                                         (long long)other->id),
+                                            arena));
         p->changes[p->n_changes++] =
             (struct rollout_change){ x->key, x->deletes, flag, x->before ? kv_number(x->before) : 0,
                                      rollout_crc(x->before) };
@@ -166,7 +168,8 @@ static bool plan_changes(struct rollout_start *s, struct arena *arena, struct ou
     return true;
 }
 
-/* The plan that guards set for these keys, or NULL. False: they set different ones. */
+/* Sets *out to the plan that guards prescribe for these keys, or NULL. Returns false on a
+ * conflict. */
 static bool guards_plan(struct rollout_plan *p, const struct kv *kv, struct arena *arena,
                         const struct jdoc **out)
 {
@@ -229,8 +232,9 @@ void rollout_start_judge(struct rollout_start *s, const struct kv *kv, struct ar
         outcome_refuse(out, ERR_ROLLOUTS, NULL);
 }
 
-/* The mixed definitions are largest in the last wave but one. */
-static const char *try_mixes(const struct rollout_start *s, struct arena *arena)
+/* Checks that the flags' old and new definitions can be mixed, in the second to last wave, where
+ * the result is largest. Returns an error message, or NULL. */
+static const char *check_mixes(const struct rollout_start *s, struct arena *arena)
 {
     const struct rollout_plan *p = &s->rollout.plan;
     struct rollout_state largest = { .n_waves = p->n_waves - 1 };
@@ -242,7 +246,7 @@ static const char *try_mixes(const struct rollout_start *s, struct arena *arena)
             continue;
         const char *why = rollout_mix(p, &largest, kv_value(x->before), x->value, arena, &mix);
         if (why)
-            return about(x->key, why, arena);
+            return key_error_message(x->key, why, arena);
         bytes += mix.len;
         if (bytes > ROLLOUT_MIX_BYTES_MAX)
             return "the old and new definitions of its flags have more than 1 MiB together";
@@ -250,7 +254,7 @@ static const char *try_mixes(const struct rollout_start *s, struct arena *arena)
     return NULL;
 }
 
-/* The keys themselves are not compared: one that is written meanwhile overtakes the rollout. */
+/* The changed keys get no compares: a concurrent write to one of them supersedes the rollout. */
 const char *rollout_start_txn(struct rollout_start *s, const struct kv *kv, struct arena *arena,
                               struct kv_txn *out)
 {
@@ -274,22 +278,23 @@ const char *rollout_start_txn(struct rollout_start *s, const struct kv *kv, stru
                                                   .result = KV_IF_LESS,
                                                   .number = kv_revision(kv) + 1 };
     *out = (struct kv_txn){ c->guards, ops, NULL, c->n_guards + 1, n, 0 };
-    return try_mixes(s, arena);
+    return check_mixes(s, arena);
 }
 
 /* ---- steps ---- */
 
-static const struct kv_version *new_value(const struct rollout *r, struct span key,
-                                          const struct kv *kv, struct arena *arena)
+static const struct kv_version *staged_value(const struct rollout *r, struct span key,
+                                             const struct kv *kv, struct arena *arena)
 {
     const struct kv_version *v = kv_get(kv, staged_key(r->id, false, key, arena), 0);
-    CHECK(v); /* else it would be overtaken */
+    CHECK(v); /* a rollout that lacks a staged value is already superseded */
     return v;
 }
 
-/* Writes the keys. Schemas and guards may have changed since the start. */
-static const char *finish(const struct rollout *r, struct change_set *c, const struct kv *kv,
-                          struct arena *arena, struct kv_txn *txn)
+/* Builds the final write of the keys. It validates again, since schemas and guards may have
+ * changed. */
+static const char *build_final_txn(const struct rollout *r, struct change_set *c,
+                                   const struct kv *kv, struct arena *arena, struct kv_txn *txn)
 {
     struct config_consent consent = { .confirmed = r->plan.confirmed,
                                       .forced = r->plan.forced,
@@ -300,7 +305,7 @@ static const char *finish(const struct rollout *r, struct change_set *c, const s
     c->log = r->plan.change_log;
     for (struct change *x = c->items; x < c->items + c->n; x++)
         if (!x->deletes) {
-            const struct kv_version *v = new_value(r, x->key, kv, arena);
+            const struct kv_version *v = staged_value(r, x->key, kv, arena);
             x->value = kv_value(v);
             x->type = v->type;
         }
@@ -326,9 +331,9 @@ static const char *add_mixes(const struct rollout *r, const struct rollout_state
         if (!r->plan.changes[i].flag)
             continue;
         const char *why = rollout_mix(&r->plan, next, kv_value(kv_get(kv, key, 0)),
-                                      kv_value(new_value(r, key, kv, arena)), arena, &mix);
+                                      kv_value(staged_value(r, key, kv, arena)), arena, &mix);
         if (why)
-            return about(key, why, arena);
+            return key_error_message(key, why, arena);
         ops[txn->n_success++] = put_op(staged_key(r->id, true, key, arena), mix, KV_JSON);
     }
     return NULL;
@@ -342,7 +347,7 @@ const char *rollout_step_txn(const struct rollout *r, const struct rollout_state
     bool done = next->phase == ROLLOUT_DONE, opens = next->n_waves > r->state.n_waves;
     bool forward =
         done || opens || memcmp(next->bounds, r->state.bounds, sizeof(next->bounds)) != 0;
-    if (forward && may_write(c, r->plan.draft > 0, arena) != ERR_OK)
+    if (forward && authorize_write(c, r->plan.draft > 0, arena) != ERR_OK)
         return "the user who started it may no longer write its keys";
     c->ops[c->n_ops++] = state_op(r->id, next, arena);
     c->guards[c->n_guards++] = (struct kv_compare){ .key = c->ops[0].put.key,
@@ -354,7 +359,7 @@ const char *rollout_step_txn(const struct rollout *r, const struct rollout_state
         draft_rolled(c, kv, r->plan.draft, done, next->why, arena);
     }
     if (done)
-        return finish(r, c, kv, arena, out);
+        return build_final_txn(r, c, kv, arena, out);
     *out = (struct kv_txn){ c->guards, c->ops, NULL, c->n_guards, c->n_ops, 0 };
     return opens && rollout_flags_begun(&r->plan, next) ? add_mixes(r, next, kv, arena, out) : NULL;
 }
@@ -370,9 +375,9 @@ void rollout_drop_txn(const struct rollout *r, struct arena *arena, struct kv_tx
 bool rollout_tidy_txn(const struct kv *kv, size_t keep, struct arena *arena, struct kv_txn *out)
 {
     struct kv_range_result all = rollout_states(kv, 0, arena);
-    struct kv_op *ops = ARENA_ARRAY(arena, struct kv_op, 2 * TIDY_MAX);
+    struct kv_op *ops = ARENA_ARRAY(arena, struct kv_op, 2 * PRUNE_MAX);
     size_t n = 0, ended = 0;
-    for (size_t i = all.n; i-- > 0 && n < 2 * TIDY_MAX;) {
+    for (size_t i = all.n; i-- > 0 && n < 2 * PRUNE_MAX;) {
         if (!rollout_text_ended(kv_value(all.items[i])) || ++ended <= keep)
             continue;
         ops[n++] = (struct kv_op){ .type = KV_OP_DELETE, .del = { .key = kv_key(all.items[i]) } };
@@ -382,10 +387,10 @@ bool rollout_tidy_txn(const struct kv *kv, size_t keep, struct arena *arena, str
     return n > 0;
 }
 
-/* ---- whom it concerns ---- */
+/* ---- which readers a rollout affects ---- */
 
-static bool reads_itself(const struct rollout_change *c, const struct rollout_reader *reader,
-                         const struct kv *kv, struct arena *arena)
+static bool reads_directly(const struct rollout_change *c, const struct rollout_reader *reader,
+                           const struct kv *kv, struct arena *arena)
 {
     struct span environment, name;
     rollout_split(c->key, &environment, &name);
@@ -402,10 +407,11 @@ static bool reads_itself(const struct rollout_change *c, const struct rollout_re
     return false;
 }
 
-/* Whether resolving the config looks at a key of the plan. It is assumed to once *work, which all
- * configs of a level share, is too much to find out. */
-static bool refers(const struct rollout_plan *p, const struct kv_version *v,
-                   struct span environment, const struct kv *kv, struct arena *arena, size_t *work)
+/* True if resolving the config reads a key of the plan. Also true once *work, which is shared by
+ * all configs of one environment, exceeds its limit. */
+static bool refers_to_plan(const struct rollout_plan *p, const struct kv_version *v,
+                           struct span environment, const struct kv *kv, struct arena *arena,
+                           size_t *work)
 {
     enum { WORK_BYTES_MAX = 64 << 20 };
     static const struct config_world anybody;
@@ -421,11 +427,12 @@ static bool refers(const struct rollout_plan *p, const struct kv_version *v,
     return does;
 }
 
-static bool level_refers(const struct rollout_plan *p, const struct rollout_reader *reader,
-                         size_t level, const struct kv *kv, struct arena *arena)
+static bool environment_refers_to_plan(const struct rollout_plan *p,
+                                       const struct rollout_reader *reader, size_t level,
+                                       const struct kv *kv, struct arena *arena)
 {
     struct kv_range range = { .key = config_key(arena, reader->levels[level], reader->text),
-                              .limit = REFERRERS_LOOK_MAX };
+                              .limit = REFERRERS_SCAN_MAX };
     struct kv_range_result found;
     struct arena scratch;
     size_t work = 0;
@@ -436,8 +443,8 @@ static bool level_refers(const struct rollout_plan *p, const struct rollout_read
     for (size_t i = 0; i < found.n && !does; i++) {
         struct rollout_change own = { .key = kv_key(found.items[i]) };
         does = resolve_wanted(kv_value(found.items[i])) &&
-               reads_itself(&own, reader, kv, &scratch) &&
-               refers(p, found.items[i], reader->levels[0], kv, &scratch, &work);
+               reads_directly(&own, reader, kv, &scratch) &&
+               refers_to_plan(p, found.items[i], reader->levels[0], kv, &scratch, &work);
         arena_reset(&scratch);
     }
     arena_close(&scratch);
@@ -449,8 +456,8 @@ bool rollout_concerns(const struct rollout_plan *p, const struct rollout_reader 
 {
     bool does = false;
     for (size_t i = 0; i < p->n_changes && !does; i++)
-        does = reads_itself(&p->changes[i], reader, kv, arena);
+        does = reads_directly(&p->changes[i], reader, kv, arena);
     for (size_t i = 0; i < reader->n_levels && reader->resolves && !does; i++)
-        does = level_refers(p, reader, i, kv, arena);
+        does = environment_refers_to_plan(p, reader, i, kv, arena);
     return does;
 }

@@ -1,4 +1,4 @@
-/* The rules that configs must hold, by the names under which they may stand. */
+/* Looks up the schemas and guards that apply to a config, by its key and the key's prefixes. */
 #include "base/check.h"
 #include "core/config/config_int.h"
 
@@ -12,7 +12,7 @@ bool rule_next(struct rule_walk *w)
     }
     if (w->over)
         return false;
-    size_t n = w->name.len - 1; /* shorter by one byte at least */
+    size_t n = w->name.len - 1; /* the next name is at least one byte shorter */
     while (n && w->key.data[n - 1] != '/')
         n--;
     w->name.len = n;

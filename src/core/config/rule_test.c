@@ -1,3 +1,4 @@
+/* Tests the order in which rule names are tried for a config key. */
 #include "base/test.h"
 #include "core/config/config_int.h"
 

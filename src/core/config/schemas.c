@@ -1,23 +1,22 @@
-/* Compiled schemas, kept by name and revision; the one that nobody has asked for longest makes
- * room. */
+/* An LRU cache of compiled schemas, keyed by name and revision. */
 #include "base/check.h"
 #include "core/config/config_int.h"
 
-struct kept {
-    struct span key; /* of the store */
+struct cache_entry {
+    struct span key; /* the schema's key in the store */
     int64_t mod_revision;
-    uint64_t asked;        /* when it was last, as clock counts */
-    struct schema *schema; /* NULL: what stands there cannot be used */
+    uint64_t last_used;    /* value of schemas.clock at the last use */
+    struct schema *schema; /* NULL if the stored schema is invalid */
 };
 
 struct schemas {
     struct alloc *alloc;
-    struct kept items[SCHEMAS_MAX];
+    struct cache_entry items[SCHEMAS_MAX];
     size_t n, bytes;
     uint64_t clock, compiled, evicted;
 };
 
-/* "format" asserts: who writes one into the schema of a config means it. */
+/* "format" is enforced, not just an annotation: that is what authors of config schemas expect. */
 static const struct schema_options options = { .draft = DRAFT_2020_12, .formats = true };
 
 struct schemas *schemas_open(struct alloc *alloc)
@@ -27,14 +26,14 @@ struct schemas *schemas_open(struct alloc *alloc)
     return s;
 }
 
-static size_t size_of(const struct kept *k)
+static size_t size_of(const struct cache_entry *k)
 {
     return k->key.len + (k->schema ? schema_bytes(k->schema) : 0);
 }
 
-static void forget(struct schemas *s, size_t i)
+static void remove_entry(struct schemas *s, size_t i)
 {
-    struct kept *k = &s->items[i];
+    struct cache_entry *k = &s->items[i];
     CHECK(i < s->n && s->bytes >= size_of(k));
     s->bytes -= size_of(k);
     schema_free(k->schema);
@@ -47,7 +46,7 @@ void schemas_close(struct schemas *s)
     if (!s)
         return;
     while (s->n)
-        forget(s, s->n - 1);
+        remove_entry(s, s->n - 1);
     CHECK(s->bytes == 0);
     mem_free(s->alloc, s, sizeof(*s));
 }
@@ -57,14 +56,14 @@ void schemas_stats(const struct schemas *s, struct schemas_stats *out)
     *out = (struct schemas_stats){ s->n, s->bytes, s->compiled, s->evicted };
 }
 
-static void make_room(struct schemas *s)
+static void evict_if_full(struct schemas *s)
 {
     while (s->n == SCHEMAS_MAX || (s->n && s->bytes > SCHEMAS_BYTES_MAX)) {
         size_t oldest = 0;
         for (size_t i = 1; i < s->n; i++)
-            if (s->items[i].asked < s->items[oldest].asked)
+            if (s->items[i].last_used < s->items[oldest].last_used)
                 oldest = i;
-        forget(s, oldest);
+        remove_entry(s, oldest);
         s->evicted++;
     }
 }
@@ -99,20 +98,20 @@ const struct schema *schemas_get(struct schemas *s, const struct kv_version *v)
     while (i < s->n && !span_equal(s->items[i].key, key))
         i++;
     if (i < s->n && s->items[i].mod_revision != v->mod_revision) {
-        forget(s, i);
+        remove_entry(s, i);
         i = s->n;
     }
     if (i == s->n) {
-        make_room(s);
+        evict_if_full(s);
         struct schema *schema = schemas_make(s, kv_value(v));
         uint8_t *copy = mem_alloc(s->alloc, key.len);
         memcpy(copy, key.data, key.len);
         i = s->n++;
-        s->items[i] = (struct kept){ .key = span_of(copy, key.len),
-                                     .mod_revision = v->mod_revision,
-                                     .schema = schema };
+        s->items[i] = (struct cache_entry){ .key = span_of(copy, key.len),
+                                            .mod_revision = v->mod_revision,
+                                            .schema = schema };
         s->bytes += size_of(&s->items[i]);
     }
-    s->items[i].asked = ++s->clock;
+    s->items[i].last_used = ++s->clock;
     return s->items[i].schema;
 }

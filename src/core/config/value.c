@@ -1,4 +1,4 @@
-/* Values: JSON outside, bytes and a type inside. */
+/* Converts config values between their JSON form in the API and their stored bytes and type. */
 #include "base/check.h"
 #include "core/config/config_int.h"
 #include "wire/protobuf/protobuf.h"
@@ -8,7 +8,7 @@ static const char *const type_names[KV_TYPE_COUNT] = { [KV_BYTES] = "bytes",
                                                        [KV_NUMBER] = "number",
                                                        [KV_BOOLEAN] = "boolean",
                                                        [KV_JSON] = "json" };
-static const uint8_t natural[] = {
+static const uint8_t default_types[] = {
     [JDOC_NULL] = KV_JSON,     [JDOC_BOOL] = KV_BOOLEAN, [JDOC_NUMBER] = KV_NUMBER,
     [JDOC_STRING] = KV_STRING, [JDOC_ARRAY] = KV_JSON,   [JDOC_OBJECT] = KV_JSON
 };
@@ -27,7 +27,7 @@ bool config_type(const struct jdoc *name, uint8_t *kind)
 static bool read_type(const struct jdoc *value, const struct jdoc *type, uint8_t *out,
                       const char **member, const char **detail)
 {
-    *out = natural[value->type];
+    *out = default_types[value->type];
     if (!type)
         return true;
     uint8_t given;
@@ -72,7 +72,7 @@ enum err config_tree(struct span value, uint8_t type, struct arena *arena, struc
     struct jdoc *text = ARENA_NEW(arena, struct jdoc);
     text->type = JDOC_STRING;
     text->text = value;
-    if (!utf8_valid(value)) { /* as it is shown */
+    if (!utf8_valid(value)) { /* schemas see binary values in base64, as the API shows them */
         struct buf b;
         buf_open(&b, arena->alloc);
         base64_encode(value, false, &b);
