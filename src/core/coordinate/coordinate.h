@@ -1,15 +1,16 @@
-/* coordinate: a key-value store with flags, locks and sessions, as clients of Consul coordinate by
- * it: leader elections, locks, semaphores.
+/* coordinate: Consul's key-value store with flags, locks and sessions, on which its clients build
+ * leader elections, locks and semaphores.
  *
- * Keys: "confman/kv/K" has the plain value of K. "confman/kv-about/K" has its flags and lock, when
- * there are any; whatever changes there writes K as well, in the same transaction, so the revisions
- * of K tell of both. "confman/session/ID" is a session, and hangs on a lease of its own: when that
- * ends, the session is gone, and a lock whose session is gone counts as released.
- * "confman/kv-lock/ID/K" hangs on the same lease and says what is to be released then; with the
- * behaviour "delete" K does so itself, and goes with it; then it may be locked again at once.
+ * "confman/kv/K" holds the plain value of key K. "confman/kv-about/K" holds its flags and lock
+ * state, if it has any. Every change to that metadata also writes K in the same transaction, so K's
+ * revisions cover both. "confman/session/ID" is a session, attached to its own lease. When the
+ * lease expires the session is deleted, and a lock whose session is gone counts as released.
+ * "confman/kv-lock/ID/K" is attached to the same lease and names a lock to release at that point.
+ * With the session behavior "delete", K itself is attached to the lease and is deleted with the
+ * session.
  *
- * Operations become one transaction behind compares (coordinate_plan), to be planned anew when one
- * of them fails. Pure. */
+ * coordinate_plan turns a list of operations into one guarded transaction. If a compare fails, the
+ * caller must plan again. This module does no I/O. */
 #pragma once
 #include <stdbool.h>
 #include <stdint.h>
@@ -25,7 +26,7 @@
 #define COORDINATE_SESSIONS "confman/session/"
 
 enum {
-    COORDINATE_OPS_MAX = 64, /* of one transaction */
+    COORDINATE_OPS_MAX = 64, /* operations per transaction */
     COORDINATE_CHECKS_MAX = 32,
     COORDINATE_UUID = 36,
 };
@@ -33,19 +34,20 @@ enum {
 /* ---- sessions ---- */
 
 struct coordinate_session {
-    struct span id, name, agent; /* agent: the host that it is of */
-    bool deletes;                /* the keys that it locks, when it ends; else releases them */
+    struct span id, name, agent; /* agent is the host that the session belongs to */
+    bool deletes; /* true if locked keys are deleted, rather than released, when the session ends */
     int64_t lock_delay_ms;
-    struct span ttl; /* as it was told, "10s"; empty: until it is destroyed */
+    struct span ttl; /* in the client's spelling, such as "10s"; empty if the session has no TTL */
     int64_t lease;
-    /* It ends as soon as one of these is critical: checks of its host, and of services there. */
+    /* The session is invalidated as soon as one of these checks is critical. They belong to its
+     * host and to services on that host. */
     const struct span *node_checks, *service_checks;
     size_t n_node_checks, n_service_checks;
     int64_t created, modified; /* revisions */
 };
 
 bool coordinate_uuid_good(struct span id);
-/* False: there is none. */
+/* Returns false if the session does not exist. */
 bool coordinate_session_get(const struct kv *kv, struct span id, struct arena *arena,
                             struct coordinate_session *out);
 bool coordinate_session_read(const struct kv_version *v, struct arena *arena,
@@ -58,12 +60,13 @@ void coordinate_session_write(const struct coordinate_session *s, struct buf *ou
 struct coordinate_entry {
     struct span key, value;
     uint64_t flags, lock_index;
-    struct span session;       /* that holds its lock; empty: nobody does */
-    int64_t created, modified; /* revisions; modified 0: that of the plan's transaction */
+    struct span session; /* the lock holder; empty if unlocked */
+    /* Revisions. modified is 0 if the planned transaction writes the key. */
+    int64_t created, modified;
 };
 
 struct span coordinate_key(struct span key, struct arena *arena);
-/* False: there is none. */
+/* Returns false if the key does not exist. */
 bool coordinate_get(const struct kv *kv, struct span key, struct arena *arena,
                     struct coordinate_entry *out);
 void coordinate_read(const struct kv *kv, const struct kv_version *v, struct arena *arena,
@@ -73,9 +76,9 @@ void coordinate_read(const struct kv *kv, const struct kv_version *v, struct are
 
 enum coordinate_verb {
     COORDINATE_SET,
-    COORDINATE_CAS,    /* index: the key's; 0: there must be none */
-    COORDINATE_LOCK,   /* by session; with a value */
-    COORDINATE_UNLOCK, /* the same */
+    COORDINATE_CAS, /* index must equal the key's modify index; 0 requires that the key is absent */
+    COORDINATE_LOCK,   /* takes a session and a value */
+    COORDINATE_UNLOCK, /* takes a session and a value */
     COORDINATE_GET,
     COORDINATE_GET_OR_EMPTY,
     COORDINATE_GET_TREE,
@@ -87,7 +90,8 @@ enum coordinate_verb {
     COORDINATE_DELETE_TREE,
     COORDINATE_VERBS,
 };
-/* As in Consul's transactions: "set", "check-index"; COORDINATE_VERBS: there is no such verb. */
+/* Parses a verb of Consul's transaction API, such as "set" or "check-index". Returns
+ * COORDINATE_VERBS for an unknown verb. */
 enum coordinate_verb coordinate_verb_read(struct span text);
 
 struct coordinate_op {
@@ -99,38 +103,40 @@ struct coordinate_op {
 struct coordinate_told {
     struct coordinate_entry entry;
     bool with_value;
-    bool absent; /* get-or-empty found no key: its indexes are 0 */
+    bool absent;    /* get-or-empty found no key, so the indexes are 0 */
     bool unguarded; /* get-tree found it, and no compare notices if it is deleted. */
 };
 
 struct coordinate_fault {
     size_t op;
     const char *what;
-    bool unknown_session; /* it is that there is no such session */
+    bool unknown_session; /* the operation failed because its session does not exist */
 };
 
 struct coordinate_plan {
     struct kv_compare *compares;
-    struct kv_op *ops; /* n_ops 0: all is so already */
+    struct kv_op *ops; /* n_ops is 0 if nothing needs to change */
     size_t n_compares, n_ops;
-    struct coordinate_told *told; /* what was read and written, in order */
+    struct coordinate_told *told; /* the entries that were read and written, in order */
     size_t n_told;
-    size_t result_bytes; /* what the budget was charged */
+    size_t result_bytes; /* total charged to the budget */
     const struct coordinate_fault *faults;
-    size_t n_faults; /* > 0: nothing is to be written but what n_ops says: a lock that was left */
+    /* If not 0, the transaction failed, and ops only release locks whose session is gone. */
+    size_t n_faults;
 };
 
-/* An upper estimate of the bytes that one entry takes in an answer. */
+/* Returns an upper estimate of one entry's size in a response. */
 size_t coordinate_entry_bytes(struct span key, size_t value_bytes);
 
-/* charge is called as the results grow, with their size so far. Its error ends the planning. */
+/* charge is called with the total size of the results as they grow. An error from it aborts
+ * planning. */
 struct coordinate_budget {
     enum err (*charge)(void *context, size_t bytes);
     void *context;
 };
 
-/* now_ms: the wall clock. All of the plan lives in the arena. ERR_TOO_MANY_OPS: it would write more
- * keys than one transaction may. budget may be NULL. */
+/* Plans a transaction in the arena. now_ms is wall clock time, and budget may be NULL. Returns
+ * ERR_TOO_MANY_OPS if the operations would write more keys than one transaction allows. */
 enum err coordinate_plan(const struct kv *kv, int64_t now_ms, const struct coordinate_op *ops,
                          size_t n, const struct coordinate_budget *budget, struct arena *arena,
                          struct coordinate_plan *out) MUST_CHECK;
@@ -142,11 +148,12 @@ struct kv_txn coordinate_txn(const struct coordinate_plan *plan, struct arena *a
 void coordinate_applied(struct coordinate_plan *plan, const struct kv *kv,
                         const struct kv_txn_result *result, struct arena *arena);
 
-/* The session that held the lock of this key is gone: releases it, for those who wait to hear of
- * it. When the key went with it, its delay is left, until *free_ms, and hangs on a lease that is
- * yet to be granted; else 0. */
+/* Plans the release of a lock whose session is gone, which wakes blocking queries on the key. If
+ * the key was deleted with its session, the lock delay is still stored: *free_ms is set to its end,
+ * and its key is attached to lease, which the caller must grant. Otherwise *free_ms is 0. */
 enum err coordinate_release(const struct kv *kv, int64_t now_ms, struct span key, int64_t lease,
                             struct arena *arena, struct coordinate_plan *out,
                             int64_t *free_ms) MUST_CHECK;
-/* What a key below COORDINATE_LOCKS is about; false: it is none. */
+/* Splits a key under COORDINATE_LOCKS into session ID and locked key. Returns false for any other
+ * key. */
 bool coordinate_lock_read(struct span lock, struct span *session, struct span *key);

@@ -1,14 +1,14 @@
-/* coordinate_int: what the files of this folder share. */
+/* coordinate_int: internal declarations shared by the files of this folder. */
 #pragma once
 #include "core/coordinate/coordinate.h"
 #include "wire/jdoc/jdoc.h"
 
-/* What stands beside a key. */
+/* A key's metadata, stored under COORDINATE_ABOUT. */
 struct coordinate_about {
     uint64_t flags, lock_index;
-    struct span session; /* that locked it; it may be gone */
-    int64_t delay_ms;    /* that session's */
-    int64_t free_ms;     /* nobody may lock it before (wall clock) */
+    struct span session; /* the lock holder, which may no longer exist */
+    int64_t delay_ms;    /* that session's lock delay */
+    int64_t free_ms;     /* wall clock time before which the key cannot be locked */
 };
 
 struct span coordinate_join(const char *prefix, struct span a, struct span b, struct arena *arena);

@@ -1,7 +1,7 @@
 #include "base/test.h"
 #include "core/coordinate/coordinate.h"
 
-/* A store that the plans are written to, as the log would. */
+/* Tests keys, locks and transactions by applying the plans to a store. */
 static struct {
     struct alloc heap;
     struct arena arena;
@@ -47,7 +47,7 @@ static void begin_session(const char *id, bool deletes, int64_t delay_ms)
     buf_close(&b);
 }
 
-/* What a lease's end does. */
+/* Deletes the session's key, as the expiry of its lease does. */
 static void end_session(const char *id)
 {
     struct kv_op op = { .type = KV_OP_DELETE,
@@ -55,7 +55,7 @@ static void end_session(const char *id)
     write_ops(&op, 1);
 }
 
-static void begin(void)
+static void setup(void)
 {
     alloc_heap(&w.heap);
     arena_open(&w.arena, &w.heap);
@@ -63,14 +63,14 @@ static void begin(void)
     w.now_ms = 1000;
 }
 
-static bool end(void)
+static bool teardown(void)
 {
     kv_close(w.kv);
     arena_close(&w.arena);
     return w.heap.used == 0;
 }
 
-/* Plans and writes; what is wrong with the first operation that fails, or "". */
+/* Plans and applies the operations. Returns the error of the first failing operation, or "". */
 static const char *run(const struct coordinate_op *ops, size_t n)
 {
     struct kv_txn txn;
@@ -83,8 +83,8 @@ static const char *run(const struct coordinate_op *ops, size_t n)
     return w.plan.n_faults ? w.plan.faults[0].what : "";
 }
 
-static const char *one(enum coordinate_verb verb, const char *value, const char *session,
-                       uint64_t index)
+static const char *run_one(enum coordinate_verb verb, const char *value, const char *session,
+                           uint64_t index)
 {
     struct coordinate_op op = { .verb = verb,
                                 .key = SPAN("k"),
@@ -101,52 +101,55 @@ static struct coordinate_entry entry(const char *key)
     return e;
 }
 
-#define SAYS(call, text) EXPECT(strcmp(call, text) == 0)
+#define EXPECT_ERROR(call, text) EXPECT(strcmp(call, text) == 0)
 
 TEST(coordinate_keys_have_flags_and_indexes)
 {
-    begin();
+    setup();
     struct coordinate_op semaphore = { .key = SPAN("k"),
                                        .value = SPAN("v"),
                                        .flags = 0xe0f69a2baa414de0 };
-    SAYS(run(&semaphore, 1), "");
+    EXPECT_ERROR(run(&semaphore, 1), "");
     EXPECT(entry("k").flags == semaphore.flags && span_is(entry("k").value, "v"));
-    SAYS(run(&semaphore, 1), ""); /* the same again is no change */
+    EXPECT_ERROR(run(&semaphore, 1), ""); /* repeating the write changes nothing */
     EXPECT(w.plan.n_ops == 0 && w.plan.told[0].entry.modified == entry("k").modified);
-    SAYS(one(COORDINATE_SET, "v", "", 0), "");
+    EXPECT_ERROR(run_one(COORDINATE_SET, "v", "", 0), "");
     EXPECT(entry("k").flags == 0 && kv_count(w.kv, SPAN("a"), SPAN("z")) == 1);
-    SAYS(one(COORDINATE_CAS, "x", "", 0), "failed to set key \"k\", index is stale");
-    SAYS(one(COORDINATE_CAS, "x", "", (uint64_t)entry("k").modified), "");
-    SAYS(one(COORDINATE_DELETE_CAS, "", "", 1), "failed to delete key \"k\", index is stale");
-    SAYS(one(COORDINATE_CHECK_NOT_EXISTS, "", "", 0), "key \"k\" exists");
-    SAYS(one(COORDINATE_DELETE, "", "", 0), "");
-    SAYS(one(COORDINATE_GET, "", "", 0), "key \"k\" doesn't exist");
-    SAYS(one(COORDINATE_CAS, "x", "", 0), "");
-    EXPECT(end());
+    EXPECT_ERROR(run_one(COORDINATE_CAS, "x", "", 0), "failed to set key \"k\", index is stale");
+    EXPECT_ERROR(run_one(COORDINATE_CAS, "x", "", (uint64_t)entry("k").modified), "");
+    EXPECT_ERROR(run_one(COORDINATE_DELETE_CAS, "", "", 1),
+                 "failed to delete key \"k\", index is stale");
+    EXPECT_ERROR(run_one(COORDINATE_CHECK_NOT_EXISTS, "", "", 0), "key \"k\" exists");
+    EXPECT_ERROR(run_one(COORDINATE_DELETE, "", "", 0), "");
+    EXPECT_ERROR(run_one(COORDINATE_GET, "", "", 0), "key \"k\" doesn't exist");
+    EXPECT_ERROR(run_one(COORDINATE_CAS, "x", "", 0), "");
+    EXPECT(teardown());
 }
 
 TEST(coordinate_locks_are_of_one_session)
 {
-    begin();
-    SAYS(one(COORDINATE_LOCK, "me", A, 0), "invalid session \"" A "\"");
+    setup();
+    EXPECT_ERROR(run_one(COORDINATE_LOCK, "me", A, 0), "invalid session \"" A "\"");
     EXPECT(w.plan.faults[0].unknown_session);
     begin_session(A, false, 5000);
     begin_session(B, false, 0);
-    SAYS(one(COORDINATE_LOCK, "me", A, 0), "");
+    EXPECT_ERROR(run_one(COORDINATE_LOCK, "me", A, 0), "");
     EXPECT(span_is(entry("k").session, A) && entry("k").lock_index == 1);
-    SAYS(one(COORDINATE_LOCK, "me", A, 0), "");
+    EXPECT_ERROR(run_one(COORDINATE_LOCK, "me", A, 0), "");
     EXPECT(w.plan.n_ops == 0);
-    SAYS(one(COORDINATE_LOCK, "I", B, 0), "failed to lock key \"k\", lock is already held");
-    SAYS(one(COORDINATE_UNLOCK, "I", B, 0),
-         "failed to unlock key \"k\", lock isn't held, or is held by another session");
-    SAYS(one(COORDINATE_UNLOCK, "was", A, 0), "");
+    EXPECT_ERROR(run_one(COORDINATE_LOCK, "I", B, 0),
+                 "failed to lock key \"k\", lock is already held");
+    EXPECT_ERROR(run_one(COORDINATE_UNLOCK, "I", B, 0),
+                 "failed to unlock key \"k\", lock isn't held, or is held by another session");
+    EXPECT_ERROR(run_one(COORDINATE_UNLOCK, "was", A, 0), "");
     EXPECT(!entry("k").session.len && entry("k").lock_index == 1);
-    SAYS(one(COORDINATE_LOCK, "I", B, 0), "");
+    EXPECT_ERROR(run_one(COORDINATE_LOCK, "I", B, 0), "");
     EXPECT(entry("k").lock_index == 2);
-    EXPECT(end());
+    EXPECT(teardown());
 }
 
-/* Until when it is held back, when the key is gone. */
+/* Plans the release of "k". Returns the end of the lock delay if the key was deleted, otherwise
+ * 0. */
 static int64_t release_k(int64_t lease)
 {
     int64_t free_ms = -1;
@@ -154,13 +157,13 @@ static int64_t release_k(int64_t lease)
     return e == ERR_OK ? free_ms : -1;
 }
 
-/* Nobody may lock what a lost session held, until its delay is over. */
+/* A key held by an expired session cannot be locked until the lock delay has passed. */
 TEST(coordinate_lock_delay_holds)
 {
-    begin();
+    setup();
     begin_session(A, false, 5000);
     begin_session(B, false, 0);
-    SAYS(one(COORDINATE_LOCK, "me", A, 0), "");
+    EXPECT_ERROR(run_one(COORDINATE_LOCK, "me", A, 0), "");
     int64_t before = entry("k").modified;
     end_session(A);
     EXPECT(!entry("k").session.len);
@@ -168,84 +171,92 @@ TEST(coordinate_lock_delay_holds)
     write_ops(w.plan.ops, w.plan.n_ops);
     EXPECT(entry("k").modified > before);
     EXPECT(release_k(9) == 0 && w.plan.n_ops == 0);
-    SAYS(one(COORDINATE_LOCK, "I", B, 0), "failed to lock key \"k\", lock is already held");
+    EXPECT_ERROR(run_one(COORDINATE_LOCK, "I", B, 0),
+                 "failed to lock key \"k\", lock is already held");
     w.now_ms += 4999;
-    SAYS(one(COORDINATE_LOCK, "I", B, 0), "failed to lock key \"k\", lock is already held");
+    EXPECT_ERROR(run_one(COORDINATE_LOCK, "I", B, 0),
+                 "failed to lock key \"k\", lock is already held");
     w.now_ms++;
-    SAYS(one(COORDINATE_LOCK, "I", B, 0), "");
-    /* When nobody has released it, who wants it next begins the delay. */
+    EXPECT_ERROR(run_one(COORDINATE_LOCK, "I", B, 0), "");
+    /* If the lock was not released yet, the next attempt to lock starts the delay. */
     begin_session(A, false, 5000);
-    SAYS(one(COORDINATE_UNLOCK, "", B, 0), "");
-    SAYS(one(COORDINATE_LOCK, "me", A, 0), "");
+    EXPECT_ERROR(run_one(COORDINATE_UNLOCK, "", B, 0), "");
+    EXPECT_ERROR(run_one(COORDINATE_LOCK, "me", A, 0), "");
     end_session(A);
-    SAYS(one(COORDINATE_LOCK, "I", B, 0), "failed to lock key \"k\", lock is already held");
+    EXPECT_ERROR(run_one(COORDINATE_LOCK, "I", B, 0),
+                 "failed to lock key \"k\", lock is already held");
     w.now_ms += 4000;
-    SAYS(one(COORDINATE_LOCK, "I", B, 0), "failed to lock key \"k\", lock is already held");
+    EXPECT_ERROR(run_one(COORDINATE_LOCK, "I", B, 0),
+                 "failed to lock key \"k\", lock is already held");
     w.now_ms += 1001;
-    SAYS(one(COORDINATE_LOCK, "I", B, 0), "");
-    EXPECT(end());
+    EXPECT_ERROR(run_one(COORDINATE_LOCK, "I", B, 0), "");
+    EXPECT(teardown());
 }
 
 TEST(coordinate_deleting_sessions_take_their_keys_along)
 {
-    begin();
+    setup();
     begin_session(A, true, 1);
-    SAYS(one(COORDINATE_LOCK, "me", A, 0), "");
+    EXPECT_ERROR(run_one(COORDINATE_LOCK, "me", A, 0), "");
     EXPECT(kv_lease(kv_get(w.kv, SPAN("confman/kv/k"), 0)) == 7);
     EXPECT(kv_lease(kv_get(w.kv, SPAN("confman/kv-about/k"), 0)) == 7);
     EXPECT(kv_lease(kv_get(w.kv, SPAN("confman/kv-lock/" A "/k"), 0)) == 7);
-    SAYS(one(COORDINATE_SET, "plain", "", 0), "");
+    EXPECT_ERROR(run_one(COORDINATE_SET, "plain", "", 0), "");
     EXPECT(span_is(entry("k").session, A) && kv_lease(kv_get(w.kv, SPAN("confman/kv/k"), 0)) == 7);
-    SAYS(one(COORDINATE_UNLOCK, "", A, 0), "");
+    EXPECT_ERROR(run_one(COORDINATE_UNLOCK, "", A, 0), "");
     EXPECT(kv_lease(kv_get(w.kv, SPAN("confman/kv/k"), 0)) == 0);
     EXPECT(!kv_get(w.kv, SPAN("confman/kv-lock/" A "/k"), 0));
-    EXPECT(end());
+    EXPECT(teardown());
 }
 
-/* The delay holds also where the key went with the session; what is left of it has an end. */
+/* The delay also applies if the key was deleted with the session. The remaining metadata gets a
+ * lease, so that it expires. */
 TEST(coordinate_lock_delay_outlives_a_deleted_key)
 {
     struct kv_op gone = { .type = KV_OP_DELETE, .del = { .key = SPAN("confman/kv/k") } };
-    begin();
+    setup();
     begin_session(A, true, 5000);
     begin_session(B, false, 0);
-    SAYS(one(COORDINATE_LOCK, "me", A, 0), "");
+    EXPECT_ERROR(run_one(COORDINATE_LOCK, "me", A, 0), "");
     EXPECT(kv_lease(kv_get(w.kv, SPAN("confman/kv/k"), 0)) == 7);
     EXPECT(kv_lease(kv_get(w.kv, SPAN("confman/kv-about/k"), 0)) == 0);
     end_session(A);
     write_ops(&gone, 1);
-    SAYS(one(COORDINATE_LOCK, "I", B, 0), "failed to lock key \"k\", lock is already held");
+    EXPECT_ERROR(run_one(COORDINATE_LOCK, "I", B, 0),
+                 "failed to lock key \"k\", lock is already held");
     EXPECT(!kv_get(w.kv, SPAN("confman/kv/k"), 0));
     EXPECT(release_k(9) == w.now_ms + 5000);
     write_ops(w.plan.ops, w.plan.n_ops);
     EXPECT(kv_lease(kv_get(w.kv, SPAN("confman/kv-about/k"), 0)) == 9);
     w.now_ms += 4999;
-    SAYS(one(COORDINATE_LOCK, "I", B, 0), "failed to lock key \"k\", lock is already held");
-    SAYS(one(COORDINATE_SET, "plain", "", 0), "");
-    SAYS(one(COORDINATE_LOCK, "I", B, 0), "failed to lock key \"k\", lock is already held");
+    EXPECT_ERROR(run_one(COORDINATE_LOCK, "I", B, 0),
+                 "failed to lock key \"k\", lock is already held");
+    EXPECT_ERROR(run_one(COORDINATE_SET, "plain", "", 0), "");
+    EXPECT_ERROR(run_one(COORDINATE_LOCK, "I", B, 0),
+                 "failed to lock key \"k\", lock is already held");
     w.now_ms++;
-    SAYS(one(COORDINATE_LOCK, "I", B, 0), "");
+    EXPECT_ERROR(run_one(COORDINATE_LOCK, "I", B, 0), "");
     EXPECT(entry("k").lock_index == 1);
-    EXPECT(end());
+    EXPECT(teardown());
 }
 
 TEST(coordinate_lock_delay_survives_a_rewrite_of_the_key)
 {
     static const enum coordinate_verb rewrites[] = { COORDINATE_SET, COORDINATE_LOCK };
     for (size_t i = 0; i < sizeof(rewrites) / sizeof(rewrites[0]); i++) {
-        begin();
+        setup();
         begin_session(A, true, 5000);
-        SAYS(one(COORDINATE_LOCK, "first", A, 0), "");
-        SAYS(one(rewrites[i], "second", A, 0), "");
+        EXPECT_ERROR(run_one(COORDINATE_LOCK, "first", A, 0), "");
+        EXPECT_ERROR(run_one(rewrites[i], "second", A, 0), "");
         EXPECT(kv_lease(kv_get(w.kv, SPAN("confman/kv/k"), 0)) == 7);
         EXPECT(kv_lease(kv_get(w.kv, SPAN("confman/kv-about/k"), 0)) == 0);
-        EXPECT(end());
+        EXPECT(teardown());
     }
 }
 
 TEST(coordinate_transactions_see_their_own_writes)
 {
-    begin();
+    setup();
     const struct coordinate_op ops[] = {
         { .verb = COORDINATE_SET, .key = SPAN("d/a"), .value = SPAN("1") },
         { .verb = COORDINATE_SET, .key = SPAN("d/a"), .value = SPAN("2") },
@@ -255,7 +266,7 @@ TEST(coordinate_transactions_see_their_own_writes)
         { .verb = COORDINATE_GET_TREE, .key = SPAN("d/") },
         { .verb = COORDINATE_GET_OR_EMPTY, .key = SPAN("d/c") },
     };
-    SAYS(run(ops, 7), "");
+    EXPECT_ERROR(run(ops, 7), "");
     EXPECT(w.plan.n_told == 6 && span_is(w.plan.told[4].entry.key, "d/a"));
     EXPECT(span_is(entry("d/a").value, "2") && entry("d/b").modified == -1);
     const struct coordinate_op fails[] = {
@@ -263,11 +274,11 @@ TEST(coordinate_transactions_see_their_own_writes)
         { .verb = COORDINATE_GET, .key = SPAN("d/a") },
         { .verb = COORDINATE_CHECK_INDEX, .key = SPAN("e"), .index = 5 },
     };
-    SAYS(run(fails, 3), "key \"d/a\" doesn't exist");
+    EXPECT_ERROR(run(fails, 3), "key \"d/a\" doesn't exist");
     EXPECT(w.plan.n_faults == 2 && w.plan.faults[1].op == 2 && w.plan.n_ops == 0);
-    SAYS(run(fails, 1), "");
+    EXPECT_ERROR(run(fails, 1), "");
     EXPECT(entry("d/a").modified == -1);
-    EXPECT(end());
+    EXPECT(teardown());
 }
 
 static bool holds(const struct coordinate_plan *plan)
@@ -278,39 +289,39 @@ static bool holds(const struct coordinate_plan *plan)
 
 TEST(coordinate_plain_writes_conflict_only_with_locks_and_deletions)
 {
-    begin();
+    setup();
     struct coordinate_op set = { .verb = COORDINATE_SET, .key = SPAN("k"), .value = SPAN("mine") };
     struct coordinate_op cas = { .verb = COORDINATE_CAS, .key = SPAN("k"), .value = SPAN("mine") };
     struct coordinate_plan plain, conditional;
-    SAYS(one(COORDINATE_SET, "1", "", 0), "");
+    EXPECT_ERROR(run_one(COORDINATE_SET, "1", "", 0), "");
     cas.index = (uint64_t)entry("k").modified;
     EXPECT(coordinate_plan(w.kv, w.now_ms, &set, 1, NULL, &w.arena, &plain) == ERR_OK);
     EXPECT(coordinate_plan(w.kv, w.now_ms, &cas, 1, NULL, &w.arena, &conditional) == ERR_OK);
-    SAYS(one(COORDINATE_SET, "2", "", 0), "");
+    EXPECT_ERROR(run_one(COORDINATE_SET, "2", "", 0), "");
     EXPECT(holds(&plain) && !holds(&conditional));
     begin_session("s", false, 0);
-    SAYS(one(COORDINATE_LOCK, "3", "s", 0), "");
+    EXPECT_ERROR(run_one(COORDINATE_LOCK, "3", "s", 0), "");
     EXPECT(!holds(&plain));
-    SAYS(one(COORDINATE_DELETE, "", "", 0), "");
+    EXPECT_ERROR(run_one(COORDINATE_DELETE, "", "", 0), "");
     EXPECT(!holds(&plain));
-    EXPECT(end());
+    EXPECT(teardown());
 }
 
 TEST(coordinate_get_tree_omits_a_key_deleted_before_the_commit)
 {
-    begin();
+    setup();
     const struct coordinate_op take[] = { { .verb = COORDINATE_GET_TREE },
                                           { .verb = COORDINATE_DELETE_TREE } };
     const struct coordinate_op other = { .verb = COORDINATE_SET, .key = SPAN("other") };
     struct kv_op_result deleted = { .type = KV_OP_DELETE, .del = { .deleted = 1 } };
     struct coordinate_plan plan;
-    SAYS(one(COORDINATE_SET, "1", "", 0), "");
-    SAYS(run(&other, 1), "");
+    EXPECT_ERROR(run_one(COORDINATE_SET, "1", "", 0), "");
+    EXPECT_ERROR(run(&other, 1), "");
     EXPECT(coordinate_plan(w.kv, w.now_ms, take, 2, NULL, &w.arena, &plan) == ERR_OK);
-    SAYS(one(COORDINATE_DELETE, "", "", 0), "");
+    EXPECT_ERROR(run_one(COORDINATE_DELETE, "", "", 0), "");
     EXPECT(plan.n_told == 2 && holds(&plan));
     write_ops(plan.ops, plan.n_ops);
     coordinate_applied(&plan, w.kv, &(struct kv_txn_result){ true, &deleted, 1 }, &w.arena);
     EXPECT(plan.n_told == 1 && span_is(plan.told[0].entry.key, "other"));
-    EXPECT(end());
+    EXPECT(teardown());
 }

@@ -1,10 +1,10 @@
-/* Operations are tried one after the other on copies of the keys that they are about; what has
- * changed at the end is written, behind compares with what was there. */
+/* Plans Consul key-value transactions. Operations run in order on working copies of their keys. The
+ * final changes become one transaction, guarded by compares on the original versions. */
 #include "base/check.h"
 #include "base/format.h"
 #include "core/coordinate/coordinate_int.h"
 
-/* What is shorter ends before the next one could lock it. */
+/* A shorter lock delay ends before another client could lock the key. */
 enum { DELAY_MS_MIN = 100 };
 
 enum {
@@ -18,17 +18,17 @@ enum {
     SESSION_GUARDS_MAX = 16,
 };
 
-/* A key as it is after the operations so far. */
+/* The working copy of a key, after the operations so far. */
 struct slot {
     struct coordinate_entry entry;
     struct coordinate_about about;
     const struct kv_version *was;
-    struct span locked_by;    /* in the store: whose lock it is */
-    int64_t lease;            /* that it hangs on */
-    bool there, dirty, swept; /* swept: a range was deleted with it */
+    struct span locked_by;    /* the lock holder according to the store */
+    int64_t lease;            /* the lease that the key is attached to */
+    bool there, dirty, swept; /* swept: covered by a delete-tree */
     bool removed;             /* A later write creates the key anew. */
     bool read;                /* An operation depends on its value or index. */
-    bool outlives;            /* what is known about it stays when its lease ends */
+    bool outlives;            /* the key's metadata must survive the expiry of its lease */
 };
 
 struct plan {
@@ -42,8 +42,8 @@ struct plan {
     struct span trees[COORDINATE_OPS_MAX];
     struct coordinate_fault *faults;
     size_t ops_max; /* of out->ops */
-    size_t room; /* of out->told */
-    size_t op;   /* that is tried */
+    size_t room;    /* capacity of out->told */
+    size_t op;      /* index of the current operation */
 };
 
 __attribute__((format(printf, 2, 3))) static bool fail(struct plan *p, const char *format, ...)
@@ -70,7 +70,7 @@ static enum err charge(struct plan *p, size_t bytes)
     return p->budget ? p->budget->charge(p->budget->context, p->out->result_bytes) : ERR_OK;
 }
 
-static enum err tell(struct plan *p, const struct coordinate_told *t)
+static enum err add_result(struct plan *p, const struct coordinate_told *t)
 {
     enum err e =
         charge(p, coordinate_entry_bytes(t->entry.key, t->with_value ? t->entry.value.len : 0));
@@ -91,7 +91,7 @@ static enum err tell(struct plan *p, const struct coordinate_told *t)
 
 /* ---- keys ---- */
 
-static bool is_swept(const struct plan *p, struct span key)
+static bool is_in_deleted_tree(const struct plan *p, struct span key)
 {
     for (size_t i = 0; i < p->n_trees; i++)
         if (span_starts(key, p->trees[i]))
@@ -118,7 +118,7 @@ static struct slot *slot_of(struct plan *p, struct span key)
     CHECK(p->n_slots <= COORDINATE_OPS_MAX);
     p->slots[p->n_slots++] = s;
     s->was = kv_get(p->kv, coordinate_key(key, p->arena), 0);
-    s->swept = is_swept(p, key);
+    s->swept = is_in_deleted_tree(p, key);
     s->there = s->was != NULL;
     if (s->there) {
         coordinate_read(p->kv, s->was, p->arena, &s->entry);
@@ -146,15 +146,15 @@ static void write_slot(struct slot *s, const struct coordinate_op *op)
 
 /* ---- locks ---- */
 
-/* The session whose lock is left over is gone; what it asked for between two locks still holds. */
-static void bury_lock(struct plan *p, struct slot *s)
+/* Releases the lock if its session is gone, and starts that session's lock delay. */
+static void release_stale_lock(struct plan *p, struct slot *s)
 {
     struct coordinate_about *a = &s->about;
     if (!a->session.len || s->entry.session.len)
         return;
     if (a->delay_ms > 0)
         a->free_ms = p->now_ms + a->delay_ms;
-    if (!s->there) /* the key went with its session: only the delay is left */
+    if (!s->there) /* The key was deleted with its session, so only the delay remains. */
         a->flags = a->lock_index = 0;
     a->session = SPAN_NONE;
     a->delay_ms = 0;
@@ -179,7 +179,7 @@ static bool lock(struct plan *p, struct slot *s, const struct coordinate_op *op)
     if (!find_session(p, op->session, &session))
         return false;
     bool ours = span_equal(s->entry.session, op->session);
-    bury_lock(p, s);
+    release_stale_lock(p, s);
     if (!ours && (s->entry.session.len || s->about.free_ms > p->now_ms))
         return fail(p, "failed to lock key \"%.*s\", lock is already held", SPAN_ARG(op->key));
     write_slot(s, op);
@@ -292,26 +292,26 @@ static bool remove_if(struct plan *p, struct slot *s, const struct coordinate_op
     return true;
 }
 
-enum told { TOLD_NOTHING, TOLD_ENTRY, TOLD_VALUE };
+enum result_kind { RESULT_NONE, RESULT_ENTRY, RESULT_VALUE };
 
 static const struct {
     const char *name;
     bool (*run)(struct plan *p, struct slot *s, const struct coordinate_op *op);
-    enum told told;
+    enum result_kind told;
 } verbs[COORDINATE_VERBS] = {
-    [COORDINATE_SET] = { "set", set, TOLD_ENTRY },
-    [COORDINATE_CAS] = { "cas", set_if, TOLD_ENTRY },
-    [COORDINATE_LOCK] = { "lock", lock, TOLD_ENTRY },
-    [COORDINATE_UNLOCK] = { "unlock", unlock, TOLD_ENTRY },
-    [COORDINATE_GET] = { "get", get, TOLD_VALUE },
-    [COORDINATE_GET_OR_EMPTY] = { "get-or-empty", get_any, TOLD_VALUE },
-    [COORDINATE_GET_TREE] = { "get-tree", NULL, TOLD_VALUE },
-    [COORDINATE_CHECK_INDEX] = { "check-index", check_index, TOLD_ENTRY },
-    [COORDINATE_CHECK_SESSION] = { "check-session", check_session, TOLD_ENTRY },
-    [COORDINATE_CHECK_NOT_EXISTS] = { "check-not-exists", check_none, TOLD_NOTHING },
-    [COORDINATE_DELETE] = { "delete", remove_key, TOLD_NOTHING },
-    [COORDINATE_DELETE_CAS] = { "delete-cas", remove_if, TOLD_NOTHING },
-    [COORDINATE_DELETE_TREE] = { "delete-tree", NULL, TOLD_NOTHING },
+    [COORDINATE_SET] = { "set", set, RESULT_ENTRY },
+    [COORDINATE_CAS] = { "cas", set_if, RESULT_ENTRY },
+    [COORDINATE_LOCK] = { "lock", lock, RESULT_ENTRY },
+    [COORDINATE_UNLOCK] = { "unlock", unlock, RESULT_ENTRY },
+    [COORDINATE_GET] = { "get", get, RESULT_VALUE },
+    [COORDINATE_GET_OR_EMPTY] = { "get-or-empty", get_any, RESULT_VALUE },
+    [COORDINATE_GET_TREE] = { "get-tree", NULL, RESULT_VALUE },
+    [COORDINATE_CHECK_INDEX] = { "check-index", check_index, RESULT_ENTRY },
+    [COORDINATE_CHECK_SESSION] = { "check-session", check_session, RESULT_ENTRY },
+    [COORDINATE_CHECK_NOT_EXISTS] = { "check-not-exists", check_none, RESULT_NONE },
+    [COORDINATE_DELETE] = { "delete", remove_key, RESULT_NONE },
+    [COORDINATE_DELETE_CAS] = { "delete-cas", remove_if, RESULT_NONE },
+    [COORDINATE_DELETE_TREE] = { "delete-tree", NULL, RESULT_NONE },
 };
 
 enum coordinate_verb coordinate_verb_read(struct span text)
@@ -322,7 +322,7 @@ enum coordinate_verb coordinate_verb_read(struct span text)
     return v;
 }
 
-/* ---- trees: all keys that begin with one ---- */
+/* ---- trees: all keys with a given prefix ---- */
 
 /* The slots below a prefix in key order, for merging with the stored keys. */
 struct overlay {
@@ -344,30 +344,31 @@ static void overlay_open(const struct plan *p, struct span prefix, struct overla
     }
 }
 
-static enum err tell_next_slot(struct plan *p, struct overlay *o)
+static enum err add_next_slot(struct plan *p, struct overlay *o)
 {
     struct slot *s = o->items[o->next++];
     s->read = true;
     struct coordinate_told t = { .entry = s->entry, .with_value = true };
-    return s->there ? tell(p, &t) : ERR_OK;
+    return s->there ? add_result(p, &t) : ERR_OK;
 }
 
-/* Reports the slots up to a stored key, and that key unless a slot or delete-tree replaces it. */
-static enum err tell_stored(struct plan *p, struct overlay *o, const struct kv_version *v)
+/* Adds to the results the slots that sort before a stored key, then that key unless a slot or
+ * delete-tree replaces it. */
+static enum err add_stored(struct plan *p, struct overlay *o, const struct kv_version *v)
 {
     struct span key = span_from(kv_key(v), sizeof(COORDINATE_KEYS) - 1);
     struct coordinate_told t = { .with_value = true };
     int order;
     while (o->next < o->n && (order = span_compare(o->items[o->next]->entry.key, key)) <= 0) {
-        enum err e = tell_next_slot(p, o);
+        enum err e = add_next_slot(p, o);
         if (e != ERR_OK || order == 0)
             return e;
     }
-    if (is_swept(p, key))
+    if (is_in_deleted_tree(p, key))
         return charge(p, ENTRY_BYTES); /* Skipping keys is work, too. */
     coordinate_read(p->kv, v, p->arena, &t.entry);
     t.unguarded = true;
-    return tell(p, &t);
+    return add_result(p, &t);
 }
 
 /* The transaction must fail if a key of the tree is written before it is applied. Otherwise
@@ -382,10 +383,11 @@ static void guard_tree(struct plan *p, struct span key, struct span end)
                              .number = kv_revision(p->kv) + 1 };
 }
 
-static enum err tell_tree(struct plan *p, struct span prefix)
+static enum err get_tree(struct plan *p, struct span prefix)
 {
     struct overlay o;
-    struct kv_page page = { .next = coordinate_key(prefix, p->arena), .over = is_swept(p, prefix) };
+    struct kv_page page = { .next = coordinate_key(prefix, p->arena),
+                            .over = is_in_deleted_tree(p, prefix) };
     struct span end = kv_prefix_end(page.next, p->arena);
     enum err e = ERR_OK;
     overlay_open(p, prefix, &o);
@@ -394,14 +396,14 @@ static enum err tell_tree(struct plan *p, struct span prefix)
     while (e == ERR_OK && !page.over) {
         e = kv_page(p->kv, page.next, end, kv_revision(p->kv), TREE_PAGE, p->arena, &page);
         for (size_t i = 0; e == ERR_OK && i < page.n; i++)
-            e = tell_stored(p, &o, page.items[i]);
+            e = add_stored(p, &o, page.items[i]);
     }
     while (e == ERR_OK && o.next < o.n)
-        e = tell_next_slot(p, &o);
+        e = add_next_slot(p, &o);
     return e;
 }
 
-static void sweep_tree(struct plan *p, struct span prefix)
+static void delete_tree(struct plan *p, struct span prefix)
 {
     p->trees[p->n_trees++] = prefix;
     for (size_t i = 0; i < p->n_slots; i++)
@@ -414,9 +416,9 @@ static void sweep_tree(struct plan *p, struct span prefix)
 static enum err run(struct plan *p, const struct coordinate_op *op)
 {
     if (op->verb == COORDINATE_GET_TREE)
-        return tell_tree(p, op->key);
+        return get_tree(p, op->key);
     if (op->verb == COORDINATE_DELETE_TREE) {
-        sweep_tree(p, op->key);
+        delete_tree(p, op->key);
         return ERR_OK;
     }
     if (!op->key.len && op->verb <= COORDINATE_UNLOCK) {
@@ -425,11 +427,12 @@ static enum err run(struct plan *p, const struct coordinate_op *op)
     }
     struct slot *s = slot_of(p, op->key);
     s->read |= op->verb != COORDINATE_SET && op->verb != COORDINATE_DELETE;
-    if (!verbs[op->verb].run(p, s, op) || verbs[op->verb].told == TOLD_NOTHING)
+    if (!verbs[op->verb].run(p, s, op) || verbs[op->verb].told == RESULT_NONE)
         return ERR_OK;
-    return tell(p, &(struct coordinate_told){ .entry = s->entry,
-                                              .with_value = verbs[op->verb].told == TOLD_VALUE,
-                                              .absent = !s->there });
+    return add_result(p,
+                      &(struct coordinate_told){ .entry = s->entry,
+                                                 .with_value = verbs[op->verb].told == RESULT_VALUE,
+                                                 .absent = !s->there });
 }
 
 /* ---- the transaction ---- */
@@ -448,7 +451,7 @@ static bool put(struct plan *p, struct span key, struct span value, int64_t leas
     return op != NULL;
 }
 
-static bool drop(struct plan *p, struct span key, struct span end)
+static bool add_delete(struct plan *p, struct span key, struct span end)
 {
     struct kv_op *op = add_op(p);
     if (op)
@@ -456,7 +459,7 @@ static bool drop(struct plan *p, struct span key, struct span end)
     return op != NULL;
 }
 
-static void guard(struct plan *p, struct span key, const struct kv_version *was)
+static void guard_key(struct plan *p, struct span key, const struct kv_version *was)
 {
     p->out->compares[p->out->n_compares++] =
         (struct kv_compare){ .key = key,
@@ -470,7 +473,7 @@ static void guard(struct plan *p, struct span key, const struct kv_version *was)
 static void guard_slot(struct plan *p, const struct slot *s, struct span key)
 {
     if (s->read || !s->dirty || p->n_slots > BLIND_SLOTS_MAX) {
-        guard(p, key, s->was);
+        guard_key(p, key, s->was);
         return;
     }
     struct span place = coordinate_join(COORDINATE_ABOUT, s->entry.key, SPAN_NONE, p->arena);
@@ -495,10 +498,10 @@ static void guard_session(struct plan *p, struct span id)
 {
     struct span place = coordinate_session_key(id, p->arena);
     if (p->n_session_guards++ < SESSION_GUARDS_MAX)
-        guard(p, place, kv_get(p->kv, place, 0));
+        guard_key(p, place, kv_get(p->kv, place, 0));
 }
 
-/* What a session's end has to release stands beside its lease. */
+/* Updates the key under COORDINATE_LOCKS that marks the lock for release when the session ends. */
 static bool write_lock(struct plan *p, const struct slot *s)
 {
     struct coordinate_session session;
@@ -508,7 +511,7 @@ static bool write_lock(struct plan *p, const struct slot *s)
     if (s->locked_by.len) {
         struct span old = coordinate_join(COORDINATE_LOCKS, s->locked_by, slash, p->arena);
         old = coordinate_join("", old, key, p->arena);
-        if (kv_get(p->kv, old, 0) && !drop(p, old, SPAN_NONE))
+        if (kv_get(p->kv, old, 0) && !add_delete(p, old, SPAN_NONE))
             return false;
     }
     if (!s->about.session.len ||
@@ -519,13 +522,13 @@ static bool write_lock(struct plan *p, const struct slot *s)
     return put(p, coordinate_join("", now, key, p->arena), SPAN_NONE, session.lease);
 }
 
-static bool write_about(struct plan *p, const struct slot *s)
+static bool write_meta(struct plan *p, const struct slot *s)
 {
     struct buf b;
     struct span place = coordinate_join(COORDINATE_ABOUT, s->entry.key, SPAN_NONE, p->arena);
     bool left = !s->swept && s->about.free_ms > p->now_ms;
     if ((!s->there && !left) || coordinate_about_empty(&s->about))
-        return s->swept || !kv_get(p->kv, place, 0) || drop(p, place, SPAN_NONE);
+        return s->swept || !kv_get(p->kv, place, 0) || add_delete(p, place, SPAN_NONE);
     buf_open(&b, p->arena->alloc);
     coordinate_about_write(&s->about, &b);
     struct span value = arena_take(p->arena, &b);
@@ -538,8 +541,8 @@ static bool write_all(struct plan *p)
     for (size_t i = 0; i < p->n_trees; i++) {
         struct span keys = coordinate_key(p->trees[i], p->arena);
         struct span about = coordinate_join(COORDINATE_ABOUT, p->trees[i], SPAN_NONE, p->arena);
-        if (!drop(p, keys, kv_prefix_end(keys, p->arena)) ||
-            !drop(p, about, kv_prefix_end(about, p->arena)))
+        if (!add_delete(p, keys, kv_prefix_end(keys, p->arena)) ||
+            !add_delete(p, about, kv_prefix_end(about, p->arena)))
             return false;
     }
     for (size_t i = 0; i < p->n_slots; i++) {
@@ -548,11 +551,11 @@ static bool write_all(struct plan *p)
         guard_slot(p, s, key);
         if (!s->dirty)
             continue;
-        if (s->was && s->removed && !s->swept && !drop(p, key, SPAN_NONE))
+        if (s->was && s->removed && !s->swept && !add_delete(p, key, SPAN_NONE))
             return false;
         if (s->there && !put(p, key, s->entry.value, s->lease))
             return false;
-        if (!write_about(p, s) || !write_lock(p, s))
+        if (!write_meta(p, s) || !write_lock(p, s))
             return false;
     }
     return true;
@@ -569,8 +572,8 @@ static void copy_results(struct plan *p)
     }
 }
 
-static void begin(struct plan *p, const struct kv *kv, int64_t now_ms, size_t n_ops,
-                  struct arena *arena, struct coordinate_plan *out)
+static void plan_open(struct plan *p, const struct kv *kv, int64_t now_ms, size_t n_ops,
+                      struct arena *arena, struct coordinate_plan *out)
 {
     *p = (struct plan){ .kv = kv, .now_ms = now_ms, .arena = arena, .out = out };
     p->ops_max = WRITES_PER_OP * n_ops;
@@ -580,9 +583,9 @@ static void begin(struct plan *p, const struct kv *kv, int64_t now_ms, size_t n_
     out->faults = p->faults = ARENA_ARRAY(arena, struct coordinate_fault, COORDINATE_OPS_MAX);
 }
 
-/* Of a transaction that fails nothing is written, but for the delay after a lock that was left: it
- * counts from when somebody has noticed. */
-static void only_buried(struct plan *p)
+/* Discards the writes of a failed transaction, except for releasing locks whose session is gone. A
+ * lock delay starts when the lost session is first noticed. */
+static void keep_only_releases(struct plan *p)
 {
     struct span keys[COORDINATE_OPS_MAX];
     size_t n = p->n_slots;
@@ -592,7 +595,7 @@ static void only_buried(struct plan *p)
     for (size_t i = 0; i < n; i++) {
         struct slot *s = slot_of(p, keys[i]);
         s->read = true;
-        bury_lock(p, s);
+        release_stale_lock(p, s);
     }
 }
 
@@ -602,7 +605,7 @@ enum err coordinate_plan(const struct kv *kv, int64_t now_ms, const struct coord
 {
     struct plan p;
     CHECK(n <= COORDINATE_OPS_MAX);
-    begin(&p, kv, now_ms, n, arena, out);
+    plan_open(&p, kv, now_ms, n, arena, out);
     p.budget = budget;
     for (p.op = 0; p.op < n; p.op++) {
         enum err e = run(&p, &ops[p.op]);
@@ -610,7 +613,7 @@ enum err coordinate_plan(const struct kv *kv, int64_t now_ms, const struct coord
             return e;
     }
     if (out->n_faults)
-        only_buried(&p);
+        keep_only_releases(&p);
     if (!write_all(&p))
         return ERR_TOO_MANY_OPS;
     if (out->n_ops)
@@ -669,10 +672,10 @@ enum err coordinate_release(const struct kv *kv, int64_t now_ms, struct span key
                             struct arena *arena, struct coordinate_plan *out, int64_t *free_ms)
 {
     struct plan p;
-    begin(&p, kv, now_ms, 1, arena, out);
+    plan_open(&p, kv, now_ms, 1, arena, out);
     struct slot *s = slot_of(&p, key);
     s->read = true;
-    bury_lock(&p, s);
+    release_stale_lock(&p, s);
     *free_ms = s->there ? 0 : s->about.free_ms;
     if (*free_ms > now_ms) {
         s->lease = lease;

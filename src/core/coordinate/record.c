@@ -1,4 +1,4 @@
-/* What stands in the values of sessions and beside keys. */
+/* Reads and writes the stored JSON of sessions and of key metadata. */
 #include "base/check.h"
 #include "base/text.h"
 #include "core/coordinate/coordinate_int.h"
@@ -38,7 +38,7 @@ bool coordinate_uuid_good(struct span id)
 
 /* ---- reading ---- */
 
-/* Whole numbers of 64 bits, which semaphores use as flags. */
+/* Reads an unsigned integer. Semaphores use all 64 bits of the flags. */
 static uint64_t number_of(const struct jdoc *object, const char *name)
 {
     const struct jdoc *v = jdoc_get(object, name);
@@ -105,7 +105,7 @@ bool coordinate_session_read(const struct kv_version *v, struct arena *arena,
         .deletes = span_is(jdoc_get_text(doc, "behavior"), "delete"),
         .lock_delay_ms = time_of(doc, "lock_delay_ms"),
         .ttl = jdoc_get_text(doc, "ttl"),
-        .lease = kv_lease(v), /* not the field: its writer could name any lease */
+        .lease = kv_lease(v), /* Not the JSON field, whose writer could name any lease. */
         .created = kv_create_revision(v),
         .modified = v->mod_revision,
     };
