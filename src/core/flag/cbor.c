@@ -1,14 +1,14 @@
-/* Values as bytes that are the same in every language: what flagd hashes since its core 0.19
- * (docs/architecture-decisions/fractional-non-string-rand-units.md there). CBOR, RFC 8949, in
- * its core deterministic encoding (4.2.1): shortest heads and floats, members by their encoded
- * names. */
+/* A language-independent byte encoding of values, which flagd hashes since its core 0.19 (see
+ * docs/architecture-decisions/fractional-non-string-rand-units.md in flagd). It is CBOR's core
+ * deterministic encoding (RFC 8949, 4.2.1): shortest heads and floats, and map entries sorted by
+ * their encoded keys. */
 #include "core/flag/flag_int.h"
 
-enum { MEMBERS_MAX = 256 }; /* of one object; they are sorted by insertion */
+enum { MEMBERS_MAX = 256 }; /* fields per object; limited because they are insertion-sorted */
 enum { UNSIGNED = 0x00, NEGATIVE = 0x20, TEXT = 0x60, LIST = 0x80, OBJECT = 0xa0 };
-enum { FALSE = 0xf4, TRUE = 0xf5, NOTHING = 0xf6, HALF = 0xf9, SINGLE = 0xfa, DOUBLE = 0xfb };
+enum { FALSE = 0xf4, TRUE = 0xf5, NULL_VALUE = 0xf6, HALF = 0xf9, SINGLE = 0xfa, DOUBLE = 0xfb };
 
-/* Counts what it is given, and keeps what there is room for. */
+/* An output buffer that counts all bytes but stores only those that fit. */
 struct sink {
     uint8_t *to;
     size_t n, room;
@@ -21,7 +21,7 @@ static void put(struct sink *s, const void *data, size_t n)
     s->n += n;
 }
 
-/* The lowest bytes of v, the highest first. */
+/* Writes the head byte and then the low `bytes` bytes of v, big-endian. */
 static void put_number(struct sink *s, uint8_t head, uint64_t v, int bytes)
 {
     uint8_t out[9] = { head };
@@ -44,7 +44,7 @@ static void put_head(struct sink *s, int major, uint64_t v)
         put_number(s, (uint8_t)(major | 27), v, 8);
 }
 
-/* IEEE 754 binary16, when it holds the value exactly. */
+/* Converts to IEEE 754 binary16. Returns false if that would lose precision. */
 static bool as_half(uint32_t single, uint16_t *out)
 {
     uint32_t sign = single >> 16 & 0x8000, mantissa = single & 0x7fffff;
@@ -76,7 +76,7 @@ static void put_fraction(struct sink *s, double v)
         put_number(s, SINGLE, few, 4);
 }
 
-/* What has no fraction is an integer, however it was written. */
+/* A number without a fractional part is encoded as an integer, regardless of its spelling. */
 static void put_any_number(struct sink *s, double v)
 {
     if (v >= 0 && v < 18446744073709551616.0 && v <= (double)(uint64_t)v)
@@ -98,8 +98,9 @@ static int by_name(struct span a, struct span b)
     return a.len != b.len ? (a.len < b.len ? -1 : 1) : span_compare(a, b);
 }
 
-/* The places of an object's members in order; the last of repeated names counts. */
-static uint32_t sorted(const struct fval *object, uint32_t order[MEMBERS_MAX])
+/* Fills order with the field indexes in key order and returns the count. The last duplicate
+ * wins. */
+static uint32_t sort_fields(const struct fval *object, uint32_t order[MEMBERS_MAX])
 {
     uint32_t n = 0;
     for (uint32_t i = 0; i < object->n; i++) {
@@ -120,9 +121,9 @@ static uint32_t sorted(const struct fval *object, uint32_t order[MEMBERS_MAX])
 static bool put_value(struct sink *s, const struct fval *v)
 {
     uint32_t order[MEMBERS_MAX];
-    uint8_t byte = v->type == FVAL_TRUE ? TRUE : v->type == FVAL_FALSE ? FALSE : NOTHING;
+    uint8_t byte = v->type == FVAL_TRUE ? TRUE : v->type == FVAL_FALSE ? FALSE : NULL_VALUE;
     if (v->type >= FVAL_LIST && s->n > FLAG_SCRATCH_BYTES)
-        return true; /* It cannot fit, and measuring the rest may take exponential time. */
+        return true; /* The value cannot fit, and measuring the rest may take exponential time. */
     if (v->type == FVAL_NUMBER) {
         put_any_number(s, v->number);
     } else if (v->type == FVAL_TEXT) {
@@ -135,7 +136,7 @@ static bool put_value(struct sink *s, const struct fval *v)
     } else if (v->type == FVAL_OBJECT) {
         if (v->n > MEMBERS_MAX)
             return false;
-        uint32_t n = sorted(v, order);
+        uint32_t n = sort_fields(v, order);
         put_head(s, OBJECT, n);
         for (uint32_t i = 0; i < n; i++) {
             put_text(s, v->members[order[i]].name);

@@ -1,4 +1,5 @@
-/* Versions: flagd's sem_ver, and those of flags that come from elsewhere. */
+/* Version comparison operators: flagd's sem_ver, and those for flags imported from other
+ * systems. */
 #include "core/flag/flag_int.h"
 
 struct version {
@@ -14,8 +15,8 @@ static bool is_digits(struct span s)
     return s.len > 0;
 }
 
-/* semver 9 and 10: letters, digits and dashes between dots; a number has no 0 in front, but for
- * builds. */
+/* SemVer rules 9 and 10: dot-separated identifiers of letters, digits and dashes. Numbers have no
+ * leading zero, except in build metadata. */
 static bool are_identifiers(struct span s, bool build)
 {
     for (bool more = true; more;) {
@@ -34,7 +35,7 @@ static bool are_identifiers(struct span s, bool build)
     return true;
 }
 
-/* One to three numbers; answers how many, 0: these are none. */
+/* Reads one to three dot-separated numbers. Returns how many, or 0 if the text is invalid. */
 static int read_numbers(struct span *s, double out[3])
 {
     int parts = 0;
@@ -51,8 +52,8 @@ static int read_numbers(struct span *s, double out[3])
     return parts;
 }
 
-/* As flagd's core does (golang.org/x/mod/semver): 1 and 1.2 are versions, 01.2 is not, and 1.2-rc
- * is one only with brief. */
+/* Parses like flagd's core (golang.org/x/mod/semver): 1 and 1.2 are valid, 01.2 is not, and 1.2-rc
+ * is valid only if `brief` is set. */
 static bool read_version(struct span s, bool brief, struct version *out)
 {
     *out = (struct version){ .pre = SPAN_NONE };
@@ -64,14 +65,15 @@ static bool read_version(struct span s, bool brief, struct version *out)
         (plus && !are_identifiers(span_from(s, (size_t)(plus - s.data) + 1), true)))
         return false;
     if (plus)
-        s.len = (size_t)(plus - s.data); /* builds do not count (semver 10) */
+        s.len = (size_t)(plus - s.data); /* build metadata is ignored (SemVer rule 10) */
     if (!s.len)
         return true;
     out->pre = span_from(s, 1);
     return s.data[0] == '-' && are_identifiers(out->pre, false);
 }
 
-/* semver 11: identifiers one by one, numbers below texts, fewer below more; none is the highest. */
+/* SemVer rule 11: identifiers are compared in order, numbers sort before text, and a shorter list
+ * sorts first. A version without a prerelease sorts last. */
 static int compare_pre(struct span a, struct span b)
 {
     if (!a.len || !b.len)
@@ -100,7 +102,7 @@ static int compare_versions(const struct version *a, const struct version *b)
     return compare_pre(a->pre, b->pre);
 }
 
-static bool stands(int order, struct span op, struct fval *out)
+static bool apply_operator(int order, struct span op, struct fval *out)
 {
     static const struct {
         const char *name;
@@ -133,7 +135,7 @@ EAGER(sem_ver)
     if (!left.data || !right.data)
         return false;
     if (!read_version(without_v(left), false, &v) || !read_version(without_v(right), false, &w) ||
-        stands(compare_versions(&v, &w), op, out))
+        apply_operator(compare_versions(&v, &w), op, out))
         return true;
     bool major = v.part[0] == w.part[0];
     if (span_is(op, "^"))
@@ -143,11 +145,11 @@ EAGER(sem_ver)
     return true;
 }
 
-/* ---- as other flag systems compare versions ---- */
+/* ---- version comparison of other flag systems ---- */
 
-/* GrowthBook compares texts: parts between dots and dashes, numbers with blanks in front up to five
- * places, and a last part "~" for a version of three, which has no prerelease. */
-static struct span padded(struct run *r, struct span s)
+/* GrowthBook compares versions as strings. It splits at dots and dashes, left-pads numbers with
+ * spaces to five characters, and appends "~" to a three-part version (one without a prerelease). */
+static struct span growthbook_pad(struct run *r, struct span s)
 {
     enum { PLACES = 5 };
     if (!s.len)
@@ -179,8 +181,8 @@ static struct span padded(struct run *r, struct span s)
     return text ? span_of(text, (size_t)(at - text)) : SPAN_NONE;
 }
 
-/* [how, version, operator, version]: imported flags have it, and who evaluates flagd's form by
- * himself does not know it. */
+/* Arguments: [system, version, operator, version]. Imported flags use this operator. It is our
+ * extension, which other flagd evaluators do not support. */
 EAGER(version)
 {
     struct version v, w;
@@ -189,14 +191,15 @@ EAGER(version)
     if (span_is(fval_span(&a[0]), "launchdarkly")) {
         if (n == 4 && a[1].type == FVAL_TEXT && a[3].type == FVAL_TEXT &&
             read_version(fval_span(&a[1]), true, &v) && read_version(fval_span(&a[3]), true, &w))
-            (void)stands(compare_versions(&v, &w), fval_span(&a[2]), out);
+            (void)apply_operator(compare_versions(&v, &w), fval_span(&a[2]), out);
         return true;
     }
     if (n != 4 || !span_is(fval_span(&a[0]), "growthbook"))
         return run_fail(r, "Invalid Arguments");
-    struct span left = padded(r, run_text(r, &a[1])), right = padded(r, run_text(r, &a[3]));
+    struct span left = growthbook_pad(r, run_text(r, &a[1])),
+                right = growthbook_pad(r, run_text(r, &a[3]));
     if (!left.data || !right.data)
         return false;
-    (void)stands(span_compare(left, right), fval_span(&a[2]), out);
+    (void)apply_operator(span_compare(left, right), fval_span(&a[2]), out);
     return true;
 }
