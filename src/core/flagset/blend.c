@@ -1,10 +1,11 @@
-/* Two definitions of a flag as one, in flagd's form: so every evaluator, ours or another, gives a
- * user the same side. */
+/* Merges the old and new definitions of a flag into one flagd definition, so that every evaluator,
+ * ours or third-party, assigns a user to the same side. */
 #include "core/flagset/flagset_int.h"
 
 struct side {
-    struct fval stored, plain; /* plain: without shorthands, schedule and kill switch */
-    struct span rule, first;   /* JSON: the targeting, or empty; the default variant, or null */
+    struct fval stored, plain; /* plain has no shorthands, schedule or kill switch */
+    /* JSON text of the targeting rule (or empty) and of the default variant (or null). */
+    struct span rule, first;
     const struct fval *variants;
 };
 
@@ -51,14 +52,14 @@ static bool read_side(struct span text, struct arena *arena, struct side *s)
     return s->variants != NULL;
 }
 
-static bool agree(const struct side *a, const struct side *b, const char *name)
+static bool field_is_equal(const struct side *a, const struct side *b, const char *name)
 {
     const struct fval *x = fval_find(&a->stored, span_text(name));
     const struct fval *y = fval_find(&b->stored, span_text(name));
     return x && y ? fval_same(x, y) : x == y;
 }
 
-/* Those of both sides. False: a name has two values. */
+/* Writes the variants of both sides. Returns false if one name has two different values. */
 static bool variants_write(const struct side *sides, struct buf *out)
 {
     const char *separator = "{";
@@ -83,8 +84,9 @@ static bool variants_write(const struct side *sides, struct buf *out)
     return true;
 }
 
-/* The rule of a side, which ends with its own default variant where that is not the common one. A
- * rule may choose the variant "false" by that boolean, which "or" would pass over. */
+/* Writes one side's rule, with a fallback to its own default variant if that differs from the
+ * common default. "or" cannot be used if a variant is named "false", because a rule can select that
+ * variant by returning the boolean false. */
 static void side_write(const struct side *s, struct span common, struct buf *out)
 {
     int rule_len = (int)s->rule.len, first_len = (int)s->first.len;
@@ -119,9 +121,9 @@ const char *flagset_blend(struct span before, struct span after, struct span con
     if (!read_side(before, arena, old) || !read_side(after, arena, new))
         return "its stored definition is not valid";
     bool new_splits = flagset_may_split(&new->plain);
-    if (!agree(old, new, "prerequisites"))
+    if (!field_is_equal(old, new, "prerequisites"))
         return "prerequisites cannot change in a rollout";
-    if (!agree(old, new, "bucketing") && flagset_may_split(&old->plain) && new_splits)
+    if (!field_is_equal(old, new, "bucketing") && flagset_may_split(&old->plain) && new_splits)
         return "bucketing cannot change in a rollout";
     struct span common = span_is(new->first, "null") ? new->first : old->first;
     buf_text(out, "{\"state\":\"ENABLED\",\"variants\":");
