@@ -1,3 +1,4 @@
+/* Parses the geo map and compiles it into a trie for address lookups; see geo.h. */
 #include "core/geo/geo.h"
 #include <stdio.h>
 #include "base/hash.h"
@@ -7,12 +8,12 @@
 #include "core/catalog/catalog.h"
 #include "core/region/table.h"
 
-#define LEAF (UINT32_C(1) << 31) /* a link with this bit has the place of a rule, else of a node */
+#define LEAF (UINT32_C(1) << 31) /* set if a link is a rule index rather than a node index */
 enum { CODES = 26 * 26, JUMP_BITS = 16, STRIDE_BITS = 4, SPARE_SHIFT = 28 };
 
 struct list {
-    struct list *alike; /* of the same hash */
-    uint32_t rule;      /* the first that has it */
+    struct list *alike; /* the next list with the same hash */
+    uint32_t rule;      /* the first rule that uses this list */
     size_t n;
     struct span regions[];
 };
@@ -30,7 +31,8 @@ struct trie {
     uint32_t root;
 };
 
-/* Four levels of a trie. From SPARE_SHIFT on, a leaf has how many of them lie below it. */
+/* Four trie levels in one node. In a leaf link, the bits from SPARE_SHIFT up hold how many of the
+ * four levels were not needed to reach the leaf. */
 struct stride {
     uint32_t link[1 << STRIDE_BITS];
 };
@@ -44,16 +46,17 @@ struct geo {
     struct alloc *alloc;
     struct arena arena;
     struct map lists;
-    VEC(struct rule) rules;           /* the first is the default */
-    VEC(struct listed) networks[129]; /* by their bits, until geo_finish */
+    VEC(struct rule) rules;           /* the first rule is the default */
+    VEC(struct listed) networks[129]; /* indexed by prefix length; used until geo_finish */
     uint32_t countries[CODES], continents[CODES];
     bool needs_database;
-    uint32_t learn_line; /* 0: there is none */
+    uint32_t learn_line; /* line of the "learn" directive, or 0 */
     struct trie by_rule;
-    /* The same with equal lists merged. A link of jumps stands for the first 16 bits of IPv4. */
+    /* by_rule with equal region lists merged. `jumps` is indexed by the first 16 bits of an IPv4
+     * address. */
     VEC(struct stride) strides;
     uint32_t root, jumps[1 << JUMP_BITS];
-    uint8_t jump_bits[1 << JUMP_BITS]; /* of the address, that lead there */
+    uint8_t jump_bits[1 << JUMP_BITS]; /* address bits consumed to reach that link */
 };
 
 bool geo_is_ipv4(const uint8_t address[16])
@@ -82,7 +85,7 @@ static unsigned bit_at(const uint8_t *bytes, unsigned i)
     return bytes[i / 8] >> (7 - i % 8) & 1;
 }
 
-/* The link of a network, made if needed; NULL: the trie is full. */
+/* Returns the link for a network, creating nodes as needed, or NULL if the trie is full. */
 static uint32_t *link_of(struct geo *g, struct trie *t, const struct geo_network *n)
 {
     uint32_t *link = &t->root;
@@ -107,7 +110,7 @@ static bool assign(struct geo *g, const struct geo_network *n, uint32_t rule)
     return link != NULL;
 }
 
-/* Copies a part of by_rule, with equal neighbours merged. */
+/* Copies a subtree of by_rule, merging equal siblings. */
 static uint32_t merge(struct geo *g, uint32_t link, bool by_list, struct trie *to)
 {
     if (link & LEAF)
@@ -132,8 +135,8 @@ static uint32_t descend(const struct trie *t, uint32_t link, const uint8_t addre
     return link;
 }
 
-/* Copies a part of a trie into strides. */
-static uint32_t widen(struct geo *g, const struct trie *t, uint32_t link)
+/* Converts a subtree of a binary trie into strides. */
+static uint32_t build_strides(struct geo *g, const struct trie *t, uint32_t link)
 {
     struct stride s;
     if (link & LEAF)
@@ -142,7 +145,7 @@ static uint32_t widen(struct geo *g, const struct trie *t, uint32_t link)
         const uint8_t path[16] = { (uint8_t)(i << STRIDE_BITS) };
         unsigned bits = 0;
         uint32_t below = descend(t, link, path, &bits, STRIDE_BITS);
-        s.link[i] = widen(g, t, below) | (STRIDE_BITS - bits) << SPARE_SHIFT;
+        s.link[i] = build_strides(g, t, below) | (STRIDE_BITS - bits) << SPARE_SHIFT;
     }
     VEC_PUSH(&g->strides, g->alloc, s);
     return (uint32_t)g->strides.n - 1;
@@ -180,7 +183,7 @@ uint32_t geo_line_of(const struct geo *g, const uint8_t address[16])
     return g->rules.items[descend(&g->by_rule, g->by_rule.root, address, &bits, 128) & ~LEAF].line;
 }
 
-/* ---- reading ---- */
+/* ---- parsing ---- */
 
 static struct span next_line(struct span *text)
 {
@@ -191,7 +194,7 @@ static struct span next_line(struct span *text)
     return span_of(line.data, comment ? (size_t)(comment - line.data) : line.len);
 }
 
-/* Separators and quotes of CSV count as blanks. */
+/* CSV separators and quotes count as whitespace. */
 static struct span next_word(struct span *line)
 {
     static const char blanks[] = " \t\r,;\"";
@@ -236,7 +239,7 @@ static const struct list *intern(struct geo *g, const struct span *names, size_t
     return l;
 }
 
-/* The regions of the default that a line leaves out follow its own. */
+/* Adds a rule. The default's regions that the line omits are appended to its list. */
 static void push_rule(struct geo *g, struct span names[GEO_REGIONS_MAX], size_t n, uint32_t line)
 {
     const struct list *rest = g->rules.n ? g->rules.items[0].list : NULL;
@@ -281,8 +284,9 @@ static bool network_read(struct span text, struct geo_network *out)
     return true;
 }
 
-/* Gives the newest rule to what a line begins with; *before: the rule that it had, or the same. */
-static bool take_subject(struct geo *g, struct span word, struct map *seen, uint32_t *before)
+/* Assigns the newest rule to a line's subject (its first word). Sets *before to the subject's
+ * previous rule, or to the new rule if it had none. */
+static bool assign_subject(struct geo *g, struct span word, struct map *seen, uint32_t *before)
 {
     struct listed l = { .rule = (uint32_t)g->rules.n - 1 };
     uint32_t *slot = NULL;
@@ -316,7 +320,7 @@ static bool read_line(struct geo *g, struct span word, struct span rest, uint32_
         snprintf(why, GEO_WHY_MAX, "there are more than %d lines", GEO_LINES_MAX);
     else if (!add_rule(g, rest, line))
         snprintf(why, GEO_WHY_MAX, "line %u: expected 1 to 32 region names", line);
-    else if (!take_subject(g, word, seen, &before))
+    else if (!assign_subject(g, word, seen, &before))
         snprintf(
             why, GEO_WHY_MAX,
             "line %u: expected a network without host bits, country:XX, continent:XX or default",
@@ -415,7 +419,7 @@ static void fill_jumps(struct geo *g)
 bool geo_finish(struct geo *g)
 {
     struct trie merged = { 0 }, by_list = { 0 };
-    for (size_t bits = 0; bits <= 128; bits++) { /* the longest prefix is written last */
+    for (size_t bits = 0; bits <= 128; bits++) { /* longer prefixes overwrite shorter ones */
         for (size_t i = 0; i < g->networks[bits].n; i++)
             if (!assign(g, &g->networks[bits].items[i].network, g->networks[bits].items[i].rule))
                 return false;
@@ -425,7 +429,7 @@ bool geo_finish(struct geo *g)
     VEC_CLOSE(&g->by_rule.forks, g->alloc);
     g->by_rule = merged;
     by_list.root = merge(g, merged.root, true, &by_list);
-    g->root = widen(g, &by_list, by_list.root);
+    g->root = build_strides(g, &by_list, by_list.root);
     VEC_CLOSE(&by_list.forks, g->alloc);
     fill_jumps(g);
     return true;

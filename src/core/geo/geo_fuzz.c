@@ -1,4 +1,5 @@
-/* Any bytes as a map: refused, or every address gets a list of regions from some line. */
+/* Fuzzes the geo map parser. If a map is accepted, a lookup must return regions and a line
+ * number. */
 #include "base/check.h"
 #include "core/geo/geo.h"
 
