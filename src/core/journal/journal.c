@@ -1,13 +1,15 @@
+/* Stores the journal of administrative changes, and saves it in checkpoints; see journal.h. */
 #include "core/journal/journal.h"
 #include "base/check.h"
 
 #define DAY_MS (INT64_C(24) * 3600 * 1000)
 
-/* Lines stand behind one another in bytes; the dead ones in front go when they are half of it. */
+/* The entries are concatenated in `bytes`. Dropped entries at the front are reclaimed once they
+ * fill half of it. */
 struct journal {
     struct alloc *alloc;
     struct buf bytes;
-    size_t *starts; /* of the lines in bytes: a ring */
+    size_t *starts; /* ring of the entries' offsets in `bytes` */
     size_t first, n;
     uint64_t cluster;
     int64_t expected_ms;
@@ -57,7 +59,7 @@ static void drop_oldest(struct journal *j)
         *start_of(j, i) -= dead;
 }
 
-static struct span cut(struct span s)
+static struct span truncate_text(struct span s)
 {
     return s.len > JOURNAL_TEXT_MAX ? span_of(s.data, JOURNAL_TEXT_MAX) : s;
 }
@@ -67,9 +69,9 @@ static void write_line(const struct journal_line *l, struct buf *out)
     buf_u8(out, l->what);
     buf_whole(out, l->at_ms);
     buf_whole(out, l->revision);
-    buf_sized(out, cut(l->who));
-    buf_sized(out, cut(l->name));
-    buf_sized(out, cut(l->more));
+    buf_sized(out, truncate_text(l->who));
+    buf_sized(out, truncate_text(l->name));
+    buf_sized(out, truncate_text(l->more));
 }
 
 static bool read_text(struct span *in, struct span *out)
@@ -139,7 +141,7 @@ void journal_expect(struct journal *j, int64_t at_ms, struct span who)
 {
     j->expected_ms = at_ms;
     buf_reset(&j->expected);
-    buf_span(&j->expected, cut(who));
+    buf_span(&j->expected, truncate_text(who));
 }
 
 struct span journal_expected(const struct journal *j, int64_t *at_ms)

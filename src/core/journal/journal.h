@@ -1,11 +1,12 @@
-/* journal: what was changed that is no key: users, roles, members, alarms, quotas, and that a
- * cluster was restored. Each change leaves a line: when, who, what, about whom; never a secret.
+/* journal: a history of changes to things other than keys: users, roles, members, alarms, quotas,
+ * and cluster restores. Each change adds a line with the time, actor, action and subject, but never
+ * a secret.
  *
- * A part of the replicated state: a line is written by the command that makes the change, so all
- * members have the same ones. The newest JOURNAL_LINES_MAX are kept, and none that is
- * JOURNAL_DAYS_MAX older than the newest. Lines are in the order in which they were written.
+ * The journal is replicated state. The command that makes a change writes its line, so all members
+ * have the same lines, in the order of writing. The newest JOURNAL_LINES_MAX lines are kept, except
+ * those more than JOURNAL_DAYS_MAX older than the newest.
  *
- * Pure: the times are those of the commands. */
+ * Pure: times come from the commands. */
 #pragma once
 #include <stdint.h>
 #include "base/alloc.h"
@@ -16,7 +17,7 @@
 enum {
     JOURNAL_LINES_MAX = 10000,
     JOURNAL_DAYS_MAX = 400,
-    JOURNAL_TEXT_MAX = 256, /* bytes of each text; a longer one is cut */
+    JOURNAL_TEXT_MAX = 256, /* bytes per text field; longer texts are truncated */
 };
 
 enum journal_what {
@@ -28,11 +29,11 @@ enum journal_what {
 
 struct journal_line {
     uint8_t what;     /* enum journal_what */
-    int64_t at_ms;    /* since 1970, by the clock of the member that was asked */
-    int64_t revision; /* of the store at that moment: its place among changes of keys */
-    struct span who;  /* "": nobody was proven to ask, or the cluster itself did it */
-    struct span name; /* whom or what it is about */
-    struct span more; /* what was given, taken or set; "": nothing */
+    int64_t at_ms;    /* since 1970, by the clock of the member that received the request */
+    int64_t revision; /* the store's revision then, which orders the line among key changes */
+    struct span who;  /* the actor; empty if unauthenticated or the cluster itself */
+    struct span name; /* the subject of the change */
+    struct span more; /* what was granted, revoked or set; may be empty */
 };
 
 struct journal;
@@ -41,19 +42,20 @@ void journal_close(struct journal *j);
 
 void journal_add(struct journal *j, const struct journal_line *line);
 size_t journal_count(const struct journal *j);
-/* From 0, the oldest; its spans are good until the next journal_add. */
+/* Returns line i, where 0 is the oldest. Its spans are valid until the next journal_add. */
 struct journal_line journal_at(const struct journal *j, size_t i);
-const char *journal_kind(uint8_t what);   /* "user" */
-const char *journal_action(uint8_t what); /* "added" */
+const char *journal_kind(uint8_t what);   /* for example "user" */
+const char *journal_action(uint8_t what); /* for example "added" */
 
-/* Who changes the membership next: its entry in the log does not tell. */
+/* Records who requested the next membership change, since its log entry does not name the actor. */
 void journal_expect(struct journal *j, int64_t at_ms, struct span who);
 struct span journal_expected(const struct journal *j, int64_t *at_ms);
 
-/* Which cluster it is the state of; 0: not told yet. */
+/* Returns the id of the cluster that this state belongs to, or 0 if it is not recorded yet. */
 uint64_t journal_cluster(const struct journal *j);
 void journal_set_cluster(struct journal *j, uint64_t cluster);
 
-/* Checkpoint: docs/formats/disk.md. Load into an empty one takes what save wrote. ERR_CORRUPT. */
+/* The checkpoint encoding (docs/formats/disk.md). Load needs an empty journal, and returns
+ * ERR_CORRUPT for bad input. */
 void journal_save(const struct journal *j, struct buf *out);
 enum err journal_load(struct journal *j, struct span *in) MUST_CHECK;

@@ -1,3 +1,4 @@
+/* Tests the journal's retention limits and its checkpoint encoding. */
 #include "core/journal/journal.h"
 #include "base/prng.h"
 #include "base/test.h"
@@ -26,7 +27,8 @@ static bool equal(const struct journal *a, const struct journal *b)
     return same;
 }
 
-/* What is saved comes back, whatever was dropped by number or age, with clocks that jump. */
+/* The journal survives save and load after lines were dropped by count and age, with clock
+ * jumps. */
 TEST(journal_keeps_the_newest_and_saves_them)
 {
     struct alloc heap;
