@@ -1,3 +1,4 @@
+/* Looks up confman's reserved key prefixes (keys.def) and the rules that apply to each. */
 #include "core/keys/keys.h"
 #include "base/check.h"
 
@@ -16,8 +17,8 @@ static struct {
     uint8_t bytes[32];
 } ends[KEYS_COUNT];
 
-/* Filled in once, before main: afterwards it is only read. */
-__attribute__((constructor)) static void fill(void)
+/* Computes the end of each prefix once, before main. The table is read-only afterwards. */
+__attribute__((constructor)) static void fill_prefix_ends(void)
 {
     for (int i = 0; i < KEYS_COUNT; i++) {
         struct span prefix = keys_rows[i].prefix;
@@ -36,9 +37,9 @@ int keys_find(struct span key)
 {
     if (!keys_ours(key))
         return -1;
-    for (int i = KEYS_COUNT - 1; i >= 0; i--) { /* a longer prefix stands behind the shorter one */
+    for (int i = KEYS_COUNT - 1; i >= 0; i--) { /* backwards, because a longer prefix sorts later */
         struct span prefix = keys_rows[i].prefix;
-        size_t at = prefix.len - 2; /* one byte tells most of them apart, without a call */
+        size_t at = prefix.len - 2; /* one byte rules out most rows without a call */
         if (key.len >= prefix.len && key.data[at] == prefix.data[at] && span_starts(key, prefix))
             return i;
     }
@@ -57,10 +58,11 @@ bool keys_held_to(struct span key, enum keys_who who, unsigned level)
     return row && row->who == who && level >= row->since;
 }
 
-/* ---- keys that stand for others ---- */
+/* ---- keys whose permissions derive from other keys ---- */
 
-/* The key below another prefix. False: there is nothing behind its own, or no room. */
-static bool move(struct span key, struct span from, struct span to, struct keys_room *out)
+/* Replaces the key's prefix. Returns false if nothing follows the prefix or the result is too
+ * long. */
+static bool replace_prefix(struct span key, struct span from, struct span to, struct keys_room *out)
 {
     struct span rest = span_starts(key, from) ? span_from(key, from.len) : SPAN_NONE;
     if (!rest.len || to.len + rest.len > KEYS_ROOM)
@@ -78,14 +80,15 @@ bool keys_right(enum keys_name right, struct span key, struct span end, unsigned
     CHECK(keys_rows[right].who == KEYS_WHO_RIGHT);
     to->key = SPAN_NONE;
     return row && row->who == KEYS_WHO_VERBS && level >= row->since &&
-           move(key, row->prefix, keys_prefix(right), from) &&
-           (!end.len || move(end, row->prefix, keys_prefix(right), to));
+           replace_prefix(key, row->prefix, keys_prefix(right), from) &&
+           (!end.len || replace_prefix(end, row->prefix, keys_prefix(right), to));
 }
 
 bool keys_reason_of(struct span key, struct keys_room *out)
 {
     const struct keys_row *row = row_of(key);
-    return row && row->who == KEYS_WHO_REASONS && move(key, row->prefix, SPAN("confman/"), out);
+    return row && row->who == KEYS_WHO_REASONS &&
+           replace_prefix(key, row->prefix, SPAN("confman/"), out);
 }
 
 bool keys_carries_out(struct span proposal, struct span key)
@@ -107,8 +110,8 @@ bool keys_range_keeps_history(struct span key, struct span end)
     const struct keys_row *row = row_of(key);
     if (!row || !row->history || span_starts(end, row->prefix))
         return row && row->history;
-    /* Nothing else may stand between the prefix and the end: that is the prefix with its slash
-     * counted up by one, or less. */
+    /* An end outside the prefix is acceptable only if it is the prefix's own end: the prefix with
+     * its slash incremented. */
     size_t n = row->prefix.len - 1;
     return end.len == n + 1 && end.data[n] == '/' + 1 && memcmp(end.data, row->prefix.data, n) == 0;
 }

@@ -1,7 +1,7 @@
-/* keys: which parts of the key space confman keeps for itself, and what holds for each of them.
+/* keys: the key prefixes that confman reserves for itself, and the rules for each.
  *
- * The table is keys.def. The headers of secrets, accounts, tokens, flags and services also define
- * their own prefixes, as literals; they have to be the same. Pure. */
+ * The table is in keys.def. The headers of secrets, accounts, tokens, flags and services repeat
+ * their prefixes as literals, which must match the table. Pure. */
 #pragma once
 #include <stdbool.h>
 #include <stdint.h>
@@ -35,7 +35,7 @@ enum keys_region {
 struct keys_row {
     struct span prefix;
     bool history;
-    uint8_t who, since; /* enum keys_who, and the level from which on it holds */
+    uint8_t who, since; /* enum keys_who, and the cluster version from which it applies */
     uint8_t region;     /* enum keys_region */
 };
 extern const struct keys_row keys_rows[KEYS_COUNT];
@@ -45,45 +45,48 @@ static inline struct span keys_prefix(enum keys_name name)
     return keys_rows[name].prefix;
 }
 
-/* Nearly all keys are other programs': they fail at this comparison. */
+/* True if the key is reserved. This is the fast path, as nearly all keys belong to applications. */
 static inline bool keys_ours(struct span key)
 {
     return span_starts(key, SPAN("confman/"));
 }
 
-struct span keys_end(enum keys_name name); /* the first key behind all of the prefix */
+/* Returns the first key after all keys with the prefix. */
+struct span keys_end(enum keys_name name);
 
-/* The row that a key belongs to, of two the one with the longer prefix; -1: it is none of ours. */
+/* Returns the row with the longest prefix that matches the key, or -1. */
 int keys_find(struct span key);
+/* True if the access rule `who` applies to the key at the given cluster version. */
 bool keys_held_to(struct span key, enum keys_who who, unsigned level);
 
-/* ---- keys that stand for others ---- */
+/* ---- keys whose permissions derive from other keys ---- */
 
 enum { KEYS_ROOM = 1024 };
 struct keys_room {
     uint8_t bytes[KEYS_ROOM];
-    struct span key; /* in bytes */
+    struct span key; /* points into `bytes` */
 };
 
-/* What one has to be allowed to write, to have that right (a row of RIGHT) to [key, end), or to key
- * alone if end is empty: into from and to. False: for these keys it is no right of its own. */
+/* Computes the keys that a user must be allowed to write to have permission `right` (a RIGHT row)
+ * on [key, end), or on `key` alone if `end` is empty. The result goes into `from` and `to`. Returns
+ * false if these keys have no such separate permission. */
 bool keys_right(enum keys_name right, struct span key, struct span end, unsigned level,
                 struct keys_room *from, struct keys_room *to);
 
-/* The key whose reason this one tells; false: it tells none. */
+/* If the key holds a change reason, computes the key that it describes. Otherwise returns false. */
 bool keys_reason_of(struct span key, struct keys_room *out);
 
-/* Whether writing the key marks that proposal as carried out. */
+/* True if writing the key marks the given draft as carried out. */
 bool keys_carries_out(struct span proposal, struct span key);
 
 /* ---- histories ---- */
 
-/* Whether compaction leaves old versions of this key to the retention of histories. */
+/* True if old versions of this key survive compaction, subject to the history retention. */
 bool keys_keep_history(struct span key);
 
-/* The same of all keys in [key, end): false also when they are not all of one prefix. */
+/* True if all keys in [key, end) keep their history. False if the range spans several prefixes. */
 bool keys_range_keeps_history(struct span key, struct span end);
 
-/* Where a walk over all keys that keep their history goes on: at itself, if it may be one, else the
- * next prefix of such keys. SPAN_NONE: there is none behind it. */
+/* Returns where a scan over the keys with history continues: `at` itself if it is in such a prefix,
+ * else the next such prefix, or SPAN_NONE if there is none. */
 struct span keys_next_with_history(struct span at);

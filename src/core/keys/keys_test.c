@@ -1,3 +1,4 @@
+/* Tests the table of reserved prefixes and the functions that look keys up in it. */
 #include "base/test.h"
 #include "core/keys/keys.h"
 
@@ -22,7 +23,7 @@ TEST(keys_ranges_that_keep_their_history)
     EXPECT(!keys_range_keeps_history(SPAN("confman/secret/"), SPAN("confman/secret0")));
 }
 
-/* The table is in order, or the walk would miss a prefix. */
+/* The table must be sorted, or the scan would miss a prefix. */
 TEST(keys_walk_with_history)
 {
     struct span at = SPAN_NONE, last = SPAN_NONE;
@@ -43,7 +44,7 @@ TEST(keys_walk_with_history)
     EXPECT(span_is(keys_next_with_history(SPAN("confman/env/eu")), "confman/env/eu"));
 }
 
-/* Each row is found by its keys, so no prefix hides another one. */
+/* Each row is found by its own prefix, so no prefix hides another. */
 TEST(keys_rows_are_in_order_and_apart)
 {
     for (int i = 0; i < KEYS_COUNT; i++) {
@@ -78,7 +79,8 @@ TEST(keys_that_tell_of_others)
     EXPECT(!keys_carries_out(SPAN("confman/config/a"), SPAN("confman/config/a/state")));
 }
 
-/* What other regions have of each prefix is for ever: a change of this list breaks federations. */
+/* The replication policy of a prefix is permanent: changing this list breaks existing
+ * federations. */
 TEST(keys_of_other_regions)
 {
     static const struct {
