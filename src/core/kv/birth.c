@@ -1,43 +1,45 @@
-/* When a key came to be, and who wrote it then, where its first version is gone with its history.
+/* Remembers when and by whom a key was created, even after its first version has been dropped.
  *
- * As long as a life's first version is kept, that tells it. When it goes and later ones stay, a
- * note beside the key does. There is one at most: versions go from the oldest on, so of all lives
- * but one either everything is there from the start, or nothing.
+ * A key's life runs from a creation to the next deletion. While the first version of a life is
+ * kept, it holds this information. If it is dropped and later versions remain, a separate note
+ * does. A key needs at most one note: versions are dropped oldest first, so only one life can be
+ * incomplete.
  *
- * Nodes free at their own pace, so what was lost before notes are kept counts as unknown on all of
- * them, also where it still is in memory: a note says so. */
+ * Members free versions at their own pace. So a first version that was compacted before notes were
+ * enabled counts as unknown on all members, even those that still have it in memory; a note records
+ * that. */
 #include "core/kv/kv_int.h"
 
 struct birth {
-    int64_t create_revision; /* of the life that it is about */
+    int64_t create_revision; /* identifies the life that the note describes */
     int64_t at_ms;
     uint32_t author;
     bool known;
 };
 
-static uint64_t place(const struct kv_key *key)
+static uint64_t map_key(const struct kv_key *key)
 {
     return (uint64_t)(uintptr_t)key;
 }
 
-static struct birth *find(const struct kv *kv, const struct kv_key *key)
+static struct birth *find_note(const struct kv *kv, const struct kv_key *key)
 {
-    return map_get(&kv->keeping.births, place(key));
+    return map_get(&kv->keeping.births, map_key(key));
 }
 
-static void put(struct kv *kv, const struct kv_key *key, struct birth b)
+static void set_note(struct kv *kv, const struct kv_key *key, struct birth b)
 {
-    struct birth *note = find(kv, key);
+    struct birth *note = find_note(kv, key);
     if (!note) {
         note = mem_alloc(kv->alloc, sizeof(*note));
-        map_set(&kv->keeping.births, place(key), note);
+        map_set(&kv->keeping.births, map_key(key), note);
     }
     *note = b;
 }
 
-static void drop(struct kv *kv, const struct kv_key *key)
+static void drop_note(struct kv *kv, const struct kv_key *key)
 {
-    struct birth *note = map_remove(&kv->keeping.births, place(key));
+    struct birth *note = map_remove(&kv->keeping.births, map_key(key));
     if (note)
         mem_free(kv->alloc, note, sizeof(*note));
 }
@@ -51,10 +53,11 @@ void kv_births_close(struct kv *kv)
     map_close(m);
 }
 
-/* The first version of the life that v belongs to; NULL: it is gone. */
+/* Returns the first version of the life that v belongs to, or NULL if it was dropped. */
 static const struct kv_version *first_of(const struct kv_key *key, const struct kv_version *v)
 {
-    const struct kv_version *first = key_at(key, 0); /* most keys have one life: no search */
+    /* Most keys have one life, which needs no search. */
+    const struct kv_version *first = key_at(key, 0);
     if (first->tombstone || first->mod_revision != kv_create_revision(v) || !version_begins(first))
         first = key_last(key, kv_create_revision(v));
     return first && !first->tombstone && first->mod_revision == kv_create_revision(v) ? first
@@ -63,7 +66,7 @@ static const struct kv_version *first_of(const struct kv_key *key, const struct 
 
 static struct birth birth_of(const struct kv *kv, const struct kv_version *v)
 {
-    const struct birth *note = version_begins(v) ? NULL : find(kv, key_of(v));
+    const struct birth *note = version_begins(v) ? NULL : find_note(kv, key_of(v));
     if (note && note->create_revision == kv_create_revision(v))
         return *note;
     const struct kv_version *first = first_of(key_of(v), v);
@@ -81,23 +84,23 @@ bool kv_born(const struct kv *kv, const struct kv_version *v, int64_t *at_ms, st
     return b.known;
 }
 
-/* ---- what goes ---- */
+/* ---- dropping versions ---- */
 
 void kv_birth_goes(struct kv *kv, const struct kv_key *key, const struct kv_version *gone)
 {
     const struct kv_version *next = key_newest(key) ? key_at(key, 0) : NULL;
-    const struct birth *note = find(kv, key);
+    const struct birth *note = find_note(kv, key);
     if (!next || !kv->keeping.births_on) {
-        drop(kv, key);
+        drop_note(kv, key);
         return;
     }
     int64_t life = next->tombstone ? next->mod_revision : kv_create_revision(next);
     if (note && note->create_revision < life)
-        drop(kv, key);
+        drop_note(kv, key);
     else if (!note && !gone->tombstone && version_begins(gone) && kv_create_revision(gone) == life)
-        put(kv, key,
-            (struct birth){ kv_create_revision(gone), kv_updated_ms(gone), version_author(gone),
-                            true });
+        set_note(kv, key,
+                 (struct birth){ kv_create_revision(gone), kv_updated_ms(gone),
+                                 version_author(gone), true });
 }
 
 void kv_births_begin(struct kv *kv)
@@ -113,7 +116,7 @@ void kv_births_begin(struct kv *kv)
         size_t first = kv_first_kept(&k->rules, key, kv->compact);
         const struct kv_version *v = first < key_count(key) ? key_at(key, first) : NULL;
         if (v && !v->tombstone && kv_version(v) > 1 && first_of(key, v))
-            put(kv, key, (struct birth){ .create_revision = kv_create_revision(v) });
+            set_note(kv, key, (struct birth){ .create_revision = kv_create_revision(v) });
     }
     buf_close(&at);
 }
@@ -138,5 +141,5 @@ void kv_birth_save(const struct kv *kv, const struct kv_version *v, struct buf *
 void kv_birth_load(struct kv *kv, const struct kv_version *v)
 {
     const struct kv_loading *l = &kv->loading;
-    put(kv, key_of(v), (struct birth){ kv_create_revision(v), l->born_ms, l->born_by, true });
+    set_note(kv, key_of(v), (struct birth){ kv_create_revision(v), l->born_ms, l->born_by, true });
 }

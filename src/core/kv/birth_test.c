@@ -1,14 +1,14 @@
-/* Births of keys with copies from other regions, whose version numbers need not count 1, 2, 3. */
+/* Tests the creation time of keys replicated from other regions, whose version numbers may skip. */
 #include "base/test.h"
 #include "core/kv/kv.h"
 
 #define KEY SPAN("confman/config/a")
 
-enum { DELETE = -1, PUT = 0 }; /* a step above 0 is a copy with that version */
+enum { DELETE = -1, PUT = 0 }; /* a step above 0 is a replicated put with that version */
 enum { STEPS = 5 };
 static const char *const AUTHORS[STEPS] = { "ann", "ben", "cat", "dan", "eve" };
 
-static bool take_step(struct kv *kv, struct arena *arena, int at, int step)
+static bool apply_step(struct kv *kv, struct arena *arena, int at, int step)
 {
     const struct kv_put put = { .key = KEY, .value = SPAN("v") };
     const struct kv_change *changes;
@@ -26,7 +26,7 @@ static bool take_step(struct kv *kv, struct arena *arena, int at, int step)
     return err == ERR_OK && n == 1;
 }
 
-/* Whether after each step the key was born with the first step since its last deletion. */
+/* True if, after each step, the key's creation is the first step since its last deletion. */
 static bool births_are_right(const int steps[STEPS])
 {
     struct alloc heap;
@@ -40,7 +40,7 @@ static bool births_are_right(const int steps[STEPS])
     kv_keep_begin(kv);
     kv_births_begin(kv);
     for (int at = 0, born = 0; right && at < STEPS; at++) {
-        right = take_step(kv, &arena, at, steps[at]);
+        right = apply_step(kv, &arena, at, steps[at]);
         if (steps[at] == DELETE)
             born = at + 1;
         else

@@ -1,4 +1,4 @@
-/* Versions that belong to no store, for views that show uncommitted values beside stored ones. */
+/* Creates versions that belong to no store, for views that mix uncommitted and stored values. */
 #include "core/kv/kv_int.h"
 
 struct kv_version *kv_detached_open(struct alloc *alloc, struct span key, struct span value,

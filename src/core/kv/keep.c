@@ -1,12 +1,13 @@
-/* Histories that outlive compactions: of the keys that core/keys names, what a rollback reads.
+/* Keeps the history of some keys (see core/keys) beyond compaction, so that rollback can read it.
  *
- * A compaction drops of them what its own rule says, by number and by age. Age is a second compact
- * revision, the floor: the newest revision before a given day. Below it nothing is known any more,
- * from it on everything but what the number took. What the number took leaves a mark by itself: a
- * key's oldest version is then one that cannot be a first one.
+ * Compaction trims these histories by their own limits on count and age. The age limit is a second
+ * compact revision, the floor: the newest revision before a given day. Nothing is known below the
+ * floor; from the floor on, everything is known except what the count limit dropped. Such a gap is
+ * detectable, because the key's oldest version is then not a first version.
  *
- * Counting versions goes on over deletions, so that no version of a name comes twice. A key that is
- * gone with its history leaves its number in `gone`, where every new key begins. */
+ * Version numbers continue across deletions, so that a key never has the same number twice. A key
+ * that is dropped with its whole history raises `gone`, from which every new key starts
+ * counting. */
 #include "core/kv/kv_int.h"
 
 enum { DAY_MS = 24 * 3600 * 1000 };
@@ -21,14 +22,15 @@ int64_t kv_kept_revision(const struct kv *kv)
     return kv->keeping.rules.on ? kv->keeping.rules.floor : kv->compact > 0 ? kv->compact : 0;
 }
 
-/* ---- what is kept ---- */
+/* ---- which versions are kept ---- */
 
-/* A deletion stays beside what follows it: so the oldest version is a first one only if there was
- * nothing before it. */
-static size_t cut_at(const struct kv_cut *cut, const struct kv_key *key)
+/* Returns the index of the first version that a count limit keeps. A deletion just before it is
+ * kept too, so that the oldest version is a first version only if nothing preceded it. */
+static size_t first_within_count(const struct kv_cut *add_count_limit, const struct kv_key *key)
 {
-    size_t n = key_before(key, cut->revision + 1, 0);
-    size_t first = n > (uint64_t)cut->versions ? n - (size_t)cut->versions : 0;
+    size_t n = key_before(key, add_count_limit->revision + 1, 0);
+    size_t first =
+        n > (uint64_t)add_count_limit->versions ? n - (size_t)add_count_limit->versions : 0;
     return first && key_at(key, first - 1)->tombstone ? first - 1 : first;
 }
 
@@ -39,8 +41,8 @@ size_t kv_first_kept(const struct kv_rules *rules, const struct kv_key *key, int
         return plain;
     size_t first = key_kept(key, rules->floor);
     for (size_t i = 0; i < rules->n_cuts; i++) {
-        size_t cut = cut_at(&rules->cuts[i], key);
-        first = cut > first ? cut : first;
+        size_t add_count_limit = first_within_count(&rules->cuts[i], key);
+        first = add_count_limit > first ? add_count_limit : first;
     }
     return first < plain ? first : plain;
 }
@@ -61,7 +63,7 @@ bool kv_trim(struct kv *kv, struct kv_key *key, size_t passed)
     return true;
 }
 
-/* ---- the walk ---- */
+/* ---- the trimming scan ---- */
 
 struct kv_key *kv_keep_next(const struct kv *kv, struct buf *at)
 {
@@ -90,21 +92,21 @@ bool kv_keep_step(struct kv *kv, size_t *budget)
             buf_shrink(&k->at, 0);
             break;
         }
-        buf_u8(&k->at, 0); /* the next possible one */
+        buf_u8(&k->at, 0); /* continue at the next possible key */
         kv_trim(kv, key, SIZE_MAX);
     }
     return k->walking;
 }
 
-static void walk_again(struct kv_keeping *k)
+static void restart_scan(struct kv_keeping *k)
 {
     buf_reset(&k->at);
     k->walking = true;
 }
 
-/* ---- the rules ---- */
+/* ---- retention rules ---- */
 
-static void cut(struct kv_keeping *k, int64_t revision, int64_t versions)
+static void add_count_limit(struct kv_keeping *k, int64_t revision, int64_t versions)
 {
     struct kv_rules *r = &k->rules;
     size_t gone = 0;
@@ -114,18 +116,19 @@ static void cut(struct kv_keeping *k, int64_t revision, int64_t versions)
         gone++;
     r->n_cuts -= gone;
     memmove(r->cuts, r->cuts + gone, r->n_cuts * sizeof(*r->cuts));
-    /* So often in a row the number is hardly ever raised; then the last one goes on. */
+    /* The limit is hardly ever raised this many times in a row. If it is, the last cut is
+     * extended. */
     if (r->n_cuts == KV_CUTS_MAX)
         r->cuts[KV_CUTS_MAX - 1].revision = revision;
     else
         r->cuts[r->n_cuts++] = (struct kv_cut){ revision, versions };
     if (versions < k->versions)
-        walk_again(k);
+        restart_scan(k);
     k->versions = versions;
 }
 
-/* The floor rises to where the given day begins, if it is compacted as far. */
-static void forget_before(struct kv *kv, int64_t day)
+/* Raises the floor to the start of the given day, but not beyond the compact revision. */
+static void raise_floor(struct kv *kv, int64_t day)
 {
     struct kv_keeping *k = &kv->keeping;
     size_t i = 0, whole = 0;
@@ -143,7 +146,7 @@ static void forget_before(struct kv *kv, int64_t day)
     }
     k->days.n -= whole;
     memmove(k->days.items, k->days.items + whole, k->days.n * sizeof(*k->days.items));
-    walk_again(k);
+    restart_scan(k);
 }
 
 enum err kv_compact_keep(struct kv *kv, int64_t revision, const struct kv_keep *keep)
@@ -153,13 +156,13 @@ enum err kv_compact_keep(struct kv *kv, int64_t revision, const struct kv_keep *
     if (e != ERR_OK || !kv->keeping.rules.on)
         return e;
     if (keep->before_ms > 0)
-        forget_before(kv, keep->before_ms / DAY_MS);
-    cut(&kv->keeping, revision, keep->versions);
+        raise_floor(kv, keep->before_ms / DAY_MS);
+    add_count_limit(&kv->keeping, revision, keep->versions);
     return ERR_OK;
 }
 
-/* All that is there counts as written on the day of the newest version: kept too long, not too
- * short. */
+/* All existing versions count as written on the day of the newest one, so they may be kept too long
+ * but never too briefly. */
 static int64_t newest_day(const struct kv *kv)
 {
     const struct kv_queue *q = &kv->history;
@@ -167,8 +170,9 @@ static int64_t newest_day(const struct kv *kv)
     return v && v->mod_revision >= kv->compact ? kv_updated_ms(v) / DAY_MS : 0;
 }
 
-/* What was compacted before is gone. A deletion at the compact revision itself may have lost what
- * it ended, or not: it must not count. */
+/* Enables history retention. Versions compacted earlier stay gone. A deletion exactly at the
+ * compact revision may or may not still have the version that it deleted, so its number is
+ * ignored. */
 void kv_keep_begin(struct kv *kv)
 {
     struct kv_keeping *k = &kv->keeping;
@@ -192,10 +196,10 @@ void kv_keep_begin(struct kv *kv)
     k->rules.floor = kv->compact > 0 ? kv->compact : 0;
     k->versions = INT64_MAX;
     VEC_PUSH(&k->days, kv->alloc, first);
-    walk_again(k);
+    restart_scan(k);
 }
 
-/* ---- numbers ---- */
+/* ---- version numbers ---- */
 
 int64_t kv_number(const struct kv_version *v)
 {
@@ -232,7 +236,7 @@ int64_t kv_keep_ended(struct kv *kv, const struct kv_key *key)
     return ended;
 }
 
-/* The clock may have been ahead for a while: then the day that it made is the present one. */
+/* Records the day of a write. If the clock was ahead for a while, the future day is corrected. */
 void kv_keep_written(struct kv *kv)
 {
     struct kv_keeping *k = &kv->keeping;
@@ -249,7 +253,7 @@ void kv_keep_written(struct kv *kv)
     last->number = ended > last->number ? ended : last->number;
 }
 
-/* ---- reading it ---- */
+/* ---- reading old versions ---- */
 
 bool kv_known(const struct kv *kv, const struct kv_key *key, int64_t revision)
 {
@@ -282,7 +286,7 @@ enum err kv_check_past(const struct kv *kv, const struct kv_range *r)
     if (b.single)
         return !key || kv_known(kv, key, r->revision) ? ERR_OK : ERR_COMPACTED;
     struct kv_walk w = kv_keys_from(&kv->keys, b.begin, false);
-    int64_t n = 0; /* a page ends just beyond its limit */
+    int64_t n = 0; /* a page reads just one key beyond its limit */
     for (; (key = kv_walk_key(&w)) != NULL && !kv_bounds_past(&b, key); kv_walk_next(&w)) {
         if (!kv_known(kv, key, r->revision))
             return ERR_COMPACTED;
@@ -323,7 +327,7 @@ void kv_keep_save(const struct kv *kv, struct buf *out)
     }
 }
 
-static bool take(struct span *in, int64_t least, int64_t most, int64_t *out)
+static bool read_in_range(struct span *in, int64_t least, int64_t most, int64_t *out)
 {
     uint64_t v;
     bool good = span_varint(in, &v) && v <= INT64_MAX && (int64_t)v >= least && (int64_t)v <= most;
@@ -335,10 +339,10 @@ static bool load_cuts(struct kv *kv, struct span *in)
 {
     struct kv_rules *r = &kv->keeping.rules;
     int64_t n, revision = r->floor - 1, versions = 0;
-    bool good = take(in, 0, KV_CUTS_MAX, &n);
+    bool good = read_in_range(in, 0, KV_CUTS_MAX, &n);
     for (; good && r->n_cuts < (size_t)n; r->n_cuts++) {
-        good = take(in, revision + 1, kv->compact, &revision) &&
-               take(in, versions + 1, INT64_MAX, &versions);
+        good = read_in_range(in, revision + 1, kv->compact, &revision) &&
+               read_in_range(in, versions + 1, INT64_MAX, &versions);
         r->cuts[r->n_cuts] = (struct kv_cut){ revision, versions };
     }
     return good;
@@ -349,11 +353,11 @@ static bool load_days(struct kv *kv, struct span *in)
     struct kv_keeping *k = &kv->keeping;
     struct kv_day d = { 0 };
     int64_t n;
-    bool good = take(in, 1, INT64_MAX, &n) && (uint64_t)n <= in->len;
+    bool good = read_in_range(in, 1, INT64_MAX, &n) && (uint64_t)n <= in->len;
     while (good && k->days.n < (size_t)n) {
-        good = take(in, d.day, INT64_MAX, &d.day) &&
-               take(in, d.revision + 1, kv->loading.revision, &d.revision) &&
-               take(in, 0, KV_COUNT_MAX, &d.number);
+        good = read_in_range(in, d.day, INT64_MAX, &d.day) &&
+               read_in_range(in, d.revision + 1, kv->loading.revision, &d.revision) &&
+               read_in_range(in, 0, KV_COUNT_MAX, &d.number);
         VEC_PUSH(&k->days, kv->alloc, d);
     }
     return good;
@@ -362,8 +366,9 @@ static bool load_days(struct kv *kv, struct span *in)
 enum err kv_keep_load(struct kv *kv, struct span in)
 {
     struct kv_keeping *k = &kv->keeping;
-    bool good = take(&in, 0, kv->compact > 0 ? kv->compact : 0, &k->rules.floor) &&
-                take(&in, 0, KV_COUNT_MAX, &k->gone) && load_cuts(kv, &in) && load_days(kv, &in);
+    bool good = read_in_range(&in, 0, kv->compact > 0 ? kv->compact : 0, &k->rules.floor) &&
+                read_in_range(&in, 0, KV_COUNT_MAX, &k->gone) && load_cuts(kv, &in) &&
+                load_days(kv, &in);
     k->rules.on = true;
     k->versions = INT64_MAX;
     return good && !in.len ? ERR_OK : ERR_CORRUPT;

@@ -1,5 +1,5 @@
-/* Histories that outlive compactions, against a model that forgets at once what the rules take; on
- * two stores that free it at their own pace, one of which now and then comes from a checkpoint. */
+/* Tests history retention against a model that drops versions immediately. Two stores free versions
+ * at different paces, and one of them is occasionally reloaded from a checkpoint. */
 #include "base/prng.h"
 #include "base/test.h"
 #include "core/kv/kv_int.h"
@@ -12,15 +12,15 @@ enum { KEYS = sizeof(NAMES) / sizeof(NAMES[0]), KEPT = 3 };
 
 struct event {
     int key;
-    const struct event *first; /* of its life */
-    bool unknown; /* lost before it was kept who had made it */
+    const struct event *first; /* the event that created the key */
+    bool unknown;              /* dropped before creation times were recorded */
     int64_t at_ms;
     bool tombstone, lost;
     uint8_t value;
     int64_t mod, day, number;
 };
 
-struct world {
+struct model {
     struct alloc heap;
     struct arena arena;
     struct prng p;
@@ -28,19 +28,19 @@ struct world {
     struct event events[EVENTS];
     size_t n;
     int64_t revision, compact, floor, now_ms;
-    int64_t first_day; /* that all counts as written on from before histories were kept */
-    int64_t high[KEYS]; /* number of a key, since it keeps its history */
+    int64_t first_day;  /* the day assigned to all writes from before retention was enabled */
+    int64_t high[KEYS]; /* each key's highest version number since retention was enabled */
     bool on, births;
 };
 
 static const char *const AUTHORS[] = { "ann", "ben", "" };
 
-static uint64_t below(struct world *w, uint64_t limit)
+static uint64_t below(struct model *w, uint64_t limit)
 {
     return prng_below(&w->p, limit);
 }
 
-static struct event *last(struct world *w, int key, int64_t revision)
+static struct event *last(struct model *w, int key, int64_t revision)
 {
     for (size_t i = w->n; i-- > 0;)
         if (w->events[i].key == key && w->events[i].mod <= revision)
@@ -48,9 +48,9 @@ static struct event *last(struct world *w, int key, int64_t revision)
     return NULL;
 }
 
-/* ---- what the rules take ---- */
+/* ---- what the retention rules drop ---- */
 
-static void lose_before(struct world *w, int key, int64_t revision)
+static void lose_before(struct model *w, int key, int64_t revision)
 {
     const struct event *seen = last(w, key, revision);
     for (size_t i = 0; i < w->n && w->events[i].mod < revision; i++)
@@ -58,7 +58,7 @@ static void lose_before(struct world *w, int key, int64_t revision)
             w->events[i].lost = true;
 }
 
-static void lose_all_but(struct world *w, int key, int64_t versions)
+static void lose_all_but(struct model *w, int key, int64_t versions)
 {
     struct event *newest[EVENTS];
     size_t n = 0;
@@ -71,7 +71,7 @@ static void lose_all_but(struct world *w, int key, int64_t versions)
         newest[i]->lost = true;
 }
 
-static void raise_floor(struct world *w, int64_t day)
+static void raise_floor(struct model *w, int64_t day)
 {
     size_t i = 0;
     if (w->first_day >= day)
@@ -83,7 +83,7 @@ static void raise_floor(struct world *w, int64_t day)
     w->floor = floor > w->floor ? floor : w->floor;
 }
 
-static bool compact_once(struct world *w)
+static bool compact_once(struct model *w)
 {
     int64_t revision = w->compact + 1 + (int64_t)below(w, 30), days = (int64_t)below(w, 3) * 2;
     struct kv_keep keep = { .versions = 1 + (int64_t)below(w, 6) };
@@ -92,8 +92,8 @@ static bool compact_once(struct world *w)
         return true;
     keep.before_ms = days ? w->now_ms - days * DAY_MS : 0;
     for (int i = 0; i < 2; i++)
-        if ((plain ? kv_compact(w->kv[i], revision)
-                   : kv_compact_keep(w->kv[i], revision, &keep)) != ERR_OK)
+        if ((plain ? kv_compact(w->kv[i], revision) : kv_compact_keep(w->kv[i], revision, &keep)) !=
+            ERR_OK)
             return false;
     w->compact = revision;
     if (w->on && !plain && days)
@@ -109,7 +109,7 @@ static bool compact_once(struct world *w)
 
 /* ---- writing ---- */
 
-static bool note(struct world *w, int key, const struct kv_change *changes, size_t n)
+static bool record_write(struct model *w, int key, const struct kv_change *changes, size_t n)
 {
     if (n == 0)
         return true;
@@ -138,7 +138,7 @@ static bool note(struct world *w, int key, const struct kv_change *changes, size
     return good;
 }
 
-static bool write_once(struct world *w)
+static bool write_once(struct model *w)
 {
     int key = (int)below(w, KEYS);
     bool deletes = below(w, 4) == 0, good = true;
@@ -152,28 +152,28 @@ static bool write_once(struct world *w)
         const struct kv_change *changes;
         size_t n;
         kv_begin(w->kv[i], w->now_ms, span_text(AUTHORS[w->now_ms % 3]));
-        enum err e = deletes ? kv_delete(w->kv[i], &del, &w->arena, &gone)
-                             : kv_put(w->kv[i], &put, &out);
+        enum err e =
+            deletes ? kv_delete(w->kv[i], &del, &w->arena, &gone) : kv_put(w->kv[i], &put, &out);
         kv_end(w->kv[i], &changes, &n);
         good = good && e == ERR_OK;
         if (i == 0)
-            good = good && note(w, key, changes, n);
+            good = good && record_write(w, key, changes, n);
         else if (n)
             good = good && kv_number(changes->now) == w->events[w->n - 1].number;
     }
     return good;
 }
 
-/* ---- what is answered ---- */
+/* ---- checking reads ---- */
 
 static bool same(const struct kv_version *v, const struct event *e)
 {
-    return v->mod_revision == e->mod && v->tombstone == e->tombstone &&
-           kv_number(v) == e->number && (e->tombstone || v->value[0] == e->value);
+    return v->mod_revision == e->mod && v->tombstone == e->tombstone && kv_number(v) == e->number &&
+           (e->tombstone || v->value[0] == e->value);
 }
 
-/* Who made it, as long as it lives; of what was lost before that was kept, nobody knows it. */
-static bool birth_agrees(const struct world *w, const struct kv *kv, const struct kv_version *v,
+/* A live key reports its creator, unless that version was dropped before creators were recorded. */
+static bool birth_agrees(const struct model *w, const struct kv *kv, const struct kv_version *v,
                          const struct event *e)
 {
     int64_t at_ms;
@@ -185,7 +185,7 @@ static bool birth_agrees(const struct world *w, const struct kv *kv, const struc
            (!known || (at_ms == e->first->at_ms && span_is(by, AUTHORS[at_ms % 3])));
 }
 
-static bool versions_agree(struct world *w, const struct kv *kv, int key)
+static bool versions_agree(struct model *w, const struct kv *kv, int key)
 {
     const struct kv_version *out[VERSIONS];
     size_t n = kv_versions(kv, span_text(NAMES[key]), 0, out, VERSIONS), at = 0;
@@ -193,7 +193,7 @@ static bool versions_agree(struct world *w, const struct kv *kv, int key)
         const struct event *e = &w->events[i];
         if (e->key != key || e->lost)
             continue;
-        /* Numbers of deletions from before the store kept histories do not matter. */
+        /* The version numbers of deletions from before retention was enabled do not matter. */
         if (at == n || (!same(out[at], e) && !(e->tombstone && out[at]->mod_revision == e->mod)))
             return false;
         if (key < KEPT && !birth_agrees(w, kv, out[at], e))
@@ -203,7 +203,7 @@ static bool versions_agree(struct world *w, const struct kv *kv, int key)
     return at == n;
 }
 
-static const struct event *first(const struct world *w, int key)
+static const struct event *first(const struct model *w, int key)
 {
     size_t i = 0;
     while (i < w->n && w->events[i].key != key)
@@ -211,9 +211,9 @@ static const struct event *first(const struct world *w, int key)
     return i < w->n ? &w->events[i] : NULL;
 }
 
-/* The truth, or that it is not known any more: only where the rules took it. Before the first of
- * all versions there was nothing; without that one nobody knows that it was the first. */
-static bool past_agrees(struct world *w, const struct kv *kv, int key, int64_t revision)
+/* A read returns the true value, or ERR_COMPACTED only where the rules dropped it. A read before a
+ * key's first version finds nothing, but only while that first version is kept. */
+static bool past_agrees(struct model *w, const struct kv *kv, int key, int64_t revision)
 {
     const struct kv_version *v;
     const struct event *e = last(w, key, revision), *taken = e ? e : first(w, key);
@@ -226,9 +226,10 @@ static bool past_agrees(struct world *w, const struct kv *kv, int key, int64_t r
     return !e || e->tombstone ? !v : v && same(v, e);
 }
 
-static bool pages_agree(struct world *w, const struct kv *kv, int64_t revision)
+static bool pages_agree(struct model *w, const struct kv *kv, int64_t revision)
 {
-    struct kv_range r = { .key = SPAN("confman/config/"), .range_end = SPAN("confman/config0"),
+    struct kv_range r = { .key = SPAN("confman/config/"),
+                          .range_end = SPAN("confman/config0"),
                           .revision = revision };
     struct kv_range_result strict, kept;
     struct kv_page page;
@@ -250,7 +251,7 @@ static bool pages_agree(struct world *w, const struct kv *kv, int64_t revision)
     return e == ERR_OK && p == ERR_OK && kept.n == n && page.n == n;
 }
 
-static bool all_agrees(struct world *w)
+static bool all_agrees(struct model *w)
 {
     bool good = true;
     for (int i = 0; i < 2; i++) {
@@ -273,8 +274,9 @@ static void save(struct kv *kv, struct buf *out)
     kv_save_close(s);
 }
 
-/* Both save the same, whatever they have freed; the second goes on from what was saved. */
-static bool save_once(struct world *w)
+/* Both stores save the same bytes, whatever they have freed. The second is then reloaded from
+ * them. */
+static bool save_once(struct model *w)
 {
     struct buf bytes[2];
     uint32_t hashes[3];
@@ -295,7 +297,7 @@ static bool save_once(struct world *w)
     return good;
 }
 
-static void begin(struct world *w)
+static void enable_retention(struct model *w)
 {
     const struct event *newest = w->n ? &w->events[w->n - 1] : NULL;
     w->on = true;
@@ -305,7 +307,7 @@ static void begin(struct world *w)
     kv_keep_begin(w->kv[1]);
 }
 
-static void begin_births(struct world *w)
+static void begin_births(struct model *w)
 {
     w->births = true;
     for (size_t i = 0; i < w->n; i++)
@@ -314,7 +316,7 @@ static void begin_births(struct world *w)
     kv_births_begin(w->kv[1]);
 }
 
-static bool step(struct world *w)
+static bool step(struct model *w)
 {
     uint64_t roll = below(w, 100);
     if (roll < 70)
@@ -332,8 +334,8 @@ static bool step(struct world *w)
 
 static bool run(uint64_t seed)
 {
-    static struct world w;
-    w = (struct world){ .p = { seed }, .revision = 1, .compact = -1, .now_ms = 20000LL * DAY_MS };
+    static struct model w;
+    w = (struct model){ .p = { seed }, .revision = 1, .compact = -1, .now_ms = 20000LL * DAY_MS };
     alloc_heap(&w.heap);
     arena_open(&w.arena, &w.heap);
     w.kv[0] = kv_open(&w.heap);
@@ -343,7 +345,7 @@ static bool run(uint64_t seed)
     bool good = true;
     for (int i = 0; good && i < 500; i++) {
         if (i == start)
-            begin(&w);
+            enable_retention(&w);
         if (i == births)
             begin_births(&w);
         good = step(&w);
@@ -366,7 +368,7 @@ TEST(kv_keeps_histories_like_the_model)
     }
 }
 
-/* Other keys cost what they cost before: after a compaction nothing of them is left. */
+/* Retention costs other keys no memory: compaction leaves none of their old versions. */
 TEST(kv_keeping_costs_plain_keys_nothing)
 {
     struct alloc heaps[2];
@@ -390,7 +392,7 @@ TEST(kv_keeping_costs_plain_keys_nothing)
         EXPECT(kv_compact_keep(kv, 3001, &(struct kv_keep){ .versions = 100 }) == ERR_OK);
         while (kv_compact_step(kv, 100))
             ;
-        kv_index_close(&kv->index); /* its size depends on its seed */
+        kv_index_close(&kv->index); /* its size depends on the hash seed */
         used[on] = heaps[on].used;
         kv_close(kv);
     }

@@ -1,10 +1,10 @@
-/* Both forms of a version, the edges between them, and what a key takes. */
+/* Tests both memory layouts of a version, the limits between them, and the memory used per key. */
 #include "base/test.h"
 #include "core/kv/kv_int.h"
 
 static uint8_t bytes[70000];
 
-static bool tells(const struct kv_version *v, struct span key, const struct kv_facts *f)
+static bool version_matches(const struct kv_version *v, struct span key, const struct kv_facts *f)
 {
     struct kv_stamp stamp = { 0 };
     return span_equal(kv_key(v), key) && span_equal(kv_value(v), f->value) &&
@@ -16,19 +16,20 @@ static bool tells(const struct kv_version *v, struct span key, const struct kv_f
            (!f->stamp || (stamp.hlc == f->stamp->hlc && stamp.dot == f->stamp->dot));
 }
 
-/* A first version tells the same alone and when others have followed it. */
-static bool stays(struct span name, struct kv_facts f, bool embedded)
+/* True if a first version reads the same before and after later versions are added. */
+static bool first_version_is_stable(struct span name, struct kv_facts f, bool embedded)
 {
     struct alloc heap;
     alloc_heap(&heap);
     struct kv_key *key = key_new_with(&heap, name, &f);
     const struct kv_version *first = key_newest(key);
-    bool ok = (first->embedded > 0) == embedded && tells(first, name, &f);
+    bool ok = (first->embedded > 0) == embedded && version_matches(first, name, &f);
     struct kv_facts next = f;
     for (int i = 0; i < 5; i++) {
         next.version++;
         next.updated_at_ms--;
-        ok = ok && tells(key_push(&heap, key, &next), name, &next) && tells(first, name, &f);
+        ok = ok && version_matches(key_push(&heap, key, &next), name, &next) &&
+             version_matches(first, name, &f);
     }
     ok = ok && key_count(key) == 6 && key_at(key, 0) == first;
     key_free(&heap, key);
@@ -49,21 +50,25 @@ TEST(kv_versions_tell_all_in_both_forms)
     for (size_t i = 0; i < sizeof(bytes); i++)
         bytes[i] = (uint8_t)(i * 7 + 1);
     for (size_t i = 0; i < sizeof(sizes) / sizeof(*sizes); i++)
-        EXPECT(stays(span_of(bytes, sizes[i]), FIRST(.value = k), sizes[i] <= 240));
+        EXPECT(
+            first_version_is_stable(span_of(bytes, sizes[i]), FIRST(.value = k), sizes[i] <= 240));
     for (int i = 0; i < 8; i++)
-        EXPECT(stays(k,
-                     FIRST(.value = k, .lease = i & 1 ? -5 : 0, .base = i & 2 ? 9 : 0,
-                           .stamp = i & 4 ? &stamp : NULL, .type = KV_JSON),
-                     true));
-    EXPECT(stays(k, FIRST(.value = span_of(bytes, 1024)), true));
-    EXPECT(stays(k, FIRST(.value = span_of(bytes, 1025)), false));
-    EXPECT(stays(k, FIRST(.sub = 255, .author = 4095), true));
-    EXPECT(stays(k, FIRST(.sub = 256), false) && stays(k, FIRST(.sub = UINT32_MAX), false));
-    EXPECT(stays(k, FIRST(.author = 4096), false) && stays(k, FIRST(.author = AUTHORS_MAX), false));
-    EXPECT(stays(k, FIRST(.updated_at_ms = ((int64_t)1 << 46) - 1), true));
-    EXPECT(stays(k, FIRST(.updated_at_ms = (int64_t)1 << 46), false));
-    EXPECT(stays(k, FIRST(.updated_at_ms = -1), false));
-    EXPECT(stays(SPAN("confman/service/a"), FIRST(.value = k), false));
+        EXPECT(first_version_is_stable(k,
+                                       FIRST(.value = k, .lease = i & 1 ? -5 : 0,
+                                             .base = i & 2 ? 9 : 0, .stamp = i & 4 ? &stamp : NULL,
+                                             .type = KV_JSON),
+                                       true));
+    EXPECT(first_version_is_stable(k, FIRST(.value = span_of(bytes, 1024)), true));
+    EXPECT(first_version_is_stable(k, FIRST(.value = span_of(bytes, 1025)), false));
+    EXPECT(first_version_is_stable(k, FIRST(.sub = 255, .author = 4095), true));
+    EXPECT(first_version_is_stable(k, FIRST(.sub = 256), false) &&
+           first_version_is_stable(k, FIRST(.sub = UINT32_MAX), false));
+    EXPECT(first_version_is_stable(k, FIRST(.author = 4096), false) &&
+           first_version_is_stable(k, FIRST(.author = AUTHORS_MAX), false));
+    EXPECT(first_version_is_stable(k, FIRST(.updated_at_ms = ((int64_t)1 << 46) - 1), true));
+    EXPECT(first_version_is_stable(k, FIRST(.updated_at_ms = (int64_t)1 << 46), false));
+    EXPECT(first_version_is_stable(k, FIRST(.updated_at_ms = -1), false));
+    EXPECT(first_version_is_stable(SPAN("confman/service/a"), FIRST(.value = k), false));
 }
 
 static struct span numbered(uint8_t key[32], uint32_t i)
@@ -93,7 +98,8 @@ static void compact(struct kv *kv, int64_t revision)
         ;
 }
 
-/* In no order. Then each is overwritten by nothing, and a compaction frees the first values. */
+/* Keys are inserted out of order. Each is then overwritten with an empty value, and a compaction
+ * frees the first values. */
 TEST(kv_keys_take_little_beyond_their_bytes)
 {
     enum { KEYS = 20000 };
@@ -140,7 +146,7 @@ TEST(kv_key_with_many_versions_moves_when_few_are_left)
     EXPECT(waited && moved && heap.used == 0);
 }
 
-/* The queue never looks at what its addresses point to. */
+/* The queue never dereferences its pointers, so the test can use fake addresses. */
 TEST(kv_queue_packs_addresses_near_and_far)
 {
     static const uintptr_t spans[] = { 1, UINT16_MAX, UINT16_MAX + 1, UINT32_MAX,

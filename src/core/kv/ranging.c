@@ -1,15 +1,15 @@
-/* A range in steps. Keys stay where they are while the store is pinned, and versions up to the
- * revision that is read do too; so the walk goes on from the key that it came to. */
+/* Executes a range request in steps. While the store is pinned, keys and the versions up to the
+ * read revision do not move, so each step can resume at the key where the last one stopped. */
 #include "core/kv/kv_int.h"
 
 struct kv_ranging {
     struct kv *kv;
     struct alloc *alloc;
-    struct kv_range range; /* its spans are in bytes */
+    struct kv_range range; /* its spans point into `bytes` */
     struct buf bytes;
     struct kv_range_plan plan;
-    const struct kv_key *next; /* NULL: the walk is over */
-    bool counted;              /* the count was known before the walk */
+    const struct kv_key *next; /* NULL once the scan is finished */
+    bool counted;              /* the count was computed before the scan */
     VEC(const struct kv_version *) found;
     struct kv_range_result result;
 };
@@ -20,12 +20,13 @@ static const struct kv_key *first_key(const struct kv_ranging *x)
     const struct kv_bounds *b = &x->plan.bounds;
     struct kv_walk w = kv_keys_from(keys, b->begin, false);
     size_t n = (size_t)x->result.count;
-    if (x->plan.early && x->plan.sorting.descend && n > x->plan.most) /* the last ones alone */
+    /* Only the last keys are needed. */
+    if (x->plan.early && x->plan.sorting.descend && n > x->plan.most)
         w = kv_keys_select(keys, kv_keys_rank(keys, b->begin) + n - x->plan.most);
     return kv_walk_key(&w);
 }
 
-static void keep_range(struct kv_ranging *x, const struct kv_range *r)
+static void copy_range(struct kv_ranging *x, const struct kv_range *r)
 {
     x->range = *r;
     buf_open(&x->bytes, x->alloc);
@@ -46,7 +47,7 @@ enum err kv_ranging_open(struct kv *kv, const struct kv_range *r, struct alloc *
     struct kv_ranging *x = mem_zero(alloc, sizeof(*x));
     x->kv = kv;
     x->alloc = alloc;
-    keep_range(x, r);
+    copy_range(x, r);
     x->plan = kv_range_plan(kv, &x->range);
     x->result.keys_only = r->keys_only;
     const struct kv_bounds *b = &x->plan.bounds;
@@ -69,7 +70,7 @@ static bool is_past(const struct kv_ranging *x, const struct kv_key *key)
     return b->single ? !span_equal(key_span(key), b->begin) : kv_bounds_past(b, key);
 }
 
-static void look(struct kv_ranging *x, const struct kv_key *key)
+static void visit_key(struct kv_ranging *x, const struct kv_key *key)
 {
     const struct kv_version *v = kv_visible(key, x->plan.revision);
     if (!v)
@@ -87,11 +88,11 @@ static void walk(struct kv_ranging *x, size_t *budget)
             x->next = NULL;
             return;
         }
-        look(x, x->next);
+        visit_key(x, x->next);
     }
 }
 
-/* Nothing changes its place in the step that finds it. */
+/* Sorting starts in a later step, so no result is reordered in the step that finds it. */
 bool kv_ranging_step(struct kv_ranging *x, size_t budget)
 {
     if (x->next) {

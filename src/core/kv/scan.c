@@ -1,4 +1,5 @@
-/* Walks over a pinned revision, which may be compacted meanwhile. */
+/* Scans the keys at a revision. Pinning keeps the revision readable if it is compacted
+ * meanwhile. */
 #include "core/kv/kv_int.h"
 
 void kv_pin(struct kv *kv)

@@ -1,3 +1,4 @@
+/* Tests kv_skip, which advances the store's revision without writes. */
 #include "base/test.h"
 #include "core/kv/kv_int.h"
 
@@ -11,7 +12,8 @@ static void put(struct kv *kv, const char *key)
     kv_end(kv, &changes, &n);
 }
 
-/* Saved and loaded again, at that place it has all keys, no revision before it, and goes on. */
+/* After a skip, save and load, the store has all keys, rejects older revisions, and accepts
+ * writes. */
 TEST(kv_skips_revisions)
 {
     struct alloc heap;

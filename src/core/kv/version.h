@@ -1,33 +1,33 @@
-/* version: how one version of a key lies in memory. Part of kv.h.
+/* version: the memory layout of one version of a key. Part of kv.h.
  *
- * The first version of a key usually shares one allocation with the key (it is embedded) and needs
- * only the 16 bytes of struct kv_version: its version is 1, it was created when it was written, and
- * its key stands just before it. Any other version has a struct kv_detail in front. What few
- * versions have stands behind the value: the lease, the base of kv_number, the stamp. */
+ * The first version of a key is usually embedded: it shares one allocation with the key and needs
+ * only the 16 bytes of struct kv_version. Its version is 1, its create revision is its mod
+ * revision, and its key directly precedes it. Any other version is preceded by a struct kv_detail.
+ * Rarely used fields follow the value: the lease, the base of kv_number, and the region stamp. */
 #pragma once
 #include <stdbool.h>
 #include <stdint.h>
 #include <string.h>
 #include "base/span.h"
 
-/* Owned by the store. Readers look, never write. The other properties have functions, below. */
+/* Owned by the store and read-only for callers. The functions below return the other properties. */
 struct kv_version {
-    int64_t mod_revision; /* when it was written */
+    int64_t mod_revision; /* the revision that wrote this version */
     uint32_t value_size;
     uint32_t type : 3; /* enum kv_type */
     bool tombstone : 1;
     bool leased : 1;
-    bool based : 1;        /* kv_number adds something to kv_version */
-    bool stamped : 1;      /* regions share it */
-    uint32_t embedded : 5; /* its key begins so many words before it; 0: it has a kv_detail */
-    uint32_t writer : 20;  /* the author's number; if embedded, above KV_SUB_BITS of kv_sub */
+    bool based : 1;        /* has a base, which kv_number adds to kv_version */
+    bool stamped : 1;      /* has a region stamp, as the key is replicated */
+    uint32_t embedded : 5; /* distance back to the key in words; 0 if it has a kv_detail */
+    uint32_t writer : 20;  /* the author's id; if embedded, kv_sub is in the low KV_SUB_BITS */
     uint8_t value[];
 };
 
 enum { KV_SUB_BITS = 8 };
 
 struct kv_detail {
-    uint32_t key_low, older_low; /* two addresses of 48 bits: see key_of, key_older */
+    uint32_t key_low, older_low; /* two 48-bit addresses; see key_of and key_older */
     uint16_t key_high, older_high;
     uint32_t sub;
     int64_t create_revision, version, updated_at_ms;
@@ -43,25 +43,25 @@ static inline struct span kv_value(const struct kv_version *v)
     return span_of(v->value, v->value_size);
 }
 
-/* When its key last came to be; 0 on a tombstone. */
+/* Returns the revision of the key's latest creation, or 0 for a tombstone. */
 static inline int64_t kv_create_revision(const struct kv_version *v)
 {
     return v->embedded ? v->mod_revision : kv_detail(v)->create_revision;
 }
 
-/* 1 at creation, then counting; 0 on a tombstone. */
+/* Returns etcd's version: 1 at creation, incremented by each put, and 0 for a tombstone. */
 static inline int64_t kv_version(const struct kv_version *v)
 {
     return v->embedded ? 1 : kv_detail(v)->version;
 }
 
-/* Its place inside its revision. */
+/* Returns the position of this write within its revision. */
 static inline uint32_t kv_sub(const struct kv_version *v)
 {
     return v->embedded ? v->writer & ((1u << KV_SUB_BITS) - 1) : kv_detail(v)->sub;
 }
 
-/* 0: none. */
+/* Returns the lease id, or 0 if there is none. */
 static inline int64_t kv_lease(const struct kv_version *v)
 {
     int64_t lease = 0;
@@ -70,5 +70,5 @@ static inline int64_t kv_lease(const struct kv_version *v)
     return lease;
 }
 
-/* The wall clock of the command, since 1970. */
+/* Returns the wall-clock time of the writing command, in ms since 1970. */
 int64_t kv_updated_ms(const struct kv_version *v);
