@@ -1,3 +1,4 @@
+/* Applies commands that delete many keys in bounded steps; see long.h. */
 #include "core/machine/long.h"
 #include "base/check.h"
 #include "base/vec.h"
@@ -5,30 +6,30 @@
 
 struct machine_long {
     struct arena arena;
-    struct buf bytes; /* of the command: the log's may move */
+    struct buf bytes; /* a copy of the command, since the log's bytes may move */
     struct command command;
     uint64_t index, term;
     enum { PLANS, BEGINS, WRITES, TIDIES } phase;
 
-    struct kv_txn txn; /* what is asked, or the deletion as a transaction */
+    struct kv_txn txn; /* the requested transaction, or the deletion wrapped in one */
     struct kv_op op;
     struct kv_txn_result result;
     struct kv_plan *plan;
     struct kv_run *run;
-    int64_t lease; /* that ends; 0: none */
+    int64_t lease; /* the lease being revoked, or 0 */
     struct lease_path *path;
     struct kv_trail *trail;
 
-    bool began; /* in the store */
-    size_t looked; /* at so many changes */
-    VEC(struct kv_change) puts, own, leased; /* leased: deletions of keys that hung on leases */
-    size_t tidied;                           /* of leased */
+    bool began;                              /* a store transaction was begun */
+    size_t looked;                           /* number of changes classified so far */
+    VEC(struct kv_change) puts, own, leased; /* leased: deletions of keys that had a lease */
+    size_t tidied;                           /* number of `leased` entries already detached */
     VEC(size_t) runs;
     struct reply reply;
     struct machine_done done;
 };
 
-/* ---- which are long ---- */
+/* ---- detecting long commands ---- */
 
 static size_t count_deleted(const struct kv *kv, const struct kv_delete *d)
 {
@@ -39,10 +40,10 @@ static size_t count_deleted(const struct kv *kv, const struct kv_delete *d)
         return (size_t)kv_count(kv, d->key, d->range_end);
     struct kv_stats stats;
     kv_stats(kv, &stats);
-    return (size_t)stats.keys; /* at most */
+    return (size_t)stats.keys; /* an upper bound */
 }
 
-/* Of both branches: which one is taken is not known yet. */
+/* Counts both branches, since it is not known yet which will run. */
 static size_t count_txn(const struct kv *kv, const struct kv_txn *t);
 
 static size_t count_ops(const struct kv *kv, const struct kv_op *ops, size_t n)
@@ -107,24 +108,24 @@ bool long_begin(struct machine *m, uint64_t index, uint64_t term, struct span co
     return true;
 }
 
-static void hold(void *context, struct span key, int64_t keys, int64_t bytes)
+static void reserve_quota(void *context, struct span key, int64_t keys, int64_t bytes)
 {
     limit_hold(context, key, keys, bytes);
 }
 
-static bool known(void *context, int64_t lease)
+static bool lease_exists(void *context, int64_t lease)
 {
     return lease_known(context, lease);
 }
 
-static void begin(struct machine *m, struct machine_long *l)
+static void begin_writing(struct machine *m, struct machine_long *l)
 {
     l->phase = WRITES;
     l->began = true;
     kv_begin_long(m->kv, l->command.now_ms, l->command.request.author);
     if (!l->lease) {
         l->reply.err =
-            kv_run_open(m->kv, &l->txn, known, m->lease, &l->arena, &l->result, &l->run);
+            kv_run_open(m->kv, &l->txn, lease_exists, m->lease, &l->arena, &l->result, &l->run);
         return;
     }
     l->path = lease_path_open(m->lease, l->lease, &l->arena);
@@ -132,8 +133,8 @@ static void begin(struct machine *m, struct machine_long *l)
     CHECK(l->path != NULL);
 }
 
-/* True: there is more to write. */
-static bool write_on(struct machine *m, struct machine_long *l, size_t budget)
+/* Writes up to `budget` keys. Returns true if there is more to write. */
+static bool write_step(struct machine *m, struct machine_long *l, size_t budget)
 {
     struct span key;
     if (!l->lease)
@@ -146,8 +147,8 @@ static bool write_on(struct machine *m, struct machine_long *l, size_t budget)
     return true;
 }
 
-/* What has just been written is at hand still. */
-static void look(struct machine *m, struct machine_long *l)
+/* Classifies the new changes now, while they are still in the CPU cache. */
+static void classify_changes(struct machine *m, struct machine_long *l)
 {
     struct machine_done *d = &l->done;
     bool counted = limit_prefixes(m->limit) > 0;
@@ -165,13 +166,13 @@ static void look(struct machine *m, struct machine_long *l)
         if (!c->now->tombstone)
             VEC_PUSH(&l->puts, m->alloc, *c);
         else if (c->replaced && kv_lease(c->replaced) &&
-                 !l->lease) /* else they go with the lease */
+                 !l->lease) /* a revoked lease drops its keys by itself */
             VEC_PUSH(&l->leased, m->alloc, *c);
     }
 }
 
-/* From here on everybody sees it. */
-static void take_effect(struct machine *m, struct machine_long *l)
+/* Commits the command, which makes it visible to all readers. */
+static void commit_command(struct machine *m, struct machine_long *l)
 {
     struct machine_done *d = &l->done;
     if (l->began)
@@ -202,7 +203,7 @@ const struct machine_done *machine_long_step(struct machine *m, size_t budget)
     CHECK(l && l->phase != TIDIES && budget > 0);
     bool more;
     if (l->phase == PLANS) {
-        more = kv_plan_step(l->plan, hold, m->limit, budget);
+        more = kv_plan_step(l->plan, reserve_quota, m->limit, budget);
         if (!more)
             l->reply.err = limit_admit_held(m->limit);
         if (more || l->reply.err == ERR_OK) {
@@ -211,21 +212,21 @@ const struct machine_done *machine_long_step(struct machine *m, size_t budget)
         }
     } else {
         if (l->phase == BEGINS)
-            begin(m, l);
+            begin_writing(m, l);
         else
             kv_resume(m->kv);
-        more = write_on(m, l, budget);
-        look(m, l);
+        more = write_step(m, l, budget);
+        classify_changes(m, l);
         if (more) {
             kv_pause(m->kv);
             return NULL;
         }
     }
-    take_effect(m, l);
+    commit_command(m, l);
     return &l->done;
 }
 
-/* ---- afterwards ---- */
+/* ---- cleanup after the commit ---- */
 
 bool long_hangs(const struct machine *m, int64_t lease, struct span key)
 {
@@ -246,7 +247,8 @@ bool machine_long_tidy(struct machine *m, size_t budget)
         if (budget == 0)
             return true;
         const struct kv_version *now = l->puts.n ? kv_get(m->kv, kv_key(c->now), 0) : NULL;
-        if (!now || kv_lease(now) != lease) /* else it was put again behind this */
+        /* Unless a later op put the key again with that lease. */
+        if (!now || kv_lease(now) != lease)
             lease_detach(m->lease, lease, kv_key(c->now));
     }
     if (l->began)

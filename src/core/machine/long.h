@@ -1,26 +1,29 @@
-/* long: commands that delete so many keys that nobody should wait for them, applied in steps.
+/* long: applies commands that delete many keys in steps, so that they do not block other work.
  *
- * A command is planned (quotas), written, and takes effect at once for all who read: revision,
- * digest, applied index. What it leaves to be tidied (keys that hang on leases) follows in steps,
- * too, before the next command; until then lease_keys_left tells what still counts.
+ * A command is planned (for quotas), written, and then becomes visible atomically: revision, digest
+ * and applied index. Detaching the deleted keys from their leases follows in further steps, before
+ * the next command. Until then, lease_keys_left reports which keys still count.
  *
- * The result is that of machine_apply, byte for byte: members may cut differently, or not cut. */
+ * The result equals that of machine_apply byte for byte, so members may use different steps or
+ * none. */
 #pragma once
 #include "core/machine/command.h"
 
-/* Takes a command that may go on, if it is long: it has begun then. */
+/* Begins applying an admitted command in steps if it is long. Returns false if it is not. */
 bool long_begin(struct machine *m, uint64_t index, uint64_t term, struct span command,
                 const struct request *r);
-void long_close(struct machine *m); /* at any time; then the store may only be closed */
+/* Allowed at any time; afterwards the store may only be closed. */
+void long_close(struct machine *m);
 
-/* Whether the key hangs on a lease, whatever the table of leases still says. */
+/* False if the key was deleted or left the lease, but the lease table has not been cleaned up
+ * yet. */
 bool long_hangs(const struct machine *m, int64_t lease, struct span key);
 
-/* ---- of apply.c ---- */
+/* ---- defined in apply.c ---- */
 
-/* A change that is in force: its key leaves a lease, or comes to one. */
+/* Detaches or attaches the key of a committed change to its lease. */
 void apply_leases(struct machine *m, const struct request *r, const struct kv_change *c);
-int64_t apply_size(const struct kv_version *v); /* of key and value; NULL: 0 */
-/* The command at index counts as applied. */
+int64_t apply_size(const struct kv_version *v); /* key plus value bytes; 0 for NULL */
+/* Marks the command at `index` as applied. */
 void apply_end(struct machine *m, uint64_t index, uint64_t term, struct span command,
                struct reply *reply);

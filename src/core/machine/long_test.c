@@ -1,4 +1,5 @@
-/* Two machines with the same commands: one applies each at once, the other in steps of few keys. */
+/* Applies the same commands to two machines, one at once and one in steps of a few keys, and checks
+ * that the results are identical. */
 #include "base/prng.h"
 #include "base/test.h"
 #include "core/keys/keys.h"
@@ -13,7 +14,7 @@ struct pair {
     struct machine whole, steps;
     struct buf bytes;
     uint64_t index;
-    size_t paused; /* looks between steps */
+    size_t paused; /* number of steps taken */
 };
 
 static uint32_t below(struct pair *w, uint64_t n)
@@ -43,8 +44,9 @@ static struct kv_put some_put(struct pair *w)
 
 static struct kv_delete some_delete(struct pair *w)
 {
-    static const char *const ends[][2] = { { "a/", "a0" }, { "a", "z" }, { "b/", "\0" },
-                                           { "confman/", "confman0" } };
+    static const char *const ends[][2] = {
+        { "a/", "a0" }, { "a", "z" }, { "b/", "\0" }, { "confman/", "confman0" }
+    };
     const char *const *e = ends[below(w, 4)];
     bool open = !e[1][0];
     if (below(w, 3) == 0)
@@ -59,26 +61,33 @@ static struct kv_txn some_txn(struct pair *w, int depth)
     enum { OPS = 5 };
     struct kv_op *ops = ARENA_ARRAY(&w->arena, struct kv_op, OPS);
     struct kv_compare *compare = ARENA_NEW(&w->arena, struct kv_compare);
-    *compare = (struct kv_compare){ .key = some_key(w), .target = KV_IF_VERSION,
-                                    .result = (int32_t)below(w, 4), .number = below(w, 3) };
+    *compare = (struct kv_compare){ .key = some_key(w),
+                                    .target = KV_IF_VERSION,
+                                    .result = (int32_t)below(w, 4),
+                                    .number = below(w, 3) };
     for (int i = 0; i < OPS; i++) {
-        uint32_t roll = i ? below(w, depth ? 10 : 8) : below(w, 6); /* the first writes */
+        uint32_t roll = i ? below(w, depth ? 10 : 8) : below(w, 6); /* the first op is a write */
         if (roll < 3) {
             ops[i] = (struct kv_op){ .type = KV_OP_PUT, .put = some_put(w) };
         } else if (roll < 6) {
             ops[i] = (struct kv_op){ .type = KV_OP_DELETE, .del = some_delete(w) };
         } else if (roll < 8) {
-            ops[i] = (struct kv_op){ .type = KV_OP_RANGE,
-                                     .range = { .key = SPAN("a"), .range_end = SPAN("z"),
-                                                .limit = below(w, 20) } };
+            ops[i] = (struct kv_op){
+                .type = KV_OP_RANGE,
+                .range = { .key = SPAN("a"), .range_end = SPAN("z"), .limit = below(w, 20) }
+            };
         } else {
             struct kv_txn *inner = ARENA_NEW(&w->arena, struct kv_txn);
             *inner = some_txn(w, depth - 1);
             ops[i] = (struct kv_op){ .type = KV_OP_TXN, .txn = inner };
         }
     }
-    return (struct kv_txn){ .compares = compare, .n_compares = below(w, 2), .success = ops,
-                            .n_success = OPS, .failure = ops, .n_failure = below(w, OPS) };
+    return (struct kv_txn){ .compares = compare,
+                            .n_compares = below(w, 2),
+                            .success = ops,
+                            .n_success = OPS,
+                            .failure = ops,
+                            .n_failure = below(w, OPS) };
 }
 
 static struct span some_author(struct pair *w)
@@ -122,7 +131,7 @@ static struct request some_request(struct pair *w)
     return r;
 }
 
-/* ---- what anybody can see ---- */
+/* ---- the state visible to readers ---- */
 
 static void read_one(struct pair *w, struct machine *m, const struct request *r, struct buf *out)
 {
@@ -142,7 +151,7 @@ static void read_one(struct pair *w, struct machine *m, const struct request *r,
         buf_span(out, reply.look.info.keys[i]);
 }
 
-static void see(struct pair *w, struct machine *m, struct buf *out)
+static void dump_visible_state(struct pair *w, struct machine *m, struct buf *out)
 {
     struct request r = { .type = REQUEST_HASH_ALL };
     read_one(w, m, &r, out);
@@ -169,13 +178,13 @@ static void see(struct pair *w, struct machine *m, struct buf *out)
     buf_u32(out, m->digest);
 }
 
-static bool same_sight(struct pair *w)
+static bool same_visible_state(struct pair *w)
 {
     struct buf a, b;
     buf_open(&a, &w->heap);
     buf_open(&b, &w->heap);
-    see(w, &w->whole, &a);
-    see(w, &w->steps, &b);
+    dump_visible_state(w, &w->whole, &a);
+    dump_visible_state(w, &w->steps, &b);
     bool same = span_equal(buf_all(&a), buf_all(&b));
     buf_close(&a);
     buf_close(&b);
@@ -203,7 +212,7 @@ static bool same_checkpoint(struct pair *w)
     return same;
 }
 
-/* ---- what a command did ---- */
+/* ---- the results of a command ---- */
 
 static bool same_version(const struct kv_version *a, const struct kv_version *b)
 {
@@ -257,7 +266,7 @@ static bool same_reply(const struct reply *a, const struct reply *b)
     return same && (a->err || a->type != REQUEST_DELETE || same_deleted(&a->del, &b->del));
 }
 
-/* The lists of some of the changes are as the whole list has them. */
+/* True if the partial lists of changes (puts, own, runs) agree with the full list. */
 static bool lists_agree(const struct machine_done *d)
 {
     size_t puts = 0, own = 0, runs = 0;
@@ -282,15 +291,15 @@ static bool apply_both(struct pair *w, const struct request *r)
     machine_command(r, 1700000000000 + (int64_t)w->index, 1, &w->bytes);
     struct span bytes = buf_all(&w->bytes);
     const struct machine_done *d = NULL;
-    bool ok = machine_apply(&w->steps, ++w->index, 1, bytes, 0, &w->arena, &b, &changes_b,
-                            &n_b) == ERR_OK;
+    bool ok = machine_apply(&w->steps, ++w->index, 1, bytes, 0, &w->arena, &b, &changes_b, &n_b) ==
+              ERR_OK;
     while (machine_at_work(&w->steps) && !d) {
-        ok = ok && (below(w, 4) || (same_sight(w) && same_checkpoint(w)));
+        ok = ok && (below(w, 4) || (same_visible_state(w) && same_checkpoint(w)));
         d = machine_long_step(&w->steps, 1 + below(w, 9));
         w->paused++;
     }
-    ok = ok && machine_apply(&w->whole, w->index, 1, bytes, 0, &w->arena, &a, &changes_a, &n_a) ==
-                   ERR_OK;
+    ok = ok &&
+         machine_apply(&w->whole, w->index, 1, bytes, 0, &w->arena, &a, &changes_a, &n_a) == ERR_OK;
     if (d) {
         b = *d->reply;
         changes_b = d->changes;
@@ -299,7 +308,7 @@ static bool apply_both(struct pair *w, const struct request *r)
     }
     ok = ok && same_reply(&a, &b) && same_changes(changes_a, n_a, changes_b, n_b);
     do {
-        ok = ok && same_sight(w);
+        ok = ok && same_visible_state(w);
     } while (d && machine_long_tidy(&w->steps, 1 + below(w, 9)));
     return ok;
 }
@@ -328,7 +337,7 @@ static bool run(uint64_t seed)
         }
         arena_reset(&w.arena);
     }
-    ok = ok && same_sight(&w) && same_checkpoint(&w) && w.paused > 50;
+    ok = ok && same_visible_state(&w) && same_checkpoint(&w) && w.paused > 50;
     machine_close(&w.whole);
     machine_close(&w.steps);
     buf_close(&w.bytes);
@@ -346,7 +355,7 @@ TEST(machine_in_steps_is_the_same)
     }
 }
 
-/* At any moment everything may end: a checkpoint takes its place, or the process stops. */
+/* A long command can be interrupted at any step, by a received checkpoint or by shutdown. */
 TEST(machine_ends_at_work)
 {
     for (size_t stop = 0; stop < 30; stop++) {
@@ -389,7 +398,7 @@ TEST(machine_ends_at_work)
     }
 }
 
-/* Nested transactions may have more operations in all than one may have. */
+/* Nested transactions may have more operations in total than a single transaction may have. */
 TEST(machine_bounds_many_nested_deletions)
 {
     enum { EACH = KV_OPS_MAX / 2 };

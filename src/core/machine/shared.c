@@ -1,3 +1,4 @@
+/* Checks and replicates commands that write keys, users or roles shared between regions. */
 #include "core/machine/shared.h"
 
 void shared_open(struct machine *m)
@@ -16,8 +17,8 @@ static bool changes_role(const struct request *r)
     return r->type >= REQUEST_ROLE_ADD && r->type <= REQUEST_ROLE_REVOKE;
 }
 
-/* Below that level, members of the previous release apply the write, so all members must. The other
- * regions then get it by a comparison. */
+/* Below that cluster version, members of the previous release apply an oversized write, so all
+ * members must. The other regions then receive it through a comparison. */
 static enum err check_record_size(const struct machine *m, const struct region_verdict *v)
 {
     return m->level >= MACHINE_LEVEL_RECORD_BYTES && v->bytes > REGION_OPS_BYTES_MAX
@@ -75,7 +76,7 @@ void shared_applied(struct machine *m, const struct command *c, const struct kv_
     struct region_about about = { c->now_ms, r->author,
                                   span_of(r->id, r->id ? REGION_REQUEST_BYTES : 0) };
     struct auth_names users = { 0 };
-    if (r->type == REQUEST_ROLE_DELETE) /* its users have lost it */
+    if (r->type == REQUEST_ROLE_DELETE) /* deleting a role also changes its users */
         auth_users(m->auth, arena, &users);
     for (size_t i = 0; i < users.n; i++)
         region_wrote_auth(m->region, REGION_USER, users.items[i], &about);

@@ -1,13 +1,14 @@
-/* shared: what applying a command means for the keys, users and roles that regions share. */
+/* shared: the part of applying a command that concerns keys, users and roles shared by regions. */
 #pragma once
 #include "core/machine/command.h"
 #include "core/region/state.h"
 
-void shared_open(struct machine *m); /* gives it a region state, unless it has one */
-/* Begins each command of a machine that has one. err: what the other checks have found.
- * Operations on typed keys in the request are replaced by their results. */
+void shared_open(struct machine *m); /* creates the replication state if there is none */
+/* Call at the start of each command if the machine has a replication state. `err` is the result of
+ * the earlier checks. Operations on CRDT keys in the request are replaced by their results. */
 enum err shared_admit(struct machine *m, struct request *r, enum err err, struct arena *arena,
                       uint32_t *group) MUST_CHECK;
-/* Makes the records of a command that was admitted with a group and has succeeded. */
+/* Writes the replication records of a successful command for which shared_admit returned a
+ * group. */
 void shared_applied(struct machine *m, const struct command *c, const struct kv_change *changes,
                     size_t n, struct arena *arena);

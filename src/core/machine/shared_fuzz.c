@@ -1,5 +1,5 @@
-/* Two regions join and compare while their messages are damaged: never a crash or a leak. Each
- * three bytes of the input name a message, a place in it, and the bits to flip there. */
+/* Two regions join and compare while their messages are corrupted; nothing may crash or leak. Every
+ * three input bytes select a message, an offset in it, and the bits to flip there. */
 #include "base/check.h"
 #include "core/machine/machine.h"
 #include "core/region/sync.h"
@@ -22,7 +22,7 @@ static struct arena arena;
 static struct span input;
 static uint8_t messages;
 
-/* Empties the buffer. */
+/* Returns a possibly corrupted copy of the buffer's contents, and empties the buffer. */
 static struct span damaged(struct buf *b)
 {
     messages = (uint8_t)(messages + (b->len > 0));
@@ -60,7 +60,7 @@ static void propose(void *side, const struct region_command *c)
     region_command_encode(c, &((struct side *)side)->log);
 }
 
-static void ask(void *side, struct span region, struct span question)
+static void send_request(void *side, struct span region, struct span question)
 {
     (void)region;
     buf_reset(&((struct side *)side)->question);
@@ -74,7 +74,7 @@ static bool chain(void *side, uint32_t group, uint64_t origin, uint64_t number, 
     return false;
 }
 
-static void talk(struct side *from, struct side *to, int64_t now_ms, struct buf *b)
+static void exchange_messages(struct side *from, struct side *to, int64_t now_ms, struct buf *b)
 {
     struct request r = { .type = REQUEST_REGION };
     if (from->machine.regions) {
@@ -108,7 +108,7 @@ static void reload(struct side *s, struct buf *b)
     machine_close(&copy);
 }
 
-/* One key of each type, whose operation is damaged, too. */
+/* Writes one key of each CRDT type. The operations may be corrupted too. */
 static void write_typed(struct buf *b)
 {
     static const char *const operations[REGION_TYPES] = { "",
@@ -155,7 +155,7 @@ static void play(struct buf *b)
     }
     apply(sides, put);
     for (int i = 0; i < 2 * ROUNDS; i++)
-        talk(&sides[i % 2], &sides[1 - i % 2], (int64_t)i * ROUND_MS, b);
+        exchange_messages(&sides[i % 2], &sides[1 - i % 2], (int64_t)i * ROUND_MS, b);
     CHECK(input.len || kv_get(sides[1].machine.kv, put.put.key, 0));
     reload(&sides[1], b);
     (void)!region_conflict_decode(input, &arena, &conflict);
@@ -176,7 +176,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
         buf_open(&s->log, &heap);
         buf_open(&s->question, &heap);
         s->sync = region_sync_open(&heap, &s->machine.region,
-                                   &(struct region_io){ s, propose, ask, chain },
+                                   &(struct region_io){ s, propose, send_request, chain },
                                    &(struct region_settings){ 0 });
         s->source = region_source_open(s->sync, s == sides ? SPAN("b") : SPAN("a"));
         region_sync_lead(s->sync, true);

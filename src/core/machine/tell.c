@@ -1,3 +1,4 @@
+/* Builds the journal entry for an applied command that changes something other than keys. */
 #include "core/machine/tell.h"
 #include "base/check.h"
 #include "base/format.h"
@@ -7,8 +8,9 @@ struct tell_before tell_before(const struct machine *m)
     return (struct tell_before){ .alarms = m->alarms.n, .level = m->level };
 }
 
-/* "write app" for one key, "write app*" for a prefix, "write app to b" for another range. */
-static struct span permission(const struct auth_permission *p, bool with_right, struct arena *arena)
+/* Formats a permission: "write app" for a key, "write app*" for a prefix, else "write app to b". */
+static struct span format_permission(const struct auth_permission *p, bool with_right,
+                                     struct arena *arena)
 {
     static const char *const rights[AUTH_RIGHTS] = { "read ", "write ", "read and write " };
     struct buf b;
@@ -26,7 +28,7 @@ static struct span permission(const struct auth_permission *p, bool with_right, 
     return arena_take(arena, &b);
 }
 
-static struct span quota(const struct limit_rule *r, struct arena *arena)
+static struct span format_quota(const struct limit_rule *r, struct arena *arena)
 {
     const struct {
         int64_t value;
@@ -41,18 +43,18 @@ static struct span quota(const struct limit_rule *r, struct arena *arena)
     return arena_take(arena, &b);
 }
 
-static struct span member(uint64_t id, struct arena *arena)
+static struct span format_member(uint64_t id, struct arena *arena)
 {
     return arena_format_span(arena, "member %llx", (unsigned long long)id);
 }
 
-static struct span level(const struct machine *m, struct arena *arena)
+static struct span format_cluster_version(const struct machine *m, struct arena *arena)
 {
     return arena_format_span(arena, "%u", m->level);
 }
 
-/* Users and roles: their commands have the order of their lines. */
-static void of_auth(const struct request *r, struct journal_line *out, struct arena *arena)
+/* Builds the entry for a command on users, roles or authentication. */
+static void describe_auth(const struct request *r, struct journal_line *out, struct arena *arena)
 {
     static const uint8_t lines[REQUEST_TYPE_COUNT] = {
         [REQUEST_AUTH_ENABLE] = JOURNAL_AUTH_ENABLE,
@@ -69,35 +71,36 @@ static void of_auth(const struct request *r, struct journal_line *out, struct ar
     };
     const struct auth_request *q = &r->auth;
     bool about_role = r->type >= REQUEST_ROLE_ADD && r->type <= REQUEST_ROLE_REVOKE;
-    out->what = lines[r->type]; /* 0: a login */
+    out->what = lines[r->type]; /* 0 for a login, which is not journaled */
     out->name = about_role ? q->role : q->user;
     if (r->type == REQUEST_USER_GRANT || r->type == REQUEST_USER_REVOKE)
         out->more = q->role;
     if (r->type == REQUEST_ROLE_REVOKE || (r->type == REQUEST_ROLE_GRANT && q->has_permission))
-        out->more = permission(&q->permission, r->type == REQUEST_ROLE_GRANT, arena);
+        out->more = format_permission(&q->permission, r->type == REQUEST_ROLE_GRANT, arena);
 }
 
-static void of_others(const struct machine *m, const struct request *r, struct tell_before before,
-                      struct journal_line *out, struct arena *arena)
+static void describe_other(const struct machine *m, const struct request *r,
+                           struct tell_before before, struct journal_line *out, struct arena *arena)
 {
     if (r->type == REQUEST_ALARM && m->alarms.n != before.alarms) {
         out->what = r->alarm.drop ? JOURNAL_ALARM_DISARM : JOURNAL_ALARM_RAISE;
         out->name = span_text(alarm_name(r->alarm.which.type));
-        out->more = member(r->alarm.which.member, arena);
+        out->more = format_member(r->alarm.which.member, arena);
     } else if (r->type == REQUEST_LIMIT_SET || r->type == REQUEST_LIMIT_DELETE) {
         out->what = r->type == REQUEST_LIMIT_SET ? JOURNAL_QUOTA_SET : JOURNAL_QUOTA_DELETE;
         out->name = r->limit.name;
         if (r->type == REQUEST_LIMIT_SET)
-            out->more = quota(&r->limit, arena);
+            out->more = format_quota(&r->limit, arena);
     } else if (r->type == REQUEST_LEVEL && m->level != before.level) {
         out->what = JOURNAL_LEVEL;
-        out->who = SPAN_NONE; /* the leader itself */
-        out->more = level(m, arena);
+        out->who = SPAN_NONE; /* the leader raises it on its own */
+        out->more = format_cluster_version(m, arena);
     }
 }
 
-/* Of a restored cluster there is one line: the first leader that tells it. Of a new one none. */
-static void of_tell(struct machine *m, const struct request *r, struct journal_line *out)
+/* A restore yields one entry, from the first leader that reports the new cluster id. A new cluster
+ * yields none. */
+static void describe_event(struct machine *m, const struct request *r, struct journal_line *out)
 {
     uint64_t was = journal_cluster(m->journal);
     if (r->tell.what == JOURNAL_RESTORE) {
@@ -120,11 +123,11 @@ void tell_applied(struct machine *m, const struct command *c, struct tell_before
     if (m->level < MACHINE_LEVEL_JOURNAL)
         return;
     if (request_of_auth(r->type))
-        of_auth(r, &line, arena);
+        describe_auth(r, &line, arena);
     else if (r->type == REQUEST_TELL)
-        of_tell(m, r, &line);
+        describe_event(m, r, &line);
     else
-        of_others(m, r, before, &line, arena);
+        describe_other(m, r, before, &line, arena);
     if (line.what)
         journal_add(m->journal, &line);
 }

@@ -1,7 +1,8 @@
+/* Tests the journal entries that applied commands write. */
 #include "core/machine/machine.h"
 #include "base/test.h"
 
-struct told {
+struct fixture {
     struct alloc heap;
     struct arena arena;
     struct buf bytes;
@@ -9,16 +10,16 @@ struct told {
     struct reply reply;
 };
 
-static void told_open(struct told *t)
+static void fixture_open(struct fixture *t)
 {
-    *t = (struct told){ 0 };
+    *t = (struct fixture){ 0 };
     alloc_heap(&t->heap);
     arena_open(&t->arena, &t->heap);
     buf_open(&t->bytes, &t->heap);
     machine_open(&t->m, &t->heap);
 }
 
-static bool told_close(struct told *t)
+static bool fixture_close(struct fixture *t)
 {
     machine_close(&t->m);
     buf_close(&t->bytes);
@@ -26,7 +27,7 @@ static bool told_close(struct told *t)
     return t->heap.used == 0;
 }
 
-static enum err apply(struct told *t, struct request r)
+static enum err apply(struct fixture *t, struct request r)
 {
     const struct kv_change *changes;
     size_t n;
@@ -38,8 +39,9 @@ static enum err apply(struct told *t, struct request r)
     return e ? e : t->reply.err;
 }
 
-/* Whether that many lines stand there, and the last one is this. */
-static bool last(struct told *t, size_t n, uint8_t what, const char *name, const char *more)
+/* True if the journal has n entries, and the last has the given fields. */
+static bool last_entry_is(struct fixture *t, size_t n, uint8_t what, const char *name,
+                          const char *more)
 {
     if (journal_count(t->m.journal) != n)
         return false;
@@ -50,49 +52,52 @@ static bool last(struct told *t, size_t n, uint8_t what, const char *name, const
 
 TEST(machine_leaves_a_line_for_what_is_no_key)
 {
-    struct told t;
-    told_open(&t);
+    struct fixture t;
+    fixture_open(&t);
     struct request user = { .type = REQUEST_USER_ADD, .auth = { .user = SPAN("bob") } };
-    EXPECT(apply(&t, user) == ERR_OK && journal_count(t.m.journal) == 0); /* an old level */
+    /* The cluster version is too old for the journal. */
+    EXPECT(apply(&t, user) == ERR_OK && journal_count(t.m.journal) == 0);
     struct request level = { .type = REQUEST_LEVEL, .level = MACHINE_LEVEL };
     EXPECT(apply(&t, level) == ERR_OK && journal_count(t.m.journal) == 1);
     EXPECT(!journal_at(t.m.journal, 0).who.len);
     EXPECT(apply(&t, level) == ERR_OK && journal_count(t.m.journal) == 1);
     struct request role = { .type = REQUEST_ROLE_ADD, .auth = { .role = SPAN("dev") } };
-    EXPECT(apply(&t, role) == ERR_OK && last(&t, 2, JOURNAL_ROLE_ADD, "dev", ""));
+    EXPECT(apply(&t, role) == ERR_OK && last_entry_is(&t, 2, JOURNAL_ROLE_ADD, "dev", ""));
     EXPECT(apply(&t, role) != ERR_OK && journal_count(t.m.journal) == 2);
     struct request grant = { .type = REQUEST_USER_GRANT,
                              .auth = { .user = SPAN("bob"), .role = SPAN("dev") } };
-    EXPECT(apply(&t, grant) == ERR_OK && last(&t, 3, JOURNAL_USER_GRANT, "bob", "dev"));
+    EXPECT(apply(&t, grant) == ERR_OK && last_entry_is(&t, 3, JOURNAL_USER_GRANT, "bob", "dev"));
     EXPECT(span_is(journal_at(t.m.journal, 2).who, "ann"));
     struct request may = { .type = REQUEST_ROLE_GRANT,
                            .auth = { .role = SPAN("dev"),
                                      .has_permission = true,
                                      .permission = { AUTH_WRITE, SPAN("app/"), SPAN("app0") } } };
-    EXPECT(apply(&t, may) == ERR_OK && last(&t, 4, JOURNAL_ROLE_GRANT, "dev", "write app/*"));
+    EXPECT(apply(&t, may) == ERR_OK &&
+           last_entry_is(&t, 4, JOURNAL_ROLE_GRANT, "dev", "write app/*"));
     may.auth.permission = (struct auth_permission){ AUTH_READ, SPAN("a"), SPAN_NONE };
-    EXPECT(apply(&t, may) == ERR_OK && last(&t, 5, JOURNAL_ROLE_GRANT, "dev", "read a"));
+    EXPECT(apply(&t, may) == ERR_OK && last_entry_is(&t, 5, JOURNAL_ROLE_GRANT, "dev", "read a"));
     struct request quota = { .type = REQUEST_LIMIT_SET,
                              .limit = { .kind = LIMIT_PREFIX, .name = SPAN("p/"), .keys_max = 3 } };
-    EXPECT(apply(&t, quota) == ERR_OK && last(&t, 6, JOURNAL_QUOTA_SET, "p/", "3 keys"));
+    EXPECT(apply(&t, quota) == ERR_OK && last_entry_is(&t, 6, JOURNAL_QUOTA_SET, "p/", "3 keys"));
     struct request alarm = { .type = REQUEST_ALARM, .alarm = { { 10, ALARM_NOSPACE }, false } };
-    EXPECT(apply(&t, alarm) == ERR_OK && last(&t, 7, JOURNAL_ALARM_RAISE, "NOSPACE", "member a"));
+    EXPECT(apply(&t, alarm) == ERR_OK &&
+           last_entry_is(&t, 7, JOURNAL_ALARM_RAISE, "NOSPACE", "member a"));
     EXPECT(apply(&t, alarm) == ERR_OK && journal_count(t.m.journal) == 7);
-    EXPECT(told_close(&t));
+    EXPECT(fixture_close(&t));
 }
 
-/* The first id of a cluster is written down; another one later means that it was restored. */
+/* The first cluster id is recorded. A different id later means that the cluster was restored. */
 TEST(machine_tells_that_a_cluster_was_restored)
 {
-    struct told t;
-    told_open(&t);
+    struct fixture t;
+    fixture_open(&t);
     struct request tell = {
         .type = REQUEST_TELL, .tell = { .what = JOURNAL_RESTORE, .cluster = 5, .more = SPAN("r 1") }
     };
     EXPECT(apply(&t, (struct request){ .type = REQUEST_LEVEL, .level = MACHINE_LEVEL }) == ERR_OK);
     EXPECT(apply(&t, tell) == ERR_OK && journal_count(t.m.journal) == 1);
     tell.tell.cluster = 6;
-    EXPECT(apply(&t, tell) == ERR_OK && last(&t, 2, JOURNAL_RESTORE, "", "r 1"));
+    EXPECT(apply(&t, tell) == ERR_OK && last_entry_is(&t, 2, JOURNAL_RESTORE, "", "r 1"));
     EXPECT(apply(&t, tell) == ERR_OK && journal_count(t.m.journal) == 2);
-    EXPECT(told_close(&t));
+    EXPECT(fixture_close(&t));
 }
