@@ -1,4 +1,5 @@
-/* The config mesh/callers/NS/SERVICE: who may call a service. Rules only allow; order is free. */
+/* Reads and evaluates the config mesh/callers/NS/SERVICE, which lists the allowed callers of a
+ * service. Rules can only allow, so their order does not matter. */
 #include "core/mesh/mesh_int.h"
 
 static struct mesh_name read_caller(struct mesh_reader *r, const struct jdoc *v, struct span ns)

@@ -1,9 +1,10 @@
-/* mesh: the configs that steer a service mesh: traffic settings, and who may call whom.
+/* mesh: the configs of the service mesh, which hold traffic settings and caller authorization
+ * rules.
  *
- * Both are JSON configs in the environment "mesh" (docs/mesh.md). The same readers judge a write,
+ * Both are JSON configs in the environment "mesh" (docs/mesh.md). The same parsers validate writes,
  * feed the xDS server and run in libconfman, so all three agree on what a config means.
  *
- * Pure. Results live in the given arena and may point into the text that was read. */
+ * This module does no I/O. Results live in the given arena and may point into the parsed text. */
 #pragma once
 #include <stdbool.h>
 #include <stdint.h>
@@ -14,23 +15,25 @@
 #define MESH_ENVIRONMENT "mesh"
 #define MESH_TRAFFIC "mesh/traffic/"
 #define MESH_CALLERS "mesh/callers/"
-#define MESH_CONFIGS "confman/config/" MESH_ENVIRONMENT "/" /* their prefix in the store */
-#define MESH_USER "mesh:"            /* a certificate logs in as "mesh:NS/SERVICE" */
-#define MESH_PORT_META "mesh_port"   /* instance metadata: the port that speaks mutual TLS */
-#define MESH_TRUST_META "mesh_trust" /* instance metadata: the rotation that its sidecar knows */
+#define MESH_CONFIGS "confman/config/" MESH_ENVIRONMENT "/" /* key prefix in the store */
+#define MESH_USER "mesh:"          /* a certificate logs in as "mesh:NS/SERVICE" */
+#define MESH_PORT_META "mesh_port" /* instance metadata: the mutual TLS port */
+/* Instance metadata: the CA rotation step that the sidecar has received. */
+#define MESH_TRUST_META "mesh_trust"
 
 enum {
-    MESH_NAME_MAX = 128,        /* bytes of a namespace, service or subset */
-    MESH_CONFIG_MAX = 64 << 10, /* bytes of one config */
-    MESH_SUBSETS_MAX = 16,      /* also of the shares and headers of one route */
+    MESH_NAME_MAX = 128,        /* bytes in a namespace, service or subset name */
+    MESH_CONFIG_MAX = 64 << 10, /* bytes in one config */
+    MESH_SUBSETS_MAX = 16,      /* also limits the shares and headers of a route */
     MESH_ROUTES_MAX = 64,
-    MESH_LIST_MAX = 256, /* rules of a config; callers, methods or paths of a rule */
+    MESH_LIST_MAX = 256, /* rules per config; callers, methods or paths per rule */
 };
 
 /* Former names. */
 #define MESH_ARG SPAN_ARG
 #define mesh_format arena_format_span
-/* Returns what precedes the first separator and leaves the rest; without one, takes all. */
+/* Returns the text before the first separator and advances *text past it. Returns all the text if
+ * there is no separator. */
 struct span mesh_cut(struct span *text, char separator);
 
 /* ---- names ---- */
@@ -39,27 +42,32 @@ struct mesh_name {
     struct span ns, service;
 };
 
-bool mesh_word(struct span text);    /* 1 to MESH_NAME_MAX of a-z 0-9 . _ - */
-bool mesh_is_host(struct span word); /* it has no empty label between dots */
-/* "SERVICE" or "NS/SERVICE" in any letter case. ns is the default; empty means "default". */
+/* True if text has 1 to MESH_NAME_MAX of the characters a-z 0-9 . _ -. */
+bool mesh_word(struct span text);
+bool mesh_is_host(struct span word); /* True if the name has no empty label between dots. */
+/* Parses "SERVICE" or "NS/SERVICE", ignoring case. ns is the namespace to assume; empty means
+ * "default". */
 bool mesh_name_read(struct span text, struct span ns, struct arena *arena, struct mesh_name *out);
 bool mesh_name_equal(struct mesh_name a, struct mesh_name b);
 struct span mesh_name_text(const char *prefix, struct mesh_name name, struct arena *arena);
-/* spiffe://DOMAIN/ns/NS/svc/SERVICE */
+/* Returns "spiffe://DOMAIN/ns/NS/svc/SERVICE". */
 struct span mesh_uri(struct span domain, struct mesh_name name, struct arena *arena);
 bool mesh_uri_read(struct span uri, struct span *domain, struct mesh_name *out);
 
-/* ---- faults ---- */
+/* ---- validation errors ---- */
 
 struct mesh_reader {
     struct arena *arena;
-    /* Optional: hears of every fault. nowhere: the config is valid, but a route has no target. */
+    /* Optional; called for every error. `nowhere` is true if the config is valid, but a route has
+     * no registered target. */
     void (*fault)(void *context, struct span pointer, struct span message, bool nowhere);
-    /* Optional: whether an instance is registered; with that tag, unless it is empty. */
+    /* Optional; returns true if the service has a registered instance, with the tag if one is
+     * given. */
     bool (*registered)(void *context, struct mesh_name name, struct span tag);
     void *context;
-    bool before_9;     /* the cluster's level: some members would not obey tls and connection_ms */
-    struct span first; /* the first fault with its place; empty: none */
+    /* The cluster version is below 9, so some members would ignore tls and connection_ms. */
+    bool before_9;
+    struct span first; /* the first error with its JSON Pointer; empty if there is none */
 };
 
 /* ---- traffic ---- */
@@ -74,47 +82,49 @@ struct mesh_pair {
 };
 struct mesh_share {
     struct mesh_name to;
-    int subset; /* index into the subsets; -1: all instances */
+    int subset; /* index into subsets; -1 for all instances */
     uint32_t percent;
 };
 struct mesh_route {
-    struct span path; /* a pattern: see mesh_matches */
+    struct span path; /* a pattern; see mesh_matches */
     struct mesh_pair *headers;
     struct mesh_share *shares, *mirrors;
     size_t n_headers, n_shares, n_mirrors;
-    uint32_t timeout_ms; /* 0: none */
+    uint32_t timeout_ms; /* 0 for no timeout */
 };
 struct mesh_traffic {
     enum mesh_protocol protocol;
     enum mesh_zones zones;
     enum mesh_pick pick;
-    bool tls_only;          /* callers use no plain port */
-    uint32_t connection_ms; /* then its sidecar ends a caller's connection; 0: never */
+    bool tls_only;          /* callers must not use the plaintext port */
+    uint32_t connection_ms; /* age at which the sidecar closes a caller's connection; 0 for never */
     struct span hash_header;
-    struct mesh_pair *subsets; /* name and tag */
-    struct mesh_route *routes; /* the last one matches every request */
+    struct mesh_pair *subsets; /* pairs of subset name and tag */
+    struct mesh_route *routes; /* the last route matches every request */
     size_t n_subsets, n_routes;
-    uint32_t retry_on; /* a bit for each enum mesh_retry */
+    uint32_t retry_on; /* one bit per enum mesh_retry */
     uint32_t retries, budget_percent;
     uint32_t connections, requests, pending;
     uint32_t eject_failures, eject_ms, eject_percent;
 };
 
-/* "{}" gives the defaults. False: it has faults, and *out must not be used. */
+/* Parses a traffic config; "{}" gives the defaults. Returns false on a validation error, and then
+ * *out must not be used. */
 bool mesh_traffic_read(struct mesh_reader *r, struct span text, struct mesh_name of,
                        struct mesh_traffic *out);
 void mesh_traffic_default(struct mesh_name of, struct arena *arena, struct mesh_traffic *out);
-int mesh_subset(const struct mesh_traffic *t, struct span name); /* -1: there is none */
+/* Returns the subset's index, or -1. */
+int mesh_subset(const struct mesh_traffic *t, struct span name);
 
 /* ---- callers ---- */
 
 struct mesh_rule {
-    struct mesh_name *from; /* either part may be "*" */
+    struct mesh_name *from; /* namespace and service may each be "*" */
     struct span *methods, *paths;
-    size_t n_from, n_methods, n_paths; /* no methods, no paths: any */
+    size_t n_from, n_methods, n_paths; /* an empty list of methods or paths matches all */
 };
 struct mesh_rules {
-    bool given; /* false: every caller passes */
+    bool given; /* if false, every caller is allowed */
     struct mesh_rule *items;
     size_t n;
 };
@@ -123,23 +133,26 @@ struct mesh_callers {
     struct mesh_rules lists[MESH_LISTS];
 };
 
-/* ns: of the called service. tcp: methods and paths are faults. */
+/* Parses a callers config. ns is the namespace of the called service. If tcp is set, methods and
+ * paths are errors. */
 bool mesh_callers_read(struct mesh_reader *r, struct span text, struct span ns, bool tcp,
                        struct mesh_callers *out);
-/* The configs that may hold the rules of a service, most exact first. */
+/* Three configs can hold a service's rules. Level 0 is NS/SERVICE, 1 is "any service in NS" and 2
+ * is "any service". */
 enum { MESH_LEVELS = 3 };
 struct span mesh_callers_key(struct mesh_name of, int level, struct arena *arena);
-/* *rule: the index of the rule that lets it pass, or -1. A path that is not in normal form
- * ("/a/../b", "//", "%2f") matches no rule that names paths. */
+/* True if the rules allow the call. Sets *rule to the index of the matching rule, or -1. A path
+ * that is not normalized ("/a/../b", "//", "%2f") matches no rule that lists paths. */
 bool mesh_may_call(const struct mesh_rules *rules, struct mesh_name from, struct span method,
                    struct span path, int *rule);
-/* A pattern is a whole text, or a prefix with "*" behind it. True: a prefix; *text has no star. */
+/* A pattern is an exact text, or a prefix followed by "*". Returns true for a prefix, and sets
+ * *text to the pattern without the star. */
 bool mesh_pattern(struct span pattern, struct span *text);
 bool mesh_matches(struct span pattern, struct span text);
 
-/* ---- a config by its key ---- */
+/* ---- identifying a config by its key ---- */
 
 enum mesh_kind { MESH_IS_OTHER, MESH_IS_TRAFFIC, MESH_IS_CALLERS, MESH_IS_MISNAMED };
 enum mesh_kind mesh_key_read(struct span key, struct mesh_name *out);
-/* Judges a config of the mesh's environment. False: it has faults. */
+/* Validates a config in the mesh environment. Returns false if it has errors. */
 bool mesh_check(struct mesh_reader *r, struct span key, struct span text, bool tcp);

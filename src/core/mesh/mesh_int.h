@@ -1,4 +1,5 @@
-/* mesh_int: reading JSON values while reporting every fault. A NULL value is a member left out. */
+/* mesh_int: helpers that read JSON values and report every error. A NULL value is an omitted
+ * field. */
 #pragma once
 #include "base/format.h"
 #include "core/mesh/mesh.h"
@@ -10,13 +11,13 @@ void mesh_report(struct mesh_reader *r, const struct jdoc *at, struct span messa
 
 const struct jdoc *mesh_document(struct mesh_reader *r, struct span text);
 void mesh_object(struct mesh_reader *r, const struct jdoc *v, const char *const *members);
-/* How many children an array or object has; 0 after a fault. */
+/* Returns the number of items in an array or object, or 0 after reporting an error. */
 size_t mesh_children(struct mesh_reader *r, const struct jdoc *v, enum jdoc_type type, size_t min,
                      size_t max);
 uint32_t mesh_number(struct mesh_reader *r, const struct jdoc *v, uint32_t min, uint32_t max,
                      uint32_t otherwise);
 unsigned mesh_choice(struct mesh_reader *r, const struct jdoc *v, const char *const *words);
-struct span mesh_string(struct mesh_reader *r, const struct jdoc *v); /* empty after a fault */
+struct span mesh_string(struct mesh_reader *r, const struct jdoc *v); /* empty after an error */
 struct span mesh_path(struct mesh_reader *r, const struct jdoc *v);
 struct span mesh_lower(struct span text, struct arena *arena);
 bool mesh_path_is_normal(struct span path);

@@ -1,8 +1,10 @@
+/* Tests the validation of mesh configs and the matching of paths in caller rules. */
 #include "core/mesh/mesh.h"
 #include "base/test.h"
 
-/* Whether the first fault contains these words; "": whether there is none. ' stands for ". */
-static bool says(const char *key, const char *json, const char *words)
+/* True if the first error contains `words` or, if `words` is "", the config is valid. Single quotes
+ * in `json` stand for double quotes. */
+static bool error_contains(const char *key, const char *json, const char *words)
 {
     struct alloc heap;
     struct arena arena;
@@ -40,18 +42,19 @@ TEST(mesh_traffic_faults)
     };
     memset(large, ' ', sizeof(large) - 1);
     for (size_t i = 0; i < sizeof(cases) / sizeof(*cases); i++)
-        EXPECT(says(MESH_TRAFFIC "a/b", cases[i][0], cases[i][1]));
-    EXPECT(says(MESH_TRAFFIC "a/*", "{}", "the key") && says("other", "{", ""));
+        EXPECT(error_contains(MESH_TRAFFIC "a/b", cases[i][0], cases[i][1]));
+    EXPECT(error_contains(MESH_TRAFFIC "a/*", "{}", "the key") && error_contains("other", "{", ""));
 }
 
 TEST(mesh_callers_faults)
 {
-    EXPECT(says(MESH_CALLERS "*", "{'allow':[{'from':['*','a/*','Web']}],'try':[]}", ""));
-    EXPECT(says(MESH_CALLERS "a/*", "{'deny':[]}", "unknown member"));
-    EXPECT(says(MESH_CALLERS "a/b", "{'allow':[{}]}", "needs the callers"));
-    EXPECT(says(MESH_CALLERS "a/b", "{'allow':[{'from':['we*']}]}", "must be SERVICE"));
-    EXPECT(says(MESH_CALLERS "a/b", "{'allow':[{'from':['*'],'paths':[]}]}", "1 to 256"));
-    EXPECT(says(MESH_CALLERS "a/b", "{'allow':[{'from':['*'],'methods':['get']}]}", "upper case"));
+    EXPECT(error_contains(MESH_CALLERS "*", "{'allow':[{'from':['*','a/*','Web']}],'try':[]}", ""));
+    EXPECT(error_contains(MESH_CALLERS "a/*", "{'deny':[]}", "unknown member"));
+    EXPECT(error_contains(MESH_CALLERS "a/b", "{'allow':[{}]}", "needs the callers"));
+    EXPECT(error_contains(MESH_CALLERS "a/b", "{'allow':[{'from':['we*']}]}", "must be SERVICE"));
+    EXPECT(error_contains(MESH_CALLERS "a/b", "{'allow':[{'from':['*'],'paths':[]}]}", "1 to 256"));
+    EXPECT(error_contains(MESH_CALLERS "a/b", "{'allow':[{'from':['*'],'methods':['get']}]}",
+                          "upper case"));
 }
 
 TEST(mesh_paths_do_not_escape_a_rule)

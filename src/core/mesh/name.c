@@ -1,4 +1,4 @@
-/* Names of services, their identities, and patterns. */
+/* Parses and formats service names, SPIFFE IDs, path patterns and config keys. */
 #include "base/buf.h"
 #include "base/format.h"
 #include "core/mesh/mesh_int.h"

@@ -1,4 +1,4 @@
-/* Reads the values of a mesh config and reports each fault with its JSON Pointer. */
+/* Reads the values of a mesh config and reports each validation error with its JSON Pointer. */
 #include "core/mesh/mesh_int.h"
 #include "base/format.h"
 

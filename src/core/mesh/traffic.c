@@ -1,4 +1,5 @@
-/* The config mesh/traffic/NS/SERVICE: subsets, routes, retries, breaker and ejection. */
+/* Reads the config mesh/traffic/NS/SERVICE: subsets, routes, retries, circuit breaker and
+ * ejection. */
 #include "base/check.h"
 #include "base/format.h"
 #include "core/mesh/mesh_int.h"
