@@ -1,4 +1,4 @@
-/* Finds the rules that decide about a path, and applies their constraints. */
+/* Finds the policy rules that apply to a path, and evaluates their constraints. */
 #include <strings.h>
 #include "core/bearer/bearer.h"
 #include "core/policy/policy.h"
@@ -37,9 +37,9 @@ static bool is_prefix(struct span p)
     return p.len && p.data[p.len - 1] == '*';
 }
 
-enum fit { FIT_NONE, FIT_BELOW, FIT_WHOLE };
+enum path_match { MATCH_NONE, MATCH_BELOW, MATCH_FULL };
 
-static enum fit fit(struct span pattern, struct span path)
+static enum path_match match_path(struct span pattern, struct span path)
 {
     size_t at = 0;
     for (size_t i = 0; i < pattern.len - is_prefix(pattern); i++) {
@@ -47,17 +47,18 @@ static enum fit fit(struct span pattern, struct span path)
             while (at < path.len && path.data[at] != '/')
                 at++;
         } else if (at == path.len) {
-            return FIT_BELOW;
+            return MATCH_BELOW;
         } else if (pattern.data[i] != path.data[at++]) {
-            return FIT_NONE;
+            return MATCH_NONE;
         }
     }
-    return is_prefix(pattern) || at == path.len ? FIT_WHOLE : FIT_NONE;
+    return is_prefix(pattern) || at == path.len ? MATCH_FULL : MATCH_NONE;
 }
 
 enum { RANKS = 4 };
 
-/* In order of weight: a later first wildcard, no final "*", fewer "+", more bytes. */
+/* Computes a pattern's specificity. In order of priority: a later first wildcard, no final "*",
+ * fewer "+", more bytes. */
 static void rank(struct span p, int64_t out[RANKS])
 {
     out[0] = is_prefix(p) ? (int64_t)p.len - 1 : INT64_MAX;
@@ -80,9 +81,10 @@ static int compare(struct span a, struct span b)
     return span_compare(a, b);
 }
 
-/* A wildcard or a slash in a value would make the rule reach other paths. Such a rule grants
- * nothing, but it still denies. */
-static bool fill_in(const struct policy_match *m, const char *text, bool denies, struct span *out)
+/* Substitutes the {{name}} variables in a pattern. A wildcard or a slash in a value would extend
+ * the rule to other paths, so such a rule grants nothing, but it still denies. */
+static bool expand_template(const struct policy_match *m, const char *text, bool denies,
+                            struct span *out)
 {
     struct buf b;
     bool good = true;
@@ -107,13 +109,13 @@ void policy_match(struct policy_match *m, json_t *policy)
         text += text[0] == '/';
         struct span pattern = span_text(text);
         unsigned capabilities = (unsigned)json_integer_value(json_array_get(rule, 2));
-        if (strstr(text, "{{") && !fill_in(m, text, capabilities & POLICY_DENY, &pattern))
+        if (strstr(text, "{{") && !expand_template(m, text, capabilities & POLICY_DENY, &pattern))
             continue;
-        enum fit how = fit(pattern, m->path);
-        if (how == FIT_NONE)
+        enum path_match how = match_path(pattern, m->path);
+        if (how == MATCH_NONE)
             continue;
         m->below = m->below || (capabilities && !(capabilities & POLICY_DENY));
-        int order = how == FIT_BELOW ? -1 : m->rules ? compare(pattern, m->pattern) : 1;
+        int order = how == MATCH_BELOW ? -1 : m->rules ? compare(pattern, m->pattern) : 1;
         if (order < 0)
             continue;
         struct policy_rule *found = ARENA_NEW(m->arena, struct policy_rule);
@@ -142,8 +144,8 @@ static const char *as_text(struct arena *arena, json_t *value)
     return arena_take_text(arena, &b);
 }
 
-/* In a parameter's value, "*" is a wildcard only at either end of a longer text. */
-static bool text_fits(struct span part, struct span text)
+/* In a parameter value, "*" is a wildcard only at the start or end of a longer text. */
+static bool value_matches(struct span part, struct span text)
 {
     bool any_start = part.len > 1 && part.data[0] == '*', any_end = part.len > 1 && is_prefix(part);
     part = span_of(part.data + any_start, part.len - any_start - any_end);
@@ -154,7 +156,8 @@ static bool text_fits(struct span part, struct span text)
     return any_end ? span_starts(text, part) : span_equal(text, part);
 }
 
-/* No values stand for any. Of a list, one denied item denies it, and all have to be allowed. */
+/* True if `value` matches one of `values`; an empty `values` matches anything. If `value` is a
+ * list, one matching item is enough to deny it, but all items must match to allow it. */
 static bool is_listed(struct arena *arena, json_t *values, json_t *value, bool denying)
 {
     size_t listed = 0, n = json_array_size(value);
@@ -162,7 +165,8 @@ static bool is_listed(struct arena *arena, json_t *values, json_t *value, bool d
     struct span text = scalar ? span_text(as_text(arena, value)) : SPAN_NONE;
     for (size_t i = 0; i < json_array_size(values); i++) {
         json_t *wanted = json_array_get(values, i);
-        if (scalar ? text_fits(span_text(as_text(arena, wanted)), text) : json_equal(wanted, value))
+        if (scalar ? value_matches(span_text(as_text(arena, wanted)), text)
+                   : json_equal(wanted, value))
             return true;
     }
     if (n > POLICY_LIST_MAX && json_array_size(values))
@@ -174,14 +178,14 @@ static bool is_listed(struct arena *arena, json_t *values, json_t *value, bool d
     return !json_array_size(values) || (listed && (denying || listed == n));
 }
 
-struct mention {
+struct parameter_rules {
     bool any, star, named, listed;
 };
 
-static struct mention mention(const struct policy_match *m, bool denying, const char *name,
-                              json_t *value)
+static struct parameter_rules find_parameter(const struct policy_match *m, bool denying,
+                                             const char *name, json_t *value)
 {
-    struct mention out = { 0 };
+    struct parameter_rules out = { 0 };
     const char *key;
     json_t *values;
     for (const struct policy_rule *r = m->rules; r; r = r->next) {
@@ -207,8 +211,8 @@ static bool has_item(const char *items, const char *item)
     return false;
 }
 
-/* Whether one allowed value, such as "a,b", names all items of the list. */
-static bool is_listed_whole(const struct policy_match *m, const char *name, json_t *list)
+/* True if a single allowed value, such as "a,b", contains all items of the list. */
+static bool is_listed_as_one_value(const struct policy_match *m, const char *name, json_t *list)
 {
     for (const struct policy_rule *r = m->rules; r; r = r->next) {
         json_t *values = json_object_get(json_object_get(r->body, "allowed_parameters"), name);
@@ -230,12 +234,12 @@ bool policy_denies_parameters(const struct policy_match *m, json_t *parameters)
     json_t *value;
     json_object_foreach(parameters, name, value)
     {
-        struct mention denied = mention(m, true, name, value);
-        struct mention allowed = mention(m, false, name, value);
-        /* "app-*" must not let "app-a,admin" pass, which is a list of two. */
+        struct parameter_rules denied = find_parameter(m, true, name, value);
+        struct parameter_rules allowed = find_parameter(m, false, name, value);
+        /* The pattern "app-*" must not allow "app-a,admin", which is a list of two items. */
         if (denied.star || denied.listed ||
             (json_array_size(value) > 1 && allowed.named && !allowed.listed &&
-             !is_listed_whole(m, name, value)))
+             !is_listed_as_one_value(m, name, value)))
             return true;
     }
     return false;
@@ -253,7 +257,7 @@ bool policy_allows_parameters(const struct policy_match *m, json_t *parameters)
     }
     json_object_foreach(parameters, name, value)
     {
-        struct mention allowed = mention(m, false, name, value);
+        struct parameter_rules allowed = find_parameter(m, false, name, value);
         if (allowed.any && !(allowed.named ? allowed.listed : allowed.star))
             return false;
     }

@@ -1,4 +1,4 @@
-/* Password policies. One that was read is a list with the alphabet of each position. */
+/* Vault's password policies. A parsed policy is a list that holds the alphabet of each position. */
 #include "core/policy/policy_int.h"
 
 enum { ALPHABET_MAX = 256 };

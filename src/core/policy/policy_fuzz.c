@@ -1,4 +1,5 @@
-/* Any text that is taken as a policy can be applied, and "deny" never comes with a grant. */
+/* Fuzzes policies. Any accepted policy must be safe to evaluate, and "deny" must exclude all other
+ * capabilities. */
 #include "core/policy/policy.h"
 #include "base/check.h"
 

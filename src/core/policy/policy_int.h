@@ -1,12 +1,12 @@
-/* policy_int: what the readers of both kinds of policies share. */
+/* policy_int: parsing helpers shared by ACL policies and password policies. */
 #pragma once
 #include "core/policy/policy.h"
 
-/* Formats why; false. */
+/* Formats an error message into why, and returns false. */
 __attribute__((format(printf, 2, 3))) bool policy_refuse(char *why, const char *format, ...);
-/* The text as JSON. keys: the names that may stand at its top, as in policy_keys_known. */
+/* Parses HCL or JSON. keys lists the allowed top-level names, as for policy_keys_known. */
 json_t *policy_parse(struct span text, const char *keys, char *why);
-/* keys: names with a blank between them. */
+/* True if the object has only the fields in keys, a space-separated list. */
 bool policy_keys_known(json_t *object, const char *keys, char *why);
-/* Appends [label, body] for each labelled block, whichever way HCL or JSON nests them. */
+/* Appends [label, body] to out for each labelled block, however HCL or JSON nests the blocks. */
 bool policy_blocks(json_t *blocks, json_t *out, char *why);

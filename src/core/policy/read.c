@@ -1,4 +1,4 @@
-/* Reads ACL policies. The result is a list of rules, each [pattern, body, capabilities]. */
+/* Parses ACL policies. The result is a list of rules, each [pattern, body, capabilities]. */
 #include <stdio.h>
 #include "base/number.h"
 #include "base/time.h"
@@ -72,7 +72,7 @@ json_t *policy_parse(struct span text, const char *keys, char *why)
     return NULL;
 }
 
-/* A list's items, or the value itself. */
+/* Returns item i of a list. A value that is not a list acts as a list of one item. */
 static json_t *item(json_t *value, size_t i)
 {
     return json_is_array(value) ? json_array_get(value, i) : i ? NULL : value;
@@ -120,7 +120,7 @@ static bool read_capabilities(json_t *body, unsigned *out, char *why)
     return true;
 }
 
-/* Leaves one object of lists, also where it was written as blocks. */
+/* Normalizes the field to one object of lists, even if it was written as several blocks. */
 static bool read_parameters(json_t *body, const char *key, char *why)
 {
     json_t *all = json_object(), *one, *values;
@@ -156,7 +156,7 @@ static bool read_ttl(json_t *body, const char *key, char *why)
     return json_object_set_new(body, key, json_integer(seconds)) == 0;
 }
 
-/* A template that nothing here could fill in would switch its rule off, also a "deny". */
+/* Rejects unsupported templates, because they would silently disable their rule, even a "deny". */
 static bool check_pattern(const char *pattern, char *why)
 {
     char name[200];
