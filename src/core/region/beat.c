@@ -1,4 +1,5 @@
-/* Beats: where each region stands, and what follows from that for streams and tombstones. */
+/* Encodes and receives beats, the heartbeat payloads in which regions report their replication
+ * positions. The beats decide which streams may flow and which tombstones can be dropped. */
 #include "core/region/sync_int.h"
 
 enum { BEAT_FORMAT = 1 };
@@ -11,7 +12,9 @@ bool sync_is_source(const struct region_state *s, uint32_t group)
         return false;
     if (regions_joining(s->table, group))
         return g->applied.n > 0;
-    for (size_t i = 0; i < t->n_rules; i++) /* older versions travel only behind a stamped one */
+    /* A comparison sends older versions of a key only along with a stamped version, so the founder
+     * cannot be a source until it has stamped its existing keys. */
+    for (size_t i = 0; i < t->n_rules; i++)
         if (t->rules[i].group == group && table_founding(s->table, &t->rules[i]))
             return false;
     return true;
@@ -50,7 +53,8 @@ struct peer *sync_peer_find(const struct region_sync *y, struct span name)
     return NULL;
 }
 
-/* Peers stay when they leave the table: what they had written is still asked for. */
+/* Adds a peer for each new region. Peers are kept after they leave the table, because status
+ * requests still report how many of their records were lost. */
 void sync_peers_follow_table(struct region_sync *y)
 {
     const struct region_state *s = *y->state;
@@ -83,7 +87,7 @@ void sync_peers_close(struct region_sync *y)
     VEC_CLOSE(&y->peers, y->alloc);
 }
 
-static bool shares(const struct region_sync *y, const struct peer *p, uint32_t group)
+static bool shares_group(const struct region_sync *y, const struct peer *p, uint32_t group)
 {
     const struct region_state *s = *y->state;
     return s && p && group <= REGION_GROUPS_MAX && p->groups[group].told &&
@@ -92,14 +96,14 @@ static bool shares(const struct region_sync *y, const struct peer *p, uint32_t g
 
 bool sync_peer_current(const struct region_sync *y, const struct peer *p, uint32_t group)
 {
-    return shares(y, p, group) && y->now_ms - p->heard_ms <= SYNC_SILENT_MS &&
+    return shares_group(y, p, group) && y->now_ms - p->heard_ms <= SYNC_SILENT_MS &&
            p->groups[group].heads.epoch == state_table(*y->state)->epoch;
 }
 
 static int64_t covered_ms(const struct region_sync *y, const struct peer *p, uint32_t group)
 {
     const struct peer_group *g = &p->groups[group];
-    bool covered = p->timed && shares(y, p, group) && !g->forked && !g->comparing &&
+    bool covered = p->timed && shares_group(y, p, group) && !g->forked && !g->comparing &&
                    state_covers(*y->state, group, &g->heads.applied);
     return covered && p->state_ms > g->covered_ms ? p->state_ms : g->covered_ms;
 }
@@ -113,7 +117,7 @@ bool sync_peer_fresh(const struct region_sync *y, const struct peer *p, uint32_t
            at_ms >= since_ms;
 }
 
-/* ---- chains ---- */
+/* ---- chain hashes ---- */
 
 bool sync_chain(const struct region_sync *y, uint32_t group, uint64_t origin, uint64_t number,
                 uint64_t *out)
@@ -148,9 +152,9 @@ uint64_t sync_fork(const struct region_sync *y, uint32_t group, const struct hea
     return origin;
 }
 
-/* ---- hearing ---- */
+/* ---- receiving beats ---- */
 
-static void hear_group(struct region_sync *y, struct peer *p, struct take *in)
+static void receive_group_heads(struct region_sync *y, struct peer *p, struct take *in)
 {
     uint32_t group = take_byte(in, REGION_GROUPS_MAX);
     struct peer_group *g = &p->groups[group];
@@ -159,7 +163,7 @@ static void hear_group(struct region_sync *y, struct peer *p, struct take *in)
     struct span bytes = take_bytes(in, INT32_MAX);
     in->bad = in->bad || !group || g->told || !heads_read(bytes, &p->arena, &g->heads);
     g->told = !in->bad;
-    if (!shares(y, p, group))
+    if (!shares_group(y, p, group))
         return;
     uint64_t fork = sync_fork(y, group, &g->heads);
     uint64_t wrote = region_vector_at(&g->heads.applied, p->origin);
@@ -168,7 +172,8 @@ static void hear_group(struct region_sync *y, struct peer *p, struct take *in)
     if (region_find_origin(state_table(*y->state), p->origin) >= 0 &&
         wrote > region_vector_at(&g->wrote, p->origin))
         region_vector_set(&g->wrote, y->alloc, p->origin, wrote);
-    /* The region may have been set back: what it told before no longer holds. */
+    /* The peer may have been rolled back, in which case its earlier positions are no longer
+     * valid. */
     if (g->comparing || g->forked || !region_vector_covers(&g->heads.applied, &g->counted)) {
         g->counted_epoch = g->counted.n = 0;
         buf_reset(&g->waiting);
@@ -200,7 +205,7 @@ enum err region_sync_heard(struct region_sync *y, struct span from, struct span 
     p->auth = take_byte(&in, 1);
     p->drained = take_byte(&in, 1);
     while (in.rest.len && !in.bad)
-        hear_group(y, p, &in);
+        receive_group_heads(y, p, &in);
     p->heard_ms = now_ms;
     return in.bad ? ERR_CORRUPT : ERR_OK;
 }
@@ -221,10 +226,11 @@ void region_sync_timed(struct region_sync *y, struct span from, int64_t state_ms
 bool region_sync_serves(const struct region_sync *y, struct span region, uint32_t group)
 {
     const struct peer *p = sync_peer_find(y, region);
-    return shares(y, p, group) && !p->groups[group].forked;
+    return shares_group(y, p, group) && !p->groups[group].forked;
 }
 
-/* Whoever lacks what the other calls stable was set back, and may lack forgotten deletions. */
+/* A region that lacks records in the peer's stable vector was rolled back. It may have missed
+ * deletions whose tombstones are gone, so it must not resume the stream. */
 bool region_sync_takes(const struct region_sync *y, struct span region, uint32_t group)
 {
     const struct region_state *s = *y->state;
@@ -239,7 +245,7 @@ bool region_sync_takes(const struct region_sync *y, struct span region, uint32_t
 void region_sync_gone(struct region_sync *y, struct span region, uint32_t group)
 {
     struct peer *p = sync_peer_find(y, region);
-    if (shares(y, p, group))
+    if (shares_group(y, p, group))
         p->groups[group].gone = true;
 }
 
@@ -266,17 +272,18 @@ struct region_peer_status region_sync_peer(const struct region_sync *y, struct s
     for (size_t i = 0; i < state_table(s)->n_ended; i++) {
         const struct region_ended *e = &state_table(s)->ended[i];
         uint64_t wrote = region_vector_at(&p->groups[e->group].wrote, e->origin);
-        if (!e->rewinds && wrote > e->last) /* else they were written again */
+        /* After a rewind, the records were rewritten, not lost. */
+        if (!e->rewinds && wrote > e->last)
             out.lost += wrote - e->last;
     }
     return out;
 }
 
-/* ---- what every region has ---- */
+/* ---- the stable vector: records that every region has ---- */
 
-/* A beat may overtake records. It counts only once they are applied here: one of them could be an
- * older write of a key whose tombstone the beat would let go. */
-static void count_waiting(struct region_sync *y, struct peer_group *g, uint32_t group)
+/* A beat may overtake the records that it names, so it counts only once they are applied here. One
+ * of them could be an older write to a key whose tombstone the beat would allow us to drop. */
+static void count_pending_heads(struct region_sync *y, struct peer_group *g, uint32_t group)
 {
     const struct region_state *s = *y->state;
     struct arena arena;
@@ -293,8 +300,9 @@ static void count_waiting(struct region_sync *y, struct peer_group *g, uint32_t 
     arena_close(&arena);
 }
 
-/* Lowers v to what all others have; false: one of them has not told. */
-static bool lower_to_all(struct region_sync *y, uint32_t group, struct region_vector *v)
+/* Lowers v to the minimum over all other regions of the group. Returns false if a region has not
+ * reported in the current epoch. */
+static bool lower_to_peer_minimum(struct region_sync *y, uint32_t group, struct region_vector *v)
 {
     const struct region_table *t = state_table(*y->state);
     bool all = true;
@@ -303,7 +311,7 @@ static bool lower_to_all(struct region_sync *y, uint32_t group, struct region_ve
         if (!region_in_group(t, name_of(&y->peers.items[i]->name), group))
             continue;
         if (g->told && g->waiting.len)
-            count_waiting(y, g, group);
+            count_pending_heads(y, g, group);
         all = all && g->counted_epoch == t->epoch;
         for (size_t j = v->n; j-- > 0;) {
             uint64_t has = region_vector_at(&g->counted, v->items[j].origin);
@@ -322,7 +330,8 @@ void sync_stable_step(struct region_sync *y, uint32_t group)
     if (!state_member(s, group) || region_comparing(s, group) || compare_repairs(y) == group)
         return;
     vector_copy(&v, y->alloc, &g->applied);
-    if (lower_to_all(y, group, &v) && (g->unswept || !region_vector_covers(&g->stable, &v))) {
+    if (lower_to_peer_minimum(y, group, &v) &&
+        (g->unswept || !region_vector_covers(&g->stable, &v))) {
         region_vector_encode(&v, sync_bytes(y));
         sync_propose(y, (struct region_command){ .kind = REGION_DO_STABLE,
                                                  .group = group,

@@ -1,7 +1,9 @@
-/* When the leader compares or repairs a group, and with which region. */
+/* Decides when the leader starts a comparison or a repair of a group, and picks the source
+ * region. */
 #include "core/region/sync_int.h"
 
-enum { PATIENCE_MS = 3000 }; /* with streams, and with sources that lack something of ours */
+/* How long to wait for streams to deliver, or for a source that has all of our records. */
+enum { SOURCE_WAIT_MS = 3000 };
 
 void region_sync_repair(struct region_sync *y, struct span region)
 {
@@ -19,8 +21,10 @@ void region_sync_trust(struct region_sync *y, struct span region)
         y->peers.items[i]->trusted = span_equal(region, name_of(&y->peers.items[i]->name));
 }
 
-/* Whether this region lacks records of an ended origin. v: whose end that vector has; NULL: any. */
-static bool lacks_end(const struct region_state *s, uint32_t group, const struct region_vector *v)
+/* True if this region lacks the last records of an ended origin. If v is not NULL, only origins
+ * that v has up to their end are considered. */
+static bool lacks_final_records(const struct region_state *s, uint32_t group,
+                                const struct region_vector *v)
 {
     const struct region_table *t = state_table(s);
     for (const struct region_ended *e = t->ended; e < t->ended + t->n_ended; e++)
@@ -30,30 +34,32 @@ static bool lacks_end(const struct region_state *s, uint32_t group, const struct
     return false;
 }
 
-static bool askable(const struct region_sync *y, const struct peer *p, uint32_t group)
+static bool is_usable_source(const struct region_sync *y, const struct peer *p, uint32_t group)
 {
     const struct peer_group *g = &p->groups[group];
     return sync_peer_current(y, p, group) && (g->source || p->trusted) && !g->forked;
 }
 
-/* How good a source it is for what this region lacks; 0: there is no reason to ask it. */
-static int merit(const struct region_sync *y, const struct peer_group *g, uint32_t group)
+/* Scores a peer as a source for the missing records. Higher is better; 0 means do not use it. */
+static int source_score(const struct region_sync *y, const struct peer_group *g, uint32_t group)
 {
     const struct region_state *s = *y->state;
-    bool waited = y->needy_ms[group] && y->now_ms - y->needy_ms[group] > PATIENCE_MS;
+    bool waited = y->needy_ms[group] && y->now_ms - y->needy_ms[group] > SOURCE_WAIT_MS;
     if (regions_joining(s->table, group)) {
-        /* A void entry may have replaced any other, so the source should have all that is here. */
+        /* A void entry may have overwritten any other entry, so prefer a source that has every
+         * record applied here. */
         bool covers = region_vector_covers(&g->heads.applied, &s->groups[group].applied);
         return covers || waited || !s->groups[group].voids ? 1 + 2 * covers + !g->comparing : 0;
     }
     if (state_covers(s, group, &g->heads.applied))
         return 0;
     return g->gone || !state_covers(s, group, &g->heads.stable) ||
-           (waited && lacks_end(s, group, &g->heads.applied));
+           (waited && lacks_final_records(s, group, &g->heads.applied));
 }
 
-/* No region can serve. If all are heard and all have to catch up, waiting will not help. */
-static void without_source(struct region_sync *y, uint32_t group)
+/* Handles the case that no region qualifies as a source. If all peers are reachable and all are
+ * catching up themselves, waiting will not help, so one of them is used anyway. */
+static void handle_no_source(struct region_sync *y, uint32_t group)
 {
     const struct region_state *s = *y->state;
     struct peer *chosen = NULL;
@@ -80,15 +86,15 @@ static void compare_if_needed(struct region_sync *y, uint32_t group)
     bool joining = regions_joining(s->table, group), source = false;
     struct peer *best = NULL;
     int most = 0;
-    if (!joining && !lacks_end(s, group, NULL))
+    if (!joining && !lacks_final_records(s, group, NULL))
         y->needy_ms[group] = 0;
     else if (!y->needy_ms[group])
         y->needy_ms[group] = y->now_ms;
     for (size_t i = 0; i < y->peers.n; i++) {
         struct peer *p = y->peers.items[i];
-        if (!askable(y, p, group))
+        if (!is_usable_source(y, p, group))
             continue;
-        int points = y->now_ms < p->ask_from_ms ? 0 : merit(y, &p->groups[group], group);
+        int points = y->now_ms < p->ask_from_ms ? 0 : source_score(y, &p->groups[group], group);
         source = true;
         if (points > most || (best && points == most && p->rtt_ms < best->rtt_ms)) {
             best = p;
@@ -98,15 +104,16 @@ static void compare_if_needed(struct region_sync *y, uint32_t group)
     if (best)
         compare_open(y, best, group, false);
     else if (joining && !source)
-        without_source(y, group);
+        handle_no_source(y, group);
 }
 
 static void repair_if_due(struct region_sync *y, uint32_t group)
 {
     for (size_t i = 0; i < y->peers.n && !y->comparison; i++) {
         struct peer *p = y->peers.items[i];
-        if (p->groups[group].repair && askable(y, p, group) && !p->groups[group].comparing &&
-            y->now_ms >= p->ask_from_ms && !region_comparing(*y->state, group))
+        if (p->groups[group].repair && is_usable_source(y, p, group) &&
+            !p->groups[group].comparing && y->now_ms >= p->ask_from_ms &&
+            !region_comparing(*y->state, group))
             compare_open(y, p, group, true);
     }
 }
@@ -124,7 +131,8 @@ void catch_up_step(struct region_sync *y)
     for (size_t i = 0; i < t->n_groups && !y->pending && (!y->comparison || compare_repairs(y));
          i++) {
         uint32_t group = t->groups[i].id;
-        if (s->groups[group].comparison) /* it has failed, or another leader began it */
+        /* Abandon a comparison that failed or that a previous leader began. */
+        if (s->groups[group].comparison)
             sync_propose(y, (struct region_command){ .kind = REGION_DO_COMPARE, .group = group });
         else if (state_member(s, group))
             compare_if_needed(y, group);

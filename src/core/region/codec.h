@@ -1,8 +1,8 @@
-/* codec: what the readers of this folder share. */
+/* codec: decoding helpers shared by the files of this folder. */
 #pragma once
 #include "core/region/region.h"
 
-/* As span_varint and span_sized, but only the shortest form is taken: equal records have equal
- * bytes, and so equal chains. */
+/* Like span_varint and span_sized, but only the shortest encoding is accepted. Equal records must
+ * have equal bytes to get equal chain hashes. */
 bool region_take_varint(struct span *in, uint64_t *out);
 bool region_take_sized(struct span *in, struct span *out);

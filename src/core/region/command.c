@@ -1,4 +1,4 @@
-/* The command of regions: its bytes, and what each kind does. */
+/* Encodes, decodes and executes the log commands that drive cross-region replication. */
 #include "core/region/typed.h"
 
 void region_command_encode(const struct region_command *c, struct buf *out)
@@ -29,7 +29,7 @@ bool region_command_decode(struct span *bytes, struct region_command *out)
     return !in.bad && out->kind;
 }
 
-/* One command at work. */
+/* The context of the command that is being executed. */
 struct execution {
     struct region_state *s;
     const struct region_command *c;
@@ -40,18 +40,19 @@ struct execution {
 
 /* ---- the table ---- */
 
-static uint64_t last_of(void *state, uint32_t group, uint64_t origin)
+static uint64_t last_applied_number(void *state, uint32_t group, uint64_t origin)
 {
     return region_vector_at(region_applied(state, group), origin);
 }
 
-static uint64_t chain_of(void *state, uint32_t group, uint64_t origin)
+static uint64_t last_chain_hash(void *state, uint32_t group, uint64_t origin)
 {
     return region_chain_at(state, group, origin);
 }
 
-/* A restored cluster has a new id, and must not write one more record under its old origin. */
-static void note_cluster(struct execution *x)
+/* Records the cluster id and seal proof that the command carries. A cluster restored from backup
+ * has a new id, and must not write any more records under its old origin. */
+static void record_cluster_identity(struct execution *x)
 {
     struct region_state *s = x->s;
     s->table->auth = auth_enabled(s->auth);
@@ -73,7 +74,7 @@ static bool all_delivered(const struct region_state *s)
     return !s->table->renewing;
 }
 
-static enum err change(struct execution *x, const struct regions_around *around)
+static enum err apply_table_change(struct execution *x, const struct regions_around *around)
 {
     struct region_change c;
     if (region_change_decode(x->c->bytes, x->arena, &c) != ERR_OK)
@@ -94,11 +95,12 @@ static enum err do_table(struct execution *x)
 {
     struct region_state *s = x->s;
     uint64_t epoch = state_table(s)->epoch, origin = s->table->origin;
-    note_cluster(x);
-    struct regions_around around = { s,        verdict_has_keys, last_of,   s->cluster,
-                                     chain_of, x->now_ms,        x->c->flag };
+    record_cluster_identity(x);
+    struct regions_around around = { s,          verdict_has_keys, last_applied_number,
+                                     s->cluster, last_chain_hash,  x->now_ms,
+                                     x->c->flag };
     enum err err = x->c->kind == REGION_DO_CHANGE
-                       ? change(x, &around)
+                       ? apply_table_change(x, &around)
                        : regions_hear(s->table, x->c->bytes, x->arena, &around);
     if (epoch != state_table(s)->epoch || origin != s->table->origin)
         origin_table_changed(s);
@@ -117,7 +119,7 @@ static enum err do_move(struct execution *x)
     enum err err = regions_move(s->table, &m, &home, &group, &s->scratch);
     if (err)
         return err;
-    /* A comparison tells of a HAND before the old home's last writes are here. */
+    /* A comparison can deliver a HAND before the old home's last writes have arrived. */
     if (m.kind == REGION_MOVE_TAKE && region_comparing(s, group))
         return ERR_REGION_JOINING;
     struct region_op op = { .kind = home ? REGION_OP_HOME : REGION_OP_HAND,
@@ -138,7 +140,7 @@ static enum err do_drain(struct execution *x)
 
 static enum err do_clock(struct execution *x)
 {
-    note_cluster(x);
+    record_cluster_identity(x);
     x->s->clock_ms = x->now_ms;
     state_forget_requests(x->s, x->now_ms - REGION_REQUEST_MS);
     return ERR_OK;
@@ -149,7 +151,8 @@ static enum err do_record(struct execution *x)
     return receive_record(x->s, x->c, x->arena, &x->outcome);
 }
 
-/* The vector was counted for one set of regions: any change of the table makes it worthless. */
+/* Advances the stable vector. It was computed for one set of regions, so any change of the table
+ * since then invalidates it. */
 static enum err do_stable(struct execution *x)
 {
     struct region_state *s = x->s;

@@ -1,12 +1,13 @@
-/* The asking side of a comparison or a repair; source.c answers.
+/* The requesting side of a comparison (anti-entropy) or a repair; source.c is the other side.
  *
- *   OPEN     the source pins one moment and tells its heads; then this region pins itself
- *   DIGESTS  one for each bucket of our entries; the source tells which differ
- *   HASHES   of our entries in those buckets
- *   ENTRIES  what the source has besides, all its tombstones, and conflicts
- *   LACKS    which of our hashes it does not have
+ *   OPEN     the source pins a snapshot and returns its heads; then this region pins its own
+ *   DIGESTS  we send a digest for each bucket of entries; the source returns which differ
+ *   HASHES   we send the hashes of our entries in those buckets
+ *   ENTRIES  the source sends the entries that we lack, all its tombstones, and conflicts
+ *   LACKS    the source returns those of our hashes that it does not have
  *
- * A repair begins with one bucket, never deletes for lack of an entry, and leaves the vector. */
+ * A repair starts with a single bucket, never deletes an entry just because the source lacks it,
+ * and does not advance the version vector. */
 #include "base/crc.h"
 #include "base/siphash.h"
 #include "core/region/sync_int.h"
@@ -17,13 +18,13 @@ enum phase {
     HASHING,
     DIGESTED,
     SENDING,
-    TAKING,
-    LACKING,
-    SWEEPING,
+    RECEIVING,
+    LISTING_LACKS,
+    PRUNING,
     JOINING,
     PHASES
 };
-enum progress { WAITS, GOES_ON, FAILED, DONE };
+enum progress { WAITING, CONTINUING, FAILED, DONE };
 
 struct comparison {
     enum phase phase;
@@ -35,9 +36,9 @@ struct comparison {
     struct region_vector theirs;
     struct region_pin *pin;
     VEC(uint64_t) hashes;
-    size_t sent; /* of hashes */
+    size_t sent; /* number of hashes processed so far */
     unsigned bits;
-    struct span differs; /* a byte for each bucket */
+    struct span differs; /* one byte per bucket, nonzero if it differs */
     struct map received; /* hashes of the keys that the source has sent */
     struct map lacked;
 };
@@ -69,21 +70,21 @@ static void propose(struct region_sync *y, uint8_t kind, uint64_t number, struct
                                              .bytes = bytes });
 }
 
-/* An entry can take two commands. */
+/* True if there is room for another entry, which can need two commands. */
 static bool window_open(const struct region_sync *y)
 {
     return y->pending + 1 < REGION_SYNC_WINDOW - REGION_GROUPS_MAX - 1;
 }
 
-static enum progress ask(struct region_sync *y, enum message_kind kind, enum phase next)
+static enum progress send_request(struct region_sync *y, enum message_kind kind, enum phase next)
 {
     sync_question(y, kind);
     sync_send(y);
     y->comparison->phase = next;
-    return WAITS;
+    return WAITING;
 }
 
-/* ---- life ---- */
+/* ---- opening and closing ---- */
 
 void compare_open(struct region_sync *y, struct peer *p, uint32_t group, bool repair)
 {
@@ -98,7 +99,7 @@ void compare_open(struct region_sync *y, struct peer *p, uint32_t group, bool re
     map_open(&c->lacked, y->alloc);
     sync_exchange(y, p);
     heads_write(*y->state, group, !p, sync_bytes(y));
-    if (!p) { /* nobody else is in the group: only void entries have to go */
+    if (!p) { /* alone in the group: only void entries need removing */
         propose(y, REGION_DO_COMPARE, 0, buf_all(&y->bytes));
         c->phase = BEGUN;
         return;
@@ -117,9 +118,10 @@ void compare_close(struct region_sync *y)
     if (!c)
         return;
     if (y->exchange.peer)
-        ask(y, MESSAGE_CLOSE, c->phase);
+        send_request(y, MESSAGE_CLOSE, c->phase);
     sync_exchange(y, NULL);
-    y->stable_ms = 0; /* tombstones have waited for this one, and the next may follow at once */
+    /* Tombstone collection was paused for this comparison; run it before the next one starts. */
+    y->stable_ms = 0;
     region_pin_close(c->pin);
     VEC_CLOSE(&c->hashes, y->alloc);
     map_close(&c->received);
@@ -136,7 +138,7 @@ uint32_t compare_repairs(const struct region_sync *y)
 
 /* ---- phases ---- */
 
-static enum progress opened(struct region_sync *y, struct comparison *c)
+static enum progress step_opened(struct region_sync *y, struct comparison *c)
 {
     const struct region_state *s = *y->state;
     struct peer *p = y->exchange.peer;
@@ -146,21 +148,22 @@ static enum progress opened(struct region_sync *y, struct comparison *c)
         return FAILED;
     c->theirs = h.applied;
     c->phase = BEGUN;
-    if (c->repair) /* else it could bring back a key whose deletion is forgotten here */
-        return region_vector_covers(&h.applied, &s->groups[c->group].stable) ? GOES_ON : FAILED;
+    /* A source behind our stable vector could resurrect a key whose tombstone we have dropped. */
+    if (c->repair)
+        return region_vector_covers(&h.applied, &s->groups[c->group].stable) ? CONTINUING : FAILED;
     p->clock_ahead = region_hold_ms(s, h.last_hlc, y->wall_ms) > 0;
     if (p->clock_ahead)
         return FAILED;
     propose(y, REGION_DO_COMPARE, 0, y->exchange.in.rest);
-    return WAITS;
+    return WAITING;
 }
 
-static enum progress begun(struct region_sync *y, struct comparison *c)
+static enum progress step_begun(struct region_sync *y, struct comparison *c)
 {
     c->pin = pin_open(*y->state, c->group);
     c->jumps = (*y->state)->jumps;
-    c->phase = y->exchange.peer ? HASHING : SWEEPING;
-    return GOES_ON;
+    c->phase = y->exchange.peer ? HASHING : PRUNING;
+    return CONTINUING;
 }
 
 static bool visit_hash(void *context, const struct entry *e)
@@ -185,15 +188,15 @@ static enum progress send_digests(struct region_sync *y, struct comparison *c, b
         buf_u64(q, digests[i]);
     sync_send(y);
     c->phase = DIGESTED;
-    return WAITS;
+    return WAITING;
 }
 
-static enum progress hashing(struct region_sync *y, struct comparison *c)
+static enum progress step_hashing(struct region_sync *y, struct comparison *c)
 {
-    return pin_step(c->pin, visit_hash, y) ? GOES_ON : send_digests(y, c, c->repair);
+    return pin_step(c->pin, visit_hash, y) ? CONTINUING : send_digests(y, c, c->repair);
 }
 
-static enum progress digested(struct region_sync *y, struct comparison *c)
+static enum progress step_digested(struct region_sync *y, struct comparison *c)
 {
     c->differs = arena_copy(&c->arena, y->exchange.in.rest);
     if (c->differs.len != (size_t)1 << c->bits)
@@ -201,28 +204,29 @@ static enum progress digested(struct region_sync *y, struct comparison *c)
     if (!c->bits)
         return c->differs.data[0] ? send_digests(y, c, false) : DONE;
     c->phase = SENDING;
-    return GOES_ON;
+    return CONTINUING;
 }
 
-static enum progress sending(struct region_sync *y, struct comparison *c)
+static enum progress step_send_hashes(struct region_sync *y, struct comparison *c)
 {
-    /* Records that are on their way are no fault. */
+    /* Wait for records that are still in transit, so that they are not mistaken for damage. */
     if (c->repair && !state_covers(*y->state, c->group, &c->theirs))
-        return y->now_ms - y->exchange.asked_ms > SYNC_SILENT_MS ? FAILED : WAITS;
+        return y->now_ms - y->exchange.asked_ms > SYNC_SILENT_MS ? FAILED : WAITING;
     if (c->sent == c->hashes.n)
-        return ask(y, MESSAGE_ENTRIES, TAKING);
+        return send_request(y, MESSAGE_ENTRIES, RECEIVING);
     struct buf *q = sync_question(y, MESSAGE_HASHES);
     for (size_t end = q->len + y->set.answer_bytes; c->sent < c->hashes.n && q->len < end;
          c->sent++)
         if (c->differs.data[compare_bucket(c->hashes.items[c->sent], c->bits)])
             buf_u64(q, c->hashes.items[c->sent]);
     sync_send(y);
-    return WAITS;
+    return WAITING;
 }
 
-/* Most tombstones are here already, or were. */
-static bool worth_a_command(const struct region_state *s, const struct comparison *c,
-                            const struct entry *e)
+/* True if the entry needs a log command. Most tombstones do not: this region already has them, or
+ * had them and dropped them. */
+static bool needs_command(const struct region_state *s, const struct comparison *c,
+                          const struct entry *e)
 {
     if (c->repair)
         return merge_mends(s, e);
@@ -233,9 +237,9 @@ static bool worth_a_command(const struct region_state *s, const struct compariso
                       : !entry_covered(e, &s->groups[c->group].applied);
 }
 
-/* A greater value under a void entry here returns first. The source's entry then loses to it as to
- * any other, and becomes a conflict if it is new here. */
-static void raise_greater(struct region_sync *y, const struct entry *theirs)
+/* If a local void entry hides a value that beats the source's entry, restores that value first. The
+ * source's entry then loses in the normal way, and becomes a conflict if it is new here. */
+static void restore_hidden_winner(struct region_sync *y, const struct entry *theirs)
 {
     const struct region_state *s = *y->state;
     struct entry here = entry_find(s, theirs->space, theirs->key), buried;
@@ -246,38 +250,38 @@ static void raise_greater(struct region_sync *y, const struct entry *theirs)
     propose(y, REGION_DO_ENTRY, 0, buf_all(&y->bytes));
 }
 
-/* The last byte of an answer tells whether more follow. */
-static enum progress taking(struct region_sync *y, struct comparison *c)
+/* Proposes the entries of a reply. The reply's last byte says whether more entries follow. */
+static enum progress step_receive_entries(struct region_sync *y, struct comparison *c)
 {
     struct take *in = &y->exchange.in;
     while (in->rest.len > 1) {
         struct span bytes = in->rest;
         struct entry e;
         if (!window_open(y))
-            return WAITS;
+            return WAITING;
         entry_take(in, &e);
         if (in->bad)
             return FAILED;
         bytes.len -= in->rest.len;
         if ((c->hashes.n || c->voids) && !c->repair)
             map_set(&c->received, key_hash(y, &e), c);
-        if (!e.there || !worth_a_command(*y->state, c, &e))
+        if (!e.there || !needs_command(*y->state, c, &e))
             continue;
         if (c->voids && !c->repair)
-            raise_greater(y, &e);
+            restore_hidden_winner(y, &e);
         c->entries++;
         propose(y, c->repair ? REGION_DO_REPAIR : REGION_DO_ENTRY, c->repair ? c->pin->epoch : 0,
                 bytes);
     }
     if (take_byte(in, 1))
-        return ask(y, MESSAGE_ENTRIES, TAKING);
+        return send_request(y, MESSAGE_ENTRIES, RECEIVING);
     if (in->bad)
         return FAILED;
     c->phase = JOINING;
-    return c->repair ? GOES_ON : ask(y, MESSAGE_LACKS, LACKING);
+    return c->repair ? CONTINUING : send_request(y, MESSAGE_LACKS, LISTING_LACKS);
 }
 
-static enum progress lacking(struct region_sync *y, struct comparison *c)
+static enum progress step_receive_lacks(struct region_sync *y, struct comparison *c)
 {
     struct take *in = &y->exchange.in;
     while (in->rest.len > sizeof(uint64_t))
@@ -286,15 +290,16 @@ static enum progress lacking(struct region_sync *y, struct comparison *c)
     if (!take_over(in) || c->lacked.n > c->hashes.n)
         return FAILED;
     if (more)
-        return ask(y, MESSAGE_LACKS, LACKING);
+        return send_request(y, MESSAGE_LACKS, LISTING_LACKS);
     pin_restart(c->pin);
-    c->phase = SWEEPING;
-    return GOES_ON;
+    c->phase = PRUNING;
+    return CONTINUING;
 }
 
-/* What takes the place of an entry that the source has nothing for: the value under it, unless the
- * source has had that value and has no void entry itself. */
-static struct entry successor(struct region_sync *y, const struct entry *e)
+/* Returns the replacement for an entry that the source lacks. That is the valid value hidden under
+ * it, unless the source has seen that value and has no void entry itself; otherwise it is
+ * nothing. */
+static struct entry replacement_entry(struct region_sync *y, const struct entry *e)
 {
     const struct comparison *c = y->comparison;
     struct entry here = entry_find(*y->state, e->space, e->key), buried;
@@ -304,7 +309,7 @@ static struct entry successor(struct region_sync *y, const struct entry *e)
     return (struct entry){ .key = e->key, .space = e->space, .time_ms = y->wall_ms };
 }
 
-static bool visit_sweep(void *context, const struct entry *e)
+static bool visit_prune(void *context, const struct entry *e)
 {
     struct region_sync *y = context;
     const struct region_state *s = *y->state;
@@ -315,7 +320,7 @@ static bool visit_sweep(void *context, const struct entry *e)
     if (e->fate && merge_stray(s, c->group, e))
         goes = entry_find(s, e->space, e->key).fate != FATE_VALID;
     if (goes) {
-        struct entry next = successor(y, e);
+        struct entry next = replacement_entry(y, e);
         entry_encode(&next, sync_bytes(y));
         c->entries++;
         propose(y, REGION_DO_ENTRY, 0, buf_all(&y->bytes));
@@ -323,24 +328,24 @@ static bool visit_sweep(void *context, const struct entry *e)
     return window_open(y);
 }
 
-static enum progress sweeping(struct region_sync *y, struct comparison *c)
+static enum progress step_prune(struct region_sync *y, struct comparison *c)
 {
-    if (pin_step(c->pin, visit_sweep, y))
-        return GOES_ON;
+    if (pin_step(c->pin, visit_prune, y))
+        return CONTINUING;
     propose(y, REGION_DO_JOINED, c->entries, SPAN_NONE);
     c->phase = JOINING;
-    return WAITS;
+    return WAITING;
 }
 
-static enum progress joining(struct region_sync *y, struct comparison *c)
+static enum progress step_join(struct region_sync *y, struct comparison *c)
 {
     return c->repair || (*y->state)->jumps != c->jumps ? DONE : FAILED;
 }
 
-/* ---- the step ---- */
+/* ---- stepping ---- */
 
-/* The source has the whole of an ended origin, and this region has another branch of it. */
-static void give_up_branch(struct region_sync *y, uint32_t group)
+/* Abandons our branch of an ended origin if the source has the branch that the table names. */
+static void abandon_branch(struct region_sync *y, uint32_t group)
 {
     const struct region_state *s = *y->state;
     uint64_t origin = take_id(&y->exchange.in), theirs = take_id(&y->exchange.in);
@@ -370,7 +375,7 @@ static void finish(struct region_sync *y, const struct comparison *c)
         return;
     }
     y->status.comparisons++;
-    if (c->voids) /* the source may have lacked an entry that a void one had replaced */
+    if (c->voids) /* the source may have lacked an entry that a void entry overwrote */
         region_sync_repair(y, SPAN_NONE);
     y->needy_ms[c->group] = 0;
     for (size_t i = 0; i < y->peers.n; i++) {
@@ -383,14 +388,15 @@ static void finish(struct region_sync *y, const struct comparison *c)
 bool compare_step(struct region_sync *y)
 {
     static enum progress (*const phases[PHASES])(struct region_sync *, struct comparison *) = {
-        opened, begun, hashing, digested, sending, taking, lacking, sweeping, joining,
+        step_opened,          step_begun,         step_hashing, step_digested, step_send_hashes,
+        step_receive_entries, step_receive_lacks, step_prune,   step_join,
     };
     struct comparison *c = y->comparison;
     struct exchange *x = &y->exchange;
     if (x->answered == MESSAGE_FORKED)
-        give_up_branch(y, c->group);
+        abandon_branch(y, c->group);
     enum progress progress = !still_valid(y, c) ? FAILED
-                             : x->waits         ? WAITS
+                             : x->waits         ? WAITING
                                                 : phases[c->phase](y, c);
     if (progress == DONE)
         finish(y, c);
@@ -398,5 +404,5 @@ bool compare_step(struct region_sync *y)
         x->peer->ask_from_ms = y->now_ms + SYNC_RETRY_MS;
     if (progress >= FAILED)
         compare_close(y);
-    return progress == GOES_ON || progress == DONE;
+    return progress == CONTINUING || progress == DONE;
 }

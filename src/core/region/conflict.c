@@ -1,4 +1,5 @@
-/* Conflicts: a write that lost is kept as a local key, a line of JSON and then its value. */
+/* Stores and decodes conflicts. A write that lost is kept as a local key whose value is a line of
+ * JSON followed by the losing value. */
 #include <inttypes.h>
 #include <stdio.h>
 #include "base/siphash.h"
@@ -37,7 +38,7 @@ void conflict_copy(struct region_state *s, const struct entry *e)
     s->counts.conflicts++;
 }
 
-/* Two deletions agree, and so do a write and its own second issue. */
+/* True if the two entries agree: both are deletions, or one is a rewritten copy of the other. */
 static bool nothing_lost(const struct entry *lost, const struct entry *won)
 {
     if (lost->there != THERE_VALUE)
@@ -75,7 +76,7 @@ void conflict_add(struct region_state *s, uint32_t group, const struct entry *lo
     write_writer(s, &w, "won", won);
     jsonw_object_end(&w);
     buf_u8(&body, '\n');
-    if (lost->space == REGION_KEY) /* a user's value has its password hash */
+    if (lost->space == REGION_KEY) /* a user's value would expose the password hash */
         buf_span(&body, lost->value);
     buf_reset(&name);
     buf_span(&name, keys_prefix(KEYS_CONFLICT));

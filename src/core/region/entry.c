@@ -1,4 +1,5 @@
-/* Entries: what a key, a user or a role has, wherever it is stored; their order and their bytes. */
+/* Reads, orders, encodes and stores entries. An entry is the current value or tombstone of a key,
+ * user or role, together with the stamp of the record that wrote it. */
 #include "core/region/typed.h"
 
 void entry_encode(const struct entry *e, struct buf *out)
@@ -114,7 +115,7 @@ struct region_entry region_entry(const struct region_state *s, struct span key)
                                   e.there == THERE_VALUE ? kv_get(s->kv, key, 0) : NULL };
 }
 
-/* ---- order ---- */
+/* ---- ordering ---- */
 
 uint32_t entry_group(const struct region_state *s, const struct entry *e)
 {
@@ -145,8 +146,8 @@ int entry_compare(const struct region_state *s, const struct entry *a, const str
 
 /* ---- writing ---- */
 
-/* A user may have arrived before one of its roles. */
-static void grant_again(struct region_state *s, struct span role)
+/* Imports the users that mention the role again, since a user can arrive before its roles. */
+static void reimport_users_of_role(struct region_state *s, struct span role)
 {
     for (const struct extra *x = s->groups[AUTH_LIST].first; x; x = x->next) {
         struct entry user = entry_of_extra(s, x);
@@ -159,7 +160,7 @@ static void grant_again(struct region_state *s, struct span role)
 static void store_auth(struct region_state *s, const struct entry *e)
 {
     if (e->space == REGION_ROLE && auth_role_import(s->auth, e->key, e->value))
-        grant_again(s, e->key);
+        reimport_users_of_role(s, e->key);
     if (e->space == REGION_USER && auth_user_import(s->auth, e->key, e->value))
         VEC_PUSH(&s->logged_out, s->alloc, arena_copy(&s->out, e->key));
 }

@@ -1,9 +1,9 @@
-/* Tombstones, users and roles. The store forgets deletions when it is compacted, so they are kept
- * here until every region has them. An entry that has ended stays in its list while a pin may
- * still visit it. */
+/* Holds the entries that are not in the key-value store: tombstones, users, roles and CRDT parts.
+ * Compaction drops deletions from the store, so tombstones are kept here until every region has
+ * them. A removed entry stays in its list while a pinned snapshot may still visit it. */
 #include "core/region/state_int.h"
 
-enum { SWEEP_MAX = 20000 }; /* tombstones that one command forgets */
+enum { COLLECT_MAX = 20000 }; /* the most tombstones that one command drops */
 
 struct extra_name {
     uint8_t space;
@@ -39,16 +39,16 @@ void extras_open(struct region_state *s)
     s->extras.type = &type;
 }
 
-static void unlist(struct region_state *s, struct extra *x)
+static void unlink_extra(struct region_state *s, struct extra *x)
 {
     struct group *g = &s->groups[x->list];
     *(x->prev ? &x->prev->next : &g->first) = x->next;
     *(x->next ? &x->next->prev : &g->last) = x->prev;
 }
 
-static void release(struct region_state *s, struct extra *x)
+static void free_extra(struct region_state *s, struct extra *x)
 {
-    unlist(s, x);
+    unlink_extra(s, x);
     mem_free(s->alloc, x, sizeof(*x) + x->key_len + x->author_len + x->value_len);
 }
 
@@ -56,7 +56,7 @@ void extras_close(struct region_state *s)
 {
     for (size_t i = 0; i <= REGION_GROUPS_MAX; i++)
         while (s->groups[i].first)
-            release(s, s->groups[i].first);
+            free_extra(s, s->groups[i].first);
     VEC_CLOSE(&s->ended, s->alloc);
 }
 
@@ -65,7 +65,7 @@ void extras_free_ended(struct region_state *s)
     if (s->pins.n)
         return;
     for (size_t i = 0; i < s->ended.n; i++)
-        release(s, s->ended.items[i]);
+        free_extra(s, s->ended.items[i]);
     VEC_CLOSE(&s->ended, s->alloc);
 }
 
@@ -76,7 +76,7 @@ struct extra *extra_find(const struct region_state *s, uint8_t space, struct spa
     return x ? x : (void *)tree_find(&s->extras, &name);
 }
 
-/* Its bytes stay valid until the next command. */
+/* Removes the entry. Its bytes stay valid until the next command. */
 void extra_end(struct region_state *s, struct extra *x)
 {
     if (!x)
@@ -87,7 +87,7 @@ void extra_end(struct region_state *s, struct extra *x)
     VEC_PUSH(&s->ended, s->alloc, x);
 }
 
-/* Fills it in, as the newest of its list. */
+/* Fills in x and appends it to its list as the newest entry. */
 static void append(struct region_state *s, struct extra *x, const struct entry *e,
                    struct kv_stamp stamp)
 {
@@ -111,7 +111,7 @@ bool extra_update(struct region_state *s, struct extra *x, const struct entry *e
     if (!x || x->until || s->pins.n || x->key_len != e->key.len || x->author_len != e->author.len ||
         x->value_len != e->value.len)
         return false;
-    unlist(s, x);
+    unlink_extra(s, x);
     append(s, x, e, stamp);
     return true;
 }
@@ -130,8 +130,8 @@ void extra_add(struct region_state *s, uint32_t group, const struct entry *e, st
     s->tombstones += !x->value_len;
 }
 
-static void sweep_list(struct region_state *s, struct extra *x, const struct region_vector *stable,
-                       size_t *budget)
+static void collect_tombstones(struct region_state *s, struct extra *x,
+                               const struct region_vector *stable, size_t *budget)
 {
     for (; x && *budget; x = x->next) {
         if (x->until || x->value_len)
@@ -147,9 +147,9 @@ static void sweep_list(struct region_state *s, struct extra *x, const struct reg
 void extras_sweep(struct region_state *s, uint32_t group)
 {
     struct group *g = &s->groups[group];
-    size_t budget = SWEEP_MAX;
-    sweep_list(s, g->first, &g->stable, &budget);
+    size_t budget = COLLECT_MAX;
+    collect_tombstones(s, g->first, &g->stable, &budget);
     if (group == AUTH_GROUP)
-        sweep_list(s, s->groups[AUTH_LIST].first, &g->stable, &budget);
+        collect_tombstones(s, s->groups[AUTH_LIST].first, &g->stable, &budget);
     g->unswept = budget == 0;
 }

@@ -1,12 +1,12 @@
-/* The commands of a comparison: another region's entries are merged into this one's.
+/* Executes the commands of a comparison, which merge another region's entries into this region.
  *
- * Records of the group wait meanwhile. Otherwise one could bring a key back whose deletion the
- * comparison then skips. */
+ * The group's streams are paused meanwhile. Otherwise a record could resurrect a key whose deletion
+ * the comparison then skips. */
 #include "core/region/state_int.h"
 
-/* ---- heads ---- */
+/* ---- heads: a region's positions in a group's streams ---- */
 
-/* Without `whole` they are short enough for every beat. */
+/* If `whole` is false, the writers' vectors and the homes are omitted to keep heartbeats small. */
 void heads_write(const struct region_state *s, uint32_t group, bool whole, struct buf *out)
 {
     const struct group *g = &s->groups[group];
@@ -55,8 +55,9 @@ bool heads_read(struct span bytes, struct arena *arena, struct heads *out)
     return take_over(&in);
 }
 
-/* Whether this region may take everything that they name. */
-static bool heads_fit(const struct region_state *s, uint32_t group, const struct heads *heads)
+/* True if this region may accept all the records that the heads name. */
+static bool heads_acceptable(const struct region_state *s, uint32_t group,
+                             const struct heads *heads)
 {
     if (heads->epoch != state_table(s)->epoch || s->table->renewing)
         return false;
@@ -70,8 +71,8 @@ static bool heads_fit(const struct region_state *s, uint32_t group, const struct
 
 /* ---- beginning and end ---- */
 
-/* Whether merge_buried may yet be asked for a value. */
-static bool unsettled(const struct region_state *s)
+/* True if merge_buried may still need old versions from the store. */
+static bool has_unsettled_group(const struct region_state *s)
 {
     for (uint32_t group = 1; group <= REGION_GROUPS_MAX; group++) {
         const struct group *g = &s->groups[group];
@@ -83,9 +84,9 @@ static bool unsettled(const struct region_state *s)
 
 int64_t region_compaction_limit(const struct region_state *s)
 {
-    if (!s || !unsettled(s))
+    if (!s || !has_unsettled_group(s))
         return INT64_MAX;
-    int64_t compacted = kv_compact_revision(s->kv); /* asking for that again drops nothing */
+    int64_t compacted = kv_compact_revision(s->kv); /* compacting to it again drops nothing */
     return compacted > s->settled_revision ? compacted : s->settled_revision;
 }
 
@@ -101,9 +102,10 @@ enum err merge_begin(struct region_state *s, const struct region_command *c, str
 {
     struct group *g = &s->groups[c->group];
     struct heads heads;
-    if (c->chain && (!heads_read(c->bytes, arena, &heads) || !heads_fit(s, c->group, &heads)))
+    if (c->chain &&
+        (!heads_read(c->bytes, arena, &heads) || !heads_acceptable(s, c->group, &heads)))
         return ERR_REGION_PENDING;
-    if (!unsettled(s))
+    if (!has_unsettled_group(s))
         s->settled_revision = kv_revision(s->kv);
     merge_abandon(s, c->group);
     if (!c->chain)
@@ -129,7 +131,7 @@ enum err merge_end(struct region_state *s, const struct region_command *c, struc
     struct group *g = &s->groups[c->group];
     struct heads heads;
     if (!c->chain || c->chain != g->comparison || c->number != g->entries ||
-        !heads_read(buf_all(&g->heads), arena, &heads) || !heads_fit(s, c->group, &heads))
+        !heads_read(buf_all(&g->heads), arena, &heads) || !heads_acceptable(s, c->group, &heads))
         return ERR_REGION_PENDING;
     for (const struct head *h = heads.items; h < heads.items + heads.n; h++) {
         struct row *row = state_row(s, c->group, h->origin);
@@ -139,7 +141,8 @@ enum err merge_end(struct region_state *s, const struct region_command *c, struc
         row->chain = h->applied.chain;
         vector_copy(&row->seen, s->alloc, &h->seen);
     }
-    state_raise_stable(s, c->group, &heads.stable); /* those deletions are forgotten here, too */
+    /* The source has dropped those tombstones, so this region will not get them either. */
+    state_raise_stable(s, c->group, &heads.stable);
     merge_abandon(s, c->group);
     regions_joined(s->table, c->group);
     g->voids = false;
@@ -149,7 +152,8 @@ enum err merge_end(struct region_state *s, const struct region_command *c, struc
 
 /* ---- entries ---- */
 
-/* A key that a region wrote as a local one while it did not know of the rule is stray, too. */
+/* True if the local entry must yield to the source: it is void, or this region wrote it as a local
+ * key before it knew that the prefix is shared. */
 bool merge_stray(const struct region_state *s, uint32_t group, const struct entry *here)
 {
     if (here->fate != FATE_UNSTAMPED)
@@ -158,7 +162,7 @@ bool merge_stray(const struct region_state *s, uint32_t group, const struct entr
            table_founded(s->table, table_rule(s->table, here->key));
 }
 
-/* The newest valid value before that revision, unless a deletion lies between. */
+/* Finds the newest valid value before the revision. Fails if a deletion lies in between. */
 static bool valid_before(const struct region_state *s, struct span key, int64_t revision,
                          struct entry *out)
 {
@@ -172,8 +176,8 @@ static bool valid_before(const struct region_state *s, struct span key, int64_t 
     return false;
 }
 
-/* Of two deletions in a row the store has the first alone, so a void one must prove that it is the
- * store's. Older ones have no stamp, and count as valid. */
+/* The store keeps only the first of two consecutive deletions, so time and author must show that a
+ * void deletion is the stored one. Older deletions have no stamp and count as valid. */
 bool merge_buried(const struct region_state *s, const struct entry *here, struct entry *out)
 {
     const struct kv_version *v;
@@ -206,7 +210,8 @@ static void merge(struct region_state *s, uint32_t group, const struct entry *th
     } else if (here.fate) {
         replace(s, group, &here, theirs, false);
     } else if (!here.there) {
-        /* It was deleted here, unless that deletion is among what this region gave up. */
+        /* The key was deleted here, unless the deletion was on a branch that this region
+         * abandoned. */
         bool gave_up = g->voids && !theirs->past && region_vector_covers(&g->theirs, &g->applied);
         if (!known_here || gave_up)
             entry_store(s, group, theirs);
@@ -247,9 +252,10 @@ enum err merge_entry(struct region_state *s, const struct region_command *c)
 
 /* ---- repair ---- */
 
-/* This region has applied the entry's record, and has forgotten no deletion since the source pinned
- * it. So anything smaller here is a fault. Of two values with one stamp nobody knows the right one:
- * all regions keep the greater, and the other becomes a conflict. */
+/* True if the source's entry should replace ours. This region has applied the entry's record and
+ * has dropped no tombstone since the source pinned it, so a lesser local entry is damage. If two
+ * values have the same stamp, the right one is unknown: all regions keep the greater value, and the
+ * other becomes a conflict. */
 bool merge_mends(const struct region_state *s, const struct entry *theirs)
 {
     struct entry here = entry_find(s, theirs->space, theirs->key);

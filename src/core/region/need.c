@@ -1,15 +1,17 @@
-/* What a request with GLOBAL_QUORUM must know before it runs. In doubt, everything. */
+/* Determines how up to date a member must be before it runs a GLOBAL_QUORUM request. When in doubt,
+ * the member must catch up on the whole group. */
 #include "core/region/quorum.h"
 #include "core/region/state_int.h"
 
-/* No escape can spell a name that the bytes do not show. */
+/* True if the set operation has no "remove". Escapes are rejected, as they could hide the name. */
 static bool only_adds(struct span text)
 {
     return text.len && !memchr(text.data, '\\', text.len) &&
            !memmem(text.data, text.len, "\"remove\"", sizeof("\"remove\"") - 1);
 }
 
-/* A bounded counter's refusal does depend on the state, but a refusal is tried again. */
+/* True if the put's effect does not depend on the current state. A bounded counter's rejection does
+ * depend on it, but a rejected request is run again after catching up. */
 static bool is_blind_put(const struct region_state *s, const struct kv_op *op)
 {
     if (op->type != KV_OP_PUT || op->put.prev_kv || op->put.ignore_value || op->put.ignore_lease ||
@@ -39,30 +41,30 @@ static bool is_blind(const struct region_state *s, const struct kv_op *op)
     return t->n_success && !t->n_compares;
 }
 
-static bool key_is_ours(const struct region_state *s, struct span key, struct span range_end)
+static bool key_is_homed_here(const struct region_state *s, struct span key, struct span range_end)
 {
     struct region_place place = region_place(s->table, key);
     return !range_end.len && place.kind == REGION_HOME && place.may == REGION_MAY;
 }
 
-static bool is_ours(const struct region_state *s, const struct kv_op *op)
+static bool is_homed_here(const struct region_state *s, const struct kv_op *op)
 {
     if (op->type == KV_OP_RANGE)
-        return key_is_ours(s, op->range.key, op->range.range_end);
+        return key_is_homed_here(s, op->range.key, op->range.range_end);
     if (op->type == KV_OP_PUT)
-        return key_is_ours(s, op->put.key, SPAN_NONE);
+        return key_is_homed_here(s, op->put.key, SPAN_NONE);
     if (op->type == KV_OP_DELETE)
-        return key_is_ours(s, op->del.key, op->del.range_end);
+        return key_is_homed_here(s, op->del.key, op->del.range_end);
     if (op->type != KV_OP_TXN)
         return false;
     const struct kv_txn *t = op->txn;
     bool ours = true;
     for (size_t i = 0; i < t->n_compares; i++)
-        ours = ours && key_is_ours(s, t->compares[i].key, t->compares[i].range_end);
+        ours = ours && key_is_homed_here(s, t->compares[i].key, t->compares[i].range_end);
     for (size_t i = 0; i < t->n_success; i++)
-        ours = ours && is_ours(s, &t->success[i]);
+        ours = ours && is_homed_here(s, &t->success[i]);
     for (size_t i = 0; i < t->n_failure; i++)
-        ours = ours && is_ours(s, &t->failure[i]);
+        ours = ours && is_homed_here(s, &t->failure[i]);
     return ours;
 }
 
@@ -72,9 +74,9 @@ struct region_need region_need_of_op(const struct region_state *s, const struct 
     if (!s)
         return need;
     if (op->type != KV_OP_RANGE)
-        need.kind = is_blind(s, op)  ? REGION_NEEDS_NOTHING
-                    : is_ours(s, op) ? REGION_NEEDS_HOME
-                                     : REGION_NEEDS_ALL;
+        need.kind = is_blind(s, op)        ? REGION_NEEDS_NOTHING
+                    : is_homed_here(s, op) ? REGION_NEEDS_HOME
+                                           : REGION_NEEDS_ALL;
     else if (!op->range.range_end.len && !op->range.revision &&
              !table_type(s->table, op->range.key))
         need = (struct region_need){ REGION_NEEDS_KEY, op->range.key };

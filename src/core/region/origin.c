@@ -1,11 +1,14 @@
-/* Origins end: branches are given up, a new origin begins, a region that has left drops its copies.
+/* Handles the end of an origin: abandoning a forked branch, switching to a new origin, and deleting
+ * the shared keys after this region has left.
  *
- * A dot must never mean two things. A region whose disk was set back stops writing and proposes a
- * table with a new origin. Each confirmation tells how far that region has the old one, and freezes
- * it there. The proposer then decides which branch stays, and the table tells who must rewind. */
+ * An (origin, number) pair must never identify two different records. So a region whose disk was
+ * rolled back stops writing and proposes a table with a new origin. Each region that confirms
+ * reports its last record of the old origin and accepts no more of them. The proposer then decides
+ * which branch survives, and the table lists the regions that must rewind. */
 #include "core/region/state_int.h"
 
-/* Makes everything of an origin beyond a record void. The region must then compare itself. */
+/* Voids all of an origin's entries after the given record. The region must then run a
+ * comparison. */
 static void rewind_to(struct region_state *s, uint32_t group, uint64_t origin, struct tail to,
                       enum fate fate)
 {
@@ -35,9 +38,10 @@ static void rewind_to(struct region_state *s, uint32_t group, uint64_t origin, s
     s->rewinds++;
 }
 
-/* A removed region that has less of its own stream than the others was set back, too. What it has
- * written since may stand under numbers that mean something else. */
-static void distrust_own(struct region_state *s, const struct region_ended *e, uint64_t applied)
+/* Rewinds this region's own stream if the region was removed and has less of that stream than the
+ * others. Its disk was then rolled back too, and its later writes may reuse record numbers. */
+static void rewind_own_if_rolled_back(struct region_state *s, const struct region_ended *e,
+                                      uint64_t applied)
 {
     struct tail stable = { region_vector_at(&s->groups[e->group].stable, e->origin), 0 };
     if (e->why <= REGION_END_EXPELLED && table_same_lineage(e->origin, s->table->origin) &&
@@ -46,14 +50,14 @@ static void distrust_own(struct region_state *s, const struct region_ended *e, u
         rewind_to(s, e->group, e->origin, stable, FATE_REVIEW);
 }
 
-static void settle_row(struct region_state *s, struct row row)
+static void reconcile_row_with_table(struct region_state *s, struct row row)
 {
     const struct region_table *t = state_table(s);
     const struct region_ended *e = region_ended_find(t, row.group, row.origin);
     struct tail at = { region_vector_at(&s->groups[row.group].applied, row.origin), row.chain };
     int self = region_find(t, regions_self(s->table));
     bool ahead = row.ahead.number > at.number;
-    if (!e) { /* after a split, the table that counts may never have had this origin */
+    if (!e) { /* after a split brain, the winning table may lack this origin */
         if (region_find_origin(t, row.origin) < 0 && (at.number || ahead))
             rewind_to(s, row.group, row.origin, (struct tail){ 0 }, FATE_REVIEW);
         return;
@@ -69,7 +73,7 @@ static void settle_row(struct region_state *s, struct row row)
     else if (ahead && (forked || row.ahead.number > e->last))
         rewind_to(s, row.group, row.origin, at, FATE_REVIEW);
     else
-        distrust_own(s, e, at.number);
+        rewind_own_if_rolled_back(s, e, at.number);
 }
 
 void origin_table_changed(struct region_state *s)
@@ -78,8 +82,8 @@ void origin_table_changed(struct region_state *s)
         merge_abandon(s, group);
     for (size_t i = 0, n = s->rows.n; i < n; i++)
         if (!s->rows.items[i].fate)
-            settle_row(s, s->rows.items[i]);
-    /* What this region could not write again before it lost its origin goes to review. */
+            reconcile_row_with_table(s, s->rows.items[i]);
+    /* Entries that this region did not rewrite before losing its origin become conflicts. */
     for (struct row *row = s->rows.items; row < s->rows.items + s->rows.n; row++)
         if (row->fate == FATE_REISSUE && !s->table->reissuing) {
             row->fate = FATE_REVIEW;
@@ -92,12 +96,12 @@ void origin_forked(struct region_state *s, const struct region_command *c, int64
     const struct group *g = &s->groups[c->group];
     uint64_t applied = region_vector_at(&g->applied, c->origin);
     if (c->origin == s->table->origin) {
-        /* A leader may only have been behind the member that served the peer. */
+        /* Check again: the leader may merely have lagged behind the member that served the peer. */
         if (!s->table->renewing && (c->flag || c->number > applied))
             table_freeze(s->table, REGION_END_FORKED, now_ms);
         return;
     }
-    /* This region has a branch of an ended origin that its proposer did not know of. */
+    /* This region has a branch of an ended origin that the proposer of the ending did not know. */
     if (region_ended_find(state_table(s), c->group, c->origin) &&
         c->chain == region_chain_at(s, c->group, c->origin) && s->rows.n < ROWS_MAX / 2)
         rewind_to(s, c->group, c->origin, (struct tail){ 0 }, FATE_REVIEW);
@@ -134,7 +138,8 @@ struct first_record {
     size_t n;
 };
 
-/* ORIGIN with the turns of the old origin, and the moves of homes on the branch given up. */
+/* Builds the first record of the new origin: an ORIGIN op with the home generations that the old
+ * origin held, followed by the home moves on the abandoned branch. */
 static struct first_record first_record(struct region_state *s, uint32_t group,
                                         const struct ending *end, struct arena *arena)
 {
@@ -192,7 +197,8 @@ enum err origin_renew(struct region_state *s, const struct region_command *c, in
                          &(struct region_about){ .time_ms = now_ms });
         for (size_t i = 0; i < first[group].n; i++)
             receive_home_op(s, &first[group].ops[i], mark);
-        table_must_join(s->table, group); /* it may have missed deletions that are forgotten */
+        /* It may have missed deletions whose tombstones are gone. */
+        table_must_join(s->table, group);
     }
     return ERR_OK;
 }
@@ -216,7 +222,7 @@ struct purge {
     size_t n;
 };
 
-static bool list_copy(void *context, struct span key, const struct kv_version *v)
+static bool collect_shared_key(void *context, struct span key, const struct kv_version *v)
 {
     struct purge *p = context;
     if (!span_starts(key, p->prefix) || p->n == PURGE_MAX)
@@ -234,14 +240,15 @@ bool origin_has_copies(const struct region_state *s)
     return false;
 }
 
-/* Deletes locally, without records. Users and roles stay, so that operators can still log in. */
+/* Deletes shared keys locally, without writing records. Users and roles are kept so that operators
+ * can still log in. */
 void origin_purge(struct region_state *s, int64_t now_ms, struct arena *arena)
 {
     const struct region_table *t = state_table(s);
     struct purge p = { .keys = ARENA_ARRAY(arena, struct span, PURGE_MAX) };
     for (size_t i = 0; i < t->n_rules; i++) {
         p.prefix = t->rules[i].prefix;
-        kv_scan(s->kv, p.prefix, 0, list_copy, &p);
+        kv_scan(s->kv, p.prefix, 0, collect_shared_key, &p);
         s->groups[t->rules[i].group].voids = true;
     }
     for (size_t i = 0; i < p.n; i++)

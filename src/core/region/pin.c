@@ -1,11 +1,11 @@
-/* A walk over all entries of a group as they were at one moment. */
+/* Iterates over a pinned snapshot of all entries of a group. */
 #include "core/region/state_int.h"
 
-/* A step must stay short for large entries too. A member that stops sending heartbeats while it
- * hashes them is given up as a source, and the comparison would never finish. */
+/* A step must stay short even with large entries. A member that stops sending heartbeats while it
+ * hashes them is dropped as a source, and the comparison would never finish. */
 enum {
-    PIN_STEP = 4096,       /* entries that one step looks at */
-    PIN_ENTRY_BYTES = 256, /* an entry counts once more for each this many bytes */
+    PIN_STEP = 4096,       /* entries visited per step */
+    PIN_ENTRY_BYTES = 256, /* an entry costs one more for every this many bytes */
 };
 
 struct region_pin *pin_open(struct region_state *s, uint32_t group)

@@ -1,19 +1,19 @@
-/* The rounds of a request with GLOBAL_QUORUM. Both compare chain hashes too, because a disk that
- * was set back has other records under the same numbers. */
+/* Runs the rounds of a GLOBAL_QUORUM request. Both rounds compare chain hashes as well as record
+ * numbers, because a rolled-back disk has different records under the same numbers. */
 #include "core/region/quorum.h"
 #include "core/region/sync_int.h"
 
 enum {
-    SILENT_MS = 3000,               /* no vote is expected of a region that is silent for longer */
-    BEHIND_MS = 10,                 /* that a blind write's clock may be behind a majority's */
-    PASSED_MS = 2 * BEHIND_MS,      /* the rest is for errors in measuring clocks */
-    OLD_MS = REGION_FRESH_MS + 100, /* the rest is for clocks that tick at different rates */
+    SILENT_MS = 3000,      /* a region that is silent for longer is not expected to vote */
+    CLOCK_LAG_MAX_MS = 10, /* how far a blind write's clock may lag behind the majority's */
+    CLOCK_MARGIN_MS = 2 * CLOCK_LAG_MAX_MS, /* includes a margin for clock measurement error */
+    LINGER_MAX_MS = REGION_FRESH_MS + 100,  /* includes a margin for clock drift */
 };
 
 enum phase { BEGINS, CATCHES_UP, RUNS, CONFIRMS, FAILED };
 
 struct ballot {
-    uint64_t line; /* on which it was asked in this round */
+    uint64_t line; /* id of the connection on which this round's poll was sent */
     struct span heads;
     bool answered, counts;
 };
@@ -26,27 +26,28 @@ struct region_quorum {
     struct region_need need;
     uint8_t request[REGION_REQUEST_BYTES];
     enum phase phase;
-    bool has_request, has_run, early; /* early: it runs before it has caught up */
-    bool keeps_answer;                /* it catches up after it has run */
+    bool has_request, has_run, early; /* early: the request runs without catching up first */
+    bool keeps_answer; /* the request catches up after it ran, and is not run again */
     uint64_t id, epoch, turns;
     int64_t deadline_ms;
-    int64_t least_stamp_ms; /* of a blind write that runs early */
-    /* What a majority is to have, the newest stamp in it, and since when a majority has it. */
+    int64_t least_stamp_ms; /* lowest acceptable timestamp for a blind write that runs early */
+    /* The positions that a majority must reach, their newest timestamp, and when it reached
+     * them. */
     struct span heads;
     int64_t newest_ms, reached_ms;
-    struct ballot ballots[REGIONS_MAX]; /* by place in the table of that epoch */
+    struct ballot ballots[REGIONS_MAX]; /* indexed by position in this epoch's table */
 };
 
 /* ---- heads: origin, number and chain hash of the last record of each stream ---- */
 
-static void head_put(struct buf *out, uint64_t origin, struct tail tail)
+static void head_write(struct buf *out, uint64_t origin, struct tail tail)
 {
     buf_u64(out, origin);
     buf_varint(out, tail.number);
     buf_u64(out, tail.chain);
 }
 
-static bool head_take(struct take *in, uint64_t *origin, struct tail *tail)
+static bool head_read(struct take *in, uint64_t *origin, struct tail *tail)
 {
     if (!in->rest.len)
         return false;
@@ -56,11 +57,11 @@ static bool head_take(struct take *in, uint64_t *origin, struct tail *tail)
     return !in->bad;
 }
 
-static void own_heads(const struct region_state *s, uint32_t group, struct buf *out)
+static void write_own_heads(const struct region_state *s, uint32_t group, struct buf *out)
 {
     const struct region_vector *v = region_applied(s, group);
     for (const struct region_dot *d = v->items; d < v->items + v->n; d++)
-        head_put(
+        head_write(
             out, d->origin,
             (struct tail){ .number = d->number, .chain = region_chain_at(s, group, d->origin) });
 }
@@ -69,20 +70,20 @@ static bool has_heads(const struct region_sync *y, uint32_t group, struct span h
 {
     struct take in = { .rest = heads };
     struct tail tail;
-    for (uint64_t origin; head_take(&in, &origin, &tail);)
+    for (uint64_t origin; head_read(&in, &origin, &tail);)
         if (region_vector_at(region_applied(*y->state, group), origin) < tail.number ||
             sync_differs(y, group, origin, tail))
             return false;
     return !in.bad;
 }
 
-/* Both are by origin, and of one branch. */
+/* True if heads has reached wanted. Both must be sorted by origin and be on the same branch. */
 static bool heads_cover(struct span heads, struct span wanted)
 {
     struct take has = { .rest = heads }, wants = { .rest = wanted };
     struct tail tail, own = { 0 };
-    for (uint64_t origin, at = 0; head_take(&wants, &origin, &tail);) {
-        while (at < origin && head_take(&has, &at, &own))
+    for (uint64_t origin, at = 0; head_read(&wants, &origin, &tail);) {
+        while (at < origin && head_read(&has, &at, &own))
             continue;
         if (at != origin || own.number < tail.number)
             return false;
@@ -104,7 +105,7 @@ bool region_quorum_vote(const struct region_sync *y, struct span to, const struc
     if (!may_vote(s, p->group) || state_table(s)->epoch != p->epoch ||
         !region_in_group(state_table(s), to, p->group) || !has_heads(y, p->group, p->heads))
         return false;
-    own_heads(s, p->group, out);
+    write_own_heads(s, p->group, out);
     return true;
 }
 
@@ -148,7 +149,7 @@ void region_quorum_voted(struct region_quorum *q, struct span from, uint64_t id,
     q->ballots[place].heads = arena_copy(&q->arena, heads);
 }
 
-/* The other regions of the group, by their places; NULL for the rest. */
+/* Returns the peer at a table index, or NULL if it is this region or outside the group. */
 static const struct peer *voter_at(const struct region_quorum *q, size_t place)
 {
     const struct region_table *t = state_table(*q->y->state);
@@ -159,16 +160,16 @@ static const struct peer *voter_at(const struct region_quorum *q, size_t place)
                : NULL;
 }
 
-/* Whether the answer may rest on a key that has a home. */
-static bool minds_homes(const struct region_quorum *q)
+/* True if the response may depend on a key that has a home region. */
+static bool depends_on_home(const struct region_quorum *q)
 {
     if (q->need.kind == REGION_NEEDS_KEY)
         return region_place((*q->y->state)->table, q->need.key).kind == REGION_HOME;
     return q->need.kind != REGION_NEEDS_NOTHING;
 }
 
-/* Rises whenever a home of the group moves. */
-static uint64_t turns_of(const struct region_state *s, uint32_t group)
+/* Returns the sum of the group's home generations, which increases whenever a home moves. */
+static uint64_t sum_home_generations(const struct region_state *s, uint32_t group)
 {
     const struct region_table *t = state_table(s);
     uint64_t sum = 0;
@@ -177,12 +178,13 @@ static uint64_t turns_of(const struct region_state *s, uint32_t group)
     return sum;
 }
 
+/* Returns true if the region's vote counts. Polls it again if it has reconnected. */
 static bool counts(struct region_quorum *q, struct ballot *b, struct span name)
 {
     uint64_t line = b->answered || b->counts ? 0 : q->voters.line(q->voters.context, name);
     if (b->answered && !b->counts)
         b->counts =
-            (q->phase == CONFIRMS && !minds_homes(q)) || has_heads(q->y, q->group, b->heads);
+            (q->phase == CONFIRMS && !depends_on_home(q)) || has_heads(q->y, q->group, b->heads);
     if (line && line != b->line) {
         b->line = line;
         q->voters.poll(q->voters.context, name,
@@ -191,10 +193,10 @@ static bool counts(struct region_quorum *q, struct ballot *b, struct span name)
     return b->counts;
 }
 
-/* Numbers of regions, this one included. */
+/* Counts of regions, including this region. */
 struct tally {
     size_t all, heard, votes;
-    size_t passed; /* votes of regions whose clocks have passed the newest stamp */
+    size_t passed; /* votes from regions whose clocks have passed the newest timestamp */
 };
 
 static struct tally tally(struct region_quorum *q, int64_t now_ms)
@@ -215,14 +217,16 @@ static struct tally tally(struct region_quorum *q, int64_t now_ms)
         n.all++;
         n.heard += now_ms - p->heard_ms <= SILENT_MS;
         n.votes += votes;
-        n.passed += votes && p->timed && now_ms + p->clock_base_ms >= q->newest_ms + PASSED_MS;
+        n.passed +=
+            votes && p->timed && now_ms + p->clock_base_ms >= q->newest_ms + CLOCK_MARGIN_MS;
     }
     return n;
 }
 
-/* ---- before it runs ---- */
+/* ---- before the request runs ---- */
 
-/* Until all regions know that this one has taken a home, the old home may have written there. */
+/* True if this region took over a home and not all regions know yet. Until they do, the old home
+ * may have accepted writes. */
 static bool has_new_home(const struct region_state *s, uint32_t group)
 {
     const struct regions *r = s->table;
@@ -249,7 +253,7 @@ static bool may_run_early(struct region_quorum *q, struct region_moment at)
         if (!p || !q->voters.line(q->voters.context, t->regions[i].name) ||
             !sync_peer_fresh(q->y, p, q->group, at.now_ms - REGION_FRESH_MS))
             continue;
-        int64_t least_ms = at.now_ms + p->clock_base_ms - BEHIND_MS;
+        int64_t least_ms = at.now_ms + p->clock_base_ms - CLOCK_LAG_MAX_MS;
         if (blind && stamp_ms < least_ms)
             continue;
         good++;
@@ -259,12 +263,12 @@ static bool may_run_early(struct region_quorum *q, struct region_moment at)
     return good > all / 2;
 }
 
-static enum region_quorum_step run(struct region_quorum *q, bool early)
+static enum region_quorum_step begin_run(struct region_quorum *q, bool early)
 {
     q->phase = RUNS;
     q->early = early;
     q->has_run = true;
-    q->turns = turns_of(*q->y->state, q->group);
+    q->turns = sum_home_generations(*q->y->state, q->group);
     return REGION_QUORUM_RUN;
 }
 
@@ -273,11 +277,12 @@ bool region_quorum_early(const struct region_quorum *q)
     return q->early;
 }
 
-/* ---- after it has run ---- */
+/* ---- after the request has run ---- */
 
-/* An entry stands for those that it has replaced. A key without one was never written, or all
- * regions have its deletion. */
-static bool rests_on_entry(struct region_quorum *q, struct buf *heads)
+/* For a read of one key, writes only that entry's position as the heads to confirm. An entry
+ * supersedes those it replaced. A key without an entry was never written, or all regions have its
+ * deletion. */
+static bool write_single_key_head(struct region_quorum *q, struct buf *heads)
 {
     const struct region_state *s = *q->y->state;
     if (q->need.kind != REGION_NEEDS_KEY)
@@ -287,61 +292,64 @@ static bool rests_on_entry(struct region_quorum *q, struct buf *heads)
     if (e.there && (e.fate || !sync_chain(q->y, q->group, e.origin, e.number, &tail.chain)))
         return false;
     if (e.there)
-        head_put(heads, e.origin, tail);
+        head_write(heads, e.origin, tail);
     q->newest_ms = region_hlc_ms(e.hlc);
     return true;
 }
 
-static void confirm(struct region_quorum *q, int64_t now_ms)
+static void begin_confirm_round(struct region_quorum *q, int64_t now_ms)
 {
     const struct region_state *s = *q->y->state;
     struct buf heads;
     buf_open(&heads, q->y->alloc);
     q->newest_ms = region_hlc_ms(region_last_hlc(s));
-    if (!rests_on_entry(q, &heads))
-        own_heads(s, q->group, &heads);
+    if (!write_single_key_head(q, &heads))
+        write_own_heads(s, q->group, &heads);
     q->heads = arena_take(&q->arena, &heads);
     for (struct ballot *b = q->ballots; b < q->ballots + REGIONS_MAX; b++)
         *b = (struct ballot){ .counts = b->counts && heads_cover(b->heads, q->heads) };
     begin_round(q, CONFIRMS, now_ms);
 }
 
-/* A member's vote for a new record speaks for its whole region, whose log has it behind all that
- * was committed before. So only a run that wrote a record makes up for the first round. */
+/* A member's vote for a new record holds for its whole region, because that region's log has the
+ * record after everything committed earlier. So only a run that wrote a record can replace the
+ * first round. */
 void region_quorum_ran(struct region_quorum *q, bool whole, int64_t now_ms)
 {
     const struct region_state *s = *q->y->state;
     bool blind = q->need.kind == REGION_NEEDS_NOTHING;
-    if (!whole || !may_vote(s, q->group)) { /* the heads do not tell what is here */
+    if (!whole || !may_vote(s, q->group)) { /* the heads do not describe the local data */
         q->phase = FAILED;
     } else if (q->early && !region_request_revision(s, q->request)) {
         q->keeps_answer = !blind;
         begin_round(q, CATCHES_UP, now_ms);
-    } else if (q->early && s->clock_ms < q->least_stamp_ms) { /* the leader's clock went back */
+    } else if (q->early && s->clock_ms < q->least_stamp_ms) {
+        /* The leader's clock went backwards. */
         q->phase = FAILED;
     } else {
-        confirm(q, now_ms);
+        begin_confirm_round(q, now_ms);
     }
 }
 
-static enum region_quorum_step failed(struct region_quorum *q)
+static enum region_quorum_step fail_request(struct region_quorum *q)
 {
     q->phase = FAILED;
     return q->has_run ? REGION_QUORUM_UNKNOWN : REGION_QUORUM_UNREACHABLE;
 }
 
-static enum region_quorum_step confirming(struct region_quorum *q, struct region_moment at)
+static enum region_quorum_step step_confirm_round(struct region_quorum *q, struct region_moment at)
 {
     struct tally n = tally(q, at.now_ms);
     if (n.votes <= n.all / 2 || !has_heads(q->y, q->group, q->heads))
         return REGION_QUORUM_WAIT;
-    if (minds_homes(q) && q->turns != turns_of(*q->y->state, q->group))
-        return failed(q);
+    if (depends_on_home(q) && q->turns != sum_home_generations(*q->y->state, q->group))
+        return fail_request(q);
     if (!q->reached_ms)
         q->reached_ms = at.now_ms;
-    bool passed = n.passed > n.all / 2 && at.wall_ms >= q->newest_ms + PASSED_MS;
-    return passed || n.votes == n.all || at.now_ms - q->reached_ms > OLD_MS ? REGION_QUORUM_DONE
-                                                                            : REGION_QUORUM_LINGER;
+    bool passed = n.passed > n.all / 2 && at.wall_ms >= q->newest_ms + CLOCK_MARGIN_MS;
+    return passed || n.votes == n.all || at.now_ms - q->reached_ms > LINGER_MAX_MS
+               ? REGION_QUORUM_DONE
+               : REGION_QUORUM_LINGER;
 }
 
 enum region_quorum_step region_quorum_step(struct region_quorum *q, struct region_moment at)
@@ -349,21 +357,21 @@ enum region_quorum_step region_quorum_step(struct region_quorum *q, struct regio
     if (q->phase == RUNS)
         return REGION_QUORUM_WAIT;
     if (q->phase == FAILED || at.now_ms >= q->deadline_ms)
-        return failed(q);
+        return fail_request(q);
     if (!may_vote(*q->y->state, q->group))
         return REGION_QUORUM_WAIT;
     q->y->now_ms = at.now_ms;
     sync_peers_follow_table(q->y);
     if (q->phase == BEGINS && may_run_early(q, at))
-        return run(q, true);
+        return begin_run(q, true);
     if (q->phase == CONFIRMS)
-        return confirming(q, at);
+        return step_confirm_round(q, at);
     q->phase = CATCHES_UP;
     struct tally n = tally(q, at.now_ms);
     if (n.votes <= n.all / 2)
-        return n.heard > n.all / 2 ? REGION_QUORUM_WAIT : failed(q);
+        return n.heard > n.all / 2 ? REGION_QUORUM_WAIT : fail_request(q);
     if (!q->keeps_answer)
-        return run(q, false);
-    confirm(q, at.now_ms);
-    return confirming(q, at);
+        return begin_run(q, false);
+    begin_confirm_round(q, at.now_ms);
+    return step_confirm_round(q, at);
 }

@@ -1,5 +1,5 @@
-/* A record of another region is applied: once, in order, and after all that its writer had seen.
- * No rights, quotas or schemas are asked, so applying cannot fail. */
+/* Applies the records of other regions: exactly once, in order, and after everything that the
+ * writer had seen. Permissions, quotas and schemas are not checked, so applying cannot fail. */
 #include "core/region/relay.h"
 #include "core/region/state_int.h"
 
@@ -23,7 +23,7 @@ enum region_outcome region_judge(const struct region_state *s, uint32_t group, u
         return REGION_CHAIN;
     if (r->unknown)
         return REGION_KIND;
-    /* The records before it may have come by a comparison, without all that they depend on. */
+    /* Earlier records may have arrived through a comparison, without all of their dependencies. */
     return state_covers(s, group, &r->deps) && state_covers(s, group, region_seen(s, group, origin))
                ? REGION_APPLIED
                : REGION_DEPS;
@@ -58,7 +58,8 @@ enum region_admission region_admit(const struct region_state *s, const struct re
     return outcome == REGION_APPLIED ? REGION_PROPOSE : REGION_RESUBSCRIBE;
 }
 
-/* A record from before the end of a forked origin may mean the branch that was given up. */
+/* True if the writer of op had seen the local entry. A record written before a forked origin ended
+ * may refer to the abandoned branch, so it proves nothing beyond the common record. */
 static bool had_seen(const struct region_state *s, uint32_t group, const struct entry *op,
                      const struct region_record *r, const struct entry *here)
 {
@@ -83,7 +84,7 @@ static void receive_entry(struct region_state *s, uint32_t group, const struct e
             conflict_add(s, group, &here, op, NULL);
         return;
     }
-    /* An entry that came ahead, by a comparison, may have been written after this op. */
+    /* An entry that a comparison delivered early may have been written after this op. */
     bool came_ahead = !entry_covered(&here, &s->groups[group].applied) &&
                       op->number <= state_row(s, group, op->origin)->ahead.number;
     if (order < 0 && !came_ahead)

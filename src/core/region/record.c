@@ -1,8 +1,9 @@
+/* Encodes and decodes replication records, and computes chain hashes (docs/formats/region.md). */
 #include "base/check.h"
 #include "base/siphash.h"
 #include "core/region/codec.h"
 
-enum { TYPES = 5, NAME_MAX = 63 }; /* of values (enum kv_type); of a region */
+enum { TYPES = 5, NAME_MAX = 63 }; /* number of value types (enum kv_type); longest region name */
 
 enum { MARK_AHEAD = 1 };
 
@@ -43,12 +44,12 @@ static void write_body(const struct region_op *op, struct buf *out)
     case REGION_OP_ORIGIN:
         write_origin(op, out);
         break;
-    default: /* HAND and HOME, too */
+    default: /* HAND, HOME and unknown kinds */
         buf_span(out, op->body);
     }
 }
 
-/* The body's length stands before it, and is known behind it. */
+/* The length precedes the body, but is known only after the body has been written. */
 static void write_op(const struct region_op *op, struct buf *out)
 {
     uint8_t head[10];
@@ -112,8 +113,8 @@ bool region_take_sized(struct span *in, struct span *out)
     return region_take_varint(in, &len) && len <= in->len && span_take(in, (size_t)len, out);
 }
 
-/* A count of versions, which has to leave room for more. */
-static bool take_count(struct span *in, int64_t *out)
+/* Reads a version count, which must be small enough to keep growing without overflow. */
+static bool read_version_count(struct span *in, int64_t *out)
 {
     uint64_t v = 0;
     bool ok = region_take_varint(in, &v) && v > 0 && v <= INT64_MAX / 4;
@@ -121,7 +122,7 @@ static bool take_count(struct span *in, int64_t *out)
     return ok;
 }
 
-static bool take_name(struct span *in, struct span *out)
+static bool read_region_name(struct span *in, struct span *out)
 {
     return region_take_sized(in, out) && out->len > 0 && out->len <= NAME_MAX;
 }
@@ -129,15 +130,15 @@ static bool take_name(struct span *in, struct span *out)
 static bool read_put(struct span *in, struct region_op *op)
 {
     return region_take_sized(in, &op->put.key) && op->put.key.len && span_u8(in, &op->put.type) &&
-           op->put.type < TYPES && take_count(in, &op->put.number) &&
-           take_count(in, &op->put.version) && op->put.number >= op->put.version &&
+           op->put.type < TYPES && read_version_count(in, &op->put.number) &&
+           read_version_count(in, &op->put.version) && op->put.number >= op->put.version &&
            region_take_sized(in, &op->put.value);
 }
 
 static bool read_origin(struct span *in, struct arena *arena, struct region_op *op)
 {
     uint64_t n;
-    if (!take_name(in, &op->origin.region) || !span_u64(in, &op->origin.old) ||
+    if (!read_region_name(in, &op->origin.region) || !span_u64(in, &op->origin.old) ||
         !region_take_varint(in, &op->origin.common) || !span_u64(in, &op->origin.chain) ||
         !region_take_varint(in, &n) || n > in->len / 2)
         return false;
@@ -150,7 +151,7 @@ static bool read_origin(struct span *in, struct arena *arena, struct region_op *
     return true;
 }
 
-/* Of the kinds that are known here the whole body has to be. */
+/* A known op must consume its whole body; an unknown op is kept as bytes. */
 static bool read_op(struct span *in, struct arena *arena, struct region_op *op)
 {
     struct span body;
@@ -173,7 +174,7 @@ static bool read_op(struct span *in, struct arena *arena, struct region_op *op)
     case REGION_OP_ORIGIN:
         ok = read_origin(&body, arena, op);
         break;
-    default: /* HAND and HOME, too */
+    default: /* HAND, HOME and unknown kinds */
         op->body = body;
         body.len = 0;
     }

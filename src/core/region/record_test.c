@@ -1,9 +1,10 @@
+/* Tests SipHash, the record encoding and version vectors. */
 #include "base/prng.h"
 #include "base/siphash.h"
 #include "base/test.h"
 #include "core/region/region.h"
 
-/* As OpenSSL 3 answers for these: openssl mac -macopt hexkey:000102...0f -macopt size:8 SIPHASH */
+/* The hashes are from OpenSSL 3: openssl mac -macopt hexkey:000102...0f -macopt size:8 SIPHASH */
 TEST(siphash_as_others_have_it)
 {
     static const struct {
@@ -49,7 +50,7 @@ static struct region_record all_kinds(struct region_op *ops)
                                    .n_ops = n };
 }
 
-/* These bytes are in logs, in outboxes and in other regions: they never change. */
+/* Logs, outboxes and other regions hold records in this encoding, so it must never change. */
 static const char golden[] =
     "ac020201000068e5cf8b0102070000000000000003090000000000000001ffffffffffffffff03616e6e1030"
     "31323334353637383961626364656608010d0673686f702f6102040102333002070673686f702f6203050361"
@@ -94,7 +95,7 @@ TEST(region_record_bytes_stay)
     EXPECT(heap.used == 0);
 }
 
-/* Whatever is taken has one form, so that equal records have equal chains. */
+/* Every accepted record has exactly one encoding, so that equal records have equal chain hashes. */
 TEST(region_record_has_one_form)
 {
     struct alloc heap;

@@ -1,11 +1,11 @@
-/* region: what confman regions tell each other, and how each of them judges it.
+/* region: the data that regions exchange, and the rules by which each region applies it.
  *
- * A region is one cluster with a log of its own. What it writes to the keys of a group becomes a
- * stream of records, numbered without gaps under the region's origin. Every other region applies
- * each record once, in order, and after all that its writer had seen. Equal vectors mean equal
- * data.
+ * A region is a cluster with its own log. Its writes to the keys of a group become a stream of
+ * records, numbered without gaps under the region's origin (its writer id). Every other region
+ * applies each record exactly once, in order, and after everything that the writer had seen. Equal
+ * version vectors imply equal data.
  *
- * The bytes are for ever: docs/formats/region.md. Pure and deterministic. */
+ * The encodings are permanent: see docs/formats/region.md. Pure and deterministic. */
 #pragma once
 #include <stdbool.h>
 #include <stdint.h>
@@ -15,36 +15,37 @@
 #include "base/err.h"
 #include "base/span.h"
 
-/* ---- dots and vectors ---- */
+/* ---- dots and version vectors ---- */
 
-/* A record's place: the number in its origin's stream, from 1. */
+/* Identifies a record by its origin and its sequence number in that stream, starting at 1. */
 struct region_dot {
     uint64_t origin, number;
 };
 
-/* For each origin of a group the last number that counts; without those at 0. By origin. */
+/* A version vector: the last record number of each origin, sorted by origin, without zeros. */
 struct region_vector {
     struct region_dot *items;
-    size_t n, cap; /* cap 0: the items are an arena's */
+    size_t n, cap; /* cap is 0 if the items belong to an arena */
 };
 
-enum { REGION_VECTOR_MAX = 4096 }; /* origins in one */
+enum { REGION_VECTOR_MAX = 4096 }; /* origins per vector */
 
-uint64_t region_vector_at(const struct region_vector *v, uint64_t origin); /* 0: not there */
-/* Number 0 takes it out. For vectors that were zeroed or made by this function. */
+uint64_t region_vector_at(const struct region_vector *v, uint64_t origin); /* 0 if absent */
+/* Number 0 removes the origin. The vector must have been zeroed or built by this function. */
 void region_vector_set(struct region_vector *v, struct alloc *alloc, uint64_t origin,
                        uint64_t number);
 void region_vector_close(struct region_vector *v, struct alloc *alloc);
-/* Whether a has come as far as b everywhere. */
+/* True if a is at least b for every origin. */
 bool region_vector_covers(const struct region_vector *a, const struct region_vector *b);
-/* A count, then origin and number of each. Refused are origins out of order and numbers of 0. */
+/* The encoding is a count, then each origin and number. Decoding rejects unsorted origins and
+ * zeros. */
 void region_vector_encode(const struct region_vector *v, struct buf *out);
 bool region_vector_decode(struct span *in, struct arena *arena, struct region_vector *out);
 
-/* ---- the hybrid clock ---- */
+/* ---- the hybrid logical clock (HLC) ---- */
 
-/* Milliseconds since 1970, shifted by 16 bits, and a counter below: orders what was written at the
- * same time in two regions, and nothing else. */
+/* An HLC is milliseconds since 1970, shifted left by 16 bits, plus a counter. It is used only to
+ * order concurrent writes of two regions. */
 enum { REGION_HLC_BITS = 16 };
 
 static inline uint64_t region_hlc(int64_t ms)
@@ -64,11 +65,11 @@ enum region_op_kind {
     REGION_OP_DELETE = 2,
     REGION_OP_USER = 3,
     REGION_OP_ROLE = 4,
-    REGION_OP_HAND = 5,   /* the home gives a prefix away, and writes there no more */
-    REGION_OP_HOME = 6,   /* the writer is the home of a prefix from here on */
-    REGION_OP_ORIGIN = 7, /* the writer goes on under this origin instead of another one */
+    REGION_OP_HAND = 5,   /* the home hands a prefix over and stops writing to it */
+    REGION_OP_HOME = 6,   /* the writer is the home of a prefix from now on */
+    REGION_OP_ORIGIN = 7, /* the writer continues under this origin instead of an old one */
     REGION_OP_KINDS,
-    REGION_OP_PART = 16, /* of a typed value; its name begins with the key */
+    REGION_OP_PART = 16, /* a part of a CRDT value; its name begins with the key */
 };
 
 enum {
@@ -76,194 +77,200 @@ enum {
     REGION_REQUEST_BYTES = 16,
     /* A record is one command in the receiver's log, so it must stay below COMMAND_BYTES_MAX. */
     REGION_RECORD_BYTES_MAX = (30 << 20) - 1024,
-    /* The limit for its operations. The rest is left for the author and the vectors. */
+    /* The limit for a record's operations. The rest is reserved for the author and the vectors. */
     REGION_OPS_BYTES_MAX = 29 << 20,
 };
 
-struct region_held { /* a prefix whose home the writer is, and how often that had moved */
+struct region_held { /* a prefix whose home is the writer, and the home's generation */
     struct span prefix;
     uint64_t turn;
 };
 
-/* What a transaction made of one key, or of something else that regions share. */
+/* One operation of a record: a transaction's final change to a key or other shared object. */
 struct region_op {
-    uint8_t kind; /* enum region_op_kind, or one that only newer releases know */
+    uint8_t kind; /* enum region_op_kind, or a kind from a newer release */
     union {
         struct {
             struct span key;
             uint8_t type;            /* enum kv_type */
-            int64_t number, version; /* as REST counts versions (kv_number), and as etcd does */
+            int64_t number, version; /* version in REST (kv_number), and in etcd */
             struct span value;
-        } put; /* PUT; DELETE has the key alone */
+        } put; /* PUT; DELETE uses only the key */
         struct {
             struct span name;
-            struct span all; /* as core/auth writes it; nothing: it is gone */
+            struct span all; /* as exported by core/auth; empty if deleted */
         } auth;              /* USER, ROLE, PART */
         struct {
-            struct span region;          /* the writer's name */
-            uint64_t old, common, chain; /* chain: after the common record */
+            struct span region;          /* the writer's region name */
+            uint64_t old, common, chain; /* chain: the hash after the common record */
             const struct region_held *homes;
             size_t n_homes;
         } origin;         /* ORIGIN */
-        struct span body; /* HAND, HOME: as table.h has it; of an unknown kind */
+        struct span body; /* HAND and HOME (see table.h), and unknown kinds */
     };
 };
 
-/* One transaction of one region, as all regions of the group get it. */
+/* One transaction of one region, in the form that is replicated to the group's other regions. */
 struct region_record {
-    uint64_t number; /* from 1 */
-    uint64_t epoch;  /* of the region table that the writer had */
+    uint64_t number; /* sequence number, starting at 1 */
+    uint64_t epoch;  /* epoch of the writer's region table */
     uint64_t hlc;
-    struct region_vector deps; /* what the writer has seen since its record before */
-    /* Written during a comparison: deps name all that its writer may have read, and this is what
-     * it had certainly seen. */
+    struct region_vector deps; /* changes in the writer's vector since its previous record */
+    /* True if written during a comparison. Then deps names everything that the writer may have
+     * read, and `applied` is what it had certainly seen. */
     bool ahead;
     struct region_vector applied;
-    int64_t time_ms; /* as people see it */
+    int64_t time_ms; /* wall-clock time shown to users */
     struct span author;
-    struct span request; /* the client's id of it, 16 bytes, or nothing */
+    struct span request; /* the client's 16-byte request id, or empty */
     const struct region_op *ops;
     size_t n_ops;
-    uint8_t unknown; /* the first kind that this release does not know; 0: none */
+    uint8_t unknown; /* the first op kind unknown to this release, or 0 */
 };
 
 void region_record_encode(const struct region_record *r, struct buf *out);
-/* Spans point into the bytes, arrays stand in the arena. Only what region_record_encode would write
- * again byte for byte is taken, else ERR_CORRUPT; unknown kinds are no error. */
+/* Spans point into `bytes`; arrays are allocated in the arena. Returns ERR_CORRUPT unless
+ * region_record_encode would reproduce the input byte for byte. Unknown op kinds are not an
+ * error. */
 enum err region_record_decode(struct span bytes, struct arena *arena,
                               struct region_record *out) MUST_CHECK;
 
-/* What stands for a stream up to a record, which has these bytes: equal chains, equal streams. The
- * chain before the first record is 0. */
+/* Extends a stream's chain hash by one encoded record. Equal chain hashes imply equal streams. The
+ * hash before the first record is 0. */
 uint64_t region_chain(uint64_t before, struct span record);
 
-/* ---- the state of a machine whose region shares keys ---- */
+/* ---- the replication state of a state machine ---- */
 
 struct kv_version;
-struct regions; /* table.h */
+struct regions; /* see table.h */
 struct region_state;
 
-/* What is applied of each origin of the group, this region's own among them. NULL as state: the
- * machine has no table; then this is empty, as for a group that is not known. */
+/* Returns the last applied record of each origin in the group, including this region's own. The
+ * vector is empty if the group is unknown or s is NULL (the machine has no region table). */
 const struct region_vector *region_applied(const struct region_state *s, uint32_t group);
-/* What every region of the group has: deletions up to there are forgotten. */
+/* Returns the records that every region of the group has. Tombstones up to there can be dropped. */
 const struct region_vector *region_stable(const struct region_state *s, uint32_t group);
-/* The chain hash of the last record that is applied of an origin; 0: none is. */
+/* Returns the chain hash of the origin's last applied record, or 0 if none is applied. */
 uint64_t region_chain_at(const struct region_state *s, uint32_t group, uint64_t origin);
-/* What the writer of that record had seen, without its own records. */
+/* Returns what the origin had seen of other origins when it wrote its last applied record. */
 const struct region_vector *region_seen(const struct region_state *s, uint32_t group,
                                         uint64_t origin);
 uint64_t region_last_hlc(const struct region_state *s);
-size_t region_tombstones(const struct region_state *s); /* that are kept in memory */
+size_t region_tombstones(const struct region_state *s); /* number kept in memory */
 
-/* A record that the last command applied, written here or elsewhere. */
+/* A record that the last command applied, whether written in this region or another. */
 struct region_written {
     uint32_t group;
-    uint64_t origin, number, chain; /* chain: before it */
+    uint64_t origin, number, chain; /* chain: the hash before this record */
     struct span bytes;
 };
-/* All of them, in order; valid until the next command. */
+/* Returns the last command's records in order. They are valid until the next command. */
 const struct region_written *region_records(const struct region_state *s, size_t *n);
 
-/* What became of a record that came from elsewhere. Only APPLIED changes anything. */
+/* The result of applying another region's record. Only REGION_APPLIED changes the state. */
 enum region_outcome {
     REGION_APPLIED,
-    REGION_KNOWN, /* it was applied before */
-    REGION_GAP,   /* the one before it is missing */
-    REGION_DEPS,  /* something that its writer had seen is missing */
-    REGION_EPOCH, /* its writer had a newer table */
-    REGION_KIND,  /* a newer release wrote it: this one cannot go on with that stream */
-    REGION_CHAIN, /* it follows on another record than the one that is applied here */
-    REGION_ENDED, /* its origin writes no more, or is none of the group's */
-    REGION_OWN,   /* it is of this region, which does not have it: its disk was set back */
-    REGION_BUSY,  /* this region is comparing itself or taking a new origin */
+    REGION_KNOWN, /* the record was already applied */
+    REGION_GAP,   /* the previous record is missing */
+    REGION_DEPS,  /* a record that the writer had seen is missing */
+    REGION_EPOCH, /* the writer had a newer region table */
+    REGION_KIND,  /* the record has an op from a newer release; the stream stops */
+    REGION_CHAIN, /* the record's chain hash does not match the applied stream */
+    REGION_ENDED, /* the record's origin has ended or is not in the group */
+    REGION_OWN,   /* this region lacks its own record: its disk was rolled back */
+    REGION_BUSY,  /* this region is in a comparison or is switching to a new origin */
     REGION_OUTCOMES
 };
 
-/* What applying the record would answer now. */
+/* Returns the outcome that applying the record would have now, without applying it. */
 enum region_outcome region_judge(const struct region_state *s, uint32_t group, uint64_t origin,
                                  uint64_t chain, const struct region_record *r);
-/* A dependency as it counts: numbers beyond the end of an origin count as its end. */
+/* Returns the record number that satisfies a dependency, capped at the end of an ended origin. */
 uint64_t region_needed(const struct region_state *s, uint32_t group, struct region_dot dep);
-/* How many records that the vector names are lost for good. */
+/* Returns how many of the records that the vector names are permanently lost. */
 uint64_t region_lost(const struct region_state *s, uint32_t group, const struct region_vector *v);
 
-/* How long a record with this stamp must stay out of the log; 0: it may go in. */
+/* A record may be timestamped this far in the future. region_hold_ms returns how long a record must
+ * wait before it may enter the log, or 0. */
 enum { REGION_AHEAD_MS = 2000 };
 int64_t region_hold_ms(const struct region_state *s, uint64_t hlc, int64_t wall_ms);
 
-/* Rises when a vector moves other than by a record: a comparison has ended, or a branch was given
- * up. Outboxes and subscriptions must then be set to region_applied and region_chain_at. */
+/* Returns a counter that increases when a vector changes other than by a record: a comparison
+ * ended, or a branch was abandoned. Outboxes and subscriptions must then be reset to region_applied
+ * and region_chain_at. */
 uint64_t region_jumps(const struct region_state *s);
-/* Whether the group's keys differ from what its vector says, because it is catching up. */
+/* True while the group is catching up, so that its keys may not match its version vector. */
 bool region_comparing(const struct region_state *s, uint32_t group);
-/* The highest revision that a compaction may name now; INT64_MAX: any. Entries that a comparison
- * has brought become void if their source is lost, and their keys then need the values before. For
- * who proposes, not for applying: members may differ in it. */
+/* Returns the highest revision that may be compacted now, or INT64_MAX for no limit. Entries from a
+ * comparison become void if their source is lost, and their keys then need the previous values. Use
+ * it when proposing, not when applying: members may disagree on it. */
 int64_t region_compaction_limit(const struct region_state *s);
-/* Users that the last command deleted or gave another password, on another region's behalf. */
+/* Returns the users that another region's change, in the last command, deleted or gave a new
+ * password. */
 const struct span *region_logged_out(const struct region_state *s, size_t *n);
 
-struct region_counts { /* since this state was opened or loaded */
+struct region_counts { /* counted since this state was opened or loaded */
     uint64_t conflicts, repaired;
 };
 struct region_counts region_counts(const struct region_state *s);
 
-/* The revision that a write with this request id took here; 0: none is remembered. */
+/* Request ids are remembered within these limits. region_request_revision returns the local
+ * revision of the write with the given id, or 0 if the id is unknown. */
 enum { REGION_REQUEST_MS = 600000, REGION_REQUESTS_MAX = 100000 };
 int64_t region_request_revision(const struct region_state *s, const uint8_t *id);
 
 /* ---- entries ---- */
 
-/* The entry that a key has: two entries of one key are ordered by turn, hlc, origin, number. */
+/* A key's current entry. Entries of one key are ordered by home generation, hlc, origin, number. */
 struct region_entry {
-    uint64_t hlc, origin, number; /* number 0: there is none */
+    uint64_t hlc, origin, number; /* number is 0 if the key has no entry */
     bool tombstone;
-    const struct kv_version *version; /* NULL: a tombstone, or none */
+    const struct kv_version *version; /* NULL for a tombstone or no entry */
 };
 struct region_entry region_entry(const struct region_state *s, struct span key);
 struct region_entry region_entry_of(const struct region_state *s, const struct kv_version *v);
 
-/* What the name of an entry is the name of. Stored: append, never renumber. */
+/* The namespace of an entry's name. Stored: append, never renumber. */
 enum region_space { REGION_KEY, REGION_USER, REGION_ROLE, REGION_PART, REGION_SPACES };
-struct span region_part_key(struct span name); /* the typed key that a part belongs to */
+struct span region_part_key(struct span name); /* Returns the key that a CRDT part belongs to. */
 size_t region_part_count(const struct region_state *s, struct span key);
 
 /* ---- conflicts: local keys below confman/conflict/, oldest first ---- */
 
 struct region_writer {
-    uint64_t hlc, origin, number; /* all 0 for a winner: the key has no entry */
+    uint64_t hlc, origin, number; /* all 0 in a winner if the key has no entry */
     int64_t time_ms;
     struct span region, author;
     bool deleted; /* the write was a deletion */
 };
 struct region_conflict {
     struct span key;
-    uint8_t space; /* enum region_space; users and roles come without a value */
+    uint8_t space; /* enum region_space; users and roles have no value */
     uint32_t group;
     struct span why; /* "concurrent", "moved", "expelled", "repair" */
     struct region_writer lost, won;
     uint8_t type;      /* enum kv_type */
-    struct span value; /* that lost */
+    struct span value; /* the losing value */
 };
-/* Reads the value of such a key. Spans point into it or into the arena. ERR_CORRUPT. */
+/* Decodes the value of a conflict key. Spans point into it or the arena. May return ERR_CORRUPT. */
 enum err region_conflict_decode(struct span bytes, struct arena *arena,
                                 struct region_conflict *out) MUST_CHECK;
 
 /* ---- where a request may write: machine_region_verdict ---- */
 
-/* Whether the key lies below a prefix that another region has proposed to share. */
+/* True if the key is below a prefix that another region has proposed to share. */
 bool region_key_arriving(const struct region_state *s, struct span key);
 
 struct region_verdict {
-    /* ERR_REGION_ELSEWHERE: every key has the same other home, so it can be forwarded. Else
-     * ERR_REGION_MIXED, _MOVING, _ABSENT, _JOINING, _DRAINED, _LEASE, _MANY, _RECORD_SIZE. */
+    /* ERR_REGION_ELSEWHERE if all keys have the same remote home, so that the request can be
+     * forwarded. Other errors: ERR_REGION_MIXED, _MOVING, _ABSENT, _JOINING, _DRAINED, _LEASE,
+     * _MANY, _RECORD_SIZE. */
     enum err err;
-    uint32_t group;                    /* that it writes; 0: local keys only */
-    struct span key, home;             /* the first shared key; home "": it is replicated */
-    struct span other_key, other_home; /* MIXED: a key that does not go with it */
-    size_t deletions;                  /* of shared keys, at most */
-    size_t ops;   /* of its record, at most; without those of puts to typed keys */
-    size_t bytes; /* an upper bound on the encoded size of those operations */
-    bool typed;   /* such a key is among them */
+    uint32_t group;                    /* the group written to; 0 if all keys are local */
+    struct span key, home;             /* the first shared key; home is empty if it is replicated */
+    struct span other_key, other_home; /* ERR_REGION_MIXED: a key incompatible with `key` */
+    size_t deletions;                  /* upper bound on deleted shared keys */
+    size_t ops;   /* upper bound on the record's ops, excluding puts to CRDT keys */
+    size_t bytes; /* upper bound on the encoded size of those ops */
+    bool typed;   /* true if the request writes a CRDT key */
 };

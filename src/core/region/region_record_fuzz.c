@@ -1,4 +1,4 @@
-/* Any bytes as a record: refused or taken, and what is taken is written again as it was. */
+/* Fuzzes the record decoder. Any input that it accepts must encode to the same bytes again. */
 #include "base/check.h"
 #include "core/region/region.h"
 

@@ -1,5 +1,5 @@
-/* The leader writes entries again, one record each: those that are older than their rule, and those
- * of a branch that was given up. It walks the group until a whole pass finds none. */
+/* The leader rewrites entries, one record each: entries that existed before their prefix was
+ * shared, and entries of an abandoned branch. It scans the group until a full pass finds none. */
 #include "core/region/sync_int.h"
 
 void reissue_stop(struct region_sync *y)
@@ -16,7 +16,7 @@ static void reissue(struct region_sync *y, uint8_t space, struct span key)
         y, (struct region_command){ .kind = REGION_DO_REISSUE, .number = space, .bytes = key });
 }
 
-static bool visit(void *context, const struct entry *e)
+static bool visit_entry(void *context, const struct entry *e)
 {
     struct region_sync *y = context;
     const struct regions *t = (*y->state)->table;
@@ -27,21 +27,21 @@ static bool visit(void *context, const struct entry *e)
     return y->pending < REGION_SYNC_WINDOW - REGION_GROUPS_MAX - 1;
 }
 
-/* True: the group has nothing left to write again. */
-static bool pass(struct region_sync *y, uint32_t group)
+/* Continues the scan. Returns true once the group has nothing left to rewrite. */
+static bool scan_group(struct region_sync *y, uint32_t group)
 {
     if (!y->reissuing) {
         y->reissuing = pin_open(*y->state, group);
         y->reissued = 0;
     }
-    if (pin_step(y->reissuing, visit, y))
+    if (pin_step(y->reissuing, visit_entry, y))
         return false;
     region_pin_close(y->reissuing);
     y->reissuing = NULL;
     return y->reissued == 0;
 }
 
-static void found_auth(struct region_sync *y)
+static void reissue_users_and_roles(struct region_sync *y)
 {
     const struct region_state *s = *y->state;
     struct auth_names names;
@@ -56,10 +56,10 @@ static void found_auth(struct region_sync *y)
     arena_close(&arena);
 }
 
-static bool after_renewal(struct region_sync *y, const struct region_state *s)
+static bool reissue_abandoned_branch(struct region_sync *y, const struct region_state *s)
 {
     for (; y->reissue_group <= REGION_GROUPS_MAX; y->reissue_group++)
-        if (state_member(s, y->reissue_group) && !pass(y, y->reissue_group))
+        if (state_member(s, y->reissue_group) && !scan_group(y, y->reissue_group))
             return true;
     sync_propose(y,
                  (struct region_command){ .kind = REGION_DO_RESUME, .origin = s->table->origin });
@@ -74,15 +74,15 @@ bool reissue_step(struct region_sync *y)
         reissue_stop(y);
     y->reissue_version = s->table->version;
     if (s->table->reissuing)
-        return after_renewal(y, s);
+        return reissue_abandoned_branch(y, s);
     if (!regions_due(s->table, &move))
         return false;
     uint32_t group = table_rule(s->table, move.prefix)->group;
     if (move.kind == REGION_MOVE_TAKE && region_comparing(s, group))
         return false;
     if (move.kind == REGION_MOVE_OPEN && !y->reissuing && span_equal(move.prefix, REGION_OWN_RULE))
-        found_auth(y);
-    if (y->pending || (move.kind == REGION_MOVE_OPEN && !pass(y, group)))
+        reissue_users_and_roles(y);
+    if (y->pending || (move.kind == REGION_MOVE_OPEN && !scan_group(y, group)))
         return true;
     region_move_encode(&move, sync_bytes(y));
     sync_propose(y, (struct region_command){ .kind = REGION_DO_MOVE, .bytes = buf_all(&y->bytes) });

@@ -1,12 +1,13 @@
+/* Chooses the region from which the leader receives a stream; see relay.h. */
 #include "core/region/relay.h"
 
 enum {
-    RELAY_AFTER_MS = 1000, /* of waiting for records that a third region has */
-    RELAY_MS = 3000,       /* then the stream stays there at least so long */
-    AGAIN_MS = 1000,       /* after a source could not continue */
+    RELAY_AFTER_MS = 1000, /* wait this long for records that a third region already has */
+    RELAY_MS = 3000,       /* minimum time to stay with that third region */
+    RETRY_MS = 1000,       /* delay after a source could not continue the stream */
 };
 
-static int usable_named(const struct region_choice *c, struct span name)
+static int find_usable_offer(const struct region_choice *c, struct span name)
 {
     for (int i = 0; i < c->n; i++)
         if (c->offers[i].usable && span_equal(c->offers[i].name, name))
@@ -14,7 +15,7 @@ static int usable_named(const struct region_choice *c, struct span name)
     return -1;
 }
 
-static int preferred(const struct region_choice *c)
+static int preferred_source(const struct region_choice *c)
 {
     for (const char *at = c->hubs; *at;) {
         struct span name = span_of(at, 0);
@@ -23,15 +24,15 @@ static int preferred(const struct region_choice *c)
         at += *at != 0;
         if (span_equal(name, c->self))
             break;
-        int hub = usable_named(c, name);
+        int hub = find_usable_offer(c, name);
         if (hub >= 0 && c->offers[hub].heard)
             return hub;
     }
-    return usable_named(c, c->writer);
+    return find_usable_offer(c, c->writer);
 }
 
-/* Apart from the present source, the region that has most of what has not arrived. */
-static int furthest(const struct region_choice *c, int source)
+/* Returns the region, other than the current source, that has the most of the missing records. */
+static int furthest_source(const struct region_choice *c, int source)
 {
     uint64_t most = c->received;
     int best = -1;
@@ -52,7 +53,7 @@ static int choose(struct region_relay *r, const struct region_choice *c, int64_t
         return -1;
     if (now_ms < r->stay_ms)
         return source;
-    int first = preferred(c), other = furthest(c, source);
+    int first = preferred_source(c), other = furthest_source(c, source);
     if (other < 0 || c->busy)
         r->wanting_ms = 0;
     else if (!r->wanting_ms)
@@ -79,5 +80,5 @@ void region_relay_arrived(struct region_relay *r)
 
 void region_relay_gone(struct region_relay *r, int64_t now_ms)
 {
-    *r = (struct region_relay){ .stay_ms = now_ms + AGAIN_MS };
+    *r = (struct region_relay){ .stay_ms = now_ms + RETRY_MS };
 }

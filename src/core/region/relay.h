@@ -1,40 +1,43 @@
-/* relay: from which region a leader takes a stream, and when it proposes a record of it. Pure.
+/* relay: chooses the region that a leader receives a stream from, and when to propose a record.
+ * Pure.
  *
- * A stream comes from the first hub that answers, else from the region that writes it. A hub takes
- * it only from hubs before it in the list, so hubs never wait for each other. When a third region
- * has had more of it for a second, it comes from there for a while. */
+ * A stream comes from the first hub that responds, or else from the region that writes it. A hub
+ * receives only from hubs before it in the list, so hubs never wait for each other. If a third
+ * region has been ahead on the stream for a second, the stream comes from that region for a
+ * while. */
 #pragma once
 #include <stdbool.h>
 #include <stdint.h>
 #include "base/span.h"
 #include "core/region/region.h"
 
-/* Another region, as a source of one stream. */
+/* Another region as a candidate source for one stream. */
 struct region_offer {
     struct span name;
-    uint64_t has; /* the last record, as it has told */
-    bool usable;  /* it is connected, and its records may be taken */
+    uint64_t has; /* the last record number that the region has reported */
+    bool usable;  /* the region is connected, and its records may be accepted */
     bool heard;
 };
 
 struct region_choice {
-    const char *hubs;         /* names between commas or blanks */
-    struct span self, writer; /* writer "": the origin has ended */
+    const char *hubs;         /* region names, separated by commas or spaces */
+    struct span self, writer; /* writer is empty if the origin has ended */
     const struct region_offer *offers;
-    int n, source;           /* source: the present one among the offers; -1: none */
-    uint64_t received, last; /* last: where an ended origin stops */
-    bool busy;               /* records wait here, or are arriving */
+    int n, source;           /* source: index of the current source in offers, or -1 */
+    uint64_t received, last; /* last: the final record number of an ended origin */
+    bool busy;               /* records are queued here or are arriving */
 };
 
-/* One for each stream; zeroed at first. */
+/* The source selection state of one stream. Starts zeroed. */
 struct region_relay {
     int64_t wanting_ms, stay_ms;
 };
 
-/* Call every 100 ms. The offer to take the stream from; -1: none. */
+/* Call every 100 ms. Returns the index of the offer to receive the stream from, or -1. */
 int region_relay_choose(struct region_relay *r, const struct region_choice *c, int64_t now_ms);
-void region_relay_arrived(struct region_relay *r);              /* records have come */
-void region_relay_gone(struct region_relay *r, int64_t now_ms); /* the source cannot continue */
+void region_relay_arrived(struct region_relay *r); /* Call when records have arrived. */
+/* Call when the source cannot continue the stream. */
+void region_relay_gone(struct region_relay *r, int64_t now_ms);
 
 /* ---- proposing a received record ---- */
 
@@ -53,10 +56,10 @@ struct region_arrival {
 enum region_admission {
     REGION_PROPOSE,
     REGION_WAIT,         /* for other records, or for a comparison or table change to finish */
-    REGION_WAIT_RELEASE, /* it has an operation that this release does not know */
-    REGION_WAIT_EPOCH,   /* its writer had a newer region table */
-    REGION_WAIT_CLOCK,   /* its timestamp is too far ahead of the local clock */
-    REGION_RESUBSCRIBE,  /* it does not continue the applied stream */
+    REGION_WAIT_RELEASE, /* the record has an op that this release does not know */
+    REGION_WAIT_EPOCH,   /* the record's writer had a newer region table */
+    REGION_WAIT_CLOCK,   /* the record's timestamp is too far ahead of the local clock */
+    REGION_RESUBSCRIBE,  /* the record does not continue the applied stream */
 };
 
 /* Except for REGION_WAIT_CLOCK, this never holds back a record that region_judge would apply.

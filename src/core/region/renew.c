@@ -1,8 +1,8 @@
-/* The leader's part in taking a new origin: noticing that it is needed, and deciding where the old
- * one ends. origin.c has the commands. */
+/* The leader's side of switching to a new origin: it detects that a switch is needed and decides
+ * where the old origin ends. origin.c executes the resulting commands. */
 #include "core/region/sync_int.h"
 
-static bool detect_own(struct region_sync *y, struct peer_group *g, uint32_t group)
+static bool detect_own_fork(struct region_sync *y, struct peer_group *g, uint32_t group)
 {
     const struct region_state *s = *y->state;
     uint64_t own = s->table->origin, has = 0;
@@ -31,7 +31,7 @@ bool renew_detect(struct region_sync *y)
             struct peer *p = y->peers.items[i];
             uint32_t group = t->groups[j].id;
             if (p->groups[group].told && state_member(s, group) &&
-                detect_own(y, &p->groups[group], group))
+                detect_own_fork(y, &p->groups[group], group))
                 return true;
         }
     for (const struct region_ended *e = t->ended; e < t->ended + t->n_ended; e++) {
@@ -48,7 +48,7 @@ bool renew_detect(struct region_sync *y)
     return false;
 }
 
-/* ---- which branch stays ---- */
+/* ---- choosing the surviving branch ---- */
 
 static struct tail own_tail(const struct region_sync *y, uint32_t group)
 {
@@ -63,7 +63,7 @@ static bool on_our_branch(const struct region_sync *y, const struct report *r)
            !sync_differs(y, r->group, (*y->state)->table->origin, r->tail);
 }
 
-static const struct report *furthest(const struct region_sync *y, uint32_t group, bool ours)
+static const struct report *furthest_report(const struct region_sync *y, uint32_t group, bool ours)
 {
     const struct regions *t = (*y->state)->table;
     const struct report *best = NULL;
@@ -76,15 +76,15 @@ static const struct report *furthest(const struct region_sync *y, uint32_t group
     return best;
 }
 
-/* The other branch stays, because only this region can write its own again. */
+/* If there is another branch, it survives, because only this region can rewrite its own branch. */
 static void begin_group(struct region_sync *y, struct bisection *b)
 {
     const struct regions *t = (*y->state)->table;
-    const struct report *other = furthest(y, b->group, false);
+    const struct report *other = furthest_report(y, b->group, false);
     struct tail mine = own_tail(y, b->group), *last = &b->endings[b->group].last;
     *last = other ? other->tail : mine;
     if (!other && t->renewing == REGION_END_RESTAMPED) {
-        const struct report *taken = furthest(y, b->group, true);
+        const struct report *taken = furthest_report(y, b->group, true);
         *last = taken ? taken->tail : (struct tail){ 0 };
     }
     b->high = last->number < mine.number ? last->number : mine.number;
@@ -111,17 +111,18 @@ static void end_group(struct region_sync *y, struct bisection *b)
     b->begun = false;
 }
 
-/* The first probe is the highest number, since a region that wrote nothing new agrees there. */
-static uint64_t probe(const struct bisection *b, uint64_t serial)
+/* Probes the highest number first, because a region that wrote nothing new agrees there. */
+static uint64_t next_probe(const struct bisection *b, uint64_t serial)
 {
     return serial == 1 ? b->high : b->low + (b->high - b->low + 1) / 2;
 }
 
-/* Where a chain is no longer kept, writing too much again is the smaller harm. */
-static void narrow(struct region_sync *y, struct bisection *b)
+/* Narrows the search by one reply. If a chain hash is no longer stored, rewriting too many records
+ * is the lesser harm. */
+static void narrow_bisection(struct region_sync *y, struct bisection *b)
 {
     const struct region_state *s = *y->state;
-    uint64_t number = probe(b, y->exchange.serial), theirs = take_id(&y->exchange.in), ours;
+    uint64_t number = next_probe(b, y->exchange.serial), theirs = take_id(&y->exchange.in), ours;
     bool same = s->table->renewing == REGION_END_RESTORED ||
                 number <= region_vector_at(&s->groups[b->group].stable, s->table->origin);
     if (sync_chain(y, b->group, s->table->origin, number, &ours) && theirs)
@@ -139,7 +140,7 @@ static void bisect(struct region_sync *y, struct bisection *b)
         if (!b->begun)
             begin_group(y, b);
         if (x->answered == MESSAGE_CHAIN)
-            narrow(y, b);
+            narrow_bisection(y, b);
         if (b->low == b->high) {
             end_group(y, b);
             continue;
@@ -149,7 +150,7 @@ static void bisect(struct region_sync *y, struct bisection *b)
         struct buf *q = sync_question(y, MESSAGE_CHAIN);
         buf_u8(q, (uint8_t)b->group);
         buf_u64(q, (*y->state)->table->origin);
-        buf_varint(q, probe(b, x->serial));
+        buf_varint(q, next_probe(b, x->serial));
         sync_send(y);
         return;
     }

@@ -1,28 +1,28 @@
-/* The answering side of a comparison (compare.c). All that it sends is of one pinned moment. */
+/* The source side of a comparison (see compare.c). All replies come from one pinned snapshot. */
 #include "core/region/sync_int.h"
 
 enum {
-    IDLE_MS = 60000, /* without a question, before the pin is given up */
-    PAST_MAX = 1000, /* kept versions of one key that travel with it */
+    IDLE_MS = 60000, /* the pin is released after this long without a request */
+    PAST_MAX = 1000, /* the most older versions that are sent with a key */
     PAST_BYTES_MAX = 16 << 20,
 };
 
 struct region_source {
     struct region_sync *sync;
     struct region_name region;
-    uint64_t id, serial; /* of the question at hand */
-    uint8_t kind;        /* of its answer; 0: there is none */
+    uint64_t id, serial; /* identify the current request */
+    uint8_t kind;        /* kind of the pending reply, or 0 */
     struct buf body;
 
-    struct region_pin *pin; /* NULL: no comparison is open */
+    struct region_pin *pin; /* NULL if no comparison is open */
     struct arena arena;
     struct region_vector theirs;
     bool repair;
     int64_t opened_ms, asked_ms;
     unsigned bits;
-    uint64_t *digests; /* theirs XOR ours: 0 where a bucket is equal */
-    struct map hashes; /* theirs that were not found here so far */
-    size_t lacks_at;   /* slot of hashes */
+    uint64_t *digests; /* the peer's XOR ours; 0 if the bucket is equal */
+    struct map hashes; /* the peer's hashes that have not been found here yet */
+    size_t lacks_at;   /* the next slot of `hashes` to send */
     const struct kv_version **past;
 };
 
@@ -57,34 +57,34 @@ void region_source_close(struct region_source *x)
     mem_free(x->sync->alloc, x, sizeof(*x));
 }
 
-/* ---- questions: each function answers whether it could be taken ---- */
+/* ---- requests: each handler returns false to refuse ---- */
 
-/* Data stays within the list of its group. */
-static bool may_ask(const struct region_source *x, uint32_t group)
+/* Only regions of the group may read its data (data residency). */
+static bool peer_may_read(const struct region_source *x, uint32_t group)
 {
     const struct region_state *s = *x->sync->state;
     return state_member(s, group) && region_in_group(state_table(s), name_of(&x->region), group);
 }
 
-static bool ask_chain(struct region_source *x, struct take *in)
+static bool handle_chain(struct region_source *x, struct take *in)
 {
     uint32_t group = take_byte(in, REGION_GROUPS_MAX);
     uint64_t origin = take_id(in), number = take_number(in), chain;
-    if (!take_over(in) || !may_ask(x, group))
+    if (!take_over(in) || !peer_may_read(x, group))
         return false;
     sync_chain(x->sync, group, origin, number, &chain);
     buf_u64(&x->body, chain);
     return true;
 }
 
-static bool ask_open(struct region_source *x, struct take *in)
+static bool handle_open(struct region_source *x, struct take *in)
 {
     struct region_state *s = *x->sync->state;
     uint32_t group = take_byte(in, REGION_GROUPS_MAX);
     struct heads theirs;
     x->repair = take_byte(in, 1);
     bool trusted = take_byte(in, 1);
-    if (in->bad || !may_ask(x, group) ||
+    if (in->bad || !peer_may_read(x, group) ||
         !(sync_is_source(s, group) || (trusted && !s->table->renewing)))
         return false;
     x->pin = pin_open(s, group);
@@ -105,7 +105,7 @@ static bool ask_open(struct region_source *x, struct take *in)
     return true;
 }
 
-static bool ask_digests(struct region_source *x, struct take *in)
+static bool handle_digests(struct region_source *x, struct take *in)
 {
     if (x->digests && (x->bits || x->serial > 3))
         return false;
@@ -119,14 +119,14 @@ static bool ask_digests(struct region_source *x, struct take *in)
     return true;
 }
 
-static bool ask_hashes(struct region_source *x, struct take *in)
+static bool handle_hashes(struct region_source *x, struct take *in)
 {
     while (in->rest.len >= sizeof(uint64_t) && x->hashes.n < HASHES_MAX)
         map_set(&x->hashes, take_id(in), x);
     return take_over(in);
 }
 
-static bool ask_lacks(struct region_source *x)
+static bool handle_lacks(struct region_source *x)
 {
     for (; x->lacks_at < x->hashes.cap && x->body.len < x->sync->set.answer_bytes; x->lacks_at++)
         if (x->hashes.slots[x->lacks_at].value)
@@ -135,21 +135,21 @@ static bool ask_lacks(struct region_source *x)
     return true;
 }
 
-static bool take_question(struct region_source *x, struct take *in)
+static bool handle_request(struct region_source *x, struct take *in)
 {
     switch (x->kind) {
     case MESSAGE_CHAIN:
-        return ask_chain(x, in);
+        return handle_chain(x, in);
     case MESSAGE_OPEN:
-        return ask_open(x, in);
+        return handle_open(x, in);
     case MESSAGE_DIGESTS:
-        return x->pin && ask_digests(x, in);
+        return x->pin && handle_digests(x, in);
     case MESSAGE_HASHES:
-        return x->digests && ask_hashes(x, in);
+        return x->digests && handle_hashes(x, in);
     case MESSAGE_ENTRIES:
         return x->digests != NULL;
     case MESSAGE_LACKS:
-        return x->digests && ask_lacks(x);
+        return x->digests && handle_lacks(x);
     default:
         return false;
     }
@@ -174,11 +174,11 @@ void region_source_ask(struct region_source *x, struct span question, int64_t no
     x->kind = kind;
     x->asked_ms = now_ms;
     buf_reset(&x->body);
-    if (in.bad || !take_question(x, &in))
+    if (in.bad || !handle_request(x, &in))
         refuse(x);
 }
 
-/* ---- walks ---- */
+/* ---- scanning the snapshot ---- */
 
 static bool visit_digest(void *context, const struct entry *e)
 {
@@ -190,9 +190,10 @@ static bool visit_digest(void *context, const struct entry *e)
     return true;
 }
 
-/* A rollback must work after the home has moved, so kept versions travel first. Deletions and
- * versions older than the rule have no stamp: they get one just below that of the next version. */
-static void send_past(struct region_source *x, const struct entry *newest)
+/* Sends a key's older versions first, so that rollback still works after the home moves. Deletions
+ * and versions from before the prefix was shared have no stamp; they get one just below the next
+ * version's. */
+static void send_older_versions(struct region_source *x, const struct entry *newest)
 {
     const struct region_state *s = x->pin->state;
     VEC(struct entry) past = { 0 };
@@ -225,7 +226,8 @@ static void send_past(struct region_source *x, const struct entry *newest)
     VEC_CLOSE(&past, s->alloc);
 }
 
-/* A region that has both writes has found the conflict itself, and may have resolved it. */
+/* True if the peer lacks one of the two writes. A region that has both has found the conflict
+ * itself, and may have resolved it. */
 static bool conflict_missing(struct region_source *x, const struct entry *e)
 {
     struct region_conflict c;
@@ -239,14 +241,14 @@ static bool conflict_missing(struct region_source *x, const struct entry *e)
     return missing;
 }
 
-static bool missing_there(struct region_source *x, const struct entry *e)
+static bool peer_lacks_entry(struct region_source *x, const struct entry *e)
 {
     /* A conflict holds its key twice, encoded, so it can be too large for the other region's log.
      * It then stays in this region's list only. */
     if (entry_is_conflict(e))
         return !x->repair && e->value.len <= REGION_OPS_BYTES_MAX && conflict_missing(x, e);
     if (!compare_hashed(e))
-        return true; /* a tombstone: older writes may still come from third regions */
+        return true; /* a tombstone: older writes may still arrive from third regions */
     uint64_t hash = compare_hash(x->id, e);
     return x->digests[compare_bucket(hash, x->bits)] && !map_remove(&x->hashes, hash);
 }
@@ -254,15 +256,15 @@ static bool missing_there(struct region_source *x, const struct entry *e)
 static bool visit_entry(void *context, const struct entry *e)
 {
     struct region_source *x = context;
-    /* What a void entry has replaced is unknown here, so the other region must keep what it has. */
+    /* We do not know what a void entry overwrote, so the peer must keep its own entry. */
     if (e->fate && !entry_is_conflict(e)) {
         entry_encode(&(struct entry){ .key = e->key, .space = e->space }, &x->body);
         return x->body.len < x->sync->set.answer_bytes;
     }
-    if (!missing_there(x, e))
+    if (!peer_lacks_entry(x, e))
         return true;
     if (!x->repair && e->space == REGION_KEY && keys_keep_history(e->key))
-        send_past(x, e);
+        send_older_versions(x, e);
     entry_encode(e, &x->body);
     return x->body.len < x->sync->set.answer_bytes;
 }

@@ -1,4 +1,5 @@
-/* A region's state: its life, its rows, request ids, and what others may ask of it. */
+/* The replication state of a region: opening and closing, stream rows, request ids and
+ * accessors. */
 #include "base/hash.h"
 #include "core/region/state_int.h"
 
@@ -88,7 +89,8 @@ uint32_t state_row_add(struct region_state *s, uint32_t group, uint64_t origin)
     const struct row *row = state_row(s, group, origin);
     if (row)
         return (uint32_t)(row - s->rows.items);
-    CHECK(s->rows.n < ROWS_MAX); /* the table bounds origins, and origin_forked the branches */
+    /* The table limits the number of origins, and origin_forked limits the branches. */
+    CHECK(s->rows.n < ROWS_MAX);
     VEC_PUSH(&s->groups[group].rows, s->alloc, (uint32_t)s->rows.n);
     VEC_PUSH(&s->rows, s->alloc, ((struct row){ .origin = origin, .group = group }));
     return (uint32_t)s->rows.n - 1;
@@ -184,7 +186,7 @@ int64_t region_request_revision(const struct region_state *s, const uint8_t *id)
     return m && !memcmp(m->id, id, REGION_REQUEST_BYTES) ? m->revision : 0;
 }
 
-/* ---- questions ---- */
+/* ---- accessors ---- */
 
 static const struct region_vector empty;
 

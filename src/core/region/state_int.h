@@ -11,50 +11,53 @@ enum {
     NUMBER_BITS = 48,
     ROW_BITS = 16,
     ROWS_MAX = 1 << ROW_BITS,
-    AUTH_GROUP = 1, /* users and roles travel in it */
-    AUTH_LIST = 0,  /* and stand in the list of this group, which no table has */
+    AUTH_GROUP = 1, /* the group that replicates users and roles */
+    AUTH_LIST = 0,  /* index of the list that holds them; no real group has this id */
 };
 
-/* An entry is void when its record was given up. It is still read by clients, but counts as absent
- * between regions, until something replaces it. Stored: append, never renumber. */
+/* An entry is void if its record is on an abandoned branch. Clients can still read it, but
+ * replication treats it as absent until it is replaced. Its fate says what happens to it next.
+ * Stored: append, never renumber. */
 enum fate {
     FATE_VALID,
-    FATE_DROP,      /* its writer writes it again */
-    FATE_REVIEW,    /* it becomes a conflict */
-    FATE_REISSUE,   /* this region writes it again */
-    FATE_UNSTAMPED, /* it is older than its rule; no row has this fate */
+    FATE_DROP,      /* void; the region that wrote the entry will rewrite it */
+    FATE_REVIEW,    /* void; the entry becomes a conflict */
+    FATE_REISSUE,   /* void; this region will rewrite the entry */
+    FATE_UNSTAMPED, /* written before its prefix was shared; never the fate of a row */
 };
 
-/* One stream of one group; stamps name it by its index. When a branch is given up, its row gets a
- * fate and the stream goes on in a new row: so equal numbers of the two branches stay apart. */
+/* One stream of one group; stamps refer to it by index. When a branch is abandoned, its row gets a
+ * fate and the stream continues in a new row, which keeps equal numbers of the two branches
+ * apart. */
 struct row {
     uint64_t origin, chain;
     struct region_vector seen;
-    struct tail ahead; /* the furthest that a comparison has brought entries from */
-    uint64_t cut;      /* entries beyond it have the fate */
+    struct tail ahead; /* the furthest record from which a comparison has delivered entries */
+    uint64_t cut;      /* `fate` applies to entries after this record number */
     uint32_t group;
     uint8_t fate;
 };
 
-/* An entry that the store does not hold: a tombstone, a user, a role, or a part (typed.h). */
+/* An entry that the key-value store does not hold: a tombstone, user, role or CRDT part
+ * (typed.h). */
 struct extra {
     struct tree_node node;
-    struct extra *prev, *next; /* in its group, oldest first */
+    struct extra *prev, *next; /* the group's list, oldest first */
     struct kv_stamp stamp;
-    uint64_t since, until; /* ticks; until 0: it stands */
+    uint64_t since, until; /* region_state.tick when added and removed; until is 0 while live */
     int64_t time_ms;
-    uint32_t key_len, author_len, value_len; /* value_len 0: a tombstone */
+    uint32_t key_len, author_len, value_len; /* value_len is 0 for a tombstone */
     uint8_t space, list;
     uint8_t bytes[];
 };
 
 struct group {
     struct region_vector applied, stable;
-    VEC(uint32_t) rows; /* those without a fate */
+    VEC(uint32_t) rows; /* indexes of the rows that are not abandoned */
     struct extra *first, *last;
-    bool unswept; /* stable may cover tombstones that still stand */
-    bool voids;   /* some entries may be void: this region is no source for others */
-    /* The comparison under way. */
+    bool unswept; /* some live tombstones may be stable and ready to drop */
+    bool voids;   /* some entries may be void, so this region cannot be a comparison source */
+    /* The comparison in progress. */
     uint64_t comparison, entries;
     struct buf heads;
     struct region_vector theirs;
@@ -72,11 +75,11 @@ struct region_state {
     struct auth *auth;
     struct regions *table;
     VEC(struct row) rows;
-    struct group groups[REGION_GROUPS_MAX + 1]; /* by id */
+    struct group groups[REGION_GROUPS_MAX + 1]; /* indexed by group id */
     uint64_t last_hlc, cluster, jumps, rewinds;
     int64_t clock_ms;
-    struct tree extras; /* those that stand, by space and key */
-    struct tree parts;  /* but live parts stand here, by their typed key */
+    struct tree extras; /* live extras, ordered by space and key */
+    struct tree parts;  /* live CRDT parts are here instead, ordered by their key */
     size_t tombstones;
     struct map memos;
     struct request_memo *memo_first, *memo_last;
@@ -84,37 +87,43 @@ struct region_state {
     /* Not replicated. */
     uint64_t tick;
     VEC(struct region_pin *) pins;
-    VEC(struct extra *) ended; /* kept for the pins */
+    VEC(struct extra *) ended; /* removed extras that pins may still visit */
     struct region_counts counts;
-    int64_t settled_revision; /* before the comparisons that are not settled; 0: not known */
+    int64_t settled_revision; /* revision before the unsettled comparisons began; 0 if unknown */
 
-    /* Of the command at work. */
+    /* State of the command that is being applied. */
     struct arena out;
     struct buf scratch;
     VEC(struct region_written) written;
     VEC(struct span) logged_out;
-    uint32_t writing; /* group */
+    uint32_t writing; /* the group being written to */
     struct kv_stamp stamp;
     struct typed *plans;
-    struct span stale; /* a typed key whose view is behind its parts */
+    struct span stale; /* a CRDT key whose stored value must be recomputed from its parts */
     bool began;
 };
 
 /* ---- state.c ---- */
 
-struct row *state_row(const struct region_state *s, uint32_t group, uint64_t origin); /* NULL */
-uint32_t state_row_add(struct region_state *s, uint32_t group, uint64_t origin); /* or finds it */
+/* Returns the stream's current row, or NULL. */
+struct row *state_row(const struct region_state *s, uint32_t group, uint64_t origin);
+/* Returns the index of the stream's row, adding the row if needed. */
+uint32_t state_row_add(struct region_state *s, uint32_t group, uint64_t origin);
+/* True if this region is in the group. */
 bool state_member(const struct region_state *s, uint32_t group);
-/* Whether all of it is applied here, as far as it can ever be. */
+/* True if all records that v names are applied here, except those that are permanently lost. */
 bool state_covers(const struct region_state *s, uint32_t group, const struct region_vector *v);
-bool state_busy(const struct region_state *s, uint32_t group);  /* records have to wait */
-bool state_ahead(const struct region_state *s, uint32_t group); /* of its own vector */
+/* True if incoming records have to wait. */
+bool state_busy(const struct region_state *s, uint32_t group);
+/* True if a comparison has delivered entries beyond the applied vector. */
+bool state_ahead(const struct region_state *s, uint32_t group);
 void state_raise_stable(struct region_state *s, uint32_t group, const struct region_vector *v);
-void state_begin(struct region_state *s, int64_t time_ms, struct span author); /* once a command */
+/* Begins a store transaction, unless this command already has one. */
+void state_begin(struct region_state *s, int64_t time_ms, struct span author);
 void state_remember(struct region_state *s, struct span id, int64_t revision, int64_t at_ms);
 void state_forget_requests(struct region_state *s, int64_t before_ms);
 void vector_copy(struct region_vector *to, struct alloc *alloc, const struct region_vector *from);
-void vector_take(struct take *in, struct region_vector *out); /* into its arena */
+void vector_take(struct take *in, struct region_vector *out); /* allocates in in->arena */
 
 static inline const struct region_table *state_table(const struct region_state *s)
 {
@@ -125,17 +134,17 @@ static inline const struct region_table *state_table(const struct region_state *
 
 enum there { THERE_NOTHING, THERE_VALUE, THERE_DELETED };
 
-/* An entry, here or in another region. */
+/* The value or tombstone of a key, user, role or CRDT part, from this region or another. */
 struct entry {
     struct span key;
     uint8_t space, there;
-    bool past;    /* a kept version: the source has replaced it */
-    uint8_t fate; /* here; it does not travel */
+    bool past;    /* an older version that the source has since overwritten */
+    uint8_t fate; /* enum fate; local only, not encoded */
     uint64_t hlc, origin, number;
     int64_t time_ms;
     struct span author;
     uint8_t type;
-    int64_t count, version; /* as kv_number, and as etcd counts */
+    int64_t count, version; /* version in REST (kv_number), and in etcd */
     struct span value;
 };
 
@@ -149,6 +158,7 @@ static inline bool entry_of_auth(const struct entry *e)
     return e->space == REGION_USER || e->space == REGION_ROLE;
 }
 
+/* True if e is a value or tombstone that is neither void nor unstamped. */
 static inline bool entry_counts(const struct entry *e)
 {
     return e->there && !e->fate;
@@ -159,11 +169,12 @@ void entry_take(struct take *in, struct entry *out);
 struct entry entry_of_version(const struct region_state *s, const struct kv_version *v);
 struct entry entry_of_extra(const struct region_state *s, const struct extra *x);
 struct entry entry_find(const struct region_state *s, uint8_t space, struct span key);
-uint32_t entry_group(const struct region_state *s, const struct entry *e); /* 0: it is local */
+/* 0 if the key is local. */
+uint32_t entry_group(const struct region_state *s, const struct entry *e);
 uint64_t entry_turn(const struct region_state *s, const struct entry *e);
 int entry_compare(const struct region_state *s, const struct entry *a, const struct entry *b);
 struct kv_stamp entry_stamp(struct region_state *s, uint32_t group, const struct entry *e);
-/* Makes it the key's entry; THERE_NOTHING removes the one that is there. */
+/* Stores e as its key's entry. THERE_NOTHING removes the existing entry. */
 void entry_store(struct region_state *s, uint32_t group, const struct entry *e);
 
 /* ---- extra.c ---- */
@@ -173,31 +184,34 @@ void extras_close(struct region_state *s);
 struct extra *extra_find(const struct region_state *s, uint8_t space, struct span key);
 void extra_add(struct region_state *s, uint32_t group, const struct entry *e,
                struct kv_stamp stamp);
-/* As extra_add, in the place of x, which saves three searches. False: that is not possible. */
+/* Like extra_add, but overwrites x in place to save three searches. Returns false if it cannot. */
 bool extra_update(struct region_state *s, struct extra *x, const struct entry *e,
                   struct kv_stamp stamp);
-void extra_end(struct region_state *s, struct extra *x); /* NULL will do */
-void extras_free_ended(struct region_state *s);          /* unless there are pins */
+void extra_end(struct region_state *s, struct extra *x); /* x may be NULL */
+void extras_free_ended(struct region_state *s);          /* does nothing while pins are open */
+/* Drops a batch of the tombstones that every region of the group has. */
 void extras_sweep(struct region_state *s, uint32_t group);
 
-/* ---- pin.c: one group at one moment, however much is written meanwhile ---- */
+/* ---- pin.c: a snapshot of one group, unaffected by later writes ---- */
 
 struct region_pin {
     struct alloc *alloc;
-    struct region_state *state; /* NULL: it was closed */
+    struct region_state *state; /* NULL once the state has been closed */
     uint32_t group;
     int64_t revision;
     uint64_t tick, epoch, rewinds;
-    /* The walk: rules, then lists. */
+    /* The iterator's position: it visits the rules' keys first, then the lists of extras. */
     size_t rule, list;
     struct buf at;
-    const struct extra *extra; /* the last one visited */
+    const struct extra *extra; /* the last extra visited */
 };
-struct region_pin *pin_open(struct region_state *s, uint32_t group); /* 0: all extras, no keys */
-bool pin_valid(const struct region_pin *p); /* the table and the branches are still the same */
+/* Group 0 pins the extras of all groups, and no keys. */
+struct region_pin *pin_open(struct region_state *s, uint32_t group);
+bool pin_valid(const struct region_pin *p); /* false after a table change or a rewind */
 void pin_restart(struct region_pin *p);
 const struct extra *pin_next_extra(struct region_pin *p);
-/* Visits entries, void ones too, and conflicts, until visit answers false. True: there is more. */
+/* pin_step visits entries (including void ones) and conflicts until the visitor returns false or
+ * the step's budget is used up. It returns true if more remain. */
 typedef bool pin_visit(void *context, const struct entry *e);
 bool pin_step(struct region_pin *p, pin_visit *visit, void *context);
 
@@ -207,10 +221,11 @@ static inline bool entry_is_conflict(const struct entry *e)
 {
     return e->space == REGION_KEY && span_starts(e->key, keys_prefix(KEYS_CONFLICT));
 }
-/* why NULL: it follows from the two entries. */
+/* Stores a conflict. If `why` is NULL, the reason is derived from the two entries. */
 void conflict_add(struct region_state *s, uint32_t group, const struct entry *lost,
                   const struct entry *won, const char *why);
-void conflict_copy(struct region_state *s, const struct entry *e); /* another region's */
+/* Stores a conflict that was received from another region. */
+void conflict_copy(struct region_state *s, const struct entry *e);
 
 /* ---- write.c ---- */
 
@@ -218,9 +233,10 @@ uint64_t write_hlc(const struct region_state *s);
 struct region_mark write_record(struct region_state *s, uint32_t group, uint64_t hlc,
                                 const struct region_op *ops, size_t n,
                                 const struct region_about *about);
-/* Moves the stream on past a record of any region. */
+/* Advances the origin's stream past a record, whether local or remote. */
 void write_advance(struct region_state *s, uint32_t group, uint64_t origin,
                    const struct region_record *r, struct span bytes);
+/* Rewrites an entry in a new record, if it predates its rule or is on an abandoned branch. */
 void write_again(struct region_state *s, uint8_t space, struct span key, int64_t now_ms);
 
 /* ---- receive.c ---- */
@@ -236,7 +252,7 @@ struct head {
     struct tail applied, ahead;
     struct region_vector seen;
 };
-/* Where a region stands in a group. */
+/* A region's positions in all streams of a group. */
 struct heads {
     uint64_t epoch, last_hlc;
     struct head *items;
@@ -251,15 +267,15 @@ enum err merge_entry(struct region_state *s, const struct region_command *c);
 enum err merge_end(struct region_state *s, const struct region_command *c, struct arena *arena);
 void merge_abandon(struct region_state *s, uint32_t group);
 bool merge_mends(const struct region_state *s, const struct entry *theirs);
-/* The valid value that another region's void entry has replaced, if the store still keeps it. A
- * comparison that broke off when its source was lost leaves such entries. */
+/* Finds the valid value that another region's void entry overwrote, if the store still has it. Such
+ * void entries remain when a comparison is aborted because its source was lost. */
 bool merge_buried(const struct region_state *s, const struct entry *here, struct entry *out);
 bool merge_stray(const struct region_state *s, uint32_t group, const struct entry *here);
 enum err merge_repair(struct region_state *s, const struct region_command *c);
 
 /* ---- origin.c ---- */
 
-void origin_table_changed(struct region_state *s); /* another epoch is in force */
+void origin_table_changed(struct region_state *s); /* call when a new epoch takes effect */
 void origin_forked(struct region_state *s, const struct region_command *c, int64_t now_ms);
 void origin_endings_write(const struct ending *endings, struct buf *out);
 enum err origin_renew(struct region_state *s, const struct region_command *c, int64_t now_ms,

@@ -1,5 +1,5 @@
-/* The leader's loop. It decides only while none of its commands is in flight, so each decision is
- * made on a state that has all earlier ones. */
+/* The leader's replication loop. It makes decisions only while none of its commands is in flight,
+ * so each decision sees the effects of all earlier ones. */
 #include "core/region/sync_int.h"
 
 struct region_sync *region_sync_open(struct alloc *alloc, struct region_state *const *state,
@@ -74,7 +74,7 @@ void sync_change(struct region_sync *y, struct region_change c)
                  (struct region_command){ .kind = REGION_DO_CHANGE, .bytes = buf_all(&y->bytes) });
 }
 
-/* ---- questions ---- */
+/* ---- requests to other regions ---- */
 
 void sync_message_head(struct buf *out, uint8_t kind, uint64_t id, uint64_t serial)
 {
@@ -138,7 +138,7 @@ void region_sync_lost(struct region_sync *y, struct span region)
     }
 }
 
-/* ---- duties to the table ---- */
+/* ---- maintaining the table ---- */
 
 static void expel_silent(struct region_sync *y, const struct region_state *s)
 {
@@ -163,8 +163,8 @@ static void expel_silent(struct region_sync *y, const struct region_state *s)
                                                .n_names = n - 1 });
 }
 
-static bool nobody_has_end(const struct region_sync *y, const struct region_state *s,
-                           const struct region_ended *e)
+static bool final_records_are_lost(const struct region_sync *y, const struct region_state *s,
+                                   const struct region_ended *e)
 {
     if (!state_member(s, e->group) ||
         region_vector_at(region_applied(s, e->group), e->origin) >= e->last)
@@ -191,13 +191,13 @@ static void each_second(struct region_sync *y, const struct region_state *s)
     if (regions_proposed(s->table) || s->table->renewing)
         return;
     for (size_t i = 0; i < t->n_ended; i++)
-        if (nobody_has_end(y, s, &t->ended[i]))
+        if (final_records_are_lost(y, s, &t->ended[i]))
             sync_change(y, (struct region_change){ .kind = REGION_CHANGE_RECOUNT });
     for (size_t i = 0; i < t->n_groups; i++)
         sync_stable_step(y, t->groups[i].id);
 }
 
-static void outside(struct region_sync *y, const struct region_state *s)
+static void step_while_removed(struct region_sync *y, const struct region_state *s)
 {
     compare_close(y);
     reissue_stop(y);
@@ -221,7 +221,7 @@ bool region_sync_step(struct region_sync *y, int64_t now_ms, int64_t wall_ms)
         (now_ms - x->asked_ms > patience_ms || now_ms - x->peer->heard_ms > SYNC_SILENT_MS))
         region_sync_lost(y, name_of(&x->peer->name));
     if (regions_out(s->table)) {
-        outside(y, s);
+        step_while_removed(y, s);
         return false;
     }
     if (renew_detect(y))

@@ -1,22 +1,24 @@
-/* sync_int: what the files behind sync.h share. Nothing here is replicated. */
+/* sync_int: declarations shared by the files that implement sync.h. Nothing here is replicated. */
 #pragma once
 #include "base/prng.h"
 #include "core/region/state_int.h"
 #include "core/region/sync.h"
 
 enum {
-    SYNC_RETRY_MS = 1000,   /* between two tries of a duty, and between two STABLE commands */
-    SYNC_SILENT_MS = 5000,  /* a region that is silent for longer is not asked */
-    SYNC_ANSWER_MS = 30000, /* for the answer to one question */
-    SYNC_OPEN_MS = 3000, /* the same for a first one, which is short and may have found no line */
-    SYNC_RETURN_S = 60,  /* for which a region that asks to return may hold the table */
+    SYNC_RETRY_MS = 1000,   /* interval between retries, and between STABLE commands */
+    SYNC_SILENT_MS = 5000,  /* a region that is silent for longer gets no requests */
+    SYNC_ANSWER_MS = 30000, /* timeout for the reply to a request */
+    /* Timeout for the first request, which is quick to answer but may have found no connection. */
+    SYNC_OPEN_MS = 3000,
+    SYNC_RETURN_S = 60, /* how long a pending rejoin may block other table changes */
     BUCKET_KEYS = 16,
     BUCKET_BITS_MAX = 18,
-    HASHES_MAX = 1 << 26, /* that a source keeps of one comparison */
+    HASHES_MAX = 1 << 26, /* the most hashes that a source stores per comparison */
 };
 
-/* On the wire: append, never renumber. A message is its kind, the id of its exchange, its serial
- * number in it, and a body. An answer repeats the question's id and number. */
+/* Sent on the wire: append, never renumber. A message consists of its kind, the id of its exchange,
+ * its serial number within the exchange, and a body. A reply repeats the request's id and
+ * serial. */
 enum message_kind {
     MESSAGE_CHAIN = 1,
     MESSAGE_OPEN,
@@ -24,51 +26,51 @@ enum message_kind {
     MESSAGE_HASHES,
     MESSAGE_ENTRIES,
     MESSAGE_LACKS,
-    MESSAGE_CLOSE, /* has no answer */
+    MESSAGE_CLOSE, /* has no reply */
     MESSAGE_REFUSED,
     MESSAGE_FORKED,
     MESSAGE_KINDS
 };
 
-/* What a region's last beat said of one group. */
+/* What a peer's last beat reported about one group. */
 struct peer_group {
     bool told, source, comparing;
     struct heads heads;
-    bool forked;        /* in any origin */
-    bool forked_own;    /* in ours */
-    bool gone, repair;  /* to be compared; to be repaired from */
-    struct buf waiting; /* heads that count once this region has applied as much */
+    bool forked;        /* the peer's chain hash differs from ours for some origin */
+    bool forked_own;    /* the chain hash differs for this region's own origin */
+    bool gone, repair;  /* gone: a comparison is needed; repair: a repair is scheduled */
+    struct buf waiting; /* reported heads that count once this region has caught up with them */
     struct region_vector counted;
     uint64_t counted_epoch;
-    struct region_vector wrote; /* the most that it has told of its own origins */
-    int64_t covered_ms;         /* all that it had then is applied here; 0: not known */
+    struct region_vector wrote; /* the highest numbers that the peer reported for its own origins */
+    int64_t covered_ms; /* everything the peer had at this time is applied here; 0 if unknown */
 };
 
 struct peer {
     struct region_name name;
-    struct arena arena; /* of the last beat */
+    struct arena arena; /* holds the last beat */
     bool auth, drained, trusted, clock_ahead;
     uint64_t origin, proof;
     int64_t heard_ms, rtt_ms, ask_from_ms;
-    bool timed; /* these two are known of its last beat: region_sync_timed */
+    bool timed; /* True if region_sync_timed has set the next two fields for the last beat. */
     int64_t state_ms, clock_base_ms;
     struct peer_group groups[REGION_GROUPS_MAX + 1];
 };
 
-/* One question at a time, to one region. */
+/* A request-reply exchange with one region, with one request in flight at a time. */
 struct exchange {
     struct peer *peer;
     uint64_t id, serial;
     bool waits;
-    uint8_t asked, answered; /* kinds; answered 0: no answer is at hand */
+    uint8_t asked, answered; /* message kinds; answered is 0 if there is no reply yet */
     int64_t asked_ms;
     struct buf question, answer;
-    struct take in; /* what is left of the answer */
+    struct take in; /* the unread rest of the reply */
 };
 
 /* The search for the last record that two branches of this region's origin have in common. */
 struct bisection {
-    uint64_t version; /* of the table; 0: none is under way */
+    uint64_t version; /* table version when the search began; 0 if none is running */
     uint32_t group;
     bool begun;
     uint64_t low, high;
@@ -83,17 +85,18 @@ struct region_sync {
     struct prng random;
     VEC(struct peer *) peers;
     bool leads;
-    size_t pending; /* commands */
+    size_t pending; /* commands proposed and not yet applied */
     int64_t now_ms, wall_ms, duty_ms, stable_ms, repair_ms;
-    int64_t returning_s;                     /* for how long a region has been asking to return */
-    int64_t needy_ms[REGION_GROUPS_MAX + 1]; /* since when the group has lacked something; 0 */
-    struct buf bytes;                        /* of the command that is being made */
+    int64_t returning_s; /* how long another region's rejoin has been pending */
+    /* Since when each group has lacked records; 0 if it lacks none. */
+    int64_t needy_ms[REGION_GROUPS_MAX + 1];
+    struct buf bytes; /* payload of the command being built */
     struct exchange exchange;
     struct bisection bisection;
     struct comparison *comparison;
     struct region_pin *reissuing;
-    size_t reissued;        /* in this pass */
-    uint32_t reissue_group; /* the groups below it are done */
+    size_t reissued;        /* entries rewritten in this pass */
+    uint32_t reissue_group; /* groups with a lower id are done */
     uint64_t reissue_version;
     struct region_sync_status status;
 };
@@ -101,9 +104,12 @@ struct region_sync {
 /* ---- sync.c ---- */
 
 void sync_propose(struct region_sync *y, struct region_command c);
-struct buf *sync_bytes(struct region_sync *y); /* emptied */
+struct buf *sync_bytes(struct region_sync *y); /* clears and returns y->bytes */
+/* Proposes a table change, at most once per SYNC_RETRY_MS. */
 void sync_change(struct region_sync *y, struct region_change c);
+/* Starts a new exchange with p, or ends the current exchange if p is NULL. */
 void sync_exchange(struct region_sync *y, struct peer *p);
+/* Begins a request and returns the buffer for its body. sync_send sends it. */
 struct buf *sync_question(struct region_sync *y, enum message_kind kind);
 void sync_send(struct region_sync *y);
 void sync_message_head(struct buf *out, uint8_t kind, uint64_t id, uint64_t serial);
@@ -113,22 +119,26 @@ void sync_message_head(struct buf *out, uint8_t kind, uint64_t id, uint64_t seri
 struct peer *sync_peer_find(const struct region_sync *y, struct span name);
 void sync_peers_follow_table(struct region_sync *y);
 void sync_peers_close(struct region_sync *y);
-/* Whether it was heard lately, in this region's epoch, and shares the group. */
+/* True if the peer shares the group and recently sent a beat with this region's epoch. */
 bool sync_peer_current(const struct region_sync *y, const struct peer *p, uint32_t group);
-/* Whether it can vote, and all that it had at since_ms is applied here. */
+/* True if the peer can vote, and everything that it had at since_ms is applied here. */
 bool sync_peer_fresh(const struct region_sync *y, const struct peer *p, uint32_t group,
                      int64_t since_ms);
+/* Looks up the chain hash after a record. Returns false if it is unknown. */
 bool sync_chain(const struct region_sync *y, uint32_t group, uint64_t origin, uint64_t number,
                 uint64_t *out);
-/* False also where the chain is not known. */
+/* True if the local chain hash at tail.number differs from tail.chain; false if either is
+ * unknown. */
 bool sync_differs(const struct region_sync *y, uint32_t group, uint64_t origin, struct tail tail);
-uint64_t sync_fork(const struct region_sync *y, uint32_t group, const struct heads *h); /* origin */
+/* Returns an origin whose chain hash in h differs from ours, preferring our own origin, or 0. */
+uint64_t sync_fork(const struct region_sync *y, uint32_t group, const struct heads *h);
+/* True if this region can serve the group to a region that is catching up. */
 bool sync_is_source(const struct region_state *s, uint32_t group);
 void sync_stable_step(struct region_sync *y, uint32_t group);
 
-/* ---- the leader's work. True: there is more to do at once ---- */
+/* ---- the leader's work; a step returns true if it has more to do at once ---- */
 
-bool renew_detect(struct region_sync *y); /* true: it has proposed something */
+bool renew_detect(struct region_sync *y); /* true if it proposed a command */
 bool renew_step(struct region_sync *y);
 bool reissue_step(struct region_sync *y);
 void reissue_stop(struct region_sync *y);
@@ -139,8 +149,9 @@ void catch_up_step(struct region_sync *y);
 void compare_open(struct region_sync *y, struct peer *p, uint32_t group, bool repair);
 bool compare_step(struct region_sync *y);
 void compare_close(struct region_sync *y);
-uint32_t compare_repairs(const struct region_sync *y); /* the group; 0: no repair is under way */
-/* The top bits depend on the key alone, and choose its bucket. */
+/* Returns the group that is being repaired, or 0. */
+uint32_t compare_repairs(const struct region_sync *y);
+/* Hashes an entry. The top bits depend only on the key, and select the bucket. */
 uint64_t compare_hash(uint64_t id, const struct entry *e);
 
 static inline size_t compare_bucket(uint64_t hash, unsigned bits)
@@ -148,7 +159,7 @@ static inline size_t compare_bucket(uint64_t hash, unsigned bits)
     return bits ? (size_t)(hash >> (64 - bits)) : 0;
 }
 
-/* Only these are hashed: tombstones are always sent. */
+/* True for valid values. Only those are hashed; tombstones are always sent. */
 static inline bool compare_hashed(const struct entry *e)
 {
     return e->there == THERE_VALUE && !e->fate;

@@ -1,4 +1,4 @@
-/* A table in bytes (docs/formats/region.md), and look-ups in it. */
+/* Encodes and decodes the region table (docs/formats/region.md), and looks up entries in it. */
 #include "core/region/table_int.h"
 #include "base/crc.h"
 
@@ -193,7 +193,7 @@ enum err region_table_decode(struct span bytes, struct arena *arena, struct regi
     return good && !bytes.len && out->federation && out->epoch ? ERR_OK : ERR_CORRUPT;
 }
 
-/* ---- looking ---- */
+/* ---- lookups ---- */
 
 int region_find(const struct region_table *t, struct span name)
 {

@@ -1,20 +1,19 @@
-/* table: which regions there are, which prefixes they share, and who may write below them.
+/* table: the region table, which lists the regions, the shared prefixes, and who may write to them.
  *
- * A region is a cluster with a log of its own. The regions of a federation agree on one table.
- * Each change of it is an epoch, and counts once all regions have confirmed it:
+ * A region is a cluster with its own log. The regions of a federation agree on one table. Each
+ * version of the table is an epoch, and takes effect once all regions have confirmed it:
  *
- *   1. A region logs its proposal for the next epoch, which is its own confirmation.
- *   2. The others log theirs: one at a time. Of two proposals the one of the lower origin stays.
- *   3. When all have confirmed, the proposer logs that the table is in force. The others take it
- *      over.
+ *  1. A region logs its proposal for the next epoch, which counts as its own confirmation.
+ *  2. The other regions log their confirmations, for one proposal at a time. Of two competing
+ *     proposals, the one with the lower origin wins.
+ *  3. When all have confirmed, the proposer logs that the table is in force. The others adopt it.
  *
- * Regions tell each other of all this by one kind of message, the word: what a region's log says
- * of the table now. Words may be lost, repeated and late. A word that would change something goes
- * into the receiver's log (REGION_WORD) and is judged where it is applied, so every member judges
- * alike.
+ * The protocol has a single gossip message, which describes the table state in the sender's log.
+ * Messages may be lost, duplicated or delayed. A message that would change something is appended to
+ * the receiver's log (REGION_DO_WORD) and evaluated when applied, so all members decide alike.
  *
- * A machine without a table has no struct regions at all: every function takes NULL for it, and
- * says that all keys are local.
+ * A machine without a table has no struct regions. Every function accepts NULL for it, and then
+ * treats all keys as local.
  *
  * Pure. */
 #pragma once
@@ -28,24 +27,24 @@
 #include "base/span.h"
 
 enum {
-    REGIONS_MAX = 32,        /* each sends its changes to all others */
-    REGION_ENDED_MAX = 1000, /* origins of the past, for each group */
+    REGIONS_MAX = 32,        /* each region sends its changes to all others */
+    REGION_ENDED_MAX = 1000, /* ended origins; each counts once per group */
     REGION_GROUPS_MAX = 32,
     REGION_RULES_MAX = 1000,
-    REGION_NAME_MAX = 63, /* a-z 0-9 -: it is also a data centre for Consul's clients and DNS */
+    REGION_NAME_MAX = 63, /* a-z, 0-9 and -; the name is also a Consul datacenter and a DNS label */
     REGION_URLS_MAX = 9,
     REGION_URL_MAX = 255,
     REGION_PREFIX_MAX = 1024,
     REGION_WORD_MAX = 4 << 20,
 };
 
-/* ---- the table itself: a value ---- */
+/* ---- the table as a plain value ---- */
 
-/* In tables and in the log: for ever. */
+/* The policy of a prefix. Stored in tables and in the log: never renumber. */
 enum region_kind {
-    REGION_LOCAL,      /* as if there were no other region */
-    REGION_HOME,       /* written in one region, read in all of the group */
-    REGION_REPLICATED, /* written everywhere, the last writer wins */
+    REGION_LOCAL,      /* not shared with other regions */
+    REGION_HOME,       /* written in one region, read in all regions of the group */
+    REGION_REPLICATED, /* written in every region; the last writer wins */
 };
 
 /* How the values below a replicated prefix merge. Stored: append, never renumber. */
@@ -61,206 +60,222 @@ enum region_type {
     REGION_TYPES
 };
 enum { REGION_SET_MAX = 1000, REGION_ELEMENT_MAX = 256, REGION_SIBLING_MAX = 64 << 10 };
-const char *region_type_name(enum region_type type); /* as a policy */
+const char *region_type_name(enum region_type type); /* the policy name that users see */
 
 struct region_info {
     struct span name;
-    uint64_t origin;         /* what it writes under now; 0: it has yet to tell */
+    uint64_t origin;         /* the region's current writer id; 0 until it has reported one */
     const struct span *urls; /* peer addresses of its members */
     size_t n_urls;
 };
 
-/* Sets of regions are bits of their places in the table. A place is valid for one table. */
+/* A set of regions, as a bit mask of table indexes. An index is valid only within one table. */
 struct region_group {
-    uint32_t id; /* for ever; 1 is the group of all that is behind guards */
+    uint32_t id; /* permanent; group 1 has all regions and holds confman's own keys */
     uint32_t regions;
 };
 
 struct region_rule {
     struct span prefix;
-    uint8_t kind;        /* HOME, REPLICATED */
-    uint32_t group;      /* its id */
-    struct span founder; /* name of the region that may have had keys there before */
+    uint8_t kind;        /* REGION_HOME or REGION_REPLICATED */
+    uint32_t group;      /* group id */
+    struct span founder; /* the region that created the rule, and may already have had keys there */
     uint8_t type;        /* enum region_type */
-    struct span webhook; /* that merges siblings; "": none */
+    struct span webhook; /* URL that merges siblings, or empty */
 };
 
 /* Why an origin has ended. Stored: append, never renumber. */
 enum region_end {
     REGION_END_NONE,
-    REGION_END_LEFT,      /* its region removed itself */
-    REGION_END_REMOVED,   /* by an operator elsewhere: it rejoins only when told to */
-    REGION_END_EXPELLED,  /* automatically: it rejoins by itself */
-    REGION_END_RESTORED,  /* from a backup; from here on, the region goes on under a new origin */
-    REGION_END_FORKED,    /* its disk was set back */
-    REGION_END_RESTAMPED, /* its clock was wrong */
+    REGION_END_LEFT,     /* the region removed itself */
+    REGION_END_REMOVED,  /* removed by an operator elsewhere; rejoins only on request */
+    REGION_END_EXPELLED, /* removed automatically; the region rejoins by itself */
+    /* The region was restored from a backup. For this and the following reasons, it continues under
+     * a new origin. */
+    REGION_END_RESTORED,
+    REGION_END_FORKED,    /* the region's disk was rolled back */
+    REGION_END_RESTAMPED, /* the region's clock was wrong */
     REGION_ENDS
 };
 
-/* An origin under which nobody writes any more. */
+/* An origin under which no region writes any more. */
 struct region_ended {
     uint64_t origin;
     uint32_t group;
-    uint64_t last;    /* F: records up to here are taken, later ones never */
-    uint64_t chain;   /* after that record */
-    struct span name; /* of its region */
+    uint64_t last;    /* the final record; later records are never accepted */
+    uint64_t chain;   /* chain hash after the final record */
+    struct span name; /* name of the origin's region */
     uint8_t why;      /* enum region_end */
-    uint64_t epoch;   /* that ended it */
-    /* The regions in `rewinds` (places in that epoch) gave up their records beyond `common`. */
+    uint64_t epoch;   /* the epoch in which the origin ended */
+    /* The regions in `rewinds` (a bit mask of that epoch's indexes) abandoned their records after
+     * `common`. */
     uint32_t rewinds;
     uint64_t common, common_chain;
 };
-#define REGION_LAST_OPEN UINT64_MAX /* of a proposal: the confirmations tell */
+/* In a proposal: `last` is not known until the regions have confirmed. */
+#define REGION_LAST_OPEN UINT64_MAX
 
 struct region_table {
-    uint64_t federation, epoch; /* epoch 0: there is none */
+    uint64_t federation, epoch; /* epoch is 0 if there is no table */
     const struct region_info *regions;
-    const struct region_group *groups; /* in order of their ids */
-    const struct region_rule *rules;   /* in order of their prefixes */
+    const struct region_group *groups; /* sorted by id */
+    const struct region_rule *rules;   /* sorted by prefix */
     const struct region_ended *ended;
     size_t n_regions, n_groups, n_rules, n_ended;
-    int64_t accepted_ms; /* stamps up to this time are not held, whatever the clocks say */
+    int64_t accepted_ms; /* records stamped up to this time are never held back for clock skew */
 };
 
 void region_table_encode(const struct region_table *t, struct buf *out);
-/* All of bytes; arrays and spans stand in the arena. ERR_CORRUPT, also for what contradicts itself;
- * ERR_FORMAT: a newer release made it. */
+/* Decodes all of `bytes`, copying arrays and spans into the arena. Returns ERR_CORRUPT for a
+ * malformed or inconsistent table, and ERR_FORMAT for a table from a newer release. */
 enum err region_table_decode(struct span bytes, struct arena *arena,
                              struct region_table *out) MUST_CHECK;
-int region_find(const struct region_table *t, struct span name);       /* its place; -1 */
-int region_find_origin(const struct region_table *t, uint64_t origin); /* that has it now; -1 */
-const struct region_group *region_group_find(const struct region_table *t, uint32_t id); /* NULL */
+int region_find(const struct region_table *t, struct span name); /* index, or -1 */
+/* Returns the index of the region that currently has the origin, or -1. */
+int region_find_origin(const struct region_table *t, uint64_t origin);
+/* Returns the group with this id, or NULL. */
+const struct region_group *region_group_find(const struct region_table *t, uint32_t id);
 bool region_in_group(const struct region_table *t, struct span name, uint32_t group);
-/* Group 0: in any group. NULL: it has not ended. */
+/* Returns NULL if the origin has not ended. Group 0 matches any group. */
 const struct region_ended *region_ended_find(const struct region_table *t, uint32_t group,
                                              uint64_t origin);
-struct span region_origin_name(const struct region_table *t, uint64_t origin); /* ended ones too */
+/* Returns the name of the region that has or had the origin. */
+struct span region_origin_name(const struct region_table *t, uint64_t origin);
 bool region_name_good(struct span name);
 
-/* ---- what a region's state has of it ---- */
+/* ---- a region's replicated table state ---- */
 
 struct regions;
 
-struct regions *regions_open(struct alloc *alloc); /* without a table */
-void regions_close(struct regions *r);             /* NULL will do */
+struct regions *regions_open(struct alloc *alloc); /* starts without a table */
+void regions_close(struct regions *r);             /* r may be NULL */
 
-const struct region_table *regions_table(const struct regions *r);    /* in force; NULL: none */
-const struct region_table *regions_proposed(const struct regions *r); /* logged here; NULL: none */
-struct span regions_self(const struct regions *r);         /* this region's name; "": it has none */
-uint64_t regions_origin(const struct regions *r);          /* this region writes under it; 0 */
-enum region_end regions_out(const struct regions *r);      /* why it is not in the table */
-enum region_end regions_renewing(const struct regions *r); /* why it is taking a new origin */
-/* Whether this region stands first in the group: it does what only one may do. */
+const struct region_table *regions_table(const struct regions *r); /* in force, or NULL */
+/* Returns the proposal that this region has logged, or NULL. */
+const struct region_table *regions_proposed(const struct regions *r);
+struct span regions_self(const struct regions *r); /* this region's name, or empty */
+uint64_t regions_origin(const struct regions *r);  /* this region's writer id, or 0 */
+/* Returns why this region is not in the table, or REGION_END_NONE. */
+enum region_end regions_out(const struct regions *r);
+/* Returns why this region is switching to a new origin, or REGION_END_NONE. */
+enum region_end regions_renewing(const struct regions *r);
+/* True if this region is the first of the group. That region does the tasks that only one may
+ * do. */
 bool regions_first_of(const struct regions *r, uint32_t group);
 bool regions_drained(const struct regions *r);
-/* Places in this region's own proposal of those that have yet to confirm it. */
+/* Returns the regions that have not confirmed this region's proposal, as a mask of its indexes. */
 uint32_t regions_awaited(const struct regions *r);
-/* All whose vectors count before a tombstone may go: the group's regions of the table in force and
- * of the one proposed. Origins into out, at most 2 * REGIONS_MAX; one that has yet to tell its
- * origin is 0, and has nothing. */
+/* Lists the origins that must have a tombstone before it can be dropped: the group's regions in the
+ * current and the proposed table. Writes at most 2 * REGIONS_MAX origins to out. A region that has
+ * not reported its origin yet is listed as 0, and has no records. */
 size_t regions_counted(const struct regions *r, uint32_t group, uint64_t *out);
-/* Whether records of this origin are taken: false for those beyond the end of an origin, and while
- * a proposal that ends it is confirmed here. */
+/* True if the record may be accepted. False for records beyond the end of an origin, and while this
+ * region has confirmed a proposal that ends the origin. */
 bool regions_takes(const struct regions *r, uint32_t group, uint64_t origin, uint64_t number);
 
-/* ---- who may write where ---- */
+/* ---- which region may write a key ---- */
 
 enum region_may {
-    REGION_MAY,       /* this region writes it */
-    REGION_ELSEWHERE, /* another one does: home */
-    REGION_MOVING,    /* home has been handed it and has yet to take it */
-    REGION_ABSENT,    /* this region is not in the list of the group: it neither has nor reads it */
-    REGION_JOINING,   /* this region has yet to catch up */
+    REGION_MAY,       /* this region may write the key */
+    REGION_ELSEWHERE, /* another region is the key's home */
+    REGION_MOVING,    /* the prefix was handed to `home`, which has not taken it over yet */
+    REGION_ABSENT,    /* this region is not in the key's group, so it cannot store or read it */
+    REGION_JOINING,   /* this region has not caught up yet */
     REGION_DRAINED,   /* an operator has stopped this region's writes */
 };
 
 struct region_place {
-    uint8_t kind; /* enum region_kind; LOCAL: the rest is 0, and it may be written */
+    uint8_t kind; /* enum region_kind; if LOCAL, the key is writable and the rest is 0 */
     uint8_t may;  /* enum region_may */
     uint32_t group;
-    struct span rule; /* the prefix whose home counts */
-    struct span home; /* name of the region that writes it; of HOME alone */
+    struct span rule; /* the prefix of the matching rule */
+    struct span home; /* name of the home region; only for REGION_HOME */
 };
 
 struct region_place region_place(const struct regions *r, struct span key);
 
-/* ---- homes: entries of the kinds HAND and HOME (ops 5 and 6 of a record) ---- */
+/* ---- homes: the HAND and HOME ops (kinds 5 and 6 of a record) ---- */
 
-struct region_mark { /* of an entry: which of two counts */
+struct region_mark { /* the stamp that decides between two home entries */
     uint64_t hlc, origin, number;
 };
 
-/* A record with such an op is applied, of whichever region. body: as in the record. ERR_CORRUPT: no
- * region can have written it. */
+/* These apply a HAND or HOME op from any region's record. `body` is the op's body. They return
+ * ERR_CORRUPT if it is malformed. */
 enum err regions_hand(struct regions *r, struct span body, struct region_mark mark) MUST_CHECK;
 enum err regions_home(struct regions *r, struct span body, struct region_mark mark) MUST_CHECK;
-/* How this region's leader or an operator moves a home; in the log: for ever. */
+/* The ways in which the leader or an operator moves a home. Stored in the log: never renumber. */
 enum region_move_kind {
-    REGION_MOVE_HAND = 1, /* from here to that region, which takes it when it has all from here */
-    REGION_MOVE_FORCE,    /* to this region, whatever the home says */
-    REGION_MOVE_TAKE,     /* to this region: it was handed */
-    REGION_MOVE_OPEN,     /* all keys that were there before the rule are told: others may write */
+    /* Hand over to another region, which takes over once it has all our records. */
+    REGION_MOVE_HAND = 1,
+    REGION_MOVE_FORCE, /* take over without the current home's consent */
+    REGION_MOVE_TAKE,  /* take over a home that was handed to this region */
+    REGION_MOVE_OPEN,  /* all keys that predate the rule are replicated, so others may write */
     REGION_MOVE_KINDS
 };
 struct region_move {
     uint8_t kind;
-    struct span prefix, to; /* to: of HAND */
+    struct span prefix, to; /* to: the target region of REGION_MOVE_HAND */
 };
-/* What this region has to write for it: the body of a HAND, or of a HOME (*home). Both are applied
- * with the functions above. ERR_REGION_RULE: no rule has that prefix; ERR_REGION_UNKNOWN,
+/* Validates a move and appends the body of the op that this region must write: a HOME if *home is
+ * set, else a HAND. Errors: ERR_REGION_RULE if no rule has the prefix, ERR_REGION_UNKNOWN,
  * ERR_REGION_ELSEWHERE, ERR_REGION_MOVING, ERR_REGION_ABSENT. */
 enum err regions_move(const struct regions *r, const struct region_move *m, bool *home,
                       uint32_t *group, struct buf *body) MUST_CHECK;
-/* What this region's leader has to propose by itself now: TAKE, or OPEN once no key below the
- * prefix is without a stamp. False: nothing. */
+/* Returns true if the leader has a move to propose on its own: TAKE, or OPEN. OPEN must wait until
+ * every key below the prefix has a stamp. */
 bool regions_due(const struct regions *r, struct region_move *out);
-/* The turn that an entry of this key carries: how often its home had moved, as its writer knew. */
+/* Returns the home generation of an entry: how often the key's home had moved, as its writer
+ * knew. */
 uint64_t regions_turn(const struct regions *r, struct span key, uint64_t origin, uint64_t number);
 
-/* For those who tell people of it. */
+/* The state of a prefix's home, for status output. */
 struct region_home {
-    struct span region; /* that writes below the prefix */
-    struct span handed; /* that is to take it; "": none */
+    struct span region; /* the region that writes below the prefix */
+    struct span handed; /* the region that is about to take over, or empty */
     uint64_t turn;
-    bool open; /* other regions may have to write there, and do */
+    bool open; /* true once the prefix has a home entry, so that other regions may write */
 };
 struct region_home regions_home_of(const struct regions *r, const struct region_rule *rule);
 
 /* ---- catching up ---- */
 
-/* This region has all that the group had when it joined: it may write there. */
+/* Records that this region has caught up with the group, and may now write to it. */
 void regions_joined(struct regions *r, uint32_t group);
 bool regions_joining(const struct regions *r, uint32_t group);
 
 /* ---- changes ---- */
 
-/* What the table does not know, and has to be asked of the state around it. */
+/* Callbacks and values through which the table code learns about the surrounding state. */
 struct regions_around {
     void *context;
-    /* Whether there are keys below a prefix that would be shared from now on. */
+    /* Returns true if keys exist below a prefix that is about to be shared. */
     bool (*has_keys)(void *context, struct span prefix);
-    /* The last record of an origin that is applied here. */
+    /* Returns the number of the origin's last record that is applied here. */
     uint64_t (*last)(void *context, uint32_t group, uint64_t origin);
-    uint64_t cluster_id; /* the origin of a region that has none yet; as it stands in the command */
-    /* The chain hash after that last record. */
+    uint64_t cluster_id; /* from the command; becomes the origin of a region that has none */
+    /* Returns the chain hash after that last record. */
     uint64_t (*chain)(void *context, uint32_t group, uint64_t origin);
-    int64_t now_ms; /* of the command */
-    bool yields;    /* the operator has said that the other part's table counts */
+    int64_t now_ms; /* the command's time */
+    bool yields;    /* after a split brain, the operator chose the other side's table */
 };
 
-/* Of an operator; in the log: for ever. */
+/* The kinds of table change. Stored in the log: never renumber. */
 enum region_change_kind {
-    REGION_CHANGE_FOUND = 1, /* a federation of this region alone; id: the federation's, drawn */
+    /* Creates a federation of this region alone. id: a random federation id. */
+    REGION_CHANGE_FOUND = 1,
     REGION_CHANGE_ADD,
-    REGION_CHANGE_REMOVE, /* name, and names if there are more; its own name: it leaves */
+    REGION_CHANGE_REMOVE, /* removes `name` and any `names`; a region leaves by naming itself */
     REGION_CHANGE_RULE,
-    REGION_CHANGE_URLS,     /* of a region */
-    REGION_CHANGE_WITHDRAW, /* this region's own proposal */
-    REGION_CHANGE_ACCEPT,   /* id: a time in ms, up to which stamps are no longer held */
-    REGION_CHANGE_REJOIN,   /* this region, which was removed, asks to come back */
-    REGION_CHANGE_EXPEL,    /* as REMOVE, by sync.h */
-    REGION_CHANGE_RENEW,    /* this region's new origin, by sync.h */
-    REGION_CHANGE_RECOUNT,  /* nobody has the last records of an ended origin, by sync.h */
+    REGION_CHANGE_URLS,     /* replaces a region's peer addresses */
+    REGION_CHANGE_WITHDRAW, /* withdraws this region's own proposal */
+    REGION_CHANGE_ACCEPT,   /* id: a time in ms; records stamped up to it are no longer held back */
+    REGION_CHANGE_REJOIN,   /* this region was removed and requests to rejoin */
+    REGION_CHANGE_EXPEL,    /* like REMOVE, but proposed by sync.h */
+    REGION_CHANGE_RENEW,    /* gives this region a new origin; proposed by sync.h */
+    /* Determines an ended origin's end again, as no region has its last records; proposed by
+     * sync.h. */
+    REGION_CHANGE_RECOUNT,
     REGION_CHANGE_KINDS
 };
 
@@ -270,10 +285,10 @@ struct region_change {
     struct span name;
     const struct span *urls;
     size_t n_urls;
-    bool force;         /* REMOVE: also a home, and when the smaller part remains */
-    struct span prefix; /* RULE: names are those of regions that share it, all if there are none */
+    bool force;         /* REMOVE: allow removing a home, or leaving only a minority */
+    struct span prefix; /* RULE: shared by the regions in `names`, or by all if it is empty */
     uint8_t rule_kind, rule_type;
-    struct span webhook; /* RULE; for a prefix of siblings that exists, it replaces the webhook */
+    struct span webhook; /* RULE: for an existing siblings prefix, replaces the webhook */
     const struct span *names;
     size_t n_names;
 };
@@ -283,31 +298,30 @@ enum err region_change_decode(struct span bytes, struct arena *arena,
 void region_move_encode(const struct region_move *m, struct buf *out);
 enum err region_move_decode(struct span bytes, struct region_move *out) MUST_CHECK;
 
-/* An operator's change: it becomes this region's proposal, or is in force at once if nobody else
- * has to confirm it. Changes nothing on an error: ERR_REGION_NONE (there is no table),
- * ERR_REGION_THERE, ERR_REGION_UNKNOWN, ERR_REGION_PENDING, ERR_REGION_NAME, ERR_REGION_URLS,
- * ERR_REGION_RULE. */
+/* Applies a change. It becomes this region's proposal, or takes effect at once if no other region
+ * has to confirm it. Nothing changes on an error: ERR_REGION_NONE (no table), ERR_REGION_THERE,
+ * ERR_REGION_UNKNOWN, ERR_REGION_PENDING, ERR_REGION_NAME, ERR_REGION_URLS, ERR_REGION_RULE. */
 enum err regions_change(struct regions *r, const struct region_change *c, struct arena *arena,
                         const struct regions_around *around) MUST_CHECK;
 
-/* What is to be said to the region of that name, of the table in force or of the one proposed. To
- * be sent when a connection opens, when regions_version has changed, and each few seconds as long
- * as regions_proposed gives something. */
+/* Encodes the gossip message for region `to`, with the current and the proposed table. Send it when
+ * a connection opens, when regions_version changes, and every few seconds while a proposal is
+ * pending. */
 void regions_word(const struct regions *r, struct span to, struct buf *out);
-uint64_t regions_version(const struct regions *r); /* rises with each change of all this */
-/* Whether applying that word would change anything: only then it is worth a command. r may be NULL.
- * An error tells why nothing can come of it: ERR_CORRUPT, ERR_FORMAT, ERR_REGION_FOREIGN (another
- * federation, or another region than the one that was meant), ERR_REGION_SPLIT (two tables of one
- * epoch: the operator has to say which part returns). */
+uint64_t regions_version(const struct regions *r); /* increases with each state change */
+/* Sets *news if applying the gossip message would change anything; only then does it need a log
+ * command. r may be NULL. Errors: ERR_CORRUPT, ERR_FORMAT, ERR_REGION_FOREIGN (another federation,
+ * or addressed to another region), ERR_REGION_SPLIT (two tables with the same epoch; the operator
+ * must choose a side). */
 enum err regions_word_news(const struct regions *r, struct span word, struct arena *arena,
                            bool *news) MUST_CHECK;
-/* The last proposal of this region that another one refused: its name and why. ERR_OK: none was. */
+/* Returns why another region refused this region's last proposal, and its name; or ERR_OK. */
 enum err regions_refused(const struct regions *r, struct span *by);
-/* The command is applied. Changes nothing on an error. */
+/* Applies a gossip message from the log. Nothing changes on an error. */
 enum err regions_hear(struct regions *r, struct span word, struct arena *arena,
                       const struct regions_around *around) MUST_CHECK;
 
 /* ---- checkpoint ---- */
 
 void regions_save(const struct regions *r, struct buf *out);
-enum err regions_load(struct regions *r, struct span *s) MUST_CHECK; /* into an empty one */
+enum err regions_load(struct regions *r, struct span *s) MUST_CHECK; /* r must be empty */

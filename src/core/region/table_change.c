@@ -1,9 +1,8 @@
-/* Changes of the table that operators ask for. Each makes the whole next table of the one in
- * force. */
+/* Changes to the region table. Each change builds the complete next table from the current one. */
 #include "core/region/table_int.h"
 #include "base/check.h"
 
-/* ---- in the log: kind, id, name, addresses, force, prefix, kind, type, webhook, names ---- */
+/* ---- log encoding: kind, id, name, addresses, force, prefix, kind, type, webhook, names ---- */
 
 static void write_list(struct buf *out, const struct span *items, size_t n)
 {
@@ -58,7 +57,7 @@ enum err region_change_decode(struct span bytes, struct arena *arena, struct reg
 
 /* ---- the next table ---- */
 
-/* A table whose arrays have room for one more of each, in an arena. */
+/* An editable copy of a table, in an arena, with room for one more item in each array. */
 struct draft {
     struct region_table table;
     struct region_info *regions;
@@ -87,13 +86,13 @@ static struct draft draft_of(const struct region_table *t, struct arena *arena)
     return d;
 }
 
-static uint32_t all_of(const struct region_table *t)
+static uint32_t all_regions_mask(const struct region_table *t)
 {
     return (uint32_t)((UINT64_C(1) << t->n_regions) - 1);
 }
 
-static enum err found(struct regions *r, const struct region_change *c, struct draft *d,
-                      const struct regions_around *around)
+static enum err found_federation(struct regions *r, const struct region_change *c, struct draft *d,
+                                 const struct regions_around *around)
 {
     if (!region_name_good(c->name))
         return ERR_REGION_NAME;
@@ -110,8 +109,8 @@ static enum err found(struct regions *r, const struct region_change *c, struct d
     return ERR_OK;
 }
 
-/* A new region comes to the first group only: the others are lists that an operator named. */
-static enum err add(const struct region_change *c, struct draft *d)
+/* A new region joins only the first group; the other groups are lists that an operator chose. */
+static enum err add_region(const struct region_change *c, struct draft *d)
 {
     struct region_table *t = &d->table;
     if (!region_name_good(c->name))
@@ -127,7 +126,7 @@ static enum err add(const struct region_change *c, struct draft *d)
     return ERR_OK;
 }
 
-/* A region that was removed returns to the groups that it had. */
+/* A removed region rejoins the groups that it was in before. */
 static enum err rejoin(const struct regions *r, struct draft *d)
 {
     struct region_table *t = &d->table;
@@ -148,8 +147,8 @@ static enum err rejoin(const struct regions *r, struct draft *d)
     return ERR_OK;
 }
 
-/* The places behind it move up. */
-static uint32_t without(uint32_t regions, int at)
+/* Removes bit `at` from a region mask, and shifts the higher bits down. */
+static uint32_t mask_without(uint32_t regions, int at)
 {
     uint32_t below = (UINT32_C(1) << at) - 1;
     return (regions & below) | (regions >> 1 & ~below);
@@ -173,8 +172,8 @@ static enum err end_origin(struct draft *d, int at, enum region_end why)
     return ERR_OK;
 }
 
-static enum err take_one(const struct regions *r, const struct region_change *c, struct span name,
-                         struct draft *d)
+static enum err remove_region(const struct regions *r, const struct region_change *c,
+                              struct span name, struct draft *d)
 {
     struct region_table *t = &d->table;
     int at = region_find(t, name);
@@ -194,19 +193,21 @@ static enum err take_one(const struct regions *r, const struct region_change *c,
                               : expel ? REGION_END_EXPELLED
                                       : REGION_END_REMOVED);
     for (size_t i = 0; i < t->n_groups; i++)
-        d->groups[i].regions = without(d->groups[i].regions, at);
+        d->groups[i].regions = mask_without(d->groups[i].regions, at);
     t->n_regions--;
     memmove(d->regions + at, d->regions + at + 1,
             (t->n_regions - (size_t)at) * sizeof(*d->regions));
     return err;
 }
 
-/* More than half must remain, or half with the first region: so only one side of a cut can. */
-static enum err take_out(const struct regions *r, const struct region_change *c, struct draft *d)
+/* Removes regions. More than half must remain, or exactly half including the first region, so that
+ * only one side of a network partition can do this. */
+static enum err remove_regions(const struct regions *r, const struct region_change *c,
+                               struct draft *d)
 {
     const struct region_table *was = &r->now.table;
     struct span returning = table_returning(r);
-    /* A region that asked to return may be gone again. If it is not, it will ask once more. */
+    /* Cancel a pending rejoin, as that region may be gone again. If it is alive, it will retry. */
     if (returning.len && was->n_ended < REGION_ENDED_MAX) {
         d->ended[d->table.n_ended++] = (struct region_ended){ .origin = r->proposer,
                                                               .group = 1,
@@ -216,9 +217,9 @@ static enum err take_out(const struct regions *r, const struct region_change *c,
         if (span_equal(c->name, returning))
             return ERR_OK;
     }
-    enum err err = take_one(r, c, c->name, d);
+    enum err err = remove_region(r, c, c->name, d);
     for (size_t i = 0; i < c->n_names && !err; i++)
-        err = take_one(r, c, c->names[i], d);
+        err = remove_region(r, c, c->names[i], d);
     if (err || c->force || span_equal(c->name, name_of(&r->self)))
         return err;
     size_t weight = 2 * d->table.n_regions + (region_find(&d->table, was->regions[0].name) >= 0);
@@ -235,9 +236,10 @@ static enum err renew(const struct regions *r, struct draft *d, int64_t now_ms)
     return err;
 }
 
-/* The only region that had the last records of an ended origin has lost them, or is gone. */
-static enum err recount(const struct regions *r, struct draft *d,
-                        const struct regions_around *around)
+/* Reopens the end of an ended origin, after the only region with its last records lost them or
+ * left. */
+static enum err reopen_ended_origins(const struct regions *r, struct draft *d,
+                                     const struct regions_around *around)
 {
     enum err err = ERR_REGION_THERE;
     for (struct region_ended *e = d->ended; e < d->ended + d->table.n_ended; e++)
@@ -259,12 +261,12 @@ static enum err accept_clock(const struct region_change *c, struct draft *d)
     return ERR_OK;
 }
 
-/* The group that just these regions share; a new one if there is none. */
-static enum err group_of(const struct regions *r, const struct region_change *c, struct draft *d,
-                         uint32_t *id)
+/* Finds the group of exactly the named regions, creating it if necessary. */
+static enum err find_or_add_group(const struct regions *r, const struct region_change *c,
+                                  struct draft *d, uint32_t *id)
 {
     struct region_table *t = &d->table;
-    uint32_t regions = c->n_names ? 0 : all_of(t), last = 0;
+    uint32_t regions = c->n_names ? 0 : all_regions_mask(t), last = 0;
     for (size_t i = 0; i < c->n_names; i++) {
         int at = region_find(t, c->names[i]);
         if (at < 0)
@@ -285,8 +287,8 @@ static enum err group_of(const struct regions *r, const struct region_change *c,
     return ERR_OK;
 }
 
-/* A key's kind never changes: no rule may stand inside another one. */
-static enum err rule(const struct regions *r, const struct region_change *c, struct draft *d)
+/* Adds a rule. Rules cannot be nested, because a key's policy must never change. */
+static enum err add_rule(const struct regions *r, const struct region_change *c, struct draft *d)
 {
     struct region_table *t = &d->table;
     size_t at = 0;
@@ -308,7 +310,7 @@ static enum err rule(const struct regions *r, const struct region_change *c, str
     if (t->n_rules == REGION_RULES_MAX)
         return ERR_REGION_LIMIT;
     uint32_t id;
-    enum err err = group_of(r, c, d, &id);
+    enum err err = find_or_add_group(r, c, d, &id);
     if (err)
         return err;
     memmove(d->rules + at + 1, d->rules + at, (t->n_rules++ - at) * sizeof(*d->rules));
@@ -329,14 +331,14 @@ static enum err urls(const struct region_change *c, struct draft *d)
     return ERR_OK;
 }
 
-static enum err draft(struct regions *r, const struct region_change *c, struct draft *d,
-                      const struct regions_around *around)
+static enum err build_draft(struct regions *r, const struct region_change *c, struct draft *d,
+                            const struct regions_around *around)
 {
     switch ((enum region_change_kind)c->kind) {
     case REGION_CHANGE_FOUND:
-        return found(r, c, d, around);
+        return found_federation(r, c, d, around);
     case REGION_CHANGE_ADD:
-        return add(c, d);
+        return add_region(c, d);
     case REGION_CHANGE_ACCEPT:
         return accept_clock(c, d);
     case REGION_CHANGE_REJOIN:
@@ -344,12 +346,12 @@ static enum err draft(struct regions *r, const struct region_change *c, struct d
     case REGION_CHANGE_RENEW:
         return renew(r, d, around->now_ms);
     case REGION_CHANGE_RECOUNT:
-        return recount(r, d, around);
+        return reopen_ended_origins(r, d, around);
     case REGION_CHANGE_EXPEL:
     case REGION_CHANGE_REMOVE:
-        return take_out(r, c, d);
+        return remove_regions(r, c, d);
     case REGION_CHANGE_RULE:
-        return rule(r, c, d);
+        return add_rule(r, c, d);
     case REGION_CHANGE_URLS:
         return urls(c, d);
     case REGION_CHANGE_WITHDRAW:
@@ -359,9 +361,9 @@ static enum err draft(struct regions *r, const struct region_change *c, struct d
     }
 }
 
-/* A removal replaces this region's own proposal, which may be waiting for the region that is gone,
- * and a proposal of the region that is removed. */
-static bool replaces(const struct regions *r, const struct region_table *t)
+/* True if a removal may replace the pending proposal. It replaces this region's own proposal, which
+ * may be waiting for the lost region, and a proposal made by the region being removed. */
+static bool replaces_proposal(const struct regions *r, const struct region_table *t)
 {
     return r->proposer == r->origin || region_ended_find(t, 0, r->proposer);
 }
@@ -381,8 +383,8 @@ enum err regions_change(struct regions *r, const struct region_change *c, struct
     if (r->next.table.epoch && c->kind != REGION_CHANGE_REMOVE && c->kind != REGION_CHANGE_EXPEL)
         return ERR_REGION_PENDING;
     struct draft d = draft_of(&r->now.table, arena);
-    enum err err = draft(r, c, &d, around);
-    if (err == ERR_OK && r->next.table.epoch && !replaces(r, &d.table))
+    enum err err = build_draft(r, c, &d, around);
+    if (err == ERR_OK && r->next.table.epoch && !replaces_proposal(r, &d.table))
         return ERR_REGION_PENDING;
     if (err == ERR_OK)
         table_propose(r, &d.table, arena, around);

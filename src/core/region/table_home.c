@@ -1,14 +1,15 @@
-/* Who may write where: rules, and the entries HAND and HOME, of which the highest (turn, mark)
- * counts. Bodies: the prefix, the region that is to write there, the turn. */
+/* Determines which region may write a key, from the rules and the HAND and HOME ops. The op with
+ * the highest (generation, mark) wins. An op's body is the prefix, the new home region and the
+ * generation. */
 #include "core/region/table_int.h"
 #include "base/check.h"
 #include "core/keys/keys.h"
 
-/* No rule stands inside another one, so only the last one before the key can match. */
+/* Rules are never nested, so only the last rule that sorts at or before the key can match. */
 static const struct region_rule *rule_in(const struct region_table *t, struct span key)
 {
     size_t low = 0, high = t ? t->n_rules : 0;
-    while (low < high) { /* how many prefixes stand at or before the key */
+    while (low < high) { /* count the prefixes that sort at or before the key */
         size_t middle = (low + high) / 2;
         if (span_compare(t->rules[middle].prefix, key) <= 0)
             low = middle + 1;
@@ -31,9 +32,9 @@ struct home *table_home(const struct regions *r, struct span prefix)
     return NULL;
 }
 
-/* The highest turn that an origin had taken by that record. */
-static uint64_t turn_at(const struct regions *r, const struct home *h, uint64_t origin,
-                        uint64_t number)
+/* Returns the highest home generation that the origin had taken over as of the given record. */
+static uint64_t generation_at(const struct regions *r, const struct home *h, uint64_t origin,
+                              uint64_t number)
 {
     uint64_t turn = 0;
     for (size_t i = 0; i < r->turns.n; i++) {
@@ -59,12 +60,12 @@ bool table_founding(const struct regions *r, const struct region_rule *rule)
     return span_equal(rule->founder, name_of(&r->self)) && !table_founded(r, rule);
 }
 
-/* This region is named as home, and has yet to say so under its present origin. */
-static bool must_take(const struct regions *r, const struct region_rule *rule)
+/* True if this region is named as the home, but has not written HOME under its current origin. */
+static bool must_take_over(const struct regions *r, const struct region_rule *rule)
 {
     const struct home *h = table_home(r, rule->prefix);
     return h && h->turn && span_equal(name_of(&h->region), name_of(&r->self)) &&
-           (h->handed || turn_at(r, h, r->origin, UINT64_MAX) < h->turn);
+           (h->handed || generation_at(r, h, r->origin, UINT64_MAX) < h->turn);
 }
 
 struct region_home regions_home_of(const struct regions *r, const struct region_rule *rule)
@@ -78,10 +79,11 @@ struct region_home regions_home_of(const struct regions *r, const struct region_
                                  .open = true };
 }
 
-/* ---- places ---- */
+/* ---- where a key may be written ---- */
 
-/* What a key of our own is below the rule of all of them, and whose, if it is one region's. */
-static uint8_t kind_of(const struct region_rule *rule, struct span key, struct span *own)
+/* Returns a key's policy, which keys.def can override for confman's own keys. If the key belongs to
+ * one particular region, *own is set to that region's name. */
+static uint8_t key_policy(const struct region_rule *rule, struct span key, struct span *own)
 {
     int row = rule->kind == REGION_HOME ? keys_find(key) : -1;
     if (row < 0 || keys_rows[row].region == KEYS_REGION_HOME)
@@ -101,7 +103,7 @@ uint32_t table_group(const struct regions *r, struct span key)
 {
     const struct region_rule *rule = table_rule(r, key);
     struct span own;
-    return rule && !rule->type && kind_of(rule, key, &own) != REGION_LOCAL ? rule->group : 0;
+    return rule && !rule->type && key_policy(rule, key, &own) != REGION_LOCAL ? rule->group : 0;
 }
 
 uint8_t table_type(const struct regions *r, struct span key)
@@ -110,12 +112,12 @@ uint8_t table_type(const struct regions *r, struct span key)
     return rule ? rule->type : REGION_TYPE_LAST;
 }
 
-static uint8_t may_home(const struct regions *r, const struct region_rule *rule, struct span own,
-                        struct region_place *out)
+static uint8_t home_access(const struct regions *r, const struct region_rule *rule, struct span own,
+                           struct region_place *out)
 {
     struct region_home home = regions_home_of(r, rule);
     out->home = own.len ? own : home.region;
-    if (!own.len && must_take(r, rule))
+    if (!own.len && must_take_over(r, rule))
         home.handed = name_of(&r->self);
     if (own.len || !home.handed.len)
         return span_equal(out->home, name_of(&r->self)) ? REGION_MAY : REGION_ELSEWHERE;
@@ -127,7 +129,7 @@ struct region_place region_place(const struct regions *r, struct span key)
 {
     const struct region_rule *rule = table_rule(r, key);
     struct span own = SPAN_NONE;
-    struct region_place out = { .kind = rule ? kind_of(rule, key, &own) : REGION_LOCAL };
+    struct region_place out = { .kind = rule ? key_policy(rule, key, &own) : REGION_LOCAL };
     if (out.kind == REGION_LOCAL)
         return out;
     out.group = rule->group;
@@ -137,8 +139,8 @@ struct region_place region_place(const struct regions *r, struct span key)
     if (self < 0 || !(g->regions >> self & 1))
         out.may = REGION_ABSENT;
     else if (out.kind == REGION_HOME)
-        out.may = may_home(r, rule, own, &out);
-    /* Of others' new prefixes nothing is written before the founder's keys are here. */
+        out.may = home_access(r, rule, own, &out);
+    /* A prefix that another region shared is read-only until the founder's keys have arrived. */
     else if (!span_equal(rule->founder, name_of(&r->self)) && !table_founded(r, rule))
         out.may = REGION_JOINING;
     if (out.may == REGION_MAY && (r->renewing || regions_joining(r, rule->group)))
@@ -153,7 +155,7 @@ bool table_will_share(const struct regions *r, struct span key, bool *ours)
     const struct region_rule *rule = rule_in(regions_proposed(r), key);
     struct span own;
     *ours = rule && !rule->type && span_equal(rule->founder, name_of(&r->self));
-    return rule && kind_of(rule, key, &own) != REGION_LOCAL;
+    return rule && key_policy(rule, key, &own) != REGION_LOCAL;
 }
 
 uint64_t regions_turn(const struct regions *r, struct span key, uint64_t origin, uint64_t number)
@@ -161,12 +163,12 @@ uint64_t regions_turn(const struct regions *r, struct span key, uint64_t origin,
     const struct region_rule *rule = r && r->turns.n ? table_rule(r, key) : NULL;
     const struct home *h = rule ? table_home(r, rule->prefix) : NULL;
     struct span own = SPAN_NONE;
-    if (!h || kind_of(rule, key, &own) != REGION_HOME || own.len)
+    if (!h || key_policy(rule, key, &own) != REGION_HOME || own.len)
         return 0;
-    return turn_at(r, h, origin, number);
+    return generation_at(r, h, origin, number);
 }
 
-/* ---- entries ---- */
+/* ---- home entries ---- */
 
 static bool read_body(struct span body, struct home *out, struct span *prefix, struct span *region)
 {
@@ -241,7 +243,8 @@ void table_homes_rewind(struct regions *r, uint32_t group, uint64_t origin, uint
     r->turns.n = kept;
 }
 
-static enum err enter(struct regions *r, struct span body, struct region_mark mark, bool handed)
+static enum err apply_home_op(struct regions *r, struct span body, struct region_mark mark,
+                              bool handed)
 {
     struct home entry = { .mark = mark, .handed = handed };
     struct span prefix, region;
@@ -257,12 +260,12 @@ static enum err enter(struct regions *r, struct span body, struct region_mark ma
 
 enum err regions_hand(struct regions *r, struct span body, struct region_mark mark)
 {
-    return enter(r, body, mark, true);
+    return apply_home_op(r, body, mark, true);
 }
 
 enum err regions_home(struct regions *r, struct span body, struct region_mark mark)
 {
-    return enter(r, body, mark, false);
+    return apply_home_op(r, body, mark, false);
 }
 
 /* ---- moves ---- */
@@ -273,7 +276,8 @@ static const struct region_rule *rule_find(const struct regions *r, struct span 
     return rule && span_equal(rule->prefix, prefix) ? rule : NULL;
 }
 
-static enum err may_hand(const struct regions *r, const struct region_rule *rule, struct span to)
+static enum err validate_handover(const struct regions *r, const struct region_rule *rule,
+                                  struct span to)
 {
     const struct region_table *t = &r->now.table;
     struct region_home home = regions_home_of(r, rule);
@@ -289,8 +293,8 @@ static enum err may_hand(const struct regions *r, const struct region_rule *rule
     return span_equal(to, home.region) ? ERR_REGION_THERE : ERR_OK;
 }
 
-static enum err may_move(const struct regions *r, const struct region_rule *rule,
-                         const struct region_move *m)
+static enum err validate_move(const struct regions *r, const struct region_rule *rule,
+                              const struct region_move *m)
 {
     struct region_home home = regions_home_of(r, rule);
     struct span self = name_of(&r->self);
@@ -298,11 +302,11 @@ static enum err may_move(const struct regions *r, const struct region_rule *rule
         return ERR_REGION_JOINING;
     switch ((enum region_move_kind)m->kind) {
     case REGION_MOVE_HAND:
-        return may_hand(r, rule, m->to);
+        return validate_handover(r, rule, m->to);
     case REGION_MOVE_FORCE:
         return span_equal(home.region, self) && !home.handed.len ? ERR_REGION_THERE : ERR_OK;
     case REGION_MOVE_TAKE:
-        return must_take(r, rule) ? ERR_OK : ERR_REGION_ELSEWHERE;
+        return must_take_over(r, rule) ? ERR_OK : ERR_REGION_ELSEWHERE;
     case REGION_MOVE_OPEN:
         return table_founding(r, rule) ? ERR_OK : ERR_REGION_THERE;
     case REGION_MOVE_KINDS:
@@ -323,7 +327,7 @@ enum err regions_move(const struct regions *r, const struct region_move *m, bool
     *group = rule->group;
     if (self < 0 || !(region_group_find(&r->now.table, rule->group)->regions >> self & 1))
         return ERR_REGION_ABSENT;
-    enum err err = may_move(r, rule, m);
+    enum err err = validate_move(r, rule, m);
     if (err)
         return err;
     struct region_home now = regions_home_of(r, rule);
@@ -343,7 +347,7 @@ bool regions_due(const struct regions *r, struct region_move *out)
         if (!region_in_group(t, name_of(&r->self), rule->group) || regions_joining(r, rule->group))
             continue;
         *out = (struct region_move){ .prefix = rule->prefix };
-        out->kind = must_take(r, rule) ? REGION_MOVE_TAKE : REGION_MOVE_OPEN;
+        out->kind = must_take_over(r, rule) ? REGION_MOVE_TAKE : REGION_MOVE_OPEN;
         if (out->kind == REGION_MOVE_TAKE || table_founding(r, rule))
             return true;
     }

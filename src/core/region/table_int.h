@@ -4,12 +4,12 @@
 #include "base/take.h"
 #include "base/vec.h"
 
-/* A table with its own memory. */
+/* A table that owns its memory. */
 struct table_copy {
     struct arena arena;
-    struct region_table table; /* epoch 0: none */
+    struct region_table table; /* epoch is 0 if there is no table */
 };
-/* Copies it, and frees what was there, which t may be. */
+/* Copies t into c and frees c's previous table. t may be that previous table. */
 void table_take(struct table_copy *c, struct alloc *alloc, const struct region_table *t);
 void table_drop(struct table_copy *c);
 
@@ -22,14 +22,14 @@ static inline struct span name_of(const struct region_name *n)
 }
 void table_name(struct region_name *n, struct span name);
 
-/* The entry of a home; there is none before the first HOME of a prefix: the founder is it then. */
+/* The current home of a prefix. Until the prefix's first HOME op, the founder is the home. */
 struct home {
     uint8_t *prefix;
     size_t prefix_len;
     uint64_t turn;
     struct region_mark mark;
     struct region_name region;
-    bool handed; /* the region has yet to take it; from: who gave it */
+    bool handed; /* `region` has not taken over yet; `from` handed the prefix over */
     struct region_name from;
 };
 
@@ -38,18 +38,18 @@ static inline struct span home_prefix(const struct home *h)
     return span_of(h->prefix, h->prefix_len);
 }
 
-/* What an origin writes below the prefix carries this turn from that number on. */
+/* From record `number` on, the origin's writes below the prefix have home generation `turn`. */
 struct turn {
-    size_t home; /* in homes */
+    size_t home; /* index into regions.homes */
     uint64_t turn, origin, number;
 };
 
-/* How far a region has applied a stream. */
+/* A position in a stream: a record number and the chain hash after that record. */
 struct tail {
     uint64_t number, chain;
 };
 
-/* What one region has told of an origin that this region's proposal ends. */
+/* A position that one region reported for an origin that this region's proposal ends. */
 struct report {
     uint32_t place, group;
     struct tail tail;
@@ -66,41 +66,43 @@ struct regions {
     struct table_copy now, next;
     struct region_name self;
     uint64_t origin, version;
-    struct table_copy former; /* the last one that had this region, once it is out */
+    struct table_copy former; /* once removed: the last table that included this region */
     uint8_t renewing;         /* enum region_end */
-    bool reissuing;           /* the new origin is in force */
-    bool drained, auth;       /* auth: it was enabled at the last command of the table */
-    uint64_t proof;           /* of the seal key */
+    bool reissuing;           /* the new origin is in force, and entries are being rewritten */
+    bool drained, auth;       /* auth: authentication was enabled at the last table command */
+    uint64_t proof;           /* fingerprint of the seal key */
 
-    /* Of next: whose proposal, which of its proposals, and the version of its word that told. */
+    /* For `next`: the proposer's origin, the proposal's serial, and the version of its gossip
+     * message. */
     uint64_t proposer, serial, seen;
-    uint32_t confirmed; /* this region proposes: places in next of those that have confirmed */
-    uint64_t origins[REGIONS_MAX]; /* of those, as they have told */
+    uint32_t confirmed; /* for our own proposal: mask of the regions in `next` that confirmed */
+    uint64_t origins[REGIONS_MAX]; /* the origins that those regions reported */
     VEC(struct report) reports;
-    VEC(struct tail) lasts; /* of each ended origin of next, the highest number told */
+    VEC(struct tail) lasts; /* the highest position reported for each ended origin in `next` */
 
-    uint64_t refused, refused_serial; /* another one's proposal that this region cannot confirm */
+    uint64_t refused, refused_serial; /* another region's proposal that this region refused */
     enum err refused_why;
-    struct region_name refused_as; /* what it was to be called */
-    struct region_name refuser;    /* of this region's last proposal */
+    struct region_name refused_as; /* the name that the refused proposal gave this region */
+    struct region_name refuser;    /* the region that refused our last proposal */
     enum err refuser_why;
 
-    VEC(uint32_t) joining; /* groups that this region has yet to catch up with */
+    VEC(uint32_t) joining; /* groups that this region has not caught up with yet */
     VEC(struct home) homes;
     VEC(struct turn) turns;
 };
 
-/* By its code: the number may be another one in another release. */
+/* Looks up an error by its text code, because error numbers can differ between releases. */
 enum err table_err(struct span code);
 
-/* Reads a count of things that take a byte each at least. */
+/* Reads a count of items that each occupy at least one byte. */
 bool region_count(struct span *s, size_t max, size_t *out);
 
-const struct region_rule *table_rule(const struct regions *r, struct span key); /* longest; NULL */
-/* 0: the key is local, or the view of a typed value. */
+/* Returns the rule whose prefix matches the key, or NULL. */
+const struct region_rule *table_rule(const struct regions *r, struct span key);
+/* Returns the key's group, or 0 if the key is local or is the computed value of a CRDT. */
 uint32_t table_group(const struct regions *r, struct span key);
 uint8_t table_type(const struct regions *r, struct span key);
-struct home *table_home(const struct regions *r, struct span prefix); /* NULL: never moved */
+struct home *table_home(const struct regions *r, struct span prefix); /* NULL if it never moved */
 void table_in_force(struct regions *r, const struct region_table *t, int64_t now_ms);
 void table_propose(struct regions *r, const struct region_table *t, struct arena *arena,
                    const struct regions_around *around);
@@ -110,26 +112,31 @@ struct home *table_home_add(struct regions *r, struct span prefix);
 /* ---- new origins ---- */
 
 uint64_t table_next_origin(const struct regions *r, int64_t now_ms);
+/* True if the two origins are close enough to have belonged to the same region. */
 bool table_same_lineage(uint64_t a, uint64_t b);
+/* Stops writes to shared keys until this region has a new origin. `why` is the reason. */
 void table_freeze(struct regions *r, enum region_end why, int64_t now_ms);
 bool table_renewal_confirmed(const struct regions *r);
-/* Puts that proposal into force. endings: by the id of the group. */
+/* Puts the confirmed proposal for a new origin into force. `endings` is indexed by group id. */
 void table_renew(struct regions *r, const struct ending *endings, struct arena *arena);
-/* The removed region whose request to return is confirmed here; "": there is none. */
+/* Returns the removed region whose rejoin this region has confirmed, or an empty name. */
 struct span table_returning(const struct regions *r);
+/* Marks the group as one that this region has to catch up with. */
 void table_must_join(struct regions *r, uint32_t group);
 
 /* ---- homes ---- */
 
-/* Whether the founder has written all keys again that were older than the rule. */
+/* True once the founder has replicated all keys that predate the rule. */
 bool table_founded(const struct regions *r, const struct region_rule *rule);
-bool table_founding(const struct regions *r, const struct region_rule *rule); /* this region must */
+/* True if this region is the founder and still has to replicate those keys. */
+bool table_founding(const struct regions *r, const struct region_rule *rule);
 void table_turn_add(struct regions *r, struct span prefix, struct turn t);
-/* Forgets the homes and turns that an origin wrote beyond a number. */
+/* Drops the homes and home generations that an origin wrote after the given record number. */
 void table_homes_rewind(struct regions *r, uint32_t group, uint64_t origin, uint64_t number);
-void table_homes_write(const struct regions *r, uint32_t group, struct buf *out); /* 0: all */
-void table_homes_merge(struct regions *r, struct take *in); /* r NULL: only reads them */
+/* Encodes the homes of a group, or of all groups if group is 0. */
+void table_homes_write(const struct regions *r, uint32_t group, struct buf *out);
+void table_homes_merge(struct regions *r, struct take *in); /* if r is NULL, only validates */
 void table_home_enter(struct regions *r, struct span prefix, const struct home *entry);
 bool table_home_in(const struct regions *r, const struct home *h, uint32_t group);
-/* Whether the proposed table would share the key; *ours: with this region as founder. */
+/* True if the proposed table would share the key. Sets *ours if this region is the founder. */
 bool table_will_share(const struct regions *r, struct span key, bool *ours);

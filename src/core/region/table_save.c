@@ -1,4 +1,4 @@
-/* The state of the table in a checkpoint (docs/formats/disk.md), and homes in a comparison. */
+/* Encodes the table state for checkpoints (docs/formats/disk.md), and the homes for comparisons. */
 #include "core/region/table_int.h"
 #include "base/check.h"
 
@@ -14,7 +14,7 @@ static void save_table(struct buf *out, const struct table_copy *c)
     buf_close(&bytes);
 }
 
-/* Each home and each turn stands behind a byte 1, and a byte 0 ends either list. */
+/* Each home and each generation is preceded by a byte 1. A byte 0 ends each of the two lists. */
 void table_homes_write(const struct regions *r, uint32_t group, struct buf *out)
 {
     for (size_t i = 0; i < r->homes.n; i++) {
@@ -45,7 +45,7 @@ void table_homes_write(const struct regions *r, uint32_t group, struct buf *out)
     buf_u8(out, 0);
 }
 
-static void save_standing(const struct regions *r, struct buf *out)
+static void save_status(const struct regions *r, struct buf *out)
 {
     buf_u8(out, r->renewing);
     buf_u8(out, r->reissuing);
@@ -91,7 +91,7 @@ void regions_save(const struct regions *r, struct buf *out)
     buf_varint(out, r->joining.n);
     for (size_t i = 0; i < r->joining.n; i++)
         buf_varint(out, r->joining.items[i]);
-    save_standing(r, out);
+    save_status(r, out);
 }
 
 /* ---- loading ---- */
@@ -190,7 +190,7 @@ void table_homes_merge(struct regions *r, struct take *in)
     }
 }
 
-static bool load_standing(struct regions *r, struct span *s)
+static bool load_status(struct regions *r, struct span *s)
 {
     struct take in = { .rest = *s };
     uint64_t version = r->version;
@@ -231,7 +231,7 @@ enum err regions_load(struct regions *r, struct span *s)
         return err;
     return span_u64(s, &r->proposer) && span_varint(s, &r->serial) && span_varint(s, &r->seen) &&
                    span_u32(s, &r->confirmed) && load_numbers(r, s) && load_joining(r, s) &&
-                   load_standing(r, s)
+                   load_status(r, s)
                ? ERR_OK
                : ERR_CORRUPT;
 }

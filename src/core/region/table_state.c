@@ -1,4 +1,4 @@
-/* What a region's state has of the table: memory, looking, checkpoint. */
+/* A region's table state: memory management, accessors, and putting a new table into force. */
 #include "core/region/table_int.h"
 #include "base/check.h"
 #include "base/prng.h"
@@ -20,7 +20,7 @@ void table_take(struct table_copy *c, struct alloc *alloc, const struct region_t
     buf_open(&bytes, alloc);
     region_table_encode(t, &bytes);
     enum err err = region_table_decode(buf_all(&bytes), &c->arena, &c->table);
-    CHECK(err == ERR_OK); /* whoever changed it looked at what it allows */
+    CHECK(err == ERR_OK); /* the code that changed the table has validated it */
     buf_close(&bytes);
     table_drop(&old);
 }
@@ -33,7 +33,7 @@ void table_name(struct region_name *n, struct span name)
         memcpy(n->bytes, name.data, name.len);
 }
 
-/* ---- life ---- */
+/* ---- opening and closing ---- */
 
 struct regions *regions_open(struct alloc *alloc)
 {
@@ -59,7 +59,7 @@ void regions_close(struct regions *r)
     mem_free(r->alloc, r, sizeof(*r));
 }
 
-/* ---- looking ---- */
+/* ---- accessors ---- */
 
 const struct region_table *regions_table(const struct regions *r)
 {
@@ -201,8 +201,9 @@ void table_must_join(struct regions *r, uint32_t group)
 
 /* ---- origins ---- */
 
-/* A new origin is a little above the old one. So an entry that is written again wins the same ties
- * as before, and a region can tell its own later origins from those of a namesake. */
+/* A new origin is slightly greater than the old one. So a rewritten entry wins the same ties as
+ * before, and a region can distinguish its own later origins from those of another cluster with the
+ * same name. */
 enum { ORIGIN_STEP_BITS = 32, LINEAGE_BITS = 44 };
 
 uint64_t table_next_origin(const struct regions *r, int64_t now_ms)
@@ -216,7 +217,8 @@ bool table_same_lineage(uint64_t a, uint64_t b)
     return (a > b ? a - b : b - a) >> LINEAGE_BITS == 0;
 }
 
-/* The version jumps to the time, because others may remember higher ones than this disk does. */
+/* The version jumps to the current time, because other regions may remember a higher version than
+ * this disk has. */
 void table_freeze(struct regions *r, enum region_end why, int64_t now_ms)
 {
     r->renewing = (uint8_t)why;
@@ -235,13 +237,13 @@ static void follow_origin(struct regions *r, const struct region_table *t, int64
         r->drained = false;
         table_freeze(r, REGION_END_NONE, now_ms);
     } else if (at >= 0 && t->regions[at].origin != r->origin) {
-        /* This disk is from before the region took that origin. */
+        /* This disk predates the region's switch to that origin. */
         r->origin = t->regions[at].origin;
         table_freeze(r, REGION_END_FORKED, now_ms);
     }
 }
 
-/* A region catches up with each group that it comes to, unless that has just begun. */
+/* A region has to catch up with each group that it enters, unless the group is new. */
 void table_in_force(struct regions *r, const struct region_table *t, int64_t now_ms)
 {
     const struct region_table *was = &r->now.table;

@@ -1,4 +1,5 @@
-/* Tables of several regions that hear one another's words, in any order, some of them late. */
+/* Tests the region table protocol with several regions that exchange gossip, in any order and with
+ * delays. */
 #include "base/check.h"
 #include "base/prng.h"
 #include "base/test.h"
@@ -9,7 +10,7 @@ enum { CLUSTERS = 4 };
 struct cluster {
     struct regions *regions;
     uint64_t id;
-    uint64_t last; /* of every origin's records */
+    uint64_t last; /* the last applied record, for every origin */
     bool has_keys;
 };
 
@@ -29,12 +30,12 @@ static uint64_t last(void *context, uint32_t group, uint64_t origin)
     return ((struct cluster *)context)->last;
 }
 
-static struct regions_around around(struct cluster *c)
+static struct regions_around context_of(struct cluster *c)
 {
     return (struct regions_around){ c, has_keys, last, c->id, last, 0, false };
 }
 
-static void begin(void)
+static void setup(void)
 {
     alloc_heap(&heap);
     arena_open(&arena, &heap);
@@ -42,7 +43,7 @@ static void begin(void)
         clusters[i] = (struct cluster){ regions_open(&heap), (uint64_t)(100 - i * 10), 7, false };
 }
 
-static bool end(void)
+static bool teardown(void)
 {
     for (int i = 0; i < CLUSTERS; i++)
         regions_close(clusters[i].regions);
@@ -50,9 +51,9 @@ static bool end(void)
     return heap.used == 0;
 }
 
-static enum err ask(int at, struct region_change c)
+static enum err apply_change(int at, struct region_change c)
 {
-    struct regions_around a = around(&clusters[at]);
+    struct regions_around a = context_of(&clusters[at]);
     struct buf b;
     struct region_change read;
     buf_open(&b, &heap);
@@ -68,23 +69,23 @@ static const struct span url = { (const uint8_t *)"http://x:1", 10 };
 
 static enum err add(int at, const char *name)
 {
-    return ask(at,
-               (struct region_change){
-                   .kind = REGION_CHANGE_ADD, .name = span_text(name), .urls = &url, .n_urls = 1 });
+    return apply_change(
+        at, (struct region_change){
+                .kind = REGION_CHANGE_ADD, .name = span_text(name), .urls = &url, .n_urls = 1 });
 }
 
 static enum err found(int at, const char *name)
 {
-    return ask(at, (struct region_change){ .kind = REGION_CHANGE_FOUND,
-                                           .id = 77,
-                                           .name = span_text(name),
-                                           .urls = &url,
-                                           .n_urls = 1 });
+    return apply_change(at, (struct region_change){ .kind = REGION_CHANGE_FOUND,
+                                                    .id = 77,
+                                                    .name = span_text(name),
+                                                    .urls = &url,
+                                                    .n_urls = 1 });
 }
 
-static enum err hear(int to, struct span word)
+static enum err receive_gossip(int to, struct span word)
 {
-    struct regions_around a = around(&clusters[to]);
+    struct regions_around a = context_of(&clusters[to]);
     bool news;
     uint64_t version = regions_version(clusters[to].regions);
     enum err err = regions_word_news(clusters[to].regions, word, &arena, &news);
@@ -94,27 +95,27 @@ static enum err hear(int to, struct span word)
     return err;
 }
 
-/* One region says its word to another, which is called so. */
-static enum err tell(int from, int to, const char *name)
+/* Delivers one region's gossip to the cluster `to`, addressed by `name`. */
+static enum err send_gossip(int from, int to, const char *name)
 {
     struct buf b;
     buf_open(&b, &heap);
     regions_word(clusters[from].regions, span_text(name), &b);
-    enum err err = hear(to, buf_all(&b));
+    enum err err = receive_gossip(to, buf_all(&b));
     buf_close(&b);
     return err;
 }
 
 static const char *const names[CLUSTERS] = { "eu", "us", "ap", "af" };
 
-/* All say theirs to all, until nobody has news. */
-static void talk(int n)
+/* Exchanges gossip among the first n clusters until nothing changes. */
+static void exchange_gossip(int n)
 {
     for (int round = 0; round < 8; round++)
         for (int i = 0; i < n; i++)
             for (int j = 0; j < n; j++)
                 if (i != j && regions_origin(clusters[i].regions))
-                    (void)!tell(i, j, names[j]);
+                    (void)!send_gossip(i, j, names[j]);
 }
 
 static uint64_t epoch(int at)
@@ -125,14 +126,14 @@ static uint64_t epoch(int at)
 
 TEST(region_table_founds_and_adds)
 {
-    begin();
+    setup();
     EXPECT(add(0, "us") == ERR_REGION_NONE && found(0, "EU") == ERR_REGION_NAME);
     EXPECT(found(0, "eu") == ERR_OK && epoch(0) == 1 && found(0, "eu") == ERR_REGION_THERE);
     EXPECT(region_place(clusters[0].regions, SPAN("confman/config/a/b")).may == REGION_MAY);
     EXPECT(region_place(clusters[0].regions, SPAN("other")).kind == REGION_LOCAL);
     EXPECT(add(0, "eu") == ERR_REGION_THERE && add(0, "us") == ERR_OK && epoch(0) == 1);
     EXPECT(add(0, "ap") == ERR_REGION_PENDING);
-    talk(2);
+    exchange_gossip(2);
     EXPECT(epoch(0) == 2 && epoch(1) == 2 && !regions_proposed(clusters[0].regions));
     const struct region_table *t = regions_table(clusters[1].regions);
     EXPECT(t->n_regions == 2 && t->regions[1].origin == 90 && t->groups[0].regions == 3);
@@ -141,73 +142,74 @@ TEST(region_table_founds_and_adds)
     struct region_place p = region_place(clusters[1].regions, SPAN("confman/config/a/b"));
     EXPECT(p.kind == REGION_HOME && p.may == REGION_ELSEWHERE && span_is(p.home, "eu"));
     EXPECT(region_place(clusters[1].regions, SPAN("confman/service/a")).kind == REGION_LOCAL);
-    EXPECT(end());
+    EXPECT(teardown());
 }
 
 TEST(region_table_refuses_one_with_keys)
 {
     struct span by;
-    begin();
+    setup();
     clusters[1].has_keys = true;
     EXPECT(found(0, "eu") == ERR_OK && add(0, "us") == ERR_OK);
-    talk(2);
+    exchange_gossip(2);
     EXPECT(epoch(0) == 1 && epoch(1) == 0 && !regions_proposed(clusters[0].regions));
     EXPECT(regions_refused(clusters[0].regions, &by) == ERR_REGION_KEYS && span_is(by, "us"));
     clusters[1].has_keys = false;
     EXPECT(add(0, "us") == ERR_OK);
-    talk(2);
+    exchange_gossip(2);
     EXPECT(epoch(0) == 2 && epoch(1) == 2);
-    EXPECT(end());
+    EXPECT(teardown());
 }
 
-/* Case 4 of the design: two let others join at once. One is taken back, and asked for again. */
+/* Two regions each add a region at the same time. One proposal is withdrawn and then repeated. */
 TEST(region_table_two_proposals_at_once)
 {
-    begin();
+    setup();
     EXPECT(found(0, "eu") == ERR_OK && add(0, "us") == ERR_OK);
-    talk(2);
+    exchange_gossip(2);
     EXPECT(add(0, "ap") == ERR_OK && add(1, "af") == ERR_OK);
-    talk(CLUSTERS);
-    for (int i = 0; i < 2; i++) /* that of the lower origin stays: 90, of us */
+    exchange_gossip(CLUSTERS);
+    for (int i = 0; i < 2; i++) /* the proposal of the lower origin wins: 90, which is "us" */
         EXPECT(epoch(i) == 3 && region_find(regions_table(clusters[i].regions), SPAN("af")) == 2);
     EXPECT(epoch(3) == 3 && epoch(2) == 0);
     EXPECT(add(0, "ap") == ERR_OK);
-    talk(CLUSTERS);
+    exchange_gossip(CLUSTERS);
     for (int i = 0; i < CLUSTERS; i++)
         EXPECT(epoch(i) == 4 && regions_table(clusters[i].regions)->n_regions == 4);
-    EXPECT(end());
+    EXPECT(teardown());
 }
 
 TEST(region_table_withdrawn)
 {
-    begin();
+    setup();
     EXPECT(found(0, "eu") == ERR_OK && add(0, "us") == ERR_OK);
-    talk(2);
-    EXPECT(add(0, "ap") == ERR_OK && tell(0, 1, "us") == ERR_OK);
+    exchange_gossip(2);
+    EXPECT(add(0, "ap") == ERR_OK && send_gossip(0, 1, "us") == ERR_OK);
     EXPECT(regions_proposed(clusters[1].regions) && add(1, "af") == ERR_REGION_PENDING);
     uint64_t counted[2 * REGIONS_MAX];
     EXPECT(regions_counted(clusters[1].regions, 1, counted) == 3 && counted[2] == 0);
-    EXPECT(ask(1, (struct region_change){ .kind = REGION_CHANGE_WITHDRAW }) == ERR_REGION_PENDING);
-    EXPECT(ask(0, (struct region_change){ .kind = REGION_CHANGE_WITHDRAW }) == ERR_OK);
-    EXPECT(tell(0, 1, "us") == ERR_OK && !regions_proposed(clusters[1].regions));
+    EXPECT(apply_change(1, (struct region_change){ .kind = REGION_CHANGE_WITHDRAW }) ==
+           ERR_REGION_PENDING);
+    EXPECT(apply_change(0, (struct region_change){ .kind = REGION_CHANGE_WITHDRAW }) == ERR_OK);
+    EXPECT(send_gossip(0, 1, "us") == ERR_OK && !regions_proposed(clusters[1].regions));
     EXPECT(add(1, "af") == ERR_OK);
-    EXPECT(end());
+    EXPECT(teardown());
 }
 
-/* The last record of an expelled origin is the highest that anybody has, and nobody takes more. */
+/* An expelled origin ends at the highest record that any region has; later records are rejected. */
 TEST(region_table_expels)
 {
-    begin();
+    setup();
     EXPECT(found(0, "eu") == ERR_OK && add(0, "us") == ERR_OK);
-    talk(2);
+    exchange_gossip(2);
     EXPECT(add(0, "ap") == ERR_OK);
-    talk(3);
+    exchange_gossip(3);
     clusters[0].last = 5;
     clusters[1].last = 9;
     struct region_change out = { .kind = REGION_CHANGE_REMOVE, .name = SPAN("ap") };
-    EXPECT(regions_takes(clusters[0].regions, 1, 80, 6) && ask(0, out) == ERR_OK);
+    EXPECT(regions_takes(clusters[0].regions, 1, 80, 6) && apply_change(0, out) == ERR_OK);
     EXPECT(!regions_takes(clusters[0].regions, 1, 80, 6));
-    talk(2);
+    exchange_gossip(2);
     for (int i = 0; i < 2; i++) {
         const struct regions *r = clusters[i].regions;
         EXPECT(epoch(i) == 4 && regions_table(r)->ended[0].last == 9);
@@ -215,10 +217,10 @@ TEST(region_table_expels)
         EXPECT(regions_takes(r, 1, 90, 10) && !regions_takes(r, 1, 5, 1));
     }
     out.name = SPAN("eu");
-    EXPECT(ask(1, out) == ERR_REGION_HOME);
-    EXPECT(tell(0, 2, "ap") == ERR_OK && epoch(2) == 4);
+    EXPECT(apply_change(1, out) == ERR_REGION_HOME);
+    EXPECT(send_gossip(0, 2, "ap") == ERR_OK && epoch(2) == 4);
     EXPECT(region_place(clusters[2].regions, SPAN("confman/a")).may == REGION_ABSENT);
-    EXPECT(end());
+    EXPECT(teardown());
 }
 
 /* ---- homes ---- */
@@ -238,7 +240,7 @@ static enum err move(int at, uint8_t kind, const char *to, struct region_mark ma
     return err;
 }
 
-static uint8_t may(int at)
+static uint8_t write_access(int at)
 {
     return region_place(clusters[at].regions, SPAN("confman/config/a/b")).may;
 }
@@ -246,41 +248,42 @@ static uint8_t may(int at)
 TEST(region_home_moves)
 {
     struct region_move due;
-    begin();
+    setup();
     EXPECT(found(0, "eu") == ERR_OK && add(0, "us") == ERR_OK);
-    talk(2);
+    exchange_gossip(2);
     EXPECT(regions_due(clusters[0].regions, &due) && due.kind == REGION_MOVE_OPEN);
     EXPECT(move(0, REGION_MOVE_OPEN, "", (struct region_mark){ 1, 100, 1 }, 2) == ERR_OK);
     EXPECT(!regions_due(clusters[0].regions, &due));
     regions_joined(clusters[1].regions, 1);
     EXPECT(move(1, REGION_MOVE_HAND, "us", (struct region_mark){ 0 }, 2) == ERR_REGION_ELSEWHERE);
     EXPECT(move(0, REGION_MOVE_HAND, "us", (struct region_mark){ 2, 100, 2 }, 2) == ERR_OK);
-    EXPECT(may(0) == REGION_MOVING && may(1) == REGION_MOVING);
+    EXPECT(write_access(0) == REGION_MOVING && write_access(1) == REGION_MOVING);
     EXPECT(!regions_due(clusters[0].regions, &due) && regions_due(clusters[1].regions, &due));
     EXPECT(due.kind == REGION_MOVE_TAKE);
     EXPECT(move(1, REGION_MOVE_TAKE, "", (struct region_mark){ 3, 90, 1 }, 2) == ERR_OK);
-    EXPECT(may(0) == REGION_ELSEWHERE && may(1) == REGION_MAY);
+    EXPECT(write_access(0) == REGION_ELSEWHERE && write_access(1) == REGION_MAY);
     struct span key = SPAN("confman/config/a/b");
     EXPECT(regions_turn(clusters[0].regions, key, 90, 1) == 1);
     EXPECT(regions_turn(clusters[0].regions, key, 100, 99) == 0);
-    EXPECT(end());
+    EXPECT(teardown());
 }
 
-/* Of two that take it at once the higher mark counts, in whichever order it is heard. */
+/* If two takeovers race, the higher mark wins, whatever the order of delivery. */
 TEST(region_home_taken_by_force)
 {
-    begin();
+    setup();
     EXPECT(found(0, "eu") == ERR_OK && add(0, "us") == ERR_OK);
-    talk(2);
+    exchange_gossip(2);
     regions_joined(clusters[1].regions, 1);
     EXPECT(move(1, REGION_MOVE_FORCE, "", (struct region_mark){ 9, 90, 1 }, 1) == ERR_OK);
-    EXPECT(may(0) == REGION_ELSEWHERE && may(1) == REGION_ELSEWHERE); /* region 1 has yet to hear */
+    /* Region 1 has not applied the move yet. */
+    EXPECT(write_access(0) == REGION_ELSEWHERE && write_access(1) == REGION_ELSEWHERE);
     EXPECT(move(1, REGION_MOVE_FORCE, "", (struct region_mark){ 8, 90, 1 }, 2) == ERR_OK);
-    EXPECT(may(0) == REGION_ELSEWHERE && may(1) == REGION_MAY);
-    EXPECT(end());
+    EXPECT(write_access(0) == REGION_ELSEWHERE && write_access(1) == REGION_MAY);
+    EXPECT(teardown());
 }
 
-/* ---- checkpoints, damage ---- */
+/* ---- checkpoints and corruption ---- */
 
 static void reload(int at)
 {
@@ -303,67 +306,68 @@ static void reload(int at)
 
 TEST(region_table_outlives_checkpoints)
 {
-    begin();
+    setup();
     EXPECT(found(0, "eu") == ERR_OK && add(0, "us") == ERR_OK);
     for (int i = 0; i < 4; i++) {
         reload(0);
         reload(1);
-        EXPECT(tell(i % 2, 1 - i % 2, names[1 - i % 2]) == ERR_OK);
+        EXPECT(send_gossip(i % 2, 1 - i % 2, names[1 - i % 2]) == ERR_OK);
     }
     EXPECT(epoch(0) == 2 && epoch(1) == 2);
     EXPECT(move(0, REGION_MOVE_OPEN, "", (struct region_mark){ 1, 100, 1 }, 2) == ERR_OK);
     reload(0);
-    EXPECT(may(0) == REGION_MAY);
-    EXPECT(end());
+    EXPECT(write_access(0) == REGION_MAY);
+    EXPECT(teardown());
 }
 
-/* Whatever is cut off or changed in a word is refused, or does no more than a word can do. */
+/* Truncated or corrupted gossip is rejected, or has no more effect than a valid message could. */
 TEST(region_word_damaged)
 {
     struct prng random = { 7 };
-    begin();
+    setup();
     EXPECT(found(0, "eu") == ERR_OK && add(0, "us") == ERR_OK);
     struct buf b;
     buf_open(&b, &heap);
     regions_word(clusters[0].regions, SPAN("us"), &b);
     for (size_t i = 0; i < b.len; i++)
-        EXPECT(hear(1, span_of(b.data, i)) != ERR_OK);
+        EXPECT(receive_gossip(1, span_of(b.data, i)) != ERR_OK);
     for (int i = 0; i < 3000; i++) {
         size_t at = prng_next(&random) % b.len;
         uint8_t was = b.data[at];
         b.data[at] = (uint8_t)prng_next(&random);
-        (void)!hear(1, buf_all(&b));
+        (void)!receive_gossip(1, buf_all(&b));
         b.data[at] = was;
     }
     buf_close(&b);
-    EXPECT(end());
+    EXPECT(teardown());
 }
 
 TEST(region_rules)
 {
-    begin();
+    setup();
     struct region_change c = { .kind = REGION_CHANGE_RULE,
                                .prefix = SPAN("shop/"),
                                .rule_kind = REGION_REPLICATED };
-    EXPECT(found(0, "eu") == ERR_OK && ask(0, c) == ERR_OK);
-    EXPECT(ask(0, c) == ERR_REGION_INSIDE);
+    EXPECT(found(0, "eu") == ERR_OK && apply_change(0, c) == ERR_OK);
+    EXPECT(apply_change(0, c) == ERR_REGION_INSIDE);
     c.prefix = SPAN("shop/eu/");
-    EXPECT(ask(0, c) == ERR_REGION_INSIDE);
+    EXPECT(apply_change(0, c) == ERR_REGION_INSIDE);
     c.prefix = SPAN("con");
-    EXPECT(ask(0, c) == ERR_REGION_INSIDE);
+    EXPECT(apply_change(0, c) == ERR_REGION_INSIDE);
     EXPECT(add(0, "us") == ERR_OK);
-    talk(2);
+    exchange_gossip(2);
     regions_joined(clusters[1].regions, 1);
     struct region_place p = region_place(clusters[1].regions, SPAN("shop/1"));
-    EXPECT(p.kind == REGION_REPLICATED && p.may == REGION_JOINING); /* before the founder's keys */
+    /* The founder's keys have not arrived. */
+    EXPECT(p.kind == REGION_REPLICATED && p.may == REGION_JOINING);
     struct span eu = SPAN("eu");
     c.prefix = SPAN("data/");
     c.names = &eu;
     c.n_names = 1;
-    EXPECT(ask(0, c) == ERR_OK);
-    talk(2);
+    EXPECT(apply_change(0, c) == ERR_OK);
+    exchange_gossip(2);
     p = region_place(clusters[1].regions, SPAN("data/1"));
     EXPECT(p.may == REGION_ABSENT && p.group == 2);
     EXPECT(region_place(clusters[0].regions, SPAN("data/1")).may == REGION_MAY);
-    EXPECT(end());
+    EXPECT(teardown());
 }

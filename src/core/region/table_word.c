@@ -1,14 +1,14 @@
-/* What regions tell each other of the table, and what becomes of it here.
+/* Encodes and applies the gossip messages that carry the region table.
  *
- * Whoever has logged another one's proposal has confirmed it. So a word is all that a proposer
- * needs to hear, and all that tells others of a proposal that was taken back. */
+ * Logging another region's proposal confirms it. So one message type serves both to acknowledge a
+ * proposal and to announce that a proposal was withdrawn. */
 #include "core/region/table_int.h"
 #include "base/check.h"
 #include "base/prng.h"
 
-enum { WORD_FORMAT = 1, FORGOTTEN_VERSIONS = 1 << 20 };
+enum { GOSSIP_FORMAT = 1, FORGOTTEN_VERSIONS = 1 << 20 };
 
-struct word {
+struct gossip {
     uint64_t federation, origin, version;
     struct span from, to;
     struct region_table now, next;
@@ -20,7 +20,7 @@ struct word {
     enum err why;
 };
 
-/* ---- saying ---- */
+/* ---- encoding ---- */
 
 static void write_table(struct buf *out, struct alloc *alloc, const struct region_table *t)
 {
@@ -35,7 +35,7 @@ static void write_table(struct buf *out, struct alloc *alloc, const struct regio
 void regions_word(const struct regions *r, struct span to, struct buf *out)
 {
     const struct region_table *any = r->now.table.epoch ? &r->now.table : &r->next.table;
-    buf_u8(out, WORD_FORMAT);
+    buf_u8(out, GOSSIP_FORMAT);
     buf_u64(out, any->federation);
     buf_sized(out, name_of(r->self.len ? &r->self : &r->refused_as));
     buf_sized(out, to);
@@ -56,7 +56,7 @@ void regions_word(const struct regions *r, struct span to, struct buf *out)
     buf_sized(out, span_text(r->refused ? err_code(r->refused_why) : ""));
 }
 
-/* ---- reading ---- */
+/* ---- decoding ---- */
 
 static enum err read_table(struct span *s, struct arena *arena, struct region_table *out)
 {
@@ -75,14 +75,14 @@ enum err table_err(struct span code)
     return ERR_INTERNAL;
 }
 
-static bool read_head(struct span *s, struct word *w)
+static bool read_head(struct span *s, struct gossip *w)
 {
     return span_u64(s, &w->federation) && span_sized(s, REGION_NAME_MAX, &w->from) &&
            span_sized(s, REGION_NAME_MAX, &w->to) && region_name_good(w->to) &&
            span_u64(s, &w->origin) && w->origin && span_varint(s, &w->version);
 }
 
-static bool read_tail(struct span *s, struct arena *arena, struct word *w)
+static bool read_tail(struct span *s, struct arena *arena, struct gossip *w)
 {
     struct span why;
     bool good = span_u64(s, &w->proposer) && span_varint(s, &w->serial);
@@ -96,12 +96,12 @@ static bool read_tail(struct span *s, struct arena *arena, struct word *w)
     return good;
 }
 
-static enum err read_word(struct span s, struct arena *arena, struct word *w)
+static enum err read_gossip(struct span s, struct arena *arena, struct gossip *w)
 {
     uint8_t format;
     if (!span_u8(&s, &format) || !format)
         return ERR_CORRUPT;
-    if (format > WORD_FORMAT)
+    if (format > GOSSIP_FORMAT)
         return ERR_FORMAT;
     if (!read_head(&s, w))
         return ERR_CORRUPT;
@@ -113,16 +113,16 @@ static enum err read_word(struct span s, struct arena *arena, struct word *w)
     return read_tail(&s, arena, w) && !s.len ? ERR_OK : ERR_CORRUPT;
 }
 
-/* ---- what a word changes here ---- */
+/* ---- deciding what a message changes ---- */
 
 enum step {
     STEP_NOTHING,
-    STEP_ADOPT,     /* a newer table is in force */
-    STEP_COUNT,     /* another one has confirmed this region's proposal */
-    STEP_REFUSED,   /* or cannot: it is taken back */
-    STEP_CONFIRM,   /* another one's proposal; instead of what is held, if there is something */
-    STEP_FORGOTTEN, /* it holds a proposal that this region made before its disk was set back */
-    STEP_WITHDRAWN  /* what is held was taken back by its proposer */
+    STEP_ADOPT,     /* the sender has a newer table in force */
+    STEP_COUNT,     /* the sender has confirmed this region's proposal */
+    STEP_REFUSED,   /* the sender refused our proposal, so it is withdrawn */
+    STEP_CONFIRM,   /* confirm the sender's proposal, replacing any pending one */
+    STEP_FORGOTTEN, /* the sender holds a proposal that we made before our disk was rolled back */
+    STEP_WITHDRAWN  /* the pending proposal was withdrawn by its proposer */
 };
 
 static bool same_table(const struct region_table *a, const struct region_table *b,
@@ -139,14 +139,14 @@ static bool same_table(const struct region_table *a, const struct region_table *
     return same;
 }
 
-static bool put_out(const struct region_table *t, uint64_t origin)
+static bool was_removed(const struct region_table *t, uint64_t origin)
 {
     const struct region_ended *e = region_ended_find(t, 0, origin);
     return e && e->why <= REGION_END_EXPELLED;
 }
 
-/* Whether it is said to this region, and by one of its federation. */
-static enum err check(const struct regions *r, const struct word *w)
+/* Checks that the message is addressed to this region and comes from its federation. */
+static enum err check_addressing(const struct regions *r, const struct gossip *w)
 {
     const struct region_table *any = regions_table(r) ? &r->now.table : regions_proposed(r);
     if (any && w->federation && w->federation != any->federation)
@@ -158,8 +158,8 @@ static enum err check(const struct regions *r, const struct word *w)
     int at = region_find(&w->now, w->to);
     if (at >= 0 && w->now.epoch > r->now.table.epoch &&
         !table_same_lineage(w->now.regions[at].origin, r->origin))
-        return ERR_REGION_FOREIGN; /* another cluster has this region's name by now */
-    bool they = put_out(&r->now.table, w->origin), we = put_out(&w->now, r->origin);
+        return ERR_REGION_FOREIGN; /* another cluster now has this region's name */
+    bool they = was_removed(&r->now.table, w->origin), we = was_removed(&w->now, r->origin);
     if (they || we)
         return they && we ? ERR_REGION_SPLIT : ERR_OK;
     return w->now.epoch == r->now.table.epoch && !same_table(&w->now, &r->now.table, r->alloc)
@@ -167,8 +167,8 @@ static enum err check(const struct regions *r, const struct word *w)
                : ERR_OK;
 }
 
-/* A proposal of the one who says it, which this region can confirm. */
-static bool proposes(const struct regions *r, const struct word *w)
+/* True if the message carries the sender's own proposal, and this region can confirm it. */
+static bool has_confirmable_proposal(const struct regions *r, const struct gossip *w)
 {
     uint64_t epoch = r ? r->now.table.epoch : 0;
     return w->next.epoch && w->proposer == w->origin && region_find(&w->next, w->to) >= 0 &&
@@ -176,32 +176,32 @@ static bool proposes(const struct regions *r, const struct word *w)
            !(r && r->refused == w->proposer && r->refused_serial == w->serial);
 }
 
-/* Whether the proposal that is logged here removes the sender against its will. */
-static bool expels(const struct regions *r, const struct word *w)
+/* True if the proposal logged here removes the sender, and the sender did not propose it. */
+static bool expels_sender(const struct regions *r, const struct gossip *w)
 {
-    return w->origin != r->proposer && put_out(&r->next.table, w->origin);
+    return w->origin != r->proposer && was_removed(&r->next.table, w->origin);
 }
 
-/* This region asks to return, and the sender is busy with a proposal that goes first. */
-static bool gives_way(const struct regions *r, const struct word *w)
+/* True if this region is trying to rejoin, and the sender has a proposal with higher priority. */
+static bool rejoin_must_yield(const struct regions *r, const struct gossip *w)
 {
     return regions_out(r) && w->next.epoch == r->next.table.epoch &&
            (w->next.n_regions < w->now.n_regions ||
             (region_find_origin(&w->now, w->proposer) < 0 && w->proposer < r->origin));
 }
 
-static bool goes_first(const struct regions *r, const struct word *w)
+static bool sender_has_priority(const struct regions *r, const struct gossip *w)
 {
-    /* A removal goes first, because other proposals may be waiting for the region that is gone. */
+    /* A removal has priority, because other proposals may be waiting for the lost region. */
     size_t now = r->now.table.n_regions;
     size_t theirs = w->next.n_regions < now ? w->next.n_regions : now;
     size_t ours = r->next.table.n_regions < now ? r->next.table.n_regions : now;
     bool first = theirs != ours ? theirs < ours : w->origin < r->origin;
-    /* A region that asks to return could not confirm a table without it, so it is never asked. */
+    /* A rejoining region has priority too: it cannot confirm a table that omits it. */
     return first || (ours == now && region_find(&r->now.table, w->from) < 0 && !regions_out(r));
 }
 
-static enum step judge_own(const struct regions *r, const struct word *w)
+static enum step evaluate_as_proposer(const struct regions *r, const struct gossip *w)
 {
     int at = region_find(&r->next.table, w->from);
     if (w->next.epoch && w->proposer == r->origin && w->serial == r->serial) {
@@ -215,72 +215,77 @@ static enum step judge_own(const struct regions *r, const struct word *w)
     }
     if (w->refused == r->origin && w->refused_serial == r->serial)
         return STEP_REFUSED;
-    if (gives_way(r, w))
+    if (rejoin_must_yield(r, w))
         return STEP_WITHDRAWN;
-    return proposes(r, w) && goes_first(r, w) && !expels(r, w) ? STEP_CONFIRM : STEP_NOTHING;
+    return has_confirmable_proposal(r, w) && sender_has_priority(r, w) && !expels_sender(r, w)
+               ? STEP_CONFIRM
+               : STEP_NOTHING;
 }
 
-/* This region has confirmed a proposal, and holds to it until its proposer tells otherwise, or is
- * expelled. */
-static enum step judge_held(const struct regions *r, const struct word *w)
+/* This region has confirmed another region's proposal. It keeps that proposal until the proposer
+ * withdraws or replaces it, or is expelled. */
+static enum step evaluate_as_confirmer(const struct regions *r, const struct gossip *w)
 {
     bool stands = w->next.epoch && w->proposer == r->proposer && w->serial == r->serial;
     if (!r->now.table.epoch && w->now.epoch >= r->next.table.epoch)
-        return STEP_WITHDRAWN; /* the others have gone on without this cluster */
+        return STEP_WITHDRAWN; /* the others have moved on without this cluster */
     if (w->origin == r->proposer)
-        return stands || w->version <= r->seen ? STEP_NOTHING
-               : proposes(r, w)                ? STEP_CONFIRM
-                                               : STEP_WITHDRAWN;
-    return proposes(r, w) && !expels(r, w) && put_out(&w->next, r->proposer) ? STEP_CONFIRM
-                                                                             : STEP_NOTHING;
+        return stands || w->version <= r->seen  ? STEP_NOTHING
+               : has_confirmable_proposal(r, w) ? STEP_CONFIRM
+                                                : STEP_WITHDRAWN;
+    return has_confirmable_proposal(r, w) && !expels_sender(r, w) &&
+                   was_removed(&w->next, r->proposer)
+               ? STEP_CONFIRM
+               : STEP_NOTHING;
 }
 
-static bool adopts(const struct regions *r, const struct word *w)
+static bool should_adopt(const struct regions *r, const struct gossip *w)
 {
-    /* A region without a table has confirmed the one that it comes to before that is in force. */
+    /* A region without a table adopts only a table that it confirmed earlier and that includes
+     * it. */
     if (!r->now.table.epoch)
         return r->next.table.epoch && w->now.epoch >= r->next.table.epoch &&
                region_find_origin(&w->now, r->origin) >= 0;
-    if (put_out(&w->now, r->origin))
+    if (was_removed(&w->now, r->origin))
         return true;
-    return w->now.epoch > r->now.table.epoch && !expels(r, w);
+    return w->now.epoch > r->now.table.epoch && !expels_sender(r, w);
 }
 
-static enum step judge(const struct regions *r, const struct word *w)
+static enum step evaluate(const struct regions *r, const struct gossip *w)
 {
-    if (r && put_out(&r->now.table, w->origin))
+    if (r && was_removed(&r->now.table, w->origin))
         return STEP_NOTHING;
-    if (r && adopts(r, w))
+    if (r && should_adopt(r, w))
         return STEP_ADOPT;
     if (r && w->next.epoch && w->proposer == r->origin && w->serial >= r->version &&
         w->serial < INT64_MAX && !(r->next.table.epoch && r->serial == w->serial))
         return STEP_FORGOTTEN;
     if (!regions_proposed(r))
-        return proposes(r, w) ? STEP_CONFIRM : STEP_NOTHING;
-    return r->proposer == r->origin ? judge_own(r, w) : judge_held(r, w);
+        return has_confirmable_proposal(r, w) ? STEP_CONFIRM : STEP_NOTHING;
+    return r->proposer == r->origin ? evaluate_as_proposer(r, w) : evaluate_as_confirmer(r, w);
 }
 
-static enum err read_and_judge(const struct regions *r, struct span bytes, struct arena *arena,
-                               struct word *w, enum step *step)
+static enum err read_and_evaluate(const struct regions *r, struct span bytes, struct arena *arena,
+                                  struct gossip *w, enum step *step)
 {
-    enum err err = read_word(bytes, arena, w);
+    enum err err = read_gossip(bytes, arena, w);
     if (err == ERR_OK)
-        err = check(r, w);
-    *step = err ? STEP_NOTHING : judge(r, w);
+        err = check_addressing(r, w);
+    *step = err ? STEP_NOTHING : evaluate(r, w);
     return err;
 }
 
 enum err regions_word_news(const struct regions *r, struct span word, struct arena *arena,
                            bool *news)
 {
-    struct word w = { 0 };
+    struct gossip w = { 0 };
     enum step step;
-    enum err err = read_and_judge(r, word, arena, &w, &step);
+    enum err err = read_and_evaluate(r, word, arena, &w, &step);
     *news = step != STEP_NOTHING;
     return err;
 }
 
-/* ---- doing it ---- */
+/* ---- applying a message ---- */
 
 static void drop_next(struct regions *r)
 {
@@ -291,8 +296,8 @@ static void drop_next(struct regions *r)
         r->self.len = 0;
 }
 
-/* The last records that are here of the origins that it ends. */
-static void table_lasts(struct regions *r, const struct regions_around *around)
+/* Records the last local position of each origin that the proposal ends. */
+static void record_last_positions(struct regions *r, const struct regions_around *around)
 {
     r->lasts.n = r->reports.n = 0;
     for (size_t i = 0; i < r->next.table.n_ended; i++) {
@@ -305,10 +310,10 @@ static void table_lasts(struct regions *r, const struct regions_around *around)
     }
 }
 
-/* Why this region cannot take part in a table: a prefix that it would share has keys here, which
- * nobody has told the others of. */
-static enum err why_not(const struct regions *r, const struct word *w,
-                        const struct regions_around *around)
+/* Returns why this region cannot confirm the proposal, or ERR_OK. For example, a newly shared
+ * prefix must not have local keys here, since the other regions would never receive them. */
+static enum err refusal_reason(const struct regions *r, const struct gossip *w,
+                               const struct regions_around *around)
 {
     for (size_t i = 0; i < w->next.n_rules; i++) {
         const struct region_rule *rule = &w->next.rules[i];
@@ -323,21 +328,22 @@ static enum err why_not(const struct regions *r, const struct word *w,
         return ERR_REGION_SEAL;
     int named = region_find(&w->next, w->to);
     if (!r->now.table.epoch && w->next.regions[named].origin)
-        return ERR_REGION_FOREIGN; /* an empty cluster at the address of a region */
+        return ERR_REGION_FOREIGN; /* an empty cluster at an existing region's address */
     int at = region_find_origin(&w->next, r->origin);
     return at >= 0 && !span_equal(w->next.regions[at].name, w->to) ? ERR_REGION_COPY : ERR_OK;
 }
 
-static void confirm(struct regions *r, const struct word *w, const struct regions_around *around)
+static void confirm_proposal(struct regions *r, const struct gossip *w,
+                             const struct regions_around *around)
 {
     drop_next(r);
     r->version++;
     if (!r->origin)
         r->origin = around->cluster_id;
-    /* A cluster that is rebuilt from empty disks with the same flags has the same id again. */
+    /* A cluster that is rebuilt from empty disks with the same flags gets the same id again. */
     while (!r->now.table.epoch && region_ended_find(&w->next, 0, r->origin))
         r->origin = prng_next(&(struct prng){ r->origin });
-    enum err why = why_not(r, w, around);
+    enum err why = refusal_reason(r, w, around);
     if (why) {
         table_name(&r->refused_as, w->to);
         r->refused = w->proposer;
@@ -351,23 +357,24 @@ static void confirm(struct regions *r, const struct word *w, const struct region
     r->serial = w->serial;
     r->seen = w->version;
     table_name(&r->self, w->to);
-    table_lasts(r, around);
+    record_last_positions(r, around);
 }
 
-static bool renews(const struct regions *r)
+static bool proposes_new_origin(const struct regions *r)
 {
     return r->next.table.epoch && r->proposer == r->origin &&
-           region_ended_find(&r->next.table, 0, r->origin) && !put_out(&r->next.table, r->origin);
+           region_ended_find(&r->next.table, 0, r->origin) &&
+           !was_removed(&r->next.table, r->origin);
 }
 
 bool table_renewal_confirmed(const struct regions *r)
 {
-    return renews(r) && !regions_awaited(r);
+    return proposes_new_origin(r) && !regions_awaited(r);
 }
 
-/* The proposal with what the confirmations have told: numbers, and the origin of a new region. */
-static struct region_ended *filled_in(const struct regions *r, struct arena *arena,
-                                      struct region_table *t)
+/* Completes the proposal with what the confirmations reported: last records and new origins. */
+static struct region_ended *fill_in_proposal(const struct regions *r, struct arena *arena,
+                                             struct region_table *t)
 {
     *t = r->next.table;
     struct region_info *regions = ARENA_ARRAY(arena, struct region_info, t->n_regions);
@@ -387,20 +394,21 @@ static struct region_ended *filled_in(const struct regions *r, struct arena *are
     return ended;
 }
 
-/* A new origin waits for table_renew: the leader has to find where the branches part. */
-static void complete(struct regions *r, struct arena *arena, int64_t now_ms)
+/* Activates the proposal once all have confirmed. A new origin waits for table_renew instead,
+ * because the leader must first find where the branches diverge. */
+static void activate_if_confirmed(struct regions *r, struct arena *arena, int64_t now_ms)
 {
     struct region_table t;
-    if (regions_awaited(r) || renews(r))
+    if (regions_awaited(r) || proposes_new_origin(r))
         return;
-    filled_in(r, arena, &t);
+    fill_in_proposal(r, arena, &t);
     table_in_force(r, &t, now_ms);
 }
 
 void table_renew(struct regions *r, const struct ending *endings, struct arena *arena)
 {
     struct region_table t;
-    struct region_ended *ended = filled_in(r, arena, &t);
+    struct region_ended *ended = fill_in_proposal(r, arena, &t);
     for (struct region_ended *e = ended; e < ended + t.n_ended; e++) {
         const struct ending *end = &endings[e->group];
         if (e->origin != r->origin)
@@ -416,7 +424,8 @@ void table_renew(struct regions *r, const struct ending *endings, struct arena *
     table_in_force(r, &t, 0);
 }
 
-static void count(struct regions *r, const struct word *w, struct arena *arena, int64_t now_ms)
+static void count_confirmation(struct regions *r, const struct gossip *w, struct arena *arena,
+                               int64_t now_ms)
 {
     int at = region_find(&r->next.table, w->from);
     r->origins[at] = w->origin;
@@ -431,10 +440,10 @@ static void count(struct regions *r, const struct word *w, struct arena *arena, 
     }
     r->confirmed |= UINT32_C(1) << at;
     r->version++;
-    complete(r, arena, now_ms);
+    activate_if_confirmed(r, arena, now_ms);
 }
 
-static void refused(struct regions *r, const struct word *w)
+static void refused(struct regions *r, const struct gossip *w)
 {
     table_name(&r->refuser, w->from);
     r->refuser_why = w->why;
@@ -442,8 +451,8 @@ static void refused(struct regions *r, const struct word *w)
     r->version++;
 }
 
-static void act(struct regions *r, const struct word *w, enum step step, struct arena *arena,
-                const struct regions_around *around)
+static void apply_step(struct regions *r, const struct gossip *w, enum step step,
+                       struct arena *arena, const struct regions_around *around)
 {
     switch (step) {
     case STEP_ADOPT:
@@ -453,13 +462,13 @@ static void act(struct regions *r, const struct word *w, enum step step, struct 
         r->version = w->serial + FORGOTTEN_VERSIONS;
         break;
     case STEP_COUNT:
-        count(r, w, arena, around->now_ms);
+        count_confirmation(r, w, arena, around->now_ms);
         break;
     case STEP_REFUSED:
         refused(r, w);
         break;
     case STEP_CONFIRM:
-        confirm(r, w, around);
+        confirm_proposal(r, w, around);
         break;
     case STEP_WITHDRAWN:
         drop_next(r);
@@ -474,16 +483,17 @@ static void act(struct regions *r, const struct word *w, enum step step, struct 
 enum err regions_hear(struct regions *r, struct span word, struct arena *arena,
                       const struct regions_around *around)
 {
-    struct word w = { 0 };
+    struct gossip w = { 0 };
     enum step step;
-    enum err err = read_and_judge(r, word, arena, &w, &step);
+    enum err err = read_and_evaluate(r, word, arena, &w, &step);
     if (err == ERR_REGION_SPLIT && around->yields) {
         err = ERR_OK;
         step = STEP_ADOPT;
     }
     for (int i = 0; i < 3 && err == ERR_OK && step != STEP_NOTHING; i++) {
-        act(r, &w, step, arena, around);
-        step = judge(r, &w); /* a table that came into force may bring a proposal that fits it */
+        apply_step(r, &w, step, arena, around);
+        step =
+            evaluate(r, &w); /* A newly adopted table may come with a proposal that builds on it. */
     }
     return err;
 }
@@ -497,8 +507,8 @@ void table_propose(struct regions *r, const struct region_table *t, struct arena
     r->serial = r->version;
     r->confirmed = 0;
     r->refuser_why = ERR_OK;
-    table_lasts(r, around);
-    complete(r, arena, around->now_ms);
+    record_last_positions(r, around);
+    activate_if_confirmed(r, arena, around->now_ms);
 }
 
 enum err table_withdraw(struct regions *r)

@@ -1,4 +1,4 @@
-/* Parts of typed values: their bytes, and finding those of a key. */
+/* Encodes and decodes the parts of CRDT values, and finds the parts of a key. */
 #include "core/region/typed.h"
 
 struct span region_part_key(struct span name)
@@ -7,7 +7,7 @@ struct span region_part_key(struct span name)
     return span_sized(&name, SIZE_MAX, &key) ? key : SPAN_NONE;
 }
 
-/* Numbers in names are big-endian, so that parts stand in the order of their writes. */
+/* Numbers in names are big-endian, so that parts sort in the order in which they were written. */
 bool typed_part_read(const struct entry *e, struct span *key, struct typed_part *out)
 {
     enum { IDS = 1 + 2 * sizeof(uint64_t) };
@@ -63,7 +63,7 @@ static struct typed_part *insert(struct typed *t, size_t at)
     return &t->parts[at];
 }
 
-/* The order of their names, since texts have no NUL. */
+/* Orders parts like their encoded names. The two orders agree because texts contain no NUL. */
 static int compare(const struct typed_part *a, const struct typed_part *b)
 {
     int order = a->tag != b->tag ? a->tag - b->tag : span_compare(a->text, b->text);

@@ -1,4 +1,4 @@
-/* The merged value of a typed key, as clients read it. It depends on the parts alone. */
+/* Computes the merged value of a CRDT key that clients read. It depends only on the key's parts. */
 #include <inttypes.h>
 #include <stdio.h>
 #include "base/number.h"
@@ -16,8 +16,9 @@ bool typed_integer(struct span text, int64_t *out)
 
 /* ---- counters ---- */
 
-/* A reset takes back what it saw of each origin, however many regions have reset the same. */
-static bool count(const struct typed *t, int64_t *out)
+/* Sums a counter. A reset subtracts the total that it saw of each origin, and only once, even if
+ * several regions reset the same total. */
+static bool sum_counter(const struct typed *t, int64_t *out)
 {
     uint64_t sum = 0;
     bool exists = false;
@@ -37,7 +38,8 @@ static bool count(const struct typed *t, int64_t *out)
     return exists;
 }
 
-/* A total is credited to its region. A gift is too, and is taken from the region in its value. */
+/* A total is credited to its region. So is a transfer, which is also debited from the region named
+ * in its value. */
 int64_t typed_share(const struct typed *t, struct span region)
 {
     uint64_t sum = 0;
@@ -52,7 +54,7 @@ int64_t typed_share(const struct typed *t, struct span region)
 static bool write_bounded(const struct typed *t, struct jsonw *w)
 {
     int64_t value;
-    bool exists = count(t, &value);
+    bool exists = sum_counter(t, &value);
     jsonw_object(w);
     jsonw_put_number(w, "value", value);
     jsonw_put_object(w, "shares");
@@ -70,7 +72,7 @@ static bool write_bounded(const struct typed *t, struct jsonw *w)
     return exists;
 }
 
-/* ---- sets, siblings, and one of several values ---- */
+/* ---- sets, siblings, first writer, max and min ---- */
 
 struct span typed_sibling_id(const struct typed *t, const struct typed_part *p)
 {
@@ -122,7 +124,7 @@ bool typed_render(struct region_state *s, const struct typed *t, struct kv_put *
 {
     const struct typed_part *best = typed_winner(t);
     int64_t number = best ? best->amount : 0;
-    bool exists = t->type == REGION_TYPE_COUNTER ? count(t, &number) : best != NULL;
+    bool exists = t->type == REGION_TYPE_COUNTER ? sum_counter(t, &number) : best != NULL;
     struct jsonw w;
     buf_reset(&s->scratch);
     jsonw_open(&w, &s->scratch);
@@ -154,8 +156,8 @@ static struct entry value_entry(struct region_state *s, const struct typed *t,
     return e;
 }
 
-/* Later first writers were told that they had won, so they are kept as conflicts. */
-static void note_losers(struct region_state *s, const struct typed *t)
+/* Later first-writer puts were acknowledged to their clients, so they are kept as conflicts. */
+static void record_losing_writers(struct region_state *s, const struct typed *t)
 {
     for (size_t i = 1; i < t->n; i++) {
         struct entry won = value_entry(s, t, t->parts), lost = value_entry(s, t, &t->parts[i]);
@@ -180,16 +182,17 @@ void typed_refresh(struct region_state *s, struct span next)
         err = kv_put(s->kv, &put, &result);
     CHECK(err == ERR_OK);
     if (t->type == REGION_TYPE_FIRST)
-        note_losers(s, t);
+        record_losing_writers(s, t);
 }
 
 /* ---- conflicts ---- */
 
-static void write_loss(const struct typed_part *p, int64_t kept, bool exact, struct jsonw *w)
+static void write_lost_operation(const struct typed_part *p, int64_t kept, bool exact,
+                                 struct jsonw *w)
 {
     jsonw_object(w);
     if (p->tag == TAG_TOTAL) {
-        /* Two branches of one origin do not tell how much they have in common. */
+        /* It is unknown how much of the total two branches of one origin have in common. */
         jsonw_put_number(w, exact ? "add" : "total_of_lost_branch",
                          (int64_t)((uint64_t)p->amount - (exact ? (uint64_t)kept : 0)));
     } else if (p->tag == TAG_MEMBER) {
@@ -202,7 +205,8 @@ static void write_loss(const struct typed_part *p, int64_t kept, bool exact, str
     jsonw_object_end(w);
 }
 
-/* A write deletes the parts that it replaces. Repeating that as a removal would undo the write. */
+/* True if the part was deleted because a write replaced it. Repeating that deletion as a removal
+ * would undo the write. */
 static bool was_replaced(struct region_state *s, struct span key, const struct typed_part *gone,
                          const struct entry *lost)
 {
@@ -237,7 +241,7 @@ bool typed_loss(struct region_state *s, struct entry *lost, const struct entry *
     if (type == REGION_TYPE_MAX || type == REGION_TYPE_MIN)
         jsonw_number(&w, p.amount);
     else
-        write_loss(&p, kept.amount, lost->fate != FATE_VALID, &w);
+        write_lost_operation(&p, kept.amount, lost->fate != FATE_VALID, &w);
     lost->value = arena_copy(&s->out, buf_all(&s->scratch));
     return true;
 }

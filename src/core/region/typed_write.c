@@ -1,15 +1,17 @@
-/* A put to a typed key is an operation. It is planned before its transaction runs, and its value is
- * replaced by the merged one: so rights, quotas, compares and watches work as for any put. */
+/* Plans writes to CRDT keys. The value of such a put is an operation. It is evaluated before the
+ * transaction runs and replaced by the merged value, so that permissions, quotas, compares and
+ * watches work as for any put. */
 #include "core/region/typed.h"
 #include "wire/jdoc/jdoc.h"
 
-#define TOTAL_MAX (INT64_C(1) << 53) /* JavaScript reads no more, and sums stay within 64 bits */
+/* JavaScript's largest exact integer; it also keeps sums within 64 bits. */
+#define TOTAL_MAX (INT64_C(1) << 53)
 
 struct operation {
     struct region_state *s;
     struct typed *t;
     const struct jdoc *body;
-    struct typed_part fresh; /* the name of a part that is written once */
+    struct typed_part fresh; /* template for the part that this operation adds */
 };
 
 static bool amount_of(const struct jdoc *v, int64_t *out)
@@ -22,7 +24,7 @@ static void drop(struct typed_part *p)
     p->gone = p->changed = true;
 }
 
-static enum err raise_by(struct typed_part *p, int64_t amount)
+static enum err add_to_part(struct typed_part *p, int64_t amount)
 {
     p->serial++;
     return __builtin_add_overflow(p->amount, amount, &p->amount) || p->amount > TOTAL_MAX ||
@@ -44,10 +46,11 @@ static enum err plan_count(struct operation *o)
     struct typed_part total = { .tag = TAG_TOTAL,
                                 .origin = o->fresh.origin,
                                 .region = o->fresh.region };
-    return raise_by(typed_part_at(o->t, total), amount);
+    return add_to_part(typed_part_at(o->t, total), amount);
 }
 
-static enum err give(struct operation *o, struct span from, struct span to, int64_t amount)
+static enum err transfer_share(struct operation *o, struct span from, struct span to,
+                               int64_t amount)
 {
     struct buf *text = &o->s->scratch;
     if (typed_share(o->t, from) < amount)
@@ -60,10 +63,11 @@ static enum err give(struct operation *o, struct span from, struct span to, int6
                                .origin = o->fresh.origin,
                                .region = to,
                                .value = from };
-    return raise_by(typed_part_at(o->t, gift), amount);
+    return add_to_part(typed_part_at(o->t, gift), amount);
 }
 
-/* One region alone may take what a removed one had, once all that is left of its writes is here. */
+/* Only one region may reclaim a removed region's share, and only after all of that region's
+ * surviving writes have arrived. */
 static bool may_reclaim(const struct region_state *s, uint32_t group, struct span from)
 {
     const struct region_table *t = state_table(s);
@@ -86,14 +90,16 @@ static enum err plan_bounded(struct operation *o)
         !amount_of(jdoc_get(o->body, reclaims ? "reclaim" : "give"), &amount) || amount < 1)
         return ERR_REGION_TYPE;
     if (reclaims)
-        return may_reclaim(o->s, group, other->text) ? give(o, other->text, o->fresh.region, amount)
-                                                     : ERR_REGION_RECLAIM;
+        return may_reclaim(o->s, group, other->text)
+                   ? transfer_share(o, other->text, o->fresh.region, amount)
+                   : ERR_REGION_RECLAIM;
     return region_in_group(state_table(o->s), other->text, group)
-               ? give(o, o->fresh.region, other->text, amount)
+               ? transfer_share(o, o->fresh.region, other->text, amount)
                : ERR_REGION_UNKNOWN;
 }
 
-/* ---- sets: a removal takes the additions that it has seen, so a concurrent one wins ---- */
+/* ---- sets: a removal deletes only the additions it has seen, so a concurrent addition wins
+ * ---- */
 
 static enum err check_texts(const struct jdoc *list)
 {
@@ -109,7 +115,7 @@ static enum err check_texts(const struct jdoc *list)
     return ERR_OK;
 }
 
-static bool lists(const struct jdoc *list, struct span text)
+static bool list_contains(const struct jdoc *list, struct span text)
 {
     for (uint32_t i = 0; list && i < list->n; i++)
         if (span_equal(list->items[i].text, text))
@@ -117,7 +123,7 @@ static bool lists(const struct jdoc *list, struct span text)
     return false;
 }
 
-static size_t elements(const struct typed *t)
+static size_t count_elements(const struct typed *t)
 {
     struct span last = SPAN_NONE;
     size_t n = 0;
@@ -137,7 +143,7 @@ static enum err plan_set(struct operation *o)
     if (err || !o->body->n || o->body->n != (uint32_t)((add != NULL) + (remove != NULL)))
         return err ? err : ERR_REGION_TYPE;
     for (size_t i = 0; i < t->n; i++)
-        if (lists(add, t->parts[i].text) || lists(remove, t->parts[i].text))
+        if (list_contains(add, t->parts[i].text) || list_contains(remove, t->parts[i].text))
             drop(&t->parts[i]);
     o->fresh.tag = TAG_EXISTS;
     if (!t->n || t->parts[0].tag != TAG_EXISTS)
@@ -147,7 +153,7 @@ static enum err plan_set(struct operation *o)
         o->fresh.text = add->items[i].text;
         typed_part_at(t, o->fresh);
     }
-    return add && elements(t) > REGION_SET_MAX ? ERR_REGION_VALUE_LIMIT : ERR_OK;
+    return add && count_elements(t) > REGION_SET_MAX ? ERR_REGION_VALUE_LIMIT : ERR_OK;
 }
 
 /* ---- values ---- */
@@ -160,7 +166,7 @@ static enum err plan_siblings(struct operation *o)
         return ERR_REGION_TYPE;
     for (size_t i = 0; i < o->t->n; i++) {
         struct typed_part *p = &o->t->parts[i];
-        if (lists(replaces, typed_sibling_id(o->t, p)))
+        if (list_contains(replaces, typed_sibling_id(o->t, p)))
             drop(p);
         else if (span_equal(p->region, o->fresh.region))
             return ERR_REGION_SIBLING;
@@ -172,7 +178,7 @@ static enum err plan_siblings(struct operation *o)
     return o->fresh.value.len > REGION_SIBLING_MAX ? ERR_REGION_VALUE_LIMIT : ERR_OK;
 }
 
-static enum err plan_extreme(struct operation *o)
+static enum err plan_max_or_min(struct operation *o)
 {
     if (!amount_of(o->body, &o->fresh.amount))
         return ERR_REGION_TYPE;
@@ -187,9 +193,9 @@ static enum err plan_extreme(struct operation *o)
 static enum err plan_parts(struct region_state *s, struct typed *t, struct span text)
 {
     static enum err (*const plans[REGION_TYPES])(struct operation *) = {
-        [REGION_TYPE_COUNTER] = plan_count, [REGION_TYPE_BOUNDED] = plan_bounded,
-        [REGION_TYPE_SET] = plan_set,       [REGION_TYPE_SIBLINGS] = plan_siblings,
-        [REGION_TYPE_MAX] = plan_extreme,   [REGION_TYPE_MIN] = plan_extreme,
+        [REGION_TYPE_COUNTER] = plan_count,  [REGION_TYPE_BOUNDED] = plan_bounded,
+        [REGION_TYPE_SET] = plan_set,        [REGION_TYPE_SIBLINGS] = plan_siblings,
+        [REGION_TYPE_MAX] = plan_max_or_min, [REGION_TYPE_MIN] = plan_max_or_min,
     };
     struct operation o = { .s = s,
                            .t = t,
@@ -204,7 +210,7 @@ static enum err plan_parts(struct region_state *s, struct typed *t, struct span 
         return t->n > 1 ? ERR_REGION_TAKEN : ERR_OK;
     }
     if (jdoc_read(text, t->arena, &body, &fault) != ERR_OK ||
-        (plans[t->type] != plan_extreme && body->type != JDOC_OBJECT))
+        (plans[t->type] != plan_max_or_min && body->type != JDOC_OBJECT))
         return ERR_REGION_TYPE;
     o.body = body;
     return plans[t->type](&o);
@@ -256,7 +262,7 @@ enum err region_plan_txn(struct region_state *s, struct kv_txn *txn, struct regi
     return err;
 }
 
-/* A deletion resets a counter, and takes all other parts that it sees. */
+/* Deleting the key resets a counter. For other types it deletes all parts that are visible here. */
 const struct typed *typed_changes(struct region_state *s, const struct kv_version *v,
                                   struct arena *arena)
 {

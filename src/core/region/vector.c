@@ -1,8 +1,9 @@
+/* Version vectors: lookup, update, comparison and encoding. */
 #include "base/check.h"
 #include "base/vec.h"
 #include "core/region/codec.h"
 
-/* The first one whose origin is not lower. */
+/* Returns the index of the first item whose origin is at least `origin`. */
 static size_t find(const struct region_vector *v, uint64_t origin)
 {
     size_t low = 0, high = v->n;

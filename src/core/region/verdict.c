@@ -1,15 +1,16 @@
-/* Where a transaction may write. Its shared keys must be writable here and of one group. Local keys
- * may take part, but then it cannot be forwarded: the home would write its own. */
+/* Checks whether this region may execute a write. All its shared keys must be writable here and be
+ * in one group. It may also touch local keys, but then it cannot be forwarded, because the home
+ * would write its own local keys. */
 #include "core/region/typed.h"
 
-struct judging {
+struct check {
     const struct region_state *state;
     struct region_verdict *out;
     struct region_place first;
-    struct span local, prefix, end; /* end: of the range at hand; "": it has none */
+    struct span local, prefix, end; /* end: end of the current range; empty if it is unbounded */
 };
 
-static void refuse(struct judging *j, enum err err, struct span key)
+static void refuse(struct check *j, enum err err, struct span key)
 {
     if (j->out->err)
         return;
@@ -17,14 +18,15 @@ static void refuse(struct judging *j, enum err err, struct span key)
     j->out->key = key;
 }
 
-/* True: the key is shared. */
-static bool judge_key(struct judging *j, struct span key, bool lease)
+/* Checks one written key. Returns true if the key is shared. */
+static bool check_key(struct check *j, struct span key, bool lease)
 {
     struct region_verdict *out = j->out;
     struct region_place place = region_place(j->state->table, key);
     bool ours;
     if (place.kind == REGION_LOCAL) {
-        /* This region has confirmed that it has no keys there, or none with a lease. */
+        /* By confirming a proposal, this region promised to have no keys below the new prefix, or,
+         * as its founder, no keys with a lease. */
         if (table_will_share(j->state->table, key, &ours) && (lease || !ours))
             refuse(j, lease ? ERR_REGION_LEASE : ERR_REGION_JOINING, key);
         j->local = key;
@@ -51,23 +53,23 @@ static bool judge_key(struct judging *j, struct span key, bool lease)
 }
 
 /* The record carries the stored value even if the request does not (ignore_value). The value of a
- * typed key travels as parts, which region_plan_put counts. */
-static void judge_put(struct judging *j, const struct kv_put *put)
+ * CRDT key is replicated as parts, which region_plan_put counts. */
+static void check_put(struct check *j, const struct kv_put *put)
 {
-    if (!judge_key(j, put->key, put->lease != 0) || table_type(j->state->table, put->key))
+    if (!check_key(j, put->key, put->lease != 0) || table_type(j->state->table, put->key))
         return;
     const struct kv_version *kept = put->ignore_value ? kv_get(j->state->kv, put->key, 0) : NULL;
     j->out->bytes += kept ? kv_value(kept).len : put->value.len;
 }
 
-/* A bounded counter cannot be deleted: other regions would go on spending their shares. */
-static void judge_deletion(struct judging *j, struct span key)
+/* A bounded counter cannot be deleted, because other regions would keep spending their shares. */
+static void check_key_deletion(struct check *j, struct span key)
 {
     uint8_t type = table_type(j->state->table, key);
     size_t parts = type ? region_part_count(j->state, key) : 0;
     j->out->ops += parts;
     j->out->bytes += parts * (PART_OVERHEAD_BYTES + key.len);
-    j->out->deletions += judge_key(j, key, false);
+    j->out->deletions += check_key(j, key, false);
     if (type == REGION_TYPE_BOUNDED)
         refuse(j, ERR_REGION_TYPE, key);
 }
@@ -79,7 +81,7 @@ static bool open_ended(struct span end)
     return end.len == 1 && end.data[0] == 0;
 }
 
-/* Whether a range that begins with the prefix ends inside it, or right behind it. */
+/* True if a range that begins within the prefix also ends within it, or exactly at its end. */
 static bool ends_within(struct span end, struct span prefix)
 {
     size_t n = prefix.len;
@@ -88,37 +90,37 @@ static bool ends_within(struct span end, struct span prefix)
             end.data[n - 1] == prefix.data[n - 1] + 1);
 }
 
-static bool in_range(const struct judging *j, struct span key)
+static bool in_range(const struct check *j, struct span key)
 {
     return !j->end.len || span_compare(key, j->end) < 0;
 }
 
 static bool visit_shared(void *context, struct span key, const struct kv_version *v)
 {
-    struct judging *j = context;
+    struct check *j = context;
     (void)v;
     if (!span_starts(key, j->prefix) || !in_range(j, key))
         return false;
-    judge_deletion(j, key);
+    check_key_deletion(j, key);
     return !j->out->err;
 }
 
 static bool visit_local(void *context, struct span key, const struct kv_version *v)
 {
-    struct judging *j = context;
+    struct check *j = context;
     (void)v;
     if (in_range(j, key) && !table_group(j->state->table, key))
         j->local = key;
     return in_range(j, key) && !j->local.len;
 }
 
-static void judge_delete(struct judging *j, const struct kv_delete *d)
+static void check_delete(struct check *j, const struct kv_delete *d)
 {
     const struct region_table *t = state_table(j->state);
     const struct region_rule *rule = table_rule(j->state->table, d->key);
     size_t before = j->out->ops;
     if (!d->range_end.len) {
-        judge_deletion(j, d->key);
+        check_key_deletion(j, d->key);
         return;
     }
     j->end = open_ended(d->range_end) ? SPAN_NONE : d->range_end;
@@ -128,16 +130,17 @@ static void judge_delete(struct judging *j, const struct kv_delete *d)
             kv_scan(j->state->kv, rule == &t->rules[i] ? d->key : j->prefix, 0, visit_shared, j);
     }
     bool within = rule && ends_within(d->range_end, rule->prefix);
-    if (j->out->ops == before && within) /* the home may have keys that have not arrived */
-        judge_key(j, d->key, false);
+    /* The home may have keys in the range that have not arrived here yet. */
+    if (j->out->ops == before && within)
+        check_key(j, d->key, false);
     else if (j->out->ops == before)
         j->local = d->key;
     else if (!j->out->err && !within)
         kv_scan(j->state->kv, d->key, 0, visit_local, j);
 }
 
-/* A region that was removed goes on serving what it has. */
-static void judge_read(struct judging *j, const struct kv_range *r)
+/* A region that was removed keeps serving reads from the data that it has. */
+static void check_read(struct check *j, const struct kv_range *r)
 {
     struct region_place place = region_place(j->state->table, r->key);
     if (place.may == REGION_ABSENT && !regions_out(j->state->table) &&
@@ -145,20 +148,20 @@ static void judge_read(struct judging *j, const struct kv_range *r)
         refuse(j, ERR_REGION_ABSENT, r->key);
 }
 
-static void judge_op(struct judging *j, const struct kv_op *op)
+static void check_op(struct check *j, const struct kv_op *op)
 {
     if (op->type == KV_OP_PUT)
-        judge_put(j, &op->put);
+        check_put(j, &op->put);
     else if (op->type == KV_OP_DELETE)
-        judge_delete(j, &op->del);
+        check_delete(j, &op->del);
     else if (op->type == KV_OP_RANGE)
-        judge_read(j, &op->range);
+        check_read(j, &op->range);
     if (op->type != KV_OP_TXN)
         return;
     for (size_t i = 0; i < op->txn->n_success && !j->out->err; i++)
-        judge_op(j, &op->txn->success[i]);
+        check_op(j, &op->txn->success[i]);
     for (size_t i = 0; i < op->txn->n_failure && !j->out->err; i++)
-        judge_op(j, &op->txn->failure[i]);
+        check_op(j, &op->txn->failure[i]);
 }
 
 void region_verdict(const struct region_state *s, const struct kv_op *op,
@@ -172,8 +175,8 @@ void region_verdict(const struct region_state *s, const struct kv_op *op,
         [REGION_JOINING] = ERR_REGION_JOINING,
         [REGION_DRAINED] = ERR_REGION_DRAINED,
     };
-    struct judging j = { .state = s, .out = out };
-    judge_op(&j, op);
+    struct check j = { .state = s, .out = out };
+    check_op(&j, op);
     if (out->err || !out->group)
         return;
     out->err = errs[j.first.may];
@@ -196,7 +199,7 @@ struct search {
     bool leases, found;
 };
 
-/* A cluster makes its root keys when it is unsealed; those of the home replace them. */
+/* Seal keys are ignored: a cluster creates root keys when unsealed, and the home's replace them. */
 static bool search_key(void *context, struct span key, const struct kv_version *v)
 {
     struct search *x = context;

@@ -1,4 +1,4 @@
-/* A write of this region becomes a record. */
+/* Turns this region's writes into replication records. */
 #include "core/region/typed.h"
 
 uint64_t write_hlc(const struct region_state *s)
@@ -30,7 +30,8 @@ void write_advance(struct region_state *s, uint32_t group, uint64_t origin,
         s->last_hlc = r->hlc;
 }
 
-/* Clients may have read what a comparison has brought ahead of the vector, so that counts too. */
+/* Computes the record's dependencies. They include entries that a comparison delivered ahead of the
+ * vector, because clients may have read those. */
 static void find_deps(struct region_state *s, uint32_t group, struct region_vector *deps)
 {
     const struct group *g = &s->groups[group];
@@ -103,8 +104,8 @@ struct ops {
     VEC(struct region_op) list;
 };
 
-static void wrote_parts(struct region_state *s, const struct typed *t,
-                        const struct region_about *about, struct ops *ops)
+static void store_changed_parts(struct region_state *s, const struct typed *t,
+                                const struct region_about *about, struct ops *ops)
 {
     for (size_t i = 0; i < t->n; i++) {
         if (!t->parts[i].changed)
@@ -127,7 +128,7 @@ void region_wrote(struct region_state *s, const struct kv_change *changes, size_
         const struct kv_version *v = changes[i].now;
         bool last = i + 1 == n || kv_get(s->kv, kv_key(v), 0) == (v->tombstone ? NULL : v);
         if (last && !v->stamped && table_type(s->table, kv_key(v)))
-            wrote_parts(s, typed_changes(s, v, arena), about, &ops);
+            store_changed_parts(s, typed_changes(s, v, arena), about, &ops);
         if (!last || !table_group(s->table, kv_key(v)))
             continue;
         struct entry e = entry_of_version(s, v);
@@ -161,7 +162,7 @@ void region_wrote_auth(struct region_state *s, enum region_space space, struct s
     buf_close(&all);
 }
 
-/* ---- writing again: keys older than their rule, and those of a branch that was given up ---- */
+/* ---- rewriting keys that predate their rule or are on an abandoned branch ---- */
 
 void write_again(struct region_state *s, uint8_t space, struct span key, int64_t now_ms)
 {
