@@ -1,11 +1,12 @@
-/* The census: clients as members tell them to one another, and how they add up to units. */
+/* The census of a rollout's clients: the encoding that members exchange, and the aggregation of
+ * clients into units and counts. */
 #include "base/take.h"
 #include "core/rollout/rollout_int.h"
 
 enum { ERROR_MAX = 512, USER_SHIFT = 16, USER_MASK = 255 };
 
-/* The error travels as "USER: ERROR", and the length of the name among the flags. A member that
- * does not know this shows the whole text. Returns that length. */
+/* Encodes the error as "USER: ERROR" and returns the length of USER, which is sent in the flags. An
+ * older member that does not know this convention shows the whole text. */
 static size_t put_error(const struct rollout_client *c, struct buf *out)
 {
     uint8_t text[ERROR_MAX];
@@ -73,7 +74,7 @@ bool rollout_census_add(struct rollout_census *c, struct span bytes, struct aren
     return !t.bad;
 }
 
-/* A radix sort, a byte of the bucket at a time. */
+/* Radix sort by bucket, one byte per pass. */
 void rollout_census_sort(struct rollout_census *c, struct arena *arena)
 {
     struct rollout_client *other = arena_alloc(arena, (c->n + 1) * sizeof(*other));
@@ -121,12 +122,13 @@ bool rollout_unit_next(const struct rollout_state *s, const struct rollout_censu
     return out->first != NULL;
 }
 
-static bool runs(const struct rollout_unit *u)
+static bool unit_is_running(const struct rollout_unit *u)
 {
     return u->in && u->speaks && !u->pending && !u->failed;
 }
 
-/* Errors and health count for every client that has the new values, in whichever wave. */
+/* Errors and health are counted for every client that has the new values, regardless of its
+ * wave. */
 static void count_client(const struct rollout_client *x, struct rollout_counts *k)
 {
     bool unit = x->flags & ROLLOUT_IS_UNIT;
@@ -153,7 +155,7 @@ struct rollout_counts rollout_count(const struct rollout_state *s, const struct 
         bool of_newest = u.in && u.place.waves >> (s->n_waves - 1) & 1;
         k.units++;
         k.in += u.in;
-        k.running += runs(&u);
+        k.running += unit_is_running(&u);
         k.silent += u.in && !u.speaks;
         k.pending += u.pending != NULL;
         k.a_pending = u.pending ? u.pending : k.a_pending;
@@ -166,11 +168,11 @@ struct rollout_counts rollout_count(const struct rollout_state *s, const struct 
     return k;
 }
 
-static void tally(struct rollout_tally *t, const struct rollout_unit *u)
+static void add_to_tally(struct rollout_tally *t, const struct rollout_unit *u)
 {
     t->units++;
     t->in += u->in;
-    t->running += runs(u);
+    t->running += unit_is_running(u);
     t->failed += u->failed != NULL;
 }
 
@@ -188,7 +190,7 @@ void rollout_forecast(const struct rollout_plan *p, const struct rollout_state *
     for (size_t at = 0; rollout_unit_next(s, c, &at, &u);) {
         size_t wave = rollout_reached(&end, u.place);
         if (wave)
-            tally(&out[wave - 1], &u);
+            add_to_tally(&out[wave - 1], &u);
     }
 }
 
@@ -212,7 +214,7 @@ size_t rollout_zones(const struct rollout_state *s, const struct rollout_census 
             return max + 1;
         if (i == n)
             out[n++] = (struct rollout_tally){ .name = u.first->zone };
-        tally(&out[i], &u);
+        add_to_tally(&out[i], &u);
     }
     for (size_t i = 1; i < n; i++) {
         struct rollout_tally t = out[i];

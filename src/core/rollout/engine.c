@@ -1,17 +1,17 @@
-/* The engine: from plan, state, census, answers and time to the next state.
+/* The rollout engine computes the next state from the plan, the current state, the census, the gate
+ * results and the time.
  *
- * A wave opens, fills (in steps, when units restart), is acknowledged, bakes, and is followed by
- * the next when all gates are good. A gate that breaks undoes the rollout at any of these moments.
- */
+ * A wave opens, fills (gradually, if its units restart), is acknowledged, and bakes. The next wave
+ * opens once all gates pass. A gate that fails at any point rolls the rollout back. */
 #include "core/rollout/rollout_int.h"
 #include "base/format.h"
 
-struct stepping {
+struct step_context {
     const struct rollout *r;
     struct rollout_memory *m;
     const struct rollout_facts *f;
     struct arena *arena;
-    struct rollout_state *s; /* the next one */
+    struct rollout_state *s; /* the next state, being built */
 };
 
 static enum rollout_gate_kind kind_at(const struct rollout *r, size_t i)
@@ -20,32 +20,34 @@ static enum rollout_gate_kind kind_at(const struct rollout *r, size_t i)
                                  : r->plan.gates[i - ROLLOUT_OWN_GATES].kind;
 }
 
-static bool asks_server(enum rollout_gate_kind kind)
+static bool is_remote_gate(enum rollout_gate_kind kind)
 {
     return kind == ROLLOUT_QUERY || kind == ROLLOUT_HOOK;
 }
 
-/* INT64_MAX: it has not begun to bake. Before the first wave there is nothing to bake. */
-static int64_t baked_ms(const struct rollout *r, const struct rollout_memory *m)
+/* Returns when the bake time ends, or INT64_MAX if it has not started. There is no bake time before
+ * the first wave. */
+static int64_t bake_end_ms(const struct rollout *r, const struct rollout_memory *m)
 {
     if (!m->baking_ms)
         return INT64_MAX;
     return m->baking_ms + (r->state.n_waves ? r->plan.bake_s * 1000 : 0);
 }
 
-/* ---- answers of other servers ---- */
+/* ---- results of query and hook gates ---- */
 
-/* An answer lets the next wave begin only if it was asked for after the bake. */
+/* Returns the earliest request time of a usable gate result. A result can open the next wave only
+ * if it was requested after the bake time ended. */
 static int64_t fresh_from_ms(const struct rollout *r, const struct rollout_memory *m,
                              int64_t now_ms)
 {
-    return now_ms >= baked_ms(r, m) ? baked_ms(r, m) : m->seen_ms;
+    return now_ms >= bake_end_ms(r, m) ? bake_end_ms(r, m) : m->seen_ms;
 }
 
 bool rollout_gate_due(const struct rollout *r, const struct rollout_memory *m, size_t gate,
                       int64_t now_ms, int64_t interval_ms)
 {
-    return asks_server(r->plan.gates[gate].kind) &&
+    return is_remote_gate(r->plan.gates[gate].kind) &&
            (m->asked_ms[gate] < fresh_from_ms(r, m, now_ms) ||
             now_ms - m->asked_ms[gate] >= interval_ms);
 }
@@ -57,7 +59,7 @@ void rollout_gate_heard(const struct rollout *r, struct rollout_memory *m, size_
     bool once = r->plan.gates[gate].kind == ROLLOUT_QUERY && !m->outside[gate];
     struct rollout_answer *kept = &m->gates[ROLLOUT_OWN_GATES + gate];
     if (kept->verdict == ROLLOUT_BREAKS)
-        return; /* a later answer does not take it back */
+        return; /* a failure is final */
     if (bad && (once || !r->state.n_waves))
         answer.verdict = ROLLOUT_HOLDS;
     m->outside[gate] = bad;
@@ -67,14 +69,15 @@ void rollout_gate_heard(const struct rollout *r, struct rollout_memory *m, size_
 
 /* ---- steps ---- */
 
-static bool enter(struct stepping *x, enum rollout_phase phase, const char *what, const char *why)
+static bool enter_phase(struct step_context *x, enum rollout_phase phase, const char *what,
+                        const char *why)
 {
     struct rollout_event e = { x->f->wall_ms, 0, SPAN_NONE, span_text(what), span_text(why) };
     rollout_enter(x->s, phase, e);
     return true;
 }
 
-static const char *reason(const struct stepping *x, size_t i)
+static const char *gate_reason(const struct step_context *x, size_t i)
 {
     enum rollout_gate_kind kind = kind_at(x->r, i);
     struct span name =
@@ -84,8 +87,8 @@ static const char *reason(const struct stepping *x, size_t i)
                         SPAN_ARG(name), why[0] ? why : "no answer yet");
 }
 
-/* NULL, or why it has to be undone. */
-static const char *broken(const struct stepping *x, struct span *gate)
+/* Returns the reason why the rollout must be rolled back, or NULL. */
+static const char *rollback_reason(const struct step_context *x, struct span *gate)
 {
     struct span environment, name;
     if (x->r->overtaken.len) {
@@ -95,28 +98,29 @@ static const char *broken(const struct stepping *x, struct span *gate)
     for (size_t i = 0; i < ROLLOUT_OWN_GATES + x->r->plan.n_gates; i++)
         if (x->m->gates[i].verdict == ROLLOUT_BREAKS) {
             *gate = span_text(rollout_gate_name(kind_at(x->r, i)));
-            return reason(x, i);
+            return gate_reason(x, i);
         }
     if (rollout_standing_ms(x->s, x->f->wall_ms) >= ROLLOUT_ABANDONED_MS)
         return arena_format(x->arena, "it was %s for a week", rollout_phase_name(x->s->phase));
     return NULL;
 }
 
-/* Persons are waited for only when the wave has baked, and cannot be skipped. */
-static enum rollout_verdict verdict_at(const struct stepping *x, size_t i, bool baked)
+/* Returns the effective verdict of gate i. Approval gates apply only after the bake time, and
+ * cannot be skipped. */
+static enum rollout_verdict verdict_at(const struct step_context *x, size_t i, bool baked)
 {
     enum rollout_verdict v = x->m->gates[i].verdict;
     enum rollout_gate_kind kind = kind_at(x->r, i);
     if (kind == ROLLOUT_PERSON ? !baked : x->s->skip)
         return ROLLOUT_GOOD;
-    if (v != ROLLOUT_HOLDS && asks_server(kind) &&
+    if (v != ROLLOUT_HOLDS && is_remote_gate(kind) &&
         x->m->asked_ms[i - ROLLOUT_OWN_GATES] < fresh_from_ms(x->r, x->m, x->f->now_ms))
         return ROLLOUT_PENDING;
     return v;
 }
 
-/* Whether a gate is in the way; *writes: the state has changed for it. */
-static bool is_blocked(struct stepping *x, bool baked, bool *writes)
+/* True if a gate blocks progress. Sets *writes if that changed the state. */
+static bool is_blocked(struct step_context *x, bool baked, bool *writes)
 {
     size_t n = ROLLOUT_OWN_GATES + x->r->plan.n_gates, holds = n, pending = n;
     for (size_t i = n; i-- > 0;) {
@@ -129,39 +133,39 @@ static bool is_blocked(struct stepping *x, bool baked, bool *writes)
     if (holds == n && x->f->now_ms - x->m->pending_ms >= ROLLOUT_PATIENCE_MS)
         holds = pending;
     *writes = holds < n && rollout_hold(x->s, rollout_gate_name(kind_at(x->r, holds)),
-                                        span_text(reason(x, holds)), x->f->wall_ms);
+                                        span_text(gate_reason(x, holds)), x->f->wall_ms);
     return holds < n || pending < n;
 }
 
-static bool wait_for(struct stepping *x, const char *why)
+static bool wait_for(struct step_context *x, const char *why)
 {
     bool same = x->s->phase == ROLLOUT_WAITING && span_is(x->s->why, why);
-    return !same && enter(x, ROLLOUT_WAITING, "waiting", why);
+    return !same && enter_phase(x, ROLLOUT_WAITING, "waiting", why);
 }
 
-static bool go_on(struct stepping *x)
+static bool continue_rollout(struct step_context *x)
 {
-    return x->s->phase != ROLLOUT_GOING && enter(x, ROLLOUT_GOING, "continued", "");
+    return x->s->phase != ROLLOUT_GOING && enter_phase(x, ROLLOUT_GOING, "continued", "");
 }
 
-/* Raises the newest bound as far as it may go now. */
-static bool fill(struct stepping *x)
+/* Raises the current wave's bound as far as restart pacing allows. */
+static bool fill_wave(struct step_context *x)
 {
     struct rollout_state *s = x->s;
     int64_t bound = rollout_pace(&x->r->plan, s, x->f->census, x->arena);
     bool writes = bound > rollout_newest_bound(s) || s->skip;
     if (!writes)
-        return go_on(x);
+        return continue_rollout(x);
     s->bounds[s->n_waves - 1] = bound > rollout_newest_bound(s) ? bound : rollout_newest_bound(s);
     struct rollout_counts k = rollout_count(s, x->f->census);
     s->units = k.in;
     s->others = k.units - k.in;
     s->skip = false;
-    go_on(x);
+    continue_rollout(x);
     return true;
 }
 
-static bool open_wave(struct stepping *x)
+static bool open_wave(struct step_context *x)
 {
     const struct rollout_plan *p = &x->r->plan;
     struct rollout_state *s = x->s;
@@ -175,13 +179,14 @@ static bool open_wave(struct stepping *x)
     s->goal = goal ? goal : ROLLOUT_FULL * rollout_wave_share(w) / ROLLOUT_WHOLE;
     s->bounds[s->n_waves++] = 0;
     s->n_approvals = 0;
-    enter(x, ROLLOUT_GOING, "wave", rollout_wave_name(w, x->arena));
-    fill(x);
+    enter_phase(x, ROLLOUT_GOING, "wave", rollout_wave_name(w, x->arena));
+    fill_wave(x);
     return true;
 }
 
-/* What was known of an earlier wave, or of a part of this one, says nothing about the rest. */
-static void follow(const struct rollout *r, struct rollout_memory *m, int64_t now_ms)
+/* Resets the timers when the wave or its bound changes, because earlier observations say nothing
+ * about the newly added units. */
+static void sync_with_wave(const struct rollout *r, struct rollout_memory *m, int64_t now_ms)
 {
     if (m->seen_ms && m->n_waves == r->state.n_waves && m->bound == rollout_newest_bound(&r->state))
         return;
@@ -192,7 +197,7 @@ static void follow(const struct rollout *r, struct rollout_memory *m, int64_t no
     memset(m->asked_ms, 0, sizeof(m->asked_ms));
 }
 
-static bool advance(struct stepping *x)
+static bool advance(struct step_context *x)
 {
     const struct rollout_plan *p = &x->r->plan;
     struct rollout_state *s = x->s;
@@ -201,15 +206,15 @@ static bool advance(struct stepping *x)
         return wait_for(x, arena_format(x->arena, "for rollout %lld", (long long)x->f->ahead));
     if (full && !x->m->baking_ms && x->m->gates[ROLLOUT_CLIENTS].verdict == ROLLOUT_GOOD)
         x->m->baking_ms = x->f->now_ms;
-    bool baked = full && (s->skip || x->f->now_ms >= baked_ms(x->r, x->m));
+    bool baked = full && (s->skip || x->f->now_ms >= bake_end_ms(x->r, x->m));
     if (is_blocked(x, baked, &writes))
         return writes;
     if (!full)
-        return fill(x);
+        return fill_wave(x);
     if (!baked)
-        return go_on(x);
+        return continue_rollout(x);
     if (s->n_waves == p->n_waves)
-        return enter(x, ROLLOUT_DONE, "done", "");
+        return enter_phase(x, ROLLOUT_DONE, "done", "");
     if (!s->skip && !rollout_in_hours(p->hours, x->f->wall_ms))
         return wait_for(x, arena_format(x->arena, "for %.*s UTC", SPAN_ARG(p->hours)));
     return open_wave(x);
@@ -218,17 +223,17 @@ static bool advance(struct stepping *x)
 bool rollout_step(const struct rollout *r, struct rollout_memory *m, const struct rollout_facts *f,
                   struct arena *arena, struct rollout_state *next)
 {
-    struct stepping x = { r, m, f, arena, next };
+    struct step_context x = { r, m, f, arena, next };
     struct rollout_counts k = rollout_count(&r->state, f->census);
     CHECK(r->state.phase < ROLLOUT_DONE && f->now_ms > 0);
     *next = r->state;
-    follow(r, m, f->now_ms);
+    sync_with_wave(r, m, f->now_ms);
     rollout_judge(r, m, f, &k);
     struct span gate = SPAN_NONE;
-    const char *why = broken(&x, &gate);
+    const char *why = rollback_reason(&x, &gate);
     if (!why)
         return next->phase != ROLLOUT_PAUSED && advance(&x);
-    enter(&x, ROLLOUT_UNDONE, "undone", why);
+    enter_phase(&x, ROLLOUT_UNDONE, "undone", why);
     next->gate = gate;
     return true;
 }
@@ -241,7 +246,8 @@ struct span rollout_report(const struct rollout *r, const struct rollout_memory 
     buf_open(&b, arena->alloc);
     jsonw_object(&w);
     if (m->baking_ms && m->n_waves == r->state.n_waves && m->n_waves)
-        jsonw_put_number(&w, "bake_left_ms", baked_ms(r, m) > now_ms ? baked_ms(r, m) - now_ms : 0);
+        jsonw_put_number(&w, "bake_left_ms",
+                         bake_end_ms(r, m) > now_ms ? bake_end_ms(r, m) - now_ms : 0);
     jsonw_put_array(&w, "gates");
     for (size_t i = 0; i < ROLLOUT_OWN_GATES + r->plan.n_gates; i++) {
         jsonw_object(&w);

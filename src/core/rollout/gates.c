@@ -1,4 +1,5 @@
-/* Gates. What is not known never passes and never breaks: it holds. */
+/* Evaluates a rollout's gates. An unknown result neither passes nor fails a gate; it holds the
+ * rollout. */
 #include <math.h>
 #include <stdio.h>
 #include "core/rollout/rollout_int.h"
@@ -9,7 +10,8 @@ const char *rollout_verdict_name(enum rollout_verdict v)
     return names[v];
 }
 
-/* Reasons quote clients and other servers, and end up on terminals. */
+/* Control characters are replaced, because reasons quote untrusted text and are shown on
+ * terminals. */
 struct rollout_answer rollout_answer(enum rollout_verdict verdict, const char *format, ...)
 {
     struct rollout_answer a = { .verdict = verdict };
@@ -23,44 +25,46 @@ struct rollout_answer rollout_answer(enum rollout_verdict verdict, const char *f
     return a;
 }
 
-/* ---- clients, health, persons ---- */
+/* ---- client, health and approval gates ---- */
 
-#define WHO "%.*s (%.*s)"
-#define WHO_OF(c) SPAN_ARG((c)->client), SPAN_ARG((c)->instance)
+#define CLIENT_FORMAT "%.*s (%.*s)"
+#define CLIENT_ARGS(c) SPAN_ARG((c)->client), SPAN_ARG((c)->instance)
 
-/* For how long a condition has held without a break; -1: it does not hold. */
-static int64_t lasted(int64_t *since_ms, bool holds, int64_t now_ms)
+/* Returns how long a condition has been continuously true, or -1 if it is false. */
+static int64_t duration_true_ms(int64_t *since_ms, bool holds, int64_t now_ms)
 {
     *since_ms = !holds ? 0 : *since_ms ? *since_ms : now_ms;
     return holds ? now_ms - *since_ms : -1;
 }
 
-/* Whether units with the new values disconnect more than the others do. */
-static bool is_losing(const struct rollout_state *s, const struct rollout_counts *k)
+/* True if units with the new values disconnect at a higher rate than the other units. */
+static bool has_excess_disconnects(const struct rollout_state *s, const struct rollout_counts *k)
 {
     return s->others ? k->away * s->others > k->others_away * s->units : k->away * 10 > s->units;
 }
 
-/* The user comes first: it alone is proven, and a long text is cut at its end. */
-static struct rollout_answer reported(const struct rollout_client *c)
+/* The user name comes first, because it is the only authenticated part and long texts are
+ * truncated. */
+static struct rollout_answer client_error_result(const struct rollout_client *c)
 {
-    return rollout_answer(ROLLOUT_BREAKS, "%s%.*s%s" WHO " reports: %.*s",
+    return rollout_answer(ROLLOUT_BREAKS, "%s%.*s%s" CLIENT_FORMAT " reports: %.*s",
                           c->user.len ? "user " : "", SPAN_ARG(c->user), c->user.len ? ", " : "",
-                          WHO_OF(c), SPAN_ARG(c->error));
+                          CLIENT_ARGS(c), SPAN_ARG(c->error));
 }
 
-static struct rollout_answer judge_clients(const struct rollout *r, struct rollout_memory *m,
-                                           const struct rollout_facts *f,
-                                           const struct rollout_counts *k)
+static struct rollout_answer evaluate_clients(const struct rollout *r, struct rollout_memory *m,
+                                              const struct rollout_facts *f,
+                                              const struct rollout_counts *k)
 {
     struct span silent = f->census->silent;
     int64_t limit_ms = r->plan.away_s * 1000;
-    int64_t away = lasted(&m->away_ms, !silent.len && k->away, f->now_ms);
-    int64_t losing = lasted(&m->losing_ms, !silent.len && is_losing(&r->state, k), f->now_ms);
+    int64_t away = duration_true_ms(&m->away_ms, !silent.len && k->away, f->now_ms);
+    int64_t losing = duration_true_ms(
+        &m->losing_ms, !silent.len && has_excess_disconnects(&r->state, k), f->now_ms);
     if (silent.len || !m->unsettled_ms)
         m->unsettled_ms = f->now_ms;
     if (k->failed > r->plan.errors_max)
-        return reported(k->a_failed);
+        return client_error_result(k->a_failed);
     if (silent.len)
         return rollout_answer(ROLLOUT_HOLDS, "member %.*s does not report its clients",
                               SPAN_ARG(silent));
@@ -72,8 +76,9 @@ static struct rollout_answer judge_clients(const struct rollout *r, struct rollo
         return rollout_answer(ROLLOUT_PENDING, "waiting for %lld units to reconnect",
                               (long long)k->others_away);
     if (k->pending)
-        return rollout_answer(ROLLOUT_PENDING, "%lld of %lld have not acknowledged, such as " WHO,
-                              (long long)k->pending, (long long)k->in, WHO_OF(k->a_pending));
+        return rollout_answer(ROLLOUT_PENDING,
+                              "%lld of %lld have not acknowledged, such as " CLIENT_FORMAT,
+                              (long long)k->pending, (long long)k->in, CLIENT_ARGS(k->a_pending));
     if (k->wave_silent)
         return rollout_answer(ROLLOUT_HOLDS, "no client of this wave sends acknowledgements");
     if (!k->in)
@@ -82,13 +87,14 @@ static struct rollout_answer judge_clients(const struct rollout *r, struct rollo
                           (long long)k->in);
 }
 
-static struct rollout_answer judge_health(const struct rollout *r, const struct rollout_counts *k)
+static struct rollout_answer evaluate_health(const struct rollout *r,
+                                             const struct rollout_counts *k)
 {
     const struct rollout_client *worst = k->a_critical;
     if (worst)
-        return rollout_answer(worst->critical_ms >= r->plan.unhealthy_s * 1000 ? ROLLOUT_BREAKS
-                                                                               : ROLLOUT_PENDING,
-                              WHO " turned critical after its change", WHO_OF(worst));
+        return rollout_answer(
+            worst->critical_ms >= r->plan.unhealthy_s * 1000 ? ROLLOUT_BREAKS : ROLLOUT_PENDING,
+            CLIENT_FORMAT " turned critical after its change", CLIENT_ARGS(worst));
     if (k->health_unknown)
         return rollout_answer(ROLLOUT_HOLDS, "the health of %lld instances is not known",
                               (long long)k->health_unknown);
@@ -98,7 +104,7 @@ static struct rollout_answer judge_health(const struct rollout *r, const struct 
                           (long long)k->registered);
 }
 
-static struct rollout_answer judge_persons(const struct rollout *r, int64_t persons)
+static struct rollout_answer evaluate_approvals(const struct rollout *r, int64_t persons)
 {
     const struct rollout_state *s = &r->state;
     if (s->n_waves == r->plan.n_waves)
@@ -112,26 +118,26 @@ void rollout_judge(const struct rollout *r, struct rollout_memory *m, const stru
                    const struct rollout_counts *k)
 {
     struct rollout_answer *clients = &m->gates[ROLLOUT_CLIENTS];
-    *clients = judge_clients(r, m, f, k);
+    *clients = evaluate_clients(r, m, f, k);
     rollout_worsen(clients, rollout_regions_judge(r, f, k->failed));
-    m->gates[ROLLOUT_HEALTH] = judge_health(r, k);
+    m->gates[ROLLOUT_HEALTH] = evaluate_health(r, k);
     for (size_t i = 0; i < r->plan.n_gates; i++)
         if (r->plan.gates[i].kind == ROLLOUT_PERSON)
-            m->gates[ROLLOUT_OWN_GATES + i] = judge_persons(r, r->plan.gates[i].persons);
+            m->gates[ROLLOUT_OWN_GATES + i] = evaluate_approvals(r, r->plan.gates[i].persons);
 }
 
-/* ---- queries: https://prometheus.io/docs/prometheus/latest/querying/api/ ---- */
+/* ---- query gates: https://prometheus.io/docs/prometheus/latest/querying/api/ ---- */
 
-static bool is_word(uint8_t c)
+static bool is_identifier_char(uint8_t c)
 {
     return c == '_' || (c >= '0' && c <= '9') || ((c | 32) >= 'a' && (c | 32) <= 'z');
 }
 
-/* The length of $in or $out at the front; 0: neither stands there. */
+/* Returns the length of a leading $in or $out, or 0 if s starts with neither. */
 static size_t variable_at(struct span s)
 {
     size_t len = span_starts(s, SPAN("$in")) ? 3 : span_starts(s, SPAN("$out")) ? 4 : 0;
-    return len < s.len && is_word(s.data[len]) ? 0 : len;
+    return len < s.len && is_identifier_char(s.data[len]) ? 0 : len;
 }
 
 bool rollout_query_has_hosts(struct span query)
@@ -141,8 +147,8 @@ bool rollout_query_has_hosts(struct span query)
     return query.len > 0;
 }
 
-/* Clients choose their host's name. The pattern has no quote and no backslash, so it stays inside
- * any kind of string of PromQL; an unusual character matches any. */
+/* Host names come from clients and are untrusted. The regex contains no quote or backslash, so it
+ * cannot escape any kind of PromQL string. Unusual characters become the wildcard ".". */
 static void host_pattern(struct span host, struct buf *out)
 {
     for (size_t i = 0; i < host.len; i++) {
@@ -150,7 +156,7 @@ static void host_pattern(struct span host, struct buf *out)
         if (c == '.')
             buf_text(out, "[.]");
         else if ((c & 0xc0) != 0x80)
-            buf_u8(out, is_word(c) || c == '-' || c == ':' ? c : '.');
+            buf_u8(out, is_identifier_char(c) || c == '-' || c == ':' ? c : '.');
     }
 }
 
@@ -194,8 +200,8 @@ static double sample_of(const struct jdoc *pair)
     return good ? rollout_double(pair->items[1].text) : NAN;
 }
 
-static struct rollout_answer judge_samples(const struct rollout_gate *g, const struct jdoc *result,
-                                           bool scalar)
+static struct rollout_answer evaluate_samples(const struct rollout_gate *g,
+                                              const struct jdoc *result, bool scalar)
 {
     double min = rollout_double(g->min), max = rollout_double(g->max), nearest = NAN;
     bool unknown = false;
@@ -229,12 +235,12 @@ static struct rollout_answer read_query(const struct rollout_gate *g, int status
         return rollout_answer(ROLLOUT_HOLDS, "the query gives a %.*s, not a vector or a scalar",
                               SPAN_ARG(type));
     struct rollout_answer a =
-        judge_samples(g, rollout_list_in(data, "result"), span_is(type, "scalar"));
+        evaluate_samples(g, rollout_list_in(data, "result"), span_is(type, "scalar"));
     a.understood = true;
     return a;
 }
 
-/* ---- hooks ---- */
+/* ---- hook gates ---- */
 
 static struct rollout_answer read_hook(int status, const struct jdoc *o)
 {

@@ -1,15 +1,15 @@
-/* The hours in which new waves may begin: "mon-fri 08:00-15:00", in UTC. Either part may be left
- * out; days are a list such as "mon,wed-fri". A time that ends before it begins ends on the next
- * day. */
+/* The time window in which new waves can start, such as "mon-fri 08:00-15:00", in UTC. Both parts
+ * are optional, and days can be a list such as "mon,wed-fri". If the end time is before the start
+ * time, the window ends on the next day. */
 #include "base/number.h"
 #include "core/rollout/rollout_int.h"
 #include "wire/http/http.h"
 
-enum { DAYS = 7, DAY_MINUTES = 24 * 60, DAY_OF_1970 = 3 /* a Thursday */ };
+enum { DAYS = 7, DAY_MINUTES = 24 * 60, DAY_OF_1970 = 3 /* 1970-01-01 was a Thursday */ };
 
 struct hours {
-    unsigned days;       /* a bit each, Monday first */
-    int64_t from, until; /* minutes */
+    unsigned days;       /* bit mask; bit 0 is Monday */
+    int64_t from, until; /* minutes since midnight */
 };
 
 static int day_of(struct span name)

@@ -1,4 +1,5 @@
-/* Labels: what a client says of itself. Packed, they are sized names and values by turns. */
+/* The labels with which a client describes itself. The packed form is a sequence of length-prefixed
+ * names and values, alternating. */
 #include "core/rollout/rollout_int.h"
 #include "base/text.h"
 #include "wire/http/http.h"
@@ -18,7 +19,7 @@ bool rollout_label_name(struct span name)
     return name.len > 0 && name.len <= ROLLOUT_LABEL_MAX;
 }
 
-static bool next(struct span *labels, struct span *name, struct span *value)
+static bool next_label(struct span *labels, struct span *name, struct span *value)
 {
     return span_sized(labels, ROLLOUT_LABEL_MAX, name) &&
            span_sized(labels, ROLLOUT_LABEL_MAX, value);
@@ -35,7 +36,7 @@ static bool same_name(struct span a, struct span b)
 struct span rollout_label(struct span labels, struct span name)
 {
     struct span has, value;
-    while (next(&labels, &has, &value))
+    while (next_label(&labels, &has, &value))
         if (same_name(has, name))
             return value;
     return SPAN_NONE;
@@ -45,13 +46,13 @@ size_t rollout_labels_count(struct span labels)
 {
     struct span name, value;
     size_t n = 0;
-    while (next(&labels, &name, &value))
+    while (next_label(&labels, &name, &value))
         n++;
     return n;
 }
 
-/* Of two labels of one name the first counts. An empty value is none. */
-static void add(struct buf *b, struct span name, struct span value)
+/* Appends a label, unless its value is empty or the name is already present. */
+static void add_label(struct buf *b, struct span name, struct span value)
 {
     if (!value.len || rollout_label(buf_all(b), name).len)
         return;
@@ -68,7 +69,7 @@ static const char *read_pair(struct span name, struct span raw, struct arena *ar
         return "X-Confman-Client: a percent escape is not valid";
     if (value.len > ROLLOUT_LABEL_MAX || !utf8_valid(value))
         return "X-Confman-Client: a value has at most 128 bytes of UTF-8";
-    add(b, name, value);
+    add_label(b, name, value);
     return NULL;
 }
 
@@ -102,13 +103,13 @@ struct span rollout_labels_make(struct span client, struct span instance, struct
     struct buf b;
     CHECK(client.len <= ROLLOUT_LABEL_MAX && instance.len <= ROLLOUT_LABEL_MAX);
     buf_open(&b, arena->alloc);
-    add(&b, SPAN("client"), client);
-    add(&b, SPAN("instance"), instance);
+    add_label(&b, SPAN("client"), client);
+    add_label(&b, SPAN("instance"), instance);
     for (uint32_t i = 0; o && i < o->n; i++) {
         const struct jdoc *v = &o->items[i];
         if (v->type == JDOC_STRING && rollout_label_name(v->name) &&
             v->text.len <= ROLLOUT_LABEL_MAX)
-            add(&b, v->name, v->text);
+            add_label(&b, v->name, v->text);
     }
     return arena_take(arena, &b);
 }
@@ -121,7 +122,7 @@ struct span rollout_labels_json(struct span labels, struct arena *arena)
     buf_open(&b, arena->alloc);
     jsonw_open(&w, &b);
     jsonw_object(&w);
-    while (next(&labels, &name, &value)) {
+    while (next_label(&labels, &name, &value)) {
         if (span_is(name, "client") || span_is(name, "instance"))
             continue;
         jsonw_key(&w, name);
@@ -134,7 +135,8 @@ struct span rollout_labels_json(struct span labels, struct arena *arena)
 void rollout_label_offer(struct span labels, struct span name, struct span value, size_t *count,
                          struct buf *out)
 {
-    size_t longest = 3 * (labels.len + value.len + 1) + out->len + name.len; /* all escaped */
+    /* Worst case: every byte escaped. */
+    size_t longest = 3 * (labels.len + value.len + 1) + out->len + name.len;
     if (!value.len || value.len > ROLLOUT_LABEL_MAX || !rollout_label_name(name) ||
         rollout_label(labels, name).len || *count >= ROLLOUT_LABELS_MAX ||
         longest > ROLLOUT_HEADER_MAX)

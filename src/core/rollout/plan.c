@@ -1,4 +1,4 @@
-/* The plan of a rollout: as it is asked for, and as it is stored. */
+/* Parses, validates and encodes a rollout plan, both as requested and as stored. */
 #include <stddef.h>
 #include "base/crc.h"
 #include "base/format.h"
@@ -10,7 +10,7 @@ enum { DAY_S = 86400, UNITS_MAX = 1000000, KEY_MAX = 512 };
 static const struct setting {
     const char *name;
     size_t offset;
-    int64_t otherwise, min, max;
+    int64_t default_value, min, max;
 } settings[] = {
     { "bake_s", offsetof(struct rollout_plan, bake_s), 300, 0, 7 * DAY_S },
     { "away_s", offsetof(struct rollout_plan, away_s), 60, 0, DAY_S },
@@ -29,19 +29,19 @@ void rollout_plan_defaults(struct rollout_plan *p)
 {
     *p = (struct rollout_plan){ .by = { SPAN("client"), SPAN("host") }, .n_by = 2 };
     for (size_t i = 0; i < SETTINGS; i++)
-        *setting_in(p, &settings[i]) = settings[i].otherwise;
+        *setting_in(p, &settings[i]) = settings[i].default_value;
 }
 
 /* ---- reading ---- */
 
-struct reading {
+struct plan_parser {
     struct rollout_plan *plan;
     struct arena *arena;
     bool stored;
-    const char *why; /* the first fault */
+    const char *why; /* the first validation error */
 };
 
-static bool must(struct reading *r, bool good, const struct jdoc *at, const char *why)
+static bool require(struct plan_parser *r, bool good, const struct jdoc *at, const char *why)
 {
     struct buf b;
     if (good || r->why)
@@ -53,178 +53,179 @@ static bool must(struct reading *r, bool good, const struct jdoc *at, const char
     return false;
 }
 
-static struct span take_label(struct reading *r, const struct jdoc *v)
+static struct span parse_label(struct plan_parser *r, const struct jdoc *v)
 {
     bool good = v->type == JDOC_STRING && rollout_label_name(v->text);
-    return must(r, good, v, "must be a name of 1 to 128 letters, digits and ._~/-") ? v->text
-                                                                                    : SPAN_NONE;
+    return require(r, good, v, "must be a name of 1 to 128 letters, digits and ._~/-") ? v->text
+                                                                                       : SPAN_NONE;
 }
 
-static const struct jdoc *take_where(struct reading *r, const struct jdoc *where)
+static const struct jdoc *parse_where(struct plan_parser *r, const struct jdoc *where)
 {
-    if (!must(r, where->type == JDOC_OBJECT, where, "must be an object, such as {\"zone\": \"a\"}"))
+    if (!require(r, where->type == JDOC_OBJECT, where,
+                 "must be an object, such as {\"zone\": \"a\"}"))
         return NULL;
     for (uint32_t i = 0; i < where->n; i++) {
         const struct jdoc *v = &where->items[i];
         bool texts = v->type == JDOC_ARRAY && v->n;
         for (uint32_t k = 0; texts && k < v->n; k++)
             texts = v->items[k].type == JDOC_STRING;
-        must(r, rollout_label_name(v->name), v, "is not the name of a label");
-        must(r, texts || v->type == JDOC_STRING, v, "must be a string or a list of strings");
+        require(r, rollout_label_name(v->name), v, "is not the name of a label");
+        require(r, texts || v->type == JDOC_STRING, v, "must be a string or a list of strings");
     }
     return where->n ? where : NULL;
 }
 
-static int64_t take_percent(struct reading *r, const struct jdoc *v)
+static int64_t parse_percent(struct plan_parser *r, const struct jdoc *v)
 {
     double percent = v->type == JDOC_NUMBER ? rollout_double(v->text) : 0;
-    bool good = must(r, percent >= 0.01 && percent <= 100, v, "must be from 0.01 to 100");
+    bool good = require(r, percent >= 0.01 && percent <= 100, v, "must be from 0.01 to 100");
     return good ? (int64_t)(percent * 100 + 0.5) % ROLLOUT_WHOLE : 0;
 }
 
-static void take_wave(struct reading *r, const struct jdoc *o, struct rollout_wave *w)
+static void parse_wave(struct plan_parser *r, const struct jdoc *o, struct rollout_wave *w)
 {
     *w = (struct rollout_wave){ .where = NULL };
-    if (!must(r, o->type == JDOC_OBJECT, o, "must be an object, such as {\"percent\": 10}"))
+    if (!require(r, o->type == JDOC_OBJECT, o, "must be an object, such as {\"percent\": 10}"))
         return;
     for (const struct jdoc *v = o->items; o->n && v < o->items + o->n; v++)
         if (span_is(v->name, "count"))
-            must(r, rollout_whole(v, 1, UNITS_MAX, &w->count), v, "must be from 1 to 1000000");
+            require(r, rollout_whole(v, 1, UNITS_MAX, &w->count), v, "must be from 1 to 1000000");
         else if (span_is(v->name, "percent"))
-            w->share = take_percent(r, v);
+            w->share = parse_percent(r, v);
         else if (span_is(v->name, "where"))
-            w->where = take_where(r, v);
+            w->where = parse_where(r, v);
         else if (span_is(v->name, "each"))
-            w->each = take_label(r, v);
+            w->each = parse_label(r, v);
         else
-            w->flags = must(r, r->stored && span_is(v->name, "flags"), v,
-                            "unknown member; a wave has count or percent, and where or each");
-    must(r, !w->count || !jdoc_member(o, SPAN("percent")), o, "has both count and percent");
-    must(r, !w->where || !w->each.len, o, "has both where and each");
+            w->flags = require(r, r->stored && span_is(v->name, "flags"), v,
+                               "unknown member; a wave has count or percent, and where or each");
+    require(r, !w->count || !jdoc_member(o, SPAN("percent")), o, "has both count and percent");
+    require(r, !w->where || !w->each.len, o, "has both where and each");
 }
 
-static void take_waves(struct reading *r, const struct jdoc *list)
+static void parse_waves(struct plan_parser *r, const struct jdoc *list)
 {
     struct rollout_plan *p = r->plan;
     size_t max = r->stored ? ROLLOUT_ALL_WAVES_MAX : ROLLOUT_WAVES_MAX;
-    if (!must(r, list->type == JDOC_ARRAY && (list->n || r->stored) && list->n <= max, list,
-              "must be a list of 1 to 20 waves"))
+    if (!require(r, list->type == JDOC_ARRAY && (list->n || r->stored) && list->n <= max, list,
+                 "must be a list of 1 to 20 waves"))
         return;
     for (p->n_waves = 0; p->n_waves < list->n;) {
         const struct jdoc *o = &list->items[p->n_waves];
         struct rollout_wave *w = &p->waves[p->n_waves++];
-        take_wave(r, o, w);
-        must(r, r->stored || p->n_waves == list->n || !rollout_wave_is_all(w), o,
-             "reaches everybody, so it must be the last wave");
-        must(r, !w->each.len || span_equal(w->each, rollout_zone_label(p)), o,
-             "all waves with each must name the same label");
+        parse_wave(r, o, w);
+        require(r, r->stored || p->n_waves == list->n || !rollout_wave_is_all(w), o,
+                "reaches everybody, so it must be the last wave");
+        require(r, !w->each.len || span_equal(w->each, rollout_zone_label(p)), o,
+                "all waves with each must name the same label");
     }
 }
 
-static struct span take_bound(struct reading *r, const struct jdoc *o, const char *name)
+static struct span parse_threshold(struct plan_parser *r, const struct jdoc *o, const char *name)
 {
     const struct jdoc *v = jdoc_get(o, name);
-    bool good = v && must(r, v->type == JDOC_NUMBER && v->text.len < NUMBER_TEXT_MAX, v,
-                          "must be a number");
+    bool good = v && require(r, v->type == JDOC_NUMBER && v->text.len < NUMBER_TEXT_MAX, v,
+                             "must be a number");
     return good ? v->text : SPAN_NONE;
 }
 
-static void take_query(struct reading *r, const struct jdoc *o, struct rollout_gate *g)
+static void parse_query(struct plan_parser *r, const struct jdoc *o, struct rollout_gate *g)
 {
     *g = (struct rollout_gate){ .kind = ROLLOUT_QUERY, .text = jdoc_get_text(o, "query") };
-    g->min = take_bound(r, o, "min");
-    g->max = take_bound(r, o, "max");
-    must(r, g->text.len && g->text.len <= ROLLOUT_QUERY_MAX, o, "a query has 1 to 2000 bytes");
-    must(r, g->min.len || g->max.len, o, "a query needs min or max");
-    must(r, o->n == 1U + (g->min.len > 0) + (g->max.len > 0), o,
-         "takes only query, min and max; the address is the server's rollout-metrics");
-    must(r, !(rollout_double(g->min) > rollout_double(g->max)), o, "min is above max");
+    g->min = parse_threshold(r, o, "min");
+    g->max = parse_threshold(r, o, "max");
+    require(r, g->text.len && g->text.len <= ROLLOUT_QUERY_MAX, o, "a query has 1 to 2000 bytes");
+    require(r, g->min.len || g->max.len, o, "a query needs min or max");
+    require(r, o->n == 1U + (g->min.len > 0) + (g->max.len > 0), o,
+            "takes only query, min and max; the address is the server's rollout-metrics");
+    require(r, !(rollout_double(g->min) > rollout_double(g->max)), o, "min is above max");
 }
 
-static void take_gate(struct reading *r, const struct jdoc *o, struct rollout_gate *g)
+static void parse_gate(struct plan_parser *r, const struct jdoc *o, struct rollout_gate *g)
 {
     const struct jdoc *only = o->type == JDOC_OBJECT && o->n == 1 ? o->items : NULL;
     *g = (struct rollout_gate){ .kind = ROLLOUT_PERSON };
     if (o->type == JDOC_OBJECT && jdoc_member(o, SPAN("query"))) {
-        take_query(r, o, g);
+        parse_query(r, o, g);
     } else if (only && span_is(only->name, "hook")) {
         *g = (struct rollout_gate){ .kind = ROLLOUT_HOOK, .text = jdoc_get_text(o, "hook") };
-        must(r, rollout_label_name(g->text), only,
-             "must be a name from the server's rollout-hooks, not an address");
+        require(r, rollout_label_name(g->text), only,
+                "must be a name from the server's rollout-hooks, not an address");
     } else if (only && span_is(only->name, "person")) {
-        must(r, rollout_whole(only, 1, ROLLOUT_APPROVALS_MAX, &g->persons), only,
-             "must be from 1 to 10");
+        require(r, rollout_whole(only, 1, ROLLOUT_APPROVALS_MAX, &g->persons), only,
+                "must be from 1 to 10");
     } else {
-        must(r, false, o,
-             "must be {\"query\": Q, \"max\": N}, {\"hook\": NAME} or {\"person\": 1}");
+        require(r, false, o,
+                "must be {\"query\": Q, \"max\": N}, {\"hook\": NAME} or {\"person\": 1}");
     }
 }
 
-static void take_gates(struct reading *r, const struct jdoc *list)
+static void parse_gates(struct plan_parser *r, const struct jdoc *list)
 {
     struct rollout_plan *p = r->plan;
-    if (must(r, list->type == JDOC_ARRAY && p->n_gates + list->n <= ROLLOUT_GATES_MAX, list,
-             "must be a list; a rollout has at most 8 gates"))
+    if (require(r, list->type == JDOC_ARRAY && p->n_gates + list->n <= ROLLOUT_GATES_MAX, list,
+                "must be a list; a rollout has at most 8 gates"))
         for (uint32_t i = 0; i < list->n; i++)
-            take_gate(r, &list->items[i], &p->gates[p->n_gates++]);
+            parse_gate(r, &list->items[i], &p->gates[p->n_gates++]);
 }
 
-static void take_by(struct reading *r, const struct jdoc *list)
+static void parse_by(struct plan_parser *r, const struct jdoc *list)
 {
     struct rollout_plan *p = r->plan;
-    if (must(r, list->type == JDOC_ARRAY && list->n && list->n <= ROLLOUT_BY_MAX, list,
-             "must be a list of 1 to 8 labels"))
+    if (require(r, list->type == JDOC_ARRAY && list->n && list->n <= ROLLOUT_BY_MAX, list,
+                "must be a list of 1 to 8 labels"))
         for (p->n_by = 0; p->n_by < list->n; p->n_by++)
-            p->by[p->n_by] = take_label(r, &list->items[p->n_by]);
+            p->by[p->n_by] = parse_label(r, &list->items[p->n_by]);
 }
 
-static void take_reporters(struct reading *r, const struct jdoc *list)
+static void parse_reporters(struct plan_parser *r, const struct jdoc *list)
 {
-    if (!must(r, list->type == JDOC_ARRAY && list->n && list->n <= ROLLOUT_REPORTERS_MAX, list,
-              "must be a list of 1 to 16 users"))
+    if (!require(r, list->type == JDOC_ARRAY && list->n && list->n <= ROLLOUT_REPORTERS_MAX, list,
+                 "must be a list of 1 to 16 users"))
         return;
     for (const struct jdoc *v = list->items; v < list->items + list->n; v++)
-        if (!must(r,
-                  v->type == JDOC_STRING && v->text.len &&
-                      !memchr(v->text.data, '*', v->text.len - 1),
-                  v, "must be the name of a user; only its last character may be *"))
+        if (!require(r,
+                     v->type == JDOC_STRING && v->text.len &&
+                         !memchr(v->text.data, '*', v->text.len - 1),
+                     v, "must be the name of a user; only its last character may be *"))
             return;
     r->plan->reporters = list;
 }
 
-static void take_hours(struct reading *r, const struct jdoc *v)
+static void parse_hours(struct plan_parser *r, const struct jdoc *v)
 {
-    if (must(r, v->type == JDOC_STRING && rollout_hours_valid(v->text), v,
-             "must be days and times in UTC, such as \"mon-fri 08:00-15:00\""))
+    if (require(r, v->type == JDOC_STRING && rollout_hours_valid(v->text), v,
+                "must be days and times in UTC, such as \"mon-fri 08:00-15:00\""))
         r->plan->hours = v->text;
 }
 
-static void take_beside(struct reading *r, const struct jdoc *v)
+static void parse_beside(struct plan_parser *r, const struct jdoc *v)
 {
-    r->plan->beside = must(r, v->type == JDOC_BOOL, v, "must be true or false") && v->truth;
+    r->plan->beside = require(r, v->type == JDOC_BOOL, v, "must be true or false") && v->truth;
 }
 
-/* False: there is no member of that name. */
-static bool take(struct reading *r, const struct jdoc *v)
+/* Parses one field of a plan. Returns false if the field name is unknown. */
+static bool parse_field(struct plan_parser *r, const struct jdoc *v)
 {
     static const struct {
         const char *name;
-        void (*take)(struct reading *r, const struct jdoc *v);
-    } members[] = { { "waves", take_waves }, { "gates", take_gates },
-                    { "by", take_by },       { "reporters", take_reporters },
-                    { "hours", take_hours }, { "beside", take_beside } };
+        void (*parse_field)(struct plan_parser *r, const struct jdoc *v);
+    } members[] = { { "waves", parse_waves }, { "gates", parse_gates },
+                    { "by", parse_by },       { "reporters", parse_reporters },
+                    { "hours", parse_hours }, { "beside", parse_beside } };
     for (size_t i = 0; i < sizeof(members) / sizeof(*members); i++)
         if (span_is(v->name, members[i].name)) {
-            members[i].take(r, v);
+            members[i].parse_field(r, v);
             return true;
         }
     for (const struct setting *s = settings; s < settings + SETTINGS; s++) {
         if (!span_is(v->name, s->name))
             continue;
         if (!rollout_whole(v, s->min, s->max, setting_in(r->plan, s)))
-            must(r, false, v,
-                 arena_format(r->arena, "must be a whole number from %lld to %lld",
-                              (long long)s->min, (long long)s->max));
+            require(r, false, v,
+                    arena_format(r->arena, "must be a whole number from %lld to %lld",
+                                 (long long)s->min, (long long)s->max));
         return true;
     }
     return false;
@@ -233,10 +234,10 @@ static bool take(struct reading *r, const struct jdoc *v)
 const char *rollout_plan_take(struct rollout_plan *p, const struct jdoc *member,
                               struct arena *arena)
 {
-    struct reading r = { .plan = p, .arena = arena };
-    must(&r, take(&r, member), member,
-         "unknown member; a plan has waves, gates, by, bake_s, hours, beside, errors_max, "
-         "reporters, restarts_percent, away_s and unhealthy_s");
+    struct plan_parser r = { .plan = p, .arena = arena };
+    require(&r, parse_field(&r, member), member,
+            "unknown member; a plan has waves, gates, by, bake_s, hours, beside, errors_max, "
+            "reporters, restarts_percent, away_s and unhealthy_s");
     return r.why;
 }
 
@@ -265,10 +266,10 @@ static bool read_changes(const struct jdoc *list, struct arena *arena, struct ro
 bool rollout_plan_read(struct span text, struct arena *arena, struct rollout_plan *out)
 {
     const struct jdoc *o = text.len <= ROLLOUT_PLAN_BYTES_MAX ? rollout_object(text, arena) : NULL;
-    struct reading r = { .plan = out, .arena = arena, .stored = true };
+    struct plan_parser r = { .plan = out, .arena = arena, .stored = true };
     rollout_plan_defaults(out);
     for (uint32_t i = 0; o && i < o->n; i++)
-        take(&r, &o->items[i]);
+        parse_field(&r, &o->items[i]);
     out->seed = jdoc_get_text(o, "seed");
     out->change_log = jdoc_get_text(o, "change_log");
     out->draft = rollout_number_in(o, "draft");
@@ -372,7 +373,7 @@ struct span rollout_plan_text(const struct rollout_plan *p, struct arena *arena)
     return arena_take(arena, &b);
 }
 
-/* ---- questions ---- */
+/* ---- accessors ---- */
 
 const char *rollout_gate_name(enum rollout_gate_kind kind)
 {
@@ -385,7 +386,7 @@ bool rollout_wave_is_all(const struct rollout_wave *w)
     return !w->where && !w->count && !w->share && !w->each.len;
 }
 
-/* Users cannot be counted, so a count stands for 1%. */
+/* A flag's users cannot be counted, so a wave with a count is treated as 1%. */
 int64_t rollout_wave_share(const struct rollout_wave *w)
 {
     return w->count ? ROLLOUT_WHOLE / 100 : w->share ? w->share : ROLLOUT_WHOLE;
@@ -428,7 +429,7 @@ struct span rollout_zone_label(const struct rollout_plan *p)
     return SPAN("zone");
 }
 
-/* The keys of configs sort before those of flags. */
+/* Config keys sort before flag keys, so checking the first or last change is enough. */
 bool rollout_has_kind(const struct rollout_plan *p, bool flags)
 {
     return p->changes[flags ? p->n_changes - 1 : 0].flag == flags;

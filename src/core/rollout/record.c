@@ -1,4 +1,4 @@
-/* Small tools for the texts and JSON objects of rollouts. */
+/* String and JSON helpers for the stored records of rollouts. */
 #include <math.h>
 #include <stdlib.h>
 #include "core/rollout/rollout_int.h"

@@ -1,6 +1,6 @@
-/* Rollouts across regions. The home's leader drives. The leader of each other region judges its own
- * clients and writes what it sees; when a gate breaks there, that region goes back at once, even if
- * it cannot reach the home. */
+/* Rollouts across regions. The leader of the home region drives the rollout. The leader of every
+ * other region evaluates its own clients and writes a report. If a gate fails in a region, that
+ * region reverts immediately, even if it cannot reach the home region. */
 #include "core/rollout/rollout_int.h"
 #include "base/format.h"
 
@@ -55,14 +55,14 @@ void rollout_localize(struct rollout *r, const struct rollout_seen *own)
     }
 }
 
-static int weight(enum rollout_verdict v)
+static int severity(enum rollout_verdict v)
 {
     return v == ROLLOUT_BREAKS ? 3 : v == ROLLOUT_HOLDS ? 2 : v == ROLLOUT_PENDING;
 }
 
 void rollout_worsen(struct rollout_answer *a, struct rollout_answer by)
 {
-    if (weight(by.verdict) > weight(a->verdict))
+    if (severity(by.verdict) > severity(a->verdict))
         *a = by;
 }
 
@@ -77,7 +77,8 @@ struct span rollout_seen_next(const struct rollout *shared, const struct rollout
     if (!is_current(own, s)) {
         if (f->census->silent.len && k.failed <= r->plan.errors_max)
             return SPAN_NONE;
-        /* Units that have gone since the last report may have crashed of the new values. */
+        /* Units that disappeared since the last report may have crashed because of the new
+         * values. */
         s->units = k.in + (own->tally.units > k.units ? own->tally.units - k.units : 0);
         s->others = k.units - k.in;
         k = rollout_count(s, f->census);
@@ -132,7 +133,7 @@ struct rollout_answer rollout_regions_judge(const struct rollout *r, const struc
         rollout_worsen(&all,
                        rollout_answer(ROLLOUT_BREAKS, "%lld units of all regions report errors",
                                       (long long)failed));
-    if (r->stopped) /* and has become the home since */
+    if (r->stopped) /* this region stopped the rollout before it became the home region */
         rollout_worsen(&all, rollout_answer(ROLLOUT_BREAKS, "this region has stopped it"));
     return all;
 }

@@ -1,4 +1,4 @@
-/* Finds the record in the registry of services that belongs to a client. */
+/* Finds the service registry record that belongs to a client. */
 #include "base/hash.h"
 #include "core/rollout/rollout_int.h"
 
@@ -7,8 +7,8 @@ static uint64_t hash_of(struct span client, struct span instance)
     return hash_bytes(instance, hash_bytes(client, 0));
 }
 
-/* Most records name no client, and are not parsed. */
-static void note(struct rollout_registry *g, const struct kv_version *v, bool there)
+/* Adds or removes a record in the index. Most records name no client and are skipped unparsed. */
+static void index_record(struct rollout_registry *g, const struct kv_version *v, bool there)
 {
     struct span mark = SPAN("\"client\"");
     struct arena scratch;
@@ -29,12 +29,12 @@ void rollout_registry_changed(struct rollout_registry *g, const struct kv_change
     if (!span_starts(kv_key(c->now), keys_prefix(KEYS_SERVICE)))
         return;
     if (c->replaced)
-        note(g, c->replaced, false);
+        index_record(g, c->replaced, false);
     if (!c->now->tombstone)
-        note(g, c->now, true);
+        index_record(g, c->now, true);
 }
 
-static void build(struct rollout_registry *g, const struct kv *kv)
+static void build_index(struct rollout_registry *g, const struct kv *kv)
 {
     struct kv_range all = { .key = keys_prefix(KEYS_SERVICE), .range_end = keys_end(KEYS_SERVICE) };
     struct kv_range_result found;
@@ -43,7 +43,7 @@ static void build(struct rollout_registry *g, const struct kv *kv)
     g->built = kv_range(kv, &all, &scratch, &found) == ERR_OK;
     CHECK(g->built);
     for (size_t i = 0; i < found.n; i++)
-        note(g, found.items[i], true);
+        index_record(g, found.items[i], true);
     arena_close(&scratch);
 }
 
@@ -52,7 +52,7 @@ const struct kv_version *rollout_registered(struct rollout_index *x, const struc
 {
     struct rollout_registry *g = rollout_registry_of(x);
     if (!g->built)
-        build(g, kv);
+        build_index(g, kv);
     return map_get(&g->records, hash_of(client, instance));
 }
 

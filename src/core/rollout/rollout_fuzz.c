@@ -1,5 +1,6 @@
-/* Any bytes as a header, a plan, a state, a census, the answer of a gate and two flags. What is
- * taken can be written and read again, and the engine can step on it. */
+/* Fuzzes the parsers of the client header, plan, state, census, gate responses and flag pairs.
+ * Accepted input must survive encoding and parsing again, and the engine must be able to run on
+ * it. */
 #include "core/flagset/flagset.h"
 #include "core/rollout/rollout_int.h"
 

@@ -1,34 +1,38 @@
-/* rollout_int: what the files of core/rollout share. */
+/* rollout_int: declarations shared by the files of core/rollout. */
 #pragma once
 #include "base/check.h"
 #include "core/rollout/rollout.h"
 
-#define ROLLOUT_ROOT "confman/" /* plans and staged keys leave it out */
+#define ROLLOUT_ROOT "confman/" /* key prefix that plans and staged keys omit */
 
-/* ---- record.c: members of stored objects ---- */
+/* ---- record.c: fields of stored JSON objects ---- */
 
-const struct jdoc *rollout_object(struct span text, struct arena *arena); /* NULL: it is none */
+/* Parses text as a JSON object, or returns NULL. */
+const struct jdoc *rollout_object(struct span text, struct arena *arena);
 bool rollout_whole(const struct jdoc *v, int64_t min, int64_t max, int64_t *out);
-/* A member that is missing, or of another type, reads as empty, 0, false. */
+/* These getters return empty, 0 or false for a field that is missing or has another type. */
 int64_t rollout_number_in(const struct jdoc *o, const char *name);
 const struct jdoc *rollout_list_in(const struct jdoc *o, const char *name);
-/* These leave such values out. */
+/* These writers omit a field that is empty, 0 or false. */
 void rollout_true_put(struct jsonw *w, const char *name, bool truth);
-/* Cuts off what stands before the next separator, or all. */
+/* Removes and returns the text before the next separator, or all of it if there is none. */
 struct span rollout_cut(struct span *rest, uint8_t separator);
-double rollout_double(struct span number); /* NaN: it is none */
+double rollout_double(struct span number); /* Returns NaN if the text is not a number. */
 
 /* ---- labels.c, hours.c, plan.c, view.c ---- */
 
 bool rollout_label_name(struct span name);
-/* Appends "; name=value", if the labels lack it and have room. *count: how many they are by now. */
+/* Appends "; name=value" if that label is missing and the limits allow. *count is the label
+ * total. */
 void rollout_label_offer(struct span labels, struct span name, struct span value, size_t *count,
                          struct buf *out);
 size_t rollout_labels_count(struct span labels);
 bool rollout_hours_valid(struct span hours);
-bool rollout_wants(const struct jdoc *want, struct span value); /* want: a member of where */
+/* True if value matches `want`, a field of a wave's "where". */
+bool rollout_wants(const struct jdoc *want, struct span value);
 bool rollout_wave_is_all(const struct rollout_wave *w);
-int64_t rollout_wave_share(const struct rollout_wave *w); /* of users, or of hashes */
+/* Returns the wave's share of users or hash buckets, out of ROLLOUT_WHOLE. */
+int64_t rollout_wave_share(const struct rollout_wave *w);
 
 /* ---- census.c ---- */
 
@@ -39,22 +43,23 @@ struct rollout_unit {
     bool in, speaks;
 };
 bool rollout_takes_part(const struct rollout_client *c);
-/* *at: where the walk is, 0 at first. False: there are no more. */
+/* Iterates over the units. *at is the cursor and starts at 0. Returns false at the end. */
 bool rollout_unit_next(const struct rollout_state *s, const struct rollout_census *c, size_t *at,
                        struct rollout_unit *out);
 
 /* ---- waves.c ---- */
 
-/* The bound at which the next wave has the units that it wants; 0: it matches nobody. */
+/* Returns the bound that gives the next wave its planned number of units; 0 if no unit matches. */
 int64_t rollout_goal(const struct rollout_plan *p, const struct rollout_state *s,
                      const struct rollout_census *c);
-/* How far the newest bound may rise now without restarting too many units of one program. */
+/* Returns how far the current bound can rise without restarting too many units of one
+ * application. */
 int64_t rollout_pace(const struct rollout_plan *p, const struct rollout_state *s,
                      const struct rollout_census *c, struct arena *arena);
 
 /* ---- gates.c ---- */
 
-/* Fills in the gates that ask no other server: clients, health, persons. */
+/* Evaluates the gates that need no remote call: clients, health and approvals. */
 void rollout_judge(const struct rollout *r, struct rollout_memory *m, const struct rollout_facts *f,
                    const struct rollout_counts *k);
 
@@ -64,18 +69,19 @@ static inline int64_t rollout_newest_bound(const struct rollout_state *s)
 {
     return s->n_waves ? s->bounds[s->n_waves - 1] : 0;
 }
-/* Takes over this region's own brake and counts. */
+/* Applies the local region's own report to r: its stop flag and its unit counts. */
 void rollout_localize(struct rollout *r, const struct rollout_seen *own);
-void rollout_worsen(struct rollout_answer *a, struct rollout_answer by); /* keeps the worse one */
-/* The clients of the other regions together. failed: units of this one. */
+/* Replaces *a with `by` if that verdict is worse. */
+void rollout_worsen(struct rollout_answer *a, struct rollout_answer by);
+/* Combines the other regions' reports into one verdict. failed counts the local failed units. */
 struct rollout_answer rollout_regions_judge(const struct rollout *r, const struct rollout_facts *f,
                                             int64_t failed);
 
-/* ---- registry.c: records of services by client and instance ---- */
+/* ---- registry.c: service records indexed by client and instance ---- */
 
 struct rollout_registry {
-    struct map records; /* to the store's newest version */
-    bool built;         /* when it is first asked */
+    struct map records; /* values are the current versions in the store */
+    bool built;         /* the index is built on first use */
 };
 void rollout_registry_changed(struct rollout_registry *g, const struct kv_change *c);
 struct rollout_registry *rollout_registry_of(struct rollout_index *x);

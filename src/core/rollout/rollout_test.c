@@ -1,3 +1,4 @@
+/* Tests the rollout engine: labels, waves, gates, time windows and mixed flag definitions. */
 #include "base/format.h"
 #include "base/test.h"
 #include "core/flagset/flagset.h"
@@ -19,8 +20,8 @@ static struct span labels(const char *header)
     return rollout_labels_read(span_text(header), &arena, &out) ? SPAN_NONE : out;
 }
 
-/* A rollout with these members in its plan, and so many units. */
-static void begin(const char *members, int units)
+/* Sets up a rollout with these JSON fields in its plan and this number of units. */
+static void setup(const char *members, int units)
 {
     struct buf b;
     if (arena.alloc)
@@ -47,7 +48,7 @@ static void begin(const char *members, int units)
     rollout_census_sort(&census, &arena);
 }
 
-/* Time passes, the engine steps, and whoever is reached acknowledges. */
+/* Advances time, runs the engine, and makes every reached client acknowledge. */
 static enum rollout_phase step(int64_t ms)
 {
     struct rollout_state next;
@@ -65,7 +66,7 @@ static enum rollout_phase step(int64_t ms)
 
 TEST(rollout_labels_and_their_hash)
 {
-    begin(HALF, 0);
+    setup(HALF, 0);
     struct span who = labels(" bill%20ing ;Zone = a;; restarts; host=n3; host=other;");
     EXPECT(span_is(rollout_label(who, SPAN("zone")), "a"));
     EXPECT(span_is(rollout_label(who, SPAN("restarts")), "true"));
@@ -84,7 +85,7 @@ TEST(rollout_labels_and_their_hash)
 TEST(rollout_percentages_are_counted)
 {
     for (int units = 1; units < 60; units++) {
-        begin("\"waves\":[{\"percent\":10},{}]", units);
+        setup("\"waves\":[{\"percent\":10},{}]", units);
         step(1);
         EXPECT(rollout_count(&r.state, &census).in == (units + 9) / 10);
     }
@@ -92,7 +93,7 @@ TEST(rollout_percentages_are_counted)
 
 TEST(rollout_a_wave_grows_until_somebody_acknowledges)
 {
-    begin("\"waves\":[{\"count\":1},{}]", 5);
+    setup("\"waves\":[{\"count\":1},{}]", 5);
     census.clients[0].flags |= ROLLOUT_IS_SILENT;
     step(1);
     EXPECT(r.state.units == 2);
@@ -105,7 +106,7 @@ TEST(rollout_hours)
     EXPECT(!rollout_in_hours(night, MONDAY_MS + 23 * HOUR_MS));
     EXPECT(rollout_in_hours(night, MONDAY_MS + 47 * HOUR_MS));
     EXPECT(!rollout_hours_valid(SPAN("mon 8-9")) && !rollout_hours_valid(SPAN("08:00-25:00")));
-    begin(HALF ",\"hours\":\"mon-fri 08:00-15:00\"", 2);
+    setup(HALF ",\"hours\":\"mon-fri 08:00-15:00\"", 2);
     EXPECT(step(HOUR_MS) == ROLLOUT_WAITING && step(7 * HOUR_MS) == ROLLOUT_GOING);
     step(1);
     EXPECT(step(7 * HOUR_MS) == ROLLOUT_WAITING && r.state.n_waves == 1);
@@ -116,7 +117,7 @@ TEST(rollout_hours)
 TEST(rollout_units_that_go_are_compared_with_the_others)
 {
     for (int also_others = 0; also_others < 2; also_others++) {
-        begin(HALF, 10);
+        setup(HALF, 10);
         step(1);
         census.clients[0].flags |= ROLLOUT_IS_GONE;
         census.clients[9].flags |= also_others ? ROLLOUT_IS_GONE : 0;
@@ -127,7 +128,7 @@ TEST(rollout_units_that_go_are_compared_with_the_others)
 
 TEST(rollout_some_errors_may_be_allowed)
 {
-    begin(HALF ",\"errors_max\":1", 10);
+    setup(HALF ",\"errors_max\":1", 10);
     step(1);
     census.clients[0].flags |= ROLLOUT_FAILED;
     EXPECT(step(1) == ROLLOUT_GOING && step(300000) == ROLLOUT_GOING && r.state.n_waves == 2);
@@ -140,7 +141,7 @@ TEST(rollout_a_reporter_survives_the_census_whatever_its_error)
     static const size_t lengths[] = { 0, 1, ROLLOUT_LABEL_MAX, 512 };
     char text[512];
     memset(text, ':', sizeof(text));
-    begin(HALF ",\"reporters\":[\"ann\",\"app-*\"]", 0);
+    setup(HALF ",\"reporters\":[\"ann\",\"app-*\"]", 0);
     EXPECT(rollout_hears(&r.plan, SPAN("ann")) && rollout_hears(&r.plan, SPAN("app-")));
     EXPECT(!rollout_hears(&r.plan, SPAN("anna")) && !rollout_hears(&r.plan, SPAN("app")));
     EXPECT(!rollout_hears(&r.plan, SPAN_NONE));
@@ -159,7 +160,7 @@ TEST(rollout_a_reporter_survives_the_census_whatever_its_error)
     }
 }
 
-static enum rollout_phase hear(enum rollout_verdict verdict)
+static enum rollout_phase report_gate_result(enum rollout_verdict verdict)
 {
     rollout_gate_heard(&r, &memory, 0, facts.now_ms, rollout_answer(verdict, "so"));
     return step(1);
@@ -167,20 +168,22 @@ static enum rollout_phase hear(enum rollout_verdict verdict)
 
 TEST(rollout_a_query_breaks_when_it_is_outside_twice_in_a_row)
 {
-    begin(HALF ",\"gates\":[{\"query\":\"q\",\"max\":1}]", 2);
+    setup(HALF ",\"gates\":[{\"query\":\"q\",\"max\":1}]", 2);
     step(1);
-    EXPECT(hear(ROLLOUT_GOOD) == ROLLOUT_GOING && step(1) == ROLLOUT_GOING);
+    EXPECT(report_gate_result(ROLLOUT_GOOD) == ROLLOUT_GOING && step(1) == ROLLOUT_GOING);
     for (int i = 0; i < ROLLOUT_LOG_MAX; i++)
-        EXPECT(hear(ROLLOUT_BREAKS) == ROLLOUT_HELD && hear(ROLLOUT_GOOD) == ROLLOUT_GOING);
+        EXPECT(report_gate_result(ROLLOUT_BREAKS) == ROLLOUT_HELD &&
+               report_gate_result(ROLLOUT_GOOD) == ROLLOUT_GOING);
     EXPECT(r.state.n_log == ROLLOUT_LOG_MAX && span_is(r.state.log[0].what, "wave"));
     step(300000);
-    EXPECT(r.state.n_waves == 1); /* the good answer is from before the end of the bake */
-    EXPECT(hear(ROLLOUT_BREAKS) == ROLLOUT_HELD && hear(ROLLOUT_BREAKS) == ROLLOUT_UNDONE);
+    EXPECT(r.state.n_waves == 1); /* the passing result predates the end of the bake time */
+    EXPECT(report_gate_result(ROLLOUT_BREAKS) == ROLLOUT_HELD &&
+           report_gate_result(ROLLOUT_BREAKS) == ROLLOUT_UNDONE);
 }
 
 TEST(rollout_is_undone_after_a_week_on_hold)
 {
-    begin(HALF ",\"gates\":[{\"person\":1}]", 2);
+    setup(HALF ",\"gates\":[{\"person\":1}]", 2);
     EXPECT(step(1) == ROLLOUT_HELD && step(ROLLOUT_ABANDONED_MS - 1) == ROLLOUT_HELD);
     EXPECT(step(1) == ROLLOUT_UNDONE);
 }
@@ -189,7 +192,7 @@ TEST(rollout_hosts_stay_inside_the_string_of_a_query)
 {
     struct buf b;
     size_t bars = 0;
-    begin(HALF, 300);
+    setup(HALF, 300);
     census.clients[0].host = SPAN("a.b\"}\\|\xc3\xa4");
     census.clients[0].flags |= ROLLOUT_HAS;
     buf_open(&b, &heap);
@@ -215,7 +218,7 @@ static struct span variant_of(struct span definition, int user)
     return result.reason == FLAG_FAILED ? SPAN("failed") : result.variant;
 }
 
-/* Whatever the two definitions are, a user gets exactly what the own side would give. */
+/* For any two definitions, the mixed flag gives each user the same result as that user's side. */
 TEST(rollout_a_mixed_flag_is_one_side_for_each_user)
 {
 #define ON_OFF "\"variants\":{\"on\":true,\"off\":false}"
@@ -235,7 +238,7 @@ TEST(rollout_a_mixed_flag_is_one_side_for_each_user)
     for (int pair = 0; pair < FLAGS * FLAGS; pair++) {
         struct span sides[2] = { span_text(flags[pair / FLAGS]), span_text(flags[pair % FLAGS]) },
                     mix;
-        begin("\"waves\":[{\"percent\":50,\"flags\":true},{\"flags\":true}]", 0);
+        setup("\"waves\":[{\"percent\":50,\"flags\":true},{\"flags\":true}]", 0);
         step(1);
         EXPECT(!rollout_mix(&r.plan, &r.state, sides[0], sides[1], &arena, &mix));
         for (int user = 0; user < 16; user++) {

@@ -1,4 +1,4 @@
-/* The state of a rollout: its stored form, and what people do to it. */
+/* The state of a rollout: its stored form, and the operator commands that change it. */
 #include "base/text.h"
 #include "core/rollout/rollout_int.h"
 
@@ -58,8 +58,8 @@ struct span rollout_state_text(const struct rollout_state *s, struct arena *aren
     struct jsonw w = { &b, false };
     buf_open(&b, arena->alloc);
     jsonw_object(&w);
-    jsonw_put_text_if_set(&w, "state",
-                          span_text(rollout_phase_name(s->phase))); /* it stands first */
+    /* Must come first, for rollout_text_ended. */
+    jsonw_put_text_if_set(&w, "state", span_text(rollout_phase_name(s->phase)));
     jsonw_put_array(&w, "bounds");
     for (size_t i = 0; i < s->n_waves; i++)
         jsonw_number(&w, s->bounds[i]);
@@ -103,8 +103,8 @@ int64_t rollout_standing_ms(const struct rollout_state *s, int64_t wall_ms)
     return wall_ms > s->since_ms ? wall_ms - s->since_ms : 0;
 }
 
-/* A full log loses the oldest event of a gate that comes and goes, else the oldest but the start.
- */
+/* If the log is full, drops the oldest "held" or "continued" event, which a flapping gate produces.
+ * If there is none, drops the oldest event after the first. */
 static void log_event(struct rollout_state *s, struct rollout_event event)
 {
     if (s->n_log == ROLLOUT_LOG_MAX) {
@@ -140,7 +140,7 @@ bool rollout_hold(struct rollout_state *s, const char *gate, struct span why, in
     return true;
 }
 
-/* ---- what people ask for ---- */
+/* ---- operator commands ---- */
 
 static bool lacks_approval(const struct rollout *r)
 {
@@ -148,7 +148,7 @@ static bool lacks_approval(const struct rollout *r)
            (int64_t)r->state.n_approvals < rollout_persons(&r->plan);
 }
 
-/* Without authentication nobody has a name, and every approval counts. */
+/* Without authentication, users have no names and every approval counts. */
 static const char *approve(const struct rollout *r, struct span by, struct rollout_state *s)
 {
     if (!lacks_approval(r))

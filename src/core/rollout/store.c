@@ -1,4 +1,5 @@
-/* Rollouts in the store: their keys, the set of those under way, and the index that keeps it. */
+/* Rollouts in the store: their keys, the set of active rollouts, and the index that maintains
+ * it. */
 #include <stdio.h>
 #include "base/format.h"
 #include "base/number.h"
@@ -40,7 +41,7 @@ struct kv_range_result rollout_states(const struct kv *kv, int64_t revision, str
     return kv_range(kv, &all, arena, &found) == ERR_OK ? found : (struct kv_range_result){ 0 };
 }
 
-/* A key that was not there is also changed when it has been made and deleted since the start. */
+/* A key that did not exist also counts as changed if it was created and deleted after the start. */
 static bool is_unchanged(const struct kv *kv, const struct rollout_change *c, int64_t started,
                          int64_t revision)
 {
@@ -134,8 +135,8 @@ bool rollout_set_touched(const struct rollout_set *s, struct span key)
     return touched;
 }
 
-/* The environment and the first part of the key: "prod/app". */
-static struct span area_of(const struct rollout_change *c)
+/* Returns the environment and the first segment of the key, such as "prod/app". */
+static struct span key_scope(const struct rollout_change *c)
 {
     struct span environment, name;
     rollout_split(c->key, &environment, &name);
@@ -143,13 +144,13 @@ static struct span area_of(const struct rollout_change *c)
     return span_of(environment.data, (size_t)(first.data - environment.data) + first.len);
 }
 
-static bool share_area(const struct rollout_plan *a, const struct rollout_plan *b)
+static bool scopes_overlap(const struct rollout_plan *a, const struct rollout_plan *b)
 {
     struct span last = SPAN_NONE;
     for (size_t i = 0; i < a->n_changes; i++) {
-        struct span area = area_of(&a->changes[i]);
+        struct span area = key_scope(&a->changes[i]);
         for (size_t k = 0; k < b->n_changes && !span_equal(area, last); k++)
-            if (span_equal(area, area_of(&b->changes[k])))
+            if (span_equal(area, key_scope(&b->changes[k])))
                 return true;
         last = area;
     }
@@ -161,7 +162,7 @@ int64_t rollout_ahead(const struct rollout_set *s, const struct rollout *r)
     if (r->plan.beside || r->state.n_waves)
         return 0;
     for (size_t i = 0; i < s->n && s->items[i]->id < r->id; i++)
-        if (share_area(&r->plan, &s->items[i]->plan))
+        if (scopes_overlap(&r->plan, &s->items[i]->plan))
             return s->items[i]->id;
     return 0;
 }
@@ -170,8 +171,8 @@ int64_t rollout_ahead(const struct rollout_set *s, const struct rollout *r)
 
 struct rollout_index {
     struct alloc *alloc;
-    struct arena arenas[2]; /* of now and before, by turns */
-    size_t turn;
+    struct arena arenas[2]; /* hold `now` and `before`, swapping on each reload */
+    size_t current_arena;
     const struct rollout_set *now, *before;
     int64_t since;
     struct rollout_registry registry;
@@ -179,9 +180,9 @@ struct rollout_index {
 
 static void reload(struct rollout_index *x, const struct kv *kv, struct span region)
 {
-    x->turn = !x->turn;
-    arena_reset(&x->arenas[x->turn]);
-    x->now = set_load(kv, 0, region, &x->arenas[x->turn]);
+    x->current_arena = !x->current_arena;
+    arena_reset(&x->arenas[x->current_arena]);
+    x->now = set_load(kv, 0, region, &x->arenas[x->current_arena]);
 }
 
 struct rollout_index *rollout_index_open(struct alloc *alloc)
@@ -203,7 +204,7 @@ void rollout_index_close(struct rollout_index *x)
     mem_free(x->alloc, x, sizeof(*x));
 }
 
-/* The revision at which the last rollout has ended; 0: there was none. */
+/* Returns the revision at which the last rollout ended, or 0 if there was none. */
 static int64_t last_end(const struct kv *kv, struct arena *arena)
 {
     struct kv_range_result all = rollout_states(kv, 0, arena);
@@ -217,7 +218,7 @@ void rollout_index_reset(struct rollout_index *x, const struct kv *kv, struct sp
 {
     reload(x, kv, region);
     x->before = x->now;
-    x->since = !kv ? 0 : x->now->n ? kv_revision(kv) : last_end(kv, &x->arenas[x->turn]);
+    x->since = !kv ? 0 : x->now->n ? kv_revision(kv) : last_end(kv, &x->arenas[x->current_arena]);
     map_close(&x->registry.records);
     map_open(&x->registry.records, x->alloc);
     x->registry.built = false;

@@ -1,11 +1,11 @@
-/* Which values a caller gets. The hash and its input are for ever. */
+/* Decides which values a caller gets. The hash function and its input must never change. */
 #include "base/number.h"
 #include "core/flagset/flagset.h"
 #include "core/rollout/rollout_int.h"
 
-/* ---- who is in ---- */
+/* ---- which callers a wave includes ---- */
 
-/* The region is that of the cluster which answers. Without a host, an instance stands alone. */
+/* Returns a label's value. "region" is the serving cluster's; "host" defaults to the instance. */
 static struct span value_of(struct span labels, struct span region, struct span name)
 {
     if (span_is(name, "region"))
@@ -83,7 +83,7 @@ struct rollout_view rollout_view(const struct rollout_set *s, const struct kv *k
     return v;
 }
 
-/* ---- what they get ---- */
+/* ---- which values they get ---- */
 
 static const struct kv_version *staged(const struct rollout_view *v, const struct rollout *r,
                                        const struct rollout_change *c)
@@ -117,7 +117,8 @@ size_t rollout_deletions(const struct rollout_view *v)
     return n;
 }
 
-/* "config/prod/app/timeout", of a key or of its new value; *id: of the rollout, or 0. */
+/* Returns a path like "config/prod/app/timeout" for a key or its staged key. *id is set to the
+ * rollout's id for a staged key, and to 0 otherwise. */
 static struct span path_of(struct span key, int64_t *id)
 {
     *id = 0;
@@ -205,9 +206,9 @@ void rollout_split(struct span key, struct span *environment, struct span *name)
     *environment = rollout_cut(name, '/');
 }
 
-/* ---- flags: one definition for all, in which a rule tells who is in ---- */
+/* ---- flags: one definition for all users, with a rule that picks old or new ---- */
 
-/* A user without a targeting key has no bucket, and waits for a wave without a share. */
+/* A user without a targeting key has no bucket, and matches only waves that have no percentage. */
 static void wave_rule(const struct rollout_plan *p, const struct rollout_wave *w, struct buf *out)
 {
     long long share = rollout_wave_share(w);

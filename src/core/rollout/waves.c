@@ -1,14 +1,14 @@
-/* Waves: which ones a rollout has, and where their bounds lie.
+/* Determines the waves of a rollout and their bounds.
  *
- * Percentages are counted, not left to the hash: by chance alone, 10% of ten units would be nobody
- * in a third of all cases. */
+ * Percentages are computed from the actual units, not from the hash range. By chance alone, 10% of
+ * the hash range would miss all of ten units in a third of the cases. */
 #include "base/format.h"
 #include "base/hash.h"
 #include "core/rollout/rollout_int.h"
 
 static const struct rollout_state not_begun;
 
-static int64_t matching(const struct rollout_census *c, size_t wave)
+static int64_t count_matching_units(const struct rollout_census *c, size_t wave)
 {
     struct rollout_unit u;
     int64_t n = 0;
@@ -17,20 +17,20 @@ static int64_t matching(const struct rollout_census *c, size_t wave)
     return n;
 }
 
-/* A whole region may well have no client of these keys. */
+/* True if the wave selects only by region. Such a wave may legitimately have no clients. */
 static bool is_region(const struct rollout_wave *w)
 {
     return w->where && w->where->n == 1 && span_is(w->where->items->name, "region");
 }
 
-/* The wave grows until it has a unit that acknowledges: silent ones alone would prove nothing. */
+/* The wave grows until it has a unit that acknowledges, since silent units alone prove nothing. */
 int64_t rollout_goal(const struct rollout_plan *p, const struct rollout_state *s,
                      const struct rollout_census *c)
 {
     const struct rollout_wave *w = &p->waves[s->n_waves];
     if (w->flags || rollout_wave_is_all(w))
         return ROLLOUT_FULL;
-    int64_t all = matching(c, s->n_waves), goal = 0;
+    int64_t all = count_matching_units(c, s->n_waves), goal = 0;
     if (!w->count && !w->share)
         return all || is_region(w) ? ROLLOUT_FULL : 0;
     int64_t want = w->count ? w->count : (all * w->share + ROLLOUT_WHOLE - 1) / ROLLOUT_WHOLE;
@@ -48,19 +48,20 @@ int64_t rollout_goal(const struct rollout_plan *p, const struct rollout_state *s
 
 /* ---- units that restart ---- */
 
-struct program {
+struct application {
     int64_t units, down;
-    int64_t last, last_down; /* the bounds of the units counted last; a unit counts once */
+    /* Bucket + 1 of the unit counted last, so that each unit is counted once. */
+    int64_t last, last_down;
 };
 
-static struct program *program_of(struct map *all, const struct rollout_client *x,
-                                  struct arena *arena)
+static struct application *application_of(struct map *all, const struct rollout_client *x,
+                                          struct arena *arena)
 {
     if (!rollout_takes_part(x) || !(x->flags & ROLLOUT_RESTARTS))
         return NULL;
     uint64_t hash = hash_bytes(x->client, 0);
     if (!map_get(all, hash))
-        map_set(all, hash, ARENA_NEW(arena, struct program));
+        map_set(all, hash, ARENA_NEW(arena, struct application));
     return map_get(all, hash);
 }
 
@@ -78,7 +79,7 @@ int64_t rollout_pace(const struct rollout_plan *p, const struct rollout_state *s
     map_open(&programs, arena->alloc);
     for (size_t i = 0; i < c->n; i++) {
         const struct rollout_client *x = &c->clients[i];
-        struct program *g = program_of(&programs, x, arena);
+        struct application *g = application_of(&programs, x, arena);
         if (!g)
             continue;
         count_once(&g->units, &g->last, x);
@@ -88,7 +89,7 @@ int64_t rollout_pace(const struct rollout_plan *p, const struct rollout_state *s
     }
     for (size_t i = 0; i < c->n && c->clients[i].place.bucket < bound; i++) {
         const struct rollout_client *x = &c->clients[i];
-        struct program *g = program_of(&programs, x, arena);
+        struct application *g = application_of(&programs, x, arena);
         if (!g || !(x->place.waves >> (s->n_waves - 1) & 1) || rollout_reached(s, x->place))
             continue;
         count_once(&g->down, &g->last_down, x);
@@ -99,28 +100,28 @@ int64_t rollout_pace(const struct rollout_plan *p, const struct rollout_state *s
     return bound;
 }
 
-/* ---- at the start ---- */
+/* ---- expanding the waves when a rollout starts ---- */
 
-struct settling {
+struct wave_builder {
     const struct rollout_plan *asked;
     const struct rollout_census *census;
     struct arena *arena;
     struct rollout_regions regions;
-    struct span label; /* that zones has the values of */
+    struct span label; /* the label whose values are listed in zones */
     struct rollout_tally zones[ROLLOUT_WAVES_MAX];
     struct rollout_wave waves[ROLLOUT_ALL_WAVES_MAX];
-    size_t n_zones, n, end; /* end: of the room for this kind of waves */
+    size_t n_zones, n, end; /* end is the limit on n for the current kind of wave */
     bool over;
 };
 
-static void add(struct settling *x, struct rollout_wave w)
+static void add_wave(struct wave_builder *x, struct rollout_wave w)
 {
     x->over = x->over || x->n == x->end;
     if (!x->over)
         x->waves[x->n++] = w;
 }
 
-static void add_zones(struct settling *x, struct rollout_wave w)
+static void add_zones(struct wave_builder *x, struct rollout_wave w)
 {
     x->over = x->over || x->n_zones > ROLLOUT_WAVES_MAX;
     w.each = SPAN_NONE;
@@ -134,23 +135,23 @@ static void add_zones(struct settling *x, struct rollout_wave w)
         jsonw_object_end(&json);
         w.where = rollout_object(arena_take(x->arena, &b), x->arena);
         CHECK(w.where);
-        add(x, w);
+        add_wave(x, w);
     }
 }
 
-/* Waves that would add nobody are left out. */
-static void add_defaults(struct settling *x, int64_t units)
+/* Adds the default waves, omitting those that would add no units. */
+static void add_defaults(struct wave_builder *x, int64_t units)
 {
-    add(x, (struct rollout_wave){ .count = 1 });
+    add_wave(x, (struct rollout_wave){ .count = 1 });
     if (units > 10)
-        add(x, (struct rollout_wave){ .share = ROLLOUT_WHOLE / 10 });
+        add_wave(x, (struct rollout_wave){ .share = ROLLOUT_WHOLE / 10 });
     if (x->n_zones > 1 && x->n + x->n_zones < ROLLOUT_WAVES_MAX)
         add_zones(x, (struct rollout_wave){ .where = NULL });
     else if (units > 2)
-        add(x, (struct rollout_wave){ .share = ROLLOUT_WHOLE / 2 });
+        add_wave(x, (struct rollout_wave){ .share = ROLLOUT_WHOLE / 2 });
 }
 
-static const char *nobody(const struct settling *x, int64_t unnamed)
+static const char *no_clients_message(const struct wave_builder *x, int64_t unnamed)
 {
     if (x->census->silent.len)
         return arena_format(x->arena, "no client is known, and member %.*s does not answer",
@@ -165,8 +166,8 @@ static const char *nobody(const struct settling *x, int64_t unnamed)
                         (long long)unnamed);
 }
 
-/* With several regions the default waves go region by region, the home first. */
-static void find_zones(struct settling *x)
+/* With several regions, the default waves go region by region, starting with the home region. */
+static void find_zones(struct wave_builder *x)
 {
     x->label =
         x->regions.n > 1 && !x->asked->n_waves ? SPAN("region") : rollout_zone_label(x->asked);
@@ -179,8 +180,8 @@ static void find_zones(struct settling *x)
         x->zones[i].name = x->regions.names[i];
 }
 
-/* The clients of other regions are not known before the start. */
-static bool may_match_elsewhere(const struct settling *x, const struct rollout_wave *w)
+/* True if the wave could match in another region, whose clients are unknown before the start. */
+static bool may_match_elsewhere(const struct wave_builder *x, const struct rollout_wave *w)
 {
     const struct jdoc *want = jdoc_get(w->where, "region");
     for (size_t i = 1; i < x->regions.n; i++)
@@ -189,13 +190,13 @@ static bool may_match_elsewhere(const struct settling *x, const struct rollout_w
     return false;
 }
 
-/* NULL, or which wave reaches nobody. */
-static const char *add_for_configs(struct settling *x)
+/* Adds the waves for configs. Returns an error message if one matches no client, or NULL. */
+static const char *add_for_configs(struct wave_builder *x)
 {
     bool federated = x->regions.n > 1;
     struct rollout_counts k = rollout_count(&not_begun, x->census);
     if (!k.units && !federated)
-        return nobody(x, k.unnamed);
+        return no_clients_message(x, k.unnamed);
     find_zones(x);
     if (!x->asked->n_waves)
         add_defaults(x, federated ? INT64_MAX : k.units);
@@ -204,20 +205,21 @@ static const char *add_for_configs(struct settling *x)
         if (w->each.len && !x->n_zones)
             return arena_format(x->arena, "wave %zu: no connected client has the label %.*s", i + 1,
                                 SPAN_ARG(w->each));
-        if (!matching(x->census, i) && !may_match_elsewhere(x, w))
+        if (!count_matching_units(x->census, i) && !may_match_elsewhere(x, w))
             return arena_format(x->arena, "wave %zu (%s) matches no connected client", i + 1,
                                 rollout_wave_name(w, x->arena));
         if (w->each.len)
             add_zones(x, *w);
         else if (!rollout_wave_is_all(w))
-            add(x, *w);
+            add_wave(x, *w);
     }
-    add(x, (struct rollout_wave){ .where = NULL });
+    add_wave(x, (struct rollout_wave){ .where = NULL });
     return NULL;
 }
 
-/* Beside configs, where and each speak of programs, and are not for users. */
-static const char *add_for_flags(struct settling *x)
+/* Adds the waves for flags. If the plan also changes configs, "where" and "each" select
+ * applications and are not applied to flag users. */
+static const char *add_for_flags(struct wave_builder *x)
 {
     static const int64_t percents[] = { 1, 10, 50 };
     size_t first = x->n;
@@ -227,13 +229,13 @@ static const char *add_for_flags(struct settling *x)
         if (w->each.len && !first)
             return "the users of a flag cannot be listed: use where instead of each";
         if (!rollout_wave_is_all(w) && !w->each.len && !(first && w->where))
-            add(x, *w);
+            add_wave(x, *w);
     }
     bool at_once = x->asked->n_waves && rollout_wave_is_all(x->asked->waves);
     if (x->n == first && !at_once)
         for (size_t i = 0; i < sizeof(percents) / sizeof(*percents); i++)
-            add(x, (struct rollout_wave){ .share = percents[i] * 100 });
-    add(x, (struct rollout_wave){ .where = NULL });
+            add_wave(x, (struct rollout_wave){ .share = percents[i] * 100 });
+    add_wave(x, (struct rollout_wave){ .where = NULL });
     for (size_t i = first; i < x->n; i++)
         x->waves[i].flags = true;
     return NULL;
@@ -242,7 +244,7 @@ static const char *add_for_flags(struct settling *x)
 enum err rollout_waves_settle(struct rollout_plan *p, const struct rollout_census *c,
                               struct rollout_regions regions, struct arena *arena, const char **why)
 {
-    struct settling x = {
+    struct wave_builder x = {
         .asked = p, .census = c, .arena = arena, .regions = regions, .end = ROLLOUT_WAVES_MAX
     };
     *why = rollout_has_kind(p, false) ? add_for_configs(&x) : NULL;
