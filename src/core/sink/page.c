@@ -1,4 +1,4 @@
-/* Pages for sinks: of the history behind a cursor, or of a snapshot. */
+/* Builds the pages that sinks read: either the changes after a cursor, or a part of a snapshot. */
 #include "base/check.h"
 #include "core/config/config.h"
 #include "core/sink/sink.h"
@@ -7,13 +7,14 @@
 enum { CHUNK = 256, AHEAD = 8, FLAG_NAME_BYTES = 100 };
 _Static_assert((int)FEED_JSON == KV_JSON && (int)FEED_TYPES == KV_TYPE_COUNT, "the same numbers");
 
-struct filling {
+struct page_builder {
     const struct kv *kv;
     const struct sink_query *query;
     struct feed_page page;
     struct buf *out;
     size_t looked;
-    struct span folder, environment; /* of the last key, which the next one mostly shares */
+    /* Cached from the previous key, as the next usually shares them. */
+    struct span folder, environment;
     bool flag;
 };
 
@@ -46,7 +47,7 @@ void sink_query_add(struct sink_query *q, struct span environment, bool flags, s
         add_scope(q, KEYS_FLAG, environment, arena);
 }
 
-static bool enter_folder(struct filling *f, struct span key)
+static bool enter_folder(struct page_builder *f, struct span key)
 {
     f->flag = !span_starts(key, keys_prefix(KEYS_CONFIG));
     CHECK(!f->flag || span_starts(key, keys_prefix(KEYS_FLAG)));
@@ -58,7 +59,7 @@ static bool enter_folder(struct filling *f, struct span key)
     return good;
 }
 
-/* Printable ASCII, as nearly all names are, needs one pass. */
+/* Nearly all names are printable ASCII, which is checked in one pass. */
 static bool is_name(struct span name)
 {
     size_t i = 0;
@@ -68,8 +69,8 @@ static bool is_name(struct span name)
            (!config_key_fault(name) && utf8_valid(name));
 }
 
-/* False: an etcd client wrote a key that the other doors would have refused. */
-static bool split_key(struct filling *f, struct span key, struct feed_change *c)
+/* Returns false for a key that an etcd client wrote and that the other APIs would have rejected. */
+static bool split_key(struct page_builder *f, struct span key, struct feed_change *c)
 {
     if ((!f->folder.len || !span_starts(key, f->folder)) && !enter_folder(f, key))
         return false;
@@ -84,8 +85,9 @@ static int64_t time_of(const struct kv_version *v)
     return kv_updated_ms(v) > 0 ? kv_updated_ms(v) : 0;
 }
 
-/* alone: nothing else was written in its revision, so no reason was. */
-static void add(struct filling *f, const struct kv_version *v, bool alone)
+/* Appends a change. `alone` means that it is its revision's only write, so it has no change
+ * reason. */
+static void add_change(struct page_builder *f, const struct kv_version *v, bool alone)
 {
     struct feed_change c = { .deleted = v->tombstone,
                              .type = v->type,
@@ -110,7 +112,7 @@ static void add(struct filling *f, const struct kv_version *v, bool alone)
     f->page.n++;
 }
 
-static int64_t stamp_of(const struct kv *kv, int64_t revision)
+static int64_t revision_time(const struct kv *kv, int64_t revision)
 {
     struct kv_cursor at = { .revision = revision };
     const struct kv_version *v;
@@ -119,7 +121,7 @@ static int64_t stamp_of(const struct kv *kv, int64_t revision)
     return known ? time_of(v) : 0;
 }
 
-static bool is_full(const struct filling *f, bool within_revision)
+static bool is_full(const struct page_builder *f, bool within_revision)
 {
     size_t times = within_revision ? SINK_SPLIT : 1;
     return f->page.n >= (within_revision ? (size_t)FEED_CHANGES_MAX : (size_t)SINK_PAGE_CHANGES) ||
@@ -134,12 +136,12 @@ static bool in_scope(const struct sink_query *q, struct span key)
     return false;
 }
 
-/* False: the page is full. */
-static bool add_writes(struct filling *f, const struct kv_version **writes, size_t n)
+/* Returns false once the page is full. */
+static bool add_writes(struct page_builder *f, const struct kv_version **writes, size_t n)
 {
     for (size_t i = 0; i < n; i++) {
         const struct kv_version *v = writes[i];
-        if (i + AHEAD + AHEAD < n) { /* most of the time goes to cache misses */
+        if (i + AHEAD + AHEAD < n) { /* prefetch, as cache misses dominate the cost */
             __builtin_prefetch(writes[i + AHEAD + AHEAD]->value);
             kv_prefetch_key(writes[i + AHEAD]);
         }
@@ -153,12 +155,13 @@ static bool add_writes(struct filling *f, const struct kv_version **writes, size
         f->page.cursor.revision = v->mod_revision;
         f->page.moved = f->page.moved || !span_starts(key, keys_prefix(KEYS_SINK));
         if (keys_ours(key) && in_scope(f->query, key))
-            add(f, v, !kv_sub(v) && i + 1 < n && writes[i + 1]->mod_revision != v->mod_revision);
+            add_change(f, v,
+                       !kv_sub(v) && i + 1 < n && writes[i + 1]->mod_revision != v->mod_revision);
     }
     return true;
 }
 
-static enum err fill_history(struct filling *f)
+static enum err fill_history(struct page_builder *f)
 {
     const struct feed_cursor *from = &f->query->cursor;
     struct kv_cursor at = { from->revision + !from->part, (uint32_t)from->part };
@@ -172,8 +175,8 @@ static enum err fill_history(struct filling *f)
     return ERR_OK;
 }
 
-/* A page has keys of one scope. */
-static enum err fill_snapshot(struct filling *f, struct arena *arena)
+/* Each snapshot page has keys from only one scope. */
+static enum err fill_snapshot(struct page_builder *f, struct arena *arena)
 {
     const struct sink_query *q = f->query;
     struct kv_page found;
@@ -190,7 +193,7 @@ static enum err fill_snapshot(struct filling *f, struct arena *arena)
     if (e != ERR_OK)
         return e;
     for (; i < found.n && !is_full(f, false); i++)
-        add(f, found.items[i], false);
+        add_change(f, found.items[i], false);
     if (i < found.n)
         f->page.next = kv_key(found.items[i]);
     else if (!found.over)
@@ -204,16 +207,16 @@ static enum err fill_snapshot(struct filling *f, struct arena *arena)
 enum err sink_page(const struct kv *kv, const struct sink_query *q, struct arena *arena,
                    struct buf *out)
 {
-    struct filling f = { .kv = kv, .query = q, .page.cursor = q->cursor, .out = out };
+    struct page_builder f = { .kv = kv, .query = q, .page.cursor = q->cursor, .out = out };
     if (q->cursor.revision > kv_revision(kv))
         return ERR_COMPACTED;
-    int64_t stamp = q->cursor.stamp ? stamp_of(kv, q->cursor.revision) : 0;
+    int64_t stamp = q->cursor.stamp ? revision_time(kv, q->cursor.revision) : 0;
     if (stamp && stamp != q->cursor.stamp)
         return ERR_COMPACTED;
     enum err e = q->snapshot ? fill_snapshot(&f, arena) : fill_history(&f);
     if (e != ERR_OK)
         return e;
-    f.page.cursor.stamp = stamp_of(kv, f.page.cursor.revision);
+    f.page.cursor.stamp = revision_time(kv, f.page.cursor.revision);
     f.page.compacted = kv_compact_revision(kv) > 0 ? kv_compact_revision(kv) : 0;
     feed_write_end(&f.page, out);
     return ERR_OK;

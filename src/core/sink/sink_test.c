@@ -1,3 +1,4 @@
+/* Tests the pages that sinks read, and how sinks hold back compaction. */
 #include "core/sink/sink.h"
 #include "base/check.h"
 #include "base/format.h"
@@ -20,7 +21,7 @@ static void close_store(void)
     arena_close(&arena);
 }
 
-/* One revision that writes the key, or so many keys that begin with it. */
+/* Writes `count` keys in one revision: `key` itself, and others with `key` as their prefix. */
 static void write(int64_t now_ms, const char *key, int count, const char *value)
 {
     const struct kv_change *changes;

@@ -1,4 +1,4 @@
-/* What the status keys of sinks say, and what follows from them for compaction. */
+/* Reads the status keys of sinks, and derives their lag and how far compaction may go. */
 #include "base/check.h"
 #include "base/format.h"
 #include "base/number.h"
@@ -12,7 +12,8 @@ struct span sink_key(struct span name, const char *suffix, struct arena *arena)
     return span_text(arena_format(arena, FEED_SINKS "%s%s", arena_text(arena, name), suffix));
 }
 
-/* Status writes take revisions too. They are not lag, or an idle sink would never catch up. */
+/* Status writes use revisions too. They do not count as lag, or an idle sink would never catch
+ * up. */
 static void measure_lag(const struct kv *kv, int64_t now_ms, struct sink_status *s)
 {
     struct kv_cursor at = { .revision = s->revision + 1 };
