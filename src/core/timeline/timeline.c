@@ -1,10 +1,11 @@
+/* Collects the newest changes from the stored key history and the journal; see timeline.h. */
 #include "core/timeline/timeline.h"
 #include "base/check.h"
 #include "base/format.h"
 #include "core/rollout/rollout.h"
 #include "core/secret/secret.h"
 
-/* Which records are told of, and whether the first part of their name is a scope. */
+/* The kinds of key that the timeline reports, and whether their first path segment is a scope. */
 static const struct source {
     uint8_t row;
     bool scoped;
@@ -31,15 +32,18 @@ static const struct {
                         { "held", "held" },       { "paused", "paused" },
                         { "resumed", "resumed" }, { "approved", "approved" },
                         { "skipped", "skipped" }, { "undone", "undone" } };
-enum { ROLLOUT_ACTIONS = sizeof(rollout_actions) / sizeof(*rollout_actions), ROLLOUTS_A_STEP = 16 };
+enum {
+    ROLLOUT_ACTIONS = sizeof(rollout_actions) / sizeof(*rollout_actions),
+    ROLLOUTS_PER_STEP = 16
+};
 
 struct timeline {
     struct alloc *alloc;
     const struct timeline_ask *ask;
-    struct timeline_change *items; /* a heap, the oldest on top */
+    struct timeline_change *items; /* a heap with the oldest change on top */
     size_t n, cap;
-    size_t source;   /* whose keys come next */
-    struct buf from; /* where among them; "": at the first */
+    size_t source;   /* index of the source being scanned */
+    struct buf from; /* the key to resume at; empty for the start of the source */
     bool cut;
 };
 
@@ -61,7 +65,7 @@ void timeline_close(struct timeline *t)
     mem_free(t->alloc, t, sizeof(*t));
 }
 
-/* ---- the newest so many ---- */
+/* ---- keeping the newest changes ---- */
 
 static int compare_places(struct timeline_place a, struct timeline_place b)
 {
@@ -83,7 +87,7 @@ static void swap(struct timeline_change *a, struct timeline_change *b)
     *b = c;
 }
 
-static void sink(struct timeline *t)
+static void sift_down(struct timeline *t)
 {
     for (size_t at = 0, child; (child = 2 * at + 1) < t->n; at = child) {
         child += child + 1 < t->n && compare(&t->items[child + 1], &t->items[child]) < 0;
@@ -93,15 +97,15 @@ static void sink(struct timeline *t)
     }
 }
 
-static void rise(struct timeline *t)
+static void sift_up(struct timeline *t)
 {
     for (size_t at = t->n - 1; at && compare(&t->items[at], &t->items[(at - 1) / 2]) < 0;
          at = (at - 1) / 2)
         swap(&t->items[at], &t->items[(at - 1) / 2]);
 }
 
-/* The change's texts stand together in memory of its own. */
-static void own(struct timeline *t, struct timeline_change *c)
+/* Copies the change's strings into one allocation that the change owns. */
+static void copy_strings(struct timeline *t, struct timeline_change *c)
 {
     struct span *texts[] = { &c->scope, &c->name, &c->more, &c->by, &c->why };
     size_t at = 0;
@@ -116,7 +120,7 @@ static void own(struct timeline *t, struct timeline_change *c)
     }
 }
 
-static void keep(struct timeline *t, struct timeline_change c)
+static void add_change(struct timeline *t, struct timeline_change c)
 {
     if (t->n == TIMELINE_CHANGES_MAX) {
         t->cut = true;
@@ -124,7 +128,7 @@ static void keep(struct timeline *t, struct timeline_change c)
             return;
         mem_free(t->alloc, t->items[0].bytes, t->items[0].size);
         t->items[0] = t->items[--t->n];
-        sink(t);
+        sift_down(t);
     }
     if (t->n == t->cap) {
         size_t cap = t->cap ? t->cap * 2 : 32;
@@ -132,12 +136,12 @@ static void keep(struct timeline *t, struct timeline_change c)
             mem_resize(t->alloc, t->items, t->cap * sizeof(*t->items), cap * sizeof(*t->items));
         t->cap = cap;
     }
-    own(t, &c);
+    copy_strings(t, &c);
     t->items[t->n++] = c;
-    rise(t);
+    sift_up(t);
 }
 
-static bool in_time(const struct timeline_ask *ask, struct timeline_place p)
+static bool in_time_range(const struct timeline_ask *ask, struct timeline_place p)
 {
     return p.at_ms >= ask->since_ms && p.at_ms < ask->until_ms &&
            (!ask->has_before || compare_places(p, ask->before) < 0);
@@ -145,9 +149,9 @@ static bool in_time(const struct timeline_ask *ask, struct timeline_place p)
 
 /* ---- keys ---- */
 
-/* Of its key the scope and the name; false: it is not looked for. */
-static bool split(const struct timeline_ask *ask, const struct source *s, struct span key,
-                  struct timeline_change *out)
+/* Splits the key into scope and name. Returns false if the query does not match them. */
+static bool split_and_match(const struct timeline_ask *ask, const struct source *s, struct span key,
+                            struct timeline_change *out)
 {
     struct span rest = span_from(key, keys_prefix((enum keys_name)s->row).len);
     out->row = s->row;
@@ -162,8 +166,8 @@ static bool split(const struct timeline_ask *ask, const struct source *s, struct
            (!ask->has_scope || (s->scoped && span_equal(out->scope, ask->scope)));
 }
 
-static void take_write(struct timeline *t, const struct kv *kv, const struct kv_write *w,
-                       struct timeline_change c, const struct timeline_sight *sight)
+static void add_write(struct timeline *t, const struct kv *kv, const struct kv_write *w,
+                      struct timeline_change c, const struct timeline_sight *sight)
 {
     const struct kv_version *v = w->version;
     c.place = (struct timeline_place){ kv_updated_ms(v), v->mod_revision };
@@ -175,46 +179,47 @@ static void take_write(struct timeline *t, const struct kv *kv, const struct kv_
                                     : TIMELINE_CHANGED;
     if (!c.version && !v->tombstone)
         c.version = kv_number(v);
-    if (!in_time(t->ask, c.place) || (t->ask->has_by && !span_equal(c.by, t->ask->by)) ||
+    if (!in_time_range(t->ask, c.place) || (t->ask->has_by && !span_equal(c.by, t->ask->by)) ||
         !sight->may(sight->context, kv_key(v)))
         return;
     c.why = sight->why ? sight->why(kv, v) : SPAN_NONE;
-    keep(t, c);
+    add_change(t, c);
 }
 
-/* The record of a secret tells when its versions were made, also those whose writes are compacted;
- * who made these is not known any more. */
-static void take_older_versions(struct timeline *t, const struct secret *s, int64_t below,
-                                struct timeline_change c, struct span key,
-                                const struct timeline_sight *sight)
+/* A secret's record has the creation times of its versions, even if those writes were compacted.
+ * Their authors are no longer known. */
+static void add_older_versions(struct timeline *t, const struct secret *s, int64_t below,
+                               struct timeline_change c, struct span key,
+                               const struct timeline_sight *sight)
 {
     for (size_t i = 0; i < s->n; i++) {
         c.place = (struct timeline_place){ .at_ms = s->versions[i].created_ms };
         c.version = s->versions[i].number;
         c.action = c.version == 1 ? TIMELINE_CREATED : TIMELINE_CHANGED;
-        if (c.version < below && !t->ask->has_by && in_time(t->ask, c.place) &&
+        if (c.version < below && !t->ask->has_by && in_time_range(t->ask, c.place) &&
             sight->may(sight->context, key))
-            keep(t, c);
+            add_change(t, c);
     }
 }
 
-/* All kept writes of one secret, newest first. */
-static void take_secret(struct timeline *t, const struct kv *kv, const struct kv_write *w, size_t n,
-                        const struct timeline_change *about, const struct timeline_sight *sight,
-                        struct secret *s)
+/* Adds all stored writes of one secret, which are given newest first. */
+static void add_secret(struct timeline *t, const struct kv *kv, const struct kv_write *w, size_t n,
+                       const struct timeline_change *about, const struct timeline_sight *sight,
+                       struct secret *s)
 {
     for (size_t i = 0; i < n; i++) {
         struct timeline_change c = *about;
         const struct kv_version *v = w[i].version;
         bool read = !v->tombstone && secret_read(kv_value(v), s) == ERR_OK;
         c.version = read ? s->current : 0;
-        take_write(t, kv, &w[i], c, sight);
+        add_write(t, kv, &w[i], c, sight);
         if (read && i + 1 == n)
-            take_older_versions(t, s, s->current, *about, kv_key(v), sight);
+            add_older_versions(t, s, s->current, *about, kv_key(v), sight);
     }
 }
 
-/* Its first key that is looked for. False: there is none, or the caller may not see them all. */
+/* Names the rollout after its first key that matches the query. Returns false if none matches, or
+ * if the caller may not see all of its keys. */
 static bool name_rollout(const struct timeline_ask *ask, const struct rollout *r,
                          const struct timeline_sight *sight, struct timeline_change *c)
 {
@@ -231,9 +236,10 @@ static bool name_rollout(const struct timeline_ask *ask, const struct rollout *r
     return found;
 }
 
-/* Its state has a log, which outlives compactions. The end is told as the change of its keys. */
-static void take_rollout(struct timeline *t, const struct rollout *r,
-                         const struct timeline_sight *sight, struct arena *arena)
+/* Adds the events from the log in a rollout's state, which survives compaction. The rollout's
+ * completion appears as the change of its keys. */
+static void add_rollout(struct timeline *t, const struct rollout *r,
+                        const struct timeline_sight *sight, struct arena *arena)
 {
     struct timeline_change c = { .row = KEYS_ROLLOUT_STATE };
     if (!r || !name_rollout(t->ask, r, sight, &c))
@@ -247,9 +253,9 @@ static void take_rollout(struct timeline *t, const struct rollout *r,
             arena_format(arena, ", wave %lld of %zu", (long long)e->wave, r->plan.n_waves);
         c.more = arena_format_span(arena, "rollout %lld%s", (long long)r->id, e->wave ? wave : "");
         for (c.action = 0; c.action < ROLLOUT_ACTIONS; c.action++)
-            if (span_is(e->what, rollout_actions[c.action].what) && in_time(t->ask, c.place) &&
-                (!t->ask->has_by || span_equal(c.by, t->ask->by)))
-                keep(t, c);
+            if (span_is(e->what, rollout_actions[c.action].what) &&
+                in_time_range(t->ask, c.place) && (!t->ask->has_by || span_equal(c.by, t->ask->by)))
+                add_change(t, c);
     }
 }
 
@@ -259,18 +265,18 @@ static void step_rollouts(struct timeline *t, const struct kv *kv,
     struct span from =
         t->from.len ? arena_copy(arena, buf_all(&t->from)) : keys_prefix(KEYS_ROLLOUT_STATE);
     struct kv_page page;
-    enum err e = kv_page(kv, from, keys_end(KEYS_ROLLOUT_STATE), kv_revision(kv), ROLLOUTS_A_STEP,
+    enum err e = kv_page(kv, from, keys_end(KEYS_ROLLOUT_STATE), kv_revision(kv), ROLLOUTS_PER_STEP,
                          arena, &page);
     CHECK(e == ERR_OK);
     for (size_t i = 0; i < page.n; i++)
         if (kv_updated_ms(page.items[i]) >= t->ask->since_ms)
-            take_rollout(t, rollout_load(kv, rollout_id_of(page.items[i]), 0, arena), sight, arena);
+            add_rollout(t, rollout_load(kv, rollout_id_of(page.items[i]), 0, arena), sight, arena);
     buf_reset(&t->from);
     buf_span(&t->from, page.over ? SPAN_NONE : page.next);
     t->source += page.over;
 }
 
-/* From where on, until where the keys of a source stand. */
+/* Returns the key at which to continue scanning a source, and sets *end to the end of its range. */
 static struct span range_of(const struct timeline *t, const struct source *s, struct arena *arena,
                             struct span *end)
 {
@@ -309,12 +315,12 @@ bool timeline_step(struct timeline *t, const struct kv *kv, const struct timelin
         const struct kv_version *v = page.items[i].version;
         for (n = 1; i + n < page.n && kv_same_key(page.items[i + n].version, v);)
             n++;
-        if (!split(ask, s, kv_key(v), &c))
+        if (!split_and_match(ask, s, kv_key(v), &c))
             continue;
         if (secrets)
-            take_secret(t, kv, page.items + i, n, &c, sight, record);
+            add_secret(t, kv, page.items + i, n, &c, sight, record);
         for (size_t k = 0; !secrets && k < n; k++)
-            take_write(t, kv, &page.items[i + k], c, sight);
+            add_write(t, kv, &page.items[i + k], c, sight);
     }
     buf_reset(&t->from);
     buf_span(&t->from, page.next);
@@ -334,8 +340,8 @@ void timeline_journal(struct timeline *t, const struct journal *j)
                                      .name = l.name,
                                      .more = l.more,
                                      .by = l.who };
-        if (in_time(t->ask, c.place) && (!t->ask->has_by || span_equal(l.who, t->ask->by)))
-            keep(t, c);
+        if (in_time_range(t->ask, c.place) && (!t->ask->has_by || span_equal(l.who, t->ask->by)))
+            add_change(t, c);
     }
 }
 
@@ -344,9 +350,9 @@ void timeline_journal(struct timeline *t, const struct journal *j)
 const struct timeline_change *timeline_sorted(struct timeline *t, size_t *n, bool *cut)
 {
     *n = t->n;
-    while (t->n > 1) { /* the oldest goes behind all others */
+    while (t->n > 1) { /* heapsort: the oldest change moves to the end */
         swap(&t->items[0], &t->items[--t->n]);
-        sink(t);
+        sift_down(t);
     }
     t->n = *n;
     *cut = t->cut;

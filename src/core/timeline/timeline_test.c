@@ -1,3 +1,4 @@
+/* Tests the order, filters and size limit of the timeline. */
 #include "core/timeline/timeline.h"
 #include "base/test.h"
 #include "core/secret/secret.h"
@@ -26,7 +27,7 @@ static bool bench_close(struct line_bench *b)
     return b->heap.used == 0;
 }
 
-/* value NULL: the key is deleted. */
+/* Writes the key, or deletes it if value is SPAN_NONE. */
 static void write(struct line_bench *b, int64_t at_ms, const char *key, struct span value)
 {
     const struct kv_change *changes;
@@ -48,8 +49,9 @@ static bool may(void *context, struct span key)
     return !hidden || !span_starts(key, span_text(hidden));
 }
 
-/* "change config default x 2; ..." of all that is found. */
-static struct span found(struct line_bench *b, const struct timeline_ask *ask, const char *hidden)
+/* Runs the query and formats the result as "config changed prod/a v2; ...". */
+static struct span run_query(struct line_bench *b, const struct timeline_ask *ask,
+                             const char *hidden)
 {
     struct timeline *t = timeline_open(&b->heap, ask);
     const struct timeline_sight sight = { .may = may, .context = (void *)(uintptr_t)hidden };
@@ -83,26 +85,26 @@ TEST(timeline_tells_keys_and_lines_newest_first)
     write(&b, 50, "other/key", SPAN("1"));
     struct journal_line user = { JOURNAL_USER_ADD, 25, 3, SPAN("root"), SPAN("bob"), SPAN_NONE };
     journal_add(b.journal, &user);
-    EXPECT(span_is(found(&b, &ask, NULL),
+    EXPECT(span_is(run_query(&b, &ask, NULL),
                    "flag created prod/new v1; config deleted prod/a v0; user added /bob v0; "
                    "config changed prod/a v2; config created prod/a v1"));
-    EXPECT(span_is(found(&b, &ask, "confman/config/"),
+    EXPECT(span_is(run_query(&b, &ask, "confman/config/"),
                    "flag created prod/new v1; user added /bob v0"));
     ask.since_ms = 20;
     ask.until_ms = 30;
-    EXPECT(span_is(found(&b, &ask, NULL), "user added /bob v0; config changed prod/a v2"));
+    EXPECT(span_is(run_query(&b, &ask, NULL), "user added /bob v0; config changed prod/a v2"));
     ask = (struct timeline_ask){ .until_ms = 100, .prefix = SPAN("n") };
-    EXPECT(span_is(found(&b, &ask, NULL), "flag created prod/new v1"));
+    EXPECT(span_is(run_query(&b, &ask, NULL), "flag created prod/new v1"));
     ask.prefix = SPAN_NONE;
     ask.has_scope = true;
     ask.scope = SPAN("dev");
-    EXPECT(found(&b, &ask, NULL).len == 0);
+    EXPECT(run_query(&b, &ask, NULL).len == 0);
     ask = (struct timeline_ask){ .until_ms = 100, .has_before = true, .before = { 20, 3 } };
-    EXPECT(span_is(found(&b, &ask, NULL), "config created prod/a v1"));
+    EXPECT(span_is(run_query(&b, &ask, NULL), "config created prod/a v1"));
     EXPECT(bench_close(&b));
 }
 
-/* A compaction takes the writes of a secret; its record still tells when each version was made. */
+/* Compaction drops a secret's old writes, but its record still has the time of each version. */
 TEST(timeline_tells_versions_of_secrets)
 {
     struct line_bench b;
@@ -123,17 +125,17 @@ TEST(timeline_tells_versions_of_secrets)
     }
     const char *all = "secret changed secret/db v3; secret changed secret/db v2; "
                       "secret created secret/db v1";
-    EXPECT(span_is(found(&b, &ask, NULL), all));
+    EXPECT(span_is(run_query(&b, &ask, NULL), all));
     EXPECT(kv_compact(b.kv, kv_revision(b.kv)) == ERR_OK);
     while (kv_compact_step(b.kv, 100))
         ;
-    EXPECT(span_is(found(&b, &ask, NULL), all));
-    EXPECT(found(&b, &ask, "confman/secret/").len == 0);
+    EXPECT(span_is(run_query(&b, &ask, NULL), all));
+    EXPECT(run_query(&b, &ask, "confman/secret/").len == 0);
     buf_close(&record);
     EXPECT(bench_close(&b));
 }
 
-/* More changes than are kept: the newest, in order. */
+/* If more changes match than the limit allows, the newest are returned, in order. */
 TEST(timeline_keeps_the_newest)
 {
     struct line_bench b;
