@@ -1,3 +1,4 @@
+/* Builds compare-and-swap transactions; see txn.h. */
 #include "core/txn/txn.h"
 #include "base/check.h"
 

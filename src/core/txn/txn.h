@@ -1,15 +1,16 @@
-/* txn: builds a transaction that writes only when what it rests on is still as it was read.
+/* txn: builds a transaction that writes only if the keys that it depends on are unchanged.
  *
- * Whoever reads, decides and writes compares all that the decision rests on; when another was
- * quicker, nothing is written, and it begins anew. Pure. */
+ * Code that reads, decides and then writes adds a compare for every key that the decision used. If
+ * another writer was faster, nothing is written and the caller starts over. Pure. */
 #pragma once
 #include "base/arena.h"
 #include "base/buf.h"
 #include "core/machine/machine.h"
 
-enum { TXN_MAX = 32 }; /* compares, and as many operations; it is a bug to want more */
+enum { TXN_MAX = 32 }; /* limit for compares and for operations; exceeding it is a bug */
 
-/* Begins as { .arena = ... }: values are copied into it. Keys are not; they live as long. */
+/* Initialize as { .arena = ... }. Values are copied into the arena. Keys are not copied, and must
+ * live as long as the transaction. */
 struct txn {
     struct arena *arena;
     struct kv_compare compares[TXN_MAX];
@@ -17,12 +18,13 @@ struct txn {
     size_t n_compares, n_ops;
 };
 
-/* Only if the key was last changed by that revision; 0: only if it is not there. */
+/* Requires the key to have this mod revision. Revision 0 requires that the key does not exist. */
 void txn_if(struct txn *t, struct span key, int64_t mod_revision);
-void txn_if_same(struct txn *t, const struct kv *kv, struct span key); /* as it is now */
-void txn_put(struct txn *t, struct span key, struct buf *value);       /* closes value */
+/* Requires the key to remain as it is now in kv. */
+void txn_if_same(struct txn *t, const struct kv *kv, struct span key);
+void txn_put(struct txn *t, struct span key, struct buf *value); /* closes `value` */
 void txn_delete(struct txn *t, struct span key, struct span range_end);
 
-/* t has to outlive it. by_node: the node itself asks, and may; else who asks is yet to be filled
- * in. */
+/* Returns the request, which must not outlive t. If by_node is set, the node itself is the caller
+ * and is always authorized; otherwise the caller's identity must still be filled in. */
 struct request txn_request(const struct txn *t, bool by_node);

@@ -1,3 +1,4 @@
+/* Tests that a transaction built with txn.h writes only if the keys that it read are unchanged. */
 #include "base/check.h"
 #include "base/test.h"
 #include "core/txn/txn.h"
@@ -41,7 +42,7 @@ TEST(txn_writes_only_on_what_was_read)
     txn_put(&first, SPAN("a"), &one);
     late = first;
     EXPECT(writes(&m, &first, 1));
-    EXPECT(!writes(&m, &late, 2)); /* it rests on there being no such key */
+    EXPECT(!writes(&m, &late, 2)); /* it requires that the key does not exist */
 
     txn_if_same(&again, m.kv, SPAN("a"));
     txn_if_same(&again, m.kv, SPAN("b"));
@@ -50,7 +51,7 @@ TEST(txn_writes_only_on_what_was_read)
     EXPECT(writes(&m, &again, 3));
     EXPECT(span_is(kv_value(kv_get(m.kv, SPAN("a"), 0)), "2"));
     EXPECT(!writes(&m, &late, 4));
-    struct buf four = text(&heap, "4"); /* a key that was changed since it was made */
+    struct buf four = text(&heap, "4"); /* now with a key that was modified after its creation */
     struct txn third = { .arena = &arena };
     txn_if_same(&third, m.kv, SPAN("a"));
     txn_put(&third, SPAN("a"), &four);
