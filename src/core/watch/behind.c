@@ -1,20 +1,22 @@
-/* Watchers that are behind: those that wait for room, and those that read history in runs.
+/* Catches up unsynced watchers. They either wait for buffer space or read history in a run, which
+ * is a set of watchers that share one read position.
  *
- * A change of the past is looked up in the index of a run as a new one is in the index of the
- * synced watchers. So history is read once for all that go together, and each costs what it hears
- * of. Who is at another place in history goes with others from there, or waits for a run. */
+ * A past change is matched against a run's index just as a new change is matched against the index
+ * of synced watchers. So history is read once per run, and each watcher costs only the events that
+ * it receives. A watcher at a distant revision joins another run, or waits until a run is free. */
 #include "base/check.h"
 #include "core/watch/watch_int.h"
 
 enum {
-    NEAR = 10000,   /* revisions: reading these in vain costs less than a run of one's own */
-    MOVE_MAX = 500, /* watchers that change their place in one step */
-    LOOK_FIRST = 128,
-    LONG_STEP = 2000, /* entries of one large revision */
-    HEARD_MAX = 4096, /* by all of a run in one step: then it looks at less history */
+    JOIN_DISTANCE_MAX = 10000, /* rereading this many revisions is cheaper than a separate run */
+    MOVE_MAX = 500,            /* watchers moved between indexes per step */
+    INITIAL_STEP = 128,
+    LONG_STEP = 2000, /* entries per step within one large revision */
+    STEP_EVENTS_MAX =
+        4096, /* if a step yields more events than this, the run reads less per step */
 };
 
-/* ---- rings, in order of coming ---- */
+/* ---- circular lists, in arrival order ---- */
 
 static void ring_add(struct entry **first, struct entry *e)
 {
@@ -36,7 +38,7 @@ static void ring_remove(struct entry **first, struct entry *e)
     e->behind_before = e->behind_after = NULL;
 }
 
-/* ---- from place to place ---- */
+/* ---- moving watchers between states ---- */
 
 static void wait_begin(struct watch_hub *hub, struct entry *e)
 {
@@ -111,8 +113,8 @@ void watch_fall_behind(struct watch_hub *hub, struct watcher *w, int64_t next_re
     w->awaits = false;
 }
 
-/* It has heard of everything up to now. */
-static void sync(struct watch_hub *hub, struct entry *e, int64_t now)
+/* Marks a watcher as synced. It has received every event up to revision `now`. */
+static void mark_synced(struct watch_hub *hub, struct entry *e, int64_t now)
 {
     struct run *r = run_of(hub, e);
     CHECK(!e->public.synced && hub->n_behind > 0);
@@ -151,9 +153,9 @@ int64_t watch_pending(const struct watch_hub *hub, int64_t revision_now)
     return sum;
 }
 
-/* ---- one alone ---- */
+/* ---- catching up one watcher ---- */
 
-/* What happened since the cursor, to the group's key alone if it is a single one. */
+/* Reads the changes after the cursor. If the group watches a single key, reads only that key's. */
 static size_t read_history(const struct kv *kv, const struct group *g, struct kv_cursor *cursor,
                            struct kv_change *out, size_t max)
 {
@@ -166,10 +168,10 @@ struct past {
     size_t n, cap;
 };
 
-/* Reads whole revisions from the given one on: as many as the maximum allows, or the one that alone
- * has more. True when something is left after them. */
-static bool read_whole(const struct kv *kv, const struct group *g, int64_t revision,
-                       struct arena *arena, struct past *past)
+/* Reads complete revisions, starting at `revision`: as many as fit the limit, or one revision that
+ * alone exceeds it. Returns true if more changes follow. */
+static bool read_revisions(const struct kv *kv, const struct group *g, int64_t revision,
+                           struct arena *arena, struct past *past)
 {
     struct kv_cursor cursor = { .revision = revision };
     struct kv_change next;
@@ -207,7 +209,7 @@ void watch_catch_up(struct watch_hub *hub, const struct kv *kv, struct watcher *
     if (*compacted)
         return;
     struct past past = { 0 };
-    bool more = w->next_revision <= now && read_whole(kv, g, w->next_revision, arena, &past);
+    bool more = w->next_revision <= now && read_revisions(kv, g, w->next_revision, arena, &past);
     out->changes = ARENA_ARRAY(arena, const struct kv_change *, past.n);
     for (size_t i = 0; i < past.n; i++) {
         const struct kv_change *c = &past.items[i];
@@ -219,12 +221,12 @@ void watch_catch_up(struct watch_hub *hub, const struct kv *kv, struct watcher *
         w->next_revision = past.items[past.n - 1].now->mod_revision + 1;
         return;
     }
-    sync(hub, entry_of(w), now);
+    mark_synced(hub, entry_of(w), now);
 }
 
-/* ---- many together ---- */
+/* ---- catching up runs of watchers ---- */
 
-static void long_drop(struct watch_hub *hub, struct run *r)
+static void reset_run_match(struct watch_hub *hub, struct run *r)
 {
     arena_close(&r->arena);
     arena_open(&r->arena, hub->alloc);
@@ -234,10 +236,10 @@ static void long_drop(struct watch_hub *hub, struct run *r)
 void watch_restart(struct watch_hub *hub)
 {
     for (size_t i = 0; i < RUNS; i++)
-        long_drop(hub, &hub->runs[i]);
+        reset_run_match(hub, &hub->runs[i]);
 }
 
-static struct run *nearest(struct watch_hub *hub, int64_t revision, struct run **free)
+static struct run *nearest_run(struct watch_hub *hub, int64_t revision, struct run **free)
 {
     struct run *best = NULL;
     *free = NULL;
@@ -254,13 +256,13 @@ static struct run *nearest(struct watch_hub *hub, int64_t revision, struct run *
 bool watch_go_on(struct watch_hub *hub, struct watcher *w)
 {
     struct entry *e = entry_of(w);
-    struct run *free, *r = nearest(hub, w->next_revision, &free);
+    struct run *free, *r = nearest_run(hub, w->next_revision, &free);
     CHECK(!w->synced && !w->run && watch_is_range(w));
-    if (free && (!r || w->next_revision - r->next > NEAR)) {
+    if (free && (!r || w->next_revision - r->next > JOIN_DISTANCE_MAX)) {
         r = free;
-        long_drop(hub, r);
+        reset_run_match(hub, r);
         r->next = w->next_revision;
-        r->look = LOOK_FIRST;
+        r->look = INITIAL_STEP;
     }
     if (!r)
         return false;
@@ -277,8 +279,10 @@ bool watch_is_range(const struct watcher *w)
     return ((const struct entry *)(const void *)w)->group->kind != GROUP_SINGLE;
 }
 
-/* Some of a run: those that the compaction has overtaken are given out, the others wait. */
-static void shed(struct watch_hub *hub, struct run *r, int64_t compact, struct watch_news *news)
+/* Removes a batch of watchers from a run that compaction has overtaken. Those whose own revision is
+ * compacted are reported; the others go back to waiting. */
+static void evict_from_run(struct watch_hub *hub, struct run *r, int64_t compact,
+                           struct watch_news *news)
 {
     for (size_t i = 0; i < MOVE_MAX && r->first; i++) {
         struct watcher *w = &r->first->public;
@@ -288,24 +292,24 @@ static void shed(struct watch_hub *hub, struct run *r, int64_t compact, struct w
     }
 }
 
-static void arrive(struct watch_hub *hub, struct run *r, int64_t now, struct watch_news *news)
+static void sync_run(struct watch_hub *hub, struct run *r, int64_t now, struct watch_news *news)
 {
     for (size_t i = 0; i < MOVE_MAX && r->first; i++) {
         struct watcher *w = &r->first->public;
-        sync(hub, r->first, now);
+        mark_synced(hub, r->first, now);
         news->synced[news->n_synced++] = w;
     }
 }
 
-/* A step of a revision that alone has more than one looks at. What was found is good as long as
- * nothing is compacted. */
-static void read_long(struct watch_hub *hub, struct run *r, const struct kv *kv,
-                      struct arena *arena, struct watch_news *news)
+/* Reads the next part of a revision that is too large for one step. The matches so far stay valid
+ * only as long as nothing is compacted. */
+static void read_large_revision(struct watch_hub *hub, struct run *r, const struct kv *kv,
+                                struct arena *arena, struct watch_news *news)
 {
     const struct kv_version **past = ARENA_ARRAY(arena, const struct kv_version *, LONG_STEP);
     hub->keeps = true;
     if (!r->match || r->compact != kv_compact_revision(kv)) {
-        long_drop(hub, r);
+        reset_run_match(hub, r);
         r->match = match_open(&r->index, &r->arena);
         r->cursor = (struct kv_cursor){ .revision = r->next };
         r->compact = kv_compact_revision(kv);
@@ -321,7 +325,7 @@ static void read_long(struct watch_hub *hub, struct run *r, const struct kv *kv,
     r->next++;
 }
 
-/* Whole revisions, as many as the run looks at in a step. */
+/* Reads complete revisions, up to the run's limit for one step. */
 static void read_step(struct watch_hub *hub, struct run *r, const struct kv *kv,
                       struct arena *arena, struct watch_news *news)
 {
@@ -336,7 +340,7 @@ static void read_step(struct watch_hub *hub, struct run *r, const struct kv *kv,
             whole--;
     }
     if (n && !whole) {
-        read_long(hub, r, kv, arena, news);
+        read_large_revision(hub, r, kv, arena, news);
         return;
     }
     for (size_t i = 0; i < whole; i++)
@@ -346,9 +350,9 @@ static void read_step(struct watch_hub *hub, struct run *r, const struct kv *kv,
     size_t heard = news->n;
     for (size_t i = 0; i < news->n; i++)
         heard += news->batches[i].n;
-    if (heard > HEARD_MAX)
+    if (heard > STEP_EVENTS_MAX)
         r->look = (r->look + 1) / 2;
-    else if (heard < HEARD_MAX / 4 && r->look < WATCH_CATCH_UP_MAX)
+    else if (heard < STEP_EVENTS_MAX / 4 && r->look < WATCH_CATCH_UP_MAX)
         r->look *= 2;
 }
 
@@ -365,7 +369,7 @@ bool watch_read(struct watch_hub *hub, const struct kv *kv, struct arena *arena,
     hub->keeps = false;
     for (size_t i = 0; i < RUNS; i++) {
         if (hub->runs[i].arena.block && (!hub->runs[i].match || !hub->runs[i].first))
-            long_drop(hub, &hub->runs[i]);
+            reset_run_match(hub, &hub->runs[i]);
         hub->keeps = hub->keeps || hub->runs[i].arena.block;
     }
     for (size_t i = 0; i < RUNS && !r; i++) {
@@ -376,13 +380,13 @@ bool watch_read(struct watch_hub *hub, const struct kv *kv, struct arena *arena,
         return false;
     if (r->next < kv_compact_revision(kv)) {
         news->compacted = ARENA_ARRAY(arena, struct watcher *, MOVE_MAX);
-        shed(hub, r, kv_compact_revision(kv), news);
+        evict_from_run(hub, r, kv_compact_revision(kv), news);
     } else if (r->next > kv_revision(kv)) {
         news->synced = ARENA_ARRAY(arena, struct watcher *, MOVE_MAX);
-        arrive(hub, r, kv_revision(kv), news);
+        sync_run(hub, r, kv_revision(kv), news);
     } else {
         if (r->match)
-            read_long(hub, r, kv, arena, news);
+            read_large_revision(hub, r, kv, arena, news);
         else
             read_step(hub, r, kv, arena, news);
     }

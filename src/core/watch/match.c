@@ -1,10 +1,11 @@
-/* Who hears of which changes: looked up key by key, told by watcher. */
+/* Matches changes to watchers. Changes are looked up by key, and the results are grouped by
+ * watcher. */
 #include "base/check.h"
 #include "core/watch/watch_int.h"
 
 enum {
-    FILTERS = 4,      /* no_put and no_delete, each or not */
-    SEARCH_COST = 20, /* of a search in a run, in changes that are looked up */
+    FILTERS = 4,      /* combinations of no_put and no_delete */
+    SEARCH_COST = 20, /* cost of one binary search in a sorted run, in index lookups */
 };
 
 bool match_wanted(const struct watcher *w, const struct kv_change *c)
@@ -12,15 +13,15 @@ bool match_wanted(const struct watcher *w, const struct kv_change *c)
     return !(c->now->tombstone ? w->no_delete : w->no_put);
 }
 
-/* Changes that follow one another. */
+/* A sequence of consecutive changes that match a group. */
 struct hit {
     const struct kv_change *changes;
     size_t n;
     struct hit *next;
 };
 
-/* A group that some change falls into. Its watchers share the lists of changes, one for each
- * combination of filters, made when the first watcher needs it. */
+/* A group that at least one change matches. Its watchers share one list of changes per combination
+ * of filters, which is built when the first watcher needs it. */
 struct touched {
     struct group *group;
     struct hit *first, *last;
@@ -32,7 +33,8 @@ struct touched {
 struct match {
     struct index *index;
     struct arena *arena;
-    const struct kv_change *change; /* being looked up; of history: NULL until somebody hears */
+    /* The current change; for history, NULL until it first matches. */
+    const struct kv_change *change;
     const struct kv *kv;
     const struct kv_version *version;
     struct touched *touched;
@@ -52,7 +54,7 @@ void *match_grow(struct arena *arena, void *items, size_t n, size_t *cap, size_t
     return more;
 }
 
-static void touch(struct match *m, struct group *g, const struct kv_change *changes, size_t n)
+static void add_hit(struct match *m, struct group *g, const struct kv_change *changes, size_t n)
 {
     struct hit *hit = ARENA_NEW(m->arena, struct hit);
     hit->changes = changes;
@@ -69,7 +71,7 @@ static void touch(struct match *m, struct group *g, const struct kv_change *chan
     m->touched[g->slot].n_hits += n;
 }
 
-static void touch_one(struct group *g, void *context)
+static void on_group_matched(struct group *g, void *context)
 {
     struct match *m = context;
     if (!m->change) {
@@ -77,7 +79,7 @@ static void touch_one(struct group *g, void *context)
         *past = kv_change_of(m->kv, m->version);
         m->change = past;
     }
-    touch(m, g, m->change, 1);
+    add_hit(m, g, m->change, 1);
 }
 
 static void list_changes(struct match *m, struct touched *t, const struct watcher *w, size_t filter)
@@ -89,7 +91,7 @@ static void list_changes(struct match *m, struct touched *t, const struct watche
                 t->changes[filter][t->n_changes[filter]++] = &h->changes[i];
 }
 
-/* What of a list has come when the watcher begins: all of it, but for one that begins later. */
+/* Returns how many of the changes precede the watcher's start revision; usually none. */
 static size_t before_start(const struct watcher *w, const struct kv_change **changes, size_t n)
 {
     size_t i = 0;
@@ -112,10 +114,10 @@ static void emit(struct match *m, struct touched *t, int64_t revision)
         size_t from = before_start(w, t->changes[filter], t->n_changes[filter]);
         if (from == t->n_changes[filter])
             continue;
-        m->batches = match_grow(m->arena, m->batches, m->n_batches, &m->cap_batches,
-                          sizeof(*m->batches));
-        m->batches[m->n_batches++] = (struct watch_batch){ w, t->changes[filter] + from,
-                                                           t->n_changes[filter] - from };
+        m->batches =
+            match_grow(m->arena, m->batches, m->n_batches, &m->cap_batches, sizeof(*m->batches));
+        m->batches[m->n_batches++] =
+            (struct watch_batch){ w, t->changes[filter] + from, t->n_changes[filter] - from };
         w->next_revision = revision + 1;
         w->awaits = false;
     } while (e != t->group->first);
@@ -134,7 +136,7 @@ static size_t run_length(const struct watch_batch *b, size_t n)
     return i < n ? i : n;
 }
 
-/* Each group gave a run that is in order: merges two runs at a time until one is left. */
+/* Sorts the batches by watcher. Each group produced a sorted run, so this merges pairs of runs. */
 static void sort(struct match *m)
 {
     if (run_length(m->batches, m->n_batches) == m->n_batches)
@@ -169,7 +171,7 @@ struct match *match_open(struct index *x, struct arena *arena)
 void match_change(struct match *m, const struct kv_change *change)
 {
     m->change = change;
-    index_find(m->index, kv_key(change->now), touch_one, m);
+    index_find(m->index, kv_key(change->now), on_group_matched, m);
 }
 
 void match_version(struct match *m, const struct kv *kv, const struct kv_version *v)
@@ -177,7 +179,7 @@ void match_version(struct match *m, const struct kv *kv, const struct kv_version
     m->change = NULL;
     m->kv = kv;
     m->version = v;
-    index_find(m->index, kv_key(v), touch_one, m);
+    index_find(m->index, kv_key(v), on_group_matched, m);
 }
 
 void match_forget(struct match *m, const struct group *g)
@@ -202,7 +204,7 @@ void watch_match(struct watch_hub *hub, const struct kv_change *changes, size_t 
     struct match *m = match_open(&hub->index, arena);
     int64_t revision = n ? changes[0].now->mod_revision : 0;
     if (hub->n == hub->n_behind)
-        n = 0; /* nobody is there to hear */
+        n = 0; /* there are no synced watchers */
     for (size_t i = 0; i < n; i++) {
         CHECK(changes[i].now->mod_revision == revision);
         match_change(m, &changes[i]);
@@ -210,7 +212,7 @@ void watch_match(struct watch_hub *hub, const struct kv_change *changes, size_t 
     match_close(m, revision, out, n_out);
 }
 
-/* ---- many changes, in runs of rising keys ---- */
+/* ---- many changes, in runs of ascending keys ---- */
 
 struct runs {
     struct match *match;
@@ -220,7 +222,7 @@ struct runs {
     size_t n_starts;
 };
 
-/* The first of the changes from one place to another whose key is not before the given one. */
+/* Returns the index of the first change in [low, high) whose key is at least `key`. */
 static size_t find_change(const struct runs *r, size_t low, size_t high, struct span key)
 {
     while (low < high) {
@@ -233,7 +235,7 @@ static size_t find_change(const struct runs *r, size_t low, size_t high, struct 
     return low;
 }
 
-static void touch_runs(struct group *g, void *context)
+static void match_group_in_runs(struct group *g, void *context)
 {
     struct runs *r = context;
     for (size_t i = 0; i < r->n_starts; i++) {
@@ -244,7 +246,7 @@ static void touch_runs(struct group *g, void *context)
         else if (g->kind == GROUP_SINGLE)
             end = from + (from < end && group_covers(g, kv_key(r->changes[from].now)));
         if (from < end)
-            touch(r->match, g, r->changes + from, end - from);
+            add_hit(r->match, g, r->changes + from, end - from);
     }
 }
 
@@ -258,6 +260,6 @@ void watch_match_runs(struct watch_hub *hub, const struct kv_change *changes, si
         return;
     }
     struct runs r = { match_open(&hub->index, arena), changes, n, runs, n_runs };
-    index_each(&hub->index, touch_runs, &r);
+    index_each(&hub->index, match_group_in_runs, &r);
     match_close(r.match, changes[0].now->mod_revision, out, n_out);
 }
