@@ -1,7 +1,8 @@
-/* crypto: the algorithms of the transit engine, on OpenSSL. Any thread may call them.
+/* crypto: the algorithms of the transit engine, built on OpenSSL. All functions are thread-safe.
  *
- * A key is raw bytes; of Ed25519 the seed and then the public key; of ECDSA and RSA the private key
- * in DER (SEC 1, PKCS #1). Results are appended to out. Digests go by OpenSSL's names. */
+ * A symmetric key is raw bytes. An Ed25519 key is the seed followed by the public key. An ECDSA or
+ * RSA key is the private key in DER (SEC 1, PKCS #1). Results are appended to `out`. Digests are
+ * identified by their OpenSSL names. */
 #pragma once
 #include "base/buf.h"
 
@@ -9,52 +10,56 @@ enum crypto_family { CRYPTO_AEAD, CRYPTO_HMAC, CRYPTO_ED25519, CRYPTO_ECDSA, CRY
 enum { CRYPTO_NONCE = 12, CRYPTO_TAG = 16, CRYPTO_SEED = 32, CRYPTO_CONTEXT_MAX = 1024 };
 
 struct crypto_type {
-    const char *name; /* as Vault calls it */
-    int number;       /* in Vault's backups */
+    const char *name; /* Vault's name for the type */
+    int number;       /* the type's number in Vault's backups */
     enum crypto_family family;
     const char *algorithm; /* the cipher or the curve */
-    size_t bytes;          /* of the key, a coordinate, or the modulus */
+    size_t bytes;          /* size of the key, of a coordinate, or of the modulus */
 };
-/* By name, or by number when name is NULL; NULL: there is none. */
+/* Looks up a key type by name, or by number if name is NULL. Returns NULL if there is no such
+ * type. */
 const struct crypto_type *crypto_type(const char *name, int64_t number);
-const char *crypto_digest_name(const char *name); /* of "sha2-256" and the like, or NULL */
+/* Maps Vault's names such as "sha2-256" to OpenSSL's; NULL if unknown. */
+const char *crypto_digest_name(const char *name);
 
 void crypto_digest(const char *digest, struct span data, struct buf *out);
 void crypto_hmac(const char *digest, struct span key, struct span data, struct buf *out);
 /* HKDF with SHA-256; the context has 1 to CRYPTO_CONTEXT_MAX bytes. */
 void crypto_derive(struct span key, struct span context, uint8_t *out, size_t len);
-bool crypto_same(struct span a, struct span b); /* in constant time */
+bool crypto_same(struct span a, struct span b); /* constant-time comparison */
 
-/* A box is nonce, ciphertext and tag. nonce NULL: a random one. */
+/* Authenticated encryption. The output (a "box") is nonce, ciphertext and tag. If nonce is NULL, a
+ * random nonce is used. */
 void crypto_seal(const struct crypto_type *t, const uint8_t *key, const uint8_t *nonce,
                  struct span associated, struct span plain, struct buf *out);
 bool crypto_open(const struct crypto_type *t, const uint8_t *key, struct span associated,
                  struct span box, struct buf *out);
 
-/* ---- key pairs; false: the key or the input does not fit ---- */
+/* ---- key pairs; these return false if the key or the input is invalid ---- */
 
 void crypto_generate(const struct crypto_type *t, struct buf *out);
-/* Of Ed25519 its 32 bytes, else PEM. */
+/* Writes the public key: 32 raw bytes for Ed25519, otherwise PEM. */
 bool crypto_public(const struct crypto_type *t, struct span key, struct buf *out);
 bool crypto_private_pem(const struct crypto_type *t, struct span key, struct buf *out);
 
 enum { CRYPTO_SALT_HASH = -1, CRYPTO_SALT_AUTO = 0 };
 struct crypto_options {
-    const char *digest; /* NULL: none, for RSA with PKCS #1 v1.5 */
+    const char *digest; /* may be NULL for RSA with PKCS #1 v1.5 */
     bool prehashed;
     bool pkcs1; /* RSA: PKCS #1 v1.5 instead of PSS */
-    bool flat;  /* ECDSA: two numbers as in JWS, instead of DER */
-    int salt;   /* PSS: bytes, or CRYPTO_SALT_... */
+    bool flat;  /* ECDSA: r and s concatenated as in JWS, instead of DER */
+    int salt;   /* PSS: salt length in bytes, or CRYPTO_SALT_... */
 };
 bool crypto_sign(const struct crypto_type *t, struct span key, const struct crypto_options *o,
                  struct span data, struct buf *out);
 bool crypto_verify(const struct crypto_type *t, struct span key, const struct crypto_options *o,
                    struct span data, struct span signature);
-/* RSA-OAEP with SHA-256. */
+/* Encrypts or decrypts with RSA-OAEP and SHA-256. */
 bool crypto_rsa(const struct crypto_type *t, struct span key, bool encrypt, struct span in,
                 struct buf *out);
 
-/* An ECDSA or RSA key as decimal numbers: x, y, d; or n, e, d, p, q, dp, dq, qinv. */
+/* Convert between a key and its components as decimal numbers: x, y, d for ECDSA; n, e, d, p, q,
+ * dp, dq, qinv for RSA. */
 enum { CRYPTO_NUMBERS_MAX = 8 };
 bool crypto_number(const struct crypto_type *t, struct span key, size_t which, struct buf *out);
 bool crypto_from_numbers(const struct crypto_type *t, const char *const *numbers, struct buf *out);

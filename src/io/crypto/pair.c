@@ -1,4 +1,4 @@
-/* Ed25519, ECDSA and RSA. */
+/* Key pairs: Ed25519, ECDSA and RSA. */
 #include "io/crypto/crypto.h"
 #include <openssl/err.h>
 #include <openssl/evp.h>
@@ -10,7 +10,7 @@
 
 enum { OUTPUT_MAX = 512 /* RSA-4096 */, DIGITS_MAX = 1300, COORDINATE_MAX = 66 };
 
-static EVP_PKEY *load(const struct crypto_type *t, struct span key)
+static EVP_PKEY *load_key(const struct crypto_type *t, struct span key)
 {
     if (key.len < CRYPTO_SEED)
         return NULL;
@@ -79,7 +79,7 @@ void crypto_generate(const struct crypto_type *t, struct buf *out)
 
 bool crypto_public(const struct crypto_type *t, struct span key, struct buf *out)
 {
-    EVP_PKEY *pkey = load(t, key);
+    EVP_PKEY *pkey = load_key(t, key);
     if (t->family != CRYPTO_ED25519)
         return write_pem(pkey, false, out);
     return finish(pkey, NULL, write_raw(pkey, EVP_PKEY_get_raw_public_key, out));
@@ -87,7 +87,7 @@ bool crypto_public(const struct crypto_type *t, struct span key, struct buf *out
 
 bool crypto_private_pem(const struct crypto_type *t, struct span key, struct buf *out)
 {
-    return write_pem(load(t, key), true, out);
+    return write_pem(load_key(t, key), true, out);
 }
 
 /* ---- signatures ---- */
@@ -103,7 +103,8 @@ static bool set_padding(EVP_PKEY_CTX *ctx, const struct crypto_options *o)
                         EVP_PKEY_CTX_set_rsa_pss_saltlen(ctx, salt) == 1);
 }
 
-/* Here and below: writes the signature and its length, or checks it. */
+/* If `signs` is set, writes the signature to sig and *len; otherwise verifies it. The next function
+ * works the same way. */
 static bool run_ed25519(EVP_PKEY *pkey, struct span data, bool signs, uint8_t *sig, size_t *len)
 {
     EVP_MD_CTX *md = EVP_MD_CTX_new();
@@ -116,11 +117,12 @@ static bool run_ed25519(EVP_PKEY *pkey, struct span data, bool signs, uint8_t *s
     return good;
 }
 
-static bool run(const struct crypto_type *t, struct span key, const struct crypto_options *o,
-                struct span data, bool signs, uint8_t *sig, size_t *len)
+static bool sign_or_verify(const struct crypto_type *t, struct span key,
+                           const struct crypto_options *o, struct span data, bool signs,
+                           uint8_t *sig, size_t *len)
 {
     uint8_t digest[EVP_MAX_MD_SIZE];
-    EVP_PKEY *pkey = load(t, key);
+    EVP_PKEY *pkey = load_key(t, key);
     if (!pkey || t->family == CRYPTO_ED25519)
         return finish(pkey, NULL, pkey && run_ed25519(pkey, data, signs, sig, len));
     if (!o->prehashed) {
@@ -142,7 +144,7 @@ bool crypto_sign(const struct crypto_type *t, struct span key, const struct cryp
     uint8_t sig[OUTPUT_MAX], flat[2 * COORDINATE_MAX];
     size_t len = sizeof(sig);
     bool flattens = o->flat && t->family == CRYPTO_ECDSA;
-    if (!run(t, key, o, data, true, sig, &len) ||
+    if (!sign_or_verify(t, key, o, data, true, sig, &len) ||
         (flattens && !key_ec_flat(t->bytes, sig, len, flat)))
         return false;
     buf_span(out, flattens ? span_of(flat, 2 * t->bytes) : span_of(sig, len));
@@ -160,7 +162,7 @@ bool crypto_verify(const struct crypto_type *t, struct span key, const struct cr
     memcpy(copy, signature.data, len);
     if (flat)
         len = (size_t)key_ec_der(t->bytes, signature, &der);
-    bool good = (!flat || der) && run(t, key, o, data, false, flat ? der : copy, &len);
+    bool good = (!flat || der) && sign_or_verify(t, key, o, data, false, flat ? der : copy, &len);
     OPENSSL_free(der);
     return good;
 }
@@ -168,7 +170,7 @@ bool crypto_verify(const struct crypto_type *t, struct span key, const struct cr
 bool crypto_rsa(const struct crypto_type *t, struct span key, bool encrypt, struct span in,
                 struct buf *out)
 {
-    EVP_PKEY *pkey = load(t, key);
+    EVP_PKEY *pkey = load_key(t, key);
     EVP_PKEY_CTX *ctx = pkey ? EVP_PKEY_CTX_new(pkey, NULL) : NULL;
     size_t len = OUTPUT_MAX;
     uint8_t *to = buf_room(out, len);
@@ -182,7 +184,7 @@ bool crypto_rsa(const struct crypto_type *t, struct span key, bool encrypt, stru
     return finish(pkey, ctx, good);
 }
 
-/* ---- keys as numbers ---- */
+/* ---- key components as decimal numbers ---- */
 
 static const char *const ec_numbers[] = { "qx", "qy", "priv" };
 static const char *const rsa_numbers[CRYPTO_NUMBERS_MAX] = { "n",
@@ -197,7 +199,7 @@ static const char *const rsa_numbers[CRYPTO_NUMBERS_MAX] = { "n",
 bool crypto_number(const struct crypto_type *t, struct span key, size_t which, struct buf *out)
 {
     const char *const *names = t->family == CRYPTO_RSA ? rsa_numbers : ec_numbers;
-    EVP_PKEY *pkey = load(t, key);
+    EVP_PKEY *pkey = load_key(t, key);
     BIGNUM *number = NULL;
     bool good = pkey && EVP_PKEY_get_bn_param(pkey, names[which], &number) == 1;
     if (good) {
