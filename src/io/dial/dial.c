@@ -1,3 +1,4 @@
+/* Non-blocking outgoing TCP, TLS and UDP connections on an event loop. */
 #include "io/dial/dial.h"
 #include <arpa/inet.h>
 #include <errno.h>
@@ -14,7 +15,7 @@ struct dial {
     struct alloc *alloc;
     struct loop *loop;
     struct tls *tls;
-    struct buf out; /* that the system has not taken yet */
+    struct buf out; /* bytes that the kernel has not accepted yet */
     dial_hear *hear;
     void *context;
     int fd;
@@ -23,8 +24,8 @@ struct dial {
 
 /* ---- sockets ---- */
 
-/* A datagram socket with an address of its own hears of nobody else, and of a port where nobody
- * listens. */
+/* Connects a UDP socket, so that it receives only from that peer and gets an error if the port is
+ * closed. */
 static int connect_datagrams(const struct tcp_address *a, char *why)
 {
     struct addrinfo hints = { .ai_socktype = SOCK_DGRAM,
@@ -54,7 +55,7 @@ static void watch(struct dial *d)
     loop_change(d->loop, d->fd, LOOP_READ | (d->out.len || !d->connected ? LOOP_WRITE : 0));
 }
 
-/* What is broken is heard of by reading. */
+/* Writes buffered output. A write error is not reported here; the next read detects it. */
 static void flush(struct dial *d)
 {
     long sent = d->out.len ? tcp_write(d->fd, buf_all(&d->out)) : 0;
@@ -71,7 +72,7 @@ void dial_send(struct dial *d, struct span bytes)
     if (d->over)
         return;
     if (d->datagram) {
-        (void)tcp_write(d->fd, bytes); /* also an empty one */
+        (void)tcp_write(d->fd, bytes); /* sends an empty datagram too */
         return;
     }
     if (!d->tls)
@@ -81,9 +82,9 @@ void dial_send(struct dial *d, struct span bytes)
     flush(d);
 }
 
-/* ---- hearing: each of these tells at most once, and as the last thing it does ---- */
+/* ---- receiving: each function calls back at most once, as its last use of the dial ---- */
 
-static void tell(struct dial *d, enum dial_state state, struct span in, const char *why)
+static void notify(struct dial *d, enum dial_state state, struct span in, const char *why)
 {
     struct dial_news news = { .state = state, .in = in, .why = why, .reached = d->connected };
     d->over = state >= DIAL_ENDED;
@@ -92,7 +93,7 @@ static void tell(struct dial *d, enum dial_state state, struct span in, const ch
     d->hear(d->context, &news);
 }
 
-static void take_tls(struct dial *d, struct span in)
+static void feed_tls(struct dial *d, struct span in)
 {
     struct buf plain;
     char why[TLS_WHY_MAX];
@@ -104,11 +105,11 @@ static void take_tls(struct dial *d, struct span in)
     flush(d);
     if (e != ERR_OK) {
         snprintf(why, sizeof(why), "%s", tls_why(d->tls));
-        tell(d, DIAL_FAILED, SPAN_NONE, why);
+        notify(d, DIAL_FAILED, SPAN_NONE, why);
     } else if (ended) {
-        tell(d, DIAL_ENDED, buf_all(&plain), NULL);
+        notify(d, DIAL_ENDED, buf_all(&plain), NULL);
     } else if (first || plain.len) {
-        tell(d, first ? DIAL_OPEN : DIAL_DATA, buf_all(&plain), NULL);
+        notify(d, first ? DIAL_OPEN : DIAL_DATA, buf_all(&plain), NULL);
     }
     buf_close(&plain);
 }
@@ -120,14 +121,14 @@ static void on_readable(struct dial *d)
     if (got == TCP_AGAIN)
         return;
     if (got == TCP_GONE)
-        tell(d, d->datagram ? DIAL_REFUSED : DIAL_FAILED, SPAN_NONE,
-             d->datagram ? "nobody listens there" : "the connection broke");
+        notify(d, d->datagram ? DIAL_REFUSED : DIAL_FAILED, SPAN_NONE,
+               d->datagram ? "nobody listens there" : "the connection broke");
     else if (got == 0 && !d->datagram)
-        tell(d, d->open ? DIAL_ENDED : DIAL_FAILED, SPAN_NONE, "the other side hung up");
+        notify(d, d->open ? DIAL_ENDED : DIAL_FAILED, SPAN_NONE, "the other side hung up");
     else if (d->tls)
-        take_tls(d, span_of(bytes, (size_t)got));
+        feed_tls(d, span_of(bytes, (size_t)got));
     else
-        tell(d, DIAL_DATA, span_of(bytes, (size_t)got), NULL);
+        notify(d, DIAL_DATA, span_of(bytes, (size_t)got), NULL);
 }
 
 static void on_connected(struct dial *d)
@@ -135,7 +136,7 @@ static void on_connected(struct dial *d)
     char why[TCP_WHY_MAX];
     bool refused = false;
     if (!d->datagram && tcp_connect_done(d->fd, &refused, why) != ERR_OK) {
-        tell(d, refused ? DIAL_REFUSED : DIAL_FAILED, SPAN_NONE, why);
+        notify(d, refused ? DIAL_REFUSED : DIAL_FAILED, SPAN_NONE, why);
         return;
     }
     d->connected = true;
@@ -147,7 +148,7 @@ static void on_connected(struct dial *d)
     }
     d->open = true;
     watch(d);
-    tell(d, DIAL_OPEN, SPAN_NONE, NULL);
+    notify(d, DIAL_OPEN, SPAN_NONE, NULL);
 }
 
 static void on_event(void *context, int fd, int events)
@@ -166,7 +167,7 @@ static void on_event(void *context, int fd, int events)
         on_readable(d);
 }
 
-/* ---- life ---- */
+/* ---- opening and closing ---- */
 
 struct dial *dial_open(struct alloc *alloc, struct loop *loop, const struct dial_options *o,
                        dial_hear *hear, void *context, bool *refused, char *why)

@@ -1,5 +1,5 @@
-/* dial: a connection to another server for a loop's thread: TCP, TLS over it, or datagrams of UDP.
- * It is to an IP address, and never waits. */
+/* dial: an outgoing TCP, TLS or UDP connection, driven by an event loop. It needs an IP address
+ * rather than a host name, and never blocks. */
 #pragma once
 #include <stdbool.h>
 #include "base/alloc.h"
@@ -11,34 +11,36 @@
 struct dial;
 
 struct dial_options {
-    const struct tcp_address *address; /* a numeric one, and a port */
-    struct tls_context *tls;           /* NULL: in plain */
-    const char *name;                  /* TLS: what the certificate must name */
-    bool datagram;                     /* UDP; not with TLS */
+    const struct tcp_address *address; /* IP address and port */
+    struct tls_context *tls;           /* NULL for plaintext */
+    const char *name;                  /* TLS: the name that the certificate must match */
+    bool datagram;                     /* UDP; cannot be combined with TLS */
 };
 
 enum dial_state {
-    DIAL_OPEN, /* once: it stands, and TLS has agreed */
+    DIAL_OPEN, /* reported once, after connecting and any TLS handshake */
     DIAL_DATA,
-    DIAL_ENDED,   /* the other side sends no more; it may have said something before */
-    DIAL_REFUSED, /* nobody listens there */
+    DIAL_ENDED,   /* the peer closed its side; the event may still carry data */
+    DIAL_REFUSED, /* nothing listens on that port */
     DIAL_FAILED,
 };
 
 struct dial_news {
     enum dial_state state;
-    struct span in;  /* what came; valid in the call */
-    const char *why; /* REFUSED, FAILED */
-    bool reached;    /* FAILED: there was an answer of some kind before */
+    struct span in;  /* received bytes; valid only during the callback */
+    const char *why; /* the reason for REFUSED and FAILED */
+    bool reached;    /* for FAILED: the connection had been established */
 };
 
-/* Called for each of them; nothing comes after ENDED, REFUSED and FAILED. It may close the
- * connection. */
+/* Called for each event. No events follow DIAL_ENDED, DIAL_REFUSED or DIAL_FAILED. The callback may
+ * close the connection. */
 typedef void dial_hear(void *context, const struct dial_news *news);
 
-/* NULL: it failed at once: why, TCP_WHY_MAX bytes; *refused: nobody listens there. */
+/* Starts to connect. On immediate failure, returns NULL, writes the reason to why (TCP_WHY_MAX
+ * bytes), and sets *refused if the connection was refused. */
 struct dial *dial_open(struct alloc *alloc, struct loop *loop, const struct dial_options *o,
                        dial_hear *hear, void *context, bool *refused, char *why);
-/* From DIAL_OPEN on. What the system does not take at once is sent later. */
+/* Sends bytes; allowed only after DIAL_OPEN. Bytes that the kernel does not accept at once are
+ * buffered. */
 void dial_send(struct dial *d, struct span bytes);
 void dial_close(struct dial *d);
