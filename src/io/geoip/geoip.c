@@ -1,3 +1,4 @@
+/* Walks the search tree of a MaxMind database and reports each network's country and continent. */
 #include "io/geoip/geoip.h"
 #include <maxminddb.h>
 #include <stdio.h>
@@ -13,8 +14,8 @@ struct walk {
     geoip_visit *visit;
     void *context;
     uint8_t address[16];
-    uint32_t ipv4;  /* its first node, which several IPv6 networks refer to */
-    uint64_t steps; /* that are left: a damaged tree may have cycles */
+    uint32_t ipv4;  /* root node of the IPv4 subtree, which several IPv6 networks refer to */
+    uint64_t steps; /* remaining node budget; a corrupt tree may have cycles */
 };
 
 static int code_of(MMDB_entry_s *entry, const char *member, const char *name, char out[3])
@@ -26,7 +27,7 @@ static int code_of(MMDB_entry_s *entry, const char *member, const char *name, ch
     return e == MMDB_LOOKUP_PATH_DOES_NOT_MATCH_DATA_ERROR ? MMDB_SUCCESS : e;
 }
 
-static int tell(struct walk *w, MMDB_entry_s *entry, unsigned bits)
+static int visit_network(struct walk *w, MMDB_entry_s *entry, unsigned bits)
 {
     char country[3] = "", continent[3] = "";
     int e = code_of(entry, "country", "iso_code", country);
@@ -47,7 +48,8 @@ static int walk_from(struct walk *w, uint32_t number, unsigned bits)
         uint8_t type = right ? node.right_record_type : node.left_record_type;
         uint64_t next = right ? node.right_record : node.left_record;
         if (type == MMDB_RECORD_TYPE_DATA)
-            e = tell(w, right ? &node.right_record_entry : &node.left_record_entry, bits + 1);
+            e = visit_network(w, right ? &node.right_record_entry : &node.left_record_entry,
+                              bits + 1);
         else if (type == MMDB_RECORD_TYPE_SEARCH_NODE && next != w->ipv4)
             e = walk_from(w, (uint32_t)next, bits + 1);
         else if (type == MMDB_RECORD_TYPE_INVALID)
@@ -69,7 +71,8 @@ static int walk_all(struct walk *w)
     return e;
 }
 
-/* The library maps its file, and would crash if an update truncated that. It gets a copy. */
+/* libmaxminddb maps its file, and would crash if an update truncated it. It is therefore given an
+ * in-memory copy. */
 const char *geoip_walk(struct span file, geoip_visit *visit, void *context)
 {
     struct walk w = { .visit = visit, .context = context };

@@ -4,11 +4,14 @@
 #include <stdint.h>
 #include "base/span.h"
 
-/* One network, IPv4 as ::ffff:a.b.c.d, with two-letter codes or "". False ends the walk. */
+/* Called for each network, with two-letter codes or "". IPv4 addresses are passed as
+ * ::ffff:a.b.c.d. Returning false stops the walk. */
 typedef bool geoip_visit(void *context, const uint8_t address[16], unsigned bits,
                          const char *country, const char *continent);
-/* Visits all networks in a file's bytes. It takes seconds. NULL, or what went wrong. */
+/* Visits all networks in the given file content, which takes seconds. Returns NULL, or an error
+ * message. */
 const char *geoip_walk(struct span file, geoip_visit *visit, void *context);
 
-/* Changes when the file is written or replaced; 0: it is not there. */
+/* Returns a value that changes when the file is written or replaced, or 0 if the file is
+ * missing. */
 uint64_t geoip_file_version(const char *path);
