@@ -1,3 +1,4 @@
+/* Loads a shared library with dlopen and resolves a list of functions. */
 #include "io/library/library.h"
 #include <dlfcn.h>
 #include <string.h>

@@ -1,12 +1,13 @@
-/* library: shared libraries that are loaded only when they are needed. */
+/* library: loads shared libraries on demand. */
 #pragma once
 #include <stdbool.h>
 #include <stddef.h>
 
-/* For a list X(name) of functions: members of a struct of pointers, and their names. */
+/* For an X-macro list of functions, these generate the fields of a struct of function pointers, and
+ * the matching names. */
 #define LIBRARY_POINTER(name) __typeof__(name) *(name);
 #define LIBRARY_NAME(name) #name,
 
-/* Fills the struct with the functions of those names, which end with NULL.
- * The library stays loaded. Returns NULL, or what went wrong. */
+/* Loads a library and fills the struct `pointers` with the functions in the NULL-terminated list of
+ * names. The library stays loaded. Returns NULL, or an error message. */
 const char *library_load(const char *file, const char *const *names, void *pointers);
