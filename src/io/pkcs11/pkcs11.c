@@ -1,3 +1,4 @@
+/* Encrypts and decrypts with an AES key in a PKCS #11 token. */
 #include "io/pkcs11/pkcs11.h"
 #include <p11-kit-1/p11-kit/pkcs11.h>
 #include <stdio.h>
@@ -69,7 +70,8 @@ static bool find_key(struct module *m)
            fail(m, n ? "several AES keys have the label " : "no AES key has the label ", m->p->key);
 }
 
-/* A module may choose the nonce itself and write it back, so it is appended afterwards. */
+/* A module may choose the nonce itself and write it back, so the nonce is output only after
+ * encrypting. */
 static bool run_gcm(struct module *m, bool decrypt, struct span in, struct buf *out)
 {
     uint8_t nonce[CIPHER_NONCE], result[PKCS11_INPUT_MAX + 2 * CIPHER_TAG];

@@ -1,5 +1,5 @@
-/* pkcs11: AES-GCM by a key inside a hardware module (PKCS #11 2.40). It loads the vendor's library,
- * so it is for a short-lived process and not for the server. */
+/* pkcs11: AES-GCM with a key inside a hardware security module (PKCS #11 2.40). It loads the
+ * vendor's library, so it is meant for a short-lived process and not for the server. */
 #pragma once
 #include "base/buf.h"
 
@@ -11,5 +11,5 @@ struct pkcs11 {
     char why[PKCS11_WHY_MAX];
 };
 
-/* Appends nonce, ciphertext and tag of the input; or, to decrypt, the reverse. */
+/* Encrypts the input and appends nonce, ciphertext and tag; or decrypts input in that format. */
 bool pkcs11_crypt(struct pkcs11 *p, bool decrypt, struct span in, struct buf *out);
