@@ -1,4 +1,5 @@
-/* A program that is asked something: started without a copy of this process, which may be large. */
+/* Runs an external program and reads its output. It uses posix_spawn rather than fork, because this
+ * process may be large. */
 #include <errno.h>
 #include <fcntl.h>
 #include <signal.h>
@@ -11,7 +12,8 @@
 #include "base/check.h"
 #include "io/process/process_int.h"
 
-/* Signals as any program finds them, and no word of ours but the outputs. */
+/* Spawns a process in its own process group, with default signal handling. It inherits no file
+ * descriptors except the three given. */
 int process_spawn_with(const char *path, const char *const argv[], char *const environment[],
                        const int fds[3], const sigset_t *blocked, int *id)
 {

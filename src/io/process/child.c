@@ -1,4 +1,5 @@
-/* Child processes that are given input: a copy of this program on a socket, and filters. */
+/* Child processes that receive input: another instance of this program connected by a socket, and
+ * filter commands. */
 #include <errno.h>
 #include <fcntl.h>
 #include <poll.h>
@@ -27,7 +28,8 @@ enum err process_child(const char *const argv[], int *id, int *talk, int *output
                 fcntl(out[0], F_SETFL, O_NONBLOCK) == 0 &&
                 setsockopt(pair[1], SOL_SOCKET, SO_RCVTIMEO, &timeout, sizeof(timeout)) == 0;
     const int theirs[3] = { pair[1], out[1], out[1] };
-    /* A signal for the server may be sent to all processes of its service or name. */
+    /* The child blocks these signals, because a signal meant for the server may be sent to all
+     * processes with its name or in its service. */
     sigset_t held;
     process_held_set(&held);
     int error = made ? process_spawn_with(PROCESS_SELF, argv, environ, theirs, &held, id) : errno;
@@ -41,7 +43,7 @@ enum err process_child(const char *const argv[], int *id, int *talk, int *output
     return ERR_IO;
 }
 
-/* Reads the output and the errors until the process has ended. NULL, or why it was given up. */
+/* Reads stdout and stderr until the process exits. Returns NULL, or the reason for giving up. */
 static const char *collect(struct process_filter *f, struct pollfd fds[3], struct buf *errors)
 {
     struct buf *into[2] = { f->output, errors };
@@ -54,7 +56,7 @@ static const char *collect(struct process_filter *f, struct pollfd fds[3], struc
         }
         if (!fds[0].revents && !fds[1].revents)
             return NULL;
-        waited_ms++; /* a program that keeps writing runs out of time, too */
+        waited_ms++; /* so that a process that keeps writing also times out */
         for (int i = 0; i < 2; i++) {
             if (!fds[i].revents)
                 continue;

@@ -1,4 +1,5 @@
-/* Signals whose default action would end a server without a log line. */
+/* Blocks the signals whose default action would terminate the server without a log line, and
+ * delivers them through a signalfd. */
 #include <sys/signalfd.h>
 #include <unistd.h>
 #include "base/check.h"

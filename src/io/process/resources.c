@@ -1,5 +1,5 @@
-/* How much memory and how many processors this process can have, by the system and by its control
- * groups of version 2 (Linux, Documentation/admin-guide/cgroup-v2.rst). */
+/* Determines how much memory and how many CPUs this process can use, from the system and from
+ * cgroups v2 (Linux, Documentation/admin-guide/cgroup-v2.rst). */
 #include "io/process/process.h"
 #include <sched.h>
 #include <stdio.h>
@@ -9,8 +9,8 @@
 
 enum { GROUP_PATH_MAX = 300 };
 
-/* -1: the text does not begin with one, as "max". */
-static int64_t number_at(const char *text, char **rest)
+/* Parses a leading number. Returns -1 if there is none, as in "max". */
+static int64_t parse_number(const char *text, char **rest)
 {
     char *end;
     int64_t value = strtoll(text, &end, 10);
@@ -19,8 +19,9 @@ static int64_t number_at(const char *text, char **rest)
     return end == text ? -1 : value;
 }
 
-/* The number behind a name in a file of lines; name "": its first one. -1: none. */
-static int64_t number_in(const char *folder, const char *file, const char *name)
+/* Returns the number on the first line of a file that starts with `name` (which may be ""), or -1
+ * if there is none. */
+static int64_t read_number(const char *folder, const char *file, const char *name)
 {
     char line[256], path[GROUP_PATH_MAX + 32];
     int64_t value = -1;
@@ -29,20 +30,20 @@ static int64_t number_in(const char *folder, const char *file, const char *name)
     FILE *f = fopen(path, "re");
     while (f && value < 0 && fgets(line, sizeof(line), f))
         if (strncmp(line, name, len) == 0)
-            value = number_at(line + len, NULL);
+            value = parse_number(line + len, NULL);
     if (f)
         fclose(f);
     return value;
 }
 
-/* The lesser of two limits, either of which may be -1: none. */
+/* Returns the smaller of two limits, where -1 means no limit. */
 static int64_t lesser(int64_t a, int64_t b)
 {
     return a < 0 || (b >= 0 && b < a) ? b : a;
 }
 
-/* The least limit of our group and of those above it, seen from inside a container or from
- * outside. */
+/* Returns the smallest limit of this process's cgroup and its ancestors. Works both inside and
+ * outside a container. */
 static int64_t least_of_groups(int64_t (*limit_of)(const char *folder))
 {
     char line[256] = "", folder[GROUP_PATH_MAX], *group = NULL;
@@ -64,16 +65,16 @@ static int64_t least_of_groups(int64_t (*limit_of)(const char *folder))
 
 static int64_t memory_left_of(const char *folder)
 {
-    int64_t max = number_in(folder, "memory.max", "");
-    int64_t used = number_in(folder, "memory.current", "");
-    int64_t cache = number_in(folder, "memory.stat", "inactive_file ");
+    int64_t max = read_number(folder, "memory.max", "");
+    int64_t used = read_number(folder, "memory.current", "");
+    int64_t cache = read_number(folder, "memory.stat", "inactive_file ");
     int64_t left = max - used + (cache > 0 ? cache : 0);
     return max < 0 || used < 0 ? -1 : left > 0 ? left : 0;
 }
 
 int64_t process_memory_left(void)
 {
-    int64_t kib = number_in("/proc", "meminfo", "MemAvailable:");
+    int64_t kib = read_number("/proc", "meminfo", "MemAvailable:");
     return lesser(kib < 0 ? -1 : kib * 1024, least_of_groups(memory_left_of));
 }
 
@@ -86,7 +87,7 @@ static int64_t processors_of(const char *folder)
     bool read = f && fgets(line, sizeof(line), f);
     if (f)
         fclose(f);
-    int64_t quota = number_at(line, &rest), period = number_at(rest, NULL);
+    int64_t quota = parse_number(line, &rest), period = parse_number(rest, NULL);
     return read && quota > 0 && period > 0 ? (quota + period - 1) / period : -1;
 }
 
