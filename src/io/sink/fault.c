@@ -1,10 +1,10 @@
-/* Why a connection failed, as one line. */
+/* Records why a sink connection failed, as a single line of text. */
 #include <stdio.h>
 #include "io/sink/sink.h"
 
 bool sink_fail(struct sink_fault *f, bool refused, const char *format, ...)
 {
-    char text[SINK_WHY_MAX]; /* an argument may be f->why */
+    char text[SINK_WHY_MAX]; /* a temporary, because an argument may be f->why */
     size_t n = 0;
     va_list args;
     va_start(args, format);

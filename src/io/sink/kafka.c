@@ -1,5 +1,6 @@
-/* Kafka by librdkafka: a transactional producer, and a consumer that reads back what is committed.
- * After any failure the caller closes the connection; the next one aborts what was left open. */
+/* The Kafka connection, using librdkafka: a transactional producer, and a consumer that reads
+ * committed records back. After any failure the caller closes the connection; the next connection
+ * aborts any transaction left open. */
 #include <librdkafka/rdkafka.h>
 #include <time.h>
 #include "io/library/library.h"
@@ -24,8 +25,8 @@ static struct {
     FUNCTIONS(LIBRARY_POINTER)
 } rd;
 
-#define MESSAGE_BYTES "16777216" /* the largest default value, with every byte escaped */
-enum { SETTLE_MS = 100 };
+#define MESSAGE_BYTES "16777216" /* fits the largest value allowed by default, fully escaped */
+enum { TOPIC_POLL_MS = 100 };
 
 struct kafka {
     struct alloc *alloc;
@@ -34,8 +35,8 @@ struct kafka {
     int timeout_ms;
     rd_kafka_t *producer;
     rd_kafka_topic_t *topics[KAFKA_TOPICS];
-    char cause[SINK_WHY_MAX / 2]; /* the last error of a connection to a broker */
-    bool denied;                  /* it was one of authentication */
+    char cause[SINK_WHY_MAX / 2]; /* the last broker connection error */
+    bool denied;                  /* `cause` was an authentication error */
 };
 
 static void on_error(rd_kafka_t *handle, int code, const char *reason, void *context)
@@ -155,12 +156,12 @@ static bool open_topic(struct kafka *k, enum kafka_topic topic)
         return sink_fail(k->fault, true, "kafka: the properties do not allow transactions");
     rd_kafka_resp_err_t e = count_partitions(k, topic, &n);
     if (e == RD_KAFKA_RESP_ERR_UNKNOWN_TOPIC_OR_PART && !(e = create_topic(k, topic))) {
-        /* Brokers learn of a new topic a moment later. */
-        for (int ms = 0; ms < k->timeout_ms; ms += SETTLE_MS) {
+        /* Brokers learn about a new topic after a short delay. */
+        for (int ms = 0; ms < k->timeout_ms; ms += TOPIC_POLL_MS) {
             e = count_partitions(k, topic, &n);
             if (e != RD_KAFKA_RESP_ERR_UNKNOWN_TOPIC_OR_PART)
                 break;
-            nanosleep(&(struct timespec){ .tv_nsec = SETTLE_MS * 1000000L }, NULL);
+            nanosleep(&(struct timespec){ .tv_nsec = TOPIC_POLL_MS * 1000000L }, NULL);
         }
     }
     return !e || failed(k, k->o.topics[topic], e, NULL);
@@ -200,7 +201,7 @@ struct kafka *kafka_open(const struct kafka_options *o, struct alloc *alloc,
         sink_fail(fault, true, "Kafka needs the package librdkafka1: %s", why);
         return NULL;
     }
-    /* murmur2 is how Java's clients choose a partition. */
+    /* murmur2 picks the same partitions as the Java clients. */
     const char *const own[] = { "transactional.id",
                                 o->transactional_id,
                                 "partitioner",

@@ -1,4 +1,4 @@
-/* PostgreSQL by libpq. */
+/* The PostgreSQL connection, using libpq. */
 #include <errno.h>
 #include <poll.h>
 #include <postgresql/libpq-fe.h>
@@ -29,8 +29,9 @@ static void ignore_notice(void *context, const char *text)
     (void)context, (void)text;
 }
 
-/* libpq gives no error code for a failed connection. */
-static bool is_refusal(const char *text)
+/* Recognizes permanent errors by their text, because libpq gives no error code for a failed
+ * connection. */
+static bool is_permanent_error(const char *text)
 {
     return strstr(text, "authentication failed") || strstr(text, "does not exist") ||
            strstr(text, "no password supplied") || strstr(text, "pg_hba.conf") ||
@@ -42,7 +43,7 @@ static PGconn *connect_to(const struct postgres_options *o)
     char seconds[24], ms[24];
     snprintf(seconds, sizeof(seconds), "%lld", (long long)o->timeout_s);
     snprintf(ms, sizeof(ms), "%lld", (long long)o->timeout_s * 1000);
-    /* The URL overrides what stands before it. */
+    /* Parameters in the URL ("dbname") override those listed before it. */
     const char *const names[] = { "application_name", "connect_timeout",
                                   "tcp_user_timeout", "target_session_attrs",
                                   "dbname",           "client_encoding",
@@ -75,7 +76,7 @@ struct postgres *postgres_open(const struct postgres_options *o, struct alloc *a
         return p;
     }
     why = pq.PQerrorMessage(p->connection);
-    sink_fail(fault, is_refusal(why), "%s", why);
+    sink_fail(fault, is_permanent_error(why), "%s", why);
     postgres_close(p);
     return NULL;
 }
@@ -103,7 +104,7 @@ static bool wait_for_result(struct postgres *p)
     return true;
 }
 
-static bool take_result(struct postgres *p, struct postgres_query *q, const PGresult *r)
+static bool handle_result(struct postgres *p, struct postgres_query *q, const PGresult *r)
 {
     struct span columns[POSTGRES_COLUMNS_MAX];
     ExecStatusType status = pq.PQresultStatus(r);
@@ -111,7 +112,8 @@ static bool take_result(struct postgres *p, struct postgres_query *q, const PGre
         const char *state = pq.PQresultErrorField(r, PG_DIAG_SQLSTATE);
         if (!state)
             return broken(p);
-        /* Classes of data, constraints, schemas, syntax and rights, and triggers' own errors. */
+        /* These SQLSTATE classes are permanent: data, constraint, schema, syntax and privilege
+         * errors, unsupported features, and errors raised by triggers. */
         const char class[] = { state[0], state[1], 0 };
         return sink_fail(p->fault, strstr("22 23 3F 42 0A P0", class) != NULL, "%s",
                          pq.PQresultErrorField(r, PG_DIAG_MESSAGE_PRIMARY));
@@ -148,7 +150,7 @@ bool postgres_run(struct postgres *p, struct postgres_query *q)
         PGresult *r = pq.PQgetResult(p->connection);
         if (!r)
             return good;
-        good = good && take_result(p, q, r);
+        good = good && handle_result(p, q, r);
         pq.PQclear(r);
     }
     return false;

@@ -1,5 +1,5 @@
-/* Redis over TCP or TLS: one server, the master that sentinels name, or one node of a cluster.
- * Debian 12's hiredis has no TLS, so this uses wire/resp. */
+/* The Redis connection, over TCP or TLS, to a single server, to the master named by sentinels, or
+ * to one node of a cluster. It uses wire/resp, because Debian 12's hiredis has no TLS. */
 #include <stdio.h>
 #include "base/arena.h"
 #include "io/sink/sink.h"
@@ -12,18 +12,18 @@ struct redis {
     struct alloc *alloc;
     struct sink_fault *fault;
     struct redis_options o;
-    char master[NAME_MAX_BYTES]; /* its name at the sentinels; "": there are none */
+    char master[NAME_MAX_BYTES]; /* the master's name at the sentinels; "" without sentinels */
     const char *database;
     struct tcp_address address;
     int fd;
     struct tls_context *context;
     struct tls *tls;
     struct buf in, out, wire;
-    size_t taken; /* of in */
+    size_t taken; /* bytes of `in` that are already parsed */
     bool cluster;
 };
 
-/* ---- bytes ---- */
+/* ---- reading and writing ---- */
 
 static bool broken(struct redis *r, const char *why)
 {
@@ -70,7 +70,7 @@ struct buf *redis_output(struct redis *r)
     return &r->out;
 }
 
-static bool is_refusal(struct span error)
+static bool is_permanent_error(struct span error)
 {
     return span_starts(error, SPAN("NOAUTH")) || span_starts(error, SPAN("NOPERM")) ||
            span_starts(error, SPAN("WRONG")) || span_starts(error, SPAN("ERR DB")) ||
@@ -87,7 +87,7 @@ bool redis_next(struct redis *r, struct resp_item *out)
             return sink_fail(r->fault, true, "what answers at that address is not Redis");
         if (result == RESP_TAKEN)
             return out->type != RESP_ERROR ||
-                   sink_fail(r->fault, is_refusal(out->text), "%.*s", SPAN_ARG(out->text));
+                   sink_fail(r->fault, is_permanent_error(out->text), "%.*s", SPAN_ARG(out->text));
         if (!flush(r) || !receive(r))
             return false;
     }
@@ -103,7 +103,7 @@ bool redis_skip(struct redis *r, size_t items)
 
 /* ---- connecting ---- */
 
-static void hang_up(struct redis *r)
+static void disconnect(struct redis *r)
 {
     if (r->tls)
         tls_close(r->tls);
@@ -128,7 +128,7 @@ static bool dial(struct redis *r, int64_t timeout_ms)
 {
     char why[TCP_WHY_MAX];
     int fd;
-    hang_up(r);
+    disconnect(r);
     open_buffers(r);
     if (tcp_connect(&r->address, timeout_ms, &fd, why) != ERR_OK)
         return broken(r, why);
@@ -147,7 +147,7 @@ static bool log_in(struct redis *r)
     return redis_skip(r, r->out.len > 0);
 }
 
-/* Takes the first of a list of HOST[:PORT] as the address. */
+/* Removes the first entry from a list of HOST[:PORT] and makes it the current address. */
 static bool next_host(struct redis *r, const char **list, const char *port)
 {
     char one[TCP_ADDRESS_MAX];
@@ -159,7 +159,7 @@ static bool next_host(struct redis *r, const char **list, const char *port)
            sink_fail(r->fault, true, "\"%s\" is not HOST:PORT", one);
 }
 
-static bool take_text(struct redis *r, char *out, size_t room)
+static bool read_text(struct redis *r, char *out, size_t room)
 {
     struct resp_item item;
     if (!redis_next(r, &item))
@@ -168,8 +168,9 @@ static bool take_text(struct redis *r, char *out, size_t room)
     return true;
 }
 
-/* A sentinel that wants a password is given the master's. */
-static bool ask_sentinel(struct redis *s, const char *master, struct tcp_address *out)
+/* Queries a sentinel for the master's address. If the sentinel requires a password, the master's
+ * password is used. */
+static bool query_sentinel(struct redis *s, const char *master, struct tcp_address *out)
 {
     struct resp_item item;
     RESP_COMMAND(&s->out, SPAN("PING"));
@@ -180,7 +181,7 @@ static bool ask_sentinel(struct redis *s, const char *master, struct tcp_address
         return false;
     if (item.n != 2)
         return sink_fail(s->fault, true, "the sentinel knows no master \"%s\"", master);
-    return take_text(s, out->host, sizeof(out->host)) && take_text(s, out->port, sizeof(out->port));
+    return read_text(s, out->host, sizeof(out->host)) && read_text(s, out->port, sizeof(out->port));
 }
 
 static bool find_master(struct redis *r, struct tcp_address *out)
@@ -192,8 +193,8 @@ static bool find_master(struct redis *r, struct tcp_address *out)
     open_buffers(&s);
     for (const char *list = r->o.hosts; *list && !found;)
         found = next_host(&s, &list, ":26379") && dial(&s, SENTINEL_MS) &&
-                ask_sentinel(&s, r->master, out);
-    hang_up(&s);
+                query_sentinel(&s, r->master, out);
+    disconnect(&s);
     return found;
 }
 
@@ -206,7 +207,7 @@ bool redis_still_master(struct redis *r)
            broken(r, "the sentinels name another master");
 }
 
-static bool begin(struct redis *r)
+static bool connect_and_log_in(struct redis *r)
 {
     struct resp_item info = { 0 };
     if (!dial(r, r->o.timeout_s * 1000) || !log_in(r))
@@ -248,10 +249,10 @@ struct redis *redis_open(const struct redis_options *o, struct alloc *alloc,
     *r = (struct redis){ .alloc = alloc, .fault = fault, .o = *o, .fd = -1 };
     open_buffers(r);
     if (read_url(r)) {
-        if (r->master[0] && find_master(r, &r->address) && begin(r))
+        if (r->master[0] && find_master(r, &r->address) && connect_and_log_in(r))
             return r;
         for (const char *list = o->hosts; !r->master[0] && *list;)
-            if (next_host(r, &list, ":6379") && begin(r))
+            if (next_host(r, &list, ":6379") && connect_and_log_in(r))
                 return r;
     }
     redis_close(r);
@@ -260,7 +261,7 @@ struct redis *redis_open(const struct redis_options *o, struct alloc *alloc,
 
 void redis_close(struct redis *r)
 {
-    hang_up(r);
+    disconnect(r);
     if (r->context)
         tls_context_close(r->context);
     mem_free(r->alloc, r, sizeof(*r));
@@ -271,7 +272,7 @@ bool redis_is_cluster(const struct redis *r)
     return r->cluster;
 }
 
-/* The error is "MOVED slot host:port". */
+/* The redirection error has the form "MOVED slot host:port". */
 bool redis_follow(struct redis *r, struct span key)
 {
     RESP_COMMAND(&r->out, SPAN("GET"), key);
@@ -285,10 +286,10 @@ bool redis_follow(struct redis *r, struct span key)
     if (port > host)
         snprintf(r->address.host, sizeof(r->address.host), "%.*s", (int)(port - host), host);
     snprintf(r->address.port, sizeof(r->address.port), "%s", port + 1);
-    return begin(r);
+    return connect_and_log_in(r);
 }
 
-/* ---- all keys ---- */
+/* ---- scanning keys ---- */
 
 static bool scan_page(struct redis *r, struct arena *arena, redis_visit *visit, void *context)
 {
@@ -335,7 +336,7 @@ bool redis_scan(struct redis *r, struct span prefix, redis_visit *visit, void *c
         arena_reset(&arena);
         RESP_COMMAND(&r->out, SPAN("SCAN"), span_text(cursor), SPAN("MATCH"), buf_all(&pattern),
                      SPAN("COUNT"), SPAN("1000"));
-        good = redis_skip(r, 1) && take_text(r, cursor, sizeof(cursor)) &&
+        good = redis_skip(r, 1) && read_text(r, cursor, sizeof(cursor)) &&
                scan_page(r, &arena, visit, context);
     } while (good && strcmp(cursor, "0") != 0);
     buf_close(&pattern);
