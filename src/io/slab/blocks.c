@@ -1,26 +1,27 @@
+/* Allocates large objects from mapped areas, with size bins and coalescing of free neighbours. */
 #include "io/slab/blocks.h"
 #include <stdint.h>
 #include <sys/mman.h>
 #include <unistd.h>
 #include "base/check.h"
 
-enum { HEAD = 16, BLOCK_MIN = 64, RELEASE_FROM_BYTES = 16 << 10 };
+enum { HEADER_BYTES = 16, BLOCK_MIN = 64, RELEASE_FROM_BYTES = 16 << 10 };
 
-/* An area ends with a head that is never free. */
+/* The header of a block. Each area ends with a sentinel header that is never free. */
 struct block {
-    uint32_t size, before; /* with the head; of the block before, or 0 */
+    uint32_t size, before; /* sizes of this block and the previous one (or 0), including headers */
     bool free, resident;
-    struct block *next, *prev; /* while it is free; else the object begins here */
+    struct block *next, *prev; /* free list links; in an allocated block the object starts here */
 };
 
-_Static_assert(offsetof(struct block, next) == HEAD, "objects begin aligned");
+_Static_assert(offsetof(struct block, next) == HEADER_BYTES, "objects begin aligned");
 
 static struct block *at(struct block *b, ptrdiff_t bytes)
 {
     return (struct block *)(void *)((char *)b + bytes);
 }
 
-/* Eight for each power of two. */
+/* Returns the bin for a size. There are eight bins for each power of two. */
 static size_t bin_of(uint32_t size)
 {
     unsigned power = 31 - (unsigned)__builtin_clz(size);
@@ -62,7 +63,7 @@ static struct block *map_area(struct blocks *s, struct alloc *heap)
         mmap(NULL, BLOCK_AREA_BYTES, PROT_READ | PROT_WRITE, MAP_PRIVATE | MAP_ANONYMOUS, -1, 0);
     CHECK(b != MAP_FAILED); /* out of memory */
     VEC_PUSH(&s->areas, heap, b);
-    set_size(b, BLOCK_AREA_BYTES - HEAD);
+    set_size(b, BLOCK_AREA_BYTES - HEADER_BYTES);
     link_block(s, b, false);
     return b;
 }
@@ -70,7 +71,7 @@ static struct block *map_area(struct blocks *s, struct alloc *heap)
 void *blocks_take(struct blocks *s, struct alloc *heap, size_t size)
 {
     CHECK(size >= BLOCK_MIN && size <= BLOCK_OBJECT_MAX);
-    uint32_t need = (uint32_t)(HEAD + (size + 15) / 16 * 16);
+    uint32_t need = (uint32_t)(HEADER_BYTES + (size + 15) / 16 * 16);
     size_t bin = bin_of(need);
     while (bin < BLOCK_BINS && (!s->bins[bin] || s->bins[bin]->size < need))
         bin++;
@@ -81,12 +82,12 @@ void *blocks_take(struct blocks *s, struct alloc *heap, size_t size)
         set_size(b, need);
         link_block(s, at(b, need), b->resident);
     }
-    return at(b, HEAD);
+    return at(b, HEADER_BYTES);
 }
 
 void blocks_give(struct blocks *s, void *object)
 {
-    struct block *b = at(object, -HEAD);
+    struct block *b = at(object, -HEADER_BYTES);
     struct block *before = at(b, -(ptrdiff_t)b->before), *after = at(b, b->size);
     CHECK(!b->free && after->before == b->size);
     if (after->free) {
@@ -110,8 +111,9 @@ bool blocks_release(struct blocks *s, size_t bytes)
                 return true;
             uintptr_t from = ((uintptr_t)(b + 1) + page - 1) / page * page;
             uintptr_t to = ((uintptr_t)b + b->size) / page * page;
+            /* Fails harmlessly for locked pages. */
             if (from < to)
-                (void)madvise((void *)from, to - from, MADV_DONTNEED); /* locked pages stay */
+                (void)madvise((void *)from, to - from, MADV_DONTNEED);
             bytes -= bytes < b->size ? bytes : b->size;
             b->resident = false;
             s->bins[bin] = b->next;

@@ -1,7 +1,8 @@
-/* blocks: the objects that are too large for a slab. Part of slab.h.
+/* blocks: the allocator for objects that are too large for a slab. It is internal to slab.h.
  *
- * They are cut from areas of 4 MiB, and a freed one joins its free neighbours. Free blocks stand in
- * bins by size. Unlike the C library's heap, they give their pages back in bounded steps. */
+ * Blocks are carved from 4 MiB areas, and a freed block is merged with its free neighbours. Free
+ * blocks are kept in bins by size. Unlike the C library's heap, this allocator returns pages to the
+ * system in steps of limited size. */
 #pragma once
 #include "base/alloc.h"
 #include "base/vec.h"
@@ -10,14 +11,15 @@ enum { BLOCK_AREA_BYTES = 4 << 20, BLOCK_OBJECT_MAX = 2 << 20, BLOCK_BINS = 8 * 
 
 struct block;
 
-/* All zeros is an empty one. */
+/* A zeroed struct is an empty allocator. */
 struct blocks {
-    struct block *bins[BLOCK_BINS]; /* rings; blocks that may have pages come first */
+    /* Circular lists; blocks that may have resident pages come first. */
+    struct block *bins[BLOCK_BINS];
     VEC(void *) areas;
 };
 
-void *blocks_take(struct blocks *s, struct alloc *heap, size_t size); /* aligned to 16 */
+void *blocks_take(struct blocks *s, struct alloc *heap, size_t size); /* aligned to 16 bytes */
 void blocks_give(struct blocks *s, void *object);
-/* Returns about so many bytes of free pages. True: there are more. */
+/* Returns about `bytes` of free pages to the system. True if more remain. */
 bool blocks_release(struct blocks *s, size_t bytes);
 void blocks_close(struct blocks *s, struct alloc *heap);

@@ -1,3 +1,5 @@
+/* Allocates small objects from slabs of equal-sized slots, and returns the pages of empty slabs to
+ * the system. */
 #include "io/slab/slab.h"
 #include <stdint.h>
 #include <string.h>
@@ -7,9 +9,9 @@
 enum { MAPPING_SLABS = 512, MAPPING_BYTES = (MAPPING_SLABS + 1) * SLAB_BYTES };
 
 struct slab {
-    struct slab *next, **back; /* back NULL: it is full */
-    void *freed;               /* each holds the address of the next */
-    uint32_t live, unused;     /* unused: the offset from which nothing was handed out yet */
+    struct slab *next, **back; /* back is NULL while the slab is full */
+    void *freed;               /* free list; each free object holds the address of the next */
+    uint32_t live, unused;     /* unused: offset of the first byte never allocated */
 };
 
 _Static_assert(sizeof(struct slab) % 16 == 0, "objects begin aligned");
@@ -49,7 +51,8 @@ static void add_slabs(struct slabs *s, char *mapping, bool resident)
             VEC_PUSH(&s->released, &s->heap, mapping + i * SLAB_BYTES);
 }
 
-/* One call instead of 16 page faults. Kernels before 5.14 refuse it, and take the faults. */
+/* Prefaults a slab with one system call instead of 16 page faults. Kernels before 5.14 reject the
+ * call; the pages are then faulted in as usual. */
 static void populate(void *slab)
 {
     (void)madvise(slab, SLAB_BYTES, MADV_POPULATE_WRITE);
@@ -97,7 +100,7 @@ void slabs_settle(struct slabs *s)
     a->unwanted = true;
     thread_drain(a->thread);
     thread_close(a->thread);
-    add_slabs(s, a->mapping, true); /* slabs_release gives the pages back */
+    add_slabs(s, a->mapping, true); /* slabs_release will return the pages */
     *a = (struct slabs_ahead){ .loop = NULL };
 }
 
@@ -112,7 +115,7 @@ static struct slab *empty_slab(struct slabs *s)
     return b;
 }
 
-static void *take(struct slabs *s, size_t size)
+static void *alloc_object(struct slabs *s, size_t size)
 {
     if (size > SLAB_OBJECT_MAX)
         return size > BLOCK_OBJECT_MAX ? mem_alloc(&s->heap, size)
@@ -137,7 +140,7 @@ static void *take(struct slabs *s, size_t size)
     return p;
 }
 
-static void give(struct slabs *s, void *p, size_t size)
+static void free_object(struct slabs *s, void *p, size_t size)
 {
     if (size > BLOCK_OBJECT_MAX) {
         mem_free(&s->heap, p, size);
@@ -166,11 +169,11 @@ static void *resize(struct alloc *self, void *old, size_t size_old, size_t size_
     self->used += size_new - size_old;
     if (size_old > BLOCK_OBJECT_MAX && size_new > BLOCK_OBJECT_MAX)
         return mem_resize(&s->heap, old, size_old, size_new);
-    void *p = size_new ? take(s, size_new) : NULL;
+    void *p = size_new ? alloc_object(s, size_new) : NULL;
     if (p && old)
         memcpy(p, old, size_old < size_new ? size_old : size_new);
     if (old)
-        give(s, old, size_old);
+        free_object(s, old, size_old);
     return p;
 }
 
@@ -184,7 +187,7 @@ bool slabs_release(struct slabs *s, size_t most)
 {
     for (; most && s->empty.n > SLAB_SPARE; most--) {
         void *b = s->empty.items[--s->empty.n];
-        (void)madvise(b, SLAB_BYTES, MADV_DONTNEED); /* locked pages stay */
+        (void)madvise(b, SLAB_BYTES, MADV_DONTNEED); /* fails harmlessly for locked pages */
         VEC_PUSH(&s->released, &s->heap, b);
     }
     return s->empty.n > SLAB_SPARE ||

@@ -1,10 +1,10 @@
-/* slab: the store's allocator. Millions of small objects have no header and at most 7 bytes of
- * slack, and memory that a compaction frees goes back to the system.
+/* slab: the store's allocator. Small objects, of which there are millions, have no header and at
+ * most 7 bytes of padding. Memory freed by a compaction is returned to the system.
  *
- * Objects of one size share a slab of 64 KiB. Those above SLAB_OBJECT_MAX are blocks (blocks.h),
- * and those above BLOCK_OBJECT_MAX come from the heap.
- * An object whose size is a multiple of 16 is aligned to 16, others to 8. Objects never move, so a
- * slab stays while one of them lives. Not for more than one thread. */
+ * Objects of the same size share a 64 KiB slab. Objects above SLAB_OBJECT_MAX are blocks
+ * (blocks.h), and those above BLOCK_OBJECT_MAX come from the heap. An object whose size is a
+ * multiple of 16 is aligned to 16 bytes, others to 8. Objects never move, so a slab stays allocated
+ * while any of its objects is live. The allocator is not thread-safe. */
 #pragma once
 #include "base/alloc.h"
 #include "base/vec.h"
@@ -15,30 +15,31 @@ enum { SLAB_BYTES = 64 << 10, SLAB_OBJECT_MAX = 2048, SLAB_SPARE = 64 };
 
 struct slab;
 
-/* The next mapping, which another thread fills with pages. */
+/* The next mapping, which a background thread prefaults. */
 struct slabs_ahead {
-    struct job job;    /* first */
-    struct loop *loop; /* NULL: nothing is made ahead */
+    struct job job;    /* must be the first field */
+    struct loop *loop; /* NULL if prefaulting is off */
     struct worker *thread;
     char *mapping;
     _Atomic bool unwanted;
 };
 
 struct slabs {
-    struct alloc alloc; /* what users call */
+    struct alloc alloc; /* the allocator interface for users */
     struct alloc heap;
     struct blocks blocks;
-    struct slab *partial[SLAB_OBJECT_MAX / 8 + 1]; /* by size: those with room */
-    VEC(void *) empty, released, mappings;         /* released: empty, and without pages */
+    struct slab *partial[SLAB_OBJECT_MAX / 8 + 1]; /* per size, the slabs with free slots */
+    VEC(void *) empty, released, mappings; /* released: empty slabs without resident pages */
     struct slabs_ahead ahead;
 };
 
 void slabs_open(struct slabs *s);
 void slabs_close(struct slabs *s);
-/* Until slabs_settle, a thread takes the page faults of a store that grows beyond its first 32 MiB.
- * Up to 64 MiB more are resident meanwhile, and an allocation may wait for that thread. */
+/* Until slabs_settle is called, a background thread prefaults pages once the store grows beyond its
+ * first 32 MiB. Meanwhile up to 64 MiB more are resident, and an allocation may wait for that
+ * thread. */
 void slabs_hurry(struct slabs *s, struct loop *loop);
-void slabs_settle(struct slabs *s); /* before the loop closes; costs nothing if there is no hurry */
-/* Returns the pages of at most so many empty slabs, keeping SLAB_SPARE; when none is left, about as
- * many of free blocks. True: there are more. */
+void slabs_settle(struct slabs *s); /* call before the loop closes; a no-op if prefaulting is off */
+/* Returns the pages of up to `most` empty slabs to the system, keeping SLAB_SPARE. If no such slabs
+ * are left, releases about the same amount from free blocks. True if more can be released. */
 bool slabs_release(struct slabs *s, size_t most);

@@ -1,3 +1,5 @@
+/* Tests that the slab and block allocators preserve contents and alignment, and return free pages
+ * to the system. */
 #include "io/slab/slab.h"
 #include <string.h>
 #include <sys/mman.h>
@@ -66,7 +68,7 @@ TEST(slab_blocks_keep_their_bytes_join_and_give_pages_back)
     }
     for (size_t i = 0; i < BLOCKS; i++)
         mem_free(&s.alloc, objects[i], sizes[i]);
-    size_t areas = s.blocks.areas.n; /* each is in one piece again */
+    size_t areas = s.blocks.areas.n; /* each area is a single free block again */
     EXPECT(s.alloc.used == 0 && areas <= 4);
     for (size_t i = 0; i < 7 * areas; i++)
         memset(objects[i] = mem_alloc(&s.alloc, LARGE), 1, LARGE);
