@@ -1,3 +1,5 @@
+/* Escapes control characters in terminal output, and provides the terminal's width and bold
+ * headings. */
 #include "io/terminal/terminal.h"
 #include <stdio.h>
 #include <stdlib.h>
@@ -12,8 +14,9 @@ static bool guarded; /* standard output is a terminal */
 
 /* ---- characters ---- */
 
-/* The length of the character at the front and its number; 0: it is none; -1: it may become one. */
-static int character(struct span s, uint32_t *out)
+/* Decodes the first UTF-8 character into *out. Returns its length, 0 if it is invalid, or -1 if it
+ * is incomplete. */
+static int decode_utf8(struct span s, uint32_t *out)
 {
     static const uint32_t least[] = { 0, 0, 0x80, 0x800, 0x10000 };
     uint8_t first = s.data[0];
@@ -32,8 +35,8 @@ static int character(struct span s, uint32_t *out)
     return c >= least[n] && c <= 0x10ffff && (c < 0xd800 || c > 0xdfff) ? n : 0;
 }
 
-/* C0, C1 (which terminals obey as well), and what breaks lines or changes the direction of what
- * stands around it (Unicode, UAX #9). */
+/* True for C0 and C1 controls (terminals obey both), line separators, and characters that change
+ * the direction of the surrounding text (Unicode UAX #9). */
 static bool is_control(uint32_t c)
 {
     return (c < 0x20 && c != '\n' && c != '\t') || (c >= 0x7f && c < 0xa0) || c == 0x61c ||
@@ -45,7 +48,7 @@ void terminal_quote(struct span *bytes, struct buf *out)
 {
     while (bytes->len) {
         uint32_t c = 0;
-        int n = character(*bytes, &c);
+        int n = decode_utf8(*bytes, &c);
         if (n < 0)
             return;
         if (n == 0 || (is_control(c) && c < 0x80))
@@ -58,25 +61,25 @@ void terminal_quote(struct span *bytes, struct buf *out)
     }
 }
 
-/* ---- the two streams ---- */
+/* ---- stdout and stderr ---- */
 
 struct stream {
     int fd;
-    uint8_t left[4]; /* the beginning of a character */
+    uint8_t left[4]; /* an incomplete UTF-8 character from the previous write */
     size_t n_left;
 };
 
-static void send(int fd, struct span s)
+static void write_all(int fd, struct span s)
 {
     while (s.len) {
         ssize_t n = write(fd, s.data, s.len);
         if (n <= 0)
-            return; /* nobody reads it any more */
+            return; /* the reader is gone */
         s = span_from(s, (size_t)n);
     }
 }
 
-static ssize_t take(void *context, const char *data, size_t len)
+static ssize_t write_escaped(void *context, const char *data, size_t len)
 {
     struct stream *s = context;
     struct alloc heap;
@@ -92,17 +95,17 @@ static ssize_t take(void *context, const char *data, size_t len)
     s->n_left = rest.len;
     if (rest.len)
         memcpy(s->left, rest.data, rest.len);
-    send(s->fd, buf_all(&out));
+    write_all(s->fd, buf_all(&out));
     buf_close(&in);
     buf_close(&out);
     return (ssize_t)len;
 }
 
-static FILE *guard(FILE *plain, struct stream *s, int buffering)
+static FILE *wrap_stream(FILE *plain, struct stream *s, int buffering)
 {
     if (!isatty(s->fd))
         return plain;
-    FILE *f = fopencookie(s, "w", (cookie_io_functions_t){ .write = take });
+    FILE *f = fopencookie(s, "w", (cookie_io_functions_t){ .write = write_escaped });
     CHECK(f && setvbuf(f, NULL, buffering, BUFSIZ) == 0);
     return f;
 }
@@ -111,8 +114,8 @@ void terminal_guard(void)
 {
     static struct stream out = { .fd = STDOUT_FILENO }, err = { .fd = STDERR_FILENO };
     guarded = isatty(STDOUT_FILENO);
-    stdout = guard(stdout, &out, _IOLBF);
-    stderr = guard(stderr, &err, _IOLBF);
+    stdout = wrap_stream(stdout, &out, _IOLBF);
+    stderr = wrap_stream(stderr, &err, _IOLBF);
 }
 
 /* ---- columns ---- */
@@ -159,12 +162,12 @@ static bool has_styles(void)
 void terminal_heading(const char *text)
 {
     bool bold = has_styles();
-    fflush(stdout); /* sequences of our own go past the guard */
+    fflush(stdout); /* these escape sequences are written directly, bypassing the filter */
     if (bold)
-        send(STDOUT_FILENO, SPAN("\x1b[1m"));
+        write_all(STDOUT_FILENO, SPAN("\x1b[1m"));
     fputs(text, stdout);
     fflush(stdout);
     if (bold)
-        send(STDOUT_FILENO, SPAN("\x1b[0m"));
+        write_all(STDOUT_FILENO, SPAN("\x1b[0m"));
     putchar('\n');
 }

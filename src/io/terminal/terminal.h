@@ -1,23 +1,27 @@
-/* terminal: what people read. Users' text may have sequences in it that retitle a terminal, write
- * to its clipboard, hide lines or turn them around: none of them gets there. A pipe or a file gets
- * every byte as it is. */
+/* terminal: safe output to terminals. User-supplied text may contain escape sequences that change a
+ * terminal's title, write to its clipboard, hide lines or reverse them; none of these reach the
+ * terminal. Output to a pipe or a file is not changed. */
 #pragma once
 #include <stdbool.h>
 #include "base/buf.h"
 #include "base/span.h"
 
-/* From now on, where standard output or standard error is a terminal, control characters come out
- * as \xNN or \uNNNN, all but line breaks and tabs. Once, before anything is written. */
+/* Makes stdout and stderr, if they are terminals, print control characters other than newline and
+ * tab as \xNN or \uNNNN. Call it once, before any output. */
 void terminal_guard(void);
-/* The same to out, as text goes on: what may be the beginning of a character is left in bytes. */
+/* Appends *bytes to out with the same escaping. An incomplete trailing character is left in *bytes
+ * for the next call. */
 void terminal_quote(struct span *bytes, struct buf *out);
 
-/* For a column or a line of its own: where standard output is a terminal, line breaks are quoted
- * too, so that nobody makes up a row. One of a few rotating buffers, or the text itself. */
+/* Prepares text for a table cell or a single line. If stdout is a terminal, newlines and tabs are
+ * escaped too, so that a value cannot forge a row. Returns one of a few rotating static buffers, or
+ * the text itself. */
 const char *terminal_cell(const char *text);
 
-bool terminal_is_shown(void); /* standard output is a terminal */
-/* Columns that text may take: the terminal's, or 80 elsewhere. */
+bool terminal_is_shown(void); /* true if stdout is a terminal */
+/* Returns the number of columns to wrap text at: based on the terminal's width, or 80 without a
+ * terminal. */
 size_t terminal_width(void);
-/* A line that stands out on a terminal that can, unless NO_COLOR is set (https://no-color.org). */
+/* Prints a line, in bold if the terminal supports it and NO_COLOR is not set
+ * (https://no-color.org). */
 void terminal_heading(const char *text);
