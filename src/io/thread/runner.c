@@ -7,17 +7,18 @@
 #include "base/check.h"
 #include "io/thread/thread_int.h"
 
-/* The sender pushes onto a stack, and the receiver takes the whole stack at once. Only a push onto
- * an empty stack rings, so a busy receiver costs the sender no system call. */
+/* Threads with their own event loop, and their lock-free mailboxes. The sender pushes onto a stack,
+ * and the receiver takes the whole stack at once. Only a push onto an empty stack signals the
+ * eventfd, so a busy receiver costs the sender no system call. */
 struct mailbox {
     struct letter *_Atomic posted; /* newest first */
-    struct letter *taken;          /* the receiver's; oldest first */
+    struct letter *taken;          /* owned by the receiver; oldest first */
     int bell;
 };
 
 struct runner {
     struct alloc *alloc;
-    struct alloc heap; /* of its loop */
+    struct alloc heap; /* allocator for the thread's loop */
     struct loop *home, *loop;
     const struct runner_ops *ops;
     void *context;
@@ -25,13 +26,14 @@ struct runner {
     struct mailbox inbox, outbox;
 };
 
-static void ring(struct mailbox *m)
+static void wake_receiver(struct mailbox *m)
 {
     CHECK(eventfd_write(m->bell, 1) == 0);
 }
 
-/* Before the stack is taken: a letter that comes in between rings again. */
-static void silence(struct mailbox *m)
+/* Resets the eventfd. This must happen before the stack is taken, so that a message posted in
+ * between signals again. */
+static void clear_wakeup(struct mailbox *m)
 {
     eventfd_t count;
     CHECK(eventfd_read(m->bell, &count) == 0 || errno == EAGAIN);
@@ -44,7 +46,7 @@ void mailbox_post(struct mailbox *m, struct letter *l)
         l->next = top;
     while (!atomic_compare_exchange_weak(&m->posted, &top, l));
     if (!top)
-        ring(m);
+        wake_receiver(m);
 }
 
 struct letter *mailbox_first(struct mailbox *m)
@@ -69,20 +71,20 @@ static void on_inbox(void *context, int fd, int events)
 {
     struct runner *r = context;
     CHECK(fd == r->inbox.bell && events);
-    silence(&r->inbox);
+    clear_wakeup(&r->inbox);
 }
 
 static void on_outbox(void *context, int fd, int events)
 {
     struct runner *r = context;
     CHECK(fd == r->outbox.bell && events);
-    silence(&r->outbox);
+    clear_wakeup(&r->outbox);
     r->ops->mail(r->context);
     if (mailbox_first(&r->outbox))
-        ring(&r->outbox);
+        wake_receiver(&r->outbox);
 }
 
-static bool on_turn(void *context)
+static bool on_iteration(void *context)
 {
     struct runner *r = context;
     enum runner_next next = r->ops->turn(r->context);
@@ -94,7 +96,7 @@ static bool on_turn(void *context)
 static void *run(void *context)
 {
     struct runner *r = context;
-    loop_run(r->loop, on_turn, r, 0);
+    loop_run(r->loop, on_iteration, r, 0);
     return NULL;
 }
 
@@ -129,7 +131,7 @@ bool runner_wait(struct runner *r)
     struct pollfd bell = { .fd = r->inbox.bell, .events = POLLIN };
     while (!mailbox_first(&r->inbox)) {
         CHECK(poll(&bell, 1, -1) >= 0 || errno == EINTR);
-        silence(&r->inbox);
+        clear_wakeup(&r->inbox);
     }
     return true;
 }

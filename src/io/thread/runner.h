@@ -1,12 +1,13 @@
-/* runner: a thread with an event loop of its own, and a mailbox in each direction between it and
- * the loop that opened it (its home). Posting takes no lock; letters arrive in order. */
+/* runner: a thread with its own event loop, and a mailbox in each direction between it and the loop
+ * that opened it (the home loop). Posting is lock-free, and messages (struct letter) arrive in
+ * order. */
 #pragma once
 #include "io/loop/loop.h"
 
 struct runner;
 struct mailbox;
 
-/* The first member of what is sent. It belongs to the receiver once it is posted. */
+/* Must be the first field of a message. Once posted, the message belongs to the receiver. */
 struct letter {
     struct letter *next;
 };
@@ -14,24 +15,26 @@ struct letter {
 enum runner_next { RUNNER_WAIT, RUNNER_AGAIN, RUNNER_END };
 
 struct runner_ops {
-    /* On the opening thread, before the new one starts. */
+    /* Called on the opening thread, before the new thread starts. */
     void (*open)(void *context, struct runner *r, struct loop *loop);
-    /* On the new thread, at the end of each turn. A letter in its inbox causes a turn. */
+    /* Called on the new thread at the end of each loop iteration. A message in the inbox triggers
+     * an iteration. */
     enum runner_next (*turn)(void *context);
-    /* On the home loop, as loop_watch_patient calls back: in each turn while the outbox is not
-     * empty. */
+    /* Called on the home loop, like a loop_watch_patient callback, in each iteration while the
+     * outbox is not empty. */
     void (*mail)(void *context);
 };
 
 struct runner *runner_open(struct alloc *alloc, struct loop *home, const char *name,
                            const struct runner_ops *ops, void *context);
-struct mailbox *runner_inbox(struct runner *r);  /* from home to the thread */
-struct mailbox *runner_outbox(struct runner *r); /* from the thread to home */
-/* On its thread: serves nothing until the inbox has a letter. False: this runner cannot block. */
+struct mailbox *runner_inbox(struct runner *r);  /* from the home loop to the thread */
+struct mailbox *runner_outbox(struct runner *r); /* from the thread to the home loop */
+/* Blocks the runner's own thread, without serving events, until the inbox has a message. Returns
+ * false if this runner cannot block. */
 bool runner_wait(struct runner *r);
-void runner_join(struct runner *r);  /* waits until its turn has returned RUNNER_END */
-void runner_close(struct runner *r); /* after runner_join; both mailboxes are empty */
+void runner_join(struct runner *r);  /* waits until ops->turn has returned RUNNER_END */
+void runner_close(struct runner *r); /* call after runner_join, with both mailboxes empty */
 
 void mailbox_post(struct mailbox *m, struct letter *l);
-struct letter *mailbox_first(struct mailbox *m); /* the oldest, which stays; NULL: none */
-void mailbox_pop(struct mailbox *m);             /* removes that one */
+struct letter *mailbox_first(struct mailbox *m); /* peeks at the oldest message; NULL if empty */
+void mailbox_pop(struct mailbox *m);             /* removes the oldest message */

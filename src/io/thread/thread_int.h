@@ -1,6 +1,6 @@
-/* thread_int: what workers and runners share. */
+/* thread_int: code shared by workers and runners. */
 #pragma once
 #include <pthread.h>
 
-/* The new thread takes no signals: they are the main loop's business. */
+/* Starts a thread with all signals blocked; the main loop handles signals. */
 void thread_start(pthread_t *out, const char *name, void *(*run)(void *context), void *context);
