@@ -1,5 +1,5 @@
-/* Client certificates of the mesh, beside those of the configured authorities. The two are never
- * in one trust store: neither side can vouch for the other's names. */
+/* Accepts client certificates of the mesh in addition to those of the configured CAs. The two never
+ * share a trust store, so neither CA can vouch for the other's names. */
 #include <openssl/err.h>
 #include <openssl/pem.h>
 #include "base/check.h"
@@ -32,16 +32,17 @@ static int verify(X509_STORE_CTX *store, void *context)
 {
     const struct tls_context *c = context;
     if (claims_mesh(X509_STORE_CTX_get0_cert(store)) || !(c->o.ca_file || c->o.ask))
-        return 1; /* the caller judges the former, and the latter names nobody */
+        return 1; /* the caller verifies mesh certificates; without a CA, others identify no user */
     return X509_verify_cert(store);
 }
 
-/* Naming the roots keeps browsers from offering their users' certificates. */
+/* Requests a client certificate. Listing the acceptable roots keeps browsers from offering their
+ * users' certificates. */
 void tls_mesh_ask(struct tls_context *c, SSL *ssl)
 {
     SSL_CTX_set_cert_verify_callback(c->ctx, verify, c);
     if (c->o.ask && !c->o.ca_file)
-        return; /* it asks for any certificate already */
+        return; /* the listener already requests any certificate */
     STACK_OF(X509_NAME) *names = SSL_dup_CA_list(c->mesh_roots);
     const STACK_OF(X509_NAME) *own = SSL_CTX_get_client_CA_list(c->ctx);
     for (int i = 0; i < sk_X509_NAME_num(own); i++)
@@ -62,6 +63,6 @@ void tls_context_mesh(struct tls_context *c, struct span roots)
     CHECK(pem && c->mesh_roots);
     for (X509 *root; (root = PEM_read_bio_X509(pem, NULL, NULL, NULL)) != NULL; X509_free(root))
         CHECK(sk_X509_NAME_push(c->mesh_roots, X509_NAME_dup(X509_get_subject_name(root))) > 0);
-    ERR_clear_error(); /* the end of the text is reported as an error */
+    ERR_clear_error(); /* OpenSSL reports the end of the PEM text as an error */
     BIO_free(pem);
 }

@@ -1,12 +1,13 @@
-/* Sessions that are taken up again. The peer's certificate is not shown then, nor its chain looked
- * at, so a ticket has to carry until when all of them hold: it is worth no more than they are. What
- * else may have changed (whom we trust, what was revoked) comes with a new context, which cannot
- * read the old one's tickets. */
+/* TLS session resumption. A resumed handshake neither presents nor verifies the peer's certificate
+ * chain, so each ticket records when that chain expires and is not accepted afterwards. Other
+ * changes (trusted CAs, revocations) create a new context, which cannot decrypt the old context's
+ * tickets. */
 #include <string.h>
 #include <time.h>
 #include "io/tls/tls_int.h"
 
-/* When the first certificate of the peer's chain ends; without one, never. */
+/* Returns the earliest expiry in the peer's certificate chain, or INT64_MAX if there is no
+ * chain. */
 static int64_t chain_ends_s(const SSL *ssl)
 {
     STACK_OF(X509) *chain = SSL_get0_verified_chain(ssl);
@@ -21,7 +22,8 @@ static int64_t chain_ends_s(const SSL *ssl)
     return ends;
 }
 
-/* A session that was taken up itself hands on what its ticket said. */
+/* Stores the chain's expiry in a new ticket. A resumed session keeps the expiry from its own
+ * ticket. */
 static int write_ticket(SSL *ssl, void *context)
 {
     (void)context;
@@ -42,12 +44,13 @@ static SSL_TICKET_RETURN read_ticket(SSL *ssl, SSL_SESSION *session, const unsig
     if (good && SSL_SESSION_get0_ticket_appdata(session, &data, &len) == 1 && len == sizeof(ends))
         memcpy(&ends, data, sizeof(ends));
     if (!good || ends < time(NULL))
-        return SSL_TICKET_RETURN_IGNORE_RENEW; /* a whole handshake */
+        return SSL_TICKET_RETURN_IGNORE_RENEW; /* forces a full handshake */
     return status == SSL_TICKET_SUCCESS ? SSL_TICKET_RETURN_USE : SSL_TICKET_RETURN_USE_RENEW;
 }
 
 void tls_resume_open(SSL_CTX *ctx)
 {
-    SSL_CTX_set_session_cache_mode(ctx, SSL_SESS_CACHE_OFF); /* tickets alone: these are judged */
+    /* Resumes only by tickets, since only those are checked. */
+    SSL_CTX_set_session_cache_mode(ctx, SSL_SESS_CACHE_OFF);
     SSL_CTX_set_session_ticket_cb(ctx, write_ticket, read_ticket, NULL);
 }
