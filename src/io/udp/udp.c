@@ -1,3 +1,5 @@
+/* A UDP server socket that receives and sends in batches, with recvmmsg, sendmmsg and segmentation
+ * offload. */
 #include "io/udp/udp.h"
 #include <errno.h>
 #include <netdb.h>
@@ -10,19 +12,21 @@
 #include "base/check.h"
 
 enum {
-    SYSTEM_BYTES = 4 << 20, /* asked of the system for what waits; it may give less */
-    JOINED_BYTES = 1200,    /* answers up to this length fit any network, and may go together */
+    SOCKET_BUFFER_BYTES = 4 << 20, /* requested socket buffer size; the kernel may grant less */
+    JOINED_BYTES = 1200,           /* responses up to this size fit any MTU, and may be coalesced */
 };
 
-/* Tells the system to cut what it gets into datagrams of so many bytes (udp(7), UDP_SEGMENT). */
-union cut {
+/* Control message that makes the kernel split a buffer into datagrams of a given size (udp(7),
+ * UDP_SEGMENT). */
+union segment_cmsg {
     struct cmsghdr head;
     char room[CMSG_SPACE(sizeof(uint16_t))];
 };
 
-/* Where a datagram came to, so that its answer leaves from there; only on a socket that listens on
- * every address, where the system would choose one. */
-union place {
+/* Control message with a datagram's destination address, so that the response is sent from that
+ * address. It is needed only on a wildcard socket, where the kernel would otherwise choose the
+ * source. */
+union pktinfo_cmsg {
     struct cmsghdr head;
     char room[CMSG_SPACE(sizeof(struct in6_pktinfo))];
 };
@@ -30,21 +34,21 @@ union place {
 struct udp {
     struct alloc *alloc;
     int fd;
-    bool every; /* it listens on every address */
-    bool joins; /* the system takes several answers to one client as one */
-    size_t n;   /* received last */
+    bool every; /* bound to the wildcard address */
+    bool joins; /* several responses to one client can be sent as one message */
+    size_t n;   /* number of datagrams in the last batch */
     struct udp_datagram datagrams[UDP_BATCH];
     struct mmsghdr in[UDP_BATCH], out[UDP_BATCH];
     struct iovec in_room[UDP_BATCH], gathered[UDP_BATCH];
     size_t n_gathered;
     struct sockaddr_storage from[UDP_BATCH];
-    union place places[UDP_BATCH];
-    union cut cuts[UDP_BATCH];
+    union pktinfo_cmsg places[UDP_BATCH];
+    union segment_cmsg cuts[UDP_BATCH];
     uint8_t in_bytes[UDP_BATCH][UDP_IN_BYTES];
     uint8_t answers[UDP_BATCH][UDP_OUT_BYTES];
 };
 
-static enum err refuse(const struct tcp_address *a, const char *reason, char *why)
+static enum err bind_error(const struct tcp_address *a, const char *reason, char *why)
 {
     snprintf(why, TCP_WHY_MAX, "%.200s:%s over UDP: %.100s", a->host, a->port, reason);
     return ERR_IO;
@@ -73,8 +77,8 @@ static int try_bind(const struct addrinfo *i, bool both, bool *every)
         good = good && set(fd, IPPROTO_IPV6, IPV6_RECVPKTINFO, 1);
     else if (*every)
         good = good && set(fd, IPPROTO_IP, IP_PKTINFO, 1);
-    (void)set(fd, SOL_SOCKET, SO_RCVBUF, SYSTEM_BYTES);
-    (void)set(fd, SOL_SOCKET, SO_SNDBUF, SYSTEM_BYTES);
+    (void)set(fd, SOL_SOCKET, SO_RCVBUF, SOCKET_BUFFER_BYTES);
+    (void)set(fd, SOL_SOCKET, SO_SNDBUF, SOCKET_BUFFER_BYTES);
     if (good && bind(fd, i->ai_addr, i->ai_addrlen) == 0)
         return fd;
     int saved = errno;
@@ -106,13 +110,13 @@ enum err udp_open(struct alloc *alloc, const struct tcp_address *a, struct udp *
     struct addrinfo hints = { 0 }, *list;
     bool every = false;
     if (!a->port[0])
-        return refuse(a, "a unix socket has no datagrams here", why);
+        return bind_error(a, "a unix socket has no datagrams here", why);
     hints.ai_socktype = SOCK_DGRAM;
     hints.ai_flags = AI_PASSIVE;
-    hints.ai_family = a->host[0] ? AF_UNSPEC : AF_INET6; /* "::" takes both kinds */
+    hints.ai_family = a->host[0] ? AF_UNSPEC : AF_INET6; /* "::" accepts both IPv4 and IPv6 */
     int failed = getaddrinfo(a->host[0] ? a->host : NULL, a->port, &hints, &list);
     if (failed)
-        return refuse(a, gai_strerror(failed), why);
+        return bind_error(a, gai_strerror(failed), why);
     int fd = bind_first(a, list, &every), error = errno;
     freeaddrinfo(list);
     if (fd < 0 && !a->host[0] && error == EAFNOSUPPORT) { /* a machine without IPv6 */
@@ -121,7 +125,7 @@ enum err udp_open(struct alloc *alloc, const struct tcp_address *a, struct udp *
         return udp_open(alloc, &again, out, why);
     }
     if (fd < 0)
-        return refuse(a, strerror(error), why);
+        return bind_error(a, strerror(error), why);
     struct udp *u = mem_alloc(alloc, sizeof(*u));
     memset(u, 0, offsetof(struct udp, in_bytes));
     u->alloc = alloc;
@@ -182,8 +186,8 @@ size_t udp_receive(struct udp *u, struct udp_datagram **out)
     return u->n;
 }
 
-/* The address stays, the way back is the system's to find. */
-static void leave_from(struct msghdr *m)
+/* Keeps the source address but clears the interface index, so that the kernel chooses the route. */
+static void clear_interface(struct msghdr *m)
 {
     struct cmsghdr *c = CMSG_FIRSTHDR(m);
     if (c && c->cmsg_level == IPPROTO_IP && c->cmsg_type == IP_PKTINFO)
@@ -192,7 +196,8 @@ static void leave_from(struct msghdr *m)
         ((struct in6_pktinfo *)(void *)CMSG_DATA(c))->ipi6_ifindex = 0;
 }
 
-/* Bytes, how many, and where each goes: those of one client and length are neighbours. */
+/* Collects the responses with the same client and length as `first` into adjacent iovecs, and
+ * returns their number. */
 static size_t gather(struct udp *u, size_t first, bool *taken)
 {
     const struct msghdr *to = &u->in[first].msg_hdr;
@@ -210,7 +215,7 @@ static size_t gather(struct udp *u, size_t first, bool *taken)
     return n;
 }
 
-static void say_cut(struct msghdr *m, union cut *c, size_t len)
+static void set_segment_size(struct msghdr *m, union segment_cmsg *c, size_t len)
 {
     uint16_t bytes = (uint16_t)len;
     m->msg_control = c;
@@ -221,8 +226,9 @@ static void say_cut(struct msghdr *m, union cut *c, size_t len)
     memcpy(CMSG_DATA(&c->head), &bytes, sizeof(bytes));
 }
 
-/* What cannot go together goes one by one, and so does all that follows. */
-static size_t send_apart(struct udp *u, const struct msghdr *m)
+/* Handles a message that could not be sent, and returns the number of responses dropped. If
+ * segmentation failed, sends the responses one by one and turns off coalescing. */
+static size_t send_separately(struct udp *u, const struct msghdr *m)
 {
     size_t dropped = 0;
     struct msghdr one = *m;
@@ -255,9 +261,9 @@ static unsigned make_messages(struct udp *u)
         m->msg_iovlen = many;
         u->n_gathered += many;
         if (u->every)
-            leave_from(m);
+            clear_interface(m);
         else if (many > 1)
-            say_cut(m, &u->cuts[n], u->datagrams[i].out_len);
+            set_segment_size(m, &u->cuts[n], u->datagrams[i].out_len);
         n++;
     }
     return n;
@@ -269,8 +275,8 @@ size_t udp_answer(struct udp *u)
     size_t dropped = 0;
     while (sent < n) {
         int done = sendmmsg(u->fd, u->out + sent, n - sent, MSG_DONTWAIT);
-        if (done <= 0) /* the first of them cannot be sent (sendmmsg(2)) */
-            dropped += send_apart(u, &u->out[sent].msg_hdr);
+        if (done <= 0) /* the first message could not be sent (sendmmsg(2)) */
+            dropped += send_separately(u, &u->out[sent].msg_hdr);
         sent += done > 0 ? (unsigned)done : 1;
     }
     u->n = 0;

@@ -1,5 +1,6 @@
-/* udp: a server's datagrams: what has come is taken in batches, and answered to where it came from.
- * Nothing waits: an answer that the system has no room for is dropped, as the network might. */
+/* udp: a UDP server socket. Datagrams are received in batches, and each response goes back to its
+ * sender. Nothing blocks: a response that does not fit in the socket buffer is dropped, as the
+ * network might drop it. */
 #pragma once
 #include <stddef.h>
 #include <stdint.h>
@@ -9,28 +10,29 @@
 #include "io/tcp/tcp.h"
 
 enum {
-    UDP_BATCH = 64,       /* datagrams taken at once */
-    UDP_IN_BYTES = 2048,  /* of one that comes in; longer ones are dropped */
-    UDP_OUT_BYTES = 8192, /* of an answer */
+    UDP_BATCH = 64,       /* datagrams received at once */
+    UDP_IN_BYTES = 2048,  /* largest incoming datagram; longer ones are dropped */
+    UDP_OUT_BYTES = 8192, /* largest response */
 };
 
 struct udp;
 
 struct udp_datagram {
     struct span in;
-    uint8_t from[16]; /* an IPv4 address as ::ffff:a.b.c.d */
-    uint8_t *out;     /* room for an answer, which is sent from there */
-    size_t out_len;   /* 0: there is none */
+    uint8_t from[16]; /* sender's address; IPv4 as ::ffff:a.b.c.d */
+    uint8_t *out;     /* buffer for the response, UDP_OUT_BYTES long */
+    size_t out_len;   /* 0 for no response */
 };
 
-/* Binds to where tcp_listen would; why: TCP_WHY_MAX bytes. ERR_IO. */
+/* Binds to the address that tcp_listen would use. On failure, returns ERR_IO and writes the reason
+ * to why (TCP_WHY_MAX bytes). */
 enum err udp_open(struct alloc *alloc, const struct tcp_address *a, struct udp **out,
                   char *why) MUST_CHECK;
 void udp_close(struct udp *u);
-int udp_fd(const struct udp *u); /* readable when something has come */
+int udp_fd(const struct udp *u); /* readable when a datagram has arrived */
 uint16_t udp_port(const struct udp *u);
 
-/* What has come, at most UDP_BATCH; valid until the next call. */
+/* Receives up to UDP_BATCH datagrams, which are valid until the next call. */
 size_t udp_receive(struct udp *u, struct udp_datagram **out);
-/* Sends the answers to all that udp_receive gave; how many were dropped. */
+/* Sends the responses for the last batch from udp_receive. Returns the number dropped. */
 size_t udp_answer(struct udp *u);

@@ -1,3 +1,4 @@
+/* Tests the UDP server socket: source addresses of responses, batching, and bind errors. */
 #include "io/udp/udp.h"
 #include <arpa/inet.h>
 #include <poll.h>
@@ -19,7 +20,7 @@ static struct udp *open_at(const char *host)
     return udp_open(&heap, &a, &u, why) == ERR_OK ? u : NULL;
 }
 
-/* A client that takes answers only from where it has asked. */
+/* Returns a connected socket, which accepts responses only from the address that it sends to. */
 static int client(const struct udp *u, const char *address)
 {
     struct sockaddr_in to = { .sin_family = AF_INET, .sin_port = htons(udp_port(u)) };
@@ -75,7 +76,7 @@ TEST(udp_takes_batches)
     for (int i = 1; i < UDP_BATCH + 2; i++)
         EXPECT(send(fd, "x", 1, 0) == 1);
     EXPECT(wait_and_receive(u, &d) == UDP_BATCH && d[0].in.len == 0 && d[1].in.len == 1);
-    for (int i = 0; i < UDP_BATCH; i += 2) { /* every second one gets an answer */
+    for (int i = 0; i < UDP_BATCH; i += 2) { /* responds to every second datagram */
         d[i].out[0] = (uint8_t)i;
         d[i].out_len = 1;
     }
