@@ -1,4 +1,4 @@
-/* The mesh's certificates, made and read with OpenSSL. */
+/* Creates and parses the mesh's certificates with OpenSSL. */
 #include "io/x509/x509.h"
 #include <openssl/err.h>
 #include <openssl/pem.h>
@@ -20,7 +20,8 @@ static BIO *reader(struct span pem)
     return in;
 }
 
-/* Without it OpenSSL would ask the terminal for the password of an encrypted PEM text. */
+/* Without this callback, OpenSSL would prompt on the terminal for the password of an encrypted
+ * PEM. */
 static int no_password(char *out, int size, int writes, void *context)
 {
     (void)writes, (void)context;
@@ -81,7 +82,7 @@ struct span x509_request(struct span key, struct arena *arena)
     return finish(out, good, arena);
 }
 
-static bool take_public_key(X509 *cert, struct span pem)
+static bool set_key_from_request(X509 *cert, struct span pem)
 {
     char curve[32];
     BIO *in = reader(pem);
@@ -97,7 +98,7 @@ static bool take_public_key(X509 *cert, struct span pem)
 
 /* ---- certificates ---- */
 
-static bool extend(X509 *cert, X509 *signer, int nid, const char *value)
+static bool add_extension(X509 *cert, X509 *signer, int nid, const char *value)
 {
     X509V3_CTX context = { 0 };
     X509V3_set_ctx(&context, signer, cert, NULL, NULL, 0);
@@ -107,13 +108,14 @@ static bool extend(X509 *cert, X509 *signer, int nid, const char *value)
     return good;
 }
 
-static bool name_part(X509 *cert, int nid, const char *text)
+static bool add_subject_entry(X509 *cert, int nid, const char *text)
 {
     return X509_NAME_add_entry_by_NID(X509_get_subject_name(cert), nid, MBSTRING_ASC,
                                       (const unsigned char *)text, -1, -1, 0);
 }
 
-/* An issuer can only name the mesh's own services, whoever else comes to trust the root. */
+/* Adds the subject and extensions of a CA. Name constraints limit an issuer to the mesh's own
+ * services, in case other software trusts the root. */
 static bool describe_authority(X509 *cert, X509 *signer, const struct x509_order *o)
 {
     char name[TEXT_MAX], constraints[TEXT_MAX];
@@ -123,13 +125,13 @@ static bool describe_authority(X509 *cert, X509 *signer, const struct x509_order
              serial[1], serial[2], serial[3]);
     snprintf(constraints, sizeof(constraints), "critical,permitted;URI:%s,permitted;DNS:svc",
              o->domain);
-    return name_part(cert, NID_organizationName, TLS_MESH_ORGANIZATION) &&
-           (!o->region || name_part(cert, NID_organizationalUnitName, o->region)) &&
-           name_part(cert, NID_commonName, name) &&
-           extend(cert, signer, NID_basic_constraints,
-                  root ? "critical,CA:TRUE,pathlen:1" : "critical,CA:TRUE,pathlen:0") &&
-           extend(cert, signer, NID_key_usage, "critical,keyCertSign,cRLSign") &&
-           (root || extend(cert, signer, NID_name_constraints, constraints));
+    return add_subject_entry(cert, NID_organizationName, TLS_MESH_ORGANIZATION) &&
+           (!o->region || add_subject_entry(cert, NID_organizationalUnitName, o->region)) &&
+           add_subject_entry(cert, NID_commonName, name) &&
+           add_extension(cert, signer, NID_basic_constraints,
+                         root ? "critical,CA:TRUE,pathlen:1" : "critical,CA:TRUE,pathlen:0") &&
+           add_extension(cert, signer, NID_key_usage, "critical,keyCertSign,cRLSign") &&
+           (root || add_extension(cert, signer, NID_name_constraints, constraints));
 }
 
 static bool describe_service(X509 *cert, X509 *signer, const struct x509_order *o)
@@ -137,10 +139,10 @@ static bool describe_service(X509 *cert, X509 *signer, const struct x509_order *
     char names[TEXT_MAX];
     snprintf(names, sizeof(names), "critical,URI:%s%s%s", o->uri, o->dns ? ",DNS:" : "",
              o->dns ? o->dns : "");
-    return extend(cert, signer, NID_basic_constraints, "critical,CA:FALSE") &&
-           extend(cert, signer, NID_key_usage, "critical,digitalSignature") &&
-           extend(cert, signer, NID_ext_key_usage, "serverAuth,clientAuth") &&
-           extend(cert, signer, NID_subject_alt_name, names);
+    return add_extension(cert, signer, NID_basic_constraints, "critical,CA:FALSE") &&
+           add_extension(cert, signer, NID_key_usage, "critical,digitalSignature") &&
+           add_extension(cert, signer, NID_ext_key_usage, "serverAuth,clientAuth") &&
+           add_extension(cert, signer, NID_subject_alt_name, names);
 }
 
 static bool describe(X509 *cert, X509 *signer, const struct x509_order *o)
@@ -152,12 +154,13 @@ static bool describe(X509 *cert, X509 *signer, const struct x509_order *o)
            ASN1_STRING_set(X509_get_serialNumber(cert), serial, sizeof(serial)) &&
            ASN1_TIME_set(X509_getm_notBefore(cert), o->from_s) &&
            ASN1_TIME_set(X509_getm_notAfter(cert), o->until_s) &&
-           take_public_key(cert, o->request) &&
+           set_key_from_request(cert, o->request) &&
            (o->kind == X509_KIND_SERVICE ? describe_service : describe_authority)(cert, signer,
                                                                                   o) &&
            X509_set_issuer_name(cert, X509_get_subject_name(signer)) &&
-           extend(cert, signer, NID_subject_key_identifier, "hash") &&
-           (signer == cert || extend(cert, signer, NID_authority_key_identifier, "keyid:always"));
+           add_extension(cert, signer, NID_subject_key_identifier, "hash") &&
+           (signer == cert ||
+            add_extension(cert, signer, NID_authority_key_identifier, "keyid:always"));
 }
 
 struct span x509_issue(const struct x509_order *order, struct arena *arena)
@@ -239,7 +242,8 @@ static bool add_revoked(X509_CRL *list, X509 *issuer, const char *digits)
     return good;
 }
 
-/* Its dates are the issuer's, so that no host with a slow clock takes a new list for invalid. */
+/* The CRL uses the issuer's validity dates, so that a host with a slow clock does not reject a new
+ * CRL as not yet valid. */
 struct span x509_revocations(struct span issuer, struct span key, const struct span *serials,
                              size_t n, int64_t number, struct arena *arena)
 {

@@ -1,7 +1,8 @@
-/* x509: keys (P-256), requests, certificates and revocation lists of the mesh, on OpenSSL.
+/* x509: the mesh's keys (P-256), signing requests, certificates and revocation lists, built on
+ * OpenSSL.
  *
- * Everything comes and goes as PEM, in the given arena. An empty result means that an input was not
- * what it should be. Times are seconds since 1970. (RFC 5280; SPIFFE's X509-SVID.) */
+ * Inputs and results are PEM, and results are allocated in the given arena. An empty result means
+ * that an input was invalid. Times are Unix seconds. See RFC 5280 and SPIFFE's X509-SVID. */
 #pragma once
 #include <stdbool.h>
 #include <stdint.h>
@@ -15,26 +16,27 @@ struct span x509_request(struct span key, struct arena *arena);
 
 struct x509_order {
     enum x509_kind kind;
-    struct span request;            /* only its public key counts */
-    const char *domain;             /* ROOT, ISSUER */
-    const char *region;             /* ISSUER: named in its subject; or NULL */
-    const char *uri, *dns;          /* SERVICE; dns may be NULL */
-    struct span signer, signer_key; /* a root has no signer, and its own key */
+    struct span request;            /* a CSR; only its public key is used */
+    const char *domain;             /* for ROOT and ISSUER */
+    const char *region;             /* for ISSUER: added to the subject; may be NULL */
+    const char *uri, *dns;          /* for SERVICE; dns may be NULL */
+    struct span signer, signer_key; /* for a root, signer is empty and signer_key is its own key */
     int64_t from_s, until_s;
 };
 struct span x509_issue(const struct x509_order *order, struct arena *arena);
 
 struct x509_facts {
-    struct span uri, serial; /* serial: hexadecimal, lower case */
+    struct span uri, serial; /* serial is lower-case hexadecimal */
     int64_t from_s, until_s;
 };
-/* Of the first certificate. signers: unless empty, one of these must have signed it. */
+/* Parses the first certificate of the chain. Unless `signers` is empty, one of them must have
+ * signed it. */
 bool x509_read(struct span chain, struct span signers, struct arena *arena, struct x509_facts *out);
 
-/* It lasts as long as the issuer. serials: X509_SERIAL_DIGITS each. */
+/* Creates a CRL that is valid as long as the issuer. Each serial has X509_SERIAL_DIGITS digits. */
 struct span x509_revocations(struct span issuer, struct span key, const struct span *serials,
                              size_t n, int64_t number, struct arena *arena);
 
-/* ECDSA with SHA-256, in DER. */
+/* Signs with ECDSA and SHA-256. The signature is in DER. */
 struct span x509_sign(struct span key, struct span data, struct arena *arena);
 bool x509_signed(struct span chain, struct span data, struct span signature);
