@@ -1,10 +1,10 @@
-/* A request of HTTP/1.1, and its answer. */
+/* Writes the HTTP/1.1 request of a health check and parses its response. */
 #include "link/probe/probe_int.h"
 #include "base/text.h"
 
-/* ---- asking ---- */
+/* ---- the request ---- */
 
-static size_t name_of(struct span header)
+static size_t name_length(struct span header)
 {
     const uint8_t *colon = header.len ? memchr(header.data, ':', header.len) : NULL;
     return colon ? (size_t)(colon - header.data) : 0;
@@ -28,7 +28,7 @@ const char *probe_words_fault(const struct probe_words *w)
         return "this is no method of HTTP";
     for (size_t i = 0; i < w->n_headers; i++) {
         struct span h = w->headers[i];
-        if (!is_token(span_of(h.data, name_of(h))))
+        if (!is_token(span_of(h.data, name_length(h))))
             return "a header needs a name of letters, digits and dashes";
         for (size_t k = 0; k < h.len; k++)
             if ((h.data[k] < ' ' && h.data[k] != '\t') || h.data[k] == 127)
@@ -40,7 +40,7 @@ const char *probe_words_fault(const struct probe_words *w)
 static bool same_name(struct span header, const char *name)
 {
     size_t len = strlen(name);
-    if (name_of(header) != len)
+    if (name_length(header) != len)
         return false;
     for (size_t i = 0; i < len; i++)
         if ((header.data[i] | 0x20) != (name[i] | 0x20))
@@ -48,7 +48,7 @@ static bool same_name(struct span header, const char *name)
     return true;
 }
 
-static bool has(const struct probe_words *w, const char *name)
+static bool has_header(const struct probe_words *w, const char *name)
 {
     for (size_t i = 0; i < w->n_headers; i++)
         if (same_name(w->headers[i], name))
@@ -56,21 +56,22 @@ static bool has(const struct probe_words *w, const char *name)
     return false;
 }
 
-/* The other side closes the connection after it, and the length is our own word. */
+/* The request always has "Connection: close" and our own Content-Length, whatever the check
+ * sets. */
 void probe_request(const struct probe_target *t, const struct probe_words *w, struct buf *out)
 {
     buf_span(out, w->method.len ? w->method : SPAN("GET"));
     buf_text(out, span_starts(t->path, SPAN("?")) ? " /" : " "); /* as in http://host?query */
     buf_span(out, t->path);
     buf_text(out, " HTTP/1.1\r\n");
-    if (!has(w, "host")) {
+    if (!has_header(w, "host")) {
         buf_text(out, "Host: ");
         buf_span(out, t->authority);
         buf_text(out, "\r\n");
     }
-    if (!has(w, "user-agent"))
+    if (!has_header(w, "user-agent"))
         buf_text(out, "User-Agent: Consul Health Check\r\n");
-    if (!has(w, "accept"))
+    if (!has_header(w, "accept"))
         buf_text(out, "Accept: text/plain, text/*, */*\r\n");
     for (size_t i = 0; i < w->n_headers; i++) {
         if (same_name(w->headers[i], "connection") || same_name(w->headers[i], "content-length") ||
@@ -85,9 +86,9 @@ void probe_request(const struct probe_target *t, const struct probe_words *w, st
     buf_span(out, w->body);
 }
 
-/* ---- the answer ---- */
+/* ---- the response ---- */
 
-static struct span take_line(struct span *s)
+static struct span read_line(struct span *s)
 {
     const uint8_t *end = s->len ? memchr(s->data, '\n', s->len) : NULL;
     size_t at = end ? (size_t)(end - s->data) : s->len;
@@ -98,7 +99,7 @@ static struct span take_line(struct span *s)
 
 static struct span value_of(struct span header)
 {
-    struct span v = span_from(header, name_of(header) + 1);
+    struct span v = span_from(header, name_length(header) + 1);
     while (v.len && (v.data[0] == ' ' || v.data[0] == '\t'))
         v = span_from(v, 1);
     while (v.len && v.data[v.len - 1] == ' ')
@@ -107,12 +108,12 @@ static struct span value_of(struct span header)
 }
 
 struct head {
-    struct span status, location, body; /* status empty: it is no answer of HTTP */
-    int64_t length;                     /* -1: it does not tell */
-    bool chunked, whole;                /* whole: the head itself has come */
+    struct span status, location, body; /* status is empty if the response is not HTTP */
+    int64_t length;                     /* Content-Length, or -1 if absent */
+    bool chunked, whole;                /* whole: all headers have arrived */
 };
 
-static int64_t number(struct span v)
+static int64_t parse_length(struct span v)
 {
     int64_t n = 0;
     for (size_t i = 0; i < v.len && n < PROBE_ANSWER_MAX; i++) {
@@ -126,19 +127,19 @@ static int64_t number(struct span v)
 static struct head read_head(struct span answer)
 {
     struct head h = { .length = -1 };
-    struct span first = take_line(&answer), line;
+    struct span first = read_line(&answer), line;
     if (!span_starts(first, SPAN("HTTP/1.")) || first.len < 12 || first.data[8] != ' ')
         return h;
     h.status = span_from(first, 9);
     for (;;) {
         bool last = !answer.len;
-        line = take_line(&answer);
+        line = read_line(&answer);
         if (!line.len) {
             h.whole = !last;
             break;
         }
         if (same_name(line, "content-length"))
-            h.length = number(value_of(line));
+            h.length = parse_length(value_of(line));
         else if (same_name(line, "location"))
             h.location = value_of(line);
         else if (same_name(line, "transfer-encoding"))
@@ -175,11 +176,11 @@ bool probe_answer_whole(struct span answer, bool head)
     return h.length >= 0 && h.body.len >= (size_t)h.length;
 }
 
-/* As much as has come of a body in chunks (RFC 9112 7.1). */
+/* Decodes as much of a chunked body as has arrived (RFC 9112 7.1). */
 static void unchunk(struct span body, struct buf *out)
 {
     while (body.len) {
-        struct span line = take_line(&body);
+        struct span line = read_line(&body);
         size_t size = 0;
         for (size_t i = 0; i < line.len && size < PROBE_ANSWER_MAX; i++) {
             int digit = hex_digit(line.data[i]);
@@ -192,7 +193,7 @@ static void unchunk(struct span body, struct buf *out)
         size = size < body.len ? size : body.len;
         buf_put(out, body.data, size);
         body = span_from(body, size);
-        (void)take_line(&body);
+        (void)read_line(&body);
     }
 }
 

@@ -1,3 +1,4 @@
+/* Runs the protocol exchange of one health check and evaluates the result; see probe.h. */
 #include "link/probe/probe_int.h"
 #include "base/check.h"
 
@@ -6,8 +7,8 @@ struct probe_talk {
     const struct probe_target *target;
     const struct probe_words *words;
     struct buf in;
-    struct probe_rpc *rpc; /* GRPC; else NULL */
-    size_t looked;         /* H2PING: bytes of in */
+    struct probe_rpc *rpc; /* NULL unless this is a gRPC check */
+    size_t looked;         /* H2PING: bytes of `in` already parsed */
     bool judged, passes;
 };
 
@@ -17,21 +18,21 @@ enum { FRAME_HEAD = 9, FRAME_PING = 6, FRAME_GOAWAY = 7, FRAME_ACK = 1 };
 
 static void write_ping(struct buf *out)
 {
-    static const uint8_t frames[] = { 0,   0,   0,   4,   0,   0,   0,   0,  0, /* no SETTINGS */
+    static const uint8_t frames[] = { 0,   0,   0,   4,   0,   0,   0,   0,  0, /* empty SETTINGS */
                                       0,   0,   8,   6,   0,   0,   0,   0,  0, /* PING */
                                       'c', 'o', 'n', 'f', 'm', 'a', 'n', '?' };
     buf_text(out, "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n");
     buf_put(out, frames, sizeof(frames));
 }
 
-/* Until the answer to it; whatever else is said does not matter. */
+/* Reads frames until the PING is acknowledged or a GOAWAY arrives. Other frames are ignored. */
 static void read_ping(struct probe_talk *t)
 {
     while (!t->judged && t->in.len - t->looked >= FRAME_HEAD) {
         const uint8_t *head = t->in.data + t->looked;
         size_t len = (size_t)head[0] << 16 | (size_t)head[1] << 8 | head[2];
         if (t->looked == 0 && head[3] != 4)
-            t->judged = true; /* a server begins with its SETTINGS */
+            t->judged = true; /* a server must begin with SETTINGS */
         if (t->in.len - t->looked < FRAME_HEAD + len)
             return;
         t->passes = !t->judged && head[3] == FRAME_PING && head[4] & FRAME_ACK;
@@ -40,7 +41,7 @@ static void read_ping(struct probe_talk *t)
     }
 }
 
-/* ---- the talk ---- */
+/* ---- the exchange ---- */
 
 struct probe_talk *probe_talk_open(struct alloc *alloc, const struct probe_target *target,
                                    const struct probe_words *words, struct buf *out)
@@ -90,10 +91,10 @@ bool probe_talk_hear(struct probe_talk *t, struct span in, bool ended, struct bu
     return t->judged;
 }
 
-/* ---- the verdict ---- */
+/* ---- the result ---- */
 
-/* "/health" or "http://the same server/health" as a path; else empty. */
-static struct span same_server(const struct probe_talk *t, struct span location)
+/* Returns the path of a redirect to the same server ("/health" or a full URL), or an empty span. */
+static struct span redirect_path(const struct probe_talk *t, struct span location)
 {
     struct probe_target to;
     bool asks = !t->words->method.len || span_is(t->words->method, "GET") ||
@@ -111,7 +112,7 @@ static struct span same_server(const struct probe_talk *t, struct span location)
     return same ? to.path : SPAN_NONE;
 }
 
-static enum probe_verdict judge_http(struct probe_talk *t, struct buf *says, struct span *moved)
+static enum probe_verdict evaluate_http(struct probe_talk *t, struct buf *says, struct span *moved)
 {
     struct span status, location;
     struct buf body;
@@ -124,7 +125,7 @@ static enum probe_verdict judge_http(struct probe_talk *t, struct buf *says, str
     } else {
         buf_text(says, "the answer is not HTTP");
     }
-    *moved = same_server(t, location);
+    *moved = redirect_path(t, location);
     buf_close(&body);
     return v;
 }
@@ -134,7 +135,7 @@ enum probe_verdict probe_talk_verdict(struct probe_talk *t, struct buf *says, st
     CHECK(t->judged);
     *moved = SPAN_NONE;
     if (t->target->kind == PROBE_HTTP)
-        return judge_http(t, says, moved);
+        return evaluate_http(t, says, moved);
     if (t->rpc)
         return probe_rpc_verdict(t->rpc, says);
     buf_text(says, t->passes ? "Success" : "the answer is not HTTP/2");

@@ -1,9 +1,10 @@
-/* probe: what a member asks of an instance to see whether it is well, and what the answer says.
+/* probe: the requests that a member sends to check an instance's health, and how it evaluates the
+ * responses.
  *
- * HTTP: 2xx passes, 429 warns, the rest is critical. gRPC: grpc.health.v1.Health/Check says
- * SERVING. H2PING: a PING of HTTP/2 is answered. UDP: a datagram is answered. TCP: a connection is
- * all. All but UDP also over TLS, which is the caller's. So have Consul's checks it
- * (agent/checks/check.go). Pure. */
+ * HTTP: 2xx passes, 429 warns, anything else is critical. gRPC: grpc.health.v1.Health/Check must
+ * return SERVING. H2PING: an HTTP/2 PING must be acknowledged. UDP: a datagram must be answered.
+ * TCP: connecting is enough. All but UDP also work over TLS, which the caller provides. This
+ * matches Consul's checks (agent/checks/check.go). Pure. */
 #pragma once
 #include <stdbool.h>
 #include <stddef.h>
@@ -14,7 +15,7 @@
 
 enum {
     PROBE_TARGET_MAX = 2048,  /* bytes */
-    PROBE_ANSWER_MAX = 16384, /* that are looked at */
+    PROBE_ANSWER_MAX = 16384, /* response bytes that are examined */
     PROBE_HEADERS_MAX = 32,
 };
 
@@ -24,11 +25,11 @@ enum probe_kind {
     PROBE_UDP,
     PROBE_GRPC,
     PROBE_H2PING,
-    PROBE_SCRIPT, /* these two are no talk with anybody */
+    PROBE_SCRIPT, /* SCRIPT and ALIAS do not use the network */
     PROBE_ALIAS,
     PROBE_KINDS
 };
-const char *probe_kind_text(enum probe_kind k); /* "http" */
+const char *probe_kind_text(enum probe_kind k); /* for example "http" */
 bool probe_kind_read(struct span text, enum probe_kind *out);
 
 enum probe_verdict { PROBE_PASSES, PROBE_WARNS, PROBE_FAILS };
@@ -36,36 +37,36 @@ enum probe_verdict { PROBE_PASSES, PROBE_WARNS, PROBE_FAILS };
 struct probe_target {
     enum probe_kind kind;
     bool tls;
-    struct span host;      /* without brackets */
-    struct span authority; /* with them, and the port as it was told */
-    struct span path;      /* HTTP; of GRPC: the service, maybe "" */
+    struct span host;      /* without the brackets of an IPv6 address */
+    struct span authority; /* host and port as written, with any brackets */
+    struct span path;      /* HTTP: the path; GRPC: the service name, which may be empty */
     uint16_t port;
 };
 
-/* HTTP: "http://host[:port][/path]" or https; GRPC: "host:port[/service]"; else "host:port".
- * SCRIPT: the name of a file; ALIAS: an ID; both stand in path. tls: of kinds whose text does not
- * tell. False: it is none of that. */
+/* Parses a check's target; returns false if it is malformed. HTTP: "http://host[:port][/path]" or
+ * https. GRPC: "host:port[/service]". SCRIPT: a file name, and ALIAS: an ID; both are stored in
+ * `path`. Others: "host:port". `tls` applies to the kinds whose target has no scheme. */
 bool probe_target_read(enum probe_kind kind, struct span text, bool tls, struct probe_target *out);
 
 struct probe_words {
-    struct span method;         /* HTTP; "": GET */
+    struct span method;         /* HTTP; empty means GET */
     struct span body;           /* HTTP, UDP */
     const struct span *headers; /* HTTP: "Name: value" */
     size_t n_headers;
 };
-/* What cannot be sent so, as a sentence; NULL: it can. */
+/* Returns an error message if the request cannot be sent, or NULL if it is valid. */
 const char *probe_words_fault(const struct probe_words *w);
 
-/* ---- a talk: bytes in, bytes out ---- */
+/* ---- one check's exchange: bytes in, bytes out ---- */
 
 struct probe_talk;
 
-/* Over a connection that stands. Target and words have to live as long. */
+/* Starts a check on an established connection. `target` and `words` must outlive the check. */
 struct probe_talk *probe_talk_open(struct alloc *alloc, const struct probe_target *target,
                                    const struct probe_words *words, struct buf *out);
 void probe_talk_close(struct probe_talk *t);
-/* True: there is a verdict. ended: nothing more will come. */
+/* Feeds received bytes; `ended` means end of input. Returns true once the result is known. */
 bool probe_talk_hear(struct probe_talk *t, struct span in, bool ended, struct buf *out);
-/* Appends what was found to says. *moved: HTTP: the same server wants to be asked for this path
- * instead; else empty. Valid until the talk is closed. */
+/* Returns the result, and appends the check's output to `says`. For an HTTP redirect to the same
+ * server, *moved is the new path, valid until the check is closed; otherwise it is empty. */
 enum probe_verdict probe_talk_verdict(struct probe_talk *t, struct buf *says, struct span *moved);

@@ -1,10 +1,11 @@
-/* Any bytes as a target, and as an answer to each kind of question, in two pieces. */
+/* Fuzzes the target parser, and the response parser of each kind of check with input in two
+ * pieces. */
 #include "base/check.h"
 #include "link/probe/probe.h"
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
 
-static void ask(struct alloc *heap, enum probe_kind kind, struct span in, size_t cut)
+static void run_check(struct alloc *heap, enum probe_kind kind, struct span in, size_t cut)
 {
     const struct probe_target target = { .kind = kind, .authority = SPAN("a"), .path = SPAN("/") };
     const struct probe_words words = { .n_headers = 0 };
@@ -33,7 +34,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
         if (probe_target_read((enum probe_kind)kind, in, false, &t) && kind < PROBE_SCRIPT)
             CHECK(t.port && t.host.len && t.host.len <= size);
         if (kind < PROBE_SCRIPT)
-            ask(&heap, (enum probe_kind)kind, in, size ? data[0] % size : 0);
+            run_check(&heap, (enum probe_kind)kind, in, size ? data[0] % size : 0);
     }
     CHECK(heap.used == 0);
     return 0;

@@ -1,15 +1,15 @@
-/* probe_int: what the files of this folder share. */
+/* probe_int: declarations shared by the files of this folder. */
 #pragma once
 #include "link/probe/probe.h"
 
-/* ---- answer.c: HTTP/1 ---- */
+/* ---- http.c: HTTP/1 ---- */
 
 void probe_request(const struct probe_target *t, const struct probe_words *w, struct buf *out);
-/* Whether all of it has come, as far as its head tells. head: of HEAD. */
+/* True if the response is complete according to its headers. `head` is set for a HEAD request. */
 bool probe_answer_whole(struct span answer, bool head);
-/* What came, whole or as far as it is looked at. Appends the body to output. The status is a span
- * of the answer: "200 OK"; empty: it is no answer of HTTP, and that fails. location: of a
- * redirection. */
+/* Evaluates a complete or truncated response, and appends its body to `output`. *status points into
+ * the response ("200 OK"); it is empty if the response is not HTTP, which fails the check.
+ * *location is set for a redirect. */
 enum probe_verdict probe_answer(struct span answer, struct span *status, struct span *location,
                                 struct buf *output);
 

@@ -1,3 +1,4 @@
+/* Tests the targets, requests and response handling of health checks. */
 #include "base/test.h"
 #include "link/probe/probe_int.h"
 
@@ -43,8 +44,8 @@ TEST(probe_targets)
         EXPECT(!probe_target_read(bad[i].kind, span_text(bad[i].text), false, &t));
 }
 
-/* What comes back, in one piece and byte by byte. */
-struct talk {
+/* The state of one check, whose response is fed either in one piece or byte by byte. */
+struct fixture {
     struct alloc heap;
     struct buf out, says;
     struct span moved;
@@ -54,8 +55,8 @@ struct talk {
     bool judged;
 };
 
-static bool judges(struct talk *w, enum probe_kind kind, const char *target, struct span answer,
-                   bool ended, size_t step)
+static bool run_check(struct fixture *w, enum probe_kind kind, const char *target,
+                      struct span answer, bool ended, size_t step)
 {
     alloc_heap(&w->heap);
     buf_open(&w->out, &w->heap);
@@ -76,7 +77,7 @@ static bool judges(struct talk *w, enum probe_kind kind, const char *target, str
     return true;
 }
 
-static bool end(struct talk *w)
+static bool fixture_close(struct fixture *w)
 {
     buf_close(&w->out);
     buf_close(&w->says);
@@ -93,10 +94,10 @@ TEST(probe_http_keeps_a_query_without_a_path)
         { "http://a#z?x=1", "GET / HTTP/1.1\r\nHost: a\r\n" },
     };
     for (size_t i = 0; i < sizeof(table) / sizeof(table[0]); i++) {
-        struct talk w = { .judged = false };
-        EXPECT(judges(&w, PROBE_HTTP, table[i].target, SPAN_NONE, false, 1));
+        struct fixture w = { .judged = false };
+        EXPECT(run_check(&w, PROBE_HTTP, table[i].target, SPAN_NONE, false, 1));
         EXPECT(span_starts(buf_all(&w.out), span_text(table[i].line)));
-        EXPECT(end(&w));
+        EXPECT(fixture_close(&w));
     }
 }
 
@@ -130,28 +131,28 @@ TEST(probe_http_answers)
     };
     for (size_t i = 0; i < sizeof(table) / sizeof(table[0]); i++)
         for (size_t step = 1; step < 200; step += 198) {
-            struct talk w = { .judged = false };
-            EXPECT(judges(&w, PROBE_HTTP, "http://a/", span_text(table[i].answer), table[i].ended,
-                          step));
+            struct fixture w = { .judged = false };
+            EXPECT(run_check(&w, PROBE_HTTP, "http://a/", span_text(table[i].answer),
+                             table[i].ended, step));
             EXPECT(w.judged && w.verdict == table[i].verdict && !w.moved.len);
             EXPECT(span_is(buf_all(&w.says), table[i].says));
-            EXPECT(end(&w));
+            EXPECT(fixture_close(&w));
         }
 }
 
 TEST(probe_http_requests)
 {
     const struct span headers[] = { SPAN("X-A: 1"), SPAN("host: b"), SPAN("Content-Length: 7") };
-    struct talk w = {
+    struct fixture w = {
         .words = { .method = SPAN("POST"), .body = SPAN("{}"), .headers = headers, .n_headers = 3 }
     };
     EXPECT(!probe_words_fault(&w.words));
-    EXPECT(judges(&w, PROBE_HTTP, "http://a/x", SPAN_NONE, false, 1));
+    EXPECT(run_check(&w, PROBE_HTTP, "http://a/x", SPAN_NONE, false, 1));
     EXPECT(span_is(buf_all(&w.out),
                    "POST /x HTTP/1.1\r\nUser-Agent: Consul Health Check\r\n"
                    "Accept: text/plain, text/*, */*\r\nX-A: 1\r\nhost: b\r\nContent-Length: 2\r\n"
                    "Connection: close\r\n\r\n{}"));
-    EXPECT(end(&w));
+    EXPECT(fixture_close(&w));
     static const char *const bad[] = { "a", ": b", "a b: c", "a: b\r\nc: d", "a: \x01" };
     for (size_t i = 0; i < sizeof(bad) / sizeof(bad[0]); i++) {
         struct span one = span_text(bad[i]);
@@ -160,7 +161,7 @@ TEST(probe_http_requests)
     EXPECT(probe_words_fault(&(struct probe_words){ .method = SPAN("GET /") }));
 }
 
-/* A redirection is followed on the same server alone. */
+/* A redirect is followed only to the same server. */
 TEST(probe_redirections)
 {
     static const struct {
@@ -173,7 +174,7 @@ TEST(probe_redirections)
                   { "http://b/x", "" },
                   { "http://a.b.example/", "" } };
     for (size_t i = 0; i < sizeof(table) / sizeof(table[0]); i++) {
-        struct talk w = { .judged = false };
+        struct fixture w = { .judged = false };
         char answer[200];
         snprintf(answer, sizeof(answer), "HTTP/1.1 307 T\r\nLocation: %s\r\n\r\n",
                  table[i].location);
@@ -186,7 +187,7 @@ TEST(probe_redirections)
         EXPECT(probe_talk_verdict(t, &w.says, &w.moved) == PROBE_FAILS);
         EXPECT(span_is(w.moved, table[i].moved));
         probe_talk_close(t);
-        EXPECT(end(&w));
+        EXPECT(fixture_close(&w));
     }
 }
 
@@ -197,12 +198,12 @@ TEST(probe_pings)
                          gone[] = { 0, 0, 0, 4, 0, 0, 0, 0, 0, 0, 0, 8, 7,
                                     0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0 };
     for (size_t step = 1; step < 40; step += 38) {
-        struct talk w = { .judged = false };
-        EXPECT(judges(&w, PROBE_H2PING, "a:80", span_of(good, sizeof(good)), false, step));
-        EXPECT(w.judged && w.verdict == PROBE_PASSES && end(&w));
-        EXPECT(judges(&w, PROBE_H2PING, "a:80", span_of(gone, sizeof(gone)), false, step));
-        EXPECT(w.judged && w.verdict == PROBE_FAILS && end(&w));
-        EXPECT(judges(&w, PROBE_H2PING, "a:80", SPAN("HTTP/1.1 400 Bad\r\n\r\n"), false, step));
-        EXPECT(w.judged && w.verdict == PROBE_FAILS && end(&w));
+        struct fixture w = { .judged = false };
+        EXPECT(run_check(&w, PROBE_H2PING, "a:80", span_of(good, sizeof(good)), false, step));
+        EXPECT(w.judged && w.verdict == PROBE_PASSES && fixture_close(&w));
+        EXPECT(run_check(&w, PROBE_H2PING, "a:80", span_of(gone, sizeof(gone)), false, step));
+        EXPECT(w.judged && w.verdict == PROBE_FAILS && fixture_close(&w));
+        EXPECT(run_check(&w, PROBE_H2PING, "a:80", SPAN("HTTP/1.1 400 Bad\r\n\r\n"), false, step));
+        EXPECT(w.judged && w.verdict == PROBE_FAILS && fixture_close(&w));
     }
 }

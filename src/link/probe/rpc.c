@@ -1,5 +1,5 @@
-/* grpc.health.v1.Health/Check: a request has the service's name as its field 1, the answer a status
- * as its field 1, of which 1 is SERVING. */
+/* Calls grpc.health.v1.Health/Check. Field 1 of the request is the service name. Field 1 of the
+ * response is the status, where 1 means SERVING. */
 #include "link/probe/probe_int.h"
 #include "wire/grpc/grpc.h"
 
@@ -9,13 +9,13 @@ struct probe_rpc {
     struct alloc *alloc;
     struct h2 *h2;
     struct grpc_reader reader;
-    struct buf text; /* why it went wrong */
-    int http, code;  /* -1: not told yet */
-    int serving;     /* as the answer says; -1: none has come */
+    struct buf text; /* the gRPC error message */
+    int http, code;  /* HTTP and gRPC status; -1 until received */
+    int serving;     /* the serving status in the response; -1 until received */
     bool over;
 };
 
-static void take_status(struct probe_rpc *r, const struct http_header *headers, size_t n)
+static void read_grpc_status(struct probe_rpc *r, const struct http_header *headers, size_t n)
 {
     int code = grpc_status(headers, n, &r->text);
     r->code = code >= 0 ? code : r->code;
@@ -27,10 +27,10 @@ static void on_response(void *context, struct h2_stream *s, int status,
     struct probe_rpc *r = context;
     (void)s;
     r->http = status;
-    take_status(r, headers, n);
+    read_grpc_status(r, headers, n);
 }
 
-static void read_answer(struct probe_rpc *r, struct span message)
+static void read_response(struct probe_rpc *r, struct span message)
 {
     uint64_t key, value = 0;
     r->serving = 0;
@@ -47,14 +47,14 @@ static void on_data(void *context, struct h2_stream *s, struct span data)
     if (grpc_reader_next(&r->reader, &data, RPC_MESSAGE_MAX, &message, &got) != ERR_OK)
         r->over = true;
     else if (got)
-        read_answer(r, message);
+        read_response(r, message);
 }
 
 static void on_trailers(void *context, struct h2_stream *s, const struct http_header *headers,
                         size_t n)
 {
     (void)s;
-    take_status(context, headers, n);
+    read_grpc_status(context, headers, n);
 }
 
 static void on_end(void *context, struct h2_stream *s)

@@ -1,4 +1,4 @@
-/* Where a check goes, as clients write it. */
+/* Parses the target of a health check, as clients specify it. */
 #include "base/check.h"
 #include "link/probe/probe.h"
 
@@ -33,7 +33,7 @@ static bool port_read(struct span text, uint16_t *out)
     return port > 0 && port <= UINT16_MAX;
 }
 
-/* Nothing may end a line of the request, or the request line. */
+/* Rejects spaces and control characters, which could break the request line or inject headers. */
 static bool is_plain(struct span s)
 {
     for (size_t i = 0; i < s.len; i++)
@@ -58,14 +58,14 @@ static bool authority_read(struct span text, bool port_needed, struct probe_targ
            !memchr(text.data, '/', text.len);
 }
 
-/* A file of the folder itself: no way leads out of it, and none that is hidden is meant. */
+/* True for a plain file name: it cannot leave the script directory or name a hidden file. */
 static bool is_file(struct span name)
 {
     return name.len > 0 && name.len < 256 && name.data[0] != '.' &&
            !memchr(name.data, '/', name.len);
 }
 
-static size_t until(struct span s, const char *any)
+static size_t length_until(struct span s, const char *any)
 {
     size_t n = 0;
     while (n < s.len && !strchr(any, s.data[n]))
@@ -83,7 +83,7 @@ bool probe_target_read(enum probe_kind kind, struct span text, bool tls, struct 
     if (kind == PROBE_SCRIPT)
         return is_file(text);
     if (kind != PROBE_HTTP) {
-        size_t end = kind == PROBE_GRPC ? until(text, "/") : text.len;
+        size_t end = kind == PROBE_GRPC ? length_until(text, "/") : text.len;
         out->path = end < text.len ? span_from(text, end + 1) : SPAN_NONE;
         return authority_read(span_of(text.data, end), true, out);
     }
@@ -91,7 +91,7 @@ bool probe_target_read(enum probe_kind kind, struct span text, bool tls, struct 
     if (!out->tls && !span_starts(text, SPAN("http://")))
         return false;
     struct span rest = span_from(text, out->tls ? 8 : 7);
-    size_t end = until(rest, "/?#"), fragment = until(rest, "#");
+    size_t end = length_until(rest, "/?#"), fragment = length_until(rest, "#");
     out->port = out->tls ? 443 : 80;
     out->path = end < fragment ? span_of(rest.data + end, fragment - end) : SPAN("/");
     return end > 0 && authority_read(span_of(rest.data, end), false, out);
