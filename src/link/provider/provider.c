@@ -1,8 +1,9 @@
+/* Validates paths and parses responses of an external Vault or OpenBao; see provider.h. */
 #include "link/provider/provider.h"
 #include "wire/jdoc/jdoc.h"
 
-/* Rights are given by prefix, so a path must not leave its prefix. auth/token/lookup-self would
- * answer with our own token, also behind the name of a namespace. */
+/* Permissions are granted by prefix, so a path must not escape its prefix. auth/token/lookup-self
+ * would return our own token, even when preceded by a namespace. */
 const char *provider_path_fault(struct span path)
 {
     for (size_t from = 0, i = 0; i <= path.len; i++) {

@@ -1,4 +1,4 @@
-/* provider: the paths and answers of an outside Vault or OpenBao that references read. Pure. */
+/* provider: paths and responses of an external Vault or OpenBao that references read from. Pure. */
 #pragma once
 #include "base/arena.h"
 #include "base/buf.h"
@@ -9,14 +9,15 @@ enum {
     PROVIDER_LEASE_MAX_S = 1 << 30,
 };
 
-/* NULL, or why the path must not be read. */
+/* Returns why the path must not be read, or NULL if it is allowed. */
 const char *provider_path_fault(struct span path);
 
 struct provider_answer {
-    struct span data;     /* a JSON object; of KV version 2, without its metadata; or empty */
-    struct span lease_id; /* empty: it has none */
-    int64_t lease_s;      /* of the secret, or of a renewed token */
+    struct span data;     /* a JSON object (for KV version 2, without metadata), or empty */
+    struct span lease_id; /* empty if there is no lease */
+    int64_t lease_s;      /* lease duration of the secret or the renewed token */
     bool renewable;
 };
-/* The body of a read or a renewal; false: it is none. The arena must wipe its memory. */
+/* Parses the response to a read or renewal; returns false if it is malformed. The arena must wipe
+ * its memory. */
 bool provider_read(struct span body, struct arena *arena, struct provider_answer *out);

@@ -1,4 +1,5 @@
-/* Any bytes as a path and as Vault's answer: no crash, no leak, and a lease within its bounds. */
+/* Fuzzes path validation and the Vault response parser: no crash, no leak, and leases within
+ * limits. */
 #include "base/check.h"
 #include "link/provider/provider.h"
 
