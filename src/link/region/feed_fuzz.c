@@ -1,5 +1,5 @@
-/* Any bytes as a frame between regions: no crash, and one that is taken is written again as it was;
- * the records of a batch are taken out of it, and packed and unpacked come back. */
+/* Fuzzes the frames that regions exchange. An accepted frame must encode to the same bytes again,
+ * and the records of a batch must survive packing and unpacking. */
 #include "base/check.h"
 #include "link/region/region.h"
 
@@ -7,7 +7,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
 
 enum { UNPACKED_MAX = 1 << 20 };
 
-static void take_records(struct alloc *heap, const struct feed_batch *b)
+static void check_batch(struct alloc *heap, const struct feed_batch *b)
 {
     struct buf room, packed, again;
     struct span records, rest, record, back;
@@ -39,7 +39,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
         feed_encode(&f, &out);
         CHECK(span_equal(buf_all(&out), span_of(data, size)));
         if (f.type == FEED_BATCH)
-            take_records(&heap, &f.batch);
+            check_batch(&heap, &f.batch);
     }
     buf_close(&out);
     CHECK(heap.used == 0);

@@ -1,4 +1,5 @@
-/* The records of a BATCH: one behind the other, packed by zstd at its fastest level. */
+/* Encodes the records of a BATCH frame: concatenated, and compressed with zstd at its fastest
+ * level. */
 #include <zstd.h>
 #include "base/check.h"
 #include "link/region/region.h"
@@ -24,7 +25,7 @@ void feed_pack(struct span records, struct feed_batch *b, struct buf *room)
     buf_reset(room);
     size_t got =
         ZSTD_compress(buf_room(room, records.len), records.len, records.data, records.len, LEVEL);
-    if (ZSTD_isError(got) || got >= records.len) /* it did not fit: nothing is won */
+    if (ZSTD_isError(got) || got >= records.len) /* compression did not make them smaller */
         return;
     room->len = got;
     b->size = records.len;

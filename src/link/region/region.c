@@ -1,3 +1,5 @@
+/* Encodes and decodes the frames that regions exchange. The codecs are generated from
+ * region.def. */
 #include "link/region/region.h"
 #include "base/check.h"
 #include "base/take.h"

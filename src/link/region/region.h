@@ -1,7 +1,8 @@
-/* region: what members of two regions say to each other: docs/formats/region-link.md. Pure.
+/* region: the protocol between members of two regions (docs/formats/region-link.md). Pure.
  *
- * The frames go inside those of link/peer, one in each REGION; so length and checksum are theirs.
- * Who calls subscribes, and gets records; both hear each other's heartbeats. */
+ * Each frame travels inside one REGION frame of link/peer, which supplies the length and checksum.
+ * The member that opens a connection subscribes and receives records; both sides send
+ * heartbeats. */
 #pragma once
 #include <stdbool.h>
 #include <stdint.h>
@@ -10,17 +11,17 @@
 #include "base/span.h"
 
 enum {
-    FEED_VERSION = 1, /* the newest that this build speaks, and the oldest */
+    FEED_VERSION = 1, /* the newest version that this build speaks; the oldest follows */
     FEED_VERSION_MIN = 1,
     FEED_NAME_MAX = 63,
     FEED_TEXT_MAX = 512,
-    FEED_VECTOR_MAX = 128 << 10, /* region_vector_encode */
-    FEED_WORD_MAX = 4 << 20,     /* regions_word */
+    FEED_VECTOR_MAX = 128 << 10, /* output of region_vector_encode */
+    FEED_WORD_MAX = 4 << 20,     /* output of regions_word */
     FEED_KEY_MAX = 16,
     FEED_USER_MAX = 1024,
     FEED_PATH_MAX = 256 << 10,
     FEED_BODY_MAX = 72 << 20,
-    FEED_RECORDS_MAX = 72 << 20, /* of one BATCH: a record is about as large as its command */
+    FEED_RECORDS_MAX = 72 << 20, /* per BATCH; a record is about as large as its command */
 };
 
 enum feed_type {
@@ -32,7 +33,7 @@ enum feed_type {
     FEED_TYPES
 };
 
-/* On the wire a byte: a region of a later version may know more. */
+/* Sent as a byte. A region with a later release may send reasons that are unknown here. */
 enum feed_refusal {
 #define REFUSAL(number, NAME, name, text) FEED_REFUSED_##NAME = number,
 #define FRAME(number, NAME, name, text, fields)
@@ -42,7 +43,7 @@ enum feed_refusal {
     FEED_REFUSALS
 };
 
-/* What a region says of itself in a HEARTBEAT. Append, never renumber. */
+/* The state that a region reports in a HEARTBEAT. Append, never renumber. */
 enum feed_state { FEED_UP, FEED_JOINING, FEED_RECOVERING, FEED_DRAINED, FEED_OUT, FEED_STATES };
 enum feed_fault {
     FEED_NO_FAULT,
@@ -85,29 +86,30 @@ struct feed_frame {
     };
 };
 
-/* A bug: bytes over their bound. */
+/* Encodes a frame. The caller must ensure that no field exceeds its limit. */
 void feed_encode(const struct feed_frame *f, struct buf *out);
-/* Spans point into bytes. ERR_FORMAT: a frame that this build does not know; ERR_CORRUPT: anything
- * else that is not exactly what feed_encode makes. */
+/* Spans point into `bytes`. Returns ERR_FORMAT for a frame type that this build does not know, and
+ * ERR_CORRUPT for any other input that feed_encode would not produce. */
 enum err feed_decode(struct span bytes, struct feed_frame *out) MUST_CHECK;
 
 const char *feed_type_name(enum feed_type type);
-const char *feed_refusal_text(unsigned reason); /* also for one that is not known */
+const char *feed_refusal_text(unsigned reason); /* also accepts unknown reasons */
 
 /* ---- headers of REQUEST and ANSWER ---- */
 
 void feed_header_put(struct span name, struct span value, struct buf *headers);
-/* Takes the next one from the front. False: there is none, or what is left is damaged. */
+/* Consumes the next header. Returns false at the end, or if the rest is corrupt. */
 bool feed_header_take(struct span *headers, struct span *name, struct span *value);
 
 /* ---- the records of a BATCH ---- */
 
-/* Each goes behind its length. */
+/* Appends a record, preceded by its length. */
 void feed_record_put(struct span record, struct buf *records);
-/* Takes the next one from the front. False: there is none, or what is left is damaged. */
+/* Consumes the next record. Returns false at the end, or if the rest is corrupt. */
 bool feed_record_take(struct span *records, struct span *out);
 
-/* Fills in size and records of a batch, packed if that makes them smaller; room keeps the bytes. */
+/* Sets b->size and b->records. If compression makes the records smaller, they are compressed into
+ * the buffer `room`. */
 void feed_pack(struct span records, struct feed_batch *b, struct buf *room);
-/* The records of a batch as they were; in room if they were packed. ERR_CORRUPT. */
+/* Returns a batch's records, decompressed into the buffer `room` if needed; or ERR_CORRUPT. */
 enum err feed_unpack(const struct feed_batch *b, struct buf *room, struct span *records) MUST_CHECK;

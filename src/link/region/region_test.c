@@ -1,3 +1,4 @@
+/* Tests the encoding of the frames that regions exchange, and the compression of batches. */
 #include "link/region/region.h"
 #include "base/check.h"
 #include "base/prng.h"
@@ -31,7 +32,7 @@ static bool bench_close(struct bench *b)
     return b->heap.used == 0;
 }
 
-/* ---- any frame ---- */
+/* ---- random frames of every type ---- */
 
 static uint64_t number(struct bench *b)
 {
@@ -132,7 +133,7 @@ TEST(feed_frames_of_a_newer_release)
     EXPECT(bench_close(&b));
 }
 
-/* These bytes are what other builds send: if they change, the version has to. */
+/* Other builds send exactly these bytes. If they change, the protocol version must change too. */
 TEST(feed_bytes_are_for_ever)
 {
     struct bench b;
@@ -171,7 +172,7 @@ TEST(feed_records_packed_and_not)
     bench_open(&b);
     expect_records(&b, SPAN("a short record"), 1, false);
     expect_records(&b, SPAN("a record that comes a hundred times"), 100, true);
-    expect_records(&b, span_of(b.noise, sizeof(b.noise)), 1, false); /* nothing is won */
+    expect_records(&b, span_of(b.noise, sizeof(b.noise)), 1, false); /* incompressible */
     expect_records(&b, SPAN("x"), 0, false);
     EXPECT(bench_close(&b));
 }
@@ -186,14 +187,14 @@ TEST(feed_records_that_were_changed)
         feed_record_put(SPAN("a record that comes a hundred times"), &b.bytes);
     feed_pack(buf_all(&b.bytes), &batch, &b.again);
     EXPECT(batch.size == b.bytes.len);
-    batch.size++; /* says more than there is */
+    batch.size++; /* claims more bytes than there are */
     EXPECT(feed_unpack(&batch, &b.room, &records) == ERR_CORRUPT);
     batch.size = UINT64_MAX;
     EXPECT(feed_unpack(&batch, &b.room, &records) == ERR_CORRUPT);
     batch.size = b.bytes.len;
     batch.records.len--;
     EXPECT(feed_unpack(&batch, &b.room, &records) == ERR_CORRUPT);
-    records = SPAN("\5abc"); /* shorter than it says */
+    records = SPAN("\5abc"); /* shorter than its length prefix */
     EXPECT(!feed_record_take(&records, &record) && records.len);
     EXPECT(bench_close(&b));
 }
