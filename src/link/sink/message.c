@@ -1,4 +1,4 @@
-/* A change as JSON: the same for Redis, Kafka and webhooks. */
+/* Formats a change as JSON. The format is the same for Redis, Kafka and webhooks. */
 #include "base/number.h"
 #include "link/sink/sink.h"
 #include "wire/json/json.h"
@@ -20,7 +20,7 @@ const char *sink_value_type(uint8_t type)
     return names[type];
 }
 
-/* Names are constants that need no escaping, so they are appended with their punctuation. */
+/* Field names are constants that need no escaping, so they are appended with their punctuation. */
 static void add_text(struct buf *out, struct span name, struct span text)
 {
     buf_span(out, name);
@@ -67,8 +67,8 @@ void sink_message(const struct feed_change *c, struct buf *out)
     buf_u8(out, '}');
 }
 
-/* The numbers follow the value, and only texts follow them, in which every quote is escaped. So the
- * last occurrence of a name is the message's own, and the value need not be parsed. */
+/* The numeric fields follow the value, and only strings with escaped quotes follow them. So the
+ * last occurrence of a field name is the real field, and the value need not be parsed. */
 static int64_t last_number(struct span text, struct span name)
 {
     uint64_t number = 0;

@@ -1,5 +1,5 @@
-/* Changes as statements of PostgreSQL. The SQL is constant; each column of a batch is one
- * parameter, an array in the binary form (array_recv in PostgreSQL's arrayfuncs.c). */
+/* Turns changes into PostgreSQL statements. The SQL is constant; each column of a batch is one
+ * parameter, an array in binary format (see array_recv in PostgreSQL's arrayfuncs.c). */
 #include "base/check.h"
 #include "base/number.h"
 #include "link/sink/sink.h"
@@ -7,9 +7,9 @@
 #include "wire/protobuf/protobuf.h"
 
 enum { OID_BIGINT = 20, OID_TEXT = 25, OID_TIMESTAMPTZ = 1184, AUTHOR_BYTES = 100 };
-enum { KEY, ENVIRONMENT, VERSION, UPDATED, AUTHOR };          /* columns of all tables, */
-enum { VALUE = AUTHOR + 1, TYPE, REASON, CREATED };           /* then of configs, */
-enum { ENABLED = AUTHOR + 1, PERCENTAGE, USERS, DEFINITION }; /* or of flags */
+enum { KEY, ENVIRONMENT, VERSION, UPDATED, AUTHOR };          /* columns of all tables */
+enum { VALUE = AUTHOR + 1, TYPE, REASON, CREATED };           /* further columns for configs */
+enum { ENABLED = AUTHOR + 1, PERCENTAGE, USERS, DEFINITION }; /* further columns for flags */
 #define YEAR_2000_MS 946684800000u
 
 #define ARRAYS                                                                                     \
@@ -31,7 +31,7 @@ static const struct plan {
     size_t columns;
     const char *sql;
 } plans[SINK_STATEMENTS] = {
-    /* A version number comes again only when the store was restored, or has forgotten the key. */
+    /* A version number repeats only if the store was restored or has forgotten the key. */
     { false, false, false, 8,
       "INSERT INTO configuration_history (" CONFIG_COLUMNS ") SELECT * FROM " ARRAYS ") "
       "ON CONFLICT (key, environment, version) DO UPDATE SET value = excluded.value, "
@@ -70,8 +70,8 @@ static void put_text(struct buf *b, struct span s)
     buf_span(b, s);
 }
 
-/* NULL when it is empty. Bytes that a text column cannot hold become question marks. */
-static void put_note(struct buf *b, struct span s)
+/* Writes NULL for an empty string. Bytes that a text column cannot hold become question marks. */
+static void put_nullable_text(struct buf *b, struct span s)
 {
     if (!s.len) {
         put_big_endian(b, UINT32_MAX, 4);
@@ -91,7 +91,7 @@ static void put_config(struct buf *columns, const struct feed_change *c, struct 
         base64_encode(c->value, false, scratch);
     put_text(&columns[VALUE], bytes ? buf_all(scratch) : c->value);
     put_text(&columns[TYPE], span_text(sink_value_type(bytes ? FEED_BYTES : c->type)));
-    put_note(&columns[REASON], c->reason);
+    put_nullable_text(&columns[REASON], c->reason);
     put_time(&columns[CREATED], c->created_ms);
 }
 
@@ -113,7 +113,8 @@ static void write_users(const struct jdoc *users, struct buf *out)
     buf_u8(out, '}');
 }
 
-/* Rounded down. A flag that is just switched on has 100. One that has rules has none. */
+/* Writes the flag's percentage, rounded down: 100 for a simple on/off flag, none if it has
+ * rules. */
 static void write_percentage(const struct jdoc *flag, struct buf *out)
 {
     const struct jdoc *given = jdoc_get_typed(flag, "percentage", JDOC_NUMBER);
@@ -148,12 +149,12 @@ static void put_flag(struct buf *columns, const struct feed_change *c, struct bu
                (enabled && !enabled->truth) || (kill && kill->truth);
     put_text(&columns[ENABLED], off ? SPAN("f") : SPAN("t"));
     write_percentage(flag, scratch);
-    put_note(&columns[PERCENTAGE], buf_all(scratch));
+    put_nullable_text(&columns[PERCENTAGE], buf_all(scratch));
     buf_reset(scratch);
     if (users)
         write_users(users, scratch);
-    put_note(&columns[USERS], buf_all(scratch));
-    put_note(&columns[DEFINITION], flag ? c->value : SPAN_NONE);
+    put_nullable_text(&columns[USERS], buf_all(scratch));
+    put_nullable_text(&columns[DEFINITION], flag ? c->value : SPAN_NONE);
 }
 
 static void put_row(const struct plan *p, struct buf *columns, const struct feed_change *c,
@@ -166,7 +167,7 @@ static void put_row(const struct plan *p, struct buf *columns, const struct feed
         return;
     put_number(&columns[VERSION], (uint64_t)c->version);
     put_time(&columns[UPDATED], c->updated_ms);
-    put_note(&columns[AUTHOR], utf8_prefix(c->author, AUTHOR_BYTES));
+    put_nullable_text(&columns[AUTHOR], utf8_prefix(c->author, AUTHOR_BYTES));
     buf_open(&scratch, arena->alloc);
     if (c->flag)
         put_flag(columns, c, &scratch, arena);
@@ -175,15 +176,16 @@ static void put_row(const struct plan *p, struct buf *columns, const struct feed
     buf_close(&scratch);
 }
 
-static void fill(const struct plan *p, const struct feed_change **rows, size_t n,
-                 struct arena *arena, struct sink_statement *out)
+static void build_statement(const struct plan *p, const struct feed_change **rows, size_t n,
+                            struct arena *arena, struct sink_statement *out)
 {
     struct buf columns[SINK_COLUMNS_MAX];
     *out = (struct sink_statement){ .sql = p->sql, .n = p->columns };
     for (size_t k = 0; k < SINK_COLUMNS_MAX; k++) {
         bool time = k == UPDATED || (k == CREATED && !p->flags);
         uint64_t oid = time ? OID_TIMESTAMPTZ : k == VERSION ? OID_BIGINT : OID_TEXT;
-        const uint64_t head[] = { 1, 1, oid, n, 1 }; /* dimensions, NULLs, type, length, first */
+        /* Dimensions, has NULLs, type, length, lower bound. */
+        const uint64_t head[] = { 1, 1, oid, n, 1 };
         buf_open(&columns[k], arena->alloc);
         for (size_t i = 0; i < sizeof(head) / sizeof(*head); i++)
             put_big_endian(&columns[k], head[i], 4);
@@ -196,10 +198,10 @@ static void fill(const struct plan *p, const struct feed_change **rows, size_t n
     }
 }
 
-/* newest: no later change of the batch has its name. reused: a later one has its version, too,
- * which one INSERT ... ON CONFLICT cannot take. */
-static void mark(const struct feed_change *changes, size_t n, bool *newest, bool *reused,
-                 struct alloc *alloc)
+/* Sets newest[i] if no later change in the batch has the same name. Sets reused[i] if a later
+ * change repeats its version, since one INSERT ... ON CONFLICT cannot update a row twice. */
+static void mark_duplicates(const struct feed_change *changes, size_t n, bool *newest, bool *reused,
+                            struct alloc *alloc)
 {
     struct sink_set later;
     sink_set_open(&later, alloc);
@@ -219,7 +221,7 @@ size_t sink_statements(const struct feed_change *changes, size_t n, bool definit
     const struct feed_change **rows = ARENA_ARRAY(arena, const struct feed_change *, n + 1);
     bool *newest = ARENA_ARRAY(arena, bool, n + 1), *reused = ARENA_ARRAY(arena, bool, n + 1);
     size_t count = 0;
-    mark(changes, n, newest, reused, arena->alloc);
+    mark_duplicates(changes, n, newest, reused, arena->alloc);
     for (const struct plan *p = plans; p < plans + SINK_STATEMENTS; p++) {
         size_t n_rows = 0;
         for (size_t i = 0; i < n; i++)
@@ -228,7 +230,7 @@ size_t sink_statements(const struct feed_change *changes, size_t n, bool definit
                 rows[n_rows++] = &changes[i];
         if (!n_rows)
             continue;
-        fill(p, rows, n_rows, arena, &out[count]);
+        build_statement(p, rows, n_rows, arena, &out[count]);
         if (definitions && p->flags && !p->deletions)
             out[count].sql = INSERT_FLAGS ", definition" FLAG_VALUES ", d::json" FLAG_ROWS;
         count++;

@@ -1,4 +1,4 @@
-/* Changes as commands of Redis. */
+/* Turns changes into Redis commands. */
 #include <stdio.h>
 #include "link/sink/sink.h"
 #include "wire/json/json.h"
@@ -7,7 +7,7 @@
 enum { VERSION_LEN = sizeof("version") - 1 };
 
 struct writer {
-    struct span prefix, ttl; /* ttl empty: keys do not expire */
+    struct span prefix, ttl; /* ttl is empty if keys do not expire */
     struct buf key, message, number, *out;
     bool refresh;
     size_t commands;
@@ -21,8 +21,8 @@ static void begin_key(struct writer *w, const struct feed_change *c, struct span
     buf_span(&w->key, infix);
 }
 
-/* The value of the config "version:a" would overwrite the version of "a", so that colon is
- * percent-encoded, and a percent sign in its place too. */
+/* The value of the config "version:a" would overwrite the version of "a". So that colon is
+ * percent-encoded, and so is a percent sign in the same position. */
 static void store(struct writer *w, const struct feed_change *c, struct span infix,
                   struct span value)
 {

@@ -1,4 +1,5 @@
-/* Configs and flags by name: what a target has, or what a batch has touched. */
+/* A set of configs and flags by name, used for the contents of a target or the changes in a
+ * batch. */
 #include "base/hash.h"
 #include "link/sink/sink.h"
 

@@ -1,4 +1,4 @@
-/* The settings of a sink, from its file and from --set. */
+/* Parses and validates the settings of a sink, from its file and from --set. */
 #include "base/nearest.h"
 #include "base/number.h"
 #include "link/sink/sink.h"
@@ -12,15 +12,15 @@ enum { POSTGRES = 1, REDIS = 2, KAFKA = 4, WEBHOOK = 8, ANY = 15, TOPIC_MAX = 24
 static const struct setting {
     const char *name;
     size_t offset;
-    enum { TEXT, NUMBER, TRUTH, NAMES } kind;
+    enum { TEXT, NUMBER, BOOLEAN, NAMES } kind;
     unsigned types;
     int64_t min, max;
 } table[] = {
     SETTING(to, TEXT, ANY, 0, 0),
     SETTING(environments, NAMES, ANY, 0, 0),
     SETTING(prefix, TEXT, ANY, 0, 0),
-    SETTING(flags, TRUTH, ANY, 0, 0),
-    SETTING(overwrite, TRUTH, ANY, 0, 0),
+    SETTING(flags, BOOLEAN, ANY, 0, 0),
+    SETTING(overwrite, BOOLEAN, ANY, 0, 0),
     SETTING(password_file, TEXT, POSTGRES | REDIS | KAFKA, 0, 0),
     SETTING(secret_file, TEXT, WEBHOOK, 0, 0),
     SETTING(ca_file, TEXT, REDIS | WEBHOOK, 0, 0),
@@ -33,9 +33,9 @@ static const struct setting {
 };
 enum { SETTINGS = sizeof(table) / sizeof(*table) };
 
-/* ---- addresses ---- */
+/* ---- URLs ---- */
 
-static char *cut(char *text, char *at)
+static char *split_at(char *text, char *at)
 {
     if (!at)
         return text + strlen(text);
@@ -57,16 +57,17 @@ bool sink_url_read(const char *text, struct arena *arena, struct sink_url *out)
     char *scheme = arena_text(arena, span_text(text)), *mark = strstr(scheme, "://");
     if (!mark)
         return false;
-    char *rest = cut(scheme, mark) + 2;
+    char *rest = split_at(scheme, mark) + 2;
     *out = (struct sink_url){ .scheme = scheme, .user = "", .password = "", .hosts = rest };
-    out->query = cut(rest, strchr(rest, '?'));
-    out->path = cut(rest, strchr(rest, '/'));
+    out->query = split_at(rest, strchr(rest, '?'));
+    out->path = split_at(rest, strchr(rest, '/'));
     char *at = strrchr(rest, '@');
-    /* A later @ is most likely a password with an unescaped slash, which must not be shown. */
+    /* An @ after the host is most likely a password with an unescaped slash, which must not be
+     * shown. */
     if (!at)
         return !strchr(text, '@') || !strchr(rest, ':') || strncmp(scheme, "http", 4) == 0;
-    out->hosts = cut(rest, at);
-    return decode(cut(rest, strchr(rest, ':')), arena, &out->password) &&
+    out->hosts = split_at(rest, at);
+    return decode(split_at(rest, strchr(rest, ':')), arena, &out->password) &&
            decode(rest, arena, &out->user);
 }
 
@@ -119,13 +120,13 @@ static const char *add_property(struct sink_settings *s, const char *name, const
     return NULL;
 }
 
-static const char *unknown(const char *name, struct arena *arena)
+static const char *unknown_setting_error(const char *name, struct arena *arena)
 {
     const char *names[SETTINGS];
     for (size_t i = 0; i < SETTINGS; i++)
         names[i] = table[i].name;
     const char *near = nearest_word(name, names, SETTINGS);
-    for (size_t i = 0, len = strlen(name); i < SETTINGS; i++) /* "ttl" for "ttl_s" */
+    for (size_t i = 0, len = strlen(name); i < SETTINGS; i++) /* suggest "ttl_s" for "ttl" */
         if (span_starts(span_text(names[i]), span_text(name)) && names[i][len] == '_')
             near = names[i];
     return near ? arena_format(arena, "unknown setting \"%.60s\"; did you mean %s?", name, near)
@@ -142,14 +143,14 @@ const char *sink_settings_set(struct sink_settings *s, struct span name, struct 
     while (row < table + SETTINGS && !span_is(name, row->name))
         row++;
     if (row == table + SETTINGS)
-        return unknown(arena_text(arena, name), arena);
+        return unknown_setting_error(arena_text(arena, name), arena);
     void *field = (char *)s + row->offset;
     s->given |= 1u << (row - table);
     if (row->kind == NAMES)
         return add_environments(s, text);
     if (row->kind == TEXT) {
         *(const char **)field = text;
-    } else if (row->kind == TRUTH) {
+    } else if (row->kind == BOOLEAN) {
         *(bool *)field = http_is_word(value, "true");
         if (!*(bool *)field && !http_is_word(value, "false"))
             return arena_format(arena, "%s must be true or false", row->name);
@@ -161,8 +162,8 @@ const char *sink_settings_set(struct sink_settings *s, struct span name, struct 
     return NULL;
 }
 
-static const char *read_member(struct sink_settings *s, const char *name, const struct jdoc *v,
-                               struct arena *arena)
+static const char *read_field(struct sink_settings *s, const char *name, const struct jdoc *v,
+                              struct arena *arena)
 {
     const char *fault = NULL;
     if (v->type == JDOC_STRING || v->type == JDOC_NUMBER)
@@ -175,7 +176,7 @@ static const char *read_member(struct sink_settings *s, const char *name, const 
     for (uint32_t i = 0; i < v->n && !fault; i++) {
         const char *inner =
             list ? name : arena_format(arena, "kafka.%s", arena_text(arena, v->items[i].name));
-        fault = read_member(s, inner, &v->items[i], arena);
+        fault = read_field(s, inner, &v->items[i], arena);
     }
     return fault;
 }
@@ -190,7 +191,7 @@ const char *sink_settings_read(struct sink_settings *s, struct span json, struct
     if (doc->type != JDOC_OBJECT)
         return "the file must be a mapping, such as \"to: redis://127.0.0.1:6379\"";
     for (uint32_t i = 0; i < doc->n && !fault; i++)
-        fault = read_member(s, arena_text(arena, doc->items[i].name), &doc->items[i], arena);
+        fault = read_field(s, arena_text(arena, doc->items[i].name), &doc->items[i], arena);
     return fault;
 }
 

@@ -1,5 +1,5 @@
-/* sink: a sink's settings, and changes as the statements, commands and messages of its target.
- * Pure; docs/sinks.md has the formats. */
+/* sink: a sink's settings, and the conversion of changes into statements, commands and messages for
+ * its target. Pure; docs/sinks.md describes the formats. */
 #pragma once
 #include "base/format.h"
 #include "base/map.h"
@@ -16,39 +16,42 @@ struct sink_url {
     const char *scheme, *user, *password, *hosts, *path, *query;
 };
 bool sink_url_read(const char *text, struct arena *arena, struct sink_url *out);
-/* Without what may be a credential: user, password, query, and the path of HTTP. */
+/* Formats the URL without possible credentials: user, password, query, and an HTTP path. */
 const char *sink_url_shown(const struct sink_url *url, struct arena *arena);
 
 struct sink_settings {
     const char *to, *prefix, *password_file, *secret_file, *ca_file, *key_prefix;
     const char *environments[FEED_ENVIRONMENTS_MAX];
-    const char *properties[2 * SINK_PROPERTIES_MAX + 1]; /* of librdkafka: name, value, ..., NULL */
+    /* For librdkafka: name, value, ..., NULL. */
+    const char *properties[2 * SINK_PROPERTIES_MAX + 1];
     size_t n_environments, n_properties;
     int64_t ttl_s, partitions, lease_s, interval_ms, timeout_s;
     bool flags, overwrite;
-    uint32_t given; /* a bit for each setting */
-    /* sink_settings_end fills these in: */
+    uint32_t given; /* one bit for each setting that was given */
+    /* Filled in by sink_settings_end. */
     enum sink_type type;
     struct sink_url url;
 };
-/* Those that return a text return NULL, or what is wrong. */
+/* The settings functions that return a string return an error message, or NULL on success. */
 void sink_settings_begin(struct sink_settings *s);
 const char *sink_settings_set(struct sink_settings *s, struct span name, struct span value,
                               struct arena *arena);
 const char *sink_settings_read(struct sink_settings *s, struct span json, struct arena *arena);
 const char *sink_settings_end(struct sink_settings *s, struct arena *arena);
 const char *sink_type_name(enum sink_type type);
+/* True if the change is within the environments and prefix that the sink exports. */
 bool sink_covers(const struct sink_settings *s, const struct feed_change *c);
 
 /* ---- messages ---- */
 
-/* Gives values that an etcd client wrote their type: text is a string, a flag is JSON. */
+/* Infers the type of an untyped value from an etcd client: text is a string, and a flag is JSON. */
 void sink_settle_type(struct feed_change *c, struct arena *arena);
 const char *sink_value_type(uint8_t type);
-void sink_message(const struct feed_change *c, struct buf *out); /* a JSON object */
-/* Fills in the version and the time of a message; of another text they are 0. */
+void sink_message(const struct feed_change *c, struct buf *out); /* appends a JSON object */
+/* Extracts the version and timestamp from a message. They are 0 if the text is not a message. */
 void sink_message_read(struct span text, struct feed_change *out);
-void sink_id(const struct feed_change *c, struct buf *out); /* "config/prod/app/timeout" */
+/* Appends an id such as "config/prod/app/timeout". */
+void sink_id(const struct feed_change *c, struct buf *out);
 bool sink_id_read(struct span id, struct feed_change *out);
 
 /* ---- a set of configs and flags, by name ---- */
@@ -57,7 +60,7 @@ struct sink_entry {
     struct sink_entry *next, *same_hash;
     struct span environment, key;
     bool flag, present;
-    bool verified; /* the cluster has, or had, this very version */
+    bool verified; /* the cluster has, or had, exactly this version */
     int64_t version, updated_ms;
 };
 struct sink_set {
@@ -68,7 +71,7 @@ struct sink_set {
 void sink_set_open(struct sink_set *s, struct alloc *alloc);
 void sink_set_close(struct sink_set *s);
 struct sink_entry *sink_set_find(const struct sink_set *s, const struct feed_change *c);
-/* Notes the change as the newest of its name. True: the name is new. */
+/* Records the change as the newest for its name. Returns true if the name is new. */
 bool sink_set_note(struct sink_set *s, const struct feed_change *c);
 
 /* ---- PostgreSQL ---- */
@@ -76,18 +79,19 @@ bool sink_set_note(struct sink_set *s, const struct feed_change *c);
 enum { SINK_COLUMNS_MAX = 9, SINK_STATEMENTS = 5 };
 struct sink_statement {
     const char *sql;
-    struct span parameters[SINK_COLUMNS_MAX]; /* arrays, in PostgreSQL's binary form */
+    struct span parameters[SINK_COLUMNS_MAX]; /* arrays in PostgreSQL's binary format */
     size_t n;
 };
-/* What writes the changes; how many statements. definitions: feature_flags has that column. */
+/* Builds the statements that write the changes, and returns their number. `definitions` says that
+ * the feature_flags table has a definition column. */
 size_t sink_statements(const struct feed_change *changes, size_t n, bool definitions,
                        struct arena *arena, struct sink_statement out[SINK_STATEMENTS]);
 
 /* ---- Redis ---- */
 
-/* Appends the commands that store and publish the changes, and returns their number. Without
- * publish it is a refresh: of keys that exist, only the expiry changes. */
+/* Appends the commands that store and publish the changes, and returns their number. If `publish`
+ * is false, this is a refresh: existing keys only have their expiry updated. */
 size_t sink_redis_commands(const struct sink_settings *s, const struct feed_change *changes,
                            size_t n, bool publish, struct buf *out);
-/* The name in a key behind its key prefix; false: it is no key of a value. */
+/* Parses a Redis key without its key prefix. Returns false if the key does not hold a value. */
 bool sink_redis_key_read(struct span key, struct arena *arena, struct feed_change *out);

@@ -1,4 +1,4 @@
-/* Any bytes as a page of the feed, as settings, and as what a target has: no crash and no leak. */
+/* Fuzzes the parsers for feed pages, settings and a target's contents: no crash and no leak. */
 #include "base/check.h"
 #include "link/sink/sink.h"
 
