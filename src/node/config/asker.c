@@ -1,4 +1,5 @@
-/* Whoever a draft or a batch was begun by: the leader goes on with the rights that he has now. */
+/* Permission checks on behalf of the author of a draft or batch. The leader continues the work with
+ * that user's current permissions. */
 #include "node/config/config_int.h"
 
 enum err asker_permits_user(void *context, struct span user, struct request *r)

@@ -1,3 +1,5 @@
+/* The audit log: formats one JSON line per audited request, and writes and rotates the file on a
+ * worker thread. */
 #include "node/config/config_int.h"
 #include <stdio.h>
 #include <time.h>
@@ -12,28 +14,28 @@ enum { PATH_BYTES = PARAM_TEXT_MAX + 16 };
 
 struct audit_note {
     struct note note;
-    struct buf text;  /* members of the line's object that are known at once */
-    struct buf asked; /* those that only a refusal has */
-    bool nobody;      /* whom nobody knows */
+    struct buf text;  /* JSON fields that are known when the request starts */
+    struct buf asked; /* JSON fields that are written only if the request fails */
+    bool nobody;      /* the caller is anonymous */
 };
 
 /* ---- lines ---- */
 
-static const char *const of_members_names[] = {
+static const char *const member_request_names[] = {
     "member_add",     "member_remove", "member_update",
     "member_promote", "member_cancel", "move_leader",
 };
 
-static bool of_members(const struct request *r)
+static bool is_member_request(const struct request *r)
 {
     return r->type >= REQUEST_MEMBER_ADD && r->type <= REQUEST_MOVE_LEADER;
 }
 
-/* NULL: it changes nothing. */
+/* Returns the request's name in the audit log, or NULL if the request changes nothing. */
 static const char *name_of(const struct request *r)
 {
-    if (of_members(r))
-        return of_members_names[r->type - REQUEST_MEMBER_ADD];
+    if (is_member_request(r))
+        return member_request_names[r->type - REQUEST_MEMBER_ADD];
     return request_writes(r) ? request_name(r->type) : NULL;
 }
 
@@ -43,7 +45,7 @@ static void write_text(struct jsonw *w, const char *name, const char *text)
     jsonw_text(w, span_text(text));
 }
 
-/* Bytes that are not UTF-8 as {"base64": ...}, as everywhere. */
+/* Writes bytes that are not UTF-8 as {"base64": ...}, as the rest of the API does. */
 static void write_bytes(struct jsonw *w, struct span s)
 {
     if (s.len > AUDIT_KEY_BYTES_MAX)
@@ -87,7 +89,7 @@ static void write_auth(struct jsonw *w, const struct auth_request *q)
         write_named(w, "range_end", q->permission.range_end);
 }
 
-/* What it is about, in a few words. */
+/* Writes the fields that identify the request's target. */
 static void write_subject(struct jsonw *w, const struct request *r)
 {
     if (r->type == REQUEST_PUT) {
@@ -103,7 +105,7 @@ static void write_subject(struct jsonw *w, const struct request *r)
         write_id(w, "lease", r->lease.id);
     } else if (r->type == REQUEST_LIMIT_SET || r->type == REQUEST_LIMIT_DELETE) {
         write_named(w, r->limit.kind == LIMIT_USER ? "about_user" : "prefix", r->limit.name);
-    } else if (of_members(r)) {
+    } else if (is_member_request(r)) {
         write_id(w, "about_member", (int64_t)r->member.id);
     } else if (request_of_auth(r->type)) {
         write_auth(w, &r->auth);
@@ -128,7 +130,7 @@ static struct audit_note *note_open(struct node *n, const char *door, const char
     return note;
 }
 
-/* Who asks, by which door, from where. */
+/* Starts a record with the caller, the API and the source address. */
 static struct audit_note *note_begin(struct call *call, const struct request *r)
 {
     char from[TCP_ADDRESS_MAX] = "";
@@ -144,14 +146,15 @@ static struct audit_note *note_begin(struct call *call, const struct request *r)
                        : call->method               ? "etcd"
                        : call->vault                ? "vault"
                                                     : "rest";
-    /* What the node does for somebody, such as to end his token, is his doing. */
+    /* A write that the node makes on a user's behalf, such as revoking a token, is attributed to
+     * that user. */
     bool for_him = r->auth_revision == REQUEST_BY_NODE && call->caller.who;
     return note_open(call->node, door, from,
                      for_him ? principal_name(call->caller.who) : r->author);
 }
 
-static void end(struct node *n, struct note *note, enum err e, const struct reply *reply,
-                const struct machine_done *done);
+static void on_outcome(struct node *n, struct note *note, enum err e, const struct reply *reply,
+                       const struct machine_done *done);
 
 void audit_own(struct node *n, const struct request *r, const char *door)
 {
@@ -169,12 +172,13 @@ void audit_own_about(struct node *n, const struct request *r, const char *door,
     write_subject(&w, r);
     for (size_t i = 0; i < count; i++)
         write_named(&w, names[i], values[i]);
-    note->note.end = end;
+    note->note.end = on_outcome;
     pump_note(n, &note->note);
 }
 
-/* The keys that a transaction would write; what it does write is told when it has. */
-static void write_asked(struct jsonw *w, const struct kv_txn *t)
+/* Lists the keys that a transaction may write. The keys that it actually writes are logged after it
+ * is applied. */
+static void write_requested_keys(struct jsonw *w, const struct kv_txn *t)
 {
     const struct {
         const struct kv_op *ops;
@@ -194,7 +198,7 @@ static void write_asked(struct jsonw *w, const struct kv_txn *t)
     jsonw_array_end(w);
 }
 
-static struct audit_note *begin(struct call *call, const struct request *r)
+static struct audit_note *begin_record(struct call *call, const struct request *r)
 {
     struct audit_note *note = name_of(r) ? note_begin(call, r) : NULL;
     if (!note)
@@ -205,7 +209,7 @@ static struct audit_note *begin(struct call *call, const struct request *r)
     write_subject(&w, r);
     if (r->type == REQUEST_TXN) {
         w = (struct jsonw){ &note->asked, true };
-        write_asked(&w, &r->txn);
+        write_requested_keys(&w, &r->txn);
     }
     return note;
 }
@@ -221,7 +225,8 @@ static void write_time(struct jsonw *w, int64_t ms)
     write_text(w, "time", text);
 }
 
-/* The puts, or the deletions, among the changes; there are so many of them. */
+/* Lists the keys of the puts or of the deletions in changes. count is the number of changes of that
+ * kind. */
 static void write_keys(struct jsonw *w, const char *name, const struct kv_change *changes,
                        size_t count, bool deletions)
 {
@@ -251,8 +256,9 @@ static void write_changes(struct jsonw *w, const struct machine_done *d)
     write_keys(w, "deleted", d->changes, d->n_changes - puts, true);
 }
 
-/* Or whoever reaches the port could push out what is kept, with refusals of himself. */
-static bool too_many(struct audit *a, const struct audit_note *note, enum err e)
+/* Rate-limits the lines for anonymous failures. Otherwise any client that can reach the port could
+ * rotate older records out of the log. */
+static bool is_rate_limited(struct audit *a, const struct audit_note *note, enum err e)
 {
     int64_t now = loop_now_ms(a->node->loop);
     if (!note->nobody || e == ERR_OK)
@@ -264,9 +270,10 @@ static bool too_many(struct audit *a, const struct audit_note *note, enum err e)
     return ++a->nobody_lines > AUDIT_NOBODY_MAX;
 }
 
-/* Gives the note back; NULL is fine. reply: what was applied, and done its changes, if there can be
- * any; NULL: e says why not, or that nobody knows (ERR_TIMEOUT, ERR_LEADER_FAILED), or, ERR_OK,
- * that it was asked. */
+/* Writes the record's line and frees the note, which may be NULL. reply is the result of the
+ * applied request and done its changes, if any. If reply is NULL, e is the reason for the failure,
+ * or ERR_TIMEOUT or ERR_LEADER_FAILED for an unknown outcome, or ERR_OK to log only that the
+ * request was made. */
 static void audit_end(struct node *n, struct audit_note *note, enum err e,
                       const struct reply *reply, const struct machine_done *done)
 {
@@ -276,7 +283,7 @@ static void audit_end(struct node *n, struct audit_note *note, enum err e,
         return;
     CHECK(a != NULL);
     e = reply ? reply->err : e;
-    if (too_many(a, note, e)) {
+    if (is_rate_limited(a, note, e)) {
         n->metrics.audit_nobody_dropped++;
     } else if (a->lines.len >= AUDIT_WAITING_BYTES_MAX) {
         n->metrics.audit_dropped++;
@@ -371,26 +378,26 @@ void audit_denied(struct call *call, enum err e)
         audit_secret(call, a, a->version, e);
 }
 
-static void end(struct node *n, struct note *note, enum err e, const struct reply *reply,
-                const struct machine_done *done)
+static void on_outcome(struct node *n, struct note *note, enum err e, const struct reply *reply,
+                       const struct machine_done *done)
 {
     audit_end(n, (struct audit_note *)note, e, reply, done);
 }
 
 struct note *audit_begin(struct call *call, const struct request *r)
 {
-    struct audit_note *note = begin(call, r);
+    struct audit_note *note = begin_record(call, r);
     if (!note)
         return NULL;
     if (call->rest && call->rest->consent.now)
         buf_text(&note->text, ",\"now\":true");
-    note->note.end = end;
+    note->note.end = on_outcome;
     return &note->note;
 }
 
 void audit_refused(struct call *call, const struct request *r, enum err e)
 {
-    audit_end(call->node, begin(call, r), e, NULL, NULL);
+    audit_end(call->node, begin_record(call, r), e, NULL, NULL);
 }
 
 static void write_resources(struct jsonw *w, const struct call_resource *resources, size_t count)
@@ -421,13 +428,13 @@ void audit_refused_write(struct call *call, const struct call_resource *resource
     if (count)
         write_resources(&w, resources, count);
     else if (call->rest && call->rest->request.type == REQUEST_TXN)
-        write_asked(&w, &call->rest->request.txn);
+        write_requested_keys(&w, &call->rest->request.txn);
     audit_end(call->node, note, e, NULL, NULL);
 }
 
 /* ---- the file ---- */
 
-/* The file that is open stays so if the one at the path cannot be opened. */
+/* Opens the file at a->path. If that fails, the current file stays open. */
 static enum err open_file(struct audit *a)
 {
     struct file *fresh;
@@ -442,7 +449,7 @@ static enum err open_file(struct audit *a)
     return file_size(a->file, &a->size);
 }
 
-/* audit.log.1 is the newest of those before. */
+/* Rotates the files; audit.log.1 is the newest of the older files. */
 static enum err rotate(struct audit *a)
 {
     char from[PATH_BYTES], to[PATH_BYTES];
@@ -471,7 +478,7 @@ static enum err write_lines(struct audit *a)
     return e;
 }
 
-static void run(struct job *job)
+static void run_job(struct job *job)
 {
     struct audit *a = (struct audit *)job;
     a->err = a->reopening ? open_file(a) : write_lines(a);
@@ -502,7 +509,7 @@ static void done(struct job *job)
     buf_shrink(&a->writing, KEEP_BYTES);
 }
 
-static void reopened(struct job *job)
+static void on_reopened(struct job *job)
 {
     struct audit *a = (struct audit *)job;
     a->busy = a->reopening = false;
@@ -527,7 +534,7 @@ void audit_turn(struct node *n)
     if (a->reopen_wanted) {
         a->reopen_wanted = false;
         a->busy = a->reopening = true;
-        a->job = (struct job){ .run = run, .done = reopened };
+        a->job = (struct job){ .run = run_job, .done = on_reopened };
         thread_submit(a->worker, &a->job);
         return;
     }
@@ -536,7 +543,7 @@ void audit_turn(struct node *n)
         a->writing = a->lines;
         a->lines = empty;
         a->busy = true;
-        a->job = (struct job){ .run = run, .done = done };
+        a->job = (struct job){ .run = run_job, .done = done };
         thread_submit(a->worker, &a->job);
     }
     audit_search_turn(a);
@@ -560,7 +567,8 @@ bool audit_open(struct node *n)
         mem_free(&n->alloc, a, sizeof(*a));
         return false;
     }
-    /* Not in the background: mq-deadline lets such I/O wait up to 10 s, and lines cannot. */
+    /* Not background priority: mq-deadline lets such I/O wait up to 10 s, which is too long for
+     * audit lines. */
     a->worker = thread_open(&n->alloc, n->loop, "confman-audit", THREAD_NORMAL);
     n->state.config->audit = a;
     return true;

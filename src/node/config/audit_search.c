@@ -1,5 +1,5 @@
-/* Looking into the audit log, on the thread that writes it: newest lines first, so many bytes at
- * most. What was told before the question is on disk by then. */
+/* Searches the audit log, newest lines first and up to a byte limit. The search runs on the thread
+ * that writes the log, so all lines from before the request are in the file by then. */
 #include <stdio.h>
 #include "base/check.h"
 #include "io/file/file.h"
@@ -8,7 +8,7 @@
 
 enum { BLOCK_BYTES = 256 << 10 };
 
-/* All of it the worker's, from audit_search_begin on until it is done. */
+/* The worker thread owns this struct from audit_search_begin until the search is done. */
 struct audit_search {
     struct job job;
     struct audit_search *next;
@@ -24,8 +24,8 @@ struct audit_search {
     uint64_t looked;
     int64_t found;
     bool over, more;
-    char seen[32], told[32]; /* times of the last line that was looked at, and that matched */
-    const char *last;        /* all lines from this time on have been looked at */
+    char seen[32], told[32]; /* timestamps of the last examined line and the last match */
+    const char *last;        /* all lines from this time onward have been examined */
 };
 
 /* ---- one line ---- */
@@ -47,7 +47,7 @@ static bool matches(const struct audit_ask *q, const struct jdoc *line)
            any_starts(jdoc_member(line, SPAN("deleted")), q->prefix);
 }
 
-/* NULL: it was cut by a crash. */
+/* Parses a line. Returns NULL if it is malformed, for example truncated by a crash. */
 static const struct jdoc *read_line(struct audit_search *s, struct span line)
 {
     struct jdoc *v;
@@ -56,20 +56,21 @@ static const struct jdoc *read_line(struct audit_search *s, struct span line)
     return jdoc_read(line, &s->arena, &v, &fault) == ERR_OK && v->type == JDOC_OBJECT ? v : NULL;
 }
 
-static void keep_time(char out[32], struct span time)
+static void copy_time(char out[32], struct span time)
 {
     snprintf(out, 32, "%.*s", SPAN_ARG(time));
 }
 
-/* There is more behind this time: what has the same one has been looked at. */
+/* Ends the search with more results remaining. All lines with this timestamp have been examined. */
 static void stop_at(struct audit_search *s, const char *time)
 {
     s->over = s->more = true;
     s->last = time;
 }
 
-/* It ends between two times, so that whoever goes on from there misses nothing. */
-static void look_at(struct audit_search *s, struct span line)
+/* Examines one line. The search stops only between two different timestamps, so that the next page
+ * misses nothing. */
+static void examine_line(struct audit_search *s, struct span line)
 {
     const struct audit_ask *q = s->ask;
     const struct jdoc *v = read_line(s, line);
@@ -84,24 +85,24 @@ static void look_at(struct audit_search *s, struct span line)
         stop_at(s, s->seen);
         return;
     }
-    keep_time(s->seen, time);
+    copy_time(s->seen, time);
     if (!matches(q, v))
         return;
     if (s->found >= q->limit && !span_is(time, s->told)) {
         stop_at(s, s->told);
         return;
     }
-    keep_time(s->told, time);
+    copy_time(s->told, time);
     buf_span(&s->lines, line);
     buf_u8(&s->lines, '\n');
     s->found++;
 }
 
-/* ---- files, from their ends ---- */
+/* ---- reading files backward ---- */
 
-/* The lines of a block and what was cut off behind it, last first; what begins before it is kept
- * for the block before. */
-static void look_through(struct audit_search *s, bool first)
+/* Examines the lines of a block, last line first. A line that starts in the preceding block is kept
+ * in s->tail for that block. first is true at the start of the file. */
+static void search_block(struct audit_search *s, bool first)
 {
     struct span all = buf_all(&s->block);
     while (all.len && !s->over) {
@@ -112,14 +113,15 @@ static void look_through(struct audit_search *s, bool first)
         if (!before && !first)
             break;
         if (all.len > start)
-            look_at(s, span_from(all, start));
+            examine_line(s, span_from(all, start));
         all.len = start;
     }
     buf_reset(&s->tail);
     buf_span(&s->tail, all);
 }
 
-/* Lines are in order of time: where those begin that are not asked for, or not far before. */
+/* Lowers *end by binary search to skip most lines that are newer than requested. Lines are in time
+ * order. */
 static enum err skip_newer(struct audit_search *s, struct file *f, uint64_t *end)
 {
     uint64_t low = 0;
@@ -137,7 +139,7 @@ static enum err skip_newer(struct audit_search *s, struct file *f, uint64_t *end
             behind ? read_line(s, span_of(rest.data, (size_t)(behind - rest.data))) : NULL;
         struct span time = v ? jdoc_get_text(v, "time") : SPAN_NONE;
         if (!time.len)
-            return ERR_OK; /* then the slow way */
+            return ERR_OK; /* fall back to a linear scan */
         if (span_compare(time, s->ask->until) >= 0)
             *end = middle + (uint64_t)(rest.data - all.data);
         else
@@ -146,7 +148,7 @@ static enum err skip_newer(struct audit_search *s, struct file *f, uint64_t *end
     return ERR_OK;
 }
 
-static enum err look_into(struct audit_search *s, const char *path)
+static enum err search_file(struct audit_search *s, const char *path)
 {
     struct file *f;
     uint64_t end = 0;
@@ -167,28 +169,28 @@ static enum err look_into(struct audit_search *s, const char *path)
         buf_span(&s->block, buf_all(&s->tail));
         end -= n;
         s->looked += n;
-        look_through(s, end == 0);
+        search_block(s, end == 0);
         if (s->looked > 2 * (uint64_t)AUDIT_LOOK_BYTES_MAX && !s->over)
-            stop_at(s, s->seen); /* all of one time? */
+            stop_at(s, s->seen); /* hard limit, in case all lines have the same timestamp */
         if (s->tail.len > BLOCK_BYTES)
-            e = ERR_CORRUPT; /* no line is so long */
+            e = ERR_CORRUPT; /* no valid line is this long */
     }
     file_close(f);
     return e;
 }
 
-static void run(struct job *job)
+static void run_search(struct job *job)
 {
     struct audit_search *s = (struct audit_search *)job;
     for (int i = 0; i <= s->files && !s->over; i++) {
         char path[PARAM_TEXT_MAX + 16];
         snprintf(path, sizeof(path), i ? "%s.%d" : "%s", s->path, i);
-        if (look_into(s, path) != ERR_OK)
-            return; /* there are no older ones */
+        if (search_file(s, path) != ERR_OK)
+            return; /* there are no older files */
     }
 }
 
-/* ---- asking, and the answer ---- */
+/* ---- requests and results ---- */
 
 static void search_free(struct audit_search *s)
 {
@@ -216,7 +218,7 @@ enum err audit_search_begin(struct node *n, const struct audit_ask *ask, audit_d
     if (!a || a->searches >= AUDIT_SEARCHES_MAX)
         return a ? ERR_OVERLOADED : ERR_AUDIT_OFF;
     struct audit_search *s = mem_zero(&n->alloc, sizeof(*s));
-    s->job = (struct job){ .run = run, .done = done };
+    s->job = (struct job){ .run = run_search, .done = done };
     s->done = found;
     s->context = context;
     s->node = n;

@@ -1,49 +1,49 @@
-/* Batches: changes of any size, written by the leader step by step (core/config, "batches").
+/* Batches: changes of any size, which the leader writes step by step (core/config, "batches").
  *
- * Nothing is remembered between leaders: what is to be done is what "open" keys say. Several steps
- * are on their way at once; each is guarded by its own key, so none is written twice. Batches take
- * turns, so that a small one does not wait for a large one. */
+ * A new leader needs no state from the previous one, because the "open" keys record the remaining
+ * work. Several steps are in flight at once; each is conditional on its own key, so none is written
+ * twice. Batches are served round-robin, so that a small batch does not wait for a large one. */
 #include <stddef.h>
 #include <stdio.h>
 #include "base/check.h"
 #include "node/config/config_int.h"
 
 enum {
-    FLIGHTS = 3,         /* steps on their way at once */
-    RUNNING_MAX = 64,    /* batches that take turns; others wait */
-    AGAIN_MS = 300,      /* until a step that could not be written now is tried again */
-    STORING_MS = 600000, /* a batch that is not stored by then never will be */
-    REST_MS = 2,         /* between two steps, while other clients are served */
-    TIDY_MS = 10000,
-    SAID_MAX = 400,
+    IN_FLIGHT_MAX = 3,   /* steps in flight at once */
+    RUNNING_MAX = 64,    /* batches served round-robin; the others wait */
+    RETRY_MS = 300,      /* retry delay after a step could not be written */
+    STORING_MS = 600000, /* a batch that is not fully stored by then is abandoned */
+    PAUSE_MS = 2,        /* pause between steps while other clients are being served */
+    CLEANUP_MS = 10000,
+    ERROR_TEXT_MAX = 400,
 };
 
 struct flight {
     struct ticket ticket;
     struct node *node;
-    int64_t id; /* of its batch; 0: none is on its way */
+    int64_t id; /* batch ID; 0 if this slot is free */
 };
 
 struct running {
     int64_t id;
-    struct buf from; /* the first key that was not looked at yet */
+    struct buf from; /* the first step key not yet examined */
     int flying;
-    int64_t again_ms; /* it is not looked at before this */
+    int64_t again_ms; /* the batch is skipped until this time */
 };
 
 struct batches {
-    struct flight flights[FLIGHTS];
+    struct flight flights[IN_FLIGHT_MAX];
     VEC(struct running) running;
     size_t turn;
-    bool looked;      /* running is as the state has it */
-    int64_t again_ms; /* nothing is tried before this */
+    bool looked;      /* running matches the store */
+    int64_t again_ms; /* no step is attempted until this time */
     int64_t tidy_ms;
     struct loop_timer rest;
 };
 
-/* ---- which ---- */
+/* ---- the list of running batches ---- */
 
-static void forget(struct batches *b)
+static void clear_running(struct batches *b)
 {
     for (size_t i = 0; i < b->running.n; i++)
         buf_close(&b->running.items[i].from);
@@ -59,7 +59,7 @@ static struct running *running_of(struct batches *b, int64_t id)
     return NULL;
 }
 
-static void look(struct node *n, struct batches *b)
+static void refresh_running(struct node *n, struct batches *b)
 {
     struct batch *all = ARENA_ARRAY(&n->turn, struct batch, 2 * BATCHES_KEPT);
     size_t count = batch_list(n->machine.kv, 0, 2 * BATCHES_KEPT, &n->turn, all), kept = 0;
@@ -85,9 +85,9 @@ static void look(struct node *n, struct batches *b)
 
 /* ---- one step ---- */
 
-static const char *said(struct node *n, const struct outcome *out)
+static const char *rejection_text(struct node *n, const struct outcome *out)
 {
-    char text[SAID_MAX];
+    char text[ERROR_TEXT_MAX];
     if (!out->faults.n)
         return err_text(out->err);
     const struct config_fault *f = &out->faults.items[0];
@@ -96,8 +96,9 @@ static const char *said(struct node *n, const struct outcome *out)
     return arena_text(&n->turn, span_text(text));
 }
 
-/* NULL: r writes the step; else why it may not. What it does with the batch's own keys, the last
- * two operations, is the node's doing. */
+/* Builds and validates the next step in r. Returns NULL on success, or the reason for rejecting it.
+ * The last two operations, on the batch's own keys, are exempt from the author's permission
+ * check. */
 static const char *make_step(struct node *n, const struct batch *b, const struct kv_version *next,
                              struct request *r)
 {
@@ -120,7 +121,7 @@ static const char *make_step(struct node *n, const struct batch *b, const struct
         return err_text(e);
     config_judge(&world, &consent, NULL, false, n->machine.kv, r, &n->turn, &guards, &out);
     if (out.kind != OUTCOME_WRITES)
-        return said(n, &out);
+        return rejection_text(n, &out);
     r->txn.n_success = all;
     r->author = asker.author;
     r->auth_revision = REQUEST_BY_NODE;
@@ -128,7 +129,8 @@ static const char *make_step(struct node *n, const struct batch *b, const struct
     return e == ERR_OK ? NULL : err_text(e);
 }
 
-/* It ends, well or not: nobody needs to hear of that, the state tells. */
+/* Proposes the batch's final state. No reply is needed, because the outcome is visible in the
+ * store. */
 static void put_state(struct node *n, const struct batch *b, enum batch_state state,
                       const char *why)
 {
@@ -149,21 +151,21 @@ static void put_state(struct node *n, const struct batch *b, enum batch_state st
              slog_quote(why));
 }
 
-/* Some errors pass by themselves. */
-static bool passes(enum err e)
+/* True if the error is transient. */
+static bool is_transient(enum err e)
 {
     return e == ERR_TOO_MANY_REQUESTS || e == ERR_TIMEOUT || e == ERR_LEADER_FAILED ||
            e == ERR_NO_LEADER || e == ERR_STOPPED || e == ERR_UNHEALTHY || e == ERR_OVERLOADED;
 }
 
-static void stop(struct node *n, int64_t id, const char *why)
+static void stop_batch(struct node *n, int64_t id, const char *why)
 {
     struct batch b;
     if (batch_find(n->machine.kv, id, &n->turn, &b) && b.state == BATCH_RUNNING)
         put_state(n, &b, BATCH_STOPPED, why);
 }
 
-static void replied(struct ticket *t, const struct reply *reply)
+static void on_step_reply(struct ticket *t, const struct reply *reply)
 {
     struct flight *f = (struct flight *)((char *)t - offsetof(struct flight, ticket));
     struct node *n = f->node;
@@ -175,17 +177,17 @@ static void replied(struct ticket *t, const struct reply *reply)
     n->metrics.batch_steps += written;
     if (r)
         r->flying--;
-    if (reply->err != ERR_OK && passes(reply->err))
-        b->again_ms = loop_now_ms(n->loop) + AGAIN_MS;
+    if (reply->err != ERR_OK && is_transient(reply->err))
+        b->again_ms = loop_now_ms(n->loop) + RETRY_MS;
     else if (reply->err != ERR_OK)
-        stop(n, id, err_text(reply->err));
+        stop_batch(n, id, err_text(reply->err));
     parts_again(n);
 }
 
-static const struct ticket_ops flight_ops = { .replied = replied };
+static const struct ticket_ops flight_ops = { .replied = on_step_reply };
 
-/* False: nothing of it can be put on its way now. */
-static bool fly(struct node *n, struct running *r, struct flight *f)
+/* Proposes the batch's next step. Returns false if the batch can make no progress now. */
+static bool propose_step(struct node *n, struct running *r, struct flight *f)
 {
     const struct kv_version *next;
     struct batch b;
@@ -197,9 +199,9 @@ static bool fly(struct node *n, struct running *r, struct flight *f)
         if (r->flying)
             return false;
         bool from_begin = !r->from.len;
-        buf_reset(&r->from); /* what failed is still there */
+        buf_reset(&r->from); /* rescan from the start, since failed steps are still stored */
         if (from_begin) {
-            r->again_ms = loop_now_ms(n->loop) + AGAIN_MS;
+            r->again_ms = loop_now_ms(n->loop) + RETRY_MS;
             put_state(n, &b, BATCH_DONE, NULL);
         }
         return !from_begin;
@@ -211,7 +213,7 @@ static bool fly(struct node *n, struct running *r, struct flight *f)
         return false;
     }
     if (pump_propose(n, &request, &f->ticket, 0) != ERR_OK) {
-        n->state.config->batches->again_ms = loop_now_ms(n->loop) + AGAIN_MS;
+        n->state.config->batches->again_ms = loop_now_ms(n->loop) + RETRY_MS;
         return false;
     }
     audit_own(n, &request, "batch");
@@ -223,12 +225,12 @@ static bool fly(struct node *n, struct running *r, struct flight *f)
     return true;
 }
 
-/* ---- the part ---- */
+/* ---- subsystem callbacks ---- */
 
 static bool open(struct node *n)
 {
     struct batches *b = n->state.config->batches = mem_zero(&n->alloc, sizeof(*b));
-    for (int i = 0; i < FLIGHTS; i++)
+    for (int i = 0; i < IN_FLIGHT_MAX; i++)
         b->flights[i] = (struct flight){ .ticket = { .ops = &flight_ops }, .node = n };
     return true;
 }
@@ -236,7 +238,7 @@ static bool open(struct node *n)
 static void close(struct node *n)
 {
     struct batches *b = n->state.config->batches;
-    forget(b);
+    clear_running(b);
     VEC_CLOSE(&b->running, &n->alloc);
     mem_free(&n->alloc, b, sizeof(*b));
 }
@@ -246,7 +248,7 @@ static void end(struct node *n)
     loop_timer_clear(n->loop, &n->state.config->batches->rest);
 }
 
-static void changed(struct node *n, const struct machine_done *d)
+static void on_keys_changed(struct node *n, const struct machine_done *d)
 {
     const struct kv_range heads = batch_range(BATCH_HEAD, 0, &n->apply);
     for (size_t i = 0; i < d->n_own; i++)
@@ -254,9 +256,9 @@ static void changed(struct node *n, const struct machine_done *d)
             n->state.config->batches->looked = false;
 }
 
-static void installed(struct node *n)
+static void on_state_installed(struct node *n)
 {
-    forget(n->state.config->batches);
+    clear_running(n->state.config->batches);
 }
 
 static bool step(struct node *n)
@@ -266,27 +268,27 @@ static bool step(struct node *n)
     if (!replica_leads_home(n) || !cluster_has_state(n) || loop_now_ms(n->loop) < b->again_ms)
         return false;
     if (!b->looked)
-        look(n, b);
-    for (int i = 0; i < FLIGHTS && b->running.n && !b->rest.place; i++) {
+        refresh_running(n, b);
+    for (int i = 0; i < IN_FLIGHT_MAX && b->running.n && !b->rest.place; i++) {
         struct flight *f = &b->flights[i];
         if (f->id || f->ticket.waiting)
             continue;
-        any = fly(n, &b->running.items[b->turn++ % b->running.n], f) || any;
-        break; /* one a turn: it takes its time */
+        any = propose_step(n, &b->running.items[b->turn++ % b->running.n], f) || any;
+        break; /* one step per loop iteration, since a step is expensive */
     }
     if (any)
-        pace_rest(n, &b->rest, REST_MS);
+        pace_rest(n, &b->rest, PAUSE_MS);
     return any;
 }
 
-/* Those that were never stored whole, and the oldest of those that have ended. */
-static void sweep(struct node *n)
+/* Removes batches that were never fully stored, and the oldest finished batches. */
+static void on_tick(struct node *n)
 {
     struct batches *b = n->state.config->batches;
     int64_t now = loop_now_ms(n->loop);
     if (!replica_leads_home(n) || transfer_loading(n) || !cluster_has_state(n) || now < b->tidy_ms)
         return;
-    b->tidy_ms = now + TIDY_MS;
+    b->tidy_ms = now + CLEANUP_MS;
     struct batch *all = ARENA_ARRAY(&n->turn, struct batch, 2 * BATCHES_KEPT);
     size_t count = batch_list(n->machine.kv, 0, 2 * BATCHES_KEPT, &n->turn, all), ended = 0;
     for (size_t i = 0; i < count; i++) {
@@ -309,7 +311,7 @@ const struct part batches_part = { .name = "batches",
                                    .open = open,
                                    .end = end,
                                    .close = close,
-                                   .changed = changed,
-                                   .installed = installed,
+                                   .changed = on_keys_changed,
+                                   .installed = on_state_installed,
                                    .step = step,
-                                   .sweep = sweep };
+                                   .sweep = on_tick };

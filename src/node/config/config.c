@@ -1,4 +1,4 @@
-/* The part of a node that this room is. */
+/* The subsystem callbacks of the config module. */
 #include "base/check.h"
 #include "core/region/table.h"
 #include "core/rollout/rollout.h"
@@ -45,7 +45,7 @@ static void close(struct node *n)
     mem_free(&n->alloc, c, sizeof(*c));
 }
 
-static void changed(struct node *n, const struct machine_done *d)
+static void on_keys_changed(struct node *n, const struct machine_done *d)
 {
     struct rollout_index *rollouts = n->state.config->rollouts;
     struct kv_change *served;
@@ -57,25 +57,25 @@ static void changed(struct node *n, const struct machine_done *d)
     links_changed(n->state.config->links, d->own, d->n_own);
 }
 
-static void dropped(struct node *n)
+static void on_state_dropped(struct node *n)
 {
     rollout_index_reset(n->state.config->rollouts, NULL, SPAN_NONE);
 }
 
-static void installed(struct node *n)
+static void on_state_installed(struct node *n)
 {
     flagsets_forget(n->state.config->flags);
     links_begin(n->state.config->links, n->machine.kv);
     rollout_index_reset(n->state.config->rollouts, n->machine.kv, regions_self(n->machine.regions));
 }
 
-static bool turn(struct node *n)
+static bool on_iteration(struct node *n)
 {
     audit_turn(n);
     return false;
 }
 
-static void sweep(struct node *n)
+static void on_tick(struct node *n)
 {
     schedule_sweep(n);
     schedule_tidy(n);
@@ -99,13 +99,13 @@ const struct part config_part = { .name = "config",
                                   .open = open,
                                   .begin = begin,
                                   .close = close,
-                                  .changed = changed,
+                                  .changed = on_keys_changed,
                                   .ours_alone = true,
-                                  .dropped = dropped,
-                                  .installed = installed,
+                                  .dropped = on_state_dropped,
+                                  .installed = on_state_installed,
                                   .runs_while_loading = true, /* for the audit log */
-                                  .turn = turn,
-                                  .sweep = sweep,
+                                  .turn = on_iteration,
+                                  .sweep = on_tick,
                                   .measure = measure };
 
 struct flagsets *config_flags(const struct node *n)

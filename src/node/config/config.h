@@ -1,9 +1,9 @@
-/* config: what a node keeps beside the store to answer about configs and flags, drafts that are
- * due, and the audit log.
+/* config: the caches and indexes that a node needs to serve configs and flags, scheduled drafts,
+ * and the audit log.
  *
- * Compiled flags, schemas and the index of references hear of every change before anybody else, so
- * that no answer is older than the state. Drafts are published by the leader, each as one
- * transaction that the one who scheduled it asks for. */
+ * Compiled flags, schemas and the index of references are notified of each change before any other
+ * subsystem, so that no response is older than the state. The leader publishes each scheduled draft
+ * as one transaction, on behalf of the user who scheduled it. */
 #pragma once
 #include <stddef.h>
 #include "base/err.h"
@@ -20,69 +20,74 @@ extern const struct part config_part, batches_part;
 
 struct flagsets *config_flags(const struct node *n);
 struct rollout_index *config_rollouts(const struct node *n);
-/* Lends what a request about configs is judged by; the rest of the world is the caller's. */
+/* config_lend fills in the node's schemas, references and rollouts, against which config requests
+ * are validated. The caller sets the other fields. */
 struct config_world;
 void config_lend(const struct node *n, struct config_world *world);
-/* The same with the rights that a user has now, for what the leader does in that name. */
+/* Like config_lend, with permission checks against the user's current permissions. It is for work
+ * that the leader does on that user's behalf. */
 const struct config_world *config_world_as(struct node *n, struct span user, struct arena *arena);
 
-/* ---- the pace of imports and rollbacks ---- */
+/* ---- throttling of imports and rollbacks ---- */
 
-bool pace_yields(struct node *n);   /* other clients are being served, here or at other members */
-void pace_own_call(struct node *n); /* the call at hand is about a large change: it is no other's */
-/* After a step. If it yields, the timer is set, and the next step waits until it has fired. */
+bool pace_yields(struct node *n);   /* true if other clients may be active, on any member */
+void pace_own_call(struct node *n); /* excludes the current call from other clients' load */
+/* Call this after a step. If other clients are active, it sets the timer, and the next step must
+ * wait until the timer fires. */
 void pace_rest(struct node *n, struct loop_timer *rest, int64_t ms);
 
 /* ---- the audit log ---- */
 
-/* Who changed what, as lines of JSON in a file (audit-log): every write that came to this
- * node, when its outcome is known here: from where, by which door, by whom, what it asked, the
- * revision, the keys that it changed. Never a value, a password, a token.
+/* The audit log (audit-log) records who changed what, as lines of JSON. Each write that this node
+ * received gets a line once its outcome is known here: the source address, API, user, request,
+ * revision and changed keys. Values, passwords and tokens are never logged.
  *
- * Lines are gathered by the loop's thread and written by one of their own; if it does not keep up,
- * or the disk does not take them, they are dropped, and counted. */
+ * The event loop collects the lines and a dedicated thread writes them. If the thread falls behind
+ * or the disk fails, lines are dropped and counted. */
 
 enum {
-    AUDIT_WAITING_BYTES_MAX = 8 << 20, /* lines not yet written; more are dropped */
-    AUDIT_KEYS_MAX = 100,              /* that one line names */
-    AUDIT_KEY_BYTES_MAX = 1024,        /* of one of them; longer ones are cut */
-    AUDIT_NOBODY_MAX = 100, /* refusals of whom nobody knows that are told of in a second */
+    AUDIT_WAITING_BYTES_MAX = 8 << 20, /* unwritten lines; any more are dropped */
+    AUDIT_KEYS_MAX = 100,              /* keys listed in one line */
+    AUDIT_KEY_BYTES_MAX = 1024,        /* longer keys are truncated */
+    AUDIT_NOBODY_MAX = 100,            /* anonymous failures logged per second */
 };
 
-/* Opens the file again, for log rotation. If that fails, the old file stays in use. */
+/* Reopens the file, for log rotation. If that fails, the old file stays in use. */
 void audit_reopen(struct node *n);
-/* Of a write that is proposed now; NULL: nobody asked for an audit. */
+/* Starts the record of a write that is about to be proposed. Returns NULL if the audit log is
+ * off. */
 struct note *audit_begin(struct call *call, const struct request *r);
-/* Of what the node itself has just proposed (pump_propose), at nobody's request now. */
+/* Logs a write that the node itself has just proposed (pump_propose), outside of any call. */
 void audit_own(struct node *n, const struct request *r, const char *door);
-/* The same, with count more members in its line. */
+/* Like audit_own, with count additional fields in the line. */
 void audit_own_about(struct node *n, const struct request *r, const char *door,
                      const char *const *names, const struct span *values, size_t count);
-/* A secret was read, or not (e). */
+/* Logs an attempt to read a secret, with the result e. */
 void audit_secret(struct call *call, const struct secret_ask *a, int64_t version, enum err e);
-/* What leaves the store in bulk or in clear was asked for: a snapshot, an export, a decryption.
- * names and values: what it was of, n at most 4. */
+/* Logs a request that reads data in bulk or in plaintext, such as a snapshot, an export or a
+ * decryption. names and values are n additional fields, at most 4, that identify the data. */
 void audit_read(struct call *call, const char *request, const char *const *names,
                 const struct span *values, size_t n, enum err e);
-void audit_export(struct call *call, enum err e); /* if the call was one */
-/* A password of this user's was wrong. */
+void audit_export(struct call *call, enum err e); /* logs the call if it is an export */
+/* Logs a wrong password for this user. */
 void audit_login(struct call *call, struct span user, enum err e);
-/* The call is refused for e: a line if it was to read a secret and may not. */
+/* Logs a call that is rejected with e, if it is a secret read that lacks permission. */
 void audit_denied(struct call *call, enum err e);
 
-/* What a search has found; valid for the call of done. more: there are lines from before last. */
+/* The result of a search, valid only during the done callback. If more is set, there are further
+ * lines older than the timestamp in last. */
 struct audit_found {
     struct span lines;
     bool more;
     struct span last;
 };
 typedef void audit_done(void *context, const struct audit_found *f);
-/* Looks for what is asked, on the thread that writes the log; ask stays until done is called.
- * ERR_AUDIT_OFF, ERR_OVERLOADED. */
+/* audit_search_begin searches the log on the thread that writes it. ask must stay valid until done
+ * is called. It fails with ERR_AUDIT_OFF or ERR_OVERLOADED. */
 struct audit_ask;
 enum err audit_search_begin(struct node *n, const struct audit_ask *ask, audit_done *done,
                             void *context) MUST_CHECK;
-/* Both at once. */
+/* Logs a write that was rejected before it was proposed. */
 void audit_refused(struct call *call, const struct request *r, enum err e);
 /* A write was refused before it was proposed. Does nothing if call->audited is set. */
 struct call_resource;

@@ -1,4 +1,4 @@
-/* config_int: what the files of this room share. */
+/* config_int: internals of the config module. */
 #pragma once
 #include "base/buf.h"
 #include "node/config/config.h"
@@ -12,8 +12,8 @@
 #include "node/serve/serve.h"
 
 enum {
-    AUDIT_LOOK_BYTES_MAX = 64 << 20, /* that one question looks through */
-    AUDIT_SEARCHES_MAX = 8,          /* at a time */
+    AUDIT_LOOK_BYTES_MAX = 64 << 20, /* bytes scanned by one search */
+    AUDIT_SEARCHES_MAX = 8,          /* concurrent searches */
 };
 
 struct audit_search;
@@ -22,65 +22,65 @@ struct audit {
     struct job job;
     struct node *node;
     struct worker *worker;
-    struct buf lines;   /* the loop's */
-    struct buf writing; /* the worker's while it is busy */
-    struct file *file;  /* the worker's; NULL: to be opened */
+    struct buf lines;   /* owned by the event loop */
+    struct buf writing; /* owned by the worker while busy is set */
+    struct file *file;  /* owned by the worker; NULL if it must be opened */
     uint64_t size;
     uint64_t bytes_max;
     int files;
     enum err err;
-    int64_t nobody_ms; /* a second since then: */
+    int64_t nobody_ms; /* start of the second in which nobody_lines counts anonymous failures */
     int nobody_lines;
     bool busy, failed;
-    bool reopen_wanted; /* the loop's */
-    bool reopening;     /* the job that is on its way reopens the file instead of writing */
-    struct audit_search *asked; /* not yet on their way */
-    size_t searches;            /* those and the others */
+    bool reopen_wanted;         /* owned by the event loop */
+    bool reopening;             /* the pending job reopens the file instead of writing */
+    struct audit_search *asked; /* searches not yet submitted to the worker */
+    size_t searches;            /* queued and running searches */
     char why[256];
     char path[PARAM_TEXT_MAX];
 };
 
-/* Nothing waits to be written: the worker may look. */
+/* Submits the queued searches. Call it after all pending lines have been submitted. */
 void audit_search_turn(struct audit *a);
 
 struct batches;
 
 struct pace {
-    uint64_t own, others; /* requests about large changes; all the others, when last counted */
-    int64_t busy_ms;      /* until then others count as being served */
+    uint64_t own, others; /* requests for large changes, and other requests at the last count */
+    int64_t busy_ms;      /* other clients count as active until this time */
 };
 
 struct config {
     struct batches *batches;
     struct pace pace;
-    struct audit *audit; /* NULL: none is asked for */
+    struct audit *audit; /* NULL if the audit log is off */
     struct alloc flag_alloc;
     struct flagsets *flags;
     struct schemas *schemas;
     struct rollout_index *rollouts;
     struct links *links;
-    int64_t tidied_ms, tidied; /* when, and at which revision, old drafts were looked for */
-    int64_t schedule_ms;       /* drafts that are due are not looked for before this */
+    int64_t tidied_ms, tidied; /* time and revision of the last scan for old drafts */
+    int64_t schedule_ms;       /* earliest time of the next scan for due drafts */
 };
 
-/* ---- asker.c ---- */
+/* ---- as_author.c ---- */
 
 struct asker {
     struct node *node;
     struct span author;
 };
 
-/* Both name the user in the request. The context is a struct asker. */
+/* Both functions set the request's author and check its permissions. context is a struct asker. */
 enum err asker_permits(void *context, struct request *r);
 enum err asker_permits_user(void *context, struct span user, struct request *r);
 
 /* ---- audit.c ---- */
 
-bool audit_open(struct node *n);  /* false: it cannot be opened, and why is in the log */
-void audit_close(struct node *n); /* writes what waits */
+bool audit_open(struct node *n);  /* false, with the reason logged, if the file cannot be opened */
+void audit_close(struct node *n); /* flushes the pending lines */
 void audit_turn(struct node *n);
 
 /* ---- schedule.c ---- */
 
-void schedule_sweep(struct node *n); /* drafts that are due, when this node leads */
-void schedule_tidy(struct node *n);  /* those that are done, likewise */
+void schedule_sweep(struct node *n); /* on the leader, publishes due drafts */
+void schedule_tidy(struct node *n);  /* on the leader, removes old drafts */

@@ -1,12 +1,13 @@
-/* The pace of large changes: while other clients are served, they rest between two steps.
+/* Throttles large changes: while other clients are being served, they pause between steps.
  *
- * A request that arrives during a step waits for the rest of it. So steps have to be short, and
- * rare enough that most requests meet none. */
+ * A request that arrives during a step has to wait until the step ends. Steps must therefore be
+ * short, and rare enough that most requests never wait. */
 #include "node/config/config_int.h"
 
-enum { BUSY_MS = 250 }; /* after another client's request, more of them are expected */
+enum { BUSY_MS = 250 }; /* after another client's request, more are expected for this long */
 
-/* The leader does not see the clients of other members, which apply each step too. */
+/* In a cluster this always yields, because the leader cannot see the clients of other members,
+ * which also apply each step. */
 bool pace_yields(struct node *n)
 {
     struct pace *p = &n->state.config->pace;

@@ -1,23 +1,25 @@
-/* Publishing: drafts whose time has come, by the leader, each as one transaction that the one who
- * scheduled it asks for, with the rights that he has then.
+/* Publishes scheduled drafts. The leader publishes each due draft as one transaction, with the
+ * current permissions of the user who scheduled it.
  *
- * Nothing is remembered between leaders: what is due is a key, taken away by the very transaction
- * that publishes. So whoever leads next finds what is left, and two of them cannot publish one
- * draft twice. */
+ * A new leader needs no state from the previous one. Each scheduled draft has a key that the
+ * publishing transaction deletes, so the next leader finds the remaining drafts, and two leaders
+ * cannot publish the same draft twice. */
 #include "base/check.h"
 #include "node/config/config_int.h"
 
 enum {
-    DUE_MAX = 16,         /* drafts put on their way at once */
-    DUE_AGAIN_MS = 2000,  /* until then those on their way have come, or are lost */
-    OLD_MAX = 64,         /* old drafts put away at once */
-    OLD_AGAIN_MS = 2000,  /* nor is more often looked for them, */
-    OLD_QUIET_MS = 60000, /* or, when nothing was written, than that */
+    DUE_MAX = 16,             /* drafts proposed at once */
+    DUE_RETRY_MS = 2000,      /* by then, the proposals have been applied or lost */
+    OLD_MAX = 64,             /* old drafts removed at once */
+    OLD_SCAN_MS = 2000,       /* interval between scans for old drafts */
+    OLD_IDLE_SCAN_MS = 60000, /* the same interval if nothing was written meanwhile */
 };
 
-/* NULL: the request is made, and he may ask for it. */
-static const char *judge(struct node *n, struct change_set *c, const struct kv_version *due,
-                         struct asker *asker, struct request *r)
+/* Builds and authorizes the publishing request in r. Returns NULL on success, or the reason for
+ * rejecting it. */
+static const char *prepare_publish(struct node *n, struct change_set *c,
+                                   const struct kv_version *due, struct asker *asker,
+                                   struct request *r)
 {
     const struct kv *kv = n->machine.kv;
     struct kv_txn guards;
@@ -40,9 +42,9 @@ static const char *judge(struct node *n, struct change_set *c, const struct kv_v
     return e == ERR_OK ? NULL : err_text(e);
 }
 
-/* What records on the draft why it is not published. */
-static void make_failed(struct node *n, const struct kv_version *due, const char *why,
-                        struct request *r)
+/* Builds the request that records on the draft why it was not published. */
+static void prepare_failure(struct node *n, const struct kv_version *due, const char *why,
+                            struct request *r)
 {
     struct change_set c = { .now_ms = loop_wall_ms(n->loop) };
     change_open(&c, &n->turn);
@@ -53,7 +55,7 @@ static void make_failed(struct node *n, const struct kv_version *due, const char
                            .auth_revision = REQUEST_BY_NODE };
 }
 
-static bool put_on_its_way(struct node *n, const struct kv_version *due)
+static bool propose_draft(struct node *n, const struct kv_version *due)
 {
     struct asker asker = { .node = n };
     struct config_world world = {
@@ -66,9 +68,9 @@ static bool put_on_its_way(struct node *n, const struct kv_version *due)
     struct request r;
     config_lend(n, &world);
     change_open(&c, &n->turn);
-    const char *why = judge(n, &c, due, &asker, &r);
+    const char *why = prepare_publish(n, &c, due, &asker, &r);
     if (why)
-        make_failed(n, due, why, &r);
+        prepare_failure(n, due, why, &r);
     if (pump_propose(n, &r, NULL, 0) != ERR_OK)
         return false;
     audit_own(n, &r, "schedule");
@@ -94,20 +96,20 @@ void schedule_sweep(struct node *n)
     for (size_t i = 0; i < found.n; i++) {
         if (draft_due_at(found.items[i]) > loop_wall_ms(n->loop))
             return;
-        if (!put_on_its_way(n, found.items[i]))
+        if (!propose_draft(n, found.items[i]))
             return;
-        n->state.config->schedule_ms = now + DUE_AGAIN_MS;
+        n->state.config->schedule_ms = now + DUE_RETRY_MS;
     }
 }
 
-/* Those that are done and kept long enough, on the leader alone. */
+/* Removes finished drafts that are past their retention. Runs only on the leader. */
 void schedule_tidy(struct node *n)
 {
     int64_t now = loop_now_ms(n->loop), revision = kv_revision(n->machine.kv);
     int64_t days = n->params.drafts_keep_days;
     if (!replica_leads_home(n) || transfer_loading(n) || !cluster_has_state(n) ||
         now < n->state.config->tidied_ms +
-                  (revision == n->state.config->tidied ? OLD_QUIET_MS : OLD_AGAIN_MS))
+                  (revision == n->state.config->tidied ? OLD_IDLE_SCAN_MS : OLD_SCAN_MS))
         return;
     n->state.config->tidied_ms = now;
     n->state.config->tidied = revision;
