@@ -3,7 +3,8 @@
 #include "core/catalog/catalog.h"
 #include "node/serve/pipeline.h"
 
-/* The keys of all instances of a service. ns and service are escaped as in keys. */
+/* Returns the key range of all instances of a service. ns and service must be escaped as in
+ * keys. */
 struct call_resource discovery_service(enum call_verb verb, struct span ns, struct span service,
                                        struct arena *arena);
 /* The permission to write one instance. ns and service are not escaped yet. */

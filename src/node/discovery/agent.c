@@ -1,10 +1,11 @@
-/* Whose registrations a caller speaks of: a host, by its IP address. */
+/* Determines a caller's agent: the host, identified by IP address, that its registrations belong
+ * to. */
 #include <stdlib.h>
 #include "base/check.h"
 #include "io/tcp/tcp.h"
 #include "node/discovery/discovery_int.h"
 
-/* "10.0.0.5" of "10.0.0.5:4711" or "[fd00::5]:4711". */
+/* Returns the host of "10.0.0.5:4711" or "[fd00::5]:4711". */
 static struct span host_of(struct span place)
 {
     struct span s = place;
@@ -31,10 +32,10 @@ static bool is_proxy(const struct node *n, const struct catalog_address *a)
     return networks_have(&n->state.discovery->proxies, bytes);
 }
 
-/* The last of X-Forwarded-For that is no proxy of ours; what stands before it is the client's own
- * word. */
-static void look_through(const struct node *n, const struct http_request *r,
-                         struct catalog_address *a)
+/* Finds the last X-Forwarded-For entry that is not a trusted proxy. Earlier entries come from the
+ * client and cannot be trusted. */
+static void resolve_forwarded_for(const struct node *n, const struct http_request *r,
+                                  struct catalog_address *a)
 {
     struct span list;
     if (!is_proxy(n, a) || !http_header_find(r, "x-forwarded-for", &list))
@@ -51,7 +52,7 @@ static void look_through(const struct node *n, const struct http_request *r,
     }
 }
 
-/* ---- this very host ---- */
+/* ---- callers on this host ---- */
 
 static struct span own_address(struct node *n)
 {
@@ -72,7 +73,7 @@ struct span discovery_agent(struct call *call, const struct http_request *r)
         if (!call->from->peer[0])
             tcp_peer(call->from->fd, call->from->peer);
         if (catalog_address_read(host_of(span_text(call->from->peer)), &a))
-            look_through(n, r, &a);
+            resolve_forwarded_for(n, r, &a);
     }
     if (a.host == CATALOG_HOST_NAME || is_loopback(&a))
         return arena_copy(&call->arena, own_address(n));

@@ -1,11 +1,11 @@
-/* Whether members can make the checks of a registration. */
+/* Validates the health checks of a registration: members must be able to run them. */
 #include "link/probe/probe.h"
 #include "node/discovery/discovery_int.h"
 
-/* HTTP by a plain GET and TCP are as old as checks. A leader of an older release
- * would fail others. */
-static bool is_new(const struct catalog_check *c, enum probe_kind kind,
-                   const struct probe_target *t)
+/* True unless the check is a plain HTTP GET or TCP check. A leader of an older release supports
+ * only those two and would report any other as failing. */
+static bool needs_newer_cluster(const struct catalog_check *c, enum probe_kind kind,
+                                const struct probe_target *t)
 {
     return (kind != PROBE_HTTP && kind != PROBE_TCP) || t->tls || c->n_headers || c->body.len ||
            (c->method.len && !span_is(c->method, "GET"));
@@ -28,7 +28,7 @@ const char *check_fault(struct node *n, const struct catalog_check *c)
                                       : "the target of a check must be HOST:PORT";
     if (t.tls && kind == PROBE_UDP)
         return "there is no TLS over UDP";
-    if (is_new(c, kind, &t) && n->machine.level < MACHINE_LEVEL_CHECKS)
+    if (needs_newer_cluster(c, kind, &t) && n->machine.level < MACHINE_LEVEL_CHECKS)
         return "a member of the cluster does not know this kind of check yet";
     return probe_words_fault(&words);
 }

@@ -1,3 +1,5 @@
+/* Handles requests of the Consul API: authentication, routing, read consistency and catalog
+ * reads. */
 #include "node/discovery/consul_int.h"
 #include <stdio.h>
 #include "api/gateway/gateway.h"
@@ -24,7 +26,7 @@ void consul_refuse(struct call *call, enum err e)
     call_refuse(&consul_of(call)->request, e);
 }
 
-/* ---- who asks, and what may be told ---- */
+/* ---- authorization ---- */
 
 static bool may_read(void *context, struct span ns, struct span service)
 {
@@ -56,8 +58,8 @@ static bool is_remote(const struct consul_query *q)
            !span_equal(q->call.datacenter, regions_self(r));
 }
 
-/* Of other regions only the catalog can be read. */
-static bool has_path(const struct consul_query *q)
+/* True if the request's datacenter is reachable. In other regions only the catalog can be read. */
+static bool datacenter_is_reachable(const struct consul_query *q)
 {
     const struct node *n = q->owner->node;
     struct span name = datacenter_of(q);
@@ -79,7 +81,7 @@ const struct catalog *consul_catalog(const struct consul_query *q)
     return region_of(q) ? region_of(q)->catalog : NULL;
 }
 
-/* ---- answers ---- */
+/* ---- responses ---- */
 
 static size_t members_of(struct node *n, struct consul_member *out, size_t *self)
 {
@@ -135,7 +137,7 @@ void consul_add_state(struct consul_query *q, uint64_t index, struct http_answer
                            span_text(words[is_remote(q) ? CONSUL_STALE : q->call.consistency]));
 }
 
-static void tell_state(struct consul_query *q, const struct catalog *c)
+static void respond_from_catalog(struct consul_query *q, const struct catalog *c)
 {
     struct http_answer a;
     bool zipped = false;
@@ -157,7 +159,7 @@ static void tell_state(struct consul_query *q, const struct catalog *c)
     consul_give(q->owner, &a);
 }
 
-/* ---- waiting ---- */
+/* ---- blocking queries ---- */
 
 bool consul_is_new(const struct consul_query *q, const struct catalog *c)
 {
@@ -185,21 +187,21 @@ static void wait_for_change(struct consul_query *q, int64_t wait_ms)
                 service ? catalog_name_key(q->call.name, turn) : SPAN_NONE, wait_ms);
 }
 
-/* An index above ours comes from another member, or from before a restore: that one is not waited
- * for to the end, since the client takes a lower index for a change. */
-static void look_at_state(struct consul_query *q, const struct catalog *c)
+/* An index above this member's comes from another member or from before a restore. Such a query
+ * waits only briefly, since the client treats a lower index as a change. */
+static void read_catalog(struct consul_query *q, const struct catalog *c)
 {
     uint64_t index = consul_index(&q->call, c);
     int64_t wait_ms = q->call.wait_ms +
                       q->call.wait_ms / 16 *
                           (int64_t)(prng_below(&q->owner->node->state.discovery->prng, 256)) / 256;
     if (!q->call.blocks || q->request.timed_out || q->call.index < index)
-        tell_state(q, c);
+        respond_from_catalog(q, c);
     else
         wait_for_change(q, q->call.index > index ? CONSUL_CATCH_UP_MS : wait_ms);
 }
 
-/* ---- what the agent is asked ---- */
+/* ---- agent endpoints ---- */
 
 static struct span header_of(const struct http_answer *a, const char *name)
 {
@@ -209,7 +211,7 @@ static struct span header_of(const struct http_answer *a, const char *name)
     return SPAN_NONE;
 }
 
-static void look_at_agent(struct consul_query *q, const struct catalog *c)
+static void read_agent(struct consul_query *q, const struct catalog *c)
 {
     struct http_answer a;
     struct buf body;
@@ -224,8 +226,9 @@ static void look_at_agent(struct consul_query *q, const struct catalog *c)
     buf_close(&body);
 }
 
-/* A member that has just started makes its index; clients would stay away longer after an error. */
-static void wait_for_index(struct consul_query *q)
+/* Waits while a newly started member builds its catalog, because clients back off for longer after
+ * an error. */
+static void wait_for_catalog(struct consul_query *q)
 {
     if (q->unready_ms >= CONSUL_UNREADY_MS || q->owner->node->state.stopping) {
         consul_refuse(q->owner, ERR_UNHEALTHY);
@@ -238,16 +241,16 @@ static void wait_for_index(struct consul_query *q)
 static void look_at_catalog(struct consul_query *q)
 {
     const struct catalog *c = consul_catalog(q);
-    if (c && q->unready_ms) { /* that was no wait of the client's */
+    if (c && q->unready_ms) { /* that wait does not count as the client's wait time */
         q->unready_ms = 0;
         q->request.timed_out = false;
     }
     if (!c)
-        wait_for_index(q);
+        wait_for_catalog(q);
     else if (q->call.kind == CONSUL_STATE)
-        look_at_state(q, c);
+        read_catalog(q, c);
     else
-        look_at_agent(q, c);
+        read_agent(q, c);
 }
 
 /* ---- calls ---- */
@@ -338,8 +341,8 @@ static void submit(struct consul_query *q)
     call_submit(q->owner, &q->request);
 }
 
-/* A page of another site can make a browser send a GET, which must not write. */
-static bool is_ours(const struct call *call)
+/* A cross-site page can make a browser send a GET, so a GET may write only from the same origin. */
+static bool passes_origin_check(const struct call *call)
 {
     return consul_of(call)->call.kind != CONSUL_WRITE || !span_is(call->http.method, "GET") ||
            gateway_same_place(&call->http, call->from->tls);
@@ -353,7 +356,7 @@ static void decode(struct call *call)
         consul_give(call, &a);
         return;
     }
-    if (!has_path(q)) {
+    if (!datacenter_is_reachable(q)) {
         consul_text(500, SPAN("No path to datacenter"), &a);
         http_answer_header(&a, "x-consul-index", SPAN("1"));
         http_answer_header(&a, "x-consul-knownleader", SPAN("false"));
@@ -363,7 +366,7 @@ static void decode(struct call *call)
     }
     if (q->call.kind != CONSUL_STATE)
         q->agent = discovery_agent(call, &call->http);
-    if (is_ours(call))
+    if (passes_origin_check(call))
         submit(q);
     else
         call_end(call, ERR_ORIGIN);
@@ -373,9 +376,9 @@ static const struct work_ops protocol = { .protocol = "consul",
                                           .decode = decode,
                                           .problem = consul_problem };
 
-/* Consul's clients show a token in a header of their own, or in the query; for all else it is what
- * "Authorization: Bearer" says. */
-static void take_token(struct call *call, struct http_request *r)
+/* Consul clients send their token in X-Consul-Token or in the query. Rewrites it as "Authorization:
+ * Bearer", which the rest of the server expects. */
+static void adopt_consul_token(struct call *call, struct http_request *r)
 {
     struct span token;
     bool found = http_header_find(r, "x-consul-token", &token) && token.len;
@@ -405,11 +408,11 @@ static void consul_open(struct call *call, const struct http_request *r)
     call->protocol = q;
     q->owner = call;
     q->zips = http_header_lists(r, "accept-encoding", "gzip");
-    take_token(call, &http);
+    adopt_consul_token(call, &http);
     call_accept(call, &http, &protocol);
 }
 
-/* ---- life ---- */
+/* ---- lifecycle ---- */
 
 static bool open(struct node *n)
 {
@@ -450,13 +453,13 @@ static void installed(struct node *n)
     consul_wake_all(n);
 }
 
-static void sweep(struct node *n)
+static void tick(struct node *n)
 {
     consul_session_checks_sweep(n);
     consul_shares_drop(n);
 }
 
-/* Answers that are kept do not hear of members that come and go, so they are not kept for long. */
+/* Cached responses are not invalidated by membership changes, so every tick drops them. */
 const struct part consul_part = { .name = "consul",
                                   .open = open,
                                   .close = close,
@@ -466,7 +469,7 @@ const struct part consul_part = { .name = "consul",
                                   .dropped = consul_shares_drop,
                                   .installed = installed,
                                   .turn = turn,
-                                  .sweep = sweep,
+                                  .sweep = tick,
                                   .stop = consul_wake_all,
                                   .serves = "consul",
                                   .listens = offsetof(struct params, listen_consul),

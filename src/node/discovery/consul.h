@@ -1,10 +1,9 @@
-/* consul: the door for clients of HashiCorp Consul (api/consul), on addresses of its own.
+/* consul: the HashiCorp Consul API (api/consul), served on its own listeners.
  *
- * What is asked of the catalog is answered from this member's state, after a word of the leader
- * unless the client does without. A query with an index waits until its answer may be another:
- * waiters of one answer hang on one topic, which the catalog's changes name, so a change costs
- * nothing to those who ask for something else. An answer is written once for all who ask for the
- * same. */
+ * Catalog reads are served from this member's state, after a read index unless the client opts out.
+ * A blocking query waits until its result may have changed. Queries for the same result wait on one
+ * topic, and each catalog change names the topics that it affects, so unrelated queries cost
+ * nothing. A response is encoded once for all identical queries. */
 #pragma once
 
 extern const struct part consul_part;

@@ -1,17 +1,18 @@
-/* catalog/register and catalog/deregister: several writes to the registry, one after the other. */
+/* Implements catalog/register and catalog/deregister as a sequence of registry writes. */
 #include "base/check.h"
 #include "node/discovery/consul_int.h"
 
-/* An instance without an address of its own has the node's, and goes along when that changes. */
+/* Marks a "follower": an instance without its own address, which uses the node's address and is
+ * updated when that changes. */
 #define FOLLOWS "node-address"
 
 enum stage { NODE, SERVICE, CHECKS, FOLLOWERS, DONE };
 
-/* In the call's arena. */
+/* Progress of one catalog registration. Allocated in the call's arena. */
 struct consul_entering {
     enum stage stage;
-    size_t next;       /* among the checks */
-    uint32_t follower; /* where the search for the next one begins */
+    size_t next;       /* index of the next check to write */
+    uint32_t follower; /* where the search for the next follower starts */
     struct span agent;
     struct catalog_record record;
     struct catalog_check checks[CATALOG_CHECKS_MAX];
@@ -34,7 +35,7 @@ static const struct catalog_agent *agent_of(struct call *call)
     return c ? catalog_agent(c, q->call.name_space, q->entering->agent) : NULL;
 }
 
-static struct catalog_write ask_for(struct call *call, enum catalog_op op, struct span id)
+static struct catalog_write make_write(struct call *call, enum catalog_op op, struct span id)
 {
     const struct consul_query *q = consul_of(call);
     return (struct catalog_write){
@@ -46,10 +47,10 @@ static struct catalog_write ask_for(struct call *call, enum catalog_op op, struc
 
 static void next_stage(struct call *call, enum err e);
 
-/* record: NULL: as it stands. */
+/* Writes an instance with n checks. A NULL record keeps the stored record. */
 static void put(struct call *call, struct span id, const struct catalog_record *record, size_t n)
 {
-    struct catalog_write ask = ask_for(call, CATALOG_PUT, id);
+    struct catalog_write ask = make_write(call, CATALOG_PUT, id);
     ask.record = record;
     ask.check = consul_of(call)->entering->checks;
     ask.n_checks = n;
@@ -63,7 +64,7 @@ static void read_copy(struct call *call, const struct catalog_instance *i,
     CHECK(catalog_record_read(arena_copy(&call->arena, kv_value(i->record)), &call->arena, out));
 }
 
-/* A node keeps its ID until it is told another one. */
+/* A node keeps its ID unless the request gives a new one. */
 static void keep_id(struct call *call, struct catalog_record *r)
 {
     struct catalog_record old;
@@ -75,7 +76,7 @@ static void keep_id(struct call *call, struct catalog_record *r)
     r->n_more = old.n_more;
 }
 
-/* The checks of one instance; empty: of the node itself. */
+/* Collects the request's checks for one instance, or for the node itself if id is empty. */
 static size_t checks_of(struct consul_query *q, struct span id)
 {
     size_t n = 0;
@@ -92,7 +93,8 @@ static bool put_node(struct call *call)
     struct catalog_address a;
     size_t n = checks_of(q, SPAN_NONE);
     q->entering->record = entry->facts;
-    if (catalog_address_read(q->entering->agent, &a)) /* its address is known */
+    /* The agent is already named by its address. */
+    if (catalog_address_read(q->entering->agent, &a))
         q->entering->record.address = SPAN_NONE;
     keep_id(call, &q->entering->record);
     const struct catalog_record *r = &q->entering->record;
@@ -103,7 +105,7 @@ static bool put_node(struct call *call)
     return true;
 }
 
-static struct span address_now(struct call *call)
+static struct span node_address(struct call *call)
 {
     struct catalog_record r;
     const struct catalog_agent *a = agent_of(call);
@@ -124,7 +126,7 @@ static bool put_service(struct call *call)
         return false;
     *r = q->call.record;
     if (!r->address.len && !catalog_address_read(q->entering->agent, &a)) {
-        struct span now = address_now(call);
+        struct span now = node_address(call);
         r->address = now.len ? now : q->call.entry->facts.address;
         r->more = &follows;
         r->n_more = 1;
@@ -136,7 +138,7 @@ static bool put_service(struct call *call)
     return true;
 }
 
-/* Those of instances that are there already. */
+/* Writes the next check that belongs to an existing instance. */
 static bool put_check(struct call *call)
 {
     struct consul_query *q = consul_of(call);
@@ -160,11 +162,11 @@ static bool has_old_address(struct call *call, const struct catalog_instance *i,
     return r.n_more && span_is(r.more[0].name, FOLLOWS) && !span_equal(r.address, address);
 }
 
-/* The search continues behind the last follower and wraps around, since the list may change. */
+/* The search continues after the last follower and wraps around, since the list may change. */
 static bool put_follower(struct call *call)
 {
     const struct catalog_agent *a = agent_of(call);
-    struct span address = address_now(call);
+    struct span address = node_address(call);
     struct consul_entering *x = consul_of(call)->entering;
     for (uint32_t looked = 0; a && a->named && looked < a->instances.n; looked++) {
         const struct catalog_instance *i = a->instances.items[x->follower++ % a->instances.n];
@@ -178,7 +180,7 @@ static bool put_follower(struct call *call)
     return false;
 }
 
-/* Each is called until it has nothing more to write. */
+/* Calls each stage until it has nothing more to write. */
 static void next_stage(struct call *call, enum err e)
 {
     static bool (*const stages[])(struct call * call) = { put_node, put_service, put_check,
@@ -200,15 +202,15 @@ static void next_stage(struct call *call, enum err e)
     finish(call, ERR_OK);
 }
 
-/* ---- deregistering: what is not there is fine ---- */
+/* ---- deregistering; a missing entry is not an error ---- */
 
-static void removed(struct call *call, enum err e)
+static void on_removed(struct call *call, enum err e)
 {
     bool none = e == ERR_INSTANCE_NOT_FOUND || e == ERR_CHECK_NOT_FOUND;
     finish(call, none ? ERR_OK : e);
 }
 
-/* All instances of the node, and itself at last. */
+/* Removes the node's instances one by one, and finally the node itself. */
 static void remove_next(struct call *call, enum err e)
 {
     const struct catalog_agent *a = agent_of(call);
@@ -218,11 +220,11 @@ static void remove_next(struct call *call, enum err e)
         if (a->instances.items[i]->record)
             id = arena_copy(&call->arena, catalog_id(a->instances.items[i]));
     if (e != ERR_OK || (!id.len && !any)) {
-        removed(call, e);
+        on_removed(call, e);
         return;
     }
-    struct catalog_write ask = ask_for(call, CATALOG_DEREGISTER, id);
-    discovery_write(call, &ask, id.len ? remove_next : removed);
+    struct catalog_write ask = make_write(call, CATALOG_DEREGISTER, id);
+    discovery_write(call, &ask, id.len ? remove_next : on_removed);
 }
 
 static void deregister(struct call *call)
@@ -230,18 +232,18 @@ static void deregister(struct call *call)
     const struct consul_entry *entry = consul_of(call)->call.entry;
     bool check = entry->check_id.len > 0;
     struct catalog_write ask =
-        ask_for(call, check ? CATALOG_CHECK_REMOVE : CATALOG_DEREGISTER, entry->service_id);
+        make_write(call, check ? CATALOG_CHECK_REMOVE : CATALOG_DEREGISTER, entry->service_id);
     ask.check_id = entry->check_id;
     if (check || entry->service_id.len)
-        discovery_write(call, &ask, removed);
+        discovery_write(call, &ask, on_removed);
     else
         remove_next(call, ERR_OK);
 }
 
-/* ---- */
+/* ---- entry point ---- */
 
-/* Whether each check has an instance that it is of. */
-static bool checks_fit(struct call *call)
+/* True if every service check refers to an instance that exists or is being registered. */
+static bool checks_have_instances(struct call *call)
 {
     const struct consul_query *q = consul_of(call);
     const struct catalog_agent *a = agent_of(call);
@@ -281,7 +283,7 @@ void consul_enter(struct call *call)
         consul_say(&call->arena, 400, &a, "Invalid node address: this node is at %.*s",
                    (int)q->entering->agent.len, (const char *)q->entering->agent.data);
         consul_give(call, &a);
-    } else if (!checks_fit(call)) {
+    } else if (!checks_have_instances(call)) {
         consul_text(500, SPAN("Missing service registration"), &a);
         consul_give(call, &a);
     } else {

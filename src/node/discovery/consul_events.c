@@ -1,13 +1,13 @@
-/* User events: the newest of each name, in slots that are used again. */
+/* Consul user events. The newest events of each name are stored in a ring of keys. */
 #include <stdio.h>
 #include "base/check.h"
 #include "node/discovery/consul_int.h"
 
 /* The spare slots hold events that are no longer listed. Concurrent writers pick different ones. */
-enum { TOLD_MAX = 256, SLOTS = TOLD_MAX + 64 };
+enum { LISTED_MAX = 256, SLOTS = LISTED_MAX + 64 };
 
-/* "confman/event/NAME/", or what all names begin with. */
-static struct span root_of(struct consul_query *q, struct span name)
+/* Returns "confman/event/NAME/", or the prefix of all events if name is empty. */
+static struct span event_prefix(struct consul_query *q, struct span name)
 {
     struct buf b;
     buf_open(&b, &q->owner->node->alloc);
@@ -19,9 +19,9 @@ static struct span root_of(struct consul_query *q, struct span name)
     return out;
 }
 
-/* The newest first. */
-static enum err newest(struct consul_query *q, struct span root, int64_t limit,
-                       struct kv_range_result *out)
+/* Reads the events under a prefix, newest first. */
+static enum err read_newest(struct consul_query *q, struct span root, int64_t limit,
+                            struct kv_range_result *out)
 {
     struct node *n = q->owner->node;
     struct kv_range r = { .key = root,
@@ -37,15 +37,15 @@ void consul_events_describe(struct consul_query *q)
     bool fires = q->call.op == CONSUL_EVENT_FIRE;
     q->request.writes = fires;
     if (fires)
-        q->resource = call_key(CALL_PUT, root_of(q, q->call.name));
+        q->resource = call_key(CALL_PUT, event_prefix(q, q->call.name));
     else /* The list of all names is filtered for any user. */
         q->resource = call_prefix(q->call.event.len ? CALL_READ : CALL_USER,
-                                  root_of(q, q->call.event), &q->owner->arena);
+                                  event_prefix(q, q->call.event), &q->owner->arena);
 }
 
 /* ---- firing ---- */
 
-static void fired(struct consul_query *q, const struct reply *reply)
+static void on_fired(struct consul_query *q, const struct reply *reply)
 {
     struct http_answer a;
     (void)reply;
@@ -85,7 +85,7 @@ void consul_fire(struct consul_query *q)
     struct node *n = call->node;
     struct kv_range_result listed;
     struct span root = q->resource.key;
-    enum err e = newest(q, root, TOLD_MAX, &listed);
+    enum err e = read_newest(q, root, LISTED_MAX, &listed);
     if (e != ERR_OK) {
         consul_refuse(call, e);
         return;
@@ -104,13 +104,14 @@ void consul_fire(struct consul_query *q)
     struct kv_op put = { .type = KV_OP_PUT, .put = { .key = key, .value = q->event } };
     struct request r = { .type = REQUEST_TXN };
     r.txn = (struct kv_txn){ .compares = &same, .n_compares = 1, .success = &put, .n_success = 1 };
-    consul_propose(q, &r, fired);
+    consul_propose(q, &r, on_fired);
 }
 
 /* ---- listing ---- */
 
-/* The oldest first, as Consul has it. */
-static void tell(struct consul_query *q, const struct kv_range_result *found, uint64_t index)
+/* Responds with the events oldest first, as Consul does. */
+static void respond_with_events(struct consul_query *q, const struct kv_range_result *found,
+                                uint64_t index)
 {
     struct http_answer a;
     struct buf b;
@@ -139,16 +140,16 @@ void consul_look_at_events(struct consul_query *q)
     struct kv_range_result found;
     struct span root = q->resource.key;
     bool filtered = !call_allows(&q->request, call_prefix(CALL_READ, root, &q->owner->node->turn));
-    enum err e = newest(q, root, filtered ? 0 : TOLD_MAX, &found);
+    enum err e = read_newest(q, root, filtered ? 0 : LISTED_MAX, &found);
     if (e != ERR_OK) {
         consul_refuse(q->owner, e);
         return;
     }
     if (filtered)
-        consul_keep_readable(q, &found, TOLD_MAX);
+        consul_keep_readable(q, &found, LISTED_MAX);
     uint64_t index = found.n ? consul_event_index(kv_value(found.items[0])) : 1;
     if (q->call.blocks && !q->request.timed_out && q->call.index == index)
         consul_wait(q, CONSUL_OF_TREE, SPAN_NONE, root, q->call.wait_ms);
     else
-        tell(q, &found, index);
+        respond_with_events(q, &found, index);
 }

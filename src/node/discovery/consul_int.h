@@ -1,4 +1,4 @@
-/* consul_int: what the files of Consul's door share. */
+/* consul_int: declarations shared by the files of the Consul API. */
 #pragma once
 #include "api/consul/consul.h"
 #include "base/map.h"
@@ -10,34 +10,34 @@
 
 enum {
     CONSUL_CATCH_UP_MS = 250, /* A query waits this long for an index that is ahead of ours. */
-    CONSUL_UNREADY_MS = 7000, /* a read waits for the index after a start; so long there too */
+    CONSUL_UNREADY_MS = 7000, /* how long a read waits for the catalog after a start */
     CONSUL_UNREADY_STEP_MS = 20,
-    CONSUL_WAKE_US = 2000, /* of each turn, for answers to those who waited */
+    CONSUL_WAKE_US = 2000, /* time budget per loop iteration for waking queries */
 };
 
-#define CONSUL_EVENTS "confman/event/" /* NAME/SLOT: what consul_event writes */
+#define CONSUL_EVENTS "confman/event/" /* keys NAME/SLOT, values from consul_event */
 
 struct consul_topic;
 
-/* Of a call, in its arena. */
+/* The state of one Consul call. Allocated in the call's arena. */
 struct consul_query {
     struct consul_call call;
     struct call *owner;
-    struct span agent; /* the caller's */
+    struct span agent; /* the caller's host */
     struct call_request request;
     struct call_resource resource; /* Of requests that have only one. */
-    struct consul_topic *topic; /* NULL: it waits for nothing there */
+    struct consul_topic *topic;    /* NULL unless the query is blocked on a topic */
     struct consul_query *next, *prev;
-    int unready_ms;    /* it has waited so long for the index of services */
-    bool zips;         /* the client takes gzip */
+    int unready_ms; /* time spent waiting for the catalog to be built */
+    bool zips;      /* the client accepts gzip */
     struct consul_entering *entering;
-    /* consul_keys.c */
+    /* Used by key, session and event requests. */
     size_t earlier_bytes; /* Results of earlier attempts, which the call's arena still holds. */
     void (*step)(struct consul_query *q,
-                 const struct reply *reply); /* when what it asked is done */
+                 const struct reply *reply); /* Called with the reply to the query's proposal. */
     struct coordinate_plan plan;
     struct coordinate_session session;
-    struct span event; /* that is fired */
+    struct span event; /* the event being fired */
 };
 
 static inline struct consul_query *consul_of(const struct call *call)
@@ -47,7 +47,8 @@ static inline struct consul_query *consul_of(const struct call *call)
 
 /* ---- consul_wait.c ---- */
 
-/* Of which changes an answer hears. A key, and all that begin with one, as in the store. */
+/* The kind of change that a blocking query waits for. KEY and TREE use a store key or key
+ * prefix. */
 enum consul_about {
     CONSUL_OF_SERVICE,
     CONSUL_OF_LIST,
@@ -56,46 +57,47 @@ enum consul_about {
     CONSUL_OF_TREE,
 };
 enum {
-    CONSUL_TREE_MAX = 1024, /* bytes of a prefix that tell waiters apart */
-    CONSUL_GONE_MAX = 1024, /* deletions that are remembered */
+    CONSUL_TREE_MAX = 1024, /* prefix bytes that distinguish topics */
+    CONSUL_GONE_MAX = 1024, /* number of recent deletions remembered */
 };
 
-/* A deletion leaves nothing in the store that could be compared with a client's index. */
+/* A recent deletion. The store keeps nothing of it that could be compared with a client's index. */
 struct consul_gone {
     int64_t revision;
     struct span key;
 };
 
 struct consul_waits {
-    struct map topics; /* by the hash of what they are about */
+    struct map topics; /* keyed by the hash of their subject */
     struct consul_topic *due, **due_end;
-    uint32_t trees[CONSUL_TREE_MAX + 1];      /* topics of so long a prefix */
-    struct consul_gone gone[CONSUL_GONE_MAX]; /* a ring */
+    uint32_t trees[CONSUL_TREE_MAX + 1];      /* number of topics for each prefix length */
+    struct consul_gone gone[CONSUL_GONE_MAX]; /* ring buffer */
     size_t gone_at;
-    int64_t gone_since; /* all deletions after this revision are there */
+    int64_t gone_since; /* `gone` has every deletion after this revision */
 };
 
 /* Parks the query. It runs again when its answer may have changed, or when its time is over. */
 void consul_wait(struct consul_query *q, enum consul_about about, struct span ns, struct span name,
                  int64_t wait_ms);
-/* Whether a key (about: CONSUL_OF_KEY), or one that begins so, was deleted after that revision;
- * also when that is not known any more. */
+/* True if the key (CONSUL_OF_KEY), or any key with that prefix, was deleted after revision `since`.
+ * Also true if that is no longer known. */
 bool consul_was_deleted(struct node *n, enum consul_about about, struct span key, int64_t since);
 void consul_stop_waiting(struct consul_query *q);
 void consul_waits_open(struct node *n, struct consul_waits *w);
 void consul_waits_close(struct node *n, struct consul_waits *w);
 void consul_changed(struct node *n, const struct machine_done *d);
-void consul_touch(struct node *n, const struct catalog *c); /* ours, or a mirror */
-/* That of the datacenter which it asks about; NULL: it is not ready. */
+void consul_touch(struct node *n, const struct catalog *c); /* wakes queries; c may be a mirror */
+/* Returns the catalog of the query's datacenter, or NULL if it is not ready. */
 const struct catalog *consul_catalog(const struct consul_query *q);
-void consul_wake_all(struct node *n); /* all that wait are answered, some in each turn */
+/* Makes all blocked queries respond, a few in each loop iteration. */
+void consul_wake_all(struct node *n);
 void consul_catalog_changed(struct node *n);
 bool consul_turn(struct node *n);
 
-/* ---- consul_share.c ---- */
+/* ---- consul_cache.c ---- */
 
-/* The answer to a question of the catalog: its body, compressed if zip and that is worth it, is
- * kept for a while. *zipped: it is. */
+/* Builds the response to a catalog query, or reuses a cached one. Sets *zipped if the body is
+ * gzipped, which happens if the client accepts that and the size makes it worthwhile. */
 void consul_share(struct consul_query *q, const struct catalog *c, struct http_answer *out,
                   bool *zipped);
 void consul_shares_drop(struct node *n);
@@ -103,7 +105,7 @@ void consul_shares_drop(struct node *n);
 /* ---- consul.c ---- */
 
 struct consul_sessions {
-    VEC(struct span) released; /* keys whose locks are gone with their sessions */
+    VEC(struct span) released; /* keys whose locks were released because a session ended */
 };
 
 /* The index from a health check to the sessions that end when it fails. */
@@ -122,24 +124,24 @@ struct consul_door {
     struct consul_session_checks session_checks;
 };
 
-/* What is told of the catalog to who asks; body: open. */
+/* Encodes the part of the catalog that the caller may read. `body` must be open. */
 void consul_look(struct consul_query *q, const struct catalog *c, struct buf *body,
                  struct http_answer *out);
 enum err consul_charge(void *query, size_t bytes) MUST_CHECK; /* see call_charge */
 void consul_give(struct call *call, const struct http_answer *a);
-/* Whether the answer is another one than the client has. */
+/* True if the result differs from what the client already has. */
 bool consul_is_new(const struct consul_query *q, const struct catalog *c);
 
 void consul_refuse(struct call *call, enum err e);
-/* KnownLeader and the like. */
+/* Adds the X-Consul-Index, X-Consul-KnownLeader and related headers. */
 void consul_add_state(struct consul_query *q, uint64_t index, struct http_answer *a);
 
 /* ---- consul_write.c, consul_entry.c ---- */
 
 void consul_write(struct call *call);
-void consul_enter(struct call *call); /* of the catalog: what is said of other hosts */
+void consul_enter(struct call *call); /* handles catalog/register and /deregister */
 
-/* ---- consul_keys.c: keys and sessions ---- */
+/* ---- keys and sessions ---- */
 
 void consul_keys_describe(struct consul_query *q); /* Fills in q->request. */
 void consul_keys_run(struct consul_query *q);
@@ -147,7 +149,7 @@ bool consul_keys_are_new(const struct consul_query *q);
 
 /* Keeps the first `limit` keys that the caller may read. */
 void consul_keep_readable(struct consul_query *q, struct kv_range_result *found, size_t limit);
-struct span consul_uuid(struct arena *arena); /* a random one (RFC 9562, version 4) */
+struct span consul_uuid(struct arena *arena); /* returns a random UUID (RFC 9562, version 4) */
 /* Commits r as the node, since it also writes records of ours. step is called on success. */
 void consul_propose(struct consul_query *q, struct request *r,
                     void (*step)(struct consul_query *q, const struct reply *reply));
@@ -158,7 +160,7 @@ void consul_events_describe(struct consul_query *q);
 void consul_fire(struct consul_query *q);
 void consul_look_at_events(struct consul_query *q);
 
-/* ---- consul_sessions.c: what their ends leave to do, by the leader ---- */
+/* ---- consul_sessions.c: the leader's cleanup after a session ends ---- */
 
 void consul_sessions_changed(struct node *n, const struct machine_done *d);
 bool consul_sessions_turn(struct node *n);

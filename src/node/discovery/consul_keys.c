@@ -1,14 +1,14 @@
-/* Keys, locks, transactions and sessions (core/coordinate). */
+/* Consul's keys, locks, transactions and sessions (core/coordinate). */
 #include <stdio.h>
 #include "base/check.h"
 #include "node/discovery/consul_int.h"
 
 enum {
-    ENTRIES_MAX = 100000, /* told at once */
+    ENTRIES_MAX = 100000, /* maximum entries in one response */
     RANDOM_BYTES = 16,
     LEVEL_RECREATES = 10, /* The cluster version from which a transaction may recreate a key. */
 };
-#define FOR_EVER_S INT64_C(3153600000) /* the lease of a session without a TTL: a hundred years */
+#define FOR_EVER_S INT64_C(3153600000) /* lease of a session without a TTL: 100 years */
 
 void consul_keep_readable(struct consul_query *q, struct kv_range_result *found, size_t limit)
 {
@@ -21,7 +21,7 @@ void consul_keep_readable(struct consul_query *q, struct kv_range_result *found,
 
 /* ---- reading ---- */
 
-static bool of_sessions(const struct consul_query *q)
+static bool is_session_query(const struct consul_query *q)
 {
     return q->call.op != CONSUL_KV;
 }
@@ -32,11 +32,11 @@ static bool is_tree(const struct consul_query *q)
     return c->recurse || c->keys || c->op == CONSUL_SESSION_LIST || c->op == CONSUL_SESSION_NODE;
 }
 
-/* What is asked for, as it stands in the store: a key, or what keys begin with. */
-static struct span place_of(const struct consul_query *q)
+/* Returns the store key or key prefix that the query reads. */
+static struct span store_key_of(const struct consul_query *q)
 {
     struct arena *turn = &q->owner->node->turn;
-    if (!of_sessions(q))
+    if (!is_session_query(q))
         return coordinate_key(q->call.name, turn);
     return coordinate_session_key(is_tree(q) ? SPAN_NONE : q->call.name, turn);
 }
@@ -44,9 +44,9 @@ static struct span place_of(const struct consul_query *q)
 bool consul_keys_are_new(const struct consul_query *q)
 {
     if (q->call.op == CONSUL_EVENT_LIST)
-        return true; /* it is looked at anew */
+        return true; /* the event list is simply read again */
     struct node *n = q->owner->node;
-    struct span place = place_of(q);
+    struct span place = store_key_of(q);
     int64_t since = q->call.index < INT64_MAX ? (int64_t)q->call.index : INT64_MAX - 1;
     if (!is_tree(q)) {
         const struct kv_version *v = kv_get(n->machine.kv, place, 0);
@@ -60,19 +60,19 @@ bool consul_keys_are_new(const struct consul_query *q)
            kv_range(n->machine.kv, &r, &n->turn, &found) != ERR_OK || found.n > 0;
 }
 
-/* One key tells its own revision, which clients compare with what they know; all else that of the
- * store. */
+/* A single key reports its own revision, which clients compare with the one they know. Everything
+ * else reports the store's revision. */
 static uint64_t index_of(const struct consul_query *q)
 {
     struct node *n = q->owner->node;
-    const struct kv_version *v = is_tree(q) ? NULL : kv_get(n->machine.kv, place_of(q), 0);
+    const struct kv_version *v = is_tree(q) ? NULL : kv_get(n->machine.kv, store_key_of(q), 0);
     return (uint64_t)(v ? v->mod_revision : kv_revision(n->machine.kv));
 }
 
-static enum err find(const struct consul_query *q, struct kv_range_result *out)
+static enum err read_range(const struct consul_query *q, struct kv_range_result *out)
 {
     struct node *n = q->owner->node;
-    struct span place = place_of(q);
+    struct span place = store_key_of(q);
     struct kv_range r = { .key = place, .limit = ENTRIES_MAX };
     if (is_tree(q))
         r.range_end = kv_prefix_end(place, &n->turn);
@@ -91,8 +91,8 @@ static enum err charge_found(struct consul_query *q, const struct kv_range_resul
     return consul_charge(q, bytes);
 }
 
-static void tell_entries(struct consul_query *q, const struct kv_range_result *found,
-                         struct http_answer *out)
+static void encode_entries(struct consul_query *q, const struct kv_range_result *found,
+                           struct http_answer *out)
 {
     struct node *n = q->owner->node;
     struct coordinate_entry *list = ARENA_ARRAY(&n->turn, struct coordinate_entry, found->n + 1);
@@ -110,8 +110,8 @@ static struct span node_of(struct consul_query *q, struct span agent)
     return a ? arena_copy(&n->turn, catalog_node_name(a, name)) : agent;
 }
 
-static void tell_sessions(struct consul_query *q, const struct kv_range_result *found,
-                          struct http_answer *out)
+static void encode_sessions(struct consul_query *q, const struct kv_range_result *found,
+                            struct http_answer *out)
 {
     struct node *n = q->owner->node;
     size_t count = 0;
@@ -127,7 +127,7 @@ static void tell_sessions(struct consul_query *q, const struct kv_range_result *
     consul_sessions(list, nodes, count, &q->owner->arena, out);
 }
 
-static void tell(struct consul_query *q)
+static void respond_to_read(struct consul_query *q)
 {
     struct kv_range_result found = { .n = 0 };
     struct http_answer a;
@@ -136,7 +136,7 @@ static void tell(struct consul_query *q)
     enum err allowed = call_authorize_item(&q->request, all);
     /* A list has the keys that the caller may read. An anonymous caller may read none. */
     bool filtered = allowed != ERR_OK;
-    enum err e = allowed == ERR_USER_EMPTY ? ERR_OK : find(q, &found);
+    enum err e = allowed == ERR_USER_EMPTY ? ERR_OK : read_range(q, &found);
     if (e == ERR_OK && filtered)
         consul_keep_readable(q, &found, ENTRIES_MAX);
     if (e == ERR_OK)
@@ -147,7 +147,7 @@ static void tell(struct consul_query *q)
     }
     bool ahead = q->call.index > (uint64_t)kv_revision(q->owner->node->machine.kv);
     bool same = q->request.timed_out && q->call.blocks && !ahead && !consul_keys_are_new(q);
-    (of_sessions(q) ? tell_sessions : tell_entries)(q, &found, &a);
+    (is_session_query(q) ? encode_sessions : encode_entries)(q, &found, &a);
     consul_add_state(q, same ? q->call.index : index_of(q), &a);
     consul_give(q->owner, &a);
 }
@@ -157,9 +157,9 @@ static void read_keys(struct consul_query *q)
     struct node *n = q->owner->node;
     bool ahead = q->call.index > (uint64_t)kv_revision(n->machine.kv);
     if (!q->call.blocks || q->request.timed_out || (!ahead && consul_keys_are_new(q)))
-        tell(q);
+        respond_to_read(q);
     else
-        consul_wait(q, is_tree(q) ? CONSUL_OF_TREE : CONSUL_OF_KEY, SPAN_NONE, place_of(q),
+        consul_wait(q, is_tree(q) ? CONSUL_OF_TREE : CONSUL_OF_KEY, SPAN_NONE, store_key_of(q),
                     ahead ? CONSUL_CATCH_UP_MS : q->call.wait_ms);
 }
 
@@ -173,14 +173,14 @@ void consul_propose(struct consul_query *q, struct request *r,
     call_commit(&q->request, r);
 }
 
-static void say_truth(struct consul_query *q, bool truth)
+static void respond_with_bool(struct consul_query *q, bool truth)
 {
     struct http_answer a;
     consul_json(truth ? SPAN("true") : SPAN("false"), &a);
     consul_give(q->owner, &a);
 }
 
-static void tell_outcome(struct consul_query *q, int64_t revision)
+static void respond_with_outcome(struct consul_query *q, int64_t revision)
 {
     struct http_answer a;
     const struct coordinate_plan *p = &q->plan;
@@ -189,7 +189,7 @@ static void tell_outcome(struct consul_query *q, int64_t revision)
     } else if (p->n_faults && p->faults[0].unknown_session) {
         consul_text(500, span_text(p->faults[0].what), &a);
     } else {
-        say_truth(q, !p->n_faults);
+        respond_with_bool(q, !p->n_faults);
         return;
     }
     consul_give(q->owner, &a);
@@ -199,7 +199,7 @@ static void ops_written(struct consul_query *q, const struct reply *reply)
 {
     struct node *n = q->owner->node;
     coordinate_applied(&q->plan, n->machine.kv, &reply->txn, &n->turn);
-    tell_outcome(q, reply->revision);
+    respond_with_outcome(q, reply->revision);
 }
 
 /* An older leader refuses a forwarded transaction that deletes and puts one key. The put alone has
@@ -234,7 +234,7 @@ static void plan_ops(struct consul_query *q)
         struct request r = { .type = REQUEST_TXN, .txn = coordinate_txn(p, &call->arena) };
         consul_propose(q, &r, ops_written);
     } else {
-        tell_outcome(q, kv_revision(n->machine.kv));
+        respond_with_outcome(q, kv_revision(n->machine.kv));
     }
 }
 
@@ -282,9 +282,9 @@ static void lease_granted(struct consul_query *q, const struct reply *reply)
     consul_propose(q, &r, session_written);
 }
 
-enum named { CHECK_GOOD, CHECK_MISSING, CHECK_CRITICAL };
+enum check_state_kind { CHECK_GOOD, CHECK_MISSING, CHECK_CRITICAL };
 
-static enum named look_at_check(struct consul_query *q, struct span id)
+static enum check_state_kind check_state(struct consul_query *q, struct span id)
 {
     struct node *n = q->owner->node;
     size_t at;
@@ -298,15 +298,16 @@ static enum named look_at_check(struct consul_query *q, struct span id)
                                                              : CHECK_GOOD;
 }
 
-/* A session needs all that it names to be there, and not critical. */
-static bool check_checks(struct consul_query *q)
+/* A session requires all its checks to exist and not be critical. Responds with an error and
+ * returns false otherwise. */
+static bool validate_session_checks(struct consul_query *q)
 {
     struct http_answer a;
     const struct coordinate_session *s = &q->session;
     for (size_t i = 0; i < s->n_node_checks + s->n_service_checks; i++) {
         struct span id =
             i < s->n_node_checks ? s->node_checks[i] : s->service_checks[i - s->n_node_checks];
-        enum named found = look_at_check(q, id);
+        enum check_state_kind found = check_state(q, id);
         if (found == CHECK_GOOD)
             continue;
         consul_say(&q->owner->arena, 500, &a,
@@ -338,7 +339,7 @@ static void create_session(struct consul_query *q)
         }
         q->session.agent = arena_copy(&q->owner->arena, agent->text);
     }
-    if (!check_checks(q))
+    if (!validate_session_checks(q))
         return;
     q->session.id = consul_uuid(&q->owner->arena);
     if (q->session.ttl.len)
@@ -351,10 +352,10 @@ static void create_session(struct consul_query *q)
 static void session_destroyed(struct consul_query *q, const struct reply *reply)
 {
     (void)reply;
-    say_truth(q, true);
+    respond_with_bool(q, true);
 }
 
-static void tell_session(struct consul_query *q)
+static void respond_with_session(struct consul_query *q)
 {
     struct http_answer a;
     struct span node = node_of(q, q->session.agent);
@@ -372,7 +373,7 @@ static void session_renewed(struct consul_query *q, const struct reply *reply)
     /* The record is read again, because the store may have freed it during the renewal. */
     if (reply->lease.ttl_s > 0 && coordinate_session_get(q->owner->node->machine.kv, q->call.name,
                                                          &q->owner->arena, &q->session)) {
-        tell_session(q);
+        respond_with_session(q);
         return;
     }
     consul_say(&q->owner->arena, 404, &a, "Session id '%.*s' not found", (int)q->call.name.len,
@@ -380,7 +381,7 @@ static void session_renewed(struct consul_query *q, const struct reply *reply)
     consul_give(q->owner, &a);
 }
 
-static void find_session(struct consul_query *q)
+static void renew_or_destroy_session(struct consul_query *q)
 {
     struct call *call = q->owner;
     bool renews = q->call.op == CONSUL_SESSION_RENEW;
@@ -389,12 +390,12 @@ static void find_session(struct consul_query *q)
     if (!there && renews) {
         session_renewed(q, &(struct reply){ .type = REQUEST_LEASE_RENEW });
     } else if (!there) {
-        say_truth(q, true);
+        respond_with_bool(q, true);
     } else if (!renews) {
         struct request r = { .type = REQUEST_LEASE_REVOKE, .lease = { .id = q->session.lease } };
         consul_propose(q, &r, session_destroyed);
     } else if (!q->session.ttl.len) {
-        tell_session(q);
+        respond_with_session(q);
     } else {
         struct request r = { .type = REQUEST_LEASE_RENEW, .lease = { .id = q->session.lease } };
         consul_propose(q, &r, session_renewed);
@@ -443,7 +444,7 @@ void consul_keys_describe(struct consul_query *q)
     if (op == CONSUL_EVENT_LIST || op == CONSUL_EVENT_FIRE) {
         consul_events_describe(q);
     } else if (is_read(q)) {
-        struct span place = arena_copy(arena, place_of(q));
+        struct span place = arena_copy(arena, store_key_of(q));
         q->resource =
             is_tree(q) ? call_prefix(CALL_ANYONE, place, arena) : call_key(CALL_READ, place);
     } else if (op == CONSUL_KV || op == CONSUL_TXN) {
@@ -469,5 +470,5 @@ void consul_keys_run(struct consul_query *q)
     else if (op == CONSUL_SESSION_CREATE)
         create_session(q);
     else
-        find_session(q);
+        renew_or_destroy_session(q);
 }

@@ -7,13 +7,13 @@
 
 enum {
     REBUILD_STEP = 500, /* Sessions indexed in one event loop iteration. */
-    CHECKS_STEP = 100,  /* Checks evaluated in one. */
+    CHECKS_STEP = 100,  /* Checks evaluated in one iteration. */
 };
 
 struct session_check {
-    struct span agent, id; /* Their bytes follow the struct. */
+    struct span agent, id; /* The bytes of both follow the struct. */
     struct map leases;     /* The lease ID of each session, by the hash of its ID. */
-    enum { CHECK_IDLE, CHECK_DUE, CHECK_FAILED } state; /* The list that it is on. */
+    enum { CHECK_IDLE, CHECK_DUE, CHECK_FAILED } state; /* The list that the check is on. */
 };
 
 static struct consul_session_checks *index_of(struct node *n)

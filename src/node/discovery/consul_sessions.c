@@ -3,7 +3,7 @@
 #include "base/check.h"
 #include "node/discovery/consul_int.h"
 
-enum { RELEASES_A_TURN = 100 };
+enum { RELEASES_PER_ITERATION = 100 };
 
 static struct consul_sessions *sessions_of(struct node *n)
 {
@@ -30,8 +30,8 @@ void consul_sessions_changed(struct node *n, const struct machine_done *d)
     }
 }
 
-/* Nobody waits for the outcome: when another was quicker, the key has changed, and whoever locks it
- * next sees to the rest. */
+/* Does not wait for the outcome. If another writer was faster, the key has changed anyway, and the
+ * next client to lock it does the remaining cleanup. */
 static void release(struct node *n, struct span key)
 {
     struct coordinate_plan p;
@@ -59,7 +59,7 @@ static void release(struct node *n, struct span key)
 bool consul_sessions_turn(struct node *n)
 {
     struct consul_sessions *s = sessions_of(n);
-    for (int i = 0; i < RELEASES_A_TURN && s->released.n; i++) {
+    for (int i = 0; i < RELEASES_PER_ITERATION && s->released.n; i++) {
         struct span key = s->released.items[--s->released.n];
         release(n, key);
         free_key(n, key);

@@ -1,4 +1,4 @@
-/* Answers to questions of the catalog, kept for others who ask the same. */
+/* Caches the responses to Consul catalog queries, so that identical queries share one encoding. */
 #include "core/auth/auth.h"
 #include "node/discovery/consul_int.h"
 
@@ -7,8 +7,8 @@ void consul_shares_drop(struct node *n)
     shares_drop(&n->state.discovery->consul->shares);
 }
 
-/* Who asks is part of the question where rights count. */
-static void question_of(const struct consul_query *q, struct buf *out)
+/* With auth enabled, the cache key includes the user and the auth revision. */
+static void write_cache_key(const struct consul_query *q, struct buf *out)
 {
     consul_question(&q->call, out);
     buf_sized(out, q->call.datacenter);
@@ -23,14 +23,14 @@ void consul_share(struct consul_query *q, const struct catalog *c, struct http_a
 {
     struct node *n = q->owner->node;
     struct shares *all = &n->state.discovery->consul->shares;
-    /* The index of the list of services comes a moment behind the list. */
+    /* The index of the service list lags slightly behind the list itself. */
     bool list = q->call.op == CONSUL_CATALOG_SERVICES;
     uint64_t state[2] = { consul_index(&q->call, c),
                           list ? (uint64_t)catalog_revision_nodes(c, q->call.name_space) : 0 };
     struct buf question;
     bool old;
     buf_open(&question, &n->alloc);
-    question_of(q, &question);
+    write_cache_key(q, &question);
     struct share *s = shares_begin(all, &n->alloc, buf_all(&question), state, &old);
     buf_close(&question);
     if (old)

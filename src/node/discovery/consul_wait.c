@@ -1,13 +1,14 @@
-/* Queries that wait for another answer. */
+/* Consul's blocking queries: groups waiting queries by topic and wakes them when their topic
+ * changes. */
 #include "base/check.h"
 #include "base/hash.h"
 #include "node/discovery/consul_int.h"
 
 struct consul_topic {
     uint64_t key;
-    size_t tree; /* bytes of the prefix that it is about, and 1; 0: it is about none */
+    size_t tree; /* length of the watched prefix plus 1; 0 if it is not a prefix */
     struct consul_query *first, *last;
-    struct consul_query *at; /* due: who is looked at next */
+    struct consul_query *at; /* the next query to check while the topic is due */
     struct consul_topic *next_due;
     bool due;
 };
@@ -17,13 +18,13 @@ static struct consul_waits *waits_of(struct node *n)
     return &n->state.discovery->consul->waits;
 }
 
-/* Two topics of one hash would wake one another for nothing, and no more. */
+/* A hash collision only causes spurious wakeups. */
 static uint64_t key_of(enum consul_about about, struct span ns, struct span service)
 {
     return hash_bytes(service, hash_bytes(ns, (uint64_t)about + 1));
 }
 
-/* ---- who waits ---- */
+/* ---- waiting queries ---- */
 
 static void drop_empty(struct node *n, struct consul_topic *t)
 {
@@ -62,8 +63,8 @@ static struct consul_topic *topic_of(struct node *n, uint64_t key, size_t tree)
     return t;
 }
 
-/* Longer prefixes share a topic, and wake one another for nothing. */
-static struct span tree_of(struct span key)
+/* Longer prefixes are truncated and share a topic, which only causes spurious wakeups. */
+static struct span truncate_prefix(struct span key)
 {
     return span_of(key.data, key.len < CONSUL_TREE_MAX ? key.len : CONSUL_TREE_MAX);
 }
@@ -74,7 +75,7 @@ void consul_wait(struct consul_query *q, enum consul_about about, struct span ns
     struct call *call = q->owner;
     struct node *n = call->node;
     bool tree = about == CONSUL_OF_TREE;
-    name = tree ? tree_of(name) : name;
+    name = tree ? truncate_prefix(name) : name;
     struct consul_topic *t = topic_of(n, key_of(about, ns, name), tree ? name.len + 1 : 0);
     q->topic = t;
     q->next = NULL;
@@ -86,7 +87,7 @@ void consul_wait(struct consul_query *q, enum consul_about about, struct span ns
 
 /* ---- deletions ---- */
 
-static void remember(struct node *n, const struct kv_version *gone)
+static void record_deletion(struct node *n, const struct kv_version *gone)
 {
     struct consul_waits *w = waits_of(n);
     struct consul_gone *g = &w->gone[w->gone_at];
@@ -100,7 +101,7 @@ static void remember(struct node *n, const struct kv_version *gone)
     w->gone_at = (w->gone_at + 1) % CONSUL_GONE_MAX;
 }
 
-static void forget_gone(struct node *n)
+static void clear_deletions(struct node *n)
 {
     struct consul_waits *w = waits_of(n);
     for (size_t i = 0; i < CONSUL_GONE_MAX; i++) {
@@ -120,7 +121,7 @@ bool consul_was_deleted(struct node *n, enum consul_about about, struct span key
     return since < w->gone_since;
 }
 
-/* ---- who hears ---- */
+/* ---- waking queries ---- */
 
 static void set_due(struct consul_waits *w, struct consul_topic *t)
 {
@@ -133,21 +134,21 @@ static void set_due(struct consul_waits *w, struct consul_topic *t)
     w->due_end = &t->next_due;
 }
 
-static void touch(struct node *n, enum consul_about about, struct span ns, struct span service)
+static void wake_topic(struct node *n, enum consul_about about, struct span ns, struct span service)
 {
     struct consul_topic *t = map_get(&waits_of(n)->topics, key_of(about, ns, service));
     if (t)
         set_due(waits_of(n), t);
 }
 
-static void touch_key(struct node *n, const struct kv_version *now)
+static void wake_key_topics(struct node *n, const struct kv_version *now)
 {
     const struct consul_waits *w = waits_of(n);
     struct span key = kv_key(now);
-    touch(n, CONSUL_OF_KEY, SPAN_NONE, key);
+    wake_topic(n, CONSUL_OF_KEY, SPAN_NONE, key);
     for (size_t len = 0; len <= key.len && len <= CONSUL_TREE_MAX; len++)
         if (w->trees[len])
-            touch(n, CONSUL_OF_TREE, SPAN_NONE, span_of(key.data, len));
+            wake_topic(n, CONSUL_OF_TREE, SPAN_NONE, span_of(key.data, len));
 }
 
 static bool is_coordinate(struct span key)
@@ -163,15 +164,15 @@ void consul_catalog_changed(struct node *n)
 
 void consul_touch(struct node *n, const struct catalog *c)
 {
-    const struct catalog_touch *list; /* the catalog's part has heard before */
+    const struct catalog_touch *list; /* discovery_part has already seen this change */
     size_t count = catalog_touched(c, &list);
     for (size_t i = 0; i < count; i++) {
         if (list[i].service.len)
-            touch(n, CONSUL_OF_SERVICE, list[i].ns, list[i].service);
+            wake_topic(n, CONSUL_OF_SERVICE, list[i].ns, list[i].service);
         if (list[i].lists)
-            touch(n, CONSUL_OF_LIST, list[i].ns, SPAN_NONE);
+            wake_topic(n, CONSUL_OF_LIST, list[i].ns, SPAN_NONE);
         if (list[i].nodes)
-            touch(n, CONSUL_OF_NODES, list[i].ns, SPAN_NONE);
+            wake_topic(n, CONSUL_OF_NODES, list[i].ns, SPAN_NONE);
     }
 }
 
@@ -182,9 +183,9 @@ void consul_changed(struct node *n, const struct machine_done *d)
         if (!is_coordinate(kv_key(now)))
             continue;
         if (now->tombstone)
-            remember(n, now);
+            record_deletion(n, now);
         if (waits_of(n)->topics.n)
-            touch_key(n, now);
+            wake_key_topics(n, now);
     }
     if (waits_of(n)->topics.n)
         consul_catalog_changed(n);
@@ -193,7 +194,7 @@ void consul_changed(struct node *n, const struct machine_done *d)
 void consul_wake_all(struct node *n)
 {
     struct consul_waits *w = waits_of(n);
-    forget_gone(n);
+    clear_deletions(n);
     w->gone_since = kv_revision(n->machine.kv);
     for (size_t i = 0; i < w->topics.cap; i++) {
         struct consul_topic *t = w->topics.slots[i].value;
@@ -204,7 +205,7 @@ void consul_wake_all(struct node *n)
     }
 }
 
-/* One of those who wait for it; false: that was all. */
+/* Checks the topic's next query and resumes it if needed. Returns false if none is left. */
 static bool wake_one(struct consul_topic *t)
 {
     struct consul_query *q = t->at;
@@ -246,7 +247,7 @@ void consul_waits_open(struct node *n, struct consul_waits *w)
 
 void consul_waits_close(struct node *n, struct consul_waits *w)
 {
-    CHECK(!w->topics.n); /* all calls are gone */
-    forget_gone(n);
+    CHECK(!w->topics.n); /* all calls have ended */
+    clear_deletions(n);
     map_close(&w->topics);
 }

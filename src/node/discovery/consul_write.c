@@ -1,18 +1,18 @@
-/* Registrations, heartbeats and maintenance: what the agent's clients write (discovery_write). */
+/* Writes through Consul's agent endpoints: registrations, heartbeats and maintenance mode. */
 #include "base/check.h"
 #include "node/discovery/consul_int.h"
 
 static const struct {
     enum consul_op op;
     enum catalog_op ask;
-    int unknown;                 /* the status when there is no such instance, or check */
-    const char *before, *behind; /* its text, around the ID */
+    int unknown;                 /* HTTP status if the instance or check does not exist */
+    const char *before, *behind; /* error text before and after the ID */
 } rows[] = {
 #define UNKNOWN_SERVICE                                                                            \
     404, "Unknown service ID \"", "\". Ensure that the service ID is passed, not the service name."
 #define UNKNOWN_CHECK                                                                              \
     404, "Unknown check ID \"", "\". Ensure that the check ID is passed, not the check name."
-/* Older Spring registers again only at this status, and others look for this text. */
+/* Older Spring clients register again only on this status, and other clients match this text. */
 #define UNKNOWN_TTL 500, "CheckID \"", "\" does not have associated TTL"
     { CONSUL_SERVICE_REGISTER, CATALOG_REGISTER, UNKNOWN_SERVICE },
     { CONSUL_SERVICE_DEREGISTER, CATALOG_DEREGISTER, UNKNOWN_SERVICE },
@@ -36,7 +36,7 @@ static size_t row_of(enum consul_op op)
     return i;
 }
 
-static void done(struct call *call, enum err e)
+static void on_written(struct call *call, enum err e)
 {
     const struct consul_call *c = &consul_of(call)->call;
     size_t row = row_of(c->op);
@@ -46,7 +46,7 @@ static void done(struct call *call, enum err e)
         consul_done(&a);
     } else if (e == ERR_INSTANCE_NOT_FOUND || e == ERR_CHECK_NOT_FOUND ||
                (e == ERR_PERMISSION_DENIED && id.len && c->op != CONSUL_SERVICE_REGISTER)) {
-        /* Who may not write it is not told whether it is there. */
+        /* A caller without write permission must not learn whether the instance exists. */
         consul_say(&call->arena, rows[row].unknown, &a, "%s%.*s%s", rows[row].before, (int)id.len,
                    (const char *)id.data, rows[row].behind);
     } else {
@@ -92,5 +92,5 @@ void consul_write(struct call *call)
     }
     if (c->status.len)
         CHECK(catalog_status_read(c->status, &ask.status));
-    discovery_write(call, &ask, done);
+    discovery_write(call, &ask, on_written);
 }

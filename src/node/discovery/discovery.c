@@ -1,3 +1,5 @@
+/* The discovery subsystem: keeps the catalog in step with the store, and drives heartbeats, probes
+ * and housekeeping. */
 #include "node/discovery/partition.h"
 #include <stdio.h>
 #include <stdlib.h>
@@ -37,9 +39,10 @@ static void changed(struct node *n, const struct machine_done *d)
     housekeeping_changed(n);
 }
 
-/* ---- members as nodes ---- */
+/* ---- cluster members as catalog nodes ---- */
 
-/* The IP address in "http://10.0.0.1:2380"; false: it is not known. */
+/* Extracts the IP address and port from a URL such as "http://10.0.0.1:2380". Returns false if the
+ * address is unknown. */
 static bool address_of(struct node *n, struct span url, struct arena *arena,
                        struct catalog_member *out)
 {
@@ -66,7 +69,7 @@ bool discovery_place(struct node *n, size_t i, struct arena *arena, struct catal
     return address_of(n, url, arena, out);
 }
 
-static void follow_members(struct node *n)
+static void update_member_nodes(struct node *n)
 {
     struct catalog_member members[RAFT_MEMBERS_MAX];
     size_t count = 0;
@@ -75,11 +78,11 @@ static void follow_members(struct node *n)
     catalog_members(n->state.discovery->catalog, members, count);
 }
 
-static void sweep(struct node *n)
+static void tick(struct node *n)
 {
     resolver_sweep(discovery_resolver(n), loop_now_ms(n->loop));
     if (n->state.discovery->state)
-        follow_members(n);
+        update_member_nodes(n);
     heartbeat_sweep(n);
     if (n->state.discovery->heartbeats.phase == HEARTBEAT_JUDGES)
         housekeeping_sweep(n);
@@ -92,7 +95,7 @@ static bool rebuild(struct node *n)
     while (catalog_rebuild_step(d->catalog, n->machine.kv, DISCOVERY_STEP))
         if (!loop_left(n->loop))
             return true;
-    follow_members(n);
+    update_member_nodes(n);
     provisional_show(partition_change(n), replica_leader(n) != 0);
     partition_publish(n);
     return false;
@@ -112,7 +115,7 @@ static bool turn(struct node *n)
     return more;
 }
 
-/* ---- life ---- */
+/* ---- lifecycle ---- */
 
 static bool open(struct node *n)
 {
@@ -151,7 +154,7 @@ static void close(struct node *n)
     mem_free(&n->alloc, d, sizeof(*d));
 }
 
-static bool frame(struct node *n, uint64_t from, const struct peer_frame *f)
+static bool on_frame(struct node *n, uint64_t from, const struct peer_frame *f)
 {
     return heartbeat_frame(n, from, f) || probers_frame(n, from, f);
 }
@@ -166,5 +169,5 @@ const struct part discovery_part = { .name = "discovery",
                                      .dropped = dropped,
                                      .installed = installed,
                                      .turn = turn,
-                                     .sweep = sweep,
-                                     .frame = frame };
+                                     .sweep = tick,
+                                     .frame = on_frame };

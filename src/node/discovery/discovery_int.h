@@ -1,4 +1,4 @@
-/* discovery_int: what the files of this room share. */
+/* discovery_int: declarations shared by the files of node/discovery. */
 #pragma once
 #include "base/map.h"
 #include "node/discovery/discovery.h"
@@ -13,8 +13,8 @@
 #include "node/serve/serve.h"
 
 enum {
-    DISCOVERY_STEP = 200,        /* records looked at between two looks at the clock */
-    DISCOVERY_REBUILD_US = 4000, /* of each turn, to make the index anew */
+    DISCOVERY_STEP = 200,        /* records processed between two clock checks */
+    DISCOVERY_REBUILD_US = 4000, /* time budget per loop iteration for a catalog rebuild */
 };
 
 struct consul_door;
@@ -25,53 +25,53 @@ struct eureka_door;
 
 struct heartbeat_member {
     uint64_t id;
-    int64_t seen_ms; /* connected, last */
-    uint64_t asked;  /* in which term */
+    int64_t seen_ms; /* when the member was last seen connected */
+    uint64_t asked;  /* the term in which its heartbeat ages were requested */
     bool answered;
 };
 
 enum heartbeat_phase { HEARTBEAT_IDLE, HEARTBEAT_ASKS, HEARTBEAT_JUDGES };
 
 struct heartbeats {
-    int64_t clock_ms, looked_ms; /* see heartbeat_tick */
-    int64_t began_ms;            /* before it, nothing was heard or it is forgotten */
+    int64_t clock_ms, looked_ms; /* a clock that skips stalls; see heartbeat_tick */
+    int64_t began_ms;            /* no heartbeat from before this time is remembered */
     struct heartbeat_member members[RAFT_MEMBERS_MAX];
-    struct buf heard; /* in this turn, for the leader */
-    /* This member is asked: */
-    uint64_t asker, question; /* asker 0: by nobody */
-    struct buf told;          /* up to there */
-    /* It leads: */
+    struct buf heard; /* heartbeats of this iteration, to send to other members */
+    /* A new leader's pending request for this member's heartbeat ages. */
+    uint64_t asker, question; /* asker is 0 if there is no request */
+    struct buf told;          /* catalog cursor: ages up to here were sent */
+    /* State while this member leads. */
     enum heartbeat_phase phase;
     uint64_t term;
-    int64_t since_ms; /* it asks */
-    int64_t known_ms; /* somebody remembers all that was heard from then on */
+    int64_t since_ms; /* when the leader began to collect ages */
+    int64_t known_ms; /* some member remembers every heartbeat since this time */
     struct loop_timer timer;
 };
 
 void heartbeat_open(struct node *n);
 void heartbeat_close(struct node *n);
-void heartbeat_tick(struct node *n);   /* tells the catalog what time it is */
-void heartbeat_forget(struct node *n); /* the catalog is made anew */
+void heartbeat_tick(struct node *n);   /* advances the catalog's heartbeat clock */
+void heartbeat_forget(struct node *n); /* called when the catalog is rebuilt */
 bool heartbeat_turn(struct node *n);
 void heartbeat_sweep(struct node *n);
 bool heartbeat_frame(struct node *n, uint64_t from, const struct peer_frame *f);
-/* A second look at one that is silent. */
+/* Handles the result of probing the port of an instance whose TTL has expired. */
 void heartbeat_looked(struct node *n, const struct catalog_found *f);
-/* A client has said that it lives. */
+/* Records a client's heartbeat for the check at index `at`. */
 void heartbeat_heard(struct node *n, const struct catalog_instance *i, size_t at);
 
-/* ---- services_change.c: struct part's plans ---- */
+/* ---- services_change.c: the `plans` callback of services_part ---- */
 
 void services_plan(struct call *call);
 
-/* ---- check.c: why members cannot make a check, as a sentence; NULL: they can ---- */
+/* ---- check.c: these return why members cannot run a check, or NULL if they can ---- */
 
 const char *check_fault(struct node *n, const struct catalog_check *c);
 const char *checks_fault(struct node *n, const struct catalog_record *r);
 
-/* ---- probe.c: a check that this member makes ---- */
+/* ---- probe.c: running one health check on this member ---- */
 
-enum { PROBES_MAX = 1000 }; /* under way */
+enum { PROBES_MAX = 1000 }; /* concurrent probes */
 
 struct probe;
 struct tls_context;
@@ -82,19 +82,19 @@ bool probe_begin(struct node *n, const struct catalog_instance *i, size_t at, bo
 void probe_end_all(struct node *n);
 void probe_close_tls(struct node *n);
 
-/* ---- probers.c: who makes which, and what follows ---- */
+/* ---- probers.c: assigning checks to members, and recording the results ---- */
 
-struct contact { /* of the leader with another member */
+struct contact { /* the leader's view of another member */
     uint64_t id;
-    int64_t since_ms; /* it has been heard of without a break; 0: it is silent */
+    int64_t since_ms; /* start of unbroken contact; 0 if the member is silent */
 };
 
 struct probers {
     struct loop_timer timer;
-    struct buf found;    /* in this turn, for the leader */
-    int64_t taken;       /* the assignment by which checks have changed hands here */
-    struct buf taken_to; /* in the next one, up to there */
-    int64_t looked_ms;   /* who is there */
+    struct buf found;    /* results of this iteration, to send to the leader */
+    int64_t taken;       /* revision of the last assignment fully adopted here */
+    struct buf taken_to; /* catalog cursor for adopting the next assignment */
+    int64_t looked_ms;   /* when the leader last checked which members are alive */
     struct contact contacts[RAFT_MEMBERS_MAX];
 };
 
@@ -104,13 +104,11 @@ bool probers_turn(struct node *n);
 bool probers_frame(struct node *n, uint64_t from, const struct peer_frame *f);
 void probers_found(struct node *n, struct catalog_found *f);
 
-/* ---- housekeeping.c: of a leader whose catalog is ready, but for the second ---- */
+/* ---- housekeeping.c: all but housekeeping_changed need a leader with a ready catalog ---- */
 
 void housekeeping_turn(struct node *n);
 void housekeeping_changed(struct node *n);
 void housekeeping_sweep(struct node *n);
-
-/* ---- */
 
 /* ---- service_feed.c: subscriptions to services ---- */
 
@@ -121,46 +119,47 @@ struct service_feeds {
 };
 void service_feeds_open(struct node *n);
 void service_feeds_close(struct node *n);
-void service_feeds_touch(struct node *n, const struct catalog *c); /* ours, or a mirror */
+void service_feeds_touch(struct node *n, const struct catalog *c); /* c may be a mirror */
 void service_feeds_changed(struct node *n);
 void service_feeds_installed(struct node *n);
 bool service_feeds_turn(struct node *n);
 void service_feeds_sweep(struct node *n);
 
-/* ---- */
+/* ---- the subsystem's state ---- */
 
-struct service_counts { /* of one pass over the catalog */
+struct service_counts { /* totals of one pass over the catalog */
     uint32_t by_status[CATALOG_STATUSES], hidden, held[CATALOG_HELDS];
 };
 
 struct discovery {
-    struct service_counts counted, counting; /* services.c */
+    struct service_counts counted, counting; /* last complete pass, and current pass */
     struct buf counted_to;
     struct service_feeds feeds;
     struct heartbeats heartbeats;
-    struct prng prng; /* how long clients wait */
+    struct prng prng; /* jitter for the wait time of blocking queries */
     struct partition *partition;
     struct resolver *resolver;
-    struct probe *probes; /* under way */
+    struct probe *probes; /* list of running probes */
     size_t n_probes;
     struct probers probers;
     struct catalog_guard *guard;
-    struct tls_context *probe_tls[2][2]; /* any protocol, skip_verify; NULL: not needed yet */
-    struct networks probed;              /* probe-allow */
+    /* Indexed by [any_protocol][skip_verify]; each is NULL until first needed. */
+    struct tls_context *probe_tls[2][2];
+    struct networks probed; /* --probe-allow */
     struct catalog *catalog;
-    struct remote *remote; /* regions.c; NULL: this is no region */
-    struct geo_files *geo; /* NULL: there is no geo-map */
+    struct remote *remote; /* see regions.c; NULL if this is not a region */
+    struct geo_files *geo; /* NULL without --geo-map */
     struct consul_door *consul;
     struct eureka_door *eureka;
-    bool state;     /* there is one */
-    bool lists_due; /* the hash of one may be another */
+    bool state;     /* true if the node has a state */
+    bool lists_due; /* the hash of a service list may have changed */
     int64_t lists_again_ms;
-    struct buf retired;      /* housekeeping has come so far */
-    struct alloc alloc;      /* the catalog's */
-    struct dns_door *dns;    /* NULL: it is not open */
-    struct networks proxies; /* trusted-proxies */
+    struct buf retired;      /* catalog cursor of housekeeping */
+    struct alloc alloc;      /* allocator of the catalog */
+    struct dns_door *dns;    /* NULL if DNS is not enabled */
+    struct networks proxies; /* --trusted-proxies */
 };
 
-/* Where a member is, as its node in the catalog; i: of replica_cluster(n)->members. False: its
- * address is not known. */
+/* Fills in the catalog node of member i of replica_cluster(n). Returns false if its address is
+ * unknown. */
 bool discovery_place(struct node *n, size_t i, struct arena *arena, struct catalog_member *out);

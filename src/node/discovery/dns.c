@@ -1,19 +1,20 @@
-/* The DNS door: who may ask, what may be shown, and its addresses. */
+/* The DNS server: its listeners, the networks that may query it, and the services that it
+ * reveals. */
 #include "node/discovery/dns_int.h"
 #include <arpa/inet.h>
 #include <stdio.h>
 #include "base/check.h"
 #include "node/discovery/access.h"
 
-static bool refuse(const char *parameter, const char *why)
+static bool log_failure(const char *parameter, const char *why)
 {
     slog(SLOG_ERROR, parameter, "error=%s", slog_quote(why));
     return false;
 }
 
-/* ---- one question ---- */
+/* ---- answering a query ---- */
 
-/* Whether dns-user may read all instances of a service, as it would have to for its keys. */
+/* True if --dns-user has read permission on the keys of all instances of the service. */
 static bool may_show(void *context, const struct catalog_service *s)
 {
     struct node *n = context;
@@ -65,7 +66,8 @@ bool dns_door_allows(struct dns_door *d, const uint8_t address[16])
     return false;
 }
 
-/* One batch a turn: members, the disk and other clients wait no longer than for that. */
+/* Handles one batch per loop iteration, so that peers, the disk and other clients are not
+ * starved. */
 static void on_datagrams(void *context, int fd, int events)
 {
     struct dns_door *d = context;
@@ -82,7 +84,7 @@ static void on_datagrams(void *context, int fd, int events)
     d->node->metrics.dns_unsent += udp_answer(d->udp[i]);
 }
 
-/* ---- life ---- */
+/* ---- lifecycle ---- */
 
 static bool open(struct node *n)
 {
@@ -97,9 +99,9 @@ static bool open(struct node *n)
     d->node = n;
     arena_open(&d->arena, &n->alloc);
     if (!networks_read(p->dns_allow, &d->allowed, why))
-        return refuse("dns-allow", why);
+        return log_failure("dns-allow", why);
     d->zone = zone_open(&n->alloc, p->dns_domains, p->datacenter, loop_random(), &reason);
-    return d->zone ? true : refuse("dns-domains", reason);
+    return d->zone ? true : log_failure("dns-domains", reason);
 }
 
 static bool listen_at(struct dns_door *d, const char *text)
@@ -108,13 +110,13 @@ static bool listen_at(struct dns_door *d, const char *text)
     char why[TCP_WHY_MAX];
     size_t i = d->n;
     if (i == DNS_SOCKETS_MAX || tcp_parse(text, &a, NULL) != ERR_OK || !a.port[0])
-        return refuse("listen-dns: not host:port, or more than 16", text);
+        return log_failure("listen-dns: not host:port, or more than 16", text);
     if (udp_open(&d->node->alloc, &a, &d->udp[i], why) != ERR_OK)
-        return refuse("cannot listen", why);
-    snprintf(a.port, sizeof(a.port), "%u", udp_port(d->udp[i])); /* 0 let the system choose */
+        return log_failure("cannot listen", why);
+    snprintf(a.port, sizeof(a.port), "%u", udp_port(d->udp[i])); /* port 0 let the system choose */
     if (tcp_listen(&a, &d->tcp[i], why) != ERR_OK) {
         udp_close(d->udp[i]);
-        return refuse("cannot listen", why);
+        return log_failure("cannot listen", why);
     }
     d->n++;
     loop_watch_patient(d->node->loop, udp_fd(d->udp[i]), LOOP_READ, on_datagrams, d);
@@ -159,7 +161,7 @@ static void close(struct node *n)
     mem_free(&n->alloc, d, sizeof(*d));
 }
 
-static void sweep(struct node *n)
+static void tick(struct node *n)
 {
     struct dns_door *d = n->state.discovery->dns;
     int64_t now_ms = loop_now_ms(n->loop);
@@ -175,5 +177,5 @@ static void sweep(struct node *n)
 }
 
 const struct part dns_part = {
-    .name = "dns", .open = open, .begin = begin, .end = end, .close = close, .sweep = sweep
+    .name = "dns", .open = open, .begin = begin, .end = end, .close = close, .sweep = tick
 };

@@ -1,28 +1,28 @@
-/* dns_int: what the files of the DNS door share. */
+/* dns_int: declarations shared by the files of the DNS server. */
 #pragma once
 #include "api/dns/dns.h"
 #include "io/udp/udp.h"
 #include "node/discovery/discovery_int.h"
 
 enum {
-    DNS_SOCKETS_MAX = 16,   /* addresses of listen-dns */
-    DNS_STREAMS_MAX = 1000, /* connections over TCP; a further one ends the longest idle */
+    DNS_SOCKETS_MAX = 16,   /* maximum addresses in --listen-dns */
+    DNS_STREAMS_MAX = 1000, /* TCP connections; one more evicts the longest idle */
     DNS_STREAM_IDLE_MS = 10000,
-    DNS_STREAM_BYTES = 4096, /* of a question over TCP */
-    DNS_TOLD_MS = 60000,     /* between two lines about clients that are not allowed */
+    DNS_STREAM_BYTES = 4096, /* maximum size of a query over TCP */
+    DNS_TOLD_MS = 60000,     /* minimum time between log lines about refused clients */
 };
 
-/* One client over TCP (RFC 7766): questions behind their length, answered in order. */
+/* One TCP client (RFC 7766). Queries have a length prefix and are answered in order. */
 struct dns_stream {
     struct dns_door *door;
     struct dns_stream *next, **place;
     int fd;
     uint8_t from[16];
-    int64_t since_ms; /* it was last heard, or took something */
-    bool over;        /* ends when all is sent */
+    int64_t since_ms; /* time of the last successful read or write */
+    bool over;        /* close once all output is sent */
     size_t came;
     uint8_t in[2 + DNS_STREAM_BYTES];
-    struct buf out; /* what the socket has not taken */
+    struct buf out; /* output that the socket has not accepted yet */
     size_t sent;
 };
 
@@ -30,25 +30,26 @@ struct dns_door {
     struct node *node;
     struct zone *zone;
     struct networks allowed;
-    struct arena arena; /* scratch of one answer */
+    struct arena arena; /* scratch memory for one response */
     struct udp *udp[DNS_SOCKETS_MAX];
     int tcp[DNS_SOCKETS_MAX];
     size_t n;
     struct dns_stream *streams;
     size_t n_streams;
-    bool full;                /* no descriptor is left: nobody is accepted until the next sweep */
-    int64_t dropped, told_ms; /* since then so many were dropped */
+    bool full;                /* out of descriptors; accepting resumes at the next tick */
+    int64_t dropped, told_ms; /* queries dropped since the last log line, and its time */
     char dropped_from[TCP_ADDRESS_MAX];
-    uint8_t room[2 + DNS_TCP_BYTES]; /* an answer over TCP, behind its length */
+    uint8_t room[2 + DNS_TCP_BYTES]; /* a TCP response with its length prefix */
 };
 
-/* dns.c: the answer's length; 0: none. */
+/* Writes the response to `room` and returns its length, or 0 if there is none to send. */
 size_t dns_door_answer(struct dns_door *d, const uint8_t from[16], struct span message, bool udp,
                        uint8_t *room, size_t most);
-/* Whether the client may ask; if not, it is counted. */
+/* True if the address may send queries. Counts the query as dropped otherwise. */
 bool dns_door_allows(struct dns_door *d, const uint8_t address[16]);
 
 /* dns_stream.c */
-void dns_stream_accept(void *context, int listener, int events); /* context: the door */
+/* context is the struct dns_door. */
+void dns_stream_accept(void *context, int listener, int events);
 void dns_stream_sweep(struct dns_door *d);
 void dns_stream_close_all(struct dns_door *d);

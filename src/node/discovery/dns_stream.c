@@ -1,10 +1,10 @@
-/* DNS over TCP (RFC 7766): what was cut over UDP is asked again here. */
+/* DNS over TCP (RFC 7766), which clients use to repeat a query whose UDP response was truncated. */
 #include "node/discovery/dns_int.h"
 #include "base/check.h"
 
 enum { ACCEPT_AT_ONCE = 16 };
 
-static void drop(struct dns_stream *s)
+static void close_stream(struct dns_stream *s)
 {
     struct dns_door *d = s->door;
     loop_unwatch(d->node->loop, s->fd);
@@ -17,7 +17,7 @@ static void drop(struct dns_stream *s)
     mem_free(&d->node->alloc, s, sizeof(*s));
 }
 
-/* False: it is broken. */
+/* Returns false if the connection is broken. */
 static bool flush(struct dns_stream *s)
 {
     while (s->sent < s->out.len) {
@@ -34,8 +34,9 @@ static bool flush(struct dns_stream *s)
     return true;
 }
 
-/* Answers what has come, as long as the client takes it. False: it says nothing that is DNS. */
-static bool answer(struct dns_stream *s)
+/* Answers buffered queries for as long as the client keeps reading. Returns false on invalid input
+ * or a broken connection. */
+static bool answer_queries(struct dns_stream *s)
 {
     size_t at = 0;
     uint8_t *room = s->door->room;
@@ -81,9 +82,9 @@ static void on_stream(void *context, int fd, int events)
     bool good = flush(s);
     if (good && !s->out.len && !s->over && events & LOOP_READ)
         good = receive(s);
-    good = good && answer(s);
+    good = good && answer_queries(s);
     if (!good || events & LOOP_BROKEN || (s->over && !s->out.len))
-        drop(s);
+        close_stream(s);
     else
         loop_change(s->door->node->loop, fd, s->out.len ? LOOP_WRITE : LOOP_READ);
 }
@@ -91,11 +92,12 @@ static void on_stream(void *context, int fd, int events)
 static void drop_idlest(struct dns_door *d)
 {
     struct dns_stream *idlest = d->streams;
+    /* On a tie, the oldest connection is last in the list. */
     for (struct dns_stream *s = d->streams; s; s = s->next)
-        if (s->since_ms <= idlest->since_ms) /* the oldest is last */
+        if (s->since_ms <= idlest->since_ms)
             idlest = s;
     CHECK(idlest != NULL);
-    drop(idlest);
+    close_stream(idlest);
 }
 
 static bool allowed(struct dns_door *d, int fd, uint8_t address[16])
@@ -149,7 +151,7 @@ void dns_stream_sweep(struct dns_door *d)
     for (struct dns_stream *s = d->streams, *next; s; s = next) {
         next = s->next;
         if (s->since_ms < before_ms)
-            drop(s);
+            close_stream(s);
     }
     for (size_t i = 0; d->full && i < d->n; i++)
         loop_change(d->node->loop, d->tcp[i], LOOP_READ);
@@ -159,5 +161,5 @@ void dns_stream_sweep(struct dns_door *d)
 void dns_stream_close_all(struct dns_door *d)
 {
     while (d->streams)
-        drop(d->streams);
+        close_stream(d->streams);
 }

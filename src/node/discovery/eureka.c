@@ -1,3 +1,5 @@
+/* Handles requests of the Eureka API: authentication, routing, and lookups with a response
+ * cache. */
 #include "node/discovery/eureka.h"
 #include "base/check.h"
 #include "core/auth/auth.h"
@@ -17,7 +19,7 @@ void eureka_not_found(struct eureka_query *q)
 
 /* ---- lookups ---- */
 
-static void give(struct eureka_query *q, struct span body, bool zipped)
+static void respond(struct eureka_query *q, struct span body, bool zipped)
 {
     struct http_answer a = { .status = 200, .body = body };
     http_answer_header(&a, "content-type",
@@ -56,20 +58,20 @@ static struct eureka_view view_of(struct eureka_query *q, const struct catalog *
                                  .context = q };
 }
 
-static void look_at_one(struct eureka_query *q, const struct catalog *c)
+static void read_instance(struct eureka_query *q, const struct catalog *c)
 {
     struct eureka_view view = view_of(q, c);
     struct buf body;
     buf_open(&body, &q->owner->node->alloc);
     if (eureka_answer(&q->call, &view, &q->owner->arena, &body))
-        give(q, buf_all(&body), false);
+        respond(q, buf_all(&body), false);
     else
         eureka_not_found(q);
     buf_close(&body);
 }
 
-/* Who asks is part of the question where rights count. */
-static void question_of(const struct eureka_query *q, struct buf *out)
+/* With auth enabled, the cache key includes the user and the auth revision. */
+static void write_cache_key(const struct eureka_query *q, struct buf *out)
 {
     eureka_question(&q->call, out);
     if (!q->request.auth_enabled)
@@ -78,8 +80,9 @@ static void question_of(const struct eureka_query *q, struct buf *out)
     buf_span(out, q->request.user);
 }
 
-/* Of which state a list of all services is told. */
-static uint64_t state_of_lists(struct node *n, const struct catalog *c)
+/* Returns the revision that identifies the cached list of all services. It is frozen until
+ * until_ms. */
+static uint64_t list_revision(struct node *n, const struct catalog *c)
 {
     struct eureka_door *d = n->state.discovery->eureka;
     if (loop_now_ms(n->loop) >= d->until_ms)
@@ -98,19 +101,19 @@ static bool write_list(struct eureka_query *q, const struct eureka_view *view, s
     return found;
 }
 
-static void look_at_list(struct eureka_query *q, const struct catalog *c)
+static void read_list(struct eureka_query *q, const struct catalog *c)
 {
     struct node *n = q->owner->node;
     struct shares *all = &n->state.discovery->eureka->shares;
     struct eureka_view view = view_of(q, c);
     bool app = q->call.op == EUREKA_APP, delta = q->call.op == EUREKA_DELTA, old, found = true;
     uint64_t state[2] = { (uint64_t)(app ? catalog_revision(c, SPAN(CATALOG_NS), q->call.app)
-                                         : (int64_t)state_of_lists(n, c)),
+                                         : (int64_t)list_revision(n, c)),
                           delta ? (uint64_t)view.since : 0 };
     struct buf question;
     state[1] ^= catalog_own_index(c, SPAN(CATALOG_NS), SPAN_NONE) << 16;
     buf_open(&question, &n->alloc);
-    question_of(q, &question);
+    write_cache_key(q, &question);
     struct share *s = shares_begin(all, &n->alloc, buf_all(&question), state, &old);
     buf_close(&question);
     if (old)
@@ -121,10 +124,10 @@ static void look_at_list(struct eureka_query *q, const struct catalog *c)
         return;
     }
     if (!found)
-        buf_reset(&s->body); /* as an answer, it says so the next time */
+        buf_reset(&s->body); /* an empty cached body means "not found" */
     bool zipped = shares_end(all, s, q->zips);
     if (s->body.len)
-        give(q, buf_all(zipped ? &s->zipped : &s->body), zipped);
+        respond(q, buf_all(zipped ? &s->zipped : &s->body), zipped);
     else
         eureka_refuse(q, ERR_NOT_FOUND, "no instance of this app is registered");
 }
@@ -140,9 +143,9 @@ static void run(struct call_request *request)
     else if (q->call.op >= EUREKA_REGISTER)
         eureka_write(q);
     else if (q->call.op == EUREKA_INSTANCE || q->call.op == EUREKA_ANY_APP)
-        look_at_one(q, c);
+        read_instance(q, c);
     else
-        look_at_list(q, c);
+        read_list(q, c);
 }
 
 /* A write is authorized before its instance is looked up, so a refusal does not reveal whether it
@@ -187,7 +190,7 @@ void eureka_open(struct call *call, const struct http_request *r)
     call_accept(call, r, &protocol);
 }
 
-/* ---- life ---- */
+/* ---- lifecycle ---- */
 
 static bool open(struct node *n)
 {
@@ -202,8 +205,9 @@ static void close(struct node *n)
     mem_free(&n->alloc, d, sizeof(*d));
 }
 
-/* Another state: nobody knows how old its changes are. */
-static void forget(struct node *n)
+/* Resets the cache and the marks when the state is replaced, since the age of its changes is
+ * unknown. */
+static void reset_cache(struct node *n)
 {
     struct eureka_door *d = n->state.discovery->eureka;
     shares_drop(&d->shares);
@@ -211,7 +215,7 @@ static void forget(struct node *n)
     d->until_ms = 0;
 }
 
-static void sweep(struct node *n)
+static void tick(struct node *n)
 {
     struct eureka_door *d = n->state.discovery->eureka;
     int64_t now = loop_now_ms(n->loop);
@@ -227,6 +231,6 @@ static void sweep(struct node *n)
 const struct part eureka_part = { .name = "eureka",
                                   .open = open,
                                   .close = close,
-                                  .dropped = forget,
-                                  .installed = forget,
-                                  .sweep = sweep };
+                                  .dropped = reset_cache,
+                                  .installed = reset_cache,
+                                  .sweep = tick };

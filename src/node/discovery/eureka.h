@@ -1,8 +1,7 @@
-/* eureka: the door for clients of Netflix's Eureka (api/eureka), below /eureka of the native door's
- * addresses.
+/* eureka: the Netflix Eureka API (api/eureka), served under /eureka on the REST listeners.
  *
- * Lookups are answered from this member's state, whoever leads. A list is written once for all who
- * ask for it until something changes. */
+ * Lookups are served from this member's state, without contacting the leader. A list is encoded
+ * once and reused until something changes. */
 #pragma once
 
 struct call;

@@ -1,4 +1,4 @@
-/* eureka_int: what the files of Eureka's door share. */
+/* eureka_int: declarations shared by the files of the Eureka API. */
 #pragma once
 #include "api/eureka/eureka.h"
 #include "node/discovery/discovery_int.h"
@@ -6,37 +6,38 @@
 #include "node/serve/pipeline.h"
 
 enum {
-    EUREKA_MARK_MS = 10 * 1000,  /* between two marks, by which changes have an age */
-    EUREKA_LONG_BYTES = 4 << 20, /* a longer list of all services */
-    EUREKA_REST = 20,            /* stays as it is for so many times as long as it took to write */
+    EUREKA_MARK_MS = 10 * 1000,  /* interval between marks, which date changes */
+    EUREKA_LONG_BYTES = 4 << 20, /* a list of all services above this size is frozen */
+    EUREKA_REST = 20,            /* it stays frozen for this multiple of its encoding time */
     EUREKA_MARKS = EUREKA_DELTA_MS / EUREKA_MARK_MS + 1,
 };
 
 struct eureka_door {
     struct shares shares;
-    /* Of many thousand instances a list takes long to write, and Raft waits: such lists stay as
-     * they are for a while. */
+    /* Encoding thousands of instances is slow and delays Raft, so a large list stays frozen at
+     * `revision` until until_ms. */
     int64_t revision, until_ms;
-    /* The store's revision then; the newest first. What is older than the last one is old. */
+    /* Samples of the store's revision, newest first. Changes before the last mark are not in a
+     * delta. */
     struct {
         int64_t at_ms, revision;
     } marks[EUREKA_MARKS];
     size_t n_marks;
 };
 
-/* Of a call, in its arena. */
+/* The state of one Eureka call. Allocated in the call's arena. */
 struct eureka_query {
     struct eureka_call call;
     struct call *owner;
     struct call_request request;
     struct call_resource resource;
-    struct span agent; /* the host that asks */
-    bool zips;         /* the client takes gzip */
-    enum err refused; /* by the answer budget */
-    /* Writes: */
+    struct span agent; /* the caller's host */
+    bool zips;         /* the client accepts gzip */
+    enum err refused;  /* set if the response exceeded the memory budget */
+    /* Used by writes. */
     struct catalog_record record;
-    struct span id;    /* the instance's, in the catalog */
-    struct span moved; /* the host that it was registered from before; empty: none */
+    struct span id;    /* the instance's ID in the catalog */
+    struct span moved; /* the host of its previous registration; empty if none */
 };
 
 static inline struct eureka_query *eureka_of(const struct call *call)

@@ -1,15 +1,16 @@
-/* Registrations, heartbeats, overrides: each is a write to the registry, or two. */
+/* Eureka registrations, heartbeats and status overrides. Each is one or two registry writes. */
 #include "base/check.h"
 #include "node/discovery/eureka_int.h"
 
-/* Its record is q->record, until something is written. */
-static const struct catalog_instance *target(struct eureka_query *q)
+/* Finds the request's instance and reads its record into q->record, which is valid until the next
+ * write. */
+static const struct catalog_instance *find_instance(struct eureka_query *q)
 {
     return eureka_find(discovery_catalog(q->owner->node), q->call.app, q->call.id, q->agent,
                        &q->owner->arena, &q->record);
 }
 
-static struct catalog_write ask_about(struct eureka_query *q, const struct catalog_instance *i)
+static struct catalog_write make_write(struct eureka_query *q, const struct catalog_instance *i)
 {
     struct arena *arena = &q->owner->arena;
     return (struct catalog_write){ .ns = SPAN(CATALOG_NS),
@@ -28,27 +29,28 @@ static void finish(struct call *call, enum err e)
 
 /* ---- registering ---- */
 
-/* It was there before, or its record would not have been found. */
-static void moved(struct call *call, enum err e)
+/* The old registration existed when it was looked up, so "not found" means that it is already
+ * gone. */
+static void on_old_removed(struct call *call, enum err e)
 {
     finish(call, e == ERR_INSTANCE_NOT_FOUND ? ERR_OK : e);
 }
 
-/* The same instance of the same app from another host: a container that came back with a new
- * address. Two of one ID would confuse clients. */
-static void registered(struct call *call, enum err e)
+/* If the same instance was registered from another host, as when a container restarts with a new
+ * address, removes the old registration. Two instances with one ID would confuse clients. */
+static void on_registered(struct call *call, enum err e)
 {
     struct eureka_query *q = eureka_of(call);
     struct catalog_write ask = {
         .op = CATALOG_DEREGISTER, .ns = SPAN(CATALOG_NS), .agent = q->moved, .id = q->id
     };
     if (e == ERR_OK && q->moved.len)
-        discovery_write(call, &ask, moved);
+        discovery_write(call, &ask, on_old_removed);
     else
         finish(call, e);
 }
 
-/* anew: the record has all there is to know of it. */
+/* Registers q->record. With `anew`, it replaces the old record entirely (catalog_register_anew). */
 static void rewrite(struct eureka_query *q, struct span agent, bool anew)
 {
     struct catalog_write ask = { .op = CATALOG_REGISTER,
@@ -57,7 +59,7 @@ static void rewrite(struct eureka_query *q, struct span agent, bool anew)
                                  .id = q->id,
                                  .record = &q->record,
                                  .anew = anew };
-    discovery_write(q->owner, &ask, registered);
+    discovery_write(q->owner, &ask, on_registered);
 }
 
 static void write_info(struct eureka_query *q, const struct eureka_info *info, struct span agent)
@@ -69,13 +71,13 @@ static void write_info(struct eureka_query *q, const struct eureka_info *info, s
         rewrite(q, agent, true);
 }
 
-/* What an operator has put before the client's word stays. */
+/* An operator's override of the client's status survives a new registration. */
 static void begin_register(struct eureka_query *q)
 {
     struct eureka_info *info = &q->call.info, before;
     struct arena *arena = &q->owner->arena;
     q->call.id = eureka_name(info);
-    const struct catalog_instance *i = target(q);
+    const struct catalog_instance *i = find_instance(q);
     if (i) {
         eureka_info(i, arena, &before);
         if (before.overridden == EUREKA_UP)
@@ -86,11 +88,11 @@ static void begin_register(struct eureka_query *q)
     write_info(q, info, q->agent);
 }
 
-/* ---- what is about one that is there ---- */
+/* ---- changing an existing instance ---- */
 
 static void renew(struct eureka_query *q, const struct catalog_instance *i)
 {
-    struct catalog_write ask = ask_about(q, i);
+    struct catalog_write ask = make_write(q, i);
     ask.op = CATALOG_FOUND;
     ask.status = CATALOG_PASSING;
     if (!eureka_is_as_told(&q->record, q->call.dirty_ms, &q->owner->arena, &ask.check_id))
@@ -98,16 +100,16 @@ static void renew(struct eureka_query *q, const struct catalog_instance *i)
     else if (ask.check_id.len)
         discovery_write(q->owner, &ask, finish);
     else
-        finish(q->owner, ERR_OK); /* nobody waits for its heartbeat */
+        finish(q->owner, ERR_OK); /* the instance has no TTL check */
 }
 
-/* The client says OUT_OF_SERVICE, and an operator UP; or he takes that back. */
+/* Sets or removes an operator's UP override on an instance whose client reports OUT_OF_SERVICE. */
 static void override_up(struct call *call, enum err e)
 {
     struct eureka_query *q = eureka_of(call);
     if (e == ERR_OK && !discovery_catalog(call->node))
         e = ERR_UNHEALTHY;
-    const struct catalog_instance *i = e == ERR_OK ? target(q) : NULL;
+    const struct catalog_instance *i = e == ERR_OK ? find_instance(q) : NULL;
     enum eureka_status want = q->call.op == EUREKA_OVERRIDE ? EUREKA_UP : EUREKA_UNKNOWN;
     struct eureka_info info;
     if (!i) {
@@ -127,7 +129,7 @@ static void override_up(struct call *call, enum err e)
 
 static void override(struct eureka_query *q, const struct catalog_instance *i)
 {
-    struct catalog_write ask = ask_about(q, i);
+    struct catalog_write ask = make_write(q, i);
     ask.op = CATALOG_MAINTAIN;
     ask.on = q->call.op == EUREKA_OVERRIDE && q->call.status != EUREKA_UP;
     if (ask.on)
@@ -138,7 +140,7 @@ static void override(struct eureka_query *q, const struct catalog_instance *i)
 static void change_metadata(struct eureka_query *q, const struct catalog_instance *i)
 {
     struct arena *arena = &q->owner->arena;
-    struct catalog_write about = ask_about(q, i);
+    struct catalog_write about = make_write(q, i);
     q->id = about.id;
     const char *why = eureka_change(i, &q->call, arena, &q->record);
     if (why)
@@ -153,13 +155,13 @@ void eureka_write(struct eureka_query *q)
         begin_register(q);
         return;
     }
-    const struct catalog_instance *i = target(q);
+    const struct catalog_instance *i = find_instance(q);
     if (!i) {
         eureka_not_found(q);
     } else if (q->call.op == EUREKA_RENEW) {
         renew(q, i);
     } else if (q->call.op == EUREKA_CANCEL) {
-        struct catalog_write ask = ask_about(q, i);
+        struct catalog_write ask = make_write(q, i);
         ask.op = CATALOG_DEREGISTER;
         discovery_write(q->owner, &ask, finish);
     } else if (q->call.op == EUREKA_METADATA) {

@@ -1,5 +1,5 @@
-/* Loads --geo-map and --geo-database, and loads them again on a thread when one has changed. A map
- * that is refused leaves the previous one in force. */
+/* Loads --geo-map and --geo-database, and reloads them on a thread when either changes. An invalid
+ * map leaves the previous one in effect. */
 #include "core/geo/geo.h"
 #include <stdio.h>
 #include "io/file/file.h"
@@ -9,7 +9,7 @@
 
 enum {
     GEO_FILE_BYTES_MAX = 512 << 20,
-    RELEARN_PART = 50, /* of the time at most goes into compiling new measurements */
+    RELEARN_PAUSE_FACTOR = 50, /* compiling new measurements takes at most 1/50 of the time */
 };
 
 struct loaded {
@@ -21,12 +21,12 @@ struct geo_files {
     struct job job;
     struct node *node;
     struct worker *worker;
-    struct loaded slots[2], *now, *next; /* next is the thread's while it is busy */
-    uint64_t seen, tried;                /* versions of the two files */
-    bool busy, learned;                  /* learned: since the map was compiled */
+    struct loaded slots[2], *now, *next; /* the thread owns `next` while busy */
+    uint64_t seen, tried;                /* file versions last seen and last loaded */
+    bool busy, learned;                  /* learned: new measurements since the last compile */
     int64_t began_ms, relearn_ms;
     struct geo_learner learner;
-    const char *file; /* that why is about */
+    const char *file; /* the file that `why` refers to */
     char why[GEO_WHY_MAX];
 };
 
@@ -57,8 +57,8 @@ static bool read_file(struct geo_files *g, const char *path, struct buf *out)
     return good || fail(g, size > GEO_FILE_BYTES_MAX ? "it is larger than 512 MiB" : file_why());
 }
 
-static bool place(void *map, const uint8_t address[16], unsigned bits, const char *country,
-                  const char *continent)
+static bool add_network(void *map, const uint8_t address[16], unsigned bits, const char *country,
+                        const char *continent)
 {
     struct geo_network n = { .bits = (uint8_t)bits };
     memcpy(n.bytes, address, sizeof(n.bytes));
@@ -84,7 +84,7 @@ static bool compile(struct geo_files *g, struct buf *bytes, struct buf *room)
         return fail(g, "there are too many measured networks");
     if (!p->geo_database[0] && geo_needs_database(map))
         return fail(g, "countries and continents need geo-database");
-    if (p->geo_database[0] && (why = geoip_walk(buf_all(bytes), place, map)) != NULL)
+    if (p->geo_database[0] && (why = geoip_walk(buf_all(bytes), add_network, map)) != NULL)
         return fail(g, why);
     return geo_finish(map) || fail(g, "there are too many networks");
 }
@@ -108,12 +108,12 @@ static void load(struct job *job)
     buf_close(&room);
 }
 
-static void loaded(struct job *job)
+static void on_loaded(struct job *job)
 {
     struct geo_files *g = (struct geo_files *)job;
     struct loaded *old = g->now;
     int64_t now = loop_now_ms(g->node->loop);
-    g->relearn_ms = g->busy ? now + (now - g->began_ms) * RELEARN_PART : 0;
+    g->relearn_ms = g->busy ? now + (now - g->began_ms) * RELEARN_PAUSE_FACTOR : 0;
     g->busy = false;
     if (!g->next->map) {
         g->node->metrics.geo_refused++;
@@ -132,8 +132,9 @@ static uint64_t version_of(const struct params *p)
     return geoip_file_version(p->geo_map) ^ geoip_file_version(p->geo_database);
 }
 
-/* A file is read once it has stayed the same for a second, so not in the middle of a copy. */
-static void sweep(struct node *n)
+/* A file is read only after it has been unchanged for a second, to avoid reading it in the middle
+ * of a copy. */
+static void tick(struct node *n)
 {
     struct geo_files *g = n->state.discovery->geo;
     if (!g || g->busy)
@@ -162,7 +163,7 @@ static bool open(struct node *n)
     if (!n->params.geo_map[0])
         return !n->params.geo_database[0];
     struct geo_files *g = n->state.discovery->geo = mem_zero(&n->alloc, sizeof(*g));
-    *g = (struct geo_files){ .job = { .run = load, .done = loaded },
+    *g = (struct geo_files){ .job = { .run = load, .done = on_loaded },
                              .node = n,
                              .now = &g->slots[0],
                              .next = &g->slots[1],
@@ -171,7 +172,7 @@ static bool open(struct node *n)
     alloc_heap(&g->next->heap);
     geo_learner_open(&g->learner, n);
     load(&g->job);
-    loaded(&g->job);
+    on_loaded(&g->job);
     return g->now->map != NULL;
 }
 
@@ -190,5 +191,5 @@ static void end(struct node *n)
 }
 
 const struct part geo_part = {
-    .name = "geo", .open = open, .end = end, .close = end, .sweep = sweep
+    .name = "geo", .open = open, .end = end, .close = end, .sweep = tick
 };

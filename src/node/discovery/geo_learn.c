@@ -13,12 +13,12 @@
 #include "node/discovery/geo_learn.h"
 
 enum {
-    SAMPLES_A_SECOND = 256,      /* of the newest connections */
-    NETWORKS_LEARNED_MAX = 4096, /* of one member */
+    SAMPLES_PER_SECOND = 256,    /* sampled from the newest connections */
+    NETWORKS_LEARNED_MAX = 4096, /* per member */
     STEP_MS = 5,                 /* round trips are rounded down to this */
     PUBLISH_MS = 10000,
     FORGET_MS = 24 * 3600 * 1000,
-    REFRESH_MS = 3600 * 1000, /* the lowest round trip counts for so long */
+    REFRESH_MS = 3600 * 1000, /* a lowest round trip is kept for this long */
 };
 
 struct measured {
@@ -113,7 +113,8 @@ static int by_network_and_time(const void *left, const void *right)
     return order ? order : span_compare(a->region, b->region);
 }
 
-/* Copies what all regions have published, for the thread: pairs of region and value. */
+/* Copies what all regions have published, as pairs of region and value, for use by the loader
+ * thread. */
 static void gather(struct node *n, struct buf *out)
 {
     const struct region_table *t = regions_table(n->machine.regions);
@@ -159,7 +160,7 @@ bool geo_learner_teach(const struct geo_learner *l, struct geo *map, struct allo
     return good;
 }
 
-/* ---- life ---- */
+/* ---- lifecycle ---- */
 
 void geo_learner_open(struct geo_learner *l, struct node *n)
 {
@@ -176,7 +177,7 @@ void geo_learner_close(struct geo_learner *l)
 bool geo_learner_sweep(struct geo_learner *l)
 {
     struct node *n = l->node;
-    conn_each_socket(n, SAMPLES_A_SECOND, sample, l);
+    conn_each_socket(n, SAMPLES_PER_SECOND, sample, l);
     if (!discovery_regions(n) || loop_now_ms(n->loop) < l->publish_ms)
         return false;
     uint64_t before = hash_bytes(buf_all(&l->published), 1);

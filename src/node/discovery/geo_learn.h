@@ -4,13 +4,14 @@
 
 struct geo_learner {
     struct node *node;
-    VEC(struct measured) measured; /* by network */
+    VEC(struct measured) measured; /* sorted by network */
     int64_t publish_ms;
-    struct buf published; /* by all regions */
+    struct buf published; /* the measurements of all regions */
 };
 
 void geo_learner_open(struct geo_learner *l, struct node *n);
 void geo_learner_close(struct geo_learner *l);
-bool geo_learner_sweep(struct geo_learner *l); /* true: there are new measurements */
-/* On any thread, while no sweep runs. False: the map is full. */
+bool geo_learner_sweep(struct geo_learner *l); /* true if there are new measurements */
+/* Adds the measurements to the map. May run on any thread, but not concurrently with
+ * geo_learner_sweep. Returns false if the map is full. */
 bool geo_learner_teach(const struct geo_learner *l, struct geo *map, struct alloc *alloc);

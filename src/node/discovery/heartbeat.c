@@ -1,33 +1,33 @@
-/* Signs of life of checks with a TTL: members pass on to the leader what they hear, and the leader
- * writes who was silent for too long.
+/* Heartbeats of TTL checks. Members forward the heartbeats that they receive, and the leader marks
+ * a check critical when its TTL expires.
  *
- * Nothing of it is in the log. So each member tells all others what it hears: what the leader
- * alone knew would be lost with it, and the next one could not tell the living from the dead. A new
- * leader also asks them, as it may have started late or have been cut off, and judges nobody before
- * all that it can reach have told. A check that none of them remembers was silent for as long as
- * the one that has been running longest. */
+ * Heartbeats are not in the log, so each member sends them to all others. If only the leader knew
+ * them, its successor could not tell live instances from dead ones. A new leader also collects the
+ * members' heartbeat ages, since it may have started late or been cut off, and expires nothing
+ * until all reachable members have replied. A check that no member remembers counts as silent since
+ * the start of the longest-running member. */
 #include "base/check.h"
 #include "node/discovery/partition.h"
 
 enum {
-    HEARTBEAT_ASK_MS = 3000,   /* a new leader waits no longer for the others */
-    HEARTBEAT_STALL_MS = 1000, /* a turn that comes so late was not idle: we were stopped */
-    HEARTBEAT_AGAIN_MS = 1000, /* before a verdict that was not written is tried again */
-    HEARTBEAT_LOOK_MS = 2000,  /* a look at its port has ended by then */
-    HEARTBEAT_HELD_MS = 10 * 60 * 1000, /* its port alone holds it no longer */
-    HEARTBEAT_JUDGE_US = 2000,          /* of each turn */
-    HEARTBEAT_PAGE = 2000,              /* instances looked at for one page of ages */
-    HEARTBEAT_QUEUE = 4 << 20,          /* bytes that may wait for the one who asked */
-    HEARTBEAT_BYTES = 1 << 20,          /* of one frame: the rest of the turn's go in another */
-    VIA_RECORD = 0,                     /* nobody: its record was written */
+    HEARTBEAT_COLLECT_MS = 3000,        /* longest wait of a new leader for the members' ages */
+    HEARTBEAT_STALL_MS = 1000,          /* a longer gap between iterations means a process stall */
+    HEARTBEAT_RETRY_MS = 1000,          /* delay before retrying an expiry that was not written */
+    HEARTBEAT_PROBE_MS = 2000,          /* a port probe has finished by then */
+    HEARTBEAT_HELD_MS = 10 * 60 * 1000, /* how long an open port can postpone expiry */
+    HEARTBEAT_EXPIRE_US = 2000,         /* time budget per loop iteration for expiry */
+    HEARTBEAT_PAGE = 2000,              /* instances scanned for one page of ages */
+    HEARTBEAT_QUEUE = 4 << 20,          /* maximum bytes queued for the requesting leader */
+    HEARTBEAT_BYTES = 1 << 20,          /* frame size at which heartbeats are flushed early */
+    VIA_RECORD = 0,                     /* the last sign of life was the record's write */
     VIA_SELF = 1,
-    VIA_OTHERS = 2, /* and the place in members */
+    VIA_OTHERS = 2, /* plus the member's index in `members` */
 };
 
 /* ---- time ---- */
 
-/* While this process is stopped nobody is heard, and that is nobody's fault: such time does not
- * count. */
+/* Time during which this process was stalled does not count, because it could not receive
+ * heartbeats. */
 void heartbeat_tick(struct node *n)
 {
     struct heartbeats *h = &n->state.discovery->heartbeats;
@@ -61,12 +61,12 @@ static struct heartbeat_member *member_of(struct heartbeats *h, uint64_t id)
     return spare;
 }
 
-static bool speaks(const struct node *n, uint64_t id)
+static bool supports_heartbeats(const struct node *n, uint64_t id)
 {
     return peers_version(n, id) >= peer_since(PEER_HEARTBEATS);
 }
 
-static void see_members(struct node *n)
+static void note_connected_members(struct node *n)
 {
     struct heartbeats *h = &n->state.discovery->heartbeats;
     for (size_t i = 0; i < replica_cluster(n)->n; i++) {
@@ -76,16 +76,16 @@ static void see_members(struct node *n)
     }
 }
 
-/* ---- members: what was heard here ---- */
+/* ---- members: forwarding heartbeats ---- */
 
-static void send_heard(struct node *n)
+static void flush_heartbeats(struct node *n)
 {
     struct heartbeats *h = &n->state.discovery->heartbeats;
     struct peer_frame f = { .type = PEER_HEARTBEATS };
     f.heartbeats.heartbeats = buf_all(&h->heard);
     for (size_t i = 0; i < replica_cluster(n)->n; i++) {
         uint64_t id = replica_cluster(n)->members[i].id;
-        if (id != n->header.member_id && speaks(n, id))
+        if (id != n->header.member_id && supports_heartbeats(n, id))
             peers_send(n, id, &f);
     }
     buf_shrink(&h->heard, HEARTBEAT_BYTES);
@@ -102,17 +102,17 @@ void heartbeat_heard(struct node *n, const struct catalog_instance *i, size_t at
         return;
     catalog_heartbeat_write(i, at, 0, &h->heard);
     if (h->heard.len >= HEARTBEAT_BYTES)
-        send_heard(n);
+        flush_heartbeats(n);
 }
 
-/* ---- members: what a new leader asks ---- */
+/* ---- members: sending ages to a new leader ---- */
 
 struct page {
     struct node *node;
     struct buf *out;
 };
 
-static void tell_one(void *context, const struct catalog_instance *i)
+static void encode_ages(void *context, const struct catalog_instance *i)
 {
     struct page *p = context;
     int64_t now = p->node->state.discovery->heartbeats.clock_ms;
@@ -121,7 +121,7 @@ static void tell_one(void *context, const struct catalog_instance *i)
             catalog_heartbeat_write(i, t->at, now - t->heard_ms, p->out);
 }
 
-static bool tell_ages(struct node *n)
+static bool send_ages_page(struct node *n)
 {
     struct discovery *d = n->state.discovery;
     struct heartbeats *h = &d->heartbeats;
@@ -131,8 +131,8 @@ static bool tell_ages(struct node *n)
     if (!h->asker || peers_queued(n, h->asker) > HEARTBEAT_QUEUE)
         return false;
     buf_open(&out, &n->alloc);
-    bool more =
-        discovery_catalog(n) && catalog_each(d->catalog, &h->told, HEARTBEAT_PAGE, tell_one, &page);
+    bool more = discovery_catalog(n) &&
+                catalog_each(d->catalog, &h->told, HEARTBEAT_PAGE, encode_ages, &page);
     f.aged.id = h->question;
     f.aged.running_ms = discovery_catalog(n) ? (uint64_t)(h->clock_ms - h->began_ms) : 0;
     f.aged.last = !more;
@@ -145,26 +145,27 @@ static bool tell_ages(struct node *n)
     return true;
 }
 
-/* ---- the leader: asking ---- */
+/* ---- the leader: collecting ages ---- */
 
-static void ask(struct node *n, uint64_t id)
+static void request_ages(struct node *n, uint64_t id)
 {
     struct heartbeats *h = &n->state.discovery->heartbeats;
     struct heartbeat_member *m = member_of(h, id);
     struct peer_frame f = { .type = PEER_AGES };
     f.ages.id = h->term;
     m->asked = h->term;
-    m->answered = !speaks(n, id) || !peers_send(n, id, &f);
+    m->answered = !supports_heartbeats(n, id) || !peers_send(n, id, &f);
 }
 
-/* Those that come later may have heard of somebody meanwhile, too. */
-static void ask_members(struct node *n)
+/* Also queries members that connect later, since they may have received heartbeats meanwhile. */
+static void request_all_ages(struct node *n)
 {
     struct heartbeats *h = &n->state.discovery->heartbeats;
     for (size_t i = 0; i < replica_cluster(n)->n; i++) {
         uint64_t id = replica_cluster(n)->members[i].id;
-        if (id != n->header.member_id && speaks(n, id) && member_of(h, id)->asked != h->term)
-            ask(n, id);
+        if (id != n->header.member_id && supports_heartbeats(n, id) &&
+            member_of(h, id)->asked != h->term)
+            request_ages(n, id);
     }
 }
 
@@ -174,13 +175,13 @@ static bool all_answered(struct node *n)
     bool all = true;
     for (size_t i = 0; i < replica_cluster(n)->n; i++) {
         uint64_t id = replica_cluster(n)->members[i].id;
-        if (id != n->header.member_id && speaks(n, id))
+        if (id != n->header.member_id && supports_heartbeats(n, id))
             all = all && member_of(h, id)->answered;
     }
     return all;
 }
 
-static void take_heard(struct node *n, uint64_t from, struct span heartbeats)
+static void receive_heartbeats(struct node *n, uint64_t from, struct span heartbeats)
 {
     struct discovery *d = n->state.discovery;
     uint8_t via = (uint8_t)(VIA_OTHERS + (member_of(&d->heartbeats, from) - d->heartbeats.members));
@@ -196,13 +197,13 @@ static void take_heard(struct node *n, uint64_t from, struct span heartbeats)
     }
 }
 
-static void take_aged(struct node *n, uint64_t from, const struct peer_aged *a)
+static void receive_ages(struct node *n, uint64_t from, const struct peer_aged *a)
 {
     struct discovery *d = n->state.discovery;
     struct heartbeats *h = &d->heartbeats;
     if (a->id != h->term || h->phase == HEARTBEAT_IDLE)
         return;
-    take_heard(n, from, a->heartbeats);
+    receive_heartbeats(n, from, a->heartbeats);
     if (!a->last)
         return;
     int64_t running = a->running_ms < (uint64_t)h->clock_ms ? (int64_t)a->running_ms : h->clock_ms;
@@ -221,18 +222,19 @@ bool heartbeat_frame(struct node *n, uint64_t from, const struct peer_frame *f)
         parts_again(n);
     } else if (f->type == PEER_AGED) {
         if (discovery_catalog(n))
-            take_aged(n, from, &f->aged);
+            receive_ages(n, from, &f->aged);
     } else if (f->type == PEER_HEARTBEATS) {
         if (discovery_catalog(n))
-            take_heard(n, from, f->heartbeats.heartbeats);
+            receive_heartbeats(n, from, f->heartbeats.heartbeats);
     }
     return f->type >= PEER_HEARTBEATS && f->type <= PEER_AGED;
 }
 
-/* ---- the leader: verdicts ---- */
+/* ---- the leader: expiring checks ---- */
 
-/* Whoever heard it last can be reached: its client has not just lost the member it talks to. */
-static bool is_certain(struct node *n, const struct catalog_ttl *t)
+/* True if the member that received the last heartbeat is reachable. Otherwise the client may merely
+ * have lost its member. */
+static bool receiver_is_reachable(struct node *n, const struct catalog_ttl *t)
 {
     const struct heartbeats *h = &n->state.discovery->heartbeats;
     return t->via < VIA_OTHERS || peers_connected(n, h->members[t->via - VIA_OTHERS].id);
@@ -248,7 +250,7 @@ static struct catalog_scope scope_of(struct node *n, const struct catalog_instan
                                    .arena = &n->turn };
 }
 
-static enum err write_silence(struct node *n, const struct catalog_ttl *t)
+static enum err propose_expiry(struct node *n, const struct catalog_ttl *t)
 {
     const struct catalog_instance *i = t->instance;
     struct catalog_scope x = scope_of(n, i);
@@ -268,18 +270,21 @@ static enum err write_silence(struct node *n, const struct catalog_ttl *t)
     return e == ERR_OK && txn.n_ops ? pump_write(n, &txn) : e;
 }
 
-/* It may go out on our word: its client has not just lost the member it talked to, and not many of
- * its service are silent. One that is alone is no mass. */
-static bool counts(struct node *n, const struct catalog_ttl *t)
+/* True if the leader may expire the check without confirmation: its client has not just lost its
+ * member, and few instances of its service are silent. A service's only instance is never a mass
+ * failure. */
+static bool may_expire_now(struct node *n, const struct catalog_ttl *t)
 {
     struct discovery *d = n->state.discovery;
     const struct catalog_instance *i = t->instance;
     bool alone = i->service && i->service->instances.n == 1;
-    return is_certain(n, t) && (alone || catalog_guard_lets(d->guard, i, d->heartbeats.clock_ms,
-                                                            loop_wall_ms(n->loop)));
+    return receiver_is_reachable(n, t) &&
+           (alone ||
+            catalog_guard_lets(d->guard, i, d->heartbeats.clock_ms, loop_wall_ms(n->loop)));
 }
 
-/* For how long it has stayed in though it is silent. Its record tells, for the next leader, too. */
+/* Returns how long expiry of the check has been postponed. The start is in the record, so it
+ * survives a leader change. */
 static int64_t held_ms(struct node *n, const struct catalog_ttl *t)
 {
     struct catalog_record r;
@@ -289,11 +294,12 @@ static int64_t held_ms(struct node *n, const struct catalog_ttl *t)
     int64_t ms = loop_wall_ms(n->loop) - r.checks[t->at].held_ms;
     if (!r.checks[t->at].held)
         return 0;
-    return ms > 0 ? ms : ms < 0 ? HEARTBEAT_HELD_MS : 1; /* below 0: the clock went back */
+    return ms > 0 ? ms : ms < 0 ? HEARTBEAT_HELD_MS : 1; /* negative if the clock went back */
 }
 
-/* The check stays as it is, for now, and says so. */
-static enum err hold(struct node *n, const struct catalog_instance *i, struct catalog_ttl *t)
+/* Leaves the check's status unchanged for now and records the failure as unconfirmed. */
+static enum err postpone_expiry(struct node *n, const struct catalog_instance *i,
+                                struct catalog_ttl *t)
 {
     struct catalog_record r;
     struct txn txn;
@@ -306,7 +312,7 @@ static enum err hold(struct node *n, const struct catalog_instance *i, struct ca
     return e == ERR_OK && txn.n_ops ? pump_write(n, &txn) : e;
 }
 
-static void judge(struct node *n, struct catalog_ttl *t)
+static void handle_overdue(struct node *n, struct catalog_ttl *t)
 {
     struct discovery *d = n->state.discovery;
     const struct catalog_instance *i = t->instance;
@@ -314,15 +320,16 @@ static void judge(struct node *n, struct catalog_ttl *t)
     int64_t most = i->port ? HEARTBEAT_HELD_MS : t->ttl_ms;
     if (catalog_check_status(i, t->at) == CATALOG_CRITICAL) {
         catalog_give_up(d->catalog, t);
-    } else if (held >= most || (!held && counts(n, t))) {
-        n->metrics.heartbeats_missed += write_silence(n, t) == ERR_OK;
-        catalog_put_off(d->catalog, t, now + HEARTBEAT_AGAIN_MS); /* unless it is written then */
+    } else if (held >= most || (!held && may_expire_now(n, t))) {
+        n->metrics.heartbeats_missed += propose_expiry(n, t) == ERR_OK;
+        /* Retried unless the write has been applied by then. */
+        catalog_put_off(d->catalog, t, now + HEARTBEAT_RETRY_MS);
     } else if (!i->port) {
         if (!held)
-            (void)hold(n, i, t);
+            (void)postpone_expiry(n, i, t);
         catalog_put_off(d->catalog, t, now + most - held);
     } else {
-        catalog_put_off(d->catalog, t, now + HEARTBEAT_LOOK_MS);
+        catalog_put_off(d->catalog, t, now + HEARTBEAT_PROBE_MS);
         if (d->n_probes < PROBES_MAX)
             probe_begin(n, i, t->at, true);
     }
@@ -343,21 +350,21 @@ void heartbeat_looked(struct node *n, const struct catalog_found *f)
         return;
     if (f->status == CATALOG_PASSING)
         catalog_put_off(d->catalog, t, d->heartbeats.clock_ms + t->ttl_ms);
-    enum err e = f->status == CATALOG_PASSING ? hold(n, i, t) : write_silence(n, t);
+    enum err e = f->status == CATALOG_PASSING ? postpone_expiry(n, i, t) : propose_expiry(n, t);
     n->metrics.heartbeats_missed += e == ERR_OK && f->status != CATALOG_PASSING;
     if (e != ERR_OK)
         slog(SLOG_DEBUG, "that an instance is silent is not written; it is tried again", "error=%s",
              slog_quote(err_text(e)));
 }
 
-static bool judge_all(struct node *n)
+static bool handle_all_overdue(struct node *n)
 {
     struct discovery *d = n->state.discovery;
     struct heartbeats *h = &d->heartbeats;
     struct catalog_ttl *t;
-    loop_spend(n->loop, HEARTBEAT_JUDGE_US);
+    loop_spend(n->loop, HEARTBEAT_EXPIRE_US);
     while ((t = catalog_overdue(d->catalog)) != NULL) {
-        judge(n, t);
+        handle_overdue(n, t);
         if (!loop_left(n->loop))
             return true;
     }
@@ -376,59 +383,59 @@ static void begin_term(struct node *n)
     h->known_ms = h->began_ms;
     for (size_t i = 0; i < RAFT_MEMBERS_MAX; i++)
         h->members[i].answered = false;
-    ask_members(n);
+    request_all_ages(n);
 }
 
-/* ---- the turn ---- */
+/* ---- each loop iteration ---- */
 
-static bool lead(struct node *n)
+static bool run_as_leader(struct node *n)
 {
     struct heartbeats *h = &n->state.discovery->heartbeats;
     if (h->phase == HEARTBEAT_IDLE || h->term != n->header.term)
         begin_term(n);
     if (h->phase == HEARTBEAT_ASKS) {
-        if (!all_answered(n) && h->clock_ms - h->since_ms < HEARTBEAT_ASK_MS)
-            return false; /* an answer makes a turn, and so does the sweep */
+        if (!all_answered(n) && h->clock_ms - h->since_ms < HEARTBEAT_COLLECT_MS)
+            return false; /* a reply or the next tick wakes the loop */
         catalog_heard_unknown(n->state.discovery->catalog, h->known_ms);
         h->phase = HEARTBEAT_JUDGES;
     }
-    return judge_all(n);
+    return handle_all_overdue(n);
 }
 
 bool heartbeat_turn(struct node *n)
 {
     struct heartbeats *h = &n->state.discovery->heartbeats;
     heartbeat_tick(n);
-    bool more = tell_ages(n);
+    bool more = send_ages_page(n);
     if (h->heard.len) {
-        send_heard(n);
-        more = true; /* what was sent leaves in the next turn */
+        flush_heartbeats(n);
+        more = true; /* queued frames are flushed in the next iteration */
     }
     if (!replica_leads(n) || !replica_counts(n) || !discovery_catalog(n)) {
         h->phase = HEARTBEAT_IDLE;
         return more;
     }
-    return lead(n) || more;
+    return run_as_leader(n) || more;
 }
 
 void heartbeat_sweep(struct node *n)
 {
     heartbeat_tick(n);
-    see_members(n);
+    note_connected_members(n);
     if (n->state.discovery->heartbeats.phase != HEARTBEAT_IDLE)
-        ask_members(n);
+        request_all_ages(n);
 }
 
 static void wake(void *context)
 {
-    (void)context; /* the turn looks at who is due */
+    (void)context; /* waking the loop is enough; heartbeat_turn does the work */
 }
 
 void heartbeat_open(struct node *n)
 {
     struct heartbeats *h = &n->state.discovery->heartbeats;
     h->looked_ms = loop_now_ms(n->loop);
-    h->clock_ms = 1; /* 0: never heard */
+    h->clock_ms = 1; /* 0 means that no heartbeat was ever received */
     h->timer = (struct loop_timer){ .callback = wake };
     buf_open(&h->heard, &n->alloc);
     buf_open(&h->told, &n->alloc);

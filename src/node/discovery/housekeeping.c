@@ -1,10 +1,10 @@
-/* What the leader does for the registry each second: hides and forgets who has been critical for
- * too long, clears old tombstones away, and writes the hashes of lists of services. */
+/* The leader's registry maintenance, run each second: hides and then removes instances that have
+ * been critical for too long, deletes old tombstones, and writes the hashes of service lists. */
 #include "node/discovery/discovery_int.h"
 
 enum {
-    HOUSEKEEPING_LOOKS = 5000, /* instances in one sweep */
-    HOUSEKEEPING_WRITES = 100, /* at most, in one sweep */
+    HOUSEKEEPING_SCANS = 5000, /* instances scanned per tick */
+    HOUSEKEEPING_WRITES = 100, /* maximum writes per tick */
 };
 
 struct round {
@@ -18,14 +18,14 @@ static void retire(void *context, const struct catalog_instance *i)
     struct round *r = context;
     struct txn t;
     if (r->writes == HOUSEKEEPING_WRITES)
-        return; /* the next round finds it */
+        return; /* the next pass handles this instance */
     r->scope.ns = catalog_ns_of(i->agent);
     r->scope.agent = i->agent->text;
     if (catalog_retire(&r->scope, i, &t) == ERR_OK && t.n_ops)
         r->writes += pump_write(r->node, &t) == ERR_OK;
 }
 
-/* One at a time: the next one when this is applied, or after a second. */
+/* Keeps one write in flight: the next follows when it is applied, or after a second. */
 void housekeeping_turn(struct node *n)
 {
     struct discovery *d = n->state.discovery;
@@ -62,7 +62,7 @@ void housekeeping_sweep(struct node *n)
                                   .arena = &n->turn } };
     struct txn t;
     d->lists_due = true;
-    catalog_each(d->catalog, &d->retired, HOUSEKEEPING_LOOKS, retire, &r);
+    catalog_each(d->catalog, &d->retired, HOUSEKEEPING_SCANS, retire, &r);
     catalog_clear(&r.scope, &t);
     if (t.n_ops && pump_write(n, &t) != ERR_OK)
         slog(SLOG_DEBUG, "old tombstones of services stay for now", "count=%zu", t.n_ops);

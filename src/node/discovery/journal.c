@@ -31,7 +31,7 @@ static size_t padded(size_t size)
 
 /* ---- reading ---- */
 
-/* How many bytes the batch at the front has; 0: it is damaged. */
+/* Loads the first batch of `in`. Returns its padded size, or 0 if it is damaged. */
 static size_t load_batch(struct node *n, struct span in)
 {
     const uint8_t *batch = in.data;
@@ -56,7 +56,7 @@ static void load(struct node *n, struct span all)
     slog(damaged ? SLOG_WARN : SLOG_INFO, "read the journal of provisional registry writes",
          "entries=%zu damaged_blocks=%zu", provisional_stats(partition_entries(n))->entries,
          damaged);
-    journal_of(n)->merges = UINT64_MAX; /* write it anew, without a torn end */
+    journal_of(n)->merges = UINT64_MAX; /* forces a rewrite, which drops a torn tail */
 }
 
 bool registry_journal_read(struct node *n)
@@ -85,7 +85,7 @@ bool registry_journal_read(struct node *n)
 
 /* ---- writing, on the journal's thread ---- */
 
-static enum err put(const char *path, uint64_t offset, struct span batch)
+static enum err write_batch(const char *path, uint64_t offset, struct span batch)
 {
     struct file *f;
     enum err e = file_open(path, offset ? FILE_DSYNC : FILE_CREATE, &f);
@@ -104,8 +104,8 @@ static enum err store(const struct registry_journal *j)
     path_of(j->node, "", path);
     path_of(j->node, ".new", part);
     if (j->size)
-        return put(path, j->size, buf_all(&j->batch));
-    enum err e = j->batch.len ? put(part, 0, buf_all(&j->batch)) : file_remove(path);
+        return write_batch(path, j->size, buf_all(&j->batch));
+    enum err e = j->batch.len ? write_batch(part, 0, buf_all(&j->batch)) : file_remove(path);
     if (e == ERR_OK && j->batch.len)
         e = file_rename(part, path);
     if (e == ERR_NOT_FOUND && !j->batch.len)
@@ -123,7 +123,7 @@ static void run(struct job *job)
 
 /* ---- on the loop ---- */
 
-static void join(struct journal_wait **list, struct journal_wait *w)
+static void link_wait(struct journal_wait **list, struct journal_wait *w)
 {
     w->next = *list;
     w->back = list;
@@ -150,13 +150,13 @@ static void done(struct job *job)
         next = w->next;
         if (w->number <= j->newest) {
             registry_journal_leave(w);
-            join(&due, w);
+            link_wait(&due, w);
         }
     }
     if (j->err != ERR_OK && due)
         slog(SLOG_ERROR, "provisional registry writes cannot be stored", "error=%s",
              slog_quote(j->why));
-    for (struct journal_wait *w; (w = due) != NULL;) { /* an answer may end other calls */
+    for (struct journal_wait *w; (w = due) != NULL;) { /* a callback may end other calls */
         registry_journal_leave(w);
         w->stored(w, j->err);
     }
@@ -205,7 +205,7 @@ void registry_journal_write(struct node *n)
 void registry_journal_wait(struct node *n, struct journal_wait *w)
 {
     w->number = provisional_stats(partition_entries(n))->newest;
-    join(&journal_of(n)->waits, w);
+    link_wait(&journal_of(n)->waits, w);
     registry_journal_write(n);
 }
 

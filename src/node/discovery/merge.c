@@ -3,7 +3,7 @@
  * Whatever fails stays for the next round. */
 #include "node/discovery/partition.h"
 
-enum { MERGE_ASK_MS = 3000 }; /* the longest wait for a member's answer, or for its return */
+enum { MERGE_WAIT_MS = 3000 }; /* the longest wait for a member to reply or reconnect */
 
 struct merge_proposal {
     struct ticket ticket;
@@ -25,7 +25,7 @@ static void end_group(struct node *n, struct span group, uint64_t newest, size_t
     partition_publish(n);
 }
 
-static void replied(struct ticket *t, const struct reply *reply)
+static void on_replied(struct ticket *t, const struct reply *reply)
 {
     struct merge_proposal *p = (struct merge_proposal *)t;
     struct node *n = p->node;
@@ -37,9 +37,10 @@ static void replied(struct ticket *t, const struct reply *reply)
 
 static void propose(struct node *n, const struct provisional_merge *m)
 {
-    static const struct ticket_ops ops = { .replied = replied };
+    static const struct ticket_ops ops = { .replied = on_replied };
     struct merge_proposal *p = mem_alloc(&n->alloc, sizeof(*p) + m->group.len);
-    struct request r = txn_request(&m->txn, true); /* rights were checked on acceptance */
+    /* Permissions were checked when the write was accepted. */
+    struct request r = txn_request(&m->txn, true);
     *p = (struct merge_proposal){ { .ops = &ops }, n, m->newest, m->losers, m->group.len };
     memcpy(p->group, m->group.data, m->group.len);
     r.author = m->author.len ? m->author : r.author;
@@ -49,7 +50,7 @@ static void propose(struct node *n, const struct provisional_merge *m)
         mem_free(&n->alloc, p, sizeof(*p) + p->size);
 }
 
-static void write_all(struct node *n)
+static void propose_all(struct node *n)
 {
     struct provisional_merge m;
     merging_of(n)->phase = MERGE_IDLE;
@@ -67,8 +68,8 @@ static void write_all(struct node *n)
 static bool has_all_ages(struct node *n)
 {
     int64_t now = loop_lasting_ms(), since = merging_of(n)->since_ms;
-    bool healing = now - n->state.discovery->partition->no_leader_ms < MERGE_ASK_MS;
-    for (size_t i = 0; i < replica_cluster(n)->n && now - since < MERGE_ASK_MS; i++) {
+    bool healing = now - n->state.discovery->partition->no_leader_ms < MERGE_WAIT_MS;
+    for (size_t i = 0; i < replica_cluster(n)->n && now - since < MERGE_WAIT_MS; i++) {
         const struct partition_peer *p = partition_peer(n, replica_cluster(n)->members[i].id);
         if (p && p->answered_ms < since && (healing || peers_connected(n, p->id)))
             return false;
@@ -76,7 +77,7 @@ static bool has_all_ages(struct node *n)
     return true;
 }
 
-static void ask(struct node *n)
+static void request_ages(struct node *n)
 {
     struct peer_frame f = { .type = PEER_ARRIVALS_ASK };
     f.arrivals_ask.asked_ms = (uint64_t)loop_lasting_ms();
@@ -85,7 +86,7 @@ static void ask(struct node *n)
     partition_broadcast(n, &f);
 }
 
-static void caught_up(struct ticket *t, enum err e)
+static void on_read_index(struct ticket *t, enum err e)
 {
     struct merging *m = (struct merging *)t;
     m->phase = MERGE_IDLE;
@@ -98,19 +99,19 @@ static void caught_up(struct ticket *t, enum err e)
     if (!m->question.len)
         return;
     m->phase = MERGE_ASKS;
-    ask(m->node);
+    request_ages(m->node);
 }
 
 void merge_tick(struct node *n)
 {
-    static const struct ticket_ops ops = { .read = caught_up };
+    static const struct ticket_ops ops = { .read = on_read_index };
     struct merging *m = merging_of(n);
     if (m->phase == MERGE_ASKS && m->since_ms <= n->state.discovery->partition->no_leader_ms)
-        m->phase = MERGE_IDLE; /* the state may be old by now */
+        m->phase = MERGE_IDLE; /* the leader was lost, so the state may be stale */
     if (m->phase == MERGE_ASKS && has_all_ages(n)) {
-        write_all(n);
+        propose_all(n);
     } else if (m->phase == MERGE_ASKS) {
-        ask(n);
+        request_ages(n);
     } else if (m->phase == MERGE_IDLE && !m->proposals && !partition_is_empty(n)) {
         m->phase = MERGE_READS;
         m->ticket.ops = &ops;
@@ -118,11 +119,12 @@ void merge_tick(struct node *n)
     }
 }
 
-static void answer(struct node *n, uint64_t to, const struct peer_arrivals_ask *a)
+static void send_ages(struct node *n, uint64_t to, const struct peer_arrivals_ask *a)
 {
     struct peer_frame f = { .type = PEER_ARRIVALS };
     struct buf ages;
-    f.arrivals.behind = n->machine.applied_index < a->applied; /* then it asks again */
+    /* If behind, the requester retries. */
+    f.arrivals.behind = n->machine.applied_index < a->applied;
     buf_open(&ages, &n->alloc);
     provisional_ages_answer(partition_entries(n), a->versions, &ages);
     f.arrivals.asked_ms = a->asked_ms;
@@ -134,7 +136,7 @@ static void answer(struct node *n, uint64_t to, const struct peer_arrivals_ask *
 bool merge_frame(struct node *n, uint64_t from, const struct peer_frame *f)
 {
     if (f->type == PEER_ARRIVALS_ASK)
-        answer(n, from, &f->arrivals_ask);
+        send_ages(n, from, &f->arrivals_ask);
     if (f->type != PEER_ARRIVALS)
         return f->type == PEER_ARRIVALS_ASK;
     struct partition_peer *p = partition_peer(n, from);

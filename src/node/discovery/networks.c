@@ -1,3 +1,4 @@
+/* Parses lists of CIDR networks and matches addresses against them. */
 #include "node/discovery/networks.h"
 #include <stdio.h>
 #include <string.h>
@@ -18,7 +19,7 @@ bool networks_address(const char *text, uint8_t out[16])
     return good;
 }
 
-static bool read_one(struct span text, struct networks *out)
+static bool parse_network(struct span text, struct networks *out)
 {
     const uint8_t *slash = memchr(text.data, '/', text.len);
     size_t len = slash ? (size_t)(slash - text.data) : text.len;
@@ -26,7 +27,7 @@ static bool read_one(struct span text, struct networks *out)
     int bits = 0;
     if (out->n == NETWORKS_MAX || !catalog_address_read(span_of(text.data, len), &a))
         return false;
-    int front = a.host == CATALOG_IPV4 ? 96 : 0; /* bits before an IPv4 address */
+    int front = a.host == CATALOG_IPV4 ? 96 : 0; /* length of the IPv4-mapped prefix */
     networks_bytes(&a, out->items[out->n].bytes);
     for (size_t i = len + 1; i < text.len; i++) {
         if (text.data[i] < '0' || text.data[i] > '9' || bits > 128)
@@ -47,7 +48,7 @@ bool networks_read(const char *text, struct networks *out, char *why)
         struct span one = span_of(text, len);
         while (one.len && one.data[0] == ' ')
             one = span_from(one, 1);
-        if (!read_one(one, out)) {
+        if (!parse_network(one, out)) {
             snprintf(why, NETWORKS_WHY_MAX,
                      "not a network such as 10.0.0.0/8, or more than %d: %.*s", NETWORKS_MAX,
                      (int)(len < 100 ? len : 100), text);

@@ -1,4 +1,4 @@
-/* networks: a list of networks, "127.0.0.0/8,::1", and who is in one. */
+/* networks: a list of CIDR networks, such as "127.0.0.0/8,::1", and membership tests. */
 #pragma once
 #include <stdbool.h>
 #include <stddef.h>
@@ -10,14 +10,16 @@ enum { NETWORKS_MAX = 64, NETWORKS_WHY_MAX = 200 };
 struct networks {
     size_t n;
     struct {
-        uint8_t bytes[16]; /* an IPv4 address as ::ffff:a.b.c.d */
+        uint8_t bytes[16]; /* an IPv4 address is stored as ::ffff:a.b.c.d */
         uint8_t bits;
     } items[NETWORKS_MAX];
 };
 
-/* An address without "/" is alone. False: why tells which one is none, NETWORKS_WHY_MAX bytes. */
+/* Parses a comma-separated list; an address without "/" matches only itself. On failure, returns
+ * false and writes a message of up to NETWORKS_WHY_MAX bytes to `why`. */
 bool networks_read(const char *text, struct networks *out, char *why);
 bool networks_have(const struct networks *n, const uint8_t address[16]);
-void networks_bytes(const struct catalog_address *a, uint8_t out[16]); /* in that form */
-/* An address as text, without a port, likewise; false: it is none. */
+/* Converts an address to the 16-byte form. */
+void networks_bytes(const struct catalog_address *a, uint8_t out[16]);
+/* Parses an IP address without a port into the 16-byte form. Returns false if it is invalid. */
 bool networks_address(const char *text, uint8_t out[16]);

@@ -1,3 +1,4 @@
+/* Tests parsing and matching of network lists. */
 #include "node/discovery/networks.h"
 #include "base/test.h"
 

@@ -1,10 +1,12 @@
+/* Keeps the registry available without a quorum: exchanges provisional writes with reachable
+ * members and tracks health by this member's own probes. */
 #include "node/discovery/partition.h"
 
 enum {
-    COPY_BYTES = 128 << 10, /* of entries in one frame */
-    QUEUE_BYTES = 1 << 20,  /* a member with so much unsent is sent nothing more */
-    HALF_LIFE_SWEEPS = 10,  /* of the counts of good and bad signs */
-    LOOKS_MAX = 200,        /* at ports, in one tick */
+    COPY_BYTES = 128 << 10, /* entry bytes in one frame */
+    QUEUE_BYTES = 1 << 20,  /* nothing more is sent to a member with this backlog */
+    HALF_LIFE_S = 10,       /* half-life of the good and bad counters, in seconds */
+    PORT_PROBES_MAX = 200,  /* port probes started per tick */
 };
 
 static struct partition *state(const struct node *n)
@@ -36,7 +38,7 @@ struct provisional *partition_entries(struct node *n)
     return state(n)->entries;
 }
 
-static void arm(struct node *n)
+static void arm_timer(struct node *n)
 {
     if (!state(n)->timer.place)
         loop_timer_set(n->loop, &state(n)->timer, loop_now_ms(n->loop) + PARTITION_TICK_MS);
@@ -59,7 +61,7 @@ void partition_publish(struct node *n)
     if (catalog_touched(n->state.discovery->catalog, &touched))
         parts_catalog(n);
     if (!partition_is_empty(n))
-        arm(n);
+        arm_timer(n);
 }
 
 /* ---- other members ---- */
@@ -89,7 +91,7 @@ void partition_broadcast(struct node *n, const struct peer_frame *f)
             partition_send(n, replica_cluster(n)->members[i].id, f);
 }
 
-static void ask_for_entries(struct node *n, const struct partition_peer *p)
+static void request_entries(struct node *n, const struct partition_peer *p)
 {
     struct peer_frame f = { .type = PEER_JOURNAL_ASK };
     if (!p)
@@ -115,26 +117,26 @@ static void send_entries(struct node *n, uint64_t to, const struct peer_journal_
     buf_close(&entries);
 }
 
-static void take_entries(struct node *n, struct partition_peer *p, const struct peer_journal *j)
+static void receive_entries(struct node *n, struct partition_peer *p, const struct peer_journal *j)
 {
     uint64_t took_ms = (uint64_t)loop_lasting_ms() - j->asked_ms;
     if (!p || took_ms > PARTITION_REPLY_MS)
         return;
     enum err e = provisional_load(partition_change(n), j->entries, (int64_t)took_ms / 2, false);
     partition_publish(n);
-    if (e != ERR_OK) /* the member that accepted them still has them */
+    if (e != ERR_OK) /* the member that accepted the writes still has them */
         slog(SLOG_WARN, "some provisional writes of another member are not shown here",
              "member=%llx error=%s", (unsigned long long)p->id, slog_quote(err_text(e)));
     p->process = j->process;
     p->copied = j->last;
 }
 
-static bool frame(struct node *n, uint64_t from, const struct peer_frame *f)
+static bool on_frame(struct node *n, uint64_t from, const struct peer_frame *f)
 {
     if (f->type == PEER_JOURNAL_ASK)
         send_entries(n, from, &f->journal_ask);
     else if (f->type == PEER_JOURNAL)
-        take_entries(n, partition_peer(n, from), &f->journal);
+        receive_entries(n, partition_peer(n, from), &f->journal);
     else
         return merge_frame(n, from, f);
     return true;
@@ -176,18 +178,19 @@ bool partition_found(struct node *n, const struct catalog_instance *i,
     if (!partition_cut_off(n))
         return uncommitted;
     *(good ? &p->good : &p->bad) += 1;
-    /* When most probes fail, this member's own network is the likelier fault. */
+    /* When most probes fail, this member's own network is the more likely cause. */
     provisional_verdict(partition_change(n), i, f, p->bad <= p->good);
     partition_publish(n);
     return true;
 }
 
-/* Silence proves nothing here: the client may talk to another member. A closed port does. */
-static void look_at_silent(struct node *n)
+/* A missed heartbeat proves nothing here, since the client may use another member. A closed port
+ * does, so this probes the ports of overdue instances. */
+static void probe_overdue(struct node *n)
 {
     struct discovery *d = n->state.discovery;
     struct catalog_ttl *t;
-    for (int k = 0; k < LOOKS_MAX && d->n_probes < PROBES_MAX; k++) {
+    for (int k = 0; k < PORT_PROBES_MAX && d->n_probes < PROBES_MAX; k++) {
         if (!(t = catalog_overdue(d->catalog)))
             return;
         catalog_put_off(d->catalog, t, d->heartbeats.clock_ms + t->ttl_ms / 2 + 1);
@@ -198,7 +201,8 @@ static void look_at_silent(struct node *n)
 
 /* ---- time ---- */
 
-/* Runs only while there are entries, or no leader, or the registry has just changed. */
+/* Runs only while there are provisional entries, there is no leader, or the registry has just
+ * changed. */
 static void tick(void *context)
 {
     struct node *n = context;
@@ -219,31 +223,31 @@ static void tick(void *context)
     }
     p->no_leader_ms = loop_lasting_ms();
     for (size_t i = 0; i < replica_cluster(n)->n; i++)
-        ask_for_entries(n, partition_peer(n, replica_cluster(n)->members[i].id));
+        request_entries(n, partition_peer(n, replica_cluster(n)->members[i].id));
     if (partition_cut_off(n))
-        look_at_silent(n);
-    arm(n);
+        probe_overdue(n);
+    arm_timer(n);
 }
 
-static void sweep(struct node *n)
+static void each_second(struct node *n)
 {
     struct partition *p = state(n);
-    if (++p->sweeps % HALF_LIFE_SWEEPS == 0) {
+    if (++p->sweeps % HALF_LIFE_S == 0) {
         p->good = (p->good + 1) / 2;
         p->bad /= 2;
     }
     if (!replica_leader(n) || !partition_is_empty(n) || p->journal.failed || p->commit_due)
-        arm(n);
+        arm_timer(n);
 }
 
-/* ---- the state ---- */
+/* ---- state changes ---- */
 
 static void note_commit(struct node *n)
 {
     if (!partition_possible(n) || !catalog_has_records(n->state.discovery->catalog))
         return;
     state(n)->commit_due = true;
-    arm(n);
+    arm_timer(n);
 }
 
 static void changed(struct node *n, const struct machine_done *d)
@@ -258,7 +262,8 @@ static void changed(struct node *n, const struct machine_done *d)
         note_commit(n);
 }
 
-/* A restarted member serves nobody until it has applied the last change of rights in its log. */
+/* A restarted member serves no client until it has applied the last permission change in its
+ * log. */
 static void authorized(struct node *n, const struct reply *reply)
 {
     (void)reply;
@@ -282,7 +287,7 @@ static void health(struct node *n, struct buf *out)
         buf_format(out, "services: %zu provisional writes wait to be merged\n", entries);
 }
 
-/* ---- life ---- */
+/* ---- lifecycle ---- */
 
 static bool open(struct node *n)
 {
@@ -320,7 +325,7 @@ const struct part partition_part = { .name = "partition",
                                      .authorized = authorized,
                                      .dropped = rebuild,
                                      .installed = rebuild,
-                                     .sweep = sweep,
-                                     .frame = frame,
+                                     .sweep = each_second,
+                                     .frame = on_frame,
                                      .measure = measure,
                                      .health = health };

@@ -1,13 +1,14 @@
-/* partition: the registry while this member has no quorum. core/catalog/provisional.h decides;
- * partition.c keeps time and copies entries, journal.c stores them, merge.c commits them. */
+/* partition: the registry while this member has no quorum. core/catalog/provisional.h has the
+ * logic; partition.c runs the timers and replicates entries, journal.c stores them, and merge.c
+ * commits them. */
 #pragma once
 #include "core/catalog/provisional.h"
 #include "node/discovery/discovery_int.h"
 
 enum {
-    PARTITION_WAIT_MS = 1000, /* for a quorum, before a write becomes provisional */
+    PARTITION_WAIT_MS = 1000, /* wait for a quorum before a write becomes provisional */
     PARTITION_TICK_MS = 200,
-    PARTITION_REPLY_MS = 1000, /* ages that took longer to arrive are asked for again */
+    PARTITION_REPLY_MS = 1000, /* ages that took longer to arrive are requested again */
 };
 
 /* ---- journal.c ---- */
@@ -24,16 +25,16 @@ struct registry_journal {
     struct worker *worker; /* NULL until something is written */
     struct journal_wait *waits;
     uint64_t newest, merges; /* the file, or the running job, reflects these provisional_stats */
-    uint64_t size;           /* 0: the next job replaces the file */
+    uint64_t size;           /* file size; 0 makes the next job replace the file */
     struct buf batch;
     bool busy, failed, ended;
     enum err err;
     char why[256];
 };
 
-bool registry_journal_read(struct node *n); /* false: it is logged why not */
+bool registry_journal_read(struct node *n); /* logs the reason and returns false on failure */
 void registry_journal_write(struct node *n);
-/* stored is called once all entries so far are on disk. */
+/* Calls w->stored once all entries so far are on disk. */
 void registry_journal_wait(struct node *n, struct journal_wait *w);
 void registry_journal_leave(struct journal_wait *w);
 void registry_journal_end(struct node *n);
@@ -45,9 +46,9 @@ struct merging {
     struct node *node;
     enum { MERGE_IDLE, MERGE_READS, MERGE_ASKS } phase;
     struct buf question;
-    int64_t since_ms; /* it asks */
-    uint64_t applied; /* the index that the question is about */
-    size_t proposals; /* under way */
+    int64_t since_ms; /* when the request for ages started */
+    uint64_t applied; /* the applied index that the request refers to */
+    size_t proposals; /* proposals in flight */
 };
 
 void merge_tick(struct node *n);
@@ -57,38 +58,40 @@ bool merge_frame(struct node *n, uint64_t from, const struct peer_frame *f);
 
 struct partition_peer {
     uint64_t id;
-    uint64_t process, copied; /* its entries up to that number are here */
-    int64_t answered_ms;      /* when the question about ages was asked that it answered last */
+    uint64_t process, copied; /* the peer's process ID, and the last entry copied from it */
+    int64_t answered_ms;      /* send time of the last age request that the peer answered */
 };
 
 struct partition {
     struct provisional *entries;
     struct registry_journal journal;
     struct merging merging;
-    struct partition_peer peers[RAFT_MEMBERS_MAX]; /* in the order of the members */
+    struct partition_peer peers[RAFT_MEMBERS_MAX]; /* in the order of the cluster's members */
     struct loop_timer timer;
-    struct buf ages;      /* that only this member knows, for the others */
-    uint64_t process;     /* random: numbers of entries hold within one process */
-    int64_t no_leader_ms; /* when it last had none */
-    uint64_t good, bad;   /* recent signs from instances */
+    struct buf ages;      /* ages known only here, to send to the other members */
+    uint64_t process;     /* random ID; entry numbers are valid within one process */
+    int64_t no_leader_ms; /* when this member last had no leader */
+    uint64_t good, bad;   /* recent healthy and unhealthy signals from instances */
     unsigned sweeps;
     bool commit_due;
 };
 
-bool partition_possible(const struct node *n); /* there are other members, and all know how */
+/* True if the cluster has other members and its version supports provisional writes. */
+bool partition_possible(const struct node *n);
 bool partition_cut_off(const struct node *n);
 struct provisional *partition_entries(struct node *n);
-/* The same for calls that change the catalog; partition_publish has to follow. */
+/* Like partition_entries, for operations that change the catalog. partition_publish must follow. */
 struct provisional *partition_change(struct node *n);
 void partition_publish(struct node *n);
 bool partition_is_empty(const struct node *n);
-/* NULL: that is this member, or none. */
+/* Returns NULL if id is this member or not a member. */
 struct partition_peer *partition_peer(struct node *n, uint64_t id);
 void partition_send(struct node *n, uint64_t id, const struct peer_frame *f);
 void partition_broadcast(struct node *n, const struct peer_frame *f);
 void partition_confirm(struct node *n, enum catalog_op op, const struct catalog_place *at,
                        int64_t accepted_ms, bool repeat);
 void partition_alive(struct node *n, const struct catalog_instance *i);
-/* A probe's result. True: it is not for the leader, and i may be gone. */
+/* Handles a probe's result. Returns true if it must not be sent to the leader; `i` may then be
+ * invalid. */
 bool partition_found(struct node *n, const struct catalog_instance *i,
                      const struct catalog_found *f);

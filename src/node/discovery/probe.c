@@ -1,5 +1,5 @@
-/* Checks that members make: this one connects to an instance, or runs a script, and says what it
- * found. Who makes which, and what follows from it, is probers.c's matter. */
+/* Runs one active health check: connects to an instance or runs a script, and reports the result.
+ * probers.c decides which member runs which check, and records the results. */
 #include "node/discovery/probe_int.h"
 #include <stdio.h>
 #include "base/check.h"
@@ -7,11 +7,11 @@
 enum {
     PROBE_TIMEOUT_MS = 10000,
     PROBE_TIMEOUT_MS_MIN = 100,
-    PROBE_LOOK_MS = 1000, /* a second look at a port */
-    PROBE_MOVES_MAX = 5,
+    PROBE_PORT_TIMEOUT_MS = 1000, /* timeout of a port probe */
+    PROBE_REDIRECTS_MAX = 5,
 };
 
-static void hang_up(struct probe *p)
+static void disconnect(struct probe *p)
 {
     if (p->talk)
         probe_talk_close(p->talk);
@@ -25,7 +25,7 @@ static void close_probe(struct probe *p)
 {
     struct node *n = p->node;
     struct discovery *d = n->state.discovery;
-    hang_up(p);
+    disconnect(p);
     if (p->script)
         script_end(p);
     loop_timer_clear(n->loop, &p->timer);
@@ -75,9 +75,9 @@ void probe_close_tls(struct node *n)
             tls_context_close(n->state.discovery->probe_tls[i / 2][i % 2]);
 }
 
-/* ---- what was found ---- */
+/* ---- results ---- */
 
-static void name_it(const struct probe *p, struct buf *out)
+static void write_output_prefix(const struct probe *p, struct buf *out)
 {
     static const char *const fronts[PROBE_KINDS] = { "HTTP ", "TCP connect ", "UDP ",
                                                      "gRPC ", "HTTP/2 ping ", "script ",
@@ -96,7 +96,7 @@ void probe_finish(struct probe *p, enum catalog_status status, bool silent, stru
     struct node *n = p->node;
     struct buf b;
     buf_open(&b, &n->alloc);
-    name_it(p, &b);
+    write_output_prefix(p, &b);
     buf_span(&b, says);
     n->metrics.probes_failed += status == CATALOG_CRITICAL;
     p->found.status = status;
@@ -118,9 +118,9 @@ static void on_timeout(void *context)
     fail(p, !p->script, p->script ? "it ran for too long" : "no answer in time");
 }
 
-/* ---- the talk ---- */
+/* ---- the network exchange ---- */
 
-static void hear(void *context, const struct dial_news *news);
+static void on_dial_event(void *context, const struct dial_news *news);
 
 static void dial(struct probe *p)
 {
@@ -137,12 +137,12 @@ static void dial(struct probe *p)
             return;
         }
     }
-    p->dial = dial_open(&p->node->alloc, p->node->loop, &o, hear, p, &refused, why);
+    p->dial = dial_open(&p->node->alloc, p->node->loop, &o, on_dial_event, p, &refused, why);
     if (!p->dial)
         fail(p, !refused, why);
 }
 
-static void judge(struct probe *p)
+static void evaluate_response(struct probe *p)
 {
     static const enum catalog_status statuses[] = { CATALOG_PASSING, CATALOG_WARNING,
                                                     CATALOG_CRITICAL };
@@ -150,10 +150,10 @@ static void judge(struct probe *p)
     struct buf says;
     buf_open(&says, &p->node->alloc);
     enum probe_verdict v = probe_talk_verdict(p->talk, &says, &moved);
-    if (moved.len && p->moves++ < PROBE_MOVES_MAX) {
+    if (moved.len && p->moves++ < PROBE_REDIRECTS_MAX) {
         p->target.path = arena_copy(&p->arena, moved);
         buf_close(&says);
-        hang_up(p);
+        disconnect(p);
         dial(p);
         return;
     }
@@ -162,7 +162,7 @@ static void judge(struct probe *p)
     probe_finish(p, statuses[v], false, text);
 }
 
-static void hear(void *context, const struct dial_news *news)
+static void on_dial_event(void *context, const struct dial_news *news)
 {
     struct probe *p = context;
     struct buf out;
@@ -183,13 +183,13 @@ static void hear(void *context, const struct dial_news *news)
         dial_send(p->dial, buf_all(&out));
     buf_close(&out);
     if (judged)
-        judge(p);
+        evaluate_response(p);
 }
 
-/* ---- the beginning ---- */
+/* ---- starting a probe ---- */
 
-/* An alias is as well as the other instance of its host. */
-static void judge_alias(struct probe *p, const struct catalog_instance *i)
+/* An alias check mirrors the status of another instance on the same host. */
+static void evaluate_alias(struct probe *p, const struct catalog_instance *i)
 {
     const struct catalog_instance *other = catalog_instance(i->agent, p->target.path);
     if (!other)
@@ -199,7 +199,8 @@ static void judge_alias(struct probe *p, const struct catalog_instance *i)
                      span_text(catalog_status_text(other->own)));
 }
 
-/* What is asked, from a copy of the record: the store's may go while we wait. */
+/* Parses the target from a copy of the record, because the stored one may be freed during the
+ * probe. */
 static bool read_target(struct probe *p, const struct catalog_instance *i)
 {
     enum probe_kind kind = PROBE_TCP;
@@ -235,7 +236,7 @@ static bool start(struct probe *p, const struct catalog_instance *i)
     if (why)
         fail(p, false, why);
     else if (p->target.kind == PROBE_ALIAS)
-        judge_alias(p, i);
+        evaluate_alias(p, i);
     else if (p->target.kind != PROBE_SCRIPT)
         dial(p);
     return true;
@@ -259,7 +260,7 @@ bool probe_begin(struct node *n, const struct catalog_instance *i, size_t at, bo
     d->n_probes++;
     struct catalog_record r;
     catalog_read(i, &n->turn, &r);
-    int64_t timeout = look                      ? PROBE_LOOK_MS
+    int64_t timeout = look                      ? PROBE_PORT_TIMEOUT_MS
                       : r.checks[at].timeout_ms ? r.checks[at].timeout_ms
                                                 : PROBE_TIMEOUT_MS;
     p->timer = (struct loop_timer){ .callback = on_timeout, .context = p };

@@ -1,4 +1,4 @@
-/* probe_int: one check that this member makes, as its files share it. */
+/* probe_int: the state of one running health check, shared by the probe files. */
 #pragma once
 #include "io/dial/dial.h"
 #include "link/probe/probe.h"
@@ -9,7 +9,7 @@ struct script;
 struct probe {
     struct node *node;
     struct probe *next, *prev;
-    struct catalog_found found; /* its spans live in the arena */
+    struct catalog_found found; /* the result; its spans live in the arena */
     struct catalog_record record;
     const struct catalog_check *check;
     struct probe_target target;
@@ -17,25 +17,28 @@ struct probe {
     struct tcp_address address;
     struct arena arena;
     struct loop_timer timer;
-    struct dial *dial;       /* NULL: there is no connection */
-    struct probe_talk *talk; /* NULL: it has not begun */
-    struct script *script;   /* NULL: none runs */
-    unsigned moves;          /* redirections that were followed */
+    struct dial *dial;       /* NULL if not connected */
+    struct probe_talk *talk; /* NULL before the protocol exchange starts */
+    struct script *script;   /* NULL unless a script is running */
+    unsigned moves;          /* redirects followed so far */
     bool resolving;          /* the first lookup of the target's host name is running */
 };
 
-/* Ends the probe, and tells. says: why, or what was answered. */
+/* Reports the result and frees the probe. `says` is the error or the response text. */
 void probe_finish(struct probe *p, enum catalog_status status, bool silent, struct span says);
 
-/* probe_where.c: the address that may be asked. NULL; else why there is none. */
+/* Sets p->address to the address to probe. Returns NULL, or the reason why the target is not
+ * allowed. */
 const char *probe_where(struct probe *p, const struct catalog_instance *i);
-/* Loopback, link-local, multicast, unspecified, and IPv4 addresses in disguise. */
+/* True for loopback, link-local, multicast and unspecified addresses, and for IPv6 addresses that
+ * embed an IPv4 address. */
 bool probe_is_special(const struct catalog_address *a);
-/* An instance's own address, as a check's host calls it. home: of the host that registered it;
- * told: what it registered. False: it is another one. */
+/* Resolves a check's host to one of the instance's own addresses. `home` is the address of the host
+ * that registered it, and `told` the address in the registration. Returns false if `host` is
+ * neither. */
 bool probe_own_address(const struct catalog_address *home, const struct catalog_address *told,
                        struct span told_text, struct span host, struct catalog_address *out);
 
-/* probe_script.c: NULL; else why it does not run. */
+/* Starts the check's script. Returns NULL, or the reason why it cannot run. */
 const char *script_begin(struct probe *p, const struct catalog_instance *i);
-void script_end(struct probe *p); /* whatever it does */
+void script_end(struct probe *p); /* kills the script and frees its state */

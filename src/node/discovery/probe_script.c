@@ -1,19 +1,20 @@
-/* Checks by a script: a file in a folder of the member (check-scripts), that its operator has put
- * there. Status 0 passes, 1 is a warning, the rest is critical, as for Nagios' plugins. */
+/* Script checks, which run a file that the operator has put in the member's --check-scripts folder.
+ * As with Nagios plugins, exit status 0 is passing, 1 is a warning, and anything else is
+ * critical. */
 #include <stdio.h>
 #include <sys/stat.h>
 #include "io/process/process.h"
 #include "io/tcp/tcp.h"
 #include "node/discovery/probe_int.h"
 
-enum { SCRIPT_WORDS = 6, SCRIPT_WORD_MAX = 1200 };
+enum { SCRIPT_ENV_VARS = 6, SCRIPT_ENV_BYTES = 1200 };
 
 struct script {
     int id, output, ended;
     struct buf says;
 };
 
-/* The name may not say more than the operator's folder holds: probe_target_read sees to it. */
+/* probe_target_read has ensured that the name cannot escape the operator's folder. */
 static const char *path_of(const struct probe *p, char *out, size_t size)
 {
     const char *folder = p->node->params.check_scripts;
@@ -26,7 +27,7 @@ static const char *path_of(const struct probe *p, char *out, size_t size)
     return NULL;
 }
 
-static void take_output(struct probe *p)
+static void read_output(struct probe *p)
 {
     uint8_t bytes[4096];
     long got;
@@ -42,7 +43,7 @@ static void take_output(struct probe *p)
 static void on_output(void *context, int fd, int events)
 {
     (void)fd, (void)events;
-    take_output(context);
+    read_output(context);
 }
 
 void script_end(struct probe *p)
@@ -64,7 +65,7 @@ static void on_ended(void *context, int fd, int events)
     struct probe *p = context;
     struct script *s = p->script;
     (void)fd, (void)events;
-    take_output(p);
+    read_output(p);
     int status = process_ask_over(s->id);
     s->id = 0;
     while (s->says.len && s->says.data[s->says.len - 1] == '\n')
@@ -79,19 +80,19 @@ static void on_ended(void *context, int fd, int events)
 
 const char *script_begin(struct probe *p, const struct catalog_instance *i)
 {
-    static char path[4096], why[PROCESS_WHY_MAX], words[SCRIPT_WORDS][SCRIPT_WORD_MAX];
-    char *environment[SCRIPT_WORDS + 1] = { NULL };
+    static char path[4096], why[PROCESS_WHY_MAX], words[SCRIPT_ENV_VARS][SCRIPT_ENV_BYTES];
+    char *environment[SCRIPT_ENV_VARS + 1] = { NULL };
     const char *wrong = path_of(p, path, sizeof(path));
     struct node *n = p->node;
     struct span host = p->record.address.len ? p->record.address : i->agent->text;
     struct span id = catalog_id(i);
     if (wrong)
         return wrong;
-    snprintf(words[0], SCRIPT_WORD_MAX, "PATH=/usr/local/bin:/usr/bin:/bin");
-    snprintf(words[1], SCRIPT_WORD_MAX, "CONFMAN_SERVICE=%.*s", SPAN_ARG(p->record.name));
-    snprintf(words[2], SCRIPT_WORD_MAX, "CONFMAN_ID=%.*s", SPAN_ARG(id));
-    snprintf(words[3], SCRIPT_WORD_MAX, "CONFMAN_HOST=%.*s", SPAN_ARG(host));
-    snprintf(words[4], SCRIPT_WORD_MAX, "CONFMAN_PORT=%u", i->port);
+    snprintf(words[0], SCRIPT_ENV_BYTES, "PATH=/usr/local/bin:/usr/bin:/bin");
+    snprintf(words[1], SCRIPT_ENV_BYTES, "CONFMAN_SERVICE=%.*s", SPAN_ARG(p->record.name));
+    snprintf(words[2], SCRIPT_ENV_BYTES, "CONFMAN_ID=%.*s", SPAN_ARG(id));
+    snprintf(words[3], SCRIPT_ENV_BYTES, "CONFMAN_HOST=%.*s", SPAN_ARG(host));
+    snprintf(words[4], SCRIPT_ENV_BYTES, "CONFMAN_PORT=%u", i->port);
     for (int k = 0; k < 5; k++)
         environment[k] = words[k];
     struct script *s = mem_zero(&n->alloc, sizeof(*s));

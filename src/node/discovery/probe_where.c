@@ -1,11 +1,12 @@
-/* Where checks may go: to the instance's own address, whatever name the check has for it, and to
- * the networks that the operator allows (probe-allow). So nobody can make a member ask others. */
+/* Restricts probe targets to the instance's own address, under whatever name the check uses, and to
+ * the networks in --probe-allow. This keeps clients from making a member connect to other hosts
+ * (SSRF). */
 #include <stdio.h>
 #include "io/tcp/tcp.h"
 #include "node/discovery/probe_int.h"
 
-/* A port of a member is none of an instance. */
-static bool is_members(struct node *n, const struct catalog_address *a, uint16_t port)
+/* True if the target is a cluster member's own port, which must not be probed. */
+static bool is_member_port(struct node *n, const struct catalog_address *a, uint16_t port)
 {
     char text[CATALOG_ADDRESS_TEXT];
     const struct catalog_agent *agent = catalog_agent(n->state.discovery->catalog, SPAN(CATALOG_NS),
@@ -48,8 +49,9 @@ bool probe_own_address(const struct catalog_address *home, const struct catalog_
     return same(out, home) || (same(&a, told) && !probe_is_special(&a));
 }
 
-/* An address or a name that the operator lets be asked. NULL; else why it may not. */
-static const char *allowed(struct probe *p, struct catalog_address *out)
+/* Resolves a host and checks it against --probe-allow. Returns NULL, or the reason why it is not
+ * allowed. */
+static const char *check_probe_allow(struct probe *p, struct catalog_address *out)
 {
     const struct networks *networks = &p->node->state.discovery->probed;
     uint8_t bytes[16];
@@ -66,8 +68,8 @@ static const char *allowed(struct probe *p, struct catalog_address *out)
     return networks_have(networks, bytes) ? NULL : "probe-allow does not name this address";
 }
 
-/* Where a node is that a client named is the client's word: it may lead to no special address. */
-static bool may_be(const struct catalog_instance *i, const struct catalog_address *a)
+/* The address of a client-named node is untrusted, so it must not be a special address. */
+static bool is_safe_address(const struct catalog_instance *i, const struct catalog_address *a)
 {
     return a->host != CATALOG_HOST_NAME && !(i->agent->named && probe_is_special(a));
 }
@@ -82,11 +84,11 @@ const char *probe_where(struct probe *p, const struct catalog_instance *i)
         a = i->address.host == CATALOG_HOST_NAME || probe_is_special(&i->address) ? *home
                                                                                   : i->address;
     else if (!probe_own_address(home, &i->address, p->record.address, p->target.host, &a) ||
-             !may_be(i, &a))
-        why = allowed(p, &a);
-    if (!why && p->found.look && !may_be(i, &a))
+             !is_safe_address(i, &a))
+        why = check_probe_allow(p, &a);
+    if (!why && p->found.look && !is_safe_address(i, &a))
         why = "members do not look at such an address";
-    if (!why && is_members(p->node, &a, p->target.port))
+    if (!why && is_member_port(p->node, &a, p->target.port))
         why = "this is a port of a member, and none of an instance";
     if (why)
         return why;

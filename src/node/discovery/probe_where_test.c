@@ -1,11 +1,11 @@
 #include "base/test.h"
 #include "node/discovery/probe_int.h"
 
-/* Which address a check asks: of an instance that 10.0.0.5 registered at 10.0.0.6. */
+/* Tests which address is probed for an instance that host 10.0.0.5 registered at 10.0.0.6. */
 TEST(probe_asks_the_instance_alone)
 {
     static const struct {
-        const char *told, *host, *asked; /* asked "": nobody */
+        const char *told, *host, *asked; /* asked is "" if the target is refused */
     } table[] = {
         { "10.0.0.6", "10.0.0.6", "10.0.0.6" },
         { "10.0.0.6", "localhost", "10.0.0.5" },

@@ -1,45 +1,46 @@
-/* Checks that members make: who makes which, and what follows from it.
+/* Assigns active health checks to members and records their results.
  *
- * The leader writes which members ask (the key CATALOG_PROBERS); each asks the instances that are
- * its own and tells the leader what matters, and the leader writes it down. A result that is lost
- * on the way is found again soon after, and counts once: the leader compares the assignment, the
- * registration and what was known of the check when it was found. */
+ * The leader writes the list of probing members to the key CATALOG_PROBERS. Each member probes its
+ * share of the instances and sends relevant results to the leader, which writes them. A lost result
+ * is soon produced again and counts only once, because the leader compares the assignment, the
+ * registration and the check's state with those at the time of the probe. */
 #include "base/check.h"
 #include "node/discovery/partition.h"
 
 enum {
-    PROBERS_US = 2000,         /* of each turn */
-    PROBERS_LOOK_MS = 250,     /* between two looks at who is there */
-    PROBERS_SILENT_MS = 1750,  /* with that: out 2 s after its end */
-    PROBERS_STEADY_MS = 10000, /* heard of for so long before it asks again */
-    PROBERS_BYTES = 1 << 20,   /* of one frame */
-    PROBERS_TAKE_STEP = 2000,  /* instances looked at in one step, when they change hands */
-    PROBERS_HIDDEN_MS = 60000, /* between two checks of one that is hidden */
-    PROBERS_AGAIN_MS = 1000,   /* too many are under way, or a name is being looked up */
-    PROBERS_MOVES_MAX = 100,   /* instances of a host that has another address, at once */
+    PROBERS_US = 2000,         /* time budget per loop iteration */
+    PROBERS_LIVENESS_MS = 250, /* interval between checks of which members are alive */
+    PROBERS_SILENT_MS = 1750,  /* with that interval, a dead member is dropped after 2 s */
+    PROBERS_STEADY_MS = 10000, /* unbroken contact needed before a member probes again */
+    PROBERS_BYTES = 1 << 20,   /* frame size at which results are flushed early */
+    PROBERS_ADOPT_STEP = 2000, /* instances scanned per step when checks are reassigned */
+    PROBERS_HIDDEN_MS = 60000, /* probe interval of a hidden instance */
+    PROBERS_RETRY_MS = 1000,   /* too many are under way, or a name is being looked up */
+    PROBERS_MOVES_MAX = 100,   /* instances moved at once when a host's address changes */
 };
 
-/* Before all members know how to share, the leader asks alone. */
+/* Until all members support sharing the checks, the leader runs all of them. */
 static bool is_shared(const struct node *n)
 {
     return catalog_probers(n->state.discovery->catalog)->revision > 0;
 }
 
-static bool may_judge(const struct node *n)
+static bool is_ready_leader(const struct node *n)
 {
     return replica_leads(n) && replica_counts(n) && discovery_catalog(n);
 }
 
-/* ---- asking ---- */
+/* ---- running probes ---- */
 
-/* Ours, or one that another member has found silent. */
-static bool is_ours(struct node *n, const struct catalog_ttl *t)
+/* True if the check is assigned to this member, or this member has to confirm another member's
+ * timeout. */
+static bool is_assigned_here(struct node *n, const struct catalog_ttl *t)
 {
     const struct catalog *c = n->state.discovery->catalog;
     if (partition_cut_off(n) || kv_is_detached(t->instance->record))
         return true;
     if (!is_shared(n))
-        return may_judge(n);
+        return is_ready_leader(n);
     if (catalog_prober_of(c, t->instance) == n->header.member_id)
         return true;
     if (t->instance->held != CATALOG_UNCONFIRMED)
@@ -49,13 +50,14 @@ static bool is_ours(struct node *n, const struct catalog_ttl *t)
     return r.checks[t->at].second == n->header.member_id;
 }
 
-static void ask(struct node *n, struct catalog_ttl *t)
+static void run_check(struct node *n, struct catalog_ttl *t)
 {
     struct catalog *c = n->state.discovery->catalog;
     int64_t now = n->state.discovery->heartbeats.clock_ms;
-    bool ours = !t->busy && is_ours(n, t); /* never twice at once, however slow it is */
+    bool ours =
+        !t->busy && is_assigned_here(n, t); /* a slow check is never run twice concurrently */
     if (ours && n->state.discovery->n_probes >= PROBES_MAX)
-        catalog_put_off(c, t, now + PROBERS_AGAIN_MS);
+        catalog_put_off(c, t, now + PROBERS_RETRY_MS);
     else if (t->instance->hidden && t->ttl_ms < PROBERS_HIDDEN_MS)
         catalog_put_off(c, t, now + PROBERS_HIDDEN_MS);
     else
@@ -64,18 +66,18 @@ static void ask(struct node *n, struct catalog_ttl *t)
         t->busy = true;
         if (!probe_begin(n, t->instance, t->at, false)) {
             t->busy = false;
-            catalog_put_off(c, t, now + PROBERS_AGAIN_MS);
+            catalog_put_off(c, t, now + PROBERS_RETRY_MS);
         }
     }
 }
 
-static bool ask_all(struct node *n)
+static bool run_due_checks(struct node *n)
 {
     struct discovery *d = n->state.discovery;
     struct catalog_ttl *t;
     loop_spend(n->loop, PROBERS_US);
     while ((t = catalog_ask_due(d->catalog)) != NULL) {
-        ask(n, t);
+        run_check(n, t);
         if (!loop_left(n->loop))
             return true;
     }
@@ -86,30 +88,31 @@ static bool ask_all(struct node *n)
     return false;
 }
 
-/* ---- checks that change hands ---- */
+/* ---- reassigned checks ---- */
 
-static void take_one(void *context, const struct catalog_instance *i)
+static void adopt_instance(void *context, const struct catalog_instance *i)
 {
     struct catalog *c = context;
     if (i->ttl && catalog_is_new_here(c, i))
         catalog_taken_over(c, i);
 }
 
-static bool take_over(struct node *n)
+static bool adopt_assignment(struct node *n)
 {
     struct discovery *d = n->state.discovery;
     if (d->probers.taken == catalog_probers(d->catalog)->revision)
         return false;
-    if (catalog_each(d->catalog, &d->probers.taken_to, PROBERS_TAKE_STEP, take_one, d->catalog))
+    if (catalog_each(d->catalog, &d->probers.taken_to, PROBERS_ADOPT_STEP, adopt_instance,
+                     d->catalog))
         return true;
     d->probers.taken = catalog_probers(d->catalog)->revision;
     buf_reset(&d->probers.taken_to);
     return false;
 }
 
-/* ---- the leader: what follows ---- */
+/* ---- the leader: recording results ---- */
 
-/* 0: it counts on this member's word. */
+/* Returns the member that has to confirm a failure, or 0 if the reporter's result suffices. */
 static uint64_t second_opinion(struct node *n, uint64_t from, const struct catalog_instance *i,
                                const struct catalog_check *c, const struct catalog_found *f)
 {
@@ -126,7 +129,7 @@ static uint64_t second_opinion(struct node *n, uint64_t from, const struct catal
     return catalog_second_of(d->catalog, i, from);
 }
 
-static void judge(struct node *n, uint64_t from, const struct catalog_found *f)
+static void record_result(struct node *n, uint64_t from, const struct catalog_found *f)
 {
     const struct catalog *c = n->state.discovery->catalog;
     const struct catalog_probers *p = catalog_probers(c);
@@ -163,9 +166,9 @@ static void judge(struct node *n, uint64_t from, const struct catalog_found *f)
              slog_quote(err_text(e)));
 }
 
-/* ---- members: what was found ---- */
+/* ---- members: reporting results ---- */
 
-static void send_found(struct node *n)
+static void flush_results(struct node *n)
 {
     struct discovery *d = n->state.discovery;
     struct peer_frame f = { .type = PEER_PROBED };
@@ -197,16 +200,16 @@ void probers_found(struct node *n, struct catalog_found *f)
         partition_found(n, i, f) || !catalog_matters(i, f->at, f->status))
         return;
     if (t && t->active && !i->hidden)
-        catalog_ask_again(d->catalog, t); /* unless it is written before */
+        catalog_ask_again(d->catalog, t); /* repeats the probe unless the result is written first */
     catalog_read(i, &n->turn, &r);
     f->seen = catalog_seen(&r.checks[f->at]);
-    if (may_judge(n)) {
-        judge(n, n->header.member_id, f);
+    if (is_ready_leader(n)) {
+        record_result(n, n->header.member_id, f);
         return;
     }
     catalog_found_write(f, &d->probers.found);
     if (d->probers.found.len >= PROBERS_BYTES)
-        send_found(n);
+        flush_results(n);
 }
 
 bool probers_frame(struct node *n, uint64_t from, const struct peer_frame *frame)
@@ -216,14 +219,14 @@ bool probers_frame(struct node *n, uint64_t from, const struct peer_frame *frame
     if (frame->type != PEER_PROBED)
         return false;
     bool judges =
-        may_judge(n) && frame->probed.assignment ==
-                            (uint64_t)catalog_probers(n->state.discovery->catalog)->revision;
+        is_ready_leader(n) && frame->probed.assignment ==
+                                  (uint64_t)catalog_probers(n->state.discovery->catalog)->revision;
     while (judges && catalog_found_read(&in, &f))
-        judge(n, from, &f);
+        record_result(n, from, &f);
     return true;
 }
 
-/* ---- the leader: who asks ---- */
+/* ---- the leader: choosing the probing members ---- */
 
 static struct contact *contact_of(struct probers *p, uint64_t id)
 {
@@ -240,8 +243,9 @@ static struct contact *contact_of(struct probers *p, uint64_t id)
     return spare;
 }
 
-/* Whether it asks from now on. Who asked before goes on until it is silent. */
-static bool is_there(struct node *n, uint64_t id)
+/* True if the member should run probes. A member that already does continues until it goes
+ * silent. */
+static bool should_probe(struct node *n, uint64_t id)
 {
     struct discovery *d = n->state.discovery;
     struct contact *c = contact_of(&d->probers, id);
@@ -260,11 +264,11 @@ static bool is_there(struct node *n, uint64_t id)
            (knows && (!is_shared(n) || now - c->since_ms >= PROBERS_STEADY_MS));
 }
 
-/* ---- the leader: members that have another address now ----
+/* ---- the leader: members whose address has changed ----
  *
- * Who registers from a member's own host is known by that member's address. What was registered
- * under the old one goes along, some at a time; the key tells the new address when nothing is left
- * at the old. */
+ * Instances registered from a member's own host are stored under that member's address. After a
+ * change they are moved a few at a time, and CATALOG_PROBERS gets the new address once nothing is
+ * left at the old one. */
 
 static bool has_records(const struct catalog_agent *a)
 {
@@ -298,8 +302,9 @@ static void move_from(struct node *n, const struct catalog_agent *a, struct span
          (const char *)to.data);
 }
 
-/* Another member may be there still, and what is registered may be its. */
-static bool is_left(struct node *n, const struct catalog_address *a)
+/* True if no member has this address any more. Otherwise the registrations may belong to that
+ * member. */
+static bool is_vacated(struct node *n, const struct catalog_address *a)
 {
     struct catalog_member m;
     struct catalog_address other;
@@ -310,8 +315,8 @@ static bool is_left(struct node *n, const struct catalog_address *a)
     return true;
 }
 
-/* A name that is not known for the moment leaves the address as it was; so do records that have yet
- * to move. */
+/* Returns the address to record for member i. The old one stays while the member's name cannot be
+ * resolved or records remain to be moved. */
 static struct catalog_address address_of(struct node *n, size_t i)
 {
     const struct catalog *c = n->state.discovery->catalog;
@@ -324,7 +329,7 @@ static struct catalog_address address_of(struct node *n, size_t i)
             was = p->items[k].address;
     if (!discovery_place(n, i, &n->turn, &m) || !catalog_address_read(m.address, &now))
         return was;
-    if (was.host == CATALOG_HOST_NAME || !is_left(n, &was))
+    if (was.host == CATALOG_HOST_NAME || !is_vacated(n, &was))
         return now;
     const struct catalog_agent *a =
         catalog_agent(c, SPAN(CATALOG_NS), span_of(text, catalog_address_text(&was, text)));
@@ -334,7 +339,7 @@ static struct catalog_address address_of(struct node *n, size_t i)
     return was;
 }
 
-static void assign(struct node *n)
+static void update_assignment(struct node *n)
 {
     struct discovery *d = n->state.discovery;
     struct catalog_probers now = { .n = 0 };
@@ -343,7 +348,7 @@ static void assign(struct node *n)
     for (size_t i = 0; i < replica_cluster(n)->n; i++) {
         uint64_t id = replica_cluster(n)->members[i].id;
         now.items[now.n++] = (struct catalog_prober){ .id = id,
-                                                      .asks = is_there(n, id),
+                                                      .asks = should_probe(n, id),
                                                       .address = address_of(n, i) };
     }
     buf_open(&value, &n->alloc);
@@ -363,7 +368,7 @@ static void assign(struct node *n)
              "members=%zu", now.n);
 }
 
-/* ---- the turn ---- */
+/* ---- each loop iteration ---- */
 
 bool probers_turn(struct node *n)
 {
@@ -373,24 +378,24 @@ bool probers_turn(struct node *n)
         return false;
     catalog_self(d->catalog, n->header.member_id);
     catalog_wall(d->catalog, loop_wall_ms(n->loop));
-    if (may_judge(n) && now - d->probers.looked_ms >= PROBERS_LOOK_MS) {
+    if (is_ready_leader(n) && now - d->probers.looked_ms >= PROBERS_LIVENESS_MS) {
         d->probers.looked_ms = now;
         catalog_guard_clock(d->guard, d->heartbeats.clock_ms);
         if (n->machine.level >= MACHINE_LEVEL_CHECKS && catalog_has_records(d->catalog))
-            assign(n);
+            update_assignment(n);
     }
-    bool more = take_over(n);
-    more = ask_all(n) || more;
+    bool more = adopt_assignment(n);
+    more = run_due_checks(n) || more;
     if (d->probers.found.len) {
-        send_found(n);
-        more = true; /* what was sent leaves in the next turn */
+        flush_results(n);
+        more = true; /* queued frames are flushed in the next iteration */
     }
     return more;
 }
 
 static void wake(void *context)
 {
-    (void)context; /* the turn looks at who is due */
+    (void)context; /* waking the loop is enough; probers_turn does the work */
 }
 
 void probers_open(struct node *n)

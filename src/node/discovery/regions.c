@@ -7,11 +7,11 @@
 #include "node/region/region.h"
 
 enum {
-    STEP_US = 2000, /* of loading or publishing in one turn */
+    STEP_US = 2000, /* time budget per step of loading or publishing */
     UNSETTLED_MS = 120000,
-    WRITES_MAX = 1000, /* pieces that are published in one second */
+    WRITES_MAX = 1000, /* maximum pieces published per second */
     DISTANCE_STEP_US =
-        10000, /* round trips are compared in such steps, so jitter reorders little */
+        10000, /* round trips are rounded to this, so jitter rarely reorders regions */
 };
 
 struct standing {
@@ -37,11 +37,11 @@ struct remote {
     struct catalog_region items[REGIONS_MAX];
     struct catalog_regions view; /* view.n is also the number of mirrors */
     char self[REGION_NAME_MAX + 1];
-    struct buf loading;  /* the next piece to load; empty: all are */
-    struct buf scanning; /* the next key that a new leader looks at; empty: all were */
-    struct tree stale;   /* for the next second */
-    struct tree due;     /* for this one */
-    size_t writes;       /* in this second */
+    struct buf loading;  /* key of the next piece to load; empty when done */
+    struct buf scanning; /* next key for a new leader to scan; empty when done */
+    struct tree stale;   /* services to publish in the next second */
+    struct tree due;     /* services to publish in this second */
+    size_t writes;       /* pieces published in this second */
     bool leads;
     struct standing standing;
     int64_t settled_ms;
@@ -66,7 +66,7 @@ static int compare_stale(const void *key, const struct tree_node *node)
 
 static const struct tree_type stale_type = { .compare = compare_stale };
 
-static void mark(struct remote *r, struct span ns, struct span service)
+static void mark_stale(struct remote *r, struct span ns, struct span service)
 {
     struct stale key = { .ns = ns, .service = service };
     if (!r->leads || !ns.len || !service.len || tree_find(&r->stale, &key))
@@ -83,7 +83,7 @@ static void free_stale(struct tree_node *node, void *alloc)
     mem_free(alloc, s, sizeof(*s) + s->ns.len + s->service.len);
 }
 
-/* The service stays stale until a later look finds nothing to write, so lost writes are
+/* The service stays stale until a later pass finds nothing to write, so lost writes are
  * repeated. */
 static void publish_one(struct remote *r)
 {
@@ -98,11 +98,11 @@ static void publish_one(struct remote *r)
             break;
     }
     if (count)
-        mark(r, s->ns, s->service);
+        mark_stale(r, s->ns, s->service);
     free_stale(&s->node, &n->alloc);
 }
 
-/* The next few keys below a prefix; the cursor is empty behind the last. */
+/* Reads the next page of keys under a prefix. The cursor is empty after the last page. */
 static struct kv_page next_page(struct remote *r, struct buf *cursor, struct span prefix,
                                 size_t limit)
 {
@@ -115,7 +115,7 @@ static struct kv_page next_page(struct remote *r, struct buf *cursor, struct spa
     return page;
 }
 
-/* A new leader checks every service that is published, then every one that is registered. */
+/* A new leader checks every published service, and then every registered one. */
 static void scan_some(struct remote *r)
 {
     bool pieces = span_starts(buf_all(&r->scanning), SPAN(CATALOG_PIECES));
@@ -126,9 +126,9 @@ static void scan_some(struct remote *r)
         struct catalog_piece piece;
         struct catalog_place place;
         if (catalog_piece_key_read(key, &piece) && span_equal(piece.region, r->view.self))
-            mark(r, piece.ns, piece.service);
+            mark_stale(r, piece.ns, piece.service);
         else if (catalog_key_read(key, CATALOG_SERVICES, &place))
-            mark(r, place.ns, place.service);
+            mark_stale(r, place.ns, place.service);
     }
     if (pieces && page.over)
         buf_text(&r->scanning, CATALOG_SERVICES);
@@ -136,14 +136,14 @@ static void scan_some(struct remote *r)
 
 /* ---- mirroring ---- */
 
-static void take_piece(struct remote *r, const struct kv_version *before,
-                       const struct kv_version *now)
+static void apply_piece(struct remote *r, const struct kv_version *before,
+                        const struct kv_version *now)
 {
     struct catalog_piece p;
     if (!catalog_piece_key_read(kv_key(now), &p))
         return;
     if (span_equal(p.region, r->view.self))
-        mark(r, p.ns, p.service);
+        mark_stale(r, p.ns, p.service);
     for (size_t i = 0; i < r->view.n; i++) {
         struct catalog_mirror *m = &r->mirrors[i].of;
         if (!span_is(p.region, r->mirrors[i].name))
@@ -159,12 +159,12 @@ static void load_some(struct remote *r)
 {
     struct kv_page page = next_page(r, &r->loading, SPAN(CATALOG_PIECES), 1);
     if (page.n)
-        take_piece(r, NULL, page.items[0]);
+        apply_piece(r, NULL, page.items[0]);
     if (page.over)
         service_feeds_installed(r->node);
 }
 
-static void work(void *context)
+static void run_step(void *context)
 {
     struct remote *r = context;
     struct node *n = r->node;
@@ -183,8 +183,8 @@ static void work(void *context)
     loop_timer_set(n->loop, &r->timer, loop_now_ms(n->loop) + 1);
 }
 
-/* Whether a region should get no traffic, as this member sees it. */
-static bool avoids(struct remote *r, enum region_health health, struct standing *s)
+/* True if, in this member's view, a region should get no traffic. */
+static bool update_avoided(struct remote *r, enum region_health health, struct standing *s)
 {
     int64_t now = loop_now_ms(r->node->loop);
     bool up = health <= REGION_IS_DEGRADED, before = s->avoided;
@@ -196,14 +196,14 @@ static bool avoids(struct remote *r, enum region_health health, struct standing 
     return s->avoided;
 }
 
-/* Sorts the view: regions that are heard come first, and among them the nearest. */
+/* Sorts the view: reachable regions first, and among them the nearest first. */
 static void rank(struct remote *r)
 {
     struct catalog_region items[REGIONS_MAX];
     int64_t distances[REGIONS_MAX];
     bool moved = false;
     enum region_health own = region_standing(r->node, r->view.self).health;
-    r->view.avoided = avoids(r, own, &r->standing);
+    r->view.avoided = update_avoided(r, own, &r->standing);
     r->view.degraded = own == REGION_IS_DEGRADED;
     for (size_t i = 0; i < r->view.n; i++) {
         struct span name = span_text(r->mirrors[i].name);
@@ -217,7 +217,7 @@ static void rank(struct remote *r)
             distances[at] = distances[at - 1];
         }
         items[at] = (struct catalog_region){ name, r->mirrors[i].of.catalog, age,
-                                             avoids(r, health, &r->mirrors[i].standing),
+                                             update_avoided(r, health, &r->mirrors[i].standing),
                                              health == REGION_IS_DEGRADED };
         distances[at] = distance;
     }
@@ -229,9 +229,9 @@ static void rank(struct remote *r)
         service_feeds_installed(r->node);
 }
 
-/* ---- life ---- */
+/* ---- lifecycle ---- */
 
-static void drop(struct node *n)
+static void close_mirrors(struct node *n)
 {
     struct remote *r = n->state.discovery->remote;
     if (!r)
@@ -255,7 +255,7 @@ static void open_mirrors(struct node *n, const struct region_table *t, struct sp
     r->view.self = span_of(memcpy(r->self, self.data, self.len), self.len);
     r->view.items = r->items;
     r->stale.type = r->due.type = &stale_type;
-    r->timer = (struct loop_timer){ .callback = work, .context = r };
+    r->timer = (struct loop_timer){ .callback = run_step, .context = r };
     arena_open(&r->scratch, &n->alloc);
     buf_open(&r->scanning, &n->alloc);
     buf_open(&r->loading, &n->alloc);
@@ -277,16 +277,16 @@ static bool has_regions_of(const struct remote *r, const struct region_table *t)
     return same;
 }
 
-static void sweep(struct node *n)
+static void tick(struct node *n)
 {
     struct discovery *d = n->state.discovery;
     const struct region_table *t = d->state ? regions_table(n->machine.regions) : NULL;
     if (!t || region_find(t, regions_self(n->machine.regions)) < 0) {
-        drop(n);
+        close_mirrors(n);
         return;
     }
     if (d->remote && !has_regions_of(d->remote, t))
-        drop(n);
+        close_mirrors(n);
     if (!d->remote)
         open_mirrors(n, t, regions_self(n->machine.regions));
     struct remote *r = d->remote;
@@ -312,7 +312,7 @@ static void mark_touched(struct node *n)
         return;
     size_t count = catalog_touched(n->state.discovery->catalog, &touched);
     for (size_t i = 0; i < count; i++)
-        mark(r, touched[i].ns, touched[i].service);
+        mark_stale(r, touched[i].ns, touched[i].service);
 }
 
 static void changed(struct node *n, const struct machine_done *d)
@@ -320,15 +320,15 @@ static void changed(struct node *n, const struct machine_done *d)
     struct remote *r = n->state.discovery->remote;
     mark_touched(n);
     for (size_t i = 0; r && i < d->n_own; i++) {
-        take_piece(r, d->own[i].replaced, d->own[i].now);
+        apply_piece(r, d->own[i].replaced, d->own[i].now);
         arena_reset(&r->scratch);
     }
 }
 
 const struct part remote_catalogs_part = { .name = "remote catalogs",
-                                           .end = drop,
-                                           .dropped = drop,
+                                           .end = close_mirrors,
+                                           .dropped = close_mirrors,
                                            .changed = changed,
                                            .catalog = mark_touched,
                                            .ours_alone = true,
-                                           .sweep = sweep };
+                                           .sweep = tick };

@@ -1,5 +1,6 @@
-/* Writes to the registry: planned from this member's state, and proposed so that they fail when it
- * was not new enough. One that finds no quorum in time becomes provisional (partition.h). */
+/* Writes to the registry. A write is planned from this member's state and proposed with conditions
+ * that fail if that state was stale. A write that finds no quorum in time becomes provisional
+ * (partition.h). */
 #include "node/discovery/access.h"
 #include "node/discovery/partition.h"
 
@@ -50,8 +51,9 @@ static enum err plan(struct registry_work *w, struct txn *out)
     return catalog_plan(&x, &w->ask, out);
 }
 
-/* The write itself, or an unchanged status, is a sign of life. */
-static void hear(struct node *n, const struct catalog_write *a)
+/* Records a heartbeat, since a write or an unchanged status report shows that the instance is
+ * alive. */
+static void record_heartbeat(struct node *n, const struct catalog_write *a)
 {
     size_t at = 0;
     const struct catalog *c = discovery_catalog(n);
@@ -63,7 +65,7 @@ static void hear(struct node *n, const struct catalog_write *a)
             heartbeat_heard(n, i, t->at);
 }
 
-static void gone(struct call_request *request)
+static void cancel_waits(struct call_request *request)
 {
     struct registry_work *w = request->context;
     loop_timer_clear(w->call->node->loop, &w->timer);
@@ -74,7 +76,7 @@ static void finish(struct registry_work *w, enum err e)
 {
     call_leave(w->request);
     if (e == ERR_OK)
-        hear(w->call->node, &w->ask);
+        record_heartbeat(w->call->node, &w->ask);
     w->done(w->call, e);
 }
 
@@ -90,7 +92,7 @@ static void stored(struct journal_wait *wait, enum err e)
     finish(w, e);
 }
 
-static void journal(struct registry_work *w)
+static void add_to_journal(struct registry_work *w)
 {
     static const char *const names[] = { "key" };
     struct node *n = w->call->node;
@@ -118,7 +120,8 @@ static enum err check_provisional(struct registry_work *w, const struct txn *t)
     return e == ERR_OK ? machine_would(&n->machine, &r, &n->turn) : e;
 }
 
-/* What changes nothing here is entered too: the other side may have changed the instance. */
+/* Even a write that changes nothing here is journaled, since the other side of the partition may
+ * have changed the instance. */
 static void run_provisional(struct call_request *request)
 {
     struct registry_work *w = request->context;
@@ -136,7 +139,7 @@ static void run_provisional(struct call_request *request)
     if (e != ERR_OK)
         call_refuse(request, e);
     else if (t.n_ops || w->ask.op != CATALOG_FOUND)
-        journal(w);
+        add_to_journal(w);
     else
         finish(w, ERR_OK);
 }
@@ -163,9 +166,10 @@ static void submit(struct registry_work *w, struct call_request *request,
 /* A proposal that is under way may still be committed; the merge then finds nothing to do. */
 static void accept_provisionally(void *context)
 {
-    static const struct call_ops ops = {
-        .describe = describe, .run = run_provisional, .refused = provisional_refused, .gone = gone
-    };
+    static const struct call_ops ops = { .describe = describe,
+                                         .run = run_provisional,
+                                         .refused = provisional_refused,
+                                         .gone = cancel_waits };
     struct registry_work *w = context;
     call_leave(&w->commit);
     w->call->provisional = true;
@@ -177,7 +181,7 @@ static bool may_be_provisional(const struct registry_work *w)
     return !w->ask.strict && partition_possible(w->call->node);
 }
 
-/* A write never overtakes the provisional ones of its instance. */
+/* A write must never overtake the provisional writes of its instance. */
 static bool must_be_provisional(const struct registry_work *w)
 {
     struct node *n = w->call->node;
@@ -196,7 +200,7 @@ static void refused(struct call_request *request, enum err e)
         finish(w, e);
 }
 
-/* ---- with one ---- */
+/* ---- with a quorum ---- */
 
 static void succeed(struct registry_work *w, bool repeat)
 {
@@ -235,7 +239,7 @@ static bool heartbeat_is_current(struct registry_work *w)
     if (w->call->current || (w->ask.status == CATALOG_PASSING && fence_needless(n)))
         return true;
     if (authorize_instance(w) == ERR_OK)
-        hear(n, &w->ask);
+        record_heartbeat(n, &w->ask);
     return call_read_barrier(&w->commit, CALL_AVAILABLE);
 }
 
@@ -277,9 +281,11 @@ static enum call_consistency consistency_of(const struct registry_work *w)
 
 void discovery_write(struct call *call, const struct catalog_write *ask, discovery_done *done)
 {
-    static const struct call_ops ops = {
-        .describe = describe, .run = run, .committed = committed, .refused = refused, .gone = gone
-    };
+    static const struct call_ops ops = { .describe = describe,
+                                         .run = run,
+                                         .committed = committed,
+                                         .refused = refused,
+                                         .gone = cancel_waits };
     struct registry_work *w = ARENA_NEW(&call->arena, struct registry_work);
     w->call = call;
     w->ask = *ask;

@@ -1,31 +1,32 @@
 /* Subscriptions to services (/v1/subscribe, topic services).
  *
- * All who subscribe to one service share a feed, which knows what was told last. A change in the
- * catalog makes the feeds of the services that it touches due; at the turn's end each is compared
- * with what the catalog has now, and what is news is written once for all. Who has no room for it
- * hears of the whole service again when he has some. */
+ * All subscribers of a service share a feed, which remembers what was last sent. A catalog change
+ * marks the affected feeds as due. At the end of the loop iteration each due feed is compared with
+ * the catalog, and the difference is encoded once for all subscribers. A subscriber whose queue is
+ * full gets the whole service again once it has drained. */
 #include "base/check.h"
 #include "base/hash.h"
 #include "core/mesh/mesh.h"
 #include "node/discovery/discovery_int.h"
 #include "node/streams/subscription_int.h"
 
-enum { FEED_TURN_US = 4000 };
+enum { FEED_BUDGET_US = 4000 };
 
 struct push_feed {
     struct feed *of;
     struct push_stream *stream;
-    struct push_feed *next, *prev, *sibling; /* of the feed; of the stream */
+    /* next, prev: within the feed; sibling: within the stream. */
+    struct push_feed *next, *prev, *sibling;
     int64_t id;
     bool behind;
 };
 
 struct feed {
-    struct feed *alike, *next_due; /* alike: of the same hash */
+    struct feed *alike, *next_due; /* alike: next feed with the same hash */
     uint64_t hash;
-    struct span ns, service; /* as in keys */
+    struct span ns, service; /* escaped as in keys */
     struct service_topic topic;
-    struct arena names, memory; /* memory: of told */
+    struct arena names, memory; /* `memory` holds the data of `told` */
     struct service_told told;
     struct push_feed *first;
     size_t n;
@@ -43,9 +44,9 @@ static const struct service_topic *topic_of(struct node *n, struct feed *f)
     return &f->topic;
 }
 
-/* ---- telling ---- */
+/* ---- sending ---- */
 
-static void tell(struct push_feed *u, struct span tail)
+static void send_update(struct push_feed *u, struct span tail)
 {
     struct push_stream *s = u->stream;
     struct buf *b = push_text(s);
@@ -56,7 +57,7 @@ static void tell(struct push_feed *u, struct span tail)
     push_send(s, PUSH_SERVICES, 0, buf_all(b), tail);
 }
 
-static void tell_mesh(struct node *n, struct push_feed *u, struct buf *out)
+static void encode_mesh_settings(struct node *n, struct push_feed *u, struct buf *out)
 {
     struct mesh_name name = { u->of->ns, u->of->service };
     if (!mesh_word(name.ns) || !mesh_word(name.service))
@@ -65,20 +66,21 @@ static void tell_mesh(struct node *n, struct push_feed *u, struct buf *out)
     n->parts.doors->mesh_describe(n, &name, push_permits(u->stream, &rules, 1) == ERR_OK, out);
 }
 
-/* All of it; what the feed has told stays as it is, for the others. */
-static void tell_all(struct node *n, struct push_feed *u)
+/* Sends the whole service to one subscriber. The feed's last-sent state stays unchanged for the
+ * others. */
+static void send_full_state(struct node *n, struct push_feed *u)
 {
     struct service_told now;
     struct buf b;
     buf_open(&b, &n->alloc);
-    tell_mesh(n, u, &b);
+    encode_mesh_settings(n, u, &b);
     rest_push_service(discovery_catalog(n), topic_of(n, u->of), kv_revision(n->machine.kv), NULL,
                       &n->turn, &n->turn, &now, &b);
-    tell(u, buf_all(&b));
+    send_update(u, buf_all(&b));
     buf_close(&b);
 }
 
-static void look(struct node *n, struct feed *f)
+static void refresh_feed(struct node *n, struct feed *f)
 {
     struct service_told now;
     struct arena memory;
@@ -89,9 +91,9 @@ static void look(struct node *n, struct feed *f)
                           &f->told, &n->turn, &memory, &now, &b))
         for (struct push_feed *u = f->first; u; u = u->next)
             if (!u->behind)
-                tell(u, buf_all(&b));
+                send_update(u, buf_all(&b));
     for (struct push_feed *u = f->retell ? f->first : NULL; u; u = u->next)
-        tell_all(n, u);
+        send_full_state(n, u);
     f->retell = false;
     arena_close(&f->memory);
     f->memory = memory;
@@ -105,16 +107,16 @@ bool service_feeds_turn(struct node *n)
     int64_t began_us = loop_clock_us();
     if (!discovery_catalog(n))
         return false;
-    while (all->due && loop_clock_us() - began_us < FEED_TURN_US) {
+    while (all->due && loop_clock_us() - began_us < FEED_BUDGET_US) {
         struct feed *f = all->due;
         all->due = f->next_due;
         f->due = false;
-        look(n, f);
+        refresh_feed(n, f);
     }
     return all->due != NULL;
 }
 
-/* ---- what has changed ---- */
+/* ---- changes ---- */
 
 static void set_due(struct service_feeds *all, struct feed *f)
 {
@@ -150,8 +152,8 @@ void service_feeds_touch(struct node *n, const struct catalog *c)
         return;
     size_t count = catalog_touched(c, &touched);
     for (size_t i = 0; i < count; i++) {
-        struct feed *f = touched[i].service.len ? find_feed(n, touched[i].ns, touched[i].service)
-                                                : NULL;
+        struct feed *f =
+            touched[i].service.len ? find_feed(n, touched[i].ns, touched[i].service) : NULL;
         struct feed *all = find_feed(n, touched[i].ns, SPAN_NONE);
         if (f)
             set_due(feeds_of(n), f);
@@ -180,7 +182,7 @@ void discovery_retell(struct node *n, struct span ns, struct span service)
         }
 }
 
-/* Who was behind and has room again. */
+/* Resends the whole service to subscribers that fell behind and have drained their queue. */
 void service_feeds_sweep(struct node *n)
 {
     const struct map *m = &feeds_of(n)->by_name;
@@ -188,7 +190,7 @@ void service_feeds_sweep(struct node *n)
         for (struct feed *f = m->slots[i].value; f; f = f->alike)
             for (struct push_feed *u = f->first; u; u = u->next)
                 if (u->behind && push_has_room(u->stream))
-                    tell_all(n, u);
+                    send_full_state(n, u);
 }
 
 /* ---- subscriptions ---- */
@@ -212,7 +214,7 @@ static struct feed *feed_of(struct node *n, const struct push_message *m)
                                        arena_copy(&f->names, m->service), NULL };
     f->alike = map_get(all, f->hash);
     map_set(all, f->hash, f);
-    buf_open(&b, &n->alloc); /* what is there now is what its first subscriber is told */
+    buf_open(&b, &n->alloc); /* the current state is the baseline for later differences */
     rest_push_service(discovery_catalog(n), topic_of(n, f), 0, NULL, &n->turn, &f->memory, &f->told,
                       &b);
     buf_close(&b);
@@ -244,7 +246,7 @@ static enum err permitted(struct push_stream *s, struct span ns, struct span ser
     struct arena *turn = &s->call->node->turn;
     struct push_range r;
     r.key = catalog_key(CATALOG_SERVICES, ns, service, SPAN_NONE, SPAN_NONE, turn);
-    r.key.len -= service.len ? 1 : 2; /* the slashes behind what is not there */
+    r.key.len -= service.len ? 1 : 2; /* drops the slashes after the empty components */
     r.end = kv_prefix_end(r.key, turn);
     return push_permits(s, &r, 1);
 }
@@ -252,8 +254,8 @@ static enum err permitted(struct push_stream *s, struct span ns, struct span ser
 static void subscribe(struct push_stream *s, const struct push_message *m)
 {
     struct node *n = s->call->node;
-    enum err e = permitted(s, catalog_name_key(m->ns, &n->turn),
-                           catalog_name_key(m->service, &n->turn));
+    enum err e =
+        permitted(s, catalog_name_key(m->ns, &n->turn), catalog_name_key(m->service, &n->turn));
     if (e != ERR_OK) {
         n->metrics.watch_denied++;
         push_refuse(s, PUSH_DENIED, &m->id, e, NULL);
@@ -275,11 +277,11 @@ static void subscribe(struct push_stream *s, const struct push_message *m)
     s->n++;
     push_tell_plain(s, PUSH_SUBSCRIBED, &u->id, kv_revision(n->machine.kv));
     if (f->due)
-        look(n, f); /* else what it is told now might be told again */
-    tell_all(n, u);
+        refresh_feed(n, f); /* otherwise the pending change would be sent twice */
+    send_full_state(n, u);
 }
 
-static void drop(struct push_feed *u)
+static void drop_subscription(struct push_feed *u)
 {
     struct push_stream *s = u->stream;
     struct node *n = s->call->node;
@@ -313,17 +315,17 @@ static bool unsubscribe(struct push_stream *s, int64_t id)
 {
     struct push_feed *u = find(s, id);
     if (u)
-        drop(u);
+        drop_subscription(u);
     return u != NULL;
 }
 
 static void drop_all(struct push_stream *s)
 {
     while (s->feeds)
-        drop(s->feeds);
+        drop_subscription(s->feeds);
 }
 
-static void judge(struct push_stream *s)
+static void reauthorize(struct push_stream *s)
 {
     for (struct push_feed *u = s->feeds, *next; u; u = next) {
         int64_t id = u->id;
@@ -332,7 +334,7 @@ static void judge(struct push_stream *s)
         if (e == ERR_OK)
             continue;
         s->call->node->metrics.watch_denied++;
-        drop(u);
+        drop_subscription(u);
         push_refuse(s, PUSH_DENIED, &id, e, NULL);
     }
 }
@@ -341,7 +343,7 @@ static const struct push_topic_ops topic = { .subscribe = subscribe,
                                              .has = has,
                                              .unsubscribe = unsubscribe,
                                              .drop_all = drop_all,
-                                             .judge = judge };
+                                             .judge = reauthorize };
 
 void service_feeds_open(struct node *n)
 {

@@ -1,4 +1,5 @@
-/* The registry over REST: what api/rest reads and tells, looked up and written here. */
+/* The REST API of the service registry: performs the lookups and writes that api/rest parses and
+ * encodes. */
 #include "api/rest/rest.h"
 #include "base/check.h"
 #include "node/discovery/access.h"
@@ -41,7 +42,7 @@ static enum err charge_explanation(struct call *call, const struct catalog *c)
     return s ? call_charge(call, host_bytes(&s->instances) + host_bytes(&s->hidden)) : ERR_OK;
 }
 
-static void look(struct call_request *request)
+static void respond_from_catalog(struct call_request *request)
 {
     struct call *call = request->call;
     struct service_view view = { .catalog = discovery_catalog(call->node),
@@ -75,7 +76,7 @@ static void refuse_write(struct call *call, enum err e)
     call_refuse_http(call, e, detail);
 }
 
-static void written(struct call *call, enum err e)
+static void on_written(struct call *call, enum err e)
 {
     struct http_answer a = { .status = 204 };
     if (e != ERR_OK)
@@ -84,7 +85,7 @@ static void written(struct call *call, enum err e)
         call_answer_http(call, &a);
 }
 
-static void registered(struct call *call, enum err e)
+static void on_registered(struct call *call, enum err e)
 {
     const struct service_ask *s = call->rest->service;
     struct http_answer a;
@@ -96,9 +97,9 @@ static void registered(struct call *call, enum err e)
     call_answer_http(call, &a);
 }
 
-/* A record keeps what was found of its checks, and checks that a new registration does not name:
- * who registers passes at once, and one that has no heartbeat is not waited for. */
-static void settle(struct call *call, enum err e)
+/* A registration keeps earlier check results and any checks that it omits. This second write
+ * therefore sets the TTL check to passing, or removes it if the new registration has no TTL. */
+static void reset_ttl_check(struct call *call, enum err e)
 {
     const struct service_ask *s = call->rest->service;
     struct catalog_write ask = { .op = s->check.ttl_ms ? CATALOG_FOUND : CATALOG_CHECK_REMOVE,
@@ -109,10 +110,10 @@ static void settle(struct call *call, enum err e)
     if (e != ERR_OK)
         refuse_write(call, e);
     else
-        discovery_write(call, &ask, registered);
+        discovery_write(call, &ask, on_registered);
 }
 
-/* Which of its checks is the heartbeat: Consul's clients give them names of their own. */
+/* Returns the ID of the instance's TTL check. Consul clients choose their own check IDs. */
 static struct span heartbeat_of(struct call *call)
 {
     const struct service_ask *s = call->rest->service;
@@ -133,9 +134,9 @@ static struct span heartbeat_of(struct call *call)
     return id;
 }
 
-/* Checks that a new registration does not name go, but for one in maintenance, which that would
- * end. */
-static bool is_free(struct call *call)
+/* True if a registration may drop the checks that it does not name. It may not during maintenance,
+ * which that would end. */
+static bool may_replace_checks(struct call *call)
 {
     const struct service_ask *s = call->rest->service;
     const struct catalog *c = discovery_catalog(call->node);
@@ -163,10 +164,10 @@ static void write_begin(struct call_request *request)
                                  .status = s->status,
                                  .text = s->text };
     if (s->verb == SERVICE_REGISTER)
-        ask.replace = is_free(call);
+        ask.replace = may_replace_checks(call);
     if (s->verb == SERVICE_HEARTBEAT)
         ask.check_id = heartbeat_of(call);
-    discovery_write(call, &ask, s->verb == SERVICE_REGISTER ? settle : written);
+    discovery_write(call, &ask, s->verb == SERVICE_REGISTER ? reset_ttl_check : on_written);
 }
 
 /* ---- calls ---- */
@@ -176,7 +177,7 @@ static void refused(struct call_request *request, enum err e)
     call_refuse_http(request->call, e, NULL);
 }
 
-static const struct call_ops read_ops = { .run = look, .refused = refused };
+static const struct call_ops read_ops = { .run = respond_from_catalog, .refused = refused };
 static const struct call_ops write_ops = { .run = write_begin, .refused = refused };
 
 /* Completes a registration with the caller's address. Returns why it is invalid, or NULL. */
@@ -188,7 +189,7 @@ static const char *complete_registration(struct call *call, struct service_ask *
 
 /* A write is authorized before its instance is looked up, so a refusal does not reveal whether it
  * exists. discovery_write counts it, and waits for the read index of a heartbeat. */
-static void begin(struct call *call)
+static void handle_request(struct call *call)
 {
     struct service_ask *s = call->rest->service;
     struct services_request *x = ARENA_NEW(&call->arena, struct services_request);
@@ -212,15 +213,15 @@ static void begin(struct call *call)
     call_submit(call, &x->request);
 }
 
-/* ---- how many there are: counted some at a time, so figures are a moment old ---- */
+/* ---- instance counts, gathered in steps and therefore slightly stale ---- */
 
-enum { SERVICES_COUNT_STEP = 50000 }; /* of each second: some 2 ms */
+enum { SERVICES_COUNT_STEP = 50000 }; /* instances per second, which takes about 2 ms */
 
 static void count_one(void *context, const struct catalog_instance *i)
 {
     struct service_counts *c = context;
     if (!i->record || !i->service)
-        return; /* a member, or an agent itself */
+        return; /* a cluster member, or the agent's own record */
     if (i->hidden)
         c->hidden++;
     else
@@ -252,7 +253,7 @@ static void measure(struct node *n, struct gauges *g)
     g->instances_damped = c->held[CATALOG_DAMPED];
 }
 
-static void sweep(struct node *n)
+static void tick(struct node *n)
 {
     service_feeds_sweep(n);
     count(n);
@@ -285,8 +286,8 @@ const struct part services_part = { .name = "services",
                                     .catalog = service_feeds_changed,
                                     .installed = service_feeds_installed,
                                     .turn = service_feeds_turn,
-                                    .sweep = sweep,
+                                    .sweep = tick,
                                     .measure = measure,
                                     .rest_kind = REST_SERVICES,
-                                    .rest = begin,
+                                    .rest = handle_request,
                                     .plans = services_plan };

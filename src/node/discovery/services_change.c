@@ -1,18 +1,19 @@
-/* Services in a transaction with configs and flags (/v1/txn): what their changes come to, by the
- * state as it is. The transaction fails when that has changed, and is planned anew. */
+/* Plans the service changes of a /v1/txn transaction against the current state. If that state
+ * changes first, the transaction fails and is planned again. */
 #include "api/rest/rest.h"
 #include "base/check.h"
 #include "node/discovery/access.h"
 #include "node/discovery/discovery_int.h"
 
-static void refuse(struct service_change *x, enum err e, const char *detail)
+static void set_error(struct service_change *x, enum err e, const char *detail)
 {
     x->err = e;
     x->detail = detail ? detail : err_text(e);
 }
 
-/* What is wrong with a registration; NULL: nothing. Its host is that of who asks. */
-static const char *settle(struct call *call, struct service_ask *s)
+/* Completes a registration with the caller's host and validates it. Returns the error text, or
+ * NULL. */
+static const char *complete_registration(struct call *call, struct service_ask *s)
 {
     const char *why = NULL;
     if (s->verb == SERVICE_REGISTER && !s->agent.len) {
@@ -22,7 +23,8 @@ static const char *settle(struct call *call, struct service_ask *s)
     return why;
 }
 
-/* Also when there is nothing to write: who may not is not told whether it is there. */
+/* Checked even when there is nothing to write, so that a caller without permission cannot learn
+ * whether the instance exists. */
 static enum err permitted(struct call *call, const struct service_ask *s)
 {
     struct arena *turn = &call->node->turn;
@@ -35,7 +37,7 @@ static const struct catalog_instance *find(const struct catalog_scope *x, struct
     return a ? catalog_instance(a, id) : NULL;
 }
 
-/* It lives, as it registers; what members have found of its checks stays. */
+/* Registering counts as a heartbeat. The results of active checks are kept. */
 static enum err plan_register(struct node *n, const struct catalog_scope *x,
                               const struct service_ask *s, bool dry_run, struct txn *out)
 {
@@ -77,7 +79,7 @@ static enum err plan_one(struct call *call, const struct service_ask *s, struct 
                                        : catalog_deregister(&x, s->id, out);
 }
 
-static bool is_twice(const struct service_changes *c, size_t at)
+static bool is_duplicate(const struct service_changes *c, size_t at)
 {
     const struct service_ask *s = c->items[at].ask;
     for (size_t i = 0; i < at; i++) {
@@ -88,7 +90,8 @@ static bool is_twice(const struct service_changes *c, size_t at)
     return false;
 }
 
-/* What is beyond a transaction's bound is not added, but refused: see change_decide. */
+/* Collection stops once the transaction limit is exceeded; change_decide then refuses the
+ * transaction. */
 struct plan {
     struct kv_compare *compares;
     struct kv_op *ops;
@@ -115,9 +118,9 @@ void services_plan(struct call *call)
     p.ops = ARENA_ARRAY(&call->arena, struct kv_op, KV_OPS_MAX + TXN_MAX);
     for (size_t i = 0; i < c->n && !c->n_faults; i++) {
         struct service_change *x = &c->items[i];
-        const char *why = settle(call, x->ask);
+        const char *why = complete_registration(call, x->ask);
         enum err e = why ? ERR_BAD_REQUEST : permitted(call, x->ask);
-        if (e == ERR_OK && is_twice(c, i)) {
+        if (e == ERR_OK && is_duplicate(c, i)) {
             why = "this instance is changed twice";
             e = ERR_KEY_DUPLICATE;
         }
@@ -127,7 +130,7 @@ void services_plan(struct call *call)
             why = "no instance is registered with this ID";
         x->detail = NULL;
         if (e != ERR_OK) {
-            refuse(x, e, why);
+            set_error(x, e, why);
             continue;
         }
         x->changes = t.n_ops > 0;

@@ -1,3 +1,4 @@
+/* A small LRU cache of encoded and compressed discovery responses. */
 #include "node/discovery/shares.h"
 #include <zlib.h>
 #include "base/check.h"
@@ -7,7 +8,7 @@ static size_t size_of(const struct share *s)
     return s->question.cap + s->body.cap + s->zipped.cap;
 }
 
-static void drop(struct shares *all, struct share *s)
+static void clear_entry(struct shares *all, struct share *s)
 {
     all->bytes -= size_of(s);
     if (s->question.alloc) {
@@ -21,12 +22,12 @@ static void drop(struct shares *all, struct share *s)
 void shares_drop(struct shares *all)
 {
     for (size_t i = 0; i < SHARES_MAX; i++)
-        drop(all, &all->items[i]);
+        clear_entry(all, &all->items[i]);
     CHECK(all->bytes == 0);
 }
 
-/* The one that has been of no use for the longest goes. */
-static struct share *place_for(struct shares *all, struct alloc *alloc, struct span question)
+/* Returns the entry for a key, evicting the least recently used entry if the key is not cached. */
+static struct share *find_or_evict(struct shares *all, struct alloc *alloc, struct span question)
 {
     struct share *oldest = &all->items[0];
     for (size_t i = 0; i < SHARES_MAX; i++) {
@@ -36,7 +37,7 @@ static struct share *place_for(struct shares *all, struct alloc *alloc, struct s
         if (s->used < oldest->used)
             oldest = s;
     }
-    drop(all, oldest);
+    clear_entry(all, oldest);
     buf_open(&oldest->question, alloc);
     buf_open(&oldest->body, alloc);
     buf_open(&oldest->zipped, alloc);
@@ -50,7 +51,7 @@ struct share *shares_begin(struct shares *all, struct alloc *alloc, struct span 
 {
     if (all->bytes > SHARES_BYTES)
         shares_drop(all);
-    struct share *s = place_for(all, alloc, question);
+    struct share *s = find_or_evict(all, alloc, question);
     all->bytes -= size_of(s);
     *old = !s->used || s->state[0] != state[0] || s->state[1] != state[1];
     if (*old) {
@@ -66,23 +67,24 @@ struct share *shares_begin(struct shares *all, struct alloc *alloc, struct span 
 void shares_abandon(struct shares *all, struct share *s)
 {
     all->bytes += size_of(s);
-    drop(all, s);
+    clear_entry(all, s);
 }
 
-static voidpf take(voidpf context, uInt items, uInt size)
+static voidpf zlib_alloc(voidpf context, uInt items, uInt size)
 {
     return mem_sized_alloc(context, (size_t)items * size);
 }
 
-static void give_back(voidpf context, voidpf address)
+static void zlib_free(voidpf context, voidpf address)
 {
     mem_sized_free(context, address);
 }
 
-/* As "gzip"; the fastest way is a tenth larger than the best, and ten times as quick. */
+/* Compresses to gzip format. The fastest level is a tenth larger than the best, and ten times as
+ * fast. */
 static void zip(struct alloc *alloc, struct span in, struct buf *out)
 {
-    z_stream z = { .zalloc = take, .zfree = give_back, .opaque = alloc };
+    z_stream z = { .zalloc = zlib_alloc, .zfree = zlib_free, .opaque = alloc };
     CHECK(deflateInit2(&z, Z_BEST_SPEED, Z_DEFLATED, 15 + 16, 8, Z_DEFAULT_STRATEGY) == Z_OK);
     size_t room = deflateBound(&z, in.len);
     z.next_in = (Bytef *)(uintptr_t)in.data;

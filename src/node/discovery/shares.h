@@ -1,18 +1,19 @@
-/* shares: answers that many ask for are written, and compressed, once. */
+/* response_cache: a cache that lets a frequently requested response be encoded and compressed
+ * once. */
 #pragma once
 #include <stdbool.h>
 #include "base/buf.h"
 
 enum {
-    SHARES_MAX = 64, /* answers that are kept for others who ask the same */
+    SHARES_MAX = 64, /* number of cached responses */
     SHARES_BYTES = 32 << 20,
-    SHARES_ZIP_BYTES = 1400,         /* from here on answers are compressed, */
-    SHARES_ZIP_BYTES_MAX = 16 << 20, /* up to here */
+    SHARES_ZIP_BYTES = 1400,         /* smallest response that is compressed */
+    SHARES_ZIP_BYTES_MAX = 16 << 20, /* largest response that is compressed */
 };
 
 struct share {
     struct buf question, body, zipped;
-    uint64_t state[2]; /* that it was made of: what that is, its owner says */
+    uint64_t state[2]; /* identifies the state that the body reflects; caller-defined */
     uint64_t used;
 };
 
@@ -22,12 +23,12 @@ struct shares {
     size_t bytes;
 };
 
-/* The answer to that question, for shares_end to be called. *old: it was made of another state, or
- * is new: its body is empty, and to be written now. */
+/* Returns the entry for the key `question`; shares_end must follow. Sets *old if the entry is new
+ * or was built from another state, in which case the caller must write its empty body. */
 struct share *shares_begin(struct shares *all, struct alloc *alloc, struct span question,
                            const uint64_t state[2], bool *old);
-/* True: whoever takes gzip gets s->zipped instead of s->body. */
+/* Completes an entry. Returns true if the caller should send s->zipped instead of s->body. */
 bool shares_end(struct shares *all, struct share *s, bool zips);
-/* Instead of shares_end, when the answer could not be written. */
+/* Called instead of shares_end if the response could not be written. */
 void shares_abandon(struct shares *all, struct share *s);
 void shares_drop(struct shares *all);
