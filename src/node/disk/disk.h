@@ -1,13 +1,13 @@
-/* disk: what one node keeps on disk: its identity, the log's segments, the checkpoints.
+/* disk: a node's data directory: its identity, the log segments and the checkpoints.
  *
- * Who may call what: storage_open and storage_recover before the threads begin; storage_append and
- * storage_trim on the disk thread; storage_spare, storage_checkpoint_*, storage_stage_*, and what
- * opens a source or a load, on the writer thread. They touch different files, and different fields.
- * Spare segments go from hand to hand through the node: the writer makes one, the disk thread is
- * told its number and uses it. Installing a checkpoint changes both sides, so it is a sequence of
- * steps that each run on the thread that owns what they change.
+ * Threading: call storage_open and storage_recover before the threads start. Call storage_append
+ * and storage_trim on the disk thread. Call storage_spare, storage_checkpoint_*, storage_stage_*
+ * and the functions that open a source or a load on the writer thread. The two threads use
+ * different files and different fields. The writer creates a spare segment, and the node passes its
+ * number to the disk thread. Installing a checkpoint affects both sides, so it is a sequence of
+ * steps, each on the thread that owns what it changes.
  *
- * A sync that failed is never tried again: whoever gets ERR_IO from here ends the process. */
+ * A failed sync is never retried: a caller that gets ERR_IO must end the process. */
 #pragma once
 #include <stdbool.h>
 #include <stdint.h>
@@ -23,82 +23,91 @@ struct worker;
 enum {
     STORAGE_WHY_MAX = 1024,
     STORAGE_PATH_MAX = 512,
-    STORAGE_CHECKPOINTS = 2,       /* kept; the log reaches back to the older one */
-    STORAGE_PIECE_MAX = 256 << 20, /* of a checkpoint: what a step makes, and one item more */
+    STORAGE_CHECKPOINTS = 2, /* number kept; the log reaches back to the oldest */
+    /* Limit on a checkpoint piece: one step's output plus one item. */
+    STORAGE_PIECE_MAX = 256 << 20,
 };
 
 struct storage_options {
     const char *dir;
-    uint64_t cluster, member; /* for a new directory */
-    uint64_t salt;            /* random: seeds the salts of segments */
-    uint64_t incarnation;     /* random, not 0: for a directory that has none yet */
-    uint32_t segment_bytes;   /* LOG_SEGMENT_BYTES but in tests */
+    uint64_t cluster, member; /* used only for a new directory */
+    uint64_t salt;            /* random seed for the segment salts */
+    uint64_t incarnation;     /* random, not 0; used if the directory has none yet */
+    uint32_t segment_bytes;   /* LOG_SEGMENT_BYTES, except in tests */
 };
 
-/* Whether an identity stands in dir: what a new one needs to know has to be asked for before
- * storage_open makes it. ERR_BAD_REQUEST: the path is too long; ERR_IO. */
+/* Sets *out if dir has an identity file. A joining node must obtain its ids before storage_open
+ * creates that file. Returns ERR_BAD_REQUEST if the path is too long, or ERR_IO. */
 enum err storage_exists(const char *dir, bool *out) MUST_CHECK;
 
-/* Takes the lock and reads or makes the identity. why: STORAGE_WHY_MAX bytes, says what was
- * found and what to do. ERR_LOCKED, ERR_FORMAT, ERR_CORRUPT, ERR_DISK_FULL, ERR_IO. */
+/* Locks the directory and reads or creates its identity. On failure, why (STORAGE_WHY_MAX bytes)
+ * says what is wrong and how to fix it. Errors: ERR_LOCKED, ERR_FORMAT, ERR_CORRUPT, ERR_DISK_FULL,
+ * ERR_IO. */
 enum err storage_open(struct alloc *alloc, const struct storage_options *o, struct storage **out,
                       char *why) MUST_CHECK;
 void storage_close(struct storage *s);
 
 uint64_t storage_cluster(const struct storage *s);
 uint64_t storage_member(const struct storage *s);
-/* Drawn when the directory was made: a member whose disk was lost comes back with another. */
+/* Returns the random id chosen when the directory was created. A member that lost its disk comes
+ * back with a different one. */
 uint64_t storage_incarnation(const struct storage *s);
-/* After storage_recover: nothing was ever written, no checkpoint and no record of the log. */
+/* True if storage_recover found neither a checkpoint nor a log record. */
 bool storage_is_new(const struct storage *s);
 
 struct storage_reader {
     void *context;
-    /* Of the newest checkpoint, in order. crc: CRC-32C of all pieces up to this one's end. */
+    /* Receives the pieces of the newest checkpoint in order. crc is the CRC-32C of all pieces so
+     * far, including this one. */
     enum err (*piece)(void *context, struct span piece, uint32_t crc);
-    enum err (*checkpoint)(void *context, uint64_t index, uint64_t term); /* it was whole */
-    enum err (*record)(void *context, const struct log_record *r);        /* of the log behind it */
-    /* Two idle threads that read the files ahead of these functions; may be NULL. */
+    /* Called once the whole checkpoint is read and verified. */
+    enum err (*checkpoint)(void *context, uint64_t index, uint64_t term);
+    /* Called for each log record after the checkpoint. */
+    enum err (*record)(void *context, const struct log_record *r);
+    /* Two idle threads that read the files ahead of the callbacks; may be NULL. */
     struct worker *checkpoint_thread, *log_thread;
 };
 
-/* Reads everything, cuts a torn end off, and makes the log ready for storage_append.
- * ERR_CORRUPT, ERR_FOREIGN, ERR_FORMAT with the file, the place and the way out in why; also
- * what reader says. */
+/* Reads the checkpoint and the log, truncates a torn tail, and prepares for storage_append. With
+ * ERR_CORRUPT, ERR_FOREIGN and ERR_FORMAT, why names the file, the offset and the remedy. Errors of
+ * the reader's callbacks also end the recovery. */
 enum err storage_recover(struct storage *s, const struct storage_reader *reader,
                          char *why) MUST_CHECK;
 
-/* Appends records as one batch; when it returns they are on disk. last: index of the newest
- * entry in them or before. spare: number of a spare segment that may be used, 0: none. *used
- * tells that it was. ERR_DISK_FULL: there is no room for another segment; nothing was written,
- * try again later. */
+/* Appends records as one batch, which is durable on return. last is the index of the newest entry
+ * after the append. spare is the number of a spare segment that may be used, or 0; *used reports
+ * whether it was. ERR_DISK_FULL means that there is no space for another segment; nothing was
+ * written, and the call may be retried. */
 enum err storage_append(struct storage *s, struct span records, uint64_t last, uint64_t spare,
                         bool *used) MUST_CHECK;
 
-/* Makes spare segment `number` (from 1, each once), filled with zeros. ERR_DISK_FULL. */
+/* Creates a zero-filled spare segment. Numbers start at 1 and must not be reused. May return
+ * ERR_DISK_FULL. */
 enum err storage_spare(struct storage *s, uint64_t number) MUST_CHECK;
-/* A spare left by an earlier process, or 0; more than one are removed by storage_open. */
+/* Returns the number of a spare left by an earlier process, or 0. storage_open removes all but
+ * one. */
 uint64_t storage_spare_found(const struct storage *s);
 
-/* A checkpoint of the state at index: begin, pieces, commit; or cancel. commit removes
- * checkpoints that are no longer kept and tells from which index on the log is still needed. */
+/* To write a checkpoint of the state at index, call begin, then piece repeatedly, then commit or
+ * cancel. commit removes old checkpoints and sets *log_from to the first log index that is still
+ * needed. */
 enum err storage_checkpoint_begin(struct storage *s, uint64_t index, uint64_t term) MUST_CHECK;
 enum err storage_checkpoint_piece(struct storage *s, struct span piece) MUST_CHECK;
 enum err storage_checkpoint_commit(struct storage *s, uint64_t *log_from) MUST_CHECK;
 void storage_checkpoint_cancel(struct storage *s);
 
-/* The same kept in memory, for when the disk has no room and somebody wants the state: pieces and
- * commit as above. It is what storage_source_open and storage_load_newest give until a newer one is
- * kept or it is dropped; what they have opened stays. */
+/* Begins a checkpoint in memory, for when the state is needed and the disk is full. Continue with
+ * piece and commit. storage_source_open and storage_load_newest use it until it is dropped or a
+ * newer checkpoint is committed; files that they have opened stay readable. */
 enum err storage_aside_begin(struct storage *s, uint64_t index, uint64_t term) MUST_CHECK;
 void storage_aside_drop(struct storage *s);
 
 /* ---- reading a checkpoint, piece by piece ---- */
 
 struct storage_load {
-    uint64_t cluster, member, index, term; /* as its head says */
-    uint64_t size;                         /* of the file */
-    /* the rest is its own */
+    uint64_t cluster, member, index, term; /* from the file's header */
+    uint64_t size;                         /* file size in bytes */
+    /* The remaining fields are private. */
     struct file *file;
     uint64_t offset, pieces, bytes;
     struct alloc alloc;
@@ -106,22 +115,24 @@ struct storage_load {
     char path[STORAGE_PATH_MAX];
 };
 
-/* Any file. why as storage_open's. ERR_NOT_FOUND, ERR_FORMAT, ERR_CORRUPT, ERR_IO; then there is
- * nothing to close. */
+/* Opens any checkpoint file. why is as for storage_open. After an error (ERR_NOT_FOUND, ERR_FORMAT,
+ * ERR_CORRUPT, ERR_IO) there is nothing to close. */
 enum err storage_load_open(struct storage_load *l, const char *path, char *why) MUST_CHECK;
-/* The newest one kept. ERR_NOT_FOUND: there is none; ERR_FOREIGN. */
+/* Opens the newest checkpoint. Returns ERR_NOT_FOUND if there is none, and ERR_FOREIGN if it
+ * belongs to another cluster or member. */
 enum err storage_load_newest(struct storage *s, struct storage_load *l, char *why) MUST_CHECK;
-/* Reads the next piece and checks it; it is valid until the next call. On any one thread at a time.
- * ERR_END: that was the last, and the file is whole; ERR_CORRUPT, ERR_IO. */
+/* Reads and verifies the next piece, which is valid until the next call. Any thread may call this,
+ * one at a time. Returns ERR_END after the last piece of an intact file, or ERR_CORRUPT or
+ * ERR_IO. */
 enum err storage_load_next(struct storage_load *l, struct span *piece, char *why) MUST_CHECK;
 void storage_load_close(struct storage_load *l);
 
-/* ---- a checkpoint's file on its way to another node ---- */
+/* ---- sending a checkpoint file to another node ---- */
 
 struct storage_offer {
     uint64_t index, term;
-    uint64_t size; /* of the file */
-    uint64_t id;   /* tells files of one index and size apart; never 0 */
+    uint64_t size; /* file size in bytes */
+    uint64_t id;   /* distinguishes files with the same index and size; never 0 */
 };
 
 struct storage_source {
@@ -129,34 +140,36 @@ struct storage_source {
     struct file *file;
 };
 
-/* The newest checkpoint. It can be read until it is closed, also when newer ones have taken its
- * place. ERR_NOT_FOUND: there is none; ERR_CORRUPT, ERR_IO. */
+/* Opens the newest checkpoint for sending. It stays readable until closed, even if newer ones
+ * replace it. Errors: ERR_NOT_FOUND if there is none, ERR_CORRUPT, ERR_IO. */
 enum err storage_source_open(struct storage *s, struct storage_source *out) MUST_CHECK;
-/* All len bytes, which must lie in the file. On any one thread at a time. ERR_IO. */
+/* Reads exactly len bytes, which must lie within the file. Any thread may call this, one at a time.
+ * May return ERR_IO. */
 enum err storage_source_read(const struct storage_source *source, uint64_t offset, void *out,
                              size_t len) MUST_CHECK;
 void storage_source_close(struct storage_source *source);
 
-/* The other end: one file at a time, beside log and checkpoints. *offset tells from where on it is
- * wanted: what came before, also to an earlier process, is still there if the offer is the same. A
- * new offer takes the place of the one before. ERR_BAD_REQUEST: no such file can be; ERR_DISK_FULL,
- * ERR_IO: then, and for storage_stage_chunk, storage_stage_drop. */
+/* Starts receiving a checkpoint into a staging file. *offset is where to resume: bytes received
+ * earlier, even by an earlier process, are kept if the offer is the same. A different offer
+ * replaces the staged file. Returns ERR_BAD_REQUEST for an impossible offer. After ERR_DISK_FULL or
+ * ERR_IO, here or from storage_stage_chunk, call storage_stage_drop. */
 enum err storage_stage_begin(struct storage *s, const struct storage_offer *o,
                              uint64_t *offset) MUST_CHECK;
-/* ERR_BAD_REQUEST: nothing is being received, or it does not go on from offset or beyond the
- * size; nothing has changed. */
+/* Appends to the staged file. Returns ERR_BAD_REQUEST and changes nothing if no file is being
+ * staged, offset is not its current end, or the bytes exceed the offered size. */
 enum err storage_stage_chunk(struct storage *s, uint64_t offset, struct span bytes) MUST_CHECK;
-/* Opens what was received, to be checked: read it to ERR_END. ERR_BAD_REQUEST: it is not all there;
- * ERR_FOREIGN, ERR_CORRUPT: it is not what was offered: storage_stage_drop. */
+/* Opens the staged file, which the caller verifies by reading it to ERR_END. Returns
+ * ERR_BAD_REQUEST if it is incomplete. With ERR_FOREIGN or ERR_CORRUPT it does not match the offer;
+ * call storage_stage_drop. */
 enum err storage_stage_load(struct storage *s, struct storage_load *l, char *why) MUST_CHECK;
 void storage_stage_drop(struct storage *s);
 
-/* What was received, and checked, becomes the one checkpoint that is kept, and the log goes on
- * behind it: entries that stand there from its index on are void, the older segments go. Term and
- * vote stay, unless the checkpoint's term is higher; then that is the term, without a vote. For a
- * snapshot that raft_wants, when all batches before are on disk. A crash on the way leaves either
- * what was before (but for those entries, which it has no use for) or all of it. ERR_DISK_FULL:
- * nothing has changed.
+/* Installing makes the staged and verified file the only checkpoint, and the log continues after
+ * it. Entries from its index on are truncated, and older segments are removed. The term and vote
+ * are kept unless the checkpoint's term is higher; then that term is stored without a vote. Use
+ * this only for a snapshot that raft_wants, once all earlier batches are on disk. A crash leaves
+ * either the old state (minus the truncated entries, which are useless) or the complete new one.
+ * ERR_DISK_FULL means that nothing has changed.
  *
  * Run the steps in order with the offer that was staged, and stop at the first error. Until the
  * last one has returned, nothing may be appended or staged and no checkpoint may be written. */
@@ -167,38 +180,41 @@ struct storage_install_step {
 enum { STORAGE_INSTALL_STEPS = 4 };
 extern const struct storage_install_step storage_install_steps[STORAGE_INSTALL_STEPS];
 
-/* ---- the log's end of life ---- */
+/* ---- trimming the log ---- */
 
-/* Gives back the segments whose entries are all before index, which storage_checkpoint_commit told:
- * they become spares, or go. */
+/* Frees the segments whose entries all precede index (the log_from of storage_checkpoint_commit).
+ * They become spares or are removed. */
 enum err storage_trim(struct storage *s, uint64_t index) MUST_CHECK;
 
-uint64_t storage_free_bytes(const struct storage *s); /* of the disk; any thread */
+uint64_t storage_free_bytes(const struct storage *s); /* free disk space; safe on any thread */
 
-/* ---- place.c: where a new data directory comes to stand ---- */
+/* ---- restore_dir.c: creating a data directory atomically for a restore or import ---- */
 
-/* One that is not there yet is made beside its place, and renamed when it is whole. One that is
- * there may be a volume, which cannot be renamed: the new one is made in restore.part below it, and
- * its files are moved up, the identity last. Until that stands no server takes the directory
- * (storage_open), and the next restore clears away what one that was cut short has left. */
-#define PLACE_UNDER_WAY "restore."  /* so begin the names of what is not whole yet */
-#define PLACE_SOURCE "restore.etcd" /* what an import has fetched, until it is read */
+/* If the target directory does not exist, the new one is built next to it and renamed when
+ * complete. An existing directory may be a mount point, which cannot be renamed. Then the new one
+ * is built in its subdirectory restore.part, and the files are moved up, the identity last.
+ * storage_open refuses the directory until the identity is there, and the next restore removes the
+ * leftovers of an interrupted one. */
+#define PLACE_UNDER_WAY "restore."  /* name prefix of unfinished files */
+#define PLACE_SOURCE "restore.etcd" /* the database that an import has downloaded */
 
 struct place {
     char dir[STORAGE_PATH_MAX];
-    char part[STORAGE_PATH_MAX]; /* make it here */
-    bool inside;                 /* dir, which is there */
+    char part[STORAGE_PATH_MAX]; /* the temporary directory to build in */
+    bool inside;                 /* dir exists, and part is inside it */
 };
 
-/* Whether a data directory can be made there: nothing is, or nothing in it but lost+found and what
- * a restore has left. Changes nothing. why as storage_open's. ERR_BAD_REQUEST, ERR_IO. */
+/* Checks that a data directory can be created at dir: it must not exist, or contain only lost+found
+ * and the leftovers of a restore. Changes nothing on disk. why is as for storage_open. Errors:
+ * ERR_BAD_REQUEST, ERR_IO. */
 enum err place_find(struct place *p, const char *dir, char *why) MUST_CHECK;
-/* Makes room at p->part. ERR_LOCKED: another restore is at work there. */
+/* Removes the leftovers of an earlier restore. Returns ERR_LOCKED if another restore is running
+ * there. */
 enum err place_clear(const struct place *p, char *why) MUST_CHECK;
-/* What is whole at p->part becomes the directory; on disk when it returns. */
+/* Turns the completed p->part into the data directory, durably. */
 enum err place_settle(const struct place *p, char *why) MUST_CHECK;
 
-/* Fill in why, with STORAGE_WHY_MAX bytes: what is wrong with a path, or what the system said last.
- * Both answer e. */
+/* Both write an error message to why (STORAGE_WHY_MAX bytes) and return e. The first describes a
+ * problem with a path, the second the last system error. */
 enum err place_refuse(enum err e, char *why, const char *path, const char *what);
 enum err place_broken(enum err e, char *why);

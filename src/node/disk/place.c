@@ -1,3 +1,5 @@
+/* Creates a data directory for a restore or import, so that an interruption never leaves one that
+ * looks complete. */
 #include "node/disk/disk.h"
 #include <stdio.h>
 #include <string.h>
@@ -17,31 +19,32 @@ enum err place_broken(enum err e, char *why)
     return e;
 }
 
-/* ---- what stands there ---- */
+/* ---- inspecting the target ---- */
 
 struct found {
     bool identity, unfinished, others, data;
 };
 
-static bool begins(const char *name, const char *with)
+static bool has_prefix(const char *name, const char *with)
 {
     return strncmp(name, with, strlen(with)) == 0;
 }
 
-/* Of a data directory, and nobody else's. */
+/* True if the file name is one that a data directory uses. */
 static bool is_data(const char *name)
 {
-    return begins(name, "log-") || begins(name, "checkpoint") || begins(name, "spare-") ||
-           begins(name, "part-") || begins(name, "identity") || strcmp(name, "LOCK") == 0 ||
-           begins(name, PLACE_SOURCE);
+    return has_prefix(name, "log-") || has_prefix(name, "checkpoint") ||
+           has_prefix(name, "spare-") || has_prefix(name, "part-") ||
+           has_prefix(name, "identity") || strcmp(name, "LOCK") == 0 ||
+           has_prefix(name, PLACE_SOURCE);
 }
 
-static void look(void *context, const char *name)
+static void classify_file(void *context, const char *name)
 {
     struct found *f = context;
-    if (strcmp(name, "identity") == 0) /* what follows means nothing then */
+    if (strcmp(name, "identity") == 0) /* the other findings are irrelevant then */
         f->identity = true;
-    else if (begins(name, PLACE_UNDER_WAY))
+    else if (has_prefix(name, PLACE_UNDER_WAY))
         f->unfinished = true;
     else if (is_data(name))
         f->data = true;
@@ -58,7 +61,7 @@ enum err place_find(struct place *p, const char *dir, char *why)
     if (len >= PATH_BYTES - NAME_BYTES)
         return place_refuse(ERR_BAD_REQUEST, why, dir, "the path is too long");
     snprintf(p->dir, sizeof(p->dir), "%.*s", (int)len, dir);
-    enum err e = file_list(dir, look, &f);
+    enum err e = file_list(dir, classify_file, &f);
     if (e != ERR_OK && e != ERR_NOT_FOUND)
         return place_broken(e, why);
     p->inside = e == ERR_OK;
@@ -72,15 +75,15 @@ enum err place_find(struct place *p, const char *dir, char *why)
 
 /* ---- moving and removing ---- */
 
-struct sweep {
-    const char *from, *to; /* to NULL: remove */
+struct file_mover {
+    const char *from, *to; /* to is NULL to remove the files */
     size_t n;
     enum err err;
 };
 
-static void take(void *context, const char *name)
+static void move_file(void *context, const char *name)
 {
-    struct sweep *s = context;
+    struct file_mover *s = context;
     char from[PATH_BYTES], to[PATH_BYTES];
     if (!is_data(name) || s->err != ERR_OK ||
         (s->to && (strcmp(name, "identity") == 0 || strcmp(name, "LOCK") == 0)))
@@ -93,13 +96,14 @@ static void take(void *context, const char *name)
     s->n++;
 }
 
-/* Until a look finds nothing more: names may be missed while others go. */
-static enum err sweep(const char *from, const char *to)
+/* Moves or removes the data files. Repeats until a listing finds none, because a listing can miss
+ * names while others are removed. */
+static enum err move_all(const char *from, const char *to)
 {
-    struct sweep s = { .from = from, .to = to, .n = 1 };
+    struct file_mover s = { .from = from, .to = to, .n = 1 };
     while (s.n && s.err == ERR_OK) {
         s.n = 0;
-        enum err e = file_list(from, take, &s);
+        enum err e = file_list(from, move_file, &s);
         if (e != ERR_OK)
             return e == ERR_NOT_FOUND ? ERR_OK : e;
     }
@@ -115,20 +119,20 @@ enum err place_clear(const struct place *p, char *why)
     if (e == ERR_LOCKED)
         return place_refuse(e, why, p->part, "another restore is at work there");
     if (e == ERR_OK) {
-        e = sweep(p->part, NULL);
+        e = move_all(p->part, NULL);
         file_close(lock);
-    } else if (e == ERR_NOT_FOUND) { /* nothing was begun */
+    } else if (e == ERR_NOT_FOUND) { /* no restore was started */
         e = ERR_OK;
     }
     if (e == ERR_OK && p->inside)
-        e = sweep(p->dir, NULL); /* what had been moved up */
+        e = move_all(p->dir, NULL); /* files that were already moved up */
     return e == ERR_OK ? e : place_broken(e, why);
 }
 
 static enum err move_up(const struct place *p)
 {
     char from[PATH_BYTES], to[PATH_BYTES];
-    enum err e = sweep(p->part, p->dir);
+    enum err e = move_all(p->part, p->dir);
     if (e == ERR_OK)
         e = file_sync_dir(p->dir);
     snprintf(from, sizeof(from), "%.480s/identity", p->part);
@@ -138,7 +142,7 @@ static enum err move_up(const struct place *p)
     if (e == ERR_OK)
         e = file_sync_dir(p->dir);
     if (e == ERR_OK)
-        e = sweep(p->part, NULL);
+        e = move_all(p->part, NULL);
     return e == ERR_OK ? file_remove(p->part) : e;
 }
 

@@ -1,3 +1,4 @@
+/* Opens a data directory, manages its identity file, and appends to and trims the log. */
 #include "node/disk/disk.h"
 #include <stdio.h>
 #include <stdlib.h>
@@ -7,7 +8,7 @@
 #include "io/file/file.h"
 #include "node/disk/storage_int.h"
 
-/* ---- names ---- */
+/* ---- paths and errors ---- */
 
 void storage_path(const struct storage *s, char out[PATH_BYTES], const char *format,
                   uint64_t number)
@@ -40,7 +41,7 @@ enum {
     IDENTITY_FORMAT = 2,
     IDENTITY_BYTES = 36,
     IDENTITY_BYTES_1 = 28,     /* format 1 has no incarnation */
-    IDENTITY_BYTES_MAX = 4096, /* of any format; the last four are the checksum of the rest */
+    IDENTITY_BYTES_MAX = 4096, /* for any format; the last four bytes are the checksum */
 };
 
 static enum err write_identity(struct storage *s, const char *path)
@@ -71,7 +72,7 @@ static enum err write_identity(struct storage *s, const char *path)
     return e;
 }
 
-/* lacks: it is of a format that had no incarnation. */
+/* Sets *lacks if the file has the old format without an incarnation. */
 static enum err read_identity(struct storage *s, struct file *f, const char *path, bool *lacks,
                               char *why)
 {
@@ -103,8 +104,9 @@ static enum err read_identity(struct storage *s, struct file *f, const char *pat
     return ERR_OK;
 }
 
-/* A new directory gets an identity before anything else, so nothing stands there without one. */
-static enum err know_identity(struct storage *s, char *why)
+/* Reads or creates the identity. A new directory gets its identity first, so data without an
+ * identity is an error. */
+static enum err load_identity(struct storage *s, char *why)
 {
     char path[PATH_BYTES];
     struct file *f;
@@ -134,7 +136,7 @@ static enum err know_identity(struct storage *s, char *why)
 
 /* ---- opening ---- */
 
-static void see_file(void *context, const char *name)
+static void index_file(void *context, const char *name)
 {
     struct storage *s = context;
     char *end;
@@ -183,7 +185,8 @@ static enum err has_segment_size(const struct storage *s, const char *path, bool
     return e;
 }
 
-/* Keeps one spare, as number 1: what the threads count from there on is new. */
+/* Keeps one spare and renames it to number 1, so that the numbers that the threads assign next are
+ * unused. */
 static enum err tidy_spares(struct storage *s)
 {
     char path[PATH_BYTES], first[PATH_BYTES];
@@ -207,7 +210,7 @@ static enum err tidy_spares(struct storage *s)
     return e;
 }
 
-/* Removes what a crash left half made. */
+/* Removes the partial files that a crash left behind. */
 static enum err tidy_up(struct storage *s)
 {
     static const char *const parts[] = { "checkpoint.part", "identity.part" };
@@ -217,7 +220,7 @@ static enum err tidy_up(struct storage *s)
         storage_path(s, path, "part-", s->parts.items[i]);
         e = file_remove(path);
     }
-    for (size_t i = 0; i < s->staged_found.n && e == ERR_OK; i++) { /* one goes on */
+    for (size_t i = 0; i < s->staged_found.n && e == ERR_OK; i++) { /* keeps one for resuming */
         storage_path(s, path, "staged-", s->staged);
         if (s->staged)
             e = file_remove(path);
@@ -228,11 +231,12 @@ static enum err tidy_up(struct storage *s)
         e = file_remove(path);
         e = e == ERR_NOT_FOUND ? ERR_OK : e;
     }
-    /* A process that was killed may have left names that are not on disk yet: we build on them. */
+    /* A killed process may have left directory entries that are not durable yet, and we depend on
+     * them. */
     return e == ERR_OK ? file_sync_dir(s->dir) : e;
 }
 
-static enum err take_directory(struct storage *s, char *why)
+static enum err lock_and_scan(struct storage *s, char *why)
 {
     char path[PATH_BYTES];
     storage_path(s, path, "LOCK", 0);
@@ -242,7 +246,7 @@ static enum err take_directory(struct storage *s, char *why)
     if (e == ERR_LOCKED)
         return storage_refuse(e, why, s->dir, "is in use by another confman; stop that one first");
     if (e == ERR_OK)
-        e = file_list(s->dir, see_file, s);
+        e = file_list(s->dir, index_file, s);
     return e == ERR_OK ? e : storage_broken(e, why);
 }
 
@@ -276,9 +280,9 @@ enum err storage_open(struct alloc *alloc, const struct storage_options *o, stru
     s->segment_bytes = o->segment_bytes;
     s->sync_bytes = o->segment_bytes / SYNCS_OF_A_SEGMENT;
     buf_open(&s->batch, alloc);
-    enum err e = take_directory(s, why);
+    enum err e = lock_and_scan(s, why);
     if (e == ERR_OK)
-        e = know_identity(s, why);
+        e = load_identity(s, why);
     if (e == ERR_OK) {
         e = tidy_up(s);
         if (e != ERR_OK)
@@ -342,7 +346,7 @@ enum err storage_spare(struct storage *s, uint64_t number)
     static const uint8_t zeros[64 << 10];
     char part[PATH_BYTES], path[PATH_BYTES];
     struct file *f;
-    storage_path(s, part, "part-", number); /* the two threads make different ones */
+    storage_path(s, part, "part-", number); /* the two threads use different numbers */
     storage_path(s, path, "spare-", number);
     enum err e = file_open(part, FILE_CREATE, &f);
     if (e != ERR_OK)
@@ -356,12 +360,12 @@ enum err storage_spare(struct storage *s, uint64_t number)
         e = file_rename(part, path);
     if (e == ERR_OK)
         return file_sync_dir(s->dir);
-    enum err removed = file_remove(part); /* what is half made only takes room */
+    enum err removed = file_remove(part); /* a partial file only wastes space */
     return removed == ERR_IO ? removed : e;
 }
 
-/* Turns a spare file into the next segment: its header is on disk before its name. ERR_DISK_FULL
- * only when nothing has changed yet. */
+/* Turns a spare file into the next segment. The header is durable before the rename. Returns
+ * ERR_DISK_FULL only if nothing has changed yet. */
 static enum err begin_segment(struct storage *s, uint64_t spare, uint64_t last)
 {
     char from[PATH_BYTES], to[PATH_BYTES];
@@ -399,7 +403,7 @@ static enum err begin_segment(struct storage *s, uint64_t spare, uint64_t last)
     return ERR_OK;
 }
 
-static enum err make_room(struct storage *s, size_t size, uint64_t spare, bool *used)
+static enum err ensure_segment_space(struct storage *s, size_t size, uint64_t spare, bool *used)
 {
     if (s->file && s->offset + size <= s->segment_bytes)
         return ERR_OK;
@@ -410,7 +414,7 @@ static enum err make_room(struct storage *s, size_t size, uint64_t spare, bool *
     }
     bool given = spare != 0;
     enum err e = ERR_OK;
-    if (!given) { /* none was ready: it takes a moment */
+    if (!given) { /* no spare is ready: create one now */
         spare = SPARE_OF_DISK_THREAD | (s->writer.segment.number + 1);
         e = storage_spare(s, spare);
     }
@@ -453,23 +457,25 @@ void storage_note(struct storage *s, const struct log_record *r)
 enum err storage_append(struct storage *s, struct span records, uint64_t last, uint64_t spare,
                         bool *used)
 {
-    /* Room for the batch's head and the hard state in front of what is given. */
+    /* Reserves space for the batch header and a hard state record before the caller's records. */
     size_t size = (LOG_BLOCK + records.len + LOG_BLOCK) / LOG_BLOCK * LOG_BLOCK;
     CHECK(LOG_BLOCK + size <= s->segment_bytes);
     *used = false;
-    enum err e = make_room(s, size, spare, used);
+    enum err e = ensure_segment_space(s, size, spare, used);
     if (e != ERR_OK)
         return e;
     buf_reset(&s->batch);
     log_batch_begin(&s->writer, &s->batch);
-    if (s->offset == LOG_BLOCK && s->term) { /* the segment that had it may be trimmed */
+    /* The older segment with the hard state may be trimmed. */
+    if (s->offset == LOG_BLOCK && s->term) {
         struct log_record r = { .type = LOG_HARD_STATE, .term = s->term, .vote = s->vote };
         log_batch_record(&s->batch, &r);
     }
     buf_span(&s->batch, records);
     log_batch_end(&s->writer, &s->batch, 0);
     e = file_write(s->file, s->offset, buf_all(&s->batch));
-    /* The segment is all there, so a disk that is full now is a disk that lies. */
+    /* The segment is preallocated, so even a "disk full" error here means that the disk is
+     * unreliable. */
     if (e != ERR_OK)
         return ERR_IO;
     s->offset += s->batch.len;
@@ -484,9 +490,9 @@ enum err storage_append(struct storage *s, struct span records, uint64_t last, u
     return ERR_OK;
 }
 
-/* The oldest segment becomes a spare, or goes. Its name is gone from disk before the next one's
- * is touched: a crash leaves no hole. */
-static enum err give_back(struct storage *s)
+/* Recycles or removes the oldest segment. The directory is synced before the next segment is
+ * touched, so a crash leaves no gap in the log. */
+static enum err release_oldest_segment(struct storage *s)
 {
     char from[PATH_BYTES], to[PATH_BYTES];
     uint64_t spare = SPARE_OF_DISK_THREAD | s->segments.items[0];
@@ -496,7 +502,7 @@ static enum err give_back(struct storage *s)
     enum err e = again ? file_rename(from, to) : file_remove(from);
     if (e == ERR_OK && again)
         VEC_PUSH(&s->recycled, s->alloc, spare);
-    if (e != ERR_OK && e != ERR_NOT_FOUND) /* not there: the sync failed the last time */
+    if (e != ERR_OK && e != ERR_NOT_FOUND) /* already gone if the last sync failed */
         return e;
     e = file_sync_dir(s->dir);
     if (e != ERR_OK)
@@ -511,11 +517,11 @@ static enum err give_back(struct storage *s)
 enum err storage_trim(struct storage *s, uint64_t index)
 {
     enum err e = ERR_OK;
-    /* While the newest segment is empty, the hard state stands in the one before. */
+    /* While the newest segment is empty, the hard state is only in the previous one. */
     size_t kept = s->offset > LOG_BLOCK ? 1 : 2;
     CHECK(index <= s->last + 1);
     /* Segment i ends where i + 1 begins. */
     while (e == ERR_OK && s->segments.n > kept && s->firsts.items[1] <= index)
-        e = give_back(s);
+        e = release_oldest_segment(s);
     return e;
 }

@@ -1,46 +1,46 @@
-/* Loading a checkpoint at the start: one thread reads and checks the next pieces, while the
- * caller's takes the ones before. */
+/* Loads a checkpoint at startup with read-ahead: one thread reads and verifies the next pieces
+ * while the caller's thread consumes the previous ones. */
 #include <stdio.h>
 #include "base/crc.h"
 #include "node/disk/storage_int.h"
 
-enum { SHARE_BYTES = 1 << 20, SHARE_PIECES = 8 };
+enum { GROUP_BYTES = 1 << 20, GROUP_PIECES = 8 };
 
-/* Pieces in a row. */
-struct share {
-    struct job job; /* first */
+/* A group of consecutive pieces. */
+struct piece_group {
+    struct job job; /* must be first */
     struct storage_load *load;
-    uint32_t *crc; /* of all pieces that were read */
+    uint32_t *crc; /* running checksum of all pieces read */
     struct buf bytes;
     struct {
-        size_t end;      /* in bytes */
-        uint64_t offset; /* of its end in the file */
+        size_t end;      /* end offset in bytes */
+        uint64_t offset; /* end offset in the file */
         uint32_t crc;
-    } pieces[SHARE_PIECES];
+    } pieces[GROUP_PIECES];
     size_t n;
-    enum err err; /* of what follows them */
+    enum err err; /* result of reading past these pieces */
     char why[STORAGE_WHY_MAX];
 };
 
-static void nothing(struct job *job)
+static void no_op(struct job *job)
 {
     (void)job;
 }
 
 void storage_run_ahead(struct worker *thread, struct job *job, void (*run)(struct job *job))
 {
-    *job = (struct job){ .run = run, .done = nothing };
+    *job = (struct job){ .run = run, .done = no_op };
     if (thread)
         thread_submit(thread, job);
     else
         run(job);
 }
 
-static void read_share(struct job *job)
+static void read_group(struct job *job)
 {
-    struct share *s = (struct share *)job;
+    struct piece_group *s = (struct piece_group *)job;
     buf_reset(&s->bytes);
-    for (s->n = 0; s->n < SHARE_PIECES && s->bytes.len < SHARE_BYTES; s->n++) {
+    for (s->n = 0; s->n < GROUP_PIECES && s->bytes.len < GROUP_BYTES; s->n++) {
         size_t at = s->bytes.len;
         s->err = checkpoint_next(s->load, &s->bytes, s->why);
         if (s->err != ERR_OK)
@@ -51,20 +51,22 @@ static void read_share(struct job *job)
     }
 }
 
-static enum err refused(const struct storage_load *l, enum err e, uint64_t offset, char *why)
+static enum err describe_reader_error(const struct storage_load *l, enum err e, uint64_t offset,
+                                      char *why)
 {
     if (e == ERR_CORRUPT)
         return checkpoint_damaged(l, offset, why);
     return e == ERR_FORMAT ? storage_refuse(e, why, l->path, STORAGE_NEWER) : e;
 }
 
-static enum err give_share(const struct share *s, const struct storage_reader *reader, char *why)
+static enum err deliver_group(const struct piece_group *s, const struct storage_reader *reader,
+                              char *why)
 {
     for (size_t i = 0, at = 0; i < s->n; at = s->pieces[i++].end) {
         struct span piece = span_from(span_of(s->bytes.data, s->pieces[i].end), at);
         enum err e = reader->piece(reader->context, piece, s->pieces[i].crc);
         if (e != ERR_OK)
-            return refused(s->load, e, s->pieces[i].offset, why);
+            return describe_reader_error(s->load, e, s->pieces[i].offset, why);
     }
     if (s->err != ERR_OK && s->err != ERR_END)
         snprintf(why, STORAGE_WHY_MAX, "%s", s->why);
@@ -75,15 +77,15 @@ enum err checkpoint_read(struct storage_load *l, const struct storage_reader *re
 {
     struct worker *thread = reader->checkpoint_thread;
     uint32_t crc = 0;
-    struct share shares[2] = { { .load = l, .crc = &crc }, { .load = l, .crc = &crc } };
+    struct piece_group shares[2] = { { .load = l, .crc = &crc }, { .load = l, .crc = &crc } };
     enum err e = ERR_OK;
     buf_open(&shares[0].bytes, &l->alloc);
     buf_open(&shares[1].bytes, &l->alloc);
-    read_share(&shares[0].job);
+    read_group(&shares[0].job);
     for (int i = 0; e == ERR_OK; i = !i) {
         if (shares[i].err == ERR_OK)
-            storage_run_ahead(thread, &shares[!i].job, read_share);
-        e = give_share(&shares[i], reader, why);
+            storage_run_ahead(thread, &shares[!i].job, read_group);
+        e = deliver_group(&shares[i], reader, why);
         if (thread)
             thread_drain(thread);
     }
@@ -91,5 +93,6 @@ enum err checkpoint_read(struct storage_load *l, const struct storage_reader *re
     buf_close(&shares[1].bytes);
     if (e != ERR_END)
         return e;
-    return refused(l, reader->checkpoint(reader->context, l->index, l->term), l->offset, why);
+    return describe_reader_error(l, reader->checkpoint(reader->context, l->index, l->term),
+                                 l->offset, why);
 }

@@ -1,4 +1,5 @@
-/* A start with threads that read ahead sees what one without them sees, also of damaged files. */
+/* Tests that recovery gives the same results with and without read-ahead threads, also for damaged
+ * files. */
 #include <stdlib.h>
 #include <unistd.h>
 #include "base/check.h"
@@ -10,32 +11,32 @@ enum {
     ENTRIES = 40,
     ENTRY_BYTES = 12 << 10,
     CHECKPOINT_INDEX = 14,
-    PIECES = 21, /* so large that four segments are read ahead, and the others are not */
+    PIECES = 21, /* sized so that only four segments are read ahead */
     PIECE_BYTES = 8 << 10,
 };
 
 struct seen {
-    size_t refused; /* this piece, from 1; 0: none */
+    size_t refused; /* the piece to reject, counted from 1; 0 for none */
     size_t pieces, entries;
-    uint32_t crc; /* of all, in order */
+    uint32_t crc; /* checksum of everything received, in order */
     enum err err;
     char why[STORAGE_WHY_MAX];
 };
 
-static enum err take_piece(void *context, struct span piece, uint32_t crc)
+static enum err on_piece(void *context, struct span piece, uint32_t crc)
 {
     struct seen *s = context;
     s->crc = crc32c(s->crc, piece.data, piece.len);
     return ++s->pieces == s->refused || crc != s->crc ? ERR_CORRUPT : ERR_OK;
 }
 
-static enum err take_checkpoint(void *context, uint64_t index, uint64_t term)
+static enum err on_checkpoint(void *context, uint64_t index, uint64_t term)
 {
     const struct seen *s = context;
     return s->pieces == PIECES && index == CHECKPOINT_INDEX && term == 1 ? ERR_OK : ERR_CORRUPT;
 }
 
-static enum err take_record(void *context, const struct log_record *r)
+static enum err on_record(void *context, const struct log_record *r)
 {
     struct seen *s = context;
     s->crc = crc32c(s->crc, r->data.data, r->data.len);
@@ -43,10 +44,11 @@ static enum err take_record(void *context, const struct log_record *r)
     return ERR_OK;
 }
 
-static struct storage *start(const char *dir, struct alloc *heap, bool threads, struct seen *s)
+static struct storage *open_and_recover(const char *dir, struct alloc *heap, bool threads,
+                                        struct seen *s)
 {
     struct storage *storage;
-    struct storage_reader reader = { s, take_piece, take_checkpoint, take_record, NULL, NULL };
+    struct storage_reader reader = { s, on_piece, on_checkpoint, on_record, NULL, NULL };
     const struct storage_options o = { dir, 1, 2, 3, 4, SEGMENT_BYTES };
     struct loop *loop = loop_open(heap);
     CHECK(storage_open(heap, &o, &storage, s->why) == ERR_OK);
@@ -73,7 +75,7 @@ static void fill(const char *dir)
     bool used;
     alloc_heap(&heap);
     buf_open(&records, &heap);
-    struct storage *s = start(dir, &heap, false, &nothing);
+    struct storage *s = open_and_recover(dir, &heap, false, &nothing);
     for (uint64_t i = 1; i <= ENTRIES; i++) {
         const struct log_record r = { LOG_ENTRY, i, 1, 0, 2, span_of(bytes, ENTRY_BYTES) };
         memset(bytes, (int)i, sizeof(bytes));
@@ -96,14 +98,14 @@ static bool same_both_ways(const char *dir, size_t refused, struct seen *out)
     struct alloc heap;
     struct seen alone = *out = (struct seen){ .refused = refused };
     alloc_heap(&heap);
-    storage_close(start(dir, &heap, false, &alone));
-    storage_close(start(dir, &heap, true, out));
+    storage_close(open_and_recover(dir, &heap, false, &alone));
+    storage_close(open_and_recover(dir, &heap, true, out));
     return heap.used == 0 && alone.err == out->err && alone.pieces == out->pieces &&
            alone.entries == out->entries && alone.crc == out->crc &&
            strcmp(alone.why, out->why) == 0;
 }
 
-static void flip(const char *dir, const char *kind, unsigned number, uint64_t offset)
+static void flip_bit(const char *dir, const char *kind, unsigned number, uint64_t offset)
 {
     char path[PATH_BYTES];
     struct file *f;
@@ -131,20 +133,20 @@ TEST(storage_read_ahead_changes_no_result)
     EXPECT(same_both_ways(dir, 0, &s) && s.err == ERR_OK);
     EXPECT(s.pieces == PIECES && s.entries == ENTRIES - CHECKPOINT_INDEX);
 
-    /* The place that is named is the refused piece's end, not how far the file was read. */
+    /* The error names the end of the rejected piece, not the read-ahead position. */
     snprintf(place, sizeof(place), "at byte %d;", CHECKPOINT_HEAD + CHECKPOINT_PIECE + PIECE_BYTES);
     EXPECT(same_both_ways(dir, 1, &s) && s.err == ERR_CORRUPT && strstr(s.why, place));
 
     for (size_t piece = 0; piece < PIECES; piece += 4) {
-        flip(dir, "checkpoint", CHECKPOINT_INDEX, piece * PIECE_BYTES + 1000);
+        flip_bit(dir, "checkpoint", CHECKPOINT_INDEX, piece * PIECE_BYTES + 1000);
         EXPECT(same_both_ways(dir, 0, &s) && s.err == ERR_CORRUPT && s.pieces == piece);
-        flip(dir, "checkpoint", CHECKPOINT_INDEX, piece * PIECE_BYTES + 1000);
+        flip_bit(dir, "checkpoint", CHECKPOINT_INDEX, piece * PIECE_BYTES + 1000);
     }
     for (unsigned segment = 6; segment <= 9; segment += 3) {
-        flip(dir, "log", segment, LOG_BLOCK + 1000);
+        flip_bit(dir, "log", segment, LOG_BLOCK + 1000);
         snprintf(place, sizeof(place), "log-%016x", segment);
         EXPECT(same_both_ways(dir, 0, &s) && s.err == ERR_CORRUPT && strstr(s.why, place));
-        flip(dir, "log", segment, LOG_BLOCK + 1000);
+        flip_bit(dir, "log", segment, LOG_BLOCK + 1000);
     }
     EXPECT(file_list(dir, remove_name, dir) == ERR_OK && rmdir(dir) == 0);
 }

@@ -1,9 +1,9 @@
-/* Checkpoints being written: a head block, pieces, an end block, each with its checksum; renamed
- * when all is synced. */
+/* Writes checkpoints. A file has a header, pieces and an end block, each with a checksum, and is
+ * renamed into place after it is synced. */
 #include "base/check.h"
 #include "node/disk/storage_int.h"
 
-static enum err put(struct storage *s, struct span bytes)
+static enum err append_bytes(struct storage *s, struct span bytes)
 {
     enum err e = file_write(s->part, s->part_offset, bytes);
     uint64_t before = s->part_offset;
@@ -13,7 +13,8 @@ static enum err put(struct storage *s, struct span bytes)
     return e;
 }
 
-/* Writing must not allocate: the allocator is the disk thread's. Heads are built in place. */
+/* Wraps a caller's array as a buf. The writer thread must not allocate, because the allocator
+ * belongs to the disk thread. */
 static struct buf in_place(uint8_t *room, size_t size)
 {
     return (struct buf){ .data = room, .cap = size };
@@ -33,7 +34,7 @@ void checkpoint_head(const struct storage *s, uint64_t index, uint64_t term,
     CHECK(b.len == CHECKPOINT_HEAD);
 }
 
-static enum err begin(struct storage *s, uint64_t index, uint64_t term, bool aside)
+static enum err begin_checkpoint(struct storage *s, uint64_t index, uint64_t term, bool aside)
 {
     char path[PATH_BYTES];
     uint8_t room[CHECKPOINT_HEAD];
@@ -48,18 +49,18 @@ static enum err begin(struct storage *s, uint64_t index, uint64_t term, bool asi
     s->part_index = index;
     s->part_offset = s->part_blocks = s->part_bytes = 0;
     checkpoint_head(s, index, term, room);
-    return put(s, span_of(room, sizeof(room)));
+    return append_bytes(s, span_of(room, sizeof(room)));
 }
 
 enum err storage_checkpoint_begin(struct storage *s, uint64_t index, uint64_t term)
 {
-    return begin(s, index, term, false);
+    return begin_checkpoint(s, index, term, false);
 }
 
 enum err storage_aside_begin(struct storage *s, uint64_t index, uint64_t term)
 {
     storage_aside_drop(s);
-    return begin(s, index, term, true);
+    return begin_checkpoint(s, index, term, true);
 }
 
 void storage_aside_drop(struct storage *s)
@@ -83,13 +84,13 @@ enum err storage_checkpoint_piece(struct storage *s, struct span piece)
     buf_u32(&b, crc32c(crc32c(0, room + 8, 8), piece.data, piece.len));
     s->part_blocks++;
     s->part_bytes += piece.len;
-    enum err e = put(s, span_of(room, CHECKPOINT_PIECE));
-    return e == ERR_OK ? put(s, piece) : e;
+    enum err e = append_bytes(s, span_of(room, CHECKPOINT_PIECE));
+    return e == ERR_OK ? append_bytes(s, piece) : e;
 }
 
-/* One sync for the new name and those that go: should only the latter reach the disk, the
- * checkpoint before is there, and the log behind it. */
-static enum err keep_newest(struct storage *s, uint64_t *log_from)
+/* Registers the new checkpoint and removes old ones, with one directory sync for both. If only the
+ * removals reach the disk, the previous checkpoint and the log after it remain. */
+static enum err prune_checkpoints(struct storage *s, uint64_t *log_from)
 {
     char path[PATH_BYTES];
     struct numbered *c = &s->checkpoints;
@@ -98,7 +99,7 @@ static enum err keep_newest(struct storage *s, uint64_t *log_from)
         CHECK(c->n < c->cap);
         c->items[c->n++] = s->part_index;
     }
-    while (c->n > STORAGE_CHECKPOINTS) { /* one that cannot be removed is left for the next start */
+    while (c->n > STORAGE_CHECKPOINTS) { /* a failed removal is left to the next start */
         storage_path(s, path, "checkpoint-", c->items[0]);
         enum err removed = file_remove(path);
         if (removed != ERR_OK && removed != ERR_NOT_FOUND)
@@ -106,9 +107,10 @@ static enum err keep_newest(struct storage *s, uint64_t *log_from)
         c->n--;
         memmove(c->items, c->items + 1, c->n * sizeof(uint64_t));
     }
-    if (!s->stage || s->offer.index <= s->part_index) /* what it was wanted for is here */
+    /* The new checkpoint supersedes the staged one. */
+    if (!s->stage || s->offer.index <= s->part_index)
         storage_stage_drop(s);
-    /* With one checkpoint alone there is no older one to fall back on: keep all of the log. */
+    /* A single checkpoint has no older one to fall back on, so the whole log is kept. */
     *log_from = c->n == STORAGE_CHECKPOINTS ? c->items[0] + 1 : 0;
     enum err synced = file_sync_dir(s->dir);
     return e == ERR_OK ? synced : e;
@@ -126,7 +128,7 @@ enum err storage_checkpoint_commit(struct storage *s, uint64_t *log_from)
     CHECK(s->part && b.len == CHECKPOINT_END);
     b.len = 4;
     buf_u32(&b, crc32c(0, room + 8, CHECKPOINT_END - 8));
-    enum err e = put(s, span_of(room, CHECKPOINT_END));
+    enum err e = append_bytes(s, span_of(room, CHECKPOINT_END));
     if (e == ERR_OK)
         e = file_sync(s->part);
     if (e != ERR_OK)
@@ -144,7 +146,7 @@ enum err storage_checkpoint_commit(struct storage *s, uint64_t *log_from)
     storage_path(s, part, "checkpoint.part", 0);
     storage_path(s, path, "checkpoint-", s->part_index);
     e = file_rename(part, path);
-    return e == ERR_OK ? keep_newest(s, log_from) : e;
+    return e == ERR_OK ? prune_checkpoints(s, log_from) : e;
 }
 
 void storage_checkpoint_cancel(struct storage *s)

@@ -1,4 +1,4 @@
-/* storage_int: what the files of storage share. */
+/* storage_int: declarations shared by the storage files. */
 #pragma once
 #include "base/buf.h"
 #include "base/crc.h"
@@ -12,12 +12,12 @@ enum {
     PATH_BYTES = STORAGE_PATH_MAX,
     BATCH_KEEP = 1 << 20,
     SYNCS_OF_A_SEGMENT = 8,
-    RECYCLED_MAX = 2, /* old segments kept to be used again; the rest are removed */
+    RECYCLED_MAX = 2, /* old segments kept for reuse; the rest are removed */
 };
-#define SPARE_OF_DISK_THREAD (1ull << 63) /* or-ed to a segment's number: nobody counts that far */
+#define SPARE_OF_DISK_THREAD (1ull << 63) /* marks the disk thread's spare numbers */
 
 struct numbered {
-    uint64_t *items; /* rising */
+    uint64_t *items; /* in ascending order */
     size_t n, cap;
 };
 
@@ -26,46 +26,46 @@ struct storage {
     char dir[PATH_BYTES];
     struct file *lock;
     uint64_t cluster, member, incarnation;
-    bool unfinished; /* a restore is, or was cut short: see place.c */
-    bool used;       /* something stood in the log or in a checkpoint at the start */
+    bool unfinished; /* a restore is running or was interrupted; see restore_dir.c */
+    bool used;       /* the log or a checkpoint had content at startup */
     uint32_t segment_bytes;
-    uint64_t sync_bytes; /* of a checkpoint, between syncs: so that none of them is long */
+    uint64_t sync_bytes; /* checkpoint bytes between syncs, which keeps each sync short */
     uint64_t spare_found;
-    struct numbered spares, parts, staged_found; /* at open */
+    struct numbered spares, parts, staged_found; /* files found by storage_open */
 
-    /* the disk thread's, as is alloc while the threads run */
-    struct file *file; /* the newest segment; NULL: none yet */
+    /* Owned by the disk thread, as is alloc while the threads run. */
+    struct file *file; /* the newest segment; NULL if there is none yet */
     struct log_writer writer;
     uint64_t offset, last;
-    uint64_t term, vote; /* newest hard state: every segment begins with it */
+    uint64_t term, vote; /* the latest hard state; every segment starts with it */
     struct buf batch;
     struct numbered segments;
-    struct numbered firsts;   /* index_first of each */
-    struct numbered recycled; /* spares that were segments */
+    struct numbered firsts;   /* index_first of each segment */
+    struct numbered recycled; /* spares made from trimmed segments */
     struct prng salts;
 
-    /* the writer thread's */
+    /* Owned by the writer thread. */
     struct file *part; /* the checkpoint being written */
     uint64_t part_index, part_offset, part_blocks, part_bytes;
-    struct numbered checkpoints; /* their indexes; has room for one more */
-    bool part_aside;             /* the one being written is in memory */
-    struct file *aside;          /* one that is there; NULL: none */
+    struct numbered checkpoints; /* checkpoint indexes; always has capacity for one more */
+    bool part_aside;             /* the checkpoint being written goes to memory */
+    struct file *aside;          /* the finished in-memory checkpoint, or NULL */
     uint64_t aside_index;
-    struct file *stage;         /* a checkpoint that is being received; NULL: none */
-    struct storage_offer offer; /* what it is */
-    uint64_t stage_offset;      /* how far it is there */
-    uint64_t staged;            /* id of the file that is there; 0: none */
+    struct file *stage;         /* the checkpoint being received, or NULL */
+    struct storage_offer offer; /* describes stage */
+    uint64_t stage_offset;      /* bytes of stage received so far */
+    uint64_t staged;            /* id of the staged file on disk; 0 if none */
 };
 
 void storage_path(const struct storage *s, char out[PATH_BYTES], const char *name, uint64_t number);
 enum err storage_refuse(enum err e, char *why, const char *path, const char *what);
-enum err storage_broken(enum err e, char *why); /* by file_why */
+enum err storage_broken(enum err e, char *why); /* copies file_why to why */
 #define STORAGE_NEWER "was written by a newer version of confman; run that one"
 
-/* Remembers what a record that is on disk says of the log's end and the hard state. */
+/* Updates the last index and the hard state from a record that is on disk. */
 void storage_note(struct storage *s, const struct log_record *r);
 
-/* ---- a checkpoint's bytes ---- */
+/* ---- the checkpoint file format ---- */
 
 enum {
     CHECKPOINT_HEAD_MAGIC = 0x4b464e43,  /* "CNFK" */
@@ -77,22 +77,22 @@ enum {
     CHECKPOINT_END = 24,   /* magic, crc, pieces, bytes */
 };
 
-/* storage_checkpoint.c: the head of one that belongs to s. */
+/* Encodes a checkpoint header with the ids of s (storage_checkpoint.c). */
 void checkpoint_head(const struct storage *s, uint64_t index, uint64_t term,
                      uint8_t room[CHECKPOINT_HEAD]);
 
-/* The newest one that is kept: its file, index, and path (of one in memory: what to call it).
- * ERR_NOT_FOUND: there is none; ERR_IO. */
+/* Opens the newest checkpoint and returns its index and path. An in-memory checkpoint gets a
+ * descriptive name as its path. Returns ERR_NOT_FOUND if there is none, or ERR_IO. */
 enum err checkpoint_newest(struct storage *s, char path[PATH_BYTES], uint64_t *index,
                            struct file **out);
 
 /* ---- storage_load.c ---- */
 
-/* As storage_load_next, but appends the piece to a buffer of the caller. */
+/* Like storage_load_next, but appends the piece to the caller's buffer. */
 enum err checkpoint_next(struct storage_load *l, struct buf *out, char *why);
 enum err checkpoint_damaged(const struct storage_load *l, uint64_t offset, char *why);
 
-/* storage_ahead.c: gives all pieces to the reader. */
+/* Passes all pieces to the reader (storage_ahead.c). */
 enum err checkpoint_read(struct storage_load *l, const struct storage_reader *reader, char *why);
 
 /* Runs the job on the thread, or at once if there is none. thread_drain waits for it. */

@@ -1,4 +1,4 @@
-/* Reading a checkpoint's file: its head, piece after piece, its end. */
+/* Reads and verifies a checkpoint file: the header, the pieces and the end block. */
 #include <stdio.h>
 #include "base/check.h"
 #include "node/disk/storage_int.h"
@@ -15,7 +15,7 @@ static enum err damaged(const struct storage_load *l, char *why)
     return checkpoint_damaged(l, l->offset, why);
 }
 
-static enum err take(struct storage_load *l, void *out, size_t len, char *why)
+static enum err read_bytes(struct storage_load *l, void *out, size_t len, char *why)
 {
     if (l->size - l->offset < len)
         return damaged(l, why);
@@ -30,7 +30,7 @@ static enum err read_head(struct storage_load *l, char *why)
 {
     uint8_t bytes[CHECKPOINT_HEAD];
     uint32_t magic = 0, format = 0, crc = 0;
-    enum err e = take(l, bytes, CHECKPOINT_HEAD, why);
+    enum err e = read_bytes(l, bytes, CHECKPOINT_HEAD, why);
     if (e != ERR_OK)
         return e;
     struct span rest = span_of(bytes, CHECKPOINT_HEAD);
@@ -47,8 +47,8 @@ static enum err read_head(struct storage_load *l, char *why)
     return l->index ? ERR_OK : damaged(l, why);
 }
 
-/* The file becomes the load's, also when there is an error. */
-static enum err begin(struct storage_load *l, const char *path, struct file *file, char *why)
+/* Takes ownership of the file, even on error. */
+static enum err begin_load(struct storage_load *l, const char *path, struct file *file, char *why)
 {
     *l = (struct storage_load){ .file = file };
     snprintf(l->path, sizeof(l->path), "%s", path);
@@ -68,7 +68,7 @@ enum err storage_load_open(struct storage_load *l, const char *path, char *why)
     if (strlen(path) >= STORAGE_PATH_MAX)
         return storage_refuse(ERR_BAD_REQUEST, why, path, "the path is too long");
     enum err e = file_open(path, FILE_READ, &file);
-    return e == ERR_OK ? begin(l, path, file, why) : storage_broken(e, why);
+    return e == ERR_OK ? begin_load(l, path, file, why) : storage_broken(e, why);
 }
 
 void storage_load_close(struct storage_load *l)
@@ -84,7 +84,7 @@ static enum err read_end(struct storage_load *l, const uint8_t head[CHECKPOINT_P
     uint32_t crc = 0, magic = 0;
     uint64_t pieces = 0, bytes = 0;
     memcpy(all, head, CHECKPOINT_PIECE);
-    enum err e = take(l, all + CHECKPOINT_PIECE, CHECKPOINT_END - CHECKPOINT_PIECE, why);
+    enum err e = read_bytes(l, all + CHECKPOINT_PIECE, CHECKPOINT_END - CHECKPOINT_PIECE, why);
     if (e != ERR_OK)
         return e;
     struct span s = span_of(all, CHECKPOINT_END);
@@ -100,7 +100,7 @@ enum err checkpoint_next(struct storage_load *l, struct buf *out, char *why)
 {
     uint8_t head[CHECKPOINT_PIECE];
     uint32_t magic = 0, crc = 0, size = 0, number = 0;
-    enum err e = take(l, head, CHECKPOINT_PIECE, why);
+    enum err e = read_bytes(l, head, CHECKPOINT_PIECE, why);
     if (e != ERR_OK)
         return e;
     struct span rest = span_of(head, CHECKPOINT_PIECE);
@@ -113,7 +113,7 @@ enum err checkpoint_next(struct storage_load *l, struct buf *out, char *why)
         size > STORAGE_PIECE_MAX)
         return damaged(l, why);
     uint8_t *piece = buf_room(out, size);
-    e = take(l, piece, size, why);
+    e = read_bytes(l, piece, size, why);
     if (e != ERR_OK)
         return e;
     if (crc != crc32c(crc32c(0, head + 8, 8), piece, size))
@@ -141,7 +141,7 @@ enum err storage_load_newest(struct storage *s, struct storage_load *l, char *wh
     enum err e = checkpoint_newest(s, path, &index, &file);
     if (!index)
         return storage_refuse(ERR_NOT_FOUND, why, s->dir, "there is no checkpoint");
-    e = e == ERR_OK ? begin(l, path, file, why) : storage_broken(e, why);
+    e = e == ERR_OK ? begin_load(l, path, file, why) : storage_broken(e, why);
     if (e != ERR_OK)
         return e;
     if (l->cluster != s->cluster || l->member != s->member)

@@ -1,11 +1,11 @@
-/* Start-up: the newest checkpoint, then the log behind it, segment by segment. */
+/* Recovery at startup: reads the newest checkpoint, then the log segments after it. */
 #include <stdio.h>
 #include "base/check.h"
 #include "node/disk/storage_int.h"
 
-/* A segment's file in memory. */
-struct reading {
-    struct job job; /* first */
+/* A segment file read into memory. */
+struct segment_file {
+    struct job job; /* must be first */
     char path[PATH_BYTES];
     bool newest;
     size_t most;
@@ -18,13 +18,13 @@ struct reading {
 struct recovery {
     struct storage *s;
     const struct storage_reader *reader;
-    uint64_t index; /* of the checkpoint */
+    uint64_t index; /* the checkpoint's log index */
     size_t first;   /* the first segment that is read */
     char *why;
     char path[PATH_BYTES];
-    struct reading *ahead; /* n_ahead segments from first on */
+    struct segment_file *ahead; /* the n_ahead segments from first on */
     size_t n_ahead;
-    struct reading own; /* each of the others, in its turn */
+    struct segment_file own; /* reused for each of the remaining segments */
 };
 
 static enum err damaged(struct recovery *r, size_t offset, const char *what)
@@ -36,10 +36,11 @@ static enum err damaged(struct recovery *r, size_t offset, const char *what)
     return ERR_CORRUPT;
 }
 
-/* Only the newest segment can have had a write that failed. */
+/* Only the newest segment can have had a failed write, so the others may be read from the page
+ * cache. */
 static void read_file(struct job *job)
 {
-    struct reading *g = (struct reading *)job;
+    struct segment_file *g = (struct segment_file *)job;
     struct file *f;
     uint64_t size = 0;
     buf_reset(&g->bytes);
@@ -56,14 +57,14 @@ static void read_file(struct job *job)
         storage_broken(g->err, g->why);
 }
 
-static void reading_open(struct reading *g)
+static void segment_file_open(struct segment_file *g)
 {
     alloc_heap(&g->heap);
     buf_open(&g->bytes, &g->heap);
 }
 
-/* The first `most` bytes of segment i. */
-static void read_segment(const struct storage *s, struct worker *thread, struct reading *g,
+/* Reads the first `most` bytes of segment i. */
+static void read_segment(const struct storage *s, struct worker *thread, struct segment_file *g,
                          size_t i, size_t most)
 {
     storage_path(s, g->path, "log-", s->segments.items[i]);
@@ -72,8 +73,8 @@ static void read_segment(const struct storage *s, struct worker *thread, struct 
     storage_run_ahead(thread, &g->job, read_file);
 }
 
-/* While the checkpoint is loaded. Small batches are padded, so the log can be far larger than the
- * state: at most twice the checkpoint's bytes are read ahead. */
+/* Reads log segments while the checkpoint loads. Small batches are padded, so the log can be far
+ * larger than the state; the read-ahead is limited to twice the checkpoint's size. */
 static void read_ahead(struct recovery *r, uint64_t checkpoint_bytes)
 {
     struct storage *s = r->s;
@@ -84,7 +85,7 @@ static void read_ahead(struct recovery *r, uint64_t checkpoint_bytes)
     r->n_ahead = left < most ? left : most;
     r->ahead = mem_zero(s->alloc, r->n_ahead * sizeof(*r->ahead));
     for (size_t i = 0; i < r->n_ahead; i++) {
-        reading_open(&r->ahead[i]);
+        segment_file_open(&r->ahead[i]);
         read_segment(s, r->reader->log_thread, &r->ahead[i], r->first + i, SIZE_MAX);
     }
 }
@@ -100,14 +101,14 @@ static enum err check_head(struct recovery *r, const struct log_reader *log, siz
                                      log->segment.chain == s->writer.chain);
     if (log->segment.number != s->segments.items[i] || log->segment.size != size)
         return damaged(r, 0, "the head does not fit the file");
-    if (!follows) { /* the damage is where the one before it should have gone on */
+    if (!follows) { /* the previous segment ends too early */
         storage_path(s, r->path, "log-", s->segments.items[i - 1]);
         return damaged(r, s->offset, "batches are missing");
     }
     return ERR_OK;
 }
 
-static enum err take_records(struct recovery *r, struct span records, size_t offset)
+static enum err replay_records(struct recovery *r, struct span records, size_t offset)
 {
     while (records.len) {
         struct log_record record;
@@ -125,9 +126,9 @@ static enum err take_records(struct recovery *r, struct span records, size_t off
     return ERR_OK;
 }
 
-/* What a crash left of a batch that nobody was told of: its head becomes zeros. What may stand
- * behind it has no head of this segment, and the next batch is written over it. */
-static enum err cut(struct recovery *r, size_t offset)
+/* Truncates a torn, unacknowledged batch by zeroing its header. The bytes after it contain no valid
+ * header of this segment, and the next batch overwrites them. */
+static enum err truncate_torn_batch(struct recovery *r, size_t offset)
 {
     static const uint8_t zeros[LOG_BLOCK];
     struct file *f;
@@ -139,7 +140,7 @@ static enum err cut(struct recovery *r, size_t offset)
     return e == ERR_OK ? e : storage_broken(e, r->why);
 }
 
-static enum err take_segment(struct recovery *r, size_t i, struct span bytes)
+static enum err replay_segment(struct recovery *r, size_t i, struct span bytes)
 {
     struct storage *s = r->s;
     struct log_reader log;
@@ -156,20 +157,20 @@ static enum err take_segment(struct recovery *r, size_t i, struct span bytes)
         size_t offset = log.offset;
         e = log_reader_batch(&log, &records);
         if (e == ERR_OK)
-            e = take_records(r, records, offset);
+            e = replay_records(r, records, offset);
     }
     s->writer = (struct log_writer){ log.segment, log.batch_next, log.chain };
     s->offset = log.offset;
     if (e == ERR_CORRUPT)
         return r->why[0] ? e : damaged(r, log.offset, "a damaged batch");
     if (e == ERR_TORN && last)
-        return cut(r, log.offset);
+        return truncate_torn_batch(r, log.offset);
     return e == ERR_TORN || e == ERR_END ? ERR_OK : e;
 }
 
 static enum err recover_segment(struct recovery *r, size_t i)
 {
-    struct reading *g = i - r->first < r->n_ahead ? &r->ahead[i - r->first] : &r->own;
+    struct segment_file *g = i - r->first < r->n_ahead ? &r->ahead[i - r->first] : &r->own;
     if (g == &r->own)
         read_segment(r->s, NULL, g, i, SIZE_MAX);
     memcpy(r->path, g->path, sizeof(r->path));
@@ -177,14 +178,15 @@ static enum err recover_segment(struct recovery *r, size_t i)
         snprintf(r->why, STORAGE_WHY_MAX, "%s", g->why);
         return g->err;
     }
-    enum err e = take_segment(r, i, buf_all(&g->bytes));
+    enum err e = replay_segment(r, i, buf_all(&g->bytes));
     if (g != &r->own)
         buf_shrink(&g->bytes, 0);
     return e;
 }
 
-/* False: whatever is wrong with it is told when the segment is read. */
-static bool peek(struct recovery *r, size_t i, struct log_segment *out)
+/* Reads the header of segment i. Returns false if it is invalid; the error is reported when the
+ * segment is read in full. */
+static bool read_segment_header(struct recovery *r, size_t i, struct log_segment *out)
 {
     struct storage *s = r->s;
     read_segment(s, NULL, &r->own, i, LOG_BLOCK);
@@ -193,15 +195,15 @@ static bool peek(struct recovery *r, size_t i, struct log_segment *out)
            out->number == s->segments.items[0] + i;
 }
 
-/* Segments that storage_trim would give back, were it not for the older checkpoint, are not read.
- * The last two always are: the newest may be empty, and then lacks the hard state. */
-static void pass_covered(struct recovery *r)
+/* Skips the segments that the newest checkpoint covers and that are kept only for the older one.
+ * The last two are always read, because the newest may be empty and then lacks the hard state. */
+static void skip_covered_segments(struct recovery *r)
 {
     struct storage *s = r->s;
     struct log_segment head, next;
-    if (s->segments.n < 3 || !peek(r, 0, &head))
+    if (s->segments.n < 3 || !read_segment_header(r, 0, &head))
         return;
-    while (r->first + 2 < s->segments.n && peek(r, r->first + 1, &next) &&
+    while (r->first + 2 < s->segments.n && read_segment_header(r, r->first + 1, &next) &&
            next.index_first <= r->index) {
         VEC_PUSH(&s->firsts, s->alloc, head.index_first);
         head = next;
@@ -226,7 +228,7 @@ static enum err load_checkpoint(struct recovery *r)
     enum err e = storage_load_newest(r->s, &l, r->why);
     if (e == ERR_OK) {
         r->index = l.index;
-        pass_covered(r);
+        skip_covered_segments(r);
         read_ahead(r, l.size);
         e = checkpoint_read(&l, r->reader, r->why);
         storage_load_close(&l);
@@ -245,7 +247,7 @@ enum err storage_recover(struct storage *s, const struct storage_reader *reader,
 {
     struct recovery r = { .s = s, .reader = reader, .why = why };
     why[0] = 0;
-    reading_open(&r.own);
+    segment_file_open(&r.own);
     enum err e = s->checkpoints.n ? load_checkpoint(&r) : ERR_OK;
     for (size_t i = r.first; i < s->segments.n && e == ERR_OK; i++)
         e = recover_segment(&r, i);

@@ -1,14 +1,15 @@
-/* A checkpoint's file goes from one node to another: read there, staged here, then installed. */
+/* Transfers a checkpoint file between nodes: reads it on the sender, and stages and installs it on
+ * the receiver. */
 #include "base/check.h"
 #include "node/disk/storage_int.h"
 
 /* ---- sending ---- */
 
-/* The end of the file: the machine's last piece, with the checksum of all before it, and the end
- * block. With the head's checksum it makes the id. */
+/* The file's tail holds the state machine's last piece, which has a checksum of all earlier ones,
+ * and the end block. The checksums of the header and the tail form the offer's id. */
 enum { TAIL_BYTES = 64 };
 
-static enum err identify(struct storage_source *source)
+static enum err fill_offer(struct storage_source *source)
 {
     uint8_t head[CHECKPOINT_HEAD], tail[TAIL_BYTES];
     struct storage_offer *o = &source->offer;
@@ -39,7 +40,7 @@ enum err storage_source_open(struct storage *s, struct storage_source *out)
         return e;
     e = file_size(out->file, &out->offer.size);
     if (e == ERR_OK)
-        e = identify(out);
+        e = fill_offer(out);
     if (e != ERR_OK)
         file_close(out->file);
     return e;
@@ -60,7 +61,7 @@ void storage_source_close(struct storage_source *source)
 
 /* ---- staging ---- */
 
-static void forget(struct storage *s)
+static void close_stage(struct storage *s)
 {
     if (s->stage)
         file_close(s->stage);
@@ -71,16 +72,17 @@ static void forget(struct storage *s)
 void storage_stage_drop(struct storage *s)
 {
     char path[PATH_BYTES];
-    forget(s);
+    close_stage(s);
     if (!s->staged)
         return;
     storage_path(s, path, "staged-", s->staged);
     s->staged = 0;
     if (file_remove(path) != ERR_OK)
-        return; /* the next start finds it again */
+        return; /* the next start finds the file again */
 }
 
-/* What an earlier process has synced for sure: it wrote on only when the sync had come back. */
+/* Resumes at the last offset that an earlier process has certainly synced. That process wrote past
+ * a sync boundary only after the previous sync had returned. */
 static enum err resume(struct storage *s, const char *path)
 {
     uint64_t size = 0;
@@ -93,7 +95,7 @@ static enum err resume(struct storage *s, const char *path)
     uint64_t synced = size / s->sync_bytes;
     s->stage_offset = synced ? (synced - 1) * s->sync_bytes : 0;
     if (e == ERR_OK && size > s->offer.size)
-        e = ERR_NOT_FOUND; /* not this one */
+        e = ERR_NOT_FOUND; /* a different file */
     return e;
 }
 
@@ -109,7 +111,7 @@ static enum err start_over(struct storage *s, const char *path)
     return file_sync_dir(s->dir);
 }
 
-static bool same(const struct storage_offer *a, const struct storage_offer *b)
+static bool same_offer(const struct storage_offer *a, const struct storage_offer *b)
 {
     return a->index == b->index && a->term == b->term && a->size == b->size && a->id == b->id;
 }
@@ -121,8 +123,8 @@ enum err storage_stage_begin(struct storage *s, const struct storage_offer *o, u
     if (!o->index || !o->term || !o->id || o->size < CHECKPOINT_HEAD + CHECKPOINT_END)
         return ERR_BAD_REQUEST;
     enum err e = ERR_OK;
-    if (!s->stage || !same(&s->offer, o)) {
-        forget(s);
+    if (!s->stage || !same_offer(&s->offer, o)) {
+        close_stage(s);
         s->offer = *o;
         storage_path(s, path, "staged-", o->id);
         e = s->staged == o->id ? resume(s, path) : ERR_NOT_FOUND;
@@ -131,7 +133,7 @@ enum err storage_stage_begin(struct storage *s, const struct storage_offer *o, u
     }
     *offset = s->stage_offset;
     if (e != ERR_OK)
-        forget(s);
+        close_stage(s);
     return e;
 }
 
@@ -153,7 +155,7 @@ enum err storage_stage_load(struct storage *s, struct storage_load *l, char *why
     storage_path(s, path, "staged-", s->offer.id);
     if (!s->stage || s->stage_offset != s->offer.size)
         return storage_refuse(ERR_BAD_REQUEST, why, path, "is not all there");
-    enum err e = storage_load_open(l, path, why); /* which syncs what is only cached */
+    enum err e = storage_load_open(l, path, why); /* also syncs any cached data */
     if (e != ERR_OK)
         return e;
     if (l->cluster != s->cluster)
@@ -167,21 +169,21 @@ enum err storage_stage_load(struct storage *s, struct storage_load *l, char *why
 
 /* ---- installing ---- */
 
-/* Its head names the node that keeps it. */
-static enum err own(struct storage *s, const struct storage_offer *o)
+/* Step 1: rewrites the header with this node's ids. */
+static enum err rewrite_header(struct storage *s, const struct storage_offer *o)
 {
     uint8_t head[CHECKPOINT_HEAD];
     const struct numbered *c = &s->checkpoints;
-    CHECK(s->stage && !s->part && same(&s->offer, o) && s->stage_offset == o->size);
+    CHECK(s->stage && !s->part && same_offer(&s->offer, o) && s->stage_offset == o->size);
     CHECK(c->n == 0 || c->items[c->n - 1] < o->index);
     checkpoint_head(s, o->index, o->term, head);
     enum err e = file_write(s->stage, 0, span_of(head, sizeof(head)));
     return e == ERR_OK ? file_sync(s->stage) : e;
 }
 
-/* Before the checkpoint has its name: a start that finds it must not find entries behind it that
- * do not belong to it, and no term that is older. */
-static enum err void_log(struct storage *s, const struct storage_offer *o)
+/* Step 2: truncates the log and raises the term before the checkpoint is renamed. A restart that
+ * finds the checkpoint must not find conflicting entries after it, or an older term. */
+static enum err truncate_log(struct storage *s, const struct storage_offer *o)
 {
     struct buf records;
     bool used;
@@ -201,8 +203,8 @@ static enum err void_log(struct storage *s, const struct storage_offer *o)
     return e;
 }
 
-/* From here on the log does not reach back to the older ones any more. */
-static enum err keep_alone(struct storage *s)
+/* Removes the older checkpoints, which the log no longer reaches back to. */
+static enum err remove_older_checkpoints(struct storage *s)
 {
     char path[PATH_BYTES];
     struct numbered *c = &s->checkpoints;
@@ -217,21 +219,23 @@ static enum err keep_alone(struct storage *s)
     return e == ERR_OK ? file_sync_dir(s->dir) : e;
 }
 
+/* Step 3: renames the staged file to a checkpoint. */
 static enum err publish(struct storage *s, const struct storage_offer *o)
 {
     char from[PATH_BYTES], to[PATH_BYTES];
-    CHECK(s->stage && !s->part && same(&s->offer, o));
+    CHECK(s->stage && !s->part && same_offer(&s->offer, o));
     storage_path(s, from, "staged-", o->id);
     storage_path(s, to, "checkpoint-", o->index);
     if (file_rename(from, to) != ERR_OK || file_sync_dir(s->dir) != ERR_OK)
         return ERR_IO;
-    forget(s);
+    close_stage(s);
     storage_aside_drop(s);
     s->staged = 0;
-    return keep_alone(s) == ERR_OK ? ERR_OK : ERR_IO;
+    return remove_older_checkpoints(s) == ERR_OK ? ERR_OK : ERR_IO;
 }
 
-/* The old state is gone from the disk by now, so no failure may look like "nothing has changed". */
+/* Step 4: trims the old log. The old state is gone from disk by now, so no error may claim that
+ * nothing has changed. */
 static enum err continue_log(struct storage *s, const struct storage_offer *o)
 {
     s->last = o->index;
@@ -239,8 +243,8 @@ static enum err continue_log(struct storage *s, const struct storage_offer *o)
 }
 
 const struct storage_install_step storage_install_steps[STORAGE_INSTALL_STEPS] = {
-    { .run = own },
-    { .run = void_log, .on_disk_thread = true },
+    { .run = rewrite_header },
+    { .run = truncate_log, .on_disk_thread = true },
     { .run = publish },
     { .run = continue_log, .on_disk_thread = true },
 };
