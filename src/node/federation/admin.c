@@ -1,10 +1,12 @@
-/* /v1/regions: checks who asks, brings the request to the leader of the region that has to act, and
- * runs it there. */
+/* /v1/regions: authorizes the caller, forwards the request to the leader of the region that must
+ * act on it, and runs it there. */
 #include "io/tcp/tcp.h"
 #include "node/config/config.h"
 #include "node/federation/federation_int.h"
 
-enum { ASK_MS = 2000 }; /* then status and what-if-lost are answered from what is known here */
+enum {
+    FORWARD_TIMEOUT_MS = 2000
+}; /* after this timeout, status and what-if-lost use local knowledge */
 
 struct task {
     struct work work;
@@ -23,7 +25,7 @@ static void audit(struct call *call, enum err e)
     audit_read(call, "region", names, values, sizeof(names) / sizeof(*names), e);
 }
 
-static void finished(void *context, const struct region_result *result)
+static void on_task_done(void *context, const struct region_result *result)
 {
     struct task *t = context;
     struct call *call = t->call;
@@ -44,13 +46,13 @@ static void finished(void *context, const struct region_result *result)
     answer_end(call, &a);
 }
 
-static void abandoned(struct call *call)
+static void on_call_gone(struct call *call)
 {
     audit(call, ERR_REGION_WAITING);
     region_run_cancel(call->node, ((struct task *)call->work)->running);
 }
 
-static const struct work_ops running = { .gone = abandoned };
+static const struct work_ops running = { .gone = on_call_gone };
 
 static struct region_change change_of(const struct region_ask *a, const struct region_table *t)
 {
@@ -95,7 +97,7 @@ static void run_task(struct call *call)
                                 .timeout_ms = a->wait_ms };
     struct task *t = ARENA_NEW(&call->arena, struct task);
     t->call = call;
-    t->running = region_run(call->node, &task, finished, t);
+    t->running = region_run(call->node, &task, on_task_done, t);
     work_begin(call, &t->work, &running);
 }
 
@@ -110,7 +112,7 @@ static void run_here(struct call *call)
         run_task(call);
 }
 
-static void answered(struct regional *x)
+static void on_forward_response(struct regional *x)
 {
     bool known_here = x->call->rest->regions->verb == REGIONS_WHAT_IF_LOST ||
                       span_equal(x->target, regions_self(x->call->node->machine.regions));
@@ -122,7 +124,7 @@ static void answered(struct regional *x)
     }
 }
 
-/* The region that has to act. */
+/* Returns the region that must execute the request. */
 static struct span actor_of(const struct regions *regions, const struct region_ask *a)
 {
     const struct region_table *t = regions_table(regions);
@@ -148,7 +150,8 @@ static void dispatch(struct call *call)
     else if (here && (replica_leads(n) || !replica_leader(n)))
         run_here(call);
     else
-        forward_call(x, actor, x->reads ? ASK_MS : a->wait_ms + ASK_MS, answered);
+        forward_call(x, actor, x->reads ? FORWARD_TIMEOUT_MS : a->wait_ms + FORWARD_TIMEOUT_MS,
+                     on_forward_response);
 }
 
 static bool has_valid_peers(struct call *call)

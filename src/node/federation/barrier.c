@@ -1,9 +1,9 @@
-/* Makes a request wait for a read index when routing it by an outdated region table could break its
- * consistency level. A member that is restarting or lagging may have an old table, or none, and
- * cannot tell that from its own state.
+/* Makes a request wait for a read index when routing it by an outdated region table could violate
+ * its consistency level. A member that is restarting or lagging may have an old table, or none, and
+ * cannot detect that from its own state.
  *
- * Requests that are forwarded do not wait: the other region routes them again, and forwarding must
- * keep working while this region has no leader. */
+ * Forwarded requests do not wait: the other region routes them again, and forwarding must keep
+ * working while this region has no leader. */
 #include "node/federation/federation_int.h"
 
 struct barrier {
@@ -22,13 +22,13 @@ void barrier_state_dropped(struct node *n)
     n->state.federation->caught_up = false;
 }
 
-static enum consistency level_of(const struct call *call)
+static enum consistency consistency_of(const struct call *call)
 {
     return call->rest && call->rest->consistency > call->consistency ? call->rest->consistency
                                                                      : call->consistency;
 }
 
-/* Whether the session has seen a region table that this member has not applied. */
+/* True if the session has seen a region table that this member has not applied. */
 static bool session_is_ahead(const struct call *call)
 {
     const struct region_table *t = regions_table(call->node->machine.regions);
@@ -38,7 +38,8 @@ static bool session_is_ahead(const struct call *call)
     return false;
 }
 
-/* Without a leader, a bounded read that is too old is refused at once (call_judge_age). */
+/* Without a leader, a bounded-staleness read that is too stale is rejected at once
+ * (call_judge_age). */
 static bool bounded_needs_leader(struct call *call)
 {
     return call->bounded && !call_fresh(call) && replica_leader(call->node);
@@ -48,7 +49,7 @@ bool barrier_possible(const struct call *call)
 {
     if (call->regional && call->regional->past_barrier)
         return false;
-    return !call->node->state.federation->caught_up || level_of(call) >= CONSISTENCY_HOME ||
+    return !call->node->state.federation->caught_up || consistency_of(call) >= CONSISTENCY_HOME ||
            call->bounded || session_is_ahead(call);
 }
 
@@ -56,7 +57,7 @@ static bool barrier_needed(const struct regional *probe)
 {
     struct call *call = probe->call;
     struct node *n = call->node;
-    enum consistency level = level_of(call);
+    enum consistency level = consistency_of(call);
     bool forwarded =
         probe->forwardable && region_place(n->machine.regions, probe->key).may == REGION_ELSEWHERE;
     if (forwarded || (call->regional && call->regional->from_here))
@@ -66,14 +67,15 @@ static bool barrier_needed(const struct regional *probe)
         return true;
     barrier_note_progress(n);
     bool starting = !n->state.federation->caught_up;
-    if (probe->key.len) /* a quorum is confirmed after the request has run, by the table then */
+    /* A quorum is confirmed after the request has run, using the table at that time. */
+    if (probe->key.len)
         return starting && level == CONSISTENCY_GLOBAL;
     /* The key looks local, but its prefix may be shared by now. */
     return level >= CONSISTENCY_HOME || session_is_ahead(call) ||
            (starting && (!probe->reads || level == CONSISTENCY_SESSION));
 }
 
-static void leave(struct call *call)
+static void leave_barrier(struct call *call)
 {
     call->node->state.federation->n_at_barrier--;
 }
@@ -81,10 +83,10 @@ static void leave(struct call *call)
 static void on_read_index(struct call *call, enum err e)
 {
     struct barrier *b = (struct barrier *)call->work;
-    leave(call);
+    leave_barrier(call);
     work_end(call, &b->work);
     if (e == ERR_TIMEOUT && quorum_wanted(call) && call->node->machine.regions)
-        e = ERR_QUORUM_UNREACHABLE; /* unlike a timeout, this says that nothing was written */
+        e = ERR_QUORUM_UNREACHABLE; /* unlike a timeout, this guarantees that nothing was written */
     if (e != ERR_OK) {
         call_end(call, e);
         return;
@@ -97,7 +99,7 @@ static void on_read_index(struct call *call, enum err e)
 
 bool barrier_begin(const struct regional *probe, void (*resume)(struct call *call))
 {
-    static const struct work_ops ops = { .read = on_read_index, .gone = leave };
+    static const struct work_ops ops = { .read = on_read_index, .gone = leave_barrier };
     struct call *call = probe->call;
     struct node *n = call->node;
     struct federation *f = n->state.federation;
@@ -107,7 +109,7 @@ bool barrier_begin(const struct regional *probe, void (*resume)(struct call *cal
         call_end(call, ERR_UNHEALTHY);
         return true;
     }
-    /* A caller with invalid credentials is refused later, whatever the table says. */
+    /* A caller with invalid credentials is rejected later, whatever the table says. */
     if (login_of(call, &(struct request){ .type = REQUEST_TXN }) != ERR_OK || pump_may_read(n))
         return false;
     call->ticket.needs_leader |= call->bounded;

@@ -1,17 +1,18 @@
-/* /v1/conflicts: writes that lost against another region's. A caller sees those whose key it may
- * read, and restores or discards those whose key it may write. */
+/* /v1/conflicts: writes that lost against a concurrent write of another region. A caller can list
+ * the conflicts of keys that it may read, and restore or discard those of keys that it may
+ * write. */
 #include "core/keys/keys.h"
 #include "core/txn/txn.h"
 #include "node/federation/federation_int.h"
 
 enum {
-    SCAN_MAX = 2000,          /* conflicts that one page looks at */
-    PAGE_BYTES_MAX = 4 << 20, /* a page ends after the conflict that reaches this */
+    SCAN_MAX = 2000,          /* conflicts examined for one page */
+    PAGE_BYTES_MAX = 4 << 20, /* a page ends with the conflict that reaches this size */
 };
 
 struct conflict {
     struct work work;
-    struct span name; /* its own key */
+    struct span name; /* store key of the conflict record */
     struct region_conflict of;
 };
 
@@ -25,14 +26,15 @@ static struct span name_of(struct call *call, struct span id)
     return span_of(name, prefix.len + id.len);
 }
 
-static enum err permits(struct call *call, const struct region_conflict *c, bool writes)
+static enum err authorize(struct call *call, const struct region_conflict *c, bool writes)
 {
     enum call_verb verb = writes ? CALL_PUT : CALL_READ;
     return call_authorize(call, call_key(c->space == REGION_KEY ? verb : CALL_ADMIN, c->key));
 }
 
-/* Whether the key still has what won. A tombstone may have been dropped since. */
-static bool winner_stands(const struct machine *m, const struct region_conflict *c)
+/* True if the key still holds the winning write. A winning tombstone may have been dropped
+ * since. */
+static bool winner_is_current(const struct machine *m, const struct region_conflict *c)
 {
     struct region_entry now = region_entry(m->region, c->key);
     if (!now.version)
@@ -53,8 +55,8 @@ static void write_writer(struct jsonw *w, const char *name, const struct region_
     jsonw_object_end(w);
 }
 
-/* Which of the two writes another policy would have kept. A home keeps its own write, and
- * refuses those of regions that cannot reach it. */
+/* Returns which of the two writes the previewed policy would have kept. A home region keeps its own
+ * write, and rejects the writes of regions that cannot reach it. */
 static const char *would_keep(const struct region_ask *a, const struct region_conflict *c)
 {
     if (a->preview == POLICY_SIBLINGS)
@@ -78,7 +80,7 @@ static void write_conflict(struct call *call, struct jsonw *w, const struct conf
     answer_bool(w, "deleted", c->lost.deleted);
     if (is_key && !c->lost.deleted)
         config_value_write(w, c->value, c->type);
-    answer_bool(w, "superseded", is_key && !winner_stands(&call->node->machine, c));
+    answer_bool(w, "superseded", is_key && !winner_is_current(&call->node->machine, c));
     const struct kv_version *now = is_key ? kv_get(call->node->machine.kv, c->key, 0) : NULL;
     if (now) {
         jsonw_name(w, "current");
@@ -109,7 +111,7 @@ static void list(struct call *call)
     for (int64_t told = 0; i < page.n && told < ask->limit && a.body.len < PAGE_BYTES_MAX; i++) {
         struct conflict c = { .name = kv_key(page.items[i]) };
         if (region_conflict_decode(kv_value(page.items[i]), &call->arena, &c.of) != ERR_OK ||
-            !span_starts(c.of.key, ask->prefix) || permits(call, &c.of, false) != ERR_OK)
+            !span_starts(c.of.key, ask->prefix) || authorize(call, &c.of, false) != ERR_OK)
             continue;
         jsonw_object(w);
         write_conflict(call, w, &c);
@@ -125,7 +127,7 @@ static void list(struct call *call)
 
 /* ---- restoring and discarding ---- */
 
-static void discarded(struct call *call, const struct reply *reply)
+static void on_discarded(struct call *call, const struct reply *reply)
 {
     struct json_answer a;
     if (reply->err != ERR_OK) {
@@ -138,7 +140,7 @@ static void discarded(struct call *call, const struct reply *reply)
     answer_end(call, &a);
 }
 
-static const struct work_ops discarding = { .replied = discarded };
+static const struct work_ops discarding = { .replied = on_discarded };
 
 static void discard(struct call *call, struct conflict *c)
 {
@@ -154,7 +156,7 @@ static void refuse_superseded(struct call *call)
                      "the key has changed since the conflict; use force to overwrite it");
 }
 
-static void restored(struct call *call, const struct reply *reply)
+static void on_restored(struct call *call, const struct reply *reply)
 {
     if (reply->err != ERR_OK)
         call_end(call, reply->err);
@@ -164,9 +166,9 @@ static void restored(struct call *call, const struct reply *reply)
         discard(call, (struct conflict *)call->work);
 }
 
-static const struct work_ops restoring = { .replied = restored };
+static const struct work_ops restoring = { .replied = on_restored };
 
-static void restored_at_home(struct regional *x)
+static void on_restored_at_home(struct regional *x)
 {
     if (!x->answer || x->answer->status != 200) {
         forward_finish(x);
@@ -185,8 +187,8 @@ static void restore(struct call *call, const struct region_conflict *c)
         call_refuse_http(call, ERR_BAD_REQUEST, "users and roles are not kept: change them again");
     } else if (place.may == REGION_ELSEWHERE) {
         session_touch(regional_of(call), c->key, SPAN_NONE);
-        forward_call(regional_of(call), place.home, FORWARD_MS, restored_at_home);
-    } else if (!call->rest->regions->force && !winner_stands(m, c)) {
+        forward_call(regional_of(call), place.home, FORWARD_MS, on_restored_at_home);
+    } else if (!call->rest->regions->force && !winner_is_current(m, c)) {
         refuse_superseded(call);
     } else {
         t->arena = &call->arena;
@@ -197,7 +199,7 @@ static void restore(struct call *call, const struct region_conflict *c)
             t->ops[t->n_ops++] =
                 (struct kv_op){ .type = KV_OP_PUT,
                                 .put = { .key = c->key, .value = c->value, .type = c->type } };
-        call->rest->request = txn_request(t, false); /* schemas and guards apply as to any write */
+        call->rest->request = txn_request(t, false); /* schemas and guards apply as for any write */
         call_take(call, &call->rest->request, SPAN_NONE);
     }
 }
@@ -219,7 +221,7 @@ void conflicts_begin(struct call *call)
         call_refuse_http(call, ERR_NOT_FOUND, "this region has no conflict with that id");
         return;
     }
-    enum err e = permits(call, &c->of, ask->verb != REGIONS_CONFLICT);
+    enum err e = authorize(call, &c->of, ask->verb != REGIONS_CONFLICT);
     work_begin(call, &c->work, &restoring);
     if (e != ERR_OK) {
         call_end(call, e);

@@ -1,9 +1,11 @@
-/* Calls that run here but write at the home. The first request of an issuer's user creates that
- * user. Vault's API judges by tokens, which are local, and one of its transactions may write both a
- * token and a key of the home. So the node sends only the home's part of the command, waits until
- * the result has been replicated back, and then writes the local part.
+/* Calls that run in this region but must write in the home region. There are two cases: the first
+ * request of an OIDC user creates that user, and the Vault API authorizes with region-local tokens
+ * while one transaction may write both a token and a key of the home region. The node sends only
+ * the home region's portion of the command, waits until the result has been replicated back, and
+ * then writes the local portion.
  *
- * The answer's body is the code of an error, which is "precondition" if the compares failed. */
+ * The response body is an error code, which is "precondition" if the transaction's conditions
+ * failed. */
 #include "core/keys/keys.h"
 #include "node/federation/federation_int.h"
 
@@ -17,28 +19,31 @@ static struct span command_of(struct call *call, const struct request *r)
     return bytes;
 }
 
-static bool is_of_users(const struct request *r)
+static bool changes_auth(const struct request *r)
 {
     return r->type >= REQUEST_USER_ADD && r->type <= REQUEST_ROLE_REVOKE;
 }
 
-/* ---- where the call runs ---- */
+/* ---- in the region that runs the call ---- */
 
-/* Revisions differ between regions, so the home compares the value that was read here. */
+/* Converts a revision comparison into a comparison with the value read here, because revisions
+ * differ between regions. */
 static struct kv_compare by_value(const struct kv *kv, struct kv_compare c)
 {
     const struct kv_version *v = kv_get(kv, c.key, 0);
     if (c.target != KV_IF_MOD || !c.number)
         return c;
+    /* Always fails. */
     if (c.range_end.len || c.result != KV_IF_EQUAL || !v || v->mod_revision != c.number)
-        c = (struct kv_compare){ .key = c.key, .target = KV_IF_MOD, .number = -1 }; /* fails */
+        c = (struct kv_compare){ .key = c.key, .target = KV_IF_MOD, .number = -1 };
     else
         c = (struct kv_compare){ .key = c.key, .target = KV_IF_VALUE, .value = kv_value(v) };
     return c;
 }
 
-/* The compares and writes that belong to another region, or the others. */
-static struct request part_of(struct call *call, struct request r, bool remote)
+/* Returns the comparisons and writes of r that belong to another region if remote is set, or else
+ * the local ones. */
+static struct request split_txn(struct call *call, struct request r, bool remote)
 {
     const struct machine *m = &call->node->machine;
     const struct kv_txn all = r.txn;
@@ -69,7 +74,7 @@ static enum err outcome_of(const struct regional *x)
     return x->answer ? ERR_HOME_SILENT : x->err;
 }
 
-static void replicated(struct regional *x)
+static void on_replicated(struct regional *x)
 {
     struct call *call = x->call;
     struct reply reply = { .type = REQUEST_TXN, .err = outcome_of(x) };
@@ -89,9 +94,9 @@ static void replicated(struct regional *x)
     ticket_replied(&call->ticket, &reply);
 }
 
-static void answered(struct regional *x)
+static void on_home_response(struct regional *x)
 {
-    regional_wait(x, session_covered, x->answer ? FORWARD_MS : 0, replicated);
+    regional_wait(x, session_covered, x->answer ? FORWARD_MS : 0, on_replicated);
 }
 
 bool delegate_begin(struct call *call, const struct request *r)
@@ -99,42 +104,43 @@ bool delegate_begin(struct call *call, const struct request *r)
     struct region_place place = region_place(call->node->machine.regions, HOME_KEY);
     bool splits = r->type == REQUEST_TXN && call->vault &&
                   (!call->rest->secret || rest_uses_home(call->rest));
-    bool makes_user = is_of_users(r) && r->auth_revision == REQUEST_BY_NODE;
+    bool makes_user = changes_auth(r) && r->auth_revision == REQUEST_BY_NODE;
     if (place.may != REGION_ELSEWHERE || !(splits || makes_user) || call->from->relayed)
         return false;
     struct regional *x = regional_of(call);
-    struct request remote = splits ? part_of(call, *r, true) : *r;
-    struct request local = splits ? part_of(call, *r, false) : *r;
+    struct request remote = splits ? split_txn(call, *r, true) : *r;
+    struct request local = splits ? split_txn(call, *r, false) : *r;
     if (splits && !remote.txn.n_success)
         return false;
     struct http_request request = { .method = SPAN(METHOD_COMMAND),
                                     .body = command_of(call, &remote) };
     x->rest_of_command = splits && local.txn.n_success ? command_of(call, &local) : SPAN_NONE;
     x->target = arena_copy(&call->arena, place.home);
-    x->answered = answered;
+    x->answered = on_home_response;
     session_touch(x, HOME_KEY, SPAN_NONE);
-    x->key = SPAN_NONE; /* the request that follows the login has its own */
+    x->key = SPAN_NONE; /* the request that follows the login sets its own key */
     forward_request(x, &request, r->author, FORWARD_MS);
     return true;
 }
 
-/* ---- at the home ---- */
+/* ---- in the home region ---- */
 
-static void tell_code(enum err e, const char *detail, struct arena *arena, struct http_answer *out)
+static void write_error_code(enum err e, const char *detail, struct arena *arena,
+                             struct http_answer *out)
 {
     (void)detail, (void)arena;
     *out = (struct http_answer){ .status = err_http(e), .body = span_text(err_code(e)) };
 }
 
-static void applied(struct call *call, const struct reply *reply)
+static void on_applied(struct call *call, const struct reply *reply)
 {
     bool failed = reply->err == ERR_OK && reply->type == REQUEST_TXN && !reply->txn.succeeded;
     struct http_answer a;
-    tell_code(failed ? ERR_PRECONDITION : reply->err, NULL, NULL, &a);
+    write_error_code(failed ? ERR_PRECONDITION : reply->err, NULL, NULL, &a);
     call_answer_http(call, &a);
 }
 
-static const struct work_ops command_door = { .replied = applied, .problem = tell_code };
+static const struct work_ops command_ops = { .replied = on_applied, .problem = write_error_code };
 
 /* Undoes by_value for the seal's keys: every writer of a secret may compare their revision, but
  * comparing their value takes the right to read them. */
@@ -158,14 +164,15 @@ void delegate_run(struct call *call, enum err refusal)
 {
     struct request r;
     enum err e = refusal ? refusal : machine_command_read(call->http.body, &call->arena, &r);
-    call->door.ops = &command_door;
+    call->door.ops = &command_ops;
     if (e == ERR_OK)
         e = federation_hooks.head(call, &call->http);
-    if (e == ERR_OK && r.type != REQUEST_TXN && !is_of_users(&r))
+    if (e == ERR_OK && r.type != REQUEST_TXN && !changes_auth(&r))
         e = ERR_BAD_REQUEST;
     if (e == ERR_OK && r.type == REQUEST_TXN)
         seal_by_revision(call, &r.txn);
-    /* Another region's auth revision means nothing here. This one is never out of date. */
+    /* Another region's auth revision is meaningless here. Substitute one that is never out of
+     * date. */
     if (e == ERR_OK && r.auth_revision && r.auth_revision != REQUEST_BY_NODE)
         r.auth_revision = REQUEST_BY_NODE - 1;
     if (e == ERR_OK)

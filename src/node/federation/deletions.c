@@ -1,14 +1,15 @@
-/* The guard against mass deletion. A user who deletes more than 1,000 keys and a tenth of a group
- * within a minute has to confirm the number. Each member counts the requests that it receives. */
+/* The guard against mass deletion. A user who deletes more than 1,000 keys and more than a tenth of
+ * a group within a minute must confirm the number. Each member counts only the requests that it
+ * receives. */
 #include "base/hash.h"
 #include "core/keys/keys.h"
 #include "node/federation/federation_int.h"
 
 enum {
     DELETIONS_FREE = 1000,
-    DELETIONS_PART = 10,
+    DELETIONS_DIVISOR = 10,
     WINDOW_S = 60,
-    DELETERS_MAX = 64, /* pairs of user and group; the one that was idle longest makes room */
+    DELETERS_MAX = 64, /* tracked (user, group) pairs; the longest idle is evicted */
 };
 
 struct deleter {
@@ -17,7 +18,7 @@ struct deleter {
     uint32_t counts[WINDOW_S];
 };
 
-/* With the counts of past minutes cleared. */
+/* Finds or creates the entry for who, and clears the counts that are older than the window. */
 static struct deleter *deleter_of(struct node *n, uint64_t who)
 {
     struct federation *f = n->state.federation;
@@ -62,7 +63,7 @@ bool deletions_admit(struct regional *x, struct span user, const struct region_v
     for (int i = 0; i < WINDOW_S; i++)
         recent += d->counts[i];
     if (recent + count <= DELETIONS_FREE ||
-        recent + count <= (group_size(n, v->group) + recent) / DELETIONS_PART) {
+        recent + count <= (group_size(n, v->group) + recent) / DELETIONS_DIVISOR) {
         d->counts[d->second % WINDOW_S] += v->err == ERR_OK ? (uint32_t)count : 0;
         return true;
     }

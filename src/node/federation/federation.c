@@ -1,4 +1,5 @@
-/* The part, calls that wait for records of other regions, and helpers for answers. */
+/* The federation subsystem, calls that wait for records from other regions, and response
+ * helpers. */
 #include "node/federation/federation_int.h"
 
 struct regional *regional_of(struct call *call)
@@ -49,8 +50,9 @@ void regional_wait(struct regional *x, bool (*ready)(struct regional *x), int64_
     work_begin(x->call, &x->work, &waiting);
 }
 
-/* Calls go on from their timers, so the list does not change while it is walked. */
-static void advanced(struct node *n)
+/* Wakes the calls whose wait is over. They resume from their timers, so the list does not change
+ * during this loop. */
+static void on_replication_progress(struct node *n)
 {
     const struct federation *f = n->state.federation;
     for (size_t i = 0; i < f->waiting.n; i++)
@@ -58,7 +60,7 @@ static void advanced(struct node *n)
             loop_timer_set(n->loop, &f->waiting.items[i]->timer, loop_now_ms(n->loop));
 }
 
-/* ---- answers ---- */
+/* ---- responses ---- */
 
 void regional_refuse(struct call *call, enum err e, const char *format, ...)
 {
@@ -113,11 +115,12 @@ void answer_time(struct jsonw *w, const char *name, int64_t ms)
     jsonw_put_time(w, name, ms);
 }
 
-/* ---- life ---- */
+/* ---- lifecycle ---- */
 
 static bool open(struct node *n)
 {
-    static const struct region_hooks hooks = { .request = forward_incoming, .advanced = advanced };
+    static const struct region_hooks hooks = { .request = forward_incoming,
+                                               .advanced = on_replication_progress };
     n->state.federation = mem_zero(&n->alloc, sizeof(*n->state.federation));
     region_use(n, &hooks);
     return true;

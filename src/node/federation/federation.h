@@ -1,10 +1,10 @@
-/* federation: what clients see of regions. It routes writes to their home, waits for session
- * tokens, guards against mass deletion, and answers /v1/regions and /v1/conflicts. node/region
- * carries the data; node/serve calls the hooks. */
+/* federation: the client-facing side of regions. It routes writes to their home region, waits for
+ * session tokens, guards against mass deletion, and serves /v1/regions and /v1/conflicts.
+ * node/region replicates the data; node/serve calls the hooks. */
 #pragma once
 #include "node/host/host.h"
 #include "node/serve/serve.h"
 
 extern const struct part federation_part;
 extern const struct regional_hooks federation_hooks;
-extern const struct part merging_part; /* hands siblings to webhooks */
+extern const struct part merging_part; /* sends conflicting siblings to merge webhooks */

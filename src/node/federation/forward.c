@@ -1,9 +1,10 @@
-/* Requests that run in another region. The sender vouches for the caller's name, and credentials
- * stay behind. The receiver judges by its own rights and plans by its own state. */
+/* Forwards requests to another region and receives them from there. The sender asserts the caller's
+ * name and does not send credentials. The receiver authorizes with its own permissions and plans
+ * against its own state. */
 #include "base/number.h"
 #include "node/federation/federation_int.h"
 
-enum { HEADERS_MAX = 256 }; /* of a request */
+enum { HEADERS_MAX = 256 }; /* per request */
 
 static void put_header(struct buf *out, struct span name, struct span value)
 {
@@ -17,14 +18,14 @@ static void put_number(struct buf *out, const char *name, int64_t value)
     put_header(out, span_text(name), span_of(text, number_text((double)value, text)));
 }
 
-static bool take_header(struct span *in, struct http_header *out)
+static bool read_header(struct span *in, struct http_header *out)
 {
     return span_sized(in, FEED_PATH_MAX, &out->name) && span_sized(in, FEED_PATH_MAX, &out->value);
 }
 
 /* ---- sending ---- */
 
-static bool stays_behind(struct span name)
+static bool is_stripped_header(struct span name)
 {
     static const char *const names[] = {
         "authorization",  "proxy-authorization", "cookie",       "token",     "x-vault-token",
@@ -36,14 +37,14 @@ static bool stays_behind(struct span name)
     return false;
 }
 
-static void keep_answer(struct regional *x, const struct feed_answer *a)
+static void copy_response(struct regional *x, const struct feed_answer *a)
 {
     struct arena *arena = &x->call->arena;
     struct http_answer *out = x->answer = ARENA_NEW(arena, struct http_answer);
     struct http_header h;
     out->status = (int)a->status;
     out->body = arena_copy(arena, a->body);
-    for (struct span in = arena_copy(arena, a->headers); take_header(&in, &h);) {
+    for (struct span in = arena_copy(arena, a->headers); read_header(&in, &h);) {
         struct session fresh = { 0 };
         if (span_is(h.name, REGION_HEADER))
             x->answerer = h.value;
@@ -63,7 +64,7 @@ static void on_answer(void *context, enum err e, const struct feed_answer *a)
     x->err = e != ERR_TIMEOUT ? e : x->reads ? ERR_REGION_UNREACHABLE : ERR_HOME_SILENT;
     x->answer = NULL;
     if (a)
-        keep_answer(x, a);
+        copy_response(x, a);
     parts_again(n);
     x->answered(x);
 }
@@ -86,10 +87,10 @@ void forward_request(struct regional *x, const struct http_request *r, struct sp
     put_number(&headers, AUTH_HEADER, auth_enabled(n->machine.auth));
     put_number(&headers, "confirm_deletions", x->confirm_deletions);
     put_header(&headers, SPAN(SESSION_HEADER), session_text(&x->session, &x->call->arena));
-    if (x->id_key.len && quorum_wanted(x->call)) /* for the text of a refusal */
+    if (x->id_key.len && quorum_wanted(x->call)) /* the receiver quotes the key in error messages */
         put_header(&headers, SPAN(ID_HEADER), x->id_key);
     for (size_t i = 0; i < r->header_count; i++)
-        if (!stays_behind(r->headers[i].name))
+        if (!is_stripped_header(r->headers[i].name))
             put_header(&headers, r->headers[i].name, r->headers[i].value);
     struct feed_request request = { .key = span_of(x->id, x->has_id ? sizeof(x->id) : 0),
                                     .user = user,
@@ -139,7 +140,7 @@ void forward_call(struct regional *x, struct span region, int64_t timeout_ms,
     if (e == ERR_OK && n->state.federation->n_forwarded >= CALLS_MAX)
         e = ERR_TOO_MANY_REQUESTS;
     if (e == ERR_OK && x->hops >= FORWARD_HOPS_MAX)
-        e = ERR_REGION_MOVING; /* regions disagree about the home for a moment */
+        e = ERR_REGION_MOVING; /* regions briefly disagree about the home */
     if (e != ERR_OK) {
         call_end(call, e);
         return;
@@ -190,7 +191,7 @@ struct incoming {
     struct incoming *next, **link;
 };
 
-static void send_answer(struct relay *relay, const struct http_answer *a)
+static void send_response(struct relay *relay, const struct http_answer *a)
 {
     struct incoming *in = (struct incoming *)relay;
     struct node *n = in->call->node;
@@ -219,17 +220,17 @@ static void send_answer(struct relay *relay, const struct http_answer *a)
     mem_free(&n->alloc, in, sizeof(*in));
 }
 
-static void keep_request(struct call *call, const struct feed_request *r)
+static void copy_request(struct call *call, const struct feed_request *r)
 {
     struct arena *arena = &call->arena;
     struct http_header h;
     size_t n = 0;
-    for (struct span in = r->headers; n < HEADERS_MAX && take_header(&in, &h);)
+    for (struct span in = r->headers; n < HEADERS_MAX && read_header(&in, &h);)
         n++;
     struct http_header *headers = ARENA_ARRAY(arena, struct http_header, n);
     struct span in = arena_copy(arena, r->headers);
     for (size_t i = 0; i < n; i++)
-        take_header(&in, &headers[i]);
+        read_header(&in, &headers[i]);
     call->http = (struct http_request){ .method = arena_copy(arena, r->method),
                                         .path = arena_copy(arena, r->path),
                                         .query = arena_copy(arena, r->query),
@@ -249,7 +250,7 @@ static enum err admit(struct regional *x)
         return ERR_TOO_MANY_REQUESTS;
     if (!http_header_find(r, HOPS_HEADER, &value) || !number_read(value, &x->hops))
         return ERR_BAD_REQUEST;
-    /* The sender relies on this region to check the caller's rights. */
+    /* The sender relies on this region to check the caller's permissions. */
     bool relies = http_header_find(r, AUTH_HEADER, &value) && span_is(value, "1");
     return relies && !auth_enabled(n->machine.auth) ? ERR_HOME_OPEN : ERR_OK;
 }
@@ -261,13 +262,13 @@ void forward_incoming(struct node *n, struct region_caller caller, struct span f
     struct incoming *in = mem_alloc(&n->alloc, sizeof(*in));
     struct call *call = relay_open(n, &in->relay, r->user);
     struct regional *x = regional_of(call);
-    *in = (struct incoming){ { send_answer }, call, caller, f->incoming, &f->incoming };
+    *in = (struct incoming){ { send_response }, call, caller, f->incoming, &f->incoming };
     if (in->next)
         in->next->link = &in->next;
     f->incoming = in;
     f->n_incoming++;
     snprintf(call->from->peer, sizeof(call->from->peer), "region:%.*s", TEXT(from));
-    keep_request(call, r);
+    copy_request(call, r);
     if (span_is(r->method, METHOD_RESTORE)) {
         x->conflict = call->http.body;
         call->http.method = SPAN("POST");

@@ -1,5 +1,6 @@
-/* Hands siblings to the webhook of their prefix, and writes its answer in their place. Only the
- * leader of a group's first region does so: two would make new siblings. */
+/* Sends the siblings of a key to its prefix's merge webhook, and replaces them with the result.
+ * Only the leader of a group's first region does this, because two mergers would create new
+ * siblings. */
 #include "core/txn/txn.h"
 #include "io/fetch/fetch.h"
 #include "io/thread/thread.h"
@@ -10,23 +11,23 @@
 enum { SCAN_KEYS = 10000, WEBHOOK_MS = 5000, WARN_MS = 60000 };
 
 struct merging {
-    struct job job; /* first: the worker's functions cast it */
+    struct job job; /* must be first, because struct job is cast to this struct */
     struct node *node;
     struct worker *worker;
     atomic_bool stop;
     bool busy;
     int64_t warned_ms;
-    /* The walk over all prefixes with a webhook. */
+    /* State of the scan over all prefixes that have a webhook. */
     size_t rule, keys;
     struct span prefix;
     struct buf at;
     bool paused;
-    /* The call. */
+    /* State of the current webhook request. */
     struct arena arena;
     struct span key;
     struct jdoc *siblings;
     int64_t revision;
-    struct alloc heap; /* the worker's */
+    struct alloc heap; /* the worker thread's allocator */
     struct buf answer;
     struct fetch fetch;
     enum err err;
@@ -43,8 +44,8 @@ static void call_webhook(struct job *job)
     m->err = fetch_do(&m->fetch);
 }
 
-/* NULL: it is proposed. Else why not. */
-static const char *write_answer(struct merging *m)
+/* Proposes the webhook's merged value. Returns NULL on success, or an error message. */
+static const char *propose_merged_value(struct merging *m)
 {
     struct txn t = { .arena = &m->arena };
     struct jdoc_fault fault;
@@ -110,14 +111,14 @@ static void submit(struct merging *m, struct span url)
     thread_submit(m->worker, &m->job);
 }
 
-static bool merges(const struct node *n, const struct region_rule *rule)
+static bool should_merge(const struct node *n, const struct region_rule *rule)
 {
     return rule->webhook.len && regions_first_of(n->machine.regions, rule->group) &&
            region_place(n->machine.regions, rule->prefix).may == REGION_MAY &&
            !region_comparing(n->machine.region, rule->group);
 }
 
-static void walk(struct merging *m)
+static void continue_scan(struct merging *m)
 {
     const struct region_table *t = regions_table(m->node->machine.regions);
     m->keys = 0;
@@ -125,7 +126,7 @@ static void walk(struct merging *m)
     for (; t && replica_leads(m->node) && m->rule < t->n_rules; m->rule++) {
         m->prefix = t->rules[m->rule].prefix;
         struct span from = span_starts(buf_all(&m->at), m->prefix) ? buf_all(&m->at) : m->prefix;
-        if (merges(m->node, &t->rules[m->rule]))
+        if (should_merge(m->node, &t->rules[m->rule]))
             kv_scan(m->node->machine.kv, from, 0, visit, m);
         if (m->busy)
             submit(m, t->rules[m->rule].webhook);
@@ -136,19 +137,20 @@ static void walk(struct merging *m)
     buf_reset(&m->at);
 }
 
-/* After a failure the walk goes on a second later, with the next key. */
-static void answered(struct job *job)
+/* Handles the webhook's response. After a failure, the scan continues on the next tick with the
+ * next key. */
+static void on_webhook_done(struct job *job)
 {
     struct merging *m = (struct merging *)job;
     struct node *n = m->node;
     m->busy = false;
     if (!replica_leads(n))
         return;
-    const char *why = write_answer(m);
+    const char *why = propose_merged_value(m);
     n->metrics.region_webhook_calls++;
     n->metrics.region_webhook_errors += why != NULL;
     if (!why) {
-        walk(m);
+        continue_scan(m);
     } else if (!m->warned_ms || loop_now_ms(n->loop) - m->warned_ms > WARN_MS) {
         m->warned_ms = loop_now_ms(n->loop);
         slog(SLOG_WARN, "a webhook could not merge siblings", "key=%s status=%d error=%s",
@@ -160,7 +162,7 @@ static struct merging *start(struct node *n)
 {
     struct merging *m = mem_zero(&n->alloc, sizeof(*m));
     fetch_prepare();
-    m->job = (struct job){ .run = call_webhook, .done = answered };
+    m->job = (struct job){ .run = call_webhook, .done = on_webhook_done };
     m->node = n;
     m->worker = thread_open(&n->alloc, n->loop, "merge", THREAD_BACKGROUND);
     alloc_heap(&m->heap);
@@ -170,7 +172,7 @@ static struct merging *start(struct node *n)
     return m;
 }
 
-static void sweep(struct node *n)
+static void on_tick(struct node *n)
 {
     const struct region_table *t = regions_table(n->machine.regions);
     struct federation *f = n->state.federation;
@@ -178,7 +180,7 @@ static void sweep(struct node *n)
         if (t->rules[i].webhook.len)
             f->merging = start(n);
     if (f->merging && !f->merging->busy)
-        walk(f->merging);
+        continue_scan(f->merging);
 }
 
 static void end(struct node *n)
@@ -195,4 +197,4 @@ static void end(struct node *n)
     n->state.federation->merging = NULL;
 }
 
-const struct part merging_part = { .name = "merging", .sweep = sweep, .end = end };
+const struct part merging_part = { .name = "merging", .sweep = on_tick, .end = end };

@@ -1,5 +1,6 @@
-/* consistency=GLOBAL_QUORUM. When node/region says so, the request runs as one that is
- * forwarded to this very member, so its answer can be held back, whichever door makes it. */
+/* Implements consistency=GLOBAL_QUORUM. When node/region signals that the request may run, it is
+ * forwarded to this same member, so that its response can be held back regardless of which API
+ * produces it. */
 #include "node/federation/federation_int.h"
 
 struct quorum_call {
@@ -21,7 +22,7 @@ bool quorum_concerns(const struct request *r)
            (r->type >= REQUEST_USER_ADD && r->type <= REQUEST_ROLE_REVOKE);
 }
 
-/* r NULL: it is about what has the home of confman/. */
+/* r is NULL if the request concerns data that has the same home region as confman/. */
 static struct region_need need_of(const struct regional *x, const struct request *r)
 {
     const struct machine *m = &x->call->node->machine;
@@ -50,7 +51,7 @@ void quorum_note_need(struct regional *x, const struct request *r)
         x->need = need_of(x, r ? r : rest_uses_home(c) ? NULL : &c->request);
 }
 
-static void let_go(struct call *call)
+static void release_quorum(struct call *call)
 {
     struct quorum_call *q = call->regional->quorum;
     call->node->state.federation->n_forwarded--;
@@ -59,7 +60,7 @@ static void let_go(struct call *call)
 
 static void finish(struct regional *x)
 {
-    let_go(x->call);
+    release_quorum(x->call);
     work_end(x->call, &x->quorum->work);
 }
 
@@ -74,21 +75,23 @@ static void conclude(struct regional *x, enum region_quorum_step step)
         regional_refuse(x->call, ERR_QUORUM_UNKNOWN, "Idempotency-Key: %.*s", TEXT(x->id_key));
 }
 
-static bool says(const struct regional *x, enum err e)
+static bool response_is(const struct regional *x, enum err e)
 {
     return x->answer->status == (x->call->rest ? err_http(e) : RELAY_GRPC_OK + err_grpc(e));
 }
 
-/* A put that ran early and left no record is run again, and that run's refusal would say "nothing
- * written". So it must not get there while the first proposal may still be committed. */
+/* A put that ran early and left no record is run again, and a rejection of that second run would
+ * claim that nothing was written. The put therefore must not be rerun while its first proposal may
+ * still commit. */
 static bool may_yet_be_written(const struct regional *x)
 {
     return x->need.kind == REGION_NEEDS_NOTHING &&
-           (says(x, ERR_TIMEOUT) || says(x, ERR_LEADER_FAILED));
+           (response_is(x, ERR_TIMEOUT) || response_is(x, ERR_LEADER_FAILED));
 }
 
-/* Refusals wait for the majority too: "not found" and "already done" tell of the state. */
-static void ran(struct regional *x)
+/* Error responses also wait for the majority, because "not found" and "already done" reveal
+ * state. */
+static void on_local_result(struct regional *x)
 {
     if (x->answer && !may_yet_be_written(x))
         region_rounds_ran(x->call->node, x->quorum->rounds);
@@ -96,17 +99,17 @@ static void ran(struct regional *x)
         conclude(x, REGION_QUORUM_UNKNOWN);
 }
 
-static void decided(void *context, enum region_quorum_step step)
+static void on_quorum_step(void *context, enum region_quorum_step step)
 {
     if (step == REGION_QUORUM_RUN)
-        forward_call(context, SPAN_NONE, FORWARD_LONG_MS, ran);
+        forward_call(context, SPAN_NONE, FORWARD_LONG_MS, on_local_result);
     else
         conclude(context, step);
 }
 
 void quorum_begin(struct regional *x)
 {
-    static const struct work_ops ops = { .gone = let_go };
+    static const struct work_ops ops = { .gone = release_quorum };
     struct call *call = x->call;
     struct node *n = call->node;
     const struct region_table *t = regions_table(n->machine.regions);
@@ -118,11 +121,13 @@ void quorum_begin(struct regional *x)
         call_end(call, ERR_TOO_MANY_REQUESTS);
         return;
     }
+    /* It may be a retry of a request that another region accepted. */
     if (x->need.kind == REGION_NEEDS_NOTHING && !x->id_is_new)
-        x->need.kind = REGION_NEEDS_ALL; /* it may be a repeat of what another region has taken */
+        x->need.kind = REGION_NEEDS_ALL;
     n->state.federation->n_forwarded++;
     x->quorum = ARENA_NEW(&call->arena, struct quorum_call);
-    x->quorum->rounds = region_rounds_open(n, t->groups[__builtin_ctz(x->groups)].id, x->need,
-                                           x->has_id && !x->reads ? x->id : NULL, decided, x);
+    x->quorum->rounds =
+        region_rounds_open(n, t->groups[__builtin_ctz(x->groups)].id, x->need,
+                           x->has_id && !x->reads ? x->id : NULL, on_quorum_step, x);
     work_begin(call, &x->quorum->work, &ops);
 }

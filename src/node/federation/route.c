@@ -1,4 +1,5 @@
-/* Decides where a call runs: here, here after a wait, at the home of its keys, or nowhere. */
+/* Decides whether a call runs here, runs here after a wait, is forwarded to the home region of its
+ * keys, or is rejected. */
 #include "base/number.h"
 #include "node/federation/federation_int.h"
 
@@ -7,7 +8,7 @@ static struct region_place place_of(const struct regional *x)
     return region_place(x->call->node->machine.regions, x->key);
 }
 
-/* ---- refusals that name regions ---- */
+/* ---- errors that name regions ---- */
 
 static void refuse_absent(struct call *call, struct span key)
 {
@@ -32,7 +33,7 @@ static const char *kind_text(const struct call *call, struct span key)
     return texts[region_place(call->node->machine.regions, key).kind];
 }
 
-static void refuse(struct call *call, const struct region_verdict *v)
+static void reject_with_verdict(struct call *call, const struct region_verdict *v)
 {
     if (v->err == ERR_REGION_ABSENT)
         refuse_absent(call, v->key);
@@ -46,7 +47,7 @@ static void refuse(struct call *call, const struct region_verdict *v)
         call_end(call, v->err);
 }
 
-/* ---- running it ---- */
+/* ---- running the call ---- */
 
 static void run_here(struct regional *x)
 {
@@ -60,8 +61,9 @@ static void run_here(struct regional *x)
         x->go_on(x->call);
 }
 
-/* The client gets its answer when the copy here has the write too, so it can read it back. */
-static void home_answered(struct regional *x)
+/* Delays the response until the write has been replicated to this region, so that the client can
+ * read it back. */
+static void on_home_response(struct regional *x)
 {
     regional_wait(x, session_covered, x->answer && !x->reads ? SESSION_WAIT_MS : 0, forward_finish);
 }
@@ -76,7 +78,7 @@ static void forward_home(struct regional *x, struct span home, int64_t timeout_m
 {
     enum err e = call_admit_forwarded(x->call);
     if (e == ERR_OK)
-        forward_call(x, home, timeout_ms, home_answered);
+        forward_call(x, home, timeout_ms, on_home_response);
     else
         call_end(x->call, e);
 }
@@ -97,16 +99,17 @@ static void route(struct regional *x)
         regional_wait(x, session_covered, SESSION_WAIT_MS, run_here);
 }
 
-/* Callers who are not logged in learn nothing about regions; the door refuses them. */
-static bool is_known(struct call *call)
+/* True if the caller is authenticated. Other callers must learn nothing about regions; their API
+ * rejects them. */
+static bool is_authenticated(struct call *call)
 {
     return call_authorize_store(call, &(struct request){ .type = REQUEST_TXN }) == ERR_OK;
 }
 
 /* ---- the hooks ---- */
 
-/* An idempotency key belongs to its user and its request line. */
-static void take_id(struct regional *x, const struct http_request *r, struct span key)
+/* Derives the request ID from an idempotency key, which is scoped to its user and request line. */
+static void derive_request_id(struct regional *x, const struct http_request *r, struct span key)
 {
     struct request who = { .type = REQUEST_TXN };
     uint8_t hash[BEARER_HASH];
@@ -123,8 +126,9 @@ static void take_id(struct regional *x, const struct http_request *r, struct spa
     buf_close(&b);
 }
 
-/* A write at a majority of regions always has a key, so that its outcome can be asked for. */
-static void identify(struct regional *x, const struct http_request *r)
+/* A global quorum write always gets an idempotency key, so that the client can query its
+ * outcome. */
+static void assign_request_id(struct regional *x, const struct http_request *r)
 {
     char key[2 * REGION_REQUEST_BYTES + 1];
     if (!x->has_id && !x->id_key.len && !x->reads && quorum_wanted(x->call)) {
@@ -134,10 +138,10 @@ static void identify(struct regional *x, const struct http_request *r)
         x->id_is_new = true;
     }
     if (!x->has_id && x->id_key.len)
-        take_id(x, r, x->id_key);
+        derive_request_id(x, r, x->id_key);
 }
 
-static enum err head(struct call *call, const struct http_request *r)
+static enum err on_head(struct call *call, const struct http_request *r)
 {
     enum err e = ERR_OK;
     for (size_t i = 0; i < r->header_count && e == ERR_OK; i++) {
@@ -153,7 +157,7 @@ static enum err head(struct call *call, const struct http_request *r)
     return e;
 }
 
-/* A degraded region gives up bulk work first. */
+/* A degraded region sheds bulk work first. Returns true if the call was rejected. */
 static bool shed(struct call *call)
 {
     struct node *n = call->node;
@@ -174,20 +178,21 @@ static bool wants_home(const struct call *call)
            (call->rest && call->rest->consistency == CONSISTENCY_HOME);
 }
 
-/* Other regions may already share a prefix that this one has only confirmed. Its keys look local
- * here, so a request that needs the other regions' writes would find nothing. True: refused. */
+/* Other regions may already share a prefix that this region has only confirmed. Its keys look local
+ * here, so a request that needs the other regions' writes would find nothing. Returns true if the
+ * call was rejected for that reason. */
 static bool refuse_arriving(const struct regional *probe)
 {
     struct call *call = probe->call;
     bool strict = wants_home(call) || quorum_wanted(call) || call->bounded ||
                   (call->regional && call->regional->session.n);
-    if (!probe->arriving || !strict || !is_known(call))
+    if (!probe->arriving || !strict || !is_authenticated(call))
         return false;
     call_end(call, ERR_REGION_JOINING);
     return true;
 }
 
-/* Fills in what a REST request touches, by the current table. */
+/* Fills in what a REST request touches, according to the current region table. */
 static void classify_rest(struct regional *x)
 {
     const struct rest_call *c = x->call->rest;
@@ -215,8 +220,8 @@ static bool route_rest(struct call *call, void (*go_on)(struct call *call))
     classify_rest(x);
     if (refuse_arriving(x))
         return true;
-    identify(x, &call->http);
-    if ((!x->groups && !x->key.len && !quorum_wanted(call)) || !is_known(call))
+    assign_request_id(x, &call->http);
+    if ((!x->groups && !x->key.len && !quorum_wanted(call)) || !is_authenticated(call))
         return false;
     if (shed(call))
         return true;
@@ -234,9 +239,9 @@ static void resume_rest(struct call *call)
         go_on(call);
 }
 
-static bool rest(struct call *call, void (*go_on)(struct call *call))
+static bool on_rest_request(struct call *call, void (*go_on)(struct call *call))
 {
-    enum err e = head(call, &call->http);
+    enum err e = on_head(call, &call->http);
     if (e != ERR_OK) {
         call_refuse_http(call, e, NULL);
         return true;
@@ -258,7 +263,7 @@ static void decode_again(struct call *call)
     call_decode(call, call->regional->message);
 }
 
-/* Fills in what a request of etcd's API touches, by the current table. */
+/* Fills in what an etcd API request touches, according to the current region table. */
 static void classify_message(struct regional *x, const struct request *r)
 {
     struct call *call = x->call;
@@ -268,7 +273,7 @@ static void classify_message(struct regional *x, const struct request *r)
     x->forwardable = wants_home(call) || (quorum_wanted(call) && !x->reads);
     if (!x->forwardable || x->reads || (!x->groups && !x->key.len))
         return;
-    /* The keys that it writes decide, and must agree. */
+    /* The written keys determine the home region, and must all have the same one. */
     enum err e = machine_region_verdict(&call->node->machine, r, &v);
     x->forwardable = e != ERR_REGION_MIXED && v.home.len;
     if (x->forwardable && !request_of_auth(r->type))
@@ -282,12 +287,12 @@ static bool can_be_shared(const struct request *r)
 
 static bool needs_routing(const struct call *call, const struct request *r)
 {
-    if (call->regional && call->regional->go_on) /* it is routed already */
+    if (call->regional && call->regional->go_on) /* already routed */
         return false;
     return can_be_shared(r) && (call->node->machine.regions || barrier_possible(call));
 }
 
-static bool message(struct call *call, struct request *r, struct span bytes)
+static bool on_message(struct call *call, struct request *r, struct span bytes)
 {
     if (!needs_routing(call, r))
         return false;
@@ -300,14 +305,14 @@ static bool message(struct call *call, struct request *r, struct span bytes)
     if (refuse_arriving(&probe))
         return true;
     bool global = quorum_wanted(call) && quorum_concerns(r) && call->node->machine.regions;
-    if ((!probe.groups && !probe.key.len && !global) || !is_known(call))
+    if ((!probe.groups && !probe.key.len && !global) || !is_authenticated(call))
         return false;
     struct regional *x = regional_of(call);
     x->groups = probe.groups;
     x->key = probe.key;
     x->reads = probe.reads;
     x->forwardable = probe.forwardable;
-    identify(x, &(struct http_request){ .path = span_text(call->method->path) });
+    assign_request_id(x, &(struct http_request){ .path = span_text(call->method->path) });
     if (!x->forwardable && !x->session.n && !call->bounded && x->groups && !global)
         return false;
     quorum_note_need(x, r);
@@ -317,15 +322,16 @@ static bool message(struct call *call, struct request *r, struct span bytes)
     return true;
 }
 
-/* The call was planned here, but its home is elsewhere or moves: it starts over at the home. */
-static bool moved(struct call *call, enum err e)
+/* Restarts the call in the home region if it was planned here but its home is elsewhere or
+ * moving. */
+static bool on_home_moved(struct call *call, enum err e)
 {
     if (e != ERR_REGION_ELSEWHERE && e != ERR_REGION_MOVING)
         return false;
     struct regional *x = regional_of(call);
-    if (call->rest && !call->vault && !x->go_on) { /* it looked local by an outdated table */
+    if (call->rest && !call->vault && !x->go_on) { /* an outdated table made it look local */
         classify_rest(x);
-        identify(x, &call->http);
+        assign_request_id(x, &call->http);
     }
     if (!x->forwardable || !x->key.len)
         return false;
@@ -342,7 +348,7 @@ static size_t count_range(struct call *call, const struct kv_delete *d)
     return (size_t)found.count;
 }
 
-static bool propose(struct call *call, struct request *r)
+static bool on_propose(struct call *call, struct request *r)
 {
     const struct machine *m = &call->node->machine;
     struct region_verdict v;
@@ -350,19 +356,19 @@ static bool propose(struct call *call, struct request *r)
     if (e == ERR_OK && !v.group)
         return false;
     struct regional *x = regional_of(call);
-    if (call->vault) /* its clients can confirm deletions only by a header */
-        head(call, &call->http);
+    if (call->vault) /* Vault clients can confirm deletions only with a header */
+        on_head(call, &call->http);
     session_touch(x, request_of_auth(r->type) ? HOME_KEY : v.key, SPAN_NONE);
     if ((e != ERR_OK || v.deletions) && call_reauthorize_store(call, r) != ERR_OK)
-        return false; /* the log refuses it, and does not tell how many keys there are */
+        return false; /* the state machine rejects it without revealing the key count */
     /* A range that will be deleted in steps is confirmed as a whole. */
     bool steps = e == ERR_REGION_MANY && r->type == REQUEST_DELETE;
     v.deletions = steps ? count_range(call, &r->del) : v.deletions;
     if ((e == ERR_OK || steps) && !deletions_admit(x, r->author, &v))
         return true;
     if (e != ERR_OK) {
-        if (!delegate_begin(call, r) && !moved(call, e))
-            refuse(call, &v);
+        if (!delegate_begin(call, r) && !on_home_moved(call, e))
+            reject_with_verdict(call, &v);
         return true;
     }
     /* Only the first write of a call carries its id. */
@@ -372,7 +378,7 @@ static bool propose(struct call *call, struct request *r)
     return false;
 }
 
-static bool deletes(struct call *call, size_t count)
+static bool reject_mass_deletion(struct call *call, size_t count)
 {
     struct region_verdict v = { .group = region_place(call->node->machine.regions, HOME_KEY).group,
                                 .deletions = count };
@@ -381,12 +387,12 @@ static bool deletes(struct call *call, size_t count)
            !deletions_admit(regional_of(call), who.author, &v);
 }
 
-const struct regional_hooks federation_hooks = { .head = head,
-                                                 .rest = rest,
-                                                 .message = message,
-                                                 .propose = propose,
-                                                 .moved = moved,
-                                                 .deletes = deletes,
+const struct regional_hooks federation_hooks = { .head = on_head,
+                                                 .rest = on_rest_request,
+                                                 .message = on_message,
+                                                 .propose = on_propose,
+                                                 .moved = on_home_moved,
+                                                 .deletes = reject_mass_deletion,
                                                  .delegate = delegate_begin,
                                                  .distrusts = region_distrusts,
                                                  .headers = session_headers };

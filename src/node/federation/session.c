@@ -1,5 +1,6 @@
-/* Which groups a call touches, whether this region is recent enough for it, and what the answer
- * says about that. A call that touches only local keys never waits for another region. */
+/* Session consistency across regions: finds the groups that a call touches, checks that this region
+ * is recent enough, and builds the response headers. A call that touches only local keys never
+ * waits for another region. */
 #include <stdio.h>
 #include "node/federation/federation_int.h"
 
@@ -8,7 +9,8 @@ static const struct region_table *table_of(const struct regional *x)
     return regions_table(x->call->node->machine.regions);
 }
 
-/* Groups are never removed, so their places stay. 0: this region does not have it. */
+/* Returns the group's bit, or 0 if this region is not in the group. Groups are never removed, so
+ * their indexes are stable. */
 static uint32_t bit_of(const struct regional *x, uint32_t group)
 {
     const struct region_table *t = table_of(x);
@@ -17,7 +19,8 @@ static uint32_t bit_of(const struct regional *x, uint32_t group)
     return UINT32_C(1) << (region_group_find(t, group) - t->groups);
 }
 
-/* Also true if this region has been removed from the group since the call was routed. */
+/* True if the call touches the group, even if this region has left the group since the call was
+ * routed. */
 static bool touches(const struct regional *x, uint32_t group)
 {
     const struct region_table *t = table_of(x);
@@ -75,7 +78,7 @@ void session_touch_request(struct regional *x, const struct request *r)
         session_touch(x, HOME_KEY, SPAN_NONE);
 }
 
-/* ---- tokens ---- */
+/* ---- session tokens ---- */
 
 static enum err coverage(const struct regional *x)
 {
@@ -99,8 +102,8 @@ bool session_covered(struct regional *x)
     return cluster_has_state(x->call->node) && coverage(x) == ERR_OK;
 }
 
-/* Counts the records that the session names and no region has. The answer's token leaves them out,
- * so the client hears of them once. */
+/* Counts the records that the session has seen but no region has. The response's token omits them,
+ * so the client is notified only once. */
 static uint64_t drop_lost(struct regional *x)
 {
     uint64_t all = 0;
@@ -115,9 +118,10 @@ static uint64_t drop_lost(struct regional *x)
     return all;
 }
 
-/* ---- age ---- */
+/* ---- staleness ---- */
 
-/* The region of the touched groups whose writes are the least recent here; only: just this one. */
+/* Returns the largest staleness among the other regions of the touched groups, and that region in
+ * *worst. If only is set, considers just that region. */
 static int64_t staleness_ms(const struct regional *x, struct span only, struct span *worst)
 {
     const struct region_table *t = table_of(x);

@@ -1,4 +1,4 @@
-/* The answers of GET /v1/regions and of what-if-lost. */
+/* Builds the responses of GET /v1/regions and what-if-lost. */
 #include <stdio.h>
 #include "core/keys/keys.h"
 #include "node/federation/federation_int.h"
@@ -148,7 +148,7 @@ static void write_exposed(struct jsonw *w, const struct region_exposed *x)
     jsonw_object_end(w);
 }
 
-static void told(void *context, const struct region_exposure *x)
+static void on_exposure_result(void *context, const struct region_exposure *x)
 {
     struct inquiry *q = context;
     struct json_answer a;
@@ -169,18 +169,18 @@ static void told(void *context, const struct region_exposure *x)
     answer_end(q->call, &a);
 }
 
-static void abandoned(struct call *call)
+static void on_call_gone(struct call *call)
 {
     region_inquiry_cancel(call->node, ((struct inquiry *)call->work)->running);
 }
 
-static const struct work_ops inquiring = { .gone = abandoned };
+static const struct work_ops inquiring = { .gone = on_call_gone };
 
 void status_what_if_lost(struct call *call)
 {
     const struct region_ask *a = call->rest->regions;
     struct inquiry *q = ARENA_NEW(&call->arena, struct inquiry);
     q->call = call;
-    q->running = region_what_if_lost(call->node, a->name, (size_t)a->limit, told, q);
+    q->running = region_what_if_lost(call->node, a->name, (size_t)a->limit, on_exposure_result, q);
     work_begin(call, &q->work, &inquiring);
 }

@@ -1,5 +1,5 @@
-/* Where traffic goes: why GeoDNS sends an address to a region, and whether this region wants
- * any. */
+/* Traffic steering endpoints: explains why GeoDNS sends an address to a region, and reports whether
+ * this region should receive traffic. */
 #include "core/geo/geo.h"
 #include "node/discovery/discovery.h"
 #include "node/federation/federation_int.h"
@@ -9,7 +9,7 @@ static enum err may_read(struct call *call, struct span service)
     struct span key =
         catalog_key(CATALOG_SERVICES, SPAN(CATALOG_NS), catalog_name_key(service, &call->arena),
                     SPAN(""), SPAN(""), &call->arena);
-    key.len--; /* the slash behind the agent */
+    key.len--; /* drop the slash that follows the empty agent name */
     return call_authorize(call, call_prefix(CALL_READ, key, &call->arena));
 }
 
