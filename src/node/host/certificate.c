@@ -1,3 +1,4 @@
+/* Creates self-signed certificates and reloads changed certificate files. */
 #include "node/host/certificate.h"
 #include <stdio.h>
 #include <string.h>
@@ -9,7 +10,7 @@
 
 enum { HOSTS_MAX = 32, DAYS_A_YEAR = 365 };
 
-static bool refuse(const char *message, const char *why)
+static bool log_failure(const char *message, const char *why)
 {
     slog(SLOG_ERROR, message, "error=%s", slog_quote(why));
     return false;
@@ -29,7 +30,7 @@ static bool make_folder(const struct params *p, const char *kind, char *path)
     for (int i = 0; i < 3; i++) {
         snprintf(path + len, PARAM_TEXT_MAX - len, "%s%s", below[i], i == 2 ? below[3] : "");
         if (file_make_dir(path) != ERR_OK)
-            return refuse("a directory for certificates cannot be made", file_why());
+            return log_failure("a directory for certificates cannot be made", file_why());
     }
     return true;
 }
@@ -53,7 +54,7 @@ bool certificate_make(const struct params *p, const char *kind, const char *addr
     snprintf(key_file, PARAM_TEXT_MAX, "%.4000s/key.pem", folder);
     if (tls_self_signed(cert_file, key_file, hosts, n, p->self_signed_cert_validity * DAYS_A_YEAR,
                         why) != ERR_OK)
-        return refuse("a certificate cannot be made", why);
+        return log_failure("a certificate cannot be made", why);
     return true;
 }
 

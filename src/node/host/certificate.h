@@ -1,4 +1,4 @@
-/* certificate: the files of a node's certificates, for clients and for other members. */
+/* certificate: the node's TLS certificate files, for clients and for peers. */
 #pragma once
 #include <stdbool.h>
 
@@ -6,11 +6,12 @@ struct node;
 struct params;
 struct tls_context;
 
-/* Whether an address speaks TLS: as its scheme says; without one: otherwise. */
+/* True if the URL's scheme implies TLS. Returns `otherwise` if it has no scheme. */
 bool certificate_wanted(const char *url, bool otherwise);
-/* Makes data_dir/fixtures/kind/{cert,key}.pem for the hosts of these addresses, when it is not
- * there or ends, and says where: PARAM_TEXT_MAX bytes each. False: it is logged why not. */
+/* Creates data_dir/fixtures/kind/{cert,key}.pem for the hosts in addresses, if they are missing or
+ * about to expire. Returns the paths in cert_file and key_file (PARAM_TEXT_MAX bytes each). Logs
+ * the reason and returns false on failure. */
 bool certificate_make(const struct params *p, const char *kind, const char *addresses,
                       char *cert_file, char *key_file);
-/* Reads the files of a context again if they have changed; which: for the log. */
+/* Reloads the context's files if they have changed. `which` names the context in log messages. */
 void certificate_refresh(struct node *n, struct tls_context *c, const char *which);

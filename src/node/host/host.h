@@ -1,9 +1,10 @@
-/* host: what all rooms of a node stand on, and how its parts hear what happens.
+/* host: struct node, which all modules of a node share, and the dispatch of events to its
+ * subsystems.
  *
- * A part is a piece of a node that opens, works and closes with it and hears of what is applied. A
- * table lists them in the order in which they are called (server/parts.c); who calls parts_changed
- * and its like need not know who hears. What a room keeps is its own: a pointer in struct states to
- * a struct that only its own files know. */
+ * A subsystem (struct part) is opened, run and closed with the node, and is notified of applied
+ * commands. A table (server/subsystems.c) lists them in call order, so the caller of parts_changed
+ * and similar functions need not know the receivers. A module's state is private: struct states
+ * holds a pointer to a struct that only the module's own files define. */
 #pragma once
 #include "api/etcd/etcd.h"
 #include "base/arena.h"
@@ -24,102 +25,113 @@ struct http_answer;
 struct node;
 struct peer_frame;
 
-/* ---- parts ---- */
+/* ---- subsystems ---- */
 
 enum { PARTS_MAX = 48 };
 
-/* Who sends checkpoints of the state to clients. The replica makes and keeps the files. */
+/* Callbacks of the subsystem that sends checkpoints to clients. The replica creates and owns the
+ * files. */
 struct checkpoint_readers {
-    void (*turn)(struct node *n);       /* before a checkpoint may begin */
-    bool (*want)(const struct node *n); /* a newer one than there is */
-    /* One of that index is kept now, or could not be made. */
+    void (*turn)(struct node *n);       /* called each iteration, before a checkpoint may begin */
+    bool (*want)(const struct node *n); /* true if a newer checkpoint is needed */
+    /* Called when a checkpoint at this index was written, or has failed. */
     void (*made)(struct node *n, uint64_t index, bool ok);
-    bool (*busy)(const struct node *n);    /* jobs of theirs are on the way */
-    size_t (*count)(const struct node *n); /* that have one open, or will */
+    bool (*busy)(const struct node *n);    /* true while its thread jobs are pending */
+    size_t (*count)(const struct node *n); /* readers that have or await a checkpoint */
 };
 
-/* A room defines its parts; server/parts.c lists them in the order in which they are called, end
- * and close in the opposite one. Any operation may be NULL. */
+/* The callbacks of a subsystem; any may be NULL. server/subsystems.c lists the subsystems in call
+ * order, and end and close run in reverse order. */
 struct part {
     const char *name;
-    bool (*open)(struct node *n);  /* memory; the state is not read yet. False: it is logged why */
-    bool (*begin)(struct node *n); /* the state is there, and the loop begins. False: likewise */
-    void (*end)(struct node *n);   /* connections, threads and what waits for either */
-    void (*close)(struct node *n); /* memory, when all have ended */
-    /* A command was applied that changed keys; before its caller hears of it. d is valid for the
-     * call. */
+    /* Allocates memory, before the state is loaded. Logs the reason and returns false on
+     * failure. */
+    bool (*open)(struct node *n);
+    /* Called once the state is loaded, before serving begins. Fails like open. */
+    bool (*begin)(struct node *n);
+    void (*end)(struct node *n);   /* Stops connections and threads, and whatever waits for them. */
+    void (*close)(struct node *n); /* Frees memory, after all subsystems have ended. */
+    /* Called after a command has changed keys, before its client is answered. d is valid only
+     * during the call. */
     void (*changed)(struct node *n, const struct machine_done *d);
-    bool ours_alone; /* changed: only when keys of our own are among them (keys_ours) */
-    /* The catalog has changed without a command, by a provisional write: see catalog_touched. */
+    bool ours_alone; /* call changed only if a reserved key changed (keys_ours) */
+    /* Called when a provisional write has changed the catalog without a command; see
+     * catalog_touched. */
     void (*catalog)(struct node *n);
-    /* Requests of the native door that are this part's alone, by their enum rest_kind. */
+    /* Handles the native REST requests whose enum rest_kind equals rest_kind. */
     void (*rest)(struct call *call);
     int rest_kind;
-    /* What a transaction changes in the registry, before each try to make it: into the call's
-     * change set. Of the part whose rest_kind is REST_SERVICES. */
+    /* Adds a transaction's registry changes to the call's change set, before each attempt. Only for
+     * the subsystem whose rest_kind is REST_SERVICES. */
     void (*plans)(struct call *call);
-    /* A command about users, roles or logins was applied; before changed. */
+    /* Called after a command on users, roles or logins was applied, before changed. */
     void (*authorized)(struct node *n, const struct reply *reply);
-    void (*judge)(struct node *n);     /* users, roles or their rights have changed */
-    /* Versions of the store are to be freed. False: another thread may still read some; it is asked
-     * again in a later turn, which that thread causes. */
+    void (*judge)(struct node *n); /* Called when users, roles or permissions have changed. */
+    /* Called before versions of the store are freed. Returns false if another thread may still read
+     * some; that thread wakes the loop later, and the call is repeated. */
     bool (*recall)(struct node *n);
-    void (*dropped)(struct node *n);   /* the state goes: nothing of it may be used any more */
-    void (*installed)(struct node *n); /* another one has taken its place */
-    /* Between dropped and installed the node's machine is empty. turn, sweep, measure, series and
-     * health are called in that time only for parts that set this. */
+    /* The state is being discarded and must not be used any more. */
+    void (*dropped)(struct node *n);
+    void (*installed)(struct node *n); /* a new state has replaced the dropped one */
+    /* Between dropped and installed, the node's state machine is empty. During that time turn,
+     * sweep, measure, series and health are called only for subsystems that set this flag. */
     bool runs_while_loading;
-    /* Once a turn: a bounded step of long work on the state; not while it is being replaced. True:
-     * there is more to do at once. */
+    /* Does a limited step of long work on the state, once per loop iteration but not while the
+     * state is being replaced. Returns true if more work is ready. */
     bool (*step)(struct node *n);
-    bool (*turn)(struct node *n);  /* at each turn's end; true: there is more to do at once */
-    void (*sweep)(struct node *n); /* each second */
-    /* Another member says what the replica does not know. True: it was for this part. */
+    /* Called at the end of each loop iteration. Returns true if more work is ready. */
+    bool (*turn)(struct node *n);
+    void (*sweep)(struct node *n); /* the periodic tick, every second */
+    /* Offers a peer frame that the replica does not handle. Returns true if this subsystem consumed
+     * it. */
     bool (*frame)(struct node *n, uint64_t from, const struct peer_frame *f);
-    void (*stop)(struct node *n); /* the node stops, each second: what would stand for ever ends */
-    void (*measure)(struct node *n, struct gauges *g); /* somebody reads /metrics */
-    void (*series)(struct node *n, struct buf *out);   /* its lines that have labels */
-    void (*health)(struct node *n, struct buf *out);   /* lines of /health/ready, or none */
-    /* A door with addresses of its own takes whole requests over HTTP there. listens: where the
-     * parameter with the addresses stands in struct params; serves: what the log calls the door. */
+    /* Called every second during shutdown, to end long-lived calls. */
+    void (*stop)(struct node *n);
+    void (*measure)(struct node *n, struct gauges *g); /* sets gauges for /metrics */
+    void (*series)(struct node *n, struct buf *out);   /* writes labeled series for /metrics */
+    void (*health)(struct node *n, struct buf *out);   /* may add lines to /health/ready */
+    /* Handles complete HTTP requests for an API that has its own listeners. listens is the offset
+     * of its address parameter in struct params, and serves is the API's name in the log. */
     void (*request)(struct call *call, const struct http_request *r);
     size_t listens;
     const char *serves;
-    /* Encodes an error for the clients of that listener. NULL: http_problem. */
+    /* Encodes an error for the clients of that listener. If NULL, http_problem is used. */
     void (*problem)(enum err e, const char *detail, struct arena *arena, struct http_answer *out);
-    const struct checkpoint_readers *readers; /* of one part alone */
+    const struct checkpoint_readers *readers; /* set by exactly one subsystem */
 };
 
 struct parts {
     const struct part *const *table;
     size_t n;
     const struct checkpoint_readers *readers;
-    const struct doors *doors; /* node/serve/doors.h */
-    /* Those that have these operations, each list ended by NULL: the others cost a turn and an
-     * applied command nothing. foreign: of changes of keys that are other programs'. */
+    const struct doors *doors; /* see node/serve/doors.h */
+    /* NULL-terminated lists of the frequent callbacks, so that subsystems without them cost nothing
+     * per iteration or command. foreign is used instead of changed when no reserved key has
+     * changed. */
     void (*changed[PARTS_MAX + 1])(struct node *n, const struct machine_done *d);
     void (*foreign[PARTS_MAX + 1])(struct node *n, const struct machine_done *d);
     bool (*step[PARTS_MAX + 1])(struct node *n);
     bool (*turn[PARTS_MAX + 1])(struct node *n);
-    uint64_t rest_kinds; /* a bit for each that is some part's */
+    uint64_t rest_kinds; /* bit set of the rest_kind values that have a handler */
     bool loading;        /* between parts_dropped and parts_installed */
     struct gauges before_load;
 };
 
-/* For good. */
+/* Registers the subsystem table. The table and doors must outlive the node. */
 void parts_use(struct node *n, const struct part *const *table, size_t count,
                const struct doors *doors);
 bool parts_open(struct node *n);
 bool parts_begin(struct node *n);
 void parts_end(struct node *n);
 void parts_close(struct node *n);
-const struct part *parts_of_rest(const struct node *n, int kind); /* NULL: it is nobody's */
+const struct part *parts_of_rest(const struct node *n, int kind); /* NULL if none handles it */
 void parts_changed(struct node *n, const struct machine_done *d);
 void parts_authorized(struct node *n, const struct reply *reply);
 void parts_catalog(struct node *n);
 void parts_judge(struct node *n);
-bool parts_recall(struct node *n); /* true: of all parts */
-/* Saves the gauges. While a checkpoint is loaded, those of the state keep these values. */
+bool parts_recall(struct node *n); /* true if no subsystem pins a version any more */
+/* Saves the gauges. While a checkpoint is being loaded, the gauges of the state keep these
+ * values. */
 void parts_save_gauges(struct node *n);
 void parts_dropped(struct node *n);
 void parts_installed(struct node *n);
@@ -131,16 +143,16 @@ bool parts_frame(struct node *n, uint64_t from, const struct peer_frame *f);
 void parts_measure(struct node *n, struct gauges *g);
 void parts_series(struct node *n, struct buf *out);
 void parts_health(struct node *n, struct buf *out);
-void parts_again(struct node *n); /* there is more to do: the next turn does not wait */
+void parts_again(struct node *n); /* makes the next loop iteration run without waiting */
 
 /* ---- the node ---- */
 
 enum {
-    KEEP_BYTES = 1 << 20, /* memory that an emptied shared buffer keeps */
-    SWEEP_MS = 1000,      /* how often parts_sweep comes */
+    KEEP_BYTES = 1 << 20, /* capacity that an emptied shared buffer keeps */
+    SWEEP_MS = 1000,      /* interval of parts_sweep */
 };
 
-/* What each room keeps for itself: made in its part's open, freed in its close. */
+/* The private state of each module, created in its subsystem's open and freed in its close. */
 struct states {
     struct server *server;
     struct replica *replica;
@@ -161,28 +173,29 @@ struct states {
     struct mesh *mesh;
     bool stopping;
     bool again; /* see parts_again */
-    bool room;  /* something was sent: who waits for room in a connection may have some */
+    bool room;  /* output was sent, so waiters for send buffer space may proceed */
 };
 
-/* alloc is for most. Those of storage are used on its threads. */
+/* Special-purpose allocators; most code uses node->alloc. storage is used on the storage
+ * threads. */
 struct memory {
-    struct alloc own;   /* struct node */
-    struct alloc *store; /* the machine and the log's tail */
+    struct alloc own;    /* for struct node itself */
+    struct alloc *store; /* for the state machine and the in-memory log */
     struct alloc storage;
     struct alloc json;
-    struct pool pool; /* calls and HTTP/2: what lives for one request */
+    struct pool pool; /* for calls and HTTP/2 state that live for one request */
 };
 
 struct node {
-    struct alloc alloc; /* connections, queues */
-    struct arena turn;  /* scratch of one turn */
-    struct arena apply; /* scratch of one applied command */
+    struct alloc alloc; /* for connections and queues */
+    struct arena turn;  /* scratch memory of one loop iteration */
+    struct arena apply; /* scratch memory of one applied command */
     struct memory mem;
     struct params params;
     struct metrics metrics;
     struct loop *loop;
     struct machine machine;
-    struct etcd_header header; /* who we are, and the term */
+    struct etcd_header header; /* cluster id, member id and term */
     struct parts parts;
     struct states state;
 };

@@ -1,3 +1,4 @@
+/* Derives the initial membership, the member ids and the cluster id from the parameters. */
 #include "node/host/new_cluster.h"
 #include <stdio.h>
 #include <string.h>
@@ -6,7 +7,8 @@
 #include "io/tcp/tcp.h"
 #include "link/peer/peer.h"
 
-/* The same on every member, since it is made of what every member is told. Not a secret. */
+/* Derives an id from parameters that all members share, so it is the same on each. It is not a
+ * secret. */
 static uint64_t id_of(struct span token, struct span text)
 {
     uint64_t high = crc32c(crc32c(0, token.data, token.len), text.data, text.len);
@@ -20,8 +22,8 @@ uint64_t new_cluster_alone(uint64_t member)
     return id_of(span_of(&member, sizeof(member)), SPAN("alone"));
 }
 
-static enum err take_member(const struct params *p, char *text, struct raft_member *out,
-                            struct buf *infos, uint64_t *self, char *why)
+static enum err parse_member(const struct params *p, char *text, struct raft_member *out,
+                             struct buf *infos, uint64_t *self, char *why)
 {
     struct tcp_address a;
     char *url = strchr(text, '=');
@@ -35,14 +37,14 @@ static enum err take_member(const struct params *p, char *text, struct raft_memb
     out->votes = RAFT_VOTER;
     size_t start = infos->len;
     peer_info_encode(&info, infos);
-    out->info = span_of(NULL, infos->len - start); /* its place follows when all stand */
+    out->info = span_of(NULL, infos->len - start); /* the pointer is set once infos stops growing */
     if (span_is(info.name, p->name))
         *self = out->id;
     return ERR_OK;
 }
 
-static enum err take_members(const struct params *p, struct raft_member *out, size_t *count,
-                             struct buf *infos, uint64_t *self, char *why)
+static enum err parse_members(const struct params *p, struct raft_member *out, size_t *count,
+                              struct buf *infos, uint64_t *self, char *why)
 {
     char list[PARAM_TEXT_MAX], *rest = list;
     snprintf(list, sizeof(list), "%s", p->initial_cluster);
@@ -52,7 +54,7 @@ static enum err take_members(const struct params *p, struct raft_member *out, si
             snprintf(why, PARAM_WHY_MAX, "initial-cluster: more than %d members", RAFT_MEMBERS_MAX);
             return ERR_BAD_REQUEST;
         }
-        enum err e = take_member(p, one, &out[*count], infos, self, why);
+        enum err e = parse_member(p, one, &out[*count], infos, self, why);
         if (e != ERR_OK)
             return e;
         for (size_t i = 0; i < *count; i++)
@@ -68,7 +70,7 @@ static enum err take_members(const struct params *p, struct raft_member *out, si
 enum err new_cluster_members(const struct params *p, struct raft_member *out, size_t *count,
                              uint64_t *cluster, uint64_t *self, struct buf *infos, char *why)
 {
-    if (!p->initial_cluster[0]) { /* alone, for now */
+    if (!p->initial_cluster[0]) { /* a cluster of one */
         struct peer_info info = { .name = span_text(p->name),
                                   .peer_url = span_text(p->listen_peers) };
         peer_info_encode(&info, infos);
@@ -79,7 +81,7 @@ enum err new_cluster_members(const struct params *p, struct raft_member *out, si
         return ERR_OK;
     }
     *self = 0;
-    enum err e = take_members(p, out, count, infos, self, why);
+    enum err e = parse_members(p, out, count, infos, self, why);
     if (e != ERR_OK)
         return e;
     if (!*self) {

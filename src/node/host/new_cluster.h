@@ -1,4 +1,4 @@
-/* new_cluster: the members that a cluster begins with, from the parameters. */
+/* new_cluster: the initial membership of a cluster, from the parameters. */
 #pragma once
 #include <stddef.h>
 #include <stdint.h>
@@ -7,11 +7,12 @@
 #include "core/raft/raft.h"
 #include "node/params/param.h"
 
-/* The members that a new cluster begins with; ids are the same on every member, and others with
- * another token. *self is ours. why: PARAM_WHY_MAX bytes. ERR_BAD_REQUEST. */
+/* Computes the initial members of a new cluster. The ids are the same on every member, and change
+ * with the cluster token. *self is this member's id. On ERR_BAD_REQUEST, why (PARAM_WHY_MAX bytes)
+ * has the reason. */
 enum err new_cluster_members(const struct params *p, struct raft_member *out, size_t *count,
                              uint64_t *cluster, uint64_t *self, struct buf *infos,
                              char *why) MUST_CHECK;
 
-/* The id of a cluster that began with this member alone. */
+/* Returns the cluster id of a cluster that started with only this member. */
 uint64_t new_cluster_alone(uint64_t member);

@@ -1,4 +1,4 @@
-/* Parts: each operation goes to those that have it, in the table's order. */
+/* Dispatches each event to the subsystems that have a callback for it, in table order. */
 #include "node/host/host.h"
 #include "base/check.h"
 
@@ -133,7 +133,7 @@ bool parts_step(struct node *n)
     return more;
 }
 
-static bool turn_while_loading(struct node *n)
+static bool iterate_while_loading(struct node *n)
 {
     bool more = false;
     for (size_t i = 0; i < n->parts.n; i++)
@@ -146,7 +146,7 @@ bool parts_turn(struct node *n)
 {
     bool more = false;
     if (n->parts.loading)
-        return turn_while_loading(n);
+        return iterate_while_loading(n);
     for (bool (*const *turn)(struct node *) = n->parts.turn; *turn; turn++)
         more = (*turn)(n) || more;
     return more;
