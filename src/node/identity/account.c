@@ -1,3 +1,4 @@
+/* Authenticates callers by the API keys of service accounts (core/account). */
 #include "node/identity/account.h"
 #include <stdio.h>
 #include "base/check.h"
@@ -13,14 +14,14 @@ enum err account_stored(struct node *n, struct span name, struct account *out, i
     return v ? account_read(kv_value(v), &n->turn, out) : ERR_NOT_FOUND;
 }
 
-/* ---- proving ---- */
+/* ---- authentication ---- */
 
 bool account_takes(struct span token)
 {
     return span_starts(token, SPAN(ACCOUNT_TOKEN_PREFIX));
 }
 
-/* NULL: it proves nothing. */
+/* Returns the account key that the token matches, or NULL if the token is invalid. */
 static const struct account_key *key_of(struct node *n, struct span token, struct account *a,
                                         struct span *name)
 {

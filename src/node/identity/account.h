@@ -1,4 +1,4 @@
-/* account: the node's part of service accounts (core/account): proving their keys. */
+/* account: authentication with the keys of service accounts (core/account). */
 #pragma once
 #include <stdbool.h>
 #include "base/err.h"
@@ -7,8 +7,9 @@
 struct call;
 struct node;
 
-bool account_takes(struct span token); /* by its looks */
-/* Whether it is a key that counts now. */
+bool account_takes(struct span token); /* true if token has the prefix of an account key */
+/* True if token is a currently valid account key. */
 bool account_stands(struct node *n, struct span token);
-/* As prove of login.c, from the state as it is. */
+/* Authenticates the call against the applied state and sets call->caller.who. Returns
+ * ERR_AUTH_TOKEN if the key is invalid. */
 enum err account_prove(struct call *call, struct span token) MUST_CHECK;

@@ -1,10 +1,10 @@
-/* Tokens of Vault's clients (core/bearer): which of them count. */
+/* Validates Vault tokens (core/bearer) and deletes the expired ones. */
 #include "core/txn/txn.h"
 #include "io/cipher/cipher.h"
 #include "node/identity/deleted_users.h"
 #include "node/identity/login_int.h"
 
-enum { SWEEP_KEYS = 2000 /* tokens looked at in one sweep */ };
+enum { SCAN_KEYS = 2000 /* tokens examined per tick */ };
 
 void login_secret_hash(struct span text, uint8_t hash[BEARER_HASH])
 {
@@ -55,24 +55,26 @@ static bool user_was_revoked(struct node *n, struct span user, int64_t created)
 }
 
 /* t is the token that v holds. */
-static bool has_ended_alone(struct node *n, const struct kv_version *v,
-                            const struct bearer_token *t)
+static bool has_expired_itself(struct node *n, const struct kv_version *v,
+                               const struct bearer_token *t)
 {
     int64_t created = kv_create_revision(v);
     return (t->expires_ms && t->expires_ms <= loop_wall_ms(n->loop)) ||
            mount_was_disabled(n, t, created) || user_was_revoked(n, t->user, created);
 }
 
-/* A token ends with its ancestors, and with the credential that created the first of them. */
-static bool has_ended(struct node *n, const struct kv_version *v, const struct bearer_token *t)
+/* True if the token, any of its ancestors, or the credential that created the first ancestor is no
+ * longer valid. */
+static bool has_expired(struct node *n, const struct kv_version *v, const struct bearer_token *t)
 {
     struct bearer_token above = *t;
     struct span parent;
-    bool ended = has_ended_alone(n, v, t);
+    bool ended = has_expired_itself(n, v, t);
     for (int i = 0; !ended && (parent = bearer_parent(&above, &n->turn)).len; i++) {
         v = kv_get(n->machine.kv, parent, 0);
         ended = i == CLIENT_TOKEN_GENERATIONS_MAX || !v ||
-                bearer_token_read(kv_value(v), &above) != ERR_OK || has_ended_alone(n, v, &above);
+                bearer_token_read(kv_value(v), &above) != ERR_OK ||
+                has_expired_itself(n, v, &above);
     }
     int64_t end_ms = ended ? BEARER_ENDED : credential_end_ms(n, &above);
     return end_ms && end_ms <= loop_wall_ms(n->loop);
@@ -82,12 +84,11 @@ enum err client_token_at(struct node *n, struct span key, struct bearer_token *o
 {
     const struct kv_version *v = kv_get(n->machine.kv, key, 0);
     enum err e = v ? bearer_token_read(kv_value(v), out) : ERR_AUTH_TOKEN;
-    if (e == ERR_OK && (has_ended(n, v, out) || !credential_is_trusted(n, &out->origin)))
+    if (e == ERR_OK && (has_expired(n, v, out) || !credential_is_trusted(n, &out->origin)))
         e = ERR_AUTH_TOKEN;
     return e;
 }
 
-/* The key of what was shown; "": it is no token of this kind. */
 struct span client_token_key(struct node *n, struct span text, uint64_t *index)
 {
     uint8_t hash[BEARER_HASH];
@@ -98,8 +99,8 @@ struct span client_token_key(struct node *n, struct span text, uint64_t *index)
     return bearer_token_key(hash, &n->turn);
 }
 
-/* Replaces *t by its first ancestor, and returns the number of generations between them. */
-static int climb(struct node *n, struct bearer_token *t)
+/* Replaces *t with its first ancestor, and returns the number of generations between them. */
+static int find_first_ancestor(struct node *n, struct bearer_token *t)
 {
     struct span parent;
     int count = 0;
@@ -115,7 +116,7 @@ static int climb(struct node *n, struct bearer_token *t)
 int client_token_generations(struct node *n, const struct bearer_token *t)
 {
     struct bearer_token first = *t;
-    return climb(n, &first);
+    return find_first_ancestor(n, &first);
 }
 
 enum err client_token_prove(struct node *n, struct span text, struct span *user, uint64_t *index)
@@ -123,7 +124,8 @@ enum err client_token_prove(struct node *n, struct span text, struct span *user,
     struct bearer_token t;
     struct span key = client_token_key(n, text, index);
     enum err e = key.len ? client_token_at(n, key, &t) : ERR_AUTH_TOKEN;
-    /* Policies, networks and uses are enforced by the Vault API alone. */
+    /* Only the Vault API enforces policies, bound networks and use counts, so other APIs reject
+     * such tokens. */
     if (e == ERR_OK && (t.chosen || t.networks.len || t.uses))
         e = ERR_AUTH_TOKEN;
     if (e == ERR_OK)
@@ -131,8 +133,9 @@ enum err client_token_prove(struct node *n, struct span text, struct span *user,
     return e == ERR_OK ? ERR_OK : ERR_AUTH_TOKEN;
 }
 
-/* Gives a user's token from before cluster version 10 the closest origin that can still be told.
- * Returns false if it needs none: AppRole logins and administrators' orphans stay unchanged. */
+/* Gives a user's token from before cluster version 10 the closest origin that can still be
+ * inferred. Returns false if the token needs none: AppRole logins and administrators' orphans stay
+ * unchanged. */
 static bool infer_origin(struct node *n, struct bearer_token *t)
 {
     const struct auth *auth = n->machine.auth;
@@ -146,7 +149,7 @@ static bool infer_origin(struct node *n, struct bearer_token *t)
     t->origin = credential_password(n, t->user, &n->turn);
     if (created && span_starts(t->user, SPAN(ACCOUNT_USER_PREFIX))) {
         t->origin = (struct bearer_origin){ .kind = BEARER_ORIGIN_KEY };
-    } else if (!t->origin.password.len) { /* a certificate or an issuer's token */
+    } else if (!t->origin.password.len) { /* created with a certificate or an OIDC token */
         t->origin.kind = BEARER_ORIGIN_NONE;
         t->origin.ends_ms = loop_wall_ms(n->loop) + BEARER_TTL_DEFAULT_S * 1000LL;
     }
@@ -159,8 +162,8 @@ static bool infer_origin(struct node *n, struct bearer_token *t)
 struct bearer_origin client_token_origin(struct node *n, const struct bearer_token *t)
 {
     struct bearer_token first = *t;
-    climb(n, &first);
-    infer_origin(n, &first); /* if the sweep has not reached it yet */
+    find_first_ancestor(n, &first);
+    infer_origin(n, &first); /* in case the periodic scan has not reached it yet */
     if (first.origin.kind == BEARER_ORIGIN_KEY && !first.origin.id.len)
         first.origin.id = credential_key_id(n, &first);
     return first.origin;
@@ -170,19 +173,19 @@ struct bearer_origin client_token_origin(struct node *n, const struct bearer_tok
 static bool flush(struct node *n, struct txn *txn)
 {
     bool accepted = !txn->n_ops || pump_write(n, txn) == ERR_OK;
-    if (accepted) /* a removal has one operation more than compares, a rewrite has not */
+    if (accepted) /* a removal has one more op than compares; a rewrite does not */
         n->metrics.vault_tokens_ended += txn->n_ops - txn->n_compares;
     txn->n_ops = txn->n_compares = 0;
     return accepted;
 }
 
-static void sweep_token(struct node *n, const struct kv_version *v, struct txn *txn)
+static void clean_up_token(struct node *n, const struct kv_version *v, struct txn *txn)
 {
     struct span key = kv_key(v);
     struct bearer_token t;
     if (bearer_token_read(kv_value(v), &t) != ERR_OK)
         return;
-    if (has_ended(n, v, &t)) {
+    if (has_expired(n, v, &t)) {
         struct span own = bearer_cubbyhole(key, &n->turn);
         txn_if(txn, key, v->mod_revision);
         txn_delete(txn, key, SPAN_NONE);
@@ -208,10 +211,10 @@ void client_tokens_sweep(struct node *n)
     if (!at->len)
         identity->clients_sweep_revision = kv_revision(n->machine.kv);
     if (kv_page(n->machine.kv, at->len ? buf_all(at) : root, kv_prefix_end(root, &n->turn),
-                kv_revision(n->machine.kv), SWEEP_KEYS, &n->turn, &page) != ERR_OK)
+                kv_revision(n->machine.kv), SCAN_KEYS, &n->turn, &page) != ERR_OK)
         return;
     for (size_t i = 0; i < page.n; i++) {
-        sweep_token(n, page.items[i], &txn);
+        clean_up_token(n, page.items[i], &txn);
         if ((txn.n_ops + 2 > TXN_MAX || i + 1 == page.n) && !flush(n, &txn))
             return; /* the next tick repeats this page */
     }

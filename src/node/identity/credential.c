@@ -1,9 +1,10 @@
-/* Records which credential a caller has shown, and checks later whether it is still valid. Vault
+/* Records which credential a caller presented, and checks later whether it is still valid. Vault
  * tokens and stream tickets carry such a record, so that they cannot outlive the credential. */
 #include "node/identity/login_int.h"
 #include "wire/oidc/oidc.h"
 
-/* Changes with every new password, even an equal one, because bcrypt's hash has a random salt. */
+/* The fingerprint changes whenever a password is set, even to the same value, because bcrypt salts
+ * its hash. */
 static struct span password_fingerprint(struct node *n, struct span user, struct arena *arena)
 {
     struct span hash;
@@ -23,7 +24,7 @@ struct bearer_origin credential_password(struct node *n, struct span user, struc
                                    .password = password_fingerprint(n, user, arena) };
 }
 
-static struct bearer_origin of_session(struct call *call, struct span token, bool unlimited)
+static struct bearer_origin session_origin(struct call *call, struct span token, bool unlimited)
 {
     struct node *n = call->node;
     struct bearer_origin o = credential_password(n, principal_name(call->caller.who), &call->arena);
@@ -36,7 +37,8 @@ static struct bearer_origin of_session(struct call *call, struct span token, boo
     o.kind = simple ? BEARER_ORIGIN_SESSION : BEARER_ORIGIN_JWT;
     o.id = span_of(hash, TOKEN_HASH);
     o.ends_ms = login_end_ms(n, token);
-    if (ours && !simple && oidc_takes(n, token)) /* only an issuer's clock may differ */
+    /* Clock skew applies only to an OIDC issuer's tokens. */
+    if (ours && !simple && oidc_takes(n, token))
         o.ends_ms -= OIDC_SKEW_S * 1000;
     if (ours && unlimited)
         o.ends_ms = 0;
@@ -69,7 +71,7 @@ struct bearer_origin credential_of(struct call *call, struct span token, bool un
         o.kind = BEARER_ORIGIN_TOKEN;
         o.id = arena_copy(&call->arena, client_token_key(n, token, &index));
     } else if (!account_token_split(token, &name, &o.id, &secret)) {
-        o = of_session(call, token, unlimited);
+        o = session_origin(call, token, unlimited);
     }
     return o;
 }
@@ -84,7 +86,8 @@ static bool account_of(struct node *n, const struct bearer_token *t, struct acco
            account_stored(n, span_from(t->user, prefix.len), out, &revision) == ERR_OK;
 }
 
-/* The key that the origin names, or else the longest-lived of those older than the token. */
+/* Returns the account key that the token's origin names, or else the longest-lived key that is
+ * older than the token. */
 static const struct account_key *key_of(const struct account *a, const struct bearer_token *t)
 {
     const struct account_key *best = NULL;
@@ -104,7 +107,7 @@ struct span credential_key_id(struct node *n, const struct bearer_token *t)
     return k ? arena_copy(&n->turn, span_of(k->id, ACCOUNT_ID)) : SPAN_NONE;
 }
 
-/* A disabled account ends everything that acts in its name, whatever the origin. */
+/* Disabling an account invalidates every token that acts in its name, whatever the origin. */
 static int64_t account_end_ms(struct node *n, const struct bearer_token *t)
 {
     struct account a;
@@ -131,7 +134,8 @@ int64_t credential_end_ms(struct node *n, const struct bearer_token *t)
                                    : BEARER_ENDED;
 }
 
-/* Parsing and verifying a certificate is slow, so a good result is kept for LOGIN_TRUST_MS. */
+/* Parsing and verifying a certificate is slow, so a positive result is cached for
+ * LOGIN_TRUST_MS. */
 bool credential_is_trusted(struct node *n, const struct bearer_origin *o)
 {
     struct tokens *seen = &n->state.identity->logins.certificates;

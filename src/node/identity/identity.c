@@ -1,4 +1,4 @@
-/* The part of a node that this room is. */
+/* The subsystem callbacks of the identity module. */
 #include "core/txn/txn.h"
 #include "node/identity/deleted_users.h"
 #include "node/identity/login_int.h"
@@ -53,13 +53,13 @@ static void installed(struct node *n)
     login_forget(n);
 }
 
-static void changed(struct node *n, const struct machine_done *d)
+static void on_keys_changed(struct node *n, const struct machine_done *d)
 {
     revoke_changed(n, d->own, d->n_own);
     login_changed(n, d->own, d->n_own);
 }
 
-static void sweep(struct node *n)
+static void on_tick(struct node *n)
 {
     login_sweep(n);
     revoke_sweep(n);
@@ -80,11 +80,11 @@ const struct part identity_part = { .name = "identity",
                                     .end = end,
                                     .close = close,
                                     .authorized = authorized,
-                                    .changed = changed,
+                                    .changed = on_keys_changed,
                                     .ours_alone = true,
                                     .installed = installed,
                                     .turn = login_turn,
-                                    .sweep = sweep,
+                                    .sweep = on_tick,
                                     .measure = measure };
 
 int64_t login_ttl_ms(const struct node *n)

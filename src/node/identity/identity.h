@@ -1,12 +1,12 @@
-/* identity: who a caller is: proven by a token, a password, a certificate or an issuer.
+/* identity: authenticates callers by token, password, client certificate or OIDC issuer.
  *
- * A token or password that was found right is remembered for a while (node/token), and by the
- * connection that showed it last, so that proving it again costs a comparison of bytes. What was
- * remembered counts no more once users or roles have changed, but for simple tokens, which end
- * with their user, its password or authentication itself (etcd server/auth/store.go).
+ * A verified token or password is cached for a while by the node (token.h) and by the connection
+ * that last presented it, so checking it again costs only a byte comparison. Any change to users or
+ * roles invalidates the cache. Simple tokens are the exception: they are revoked when their user is
+ * deleted, the password changes or auth is disabled (as in etcd's server/auth/store.go).
  *
- * bcrypt and the signing of tokens run on threads of their own, started when first asked for, with
- * a bounded queue before them. */
+ * bcrypt and token signing run on worker threads, which start on first use and have a bounded
+ * queue. */
 #pragma once
 #include <stdbool.h>
 #include "base/err.h"
@@ -18,30 +18,30 @@
 struct node;
 struct call;
 struct http_answer;
-struct login; /* one password at work */
+struct login; /* a password check or hash in progress */
 struct oidc_code;
 struct oidc_proof;
 struct revoke_find;
 struct part;
-struct principal; /* somebody known by name: counted, whoever keeps one holds it */
+struct principal; /* a reference-counted user name */
 struct work_ops;
 
 extern const struct part identity_part;
 
-struct span principal_name(const struct principal *p); /* "" for NULL */
-void principal_drop(struct principal *p);              /* NULL is fine */
+struct span principal_name(const struct principal *p); /* empty for NULL */
+void principal_drop(struct principal *p);              /* accepts NULL */
 
 enum {
-    LOGIN_QUEUE_MAX = 1000,   /* passwords that wait for a thread; more are refused */
-    LOGIN_WAIT_MAX = 1000,    /* calls whose token another node has seen, and this one not yet */
-    LOGIN_CATCH_UP_MS = 1000, /* an unknown service key waits this long for the latest state */
+    LOGIN_QUEUE_MAX = 1000,   /* passwords queued for a thread; more are rejected */
+    LOGIN_WAIT_MAX = 1000,    /* calls waiting for this node to apply their token */
+    LOGIN_CATCH_UP_MS = 1000, /* wait for the latest state if a service key is unknown */
     LOGIN_THREADS_MAX = 64,
-    LOGIN_TRIES = 5,       /* of one password, while users and roles change meanwhile */
-    LOGIN_TRUST_MS = 1000, /* a connection's last proof is looked at again after this long */
-    LOGIN_SEEN_MS = 60000, /* a password or signed token that was right is not checked again */
+    LOGIN_TRIES = 5,       /* attempts of one password check while users or roles keep changing */
+    LOGIN_TRUST_MS = 1000, /* lifetime of a connection's cached credential */
+    LOGIN_SEEN_MS = 60000, /* a verified password or signed token is cached this long */
 };
 
-/* Of a connection: what was shown last, and found right. */
+/* The last valid credential that a connection presented. */
 struct proven {
     struct buf said;
     struct principal *who;
@@ -49,215 +49,229 @@ struct proven {
     int64_t until_ms;
 };
 
-/* What this room asks of who serves the call. */
-/* Where a connection comes from, and what it has shown. */
+/* A connection's peer and the credentials it has presented. */
 struct origin {
     int fd;
     bool tls;
-    bool local;              /* by a unix socket */
-    bool relayed;            /* from another region, which has proven author */
-    bool child;              /* a process that this member started: it acts as root */
-    bool asks;               /* by an address where nobody is served while auth is disabled */
-    bool mesh;               /* author is a service, proven by a certificate of the mesh */
-    bool mesh_changed;       /* the authority has changed since that certificate was verified */
+    bool local;              /* connected through a Unix socket */
+    bool relayed;            /* from another region, which has authenticated author */
+    bool child;              /* a child process of this member; it acts as root */
+    bool asks;               /* the listener rejects requests while auth is disabled */
+    bool mesh;               /* author is a service, authenticated by a mesh certificate */
+    bool mesh_changed;       /* the mesh CA has changed since the certificate was verified */
     struct buf author;       /* common name of the client certificate */
-    struct buf certificate;  /* that names author: PEM if of the mesh, else DER */
-    char peer[TCP_PEER_MAX]; /* tcp_peer of fd, once somebody has asked; "": nobody has */
+    struct buf certificate;  /* author's certificate: PEM for the mesh, else DER */
+    char peer[TCP_PEER_MAX]; /* cached tcp_peer of fd; empty until first needed */
     struct proven proven;
 };
 
+/* Callbacks into the code that serves the call. */
 struct caller_ops {
-    void (*known)(struct call *call); /* it is known who asks, or that nothing proves it: go on */
+    void (*known)(struct call *call); /* authentication has finished, successfully or not */
     void (*answer)(struct call *call, const struct reply *reply);
     void (*end)(struct call *call, enum err e);
     void (*propose)(struct call *call, const struct request *r);
-    void (*failed)(struct call *call, struct span user, enum err e); /* a password was wrong */
+    void (*failed)(struct call *call, struct span user, enum err e); /* reports a wrong password */
     void (*answer_http)(struct call *call, const struct http_answer *a);
     void (*refuse_http)(struct call *call, enum err e, const char *detail);
 };
 
-/* Of a call. */
+/* The authentication state of one call. */
 struct caller {
     const struct caller_ops *ops;
-    struct principal *who; /* held; NULL: nobody is proven */
-    uint64_t revision;     /* of auth, at which our token or the password was valid; else 0 */
-    enum err err;          /* what was said proves nothing */
-    bool basic;            /* a password was said, else a token */
-    bool certificate;      /* counts here */
-    bool waits;            /* it is not known yet */
-    bool granted;          /* its door has judged the request: login_as */
-    bool lost;             /* of a stream: login_lost */
-    bool confirmed;        /* the credential was checked on an up-to-date state */
-    bool for_keys;         /* waits for the issuer's keys (node/oidc) */
-    uint8_t issuer;        /* whose token it shows: 0 is oidc-issuer, others are of the file */
-    bool has_waited;       /* for them, once */
-    bool exchanged;        /* who is not proven by the head, but by a login's code */
-    bool by_login;         /* the issuer's token came by a login, not with the request */
-    bool ticket;           /* who is proven by a ticket in the URL */
-    bool informed;         /* the issuer's userinfo was asked */
-    struct span said;      /* in the call's arena; kept where it may be looked at again */
-    uint64_t fence;        /* that an unknown service key waits or has waited for; else 0 */
-    uint64_t index;        /* waits: until this is applied, */
-    int64_t until_ms;      /* but no longer; 0: for a password */
-    struct login *login;   /* waits for it */
-    struct span nonce;     /* that login's; empty: there is none */
-    struct span info;      /* what the issuer's userinfo says; empty: nothing */
-    const char *why;       /* the login was refused: for the person */
-    int64_t session_ms;    /* until when its session lasts (since 1970) */
-    struct span session;   /* under which the issuer may end it: revoke.h; empty: it cannot */
-    struct span refresh;   /* by which the issuer renews it; empty: it does not */
+    struct principal *who; /* counted reference; NULL if unauthenticated */
+    uint64_t revision;     /* auth revision at which our token or the password was valid, or 0 */
+    enum err err;          /* why the credential was rejected, or ERR_OK */
+    bool basic;            /* the credential is a password, not a token */
+    bool certificate;      /* the client certificate may authenticate this call */
+    bool waits;            /* authentication is still in progress */
+    bool granted;          /* the API has already authorized the request (login_as) */
+    bool lost;             /* a stream's credential was revoked (login_lost) */
+    bool confirmed;        /* the credential was checked against up-to-date state */
+    bool for_keys;         /* waiting for the OIDC issuer's keys */
+    uint8_t issuer;        /* issuer index: 0 is oidc-issuer, others are in oidc-issuers-file */
+    bool has_waited;       /* has already waited once for the issuer's keys */
+    bool exchanged;        /* authenticated by an OIDC code exchange, not by a header */
+    bool by_login;         /* the issuer's token came from a login flow, not in the request */
+    bool ticket;           /* authenticated by a ticket in the URL */
+    bool informed;         /* the issuer's userinfo endpoint has been queried */
+    struct span said;      /* the credential, in the call's arena; kept if it may be rechecked */
+    uint64_t fence;        /* read fence awaited for an unknown service key, or 0 */
+    uint64_t index;        /* log index that must be applied before the call resumes */
+    int64_t until_ms;      /* deadline of the wait; 0 when waiting for a password check */
+    struct login *login;   /* the pending password check */
+    struct span nonce;     /* nonce of the OIDC login; empty if none */
+    struct span info;      /* the issuer's userinfo response; empty if none */
+    const char *why;       /* why the OIDC login was rejected, shown to the user */
+    int64_t session_ms;    /* expiry of the session, in Unix milliseconds */
+    struct span session;   /* name for back-channel logout (revoke.h); empty if unsupported */
+    struct span refresh;   /* OIDC refresh token; empty if none */
     struct oidc_proof *proof;
-    struct oidc_code *code;   /* waits for it */
-    struct revoke_find *ends; /* the issuer ends these sessions */
+    struct oidc_code *code;   /* the pending request to the issuer */
+    struct revoke_find *ends; /* sessions that a back-channel logout revokes */
 };
 
-/* Keeps what proves who asks, from the head that begins the call. Afterwards login_waits may hold:
- * then what comes is to be kept until ops->known. */
+/* Starts authenticating the call from its request headers. If login_waits is true afterwards,
+ * further input must be buffered until ops->known is called. */
 void login_head(struct call *call, const struct http_request *head);
 bool login_waits(const struct call *call);
 
-/* What nobody has proven to have sent is not even read where it is larger than this: reading JSON
- * costs a hundred times what sending it does. */
+/* Larger bodies from unauthenticated callers are not parsed, because parsing JSON costs a hundred
+ * times as much as sending it. */
 enum { LOGIN_UNPROVEN_BYTES_MAX = 64 << 10 };
-/* Of so many bytes, when login_waits does not hold. ERR_USER_EMPTY, ERR_AUTH_TOKEN,
- * ERR_AUTH_FAILED. */
+/* Checks that the caller may send a body of this size. Call it only when login_waits is false.
+ * Fails with ERR_USER_EMPTY, ERR_AUTH_TOKEN or ERR_AUTH_FAILED. */
 enum err login_may_send(const struct call *call, size_t bytes) MUST_CHECK;
 
-/* Of a stream that user has begun: whether what it showed at its head counts no more: a key or a
- * token of Vault's clients that was taken or has ended, any token that was logged out, a password
- * that was changed, and with it the tokens that it was good for. Then it stays so. */
+/* True if the credential with which user opened a stream is no longer valid: an account key or
+ * Vault token was revoked or expired, a token was logged out, or the password changed, which also
+ * revokes the tokens obtained with it. Once true, the result stays true. */
 bool login_lost(struct call *call, struct span user);
-/* Whether the call rests on a credential that another member may have revoked. */
+/* True if the call depends on a credential that another member may have revoked. */
 bool login_unconfirmed(const struct call *call);
-/* Checks that credential against the applied state. After ERR_AUTH_TOKEN, login_of fails too. */
+/* Rechecks the call's credential against the applied state. After ERR_AUTH_TOKEN, login_of fails
+ * too. */
 enum err login_confirm(struct call *call) MUST_CHECK;
-void login_mesh_changed(struct node *n); /* forgets which certificates were found valid */
-/* The token that the call has shown stands for nobody any more: here at once, and on all members
- * when the call hears of it. False: it has shown none that proves anything, or there is no need. */
+void login_mesh_changed(struct node *n); /* clears the cache of verified certificates */
+/* Revokes the token that the call presented. The call gets its reply once the revocation is
+ * applied. Returns false if the call has no valid token or the token needs no revocation. */
 bool login_end(struct call *call);
 
-/* Fills in who asks, as it is now; nobody, if nothing proves it. ERR_AUTH_TOKEN, ERR_AUTH_FAILED:
- * what was said proves nothing. */
+/* Sets r's author and auth revision from the caller's current identity; the author is empty for an
+ * anonymous caller. Returns ERR_AUTH_TOKEN or ERR_AUTH_FAILED if the credential is invalid. */
 enum err login_of(struct call *call, struct request *r) MUST_CHECK;
 
-/* Whether a password has to be compared, or made into a hash, before r goes further. Then
- * login_begin takes it, ends the call if it cannot, and goes on with call_propose. */
+/* True if r has a password that must be verified or hashed first. In that case pass r to
+ * login_begin, which continues with call_propose or ends the call with an error. */
 bool login_wants(const struct request *r);
 void login_begin(struct call *call, const struct request *r);
-void login_read(struct call *call); /* the read index that it wanted has come */
-/* Proven without a password: the call gets a token for the user, as a reply to AUTHENTICATE.
- * ERR_AUTH_NOT_ENABLED, ERR_AUTH_VERIFY_ONLY, ERR_LOGINS_FULL. */
+void login_read(struct call *call); /* continues a login when its read index arrives */
+/* Issues a token to a user who was authenticated without a password; the call receives it as an
+ * AUTHENTICATE reply. Fails with ERR_AUTH_NOT_ENABLED, ERR_AUTH_VERIFY_ONLY or ERR_LOGINS_FULL. */
 enum err login_session(struct call *call, struct span user) MUST_CHECK;
-/* The reply to what it proposed: *out has the token. False: the password is compared again. */
+/* Handles the reply to a login's proposal and puts the token in *out. Returns false if the password
+ * is being checked again. */
 bool login_replied(struct call *call, const struct reply *reply, struct reply *out);
 
-/* The end of a call's part in all this. */
+/* Releases the call's authentication state when the call ends. */
 void login_gone(struct call *call);
 void login_conn_close(struct origin *from);
 
-/* ---- for doors that have logins of their own ---- */
+/* ---- for APIs that have their own logins ---- */
 
-/* What is kept of a secret: its SHA-256. */
+/* Computes the SHA-256 hash that is stored in place of a secret. */
 void login_secret_hash(struct span secret, uint8_t hash[BEARER_HASH]);
 
-/* The door has proven the caller itself. granted: it has also judged the request, so the roles of
- * that name are not asked. */
+/* Sets the identity of a caller that the API has authenticated itself. If granted is set, the API
+ * has also authorized the request, so the user's roles are not checked. */
 void login_as(struct call *call, struct span name, bool granted);
-/* As login_basic, for a user that the door keeps itself: hash is bcrypt's, or empty.
- * Without caller.said nothing is remembered, and caller.err alone tells the result. */
+/* Like login_basic, for a user that the API stores itself; hash is a bcrypt hash or empty. If
+ * caller.said is empty, nothing is cached and the result is only in caller.err. */
 enum err login_basic_with(struct call *call, struct span user, struct span password,
                           struct span hash) MUST_CHECK;
 
-/* The password is compared; goes on with ops->known. ERR_LOGINS_FULL. */
+/* Starts checking the password and calls ops->known when done. Fails with ERR_LOGINS_FULL. */
 enum err login_basic(struct call *call, struct span user, struct span password) MUST_CHECK;
-/* When a token ends by itself (since 1970); 0: it is of a kind that is not logged out. */
+/* Returns the token's natural expiry in Unix milliseconds, or 0 if this kind of token cannot be
+ * logged out. */
 int64_t login_end_ms(struct node *n, struct span said);
-bool login_is_issuers(const struct node *n, struct span token); /* for it to judge, by its looks */
-int64_t login_ttl_ms(const struct node *n);                     /* of a token that a login gives */
+/* True if it looks like an OIDC token. */
+bool login_is_issuers(const struct node *n, struct span token);
+int64_t login_ttl_ms(const struct node *n); /* lifetime of a token that a login issues */
 
 /* ---- credential.c ---- */
 
-/* The credential that has just authenticated the call, in the call's arena. token: as it was shown.
- * unlimited: the lifetime of a session token of ours sets no deadline; its logout still counts. */
+/* Describes the credential that has just authenticated the call, in the call's arena. token is the
+ * string that the caller presented. If unlimited is set, the lifetime of a confman session token
+ * sets no deadline, though its logout still counts. */
 struct bearer_origin credential_of(struct call *call, struct span token, bool unlimited);
 struct bearer_origin credential_password(struct node *n, struct span user, struct arena *arena);
-/* When the origin of t ends or has ended, going by the replicated state; 0: never. */
+/* Returns when the origin of t expires or expired, according to the replicated state; 0 means
+ * never. */
 int64_t credential_end_ms(struct node *n, const struct bearer_token *t);
 
-/* ---- client_token.c: tokens of Vault's clients (core/bearer) ---- */
+/* ---- client_token.c: Vault tokens (core/bearer) ---- */
 
-/* The key of what was shown; "": it is no token of this kind. *index: the place in the log from
- * which on it is known. */
+/* Returns the store key of a token, or an empty span if text is not a Vault token. *index is the
+ * log index at which the token was created. */
 struct span client_token_key(struct node *n, struct span text, uint64_t *index);
-/* One that counts now. ERR_AUTH_TOKEN. */
+/* Reads the token stored at key. Returns ERR_AUTH_TOKEN unless it is currently valid. */
 enum err client_token_at(struct node *n, struct span key, struct bearer_token *out) MUST_CHECK;
-/* How many made it, one after the other. */
+/* Returns the number of t's ancestors. */
 int client_token_generations(struct node *n, const struct bearer_token *t);
-/* The origin that a token created by t inherits: that of t's first ancestor. Valid in this turn. */
+/* Returns the origin that a token created by t inherits, which is the origin of t's first ancestor.
+ * The result is valid for this loop iteration. */
 struct bearer_origin client_token_origin(struct node *n, const struct bearer_token *t);
 enum { CLIENT_TOKEN_GENERATIONS_MAX = 32 };
 
-/* ---- reach.c: brings a user or a role to what it shall be (core/auth, struct auth_goal) ---- */
+/* ---- reconcile.c: brings a user or role to its desired state (struct auth_goal) ---- */
 
-/* One command of the log after the other, and then it goes on with the call that wanted it. What
- * another changed at the same time is seen by the next step. Between the steps others see what is
- * half done: less is permitted then, never more.
+/* reach_begin proposes one log command at a time until the goal is met, and then resumes the call.
+ * Each step takes concurrent changes into account. Other requests can see the intermediate states,
+ * which permit less than the goal, never more.
  *
- * True: it is over, and *e says how: ERR_OK, it is as it shall be; else what the first step was
- * refused with. False: done is called later, with the same; ERR_TOO_MANY_REQUESTS: REACH_STEPS_MAX.
- * The goal and what it points to are the call's. by_node: the node wants it, not the caller. */
-enum { REACH_STEPS_MAX = 1000 }; /* of one goal; it wants fewer unless others work against it */
+ * It returns true if it finished at once; *e is then ERR_OK if the goal is met, or else the error
+ * of the first step. If it returns false, done is called later with the result, which is
+ * ERR_TOO_MANY_REQUESTS after REACH_STEPS_MAX steps. The goal and its data must live as long as the
+ * call. With by_node, the commands run as the node rather than as the caller. */
+enum { REACH_STEPS_MAX = 1000 }; /* per goal; reached only if concurrent changes interfere */
 struct auth_goal;
 bool reach_begin(struct call *call, const struct auth_goal *goal, bool by_node,
                  void (*done)(struct call *call, enum err e), enum err *e);
-void reach_replied(struct call *call, const struct reply *reply); /* a step of call->reach */
+/* Handles the reply to one step. */
+void reach_replied(struct call *call, const struct reply *reply);
 
-/* ticket.c: in an address for a browser's EventSource: the right of who asks to the events of an
- * environment's flags. "": there is none, or no need. */
+/* Returns a signed URL ticket (ticket.c) that lets a browser's EventSource receive an environment's
+ * flag events with the caller's permissions. Returns an empty span if a ticket is unavailable or
+ * unnecessary. */
 struct span ticket_make(struct call *call, struct span environment);
 
-/* ---- accounts and issuers, for calls about them ---- */
+/* ---- service accounts and OIDC, for the REST handlers ---- */
 
-/* The account of that name and the revision of its key; ERR_NOT_FOUND: 0. */
+/* account_stored reads the named account and its mod revision. It returns ERR_NOT_FOUND, with
+ * revision 0, if there is no such account. */
 struct account;
 enum err account_stored(struct node *n, struct span name, struct account *out,
                         int64_t *revision) MUST_CHECK;
-/* A token of the call ends at from_ms, and no use of it makes that later; it is forgotten at
- * expires_ms. The call hears of it, or was ended. ERR_REVOKED_FULL: neither. */
+/* Schedules the revocation of a token at from_ms; using the token does not postpone that. The
+ * record is deleted at expires_ms. The call either gets a reply or is ended with an error, unless
+ * this returns ERR_REVOKED_FULL. */
 enum err revoke_later(struct call *call, struct span token, int64_t from_ms,
                       int64_t expires_ms) MUST_CHECK;
 
 struct oidc_facts {
-    struct span issuer, client; /* empty: there is no such login */
+    struct span issuer, client; /* empty if OIDC login is not configured */
     struct span scopes, login_url;
-    bool device; /* programs without a browser may log in */
+    bool device; /* the issuer supports the device flow */
 };
 void oidc_facts(const struct node *n, struct oidc_facts *out);
 
-void oidc_login_start(struct call *call); /* GET /v1/login/oidc: sends the browser to the issuer */
-/* GET /v1/login/callback: it comes back, with a code that the issuer gives a token for. When that
- * is proven, the call goes on with caller.exchanged. */
+void oidc_login_start(struct call *call); /* GET /v1/login/oidc: redirects to the issuer */
+/* GET /v1/login/callback: exchanges the browser's authorization code for a token. Once the token is
+ * verified, the call resumes with caller.exchanged set. */
 void oidc_login_back(struct call *call);
-/* POST /v1/login with a code: the same for a program on somebody's own machine (RFC 8252), which so
- * needs neither the client's secret nor the issuer's authority. */
+/* POST /v1/login with a code: performs the code exchange for a native application (RFC 8252), which
+ * therefore needs neither the client secret nor the issuer's CA certificate. */
 void oidc_login_code(struct call *call);
-/* POST /v1/login of a program without a browser (RFC 8628): what to show to the person; and whether
- * he has agreed. */
+/* POST /v1/login for the device flow (RFC 8628). The first function returns the code and URL to
+ * show to the user; the second polls for the user's approval. */
 void oidc_login_device(struct call *call);
 void oidc_login_poll(struct call *call);
-/* With the token of its session: the browser is sent to the page. */
+/* Completes a browser login: sets the session cookie to token and redirects to the web UI. */
 void oidc_login_done(struct call *call, struct span token);
-/* The session begins: it is told in the log, and renewed. */
+/* Logs the start of a session and registers the session for renewal. */
 void oidc_keep(struct call *call, struct span token);
-/* Such a login has failed: a page for browsers, a problem for programs. */
+/* Responds to a failed OIDC login, with an HTML page for browsers and a problem document for other
+ * clients. */
 void oidc_login_fails(struct call *call, enum err e, const char *detail);
 
-/* GET /v1/logout/oidc: the browser signs out at the issuer, too. */
+/* GET /v1/logout/oidc: redirects the browser so that it also signs out at the issuer. */
 #define OIDC_LOGOUT_PATH "/v1/logout/oidc"
 void oidc_logout_there(struct call *call);
-/* Where that is, for who cannot come by here; empty: nowhere. hint: the login's token. */
+/* Builds the issuer's logout URL, for clients that cannot use the redirect. *out is empty if the
+ * issuer has none. hint is the login's ID token. */
 void oidc_logout_url(struct node *n, struct span hint, struct arena *arena, struct span *out);
-/* POST there: the issuer tells that somebody has signed out; next: some of his sessions have
- * ended. */
+/* POST /v1/logout/oidc: the issuer's back-channel logout. The second function continues after each
+ * batch of sessions has been revoked. */
 void oidc_logout_told(struct call *call);
 void oidc_logout_next(struct call *call);

@@ -1,4 +1,5 @@
-/* Who asks: heads of requests and what is remembered of them. */
+/* Authenticates requests from their headers, caches the results, and rechecks open streams when
+ * credentials change. */
 #include "node/identity/login_int.h"
 #include <openssl/evp.h>
 #include <stdio.h>
@@ -16,13 +17,15 @@
 #define NEVER_OUT_OF_DATE (UINT64_C(1) << 63) /* See revision_for. */
 
 enum {
-    LOOK_MS = 10000, /* from one look at all streams to the next, when nothing has changed */
-    LOOK_PART = 20,  /* of the time one part may go into that */
+    RECHECK_MS = 10000, /* interval between rechecks of all streams if nothing changes */
+    RECHECK_TIME_DIVISOR =
+        20, /* rechecking streams may use at most 1/RECHECK_TIME_DIVISOR of the time */
 };
 
 /* ---- parameters ---- */
 
-/* As Go writes durations: "5m", "1h30m", "90s". False: none, or longer than a year. */
+/* Parses a Go duration such as "5m", "1h30m" or "90s". Returns false if it is invalid or longer
+ * than a year. */
 static bool read_duration(const char *text, int64_t *ms)
 {
     static const struct {
@@ -65,7 +68,7 @@ static bool read_option(struct jwt_options *o, const char *name, const char *val
     return true;
 }
 
-/* "jwt,pub-key=F,priv-key=F,sign-method=M,ttl=5m", as etcd's --auth-token. */
+/* Parses "jwt,pub-key=F,priv-key=F,sign-method=M,ttl=5m", as in etcd's --auth-token. */
 static bool open_jwt(struct node *n, char *list, char *why)
 {
     struct jwt_options o = { "", "", "", 5 * 60 * 1000 };
@@ -112,9 +115,9 @@ bool login_open(struct node *n, char *why)
     return false;
 }
 
-/* ---- remembering ---- */
+/* ---- caching ---- */
 
-static void forget_proven(struct proven *p)
+static void clear_conn_cache(struct proven *p)
 {
     principal_drop(p->who);
     buf_close(&p->said);
@@ -123,18 +126,19 @@ static void forget_proven(struct proven *p)
 
 void login_conn_close(struct origin *from)
 {
-    forget_proven(&from->proven);
+    clear_conn_cache(&from->proven);
 }
 
-/* The connection's memory: what is said again by the next request costs one comparison. */
+/* Caches the credential on the connection, so that the next request with it costs one
+ * comparison. */
 void login_remember(struct call *call, struct span said, int64_t until_ms)
 {
     struct node *n = call->node;
     struct proven *p = &call->from->proven;
-    int64_t quarter =
-        n->state.identity->logins.ttl_ms / 4; /* so that a simple token is seen to be in use */
+    /* Recheck often enough to refresh a simple token's TTL. */
+    int64_t quarter = n->state.identity->logins.ttl_ms / 4;
     int64_t trust = loop_now_ms(n->loop) + (quarter < LOGIN_TRUST_MS ? quarter : LOGIN_TRUST_MS);
-    forget_proven(p);
+    clear_conn_cache(p);
     buf_open(&p->said, &n->alloc);
     buf_span(&p->said, said);
     p->who = principal_hold(call->caller.who);
@@ -143,7 +147,7 @@ void login_remember(struct call *call, struct span said, int64_t until_ms)
     p->until_ms = until_ms < trust ? until_ms : trust;
 }
 
-static bool remembered(struct call *call, struct span said)
+static bool use_conn_cache(struct call *call, struct span said)
 {
     const struct proven *p = &call->from->proven;
     struct node *n = call->node;
@@ -169,7 +173,7 @@ void login_seen_hash(struct node *n, struct span said, uint8_t out[TOKEN_HASH])
 
 /* ---- tokens ---- */
 
-static enum err prove_simple(struct call *call, struct span said)
+static enum err authenticate_simple(struct call *call, struct span said)
 {
     struct node *n = call->node;
     struct span letters;
@@ -187,7 +191,8 @@ static enum err prove_simple(struct call *call, struct span said)
         login_remember(call, said, p->until_ms);
         return ERR_OK;
     }
-    /* Another node may have answered with it before we applied it (etcd waits likewise). */
+    /* Another member may have issued the token before this member applied it. etcd waits in the
+     * same way. */
     call->caller.index = index > n->machine.applied_index && !replica_cluster(n)->alone ? index : 0;
     return ERR_AUTH_TOKEN;
 }
@@ -207,7 +212,7 @@ static enum err read_jwt(struct node *n, struct span said, struct jwt_claims *cl
     return ERR_OK;
 }
 
-static enum err prove_jwt(struct call *call, struct span said)
+static enum err authenticate_jwt(struct call *call, struct span said)
 {
     struct node *n = call->node;
     struct jwt_claims claims;
@@ -233,9 +238,9 @@ static enum err prove_jwt(struct call *call, struct span said)
     return ERR_OK;
 }
 
-/* ---- passwords, as HTTP's Basic (RFC 7617) ---- */
+/* ---- HTTP Basic authentication (RFC 7617) ---- */
 
-static enum err prove_basic(struct call *call, struct span said)
+static enum err authenticate_basic(struct call *call, struct span said)
 {
     struct node *n = call->node;
     struct buf plain;
@@ -270,7 +275,8 @@ void login_basic_done(struct call *call, struct span user, enum err e)
     int64_t until_ms = loop_now_ms(n->loop) + LOGIN_SEEN_MS;
     c->waits = false;
     c->err = e;
-    if (e == ERR_OK && c->said.len) { /* empty: a door's own login, which proves nothing else */
+    /* said is empty for an API's own login, which must not be cached. */
+    if (e == ERR_OK && c->said.len) {
         login_seen_hash(n, c->said, hash);
         tokens_add(&n->state.identity->logins.seen, hash, user, auth_revision(n->machine.auth),
                    until_ms);
@@ -281,7 +287,7 @@ void login_basic_done(struct call *call, struct span user, enum err e)
     call->caller.ops->known(call);
 }
 
-/* ---- heads ---- */
+/* ---- request headers ---- */
 
 static bool cut_scheme(struct span *value, const char *scheme)
 {
@@ -293,7 +299,7 @@ static bool cut_scheme(struct span *value, const char *scheme)
     return true;
 }
 
-/* Of one cookie header: "name=value; name=value". */
+/* Finds a cookie in one header of the form "name=value; name=value". */
 static bool cookie_in(struct span list, struct span name, struct span *said)
 {
     while (list.len) {
@@ -309,7 +315,7 @@ static bool cookie_in(struct span list, struct span name, struct span *said)
     return false;
 }
 
-/* HTTP/2 may have a header for each cookie (RFC 9113 8.2.3). */
+/* HTTP/2 may send a separate header for each cookie (RFC 9113 8.2.3). */
 bool login_cookie(const struct http_request *head, const char *name, struct span *value)
 {
     for (size_t i = 0; i < head->header_count; i++)
@@ -319,17 +325,18 @@ bool login_cookie(const struct http_request *head, const char *name, struct span
     return false;
 }
 
-/* The token that the page's login left with the browser: of requests that the page itself makes,
- * which are never those of a form. */
+/* Finds the web UI's session cookie. It is accepted only on requests that the web UI itself makes,
+ * which are never form submissions. */
 static bool find_cookie(const struct call *call, const struct http_request *head, struct span *said)
 {
     return !call->method && gateway_same_place(head, call->from->tls) && !http_is_form(head) &&
            login_cookie(head, REST_SESSION_COOKIE "=", said);
 }
 
-/* etcd's metadata: "token", or "authorization" with or without "Bearer". */
-static bool find_said(const struct call *call, const struct http_request *head, struct span *said,
-                      bool *basic)
+/* Finds the request's credential. As in etcd's metadata, it is in "token", or in "authorization"
+ * with or without "Bearer". */
+static bool find_credential(const struct call *call, const struct http_request *head,
+                            struct span *said, bool *basic)
 {
     *basic = false;
     if (call->method && http_header_find(head, "token", said))
@@ -344,8 +351,8 @@ static bool find_said(const struct call *call, const struct http_request *head, 
     return true;
 }
 
-/* Looked at each time: one that was revoked does not count any more. */
-static enum err prove_bearer(struct call *call, struct span said)
+/* A Vault token is never cached, so that a revocation takes effect at once. */
+static enum err authenticate_vault_token(struct call *call, struct span said)
 {
     struct node *n = call->node;
     struct span user;
@@ -369,8 +376,9 @@ static void wait_at_most(struct call *call, int64_t wait_ms)
     VEC_PUSH(&l->waiting, &n->alloc, call);
 }
 
-/* An unknown key may just have been created at another member, so the call waits once. */
-static enum err prove_key(struct call *call, struct span said, bool may_wait)
+/* An unknown account key may have just been created on another member, so the call waits once for
+ * the latest state. */
+static enum err authenticate_account_key(struct call *call, struct span said, bool may_wait)
 {
     struct node *n = call->node;
     struct caller *c = &call->caller;
@@ -382,29 +390,30 @@ static enum err prove_key(struct call *call, struct span said, bool may_wait)
     return c->waits ? ERR_AUTH_TOKEN : account_prove(call, said);
 }
 
-static enum err prove(struct call *call, struct span said, bool may_wait)
+static enum err authenticate(struct call *call, struct span said, bool may_wait)
 {
     struct caller *c = &call->caller;
     bool ours = call->node->state.identity->logins.key != NULL;
     if (!c->basic && span_starts(said, SPAN(BEARER_PREFIX)))
-        return prove_bearer(call, said);
-    if (!c->exchanged && remembered(call, said))
+        return authenticate_vault_token(call, said);
+    if (!c->exchanged && use_conn_cache(call, said))
         return ERR_OK;
     if (c->basic)
-        return prove_basic(call, said);
+        return authenticate_basic(call, said);
     if (account_takes(said))
-        return prove_key(call, said, may_wait);
+        return authenticate_account_key(call, said, may_wait);
     if (revoke_has(call->node, said))
         return ERR_AUTH_TOKEN;
     if (!oidc_takes(call->node, said))
-        return ours ? prove_jwt(call, said) : prove_simple(call, said);
-    if (ours && !c->exchanged && prove_jwt(call, said) == ERR_OK)
+        return ours ? authenticate_jwt(call, said) : authenticate_simple(call, said);
+    if (ours && !c->exchanged && authenticate_jwt(call, said) == ERR_OK)
         return ERR_OK;
     return oidc_prove(call, said, may_wait);
 }
 
-/* The signature is verified again only after the mesh's authority has changed. */
-static bool mesh_stands(struct call *call)
+/* True if the connection's mesh certificate is still valid. It is verified again only after the
+ * mesh CA has changed. */
+static bool mesh_cert_is_valid(struct call *call)
 {
     struct origin *from = call->from;
     if (from->mesh_changed &&
@@ -418,8 +427,9 @@ void login_mesh_changed(struct node *n)
     tokens_drop_all(&n->state.identity->logins.certificates);
 }
 
-/* A token that another member gave out may tell that auth was enabled before we have applied it. */
-static bool ahead_of_us(struct call *call, struct span said)
+/* True if another member issued the token at a log index that this member has not applied yet. Auth
+ * may have been enabled in between. */
+static bool token_is_ahead(struct call *call, struct span said)
 {
     struct node *n = call->node;
     struct span letters;
@@ -441,15 +451,15 @@ void login_head(struct call *call, const struct http_request *head)
     bool unary = call->method && grpc_method_unary(call->method);
     bool look = !enabled && !replica_cluster(n)->alone && !n->state.identity->logins.key;
     c->certificate =
-        !call->gate; /* etcd's gateway is a client itself: its own is not the caller's */
+        !call->gate; /* as in etcd, certificates do not count through the JSON gateway */
     if (!enabled && unary && !look)
         return;
-    if (!find_said(call, head, &said, &c->basic)) {
-        if (enabled && !ticket_prove(call, head) && !mesh_stands(call))
+    if (!find_credential(call, head, &said, &c->basic)) {
+        if (enabled && !ticket_prove(call, head) && !mesh_cert_is_valid(call))
             c->err = ERR_AUTH_TOKEN;
         return;
     }
-    if (look && ahead_of_us(call, said)) {
+    if (look && token_is_ahead(call, said)) {
         wait_at_most(call, REQUEST_TIMEOUT_MS);
         return;
     }
@@ -457,7 +467,7 @@ void login_head(struct call *call, const struct http_request *head)
         c->said = arena_copy(&call->arena, said);
     if (!enabled)
         return;
-    c->err = prove(call, said, true);
+    c->err = authenticate(call, said, true);
     if (c->err != ERR_OK && c->index && !c->waits)
         wait_at_most(call, REQUEST_TIMEOUT_MS);
 }
@@ -467,22 +477,22 @@ bool login_waits(const struct call *call)
     return call->caller.waits;
 }
 
-/* What a stream said at its head is looked at again with each of its messages, as etcd does. */
-static void prove_again(struct call *call)
+/* As in etcd, a stream's credential is checked again for each of its messages. */
+static void reauthenticate(struct call *call)
 {
     struct caller *c = &call->caller;
     bool stream = call->watch || (call->method && !grpc_method_unary(call->method));
     if (!c->said.len || c->waits || !(stream || (!c->who && c->err == ERR_OK)))
         return;
     if (c->basic && c->who)
-        return; /* it stands with the connection; the password is not compared again */
+        return; /* the password is not checked again while the stream lasts */
     principal_drop(c->who);
     c->who = NULL;
     c->revision = 0;
-    c->err = prove(call, c->said, false);
+    c->err = authenticate(call, c->said, false);
 }
 
-static struct span certified(const struct call *call)
+static struct span connection_user(const struct call *call)
 {
     bool counts =
         call->caller.certificate && (call->node->params.client_cert_auth || call->from->mesh);
@@ -499,18 +509,19 @@ enum err login_may_send(const struct call *call, size_t bytes)
         return ERR_OK;
     if (c->err != ERR_OK)
         return c->err;
-    return certified(call).len ? ERR_OK : ERR_USER_EMPTY;
+    return connection_user(call).len ? ERR_OK : ERR_USER_EMPTY;
 }
 
-/* False if the user was deleted, or got a new password, after the token or password was valid. */
-static bool stands(const struct call *call)
+/* False if the user was deleted, or got a new password, after the credential was verified. */
+static bool user_is_unchanged(const struct call *call)
 {
     const struct caller *c = &call->caller;
     return !c->revision || user_ages_stands(&call->node->state.identity->logins.ages,
                                             principal_name(c->who), c->revision);
 }
 
-/* Rights may have been taken away at the home of users without this region hearing of it. */
+/* True if a non-admin request must be rejected because permissions may have been revoked in the
+ * users' home region without this region knowing. */
 static bool is_distrusted(const struct node *n, const struct request *r)
 {
     return r->author.len && r->type != REQUEST_AUTHENTICATE && r->type != REQUEST_HEALTH &&
@@ -518,10 +529,11 @@ static bool is_distrusted(const struct node *n, const struct request *r)
            auth_admin(n->machine.auth, r->author, auth_revision(n->machine.auth)) != ERR_OK;
 }
 
-/* etcd refuses a request if users or roles have changed since it was authenticated, and its clients
- * retry. Other clients do not. The top bit of their revision is set, which puts it beyond any real
- * one, so each check, also the one at apply, uses the permissions that the user has at that moment.
- * The other bits are for login_check_forwarded. */
+/* Returns the auth revision for a request. etcd rejects a request if users or roles have changed
+ * since it was authenticated, and its clients retry. Other clients do not retry, so their revision
+ * has the top bit set, which puts it beyond any real revision. Every check, including the one at
+ * apply time, then uses the user's permissions at that moment. The other bits are for
+ * login_check_forwarded. */
 static uint64_t revision_for(const struct call *call)
 {
     bool etcd = call->method && call->method->door == GRPC_ETCD;
@@ -544,23 +556,23 @@ enum err login_of(struct call *call, struct request *r)
     struct node *n = call->node;
     struct caller *c = &call->caller;
     r->auth_revision = 0;
-    if (!auth_enabled(n->machine.auth)) { /* by another member: see may_take */
+    if (!auth_enabled(n->machine.auth)) { /* the author is set only if another member supplied it */
         r->author = buf_all(&call->from->author);
         return call->from->asks && r->type != REQUEST_AUTH_STATUS && r->type != REQUEST_HEALTH
                    ? ERR_OPEN_ADDRESS
                    : ERR_OK;
     }
-    prove_again(call);
-    if (c->err == ERR_OK && !stands(call))
+    reauthenticate(call);
+    if (c->err == ERR_OK && !user_is_unchanged(call))
         c->err = ERR_AUTH_TOKEN;
     r->author = c->who ? principal_name(c->who) : SPAN_NONE;
-    /* Only what asks for somebody's rights minds that nobody stands behind it (etcd). */
+    /* As in etcd, an invalid credential fails only requests that need permissions. */
     if (c->err != ERR_OK && r->type != REQUEST_AUTHENTICATE && r->type != REQUEST_HEALTH) {
         n->metrics.tokens_refused++;
         return c->err;
     }
     if (!c->who && c->err == ERR_OK)
-        r->author = certified(call);
+        r->author = connection_user(call);
     if (reconfigure_takes_back(n, r) && fence_needless(n)) /* a read index would never come */
         c->confirmed = true;
     if (r->author.len)
@@ -580,8 +592,8 @@ void login_as(struct call *call, struct span name, bool granted)
     principal_drop(before);
 }
 
-/* When a token ends by itself; 0: it is of a kind that is not logged out. A signed one without an
- * end has one all the same: users and roles change sooner. */
+/* A signed token without an expiry is given REVOKED_LAST_MS, since users and roles will change
+ * sooner than that. */
 int64_t login_end_ms(struct node *n, struct span said)
 {
     struct span letters;
@@ -603,7 +615,7 @@ bool login_end(struct call *call)
     struct node *n = call->node;
     struct span said;
     bool basic;
-    if (!call->caller.who || !find_said(call, &call->http, &said, &basic) || basic)
+    if (!call->caller.who || !find_credential(call, &call->http, &said, &basic) || basic)
         return false;
     int64_t end_ms = login_end_ms(n, said);
     if (!end_ms)
@@ -614,7 +626,7 @@ bool login_end(struct call *call)
     return true;
 }
 
-/* ---- tokens that this node has not heard of yet ---- */
+/* ---- waiting for tokens that this node has not applied yet ---- */
 
 void login_again(struct call *call)
 {
@@ -622,7 +634,7 @@ void login_again(struct call *call)
     c->waits = false;
     c->index = 0;
     oidc_waits_no_more(call);
-    c->err = c->said.len ? prove(call, c->said, true) : ERR_OK;
+    c->err = c->said.len ? authenticate(call, c->said, true) : ERR_OK;
     if (!c->waits)
         call->caller.ops->known(call);
 }
@@ -662,7 +674,7 @@ bool login_turn(struct node *n)
         l->waiting.items[i - 1] = l->waiting.items[--l->waiting.n];
         login_again(call);
         some = true;
-        if (i > l->waiting.n) /* others may have gone meanwhile */
+        if (i > l->waiting.n) /* other calls may have left the list meanwhile */
             i = l->waiting.n + 1;
     }
     return some;
@@ -673,7 +685,7 @@ void login_applied(struct node *n, const struct reply *reply)
     struct logins *l = &n->state.identity->logins;
     int64_t age_ms = loop_wall_ms(n->loop) - reply->login.made_ms;
     if (reply->type == REQUEST_AUTHENTICATE) {
-        /* One that comes from the log at a start has been in use since then. */
+        /* A token replayed from the log at startup has already used up part of its lifetime. */
         age_ms = age_ms < 0 || n->machine.applied_index > replica_ready_index(n) ? 0 : age_ms;
         if (age_ms < l->ttl_ms && reply->login.token_hash.len == TOKEN_HASH && !l->key)
             tokens_add(&l->simple, reply->login.token_hash.data, reply->login.user,
@@ -720,7 +732,7 @@ bool login_lost(struct call *call, struct span user)
     else if (c->basic || token_simple(c->said, &part, &index))
         c->lost = user.len && span_equal(n->state.identity->logins.changed, user);
     else
-        c->lost = !stands(call);
+        c->lost = !user_is_unchanged(call);
     return c->lost;
 }
 
@@ -741,15 +753,16 @@ enum err login_confirm(struct call *call)
     struct caller *c = &call->caller;
     if (!is_revocable(call))
         return c->lost ? c->err : ERR_OK;
-    if (c->who ? stands(call) && !login_lost(call, SPAN_NONE) : mesh_stands(call))
+    if (c->who ? user_is_unchanged(call) && !login_lost(call, SPAN_NONE) : mesh_cert_is_valid(call))
         return ERR_OK;
     c->lost = true;
     c->err = ERR_AUTH_TOKEN;
     return c->err;
 }
 
-/* Whether somebody may lose by it: what is new takes nothing, but a logout. */
-static bool takes(const struct node *n, const struct kv_version *v)
+/* True if the change can invalidate a credential. A newly created key cannot, unless it records a
+ * logout. */
+static bool may_revoke(const struct node *n, const struct kv_version *v)
 {
     struct span key = kv_key(v);
     bool fresh = !v->tombstone && kv_version(v) == 1;
@@ -757,9 +770,10 @@ static bool takes(const struct node *n, const struct kv_version *v)
            (v->tombstone && span_starts(key, SPAN(BEARER_TOKENS))) || revoke_ends(n, v);
 }
 
-/* All streams are looked at, which costs by their number, and whoever is logged in can bring it
- * about: it takes a part of the time at most, and is done at once as long as it has. */
-static void look_at_streams(struct node *n)
+/* Rechecks the credentials of all streams. The cost grows with the number of streams and any
+ * logged-in user can trigger it, so it has a time budget: it runs at once if the budget allows, and
+ * otherwise on a later tick. */
+static void recheck_streams(struct node *n)
 {
     struct logins *l = &n->state.identity->logins;
     int64_t start_us = loop_clock_us();
@@ -768,26 +782,26 @@ static void look_at_streams(struct node *n)
         return;
     parts_judge(n);
     l->looked_ms = loop_now_ms(n->loop);
-    l->look_us = start_us + (loop_clock_us() - start_us) * LOOK_PART;
+    l->look_us = start_us + (loop_clock_us() - start_us) * RECHECK_TIME_DIVISOR;
 }
 
 void login_changed(struct node *n, const struct kv_change *changes, size_t count)
 {
     bool look = false;
     for (size_t i = 0; i < count && !look; i++)
-        look = takes(n, changes[i].now);
+        look = may_revoke(n, changes[i].now);
     if (!look)
         return;
-    n->state.identity->logins.generation++; /* connections must not remember a revoked key */
-    look_at_streams(n);
+    n->state.identity->logins.generation++; /* invalidates the connections' cached credentials */
+    recheck_streams(n);
 }
 
 void login_sweep(struct node *n)
 {
-    /* Keys of service accounts end without a change. */
+    /* Service account keys expire without any write, so streams are also rechecked periodically. */
     if (n->state.identity->logins.look ||
-        loop_now_ms(n->loop) - n->state.identity->logins.looked_ms >= LOOK_MS) {
-        look_at_streams(n);
+        loop_now_ms(n->loop) - n->state.identity->logins.looked_ms >= RECHECK_MS) {
+        recheck_streams(n);
         arena_reset(&n->apply);
     }
     tokens_sweep(&n->state.identity->logins.simple, loop_now_ms(n->loop));

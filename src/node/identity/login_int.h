@@ -1,4 +1,4 @@
-/* login_int: what the files of this room share. */
+/* login_int: internals of the identity module. */
 #pragma once
 #include "api/etcd/etcd.h"
 #include "api/gateway/gateway.h"
@@ -18,75 +18,80 @@
 #include "node/identity/token.h"
 #include "node/identity/user_age.h"
 
-/* Of the node. */
+/* The node's authentication state. */
 struct logins {
-    struct tokens simple;        /* by SHA-256 of their letters; number: their index */
-    struct tokens seen;          /* passwords and signed tokens; number: the revision of auth */
-    struct tokens certificates;  /* origins of Vault tokens that were recently found valid */
-    struct user_ages ages;       /* for signed tokens */
-    struct login_throttle tries; /* passwords that were wrong */
-    uint8_t salt[32];    /* before what seen hashes: what is in memory is of no use elsewhere */
-    uint64_t generation; /* rises with every change of auth */
-    struct key *key;     /* NULL: simple tokens */
-    int64_t ttl_ms;      /* of a token */
-    int64_t looked_ms;   /* when streams were last looked at, */
-    int64_t look_us;     /* from when on they may be again, */
-    bool look;           /* and that it is due */
-    struct span changed; /* while streams are judged: whose password has changed */
+    struct tokens simple;        /* keyed by SHA-256 of the letters; number is the log index */
+    struct tokens seen;          /* passwords and signed tokens; number is the auth revision */
+    struct tokens certificates;  /* recently verified certificates of Vault token origins */
+    struct user_ages ages;       /* invalidates signed tokens after a password change */
+    struct login_throttle tries; /* failed password attempts */
+    uint8_t salt[32];            /* salts the hashes in seen, so that they are useless elsewhere */
+    uint64_t generation; /* incremented on every auth change, to invalidate connection caches */
+    struct key *key;     /* signing key; NULL for simple tokens */
+    int64_t ttl_ms;      /* token lifetime */
+    int64_t looked_ms;   /* time of the last recheck of all streams */
+    int64_t look_us;     /* earliest time of the next recheck */
+    bool look;           /* a recheck is pending */
+    struct span changed; /* during a recheck, the user whose password has changed */
     VEC(struct call *) waiting;
-    struct login *first, **last; /* the queue */
+    struct login *first, **last; /* queue of password checks and hashes */
     struct login_thread *threads;
     size_t n_threads, queued;
 };
 
 struct identity {
     struct logins logins;
-    struct oidc *oidc;                      /* NULL: no issuer is named */
-    struct oidc *issuers[OIDC_ISSUERS_MAX]; /* that one, then those of oidc-issuers-file */
+    struct oidc *oidc;                      /* NULL if oidc-issuer is not set */
+    struct oidc *issuers[OIDC_ISSUERS_MAX]; /* oidc first, then those of oidc-issuers-file */
     struct map deleted_users;               /* hash of the name -> store revision */
-    /* Where the sweeps of tokens go on. */
+    /* Keys at which the periodic scans of revocations and of Vault tokens resume. */
     struct buf revoked_swept, clients_swept;
-    /* The revisions at which the current and the last complete sweep of Vault tokens began. */
+    /* The revisions at which the current scan and the last complete scan of Vault tokens began. */
     int64_t clients_sweep_revision, clients_swept_revision;
 };
 
-/* From the parameters. False: why, KEY_WHY_MAX bytes. */
+/* Initializes from the parameters. On failure, returns false and writes the reason to why
+ * (KEY_WHY_MAX bytes). */
 bool login_open(struct node *n, char *why);
-void login_close(struct node *n); /* when all calls are gone */
-/* Ends the streams that count no more when such keys or tokens are among what was changed: at once,
- * or, where there are so many streams that it takes long, with the next sweep. */
+void login_close(struct node *n); /* call after all calls have ended */
+/* If the changes may have revoked account keys or tokens, ends the streams that depend on them.
+ * This happens at once, or on a later tick if there are too many streams to check that often. */
 void login_changed(struct node *n, const struct kv_change *changes, size_t count);
 
-/* A command about auth was applied. */
+/* Updates tokens and caches after an auth command was applied. */
 void login_applied(struct node *n, const struct reply *reply);
-void login_forget(struct node *n); /* the state is another one */
-/* ERR_AUTH_TOKEN if the author was deleted or got a new password after it was authenticated. */
+void login_forget(struct node *n); /* drops simple tokens and cached credentials */
+/* Returns ERR_AUTH_TOKEN if the author was deleted or got a new password after being
+ * authenticated. */
 enum err login_check_forwarded(struct node *n, const struct request *r);
-/* More is applied: tokens that waited may be known. True: some calls go on, and may propose. */
+/* Resumes the calls whose wait for a token or for keys is over. Returns true if any call resumed,
+ * since it may have proposed a write. */
 bool login_turn(struct node *n);
 void login_sweep(struct node *n);
 
-/* Whose token this is, if it is one that counts now; text as it was shown. ERR_AUTH_TOKEN. */
+/* Returns in *user the owner of the Vault token string, or ERR_AUTH_TOKEN if the token is not
+ * valid. */
 enum err client_token_prove(struct node *n, struct span text, struct span *user,
                             uint64_t *index) MUST_CHECK;
-void client_tokens_sweep(struct node *n); /* removes those that have ended, on the leader */
+void client_tokens_sweep(struct node *n); /* on the leader, deletes expired tokens */
 
-/* The ID of the service account key that t depends on, in the turn's arena; empty: none is left. */
+/* Returns the ID of the service account key that t depends on, in the per-iteration arena. The
+ * result is empty if no such key remains. */
 struct span credential_key_id(struct node *n, const struct bearer_token *t);
 /* False if the origin is a certificate that this member no longer accepts. */
 bool credential_is_trusted(struct node *n, const struct bearer_origin *o);
 
 void login_basic_done(struct call *call, struct span user, enum err e);
-void login_drop(struct login *l); /* its call is gone */
+void login_drop(struct login *l); /* abandons the work when its call has ended */
 
-/* For who proves callers otherwise: the connection remembers what was said and found right; what a
- * secret is remembered by (struct logins.seen). */
+/* Helpers for the other authentication methods. login_remember caches a valid credential on the
+ * connection. login_seen_hash computes a credential's key in logins.seen. */
 void login_remember(struct call *call, struct span said, int64_t until_ms);
 void login_seen_hash(struct node *n, struct span said, uint8_t out[TOKEN_HASH]);
 
-/* The cookie of that name ("x=") in any of the headers. */
+/* Finds a cookie in any of the headers. name includes the equals sign ("x="). */
 bool login_cookie(const struct http_request *head, const char *name, struct span *value);
-/* What a login's code came to: the issuer's token, which proves who the call is from now on; empty:
- * there is none. Goes on with the call. */
+/* Resumes the call after an OIDC code exchange, authenticating it with the issuer's token. token is
+ * empty if the exchange failed. */
 void login_exchanged(struct call *call, struct span token);
-void login_again(struct call *call); /* more is known: what was said is looked at anew */
+void login_again(struct call *call); /* checks the credential again after a wait */

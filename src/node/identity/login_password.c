@@ -1,4 +1,4 @@
-/* Passwords at work: compared, or made into hashes, on threads of their own. */
+/* Verifies and hashes passwords on worker threads, and issues the resulting tokens. */
 #include "node/identity/login_int.h"
 #include <stdio.h>
 #include <unistd.h>
@@ -8,37 +8,37 @@
 #include "io/thread/thread.h"
 #include "wire/jwt/jwt.h"
 
-/* PROVEN: as AUTHENTICATE, but there is no password. */
+/* LOGIN_PROVEN is like LOGIN_AUTHENTICATE, for a user who was authenticated without a password. */
 enum login_kind { LOGIN_AUTHENTICATE, LOGIN_BASIC, LOGIN_HASH, LOGIN_PROVEN };
 
 struct login {
-    struct job job; /* first, so that it converts by a cast */
+    struct job job; /* must be first, because struct job is cast to this struct */
     struct login *next;
     struct node *node;
-    struct call *call;           /* NULL: gone */
-    struct login_thread *thread; /* at work for it */
+    struct call *call;           /* NULL if the call has ended */
+    struct login_thread *thread; /* the thread that is running this login, or NULL */
     enum login_kind kind;
-    enum request_type type; /* HASH: what to propose */
+    enum request_type type; /* LOGIN_HASH: the request to propose */
     bool queued;
     unsigned tries;
     uint8_t password[PASSWORD_BYTES_MAX];
     size_t password_len;
-    char letters[TOKEN_LETTERS + 1]; /* of the simple token that was proposed */
+    char letters[TOKEN_LETTERS + 1]; /* letters of the proposed simple token */
     size_t user_len;
     uint8_t user[AUTH_NAME_MAX];
-    /* what the thread gets and gives */
+    /* Inputs and outputs of the worker thread. */
     int cost;
     uint8_t salt[PASSWORD_SALT];
-    char hash[AUTH_HASH_MAX + 1]; /* given, but for HASH */
-    uint64_t revision;            /* of auth, when hash was looked up */
-    uint64_t who, where; /* the user at this address, the address; 0: they are not counted */
+    char hash[AUTH_HASH_MAX + 1]; /* output for LOGIN_HASH, otherwise input */
+    uint64_t revision;            /* auth revision at which hash was looked up */
+    uint64_t who, where; /* throttle keys for user at address, and for address; 0 if unthrottled */
     int64_t wall_ms;
-    const struct key *key; /* not NULL: signs a token if the password is right */
+    const struct key *key; /* if set, signs a token when the password is correct */
     int64_t ttl_ms;
-    struct alloc alloc; /* of token: the thread's */
+    struct alloc alloc; /* the worker thread's allocator, for token */
     struct buf token;
-    bool nobody; /* there is no such user, or it has no password */
-    bool given;  /* hash is a door's, not that of a user */
+    bool nobody; /* the user does not exist or has no password */
+    bool given;  /* hash was supplied by an API, not looked up for a user */
     bool right;
     enum err err;
 };
@@ -58,7 +58,7 @@ static struct span password_of(const struct login *l)
     return span_of(l->password, l->password_len);
 }
 
-/* ---- the threads ---- */
+/* ---- worker threads ---- */
 
 static size_t threads_wanted(const struct node *n)
 {
@@ -89,8 +89,8 @@ static void login_free(struct login *l)
     mem_free(alloc, l, sizeof(*l));
 }
 
-/* Nobody asks for it any more. */
-static void let_go(struct login *l)
+/* Detaches the login from its call, and frees it unless it is queued or running. */
+static void detach_login(struct login *l)
 {
     if (l->call)
         l->call->caller.login = NULL;
@@ -113,7 +113,7 @@ void login_drop(struct login *l)
         all->queued--;
         break;
     }
-    let_go(l);
+    detach_login(l);
 }
 
 void login_close(struct node *n)
@@ -135,7 +135,7 @@ void login_close(struct node *n)
     password_wipe(l->salt, sizeof(l->salt));
 }
 
-/* ---- on the thread ---- */
+/* ---- on a worker thread ---- */
 
 static void sign(struct login *l)
 {
@@ -150,7 +150,7 @@ static void sign(struct login *l)
     buf_close(&signature);
 }
 
-static void run(struct job *job)
+static void run_job(struct job *job)
 {
     struct login *l = (struct login *)job;
     if (l->kind == LOGIN_HASH) {
@@ -163,14 +163,14 @@ static void run(struct job *job)
         sign(l);
 }
 
-/* ---- its way ---- */
+/* ---- queueing ---- */
 
-static void work_next(struct node *n);
-static void done(struct job *job);
+static void dispatch_queued(struct node *n);
+static void on_job_done(struct job *job);
 
-/* An unknown user's password takes as long as a known one's: that there is none must not be seen
- * from the time. */
-static void hash_of_nobody(struct login *l)
+/* Sets a dummy hash, so that checking an unknown user takes as long as checking a known one and
+ * timing does not reveal which users exist. */
+static void set_dummy_hash(struct login *l)
 {
     int n = snprintf(l->hash, sizeof(l->hash), "$2b$%02d$", l->cost);
     memset(l->hash + n, '.', (size_t)(60 - n));
@@ -186,7 +186,7 @@ static void random_bytes(uint8_t *out, size_t len)
     }
 }
 
-static void look_up(struct login *l)
+static void look_up_hash(struct login *l)
 {
     const struct auth *auth = l->node->machine.auth;
     struct span hash;
@@ -197,14 +197,14 @@ static void look_up(struct login *l)
         return;
     if (!auth_user_secret(auth, user_of(l), &hash, &no_password) || no_password || !hash.len ||
         hash.len > AUTH_HASH_MAX || hash.data[0] != '$') {
-        hash_of_nobody(l);
+        set_dummy_hash(l);
         return;
     }
     memcpy(l->hash, hash.data, hash.len);
     l->hash[hash.len] = 0;
 }
 
-static void begin(struct login *l, struct login_thread *t)
+static void start_job(struct login *l, struct login_thread *t)
 {
     struct node *n = l->node;
     t->at_work = l;
@@ -220,12 +220,12 @@ static void begin(struct login *l, struct login_thread *t)
     if (l->kind == LOGIN_HASH)
         random_bytes(l->salt, sizeof(l->salt));
     else
-        look_up(l);
-    l->job = (struct job){ .run = run, .done = done };
+        look_up_hash(l);
+    l->job = (struct job){ .run = run_job, .done = on_job_done };
     thread_submit(t->worker, &l->job);
 }
 
-static void work_next(struct node *n)
+static void dispatch_queued(struct node *n)
 {
     struct logins *all = &n->state.identity->logins;
     for (size_t i = 0; i < all->n_threads && all->first; i++) {
@@ -237,7 +237,7 @@ static void work_next(struct node *n)
             all->last = &all->first;
         l->queued = false;
         all->queued--;
-        begin(l, &all->threads[i]);
+        start_job(l, &all->threads[i]);
     }
 }
 
@@ -250,12 +250,13 @@ static void enqueue(struct login *l)
     all->last = &l->next;
     l->queued = true;
     all->queued++;
-    work_next(l->node);
+    dispatch_queued(l->node);
 }
 
-/* ---- how often one may be wrong ---- */
+/* ---- throttling of failed attempts ---- */
 
-/* Of a user at an address, or, user empty, of the address alone; never 0. */
+/* Returns the throttle key of a user at the caller's address or, if user is empty, of the address
+ * alone. The key is never 0. */
 static uint64_t login_throttle_key(struct call *call, struct span user)
 {
     char address[TCP_ADDRESS_MAX] = "";
@@ -275,8 +276,8 @@ static uint64_t login_throttle_key(struct call *call, struct span user)
     return key | 1;
 }
 
-/* Whether a password may be looked at now. */
-static enum err may_try(struct call *call, struct login *l)
+/* Returns ERR_LOGIN_TRIES if this user or address has failed too often to try now. */
+static enum err check_throttle(struct call *call, struct login *l)
 {
     struct node *n = call->node;
     uint32_t max = (uint32_t)n->params.login_failures_max;
@@ -286,7 +287,8 @@ static enum err may_try(struct call *call, struct login *l)
     l->who = login_throttle_key(call, user_of(l));
     l->where = login_throttle_key(call, SPAN_NONE);
     int64_t wait = login_throttle_wait_ms(&n->state.identity->logins.tries, l->who, max, now);
-    /* Others' wrong passwords keep nobody out who has been right from there. */
+    /* Failures of other users at the address do not lock out a user who has logged in from there
+     * before. */
     int64_t of_all = login_throttle_met(&n->state.identity->logins.tries, l->who, now)
                          ? 0
                          : login_throttle_wait_ms(&n->state.identity->logins.tries, l->where,
@@ -296,7 +298,7 @@ static enum err may_try(struct call *call, struct login *l)
     return call->retry_ms ? ERR_LOGIN_TRIES : ERR_OK;
 }
 
-static void count_try(struct login *l, enum err e)
+static void record_attempt(struct login *l, enum err e)
 {
     struct node *n = l->node;
     if (e == ERR_OK && l->who)
@@ -307,7 +309,7 @@ static void count_try(struct login *l, enum err e)
     login_throttle_wrong(&n->state.identity->logins.tries, l->where, loop_now_ms(n->loop));
 }
 
-/* NULL: there are too many. */
+/* Returns NULL if the queue is full. */
 static struct login *login_new(struct call *call, enum login_kind kind, struct span user,
                                struct span password)
 {
@@ -333,27 +335,28 @@ static struct login *login_new(struct call *call, enum login_kind kind, struct s
     return l;
 }
 
-/* ---- what came of it ---- */
+/* ---- results ---- */
 
 static void fail(struct login *l, enum err e)
 {
     struct call *call = l->call;
-    let_go(l);
+    detach_login(l);
     struct reply reply = { .err = e, .revision = kv_revision(call->node->machine.kv) };
     call->caller.ops->answer(call, &reply);
 }
 
-static void answer_token(struct login *l)
+static void respond_token(struct login *l)
 {
     struct call *call = l->call;
     struct reply reply = { .type = REQUEST_AUTHENTICATE,
                            .revision = kv_revision(l->node->machine.kv) };
     reply.login.token = arena_copy(&call->arena, buf_all(&l->token));
-    let_go(l);
+    detach_login(l);
     call->caller.ops->answer(call, &reply);
 }
 
-/* The log gets what only tells whoever has the token that it is one. */
+/* Proposes a new simple token. The log stores only its hash, which can verify the token but does
+ * not reveal it. */
 static void propose_token(struct login *l)
 {
     uint8_t hash[TOKEN_HASH], random[TOKEN_RANDOM];
@@ -366,7 +369,7 @@ static void propose_token(struct login *l)
     r.auth.user = user_of(l);
     r.auth.token_hash = span_of(hash, sizeof(hash));
     r.auth.checked_revision = l->revision;
-    l->call->caller.ops->propose(l->call, &r); /* without success l is gone */
+    l->call->caller.ops->propose(l->call, &r); /* if the proposal fails, l has been freed */
 }
 
 bool login_replied(struct call *call, const struct reply *reply, struct reply *out)
@@ -382,7 +385,7 @@ bool login_replied(struct call *call, const struct reply *reply, struct reply *o
     if (reply->err == ERR_OK)
         out->login.token = arena_format_span(&call->arena, "%s.%llu", l->letters,
                                              (unsigned long long)l->node->machine.applied_index);
-    let_go(l);
+    detach_login(l);
     return true;
 }
 
@@ -392,7 +395,8 @@ static void propose_hash(struct login *l)
     struct request r = { .type = l->type };
     const struct access_ask *access = call->rest ? call->rest->access : NULL;
     enum err e = ERR_OK;
-    if (access && access->verb == ACCESS_USER_OWN) /* he has proven it by his old one */
+    /* The user was authenticated by the old password. */
+    if (access && access->verb == ACCESS_USER_OWN)
         r.author = arena_copy(&call->arena, user_of(l)), r.auth_revision = REQUEST_BY_NODE;
     else
         e = login_of(call, &r);
@@ -412,15 +416,16 @@ static void finish_basic(struct login *l, enum err e)
 {
     struct call *call = l->call;
     struct span user = arena_copy(&call->arena, user_of(l));
-    let_go(l);
+    detach_login(l);
     login_basic_done(call, user, e);
 }
 
-static void compared(struct login *l)
+static void on_password_checked(struct login *l)
 {
     struct node *n = l->node;
     enum err e = l->right ? l->err : ERR_AUTH_FAILED;
-    if (l->revision != auth_revision(n->machine.auth)) { /* it may have another password now */
+    /* The password may have changed during the check. */
+    if (l->revision != auth_revision(n->machine.auth)) {
         if (++l->tries < LOGIN_TRIES) {
             enqueue(l);
             return;
@@ -431,18 +436,18 @@ static void compared(struct login *l)
     n->metrics.logins_failed += e == ERR_AUTH_FAILED;
     if (e == ERR_AUTH_FAILED)
         l->call->caller.ops->failed(l->call, span_of(l->user, l->user_len), e);
-    count_try(l, e);
+    record_attempt(l, e);
     if (l->kind == LOGIN_BASIC)
         finish_basic(l, e);
     else if (e != ERR_OK)
         fail(l, e);
     else if (l->key)
-        answer_token(l);
+        respond_token(l);
     else
         propose_token(l);
 }
 
-static void done(struct job *job)
+static void on_job_done(struct job *job)
 {
     struct login *l = (struct login *)job;
     struct node *n = l->node;
@@ -453,8 +458,8 @@ static void done(struct job *job)
     else if (l->kind == LOGIN_HASH)
         propose_hash(l);
     else
-        compared(l);
-    work_next(n);
+        on_password_checked(l);
+    dispatch_queued(n);
 }
 
 /* ---- requests with a password ---- */
@@ -466,8 +471,8 @@ bool login_wants(const struct request *r)
            (r->type == REQUEST_USER_PASSWORD && r->auth.password.len);
 }
 
-/* Whether a user of this name can be there, and a hash can be made of the password. */
-static enum err check(const struct request *r)
+/* Checks that the user name is not too long to exist and that the password can be hashed. */
+static enum err validate_request(const struct request *r)
 {
     bool too_long = r->auth.user.len > AUTH_NAME_MAX;
     if (r->type == REQUEST_AUTHENTICATE)
@@ -477,7 +482,8 @@ static enum err check(const struct request *r)
     return password_fits(r->auth.password);
 }
 
-/* At the read index: the password is compared with what all the others know, too (etcd). */
+/* Runs at the read index, as in etcd, so that the password is checked against the cluster's latest
+ * state. */
 static enum err authenticate(struct login *l)
 {
     const struct node *n = l->node;
@@ -493,16 +499,16 @@ void login_begin(struct call *call, const struct request *r)
 {
     struct node *n = call->node;
     bool hashes = r->type != REQUEST_AUTHENTICATE;
-    enum err e = check(r);
+    enum err e = validate_request(r);
     struct login *l = NULL;
     if (e == ERR_OK) {
         l = login_new(call, hashes ? LOGIN_HASH : LOGIN_AUTHENTICATE, r->auth.user,
                       r->auth.password);
-        e = !l ? ERR_LOGINS_FULL : hashes ? ERR_OK : may_try(call, l);
+        e = !l ? ERR_LOGINS_FULL : hashes ? ERR_OK : check_throttle(call, l);
     }
     if (e != ERR_OK) {
         if (l)
-            let_go(l);
+            detach_login(l);
         call->caller.ops->end(call, e);
         return;
     }
@@ -523,7 +529,7 @@ void login_read(struct call *call)
         fail(l, e);
 }
 
-/* To a thread only if a token is to be signed there. */
+/* No password is checked; the worker thread has work only if a token must be signed. */
 enum err login_session(struct call *call, struct span user)
 {
     struct node *n = call->node;
@@ -551,9 +557,9 @@ enum err login_basic_with(struct call *call, struct span user, struct span passw
     struct login *l = login_new(call, LOGIN_BASIC, user, password);
     if (!l)
         return ERR_LOGINS_FULL;
-    enum err e = may_try(call, l);
+    enum err e = check_throttle(call, l);
     if (e != ERR_OK) {
-        let_go(l);
+        detach_login(l);
         return e;
     }
     l->given = hash.len > 0;

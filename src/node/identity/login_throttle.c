@@ -1,3 +1,4 @@
+/* The set-associative table of failed logins; see login_throttle.h. */
 #include "node/identity/login_throttle.h"
 #include <stddef.h>
 #include "base/check.h"
@@ -12,9 +13,9 @@ static struct login_throttle_place *find(const struct login_throttle_place (*pla
     return NULL;
 }
 
-/* The one noted longest ago gives way. */
-static struct login_throttle_place *make(struct login_throttle_place (*places)[TRIES_WAYS],
-                                         uint64_t who)
+/* Creates an entry for who, evicting the oldest entry of its set. */
+static struct login_throttle_place *insert_entry(struct login_throttle_place (*places)[TRIES_WAYS],
+                                                 uint64_t who)
 {
     struct login_throttle_place *set = places[who % TRIES_SETS], *p = &set[0];
     for (int i = 1; i < TRIES_WAYS; i++)
@@ -37,7 +38,7 @@ void login_throttle_wrong(struct login_throttle *t, uint64_t who, int64_t now_ms
     struct login_throttle_place *p = find(t->places, who);
     CHECK(now_ms > 0);
     if (!p)
-        p = make(t->places, who);
+        p = insert_entry(t->places, who);
     if (!p->since_ms || now_ms - p->since_ms >= TRIES_WINDOW_MS)
         *p = (struct login_throttle_place){ .who = who, .since_ms = now_ms };
     p->wrong += p->wrong < UINT32_MAX;
@@ -49,7 +50,7 @@ void login_throttle_right(struct login_throttle *t, uint64_t who, int64_t now_ms
     if (p)
         *p = (struct login_throttle_place){ .who = 0 };
     if (!met)
-        met = make(t->met, who);
+        met = insert_entry(t->met, who);
     met->since_ms = now_ms;
 }
 

@@ -1,9 +1,9 @@
-/* tries: how many wrong passwords came of late, by whom they were said to be of and from where.
+/* login_throttle: counts recent failed logins by user and source address.
  *
- * A table of this node's memory that does not grow: eight places for the hashes that fall
- * together; the one that was counted longest ago gives way. Who was right has a table of his own,
- * so that no number of wrong ones drives him out of it. The hash is salted, so nobody can
- * choose with whom to fall together. Pure; times are loop_now_ms. */
+ * The counts are in a fixed-size table in this node's memory. Each set has eight entries, and the
+ * oldest is evicted. Successful logins have a separate table, so that no number of failures can
+ * evict them. Keys are salted hashes, so an attacker cannot choose collisions. The code is pure;
+ * times are from loop_now_ms. */
 #pragma once
 #include <stdbool.h>
 #include <stdint.h>
@@ -11,23 +11,23 @@
 enum {
     TRIES_SETS = 1024,
     TRIES_WAYS = 8,
-    TRIES_WINDOW_MS = 60000,  /* from the first wrong one on */
-    TRIES_ADDRESS_TIMES = 10, /* one address may fail for all users together so much more often */
-    TRIES_MET_MS = 24 * 3600 * 1000, /* who was right is known there for so long */
+    TRIES_WINDOW_MS = 60000,         /* the counting window, from the first failure */
+    TRIES_ADDRESS_TIMES = 10,        /* an address may fail this many times the per-user limit */
+    TRIES_MET_MS = 24 * 3600 * 1000, /* how long a successful login is remembered */
 };
 
 struct login_throttle {
     struct login_throttle_place {
         uint64_t who;
-        int64_t since_ms; /* 0: free */
+        int64_t since_ms; /* 0 if the entry is free */
         uint32_t wrong;
     } places[TRIES_SETS][TRIES_WAYS], met[TRIES_SETS][TRIES_WAYS];
 };
 
-/* How long it is until who may try again after max wrong ones; 0: now. */
+/* Returns how long the key who must wait if it has failed max times, or 0 if it may try now. */
 int64_t login_throttle_wait_ms(const struct login_throttle *t, uint64_t who, uint32_t max,
                                int64_t now_ms);
 void login_throttle_wrong(struct login_throttle *t, uint64_t who, int64_t now_ms);
-/* What was counted is forgotten, and who is known. */
+/* Clears the failures of the key who and records its successful login. */
 void login_throttle_right(struct login_throttle *t, uint64_t who, int64_t now_ms);
 bool login_throttle_met(const struct login_throttle *t, uint64_t who, int64_t now_ms);

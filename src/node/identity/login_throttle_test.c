@@ -1,3 +1,4 @@
+/* Tests the counting window and the eviction rules of the login throttle. */
 #include "node/identity/login_throttle.h"
 #include "base/test.h"
 
@@ -14,7 +15,7 @@ TEST(tries_are_counted_for_a_while)
     EXPECT(login_throttle_wait_ms(&counted, 7, 4, 2000) == 0 &&
            login_throttle_wait_ms(&counted, 8, 3, 2000) == 0);
     EXPECT(login_throttle_wait_ms(&counted, 7, 3, 1000 + TRIES_WINDOW_MS) == 0);
-    login_throttle_wrong(&counted, 7, 1000 + TRIES_WINDOW_MS); /* counted from there on */
+    login_throttle_wrong(&counted, 7, 1000 + TRIES_WINDOW_MS); /* starts a new window */
     EXPECT(login_throttle_wait_ms(&counted, 7, 3, 1000 + TRIES_WINDOW_MS) == 0);
     EXPECT(login_throttle_wait_ms(&counted, 7, 1, 1000 + TRIES_WINDOW_MS) == TRIES_WINDOW_MS);
     login_throttle_right(&counted, 7, 1000 + TRIES_WINDOW_MS);
@@ -26,7 +27,7 @@ TEST(tries_of_the_longest_ago_give_way)
     counted = (struct login_throttle){ .places = { { { 0 } } } };
     for (uint64_t i = 0; i <= TRIES_WAYS; i++)
         login_throttle_wrong(&counted, 5 + i * TRIES_SETS, 1000 + (int64_t)i);
-    EXPECT(login_throttle_wait_ms(&counted, 5, 1, 2000) == 0); /* the first of them */
+    EXPECT(login_throttle_wait_ms(&counted, 5, 1, 2000) == 0); /* the oldest entry was evicted */
     for (uint64_t i = 1; i <= TRIES_WAYS; i++)
         EXPECT(login_throttle_wait_ms(&counted, 5 + i * TRIES_SETS, 1, 2000) > 0);
 }

@@ -1,8 +1,9 @@
+/* Verifies the tokens of OIDC issuers and maps their claims to users and roles. */
 #include "node/identity/oidc.h"
 #include "node/identity/oidc_int.h"
 #include "node/identity/revoke.h"
 
-enum { REFUSALS_MS = 1000, REFUSALS_TOLD = 3, VOUCH_MORE_MS = 300 * 1000 };
+enum { REFUSALS_MS = 1000, REFUSALS_LOGGED = 3, VOUCH_MORE_MS = 300 * 1000 };
 
 bool oidc_takes(const struct node *n, struct span token)
 {
@@ -10,7 +11,8 @@ bool oidc_takes(const struct node *n, struct span token)
            memcmp(token.data, "ey", 2) == 0;
 }
 
-/* A few are told a second, for anybody may bring such tokens. */
+/* Only a few rejections per second are logged as warnings, because any client can send invalid
+ * tokens. */
 void oidc_refused(struct node *n, struct call *call, enum oidc_fault f, const char *why)
 {
     struct oidc *o = call ? oidc_of(call) : n->state.identity->oidc;
@@ -19,7 +21,7 @@ void oidc_refused(struct node *n, struct call *call, enum oidc_fault f, const ch
         o->told_ms = now;
         o->told = 0;
     }
-    bool tell = o->told++ < REFUSALS_TOLD;
+    bool tell = o->told++ < REFUSALS_LOGGED;
     bool login = call && call->caller.by_login;
     n->metrics.oidc_refused++;
     n->metrics.oidc_faults[f]++;
@@ -55,19 +57,19 @@ struct span oidc_user(const struct oidc *o, const struct oidc_claims *c, struct 
     return arena_take(arena, &b);
 }
 
-/* What a token that was found right is to be remembered by, while its user is seen to. */
+/* The cache entry for a verified token, held while its user and roles are reconciled. */
 struct oidc_proof {
     struct auth_goal goal;
     uint8_t hash[TOKEN_HASH];
     int64_t until_ms;
 };
 
-/* The roles that the claims give, as far as they are there; of the others that claims could give
- * none. root is there without being made.
+/* Computes the user's desired roles: grants the existing roles that the claims map to, and revokes
+ * the other roles that claims could grant. The root role always counts as existing.
  *
- * What a token says nothing of, because it does not have the claim (issuers leave it out for some
- * clients, and for who has none of it), it takes only when no other token speaks for the user: as
- * long as one counts that gave him roles, they stay. A login of the page is told all there is. */
+ * A token may lack a claim altogether; issuers omit claims for some clients, and for users who have
+ * no value for them. Such a token revokes the claim's roles only if no other token that granted the
+ * user roles is still valid. A login through the web UI always receives all claims. */
 static void make_goal(struct call *call, const struct oidc_claims *c, struct auth_goal *out)
 {
     struct node *n = call->node;
@@ -90,11 +92,11 @@ static void make_goal(struct call *call, const struct oidc_claims *c, struct aut
         any = any || c->matched[i];
     }
     int64_t ends = (c->expires_s + OIDC_SKEW_S) * 1000;
-    if (any && ends > until) /* not written anew for each token of a program that gets many */
+    if (any && ends > until) /* the margin avoids a write for each of a client's many tokens */
         revoke_vouch(n, out->user, ends + VOUCH_MORE_MS);
 }
 
-static void remember_user(struct call *call, const struct oidc_proof *p)
+static void cache_user(struct call *call, const struct oidc_proof *p)
 {
     struct node *n = call->node;
     tokens_add(&n->state.identity->logins.seen, p->hash, p->goal.user, 0, p->until_ms);
@@ -102,19 +104,20 @@ static void remember_user(struct call *call, const struct oidc_proof *p)
     login_remember(call, call->caller.said, p->until_ms);
 }
 
-static void user_reached(struct call *call, enum err e)
+static void on_user_reconciled(struct call *call, enum err e)
 {
     struct caller *c = &call->caller;
     c->waits = false;
     c->err = e;
     if (e == ERR_OK)
-        remember_user(call, c->proof);
+        cache_user(call, c->proof);
     call->caller.ops->known(call);
 }
 
-/* The token is right: its user gets his roles, and the call goes on as him. */
-static enum err take_user(struct call *call, const struct oidc_claims *c, struct span token,
-                          bool may_wait)
+/* Accepts a verified token: reconciles its user's roles, and then continues the call as that
+ * user. */
+static enum err accept_user(struct call *call, const struct oidc_claims *c, struct span token,
+                            bool may_wait)
 {
     struct node *n = call->node;
     struct caller *caller = &call->caller;
@@ -132,17 +135,17 @@ static enum err take_user(struct call *call, const struct oidc_claims *c, struct
     n->metrics.oidc_tokens++;
     if (may_wait && !caller->said.len)
         caller->said = arena_copy(&call->arena, token);
-    if (may_wait && !reach_begin(call, &p->goal, true, user_reached, &e)) {
+    if (may_wait && !reach_begin(call, &p->goal, true, on_user_reconciled, &e)) {
         caller->waits = true;
         return ERR_OK;
     }
     if (e == ERR_OK)
-        remember_user(call, p);
+        cache_user(call, p);
     return e;
 }
 
-static enum err take_claims(struct call *call, struct span claims, struct span signer,
-                            struct span token, bool may_wait)
+static enum err verify_claims(struct call *call, struct span claims, struct span signer,
+                              struct span token, bool may_wait)
 {
     struct node *n = call->node;
     struct oidc *o = oidc_of(call);
@@ -164,7 +167,7 @@ static enum err take_claims(struct call *call, struct span claims, struct span s
         oidc_refused(n, call, fault, oidc_fault_text(fault, &c, &wanted, &n->turn));
         return ERR_AUTH_TOKEN;
     }
-    return take_user(call, &c, token, may_wait);
+    return accept_user(call, &c, token, may_wait);
 }
 
 bool oidc_stands(struct node *n, struct span token, struct span info, struct span user,
@@ -187,7 +190,7 @@ bool oidc_stands(struct node *n, struct span token, struct span info, struct spa
         for (size_t k = 0; k < o->n_rules; k++)
             given = given || (c.matched[k] && span_equal(o->rules[k].role, o->rules[i].role));
         if (!given && auth_has_role(n->machine.auth, user, o->rules[i].role))
-            return false; /* a new login takes it */
+            return false; /* only a new login can revoke the role */
     }
     *ends_ms = (c.expires_s + OIDC_SKEW_S) * 1000;
     return true;
@@ -211,14 +214,15 @@ enum err oidc_prove(struct call *call, struct span token, bool may_wait)
     oidc_choose(call, token);
     enum oidc_fault fault = oidc_signed(oidc_of(call), token, &parts, &signer, &again, &why);
     if (fault == OIDC_FINE && oidc_is_proof(parts.type))
-        return take_claims(call, parts.claims, signer, token, may_wait);
+        return verify_claims(call, parts.claims, signer, token, may_wait);
     if (fault == OIDC_FINE) {
         fault = OIDC_KIND;
         why = "it is of a kind that proves nobody";
     }
     if (again && !may_wait)
         return ERR_AUTH_TOKEN;
-    if (again && oidc_wait(call)) { /* once: then the keys that came do not have it */
+    /* Waits only once; if the fresh keys do not match either, reject. */
+    if (again && oidc_wait(call)) {
         if (!call->caller.said.len)
             call->caller.said = arena_copy(&call->arena, token);
         return ERR_OK;

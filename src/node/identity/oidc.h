@@ -1,15 +1,16 @@
-/* oidc: callers whom an issuer of OpenID Connect vouches for: bearer tokens at every door, and the
- * login of the page (authorization code with PKCE, RFC 7636).
+/* oidc: OpenID Connect authentication: bearer tokens on every API, and single sign-on for the web
+ * UI (authorization code flow with PKCE, RFC 7636).
  *
- * The issuer's documents are fetched on threads of their own (io/fetch), so that a slow one holds
- * up nobody but those who wait for it; they are kept, and asked for again when they are old, or
- * when a token names a key that is not among them: then at most once in --oidc-fetch-gap.
+ * The issuer's discovery document and keys are fetched on worker threads (io/fetch), so a slow
+ * issuer delays only the calls that need it. They are cached, and refetched when they are old or
+ * when a token names an unknown key, but at most once per --oidc-fetch-gap.
  *
- * Whoever proves to be NAME is the user "oidc:NAME" of core/auth: it is made when it first comes,
- * and before each request that shows a token anew it gets the roles that the token's claims map to
- * and loses the others that claims could give. Roles that were given by hand stay.
+ * A caller authenticated as NAME is the core/auth user "oidc:NAME", which is created on first use.
+ * Before each request with a newly seen token, the user gains the roles that the token's claims map
+ * to and loses the other roles that claims could grant. Manually granted roles are kept.
  *
- * Further issuers (oidc-issuers-file) vouch by bearer tokens only, for users "oidc-ISSUER:NAME". */
+ * Additional issuers (oidc-issuers-file) support bearer tokens only; their users are named
+ * "oidc-ISSUER:NAME". */
 #pragma once
 #include <stdbool.h>
 #include "base/err.h"
@@ -24,27 +25,29 @@ struct oidc_code;
 
 enum {
     OIDC_ISSUERS_MAX = 16,
-    OIDC_BYTES_MAX = 256 << 10,           /* of one document of the issuer's */
-    OIDC_FETCH_MS = 5000,                 /* for one request to the issuer */
-    OIDC_KEYS_AGE_MS = 3600 * 1000,       /* older keys are asked for again */
-    OIDC_KEYS_LAST_MS = 24 * 3600 * 1000, /* they count no longer than this */
-    OIDC_WAIT_MAX = 500,                  /* calls that wait for keys; more are refused */
-    OIDC_CODES_MAX = 200,                 /* logins of the page whose code is being exchanged */
-    OIDC_CODE_THREADS = 4,                /* that do that */
-    OIDC_SESSIONS_MAX = 10000,            /* that a member renews; others end at their time */
+    OIDC_BYTES_MAX = 256 << 10,           /* size of one document from the issuer */
+    OIDC_FETCH_MS = 5000,                 /* timeout of one request to the issuer */
+    OIDC_KEYS_AGE_MS = 3600 * 1000,       /* older keys are refetched */
+    OIDC_KEYS_LAST_MS = 24 * 3600 * 1000, /* older keys are discarded */
+    OIDC_WAIT_MAX = 500,                  /* calls waiting for keys; more are rejected */
+    OIDC_CODES_MAX = 200,                 /* concurrent code exchanges */
+    OIDC_CODE_THREADS = 4,                /* threads for code exchanges */
+    OIDC_SESSIONS_MAX = 10000,            /* sessions that a member renews; others simply expire */
 };
 
-/* NULL in n->state.identity->oidc when no issuer is named. False: why, KEY_WHY_MAX bytes. */
+/* Sets up the issuers; n->state.identity->oidc is NULL if oidc-issuer is not set. On failure,
+ * returns false and writes the reason to why (KEY_WHY_MAX bytes). */
 bool oidc_open(struct node *n, char *why);
-void oidc_close(struct node *n); /* when all calls are gone */
+void oidc_close(struct node *n); /* call after all calls have ended */
 void oidc_sweep(struct node *n);
 
-/* Whether the token is for the issuer to judge, by its looks. */
+/* True if an issuer is configured and the token looks like a JWT. */
 bool oidc_takes(const struct node *n, struct span token);
-/* As prove of login.c: fills in call->caller, or says ERR_AUTH_TOKEN. may_wait: it may also begin
- * to wait (caller.waits) for keys, or for its user's roles. */
+/* Authenticates the call with an issuer's token: fills in call->caller or returns ERR_AUTH_TOKEN.
+ * If may_wait is set, the call may instead start waiting (caller.waits) for keys or for its user's
+ * roles. */
 enum err oidc_prove(struct call *call, struct span token, bool may_wait) MUST_CHECK;
-bool oidc_fetching(const struct call *call); /* its issuer's keys are on their way */
+bool oidc_fetching(const struct call *call); /* true while the issuer's keys are being fetched */
 void oidc_waits_no_more(struct call *call);
 
-void oidc_code_gone(struct oidc_code *c); /* its call is gone */
+void oidc_code_gone(struct oidc_code *c); /* detaches the exchange from its ended call */

@@ -1,17 +1,17 @@
-/* Calls that wait for the issuer: a login's code or a device's is exchanged for tokens, a bearer
- * token lacks claims. */
+/* Calls that wait for a request to the issuer: to exchange an authorization code or device code for
+ * tokens, or to fetch claims that a bearer token lacks. */
 #include "base/check.h"
 #include "node/identity/oidc_int.h"
 #include "wire/json/json.h"
 
 enum {
-    INFO_MS = 2000,   /* for userinfo of a bearer token, which may do without; */
-    QUIET_MS = 60000, /* when it did not answer it is left alone for so long */
+    INFO_MS = 2000,   /* timeout of a userinfo request for a bearer token, which is optional */
+    QUIET_MS = 60000, /* pause in userinfo requests after the endpoint failed to respond */
 };
 
 struct oidc_code {
-    struct oidc_exchange x; /* first, so that it converts by a cast */
-    struct call *call;      /* NULL: gone */
+    struct oidc_exchange x; /* must be first, because the exchange is cast to this struct */
+    struct call *call;      /* NULL if the call has ended */
 };
 
 void oidc_code_gone(struct oidc_code *c)
@@ -19,8 +19,8 @@ void oidc_code_gone(struct oidc_code *c)
     c->call = NULL;
 }
 
-/* NULL: too many others wait. */
-static struct oidc_code *begin(struct call *call, void (*done)(struct oidc_exchange *x))
+/* Starts an exchange and makes the call wait for it. Returns NULL if too many are in progress. */
+static struct oidc_code *begin_exchange(struct call *call, void (*done)(struct oidc_exchange *x))
 {
     struct node *n = call->node;
     if (n->state.identity->oidc->n_codes >= OIDC_CODES_MAX) {
@@ -36,8 +36,8 @@ static struct oidc_code *begin(struct call *call, void (*done)(struct oidc_excha
     return c;
 }
 
-/* The call that it was for; NULL: it is gone. */
-static struct call *end(struct oidc_code *c)
+/* Detaches the exchange from its call and returns the call, or NULL if the call has ended. */
+static struct call *detach_call(struct oidc_code *c)
 {
     struct call *call = c->call;
     if (call)
@@ -55,10 +55,10 @@ static void code_free(struct oidc_code *c)
 
 /* ---- logins ---- */
 
-/* Its token proves who the call is, or nothing does. */
+/* Authenticates the call with the token from the exchange, or fails the login if there is none. */
 static void log_in(struct oidc_code *c)
 {
-    struct call *call = end(c);
+    struct call *call = detach_call(c);
     struct span token = SPAN_NONE;
     if (call && c->x.fault != OIDC_FINE)
         oidc_refused(c->x.node, call, c->x.fault, c->x.why);
@@ -72,12 +72,12 @@ static void log_in(struct oidc_code *c)
         login_exchanged(call, token);
 }
 
-static void exchanged(struct oidc_exchange *x)
+static void on_code_exchanged(struct oidc_exchange *x)
 {
     log_in((struct oidc_code *)x);
 }
 
-/* Whoever it was before. */
+/* Discards any identity that the call had before. */
 static void begin_login(struct call *call)
 {
     struct caller *c = &call->caller;
@@ -89,7 +89,7 @@ static void begin_login(struct call *call)
 
 enum err oidc_begin_code(struct call *call, const struct oidc_return *back)
 {
-    struct oidc_code *c = begin(call, exchanged);
+    struct oidc_code *c = begin_exchange(call, on_code_exchanged);
     if (!c)
         return ERR_LOGINS_FULL;
     begin_login(call);
@@ -102,8 +102,9 @@ enum err oidc_begin_code(struct call *call, const struct oidc_return *back)
     return ERR_OK;
 }
 
-/* True: it waits, or was refused. Else the issuer is known. */
-static bool is_away(struct call *call, bool known)
+/* Returns false if the issuer's endpoints are known. Otherwise makes the call wait or rejects it,
+ * and returns true. */
+static bool wait_for_discovery(struct call *call, bool known)
 {
     struct node *n = call->node;
     if (known)
@@ -118,7 +119,7 @@ void oidc_login_code(struct call *call)
 {
     const struct oidc *o = call->node->state.identity->oidc;
     const struct access_ask *a = call->rest->access;
-    if (is_away(call, o && o->discovery.token_url.len))
+    if (wait_for_discovery(call, o && o->discovery.token_url.len))
         return;
     struct oidc_return back = { a->code, a->verifier, a->nonce, a->back };
     enum err e = oidc_begin_code(call, &back);
@@ -126,9 +127,9 @@ void oidc_login_code(struct call *call)
         oidc_login_fails(call, e, NULL);
 }
 
-/* ---- of devices (RFC 8628) ---- */
+/* ---- device flow (RFC 8628) ---- */
 
-static void answer_json(struct call *call, int status, struct buf *b)
+static void respond_json(struct call *call, int status, struct buf *b)
 {
     struct http_answer a = { .status = status };
     http_answer_body(&a, status, "application/json", b, &call->arena);
@@ -137,10 +138,10 @@ static void answer_json(struct call *call, int status, struct buf *b)
     call->caller.ops->answer_http(call, &a);
 }
 
-static void device_shown(struct oidc_exchange *x)
+static void on_device_code(struct oidc_exchange *x)
 {
     struct oidc_code *c = (struct oidc_code *)x;
-    struct call *call = end(c);
+    struct call *call = detach_call(c);
     struct oidc_device d;
     struct buf b;
     struct jsonw w;
@@ -164,7 +165,7 @@ static void device_shown(struct oidc_exchange *x)
         jsonw_put_number(&w, "expires_in", d.expires_s);
         jsonw_put_number(&w, "interval", d.interval_s);
         jsonw_object_end(&w);
-        answer_json(call, 200, &b);
+        respond_json(call, 200, &b);
     }
     code_free(c);
 }
@@ -172,13 +173,13 @@ static void device_shown(struct oidc_exchange *x)
 void oidc_login_device(struct call *call)
 {
     const struct oidc *o = call->node->state.identity->oidc;
-    if (is_away(call, o && o->discovery.issuer.len))
+    if (wait_for_discovery(call, o && o->discovery.issuer.len))
         return;
     if (!o->discovery.device_url.len) {
         oidc_login_fails(call, ERR_NOT_FOUND, "the issuer has no logins of devices (RFC 8628)");
         return;
     }
-    struct oidc_code *c = begin(call, device_shown);
+    struct oidc_code *c = begin_exchange(call, on_device_code);
     if (!c) {
         oidc_login_fails(call, ERR_LOGINS_FULL, NULL);
         return;
@@ -189,7 +190,7 @@ void oidc_login_device(struct call *call)
     oidc_exchange_device(&c->x);
 }
 
-static void polled(struct oidc_exchange *x)
+static void on_poll_result(struct oidc_exchange *x)
 {
     struct oidc_code *c = (struct oidc_code *)x;
     bool slower = span_is(x->code, "slow_down");
@@ -198,11 +199,11 @@ static void polled(struct oidc_exchange *x)
         log_in(c);
         return;
     }
-    struct call *call = end(c);
+    struct call *call = detach_call(c);
     if (call) {
         buf_open(&b, call->arena.alloc);
         buf_format(&b, "{\"pending\":true,\"slow_down\":%s}", slower ? "true" : "false");
-        answer_json(call, 202, &b);
+        respond_json(call, 202, &b);
     }
     code_free(c);
 }
@@ -210,9 +211,9 @@ static void polled(struct oidc_exchange *x)
 void oidc_login_poll(struct call *call)
 {
     const struct oidc *o = call->node->state.identity->oidc;
-    if (is_away(call, o && o->discovery.token_url.len))
+    if (wait_for_discovery(call, o && o->discovery.token_url.len))
         return;
-    struct oidc_code *c = begin(call, polled);
+    struct oidc_code *c = begin_exchange(call, on_poll_result);
     if (!c) {
         oidc_login_fails(call, ERR_LOGINS_FULL, NULL);
         return;
@@ -225,8 +226,9 @@ void oidc_login_poll(struct call *call)
 
 /* ---- bearer tokens that lack claims ---- */
 
-/* Of a token for which userinfo has nothing: it is not asked again. */
-static void no_more_hash(struct call *call, struct span token, uint8_t hash[TOKEN_HASH])
+/* Computes the cache key that marks a token as rejected by userinfo, so that the query is not
+ * repeated. */
+static void no_userinfo_key(struct call *call, struct span token, uint8_t hash[TOKEN_HASH])
 {
     struct buf b;
     buf_open(&b, call->arena.alloc);
@@ -236,10 +238,10 @@ static void no_more_hash(struct call *call, struct span token, uint8_t hash[TOKE
     buf_close(&b);
 }
 
-static void told(struct oidc_exchange *x)
+static void on_userinfo(struct oidc_exchange *x)
 {
     struct oidc_code *c = (struct oidc_code *)x;
-    struct call *call = end(c);
+    struct call *call = detach_call(c);
     struct node *n = x->node;
     uint8_t hash[TOKEN_HASH];
     int64_t now = loop_now_ms(n->loop);
@@ -247,7 +249,7 @@ static void told(struct oidc_exchange *x)
     if (!x->info.len && !refused)
         n->state.identity->oidc->quiet_ms = now + QUIET_MS;
     if (call && refused) {
-        no_more_hash(call, call->caller.said, hash);
+        no_userinfo_key(call, call->caller.said, hash);
         int64_t left = login_end_ms(n, call->caller.said) - loop_wall_ms(n->loop);
         tokens_add(&n->state.identity->logins.seen, hash, SPAN("-"), 0, now + left);
     }
@@ -268,10 +270,10 @@ bool oidc_ask_more(struct call *call, struct span token)
         now < o->quiet_ms)
         return false;
     call->caller.informed = true;
-    no_more_hash(call, token, hash);
+    no_userinfo_key(call, token, hash);
     if (tokens_find(&n->state.identity->logins.seen, hash, now))
         return false;
-    struct oidc_code *c = begin(call, told);
+    struct oidc_code *c = begin_exchange(call, on_userinfo);
     if (!c)
         return false;
     if (!call->caller.said.len)

@@ -1,5 +1,5 @@
-/* What the issuer is asked for one login: the token endpoint, with the client's secret where the
- * issuer wants it (RFC 6749 2.3.1), and userinfo when the token lacks claims (OpenID Connect Core
+/* The requests to the issuer for one login: the token endpoint, with the client secret where the
+ * issuer expects it (RFC 6749 2.3.1), and userinfo if the token lacks claims (OpenID Connect Core
  * 5.3, 5.4). */
 #include <stdio.h>
 #include "base/check.h"
@@ -36,7 +36,7 @@ void oidc_exchange_close(struct oidc_exchange *x)
     arena_close(&x->arena);
 }
 
-/* ---- one request after the other ---- */
+/* ---- sending requests ---- */
 
 static void submit(struct oidc_exchange *x, struct span url, void (*done)(struct job *job))
 {
@@ -56,8 +56,8 @@ static void submit(struct oidc_exchange *x, struct span url, void (*done)(struct
     thread_submit(*w, &j->job);
 }
 
-/* HTTP's Basic, each part escaped before. */
-static void say_basic(const struct oidc *o, struct span client, struct buf *out)
+/* Writes an HTTP Basic header. The client ID and secret are URL-encoded first. */
+static void write_basic_header(const struct oidc *o, struct span client, struct buf *out)
 {
     struct buf plain;
     buf_open(&plain, &o->node->alloc);
@@ -69,7 +69,7 @@ static void say_basic(const struct oidc *o, struct span client, struct buf *out)
     wipe(&plain);
 }
 
-static void ask_as_client(struct oidc_exchange *x, struct span url, void (*done)(struct job *job))
+static void post_as_client(struct oidc_exchange *x, struct span url, void (*done)(struct job *job))
 {
     struct node *n = x->node;
     const struct oidc *o = n->state.identity->oidc;
@@ -79,7 +79,7 @@ static void ask_as_client(struct oidc_exchange *x, struct span url, void (*done)
     oidc_job_open(j, n->params.oidc_ca_file);
     buf_span(&j->form, buf_all(&x->wanted));
     if (o->secret.len && x->in_head) {
-        say_basic(o, client, &j->head);
+        write_basic_header(o, client, &j->head);
     } else {
         oidc_pair(&j->form, "client_id", client);
         if (o->secret.len)
@@ -113,9 +113,11 @@ static void fail(struct oidc_exchange *x, const char *what)
     x->why = arena_take_text(&x->arena, &b);
 }
 
-/* Which of both ways a client has to take is registered there, and not always what the issuer tells
- * of itself: a secret that is refused one way is shown the other way, once. */
-static bool try_otherwise(struct oidc_exchange *x, struct span url, void (*done)(struct job *job))
+/* The client's authentication method (header or form) is registered at the issuer and may differ
+ * from what discovery advertises. If the secret is rejected, this retries once with the other
+ * method and returns true. */
+static bool retry_other_method(struct oidc_exchange *x, struct span url,
+                               void (*done)(struct job *job))
 {
     struct oidc *o = x->node->state.identity->oidc;
     bool refused = x->job.fetch.status == 401 || span_is(x->code, "invalid_client");
@@ -125,13 +127,13 @@ static bool try_otherwise(struct oidc_exchange *x, struct span url, void (*done)
         return false;
     x->retried = true;
     x->in_head = !x->in_head;
-    ask_as_client(x, url, done);
+    post_as_client(x, url, done);
     return true;
 }
 
 /* ---- userinfo ---- */
 
-static void informed(struct job *job)
+static void on_userinfo(struct job *job)
 {
     struct oidc_exchange *x = (struct oidc_exchange *)job;
     if (x->job.err == ERR_OK)
@@ -150,10 +152,10 @@ void oidc_exchange_info(struct oidc_exchange *x, struct span access, int64_t tim
     j->fetch.timeout_ms = timeout_ms;
     buf_text(&j->head, "Authorization: Bearer ");
     buf_span(&j->head, access);
-    submit(x, x->node->state.identity->oidc->discovery.info_url, informed);
+    submit(x, x->node->state.identity->oidc->discovery.info_url, on_userinfo);
 }
 
-/* Only to know whether more is to be asked: the token is not believed yet. */
+/* True if userinfo must be queried for more claims. The token has not been verified yet. */
 static bool lacks_claims(const struct oidc_exchange *x)
 {
     struct node *n = x->node;
@@ -168,14 +170,14 @@ static bool lacks_claims(const struct oidc_exchange *x)
 
 /* ---- tokens ---- */
 
-static void came(struct job *job)
+static void on_token_response(struct job *job)
 {
     struct oidc_exchange *x = (struct oidc_exchange *)job;
     const struct oidc *o = x->node->state.identity->oidc;
     const struct oidc_discovery *d = &o->discovery;
     if (x->job.err != ERR_OK)
         fail(x, "the issuer gives no token");
-    if (try_otherwise(x, d->token_url, came))
+    if (retry_other_method(x, d->token_url, on_token_response))
         return;
     if (x->job.err == ERR_OK) {
         x->fault = OIDC_FINE;
@@ -193,15 +195,16 @@ static void came(struct job *job)
 
 void oidc_exchange_tokens(struct oidc_exchange *x)
 {
-    ask_as_client(x, x->node->state.identity->oidc->discovery.token_url, came);
+    post_as_client(x, x->node->state.identity->oidc->discovery.token_url, on_token_response);
 }
 
-static void device_came(struct job *job)
+static void on_device_response(struct job *job)
 {
     struct oidc_exchange *x = (struct oidc_exchange *)job;
     if (x->job.err != ERR_OK)
         fail(x, "the issuer begins no login of a device");
-    if (try_otherwise(x, x->node->state.identity->oidc->discovery.device_url, device_came))
+    if (retry_other_method(x, x->node->state.identity->oidc->discovery.device_url,
+                           on_device_response))
         return;
     if (x->job.err == ERR_OK)
         x->fault = OIDC_FINE;
@@ -210,5 +213,5 @@ static void device_came(struct job *job)
 
 void oidc_exchange_device(struct oidc_exchange *x)
 {
-    ask_as_client(x, x->node->state.identity->oidc->discovery.device_url, device_came);
+    post_as_client(x, x->node->state.identity->oidc->discovery.device_url, on_device_response);
 }

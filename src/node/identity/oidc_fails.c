@@ -1,8 +1,8 @@
-/* What a person sees whose login by the issuer has failed: a page that says why. Programs get the
- * same as a problem. */
+/* Responds to a failed OIDC login. Browsers get an HTML page with the reason; other clients get a
+ * problem document. */
 #include "node/identity/oidc_int.h"
 
-static void escaped(struct buf *out, const char *text)
+static void append_escaped(struct buf *out, const char *text)
 {
     for (; *text; text++) {
         const char *as = *text == '<'   ? "&lt;"
@@ -38,11 +38,11 @@ void oidc_login_fails(struct call *call, enum err e, const char *detail)
                  "<meta name=\"viewport\" content=\"width=device-width\">"
                  "<meta name=\"color-scheme\" content=\"light dark\">"
                  "<title>Not signed in \xc2\xb7 confman</title>\n<h1>Not signed in</h1>\n<p>");
-    escaped(&b, err_text(e));
+    append_escaped(&b, err_text(e));
     buf_text(&b, ".</p>\n");
     if (detail && detail[0]) {
         buf_text(&b, "<p>");
-        escaped(&b, detail);
+        append_escaped(&b, detail);
         buf_text(&b, ".</p>\n");
     }
     buf_text(&b, "<p><a href=\"/v1/login/oidc\">Sign in again</a> &nbsp; "

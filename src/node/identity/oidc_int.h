@@ -1,4 +1,4 @@
-/* oidc_int: what the files about an issuer share. */
+/* oidc_int: internals shared by the OIDC files. */
 #pragma once
 #include "base/vec.h"
 #include "io/fetch/fetch.h"
@@ -8,72 +8,72 @@
 #include "wire/oidc/oidc.h"
 
 struct oidc_checker {
-    struct span id;     /* of the key; may be empty */
-    struct span issuer; /* whose tokens alone it signs; empty: any */
+    struct span id;     /* key ID; may be empty */
+    struct span issuer; /* the only issuer that this key signs for; empty for any */
     struct key *key;
 };
 
 enum oidc_stage { OIDC_IDLE, OIDC_DISCOVERY, OIDC_KEYS };
 
-/* One request to the issuer, on a thread. */
+/* One request to the issuer, run on a worker thread. */
 struct oidc_job {
     struct job job;
     struct fetch fetch;
-    struct alloc alloc; /* of body: the thread's */
+    struct alloc alloc; /* the worker thread's allocator, for body */
     struct buf body, url, form, head;
     enum err err;
 };
 
-/* From the parameters, or from an entry of oidc-issuers-file. */
+/* An issuer's settings, from the parameters or from an entry of oidc-issuers-file. */
 struct oidc_settings {
-    const char *name; /* "": it is oidc-issuer */
+    const char *name; /* empty for the primary issuer (oidc-issuer) */
     const char *issuer, *audience, *client_id, *user_claim, *map, *tenants, *ca_file;
 };
 
 struct oidc {
     struct node *node;
     struct oidc_settings is;
-    struct arena texts; /* of the settings */
+    struct arena texts; /* holds the strings of the settings */
     struct oidc_rule rules[OIDC_RULES_MAX];
     size_t n_rules;
-    char audiences[2 * PARAM_TEXT_MAX]; /* of bearer tokens: oidc-audience, oidc-client-id */
-    struct buf secret;                  /* of the client; empty: it has none */
-    bool in_head;                       /* where the issuer wants it */
-    bool ending;                        /* nothing more is asked */
+    char audiences[2 * PARAM_TEXT_MAX]; /* for bearer tokens: oidc-audience, oidc-client-id */
+    struct buf secret;                  /* client secret; empty if none */
+    bool in_head;                       /* send the secret in a Basic header, not in the form */
+    bool ending;                        /* shutting down; no new requests start */
 
     enum oidc_stage stage;
-    struct worker *worker; /* of documents; NULL: not started yet */
+    struct worker *worker; /* fetches discovery and keys; NULL until first use */
     struct oidc_job job;
-    struct arena found, ids;         /* of discovery, of keys */
-    struct oidc_discovery discovery; /* issuer empty: not yet */
+    struct arena found, ids;         /* memory for the discovery document, and for key IDs */
+    struct oidc_discovery discovery; /* its issuer is empty until fetched */
     VEC(struct oidc_checker) keys;
-    size_t n_ids;              /* keys, each counted once for all its methods */
-    int64_t keys_ms, tried_ms; /* when they came, when last asked for; 0: never */
-    bool due;                  /* they are asked for as soon as that may be */
-    size_t waiting;            /* calls */
-    int64_t fault_ms;          /* when the log was last told that there are none; 0: there are */
-    int64_t told_ms;           /* since when refusals are counted that the log tells */
+    size_t n_ids;              /* distinct keys; keys has an entry per key and algorithm */
+    int64_t keys_ms, tried_ms; /* times of the last successful fetch and last attempt; 0 if never */
+    bool due;                  /* fetch the keys as soon as the rate limit allows */
+    size_t waiting;            /* calls waiting for the keys */
+    int64_t fault_ms;          /* when a fetch failure was last logged; 0 after a success */
+    int64_t told_ms;           /* start of the window in which told counts rejections */
     unsigned told;
-    int64_t quiet_ms; /* userinfo is not asked for tokens until then: it did not answer */
-    char why[400];    /* the issuer's document was refused */
+    int64_t quiet_ms; /* no userinfo requests until then, after a failure */
+    char why[400];    /* why the last fetch failed */
 
-    VEC(struct oidc_session *) sessions;       /* that are renewed: oidc_renew.c */
-    struct worker *threads[OIDC_CODE_THREADS]; /* of exchanges */
+    VEC(struct oidc_session *) sessions;       /* sessions being renewed (oidc_renew.c) */
+    struct worker *threads[OIDC_CODE_THREADS]; /* run the exchanges */
     size_t n_codes, next_thread;
 };
 
 /* ---- oidc_issuers.c ---- */
 
-struct oidc *oidc_of(const struct call *call); /* the issuer that has to vouch for the caller */
-/* Picks it by what the token says; nothing is proven yet. */
+struct oidc *oidc_of(const struct call *call); /* the issuer selected for the caller's token */
+/* Selects the issuer by the token's "iss" claim, which is not yet verified. */
 void oidc_choose(struct call *call, struct span token);
 
-/* ---- oidc_keys.c: what the issuer tells of itself ---- */
+/* ---- oidc_keys.c: the issuer's discovery document and keys ---- */
 
-/* Begins to ask, if that may be now. */
+/* Starts fetching the discovery document and keys, if the rate limit allows. */
 void oidc_refresh(struct oidc *o);
-/* What the call needs of the issuer's documents is not here: it waits for them, once, and is taken
- * up anew (call_known). False: it does not. */
+/* Makes the call wait, at most once, for the issuer's discovery document and keys; it resumes
+ * through ops->known. Returns false if the call does not wait. */
 bool oidc_wait(struct call *call);
 void oidc_keys_sweep(struct oidc *o);
 void oidc_keys_forget(struct oidc *o);
@@ -82,66 +82,71 @@ void oidc_job_open(struct oidc_job *j, const char *ca_file);
 void oidc_job_close(struct oidc_job *j);
 void oidc_job_run(struct job *job);
 
-/* FINE: signed by the issuer; *signer: whose tokens alone that key signs. *again: it may be, by a
- * key that is not here yet. Else *why says it. */
+/* Verifies the token's signature. On OIDC_FINE, *signer is the only issuer that the key signs for,
+ * if it is restricted. Otherwise *why is the reason, and *again is true if freshly fetched keys
+ * might verify the token. */
 enum oidc_fault oidc_signed(struct oidc *o, struct span token, struct jwt_parts *parts,
                             struct span *signer, bool *again, const char **why) MUST_CHECK;
 
 /* ---- oidc.c: tokens ---- */
 
-/* Counted, and told in the log. call: who hears of it, when it is a login's; or NULL. */
+/* Counts and logs a rejected token. call may be NULL; if it is a login, it receives the reason. */
 void oidc_refused(struct node *n, struct call *call, enum oidc_fault f, const char *why);
 struct oidc_wanted oidc_wanted(const struct oidc *o, bool of_login);
-/* "oidc:NAME"; with more than one tenant "oidc:NAME@TENANT", for a name is one tenant's. */
+/* Returns the user name "oidc:NAME". With several tenants it is "oidc:NAME@TENANT", because names
+ * are unique only within a tenant. */
 struct span oidc_user(const struct oidc *o, const struct oidc_claims *c, struct arena *arena);
-/* Whether the issuer's token still speaks for the user, and takes no role that he has; then until
- * when a session may last by it. */
+/* True if a refreshed token is valid for the user and would revoke none of the user's roles.
+ * *ends_ms is then the new expiry of the session. */
 bool oidc_stands(struct node *n, struct span token, struct span info, struct span user,
                  int64_t *ends_ms);
 
 /* ---- oidc_exchange.c ---- */
 
-/* What the issuer is asked for one login: for tokens, and for the claims that they do not have. */
+/* The requests to the issuer for one login: first for tokens, then for claims that the tokens
+ * lack. */
 struct oidc_exchange {
-    struct oidc_job job; /* first, so that it converts by a cast */
+    struct oidc_job job; /* must be first, because the job is cast to this struct */
     struct node *node;
-    struct arena arena; /* of what came */
-    struct buf wanted;  /* the form, but for who asks */
+    struct arena arena; /* holds the responses */
+    struct buf wanted;  /* the form body, without client credentials */
     void (*done)(struct oidc_exchange *x);
     bool in_head, retried;
     struct oidc_answer answer;
-    struct span info;      /* of userinfo, or empty */
-    enum oidc_fault fault; /* FINE: the answer is there */
-    struct span code;      /* else the issuer's word for it; may be empty */
-    const char *why;       /* and for people */
+    struct span info;      /* the userinfo response, or empty */
+    enum oidc_fault fault; /* OIDC_FINE if answer is valid */
+    struct span code;      /* on failure, the issuer's error code; may be empty */
+    const char *why;       /* on failure, a human-readable message */
 };
 
 void oidc_exchange_open(struct oidc_exchange *x, struct node *n,
                         void (*done)(struct oidc_exchange *x));
 void oidc_exchange_close(struct oidc_exchange *x);
-void oidc_exchange_tokens(struct oidc_exchange *x);                   /* x->wanted says for what */
-/* info alone */
+void oidc_exchange_tokens(struct oidc_exchange *x); /* x->wanted holds the grant */
+/* Queries only the userinfo endpoint. */
 void oidc_exchange_info(struct oidc_exchange *x, struct span access, int64_t timeout_ms);
-void oidc_exchange_device(struct oidc_exchange *x);                   /* the answer is job.body */
-void oidc_pair(struct buf *out, const char *name, struct span value); /* "&name=value" */
+void oidc_exchange_device(struct oidc_exchange *x); /* the response is in job.body */
+void oidc_pair(struct buf *out, const char *name, struct span value); /* appends "&name=value" */
 
 /* ---- oidc_call.c ---- */
 
-/* What a browser, or a program, brings back from the issuer, and what it began with. */
+/* The authorization code that a client brings back from the issuer, and the values that its login
+ * began with. */
 struct oidc_return {
     struct span code, verifier, nonce, url;
 };
-/* From here on the call waits for who it is. ERR_LOGINS_FULL. */
+/* Starts the code exchange; the call waits for its identity. Fails with ERR_LOGINS_FULL. */
 enum err oidc_begin_code(struct call *call, const struct oidc_return *back) MUST_CHECK;
 
-/* The call waits for what userinfo says of a bearer token. False: it cannot. */
+/* Makes the call wait for the userinfo of a bearer token. Returns false if userinfo is not
+ * queried. */
 bool oidc_ask_more(struct call *call, struct span token);
 
 /* ---- oidc_logout.c ---- */
 
-/* Keeps in caller.session what the issuer calls the session that the login begins. */
+/* Sets caller.session to the name by which the issuer identifies the new session. */
 void oidc_session_name(struct call *call, const struct oidc_claims *c);
-/* Adds the cookie by which the browser signs out at the issuer, too. */
+/* Adds the cookie that lets the browser sign out at the issuer later. */
 void oidc_hint(struct call *call, bool secure, struct http_answer *out);
 
 /* ---- oidc_renew.c ---- */

@@ -1,4 +1,5 @@
-/* Which issuers there are: their settings, their life, and whose a token is. */
+/* The configured OIDC issuers: their settings, their lifecycle, and the choice of issuer for a
+ * token. */
 #include <stdio.h>
 #include <unistd.h>
 #include "base/check.h"
@@ -9,7 +10,8 @@
 
 enum { SECRET_MAX = 4096, FILE_BYTES_MAX = 256 << 10, ISSUER_NAME_MAX = 32 };
 
-/* The first line of the file, which only its owner should read. */
+/* Reads the client secret from the first line of the file, which should be readable only by its
+ * owner. */
 static bool read_secret(struct oidc *o, const char *path)
 {
     FILE *f = fopen(path, "r");
@@ -21,7 +23,7 @@ static bool read_secret(struct oidc *o, const char *path)
     return o->secret.len > 0 && o->secret.len <= SECRET_MAX;
 }
 
-static const char *fault_of(struct oidc *o)
+static const char *validate_settings(struct oidc *o)
 {
     const struct params *p = &o->node->params;
     if (!fetch_allows(o->is.issuer))
@@ -40,7 +42,7 @@ static const char *fault_of(struct oidc *o)
     return NULL;
 }
 
-/* Returns NULL, or what is wrong with the settings. */
+/* Returns NULL, or an error message if the settings are invalid. */
 static const char *add_issuer(struct node *n, size_t place, struct oidc_settings is)
 {
     struct oidc *o = n->state.identity->issuers[place] = mem_zero(&n->alloc, sizeof(*o));
@@ -57,11 +59,11 @@ static const char *add_issuer(struct node *n, size_t place, struct oidc_settings
     arena_open(&o->ids, &n->alloc);
     oidc_job_open(&o->job, is.ca_file);
     snprintf(o->audiences, sizeof(o->audiences), "%s,%s", is.audience, is.client_id);
-    return fault_of(o);
+    return validate_settings(o);
 }
 
-/* 0: none of the file has this address. */
-static uint8_t place_of(const struct node *n, struct span issuer)
+/* Returns the index of the issuer with this URL in oidc-issuers-file, or 0 if there is none. */
+static uint8_t issuer_index(const struct node *n, struct span issuer)
 {
     for (uint8_t i = 1; i < OIDC_ISSUERS_MAX && n->state.identity->issuers[i]; i++)
         if (span_is(issuer, n->state.identity->issuers[i]->is.issuer))
@@ -80,7 +82,7 @@ static const char *add_entry(struct node *n, size_t place, const char *name, jso
                     "user-claim", &is.user_claim, "map", &is.map, "ca-file", &is.ca_file) != 0 ||
         strlen(is.audience) >= PARAM_TEXT_MAX)
         return "it needs the strings issuer and audience, and may have user-claim, map and ca-file";
-    if (place_of(n, span_text(is.issuer)) || strcmp(is.issuer, n->params.oidc_issuer) == 0)
+    if (issuer_index(n, span_text(is.issuer)) || strcmp(is.issuer, n->params.oidc_issuer) == 0)
         return "its issuer is named twice";
     return add_issuer(n, place, is);
 }
@@ -184,7 +186,7 @@ struct oidc *oidc_of(const struct call *call)
     return call->node->state.identity->issuers[call->caller.issuer];
 }
 
-/* The token of an unknown issuer goes to the first one, which refuses it. */
+/* A token from an unknown issuer is assigned to the first issuer, which rejects it. */
 void oidc_choose(struct call *call, struct span token)
 {
     struct node *n = call->node;
@@ -194,6 +196,6 @@ void oidc_choose(struct call *call, struct span token)
     if (n->state.identity->issuers[1] && !call->caller.by_login &&
         jwt_split(token, &n->turn, &parts) == ERR_OK &&
         oidc_claims_read(parts.claims, SPAN_NONE, SPAN("sub"), NULL, 0, &n->turn, &c) == ERR_OK)
-        place = place_of(n, c.issuer);
+        place = issuer_index(n, c.issuer);
     call->caller.issuer = place ? place : !n->state.identity->oidc;
 }

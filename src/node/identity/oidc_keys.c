@@ -1,10 +1,10 @@
-/* What the issuer tells of itself: its documents and its keys. */
+/* Fetches an issuer's discovery document and keys, and verifies token signatures with them. */
 #include <stdio.h>
 #include "base/check.h"
 #include "io/password/password.h"
 #include "node/identity/oidc_int.h"
 
-enum { FAULT_MS = 60000 };
+enum { ERROR_LOG_INTERVAL_MS = 60000 };
 
 void oidc_job_open(struct oidc_job *j, const char *ca_file)
 {
@@ -31,7 +31,7 @@ void oidc_job_close(struct oidc_job *j)
 {
     wipe(&j->body);
     wipe(&j->url);
-    wipe(&j->form); /* with the client's secret */
+    wipe(&j->form); /* contains the client secret */
     wipe(&j->head);
 }
 
@@ -45,44 +45,45 @@ void oidc_job_run(struct job *job)
     }
 }
 
-static void ask(struct oidc *o, enum oidc_stage stage, struct span url, const char *more);
+static void start_fetch(struct oidc *o, enum oidc_stage stage, struct span url, const char *more);
 
-/* It is asked every few seconds: the log hears of the first time, and then once a minute. */
-static void tell_fault(struct oidc *o, const char *fault)
+/* Fetches are retried every few seconds, so only the first failure and then one per minute is a
+ * warning. */
+static void log_fetch_error(struct oidc *o, const char *fault)
 {
     struct node *n = o->node;
-    bool tell = !o->fault_ms || o->tried_ms - o->fault_ms >= FAULT_MS;
+    bool tell = !o->fault_ms || o->tried_ms - o->fault_ms >= ERROR_LOG_INTERVAL_MS;
     n->metrics.oidc_fetch_errors++;
     slog(tell ? SLOG_WARN : SLOG_DEBUG, "the issuer's keys could not be had", "issuer=%s error=%s",
          slog_quote(o->is.issuer), slog_quote(fault));
     if (tell)
         o->fault_ms = o->tried_ms;
-    if (fault != o->why) /* for who wants to log in */
+    if (fault != o->why) /* shown to users who try to log in */
         snprintf(o->why, sizeof(o->why), "%s", fault);
 }
 
-/* All who wait look again, whether there are new keys or not. */
-static void over(struct oidc *o, const char *fault)
+/* Ends a fetch and resumes all waiting calls, whether or not there are new keys. */
+static void finish_fetch(struct oidc *o, const char *fault)
 {
     struct node *n = o->node;
     o->stage = OIDC_IDLE;
     o->tried_ms = loop_now_ms(n->loop);
     if (fault)
-        tell_fault(o, fault);
+        log_fetch_error(o, fault);
     else
         o->fault_ms = 0, o->why[0] = 0;
     if (login_turn(n))
         parts_again(n);
 }
 
-static const char *take_discovery(struct oidc *o)
+static const char *parse_discovery(struct oidc *o)
 {
     struct oidc_discovery d;
     struct span issuer = span_text(o->is.issuer);
     if (oidc_discovery_read(buf_all(&o->job.body), &o->node->turn, &d) != ERR_OK)
         return "its configuration is not one of OpenID Connect";
     bool tenants = memmem(d.issuer.data, d.issuer.len, "{tenantid}", 10) != NULL;
-    if (!tenants && !span_equal(d.issuer, issuer)) { /* Discovery 4.3 */
+    if (!tenants && !span_equal(d.issuer, issuer)) { /* OpenID Connect Discovery 4.3 */
         snprintf(o->why, sizeof(o->why), "it says that it is the issuer %.*s: set oidc-issuer so",
                  (int)(d.issuer.len < 300 ? d.issuer.len : 300), (const char *)d.issuer.data);
         return o->why;
@@ -100,7 +101,7 @@ static const char *take_discovery(struct oidc *o)
     return NULL;
 }
 
-/* A key that does not say its method may be used for all of its kind. */
+/* A key without an "alg" may be used with every algorithm of its key type. */
 static void add_key(struct oidc *o, const struct oidc_key *k)
 {
     struct key_numbers numbers = { k->type, k->curve, k->first, k->second };
@@ -115,7 +116,7 @@ static void add_key(struct oidc *o, const struct oidc_key *k)
     o->n_ids += o->keys.n > before;
 }
 
-static const char *take_keys(struct oidc *o)
+static const char *parse_keys(struct oidc *o)
 {
     struct oidc_key *keys;
     size_t n;
@@ -130,23 +131,23 @@ static const char *take_keys(struct oidc *o)
     return o->keys.n ? NULL : "there is no key among its keys that can be used";
 }
 
-static void fetched(struct job *job)
+static void on_fetched(struct job *job)
 {
     struct oidc *o = (struct oidc *)((char *)job - offsetof(struct oidc, job));
     const char *fault = o->job.err != ERR_OK ? o->job.fetch.why : NULL;
     if (!fault && o->stage == OIDC_DISCOVERY) {
-        fault = take_discovery(o);
+        fault = parse_discovery(o);
         if (!fault) {
-            ask(o, OIDC_KEYS, o->discovery.keys_url, "");
+            start_fetch(o, OIDC_KEYS, o->discovery.keys_url, "");
             return;
         }
     } else if (!fault) {
-        fault = take_keys(o);
+        fault = parse_keys(o);
     }
-    over(o, fault);
+    finish_fetch(o, fault);
 }
 
-static void ask(struct oidc *o, enum oidc_stage stage, struct span url, const char *more)
+static void start_fetch(struct oidc *o, enum oidc_stage stage, struct span url, const char *more)
 {
     struct node *n = o->node;
     if (!o->worker)
@@ -159,7 +160,7 @@ static void ask(struct oidc *o, enum oidc_stage stage, struct span url, const ch
     buf_text(&o->job.url, more);
     buf_u8(&o->job.url, 0);
     o->job.fetch.url = (const char *)o->job.url.data;
-    o->job.job = (struct job){ .run = oidc_job_run, .done = fetched };
+    o->job.job = (struct job){ .run = oidc_job_run, .done = on_fetched };
     thread_submit(o->worker, &o->job.job);
 }
 
@@ -173,7 +174,7 @@ void oidc_refresh(struct oidc *o)
         return;
     o->tried_ms = now;
     o->due = false;
-    ask(o, OIDC_DISCOVERY, span_text(o->is.issuer), "/.well-known/openid-configuration");
+    start_fetch(o, OIDC_DISCOVERY, span_text(o->is.issuer), "/.well-known/openid-configuration");
 }
 
 void oidc_keys_sweep(struct oidc *o)
@@ -199,7 +200,7 @@ void oidc_keys_forget(struct oidc *o)
     o->n_ids = 0;
 }
 
-/* One that waits for keys; false: too many do. */
+/* Makes the call wait for keys. Returns false if too many calls are waiting. */
 static bool wait_for_keys(struct call *call)
 {
     struct node *n = call->node;
@@ -210,7 +211,7 @@ static bool wait_for_keys(struct call *call)
     }
     oidc_of(call)->waiting++;
     c->waits = c->for_keys = c->has_waited = true;
-    c->until_ms = INT64_MAX; /* what fetches them has an end */
+    c->until_ms = INT64_MAX; /* the fetch has its own timeout */
     VEC_PUSH(&n->state.identity->logins.waiting, &n->alloc, call);
     return true;
 }
@@ -221,7 +222,7 @@ bool oidc_wait(struct call *call)
     if (call->caller.has_waited)
         return false;
     oidc_refresh(oidc_of(call));
-    /* Somebody who logs in waits until they may be asked for. */
+    /* A login waits until the rate limit allows the next fetch. */
     if (!oidc_fetching(call) && call->caller.by_login && !n->state.stopping)
         oidc_of(call)->due = true;
     return oidc_fetching(call) && wait_for_keys(call);
@@ -237,11 +238,12 @@ void oidc_waits_no_more(struct call *call)
 
 /* ---- signatures ---- */
 
-enum { TRIES_MAX = 8 }; /* keys without a name that a token is held against */
+enum { TRIES_MAX = 8 }; /* candidate keys tried for one token */
 
-/* A key that the token names; of one that names none any without a name, or the only one there is
- * (OpenID Connect Core 10.1). */
-static bool may_be(const struct oidc *o, const struct oidc_checker *c, const struct jwt_parts *t)
+/* True if the key is a candidate for the token: the key that the token's "kid" names or, without a
+ * "kid", any key without an ID or the issuer's only key (OpenID Connect Core 10.1). */
+static bool is_candidate(const struct oidc *o, const struct oidc_checker *c,
+                         const struct jwt_parts *t)
 {
     return t->kid.len ? span_equal(c->id, t->kid) : !c->id.len || o->n_ids == 1;
 }
@@ -252,7 +254,7 @@ static const struct oidc_checker *find_signer(const struct oidc *o, const struct
     int tries = 0;
     for (size_t i = 0; i < o->keys.n && tries < TRIES_MAX; i++) {
         const struct oidc_checker *c = &o->keys.items[i];
-        if (!may_be(o, c, t) || !span_is(t->alg, key_method(c->key)))
+        if (!is_candidate(o, c, t) || !span_is(t->alg, key_method(c->key)))
             continue;
         tries++;
         if (key_verify(c->key, t->content, t->signature))
@@ -262,7 +264,8 @@ static const struct oidc_checker *find_signer(const struct oidc *o, const struct
     return NULL;
 }
 
-/* Keys change, and may keep their names: then a signature is wrong until they are asked for. */
+/* An issuer may replace a key but keep its ID, so even a wrong signature may verify after a
+ * refetch. */
 enum oidc_fault oidc_signed(struct oidc *o, struct span token, struct jwt_parts *parts,
                             struct span *signer, bool *again, const char **why)
 {

@@ -1,7 +1,7 @@
-/* The login of the page by the issuer: the authorization code flow with PKCE (RFC 6749 4.1, RFC
- * 7636, OpenID Connect Core 3.1). What must be the same at both ends stands in a cookie of the
- * browser that begins, one for each login, so any member of a cluster may take it back, several
- * tabs may log in at once, and nothing is kept here. */
+/* Single sign-on for the web UI: the authorization code flow with PKCE (RFC 6749 4.1, RFC 7636,
+ * OpenID Connect Core 3.1). The state, nonce and verifier are kept in a browser cookie, one per
+ * login. The server therefore stores nothing, any member can handle the callback, and several tabs
+ * can log in at once. */
 #include <openssl/evp.h>
 #include "base/check.h"
 #include "base/format.h"
@@ -10,12 +10,12 @@
 #include "wire/json/json.h"
 
 #define LOGIN_COOKIE "confman_login"
-#define BACK_PATH "/v1/login/callback"
+#define CALLBACK_PATH "/v1/login/callback"
 enum {
     RANDOM_BYTES = 32,
     COOKIE_SECONDS = 600,
-    COOKIE_LETTERS = 8, /* of the state, in the cookie's name */
-    COOKIES_MAX = 8,    /* of logins that are on the way; older ones are taken back */
+    COOKIE_LETTERS = 8, /* characters of the state that go into the cookie's name */
+    COOKIES_MAX = 8,    /* pending logins per browser; older cookies are deleted */
 };
 
 void oidc_facts(const struct node *n, struct oidc_facts *out)
@@ -31,7 +31,7 @@ void oidc_facts(const struct node *n, struct oidc_facts *out)
     out->device = o->discovery.device_url.len > 0;
 }
 
-/* ---- away to the issuer ---- */
+/* ---- redirect to the issuer ---- */
 
 static void random_text(struct buf *out)
 {
@@ -40,14 +40,14 @@ static void random_text(struct buf *out)
     base64_encode(span_of(bytes, sizeof(bytes)), true, out);
 }
 
-/* Where the issuer is to send the browser: the same text when it comes back. */
-static struct span back_url(struct call *call)
+/* Returns the redirect URI. The code exchange must send exactly the same string. */
+static struct span redirect_uri(struct call *call)
 {
     const char *told = call->node->params.oidc_redirect_url;
     if (told[0])
         return span_text(told);
     return ARENA_JOIN(&call->arena, span_text(call->from->tls ? "https://" : "http://"),
-                      call->http.authority, span_text(BACK_PATH));
+                      call->http.authority, span_text(CALLBACK_PATH));
 }
 
 static bool is_secure(const struct call *call)
@@ -63,7 +63,7 @@ static void redirect(struct call *call, struct span to, struct http_answer *a)
     call->caller.ops->answer_http(call, a);
 }
 
-static void challenge(struct buf *out, struct span verifier)
+static void append_challenge(struct buf *out, struct span verifier)
 {
     uint8_t hash[32];
     struct buf text;
@@ -83,7 +83,7 @@ static void cookie_header(struct call *call, struct span name, struct span value
     buf_span(&b, name);
     buf_u8(&b, '=');
     buf_span(&b, value);
-    /* Lax: it has to come along when the issuer sends the browser back. */
+    /* SameSite=Lax, because the cookie must be sent when the issuer redirects the browser back. */
     buf_format(&b, "; Path=/v1/login; HttpOnly; SameSite=Lax; Max-Age=%d%s",
                value.len ? COOKIE_SECONDS : 0, is_secure(call) ? "; Secure" : "");
     http_answer_header(a, "set-cookie", arena_take(&call->arena, &b));
@@ -98,9 +98,9 @@ static struct span cookie_name(struct call *call, struct span state)
     return arena_take(&call->arena, &b);
 }
 
-/* Logins that nobody has ended leave their cookies: browsers send the oldest first (RFC 6265
+/* Deletes the oldest cookies of abandoned logins. Browsers send the oldest cookies first (RFC 6265
  * 5.4). */
-static void take_back_oldest(struct call *call, struct http_answer *a)
+static void delete_oldest_cookies(struct call *call, struct http_answer *a)
 {
     static const char prefix[] = LOGIN_COOKIE "_";
     struct span names[COOKIES_MAX], header;
@@ -120,14 +120,14 @@ static void take_back_oldest(struct call *call, struct http_answer *a)
         cookie_header(call, names[i], SPAN_NONE, a);
 }
 
-/* The cookie belongs to the host that the issuer sends the browser back to: who has come by another
- * name of it begins there, once. */
-static bool begin_there(struct call *call)
+/* The cookie must belong to the host of the redirect URI. If the browser used another host name,
+ * this redirects it once to that host and returns true. */
+static bool redirect_to_callback_host(struct call *call)
 {
     struct span there = span_text(call->node->params.oidc_redirect_url), value;
     const uint8_t *host = there.len ? memmem(there.data, there.len, "://", 3) : NULL;
     const uint8_t *path =
-        host ? memmem(there.data, there.len, BACK_PATH, sizeof(BACK_PATH) - 1) : NULL;
+        host ? memmem(there.data, there.len, CALLBACK_PATH, sizeof(CALLBACK_PATH) - 1) : NULL;
     struct http_answer a = { .status = 302 };
     bool moved = false;
     struct buf b;
@@ -141,7 +141,7 @@ static bool begin_there(struct call *call)
     return true;
 }
 
-static void send_away(struct call *call)
+static void redirect_to_issuer(struct call *call)
 {
     struct oidc_facts f;
     struct buf to, cookie, words[3]; /* state, nonce, verifier */
@@ -159,13 +159,13 @@ static void send_away(struct call *call)
     buf_text(&to, memchr(f.login_url.data, '?', f.login_url.len) ? "&response_type=code"
                                                                  : "?response_type=code");
     oidc_pair(&to, "client_id", f.client);
-    oidc_pair(&to, "redirect_uri", back_url(call));
+    oidc_pair(&to, "redirect_uri", redirect_uri(call));
     oidc_pair(&to, "scope", f.scopes);
     oidc_pair(&to, "state", buf_all(&words[0]));
     oidc_pair(&to, "nonce", buf_all(&words[1]));
-    challenge(&to, buf_all(&words[2]));
+    append_challenge(&to, buf_all(&words[2]));
     cookie_header(call, cookie_name(call, buf_all(&words[0])), buf_all(&cookie), &a);
-    take_back_oldest(call, &a);
+    delete_oldest_cookies(call, &a);
     redirect(call, arena_copy(&call->arena, buf_all(&to)), &a);
     for (int i = 0; i < 3; i++)
         buf_close(&words[i]);
@@ -181,16 +181,17 @@ void oidc_login_start(struct call *call)
         oidc_login_fails(call, ERR_NOT_FOUND, "no issuer of logins is set: see oidc-issuer");
         return;
     }
-    if (f.login_url.len && !begin_there(call))
-        send_away(call);
+    if (f.login_url.len && !redirect_to_callback_host(call))
+        redirect_to_issuer(call);
     else if (!f.login_url.len && !oidc_wait(call))
         oidc_login_fails(call, ERR_OIDC_AWAY, call->node->state.identity->oidc->why);
 }
 
-/* ---- and back ---- */
+/* ---- the callback ---- */
 
-/* The three words of the cookie; false: it has not as many. */
-static bool split(struct span cookie, struct span words[3])
+/* Splits the cookie into state, nonce and verifier. Returns false unless it has exactly three
+ * fields. */
+static bool split_cookie(struct span cookie, struct span words[3])
 {
     for (int i = 0; i < 3; i++) {
         const uint8_t *dot = cookie.len ? memchr(cookie.data, '.', cookie.len) : NULL;
@@ -203,8 +204,8 @@ static bool split(struct span cookie, struct span words[3])
     return true;
 }
 
-/* What the browser that comes back has begun with; false: it has not. A release before this one set
- * a cookie for all logins. */
+/* Finds the cookie of the login that the callback's state names. Returns false if there is none. An
+ * earlier release used a single cookie for all logins, which is still accepted. */
 static bool find_login(struct call *call, struct span words[3])
 {
     struct span state, cookie;
@@ -219,11 +220,12 @@ static bool find_login(struct call *call, struct span words[3])
     bool found = login_cookie(&call->http, arena_text(&call->arena, buf_all(&b)), &cookie) ||
                  login_cookie(&call->http, LOGIN_COOKIE "=", &cookie);
     buf_close(&b);
-    return found && split(cookie, words) && span_equal(state, words[0]);
+    return found && split_cookie(cookie, words) && span_equal(state, words[0]);
 }
 
-/* What the issuer tells instead of a code (RFC 6749 4.1.2.1), for the person and the log. */
-static const char *told_error(struct call *call)
+/* Formats the error that the issuer returned instead of a code (RFC 6749 4.1.2.1), for the user and
+ * the log. */
+static const char *issuer_error(struct call *call)
 {
     static const char *const names[] = { "error", "error_description" };
     struct buf b;
@@ -248,7 +250,7 @@ void oidc_login_back(struct call *call)
     const char *detail = NULL;
     bool known = o && o->discovery.token_url.len;
     if (o && !known && oidc_wait(call))
-        return; /* this node has just started */
+        return; /* this node has just started and has not run discovery yet */
     enum err e = known ? ERR_OK : ERR_OIDC_AWAY;
     if (e == ERR_OK)
         e = http_query(call->http.query, "code", &call->arena, &code, &has_code);
@@ -257,18 +259,18 @@ void oidc_login_back(struct call *call)
     if (e == ERR_OK && !has_code) {
         e = ERR_OIDC_LOGIN;
         call->caller.by_login = true;
-        oidc_refused(n, call, OIDC_DENIED, told_error(call));
+        oidc_refused(n, call, OIDC_DENIED, issuer_error(call));
         detail = call->caller.why;
     }
     if (e == ERR_OK) {
-        struct oidc_return back = { code, words[2], words[1], back_url(call) };
+        struct oidc_return back = { code, words[2], words[1], redirect_uri(call) };
         e = oidc_begin_code(call, &back);
     }
     if (e != ERR_OK)
         oidc_login_fails(call, e, detail);
 }
 
-/* The session's cookie goes to the page's own place, the login's is taken back. */
+/* Sets the web UI's session cookie and deletes the login cookie. */
 void oidc_login_done(struct call *call, struct span token)
 {
     struct http_answer a = { .status = 302 };

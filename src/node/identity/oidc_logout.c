@@ -1,5 +1,5 @@
-/* Signing out with the issuer: the browser is sent there when somebody signs out here
- * (OpenID Connect RP-Initiated Logout 1.0), and the issuer calls when somebody has signed out there
+/* OIDC logout. A user who signs out of confman is redirected to the issuer (OpenID Connect
+ * RP-Initiated Logout 1.0), and the issuer notifies confman when a user signs out there
  * (Back-Channel Logout 1.0). */
 #include "base/check.h"
 #include "base/format.h"
@@ -8,11 +8,11 @@
 #include "node/identity/oidc_int.h"
 
 enum {
-    NAME_BYTES = 16, /* of a hash, in a session's name */
-    AT_ONCE = TXN_MAX / 2,
+    NAME_BYTES = 16, /* bytes of each hash in a session's name */
+    BATCH_SESSIONS = TXN_MAX / 2,
 };
 
-/* ---- sessions by what the issuer calls them ---- */
+/* ---- session names, derived from the issuer's identifiers ---- */
 
 static void add_name(struct buf *out, struct span issuer, struct span part)
 {
@@ -42,9 +42,9 @@ void oidc_session_name(struct call *call, const struct oidc_claims *c)
     call->caller.session = arena_take(&call->arena, &b);
 }
 
-/* ---- the issuer calls ---- */
+/* ---- back-channel logout ---- */
 
-/* What the token says, if it is the issuer's word that somebody has signed out. */
+/* Verifies that token is a logout token from the issuer, and reads its claims into c. */
 static enum oidc_fault read_logout(struct call *call, struct span token, struct oidc_claims *c,
                                    bool *again, const char **why)
 {
@@ -65,8 +65,8 @@ static enum oidc_fault read_logout(struct call *call, struct span token, struct 
     return f;
 }
 
-/* Those of the subject, of his one session when it is named; of a session alone all are looked
- * through. */
+/* Builds the search for the sessions to revoke: all sessions of the subject, or only the named one.
+ * If the token has a session ID but no subject, all sessions must be scanned. */
 static void find_sessions(struct call *call, const struct oidc_claims *c, struct revoke_find *out)
 {
     struct buf b;
@@ -81,19 +81,19 @@ static void find_sessions(struct call *call, const struct oidc_claims *c, struct
                                  .part = c->subject.len ? SPAN_NONE : span_from(all, subject) };
 }
 
-static void answer(struct call *call)
+static void respond_ok(struct call *call)
 {
     struct http_answer a = { .status = 200 };
     http_answer_header(&a, "cache-control", SPAN("no-store"));
     call->caller.ops->answer_http(call, &a);
 }
 
-/* So many sessions at a time, until none is left. */
+/* Revokes one batch of sessions, and responds when none is left. */
 void oidc_logout_next(struct call *call)
 {
     enum err e = ERR_OK;
-    if (!revoke_found(call, call->caller.ends, AT_ONCE, &e))
-        answer(call);
+    if (!revoke_found(call, call->caller.ends, BATCH_SESSIONS, &e))
+        respond_ok(call);
     else if (e != ERR_OK)
         call->caller.ops->end(call, e);
 }
@@ -128,10 +128,10 @@ void oidc_logout_told(struct call *call)
     oidc_logout_next(call);
 }
 
-/* ---- the browser is sent there ---- */
+/* ---- RP-initiated logout ---- */
 
-/* The issuer wants to see the token of the login, else it asks the person whether he means it. It
- * is with the browser, so that any member may send him there, and for this path alone. */
+/* Without the login's ID token, the issuer asks the user to confirm the logout. The token is kept
+ * in a cookie, limited to the logout path, so that any member can perform the redirect. */
 #define HINT_COOKIE "confman_hint"
 enum { HINT_MAX = 3800 }; /* browsers drop cookies above 4,096 bytes */
 

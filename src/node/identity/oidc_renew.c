@@ -1,24 +1,24 @@
-/* Sessions that a login by the issuer has begun are renewed while the issuer agrees: when one is
- * about to end it is asked for a new token, by the refresh token that came with the login (RFC 6749
- * 6). Who was disabled there, or has lost a role, gets none that would do, and his session ends.
+/* Renews OIDC sessions for as long as the issuer agrees. Shortly before a session expires, its
+ * refresh token is exchanged for a new token (RFC 6749 6). A user who was disabled at the issuer or
+ * lost a role gets no acceptable token, so the session expires.
  *
- * Refresh tokens are in the memory of the member where somebody has logged in, and nowhere else:
- * when it restarts, his session ends at its time, and he logs in again. */
+ * Refresh tokens exist only in the memory of the member where the user logged in. If that member
+ * restarts, the session expires at its current deadline and the user logs in again. */
 #include "base/check.h"
 #include "io/password/password.h"
 #include "node/identity/oidc_int.h"
 #include "node/identity/revoke.h"
 
 enum {
-    SOONEST_MS = 1000,
-    AGAIN_MS = 10000, /* after an issuer that did not answer */
+    MIN_DELAY_MS = 1000,
+    RETRY_MS = 10000, /* retry delay if the issuer did not respond */
 };
 
 struct oidc_session {
-    struct oidc_exchange x; /* first, so that it converts by a cast */
+    struct oidc_exchange x; /* must be first, because the exchange is cast to this struct */
     struct node *node;
     struct buf token, refresh, user;
-    int64_t ends_ms, due_ms; /* since 1970 */
+    int64_t ends_ms, due_ms; /* Unix milliseconds */
     bool busy;
 };
 
@@ -39,10 +39,11 @@ static void session_free(struct oidc_session *s)
     mem_free(&n->alloc, s, sizeof(*s));
 }
 
-/* When the issuer's token expires there is still the time that clocks may differ by. */
+/* Schedules the renewal for when the issuer's token expires, which leaves the clock skew allowance
+ * to complete it. */
 static void set_due(struct oidc_session *s)
 {
-    int64_t soonest = loop_wall_ms(s->node->loop) + SOONEST_MS;
+    int64_t soonest = loop_wall_ms(s->node->loop) + MIN_DELAY_MS;
     s->due_ms = s->ends_ms - OIDC_SKEW_S * 1000;
     s->due_ms = s->due_ms > soonest ? s->due_ms : soonest;
 }
@@ -78,8 +79,9 @@ void oidc_keep(struct call *call, struct span token)
     VEC_PUSH(&o->sessions, &n->alloc, s);
 }
 
-/* False: it is not renewed any more. */
-static bool take_answer(struct oidc_session *s)
+/* Extends the session with the refreshed token. Returns false if the session can no longer be
+ * renewed. */
+static bool apply_refresh(struct oidc_session *s)
 {
     struct node *n = s->node;
     struct span refresh = s->x.answer.refresh;
@@ -87,7 +89,7 @@ static bool take_answer(struct oidc_session *s)
     if (!oidc_stands(n, s->x.answer.token, s->x.info, buf_all(&s->user), &ends_ms) ||
         ends_ms < s->ends_ms)
         return false;
-    if (refresh.len) { /* the one from before may count no more */
+    if (refresh.len) { /* the previous refresh token may now be invalid */
         wipe(&s->refresh);
         buf_open(&s->refresh, &n->alloc);
         buf_span(&s->refresh, refresh);
@@ -99,15 +101,15 @@ static bool take_answer(struct oidc_session *s)
     return true;
 }
 
-static void renewed(struct oidc_exchange *x)
+static void on_refreshed(struct oidc_exchange *x)
 {
     struct oidc_session *s = (struct oidc_session *)x;
     bool refused = x->fault != OIDC_FINE && x->job.fetch.status >= 400 && x->job.fetch.status < 500;
     s->busy = false;
     if (x->fault != OIDC_FINE)
-        s->due_ms = loop_wall_ms(s->node->loop) + AGAIN_MS;
-    if (refused || (x->fault == OIDC_FINE && !take_answer(s)))
-        s->due_ms = INT64_MAX; /* it ends at its time */
+        s->due_ms = loop_wall_ms(s->node->loop) + RETRY_MS;
+    if (refused || (x->fault == OIDC_FINE && !apply_refresh(s)))
+        s->due_ms = INT64_MAX; /* stop renewing; the session expires at its deadline */
     if (refused)
         slog(SLOG_INFO, "the issuer renews a session no more", "user=%s error=%s",
              slog_quote(arena_text(&x->arena, buf_all(&s->user))), slog_quote(x->why));
@@ -116,14 +118,15 @@ static void renewed(struct oidc_exchange *x)
 
 static void renew(struct oidc_session *s)
 {
-    oidc_exchange_open(&s->x, s->node, renewed);
+    oidc_exchange_open(&s->x, s->node, on_refreshed);
     buf_text(&s->x.wanted, "grant_type=refresh_token");
     oidc_pair(&s->x.wanted, "refresh_token", buf_all(&s->refresh));
     s->busy = true;
     oidc_exchange_tokens(&s->x);
 }
 
-/* It was logged out, has ended, or was not used for so long that its token is forgotten. */
+/* True if the session was logged out, has expired, or was idle for so long that its token was
+ * dropped. */
 static bool is_over(struct oidc_session *s, int64_t wall_ms)
 {
     struct node *n = s->node;

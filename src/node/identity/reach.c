@@ -1,8 +1,9 @@
+/* Reconciles a user or role with its desired state, one auth command at a time. */
 #include "base/check.h"
 #include "node/identity/login_int.h"
 
-/* Of nobody's password: bcrypt never makes it. So a user may be logged in by what else proves it,
- * and a password may still be given to it. */
+/* A hash that bcrypt never produces, so no password matches it. The user can still log in by other
+ * means, and can be given a password later. */
 #define NO_PASSWORD SPAN("*")
 
 struct reach {
@@ -40,7 +41,7 @@ static enum err propose(struct call *call, const struct auth_change *c)
     return e;
 }
 
-/* True: it is over, and *e says how. */
+/* Proposes the next change. Returns true if reconciliation has finished, with the result in *e. */
 static bool step(struct call *call, enum err *e)
 {
     struct auth_change change;
@@ -65,8 +66,9 @@ bool reach_begin(struct call *call, const struct auth_goal *goal, bool by_node,
     return over;
 }
 
-/* Another was quicker: the next step sees what it did. */
-static bool overtaken(enum err e)
+/* True if the error only means that a concurrent change came first. The next step takes it into
+ * account. */
+static bool lost_race(enum err e)
 {
     return e == ERR_USER_EXISTS || e == ERR_ROLE_EXISTS || e == ERR_ROLE_NOT_GRANTED ||
            e == ERR_PERMISSION_NOT_GRANTED || e == ERR_AUTH_OLD_REVISION;
@@ -74,7 +76,7 @@ static bool overtaken(enum err e)
 
 void reach_replied(struct call *call, const struct reply *reply)
 {
-    enum err e = overtaken(reply->err) ? ERR_OK : reply->err;
+    enum err e = lost_race(reply->err) ? ERR_OK : reply->err;
     if (e == ERR_OK && !step(call, &e))
         return;
     void (*done)(struct call *, enum err) = call->reach->done;

@@ -1,3 +1,4 @@
+/* Stores, looks up and deletes token revocation records; see revoke.h. */
 #include "base/check.h"
 #include "base/format.h"
 #include "base/number.h"
@@ -8,7 +9,7 @@
 static const struct span root = { (const uint8_t *)BEARER_REVOKED, sizeof(BEARER_REVOKED) - 1 };
 static const struct span root_end = { (const uint8_t *)BEARER_REVOKED_END,
                                       sizeof(BEARER_REVOKED_END) - 1 };
-enum { SWEEP_KEYS = 1000 };
+enum { SCAN_KEYS = 1000 };
 
 size_t revoke_count(const struct node *n)
 {
@@ -30,7 +31,8 @@ static struct span key_of(struct node *n, struct span token)
     return bearer_revoked_key(hash, &n->turn);
 }
 
-/* "expires from": the first number, or the second; 0: it is not there. */
+/* Parses a record's value, "EXPIRES FROM". Returns FROM if from is set, else EXPIRES; 0 if it is
+ * absent. */
 static int64_t time_of(const struct kv_version *v, bool from)
 {
     struct span s = kv_value(v), first = s;
@@ -95,12 +97,12 @@ void revoke_vouch(struct node *n, struct span user, int64_t until_ms)
     buf_format(&b, "%lld", (long long)until_ms);
     txn_put(&t, vouch_key(n, user), &b);
     enum err e = pump_write(n, &t);
-    if (e != ERR_OK) /* then another token may take what this one gave */
+    if (e != ERR_OK) /* another token may then revoke the roles that this one granted */
         slog(SLOG_WARN, "it is not kept that a token gives roles", "error=%s",
              slog_quote(err_text(e)));
 }
 
-/* ---- sessions that the issuer may end ---- */
+/* ---- sessions that the issuer can revoke ---- */
 
 #define SESSIONS BEARER_REVOKED "session:"
 
@@ -109,7 +111,7 @@ static struct span join(struct span a, struct span b, struct arena *arena)
     return ARENA_JOIN(arena, a, b);
 }
 
-/* The token's hash stands behind the name. */
+/* Adds the session's record to t. Its key is the session name followed by the token's hash. */
 static void note_session(struct call *call, struct txn *t, struct span token_key,
                          int64_t expires_ms)
 {
@@ -131,7 +133,7 @@ static void end_session(struct node *n, struct txn *t, const struct kv_version *
     txn_delete(t, key, SPAN_NONE);
 }
 
-static bool has_part(struct span key, struct span part)
+static bool key_contains(struct span key, struct span part)
 {
     return !part.len || memmem(key.data, key.len, part.data, part.len);
 }
@@ -144,12 +146,12 @@ bool revoke_found(struct call *call, const struct revoke_find *f, size_t max, en
     struct span at = join(SPAN(SESSIONS), f->prefix, &n->turn), end = kv_prefix_end(at, &n->turn);
     *e = ERR_OK;
     while (!page.over && t.n_ops < 2 * max) {
-        *e = kv_page(n->machine.kv, at, end, kv_revision(n->machine.kv), SWEEP_KEYS, &n->turn,
-                     &page);
+        *e =
+            kv_page(n->machine.kv, at, end, kv_revision(n->machine.kv), SCAN_KEYS, &n->turn, &page);
         if (*e != ERR_OK)
             return true;
         for (size_t i = 0; i < page.n && t.n_ops < 2 * max; i++)
-            if (has_part(kv_key(page.items[i]), f->part))
+            if (key_contains(kv_key(page.items[i]), f->part))
                 end_session(n, &t, page.items[i]);
         at = page.next;
     }
@@ -199,7 +201,8 @@ bool revoke_ends(const struct node *n, const struct kv_version *v)
            time_of(v, true) <= loop_wall_ms(n->loop);
 }
 
-/* Simple tokens are in a table, by the same hash. What connections remember is looked at again. */
+/* Drops revoked simple tokens, whose table uses the same hash, and invalidates the connections'
+ * caches. */
 void revoke_changed(struct node *n, const struct kv_change *changes, size_t count)
 {
     uint8_t hash[TOKEN_HASH];
@@ -215,8 +218,9 @@ void revoke_changed(struct node *n, const struct kv_change *changes, size_t coun
     }
 }
 
-/* A logout is kept until the session's Vault tokens are removed, or they would be valid again. */
-static bool has_ended(const struct node *n, const struct kv_version *v)
+/* True if the record can be deleted. A logout is kept until the session's Vault tokens have been
+ * removed, or they would become valid again. */
+static bool is_deletable(const struct node *n, const struct kv_version *v)
 {
     return time_of(v, false) <= loop_wall_ms(n->loop) &&
            v->mod_revision <= n->state.identity->clients_swept_revision;
@@ -229,15 +233,15 @@ void revoke_sweep(struct node *n)
     struct buf *at = &n->state.identity->revoked_swept;
     if (!replica_leads_home(n) || !cluster_has_state(n) || !revoke_count(n) ||
         kv_page(n->machine.kv, at->len ? buf_all(at) : root, root_end, kv_revision(n->machine.kv),
-                SWEEP_KEYS, &n->turn, &page) != ERR_OK)
+                SCAN_KEYS, &n->turn, &page) != ERR_OK)
         return;
     for (size_t i = 0; i < page.n && t.n_ops < TXN_MAX; i++)
-        if (has_ended(n, page.items[i])) {
+        if (is_deletable(n, page.items[i])) {
             txn_if(&t, kv_key(page.items[i]), page.items[i]->mod_revision);
             txn_delete(&t, kv_key(page.items[i]), SPAN_NONE);
         }
     enum err e = t.n_ops ? pump_write(n, &t) : ERR_OK;
     buf_reset(at);
-    if (e == ERR_OK && !page.over && t.n_ops < TXN_MAX) /* else from the start */
+    if (e == ERR_OK && !page.over && t.n_ops < TXN_MAX) /* otherwise restart the scan */
         buf_span(at, page.next);
 }

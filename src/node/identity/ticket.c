@@ -1,3 +1,4 @@
+/* Signs and verifies URL tickets for flag event streams; see ticket.h. */
 #include "node/identity/ticket.h"
 #include <openssl/crypto.h>
 #include <openssl/evp.h>
@@ -10,7 +11,8 @@
 #define EVENTS_PATH "/ofrep/v1/events"
 enum { DAY_S = 24 * 3600, MAC = 32 };
 
-/* False: there is no key. */
+/* Computes a ticket's MAC. Returns false if there is no signing key, because root has no
+ * password. */
 static bool sign(struct node *n, struct span environment, struct span text, uint8_t mac[MAC])
 {
     struct span hash;
@@ -18,7 +20,7 @@ static bool sign(struct node *n, struct span environment, struct span text, uint
     bool no_password;
     unsigned len = MAC;
     if (!auth_user_secret(n->machine.auth, AUTH_ROOT, &hash, &no_password) || no_password ||
-        hash.len < 60 || hash.data[0] != '$') /* bcrypt's */
+        hash.len < 60 || hash.data[0] != '$') /* must be a bcrypt hash */
         return false;
     buf_open(&b, &n->alloc);
     buf_text(&b, EVENTS_PATH " ");
@@ -34,7 +36,8 @@ static void append_origin(struct call *call, int64_t end_s, struct buf *ticket)
 {
     struct bearer_origin o = credential_of(call, call->caller.said, false);
     struct buf bytes;
-    /* An end that moves with the clock would change the ETag, so a session is looked up later. */
+    /* An expiry that moves with the clock would change the ETag, so omit it; a session is looked up
+     * when the ticket is used. */
     if (o.kind == BEARER_ORIGIN_SESSION || o.ends_ms / 1000 > end_s)
         o.ends_ms = 0;
     buf_open(&bytes, call->arena.alloc);
@@ -44,7 +47,7 @@ static void append_origin(struct call *call, int64_t end_s, struct buf *ticket)
     buf_close(&bytes);
 }
 
-/* The same text for a day, so that the answer's ETag stays. */
+/* The ticket stays the same for a day, so that the response's ETag is stable. */
 struct span ticket_make(struct call *call, struct span environment)
 {
     struct node *n = call->node;
@@ -78,7 +81,8 @@ static bool decode(struct arena *arena, struct span text, struct span *out)
     return good;
 }
 
-/* opening: like any stream, an open one outlives the expiry of its session or signed token. */
+/* True if the ticket's credential is valid. Expiry of a session or signed token is checked only
+ * when opening, because an open stream outlives it like any other stream. */
 static bool origin_is_valid(struct node *n, struct span user, struct span text, bool opening)
 {
     struct bearer_token t = { .user = user };
@@ -96,8 +100,8 @@ static bool origin_is_valid(struct node *n, struct span user, struct span text, 
            tokens_find(&n->state.identity->logins.simple, t.origin.id.data, loop_now_ms(n->loop));
 }
 
-/* The user in it; "": it is not good. */
-static struct span read(struct call *call, struct span ticket, struct span environment)
+/* Verifies a ticket and returns its user, or an empty span if the ticket is invalid. */
+static struct span verify_ticket(struct call *call, struct span ticket, struct span environment)
 {
     struct node *n = call->node;
     const uint8_t *last = ticket.len ? memrchr(ticket.data, '.', ticket.len) : NULL;
@@ -135,7 +139,7 @@ bool ticket_prove(struct call *call, const struct http_request *head)
         http_query(head->query, "access", &call->arena, &ticket, &found) != ERR_OK || !found ||
         http_query(head->query, "environment", &call->arena, &environment, &named) != ERR_OK)
         return false;
-    struct span user = read(call, ticket, environment);
+    struct span user = verify_ticket(call, ticket, environment);
     if (user.len)
         call->caller.who = principal_new(&call->node->alloc, user);
     else

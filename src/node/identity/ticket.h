@@ -1,11 +1,12 @@
-/* ticket: the right to hear when flags change, in an address. A browser's EventSource sends no
- * header, so the answer with all flags names an address that carries its caller's right (OFREP
- * ADR-0008): "EXPIRES.USER.ORIGIN.MAC", for the events of one environment and nothing else. It
- * ends with ORIGIN, the credential of that caller, which is absent before cluster version 10.
+/* ticket: a signed URL parameter that permits subscribing to flag changes. A browser's EventSource
+ * cannot send headers, so the bulk evaluation response names a URL that carries the caller's
+ * identity (OFREP ADR-0008). The ticket is "EXPIRES.USER.ORIGIN.MAC" and is valid only for the
+ * events of one environment. ORIGIN, which is absent before cluster version 10, is the caller's
+ * credential; revoking the credential revokes the ticket.
  *
- * Any member can check it: the key is made of what the password of the user root is kept as. So a
- * new password ends all tickets, and while root has none there are none. What the user may read is
- * looked at as ever. */
+ * Any member can verify a ticket, because the signing key is root's password hash. Changing that
+ * password therefore revokes all tickets, and there are no tickets while root has no password. The
+ * user's read permissions are checked as usual. */
 #pragma once
 #include <stdbool.h>
 #include "base/span.h"
@@ -13,6 +14,6 @@
 struct call;
 struct http_request;
 
-/* Whether the request brings one that is good; then call->caller.who is its user. */
+/* True if the request carries a valid ticket; call->caller.who is then the ticket's user. */
 bool ticket_prove(struct call *call, const struct http_request *head);
-bool ticket_has_ended(struct call *call); /* the credential behind the ticket of an open stream */
+bool ticket_has_ended(struct call *call); /* true if an open stream's credential was revoked */

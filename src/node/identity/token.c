@@ -4,7 +4,7 @@
 #include "base/check.h"
 #include "base/number.h"
 
-/* ---- users ---- */
+/* The cache of verified credentials, and the format of simple tokens; see token.h. */
 
 struct principal *principal_new(struct alloc *alloc, struct span name)
 {
@@ -93,7 +93,7 @@ void tokens_drop(struct tokens *t, struct proof *p)
 void tokens_add(struct tokens *t, const uint8_t hash[TOKEN_HASH], struct span user, uint64_t number,
                 int64_t until_ms)
 {
-    /* Two hashes that begin with the same 8 bytes: whoever makes that happen loses a proof. */
+    /* If two hashes share their first 8 bytes, the older entry is evicted. */
     struct proof *before = map_get(&t->by_hash, slot_of(hash));
     if (before)
         tokens_drop(t, before);

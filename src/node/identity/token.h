@@ -1,8 +1,8 @@
-/* token: what has been proven and need not be proven again for a while: who holds a simple token,
- * which signed token or password was found right.
+/* token: a cache of verified credentials: the owners of simple tokens, and the signed tokens and
+ * passwords that were recently found valid.
  *
- * A table of this node's memory, bounded: the proof that was not used for longest goes first. Kept
- * is the SHA-256 of the secret, never the secret. Times are loop_now_ms. */
+ * The cache is a bounded LRU table in this node's memory. It stores the SHA-256 of each secret,
+ * never the secret itself. Times are from loop_now_ms. */
 #pragma once
 #include <stdbool.h>
 #include <stdint.h>
@@ -11,14 +11,15 @@
 #include "base/span.h"
 
 enum {
-    TOKEN_LETTERS = 16, /* of a simple token, before "." and its index (etcd simple_token.go) */
+    /* Letters in a simple token, before "." and the index (etcd simple_token.go). */
+    TOKEN_LETTERS = 16,
     TOKEN_SIMPLE_MAX = TOKEN_LETTERS + 1 + 20,
     TOKEN_HASH = 32,
     TOKENS_MAX = 65536,
-    PRINCIPAL_MAX = 1024, /* bytes that a caller's name may have */
+    PRINCIPAL_MAX = 1024, /* bytes in a caller's name */
 };
 
-/* Somebody known by name. Shared and counted: whoever keeps one holds it. */
+/* A shared, reference-counted user name. */
 struct principal {
     struct alloc *alloc;
     uint32_t holders;
@@ -26,47 +27,50 @@ struct principal {
     uint8_t name[];
 };
 
-struct principal *principal_new(struct alloc *alloc, struct span name); /* held once */
-struct principal *principal_hold(struct principal *u); /* NULL is fine, also for principal_drop */
+struct principal *principal_new(struct alloc *alloc, struct span name); /* reference count 1 */
+struct principal *principal_hold(struct principal *u); /* accepts NULL, as does principal_drop */
 void principal_drop(struct principal *u);
-struct span principal_name(const struct principal *u); /* "" for NULL */
+struct span principal_name(const struct principal *u); /* empty for NULL */
 
 struct proof {
-    struct proof *older, *newer; /* by last use */
+    struct proof *older, *newer; /* LRU list */
     struct principal *who;
-    uint64_t number; /* simple token: its index; else the revision of the auth store */
+    uint64_t number; /* log index for a simple token, otherwise the auth revision */
     int64_t until_ms;
     uint8_t hash[TOKEN_HASH];
 };
 
 struct tokens {
     struct alloc *alloc;
-    struct map by_hash; /* by the first 8 bytes */
+    struct map by_hash; /* keyed by the first 8 bytes of the hash */
     struct proof *oldest, *newest;
     size_t n, max;
-    uint64_t dropped; /* for want of room */
+    uint64_t dropped; /* entries evicted because the table was full */
 };
 
 void tokens_open(struct tokens *t, struct alloc *alloc, size_t max);
 void tokens_close(struct tokens *t);
 
-/* In place of one with the same hash. */
+/* Adds an entry, replacing any entry with the same hash. */
 void tokens_add(struct tokens *t, const uint8_t hash[TOKEN_HASH], struct span user, uint64_t number,
                 int64_t until_ms);
-/* NULL: not there, or its time has passed. It is now the last used. Valid until the next call. */
+/* Returns the entry and marks it most recently used, or returns NULL if it is absent or expired.
+ * The pointer is valid until the next operation on the table. */
 struct proof *tokens_find(struct tokens *t, const uint8_t hash[TOKEN_HASH], int64_t now_ms);
 void tokens_drop(struct tokens *t, struct proof *p);
 void tokens_drop_user(struct tokens *t, struct span user);
 void tokens_drop_all(struct tokens *t);
-/* Drops those whose time has passed, as far as they are the oldest. */
+/* Drops expired entries from the least recently used end, up to the first unexpired entry. */
 void tokens_sweep(struct tokens *t, int64_t now_ms);
 
 /* ---- simple tokens: letters "." index ---- */
 
-/* Letters from random bytes; what is 208 or more would favour some letters and is passed over, so
- * more bytes are asked for than letters. False: too many were; ask again with others. */
+/* token_letters turns TOKEN_RANDOM random bytes into letters. It skips bytes of 208 and above,
+ * which would bias the result, so it needs more bytes than letters. It returns false if too many
+ * were skipped; retry with new bytes. */
 enum { TOKEN_RANDOM = 40 };
 bool token_letters(const uint8_t random[TOKEN_RANDOM], char out[TOKEN_LETTERS + 1]);
-/* The letters and the index of a token; false: it is no simple token. */
+/* Splits a simple token into its letters and log index. Returns false if it is not a simple
+ * token. */
 bool token_simple(struct span token, struct span *letters, uint64_t *index);
 void token_hash(struct span secret, uint8_t out[TOKEN_HASH]);

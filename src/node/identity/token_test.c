@@ -1,3 +1,4 @@
+/* Tests the credential cache and the format of simple tokens. */
 #include "node/identity/token.h"
 #include <string.h>
 #include "base/test.h"
@@ -12,13 +13,13 @@ static const uint8_t *hash_of(int i)
     return h;
 }
 
-static void begin(size_t max)
+static void setup(size_t max)
 {
     alloc_heap(&heap);
     tokens_open(&table, &heap, max);
 }
 
-static bool end(void)
+static bool teardown(void)
 {
     tokens_close(&table);
     return heap.used == 0;
@@ -26,7 +27,7 @@ static bool end(void)
 
 TEST(token_is_found_until_its_time)
 {
-    begin(10);
+    setup(10);
     tokens_add(&table, hash_of(1), SPAN("ann"), 7, 100);
     struct proof *p = tokens_find(&table, hash_of(1), 99);
     EXPECT(p && span_is(principal_name(p->who), "ann") && p->number == 7);
@@ -34,26 +35,26 @@ TEST(token_is_found_until_its_time)
     p->until_ms = 200;
     EXPECT(tokens_find(&table, hash_of(1), 199) && table.n == 1);
     EXPECT(!tokens_find(&table, hash_of(1), 200) && table.n == 0);
-    EXPECT(end());
+    EXPECT(teardown());
 }
 
 TEST(token_table_is_bounded)
 {
-    begin(3);
+    setup(3);
     for (int i = 0; i < 3; i++)
         tokens_add(&table, hash_of(i), SPAN("u"), 0, 100);
-    EXPECT(tokens_find(&table, hash_of(0), 0)); /* 1 is the oldest now */
+    EXPECT(tokens_find(&table, hash_of(0), 0)); /* entry 1 is now the least recently used */
     tokens_add(&table, hash_of(3), SPAN("u"), 0, 100);
     EXPECT(table.n == 3 && table.dropped == 1);
     EXPECT(!tokens_find(&table, hash_of(1), 0) && tokens_find(&table, hash_of(0), 0));
-    tokens_add(&table, hash_of(3), SPAN("v"), 5, 100); /* the same again */
+    tokens_add(&table, hash_of(3), SPAN("v"), 5, 100); /* replaces the existing entry */
     EXPECT(table.n == 3 && table.dropped == 1 && tokens_find(&table, hash_of(3), 0)->number == 5);
-    EXPECT(end());
+    EXPECT(teardown());
 }
 
 TEST(token_table_forgets)
 {
-    begin(10);
+    setup(10);
     for (int i = 0; i < 6; i++)
         tokens_add(&table, hash_of(i), i % 2 ? SPAN("odd") : SPAN("even"), 0, 100 + i);
     tokens_drop_user(&table, SPAN("odd"));
@@ -63,12 +64,12 @@ TEST(token_table_forgets)
     EXPECT(table.n == 2 && !tokens_find(&table, hash_of(0), 0));
     tokens_drop_all(&table);
     EXPECT(table.n == 0 && !tokens_find(&table, hash_of(4), 0));
-    EXPECT(end());
+    EXPECT(teardown());
 }
 
 TEST(token_user_outlives_its_token)
 {
-    begin(1);
+    setup(1);
     tokens_add(&table, hash_of(1), SPAN("ann"), 7, 100);
     struct principal *u = principal_hold(tokens_find(&table, hash_of(1), 0)->who);
     tokens_drop_all(&table);
@@ -76,7 +77,7 @@ TEST(token_user_outlives_its_token)
     principal_drop(u);
     principal_drop(NULL);
     EXPECT(principal_name(NULL).len == 0);
-    EXPECT(end());
+    EXPECT(teardown());
 }
 
 TEST(token_simple_form)

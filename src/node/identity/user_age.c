@@ -1,3 +1,4 @@
+/* Tracks the auth revision at which each user was last deleted or got a new password. */
 #include "node/identity/user_age.h"
 #include "base/hash.h"
 
@@ -32,7 +33,8 @@ bool user_ages_has_changed(const struct user_ages *a, struct span user, uint64_t
     return revision < (uintptr_t)map_get(&a->changed, hash_bytes(user, 0));
 }
 
-/* Two names of one hash: a token ends too early, and its owner logs in again. */
+/* If two names have the same hash, a token may be rejected too early, and its owner logs in
+ * again. */
 bool user_ages_stands(const struct user_ages *a, struct span user, uint64_t revision)
 {
     return revision >= a->since && !user_ages_has_changed(a, user, revision);

@@ -1,3 +1,5 @@
+/* Tests that a change to a user invalidates only that user's tokens, and that the table is
+ * bounded. */
 #include "base/test.h"
 #include "node/identity/user_age.h"
 
