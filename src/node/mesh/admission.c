@@ -1,11 +1,12 @@
-/* Lets a service into the mesh: its user and role, join tokens, and tokens of Kubernetes pods. */
+/* Admits services to the mesh: creates their user and role, manages join tokens, and verifies
+ * Kubernetes pod tokens. */
 #include "io/cipher/cipher.h"
 #include "io/key/key.h"
 #include "node/mesh/mesh_int.h"
 #include "wire/jwt/jwt.h"
 
 #define JOIN_PREFIX "cmj_"
-enum { JOIN_BYTES = 32, TOKENS_SWEEP_MS = 10000 };
+enum { JOIN_BYTES = 32, TOKEN_CLEANUP_MS = 10000 };
 
 static struct span encoded(struct span prefix, struct span bytes, struct arena *arena)
 {
@@ -35,8 +36,9 @@ static void put_token(struct node *n, struct txn *t, struct span key,
     txn_put(t, key, &b);
 }
 
-/* A service that is admitted already keeps its role as an administrator may have edited it, unless
- * the request names more rights. Outside the home region the node asks the home to do it. */
+/* Creates the service's role and user. An already admitted service keeps its role, which an
+ * administrator may have edited, unless the request names additional permissions. Outside the home
+ * region, the node delegates the writes to the home region. */
 static enum err make_user(struct mesh_call *c)
 {
     const struct mesh_ask *a = c->ask;
@@ -116,7 +118,7 @@ const char *mesh_check_join_token(struct mesh_call *c, struct txn *t)
     if (mesh_now_s(n) >= join.until_s)
         return "the join token has expired";
     if (span_equal(join.last, request))
-        return NULL; /* the answer was lost, and the same holder of the key asks again */
+        return NULL; /* a retry with the same CSR, after a lost response */
     if (!join.uses)
         return "the join token is used up";
     join.uses--;
@@ -138,10 +140,10 @@ void mesh_tokens_sweep(struct node *n)
             mesh_now_s(n) > join.until_s + AUTHORITY_JOIN_KEPT_S)
             txn_delete(&t, kv_key(found.items[i]), SPAN_NONE);
     if (!t.n_ops || pump_write(n, &t) != ERR_OK)
-        n->state.mesh->tokens_ms = loop_now_ms(n->loop) + TOKENS_SWEEP_MS;
+        n->state.mesh->tokens_ms = loop_now_ms(n->loop) + TOKEN_CLEANUP_MS;
 }
 
-/* ---- projected service account tokens of Kubernetes ---- */
+/* ---- Kubernetes projected service account tokens ---- */
 
 /* The files are read each time, so that a new key needs no restart. */
 static bool signed_by_kubernetes(struct mesh_call *c, const struct jwt_parts *parts)
@@ -149,7 +151,7 @@ static bool signed_by_kubernetes(struct mesh_call *c, const struct jwt_parts *pa
     struct span files = span_text(c->node->params.mesh_kubernetes_keys);
     bool good = false;
     if (!span_is(parts->alg, "RS256") && !span_starts(parts->alg, SPAN("ES")))
-        return false; /* above all no HMAC, whose secret would be the public key */
+        return false; /* in particular no HMAC, whose secret would be the public key */
     while (files.len && !good) {
         char why[KEY_WHY_MAX];
         struct key *key;

@@ -25,24 +25,24 @@ void mesh_authority_load(struct node *n)
     mesh_push_soon(n);
 }
 
-/* ---- changing it ---- */
+/* ---- modifying the CA ---- */
 
-struct amendment {
+struct ca_change {
     struct node *node;
-    struct arena *arena; /* wipes */
+    struct arena *arena; /* wiped when freed */
     struct authority authority;
     struct txn txn;
 };
 
-static void change_begin(struct amendment *x, struct node *n, struct arena *arena)
+static void change_begin(struct ca_change *x, struct node *n, struct arena *arena)
 {
     const struct kv_version *v = kv_get(n->machine.kv, keys_prefix(KEYS_MESH_ROOT), 0);
-    *x = (struct amendment){ .node = n, .arena = arena, .txn.arena = &n->turn };
+    *x = (struct ca_change){ .node = n, .arena = arena, .txn.arena = &n->turn };
     bool good = !n->state.mesh->has_authority || authority_read(kv_value(v), arena, &x->authority);
     CHECK(good);
 }
 
-static const struct txn *change_end(struct amendment *x)
+static const struct txn *change_end(struct ca_change *x)
 {
     struct buf b;
     buf_open(&b, &x->node->alloc);
@@ -53,9 +53,9 @@ static const struct txn *change_end(struct amendment *x)
     return &x->txn;
 }
 
-/* A key's box is bound to its certificate. */
-static enum err box(struct node *n, bool seals, struct span certificate, struct span in,
-                    struct arena *arena, struct span *out)
+/* Encrypts (if seals is set) or decrypts a private key, with its certificate as associated data. */
+static enum err crypt_key(struct node *n, bool seals, struct span certificate, struct span in,
+                          struct arena *arena, struct span *out)
 {
     struct buf b;
     buf_open(&b, arena->alloc);
@@ -68,10 +68,10 @@ static enum err box(struct node *n, bool seals, struct span certificate, struct 
 enum err mesh_unseal(struct node *n, struct span certificate, struct span sealed,
                      struct arena *arena, struct span *key)
 {
-    return box(n, false, certificate, sealed, arena, key);
+    return crypt_key(n, false, certificate, sealed, arena, key);
 }
 
-static enum err sign_revocations(struct amendment *x, struct authority_signer *s)
+static enum err sign_revocations(struct ca_change *x, struct authority_signer *s)
 {
     const struct authority *a = &x->authority;
     struct span key;
@@ -106,10 +106,11 @@ enum err mesh_issuer_new(struct node *n, struct span domain, struct span region,
     order.signer_key = root_key;
     order.until_s = s->issuer_until_s;
     s->issuer = x509_issue(&order, arena);
-    return s->issuer.len ? box(n, true, s->issuer, key, arena, &s->issuer_key) : ERR_BAD_REQUEST;
+    return s->issuer.len ? crypt_key(n, true, s->issuer, key, arena, &s->issuer_key)
+                         : ERR_BAD_REQUEST;
 }
 
-static enum err new_issuer(struct amendment *x, struct authority_signer *s, struct span root_key)
+static enum err new_issuer(struct ca_change *x, struct authority_signer *s, struct span root_key)
 {
     int64_t until_s = mesh_now_s(x->node) + AUTHORITY_ISSUER_S;
     s->issuer_until_s = until_s < s->root_until_s ? until_s : s->root_until_s;
@@ -117,8 +118,9 @@ static enum err new_issuer(struct amendment *x, struct authority_signer *s, stru
     return e == ERR_OK ? sign_revocations(x, s) : e;
 }
 
-/* export: the answer that gets the root's key instead of the store; or NULL. */
-static enum err new_root(struct amendment *x, struct authority_signer *s, struct jsonw *export)
+/* Creates a root and its issuer. If export is not NULL, the root key is written to that response
+ * instead of being stored. */
+static enum err new_root(struct ca_change *x, struct authority_signer *s, struct jsonw *export)
 {
     struct span key = x509_key(x->arena);
     *s = (struct authority_signer){ .root_until_s = mesh_now_s(x->node) + AUTHORITY_ROOT_S };
@@ -128,12 +130,13 @@ static enum err new_root(struct amendment *x, struct authority_signer *s, struct
     enum err e = s->root.len ? new_issuer(x, s, key) : ERR_INTERNAL;
     if (export)
         mesh_say(export, "root_key", key);
-    return e != ERR_OK || export ? e : box(x->node, true, s->root, key, x->arena, &s->root_key);
+    return e != ERR_OK || export ? e
+                                 : crypt_key(x->node, true, s->root, key, x->arena, &s->root_key);
 }
 
 static const char *const steps[] = { "steady", "announced", "switched" };
 
-static enum err commit(struct mesh_call *c, struct amendment *x, enum err e)
+static enum err commit(struct mesh_call *c, struct ca_change *x, enum err e)
 {
     if (e != ERR_OK)
         return e;
@@ -146,7 +149,7 @@ static enum err commit(struct mesh_call *c, struct amendment *x, enum err e)
 enum err mesh_init(struct mesh_call *c)
 {
     struct node *n = c->node;
-    struct amendment x;
+    struct ca_change x;
     enum err e;
     if (n->machine.level < MESH_LEVEL)
         return ERR_LEVEL;
@@ -181,7 +184,7 @@ static const char *cannot_rotate(const struct authority *a, const struct mesh_as
 enum err mesh_rotate(struct mesh_call *c)
 {
     const struct mesh_ask *ask = c->ask;
-    struct amendment x;
+    struct ca_change x;
     struct authority *a = &x.authority;
     enum err e = ERR_OK;
     change_begin(&x, c->node, &c->arena);
@@ -201,7 +204,7 @@ enum err mesh_rotate(struct mesh_call *c)
     return commit(c, &x, e);
 }
 
-static enum err sign_all_revocations(struct amendment *x)
+static enum err sign_all_revocations(struct ca_change *x)
 {
     enum err e = ERR_OK;
     for (size_t i = 0; e == ERR_OK && i < authority_signers(&x->authority); i++)
@@ -211,7 +214,7 @@ static enum err sign_all_revocations(struct amendment *x)
 
 enum err mesh_revoke(struct mesh_call *c)
 {
-    struct amendment x;
+    struct ca_change x;
     change_begin(&x, c->node, &c->arena);
     if (!authority_revoke(&x.authority, c->ask->serial, mesh_now_s(c->node)))
         return http_refuse(
@@ -229,7 +232,7 @@ struct laggards {
     size_t n;
 };
 
-static void look_at(void *context, const struct catalog_instance *i)
+static void check_instance(void *context, const struct catalog_instance *i)
 {
     struct laggards *l = context;
     struct catalog_record record;
@@ -249,7 +252,8 @@ static void look_at(void *context, const struct catalog_instance *i)
     arena_reset(&l->scratch);
 }
 
-/* Nobody can hold a rotation up until the old issuer expires. */
+/* True if a rotation may still wait for sidecars and regions. It stops waiting well before the old
+ * issuer expires. */
 static bool may_wait(const struct node *n)
 {
     const struct authority *a = &n->state.mesh->authority;
@@ -267,7 +271,7 @@ static size_t find_laggards(struct node *n, struct laggards *l)
     arena_open(&l->scratch, &n->alloc);
     buf_open(&cursor, &n->alloc);
     for (bool more = true; more && l->n < MESH_WAITING_MAX;)
-        more = catalog_each(catalog, &cursor, 1000, look_at, l);
+        more = catalog_each(catalog, &cursor, 1000, check_instance, l);
     buf_close(&cursor);
     arena_close(&l->scratch);
     return l->n;
@@ -319,14 +323,14 @@ void mesh_authority_write(struct mesh_call *c)
     jsonw_object_end(w);
 }
 
-/* ---- what the leader does by itself ---- */
+/* ---- background work on the leader ---- */
 
-/* What regions have revoked by themselves. */
-static void take_over_revocations(struct node *n, struct arena *arena)
+/* Adopts the revocations that regions have made locally. */
+static void adopt_revocations(struct node *n, struct arena *arena)
 {
     const struct mesh *m = n->state.mesh;
     struct authority_serials all = authority_regions_serials(&m->authority, &m->regions, arena);
-    struct amendment x;
+    struct ca_change x;
     size_t taken = 0;
     if (all.n == m->authority.n_revoked)
         return;
@@ -338,9 +342,9 @@ static void take_over_revocations(struct node *n, struct arena *arena)
              taken);
 }
 
-static void carry_out(struct node *n, enum authority_task task, struct arena *arena)
+static void run_rotation_task(struct node *n, enum authority_task task, struct arena *arena)
 {
-    struct amendment x;
+    struct ca_change x;
     struct authority *a = &x.authority;
     enum err e = ERR_OK;
     change_begin(&x, n, arena);
@@ -375,8 +379,8 @@ void mesh_authority_sweep(struct node *n)
     wiping.wipes = true;
     arena_open(&arena, &wiping);
     if (task != AUTHORITY_WAIT && !waits_for_region(n) && !mesh_has_laggards(n))
-        carry_out(n, task, &arena);
+        run_rotation_task(n, task, &arena);
     else if (m->regions.n)
-        take_over_revocations(n, &arena);
+        adopt_revocations(n, &arena);
     arena_close(&arena);
 }

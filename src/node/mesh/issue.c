@@ -1,9 +1,10 @@
-/* Issues certificates to services, and judges them as logins. Only a join token needs the log. */
+/* Issues certificates to services and validates them as credentials. Issuing writes to the log only
+ * when it consumes a join token. */
 #include "node/mesh/mesh_int.h"
 
-/* Returns why the certificate does not count, or NULL. */
-static const char *judge(struct node *n, struct span chain, bool renewal, struct x509_facts *facts,
-                         struct mesh_name *name)
+/* Returns NULL if the certificate is valid, or else the reason. */
+static const char *validate_certificate(struct node *n, struct span chain, bool renewal,
+                                        struct x509_facts *facts, struct mesh_name *name)
 {
     const struct mesh *m = n->state.mesh;
     struct span domain;
@@ -22,7 +23,7 @@ int64_t mesh_login(struct node *n, struct span certificate, struct buf *user)
 {
     struct x509_facts facts;
     struct mesh_name name;
-    if (judge(n, certificate, false, &facts, &name))
+    if (validate_certificate(n, certificate, false, &facts, &name))
         return 0;
     if (user)
         buf_span(user, mesh_name_text(MESH_USER, name, &n->turn));
@@ -34,7 +35,7 @@ static const char *check_renewal(struct mesh_call *c)
     const struct mesh_ask *a = c->ask;
     struct x509_facts facts;
     struct mesh_name name;
-    const char *why = judge(c->node, a->chain, true, &facts, &name);
+    const char *why = validate_certificate(c->node, a->chain, true, &facts, &name);
     if (!why && !mesh_name_equal(name, a->name))
         why = "the old certificate is for another service";
     if (!why && !x509_signed(a->chain, a->csr, a->signature))
@@ -42,7 +43,7 @@ static const char *check_renewal(struct mesh_call *c)
     return why;
 }
 
-static const char *check_right(struct mesh_call *c)
+static const char *check_permission(struct mesh_call *c)
 {
     struct span key =
         mesh_name_text(arena_text(&c->arena, keys_prefix(KEYS_IDENTITY)), c->ask->name, &c->arena);
@@ -54,7 +55,7 @@ static const char *check_right(struct mesh_call *c)
         .data;
 }
 
-static enum err prove(struct mesh_call *c, struct txn *t)
+static enum err authorize_issue(struct mesh_call *c, struct txn *t)
 {
     const struct mesh_ask *a = c->ask;
     enum err anonymous = c->request.credential_error;
@@ -70,7 +71,7 @@ static enum err prove(struct mesh_call *c, struct txn *t)
             &c->detail, anonymous,
             "a first certificate needs a join token from `confman mesh admit`, or a login");
     else
-        c->detail = check_right(c);
+        c->detail = check_permission(c);
     if (!c->detail &&
         !auth_who(c->node->machine.auth, mesh_name_text(MESH_USER, a->name, &c->arena)))
         c->detail = "the service is not admitted to the mesh: run `confman mesh admit`";
@@ -135,7 +136,8 @@ static enum err issue(struct mesh_call *c)
              mesh_format(&c->arena, "%.*s%.*s", MESH_ARG(leaf), MESH_ARG(s.issuer)));
     mesh_say(&c->w, "serial", facts.serial);
     mesh_say_number(&c->w, "ttl_s", ttl_s);
-    /* Around half of its life, so that instances that started together drift apart. */
+    /* Renew at about half the lifetime, with jitter so that instances that started together drift
+     * apart. */
     mesh_say_number(&c->w, "renew_after_s", ttl_s * (450 + (int64_t)(loop_random() % 100)) / 1000);
     return mesh_trust(c);
 }
@@ -143,7 +145,7 @@ static enum err issue(struct mesh_call *c)
 enum err mesh_certificate(struct mesh_call *c)
 {
     struct txn t = { .arena = &c->node->turn };
-    enum err e = prove(c, &t);
+    enum err e = authorize_issue(c, &t);
     if (e == ERR_OK)
         e = issue(c);
     if (e == ERR_OK && t.n_ops)

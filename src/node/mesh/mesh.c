@@ -1,4 +1,4 @@
-/* The part: passes changes of instances, configs and the authority on to xDS. */
+/* The mesh subsystem: passes changes to instances, configs and the CA on to xDS. */
 #include "base/check.h"
 #include "base/hash.h"
 #include "node/mesh/mesh_int.h"
@@ -13,10 +13,10 @@ void mesh_list(struct node *n, struct span prefix, struct kv_range_result *out)
 
 bool mesh_may_see(const struct call_request *request, struct mesh_name name)
 {
-    struct arena *turn = &request->call->node->turn;
-    struct span key =
-        mesh_format(turn, CATALOG_SERVICES "%.*s/%.*s/", MESH_ARG(name.ns), MESH_ARG(name.service));
-    return call_allows(request, call_prefix(CALL_READ, key, turn));
+    struct arena *on_iteration = &request->call->node->turn;
+    struct span key = mesh_format(on_iteration, CATALOG_SERVICES "%.*s/%.*s/", MESH_ARG(name.ns),
+                                  MESH_ARG(name.service));
+    return call_allows(request, call_prefix(CALL_READ, key, on_iteration));
 }
 
 bool mesh_may_read(const struct call_request *request, struct span config)
@@ -63,7 +63,7 @@ size_t mesh_healthy(struct node *n, struct mesh_name name, struct span tag)
     return count_in(other ? other->catalog : here, name, tag, true);
 }
 
-/* Configs hold in all regions, so an instance in any of them counts. */
+/* Configs apply to all regions, so an instance in any region counts. */
 bool mesh_registered(struct node *n, const struct mesh_name *name, struct span tag)
 {
     const struct catalog_regions *others = discovery_regions(n);
@@ -126,7 +126,7 @@ static void hosts_changed(void *context)
     mesh_push_soon(n);
 }
 
-/* Which region is the nearest changes without a write. */
+/* Detects a change in the regions' order of distance, which happens without a write. */
 static void follow_regions(struct node *n)
 {
     struct mesh *m = n->state.mesh;
@@ -139,7 +139,7 @@ static void follow_regions(struct node *n)
     m->ranking = ranking;
 }
 
-static void changed(struct node *n, const struct machine_done *d)
+static void on_keys_changed(struct node *n, const struct machine_done *d)
 {
     struct catalog_piece piece;
     instances_changed(n);
@@ -157,7 +157,7 @@ static void changed(struct node *n, const struct machine_done *d)
     }
 }
 
-static void installed(struct node *n)
+static void on_state_installed(struct node *n)
 {
     struct mesh *m = n->state.mesh;
     struct kv_range_result found;
@@ -167,32 +167,33 @@ static void installed(struct node *n)
     for (size_t i = 0; i < found.n; i++)
         config_changed(n, found.items[i]);
     mesh_authority_load(n);
-    discovery_retell(n, SPAN("*"), SPAN("*")); /* configs may be gone */
+    discovery_retell(n, SPAN("*"), SPAN("*")); /* configs may have been removed */
     m->seen_version = UINT64_MAX;
 }
 
-/* ---- the part ---- */
+/* ---- subsystem callbacks ---- */
 
 static bool begin(struct node *n)
 {
     if (!transfer_loading(n))
-        installed(n);
+        on_state_installed(n);
     return true;
 }
 
-/* A backup in etcd's form starts at the lowest cluster version, with the keys of a later one. */
-static bool turn(struct node *n)
+/* Reloads the CA when the cluster version changes. A restore from an etcd-format backup starts at
+ * the lowest cluster version but contains the keys of a later one. */
+static bool on_iteration(struct node *n)
 {
     if (n->state.mesh->level != n->machine.level)
         mesh_authority_load(n);
     return false;
 }
 
-static void sweep(struct node *n)
+static void on_tick(struct node *n)
 {
     n->state.mesh->logged = 0;
     follow_regions(n);
-    mesh_push_soon(n); /* for these, and for streams that had no room */
+    mesh_push_soon(n); /* pushes these changes, and retries streams that were backlogged */
     if (!cluster_has_state(n) || !discovery_catalog(n) || n->machine.level < MESH_LEVEL)
         return;
     mesh_seen_sweep(n);
@@ -248,13 +249,13 @@ const struct part mesh_part = { .name = "mesh",
                                 .begin = begin,
                                 .end = end,
                                 .close = close,
-                                .changed = changed,
+                                .changed = on_keys_changed,
                                 .catalog = instances_changed,
                                 .ours_alone = true,
-                                .installed = installed,
+                                .installed = on_state_installed,
                                 .judge = mesh_streams_judge,
-                                .turn = turn,
-                                .sweep = sweep,
+                                .turn = on_iteration,
+                                .sweep = on_tick,
                                 .measure = measure,
                                 .rest = mesh_rest,
                                 .rest_kind = REST_MESH };

@@ -1,6 +1,6 @@
-/* mesh: the xDS server and the certificate authority of a node (docs/mesh.md).
+/* mesh: a node's xDS server and certificate authority (docs/mesh.md).
  *
- * Both answer from this member's applied state, so clients get their configuration and renew their
+ * Both serve from this member's applied state, so clients get their configuration and renew their
  * certificates without a quorum. */
 #pragma once
 #include "base/buf.h"
@@ -13,11 +13,12 @@ struct part;
 extern const struct part mesh_part;
 
 void mesh_xds_message(struct call *call, struct span message);
-/* Until when the certificate (PEM) is a login, in ms since 1970; 0: it is none. Appends the user's
- * name unless user is NULL. */
+/* Validates a mesh certificate (PEM) as a credential. Returns its expiry in Unix milliseconds, or 0
+ * if it is invalid. Appends the user name to user unless that is NULL. */
 int64_t mesh_login(struct node *n, struct span certificate, struct buf *user);
-/* Whether the service has an instance in any region; with that tag, unless it is empty. */
+/* True if the service has an instance in any region. If tag is not empty, the instance must have
+ * that tag. */
 bool mesh_registered(struct node *n, const struct mesh_name *name, struct span tag);
-/* For subscribers to a service: appends "mesh":{...} and a comma, unless the mesh has nothing on
- * it. rules: they may read who may call it. */
+/* Appends "mesh":{...} and a comma for a service's subscribers, unless the mesh has no information
+ * on the service. rules is true if the subscriber may read the service's caller rules. */
 void mesh_describe(struct node *n, const struct mesh_name *of, bool rules, struct buf *out);

@@ -1,4 +1,4 @@
-/* mesh_int: what the files of the room share. */
+/* mesh_int: internals of the mesh module. */
 #pragma once
 #include "api/rest/mesh.h"
 #include "api/rest/rest.h"
@@ -17,35 +17,35 @@
 #include "node/serve/pipeline.h"
 
 enum {
-    MESH_LEVEL = 8,         /* from which only administrators can write the authority's keys */
-    MESH_REGIONS_LEVEL = 9, /* from which regions have issuers of their own */
+    MESH_LEVEL = 8,         /* cluster version from which only administrators can write CA keys */
+    MESH_REGIONS_LEVEL = 9, /* cluster version from which regions have their own issuers */
     MESH_UPKEEP_MS = 3000,
-    MESH_WAITING_MAX = 20, /* instances that a waiting rotation names */
+    MESH_WAITING_MAX = 20, /* instances that the status of a waiting rotation lists */
 };
 
 struct mesh {
     struct xds *xds;
-    struct mesh_stream *streams, *cursor; /* cursor: the next one of the push under way */
+    struct mesh_stream *streams, *cursor; /* cursor is the next stream of the current push */
     size_t n_streams;
     struct loop_timer push;
     int64_t pushed_ms;
     bool due;        /* another push must follow */
-    unsigned logged; /* rejections, in this second */
+    unsigned logged; /* rejections logged in this second */
 
     bool has_authority;
-    uint8_t level;                    /* the cluster version when the authority was loaded */
-    struct authority authority;       /* a copy of the stored one, in memory */
-    struct authority_regions regions; /* likewise */
-    uint64_t table;                   /* a hash of their names */
+    uint8_t level;                    /* cluster version at which the CA was loaded */
+    struct authority authority;       /* in-memory copy of the stored CA */
+    struct authority_regions regions; /* in-memory copy of the regions' records */
+    uint64_t table;                   /* hash of the region names */
     struct authority_trust trust;
     struct arena memory;
-    int64_t upkeep_ms, laggards_ms, warn_ms, tokens_ms; /* when each is next due */
+    int64_t upkeep_ms, laggards_ms, warn_ms, tokens_ms; /* next due time of each periodic task */
 
-    uint64_t seen_version; /* of the facts that are stored */
+    uint64_t seen_version; /* version of the xDS facts last stored (seen.c) */
     int64_t seen_ms;
-    struct map invalid; /* configs, by a hash of their key */
+    struct map invalid; /* invalid configs, by hash of their key */
 
-    uint64_t ranking; /* a hash of the other regions, nearest first */
+    uint64_t ranking; /* hash of the other regions, nearest first */
 };
 
 /* ---- mesh.c ---- */
@@ -54,15 +54,17 @@ static inline int64_t mesh_now_s(const struct node *n)
 {
     return loop_wall_ms(n->loop) / 1000;
 }
-void mesh_list(struct node *n, struct span prefix, struct kv_range_result *out); /* in the turn */
-/* The first fault of a stored config; empty: it is valid. */
+/* In the per-iteration arena. */
+void mesh_list(struct node *n, struct span prefix, struct kv_range_result *out);
+/* Returns the first validation error of a stored config, or an empty span if it is valid. */
 struct span mesh_config_fault(const struct kv_version *v, struct arena *arena);
-/* Whether who may read a service's instances; a config of the mesh. */
+/* The first function checks read permission on a service's instances, the second on a mesh
+ * config. */
 bool mesh_may_see(const struct call_request *request, struct mesh_name name);
 bool mesh_may_read(const struct call_request *request, struct span config);
 bool mesh_may_write(const struct call_request *request, struct span key);
-bool mesh_knows_instances(const struct node *n); /* the catalogs of all regions are loaded */
-/* The healthy instances that calls from this region go to. */
+bool mesh_knows_instances(const struct node *n); /* true once all regions' catalogs are loaded */
+/* Counts the healthy instances that calls from this region are routed to. */
 size_t mesh_healthy(struct node *n, struct mesh_name name, struct span tag);
 
 /* ---- stream.c ---- */
@@ -71,14 +73,15 @@ void mesh_push_soon(struct node *n);
 void mesh_streams_judge(struct node *n); /* Permissions have changed. */
 void mesh_streams_facts(struct node *n, xds_visit *visit, void *context);
 
-/* ---- seen.c: what all members' clients use and reject ---- */
+/* ---- seen.c: what the xDS clients of all members use and reject ---- */
 
 void mesh_seen_sweep(struct node *n);
 void mesh_seen_write(const struct call_request *request, struct jsonw *w);
 
 /* ---- rest.c ---- */
 
-/* A verb's function runs again after each read or write that it began, until it answers. */
+/* State of a /v1/mesh request. The handler of its verb runs again after each read or write that it
+ * starts, until it responds. */
 struct mesh_call {
     struct call_request request;
     struct call_resource resource;
@@ -86,14 +89,14 @@ struct mesh_call {
     struct node *node;
     const struct mesh_ask *ask;
     struct alloc wiping;
-    struct arena arena; /* wiped at the end: keys and tokens pass through it */
+    struct arena arena; /* wiped at the end, because it holds keys and tokens */
     struct buf answer;
-    struct jsonw w; /* inside the answer's object */
+    struct jsonw w; /* writes fields of the response object */
     const char *detail;
-    bool waits;      /* set by a verb: there is no answer yet */
-    bool committing; /* when the write succeeds, the answer is sent as it stands */
+    bool waits;      /* set by a handler that has no response yet */
+    bool committing; /* the response is sent unchanged once the write succeeds */
     unsigned stage;
-    struct span serial; /* of the certificate that is issued */
+    struct span serial; /* serial number of the issued certificate */
 };
 
 void mesh_rest(struct call *call);
@@ -113,23 +116,25 @@ enum err mesh_explain(struct mesh_call *c);
 void mesh_authority_load(struct node *n);
 void mesh_authority_sweep(struct node *n);
 void mesh_authority_write(struct mesh_call *c);
+/* Decrypts the stored private key of a certificate. */
 enum err mesh_unseal(struct node *n, struct span certificate, struct span sealed,
                      struct arena *arena, struct span *key);
-/* Replaces the issuer of s and its key. region: empty for the shared one. root_key empty: the
- * stored one. ERR_BAD_REQUEST: it is not the root's. */
+/* Replaces the issuer of s and its key. region is empty for the shared issuer. If root_key is
+ * empty, the stored root key is used. Returns ERR_BAD_REQUEST if root_key does not match the
+ * root. */
 enum err mesh_issuer_new(struct node *n, struct span domain, struct span region,
                          struct span root_key, struct arena *arena, struct authority_signer *s);
-bool mesh_has_laggards(struct node *n); /* a sidecar of this region holds up the rotation */
+bool mesh_has_laggards(struct node *n); /* true if a sidecar in this region delays the rotation */
 enum err mesh_init(struct mesh_call *c);
-enum err mesh_rotate(struct mesh_call *c); /* MESH_RENEW too */
+enum err mesh_rotate(struct mesh_call *c); /* also handles MESH_RENEW */
 enum err mesh_revoke(struct mesh_call *c);
 
 /* ---- regions.c: an issuer for each region ---- */
 
-void mesh_regions_load(struct node *n); /* for mesh_authority_load */
+void mesh_regions_load(struct node *n); /* called by mesh_authority_load */
 void mesh_regions_sweep(struct node *n);
 void mesh_regions_write(struct mesh_call *c);
-enum err mesh_change_region(struct mesh_call *c); /* MESH_REVOKE and MESH_RENEW with local */
+enum err mesh_change_region(struct mesh_call *c); /* MESH_REVOKE and MESH_RENEW with --local */
 
 /* ---- issue.c ---- */
 
@@ -141,7 +146,8 @@ enum err mesh_certificate(struct mesh_call *c);
 enum err mesh_admit(struct mesh_call *c);
 enum err mesh_remove(struct mesh_call *c);
 bool mesh_is_join_token(struct span token);
-/* Each returns why the request's token proves nothing, or NULL. t: gets what uses it up. */
+/* Each function returns NULL if the request's token is valid, or else the reason. t receives the
+ * write that consumes one use of a join token. */
 const char *mesh_check_join_token(struct mesh_call *c, struct txn *t);
 const char *mesh_check_pod_token(struct mesh_call *c);
 void mesh_tokens_sweep(struct node *n);

@@ -1,4 +1,5 @@
-/* GET /v1/mesh and /v1/mesh/explain; and what subscribers to a service hear of the mesh. */
+/* Serves GET /v1/mesh and /v1/mesh/explain, and builds the mesh information for a service's
+ * subscribers. */
 #include "node/mesh/mesh_int.h"
 
 static void write_route(struct mesh_call *c, const struct mesh_traffic *t,
@@ -104,7 +105,8 @@ enum err mesh_explain(struct mesh_call *c)
     return ERR_OK;
 }
 
-/* The configs go as strings: they may contain line ends, and a message is one line. */
+/* The configs are encoded as strings, because they may contain line breaks and a message must be
+ * one line. */
 void mesh_describe(struct node *n, const struct mesh_name *of, bool rules, struct buf *out)
 {
     const struct mesh *m = n->state.mesh;

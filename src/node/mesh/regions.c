@@ -1,5 +1,6 @@
-/* The authority across regions. Each region's leader keeps the region's own issuer and revocation
- * list in confman/mesh/ca/REGION; the home's leader takes over what regions have revoked. */
+/* The certificate authority across regions. Each region's leader maintains the region's own issuer
+ * and revocation list in confman/mesh/ca/REGION. The home region's leader adopts the regions'
+ * revocations. */
 #include "base/format.h"
 #include "base/hash.h"
 #include "node/mesh/mesh_int.h"
@@ -29,7 +30,8 @@ static uint64_t table_hash(const struct node *n)
     return hash;
 }
 
-/* Below level 9, users other than root could write a region's record. */
+/* Drops issuers that no trusted root has signed. Below cluster version 9, users other than root
+ * could write a region's record. */
 static void keep_signed_issuers(struct node *n, struct authority_region *r)
 {
     struct x509_facts facts;
@@ -72,25 +74,27 @@ void mesh_regions_load(struct node *n)
 
 /* ---- this region's record ---- */
 
-struct upkeep {
+struct region_update {
     struct node *node;
-    struct arena *arena;          /* wipes */
-    struct authority_regions all; /* a copy; the first is the one that changes */
+    struct arena *arena;          /* wiped when freed */
+    struct authority_regions all; /* a copy; the first entry is this region's, and is modified */
     struct txn txn;
 };
 
-static struct authority_region *upkeep_begin(struct upkeep *u, struct node *n, struct arena *arena)
+static struct authority_region *update_begin(struct region_update *u, struct node *n,
+                                             struct arena *arena)
 {
     const struct mesh *m = n->state.mesh;
-    *u = (struct upkeep){ n, arena, m->regions, { .arena = &n->turn } };
+    *u = (struct region_update){ n, arena, m->regions, { .arena = &n->turn } };
     u->all.items = memcpy(ARENA_ARRAY(arena, struct authority_region, u->all.n), m->regions.items,
                           u->all.n * sizeof(*u->all.items));
     authority_region_prune(&m->authority, u->all.items);
     return u->all.items;
 }
 
-/* For each shared issuer that has none of ours beside it. root_key empty: the stored ones. */
-static enum err make_issuers(struct upkeep *u, struct span root_key, size_t *made)
+/* Creates a regional issuer for each shared issuer that has none yet. If root_key is empty, the
+ * stored root keys are used. */
+static enum err make_issuers(struct region_update *u, struct span root_key, size_t *made)
 {
     const struct authority *a = &u->node->state.mesh->authority;
     struct authority_region *own = u->all.items;
@@ -99,7 +103,7 @@ static enum err make_issuers(struct upkeep *u, struct span root_key, size_t *mad
         if (authority_issuer_beside(own, s.issuer) || (!root_key.len && !s.root_key.len))
             continue;
         enum err e = mesh_issuer_new(u->node, a->domain, own->name, root_key, u->arena, &s);
-        if (e == ERR_BAD_REQUEST) /* the key of the other root */
+        if (e == ERR_BAD_REQUEST) /* root_key belongs to the other root */
             continue;
         if (e != ERR_OK)
             return e;
@@ -110,7 +114,7 @@ static enum err make_issuers(struct upkeep *u, struct span root_key, size_t *mad
     return ERR_OK;
 }
 
-static enum err sign_lists(struct upkeep *u)
+static enum err sign_lists(struct region_update *u)
 {
     struct authority_region *own = u->all.items;
     struct authority_serials serials =
@@ -131,8 +135,8 @@ static enum err sign_lists(struct upkeep *u)
     return ERR_OK;
 }
 
-/* The transaction stays empty if the record is as stored. */
-static enum err upkeep_end(struct upkeep *u)
+/* Signs the revocation lists and adds the record to u->txn, unless it equals the stored record. */
+static enum err update_end(struct region_update *u)
 {
     struct node *n = u->node;
     struct mesh *m = n->state.mesh;
@@ -164,7 +168,7 @@ void mesh_regions_sweep(struct node *n)
     struct mesh *m = n->state.mesh;
     struct alloc wiping;
     struct arena arena;
-    struct upkeep u;
+    struct region_update u;
     size_t made = 0;
     if (m->table != table_hash(n))
         mesh_authority_load(n);
@@ -174,8 +178,8 @@ void mesh_regions_sweep(struct node *n)
     alloc_heap(&wiping);
     wiping.wipes = true;
     arena_open(&arena, &wiping);
-    upkeep_begin(&u, n, &arena);
-    if (make_issuers(&u, SPAN_NONE, &made) == ERR_OK && upkeep_end(&u) == ERR_OK && u.txn.n_ops &&
+    update_begin(&u, n, &arena);
+    if (make_issuers(&u, SPAN_NONE, &made) == ERR_OK && update_end(&u) == ERR_OK && u.txn.n_ops &&
         pump_write(n, &u.txn) == ERR_OK && made)
         slog(SLOG_INFO, "this region has a new issuer for the mesh", "region=%s",
              arena_text(&arena, u.all.items->name));
@@ -184,7 +188,7 @@ void mesh_regions_sweep(struct node *n)
 
 /* ---- revoke --local, renew --local ---- */
 
-static enum err renew(struct mesh_call *c, struct upkeep *u)
+static enum err renew(struct mesh_call *c, struct region_update *u)
 {
     size_t made = 0;
     enum err e = make_issuers(u, c->ask->root_key, &made);
@@ -198,14 +202,14 @@ static enum err renew(struct mesh_call *c, struct upkeep *u)
 enum err mesh_change_region(struct mesh_call *c)
 {
     struct node *n = c->node;
-    struct upkeep u;
+    struct region_update u;
     enum err e = ERR_OK;
     if (n->machine.level < MESH_REGIONS_LEVEL)
         return ERR_LEVEL;
     if (!n->state.mesh->regions.n)
         return http_refuse(&c->detail, ERR_MESH_STATE,
                            "this cluster is not a region: leave out --local");
-    struct authority_region *own = upkeep_begin(&u, n, &c->arena);
+    struct authority_region *own = update_begin(&u, n, &c->arena);
     if (c->ask->verb == MESH_RENEW)
         e = renew(c, &u);
     else if (!authority_region_revoke(own, c->ask->serial))
@@ -213,14 +217,14 @@ enum err mesh_change_region(struct mesh_call *c)
             &c->detail, ERR_MESH_STATE,
             "100 revocations wait for the home region already: bring it back, or move the home");
     if (e == ERR_OK)
-        e = upkeep_end(&u);
+        e = update_end(&u);
     mesh_say(&c->w, "region", own->name);
     if (e == ERR_OK && u.txn.n_ops)
         mesh_commit(c, &u.txn);
     return e;
 }
 
-/* ---- for /v1/mesh ---- */
+/* ---- status for /v1/mesh ---- */
 
 static const char *issuer_state(const struct authority *a, const struct authority_region *r,
                                 int64_t now_s)

@@ -76,7 +76,8 @@ void mesh_resume(struct call *call, enum err e)
         call_refuse(request, e);
 }
 
-/* The node writes, since a joining service has no rights yet; the audit log names who asked. */
+/* The write runs as the node, since a joining service has no permissions yet. The audit log still
+ * names the caller. */
 void mesh_commit(struct mesh_call *c, const struct txn *t)
 {
     struct request r = txn_request(t, true);
@@ -99,7 +100,7 @@ static void refused(struct call_request *request, enum err e)
     finish(request->context, e);
 }
 
-static void gone(struct call_request *request)
+static void on_call_gone(struct call_request *request)
 {
     struct mesh_call *c = request->context;
     buf_close(&c->answer);
@@ -107,7 +108,7 @@ static void gone(struct call_request *request)
 }
 
 static const struct call_ops ops = {
-    .run = run, .committed = committed, .refused = refused, .gone = gone
+    .run = run, .committed = committed, .refused = refused, .gone = on_call_gone
 };
 
 /* Roots are public, and a request for a certificate brings its own proof. Sidecars need both to

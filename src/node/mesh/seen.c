@@ -1,12 +1,13 @@
-/* Dependencies, rejections and callers, cluster-wide. Each member sums up what its own xDS clients
- * show in one key, as lines of JSON, and writes it only when the sum changes. */
+/* The cluster-wide view of dependencies, rejected configs and callers. Each member summarizes what
+ * its own xDS clients report in one key, as lines of JSON, and writes the key only when the summary
+ * changes. */
 #include "base/hash.h"
 #include "base/number.h"
 #include "node/mesh/mesh_int.h"
 
 enum {
     SEEN_BYTES_MAX = 256 << 10,
-    SEEN_BYTES_PER_MS = 4, /* that keeping the key up to date may add to the log */
+    SEEN_BYTES_PER_MS = 4, /* rate limit on the log writes that keep the key current */
 };
 
 static const char *const lists[] = { [XDS_USES] = "dependencies",
@@ -14,21 +15,22 @@ static const char *const lists[] = { [XDS_USES] = "dependencies",
                                      [XDS_REJECTED] = "rejections",
                                      [XDS_CALLED] = "callers" };
 
-/* Stored as "KIND COUNT NS/SERVICE JSON\n". */
+/* One line of a summary, stored as "KIND COUNT NS/SERVICE JSON" and a newline. */
 struct seen_line {
     struct tree_node node;
     int64_t kind, count;
-    struct span text; /* from NS on */
+    struct span text; /* the line from NS onward */
 };
 
-struct sum {
+struct summary {
     struct arena *arena;
     struct tree lines;
-    struct map known; /* hashes of facts: many clients show the same */
+    struct map known; /* hashes of facts, since many clients report the same ones */
     struct buf text;
 };
 
-/* Rejections come before dependencies, which are the first to go when there is no room. */
+/* Sorts rejections before dependencies, so that dependencies are dropped first if the summary is
+ * too large. */
 static int compare(const void *key, const struct tree_node *node)
 {
     const struct seen_line *a = key, *b = (const struct seen_line *)node;
@@ -37,7 +39,7 @@ static int compare(const void *key, const struct tree_node *node)
 
 static const struct tree_type by_text = { .compare = compare };
 
-static void add(struct sum *s, struct seen_line line)
+static void add(struct summary *s, struct seen_line line)
 {
     struct seen_line *same = (void *)tree_find(&s->lines, &line);
     if (same) {
@@ -50,7 +52,7 @@ static void add(struct sum *s, struct seen_line line)
     tree_insert(&s->lines, same, &same->node);
 }
 
-static bool is_known(struct sum *s, const struct xds_client *client, const struct xds_fact *f)
+static bool is_known(struct summary *s, const struct xds_client *client, const struct xds_fact *f)
 {
     const struct span parts[] = { client->name.ns, client->name.service, f->service.ns,
                                   f->service.service, f->text };
@@ -64,7 +66,7 @@ static bool is_known(struct sum *s, const struct xds_client *client, const struc
 
 static void add_fact(void *context, const struct xds_client *client, const struct xds_fact *f)
 {
-    struct sum *s = context;
+    struct summary *s = context;
     struct seen_line line = { .kind = f->kind };
     struct span rest = f->text;
     struct jsonw w;
@@ -96,9 +98,9 @@ static void add_fact(void *context, const struct xds_client *client, const struc
     add(s, line);
 }
 
-static void sum_own(struct node *n, struct sum *s)
+static void summarize_own(struct node *n, struct summary *s)
 {
-    *s = (struct sum){ .arena = &n->turn, .lines.type = &by_text };
+    *s = (struct summary){ .arena = &n->turn, .lines.type = &by_text };
     map_open(&s->known, &n->alloc);
     buf_open(&s->text, &n->alloc);
     mesh_streams_facts(n, add_fact, s);
@@ -112,20 +114,20 @@ static struct span key_of(struct node *n, uint64_t member)
     return mesh_format(&n->turn, "%.*s%016llx", MESH_ARG(prefix), (unsigned long long)member);
 }
 
-/* Repeats until the stored value is the sum, since a write can be lost with its leader. */
+/* Rewrites the key until it matches the summary, since a write can be lost in a leader change. */
 void mesh_seen_sweep(struct node *n)
 {
     struct mesh *m = n->state.mesh;
     struct txn t = { .arena = &n->turn };
     struct tree_path path;
-    struct sum s;
+    struct summary s;
     struct buf b;
     if (m->seen_version == xds_facts_version(m->xds) || loop_now_ms(n->loop) < m->seen_ms ||
         replica_cluster(n)->alone || !(replica_leads(n) || forward_possible(n)))
         return;
     struct span key = key_of(n, n->header.member_id);
     const struct kv_version *v = kv_get(n->machine.kv, key, 0);
-    sum_own(n, &s);
+    summarize_own(n, &s);
     buf_open(&b, &n->alloc);
     tree_path_open(&s.lines, &path);
     for (struct seen_line *l;
@@ -143,7 +145,7 @@ void mesh_seen_sweep(struct node *n)
 
 /* ---- reading ---- */
 
-static void add_stored(struct sum *s, struct span value)
+static void add_stored(struct summary *s, struct span value)
 {
     while (value.len) {
         struct seen_line line = { .text = mesh_cut(&value, '\n') };
@@ -182,8 +184,8 @@ void mesh_seen_write(const struct call_request *request, struct jsonw *w)
     struct node *n = request->call->node;
     const struct cluster *cluster = replica_cluster(n);
     struct tree_path path;
-    struct sum s;
-    sum_own(n, &s);
+    struct summary s;
+    summarize_own(n, &s);
     for (size_t i = 0; i < cluster->n; i++) {
         const struct kv_version *v = kv_get(n->machine.kv, key_of(n, cluster->members[i].id), 0);
         if (v && cluster->members[i].id != n->header.member_id)

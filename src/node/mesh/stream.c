@@ -1,13 +1,14 @@
-/* ADS streams. Requests and changes only mark work; a push then walks all streams, a few
- * milliseconds a turn. Changes that come faster than pushes are sent together. */
+/* xDS (ADS) streams. Requests and changes only mark work as pending; a push then visits all
+ * streams, for a few milliseconds per loop iteration. Changes that arrive faster than pushes are
+ * sent together. */
 #include "node/mesh/mesh_int.h"
 #include "node/resolver/resolver.h"
 
 enum {
-    PUSH_GAP_MS = 10, /* between the starts of two pushes */
-    PUSH_TURN_US = 4000,
-    PUSH_QUEUED_MAX = 1 << 20, /* bytes that a client has not read; beyond, it gets nothing */
-    LOGGED_MAX = 10,           /* rejections a second */
+    PUSH_GAP_MS = 10, /* minimum interval between the starts of two pushes */
+    PUSH_SLICE_US = 4000,
+    PUSH_QUEUED_MAX = 1 << 20, /* a client with this many unread bytes is skipped */
+    LOGGED_MAX = 10,           /* rejections logged per second */
     GRPC_INVALID_ARGUMENT = 3,
 };
 
@@ -27,8 +28,9 @@ static void send(void *context, struct span message)
     call->node->metrics.xds_bytes += message.len;
 }
 
-/* Whoever may register a service may also run its sidecar, and report its callers. */
-static bool may(void *context, struct mesh_name name, bool rules)
+/* Checks the stream's access to a service. Permission to register a service also allows running its
+ * sidecar and reporting its callers. */
+static bool is_allowed(void *context, struct mesh_name name, bool rules)
 {
     const struct mesh_stream *s = context;
     struct node *n = s->call->node;
@@ -40,7 +42,7 @@ static bool may(void *context, struct mesh_name name, bool rules)
                                                    SPAN_NONE, SPAN_NONE, &n->turn));
 }
 
-static const struct xds_session_ops session_ops = { .send = send, .may = may };
+static const struct xds_session_ops session_ops = { .send = send, .may = is_allowed };
 
 /* ---- pushing ---- */
 
@@ -65,13 +67,13 @@ static void push(void *context)
                                .context = n };
     int64_t began_us = loop_clock_us();
     if (!cluster_has_state(n) || !mesh_knows_instances(n))
-        return; /* the sweep tries again */
+        return; /* the next tick retries */
     if (!m->cursor) {
         m->cursor = m->streams;
         m->pushed_ms = loop_now_ms(n->loop);
         m->due = false;
     }
-    while (m->cursor && loop_clock_us() - began_us < PUSH_TURN_US) {
+    while (m->cursor && loop_clock_us() - began_us < PUSH_SLICE_US) {
         if (call_queued(m->cursor->call) < PUSH_QUEUED_MAX)
             xds_session_sync(m->cursor->session, &world);
         m->cursor = m->cursor->next;
@@ -92,7 +94,7 @@ void mesh_push_soon(struct node *n)
 
 /* ---- streams ---- */
 
-static void gone(struct call_request *request)
+static void on_call_gone(struct call_request *request)
 {
     struct mesh_stream *s = request->context;
     struct mesh *m = request->call->node->state.mesh;
@@ -139,7 +141,9 @@ static void refused(struct call_request *request, enum err e)
 
 static void submit(struct call *call)
 {
-    static const struct call_ops ops = { .run = open_session, .refused = refused, .gone = gone };
+    static const struct call_ops ops = { .run = open_session,
+                                         .refused = refused,
+                                         .gone = on_call_gone };
     static const struct call_resource any_user = { .verb = CALL_USER };
     struct mesh_stream *s = ARENA_NEW(&call->arena, struct mesh_stream);
     s->call = call;
