@@ -1,4 +1,4 @@
-/* Batches: their memory, and deep copies into them. */
+/* Allocates and recycles the batches that threads exchange, and deep-copies data into them. */
 #include "node/net/net_thread.h"
 
 enum { SPARES_MAX = 2, KEEP_BYTES = 256 << 10 };
@@ -23,7 +23,7 @@ struct batch *batch_open(struct batches *b)
 
 void batch_post(struct batches *b, struct mailbox *to)
 {
-    if (b->open) /* batch_open: wiping may have been turned on meanwhile */
+    if (b->open) /* batch_open picks up a change of the wipe setting */
         mailbox_post(to, &batch_open(b)->letter);
     b->open = NULL;
 }

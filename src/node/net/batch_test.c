@@ -1,7 +1,8 @@
 #include "base/test.h"
 #include "node/net/net_thread.h"
 
-/* A thread stops reading by this count, so a reused batch must not hold heads for free. */
+/* Tests batch accounting. Back-pressure depends on a batch's cost, so a reused batch must count its
+ * request headers again. */
 TEST(batch_counts_each_head_once_also_when_it_is_reused)
 {
     static const uint8_t value[3000];

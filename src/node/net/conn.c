@@ -1,8 +1,8 @@
-/* What the user does with a connection: at once if this thread serves its socket, or else as an
- * order to the thread that does. */
+/* Operations on a connection. Each runs directly if this thread owns the socket, and is otherwise
+ * queued as a command for the owning thread. */
 #include "node/net/net_thread.h"
 
-static struct record *order_with_headers(struct net_conn *c, enum order_kind kind,
+static struct record *queue_with_headers(struct net_conn *c, enum order_kind kind,
                                          const struct http_header *headers, size_t n)
 {
     struct record *r = near_order(c, kind);
@@ -16,7 +16,7 @@ void net_answer(struct net_conn *c, int status, const struct http_header *header
 {
     struct transport *t = c->transport;
     if (!t) {
-        struct record *r = order_with_headers(c, ORDER_ANSWER, headers, n);
+        struct record *r = queue_with_headers(c, ORDER_ANSWER, headers, n);
         r->number = status;
         r->data = batch_copy(c->thread->batches.open, body);
         r->flag = keep;
@@ -34,7 +34,7 @@ void net_begin_chunks(struct net_conn *c, const struct http_header *headers, siz
     if (c->transport)
         http1_begin(c->transport->http1, 200, headers, n, transport_output(c->transport));
     else
-        order_with_headers(c, ORDER_BEGIN_CHUNKS, headers, n);
+        queue_with_headers(c, ORDER_BEGIN_CHUNKS, headers, n);
 }
 
 void net_begin_websocket(struct net_conn *c, struct span accept, const struct ws_limits *limits)
@@ -60,7 +60,7 @@ void net_forget_request(struct net_conn *c)
     c->transport->http1 = NULL;
 }
 
-static void order_text(struct net_conn *c, struct span head, struct span tail)
+static void queue_text(struct net_conn *c, struct span head, struct span tail)
 {
     struct record *r = near_order(c, ORDER_TEXT);
     struct buf *bytes = &c->thread->batches.open->bytes;
@@ -76,7 +76,7 @@ void net_text(struct net_conn *c, struct span head, struct span tail)
 {
     struct transport *t = c->transport;
     if (!t) {
-        order_text(c, head, tail);
+        queue_text(c, head, tail);
     } else if (t->ws) {
         ws_send_two(t->ws, head, tail, transport_output(t));
     } else {
@@ -111,7 +111,7 @@ void net_await_drain(struct net_conn *c)
         transport_touch(c->transport);
     } else if (c->thread) {
         near_order(c, ORDER_AWAIT_DRAIN);
-        c->written++; /* a byte that leaves behind all others, so that the thread reports */
+        c->written++; /* a dummy last byte, so that the thread reports the drain */
     }
 }
 

@@ -1,4 +1,5 @@
-/* A network thread's turn: replays the core's orders, sends, and posts its events. */
+/* One loop iteration of a network thread: executes the core's commands, sends output, and posts
+ * events to the core. */
 #include "base/check.h"
 #include "node/net/net_thread.h"
 
@@ -18,9 +19,9 @@ void far_open(struct far *f, struct runner *runner, struct loop *loop)
     transports_open(&f->on, &f->all_used);
 }
 
-/* ---- orders ---- */
+/* ---- commands from the core ---- */
 
-static void adopt(struct far *f, const struct record *r)
+static void adopt_conn(struct far *f, const struct record *r)
 {
     struct far_conn *c = mem_alloc(&f->heap, sizeof(*c));
     *c = (struct far_conn){ .core = r->conn, .far = f, .next = f->conns, .link = &f->conns };
@@ -30,7 +31,7 @@ static void adopt(struct far *f, const struct record *r)
     transport_open(&f->on, &c->local, r->socket);
 }
 
-static void release(struct far_conn *c)
+static void release_conn(struct far_conn *c)
 {
     CHECK(c->gone);
     *c->link = c->next;
@@ -77,18 +78,18 @@ static void answer_deferred(struct net_conn *c, const struct record *r)
     buf_close(&body);
 }
 
-static void obey_stream(const struct batch *b, const struct record *r)
+static void run_stream_command(const struct batch *b, const struct record *r)
 {
     struct h2_stream *h2 = h2_stream_find(r->far->local.transport->h2, r->stream);
     if (!h2)
-        return; /* the peer has reset it */
+        return; /* the peer has reset the stream */
     struct far_stream *s = h2_stream_user(h2);
     if (r->kind == ORDER_WRITE) {
         net_write(&s->local, bytes_of(b, r), r->flag);
         far_wrote(s, r->data.len);
     } else if (r->kind == ORDER_WRITE_DEFERRED || r->kind == ORDER_MESSAGE_DEFERRED) {
         send_deferred(&s->local, r);
-        far_wrote(s, r->deferred->bytes); /* as the core has counted it */
+        far_wrote(s, r->deferred->bytes); /* the size that the core counted */
     } else if (r->kind == ORDER_GRPC_RESPOND) {
         net_grpc_respond(&s->local);
     } else if (r->kind == ORDER_GRPC_FINISH) {
@@ -102,7 +103,7 @@ static void obey_stream(const struct batch *b, const struct record *r)
     s->forgotten = s->forgotten || (ends && s->local.written <= FORGET_BYTES_MAX);
 }
 
-static void obey_conn(const struct batch *b, const struct record *r)
+static void run_conn_command(const struct batch *b, const struct record *r)
 {
     struct net_conn *c = &r->far->local;
     if (r->kind == ORDER_ANSWER && r->second_flag) {
@@ -131,19 +132,19 @@ static void obey_conn(const struct batch *b, const struct record *r)
     }
 }
 
-static void sweep(struct far *f)
+static void on_tick(struct far *f)
 {
     transports_sweep(&f->on);
     pool_trim(&f->pool);
     parcels_free(&f->spares);
 }
 
-static void obey(struct far *f, const struct batch *b, const struct record *r)
+static void run_command(struct far *f, const struct batch *b, const struct record *r)
 {
     if (r->kind == ORDER_ADOPT)
-        adopt(f, r);
+        adopt_conn(f, r);
     else if (r->kind == ORDER_SWEEP)
-        sweep(f);
+        on_tick(f);
     else if (r->kind == ORDER_STOP)
         transports_stop(&f->on);
     else if (r->kind == ORDER_END)
@@ -151,18 +152,18 @@ static void obey(struct far *f, const struct batch *b, const struct record *r)
     else if (r->kind == ORDER_RECALL)
         batch_add(batch_open(&f->batches), EVENT_RECALLED);
     else if (r->kind == ORDER_RELEASE)
-        release(r->far);
+        release_conn(r->far);
     else if (r->kind == ORDER_SECRET)
         net_secret(&r->far->local);
     else if (r->far->gone)
-        return; /* the core had not heard of it yet */
+        return; /* the core did not know yet that the connection is gone */
     else if (r->stream)
-        obey_stream(b, r);
+        run_stream_command(b, r);
     else
-        obey_conn(b, r);
+        run_conn_command(b, r);
 }
 
-static void share_memory(struct far *f)
+static void publish_memory_use(struct far *f)
 {
     size_t before = atomic_load_explicit(&f->used, memory_order_relaxed);
     size_t all = atomic_load_explicit(&f->net->all_used, memory_order_relaxed);
@@ -170,26 +171,26 @@ static void share_memory(struct far *f)
     f->all_used = (all > before ? all - before : 0) + f->heap.used;
 }
 
-static void obey_all(struct far *f)
+static void run_commands(struct far *f)
 {
     struct mailbox *from = runner_inbox(f->runner);
     for (struct batch *b; (b = (struct batch *)mailbox_first(from)) != NULL;) {
         f->heap.wipes = f->pool.alloc.wipes = b->heap.wipes;
         for (size_t i = 0; i < b->records.n && !f->ending; i++)
-            obey(f, b, &b->records.items[i]);
+            run_command(f, b, &b->records.items[i]);
         parcels_recycle(&f->spares, &b->parcels);
         CHECK(f->unheard >= b->credit);
         f->unheard -= b->credit;
-        share_memory(f); /* first, so that the core never misses these bytes */
+        publish_memory_use(f); /* first, so that the core's total never omits these bytes */
         atomic_fetch_sub(&f->unobeyed, batch_bytes(b));
         mailbox_pop(from);
         batch_recycle(&f->batches, b);
     }
 }
 
-/* ---- turns ---- */
+/* ---- the loop ---- */
 
-static void post(struct far *f)
+static void post_events(struct far *f)
 {
     if (!f->batches.open)
         return;
@@ -200,11 +201,11 @@ static void post(struct far *f)
     batch_post(&f->batches, runner_outbox(f->runner));
 }
 
-static void end(struct far *f)
+static void shut_down(struct far *f)
 {
     transports_end(&f->on);
     while (f->conns)
-        release(f->conns);
+        release_conn(f->conns);
     transports_close(&f->on);
     batches_close(&f->batches);
     parcels_free(&f->spares);
@@ -215,13 +216,13 @@ static void end(struct far *f)
 
 static bool exchange(struct far *f)
 {
-    post(f); /* the core can begin with what was read */
-    obey_all(f);
+    post_events(f); /* lets the core start on the input right away */
+    run_commands(f);
     if (f->ending)
         return false;
     bool more = transports_turn(&f->on);
-    share_memory(f);
-    post(f);
+    publish_memory_use(f);
+    post_events(f);
     return more;
 }
 
@@ -231,7 +232,7 @@ enum runner_next far_turn(struct far *f)
     while (!f->ending && f->unheard > UNHEARD_BYTES_MAX && runner_wait(f->runner))
         more = exchange(f);
     if (f->ending) {
-        end(f);
+        shut_down(f);
         return RUNNER_END;
     }
     return more ? RUNNER_AGAIN : RUNNER_WAIT;

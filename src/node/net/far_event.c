@@ -1,4 +1,4 @@
-/* On a network thread: the events of its transports become records for the core. */
+/* Runs on a network thread and records the events of its transports in a batch for the core. */
 #include "base/check.h"
 #include "node/net/net_thread.h"
 
@@ -7,8 +7,9 @@ static struct batch *batch_of(struct net_conn *local)
     return batch_open(&((struct far_conn *)local)->far->batches);
 }
 
-/* One read can hold thousands of requests; those beyond a batch's share are left to the core. */
-static bool pack(struct net_conn *local, const struct http_request *r, bool copy)
+/* Pre-parses a REST request into the batch. One read can hold thousands of requests, so those
+ * beyond the batch's size limit are left to the core. */
+static bool add_preparsed(struct net_conn *local, const struct http_request *r, bool copy)
 {
     struct batch *b = batch_of(local);
     struct parcels *spares = &((struct far_conn *)local)->far->spares;
@@ -21,7 +22,7 @@ static bool pack(struct net_conn *local, const struct http_request *r, bool copy
     return true;
 }
 
-static struct record *tell(struct net_conn *local, enum event_kind kind)
+static struct record *add_event(struct net_conn *local, enum event_kind kind)
 {
     struct record *r = batch_add(batch_of(local), kind);
     r->far = (struct far_conn *)local;
@@ -29,9 +30,9 @@ static struct record *tell(struct net_conn *local, enum event_kind kind)
     return r;
 }
 
-static struct record *tell_of(struct net_stream *s, enum event_kind kind)
+static struct record *add_stream_event(struct net_stream *s, enum event_kind kind)
 {
-    struct record *r = tell(s->conn, kind);
+    struct record *r = add_event(s->conn, kind);
     r->stream = s->id;
     return r;
 }
@@ -40,45 +41,45 @@ static struct record *tell_of(struct net_stream *s, enum event_kind kind)
 
 static void on_secured(struct net_conn *c, bool mesh, struct span peer)
 {
-    struct record *r = tell(c, EVENT_SECURED);
+    struct record *r = add_event(c, EVENT_SECURED);
     r->flag = mesh;
     r->data = batch_copy(batch_of(c), peer);
 }
 
 static void on_refused(struct net_conn *c, const char *why)
 {
-    tell(c, EVENT_REFUSED)->data = span_text(batch_text(batch_of(c), why));
+    add_event(c, EVENT_REFUSED)->data = span_text(batch_text(batch_of(c), why));
 }
 
-/* Its spans are not copied: the parser leaves them alone until the core has answered or released
+/* The request's spans are not copied. The parser keeps them until the core has answered or released
  * the connection. */
 static void on_request(struct net_conn *c, const struct http_request *request,
                        struct net_parcel *none)
 {
     CHECK(!none);
-    struct record *r = tell(c, EVENT_REQUEST);
+    struct record *r = add_event(c, EVENT_REQUEST);
     struct http_request *copy = arena_alloc(&batch_of(c)->arena, sizeof(*copy));
     *copy = *request;
     r->request = copy;
-    r->has_parcel = pack(c, request, false);
+    r->has_parcel = add_preparsed(c, request, false);
     r->flag = c->keep_alive;
     r->second_flag = c->can_stream;
 }
 
 static void on_input_over(struct net_conn *c)
 {
-    tell(c, EVENT_INPUT_OVER);
+    add_event(c, EVENT_INPUT_OVER);
 }
 
 static void on_text(struct net_conn *c, struct span text)
 {
-    tell(c, EVENT_TEXT)->data = batch_copy(batch_of(c), text);
+    add_event(c, EVENT_TEXT)->data = batch_copy(batch_of(c), text);
 }
 
 static void on_gone(struct net_conn *c)
 {
     ((struct far_conn *)c)->gone = true;
-    tell(c, EVENT_GONE);
+    add_event(c, EVENT_GONE);
 }
 
 /* ---- streams ---- */
@@ -92,22 +93,22 @@ static struct net_stream *on_stream(struct net_conn *c)
 static void on_head(struct net_stream *s, const struct net_head *head)
 {
     s->id = h2_stream_id(s->h2);
-    s->reader.keeps_gzip = true; /* one read could inflate to hundreds of megabytes in a batch */
+    s->reader.keeps_gzip = true; /* inflating one read could put hundreds of megabytes in a batch */
     ((struct far_stream *)s)->method = head->method;
-    tell_of(s, EVENT_HEAD)->head = batch_head(batch_of(s->conn), head);
+    add_stream_event(s, EVENT_HEAD)->head = batch_head(batch_of(s->conn), head);
 }
 
 static void on_data(struct net_stream *s, struct span data)
 {
-    tell_of(s, EVENT_DATA)->data = batch_copy(batch_of(s->conn), data);
+    add_stream_event(s, EVENT_DATA)->data = batch_copy(batch_of(s->conn), data);
 }
 
-/* A message that cannot be decoded goes on as it is, and the core refuses it. */
+/* A message that cannot be decoded is passed on raw, and the core rejects it. */
 static void on_message(struct net_stream *s, struct span message, struct request *decoded)
 {
     const struct grpc_method *method = ((struct far_stream *)s)->method;
     struct batch *b = batch_of(s->conn);
-    struct record *r = tell_of(s, EVENT_MESSAGE);
+    struct record *r = add_stream_event(s, EVENT_MESSAGE);
     r->data = batch_copy(b, message);
     r->flag = s->reader.gzip;
     if (r->flag || method->door != GRPC_ETCD || method->kind == GRPC_REFLECTION)
@@ -121,29 +122,30 @@ static void on_message(struct net_stream *s, struct span message, struct request
 
 static void on_broken(struct net_stream *s, enum err e)
 {
-    tell_of(s, EVENT_BROKEN)->number = e;
+    add_stream_event(s, EVENT_BROKEN)->number = e;
 }
 
-static bool is_of(const struct record *r, const struct net_stream *s, enum event_kind kind)
+static bool is_stream_event(const struct record *r, const struct net_stream *s,
+                            enum event_kind kind)
 {
     return r->kind == kind && r->stream == s->id && &r->far->local == s->conn;
 }
 
-/* Most requests come in one piece. Then the batch ends with their head and data, and a parcel can
- * take the place of those. */
-static bool tell_whole(struct net_stream *s)
+/* Most requests arrive in one read, so the batch ends with their HEAD and DATA events. Replaces
+ * those with one pre-parsed request; returns false if that is not possible. */
+static bool merge_into_preparsed(struct net_stream *s)
 {
     struct batch *b = batch_of(s->conn);
     size_t n = b->records.n;
     struct span body = SPAN_NONE;
-    if (n && is_of(&b->records.items[n - 1], s, EVENT_DATA))
+    if (n && is_stream_event(&b->records.items[n - 1], s, EVENT_DATA))
         body = b->records.items[--n].data;
     struct record *r = n ? &b->records.items[n - 1] : NULL;
-    if (!r || !is_of(r, s, EVENT_HEAD) || r->head->grpc)
+    if (!r || !is_stream_event(r, s, EVENT_HEAD) || r->head->grpc)
         return false;
     struct http_request whole = *r->head->http;
     whole.body = body;
-    if (!pack(s->conn, &whole, true))
+    if (!add_preparsed(s->conn, &whole, true))
         return false;
     r->has_parcel = true;
     b->records.n = n;
@@ -152,8 +154,8 @@ static bool tell_whole(struct net_stream *s)
 
 static void on_end(struct net_stream *s)
 {
-    if (!s->finished && (s->has_messages || !tell_whole(s)))
-        tell_of(s, EVENT_END);
+    if (!s->finished && (s->has_messages || !merge_into_preparsed(s)))
+        add_stream_event(s, EVENT_END);
 }
 
 static void unlist(struct far_stream *s)
@@ -170,7 +172,7 @@ static void on_closed(struct net_stream *local)
     if (s->link)
         unlist(s);
     if (!s->forgotten)
-        tell_of(local, EVENT_CLOSED);
+        add_stream_event(local, EVENT_CLOSED);
     mem_free(local->conn->transport->on->pool, s, sizeof(*s));
 }
 
@@ -190,8 +192,8 @@ const struct net_events far_events = { .secured = on_secured,
 
 /* ---- back-pressure ----
  *
- * The core takes written less taken for what is queued: the bytes that are still in a batch, and
- * those that waited here at the last report. */
+ * The core computes the queued bytes as written minus taken. That covers the bytes still in a batch
+ * and those that were waiting here at the last report. */
 
 void far_wrote(struct far_stream *s, size_t bytes)
 {
@@ -212,13 +214,14 @@ void far_report(struct net_conn *c)
         int64_t taken = s->local.written - (int64_t)h2_stream_queued(s->local.h2);
         next = s->next;
         if (taken != s->local.taken && !s->local.finished)
-            tell_of(&s->local, EVENT_STREAM_TAKEN)->number = s->local.taken = taken;
+            add_stream_event(&s->local, EVENT_STREAM_TAKEN)->number = s->local.taken = taken;
         if (taken == s->local.written || s->local.finished)
             unlist(s);
     }
-    /* Streams and whole answers ask only whether the connection is full. */
+    /* For streams and complete responses, the core only needs to know whether the connection is
+     * full. */
     size_t queued = net_queued(c);
     int64_t taken = c->written - (int64_t)(c->written || queued >= OUTPUT_BYTES ? queued : 0);
     if (taken != c->taken)
-        tell(c, EVENT_TAKEN)->number = c->taken = taken;
+        add_event(c, EVENT_TAKEN)->number = c->taken = taken;
 }

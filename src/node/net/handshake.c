@@ -1,26 +1,26 @@
-/* TLS handshakes run on threads of their own. One costs about a millisecond, so thousands of
- * clients that reconnect at once would otherwise stall all others of their loop. */
+/* Runs TLS handshakes on dedicated threads. One costs about a millisecond, so thousands of clients
+ * that reconnect at once would otherwise stall the event loop. */
 #include "node/net/net_int.h"
 
 struct handshake {
     struct job job;
     struct alloc *alloc;
-    struct transport *_Atomic transport; /* NULL: abandoned */
+    struct transport *_Atomic transport; /* NULL if the connection was closed meanwhile */
     struct tls *tls;
-    struct alloc heap; /* of the buffers, which the thread grows */
+    struct alloc heap; /* for the buffers, which the handshake thread grows */
     struct buf in, clear, wire;
     enum err err;
     bool ended;
 };
 
-static void run(struct job *job)
+static void handshake_run(struct job *job)
 {
     struct handshake *h = (struct handshake *)job;
     if (h->transport)
         h->err = tls_feed(h->tls, buf_all(&h->in), &h->clear, &h->wire, &h->ended);
 }
 
-static void done(struct job *job)
+static void handshake_done(struct job *job)
 {
     struct handshake *h = (struct handshake *)job;
     struct transport *t = h->transport;
@@ -30,7 +30,7 @@ static void done(struct job *job)
     } else {
         tls_close(h->tls);
     }
-    mem_wipe(h->clear.data, h->clear.len); /* a first request may have come with the handshake */
+    mem_wipe(h->clear.data, h->clear.len); /* may hold a first request sent with the handshake */
     buf_close(&h->in);
     buf_close(&h->clear);
     buf_close(&h->wire);
@@ -49,7 +49,7 @@ void handshake_feed(struct transport *t, struct span in)
 {
     struct net_loop *l = t->on;
     struct handshake *h = t->handshake = mem_zero(l->alloc, sizeof(*h));
-    h->job = (struct job){ .run = run, .done = done };
+    h->job = (struct job){ .run = handshake_run, .done = handshake_done };
     h->alloc = l->alloc;
     h->transport = t;
     h->tls = t->tls;

@@ -1,14 +1,14 @@
-/* Connections that we have ended while the peer may still be sending. Closing the socket at once
- * would answer what it sends with a reset, and a reset takes away what it has not read yet: the
- * answer that says why we stopped listening (RFC 9112 9.6). So our side ends first, and what still
- * comes is dropped until the peer ends its own, or for a while. */
+/* Lingering close, for connections that we end while the peer may still be sending. Closing at once
+ * would answer further input with a TCP reset, which discards the response that the peer has not
+ * read yet (RFC 9112 9.6). So we shut down our side and discard input until the peer closes or a
+ * limit is reached. */
 #include "base/check.h"
 #include "node/net/net_int.h"
 
 enum {
-    QUIET_MS = 5000, /* nothing comes for this long */
-    ALL_MS = 30000,  /* or it goes on and on, */
-    ALL_BYTES = 32 << 20,
+    QUIET_MS = 5000,  /* idle timeout */
+    TOTAL_MS = 30000, /* limit on the total time */
+    TOTAL_BYTES = 32 << 20,
     LAST_READS = 16,
 };
 
@@ -21,11 +21,11 @@ struct lingering {
 
 void socket_close(struct net_loop *on, int fd)
 {
-    net_count(on, NET_CLOSED, 1); /* first: the peer may connect again as soon as it sees the end */
+    net_count(on, NET_CLOSED, 1); /* count first: the peer may reconnect as soon as we close */
     tcp_close(fd);
 }
 
-static void end(struct lingering *l)
+static void finish_linger(struct lingering *l)
 {
     struct net_loop *on = l->on;
     *(l->prev ? &l->prev->next : &on->lingering) = l->next;
@@ -43,8 +43,8 @@ static void on_ready(void *context, int fd, int events)
     long got = tcp_read(fd, l->on->read_buffer, READ_BYTES);
     l->heard_ms = loop_now_ms(l->on->loop);
     l->bytes += got > 0 ? got : 0;
-    if ((got != TCP_AGAIN && got <= 0) || l->bytes > ALL_BYTES)
-        end(l);
+    if ((got != TCP_AGAIN && got <= 0) || l->bytes > TOTAL_BYTES)
+        finish_linger(l);
 }
 
 void linger_take(struct net_loop *on, int fd)
@@ -69,8 +69,8 @@ void linger_sweep(struct net_loop *on)
     int64_t now = loop_now_ms(on->loop);
     for (struct lingering *l = on->lingering, *next; l; l = next) {
         next = l->next;
-        if (now - l->heard_ms > QUIET_MS || now - l->began_ms > ALL_MS)
-            end(l);
+        if (now - l->heard_ms > QUIET_MS || now - l->began_ms > TOTAL_MS)
+            finish_linger(l);
     }
 }
 
@@ -79,7 +79,7 @@ void linger_close(struct net_loop *on)
     while (on->lingering) {
         int fd = on->lingering->fd, reads = 0;
         while (reads < LAST_READS && tcp_read(fd, on->read_buffer, READ_BYTES) > 0)
-            reads++; /* what has come must not be answered with a reset */
-        end(on->lingering);
+            reads++; /* unread input would cause a reset */
+        finish_linger(on->lingering);
     }
 }

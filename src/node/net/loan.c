@@ -1,4 +1,5 @@
-/* Answers that a network thread encodes: they borrow the user's memory until they are recalled. */
+/* Deferred responses, which a network thread encodes. They point into the core's memory until
+ * net_recall returns true. */
 #include "node/net/net_thread.h"
 
 struct arena *net_outbound(struct net_conn *c)
@@ -6,7 +7,8 @@ struct arena *net_outbound(struct net_conn *c)
     return &batch_open(&c->thread->batches)->arena;
 }
 
-static struct record *lend(struct net_conn *c, enum order_kind kind, const struct deferred *d)
+static struct record *queue_deferred(struct net_conn *c, enum order_kind kind,
+                                     const struct deferred *d)
 {
     struct net_thread *t = c->thread;
     struct record *r = near_order(c, kind);
@@ -17,10 +19,10 @@ static struct record *lend(struct net_conn *c, enum order_kind kind, const struc
     return r;
 }
 
-static struct record *lend_to_stream(struct net_stream *s, enum order_kind kind,
-                                     const struct deferred *d)
+static struct record *queue_stream_deferred(struct net_stream *s, enum order_kind kind,
+                                            const struct deferred *d)
 {
-    struct record *r = lend(s->conn, kind, d);
+    struct record *r = queue_deferred(s->conn, kind, d);
     r->stream = s->id;
     s->written += (int64_t)d->bytes;
     return r;
@@ -29,7 +31,7 @@ static struct record *lend_to_stream(struct net_stream *s, enum order_kind kind,
 void net_answer_deferred(struct net_conn *c, int status, const struct http_header *headers,
                          size_t n, const struct deferred *body, bool keep)
 {
-    struct record *r = lend(c, ORDER_ANSWER, body);
+    struct record *r = queue_deferred(c, ORDER_ANSWER, body);
     r->headers = batch_headers(c->thread->batches.open, headers, n);
     r->n_headers = n;
     r->number = status;
@@ -39,7 +41,7 @@ void net_answer_deferred(struct net_conn *c, int status, const struct http_heade
 
 void net_write_deferred(struct net_stream *s, const struct deferred *data, bool end)
 {
-    lend_to_stream(s, ORDER_WRITE_DEFERRED, data)->flag = end;
+    queue_stream_deferred(s, ORDER_WRITE_DEFERRED, data)->flag = end;
     if (end) {
         s->finished = true;
         near_finish(s);
@@ -48,10 +50,11 @@ void net_write_deferred(struct net_stream *s, const struct deferred *data, bool 
 
 void net_message_deferred(struct net_stream *s, bool respond, const struct deferred *message)
 {
-    lend_to_stream(s, ORDER_MESSAGE_DEFERRED, message)->second_flag = respond;
+    queue_stream_deferred(s, ORDER_MESSAGE_DEFERRED, message)->second_flag = respond;
 }
 
-/* A thread obeys in order, so its answer to a recall comes behind all that was lent before. */
+/* A thread runs commands in order, so it acknowledges ORDER_RECALL only after all earlier deferred
+ * responses. */
 bool net_recall(struct net *net)
 {
     bool all = true;

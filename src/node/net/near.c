@@ -1,12 +1,13 @@
-/* The core's side of a network thread: replays its events, and sends it the turn's orders. */
+/* The core thread's side of a network thread: dispatches its events and sends it the commands of
+ * each loop iteration. */
 #include "base/check.h"
 #include "node/net/net_thread.h"
 
-enum { RECORDS_PER_LOOK = 32 }; /* at the clock */
+enum { RECORDS_PER_TIME_CHECK = 32 }; /* events between checks of the time budget */
 
-/* ---- parcels ---- */
+/* ---- pre-parsed requests ---- */
 
-static struct net_parcel *take_parcel(struct net_thread *t, struct batch *b)
+static struct net_parcel *pop_preparsed(struct net_thread *t, struct batch *b)
 {
     struct net_parcel *p = parcels_pop(&b->parcels);
     CHECK(p);
@@ -18,7 +19,8 @@ static struct net_parcel *take_parcel(struct net_thread *t, struct batch *b)
     return p;
 }
 
-/* It travels with the next batch, which the sweep sends within a second. */
+/* The request returns to its thread with the next batch, which the periodic tick sends within a
+ * second. */
 void net_parcel_done(struct net_parcel *p)
 {
     struct net *net = p->thread->net;
@@ -40,7 +42,8 @@ static void close_stream(struct net_thread *t, struct net_stream *s)
     t->net->options.events->closed(s);
 }
 
-/* The thread decides the same way when it replays the order, and then reports no close. */
+/* Schedules a stream with a small response to be closed on the core. The thread makes the same
+ * decision when it runs the command, and then sends no close event. */
 void near_finish(struct net_stream *s)
 {
     struct net_thread *t = s->conn->thread;
@@ -63,7 +66,7 @@ static void open_stream(struct net_thread *t, const struct record *r, struct net
         events->head(s, r->head);
 }
 
-static void hear_gzip(struct net_thread *t, struct net_stream *s, struct span message)
+static void on_gzip_message(struct net_thread *t, struct net_stream *s, struct span message)
 {
     const struct net_options *o = &t->net->options;
     struct grpc_reader reader;
@@ -76,7 +79,7 @@ static void hear_gzip(struct net_thread *t, struct net_stream *s, struct span me
     grpc_reader_close(&reader);
 }
 
-static void hear_of_stream(struct net_thread *t, const struct record *r)
+static void dispatch_stream_event(struct net_thread *t, const struct record *r)
 {
     const struct net_events *events = t->net->options.events;
     struct net_stream *s = map_get(&r->conn->streams, r->stream);
@@ -90,7 +93,7 @@ static void hear_of_stream(struct net_thread *t, const struct record *r)
     } else if (s->finished || r->conn->dropped) {
         return;
     } else if (r->kind == EVENT_MESSAGE && r->flag) {
-        hear_gzip(t, s, r->data);
+        on_gzip_message(t, s, r->data);
     } else if (r->kind == EVENT_MESSAGE) {
         events->message(s, r->data, r->decoded);
     } else if (r->kind == EVENT_END) {
@@ -130,7 +133,7 @@ void near_release(struct net_conn *c)
     t->conn_count--;
 }
 
-static void hear_gone(struct net_thread *t, struct net_conn *c)
+static void on_gone(struct net_thread *t, struct net_conn *c)
 {
     struct map streams = c->streams;
     map_open(&c->streams, streams.alloc);
@@ -141,7 +144,7 @@ static void hear_gone(struct net_thread *t, struct net_conn *c)
     t->net->options.events->gone(c);
 }
 
-static void hear_taken(struct net_thread *t, struct net_conn *c, int64_t taken)
+static void on_bytes_sent(struct net_thread *t, struct net_conn *c, int64_t taken)
 {
     c->taken = taken;
     t->net->room = true;
@@ -151,11 +154,11 @@ static void hear_taken(struct net_thread *t, struct net_conn *c, int64_t taken)
     }
 }
 
-static void hear(struct net_thread *t, struct batch *b, const struct record *r)
+static void dispatch_event(struct net_thread *t, struct batch *b, const struct record *r)
 {
     const struct net_events *events = t->net->options.events;
     struct net_conn *c = r->conn;
-    struct net_parcel *parcel = r->has_parcel ? take_parcel(t, b) : NULL;
+    struct net_parcel *parcel = r->has_parcel ? pop_preparsed(t, b) : NULL;
     if (c)
         c->far = r->far;
     if (parcel && c->dropped)
@@ -184,10 +187,10 @@ static void hear(struct net_thread *t, struct batch *b, const struct record *r)
             events->text(c, r->data);
         return;
     case EVENT_GONE:
-        hear_gone(t, c);
+        on_gone(t, c);
         return;
     case EVENT_TAKEN:
-        hear_taken(t, c, r->number);
+        on_bytes_sent(t, c, r->number);
         return;
     case EVENT_HEAD:
         if (!c->dropped)
@@ -199,22 +202,23 @@ static void hear(struct net_thread *t, struct batch *b, const struct record *r)
     case EVENT_END:
     case EVENT_CLOSED:
     case EVENT_STREAM_TAKEN:
-        hear_of_stream(t, r);
+        dispatch_stream_event(t, r);
         return;
     }
 }
 
 /* ---- batches ---- */
 
-/* Clients have the same share of a turn as without threads; the rest waits for the next one. */
+/* Dispatches the thread's events. Clients get the same time budget per iteration as without
+ * threads, and the remaining events wait for the next one. */
 static void on_mail(void *context)
 {
     struct net_thread *t = context;
     struct mailbox *from = runner_outbox(t->runner);
     for (struct batch *b; (b = (struct batch *)mailbox_first(from)) != NULL;) {
         while (b->replayed < b->records.n) {
-            hear(t, b, &b->records.items[b->replayed++]);
-            if (b->replayed % RECORDS_PER_LOOK == 0 && !loop_left(t->net->options.loop))
+            dispatch_event(t, b, &b->records.items[b->replayed++]);
+            if (b->replayed % RECORDS_PER_TIME_CHECK == 0 && !loop_left(t->net->options.loop))
                 return;
         }
         mailbox_pop(from);
@@ -225,7 +229,7 @@ static void on_mail(void *context)
     }
 }
 
-static void post(struct net_thread *t)
+static void post_commands(struct net_thread *t)
 {
     batch_open(&t->batches)->credit = t->credit;
     t->batches.open->parcels = t->spent;
@@ -242,24 +246,24 @@ void near_turn(struct net_thread *t)
             close_stream(t, t->finished.items[i]);
     t->finished.n = 0;
     if (t->batches.open || t->credit >= UNHEARD_BYTES_MAX / 4)
-        post(t);
+        post_commands(t);
 }
 
-/* ---- life ---- */
+/* ---- opening and closing ---- */
 
 static void on_open(void *context, struct runner *runner, struct loop *loop)
 {
     far_open(((struct net_thread *)context)->far, runner, loop);
 }
 
-static enum runner_next on_turn(void *context)
+static enum runner_next on_iteration(void *context)
 {
     return far_turn(((struct net_thread *)context)->far);
 }
 
 void near_open(struct net_thread *t, struct net *net, int handshakers)
 {
-    static const struct runner_ops ops = { .open = on_open, .turn = on_turn, .mail = on_mail };
+    static const struct runner_ops ops = { .open = on_open, .turn = on_iteration, .mail = on_mail };
     const struct net_options *o = &net->options;
     t->net = net;
     t->batches.like = o->alloc;
@@ -271,15 +275,15 @@ void near_open(struct net_thread *t, struct net *net, int handshakers)
 
 void near_drop_all(struct net_thread *t)
 {
-    batch_add(batch_open(&t->batches), ORDER_END); /* the thread skips all orders behind it */
+    batch_add(batch_open(&t->batches), ORDER_END); /* the thread skips all later commands */
     while (t->conns)
-        hear_gone(t, t->conns);
+        on_gone(t, t->conns);
 }
 
 void near_end(struct net_thread *t)
 {
     struct mailbox *from = runner_outbox(t->runner);
-    post(t);
+    post_commands(t);
     runner_join(t->runner);
     for (struct batch *b; (b = (struct batch *)mailbox_first(from)) != NULL;) {
         mailbox_pop(from);

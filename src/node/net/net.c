@@ -1,4 +1,5 @@
-/* All connections of a node: which thread serves them, and what holds for all at once. */
+/* Assigns client connections to threads, and implements the operations that affect all
+ * connections. */
 #include <time.h>
 #include "base/check.h"
 #include "io/process/process.h"
@@ -6,7 +7,8 @@
 
 enum { THREADS_FROM_PROCESSORS = 4, THREADS_DEFAULT_MAX = 8 };
 
-/* Threads cost more processor time in all, so they pay only where processors are spare. */
+/* Threads increase the total CPU time, so by default they are used only if there are spare
+ * processors. */
 static int thread_count(const struct params *p, int processors)
 {
     if (p->network_threads >= 0)
@@ -72,7 +74,8 @@ bool net_turn(struct net *net)
         net->threads_used += atomic_load(&net->threads[i].far->unobeyed);
         net->threads_used += atomic_load(&net->threads[i].far->used);
     }
-    for (int i = 0; i < net->n_threads; i++) /* a stream that closes can answer one elsewhere */
+    /* Closing a stream can queue a response on another thread. */
+    for (int i = 0; i < net->n_threads; i++)
         more = more || net->threads[i].batches.open;
     atomic_store_explicit(&net->all_used, net_memory(net), memory_order_relaxed);
     net->sent = net->room;
@@ -85,7 +88,7 @@ bool net_sent(const struct net *net)
     return net->sent || net->own.sent_in_turn;
 }
 
-static void order_all(struct net *net, enum order_kind kind)
+static void command_all_threads(struct net *net, enum order_kind kind)
 {
     for (int i = 0; i < net->n_threads && !net->ended; i++)
         batch_add(batch_open(&net->threads[i].batches), kind);
@@ -94,13 +97,13 @@ static void order_all(struct net *net, enum order_kind kind)
 void net_sweep(struct net *net)
 {
     transports_sweep(&net->own);
-    order_all(net, ORDER_SWEEP);
+    command_all_threads(net, ORDER_SWEEP);
 }
 
 void net_stop(struct net *net)
 {
     transports_stop(&net->own);
-    order_all(net, ORDER_STOP);
+    command_all_threads(net, ORDER_STOP);
 }
 
 void net_end(struct net *net)
@@ -116,7 +119,7 @@ void net_end(struct net *net)
     net->ended = true;
 }
 
-/* ---- figures ---- */
+/* ---- metrics ---- */
 
 static uint64_t sum(const struct net *net, enum net_counter which)
 {

@@ -1,9 +1,9 @@
-/* net: the sockets of clients: TLS, HTTP/1.1, HTTP/2, WebSocket and gRPC's framing.
+/* net: client sockets: TLS, HTTP/1.1, HTTP/2, WebSocket and gRPC framing.
  *
- * The room above gets whole requests and messages as events, and answers with the functions here.
- * All of this header is for the core thread. The work behind it runs either on that thread too, or
- * on network threads, which exchange batches of events and answers with it. Events of a connection
- * come in the order of its bytes, and answers leave in the order in which they were given. */
+ * The caller receives requests and messages as events and responds with the functions here. This
+ * whole header is for the core thread. The I/O runs either on that thread or on network threads,
+ * which exchange batches of events and commands with it. A connection's events arrive in wire
+ * order, and responses are sent in the order of the calls. */
 #pragma once
 #include "api/etcd/etcd.h"
 #include "base/deferred.h"
@@ -22,161 +22,170 @@ struct net_thread;
 struct rest_call;
 struct transport;
 
-enum { OUTPUT_BYTES = 1 << 20 }; /* of one connection, waiting for its socket; no more is made */
+enum { OUTPUT_BYTES = 1 << 20 }; /* limit on one connection's unsent output */
 
-/* A connection, in memory of its user, who reads the first three fields and writes none. */
+/* A connection. The caller allocates it, may read the first three fields, and must write none. */
 struct net_conn {
-    bool keep_alive, can_stream; /* HTTP/1.1: what the open request allows, as http1.h says */
+    bool keep_alive, can_stream; /* HTTP/1.1: what the current request allows (see http1.h) */
     bool websocket;
     bool dropped, awaits_drain;
-    struct transport *transport;  /* its socket is served by this thread; or: */
-    struct net_thread *thread;    /* by that one. Neither: it has no socket */
-    struct far_conn *far;         /* what that thread knows it by */
-    struct map streams;           /* with a thread: by their ids */
-    int64_t written, taken;       /* with a thread: bytes given to it, and that have left there */
-    struct net_conn *next, *prev; /* with a thread: its connections */
+    struct transport *transport; /* set if this thread owns the socket */
+    struct net_thread *thread;   /* set if a network thread owns it; both NULL: no socket */
+    struct far_conn *far;        /* the network thread's handle for the connection */
+    struct map streams;          /* with a thread: the streams by id */
+    int64_t written, taken;      /* with a thread: bytes passed to it, and bytes that it has sent */
+    struct net_conn *next, *prev; /* with a thread: list of that thread's connections */
 };
 
-/* A stream of HTTP/2, in memory of its user. */
+/* An HTTP/2 stream. The caller allocates it. */
 struct net_stream {
     struct net_conn *conn;
-    struct h2_stream *h2; /* NULL: on a network thread */
+    struct h2_stream *h2; /* NULL if a network thread owns the stream */
     uint32_t id;
-    bool has_messages; /* of gRPC */
-    bool finished;     /* its answer is complete, or its input is broken */
+    bool has_messages; /* the body consists of gRPC messages */
+    bool finished;     /* the response is complete, or the input is malformed */
     struct grpc_reader reader;
     size_t message_start;
-    size_t finished_place;  /* with a thread: in its list, from 1 */
-    int64_t written, taken; /* as of a connection */
+    size_t finished_place;  /* with a thread: position in its finished list, from 1 */
+    int64_t written, taken; /* as in struct net_conn */
 };
 
 struct net_head {
     const struct http_request *http;
     bool grpc;
-    const struct grpc_method *method; /* NULL: it is not gRPC, or there is no such method */
+    const struct grpc_method *method; /* NULL if the request is not gRPC or the method is unknown */
 };
 
-/* A whole REST request that a network thread has read already. The user reads and changes the first
- * four fields, and keeps it until net_parcel_done. */
+/* A complete REST request that a network thread has already parsed. The caller may use and change
+ * the first four fields, and owns the struct until net_parcel_done. */
 struct net_parcel {
     struct http_request http;
-    enum err err; /* with detail and rest: what rest_call makes of http */
+    enum err err; /* err, detail and rest are the results of rest_call */
     const char *detail;
     struct rest_call *rest;
     struct net_thread *thread;
     struct net_parcel *next;
-    size_t counted; /* in net_memory */
+    size_t counted; /* bytes counted in net_memory */
     struct alloc heap;
     struct arena arena;
 };
-void net_parcel_done(struct net_parcel *p); /* also after net_end */
+void net_parcel_done(struct net_parcel *p); /* may be called after net_end */
 
-/* Spans are valid during the call, unless it says otherwise. */
+/* Callbacks for network events. Spans are valid only during the call unless noted otherwise. */
 struct net_events {
-    /* The TLS handshake is over; before any request. peer: the name in its certificate (buf_sized),
-     * then the certificate as DER; or, if it claims to be of the mesh, the unverified PEM alone. */
+    /* Called when the TLS handshake is complete, before any request. peer is the name in the
+     * client's certificate (buf_sized) followed by the certificate in DER. If the client claims a
+     * mesh identity, peer is only the unverified PEM. */
     void (*secured)(struct net_conn *c, bool mesh, struct span peer);
     void (*refused)(struct net_conn *c, const char *why); /* the handshake failed */
-    /* HTTP/1.1. Its spans stay valid until it is answered; no other one comes until then.
-     * parcel may be NULL. */
+    /* Delivers an HTTP/1.1 request. Its spans stay valid, and no other request is delivered, until
+     * it is answered. parcel may be NULL. */
     void (*request)(struct net_conn *c, const struct http_request *r, struct net_parcel *parcel);
-    void (*input_over)(struct net_conn *c);             /* HTTP/1.1: the peer has closed its half */
-    void (*text)(struct net_conn *c, struct span text); /* a message of a WebSocket */
+    void (*input_over)(struct net_conn *c);             /* HTTP/1.1: the peer has half-closed */
+    void (*text)(struct net_conn *c, struct span text); /* a WebSocket message */
     void (*drained)(struct net_conn *c);                /* see net_await_drain */
-    /* The last event, after closed of all its streams. Its descriptor and its open request stay
-     * valid until net_release. */
+    /* The connection's last event, after closed for all its streams. The descriptor and the current
+     * request stay valid until net_release. */
     void (*gone)(struct net_conn *c);
 
-    struct net_stream *(*stream)(struct net_conn *c); /* memory for a new one, zeroed */
+    struct net_stream *(*stream)(struct net_conn *c); /* allocates a zeroed stream */
     void (*head)(struct net_stream *s, const struct net_head *head);
-    void (*whole)(struct net_stream *s, struct net_parcel *parcel); /* for head, data and end */
-    void (*data)(struct net_stream *s, struct span data); /* of a body that is not gRPC */
-    /* decoded: what etcd_decode makes of it, if a network thread has done that; else NULL. */
+    /* Replaces the head, data and end events. */
+    void (*whole)(struct net_stream *s, struct net_parcel *parcel);
+    void (*data)(struct net_stream *s, struct span data); /* body bytes of a non-gRPC request */
+    /* Delivers a gRPC message. decoded is the result of etcd_decode if a network thread has run it,
+     * else NULL. */
     void (*message)(struct net_stream *s, struct span message, struct request *decoded);
-    void (*broken)(struct net_stream *s, enum err e); /* an error of grpc_reader_next */
-    void (*end)(struct net_stream *s);                /* the peer sends no more on it */
+    void (*broken)(struct net_stream *s, enum err e); /* e is from grpc_reader_next */
+    void (*end)(struct net_stream *s);                /* the peer has finished sending */
     void (*closed)(struct net_stream *s);             /* the last event of a stream */
 };
 
 struct net_options {
     struct loop *loop;
-    struct alloc *alloc, *pool; /* pool: for what lives as long as one request */
+    struct alloc *alloc, *pool; /* pool is for allocations that live as long as one request */
     const struct params *params;
     const struct net_events *events;
     struct h2_limits h2;
     struct http1_limits http1;
-    struct http1_large large; /* without used */
+    struct http1_large large; /* its used field is ignored */
     size_t message_bytes_max;
-    const char *body_limit; /* how long a body may be, in words */
+    const char *body_limit; /* error text that states the body size limit */
 };
 
 /* ---- net.c ---- */
 
 struct net *net_open(const struct net_options *o);
-void net_close(struct net *net); /* after net_end */
+void net_close(struct net *net); /* call after net_end */
 
 struct net_socket {
     int fd;
-    struct tls *tls;  /* NULL: plain */
-    bool maybe_plain; /* the first byte tells whether the peer speaks TLS */
+    struct tls *tls;  /* NULL without TLS */
+    bool maybe_plain; /* detect from the first byte whether the peer uses TLS */
     bool local;       /* a unix socket */
 };
 void net_adopt(struct net *net, struct net_conn *c, const struct net_socket *socket);
 
-/* At a turn's end: sends what was answered, closes what is done. True: there is more to do. */
+/* Sends the queued responses and closes finished connections, at the end of a loop iteration.
+ * Returns true if more work is ready. */
 bool net_turn(struct net *net);
-bool net_sent(const struct net *net); /* that turn has seen bytes leave, so there is more room */
-void net_sweep(struct net *net);      /* each second: time-outs */
-void net_stop(struct net *net);       /* no new requests */
-void net_end(struct net *net);        /* all connections are gone on return, and all threads */
+bool net_sent(const struct net *net); /* true if the last net_turn saw output drain */
+void net_sweep(struct net *net);      /* called every second; enforces timeouts */
+void net_stop(struct net *net);       /* stops accepting new requests */
+void net_end(struct net *net);        /* closes all connections and joins all threads */
 
-int64_t net_sockets(const struct net *net); /* open descriptors, lingering ones too */
-size_t net_memory(const struct net *net);   /* of alloc and of the network threads */
+int64_t net_sockets(const struct net *net); /* includes lingering sockets */
+size_t net_memory(const struct net *net);   /* bytes used by alloc and the network threads */
 void net_measure(const struct net *net, struct metrics *m, struct gauges *g);
 
-/* The "date" of answers over HTTP (RFC 9110 6.6.1). */
+/* A cache for the Date header of HTTP responses (RFC 9110 6.6.1). */
 struct net_date {
     int64_t s;
     char text[32];
 };
 struct http_header net_date(struct net_date *kept, int64_t wall_ms);
 
-/* ---- conn.c: a connection; HTTP/1.1 and WebSocket ---- */
+/* ---- conn.c: connections, HTTP/1.1 and WebSocket ---- */
 
-/* Answers the open request; without keep the connection ends after it. */
+/* Answers the current request. If keep is false, the connection is closed afterwards. */
 void net_answer(struct net_conn *c, int status, const struct http_header *headers, size_t n,
                 struct span body, bool keep);
-/* Answers it with 200 in pieces, or makes a WebSocket of it: accept is what ws_accept wrote. */
+/* Answer the current request with a chunked 200, or upgrade it to a WebSocket. accept is the output
+ * of ws_accept. */
 void net_begin_chunks(struct net_conn *c, const struct http_header *headers, size_t n);
 void net_begin_websocket(struct net_conn *c, struct span accept, const struct ws_limits *limits);
-void net_forget_request(struct net_conn *c); /* of a WebSocket: frees its first request */
-void net_text(struct net_conn *c, struct span head, struct span tail); /* a chunk or a message */
-void net_end_texts(struct net_conn *c, bool leaving);                  /* leaving: we stop */
+void net_forget_request(struct net_conn *c); /* for a WebSocket */
+/* Sends head and tail as chunks, or as one WebSocket message. */
+void net_text(struct net_conn *c, struct span head, struct span tail);
+void net_end_texts(struct net_conn *c, bool leaving); /* leaving: the server is shutting down */
 
-size_t net_queued(const struct net_conn *c); /* bytes of texts that its socket has not taken */
-void net_await_drain(struct net_conn *c);    /* drained comes when all answers so far have left */
-/* A secret passes through it: the buffers that it shares are wiped at the turn's end, and its own
- * whenever they are given back. */
+size_t net_queued(const struct net_conn *c); /* bytes not yet written to the socket */
+/* Requests a drained event once all output so far is sent. */
+void net_await_drain(struct net_conn *c);
+/* Marks the connection as carrying a secret. Shared buffers are wiped at the end of the loop
+ * iteration, and its own buffers whenever they are released. */
 void net_secret(struct net_conn *c);
-void net_hang_up(struct net_conn *c); /* ends it when what is answered has left */
-void net_drop(struct net_conn *c);    /* ends it at once; no further request comes */
-void net_release(struct net_conn *c); /* after gone: its memory may be freed */
+void net_hang_up(struct net_conn *c);
+void net_drop(struct net_conn *c);    /* closes at once; no further request is delivered */
+void net_release(struct net_conn *c); /* call after gone; then c may be freed */
 
-/* ---- loan.c: answers that a connection's network thread encodes ----
+/* ---- deferred.c: responses that a connection's network thread encodes ----
  *
- * The deferred stands in memory of net_outbound, with all that it points to, but for what the user
- * keeps unchanged until net_recall returns true. */
+ * Allocate the struct deferred, and the data that it points to, from net_outbound. It may also
+ * point to other memory that the caller leaves unchanged until net_recall returns true. */
 
-struct arena *net_outbound(struct net_conn *c); /* of a connection with a thread; for this turn */
+/* Only for a connection with a thread. The arena is valid for this loop iteration. */
+struct arena *net_outbound(struct net_conn *c);
 void net_answer_deferred(struct net_conn *c, int status, const struct http_header *headers,
                          size_t n, const struct deferred *body, bool keep);
 void net_write_deferred(struct net_stream *s, const struct deferred *data, bool end);
-/* A message of gRPC; respond: after net_grpc_respond. */
+/* Sends a gRPC message. If respond is true, calls net_grpc_respond first. */
 void net_message_deferred(struct net_stream *s, bool respond, const struct deferred *message);
-/* True: all deferreds so far have been written or dropped. Else a turn comes when they are. */
+/* Returns true if all deferred responses so far have been encoded or dropped. Otherwise the event
+ * loop is woken when they have. */
 bool net_recall(struct net *net);
 
-/* ---- stream.c: as the functions of http2.h and grpc.h ---- */
+/* ---- stream.c: counterparts of the functions in http2.h and grpc.h ---- */
 
 void net_respond(struct net_stream *s, const struct http_header *headers, size_t n, bool end);
 void net_write(struct net_stream *s, struct span data, bool end);
@@ -184,7 +193,8 @@ void net_reset(struct net_stream *s);
 size_t net_stream_queued(const struct net_stream *s);
 
 void net_grpc_respond(struct net_stream *s);
-/* One message: write it into the buffer, with no other function of this header in between. */
+/* To send one gRPC message, write it to the returned buffer and call net_message_end. Call no other
+ * function of this header in between. */
 struct buf *net_message_begin(struct net_stream *s);
 void net_message_end(struct net_stream *s);
 
@@ -196,5 +206,5 @@ struct net_status {
     const struct http_header *more;
     size_t n_more;
 };
-/* A peer that is still sending is told to stop (RFC 9113 8.1). */
+/* Sends the gRPC status. A peer that is still sending is asked to stop (RFC 9113 8.1). */
 void net_grpc_finish(struct net_stream *s, const struct net_status *status);

@@ -1,7 +1,9 @@
-/* net_int: the transports of one event loop, which is the core's or a network thread's.
+/* net_int: the transports (client sockets) of one event loop, on the core thread or a network
+ * thread.
  *
- * transport.c: a socket's life, reading, TLS, sending. protocol.c: bytes to events. timeout.c,
- * handshake.c, linger.c. None of them knows which thread it runs on: see net_thread.h for that. */
+ * transport.c does socket I/O and TLS, and protocol.c turns bytes into events; see also timeout.c,
+ * handshake.c and linger.c. None of them knows which thread it runs on; net_thread.h handles
+ * that. */
 #pragma once
 #include <stdatomic.h>
 #include "io/tcp/tcp.h"
@@ -9,20 +11,20 @@
 #include "node/net/net.h"
 
 enum {
-    READ_BYTES = 256 << 10, /* shared buffer of one read */
-    SMALL_BYTES = 64 << 10, /* sent in any turn; connections with more take turns, */
-    SEND_US = 2000,         /* for so long in each turn of the loop */
-    INPUT_BYTES = 1 << 20,  /* of one connection, come but not yet eaten; no more is read */
+    READ_BYTES = 256 << 10, /* size of the shared read buffer */
+    SMALL_BYTES = 64 << 10, /* output up to this size is sent in every iteration */
+    SEND_US = 2000,         /* time per iteration shared by connections with more output */
+    INPUT_BYTES = 1 << 20,  /* limit on one connection's unparsed input */
     HANDSHAKE_THREADS_MAX = 8,
 };
 
-/* The loop's thread writes them, and the core reads them. */
+/* The loop's thread writes these counters, and the core reads them. */
 enum net_counter {
     NET_RECEIVED_BYTES,
     NET_SENT_BYTES,
     NET_PROTOCOL_ERRORS,
     NET_TIMED_OUT,
-    NET_CLOSED, /* descriptors */
+    NET_CLOSED, /* closed sockets */
     NET_COUNTERS,
 };
 
@@ -31,14 +33,14 @@ struct net_loop {
     const struct net_events *events;
     struct loop *loop;
     struct alloc *alloc, *pool;
-    struct transport *transports;         /* all, newest first */
-    struct transport *dirty, **dirty_end; /* with something to do at the turn's end */
-    void (*flushed)(struct net_conn *c);  /* after each try to send; may be NULL */
-    size_t sent_in_turn;                  /* bytes, at this turn's end */
-    bool again;                           /* the next turn has work */
-    bool secrets_came;                    /* in this turn */
-    uint8_t *read_buffer;                 /* of one read, of whichever connection */
-    struct buf output_spare;              /* lent to the connection that is being written to */
+    struct transport *transports;         /* all transports, newest first */
+    struct transport *dirty, **dirty_end; /* transports with work at the end of the iteration */
+    void (*flushed)(struct net_conn *c);  /* called after each send attempt; may be NULL */
+    size_t sent_in_turn;                  /* bytes sent by the last transports_turn */
+    bool again;                           /* the next iteration has work */
+    bool secrets_came;                    /* a secret passed through in this iteration */
+    uint8_t *read_buffer;                 /* shared by all connections */
+    struct buf output_spare; /* shared output buffer, used by one connection at a time */
     struct http1_limits http1;
     struct http1_large large;
     struct lingering *lingering;
@@ -64,49 +66,51 @@ struct transport {
     struct net_conn *conn;
     struct transport *next, *prev, *dirty_next;
     int fd;
-    int events; /* that the loop watches for */
+    int events; /* the poll events that are registered */
     enum protocol protocol;
-    bool dirty, closing, gone; /* closing: when all is sent; gone: at the turn's end */
-    bool local;                /* a unix socket */
-    bool maybe_plain;          /* nothing has come yet, and the address speaks both */
-    bool busy;                 /* HTTP/1.1: a request is open */
-    bool heard_all;            /* HTTP/1.1: the peer sends no more, and waits for its answers */
-    bool said_all;             /* we have ended it, not the peer */
+    /* closing: close once all is sent. gone: close at the end of the iteration. */
+    bool dirty, closing, gone;
+    bool local;       /* a unix socket */
+    bool maybe_plain; /* no input yet, and the listener accepts TLS and plaintext */
+    bool busy;        /* HTTP/1.1: a request is being served */
+    bool heard_all;   /* HTTP/1.1: the peer has half-closed and awaits its responses */
+    bool said_all;    /* we closed the connection, not the peer */
     bool secured, said_goodbye;
-    bool secret;   /* a secret came or went through it: what it sends from is wiped */
-    bool large;    /* more waits to be sent than goes in one turn */
-    bool pinged;   /* HTTP/2, WebSocket: since it was last heard */
-    bool unproven; /* something was sent that may not have arrived */
-    /* Accepted, last request ended; HTTP/2, WebSocket: last heard, pinged, told to end. */
+    bool secret;   /* carried a secret, so its output buffers are wiped */
+    bool large;    /* has more output than one iteration sends */
+    bool pinged;   /* HTTP/2, WebSocket: a ping is unanswered */
+    bool unproven; /* sent data may still be unacknowledged */
+    /* Start of the current timeout: the accept or the end of the last request. For HTTP/2 and
+     * WebSocket, the last input, ping or close frame. */
     int64_t since_ms;
-    struct tls *tls;             /* NULL: plain */
-    struct handshake *handshake; /* a thread is using tls */
+    struct tls *tls;             /* NULL without TLS */
+    struct handshake *handshake; /* set while a handshake thread uses tls */
     struct h2 *h2;
     struct http1 *http1;
     struct ws *ws;
-    struct buf in;  /* came in but not yet eaten */
-    struct buf out; /* made but not yet taken by the socket, behind what is sent: */
+    struct buf in;  /* input that is not parsed yet */
+    struct buf out; /* output; the first out_sent bytes have been sent */
     size_t out_sent;
-    struct buf plain; /* TLS: made but not yet encrypted */
+    struct buf plain; /* TLS: output that is not encrypted yet */
 };
 
 /* ---- transport.c ---- */
 
-/* The caller has set options, events, loop, the allocators and handshakers_wanted. used: the memory
- * that bounds large bodies. */
+/* The caller must have set options, events, loop, the allocators and handshakers_wanted. used
+ * points to the memory counter that limits large bodies. */
 void transports_open(struct net_loop *l, const size_t *used);
-bool transports_turn(struct net_loop *l); /* true: there is more to do at once */
+bool transports_turn(struct net_loop *l); /* returns true if more work is ready */
 void transports_stop(struct net_loop *l);
-void transports_end(struct net_loop *l);   /* each one is gone on return */
-void transports_close(struct net_loop *l); /* after each one is freed */
+void transports_end(struct net_loop *l);   /* delivers gone for every transport */
+void transports_close(struct net_loop *l); /* call after all transports are freed */
 
 void transport_open(struct net_loop *l, struct net_conn *c, const struct net_socket *socket);
-void transport_free(struct transport *t); /* after its event gone */
+void transport_free(struct transport *t); /* call after its gone event */
 void transport_drop(struct transport *t);
 void transport_handshaken(struct transport *t, enum err e, struct span clear, struct span wire,
                           bool ended);
 
-/* It has something to do at the turn's end. */
+/* Queues the transport for processing at the end of the loop iteration. */
 static inline void transport_touch(struct transport *t)
 {
     if (t->dirty)
@@ -122,7 +126,7 @@ static inline size_t transport_queued(const struct transport *t)
     return t->out.len - t->out_sent + t->plain.len;
 }
 
-/* Where the protocols write. */
+/* Returns the buffer that the protocols write their output to. */
 static inline struct buf *transport_output(struct transport *t)
 {
     transport_touch(t);
@@ -132,8 +136,8 @@ static inline struct buf *transport_output(struct transport *t)
 /* ---- protocol.c ---- */
 
 void protocol_feed(struct transport *t, struct span in);
-void protocol_feed_rest(struct transport *t); /* what waited for an answer to be complete */
-void protocol_heard(struct transport *t);     /* the peer lives */
+void protocol_feed_rest(struct transport *t); /* parses input that waited for a response */
+void protocol_heard(struct transport *t);     /* restarts the keepalive timeout */
 void protocol_refuse_http1(struct transport *t, enum err e);
 void protocol_begin_websocket(struct transport *t, const struct ws_limits *limits);
 
@@ -143,9 +147,10 @@ void transports_sweep(struct net_loop *l);
 
 /* ---- handshake.c ---- */
 
-/* Takes the TLS state until transport_handshaken is called with what these bytes gave. */
+/* Passes the bytes and the TLS state to a handshake thread, which returns the result through
+ * transport_handshaken. */
 void handshake_feed(struct transport *t, struct span in);
-void handshake_abandon(struct transport *t); /* it goes; its TLS state is freed later */
+void handshake_abandon(struct transport *t); /* the TLS state is freed when the job returns */
 void handshakes_end(struct net_loop *l);
 
 /* ---- linger.c ---- */
@@ -153,4 +158,4 @@ void handshakes_end(struct net_loop *l);
 void linger_take(struct net_loop *l, int fd);
 void linger_sweep(struct net_loop *l);
 void linger_close(struct net_loop *l);
-void socket_close(struct net_loop *l, int fd); /* at once */
+void socket_close(struct net_loop *l, int fd); /* closes without lingering */

@@ -1,9 +1,9 @@
-/* net_thread: a network thread, and the batches between it and the core.
+/* net_thread: a network thread, and the batches that it exchanges with the core thread.
  *
- * The thread is a user of net.h like any other: it records the events of its transports in a batch
- * (far.c), and the core replays them to the real user (near.c). What that user calls is recorded in
- * a batch for the way back (conn.c, stream.c), and replayed on the thread. A batch belongs to one
- * thread at a time, with all that its records point to. */
+ * The thread is an ordinary user of net.h. It records the events of its transports in a batch
+ * (io_thread.c), and the core dispatches them to the real user (core_side.c). That user's calls are
+ * recorded as commands (ORDER_*) in a batch for the way back (conn.c, stream.c) and executed on the
+ * thread. A batch, with everything that its records point to, belongs to one thread at a time. */
 #pragma once
 #include "base/pool.h"
 #include "base/vec.h"
@@ -12,16 +12,16 @@
 #include "node/net/parcel.h"
 
 enum {
-    /* A thread stops reading while the core is this far behind it. A record counts as RECORD_COST
-     * bytes beside its data. */
+    /* A thread stops reading while the core's backlog of its events exceeds this size. Each record
+     * counts as RECORD_COST bytes plus its data. */
     UNHEARD_BYTES_MAX = 1 << 20,
     RECORD_COST = 256,
-    /* The core forgets a stream as soon as it has given an answer up to this size; a larger one
-     * stays until it has left, so that it counts toward answer-bytes-max. */
+    /* The core closes a stream as soon as it has queued a response up to this size. A stream with a
+     * larger response stays until that is sent, so that it counts toward answer-bytes-max. */
     FORGET_BYTES_MAX = 16 << 10,
 };
 
-/* Of struct net_events, but for the last three. */
+/* Events for the core. All but the last three correspond to callbacks of struct net_events. */
 enum event_kind {
     EVENT_SECURED,
     EVENT_REFUSED,
@@ -29,29 +29,29 @@ enum event_kind {
     EVENT_INPUT_OVER,
     EVENT_TEXT,
     EVENT_GONE,
-    EVENT_HEAD, /* with a parcel: whole */
+    EVENT_HEAD, /* with has_parcel, stands for the whole callback */
     EVENT_DATA,
     EVENT_MESSAGE,
     EVENT_BROKEN,
     EVENT_END,
     EVENT_CLOSED,
-    EVENT_TAKEN, /* number: how many of the written bytes have left */
+    EVENT_TAKEN, /* number is how many of the written bytes have been sent */
     EVENT_STREAM_TAKEN,
-    EVENT_RECALLED, /* of no connection: ORDER_RECALL has come */
+    EVENT_RECALLED, /* acknowledges ORDER_RECALL; has no connection */
 };
 
-/* The functions of net.h by these names. */
+/* Commands for the thread. Each corresponds to a function of net.h. */
 enum order_kind {
     ORDER_ADOPT,
     ORDER_SWEEP,
     ORDER_STOP,
     ORDER_END,
     ORDER_RECALL,
-    ORDER_ANSWER, /* with second_flag: deferred */
+    ORDER_ANSWER, /* second_flag: the body is deferred */
     ORDER_BEGIN_CHUNKS,
     ORDER_BEGIN_WEBSOCKET,
     ORDER_FORGET_REQUEST,
-    ORDER_TEXT, /* its data stands in the batch's bytes, at number */
+    ORDER_TEXT, /* the data is in the batch's bytes, at offset number */
     ORDER_END_TEXTS,
     ORDER_AWAIT_DRAIN,
     ORDER_SECRET,
@@ -59,23 +59,23 @@ enum order_kind {
     ORDER_DROP,
     ORDER_RELEASE,
     ORDER_RESPOND,
-    ORDER_WRITE, /* likewise */
+    ORDER_WRITE, /* data as for ORDER_TEXT */
     ORDER_WRITE_DEFERRED,
-    ORDER_MESSAGE_DEFERRED, /* second_flag: respond; flag: the status OK follows */
+    ORDER_MESSAGE_DEFERRED, /* second_flag: send headers first. flag: then send status OK. */
     ORDER_RESET,
     ORDER_GRPC_RESPOND,
     ORDER_GRPC_FINISH,
 };
 
-/* An event or an order. Its fields are the arguments of the function that it stands for. */
+/* An event or a command. The fields hold the arguments of the corresponding function. */
 struct record {
     uint8_t kind;
     bool flag, second_flag;
-    bool has_parcel; /* the next one of its batch */
+    bool has_parcel; /* owns the batch's next pre-parsed request */
     uint32_t stream;
     struct far_conn *far;
     union {
-        struct net_conn *conn; /* the core's */
+        struct net_conn *conn; /* the core's connection */
         const struct deferred *deferred;
     };
     int64_t number;
@@ -99,27 +99,28 @@ struct batch {
     struct buf bytes;
     VEC(struct record) records;
     size_t replayed;
-    size_t copied;               /* bytes, into the arena; and those that are deferred */
-    size_t credit;               /* to the thread: the cost of batches that the core has heard */
-    const struct net_head *head; /* the newest one in it; the next is often the same */
-    struct parcels parcels;      /* of its events; to the thread: those that are done with */
+    size_t copied; /* bytes copied into the arena, plus deferred bytes */
+    size_t credit; /* to the thread: cost of the batches that the core has processed */
+    const struct net_head *head; /* the latest request head; the next is often equal */
+    /* Pre-parsed requests: new ones to the core, used ones back to the thread. */
+    struct parcels parcels;
     struct batch *next_spare;
 };
 
-/* One thread's end of the exchange. */
+/* The batches that one side of the exchange fills and recycles. */
 struct batches {
-    struct batch *open; /* being filled; NULL: there is nothing to send */
+    struct batch *open; /* being filled; NULL if there is nothing to send */
     struct batch *spares;
     int n_spares;
-    const struct alloc *like; /* batches are wiped if it wipes */
+    const struct alloc *like; /* batches are wiped if this allocator wipes */
 };
 
-struct batch *batch_open(struct batches *b); /* the open one, made if there is none */
+struct batch *batch_open(struct batches *b); /* returns the open batch, creating it if needed */
 void batch_post(struct batches *b, struct mailbox *to);
 void batch_recycle(struct batches *b, struct batch *spent);
 void batches_close(struct batches *b);
 
-/* Valid until the next one is added. */
+/* Appends a record. The pointer is valid until the next one is added. */
 static inline struct record *batch_add(struct batch *b, unsigned kind)
 {
     VEC_RESERVE(&b->records, &b->heap, b->records.n + 1);
@@ -144,26 +145,26 @@ const struct http_header *batch_headers(struct batch *b, const struct http_heade
                                         size_t n);
 const struct net_head *batch_head(struct batch *b, const struct net_head *head);
 
-/* The thread's side. Of it the core touches only what is atomic. */
+/* The state of a network thread. The core accesses only its atomic fields. */
 struct far {
-    struct net_loop on; /* first: a transport finds its thread by it */
+    struct net_loop on; /* must be first, so that a transport can find its thread */
     struct net *net;
     struct runner *runner;
     struct alloc heap;
     struct pool pool;
-    struct arena scratch; /* of one deferred */
+    struct arena scratch; /* for encoding one deferred response */
     struct batches batches;
     struct parcels spares;
-    struct far_conn *conns; /* until they are released */
-    size_t unheard;         /* cost of what was posted and not credited yet */
-    size_t all_used;        /* net_memory, as of the last turn */
+    struct far_conn *conns; /* connections that are not released yet */
+    size_t unheard;         /* cost of posted events that the core has not credited yet */
+    size_t all_used;        /* net_memory as of the last iteration */
     bool ending;
     _Atomic size_t used;
-    _Atomic size_t unobeyed; /* bytes of orders on their way to it */
+    _Atomic size_t unobeyed; /* bytes of commands that the thread has not run yet */
     _Atomic uint64_t pauses;
 };
 
-/* The core's side. */
+/* The core thread's state for one network thread. */
 struct net_thread {
     struct net *net;
     struct far *far;
@@ -171,11 +172,11 @@ struct net_thread {
     struct batches batches;
     struct net_conn *conns;
     int64_t conn_count;
-    bool lent;                         /* deferreds, since the last ORDER_RECALL */
-    int recalls;                       /* unanswered */
-    size_t credit;                     /* not yet sent */
-    struct parcels spent;              /* likewise */
-    VEC(struct net_stream *) finished; /* in this turn, and to be forgotten; NULL: closed */
+    bool lent;            /* deferred responses were queued since the last ORDER_RECALL */
+    int recalls;          /* unacknowledged ORDER_RECALL commands */
+    size_t credit;        /* credit not yet sent to the thread */
+    struct parcels spent; /* used requests not yet returned to the thread */
+    VEC(struct net_stream *) finished; /* streams to close in this iteration; NULL if closed */
 };
 
 struct net {
@@ -184,23 +185,23 @@ struct net {
     struct net_thread *threads;
     int n_threads;
     int64_t adopted;
-    bool room, sent; /* a thread has said that bytes left; as of the last turn */
+    bool room, sent; /* room: a thread reported sent bytes. sent: room as of the last iteration. */
     bool ended;
     size_t threads_used, parcel_bytes;
     uint64_t parcels, deferreds;
     _Atomic size_t all_used;
 };
 
-/* ---- near.c ---- */
+/* ---- core_side.c ---- */
 
 void near_open(struct net_thread *t, struct net *net, int handshakers);
 void near_adopt(struct net_thread *t, struct net_conn *c, const struct net_socket *socket);
 void near_turn(struct net_thread *t);
-void near_drop_all(struct net_thread *t); /* its connections are gone, without waiting for it */
-void near_end(struct net_thread *t);      /* after near_drop_all of all threads */
+void near_drop_all(struct net_thread *t); /* drops its connections without waiting for it */
+void near_end(struct net_thread *t);      /* call after near_drop_all for all threads */
 void near_close(struct net_thread *t);
 void near_release(struct net_conn *c);
-void near_finish(struct net_stream *s); /* its answer is complete */
+void near_finish(struct net_stream *s); /* called when the response is complete */
 
 static inline struct record *near_order(struct net_conn *c, enum order_kind kind)
 {
@@ -209,7 +210,7 @@ static inline struct record *near_order(struct net_conn *c, enum order_kind kind
     return r;
 }
 
-/* The order before, if it is of that kind and stream. */
+/* Returns the previous command if it has this kind and stream, else NULL. */
 static inline struct record *near_last(struct net_stream *s, enum order_kind kind)
 {
     struct batch *b = batch_open(&s->conn->thread->batches);
@@ -217,17 +218,18 @@ static inline struct record *near_last(struct net_stream *s, enum order_kind kin
     return r && r->kind == kind && r->stream == s->id && r->far == s->conn->far ? r : NULL;
 }
 
-/* ---- far.c, far_event.c ---- */
+/* ---- io_thread.c, io_thread_event.c ---- */
 
 struct far_stream {
-    struct net_stream local; /* first */
+    struct net_stream local; /* must be first */
     const struct grpc_method *method;
-    bool forgotten;                  /* by the core, which needs no more events of it */
-    struct far_stream *next, **link; /* of those whose written bytes have not all been reported */
+    bool forgotten; /* the core has closed it and needs no more events */
+    /* List of streams with written bytes not yet reported as sent. */
+    struct far_stream *next, **link;
 };
 
 struct far_conn {
-    struct net_conn local; /* first */
+    struct net_conn local; /* must be first */
     struct net_conn *core;
     struct far *far;
     struct far_conn *next, **link;
@@ -239,4 +241,4 @@ extern const struct net_events far_events;
 void far_open(struct far *f, struct runner *runner, struct loop *loop);
 enum runner_next far_turn(struct far *f);
 void far_wrote(struct far_stream *s, size_t bytes);
-void far_report(struct net_conn *local); /* how much of what was written has left */
+void far_report(struct net_conn *local); /* reports to the core how many bytes have been sent */

@@ -1,15 +1,16 @@
+/* Parses frequent REST requests on a network thread, and recycles their memory. */
 #include "node/net/parcel.h"
 #include "api/rest/rest.h"
 
 enum {
-    FIRST_BYTES = 1024, /* of its arena */
+    FIRST_BYTES = 1024, /* initial size of a request's arena */
     KEEP_BYTES = 8 << 10,
     SPARES_MAX = 512,
-    LINE_BYTES = 64,
+    CACHE_LINE_BYTES = 64,
 };
 
-struct whole {
-    struct net_parcel parcel; /* first */
+struct preparsed_block {
+    struct net_parcel parcel; /* must be first */
     struct rest_call rest;
 };
 
@@ -34,7 +35,7 @@ void parcel_free(struct net_parcel *p)
 {
     arena_close(&p->arena);
     struct alloc heap = p->heap;
-    mem_free(&heap, p, sizeof(struct whole));
+    mem_free(&heap, p, sizeof(struct preparsed_block));
 }
 
 void parcels_free(struct parcels *list)
@@ -43,11 +44,11 @@ void parcels_free(struct parcels *list)
         parcel_free(parcels_pop(list));
 }
 
-static struct net_parcel *parcel_new(void)
+static struct net_parcel *preparsed_new(void)
 {
     struct alloc heap;
     alloc_heap(&heap);
-    struct whole *w = mem_alloc(&heap, sizeof(*w));
+    struct preparsed_block *w = mem_alloc(&heap, sizeof(*w));
     struct net_parcel *p = &w->parcel;
     p->rest = &w->rest;
     p->heap = heap;
@@ -60,9 +61,9 @@ struct net_parcel *parcel_read(struct parcels *spares, const struct http_request
 {
     if (r->body.len > PARCEL_BODY_MAX || !rest_is_frequent(r->path))
         return NULL;
-    struct net_parcel *p = spares->n ? parcels_pop(spares) : parcel_new();
+    struct net_parcel *p = spares->n ? parcels_pop(spares) : preparsed_new();
     p->heap.wipes = wipes;
-    size_t copied = 0; /* its whole heap is counted instead */
+    size_t copied = 0; /* unused: the request's whole heap is counted instead */
     p->http = copy ? http_request_copy(r, &p->arena, &copied) : *r;
     p->err = rest_call(&p->http, &p->arena, p->rest, &p->detail);
     p->counted = p->heap.used;
@@ -82,6 +83,6 @@ void parcels_recycle(struct parcels *spares, struct parcels *spent)
 
 void parcel_prefetch(const struct net_parcel *p)
 {
-    for (size_t at = 0; at < sizeof(struct whole); at += LINE_BYTES)
+    for (size_t at = 0; at < sizeof(struct preparsed_block); at += CACHE_LINE_BYTES)
         __builtin_prefetch((const char *)p + at, 1);
 }

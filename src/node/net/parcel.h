@@ -1,9 +1,9 @@
-/* parcel: REST requests that a network thread has read. Each has a heap of its own, since a call
- * outlives its batch. It goes back to its thread to be used again. */
+/* preparse: REST requests that a network thread has parsed. Each has its own heap, because a call
+ * outlives its batch. It returns to its thread for reuse. */
 #pragma once
 #include "node/net/net.h"
 
-/* The core reads larger requests, once it knows who may send them. */
+/* The core parses larger requests itself, after it has authenticated the caller. */
 enum { PARCEL_BODY_MAX = 4 << 10 };
 
 struct parcels {
@@ -12,12 +12,13 @@ struct parcels {
 };
 
 void parcels_push(struct parcels *list, struct net_parcel *p);
-struct net_parcel *parcels_pop(struct parcels *list); /* NULL: it is empty */
+struct net_parcel *parcels_pop(struct parcels *list); /* NULL if the list is empty */
 void parcels_free(struct parcels *list);
 void parcels_recycle(struct parcels *spares, struct parcels *spent);
 
-/* NULL: the request is left to the core. Without copy its spans must outlive the parcel's use. */
+/* Returns NULL if the core must parse the request. If copy is false, the spans in r must outlive
+ * the result. */
 struct net_parcel *parcel_read(struct parcels *spares, const struct http_request *r, bool copy,
                                bool wipes);
-void parcel_prefetch(const struct net_parcel *p); /* another processor has written it */
+void parcel_prefetch(const struct net_parcel *p); /* useful because another CPU wrote it */
 void parcel_free(struct net_parcel *p);

@@ -1,11 +1,12 @@
-/* Bytes to events: the first ones tell the protocol, and the rest is fed to it. */
+/* Turns input bytes into events. The first bytes select the protocol, whose parser gets the
+ * rest. */
 #include "api/http/http.h"
 #include "base/check.h"
 #include "node/net/net_int.h"
 
 static const struct span preface = { (const uint8_t *)"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n", 24 };
 
-/* What a WebSocket sends instead of answering our close wins it no more time. */
+/* Once we have sent a WebSocket close frame, other input does not extend the timeout. */
 void protocol_heard(struct transport *t)
 {
     if (t->ws && ws_ending(t->ws))
@@ -67,7 +68,8 @@ void protocol_begin_websocket(struct transport *t, const struct ws_limits *limit
     t->ws = ws_open(t->on->alloc, limits, on_text, t);
     t->protocol = PROTOCOL_WEBSOCKET;
     t->since_ms = loop_now_ms(t->on->loop);
-    t->closing = t->closing || t->heard_all; /* a thread has seen the end before the upgrade */
+    /* The peer half-closed before the upgrade reached this thread. */
+    t->closing = t->closing || t->heard_all;
 }
 
 static void feed_ws(struct transport *t, struct span *in)
@@ -147,10 +149,11 @@ static void feed_h2(struct transport *t, struct span *in)
     }
 }
 
-/* ---- any ---- */
+/* ---- all protocols ---- */
 
-/* The first bytes decide: HTTP/2's preface, or a request line (RFC 9113 3.3). */
-static bool decide(struct transport *t, struct span in)
+/* Detects the protocol from the first bytes: the HTTP/2 preface or a request line (RFC 9113 3.3).
+ * Returns false if more bytes are needed. */
+static bool detect_protocol(struct transport *t, struct span in)
 {
     struct net_loop *l = t->on;
     size_t n = in.len < preface.len ? in.len : preface.len;
@@ -183,7 +186,7 @@ static void feed_once(struct transport *t, struct span *in)
     }
 }
 
-/* What cannot be eaten yet (an HTTP/1.1 request while one is being answered) is kept. */
+/* Input that cannot be parsed yet, such as a pipelined HTTP/1.1 request, is buffered. */
 void protocol_feed(struct transport *t, struct span in)
 {
     if (t->in.len) {
@@ -191,7 +194,7 @@ void protocol_feed(struct transport *t, struct span in)
         in = buf_all(&t->in);
     }
     struct span rest = in;
-    if (t->protocol != PROTOCOL_NEW || decide(t, in)) {
+    if (t->protocol != PROTOCOL_NEW || detect_protocol(t, in)) {
         while (rest.len && !t->closing) {
             size_t before = rest.len;
             feed_once(t, &rest);
@@ -206,7 +209,7 @@ void protocol_feed(struct transport *t, struct span in)
     if (!t->in.len)
         buf_close(&t->in);
     else if (t->in.len >= INPUT_BYTES && t->events & LOOP_READ)
-        transport_touch(t); /* so that the loop stops watching it for input */
+        transport_touch(t); /* so that the loop stops polling for input */
 }
 
 void protocol_feed_rest(struct transport *t)
@@ -216,5 +219,5 @@ void protocol_feed_rest(struct transport *t)
         return;
     protocol_feed(t, SPAN_NONE);
     if (t->in.len != waits)
-        t->on->again = true; /* it may have asked for what the next turn begins with */
+        t->on->again = true; /* the parsed request may have queued work for the next iteration */
 }

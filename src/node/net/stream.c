@@ -1,8 +1,9 @@
-/* What the user does with a stream of HTTP/2: at once, or as an order, as in conn.c. */
+/* Operations on an HTTP/2 stream. As in conn.c, each runs directly or is queued as a command for
+ * the owning thread. */
 #include "base/check.h"
 #include "node/net/net_thread.h"
 
-static struct record *order(struct net_stream *s, enum order_kind kind)
+static struct record *add_command(struct net_stream *s, enum order_kind kind)
 {
     struct record *r = near_order(s->conn, kind);
     r->stream = s->id;
@@ -21,13 +22,14 @@ static void finish(struct net_stream *s)
         near_finish(s);
 }
 
-/* The batch's bytes from start on are the stream's. Many events in a row become one order. */
-static void order_write(struct net_stream *s, size_t start, bool end)
+/* Queues the batch's bytes from start on as output of the stream. Consecutive writes are merged
+ * into one command. */
+static void queue_write(struct net_stream *s, size_t start, bool end)
 {
     struct batch *b = batch_of(s);
     struct record *r = near_last(s, ORDER_WRITE);
     if (!r) {
-        r = order(s, ORDER_WRITE);
+        r = add_command(s, ORDER_WRITE);
         r->number = (int64_t)start;
     }
     CHECK((size_t)r->number + r->data.len == start);
@@ -42,7 +44,7 @@ void net_respond(struct net_stream *s, const struct http_header *headers, size_t
         h2_respond(s->h2, headers, n, end);
         transport_touch(s->conn->transport);
     } else {
-        struct record *r = order(s, ORDER_RESPOND);
+        struct record *r = add_command(s, ORDER_RESPOND);
         r->headers = batch_headers(batch_of(s), headers, n);
         r->n_headers = n;
         r->flag = end;
@@ -60,7 +62,7 @@ void net_write(struct net_stream *s, struct span data, bool end)
         struct buf *bytes = &batch_of(s)->bytes;
         buf_room(bytes, data.len);
         buf_span(bytes, data);
-        order_write(s, bytes->len - data.len, end);
+        queue_write(s, bytes->len - data.len, end);
     }
     if (end)
         finish(s);
@@ -72,7 +74,7 @@ void net_reset(struct net_stream *s)
         h2_reset(s->h2, H2_INTERNAL);
         transport_touch(s->conn->transport);
     } else {
-        order(s, ORDER_RESET);
+        add_command(s, ORDER_RESET);
     }
     finish(s);
 }
@@ -89,7 +91,7 @@ size_t net_stream_queued(const struct net_stream *s)
 void net_grpc_respond(struct net_stream *s)
 {
     if (!s->h2) {
-        order(s, ORDER_GRPC_RESPOND);
+        add_command(s, ORDER_GRPC_RESPOND);
         return;
     }
     grpc_respond(s->h2);
@@ -107,7 +109,7 @@ void net_message_end(struct net_stream *s)
 {
     if (!s->h2) {
         grpc_message_end(&batch_of(s)->bytes, s->message_start);
-        order_write(s, s->message_start - GRPC_PREFIX, false);
+        queue_write(s, s->message_start - GRPC_PREFIX, false);
         return;
     }
     grpc_message_end(h2_write_begin(s->h2), s->message_start);
@@ -135,7 +137,7 @@ void net_grpc_finish(struct net_stream *s, const struct net_status *status)
         *copy = *status;
         copy->text = batch_text(b, status->text);
         copy->more = batch_headers(b, status->more, status->n_more);
-        order(s, ORDER_GRPC_FINISH)->status = copy;
+        add_command(s, ORDER_GRPC_FINISH)->status = copy;
     }
     finish(s);
 }

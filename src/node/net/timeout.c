@@ -1,4 +1,4 @@
-/* Time-outs: peers that are late with a request, idle, or no longer there. */
+/* Timeouts for clients that are slow to send a request, idle, or unreachable. */
 #include "node/net/net_int.h"
 
 static void time_out(struct transport *t)
@@ -17,9 +17,9 @@ static void drop(struct transport *t)
     transport_drop(t);
 }
 
-/* A quiet peer is asked whether it lives; one that does not answer, or not our close, is dropped:
- * nothing that waits would reach it. */
-static void sweep_ws(struct transport *t, int64_t age)
+/* Pings a quiet peer. A peer that answers neither a ping nor our close frame is dropped, because
+ * pending output would not reach it. */
+static void check_websocket(struct transport *t, int64_t age)
 {
     if (age <= t->on->options->params->websocket_ping_interval_ms)
         return;
@@ -32,8 +32,8 @@ static void sweep_ws(struct transport *t, int64_t age)
     }
 }
 
-/* The same, by the times that etcd's flags give (grpc-go's keepalive.ServerParameters). */
-static void sweep_h2(struct transport *t, int64_t age)
+/* HTTP/2 keepalive, with the times from etcd's flags (grpc-go's keepalive.ServerParameters). */
+static void check_h2(struct transport *t, int64_t age)
 {
     const struct params *p = t->on->options->params;
     h2_second(t->h2);
@@ -47,38 +47,38 @@ static void sweep_h2(struct transport *t, int64_t age)
     }
 }
 
-/* Whether its machine has stopped acknowledging what it is sent. When there is nothing to
- * acknowledge, TCP keep-alive finds out and breaks the connection. */
-static bool is_vanished(struct transport *t)
+/* True if the peer's host has stopped acknowledging data. When there is no data to acknowledge, TCP
+ * keep-alive breaks the connection instead. */
+static bool is_unreachable(struct transport *t)
 {
     int64_t silence_ms = t->unproven && !t->local ? tcp_silence_ms(t->fd) : 0;
     t->unproven = t->unproven && silence_ms >= 0;
     return silence_ms > t->on->options->params->client_silence_ms;
 }
 
-static void sweep_http1(struct transport *t, int64_t age)
+static void check_http1(struct transport *t, int64_t age)
 {
     const struct params *p = t->on->options->params;
     if (!t->busy && age > (http1_idle(t->http1) ? p->idle_timeout_ms : p->head_timeout_ms))
         time_out(t);
 }
 
-static void sweep(struct transport *t, int64_t now)
+static void check_timeouts(struct transport *t, int64_t now)
 {
     const struct params *p = t->on->options->params;
     int64_t age = now - t->since_ms;
-    if (is_vanished(t) || (t->closing && age > p->idle_timeout_ms))
-        drop(t); /* in the latter case, it does not take its last bytes */
+    if (is_unreachable(t) || (t->closing && age > p->idle_timeout_ms))
+        drop(t); /* a closing peer did not read its last bytes in time */
     else if (t->closing)
         return;
     else if (t->protocol == PROTOCOL_NEW && age > p->head_timeout_ms)
         time_out(t);
     else if (t->protocol == PROTOCOL_HTTP1)
-        sweep_http1(t, age);
+        check_http1(t, age);
     else if (t->protocol == PROTOCOL_HTTP2)
-        sweep_h2(t, age);
+        check_h2(t, age);
     else if (t->protocol == PROTOCOL_WEBSOCKET)
-        sweep_ws(t, age);
+        check_websocket(t, age);
 }
 
 void transports_sweep(struct net_loop *l)
@@ -87,5 +87,5 @@ void transports_sweep(struct net_loop *l)
     linger_sweep(l);
     for (struct transport *t = l->transports; t; t = t->next)
         if (!t->gone)
-            sweep(t, now);
+            check_timeouts(t, now);
 }

@@ -1,14 +1,15 @@
-/* Transports: a socket from adoption to close. What came in is fed to its protocol; at the turn's
- * end what that made is sent. Nothing is made beyond OUTPUT_BYTES that the socket did not take, and
- * nothing is read meanwhile: a peer that does not read is not listened to. */
+/* A client socket from adoption to close. Input goes to the protocol parser, and output is sent at
+ * the end of the loop iteration. While OUTPUT_BYTES are unsent, no more output is generated and no
+ * input is read, which applies back-pressure to a peer that does not read. */
 #include "base/check.h"
 #include "node/net/net_int.h"
 
-enum { TLS_HANDSHAKE = 22 }; /* the first byte of its records (RFC 8446 5.1); no method has it */
+/* First byte of a TLS handshake (RFC 8446 5.1), but of no HTTP method. */
+enum { TLS_HANDSHAKE = 22 };
 
 static void on_ready(void *context, int fd, int events);
 
-/* ---- life ---- */
+/* ---- opening and closing ---- */
 
 void transport_open(struct net_loop *l, struct net_conn *c, const struct net_socket *socket)
 {
@@ -42,7 +43,7 @@ void transport_drop(struct transport *t)
 static void transport_end(struct transport *t)
 {
     struct net_loop *l = t->on;
-    t->dirty = true; /* so that nothing queues it again */
+    t->dirty = true; /* prevents it from being queued again */
     *(t->prev ? &t->prev->next : &l->transports) = t->next;
     if (t->next)
         t->next->prev = t->prev;
@@ -77,7 +78,7 @@ void transport_free(struct transport *t)
 
 /* ---- reading ---- */
 
-static void tell_secured(struct transport *t)
+static void report_secured(struct transport *t)
 {
     struct buf peer;
     t->secured = true;
@@ -96,9 +97,9 @@ static void tell_secured(struct transport *t)
     buf_close(&peer);
 }
 
-/* The peer sends no more. Whoever asked by HTTP/1.1 may still want the answer (RFC 9112 9.6: a
- * client may close its half). */
-static void hear_end(struct transport *t)
+/* Handles the end of input. An HTTP/1.1 client may half-close and still want its response (RFC 9112
+ * 9.6). */
+static void on_end_of_input(struct transport *t)
 {
     transport_touch(t);
     if (t->protocol == PROTOCOL_HTTP1) {
@@ -112,13 +113,13 @@ static void hear_end(struct transport *t)
     }
 }
 
-static void decrypted(struct transport *t, enum err e, struct span clear, bool ended)
+static void on_decrypted(struct transport *t, enum err e, struct span clear, bool ended)
 {
     transport_touch(t);
-    /* Behind a request there may be a broken record, or half a message of TLS itself; then
-     * tls_ready is false again. No request may pass whose certificate was not judged. */
+    /* A request may be followed by a broken record or a partial TLS message, which makes tls_ready
+     * false again. No request may be delivered before the certificate was checked. */
     if (!t->secured && e == ERR_OK && (clear.len || tls_ready(t->tls)))
-        tell_secured(t);
+        report_secured(t);
     if (t->gone)
         return;
     if (t->secured && clear.len)
@@ -128,7 +129,7 @@ static void decrypted(struct transport *t, enum err e, struct span clear, bool e
     if (e != ERR_OK)
         t->closing = true;
     else if (ended)
-        hear_end(t);
+        on_end_of_input(t);
 }
 
 void transport_handshaken(struct transport *t, enum err e, struct span clear, struct span wire,
@@ -137,7 +138,7 @@ void transport_handshaken(struct transport *t, enum err e, struct span clear, st
     if (t->gone)
         return;
     buf_span(&t->out, wire);
-    decrypted(t, e, clear, ended);
+    on_decrypted(t, e, clear, ended);
 }
 
 static void feed_tls(struct transport *t, struct span in)
@@ -151,26 +152,27 @@ static void feed_tls(struct transport *t, struct span in)
     }
     buf_open(&clear, t->on->alloc);
     enum err e = tls_feed(t->tls, in, &clear, &t->out, &ended);
-    decrypted(t, e, buf_all(&clear), ended);
-    mem_wipe(clear.data, clear.len); /* a thread hears only later that it was a secret */
+    on_decrypted(t, e, buf_all(&clear), ended);
+    /* A network thread learns only later whether this was a secret. */
+    mem_wipe(clear.data, clear.len);
     buf_close(&clear);
 }
 
-/* Reading pauses while the peer does not take what we made or said too much ahead. */
+/* Reading pauses while too much output is unsent or too much input is unparsed. */
 static bool may_read(const struct transport *t)
 {
     return transport_queued(t) < OUTPUT_BYTES && t->in.len < INPUT_BYTES && !t->closing &&
            !t->heard_all && !t->handshake;
 }
 
-static void take_input(struct transport *t)
+static void read_input(struct transport *t)
 {
     struct net_loop *l = t->on;
     long got = tcp_read(t->fd, l->read_buffer, READ_BYTES);
     if (got == TCP_AGAIN)
         return;
     if (got == 0) {
-        hear_end(t);
+        on_end_of_input(t);
         return;
     }
     if (got < 0) {
@@ -197,17 +199,18 @@ static void on_ready(void *context, int fd, int events)
     if (t->gone)
         return;
     if (events & LOOP_READ && may_read(t))
-        take_input(t);
+        read_input(t);
     else if (events & LOOP_BROKEN)
-        t->gone = true; /* what it waited for to go on can come no more */
+        t->gone = true; /* The socket broke while reading was paused, so it can never resume. */
     if (events & LOOP_WRITE)
         transport_touch(t);
 }
 
 /* ---- sending ---- */
 
-/* One buffer serves all connections whose sockets take at once what was made. */
-static struct buf *borrow(struct net_loop *l, struct buf *b)
+/* Gives b the shared output buffer. One buffer serves all connections whose sockets accept their
+ * output at once. */
+static struct buf *acquire_buffer(struct net_loop *l, struct buf *b)
 {
     if (!b->cap) {
         *b = l->output_spare;
@@ -216,7 +219,7 @@ static struct buf *borrow(struct net_loop *l, struct buf *b)
     return b;
 }
 
-static void give_back(struct transport *t, struct buf *b)
+static void release_buffer(struct transport *t, struct buf *b)
 {
     struct net_loop *l = t->on;
     if (!b->cap)
@@ -235,17 +238,17 @@ static void give_back(struct transport *t, struct buf *b)
 static void make_output(struct transport *t, size_t most)
 {
     if (t->h2 && transport_queued(t) < most)
-        h2_output(t->h2, borrow(t->on, t->tls ? &t->plain : &t->out), most);
+        h2_output(t->h2, acquire_buffer(t->on, t->tls ? &t->plain : &t->out), most);
     if (t->tls && t->plain.len && tls_ready(t->tls)) {
         if (tls_write(t->tls, buf_all(&t->plain), &t->out) != ERR_OK)
             t->closing = true;
         buf_reset(&t->plain);
     }
     if (!t->plain.len)
-        give_back(t, &t->plain);
+        release_buffer(t, &t->plain);
 }
 
-/* What has gone leaves the buffer when it is most of it: so the rest is rarely moved. */
+/* Compacts the buffer only when most of it has been sent, so that the remainder is rarely moved. */
 static void drop_sent(struct transport *t, size_t done)
 {
     t->out_sent += done;
@@ -255,12 +258,13 @@ static void drop_sent(struct transport *t, size_t done)
     t->out_sent = 0;
 }
 
-/* At most so much, and what the socket takes; false: it is full, or there is nothing more. */
+/* Sends up to about `most` bytes. Returns false if the socket is full or nothing is left to
+ * send. */
 static bool send_output(struct transport *t, size_t most)
 {
     bool was_full = t->events & LOOP_WRITE, full = false;
     size_t done = 0, all = t->out.len - t->out_sent;
-    size_t end = all < 2 * most ? all : most; /* h2_output makes a little more than asked */
+    size_t end = all < 2 * most ? all : most; /* h2_output may exceed its limit slightly */
     while (done < end) {
         long sent = tcp_write(t->fd, span_of(t->out.data + t->out_sent + done, end - done));
         full = sent == TCP_AGAIN;
@@ -272,14 +276,15 @@ static bool send_output(struct transport *t, size_t most)
         }
         done += (size_t)sent;
         t->unproven = true;
+        /* The peer is reading, so it is alive even if our reads are paused. */
         if (was_full && (t->ws || t->h2))
-            protocol_heard(t); /* it takes what it had no room for, though we may not be reading */
+            protocol_heard(t);
     }
     net_count(t->on, NET_SENT_BYTES, done);
     drop_sent(t, done);
     t->on->sent_in_turn += done;
     if (!t->out.len)
-        give_back(t, &t->out);
+        release_buffer(t, &t->out);
     if (t->conn->awaits_drain && !transport_queued(t)) {
         t->conn->awaits_drain = false;
         t->on->events->drained(t->conn);
@@ -287,9 +292,9 @@ static bool send_output(struct transport *t, size_t most)
     return !full && (t->out.len || (t->h2 && h2_wants_write(t->h2) && done));
 }
 
-static void ask_events(struct transport *t)
+static void update_poll_events(struct transport *t)
 {
-    bool waits = t->out.len && !t->dirty; /* else it goes on in the next turn anyway */
+    bool waits = t->out.len && !t->dirty; /* a dirty transport is retried anyway */
     int events = (may_read(t) ? LOOP_READ : 0) | (waits ? LOOP_WRITE : 0);
     if (events != t->events) {
         t->events = events;
@@ -297,7 +302,7 @@ static void ask_events(struct transport *t)
     }
 }
 
-static void say_goodbye(struct transport *t)
+static void finish_close(struct transport *t)
 {
     if (t->tls && !t->handshake && !t->said_goodbye) {
         t->said_goodbye = true;
@@ -308,12 +313,13 @@ static void say_goodbye(struct transport *t)
     t->gone = true;
 }
 
-/* Once a turn, unless there is much and time is left. */
+/* Runs once per iteration, or more often if there is much output and time is left. */
 static void flush(struct transport *t)
 {
     if (t->in.len)
         protocol_feed_rest(t);
-    /* A whole answer goes at once when few others do: in parts each would need its own buffer. */
+    /* When little else was sent, a large response goes out at once. Sent in parts, each response
+     * would need its own buffer. */
     size_t sent = t->on->sent_in_turn;
     size_t left = sent < OUTPUT_BYTES ? OUTPUT_BYTES - sent : 0;
     size_t most = t->large ? OUTPUT_BYTES : left > SMALL_BYTES ? left : SMALL_BYTES;
@@ -325,14 +331,14 @@ static void flush(struct transport *t)
     if ((t->h2 && h2_done(t->h2)) || (t->heard_all && !t->busy && !t->in.len))
         t->closing = true;
     if (t->closing && !t->out.len)
-        say_goodbye(t);
+        finish_close(t);
     if (more || t->gone)
         transport_touch(t);
     if (!t->gone)
-        ask_events(t);
+        update_poll_events(t);
 }
 
-/* ---- all of a loop ---- */
+/* ---- all transports of a loop ---- */
 
 void transports_open(struct net_loop *l, const size_t *used)
 {
@@ -362,8 +368,8 @@ static void wipe_shared(struct net_loop *l)
     mem_wipe(l->output_spare.data, l->output_spare.cap);
 }
 
-/* All who have little to send are served. Those with more, and those that end, take turns while the
- * time for it lasts; the others of them are the first next time. */
+/* Serves every connection with little output. Connections with more output, and closing ones, run
+ * round-robin within the time budget; those left over go first next time. */
 bool transports_turn(struct net_loop *l)
 {
     struct transport *late = NULL, **late_end = &late;
@@ -401,7 +407,7 @@ void transports_stop(struct net_loop *l)
 {
     for (struct transport *t = l->transports; t; t = t->next) {
         if (t->h2)
-            h2_goaway(t->h2); /* twice: see there */
+            h2_goaway(t->h2); /* graceful: open streams continue */
         else if (!t->busy)
             t->closing = true;
         transport_touch(t);
