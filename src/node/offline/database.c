@@ -1,3 +1,4 @@
+/* Recognizes an etcd database file, verifies its checksum and loads it into a state machine. */
 #include "node/offline/database.h"
 #include <openssl/evp.h>
 #include <stdio.h>
@@ -10,9 +11,9 @@
 enum {
     STEP_VERSIONS = 10000,
     PROGRESS_VERSIONS = 1000000,
-    SECTOR = 512, /* a database is a multiple of it; with a checksum behind it, it is not */
+    SECTOR = 512, /* a database is a multiple of this, unless a checksum is appended */
     HASH_BYTES = 32,
-    MAGIC_AT = 16, /* bbolt's first page has it behind its head of 16 bytes (bbolt db.go) */
+    MAGIC_AT = 16, /* the magic follows the 16-byte page header (bbolt db.go) */
     MAGIC = 0xed0cdaed,
 };
 
@@ -26,7 +27,7 @@ static bool magic_at(struct file *f, uint64_t at)
     return span_u32(&rest, &magic) && magic == MAGIC;
 }
 
-/* Either of its first two pages may be the torn one. */
+/* Checks both meta pages, because either may be torn. */
 bool database_is(const char *path)
 {
     uint64_t size = 0;
@@ -39,7 +40,7 @@ bool database_is(const char *path)
     return is;
 }
 
-static enum err refuse(enum err e, char *why, const char *path, const char *what)
+static enum err path_error(enum err e, char *why, const char *path, const char *what)
 {
     snprintf(why, STORAGE_WHY_MAX, "%.400s: %.500s", path, what);
     return e;
@@ -59,7 +60,8 @@ static enum err check_hash(const struct database *d, struct span *file, char *wh
     CHECK(EVP_Digest(file->data, file->len, hash, NULL, EVP_sha256(), NULL) == 1);
     return d->skip_hash || memcmp(hash, file->data + file->len, HASH_BYTES) == 0
                ? ERR_OK
-               : refuse(ERR_CORRUPT, why, d->path, "its checksum is wrong; take another snapshot");
+               : path_error(ERR_CORRUPT, why, d->path,
+                            "its checksum is wrong; take another snapshot");
 }
 
 static enum err load_all(struct etcdfile *f)
@@ -86,12 +88,12 @@ static enum err load(struct database *d, struct span file, struct machine *m, ch
     struct etcdfile f;
     enum err e = etcdfile_open(&f, file, m, m->alloc);
     if (e != ERR_OK)
-        return refuse(e, why, d->path,
-                      e == ERR_FORMAT ? "is a database of a newer kind than this version knows"
-                                      : "is no database of etcd's, or damaged");
+        return path_error(e, why, d->path,
+                          e == ERR_FORMAT ? "is a database of a newer kind than this version knows"
+                                          : "is no database of etcd's, or damaged");
     e = d->check ? d->check(d->context, f.info.index) : ERR_OK;
     if (e == ERR_OK && (e = load_all(&f)) == ERR_CORRUPT)
-        refuse(e, why, d->path, "is damaged: no etcd can have written all of that");
+        path_error(e, why, d->path, "is damaged: no etcd can have written all of that");
     d->info = f.info;
     etcdfile_close(&f);
     return e;
@@ -102,7 +104,8 @@ enum err database_read(struct database *d, struct machine *m, char *why)
     struct span whole, file;
     enum err e = mapped_open(d->path, &whole, why);
     if (e == ERR_LOCKED)
-        return refuse(e, why, d->path, "is in use: stop that etcd first, or take a snapshot of it");
+        return path_error(e, why, d->path,
+                          "is in use: stop that etcd first, or take a snapshot of it");
     if (e != ERR_OK)
         return e;
     file = whole;

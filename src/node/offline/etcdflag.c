@@ -1,3 +1,4 @@
+/* Parses etcd's command-line flags, environment variables and YAML configuration file. */
 #include "node/offline/etcdflag.h"
 #include <ctype.h>
 #include <errno.h>
@@ -19,17 +20,17 @@ const struct etcd_row etcd_rows[ETCD_FLAGS] = {
 
 enum { NAME_BYTES = 128, VALUE_BYTES = 4096 };
 
-static const char OLDER[] = "experimental-";
+static const char EXPERIMENTAL_PREFIX[] = "experimental-";
 
-/* ETCD_FLAGS: not known. */
-static enum etcd_flag find(const char *name, size_t len)
+/* Looks up a flag by name. Returns ETCD_FLAGS if it is unknown. */
+static enum etcd_flag find_flag(const char *name, size_t len)
 {
-    size_t older = sizeof(OLDER) - 1;
+    size_t older = sizeof(EXPERIMENTAL_PREFIX) - 1;
     for (int i = 0; i < ETCD_FLAGS; i++)
         if (strlen(etcd_rows[i].name) == len && strncmp(etcd_rows[i].name, name, len) == 0)
             return (enum etcd_flag)i;
-    if (len > older && strncmp(name, OLDER, older) == 0)
-        return find(name + older, len - older);
+    if (len > older && strncmp(name, EXPERIMENTAL_PREFIX, older) == 0)
+        return find_flag(name + older, len - older);
     return ETCD_FLAGS;
 }
 
@@ -59,8 +60,8 @@ static bool is_number(const char *text)
     return digits[0] && strspn(digits, "0123456789") == strlen(digits) && strlen(digits) < 20;
 }
 
-static enum err set(struct etcd_given *g, enum etcd_flag f, const char *value, const char *where,
-                    char *why)
+static enum err set_value(struct etcd_given *g, enum etcd_flag f, const char *value,
+                          const char *where, char *why)
 {
     static const char *const wants[] = { "a text", "a number", "true or false",
                                          "a time like 10m or 1m30s" };
@@ -85,7 +86,7 @@ static enum err set(struct etcd_given *g, enum etcd_flag f, const char *value, c
 
 /* ---- flags ---- */
 
-static enum err unknown(const char *given, size_t len, char *why)
+static enum err unknown_flag_error(const char *given, size_t len, char *why)
 {
     const char *names[ETCD_FLAGS];
     char name[NAME_BYTES];
@@ -101,7 +102,8 @@ static enum err unknown(const char *given, size_t len, char *why)
     return ERR_BAD_REQUEST;
 }
 
-/* One word without its dashes; *used: whether the next word was its value. */
+/* Parses one argument, given without its dashes. Sets *used if the next argument was consumed as
+ * its value. */
 static enum err read_flag(struct etcd_given *g, const char *name, const char *next, bool *used,
                           char *why)
 {
@@ -115,9 +117,9 @@ static enum err read_flag(struct etcd_given *g, const char *name, const char *ne
     if (g->help || g->version)
         return ERR_OK;
     bool file = len == 11 && strncmp(name, "config-file", len) == 0;
-    enum etcd_flag f = find(name, len);
+    enum etcd_flag f = find_flag(name, len);
     if (f == ETCD_FLAGS && !file)
-        return unknown(name, len, why);
+        return unknown_flag_error(name, len, why);
     if (!value && !file && etcd_rows[f].type == ETCD_BOOL)
         value = "true";
     if (!value && next) {
@@ -129,7 +131,7 @@ static enum err read_flag(struct etcd_given *g, const char *name, const char *ne
         return ERR_BAD_REQUEST;
     }
     if (!file)
-        return set(g, f, value, "command line", why);
+        return set_value(g, f, value, "command line", why);
     g->file = value[0] ? value : NULL;
     return ERR_OK;
 }
@@ -154,7 +156,7 @@ static enum err read_flags(struct etcd_given *g, int argc, char **argv, char *wh
     return ERR_OK;
 }
 
-/* ---- variables ---- */
+/* ---- environment variables ---- */
 
 static void variable_name(const char *flag, char out[NAME_BYTES])
 {
@@ -175,12 +177,12 @@ static bool is_known_variable(const char *name, size_t len)
         return false;
     for (size_t i = 5; i < len; i++)
         flag[i - 5] = name[i] == '_' ? '-' : (char)tolower((unsigned char)name[i]);
-    return find(flag, len - 5) != ETCD_FLAGS;
+    return find_flag(flag, len - 5) != ETCD_FLAGS;
 }
 
 static enum err read_variables(struct etcd_given *g, char *why)
 {
-    static const char *const prefixes[] = { "", OLDER };
+    static const char *const prefixes[] = { "", EXPERIMENTAL_PREFIX };
     char flag[NAME_BYTES], name[NAME_BYTES];
     for (int i = 0; i < 2 * ETCD_FLAGS; i++) {
         int row = i / 2;
@@ -188,8 +190,8 @@ static enum err read_variables(struct etcd_given *g, char *why)
         variable_name(flag, name);
         const char *value = getenv(name);
         if (!value || !value[0] || g->value[row])
-            continue; /* what a flag has said is stronger */
-        enum err e = set(g, (enum etcd_flag)row, value, name, why);
+            continue; /* a flag overrides its variable */
+        enum err e = set_value(g, (enum etcd_flag)row, value, name, why);
         if (e != ERR_OK)
             return e;
     }
@@ -204,28 +206,29 @@ static enum err read_variables(struct etcd_given *g, char *why)
     return ERR_OK;
 }
 
-/* ---- the file ---- */
+/* ---- the configuration file ---- */
 
-struct long_range {
+struct config_parser {
     struct etcd_given *g;
     yaml_parser_t parser;
     const char *path;
     char *why;
-    char block[NAME_BYTES]; /* "client-", "peer-": of the security block that we are in; "" */
-    char key[NAME_BYTES];   /* "": the next scalar is one */
-    char list[VALUE_BYTES]; /* of a sequence, with commas */
-    int depth, skip;        /* skip: the depth of what is not known; 0 */
+    char block[NAME_BYTES]; /* "client-" or "peer-" inside a security block, else "" */
+    char key[NAME_BYTES];   /* "" if the next scalar is a key */
+    char list[VALUE_BYTES]; /* items of the current sequence, comma-separated */
+    int depth, skip;        /* skip: depth of the unknown block being skipped, or 0 */
     bool in_list;
 };
 
-static enum err complain(struct long_range *r, size_t line, const char *what)
+static enum err parse_error(struct config_parser *r, size_t line, const char *what)
 {
     snprintf(r->why, ETCD_WHY_MAX, "%.500s:%zu: %.300s", r->path, line + 1, what);
     return ERR_BAD_REQUEST;
 }
 
-/* Keys of the two security blocks are those of flags that begin otherwise. */
-static enum etcd_flag find_key(const struct long_range *r)
+/* Maps the current key to a flag. Keys in the two security blocks have different names from their
+ * flags. */
+static enum etcd_flag find_key(const struct config_parser *r)
 {
     static const char *const of_client[] = { "allowed-cn",
                                              "client-cert-allowed-cn",
@@ -235,17 +238,17 @@ static enum etcd_flag find_key(const struct long_range *r)
                                              "client-skip-client-san-verification" };
     char name[2 * NAME_BYTES];
     if (!r->block[0])
-        return find(r->key, strlen(r->key));
+        return find_flag(r->key, strlen(r->key));
     bool peer = strcmp(r->block, "peer-") == 0, allowed = strncmp(r->key, "allowed-", 8) == 0;
     for (int i = 0; i < 6 && !peer; i += 2)
         if (strcmp(r->key, of_client[i]) == 0)
-            return find(of_client[i + 1], strlen(of_client[i + 1]));
+            return find_flag(of_client[i + 1], strlen(of_client[i + 1]));
     snprintf(name, sizeof(name), "%s%s%s", peer ? "peer-" : "", peer && allowed ? "cert-" : "",
              r->key);
-    return find(name, strlen(name));
+    return find_flag(name, strlen(name));
 }
 
-static enum err take_value(struct long_range *r, const char *value, bool plain, size_t line)
+static enum err on_value(struct config_parser *r, const char *value, bool plain, size_t line)
 {
     char where[VALUE_BYTES], time[64];
     bool none = plain && (strcmp(value, "~") == 0 || strcmp(value, "null") == 0);
@@ -265,10 +268,10 @@ static enum err take_value(struct long_range *r, const char *value, bool plain, 
         value = time;
     }
     struct span kept = arena_copy(&r->g->arena, span_of(value, strlen(value) + 1));
-    return set(r->g, f, (const char *)kept.data, where, r->why);
+    return set_value(r->g, f, (const char *)kept.data, where, r->why);
 }
 
-static enum err take_scalar(struct long_range *r, const yaml_event_t *e)
+static enum err on_scalar(struct config_parser *r, const yaml_event_t *e)
 {
     const char *text = (const char *)e->data.scalar.value;
     size_t used = strlen(r->list);
@@ -276,21 +279,21 @@ static enum err take_scalar(struct long_range *r, const yaml_event_t *e)
         return ERR_OK;
     if (r->in_list) {
         if (used + strlen(text) + 2 > sizeof(r->list))
-            return complain(r, e->start_mark.line, "a list that is too long");
+            return parse_error(r, e->start_mark.line, "a list that is too long");
         snprintf(r->list + used, sizeof(r->list) - used, "%s%s", used ? "," : "", text);
         return ERR_OK;
     }
     if (r->key[0])
-        return take_value(r, text, e->data.scalar.style == YAML_PLAIN_SCALAR_STYLE,
-                          e->start_mark.line);
+        return on_value(r, text, e->data.scalar.style == YAML_PLAIN_SCALAR_STYLE,
+                        e->start_mark.line);
     if (r->depth == 0)
-        return complain(r, e->start_mark.line, "only \"name: value\" lines are taken");
+        return parse_error(r, e->start_mark.line, "only \"name: value\" lines are taken");
     snprintf(r->key, sizeof(r->key), "%s", text);
     return ERR_OK;
 }
 
-/* False: one that must not be left out in silence. */
-static bool begin_block(struct long_range *r)
+/* Returns false for an unsupported block that must not be ignored silently. */
+static bool begin_block(struct config_parser *r)
 {
     bool client = strcmp(r->key, "client-transport-security") == 0;
     bool known = client || strcmp(r->key, "peer-transport-security") == 0;
@@ -310,7 +313,7 @@ static bool begin_block(struct long_range *r)
     return true;
 }
 
-static void end_block(struct long_range *r)
+static void end_block(struct config_parser *r)
 {
     if (r->skip == r->depth)
         r->skip = 0;
@@ -319,17 +322,17 @@ static void end_block(struct long_range *r)
     r->depth--;
 }
 
-static enum err take_event(struct long_range *r, const yaml_event_t *e)
+static enum err on_yaml_event(struct config_parser *r, const yaml_event_t *e)
 {
     bool list = e->type == YAML_SEQUENCE_START_EVENT, map = e->type == YAML_MAPPING_START_EVENT;
     if (e->type == YAML_ALIAS_EVENT || ((list || map) && r->in_list) ||
         (list && !r->key[0] && !r->skip) || (map && r->depth > 0 && !r->key[0] && !r->skip))
-        return complain(r, e->start_mark.line, "this is no configuration of etcd's");
+        return parse_error(r, e->start_mark.line, "this is no configuration of etcd's");
     if (e->type == YAML_SCALAR_EVENT)
-        return take_scalar(r, e);
+        return on_scalar(r, e);
     if (map && !begin_block(r))
-        return complain(r, e->start_mark.line,
-                        "discovery-config is refused: name the members in initial-cluster");
+        return parse_error(r, e->start_mark.line,
+                           "discovery-config is refused: name the members in initial-cluster");
     if (e->type == YAML_MAPPING_END_EVENT)
         end_block(r);
     if (list && !r->skip) {
@@ -338,14 +341,14 @@ static enum err take_event(struct long_range *r, const yaml_event_t *e)
     }
     if (e->type == YAML_SEQUENCE_END_EVENT && r->in_list) {
         r->in_list = false;
-        return take_value(r, r->list, false, e->start_mark.line);
+        return on_value(r, r->list, false, e->start_mark.line);
     }
     return ERR_OK;
 }
 
 static enum err read_file(struct etcd_given *g, char *why)
 {
-    struct long_range r = { .g = g, .path = g->file, .why = why };
+    struct config_parser r = { .g = g, .path = g->file, .why = why };
     FILE *file = fopen(g->file, "rb");
     if (!file) {
         snprintf(why, ETCD_WHY_MAX, "config-file %.500s: %s", g->file, strerror(errno));
@@ -357,12 +360,12 @@ static enum err read_file(struct etcd_given *g, char *why)
     for (bool over = false; !over && e == ERR_OK;) {
         yaml_event_t event;
         if (!yaml_parser_parse(&r.parser, &event)) {
-            e = complain(&r, r.parser.problem_mark.line,
-                         r.parser.problem ? r.parser.problem : "not valid YAML");
+            e = parse_error(&r, r.parser.problem_mark.line,
+                            r.parser.problem ? r.parser.problem : "not valid YAML");
             break;
         }
         over = event.type == YAML_STREAM_END_EVENT;
-        e = take_event(&r, &event);
+        e = on_yaml_event(&r, &event);
         yaml_event_delete(&event);
     }
     yaml_parser_delete(&r.parser);
@@ -370,7 +373,7 @@ static enum err read_file(struct etcd_given *g, char *why)
     return e;
 }
 
-/* ---- all of it ---- */
+/* ---- entry points ---- */
 
 enum err etcdflag_read(struct etcd_given *g, int argc, char **argv, char *why)
 {

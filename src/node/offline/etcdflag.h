@@ -1,8 +1,8 @@
-/* etcdflag: what etcd's flags, ETCD_ variables and configuration file say, by etcdflag.def.
+/* etcdflag: parses etcd's flags, ETCD_ variables and configuration file, as listed in etcdflag.def.
  *
- * As etcd has it: with a configuration file nothing else counts; without one a flag is stronger
- * than its variable. `experimental-x` is another name of x, since flags lose that word when they
- * grow up. */
+ * As in etcd, a configuration file overrides everything else, and without one a flag overrides its
+ * variable. `experimental-x` is an alias of x, because flags lose that prefix when they become
+ * stable. */
 #pragma once
 #include <stdbool.h>
 #include <stdint.h>
@@ -29,22 +29,23 @@ extern const struct etcd_row etcd_rows[ETCD_FLAGS];
 enum { ETCD_WHY_MAX = 1024 };
 
 struct etcd_given {
-    const char *value[ETCD_FLAGS]; /* NULL: not given, or empty; checked by its type */
-    const char *file;              /* NULL: none */
+    const char *value[ETCD_FLAGS]; /* validated values; NULL if not given or empty */
+    const char *file;              /* the configuration file, or NULL */
     bool help, version;
     struct alloc alloc;
-    struct arena arena; /* of values from the file */
+    struct arena arena; /* holds the values read from the file */
 };
 
-/* argv without the program's name. ERR_BAD_REQUEST, and in why (ETCD_WHY_MAX bytes) what was wrong
- * and where. What is not known in a file or in the environment is logged, as etcd does, and left.
- * etcdflag_close in either case. */
+/* argv excludes the program name. On ERR_BAD_REQUEST, why (ETCD_WHY_MAX bytes) says what is wrong
+ * and where. Unknown file keys and variables are logged and ignored, as in etcd. Call
+ * etcdflag_close even after an error. */
 enum err etcdflag_read(struct etcd_given *g, int argc, char **argv, char *why) MUST_CHECK;
 void etcdflag_close(struct etcd_given *g);
 
-/* "1h30m", "1.5s", "0" in milliseconds; false: it is none. */
+/* Parses a Go duration such as "1h30m", "1.5s" or "0" into milliseconds. Returns false if it is
+ * invalid. */
 bool etcdflag_duration(const char *text, int64_t *out_ms);
-bool etcdflag_bool(const char *text, bool *out); /* Go's words */
+bool etcdflag_bool(const char *text, bool *out); /* accepts what Go's ParseBool does */
 
-void etcdflag_help(void);     /* `etcd --help`, on standard output */
-void etcdflag_markdown(void); /* docs/reference/etcd-flags.md */
+void etcdflag_help(void);     /* prints `etcd --help` to standard output */
+void etcdflag_markdown(void); /* prints docs/reference/etcd-flags.md */

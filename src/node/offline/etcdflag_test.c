@@ -1,3 +1,4 @@
+/* Tests the parsing of etcd's flags and configuration file, and their translation to parameters. */
 #include "node/offline/etcdflag.h"
 #include <stdio.h>
 #include <stdlib.h>
@@ -11,8 +12,8 @@
 static struct etcd_given g;
 static char why[ETCD_WHY_MAX];
 
-/* Words with spaces between them. */
-static enum err read_words(const char *line)
+/* Parses a space-separated command line. */
+static enum err parse_args(const char *line)
 {
     static char text[1024];
     char *argv[32], *rest = text;
@@ -41,8 +42,9 @@ TEST(etcdflag_every_row_is_sound)
     }
 }
 
-/* All that the sources of etcd 3.4.0 to 3.7.1 define (etcdmain/config.go, embed/config.go). */
-static const char of_etcd[] =
+/* Every flag that the sources of etcd 3.4.0 to 3.7.1 define (etcdmain/config.go,
+ * embed/config.go). */
+static const char all_etcd_flags[] =
     "auth-token auth-token-ttl auto-compaction-mode auto-compaction-retention auto-tls "
     "backend-batch-interval backend-batch-limit backend-bbolt-freelist-type bcrypt-cost "
     "bootstrap-defrag-threshold-megabytes cert-file client-cert-allowed-hostname "
@@ -89,15 +91,15 @@ static const char of_etcd[] =
 TEST(etcdflag_knows_all_of_etcds)
 {
     static const char *const values[] = { "1", "1s", "false" };
-    static char text[sizeof(of_etcd)];
+    static char text[sizeof(all_etcd_flags)];
     char *rest = text, line[200];
     int known = 0;
-    memcpy(text, of_etcd, sizeof(text));
+    memcpy(text, all_etcd_flags, sizeof(text));
     for (char *name; (name = strsep(&rest, " ")) != NULL && name[0]; known++) {
         bool taken = false;
         for (int k = 0; k < 3 && !taken; k++) {
             snprintf(line, sizeof(line), "--%s=%s", name, values[k]);
-            taken = read_words(line) == ERR_OK;
+            taken = parse_args(line) == ERR_OK;
         }
         EXPECT(taken);
     }
@@ -108,7 +110,7 @@ TEST(etcdflag_durations)
 {
     static const struct {
         const char *text;
-        int64_t ms; /* -1: none */
+        int64_t ms; /* -1 if the text is invalid */
     } some[] = {
         { "0", 0 },       { "10m", 600000 }, { "1h30m", 5400000 }, { "1.5s", 1500 },
         { "100ms", 100 }, { "999us", 0 },    { "5000000ns", 5 },   { "", -1 },
@@ -124,15 +126,15 @@ TEST(etcdflag_durations)
 
 TEST(etcdflag_words)
 {
-    EXPECT(read_words("-name a --data-dir=b --client-cert-auth --auto-tls=F -snapshot-count 5") ==
+    EXPECT(parse_args("-name a --data-dir=b --client-cert-auth --auto-tls=F -snapshot-count 5") ==
            ERR_OK);
     EXPECT(strcmp(value_of(ETCD_FLAG_name), "a") == 0);
     EXPECT(strcmp(value_of(ETCD_FLAG_data_dir), "b") == 0);
     EXPECT(strcmp(value_of(ETCD_FLAG_client_cert_auth), "true") == 0);
     EXPECT(strcmp(value_of(ETCD_FLAG_auto_tls), "F") == 0);
-    EXPECT(read_words("--experimental-watch-progress-notify-interval 5s") == ERR_OK);
+    EXPECT(parse_args("--experimental-watch-progress-notify-interval 5s") == ERR_OK);
     EXPECT(strcmp(value_of(ETCD_FLAG_watch_progress_notify_interval), "5s") == 0);
-    EXPECT(read_words("--name=") == ERR_OK && !g.value[ETCD_FLAG_name]);
+    EXPECT(parse_args("--name=") == ERR_OK && !g.value[ETCD_FLAG_name]);
     static const struct {
         const char *line, *because;
     } bad[] = { { "word", "not a valid flag" },
@@ -144,9 +146,9 @@ TEST(etcdflag_words)
                 { "--corrupt-check-time=5", "a time" },
                 { "-", "not a valid flag" } };
     for (size_t i = 0; i < sizeof(bad) / sizeof(*bad); i++)
-        EXPECT(read_words(bad[i].line) == ERR_BAD_REQUEST && strstr(why, bad[i].because));
-    EXPECT(read_words("--help --nonsense") == ERR_OK && g.help);
-    EXPECT(read_words("-version") == ERR_OK && g.version);
+        EXPECT(parse_args(bad[i].line) == ERR_BAD_REQUEST && strstr(why, bad[i].because));
+    EXPECT(parse_args("--help --nonsense") == ERR_OK && g.help);
+    EXPECT(parse_args("-version") == ERR_OK && g.version);
     etcdflag_close(&g);
 }
 
@@ -157,7 +159,7 @@ static enum err read_text(const char *text)
     CHECK(fd >= 0 && write(fd, text, strlen(text)) == (ssize_t)strlen(text) && close(fd) == 0);
     snprintf(word, sizeof(word), "--config-file=%s", path);
     slog_level_set(SLOG_ERROR);
-    enum err e = read_words(word);
+    enum err e = parse_args(word);
     slog_level_set(SLOG_INFO);
     unlink(path);
     return e;
@@ -206,7 +208,7 @@ TEST(etcdflag_file)
     EXPECT(read_text("- a\n") == ERR_BAD_REQUEST && read_text("a: &x 1\nb: *x\n") != ERR_OK);
     EXPECT(read_text("{\"name\": \"j\", \"auto-tls\": false}") == ERR_OK); /* JSON is YAML */
     EXPECT(read_text("a: [\n") == ERR_BAD_REQUEST && read_text("just text\n") != ERR_OK);
-    EXPECT(read_words("--config-file=/nowhere/x") == ERR_BAD_REQUEST && strstr(why, "No such"));
+    EXPECT(parse_args("--config-file=/nowhere/x") == ERR_BAD_REQUEST && strstr(why, "No such"));
     etcdflag_close(&g);
 }
 
@@ -226,17 +228,17 @@ TEST(etcdstart_what_begins)
     };
     slog_level_set(SLOG_ERROR);
     for (size_t i = 0; i < sizeof(table) / sizeof(*table); i++) {
-        EXPECT(read_words(table[i].line) == ERR_OK && etcdstart_params(&g, &p, why) == ERR_OK);
+        EXPECT(parse_args(table[i].line) == ERR_OK && etcdstart_params(&g, &p, why) == ERR_OK);
         EXPECT(strcmp(p.initial_cluster, table[i].cluster) == 0);
         EXPECT(strcmp(p.join, table[i].join) == 0 && strcmp(p.advertise_peer, table[i].peer) == 0);
         EXPECT(strcmp(p.listen, "http://localhost:2379") == 0 && strcmp(p.data_dir, "a.etcd") == 0);
     }
     slog_level_set(SLOG_INFO);
-    EXPECT(read_words("--max-concurrent-streams=4294967295 --quota-backend-bytes=0") == ERR_OK);
+    EXPECT(parse_args("--max-concurrent-streams=4294967295 --quota-backend-bytes=0") == ERR_OK);
     EXPECT(etcdstart_params(&g, &p, why) == ERR_OK && p.streams_max == 1000000);
     EXPECT(p.quota_backend_bytes == 0);
     EXPECT(strcmp(p.cors, "*") == 0 && strcmp(p.host_whitelist, "*") == 0);
-    EXPECT(read_words("--cors=http://a --host-whitelist=a.example") == ERR_OK);
+    EXPECT(parse_args("--cors=http://a --host-whitelist=a.example") == ERR_OK);
     EXPECT(etcdstart_params(&g, &p, why) == ERR_OK && strcmp(p.cors, "http://a") == 0);
     EXPECT(strcmp(p.host_whitelist, "a.example") == 0);
     etcdflag_close(&g);

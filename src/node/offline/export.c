@@ -1,3 +1,4 @@
+/* Converts a checkpoint to an etcd database file, in small steps. */
 #include "node/offline/export.h"
 #include <openssl/evp.h>
 #include <stdlib.h>
@@ -9,28 +10,28 @@
 
 enum { WINDOW_BYTES = 16 << 10, SLACK_BYTES = 128, COUNT_STEP = 100000, HASH_BYTES = 32 };
 
-/* A version, and where in the checkpoint's file it and its key stand. */
-struct export_place {
+/* A version, with the offsets of its record and of its key in the checkpoint file. */
+struct version_location {
     int64_t revision;
     uint64_t key_at;
     uint64_t at : 63, deletion : 1;
     uint32_t sub;
-    uint32_t size; /* of the value in the database, which has the key too */
+    uint32_t size; /* size of the database value, which includes the key */
 };
 
 struct export
 {
     struct alloc alloc;
     struct storage_load load;
-    struct machine m; /* all but the store */
+    struct machine m; /* the state without the key-value store */
     char why[STORAGE_WHY_MAX];
     enum { READING, COUNTING, WRITING, HASHING, ENDED } phase;
     int64_t compact_revision;
-    bool store;     /* its pieces have begun: they are the last but one */
-    struct buf key; /* of the version at hand */
+    bool store;     /* the store's pieces have begun; only one other piece follows */
+    struct buf key; /* key of the current version */
     uint64_t key_at;
-    VEC(struct export_place) places;
-    size_t key_first, next; /* of places: the first of the key at hand */
+    VEC(struct version_location) places;
+    size_t key_first, next; /* indexes into places; key_first is the current key's first version */
     struct bbolt_writer writer;
     bool writer_open;
     struct bbolt_size size;
@@ -81,20 +82,20 @@ void export_close(struct export *x)
 
 /* ---- reading ---- */
 
-static void note(struct export *x, const struct kv_record *r, uint64_t at)
+static void add_location(struct export *x, const struct kv_record *r, uint64_t at)
 {
-    struct export_place p = { .revision = r->mod_revision,
-                       .key_at = x->key_at,
-                       .at = at & UINT64_MAX >> 1,
-                       .deletion = r->letter == 'T',
-                       .sub = r->sub,
-                       .size = (uint32_t)etcdfile_value_size(buf_all(&x->key), r) };
+    struct version_location p = { .revision = r->mod_revision,
+                                  .key_at = x->key_at,
+                                  .at = at & UINT64_MAX >> 1,
+                                  .deletion = r->letter == 'T',
+                                  .sub = r->sub,
+                                  .size = (uint32_t)etcdfile_value_size(buf_all(&x->key), r) };
     VEC_PUSH(&x->places, &x->alloc, p);
 }
 
-/* etcd knows no histories that outlive a compaction: of those only what a compaction leaves there
- * goes into its file. */
-static bool compacted(struct export *x, const struct kv_record *r)
+/* etcd has no history that survives a compaction, so this drops the versions that a compaction
+ * would remove there. Returns true if r itself must be dropped. */
+static bool drop_compacted(struct export *x, const struct kv_record *r)
 {
     while (r->mod_revision <= x->compact_revision && x->places.n > x->key_first &&
            x->places.items[x->places.n - 1].revision < x->compact_revision)
@@ -119,22 +120,22 @@ static enum err read_store(struct export *x, struct span records)
             buf_span(&x->key, r.bytes);
             x->key_at = at;
             x->key_first = x->places.n;
-        } else if ((r.letter == 'V' || r.letter == 'T') && !compacted(x, &r)) {
-            note(x, &r, at);
+        } else if ((r.letter == 'V' || r.letter == 'T') && !drop_compacted(x, &r)) {
+            add_location(x, &r, at);
         }
     }
     return ERR_OK;
 }
 
-static int in_order(const void *a, const void *b)
+static int compare_revisions(const void *a, const void *b)
 {
-    const struct export_place *x = a, *y = b;
+    const struct version_location *x = a, *y = b;
     if (x->revision != y->revision)
         return x->revision < y->revision ? -1 : 1;
     return (x->sub > y->sub) - (x->sub < y->sub);
 }
 
-/* out NULL: only to count. */
+/* Starts a pass over the versions. With a NULL out it only computes the size. */
 static void begin_pass(struct export *x, struct buf *out)
 {
     bbolt_write_begin(&x->writer, &x->alloc, out, &x->size);
@@ -157,7 +158,7 @@ static enum err read_piece(struct export *x)
     enum err e = storage_load_next(&x->load, &piece, x->why);
     if (e == ERR_END) {
         if (x->places.n)
-            qsort(x->places.items, x->places.n, sizeof(*x->places.items), in_order);
+            qsort(x->places.items, x->places.n, sizeof(*x->places.items), compare_revisions);
         begin_pass(x, NULL);
         x->phase = COUNTING;
         return ERR_OK;
@@ -177,7 +178,7 @@ static void count_some(struct export *x)
     struct kv_record r = { .letter = 'V' };
     uint8_t revision[ETCDFILE_REVISION_MAX];
     for (size_t n = 0; n < COUNT_STEP && x->next < x->places.n; n++, x->next++) {
-        const struct export_place *p = &x->places.items[x->next];
+        const struct version_location *p = &x->places.items[x->next];
         r.mod_revision = p->revision;
         r.sub = p->sub;
         r.letter = p->deletion ? 'T' : 'V';
@@ -191,8 +192,8 @@ static void count_some(struct export *x)
 
 /* ---- writing ---- */
 
-/* want bytes of the file, or as many as there are, from at on. */
-static enum err look(struct export *x, uint64_t at, uint64_t want, struct span *out)
+/* Returns at least `want` bytes of the checkpoint file from offset at, or all up to its end. */
+static enum err read_window(struct export *x, uint64_t at, uint64_t want, struct span *out)
 {
     uint64_t end = x->window_at + x->window.len;
     if (want > x->load.size - at)
@@ -212,25 +213,25 @@ static enum err look(struct export *x, uint64_t at, uint64_t want, struct span *
     return ERR_OK;
 }
 
-static enum err write_place(struct export *x, const struct export_place *p)
+static enum err write_version(struct export *x, const struct version_location *p)
 {
     struct span bytes;
     struct kv_record key, version;
     uint8_t revision[ETCDFILE_REVISION_MAX];
-    enum err e = look(x, p->key_at, (uint64_t)p->size + SLACK_BYTES, &bytes);
+    enum err e = read_window(x, p->key_at, (uint64_t)p->size + SLACK_BYTES, &bytes);
     if (e == ERR_OK)
         e = kv_record_read(&bytes, &key);
     if (e == ERR_OK) {
         buf_reset(&x->key);
         buf_span(&x->key, key.bytes);
-        e = look(x, p->at, (uint64_t)p->size + SLACK_BYTES, &bytes);
+        e = read_window(x, p->at, (uint64_t)p->size + SLACK_BYTES, &bytes);
     }
     if (e == ERR_OK)
         e = kv_record_read(&bytes, &version);
     if (e != ERR_OK)
         return e;
     if (etcdfile_value_size(buf_all(&x->key), &version) != p->size)
-        return ERR_CORRUPT; /* it was something else before */
+        return ERR_CORRUPT; /* the file changed since the first pass */
     buf_reset(&x->value);
     etcdfile_value(buf_all(&x->key), &version, &x->value);
     bbolt_write(&x->writer, etcdfile_revision(&version, revision), buf_all(&x->value));
@@ -243,7 +244,7 @@ static enum err write_some(struct export *x)
     if (!x->writer_open)
         begin_pass(x, &x->out);
     while (e == ERR_OK && x->next < x->places.n && x->out.len < EXPORT_STEP_BYTES)
-        e = write_place(x, &x->places.items[x->next++]);
+        e = write_version(x, &x->places.items[x->next++]);
     if (e == ERR_OK && x->next == x->places.n) {
         end_pass(x);
         x->phase = HASHING;

@@ -1,12 +1,12 @@
-/* export: a checkpoint as etcd's database file, with the checksum behind it that etcdctl and
- * etcdutl look for: what Maintenance.Snapshot sends.
+/* export: converts a checkpoint to an etcd database file, followed by the checksum that etcdctl and
+ * etcdutl expect. Maintenance.Snapshot sends this file.
  *
- * A checkpoint has keys in order of their bytes, the file wants versions in order of revision. So
- * the checkpoint is read twice: once whole, noting of each version where it stands (32 bytes);
- * then, in order, each from its place. The file's size is known before its first byte. Values are
- * held one at a time.
+ * A checkpoint is ordered by key and the database by revision, so the checkpoint is read twice. The
+ * first pass records the location of each version (32 bytes each), and the second reads them in
+ * revision order. The file's size is known before its first byte, and only one value is in memory
+ * at a time.
  *
- * Everything in bounded steps on one thread at a time, which need not be the core's. */
+ * The work is done in bounded steps, on any one thread at a time. */
 #pragma once
 #include <stdbool.h>
 #include <stdint.h>
@@ -16,17 +16,18 @@
 
 struct export;
 
-enum { EXPORT_STEP_BYTES = 256 << 10 }; /* about what a step writes; a large value is more */
+enum { EXPORT_STEP_BYTES = 256 << 10 }; /* output per step; a large value exceeds it */
 
-/* Of the newest checkpoint that is kept: as storage_load_newest. */
+/* Starts an export of the newest checkpoint. Returns the errors of storage_load_newest. */
 enum err export_open(struct storage *s, struct export **out) MUST_CHECK;
 void export_close(struct export *x);
-uint64_t export_index(const struct export *x); /* of the newest entry in it */
+uint64_t export_index(const struct export *x); /* the checkpoint's log index */
 
-/* A step: *out is what it made, perhaps nothing, valid until the next one. The checksum comes
- * alone. ERR_END: that was all; ERR_CORRUPT, ERR_FORMAT, ERR_IO: what was made is of no use. */
+/* Runs one step. *out is its output, possibly empty, and is valid until the next step. The checksum
+ * is a step of its own. Returns ERR_END when done. After ERR_CORRUPT, ERR_FORMAT or ERR_IO the
+ * output so far is unusable. */
 enum err export_step(struct export *x, struct span *out) MUST_CHECK;
 
-/* Bytes of the database that are still to come, without the checksum. Known once something
- * has come. */
+/* Returns the number of database bytes still to come, excluding the checksum. Valid after the first
+ * output. */
 uint64_t export_left(const struct export *x);

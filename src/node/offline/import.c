@@ -1,4 +1,4 @@
-/* `confman import etcd`: a new data directory of all that an etcd has. */
+/* `confman import etcd`: creates a data directory with the complete contents of an etcd cluster. */
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -14,7 +14,7 @@
 #include "node/disk/disk.h"
 #include "node/offline/snapshot.h"
 
-enum { WORDS_MAX = 64 };
+enum { ARGS_MAX = 64 };
 
 static const char usage[] = "usage: confman import etcd (--from-endpoint HOST:PORT | "
                             "--from-snapshot FILE | --from-data-dir "
@@ -26,29 +26,29 @@ struct import {
     struct machine m;
     struct params params;
     const struct import_source *source;
-    const char *endpoint, *snapshot, *data_dir; /* where from: one of them */
+    const char *endpoint, *snapshot, *data_dir; /* the source; exactly one is set */
     struct snapshot_words words;
-    bool bumped;                   /* the source was restored so */
-    char *source_words[WORDS_MAX]; /* options for the client */
+    bool bumped;                  /* the source was restored with --bump-revision */
+    char *source_words[ARGS_MAX]; /* options for the client */
     int n_source;
     char endpoint_word[1024];    /* --endpoint=... */
-    char file[STORAGE_PATH_MAX]; /* the database */
+    char file[STORAGE_PATH_MAX]; /* path of the database file */
     char why[STORAGE_WHY_MAX];
 };
 
-static int complain(int status, const char *why)
+static int print_error(int status, const char *why)
 {
     fprintf(stderr, "confman import: %s\n", why);
     return status;
 }
 
-static enum err refuse(struct import *i, enum err e, const char *path, const char *what)
+static enum err path_error(struct import *i, enum err e, const char *path, const char *what)
 {
     snprintf(i->why, sizeof(i->why), "%.400s: %.500s", path, what);
     return e;
 }
 
-/* ---- words ---- */
+/* ---- arguments ---- */
 
 static bool is_option(const char *word, const char *name, const char **value)
 {
@@ -59,17 +59,18 @@ static bool is_option(const char *word, const char *name, const char **value)
     return true;
 }
 
-/* --source-x becomes the client's --x; the rest are parameters of the server. */
-static bool read_words(struct import *i, int argc, char **argv)
+/* Parses the arguments. --source-x becomes the client's --x, and unrecognized options are server
+ * parameters. */
+static bool parse_args(struct import *i, int argc, char **argv)
 {
     const struct {
         const char *name, **value;
     } own[] = { { "--from-endpoint", &i->endpoint },
                 { "--from-snapshot", &i->snapshot },
                 { "--from-data-dir", &i->data_dir } };
-    char *rest[WORDS_MAX];
+    char *rest[ARGS_MAX];
     int n = 0;
-    if (argc > WORDS_MAX || snapshot_take_words(&argc, argv, &i->words, i->why) != ERR_OK)
+    if (argc > ARGS_MAX || snapshot_take_words(&argc, argv, &i->words, i->why) != ERR_OK)
         return false;
     for (int at = 0; at < argc; at++) {
         const char *value = NULL;
@@ -97,28 +98,28 @@ static bool read_words(struct import *i, int argc, char **argv)
     return (i->endpoint != NULL) + (i->snapshot != NULL) + (i->data_dir != NULL) == 1;
 }
 
-/* ---- where the database is ---- */
+/* ---- locating the database ---- */
 
-static bool path_fits(struct import *i, const char *path, const char *end)
+static bool set_file_path(struct import *i, const char *path, const char *end)
 {
     int n = snprintf(i->file, sizeof(i->file), "%s%s", path, end);
     return n > 0 && (size_t)n < sizeof(i->file);
 }
 
-/* What the client is told: how to reach the source. */
-static int client_words(struct import *i, char *words[WORDS_MAX + 1])
+/* Builds the client's arguments for connecting to the source. Returns their number. */
+static int build_client_args(struct import *i, char *words[ARGS_MAX + 1])
 {
     memcpy(words, i->source_words, sizeof(i->source_words));
     words[i->n_source] = i->endpoint_word;
     return i->n_source + 1;
 }
 
-static int from_endpoint(struct import *i, bool inside)
+static int download_snapshot(struct import *i, bool inside)
 {
-    char *words[WORDS_MAX + 1];
-    if (!path_fits(i, i->params.data_dir, inside ? "/" PLACE_SOURCE : ".etcd"))
-        return complain(2, "the path is too long");
-    int n = client_words(i, words);
+    char *words[ARGS_MAX + 1];
+    if (!set_file_path(i, i->params.data_dir, inside ? "/" PLACE_SOURCE : ".etcd"))
+        return print_error(2, "the path is too long");
+    int n = build_client_args(i, words);
     return i->source->snapshot(n, words, i->file);
 }
 
@@ -159,13 +160,14 @@ static enum err read_log(struct import *i, const char *dir, const struct names *
         e = etcdfile_log(log, bytes, &arena);
         mapped_close(bytes);
         if (e != ERR_OK)
-            refuse(i, e, path, "is no log of etcd's, or damaged");
+            path_error(i, e, path, "is no log of etcd's, or damaged");
     }
     arena_close(&arena);
     return e;
 }
 
-/* The log may have what the database has not: etcd writes that out only now and then. */
+/* Fails if etcd's WAL has changes that its database lacks. etcd writes the database only
+ * periodically. */
 static enum err check_log(struct import *i, uint64_t index)
 {
     char dir[STORAGE_PATH_MAX];
@@ -174,9 +176,9 @@ static enum err check_log(struct import *i, uint64_t index)
     snprintf(dir, sizeof(dir), "%.480s/member/wal", i->data_dir);
     enum err e = file_list(dir, add_name, &names);
     if (e != ERR_OK)
-        refuse(i, e, dir,
-               "is not there or cannot be read; of a database alone, "
-               "--from-snapshot takes the file");
+        path_error(i, e, dir,
+                   "is not there or cannot be read; of a database alone, "
+                   "--from-snapshot takes the file");
     if (e == ERR_OK && names.list.n) {
         qsort(names.list.items, names.list.n, sizeof(char *), by_name);
         e = read_log(i, dir, &names, &log);
@@ -198,7 +200,7 @@ static enum err check_log(struct import *i, uint64_t index)
 
 /* ---- loading ---- */
 
-static enum err check(void *context, uint64_t index)
+static enum err check_index(void *context, uint64_t index)
 {
     return check_log(context, index);
 }
@@ -209,24 +211,25 @@ static enum err load(struct import *i)
         .path = i->file, .bare = i->data_dir != NULL, .skip_hash = i->words.skip_hash, .context = i
     };
     if (i->data_dir)
-        d.check = check;
+        d.check = check_index;
     enum err e = database_read(&d, &i->m, i->why);
     i->bumped = d.info.bumped;
-    return e == ERR_LOCKED ? refuse(i, e, i->file,
-                                    "is in use: stop that etcd first, or import with "
-                                    "--from-endpoint")
+    return e == ERR_LOCKED ? path_error(i, e, i->file,
+                                        "is in use: stop that etcd first, or import with "
+                                        "--from-endpoint")
                            : e;
 }
 
-/* ---- what came of it ---- */
+/* ---- reporting the result ---- */
 
-/* 0, or why not. Another etcd's compaction meanwhile changes the hash: then nothing can be said. */
-static int compare(struct import *i, uint32_t hash)
+/* Compares HashKV with the source's and returns an exit status. A compaction on the source since
+ * the snapshot changes its hash, so the comparison is skipped then. */
+static int compare_hash(struct import *i, uint32_t hash)
 {
-    char *words[WORDS_MAX + 1];
+    char *words[ARGS_MAX + 1];
     uint32_t theirs;
     int64_t compacted;
-    int n = client_words(i, words);
+    int n = build_client_args(i, words);
     int status = i->source->hash(n, words, kv_revision(i->m.kv), &theirs, &compacted);
     int64_t ours = kv_compact_revision(i->m.kv);
     if (status != 0 || compacted != ours || i->bumped) {
@@ -239,13 +242,13 @@ static int compare(struct import *i, uint32_t hash)
     if (theirs != hash) {
         snprintf(i->why, sizeof(i->why), "HashKV is %u here and %u there: not all is the same",
                  hash, theirs);
-        return complain(1, i->why);
+        return print_error(1, i->why);
     }
     printf("HashKV     %u, the same as the source's\n", hash);
     return 0;
 }
 
-static int tell(struct import *i)
+static int print_summary(struct import *i)
 {
     struct kv_stats stats;
     uint32_t hash = 0;
@@ -258,7 +261,7 @@ static int tell(struct import *i)
            (long long)stats.keys, (long long)stats.versions, (long long)lease_count(i->m.lease),
            auth_enabled(i->m.auth) ? "enabled" : "disabled");
     if (i->endpoint)
-        return compare(i, hash);
+        return compare_hash(i, hash);
     printf("HashKV     %u\n", hash);
     return 0;
 }
@@ -268,22 +271,22 @@ static int import(struct import *i)
     struct place place;
     int status = 0;
     if (place_find(&place, i->params.data_dir, i->why) != ERR_OK)
-        return complain(1, i->why);
+        return print_error(1, i->why);
     bool fits = i->endpoint   ? true
-                : i->snapshot ? path_fits(i, i->snapshot, "")
-                              : path_fits(i, i->data_dir, "/member/snap/db");
+                : i->snapshot ? set_file_path(i, i->snapshot, "")
+                              : set_file_path(i, i->data_dir, "/member/snap/db");
     if (!fits)
-        return complain(2, "the path is too long");
+        return print_error(2, "the path is too long");
     if (i->endpoint)
-        status = from_endpoint(i, place.inside);
+        status = download_snapshot(i, place.inside);
     if (status == 0 && load(i) != ERR_OK)
-        status = complain(1, i->why);
+        status = print_error(1, i->why);
     if (i->endpoint && i->file[0])
-        unlink(i->file); /* ours, and read */
+        unlink(i->file); /* removes our download */
     if (status == 0)
-        status = tell(i);
+        status = print_summary(i);
     if (status == 0 && snapshot_restore_as(&i->m, &i->params, 0, &i->words, i->why) != ERR_OK)
-        status = complain(1, i->why);
+        status = print_error(1, i->why);
     return status;
 }
 
@@ -292,13 +295,13 @@ int node_import(int argc, char **argv, const struct import_source *source)
     static struct import i;
     i.source = source;
     alloc_heap(&i.heap);
-    if (!read_words(&i, argc, argv))
-        return complain(2, i.why[0] ? i.why : usage);
+    if (!parse_args(&i, argc, argv))
+        return print_error(2, i.why[0] ? i.why : usage);
     machine_open(&i.m, &i.heap);
     int status = import(&i);
     machine_close(&i.m);
     CHECK(i.heap.used == 0);
     if (fflush(stdout) != 0)
-        return complain(1, "standard output cannot be written");
+        return print_error(1, "standard output cannot be written");
     return status;
 }

@@ -1,5 +1,5 @@
-/* offline: what is made of data directories and files while no node runs on them, etcd's flags, and
- * a checkpoint as etcd's database. */
+/* offline: tools for data directories and backups that need no running node, etcd's flags, and the
+ * export of a checkpoint as an etcd database. */
 #pragma once
 #include "node/offline/etcdflag.h"
 #include "node/offline/etcdstart.h"

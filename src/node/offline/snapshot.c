@@ -1,3 +1,4 @@
+/* Reads a backup file and restores it into a new data directory. */
 #include "node/offline/snapshot.h"
 #include <stdio.h>
 #include "base/buf.h"
@@ -57,8 +58,8 @@ static enum err write_state(struct storage *s, struct machine *m)
     return e;
 }
 
-/* A log that begins behind the checkpoint, in its term: raft takes no state of a term that the hard
- * state does not know of. */
+/* Starts the log after the checkpoint, with the checkpoint's term. Raft rejects a snapshot whose
+ * term is newer than the hard state's. */
 static enum err write_log(struct storage *s, struct machine *m)
 {
     struct buf records;
@@ -71,26 +72,26 @@ static enum err write_log(struct storage *s, struct machine *m)
     return e;
 }
 
-static enum err any_piece(void *context, struct span piece, uint32_t crc)
+static enum err accept_piece(void *context, struct span piece, uint32_t crc)
 {
     (void)context, (void)piece, (void)crc;
     return ERR_OK;
 }
 
-static enum err same_index(void *context, uint64_t index, uint64_t term)
+static enum err check_index(void *context, uint64_t index, uint64_t term)
 {
     const struct machine *m = context;
     return index == m->applied_index && term == m->applied_term ? ERR_OK : ERR_CORRUPT;
 }
 
-static enum err no_record(void *context, const struct log_record *r)
+static enum err reject_record(void *context, const struct log_record *r)
 {
     (void)context, (void)r;
     return ERR_CORRUPT;
 }
 
-static enum err in_storage(struct machine *m, const struct snapshot_restore *o, const char *dir,
-                           enum err (*work)(struct storage *s, struct machine *m), char *why)
+static enum err with_storage(struct machine *m, const struct snapshot_restore *o, const char *dir,
+                             enum err (*work)(struct storage *s, struct machine *m), char *why)
 {
     struct storage_options options = { .dir = dir,
                                        .cluster = o->cluster,
@@ -98,7 +99,7 @@ static enum err in_storage(struct machine *m, const struct snapshot_restore *o, 
                                        .salt = o->salt,
                                        .incarnation = o->incarnation,
                                        .segment_bytes = o->segment_bytes };
-    struct storage_reader reader = { m, any_piece, same_index, no_record, NULL, NULL };
+    struct storage_reader reader = { m, accept_piece, check_index, reject_record, NULL, NULL };
     struct storage *s;
     enum err e = storage_open(m->alloc, &options, &s, why);
     if (e != ERR_OK)
@@ -122,14 +123,14 @@ enum err snapshot_restore(struct machine *m, const struct snapshot_restore *o, c
         e = place_clear(&place, why);
     if (e != ERR_OK)
         return e;
-    buf_reset(&m->members); /* the old members know nothing of this cluster */
-    /* The timeline notes a restore when the journal knows another cluster's id. A backup from a
-     * cluster's first second knows none yet. */
+    buf_reset(&m->members); /* the old members are not part of the new cluster */
+    /* The timeline records a restore when the journal has another cluster's id. A backup from a
+     * cluster's first second has no id yet, so give it one that differs. */
     if (m->level >= MACHINE_LEVEL_JOURNAL && !journal_cluster(m->journal))
         journal_set_cluster(m->journal, ~o->cluster);
     buf_span(&m->members, o->members);
-    e = in_storage(m, o, place.part, write_state, why);
+    e = with_storage(m, o, place.part, write_state, why);
     if (e == ERR_OK)
-        e = in_storage(m, o, place.part, write_log, why);
+        e = with_storage(m, o, place.part, write_log, why);
     return e == ERR_OK ? place_settle(&place, why) : e;
 }

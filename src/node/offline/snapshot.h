@@ -1,4 +1,5 @@
-/* snapshot: a checkpoint's file as a backup: read whole, and made into a new data directory. */
+/* snapshot: reads a checkpoint file that serves as a backup, and restores it into a new data
+ * directory. */
 #pragma once
 #include <stdbool.h>
 #include <stdint.h>
@@ -9,44 +10,45 @@
 #include "node/disk/disk.h"
 
 struct snapshot_info {
-    uint64_t cluster, member; /* where it was made */
+    uint64_t cluster, member; /* the cluster and member that wrote it */
     uint64_t size_bytes, pieces;
 };
 
-/* Reads the file into an empty machine, and checks all of it. why as storage_open's. ERR_NOT_FOUND,
- * ERR_CORRUPT, ERR_FORMAT, ERR_IO; then only machine_close may follow. */
+/* Loads and verifies the file into an empty machine. why is as for storage_open. After an error
+ * (ERR_NOT_FOUND, ERR_CORRUPT, ERR_FORMAT, ERR_IO), only machine_close may be called. */
 enum err snapshot_read(const char *file, struct machine *m, struct snapshot_info *out,
                        char *why) MUST_CHECK;
 
 struct snapshot_restore {
-    const char *dir;          /* must not be there yet, or be empty (place_find) */
-    uint64_t cluster, member; /* ids that were never used */
-    struct span members;      /* of the new cluster: raft_members_encode */
+    const char *dir;          /* must be absent or empty (place_find) */
+    uint64_t cluster, member; /* new ids that were never used */
+    struct span members;      /* the new membership, from raft_members_encode */
     uint64_t salt, incarnation;
-    uint32_t segment_bytes; /* LOG_SEGMENT_BYTES but in tests */
+    uint32_t segment_bytes; /* LOG_SEGMENT_BYTES, except in tests */
 };
 
-/* Makes the machine's state a data directory with which a member of a new cluster can start: every
- * member from the same file, at the same index. It appears when all of it is on disk.
- * ERR_BAD_REQUEST: dir is not empty; ERR_DISK_FULL, ERR_IO. */
+/* Writes the machine's state as the data directory of a member of a new cluster. Every member must
+ * be restored from the same file, so that all start at the same index. The directory appears only
+ * once it is complete and durable. Errors: ERR_BAD_REQUEST if dir is not empty, ERR_DISK_FULL,
+ * ERR_IO. */
 enum err snapshot_restore(struct machine *m, const struct snapshot_restore *o,
                           char *why) MUST_CHECK;
 
 /* ---- the command line ---- */
 
-/* What etcdutl's restore is told beside the server's parameters (etcdutl/snapshot_command.go). */
+/* The options of etcdutl's restore that are not server parameters (etcdutl/snapshot_command.go). */
 struct snapshot_words {
-    int64_t bump;          /* --bump-revision, with --mark-compacted: go on so much later */
+    int64_t bump;          /* --bump-revision (with --mark-compacted): revisions to skip */
     bool skip_hash;        /* --skip-hash-check */
-    const char *advertise; /* --initial-advertise-peer-urls; NULL: not given */
+    const char *advertise; /* --initial-advertise-peer-urls; NULL if not given */
 };
 
-/* Takes them out of argv. ERR_BAD_REQUEST: why says what is wrong. */
+/* Parses these options and removes them from argv. On ERR_BAD_REQUEST, why says what is wrong. */
 enum err snapshot_take_words(int *argc, char **argv, struct snapshot_words *out,
                              char *why) MUST_CHECK;
 
-/* Restores with parameters of the server; prints what it has made. cluster: where the state comes
- * from, 0: elsewhere; the new ids depend on it, on the state and on the bump. why as
- * snapshot_read's. */
+/* Restores according to the server parameters and prints the result. cluster is the id of the
+ * source cluster, or 0 for an import. The new ids are derived from it, the state and the bump. why
+ * is as for snapshot_read. */
 enum err snapshot_restore_as(struct machine *m, struct params *p, uint64_t cluster,
                              const struct snapshot_words *words, char *why) MUST_CHECK;

@@ -1,5 +1,5 @@
-/* `confman snapshot status|restore`: what a backup holds, and a new cluster from one. A backup is
- * confman's own, or etcd's. */
+/* `confman snapshot status|restore`: describes a backup, or creates a new cluster from it. The
+ * backup may be in confman's or etcd's format. */
 #include <errno.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -17,7 +17,7 @@
 #include "node/offline/snapshot.h"
 #include "wire/json/json.h"
 
-static int complain(int status, const char *why)
+static int print_error(int status, const char *why)
 {
     fprintf(stderr, "confman snapshot: %s\n", why);
     return status;
@@ -25,7 +25,7 @@ static int complain(int status, const char *why)
 
 /* ---- status ---- */
 
-/* Ours, or etcd's: then info has no cluster and no pieces. */
+/* Reads a backup in either format. For etcd's, the cluster and pieces fields of out are 0. */
 static enum err read_any(const char *file, struct machine *m, bool skip_hash,
                          struct snapshot_info *out, char *why)
 {
@@ -51,7 +51,7 @@ static void print_members(const struct machine *m, struct buf *out)
                        SPAN_ARG(info.peer_url));
 }
 
-static void print(struct jsonw *w, bool json, const char *name, struct span text)
+static void print_field(struct jsonw *w, bool json, const char *name, struct span text)
 {
     jsonw_put_text(w, name, text);
     if (!json)
@@ -80,8 +80,8 @@ static void print_numbers(struct jsonw *w, const struct machine *m,
     }
 }
 
-/* What shows that two hold the same: a digest of all that was applied; of etcd's, what `etcdctl
- * endpoint hashkv` says. */
+/* The status includes a hash for comparing backups: the digest of all applied commands, or for
+ * etcd's format the value of `etcdctl endpoint hashkv`. */
 static void print_status(const struct machine *m, const struct snapshot_info *info, bool json)
 {
     struct buf out, members;
@@ -95,18 +95,18 @@ static void print_status(const struct machine *m, const struct snapshot_info *in
     print_numbers(&w, m, info, json);
     if (info->pieces) {
         snprintf(text, sizeof(text), "%08x", m->digest);
-        print(&w, json, "digest", span_text(text));
+        print_field(&w, json, "digest", span_text(text));
         snprintf(text, sizeof(text), "%llx", (unsigned long long)info->cluster);
-        print(&w, json, "cluster", span_text(text));
+        print_field(&w, json, "cluster", span_text(text));
         print_members(m, &members);
-        print(&w, json, "members", buf_all(&members));
+        print_field(&w, json, "members", buf_all(&members));
     } else {
         enum err e = kv_hash(m->kv, 0, &hash);
         CHECK(e == ERR_OK);
         snprintf(text, sizeof(text), "%u", hash);
-        print(&w, json, "hashkv", span_text(text));
+        print_field(&w, json, "hashkv", span_text(text));
     }
-    print(&w, json, "form", info->pieces ? SPAN("confman") : SPAN("etcd"));
+    print_field(&w, json, "form", info->pieces ? SPAN("confman") : SPAN("etcd"));
     jsonw_object_end(&w);
     if (json)
         printf("%.*s\n", SPAN_ARG(out));
@@ -121,14 +121,14 @@ static int status(struct machine *m, int argc, char **argv)
     bool json = (argc == 3 && strcmp(argv[2], "--output=json") == 0) ||
                 (argc == 4 && strcmp(argv[2], "--output") == 0 && strcmp(argv[3], "json") == 0);
     if (argc != 2 && !json)
-        return complain(2, "usage: confman snapshot status FILE [--output json]");
+        return print_error(2, "usage: confman snapshot status FILE [--output json]");
     if (read_any(argv[1], m, false, &info, why) != ERR_OK)
-        return complain(1, why);
+        return print_error(1, why);
     print_status(m, &info, json);
     return 0;
 }
 
-/* ---- words of etcdutl ---- */
+/* ---- etcdutl's options ---- */
 
 static bool is_option(const char *word, const char *name, const char **value)
 {
@@ -139,7 +139,7 @@ static bool is_option(const char *word, const char *name, const char **value)
     return true;
 }
 
-static bool take_flag(const char *word, const char *name, bool *out, bool *bad)
+static bool parse_bool_option(const char *word, const char *name, bool *out, bool *bad)
 {
     const char *value;
     if (!is_option(word, name, &value))
@@ -149,7 +149,7 @@ static bool take_flag(const char *word, const char *name, bool *out, bool *bad)
     return true;
 }
 
-static bool take_bump(const char *text, int64_t *out)
+static bool parse_bump(const char *text, int64_t *out)
 {
     char *end;
     errno = 0;
@@ -168,8 +168,8 @@ enum err snapshot_take_words(int *argc, char **argv, struct snapshot_words *out,
         if (number || is_option(argv[i], "--initial-advertise-peer-urls", &value)) {
             value = value ? value : ++i < *argc ? argv[i] : "";
             *(number ? &bump : &out->advertise) = value;
-        } else if (!take_flag(argv[i], "--mark-compacted", &mark, &bad) &&
-                   !take_flag(argv[i], "--skip-hash-check", &out->skip_hash, &bad)) {
+        } else if (!parse_bool_option(argv[i], "--mark-compacted", &mark, &bad) &&
+                   !parse_bool_option(argv[i], "--skip-hash-check", &out->skip_hash, &bad)) {
             argv[n++] = argv[i];
         }
     }
@@ -177,16 +177,18 @@ enum err snapshot_take_words(int *argc, char **argv, struct snapshot_words *out,
     const char *wrong = NULL;
     if (bad)
         wrong = "--mark-compacted and --skip-hash-check are true or false";
-    else if (bump && !take_bump(bump, &out->bump))
+    else if (bump && !parse_bump(bump, &out->bump))
         wrong = "--bump-revision is how many revisions the restored store shall be ahead: a number";
-    else if ((out->bump > 0) != mark) /* each alone would leave watchers without what they miss */
+    /* With only one of them, watchers would silently miss events. */
+    else if ((out->bump > 0) != mark)
         wrong = "--bump-revision and --mark-compacted go together: give both, or neither";
     snprintf(why, STORAGE_WHY_MAX, "%s", wrong ? wrong : "");
     return wrong ? ERR_BAD_REQUEST : ERR_OK;
 }
 
-/* Our own address: all there is of a cluster of one, else as initial-cluster has it. */
-static enum err take_advertised(struct params *p, const char *urls, char *why)
+/* Applies our advertised peer URL. Without initial-cluster it defines a cluster of one; otherwise
+ * it must match our entry there. */
+static enum err apply_advertised_url(struct params *p, const char *urls, char *why)
 {
     char own[PARAM_TEXT_MAX + 2], all[PARAM_TEXT_MAX + 2];
     int len = (int)strcspn(urls, ",");
@@ -206,9 +208,9 @@ static enum err take_advertised(struct params *p, const char *urls, char *why)
 
 /* ---- restore ---- */
 
-/* Ids follow from the token: another one than any cluster has had, the same for all members that
- * restore the same file in the same way. */
-static void renew_token(struct params *p, const struct machine *m, uint64_t cluster, int64_t bump)
+/* Extends the cluster token, from which the ids are derived. The result differs from every earlier
+ * cluster's, and is the same for all members that restore the same file with the same options. */
+static void derive_token(struct params *p, const struct machine *m, uint64_t cluster, int64_t bump)
 {
     size_t n = strlen(p->initial_cluster_token), room = sizeof(p->initial_cluster_token);
     snprintf(p->initial_cluster_token + n, room - n, " from %llx at %llu, %08x",
@@ -256,10 +258,10 @@ enum err snapshot_restore_as(struct machine *m, struct params *p, uint64_t clust
                  "--initial-cluster; a member that joins needs only an empty data directory");
         return ERR_BAD_REQUEST;
     }
-    renew_token(p, m, cluster, words->bump);
+    derive_token(p, m, cluster, words->bump);
     buf_open(&infos, m->alloc);
     buf_open(&encoded, m->alloc);
-    enum err e = words->advertise ? take_advertised(p, words->advertise, why) : ERR_OK;
+    enum err e = words->advertise ? apply_advertised_url(p, words->advertise, why) : ERR_OK;
     if (e == ERR_OK)
         e = new_cluster_members(p, members, &count, &o.cluster, &o.member, &infos, why);
     if (e == ERR_OK)
@@ -287,30 +289,31 @@ static int restore(struct machine *m, int argc, char **argv)
     char why[STORAGE_WHY_MAX];
     struct snapshot_info info;
     if (argc < 2 || strncmp(argv[1], "--", 2) == 0)
-        return complain(2, "usage: confman snapshot restore FILE --data-dir DIR [--name NAME "
-                           "--initial-cluster NAME=HOST:PORT,... --initial-cluster-token TEXT] "
-                           "[--bump-revision N --mark-compacted]");
+        return print_error(2, "usage: confman snapshot restore FILE --data-dir DIR [--name NAME "
+                              "--initial-cluster NAME=HOST:PORT,... --initial-cluster-token TEXT] "
+                              "[--bump-revision N --mark-compacted]");
     argc -= 2;
     if (snapshot_take_words(&argc, argv + 2, &words, why) != ERR_OK ||
         param_read(&params, argc, argv + 2, why) != ERR_OK)
-        return complain(2, why);
+        return print_error(2, why);
     if (read_any(argv[1], m, words.skip_hash, &info, why) != ERR_OK)
-        return complain(1, why);
-    return snapshot_restore_as(m, &params, info.cluster, &words, why) == ERR_OK ? 0
-                                                                                : complain(1, why);
+        return print_error(1, why);
+    return snapshot_restore_as(m, &params, info.cluster, &words, why) == ERR_OK
+               ? 0
+               : print_error(1, why);
 }
 
 int node_snapshot(int argc, char **argv)
 {
     struct alloc heap;
     struct machine m;
-    terminal_guard(); /* members' names are what somebody called them */
+    terminal_guard(); /* member names are untrusted text */
     alloc_heap(&heap);
     machine_open(&m, &heap);
     int result = strcmp(argv[0], "status") == 0 ? status(&m, argc, argv) : restore(&m, argc, argv);
     machine_close(&m);
     CHECK(heap.used == 0);
     if (fflush(stdout) != 0)
-        return complain(1, "standard output cannot be written");
+        return print_error(1, "standard output cannot be written");
     return result;
 }

@@ -1,3 +1,4 @@
+/* Tests reading backups and restoring them into new and existing directories. */
 #include "node/offline/snapshot.h"
 #include <stdio.h>
 #include <stdlib.h>
@@ -52,33 +53,33 @@ static bool put(struct machine *m, struct alloc *heap, uint64_t index)
     return good && reply.err == ERR_OK;
 }
 
-struct long_range {
+struct recovered {
     struct machine m;
     uint64_t term, vote, index;
 };
 
-static enum err take_piece(void *context, struct span piece, uint32_t crc)
+static enum err on_piece(void *context, struct span piece, uint32_t crc)
 {
-    struct long_range *r = context;
+    struct recovered *r = context;
     return machine_load_summed(&r->m, piece, crc);
 }
 
-static enum err take_checkpoint(void *context, uint64_t index, uint64_t term)
+static enum err on_checkpoint(void *context, uint64_t index, uint64_t term)
 {
-    struct long_range *r = context;
+    struct recovered *r = context;
     r->index = index;
     return term == 3 ? machine_load_end(&r->m) : ERR_CORRUPT;
 }
 
-static enum err take_record(void *context, const struct log_record *record)
+static enum err on_record(void *context, const struct log_record *record)
 {
-    struct long_range *r = context;
+    struct recovered *r = context;
     r->term = record->term;
     r->vote = record->vote;
     return record->type == LOG_HARD_STATE ? ERR_OK : ERR_CORRUPT;
 }
 
-/* Makes a snapshot of a machine with some keys: a file as a node has it. */
+/* Creates a checkpoint file with some keys, as a node would write it. */
 static bool make_snapshot(struct alloc *heap, char path[PATH_BYTES])
 {
     struct machine m;
@@ -110,7 +111,7 @@ TEST(snapshot_makes_a_new_directory)
 {
     struct alloc heap;
     struct machine m;
-    struct long_range r = { .index = 0 };
+    struct recovered r = { .index = 0 };
     struct snapshot_info info;
     char path[PATH_BYTES], dir[PATH_BYTES], why[STORAGE_WHY_MAX] = "";
     alloc_heap(&heap);
@@ -133,7 +134,7 @@ TEST(snapshot_makes_a_new_directory)
     struct storage_options s_options = {
         .dir = dir, .cluster = 1, .member = 1, .incarnation = 1, .segment_bytes = SEGMENT_BYTES
     };
-    struct storage_reader reader = { &r, take_piece, take_checkpoint, take_record, NULL, NULL };
+    struct storage_reader reader = { &r, on_piece, on_checkpoint, on_record, NULL, NULL };
     struct storage *s;
     machine_open(&r.m, &heap);
     EXPECT(storage_open(&heap, &s_options, &s, why) == ERR_OK);
@@ -147,7 +148,7 @@ TEST(snapshot_makes_a_new_directory)
     EXPECT(remove_dir("/first") && remove_dir("/second") && remove_dir("") && heap.used == 0);
 }
 
-static bool make(const char *dir, const char *name, bool directory)
+static bool create_path(const char *dir, const char *name, bool directory)
 {
     char path[PATH_BYTES];
     struct file *f;
@@ -172,8 +173,8 @@ static enum err open_data(struct alloc *heap, const char *dir, char *why)
     return e;
 }
 
-/* A volume: it is there, and cannot be renamed. What a restore that was cut short has left in it is
- * no state of a server, and the next restore begins anew. */
+/* A mounted volume exists already and cannot be renamed. A server must refuse the leftovers of an
+ * interrupted restore in it, and the next restore must start over. */
 TEST(snapshot_into_a_volume)
 {
     struct alloc heap;
@@ -181,11 +182,12 @@ TEST(snapshot_into_a_volume)
     struct snapshot_info info;
     char path[PATH_BYTES], dir[PATH_BYTES], why[STORAGE_WHY_MAX] = "";
     alloc_heap(&heap);
-    EXPECT(open_root() && make_snapshot(&heap, path) && make(root, "volume", true));
+    EXPECT(open_root() && make_snapshot(&heap, path) && create_path(root, "volume", true));
     snprintf(dir, sizeof(dir), "%s/volume", root);
-    EXPECT(make(dir, "lost+found", true) && make(dir, "restore.part", true));
-    EXPECT(make(dir, "restore.part/LOCK", false) && make(dir, "restore.part/identity", false));
-    EXPECT(make(dir, "checkpoint-0000000000000009", false));
+    EXPECT(create_path(dir, "lost+found", true) && create_path(dir, "restore.part", true));
+    EXPECT(create_path(dir, "restore.part/LOCK", false) &&
+           create_path(dir, "restore.part/identity", false));
+    EXPECT(create_path(dir, "checkpoint-0000000000000009", false));
     EXPECT(open_data(&heap, dir, why) == ERR_BAD_REQUEST && strstr(why, "restore"));
     machine_open(&m, &heap);
     EXPECT(snapshot_read(path, &m, &info, why) == ERR_OK);
@@ -198,11 +200,12 @@ TEST(snapshot_into_a_volume)
                                   .segment_bytes = SEGMENT_BYTES };
     EXPECT(snapshot_restore(&m, &o, why) == ERR_OK);
     EXPECT(open_data(&heap, dir, why) == ERR_OK);
-    EXPECT(!make(dir, "restore.part/x", false) && !make(dir, "checkpoint-0000000000000009/x", 0));
+    EXPECT(!create_path(dir, "restore.part/x", false) &&
+           !create_path(dir, "checkpoint-0000000000000009/x", 0));
     EXPECT(snapshot_restore(&m, &o, why) == ERR_BAD_REQUEST);
     machine_close(&m);
     EXPECT(remove_dir("/volume/lost+found") && remove_dir("/volume") && remove_dir("/first"));
-    EXPECT(make(root, "theirs", true) && make(root, "theirs/file", false));
+    EXPECT(create_path(root, "theirs", true) && create_path(root, "theirs/file", false));
     snprintf(dir, sizeof(dir), "%s/theirs", root);
     struct place place;
     EXPECT(place_find(&place, dir, why) == ERR_BAD_REQUEST && strstr(why, "not empty"));
