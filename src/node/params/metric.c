@@ -1,3 +1,4 @@
+/* Writes the metrics in Prometheus text format, and their reference page. */
 #include "node/params/metric.h"
 #include <stdio.h>
 #include <string.h>
@@ -40,13 +41,13 @@ void metric_head(struct buf *out, const char *name, const char *text, const char
     buf_format(out, "# HELP %s %s\n# TYPE %s %s\n", name, text, name, type);
 }
 
-static void counter(struct buf *out, const char *name, const char *text, uint64_t value)
+static void write_counter(struct buf *out, const char *name, const char *text, uint64_t value)
 {
     metric_head(out, name, text, "counter");
     buf_format(out, "%s %llu\n", name, (unsigned long long)value);
 }
 
-static void gauge(struct buf *out, const char *name, const char *text, double value)
+static void write_gauge(struct buf *out, const char *name, const char *text, double value)
 {
     metric_head(out, name, text, "gauge");
     buf_format(out, "%s %.17g\n", name, value);
@@ -56,7 +57,7 @@ void metric_histogram(struct buf *out, const char *name, const char *labels,
                       const struct histogram *h)
 {
     uint64_t sum = 0;
-    int only = labels[0] ? (int)strlen(labels) - 1 : 0; /* without the comma */
+    int only = labels[0] ? (int)strlen(labels) - 1 : 0; /* length without the trailing comma */
     const char *open = only ? "{" : "", *close = only ? "}" : "";
     for (int i = 0; i < h->n; i++) {
         sum += h->buckets[i];
@@ -68,8 +69,8 @@ void metric_histogram(struct buf *out, const char *name, const char *labels,
                h->sum_seconds, name, open, only, labels, close, (unsigned long long)h->count);
 }
 
-static void histogram(struct buf *out, const char *name, const char *text,
-                      const struct histogram *h)
+static void write_histogram(struct buf *out, const char *name, const char *text,
+                            const struct histogram *h)
 {
     metric_head(out, name, text, "histogram");
     metric_histogram(out, name, "", h);
@@ -83,7 +84,7 @@ static void refused_text(const struct metrics *m, struct buf *out)
                    (unsigned long long)m->peer_refused[i]);
 }
 
-static void faults_text(const struct metrics *m, struct buf *out)
+static void oidc_errors_text(const struct metrics *m, struct buf *out)
 {
     metric_head(out, "confman_oidc_faults_total",
                 "tokens and logins of the issuer refused, by reason", "counter");
@@ -92,9 +93,9 @@ static void faults_text(const struct metrics *m, struct buf *out)
                    (unsigned long long)m->oidc_faults[i]);
 }
 
-/* What is always 1 and says something by its label. */
-static void info(struct buf *out, const char *name, const char *text, const char *label,
-                 const char *value)
+/* Writes an info metric: its value is always 1, and the label carries the information. */
+static void write_info(struct buf *out, const char *name, const char *text, const char *label,
+                       const char *value)
 {
     metric_head(out, name, text, "gauge");
     buf_format(out, "%s{%s=\"%s\"} 1\n", name, label, value);
@@ -104,11 +105,11 @@ static void identity_text(uint64_t member, struct buf *out)
 {
     char id[20];
     snprintf(id, sizeof(id), "%llx", (unsigned long long)member);
-    info(out, "etcd_server_id", "this member", "server_id", id);
-    info(out, "etcd_server_version", "the etcd API spoken", "server_version", ETCD_VERSION);
-    info(out, "etcd_cluster_version", "the etcd API that all members speak", "cluster_version",
-         ETCD_CLUSTER_VERSION);
-    info(out, "confman_version", "this build", "version", CONFMAN_VERSION);
+    write_info(out, "etcd_server_id", "this member", "server_id", id);
+    write_info(out, "etcd_server_version", "the etcd API spoken", "server_version", ETCD_VERSION);
+    write_info(out, "etcd_cluster_version", "the etcd API that all members speak",
+               "cluster_version", ETCD_CLUSTER_VERSION);
+    write_info(out, "confman_version", "this build", "version", CONFMAN_VERSION);
 }
 
 void metric_text(const struct metrics *m, const struct gauges *g, uint64_t member, bool extensive,
@@ -116,9 +117,9 @@ void metric_text(const struct metrics *m, const struct gauges *g, uint64_t membe
 {
     struct process_usage usage;
     process_usage(&usage);
-#define COUNTER(field, name, text) counter(out, name, text, m->field);
-#define GAUGE(field, name, text) gauge(out, name, text, g->field);
-#define HISTOGRAM(field, name, first_us, n, text) histogram(out, name, text, &m->field);
+#define COUNTER(field, name, text) write_counter(out, name, text, m->field);
+#define GAUGE(field, name, text) write_gauge(out, name, text, g->field);
+#define HISTOGRAM(field, name, first_us, n, text) write_histogram(out, name, text, &m->field);
 #include "node/params/metric.def"
 #undef COUNTER
 #undef GAUGE
@@ -128,7 +129,7 @@ void metric_text(const struct metrics *m, const struct gauges *g, uint64_t membe
     buf_format(out, "process_cpu_seconds_total %.9g\n", usage.cpu_seconds);
     identity_text(member, out);
     refused_text(m, out);
-    faults_text(m, out);
+    oidc_errors_text(m, out);
     metric_peer_text(m, out);
     metric_grpc_text(m, extensive, out);
 }

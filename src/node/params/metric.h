@@ -1,4 +1,4 @@
-/* metric: what is counted, from metric.def, and the Prometheus text of it. One thread. */
+/* metric: the metrics of metric.def and their Prometheus text format. Not thread-safe. */
 #pragma once
 #include <stdbool.h>
 #include <stdint.h>
@@ -7,28 +7,28 @@
 #include "wire/oidc/oidc.h"
 
 enum {
-    METRIC_BUCKETS = 20, /* at most */
+    METRIC_BUCKETS = 20, /* maximum per histogram */
     METRIC_METHODS = 80,
     METRIC_CODES = 17,
-    METRIC_PEERS = 16,   /* members told apart; more share the last place */
-    METRIC_VERSIONS = 8, /* of clients' APIs told apart; more are counted as "other" */
+    METRIC_PEERS = 16,   /* members tracked separately; more share the last slot */
+    METRIC_VERSIONS = 8, /* client API versions tracked; more count as "other" */
     METRIC_VERSION_MAX = 16,
     METRIC_HANDLING = 11,
 };
 
-/* Bucket i: up to first_us x 2^i; the one after the last takes the rest. */
+/* Bucket i counts values up to first_us * 2^i. One extra bucket counts the larger values. */
 struct histogram {
     int64_t first_us;
-    int n; /* of buckets that have a bound */
+    int n; /* number of buckets with an upper limit */
     uint64_t buckets[METRIC_BUCKETS + 1];
     uint64_t count;
     double sum_seconds;
 };
 
-/* One method of the etcd door. */
+/* The metrics of one gRPC method. */
 struct metric_method {
     uint64_t started, received, sent, handled[METRIC_CODES];
-    struct histogram took[2]; /* failed, done well: etcd's request_duration */
+    struct histogram took[2]; /* etcd's request_duration: [0] failures, [1] successes */
     uint64_t handling[METRIC_HANDLING + 1];
     uint64_t handling_count;
     double handling_seconds;
@@ -40,7 +40,7 @@ struct metric_peer {
     struct histogram round_trip;
 };
 
-/* Calls of clients that say the same client-api-version. */
+/* Calls by clients that send the same client-api-version. */
 struct metric_client {
     char version[METRIC_VERSION_MAX];
     uint64_t unary, stream;
@@ -58,10 +58,11 @@ struct metrics {
     uint64_t oidc_faults[OIDC_FAULTS];
     struct metric_method methods[METRIC_METHODS];
     struct metric_peer peers[METRIC_PEERS];
-    struct metric_client clients[METRIC_VERSIONS + 1]; /* the first: who does not say */
+    /* Slot 0 is for clients that send no version. */
+    struct metric_client clients[METRIC_VERSIONS + 1];
 };
 
-/* How things are at this moment. */
+/* The current values of the gauges. */
 struct gauges {
 #define COUNTER(field, name, text)
 #define GAUGE(field, name, text) double field;
@@ -72,15 +73,16 @@ struct gauges {
 #undef HISTOGRAM
 };
 
-bool metric_kind_known(const char *kind); /* the parameter metrics: basic, extensive */
+bool metric_kind_known(const char *kind); /* true for "basic" and "extensive" */
 void metric_open(struct metrics *m);
 void histogram_add(struct histogram *h, int64_t us);
 
-/* ---- metric_grpc.c: calls of the etcd door, by method ---- */
+/* ---- metric_grpc.c: gRPC calls, by method ---- */
 
 struct grpc_method;
 struct http_request;
-/* client: 0; what the connection keeps of it, for its client does not change. */
+/* Counts the start of a call. *client caches the client's version slot for the connection, and is 0
+ * at first. */
 void metric_grpc_begin(struct metrics *m, const struct grpc_method *method,
                        const struct http_request *head, uint8_t *client);
 void metric_grpc_end(struct metrics *metrics, const struct grpc_method *method, int code,
@@ -94,15 +96,16 @@ struct metric_peer *metric_peer_of(struct metrics *m, uint64_t id);
 void metric_peer_text(const struct metrics *m, struct buf *out);
 void metric_peer_markdown(void);
 
-/* ---- text ---- */
+/* ---- text output ---- */
 
-/* "# HELP" and "# TYPE". */
+/* Writes the "# HELP" and "# TYPE" lines. */
 void metric_head(struct buf *out, const char *name, const char *text, const char *type);
-/* labels: "" or "a=\"b\",", each with a comma behind it. */
+/* Writes a histogram's series. labels is empty or like "a=\"b\",", with a comma after each
+ * label. */
 void metric_histogram(struct buf *out, const char *name, const char *labels,
                       const struct histogram *h);
 
-/* /metrics. extensive: with times by method. */
+/* Writes the body of /metrics. extensive adds latency histograms by method. */
 void metric_text(const struct metrics *m, const struct gauges *g, uint64_t member, bool extensive,
                  struct buf *out);
-void metric_markdown(void); /* docs/reference/metrics.md */
+void metric_markdown(void); /* prints docs/reference/metrics.md */

@@ -1,12 +1,12 @@
-/* Calls of the etcd door, by method, under the names of grpc-ecosystem's go-grpc-prometheus and of
- * etcd, which its dashboards read. */
+/* Metrics of gRPC calls by method. They use the names of go-grpc-prometheus and etcd, which etcd's
+ * dashboards read. */
 #include <stdio.h>
 #include "api/etcd/etcd.h"
 #include "base/check.h"
 #include "node/params/metric.h"
 #include "wire/http/http.h"
 
-enum { TOOK_FIRST_US = 1000, TOOK_BUCKETS = 14 }; /* etcd's server/etcdserver/metrics.go */
+enum { DURATION_FIRST_US = 1000, DURATION_BUCKETS = 14 }; /* etcd's server/etcdserver/metrics.go */
 
 static const char *const codes[METRIC_CODES] = {
     "OK",       "Canceled",        "Unknown",          "InvalidArgument",   "DeadlineExceeded",
@@ -15,7 +15,7 @@ static const char *const codes[METRIC_CODES] = {
     "DataLoss", "Unauthenticated",
 };
 
-/* Prometheus' default buckets, which grpc_server_handling_seconds has, in ms. */
+/* Prometheus' default buckets in milliseconds, as grpc_server_handling_seconds uses them. */
 static const int64_t handling_ms[METRIC_HANDLING] = { 5,   10,   25,   50,   100,  250,
                                                       500, 1000, 2500, 5000, 10000 };
 
@@ -28,7 +28,7 @@ static const char *type_of(const struct grpc_method *m)
 
 /* ---- counting ---- */
 
-/* Which of the versions. */
+/* Returns the counters for the client's API version, and caches the slot in *client. */
 static struct metric_client *client_of(struct metrics *m, const struct http_request *head,
                                        uint8_t *client)
 {
@@ -63,7 +63,7 @@ void metric_grpc_end(struct metrics *metrics, const struct grpc_method *method, 
                      int64_t ms)
 {
     struct metric_method *m = &metrics->methods[method->number];
-    struct histogram *took = &m->took[code == 0];
+    struct histogram *write_request_durations = &m->took[code == 0];
     int i = 0;
     CHECK(code >= 0 && code < METRIC_CODES && ms >= 0);
     while (i < METRIC_HANDLING && ms > handling_ms[i])
@@ -72,12 +72,12 @@ void metric_grpc_end(struct metrics *metrics, const struct grpc_method *method, 
     m->handling[i]++;
     m->handling_count++;
     m->handling_seconds += (double)ms / 1000;
-    took->first_us = TOOK_FIRST_US;
-    took->n = TOOK_BUCKETS;
-    histogram_add(took, ms * 1000);
+    write_request_durations->first_us = DURATION_FIRST_US;
+    write_request_durations->n = DURATION_BUCKETS;
+    histogram_add(write_request_durations, ms * 1000);
 }
 
-/* ---- telling ---- */
+/* ---- output ---- */
 
 static void labels_of(const struct grpc_method *e, char *out, size_t size)
 {
@@ -98,8 +98,8 @@ static void counter_by_method(const struct metrics *m, const char *name, const c
     }
 }
 
-/* All codes from the start, so that a rate sees the first failure. */
-static void handled(const struct metrics *m, struct buf *out)
+/* Writes every status code from the start, so that rate() sees the first failure. */
+static void write_handled(const struct metrics *m, struct buf *out)
 {
     char labels[200];
     metric_head(out, "grpc_server_handled_total", "calls ended, by status", "counter");
@@ -111,7 +111,7 @@ static void handled(const struct metrics *m, struct buf *out)
     }
 }
 
-static void handling(const struct metrics *m, struct buf *out)
+static void write_handling_seconds(const struct metrics *m, struct buf *out)
 {
     static const char name[] = "grpc_server_handling_seconds";
     char labels[200];
@@ -131,7 +131,7 @@ static void handling(const struct metrics *m, struct buf *out)
     }
 }
 
-static void clients(const struct metrics *m, struct buf *out)
+static void write_client_requests(const struct metrics *m, struct buf *out)
 {
     static const char name[] = "etcd_server_client_requests_total";
     metric_head(out, name, "calls begun, by the API version that clients say", "counter");
@@ -147,8 +147,8 @@ static void clients(const struct metrics *m, struct buf *out)
     }
 }
 
-/* Only what was called: etcd's too comes to be with the first of its type. */
-static void took(const struct metrics *m, struct buf *out)
+/* Writes only the methods that were called. etcd also creates each series on first use. */
+static void write_request_durations(const struct metrics *m, struct buf *out)
 {
     static const char name[] = "etcd_server_request_duration_seconds";
     char labels[100];
@@ -175,11 +175,11 @@ void metric_grpc_text(const struct metrics *m, bool extensive, struct buf *out)
                       offsetof(struct metric_method, received), out);
     counter_by_method(m, "grpc_server_msg_sent_total", "messages to clients",
                       offsetof(struct metric_method, sent), out);
-    handled(m, out);
+    write_handled(m, out);
     if (extensive)
-        handling(m, out);
-    took(m, out);
-    clients(m, out);
+        write_handling_seconds(m, out);
+    write_request_durations(m, out);
+    write_client_requests(m, out);
 }
 
 void metric_grpc_markdown(void)

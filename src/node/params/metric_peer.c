@@ -1,4 +1,4 @@
-/* What goes to each other member and comes from it, under etcd's names. */
+/* Metrics of the traffic with each other member, under etcd's names. */
 #include <stdio.h>
 #include "base/check.h"
 #include "node/params/metric.h"

@@ -1,3 +1,5 @@
+/* Reads the parameters from the YAML file, the environment and the command line, and prints their
+ * documentation. */
 #include "node/params/param.h"
 #include <errno.h>
 #include <stdio.h>
@@ -45,7 +47,7 @@ static void *field_of(struct params *p, const struct param *row)
     return (char *)p + row->offset;
 }
 
-static const struct param *find(const char *name, size_t len)
+static const struct param *find_param(const char *name, size_t len)
 {
     for (size_t i = 0; i < COUNT; i++)
         if (strlen(table[i].name) == len && strncmp(table[i].name, name, len) == 0)
@@ -53,7 +55,7 @@ static const struct param *find(const char *name, size_t len)
     return NULL;
 }
 
-static enum err unknown(const char *where, const char *name, size_t len, char *why)
+static enum err unknown_param_error(const char *where, const char *name, size_t len, char *why)
 {
     const char *names[COUNT];
     char given[128];
@@ -86,8 +88,8 @@ static enum err set_number(int64_t *field, const struct param *row, const char *
     return ERR_OK;
 }
 
-static enum err set(struct params *p, const struct param *row, const char *value, const char *where,
-                    char *why)
+static enum err set_value(struct params *p, const struct param *row, const char *value,
+                          const char *where, char *why)
 {
     bool yes = strcmp(value, "true") == 0 || strcmp(value, "1") == 0;
     bool no = strcmp(value, "false") == 0 || strcmp(value, "0") == 0;
@@ -121,11 +123,11 @@ static void set_defaults(struct params *p)
         char number[32];
         snprintf(number, sizeof(number), "%lld", (long long)table[i].value);
         const char *value = table[i].type == TEXT ? table[i].value_text : number;
-        CHECK(set(p, &table[i], value, "param.def", why) == ERR_OK);
+        CHECK(set_value(p, &table[i], value, "param.def", why) == ERR_OK);
     }
 }
 
-/* One scalar after another: key, value, key, value. Anything nested is refused. */
+/* Reads scalars as alternating keys and values. Nested structures are rejected. */
 static enum err read_yaml_events(struct params *p, yaml_parser_t *parser, const char *path,
                                  char *why)
 {
@@ -149,10 +151,10 @@ static enum err read_yaml_events(struct params *p, yaml_parser_t *parser, const 
         } else if (type == YAML_SCALAR_EVENT) {
             const char *text = (const char *)event.data.scalar.value;
             if (row) {
-                e = set(p, row, text, where, why);
+                e = set_value(p, row, text, where, why);
                 row = NULL;
-            } else if (!(row = find(text, strlen(text)))) {
-                e = unknown(where, text, strlen(text), why);
+            } else if (!(row = find_param(text, strlen(text)))) {
+                e = unknown_param_error(where, text, strlen(text), why);
             }
         }
         yaml_event_delete(&event);
@@ -193,14 +195,14 @@ static enum err read_environment(struct params *p, char *why)
         char name[64];
         variable_name(&table[i], name);
         const char *value = getenv(name);
-        enum err e = value ? set(p, &table[i], value, name, why) : ERR_OK;
+        enum err e = value ? set_value(p, &table[i], value, name, why) : ERR_OK;
         if (e != ERR_OK)
             return e;
     }
     return ERR_OK;
 }
 
-/* --name value, --name=value, and for flags --name alone. */
+/* Accepts --name value and --name=value, and --name alone for a boolean. */
 static enum err read_flags(struct params *p, int argc, char **argv, char *why)
 {
     for (int i = 0; i < argc; i++) {
@@ -211,9 +213,9 @@ static enum err read_flags(struct params *p, int argc, char **argv, char *why)
         }
         const char *name = word + 2, *equals = strchr(name, '=');
         size_t len = equals ? (size_t)(equals - name) : strlen(name);
-        const struct param *row = find(name, len);
+        const struct param *row = find_param(name, len);
         if (!row)
-            return unknown(COMMAND_LINE, name, len, why);
+            return unknown_param_error(COMMAND_LINE, name, len, why);
         const char *value = equals ? equals + 1 : NULL;
         if (!value && row->type == FLAG)
             value = "true";
@@ -223,7 +225,7 @@ static enum err read_flags(struct params *p, int argc, char **argv, char *why)
             snprintf(why, PARAM_WHY_MAX, "--%s needs a value (%s)", row->name, row->unit);
             return ERR_BAD_REQUEST;
         }
-        enum err e = set(p, row, value, COMMAND_LINE, why);
+        enum err e = set_value(p, row, value, COMMAND_LINE, why);
         if (e != ERR_OK)
             return e;
     }
@@ -232,8 +234,8 @@ static enum err read_flags(struct params *p, int argc, char **argv, char *why)
 
 enum err param_read(struct params *p, int argc, char **argv, char *why)
 {
-    /* The file is named by the stronger sources, so they are read first for it alone, then
-     * again. */
+    /* The environment and the flags name the file but also override it, so they are read both
+     * before and after it. */
     set_defaults(p);
     enum err e = read_environment(p, why);
     if (e == ERR_OK)
@@ -277,14 +279,14 @@ enum err param_begin(struct params *p, char *why)
 enum err param_set(struct params *p, const char *name, const char *value, const char *where,
                    char *why)
 {
-    const struct param *row = find(name, strlen(name));
+    const struct param *row = find_param(name, strlen(name));
     CHECK(row);
-    return set(p, row, value, where, why);
+    return set_value(p, row, value, where, why);
 }
 
 bool param_exists(const char *name)
 {
-    return find(name, strlen(name)) != NULL;
+    return find_param(name, strlen(name)) != NULL;
 }
 
 static void default_text(const struct param *row, char out[64])

@@ -1,5 +1,5 @@
-/* param: what can be set, from param.def: defaults, then the YAML file, then CONFMAN_ variables,
- * then flags; the last one said counts. */
+/* param: the server's parameters, from param.def. In rising order of precedence, the sources are
+ * defaults, the YAML file, CONFMAN_ variables and flags. */
 #pragma once
 #include <stdbool.h>
 #include <stdint.h>
@@ -19,20 +19,22 @@ struct params {
 #undef PARAM_FIELD_FLAG
 };
 
-/* argv without the program's name and "server". On ERR_BAD_REQUEST *why says in one line what was
- * wrong, which file or flag, and the nearest known name. why: at least PARAM_WHY_MAX bytes. */
+/* For param_read, argv excludes the program name and "server". On ERR_BAD_REQUEST, why (at least
+ * PARAM_WHY_MAX bytes) gets one line with the problem, the file or flag, and the closest known
+ * name. */
 enum { PARAM_WHY_MAX = 1024 };
 enum err param_read(struct params *p, int argc, char **argv, char *why) MUST_CHECK;
 
-/* For other ways to say the same: the defaults and what CONFMAN_ variables say; then one parameter,
- * which must be there; where: for *why. */
+/* For other front ends, such as etcd's flags. param_begin applies the defaults and the CONFMAN_
+ * variables. param_set sets one parameter, which must exist; where names the source in error
+ * messages. */
 enum err param_begin(struct params *p, char *why) MUST_CHECK;
 enum err param_set(struct params *p, const char *name, const char *value, const char *where,
                    char *why) MUST_CHECK;
-/* Whether those that depend on one another fit; param_read asks it. */
+/* Checks the constraints between parameters. param_read calls this itself. */
 enum err param_check(const struct params *p, char *why) MUST_CHECK;
 bool param_exists(const char *name);
 
-void param_help(void);     /* `confman server --help`, on standard output */
-void param_markdown(void); /* docs/reference/parameters.md */
-void param_man(void);      /* the OPTIONS section of the man page */
+void param_help(void);     /* prints `confman server --help` to standard output */
+void param_markdown(void); /* prints docs/reference/parameters.md */
+void param_man(void);      /* prints the OPTIONS section of the man page */

@@ -1,3 +1,4 @@
+/* Tests the parsing of parameters and the precedence of their sources. */
 #include "node/params/param.h"
 #include <stdio.h>
 #include <stdlib.h>
@@ -5,25 +6,25 @@
 #include <unistd.h>
 #include "base/test.h"
 
-enum { WORDS_MAX = 8 };
+enum { ARGS_MAX = 8 };
 
 static struct params p;
 static char why[PARAM_WHY_MAX];
 
-/* Words of a command line, cut at blanks. */
-static enum err read_words(const char *line)
+/* Parses a space-separated command line. */
+static enum err parse_args(const char *line)
 {
-    char copy[512], *words[WORDS_MAX], *rest = copy;
+    char copy[512], *words[ARGS_MAX], *rest = copy;
     int n = 0;
     snprintf(copy, sizeof(copy), "%s", line);
     for (char *word; (word = strsep(&rest, " ")) != NULL;)
-        if (*word && n < WORDS_MAX)
+        if (*word && n < ARGS_MAX)
             words[n++] = word;
     why[0] = 0;
     return param_read(&p, n, words, why);
 }
 
-/* The same with --config-file, holding that text, before the line. */
+/* Parses the line after a --config-file option whose file contains the text. */
 static enum err read_with_file(const char *text, const char *line)
 {
     char path[] = "/tmp/confman-param-XXXXXX", words[256];
@@ -34,7 +35,7 @@ static enum err read_with_file(const char *text, const char *line)
     fputs(text, file);
     fclose(file);
     snprintf(words, sizeof(words), "--config-file %s %s", path, line);
-    enum err e = read_words(words);
+    enum err e = parse_args(words);
     unlink(path);
     return e;
 }
@@ -46,15 +47,15 @@ static bool refused(enum err e, const char *text)
 
 TEST(param_defaults_and_flags)
 {
-    EXPECT(read_words("") == ERR_OK);
+    EXPECT(parse_args("") == ERR_OK);
     EXPECT(strcmp(p.listen, "127.0.0.1:2379") == 0 && !p.allow_insecure_listen);
     EXPECT(p.request_bytes_max == 1572864 && p.config_file[0] == 0);
-    EXPECT(read_words("--listen=[::1]:1 --request-bytes-max 2048 --allow-insecure-listen") ==
+    EXPECT(parse_args("--listen=[::1]:1 --request-bytes-max 2048 --allow-insecure-listen") ==
            ERR_OK);
     EXPECT(strcmp(p.listen, "[::1]:1") == 0 && p.request_bytes_max == 2048);
     EXPECT(p.allow_insecure_listen);
-    EXPECT(read_words("--allow-insecure-listen=false --name= --name x") == ERR_OK);
-    EXPECT(!p.allow_insecure_listen && strcmp(p.name, "x") == 0); /* the last one said */
+    EXPECT(parse_args("--allow-insecure-listen=false --name= --name x") == ERR_OK);
+    EXPECT(!p.allow_insecure_listen && strcmp(p.name, "x") == 0); /* the last value wins */
 }
 
 TEST(param_flags_that_are_refused)
@@ -77,7 +78,7 @@ TEST(param_flags_that_are_refused)
         { "--allow-insecure-listen=yes", "must be true or false, not \"yes\"" },
     };
     for (size_t i = 0; i < sizeof(table) / sizeof(table[0]); i++)
-        EXPECT(refused(read_words(table[i].line), table[i].why));
+        EXPECT(refused(parse_args(table[i].line), table[i].why));
     static char word[PARAM_TEXT_MAX + 16];
     memset(word, 'x', sizeof(word) - 1);
     memcpy(word, "--name=", 7);
@@ -87,7 +88,7 @@ TEST(param_flags_that_are_refused)
     EXPECT(param_read(&p, 1, argv, why) == ERR_OK && strlen(p.name) == PARAM_TEXT_MAX - 1);
 }
 
-/* Defaults, then the file, then the environment, then flags. */
+/* Flags override the environment, which overrides the file, which overrides the defaults. */
 TEST(param_the_stronger_source_counts)
 {
     static const char file[] = "# where\nname: file\nrequest-bytes-max: 4096\n"
@@ -101,7 +102,7 @@ TEST(param_the_stronger_source_counts)
     bool flags = read_with_file(file, "--name flag") == ERR_OK && strcmp(p.name, "flag") == 0 &&
                  p.request_bytes_max == 8192;
     setenv("CONFMAN_REQUEST_BYTES_MAX", "much", 1);
-    bool wrong = refused(read_words(""), "CONFMAN_REQUEST_BYTES_MAX: request-bytes-max must be");
+    bool wrong = refused(parse_args(""), "CONFMAN_REQUEST_BYTES_MAX: request-bytes-max must be");
     unsetenv("CONFMAN_NAME");
     unsetenv("CONFMAN_REQUEST_BYTES_MAX");
     EXPECT(environment && flags && wrong);
@@ -110,7 +111,7 @@ TEST(param_the_stronger_source_counts)
 TEST(param_files)
 {
     static const struct {
-        const char *text, *why; /* NULL: it is taken */
+        const char *text, *why; /* NULL if the file is valid */
     } table[] = {
         { "", NULL },
         { "# nothing\n", NULL },
@@ -132,14 +133,14 @@ TEST(param_files)
         enum err e = read_with_file(table[i].text, "");
         EXPECT(table[i].why ? refused(e, table[i].why) : e == ERR_OK);
     }
-    EXPECT(refused(read_words("--config-file /no/such/file"), "config-file /no/such/file: "));
+    EXPECT(refused(parse_args("--config-file /no/such/file"), "config-file /no/such/file: "));
 }
 
 TEST(param_timings_fit_one_another)
 {
-    EXPECT(read_words("--heartbeat-interval-ms 200 --election-timeout-ms 2000") == ERR_OK);
+    EXPECT(parse_args("--heartbeat-interval-ms 200 --election-timeout-ms 2000") == ERR_OK);
     EXPECT(p.heartbeat_interval_ms == 200 && p.election_timeout_ms == 2000);
-    EXPECT(refused(read_words("--heartbeat-interval-ms 201"), "at least 5 times"));
-    EXPECT(refused(read_words("--leader-lease-ms 901"), "nine tenths"));
-    EXPECT(read_words("--leader-lease-ms 1800 --election-timeout-ms 2000") == ERR_OK);
+    EXPECT(refused(parse_args("--heartbeat-interval-ms 201"), "at least 5 times"));
+    EXPECT(refused(parse_args("--leader-lease-ms 901"), "nine tenths"));
+    EXPECT(parse_args("--leader-lease-ms 1800 --election-timeout-ms 2000") == ERR_OK);
 }

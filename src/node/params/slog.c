@@ -1,3 +1,4 @@
+/* Formats log lines as text or JSON and writes them to the configured outputs. */
 #include "node/params/slog.h"
 #include <errno.h>
 #include <fcntl.h>
@@ -20,12 +21,12 @@ static bool json;
 static int fds[SLOG_OUTPUTS_MAX] = { STDERR_FILENO };
 static char paths[SLOG_OUTPUTS_MAX][LINE_MAX_BYTES] = { "stderr" };
 static size_t n_fds = 1;
-static const char *const words[] = { "debug", "info", "warn", "error" };
+static const char *const level_names[] = { "debug", "info", "warn", "error" };
 
 int slog_level_of(const char *word)
 {
     for (int i = 0; i < 4; i++)
-        if (strcmp(word, words[i]) == 0)
+        if (strcmp(word, level_names[i]) == 0)
             return i;
     return -1;
 }
@@ -108,8 +109,9 @@ void slog_reopen(void)
 
 /* ---- JSON ---- */
 
-/* escaped: quotes and backslashes in it are so already, as slog_quote leaves them. */
-static size_t put_text(const char *from, size_t len, bool escaped, char *out)
+/* Writes a JSON string. escaped means that quotes and backslashes are already escaped, as by
+ * slog_quote. */
+static size_t put_json_string(const char *from, size_t len, bool escaped, char *out)
 {
     size_t n = 0;
     out[n++] = '"';
@@ -135,7 +137,7 @@ static size_t put_text(const char *from, size_t len, bool escaped, char *out)
     return n;
 }
 
-static bool is_plain(const char *text, size_t len)
+static bool is_json_literal(const char *text, size_t len)
 {
     bool number =
         len > 0 && len <= 15 && (text[0] != '0' || len == 1) && strspn(text, "0123456789") >= len;
@@ -143,7 +145,7 @@ static bool is_plain(const char *text, size_t len)
            (len == 5 && strncmp(text, "false", 5) == 0);
 }
 
-/* Of a quoted value, what stands between the quotes. */
+/* Returns the length of a quoted value up to its closing quote. */
 static size_t quoted_len(const char *at)
 {
     size_t n = 0;
@@ -169,13 +171,13 @@ size_t slog_json(const char *fields, char *out, size_t room)
         if (n + 2 * (key + len) + 8 > room)
             break;
         out[n++] = ',';
-        n += put_text(at, key, false, out + n);
+        n += put_json_string(at, key, false, out + n);
         out[n++] = ':';
-        if (!quoted && is_plain(value, len)) {
+        if (!quoted && is_json_literal(value, len)) {
             memcpy(out + n, value, len);
             n += len;
         } else {
-            n += put_text(value, len, quoted, out + n);
+            n += put_json_string(value, len, quoted, out + n);
         }
         at = value + len + (quoted && value[len] == '"');
     }
@@ -187,7 +189,8 @@ size_t slog_json(const char *fields, char *out, size_t room)
 
 static void emit(const char *line, size_t n)
 {
-    /* One write a line, so lines of several processes do not mix; a full pipe loses a line. */
+    /* One write per line keeps the lines of several processes from mixing. A full pipe loses the
+     * line. */
     for (size_t i = 0; i < n_fds; i++)
         if (write(fds[i], line, n) < 0)
             continue;
@@ -197,7 +200,7 @@ static size_t text_line(char line[LINE_MAX_BYTES], const char *when, enum slog_l
                         const char *message, const char *fields)
 {
     int n = snprintf(line, LINE_MAX_BYTES - 1, "time=%s level=%s message=\"%s\" %s", when,
-                     words[level], message, fields);
+                     level_names[level], message, fields);
     CHECK(n > 0);
     size_t len = n > LINE_MAX_BYTES - 2 ? LINE_MAX_BYTES - 2 : (size_t)n;
     while (line[len - 1] == ' ')
@@ -210,11 +213,11 @@ static size_t json_line(char line[LINE_MAX_BYTES], const char *when, enum slog_l
                         const char *message, const char *fields)
 {
     int n = snprintf(line, LINE_MAX_BYTES, "{\"level\":\"%s\",\"ts\":\"%s\",\"caller\":\"confman\"",
-                     words[level], when);
+                     level_names[level], when);
     CHECK(n > 0 && strlen(message) * 2 + 64 < (size_t)(LINE_MAX_BYTES - n));
     size_t len = (size_t)n;
     len += (size_t)snprintf(line + len, LINE_MAX_BYTES - len, ",\"msg\":");
-    len += put_text(message, strlen(message), false, line + len);
+    len += put_json_string(message, strlen(message), false, line + len);
     len += slog_json(fields, line + len, LINE_MAX_BYTES - len - 2);
     line[len++] = '}';
     line[len++] = '\n';
@@ -231,9 +234,10 @@ void slog(enum slog_level level, const char *message, const char *format, ...)
     rfc3339_write(now.tv_sec * 1000 + now.tv_nsec / 1000000, when);
     va_list args;
     va_start(args, format);
-    CHECK(vsnprintf(fields, sizeof(fields), format, args) >= 0); /* one that is too long is cut */
+    CHECK(vsnprintf(fields, sizeof(fields), format, args) >= 0); /* truncates long fields */
     va_end(args);
-    for (char *c = fields; *c; c++) { /* whatever it was: a line is a line, also on a terminal */
+    /* Replaces control characters, so that the line is safe on a terminal. */
+    for (char *c = fields; *c; c++) {
         bool c1 = (uint8_t)c[0] == 0xc2 && (uint8_t)c[1] >= 0x80 && (uint8_t)c[1] < 0xa0;
         if ((uint8_t)*c < 0x20 || *c == 0x7f || c1)
             *c = '.';

@@ -1,3 +1,4 @@
+/* Tests the conversion of log fields to JSON, and the validation of log settings. */
 #include "node/params/slog.h"
 #include <string.h>
 #include "base/check.h"
@@ -16,7 +17,7 @@ TEST(slog_json_fields)
     EXPECT(strcmp(json_of("", 512), "") == 0);
     EXPECT(strcmp(json_of("a=1 b=true  c=x-y d=", 512),
                   ",\"a\":1,\"b\":true,\"c\":\"x-y\",\"d\":\"\"") == 0);
-    /* ids stay texts: they may be longer than what a reader of JSON keeps of a number */
+    /* Long ids stay strings, because JSON parsers may lose the precision of large numbers. */
     EXPECT(strcmp(json_of("m=1234567890123456 z=007", 512),
                   ",\"m\":\"1234567890123456\",\"z\":\"007\"") == 0);
     EXPECT(strcmp(json_of("p=\"a b=c\" q=\"say \\\"x\\\" \\\\\" r=2", 512),
