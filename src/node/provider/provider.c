@@ -1,4 +1,5 @@
-/* Who may read an outside reference; the environment; the part. */
+/* The providers subsystem: authorizes references to external values, and resolves those to
+ * environment variables. */
 #include <stdlib.h>
 #include "base/format.h"
 #include "core/keys/keys.h"
@@ -16,7 +17,8 @@ bool provider_exists(const struct node *n, struct span name)
            (n->params.reference_env[0] && span_is(name, "env"));
 }
 
-/* The server's own variables may have its credentials: no pattern covers them. */
+/* True if the name matches --reference-env. CONFMAN_ variables never match, because they may hold
+ * the server's credentials. */
 static bool is_listed(const char *list, struct span name)
 {
     if (span_starts(name, SPAN("CONFMAN_")) || memchr(name.data, '=', name.len) ||
@@ -32,7 +34,8 @@ static bool is_listed(const char *list, struct span name)
     return false;
 }
 
-static enum err lend_variable(struct node *n, struct span name, struct span *data, const char **why)
+static enum err resolve_variable(struct node *n, struct span name, struct span *data,
+                                 const char **why)
 {
     struct buf b;
     *why = "is not among the variables of --reference-env";
@@ -61,7 +64,7 @@ enum err provider_lend(struct call *call, struct span name, struct span path, st
     if (e != ERR_OK)
         *why = arena_format(&n->turn, "needs the right to read %s", key);
     else if (span_is(name, "env"))
-        e = lend_variable(n, path, data, why);
+        e = resolve_variable(n, path, data, why);
     else if ((*why = provider_path_fault(path)) != NULL)
         e = ERR_REFERENCE_INVALID;
     else
@@ -73,7 +76,7 @@ enum err provider_lend(struct call *call, struct span name, struct span path, st
     return e;
 }
 
-static const char *fault_of(const struct params *p)
+static const char *validate_params(const struct params *p)
 {
     const char *address = p->reference_vault_address, *name_space = p->reference_vault_namespace;
     if (!address[0])
@@ -88,9 +91,9 @@ static const char *fault_of(const struct params *p)
     return p->reference_vault_token_file[0] ? NULL : "reference-vault-token-file is missing";
 }
 
-static bool open(struct node *n)
+static bool open_subsystem(struct node *n)
 {
-    const char *fault = fault_of(&n->params);
+    const char *fault = validate_params(&n->params);
     if (fault) {
         slog(SLOG_ERROR, "the Vault of references", "error=%s", slog_quote(fault));
         return false;
@@ -104,14 +107,14 @@ static bool open(struct node *n)
     return true;
 }
 
-static void end(struct node *n)
+static void shut_down(struct node *n)
 {
     if (n->state.providers)
         vault_cache_close(n->state.providers);
     n->state.providers = NULL;
 }
 
-static void sweep(struct node *n)
+static void on_tick(struct node *n)
 {
     if (n->state.providers)
         vault_cache_sweep(n->state.providers);
@@ -123,6 +126,8 @@ static void measure(struct node *n, struct gauges *g)
         g->reference_vault_cached = (double)vault_cache_count(n->state.providers);
 }
 
-const struct part providers_part = {
-    .name = "providers", .open = open, .end = end, .sweep = sweep, .measure = measure
-};
+const struct part providers_part = { .name = "providers",
+                                     .open = open_subsystem,
+                                     .end = shut_down,
+                                     .sweep = on_tick,
+                                     .measure = measure };

@@ -1,17 +1,17 @@
-/* provider_int: the cache of an outside Vault, and the requests that fill it. */
+/* provider_int: the cache of an external Vault's secrets, and the requests that fill it. */
 #pragma once
 #include "io/fetch/fetch.h"
 #include "link/provider/provider.h"
 #include "node/provider/provider.h"
 
 enum {
-    PROVIDER_PATHS_MAX = 1000,    /* cached on one member */
-    PROVIDER_WAITING_MAX = 10000, /* calls */
-    PROVIDER_WAIT_MS = 10000,     /* of one call, for all its references */
+    PROVIDER_PATHS_MAX = 1000,    /* paths cached per member */
+    PROVIDER_WAITING_MAX = 10000, /* calls waiting for Vault */
+    PROVIDER_WAIT_MS = 10000,     /* total wait of one call, for all its references */
     PROVIDER_REQUEST_MS = 3000,
 };
 
-/* A request that runs on the worker's thread, with memory of its own that is wiped. */
+/* A request that runs on the worker thread. It has its own memory, which is wiped when freed. */
 struct vault_request {
     struct job job;
     const struct params *params;
@@ -19,10 +19,10 @@ struct vault_request {
     void *owner;
     struct alloc heap;
     struct arena arena;
-    const char *url, *body; /* body NULL: a GET */
+    const char *url, *body; /* body is NULL for a GET */
     int64_t asked_ms;
-    int status;      /* of HTTP; 0: no answer */
-    const char *why; /* NULL: the answer is good */
+    int status;      /* HTTP status; 0 if there was no response */
+    const char *why; /* error text; NULL on success */
     struct provider_answer answer;
 };
 struct vault_request *vault_request_open(struct node *n, struct span path, struct span body);
@@ -32,6 +32,6 @@ struct providers *vault_cache_open(struct node *n);
 void vault_cache_close(struct providers *p);
 void vault_cache_sweep(struct providers *p);
 size_t vault_cache_count(const struct providers *p);
-/* As provider_lend. *waits: the call will be made again. */
+/* Like provider_lend. Sets *waits if the call was suspended and will run again. */
 enum err vault_cache_lend(struct call *call, struct span path, struct span *data, const char **why,
                           bool *waits) MUST_CHECK;

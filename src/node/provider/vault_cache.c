@@ -1,8 +1,9 @@
-/* What was read of the outside Vault, by path, and the calls that wait for it.
+/* Caches the secrets of the external Vault by path, and suspends the calls that wait for one.
  *
- * A secret without a lease is kept for reference-vault-cache-s. One with a lease is handed out for
- * two thirds of it, so its reader has time to use it, and renewed after a third. Failures are kept
- * for a moment too. Times are those of loop_lasting_ms, which goes on while the machine sleeps. */
+ * A secret without a lease is cached for reference-vault-cache-s. A leased secret is served for two
+ * thirds of its lease, so that the reader has time to use it, and is renewed after one third.
+ * Failures are cached briefly too. Times come from loop_lasting_ms, which keeps running during
+ * suspend. */
 #include <stdio.h>
 #include "api/rest/rest.h"
 #include "base/format.h"
@@ -17,19 +18,20 @@ enum { KEEP_MIN_MS = 1000, RETRY_MS = 1000, TOKEN_RETRY_MS = 5000, TOKEN_REFUSED
 struct entry {
     struct providers *cache;
     struct buf path, lease_id;
-    uint8_t *data; /* in locked pages; of no use unless err is ERR_OK */
+    uint8_t *data; /* in locked pages; valid only if err is ERR_OK */
     size_t size;
     enum err err;
     char why[FETCH_WHY_MAX];
-    int64_t lease_s;                     /* as it was first given */
-    int64_t until_ms, renew_ms, ends_ms; /* it is handed out; is renewed; its lease ends */
-    struct vault_request *request;       /* that is under way */
+    int64_t lease_s; /* the lease duration that was first granted */
+    /* When to stop serving it, when to renew, and when the lease ends. */
+    int64_t until_ms, renew_ms, ends_ms;
+    struct vault_request *request; /* the request in flight, or NULL */
 };
 
 struct waiter {
     struct work work;
     struct call *call;
-    const struct entry *entry; /* NULL: it has come */
+    const struct entry *entry; /* NULL once the wait is over */
     size_t place;
 };
 
@@ -37,27 +39,27 @@ struct providers {
     struct node *node;
     struct worker *worker;
     atomic_bool stop;
-    VEC(struct entry *) entries; /* by path */
+    VEC(struct entry *) entries; /* sorted by path */
     VEC(struct waiter *) waiters;
     struct vault_request *token_request;
-    int64_t token_ms, token_stamp; /* when it is renewed next; of its file */
+    int64_t token_ms, token_stamp; /* next token renewal; change stamp of the token file */
 };
 
-/* ---- calls that wait ---- */
+/* ---- waiting calls ---- */
 
-static void unlist(struct providers *p, struct waiter *w)
+static void remove_waiter(struct providers *p, struct waiter *w)
 {
     struct waiter *last = p->waiters.items[--p->waiters.n];
     p->waiters.items[w->place] = last;
     last->place = w->place;
 }
 
-static void gone(struct call *call)
+static void on_call_gone(struct call *call)
 {
-    unlist(call->node->state.providers, (struct waiter *)call->work);
+    remove_waiter(call->node->state.providers, (struct waiter *)call->work);
 }
 
-static const struct work_ops waiting = { .gone = gone };
+static const struct work_ops waiting = { .gone = on_call_gone };
 
 static bool is_late(const struct call *call)
 {
@@ -79,9 +81,9 @@ static bool wait_for(struct providers *p, struct call *call, const struct entry 
     return true;
 }
 
-/* Makes the requests again of those who wait for the entry, or have waited too long. They may
- * begin to wait again, or end others. */
-static void wake(struct providers *p, const struct entry *e)
+/* Reruns the calls that wait for the entry or have waited too long. A rerun call may wait again or
+ * end other calls. */
+static void resume_waiters(struct providers *p, const struct entry *e)
 {
     for (size_t i = 0; i < p->waiters.n; i++)
         if (p->waiters.items[i]->entry == e || is_late(p->waiters.items[i]->call))
@@ -90,7 +92,7 @@ static void wake(struct providers *p, const struct entry *e)
         if (i >= p->waiters.n || p->waiters.items[i]->entry)
             continue;
         struct waiter *w = p->waiters.items[i];
-        unlist(p, w);
+        remove_waiter(p, w);
         work_end(w->call, &w->work);
         if (!w->call->ended)
             call_take(w->call, &w->call->rest->request, SPAN_NONE);
@@ -99,7 +101,7 @@ static void wake(struct providers *p, const struct entry *e)
 
 /* ---- entries ---- */
 
-static void forget(struct entry *e)
+static void clear_entry(struct entry *e)
 {
     if (e->data)
         cipher_pages_close(e->data, e->size);
@@ -112,14 +114,14 @@ static void forget(struct entry *e)
 static void close_entry(struct entry *e)
 {
     struct node *n = e->cache->node;
-    forget(e);
+    clear_entry(e);
     vault_request_close(n, e->request);
     buf_close(&e->path);
     buf_close(&e->lease_id);
     mem_free(&n->alloc, e, sizeof(*e));
 }
 
-/* NULL: there is no room for another. */
+/* Finds or creates the entry for a path. Returns NULL if the cache is full. */
 static struct entry *entry_of(struct providers *p, struct span path)
 {
     struct alloc *alloc = &p->node->alloc;
@@ -145,8 +147,8 @@ static struct entry *entry_of(struct providers *p, struct span path)
     return p->entries.items[low] = e;
 }
 
-/* A lease that comes back shorter has reached its maximum. */
-static void take_lease(struct entry *e, const struct vault_request *r)
+/* A lease that is renewed for less than its first duration has reached its maximum TTL. */
+static void store_lease(struct entry *e, const struct vault_request *r)
 {
     int64_t third_ms = e->lease_s * 1000 / 3;
     bool renews = r->answer.renewable && r->answer.lease_s >= e->lease_s;
@@ -155,7 +157,7 @@ static void take_lease(struct entry *e, const struct vault_request *r)
     e->renew_ms = renews ? r->asked_ms + third_ms : NEVER;
 }
 
-static void take_read(struct entry *e, const struct vault_request *r)
+static void store_response(struct entry *e, const struct vault_request *r)
 {
     int64_t now_ms = loop_lasting_ms();
     if (r->why) {
@@ -164,7 +166,7 @@ static void take_read(struct entry *e, const struct vault_request *r)
         e->until_ms = now_ms + KEEP_MIN_MS;
         return;
     }
-    forget(e);
+    clear_entry(e);
     e->err = ERR_OK;
     e->size = r->answer.data.len;
     e->data = memcpy(cipher_pages(e->size), r->answer.data.data, e->size);
@@ -172,7 +174,7 @@ static void take_read(struct entry *e, const struct vault_request *r)
     e->until_ms = now_ms + r->params->reference_vault_cache_s * 1000;
     buf_span(&e->lease_id, r->answer.lease_id);
     if (e->lease_id.len && e->lease_s)
-        take_lease(e, r);
+        store_lease(e, r);
     if (e->until_ms < now_ms + KEEP_MIN_MS)
         e->until_ms = now_ms + KEEP_MIN_MS;
 }
@@ -182,27 +184,27 @@ static bool is_refused(const struct vault_request *r)
     return r->status >= 400 && r->status < 429;
 }
 
-static void answered(struct job *job)
+static void on_response(struct job *job)
 {
     struct vault_request *r = (struct vault_request *)job;
     struct entry *e = r->owner;
     struct node *n = e->cache->node;
     n->metrics.reference_vault_failures += r->why != NULL;
     if (!r->body) {
-        take_read(e, r);
+        store_response(e, r);
     } else if (!r->why) {
         e->err = ERR_OK;
-        take_lease(e, r);
+        store_lease(e, r);
     } else if (is_refused(r)) {
         slog(SLOG_WARN, "Vault refused to renew the lease of a reference", "path=%s status=%d",
              slog_quote(arena_text(&n->turn, buf_all(&e->path))), r->status);
-        forget(e);
+        clear_entry(e);
     } else {
         e->renew_ms = loop_lasting_ms() + RETRY_MS + e->lease_s * 10;
     }
     e->request = NULL;
     vault_request_close(n, r);
-    wake(e->cache, e);
+    resume_waiters(e->cache, e);
 }
 
 static struct vault_request *submit(struct providers *p, struct span path, struct span body,
@@ -228,7 +230,8 @@ enum err vault_cache_lend(struct call *call, struct span path, struct span *data
     *why = "cannot be read: this member already caches 1,000 paths of Vault";
     if (!e)
         return ERR_REFERENCE_LIMIT;
-    /* What was good when the call began will do: its other paths may have taken a while. */
+    /* Accepts an entry that was valid when the call began, because its other paths may have taken a
+     * while. */
     int64_t waited_ms =
         is_late(call) ? PROVIDER_WAIT_MS : loop_wall_ms(n->loop) - call->rest->now_ms;
     if (e->until_ms && loop_lasting_ms() - waited_ms < e->until_ms) {
@@ -239,13 +242,13 @@ enum err vault_cache_lend(struct call *call, struct span path, struct span *data
         return e->err;
     }
     if (!e->request)
-        e->request = submit(p, path, SPAN_NONE, answered, e);
+        e->request = submit(p, path, SPAN_NONE, on_response, e);
     *waits = wait_for(p, call, e);
     *why = "cannot be read from Vault: it does not answer in time";
     return ERR_PROVIDER;
 }
 
-/* ---- each second ---- */
+/* ---- periodic tick ---- */
 
 static void renew(struct providers *p, struct entry *e)
 {
@@ -254,11 +257,11 @@ static void renew(struct providers *p, struct entry *e)
     buf_format(&body, "{\"increment\":%lld,\"lease_id\":", (long long)e->lease_s);
     jdoc_write_text(buf_all(&e->lease_id), &body);
     buf_u8(&body, '}');
-    e->request = submit(p, SPAN("sys/leases/renew"), buf_all(&body), answered, e);
+    e->request = submit(p, SPAN("sys/leases/renew"), buf_all(&body), on_response, e);
     buf_close(&body);
 }
 
-/* Vault refuses to renew a token that never expires; that is no failure. */
+/* Vault refuses to renew a token that never expires, which is not a failure. */
 static void token_renewed(struct job *job)
 {
     struct vault_request *r = (struct vault_request *)job;
@@ -277,7 +280,7 @@ void vault_cache_sweep(struct providers *p)
     int64_t now_ms = loop_lasting_ms();
     int64_t stamp = cipher_file_stamp(p->node->params.reference_vault_token_file);
     size_t kept = 0;
-    wake(p, NULL);
+    resume_waiters(p, NULL);
     for (size_t i = 0; i < p->entries.n; i++) {
         struct entry *e = p->entries.items[i];
         if (!e->request && now_ms < e->ends_ms && now_ms >= e->renew_ms)

@@ -1,11 +1,12 @@
-/* One request to the outside Vault. Its error texts are not passed on: they may quote a secret. */
+/* One request to the external Vault. Vault's error texts are not passed on, because they may quote
+ * a secret. */
 #include "base/format.h"
 #include "base/text.h"
 #include "io/cipher/cipher.h"
 #include "link/transit/transit.h"
 #include "node/provider/provider_int.h"
 
-static const char *refusal_of(struct vault_request *r)
+static const char *describe_status(struct vault_request *r)
 {
     if (r->status == 404)
         return "it has no such secret (paths of KV version 2 have /data/ in them)";
@@ -14,7 +15,7 @@ static const char *refusal_of(struct vault_request *r)
     return arena_format(&r->arena, "it answered HTTP %d", r->status);
 }
 
-static const char *ask(struct vault_request *r, struct buf *answer)
+static const char *send_request(struct vault_request *r, struct buf *answer)
 {
     const struct params *p = r->params;
     char *token = arena_zero(&r->arena, TRANSIT_TOKEN_MAX + 1), why[CIPHER_WHY_MAX];
@@ -40,19 +41,20 @@ static const char *ask(struct vault_request *r, struct buf *answer)
         return arena_text(&r->arena, span_text(f.why));
     r->status = f.status;
     if (f.status != 200)
-        return refusal_of(r);
+        return describe_status(r);
     bool good = provider_read(arena_copy(&r->arena, buf_all(answer)), &r->arena, &r->answer);
     return good && (r->body || r->answer.data.len) ? NULL : "its answer is not a secret";
 }
 
-/* Requests queue up behind a Vault that hangs; nobody waits for the old ones any more. */
-static void run(struct job *job)
+/* Skips a request that has queued too long behind a hanging Vault, because its callers have given
+ * up. */
+static void request_run(struct job *job)
 {
     struct vault_request *r = (struct vault_request *)job;
     struct buf answer;
     bool late = atomic_load(r->stop) || loop_lasting_ms() - r->asked_ms > PROVIDER_WAIT_MS;
     buf_open(&answer, &r->heap);
-    r->why = late ? "it does not answer in time" : ask(r, &answer);
+    r->why = late ? "it does not answer in time" : send_request(r, &answer);
     buf_close(&answer);
 }
 
@@ -60,7 +62,7 @@ struct vault_request *vault_request_open(struct node *n, struct span path, struc
 {
     struct vault_request *r = mem_zero(&n->alloc, sizeof(*r));
     struct buf url;
-    r->job.run = run;
+    r->job.run = request_run;
     r->params = &n->params;
     r->asked_ms = loop_lasting_ms();
     alloc_heap(&r->heap);
