@@ -1,9 +1,9 @@
-/* Alarms: what is wrong between regions now. Each is logged when it begins and when it ends. */
+/* Raises alarms for current problems between regions. Each is logged when it begins and ends. */
 #include "node/region/region_int.h"
 
 enum {
-    PENDING_MS = 10000,          /* a change of the table may take so long without an alarm */
-    REMEMBERED_MS = 3600 * 1000, /* how long a fault that is over stays an alarm */
+    PENDING_MS = 10000,          /* a table change may be pending this long without an alarm */
+    REMEMBERED_MS = 3600 * 1000, /* how long a past incident keeps its alarm */
 };
 
 static const struct {
@@ -49,7 +49,7 @@ void alarms_raise(struct region *r, enum alarm_kind kind, struct span region, co
              slog_quote(arena_text(&r->n->turn, buf_all(&a->text))));
 }
 
-static void drop(struct region *r, size_t at)
+static void remove_alarm(struct region *r, size_t at)
 {
     struct raised *a = r->alarms.all.items[at];
     r->alarms.all.items[at] = r->alarms.all.items[--r->alarms.all.n];
@@ -60,7 +60,7 @@ static void drop(struct region *r, size_t at)
 void alarms_forget(struct region *r)
 {
     while (r->alarms.all.n)
-        drop(r, 0);
+        remove_alarm(r, 0);
     VEC_CLOSE(&r->alarms.all, &r->n->alloc);
 }
 
@@ -126,7 +126,7 @@ static void check_remote(struct region *r, struct remote *x)
                      s.auth ? "on" : "off", name);
 }
 
-static void check_word(struct region *r, const struct channel *c)
+static void check_gossip(struct region *r, const struct channel *c)
 {
     if (c->word_err == ERR_REGION_SPLIT)
         alarms_raise(r, TROUBLE_SPLIT, span_text(c->name),
@@ -219,7 +219,7 @@ void alarms_check(struct region *r)
         for (size_t i = 0; i < r->remotes.n; i++)
             check_remote(r, r->remotes.items[i]);
         for (size_t i = 0; i < r->channels.n; i++)
-            check_word(r, r->channels.items[i]);
+            check_gossip(r, r->channels.items[i]);
         check_homes(r, room_table(r));
         check_proposal(r);
         check_health(r, room_self(r), &r->verdict);
@@ -234,6 +234,6 @@ void alarms_check(struct region *r)
         }
         slog(SLOG_INFO, "region alarm is over", "kind=%s region=%s", kinds[a->kind].name,
              a->region);
-        drop(r, i);
+        remove_alarm(r, i);
     }
 }

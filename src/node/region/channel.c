@@ -1,4 +1,4 @@
-/* Connections with other regions: the greeting, and which file gets which frame. */
+/* Manages connections with other regions: the handshake, and dispatching received frames. */
 #include "node/region/region_int.h"
 
 void channel_add(struct region *r, struct channel *c, struct span name)
@@ -49,7 +49,7 @@ static void send_on(struct region *r, struct line *l, const struct feed_frame *f
     feed_encode(f, &r->frame);
     r->n->metrics.region_sent_bytes += r->frame.len;
     line_send(l, buf_all(&r->frame));
-    if (f->type == FEED_ANSWER) /* it may hold a secret */
+    if (f->type == FEED_ANSWER) /* the answer may contain a secret */
         mem_wipe(r->frame.data, r->frame.len);
     buf_shrink(&r->frame, KEEP_BYTES);
 }
@@ -69,7 +69,7 @@ bool channel_trusted(const struct region *r, const struct channel *c)
             c->origin && !region_ended_find(t, 0, c->origin));
 }
 
-/* ---- the greeting ---- */
+/* ---- the handshake ---- */
 
 static void channel_up(struct region *r, struct channel *c)
 {
@@ -98,7 +98,7 @@ static void on_up(struct node *n, struct line *l)
     send_on(r, l, &(struct feed_frame){ FEED_HELLO, .hello = h });
 }
 
-static enum feed_refusal judge(const struct region *r, const struct feed_hello *h)
+static enum feed_refusal validate_hello(const struct region *r, const struct feed_hello *h)
 {
     const struct node *n = r->n;
     if (h->version_min > FEED_VERSION || h->version_max < FEED_VERSION_MIN)
@@ -117,7 +117,7 @@ static enum feed_refusal judge(const struct region *r, const struct feed_hello *
 
 static void on_hello(struct region *r, struct line *l, const struct feed_hello *h)
 {
-    enum feed_refusal reason = judge(r, h);
+    enum feed_refusal reason = validate_hello(r, h);
     if (reason) {
         struct feed_refuse no = { (uint8_t)reason, span_text(feed_refusal_text(reason)) };
         send_on(r, l, &(struct feed_frame){ FEED_REFUSE, .refuse = no });
@@ -135,7 +135,7 @@ static void on_hello(struct region *r, struct line *l, const struct feed_hello *
     channel_up(r, c);
 }
 
-static bool on_greeting(struct region *r, struct remote *x, const struct feed_frame *f)
+static bool on_hello_reply(struct region *r, struct remote *x, const struct feed_frame *f)
 {
     if (f->type == FEED_REFUSE) {
         x->refusal = f->refuse.reason;
@@ -156,7 +156,7 @@ static bool on_greeting(struct region *r, struct remote *x, const struct feed_fr
 
 /* ---- frames ---- */
 
-static bool from_called(struct region *r, struct remote *x, const struct feed_frame *f)
+static bool dispatch_outbound(struct region *r, struct remote *x, const struct feed_frame *f)
 {
     switch ((int)f->type) {
     case FEED_BATCH:
@@ -180,7 +180,7 @@ static bool from_called(struct region *r, struct remote *x, const struct feed_fr
     }
 }
 
-static bool from_caller(struct region *r, struct channel *c, const struct feed_frame *f)
+static bool dispatch_inbound(struct region *r, struct channel *c, const struct feed_frame *f)
 {
     switch ((int)f->type) {
     case FEED_SUBSCRIBE:
@@ -202,9 +202,9 @@ static bool from_caller(struct region *r, struct channel *c, const struct feed_f
 static bool dispatch(struct region *r, struct channel *c, const struct feed_frame *f)
 {
     if (!c->up)
-        return on_greeting(r, c->remote, f);
+        return on_hello_reply(r, c->remote, f);
     if (room_federation(r) && c->federation != room_federation(r))
-        return false; /* it was greeted before this cluster joined another federation */
+        return false; /* the handshake predates this cluster joining another federation */
     switch ((int)f->type) {
     case FEED_HEARTBEAT:
         heartbeat_take(r, c, &f->heartbeat);
@@ -218,7 +218,7 @@ static bool dispatch(struct region *r, struct channel *c, const struct feed_fram
         c->word_due = true;
         return true;
     default:
-        return c->remote ? from_called(r, c->remote, f) : from_caller(r, c, f);
+        return c->remote ? dispatch_outbound(r, c->remote, f) : dispatch_inbound(r, c, f);
     }
 }
 

@@ -1,4 +1,4 @@
-/* what-if-lost: the records that only one region is known to have. */
+/* Implements what-if-lost: finds the records that only one region is known to have. */
 #include "node/region/region_int.h"
 
 struct unconfirmed {
@@ -10,16 +10,17 @@ struct region_inquiry {
     struct arena arena;
     struct region_exposure answer;
     VEC(struct unconfirmed) ranges;
-    size_t range; /* being read */
+    size_t range; /* index of the range being read */
     VEC(struct region_exposed) writes;
     size_t writes_max;
-    region_told *done; /* NULL: cancelled */
+    region_told *done; /* NULL if cancelled */
     void *context;
 };
 
-/* The highest number of the origin that a region other than `lost` is known to have. A region on
- * another branch has other records under the same numbers. */
-static uint64_t elsewhere(const struct region *r, struct span lost, uint32_t group, uint64_t origin)
+/* Returns the origin's highest record number that a region other than `lost` is known to have. A
+ * region on a forked branch does not count, as it has different records under the same numbers. */
+static uint64_t highest_elsewhere(const struct region *r, struct span lost, uint32_t group,
+                                  uint64_t origin)
 {
     const struct region_table *t = room_table(r);
     uint64_t stable = region_vector_at(region_stable(r->n->machine.region, group), origin),
@@ -39,18 +40,19 @@ static uint64_t elsewhere(const struct region *r, struct span lost, uint32_t gro
     return most;
 }
 
-static void count(struct region *r, struct region_inquiry *q, struct span lost, uint32_t group)
+static void count_exposed(struct region *r, struct region_inquiry *q, struct span lost,
+                          uint32_t group)
 {
     bool self = span_equal(lost, room_self(r));
     const struct progress *p = remote_progress(remote_find(r, lost), group);
     if (!self && !p) {
-        q->answer.complete = false; /* it has not been heard since this member started */
+        q->answer.complete = false; /* no report from that region since this member started */
         return;
     }
     const struct region_vector *has = self ? region_applied(r->n->machine.region, group) : &p->has;
     for (size_t i = 0; i < has->n; i++) {
         struct region_dot d = has->items[i];
-        struct unconfirmed u = { group, d.origin, elsewhere(r, lost, group, d.origin) + 1,
+        struct unconfirmed u = { group, d.origin, highest_elsewhere(r, lost, group, d.origin) + 1,
                                  d.number };
         struct span writer = region_origin_name(room_table(r), d.origin);
         bool writer_has_it =
@@ -78,7 +80,7 @@ struct region_inquiry *region_what_if_lost(struct node *n, struct span region, s
         q->answer.err = t ? ERR_REGION_UNKNOWN : ERR_REGION_NONE;
     for (size_t i = 0; t && i < t->n_groups; i++)
         if (region_in_group(t, region, t->groups[i].id))
-            count(r, q, region, t->groups[i].id);
+            count_exposed(r, q, region, t->groups[i].id);
     VEC_PUSH(&r->inquiries, &n->alloc, q);
     room_wake(r, 0);
     return q;
@@ -99,7 +101,7 @@ static struct span key_of(const struct region_op *op)
     return op->kind == REGION_OP_USER || op->kind == REGION_OP_ROLE ? op->auth.name : SPAN_NONE;
 }
 
-/* False: the list is full. */
+/* Adds the record's writes to the list. Returns false if the list is full. */
 static bool list_record(struct region *r, struct region_inquiry *q, const struct unconfirmed *u,
                         const struct region_record *rec)
 {
@@ -123,8 +125,8 @@ static bool list_record(struct region *r, struct region_inquiry *q, const struct
     return true;
 }
 
-/* Lists one block of the outbox. */
-static void step(struct region *r, struct region_inquiry *q)
+/* Lists the writes in one block of the outbox. */
+static void list_next_block(struct region *r, struct region_inquiry *q)
 {
     struct unconfirmed *u = &q->ranges.items[q->range];
     struct region_dot from = { u->origin, u->next };
@@ -162,7 +164,7 @@ void inquiries_work(struct region *r)
     for (size_t i = r->inquiries.n; i-- > 0;) {
         struct region_inquiry *q = r->inquiries.items[i];
         if (q->done && q->range < q->ranges.n) {
-            step(r, q);
+            list_next_block(r, q);
             continue;
         }
         r->inquiries.items[i] = r->inquiries.items[--r->inquiries.n];

@@ -1,11 +1,11 @@
-/* The fence: a leader whose clock is outvoted by its members and the other regions hands over the
- * lead, or refuses writes to shared keys. Their clocks are kept relative to our monotonic one, so a
- * jump of our wall clock is noticed by the very next write. */
+/* The clock fence. A leader whose clock disagrees with a majority of its followers and the other
+ * regions transfers leadership, or refuses writes to shared keys. Their clocks are stored relative
+ * to our monotonic clock, so the very next write notices a jump of our wall clock. */
 #include "node/region/region_int.h"
 
 enum {
     SKEW_MS_MAX = 1000,
-    HAND_OVER_MS = 5000, /* between two attempts */
+    HAND_OVER_MS = 5000, /* interval between leadership transfer attempts */
     CLOCKS_MAX = REGIONS_MAX + RAFT_MEMBERS_MAX,
 };
 
@@ -14,14 +14,14 @@ static int64_t own_base_ms(const struct region *r)
     return loop_wall_ms(r->n->loop) - room_now(r);
 }
 
-static bool outside(const struct fence *f, int64_t base_ms)
+static bool is_out_of_bounds(const struct fence *f, int64_t base_ms)
 {
     return f->known && (base_ms < f->low_ms || base_ms > f->high_ms);
 }
 
 bool fence_closed(const struct region *r)
 {
-    return outside(&r->fence, own_base_ms(r)) && replica_leads(r->n);
+    return is_out_of_bounds(&r->fence, own_base_ms(r)) && replica_leads(r->n);
 }
 
 int64_t fence_offset_ms(const struct region *r, const struct channel *c)
@@ -29,19 +29,20 @@ int64_t fence_offset_ms(const struct region *r, const struct channel *c)
     return c->clock_ms ? c->clock_base_ms - own_base_ms(r) : 0;
 }
 
-/* One vote for each member of this cluster, and one for each other region. */
-static bool votes(const struct region *r, const struct channel *c)
+/* True if the peer's clock counts. Each member of this cluster and each other region has one
+ * vote. */
+static bool has_vote(const struct region *r, const struct channel *c)
 {
     return (c->remote || c->member) && c->up && c->clock_ms &&
            room_now(r) - c->clock_ms <= REGION_AWAY_MS && channel_trusted(r, c);
 }
 
-static void hand_over(struct region *r)
+static void transfer_leadership(struct region *r)
 {
     r->fence.handed_ms = room_now(r);
     for (size_t i = 0; i < r->channels.n; i++) {
         const struct channel *c = r->channels.items[i];
-        if (c->member && votes(r, c) && !outside(&r->fence, c->clock_base_ms) &&
+        if (c->member && has_vote(r, c) && !is_out_of_bounds(&r->fence, c->clock_base_ms) &&
             cluster_transfer(r->n, c->member)) {
             slog(SLOG_WARN, "this member's clock is wrong, so another one takes the lead",
                  "member=%llx offset_ms=%lld", (unsigned long long)c->member,
@@ -57,19 +58,19 @@ void fence_tick(struct region *r)
     size_t count = 0;
     for (size_t i = 0; i < r->channels.n && count < CLOCKS_MAX; i++) {
         const struct channel *c = r->channels.items[i];
-        if (!votes(r, c))
+        if (!has_vote(r, c))
             continue;
         size_t at = count++;
         for (; at && sorted[at - 1] > c->clock_base_ms; at--)
             sorted[at] = sorted[at - 1];
         sorted[at] = c->clock_base_ms;
     }
-    size_t majority = (count + 1) / 2 + 1; /* of all clocks, ours included */
+    size_t majority = (count + 1) / 2 + 1; /* a majority of all clocks, including ours */
     r->fence.known = count >= majority;
     if (!r->fence.known)
         return;
     r->fence.low_ms = sorted[count - majority] - SKEW_MS_MAX;
     r->fence.high_ms = sorted[majority - 1] + SKEW_MS_MAX;
     if (fence_closed(r) && room_now(r) - r->fence.handed_ms >= HAND_OVER_MS)
-        hand_over(r);
+        transfer_leadership(r);
 }

@@ -1,15 +1,17 @@
-/* What both ends of a connection keep telling each other: clock, state, vectors and region table.
+/* Sends and receives what both ends of a connection exchange periodically: clock, state, version
+ * vectors and the region table.
  *
- * A member that has lost touch with its leader says so, and does not speak for its region. */
+ * A member that has lost contact with its leader reports that, and does not represent its
+ * region. */
 #include "node/region/region_int.h"
 
 enum {
-    CLOCK_ROUND_TRIP_MS_MAX = 1000, /* a slower heartbeat tells too little of the sender's clock */
-    BEHIND_MS_MAX = 60000,          /* a paused stream must not keep traffic away for ever */
+    CLOCK_ROUND_TRIP_MS_MAX = 1000, /* a slower heartbeat measures the clock too imprecisely */
+    BEHIND_MS_MAX = 60000,          /* a paused stream must not keep client traffic away forever */
     PREFERRED_MS = 3 * HEARTBEAT_MS,
 };
 
-static bool drills(const struct region *r)
+static bool drill_active(const struct region *r)
 {
     return r->leader ? r->leader->channel.drills && r->leader->channel.up
                      : room_now(r) < r->drill_until_ms;
@@ -23,7 +25,8 @@ static uint64_t age_ms(struct node *n)
     return (uint64_t)(replaying ? REGION_NEVER_MS : replica_age_ms(n));
 }
 
-/* After a start: whether writes that the others made meanwhile may still be arriving. */
+/* After a restart: true while writes that other regions made in the meantime may still be
+ * arriving. */
 static bool is_behind(const struct region *r)
 {
     for (size_t i = 0; !r->verdict.served && i < r->remotes.n; i++) {
@@ -77,7 +80,7 @@ static void send_vectors(struct region *r, struct channel *c)
     }
 }
 
-static void send_word(struct region *r, struct channel *c)
+static void send_gossip(struct region *r, struct channel *c)
 {
     const struct regions *table = r->n->machine.regions;
     if (!regions_origin(table) || c->word_sent == regions_version(table) + 1)
@@ -101,13 +104,13 @@ void heartbeat_send(struct region *r, struct channel *c)
         .origin = regions_origin(n->machine.regions),
         .state = r->state,
         .fault = r->fault,
-        .drills = drills(r),
+        .drills = drill_active(r),
         .refused = r->refused,
         .takes_homes = n->params.region_failover_seconds != 0,
     };
     bool speaks = !c->member && !h.drills && !c->drills && h.age_ms <= REGION_AWAY_MS;
     if (speaks)
-        send_word(r, c);
+        send_gossip(r, c);
     buf_reset(&r->scratch);
     for (size_t i = 0; t && i < t->n_regions; i++)
         buf_whole(&r->scratch, region_silent_ms(n, t->regions[i].name) / 1000);
@@ -123,9 +126,9 @@ void heartbeat_send(struct region *r, struct channel *c)
 
 /* ---- receiving ---- */
 
-/* The region for which the channel speaks. The member that we have called is preferred, so that a
- * region does not seem to go back and forth between the states of its members. */
-static struct remote *speaker(const struct region *r, const struct channel *c)
+/* Returns the region that the channel represents, or NULL. Our outbound connection is preferred, so
+ * that a region does not appear to flip between the states of its members. */
+static struct remote *represented_region(const struct region *r, const struct channel *c)
 {
     struct remote *x = c->member ? NULL : remote_find(r, span_text(c->name));
     if (x && !c->remote && x->channel.current && room_now(r) - x->channel.heard_ms < PREFERRED_MS)
@@ -133,7 +136,7 @@ static struct remote *speaker(const struct region *r, const struct channel *c)
     return x;
 }
 
-static bool take_clock(struct region *r, struct channel *c, const struct feed_heartbeat *h)
+static bool measure_clock(struct region *r, struct channel *c, const struct feed_heartbeat *h)
 {
     int64_t now = loop_clock_us() / 1000;
     uint64_t round_trip = (uint64_t)now + 1 - h->echo_ms; /* both ends round to milliseconds */
@@ -147,9 +150,11 @@ static bool take_clock(struct region *r, struct channel *c, const struct feed_he
     return true;
 }
 
-/* A cluster without a table at a region's address does not speak for it: its disks were lost.
- * A new region is a moment behind those that have added it, so it gets some time. */
-static bool is_empty(const struct region *r, struct channel *c, const struct feed_heartbeat *h)
+/* True if the cluster at a region's address has no table. It has lost its disks and does not
+ * represent the region. A new region briefly lags behind those that added it, so the error is
+ * delayed. */
+static bool is_empty_cluster(const struct region *r, struct channel *c,
+                             const struct feed_heartbeat *h)
 {
     const struct region_table *t = room_table(r);
     if (h->epoch || !t || !c->remote || c->member || region_find(t, c->remote->name) < 0)
@@ -162,7 +167,7 @@ static bool is_empty(const struct region *r, struct channel *c, const struct fee
     return true;
 }
 
-static void take_from_member(struct region *r, struct channel *c, const struct feed_heartbeat *h)
+static void on_member_heartbeat(struct region *r, struct channel *c, const struct feed_heartbeat *h)
 {
     if (c->sent_ms)
         r->refused_by_followers += h->refused - c->refused;
@@ -171,8 +176,8 @@ static void take_from_member(struct region *r, struct channel *c, const struct f
     c->refused = h->refused;
 }
 
-static void take_from_region(struct region *r, const struct channel *c, struct remote *x,
-                             const struct feed_heartbeat *h)
+static void on_region_heartbeat(struct region *r, const struct channel *c, struct remote *x,
+                                const struct feed_heartbeat *h)
 {
     struct span silences = h->silences;
     if (x->state != h->state || x->epoch != h->epoch || !remote_heard(r, x))
@@ -203,30 +208,30 @@ void heartbeat_take(struct region *r, struct channel *c, const struct feed_heart
     const struct region_table *t = room_table(r);
     uint64_t delay = h->echo_ms ? (uint64_t)room_now(r) - h->echo_ms : 0;
     if (c->member)
-        take_from_member(r, c, h);
+        on_member_heartbeat(r, c, h);
     c->drills = h->drills;
-    bool timed = take_clock(r, c, h);
+    bool timed = measure_clock(r, c, h);
     c->origin = h->origin;
     c->fault = h->fault;
     c->delay_ms = delay < REGION_NEVER_MS ? (int64_t)delay : 0;
     c->current = h->age_ms <= REGION_AWAY_MS && !(t && region_ended_find(t, 0, h->origin));
-    if (h->age_ms > REGION_AWAY_MS || is_empty(r, c, h))
+    if (h->age_ms > REGION_AWAY_MS || is_empty_cluster(r, c, h))
         return;
     c->fresh_ms = room_now(r);
-    struct remote *x = speaker(r, c);
-    if (!c->member && (h->drills || drills(r))) {
-        c->current = false; /* the connection stays, for the report */
+    struct remote *x = represented_region(r, c);
+    if (!c->member && (h->drills || drill_active(r))) {
+        c->current = false; /* the connection stays open for the drill's report */
         if (c->remote)
             snprintf(c->remote->error, sizeof(c->remote->error), "a drill is under way");
     } else if (x) {
-        take_from_region(r, c, x, h);
+        on_region_heartbeat(r, c, x, h);
         if (timed && c->current && h->beat.len)
             region_sync_timed(r->sync, x->name, room_now(r) - (int64_t)h->age_ms - c->delay_ms,
                               c->clock_base_ms);
     }
 }
 
-static void catch_up(const struct region *r, const struct remote *x, struct progress *p)
+static void update_staleness(const struct region *r, const struct remote *x, struct progress *p)
 {
     const struct region_state *s = r->n->machine.region;
     struct region_dot last = { x->origin, region_vector_at(&p->has, x->origin) };
@@ -243,7 +248,7 @@ static void catch_up(const struct region *r, const struct remote *x, struct prog
 void heartbeat_take_vector(struct region *r, struct channel *c, const struct feed_vector *v)
 {
     const struct region_table *t = room_table(r);
-    struct remote *x = c->current ? speaker(r, c) : NULL;
+    struct remote *x = c->current ? represented_region(r, c) : NULL;
     struct span in = v->vector;
     struct region_vector has;
     if (!x || !t || v->group > UINT32_MAX || !region_in_group(t, x->name, (uint32_t)v->group) ||
@@ -262,12 +267,12 @@ void heartbeat_take_vector(struct region *r, struct channel *c, const struct fee
     for (size_t i = 0; i < has.n; i++)
         region_vector_set(&p->has, &r->n->alloc, has.items[i].origin, has.items[i].number);
     p->told_ms = room_now(r) - (int64_t)v->age_ms - c->delay_ms;
-    catch_up(r, x, p);
+    update_staleness(r, x, p);
 }
 
-/* The leader hears every region of the table itself. A follower acts for it only when the caller
- * is new here, was removed, or cannot be called back. */
-static void judge_word(struct region *r, struct channel *c)
+/* Proposes received table gossip if it changes anything. The leader is itself connected to every
+ * region in the table, so a follower proposes only if the sender is new, removed or unreachable. */
+static void evaluate_gossip(struct region *r, struct channel *c)
 {
     const struct remote *x = remote_find(r, span_text(c->name));
     bool news = false;
@@ -279,7 +284,7 @@ static void judge_word(struct region *r, struct channel *c)
         return;
     struct region_command word = { .kind = REGION_DO_WORD, .bytes = buf_all(&c->word) };
     if (replica_leads(r->n) || !x || !x->channel.current)
-        room_propose_signed(r, word, c->federation, NULL); /* judged again each second */
+        room_propose_signed(r, word, c->federation, NULL); /* evaluated again every second */
 }
 
 void heartbeats_work(struct region *r)
@@ -299,7 +304,7 @@ void heartbeats_work(struct region *r)
     for (size_t i = 0; i < r->channels.n; i++) {
         struct channel *c = r->channels.items[i];
         if (c->word_due)
-            judge_word(r, c);
+            evaluate_gossip(r, c);
         if (c->up && beats)
             heartbeat_send(r, c);
         else if (vectors && !c->remote && !c->member)
@@ -307,5 +312,5 @@ void heartbeats_work(struct region *r)
     }
     for (size_t i = 0; r->advanced && i < r->remotes.n; i++)
         for (size_t k = 0; k < r->remotes.items[i]->groups.n; k++)
-            catch_up(r, r->remotes.items[i], &r->remotes.items[i]->groups.items[k]);
+            update_staleness(r, r->remotes.items[i], &r->remotes.items[i]->groups.items[k]);
 }

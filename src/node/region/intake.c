@@ -1,34 +1,35 @@
-/* The leader's subscriptions: one for each stream of another origin.
+/* Receives replication streams on the leader, with one subscription per stream of another origin.
  *
- * Records wait here, within the credit, until all that their writer had seen is in the log before
- * them. The state machine judges each again; if it refuses one, all streams begin again at the
- * vectors. core/region/relay.h says where each stream comes from. */
+ * Records wait here, limited by the flow-control credit, until their dependencies are in the log.
+ * The state machine checks each record again; if it rejects one, all streams restart from the
+ * applied vectors. core/region/relay.h chooses the source of each stream. */
 #include "core/region/relay.h"
 #include "node/region/region_int.h"
 
 enum {
-    CREDIT_BYTES = 4 << 20, /* of one stream; less if there are many */
+    CREDIT_BYTES = 4 << 20, /* per stream; less if there are many streams */
     CREDIT_BYTES_MIN = 128 << 10,
     CREDIT_BYTES_ALL = 64 << 20,
-    LOGGED_MAX = 4096, /* records between proposal and apply, so that clients keep their room */
+    LOGGED_MAX = 4096, /* records proposed but not yet applied; leaves capacity for clients */
     LOGGED_BYTES_MAX = 8 << 20,
 };
 
 struct intake {
     uint32_t group;
-    uint64_t origin, last; /* last: where an ended origin stops */
+    uint64_t origin, last; /* last: the final record number of an ended origin */
     struct remote *source;
     uint64_t id;
-    struct buf queue; /* from head on: for each record the chain before it, its length, its bytes */
+    /* From `head` on, for each record: the chain hash before it, its length, its bytes. */
+    struct buf queue;
     size_t head;
-    uint64_t logged, received, chain; /* chain: after the last one received */
-    int64_t credit, granted;          /* in all; what the source may still send */
+    uint64_t logged, received, chain; /* chain: the hash after the last received record */
+    int64_t credit, granted;          /* the total window; bytes that the source may still send */
     struct region_relay relay;
     enum alarm_kind trouble;
-    uint64_t trouble_number; /* the kind, epoch or stamp that it waits for */
+    uint64_t trouble_number; /* the op kind, epoch or timestamp that blocks the stream */
 };
 
-static struct intake *intake_of(const struct region *r, uint32_t group, uint64_t origin)
+static struct intake *find_receiver(const struct region *r, uint32_t group, uint64_t origin)
 {
     for (size_t i = 0; i < r->intakes.all.n; i++)
         if (r->intakes.all.items[i]->origin == origin && r->intakes.all.items[i]->group == group)
@@ -51,7 +52,7 @@ static void send_subscribe(struct region *r, const struct intake *in, int64_t cr
                      &(struct feed_frame){ FEED_SUBSCRIBE, .subscribe = s });
 }
 
-static void take_from(struct region *r, struct intake *in, struct remote *x)
+static void switch_source(struct region *r, struct intake *in, struct remote *x)
 {
     if (x == in->source)
         return;
@@ -89,7 +90,7 @@ static void choose_source(struct region *r, struct intake *in)
                                                usable, remote_heard(r, x) };
     }
     int chosen = region_relay_choose(&in->relay, &c, room_now(r));
-    take_from(r, in, chosen < 0 ? NULL : remotes[chosen]);
+    switch_source(r, in, chosen < 0 ? NULL : remotes[chosen]);
 }
 
 void intakes_lost(struct region *r, const struct remote *x)
@@ -99,9 +100,9 @@ void intakes_lost(struct region *r, const struct remote *x)
             r->intakes.all.items[i]->source = NULL;
 }
 
-/* ---- which streams there are ---- */
+/* ---- the set of streams ---- */
 
-static void add(struct region *r, uint32_t group, uint64_t origin, uint64_t last)
+static void add_receiver(struct region *r, uint32_t group, uint64_t origin, uint64_t last)
 {
     const struct machine *m = &r->n->machine;
     uint64_t applied = room_applied(r, group, origin);
@@ -123,23 +124,23 @@ void intakes_clear(struct region *r)
 {
     for (size_t i = 0; i < r->intakes.all.n; i++) {
         struct intake *in = r->intakes.all.items[i];
-        take_from(r, in, NULL);
+        switch_source(r, in, NULL);
         buf_close(&in->queue);
         mem_free(&r->n->alloc, in, sizeof(*in));
     }
     VEC_CLOSE(&r->intakes.all, &r->n->alloc);
 }
 
-static void begin_again(struct region *r, const struct region_table *t)
+static void restart_streams(struct region *r, const struct region_table *t)
 {
     intakes_clear(r);
     r->intakes.stale = false;
     for (size_t g = 0; g < t->n_groups; g++)
         for (size_t i = 0; i < t->n_regions; i++)
             if (t->groups[g].regions >> i & 1)
-                add(r, t->groups[g].id, t->regions[i].origin, UINT64_MAX);
+                add_receiver(r, t->groups[g].id, t->regions[i].origin, UINT64_MAX);
     for (size_t i = 0; i < t->n_ended; i++)
-        add(r, t->ended[i].group, t->ended[i].origin, t->ended[i].last);
+        add_receiver(r, t->ended[i].group, t->ended[i].origin, t->ended[i].last);
     for (size_t i = 0; i < r->intakes.all.n; i++) {
         int64_t share = CREDIT_BYTES_MIN + CREDIT_BYTES_ALL / (int64_t)r->intakes.all.n;
         r->intakes.all.items[i]->credit = share < CREDIT_BYTES ? share : CREDIT_BYTES;
@@ -152,14 +153,14 @@ void intakes_tick(struct region *r)
     if (!r->term || !room_table(r))
         return;
     if (all->stale && !all->proposer.ticket.waiting && room_now(r) >= all->not_before_ms)
-        begin_again(r, room_table(r));
+        restart_streams(r, room_table(r));
     for (size_t i = 0; !all->stale && i < all->all.n; i++)
         choose_source(r, all->all.items[i]);
 }
 
-/* ---- what arrives ---- */
+/* ---- incoming frames ---- */
 
-static struct intake *subscribed(const struct region *r, const struct remote *x, uint64_t id)
+static struct intake *find_subscription(const struct region *r, const struct remote *x, uint64_t id)
 {
     for (size_t i = 0; !r->intakes.stale && i < r->intakes.all.n; i++)
         if (r->intakes.all.items[i]->id == id && r->intakes.all.items[i]->source == x)
@@ -169,10 +170,10 @@ static struct intake *subscribed(const struct region *r, const struct remote *x,
 
 void intake_gone(struct region *r, struct remote *x, uint64_t id)
 {
-    struct intake *in = subscribed(r, x, id);
+    struct intake *in = find_subscription(r, x, id);
     if (!in)
         return;
-    take_from(r, in, NULL);
+    switch_source(r, in, NULL);
     region_relay_gone(&in->relay, room_now(r));
     region_sync_gone(r->sync, x->name, in->group);
     r->sync_due = true;
@@ -180,7 +181,7 @@ void intake_gone(struct region *r, struct remote *x, uint64_t id)
 
 void intake_batch(struct region *r, struct remote *x, const struct feed_batch *b)
 {
-    struct intake *in = subscribed(r, x, b->id);
+    struct intake *in = find_subscription(r, x, b->id);
     struct span records, record;
     if (!in)
         return;
@@ -208,32 +209,33 @@ void intake_batch(struct region *r, struct remote *x, const struct feed_batch *b
     }
 }
 
-/* ---- into the log ---- */
+/* ---- proposing records ---- */
 
-static void start_over(struct region *r)
+static void schedule_restart(struct region *r)
 {
     r->intakes.stale = true;
     r->intakes.not_before_ms = room_now(r) + TICK_MS;
 }
 
-static void replied(struct ticket *t, const struct reply *reply)
+static void on_record_applied(struct ticket *t, const struct reply *reply)
 {
     struct region *r = ((struct proposer *)t)->room;
-    r->intakes.logged_bytes -= r->intakes.logged_bytes / (t->waiting + 1); /* the mean will do */
+    /* The mean size is accurate enough. */
+    r->intakes.logged_bytes -= r->intakes.logged_bytes / (t->waiting + 1);
     if (reply->err != ERR_OK ||
         (reply->outcome != REGION_APPLIED && reply->outcome != REGION_KNOWN))
-        start_over(r);
+        schedule_restart(r);
 }
 
 void intakes_open(struct region *r)
 {
-    static const struct ticket_ops ops = { .replied = replied };
+    static const struct ticket_ops ops = { .replied = on_record_applied };
     r->intakes.proposer = (struct proposer){ { .ops = &ops }, r };
 }
 
 static uint64_t last_logged(const void *context, uint32_t group, uint64_t origin)
 {
-    const struct intake *in = intake_of(context, group, origin);
+    const struct intake *in = find_receiver(context, group, origin);
     return in ? in->logged : room_applied(context, group, origin);
 }
 
@@ -244,8 +246,8 @@ static bool pause_for(struct intake *in, enum alarm_kind trouble, uint64_t numbe
     return false;
 }
 
-static bool may_log(struct region *r, struct intake *in, uint64_t chain,
-                    const struct region_record *rec)
+static bool may_propose(struct region *r, struct intake *in, uint64_t chain,
+                        const struct region_record *rec)
 {
     struct region_arrival a = {
         .group = in->group,
@@ -266,7 +268,7 @@ static bool may_log(struct region *r, struct intake *in, uint64_t chain,
     case REGION_WAIT_CLOCK:
         return pause_for(in, TROUBLE_CLOCK_AHEAD, rec->hlc);
     case REGION_RESUBSCRIBE:
-        start_over(r);
+        schedule_restart(r);
         break;
     case REGION_WAIT:
         break;
@@ -274,15 +276,15 @@ static bool may_log(struct region *r, struct intake *in, uint64_t chain,
     return false;
 }
 
-static bool take_record(struct region *r, struct span *rest, struct region_command *c,
-                        struct region_record *rec)
+static bool read_queued_record(struct region *r, struct span *rest, struct region_command *c,
+                               struct region_record *rec)
 {
     arena_reset(&r->arena);
     return span_u64(rest, &c->chain) && feed_record_take(rest, &c->bytes) &&
            region_record_decode(c->bytes, &r->arena, rec) == ERR_OK;
 }
 
-static bool log_next(struct region *r, struct intake *in)
+static bool propose_next(struct region *r, struct intake *in)
 {
     struct region_command c = { .kind = REGION_DO_RECORD,
                                 .group = in->group,
@@ -290,12 +292,12 @@ static bool log_next(struct region *r, struct intake *in)
     struct span rest = queued(in);
     struct region_record rec;
     in->trouble = TROUBLE_NONE;
-    if (!take_record(r, &rest, &c, &rec) || rec.number != in->logged + 1) {
-        if (in->source) /* a comparison gets past it */
+    if (!read_queued_record(r, &rest, &c, &rec) || rec.number != in->logged + 1) {
+        if (in->source) /* a comparison can get past the damaged record */
             region_sync_gone(r->sync, in->source->name, in->group);
         return pause_for(in, TROUBLE_DAMAGED, 0);
     }
-    if (!may_log(r, in, c.chain, &rec) ||
+    if (!may_propose(r, in, c.chain, &rec) ||
         room_propose(r, &c, &r->intakes.proposer.ticket) != ERR_OK)
         return false;
     int64_t delay_ms = loop_wall_ms(r->n->loop) - region_hlc_ms(rec.hlc);
@@ -329,30 +331,30 @@ static void give_credit(struct region *r, struct intake *in)
                  &(struct feed_frame){ FEED_CREDIT, .credit = { in->id, (uint64_t)more } });
 }
 
-static bool log_some(struct region *r, struct intake *in)
+static bool propose_queued(struct region *r, struct intake *in)
 {
     uint64_t before = in->logged;
-    while (queued(in).len && log_has_room(r) && log_next(r, in))
+    while (queued(in).len && log_has_room(r) && propose_next(r, in))
         continue;
     if (in->logged > before)
         give_credit(r, in);
     return in->logged > before;
 }
 
-/* A record of one stream may be what another one waits for, so it goes round until none moves. */
+/* A record of one stream may unblock another stream, so this loops until none makes progress. */
 void intakes_work(struct region *r)
 {
     struct intakes *all = &r->intakes;
     for (bool moved = true; moved && log_has_room(r); all->first++) {
         moved = false;
         for (size_t i = 0; i < all->all.n; i++)
-            moved |= log_some(r, all->all.items[(all->first + i) % all->all.n]);
+            moved |= propose_queued(r, all->all.items[(all->first + i) % all->all.n]);
     }
 }
 
-/* ---- for operators ---- */
+/* ---- alarms and metrics ---- */
 
-static void raise_for(struct region *r, const struct intake *in)
+static void raise_stream_alarm(struct region *r, const struct intake *in)
 {
     struct span name = region_origin_name(room_table(r), in->origin);
     unsigned long long number = in->trouble_number;
@@ -374,7 +376,7 @@ void intakes_raise(struct region *r)
 {
     for (size_t i = 0; i < r->intakes.all.n; i++)
         if (r->intakes.all.items[i]->trouble)
-            raise_for(r, r->intakes.all.items[i]);
+            raise_stream_alarm(r, r->intakes.all.items[i]);
 }
 
 size_t intakes_bytes(const struct region *r)
@@ -393,7 +395,7 @@ int64_t intakes_newest_held_ms(struct region *r)
         struct span rest = queued(in);
         struct region_command c;
         struct region_record rec;
-        while (in->trouble == TROUBLE_CLOCK_AHEAD && take_record(r, &rest, &c, &rec))
+        while (in->trouble == TROUBLE_CLOCK_AHEAD && read_queued_record(r, &rest, &c, &rec))
             newest = rec.hlc > newest ? rec.hlc : newest;
     }
     return region_hlc_ms(newest);

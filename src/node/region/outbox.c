@@ -1,3 +1,5 @@
+/* The outbox stores applied records and their chain hashes on disk for other regions; see
+ * outbox.h. */
 #include "node/region/outbox.h"
 #include <stdio.h>
 #include <stdlib.h>
@@ -33,7 +35,7 @@ static uint64_t applied(const struct region_state *state, const struct outbox_st
     return region_vector_at(region_applied(state, s->group), s->origin);
 }
 
-/* ---- start and end ---- */
+/* ---- recovery and closing ---- */
 
 struct found_file {
     struct spool *spool;
@@ -132,8 +134,10 @@ void outbox_sync(struct outbox *o)
 
 /* ---- trimming ---- */
 
-/* The spool with the group's oldest records if the group has too many, else NULL. */
-static struct spool *over_bound(const struct outbox *o, uint32_t group, uint64_t bytes_max)
+/* If the group exceeds its size limit, returns the spool with its oldest records; otherwise
+ * NULL. */
+static struct spool *oldest_if_over_limit(const struct outbox *o, uint32_t group,
+                                          uint64_t bytes_max)
 {
     struct spool *oldest = NULL;
     int64_t oldest_ms = INT64_MAX, wall_ms;
@@ -174,7 +178,8 @@ void outbox_trim(struct outbox *o, const struct region_state *state, const struc
     for (size_t i = 0; i < o->streams.n; i++) {
         const struct outbox_stream *s = &o->streams.items[i];
         struct spool *oldest;
-        while (spool_bytes(s->records) && (oldest = over_bound(o, s->group, b->group_bytes)))
+        while (spool_bytes(s->records) &&
+               (oldest = oldest_if_over_limit(o, s->group, b->group_bytes)))
             spool_drop_oldest(oldest);
     }
 }

@@ -1,10 +1,10 @@
-/* outbox: the records that this member has applied and other regions may still need, its own and
- * relayed ones, and the chain hashes of a longer past. One pair of spools for each stream. */
+/* outbox: the applied records, local and relayed, that other regions may still need, and the chain
+ * hashes of a longer history. Each stream has a pair of spools. */
 #pragma once
 #include "core/region/region.h"
 #include "node/region/spool.h"
 
-enum { OUTBOX_CHAINS_LONGER = 10 }; /* chain hashes are kept so many times as long as records */
+enum { OUTBOX_CHAINS_LONGER = 10 }; /* chain hashes are kept this many times longer than records */
 
 struct outbox_stream {
     uint32_t group;
@@ -18,13 +18,13 @@ struct outbox {
     VEC(struct outbox_stream) streams;
 };
 
-/* Takes over the files in the directory. A stream that ends before the state's vector may be of
- * another history, and is dropped. */
+/* Recovers the files in the directory. A stream that ends before the state's applied vector may be
+ * from a different history, and is dropped. */
 void outbox_recover(struct outbox *o, const struct region_state *state);
 void outbox_close(struct outbox *o); /* syncs, and waits for the worker */
 
 void outbox_append(struct outbox *o, const struct region_written *w, int64_t wall_ms);
-/* Forgets what lies beyond the state's vectors; everything if state is NULL. */
+/* Drops the records beyond the state's applied vectors, or all records if state is NULL. */
 void outbox_rewind(struct outbox *o, const struct region_state *state);
 void outbox_sync(struct outbox *o);
 
@@ -32,14 +32,16 @@ struct outbox_bounds {
     int64_t now_ms, keep_ms; /* wall clock */
     uint64_t group_bytes;
 };
-/* Drops the records that all regions have, and the oldest ones beyond the bounds. */
+/* Drops the records that all regions have, and the oldest records that exceed the limits. */
 void outbox_trim(struct outbox *o, const struct region_state *state, const struct outbox_bounds *b);
 
-/* Some records from that one on, as a BATCH has them. */
+/* Reads consecutive records starting at `from`, in the encoding of a BATCH frame. */
 enum spool_read outbox_records(struct outbox *o, uint32_t group, struct region_dot from,
                                struct span *records, size_t *count);
-/* The chain hash after that record; an old one is read from disk at once. False: not kept. */
+/* Gets the chain hash after a record, reading the disk synchronously if needed. Returns false if
+ * the hash is no longer stored. */
 bool outbox_chain(struct outbox *o, const struct region_state *state, uint32_t group,
                   struct region_dot at, uint64_t *chain);
-uint64_t outbox_next(const struct outbox *o, uint32_t group, struct region_dot after); /* 0: none */
+/* Returns the number of the first stored record after `after`, or 0. */
+uint64_t outbox_next(const struct outbox *o, uint32_t group, struct region_dot after);
 uint64_t outbox_bytes(const struct outbox *o);

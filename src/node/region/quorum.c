@@ -1,18 +1,19 @@
-/* Carries the polls and votes of requests with GLOBAL_QUORUM, and gives each request its turn. */
+/* Transports the polls and votes of GLOBAL_QUORUM requests, and steps each request's state
+ * machine. */
 #include "node/region/region_int.h"
 
 enum {
-    POLLS_MAX = 10000, /* of other regions that wait here */
+    POLLS_MAX = 10000, /* limit on other regions' polls that wait here */
     LINGER_MS = 2,
 };
 
 struct region_rounds {
     struct region_quorum *quorum;
-    region_decided *next; /* NULL: it is closed */
+    region_decided *next; /* NULL once closed */
     void *context;
 };
 
-/* Another region's question. */
+/* A poll from another region that is waiting for our vote. */
 struct poll {
     struct proposer reader;
     uint64_t channel, id, epoch;
@@ -21,9 +22,9 @@ struct poll {
     int64_t deadline_ms;
 };
 
-/* ---- asking ---- */
+/* ---- sending polls ---- */
 
-static uint64_t line_to(void *context, struct span region)
+static uint64_t connection_id(void *context, struct span region)
 {
     const struct remote *x = remote_find(context, region);
     return x && x->channel.current ? x->channel.id : 0;
@@ -41,7 +42,7 @@ struct region_rounds *region_rounds_open(struct node *n, uint32_t group, struct 
                                          void *context)
 {
     struct region *r = n->state.region;
-    struct region_voters voters = { r, line_to, send_poll, &r->last_id };
+    struct region_voters voters = { r, connection_id, send_poll, &r->last_id };
     struct region_rounds *q = mem_alloc(&n->alloc, sizeof(*q));
     *q = (struct region_rounds){
         region_quorum_open(r->sync, &voters, group, need, request, room_now(r)), next, context
@@ -69,7 +70,7 @@ void quorum_voted(struct region *r, const struct remote *x, const struct feed_vo
         region_quorum_voted(r->quorums.items[i]->quorum, x->name, v->id, v->heads);
 }
 
-static struct region_moment moment(const struct region *r)
+static struct region_moment current_clocks(const struct region *r)
 {
     struct region_moment at = { room_now(r), loop_wall_ms(r->n->loop), 0 };
     const struct channel *c = r->leader ? &r->leader->channel : NULL;
@@ -80,9 +81,9 @@ static struct region_moment moment(const struct region *r)
     return at;
 }
 
-static void step(struct region *r, struct region_rounds *q)
+static void step_request(struct region *r, struct region_rounds *q)
 {
-    enum region_quorum_step next = region_quorum_step(q->quorum, moment(r));
+    enum region_quorum_step next = region_quorum_step(q->quorum, current_clocks(r));
     bool failed = next == REGION_QUORUM_UNREACHABLE || next == REGION_QUORUM_UNKNOWN;
     r->n->metrics.region_quorums_failed += failed;
     r->n->metrics.region_quorums_early +=
@@ -94,9 +95,9 @@ static void step(struct region *r, struct region_rounds *q)
         q->next(q->context, next);
 }
 
-/* ---- answering ---- */
+/* ---- answering polls ---- */
 
-static void poll_read(struct ticket *t, enum err e)
+static void on_read_index(struct ticket *t, enum err e)
 {
     struct poll *p = (struct poll *)t;
     if (e != ERR_OK)
@@ -104,10 +105,10 @@ static void poll_read(struct ticket *t, enum err e)
     room_wake(p->reader.room, 0);
 }
 
-/* In the first round this member answers for its whole region, so it needs a read index. */
+/* In the first round this member votes for its whole region, so it needs a read index. */
 void quorum_polled(struct region *r, const struct channel *c, const struct feed_poll *f)
 {
-    static const struct ticket_ops ops = { .read = poll_read };
+    static const struct ticket_ops ops = { .read = on_read_index };
     if (r->polls.n >= POLLS_MAX || f->group > REGION_GROUPS_MAX)
         return;
     struct poll *p = mem_alloc(&r->n->alloc, sizeof(*p));
@@ -124,7 +125,7 @@ void quorum_polled(struct region *r, const struct channel *c, const struct feed_
         forward_gather(r->n, &p->reader.ticket, 0);
 }
 
-static bool poll_is_over(struct region *r, const struct poll *p)
+static bool try_finish_poll(struct region *r, const struct poll *p)
 {
     struct channel *c = channel_with_id(r, p->channel);
     if (!c || room_now(r) >= p->deadline_ms)
@@ -138,7 +139,7 @@ static bool poll_is_over(struct region *r, const struct poll *p)
     return true;
 }
 
-/* ---- both ---- */
+/* ---- stepping and cleanup ---- */
 
 static void poll_free(struct region *r, size_t at)
 {
@@ -159,12 +160,12 @@ static void quorum_free(struct region *r, size_t at)
 void quorums_work(struct region *r)
 {
     for (size_t i = r->polls.n; i-- > 0;)
-        if (!r->polls.items[i]->reader.ticket.waiting && poll_is_over(r, r->polls.items[i]))
+        if (!r->polls.items[i]->reader.ticket.waiting && try_finish_poll(r, r->polls.items[i]))
             poll_free(r, i);
     for (size_t i = r->quorums.n; i-- > 0;) {
         struct region_rounds *q = r->quorums.items[i];
         if (q->next)
-            step(r, q);
+            step_request(r, q);
         if (!q->next)
             quorum_free(r, i);
     }

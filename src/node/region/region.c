@@ -1,12 +1,14 @@
-/* The part: follows what is applied, runs core/region's sync, and gives each file its turn. */
+/* The region subsystem: it follows applied commands, runs core/region's sync, and schedules the
+ * work of the other files in this folder. */
 #include "node/region/region_int.h"
 #include "node/secrets/secrets.h"
 
-enum { SYNC_US = 3000 }; /* of one turn, for comparisons and other long work */
+enum { SYNC_US = 3000 }; /* time per loop iteration for comparisons and other long work */
 
 void room_wake(struct region *r, int64_t in_ms)
 {
-    int64_t at_ms = room_now(r) + (r->working && !in_ms ? 1 : in_ms); /* once a turn at most */
+    /* At most once per loop iteration. */
+    int64_t at_ms = room_now(r) + (r->working && !in_ms ? 1 : in_ms);
     if (r->running && (!r->timer.place || at_ms < r->timer.at_ms))
         loop_timer_set(r->n->loop, &r->timer, at_ms);
 }
@@ -37,7 +39,7 @@ void region_use(struct node *n, const struct region_hooks *hooks)
     n->state.region->hooks = hooks;
 }
 
-/* ---- what sync needs ---- */
+/* ---- callbacks for sync ---- */
 
 static void sync_replied(struct ticket *t, const struct reply *reply)
 {
@@ -45,7 +47,7 @@ static void sync_replied(struct ticket *t, const struct reply *reply)
     if (!r->term)
         return;
     region_sync_applied(r->sync);
-    r->sync_due |= reply->err == ERR_OK; /* what failed is tried again at the next tick */
+    r->sync_due |= reply->err == ERR_OK; /* a failed command is retried at the next tick */
     room_wake(r, 0);
 }
 
@@ -55,7 +57,7 @@ static void sync_propose(void *context, const struct region_command *c)
     r->sync_refused += room_propose(r, c, &r->sync_proposer.ticket) != ERR_OK;
 }
 
-static void sync_ask(void *context, struct span region, struct span question)
+static void sync_send_request(void *context, struct span region, struct span question)
 {
     struct region *r = context;
     struct remote *x = remote_find(r, region);
@@ -72,7 +74,7 @@ static bool sync_chain(void *context, uint32_t group, uint64_t origin, uint64_t 
                         (struct region_dot){ origin, number }, out);
 }
 
-static void sync_count(struct region *r)
+static void update_sync_metrics(struct region *r)
 {
     struct region_sync_status s = region_sync_status(r->sync);
     uint64_t more = s.comparisons + s.repairs - r->synced.comparisons - r->synced.repairs;
@@ -92,13 +94,13 @@ static void sync_work(struct region *r)
     loop_spend(r->n->loop, SYNC_US);
     do {
         r->sync_due = region_sync_step(r->sync, room_now(r), loop_wall_ms(r->n->loop));
-        sync_count(r);
+        update_sync_metrics(r);
     } while (r->sync_due && loop_left(r->n->loop));
     if (r->sync_due)
         room_wake(r, 0);
 }
 
-/* ---- leading ---- */
+/* ---- leadership ---- */
 
 static void step_down(struct region *r)
 {
@@ -110,7 +112,7 @@ static void step_down(struct region *r)
     intakes_clear(r);
 }
 
-/* A term begins with CLOCK, whose cluster id tells the state whether it was restored. */
+/* A leader begins its term with a CLOCK command, whose cluster id reveals a restore from backup. */
 static void follow_leadership(struct region *r)
 {
     struct node *n = r->n;
@@ -146,7 +148,7 @@ static void tick(struct region *r)
     }
 }
 
-static void work(void *context)
+static void on_timer(void *context)
 {
     struct region *r = context;
     if (transfer_loading(r->n)) {
@@ -177,27 +179,28 @@ static void work(void *context)
     r->working = false;
 }
 
-/* ---- what the replica tells ---- */
+/* ---- callbacks from the replica ---- */
 
-static bool short_of_room(const struct node *n)
+static bool is_low_on_space(const struct node *n)
 {
     return replica_nospace(n) || alarm_any(&n->machine.alarms, ALARM_NOSPACE) ||
            replica_nearly_full(n);
 }
 
-/* A leader proposes a comparison's entries after it has applied its beginning, so it knows of all
- * that can stand before the compaction, once it has applied what former leaders left. History is
- * not held at the price of refusing writes. */
+/* Holds back a compaction while a comparison needs the history. A leader proposes a comparison's
+ * entries only after applying its start. So once it has applied the entries of earlier terms, it
+ * knows every comparison that can precede the compaction in the log. History is not held if that
+ * would cause writes to be refused for lack of space. */
 static enum err admit_compaction(struct node *n, int64_t revision)
 {
     if (revision > kv_revision(n->machine.kv) && replica_leads(n) && !replica_counts(n))
         return ERR_NO_LEADER;
-    bool held = revision > region_compaction_limit(n->machine.region) && !short_of_room(n);
+    bool held = revision > region_compaction_limit(n->machine.region) && !is_low_on_space(n);
     n->metrics.region_compactions_held += held;
     return held ? ERR_REGION_JOINING : ERR_OK;
 }
 
-static enum err admit(struct node *n, const struct request *q, bool *stamped)
+static enum err admit_request(struct node *n, const struct request *q, bool *stamped)
 {
     struct region_verdict v;
     if (q->type == REQUEST_REGION) {
@@ -215,7 +218,8 @@ static enum err admit(struct node *n, const struct request *q, bool *stamped)
         return ERR_OK;
     if (fence_closed(n->state.region))
         return e == ERR_OK ? ERR_REGION_CLOCK_SKEW : e;
-    *stamped = true; /* also if it is refused now: the verdict that counts is made when applying */
+    /* Stamp it even if it would be refused now: the deciding check runs at apply time. */
+    *stamped = true;
     return ERR_OK;
 }
 
@@ -227,7 +231,7 @@ static void clock_request(struct node *n, struct request *out)
                                          .proof = n->state.region->proof } };
 }
 
-/* Users and roles that another region changed end logins here as a local change would. */
+/* When another region changes a user or role, logins here are invalidated as for a local change. */
 static void follow_users(struct region *r)
 {
     size_t count;
@@ -254,7 +258,7 @@ static void follow_state(struct region *r)
         r->channels.items[i]->word_due = true;
 }
 
-static void applied(struct node *n, const struct reply *reply)
+static void on_applied(struct node *n, const struct reply *reply)
 {
     struct region *r = n->state.region;
     size_t count;
@@ -280,7 +284,7 @@ static void checkpoint(struct node *n)
     outbox_sync(&n->state.region->outbox);
 }
 
-/* ---- the part ---- */
+/* ---- subsystem callbacks ---- */
 
 static void on_loaded(void *context)
 {
@@ -295,19 +299,19 @@ static void on_outbox_failed(void *context, const char *why)
     snprintf(r->alarms.outbox_why, sizeof(r->alarms.outbox_why), "%s", why);
 }
 
-static bool open_part(struct node *n)
+static bool open_subsystem(struct node *n)
 {
     static const struct ticket_ops ops = { .replied = sync_replied };
     struct region *r = n->state.region = mem_zero(&n->alloc, sizeof(*r));
     r->n = n;
     r->state = FEED_JOINING;
-    r->timer = (struct loop_timer){ .callback = work, .context = r };
+    r->timer = (struct loop_timer){ .callback = on_timer, .context = r };
     r->sync_proposer = (struct proposer){ { .ops = &ops }, r };
     buf_open(&r->frame, &n->alloc);
     buf_open(&r->scratch, &n->alloc);
     arena_open(&r->arena, &n->alloc);
     intakes_open(r);
-    struct region_io io = { r, sync_propose, sync_ask, sync_chain };
+    struct region_io io = { r, sync_propose, sync_send_request, sync_chain };
     struct region_settings settings = { .seed = loop_random(),
                                         .tombstones_max = (size_t)n->params.region_tombstones_max,
                                         .expel_after_ms = n->params.region_expel_seconds * 1000,
@@ -329,7 +333,8 @@ static void installed(struct node *n)
 
 static bool begin(struct node *n)
 {
-    static const struct replica_regions hooks = { admit, clock_request, applied, checkpoint };
+    static const struct replica_regions hooks = { admit_request, clock_request, on_applied,
+                                                  checkpoint };
     struct region *r = n->state.region;
     struct spool_dir *d = &r->outbox.dir;
     *d = (struct spool_dir){ .alloc = &n->alloc,
@@ -346,7 +351,7 @@ static bool begin(struct node *n)
     return true;
 }
 
-static void hang_up(struct region *r)
+static void disconnect_all(struct region *r)
 {
     step_down(r);
     remotes_close(r);
@@ -354,10 +359,10 @@ static void hang_up(struct region *r)
         channel_remove(r, r->channels.items[0]);
 }
 
-/* The checkpoint that replaces the state may be of another branch than the outbox. */
+/* The checkpoint that replaces the state may be on a different branch than the outbox. */
 static void dropped(struct node *n)
 {
-    hang_up(n->state.region);
+    disconnect_all(n->state.region);
     outbox_rewind(&n->state.region->outbox, NULL);
 }
 
@@ -367,13 +372,13 @@ static void end(struct node *n)
     r->running = false;
     loop_timer_clear(n->loop, &r->timer);
     requests_close(r);
-    hang_up(r);
+    disconnect_all(r);
     lines_use(n, NULL);
     replica_use_regions(n, NULL);
     outbox_close(&r->outbox);
 }
 
-static void close_part(struct node *n)
+static void close_subsystem(struct node *n)
 {
     struct region *r = n->state.region;
     quorums_close(r);
@@ -390,10 +395,10 @@ static void close_part(struct node *n)
 }
 
 const struct part region_part = { .name = "region",
-                                  .open = open_part,
+                                  .open = open_subsystem,
                                   .begin = begin,
                                   .end = end,
-                                  .close = close_part,
+                                  .close = close_subsystem,
                                   .dropped = dropped,
                                   .installed = installed,
                                   .measure = status_measure,

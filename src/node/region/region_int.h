@@ -1,5 +1,5 @@
-/* region_int: what the files of this room share. All work is started by frames and by one timer,
- * so a server without regions spends nothing on it. */
+/* region_int: declarations shared by the files of this module. All work is triggered by frames and
+ * by one timer, so a server without regions spends no time on it. */
 #pragma once
 #include <stdio.h>
 #include "base/check.h"
@@ -13,7 +13,7 @@
 enum {
     TICK_MS = 100,
     HEARTBEAT_MS = 500,
-    BATCH_MS = 10, /* between two batches of a stream, unless BATCH_RECORDS wait */
+    BATCH_MS = 10, /* interval between batches of a stream, unless BATCH_RECORDS are waiting */
     BATCH_RECORDS = 100,
     DETAIL_BYTES = 800,
 };
@@ -26,7 +26,7 @@ enum alarm_kind {
     TROUBLES
 };
 
-/* A stream that another region's leader has asked this member for. */
+/* A stream that another region's leader has subscribed to on this member. */
 struct supply {
     uint64_t id, origin, sent;
     uint32_t group;
@@ -36,45 +36,47 @@ struct supply {
 /* A connection with a member of another region, or between a follower and its own leader. */
 struct channel {
     struct line *line;
-    struct remote *remote; /* whom we have called; NULL: it has called us */
-    uint64_t id;           /* another one after each reconnection */
+    struct remote *remote; /* the peer that we dialed; NULL for an inbound connection */
+    uint64_t id;           /* changes with each reconnect */
     uint64_t federation;
-    uint64_t member; /* not 0: the other end belongs to this cluster */
+    uint64_t member; /* the peer's member id if it is in this cluster, else 0 */
     char name[REGION_NAME_MAX + 1];
     bool up;
-    /* Its last heartbeat. current: its state was new, and its origin had not ended. */
+    /* From the peer's last heartbeat. current: its state was fresh, and its origin had not
+     * ended. */
     bool current;
     bool drills;
     uint64_t refused;
     uint8_t fault; /* enum feed_fault */
     uint64_t origin, sent_ms;
     int64_t heard_ms, fresh_ms;
-    int64_t delay_ms;                /* the longest that it can have been on its way */
-    int64_t clock_base_ms, clock_ms; /* its wall clock minus our monotonic one; when measured */
-    struct buf word;                 /* the last one it sent */
+    int64_t delay_ms; /* upper bound on the heartbeat's transit time */
+    /* The peer's wall clock minus our monotonic clock, and when that was measured. */
+    int64_t clock_base_ms, clock_ms;
+    struct buf word; /* the peer's last table gossip */
     enum err word_err;
-    bool word_due;      /* to be judged */
-    uint64_t word_sent; /* regions_version + 1 when we last sent ours */
+    bool word_due;      /* the gossip has to be evaluated */
+    uint64_t word_sent; /* regions_version + 1 when we last sent our gossip */
     VEC(struct supply) supplies;
     struct region_source *source;
     bool source_due;
 };
 
-/* How far another region has come in one group. */
+/* Another region's replication progress in one group. */
 struct progress {
     uint32_t group;
     struct region_vector has;
     int64_t told_ms;
-    struct region_dot awaited; /* its own last record at awaited_ms, not yet applied here */
+    struct region_dot awaited; /* its own last record as of awaited_ms, not yet applied here */
     int64_t awaited_ms;
-    int64_t complete_ms; /* all that it had written by then is applied here */
+    int64_t complete_ms; /* everything it wrote before this time is applied here */
 };
 
 struct verdict {
     struct region_standing standing;
-    enum region_health found; /* without damping, since found_ms */
+    enum region_health found; /* the undamped health, unchanged since found_ms */
     int64_t found_ms, not_before_ms;
-    bool served; /* it has been up; until then nothing is damped */
+    bool served; /* the region has been up once; damping starts only then */
 };
 
 struct remote {
@@ -82,22 +84,23 @@ struct remote {
     struct channel channel;
     char url[REGION_URL_MAX + 1];
     size_t next_url;
-    int64_t heard_ms;  /* at first: when we began to call it */
-    int64_t listed_ms; /* when a table last named it */
+    int64_t heard_ms;  /* last heartbeat; initially when we began connecting */
+    int64_t listed_ms; /* when the table last listed the region */
     int64_t compared_ms, lost_ms;
-    uint64_t lost; /* its records that nobody has */
+    uint64_t lost; /* number of its records that no region has */
     bool ever_heard, takes_homes;
     uint8_t state; /* enum feed_state */
     uint8_t fault;
     struct verdict verdict;
     unsigned refusal;
     uint64_t epoch, origin;
-    uint64_t silences_s[REGIONS_MAX]; /* what it says of the places in its table */
+    /* Seconds since it heard from each region, indexed by its table. */
+    uint64_t silences_s[REGIONS_MAX];
     VEC(struct progress) groups;
     char error[FEED_TEXT_MAX + 1];
 };
 
-/* The commands of one sender that are on their way through the log. */
+/* Tracks one sender's commands while they go through the log. */
 struct proposer {
     struct ticket ticket;
     struct region *room;
@@ -107,14 +110,14 @@ struct intakes {
     struct proposer proposer;
     VEC(struct intake *) all;
     size_t logged_bytes; /* proposed, and not yet applied */
-    size_t first;        /* which one proposes first: they take turns */
-    bool stale;          /* all begin again at the vectors, once nothing is in flight */
+    size_t first;        /* the stream that proposes first, in round robin */
+    bool stale; /* restart all streams from the applied vectors once nothing is in flight */
     int64_t not_before_ms;
 };
 
 struct fence {
-    bool known;              /* enough clocks are heard to outvote ours */
-    int64_t low_ms, high_ms; /* bounds of our wall clock minus the monotonic one */
+    bool known;              /* enough clocks are known to outvote ours */
+    int64_t low_ms, high_ms; /* allowed range of our wall clock minus our monotonic clock */
     int64_t handed_ms;
 };
 
@@ -130,16 +133,16 @@ struct region {
     struct outbox outbox;
     struct region_sync *sync;
     struct proposer sync_proposer;
-    size_t sync_refused; /* commands that did not reach the log; sync is yet to be told */
+    size_t sync_refused; /* commands that did not reach the log, not yet reported to sync */
     struct region_sync_status synced;
     char sync_source[REGION_NAME_MAX + 1];
     VEC(struct remote *) remotes;
-    struct remote *leader;          /* of this cluster, while this member follows */
-    VEC(struct channel *) channels; /* of both directions */
+    struct remote *leader;          /* this cluster's leader, while this member is a follower */
+    VEC(struct channel *) channels; /* inbound and outbound */
     struct intakes intakes;
     struct fence fence;
     struct alarms_raised alarms;
-    VEC(struct region_forwarding *) forwardings; /* by id */
+    VEC(struct region_forwarding *) forwardings; /* sorted by id */
     VEC(struct region_running *) tasks;
     VEC(struct region_inquiry *) inquiries;
     VEC(struct region_rounds *) quorums;
@@ -149,14 +152,14 @@ struct region {
     uint64_t overloads;
     int64_t overloaded_until_ms;
     int64_t drill_until_ms;
-    uint64_t refused, refused_by_followers; /* requests that needed another region in vain */
-    bool local_requests;                    /* some wait to be run on this member */
+    uint64_t refused, refused_by_followers; /* requests that failed to reach another region */
+    bool local_requests; /* forwarded requests are waiting to run on this member */
     struct loop_timer timer;
     int64_t tick_ms, heartbeat_ms, second_ms, vectors_ms; /* when each is due */
     uint64_t last_id;
-    uint64_t term; /* in which this member leads; 0: it does not */
+    uint64_t term; /* the term in which this member leads, or 0 */
     uint64_t proof;
-    uint64_t version, jumps, auth_revision, repaired; /* of the state, as last seen */
+    uint64_t version, jumps, auth_revision, repaired; /* last seen values of the state */
     uint8_t state;                                    /* enum feed_state */
     bool running, working, sync_due, advanced, vectors_due;
     struct buf frame, scratch;
@@ -185,48 +188,51 @@ static inline uint64_t room_applied(const struct region *r, uint32_t group, uint
 
 /* ---- region.c ---- */
 
+/* Schedules this module's work to run in at most in_ms. */
 void room_wake(struct region *r, int64_t in_ms);
-uint64_t room_federation(const struct region *r); /* 0: none yet */
+uint64_t room_federation(const struct region *r); /* the federation id, or 0 */
 enum err room_propose(struct region *r, const struct region_command *c, struct ticket *t);
-/* The same with this cluster's id and the proof of its seal key. */
+/* Like room_propose, but adds this cluster's id and the proof of its seal key. */
 enum err room_propose_signed(struct region *r, struct region_command c, uint64_t federation,
                              struct ticket *t);
 
-/* ---- channel.c: greeting, and which file gets which frame ---- */
+/* ---- channel.c: the handshake and frame dispatch ---- */
 
 extern const struct lines_events channel_events;
 void channel_add(struct region *r, struct channel *c, struct span name);
-void channel_remove(struct region *r, struct channel *c); /* frees one that has called us */
-struct channel *channel_with_id(const struct region *r, uint64_t id); /* NULL: it is gone */
+void channel_remove(struct region *r, struct channel *c); /* also frees an inbound channel */
+struct channel *channel_with_id(const struct region *r, uint64_t id); /* NULL if it has closed */
 void channel_post(struct region *r, struct channel *c, const struct feed_frame *f);
-/* Whether the other end is in the table with a live origin, or is of this cluster. */
+/* True if the peer is in the table with a live origin, or is a member of this cluster. */
 bool channel_trusted(const struct region *r, const struct channel *c);
 
-/* ---- remote.c: whom this member calls ---- */
+/* ---- remote.c: outbound connections ---- */
 
 void remotes_tick(struct region *r);
 void remotes_close(struct region *r);
 struct remote *remote_find(const struct region *r, struct span name);
 bool remote_heard(const struct region *r, const struct remote *x); /* x may be NULL */
 void remote_down(struct region *r, struct remote *x, const char *why);
-struct progress *remote_progress(const struct remote *x, uint32_t group); /* NULL: none told */
+/* Returns NULL if the region has not reported on the group. */
+struct progress *remote_progress(const struct remote *x, uint32_t group);
 uint64_t remote_has(const struct remote *x, uint32_t group, uint64_t origin);
-uint64_t remote_unconfirmed(const struct region *r, struct span name); /* own records it lacks */
+/* Returns how many of our records the region has not confirmed. */
+uint64_t remote_unconfirmed(const struct region *r, struct span name);
 
-/* ---- heartbeat.c: heartbeats, vectors and tables, both ways ---- */
+/* ---- heartbeat.c: sending and receiving heartbeats, vectors and tables ---- */
 
 void heartbeat_send(struct region *r, struct channel *c);
 void heartbeat_take(struct region *r, struct channel *c, const struct feed_heartbeat *h);
 void heartbeat_take_vector(struct region *r, struct channel *c, const struct feed_vector *v);
 void heartbeats_work(struct region *r);
 
-/* ---- supply.c: serving streams and comparisons ---- */
+/* ---- sender.c: serving streams and comparisons ---- */
 
 void supply_frame(struct region *r, struct channel *c, const struct feed_frame *f);
 void supply_work(struct region *r, struct channel *c);
 void supply_close(struct region *r, struct channel *c);
 
-/* ---- intake.c: the leader's subscriptions ---- */
+/* ---- receiver.c: the leader's subscriptions ---- */
 
 void intakes_open(struct region *r);
 void intakes_clear(struct region *r);
@@ -237,13 +243,16 @@ void intake_batch(struct region *r, struct remote *x, const struct feed_batch *b
 void intake_gone(struct region *r, struct remote *x, uint64_t id);
 void intakes_raise(struct region *r);
 size_t intakes_bytes(const struct region *r);
-int64_t intakes_newest_held_ms(struct region *r); /* 0: no stream waits for the clock */
+/* Returns the newest timestamp that is held back for clock skew, or 0. */
+int64_t intakes_newest_held_ms(struct region *r);
 
 /* ---- fence.c ---- */
 
 void fence_tick(struct region *r);
+/* True if this member is the leader and its clock is too far off to stamp writes. */
 bool fence_closed(const struct region *r);
-int64_t fence_offset_ms(const struct region *r, const struct channel *c); /* its clock - ours */
+/* Returns the peer's wall clock minus ours. */
+int64_t fence_offset_ms(const struct region *r, const struct channel *c);
 
 /* ---- request.c, task.c, exposure.c ---- */
 
@@ -264,19 +273,21 @@ void quorum_voted(struct region *r, const struct remote *x, const struct feed_vo
 void quorums_work(struct region *r);
 void quorums_close(struct region *r);
 void verdicts_tick(struct region *r);
+/* Feeds one health observation into the damped health state. */
 void verdict_follow(struct verdict *v, struct region_standing found, int64_t now_ms);
 
-/* ---- upkeep.c: each second ---- */
+/* ---- upkeep.c: work that runs every second ---- */
 
 void room_upkeep(struct region *r);
 int64_t room_conflicts(const struct region *r);
-struct span room_writer(const struct region *r, const struct region_rule *rule); /* or the next */
+/* Returns the rule's home region, or the new home during a handover. */
+struct span room_writer(const struct region *r, const struct region_rule *rule);
 enum err room_move(struct region *r, const struct region_move *m, struct ticket *t);
 
 /* ---- alarm.c, status.c ---- */
 
 void alarms_check(struct region *r);
-/* During alarms_check: an alarm stands for as long as each check raises it. */
+/* Call during alarms_check. An alarm stays active for as long as every check raises it again. */
 __attribute__((format(printf, 4, 5))) void
 alarms_raise(struct region *r, enum alarm_kind kind, struct span region, const char *format, ...);
 const struct region_alarm *alarms_list(const struct region *r, struct arena *arena, size_t *n);

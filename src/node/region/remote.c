@@ -1,12 +1,12 @@
-/* The regions that this member calls, and what is known of each. */
+/* Maintains this member's outbound connections to other regions, and what is known about each. */
 #include "node/region/region_int.h"
 
 enum {
-    /* A removed region is called until it knows, but no longer than this: if it has removed us in
-     * turn, nobody else would find out. */
+    /* We keep connecting to a removed region until it learns of its removal, but at most this long.
+     * If it has removed us as well, this is the only way to detect the split. */
     FORMER_MS = 7 * 24 * 3600 * 1000,
-    FAREWELL_MS = 30000, /* for the answer to the request that made it leave */
-    SILENCE_MS = 10000,  /* then a connection is given up, though its system still answers */
+    FAREWELL_MS = 30000, /* time to deliver the response to the request that made it leave */
+    SILENCE_MS = 10000,  /* a silent connection is closed after this, even if TCP is alive */
 };
 
 struct remote *remote_find(const struct region *r, struct span name)
@@ -51,7 +51,7 @@ uint64_t remote_unconfirmed(const struct region *r, struct span name)
     return count;
 }
 
-/* ---- calling ---- */
+/* ---- connecting ---- */
 
 static const struct region_info *info_of(const struct region *r, struct span name)
 {
@@ -65,7 +65,7 @@ static const struct region_info *info_of(const struct region *r, struct span nam
     return NULL;
 }
 
-static void call(struct region *r, struct remote *x, struct span url)
+static void dial(struct region *r, struct remote *x, struct span url)
 {
     struct channel *c = &x->channel;
     snprintf(x->url, sizeof(x->url), "%.*s", SPAN_ARG(url));
@@ -75,11 +75,11 @@ static void call(struct region *r, struct remote *x, struct span url)
         snprintf(x->error, sizeof(x->error), "%s is not host:port", x->url);
 }
 
-static void call_next(struct region *r, struct remote *x)
+static void dial_next_url(struct region *r, struct remote *x)
 {
     const struct region_info *info = x->channel.member ? NULL : info_of(r, x->name);
     if (info && info->n_urls)
-        call(r, x, info->urls[x->next_url++ % info->n_urls]);
+        dial(r, x, info->urls[x->next_url++ % info->n_urls]);
 }
 
 void remote_down(struct region *r, struct remote *x, const char *why)
@@ -90,7 +90,7 @@ void remote_down(struct region *r, struct remote *x, const char *why)
     if (strcmp(why, feed_refusal_text(x->refusal)) != 0)
         x->refusal = 0;
     snprintf(x->error, sizeof(x->error), "%s: %s", x->url, why);
-    call_next(r, x);
+    dial_next_url(r, x);
 }
 
 static struct remote *remote_open(struct region *r, struct span name)
@@ -100,7 +100,8 @@ static struct remote *remote_open(struct region *r, struct span name)
     channel_add(r, &x->channel, name);
     x->name = span_text(x->channel.name);
     x->heard_ms = room_now(r);
-    x->next_url = (size_t)(r->n->header.member_id % REGION_URLS_MAX); /* spreads the members */
+    /* Spreads our members over its addresses. */
+    x->next_url = (size_t)(r->n->header.member_id % REGION_URLS_MAX);
     return x;
 }
 
@@ -113,7 +114,7 @@ static void remote_close(struct region *r, struct remote *x)
     mem_free(&r->n->alloc, x, sizeof(*x));
 }
 
-static void call_regions_of(struct region *r, const struct region_table *t)
+static void dial_regions_of(struct region *r, const struct region_table *t)
 {
     for (size_t i = 0; t && i < t->n_regions; i++) {
         struct span name = t->regions[i].name;
@@ -127,11 +128,11 @@ static void call_regions_of(struct region *r, const struct region_table *t)
         if (t == room_table(r))
             x->listed_ms = room_now(r);
         if (!x->channel.line)
-            call_next(r, x);
+            dial_next_url(r, x);
     }
 }
 
-static void call_leader(struct region *r, uint64_t id)
+static void dial_leader(struct region *r, uint64_t id)
 {
     const struct member *m = id && id != r->n->header.member_id ? cluster_member(r->n, id) : NULL;
     if (r->leader && (!m || r->leader->channel.member != id)) {
@@ -142,17 +143,17 @@ static void call_leader(struct region *r, uint64_t id)
         return;
     r->leader = remote_open(r, room_self(r));
     r->leader->channel.member = id;
-    call(r, r->leader, m->info.peer_url);
+    dial(r, r->leader, m->info.peer_url);
 }
 
-static bool wanted(const struct region *r, const struct remote *x)
+static bool is_still_needed(const struct region *r, const struct remote *x)
 {
     bool knows = x->state == FEED_OUT || x->refusal == FEED_REFUSED_FEDERATION;
     return info_of(r, x->name) ||
            (x->listed_ms && room_now(r) - x->listed_ms < (knows ? FAREWELL_MS : FORMER_MS));
 }
 
-static void watch(struct region *r, struct channel *c)
+static void check_connection(struct region *r, struct channel *c)
 {
     const struct region_info *info = c->remote && !c->member ? info_of(r, c->remote->name) : NULL;
     bool listed = !info;
@@ -169,30 +170,30 @@ static void watch(struct region *r, struct channel *c)
 
 void remotes_tick(struct region *r)
 {
-    call_regions_of(r, room_table(r));
-    call_regions_of(r, regions_proposed(r->n->machine.regions));
-    call_leader(r, room_federation(r) ? replica_leader(r->n) : 0);
+    dial_regions_of(r, room_table(r));
+    dial_regions_of(r, regions_proposed(r->n->machine.regions));
+    dial_leader(r, room_federation(r) ? replica_leader(r->n) : 0);
     for (size_t i = r->remotes.n; i-- > 0;) {
         struct remote *x = r->remotes.items[i];
-        if (wanted(r, x))
+        if (is_still_needed(r, x))
             continue;
         r->remotes.items[i] = r->remotes.items[--r->remotes.n];
         remote_close(r, x);
     }
     for (size_t i = 0; i < r->channels.n; i++)
         if (r->channels.items[i]->up)
-            watch(r, r->channels.items[i]);
+            check_connection(r, r->channels.items[i]);
 }
 
 void remotes_close(struct region *r)
 {
-    call_leader(r, 0);
+    dial_leader(r, 0);
     while (r->remotes.n)
         remote_close(r, r->remotes.items[--r->remotes.n]);
     VEC_CLOSE(&r->remotes, &r->n->alloc);
 }
 
-/* ---- for other rooms ---- */
+/* ---- for other modules ---- */
 
 int64_t region_silent_ms(const struct node *n, struct span name)
 {

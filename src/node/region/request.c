@@ -1,16 +1,17 @@
-/* Carries clients' requests to another region, or to this region's leader, and the answers back. */
+/* Forwards client requests to another region or to this region's leader, and returns the
+ * responses. */
 #include "node/region/region_int.h"
 
 enum {
     FORWARDINGS_MAX = 10000,
-    CONNECT_MS = 2500, /* a request waits so long for a connection to a region that is not away */
+    CONNECT_MS = 2500, /* how long a request waits for a connection to a region that is not away */
 };
 
-#define THIS_MEMBER UINT64_MAX /* in place of a channel */
+#define THIS_MEMBER UINT64_MAX /* channel id for requests that run locally */
 
 struct region_forwarding {
     uint64_t id;
-    uint64_t channel; /* on which it went; 0: not sent yet */
+    uint64_t channel; /* id of the channel it was sent on; 0 if not sent yet */
     char region[REGION_NAME_MAX + 1];
     struct buf frame;
     int64_t begun_ms, deadline_ms;
@@ -19,7 +20,7 @@ struct region_forwarding {
     void *context;
 };
 
-static size_t place_of(const struct region *r, uint64_t id)
+static size_t index_of(const struct region *r, uint64_t id)
 {
     size_t low = 0;
     for (size_t count = r->forwardings.n; count; count /= 2)
@@ -31,7 +32,7 @@ static size_t place_of(const struct region *r, uint64_t id)
 void region_forward_cancel(struct node *n, struct region_forwarding *f)
 {
     struct region *r = n->state.region;
-    size_t at = place_of(r, f->id);
+    size_t at = index_of(r, f->id);
     CHECK(at < r->forwardings.n);
     memmove(r->forwardings.items + at, r->forwardings.items + at + 1,
             (--r->forwardings.n - at) * sizeof(struct region_forwarding *));
@@ -60,12 +61,12 @@ static void try_to_send(struct region *r, struct region_forwarding *f)
         r->n->metrics.region_requests_sent++;
         r->n->metrics.region_sent_bytes += f->frame.len;
         line_send(x->channel.line, buf_all(&f->frame));
-        mem_wipe(f->frame.data, f->frame.len); /* it may hold a secret */
+        mem_wipe(f->frame.data, f->frame.len); /* the request may contain a secret */
         buf_shrink(&f->frame, 0);
     }
 }
 
-static bool fits(const struct feed_request *q)
+static bool fits_in_frame(const struct feed_request *q)
 {
     return q->key.len <= FEED_KEY_MAX && q->user.len <= FEED_USER_MAX &&
            q->method.len <= FEED_TEXT_MAX && q->path.len <= FEED_PATH_MAX &&
@@ -88,8 +89,8 @@ struct region_forwarding *region_forward(struct node *n, struct span region,
     snprintf(f->region, sizeof(f->region), "%.*s", SPAN_ARG(region));
     buf_open(&f->frame, &n->alloc);
     VEC_PUSH(&r->forwardings, &n->alloc, f);
-    if (!fits(q) || r->forwardings.n > FORWARDINGS_MAX) {
-        f->failed = fits(q) ? ERR_TOO_MANY_REQUESTS : ERR_REQUEST_TOO_LARGE;
+    if (!fits_in_frame(q) || r->forwardings.n > FORWARDINGS_MAX) {
+        f->failed = fits_in_frame(q) ? ERR_TOO_MANY_REQUESTS : ERR_REQUEST_TOO_LARGE;
     } else {
         frame.request.id = f->id;
         feed_encode(&frame, &f->frame);
@@ -101,7 +102,7 @@ struct region_forwarding *region_forward(struct node *n, struct span region,
     return f;
 }
 
-/* f may be gone afterwards. */
+/* Runs the request on this member. f may have been freed on return. */
 static void run_here(struct region *r, struct region_forwarding *f)
 {
     struct buf bytes = f->frame;
@@ -117,7 +118,7 @@ static void run_here(struct region *r, struct region_forwarding *f)
 
 void requests_tick(struct region *r)
 {
-    uint64_t last = r->last_id; /* callbacks may add and cancel others */
+    uint64_t last = r->last_id; /* callbacks may add and cancel other requests */
     r->local_requests = false;
     for (size_t at = 0; at < r->forwardings.n && r->forwardings.items[at]->id <= last;) {
         struct region_forwarding *f = r->forwardings.items[at];
@@ -130,7 +131,7 @@ void requests_tick(struct region *r)
             finish(r, f, f->failed, NULL);
         else if (!f->channel && !f->region[0])
             run_here(r, f);
-        at = place_of(r, id + 1);
+        at = index_of(r, id + 1);
     }
 }
 
@@ -150,13 +151,13 @@ void requests_close(struct region *r)
 
 void request_answered(struct region *r, uint64_t channel, const struct feed_answer *a)
 {
-    size_t at = place_of(r, a->id);
+    size_t at = index_of(r, a->id);
     struct region_forwarding *f = at < r->forwardings.n ? r->forwardings.items[at] : NULL;
     if (f && f->id == a->id && f->channel == channel)
         finish(r, f, a->status ? ERR_OK : ERR_REGION_UNREACHABLE, a->status ? a : NULL);
 }
 
-/* ---- at the other end ---- */
+/* ---- the receiving side ---- */
 
 void request_take(struct region *r, struct channel *c, const struct feed_request *q)
 {
@@ -164,7 +165,7 @@ void request_take(struct region *r, struct channel *c, const struct feed_request
     if (r->hooks && channel_trusted(r, c) && !r->n->state.stopping)
         r->hooks->request(r->n, caller, span_text(c->name), q);
     else
-        region_answer(r->n, caller, &(struct feed_answer){ .status = 0 }); /* not carried out */
+        region_answer(r->n, caller, &(struct feed_answer){ .status = 0 }); /* not executed */
 }
 
 void region_answer(struct node *n, struct region_caller caller, const struct feed_answer *a)

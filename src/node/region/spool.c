@@ -1,3 +1,4 @@
+/* Stores numbered entries in blocks within segment files, using a worker thread; see spool.h. */
 #include "node/region/spool.h"
 #include <stdio.h>
 #include "base/check.h"
@@ -11,10 +12,10 @@ enum block_state { BLOCK_OPEN, BLOCK_WRITING, BLOCK_STORED, BLOCK_LOADING, BLOCK
 
 struct block {
     uint64_t first, segment, offset;
-    uint32_t count, size, crc; /* a cut lowers count alone */
+    uint32_t count, size, crc; /* truncation lowers only count */
     enum block_state state;
     int64_t wall_ms;
-    struct buf entries; /* empty when they are only on disk */
+    struct buf entries; /* empty if the entries are only on disk */
 };
 
 struct segment_file {
@@ -26,14 +27,14 @@ struct spool {
     struct spool_dir *dir;
     char name[SPOOL_NAME_MAX];
     size_t width;
-    VEC(struct block) blocks; /* by number; those before head were dropped */
+    VEC(struct block) blocks; /* sorted by number; blocks before `head` were dropped */
     size_t head;
     uint64_t bytes;
-    uint64_t oldest, segment, offset;     /* the oldest file; where the next block goes */
-    uint64_t cached[SPOOL_CACHED_BLOCKS]; /* a ring of first numbers */
+    uint64_t oldest, segment, offset;     /* the oldest segment; where the next block is written */
+    uint64_t cached[SPOOL_CACHED_BLOCKS]; /* ring of the cached blocks' first numbers */
     size_t cached_at;
     bool unsynced;
-    struct segment_file writing, reading; /* belong to the worker's thread */
+    struct segment_file writing, reading; /* used only by the worker thread */
 };
 
 enum job_kind { JOB_WRITE, JOB_READ, JOB_SYNC, JOB_REMOVE };
@@ -44,10 +45,10 @@ struct spool_job {
     enum job_kind kind;
     uint64_t first, segment, offset;
     struct buf bytes;
-    char why[WHY_BYTES]; /* "": it went well */
+    char why[WHY_BYTES]; /* the error, or empty on success */
 };
 
-/* ---- on the worker's thread ---- */
+/* ---- on the worker thread ---- */
 
 static void path_of(const struct spool *s, uint64_t segment, char *out)
 {
@@ -131,8 +132,8 @@ static void job_run(struct job *job)
 
 /* ---- the index ---- */
 
-/* The place of the first block that ends after number - 1. */
-static size_t place_of(const struct spool *s, uint64_t number)
+/* Returns the index of the first block whose last entry is at or after `number`. */
+static size_t index_of(const struct spool *s, uint64_t number)
 {
     size_t low = s->head, high = s->blocks.n;
     while (low < high) {
@@ -147,7 +148,7 @@ static size_t place_of(const struct spool *s, uint64_t number)
 
 static struct block *block_with(const struct spool *s, uint64_t number)
 {
-    size_t at = place_of(s, number);
+    size_t at = index_of(s, number);
     return at < s->blocks.n && s->blocks.items[at].first <= number ? &s->blocks.items[at] : NULL;
 }
 
@@ -348,7 +349,7 @@ void spool_recover(struct spool *s, uint64_t segment)
 
 /* ---- writing ---- */
 
-/* Files are never rewritten: an empty block tells spool_recover of the cut. */
+/* Files are never rewritten; an empty block records the truncation for spool_recover. */
 void spool_cut(struct spool *s, uint64_t last)
 {
     if (last >= spool_last(s))
@@ -449,7 +450,7 @@ enum spool_read spool_read(struct spool *s, uint64_t number, struct span *entrie
     if (!b || b->state == BLOCK_LOST)
         return SPOOL_MISSING;
     load(s, b);
-    load(s, block_with(s, b->first + b->count)); /* most readers go on there */
+    load(s, block_with(s, b->first + b->count)); /* prefetch, since most readers continue there */
     if (b->state == BLOCK_LOADING)
         return SPOOL_LOADING;
     *count = b->first + b->count - number;
@@ -466,7 +467,7 @@ uint64_t spool_last(const struct spool *s)
 
 uint64_t spool_next(const struct spool *s, uint64_t number)
 {
-    for (size_t at = place_of(s, number + 1); at < s->blocks.n; at++)
+    for (size_t at = index_of(s, number + 1); at < s->blocks.n; at++)
         if (s->blocks.items[at].state != BLOCK_LOST)
             return s->blocks.items[at].first > number ? s->blocks.items[at].first : number + 1;
     return 0;

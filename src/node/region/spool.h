@@ -1,8 +1,9 @@
-/* spool: numbered entries on disk, appended at the end and dropped at the front.
+/* spool: numbered entries on disk, appended at the end and dropped from the front.
  *
- * Entries are gathered in blocks, which a worker thread writes to segment files. Nothing is synced
- * before spool_sync: until then the Raft log can make the entries again. Numbers may have gaps, and
- * a block that cannot be written or read becomes one. docs/formats/region-link.md has the bytes. */
+ * Entries are collected in blocks, which a worker thread writes to segment files. Nothing is synced
+ * before spool_sync; until then the entries can be rebuilt from the Raft log. Numbers may have
+ * gaps, and a block that cannot be written or read becomes a gap. For the format, see
+ * docs/formats/region-link.md. */
 #pragma once
 #include <stdbool.h>
 #include <stdint.h>
@@ -12,45 +13,47 @@
 enum {
     SPOOL_BLOCK_BYTES = 64 << 10,
     SPOOL_SEGMENT_BYTES = 8 << 20,
-    SPOOL_CACHED_BLOCKS = 32,            /* of one spool stay in memory after they were used */
-    SPOOL_BACKLOG_BYTES_MAX = 256 << 20, /* wait for the disk; further blocks are dropped */
+    SPOOL_CACHED_BLOCKS = 32,            /* recently used blocks kept in memory per spool */
+    SPOOL_BACKLOG_BYTES_MAX = 256 << 20, /* limit on unwritten bytes; further blocks are dropped */
     SPOOL_NAME_MAX = 48,
     SPOOL_DIR_MAX = 600,
 };
 
-/* What all spools of a directory share. */
+/* The state shared by all spools of a directory. */
 struct spool_dir {
     struct alloc *alloc;
     struct worker *worker;
     char path[SPOOL_DIR_MAX];
     size_t jobs, backlog_bytes;
     void *context;
-    void (*loaded)(void *context);                  /* a read that had to wait may be tried again */
-    void (*failed)(void *context, const char *why); /* a block is lost */
+    void (*loaded)(void *context); /* a read that returned SPOOL_LOADING can be retried */
+    void (*failed)(void *context, const char *why); /* a block was lost */
 };
 
 struct spool;
 
-/* width: of each entry, or 0 if each follows its length. Files are named NAME.SEGMENT. */
+/* `width` is the size of each entry, or 0 for length-prefixed entries. Files are named
+ * NAME.SEGMENT. */
 struct spool *spool_open(struct spool_dir *dir, const char *name, size_t width);
-void spool_close(struct spool *s); /* when dir->jobs is 0 */
-/* Reads the block heads of a file that an earlier process left; in rising order, before any use. */
+void spool_close(struct spool *s); /* requires that dir->jobs is 0 */
+/* Reads the block headers of an existing segment file. Call in ascending order, before any use. */
 void spool_recover(struct spool *s, uint64_t segment);
 
-/* Replaces the entries from this number on, if there are any. */
+/* Appends an entry, replacing any existing entries from this number on. */
 void spool_append(struct spool *s, uint64_t number, struct span entry, int64_t wall_ms);
-void spool_cut(struct spool *s, uint64_t last); /* forgets the entries after last */
-void spool_sync(struct spool *s);               /* on disk before the worker's next job */
+void spool_cut(struct spool *s, uint64_t last); /* drops the entries after `last` */
+void spool_sync(struct spool *s); /* the data is durable before the worker's next job */
 
 enum spool_read { SPOOL_HERE, SPOOL_LOADING, SPOOL_MISSING };
-/* The entries from number to the end of their block, valid until the spool is changed. */
+/* Returns the entries from `number` to the end of their block, valid until the spool changes. */
 enum spool_read spool_read(struct spool *s, uint64_t number, struct span *entries, size_t *count);
-/* Reads the block of that entry on the calling thread if it is not in memory. */
+/* Loads the entry's block synchronously if it is not in memory. */
 void spool_fetch(struct spool *s, uint64_t number);
 
-uint64_t spool_last(const struct spool *s);                  /* 0: it is empty */
-uint64_t spool_next(const struct spool *s, uint64_t number); /* first one kept after it; 0: none */
+uint64_t spool_last(const struct spool *s); /* 0 if the spool is empty */
+/* Returns the first stored number after `number`, or 0. */
+uint64_t spool_next(const struct spool *s, uint64_t number);
 uint64_t spool_bytes(const struct spool *s);
-/* The last number of the oldest block, and when it was appended. False: the spool is empty. */
+/* Gets the oldest block's last number and append time. Returns false if the spool is empty. */
 bool spool_oldest(const struct spool *s, uint64_t *last, int64_t *wall_ms);
 void spool_drop_oldest(struct spool *s);

@@ -1,3 +1,4 @@
+/* Tests the spool against an in-memory model, with gaps, truncation, restarts and damaged files. */
 #include "node/region/spool.h"
 #include <stdlib.h>
 #include <unistd.h>
@@ -59,7 +60,7 @@ static void restart(struct rig *r)
             spool_recover(r->spool, segment);
 }
 
-/* True if an emptied spool leaves neither files nor memory. */
+/* Empties and closes the spool. Returns true if it leaves no files and no memory behind. */
 static bool rig_close(struct rig *r)
 {
     while (spool_last(r->spool))
@@ -78,7 +79,7 @@ static void append(struct rig *r, uint64_t number, uint8_t mark)
     spool_append(r->spool, number, span_of(entry, sizeof(entry)), 1);
 }
 
-static uint8_t mark_at(struct rig *r, uint64_t number) /* 0: missing */
+static uint8_t mark_at(struct rig *r, uint64_t number) /* 0 if missing */
 {
     struct span entries, entry;
     size_t count;

@@ -1,4 +1,4 @@
-/* The state of the regions for operators: region_status, and the same as metrics. */
+/* Reports the state of the regions to operators, through region_status and as metrics. */
 #include "node/region/region_int.h"
 
 static const char *state_name(uint8_t state)
@@ -93,7 +93,7 @@ void status_measure(struct node *n, struct gauges *g)
     g->region_conflicts = (double)room_conflicts(r);
 }
 
-/* The label is "peer": many installations of Prometheus give "region" to the target itself. */
+/* The label is "peer", because many Prometheus setups use "region" for the scrape target itself. */
 void status_series(struct node *n, struct buf *out)
 {
     static const char *const series[][2] = {

@@ -1,12 +1,12 @@
-/* Serves the records that other regions subscribe to, and answers their comparisons. */
+/* Sends the records that other regions subscribe to, and answers their comparison requests. */
 #include "node/region/region_int.h"
 
 enum {
-    SUPPLIES_MAX = 4096,          /* subscriptions of one connection */
-    CREDIT_BYTES_MAX = 64 << 20,  /* more credit than this is not counted */
-    QUEUED_BYTES_MAX = 256 << 10, /* wait for the socket; heartbeats must not queue behind more */
-    BATCHES_PER_TURN = 8,         /* of one subscription */
-    SOURCE_US = 3000,             /* of one turn, for a comparison */
+    SUBSCRIPTIONS_MAX = 4096,     /* subscriptions per connection */
+    CREDIT_BYTES_MAX = 64 << 20,  /* credit beyond this is ignored */
+    QUEUED_BYTES_MAX = 256 << 10, /* limit on unsent bytes, so that heartbeats are not delayed */
+    BATCHES_PER_ITERATION = 8,    /* per subscription and loop iteration */
+    SOURCE_US = 3000,             /* time per loop iteration for a comparison */
 };
 
 _Static_assert((int)REGION_RECORD_BYTES_MAX <= FEED_RECORDS_MAX, "a record fits into a batch");
@@ -18,7 +18,7 @@ static void add_credit(struct supply *s, uint64_t credit)
         s->credit = CREDIT_BYTES_MAX;
 }
 
-static struct supply *supply_find(const struct channel *c, uint64_t id)
+static struct supply *find_subscription(const struct channel *c, uint64_t id)
 {
     for (size_t i = 0; i < c->supplies.n; i++)
         if (c->supplies.items[i].id == id)
@@ -28,12 +28,12 @@ static struct supply *supply_find(const struct channel *c, uint64_t id)
 
 static void subscribe(struct region *r, struct channel *c, const struct feed_subscribe *f)
 {
-    struct supply *old = supply_find(c, f->id);
+    struct supply *old = find_subscription(c, f->id);
     if (old)
         *old = c->supplies.items[--c->supplies.n];
     if (!f->credit)
         return;
-    if (c->supplies.n == SUPPLIES_MAX || f->group > UINT32_MAX) {
+    if (c->supplies.n == SUBSCRIPTIONS_MAX || f->group > UINT32_MAX) {
         line_break(c->line, "it subscribes to more streams than there can be");
         return;
     }
@@ -47,7 +47,7 @@ void supply_frame(struct region *r, struct channel *c, const struct feed_frame *
     if (f->type == FEED_SUBSCRIBE) {
         subscribe(r, c, &f->subscribe);
     } else if (f->type == FEED_CREDIT) {
-        struct supply *s = supply_find(c, f->credit.id);
+        struct supply *s = find_subscription(c, f->credit.id);
         if (s)
             add_credit(s, f->credit.credit);
     } else {
@@ -67,7 +67,8 @@ static enum spool_read send_batch(struct region *r, struct channel *c, struct su
     enum spool_read got = outbox_records(&r->outbox, s->group, next, &records, &count);
     if (got != SPOOL_HERE)
         return got;
-    if (records.len > REGION_RECORD_BYTES_MAX) { /* written below MACHINE_LEVEL_RECORD_BYTES */
+    /* Written at a cluster version below MACHINE_LEVEL_RECORD_BYTES. */
+    if (records.len > REGION_RECORD_BYTES_MAX) {
         slog(SLOG_WARN, "a record is too large to send; the region will catch up by comparison",
              "region=%s record=%llu bytes=%zu", c->name, (unsigned long long)next.number,
              records.len);
@@ -84,9 +85,9 @@ static enum spool_read send_batch(struct region *r, struct channel *c, struct su
     return SPOOL_HERE;
 }
 
-/* The first record after a pause goes at once, and so do all while a request waits for a majority.
- * False: the next record is not kept. */
-static bool serve(struct region *r, struct channel *c, struct supply *s)
+/* Sends due batches. The first record after a pause is sent at once, and so are all records while a
+ * GLOBAL_QUORUM request is waiting. Returns false if the next record is no longer stored. */
+static bool send_due_batches(struct region *r, struct channel *c, struct supply *s)
 {
     uint64_t last = room_applied(r, s->group, s->origin);
     if (last <= s->sent || s->credit <= 0)
@@ -98,7 +99,7 @@ static bool serve(struct region *r, struct channel *c, struct supply *s)
     if (!channel_trusted(r, c) || !region_sync_serves(r->sync, span_text(c->name), s->group))
         return true;
     for (int i = 0; s->sent < last && s->credit > 0; i++) {
-        if (i == BATCHES_PER_TURN || line_queued(c->line) > QUEUED_BYTES_MAX) {
+        if (i == BATCHES_PER_ITERATION || line_queued(c->line) > QUEUED_BYTES_MAX) {
             room_wake(r, i ? 0 : BATCH_MS);
             break;
         }
@@ -109,7 +110,7 @@ static bool serve(struct region *r, struct channel *c, struct supply *s)
     return true;
 }
 
-static void answer(struct region *r, struct channel *c)
+static void step_comparison(struct region *r, struct channel *c)
 {
     buf_reset(&r->scratch);
     loop_spend(r->n->loop, SOURCE_US);
@@ -126,13 +127,13 @@ void supply_work(struct region *r, struct channel *c)
 {
     for (size_t i = c->supplies.n; i-- > 0;) {
         struct supply *s = &c->supplies.items[i];
-        if (serve(r, c, s))
+        if (send_due_batches(r, c, s))
             continue;
         channel_post(r, c, &(struct feed_frame){ FEED_GONE, .gone = { s->id } });
         *s = c->supplies.items[--c->supplies.n];
     }
     if (c->source && c->source_due)
-        answer(r, c);
+        step_comparison(r, c);
 }
 
 void supply_close(struct region *r, struct channel *c)

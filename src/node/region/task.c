@@ -1,11 +1,12 @@
-/* What operators ask for. A task is a chain of steps; the present one is called whenever something
- * may have changed, until it names the next one or ends the task. */
+/* Runs operator tasks. A task is a chain of steps. The current step is called whenever something
+ * may have changed, until it selects the next step or ends the task. */
 #include "node/region/region_int.h"
 #include "io/tcp/tcp.h"
 
 enum {
-    RETRY_MS = 3000,  /* how long a change waits for its turn behind another one */
-    SETTLE_MS = 3000, /* how long a finished change waits until the others have taken it up */
+    RETRY_MS = 3000, /* how long a change is retried while another change is pending */
+    ADOPTION_WAIT_MS =
+        3000, /* how long a finished change waits for the other regions to adopt it */
 };
 
 typedef void task_step(struct region *r, struct region_running *t);
@@ -14,27 +15,27 @@ struct region_running {
     struct proposer proposer;
     struct arena arena;
     struct region_task task;
-    task_step *step;   /* NULL: it has ended */
-    enum err proposed; /* what became of its last command */
+    task_step *step;   /* NULL once the task has ended */
+    enum err proposed; /* the result of the task's last command */
     int64_t step_ms, not_before_ms, begun_ms;
-    uint64_t epoch, origin, repairs, repaired; /* as they were at the beginning */
-    uint64_t refused, conflicts, exposed;      /* of a drill */
+    uint64_t epoch, origin, repairs, repaired; /* values when the task began */
+    uint64_t refused, conflicts, exposed;      /* counters for a drill's report */
     struct span homes;
     struct region_result result;
     char detail[DETAIL_BYTES];
-    region_finished *done; /* NULL: called, or cancelled */
+    region_finished *done; /* NULL if already called or cancelled */
     void *context;
 };
 
 #define EXPLAIN(t, ...) snprintf((t)->detail, sizeof((t)->detail), __VA_ARGS__)
 
-static void end(struct region_running *t, enum err e)
+static void end_task(struct region_running *t, enum err e)
 {
     t->result.err = e;
     t->step = NULL;
 }
 
-static void go_on(struct region *r, struct region_running *t, task_step *step)
+static void set_step(struct region *r, struct region_running *t, task_step *step)
 {
     t->step = step;
     t->step_ms = room_now(r);
@@ -58,11 +59,11 @@ static void propose(struct region *r, struct region_running *t, enum region_comm
 {
     struct region_command c = { .kind = (uint8_t)kind, .flag = flag };
     t->proposed = room_propose(r, &c, &t->proposer.ticket);
-    go_on(r, t, next);
+    set_step(r, t, next);
 }
 
-/* So that the operator's next command, in whichever region, finds the change there. */
-static void settle(struct region *r, struct region_running *t)
+/* Waits until all regions have the change, so that the operator's next command sees it anywhere. */
+static void await_adoption(struct region *r, struct region_running *t)
 {
     bool settled = r->state != FEED_JOINING;
     for (size_t i = 0; room_table(r) && i < room_table(r)->n_regions; i++) {
@@ -72,11 +73,11 @@ static void settle(struct region *r, struct region_running *t)
             settled = false;
         }
     }
-    if (settled || room_now(r) - t->step_ms > SETTLE_MS)
-        end(t, ERR_OK);
+    if (settled || room_now(r) - t->step_ms > ADOPTION_WAIT_MS)
+        end_task(t, ERR_OK);
 }
 
-/* ---- changes of the table ---- */
+/* ---- table changes ---- */
 
 static task_step change_begin;
 
@@ -129,11 +130,12 @@ static bool in_force(const struct region *r, const struct region_change *c)
 static void change_withdrawn(struct region *r, struct region_running *t)
 {
     (void)r;
-    end(t, ERR_REGION_FOREIGN);
+    end_task(t, ERR_REGION_FOREIGN);
 }
 
-/* A new region that belongs elsewhere will never confirm, so its proposal is taken back. */
-static void name_awaited(struct region *r, struct region_running *t)
+/* Reports which region the change is waiting for. A new region that belongs to another federation
+ * or has another name will never confirm, so that proposal is withdrawn. */
+static void explain_awaited_region(struct region *r, struct region_running *t)
 {
     const struct region_table *next = regions_proposed(r->n->machine.regions);
     uint32_t awaited = regions_awaited(r->n->machine.regions);
@@ -147,7 +149,7 @@ static void name_awaited(struct region *r, struct region_running *t)
             (x->refusal == FEED_REFUSED_FEDERATION || x->refusal == FEED_REFUSED_REGION)) {
             struct region_change withdraw = { .kind = REGION_CHANGE_WITHDRAW };
             t->proposed = propose_change(r, &withdraw, &t->proposer.ticket);
-            go_on(r, t, change_withdrawn);
+            set_step(r, t, change_withdrawn);
         }
     }
 }
@@ -158,17 +160,17 @@ static void change_confirm(struct region *r, struct region_running *t)
     struct span by = SPAN_NONE;
     enum err refused = regions_refused(table, &by);
     if (epoch_of(r) > t->epoch && in_force(r, &t->task.change)) {
-        go_on(r, t, settle);
+        set_step(r, t, await_adoption);
     } else if (regions_proposed(table) || t->task.change.kind == REGION_CHANGE_REJOIN) {
-        name_awaited(r, t);
+        explain_awaited_region(r, t);
     } else if (refused != ERR_OK) {
         EXPLAIN(t, "%.*s has refused: %s", SPAN_ARG(by), err_text(refused));
-        end(t, refused);
+        end_task(t, refused);
     } else if (epoch_of(r) > t->epoch) { /* another region's change came first */
-        go_on(r, t, change_begin);
+        set_step(r, t, change_begin);
     } else {
         EXPLAIN(t, "the change was withdrawn");
-        end(t, ERR_REGION_NOTHING);
+        end_task(t, ERR_REGION_NOTHING);
     }
 }
 
@@ -182,7 +184,7 @@ static bool is_a_home(const struct region *r)
     return false;
 }
 
-static bool name_key(void *task, struct span key, const struct kv_version *v)
+static bool explain_existing_key(void *task, struct span key, const struct kv_version *v)
 {
     struct region_running *t = task;
     (void)v;
@@ -192,13 +194,13 @@ static bool name_key(void *task, struct span key, const struct kv_version *v)
     return false;
 }
 
-/* Names what is in the way of a new rule. */
+/* Explains to the operator what prevents a new rule. */
 static void explain_rule(struct region *r, struct region_running *t, enum err e)
 {
     const struct region_table *table = room_table(r);
     struct span prefix = t->task.change.prefix;
     if (e == ERR_REGION_TYPE_KEYS)
-        kv_scan(r->n->machine.kv, prefix, 0, name_key, t);
+        kv_scan(r->n->machine.kv, prefix, 0, explain_existing_key, t);
     for (size_t i = 0; e == ERR_REGION_INSIDE && table && i < table->n_rules; i++) {
         const struct region_rule *rule = &table->rules[i];
         if (span_starts(prefix, rule->prefix) || span_starts(rule->prefix, prefix)) {
@@ -215,18 +217,18 @@ static void change_logged(struct region *r, struct region_running *t)
     bool early = room_now(r) - t->begun_ms < RETRY_MS;
     t->proposed = ERR_OK;
     if (e == ERR_OK && t->task.change.kind != REGION_CHANGE_WITHDRAW) {
-        go_on(r, t, change_confirm);
+        set_step(r, t, change_confirm);
     } else if (e == ERR_REGION_SELF && is_a_home(r) && !t->task.change.force) {
-        end(t, ERR_REGION_HOME);
+        end_task(t, ERR_REGION_HOME);
     } else if (e == ERR_REGION_SELF && !regions_drained(r->n->machine.regions)) {
         propose(r, t, REGION_DO_DRAIN, true, change_begin);
     } else if (e == ERR_REGION_SELF || (early && (e == ERR_REGION_PENDING || e == ERR_LEVEL))) {
         EXPLAIN(t, "%s; run the command again", err_text(e));
         t->not_before_ms = room_now(r) + 2 * TICK_MS;
-        go_on(r, t, change_begin);
+        set_step(r, t, change_begin);
     } else {
         explain_rule(r, t, e);
-        end(t, e);
+        end_task(t, e);
     }
 }
 
@@ -234,10 +236,10 @@ static void change_begin(struct region *r, struct region_running *t)
 {
     t->epoch = epoch_of(r);
     t->proposed = propose_change(r, &t->task.change, &t->proposer.ticket);
-    go_on(r, t, change_logged);
+    set_step(r, t, change_logged);
 }
 
-static void own_urls(struct region *r, struct region_running *t)
+static void fill_own_urls(struct region *r, struct region_running *t)
 {
     const struct cluster *cluster = replica_cluster(r->n);
     struct span *urls = ARENA_ARRAY(&t->arena, struct span, REGION_URLS_MAX);
@@ -257,24 +259,24 @@ static void change_check(struct region *r, struct region_running *t)
     struct region_change *c = &t->task.change;
     struct tcp_address a;
     if (c->kind == REGION_CHANGE_FOUND && !lines_possible(r->n)) {
-        end(t, ERR_REGION_NO_ADDRESS);
+        end_task(t, ERR_REGION_NO_ADDRESS);
         return;
     }
     if (c->kind == REGION_CHANGE_FOUND)
         c->id = loop_random() | 1;
     if (!c->n_urls && (c->kind == REGION_CHANGE_FOUND ||
                        (c->kind == REGION_CHANGE_URLS && span_equal(c->name, room_self(r)))))
-        own_urls(r, t);
-    go_on(r, t, change_begin);
+        fill_own_urls(r, t);
+    set_step(r, t, change_begin);
     for (size_t i = 0; i < c->n_urls; i++)
         if (tcp_parse(arena_text(&t->arena, c->urls[i]), &a, NULL) != ERR_OK || !a.host[0] ||
             strcmp(a.host, "0.0.0.0") == 0 || strcmp(a.host, "::") == 0) {
             EXPLAIN(t, "other regions cannot call \"%.*s\": give host:port", SPAN_ARG(c->urls[i]));
-            end(t, ERR_REGION_URLS);
+            end_task(t, ERR_REGION_URLS);
         }
 }
 
-/* ---- draining, returning, clocks ---- */
+/* ---- draining, rejoining, clocks ---- */
 
 static void drain_wait(struct region *r, struct region_running *t)
 {
@@ -288,7 +290,7 @@ static void drain_wait(struct region *r, struct region_running *t)
     }
     if (is_a_home(r))
         EXPLAIN(t, "this region is still a home: move it with confman region home PREFIX REGION");
-    end(t, ERR_OK);
+    end_task(t, ERR_OK);
 }
 
 static void drain_begin(struct region *r, struct region_running *t)
@@ -296,7 +298,7 @@ static void drain_begin(struct region *r, struct region_running *t)
     propose(r, t, REGION_DO_DRAIN, true, drain_wait);
 }
 
-static const struct channel *split_from(const struct region *r, struct span region)
+static const struct channel *find_split_channel(const struct region *r, struct span region)
 {
     for (size_t i = 0; i < r->channels.n; i++) {
         const struct channel *c = r->channels.items[i];
@@ -306,22 +308,22 @@ static const struct channel *split_from(const struct region *r, struct span regi
     return NULL;
 }
 
-static void rejoin_ask(struct region *r, struct region_running *t)
+static void rejoin_propose(struct region *r, struct region_running *t)
 {
     t->task.change = (struct region_change){ .kind = REGION_CHANGE_REJOIN };
     if (regions_out(r->n->machine.regions))
-        go_on(r, t, change_begin);
+        set_step(r, t, change_begin);
     else if (regions_drained(r->n->machine.regions))
-        propose(r, t, REGION_DO_DRAIN, false, settle);
+        propose(r, t, REGION_DO_DRAIN, false, await_adoption);
     else
-        go_on(r, t, settle);
+        set_step(r, t, await_adoption);
 }
 
 static void rejoin_begin(struct region *r, struct region_running *t)
 {
-    const struct channel *c = split_from(r, t->task.region);
+    const struct channel *c = find_split_channel(r, t->task.region);
     if (t->task.region.len && !c && !remote_find(r, t->task.region)) {
-        end(t, ERR_REGION_UNKNOWN);
+        end_task(t, ERR_REGION_UNKNOWN);
         return;
     }
     if (t->task.region.len)
@@ -332,7 +334,7 @@ static void rejoin_begin(struct region *r, struct region_running *t)
                                        .bytes = buf_all(&c->word) };
         t->proposed = room_propose_signed(r, word, c->federation, &t->proposer.ticket);
     }
-    go_on(r, t, rejoin_ask);
+    set_step(r, t, rejoin_propose);
 }
 
 static void accept_begin(struct region *r, struct region_running *t)
@@ -343,28 +345,28 @@ static void accept_begin(struct region *r, struct region_running *t)
     if (!region_hold_ms(r->n->machine.region, region_hlc(ms), loop_wall_ms(r->n->loop))) {
         EXPLAIN(t, "no record here is ahead of the clock; if an alarm says so, run this in the "
                    "region that it names");
-        end(t, ERR_REGION_THERE);
+        end_task(t, ERR_REGION_THERE);
         return;
     }
     t->task.change = (struct region_change){ .kind = REGION_CHANGE_ACCEPT,
                                              .id = (uint64_t)ms + REGION_AHEAD_MS };
-    go_on(r, t, change_begin);
+    set_step(r, t, change_begin);
 }
 
 static void restamp_wait(struct region *r, struct region_running *t)
 {
     const struct regions *table = r->n->machine.regions;
     if (regions_origin(table) != t->origin && !regions_renewing(table))
-        go_on(r, t, settle);
+        set_step(r, t, await_adoption);
     else
-        name_awaited(r, t);
+        explain_awaited_region(r, t);
 }
 
 static void restamp_begin(struct region *r, struct region_running *t)
 {
     t->origin = regions_origin(r->n->machine.regions);
     if (fence_closed(r))
-        end(t, ERR_REGION_CLOCK_SKEW);
+        end_task(t, ERR_REGION_CLOCK_SKEW);
     else
         propose(r, t, REGION_DO_RESTAMP, false, restamp_wait);
 }
@@ -375,12 +377,12 @@ static void home_wait(struct region *r, struct region_running *t)
 {
     const struct region_rule *rule = rule_of(room_table(r), t->task.prefix);
     if (!rule) {
-        end(t, ERR_REGION_RULE);
+        end_task(t, ERR_REGION_RULE);
         return;
     }
     struct region_home home = regions_home_of(r->n->machine.regions, rule);
     if (span_equal(home.region, t->task.region) && !home.handed.len)
-        end(t, ERR_OK);
+        end_task(t, ERR_OK);
     else
         EXPLAIN(t, "%.*s has not taken the home yet", SPAN_ARG(t->task.region));
 }
@@ -391,17 +393,18 @@ static void home_begin(struct region *r, struct region_running *t)
     struct region_move m = { REGION_MOVE_HAND, t->task.prefix, t->task.region };
     const struct remote *x = remote_find(r, t->task.region);
     if (!rule_of(room_table(r), t->task.prefix) || region_find(room_table(r), t->task.region) < 0) {
-        end(t, x || here ? ERR_REGION_RULE : ERR_REGION_UNKNOWN);
+        end_task(t, x || here ? ERR_REGION_RULE : ERR_REGION_UNKNOWN);
         return;
     }
-    if (!here && (!remote_heard(r, x) || x->state == FEED_DRAINED)) { /* nobody could write */
-        end(t, remote_heard(r, x) ? ERR_REGION_DRAINED : ERR_REGION_UNREACHABLE);
+    /* No region could write after the move. */
+    if (!here && (!remote_heard(r, x) || x->state == FEED_DRAINED)) {
+        end_task(t, remote_heard(r, x) ? ERR_REGION_DRAINED : ERR_REGION_UNREACHABLE);
         return;
     }
     if (here && t->task.force)
         m = (struct region_move){ .kind = REGION_MOVE_FORCE, .prefix = t->task.prefix };
     t->proposed = room_move(r, &m, &t->proposer.ticket);
-    go_on(r, t, home_wait);
+    set_step(r, t, home_wait);
 }
 
 /* ---- repairs ---- */
@@ -412,30 +415,30 @@ static void repair_wait(struct region *r, struct region_running *t)
     t->result.compared = s.repairs - t->repairs;
     t->result.mended = region_counts(r->n->machine.region).repaired - t->repaired;
     if (!r->term)
-        end(t, ERR_LEADER_CHANGED);
+        end_task(t, ERR_LEADER_CHANGED);
     else if (s.repairing)
         EXPLAIN(t, "the comparison goes on");
     else
-        end(t, t->result.compared || !r->remotes.n ? ERR_OK : ERR_REGION_UNREACHABLE);
+        end_task(t, t->result.compared || !r->remotes.n ? ERR_OK : ERR_REGION_UNREACHABLE);
 }
 
 static void repair_begin(struct region *r, struct region_running *t)
 {
     const struct remote *x = remote_find(r, t->task.region);
     if (t->task.region.len && !remote_heard(r, x)) {
-        end(t, x ? ERR_REGION_UNREACHABLE : ERR_REGION_UNKNOWN);
+        end_task(t, x ? ERR_REGION_UNREACHABLE : ERR_REGION_UNKNOWN);
         return;
     }
     t->repairs = region_sync_status(r->sync).repairs;
     t->repaired = region_counts(r->n->machine.region).repaired;
     region_sync_repair(r->sync, t->task.region);
     r->sync_due = true;
-    go_on(r, t, repair_wait);
+    set_step(r, t, repair_wait);
 }
 
 /* ---- drills ---- */
 
-static uint64_t written(const struct region *r)
+static uint64_t count_own_records(const struct region *r)
 {
     uint64_t count = 0;
     for (size_t i = 0; i < room_table(r)->n_groups; i++)
@@ -459,8 +462,8 @@ static void list_homes(const struct region *r, const char *label, bool own, stru
         buf_format(out, " and %zu more", count - SHOWN);
 }
 
-/* The first region whose writes up to so long ago have not all arrived, or NULL. */
-static const struct remote *missed(const struct region *r, int64_t ms)
+/* Returns the first region whose data here is more than `ms` stale, or NULL. */
+static const struct remote *find_stale_region(const struct region *r, int64_t ms)
 {
     for (size_t i = 0; i < r->remotes.n; i++) {
         const struct remote *x = r->remotes.items[i];
@@ -477,7 +480,7 @@ static const struct remote *missed(const struct region *r, int64_t ms)
 
 static void drill_report(struct region *r, struct region_running *t)
 {
-    const struct remote *x = missed(r, room_now(r) - t->step_ms);
+    const struct remote *x = find_stale_region(r, room_now(r) - t->step_ms);
     if (x) {
         EXPLAIN(t, "the drill is over, but writes of %s are still missing", x->channel.name);
         return;
@@ -491,7 +494,7 @@ static void drill_report(struct region *r, struct region_running *t)
             (unsigned long long)(region_counts(r->n->machine.region).conflicts - t->conflicts),
             SPAN_ARG(t->homes));
     slog(SLOG_INFO, "the drill is over", "report=%s", slog_quote(t->detail));
-    end(t, ERR_OK);
+    end_task(t, ERR_OK);
 }
 
 static void drill_wait(struct region *r, struct region_running *t)
@@ -499,36 +502,36 @@ static void drill_wait(struct region *r, struct region_running *t)
     if (r->term && room_now(r) < r->drill_until_ms)
         return;
     r->drill_until_ms = r->heartbeat_ms = 0;
-    t->exposed = written(r) - t->exposed;
+    t->exposed = count_own_records(r) - t->exposed;
     if (r->term)
-        go_on(r, t, drill_report);
+        set_step(r, t, drill_report);
     else
-        end(t, ERR_LEADER_CHANGED);
+        end_task(t, ERR_LEADER_CHANGED);
 }
 
 static void drill_begin(struct region *r, struct region_running *t)
 {
-    if (room_now(r) < r->drill_until_ms || missed(r, REGION_AWAY_MS)) {
+    if (room_now(r) < r->drill_until_ms || find_stale_region(r, REGION_AWAY_MS)) {
         EXPLAIN(t, "a drill begins only while all regions are heard and no other one runs");
-        end(t, ERR_REGION_UNREACHABLE);
+        end_task(t, ERR_REGION_UNREACHABLE);
         return;
     }
     buf_reset(&r->scratch);
     list_homes(r, "; it could not write", false, &r->scratch);
     list_homes(r, "; the other regions could not write", true, &r->scratch);
     t->homes = arena_copy(&t->arena, buf_all(&r->scratch));
-    t->exposed = written(r);
+    t->exposed = count_own_records(r);
     t->refused = r->refused + r->refused_by_followers;
     t->conflicts = region_counts(r->n->machine.region).conflicts;
     r->drill_until_ms = room_now(r) + t->task.drill_ms;
     r->heartbeat_ms = 0;
     slog(SLOG_WARN, "a drill cuts this region off", "ms=%lld", (long long)t->task.drill_ms);
-    go_on(r, t, drill_wait);
+    set_step(r, t, drill_wait);
 }
 
-/* ---- running them ---- */
+/* ---- running tasks ---- */
 
-static void begin(struct region *r, struct region_running *t)
+static void begin_task(struct region *r, struct region_running *t)
 {
     static task_step *const first[] = {
         [REGION_TASK_CHANGE] = change_check,       [REGION_TASK_DRAIN] = drain_begin,
@@ -538,11 +541,11 @@ static void begin(struct region *r, struct region_running *t)
     };
     bool founds = t->task.kind == REGION_TASK_CHANGE && t->task.change.kind == REGION_CHANGE_FOUND;
     if (founds || (r->term && room_table(r)))
-        go_on(r, t, first[t->task.kind]);
+        set_step(r, t, first[t->task.kind]);
     else if (!room_table(r))
-        end(t, ERR_REGION_NONE);
+        end_task(t, ERR_REGION_NONE);
     else if (!replica_leads(r->n))
-        end(t, ERR_NO_LEADER);
+        end_task(t, ERR_NO_LEADER);
 }
 
 struct region_running *region_run(struct node *n, const struct region_task *task,
@@ -560,13 +563,13 @@ struct region_running *region_run(struct node *n, const struct region_task *task
     t->task.prefix = arena_copy(&t->arena, task->prefix);
     t->task.region = arena_copy(&t->arena, task->region);
     t->task.change = (struct region_change){ 0 };
-    go_on(r, t, begin);
+    set_step(r, t, begin_task);
     if (task->kind == REGION_TASK_CHANGE) {
         buf_reset(&r->scratch);
         region_change_encode(&task->change, &r->scratch);
         struct span copy = arena_copy(&t->arena, buf_all(&r->scratch));
         if (region_change_decode(copy, &t->arena, &t->task.change) != ERR_OK)
-            end(t, ERR_BAD_REQUEST);
+            end_task(t, ERR_BAD_REQUEST);
     }
     VEC_PUSH(&r->tasks, &n->alloc, t);
     return t;
@@ -583,13 +586,13 @@ static void advance(struct region *r, struct region_running *t)
     task_step *step = t->step;
     bool late = room_now(r) - t->begun_ms >= t->task.timeout_ms || r->n->state.stopping;
     if (t->proposed != ERR_OK && step != change_logged) {
-        end(t, t->proposed);
+        end_task(t, t->proposed);
     } else if (room_now(r) >= t->not_before_ms) {
         t->detail[0] = 0;
         step(r, t);
     }
-    if (late && t->step == step) /* only a step that waits runs out of time */
-        end(t, step == settle ? ERR_OK : ERR_REGION_WAITING);
+    if (late && t->step == step) /* only a step that is waiting can time out */
+        end_task(t, step == await_adoption ? ERR_OK : ERR_REGION_WAITING);
 }
 
 static void task_free(struct region *r, struct region_running *t)

@@ -1,4 +1,5 @@
-/* Each second: bounds of the outbox and of the conflicts, homes that are lost, the seal's proof. */
+/* Work that runs every second: trimming the outbox and the conflicts, taking over lost homes, and
+ * updating the seal key's proof. */
 #include "node/region/region_int.h"
 #include "core/keys/keys.h"
 #include "core/txn/txn.h"
@@ -24,7 +25,7 @@ enum err room_move(struct region *r, const struct region_move *m, struct ticket 
     return room_propose(r, &c, t);
 }
 
-static bool majority_misses(const struct region *r, const struct region_table *t, int place)
+static bool majority_lost_contact(const struct region *r, const struct region_table *t, int place)
 {
     int64_t seconds = r->n->params.region_failover_seconds;
     size_t missing = 1;
@@ -40,9 +41,10 @@ static bool majority_misses(const struct region *r, const struct region_table *t
     return missing > t->n_regions / 2;
 }
 
-/* The successor is the table's first region that can take the home. It waits until it is up to date
- * with the others: one may have taken the home already, or have the old home's last writes. */
-static bool succeeds(const struct region *r, uint32_t group, uint64_t old, bool removed)
+/* True if this region should take over a lost home. The successor is the first eligible region in
+ * the table. It waits until it has caught up with the others, because one of them may already have
+ * taken over, or may have the old home's last writes. */
+static bool is_successor(const struct region *r, uint32_t group, uint64_t old, bool removed)
 {
     const struct region_table *t = room_table(r);
     int self = region_find(t, room_self(r));
@@ -58,14 +60,14 @@ static bool succeeds(const struct region *r, uint32_t group, uint64_t old, bool 
     return region_in_group(t, room_self(r), group);
 }
 
-static void take_lost_homes(struct region *r, const struct region_table *t)
+static void take_over_lost_homes(struct region *r, const struct region_table *t)
 {
     for (size_t i = 0; i < t->n_rules; i++) {
         const struct region_rule *rule = &t->rules[i];
         struct span home = room_writer(r, rule);
         int place = region_find(t, home);
-        if (rule->kind != REGION_HOME || (place >= 0 && !majority_misses(r, t, place)) ||
-            !succeeds(r, rule->group, place < 0 ? 0 : t->regions[place].origin, place < 0))
+        if (rule->kind != REGION_HOME || (place >= 0 && !majority_lost_contact(r, t, place)) ||
+            !is_successor(r, rule->group, place < 0 ? 0 : t->regions[place].origin, place < 0))
             continue;
         struct region_move m = { .kind = REGION_MOVE_FORCE, .prefix = rule->prefix };
         if (room_move(r, &m, NULL) == ERR_OK)
@@ -101,16 +103,16 @@ static void trim_conflicts(struct region *r)
     }
 }
 
-/* ---- all of it ---- */
+/* ---- the periodic entry point ---- */
 
-static void lead(struct region *r, const struct region_table *t)
+static void leader_upkeep(struct region *r, const struct region_table *t)
 {
     uint64_t proof = secrets_seal_proof(r->n, t->federation);
     struct region_command clock = { .kind = REGION_DO_CLOCK };
     if (proof != r->proof && room_propose_signed(r, clock, t->federation, NULL) == ERR_OK)
         r->proof = proof;
     if (r->state == FEED_UP || r->state == FEED_JOINING)
-        take_lost_homes(r, t);
+        take_over_lost_homes(r, t);
     trim_conflicts(r);
 }
 
@@ -124,7 +126,7 @@ void room_upkeep(struct region *r)
     for (size_t i = 0; i < r->channels.n; i++)
         r->channels.items[i]->word_due = r->channels.items[i]->source_due = true;
     if (r->term && room_table(r))
-        lead(r, room_table(r));
+        leader_upkeep(r, room_table(r));
     else
         r->proof = 0;
     alarms_check(r);

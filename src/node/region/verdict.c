@@ -1,11 +1,11 @@
-/* The health of each region: what it says of itself, and whether most regions hear it. A verdict
- * gets worse within seconds and better only slowly, so that traffic does not swing. */
+/* Determines each region's health from what it reports and from whether most regions can reach it.
+ * Health worsens within seconds but improves slowly, so that traffic does not flap. */
 #include "node/region/region_int.h"
 
 enum {
     DEGRADED_AFTER_MS = 3000,
-    BETTER_AFTER_MS = 10000, /* of good findings in a row */
-    DOWN_MS_MIN = 30000,     /* from a verdict of down until traffic returns */
+    BETTER_AFTER_MS = 10000, /* requires good observations for this long */
+    DOWN_MS_MIN = 30000,     /* minimum time from "down" until traffic returns */
 };
 
 static const char *const names[REGION_HEALTHS] = { [REGION_IS_UP] = "up",
@@ -19,9 +19,9 @@ const char *region_health_name(enum region_health health)
     return names[health];
 }
 
-/* ---- what this region says of itself: the leader's finding, which followers repeat ---- */
+/* ---- this region's own problems: the leader detects them, and followers repeat them ---- */
 
-static bool misses_a_voter(const struct node *n)
+static bool has_disconnected_voter(const struct node *n)
 {
     const struct cluster *c = replica_cluster(n);
     for (size_t i = 0; i < c->n; i++)
@@ -45,12 +45,12 @@ static uint8_t own_fault(struct region *r)
         return FEED_WRONG_CLOCK;
     if (room_now(r) < r->overloaded_until_ms)
         return FEED_OVERLOADED;
-    return misses_a_voter(n) ? FEED_MEMBER_DOWN : FEED_NO_FAULT;
+    return has_disconnected_voter(n) ? FEED_MEMBER_DOWN : FEED_NO_FAULT;
 }
 
-/* ---- findings ---- */
+/* ---- observations ---- */
 
-static struct region_standing by_its_word(uint8_t state, uint8_t fault)
+static struct region_standing reported_health(uint8_t state, uint8_t fault)
 {
     static const char *const faults[FEED_FAULTS] = { "", "a voting member is down",
                                                      "its leader refuses requests for overload",
@@ -66,7 +66,8 @@ static struct region_standing by_its_word(uint8_t state, uint8_t fault)
                                      fault < FEED_FAULTS ? faults[fault] : "it reports a fault" };
 }
 
-static struct region_standing finding(const struct region *r, const struct remote *x, size_t place)
+static struct region_standing observe_health(const struct region *r, const struct remote *x,
+                                             size_t place)
 {
     const struct region_table *t = room_table(r);
     size_t voters = 1, missing = !remote_heard(r, x);
@@ -80,7 +81,7 @@ static struct region_standing finding(const struct region *r, const struct remot
     if (missing > voters / 2 || !x->ever_heard)
         return (struct region_standing){ REGION_IS_DOWN,
                                          "the regions that are heard here miss it" };
-    struct region_standing s = by_its_word(x->state, x->fault);
+    struct region_standing s = reported_health(x->state, x->fault);
     if (missing && s.health == REGION_IS_UP)
         s.reason = "some regions do not hear it";
     return s;
@@ -109,7 +110,8 @@ void verdict_follow(struct verdict *v, struct region_standing found, int64_t now
     v->served |= serves;
 }
 
-static void follow(struct region *r, struct verdict *v, struct span name, struct region_standing s)
+static void update_and_log(struct region *r, struct verdict *v, struct span name,
+                           struct region_standing s)
 {
     struct verdict before = *v;
     verdict_follow(v, s, room_now(r));
@@ -118,7 +120,7 @@ static void follow(struct region *r, struct verdict *v, struct span name, struct
              SPAN_ARG(name), names[v->standing.health], slog_quote(v->standing.reason));
 }
 
-/* A region that has served and is told of a new prefix is joining that, and goes on serving. */
+/* True if a serving region is merely joining a newly shared prefix. It keeps its traffic then. */
 static bool joins_a_prefix(const struct verdict *v, uint8_t state, struct region_standing s)
 {
     return v->served && v->standing.health <= REGION_IS_DEGRADED && state == FEED_JOINING &&
@@ -131,15 +133,15 @@ void verdicts_tick(struct region *r)
     if (!t)
         return;
     r->fault = own_fault(r);
-    struct region_standing s = by_its_word(r->state, r->fault);
+    struct region_standing s = reported_health(r->state, r->fault);
     if (replica_age_ms(r->n) > REGION_AWAY_MS)
         s = (struct region_standing){ REGION_IS_DOWN, "this member has no leader" };
     if (!joins_a_prefix(&r->verdict, r->state, s))
-        follow(r, &r->verdict, room_self(r), s);
+        update_and_log(r, &r->verdict, room_self(r), s);
     for (size_t i = 0; i < t->n_regions; i++) {
         struct remote *x = remote_find(r, t->regions[i].name);
-        if (x && !joins_a_prefix(&x->verdict, x->state, s = finding(r, x, i)))
-            follow(r, &x->verdict, x->name, s);
+        if (x && !joins_a_prefix(&x->verdict, x->state, s = observe_health(r, x, i)))
+            update_and_log(r, &x->verdict, x->name, s);
     }
 }
 

@@ -1,7 +1,9 @@
+/* Tests the damping of region health. */
 #include "node/region/region_int.h"
 #include "base/test.h"
 
-/* One finding a second, as letters; returns whether the verdicts are the expected ones. */
+/* Feeds one observation per second, given as letters. Returns true if the results are as
+ * expected. */
 static bool follows(const char *findings, const char *expected)
 {
     static const char letters[] = "ugrnd"; /* up, degraded, recovering, draining, down */
