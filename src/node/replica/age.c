@@ -1,9 +1,9 @@
-/* How old this member's state may be: the time since it last knew that it had applied all that was
- * committed then. */
+/* Tracks how stale this member's state may be: the time since the last moment at which it is known
+ * to have applied every committed entry. */
 #include "node/replica/replica_int.h"
 
-/* What is known but not applied yet waits, and the newest is taken after it: so a member that is
- * always a little behind is told that little, not that it never caught up. */
+/* Holds on to one commit index until it is applied, and only then picks up the newest. A member
+ * that always lags slightly thus reports a small age instead of never appearing to catch up. */
 void age_look(struct node *n)
 {
     struct age *a = &n->state.replica->age;
@@ -21,8 +21,8 @@ void age_look(struct node *n)
         a->due = k;
 }
 
-/* After a start nobody has told yet what is committed. The newest write here was made when all
- * before it was. */
+/* Estimates the age after a start, before any leader has reported a commit index. The state was up
+ * to date when its newest write was made. */
 static int64_t since_last_write(const struct node *n)
 {
     struct kv_cursor newest = { .revision = kv_revision(n->machine.kv) };
@@ -42,7 +42,7 @@ int64_t replica_age_ms(struct node *n)
     age_look(n);
     int64_t now = loop_lasting_ms();
     if (n->state.replica->cluster.alone && n->state.replica->update.role == RAFT_LEADER)
-        a->age_ms = 0; /* what is not applied nobody has been told of */
+        a->age_ms = 0; /* no client has seen an entry that is not applied yet */
     else if (!a->known_ms)
         a->age_ms = since_last_write(n);
     else

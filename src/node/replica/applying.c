@@ -1,18 +1,20 @@
-/* Applying: what is committed reaches the machine, and everybody who has to know hears of it.
+/* Applies committed entries to the state machine and notifies the subsystems and waiters.
  *
- * An entry that deletes many keys is applied in steps, a share of each turn, while raft, the disk
- * and readers go on. Entries behind it wait; nobody sees any of it before all of it is done. */
+ * An entry that deletes many keys is applied in steps, for a slice of each loop iteration, while
+ * Raft, disk writes and reads continue. Later entries wait, and none of its effects are visible
+ * until it is complete. */
 #include "node/replica/replica_int.h"
 #include "base/check.h"
 #include "core/keys/keys.h"
 #include "node/replica/reconfigure.h"
 
-static bool revokes(enum request_type type)
+static bool is_revoke(enum request_type type)
 {
     return type == REQUEST_LEASE_REVOKE || type == REQUEST_LEASE_EXPIRE;
 }
 
-/* As etcd counts (mvcc/metrics_txn.go): each op, and a transaction of more than one. */
+/* Counts operations as etcd does (mvcc/metrics_txn.go): each op, plus one transaction if there is
+ * more than one op. */
 static size_t count_ops(struct metrics *m, const struct kv_txn_result *t)
 {
     size_t n = 0;
@@ -47,12 +49,12 @@ static void count_applied(struct metrics *m, const struct reply *reply)
     if (reply->type == REQUEST_TXN)
         applying_count_txn(m, &reply->txn);
     m->leases_granted += reply->type == REQUEST_LEASE_GRANT;
-    m->leases_revoked += revokes(reply->type);
+    m->leases_revoked += is_revoke(reply->type);
 }
 
-/* What the entry's command has done: before the next is applied, and before anybody who hears of it
- * can ask. */
-static void applied(struct node *n, const struct proposal *p, const struct machine_done *d)
+/* Publishes the effects of an applied command. This runs before the next entry is applied, and the
+ * waiter is notified last so that its next request sees all the effects. */
+static void publish_applied(struct node *n, const struct proposal *p, const struct machine_done *d)
 {
     const struct reply *reply = d->reply;
     count_applied(&n->metrics, reply);
@@ -69,14 +71,14 @@ static void applied(struct node *n, const struct proposal *p, const struct machi
         level_applied(n);
     if (reply->type == REQUEST_LEASE_GRANT)
         leasing_timer(n);
-    if (revokes(reply->type) || reply->type == REQUEST_LEASE_NOTE)
+    if (is_revoke(reply->type) || reply->type == REQUEST_LEASE_NOTE)
         n->state.replica->renewals_due = true;
     if (p->ticket)
         ticket_replied(p->ticket, reply);
     arena_reset(&n->apply);
 }
 
-static bool any_ours(const struct kv_change *changes, size_t n)
+static bool any_reserved_key(const struct kv_change *changes, size_t n)
 {
     for (size_t i = 0; i < n; i++)
         if (keys_ours(kv_key(changes[i].now)))
@@ -102,8 +104,8 @@ static void apply_command(struct node *n, const struct raft_entry *e, struct pro
     }
     d.puts = d.own = d.changes;
     d.n_puts = d.n_changes;
-    d.n_own = any_ours(d.changes, d.n_changes) ? d.n_changes : 0;
-    applied(n, &p, &d);
+    d.n_own = any_reserved_key(d.changes, d.n_changes) ? d.n_changes : 0;
+    publish_applied(n, &p, &d);
 }
 
 static void apply_members(struct node *n, const struct raft_entry *e, struct proposal p)
@@ -114,9 +116,9 @@ static void apply_members(struct node *n, const struct raft_entry *e, struct pro
         ticket_replied(p.ticket, &(struct reply){ .type = REQUEST_MEMBERS });
 }
 
-/* Who waits for this place. Another entry than the one that was put there makes it certain that
- * that one is lost: only its leader ever had it. */
-static struct proposal take_awaited(struct node *n, uint64_t index, uint64_t term)
+/* Removes and returns the proposal that waits for this log index. A proposal with the same index
+ * but another term is certainly lost, because only its leader ever had the entry. */
+static struct proposal pop_awaited(struct node *n, uint64_t index, uint64_t term)
 {
     struct proposal found = { .ticket = NULL };
     struct awaited *first;
@@ -140,7 +142,7 @@ static void entry_applied(struct node *n)
 
 static void apply_entry(struct node *n, const struct raft_entry *e)
 {
-    struct proposal p = take_awaited(n, e->index, e->term);
+    struct proposal p = pop_awaited(n, e->index, e->term);
     leasing_applies(n, e->term);
     if (e->type == RAFT_COMMAND)
         apply_command(n, e, p);
@@ -152,10 +154,10 @@ static void apply_entry(struct node *n, const struct raft_entry *e)
         entry_applied(n);
 }
 
-/* ---- in steps ---- */
+/* ---- entries that are applied in steps ---- */
 
-/* A step; true: there is more to do. */
-static bool go_on(struct node *n)
+/* Runs one step of the long entry. Returns true if more work remains. */
+static bool step_long_entry(struct node *n)
 {
     if (n->state.replica->long_done)
         return machine_long_tidy(&n->machine, n->state.replica->long_step);
@@ -163,17 +165,18 @@ static bool go_on(struct node *n)
     if (n->state.replica->long_done) {
         struct proposal p = n->state.replica->long_proposal;
         n->state.replica->long_proposal = (struct proposal){ .ticket = NULL };
-        applied(n, &p, n->state.replica->long_done);
+        publish_applied(n, &p, n->state.replica->long_done);
         entry_applied(n);
     }
     return true;
 }
 
-/* The turn's share of it; true: nothing else may be applied yet. */
-static bool work_on(struct node *n)
+/* Works on the long entry for this iteration's time slice. Returns true if later entries must still
+ * wait. */
+static bool continue_long_entry(struct node *n)
 {
     loop_spend(n->loop, LONG_US);
-    while (go_on(n))
+    while (step_long_entry(n))
         if (!loop_left(n->loop)) {
             parts_again(n);
             return true;
@@ -200,7 +203,7 @@ void applying_sweep(struct node *n, int64_t before_ms)
     ticket_failed(n, t, ERR_TIMEOUT);
 }
 
-/* ---- the turn ---- */
+/* ---- once per loop iteration ---- */
 
 static void apply_committed(struct node *n)
 {
@@ -227,7 +230,7 @@ void applying_turn(struct node *n)
     if (transfer_loading(n) ||
         (before == n->state.replica->update.commit_index && !machine_at_work(&n->machine)))
         return;
-    if (!machine_at_work(&n->machine) || !work_on(n))
+    if (!machine_at_work(&n->machine) || !continue_long_entry(n))
         apply_committed(n);
     raft_state_bytes(n->state.replica->raft, n->mem.store->used);
     if (n->machine.applied_index > before)

@@ -1,4 +1,5 @@
-/* The membership, as the node sees it. */
+/* Tracks the cluster membership, proposes changes to it, dispatches frames from peers, and
+ * transfers leadership. */
 #include "node/replica/cluster.h"
 #include <stdio.h>
 #include "base/check.h"
@@ -10,7 +11,7 @@
 #include "node/replica/telling.h"
 #include "node/replica/transfer.h"
 
-/* ---- the membership in force ---- */
+/* ---- the current membership ---- */
 
 const struct member *cluster_member(const struct node *n, uint64_t id)
 {
@@ -37,11 +38,11 @@ uint64_t cluster_lag_max(const struct node *n)
     return most;
 }
 
-/* Called are those that the newest membership has. Who is not in it any more is only told so, and
- * ends, when that is applied: until then it may be cut. And it may have been taken back by an entry
- * that is committed with it and not yet here: so nobody is told before we are level with the
- * leader. */
-static void tell_peers(struct node *n, const struct raft_member *m, size_t count)
+/* Passes the members of the newest and of the applied membership to the peer layer. A removed
+ * member is told of its removal, and stops, only once the removal is applied, because until then
+ * the entry may be truncated. A later entry that has not arrived yet may also cancel the removal,
+ * so no member is dropped until we have caught up with the leader. */
+static void update_peer_list(struct node *n, const struct raft_member *m, size_t count)
 {
     struct raft_member applied[RAFT_MEMBERS_MAX], all[2 * RAFT_MEMBERS_MAX];
     struct span bytes = machine_members_now(&n->machine);
@@ -57,7 +58,7 @@ static void tell_peers(struct node *n, const struct raft_member *m, size_t count
     peers_members(n, all, n_all, !n->state.replica->cluster.removals_wait);
 }
 
-static void members_follow(struct node *n)
+static void refresh_members(struct node *n)
 {
     size_t count;
     struct cluster *c = &n->state.replica->cluster;
@@ -75,12 +76,12 @@ static void members_follow(struct node *n)
         slog(SLOG_WARN, "a member's description cannot be read; a newer build wrote it",
              "member=%llx", (unsigned long long)m[i].id);
     }
-    tell_peers(n, m, count);
+    update_peer_list(n, m, count);
 }
 
 void cluster_applied(struct node *n)
 {
-    members_follow(n);
+    refresh_members(n);
 }
 
 static void send_messages(struct node *n, const struct raft_update *u)
@@ -97,7 +98,7 @@ void cluster_update(struct node *n, const struct raft_update *u)
 {
     struct cluster *c = &n->state.replica->cluster;
     if (u->members_changed)
-        members_follow(n);
+        refresh_members(n);
     send_messages(n, u);
     for (size_t i = 0; i < u->n_snapshots; i++)
         transfer_begin(n, u->snapshots[i]);
@@ -111,7 +112,7 @@ void cluster_update(struct node *n, const struct raft_update *u)
         c->leaderless_ms = loop_now_ms(n->loop);
 }
 
-/* ---- changes ---- */
+/* ---- membership changes ---- */
 
 enum err pump_change(struct node *n, uint64_t base, const struct raft_member *members, size_t count,
                      struct proposal p)
@@ -120,7 +121,7 @@ enum err pump_change(struct node *n, uint64_t base, const struct raft_member *me
         return ERR_NO_LEADER;
     if (raft_members_digest(n->state.replica->raft) != base)
         return ERR_CHANGE_PENDING;
-    size_t had; /* while a change may be taken back, raft takes nothing but that */
+    size_t had; /* while a change can be cancelled, Raft accepts only its cancellation */
     if (!raft_members_before(n->state.replica->raft, &had) &&
         !reconfigure_is_safe(n, members, count))
         return ERR_UNHEALTHY;
@@ -136,9 +137,9 @@ enum err pump_change(struct node *n, uint64_t base, const struct raft_member *me
     return e;
 }
 
-/* ---- what members tell of themselves ---- */
+/* ---- details that members report about themselves ---- */
 
-static struct told *told_of(struct node *n, uint64_t id)
+static struct told *report_of(struct node *n, uint64_t id)
 {
     struct cluster *c = &n->state.replica->cluster;
     struct told *free = NULL;
@@ -148,21 +149,22 @@ static struct told *told_of(struct node *n, uint64_t id)
         if (!c->told[i].id || !cluster_member(n, c->told[i].id))
             free = &c->told[i];
     }
-    CHECK(free); /* there are no more members than places */
+    CHECK(free); /* there is a slot for every member */
     *free = (struct told){ .id = id };
     return free;
 }
 
-/* What the membership should say of a member; whether that is news. */
-static bool amended(struct node *n, struct member *m)
+/* Updates m with the details that the member has reported. Returns true if anything changed. */
+static bool merge_report(struct node *n, struct member *m)
 {
-    const struct told *t = told_of(n, m->id);
+    const struct told *t = report_of(n, m->id);
     bool news = false;
     if (!m->info.incarnation && t->incarnation) {
         m->info.incarnation = t->incarnation;
         news = true;
     }
-    /* A data directory is written down once; another one is refused when it calls. */
+    /* The incarnation is recorded only once. A peer with another incarnation is refused when it
+     * connects. */
     if (!t->about || t->incarnation != m->info.incarnation)
         return news;
     news = news || !span_is(m->info.name, t->name) || !span_is(m->info.client_url, t->client_url);
@@ -171,11 +173,11 @@ static bool amended(struct node *n, struct member *m)
     return news;
 }
 
-static void take_about(struct node *n, uint64_t id, const struct peer_about *a)
+static void record_report(struct node *n, uint64_t id, const struct peer_about *a)
 {
     if (!cluster_member(n, id))
         return;
-    struct told *t = told_of(n, id);
+    struct told *t = report_of(n, id);
     if (!t->incarnation)
         t->incarnation = a->incarnation;
     if (t->incarnation != a->incarnation)
@@ -186,7 +188,7 @@ static void take_about(struct node *n, uint64_t id, const struct peer_about *a)
     n->state.replica->cluster.news = true;
 }
 
-static void tell_of_us(struct node *n)
+static void report_self(struct node *n)
 {
     const struct member *m = cluster_member(n, n->header.member_id);
     struct peer_frame f = { .type = PEER_ABOUT };
@@ -198,19 +200,20 @@ static void tell_of_us(struct node *n)
                span_equal(m->info.client_url, f.about.client_url)))
         return;
     if (n->state.replica->update.role == RAFT_LEADER)
-        take_about(n, n->header.member_id, &f.about);
+        record_report(n, n->header.member_id, &f.about);
     else if (n->state.replica->update.leader)
         peers_send(n, n->state.replica->update.leader, &f);
 }
 
-/* Everything that is news, in one change. A disk that is lost before its incarnation is written
- * down could be mistaken for the one that promised: so it is done at first contact. */
+/* Records all newly reported details in one membership change. This is done at first contact,
+ * because a disk that is replaced before its incarnation is recorded could be mistaken for the disk
+ * that voted and acknowledged entries. */
 void cluster_turn(struct node *n)
 {
     struct cluster *c = &n->state.replica->cluster;
     bool news = false;
     if (c->tell && n->state.replica->update.leader)
-        tell_of_us(n);
+        report_self(n);
     c->tell = c->tell && !n->state.replica->update.leader;
     if (!c->news || c->foreign || n->state.replica->update.role != RAFT_LEADER ||
         raft_members_index(n->state.replica->raft) > n->state.replica->update.commit_index)
@@ -219,7 +222,7 @@ void cluster_turn(struct node *n)
     buf_open(&w.infos, &n->alloc);
     for (size_t i = 0; i < c->n; i++) {
         struct member m = c->members[i];
-        news = amended(n, &m) || news;
+        news = merge_report(n, &m) || news;
         wanted_add(&w, m.id, m.votes, &m.info);
     }
     wanted_settle(&w);
@@ -227,7 +230,7 @@ void cluster_turn(struct node *n)
     if (news)
         e = pump_change(n, raft_members_digest(n->state.replica->raft), w.members, w.n,
                         (struct proposal){ .ticket = NULL });
-    c->news = e != ERR_OK; /* the term has not begun: again in a later turn */
+    c->news = e != ERR_OK; /* the term has not begun yet: retry in a later iteration */
     buf_close(&w.infos);
 }
 
@@ -246,7 +249,7 @@ void peers_on_frame(struct node *n, uint64_t from, const struct peer_frame *f)
     } else if (f->type == PEER_DIGEST) {
         digest_told(n, from, &f->digest);
     } else if (f->type == PEER_ABOUT) {
-        take_about(n, from, &f->about);
+        record_report(n, from, &f->about);
     } else if (f->type == PEER_PRIORITY) {
         priority_told(n, from, f->priority.value);
     } else if (f->type == PEER_OFFER || f->type == PEER_WANT || f->type == PEER_CHUNK ||
@@ -262,11 +265,11 @@ void peers_on_hello(struct node *n, uint64_t id, uint64_t incarnation)
     n->state.replica->level_news = true;
     if (!cluster_member(n, id))
         return;
-    struct told *t = told_of(n, id);
+    struct told *t = report_of(n, id);
     if (!t->incarnation)
         t->incarnation = incarnation;
     n->state.replica->cluster.news = true;
-    tell_of_us(n);
+    report_self(n);
 }
 
 void peers_on_lost(struct node *n, uint64_t id, bool refused)
@@ -278,8 +281,8 @@ void peers_on_lost(struct node *n, uint64_t id, bool refused)
     transfer_lost(n, id);
 }
 
-/* The voter that has most; 0: none can be reached. */
-static uint64_t successor(const struct node *n)
+/* Returns the connected voter with the longest matching log, or 0 if there is none. */
+static uint64_t choose_successor(const struct node *n)
 {
     struct raft_progress p, best = { .match = 0 };
     uint64_t to = 0;
@@ -307,17 +310,17 @@ bool cluster_hand_over(struct node *n)
     if (n->state.replica->update.role != RAFT_LEADER || c->alone)
         return false;
     if (!c->handing_over)
-        c->handing_over = cluster_transfer(n, successor(n));
+        c->handing_over = cluster_transfer(n, choose_successor(n));
     return c->handing_over;
 }
 
-/* ---- every second ---- */
+/* ---- periodic tick ---- */
 
-/* A leader whose disk is full can write nothing down: another may lead until there is room. */
-static void step_aside(struct node *n)
+/* A leader with a full disk cannot append entries, so it hands leadership to another member. */
+static void step_down_if_disk_full(struct node *n)
 {
     if (n->state.replica->update.role == RAFT_LEADER && !n->state.replica->cluster.alone &&
-        n->state.replica->disk_job.waiting && cluster_transfer(n, successor(n)))
+        n->state.replica->disk_job.waiting && cluster_transfer(n, choose_successor(n)))
         slog(SLOG_WARN, "the disk is full: another member is to lead", "member=%llx",
              (unsigned long long)n->header.member_id);
 }
@@ -332,9 +335,9 @@ bool cluster_leaderless(const struct node *n)
 void cluster_sweep(struct node *n)
 {
     if (n->state.replica->cluster.removals_wait)
-        members_follow(n);
-    tell_of_us(n);
-    step_aside(n);
+        refresh_members(n);
+    report_self(n);
+    step_down_if_disk_full(n);
     priority_sweep(n);
     tell_cluster(n);
 }
@@ -344,15 +347,15 @@ bool cluster_has_rights(const struct node *n)
     return !transfer_loading(n) && n->machine.applied_index >= n->state.replica->auth_index;
 }
 
-/* One of several that has applied nothing yet may have lost its disk, and be refused by the others
- * in a moment: it does not answer that there is nothing. */
+/* A member of a larger cluster that has applied nothing may have lost its disk and be about to be
+ * refused by its peers. It must not answer reads from its empty state. */
 bool cluster_has_state(const struct node *n)
 {
     return cluster_has_rights(n) && !cluster_awaits_state(n) &&
            (n->state.replica->cluster.alone || n->machine.applied_index > 0);
 }
 
-/* Whether the applied state is from before this member was added to the cluster. */
+/* True if the applied state dates from before this member was added to the cluster. */
 static bool state_predates_self(const struct node *n)
 {
     struct raft_member applied[RAFT_MEMBERS_MAX];

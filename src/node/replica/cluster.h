@@ -1,8 +1,8 @@
-/* cluster: who the members are, how a new cluster begins, how the membership changes, and handing
- * leadership over.
+/* cluster: the list of members, membership changes and leadership transfer.
  *
- * The membership in force is raft's newest. What it says of a member for people and for dialling
- * is peer_info; each member tells the leader its own (ABOUT), and the leader writes it down. */
+ * The current membership is the newest one in the Raft log. A member's name and addresses are
+ * stored in it as a peer_info. Each member reports its own details to the leader (ABOUT), and the
+ * leader records them. */
 #pragma once
 #include <stdbool.h>
 #include <stdint.h>
@@ -18,15 +18,15 @@ struct proposal;
 struct member {
     uint64_t id;
     unsigned votes;
-    struct peer_info info; /* spans into raft's memory; valid until the membership changes */
+    struct peer_info info; /* points into Raft's memory; valid until the membership changes */
 };
 
-enum { LEADERLESS_ELECTIONS = 3 }; /* etcd: three election time-outs */
+enum { LEADERLESS_ELECTIONS = 3 }; /* election timeouts, as in etcd */
 
-/* What a member has told us of itself. */
+/* The details that a member has reported about itself. */
 struct told {
-    uint64_t id;          /* 0: free */
-    uint64_t incarnation; /* that called first, or was called */
+    uint64_t id;          /* 0 if the slot is free */
+    uint64_t incarnation; /* from the first connection in either direction */
     bool about;
     char name[PEER_NAME_MAX + 1], client_url[PEER_URL_MAX + 1];
 };
@@ -34,45 +34,50 @@ struct told {
 struct cluster {
     struct member members[RAFT_MEMBERS_MAX];
     size_t n;
-    bool alone;            /* the only member, with a vote: nobody else is ever asked */
-    bool foreign;          /* a newer build described a member: a change by us would lose that */
-    int64_t leaderless_ms; /* since when there is no leader; 0: there is one */
+    bool alone; /* this node is the only member, and a voter */
+    /* A newer build wrote a member's details; a membership change by this build would lose them. */
+    bool foreign;
+    int64_t leaderless_ms; /* when the leader was lost; 0 if there is a leader */
     bool handing_over;
-    bool removals_wait; /* who is no member any more has not been told so */
+    bool removals_wait; /* removed members have not been disconnected yet */
     uint64_t leader;
-    bool news, tell; /* of members for the membership; of us, for the leader */
+    /* news: reports may need to be recorded. tell: our own report is due to the leader. */
+    bool news, tell;
     struct told told[RAFT_MEMBERS_MAX];
     struct priorities priorities;
 };
 
-const struct member *cluster_member(const struct node *n, uint64_t id); /* NULL: none */
+const struct member *cluster_member(const struct node *n, uint64_t id); /* NULL if not found */
 bool cluster_is_learner(const struct node *n);
-/* No leader has been known for so long: those who need one ("hasleader") are told so. An
- * election takes less; etcd refuses nobody then, as it learns later that its leader is gone. */
+/* True if no leader has been known for LEADERLESS_ELECTIONS timeouts. Requests that require a
+ * leader ("hasleader") are then refused. A normal election is shorter, and etcd refuses no request
+ * during one either, because it notices the loss of its leader late. */
 bool cluster_leaderless(const struct node *n);
-bool cluster_has_rights(const struct node *n); /* who may do what is known */
-bool cluster_has_state(const struct node *n);  /* and there is something to answer from */
-/* The member has joined and has not caught up yet, also after a restart in between. Its state may
- * be very old, perhaps from before authentication was enabled. */
+bool cluster_has_rights(const struct node *n); /* true if permissions can be checked */
+bool cluster_has_state(const struct node *n);  /* true if reads can also be served */
+/* True if the member has joined but has not caught up yet, even if it restarted in between. Its
+ * state may be very old, perhaps from before authentication was enabled. */
 bool cluster_awaits_state(const struct node *n);
 uint64_t cluster_lag_max(const struct node *n);
-void cluster_update(struct node *n, const struct raft_update *u); /* sends, follows the members */
-void cluster_applied(struct node *n);                             /* an entry of the membership */
+/* Sends the update's messages and follows changes of membership and leader. */
+void cluster_update(struct node *n, const struct raft_update *u);
+void cluster_applied(struct node *n); /* called after a membership entry is applied */
 void cluster_turn(struct node *n);
-void cluster_sweep(struct node *n); /* every second */
+void cluster_sweep(struct node *n); /* called every second */
 
-/* A leader takes a whole membership that was made from the one whose raft_members_digest
- * base is. ERR_NO_LEADER, ERR_CHANGE_PENDING: in a later turn, perhaps. ERR_UNHEALTHY: too few of
- * those that would vote are up. */
+/* Proposes a complete new membership on the leader. base is the raft_members_digest of the
+ * membership that it was derived from. ERR_NO_LEADER and ERR_CHANGE_PENDING may be retried later.
+ * ERR_UNHEALTHY means that too few of the resulting voters are up. */
 enum err pump_change(struct node *n, uint64_t base, const struct raft_member *members, size_t count,
                      struct proposal p) MUST_CHECK;
 
-/* What other members send and lose: struct peers_events. */
+/* The callbacks of struct peers_events. */
 void peers_on_frame(struct node *n, uint64_t from, const struct peer_frame *f);
 void peers_on_hello(struct node *n, uint64_t id, uint64_t incarnation);
 void peers_on_lost(struct node *n, uint64_t id, bool refused);
 
-/* Leadership begins to move there; false: it cannot now. */
+/* Starts a leadership transfer to the given member. Returns false if that is not possible now. */
 bool cluster_transfer(struct node *n, uint64_t to);
-/* Before a clean stop: whether a leader is still waiting for another to take over. */
+/* Hands leadership over before a clean stop. Returns true while this node is still waiting for its
+ * successor. */
 bool cluster_hand_over(struct node *n);

@@ -1,8 +1,8 @@
-/* Compaction by itself: the leader forgets history that is older than it was told to keep.
+/* Automatic compaction: the leader discards history beyond the configured retention. It implements
+ * etcd's periodic and revision modes (etcdserver/api/v3compactor).
  *
- * Every member remembers what the newest revision was at which time, so that a new leader need not
- * begin from nothing. A process that starts knows no past: history is kept too long, never too
- * short. etcd's periodic and revision modes (etcdserver/api/v3compactor). */
+ * Every member samples the current revision over time, so that a new leader can continue at once. A
+ * restarted process has no samples, so history may be kept too long but never too short. */
 #include <stdio.h>
 #include <stdlib.h>
 #include "base/check.h"
@@ -11,10 +11,10 @@
 #include "node/replica/replica_int.h"
 
 enum {
-    PAST_MAX = 1024,
+    SAMPLES_MAX = 1024,
     HOUR_MS = 3600000,
-    STEPS = 1000,    /* a retention is told apart in so many */
-    EVERY_MS = 1000, /* and no finer than this */
+    RETENTION_SAMPLES = 1000, /* samples per retention period */
+    SAMPLE_MIN_MS = 1000,     /* minimum time between samples */
 };
 
 bool compactor_open(struct node *n)
@@ -42,47 +42,47 @@ bool compactor_open(struct node *n)
         return false;
     }
     if (c->keep_ms)
-        c->past = mem_zero(&n->alloc, PAST_MAX * sizeof(*c->past));
+        c->past = mem_zero(&n->alloc, SAMPLES_MAX * sizeof(*c->past));
     return true;
 }
 
 void compactor_close(struct node *n)
 {
     if (n->state.replica->compactor.past)
-        mem_free(&n->alloc, n->state.replica->compactor.past, PAST_MAX * sizeof(struct past));
+        mem_free(&n->alloc, n->state.replica->compactor.past, SAMPLES_MAX * sizeof(struct past));
 }
 
-static void remember(struct compactor *c, int64_t now_ms, int64_t revision)
+static void add_sample(struct compactor *c, int64_t now_ms, int64_t revision)
 {
     CHECK(c->past);
-    c->past[(c->first + c->n) % PAST_MAX] = (struct past){ now_ms, revision };
-    if (c->n < PAST_MAX)
+    c->past[(c->first + c->n) % SAMPLES_MAX] = (struct past){ now_ms, revision };
+    if (c->n < SAMPLES_MAX)
         c->n++;
     else
-        c->first = (c->first + 1) % PAST_MAX;
+        c->first = (c->first + 1) % SAMPLES_MAX;
 }
 
-/* The newest revision that is older than what is kept; 0: none is known. */
-static int64_t old_enough(struct compactor *c, int64_t now_ms)
+/* Returns the newest sampled revision that is older than the retention, or 0 if there is none. */
+static int64_t pop_expired_samples(struct compactor *c, int64_t now_ms)
 {
     int64_t found = 0;
     while (c->n && c->past[c->first].at_ms <= now_ms - c->keep_ms) {
         found = c->past[c->first].revision;
-        c->first = (c->first + 1) % PAST_MAX;
+        c->first = (c->first + 1) % SAMPLES_MAX;
         c->n--;
     }
     return found;
 }
 
-static int64_t wanted(struct compactor *c, int64_t now_ms, int64_t revision)
+static int64_t target_revision(struct compactor *c, int64_t now_ms, int64_t revision)
 {
     if (c->keep_ms) {
-        int64_t step = c->keep_ms / STEPS;
-        c->next_ms = now_ms + (step > EVERY_MS ? step : 0);
-        remember(c, now_ms, revision);
-        return old_enough(c, now_ms);
+        int64_t step = c->keep_ms / RETENTION_SAMPLES;
+        c->next_ms = now_ms + (step > SAMPLE_MIN_MS ? step : 0);
+        add_sample(c, now_ms, revision);
+        return pop_expired_samples(c, now_ms);
     }
-    /* Each compaction is an entry of the log: one for a tenth more than is kept. */
+    /* Each compaction costs a log entry, so wait until the history exceeds the retention by 10%. */
     int64_t over = revision - c->keep_revisions;
     return over - c->asked > c->keep_revisions / 10 ? over : 0;
 }
@@ -99,8 +99,8 @@ const struct request *compactor_command(const struct node *n, const struct reque
     return out;
 }
 
-/* Lowers the revision to the position of the slowest sink that is within the bounds. A store that
- * is nearly full waits for none: a sink must not be the reason why writes are refused. */
+/* Lowers the revision to the position of the slowest sink that is within the hold limits. A nearly
+ * full store does not wait for sinks, because a sink must never cause writes to be refused. */
 static int64_t held_by_sinks(struct node *n, int64_t revision)
 {
     const struct sink_bounds bounds = { n->params.sink_hold_revisions,
@@ -120,7 +120,7 @@ void compactor_sweep(struct node *n)
         return;
     if (c->asked < done)
         c->asked = done;
-    int64_t revision = wanted(c, now, kv_revision(n->machine.kv));
+    int64_t revision = target_revision(c, now, kv_revision(n->machine.kv));
     if (revision <= c->asked || n->state.replica->update.role != RAFT_LEADER)
         return;
     revision = held_by_sinks(n, revision);
@@ -131,7 +131,7 @@ void compactor_sweep(struct node *n)
                          .auth_revision = REQUEST_BY_NODE,
                          .compact = { .revision = revision } };
     if (pump_propose(n, &r, NULL, 0) != ERR_OK)
-        return; /* a later one will do */
+        return; /* a later compaction will cover this one */
     c->asked = revision;
     n->metrics.auto_compactions++;
     slog(SLOG_INFO, "compacting", "revision=%lld mode=%s retention=%s", (long long)revision,

@@ -1,3 +1,5 @@
+/* Compares this member's state digest with the leader's, and raises the CORRUPT alarm if they
+ * differ. */
 #include "node/replica/digest.h"
 #include "node/replica/replica_int.h"
 #include "node/replica/peers.h"
@@ -46,7 +48,7 @@ static void raise_corrupt(struct node *n, uint64_t index)
          "it again with an empty data directory, then disarm",
          "index=%llu", (unsigned long long)index);
     if (pump_propose(n, &r, NULL, 0) != ERR_OK)
-        return; /* the leader tells again */
+        return; /* the leader's next digest triggers a retry */
     parts_again(n);
 }
 

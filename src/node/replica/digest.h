@@ -1,9 +1,9 @@
-/* digest: whether all members have made the same state of the same log.
+/* digest: checks that all members derive the same state from the same log.
  *
- * The machine rolls a digest over every command and its answer. The leader tells every member, once
- * a second, what its own was after an entry; a member that had another one there raises the CORRUPT
- * alarm in its own name. Nothing is to be waited for: who is behind compares when it gets there,
- * and who is far ahead lets it be. */
+ * The state machine keeps a rolling digest of every command and its reply. Once a second the leader
+ * sends its applied index and digest to every member. A member that had another digest at that
+ * index raises the CORRUPT alarm for itself. The check never blocks: a lagging member compares when
+ * it reaches the index, and a member that is far ahead skips the comparison. */
 #pragma once
 #include <stdbool.h>
 #include <stdint.h>
@@ -11,23 +11,24 @@
 struct node;
 struct peer_digest;
 
-enum { DIGESTS_KEPT = 4096 }; /* entries back; a power of two */
+enum { DIGESTS_KEPT = 4096 }; /* length of the history in entries; a power of two */
 
 struct digests {
-    uint32_t kept[DIGESTS_KEPT]; /* by index */
-    uint64_t first, newest;      /* indexes that are kept; none: first > newest */
-    uint64_t told_index;         /* by the leader, and not reached yet; 0: nothing */
+    uint32_t kept[DIGESTS_KEPT]; /* ring, by log index */
+    uint64_t first, newest;      /* range of indexes in kept; empty if first > newest */
+    uint64_t told_index;         /* index of a leader's digest that is not reached yet; 0 if none */
     uint32_t told;
 };
 
 enum digest_verdict { DIGEST_SAME, DIGEST_DIFFERS, DIGEST_LATER, DIGEST_TOO_OLD };
 
-/* The state after this index; another than the next one: what was kept is void. Whether what was
- * told for it differs. */
+/* Records the digest after this index. A gap in the indexes discards the history. Returns true if
+ * the leader had sent a different digest for this index. */
 bool digest_keep(struct digests *d, uint64_t index, uint32_t digest);
-/* LATER: digest_keep will tell. */
+/* Compares the leader's digest with ours. After DIGEST_LATER, digest_keep returns the result once
+ * the index is reached. */
 enum digest_verdict digest_compare(struct digests *d, uint64_t index, uint32_t digest);
 
-void digest_applied(struct node *n); /* an entry, or a checkpoint */
+void digest_applied(struct node *n); /* called after an entry or a checkpoint is applied */
 void digest_told(struct node *n, uint64_t from, const struct peer_digest *m);
-void digest_sweep(struct node *n); /* the leader tells */
+void digest_sweep(struct node *n); /* on the leader, sends the digest to all members */

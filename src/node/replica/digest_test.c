@@ -1,3 +1,4 @@
+/* Tests the digest history and its comparison with the leader's digest. */
 #include "node/replica/digest.h"
 #include "base/test.h"
 
@@ -21,10 +22,10 @@ TEST(digest_of_what_is_to_come)
     EXPECT(digest_compare(&d, 3, 30) == DIGEST_LATER && !digest_keep(&d, 2, 20));
     EXPECT(!digest_keep(&d, 3, 30) && !digest_keep(&d, 4, 40));
     EXPECT(digest_compare(&d, 6, 60) == DIGEST_LATER && !digest_keep(&d, 5, 50));
-    EXPECT(digest_keep(&d, 6, 61)); /* once */
+    EXPECT(digest_keep(&d, 6, 61)); /* a mismatch is reported only once */
     EXPECT(!digest_keep(&d, 7, 70));
     EXPECT(digest_compare(&d, 9, 90) == DIGEST_LATER);
-    EXPECT(!digest_keep(&d, 20, 200)); /* a checkpoint passed it */
+    EXPECT(!digest_keep(&d, 20, 200)); /* a checkpoint skipped index 9 */
     EXPECT(digest_compare(&d, 7, 70) == DIGEST_TOO_OLD);
     EXPECT(digest_compare(&d, 20, 200) == DIGEST_SAME);
 }

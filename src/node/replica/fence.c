@@ -1,4 +1,5 @@
-/* Fences (see replica.h). They are numbered, and one read index is in flight at a time. */
+/* Implements fences (see replica.h). They are numbered, and one read index request is in flight at
+ * a time. */
 #include "node/replica/replica_int.h"
 
 static void on_read_index(struct ticket *t, enum err e)

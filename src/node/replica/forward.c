@@ -1,9 +1,10 @@
-/* What is asked of the leader, and what the leader answers. */
+/* Forwards requests from followers to the leader, answers them on the leader, and batches
+ * linearizable reads. */
 #include "node/replica/replica_int.h"
 #include "base/check.h"
 #include "node/replica/peers.h"
 
-/* ---- those who wait for a place in the log ---- */
+/* ---- proposals that wait for their log index ---- */
 
 void awaited_close(struct awaited_queue *q, struct alloc *alloc)
 {
@@ -24,7 +25,7 @@ void awaited_add(struct awaited_queue *q, struct alloc *alloc, struct awaited a)
         q->head = 0;
     }
     VEC_PUSH(&q->items, alloc, a);
-    /* Places of one leader rise; another's may begin lower. */
+    /* Indexes from one leader increase, but a new leader's may start lower. */
     size_t i = q->items.n - 1;
     for (; i > q->head && q->items.items[i - 1].index > a.index; i--)
         q->items.items[i] = q->items.items[i - 1];
@@ -43,7 +44,7 @@ void awaited_drop_first(struct awaited_queue *q)
         q->head = q->items.n = 0;
 }
 
-/* ---- questions ---- */
+/* ---- requests to the leader ---- */
 
 void forward_open(struct node *n)
 {
@@ -67,7 +68,7 @@ bool forward_possible(const struct node *n)
            peers_connected(n, n->state.replica->update.leader);
 }
 
-static uint64_t ask_add(struct node *n, struct ask a)
+static uint64_t add_request(struct node *n, struct ask a)
 {
     struct forward *f = &n->state.replica->forward;
     a.peer = n->state.replica->update.leader;
@@ -82,9 +83,10 @@ static uint64_t ask_add(struct node *n, struct ask a)
     return f->ask_first + f->asks.n;
 }
 
-/* The question with this id, if that peer may answer it and nobody has yet; it is done then. */
-static bool ask_take(struct node *n, uint64_t id, uint64_t peer, enum peer_type type,
-                     struct ask *out)
+/* Marks the request with this id as answered and copies it to out. Returns false if it was answered
+ * already, or has another peer or type. */
+static bool complete_request(struct node *n, uint64_t id, uint64_t peer, enum peer_type type,
+                             struct ask *out)
 {
     struct forward *f = &n->state.replica->forward;
     if (id <= f->ask_first + f->asks_head || id > f->ask_first + f->asks.n)
@@ -104,7 +106,7 @@ void forward_command(struct node *n, struct span command, struct proposal p)
 {
     struct ask a = { .type = PEER_FORWARD, .proposal = p };
     struct peer_frame f = { .type = PEER_FORWARD };
-    f.forward.id = ask_add(n, a);
+    f.forward.id = add_request(n, a);
     f.forward.command = command;
     n->metrics.forwarded++;
     peers_send(n, n->state.replica->update.leader, &f);
@@ -114,7 +116,7 @@ void forward_change(struct node *n, uint64_t base, struct span members, struct p
 {
     struct ask a = { .type = PEER_CHANGE, .proposal = p };
     struct peer_frame f = { .type = PEER_CHANGE };
-    f.change.id = ask_add(n, a);
+    f.change.id = add_request(n, a);
     f.change.base = base;
     f.change.members = members;
     peers_send(n, n->state.replica->update.leader, &f);
@@ -132,7 +134,7 @@ void forward_look(struct node *n, struct ticket *t, int64_t lease)
     struct ask a = { .type = PEER_LOOK, .proposal = { .ticket = t }, .lease = lease };
     struct peer_frame f = { .type = PEER_LOOK };
     t->waiting++;
-    f.look.id = ask_add(n, a);
+    f.look.id = add_request(n, a);
     f.look.lease = lease;
     peers_send(n, n->state.replica->update.leader, &f);
 }
@@ -160,7 +162,7 @@ static void refuse_reader(struct node *n, const struct reader *r, enum err e)
     peers_send(n, r->peer, &f);
 }
 
-static void answer_index(struct node *n, const struct reader *r, uint64_t index)
+static void send_read_index(struct node *n, const struct reader *r, uint64_t index)
 {
     struct peer_frame f = { .type = PEER_READ_INDEX };
     f.read_index.id = r->id;
@@ -168,7 +170,7 @@ static void answer_index(struct node *n, const struct reader *r, uint64_t index)
     peers_send(n, r->peer, &f);
 }
 
-static void serve(struct node *n, struct read_batch b)
+static void serve_batch(struct node *n, struct read_batch b)
 {
     int64_t now = loop_now_ms(n->loop);
     for (size_t i = 0; i < b.readers.n; i++) {
@@ -194,12 +196,13 @@ static void serve_ready(struct node *n)
         }
         f->batches.n--;
         memmove(f->batches.items + i, f->batches.items + i + 1, (f->batches.n - i) * sizeof(b));
-        serve(n, b);
+        serve_batch(n, b);
     }
 }
 
-/* Reads change nothing: whoever leads next is asked. */
-static void gather_again(struct node *n, size_t i)
+/* Queues the batch's readers again. Reads have no side effects, so they can be retried with the
+ * next leader. */
+static void requeue_batch(struct node *n, size_t i)
 {
     struct forward *f = &n->state.replica->forward;
     struct read_batch b = f->batches.items[i];
@@ -210,13 +213,13 @@ static void gather_again(struct node *n, size_t i)
     VEC_CLOSE(&b.readers, &n->alloc);
 }
 
-static void index_known(struct node *n, struct read_batch *b, uint64_t index)
+static void set_batch_index(struct node *n, struct read_batch *b, uint64_t index)
 {
     b->known = true;
     b->index = index;
     for (size_t i = 0; i < b->readers.n; i++)
         if (!b->readers.items[i].ticket && !b->readers.items[i].lease)
-            answer_index(n, &b->readers.items[i], index);
+            send_read_index(n, &b->readers.items[i], index);
 }
 
 void forward_reads(struct node *n, const struct raft_update *u)
@@ -225,10 +228,10 @@ void forward_reads(struct node *n, const struct raft_update *u)
     for (size_t i = 0; i < u->n_reads; i++)
         for (size_t k = 0; k < f->batches.n; k++)
             if (f->batches.items[k].here && f->batches.items[k].id == u->reads[i].id)
-                index_known(n, &f->batches.items[k], u->reads[i].index);
+                set_batch_index(n, &f->batches.items[k], u->reads[i].index);
     for (size_t k = f->batches.n; u->reads_lost && k-- > 0;)
         if (f->batches.items[k].here && !f->batches.items[k].known)
-            gather_again(n, k);
+            requeue_batch(n, k);
 }
 
 static struct read_batch *new_batch(struct node *n, uint64_t id, bool here)
@@ -239,7 +242,7 @@ static struct read_batch *new_batch(struct node *n, uint64_t id, bool here)
     return &f->batches.items[f->batches.n - 1];
 }
 
-static void ask_here(struct node *n)
+static void request_local_read_index(struct node *n)
 {
     struct forward *f = &n->state.replica->forward;
     struct raft_event event = { .type = RAFT_READ, .read_id = ++f->read_id };
@@ -252,28 +255,28 @@ static void ask_here(struct node *n)
     if (pump_raft(n, &event) != ERR_OK)
         for (size_t k = f->batches.n; k-- > 0;)
             if (f->batches.items[k].here && f->batches.items[k].id == f->read_id)
-                gather_again(n, k);
+                requeue_batch(n, k);
 }
 
-static void ask_renewal(struct node *n, const struct reader *r)
+static void forward_renewal(struct node *n, const struct reader *r)
 {
     struct ask a = { .type = PEER_RENEW, .proposal = { .ticket = r->ticket }, .lease = r->lease };
     struct peer_frame f = { .type = PEER_RENEW };
-    f.renew.id = ask_add(n, a);
+    f.renew.id = add_request(n, a);
     f.renew.lease = r->lease;
     peers_send(n, n->state.replica->update.leader, &f);
 }
 
-static void ask_leader(struct node *n)
+static void forward_queued_reads(struct node *n)
 {
     struct forward *f = &n->state.replica->forward;
     struct read_batch b = { .here = false };
     for (size_t i = 0; i < f->gathered.n; i++) {
         struct reader *r = &f->gathered.items[i];
         if (!r->ticket)
-            refuse_reader(n, r, ERR_NO_LEADER); /* it asked us as the leader */
+            refuse_reader(n, r, ERR_NO_LEADER); /* the peer mistook us for the leader */
         else if (r->lease)
-            ask_renewal(n, r);
+            forward_renewal(n, r);
         else
             VEC_PUSH(&b.readers, &n->alloc, *r);
     }
@@ -282,13 +285,14 @@ static void ask_leader(struct node *n)
         return;
     struct ask a = { .type = PEER_READ };
     struct peer_frame frame = { .type = PEER_READ };
-    b.id = frame.read.id = ask_add(n, a);
+    b.id = frame.read.id = add_request(n, a);
     VEC_PUSH(&f->batches, &n->alloc, b);
     n->metrics.reads_forwarded += b.readers.n;
     peers_send(n, n->state.replica->update.leader, &frame);
 }
 
-/* A former leader that hangs keeps its connection open but never answers, so ask the new one. */
+/* Resends reads to the new leader. A former leader that hangs keeps its connection open but never
+ * answers. */
 static void redirect_reads(struct node *n)
 {
     struct forward *f = &n->state.replica->forward;
@@ -299,8 +303,8 @@ static void redirect_reads(struct node *n)
             continue;
         struct ask a;
         uint64_t asked = f->asks.items[b->id - f->ask_first - 1].peer;
-        if (asked != leader && ask_take(n, b->id, asked, PEER_READ, &a))
-            gather_again(n, k);
+        if (asked != leader && complete_request(n, b->id, asked, PEER_READ, &a))
+            requeue_batch(n, k);
     }
 }
 
@@ -309,23 +313,24 @@ void forward_turn(struct node *n)
     struct forward *f = &n->state.replica->forward;
     redirect_reads(n);
     if (f->gathered.n && n->state.replica->update.role == RAFT_LEADER)
-        ask_here(n);
+        request_local_read_index(n);
     else if (f->gathered.n && forward_possible(n))
-        ask_leader(n);
+        forward_queued_reads(n);
     serve_ready(n);
 }
 
-/* ---- what the leader answers ---- */
+/* ---- responses from the leader ---- */
 
 static void on_forwarded(struct node *n, uint64_t from, const struct peer_forwarded *m)
 {
     struct ask a;
-    if (!ask_take(n, m->id, from, PEER_FORWARD, &a))
+    if (!complete_request(n, m->id, from, PEER_FORWARD, &a))
         return;
     if (m->err != ERR_OK)
         proposal_failed(n, &a.proposal, m->err);
+    /* Applied before the response arrived. */
     else if (m->index <= n->machine.applied_index)
-        proposal_failed(n, &a.proposal, ERR_LEADER_FAILED); /* applied before we were told */
+        proposal_failed(n, &a.proposal, ERR_LEADER_FAILED);
     else
         awaited_add(&n->state.replica->awaited, &n->alloc,
                     (struct awaited){ m->index, m->term, a.proposal });
@@ -335,16 +340,16 @@ static void on_read_index(struct node *n, uint64_t from, const struct peer_read_
 {
     struct forward *f = &n->state.replica->forward;
     struct ask a;
-    if (!ask_take(n, m->id, from, PEER_READ, &a))
+    if (!complete_request(n, m->id, from, PEER_READ, &a))
         return;
     for (size_t k = f->batches.n; k-- > 0;) {
         struct read_batch *b = &f->batches.items[k];
         if (b->here || b->id != m->id)
             continue;
         if (m->err == ERR_OK)
-            index_known(n, b, m->index);
+            set_batch_index(n, b, m->index);
         else
-            gather_again(n, k);
+            requeue_batch(n, k);
         return;
     }
 }
@@ -352,18 +357,18 @@ static void on_read_index(struct node *n, uint64_t from, const struct peer_read_
 static void on_renewed(struct node *n, uint64_t from, const struct peer_renewed *m)
 {
     struct ask a;
-    if (ask_take(n, m->id, from, PEER_RENEW, &a))
+    if (complete_request(n, m->id, from, PEER_RENEW, &a))
         ticket_renewed(a.proposal.ticket, a.lease, m->err, m->ttl_s);
 }
 
-static void on_looked(struct node *n, uint64_t from, const struct peer_looked *m)
+static void on_lease_ttl_response(struct node *n, uint64_t from, const struct peer_looked *m)
 {
     struct ask a;
-    if (ask_take(n, m->id, from, PEER_LOOK, &a))
+    if (complete_request(n, m->id, from, PEER_LOOK, &a))
         ticket_looked(a.proposal.ticket, m->err, m->ttl_ms);
 }
 
-/* ---- what the leader is asked ---- */
+/* ---- requests from followers ---- */
 
 static void on_forward(struct node *n, uint64_t from, const struct peer_forward *m)
 {
@@ -385,7 +390,7 @@ static void on_change(struct node *n, uint64_t from, const struct peer_change *m
         forward_reply(n, &p, e, 0, 0);
 }
 
-static void on_ask_index(struct node *n, uint64_t from, uint64_t id, int64_t lease)
+static void on_read_index_request(struct node *n, uint64_t from, uint64_t id, int64_t lease)
 {
     struct reader r = { .peer = from, .id = id, .lease = lease, .since_ms = loop_now_ms(n->loop) };
     if (n->state.replica->update.role != RAFT_LEADER)
@@ -396,7 +401,7 @@ static void on_ask_index(struct node *n, uint64_t from, uint64_t id, int64_t lea
         VEC_PUSH(&n->state.replica->forward.gathered, &n->alloc, r);
 }
 
-static void on_look(struct node *n, uint64_t from, const struct peer_look *m)
+static void on_lease_ttl_request(struct node *n, uint64_t from, const struct peer_look *m)
 {
     struct peer_frame f = { .type = PEER_LOOKED };
     struct lease_info info;
@@ -432,24 +437,24 @@ void forward_frame(struct node *n, uint64_t from, const struct peer_frame *f)
     else if (f->type == PEER_FORWARDED)
         on_forwarded(n, from, &f->forwarded);
     else if (f->type == PEER_READ)
-        on_ask_index(n, from, f->read.id, 0);
+        on_read_index_request(n, from, f->read.id, 0);
     else if (f->type == PEER_READ_INDEX)
         on_read_index(n, from, &f->read_index);
     else if (f->type == PEER_RENEW && f->renew.lease)
-        on_ask_index(n, from, f->renew.id, f->renew.lease);
+        on_read_index_request(n, from, f->renew.id, f->renew.lease);
     else if (f->type == PEER_RENEWED)
         on_renewed(n, from, &f->renewed);
     else if (f->type == PEER_LOOK)
-        on_look(n, from, &f->look);
+        on_lease_ttl_request(n, from, &f->look);
     else if (f->type == PEER_LOOKED)
-        on_looked(n, from, &f->looked);
+        on_lease_ttl_response(n, from, &f->looked);
     else if (f->type == PEER_CHANGE)
         on_change(n, from, &f->change);
 }
 
-/* ---- no answer ---- */
+/* ---- lost requests and timeouts ---- */
 
-static void ask_failed(struct node *n, struct ask a, enum err e)
+static void fail_request(struct node *n, struct ask a, enum err e)
 {
     if (a.type == PEER_FORWARD || a.type == PEER_CHANGE)
         proposal_failed(n, &a.proposal, e);
@@ -459,15 +464,15 @@ static void ask_failed(struct node *n, struct ask a, enum err e)
         ticket_looked(a.proposal.ticket, ERR_NO_LEADER, 0);
 }
 
-static void batch_lost(struct node *n, uint64_t id)
+static void requeue_lost_batch(struct node *n, uint64_t id)
 {
     struct forward *f = &n->state.replica->forward;
     for (size_t k = f->batches.n; k-- > 0;)
         if (!f->batches.items[k].here && f->batches.items[k].id == id && !f->batches.items[k].known)
-            gather_again(n, k);
+            requeue_batch(n, k);
 }
 
-static void asks_lost(struct node *n, uint64_t peer, int64_t before_ms, enum err e)
+static void fail_requests(struct node *n, uint64_t peer, int64_t before_ms, enum err e)
 {
     struct forward *f = &n->state.replica->forward;
     uint64_t last = f->ask_first + f->asks.n;
@@ -477,9 +482,9 @@ static void asks_lost(struct node *n, uint64_t peer, int64_t before_ms, enum err
             continue;
         f->asks.items[id - f->ask_first - 1].done = true;
         if (a.type == PEER_READ)
-            batch_lost(n, id);
+            requeue_lost_batch(n, id);
         else
-            ask_failed(n, a, e);
+            fail_request(n, a, e);
     }
     while (f->asks_head < f->asks.n && f->asks.items[f->asks_head].done)
         f->asks_head++;
@@ -488,23 +493,23 @@ static void asks_lost(struct node *n, uint64_t peer, int64_t before_ms, enum err
 void forward_give_up(struct node *n)
 {
     struct forward *f = &n->state.replica->forward;
-    asks_lost(n, 0, INT64_MAX, ERR_STOPPED);
+    fail_requests(n, 0, INT64_MAX, ERR_STOPPED);
     for (size_t k = f->batches.n; k-- > 0;)
-        gather_again(n, k);
+        requeue_batch(n, k);
     while (f->gathered.n)
         refuse_reader(n, &f->gathered.items[--f->gathered.n], ERR_STOPPED);
 }
 
 void forward_lost(struct node *n, uint64_t peer)
 {
-    asks_lost(n, peer, INT64_MAX, ERR_LEADER_FAILED);
+    fail_requests(n, peer, INT64_MAX, ERR_LEADER_FAILED);
 }
 
 void forward_sweep(struct node *n)
 {
     struct forward *f = &n->state.replica->forward;
     int64_t before = loop_now_ms(n->loop) - REQUEST_TIMEOUT_MS;
-    asks_lost(n, 0, before, ERR_TIMEOUT);
+    fail_requests(n, 0, before, ERR_TIMEOUT);
     size_t kept = 0, count = f->gathered.n;
     for (size_t i = 0; i < count; i++) {
         struct reader r = f->gathered.items[i];
@@ -520,6 +525,6 @@ void forward_sweep(struct node *n)
     for (size_t k = f->batches.n; k-- > 0;) {
         struct read_batch *b = &f->batches.items[k];
         if (!b->known && b->readers.n && b->readers.items[0].since_ms < before)
-            gather_again(n, k); /* and is refused at the next sweep */
+            requeue_batch(n, k); /* the next tick fails its readers */
     }
 }

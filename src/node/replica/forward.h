@@ -1,13 +1,13 @@
-/* forward: what a node that does not lead asks of the one that does, and linearizable reads.
+/* forward: requests from a follower to the leader, and linearizable reads.
  *
- * A write that came here goes to the leader as the command's bytes; the leader tells the place in
- * the log that it got, and this node answers when it applies that place itself. A read is given an
- * index by the leader, who asks a quorum whether it still leads, and is served here once that index
- * is applied. Everything of one turn shares one question. Renewals of leases are asked the same
- * way: a leader that has lost its office unknowingly must not promise time.
+ * A follower sends a write to the leader as command bytes. The leader returns the entry's log
+ * index, and the follower answers its client once it has applied that index. For a read, the leader
+ * confirms its leadership with a quorum and returns a read index; the read is served locally once
+ * that index is applied. All reads of one loop iteration share one request. Lease renewals take the
+ * same path, because a leader that was deposed without knowing it must not extend a lease.
  *
- * What is not known is said as such (ERR_LEADER_FAILED, ERR_TIMEOUT), never tried again. Reads
- * are. */
+ * A write with an unknown outcome is reported as such (ERR_LEADER_FAILED, ERR_TIMEOUT) and never
+ * retried. Reads are retried. */
 #pragma once
 #include <stdbool.h>
 #include <stdint.h>
@@ -22,21 +22,23 @@ struct node;
 struct disk_job;
 
 enum {
-    SLOW_READ_MS = 500, /* etcd: counted when the index takes longer */
-    ASKS_MAX = 100000,  /* questions to the leader without an answer */
+    SLOW_READ_MS = 500, /* a slower read index is counted as slow, as in etcd */
+    ASKS_MAX = 100000,  /* limit on unanswered requests to the leader */
 };
 
-/* Who waits for a place in the log. */
+/* A proposed command and the parties that wait for its outcome. */
 struct proposal {
-    struct ticket *ticket; /* NULL: nobody waits, or not any longer */
-    bool own;              /* the leader's, void when it leads no more */
-    int64_t lease;         /* of an expiry or a note to be cleared, to be tried again; else 0 */
-    uint64_t peer, id;     /* it came from another member, as its question id; else 0 */
+    struct ticket *ticket; /* the waiter; NULL if there is none, or it timed out */
+    bool own;              /* leader-only; dropped when this node loses leadership */
+    /* Lease whose expiry or note clearing must be retried if this proposal fails; else 0. */
+    int64_t lease;
+    uint64_t peer, id; /* forwarding member and its request id; 0 if local */
     int64_t since_ms;
-    struct note *note;       /* NULL: nobody else wants to know */
-    uint64_t fence;          /* after which its ticket must confirm it; 0: no need */
-    uint64_t confirmed_term; /* this member confirmed it as that term's leader, without a fence */
-    enum err refused;        /* by its ticket */
+    struct note *note; /* observer of the outcome; may be NULL */
+    uint64_t fence; /* Fence after which the waiter must confirm the credential; 0 if not needed. */
+    /* Term in which this member confirmed it as leader, without a fence. */
+    uint64_t confirmed_term;
+    enum err refused; /* error from the waiter's confirm callback */
 };
 
 struct awaited {
@@ -44,7 +46,7 @@ struct awaited {
     struct proposal proposal;
 };
 
-/* Ordered by index. */
+/* Proposals that wait for their entries to be applied, ordered by index. */
 struct awaited_queue {
     VEC(struct awaited) items;
     size_t head;
@@ -52,10 +54,10 @@ struct awaited_queue {
 void awaited_close(struct awaited_queue *q, struct alloc *alloc);
 void awaited_add(struct awaited_queue *q, struct alloc *alloc, struct awaited a);
 size_t awaited_count(const struct awaited_queue *q);
-struct awaited *awaited_first(struct awaited_queue *q); /* NULL: none */
+struct awaited *awaited_first(struct awaited_queue *q); /* NULL if the queue is empty */
 void awaited_drop_first(struct awaited_queue *q);
 
-/* A question to the leader. */
+/* A request that was sent to the leader. */
 struct ask {
     enum peer_type type; /* FORWARD, READ, RENEW, LOOK, CHANGE */
     bool done;
@@ -64,46 +66,49 @@ struct ask {
     int64_t lease;
 };
 
-/* Who waits for a read index. */
+/* A read or lease renewal that waits for a read index. */
 struct reader {
-    struct ticket *ticket; /* or */
-    uint64_t peer, id;     /* another member's question */
-    int64_t lease;         /* to be renewed then; 0: a read */
+    struct ticket *ticket; /* the local waiter; NULL if a peer sent the request */
+    uint64_t peer, id;     /* the requesting member and its request id */
+    int64_t lease;         /* lease to renew; 0 for a read */
     int64_t since_ms;
 };
 
 struct read_batch {
     uint64_t id;
-    bool known, here; /* here: of our own raft */
-    uint64_t index;   /* may be served once this is applied */
+    bool known, here; /* known: index is set. here: requested from the local Raft instance. */
+    uint64_t index;   /* the readers are served once this index is applied */
     VEC(struct reader) readers;
 };
 
 struct forward {
-    VEC(struct ask) asks; /* the first has id ask_first + 1 */
+    VEC(struct ask) asks; /* requests to the leader; the first has id ask_first + 1 */
     size_t asks_head;
     uint64_t ask_first;
-    VEC(struct reader) gathered; /* of this turn */
+    VEC(struct reader) gathered; /* readers that are not in a batch yet */
     VEC(struct read_batch) batches;
     uint64_t read_id;
 };
 
 void forward_open(struct node *n);
 void forward_close(struct node *n);
-void forward_give_up(struct node *n); /* at the end: nobody will answer any more */
+void forward_give_up(struct node *n); /* at shutdown, fails all pending requests */
 
-/* ---- asking ---- */
+/* ---- sending requests ---- */
 
-/* Sends a command that waits in this turn; its outcome comes to p. */
+/* Sends a pending command to the leader. The outcome is reported to p. */
 void forward_command(struct node *n, struct span command, struct proposal p);
 void forward_change(struct node *n, uint64_t base, struct span members, struct proposal p);
 
-/* ---- what comes back, and what others ask ---- */
+/* ---- responses, and requests from other members ---- */
 
 void forward_frame(struct node *n, uint64_t from, const struct peer_frame *f);
-void forward_lost(struct node *n, uint64_t peer); /* its connection; what was asked is not known */
-void forward_turn(struct node *n); /* asks for what was gathered, serves what may be */
-void forward_reads(struct node *n, const struct raft_update *u); /* indexes, or their loss */
-void forward_sweep(struct node *n);                              /* what waits too long */
+/* Fails the requests sent to this peer; their outcome is unknown. */
+void forward_lost(struct node *n, uint64_t peer);
+/* Requests a read index for the queued readers, and serves the batches that are ready. */
+void forward_turn(struct node *n);
+/* Handles the read indexes that Raft has confirmed or dropped. */
+void forward_reads(struct node *n, const struct raft_update *u);
+void forward_sweep(struct node *n); /* fails the requests that have timed out */
 void forward_reply(struct node *n, const struct proposal *p, enum err e, uint64_t index,
-                   uint64_t term); /* to the member that asked */
+                   uint64_t term); /* answers the forwarding member */

@@ -1,7 +1,8 @@
-/* Leasing: the deadlines of leases, while this node leads and counts them (core/lease/lease.h).
+/* Expires and renews leases while this node is the leader that tracks their deadlines
+ * (core/lease/lease.h). A "note" is a log entry that checkpoints a lease's remaining TTL.
  *
- * What is proposed here is the leader's own: it is void as soon as this node leads no more, and
- * never goes to another leader, who may have promised time since. */
+ * The proposals made here are leader-only. They are dropped when this node loses leadership and are
+ * never forwarded, because the next leader may have renewed the lease since. */
 #include "node/replica/replica_int.h"
 #include "base/check.h"
 #include "node/replica/peers.h"
@@ -34,8 +35,8 @@ void leasing_timer(struct node *n)
         loop_timer_set(n->loop, &n->state.replica->lease_timer, at);
 }
 
-/* Proposes the revoke of every lease whose time has passed. */
-static void expire(struct node *n)
+/* Proposes the revocation of leases whose deadline has passed. */
+static void expire_leases(struct node *n)
 {
     int64_t now = loop_now_ms(n->loop);
     for (int i = 0; i < EXPIRE_PER_TURN; i++) {
@@ -53,13 +54,13 @@ static void expire(struct node *n)
     }
 }
 
-/* A renewal only moves deadlines out, so the timer may come early and finds nothing. */
+/* Renewals only extend deadlines, so the timer may fire early and find no expired lease. */
 void leasing_on_timer(void *context)
 {
     struct node *n = context;
     if (!n->state.replica->counting)
         return;
-    expire(n);
+    expire_leases(n);
     int64_t at = lease_deadline_ms(n->machine.lease), now = loop_now_ms(n->loop);
     if (at != INT64_MAX)
         loop_timer_set(n->loop, &n->state.replica->lease_timer, at > now ? at : now + 1);
@@ -90,14 +91,16 @@ void leasing_sweep(struct node *n)
     size_t count = n->state.replica->counting
                        ? lease_notes_due(n->machine.lease, loop_now_ms(n->loop), &n->turn, &notes)
                        : 0;
+    /* After a failure the notes are due again at the next tick. */
     if (count && propose_notes(n, notes, count, 0) == ERR_OK)
-        n->metrics.lease_notes += count; /* else they are due again in the next sweep */
+        n->metrics.lease_notes += count;
 }
 
-/* ---- renewals: not through the log, but for a lease that has a note ---- */
+/* ---- renewals: these bypass the log unless the lease has a note ---- */
 
-/* False: it waits for its lease's revoke, or for its note to be cleared. */
-static bool renew_now(struct node *n, struct renewal r, enum err *e, int64_t *ttl_s)
+/* Tries to renew the lease. Returns false if the renewal was queued until the lease is revoked or
+ * its note is cleared. */
+static bool try_renew(struct node *n, struct renewal r, enum err *e, int64_t *ttl_s)
 {
     *ttl_s = 0;
     *e = !n->state.replica->counting                ? ERR_NO_LEADER
@@ -105,7 +108,8 @@ static bool renew_now(struct node *n, struct renewal r, enum err *e, int64_t *tt
                                                     : ERR_OK;
     if (*e != ERR_OK)
         return true;
-    /* Not as of the turn's begin: we may have been stopped since, and who asks came after it. */
+    /* Read the clock instead of using the loop's cached time: the process may have been suspended
+     * since the iteration began, and the request may have arrived later. */
     switch (lease_renew(n->machine.lease, r.lease, loop_clock_us() / 1000, ttl_s)) {
     case LEASE_RENEWED:
         n->metrics.leases_renewed++;
@@ -130,7 +134,7 @@ void leasing_renewal(struct node *n, struct renewal r)
 {
     struct peer_frame f = { .type = PEER_RENEWED };
     f.renewed.id = r.id;
-    if (!renew_now(n, r, &f.renewed.err, &f.renewed.ttl_s))
+    if (!try_renew(n, r, &f.renewed.err, &f.renewed.ttl_s))
         return;
     if (r.ticket)
         ticket_renewed(r.ticket, r.lease, f.renewed.err, f.renewed.ttl_s);

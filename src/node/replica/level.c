@@ -1,33 +1,34 @@
-/* Level: what all members know, raised when the last of them has been upgraded (machine.h).
+/* Raises the cluster version once the last member has been upgraded (machine.h).
  *
- * The leader is connected to every member and has agreed with each on the newest version of the
- * peer protocol that both speak: the least of those is what all know. A member that is away may
- * come back as anything, so it is waited for. Whoever has applied a level lets no older release in
- * any more (peers_version_min), and one that is in already stops where the log says so. */
+ * The leader has negotiated a peer protocol version with every member, and the cluster version is
+ * the minimum of those. A disconnected member could come back with any release, so the leader waits
+ * for it. A member that has applied a cluster version refuses connections from older releases
+ * (peers_version_min), and an older member that is already connected stops at that log entry. */
 #include "node/replica/replica_int.h"
 #include "node/replica/peers.h"
 #include "base/check.h"
 
 _Static_assert(MACHINE_LEVEL == PEER_VERSION, "a release has one number for both");
 
-/* For a rise that is not certain: another member may stay away, or lead and hold the level. */
-enum { UNCERTAIN_MS = 2000 };
+/* How long to wait for an upgrade that may not happen, because another member may stay down, or
+ * lead with hold-level set. */
+enum { UPGRADE_WAIT_MS = 2000 };
 
 bool level_allows(const struct node *n, const struct request *r)
 {
     return request_since(r) <= n->machine.level;
 }
 
-static unsigned own_most(const struct node *n)
+static unsigned local_max_version(const struct node *n)
 {
     int64_t held = n->params.hold_level;
     return held && held < MACHINE_LEVEL ? (unsigned)held : MACHINE_LEVEL;
 }
 
-/* What all members know by now, as far as this one can tell; 0: one cannot be asked. */
-static unsigned known_by_all(const struct node *n)
+/* Returns the highest version that all members support, or 0 if a member is not connected. */
+static unsigned common_version(const struct node *n)
 {
-    unsigned least = own_most(n);
+    unsigned least = local_max_version(n);
     for (size_t i = 0; i < n->state.replica->cluster.n; i++) {
         uint64_t id = n->state.replica->cluster.members[i].id;
         unsigned version = id == n->header.member_id ? MACHINE_LEVEL : peers_version(n, id);
@@ -55,9 +56,10 @@ bool replica_level_settled(const struct node *n)
     return n->state.replica->level_settled;
 }
 
-/* A member that starts is not ready while it would refuse what it can do a moment later. One that
- * was ready stays so: else all would leave their load balancer when the last one is upgraded. */
-static void settle(struct node *n)
+/* Decides whether the cluster version has settled. A starting member is not ready while it would
+ * refuse requests that it can serve a moment later. Once ready it stays ready; otherwise all
+ * members would leave the load balancer when the last one is upgraded. */
+static void update_settled(struct node *n)
 {
     struct replica *r = n->state.replica;
     int64_t now = loop_now_ms(n->loop);
@@ -67,16 +69,16 @@ static void settle(struct node *n)
     }
     if (!r->level_awaited_ms)
         r->level_awaited_ms = now;
-    unsigned known = known_by_all(n);
+    unsigned known = common_version(n);
     bool certain = known && replica_leads(n);
-    r->level_settled = (known ? known : own_most(n)) <= n->machine.level ||
-                       (!certain && now - r->level_awaited_ms >= UNCERTAIN_MS);
+    r->level_settled = (known ? known : local_max_version(n)) <= n->machine.level ||
+                       (!certain && now - r->level_awaited_ms >= UPGRADE_WAIT_MS);
 }
 
 void level_turn(struct node *n)
 {
     if (!n->state.replica->level_settled)
-        settle(n);
+        update_settled(n);
     if (!n->state.replica->level_news || n->state.replica->update.role != RAFT_LEADER ||
         !n->state.replica->counting)
         return;
@@ -84,11 +86,11 @@ void level_turn(struct node *n)
     struct request r = { .type = REQUEST_LEVEL,
                          .author = SPAN("level"),
                          .auth_revision = REQUEST_BY_NODE };
-    r.level = (uint8_t)known_by_all(n);
+    r.level = (uint8_t)common_version(n);
     if (r.level <= n->machine.level)
         return;
     if (pump_propose(n, &r, NULL, 0) == ERR_OK)
         parts_again(n);
     else
-        n->state.replica->level_news = true; /* in a later turn */
+        n->state.replica->level_news = true; /* retry in a later iteration */
 }

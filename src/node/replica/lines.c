@@ -1,3 +1,4 @@
+/* Connections to members of other regions, built on the peer transport. */
 #include "node/replica/lines.h"
 #include "base/check.h"
 #include "node/replica/peers_int.h"
@@ -12,7 +13,7 @@ bool lines_possible(const struct node *n)
     return n->state.replica->peers && n->state.replica->peers->n_doors;
 }
 
-/* ---- those that we call ---- */
+/* ---- outgoing connections ---- */
 
 struct line *line_open(struct node *n, const char *url, void *owner)
 {
@@ -44,7 +45,7 @@ void line_close(struct line *l)
     }
 }
 
-/* ---- both ---- */
+/* ---- connections in either direction ---- */
 
 void line_accept(struct line *l)
 {
@@ -88,7 +89,7 @@ int64_t line_round_trip_us(const struct line *l)
     return l->link->n ? tcp_round_trip_us(l->link->fd) : -1;
 }
 
-/* ---- what the files of peers tell ---- */
+/* ---- events from the peer transport ---- */
 
 void lines_up(struct peer_out *o)
 {

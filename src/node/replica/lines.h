@@ -1,9 +1,8 @@
-/* lines: connections with members of other regions, at the addresses for members and with their
- * certificates.
+/* lines: connections to members of other regions. They use the peer addresses and certificates.
  *
- * Each carries frames of link/region, both ways. One that we have called is called again when it
- * breaks, as other members are, until it is closed; one that has called us goes when it breaks. All
- * of the loop's thread. */
+ * A "line" is one such connection and carries link/region frames in both directions. An outgoing
+ * line reconnects after a failure until it is closed; an incoming line is freed when it fails. All
+ * functions run on the event loop thread. */
 #pragma once
 #include <stdbool.h>
 #include <stddef.h>
@@ -14,33 +13,36 @@ struct node;
 struct peer_out;
 
 struct line {
-    void *owner; /* the room's that uses lines; NULL for one that has just called us */
+    void *owner; /* set by the user of the line; NULL for a new incoming line */
     struct link *link;
-    struct peer_out *out; /* NULL: it has called us */
+    struct peer_out *out; /* NULL for an incoming line */
 };
 
 struct lines_events {
-    void (*up)(struct node *n, struct line *l); /* we have called it, and are to speak first */
+    /* Called when an outgoing line has connected. This side must send the first frame. */
+    void (*up)(struct node *n, struct line *l);
     void (*frame)(struct node *n, struct line *l, struct span frame);
-    /* It broke, or could not be reached. One that has called us is gone afterwards. */
+    /* Called when the connection fails or cannot be established. An incoming line is freed
+     * afterwards. */
     void (*down)(struct node *n, struct line *l, const char *why);
 };
 
-/* Who hears of lines; NULL: nobody any more, and callers are sent away. */
+/* Sets the callbacks. With NULL, events stop and incoming lines are rejected. */
 void lines_use(struct node *n, const struct lines_events *events);
-bool lines_possible(const struct node *n); /* this member has an address for others */
+bool lines_possible(const struct node *n); /* true if this member listens for peers */
 
-/* NULL: url is no address. */
+/* Opens an outgoing line. Returns NULL if url is not a valid address. */
 struct line *line_open(struct node *n, const char *url, void *owner);
-/* From the next call on it is called there. False: url is no address. */
+/* Sets the address for the next connection attempt. Returns false if url is not valid. */
 bool line_move(struct line *l, const char *url);
-void line_close(struct line *l); /* nothing is heard of it any more */
-/* It may stay, and say more than a greeting. */
+void line_close(struct line *l); /* no more events are delivered for the line */
+/* Completes the handshake: the line stays open and may carry full-size frames. */
 void line_accept(struct line *l);
-void line_send(struct line *l,
-               struct span frame); /* goes at the next line_flush, or with it full */
+/* Queues a frame. It is sent by line_flush, or at the end of the loop iteration. */
+void line_send(struct line *l, struct span frame);
 void line_flush(struct line *l);
 size_t line_queued(const struct line *l);
-bool line_receiving(const struct line *l); /* a long frame is arriving, and holds up the others */
-void line_break(struct line *l, const char *why); /* why must stay */
-int64_t line_round_trip_us(const struct line *l); /* -1: not known */
+/* True if a long frame is still arriving and delays the frames behind it. */
+bool line_receiving(const struct line *l);
+void line_break(struct line *l, const char *why); /* why must outlive the connection */
+int64_t line_round_trip_us(const struct line *l); /* -1 if unknown */

@@ -1,11 +1,12 @@
-/* Two members of different regions, of which only the connections live, on one loop. */
+/* Tests a connection between two regions, using two nodes that run only their peer transport on one
+ * event loop. */
 #include <stdio.h>
 #include <stdlib.h>
 #include "base/test.h"
 #include "node/replica/peers.h"
 #include "node/replica/replica_int.h"
 
-enum { LONGEST_MS = 30000, LARGE = 3 << 20 };
+enum { TIMEOUT_MS = 30000, LARGE = 3 << 20 };
 
 static struct bench {
     struct alloc alloc;
@@ -20,7 +21,7 @@ static struct bench {
     bool (*until)(void);
 } b;
 
-/* ---- what the rooms above would do ---- */
+/* ---- callbacks that stand in for the region module ---- */
 
 static void on_up(struct node *n, struct line *l)
 {
@@ -42,7 +43,7 @@ static void on_frame(struct node *n, struct line *l, struct span frame)
     EXPECT(span_is(frame, "welcome"));
     line_accept(l);
     if (!b.answered++)
-        line_send(l, span_of(large, LARGE)); /* more than a greeting may have */
+        line_send(l, span_of(large, LARGE)); /* larger than the handshake frame limit */
 }
 
 static void on_down(struct node *n, struct line *l, const char *why)
@@ -54,7 +55,7 @@ static void on_down(struct node *n, struct line *l, const char *why)
 
 static const struct lines_events events = { on_up, on_frame, on_down };
 
-/* ---- the bench ---- */
+/* ---- fixture ---- */
 
 static struct node *node_make(uint64_t cluster)
 {
@@ -87,7 +88,7 @@ static bool node_free(struct node *n)
     return clean;
 }
 
-static bool on_turn(void *context)
+static bool on_iteration(void *context)
 {
     (void)context;
     peers_turn(b.caller);
@@ -97,7 +98,7 @@ static bool on_turn(void *context)
     return false;
 }
 
-static void on_late(void *context)
+static void on_timeout(void *context)
 {
     (void)context;
     b.late = true;
@@ -107,19 +108,19 @@ static bool run(bool (*until)(void))
 {
     b.until = until;
     b.late = false;
-    b.timer = (struct loop_timer){ .callback = on_late };
-    loop_timer_set(b.loop, &b.timer, loop_clock_us() / 1000 + LONGEST_MS);
-    loop_run(b.loop, on_turn, NULL, 0);
+    b.timer = (struct loop_timer){ .callback = on_timeout };
+    loop_timer_set(b.loop, &b.timer, loop_clock_us() / 1000 + TIMEOUT_MS);
+    loop_run(b.loop, on_iteration, NULL, 0);
     loop_timer_clear(b.loop, &b.timer);
     return !b.late;
 }
 
-static bool large_came(void)
+static bool large_frame_arrived(void)
 {
     return b.large == LARGE && b.answered == 2;
 }
 
-static bool came_back(void)
+static bool reconnected(void)
 {
     return b.ups == 2 && b.answered == 3;
 }
@@ -141,10 +142,10 @@ TEST(lines_between_regions)
     EXPECT(!line_open(b.caller, "nonsense", &b));
     snprintf(b.url, sizeof(b.url), "127.0.0.1:%u", peers_port(b.called));
     b.out = line_open(b.caller, b.url, &b);
-    EXPECT(b.out && run(large_came) && b.ups == 1 && b.asked == 1);
-    EXPECT(peers_connections(b.caller) == 0); /* it is no member */
+    EXPECT(b.out && run(large_frame_arrived) && b.ups == 1 && b.asked == 1);
+    EXPECT(peers_connections(b.caller) == 0); /* a line does not count as a member */
     line_break(b.out, "for a test");
-    EXPECT(run(came_back) && b.downs == 1 && b.lost == 1 && b.asked == 2);
+    EXPECT(run(reconnected) && b.downs == 1 && b.lost == 1 && b.asked == 2);
     EXPECT(!line_move(b.out, "nonsense") && line_move(b.out, b.url));
     line_close(b.out);
     EXPECT(run(hung_up) && b.downs == 1);

@@ -1,3 +1,5 @@
+/* The peer transport: listeners, TLS setup, the set of connections, and sending frames to
+ * members. */
 #include "node/host/certificate.h"
 #include "node/replica/peers.h"
 #include <stdio.h>
@@ -5,7 +7,7 @@
 #include "node/replica/replica_int.h"
 #include "node/replica/peers_int.h"
 
-/* ---- the tick: closes what broke, calls who is due, gives up what takes too long ---- */
+/* ---- the timer: closes failed connections, reconnects, and enforces timeouts ---- */
 
 void peers_wake(struct peers *p, int64_t at_ms)
 {
@@ -13,13 +15,13 @@ void peers_wake(struct peers *p, int64_t at_ms)
         loop_timer_set(p->n->loop, &p->timer, at_ms);
 }
 
-static void in_tick(struct peer_in *i, int64_t now_ms)
+static void check_handshake_timeout(struct peer_in *i, int64_t now_ms)
 {
     if (!i->link.broken && i->at_ms <= now_ms)
         link_offend(&i->link, "it did not say who it is in time");
 }
 
-static bool has_called(const struct peers *p, uint64_t id)
+static bool has_incoming(const struct peers *p, uint64_t id)
 {
     for (size_t i = 0; i < p->ins.n; i++)
         if (p->ins.items[i]->id == id)
@@ -27,8 +29,9 @@ static bool has_called(const struct peers *p, uint64_t id)
     return false;
 }
 
-/* Guests stay as long as they are connected to us. */
-static void sweep(struct peers *p)
+/* Frees the connections that are finished. The outgoing connection to a non-member is kept only
+ * while that node is connected to us. */
+static void free_closed(struct peers *p)
 {
     size_t kept = 0;
     for (size_t i = 0; i < p->ins.n; i++) {
@@ -45,7 +48,7 @@ static void sweep(struct peers *p)
     kept = 0;
     for (size_t i = 0; i < p->outs.n; i++) {
         struct peer_out *o = p->outs.items[i];
-        if (o->gone || (o->id && !o->member && !has_called(p, o->id)))
+        if (o->gone || (o->id && !o->member && !has_incoming(p, o->id)))
             out_free(o);
         else
             p->outs.items[kept++] = o;
@@ -53,7 +56,7 @@ static void sweep(struct peers *p)
     p->outs.n = kept;
 }
 
-static void wake_for_next(struct peers *p)
+static void schedule_next_tick(struct peers *p)
 {
     int64_t now = loop_now_ms(p->n->loop);
     for (size_t i = 0; i < p->ins.n; i++)
@@ -68,44 +71,47 @@ static void wake_for_next(struct peers *p)
     }
 }
 
-/* Callbacks may open outs and break links meanwhile; only the sweep frees any. */
+/* Callbacks may open and break connections during these loops, so only the cleanup pass frees
+ * them. */
 static void tick(void *context)
 {
     struct peers *p = context;
     int64_t now = loop_now_ms(p->n->loop);
     for (size_t i = 0; i < p->ins.n; i++)
-        in_tick(p->ins.items[i], now);
+        check_handshake_timeout(p->ins.items[i], now);
     for (size_t i = 0; i < p->outs.n; i++)
         out_tick(p->outs.items[i], now);
-    sweep(p);
-    wake_for_next(p);
+    free_closed(p);
+    schedule_next_tick(p);
 }
 
 /* ---- opening ---- */
 
-static enum err refuse(char *why, const char *what, const char *which)
+static enum err config_error(char *why, const char *what, const char *which)
 {
     snprintf(why, PEERS_WHY_MAX, "%s%s%.300s", what, which[0] ? ": " : "", which);
     return ERR_BAD_REQUEST;
 }
 
-/* Where somebody must be able to call us from elsewhere, we must know who it is. */
+/* Checks that the peer TLS flags are consistent. A member that accepts remote connections must be
+ * able to authenticate its peers. */
 static enum err check_tls(const struct params *a, char *why)
 {
     int given = !!a->peer_cert_file[0] + !!a->peer_key_file[0] + !!a->peer_trusted_ca_file[0];
     if (!a->peer_cert_file[0] != !a->peer_key_file[0] ||
         (given == 2 && !a->peer_auto_tls && !a->allow_insecure_listen && !a->peer_client_cert_auth))
-        return refuse(why,
-                      "peer-cert-file, peer-key-file and peer-trusted-ca-file go together: "
-                      "give all or none",
-                      "");
+        return config_error(why,
+                            "peer-cert-file, peer-key-file and peer-trusted-ca-file go together: "
+                            "give all or none",
+                            "");
     if (!a->peer_cert_file[0] && (a->peer_trusted_ca_file[0] || a->peer_client_cert_auth))
-        return refuse(why,
-                      "peer-trusted-ca-file and peer-client-cert-auth need peer-cert-file and "
-                      "peer-key-file",
-                      "");
+        return config_error(
+            why,
+            "peer-trusted-ca-file and peer-client-cert-auth need peer-cert-file and "
+            "peer-key-file",
+            "");
     if (!a->peer_client_cert_file[0] != !a->peer_client_key_file[0])
-        return refuse(why, "peer-client-cert-file and peer-client-key-file go together", "");
+        return config_error(why, "peer-client-cert-file and peer-client-key-file go together", "");
     return ERR_OK;
 }
 
@@ -116,7 +122,7 @@ static enum err open_tls(struct peers *p, char *why)
     enum err e = check_tls(a, why);
     bool own = e == ERR_OK && a->peer_auto_tls && !a->peer_cert_file[0];
     if (own && !certificate_make(a, "peer", a->listen_peers, a->peer_cert_file, a->peer_key_file))
-        return refuse(why, "TLS between members", "no certificate can be made");
+        return config_error(why, "TLS between members", "no certificate can be made");
     if (e != ERR_OK || !a->peer_cert_file[0])
         return e;
     struct tls_options o = { .cert_file = a->peer_cert_file,
@@ -138,7 +144,7 @@ static enum err open_tls(struct peers *p, char *why)
     }
     if (e == ERR_OK)
         e = tls_context_open(&o, &p->client_tls, tls_why);
-    return e == ERR_OK ? e : refuse(why, "TLS between members", tls_why);
+    return e == ERR_OK ? e : config_error(why, "TLS between members", tls_why);
 }
 
 void peers_sweep(struct node *n)
@@ -155,7 +161,7 @@ void peers_sweep(struct node *n)
     }
 }
 
-static enum err open_door(struct peers *p, const char *text, char *why)
+static enum err open_listener(struct peers *p, const char *text, char *why)
 {
     const struct params *a = &p->n->params;
     struct tcp_address at;
@@ -164,19 +170,21 @@ static enum err open_door(struct peers *p, const char *text, char *why)
     *d = (struct peer_door){ .p = p, .tls = certificate_wanted(text, p->server_tls != NULL) };
     bool asks = d->tls && (a->peer_trusted_ca_file[0] || a->peer_client_cert_auth);
     if (p->n_doors == PEER_DOORS_MAX - 1)
-        return refuse(why, "listen-peers: too many addresses", text);
+        return config_error(why, "listen-peers: too many addresses", text);
     if (tcp_parse(text, &at, NULL) != ERR_OK)
-        return refuse(why, "listen-peers: not host:port", text);
+        return config_error(why, "listen-peers: not host:port", text);
     if (d->tls && !p->server_tls)
-        return refuse(why, "listen-peers: https needs peer-cert-file and peer-key-file", text);
+        return config_error(why, "listen-peers: https needs peer-cert-file and peer-key-file",
+                            text);
     if (!asks && !a->allow_insecure_listen && !tcp_is_loopback(&at))
-        return refuse(why,
-                      "listen-peers: not a loopback address, and members are not asked for "
-                      "certificates; give peer-cert-file, peer-key-file and peer-trusted-ca-file, "
-                      "or allow-insecure-listen",
-                      text);
+        return config_error(
+            why,
+            "listen-peers: not a loopback address, and members are not asked for "
+            "certificates; give peer-cert-file, peer-key-file and peer-trusted-ca-file, "
+            "or allow-insecure-listen",
+            text);
     if (tcp_listen(&at, &d->fd, tcp_why) != ERR_OK)
-        return refuse(why, "cannot listen for members", tcp_why);
+        return config_error(why, "cannot listen for members", tcp_why);
     p->n_doors++;
     loop_watch(p->n->loop, d->fd, LOOP_READ, in_accept, d);
     slog(SLOG_INFO, "listening for members", "host=%s port=%u tls=%s", slog_quote(at.host),
@@ -184,13 +192,13 @@ static enum err open_door(struct peers *p, const char *text, char *why)
     return ERR_OK;
 }
 
-static enum err open_doors(struct peers *p, char *why)
+static enum err open_listeners(struct peers *p, char *why)
 {
     char list[PARAM_TEXT_MAX], *rest = list;
     enum err e = ERR_OK;
     snprintf(list, sizeof(list), "%s", p->n->params.listen_peers);
     for (char *one; e == ERR_OK && (one = strsep(&rest, ",")) != NULL;)
-        e = open_door(p, one, why);
+        e = open_listener(p, one, why);
     return e;
 }
 
@@ -198,7 +206,7 @@ enum err peers_open(struct node *n, const struct peers_options *o, char *why)
 {
     CHECK(!n->state.replica->peers && o->events && o->peer_url);
     if (strlen(o->peer_url) > PEER_URL_MAX)
-        return refuse(why, "the address that other members shall call is too long", "");
+        return config_error(why, "the address that other members shall call is too long", "");
     struct peers *p = mem_zero(&n->alloc, sizeof(*p));
     p->n = n;
     p->o = *o;
@@ -214,7 +222,7 @@ enum err peers_open(struct node *n, const struct peers_options *o, char *why)
     n->state.replica->peers = p;
     enum err e = open_tls(p, why);
     if (e == ERR_OK && o->member)
-        e = open_doors(p, why);
+        e = open_listeners(p, why);
     if (e != ERR_OK)
         peers_close(n);
     return e;
@@ -230,7 +238,7 @@ void peers_close(struct node *n)
     for (size_t i = 0; i < p->ins.n; i++)
         in_free(p->ins.items[i]);
     if (p->names) {
-        thread_drain(p->names); /* gives back what it still has */
+        thread_drain(p->names); /* completes the pending lookups */
         thread_close(p->names);
     }
     for (size_t i = 0; i < p->n_doors; i++) {
@@ -278,7 +286,7 @@ static void remove_member(struct peers *p, struct peer_out *o)
     peers_wake(p, loop_now_ms(p->n->loop));
 }
 
-static void take_member(struct peers *p, const struct raft_member *m)
+static void add_or_update_member(struct peers *p, const struct raft_member *m)
 {
     struct peer_info info;
     struct peer_out *o = out_of(p, m->id);
@@ -313,7 +321,7 @@ void peers_members(struct node *n, const struct raft_member *members, size_t cou
     p->members_known = count > 0;
     for (size_t i = 0; i < count; i++)
         if (members[i].id != p->o.member)
-            take_member(p, &members[i]);
+            add_or_update_member(p, &members[i]);
     for (size_t i = 0; all && i < p->outs.n; i++) {
         struct peer_out *o = p->outs.items[i];
         if (o->member && !o->gone && !is_among(members, count, o->id))
@@ -375,7 +383,7 @@ void peers_measure(struct node *n)
     }
 }
 
-/* ---- looking ---- */
+/* ---- status ---- */
 
 bool peers_connected(const struct node *n, uint64_t id)
 {

@@ -1,10 +1,10 @@
-/* Who has called us: whether they are let in, and what they send. */
+/* Incoming peer connections: admission, and dispatch of the frames that they send. */
 #include <stdio.h>
 #include "base/check.h"
 #include "node/replica/replica_int.h"
 #include "node/replica/peers_int.h"
 
-enum { ACCEPT_MAX = 16 }; /* in one turn */
+enum { ACCEPT_MAX = 16 }; /* per loop iteration */
 
 void in_free(struct peer_in *i)
 {
@@ -14,8 +14,9 @@ void in_free(struct peer_in *i)
     mem_free(&i->p->n->alloc, i, sizeof(*i));
 }
 
-/* Both sides log the text, so it says what to do. */
-static void refuse(struct peer_in *i, enum peer_refusal reason, const struct peer_hello *h)
+/* Sends REFUSE and closes the connection. Both sides log the text, so it says how to fix the
+ * problem. */
+static void send_refusal(struct peer_in *i, enum peer_refusal reason, const struct peer_hello *h)
 {
     struct node *n = i->p->n;
     const struct peers_options *o = &i->p->o;
@@ -38,12 +39,12 @@ static void refuse(struct peer_in *i, enum peer_refusal reason, const struct pee
     f.refuse.text = span_text(text);
     n->metrics.peer_refused[reason]++;
     link_send(&i->link, &f);
-    link_write(&i->link); /* what is so short the socket takes */
+    link_write(&i->link); /* so short a frame fits into the socket buffer */
     link_break(&i->link, "it was refused");
 }
 
-/* The newest version that both speak; 0: none. */
-static uint8_t choose(const struct peers *p, uint8_t low, uint8_t high)
+/* Returns the newest protocol version that both sides support, or 0 if there is none. */
+static uint8_t negotiate_version(const struct peers *p, uint8_t low, uint8_t high)
 {
     uint8_t most = high < p->o.version_max ? high : p->o.version_max;
     return most >= low && most >= p->o.version_min ? most : 0;
@@ -51,7 +52,7 @@ static uint8_t choose(const struct peers *p, uint8_t low, uint8_t high)
 
 /* ---- HELLO ---- */
 
-static size_t guests(const struct peers *p)
+static size_t count_guests(const struct peers *p)
 {
     size_t count = 0;
     for (size_t i = 0; i < p->outs.n; i++)
@@ -59,22 +60,23 @@ static size_t guests(const struct peers *p)
     return count;
 }
 
-/* Who is not in our membership may be newer than what we know of it (Raft 4.1), and we may be who
- * has yet to be told anything: it is called back where it says that it can be. */
-static enum peer_refusal take_guest(struct peers *p, const struct peer_hello *h)
+/* Admits a node that is not in our membership. It may have been added by an entry that we do not
+ * have yet (Raft 4.1), or we may have no membership at all. We dial it back at the address that it
+ * gives. */
+static enum peer_refusal admit_guest(struct peers *p, const struct peer_hello *h)
 {
     struct peer_out *o = out_of(p, h->from);
     if (o)
         return out_move(o, h->peer_url) ? 0 : PEER_REFUSED_UNKNOWN;
-    if (guests(p) >= PEER_GUESTS_MAX)
+    if (count_guests(p) >= PEER_GUESTS_MAX)
         return PEER_REFUSED_NOT_READY;
     return out_open(p, h->from, h->peer_url) ? 0 : PEER_REFUSED_UNKNOWN;
 }
 
-static enum peer_refusal judge(struct peers *p, const struct peer_hello *h)
+static enum peer_refusal validate_hello(struct peers *p, const struct peer_hello *h)
 {
     struct peer_out *o = out_of(p, h->from);
-    if (!choose(p, h->version_min, h->version_max))
+    if (!negotiate_version(p, h->version_min, h->version_max))
         return PEER_REFUSED_VERSION;
     if (h->cluster != p->o.cluster)
         return PEER_REFUSED_CLUSTER;
@@ -84,7 +86,7 @@ static enum peer_refusal judge(struct peers *p, const struct peer_hello *h)
         return PEER_REFUSED_REMOVED;
     if (o && o->member)
         return o->incarnation && o->incarnation != h->incarnation ? PEER_REFUSED_WIPED : 0;
-    return take_guest(p, h);
+    return admit_guest(p, h);
 }
 
 static void on_hello(struct peer_in *i, const struct peer_hello *h)
@@ -92,27 +94,27 @@ static void on_hello(struct peer_in *i, const struct peer_hello *h)
     struct peers *p = i->p;
     const struct peers_events *e = p->o.events;
     struct peer_frame f = { .type = PEER_WELCOME };
-    enum peer_refusal reason = judge(p, h);
+    enum peer_refusal reason = validate_hello(p, h);
     if (reason) {
-        refuse(i, reason, h);
+        send_refusal(i, reason, h);
         return;
     }
-    for (size_t k = 0; k < p->ins.n; k++) /* it has called anew: the older connection is dead */
+    for (size_t k = 0; k < p->ins.n; k++) /* a reconnect means the old connection is dead */
         if (p->ins.items[k]->id == h->from)
             link_break(&p->ins.items[k]->link, "it has called again");
     i->id = h->from;
     i->at_ms = INT64_MAX;
     i->link.metrics = metric_peer_of(&p->n->metrics, h->from);
-    f.welcome.version = choose(p, h->version_min, h->version_max);
+    f.welcome.version = negotiate_version(p, h->version_min, h->version_max);
     link_agree(&i->link, f.welcome.version);
     i->link.frame_max = PEER_FRAME_MAX;
     f.welcome.incarnation = p->o.incarnation;
     link_send(&i->link, &f);
     link_write(&i->link);
-    /* It lives: if we have failed to reach it, now is a better time. */
+    /* The peer is up, so retry our own connection to it now. */
     struct peer_out *o = out_of(p, h->from);
     CHECK(o != NULL);
-    if (!o->incarnation) /* held to it from now on, until the membership says it */
+    if (!o->incarnation) /* pinned until the membership records an incarnation */
         o->incarnation = h->incarnation;
     if (o->state == OUT_WAITING && !o->refused) {
         o->at_ms = loop_now_ms(p->n->loop);
@@ -124,7 +126,7 @@ static void on_hello(struct peer_in *i, const struct peer_hello *h)
 
 /* ---- JOIN ---- */
 
-static bool same_place(const struct tcp_address *a, struct span url)
+static bool same_address(const struct tcp_address *a, struct span url)
 {
     char text[PEER_URL_MAX + 1];
     struct tcp_address b;
@@ -145,15 +147,15 @@ static void on_join(struct peer_in *i, const struct peer_join *j)
     bool current = p->members_known && (!e->current || e->current(p->n));
     for (size_t k = 0; current && k < p->outs.n; k++) {
         struct peer_out *o = p->outs.items[k];
-        if (o->member && !o->gone && same_place(&o->address, j->peer_url))
+        if (o->member && !o->gone && same_address(&o->address, j->peer_url))
             found = o;
     }
-    if (!choose(p, j->version_min, j->version_max)) {
-        refuse(i, PEER_REFUSED_VERSION, &as);
+    if (!negotiate_version(p, j->version_min, j->version_max)) {
+        send_refusal(i, PEER_REFUSED_VERSION, &as);
     } else if (!found) {
-        refuse(i, current ? PEER_REFUSED_UNKNOWN : PEER_REFUSED_NOT_READY, &as);
+        send_refusal(i, current ? PEER_REFUSED_UNKNOWN : PEER_REFUSED_NOT_READY, &as);
     } else if (found->incarnation && found->incarnation != j->incarnation) {
-        refuse(i, PEER_REFUSED_WIPED, &as);
+        send_refusal(i, PEER_REFUSED_WIPED, &as);
     } else {
         f.joined = (struct peer_joined){ p->o.cluster, found->id };
         link_send(&i->link, &f);
@@ -170,7 +172,7 @@ static void on_region(struct peer_in *i, const struct peer_frame *f)
         i->line = (struct line){ .link = &i->link };
     lines_frame(i->p->n, &i->line, f);
     if (i->link.frame_max > PEER_GREETING_MAX)
-        i->at_ms = INT64_MAX; /* it was accepted */
+        i->at_ms = INT64_MAX; /* accepted: no handshake timeout any more */
 }
 
 /* ---- frames ---- */

@@ -1,5 +1,5 @@
-/* peers_int: what the files of peers share: one connection (link), those that we have called (out)
- * and those that have called us (in). */
+/* peers_int: internals of the peer transport: a framed socket (link), outgoing connections (out)
+ * and incoming connections (in). */
 #pragma once
 #include "base/arena.h"
 #include "base/buf.h"
@@ -12,69 +12,69 @@
 #include "node/replica/peers.h"
 
 enum {
-    OUT_FOUND_MAX = 4,    /* addresses of one name that are tried */
-    PEER_DOORS_MAX = 8,   /* addresses that one listens on */
-    REMOVED_MAX = 64,     /* members remembered as removed; the oldest is forgotten */
-    WIRE_BYTES = 1 << 20, /* encrypted ahead of the socket */
+    OUT_FOUND_MAX = 4,    /* resolved addresses tried per host name */
+    PEER_DOORS_MAX = 8,   /* listening addresses */
+    REMOVED_MAX = 64,     /* removed members remembered; the oldest is forgotten */
+    WIRE_BYTES = 1 << 20, /* encrypted bytes buffered ahead of the socket */
 };
 
 struct peers;
 
-/* Bytes that wait; what has gone is dropped from the front now and then. */
+/* A send queue. Bytes before start have been sent and are discarded from time to time. */
 struct queue {
     struct buf buf;
     size_t start;
 };
 
-/* Frames both ways on one socket. It is never closed in its own callback: it is broken, and the
- * next tick closes it. */
+/* A socket that carries frames in both directions. It is never closed from its own callback; it is
+ * marked broken, and the next tick closes it. */
 struct link {
-    struct node *n; /* NULL: not open */
+    struct node *n; /* NULL if the link is not open */
     int fd, events;
-    bool broken, blocked; /* blocked: the socket takes no more now */
-    const char *why;      /* broken */
-    struct tls *tls;      /* NULL: plain */
+    bool broken, blocked; /* blocked: the socket buffer is full */
+    const char *why;      /* the reason, if broken */
+    struct tls *tls;      /* NULL without TLS */
     struct peer_reader reader;
-    struct metric_peer *metrics; /* of who is at the other end; NULL: not known yet */
+    struct metric_peer *metrics; /* the remote member's; NULL until it is identified */
     size_t frame_max;
-    int64_t read_ms; /* when bytes last arrived */
-    struct queue plain, wire; /* plain: with TLS, still to be encrypted */
+    int64_t read_ms;          /* when bytes last arrived */
+    struct queue plain, wire; /* plain: not encrypted yet (TLS only). wire: ready to send. */
     void (*on_frame)(void *owner, const struct peer_frame *f);
     void *owner;
 };
 
 enum out_state { OUT_WAITING, OUT_NAMING, OUT_CONNECTING, OUT_GREETING, OUT_UP };
 
-/* A member, a guest (who has called us and is in no membership that we know), whom we ask who we
- * are (id 0), or a member of another region (a line). */
+/* An outgoing connection. It leads to a member, to a guest (a non-member that connected to us), to
+ * a node that we ask to join (id 0), or to a member of another region (a line). */
 struct peer_out {
     struct peers *p;
     uint64_t id;
-    uint64_t incarnation; /* as the membership says, or as heard first; 0: not known */
+    uint64_t incarnation; /* from the membership or the first handshake; 0 if unknown */
     bool member;
     bool gone; /* the next tick frees it */
     char url[PEER_URL_MAX + 1];
     struct tcp_address address;
     enum out_state state;
-    int64_t at_ms;    /* WAITING: when to call; CONNECTING, GREETING: when to give up */
-    int64_t again_ms; /* how long to wait the next time */
-    int64_t up_ms;    /* since when it is UP */
-    int fd;           /* CONNECTING */
-    struct tcp_address found[OUT_FOUND_MAX]; /* what its name stands for */
+    int64_t at_ms;    /* WAITING: time to dial. CONNECTING, GREETING: the deadline. */
+    int64_t again_ms; /* next reconnect delay */
+    int64_t up_ms;    /* when the state became UP */
+    int fd;           /* valid while CONNECTING */
+    struct tcp_address found[OUT_FOUND_MAX]; /* the addresses that the host name resolved to */
     size_t n_found, next_found;
-    bool all_refused; /* of the addresses tried in this round */
+    bool all_refused; /* every address tried in this round refused the connection */
     struct naming *naming;
-    struct link link;  /* GREETING, UP */
-    struct line *line; /* NULL: of our own cluster */
-    bool logged;       /* that it cannot be reached */
-    unsigned refused;  /* its reason, until we are welcome; 0 */
+    struct link link;  /* open while GREETING or UP */
+    struct line *line; /* NULL for a peer in our own cluster */
+    bool logged;       /* the failure to connect has been logged */
+    unsigned refused;  /* the peer's refusal reason; 0 after a WELCOME */
 };
 
 struct peer_in {
     struct peers *p;
-    uint64_t id;      /* 0: it has not said HELLO yet */
-    int64_t at_ms;    /* when to give up waiting for that */
-    struct line line; /* its link is NULL: of our own cluster */
+    uint64_t id;      /* 0 until HELLO arrives */
+    int64_t at_ms;    /* deadline for HELLO */
+    struct line line; /* line.link is NULL for a peer in our own cluster */
     struct link link;
 };
 
@@ -82,40 +82,40 @@ struct peers {
     struct node *n;
     struct peers_options o;
     char peer_url[PEER_URL_MAX + 1];
-    struct tls_context *server_tls, *client_tls; /* NULL: plain */
+    struct tls_context *server_tls, *client_tls; /* NULL without TLS */
     struct peer_door {
         struct peers *p;
         int fd;
         bool tls;
-        bool paused;         /* no descriptor was left for who waits there: until the next sweep */
-    } doors[PEER_DOORS_MAX]; /* where members call us */
+        bool paused;         /* out of file descriptors; resumes at the next peers_sweep */
+    } doors[PEER_DOORS_MAX]; /* the peer listeners */
     size_t n_doors;
-    struct worker *names; /* looks names up; NULL: none was needed yet */
+    struct worker *names; /* DNS lookup thread; NULL until it is needed */
     VEC(struct peer_out *) outs;
     VEC(struct peer_in *) ins;
     uint64_t removed[REMOVED_MAX];
     size_t removed_n;
     bool members_known;
     struct loop_timer timer;
-    struct arena arena; /* of one frame */
-    struct buf clear;   /* of one read */
+    struct arena arena; /* reset after each frame */
+    struct buf clear;   /* decrypted bytes of one read */
     uint8_t read_buffer[PEER_READ_BYTES];
 };
 
 /* ---- peers.c ---- */
 
-void peers_wake(struct peers *p, int64_t at_ms); /* a tick then, or before */
+void peers_wake(struct peers *p, int64_t at_ms); /* schedules a tick no later than at_ms */
 bool peers_was_removed(const struct peers *p, uint64_t id);
 
 /* ---- peers_link.c ---- */
 
 void link_open(struct link *l, struct node *n, int fd, struct tls *tls, void *owner,
                void (*on_frame)(void *owner, const struct peer_frame *f));
-void link_close(struct link *l); /* fine when it is not open */
+void link_close(struct link *l); /* does nothing if the link is not open */
 void link_break(struct link *l, const char *why);
-/* Breaks it for what the other side did. */
+/* Breaks the link and counts a protocol error by the remote side. */
 void link_offend(struct link *l, const char *why);
-/* The version was chosen: from now on more than greetings goes, in it. */
+/* Sets the negotiated protocol version, which permits frames other than the handshake. */
 void link_agree(struct link *l, uint8_t version);
 void link_send(struct link *l, const struct peer_frame *f);
 void link_write(struct link *l);
@@ -123,15 +123,17 @@ size_t link_queued(const struct link *l);
 
 /* ---- peers_out.c ---- */
 
-/* NULL: its address is none. */
+/* Creates an outgoing connection. Returns NULL if url is not a valid address. */
 struct peer_out *out_open(struct peers *p, uint64_t id, struct span url);
 void out_free(struct peer_out *o);
-bool out_move(struct peer_out *o, struct span url); /* its address has changed; false: it is none */
+/* Reconnects if the address has changed. Returns false if url is not valid. */
+bool out_move(struct peer_out *o, struct span url);
 void out_tick(struct peer_out *o, int64_t now_ms);
-struct peer_out *out_of(const struct peers *p, uint64_t id); /* NULL: none */
-/* A line's: the next call goes there; a connection that stands stays. False: it is no address. */
+struct peer_out *out_of(const struct peers *p, uint64_t id); /* NULL if not found */
+/* Sets a line's address for the next attempt and keeps the current connection. Returns false if url
+ * is not valid. */
 bool out_next_address(struct peer_out *o, struct span url);
-void out_stands(struct peer_out *o); /* a line's greeting went well */
+void out_stands(struct peer_out *o); /* called when a line's handshake has succeeded */
 
 /* ---- peers_in.c ---- */
 

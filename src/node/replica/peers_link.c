@@ -1,4 +1,4 @@
-/* One connection between members: TLS, frames, and what waits for the socket. */
+/* One connection between members: TLS, framing and the send queues. */
 #include "base/check.h"
 #include "node/replica/replica_int.h"
 #include "node/replica/peers_int.h"
@@ -15,7 +15,8 @@ static struct span queue_all(const struct queue *q)
     return span_of(q->buf.data + q->start, queue_len(q));
 }
 
-/* Moving the rest to the front costs no more than what was dropped before. */
+/* Drops n bytes from the front. Compacting only after half is consumed keeps the copying cost
+ * amortized. */
 static void queue_drop(struct queue *q, size_t n)
 {
     CHECK(n <= queue_len(q));
@@ -29,7 +30,7 @@ static void queue_drop(struct queue *q, size_t n)
     }
 }
 
-/* ---- life ---- */
+/* ---- opening and closing ---- */
 
 static void on_ready(void *context, int fd, int events);
 
@@ -111,7 +112,7 @@ static void encrypt(struct link *l)
     }
 }
 
-static void ask_events(struct link *l)
+static void update_poll_events(struct link *l)
 {
     int events = LOOP_READ | (l->blocked ? LOOP_WRITE : 0);
     if (events != l->events)
@@ -137,12 +138,12 @@ void link_write(struct link *l)
             queue_drop(&l->wire, (size_t)sent);
         }
     }
-    ask_events(l);
+    update_poll_events(l);
 }
 
 /* ---- receiving ---- */
 
-static void take_frames(struct link *l, struct span in)
+static void receive_frames(struct link *l, struct span in)
 {
     struct arena *arena = &l->n->state.replica->peers->arena;
     struct peer_frame f;
@@ -164,14 +165,14 @@ static void take_frames(struct link *l, struct span in)
     }
 }
 
-static void take_encrypted(struct link *l, struct span in)
+static void receive_encrypted(struct link *l, struct span in)
 {
     struct buf *clear = &l->n->state.replica->peers->clear;
     bool ended;
     buf_shrink(clear, KEEP_BYTES);
     enum err e = tls_feed(l->tls, in, clear, &l->wire.buf, &ended);
-    link_write(l); /* the handshake, or what it broke of; and what has waited for its end */
-    take_frames(l, buf_all(clear));
+    link_write(l); /* sends handshake data, alerts, and frames that waited for the handshake */
+    receive_frames(l, buf_all(clear));
     if (e != ERR_OK)
         link_offend(l, tls_why(l->tls));
     else if (ended)
@@ -183,7 +184,7 @@ static void on_ready(void *context, int fd, int events)
     struct link *l = context;
     CHECK(l->n && l->fd == fd);
     if (events & LOOP_WRITE)
-        l->blocked = false; /* the turn's end writes */
+        l->blocked = false; /* the flush at the end of the iteration writes */
     if (l->broken || !(events & LOOP_READ))
         return;
     long got = tcp_read(fd, l->n->state.replica->peers->read_buffer, PEER_READ_BYTES);
@@ -199,7 +200,7 @@ static void on_ready(void *context, int fd, int events)
         l->metrics->received_bytes += (uint64_t)got;
     struct span in = span_of(l->n->state.replica->peers->read_buffer, (size_t)got);
     if (l->tls)
-        take_encrypted(l, in);
+        receive_encrypted(l, in);
     else
-        take_frames(l, in);
+        receive_frames(l, in);
 }

@@ -1,4 +1,4 @@
-/* Calling other members, again and again, and what they answer. */
+/* Outgoing peer connections: dialing, reconnecting with backoff, and the handshake. */
 #include <stdio.h>
 #include "base/backoff.h"
 #include "base/check.h"
@@ -6,11 +6,11 @@
 #include "node/replica/replica_int.h"
 #include "node/replica/peers_int.h"
 
-/* A name being looked up. It outlives an out that goes meanwhile. */
+/* A DNS lookup in progress. It may outlive the peer_out that started it. */
 struct naming {
     struct job job;
     struct peers *p;
-    struct peer_out *out; /* NULL: gone */
+    struct peer_out *out; /* NULL if the lookup was abandoned */
     struct tcp_address address, found[OUT_FOUND_MAX];
     size_t n_found;
     char why[TCP_WHY_MAX];
@@ -24,7 +24,7 @@ struct peer_out *out_of(const struct peers *p, uint64_t id)
     return NULL;
 }
 
-/* ---- life ---- */
+/* ---- opening and closing ---- */
 
 static void hang_up(struct peer_out *o)
 {
@@ -39,7 +39,7 @@ static void hang_up(struct peer_out *o)
     o->state = OUT_WAITING;
 }
 
-static void call_at(struct peer_out *o, int64_t at_ms)
+static void schedule_dial(struct peer_out *o, int64_t at_ms)
 {
     o->state = OUT_WAITING;
     o->at_ms = at_ms;
@@ -66,7 +66,7 @@ struct peer_out *out_open(struct peers *p, uint64_t id, struct span url)
         return NULL;
     }
     VEC_PUSH(&p->outs, &p->n->alloc, o);
-    call_at(o, loop_now_ms(p->n->loop));
+    schedule_dial(o, loop_now_ms(p->n->loop));
     return o;
 }
 
@@ -93,7 +93,7 @@ bool out_move(struct peer_out *o, struct span url)
         link_break(&o->link, "its address has changed");
     } else {
         hang_up(o);
-        call_at(o, loop_now_ms(o->p->n->loop));
+        schedule_dial(o, loop_now_ms(o->p->n->loop));
     }
     return true;
 }
@@ -109,25 +109,26 @@ bool out_next_address(struct peer_out *o, struct span url)
     return true;
 }
 
-/* ---- failing ---- */
+/* ---- failures ---- */
 
-/* Twice as long each time, less up to half of it, so that members do not call in step. */
-static void call_later(struct peer_out *o)
+/* Reconnects with exponential backoff. Up to half of the delay is subtracted as jitter, so that
+ * members do not dial in lockstep. */
+static void schedule_redial(struct peer_out *o)
 {
     struct node *n = o->p->n;
     uint64_t less = prng_below(&n->state.replica->prng, (uint64_t)o->again_ms / 2 + 1);
-    call_at(o, loop_now_ms(n->loop) + o->again_ms - (int64_t)less);
+    schedule_dial(o, loop_now_ms(n->loop) + o->again_ms - (int64_t)less);
     o->again_ms = backoff_after(1, o->again_ms, o->p->o.again_max_ms);
 }
 
-static void tell_lost(struct peer_out *o, bool refused)
+static void report_lost(struct peer_out *o, bool refused)
 {
     const struct peers_events *e = o->p->o.events;
     if (e->lost && o->id && !o->gone)
         e->lost(o->p->n, o->id, refused);
 }
 
-static void failed(struct peer_out *o, bool refused, const char *why)
+static void on_connect_failed(struct peer_out *o, bool refused, const char *why)
 {
     if (!o->logged && !o->refused && !o->line)
         slog(SLOG_WARN, "a member cannot be reached", "member=%llx url=%s error=%s",
@@ -135,18 +136,19 @@ static void failed(struct peer_out *o, bool refused, const char *why)
     o->logged = true;
     o->all_refused = o->all_refused && refused;
     if (o->next_found < o->n_found) { /* the name has other addresses */
-        call_at(o, loop_now_ms(o->p->n->loop));
+        schedule_dial(o, loop_now_ms(o->p->n->loop));
         return;
     }
-    call_later(o);
+    schedule_redial(o);
     if (o->line)
         lines_down(o->p->n, o->line, why);
     else if (o->all_refused)
-        tell_lost(o, true);
+        report_lost(o, true);
 }
 
-/* What was up is called again at once, if it was up for a while. */
-static void lost(struct peer_out *o, const char *why)
+/* Handles the loss of an established connection. Reconnects at once if it had been up for a
+ * while. */
+static void on_connection_lost(struct peer_out *o, const char *why)
 {
     struct node *n = o->p->n;
     n->metrics.peer_lost++;
@@ -156,16 +158,16 @@ static void lost(struct peer_out *o, const char *why)
     o->next_found = 0;
     if (loop_now_ms(n->loop) - o->up_ms >= o->p->o.again_max_ms && !o->refused) {
         o->again_ms = PEER_AGAIN_FIRST_MS;
-        call_at(o, loop_now_ms(n->loop));
+        schedule_dial(o, loop_now_ms(n->loop));
     } else {
-        call_later(o);
+        schedule_redial(o);
     }
     if (o->line)
         lines_down(n, o->line, why);
-    tell_lost(o, false);
+    report_lost(o, false);
 }
 
-/* ---- the greeting ---- */
+/* ---- the handshake ---- */
 
 void out_stands(struct peer_out *o)
 {
@@ -240,7 +242,7 @@ static void on_frame(void *owner, const struct peer_frame *f)
         link_offend(&o->link, "it sent what only a caller may send");
 }
 
-static void greet(struct peer_out *o)
+static void start_handshake(struct peer_out *o)
 {
     struct peers *p = o->p;
     struct peer_frame f = { .type = o->id ? PEER_HELLO : PEER_JOIN };
@@ -256,7 +258,8 @@ static void greet(struct peer_out *o)
     else
         f.join = (struct peer_join){ p->o.version_min, p->o.version_max, p->o.incarnation, url };
     bool secure = p->client_tls && certificate_wanted(o->url, true);
-    const char *host = o->address.port[0] ? o->address.host : "localhost"; /* a socket's path */
+    /* A Unix socket has no host. */
+    const char *host = o->address.port[0] ? o->address.host : "localhost";
     struct tls *tls = secure ? tls_open(p->client_tls, host) : NULL;
     o->state = OUT_GREETING;
     o->at_ms = loop_now_ms(p->n->loop) + p->o.greeting_ms;
@@ -271,9 +274,9 @@ static void greet(struct peer_out *o)
     link_write(&o->link);
 }
 
-/* ---- calling ---- */
+/* ---- dialing ---- */
 
-static void on_decided(void *context, int fd, int events)
+static void on_connect_done(void *context, int fd, int events)
 {
     struct peer_out *o = context;
     char why[TCP_WHY_MAX];
@@ -281,21 +284,21 @@ static void on_decided(void *context, int fd, int events)
     CHECK(events && o->state == OUT_CONNECTING && o->fd == fd);
     loop_unwatch(o->p->n->loop, fd);
     if (tcp_connect_done(fd, &refused, why) == ERR_OK) {
-        greet(o);
+        start_handshake(o);
         return;
     }
     tcp_close(fd);
     o->state = OUT_WAITING;
-    failed(o, refused, why);
+    on_connect_failed(o, refused, why);
 }
 
-static void naming_run(struct job *job)
+static void lookup_run(struct job *job)
 {
     struct naming *w = (struct naming *)job;
     w->n_found = tcp_resolve(&w->address, w->found, OUT_FOUND_MAX, w->why);
 }
 
-static void naming_done(struct job *job)
+static void lookup_done(struct job *job)
 {
     struct naming *w = (struct naming *)job;
     struct peer_out *o = w->out;
@@ -305,20 +308,20 @@ static void naming_done(struct job *job)
         o->n_found = w->n_found;
         memcpy(o->found, w->found, sizeof(o->found));
         if (w->n_found)
-            call_at(o, loop_now_ms(w->p->n->loop));
+            schedule_dial(o, loop_now_ms(w->p->n->loop));
         else
-            failed(o, false, w->why);
+            on_connect_failed(o, false, w->why);
     }
     mem_free(&w->p->n->alloc, w, sizeof(*w));
 }
 
-static void look_up(struct peer_out *o)
+static void start_lookup(struct peer_out *o)
 {
     struct peers *p = o->p;
     if (!p->names)
         p->names = thread_open(&p->n->alloc, p->n->loop, "confman-names", THREAD_NORMAL);
     struct naming *w = mem_zero(&p->n->alloc, sizeof(*w));
-    w->job = (struct job){ .run = naming_run, .done = naming_done };
+    w->job = (struct job){ .run = lookup_run, .done = lookup_done };
     w->p = p;
     w->out = o;
     w->address = o->address;
@@ -327,8 +330,9 @@ static void look_up(struct peer_out *o)
     thread_submit(p->names, &w->job);
 }
 
-/* A name is looked up anew when all that it stood for has been tried. */
-static void call(struct peer_out *o)
+/* Dials the next address. The host name is resolved again once all its addresses have been
+ * tried. */
+static void dial(struct peer_out *o)
 {
     struct node *n = o->p->n;
     char why[TCP_WHY_MAX] = "it has no address";
@@ -340,18 +344,18 @@ static void call(struct peer_out *o)
     const struct tcp_address *a = o->n_found ? &o->found[o->next_found++] : &o->address;
     enum err e = tcp_connect_start(a, &o->fd, &refused, why);
     if (e == ERR_NOT_FOUND && a == &o->address) {
-        look_up(o);
+        start_lookup(o);
         return;
     }
     n->metrics.peer_calls++;
     if (e != ERR_OK) {
-        failed(o, refused, why);
+        on_connect_failed(o, refused, why);
         return;
     }
     o->state = OUT_CONNECTING;
     o->at_ms = loop_now_ms(n->loop) + o->p->o.greeting_ms;
     peers_wake(o->p, o->at_ms);
-    loop_watch(n->loop, o->fd, LOOP_WRITE, on_decided, o);
+    loop_watch(n->loop, o->fd, LOOP_WRITE, on_connect_done, o);
 }
 
 void out_tick(struct peer_out *o, int64_t now_ms)
@@ -360,21 +364,21 @@ void out_tick(struct peer_out *o, int64_t now_ms)
         return;
     if (o->link.n && o->link.broken) {
         bool up = o->state == OUT_UP;
-        char why[TLS_WHY_MAX]; /* may be the TLS session's, which ends here */
+        char why[TLS_WHY_MAX]; /* copied, because hang_up frees the TLS session's text */
         snprintf(why, sizeof(why), "%s", o->link.why);
         hang_up(o);
         if (up)
-            lost(o, why);
+            on_connection_lost(o, why);
         else
-            failed(o, false, why);
+            on_connect_failed(o, false, why);
         return;
     }
     if (o->at_ms > now_ms)
         return;
     if (o->state == OUT_WAITING) {
-        call(o);
+        dial(o);
     } else if (o->state == OUT_CONNECTING || o->state == OUT_GREETING) {
         hang_up(o);
-        failed(o, false, "it did not answer in time");
+        on_connect_failed(o, false, "it did not answer in time");
     }
 }

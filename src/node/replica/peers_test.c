@@ -1,4 +1,5 @@
-/* Nodes of which only the connections between members live, on one loop and on loopback. */
+/* Tests the peer transport with nodes that run nothing else, on one event loop and over
+ * loopback. */
 #include <openssl/pem.h>
 #include <openssl/x509v3.h>
 #include <poll.h>
@@ -11,14 +12,14 @@
 #include "node/replica/replica_int.h"
 #include "node/replica/peers.h"
 
-enum { NODES = 3, CLUSTER = 77, LONGEST_MS = 30000, BIG = 3 << 20 };
+enum { NODES = 3, CLUSTER = 77, TIMEOUT_MS = 30000, BIG = 3 << 20 };
 
 struct seen {
     uint64_t frames, bytes, next_id, hellos, losts, refusals, closed_doors;
     unsigned reason;
-    char text[PEER_TEXT_MAX + 1]; /* of the newest refusal */
+    char text[PEER_TEXT_MAX + 1]; /* text of the latest refusal */
     bool in_order;
-    uint64_t cluster, member; /* joined */
+    uint64_t cluster, member; /* set by the joined callback */
 };
 
 struct bench {
@@ -102,7 +103,7 @@ static struct node *node_make(void)
     return n;
 }
 
-/* False: it has leaked. */
+/* Returns false if the node leaked memory. */
 static bool node_free(struct node *n)
 {
     peers_close(n);
@@ -125,7 +126,7 @@ static struct peers_options options_of(int i)
 
 static char urls[NODES][64];
 
-/* It opens on any port the first time, and then on the same again. */
+/* Starts node i on a free port the first time, and on the same port afterwards. */
 static bool start(int i, const struct peers_options *o)
 {
     struct node *n = bench.nodes[i];
@@ -143,7 +144,7 @@ static bool start(int i, const struct peers_options *o)
     return true;
 }
 
-/* Restarts it, so that it knows its own address. */
+/* Starts node i twice, so that it knows its own address. */
 static bool start_plain(int i)
 {
     struct peers_options o = options_of(i);
@@ -153,8 +154,8 @@ static bool start_plain(int i)
     return start(i, &o);
 }
 
-/* Tells node i of the members whose bits are in who (of 1, 2, 4 for the nodes 0, 1, 2). */
-static void tell(int i, unsigned who)
+/* Sets the membership of node i. Bit k of who selects node k. */
+static void set_members(int i, unsigned who)
 {
     struct raft_member m[NODES];
     struct buf infos[NODES];
@@ -179,7 +180,7 @@ static void bench_open(void)
     bench = (struct bench){ 0 };
     memset(urls, 0, sizeof(urls));
     alloc_heap(&bench.alloc);
-    slog_level_set((enum slog_level)(SLOG_ERROR + 1)); /* nothing */
+    slog_level_set((enum slog_level)(SLOG_ERROR + 1)); /* silences the log */
     bench.loop = loop_open(&bench.alloc);
     for (int i = 0; i < NODES; i++) {
         bench.nodes[i] = node_make();
@@ -201,7 +202,7 @@ static bool bench_close(void)
     return clean && bench.alloc.used == 0;
 }
 
-static bool on_turn(void *context)
+static bool on_iteration(void *context)
 {
     struct bench *b = context;
     for (int i = 0; i < NODES; i++)
@@ -211,7 +212,7 @@ static bool on_turn(void *context)
     return false;
 }
 
-static void on_late(void *context)
+static void on_timeout(void *context)
 {
     ((struct bench *)context)->late = true;
 }
@@ -220,16 +221,16 @@ static bool run_for(int64_t ms, bool (*until)(struct bench *b))
 {
     bench.until = until;
     bench.late = false;
-    bench.timer = (struct loop_timer){ .callback = on_late, .context = &bench };
+    bench.timer = (struct loop_timer){ .callback = on_timeout, .context = &bench };
     loop_timer_set(bench.loop, &bench.timer, loop_clock_us() / 1000 + ms);
-    loop_run(bench.loop, on_turn, &bench, 0);
+    loop_run(bench.loop, on_iteration, &bench, 0);
     loop_timer_clear(bench.loop, &bench.timer);
     return !bench.late;
 }
 
 static bool run(bool (*until)(struct bench *b))
 {
-    return run_for(LONGEST_MS, until);
+    return run_for(TIMEOUT_MS, until);
 }
 
 static bool never(struct bench *b)
@@ -237,7 +238,7 @@ static bool never(struct bench *b)
     return b->late;
 }
 
-static void pass(int64_t ms)
+static void run_ms(int64_t ms)
 {
     CHECK(!run_for(ms, never));
 }
@@ -262,7 +263,7 @@ static bool open_all(void)
     for (int i = 0; i < NODES; i++)
         good = good && start_plain(i);
     for (int i = 0; i < NODES; i++)
-        tell(i, 7);
+        set_members(i, 7);
     return good && run(all_connected);
 }
 
@@ -285,7 +286,7 @@ TEST(peers_speak_in_order)
 {
     struct peer_frame f = { .type = PEER_RAFT };
     EXPECT(open_all());
-    EXPECT(bench.seen[0].hellos == 4); /* two called, two welcomed */
+    EXPECT(bench.seen[0].hellos == 4); /* two incoming and two outgoing */
     for (uint64_t i = 0; i < 1000; i++)
         EXPECT(forward(0, 1, i, i % 300 == 7 ? BIG : i));
     f.raft.message = (struct raft_message){ .type = RAFT_VOTE, .from = 2, .to = 1, .term = 1 };
@@ -299,7 +300,7 @@ TEST(peers_speak_in_order)
     EXPECT(bench_close());
 }
 
-static bool door_is_closed(struct bench *b)
+static bool connection_was_refused(struct bench *b)
 {
     return b->seen[0].losts == 1 && b->seen[0].closed_doors >= 2;
 }
@@ -309,10 +310,10 @@ TEST(peers_call_again)
     struct peers_options o = options_of(1);
     EXPECT(open_all());
     peers_close(bench.nodes[1]);
-    EXPECT(run(door_is_closed) && !connected(0, 1) && connected(0, 2));
+    EXPECT(run(connection_was_refused) && !connected(0, 1) && connected(0, 2));
     EXPECT(!forward(0, 1, 0, 1));
     EXPECT(start(1, &o));
-    tell(1, 7);
+    set_members(1, 7);
     EXPECT(run(all_connected));
     EXPECT(bench_close());
 }
@@ -327,13 +328,13 @@ static bool two_is_alone(struct bench *b)
 TEST(peers_remove_members)
 {
     EXPECT(open_all());
-    tell(0, 3);
-    tell(1, 3);
+    set_members(0, 3);
+    set_members(1, 3);
     EXPECT(run(two_is_alone) && bench.seen[2].reason == PEER_REFUSED_REMOVED);
     EXPECT(!forward(0, 2, 0, 1) && connected(0, 1) && connected(1, 0));
     EXPECT(bench.nodes[0]->metrics.peer_refused[PEER_REFUSED_REMOVED] >= 1);
-    tell(0, 7);
-    tell(1, 7);
+    set_members(0, 7);
+    set_members(1, 7);
     EXPECT(run(all_connected));
     EXPECT(bench_close());
 }
@@ -348,14 +349,14 @@ static bool two_is_refused(struct bench *b)
     return b->seen[2].refusals > 0;
 }
 
-/* Node 1 answers a HELLO of node 0 that says this of itself. */
+/* Returns the reason why node 1 refuses a HELLO from node 0 with these options. */
 static unsigned reason_for(const struct peers_options *o)
 {
     bench_open();
     if (!start_plain(1) || !start(0, o))
         return 99;
-    tell(1, 3);
-    tell(0, 3);
+    set_members(1, 3);
+    set_members(0, 3);
     unsigned reason = run(zero_is_refused) ? bench.seen[0].reason : 98;
     bool once = bench.nodes[1]->metrics.peer_refused[reason] > 0 && !connected(0, 1);
     return bench_close() && once ? reason : 97;
@@ -370,20 +371,20 @@ TEST(peers_refuse_strangers)
     o.incarnation = 666;
     EXPECT(reason_for(&o) == PEER_REFUSED_WIPED);
     o = options_of(0);
-    o.member = 2; /* the one that it calls */
+    o.member = 2; /* the same id as node 1 */
     bench_open();
     EXPECT(start_plain(1) && start(0, &o));
     o = options_of(2);
     EXPECT(start(2, &o));
     urls[0][0] = 0;
-    snprintf(urls[0], sizeof(urls[0]), "%s", urls[1]); /* it calls node 1 as member 1 */
-    tell(2, 5);
+    snprintf(urls[0], sizeof(urls[0]), "%s", urls[1]); /* node 2 dials node 1, expecting member 1 */
+    set_members(2, 5);
     EXPECT(run(two_is_refused));
     EXPECT(bench.seen[2].reason == PEER_REFUSED_MEMBER);
     EXPECT(bench_close());
 }
 
-static bool both_speak(struct bench *b)
+static bool both_connected(struct bench *b)
 {
     (void)b;
     return connected(0, 1) && connected(1, 0);
@@ -394,26 +395,26 @@ static bool guest_is_gone(struct bench *b)
     return !b->nodes[0]->state.replica->peers || (!connected(1, 0) && bench.seen[1].frames);
 }
 
-/* Node 1 knows no members yet: it lets in who calls, and can answer. */
+/* Node 1 has no membership yet. It admits the caller as a guest and can reply. */
 TEST(peers_take_guests)
 {
     bench_open();
     EXPECT(start_plain(0) && start_plain(1));
-    tell(0, 3);
-    EXPECT(run(both_speak) && forward(1, 0, 0, 10) && forward(0, 1, 0, 10));
-    pass(20);
+    set_members(0, 3);
+    EXPECT(run(both_connected) && forward(1, 0, 0, 10) && forward(0, 1, 0, 10));
+    run_ms(20);
     EXPECT(bench.seen[0].frames && bench.seen[1].frames);
-    tell(1, 3); /* it stays the same connection */
-    EXPECT(both_speak(&bench) && bench.seen[1].losts == 0);
+    set_members(1, 3); /* the connection is kept */
+    EXPECT(both_connected(&bench) && bench.seen[1].losts == 0);
     EXPECT(bench.nodes[1]->metrics.peer_calls == 1);
     EXPECT(bench_close());
     bench_open();
     EXPECT(start_plain(0) && start_plain(1));
-    tell(0, 3);
-    EXPECT(run(both_speak) && forward(0, 1, 0, 10));
+    set_members(0, 3);
+    EXPECT(run(both_connected) && forward(0, 1, 0, 10));
     peers_close(bench.nodes[0]);
     EXPECT(run(guest_is_gone));
-    pass(20);
+    run_ms(20);
     EXPECT(peers_connections(bench.nodes[1]) == 0);
     EXPECT(bench_close());
 }
@@ -428,20 +429,20 @@ TEST(peers_tell_who_joins)
     struct peers_options o = options_of(2);
     bench_open();
     EXPECT(start_plain(0) && start_plain(1));
-    snprintf(urls[2], sizeof(urls[2]), "localhost:39"); /* the address that it will have */
+    snprintf(urls[2], sizeof(urls[2]), "localhost:39"); /* the joiner's future address */
     o.member = o.cluster = 0;
     EXPECT(start(2, &o) && peers_port(bench.nodes[2]) == 0);
     EXPECT(peers_join(bench.nodes[2], "nonsense") == ERR_BAD_REQUEST);
     snprintf(urls[2], sizeof(urls[2]), "http://localhost:39");
     EXPECT(peers_join(bench.nodes[2], urls[0]) == ERR_OK);
     EXPECT(run(two_is_refused) && bench.seen[2].reason == PEER_REFUSED_NOT_READY);
-    tell(0, 3);
+    set_members(0, 3);
     bench.seen[2].refusals = 0;
     EXPECT(run(two_is_refused) && bench.seen[2].reason == PEER_REFUSED_UNKNOWN);
     peers_close(bench.nodes[2]);
     EXPECT(start(2, &o));
     snprintf(urls[2], sizeof(urls[2]), "http://localhost:39");
-    tell(0, 7);
+    set_members(0, 7);
     EXPECT(peers_join(bench.nodes[2], urls[0]) == ERR_OK);
     EXPECT(run(two_has_joined));
     EXPECT(bench.seen[2].cluster == CLUSTER && bench.seen[2].member == 3);
@@ -454,20 +455,20 @@ static bool one_found_zero(struct bench *b)
     return connected(1, 0);
 }
 
-/* "localhost" is a name, and may stand for ::1 first, where nobody listens. */
+/* "localhost" needs a lookup and may resolve to ::1 first, where nothing listens. */
 TEST(peers_look_names_up)
 {
     bench_open();
     EXPECT(start_plain(0) && start_plain(1));
     snprintf(urls[0], sizeof(urls[0]), "http://localhost:%u", peers_port(bench.nodes[0]));
-    tell(1, 3);
+    set_members(1, 3);
     EXPECT(run(one_found_zero) && bench.seen[1].closed_doors == 0);
     EXPECT(bench_close());
-    bench_open(); /* a node that ends while it looks one up */
+    bench_open(); /* close a node during a lookup */
     EXPECT(start_plain(1));
     snprintf(urls[0], sizeof(urls[0]), "localhost:1");
-    tell(1, 3);
-    pass(0);
+    set_members(1, 3);
+    run_ms(0);
     EXPECT(bench_close());
 }
 
@@ -485,14 +486,14 @@ TEST(peers_follow_addresses)
     urls[0][0] = 0;
     snprintf(bench.nodes[0]->params.listen_peers, 64, "127.0.0.1:0");
     EXPECT(start(0, &o));
-    tell(1, 7);
+    set_members(1, 7);
     EXPECT(run(zero_moved) && !connected(2, 0));
     EXPECT(bench_close());
 }
 
-/* ---- raw callers and raw members ---- */
+/* ---- peers simulated with raw sockets ---- */
 
-static int raw_call(int i)
+static int raw_connect(int i)
 {
     struct tcp_address a;
     char why[TCP_WHY_MAX];
@@ -505,7 +506,7 @@ static int raw_call(int i)
     return fd;
 }
 
-static void raw_say(int fd, const struct peer_frame *f)
+static void raw_send(int fd, const struct peer_frame *f)
 {
     struct buf b;
     buf_open(&b, &bench.alloc);
@@ -537,7 +538,7 @@ static struct peer_frame hello_of(uint64_t from, uint64_t to)
     return f;
 }
 
-static bool one_saw_an_offence(struct bench *b)
+static bool saw_protocol_error(struct bench *b)
 {
     return b->nodes[0]->metrics.peer_errors > 0;
 }
@@ -545,7 +546,7 @@ static bool one_saw_an_offence(struct bench *b)
 static bool is_closed_for(int fd, bool (*seen)(struct bench *b))
 {
     bool good = run(seen);
-    pass(2);
+    run_ms(2);
     bench.nodes[0]->metrics.peer_errors = 0;
     return raw_closed(fd) && good;
 }
@@ -559,29 +560,29 @@ TEST(peers_close_offenders)
 {
     struct peer_frame f;
     EXPECT(open_all());
-    int fd = raw_call(0);
+    int fd = raw_connect(0);
     EXPECT(tcp_write(fd, SPAN("GET / HTTP/1.1\r\n\r\n")) > 0);
-    EXPECT(is_closed_for(fd, one_saw_an_offence));
-    fd = raw_call(0); /* a frame before HELLO */
+    EXPECT(is_closed_for(fd, saw_protocol_error));
+    fd = raw_connect(0); /* a frame before HELLO */
     f = (struct peer_frame){ .type = PEER_READ };
-    raw_say(fd, &f);
-    EXPECT(is_closed_for(fd, one_saw_an_offence));
-    fd = raw_call(0); /* as member 2, then in the name of member 3 */
+    raw_send(fd, &f);
+    EXPECT(is_closed_for(fd, saw_protocol_error));
+    fd = raw_connect(0); /* identify as member 2, then send as member 3 */
     f = hello_of(2, 1);
-    raw_say(fd, &f);
+    raw_send(fd, &f);
     f = (struct peer_frame){ .type = PEER_RAFT };
     f.raft.message = (struct raft_message){ .type = RAFT_VOTE, .from = 3, .to = 1, .term = 9 };
-    raw_say(fd, &f);
-    EXPECT(is_closed_for(fd, one_saw_an_offence) && bench.seen[0].frames == 0);
-    fd = raw_call(0);
+    raw_send(fd, &f);
+    EXPECT(is_closed_for(fd, saw_protocol_error) && bench.seen[0].frames == 0);
+    fd = raw_connect(0);
     f = hello_of(2, 1);
     f.hello.version_min = f.hello.version_max = PEER_VERSION + 1;
-    raw_say(fd, &f);
+    raw_send(fd, &f);
     EXPECT(is_closed_for(fd, one_refused_a_version));
     EXPECT(bench_close());
 }
 
-/* ---- versions: 1 to 2, 1, and 2 ---- */
+/* ---- version negotiation: the nodes support 1 to 2, only 1, and only 2 ---- */
 
 static bool older_and_newer_refused(struct bench *b)
 {
@@ -605,7 +606,7 @@ TEST(peers_choose_the_newest_version_that_both_speak)
         EXPECT(start(i, &o));
     }
     for (int i = 0; i < NODES; i++)
-        tell(i, 7);
+        set_members(i, 7);
     EXPECT(run(older_and_newer_refused));
     EXPECT(peers_version(bench.nodes[0], 2) == 1 && peers_version(bench.nodes[1], 1) == 1);
     EXPECT(peers_version(bench.nodes[0], 3) == 2 && peers_version(bench.nodes[2], 1) == 2);
@@ -630,11 +631,11 @@ TEST(peers_keep_to_the_version_that_was_chosen)
     o.version_max = PEER_VERSION + 1;
     bench_open();
     EXPECT(start(0, &o));
-    int fd = raw_call(0);
-    f.hello.version_max = PEER_VERSION + 1; /* which is chosen, and then PEER_VERSION is spoken */
-    raw_say(fd, &f);
-    raw_say(fd, &read);
-    EXPECT(is_closed_for(fd, one_saw_an_offence));
+    int fd = raw_connect(0);
+    f.hello.version_max = PEER_VERSION + 1; /* negotiated, but the next frame uses PEER_VERSION */
+    raw_send(fd, &f);
+    raw_send(fd, &read);
+    EXPECT(is_closed_for(fd, saw_protocol_error));
     EXPECT(bench.seen[0].hellos == 1 && bench.seen[0].frames == 0);
     EXPECT(bench_close());
 }
@@ -645,8 +646,8 @@ TEST(peers_wait_for_a_greeting_not_for_ever)
     o.greeting_ms = 30;
     bench_open();
     EXPECT(start(0, &o));
-    int silent = raw_call(0);
-    EXPECT(is_closed_for(silent, one_saw_an_offence));
+    int silent = raw_connect(0);
+    EXPECT(is_closed_for(silent, saw_protocol_error));
     EXPECT(bench_close());
 }
 
@@ -655,14 +656,14 @@ static bool three_frames_came(struct bench *b)
     return b->seen[0].next_id == 3;
 }
 
-/* Megabytes from one caller do not keep another's few bytes waiting: it is read in turns. */
+/* Megabytes from one peer do not delay a few bytes from another, because reads are interleaved. */
 TEST(peers_a_flood_leaves_room_for_others)
 {
     struct peer_frame f = hello_of(9, 1);
     EXPECT(open_all());
-    int fd = raw_call(0);
-    pass(5);
-    raw_say(fd, &f);
+    int fd = raw_connect(0);
+    run_ms(5);
+    raw_send(fd, &f);
     f = (struct peer_frame){ .type = PEER_CHUNK };
     f.chunk.bytes = span_of(noise, PEER_CHUNK_MAX);
     struct buf flood;
@@ -676,14 +677,14 @@ TEST(peers_a_flood_leaves_room_for_others)
         EXPECT(forward(1, 0, i, 10));
     EXPECT(run(three_frames_came));
     uint64_t taken = bench.nodes[0]->metrics.peer_received_bytes;
-    EXPECT(taken < (uint64_t)sent); /* it was not read to its end before */
+    EXPECT(taken < (uint64_t)sent); /* the flood has not been read completely yet */
     tcp_close(fd);
     EXPECT(bench_close());
 }
 
 static int raw_listener = -1, raw_fd = -1;
 
-/* Stands for node 1: welcomes who calls, and reads no more. */
+/* Simulates node 1: sends WELCOME and then never reads. */
 static void raw_accept(void *context, int listener, int events)
 {
     struct peer_frame f = { .type = PEER_WELCOME };
@@ -691,7 +692,7 @@ static void raw_accept(void *context, int listener, int events)
     raw_fd = tcp_accept(listener);
     f.welcome.version = PEER_VERSION;
     f.welcome.incarnation = 20;
-    raw_say(raw_fd, &f);
+    raw_send(raw_fd, &f);
     loop_unwatch(bench.loop, listener);
 }
 
@@ -717,7 +718,7 @@ TEST(peers_queues_are_bounded)
     EXPECT(tcp_listen(&a, &raw_listener, why) == ERR_OK);
     snprintf(urls[1], sizeof(urls[1]), "127.0.0.1:%u", tcp_port(raw_listener));
     loop_watch(bench.loop, raw_listener, LOOP_READ, raw_accept, &bench);
-    tell(0, 3);
+    set_members(0, 3);
     EXPECT(run(zero_is_connected));
     while (forward(0, 1, id++, BIG)) {
         peers_turn(bench.nodes[0]);
@@ -727,14 +728,14 @@ TEST(peers_queues_are_bounded)
     EXPECT(most > PEER_QUEUE_BYTES_MAX && !connected(0, 1));
     EXPECT(!forward(0, 1, 0, 1));
     EXPECT(run(zero_gave_up) && peers_queued(bench.nodes[0], 2) == 0);
-    EXPECT(bench.nodes[0]->alloc.used < 1 << 20); /* the memory is given back */
+    EXPECT(bench.nodes[0]->alloc.used < 1 << 20); /* the queue's memory is freed */
     EXPECT(bench.nodes[0]->metrics.peer_queue_full == 1);
     tcp_close(raw_fd);
     tcp_close(raw_listener);
     EXPECT(bench_close());
 }
 
-/* ---- bounds ---- */
+/* ---- limits ---- */
 
 static bool one_guest_was_refused(struct bench *b)
 {
@@ -748,15 +749,15 @@ TEST(peers_guests_are_bounded)
     EXPECT(start_plain(0));
     for (int i = 0; i <= PEER_GUESTS_MAX; i++) {
         struct peer_frame f = hello_of(100 + (uint64_t)i, 1);
-        fds[i] = raw_call(0);
-        raw_say(fds[i], &f);
+        fds[i] = raw_connect(0);
+        raw_send(fds[i], &f);
     }
     EXPECT(run(one_guest_was_refused));
     EXPECT(bench.seen[0].hellos == PEER_GUESTS_MAX);
-    struct peer_frame again = hello_of(100, 1); /* one that is known already may call anew */
-    int fd = raw_call(0);
-    raw_say(fd, &again);
-    pass(5);
+    struct peer_frame again = hello_of(100, 1); /* a known guest may reconnect */
+    int fd = raw_connect(0);
+    raw_send(fd, &again);
+    run_ms(5);
     EXPECT(bench.seen[0].hellos == PEER_GUESTS_MAX + 1 && raw_closed(fds[0]));
     for (int i = 1; i <= PEER_GUESTS_MAX; i++)
         tcp_close(fds[i]);
@@ -770,8 +771,8 @@ TEST(peers_callers_are_bounded)
     bench_open();
     EXPECT(start_plain(0));
     for (int i = 0; i <= PEER_CALLERS_MAX; i++)
-        fds[i] = raw_call(0);
-    EXPECT(is_closed_for(fds[PEER_CALLERS_MAX], one_saw_an_offence));
+        fds[i] = raw_connect(0);
+    EXPECT(is_closed_for(fds[PEER_CALLERS_MAX], saw_protocol_error));
     uint8_t byte;
     for (int i = 0; i < PEER_CALLERS_MAX; i++) {
         EXPECT(tcp_read(fds[i], &byte, 1) == TCP_AGAIN);
@@ -785,7 +786,7 @@ static bool zero_called_twice(struct bench *b)
     return b->nodes[0]->metrics.peer_calls == 2;
 }
 
-/* Somebody listens there, and never says a word. */
+/* The remote side listens but never responds. */
 TEST(peers_do_not_wait_for_a_mute_member)
 {
     struct peers_options o = options_of(0);
@@ -796,7 +797,7 @@ TEST(peers_do_not_wait_for_a_mute_member)
     EXPECT(tcp_parse("127.0.0.1:0", &a, NULL) == ERR_OK);
     EXPECT(tcp_listen(&a, &raw_listener, why) == ERR_OK && start(0, &o));
     snprintf(urls[1], sizeof(urls[1]), "127.0.0.1:%u", tcp_port(raw_listener));
-    tell(0, 3);
+    set_members(0, 3);
     EXPECT(run(zero_called_twice) && bench.seen[0].closed_doors == 0 && bench.seen[0].losts == 0);
     tcp_close(raw_listener);
     EXPECT(bench_close());
@@ -808,12 +809,12 @@ TEST(peers_addresses_that_are_none)
     char why[PEERS_WHY_MAX];
     EXPECT(open_all());
     snprintf(urls[1], sizeof(urls[1]), "nonsense");
-    tell(0, 7); /* the one that it had stays */
-    pass(5);
+    set_members(0, 7); /* the previous address is kept */
+    run_ms(5);
     EXPECT(connected(0, 1));
-    tell(0, 5);
-    tell(0, 7);
-    pass(5);
+    set_members(0, 5);
+    set_members(0, 7);
+    run_ms(5);
     EXPECT(!connected(0, 1) && connected(0, 2) && peers_queued(bench.nodes[0], 2) == 0);
     peers_close(bench.nodes[2]);
     snprintf(bench.nodes[2]->params.listen_peers, 64, "%s", urls[0]);
@@ -833,7 +834,7 @@ static bool add_extension(X509 *cert, int nid, const char *value)
     return good;
 }
 
-/* One that has signed itself, for 127.0.0.1. */
+/* Writes a key and a self-signed certificate for 127.0.0.1. */
 static bool make_certificate(const char *file)
 {
     EVP_PKEY *key = EVP_EC_gen("P-256");
@@ -874,7 +875,7 @@ static bool big_came(struct bench *b)
     return b->seen[1].bytes == 2 * BIG;
 }
 
-static bool some_offended(struct bench *b)
+static bool saw_two_protocol_errors(struct bench *b)
 {
     return b->nodes[1]->metrics.peer_errors >= 2;
 }
@@ -893,14 +894,14 @@ TEST(peers_speak_tls)
     use_certificate(2, theirs, theirs);
     EXPECT(start_plain(0) && start_plain(1) && start_plain(2));
     for (int i = 0; i < NODES; i++)
-        tell(i, 7);
-    EXPECT(run(both_speak) && forward(0, 1, 0, BIG) && forward(0, 1, 1, BIG));
+        set_members(i, 7);
+    EXPECT(run(both_connected) && forward(0, 1, 0, BIG) && forward(0, 1, 1, BIG));
     EXPECT(run(big_came) && bench.seen[1].in_order);
-    EXPECT(run(some_offended)); /* node 2 is not one of us, nor does it take us for one */
+    EXPECT(run(saw_two_protocol_errors)); /* node 2 and the others do not trust each other */
     EXPECT(!connected(1, 2) && !connected(2, 1) && bench.seen[2].hellos == 0);
     EXPECT(bench_close());
     bench_open();
-    use_certificate(0, ours, ""); /* half of it is not enough */
+    use_certificate(0, ours, ""); /* a certificate without a CA is rejected */
     EXPECT(peers_open(bench.nodes[0], &o, why) == ERR_BAD_REQUEST &&
            !bench.nodes[0]->state.replica->peers);
     use_certificate(0, "", "");
@@ -921,13 +922,13 @@ TEST(peers_of_a_cluster_of_one)
     peers_turn(bench.nodes[0]);
     peers_members(bench.nodes[0], NULL, 0, true);
     EXPECT(peers_queued(bench.nodes[0], 2) == 0 && peers_port(bench.nodes[0]) == 0);
-    o.events = &no_events; /* nobody listens to what happens */
+    o.events = &no_events; /* no callbacks */
     EXPECT(start(0, &o) && start_plain(1));
-    tell(0, 3);
-    tell(1, 3);
-    EXPECT(run(both_speak) && forward(1, 0, 0, 1));
+    set_members(0, 3);
+    set_members(1, 3);
+    EXPECT(run(both_connected) && forward(1, 0, 0, 1));
     peers_close(bench.nodes[1]);
-    pass(5);
+    run_ms(5);
     EXPECT(!connected(0, 1));
     EXPECT(bench_close());
 }

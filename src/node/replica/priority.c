@@ -1,9 +1,10 @@
+/* Moves leadership to the voter with the highest leader-priority. */
 #include "node/replica/priority.h"
 #include "node/replica/replica_int.h"
 #include "node/replica/peers.h"
 
-/* Who was silent for a while, or is no member any more, begins anew. */
-static void forget(struct node *n)
+/* Drops the reports of silent and removed members, which restarts their waiting period. */
+static void drop_stale_reports(struct node *n)
 {
     struct priorities *all = &n->state.replica->cluster.priorities;
     int64_t before = loop_now_ms(n->loop) - PRIORITY_PAUSE_MS;
@@ -19,7 +20,7 @@ void priority_told(struct node *n, uint64_t id, uint64_t value)
     struct priorities *all = &n->state.replica->cluster.priorities;
     int64_t now = loop_now_ms(n->loop);
     size_t i = 0;
-    forget(n);
+    drop_stale_reports(n);
     while (i < all->n && all->told[i].id != id)
         i++;
     if (i == RAFT_MEMBERS_MAX || !cluster_member(n, id))
@@ -30,7 +31,7 @@ void priority_told(struct node *n, uint64_t id, uint64_t value)
     all->told[i].heard_ms = now;
 }
 
-static void tell(struct node *n)
+static void send_priority(struct node *n)
 {
     const struct member *self = cluster_member(n, n->header.member_id);
     uint64_t leader = n->state.replica->update.leader;
@@ -41,11 +42,11 @@ static void tell(struct node *n)
         peers_send(n, leader, &f);
 }
 
-static const struct priority *highest(struct node *n)
+static const struct priority *highest_report(struct node *n)
 {
     const struct priorities *all = &n->state.replica->cluster.priorities;
     const struct priority *best = NULL;
-    forget(n);
+    drop_stale_reports(n);
     for (size_t i = 0; i < all->n; i++)
         if (!best || all->told[i].value > best->value)
             best = &all->told[i];
@@ -56,10 +57,10 @@ void priority_sweep(struct node *n)
 {
     int64_t now = loop_now_ms(n->loop);
     if (n->state.replica->update.role != RAFT_LEADER) {
-        tell(n);
+        send_priority(n);
         return;
     }
-    const struct priority *p = highest(n);
+    const struct priority *p = highest_report(n);
     if (!p || p->value <= (uint64_t)n->params.leader_priority || n->state.stopping ||
         now - p->since_ms < PRIORITY_STEADY_MS ||
         now < n->state.replica->cluster.priorities.not_before_ms)

@@ -1,22 +1,22 @@
-/* priority: which member leads, when several could: the one of the highest leader-priority.
+/* priority: prefers the member with the highest leader-priority as the leader.
  *
- * A voter that has one tells the leader every second (PRIORITY). A leader of a lower one hands over
- * to it when it has been there for a while, so a member that comes and goes does not move the
- * leadership each time. */
+ * A voter with a priority reports it to the leader every second (PRIORITY). A leader with a lower
+ * priority transfers leadership once the reports have been steady for a while, so that a flapping
+ * member does not move the leadership each time. */
 #pragma once
 #include <stddef.h>
 #include <stdint.h>
 #include "core/raft/raft.h"
 
 enum {
-    PRIORITY_STEADY_MS = 5000, /* so long it has to have told it without a pause */
+    PRIORITY_STEADY_MS = 5000, /* how long a member must report without a pause */
     PRIORITY_PAUSE_MS = 3000,
-    PRIORITY_AGAIN_MS = 30000, /* after an attempt */
+    PRIORITY_AGAIN_MS = 30000, /* minimum time between transfer attempts */
 };
 
 struct node;
 
-/* What a member has told us. */
+/* The priority that a member has reported. */
 struct priority {
     uint64_t id, value;
     int64_t since_ms, heard_ms;
@@ -29,4 +29,4 @@ struct priorities {
 };
 
 void priority_told(struct node *n, uint64_t id, uint64_t value);
-void priority_sweep(struct node *n); /* every second */
+void priority_sweep(struct node *n); /* called every second */

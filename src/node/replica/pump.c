@@ -1,15 +1,16 @@
-/* The pump: takes what a turn of the loop gathered through raft, the disk and the machine.
+/* The proposer: drives the commands of each loop iteration through Raft, the disk and the state
+ * machine.
  *
- * At a turn's end all commands of the turn are submitted as entries; if the disk is free,
- * everything that waits goes to it as one batch; when it comes back, raft hears PERSISTED, what
- * is committed is applied and answered. While the disk is busy the next batch grows: group
- * commit without a timer. */
+ * At the end of an iteration, its commands are submitted as entries. If the disk is idle, all
+ * pending records go to it as one batch. When the write completes, Raft receives PERSISTED, and
+ * committed entries are applied and answered. The next batch grows while the disk is busy, which
+ * gives group commit without a timer. */
 #include "node/replica/replica_int.h"
 #include "base/check.h"
 #include "core/txn/txn.h"
 #include "node/replica/reconfigure.h"
 
-#define FENCE_DUE UINT64_MAX /* of a proposal whose fence has not been requested yet */
+#define FENCE_DUE UINT64_MAX /* the proposal's fence has not been requested yet */
 
 /* ---- proposals ---- */
 
@@ -19,9 +20,9 @@ bool replica_is_current(const struct node *n)
     return known.at_ms && n->machine.applied_index >= known.index;
 }
 
-/* Who has just begun to lead, or is behind, may lack the entry that raised the level, though
- * others have applied it: then it is to be tried again. */
-static enum err check_level(const struct node *n, const struct request *r)
+/* Checks that the cluster version supports the request. A new leader or lagging member may not have
+ * applied the entry that raised the version, so it returns a retryable error. */
+static enum err check_cluster_version(const struct node *n, const struct request *r)
 {
     if (level_allows(n, r))
         return ERR_OK;
@@ -34,14 +35,14 @@ static enum err check_regions(struct node *n, const struct request *r)
     return hooks ? hooks->admit(n, r, &n->state.replica->stamped) : ERR_OK;
 }
 
-static enum err may_propose(struct node *n, const struct request *r, bool asked)
+static enum err check_admission(struct node *n, const struct request *r, bool asked)
 {
-    enum err e = check_level(n, r);
+    enum err e = check_cluster_version(n, r);
     if (e == ERR_OK)
         e = check_regions(n, r);
     if (e != ERR_OK)
         return e;
-    if (n->state.replica->nospace && request_cost(r) > 0) /* what frees space goes on */
+    if (n->state.replica->nospace && request_cost(r) > 0) /* commands that free space are allowed */
         return ERR_NOSPACE;
     bool urgent = !asked || r->type == REQUEST_LEASE_REVOKE;
     return replica_overloaded(n, urgent) ? ERR_TOO_MANY_REQUESTS : ERR_OK;
@@ -56,8 +57,8 @@ enum {
 };
 _Static_assert((int)WAITING_BYTES_MAX < (int)LOG_BATCH_BYTES_MAX, "they must fit into a batch");
 
-/* Removes the last command, which begins at start, if there is no room for it. */
-static enum err keep_command(struct replica *r, size_t start)
+/* Removes the last command, which begins at offset start, if it exceeds the size limits. */
+static enum err check_command_size(struct replica *r, size_t start)
 {
     size_t size = r->commands.len - start;
     bool full = r->commands.len + r->records.len > WAITING_BYTES_MAX && size > COMMAND_SMALL_BYTES;
@@ -67,8 +68,8 @@ static enum err keep_command(struct replica *r, size_t start)
     return size > COMMAND_BYTES_MAX ? ERR_REQUEST_TOO_LARGE : ERR_TOO_MANY_REQUESTS;
 }
 
-/* Lease ids are positive; one that lives already is drawn again. */
-static int64_t draw_lease_id(struct node *n)
+/* Returns a random positive lease id that is not in use. */
+static int64_t random_lease_id(struct node *n)
 {
     int64_t id;
     do
@@ -77,8 +78,8 @@ static int64_t draw_lease_id(struct node *n)
     return id;
 }
 
-/* What only the one who leads may propose. */
-static bool leaders_own(const struct request *r)
+/* True if only the leader may propose the request. */
+static bool is_leader_only(const struct request *r)
 {
     if (r->type == REQUEST_REGION)
         return r->region.kind != REGION_DO_CHANGE && r->region.kind != REGION_DO_WORD;
@@ -86,13 +87,13 @@ static bool leaders_own(const struct request *r)
            r->type == REQUEST_LEVEL;
 }
 
-/* Whether the proposal may enter the log as far as its proposer's credential is concerned. */
+/* True if the proposer's credential needs no further check before the proposal enters the log. */
 static bool is_confirmed(const struct node *n, const struct proposal *p)
 {
     return !p->fence || (replica_leads(n) && p->confirmed_term == n->state.replica->update.term);
 }
 
-/* Has the ticket confirm the proposal, if the state is new enough for that. */
+/* Lets the waiter check its credential again, if the state is recent enough. */
 static void try_confirm(struct node *n, struct proposal *p)
 {
     if (is_confirmed(n, p))
@@ -109,12 +110,12 @@ static void try_confirm(struct node *n, struct proposal *p)
 enum err pump_propose(struct node *n, const struct request *r, struct ticket *t, int64_t lease)
 {
     struct proposal p = {
-        .ticket = t, .own = leaders_own(r), .lease = lease, .since_ms = loop_now_ms(n->loop)
+        .ticket = t, .own = is_leader_only(r), .lease = lease, .since_ms = loop_now_ms(n->loop)
     };
     if (t && t->ops->unconfirmed && t->ops->unconfirmed(t))
         p.fence = FENCE_DUE;
     try_confirm(n, &p);
-    enum err e = p.refused != ERR_OK ? p.refused : may_propose(n, r, t != NULL);
+    enum err e = p.refused != ERR_OK ? p.refused : check_admission(n, r, t != NULL);
     if (e != ERR_OK)
         return e;
     bool choose = r->type == REQUEST_LEASE_GRANT && r->lease.id == 0;
@@ -122,10 +123,10 @@ enum err pump_propose(struct node *n, const struct request *r, struct ticket *t,
     struct request compact;
     if (r->type == REQUEST_COMPACT)
         r = compactor_command(n, r, &compact);
-    machine_command(r, loop_wall_ms(n->loop), choose ? draw_lease_id(n) : 0,
+    machine_command(r, loop_wall_ms(n->loop), choose ? random_lease_id(n) : 0,
                     &n->state.replica->commands);
     CHECK(n->state.replica->commands.len > start);
-    e = keep_command(n->state.replica, start);
+    e = check_command_size(n->state.replica, start);
     if (e != ERR_OK)
         return e;
     if (t) {
@@ -146,7 +147,7 @@ enum err pump_write(struct node *n, const struct txn *t)
 
 enum err pump_would(struct node *n, const struct request *r)
 {
-    enum err e = may_propose(n, r, true);
+    enum err e = check_admission(n, r, true);
     if (e == ERR_OK)
         e = request_barred(&n->machine.alarms, r);
     return e == ERR_OK ? machine_would(&n->machine, r, &n->turn) : e;
@@ -157,14 +158,14 @@ void replica_check_authors(struct node *n, author_check *check)
     n->state.replica->check_author = check;
 }
 
-/* Nothing comes into the log that could not be applied, nor what only a leader may propose. */
-static enum err check_foreign(struct node *n, struct span command, struct request *r)
+/* Validates a forwarded command. It must be applicable and must not be leader-only. */
+static enum err check_forwarded(struct node *n, struct span command, struct request *r)
 {
     enum err e = machine_command_read(command, &n->turn, r);
-    if (e == ERR_OK && leaders_own(r))
+    if (e == ERR_OK && is_leader_only(r))
         e = ERR_BAD_REQUEST;
     if (e == ERR_OK)
-        e = check_level(n, r);
+        e = check_cluster_version(n, r);
     if (e == ERR_OK)
         e = request_check(r, &n->turn);
     /* etcd's clients may not delete and put one key in a transaction, but Consul's may. */
@@ -184,16 +185,16 @@ enum err pump_propose_bytes(struct node *n, struct span command, struct proposal
     if (replica_overloaded(n, false))
         return ERR_TOO_MANY_REQUESTS;
     struct request r, compact;
-    enum err e = check_foreign(n, command, &r);
+    enum err e = check_forwarded(n, command, &r);
     if (e != ERR_OK)
         return e;
     size_t start = n->state.replica->commands.len;
-    if (r.type == REQUEST_COMPACT) /* the leader says how much history stays */
+    if (r.type == REQUEST_COMPACT) /* the leader decides how much history is kept */
         machine_command(compactor_command(n, &r, &compact), loop_wall_ms(n->loop), 0,
                         &n->state.replica->commands);
     else
         buf_span(&n->state.replica->commands, command);
-    e = keep_command(n->state.replica, start);
+    e = check_command_size(n->state.replica, start);
     if (e != ERR_OK)
         return e;
     VEC_PUSH(&n->state.replica->command_ends, &n->alloc, n->state.replica->commands.len);
@@ -201,7 +202,7 @@ enum err pump_propose_bytes(struct node *n, struct span command, struct proposal
     return ERR_OK;
 }
 
-static struct proposal *newest(struct node *n)
+static struct proposal *newest_proposal(struct node *n)
 {
     struct replica *r = n->state.replica;
     return r->submitted.n ? &r->submitted.items[r->submitted.n - 1] : NULL;
@@ -209,7 +210,7 @@ static struct proposal *newest(struct node *n)
 
 void pump_note(struct node *n, struct note *note)
 {
-    struct proposal *p = newest(n);
+    struct proposal *p = newest_proposal(n);
     CHECK(p && !p->note);
     p->note = note;
 }
@@ -229,7 +230,7 @@ void proposal_failed(struct node *n, const struct proposal *p, enum err e)
         ticket_failed(n, p->ticket, e);
 }
 
-/* ---- raft and disk ---- */
+/* ---- Raft and disk ---- */
 
 static void queue_records(struct node *n, const struct raft_update *u)
 {
@@ -271,7 +272,7 @@ void pump_record_commit(struct node *n)
 
 void pump_took(struct node *n, const struct raft_update *u)
 {
-    CHECK(!n->state.replica->taking); /* what an update says is done before the next step */
+    CHECK(!n->state.replica->taking); /* an update must be handled before the next step */
     n->state.replica->taking = true;
     if (u->leader != n->state.replica->update.leader && u->leader != 0) {
         n->metrics.leader_changes++;
@@ -291,7 +292,7 @@ void pump_took(struct node *n, const struct raft_update *u)
     n->state.replica->taking = false;
 }
 
-/* Raft's clock goes on in suspend, the loop's does not. */
+/* Converts between clocks: Raft's clock keeps running during suspend, and the loop's does not. */
 void pump_timer(struct node *n)
 {
     int64_t left_ms = n->state.replica->update.timeout_ms - loop_lasting_ms();
@@ -320,7 +321,7 @@ static struct span command_at(const struct node *n, size_t i)
                    n->state.replica->command_ends.items[i] - start);
 }
 
-/* The first count of this turn's commands have gone on. */
+/* Removes the first count pending commands. */
 static void submitted_drop(struct node *n, size_t count)
 {
     if (count == n->state.replica->submitted.n) {
@@ -365,7 +366,8 @@ void pump_give_up(struct node *n)
     reconfigure_close(n);
 }
 
-/* The leader's clock orders writes that regions share. Empty if no command of the turn needs it. */
+/* Returns a command with the leader's clock, which orders the writes that regions share. Returns an
+ * empty span if no pending command needs it. */
 static struct span clock_command(struct node *n, size_t count)
 {
     struct replica *r = n->state.replica;
@@ -373,7 +375,7 @@ static struct span clock_command(struct node *n, size_t count)
     size_t start = r->commands.len;
     if (!r->stamped || !region_hooks_of(n))
         return SPAN_NONE;
-    r->stamped = count < r->submitted.n; /* it may be one of the rest that needs the clock */
+    r->stamped = count < r->submitted.n; /* a remaining command may need the clock too */
     r->regions->clock(n, &clock);
     machine_command(&clock, loop_wall_ms(n->loop), 0, &r->commands);
     struct span bytes = arena_copy(&n->turn, span_from(buf_all(&r->commands), start));
@@ -381,9 +383,9 @@ static struct span clock_command(struct node *n, size_t count)
     return bytes;
 }
 
-/* The first count commands become entries with indexes that follow one another. Members that
- * forwarded some hear where they are before they get the entries. */
-static void submit_here(struct node *n, size_t count)
+/* Submits the first count commands as consecutive entries. Members that forwarded a command are
+ * sent its index before they receive the entry. */
+static void submit_to_raft(struct node *n, size_t count)
 {
     struct raft_update u;
     struct span *data = ARENA_ARRAY(&n->turn, struct span, count + 1);
@@ -411,7 +413,7 @@ static void submit_here(struct node *n, size_t count)
     pump_took(n, &u);
 }
 
-static void submit_there(struct node *n, size_t count)
+static void forward_to_leader(struct node *n, size_t count)
 {
     /* A proposal that another member forwarded is not forwarded again. */
     struct proposal *refused = ARENA_ARRAY(&n->turn, struct proposal, count);
@@ -424,15 +426,15 @@ static void submit_there(struct node *n, size_t count)
         }
         forward_command(n, command_at(n, i), p);
         n->state.replica->submitted.items[i].ticket = NULL;
-        n->state.replica->submitted.items[i].note = NULL; /* they went with it */
+        n->state.replica->submitted.items[i].note = NULL; /* the forwarded copy owns both now */
     }
     submitted_drop(n, count);
     for (size_t i = 0; i < n_refused; i++)
         proposal_failed(n, &refused[i], ERR_NO_LEADER);
 }
 
-/* Proposals wait for a leader or a fence, but not for ever. */
-static void submitted_wait(struct node *n)
+/* Fails the proposals that have waited too long for a leader or a fence. */
+static void fail_timed_out(struct node *n)
 {
     int64_t before = loop_now_ms(n->loop) - REQUEST_TIMEOUT_MS;
     size_t old = 0;
@@ -443,10 +445,10 @@ static void submitted_wait(struct node *n)
         submitted_fail(n, old, ERR_NO_LEADER);
 }
 
-/* The leader's own are void when it is none any more, here and at whoever leads next; and those
- * whose callers asked for a leader wait for one no longer than that. Also removes those that their
- * tickets have refused. */
-static void submitted_disown(struct node *n)
+/* Fails the proposals that must not go on: leader-only proposals after this node lost leadership,
+ * proposals that require a leader when the cluster has had none for a while, and proposals whose
+ * credential check failed. */
+static void fail_invalidated(struct node *n)
 {
     size_t kept = 0, bytes = 0, n_void = 0;
     struct proposal *voids =
@@ -467,11 +469,12 @@ static void submitted_disown(struct node *n)
     }
     n->state.replica->submitted.n = n->state.replica->command_ends.n = kept;
     n->state.replica->commands.len = bytes;
-    for (size_t i = 0; i < n_void; i++) /* whoever hears of it may propose anew */
+    for (size_t i = 0; i < n_void; i++) /* done last, because a callback may propose again */
         proposal_failed(n, &voids[i], voids[i].refused ? voids[i].refused : ERR_NO_LEADER);
 }
 
-/* Proposals keep their order, so one that waits for its fence holds up those behind it. */
+/* Submits or forwards the pending proposals. They keep their order, so a proposal that waits for
+ * its fence delays those behind it. */
 static void submit(struct node *n)
 {
     struct replica *r = n->state.replica;
@@ -482,18 +485,19 @@ static void submit(struct node *n)
         refused = refused || r->submitted.items[i].refused;
     }
     if (refused || r->update.role != RAFT_LEADER)
-        submitted_disown(n);
+        fail_invalidated(n);
     while (count < r->submitted.n && is_confirmed(n, &r->submitted.items[count]))
         count++;
     if (count && r->update.role == RAFT_LEADER)
-        submit_here(n, count);
+        submit_to_raft(n, count);
     else if (count && forward_possible(n))
-        submit_there(n, count);
+        forward_to_leader(n, count);
     else
-        submitted_wait(n);
+        fail_timed_out(n);
 }
 
-/* A fence that has failed is replaced by the next one that passes. */
+/* Requests fences for unconfirmed proposals. A failed fence is replaced by the next one that
+ * passes. */
 static void request_fences(struct node *n)
 {
     struct replica *r = n->state.replica;
@@ -526,12 +530,13 @@ static void disk_done(struct job *job)
     if (d->spare_used)
         n->state.replica->spare = 0;
     if (d->err == ERR_DISK_FULL) {
-        d->waiting = true; /* nothing was written: the same batch goes when there is room */
+        d->waiting = true; /* nothing was written; retry the batch when there is space */
         n->state.replica->nospace = true;
         return;
     }
     if (d->err != ERR_OK) {
-        /* A write or sync that failed leaves the disk unknown: nothing may go on from here. */
+        /* After a failed write or sync the state of the disk is unknown, so the process must
+         * stop. */
         slog(SLOG_ERROR, "writing the log failed; look at the disk, then start again", "error=%s",
              slog_quote(err_text(d->err)));
         loop_die();
@@ -545,7 +550,7 @@ static void disk_done(struct job *job)
     CHECK(e == ERR_OK);
 }
 
-static void write_out(struct node *n)
+static void start_disk_write(struct node *n)
 {
     struct disk_job *d = &n->state.replica->disk_job;
     if (n->state.replica->disk_busy || (!d->waiting && n->state.replica->records.len == 0))
@@ -565,8 +570,7 @@ static void write_out(struct node *n)
     thread_submit(n->state.replica->disk, &d->job);
 }
 
-/* The state is another, further on: who waited for a place before it does not learn what came of
- * it. */
+/* Proposals whose index the installed checkpoint covers fail with an unknown outcome. */
 void pump_installed(struct node *n)
 {
     struct awaited *first;
@@ -583,21 +587,21 @@ void pump_installed(struct node *n)
     parts_again(n);
 }
 
-/* What came goes to the disk before what came back from it is applied: the disk works meanwhile.
- * Applying may propose in turn. */
+/* Starts the disk write before applying, so that the two overlap. Applying may propose more
+ * commands, hence the second submit. */
 void pump_turn(struct node *n)
 {
     submit(n);
-    write_out(n);
+    start_disk_write(n);
     applying_turn(n);
     leasing_turn(n);
     submit(n);
-    write_out(n);
+    start_disk_write(n);
     request_fences(n);
     forward_turn(n);
 }
 
-/* Those who wait for a place in the log hear after a time that it may come or not. */
+/* Times out the waiters of uncommitted entries. Such an entry may still be committed later. */
 void pump_sweep(struct node *n)
 {
     struct awaited_queue *q = &n->state.replica->awaited;
@@ -620,8 +624,8 @@ bool pump_may_read(struct node *n)
 {
     if (n->state.replica->update.role != RAFT_LEADER || !n->state.replica->cluster.alone)
         return false;
-    /* What is being applied nobody has been told of, for there is no other member: the read comes
-     * before it. */
+    /* With no other member, no client has seen the entry that is being applied in steps, so the
+     * read can be ordered before it. */
     if (machine_at_work(&n->machine) && n->state.replica->counting)
         return true;
     struct raft_event event = { .type = RAFT_READ, .read_id = ++n->state.replica->forward.read_id };
@@ -644,7 +648,7 @@ void pump_timeout(void *context)
 {
     struct node *n = context;
     struct raft_event event = { .type = RAFT_TIMEOUT };
-    if (transfer_installing(n)) { /* no election while log and state are replaced */
+    if (transfer_installing(n)) { /* no elections while a checkpoint is being installed */
         loop_timer_set(n->loop, &n->state.replica->raft_timer,
                        loop_now_ms(n->loop) + RAFT_HEARTBEAT_MS);
         return;

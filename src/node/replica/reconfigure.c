@@ -1,3 +1,5 @@
+/* Runs membership changes and leadership transfers, with retries, until they succeed, fail or time
+ * out. */
 #include "node/replica/reconfigure.h"
 #include <stdio.h>
 #include "base/check.h"
@@ -7,28 +9,34 @@
 #include "node/replica/telling.h"
 
 enum {
-    AGAIN_MS = 20,      /* between two attempts */
-    MOVE_ELECTIONS = 2, /* time-outs; raft has given a transfer up by then */
-    NAMED_MAX = 3,      /* members that a refusal names */
+    RETRY_MS = 20,          /* delay between attempts */
+    TRANSFER_ELECTIONS = 2, /* election timeouts after which Raft has aborted a transfer */
+    NAMED_MAX = 3,          /* members listed in an error message */
 };
 
 struct reconfigure {
-    struct ticket ticket; /* first, so that it converts by a cast */
+    struct ticket ticket; /* must be first, so that a cast recovers this struct */
     struct node *node;
-    reconfigure_done *done; /* NULL: nobody waits for it any more */
+    reconfigure_done *done; /* NULL if the caller has cancelled */
     void *context;
     struct arena arena;
     struct request request;
-    uint64_t member;                               /* whom it is about */
-    struct span name;                              /* what it is called; "": nobody said */
-    enum { WAITS, SENT, LOOKS, MOVES, DONE } step; /* LOOKS: for its read index */
-    bool sent;                                     /* once: it may be done already */
-    bool looked;                                   /* what is known here is new enough to say no */
-    int64_t since_ms, at_ms; /* at_ms: of the next attempt; when leadership began to move */
-    enum err why;            /* it waits; or the answer */
+    uint64_t member;  /* id of the affected member */
+    struct span name; /* its name; empty if unknown */
+    enum {
+        STEP_WAITING,
+        STEP_SENT,
+        STEP_READ_INDEX,
+        STEP_TRANSFERRING,
+        STEP_DONE
+    } step;                  /* progress of the request */
+    bool sent;               /* an attempt was sent and may have taken effect */
+    bool looked;             /* the local state is recent enough to reject the request */
+    int64_t since_ms, at_ms; /* at_ms: time of the next attempt, or when the transfer began. */
+    enum err why;            /* the reason for waiting, or the final result */
 };
 
-/* ---- a membership in the making ---- */
+/* ---- building the new membership ---- */
 
 void wanted_add(struct wanted *w, uint64_t id, unsigned votes, const struct peer_info *info)
 {
@@ -53,7 +61,7 @@ static bool url_taken(const struct node *n, struct span url, uint64_t but)
     return false;
 }
 
-static bool url_is_good(struct span url)
+static bool url_is_valid(struct span url)
 {
     char text[PEER_URL_MAX + 1];
     struct tcp_address a;
@@ -64,16 +72,16 @@ static bool url_is_good(struct span url)
     return tcp_parse(text, &a, NULL) == ERR_OK;
 }
 
-static enum err want_added(struct node *n, struct reconfigure *x, struct wanted *w)
+static enum err build_with_added(struct node *n, struct reconfigure *x, struct wanted *w)
 {
     const struct request *r = &x->request;
     size_t learners = 0;
     for (size_t i = 0; i < n->state.replica->cluster.n; i++)
         learners += n->state.replica->cluster.members[i].votes == 0;
-    if (!url_is_good(r->member.peer_url))
+    if (!url_is_valid(r->member.peer_url))
         return ERR_MEMBER_BAD_URLS;
     if (x->member && cluster_member(n, x->member))
-        return ERR_MEMBER_EXISTS; /* by an attempt before */
+        return ERR_MEMBER_EXISTS; /* added by an earlier attempt */
     if (url_taken(n, r->member.peer_url, 0))
         return ERR_PEER_URL_EXISTS;
     if (r->member.learner && learners >= LEARNERS_MAX)
@@ -84,20 +92,20 @@ static enum err want_added(struct node *n, struct reconfigure *x, struct wanted 
     x->name = r->member.name;
     if (!x->member)
         x->member = prng_next(&n->state.replica->prng) >> 1 | 1;
-    /* A voter that is never started shall cost nobody the quorum (raft.h, RAFT_INVITED). */
+    /* A voter that is never started must not cost the cluster its quorum (raft.h, RAFT_INVITED). */
     bool known = n->machine.level >= MACHINE_LEVEL_RECONFIGURE;
     if (!known && !r->member.learner && n->state.replica->cluster.alone && !n->params.hold_level)
-        return ERR_CHANGE_PENDING; /* a new cluster writes its level down in a moment */
+        return ERR_CHANGE_PENDING; /* a new cluster records its version in a moment */
     unsigned voter = known ? RAFT_INVITED : RAFT_VOTER;
     wanted_add(w, x->member, r->member.learner ? 0 : voter, &info);
     return ERR_OK;
 }
 
-static enum err want_changed(struct node *n, struct reconfigure *x, struct wanted *w)
+static enum err build_with_changed(struct node *n, struct reconfigure *x, struct wanted *w)
 {
     const struct request *r = &x->request;
     const struct member *old = cluster_member(n, r->member.id);
-    if (r->type == REQUEST_MEMBER_UPDATE && !url_is_good(r->member.peer_url))
+    if (r->type == REQUEST_MEMBER_UPDATE && !url_is_valid(r->member.peer_url))
         return ERR_MEMBER_BAD_URLS;
     if (!old)
         return ERR_MEMBER_NOT_FOUND;
@@ -122,9 +130,9 @@ static enum err want_changed(struct node *n, struct reconfigure *x, struct wante
     return ERR_OK;
 }
 
-/* ---- whether it may be ---- */
+/* ---- safety checks ---- */
 
-static bool lives(const struct node *n, uint64_t id)
+static bool is_alive(const struct node *n, uint64_t id)
 {
     struct raft_progress p;
     if (id == n->header.member_id)
@@ -134,8 +142,8 @@ static bool lives(const struct node *n, uint64_t id)
             loop_lasting_ms() - p.heard_ms <= n->params.election_timeout_ms);
 }
 
-static bool votes_move(const struct node *n, const struct raft_member *members, size_t count,
-                       bool *adds)
+static bool voters_change(const struct node *n, const struct raft_member *members, size_t count,
+                          bool *adds)
 {
     size_t voters = 0, had = 0;
     bool moved = false;
@@ -154,26 +162,26 @@ bool reconfigure_is_safe(const struct node *n, const struct raft_member *members
 {
     size_t voters = 0, up = 0;
     bool adds = false;
-    if (!votes_move(n, members, count, &adds))
+    if (!voters_change(n, members, count, &adds))
         return true;
-    for (size_t i = 0; i < count; i++) { /* who is invited will count one day */
+    for (size_t i = 0; i < count; i++) { /* an invited member will become a voter */
         if (!(members[i].votes & (adds ? RAFT_VOTER | RAFT_INVITED : RAFT_VOTER)))
             continue;
         voters++;
-        up += cluster_member(n, members[i].id) && lives(n, members[i].id);
+        up += cluster_member(n, members[i].id) && is_alive(n, members[i].id);
     }
     return (adds && voters == 2) || (voters > 0 && up >= voters / 2 + 1);
 }
 
-/* Who is away, and what to do about it. */
-static const char *explain(const struct node *n, struct arena *arena)
+/* Builds an error message that lists the voters that are down and says what to do. */
+static const char *explain_unhealthy(const struct node *n, struct arena *arena)
 {
     enum { TEXT_MAX = 700 };
     char *text = ARENA_ARRAY(arena, char, TEXT_MAX);
     int named = 0, at = snprintf(text, TEXT_MAX, "%s: ", "etcdserver: unhealthy cluster");
     for (size_t i = 0; i < n->state.replica->cluster.n && named < NAMED_MAX; i++) {
         const struct member *m = &n->state.replica->cluster.members[i];
-        if (!m->votes || lives(n, m->id))
+        if (!m->votes || is_alive(n, m->id))
             continue;
         struct span name = m->info.name.len ? m->info.name : m->info.peer_url;
         at += snprintf(text + at, (size_t)(TEXT_MAX - at), "%smember %llx (%.*s) %s",
@@ -202,7 +210,7 @@ static enum err send_change(struct node *n, struct reconfigure *x, struct wanted
         e = ERR_NO_LEADER;
     } else if (peers_version(n, n->state.replica->update.leader) < MACHINE_LEVEL_RECONFIGURE &&
                !reconfigure_is_safe(n, w->members, w->n)) {
-        e = ERR_UNHEALTHY; /* a leader of an older release would take it */
+        e = ERR_UNHEALTHY; /* an older leader would not check this */
     } else {
         struct buf b;
         buf_open(&b, &n->alloc);
@@ -214,14 +222,16 @@ static enum err send_change(struct node *n, struct reconfigure *x, struct wanted
     return e;
 }
 
-/* Only the leader knows whether it is committed. */
-static enum err take_back(struct node *n, struct reconfigure *x)
+/* Cancels the pending change. Only the leader can, because only it knows whether the change is
+ * committed. */
+static enum err cancel_change(struct node *n, struct reconfigure *x)
 {
     size_t count;
     const struct raft_member *before = raft_members_before(n->state.replica->raft, &count);
     if (n->state.replica->update.role != RAFT_LEADER)
         return n->state.replica->update.leader ? ERR_NOT_LEADER : ERR_NO_LEADER;
-    if (n->machine.level < MACHINE_LEVEL_RECONFIGURE) /* others could send a member away for good */
+    /* Older members could drop a member permanently. */
+    if (n->machine.level < MACHINE_LEVEL_RECONFIGURE)
         return ERR_LEVEL;
     if (!before)
         return ERR_CHANGE_NONE;
@@ -245,12 +255,12 @@ bool reconfigure_takes_back(const struct node *n, const struct request *r)
     return m && (m->votes & RAFT_VOTER);
 }
 
-static enum err change(struct node *n, struct reconfigure *x)
+static enum err try_change(struct node *n, struct reconfigure *x)
 {
     enum request_type type = x->request.type;
     struct wanted w = { .n = 0 };
     if (type == REQUEST_MEMBER_CANCEL)
-        return take_back(n, x);
+        return cancel_change(n, x);
     if (n->state.replica->cluster.foreign)
         return ERR_FORMAT;
     buf_open(&w.infos, &n->alloc);
@@ -258,7 +268,8 @@ static enum err change(struct node *n, struct reconfigure *x)
         wanted_add(&w, n->state.replica->cluster.members[i].id,
                    n->state.replica->cluster.members[i].votes,
                    &n->state.replica->cluster.members[i].info);
-    enum err e = type == REQUEST_MEMBER_ADD ? want_added(n, x, &w) : want_changed(n, x, &w);
+    enum err e =
+        type == REQUEST_MEMBER_ADD ? build_with_added(n, x, &w) : build_with_changed(n, x, &w);
     if (e == ERR_OK)
         e = send_change(n, x, &w);
     buf_close(&w.infos);
@@ -274,45 +285,46 @@ static enum err move_leader(struct node *n, uint64_t to)
         return ERR_NOT_LEADER;
     if (!m || !(m->votes & RAFT_VOTER))
         return ERR_BAD_TRANSFEREE;
-    if (!lives(n, to))
+    if (!is_alive(n, to))
         return ERR_UNHEALTHY;
     struct raft_event event = { .type = RAFT_TRANSFER, .transfer_to = to };
     return pump_raft(n, &event);
 }
 
-/* ---- its way ---- */
+/* ---- request life cycle ---- */
 
-/* It has not been taken, or nobody knows: another attempt tells. */
-static void settle(struct node *n, struct reconfigure *x, enum err e)
+/* Records the result of an attempt. Schedules a retry if the change was not accepted or its outcome
+ * is unknown. */
+static void record_result(struct node *n, struct reconfigure *x, enum err e)
 {
     bool again = e == ERR_NO_LEADER || e == ERR_CHANGE_PENDING || e == ERR_LEADER_CHANGED ||
                  e == ERR_LEADER_FAILED || e == ERR_TIMEOUT;
-    x->step = again ? WAITS : DONE;
+    x->step = again ? STEP_WAITING : STEP_DONE;
     x->why = e;
-    x->at_ms = loop_now_ms(n->loop) + AGAIN_MS;
+    x->at_ms = loop_now_ms(n->loop) + RETRY_MS;
 }
 
-static void back(struct reconfigure *x, enum err e)
+static void on_result(struct reconfigure *x, enum err e)
 {
-    x->looked = x->step == LOOKS && e == ERR_OK;
+    x->looked = x->step == STEP_READ_INDEX && e == ERR_OK;
     if (x->looked)
-        x->step = WAITS;
+        x->step = STEP_WAITING;
     else
-        settle(x->node, x, e);
+        record_result(x->node, x, e);
     parts_again(x->node);
 }
 
-static void replied(struct ticket *t, const struct reply *reply)
+static void on_reply(struct ticket *t, const struct reply *reply)
 {
-    back((struct reconfigure *)t, reply->err);
+    on_result((struct reconfigure *)t, reply->err);
 }
 
-static void read(struct ticket *t, enum err e)
+static void on_read_index(struct ticket *t, enum err e)
 {
-    back((struct reconfigure *)t, e);
+    on_result((struct reconfigure *)t, e);
 }
 
-static const struct ticket_ops ticket_ops = { .replied = replied, .read = read };
+static const struct ticket_ops ticket_ops = { .replied = on_reply, .read = on_read_index };
 
 struct reconfigure *reconfigure_begin(struct node *n, const struct request *r,
                                       reconfigure_done *done, void *context)
@@ -337,8 +349,8 @@ void reconfigure_drop(struct reconfigure *x)
     x->done = NULL;
 }
 
-/* What an attempt before has done makes this one superfluous. */
-static bool is_done(const struct reconfigure *x, enum err e)
+/* True if the error only shows that an earlier attempt has succeeded. */
+static bool succeeded_earlier(const struct reconfigure *x, enum err e)
 {
     enum request_type type = x->request.type;
     return x->sent && ((type == REQUEST_MEMBER_ADD && e == ERR_MEMBER_EXISTS) ||
@@ -347,13 +359,13 @@ static bool is_done(const struct reconfigure *x, enum err e)
                        (type == REQUEST_MEMBER_PROMOTE && e == ERR_MEMBER_NOT_LEARNER));
 }
 
-static bool is_of_members(enum err e)
+static bool depends_on_membership(enum err e)
 {
     return e == ERR_MEMBER_EXISTS || e == ERR_MEMBER_NOT_FOUND || e == ERR_MEMBER_NOT_LEARNER ||
            e == ERR_PEER_URL_EXISTS || e == ERR_BAD_TRANSFEREE;
 }
 
-static void close_one(struct reconfigure *x)
+static void free_request(struct reconfigure *x)
 {
     struct node *n = x->node;
     CHECK(x->ticket.waiting == 0);
@@ -361,54 +373,55 @@ static void close_one(struct reconfigure *x)
     mem_free(&n->alloc, x, sizeof(*x));
 }
 
-static void answer(struct reconfigure *x)
+static void finish_request(struct reconfigure *x)
 {
     struct reconfigured r = { .type = x->request.type, .err = x->why, .member = x->member };
     if (x->why == ERR_OK)
         tell_reconfigured(x->node, &x->request, x->member, x->name);
     if (x->why == ERR_UNHEALTHY)
-        r.why = explain(x->node, &x->arena);
+        r.why = explain_unhealthy(x->node, &x->arena);
     if (x->done)
         x->done(x->context, &r);
-    close_one(x);
+    free_request(x);
 }
 
 static void attempt(struct node *n, struct reconfigure *x)
 {
     bool moves = x->request.type == REQUEST_MOVE_LEADER;
-    enum err e = moves ? move_leader(n, x->request.member.id) : change(n, x);
+    enum err e = moves ? move_leader(n, x->request.member.id) : try_change(n, x);
     if (e == ERR_OK) {
-        x->step = moves ? MOVES : SENT;
+        x->step = moves ? STEP_TRANSFERRING : STEP_SENT;
         x->sent = true;
         x->looked = false;
         x->at_ms = loop_now_ms(n->loop);
-    } else if (is_of_members(e) && !x->looked && !pump_may_read(n)) {
-        x->step = LOOKS;
+    } else if (depends_on_membership(e) && !x->looked && !pump_may_read(n)) {
+        x->step = STEP_READ_INDEX;
         forward_gather(n, &x->ticket, 0);
     } else {
-        settle(n, x, is_done(x, e) ? ERR_OK : e);
+        record_result(n, x, succeeded_earlier(x, e) ? ERR_OK : e);
     }
 }
 
-/* etcd's moveLeader (server/etcdserver/server.go) waits for the new one, too. */
-static void look_who_leads(struct node *n, struct reconfigure *x)
+/* Waits for the new leader, as etcd's moveLeader does (server/etcdserver/server.go). */
+static void check_transfer(struct node *n, struct reconfigure *x)
 {
     uint64_t leader = n->state.replica->update.leader;
-    bool over = loop_now_ms(n->loop) - x->at_ms >= MOVE_ELECTIONS * n->params.election_timeout_ms ||
-                (leader && leader != n->header.member_id);
+    bool over =
+        loop_now_ms(n->loop) - x->at_ms >= TRANSFER_ELECTIONS * n->params.election_timeout_ms ||
+        (leader && leader != n->header.member_id);
     if (leader == x->request.member.id)
-        settle(n, x, ERR_OK);
+        record_result(n, x, ERR_OK);
     else if (over)
-        settle(n, x, ERR_TRANSFER_TIMEOUT);
+        record_result(n, x, ERR_TRANSFER_TIMEOUT);
 }
 
-static bool is_answered(struct node *n, struct reconfigure *x)
+static bool advance_request(struct node *n, struct reconfigure *x)
 {
     int64_t now = loop_now_ms(n->loop);
-    if (x->step == MOVES)
-        look_who_leads(n, x);
-    if (x->step != WAITS)
-        return x->step == DONE;
+    if (x->step == STEP_TRANSFERRING)
+        check_transfer(n, x);
+    if (x->step != STEP_WAITING)
+        return x->step == STEP_DONE;
     if (n->state.stopping) {
         x->why = ERR_STOPPED;
         return true;
@@ -419,7 +432,7 @@ static bool is_answered(struct node *n, struct reconfigure *x)
     }
     if (now >= x->at_ms)
         attempt(n, x);
-    return x->step == DONE;
+    return x->step == STEP_DONE;
 }
 
 void reconfigure_on_timer(void *context)
@@ -432,21 +445,21 @@ void reconfigure_turn(struct node *n)
     size_t kept = 0;
     for (size_t i = 0; i < n->state.replica->reconfigures.n; i++) {
         struct reconfigure *x = n->state.replica->reconfigures.items[i];
-        if (x->done ? is_answered(n, x) : x->ticket.waiting == 0)
-            answer(x);
+        if (x->done ? advance_request(n, x) : x->ticket.waiting == 0)
+            finish_request(x);
         else
             n->state.replica->reconfigures.items[kept++] = x;
     }
     n->state.replica->reconfigures.n = kept;
     if (kept)
         loop_timer_set(n->loop, &n->state.replica->reconfigure_timer,
-                       loop_now_ms(n->loop) + AGAIN_MS);
+                       loop_now_ms(n->loop) + RETRY_MS);
 }
 
 void reconfigure_close(struct node *n)
 {
     for (size_t i = 0; i < n->state.replica->reconfigures.n; i++)
-        close_one(n->state.replica->reconfigures.items[i]);
+        free_request(n->state.replica->reconfigures.items[i]);
     VEC_CLOSE(&n->state.replica->reconfigures, &n->alloc);
     loop_timer_clear(n->loop, &n->state.replica->reconfigure_timer);
 }

@@ -1,11 +1,10 @@
-/* reconfigure: requests that change the membership or hand leadership over, from when they come to
- * their answer.
+/* reconfigure: requests that change the membership or transfer leadership.
  *
- * One after the other: a request that finds no leader, or a change before it that is not yet
- * through, waits for its turn, REQUEST_TIMEOUT_MS at most. The whole membership that it wants is
- * made from the one that this node has, and the leader takes it only if it has the same one
- * (raft_members_digest); so an attempt whose outcome was lost may be made again. "No" is answered
- * only by a node that has applied all that was committed before the request. */
+ * Changes run one at a time. A request that finds no leader, or an earlier change still pending,
+ * waits for up to REQUEST_TIMEOUT_MS. The complete new membership is derived from this node's, and
+ * the leader accepts it only if its own is the same (raft_members_digest). An attempt with an
+ * unknown outcome can therefore be repeated safely. A node rejects a request only after it has
+ * applied everything that was committed before the request. */
 #pragma once
 #include <stdbool.h>
 #include <stdint.h>
@@ -19,7 +18,7 @@ struct call;
 struct node;
 struct request;
 
-/* A membership in the making. */
+/* A membership under construction. */
 struct wanted {
     struct raft_member members[RAFT_MEMBERS_MAX];
     size_t n;
@@ -27,9 +26,9 @@ struct wanted {
     size_t ends[RAFT_MEMBERS_MAX];
 };
 void wanted_add(struct wanted *w, uint64_t id, unsigned votes, const struct peer_info *info);
-void wanted_settle(struct wanted *w); /* all are in: now members hold */
+void wanted_settle(struct wanted *w); /* call after the last add; makes members[].info valid */
 
-/* What came of it. why: more than err says, or NULL; member: whom it was about. */
+/* The result of a request. why is a detailed message or NULL, and member is the affected member. */
 struct reconfigured {
     enum request_type type;
     enum err err;
@@ -38,17 +37,19 @@ struct reconfigured {
 };
 typedef void reconfigure_done(void *context, const struct reconfigured *r);
 
-/* MEMBER_ADD, _REMOVE, _UPDATE, _PROMOTE, _CANCEL, MOVE_LEADER: done is called in a later turn. */
+/* Starts a MEMBER_ADD, _REMOVE, _UPDATE, _PROMOTE, _CANCEL or MOVE_LEADER request. done is called
+ * in a later loop iteration. */
 struct reconfigure *reconfigure_begin(struct node *n, const struct request *r,
                                       reconfigure_done *done, void *context);
-void reconfigure_drop(struct reconfigure *x); /* done is not called any more */
+void reconfigure_drop(struct reconfigure *x); /* done will not be called */
 void reconfigure_turn(struct node *n);
-void reconfigure_on_timer(void *context); /* only so that there is a turn */
-void reconfigure_close(struct node *n);   /* nobody is there any more to be answered */
+void reconfigure_on_timer(void *context); /* only wakes up the event loop */
+void reconfigure_close(struct node *n);   /* frees all requests without answering them */
 
-/* Whether those who live would be a quorum of these members, as far as this node can tell: etcd's
- * strict check (server/etcdserver/server.go, mayAddMember and mayRemoveMember). Who is added counts
- * as away; one member may always grow to two. True when no vote moves. */
+/* True if the live members, as this node sees them, would form a quorum of the new membership. This
+ * is etcd's strict check (server/etcdserver/server.go, mayAddMember and mayRemoveMember). A new
+ * member counts as down, but a cluster of one may always grow to two. Always true if the voters do
+ * not change. */
 bool reconfigure_is_safe(const struct node *n, const struct raft_member *members, size_t count);
 
 /* Whether r undoes this leader's uncommitted change: it cancels it, or removes a member that it

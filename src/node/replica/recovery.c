@@ -1,9 +1,10 @@
-/* Recovery: what storage reads goes into the machine, then into raft. */
+/* Recovery at startup: loads the checkpoint into the state machine and the log into Raft. */
 #include <stdio.h>
 #include "io/process/process.h"
 #include "node/replica/replica_int.h"
 
-enum { RETURN_FROM_BYTES = 16 << 20 }; /* of a start that leaves much free memory in the heap */
+/* After loading more than this, free heap memory is returned to the system. */
+enum { TRIM_HEAP_BYTES = 16 << 20 };
 
 struct recovered {
     struct node *node;
@@ -12,13 +13,13 @@ struct recovered {
     struct arena arena;
 };
 
-static enum err take_piece(void *context, struct span piece, uint32_t crc)
+static enum err on_checkpoint_piece(void *context, struct span piece, uint32_t crc)
 {
     struct recovered *r = context;
     return machine_load_summed(&r->node->machine, piece, crc);
 }
 
-static enum err take_checkpoint(void *context, uint64_t index, uint64_t term)
+static enum err on_checkpoint_end(void *context, uint64_t index, uint64_t term)
 {
     struct recovered *r = context;
     struct machine *m = &r->node->machine;
@@ -30,7 +31,7 @@ static enum err take_checkpoint(void *context, uint64_t index, uint64_t term)
     return e;
 }
 
-static enum err take_entry(struct recovered *r, const struct log_record *record)
+static enum err on_entry(struct recovered *r, const struct log_record *record)
 {
     uint64_t next = r->start.snapshot_index + r->entries.n + 1;
     if (record->index != next)
@@ -42,12 +43,12 @@ static enum err take_entry(struct recovered *r, const struct log_record *record)
     return ERR_OK;
 }
 
-static enum err take_record(void *context, const struct log_record *record)
+static enum err on_record(void *context, const struct log_record *record)
 {
     struct recovered *r = context;
     switch (record->type) {
     case LOG_ENTRY:
-        return take_entry(r, record);
+        return on_entry(r, record);
     case LOG_HARD_STATE:
         r->start.term = record->term;
         r->start.vote = record->vote;
@@ -64,18 +65,19 @@ static enum err take_record(void *context, const struct log_record *record)
     return ERR_CORRUPT;
 }
 
-static enum err take_members(struct recovered *r, struct raft_member *members, size_t count)
+static enum err load_members(struct recovered *r, struct raft_member *members, size_t count)
 {
     struct span saved = machine_members_now(&r->node->machine);
     r->start.members = members;
     if (saved.len)
         return raft_members_decode(saved, members, &r->start.n_members);
-    /* The log begins with the membership, or will: what stands in it counts. */
+    /* Without a checkpoint the membership comes from the log. Only a new data directory uses the
+     * initial members. */
     r->start.n_members = storage_is_new(r->node->state.replica->storage) ? count : 0;
     return ERR_OK;
 }
 
-static void look_for_auth(struct recovered *r)
+static void scan_auth_entries(struct recovered *r)
 {
     struct node *n = r->node;
     n->state.replica->auth_asked = auth_enabled(n->machine.auth);
@@ -95,7 +97,8 @@ static void look_for_auth(struct recovered *r)
 static enum err read_disk(struct recovered *r, char *why)
 {
     struct node *n = r->node;
-    struct storage_reader reader = { r, take_piece, take_checkpoint, take_record, NULL, NULL };
+    struct storage_reader reader = { r,   on_checkpoint_piece, on_checkpoint_end, on_record, NULL,
+                                     NULL };
     reader.checkpoint_thread = thread_open(&n->alloc, n->loop, "confman-load", THREAD_NORMAL);
     reader.log_thread = thread_open(&n->alloc, n->loop, "confman-load", THREAD_NORMAL);
     enum err e = storage_recover(n->state.replica->storage, &reader, why);
@@ -112,7 +115,7 @@ bool recovery_run(struct node *n, struct raft_member *members, size_t count)
     int64_t start_us = loop_clock_us();
     enum err e = read_disk(&r, why);
     if (e == ERR_OK) {
-        e = take_members(&r, members, count);
+        e = load_members(&r, members, count);
         snprintf(why, sizeof(why), "the checkpoint's membership: %s", err_text(e));
     }
     r.start.n_entries = r.entries.n;
@@ -130,7 +133,7 @@ bool recovery_run(struct node *n, struct raft_member *members, size_t count)
              (unsigned long long)r.start.snapshot_index, r.entries.n,
              (long long)kv_revision(n->machine.kv),
              (long long)((loop_clock_us() - start_us) / 1000));
-        look_for_auth(&r);
+        scan_auth_entries(&r);
         n->state.replica->records_last = r.start.snapshot_index + r.entries.n;
         struct raft_event event = { .type = RAFT_START, .start = &r.start };
         e = pump_raft(n, &event);
@@ -140,7 +143,7 @@ bool recovery_run(struct node *n, struct raft_member *members, size_t count)
     }
     VEC_CLOSE(&r.entries, &n->alloc);
     arena_close(&r.arena);
-    if (n->state.replica->log_bytes_read + n->mem.store->used > RETURN_FROM_BYTES)
+    if (n->state.replica->log_bytes_read + n->mem.store->used > TRIM_HEAP_BYTES)
         process_return_memory();
     if (e != ERR_OK)
         slog(SLOG_ERROR, "the data directory cannot be used", "error=%s", slog_quote(why));

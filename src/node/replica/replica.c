@@ -1,3 +1,4 @@
+/* The replica subsystem: its life cycle, accessors, overload checks and metrics. */
 #include "node/replica/replica_int.h"
 #include <stdio.h>
 #include <string.h>
@@ -8,7 +9,7 @@
 #include "node/replica/peers.h"
 #include "node/replica/reconfigure.h"
 
-/* ---- what others ask ---- */
+/* ---- accessors ---- */
 
 bool replica_is_home(const struct node *n)
 {
@@ -156,9 +157,9 @@ bool replica_overloaded(struct node *n, bool urgent)
     return is;
 }
 
-/* ---- the part ---- */
+/* ---- the subsystem ---- */
 
-static bool turn(struct node *n)
+static bool on_iteration(struct node *n)
 {
     bool more = upkeep_turn(n);
     pump_turn(n);
@@ -169,7 +170,7 @@ static bool turn(struct node *n)
     return more;
 }
 
-static void end(struct node *n)
+static void shut_down(struct node *n)
 {
     peers_close(n);
     thread_drain(n->state.replica->disk);
@@ -183,7 +184,7 @@ static void end(struct node *n)
     pump_give_up(n);
 }
 
-static bool open_part(struct node *n)
+static bool open_subsystem(struct node *n)
 {
     struct replica *r = n->state.replica = mem_zero(&n->alloc, sizeof(*r));
     r->prng.state = loop_random();
@@ -203,7 +204,7 @@ static bool open_part(struct node *n)
     return compactor_open(n);
 }
 
-static void close_part(struct node *n)
+static void close_subsystem(struct node *n)
 {
     struct replica *r = n->state.replica;
     upkeep_close(n);
@@ -278,10 +279,10 @@ static void measure(struct node *n, struct gauges *g)
 }
 
 const struct part replica_part = { .name = "replica",
-                                   .open = open_part,
-                                   .end = end,
-                                   .close = close_part,
+                                   .open = open_subsystem,
+                                   .end = shut_down,
+                                   .close = close_subsystem,
                                    .runs_while_loading = true,
-                                   .turn = turn,
+                                   .turn = on_iteration,
                                    .sweep = upkeep_sweep,
                                    .measure = measure };

@@ -1,4 +1,4 @@
-/* replica_int: what the files of this room share. */
+/* replica_int: declarations shared by the files of the replica module. */
 #pragma once
 #include "io/thread/thread.h"
 #include "node/disk/disk.h"
@@ -13,24 +13,25 @@
 #include "node/replica/transfer.h"
 
 enum {
-    EXPIRE_PER_TURN = 1000, /* leases revoked in one turn (etcd lease/lessor.go) */
-    COMPACT_STEP = 512,     /* history entries looked at in one turn */
-    SLOW_APPLY_US = 100000, /* etcd: counted when applying takes longer */
-    APPLY_PER_TURN = 20000, /* entries; the rest in the next turn */
-    LONG_KEYS = 5000,       /* an entry that deletes as many is applied in steps */
-    LONG_STEP = 500,        /* keys of one */
-    LONG_US = 4000,         /* of each turn, for such steps */
+    EXPIRE_PER_TURN = 1000, /* leases revoked per loop iteration (etcd lease/lessor.go) */
+    COMPACT_STEP = 512,     /* history entries compacted per loop iteration */
+    SLOW_APPLY_US = 100000, /* a slower apply is counted as slow, as in etcd */
+    APPLY_PER_TURN = 20000, /* entries applied per loop iteration */
+    LONG_KEYS = 5000,       /* an entry that deletes this many keys is applied in steps */
+    LONG_STEP = 500,        /* keys per step */
+    LONG_US = 4000,         /* time per loop iteration for such steps */
     LEARNERS_MAX = 8,
     CHECKPOINT_STEP_BYTES = 256 << 10,
-    SPACE_CHECK_MS = 500,    /* how often disk and memory are looked at */
-    PENDING_RESERVE = 10000, /* beyond pending-max: for expiries, revokes, notes of leases */
+    SPACE_CHECK_MS = 500,    /* interval between checks of disk and memory */
+    PENDING_RESERVE = 10000, /* allowed beyond pending-max for lease expiries, revokes and notes */
 };
 
-/* Whether so many wait that no more is taken; urgent: what ends leases, or is the node's own. */
+/* True if too much is pending to accept another proposal. Urgent proposals (lease revocations and
+ * the node's own) have higher limits. */
 bool replica_overloaded(struct node *n, bool urgent);
 
-/* A renewal whose lease is being revoked, or whose note is being cleared: of a ticket, or of
- * another member's question. */
+/* A lease renewal from a local waiter or from another member. It is queued while the lease is being
+ * revoked or its note is being cleared. */
 struct renewal {
     struct ticket *ticket;
     uint64_t peer, id;
@@ -42,30 +43,30 @@ struct disk_job {
     struct node *node;
     struct buf records;
     uint64_t last, spare;
-    uint64_t number;          /* of the newest update in it */
-    bool spare_used, waiting; /* waiting: for room; to be tried again */
+    uint64_t number;          /* number of the newest Raft update in the batch */
+    bool spare_used, waiting; /* waiting: the disk was full, so the batch must be retried */
     int64_t took_us;
     enum err err;
 };
 
-/* What was the newest revision at some time. */
+/* A sample of the current revision at a point in time. */
 struct past {
     int64_t at_ms, revision;
 };
 
 struct compactor {
-    int64_t keep_ms, keep_revisions; /* one of them, or none: 0 */
-    int64_t next_ms;                 /* when to look again */
-    int64_t asked;                   /* the newest revision that we have asked to compact */
-    struct past *past;               /* a ring */
+    int64_t keep_ms, keep_revisions; /* the retention; at most one of them is not 0 */
+    int64_t next_ms;                 /* time of the next check */
+    int64_t asked;                   /* the newest revision proposed for compaction */
+    struct past *past;               /* ring of samples */
     size_t first, n;
 };
 
 /* See age.c. */
 struct age {
-    struct raft_known due;   /* not yet applied; at_ms 0: none */
-    int64_t known_ms;        /* all that was committed then is applied; 0: nothing is known */
-    int64_t turn_ms, age_ms; /* as it was asked for last */
+    struct raft_known due;   /* a commit index that is not applied yet; at_ms is 0 if none */
+    int64_t known_ms;        /* everything committed at this time is applied; 0 if unknown */
+    int64_t turn_ms, age_ms; /* the cached age, and the loop time when it was computed */
 };
 
 struct fences {
@@ -74,60 +75,59 @@ struct fences {
     uint64_t wanted, asked, passed;
 };
 
-void fence_turn(struct node *n); /* asks for a read index if a fence is wanted */
+void fence_turn(struct node *n); /* requests a read index if a fence is wanted */
 
 struct replica {
     struct raft *raft;
     struct age age;
-    bool counting; /* the deadlines of leases: leads, and all of former terms is applied */
-    struct raft_update update; /* the newest: role, term, leader, commit index */
-    struct buf commands;       /* of this turn, end to end */
+    bool counting;             /* see replica_counts */
+    struct raft_update update; /* the latest update: role, term, leader, commit index */
+    struct buf commands;       /* pending commands, concatenated */
     VEC(size_t) command_ends;
-    VEC(struct proposal) submitted; /* beside command_ends */
-    struct awaited_queue awaited;   /* places in the log that somebody waits for */
+    VEC(struct proposal) submitted; /* parallel to command_ends */
+    struct awaited_queue awaited;   /* proposals that wait for their log index */
     struct forward forward;
     struct fences fences;
     struct cluster cluster;
     struct digests digests;
     struct transfer *transfer;        /* snapshots, sent and received */
-    struct peers *peers;              /* NULL: a cluster of one */
-    const struct lines_events *lines; /* who hears of other regions; NULL: nobody */
+    struct peers *peers;              /* NULL in a cluster of one */
+    const struct lines_events *lines; /* callbacks for other regions; may be NULL */
     const struct replica_regions *regions;
     author_check *check_author;
-    bool stamped; /* a command of this turn needs the leader's clock */
+    bool stamped; /* a pending command needs the leader's clock */
     struct storage *storage;
     struct buf records; /* log records waiting for the disk */
     uint64_t records_last, records_number;
-    struct worker *disk, *writer; /* log; checkpoints */
+    struct worker *disk, *writer; /* the threads that write the log and the checkpoints */
     struct disk_job disk_job;
     bool disk_busy;
-    struct proposal long_proposal;        /* of the entry that is applied in steps */
-    const struct machine_done *long_done; /* what it did; NULL: not all is done */
-    size_t long_step;                     /* keys; less in tests */
-    bool taking;                          /* in pump_took */
-    bool level_news;                      /* a member has come, or changed: all may know more now */
-    bool level_settled;                   /* see replica_level_settled */
-    int64_t level_awaited_ms;             /* since when it waits for that; 0: it does not */
-    bool recalling;                       /* a compaction step waits for lent versions */
+    struct proposal long_proposal;        /* proposal of the entry being applied in steps */
+    const struct machine_done *long_done; /* that entry's result; NULL until it is complete */
+    size_t long_step;                     /* keys per step; smaller in tests */
+    bool taking;                          /* true inside pump_took */
+    bool level_news;          /* a member connected or changed, so the cluster version may rise */
+    bool level_settled;       /* see replica_level_settled */
+    int64_t level_awaited_ms; /* when the wait for level_settled began; 0 if not waiting */
+    bool recalling;           /* a compaction step waits for pinned versions */
     bool nospace;
     int64_t store_bytes_max;
     struct upkeep *upkeep;
-    uint64_t spare;      /* number of a segment that is ready; 0: none */
-    uint64_t auth_index; /* of the newest change of auth that was on disk at the start: before it is
-                          * applied, rights that were taken would hold again */
-    bool auth_asked;     /* at the start: auth is enabled, as far as the disk tells */
-    uint64_t ready_index;    /* applied up to here, all that was on disk at the start is seen */
-    uint64_t log_bytes_read; /* of entries after the checkpoint, at the start */
+    uint64_t spare;          /* number of a preallocated segment; 0 if none */
+    uint64_t auth_index;     /* see replica_auth_index */
+    bool auth_asked;         /* see replica_auth_asked */
+    uint64_t ready_index;    /* last index of the log at startup */
+    uint64_t log_bytes_read; /* size of the entries after the checkpoint at startup */
     struct compactor compactor;
     VEC(struct renewal) renewals;           /* waiting for a revoke, or for a note to be cleared */
-    bool renewals_due;                      /* what some of them wait for has come */
-    VEC(struct reconfigure *) reconfigures; /* those that change the membership */
+    bool renewals_due;                      /* a waiting renewal may be able to proceed */
+    VEC(struct reconfigure *) reconfigures; /* membership requests in progress */
     struct loop_timer reconfigure_timer;
-    struct prng prng;                  /* lease ids, pauses: before the log, so not replicated */
-    char peer_url[PEER_URL_MAX + 1];   /* where other members call us */
-    char client_url[PEER_URL_MAX + 1]; /* where clients do; or several, with commas */
-    uint64_t incarnation;              /* of our data directory */
-    uint32_t segment_bytes;            /* of the log: LOG_SEGMENT_BYTES but in tests */
+    struct prng prng;                  /* for lease ids and jitter; not replicated */
+    char peer_url[PEER_URL_MAX + 1];   /* the address that other members dial */
+    char client_url[PEER_URL_MAX + 1]; /* advertised client URLs, comma-separated */
+    uint64_t incarnation;              /* random id of our data directory */
+    uint32_t segment_bytes;            /* LOG_SEGMENT_BYTES, except in tests */
     void (*banned)(struct node *n);    /* see replica_use */
     struct loop_timer lease_timer, space_timer, raft_timer;
 };
@@ -139,84 +139,91 @@ static inline const struct replica_regions *region_hooks_of(const struct node *n
 
 /* ---- recovery.c ---- */
 
-/* Reads the data directory into the machine and raft. members: that a new cluster begins with.
- * False: it is logged why not. */
+/* Loads the data directory into the state machine and Raft. members is the initial membership for a
+ * new cluster. Logs the reason and returns false on failure. */
 bool recovery_run(struct node *n, struct raft_member *members, size_t count);
 
 /* ---- restored.c ---- */
 
-/* False if the data directory is freshly restored and the flags describe another cluster or another
- * member. The reason is logged. */
+/* Returns false if the data directory is freshly restored and the flags describe another cluster or
+ * another member. The reason is logged. */
 bool restored_fits_flags(struct node *n, const struct raft_start *start);
 
-/* ---- pump.c ---- */
+/* ---- proposer.c ---- */
 
-/* The same for a command that another member has made; also ERR_NO_LEADER, and what is wrong with
- * the command. */
+/* Like pump_propose, for a command that another member has forwarded. May also return ERR_NO_LEADER
+ * or a validation error. */
 enum err pump_propose_bytes(struct node *n, struct span command, struct proposal p) MUST_CHECK;
 void proposal_failed(struct node *n, const struct proposal *p, enum err e);
-/* Raft hears of an event, at the time that it is now: whether this node may still answer for the
- * others is judged by it. pump_raft does what the update says, too. */
+/* Passes an event to Raft with the current time, which Raft uses to check its leader lease.
+ * pump_raft also handles the resulting update. */
 enum err pump_step(struct node *n, struct raft_event *event, struct raft_update *u) MUST_CHECK;
 enum err pump_raft(struct node *n, struct raft_event *event) MUST_CHECK;
-/* Everything that was committed when we last heard a leader is applied here. */
+/* True if everything that was committed at our last contact with a leader is applied here. */
 bool replica_is_current(const struct node *n);
-void pump_timer(struct node *n); /* sets raft's, as its newest update says */
-void pump_took(struct node *n, const struct raft_update *u); /* does what an update says */
+void pump_timer(struct node *n); /* uses the timeout of the latest update */
+/* Queues the update's log records and sends its messages. */
+void pump_took(struct node *n, const struct raft_update *u);
 void pump_turn(struct node *n);
-void pump_give_up(struct node *n);   /* at the end: what is under way has no outcome any more */
-void pump_installed(struct node *n); /* the state is another one: some places have passed */
+void pump_give_up(struct node *n);   /* at shutdown, fails all pending requests */
+void pump_installed(struct node *n); /* called after a received checkpoint replaced the state */
 void pump_sweep(struct node *n);
 void pump_timeout(void *context);
 
-void age_look(struct node *n); /* something may be known now */
+void age_look(struct node *n); /* called when Raft may know a newer commit index */
 
-/* ---- applying.c ---- */
+/* ---- apply.c ---- */
 
 void applying_turn(struct node *n);
-/* The state makes room for another, or everything ends: an entry that is being applied has no
- * outcome, as with e. */
+/* Abandons the entry that is being applied in steps and fails its proposal with e. Used at shutdown
+ * and before the state is replaced. */
 void applying_drop(struct node *n, enum err e);
-void applying_sweep(struct node *n, int64_t before_ms); /* who has waited since then is told so */
+/* Fails the long entry's waiter if it has waited since before before_ms. */
+void applying_sweep(struct node *n, int64_t before_ms);
 void applying_count_txn(struct metrics *m, const struct kv_txn_result *t);
 
 /* ---- leasing.c ---- */
 
-void leasing_took(struct node *n, const struct raft_update *u); /* before it becomes the newest */
-void leasing_applies(struct node *n, uint64_t term);            /* an entry of that term is next */
-void leasing_timer(struct node *n);                             /* deadlines have changed */
+/* Call before the update is stored in replica->update. */
+void leasing_took(struct node *n, const struct raft_update *u);
+/* Call before applying an entry of this term. */
+void leasing_applies(struct node *n, uint64_t term);
+void leasing_timer(struct node *n); /* call when deadlines have changed */
 void leasing_on_timer(void *context);
 void leasing_sweep(struct node *n);   /* proposes the notes that are due */
-void leasing_turn(struct node *n);    /* answers the renewals that wait */
-void leasing_give_up(struct node *n); /* at the end: nobody is answered any more */
-/* Proposes that the note no longer holds. ERR_STOPPED, ERR_TOO_MANY_REQUESTS: it may be tried
- * again. */
+void leasing_turn(struct node *n);    /* retries the queued renewals */
+void leasing_give_up(struct node *n); /* at shutdown, fails the queued renewals */
+/* Proposes to clear the lease's note of its remaining TTL. ERR_STOPPED and ERR_TOO_MANY_REQUESTS
+ * may be retried. */
 enum err leasing_clear(struct node *n, int64_t lease) MUST_CHECK;
 void leasing_renewal(struct node *n, struct renewal r);
 
-/* ---- level.c ---- */
+/* ---- cluster_version.c ---- */
 
 bool level_allows(const struct node *n, const struct request *r);
-void level_open(struct node *n); /* the state is another one: who may call us */
+void level_open(struct node *n); /* refuses peers older than the cluster version */
 void level_applied(struct node *n);
-void level_turn(struct node *n); /* the leader raises it, when all can follow */
+/* On the leader, raises the version once all members support it. */
+void level_turn(struct node *n);
 
 /* ---- upkeep.c ---- */
 
 void upkeep_open(struct node *n);
 void upkeep_close(struct node *n);
-/* Bounded work at a turn's end; true when there is more to do at once. */
+/* Does a limited amount of background work at the end of a loop iteration. Returns true if more is
+ * ready. */
 bool upkeep_turn(struct node *n);
 void upkeep_sweep(struct node *n);
-bool upkeep_writes(const struct node *n);    /* a checkpoint, a segment, or a trim is on its way */
-void upkeep_checkpoint_last(struct node *n); /* at a clean stop; waits for it */
+/* True while a checkpoint, a segment allocation or a log trim is in progress. */
+bool upkeep_writes(const struct node *n);
+void upkeep_checkpoint_last(struct node *n); /* writes a checkpoint at a clean stop; blocks */
 
 /* ---- compactor.c ---- */
 
-bool compactor_open(struct node *n); /* false: it is logged why not */
+bool compactor_open(struct node *n); /* logs the reason and returns false on failure */
 void compactor_close(struct node *n);
 void compactor_sweep(struct node *n);
-/* A compaction as this node would have it in the log, were it the leader: it says how much of kept
- * histories stays. In out, or r itself. */
+/* Adds this node's history retention to a compaction request. Returns out, or r itself if the
+ * cluster version does not support that. */
 const struct request *compactor_command(const struct node *n, const struct request *r,
                                         struct request *out);

@@ -46,7 +46,7 @@ static bool parse_address(struct span url, struct tcp_address *out)
     return tcp_parse(text, out, NULL) == ERR_OK;
 }
 
-/* The scheme does not count: etcd's flags have one, and confman's need none. */
+/* Ignores the URL scheme, which etcd's flags have and confman's do not need. */
 static bool same_address(struct span a, struct span b)
 {
     struct tcp_address x, y;
@@ -75,7 +75,8 @@ static const char *quote(struct node *n, struct span text)
     return slog_quote(arena_text(&n->turn, text));
 }
 
-/* A list of one names no other member, and `confman etcd` makes one up when the flag is missing. */
+/* Checks that every listed member is in the restored membership. A list of one is not checked: it
+ * names no other member, and `confman etcd` makes one up when the flag is missing. */
 static bool has_all_listed(struct node *n, const struct membership *stored,
                            const struct membership *listed)
 {
@@ -112,7 +113,7 @@ static bool fits_initial_cluster(struct node *n, const struct membership *stored
     buf_open(&infos, &n->alloc);
     enum err e = new_cluster_members(&n->params, members, &count, &cluster, &self, &infos, why);
     bool fits = e == ERR_OK && decode(members, count, &listed);
-    CHECK(fits); /* the start has parsed the same flag already */
+    CHECK(fits); /* startup has already parsed the same flag */
     fits = has_all_listed(n, stored, &listed);
     buf_close(&infos);
     return fits;

@@ -1,11 +1,12 @@
-/* The start: who this node is, the way into its cluster, and to the other members. */
+/* Starts the replica: determines this node's identity, creates or joins a cluster, and connects to
+ * the other members. */
 #include <stdio.h>
 #include <string.h>
 #include "io/file/file.h"
 #include "node/host/new_cluster.h"
 #include "node/replica/replica_int.h"
 
-static bool refuse(const char *message, const char *why)
+static bool log_failure(const char *message, const char *why)
 {
     slog(SLOG_ERROR, message, "error=%s", slog_quote(why));
     return false;
@@ -19,7 +20,7 @@ static void on_joined(struct node *n, uint64_t cluster, uint64_t member)
 
 static void on_refused(struct node *n, uint64_t id, unsigned reason, struct span text)
 {
-    (void)text; /* it is logged there */
+    (void)text; /* the transport has logged it */
     if (!id || (reason != PEER_REFUSED_REMOVED && reason != PEER_REFUSED_WIPED) ||
         n->state.stopping)
         return;
@@ -39,19 +40,19 @@ static const struct peers_events peers_events = { .frame = peers_on_frame,
                                                   .joined = on_joined,
                                                   .current = replica_is_current };
 
-/* Begins to ask members of the cluster which of them we are. */
-static bool ask_members(struct node *n)
+/* Starts asking the members in --join for this node's cluster id and member id. */
+static bool start_join(struct node *n)
 {
     char why[PEERS_WHY_MAX], list[PARAM_TEXT_MAX], *rest = list;
     struct peers_options o = { .incarnation = n->state.replica->incarnation,
                                .peer_url = n->state.replica->peer_url,
                                .events = &peers_events };
     if (peers_open(n, &o, why) != ERR_OK)
-        return refuse("cannot listen for other members", why);
+        return log_failure("cannot listen for other members", why);
     snprintf(list, sizeof(list), "%s", n->params.join);
     for (char *one; (one = strsep(&rest, ",")) != NULL;)
         if (peers_join(n, one) != ERR_OK)
-            return refuse("join: not host:port", one);
+            return log_failure("join: not host:port", one);
     slog(SLOG_INFO, "asking to join", "join=%s as=%s", slog_quote(n->params.join),
          n->state.replica->peer_url);
     return true;
@@ -87,15 +88,17 @@ static bool open_storage(struct node *n, uint64_t cluster, uint64_t member)
                                  .incarnation = r->incarnation,
                                  .segment_bytes = r->segment_bytes };
     if (storage_open(&n->mem.storage, &o, &r->storage, why) != ERR_OK)
-        return refuse("the data directory cannot be opened", why);
+        return log_failure("the data directory cannot be opened", why);
     n->header.cluster_id = storage_cluster(r->storage);
     n->header.member_id = storage_member(r->storage);
     r->incarnation = storage_incarnation(r->storage);
     return true;
 }
 
-/* The members that a new cluster begins with; none for a node that joins one. */
-static bool identify(struct node *n, struct raft_member *members, size_t *count, struct buf *infos)
+/* Opens the data directory, or starts joining. Fills members with the initial membership of a new
+ * cluster; a joining node gets none. */
+static bool establish_identity(struct node *n, struct raft_member *members, size_t *count,
+                               struct buf *infos)
 {
     char why[PARAM_WHY_MAX];
     uint64_t cluster = 0, self = 0;
@@ -104,24 +107,27 @@ static bool identify(struct node *n, struct raft_member *members, size_t *count,
     if (!n->state.replica->incarnation)
         n->state.replica->incarnation = loop_random() | 1;
     if (n->params.join[0] && n->params.initial_cluster[0])
-        return refuse("join and initial-cluster", "a node begins a cluster or joins one: give one");
+        return log_failure("join and initial-cluster",
+                           "a node begins a cluster or joins one: give one");
     if (storage_exists(n->params.data_dir, &exists) != ERR_OK)
-        return refuse("the data directory cannot be opened", file_why());
+        return log_failure("the data directory cannot be opened", file_why());
     if (n->params.join[0]) {
         find_peer_url(n, NULL, 0, 0);
         if (!n->state.replica->peer_url[0])
-            return refuse("join", "listen-peers, or advertise-peer, must say where we are called");
+            return log_failure("join",
+                               "listen-peers, or advertise-peer, must say where we are called");
         if (!exists && !n->header.member_id)
-            return ask_members(n);
+            return start_join(n);
         return open_storage(n, n->header.cluster_id, n->header.member_id);
     }
     if (new_cluster_members(&n->params, members, count, &cluster, &self, infos, why) != ERR_OK)
-        return refuse("a new cluster", why);
+        return log_failure("a new cluster", why);
     if (!open_storage(n, cluster, self))
         return false;
     if (!n->params.initial_cluster[0])
         members[0].id = n->header.member_id;
-    /* It was to join a cluster, and has not heard from it yet: it does not begin one. */
+    /* A node that was set up to join a cluster, but has no entries from it yet, must not start its
+     * own. */
     if (!n->params.initial_cluster[0] &&
         n->header.cluster_id != new_cluster_alone(n->header.member_id))
         *count = 0;
@@ -141,7 +147,7 @@ enum replica_begun replica_begin(struct node *n)
     struct buf infos;
     size_t count;
     buf_open(&infos, &n->alloc);
-    bool good = identify(n, members, &count, &infos);
+    bool good = establish_identity(n, members, &count, &infos);
     bool asks = good && !r->storage;
     good = good && (asks || recovery_run(n, members, count));
     buf_close(&infos);
@@ -181,7 +187,7 @@ bool replica_meet(struct node *n)
                                .peer_url = n->state.replica->peer_url,
                                .events = &peers_events };
     if (peers_open(n, &o, why) != ERR_OK)
-        return refuse("cannot listen for other members", why);
+        return log_failure("cannot listen for other members", why);
     peers_members(n, members, count, true);
     level_open(n);
     return true;

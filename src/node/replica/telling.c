@@ -1,8 +1,9 @@
+/* Proposes journal entries for membership changes and restores. */
 #include "node/replica/telling.h"
 #include <stdio.h>
 #include "node/replica/replica_int.h"
 
-static void tell(struct node *n, struct request *r)
+static void propose_event(struct node *n, struct request *r)
 {
     r->type = REQUEST_TELL;
     if (n->machine.level >= MACHINE_LEVEL_JOURNAL && pump_propose(n, r, NULL, 0) != ERR_OK)
@@ -17,7 +18,7 @@ void tell_reconfigured(struct node *n, const struct request *r, uint64_t member,
     snprintf(id, sizeof(id), "%llx", (unsigned long long)member);
     told.tell.name = name.len ? name : span_text(id);
     told.tell.more = name.len ? span_text(id) : SPAN_NONE;
-    if (r->member.peer_url.len) /* nobody gives a name to a member that is added: it has its own */
+    if (r->member.peer_url.len) /* an added member has no name until it reports one */
         told.tell.more = r->member.peer_url;
     if (r->type == REQUEST_MEMBER_ADD)
         told.tell.what = JOURNAL_MEMBER_ADD;
@@ -28,11 +29,11 @@ void tell_reconfigured(struct node *n, const struct request *r, uint64_t member,
     else if (r->type == REQUEST_MEMBER_UPDATE)
         told.tell.what = JOURNAL_MEMBER_UPDATE;
     if (told.tell.what)
-        tell(n, &told);
+        propose_event(n, &told);
 }
 
-/* A restored cluster has another id than the one that its journal knows. Two leaders may both tell
- * it: only the first one counts. */
+/* A restored cluster has a different id from the one in its journal. If two leaders both record the
+ * restore, only the first entry counts. */
 void tell_cluster(struct node *n)
 {
     char revision[40];
@@ -44,5 +45,5 @@ void tell_cluster(struct node *n)
     snprintf(revision, sizeof(revision), "from revision %lld",
              (long long)kv_revision(n->machine.kv));
     told.tell.more = span_text(revision);
-    tell(n, &told);
+    propose_event(n, &told);
 }

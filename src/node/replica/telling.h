@@ -1,5 +1,5 @@
-/* telling: lines of the journal that no command writes by itself: who changed the membership, and
- * that the cluster is a restored one. */
+/* cluster_events: journal entries that no command writes by itself: who changed the membership, and
+ * that the cluster was restored. */
 #pragma once
 #include <stdint.h>
 #include "base/span.h"
@@ -7,6 +7,6 @@
 struct node;
 struct request;
 
-/* What this node was asked to do to a member is done. */
+/* Records a membership change that was requested on this node and has succeeded. */
 void tell_reconfigured(struct node *n, const struct request *r, uint64_t member, struct span name);
-void tell_cluster(struct node *n); /* each second */
+void tell_cluster(struct node *n); /* called every second */

@@ -1,8 +1,9 @@
+/* Delivers results to waiters and counts their outstanding requests. */
 #include "node/replica/ticket.h"
 #include "base/check.h"
 #include "node/replica/replica_int.h"
 
-static void answered(struct ticket *t)
+static void count_response(struct ticket *t)
 {
     CHECK(t->waiting > 0);
     t->waiting--;
@@ -15,7 +16,7 @@ bool ticket_lacks_leader(const struct node *n, const struct ticket *t)
 
 void ticket_replied(struct ticket *t, const struct reply *reply)
 {
-    answered(t);
+    count_response(t);
     t->ops->replied(t, reply);
 }
 
@@ -27,18 +28,18 @@ void ticket_failed(struct node *n, struct ticket *t, enum err e)
 
 void ticket_read(struct ticket *t, enum err e)
 {
-    answered(t);
+    count_response(t);
     t->ops->read(t, e);
 }
 
 void ticket_renewed(struct ticket *t, int64_t lease, enum err e, int64_t ttl_s)
 {
-    answered(t);
+    count_response(t);
     t->ops->renewed(t, lease, e, ttl_s);
 }
 
 void ticket_looked(struct ticket *t, enum err e, int64_t ttl_ms)
 {
-    answered(t);
+    count_response(t);
     t->ops->looked(t, e, ttl_ms);
 }

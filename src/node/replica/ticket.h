@@ -1,8 +1,8 @@
-/* ticket: who waits for the log, for a read index, or for the leader's word on a lease.
+/* ticket: a waiter for a proposal's outcome, a read index, or the leader's response about a lease.
  *
- * Whoever waits embeds one in what it keeps, and gives it with what it asks (pump_propose,
- * forward_gather, leasing_renew, forward_look). Each of these is answered once. The memory has to
- * stay until nothing is on its way any more, also when the answers are of no use then. */
+ * The caller embeds a ticket in its own state and passes it with each request (pump_propose,
+ * forward_gather, leasing_renew, forward_look). Every request is answered exactly once. The ticket
+ * must stay allocated until all are answered, even if the results are no longer needed. */
 #pragma once
 #include <stdbool.h>
 #include <stdint.h>
@@ -16,29 +16,31 @@ struct request;
 struct ticket;
 
 struct ticket_ops {
-    /* What was proposed is applied here. Or reply->err says why not, or that nobody knows
-     * (ERR_TIMEOUT, ERR_LEADER_FAILED). */
+    /* Called when the proposal is applied locally or has failed (reply->err). With ERR_TIMEOUT and
+     * ERR_LEADER_FAILED the outcome is unknown. */
     void (*replied)(struct ticket *t, const struct reply *reply);
-    /* The state is new enough to be read, or e. */
+    /* Called when the state is recent enough for a linearizable read, or with an error. */
     void (*read)(struct ticket *t, enum err e);
     void (*renewed)(struct ticket *t, int64_t lease, enum err e, int64_t ttl_s);
     void (*looked)(struct ticket *t, enum err e, int64_t ttl_ms);
-    /* NULL, or: who wants to hear what becomes of this proposal, even if nobody waits for it. */
+    /* Optional. Returns an observer that gets the proposal's outcome even if the waiter times
+     * out. */
     struct note *(*note)(struct ticket *t, const struct request *r);
-    /* NULL, or whether the proposer's credential may have been revoked without this member knowing.
-     * Then the proposal waits until the state is up to date, and an error of confirm refuses it.
-     * confirm must not propose anything. */
+    /* Optional. unconfirmed returns true if the proposer's credential may have been revoked without
+     * this member knowing. The proposal then waits until the state is up to date, and an error from
+     * confirm rejects it. confirm must not propose anything. */
     bool (*unconfirmed)(struct ticket *t);
     enum err (*confirm)(struct ticket *t);
 };
 
 struct ticket {
     const struct ticket_ops *ops;
-    unsigned waiting;  /* for so many answers */
-    bool needs_leader; /* refused when there has been no leader for a while (etcd's "hasleader") */
+    unsigned waiting;  /* number of outstanding requests */
+    bool needs_leader; /* fail if there has been no leader for a while (etcd's "hasleader") */
 };
 
-/* Of one proposal. It is gone after end. done: what it changed; NULL: nothing was applied. */
+/* An observer of one proposal. end is called once, and the note is not used afterwards. done lists
+ * the changes, or is NULL if nothing was applied. */
 struct note {
     void (*end)(struct node *n, struct note *note, enum err e, const struct reply *reply,
                 const struct machine_done *done);

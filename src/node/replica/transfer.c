@@ -1,4 +1,4 @@
-/* The sending half. */
+/* Sends a checkpoint to a member that needs entries which the leader no longer has. */
 #include "node/replica/transfer_int.h"
 #include "base/check.h"
 #include "node/replica/peers.h"
@@ -25,7 +25,7 @@ void transfer_close(struct node *n)
     n->state.replica->transfer = NULL;
 }
 
-/* index 0: it did not arrive. */
+/* Reports the result to Raft. index is 0 if the transfer failed. */
 static void end_sending(struct node *n, struct sending *s, uint64_t index)
 {
     struct raft_event event = { .type = RAFT_SNAPSHOT, .snapshot = { s->peer, index } };
@@ -52,8 +52,8 @@ static struct sending *sending_to(struct node *n, uint64_t peer)
 
 /* ---- jobs of the writer thread ---- */
 
-static void submit(struct node *n, struct sending *s, void (*run)(struct job *),
-                   void (*done)(struct job *))
+static void submit_job(struct node *n, struct sending *s, void (*run)(struct job *),
+                       void (*done)(struct job *))
 {
     CHECK(!s->busy);
     s->busy = true;
@@ -92,7 +92,7 @@ static void open_done(struct job *job)
         end_sending(n, s, 0);
         return;
     }
-    /* What follows it has to be in memory still. */
+    /* The entries after the checkpoint must still be in memory. */
     if (raft_term_at(n->state.replica->raft, s->source.offer.index) != s->source.offer.term) {
         storage_source_close(&s->source);
         want_checkpoint(n, s);
@@ -113,7 +113,7 @@ static void open_done(struct job *job)
 static void open_source(struct node *n, struct sending *s)
 {
     s->phase = SEND_OPENING;
-    submit(n, s, open_run, open_done);
+    submit_job(n, s, open_run, open_done);
 }
 
 static void read_run(struct job *job)
@@ -122,7 +122,7 @@ static void read_run(struct job *job)
     s->job.err = storage_source_read(&s->source, s->sent, s->chunk, s->read_len);
 }
 
-static void read_on(struct node *n, struct sending *s);
+static void read_next_chunk(struct node *n, struct sending *s);
 
 static void read_done(struct job *job)
 {
@@ -143,11 +143,12 @@ static void read_done(struct job *job)
     }
     n->metrics.snapshot_bytes_sent += s->read_len;
     s->sent += s->read_len;
-    read_on(n, s);
+    read_next_chunk(n, s);
 }
 
-/* Writes come first: a checkpoint goes no faster than it is told to. */
-static bool too_fast(struct node *n, const struct sending *s)
+/* Limits the transfer to snapshot-bytes-per-second, so that client writes keep priority. Returns
+ * true if the sender must pause. */
+static bool throttle(struct node *n, const struct sending *s)
 {
     int64_t ms = loop_now_ms(n->loop) - s->begun_ms;
     uint64_t may = (uint64_t)ms * (uint64_t)n->params.snapshot_bytes_per_second / 1000;
@@ -158,25 +159,25 @@ static bool too_fast(struct node *n, const struct sending *s)
     return true;
 }
 
-static void on_pace(void *context)
+static void on_throttle_timer(void *context)
 {
     struct node *n = context;
     for (size_t i = 0; i < RAFT_MEMBERS_MAX; i++) {
         struct sending *s = &n->state.replica->transfer->sending[i];
         if (s->peer && s->phase == SEND_OPEN && !s->ended)
-            read_on(n, s);
+            read_next_chunk(n, s);
     }
 }
 
-static void read_on(struct node *n, struct sending *s)
+static void read_next_chunk(struct node *n, struct sending *s)
 {
     uint64_t left = s->source.offer.size - s->sent;
-    if (s->busy || left == 0 || s->sent - s->asked >= TRANSFER_AHEAD_BYTES || too_fast(n, s))
+    if (s->busy || left == 0 || s->sent - s->asked >= TRANSFER_AHEAD_BYTES || throttle(n, s))
         return;
     if (!s->chunk)
         s->chunk = mem_alloc(&n->alloc, PEER_CHUNK_MAX);
     s->read_len = left < PEER_CHUNK_MAX ? left : PEER_CHUNK_MAX;
-    submit(n, s, read_run, read_done);
+    submit_job(n, s, read_run, read_done);
 }
 
 /* ---- events ---- */
@@ -188,16 +189,16 @@ void transfer_begin(struct node *n, uint64_t peer)
         return;
     struct sending *s = sending_to(n, 0);
     if (!s)
-        return; /* all are still closing: raft asks again */
+        return; /* all slots are still closing; Raft will retry */
     *s = (struct sending){ .peer = peer, .phase = SEND_WAITING };
     n->state.replica->transfer->n_sending++;
     parts_again(n);
 }
 
-/* Those that are connected. */
+/* Starts the waiting transfers whose peers are connected. */
 static void start_waiting(struct node *n)
 {
-    if (transfer_installing(n)) /* storage is changing hands */
+    if (transfer_installing(n)) /* the storage is being replaced */
         return;
     for (size_t i = 0; i < RAFT_MEMBERS_MAX; i++) {
         struct sending *s = &n->state.replica->transfer->sending[i];
@@ -250,7 +251,7 @@ static void on_want(struct node *n, uint64_t from, const struct peer_want *f)
     if (f->offset > s->sent)
         return;
     s->asked = f->offset;
-    read_on(n, s);
+    read_next_chunk(n, s);
 }
 
 static void on_installed(struct node *n, uint64_t from, const struct peer_installed *f)
@@ -295,7 +296,8 @@ bool transfer_sends(const struct node *n)
 void transfer_open(struct node *n)
 {
     n->state.replica->transfer = mem_zero(&n->alloc, sizeof(*n->state.replica->transfer));
-    n->state.replica->transfer->pace = (struct loop_timer){ .callback = on_pace, .context = n };
+    n->state.replica->transfer->pace =
+        (struct loop_timer){ .callback = on_throttle_timer, .context = n };
 }
 
 bool transfer_busy(const struct node *n)

@@ -1,10 +1,11 @@
-/* transfer: a checkpoint's way from the leader to a member whose entries are gone: offered, asked
- * for piece by piece, staged, checked whole, and put in the place of log and state.
+/* transfer: sends a checkpoint from the leader to a member whose missing entries have been trimmed.
+ * The checkpoint is offered, requested in chunks, staged, verified, and then replaces the log and
+ * the state.
  *
- * The sender reads the file of its newest checkpoint (a new one, when entries after the newest are
- * gone too), a few chunks ahead of what is acknowledged. The receiver keeps what came over broken
- * connections and restarts, and goes on from there. It lets its old state go before it loads the
- * new one, so memory never holds both. In between, the node's machine is empty. */
+ * The sender reads its newest checkpoint file, a few chunks ahead of the acknowledgements. It
+ * writes a new checkpoint first if the entries after the newest one are gone too. The receiver
+ * resumes after broken connections and restarts. It frees its old state before it loads the new
+ * one, so memory never holds both; in between, the node's state machine is empty. */
 #pragma once
 #include <stdbool.h>
 #include <stdint.h>
@@ -13,26 +14,26 @@
 struct node;
 
 enum {
-    TRANSFER_AHEAD_BYTES = 2 << 20, /* sent and not acknowledged */
-    PACE_MS = 5,                    /* how often one that goes too fast is looked at */
-    TRANSFER_QUIET_MS = 30000,      /* nothing heard for so long: it is given up, and begun again */
+    TRANSFER_AHEAD_BYTES = 2 << 20, /* limit on unacknowledged bytes */
+    PACE_MS = 5,                    /* how often a throttled transfer is checked */
+    TRANSFER_QUIET_MS = 30000,      /* a transfer that is silent this long is restarted */
 };
 
 void transfer_open(struct node *n);
 void transfer_close(struct node *n);
 void transfer_turn(struct node *n);
 void transfer_sweep(struct node *n);
-bool transfer_busy(const struct node *n); /* its jobs are on the way */
+bool transfer_busy(const struct node *n); /* true while thread jobs are pending */
 
 /* ---- sending ---- */
-void transfer_begin(struct node *n, uint64_t peer); /* raft wants it to have one */
+void transfer_begin(struct node *n, uint64_t peer); /* Raft wants to send the peer a snapshot */
 bool transfer_wants_checkpoint(const struct node *n);
 void transfer_checkpoint_done(struct node *n, bool ok);
 
-/* ---- both ---- */
+/* ---- both directions ---- */
 void transfer_frame(struct node *n, uint64_t from, const struct peer_frame *f);
 void transfer_lost(struct node *n, uint64_t peer);
 
 /* ---- receiving ---- */
-/* Log and state are about to be replaced: raft hears of nothing but its disk. */
+/* True while the log and state are about to be replaced. Raft then receives only disk events. */
 bool transfer_installing(const struct node *n);

@@ -1,4 +1,4 @@
-/* transfer_int: what the sending and the receiving half share. */
+/* transfer_int: state shared by the checkpoint sender and receiver. */
 #pragma once
 #include "node/replica/replica_int.h"
 #include "node/replica/replica_int.h"
@@ -10,15 +10,15 @@ struct transfer_job {
     enum err err;
 };
 
-/* To one member. */
+/* A transfer to one member. */
 struct sending {
     struct transfer_job job;
-    uint64_t peer; /* 0: free */
+    uint64_t peer; /* 0 if the slot is free */
     enum { SEND_WAITING, SEND_CHECKPOINT, SEND_OPENING, SEND_OFFERED, SEND_OPEN } phase;
-    bool busy, ended; /* a job is on the way; ended: close when it is back */
+    bool busy, ended; /* busy: a job is pending. ended: close when the job completes. */
     struct storage_source source;
-    uint64_t asked, sent; /* offsets: acknowledged up to, sent up to */
-    uint64_t begun;       /* offset of the first chunk, and when it was asked for */
+    uint64_t asked, sent; /* the acknowledged offset and the sent offset */
+    uint64_t begun;       /* offset of the first chunk; begun_ms is when it was requested */
     int64_t begun_ms;
     uint64_t read_len;
     uint8_t *chunk;
@@ -27,18 +27,18 @@ struct sending {
 
 enum receive_phase {
     RECEIVE_NONE,
-    RECEIVE_STAGING,    /* chunks come */
-    RECEIVE_SETTLING,   /* all is there: until disk and writer have nothing to do */
-    RECEIVE_CHECKING,   /* the file is read through */
-    RECEIVE_INSTALLING, /* it takes its place on disk */
-    RECEIVE_LOADING,    /* and in memory */
+    RECEIVE_STAGING,    /* chunks are arriving */
+    RECEIVE_SETTLING,   /* complete; waits for the disk and writer threads to go idle */
+    RECEIVE_CHECKING,   /* the file is being verified */
+    RECEIVE_INSTALLING, /* the file replaces the log and checkpoints on disk */
+    RECEIVE_LOADING,    /* the file is being loaded into memory */
 };
 
 struct receiving {
     enum receive_phase phase;
     uint64_t from;
     struct storage_offer offer;
-    size_t chunks; /* jobs on the way */
+    size_t chunks; /* pending chunk writes */
     int64_t heard_ms;
     struct transfer_job job;
     size_t install_step;
@@ -50,13 +50,13 @@ struct receiving {
 
 struct transfer {
     struct sending sending[RAFT_MEMBERS_MAX];
-    size_t n_sending; /* of them, those that have a peer */
+    size_t n_sending; /* slots of sending that are in use */
     struct receiving receiving;
     struct loop_timer pace;
 };
 
 /* ---- transfer.c ---- */
-bool transfer_sends(const struct node *n); /* a job of sending is on the way */
+bool transfer_sends(const struct node *n); /* true while a sender's thread job is pending */
 
 /* ---- transfer_receive.c ---- */
 void receive_offer(struct node *n, uint64_t from, const struct peer_offer *f);

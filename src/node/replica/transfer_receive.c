@@ -1,4 +1,4 @@
-/* The receiving half. */
+/* Receives a checkpoint from the leader, verifies it, and installs it on disk and in memory. */
 #include "base/check.h"
 #include "node/replica/peers.h"
 #include "node/replica/transfer_int.h"
@@ -15,7 +15,7 @@ bool transfer_loading(const struct node *n)
            n->state.replica->transfer->receiving.phase >= RECEIVE_INSTALLING;
 }
 
-static void answer(struct node *n, uint64_t to, uint64_t index, bool ok)
+static void send_installed(struct node *n, uint64_t to, uint64_t index, bool ok)
 {
     struct peer_frame f = { .type = PEER_INSTALLED };
     f.installed.index = index;
@@ -23,7 +23,7 @@ static void answer(struct node *n, uint64_t to, uint64_t index, bool ok)
     peers_send(n, to, &f);
 }
 
-static void want(struct node *n, uint64_t offset)
+static void send_want(struct node *n, uint64_t offset)
 {
     struct receiving *r = &n->state.replica->transfer->receiving;
     struct peer_frame f = { .type = PEER_WANT };
@@ -32,12 +32,12 @@ static void want(struct node *n, uint64_t offset)
     peers_send(n, r->from, &f);
 }
 
-static void give_up(struct node *n, const char *what, enum err e)
+static void abort_receive(struct node *n, const char *what, enum err e)
 {
     struct receiving *r = &n->state.replica->transfer->receiving;
     slog(SLOG_WARN, what, "index=%llu error=%s why=%s", (unsigned long long)r->offer.index,
          slog_quote(err_text(e)), slog_quote(r->why));
-    answer(n, r->from, r->offer.index, false);
+    send_installed(n, r->from, r->offer.index, false);
     r->phase = RECEIVE_NONE;
 }
 
@@ -63,14 +63,15 @@ static void chunk_run(struct job *job)
         storage_stage_drop(s);
 }
 
-static void staged(struct node *n, uint64_t offset)
+static void on_chunk_staged(struct node *n, uint64_t offset)
 {
     struct receiving *r = &n->state.replica->transfer->receiving;
-    want(n, offset);
+    send_want(n, offset);
     if (offset < r->offer.size)
         return;
-    if (n->state.replica->update.role != RAFT_FOLLOWER) { /* not now: our raft has more to write */
-        give_up(n, "a checkpoint came while an election is on", ERR_NO_LEADER);
+    /* A non-follower still has log records to write. */
+    if (n->state.replica->update.role != RAFT_FOLLOWER) {
+        abort_receive(n, "a checkpoint came while an election is on", ERR_NO_LEADER);
         return;
     }
     r->phase = RECEIVE_SETTLING;
@@ -90,12 +91,12 @@ static void chunk_done(struct job *job)
     buf_close(&c->bytes);
     mem_free(&n->alloc, c, sizeof(*c));
     if (mine && e == ERR_OK)
-        staged(n, offset);
+        on_chunk_staged(n, offset);
     else if (mine)
-        give_up(n, "a checkpoint cannot be stored", e);
+        abort_receive(n, "a checkpoint cannot be stored", e);
 }
 
-static struct chunk_job *chunk_job(struct node *n)
+static struct chunk_job *new_chunk_job(struct node *n)
 {
     struct receiving *r = &n->state.replica->transfer->receiving;
     struct chunk_job *c = mem_zero(&n->alloc, sizeof(*c));
@@ -112,7 +113,7 @@ void receive_offer(struct node *n, uint64_t from, const struct peer_offer *f)
     if (r->phase >= RECEIVE_SETTLING)
         return;
     if (!raft_wants(n->state.replica->raft, f->index, f->term)) {
-        answer(n, from, f->index, n->machine.applied_index >= f->index);
+        send_installed(n, from, f->index, n->machine.applied_index >= f->index);
         return;
     }
     r->phase = RECEIVE_STAGING;
@@ -122,7 +123,7 @@ void receive_offer(struct node *n, uint64_t from, const struct peer_offer *f)
     r->why[0] = 0;
     slog(SLOG_INFO, "receiving a checkpoint", "from=%llx index=%llu bytes=%llu",
          (unsigned long long)from, (unsigned long long)f->index, (unsigned long long)f->size);
-    struct chunk_job *c = chunk_job(n);
+    struct chunk_job *c = new_chunk_job(n);
     c->begins = true;
     thread_submit(n->state.replica->writer, &c->job.job);
 }
@@ -136,7 +137,7 @@ void receive_chunk(struct node *n, uint64_t from, const struct peer_chunk *f)
         return;
     r->heard_ms = loop_now_ms(n->loop);
     n->metrics.snapshot_bytes_received += f->bytes.len;
-    struct chunk_job *c = chunk_job(n);
+    struct chunk_job *c = new_chunk_job(n);
     c->offset = f->offset;
     buf_span(&c->bytes, f->bytes);
     thread_submit(n->state.replica->writer, &c->job.job);
@@ -144,8 +145,8 @@ void receive_chunk(struct node *n, uint64_t from, const struct peer_chunk *f)
 
 /* ---- checking, installing, loading ---- */
 
-static void submit(struct node *n, struct worker *w, void (*run)(struct job *),
-                   void (*done)(struct job *))
+static void submit_job(struct node *n, struct worker *w, void (*run)(struct job *),
+                       void (*done)(struct job *))
 {
     struct receiving *r = &n->state.replica->transfer->receiving;
     r->job = (struct transfer_job){ .job = { .run = run, .done = done }, .node = n };
@@ -166,7 +167,7 @@ static void check_run(struct job *job)
     if (e == ERR_OK) {
         while ((e = storage_load_next(&r->load, &piece, r->why)) == ERR_OK)
             if (r->load.pieces == 1 && (e = machine_load_check(piece)) != ERR_OK)
-                break; /* a newer leader's: what is here stays */
+                break; /* written by a newer leader: keep the current state */
         storage_load_close(&r->load);
     }
     r->job.err = e == ERR_END ? ERR_OK : e;
@@ -189,7 +190,7 @@ static void die(struct node *n, const char *what, enum err e)
     loop_die();
 }
 
-static void installed(struct node *n)
+static void finish_install(struct node *n)
 {
     struct receiving *r = &n->state.replica->transfer->receiving;
     struct raft_member members[RAFT_MEMBERS_MAX];
@@ -215,7 +216,7 @@ static void installed(struct node *n)
     CHECK(e == ERR_OK);
     slog(SLOG_INFO, "installed a checkpoint", "index=%llu revision=%lld",
          (unsigned long long)r->offer.index, (long long)kv_revision(n->machine.kv));
-    answer(n, r->from, r->offer.index, true);
+    send_installed(n, r->from, r->offer.index, true);
     pump_installed(n);
 }
 
@@ -231,14 +232,14 @@ static void piece_done(struct job *job)
     struct node *n = r->job.node;
     if (r->job.err == ERR_END) {
         storage_load_close(&r->load);
-        installed(n);
+        finish_install(n);
         return;
     }
     enum err e = r->job.err == ERR_OK ? machine_load(&r->machine, r->piece) : r->job.err;
     if (e != ERR_OK)
         die(n, "the checkpoint that was received cannot be loaded; it is tried again at the start",
             e);
-    submit(n, n->state.replica->writer, piece_run, piece_done);
+    submit_job(n, n->state.replica->writer, piece_run, piece_done);
 }
 
 static void load_run(struct job *job)
@@ -254,13 +255,13 @@ static void begin_load(struct node *n)
     struct receiving *r = &n->state.replica->transfer->receiving;
     parts_dropped(n);
     applying_drop(n, ERR_LEADER_FAILED);
-    bool recalled = parts_recall(n); /* in receive_turn, and nothing was lent since */
+    bool recalled = parts_recall(n); /* done in receive_turn, and nothing was pinned since */
     CHECK(recalled);
     machine_reset(&n->machine);
     machine_open(&r->machine, n->machine.alloc);
     r->machine.long_keys = n->machine.long_keys;
     r->phase = RECEIVE_LOADING;
-    submit(n, n->state.replica->writer, load_run, piece_done);
+    submit_job(n, n->state.replica->writer, load_run, piece_done);
 }
 
 static void install_done(struct job *job);
@@ -269,7 +270,7 @@ static void submit_install_step(struct node *n)
 {
     struct replica *replica = n->state.replica;
     bool on_disk = storage_install_steps[replica->transfer->receiving.install_step].on_disk_thread;
-    submit(n, on_disk ? replica->disk : replica->writer, install_run, install_done);
+    submit_job(n, on_disk ? replica->disk : replica->writer, install_run, install_done);
 }
 
 static void install_done(struct job *job)
@@ -277,7 +278,7 @@ static void install_done(struct job *job)
     struct receiving *r = receiving_of(job);
     struct node *n = r->job.node;
     if (r->job.err == ERR_DISK_FULL) {
-        give_up(n, "there is no room to install a checkpoint", r->job.err);
+        abort_receive(n, "there is no room to install a checkpoint", r->job.err);
         return;
     }
     if (r->job.err != ERR_OK)
@@ -293,7 +294,7 @@ static void check_done(struct job *job)
     struct receiving *r = receiving_of(job);
     struct node *n = r->job.node;
     if (r->job.err != ERR_OK) {
-        give_up(n, "the checkpoint that was received is not whole", r->job.err);
+        abort_receive(n, "the checkpoint that was received is not whole", r->job.err);
         return;
     }
     r->phase = RECEIVE_INSTALLING;
@@ -303,7 +304,7 @@ static void check_done(struct job *job)
     submit_install_step(n);
 }
 
-/* ---- the turn ---- */
+/* ---- periodic work ---- */
 
 void receive_turn(struct node *n)
 {
@@ -314,19 +315,19 @@ void receive_turn(struct node *n)
         return;
     if (n->state.replica->update.role != RAFT_FOLLOWER ||
         !raft_wants(n->state.replica->raft, r->offer.index, r->offer.term)) {
-        give_up(n, "a checkpoint is not needed any more", ERR_OK);
+        abort_receive(n, "a checkpoint is not needed any more", ERR_OK);
         return;
     }
     parts_save_gauges(n);
     r->phase = RECEIVE_CHECKING;
-    submit(n, n->state.replica->writer, check_run, check_done);
+    submit_job(n, n->state.replica->writer, check_run, check_done);
 }
 
 void receive_sweep(struct node *n)
 {
     struct receiving *r = &n->state.replica->transfer->receiving;
     if (r->phase == RECEIVE_STAGING && loop_now_ms(n->loop) - r->heard_ms > TRANSFER_QUIET_MS)
-        r->phase = RECEIVE_NONE; /* what came stays on disk */
+        r->phase = RECEIVE_NONE; /* the staged bytes stay on disk for a resume */
 }
 
 void receive_lost(struct node *n, uint64_t peer)

@@ -1,5 +1,5 @@
-/* Upkeep: what has to be done now and then, in small steps at the turn's end: compaction, watchers
- * that are behind, checkpoints, spare segments, room on disk and in memory, expiry, time-outs. */
+/* Background maintenance, done in small steps at the end of a loop iteration: compaction, lagging
+ * watchers, checkpoints, spare segments, disk and memory checks, and timeouts. */
 #include "node/replica/replica_int.h"
 #include "node/replica/peers.h"
 #include "node/replica/reconfigure.h"
@@ -9,9 +9,10 @@
 
 enum { CHECKPOINT_RETRY_MS = 5000, CHECKPOINT_PACE_MS = 2, DISK_RESERVE_BYTES = 16 << 20 };
 
-enum writer_task { MAKE_SPARE, BEGIN, BEGIN_ASIDE, PIECE, COMMIT, DROP_ASIDE, TRIM };
+enum writer_task { MAKE_SPARE, BEGIN, BEGIN_IN_MEMORY, PIECE, COMMIT, DROP_IN_MEMORY, TRIM };
 
-/* One at a time: either a checkpoint is being written or a spare segment is made. */
+/* A job for the writer thread. Only one runs at a time: a checkpoint step or the allocation of a
+ * spare segment. */
 struct writer_job {
     struct job job;
     struct node *node;
@@ -24,17 +25,19 @@ struct writer_job {
 
 struct upkeep {
     struct node *node;
-    struct machine_save *save; /* NULL: no checkpoint is being written */
-    bool all_made;             /* its last piece is on the way */
-    bool aside;                /* it is written to memory: the disk has no room */
-    bool aside_kept;           /* one is there, for those who wanted it */
+    struct machine_save *save; /* NULL if no checkpoint is being written */
+    bool all_made;             /* the checkpoint's last piece has been submitted */
+    bool aside;                /* the checkpoint goes to memory because the disk is full */
+    bool aside_kept;           /* an in-memory checkpoint exists */
     bool writer_busy, trimming;
-    uint64_t log_bytes_at; /* counter of log bytes at the newest checkpoint; wraps: of before */
+    /* The log byte counter at the newest checkpoint. It starts "negative" (wrapped) to count the
+     * log that was read at startup. */
+    uint64_t log_bytes_at;
     uint64_t spares_made;
-    bool spare_failed; /* for want of room */
-    int64_t retry_ms;  /* no checkpoint before this */
+    bool spare_failed; /* the disk had no space for a spare segment */
+    int64_t retry_ms;  /* earliest time for the next checkpoint */
     int64_t begun_ms;
-    uint64_t made_bytes; /* of the checkpoint that is being written, since begun_ms */
+    uint64_t made_bytes; /* checkpoint bytes produced since begun_ms */
     struct loop_timer pace;
     struct writer_job job, trim;
 };
@@ -45,7 +48,7 @@ static void writer_run(struct job *job)
 {
     struct writer_job *w = (struct writer_job *)job;
     struct storage *s = w->node->state.replica->storage;
-    int64_t start = loop_clock_us();
+    int64_t init_timer = loop_clock_us();
     switch (w->what) {
     case MAKE_SPARE:
         w->err = storage_spare(s, w->spare);
@@ -53,10 +56,10 @@ static void writer_run(struct job *job)
     case BEGIN:
         w->err = storage_checkpoint_begin(s, w->index, w->term);
         break;
-    case BEGIN_ASIDE:
+    case BEGIN_IN_MEMORY:
         w->err = storage_aside_begin(s, w->index, w->term);
         break;
-    case DROP_ASIDE:
+    case DROP_IN_MEMORY:
         storage_aside_drop(s);
         break;
     case PIECE:
@@ -69,12 +72,12 @@ static void writer_run(struct job *job)
         w->err = storage_trim(s, w->index);
         break;
     }
-    if (w->err != ERR_OK && w->what != MAKE_SPARE && w->what != DROP_ASIDE && w->what != TRIM)
+    if (w->err != ERR_OK && w->what != MAKE_SPARE && w->what != DROP_IN_MEMORY && w->what != TRIM)
         storage_checkpoint_cancel(s);
-    w->took_us = loop_clock_us() - start;
+    w->took_us = loop_clock_us() - init_timer;
 }
 
-static void submit(struct node *n, enum writer_task what)
+static void submit_job(struct node *n, enum writer_task what)
 {
     struct upkeep *u = n->state.replica->upkeep;
     CHECK(!u->writer_busy);
@@ -92,7 +95,8 @@ static void trim_done(struct job *job)
              (unsigned long long)w->index);
 }
 
-/* Segments are the disk thread's: it gives back those that no checkpoint needs. */
+/* Frees the segments that no checkpoint needs. This runs on the disk thread, which owns the
+ * segments. */
 static void trim(struct node *n, uint64_t from)
 {
     struct upkeep *u = n->state.replica->upkeep;
@@ -104,17 +108,18 @@ static void trim(struct node *n, uint64_t from)
     thread_submit(n->state.replica->disk, &u->trim.job);
 }
 
-static bool wanted(const struct node *n)
+static bool checkpoint_requested(const struct node *n)
 {
     return transfer_wants_checkpoint(n) || n->parts.readers->want(n);
 }
 
-/* A backup, or a member that is behind, needs a file of the state, not one on this disk. The store
- * takes more memory than what is written of it. */
-static bool may_go_aside(const struct node *n)
+/* True if a checkpoint that failed on a full disk can be written to memory instead. A backup or a
+ * lagging member only needs a file, wherever it is. The store's memory use is an upper limit on the
+ * checkpoint's size. */
+static bool can_use_memory(const struct node *n)
 {
     const struct upkeep *u = n->state.replica->upkeep;
-    if (u->job.err != ERR_DISK_FULL || u->aside || n->state.stopping || !wanted(n))
+    if (u->job.err != ERR_DISK_FULL || u->aside || n->state.stopping || !checkpoint_requested(n))
         return false;
     int64_t left = process_memory_left();
     if (left < 0 || (int64_t)n->mem.store->used <= left)
@@ -126,10 +131,10 @@ static bool may_go_aside(const struct node *n)
 
 static void begin_checkpoint(struct node *n, bool aside);
 
-static void give_up(struct node *n)
+static void on_checkpoint_failed(struct node *n)
 {
     struct upkeep *u = n->state.replica->upkeep;
-    if (may_go_aside(n)) {
+    if (can_use_memory(n)) {
         machine_save_close(u->save);
         begin_checkpoint(n, true);
         return;
@@ -159,27 +164,28 @@ static void checkpoint_written(struct node *n)
     n->parts.readers->made(n, u->job.index, true);
 }
 
-/* The next piece is made on this thread, from the store, and written on the other. */
+/* Encodes the next piece from the store on this thread, and submits it to the writer thread. */
 static void next_piece(struct node *n)
 {
     struct upkeep *u = n->state.replica->upkeep;
     buf_reset(&u->job.piece);
     if (u->all_made) {
-        submit(n, COMMIT);
+        submit_job(n, COMMIT);
         return;
     }
     u->all_made = !machine_save_step(u->save, CHECKPOINT_STEP_BYTES, &u->job.piece);
     u->made_bytes += u->job.piece.len;
-    submit(n, PIECE);
+    submit_job(n, PIECE);
 }
 
-static void on_pace(void *context)
+static void on_throttle_timer(void *context)
 {
     next_piece(context);
 }
 
-/* The log has the disk first: a checkpoint is written no faster than it is told to. */
-static bool too_fast(const struct node *n)
+/* True if the checkpoint exceeds checkpoint-bytes-per-second. The limit gives log writes priority
+ * on the disk. */
+static bool exceeds_rate_limit(const struct node *n)
 {
     const struct upkeep *u = n->state.replica->upkeep;
     int64_t ms = loop_now_ms(n->loop) - u->begun_ms;
@@ -198,16 +204,16 @@ static void writer_done(struct job *job)
             n->state.replica->spare = w->spare;
         return;
     }
-    if (w->what == DROP_ASIDE) {
+    if (w->what == DROP_IN_MEMORY) {
         u->aside_kept = false;
         return;
     }
     histogram_add(&n->metrics.commit_seconds, w->took_us);
     if (w->err != ERR_OK)
-        give_up(n);
+        on_checkpoint_failed(n);
     else if (w->what == COMMIT)
         checkpoint_written(n);
-    else if (!n->state.stopping && !u->aside && too_fast(n))
+    else if (!n->state.stopping && !u->aside && exceeds_rate_limit(n))
         loop_timer_set(n->loop, &u->pace, loop_now_ms(n->loop) + CHECKPOINT_PACE_MS);
     else
         next_piece(n);
@@ -226,17 +232,18 @@ static void begin_checkpoint(struct node *n, bool aside)
     u->made_bytes = 0;
     if (region_hooks_of(n))
         region_hooks_of(n)->checkpoint(n);
-    submit(n, aside ? BEGIN_ASIDE : BEGIN);
+    submit_job(n, aside ? BEGIN_IN_MEMORY : BEGIN);
 }
 
-/* A large state is not written anew for little log: that would be most of what the disk does. */
+/* The log must also be large relative to the state, or rewriting a large state would dominate disk
+ * traffic. */
 static bool checkpoint_due(const struct node *n)
 {
     const struct upkeep *u = n->state.replica->upkeep;
     uint64_t log = n->metrics.log_bytes - u->log_bytes_at;
     bool much = log >= (uint64_t)n->params.checkpoint_log_bytes &&
                 log >= n->mem.store->used / 100 * (uint64_t)n->params.checkpoint_log_percent;
-    return (much || wanted(n)) && loop_now_ms(n->loop) >= u->retry_ms &&
+    return (much || checkpoint_requested(n)) && loop_now_ms(n->loop) >= u->retry_ms &&
            n->machine.applied_index > 0;
 }
 
@@ -246,18 +253,19 @@ bool upkeep_writes(const struct node *n)
            n->state.replica->upkeep->trimming;
 }
 
-static void use_writer(struct node *n)
+static void start_next_job(struct node *n)
 {
     struct upkeep *u = n->state.replica->upkeep;
     if (u->writer_busy || u->save || n->state.stopping || transfer_installing(n))
         return;
     if (!n->state.replica->spare && !u->spare_failed) {
         u->job.spare = ++u->spares_made;
-        submit(n, MAKE_SPARE);
+        submit_job(n, MAKE_SPARE);
     } else if (checkpoint_due(n)) {
         begin_checkpoint(n, false);
-    } else if (u->aside_kept && !n->parts.readers->count(n)) { /* who sends it has it open */
-        submit(n, DROP_ASIDE);
+    } else if (u->aside_kept && !n->parts.readers->count(n)) {
+        /* Senders hold their own descriptors. */
+        submit_job(n, DROP_IN_MEMORY);
     }
 }
 
@@ -268,7 +276,7 @@ void upkeep_checkpoint_last(struct node *n)
     if (!u->save && !transfer_loading(n) && n->machine.applied_index > 0 &&
         n->metrics.log_bytes != u->log_bytes_at)
         begin_checkpoint(n, false);
-    if (u->save && !u->writer_busy) { /* it was waiting for its time */
+    if (u->save && !u->writer_busy) { /* the checkpoint was throttled */
         loop_timer_clear(n->loop, &u->pace);
         next_piece(n);
     }
@@ -277,9 +285,10 @@ void upkeep_checkpoint_last(struct node *n)
     thread_drain(n->state.replica->disk);
 }
 
-/* ---- the turn ---- */
+/* ---- once per loop iteration ---- */
 
-/* Also if a pin has come while the step waited: else pins in a row could keep it out for good. */
+/* Stays true if a revision is pinned while the step waits. Otherwise a series of pins could starve
+ * compaction. */
 bool upkeep_frees(const struct node *n)
 {
     return n->state.replica->recalling || transfer_installing(n) || kv_compact_due(n->machine.kv);
@@ -308,7 +317,7 @@ bool upkeep_turn(struct node *n)
     more = parts_step(n) || more;
     n->state.room = false;
     arena_reset(&n->apply);
-    use_writer(n);
+    start_next_job(n);
     return more;
 }
 
@@ -326,7 +335,8 @@ void upkeep_sweep(struct node *n)
     peers_measure(n);
 }
 
-/* Full is: no room for the log to go on, or the store at its bound. It ends some way below. */
+/* True if the disk has no space for more log, or the store is at its limit. The condition clears
+ * only with some margin (hysteresis). */
 static bool is_full(const struct node *n)
 {
     const struct upkeep *u = n->state.replica->upkeep;
@@ -337,14 +347,14 @@ static bool is_full(const struct node *n)
            storage_free_bytes(n->state.replica->storage) < reserve;
 }
 
-static void on_space(void *context)
+static void on_space_timer(void *context)
 {
     struct node *n = context;
     struct upkeep *u = n->state.replica->upkeep;
     if (u->spare_failed && !u->writer_busy && !u->save &&
         storage_free_bytes(n->state.replica->storage) >
             LOG_SEGMENT_BYTES + 2 * (uint64_t)DISK_RESERVE_BYTES)
-        u->spare_failed = false; /* the next turn tries again */
+        u->spare_failed = false; /* the next iteration retries */
     bool full = is_full(n);
     if (full && !n->state.replica->nospace)
         slog(SLOG_ERROR,
@@ -357,11 +367,12 @@ static void on_space(void *context)
         slog(SLOG_INFO, "there is space again: writes are taken", "store_bytes=%zu",
              n->mem.store->used);
     n->state.replica->nospace = full;
-    pump_turn(n); /* a batch may be waiting for room */
+    pump_turn(n); /* a batch may be waiting for disk space */
     loop_timer_set(n->loop, &n->state.replica->space_timer, loop_now_ms(n->loop) + SPACE_CHECK_MS);
 }
 
-static void start(struct node *n, struct loop_timer *t, void (*callback)(void *), int64_t in_ms)
+static void init_timer(struct node *n, struct loop_timer *t, void (*callback)(void *),
+                       int64_t in_ms)
 {
     *t = (struct loop_timer){ .callback = callback, .context = n };
     if (in_ms >= 0)
@@ -375,15 +386,15 @@ void upkeep_open(struct node *n)
     u->node = n;
     u->job = (struct writer_job){ .job = { .run = writer_run, .done = writer_done }, .node = n };
     u->trim = (struct writer_job){ .job = { .run = writer_run, .done = trim_done }, .node = n };
-    u->pace = (struct loop_timer){ .callback = on_pace, .context = n };
+    u->pace = (struct loop_timer){ .callback = on_throttle_timer, .context = n };
     buf_open(&u->job.piece, &n->alloc);
     u->log_bytes_at = 0 - n->state.replica->log_bytes_read;
     n->state.replica->spare = storage_spare_found(n->state.replica->storage);
     u->spares_made = n->state.replica->spare;
-    start(n, &n->state.replica->lease_timer, leasing_on_timer, -1);
-    start(n, &n->state.replica->raft_timer, pump_timeout, -1);
-    start(n, &n->state.replica->space_timer, on_space, SPACE_CHECK_MS);
-    start(n, &n->state.replica->reconfigure_timer, reconfigure_on_timer, -1);
+    init_timer(n, &n->state.replica->lease_timer, leasing_on_timer, -1);
+    init_timer(n, &n->state.replica->raft_timer, pump_timeout, -1);
+    init_timer(n, &n->state.replica->space_timer, on_space_timer, SPACE_CHECK_MS);
+    init_timer(n, &n->state.replica->reconfigure_timer, reconfigure_on_timer, -1);
 }
 
 void upkeep_close(struct node *n)
