@@ -1,10 +1,10 @@
-/* Calls of REST about users, roles and logins: what api/rest/access.c asks of the node. */
+/* Executes the REST calls for users, roles and logins that api/rest/access.c parses. */
 #include "base/check.h"
 #include "base/format.h"
 #include "node/rest/rest_int.h"
 #include "wire/oidc/oidc.h"
 
-static void answer(struct call *call, struct access_facts *f)
+static void respond(struct call *call, struct access_facts *f)
 {
     struct node *n = call->node;
     struct http_answer out;
@@ -22,8 +22,8 @@ static void answer(struct call *call, struct access_facts *f)
     call_answer_http(call, &out);
 }
 
-/* The issuer's token has proven who it is, or not: they get one of ours. */
-static void come_back(struct call *call)
+/* Completes an OIDC login: if the issuer's token identified the user, starts a confman session. */
+static void finish_oidc_login(struct call *call)
 {
     const struct caller *c = &call->caller;
     enum err e = c->err;
@@ -35,7 +35,7 @@ static void come_back(struct call *call)
         oidc_login_fails(call, e, c->why);
 }
 
-/* Whose session was the issuer's hears where to end that one, too. */
+/* For an OIDC session, the response includes the URL that also ends the session at the issuer. */
 static void log_out(struct call *call)
 {
     struct access_facts f = { .token = SPAN_NONE };
@@ -45,7 +45,7 @@ static void log_out(struct call *call)
         oidc_logout_url(call->node, SPAN_NONE, &call->arena, &a->back);
     f.logout_url = a->back;
     if (!login_end(call))
-        answer(call, &f);
+        respond(call, &f);
 }
 
 void access_now(struct call *call)
@@ -65,14 +65,14 @@ void access_now(struct call *call)
     if (!cluster_has_state(call->node)) /* An empty state would say that no login is required. */
         call_end(call, ERR_UNHEALTHY);
     else if (call->caller.exchanged)
-        come_back(call);
+        finish_oidc_login(call);
     else if (verb < sizeof(ways) / sizeof(ways[0]) && ways[verb])
         ways[verb](call);
     else
-        answer(call, &f);
+        respond(call, &f);
 }
 
-static void reached(struct call *call, enum err e)
+static void on_goal_reached(struct call *call, enum err e)
 {
     struct reply done = { .type = REQUEST_NONE, .err = e };
     call_answer(call, &done);
@@ -89,11 +89,11 @@ static void answer_me(struct call *call)
     if (e != ERR_OK)
         call_end(call, e);
     else
-        answer(call, &f);
+        respond(call, &f);
 }
 
-/* The password of before was right: from here on it is the node that asks. */
-static void change_own(struct call *call)
+/* The old password has been verified, so the change is made with the node's permissions. */
+static void change_own_password(struct call *call)
 {
     const struct access_ask *a = call->rest->access;
     struct request r = { .type = REQUEST_USER_PASSWORD };
@@ -102,7 +102,7 @@ static void change_own(struct call *call)
     login_begin(call, &r);
 }
 
-static void came_back(struct call *call)
+static void respond_to_oidc_login(struct call *call)
 {
     struct access_ask *a = call->rest->access;
     struct access_facts f = { .token = a->token };
@@ -112,22 +112,23 @@ static void came_back(struct call *call)
     }
     oidc_keep(call, a->token);
     a->name = principal_name(call->caller.who);
-    answer(call, &f);
+    respond(call, &f);
 }
 
-/* First the session's token, then that its end is written. */
-static void come_back_with(struct call *call, const struct reply *reply)
+/* Handles two replies in turn: the new session token, and then the write of its scheduled
+ * revocation. */
+static void on_oidc_reply(struct call *call, const struct reply *reply)
 {
     struct node *n = call->node;
     struct access_ask *a = call->rest->access;
     int64_t ends = call->caller.session_ms;
     if (reply->type != REQUEST_AUTHENTICATE) {
-        came_back(call);
+        respond_to_oidc_login(call);
         return;
     }
     a->token = arena_copy(&call->arena, reply->login.token);
     if (n->machine.level < MACHINE_LEVEL_ENDS) {
-        came_back(call);
+        respond_to_oidc_login(call);
         return;
     }
     enum err e = revoke_later(call, a->token, ends, ends + login_ttl_ms(n) + OIDC_SKEW_S * 1000);
@@ -169,8 +170,9 @@ static enum err check_permissions(const struct auth_goal *g, const char **detail
     return ERR_OK;
 }
 
-/* A user, role or account is changed by several commands, the revocations first. So the request is
- * validated before the first of them, once the caller is authorized. True: it was refused. */
+/* A user, role or account is changed by several commands, the revocations first. The request is
+ * therefore validated before the first command, once the caller is authorized. Returns true if it
+ * was refused. */
 static bool refuse_invalid_goal(struct call *call, const struct reply *reply)
 {
     const struct auth_goal *g = &call->rest->access->goal;
@@ -194,7 +196,7 @@ static bool changes_user_or_role(enum access_verb verb)
     return verb == ACCESS_USER_SET || verb >= ACCESS_ROLE_SET;
 }
 
-static void replied(struct call *call, const struct reply *reply)
+static void on_replied(struct call *call, const struct reply *reply)
 {
     const struct access_ask *a = call->rest->access;
     struct access_facts f = { .token = SPAN_NONE };
@@ -208,7 +210,7 @@ static void replied(struct call *call, const struct reply *reply)
         return;
     }
     if (a->verb == ACCESS_USER_OWN && reply->type == REQUEST_AUTHENTICATE) {
-        change_own(call);
+        change_own_password(call);
         return;
     }
     if (refuse_invalid_goal(call, reply))
@@ -223,25 +225,26 @@ static void replied(struct call *call, const struct reply *reply)
     }
     if (of_accounts && !accounts_replied(call, reply))
         return;
-    if (changes && reply->type != REQUEST_NONE && !reach_begin(call, &a->goal, false, reached, &e))
+    if (changes && reply->type != REQUEST_NONE &&
+        !reach_begin(call, &a->goal, false, on_goal_reached, &e))
         return;
     if (e != ERR_OK) {
         call_end(call, e);
         return;
     }
     if (a->verb >= ACCESS_OIDC_START && a->verb <= ACCESS_OIDC_ENDS) {
-        (a->verb == ACCESS_OIDC_ENDS ? oidc_logout_next(call) : come_back_with(call, reply));
+        (a->verb == ACCESS_OIDC_ENDS ? oidc_logout_next(call) : on_oidc_reply(call, reply));
         return;
     }
     if (a->verb == ACCESS_LOGIN)
         f.token = reply->login.token;
     if (a->verb == ACCESS_LOGOUT)
         f.logout_url = a->back;
-    answer(call, &f);
+    respond(call, &f);
 }
 
 const struct work_ops access_door = {
-    .known = call_rest_known, /* once more, when a login's code has been exchanged */
+    .known = call_rest_known, /* runs again after an OIDC code has been exchanged */
     .read = call_read,
-    .replied = replied,
+    .replied = on_replied,
 };

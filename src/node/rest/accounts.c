@@ -1,4 +1,4 @@
-/* Calls of REST that make and change service accounts (core/account). */
+/* REST calls that create and change service accounts (core/account). */
 #include <stdio.h>
 #include "base/check.h"
 #include "base/format.h"
@@ -54,7 +54,7 @@ static void commit(struct call_request *request, const struct account *a, int64_
     call_commit(request, &r);
 }
 
-/* A new key behind the others; what has expired goes. */
+/* Appends a new key and removes the expired ones. */
 static enum err add_key(struct node *n, struct access_ask *ask, struct account *a)
 {
     uint8_t id[ACCOUNT_ID / 2], secret[32];
@@ -101,7 +101,7 @@ static enum err drop_key(struct account *a, struct span id)
     return ERR_NOT_FOUND;
 }
 
-static void change(struct call_request *request)
+static void change_account(struct call_request *request)
 {
     struct call *call = request->call;
     struct access_ask *ask = call->rest->access;
@@ -122,14 +122,15 @@ static void change(struct call_request *request)
         call_refuse(request, e);
 }
 
-static void reached(struct call *call, enum err e)
+static void on_goal_reached(struct call *call, enum err e)
 {
     struct reply done = { .type = REQUEST_NONE, .err = e };
     call_answer(call, &done);
 }
 
-/* The record is written: now its user. True: that is over. */
-static bool see_to_user(struct call *call, enum err *e)
+/* Creates or deletes the account's user after its record is written. Returns true if no step is
+ * pending. */
+static bool sync_account_user(struct call *call, enum err *e)
 {
     struct access_ask *ask = call->rest->access;
     struct node *n = call->node;
@@ -138,7 +139,7 @@ static bool see_to_user(struct call *call, enum err *e)
     *e = ERR_OK;
     if (ask->verb == ACCESS_ACCOUNT_SET) {
         ask->goal.user = account_user(ask->name, &call->arena);
-        return reach_begin(call, &ask->goal, false, reached, e);
+        return reach_begin(call, &ask->goal, false, on_goal_reached, e);
     }
     struct request r = { .type = REQUEST_USER_DELETE };
     r.auth.user = account_user(ask->name, &n->turn);
@@ -159,7 +160,7 @@ static void committed(struct call_request *request, const struct reply *reply)
 
 static void submit_change(struct call *call)
 {
-    static const struct call_ops ops = { .run = change, .committed = committed };
+    static const struct call_ops ops = { .run = change_account, .committed = committed };
     static const struct call_resource admin = { .verb = CALL_ADMIN };
     struct call_request *request = ARENA_NEW(&call->arena, struct call_request);
     *request = (struct call_request){ .ops = &ops,
@@ -178,7 +179,7 @@ bool accounts_replied(struct call *call, const struct reply *reply)
         submit_change(call);
         return false;
     }
-    if (reply->type == REQUEST_TXN && !see_to_user(call, &e))
+    if (reply->type == REQUEST_TXN && !sync_account_user(call, &e))
         return false;
     if (e != ERR_OK)
         call_end(call, e);

@@ -1,9 +1,9 @@
-/* The search of the audit log: /v1/audit. */
+/* Searches the audit log for /v1/audit. */
 #include <stdio.h>
 #include "node/config/config.h"
 #include "node/rest/rest_int.h"
 
-static void found(void *context, const struct audit_found *f)
+static void on_search_done(void *context, const struct audit_found *f)
 {
     struct call *call = context;
     struct node *n = call->node;
@@ -16,17 +16,17 @@ static void found(void *context, const struct audit_found *f)
     call_answer_http(call, &a);
 }
 
-static void replied(struct call *call, const struct reply *reply)
+static void on_replied(struct call *call, const struct reply *reply)
 {
     if (reply->err != ERR_OK) {
         call_answer_rest(call, reply);
         return;
     }
-    enum err e = audit_search_begin(call->node, call->rest->audit, found, call);
+    enum err e = audit_search_begin(call->node, call->rest->audit, on_search_done, call);
     if (e == ERR_OK)
         call_hold(call);
     else
         call_end(call, e);
 }
 
-const struct work_ops audit_door = { .read = call_read, .replied = replied };
+const struct work_ops audit_door = { .read = call_read, .replied = on_replied };

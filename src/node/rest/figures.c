@@ -1,17 +1,17 @@
-/* GET /v1/figures: the last hour of this member in a few figures, kept from its start on. Whoever
- * opens the page sees how things were before he came. */
+/* GET /v1/figures: a few time series over this member's last hour. They are sampled from startup,
+ * so the web UI can show history as soon as it is opened. */
 #include <math.h>
 #include "base/check.h"
 #include "node/rest/rest_int.h"
 
-enum { STEP_MS = 20000, KEPT = 180 };
+enum { STEP_MS = 20000, SAMPLES_KEPT = 180 };
 
 enum series { WRITES, READS, EVENTS, SYNC_P99, MEMORY, LAG, SERIES };
 static const char *const names[SERIES] = {
     "writes", "reads", "events", "log_sync_p99_s", "memory_bytes", "lag_entries",
 };
 
-/* Where the counters stood when the step began. */
+/* Counter values at the start of a sampling interval. */
 struct counted {
     uint64_t counts[EVENTS + 1];
     struct histogram sync;
@@ -19,12 +19,12 @@ struct counted {
 
 struct figures {
     struct counted before;
-    int64_t next_ms;             /* when the step ends; 0: none has begun */
-    size_t n;                    /* steps that have ended */
-    double values[KEPT][SERIES]; /* a ring; NAN: nothing to tell */
+    int64_t next_ms;                     /* end of the current interval; 0 before the first */
+    size_t n;                            /* number of completed intervals */
+    double values[SAMPLES_KEPT][SERIES]; /* ring buffer; NAN means no data */
 };
 
-static struct counted count(const struct node *n)
+static struct counted read_counters(const struct node *n)
 {
     const struct metrics *m = &n->metrics;
     return (struct counted){ .counts = { [WRITES] = m->puts + m->deletes + m->txns,
@@ -33,7 +33,8 @@ static struct counted count(const struct node *n)
                              .sync = m->fine_sync_seconds };
 }
 
-/* The bound of the bucket in which the 99th of 100 lies, of what was added since. */
+/* Returns the upper limit of the bucket that holds the 99th percentile of the samples added since
+ * `was`. */
 static double p99_seconds(const struct histogram *now, const struct histogram *was)
 {
     uint64_t all = now->count - was->count, seen = 0;
@@ -45,11 +46,11 @@ static double p99_seconds(const struct histogram *now, const struct histogram *w
     return NAN;
 }
 
-static void take(struct node *n, struct figures *f)
+static void record_sample(struct node *n, struct figures *f)
 {
-    struct counted now = count(n);
+    struct counted now = read_counters(n);
     struct gauges gauges = { 0 };
-    double *out = f->values[f->n++ % KEPT];
+    double *out = f->values[f->n++ % SAMPLES_KEPT];
     parts_measure(n, &gauges);
     for (int i = WRITES; i <= EVENTS; i++)
         out[i] = (double)(now.counts[i] - f->before.counts[i]) * 1000 / STEP_MS;
@@ -59,33 +60,33 @@ static void take(struct node *n, struct figures *f)
     f->before = now;
 }
 
-static void sweep(struct node *n)
+static void tick(struct node *n)
 {
     struct figures *f = n->state.figures;
     int64_t now = loop_now_ms(n->loop);
     if (f->next_ms && now < f->next_ms)
         return;
     if (f->next_ms)
-        take(n, f);
+        record_sample(n, f);
     else
-        f->before = count(n);
+        f->before = read_counters(n);
     f->next_ms = now + STEP_MS;
 }
 
-static void answer(struct call_request *request)
+static void handle_request(struct call_request *request)
 {
     struct call *call = request->call;
     struct node *n = call->node;
     const struct figures *f = n->state.figures;
     struct http_answer a;
-    double values[KEPT];
+    double values[SAMPLES_KEPT];
     struct rest_figures *out = rest_figures_begin(
         n->header.member_id, STEP_MS,
         loop_wall_ms(n->loop) - (loop_now_ms(n->loop) - (f->next_ms - STEP_MS)), &call->arena);
-    size_t kept = f->n < KEPT ? f->n : KEPT;
+    size_t kept = f->n < SAMPLES_KEPT ? f->n : SAMPLES_KEPT;
     for (int i = 0; i < SERIES; i++) {
         for (size_t k = 0; k < kept; k++)
-            values[k] = f->values[(f->n - kept + k) % KEPT][i];
+            values[k] = f->values[(f->n - kept + k) % SAMPLES_KEPT][i];
         rest_figures_add(out, names[i], values, kept);
     }
     rest_figures_end(out, &a);
@@ -94,7 +95,7 @@ static void answer(struct call_request *request)
 
 static void submit(struct call *call)
 {
-    static const struct call_ops ops = { .run = answer };
+    static const struct call_ops ops = { .run = handle_request };
     static const struct call_resource any_user = { .verb = CALL_USER };
     struct call_request *request = ARENA_NEW(&call->arena, struct call_request);
     *request = (struct call_request){
@@ -117,6 +118,6 @@ static void close(struct node *n)
 const struct part figures_part = { .name = "figures",
                                    .open = open,
                                    .close = close,
-                                   .sweep = sweep,
+                                   .sweep = tick,
                                    .rest = submit,
                                    .rest_kind = REST_FIGURES };

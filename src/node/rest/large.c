@@ -1,32 +1,32 @@
 /* Imports and rollbacks of any size, as one request.
  *
- * A file is read by a thread; then the state is looked at, a little in each turn, and all of it is
- * judged. What fits one transaction goes on as one. The rest is stored as a batch, which the leader
- * writes (node/config/batches.c), and the answer comes when it has; who does not want to wait for
- * that asks for the batch. */
+ * A thread parses the file. The changes are then compared with the state and validated, a little in
+ * each loop iteration. If they fit in one transaction, they are proposed as one. Otherwise they are
+ * stored as a batch, which the leader applies (node/config/batches.c), and the response is sent
+ * when it has finished. A client that does not want to wait polls the batch instead. */
 #include <stddef.h>
 #include <stdio.h>
 #include "base/check.h"
 #include "node/rest/rest_int.h"
 
 enum {
-    LARGE_MAX = 16, /* at a time, on one member */
-    STEP_US = 300,  /* in each turn, for all of them */
-    YIELD_US = 50,  /* the same while other clients are served, */
-    REST_MS = 1,    /* and the pause after it */
-    STEP_KEYS = 20, /* looked at between two looks at the clock */
-    STORES_MAX = 4, /* transactions on their way that store a batch */
-    SAID_MAX = 600,
+    LARGE_MAX = 16, /* concurrent requests on one member */
+    STEP_US = 300,  /* time budget per loop iteration for all requests */
+    YIELD_US = 50,  /* the budget while other clients are being served */
+    PAUSE_MS = 1,   /* pause after a step while other clients are served */
+    STEP_KEYS = 20, /* keys processed between two clock checks */
+    STORES_MAX = 4, /* transactions in flight while storing a batch */
+    MESSAGE_MAX = 600,
 };
 
-enum phase { READS, LOOKS, ARRANGES, JUDGES, STORES, WAITS };
+enum phase { PARSING, GATHERING, ARRANGING, VALIDATING, STORING, WAITING };
 
 struct large {
     struct work work;
     struct job job;
     struct node *node;
     struct call *call;
-    struct alloc heap; /* also used by the thread, while busy */
+    struct alloc heap; /* also used by the worker thread while busy */
     struct arena arena;
     struct buf file;
     enum phase phase;
@@ -36,18 +36,18 @@ struct large {
     enum err err;
     const char *detail;
     struct batch batch;
-    int64_t revision; /* of its head, while it is stored */
-    int64_t steps;    /* stored, or on their way */
-    size_t at;        /* changes in them */
-    int stores;       /* on their way */
-    bool told;        /* the head says that it may be written */
+    int64_t revision; /* revision of the batch's head record; 0 until it is written */
+    int64_t steps;    /* batch steps stored or in flight */
+    size_t at;        /* number of changes in those steps */
+    int stores;       /* proposals in flight */
+    bool told;        /* the head that starts the batch has been proposed */
 };
 
 struct larges {
     VEC(struct large *) items;
-    struct worker *worker; /* NULL: nothing had to be read yet */
+    struct worker *worker; /* NULL until the first job */
     size_t turn;
-    bool changed; /* some batch may have ended */
+    bool changed; /* a batch may have finished */
     struct loop_timer rest;
 };
 
@@ -66,7 +66,7 @@ static void close_large(struct large *x)
     mem_free(&n->alloc, x, sizeof(*x));
 }
 
-/* ---- answers ---- */
+/* ---- responses ---- */
 
 static void answer(struct large *x, const struct http_answer *a)
 {
@@ -85,7 +85,7 @@ static void refuse(struct large *x, enum err e, const char *detail)
     answer(x, &a);
 }
 
-static void tell(struct large *x, struct outcome *o)
+static void respond_with_outcome(struct large *x, struct outcome *o)
 {
     struct http_answer a;
     struct change_set *c = x->call->rest->change;
@@ -98,7 +98,7 @@ static void tell(struct large *x, struct outcome *o)
     answer(x, &a);
 }
 
-/* ---- reading, on the thread ---- */
+/* ---- parsing, on the worker thread ---- */
 
 static void read_run(struct job *job)
 {
@@ -123,8 +123,8 @@ static void submit(struct large *x, void (*run)(struct job *job), void (*done)(s
     thread_submit(all->worker, &x->job);
 }
 
-/* False: nobody waits for it any more. */
-static bool back(struct large *x)
+/* Called when a job finishes. Returns false, and frees x, if the call has ended meanwhile. */
+static bool finish_job(struct large *x)
 {
     x->busy = false;
     parts_again(x->node);
@@ -134,32 +134,32 @@ static bool back(struct large *x)
     return false;
 }
 
-static void begin_look(struct large *x)
+static void begin_gather(struct large *x)
 {
     x->gather = gather_open(x->call->rest->change, &x->arena);
-    x->phase = LOOKS;
+    x->phase = GATHERING;
 }
 
 static void read_done(struct job *job)
 {
     struct large *x = (struct large *)((char *)job - offsetof(struct large, job));
-    if (!back(x))
+    if (!finish_job(x))
         return;
-    buf_close(&x->file); /* what was read of it stands in the arena */
+    buf_close(&x->file); /* the parsed data is in the arena */
     if (x->err == ERR_BODY_TOO_LARGE && !x->detail)
         refuse(x, x->err, "a file may have 64 MiB, 2,000,000 values and 500,000 names");
     else if (x->err != ERR_OK)
         refuse(x, x->err, x->detail);
     else if (x->call->rest->change->n_faults)
-        tell(x, &(struct outcome){ .kind = OUTCOME_FAULTY });
+        respond_with_outcome(x, &(struct outcome){ .kind = OUTCOME_FAULTY });
     else
-        begin_look(x);
+        begin_gather(x);
 }
 
-/* ---- looking and judging, in steps ---- */
+/* ---- gathering and validating, in steps ---- */
 
-/* What came of it, for a plan of the ordinary way. */
-static enum err plan_again(struct change_set *c, const struct kv *kv, struct arena *arena)
+/* Plan callback that hands the gathered changes to the normal transaction path. */
+static enum err plan_from_gathered(struct change_set *c, const struct kv *kv, struct arena *arena)
 {
     (void)kv;
     c->n = c->n_given;
@@ -168,7 +168,7 @@ static enum err plan_again(struct change_set *c, const struct kv *kv, struct are
     return ERR_OK;
 }
 
-static void write_at_once(struct large *x)
+static void write_as_one_txn(struct large *x)
 {
     struct call *call = x->call;
     struct change_set *c = call->rest->change;
@@ -183,7 +183,7 @@ static void write_at_once(struct large *x)
         given[i].pointer = arena_copy(arena, c->items[i].pointer);
     }
     c->given = given;
-    c->plan = plan_again;
+    c->plan = plan_from_gathered;
     c->gathers = c->large = false;
     work_end(call, &x->work);
     close_large(x);
@@ -193,15 +193,15 @@ static void write_at_once(struct large *x)
 static void arrange_done(struct job *job)
 {
     struct large *x = (struct large *)((char *)job - offsetof(struct large, job));
-    if (!back(x))
+    if (!finish_job(x))
         return;
     if (!change_is_large(x->call->rest->change))
-        write_at_once(x);
+        write_as_one_txn(x);
     else
-        x->phase = JUDGES;
+        x->phase = VALIDATING;
 }
 
-static void look(struct large *x)
+static void gather_some(struct large *x)
 {
     const struct change_set *c = x->call->rest->change;
     bool more;
@@ -211,16 +211,16 @@ static void look(struct large *x)
     } else if (e != ERR_OK) {
         refuse(x, e, NULL);
     } else if (!more && c->n_faults) {
-        tell(x, &(struct outcome){ .kind = OUTCOME_FAULTY });
+        respond_with_outcome(x, &(struct outcome){ .kind = OUTCOME_FAULTY });
     } else if (!more) {
-        x->phase = ARRANGES;
+        x->phase = ARRANGING;
         submit(x, arrange_run, arrange_done);
     }
 }
 
 static void begin_store(struct large *x);
 
-/* True: the guard against mass deletion has refused the call, and x is gone with it. */
+/* Returns true, and frees x, if the guard against mass deletion has refused the call. */
 static bool deletes_too_much(struct large *x)
 {
     const struct change_set *c = x->call->rest->change;
@@ -229,7 +229,8 @@ static bool deletes_too_much(struct large *x)
         count += c->items[i].deletes;
     if (!count)
         return false;
-    work_end(x->call, &x->work); /* a refusal would end it sooner or later, by the protocol */
+    /* Popped first, because the protocol decides when a refusal would end the work. */
+    work_end(x->call, &x->work);
     bool refused = x->node->parts.doors->regions->deletes(x->call, count);
     if (refused)
         close_large(x);
@@ -238,18 +239,19 @@ static bool deletes_too_much(struct large *x)
     return refused;
 }
 
-static void judge(struct large *x)
+static void validate_some(struct large *x)
 {
     const struct change_set *c = x->call->rest->change;
     bool more;
     enum err e = gather_judge(x->gather, x->node->machine.kv, STEP_KEYS, &x->faults, &more);
     if (e != ERR_OK && x->faults.n) {
         x->node->metrics.checks_refused++;
-        tell(x, &(struct outcome){ .kind = OUTCOME_BROKEN, .err = e, .faults = x->faults });
+        respond_with_outcome(
+            x, &(struct outcome){ .kind = OUTCOME_BROKEN, .err = e, .faults = x->faults });
     } else if (e != ERR_OK) {
         refuse(x, e, NULL);
     } else if (!more && c->dry_run) {
-        tell(x, &(struct outcome){ .kind = OUTCOME_PLANNED });
+        respond_with_outcome(x, &(struct outcome){ .kind = OUTCOME_PLANNED });
     } else if (!more && !deletes_too_much(x)) {
         begin_store(x);
     }
@@ -293,13 +295,14 @@ static void begin_store(struct large *x)
                                .changes = (int64_t)c->n,
                                .unchanged = (int64_t)c->unchanged,
                                .undoes = c->undoes };
-    x->phase = STORES;
+    x->phase = STORING;
     x->revision = 0;
     batch_put(&x->batch, &n->turn, &txn);
     (void)propose(x, &txn);
 }
 
-/* One more step on its way; the last one is followed by the head that lets them be written. */
+/* Proposes the next step of the batch. After the last step, proposes the head that starts the
+ * batch. */
 static bool store(struct large *x)
 {
     struct node *n = x->node;
@@ -326,7 +329,7 @@ static bool store(struct large *x)
     return propose(x, &txn);
 }
 
-static void tell_batch(struct large *x, int status)
+static void respond_with_batch(struct large *x, int status)
 {
     struct node *n = x->node;
     struct http_answer a;
@@ -340,7 +343,7 @@ static void tell_batch(struct large *x, int status)
     answer(x, &a);
 }
 
-static void replied(struct call *call, const struct reply *reply)
+static void on_replied(struct call *call, const struct reply *reply)
 {
     struct large *x = (struct large *)call->work;
     x->stores--;
@@ -348,16 +351,16 @@ static void replied(struct call *call, const struct reply *reply)
     if (reply->err != ERR_OK) {
         refuse(x, reply->err, NULL);
     } else if (!reply->txn.succeeded && !x->revision) {
-        begin_store(x); /* another took the number */
+        begin_store(x); /* another batch took the ID */
     } else if (!reply->txn.succeeded) {
         refuse(x, ERR_CONFLICT, NULL);
     } else if (!x->revision) {
         x->revision = reply->revision;
     } else if (x->told) {
-        x->phase = WAITS;
+        x->phase = WAITING;
         x->node->state.larges->changed = true;
         if (call->rest->returns)
-            tell_batch(x, 202);
+            respond_with_batch(x, 202);
     }
 }
 
@@ -369,30 +372,30 @@ static void gone(struct call *call)
         close_large(x);
 }
 
-static const struct work_ops large_work = { .replied = replied, .gone = gone };
+static const struct work_ops large_work = { .replied = on_replied, .gone = gone };
 
-/* ---- waiting for its end ---- */
+/* ---- waiting for the batch to finish ---- */
 
-static void stopped(struct large *x, const struct batch *b)
+static void respond_batch_stopped(struct large *x, const struct batch *b)
 {
-    char text[SAID_MAX];
+    char text[MESSAGE_MAX];
     int64_t left = batch_left(x->node->machine.kv, b->id, &x->node->turn);
     snprintf(text, sizeof(text),
              "%.*s. %lld of %lld changes are written; batch %lld can be resumed, or undone",
-             (int)(b->why.len < SAID_MAX / 2 ? b->why.len : SAID_MAX / 2),
+             (int)(b->why.len < MESSAGE_MAX / 2 ? b->why.len : MESSAGE_MAX / 2),
              (const char *)b->why.data, (long long)(b->changes - left), (long long)b->changes,
              (long long)b->id);
     refuse(x, ERR_BATCH_STOPPED, arena_text(&x->call->arena, span_text(text)));
 }
 
-static void look_for_end(struct large *x)
+static void check_batch_finished(struct large *x)
 {
     struct node *n = x->node;
     struct batch b;
     if (!batch_find(n->machine.kv, x->batch.id, &n->turn, &b)) {
         refuse(x, ERR_BATCH_NOT_FOUND, NULL);
     } else if (b.state == BATCH_STOPPED) {
-        stopped(x, &b);
+        respond_batch_stopped(x, &b);
     } else if (b.state == BATCH_DONE) {
         struct reply reply = { .type = REQUEST_TXN, .revision = b.head->mod_revision };
         struct http_answer a;
@@ -402,7 +405,7 @@ static void look_for_end(struct large *x)
     }
 }
 
-/* ---- the part ---- */
+/* ---- the subsystem ---- */
 
 void large_begin(struct call *call)
 {
@@ -434,7 +437,7 @@ void large_begin(struct call *call)
         buf_span(&x->file, call->http.body);
         submit(x, read_run, read_done);
     } else {
-        begin_look(x);
+        begin_gather(x);
     }
 }
 
@@ -444,17 +447,17 @@ static bool open(struct node *n)
     return true;
 }
 
-/* Batches go on without this node: who waits here is told how far they are. */
+/* Batches continue without this node, so waiting clients get a 202 with the current progress. */
 static void stop(struct node *n)
 {
     struct larges *all = n->state.larges;
     for (size_t i = all->items.n; i-- > 0;)
-        if (i < all->items.n && all->items.items[i]->phase == WAITS &&
+        if (i < all->items.n && all->items.items[i]->phase == WAITING &&
             !all->items.items[i]->call->ended)
-            tell_batch(all->items.items[i], 202);
+            respond_with_batch(all->items.items[i], 202);
 }
 
-/* The calls are gone, but for those that the thread is busy with. */
+/* By now the only calls left are those with a job on the worker thread. */
 static void end(struct node *n)
 {
     struct larges *all = n->state.larges;
@@ -482,21 +485,21 @@ static void changed(struct node *n, const struct machine_done *d)
         all->changed = span_starts(kv_key(d->own[i].now), own);
 }
 
-/* False: it waits for something else than time. */
-static bool go_on(struct large *x)
+/* Runs one step. Returns false if the request is waiting for an event. */
+static bool advance(struct large *x)
 {
-    switch (x->busy || x->call->ended ? ARRANGES : x->phase) {
-    case LOOKS:
-        look(x);
+    switch (x->busy || x->call->ended ? ARRANGING : x->phase) {
+    case GATHERING:
+        gather_some(x);
         return true;
-    case JUDGES:
-        judge(x);
+    case VALIDATING:
+        validate_some(x);
         return true;
-    case STORES:
+    case STORING:
         return store(x);
-    case READS:
-    case ARRANGES:
-    case WAITS:
+    case PARSING:
+    case ARRANGING:
+    case WAITING:
         break;
     }
     return false;
@@ -510,26 +513,27 @@ static bool step(struct node *n)
     if (!all->items.n)
         return false;
     for (size_t i = all->items.n; all->changed && i-- > 0;)
-        if (i < all->items.n && all->items.items[i]->phase == WAITS &&
+        if (i < all->items.n && all->items.items[i]->phase == WAITING &&
             !all->items.items[i]->call->ended)
-            look_for_end(all->items.items[i]);
+            check_batch_finished(all->items.items[i]);
     all->changed = false;
     if (all->rest.place)
         return false;
     loop_spend(n->loop, pace_yields(n) ? YIELD_US : STEP_US);
     while (idle < all->items.n && (!any || loop_left(n->loop))) {
-        bool goes_on = go_on(all->items.items[all->turn++ % all->items.n]);
+        bool goes_on = advance(all->items.items[all->turn++ % all->items.n]);
         any = any || goes_on;
         idle = goes_on ? 0 : idle + 1;
     }
     if (any)
-        pace_rest(n, &all->rest, REST_MS);
+        pace_rest(n, &all->rest, PAUSE_MS);
     return any;
 }
 
 /* ---- GET /v1/batches ---- */
 
-/* Whoever has asked for it, and who may read what is stored of it; to go on with it, write. */
+/* A batch is accessible to its author and to users who may read its stored head. To resume it,
+ * those users need write permission. */
 static bool may_see(const struct call_request *request, const struct batch *b)
 {
     struct call *call = request->call;
@@ -539,8 +543,8 @@ static bool may_see(const struct call_request *request, const struct batch *b)
            call_allows(request, call_key(verb, kv_key(b->head)));
 }
 
-/* Who may not read such keys is not told whether there is one. */
-static enum err missing(const struct call_request *request, int64_t id)
+/* A caller who may not read batch keys must not learn whether the batch exists. */
+static enum err not_found_error(const struct call_request *request, int64_t id)
 {
     struct kv_range range = batch_range(BATCH_HEAD, id, &request->call->arena);
     struct call_resource head = { CALL_READ, range.key, range.range_end };
@@ -580,7 +584,7 @@ static void run_batches(struct call_request *request)
         if (may_see(request, &all[i]))
             all[kept++] = all[i];
     if (a->verb != BATCHES_LIST && !kept) {
-        call_refuse(request, missing(request, a->id));
+        call_refuse(request, not_found_error(request, a->id));
     } else if (a->verb == BATCHES_RESUME && all[0].state == BATCH_STOPPED) {
         resume(request, &all[0]);
     } else {
@@ -589,7 +593,7 @@ static void run_batches(struct call_request *request)
     }
 }
 
-static void batches(struct call *call)
+static void handle_batches_request(struct call *call)
 {
     static const struct call_ops ops = { .run = run_batches };
     static const struct call_resource any_user = { .verb = CALL_USER };
@@ -611,5 +615,5 @@ const struct part large_part = { .name = "large",
                                  .close = close,
                                  .changed = changed,
                                  .step = step,
-                                 .rest = batches,
+                                 .rest = handle_batches_request,
                                  .rest_kind = REST_BATCHES };

@@ -1,4 +1,4 @@
-/* rest_int: what the files of this room share. */
+/* rest_int: declarations shared by the files of node/rest. */
 #pragma once
 #include "node/identity/identity.h"
 #include "node/rest/rest.h"
@@ -10,10 +10,10 @@
 #include "node/replica/replica.h"
 #include "node/serve/pipeline.h"
 
-/* A step of a call about accounts has come, and went well. True: it is answered with what is in
- * call->rest->access; else it goes on, or is refused. */
+/* Handles the successful reply to one step of an account call. Returns true if the caller should
+ * now respond from call->rest->access, and false if the call continues or has been refused. */
 bool accounts_replied(struct call *call, const struct reply *reply);
 
-enum { LARGE_TOLD = 1000 /* changes of one answer */ };
-/* The change of the call is more than one transaction takes, or may be. */
+enum { LARGE_TOLD = 1000 /* changes listed in one response */ };
+/* Takes over a call whose changes may not fit in one transaction. */
 void large_begin(struct call *call);

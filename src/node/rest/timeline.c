@@ -1,32 +1,32 @@
-/* GET /v1/timeline: looks through the state in steps, a little in each turn for all who ask. */
+/* GET /v1/timeline: scans the store in steps, sharing a small time budget among all requests. */
 #include <stddef.h>
 #include "base/check.h"
 #include "node/rest/rest_int.h"
 
 enum {
-    STEP_US = 300,   /* in each turn, for all of them */
-    ASKED_MAX = 100, /* at a time, on one member */
+    STEP_US = 300,   /* time budget per loop iteration for all requests */
+    SCANS_MAX = 100, /* concurrent requests on one member */
 };
 
-struct look {
+struct timeline_scan {
     struct call_request request;
     struct timeline *timeline; /* NULL: the scan has not begun. */
 };
 
 struct looks {
-    VEC(struct look *) items;
+    VEC(struct timeline_scan *) items;
     size_t turn;
 };
 
-static bool may(void *context, struct span key)
+static bool may_read_key(void *context, struct span key)
 {
-    const struct look *x = context;
+    const struct timeline_scan *x = context;
     return call_allows(&x->request, call_key(CALL_READ, key));
 }
 
-static void gone(struct call_request *request)
+static void on_call_ended(struct call_request *request)
 {
-    struct look *x = request->context;
+    struct timeline_scan *x = request->context;
     struct looks *all = request->call->node->state.looks;
     for (size_t i = 0; i < all->items.n; i++)
         if (all->items.items[i] == x)
@@ -35,12 +35,12 @@ static void gone(struct call_request *request)
         timeline_close(x->timeline);
 }
 
-/* Users, roles and the like are for those who may read the audit log. */
-static void answer(struct look *x)
+/* Changes to users, roles and the like are included only for callers who may read the audit log. */
+static void respond(struct timeline_scan *x)
 {
     struct call *call = x->request.call;
     struct http_answer a;
-    if (may(x, keys_prefix(KEYS_AUDIT)))
+    if (may_read_key(x, keys_prefix(KEYS_AUDIT)))
         timeline_journal(x->timeline, call->node->machine.journal);
     rest_timeline(call->rest->timeline, x->timeline, &call->arena, &a);
     call->tells_age = true;
@@ -51,11 +51,11 @@ static void answer(struct look *x)
 /* Runs to begin the scan, and again when it is complete. */
 static void run(struct call_request *request)
 {
-    struct look *x = request->context;
+    struct timeline_scan *x = request->context;
     struct node *n = request->call->node;
     if (x->timeline) {
-        answer(x);
-    } else if (n->state.looks->items.n >= ASKED_MAX) {
+        respond(x);
+    } else if (n->state.looks->items.n >= SCANS_MAX) {
         call_refuse(request, ERR_TOO_MANY_REQUESTS);
     } else {
         x->timeline = timeline_open(&n->alloc, request->call->rest->timeline);
@@ -70,11 +70,11 @@ static void refused(struct call_request *request, enum err e)
     call_end(request->call, e);
 }
 
-static void begin(struct call *call)
+static void handle_request(struct call *call)
 {
-    static const struct call_ops ops = { .run = run, .refused = refused, .gone = gone };
+    static const struct call_ops ops = { .run = run, .refused = refused, .gone = on_call_ended };
     static const struct call_resource any_user = { .verb = CALL_USER };
-    struct look *x = ARENA_NEW(&call->arena, struct look);
+    struct timeline_scan *x = ARENA_NEW(&call->arena, struct timeline_scan);
     x->request = (struct call_request){ .ops = &ops,
                                         .context = x,
                                         .resources = &any_user,
@@ -90,8 +90,10 @@ static bool step(struct node *n)
         return false;
     loop_spend(n->loop, STEP_US);
     do {
-        struct look *x = all->items.items[all->turn++ % all->items.n];
-        const struct timeline_sight sight = { .may = may, .context = x, .why = change_log_of };
+        struct timeline_scan *x = all->items.items[all->turn++ % all->items.n];
+        const struct timeline_sight sight = { .may = may_read_key,
+                                              .context = x,
+                                              .why = change_log_of };
         bool more = timeline_step(x->timeline, n->machine.kv, &sight, &n->apply);
         arena_reset(&n->apply);
         if (!more)
@@ -118,5 +120,5 @@ const struct part timeline_part = { .name = "timeline",
                                     .open = open,
                                     .close = close,
                                     .step = step,
-                                    .rest = begin,
+                                    .rest = handle_request,
                                     .rest_kind = REST_TIMELINE };

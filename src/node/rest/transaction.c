@@ -1,4 +1,4 @@
-/* Several keys that change as one: /v1/txn, rollback, import and drafts. */
+/* Atomic changes of several keys: /v1/txn, rollback, import and drafts. */
 #include "base/check.h"
 #include "node/rest/rest_int.h"
 
@@ -48,7 +48,7 @@ static void plan(struct call_request *request)
             call_commit(request, &rest->request);
         return;
     }
-    /* For a dry run as a draft, the check asks for the right to propose instead. */
+    /* For a dry run as a draft, call_check requires the permission to propose instead. */
     if (e == ERR_PERMISSION_DENIED && rest->consent.as_draft && !call_check(call))
         return;
     audit_refused(call, &r, e);
