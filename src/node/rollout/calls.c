@@ -1,27 +1,28 @@
-/* Calls of /v1/rollouts.
+/* Handles the requests of /v1/rollouts.
  *
- * A start takes several turns: judge the changes; count the clients and settle the waves; count
- * them again, by those waves; try the gates; judge once more, and write. */
+ * Starting a rollout takes several asynchronous steps: validate the changes; count the clients and
+ * fix the waves; count the clients again, per wave; test the gates; validate once more, and
+ * write. */
 #include "node/rollout/rollout_int.h"
 #include "node/serve/pipeline.h"
 
-struct asking {
+struct request_state {
     struct call_request request;
     struct call *call;
     struct rollout_ask *ask;
     struct census *census;
     bool over_limit; /* There were ROLLOUT_CALLS_MAX calls when it came. */
-    /* Of a start: */
-    struct span asked;           /* the plan before its waves were settled */
-    struct rollout_plan settled; /* and after */
+    /* The remaining fields are used only to start a rollout. */
+    struct span asked;           /* the plan before its waves were fixed */
+    struct rollout_plan settled; /* the plan after its waves were fixed */
     struct gate_ask gates[ROLLOUT_GATES_MAX];
     size_t gates_left;
     bool gates_passed;
 };
 
-static void gone(struct call_request *request)
+static void on_call_gone(struct call_request *request)
 {
-    struct asking *a = request->context;
+    struct request_state *a = request->context;
     a->call->node->state.rollouts->calls--;
     census_close(&a->census);
     for (size_t i = 0; i < ROLLOUT_GATES_MAX; i++)
@@ -29,18 +30,18 @@ static void gone(struct call_request *request)
 }
 
 /* Leaves at once, because an HTTP/2 call outlives its answer and other gates may still reply. */
-static void answer(struct asking *a, const struct http_answer *out)
+static void respond(struct request_state *a, const struct http_answer *out)
 {
     a->call->node->metrics.requests_refused += out->status >= 400;
     call_leave(&a->request);
     call_answer_http(a->call, out);
 }
 
-static bool refuse(struct asking *a, enum err e, const char *detail)
+static bool reject(struct request_state *a, enum err e, const char *detail)
 {
     struct http_answer out;
     http_problem(e, detail, &a->call->arena, &out);
-    answer(a, &out);
+    respond(a, &out);
     return false;
 }
 
@@ -52,11 +53,11 @@ static void refused(struct call_request *request, enum err e)
 
 static void resume(void *context)
 {
-    call_resume(&((struct asking *)context)->request);
+    call_resume(&((struct request_state *)context)->request);
 }
 
-/* NULL: the call is answered. */
-static const struct rollout *load(struct asking *a)
+/* Loads the requested rollout. Returns NULL after responding with an error. */
+static const struct rollout *load(struct request_state *a)
 {
     struct call *call = a->call;
     const struct rollout *r =
@@ -64,11 +65,11 @@ static const struct rollout *load(struct asking *a)
     if (!r)
         r = rollout_load(call->node->machine.kv, a->ask->id, 0, &call->arena);
     if (!r)
-        refuse(a, ERR_ROLLOUT_NOT_FOUND, NULL);
+        reject(a, ERR_ROLLOUT_NOT_FOUND, NULL);
     return r;
 }
 
-static void tell(struct asking *a, const struct rollout *r, int status)
+static void respond_rollout(struct request_state *a, const struct rollout *r, int status)
 {
     static const struct rollout_census nobody;
     struct call *call = a->call;
@@ -83,13 +84,13 @@ static void tell(struct asking *a, const struct rollout *r, int status)
         rest_rollout_clients(a->ask, r, told.census ? told.census : &nobody, &call->arena, &out);
     else
         rest_rollout(call->rest, r, &told, call->node->machine.kv, &call->arena, &out);
-    answer(a, &out);
+    respond(a, &out);
 }
 
-/* ---- the start ---- */
+/* ---- starting a rollout ---- */
 
-/* False: the call is answered. */
-static bool judge(struct asking *a)
+/* Validates the start request. Returns false after responding with an error. */
+static bool validate_start(struct request_state *a)
 {
     struct call *call = a->call;
     struct rollout_start *s = &a->ask->start;
@@ -99,27 +100,27 @@ static bool judge(struct asking *a)
     rollout_start_judge(s, call->node->machine.kv, &call->arena, &o);
     if (o.kind != OUTCOME_WRITES) {
         rest_outcome(&o, call->node->machine.kv, &call->arena, &out);
-        answer(a, &out);
+        respond(a, &out);
         return false;
     }
     if (s->rollout.plan.reporters && !a->request.user.len)
-        return refuse(a, ERR_ROLLOUT_INVALID, "reporters are users, and authentication is off");
+        return reject(a, ERR_ROLLOUT_INVALID, "reporters are users, and authentication is off");
     struct span text = rollout_plan_text(&s->rollout.plan, &call->arena);
     if (a->asked.len && !span_equal(a->asked, text))
-        return refuse(a, ERR_CONFLICT, "a key or its guard was changed meanwhile: try again");
+        return reject(a, ERR_CONFLICT, "a key or its guard was changed meanwhile: try again");
     if (!a->asked.len && !rollout_plan_read(text, &call->arena, &a->settled))
-        return refuse(a, ERR_ROLLOUT_INVALID, "the plan has more than 64 KiB");
+        return reject(a, ERR_ROLLOUT_INVALID, "the plan has more than 64 KiB");
     a->asked = text;
     return true;
 }
 
-static void write_start(struct asking *a)
+static void write_start(struct request_state *a)
 {
     struct call *call = a->call;
     struct node *n = call->node;
     struct rollout *r = &a->ask->start.rollout;
     struct request request = { .type = REQUEST_TXN, .author = a->request.user };
-    if (!judge(a))
+    if (!validate_start(a))
         return;
     r->plan = a->settled;
     r->author = a->request.user;
@@ -136,28 +137,28 @@ static void write_start(struct asking *a)
     request.auth_revision = REQUEST_BY_NODE;
     a->ask->id = r->id;
     if (e != ERR_OK)
-        refuse(a, e, why);
+        reject(a, e, why);
     else if (call->rest->dry_run)
-        tell(a, r, 200);
+        respond_rollout(a, r, 200);
     else
         call_commit(&a->request, &request);
 }
 
-static void pass_gates(struct asking *a)
+static void pass_gates(struct request_state *a)
 {
     a->gates_passed = true;
     call_resume(&a->request);
 }
 
-/* A hook has to speak the protocol. A query has to be within its bounds already, unless it is about
- * hosts that nobody knows yet. */
-static void tried(struct gate_ask *g, struct rollout_answer said)
+/* Checks a gate's trial result. A hook must only follow the protocol. A query must already be
+ * within its limits, unless it refers to hosts, which are not known yet. */
+static void on_gate_trial(struct gate_ask *g, struct rollout_answer said)
 {
-    struct asking *a = g->context;
+    struct request_state *a = g->context;
     const struct rollout_gate *gate = &a->settled.gates[g - a->gates];
     bool lenient = gate->kind == ROLLOUT_HOOK || rollout_query_has_hosts(gate->text);
     if (!said.understood || (!lenient && said.verdict != ROLLOUT_GOOD))
-        refuse(a, ERR_ROLLOUT_GATE,
+        reject(a, ERR_ROLLOUT_GATE,
                rollout_format(&a->call->arena, "%s %.*s: %s", rollout_gate_name(gate->kind),
                               ROLLOUT_TEXT(gate->text), said.why));
     else if (--a->gates_left == 0)
@@ -166,19 +167,19 @@ static void tried(struct gate_ask *g, struct rollout_answer said)
 
 static void try_gates(void *context)
 {
-    struct asking *a = context;
+    struct request_state *a = context;
     const struct rollout *r = &a->ask->start.rollout;
     for (size_t i = 0; i < r->plan.n_gates; i++) {
         struct gate_ask *g = &a->gates[i];
         if (r->plan.gates[i].kind == ROLLOUT_PERSON)
             continue;
-        *g = (struct gate_ask){ .heard = tried, .context = a };
+        *g = (struct gate_ask){ .heard = on_gate_trial, .context = a };
         struct rollout_answer said =
             !rollout_has_kind(&r->plan, false) && rollout_query_has_hosts(r->plan.gates[i].text)
                 ? rollout_answer(ROLLOUT_HOLDS, "flags go by users, so $in and $out have no hosts")
                 : gate_ask(a->call->node, g, r, i, census_clients(a->census), true);
         if (!g->job) {
-            tried(g, said);
+            on_gate_trial(g, said);
             return;
         }
         a->gates_left++;
@@ -187,15 +188,15 @@ static void try_gates(void *context)
         pass_gates(a);
 }
 
-static void settle(void *context)
+static void fix_waves(void *context)
 {
-    struct asking *a = context;
+    struct request_state *a = context;
     struct call *call = a->call;
     const char *why;
     enum err e = rollout_waves_settle(&a->settled, census_clients(a->census),
                                       regions_named(call->node, &call->arena), &call->arena, &why);
     if (e != ERR_OK) {
-        refuse(a, e, why);
+        reject(a, e, why);
         return;
     }
     census_close(&a->census);
@@ -203,21 +204,22 @@ static void settle(void *context)
         census_open(call->node, 0, rollout_plan_text(&a->settled, &call->arena), try_gates, a);
 }
 
-static void start(struct asking *a)
+static void start(struct request_state *a)
 {
-    call_lend(a->call); /* the level may have risen */
+    call_lend(a->call); /* the cluster version may have risen meanwhile */
     if (!a->call->rest->world->rollouts)
-        refuse(a, ERR_LEVEL, NULL);
+        reject(a, ERR_LEVEL, NULL);
     else if (a->request.user.len > CONFIG_AUTHOR_MAX)
-        refuse(a, ERR_AUTHOR_LONG, NULL);
-    else if (judge(a))
-        a->census = census_open(a->call->node, 0, a->asked, settle, a);
+        reject(a, ERR_AUTHOR_LONG, NULL);
+    else if (validate_start(a))
+        a->census = census_open(a->call->node, 0, a->asked, fix_waves, a);
 }
 
-/* ---- one that has started ---- */
+/* ---- existing rollouts ---- */
 
-/* An approval or a skip is for the wave that the caller has seen, also when it is tried again. */
-static void command(struct asking *a)
+/* Executes a command. An approval or skip applies only to the wave that the caller saw, even if the
+ * write is retried. */
+static void run_command(struct request_state *a)
 {
     struct call *call = a->call;
     struct rollout_ask *ask = a->ask;
@@ -238,62 +240,63 @@ static void command(struct asking *a)
     if (e == ERR_OK && !why)
         why = rollout_request(call->node, r, &next, a->request.user, &call->arena, &request);
     if (e != ERR_OK || why)
-        refuse(a, why ? ERR_ROLLOUT_STATE : e, why);
+        reject(a, why ? ERR_ROLLOUT_STATE : e, why);
     else
         call_commit(&a->request, &request);
 }
 
-static void look(struct asking *a)
+static void show_rollout(struct request_state *a)
 {
     const struct rollout *r = load(a);
     if (!r)
         return;
     enum err e = rollout_may_see(r, a->call->rest->world, &a->call->arena);
     if (e != ERR_OK)
-        refuse(a, e, NULL);
+        reject(a, e, NULL);
     else if (!a->census && r->state.phase < ROLLOUT_DONE)
         a->census = census_open(a->call->node, r->id, r->text, resume, a);
     else
-        tell(a, r, 200);
+        respond_rollout(a, r, 200);
 }
 
-/* ---- the call ---- */
+/* ---- dispatch ---- */
 
 static void committed(struct call_request *request, const struct reply *reply)
 {
-    struct asking *a = request->context;
+    struct request_state *a = request->context;
     const struct rollout *r = load(a);
     (void)reply;
     if (r)
-        tell(a, r, a->ask->what == ROLLOUTS_START ? 201 : 200);
+        respond_rollout(a, r, a->ask->what == ROLLOUTS_START ? 201 : 200);
 }
 
 static void run(struct call_request *request)
 {
-    struct asking *a = request->context;
+    struct request_state *a = request->context;
     struct call *call = a->call;
     struct http_answer out;
     if (a->over_limit) {
-        refuse(a, ERR_OVERLOADED, NULL);
+        reject(a, ERR_OVERLOADED, NULL);
     } else if (a->gates_passed) {
         write_start(a);
     } else if (a->ask->what == ROLLOUTS_START) {
         start(a);
     } else if (a->ask->what == ROLLOUTS_COMMAND) {
-        command(a);
+        run_command(a);
     } else if (a->ask->what != ROLLOUTS_LIST) {
-        look(a);
+        show_rollout(a);
     } else {
         rest_rollouts(call->rest, call->node->machine.kv, &call->arena, &out);
-        answer(a, &out);
+        respond(a, &out);
     }
 }
 
 static const struct call_ops ops = {
-    .run = run, .committed = committed, .refused = refused, .gone = gone
+    .run = run, .committed = committed, .refused = refused, .gone = on_call_gone
 };
 
-/* Reads work without a quorum. The leader is asked only about a rollout that is not known here. */
+/* Reads work without a quorum. They need a read index only for a rollout that this member does not
+ * know. */
 static bool needs_leader(struct node *n, const struct rollout_ask *ask)
 {
     return ask->what >= ROLLOUTS_START ||
@@ -306,7 +309,7 @@ void rollout_call_begin(struct call *call)
     static const struct call_resource any_user = { .verb = CALL_USER };
     struct node *n = call->node;
     struct rollout_ask *ask = call->rest->rollout;
-    struct asking *a = ARENA_NEW(&call->arena, struct asking);
+    struct request_state *a = ARENA_NEW(&call->arena, struct request_state);
     a->call = call;
     a->ask = ask;
     a->over_limit = ask->what != ROLLOUTS_COMMAND && n->state.rollouts->calls >= ROLLOUT_CALLS_MAX;

@@ -1,4 +1,4 @@
-/* A census: the clients of all members that a rollout concerns, gathered page by page. */
+/* A census collects, page by page, the clients on all members that a rollout affects. */
 #include "node/rollout/rollout_int.h"
 #include "base/format.h"
 
@@ -15,7 +15,7 @@ struct census {
         bool awaited, complete;
     } members[RAFT_MEMBERS_MAX];
     size_t n_members;
-    struct buf cursor; /* among this member's own clients */
+    struct buf cursor; /* position among this member's own clients */
     bool own_done;
     struct rollout_census clients;
     struct loop_timer timer;
@@ -28,7 +28,7 @@ static bool has_state(struct node *n)
     return cluster_has_state(n) && !transfer_loading(n);
 }
 
-static void ask(struct census *c, struct asked *m, struct span after)
+static void request_page(struct census *c, struct asked *m, struct span after)
 {
     struct peer_frame f = { .type = PEER_CENSUS };
     f.census.id = c->id;
@@ -112,7 +112,7 @@ struct census *census_open(struct node *n, int64_t id, struct span plan,
         a->name = m->info.name.len
                       ? arena_copy(&c->arena, m->info.name)
                       : span_text(arena_format(&c->arena, "%llx", (unsigned long long)m->id));
-        ask(c, a, SPAN_NONE);
+        request_page(c, a, SPAN_NONE);
     }
     loop_timer_set(n->loop, &c->timer, c->heard_ms + 1);
     return c;
@@ -144,9 +144,9 @@ struct span census_report(const struct census *c)
     return c->report;
 }
 
-/* ---- frames ---- */
+/* ---- peer messages ---- */
 
-static void answer(struct node *n, uint64_t to, const struct peer_census *q)
+static void send_page(struct node *n, uint64_t to, const struct peer_census *q)
 {
     struct peer_frame f = { .type = PEER_COUNTED };
     struct buf cursor, page;
@@ -163,7 +163,7 @@ static void answer(struct node *n, uint64_t to, const struct peer_census *q)
     buf_close(&cursor);
 }
 
-static void take_page(struct census *c, struct asked *m, const struct peer_counted *page)
+static void on_page(struct census *c, struct asked *m, const struct peer_counted *page)
 {
     bool good = rollout_census_add(&c->clients, page->clients, &c->arena);
     m->awaited = false;
@@ -171,7 +171,7 @@ static void take_page(struct census *c, struct asked *m, const struct peer_count
     if (page->report.len)
         c->report = arena_copy(&c->arena, page->report);
     if (good && page->next.len)
-        ask(c, m, page->next);
+        request_page(c, m, page->next);
     c->heard_ms = loop_now_ms(c->node->loop);
     loop_timer_set(c->node->loop, &c->timer, c->heard_ms);
 }
@@ -179,12 +179,12 @@ static void take_page(struct census *c, struct asked *m, const struct peer_count
 bool census_frame(struct node *n, uint64_t from, const struct peer_frame *f)
 {
     if (f->type == PEER_CENSUS && has_state(n))
-        answer(n, from, &f->census);
+        send_page(n, from, &f->census);
     if (f->type != PEER_COUNTED)
         return f->type == PEER_CENSUS;
     for (struct census *c = n->state.rollouts->censuses; c; c = c->next)
         for (size_t i = 0; i < c->n_members && c->id == f->counted.id; i++)
             if (c->members[i].id == from && c->members[i].awaited)
-                take_page(c, &c->members[i], &f->counted);
+                on_page(c, &c->members[i], &f->counted);
     return true;
 }

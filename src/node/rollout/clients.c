@@ -1,27 +1,29 @@
-/* This member's clients, as a rollout sees them.
+/* Computes the rollout status of this member's clients.
  *
- * Nothing is kept for a client. Whether an acknowledgement or an error is about the new values
- * follows from its revision: the state of that revision tells whether the client had them. */
+ * No per-client state is kept. The revision of an acknowledgement or error shows whether it
+ * concerns the new values: the rollout's state at that revision says whether the client had
+ * them. */
 #include "node/discovery/discovery.h"
 #include "node/rollout/rollout_int.h"
 #include "node/streams/streams.h"
 
-struct counting {
+struct client_scan {
     struct node *node;
     const struct kv *kv;
     struct arena arena;
     struct rollout_plan plan;
-    const struct rollout *rollout; /* NULL: it has not started, as far as this member knows */
+    const struct rollout *rollout; /* NULL if this member has not seen it start */
     struct span state_key, region;
-    struct map states, scopes; /* what was found before, by version and by scope */
+    struct map states, scopes; /* lookup caches, by state revision and by scope */
     struct buf *out;
-    /* The client whose subscriptions are being visited: */
+    /* State of the client whose subscriptions are being visited. */
     struct rollout_client client;
     bool concerned, speaks, behind, of_flags;
 };
 
-/* For a compacted revision the oldest state that is left has to do. */
-static const struct rollout_state *state_at(struct counting *x, int64_t revision)
+/* Returns the rollout's state at a revision. For a compacted revision, uses the oldest remaining
+ * state. */
+static const struct rollout_state *state_at(struct client_scan *x, int64_t revision)
 {
     int64_t oldest = kv_compact_revision(x->kv);
     if (revision < x->rollout->plan_revision)
@@ -39,14 +41,14 @@ static const struct rollout_state *state_at(struct counting *x, int64_t revision
     return s;
 }
 
-static bool had_it(struct counting *x, bool flags, int64_t revision)
+static bool had_new_values(struct client_scan *x, bool flags, int64_t revision)
 {
     const struct rollout_state *s = x->rollout && revision ? state_at(x, revision) : NULL;
     return s &&
            (flags ? rollout_flags_begun(&x->plan, s) : rollout_reached(s, x->client.place) > 0);
 }
 
-static bool concerns(struct counting *x, const struct delivery_row *row)
+static bool is_affected(struct client_scan *x, const struct delivery_row *row)
 {
     static bool answers[] = { false, true };
     const struct delivery_scope *s = row->reads ? row->reads : row->scope;
@@ -65,7 +67,7 @@ static bool concerns(struct counting *x, const struct delivery_row *row)
     return *known;
 }
 
-/* Since when it has been critical, by the wall clock. */
+/* Returns the wall clock time since which the instance has been critical. */
 static int64_t critical_since_ms(const struct catalog_instance *i, struct arena *arena)
 {
     struct catalog_record record;
@@ -80,8 +82,9 @@ static int64_t critical_since_ms(const struct catalog_instance *i, struct arena 
     return first;
 }
 
-/* An instance that was critical before its change is not the rollout's doing. */
-static void judge_health(struct counting *x)
+/* Sets the client's health flags. An instance that was critical before it got the change is not
+ * blamed on the rollout. */
+static void evaluate_health(struct client_scan *x)
 {
     struct node *n = x->node;
     struct rollout_client *c = &x->client;
@@ -98,7 +101,7 @@ static void judge_health(struct counting *x)
         return;
     c->flags |= ROLLOUT_REGISTERED;
     if (i->own != CATALOG_CRITICAL ||
-        !had_it(x, x->of_flags, (i->health ? i->health : i->record)->mod_revision))
+        !had_new_values(x, x->of_flags, (i->health ? i->health : i->record)->mod_revision))
         return;
     int64_t since_ms = critical_since_ms(i, &x->arena), now_ms = loop_wall_ms(n->loop);
     if (since_ms >= x->rollout->started_ms) {
@@ -107,8 +110,9 @@ static void judge_health(struct counting *x)
     }
 }
 
-/* Of a client that is gone only bad news counts. */
-static void finish_client(struct counting *x)
+/* Writes the current client. A disconnected client is included only if it reported an error or is
+ * critical. */
+static void finish_client(struct client_scan *x)
 {
     struct rollout_client *c = &x->client;
     if (!x->concerned)
@@ -120,12 +124,12 @@ static void finish_client(struct counting *x)
         c->flags |= ROLLOUT_RUNS;
     bool gone = c->flags & ROLLOUT_IS_GONE;
     if (c->flags & (gone ? ROLLOUT_RUNS : ROLLOUT_HAS))
-        judge_health(x);
+        evaluate_health(x);
     if (!gone || c->flags & (ROLLOUT_FAILED | ROLLOUT_CRITICAL))
         rollout_client_write(c, x->out);
 }
 
-static void begin_client(struct counting *x, const struct delivery_row *row)
+static void begin_client(struct client_scan *x, const struct delivery_row *row)
 {
     bool restarts = span_is(rollout_label(row->waves, SPAN("restarts")), "true");
     x->client = (struct rollout_client){
@@ -143,12 +147,12 @@ static void begin_client(struct counting *x, const struct delivery_row *row)
 
 static void visit(void *context, const struct delivery_row *row)
 {
-    struct counting *x = context;
+    struct client_scan *x = context;
     struct rollout_client *c = &x->client;
     bool flags = row->scope->kind == DELIVERY_FLAGS;
     if (row->first)
         finish_client(x);
-    if (!rollout_hears(&x->plan, row->user) || !concerns(x, row))
+    if (!rollout_hears(&x->plan, row->user) || !is_affected(x, row))
         return;
     if (!x->concerned)
         begin_client(x, row);
@@ -158,11 +162,11 @@ static void visit(void *context, const struct delivery_row *row)
     x->speaks = x->speaks || speaks;
     if (!flags && row->waves.len)
         c->flags |= ROLLOUT_IS_UNIT;
-    if (!had_it(x, flags, INT64_MAX))
+    if (!had_new_values(x, flags, INT64_MAX))
         return;
     c->flags |= ROLLOUT_HAS;
-    x->behind = x->behind || (speaks && !had_it(x, flags, row->revision));
-    if (row->error.len && had_it(x, flags, row->failed)) {
+    x->behind = x->behind || (speaks && !had_new_values(x, flags, row->revision));
+    if (row->error.len && had_new_values(x, flags, row->failed)) {
         c->flags |= ROLLOUT_FAILED;
         c->error = row->error;
     }
@@ -172,7 +176,7 @@ void rollout_clients_page(struct node *n, int64_t id, struct span plan, struct b
                           struct buf *out)
 {
     const struct rollout_set *set = rollout_now(config_rollouts(n));
-    struct counting x = {
+    struct client_scan x = {
         .node = n, .kv = n->machine.kv, .region = regions_self(n->machine.regions), .out = out
     };
     struct delivery_cursor at = { .instance = buf_all(cursor) };

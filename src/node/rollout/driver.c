@@ -1,10 +1,11 @@
-/* The leader's loop for each rollout: count the clients, ask the engine, propose its step, ask the
- * gates that are due. A driver lasts for one term, so a new leader bakes the wave anew. */
+/* The leader's loop for each rollout: count the clients, compute the next step with core/rollout,
+ * propose it, and query the gates that are due. A driver lasts for one term, so a new leader
+ * restarts the wave's bake time. */
 #include "node/rollout/rollout_int.h"
 
 enum {
-    PROPOSE_AGAIN_MS = 2000, /* by then a step has been applied, or is lost */
-    CLIENTS_PER_MS = 10,     /* a large census is taken less often */
+    PROPOSE_RETRY_MS = 2000, /* by then, a proposed step has been applied or lost */
+    CLIENTS_PER_MS = 10,     /* lengthens the step interval for a large census */
 };
 
 struct driver {
@@ -12,13 +13,13 @@ struct driver {
     struct node *node;
     int64_t id;
     uint64_t term;
-    bool home; /* else it only reports to the home */
+    bool home; /* false if this region only reports to the home region */
     struct rollout_memory memory;
-    struct census *census; /* under way; else the timer is set */
+    struct census *census; /* the running census; if NULL, the timer is set */
     struct loop_timer timer;
     struct gate_ask asks[ROLLOUT_GATES_MAX];
-    int64_t proposed_on, proposed_ms; /* the revision of the state that the last step began from */
-    bool overdue;                     /* it was logged */
+    int64_t proposed_on, proposed_ms; /* state revision and time of the last proposal */
+    bool overdue;                     /* the overdue warning has been logged */
 };
 
 static bool leads(struct node *n)
@@ -27,7 +28,7 @@ static bool leads(struct node *n)
            !n->state.rollouts->ended;
 }
 
-/* NULL: it has ended, or this member does not drive it any more. */
+/* Returns the driver's rollout, or NULL if it has ended or this member no longer drives it. */
 static const struct rollout *rollout_of(const struct driver *d)
 {
     struct node *n = d->node;
@@ -65,7 +66,7 @@ static void log_step(struct node *n, const struct rollout *r, const struct rollo
          slog_quote(arena_text(&n->turn, next->why)));
 }
 
-/* The text of an error may quote a value, so it stays out of the audit log. */
+/* A client's error text may quote a config value, so it is kept out of the audit log. */
 void rollout_audit(struct node *n, const struct request *request, const struct rollout *r,
                    const struct rollout_census *census)
 {
@@ -85,7 +86,7 @@ static void propose(struct driver *d, const struct rollout *r, struct rollout_st
     struct request request;
     int64_t now = loop_now_ms(n->loop);
     bool again = d->proposed_on == r->state_revision;
-    if (again && now < d->proposed_ms + PROPOSE_AGAIN_MS)
+    if (again && now < d->proposed_ms + PROPOSE_RETRY_MS)
         return;
     struct span author = next->phase == ROLLOUT_DONE ? r->author : SPAN("rollout");
     const char *why = rollout_request(n, r, next, author, &n->turn, &request);
@@ -116,7 +117,7 @@ static void warn_overdue(struct driver *d, const struct rollout *r)
 
 /* ---- the loop ---- */
 
-static void heard(struct gate_ask *a, struct rollout_answer answer)
+static void on_gate_result(struct gate_ask *a, struct rollout_answer answer)
 {
     struct driver *d = a->context;
     const struct rollout *r = rollout_of(d);
@@ -126,21 +127,21 @@ static void heard(struct gate_ask *a, struct rollout_answer answer)
         loop_timer_set(d->node->loop, &d->timer, loop_now_ms(d->node->loop));
 }
 
-static void ask_gates(struct driver *d, const struct rollout *r, const struct rollout_facts *f)
+static void query_gates(struct driver *d, const struct rollout *r, const struct rollout_facts *f)
 {
     for (size_t i = 0; i < r->plan.n_gates && !f->ahead; i++) {
         struct gate_ask *a = &d->asks[i];
         if (a->job || !rollout_gate_due(r, &d->memory, i, f->now_ms,
                                         d->node->params.rollout_gate_interval_ms))
             continue;
-        *a = (struct gate_ask){ .heard = heard, .context = d };
+        *a = (struct gate_ask){ .heard = on_gate_result, .context = d };
         struct rollout_answer answer = gate_ask(d->node, a, r, i, f->census, false);
         if (!a->job)
-            heard(a, answer);
+            on_gate_result(a, answer);
     }
 }
 
-static void counted(void *context)
+static void on_census_done(void *context)
 {
     struct driver *d = context;
     struct node *n = d->node;
@@ -156,7 +157,7 @@ static void counted(void *context)
         f.ahead = rollout_ahead(rollout_now(config_rollouts(n)), r);
         if (rollout_step(r, &d->memory, &f, &n->turn, &next))
             propose(d, r, &next);
-        ask_gates(d, r, &f);
+        query_gates(d, r, &f);
         warn_overdue(d, r);
     }
     loop_timer_set(n->loop, &d->timer,
@@ -169,12 +170,12 @@ static void on_timer(void *context)
     struct driver *d = context;
     const struct rollout *r = rollout_of(d);
     if (r)
-        d->census = census_open(d->node, d->id, r->text, counted, d);
+        d->census = census_open(d->node, d->id, r->text, on_census_done, d);
     else
         drivers_sync(d->node);
 }
 
-/* ---- which there are ---- */
+/* ---- the set of drivers ---- */
 
 static struct driver *find(struct node *n, int64_t id)
 {

@@ -1,24 +1,25 @@
-/* Asks Prometheus and webhooks, on worker threads.
+/* Evaluates rollout gates by querying Prometheus and webhooks on worker threads.
  *
- * Addresses come from the server's parameters and never from a plan: otherwise whoever writes
- * configs could make the members call anything. They may hold passwords, and are never told. */
+ * The URLs come from the server's parameters and never from a plan; otherwise anyone who can write
+ * configs could make the members send requests anywhere. The URLs may contain passwords, so they
+ * are never shown. */
 #include "base/format.h"
 #include "base/text.h"
 #include "io/fetch/fetch.h"
 #include "node/rollout/rollout_int.h"
 
 struct gate_pool {
-    struct worker *workers[GATE_WORKERS]; /* each is started when it is first needed */
+    struct worker *workers[GATE_WORKERS]; /* each starts on first use */
     size_t jobs[GATE_WORKERS];
 };
 
 struct gate_job {
     struct job job;
     struct node *node;
-    struct gate_ask *ask; /* NULL: nobody waits for it any more */
+    struct gate_ask *ask; /* NULL if the query was canceled */
     size_t worker;
     atomic_bool stop;
-    /* The worker's, while it runs: */
+    /* The worker thread owns these fields while the job runs. */
     struct alloc alloc;
     struct arena arena;
     struct rollout_gate gate;
@@ -28,7 +29,7 @@ struct gate_job {
 
 /* ---- addresses ---- */
 
-/* The next "name=url" of the list. */
+/* Parses the next "name=url" entry of the list. */
 static bool next_hook(const char **list, struct span *name, struct span *url)
 {
     const char *at = *list;
@@ -77,7 +78,7 @@ bool gate_params_check(struct node *n)
 
 /* ---- jobs ---- */
 
-static void run(struct job *job)
+static void run_job(struct job *job)
 {
     struct gate_job *j = (struct gate_job *)job;
     struct buf body;
@@ -98,7 +99,7 @@ static void job_free(struct gate_job *j)
     mem_free(&j->node->alloc, j, sizeof(*j));
 }
 
-static void done(struct job *job)
+static void on_job_done(struct job *job)
 {
     struct gate_job *j = (struct gate_job *)job;
     j->node->state.rollouts->pool->jobs[j->worker]--;
@@ -125,7 +126,7 @@ static void submit(struct node *n, struct gate_job *j)
     thread_submit(p->workers[j->worker], &j->job);
 }
 
-/* False: $in or $out has no host. */
+/* Builds the Prometheus request. Returns false if $in or $out expands to no hosts. */
 static bool make_query(struct gate_job *j, struct span url, const struct rollout_gate *g,
                        const struct rollout_census *clients)
 {
@@ -144,7 +145,8 @@ static bool make_query(struct gate_job *j, struct span url, const struct rollout
     return hosts;
 }
 
-/* $in has no hosts before the first wave, nor $out in the last. Otherwise there should be some. */
+/* Returns the result for a query whose $in or $out is empty. That is expected for $in before the
+ * first wave and for $out in the last wave; otherwise the gate holds the rollout. */
 static struct rollout_answer without_hosts(const struct rollout *r,
                                            const struct rollout_census *clients)
 {
@@ -169,7 +171,7 @@ struct rollout_answer gate_ask(struct node *n, struct gate_ask *a, const struct 
                               g->kind == ROLLOUT_QUERY ? "no parameter rollout-metrics"
                                                        : "no such name in its rollout-hooks");
     struct gate_job *j = mem_zero(&n->alloc, sizeof(*j));
-    j->job = (struct job){ .run = run, .done = done };
+    j->job = (struct job){ .run = run_job, .done = on_job_done };
     j->node = n;
     j->gate.kind = g->kind;
     j->fetch = (struct fetch){ .plain_anywhere = n->params.rollout_metrics_insecure,

@@ -1,9 +1,9 @@
-/* Rollouts and other regions: what they have reported, and this region's own reports. */
+/* Rollouts across regions: reads the other regions' reports and writes this region's own. */
 #include "core/txn/txn.h"
 #include "node/region/region.h"
 #include "node/rollout/rollout_int.h"
 
-enum { REPORTS_STALE_MS = 10000 }; /* so old, what a region has written counts as silence */
+enum { REPORTS_STALE_MS = 10000 }; /* a region whose writes are this stale counts as silent */
 
 size_t regions_seen(struct node *n, int64_t id, struct arena *arena,
                     const struct rollout_seen **out)
@@ -35,7 +35,8 @@ struct rollout_regions regions_named(struct node *n, struct arena *arena)
     return (struct rollout_regions){ names, names[0].len ? count + 1 : 0 };
 }
 
-/* What is not written is tried again with the next step. A report that stops one is audited. */
+/* Proposes a write to this region's reports; a failure is retried with the next step. A report that
+ * stops a rollout (stops) is audited. */
 static void write_own(struct node *n, const struct txn *t, const struct rollout *stops,
                       const struct rollout_census *census)
 {
@@ -69,7 +70,7 @@ void regions_report(struct node *n, const struct rollout *r, struct rollout_memo
     write_own(n, &t, m->gates[ROLLOUT_CLIENTS].verdict == ROLLOUT_BREAKS ? r : NULL, f->census);
 }
 
-/* The reports before the oldest rollout under way. */
+/* Removes the reports of rollouts older than the oldest running one. */
 void regions_remove_reports(struct node *n)
 {
     const struct rollout_set *set = rollout_now(config_rollouts(n));

@@ -1,8 +1,9 @@
-/* rollout: the leader drives rollouts, every member counts its clients for them, and /v1/rollouts.
+/* rollout: the leader drives rollouts, every member counts its clients for them, and /v1/rollouts
+ * controls them.
  *
- * What a client gets is not decided here, but by core/rollout from the replicated state. This room
- * only moves that state: one transaction a step, guarded by the revision of the state. So a step is
- * in the log or never was, and a deposed leader cannot take one. */
+ * core/rollout decides from the replicated state which value a client gets. This module only
+ * advances that state, with one transaction per step that is conditional on the state's revision. A
+ * step is therefore atomic, and a deposed leader cannot make one. */
 #pragma once
 
 struct part;

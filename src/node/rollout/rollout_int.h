@@ -1,4 +1,4 @@
-/* rollout_int: what the files of this room share. */
+/* rollout_int: internals of the rollout module. */
 #pragma once
 #include "api/rest/rollout.h"
 #include "base/check.h"
@@ -11,9 +11,9 @@
 #include "node/serve/serve.h"
 
 enum {
-    CENSUS_PAGE = 1000,      /* clients that a member looks at in one turn */
-    CENSUS_WAIT_MS = 2000,   /* for the next page of any member */
-    ROLLOUT_CALLS_MAX = 100, /* that count clients or try gates, on one member at a time */
+    CENSUS_PAGE = 1000,      /* clients that a member examines per loop iteration */
+    CENSUS_WAIT_MS = 2000,   /* timeout for the next page from any member */
+    ROLLOUT_CALLS_MAX = 100, /* concurrent calls per member that count clients or test gates */
     GATE_WORKERS = 4,
     GATE_TIMEOUT_MS = 5000,
     GATE_BYTES_MAX = 64 << 10,
@@ -23,39 +23,42 @@ struct rollouts {
     struct census *censuses;
     uint64_t census_id;
     struct driver *drivers;
-    struct gate_pool *pool; /* NULL: no gate was asked yet */
+    struct gate_pool *pool; /* NULL until the first gate query */
     size_t calls;
     bool ended;
 };
 
 /* ---- clients.c ---- */
 
-/* Appends the clients of this member that a plan concerns, a page of them behind the cursor, and
- * moves the cursor; it is empty at the beginning and at the end. id: 0, it has not started. */
+/* Appends one page of this member's clients that the plan affects, starting after the cursor, and
+ * advances the cursor. The cursor is empty at the start and at the end. id is 0 if the rollout has
+ * not started. */
 void rollout_clients_page(struct node *n, int64_t id, struct span plan, struct buf *cursor,
                           struct buf *out);
 
 /* ---- census.c ---- */
 
-/* Asks all members. done is called once, in a later turn, unless the census is closed before. */
+/* Starts a census on all members. done is called once, in a later loop iteration, unless the census
+ * is closed first. */
 struct census *census_open(struct node *n, int64_t id, struct span plan,
                            void (*done)(void *context), void *context);
-void census_close(struct census **c); /* *c may be NULL, and is afterwards */
+void census_close(struct census **c); /* accepts a NULL *c; sets *c to NULL */
 const struct rollout_census *census_clients(const struct census *c);
-struct span census_report(const struct census *c); /* of the leader; empty: it has not told */
+struct span census_report(const struct census *c); /* the leader's report; empty if none arrived */
 bool census_frame(struct node *n, uint64_t from, const struct peer_frame *f);
 
 /* ---- gate.c ---- */
 
-/* One question to Prometheus or a hook. The owner fills in heard and context. */
+/* One query to Prometheus or a hook. The owner fills in the callback (heard) and context. */
 struct gate_ask {
     void (*heard)(struct gate_ask *a, struct rollout_answer answer);
     void *context;
     int64_t asked_ms;
-    struct gate_job *job; /* NULL: nothing is under way */
+    struct gate_job *job; /* NULL if no query is running */
 };
-bool gate_params_check(struct node *n); /* false: it is logged what is wrong */
-/* ROLLOUT_PENDING: heard is called later. trial: the rollout has not started. */
+bool gate_params_check(struct node *n); /* false, with the reason logged, if a URL is invalid */
+/* Queries a gate. If the result is ROLLOUT_PENDING, a->heard is called later. trial is true if the
+ * rollout has not started yet. */
 struct rollout_answer gate_ask(struct node *n, struct gate_ask *a, const struct rollout *r,
                                size_t gate, const struct rollout_census *clients, bool trial);
 void gate_forget(struct gate_ask *a);
@@ -63,24 +66,26 @@ void gate_pool_close(struct node *n);
 
 /* ---- driver.c ---- */
 
-void drivers_sync(struct node *n); /* one for each rollout while this member leads, else none */
+void drivers_sync(struct node *n); /* keeps one driver per rollout on the leader, none elsewhere */
 void drivers_close(struct node *n);
 struct span drivers_report(struct node *n, int64_t id, struct arena *arena);
-/* The request for a step. NULL, or why a step forward is refused. */
+/* Builds the request for a step. Returns NULL on success, or the reason why a forward step is
+ * rejected. */
 const char *rollout_request(struct node *n, const struct rollout *r,
                             const struct rollout_state *next, struct span author,
                             struct arena *arena, struct request *out);
-/* Of a step that was just proposed. If errors of clients stop it, the line names a reporter. */
+/* Audits a step that was just proposed. If client errors stop the rollout, the line names one of
+ * the reporters. */
 void rollout_audit(struct node *n, const struct request *request, const struct rollout *r,
                    const struct rollout_census *census);
 
 /* ---- regions.c ---- */
 
-/* What each other region has reported; how many there are. */
+/* Loads the report of each other region, and returns the number of those regions. */
 size_t regions_seen(struct node *n, int64_t id, struct arena *arena,
                     const struct rollout_seen **out);
 struct rollout_regions regions_named(struct node *n, struct arena *arena);
-/* By the leader of a region that is not the home. */
+/* Writes this region's report. Called on the leader of a region that is not the home region. */
 void regions_report(struct node *n, const struct rollout *r, struct rollout_memory *m,
                     const struct rollout_facts *f);
 void regions_remove_reports(struct node *n);

@@ -1,4 +1,4 @@
-/* The part of a node that this room is. */
+/* The subsystem callbacks of the rollout module. */
 #include "node/rollout/rollout_int.h"
 
 static bool open(struct node *n)
@@ -20,7 +20,7 @@ static void close(struct node *n)
     mem_free(&n->alloc, n->state.rollouts, sizeof(*n->state.rollouts));
 }
 
-static void changed(struct node *n, const struct machine_done *d)
+static void on_keys_changed(struct node *n, const struct machine_done *d)
 {
     (void)d;
     if (rollout_before(config_rollouts(n)) != rollout_now(config_rollouts(n)))
@@ -41,10 +41,10 @@ static void remove_old(struct node *n)
         audit_own(n, &r, "retention");
 }
 
-static void sweep(struct node *n)
+static void on_tick(struct node *n)
 {
     if (!rollout_since(config_rollouts(n)))
-        return; /* there has never been one */
+        return; /* no rollout has ever existed */
     drivers_sync(n);
     if (!replica_counts(n) || transfer_loading(n))
         return;
@@ -69,10 +69,10 @@ const struct part rollouts_part = { .name = "rollouts",
                                     .begin = gate_params_check,
                                     .end = end,
                                     .close = close,
-                                    .changed = changed,
+                                    .changed = on_keys_changed,
                                     .ours_alone = true,
                                     .dropped = drivers_close,
-                                    .sweep = sweep,
+                                    .sweep = on_tick,
                                     .frame = census_frame,
                                     .measure = measure,
                                     .rest = rollout_call_begin,
